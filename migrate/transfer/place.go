@@ -166,7 +166,9 @@ func (r *receiver) finish() error {
 	e, f := &r.cur.entry, r.cur.f
 	kind := e.Mode & unix.S_IFMT
 	err := unix.Fchownat(int(f.Fd()), "", int(e.UID), int(e.GID), unix.AT_EMPTY_PATH)
-	if err == nil && kind != unix.S_IFLNK {
+	if err == nil && kind == unix.S_IFREG {
+		err = unix.Fchmod(int(f.Fd()), e.Mode&0o7777)
+	} else if err == nil && kind != unix.S_IFLNK {
 		err = unix.Chmod(itself(f), e.Mode&0o7777)
 	}
 	if err == nil {

@@ -34,7 +34,7 @@ func Send(ctx context.Context, w io.Writer, root string, prev *Manifest, volumes
 	return send(ctx, w, root, prev, false, volumes...)
 }
 
-// SendFinal sends the last pass, of a layer that nobody writes to any more. It saves the sync of the file system
+// SendFinal sends the last pass, of a layer that nobody writes to any more. It saves the writing to disk
 // that Send needs, so it is fast.
 func SendFinal(ctx context.Context, w io.Writer, root string, prev *Manifest, volumes ...Volume) (*Manifest, Stats, error) {
 	return send(ctx, w, root, prev, true, volumes...)
@@ -74,18 +74,19 @@ func (s *sender) pass(final bool) (*Manifest, Stats, error) {
 	if s.prev != nil {
 		s.next.seed, s.next.base, s.prev.base, s.prev.sent = s.prev.seed, s.prev, nil, nil
 	}
-	if !final {
-		// Writing all pages out makes them read-only again where a process has them mapped: whoever writes to such a
-		// page from now on changes the file's times, and the next pass sees it.
-		if err := s.walker.root.sync(); err != nil {
-			return nil, s.stats, fmt.Errorf("sync: %w", err)
-		}
-	}
 	order, found, err := s.look(final)
 	if err != nil {
 		return nil, s.stats, err
 	}
 	todo, rest := changed(order, found, s.prev)
+	if !final {
+		// Writing pages out makes them read-only again where a process has them mapped: whoever writes to such a
+		// page from now on changes the file's times, and the next pass sees it. Those of the rest have been so since they were sent.
+		filled := slices.DeleteFunc(slices.Clone(todo), func(p string) bool { return !found[p].is(unix.S_IFREG) || found[p].size == 0 })
+		if err := s.walker.root.syncSome(s.ctx, filled); err != nil {
+			return nil, s.stats, fmt.Errorf("sync: %w", err)
+		}
+	}
 	for _, p := range rest { // the receiver has these already
 		s.next.files[p] = s.prev.files[p]
 	}

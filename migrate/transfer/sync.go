@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -23,14 +24,19 @@ func (m *Manifest) Sync(ctx context.Context, root string, volumes ...Volume) err
 		return fmt.Errorf("put the last changes on disk: %w", err)
 	}
 	defer top.close()
-	if len(m.brought) > fewFiles {
-		return top.sync()
+	return top.syncSome(ctx, m.brought)
+}
+
+// syncSome returns when these paths are on disk.
+func (r roots) syncSome(ctx context.Context, paths []string) error {
+	if len(paths) > fewFiles {
+		return r.sync()
 	}
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(syncing)
-	for _, p := range m.brought {
+	for _, p := range paths {
 		all.Go(func() error {
-			if err := errors.Join(ctx.Err(), top.syncOne(p)); err != nil {
+			if err := errors.Join(ctx.Err(), r.syncOne(p)); err != nil {
 				return fmt.Errorf("put %q on disk: %w", p, err)
 			}
 			return nil
@@ -42,10 +48,15 @@ func (m *Manifest) Sync(ctx context.Context, root string, volumes ...Volume) err
 // syncOne does it for a regular file, or for the names in a directory.
 func (r roots) syncOne(p string) error {
 	d, rest, _ := r.split(p)
-	f, err := d.open(rest, unix.O_RDONLY|unix.O_NONBLOCK)
-	if gone(err) { // replaced or removed later in the same pass
-		return nil
+	at, err := d.open(rest, unix.O_PATH)
+	if err != nil {
+		return ignoreGone(err)
 	}
+	defer at.Close()
+	if st, err := at.Stat(); err != nil || !st.Mode().IsRegular() && !st.IsDir() { // replaced meanwhile
+		return err
+	}
+	f, err := os.Open(itself(at))
 	if err != nil {
 		return err
 	}

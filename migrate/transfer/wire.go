@@ -18,7 +18,6 @@
 package transfer
 
 import (
-	"bufio"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -221,12 +220,12 @@ func (w recordWriter) json(kind byte, v any) error {
 
 // recordReader reads records.
 type recordReader struct {
-	r   *bufio.Reader
+	r   *blockReader
 	buf []byte
 }
 
 func newRecordReader(r io.Reader) *recordReader {
-	return &recordReader{r: bufio.NewReaderSize(&blockReader{r: r}, 64<<10), buf: make([]byte, maxHeader)}
+	return &recordReader{r: &blockReader{r: r}, buf: make([]byte, maxHeader)}
 }
 
 // next returns a record; its body is valid until the next call.
@@ -239,6 +238,10 @@ func (r *recordReader) next() (kind byte, body []byte, err error) {
 	if n > maxBody(h[0]) {
 		return 0, nil, fmt.Errorf("the stream is damaged: a record %q of %d bytes", h[0], n)
 	}
+	if n <= len(r.r.rest) { // most lie in one block
+		body, r.r.rest = r.r.rest[:n], r.r.rest[n:]
+		return h[0], body, nil
+	}
 	if n > len(r.buf) { // there is content: most passes over a container that runs have little
 		r.buf = make([]byte, maxBody(recData))
 	}
@@ -250,7 +253,7 @@ func (r *recordReader) next() (kind byte, body []byte, err error) {
 
 // end reads the block that ends the pass.
 func (r *recordReader) end() error {
-	switch _, err := r.r.ReadByte(); {
+	switch _, err := r.r.Read(r.buf[:1]); {
 	case errors.Is(err, io.EOF):
 		return nil
 	case err != nil:

@@ -26,8 +26,12 @@ func carried(name string) bool {
 
 // xattrs reads the attributes that are carried, of whatever f is open on (O_PATH too).
 func xattrs(f *os.File) (map[string][]byte, error) {
-	p := itself(f)
-	list, err := grow(func(b []byte) (int, error) { return unix.Listxattr(p, b) })
+	list, err := grow(func(b []byte) (int, error) {
+		if n, err := unix.Flistxattr(int(f.Fd()), b); !errors.Is(err, unix.EBADF) {
+			return n, err
+		}
+		return unix.Listxattr(itself(f), b)
+	})
 	if errors.Is(err, unix.ENOTSUP) {
 		return nil, nil
 	} else if err != nil {
@@ -39,7 +43,7 @@ func xattrs(f *os.File) (map[string][]byte, error) {
 		if name == "" || !carried(name) {
 			continue
 		}
-		value, err := grow(func(b []byte) (int, error) { return unix.Getxattr(p, name, b) })
+		value, err := grow(func(b []byte) (int, error) { return unix.Getxattr(itself(f), name, b) })
 		if errors.Is(err, unix.ENODATA) { // removed meanwhile
 			continue
 		} else if err != nil {

@@ -223,12 +223,16 @@ func mountBlockers(mounts []runtime.Mount) []Blocker {
 
 // Notes says what a live migration would lose without failing, one sentence each.
 func Notes(scan runtime.Scan) []string {
-	var out []string
-	if n := scan.Unaccepted; n > 0 {
-		out = append(out, fmt.Sprintf("%d connections that no process has accepted yet would be closed; their peers must connect again", n))
+	if scan.Waiting == nil {
+		return nil
 	}
-	if n := scan.HalfOpen; n > 0 {
-		out = append(out, fmt.Sprintf("%d connections that are just being opened would be dropped; their peers try again by themselves", n))
+	var out []string
+	unaccepted, halfOpen := scan.Waiting()
+	if unaccepted > 0 {
+		out = append(out, fmt.Sprintf("%d connections that no process has accepted yet would be closed; their peers must connect again", unaccepted))
+	}
+	if halfOpen > 0 {
+		out = append(out, fmt.Sprintf("%d connections that are just being opened would be dropped; their peers try again by themselves", halfOpen))
 	}
 	return out
 }

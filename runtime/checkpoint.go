@@ -123,11 +123,12 @@ type File struct {
 
 // Scan is a container as a checkpoint will find it.
 type Scan struct {
-	Init       int // pid
-	Processes  []Process
-	Mounts     []Mount // of all its mount namespaces
-	Unaccepted int     // connections that the kernel has accepted and no process has taken yet
-	HalfOpen   int     // connections whose peer has not confirmed yet
+	Init      int // pid
+	Processes []Process
+	Mounts    []Mount // of all its mount namespaces
+	// Waiting counts connections that the kernel has accepted and no process has taken yet, and those whose peer has not confirmed
+	// yet. The kernel goes through the sockets of the whole host for it. Nil: there are none.
+	Waiting func() (unaccepted, halfOpen int)
 }
 
 // Mount is a file system mounted inside a container.

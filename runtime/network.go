@@ -97,6 +97,8 @@ type Traffic struct {
 type Network interface {
 	// Setup makes the bridge and what goes with it (idempotent).
 	Setup(ctx context.Context) error
+	// Prepare does the part of a Plug that needs no namespace, so that it takes less time; Unplug undoes it.
+	Prepare(id int, nics []NIC) error
 	// Plug makes the container's NICs inside the network namespace of process pid: MACs, addresses, routes, lo up,
 	// MPTCP off. With hold, the ports are kept out of the bridge until Open.
 	Plug(id, pid int, nics []NIC, hold bool) error

@@ -271,6 +271,9 @@ type Cgroups interface {
 	Path(id int) string
 	// Create makes the cgroup in every hierarchy, sets the limits and hands the delegated part to uid:uid.
 	Create(id int, l Limits, uid uint32) error
+	// Expect says that processes are about to enter the cgroup, which takes them less time then. It holds until the next Update or
+	// Remove, and some seconds at most.
+	Expect(id int)
 	// Update changes limits, all or nothing.
 	Update(id int, l Limits) error
 	// Delegate hands the subtree that systemd inside manages to uid:uid.

@@ -133,7 +133,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 				t.Fatal(err)
 			}
 			scan.Mounts = nil // they are this machine's
-			blockers := migrate.Preflight(scan)
+			blockers, notes := migrate.Preflight(scan), migrate.Notes(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
 			if forgets := kind == "semaphore"; forgets && refusal == "" {
@@ -145,7 +145,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			if len(blockers) > 0 != (names != "") || names != "" && !strings.Contains(blockers[0].What, names) {
 				t.Errorf("want a blocker that names %q, got %v", names, blockers)
 			}
-			if n := scan.Unaccepted > 0; kind == "waiting" && (!n || len(migrate.Notes(scan)) == 0) {
+			if kind == "waiting" && !strings.Contains(strings.Join(notes, ""), "no process has accepted") {
 				t.Errorf("the connection that waits is not noted")
 			}
 		})

@@ -11,7 +11,7 @@ import (
 )
 
 // fillShare is how many pages one thread fills; processes with more are filled by several.
-const fillShare = 64 << 8
+const fillShare = 2 << 8
 
 // workers is how many threads work beside a CRIU that restores: it needs processors, too.
 func workers() int { return max(1, runtime.NumCPU()/2) }
@@ -34,7 +34,7 @@ func (Filler) Fill(ctx context.Context, images string, pids []int) error {
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(workers())
+	group.SetLimit(runtime.NumCPU()) // CRIU has little left to do, and comes first
 	for _, pid := range plans {
 		if here[pid] == 0 {
 			return fmt.Errorf("fill memory: process %d was not restored", pid)
@@ -54,13 +54,7 @@ func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, insid
 	if err != nil {
 		return err
 	}
-	for len(fill) > 0 {
-		n, pages := 0, uint32(0)
-		for n < len(fill) && pages < fillShare {
-			pages, n = pages+fill[n].n, n+1
-		}
-		share := fill[:n]
-		fill = fill[n:]
+	for _, share := range shares(fill) {
 		group.Go(func() error {
 			in, err := dir.Open(fmt.Sprintf("pages-%d.img", number))
 			if err != nil {
@@ -71,6 +65,23 @@ func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, insid
 		})
 	}
 	return nil
+}
+
+// shares divides runs, long ones too, into parts of fillShare pages.
+func shares(fill []run) (all [][]run) {
+	room := uint32(0)
+	for _, r := range fill {
+		for r.n > 0 {
+			if room == 0 {
+				all, room = append(all, nil), fillShare
+			}
+			part := r
+			part.n = min(r.n, room)
+			all[len(all)-1] = append(all[len(all)-1], part)
+			r.page, r.at, r.n, room = r.page+uint64(part.n), r.at+part.n, r.n-part.n, room-part.n
+		}
+	}
+	return all
 }
 
 // fillRuns writes runs of pages into a process, as many at once as lie close to each other in the file.

@@ -16,6 +16,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -34,6 +35,8 @@ type Manager struct {
 	disk   string
 	times  kept // files of CPU times
 	control
+
+	expected sync.Map // CTID to what ends its Expect
 }
 
 var _ runtime.Cgroups = (*Manager)(nil)
@@ -103,6 +106,7 @@ func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 
 // Update changes the limits, all or nothing.
 func (m *Manager) Update(id int, l runtime.Limits) error {
+	m.arrived(id)
 	path := m.Path(id)
 	if !m.tree.Exists(path) {
 		return fmt.Errorf("cgroup %s: %w", path, runtime.ErrNotFound)
@@ -218,6 +222,7 @@ func (m *Manager) PIDs(id int) ([]int, error) { return m.tree.Procs(m.Path(id)) 
 
 // Remove deletes the cgroup, and those below it, in every hierarchy.
 func (m *Manager) Remove(id int) error {
+	m.arrived(id)
 	defer m.times.forget(id)
 	return m.tree.Remove(context.Background(), m.Path(id))
 }

@@ -130,8 +130,12 @@ func TestScanSeesWaitingConnections(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := scan.Unaccepted > 0; got != want {
-			t.Errorf("process %d: %d connections wait", pid, scan.Unaccepted)
+		unaccepted := 0
+		if scan.Waiting != nil {
+			unaccepted, _ = scan.Waiting()
+		}
+		if got := unaccepted > 0; got != want {
+			t.Errorf("process %d: %d connections wait", pid, unaccepted)
 		}
 	}
 }

@@ -21,6 +21,9 @@ func countOn(pids []int) error {
 			last, of = n, pid
 		}
 	}
+	if last == 1 {
+		return nil // that is where the kernel begins
+	}
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/pid", of))
 	if err != nil {
 		return fmt.Errorf("have the container's process numbers go on: %w", err)

@@ -163,15 +163,10 @@ func number(info, key string) int {
 	return -1
 }
 
-// connections reads the network of the container's init, if a process has such a socket: for each table the kernel goes
-// through the sockets of the whole host, which takes a millisecond.
-func (s *scanner) connections(init int) {
-	var tables []string
-	if s.holds("TCP") {
-		tables = []string{"tcp", "tcp6"}
-	}
-	for _, table := range tables {
-		for f := range rows(fmt.Sprintf("/proc/%d/net/%s", init, table)) {
+// waiting is runtime.Scan's Waiting for the network of a process.
+func waiting(pid int) (unaccepted, halfOpen int) {
+	for _, table := range []string{"tcp", "tcp6"} {
+		for f := range rows(fmt.Sprintf("/proc/%d/net/%s", pid, table)) {
 			if len(f) < 5 {
 				continue
 			}
@@ -179,11 +174,19 @@ func (s *scanner) connections(init int) {
 			switch _, queue, _ := strings.Cut(f[4], ":"); f[3] {
 			case listen:
 				n, _ := strconv.ParseInt(queue, 16, 64)
-				s.scan.Unaccepted += int(n)
+				unaccepted += int(n)
 			case synRecv:
-				s.scan.HalfOpen++
+				halfOpen++
 			}
 		}
+	}
+	return unaccepted, halfOpen
+}
+
+// connections reads the network of the container's init, as far as a process has such sockets.
+func (s *scanner) connections(init int) {
+	if s.holds("TCP") {
+		s.scan.Waiting = func() (int, int) { return waiting(init) }
 	}
 	if s.holds("UNIX") {
 		s.left()

@@ -100,8 +100,10 @@ func (e *Engine) boot(ctx context.Context, s runtime.Spec) error {
 	if err := e.makeCgroup(s); err != nil {
 		return err
 	}
+	e.Cgroups.Expect(s.ID)
+	prepared := runtime.Beside(func() error { return e.Network.Prepare(s.ID, s.NICs) })
 	pid, err := e.OCI.Create(ctx, s, root, e.Cgroups.Path(s.ID))
-	if err != nil {
+	if err := errors.Join(err, prepared()); err != nil {
 		return err
 	}
 	if err := e.Cgroups.Delegate(s.ID, s.UIDBase); err != nil {
@@ -268,7 +270,8 @@ func (e *Engine) release(ctx context.Context, id int) error {
 	if err := errors.Join(e.Network.Close(id), e.Cgroups.KillAll(ctx, id)); err != nil {
 		return fmt.Errorf("end container %d: %w", id, err)
 	}
-	err := errors.Join(e.Network.Unplug(id), e.OCI.Forget(id), e.Cgroups.Remove(id), e.Roots.Unmount(id))
+	unplugged := runtime.Beside(func() error { return e.Network.Unplug(id) }) // it mostly waits for the kernel
+	err := errors.Join(e.OCI.Forget(id), e.Cgroups.Remove(id), unplugged(), e.Roots.Unmount(id))
 	if err != nil {
 		return fmt.Errorf("take down container %d: %w", id, err)
 	}

@@ -186,12 +186,16 @@ func (e *Engine) PrepareRestore(ctx context.Context, s runtime.Spec, images stri
 	return e.Checkpoints.Ready(images, 0)
 }
 
-// makeReady makes cgroup and record for a restore.
+// makeReady makes cgroup, record and the host's side of the network for a restore.
 func (e *Engine) makeReady(ctx context.Context, s runtime.Spec, root string) error {
 	if err := e.makeCgroup(s); err != nil { // Resume sets the rest
 		return err
 	}
-	return e.OCI.Prepare(s, root, e.Cgroups.Path(s.ID))
+	if err := e.OCI.Prepare(s, root, e.Cgroups.Path(s.ID)); err != nil {
+		return err
+	}
+	e.Cgroups.Expect(s.ID)
+	return e.Network.Prepare(s.ID, s.NICs)
 }
 
 func (e *Engine) unmount(id int) error {

@@ -75,6 +75,10 @@ type network struct {
 	in *Injector
 }
 
+func (n network) Prepare(id int, nics []runtime.NIC) error {
+	return n.in.done("network.prepare", n.Network.Prepare(id, nics))
+}
+
 func (n network) Plug(id, pid int, nics []runtime.NIC, hold bool) error {
 	return n.in.done("network.plug", n.Network.Plug(id, pid, nics, hold))
 }

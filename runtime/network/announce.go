@@ -27,7 +27,7 @@ func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.Hardw
 	if err != nil {
 		return fmt.Errorf("cannot announce the addresses: %w", err)
 	}
-	defer unix.Close(fd)
+	defer closeBeside(fd)
 	for _, frame := range announcements(mac, addrs) {
 		to := bridge
 		if isReply(frame) {
@@ -40,6 +40,9 @@ func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.Hardw
 	}
 	return nil
 }
+
+// closeBeside closes a packet socket without waiting: that takes a grace period of the kernel, 10 ms and more.
+func closeBeside(fd int) { go unix.Close(fd) }
 
 // isReply says whether a frame is a reply of ARP.
 func isReply(frame []byte) bool {

@@ -111,20 +111,38 @@ func lift(c *nftables.Conn, port string) error {
 	return nil
 }
 
-// forPorts does something for each name that a container's ports could have, with one connection to nftables: to open one
-// for each question takes longer than all that is asked.
-func forPorts(id int, do func(c *nftables.Conn, port string) error) error {
-	c, err := nftables.New(nftables.AsLasting())
-	if err != nil {
-		return err
-	}
-	defer c.CloseLasting()
-	for _, port := range ports(id) {
-		if err := do(c, port); err != nil {
+// forPorts does something for each name that a container's ports could have.
+func (n *Network) forPorts(id int, do func(c *nftables.Conn, port string) error) error {
+	return n.withRules(func(c *nftables.Conn) error {
+		for _, port := range ports(id) {
+			if err := do(c, port); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// withRules lends a connection to nftables. They are kept: who closes one after something was deleted waits a grace period of the kernel, and
+// so does everybody else who changes rules meanwhile.
+func (n *Network) withRules(do func(c *nftables.Conn) error) (err error) {
+	var c *nftables.Conn
+	select {
+	case c = <-n.idle:
+	default:
+		if c, err = nftables.New(nftables.AsLasting()); err != nil {
 			return err
 		}
 	}
-	return nil
+	if err := do(c); err != nil {
+		return errors.Join(err, c.CloseLasting()) // answers may be left in it
+	}
+	select {
+	case n.idle <- c:
+		return nil
+	default:
+		return c.CloseLasting()
+	}
 }
 
 // isAbsent says that an object of nftables is not there; the library hides the kind of its errors.

@@ -256,7 +256,7 @@ func replay(name string, nic runtime.NIC, frames [][]byte) error {
 	if err != nil {
 		return err
 	}
-	defer unix.Close(s)
+	defer closeBeside(s)
 	if err := unix.SetsockoptInt(s, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"reflect"
 	"strconv"
 	"strings"
 	"sync"
@@ -46,6 +47,9 @@ type Network struct {
 	conf Config
 	log  *slog.Logger
 
+	idle     chan *nftables.Conn // that nobody uses now; never closed
+	prepared sync.Map            // CTID to the NICs whose rules wait for Plug
+
 	reaching sync.Mutex                     // held by what Reach lays down
 	forwards bool                           // some may be laid down
 	led      []runtime.Forward              // those that are
@@ -73,7 +77,7 @@ func New(c Config) (*Network, error) {
 			return nil, fmt.Errorf("address of the bridge: %w", err)
 		}
 	}
-	return &Network{conf: c, log: c.Log, forwards: true}, nil
+	return &Network{conf: c, log: c.Log, forwards: true, idle: make(chan *nftables.Conn, 4)}, nil
 }
 
 // PortName is the host end of a container's first NIC.
@@ -96,18 +100,48 @@ func ports(id int) []string {
 	return names
 }
 
-// Plug makes the container's NICs inside the network namespace of process pid, replacing what an earlier attempt left
-// there. The links may not have carrier yet: only Open needs that.
-func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
+// Prepare implements runtime.Network.
+func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 	if err := n.Unplug(id); err != nil {
 		return err
 	}
+	for _, nic := range nics {
+		if err := n.lay(portName(id, nic.Index), nic); err != nil {
+			return err
+		}
+	}
+	n.prepared.Store(id, nics)
+	return nil
+}
+
+// takePrepared says whether Prepare was called for these NICs, and nobody has flushed their rules since.
+func (n *Network) takePrepared(id int, nics []runtime.NIC) bool {
+	was, _ := n.prepared.LoadAndDelete(id)
+	return reflect.DeepEqual(was, nics) && n.withRules(func(c *nftables.Conn) error {
+		for _, nic := range nics {
+			if _, err := c.ListChain(guardTable(), portName(id, nic.Index)); err != nil {
+				return err
+			}
+		}
+		return nil
+	}) == nil
+}
+
+// Plug makes the container's NICs inside the network namespace of process pid, replacing what an earlier attempt left
+// there. The links may not have carrier yet: only Open needs that.
+func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("cannot plug container %d: %w", id, err)
 			_ = n.Unplug(id)
 		}
 	}()
+	if !n.takePrepared(id, nics) {
+		if err := n.Prepare(id, nics); err != nil {
+			return err
+		}
+		n.prepared.Delete(id)
+	}
 	for _, nic := range nics {
 		if err := n.plug(id, pid, nic); err != nil {
 			return err
@@ -122,16 +156,13 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 	return n.Open(id, nics)
 }
 
-// plug makes one guarded NIC.
+// plug makes one NIC, whose rules are there.
 func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return err
 	}
 	port := portName(id, nic.Index)
-	if err := n.lay(port, nic); err != nil {
-		return err
-	}
 	bridge, err := n.segment(nic.Segment)
 	if err != nil {
 		return err
@@ -233,7 +264,7 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 			return fmt.Errorf("cannot change NIC %s of container %d: %w", insideName(nic), id, err)
 		}
 	}
-	err := forPorts(id, func(c *nftables.Conn, name string) error {
+	err := n.forPorts(id, func(c *nftables.Conn, name string) error {
 		if wanted[name] {
 			return nil
 		}
@@ -254,15 +285,16 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if port == nil {
-		return n.plug(id, pid, nic)
+	if err := n.lay(name, nic); err != nil || port != nil {
+		return err
 	}
-	return n.lay(name, nic)
+	return n.plug(id, pid, nic)
 }
 
 // Unplug removes the NICs and their firewall rules.
 func (n *Network) Unplug(id int) error {
-	if err := forPorts(id, unplug); err != nil {
+	n.prepared.Delete(id)
+	if err := n.forPorts(id, unplug); err != nil {
 		return err
 	}
 	return n.leave(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id })

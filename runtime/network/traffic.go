@@ -177,7 +177,7 @@ func uncount(c *nftables.Conn, port string) error {
 
 // Forget implements runtime.Network.
 func (n *Network) Forget(id int) error {
-	return forPorts(id, func(c *nftables.Conn, port string) error {
+	return n.forPorts(id, func(c *nftables.Conn, port string) error {
 		if there, err := traffic(c, port, new(runtime.Traffic)); err != nil || !there {
 			return err
 		}
@@ -195,7 +195,7 @@ func (n *Network) Forget(id int) error {
 
 // Traffic implements runtime.Network.
 func (n *Network) Traffic(id int) (tr runtime.Traffic, err error) {
-	err = forPorts(id, func(c *nftables.Conn, port string) error {
+	err = n.forPorts(id, func(c *nftables.Conn, port string) error {
 		_, err := traffic(c, port, &tr)
 		return err
 	})

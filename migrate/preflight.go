@@ -83,6 +83,9 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 			out = append(out, Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == borrowing})
 		}
 	}
+	for _, what := range scan.Network {
+		out = append(out, Blocker{What: "its network has " + what + ", which would be lost", Remedy: "take it away for the move, or move the container with --offline"})
+	}
 	isFolder := func(m runtime.Mount) bool {
 		return slices.ContainsFunc(folders, func(f runtime.Folder) bool { return f.Path == m.Path })
 	}

@@ -125,7 +125,8 @@ type File struct {
 type Scan struct {
 	Init      int // pid
 	Processes []Process
-	Mounts    []Mount // of all its mount namespaces
+	Mounts    []Mount  // of all its mount namespaces
+	Network   []string // what it has made in its network that cannot be moved
 	// Waiting counts connections that the kernel has accepted and no process has taken yet, and those whose peer has not confirmed
 	// yet. The kernel goes through the sockets of the whole host for it. Nil: there are none.
 	Waiting func() (unaccepted, halfOpen int)

@@ -114,13 +114,15 @@ type Network interface {
 	// Change makes the NICs of a running container with open ports these: it plugs, unplugs and changes what differs
 	// (idempotent). What it did before an error stays.
 	Change(id, pid int, nics []NIC) error
-	// Settings returns the sysctls that a container has set in the network of its process pid by itself, Firewall its firewall. There are
+	// Settings returns the sysctls that a container has set in the network of its process pid by itself, Own all the rest. There are
 	// hundreds of settings to look at, which can be done while the container runs.
 	Settings(pid int, nics []NIC) ([]byte, error)
-	Firewall(pid int) ([]byte, error)
-	// SetOwn sets both in another network with the same NICs, before anything of the container runs there. What comes from another
-	// host can do harm to that network only.
-	SetOwn(id, pid int, nics []NIC, settings, firewall []byte) error
+	Own(pid int, nics []NIC) (Own, error)
+	// Immovable names what it has made there that SetOwn cannot make again: "the interface wg0 (wireguard)".
+	Immovable(pid int) ([]string, error)
+	// SetOwn sets it in another network that was just plugged, before anything of the container runs there. What this kernel refuses is an
+	// error if the whole is wanted, else it is logged. What comes from another host can do harm to that network only.
+	SetOwn(id, pid int, nics []NIC, own Own, whole bool) error
 	// Hold keeps the frames that come for the NICs from now on, until their new place announces itself. It is called when
 	// the ports are closed; who asks for the NICs' addresses counts too.
 	Hold(nics []NIC) (Held, error)
@@ -137,6 +139,13 @@ type Network interface {
 	Unplug(id int) error
 	// Forget counts the traffic of a container that has left from the beginning (idempotent).
 	Forget(id int) error
+}
+
+// Own is what a container has set in its network by itself, in words that only a Network understands; nil: it is not known.
+type Own struct {
+	Settings []byte // sysctls
+	Layout   []byte // interfaces, addresses, routing, and what iptables keeps outside of nftables
+	Firewall []byte // nftables
 }
 
 // Held are the frames of a container that is nowhere; they are bounded.

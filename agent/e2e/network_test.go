@@ -177,3 +177,28 @@ func TestOverlayGetsOut(t *testing.T) {
 	}
 	getsOut("after the move")
 }
+
+// TestOwnNetworkMoves has a container build a network of its own, in which a server listens, and moves it; what cannot go along is named.
+func TestOwnNetworkMoves(t *testing.T) {
+	k := sharedLab(t)
+	k.run("router", "busybox")
+	k.inside("router", `set -e; ip link add br0 type bridge; ip link set br0 up; ip address add 172.17.0.1/16 dev br0
+		ip route replace default via 10.77.0.5; ip route add 192.0.2.0/24 via 172.17.0.2 table 7; ip rule add fwmark 5 table 7
+		mkdir -p /tmp/www; echo hello >/tmp/www/index.html; httpd -p 172.17.0.1:80 -h /tmp/www`)
+	const look = "wget -q -O - http://172.17.0.1/; ip route; ip route show table 7; ip rule"
+	was := k.inside("router", look)
+	for _, verbs := range [][]string{{"migrate"}, {"migrate"}, {"suspend", "resume"}} {
+		for _, verb := range verbs {
+			k.vz(verb, "router")
+		}
+		if is := k.inside("router", look); is != was {
+			t.Fatalf("before %s it had\n%s\nand has\n%s", verbs[0], was, is)
+		}
+	}
+	c := k.show("router")
+	tunnel := fmt.Sprintf("nsenter --net --target $(cat /sys/fs/cgroup/freezer/vz/%[1]d/cgroup.procs /sys/fs/cgroup/vz/%[1]d/cgroup.procs 2>/dev/null | head -1) ip link add vx type vxlan id 5 dstport 4789", c.ID)
+	if out, code := k.on(c.Host, tunnel); code != 0 {
+		t.Fatal(out)
+	}
+	k.refused(7, []string{"vx (vxlan)", "--offline"}, "migrate", "router")
+}

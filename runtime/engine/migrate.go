@@ -225,38 +225,45 @@ func (b *background) wait() error {
 // images of memory, which CRIU reads when there are namespaces and mounts. Fill is called as soon as the memory of the processes may be
 // written, and goes on beside the rest.
 func (e *Engine) Restore(ctx context.Context, s runtime.Spec, images string, split, fill func() error) error {
-	return e.restore(ctx, s, images, false, split, fill)
+	return e.restore(ctx, s, images, restoring{split: split, fill: fill})
 }
 
 // RestoreLazily is a Restore after which processes lack memory. Whoever listens in the images folder brings it.
 func (e *Engine) RestoreLazily(ctx context.Context, s runtime.Spec, images string) error {
-	return e.restore(ctx, s, images, true, nil, nil)
+	return e.restore(ctx, s, images, restoring{lazy: true})
 }
 
-func (e *Engine) restore(ctx context.Context, s runtime.Spec, images string, lazy bool, split, fill func() error) (err error) {
+// restoring is how one restore differs from others.
+type restoring struct {
+	lazy        bool
+	resumed     bool // no copy stands still that could go on instead
+	split, fill func() error
+}
+
+func (e *Engine) restore(ctx context.Context, s runtime.Spec, images string, how restoring) (err error) {
 	var plug, splitting, filling background
 	defer func() {
 		_ = splitting.wait() // CRIU was told of its error
 		err = errors.Join(err, filling.wait())
 	}()
-	if split != nil {
-		splitting.begin(split)
+	if how.split != nil {
+		splitting.begin(how.split)
 	}
 	root, err := e.mount(ctx, s)
 	if err != nil {
 		return err
 	}
 	ct := e.describe(s, root)
-	ct.Lazy = lazy
+	ct.Lazy = how.lazy
 	pid, err := e.Checkpoints.Restore(ct, images, runtime.RestoreHooks{
 		Namespaces: func(pid int) error {
-			plug.begin(func() error { return e.plugAgain(s, pid, images) })
+			plug.begin(func() error { return e.plugAgain(s, pid, images, !how.resumed) })
 			return nil
 		},
 		Connected: func() error { return errors.Join(plug.wait(), splitting.wait()) },
 		Mapped: func() {
-			if fill != nil {
-				filling.begin(fill)
+			if how.fill != nil {
+				filling.begin(how.fill)
 			}
 		},
 		Restored: func(int) error { return e.Cgroups.Hold(s.ID) },
@@ -305,6 +312,9 @@ func (e *Engine) Scan(id int) (runtime.Scan, error) {
 	}
 	scan, err := e.Checkpoints.Scan(st.PID, pids)
 	scan.Processes = withoutSessions(scan.Processes)
+	if err == nil {
+		scan.Network, err = e.Network.Immovable(st.PID)
+	}
 	return scan, err
 }
 

@@ -14,6 +14,7 @@ import (
 const (
 	settingsImage = "vz-sysctls.img"
 	firewallImage = "vz-firewall.img"
+	layoutImage   = "vz-network.img"
 	maxOwn        = 64 << 20 // bytes
 )
 
@@ -34,30 +35,28 @@ func (e *Engine) noteOwn(s runtime.Spec, pid int, images string) error {
 	if err := e.noteSettings(s, pid, images); err != nil {
 		return err
 	}
-	own, err := e.Network.Firewall(pid)
+	own, err := e.Network.Own(pid, s.NICs)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(images, firewallImage), own, 0o600)
+	return errors.Join(
+		os.WriteFile(filepath.Join(images, layoutImage), own.Layout, 0o600),
+		os.WriteFile(filepath.Join(images, firewallImage), own.Firewall, 0o600),
+	)
 }
 
-// plugAgain plugs a restored container in, before it has processes, and sets what it had set itself.
-func (e *Engine) plugAgain(s runtime.Spec, pid int, images string) error {
+// plugAgain plugs a restored container in, before it has processes, and sets what it had set itself: the whole, or what can be.
+func (e *Engine) plugAgain(s runtime.Spec, pid int, images string, whole bool) (err error) {
 	if err := e.Network.Plug(s.ID, pid, s.NICs, true); err != nil {
 		return err
 	}
-	settings, err := readOwn(images, settingsImage)
-	if errors.Is(err, fs.ErrNotExist) { // an older agent made the checkpoint
-		return nil
+	var own runtime.Own
+	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout, firewallImage: &own.Firewall} {
+		if *to, err = readOwn(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // an older agent wrote fewer
+			return err
+		}
 	}
-	if err != nil {
-		return err
-	}
-	firewall, err := readOwn(images, firewallImage)
-	if err != nil {
-		return err
-	}
-	return e.Network.SetOwn(s.ID, pid, s.NICs, settings, firewall)
+	return e.Network.SetOwn(s.ID, pid, s.NICs, own, whole)
 }
 
 func readOwn(images, name string) ([]byte, error) {

@@ -145,7 +145,7 @@ func (e *Engine) restoreHere(ctx context.Context, s runtime.Spec, images string)
 	if err := e.makeReady(ctx, s, root); err != nil {
 		return err
 	}
-	return e.Restore(ctx, s, images, nil, nil)
+	return e.restore(ctx, s, images, restoring{resumed: true})
 }
 
 // goOn lets a restored copy run, and deletes the memory that it was made of.

@@ -49,6 +49,7 @@ type Network struct {
 
 	idle     chan *nftables.Conn // that nobody uses now; never closed
 	prepared sync.Map            // CTID to the NICs whose rules wait for Plug
+	given    sync.Map            // CTID to what its NICs were last given inside
 
 	reaching sync.Mutex                     // held by what Reach lays down
 	forwards bool                           // some may be laid down
@@ -147,7 +148,7 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 			return err
 		}
 	}
-	if err := InNamespace(pid, func() error { return configure(nics) }); err != nil {
+	if err := n.give(id, pid, nics); err != nil {
 		return err
 	}
 	if hold {
@@ -156,12 +157,24 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 	return n.Open(id, nics)
 }
 
+// give configures the NICs inside, unless they were given just that: what the container has made of it since is its own.
+func (n *Network) give(id, pid int, nics []runtime.NIC) error {
+	if was, _ := n.given.LoadAndDelete(id); was != given(nics) {
+		if err := InNamespace(pid, func() error { return configure(nics) }); err != nil {
+			return err
+		}
+	}
+	n.given.Store(id, given(nics))
+	return nil
+}
+
 // plug makes one NIC, whose rules are there.
 func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return err
 	}
+	n.given.Delete(id)
 	port := portName(id, nic.Index)
 	bridge, err := n.segment(nic.Segment)
 	if err != nil {
@@ -273,7 +286,7 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if err := InNamespace(pid, func() error { return configure(nics) }); err != nil {
+	if err := n.give(id, pid, nics); err != nil {
 		return fmt.Errorf("cannot change the network of container %d: %w", id, err)
 	}
 	return n.Open(id, nics)
@@ -294,6 +307,7 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 // Unplug removes the NICs and their firewall rules.
 func (n *Network) Unplug(id int) error {
 	n.prepared.Delete(id)
+	n.given.Delete(id)
 	if err := n.forPorts(id, unplug); err != nil {
 		return err
 	}

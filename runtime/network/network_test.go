@@ -54,8 +54,13 @@ type member struct {
 
 func newMember(t *testing.T, last byte) member {
 	t.Helper()
+	return startMember(t, last, syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET})
+}
+
+func startMember(t *testing.T, last byte, as syscall.SysProcAttr) member {
+	t.Helper()
 	cmd := exec.Command("cat") // ends when the test does, as its input ends then
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
+	cmd.SysProcAttr = &as
 	in, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()

@@ -3,11 +3,17 @@ package network
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -51,65 +57,166 @@ func (m member) inside(t *testing.T, input string, args ...string) string {
 	return string(out)
 }
 
-// setItself is a network and two members of it. The first one has that ruleset and these sysctls, which are returned.
-func setItself(t *testing.T, values ...string) (n *Network, a, b member, settings, firewall []byte) {
+// sh runs a script as the root of a member that has a user namespace.
+func (m member) sh(t *testing.T, script string) string {
 	t.Helper()
-	if _, err := exec.LookPath("nft"); err != nil {
-		t.Skip(err)
-	}
+	return m.inside(t, "", "nsenter", "--user", "--target", strconv.Itoa(m.pid), "env", "XTABLES_LOCKFILE=/dev/null", "sh", "-ec", script)
+}
+
+// moving is a network, a member of it that has run a script, and one that is to take its place.
+func moving(t *testing.T, script string) (n *Network, a, b member) {
+	t.Helper()
 	n = newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b = newMember(t, 1), newMember(t, 1)
+	ids := []syscall.SysProcIDMap{{HostID: 1 << 20, Size: runtime.UIDs}}
+	as := syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true}
+	a, b = startMember(t, 1, as), startMember(t, 1, as)
 	plug(t, n, 101, a, false)
-	a.inside(t, ruleset, "nft", "-f", "-")
-	a.inside(t, "", append([]string{"sysctl", "-w"}, values...)...)
-	settings, err := n.Settings(a.pid, []runtime.NIC{a.nic})
+	a.sh(t, script)
+	return n, a, b
+}
+
+func (m member) own(t *testing.T, n *Network) runtime.Own {
+	t.Helper()
+	own, err := n.Own(m.pid, []runtime.NIC{m.nic})
+	if err == nil {
+		own.Settings, err = n.Settings(m.pid, []runtime.NIC{m.nic})
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if firewall, err = n.Firewall(a.pid); err != nil {
-		t.Fatal(err)
-	}
-	return n, a, b, settings, firewall
+	return own
 }
+
+func (m member) take(n *Network, own runtime.Own, whole bool) error {
+	nics := []runtime.NIC{m.nic}
+	return errors.Join(n.Plug(101, m.pid, nics, true), n.SetOwn(101, m.pid, nics, own, whole), n.Change(101, m.pid, nics))
+}
+
+const (
+	withRuleset = "nft -f - <<'END'\n" + ruleset + "END\n"
+	routing     = `ip -br address | awk '{ sub(/@if.*/, "", $1); $2 = ""; gsub(/fe80[^ ]*/, ""); $0 = $0; $1 = $1; print }' | sort
+		for v in -4 -6; do ip $v route show table all | grep -v 'proto kernel' | sed 's/ linkdown//; s/expires [0-9]*/expires /'; ip $v rule; done
+		ip neighbour show nud permanent`
+	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay [0-9]+|macvlan mode \w+|Q id [0-9]+';`
+)
 
 // TestWhatAContainerHasSetItself is the same in its next network.
 func TestWhatAContainerHasSetItself(t *testing.T) {
-	n, a, b, settings, firewall := setItself(t,
-		"net.ipv4.ip_unprivileged_port_start=80", "net.ipv4.ip_forward=1", "net.ipv4.conf.eth0.forwarding=0", "net.ipv6.conf.eth0.disable_ipv6=0")
-	look := func(m member) string {
-		return m.inside(t, "", "nft", "-s", "list", "ruleset") +
-			m.inside(t, "", "sysctl", "net.ipv4.ip_unprivileged_port_start", "net.ipv6.conf.eth0.disable_ipv6", "net.ipv4.conf.eth0.forwarding")
-	}
-	was, nics := look(a), []runtime.NIC{b.nic}
-	if err := errors.Join(n.Plug(101, b.pid, nics, true), n.SetOwn(101, b.pid, nics, settings, firewall)); err != nil {
-		t.Fatal(err)
-	}
-	if is := look(b); is != was {
-		t.Errorf("it was\n%s\nand is\n%s", was, is)
+	for name, c := range map[string]struct{ needs, set, look string }{
+		"nothing":  {look: interfaces + routing},
+		"nftables": {set: withRuleset, look: "nft -s list ruleset"},
+		"sysctls": {
+			set:  "sysctl -w net.ipv4.ip_unprivileged_port_start=80 net.ipv4.ip_forward=1 net.ipv4.conf.eth0.forwarding=0 net.ipv6.conf.eth0.disable_ipv6=0",
+			look: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 net.ipv4.conf.eth0.forwarding",
+		},
+		"routing": {look: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0
+			ip address add 192.0.2.1/32 dev lo; ip address add 10.77.3.3/16 dev eth0 label eth0:1; ip address add fd01::2/64 dev eth0 nodad
+			ip route add 203.0.113.1 dev eth0; ip route replace default via 203.0.113.1 mtu 1400; ip route add blackhole 198.51.100.0/24
+			ip route add 172.16.0.0/12 table 7000 nexthop via 10.77.0.8 weight 2 nexthop via 10.77.0.9
+			ip route add fd02::/64 via fd01::1 expires 600; ip route add unreachable fd03::/64
+			ip rule add not fwmark 5 table 7000; ip -6 rule add iif absent table 8; ip rule add pref 100 table local; ip rule del pref 0
+			ip neighbour add 10.77.0.8 lladdr 02:00:00:00:00:08 dev eth0`},
+		"interfaces": {look: interfaces + routing + "; sysctl net.ipv4.conf.br0.proxy_arp", set: `ip link set eth0 mtu 1400
+			ip link add left type veth peer right; ip link add br0 index 40 type bridge forward_delay 300; ip link add more link eth0 type macvlan mode bridge
+			ip link set left master br0 up; ip link set br0 up; sysctl -w net.ipv4.conf.br0.proxy_arp=1
+			ip address add 172.17.0.1/16 dev br0; ip route add 172.18.0.0/16 via 172.17.0.2`},
+		"modules": {needs: "ip link add type dummy", look: interfaces + routing + "; nft -s list ruleset", set: `ip link add vip up type dummy
+			ip address add 192.0.2.1/32 dev vip; ip link add eth0.5 link eth0 up type vlan id 5
+			nft 'table inet f { flowtable fast { hook ingress priority 0; devices = { eth0, vip }; }; chain c { type filter hook forward priority 0; flow add @fast; }; }'`},
+		"iptables": {needs: "ipset list", look: "ipset save | sed 's/timeout [0-9]*/timeout/' | sort; iptables-nft -S; iptables-legacy -S; iptables-legacy -t nat -S; ip6tables-legacy -S", set: `
+			ipset create gone hash:ip; ipset create all list:set; ipset create banned hash:ip timeout 600 comment counters; ipset create many hash:net hashsize 8192
+			ipset create ports bitmap:port range 1-1024; ipset add ports 22; ipset destroy gone; ipset add all banned; ipset add banned 192.0.2.9 comment ssh
+			for i in $(seq 20); do seq -f "add many 10.$i.%g.0/24" 250; done | ipset restore
+			iptables-nft -A INPUT -m set --match-set banned src -j DROP; iptables-nft -A OUTPUT -p tcp --dport 25 -m owner --uid-owner 33 -j REJECT
+			iptables-legacy -N ssh; iptables-legacy -A ssh -m set --match-set many src -j DROP; iptables-legacy -A INPUT -p tcp --dport 22 -m state --state NEW -j ssh
+			iptables-legacy -t nat -A POSTROUTING -j MASQUERADE; ip6tables-legacy -P INPUT DROP`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if out, err := exec.Command("unshare", "--net", "sh", "-c", c.needs).CombinedOutput(); err != nil {
+				t.Skipf("%s: %s", c.needs, out)
+			}
+			n, a, b := moving(t, c.set)
+			if found, err := n.Immovable(a.pid); err != nil || len(found) > 0 {
+				t.Errorf("in the way: %q, %v", found, err)
+			}
+			was := a.sh(t, c.look)
+			if err := b.take(n, a.own(t, n), true); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(was, b.sh(t, c.look)); diff != "" {
+				t.Error(diff)
+			}
+		})
 	}
 }
 
-// TestATableThatCannotBeMade does no harm to the others, and settings none to addresses that the container was given since.
+// A card that was plugged in later has another index in the next network, and may take that of an interface from inside.
+func TestInterfacesWithOtherIndexes(t *testing.T) {
+	n, a, b := moving(t, "ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
+	plug(t, n, 101, a, false)
+	was := a.sh(t, routing)
+	if err := b.take(n, a.own(t, n), true); err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(was, b.sh(t, routing)); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestWhatCannotBeMovedIsNamed(t *testing.T) {
+	for want, script := range map[string]string{
+		"vx (vxlan)": "ip link add vx type vxlan id 5 dstport 4789",
+		"tc":         "tc qdisc add dev eth0 root tbf rate 1mbit burst 10k latency 1s",
+		"IPsec":      "ip xfrm policy add dst 192.0.2.0/24 dir out action block",
+		"nhid":       "ip nexthop add id 1 dev lo; ip route add 192.0.2.0/24 nhid 1",
+		"-m owner":   "iptables-legacy -A OUTPUT -m owner --uid-owner 33 -j DROP",
+	} {
+		t.Run(want, func(t *testing.T) {
+			n, a, _ := moving(t, script)
+			if found, err := n.Immovable(a.pid); err != nil || len(found) != 1 || !strings.Contains(found[0], want) {
+				t.Errorf("in the way: %q, %v", found, err)
+			}
+		})
+	}
+}
+
+// TestATableThatCannotBeMade ends a move. When a container is resumed it does no harm to the others, and what the container had set none to
+// addresses that it was given since.
 func TestATableThatCannotBeMade(t *testing.T) {
-	n, _, b, settings, firewall := setItself(t, "net.ipv6.conf.all.disable_ipv6=1")
-	var all []statement
-	if err := json.Unmarshal(firewall, &all); err != nil {
+	for _, whole := range []bool{true, false} {
+		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
+			n, a, b := moving(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")
+			own := a.own(t, n)
+			var all []statement
+			if err := json.Unmarshal(own.Firewall, &all); err != nil {
+				t.Fatal(err)
+			}
+			all = slices.DeleteFunc(all, func(s statement) bool { return s.Type == sets.add }) // which rules of the first table speak of
+			own.Firewall, _ = json.Marshal(all)
+			b.nic.Addresses = []netip.Prefix{netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64")}
+			if err := b.take(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {
+				t.Fatalf("got %v", err)
+			} else if whole {
+				return
+			}
+			if got := b.sh(t, "nft list tables"); got != "table ip off\ntable ip nat\n" {
+				t.Errorf("it has %s", got)
+			}
+			if got := b.sh(t, routing); !strings.Contains(got, "eth0 10.77.1.9/16 fd00:77::5/64\n") || !strings.Contains(got, "default via") {
+				t.Errorf("it has not its new addresses: %s", got)
+			}
+		})
+	}
+}
+
+// Rules that were laid beforehand may have been flushed since: no card is ever without its guard.
+func TestPreparedRulesAreLookedFor(t *testing.T) {
+	n, a := newNetwork(t, Config{Address: "10.77.0.1/16"}), newMember(t, 1)
+	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.forPorts(101, lift)); err != nil {
 		t.Fatal(err)
 	}
-	all = slices.DeleteFunc(all, func(s statement) bool { return s.Type == sets.add }) // which rules of the first table speak of
-	firewall, err := json.Marshal(all)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.nic.Addresses = append(b.nic.Addresses, netip.MustParsePrefix("fd00:77::5/64"))
-	nics := []runtime.NIC{b.nic}
-	if err := errors.Join(n.Plug(101, b.pid, nics, true), n.SetOwn(101, b.pid, nics, settings, firewall)); err != nil {
-		t.Fatal(err)
-	}
-	if got := b.inside(t, "", "nft", "list", "tables"); got != "table ip off\ntable ip nat\n" {
-		t.Errorf("it has %s", got)
-	}
-	if got := b.inside(t, "", "ip", "-6", "address", "show", "dev", "eth0"); !strings.Contains(got, "fd00:77::5") {
-		t.Errorf("its new address is gone: %s", got)
+	plug(t, n, 101, a, false)
+	if out, err := exec.Command("nft", "list", "chain", "bridge", tableName, PortName(101)).CombinedOutput(); err != nil {
+		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -1,15 +1,19 @@
 package network
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
-	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -36,8 +40,11 @@ var (
 	elements = object{unix.NFT_MSG_GETSETELEM, unix.NFT_MSG_NEWSETELEM, []uint16{
 		unix.NFTA_SET_ELEM_LIST_TABLE, unix.NFTA_SET_ELEM_LIST_SET, unix.NFTA_SET_ELEM_LIST_ELEMENTS,
 	}}
-	objects = object{unix.NFT_MSG_GETOBJ, unix.NFT_MSG_NEWOBJ, []uint16{unix.NFTA_OBJ_TABLE, unix.NFTA_OBJ_NAME, unix.NFTA_OBJ_TYPE, unix.NFTA_OBJ_DATA, objectUserdata}}
-	rules   = object{unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, []uint16{
+	objects    = object{unix.NFT_MSG_GETOBJ, unix.NFT_MSG_NEWOBJ, []uint16{unix.NFTA_OBJ_TABLE, unix.NFTA_OBJ_NAME, unix.NFTA_OBJ_TYPE, unix.NFTA_OBJ_DATA, objectUserdata}}
+	flowtables = object{unix.NFT_MSG_GETFLOWTABLE, unix.NFT_MSG_NEWFLOWTABLE, []uint16{
+		nftables.NFTA_FLOWTABLE_TABLE, nftables.NFTA_FLOWTABLE_NAME, nftables.NFTA_FLOWTABLE_HOOK, nftables.NFTA_FLOWTABLE_FLAGS,
+	}}
+	rules = object{unix.NFT_MSG_GETRULE, unix.NFT_MSG_NEWRULE, []uint16{
 		unix.NFTA_RULE_TABLE, unix.NFTA_RULE_CHAIN, unix.NFTA_RULE_EXPRESSIONS, unix.NFTA_RULE_USERDATA,
 	}}
 )
@@ -68,7 +75,7 @@ type reading struct {
 // readRuleset describes the firewall of the network namespace that it runs in.
 func readRuleset() (all []statement, err error) {
 	var r reading
-	for _, kind := range []object{tables, chains, sets, objects} {
+	for _, kind := range []object{tables, chains, sets, objects, flowtables} {
 		found, err := r.list(kind, []byte{unix.AF_UNSPEC, 0, 0, 0})
 		if err != nil {
 			return nil, err
@@ -98,25 +105,18 @@ func readRuleset() (all []statement, err error) {
 
 // list asks for all objects of a kind.
 func (r *reading) list(kind object, question []byte) (found []statement, err error) {
-	ask := nl.NewNetlinkRequest(subsys<<8|int(kind.get), unix.NLM_F_DUMP)
-	ask.AddRawData(question)
-	var failed error
-	err = ask.ExecuteIter(unix.NETLINK_NETFILTER, subsys<<8|kind.add, func(message []byte) bool {
+	err = dump(unix.NETLINK_NETFILTER, subsys<<8|int(kind.get), question, func(message []byte) error {
 		if r.size += len(message); r.size > maxRuleset {
-			failed = fmt.Errorf("the container's own firewall takes more than %d MiB, and cannot be taken along; make it smaller", maxRuleset>>20)
-			return false
+			return errTooMuch
 		}
 		body, err := pick(message, kind.keep...)
-		if failed = err; err != nil {
-			return false
-		}
 		found = append(found, statement{kind.add, body})
-		return true
+		return err
 	})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil // a kernel without
 	}
-	return found, errors.Join(err, failed)
+	return found, err
 }
 
 // pick leaves the head of a message and these of its attributes.
@@ -162,8 +162,8 @@ func byTable(all []statement) (tables [][]statement) {
 	return tables
 }
 
-// writeRuleset makes a table, or more, in the network namespace that it runs in and that has none of them: all or nothing.
-func writeRuleset(all []statement) error {
+// writeRuleset makes a table, or more, in the network namespace of process pid, in which it runs and which has none of them: all or nothing.
+func writeRuleset(all []statement, pid int) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -190,11 +190,52 @@ func writeRuleset(all []statement) error {
 	if err := c.SetWriteBuffer(1<<20 + 2*size); err != nil { // a batch is one message to the kernel
 		return err
 	}
-	if _, err := c.SendMessages(append(batch, edge(unix.NFNL_MSG_BATCH_END))); err != nil {
+	if batch = append(batch, edge(unix.NFNL_MSG_BATCH_END)); slices.ContainsFunc(all, statement.asksForOwner) {
+		err = sendFromInside(c, batch, pid)
+	} else {
+		_, err = c.SendMessages(batch)
+	}
+	if err != nil {
 		return err
 	}
 	_, err = c.Receive() // the first error, or that the last one is done
 	return err
+}
+
+// asksForOwner says whether it is a rule with the match of iptables of that name.
+func (s statement) asksForOwner() bool {
+	return s.Type == rules.add && bytes.Contains(s.Body, attr(unix.NFTA_MATCH_NAME, []byte("owner\x00")))
+}
+
+// sendFromInside has a batch sent from the user namespace of a process: only from there does the kernel take rules that name users. A
+// program with threads cannot enter one.
+func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {
+	var all []byte
+	for _, m := range batch {
+		m.Header.Length = uint32(unix.SizeofNlMsghdr + len(m.Data))
+		b, err := m.MarshalBinary()
+		if err != nil {
+			return err
+		}
+		all = append(all, b...)
+	}
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var fd int
+	if failed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); failed != nil || err != nil {
+		return errors.Join(failed, err)
+	}
+	socket := os.NewFile(uintptr(fd), "nftables")
+	defer socket.Close()
+	var said bytes.Buffer
+	dd := exec.Command("nsenter", "--user", "--target", strconv.Itoa(pid), "dd", "iflag=fullblock", "status=none", "bs="+strconv.Itoa(len(all)))
+	dd.Stdin, dd.Stdout, dd.Stderr = bytes.NewReader(all), socket, &said
+	if err := dd.Run(); err != nil {
+		return fmt.Errorf("nsenter: %w: %s", err, bytes.TrimSpace(said.Bytes()))
+	}
+	return nil
 }
 
 // complete adds what the kernel wants to be told and does not tell.
@@ -316,16 +357,6 @@ func compared(data []byte) []byte {
 		return nil
 	}
 	return attribute(attribute(data, unix.NFTA_CMP_DATA), unix.NFTA_DATA_VALUE)
-}
-
-func attribute(b []byte, kind uint16) []byte {
-	attrs, _ := netlink.UnmarshalAttributes(b)
-	for _, a := range attrs {
-		if a.Type&typeMask == kind {
-			return a.Data
-		}
-	}
-	return nil
 }
 
 func number(b []byte, kind uint16) uint32 {

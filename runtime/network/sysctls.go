@@ -75,8 +75,8 @@ var usual = sync.OnceValue(func() map[string]string {
 	return all
 })
 
-// readSysctls returns what was set for the network that it runs in and for these cards.
-func readSysctls(nics []runtime.NIC) map[string]string {
+// readSysctls returns what was set for the network that it runs in and for these cards, and all settings of interfaces that were made inside.
+func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
 	set := map[string]string{}
 	sysctls, err := openSysctls()
 	if err != nil {
@@ -106,6 +106,11 @@ func readSysctls(nics []runtime.NIC) map[string]string {
 			look(name, usual)
 			continue
 		}
+		for _, i := range all {
+			if i.made() {
+				look(before+"/"+i.Name+"/"+after, "")
+			}
+		}
 		for _, nic := range nics {
 			if after == "disable_ipv6" && hasV6(nic.Addresses) {
 				usual = "0\n"
@@ -116,8 +121,7 @@ func readSysctls(nics []runtime.NIC) map[string]string {
 	return set
 }
 
-// writeSysctls sets what was set elsewhere, for these cards, which have been configured. Some are the host's, or of a card that was
-// made inside: the kernel refuses them.
+// writeSysctls sets what was set elsewhere, for these cards, which have been configured. Some are the host's: the kernel refuses them.
 func writeSysctls(set map[string]string, nics []runtime.NIC) error {
 	if len(set) == 0 {
 		return nil
@@ -133,7 +137,7 @@ func writeSysctls(set map[string]string, nics []runtime.NIC) error {
 	}
 	defer root.Close()
 	ofCard := func(name string) bool {
-		return slices.ContainsFunc(nics, func(nic runtime.NIC) bool { return strings.Contains(name, "/conf/"+insideName(nic)+"/") })
+		return strings.Contains(name, "/conf/") && !strings.Contains(name, "/conf/all/") && !strings.Contains(name, "/conf/default/")
 	}
 	// What is for all cards changes that of each, and with IPv6 its addresses: it comes first.
 	for _, cards := range []bool{false, true} {

@@ -26,7 +26,7 @@ const patience = 10 * time.Minute
 type world struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
-	memory, storage                     string // tests, of migrate/memory and runtime/storage
+	memory, storage, network            string // tests, of migrate/memory, runtime/storage and runtime/network
 	long                                bool
 
 	once sync.Once
@@ -70,6 +70,7 @@ func (w *world) prepare() (err error) {
 		{&w.ballast, "ballast", []string{"build", "./testdata/ballast"}},
 		{&w.memory, "memory.test", []string{"test", "-c", "../../../migrate/memory"}},
 		{&w.storage, "storage.test", []string{"test", "-c", "../../../runtime/storage"}},
+		{&w.network, "network.test", []string{"test", "-c", "../../../runtime/network"}},
 	} {
 		*p.program = filepath.Join(w.dir, p.name)
 		last := len(p.args) - 1

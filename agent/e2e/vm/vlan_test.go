@@ -1,6 +1,9 @@
 package vm
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // Containers of a VLAN reach each other over the hosts' uplinks, also after a move.
 func TestVLANJoinsHosts(t *testing.T) {
@@ -22,4 +25,12 @@ func TestVLANJoinsHosts(t *testing.T) {
 	reached("on one host")
 	k.migrate("caller")
 	reached("on two hosts again")
+}
+
+// The kernel of the machines has VLANs, dummies and flowtables, which a container may make itself.
+func TestOwnNetworkOfMachines(t *testing.T) {
+	longOnly(t)
+	if out := sharedLab(t).tests(shared.network, "HasSetItself/modules"); !strings.Contains(out, "--- PASS: TestWhatAContainerHasSetItself/modules") {
+		t.Fatal(out)
+	}
 }

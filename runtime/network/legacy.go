@@ -1,0 +1,126 @@
+package network
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"os"
+	goruntime "runtime"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// legacyTable is one of the iptables that systems before Debian 10 and Red Hat 8 have. The kernel gives and takes it in one piece.
+type legacyTable struct {
+	V6      bool
+	Info    legacyInfo
+	Entries []byte
+}
+
+// legacyInfo is struct ipt_getinfo.
+type legacyInfo struct {
+	Name          [32]byte
+	Hooks         uint32
+	Chains        [10]uint32 // where those of the hooks begin and end
+	Entries, Size uint32
+}
+
+// Options of a socket, and the length of struct ipt_get_entries: see linux/netfilter_ipv4/ip_tables.h.
+const legacyGetInfo, legacyGetEntries, legacyReplace, legacyEntriesHead = 64, 65, 64, 40
+
+// legacyNames lists the tables of a kind ("ip", "ip6", "arp") that were used in the network namespace that it runs in.
+func legacyNames(kind string) []string {
+	b, _ := os.ReadFile("/proc/thread-self/net/" + kind + "_tables_names") // a kernel without has none
+	return strings.Fields(string(b))
+}
+
+// readLegacy reads the tables of the network namespace that it runs in.
+func readLegacy() (all []legacyTable, err error) {
+	for _, kind := range []string{"ip", "ip6"} {
+		for _, name := range legacyNames(kind) {
+			t := legacyTable{V6: kind == "ip6"}
+			copy(t.Info.Name[:], name)
+			if err := t.read(); err != nil {
+				return nil, fmt.Errorf("read the table %s of %stables: %w", name, kind, err)
+			}
+			all = append(all, t)
+		}
+	}
+	return all, nil
+}
+
+func (t *legacyTable) read() (err error) {
+	if t.Info, err = t.current(); err != nil {
+		return err
+	}
+	if t.Info.Size > maxRuleset {
+		return errTooMuch
+	}
+	b := make([]byte, legacyEntriesHead+t.Info.Size)
+	binary.NativeEndian.PutUint32(b[copy(b, t.Info.Name[:]):], t.Info.Size)
+	t.Entries = b[legacyEntriesHead:]
+	return t.get(legacyGetEntries, unsafe.Pointer(&b[0]), len(b))
+}
+
+// current describes the table of this name that is here.
+func (t legacyTable) current() (legacyInfo, error) {
+	info := legacyInfo{Name: t.Info.Name}
+	err := t.get(legacyGetInfo, unsafe.Pointer(&info), int(unsafe.Sizeof(info)))
+	return info, err
+}
+
+// write puts it in the place of that one.
+func (t legacyTable) write() error {
+	old, err := t.current()
+	if err != nil {
+		return err
+	}
+	counters := make([]byte, 16*(old.Entries+1)) // the kernel insists on telling the old ones
+	var pin goruntime.Pinner
+	pin.Pin(&counters[0])
+	defer pin.Unpin()
+	replace, err := binary.Append(nil, binary.NativeEndian, struct { // ipt_replace
+		Name                 [32]byte
+		Hooks, Entries, Size uint32
+		Chains               [10]uint32
+		Counters             uint32
+		CountersAt           uint64
+	}{t.Info.Name, t.Info.Hooks, t.Info.Entries, uint32(len(t.Entries)), t.Info.Chains, old.Entries, uint64(uintptr(unsafe.Pointer(&counters[0])))})
+	if err != nil {
+		return err
+	}
+	return t.socket(func(fd, level int) error {
+		return unix.SetsockoptString(fd, level, legacyReplace, string(replace)+string(t.Entries))
+	})
+}
+
+func (t legacyTable) get(option uintptr, to unsafe.Pointer, size int) error {
+	return t.socket(func(fd, level int) error {
+		n := uint32(size)
+		if _, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), option, uintptr(to), uintptr(unsafe.Pointer(&n)), 0); errno != 0 {
+			return errno
+		}
+		return nil
+	})
+}
+
+// socket lends one of the table's family. One of UDP that is not bound is in none of the lists that CRIU reads meanwhile.
+func (t legacyTable) socket(use func(fd, level int) error) error {
+	family, level := unix.AF_INET, unix.SOL_IP
+	if t.V6 {
+		family, level = unix.AF_INET6, unix.SOL_IPV6
+	}
+	fd, err := unix.Socket(family, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return use(fd, level)
+}
+
+// asksForOwner says whether a rule has the match of that name, which has 56 bytes.
+func (t legacyTable) asksForOwner() bool {
+	return bytes.Contains(t.Entries, append(binary.NativeEndian.AppendUint16(nil, 56), "owner\x00"...))
+}

@@ -55,6 +55,7 @@ func (mv *mover) place(ctx context.Context, c *cluster.Container) (p migrate.Pla
 		return p, err
 	}
 	data := mv.a.Config().DataDir
+	p.Pool = mv.a.deps.Engine.Storage().Instant
 	if p.Apart, p.Memory, err = apart(data); err != nil {
 		return p, err
 	}

@@ -135,6 +135,7 @@ func (m *member) start(split *splitter) {
 	m.spawn("leader", m.watchLeadership)
 	m.spawn("reconcile", m.rec.run)
 	m.spawn("volumes", m.sweepVolumes)
+	m.spawn("replicas", m.sweepBases)
 	m.spawn("self", m.describeSelf)
 	m.spawn("limits", m.limits.run)
 	m.spawn("usage", m.usage.run)

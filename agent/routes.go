@@ -22,6 +22,7 @@ const (
 	routeUsage    = "POST /v1/local/usage"                    // usageReport -> {}: a hint for who leads
 	routeLeave    = "POST /v1/local/leave"                    // -> {}: the host is about to be forgotten
 	routeStray    = "POST /v1/read/volumes"                   // [Source] -> those that the asking host need not have, read after a barrier
+	routeChanges  = "GET /v1/local/replicas/{id}/changes"     // ?base= -> a pass over the layer of the replica's original
 	routeHostname = "POST /v1/local/containers/{id}/hostname" // hostnameRequest -> {}: of a running one, at once
 
 	// Also for a host that the cluster has forgotten: GET -> membership; POST -> {}: its containers have ended.
@@ -121,6 +122,7 @@ func leaderRoutes() map[string]answerer {
 		api.RouteSwitch:        (*member).handleSwitch,
 		api.RouteSnapshotDrop:  (*member).handleSnapshotDrop,
 		api.RouteClone:         (*member).handleClone,
+		api.RouteReplicate:     (*member).handleReplicate,
 		api.RouteReinstall:     (*member).handleReinstall,
 		api.RouteRestore:       (*member).handleRestore,
 		api.RouteTemplates:     (*member).handleTemplates,
@@ -180,6 +182,7 @@ func peerRoutes() map[string]handler {
 		api.RouteOwnerGC:      jsonOf((*member).handleOwnerCollect),
 		api.RouteOwnerBeans:   jsonOf((*member).handleOwnerBeans),
 		api.RouteOwnerHistory: jsonOf((*member).handleOwnerHistory),
+		routeChanges:          (*member).handleChanges,
 		routeStray:            jsonOf((*member).handleStray),
 		routeTrack:            jsonOf((*member).handleTrack),
 		routeUsage:            jsonOf((*member).handleUsage),

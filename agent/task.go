@@ -18,9 +18,9 @@ import (
 
 // Parts of a snapshot, which is a folder of what is kept beside a container's layer.
 const (
-	snapshotsDir = "snapshots"
-	layerPart    = "layer" // what the storage saved, or a folder like it
-	filesPart    = "upper" // of a layer
+	snapshotsDir = runtime.SnapshotsDir
+	layerPart    = runtime.SavedLayer
+	filesPart    = runtime.LayerFiles
 	memoryPart   = "memory"
 	beingMade    = ".new" // ends the name of what is not complete
 )
@@ -124,6 +124,8 @@ func (r *reconciler) carryOut(ctx context.Context, op *cluster.Operation, c *clu
 		return 0, t.switchTo(ctx, snap.Memory)
 	case cluster.OpClone:
 		return 0, t.clone(ctx)
+	case cluster.OpReplicate:
+		return r.m.pull(ctx, c, op.Task.Digest, spec)
 	case cluster.OpReinstall:
 		if err := r.m.ensureTemplate(ctx, op.Task.Digest); err != nil {
 			return 0, err

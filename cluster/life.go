@@ -9,10 +9,11 @@ const (
 	OpDropSnapshot OperationKind = "drop-snapshot" // delete one
 	OpClone        OperationKind = "clone"         // copy the layer into another container of the same host
 	OpReinstall    OperationKind = "reinstall"     // begin again from the template
+	OpReplicate    OperationKind = "replicate"     // make the layer of a replica what that of its original is now
 )
 
 func localKinds() []OperationKind {
-	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall}
+	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpReplicate}
 }
 
 // Local says whether the owner of the container carries the operation out by itself.
@@ -31,8 +32,8 @@ type Task struct {
 	Text     string   `json:"text,omitempty"`     // snapshot: what it is good for
 	Memory   bool     `json:"memory,omitempty"`   // snapshot: what runs is kept too
 	Clone    int      `json:"clone,omitempty"`    // CTID of the new container
-	Digest   string   `json:"digest,omitempty"`   // reinstall: of the template to begin from
-	Template string   `json:"template,omitempty"` // reinstall: its name
+	Digest   string   `json:"digest,omitempty"`   // reinstall, replicate: of the template to begin from
+	Template string   `json:"template,omitempty"` // reinstall, replicate: its name
 	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths of files and folders that stay
 }
 

@@ -149,6 +149,7 @@ type Container struct {
 	Disabled  bool              `json:"disabled,omitempty"`   // it is stopped, and cannot be started
 	Text      string            `json:"text,omitempty"`       // what it is good for, in the user's words
 	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // by their age
+	Replica   Replica           `json:"replica,omitzero"`     // zero: it is none
 	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was destroyed; zero: it was not
 	Traffic   Traffic           `json:"traffic,omitzero"`     // on the hosts that it has left
 }

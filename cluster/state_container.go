@@ -174,7 +174,9 @@ func (c SetContainer) apply(s *State) (any, error) {
 		if *c.Disabled && old.Desired != WantStopped {
 			return nil, Refuse(ErrConflict, "%s is wanted %s, and can be disabled only when it is stopped; 'vzcluster stop %s' does that", old.Ref(), old.Desired, old.Name)
 		}
-		ct.Disabled = *c.Disabled
+		if ct.Disabled = *c.Disabled; !ct.Disabled {
+			ct.Replica = Replica{}
+		}
 	}
 	if c.Name != nil {
 		ct.Name = *c.Name

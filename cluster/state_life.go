@@ -71,6 +71,8 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		if kind == OpSwitch && snap.Memory && ct.Disabled { // it would go on from there
 			return disabled(ct)
 		}
+	case OpReplicate:
+		return s.checkReplicate(ct, t)
 	case OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
@@ -160,6 +162,9 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 		snap := c.Snapshot(t.Snapshot)
 		c.Digest = snap.Digest
 		c.begin(snap.Memory)
+	case OpReplicate:
+		c.Replica.At, c.Replica.Bytes = op.Started, end.Bytes
+		fallthrough
 	case OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest
 		c.begin(false)

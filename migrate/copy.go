@@ -129,7 +129,7 @@ func (m *move) hello() error {
 	if err != nil {
 		return err
 	}
-	m.common = &shared{session: msg.Session}
+	m.common, m.toPool = &shared{session: msg.Session}, ready.Pool
 	if old != nil && ready.Base == old.session {
 		m.common.done = old.base(ready.Passes, ready.Entries)
 	}
@@ -204,7 +204,11 @@ func (m *move) copyWhileRunning(ctx context.Context) error {
 		if err := m.passDone(); err != nil {
 			return err
 		}
-		if n < smallDelta {
+		if i == 0 && len(m.snapshots) > 0 { // much may change meanwhile, so another pass follows
+			if err := m.sendSnapshots(ctx); err != nil {
+				return err
+			}
+		} else if n < smallDelta {
 			break
 		}
 	}

@@ -29,6 +29,7 @@ type Place struct {
 	Room     runtime.Room
 	Claims   int64  // bytes that the container's disk takes there at once, whatever is on it
 	Limit    int64  // of its private layer, if that is enforced there, in bytes
+	Pool     bool   // snapshots share there what they have in common
 	Apart    bool   // containers have a disk of their own there, on which memory that comes does not lie
 	Memory   int64  // bytes that are left for it elsewhere, if so
 	Network  string // what is in the way on its network, "" for nothing
@@ -53,6 +54,9 @@ func Unfit(o Offer, p Place) []Blocker {
 	}
 	if p.Network != "" {
 		add("see 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
+	}
+	if p.Pool {
+		o.Need.Disk -= o.Need.Shared
 	}
 	o.Need.Disk = max(o.Need.Disk, p.Claims)
 	if p.Room.Disk < o.Need.Disk {

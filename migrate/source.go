@@ -76,6 +76,9 @@ type move struct {
 	answers  Answerer      // for a copy that lacks memory; nil: there is none yet
 	kept     KeptMemory    // for a return; nil: none
 
+	toPool    bool     // the target is one
+	snapshots []string // that it gets after the layer
+
 	shown     *track
 	need      runtime.Need // of the container, as the target was told
 	predicted prediction

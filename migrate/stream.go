@@ -36,6 +36,7 @@ const (
 	msgPages                    // source: the answer to it
 	msgWhole                    // target: all of the memory is there
 	msgAgain                    // source: againMsg, a new connection for msgWant and msgPages
+	msgSnapshot                 // source: snapshotMsg, chunks of its difference to the one before follow; target: msgPassDone
 )
 
 // maxFrame bounds what a peer can make us allocate.
@@ -54,6 +55,7 @@ type readyMsg struct {
 	Base    string `json:"base,omitempty"` // the session in which it came, which is the source's
 	Passes  int    `json:"passes"`         // that are complete
 	Entries int    `json:"entries"`        // that are complete of the pass after those
+	Pool    bool   `json:"pool,omitempty"` // snapshots may come as differences
 }
 
 // fetchMsg says that the target must get the container's template first.

@@ -53,6 +53,7 @@ type arrival struct {
 	have       *transfer.Manifest     // the layer as it came
 	session    string                 // names it
 	passes     int                    // of it that are complete
+	branched   string                 // the layer of the snapshot that came last; empty: none
 	pages      PageStore              // nil: none came yet
 	bringer    Bringer                // in a post-copy migration
 	lacking    Lacking                // the same, from the restore on
@@ -205,6 +206,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	if err := a.journal.save(a.Disk, a.Dir); err != nil {
 		return err
 	}
+	ready.Pool = a.pool() != nil
 	return a.s.send(msgReady, ready)
 }
 
@@ -228,6 +230,8 @@ func (a *arrival) receive(ctx context.Context) error {
 			err = a.memory(body, &room)
 		case msgSaved:
 			err = a.saved(ctx)
+		case msgSnapshot:
+			err = a.snapshot(ctx, body)
 		case msgPrepare:
 			err = a.prepare(ctx)
 		case msgImage:

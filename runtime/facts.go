@@ -25,6 +25,7 @@ type Room struct {
 type Need struct {
 	Room
 	Layer       int64    `json:"layer,omitempty"`        // of Room.Disk, what is in its private layer
+	Shared      int64    `json:"shared,omitempty"`       // of Room.Disk, what snapshots have once more: in a pool it takes no room
 	Devices     []Device `json:"devices,omitempty"`      // that lie in its private layer or are open
 	FileSystems []string `json:"file_systems,omitempty"` // that are mounted inside
 }

@@ -232,6 +232,8 @@ type Roots interface {
 	Save(id int, to string) error
 	Open(saved string) (string, error)
 	Discard(saved string) error
+	// Branch copies a saved layer, or the parent of a Layer, into a new one without a limit.
+	Branch(from, to string) error
 	// Storage says what keeps the layers.
 	Storage() StorageTraits
 	// Next makes the layer that Exchange is to put in the place of the private one, and returns the folder of its files.

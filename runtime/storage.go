@@ -2,6 +2,13 @@ package runtime
 
 import "slices"
 
+// Snapshots lie among what is kept beside a container's layer: their files are in SnapshotsDir/NAME/SavedLayer/LayerFiles.
+const (
+	SnapshotsDir = "snapshots"
+	SavedLayer   = "layer" // what the storage saved, or a folder like it
+	LayerFiles   = "upper"
+)
+
 // StorageTraits says what a Storage can do.
 type StorageTraits struct {
 	Driver  string

@@ -326,6 +326,11 @@ func (c *Client) Clone(ctx context.Context, ct string, r CloneRequest) (Containe
 	return get[Container](ctx, c, RouteClone, r, ct)
 }
 
+// Replicate makes a replica of a container, or brings one up to date, and returns it.
+func (c *Client) Replicate(ctx context.Context, ct string, r ReplicateRequest) (Container, error) {
+	return get[Container](ctx, c, RouteReplicate, r, ct)
+}
+
 // Reinstall has a container begin again from a template.
 func (c *Client) Reinstall(ctx context.Context, ct string, r ReinstallRequest) (Container, error) {
 	return get[Container](ctx, c, RouteReinstall, r, ct)

@@ -39,6 +39,7 @@ const (
 	RouteSwitch       = "POST /v1/containers/{ct}/snapshots/{name}/switch" // TaskRequest -> Container
 	RouteSnapshotDrop = "DELETE /v1/containers/{ct}/snapshots/{name}"      // -> Container
 	RouteClone        = "POST /v1/containers/{ct}/clone"                   // CloneRequest -> Container, the new one
+	RouteReplicate    = "POST /v1/containers/{ct}/replicate"               // ReplicateRequest -> Container, the replica
 	RouteReinstall    = "POST /v1/containers/{ct}/reinstall"               // ReinstallRequest -> Container
 	RouteMigrate      = "POST /v1/containers/{ct}/migrate"                 // MigrateRequest -> cluster.Operation (or, check_only, a Verdict)
 	RouteExec         = "GET /v1/containers/{ct}/exec"                     // websocket, see Exec
@@ -292,6 +293,13 @@ type SnapshotRequest struct {
 	Name   string `json:"name,omitempty"` // empty: after the time
 	Text   string `json:"text,omitempty"`
 	Memory bool   `json:"memory,omitempty"` // with what runs
+}
+
+// ReplicateRequest gives a replica the files that a container has now.
+type ReplicateRequest struct {
+	TaskRequest
+	Name string `json:"name"`           // of the replica
+	Host string `json:"host,omitempty"` // where it is made if there is none
 }
 
 // CloneRequest makes another container with the same content, on the same host.

@@ -15,14 +15,17 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
-// storageLab makes a lab with a host of each storage driver.
-func storageLab(t *testing.T, name string) *kit {
+// storageLab makes a lab with a host of each storage driver, or of each of these.
+func storageLab(t *testing.T, name string, drivers ...string) *kit {
 	t.Helper()
+	if drivers == nil {
+		drivers = storage.Drivers()
+	}
 	skipUnlessAble(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	o := shared.options(name+"-", len(storage.Drivers()))
-	o.Storage = storage.Drivers()
+	o := shared.options(name+"-", len(drivers))
+	o.Storage = drivers
 	l, err := lab.Up(ctx, o)
 	if err != nil {
 		t.Fatal(err)

@@ -58,7 +58,7 @@ func (e *env) commands() []*cli.Command {
 		"CLUSTER": {initCommand(e), joinCommand(e), statusCommand(e), hostCommand(e), consolidateCommand(e), rebalanceCommand(e), maintainCommand(e), planCommand(e), settingsCommand(e), capacityCommand(e), whatIfCommand(e), tokenCommand(e), operationCommand(e)},
 		"CONTAINERS": {
 			createCommand(e), runCommand(e), startCommand(e), stopCommand(e), restartCommand(e), destroyCommand(e), lsCommand(e), showCommand(e),
-			setCommand(e), suspendCommand(e), resumeCommand(e), snapshotCommand(e), cloneCommand(e), reinstallCommand(e), applyCommand(e), diffCommand(e), exportCommand(e), renameCommand(e), describeCommand(e), labelCommand(e), trashCommand(e), undeleteCommand(e),
+			setCommand(e), suspendCommand(e), resumeCommand(e), snapshotCommand(e), cloneCommand(e), replicateCommand(e), reinstallCommand(e), applyCommand(e), diffCommand(e), exportCommand(e), renameCommand(e), describeCommand(e), labelCommand(e), trashCommand(e), undeleteCommand(e),
 			execCommand(e), enterCommand(e), runScriptCommand(e), cpCommand(e), topCommand(e), pidCommand(e), logsCommand(e), consoleCommand(e), eventsCommand(e), ubcCommand(e), statsCommand(e), dfCommand(e), mountCommand(e), umountCommand(e), scriptCommand(e), placeCommand(e), migrateCommand(e),
 		},
 		"TEMPLATES": {templateCommand(e), volumeCommand(e)},

@@ -155,7 +155,7 @@ func about(o cluster.Operation) string {
 		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, o.To)
 	case cluster.OpClone:
 		return fmt.Sprintf("%d to %d", o.Container, o.Task.Clone)
-	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall:
+	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall, cluster.OpReplicate:
 		return strings.TrimSpace(fmt.Sprintf("%d %s", o.Container, o.Task.Snapshot))
 	case cluster.OpDrain:
 		return fmt.Sprintf("%s, %s", o.Host, moves(len(o.Steps)))
@@ -249,7 +249,7 @@ func containerRecord(c api.Container) view {
 	}
 	return view{names: []string{c.Name}, text: record(slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Listed()), "wanted", string(c.Desired), "detail", c.Detail,
-		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashed(c),
+		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "replica", replicaText(c.Replica), "snapshots", snapshotNames(c), "destroyed", trashed(c),
 		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "more cards", moreNICs(c), "published", published(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, limitPairs(c.Limits), []string{
 		"labels", labels(c.Labels), "operation", c.Operation, "created", moment(c.Created), "restarted", restarted, "rules", rulesText(c.Rules), "placed", c.Placement, "history", history(c.History), "movable", obstacles(c), "last move", last,

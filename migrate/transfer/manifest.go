@@ -189,6 +189,9 @@ func (l *looker) walk(d dir, at string) error {
 	slices.Sort(names)
 	for _, name := range names {
 		p := path.Join(at, name)
+		if slices.Contains(l.root.without, p) {
+			continue
+		}
 		if len(p) > maxPath {
 			return fmt.Errorf("the path %.100q... is too long to be moved (%d bytes)", p, len(p))
 		}

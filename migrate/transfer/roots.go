@@ -23,6 +23,7 @@ const beside = "../"
 type roots struct {
 	layer   dir
 	volumes map[string]dir
+	without []string          // paths that are not looked at
 	systems map[uint64]uint64 // by device: the id that a file system keeps when it is mounted anew, as an image is, on another device
 }
 

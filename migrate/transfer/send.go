@@ -40,17 +40,25 @@ func SendFinal(ctx context.Context, w io.Writer, root string, prev *Manifest, vo
 	return send(ctx, w, root, prev, true, volumes...)
 }
 
+// SendWithout sends all of a folder that nobody writes to, but for these paths in it.
+func SendWithout(ctx context.Context, w io.Writer, root string, without []string) error {
+	_, _, err := (&sender{without: without}).send(ctx, w, root, true, nil)
+	return err
+}
+
 func send(ctx context.Context, w io.Writer, root string, prev *Manifest, final bool, volumes ...Volume) (*Manifest, Stats, error) {
-	next, stats, err := func() (*Manifest, Stats, error) {
-		top, err := openRoots(root, volumes)
-		if err != nil {
-			return nil, Stats{}, err
-		}
+	return (&sender{prev: prev}).send(ctx, w, root, final, volumes)
+}
+
+func (s *sender) send(ctx context.Context, w io.Writer, root string, final bool, volumes []Volume) (next *Manifest, stats Stats, err error) {
+	top, err := openRoots(root, volumes)
+	if err == nil {
 		defer top.close()
-		s := &sender{ctx: ctx, out: recordWriter{newBlockWriter(w)}, walker: walker{root: top}, prev: prev, sent: map[inode]string{}, buf: make([]byte, chunk)}
+		top.without = s.without
+		s.ctx, s.out, s.walker, s.sent, s.buf = ctx, recordWriter{newBlockWriter(w)}, walker{root: top}, map[inode]string{}, make([]byte, chunk)
 		defer s.walker.close()
-		return s.pass(final)
-	}()
+		next, stats, err = s.pass(final)
+	}
 	if err != nil {
 		return next, stats, fmt.Errorf("send layer %s: %w", root, err)
 	}
@@ -67,6 +75,8 @@ type sender struct {
 	stats  Stats
 	sent   map[inode]string // inodes with several names that were sent, by the name they were sent under
 	buf    []byte
+
+	without []string
 }
 
 func (s *sender) pass(final bool) (*Manifest, Stats, error) {
@@ -234,22 +244,13 @@ func (s *sender) data(f *os.File, m *meta, old []uint64) error {
 			return err
 		}
 		n := min(chunk, m.size-off)
-		data, err := holes.data(off, n)
+		hash, err := holes.read(s.next.seed, s.buf[:n], off)
 		if err != nil {
 			return err
 		}
-		var hash uint64
-		if data {
-			got, err := f.ReadAt(s.buf[:n], off)
-			if err != nil && !errors.Is(err, io.EOF) {
-				return err
-			}
-			clear(s.buf[got:n]) // it shrank meanwhile
-			hash = max(maphash.Bytes(s.next.seed, s.buf[:n]), 1)
-		}
 		if keep {
 			m.blocks = append(m.blocks, hash)
-		} else if !data && old == nil {
+		} else if hash == 0 && old == nil {
 			off = max(off, holes.from/chunk*chunk-chunk) // on to the chunk where the hole ends
 		}
 		if err := s.chunk(off, n, hash, old); err != nil {
@@ -280,6 +281,19 @@ func (s *sender) chunk(off, n int64, hash uint64, old []uint64) error {
 type holes struct {
 	f        *os.File
 	from, to int64 // the stretch of data that was found last; nothing but hole lies between the question and from
+}
+
+// read reads a chunk and returns its hash; 0 says that it is a hole, and was not read.
+func (h *holes) read(seed maphash.Seed, buf []byte, off int64) (uint64, error) {
+	if data, err := h.data(off, int64(len(buf))); err != nil || !data {
+		return 0, err
+	}
+	got, err := h.f.ReadAt(buf, off)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return 0, err
+	}
+	clear(buf[got:]) // it shrank meanwhile
+	return max(maphash.Bytes(seed, buf), 1), nil
 }
 
 // data reports whether there is data in the n bytes at off. Calls must go forward.

@@ -13,6 +13,9 @@ func (e *Engine) Storage() runtime.StorageTraits { return e.Roots.Storage() }
 // SaveLayer copies the layer into a new folder.
 func (e *Engine) SaveLayer(id int, to string) error { return e.Roots.Save(id, to) }
 
+// Branch copies a saved layer, or the parent of a Layer, into a new one without a limit.
+func (e *Engine) Branch(from, to string) error { return e.Roots.Branch(from, to) }
+
 // Volume is the folder of a volume that this host keeps; it is made if need be.
 func (e *Engine) Volume(name string) (string, error) { return e.Roots.Volume(name) }
 

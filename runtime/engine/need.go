@@ -61,6 +61,7 @@ func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
 		return n, fmt.Errorf("measure what container %d keeps: %w", id, err)
 	}
 	n.Disk = n.Layer + saved
+	n.Shared = repeated(layer, e.Saved(id))
 	for _, v := range volumes {
 		size, err := e.VolumeSize(v)
 		if err != nil {
@@ -212,4 +213,33 @@ func fields(file string) func(yield func([]string) bool) {
 			}
 		}
 	}
+}
+
+// repeated is about how many bytes the snapshots among what is saved have in common with the layer and with each other.
+func repeated(layer, saved string) (bytes int64) {
+	snapshots, _ := filepath.Glob(filepath.Join(saved, runtime.SnapshotsDir, "*", runtime.SavedLayer, runtime.LayerFiles))
+	if len(snapshots) == 0 {
+		return 0
+	}
+	type version struct {
+		path string
+		size int64
+		time unix.Timespec
+	}
+	seen := map[version]bool{}
+	for _, top := range append(snapshots, layer) {
+		_ = fs.WalkDir(os.DirFS(top), ".", func(path string, d fs.DirEntry, err error) error { // what cannot be read does not count
+			var st unix.Stat_t
+			if err != nil || !d.Type().IsRegular() || unix.Lstat(filepath.Join(top, path), &st) != nil || st.Nlink > 1 {
+				return nil
+			}
+			v := version{path, st.Size, st.Mtim}
+			if seen[v] {
+				bytes += st.Blocks * 512
+			}
+			seen[v] = true
+			return nil
+		})
+	}
+	return bytes
 }

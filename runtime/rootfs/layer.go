@@ -72,6 +72,14 @@ func (r *Roots) Save(id int, to string) error {
 	return r.storage.Close(to)
 }
 
+// Branch implements runtime.Roots.
+func (r *Roots) Branch(from, to string) error {
+	if err := r.storage.Copy(from, to); err != nil {
+		return err
+	}
+	return r.storage.Limit(to, runtime.Space{}, false)
+}
+
 // Storage implements runtime.Roots.
 func (r *Roots) Storage() runtime.StorageTraits { return r.storage.Traits() }
 

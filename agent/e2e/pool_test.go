@@ -1,0 +1,104 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/storage"
+)
+
+const (
+	// 32 MiB in one file, 8 in small ones, and changes to the template.
+	someFiles = `mkdir /data; cd /data; head -c 32m /dev/urandom >big; for i in $(seq 128); do head -c 64k /dev/urandom >f$i; done
+		ln f100 linked; rm /etc/os-release; echo >>/etc/group`
+	fewChanges = `cd /data; echo %[1]d | dd of=big bs=1M seek=%[1]d conv=notrunc 2>/dev/null; rm f%[1]d; echo %[1]d >new%[1]d; chown %[1]d f99`
+	allFiles   = `cd /data; (cat * /etc/group; stat -c '%n %u %a %h %Y' *; ls /etc/os-release 2>&1) | sha256sum`
+)
+
+// TestSnapshotsMoveAsDifferences into a pool, from a pool and from plain folders; each is afterwards what it was.
+func TestSnapshotsMoveAsDifferences(t *testing.T) {
+	k := storageLab(t, "pools", storage.Overlay, storage.Btrfs, storage.Btrfs)
+	k.run("web", "busybox", "--host", "host2", "--disk", "64M")
+	k.inside("web", someFiles)
+	was := map[string]string{}
+	for i := 1; i <= 4; i++ {
+		name := fmt.Sprint("day", i)
+		was[name] = k.inside("web", allFiles)
+		k.vz("snapshot", "create", "web", name, fmt.Sprint("--memory=", i == 2))
+		k.inside("web", fmt.Sprintf(fewChanges, i))
+	}
+	now := k.inside("web", allFiles)
+	for _, move := range []struct {
+		to   string
+		most int64 // MiB
+	}{{"host3", 48}, {"host2", 8}, {"host1", 220}, {"host3", 48}} {
+		sent, kept := k.migrate("web", move.to).Bytes, ask[[]api.Disk](k, "df", "web")[0].Snapshots
+		t.Logf("to %s: %d KiB were sent, snapshots take %d KiB", move.to, sent>>10, kept>>10)
+		if sent > move.most<<20 || move.to != "host1" && kept > 8<<20 {
+			t.Error("that is too much")
+		}
+	}
+	if k.inside("web", allFiles) != now {
+		t.Error("it has other files")
+	}
+	for name, files := range was {
+		k.vz("snapshot", "switch", "-y", "web", name)
+		if k.inside("web", allFiles) != files {
+			t.Errorf("%s has other files", name)
+		}
+	}
+}
+
+// TestReplica keeps a standby up to date, also after both agents were killed, and has it take over from a host that is lost.
+func TestReplica(t *testing.T) {
+	k := storageLab(t, "replica", storage.Overlay, storage.Btrfs, storage.Btrfs)
+	k.template("busybox")
+	web := ask[api.Container](k, "run", "web", "--template", "busybox", "--host", "host2")
+	k.run("other", "busybox", "--host", "host3")
+	k.inside("web", someFiles)
+	k.refused(7, []string{"host1", "btrfs"}, "replicate", "web", "standby", "--host", "host1")
+	k.refused(2, []string{"--host"}, "replicate", "web", "standby")
+	k.refused(1, []string{"no replica"}, "replicate", "web", "other")
+	for i, most := range []int64{41 << 20, 1 << 20, 1 << 20} {
+		if i == 2 {
+			k.killAgent("host2")
+			k.killAgent("host3")
+		}
+		k.inside("web", fmt.Sprintf(fewChanges, i+1))
+		sent := ask[api.Container](k, "replicate", "web", "standby", "--host", "host3").Replica.Bytes
+		if t.Logf("%d KiB were sent", sent>>10); sent > most || sent == 0 {
+			t.Error("that is not what has changed")
+		}
+	}
+	k.refused(1, []string{"disabled"}, "start", "standby")
+
+	k.vz("replicate", "web", "trial", "--host", "host3")
+	k.vz("set", "trial", "--disabled=false")
+	k.vz("set", "trial", "--disabled")
+	k.refused(1, []string{"no replica"}, "replicate", "web", "trial")
+	k.until("nothing is kept for what is no replica", 2*recovery, func() error {
+		if out, _ := k.on("host2", "ls -d /var/lib/vzcluster/containers/*/replicas/*/*"); len(strings.Fields(out)) != 2 {
+			return fmt.Errorf("there are %s", out)
+		}
+		return nil
+	})
+
+	files := k.inside("web", allFiles)
+	if err := k.lab.PowerOff("host2"); err != nil {
+		t.Fatal(err)
+	}
+	k.until("the host is forgotten", 2*recovery, func() error {
+		if r := k.try("host", "leave", "host2", "--force"); r.code != 0 {
+			return fmt.Errorf("%s", r)
+		}
+		return nil
+	})
+	k.vz("set", "standby", "--disabled=false", "--pin", "none", "--ip", address(web))
+	k.vz("rename", "standby", "web")
+	k.vz("start", "web")
+	if k.inside("web", allFiles) != files {
+		t.Error("the replica has other files than its original had")
+	}
+}

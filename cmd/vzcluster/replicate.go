@@ -1,0 +1,45 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func replicateCommand(e *env) *cli.Command {
+	return &cli.Command{
+		Name: "replicate", Usage: "keep a standby of a container on another host; each time only what has changed is sent", ArgsUsage: "CT REPLICA",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "host", Usage: "make the replica on `HOST`, if there is none of that name"}, taskTimeout()},
+		Description: "The replica is a disabled container with the files that the original had at one moment, without its volumes; that goes on meanwhile. " +
+			"Both hosts need the storage btrfs. 'set REPLICA --disabled=false' makes it a container of its own. Example: vzcluster replicate web web-standby --host host2",
+		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			task, err := taskRequest(c)
+			if err != nil {
+				return err
+			}
+			ct, err := cl.Replicate(ctx, c.Args().First(), api.ReplicateRequest{TaskRequest: task, Name: c.Args().Get(1), Host: c.String("host")})
+			if err != nil {
+				return err
+			}
+			if original, err := cl.Container(ctx, c.Args().First()); err == nil && len(original.Mounts) > 0 {
+				e.progress("the volumes and folders of %s are not in its replica", original.Name)
+			}
+			return e.show(c, ct, view{names: []string{ct.Name}, text: fmt.Sprintf("%s on %s is a replica %s\n", ct.Name, ct.Host, replicaText(ct.Replica))})
+		}),
+	}
+}
+
+// replicaText is empty for a container that is none.
+func replicaText(r cluster.Replica) string {
+	switch {
+	case r.Of == 0:
+		return ""
+	case r.At.IsZero():
+		return fmt.Sprintf("of %d, without its files yet", r.Of)
+	}
+	return fmt.Sprintf("of %d as it was at %s, for which %s were sent", r.Of, moment(r.At), cluster.Bytes(r.Bytes))
+}

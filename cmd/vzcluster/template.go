@@ -1,9 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"net/url"
+	"os"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -33,6 +37,10 @@ func templateCommand(e *env) *cli.Command {
 				Description: "It takes a tar of a root file system (plain, gz, xz, zst; a cached template of OpenVZ is one), a directory with\n" +
 					"one, stdin (-), and OCI images: what `docker save` wrote, a layout (directory or tar), or one of a registry.\n" +
 					"Example: vzcluster template import alpine docker://docker.io/library/alpine:3.22",
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "keyring", Usage: "take the archive only if a key in `FILE` (of gpg --export) has signed it"},
+					&cli.StringFlag{Name: "signature", Usage: "`FILE` with that signature; default: the archive's name with .asc"},
+				},
 				Action: e.with(2, 2, e.importTemplate),
 			},
 			{
@@ -94,7 +102,44 @@ func (e *env) buildTemplate(c *cli.Context) error {
 
 func (e *env) importTemplate(ctx context.Context, c *cli.Context, cl *api.Client) error {
 	path := c.Args().Get(1)
-	return e.sendTemplate(ctx, c, cl, source{name: c.Args().First(), path: path, says: "imported from " + path})
+	s := source{name: c.Args().First(), path: path, says: "imported from " + path}
+	if c.IsSet("keyring") || c.IsSet("signature") {
+		return e.sendSigned(ctx, c, cl, s)
+	}
+	return e.sendTemplate(ctx, c, cl, s)
+}
+
+// sendSigned sends a copy of the very bytes whose signature was checked.
+func (e *env) sendSigned(ctx context.Context, c *cli.Context, cl *api.Client, s source) error {
+	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
+	for _, file := range []string{s.path, signature, keyring} {
+		if st, err := os.Stat(file); err != nil || !st.Mode().IsRegular() {
+			return usagef(c, "a signed template takes three files, the archive, --signature and --keyring, and %q is none", file)
+		}
+	}
+	archive, err := os.Open(s.path)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	checked, err := os.CreateTemp("", "vzcluster-signed-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(checked.Name())
+	defer checked.Close()
+	size, err := io.Copy(checked, archive)
+	if err != nil {
+		return fmt.Errorf("copy %s to check it; TMPDIR says where: %w", s.path, err)
+	}
+	key, err := image.Verify(ctx, io.NewSectionReader(checked, 0, size), signature, keyring)
+	if errors.Is(err, image.ErrUnsigned) {
+		return api.Errorf(api.CodeRefused, "get archive and key from their maker again", "%s is not imported, %v", s.path, err)
+	} else if err != nil {
+		return err
+	}
+	s.path, s.says = checked.Name(), s.says+", signed by "+key
+	return e.sendTemplate(ctx, c, cl, s)
 }
 
 // source is where a template's archive comes from.

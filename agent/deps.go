@@ -96,6 +96,9 @@ type Engine interface {
 	Traffic(id int) (runtime.Traffic, error)
 	// DiskFull returns runtime.ErrOwnDisk or ErrOwnFiles if the private layer has reached its limit.
 	DiskFull(id int) error
+	// OpenFiles counts the descriptors of its processes and the sockets among them, Inodes the files of its private layer.
+	OpenFiles(id int) (files, sockets int64, err error)
+	Inodes(id int) (int64, error)
 	// Beans counts what the container uses, and how often it met a limit.
 	Beans(id int) ([]runtime.Bean, error)
 }

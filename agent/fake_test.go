@@ -168,6 +168,9 @@ func (e *fakeEngine) DiskUsage(int) (runtime.DiskUsage, error) {
 	return runtime.DiskUsage{Space: runtime.Space{Bytes: 4096, Files: 3}, Own: 4096}, nil
 }
 
+func (e *fakeEngine) OpenFiles(int) (files, sockets int64, err error) { return 30, 10, nil }
+func (e *fakeEngine) Inodes(int) (int64, error)                       { return 3, nil }
+
 func (e *fakeEngine) Blame(_ int, err error) error { return err }
 
 func (e *fakeEngine) SavedUsage(string) (runtime.DiskUsage, error) {

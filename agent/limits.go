@@ -220,8 +220,8 @@ func (w *limitWatch) note(e api.LimitEvent) {
 
 func (w *limitWatch) save() {
 	w.mu.Lock()
+	defer w.mu.Unlock()
 	raw, err := json.Marshal(w.events)
-	w.mu.Unlock()
 	if err == nil {
 		if err = os.WriteFile(w.file+".new", raw, 0o600); err == nil {
 			err = os.Rename(w.file+".new", w.file)
@@ -288,6 +288,9 @@ func (m *member) handleOwnerBeans(_ http.ResponseWriter, r *http.Request) (any, 
 	beans, err := m.deps.Engine.Beans(id)
 	if err != nil {
 		return nil, api.Errorf(api.CodeConflict, "'vzcluster start' starts it", "container %d does not run, so nothing of it is counted", id)
+	}
+	if c := m.store.State().Container(id); c != nil {
+		beans = slices.Concat(beans, m.soft.look(c, true))
 	}
 	out := []api.Bean{}
 	for _, b := range beans {

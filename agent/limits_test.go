@@ -29,7 +29,7 @@ func TestLimitsThatAreMet(t *testing.T) {
 	}
 	eventually(t, "the counters are taken down", func() error {
 		beans, err := hosts[1].Beans(t.Context(), "web")
-		if err == nil && len(beans) != 1 {
+		if err == nil && beans[0].Name != "numproc" {
 			err = errors.New("nothing is counted")
 		}
 		return err
@@ -119,5 +119,30 @@ func TestWhatAFailureMeans(t *testing.T) {
 	}
 	if room, files := filled(runtime.ErrOwnDisk), filled(runtime.ErrOwnFiles); !strings.Contains(room, "delete files") || !strings.Contains(files, "as many files as it can hold; raise --disk") {
 		t.Errorf("a full disk is %q and %q", room, files)
+	}
+}
+
+// Going above a soft limit is told and counted once, however long it lasts; being at one is not.
+func TestSoftLimits(t *testing.T) {
+	_, hosts := newCluster(t, 1)
+	h := hosts[0]
+	h.create("web", 64<<20)
+	if _, err := h.Set(t.Context(), "web", api.SetRequest{SoftSockets: new(int64(9)), SoftOpenFiles: new(int64(30)), SoftDisk: new(int64(2048))}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "it is told", func() error {
+		got, err := h.LimitEvents(t.Context(), "web")
+		if err == nil && (len(got) != 2 || !strings.Contains(got[0].What, "10 sockets, more than its soft limit of 9")) {
+			err = fmt.Errorf("%+v", got)
+		}
+		return err
+	})
+	beans, err := h.Beans(t.Context(), "web")
+	var got []string
+	for _, b := range beans {
+		got = append(got, fmt.Sprint(b.Name, " ", b.Held, b.Barrier, b.Failures))
+	}
+	if want := []string{"numfile 30 30 0", "numsock 10 9 1", "diskspace 4 2 1"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/gossip"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // member is what an agent has more once its host belongs to a cluster.
@@ -37,6 +38,7 @@ type member struct {
 	migrator Migrator // nil: this host cannot migrate
 	rec      *reconciler
 	limits   *limitWatch
+	soft     *softWatch
 	survey   *surveyor
 	usage    *usageWatch
 	heard    heard       // what the hosts say that their containers use
@@ -113,6 +115,7 @@ func (a *Agent) startMember(id *trust.Identity, seeds ...string) (_ *member, err
 		m.migrator = a.deps.Migrator(a)
 	}
 	m.survey, m.limits, m.usage = newSurveyor(m), newLimitWatch(m), newUsageWatch(m)
+	m.soft = &softWatch{m: m, seen: map[softKey]runtime.Bean{}}
 	a.member.Store(m)
 	m.start(split)
 	return m, nil
@@ -138,6 +141,7 @@ func (m *member) start(split *splitter) {
 	m.spawn("replicas", m.sweepBases)
 	m.spawn("self", m.describeSelf)
 	m.spawn("limits", m.limits.run)
+	m.spawn("soft limits", m.soft.run)
 	m.spawn("usage", m.usage.run)
 	m.spawn("reach", m.keepReach)
 	m.spawn("membership", m.watchMembership)

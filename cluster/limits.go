@@ -28,6 +28,12 @@ type Limits struct {
 	WriteIOPS int64   `json:"write_iops,omitempty"`
 	NetIn     BitRate `json:"net_in,omitempty"` // bits per second to the container
 	NetOut    BitRate `json:"net_out,omitempty"`
+
+	// Above these nothing is refused, and an event says so.
+	SoftDisk      int64 `json:"disk_soft,omitempty"`       // bytes
+	SoftFiles     int64 `json:"files_soft,omitempty"`      // inodes
+	SoftOpenFiles int64 `json:"open_files_soft,omitempty"` // descriptors of all processes
+	SoftSockets   int64 `json:"sockets_soft,omitempty"`
 }
 
 // AllCPUs as a mask lets a container see and use all CPUs of its host.
@@ -82,6 +88,12 @@ func (l Limits) Check() error {
 		return Refuse(ErrInvalid, "the network's share cannot be negative; use 0 to reserve none")
 	case l.SoftRAM < 0 || l.SoftRAM > l.RAM:
 		return Refuse(ErrInvalid, "the soft limit of memory must lie between 0 and the limit, %s", Bytes(l.RAM))
+	case min(l.SoftDisk, l.SoftFiles, l.SoftOpenFiles, l.SoftSockets) < 0:
+		return Refuse(ErrInvalid, "a soft limit cannot be negative; use 0 for none")
+	case l.Disk > 0 && l.SoftDisk > l.Disk:
+		return Refuse(ErrInvalid, "the soft limit of the disk must lie between 0 and the limit, %s", Bytes(l.Disk))
+	case l.Files > 0 && l.SoftFiles > l.Files:
+		return Refuse(ErrInvalid, "the soft limit of inodes must lie between 0 and the limit, %d", l.Files)
 	}
 	if n := max(l.PIDs, l.ReadRate, l.WriteRate, l.ReadIOPS, l.WriteIOPS, int64(l.NetIn), int64(l.NetOut)); n > maxLimit {
 		return Refuse(ErrInvalid, "a limit of %d is more than any host has to give; use 0 for no limit", n)

@@ -154,6 +154,7 @@ func TestCreateRefusals(t *testing.T) {
 		{"negative cpu", nil, limits(Limits{RAM: gib, MilliCPU: -1}), ErrInvalid, "cpus"},
 		{"negative disk", nil, limits(Limits{RAM: gib, Disk: -1}), ErrInvalid, "disk"},
 		{"cpu units", nil, limits(Limits{RAM: gib, CPUUnits: 1}), ErrInvalid, "cpu units"},
+		{"soft disk above hard", nil, limits(Limits{RAM: gib, Disk: gib, SoftDisk: gib + 1}), ErrInvalid, "soft limit of the disk"},
 		{"soft above hard", nil, limits(Limits{RAM: gib, SoftRAM: gib + 1}), ErrInvalid, "soft limit"},
 		{"mask and count", nil, limits(Limits{RAM: gib, CPUMask: "0", CPUCount: 1}), ErrInvalid, "give one of them"},
 		{"mask no list", nil, limits(Limits{RAM: gib, CPUMask: "0-"}), ErrInvalid, "no cpu mask"},

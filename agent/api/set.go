@@ -35,6 +35,11 @@ type SetRequest struct {
 	IPDel     []string          `json:"ip_del,omitempty"`
 	Firewall  *cluster.Firewall `json:"firewall,omitempty"` // replaces all of it
 
+	SoftDisk      *int64 `json:"disk_soft,omitempty"`
+	SoftFiles     *int64 `json:"files_soft,omitempty"`
+	SoftOpenFiles *int64 `json:"open_files_soft,omitempty"`
+	SoftSockets   *int64 `json:"sockets_soft,omitempty"`
+
 	NameServers   []string `json:"name_servers,omitempty"`   // replace all that it has; cluster.DefaultDNS alone: none of its own
 	SearchDomains []string `json:"search_domains,omitempty"` // the same
 
@@ -70,6 +75,10 @@ func (r SetRequest) LimitsOver(old cluster.Limits) cluster.Limits {
 	over(&l.NetOut, r.NetOut)
 	over(&l.Disk, r.Disk)
 	over(&l.Files, r.Files)
+	over(&l.SoftDisk, r.SoftDisk)
+	over(&l.SoftFiles, r.SoftFiles)
+	over(&l.SoftOpenFiles, r.SoftOpenFiles)
+	over(&l.SoftSockets, r.SoftSockets)
 	return l
 }
 

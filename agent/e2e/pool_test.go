@@ -22,6 +22,11 @@ func TestSnapshotsMoveAsDifferences(t *testing.T) {
 	k := storageLab(t, "pools", storage.Overlay, storage.Btrfs, storage.Btrfs)
 	k.run("web", "busybox", "--host", "host2", "--disk", "64M")
 	k.inside("web", someFiles)
+	k.inside("web", "httpd -p 80; httpd -p 81")
+	k.vz("set", "web", "--disk-soft", "30M", "--inodes-soft", "100", "--open-files-soft", "4", "--sockets-soft", "1")
+	if counted, told := k.vz("ubc", "web"), k.vz("events", "web"); strings.Count(told, "more than its soft limit") != 4 {
+		t.Errorf("it is above four soft limits:\n%s\n%s", counted, told)
+	}
 	was := map[string]string{}
 	for i := 1; i <= 4; i++ {
 		name := fmt.Sprint("day", i)
@@ -86,7 +91,7 @@ func TestReplica(t *testing.T) {
 	})
 
 	files := k.inside("web", allFiles)
-	if err := k.lab.PowerOff("host2"); err != nil {
+	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}
 	k.until("the host is forgotten", 2*recovery, func() error {

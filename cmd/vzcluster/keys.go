@@ -23,6 +23,8 @@ func settingsOf(ct api.Container) map[string][]string {
 		"cpus": {decimal(l.MilliCPU, 1000)}, "cpuunits": {decimal(l.CPUUnits, 1)}, "cpu-count": {decimal(l.CPUCount, 1)},
 		"cpu-mask": {orNone(l.CPUMask)}, "numa": {orNone(l.NUMANodes)}, "pids": {decimal(l.PIDs, 1)},
 		"disk": {exactSize(l.Disk)}, "inodes": {decimal(l.Files, 1)}, "io-weight": {decimal(l.IOWeight, 1)},
+		"disk-soft": {exactSize(l.SoftDisk)}, "inodes-soft": {decimal(l.SoftFiles, 1)},
+		"open-files-soft": {decimal(l.SoftOpenFiles, 1)}, "sockets-soft": {decimal(l.SoftSockets, 1)},
 		"read-rate": {exactSize(l.ReadRate)}, "write-rate": {exactSize(l.WriteRate)},
 		"read-iops": {decimal(l.ReadIOPS, 1)}, "write-iops": {decimal(l.WriteIOPS, 1)},
 		"net-in": {exactRate(l.NetIn)}, "net-out": {exactRate(l.NetOut)},

@@ -32,6 +32,10 @@ func limitFlags() []limitFlag {
 		{"pids", "`NUMBER` of processes and threads; 0: no limit", "4096", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
 		{"disk", "`SIZE` of the private layer, reserved and, where the host's storage can, a limit", "2G", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.Disk })},
 		{"inodes", "`NUMBER` of files in the private layer, where the host's storage can limit it; 0: no limit", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
+		{"disk-soft", "`SIZE` of the private layer above which an event is noted; 0: none", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.SoftDisk })},
+		{"inodes-soft", "`NUMBER` of files in the private layer above which an event is noted; 0: none", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
+		{"open-files-soft", "`NUMBER` of open files of all processes above which an event is noted; 0: none", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},
+		{"sockets-soft", "`NUMBER` of sockets above which an event is noted; 0: none", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftSockets })},
 		{"io-weight", "`WEIGHT` of its I/O against others, 1 to 1000, 100 is normal", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.IOWeight })},
 		{"read-rate", "`SIZE` per second from the disk; 0: no limit", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.ReadRate })},
 		{"write-rate", "`SIZE` per second to the disk; 0: no limit", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.WriteRate })},
@@ -104,13 +108,11 @@ func limitPairs(l cluster.Limits) []string {
 		}
 		return b.String()
 	}
-	soft := ""
-	if l.SoftRAM > 0 {
-		soft = cluster.Bytes(l.SoftRAM)
-	}
+	soft := func(n int64) string { return strings.TrimSuffix(per(n), "/s") }
 	return []string{
-		"ram", size(l.RAM), "swap", cluster.Bytes(l.Swap), "ram soft", soft, "cpus", cores(l.MilliCPU), "cpu units", strconv.FormatInt(l.CPUUnits, 10),
+		"ram", size(l.RAM), "swap", cluster.Bytes(l.Swap), "ram soft", soft(l.SoftRAM), "cpus", cores(l.MilliCPU), "cpu units", strconv.FormatInt(l.CPUUnits, 10),
 		"cpu count", some(l.CPUCount), "cpu mask", l.CPUMask, "numa nodes", l.NUMANodes, "pids", some(l.PIDs), "disk", size(l.Disk), "inodes", some(l.Files),
+		"disk soft", soft(l.SoftDisk), "inodes soft", some(l.SoftFiles), "open files soft", some(l.SoftOpenFiles), "sockets soft", some(l.SoftSockets),
 		"io weight", some(l.IOWeight), "read rate", per(l.ReadRate), "write rate", per(l.WriteRate), "read iops", some(l.ReadIOPS), "write iops", some(l.WriteIOPS),
 		"net in", net(l.NetIn), "net out", net(l.NetOut),
 	}

@@ -3,6 +3,8 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -15,6 +17,15 @@ func (e *Engine) SaveLayer(id int, to string) error { return e.Roots.Save(id, to
 
 // Branch copies a saved layer, or the parent of a Layer, into a new one without a limit.
 func (e *Engine) Branch(from, to string) error { return e.Roots.Branch(from, to) }
+
+// Inodes counts the files of a container's private layer, one by one where its storage does not.
+func (e *Engine) Inodes(id int) (n int64, err error) {
+	if u, err := e.Roots.Usage(id); err != nil || u.Files > 0 {
+		return u.Files, err
+	}
+	err = filepath.WalkDir(e.Roots.Layer(id), func(string, fs.DirEntry, error) error { n++; return nil })
+	return n, err
+}
 
 // Volume is the folder of a volume that this host keeps; it is made if need be.
 func (e *Engine) Volume(name string) (string, error) { return e.Roots.Volume(name) }

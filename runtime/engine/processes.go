@@ -36,6 +36,23 @@ func (e *Engine) Processes(id int) ([]runtime.Running, error) {
 	return out, nil
 }
 
+// OpenFiles counts the descriptors of all processes of a container, and the different sockets among them.
+func (e *Engine) OpenFiles(id int) (files, sockets int64, err error) {
+	pids, err := e.Cgroups.PIDs(id)
+	seen := map[string]bool{}
+	for _, pid := range pids {
+		dir := fmt.Sprintf("/proc/%d/fd/", pid)
+		fds, _ := os.ReadDir(dir) // it has ended
+		files += int64(len(fds))
+		for _, fd := range fds {
+			if to, _ := os.Readlink(dir + fd.Name()); strings.HasPrefix(to, "socket:") {
+				seen[to] = true
+			}
+		}
+	}
+	return files, int64(len(seen)), err
+}
+
 // Which finds the container of this host that a process belongs to; 0: none.
 func (e *Engine) Which(pid int) (id int, p runtime.Running, err error) {
 	ids, err := e.List()

@@ -1,6 +1,7 @@
 package vzctl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -62,7 +63,7 @@ func parameters() []parameter {
 		{"swap", "", func(p *params, v string) error { return size(v, 1, &p.set.Swap) }},
 		{"physpages", "", func(p *params, v string) error { return size(upper(v), page, &p.set.RAM) }},
 		{"swappages", "", func(p *params, v string) error { return size(upper(v), page, &p.set.Swap) }},
-		{"diskspace", "", func(p *params, v string) error { return size(upper(v), 1<<10, &p.set.Disk) }},
+		{"diskspace", "", diskSpace},
 		{"privvmpages", "", privatePages},
 		{"cpuunits", "", func(p *params, v string) error { return number(v, 8, 500000, &p.set.CPUUnits) }},
 		{"cpulimit", "", cpuLimit},
@@ -77,7 +78,8 @@ func parameters() []parameter {
 		{"name", "", func(p *params, v string) error { p.set.Name = &v; return nil }},
 		{"onboot", "", onBoot},
 		{"bootorder", "", bootOrder},
-		{"diskinodes", "", func(p *params, v string) error { return number(upper(v), 0, math.MaxInt64, &p.set.Files) }},
+		{"diskinodes", "", diskInodes},
+		{"numfile", "", numfile},
 		{"description", "", func(p *params, v string) error { p.set.Text = &v; return nil }},
 		{"ostemplate", "", func(p *params, v string) error { p.template = v; return nil }},
 		{"ipadd", "IP_ADDRESS", func(p *params, v string) error { return addresses(v, &p.ipAdd) }},
@@ -102,8 +104,8 @@ func without() []parameter {
 			"kmemsize lockedpages shmpages totvmpages vmguarpages oomguarpages dcachesize vm_overcommit",
 		},
 		{
-			"only memory and processes are counted here, not other objects of the kernel",
-			"avnumproc numtcpsock numothersock tcpsndbuf tcprcvbuf othersockbuf dgramrcvbuf numfile numflock numpty numsiginfo numiptent",
+			"only memory and processes are limited here, not other objects of the kernel",
+			"avnumproc numtcpsock numothersock tcpsndbuf tcprcvbuf othersockbuf dgramrcvbuf numflock numpty numsiginfo numiptent",
 		},
 		{"a container is stored in a layer of its own above its template, wherever the host keeps its data", "root private layout ve_layout velayout mount_opts"},
 		{"there is no quota inside a container", "diskquota quotatime quotaugidlimit"},
@@ -146,6 +148,30 @@ func upper(v string) string {
 		return limit
 	}
 	return v
+}
+
+// barrier is the first of "barrier:limit" if they differ, else 0: a soft limit.
+func barrier(v string) string {
+	if soft, limit, ok := strings.Cut(v, ":"); ok && soft != limit && !unlimited(soft) {
+		return soft
+	}
+	return "0"
+}
+
+func diskSpace(p *params, v string) error {
+	return cmp.Or(size(upper(v), 1<<10, &p.set.Disk), size(barrier(v), 1<<10, &p.set.SoftDisk))
+}
+
+func diskInodes(p *params, v string) error {
+	return cmp.Or(number(upper(v), 0, maxNumber, &p.set.Files), number(barrier(v), 0, maxNumber, &p.set.SoftFiles))
+}
+
+func numfile(p *params, v string) error {
+	if v = upper(v); unlimited(v) {
+		v = "0"
+	}
+	p.notes = append(p.notes, "Warning: --numfile is a soft limit here: `vzcluster events` tells when there are more")
+	return number(v, 0, maxNumber, &p.set.SoftOpenFiles)
 }
 
 // unlimited is how OpenVZ writes that there is no limit: the word, or the largest number.

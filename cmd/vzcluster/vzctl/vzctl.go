@@ -1,4 +1,4 @@
-// Package vzctl answers as the tools of OpenVZ: vzctl, vzlist, vzmigrate and vznetstat, with their verbs, options, words and exit
+// Package vzctl answers as the tools of OpenVZ: vzctl, vzlist, vzmigrate and some small ones, with their verbs, options, words and exit
 // codes, for people and scripts that know them. The program is one of these tools when it is called by its name.
 //
 // It owns the translation only, and nothing of a container: what it does it asks an agent for. The one rule for
@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,10 +37,17 @@ type Env struct {
 	Console func(ctx context.Context, cl *api.Client, ct string) error
 }
 
+func tools() map[string]func(*tool, context.Context, []string) error {
+	return map[string]func(*tool, context.Context, []string) error{
+		"vzctl": (*tool).vzctl, "vzlist": (*tool).vzlist, "vzmigrate": (*tool).vzmigrate, "vznetstat": (*tool).vznetstat,
+		"vzsplit": (*tool).vzsplit, "vzcfgscale": (*tool).vzcfgscale, "vzcfgvalidate": (*tool).vzcfgvalidate,
+	}
+}
+
 // Tool returns which of the tools a program name stands for, or "".
 func Tool(program string) string {
 	name := filepath.Base(program)
-	if slices.Contains([]string{"vzctl", "vzlist", "vzmigrate", "vznetstat"}, name) {
+	if tools()[name] != nil {
 		return name
 	}
 	return ""
@@ -50,8 +56,7 @@ func Tool(program string) string {
 // Run runs one of the tools and returns its exit code.
 func Run(ctx context.Context, name string, args []string, env Env) int {
 	t := &tool{Env: env, name: name}
-	run := map[string]func(context.Context, []string) error{"vzctl": t.vzctl, "vzlist": t.vzlist, "vzmigrate": t.vzmigrate, "vznetstat": t.vznetstat}[name]
-	err := run(ctx, args)
+	err := tools()[name](t, ctx, args)
 	if t.cl != nil {
 		t.cl.Close()
 	}

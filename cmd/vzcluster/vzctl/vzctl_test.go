@@ -41,6 +41,7 @@ func TestTranscripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"vzctl": called("vzctl"), "vzlist": called("vzlist"), "vzmigrate": called("vzmigrate"), "vznetstat": called("vznetstat"), "code": code,
+			"vzsplit": called("vzsplit"), "vzcfgscale": called("vzcfgscale"), "vzcfgvalidate": called("vzcfgvalidate"),
 			// refuses CODE has the agent change nothing any more; ! refuses ends that.
 			"refuses": func(ts *testscript.TestScript, _ bool, args []string) {
 				agentOf(ts).refuses = api.Code(strings.Join(args, ""))
@@ -126,7 +127,10 @@ func (a *fakeAgent) routes() http.Handler {
 		return struct{}{}
 	})
 	handle(api.RouteHosts, func(*http.Request) any {
-		return []api.Host{{Host: cluster.Host{Name: "host1", Address: "10.0.0.1:7443"}}, {Host: cluster.Host{Name: "host2", Address: "10.0.0.2:7443"}}}
+		return []api.Host{
+			{Host: cluster.Host{Name: "host1", Address: "10.0.0.1:7443", Capacity: cluster.Resources{RAM: 16 << 30, Disk: 80 << 30}}},
+			{Host: cluster.Host{Name: "host2", Address: "10.0.0.2:7443", Capacity: cluster.Resources{RAM: 9 << 30, Disk: 80 << 30}, Reserve: cluster.Resources{RAM: 1 << 30}}},
+		}
 	})
 	handle(api.RouteStats, func(*http.Request) any {
 		all := []api.Stats{}

@@ -1,6 +1,7 @@
 package vzctl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -46,6 +47,7 @@ func fields() []field {
 		{"physpages.l", "PHYSP.L", 10, func(c api.Container) any { return c.Limits.RAM / page }},
 		{"swappages.l", "SWAPP.L", 10, func(c api.Container) any { return c.Limits.Swap / page }},
 		{"numproc", "NPROC", 10, func(api.Container) any { return nil }},
+		{"diskspace.s", "DSPACE.S", 10, func(c api.Container) any { return cmp.Or(c.Limits.SoftDisk, c.Limits.Disk) >> 10 }},
 		{"diskspace.h", "DSPACE.H", 10, func(c api.Container) any { return c.Limits.Disk >> 10 }},
 		{"cpulimit", "CPULIM", 7, func(c api.Container) any { return c.Limits.MilliCPU / 10 }},
 		{"cpuunits", "CPUUNI", 7, func(c api.Container) any { return c.Limits.CPUUnits }},
@@ -57,6 +59,7 @@ func fields() []field {
 		{"bootorder", "BOOTORDER", 10, func(c api.Container) any { return c.BootOrder }},
 		{"layout", "LAYOUT", 7, func(api.Container) any { return "overlay" }},
 		{"vswap", "VSWAP", 5, func(api.Container) any { return true }},
+		{"diskinodes.s", "DINODES.S", 10, func(c api.Container) any { return cmp.Or(c.Limits.SoftFiles, c.Limits.Files) }},
 		{"diskinodes.h", "DINODES.H", 10, func(c api.Container) any { return c.Limits.Files }},
 		{"nameserver", "NAMESERVER", -32, func(c api.Container) any { return c.NameServers }},
 		{"searchdomain", "SEARCHDOMAIN", -32, func(c api.Container) any { return c.SearchDomains }},

@@ -40,6 +40,15 @@ func (d dir) open(name string, flags uint64) (*os.File, error) {
 	}
 }
 
+// create makes a regular file and opens it for writing.
+func (d dir) create(base string) (*os.File, error) {
+	fd, err := unix.Openat(d.fd(), base, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), base), nil
+}
+
 // sub opens a directory.
 func (d dir) sub(name string) (dir, error) {
 	f, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY)

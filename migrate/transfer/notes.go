@@ -79,7 +79,7 @@ func (n *notes) read(from func([]byte) (int, error)) {
 
 // end stops it and returns what was noted up to now, or why that may not be all.
 func (n *notes) end() (map[handle]bool, error) {
-	defer n.group.Close()
+	defer func() { go n.group.Close() }() // that takes a grace period of the kernel, and the container stands still
 	if err := n.group.SetReadDeadline(time.Unix(1, 0)); err != nil {
 		return nil, err
 	}

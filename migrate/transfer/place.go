@@ -74,6 +74,11 @@ const maxID = 65535
 // place makes the file itself and returns it: a regular one open for writing, any other as a path.
 func (r *receiver) place(d dir, base string, e *entry) (*os.File, error) {
 	kind := e.Mode & unix.S_IFMT
+	if kind == unix.S_IFREG && !e.Patch { // most are new
+		if f, err := d.create(base); !errors.Is(err, unix.EEXIST) {
+			return f, err
+		}
+	}
 	old, err := d.stat(base)
 	switch {
 	case err != nil && !errors.Is(err, unix.ENOENT):
@@ -89,15 +94,7 @@ func (r *receiver) place(d dir, base string, e *entry) (*os.File, error) {
 	}
 	switch kind {
 	case unix.S_IFREG:
-		fd, err := unix.Openat(d.fd(), base, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
-		if err != nil {
-			return nil, err
-		}
-		f := os.NewFile(uintptr(fd), base)
-		if err := f.Truncate(e.Size); err != nil {
-			return nil, errors.Join(err, f.Close())
-		}
-		return f, nil
+		return d.create(base)
 	case unix.S_IFDIR:
 		err = unix.Mkdirat(d.fd(), base, 0o700)
 	case unix.S_IFLNK:
@@ -165,6 +162,11 @@ func (r *receiver) finish() error {
 	defer r.forget()
 	e, f := &r.cur.entry, r.cur.f
 	kind := e.Mode & unix.S_IFMT
+	if !e.Patch && r.cur.end < e.Size { // it ends with a hole
+		if err := f.Truncate(e.Size); err != nil {
+			return fmt.Errorf("make %q: %w", e.Path, err)
+		}
+	}
 	err := unix.Fchownat(int(f.Fd()), "", int(e.UID), int(e.GID), unix.AT_EMPTY_PATH)
 	if err == nil && kind == unix.S_IFREG {
 		err = unix.Fchmod(int(f.Fd()), e.Mode&0o7777)

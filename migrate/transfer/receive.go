@@ -82,6 +82,7 @@ type current struct {
 	entry entry
 	f     *os.File // open for writing if it is regular, else as a path; nil between files
 	attrs map[string][]byte
+	end   int64 // of the data that has come
 	// Of a large file, what its chunks hash to: the layer may be sent back one day, and then only what differs is.
 	blocks []uint64
 }
@@ -271,6 +272,7 @@ func (r *receiver) write(kind byte, body []byte) error {
 	if r.cur.blocks != nil {
 		r.cur.hash(off, n, max(maphash.Bytes(r.have.seed, body[8:]), 1))
 	}
+	r.cur.end = max(r.cur.end, off+n)
 	_, err := r.cur.f.WriteAt(body[8:], off)
 	return err
 }

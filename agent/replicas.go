@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -41,7 +43,7 @@ func (m *member) handleReplicate(_ http.ResponseWriter, r *http.Request) (any, e
 	if err != nil {
 		replica, err = m.makeReplica(r.Context(), c, req)
 	} else {
-		replica, err = m.resizeReplica(r.Context(), c, replica, req.Host)
+		replica, err = m.setReplica(r.Context(), c, replica, req.Host)
 	}
 	if err != nil {
 		return nil, err
@@ -77,8 +79,8 @@ func (m *member) makeReplica(ctx context.Context, c *cluster.Container, req api.
 	}})
 }
 
-// resizeReplica gives it the limits that its original has now.
-func (m *member) resizeReplica(ctx context.Context, c, replica *cluster.Container, host string) (*cluster.Container, error) {
+// setReplica gives it the limits, features and firewall that its original has now.
+func (m *member) setReplica(ctx context.Context, c, replica *cluster.Container, host string) (*cluster.Container, error) {
 	if o := m.store.State().Original(replica); o == nil || o.ID != c.ID {
 		return nil, api.Errorf(api.CodeConflict, "choose another name", "%s is no replica of %s, and would lose its files", replica.Ref(), c.Ref())
 	}
@@ -88,21 +90,25 @@ func (m *member) resizeReplica(ctx context.Context, c, replica *cluster.Containe
 	if err := m.hasPool(ctx, replica.Host); err != nil {
 		return nil, err
 	}
-	return applyHere[*cluster.Container](ctx, m, cluster.SetContainer{ID: replica.ID, Limits: &c.Limits})
+	set := cluster.SetContainer{ID: replica.ID, Limits: &c.Limits, Firewall: cmp.Or(c.Firewall, &cluster.Firewall{}), Features: map[string]bool{}}
+	for _, f := range slices.Concat(replica.Features, c.Features) {
+		set.Features[f] = slices.Contains(c.Features, f)
+	}
+	return applyHere[*cluster.Container](ctx, m, set)
 }
 
 // pull exchanges the layer of a replica of this host for that of its original, in one step, and returns how many bytes came for it.
-func (m *member) pull(ctx context.Context, c *cluster.Container, digest string, spec runtime.Spec) (bytes int64, err error) {
+func (m *member) pull(ctx context.Context, c *cluster.Container, spec runtime.Spec) (bytes int64, err error) {
 	original := m.store.State().Original(c)
 	if original == nil {
 		return 0, errors.New("its original is gone")
 	}
-	if err := m.ensureTemplate(ctx, digest); err != nil {
+	if err := m.ensureTemplate(ctx, c.Digest); err != nil {
 		return 0, err
 	}
 	e, bases := m.deps.Engine, m.basesOf(c.ID, c.ID)
 	base, from := bases.newest(), ""
-	res, err := m.peers.do(ctx, http.MethodGet, original.Host, fmt.Sprintf("/v1/local/replicas/%d/changes?base=%d&digest=%s", c.ID, base, digest), nil)
+	res, err := m.peers.do(ctx, http.MethodGet, original.Host, fmt.Sprintf("/v1/local/replicas/%d/changes?base=%d", c.ID, base), nil)
 	if err != nil {
 		return 0, err
 	}
@@ -180,8 +186,11 @@ func (m *member) takeBase(r *http.Request) (b bases, taken int64, err error) {
 		return b, 0, err
 	}
 	defer done()
-	if c = m.store.State().Original(replica); c == nil || c.Desired == cluster.WantDestroyed || c.Digest != r.URL.Query().Get("digest") || !m.deps.Engine.Storage().Instant {
+	if c = m.store.State().Original(replica); c == nil || c.Desired == cluster.WantDestroyed || c.Digest != replica.Digest || !m.deps.Engine.Storage().Instant {
 		return b, 0, api.Errorf(api.CodeConflict, "try again", "the original of %s was changed meanwhile", replica.Ref())
+	}
+	if _, err := m.deps.Engine.DiskUsage(c.ID); err != nil { // an empty one would be made, and take the place of all that the replica has
+		return b, 0, api.Errorf(api.CodeConflict, "", "%s has no files on %s: it was never started, or they are lost", c.Ref(), m.name)
 	}
 	b, taken = m.basesOf(c.ID, id), time.Now().UnixNano()
 	if err := b.take(taken); err != nil {

@@ -125,7 +125,7 @@ func (r *reconciler) carryOut(ctx context.Context, op *cluster.Operation, c *clu
 	case cluster.OpClone:
 		return 0, t.clone(ctx)
 	case cluster.OpReplicate:
-		return r.m.pull(ctx, c, op.Task.Digest, spec)
+		return r.m.pull(ctx, c, spec)
 	case cluster.OpReinstall:
 		if err := r.m.ensureTemplate(ctx, op.Task.Digest); err != nil {
 			return 0, err

@@ -32,8 +32,8 @@ type Task struct {
 	Text     string   `json:"text,omitempty"`     // snapshot: what it is good for
 	Memory   bool     `json:"memory,omitempty"`   // snapshot: what runs is kept too
 	Clone    int      `json:"clone,omitempty"`    // CTID of the new container
-	Digest   string   `json:"digest,omitempty"`   // reinstall, replicate: of the template to begin from
-	Template string   `json:"template,omitempty"` // reinstall, replicate: its name
+	Digest   string   `json:"digest,omitempty"`   // reinstall: of the template to begin from
+	Template string   `json:"template,omitempty"` // reinstall: its name
 	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths of files and folders that stay
 }
 

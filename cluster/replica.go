@@ -19,12 +19,14 @@ func (s *State) Original(replica *Container) *Container {
 	return nil
 }
 
-// checkReplicate says whether a container's layer may be overwritten, and notes the template that the new one lies on.
-func (s *State) checkReplicate(ct *Container, t *Task) error {
+// checkReplicate says whether a container's layer may be overwritten.
+func (s *State) checkReplicate(ct *Container) error {
 	o := s.Original(ct)
 	if o == nil || !ct.Disabled {
 		return Refuse(ErrConflict, "%s is no replica, or its original is gone; name another one", ct.Ref())
 	}
-	t.Template, t.Digest = o.Template, o.Digest
+	if o.Digest != ct.Digest {
+		return Refuse(ErrConflict, "%s lies on another template by now than its replica %s; make a new one", o.Ref(), ct.Ref())
+	}
 	return nil
 }

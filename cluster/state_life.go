@@ -72,7 +72,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 			return disabled(ct)
 		}
 	case OpReplicate:
-		return s.checkReplicate(ct, t)
+		return s.checkReplicate(ct)
 	case OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
@@ -164,7 +164,7 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 		c.begin(snap.Memory)
 	case OpReplicate:
 		c.Replica.At, c.Replica.Bytes = op.Started, end.Bytes
-		fallthrough
+		c.begin(false)
 	case OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest
 		c.begin(false)

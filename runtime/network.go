@@ -119,9 +119,9 @@ type Network interface {
 	Settings(pid int, nics []NIC) ([]byte, error)
 	Own(pid int, nics []NIC) (Own, error)
 	// Immovable names what it has made there that SetOwn cannot make again: "the interface wg0 (wireguard)".
-	Immovable(pid int) ([]string, error)
+	Immovable(id, pid int) ([]string, error)
 	// SetOwn sets it in another network that was just plugged, before anything of the container runs there. What this kernel refuses is an
-	// error if the whole is wanted, else it is logged. What comes from another host can do harm to that network only.
+	// error if the whole is wanted, else it is logged.
 	SetOwn(id, pid int, nics []NIC, own Own, whole bool) error
 	// Hold keeps the frames that come for the NICs from now on, until their new place announces itself. It is called when
 	// the ports are closed; who asks for the NICs' addresses counts too.

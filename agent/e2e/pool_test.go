@@ -91,6 +91,9 @@ func TestReplica(t *testing.T) {
 	})
 
 	files := k.inside("web", allFiles)
+	k.vz("stop", "web", "--force")
+	k.on("host2", fmt.Sprintf("btrfs subvolume delete /var/lib/vzcluster/containers/%d/layer", web.ID))
+	k.refused(1, []string{"has no files"}, "replicate", "web", "standby")
 	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}

@@ -313,7 +313,7 @@ func (e *Engine) Scan(id int) (runtime.Scan, error) {
 	scan, err := e.Checkpoints.Scan(st.PID, pids)
 	scan.Processes = withoutSessions(scan.Processes)
 	if err == nil {
-		scan.Network, err = e.Network.Immovable(st.PID)
+		scan.Network, err = e.Network.Immovable(id, st.PID)
 	}
 	return scan, err
 }

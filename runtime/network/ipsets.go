@@ -1,6 +1,7 @@
 package network
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -29,9 +30,14 @@ func ipsetMessage(attrs ...[]byte) []byte {
 	return slices.Concat([]byte{unix.AF_INET, 0, 0, 0}, attr(nl.IPSET_ATTR_PROTOCOL, []byte{ipsetProtocol}), slices.Concat(attrs...))
 }
 
-// readIPSets lists those of the network namespace that it runs in, by their indexes.
-func readIPSets() (all []ipset, err error) {
-	err = dump(unix.NETLINK_NETFILTER, ipsets|nl.IPSET_CMD_LIST, ipsetMessage(), func(m []byte) error {
+// readIPSets lists those of the network namespace that it runs in, by their indexes; or only their heads.
+func readIPSets(members bool) (all []ipset, err error) {
+	const heads = 4 // IPSET_FLAG_LIST_HEADER
+	question := ipsetMessage()
+	if !members {
+		question = ipsetMessage(ipsetNumber(nl.IPSET_ATTR_FLAGS, heads))
+	}
+	err = dump(unix.NETLINK_NETFILTER, ipsets|nl.IPSET_CMD_LIST, question, func(m []byte) error {
 		a, err := parse(m, genLen)
 		if err != nil {
 			return err
@@ -55,7 +61,27 @@ func readIPSets() (all []ipset, err error) {
 		return nil, nil
 	}
 	slices.SortFunc(all, func(a, b ipset) int { return cmp.Compare(a.Index, b.Index) })
-	return all, err
+	return all, cmp.Or(err, boundIPSets(all))
+}
+
+func ipsetNumber(kind uint16, n uint32) []byte {
+	return attr(kind|unix.NLA_F_NET_BYTEORDER, binary.BigEndian.AppendUint32(nil, n))
+}
+
+// boundIPSets refuses what is quickly said and takes much of the kernel's memory, which is the agent's when that makes it.
+func boundIPSets(all []ipset) error {
+	const bucket, bitmap, most = 8, 1 << 20, 1024 // bytes, and sets
+	size := 0
+	for _, s := range all {
+		size += bucket * int(number(attribute(s.Kind, nl.IPSET_ATTR_DATA), nl.IPSET_ATTR_HASHSIZE))
+		if bytes.HasPrefix(attribute(s.Kind, nl.IPSET_ATTR_TYPENAME), []byte("bitmap")) {
+			size += bitmap
+		}
+		if size > maxRuleset || s.Index >= most || len(all) > most {
+			return errTooMuch
+		}
+	}
+	return nil
 }
 
 // ordered marks the addresses of members, which lie so deep, as being in the network's byte order: the kernel wants that and does not say it.
@@ -81,11 +107,16 @@ func (s ipset) tell(command int, attrs ...[]byte) error {
 
 // writeIPSets makes them in a network that has none. The kernel gives the first index that is free, so gaps are filled meanwhile.
 func writeIPSets(all []ipset) (failed error) {
+	if err := boundIPSets(all); err != nil {
+		return err
+	}
+	least := slices.Concat(attr(nl.IPSET_ATTR_TYPENAME, nl.ZeroTerminated("hash:ip")), attr(nl.IPSET_ATTR_REVISION, []byte{0}),
+		attr(nl.IPSET_ATTR_FAMILY, []byte{unix.AF_INET}), attr(nl.IPSET_ATTR_DATA|unix.NLA_F_NESTED, ipsetNumber(nl.IPSET_ATTR_HASHSIZE, 64)))
 	var gaps []ipset
 	for i, s := range all {
 		for i+len(gaps) < int(s.Index) {
 			gap := ipset{Name: fmt.Sprint("vzcluster gap ", len(gaps))}
-			if err := gap.tell(nl.IPSET_CMD_CREATE, s.Kind); err != nil {
+			if err := gap.tell(nl.IPSET_CMD_CREATE, least); err != nil {
 				return err
 			}
 			gaps = append(gaps, gap)

@@ -2,6 +2,7 @@ package network
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -19,6 +20,7 @@ type iface struct {
 	MAC           net.HardwareAddr
 	MTU, Flags    uint32
 	Data          []byte // what only its kind has, as the kernel says it
+	Port          []byte // the same of it as a port of a bridge
 	Card          bool   // its other end is elsewhere
 }
 
@@ -64,7 +66,7 @@ func readInterfaces() (all []iface, err error) {
 		i := iface{
 			Index: native(m[4:]), Flags: native(m[8:]) & settable, Name: text(a.get(unix.IFLA_IFNAME)), MAC: a.get(unix.IFLA_ADDRESS),
 			Master: native(a.get(unix.IFLA_MASTER)), Link: native(a.get(unix.IFLA_LINK)), MTU: native(a.get(unix.IFLA_MTU)),
-			Kind: text(attribute(info, unix.IFLA_INFO_KIND)), Data: attribute(info, unix.IFLA_INFO_DATA),
+			Kind: text(attribute(info, unix.IFLA_INFO_KIND)), Data: attribute(info, unix.IFLA_INFO_DATA), Port: attribute(info, unix.IFLA_INFO_SLAVE_DATA),
 		}
 		if i.Card = i.Kind == "veth" && a.get(unix.IFLA_LINK_NETNSID) != nil; !i.fallback() {
 			all = append(all, i)
@@ -139,15 +141,28 @@ func (i iface) create(all []iface, here numbering) error {
 }
 
 func (i iface) describe(here numbering) []byte {
-	name, mac := i.Name[:min(len(i.Name), unix.IFNAMSIZ)], i.MAC[:min(len(i.MAC), 6)]
-	return slices.Concat(linkHead(here[i.Index], 0, 0), attr(unix.IFLA_IFNAME, nl.ZeroTerminated(name)), attr(unix.IFLA_ADDRESS, mac))
+	return slices.Concat(linkHead(here[i.Index], 0, 0), i.named(), attr(unix.IFLA_ADDRESS, i.MAC[:min(len(i.MAC), 6)]))
+}
+
+func (i iface) named() []byte {
+	return attr(unix.IFLA_IFNAME, nl.ZeroTerminated(i.Name[:min(len(i.Name), unix.IFNAMSIZ)]))
+}
+
+// setPort says what its bridge lets through it, if it is in one.
+func (i iface) setPort(here numbering) error {
+	said, err := parse(i.Port[:min(len(i.Port), maxAttribute)], 0)
+	if err != nil || len(said) == 0 {
+		return err
+	}
+	flags := said.such(oneOf(unix.IFLA_BRPORT_MODE, unix.IFLA_BRPORT_ISOLATED, unix.IFLA_BRPORT_LEARNING, unix.IFLA_BRPORT_UNICAST_FLOOD, unix.IFLA_BRPORT_GUARD))
+	return tell(unix.NETLINK_ROUTE, unix.RTM_NEWLINK, 0, append(linkHead(here[i.Index], 0, 0), attr(unix.IFLA_LINKINFO, attr(unix.IFLA_INFO_SLAVE_DATA, flags))...))
 }
 
 func linkHead(index, flags, change uint32) []byte {
 	return (&nl.IfInfomsg{IfInfomsg: unix.IfInfomsg{Index: int32(index), Flags: flags, Change: change}}).Serialize()
 }
 
-// raiseInterfaces gives all of them the flags, bridges and sizes of packets that they had. A card stays up, and takes no larger packets
+// raiseInterfaces gives all of them the names, flags, bridges and sizes of packets that they had. A card stays up, and takes no larger packets
 // than this host's network.
 func raiseInterfaces(want, have []iface, here numbering) (failed error) {
 	for _, w := range want {
@@ -156,12 +171,12 @@ func raiseInterfaces(want, have []iface, here numbering) (failed error) {
 			if w.Card {
 				w.Flags, w.MTU = w.Flags|unix.IFF_UP, min(w.MTU, h.MTU)
 			}
-			if w.Flags == h.Flags && w.MTU == h.MTU && w.Master == 0 {
+			if w.Flags == h.Flags && w.MTU == h.MTU && w.Name == h.Name && w.Master == 0 {
 				continue
 			}
 		}
 		m := slices.Concat(linkHead(here[w.Index], w.Flags, settable), attr(unix.IFLA_MTU, nl.Uint32Attr(w.MTU)), attr(unix.IFLA_MASTER, nl.Uint32Attr(here[w.Master])))
-		if err := tell(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, m); err != nil {
+		if err := cmp.Or(tell(unix.NETLINK_ROUTE, unix.RTM_SETLINK, 0, append(m, w.named()...)), w.setPort(here)); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("set up its interface %s: %w", w.Name, err))
 		}
 	}

@@ -49,7 +49,6 @@ type Network struct {
 
 	idle     chan *nftables.Conn // that nobody uses now; never closed
 	prepared sync.Map            // CTID to the NICs whose rules wait for Plug
-	given    sync.Map            // CTID to what its NICs were last given inside
 
 	reaching sync.Mutex                     // held by what Reach lays down
 	forwards bool                           // some may be laid down
@@ -148,7 +147,7 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 			return err
 		}
 	}
-	if err := n.give(id, pid, nics); err != nil {
+	if err := give(id, pid, nics); err != nil {
 		return err
 	}
 	if hold {
@@ -158,14 +157,30 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 }
 
 // give configures the NICs inside, unless they were given just that: what the container has made of it since is its own.
-func (n *Network) give(id, pid int, nics []runtime.NIC) error {
-	if was, _ := n.given.LoadAndDelete(id); was != given(nics) {
-		if err := InNamespace(pid, func() error { return configure(nics) }); err != nil {
+// The ports' aliases say what they were given, since they outlive the agent.
+func give(id, pid int, nics []runtime.NIC) error {
+	now := given(nics)
+	var stale []netlink.Link
+	for _, nic := range nics {
+		port, err := netlink.LinkByName(portName(id, nic.Index))
+		if err != nil {
 			return err
 		}
+		if port.Attrs().Alias != now {
+			stale = append(stale, port)
+		}
 	}
-	n.given.Store(id, given(nics))
-	return nil
+	if len(stale) == 0 && len(nics) > 0 {
+		return nil
+	}
+	err := InNamespace(pid, func() error { return configure(nics) })
+	if err != nil {
+		now = "unknown" // they have a part of it
+	}
+	for _, port := range stale {
+		err = errors.Join(err, netlink.LinkSetAlias(port, now))
+	}
+	return err
 }
 
 // plug makes one NIC, whose rules are there.
@@ -174,7 +189,6 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	n.given.Delete(id)
 	port := portName(id, nic.Index)
 	bridge, err := n.segment(nic.Segment)
 	if err != nil {
@@ -286,7 +300,7 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if err := n.give(id, pid, nics); err != nil {
+	if err := give(id, pid, nics); err != nil {
 		return fmt.Errorf("cannot change the network of container %d: %w", id, err)
 	}
 	return n.Open(id, nics)
@@ -307,7 +321,6 @@ func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 // Unplug removes the NICs and their firewall rules.
 func (n *Network) Unplug(id int) error {
 	n.prepared.Delete(id)
-	n.given.Delete(id)
 	if err := n.forPorts(id, unplug); err != nil {
 		return err
 	}

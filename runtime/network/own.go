@@ -1,6 +1,7 @@
 package network
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,11 +27,12 @@ type layout struct {
 }
 
 // given tells NICs apart that look different from inside.
-func given(nics []runtime.NIC) (s string) {
+func given(nics []runtime.NIC) string {
+	h := sha256.New()
 	for _, nic := range nics {
-		s += fmt.Sprintln(insideName(nic), nic.MAC, nic.Addresses, nic.Gateways, nic.Segment.Routed)
+		fmt.Fprintln(h, insideName(nic), nic.MAC, nic.Addresses, nic.Gateways, nic.Segment.Routed)
 	}
-	return s
+	return fmt.Sprintf("%.8x", h.Sum(nil))
 }
 
 // Settings implements runtime.Network.
@@ -76,7 +78,7 @@ func (l *layout) read() (err error) {
 			return err
 		}
 	}
-	if l.IPSets, err = readIPSets(); err != nil {
+	if l.IPSets, err = readIPSets(true); err != nil {
 		return err
 	}
 	l.Legacy, err = readLegacy()
@@ -141,17 +143,23 @@ func (l layout) writeFirewall(rules []statement, pid int) error {
 }
 
 // Immovable implements runtime.Network. The container runs, so that the kernel may break off a list: then it is asked again.
-func (*Network) Immovable(pid int) (found []string, err error) {
+func (*Network) Immovable(id, pid int) (found []string, err error) {
+	var ends []uint32
+	for _, name := range ports(id) {
+		if port, _ := find(name); port != nil {
+			ends = append(ends, uint32(port.Attrs().Index))
+		}
+	}
 	err = InNamespace(pid, func() (err error) {
 		for range 5 {
-			if found, err = immovable(); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
+			if found, err = immovable(ends); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
 				break
 			}
 		}
 		return err
 	})
 	if errors.Is(err, errTooMuch) {
-		return []string{fmt.Sprintf("more than %d MiB of routes or rules", maxRuleset>>20)}, nil
+		return []string{fmt.Sprintf("more than %d MiB of routes, rules or ipsets", maxRuleset>>20)}, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look at the network of process %d: %w", pid, err)
@@ -159,7 +167,8 @@ func (*Network) Immovable(pid int) (found []string, err error) {
 	return slices.Compact(found), nil
 }
 
-func immovable() (found []string, err error) {
+// immovable is told the indexes of the cards' other ends.
+func immovable(ends []uint32) (found []string, err error) {
 	note := func(is bool, what string) {
 		if is {
 			found = append(found, what)
@@ -168,11 +177,13 @@ func immovable() (found []string, err error) {
 	all, err := readInterfaces()
 	for _, i := range all {
 		note(i.made() && !i.movable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
+		note(i.Card && !slices.Contains(ends, i.Link), "the interface "+i.Name+" into another namespace")
 	}
 	legacy, failed := readLegacy()
 	note(slices.ContainsFunc(legacy, legacyTable.asksForOwner), "a rule of iptables-legacy with -m owner")
 	note(len(legacyNames("arp")) > 0, "a table of arptables-legacy")
-	err = errors.Join(err, failed)
+	_, large := readIPSets(false)
+	err = errors.Join(err, failed, large)
 	for _, q := range []struct {
 		protocol, kind, head int
 		what                 string

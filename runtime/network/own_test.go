@@ -96,8 +96,8 @@ const (
 	withRuleset = "nft -f - <<'END'\n" + ruleset + "END\n"
 	routing     = `ip -br address | awk '{ sub(/@if.*/, "", $1); $2 = ""; gsub(/fe80[^ ]*/, ""); $0 = $0; $1 = $1; print }' | sort
 		for v in -4 -6; do ip $v route show table all | grep -v 'proto kernel' | sed 's/ linkdown//; s/expires [0-9]*/expires /'; ip $v rule; done
-		ip neighbour show nud permanent`
-	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay [0-9]+|macvlan mode \w+|Q id [0-9]+';`
+		ip neighbour show nud permanent; ip neighbour show proxy`
+	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay [0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
 
 // TestWhatAContainerHasSetItself is the same in its next network.
@@ -116,9 +116,14 @@ func TestWhatAContainerHasSetItself(t *testing.T) {
 			ip route add fd02::/64 via fd01::1 expires 600; ip route add unreachable fd03::/64
 			ip rule add not fwmark 5 table 7000; ip -6 rule add iif absent table 8; ip rule add pref 100 table local; ip rule del pref 0
 			ip neighbour add 10.77.0.8 lladdr 02:00:00:00:00:08 dev eth0`},
+		"as NetworkManager": {look: "ip route", set: `ip address flush eth0; ip address add 10.77.1.1/16 dev eth0 noprefixroute
+			ip route add 10.77.0.0/16 dev eth0 proto kernel src 10.77.1.1 metric 100; ip route add default via 10.77.0.1 metric 100`},
+		"order": {look: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0; for a in 10 11 12; do ip address add fd01::$a/64 dev eth0 nodad; done
+			ip route add 192.0.2.0/24 via 10.77.0.8; ip route append 192.0.2.0/24 dev eth0; ip neighbour add proxy fd01::99 dev eth0`},
+		"renamed": {look: routing, set: "ip link set eth0 down; ip link set eth0 name wan0 up"},
 		"interfaces": {look: interfaces + routing + "; sysctl net.ipv4.conf.br0.proxy_arp", set: `ip link set eth0 mtu 1400
 			ip link add left type veth peer right; ip link add br0 index 40 type bridge forward_delay 300; ip link add more link eth0 type macvlan mode bridge
-			ip link set left master br0 up; ip link set br0 up; sysctl -w net.ipv4.conf.br0.proxy_arp=1
+			ip link set left master br0 up; bridge link set dev left isolated on; ip link set br0 up; sysctl -w net.ipv4.conf.br0.proxy_arp=1
 			ip address add 172.17.0.1/16 dev br0; ip route add 172.18.0.0/16 via 172.17.0.2`},
 		"modules": {needs: "ip link add type dummy", look: interfaces + routing + "; nft -s list ruleset", set: `ip link add vip up type dummy
 			ip address add 192.0.2.1/32 dev vip; ip link add eth0.5 link eth0 up type vlan id 5
@@ -136,7 +141,7 @@ func TestWhatAContainerHasSetItself(t *testing.T) {
 				t.Skipf("%s: %s", c.needs, out)
 			}
 			n, a, b := moving(t, c.set)
-			if found, err := n.Immovable(a.pid); err != nil || len(found) > 0 {
+			if found, err := n.Immovable(101, a.pid); err != nil || len(found) > 0 {
 				t.Errorf("in the way: %q, %v", found, err)
 			}
 			was := a.sh(t, c.look)
@@ -168,12 +173,13 @@ func TestWhatCannotBeMovedIsNamed(t *testing.T) {
 		"vx (vxlan)": "ip link add vx type vxlan id 5 dstport 4789",
 		"tc":         "tc qdisc add dev eth0 root tbf rate 1mbit burst 10k latency 1s",
 		"IPsec":      "ip xfrm policy add dst 192.0.2.0/24 dir out action block",
+		"ipsets":     "for i in 1 2 3 4 5; do ipset create s$i hash:ip hashsize 1048576; done",
 		"nhid":       "ip nexthop add id 1 dev lo; ip route add 192.0.2.0/24 nhid 1",
 		"-m owner":   "iptables-legacy -A OUTPUT -m owner --uid-owner 33 -j DROP",
 	} {
 		t.Run(want, func(t *testing.T) {
 			n, a, _ := moving(t, script)
-			if found, err := n.Immovable(a.pid); err != nil || len(found) != 1 || !strings.Contains(found[0], want) {
+			if found, err := n.Immovable(101, a.pid); err != nil || len(found) != 1 || !strings.Contains(found[0], want) {
 				t.Errorf("in the way: %q, %v", found, err)
 			}
 		})

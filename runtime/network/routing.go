@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
+	"os"
 	"slices"
 
 	"github.com/vishvananda/netlink/nl"
@@ -16,11 +18,12 @@ import (
 // Addresses, routes, rules and fixed neighbours are moved alike: what the new network has too much is deleted, what it lacks is added. So
 // it need not be known which of them the cluster gave.
 
-// listing is one of these four.
+// listing is one kind of these.
 type listing struct {
 	name          string
-	get, add, del int // messages
-	head          int // bytes before their attributes
+	get, add, del int    // messages
+	head          int    // bytes before their attributes
+	question      []byte // nil: a head of zeros
 	keep          func(attribute uint16) bool
 	// steady makes of what the kernel says what it may be told; false: it makes that by itself.
 	steady func(head []byte, a *attributes) bool
@@ -44,6 +47,10 @@ func listings() []listing {
 		steady: func(head []byte, _ *attributes) bool {
 			return binary.NativeEndian.Uint16(head[8:]) == unix.NUD_PERMANENT
 		}, indexes: inHead,
+	}, {
+		name: "neighbour show proxy", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH, head: unix.SizeofNdMsg,
+		question: []byte{10: unix.NTF_PROXY, 11: 0}, keep: oneOf(unix.NDA_DST),
+		steady: func([]byte, *attributes) bool { return true }, indexes: inHead,
 	}, {
 		name: "route", get: unix.RTM_GETROUTE, add: unix.RTM_NEWROUTE, del: unix.RTM_DELROUTE, head: unix.SizeofRtMsg,
 		keep: oneOf(unix.RTA_DST, unix.RTA_SRC, unix.RTA_OIF, unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_PRIORITY, unix.RTA_PREFSRC, unix.RTA_METRICS,
@@ -76,7 +83,7 @@ func steadyAddress(head []byte, a *attributes) bool {
 }
 
 func steadyRoute(head []byte, a *attributes) bool {
-	if head[5] == unix.RTPROT_KERNEL || native(head[8:])&unix.RTM_F_CLONED != 0 {
+	if kernels(head, *a) || native(head[8:])&unix.RTM_F_CLONED != 0 {
 		return false
 	}
 	binary.NativeEndian.PutUint32(head[8:], native(head[8:])&unix.RTNH_F_ONLINK)
@@ -89,6 +96,21 @@ func steadyRoute(head []byte, a *attributes) bool {
 		return left > 0
 	}
 	return true
+}
+
+// kernels says whether a route is one that the kernel makes when it is time, and must know as its own. Programs call theirs so, too.
+func kernels(head []byte, a attributes) bool {
+	const ofPrefix = 256 // the metric that IPv6 gives them
+	switch head[5] {
+	case unix.RTPROT_KERNEL:
+		return head[7] != unix.RTN_UNICAST || head[0] == unix.AF_INET6 && native(a.get(unix.RTA_PRIORITY)) == ofPrefix
+	case unix.RTPROT_RA:
+		if card, err := net.InterfaceByIndex(int(native(a.get(unix.RTA_OIF)))); err == nil {
+			listens, _ := os.ReadFile("/proc/sys/net/ipv6/conf/" + card.Name + "/accept_ra")
+			return string(listens) != "0\n"
+		}
+	}
+	return false
 }
 
 func steadyRule(head []byte, a *attributes) bool {
@@ -115,16 +137,22 @@ func routeIndexes(_ []byte, a attributes) (at [][]byte) {
 	return append(at, a.get(unix.RTA_OIF))
 }
 
-// read lists those of the network namespace that it runs in. Routes over a gateway come last: another one may lead to that.
+// read lists those of the network namespace that it runs in, in the order in which they are to be added. Routes over a gateway come last, since
+// another one may lead to that, but stay before their rivals. Addresses of IPv6 are told the newest first.
 func (l listing) read() (all [][]byte, err error) {
 	var last [][]byte
-	err = dump(unix.NETLINK_ROUTE, l.get, make([]byte, l.head), func(m []byte) error {
+	late, question := map[string]bool{}, make([]byte, l.head)
+	copy(question, l.question)
+	err = dump(unix.NETLINK_ROUTE, l.get, question, func(m []byte) error {
 		a, err := parse(m, l.head)
 		if err != nil || m[0] != unix.AF_INET && m[0] != unix.AF_INET6 || !l.steady(m, &a) {
 			return err
 		}
-		to := &all
-		if l.get == unix.RTM_GETROUTE && a.such(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil {
+		to, rivals := &all, string(m[:2])+string(a.such(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
+		switch {
+		case l.get == unix.RTM_GETROUTE && (late[rivals] || a.such(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
+			to, late[rivals] = &last, true
+		case l.get == unix.RTM_GETADDR && m[0] == unix.AF_INET6:
 			to = &last
 		}
 		*to = append(*to, slices.Concat(m[:l.head], a.such(l.keep)))
@@ -132,6 +160,9 @@ func (l listing) read() (all [][]byte, err error) {
 	})
 	if unknown(err) {
 		return nil, nil
+	}
+	if l.get == unix.RTM_GETADDR {
+		slices.Reverse(last)
 	}
 	return append(all, last...), err
 }

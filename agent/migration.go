@@ -24,6 +24,10 @@ type MigrationEngine interface {
 	migrate.SourceHost
 	migrate.TargetHost
 	migrate.LayerStore
+	migrate.Holder
+	migrate.Replayer
+	migrate.Counter
+	migrate.Pool
 	EndSessions(ctx context.Context, id int) error
 	// Facts says what this host is like, Room what it has left, Need what a container takes with it.
 	Facts() (runtime.Facts, error)
@@ -52,11 +56,11 @@ func NewMigrator(engine MigrationEngine, hook migrate.Hook) func(*Agent) Migrato
 		shelf := &migrate.Shelf{Store: engine, For: time.Duration(keep.Minutes) * time.Minute, Disk: int64(keep.Disk), Log: a.Log()}
 		mv, disk := &mover{a: a, engine: engine, shelf: shelf, board: &migrate.Board{}, pace: newPace(a.moveRate)}, hook.Disk(migrate.LocalDisk{})
 		source := &migrate.Source{
-			Host: engine, Ledger: l, Copy: migrate.Layers{}, Memory: func() migrate.Memory { return memory.NewReader(a.Config().SoftDirty) }, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
+			Host: scripted{engine, a}, Ledger: l, Copy: migrate.Layers{}, Memory: func() migrate.Memory { return memory.NewReader(a.Config().SoftDirty) }, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
 			Dial: mv.dial, Spec: a.Spec, LastMove: func(container int) *cluster.MoveResult { return a.State().LastMove(container) },
 		}
 		target := &migrate.Target{
-			Name: a.Name(), Host: engine, Ledger: l, Copy: migrate.Layers{}, Memory: openPages, Fill: memory.Filler{}, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
+			Name: a.Name(), Host: scripted{engine, a}, Ledger: l, Copy: migrate.Layers{}, Memory: openPages, Fill: memory.Filler{}, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
 			Spec: mv.spec,
 		}
 		source.Before = a.beforeMove

@@ -201,3 +201,61 @@ func (a *Agent) beforeMove(ctx context.Context, op *cluster.Operation) error {
 	}
 	return m.script(ctx, c, cluster.ScriptPremigrate, "")
 }
+
+// startFromDisk boots a container after its scripts of the host.
+func (m *member) startFromDisk(ctx context.Context, c *cluster.Container, spec runtime.Spec) error {
+	before := func(ctx context.Context, when, root string) error {
+		if err := m.script(ctx, c, when, root); err != nil {
+			return scriptError{err}
+		}
+		return nil
+	}
+	if err := before(ctx, cluster.ScriptPremount, ""); err != nil {
+		return err
+	}
+	spec.Mounted = func(ctx context.Context, root string) error { return before(ctx, cluster.ScriptMount, root) }
+	return m.deps.Engine.Start(ctx, spec)
+}
+
+// scriptError is why a script has ended a start.
+type scriptError struct{ error }
+
+func (e scriptError) Unwrap() error { return e.error }
+
+// shutDown asks a container to end and takes it down, with all of its scripts.
+func (r *reconciler) shutDown(ctx context.Context, c *cluster.Container, timeout time.Duration) error {
+	r.m.tryScript(ctx, c, cluster.ScriptStop, "")
+	return r.takeDown(ctx, c, timeout)
+}
+
+// scripted is the engine as migrations have it: what they stop, and start from disk, has its scripts as at any other time.
+type scripted struct {
+	MigrationEngine
+	a *Agent
+}
+
+func (s scripted) Stop(ctx context.Context, id int, timeout time.Duration) error {
+	if c := s.a.State().Container(id); c != nil {
+		return s.a.member.Load().rec.shutDown(ctx, c, timeout)
+	}
+	return s.MigrationEngine.Stop(ctx, id, timeout)
+}
+
+// Start leaves a container stopped whose script fails: the migration would try for ever, and keep it locked against who wants to mend the
+// script. Afterwards it is found not to run, as any other.
+func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
+	m := s.a.member.Load()
+	c := m.store.State().Container(spec.ID)
+	if kept, err := m.deps.Engine.Suspension(spec.ID); c == nil || err != nil || kept != "" {
+		return s.MigrationEngine.Start(ctx, spec)
+	}
+	err := m.startFromDisk(ctx, c, spec)
+	if errors.As(err, new(scriptError)) && ctx.Err() == nil {
+		m.log.Error("a container was not started at the end of a move", "container", c.ID, "error", err)
+		return nil
+	}
+	if err == nil {
+		m.tryScript(ctx, c, cluster.ScriptStart, "")
+	}
+	return err
+}

@@ -97,7 +97,7 @@ func (r *reconciler) putDown(ctx context.Context, c *cluster.Container, how stri
 		}
 	}
 	if state == cluster.Stopped {
-		if err := e.Stop(ctx, c.ID, stopTimeout); err != nil {
+		if err := r.shutDown(ctx, c, stopTimeout); err != nil {
 			return fmt.Errorf("stop container %d: %w", c.ID, err)
 		}
 	}

@@ -236,11 +236,7 @@ func (r *reconciler) makeReal(ctx context.Context, c *cluster.Container, suspend
 	if suspended {
 		return fingerprint(spec.NICs), r.m.deps.Engine.Start(ctx, spec)
 	}
-	if err := r.m.script(ctx, c, cluster.ScriptPremount, ""); err != nil {
-		return "", err
-	}
-	spec.Mounted = func(ctx context.Context, root string) error { return r.m.script(ctx, c, cluster.ScriptMount, root) }
-	return fingerprint(spec.NICs), r.m.deps.Engine.Start(ctx, spec)
+	return fingerprint(spec.NICs), r.m.startFromDisk(ctx, c, spec)
 }
 
 func (r *reconciler) stop(ctx context.Context, c *cluster.Container) error {
@@ -257,8 +253,7 @@ func (r *reconciler) stop(ctx context.Context, c *cluster.Container) error {
 	asked, done, forced := r.beginStop(ctx, c.ID)
 	defer done()
 	if !forced {
-		r.m.tryScript(asked, c, cluster.ScriptStop, "")
-		err := r.takeDown(asked, c, timeout)
+		err := r.shutDown(asked, c, timeout)
 		if err == nil || asked.Err() == nil || ctx.Err() != nil {
 			return err
 		}

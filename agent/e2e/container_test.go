@@ -124,7 +124,18 @@ func (k *kit) scriptsOf(name string) {
 		t.Errorf("its scripts have left %q on its host", got)
 	}
 	k.movesWithScripts(name, script)
+	k.migrate(name, "--mode", cluster.ModeNearLive)
+	if got := k.inside(name, "cd /root; ls mounted started stopped 2>&1 || true"); got != "mounted\nstarted\nstopped" {
+		t.Errorf("the scripts of a move that stops and starts it have left %q", got)
+	}
 	script("premount", "echo not today; exit 3")
+	k.vz("migrate", name, "--offline")
+	k.until("it says why it was not started where it has come", recovery, func() error {
+		if c := k.show(name); c.State != cluster.Failed || !strings.Contains(c.Detail, "not today") {
+			return fmt.Errorf("it is %s: %s", c.State, c.Detail)
+		}
+		return nil
+	})
 	k.vz("stop", name)
 	k.refused(1, []string{"premount", "exit code 3", "not today"}, "start", name)
 	script("premount", "sleep 60", "--timeout", "1s")

@@ -2,11 +2,15 @@ package network
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/vishvananda/netlink"
@@ -42,10 +46,14 @@ type holding struct {
 func (n *Network) Hold(nics []runtime.NIC) (runtime.Held, error) {
 	var all holdings
 	for _, nic := range nics {
-		if n.uplink(nic.Segment) == "" {
+		uplink := n.uplink(nic.Segment)
+		if uplink == "" {
+			uplink = outerPort(cmp.Or(nic.Segment.Bridge, n.conf.Bridge))
+		}
+		if uplink == "" {
 			continue
 		}
-		h, err := n.hold(nic)
+		h, err := n.hold(nic, uplink)
 		if err != nil {
 			all.Close()
 			return nil, err
@@ -55,14 +63,31 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.Held, error) {
 	return all, nil
 }
 
-func (n *Network) hold(nic runtime.NIC) (*holding, error) {
+// outerPort finds the uplink of a bridge that the host's system has made: a port that is a card or lies on one, else any that is no
+// container's; "" if there is none.
+func outerPort(bridge string) (name string) {
+	ports, _ := os.ReadDir(filepath.Join("/sys/class/net", bridge, "brif"))
+	for _, p := range ports {
+		if strings.TrimRight(p.Name(), "0123456789.") == "vz" {
+			continue
+		}
+		name = p.Name()
+		parts, _ := os.ReadDir(filepath.Join("/sys/class/net", name))
+		if slices.ContainsFunc(parts, func(e os.DirEntry) bool { return e.Name() == "device" || strings.HasPrefix(e.Name(), "lower_") }) {
+			break
+		}
+	}
+	return name
+}
+
+func (n *Network) hold(nic runtime.NIC, uplink string) (*holding, error) {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return nil, fmt.Errorf("hold frames: %w", err)
 	}
-	link, err := netlink.LinkByName(n.uplink(nic.Segment))
+	link, err := netlink.LinkByName(uplink)
 	if err != nil {
-		return nil, fmt.Errorf("hold frames at uplink %s: %w", n.uplink(nic.Segment), err)
+		return nil, fmt.Errorf("hold frames at uplink %s: %w", uplink, err)
 	}
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // hears nothing yet
 	if err != nil {

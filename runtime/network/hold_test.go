@@ -17,11 +17,16 @@ import (
 // checksums that the kernel has left for later are among it.
 func TestHeldFramesAreReplayed(t *testing.T) {
 	for peer, addr := range map[string]string{"10.77.0.9/16": "10.77.1.1/16", "fd77::9/64": "fd77::1:1/64"} {
-		t.Run(addr, func(t *testing.T) { heldFramesAreReplayed(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr)) })
+		t.Run(addr, func(t *testing.T) {
+			heldFramesAreReplayed(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "vzup0")
+		})
+		t.Run(addr+" in a bridge of the system", func(t *testing.T) {
+			heldFramesAreReplayed(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "")
+		})
 	}
 }
 
-func heldFramesAreReplayed(t *testing.T, peer, addr netip.Prefix) {
+func heldFramesAreReplayed(t *testing.T, peer, addr netip.Prefix, uplink string) {
 	lan := newMember(t, 0)
 	peers := netlink.NewLinkAttrs()
 	peers.Name = "vzup0"
@@ -37,6 +42,7 @@ func heldFramesAreReplayed(t *testing.T, peer, addr netip.Prefix) {
 		t.Fatal(err)
 	}
 	n := newNetwork(t, Config{Uplink: "vzup0"})
+	n.conf.Uplink = uplink // as far as it is known
 	ct := newMember(t, 1)
 	ct.nic.Addresses, ct.nic.Gateways = []netip.Prefix{addr}, nil
 	plug(t, n, 101, ct, false)

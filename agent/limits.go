@@ -218,6 +218,18 @@ func (w *limitWatch) note(e api.LimitEvent) {
 	w.events = w.events[max(0, len(w.events)-maxLimitEvents):]
 }
 
+// lastMet is zero if nothing is noted.
+func (w *limitWatch) lastMet(container int, resource string) time.Time {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, e := range slices.Backward(w.events) {
+		if e.Container == container && e.Resource == resource {
+			return e.Last
+		}
+	}
+	return time.Time{}
+}
+
 func (w *limitWatch) save() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -294,7 +306,9 @@ func (m *member) handleOwnerBeans(_ http.ResponseWriter, r *http.Request) (any, 
 	}
 	out := []api.Bean{}
 	for _, b := range beans {
-		out = append(out, api.Bean(b))
+		out = append(out, api.Bean{
+			Name: b.Name, Held: b.Held, MaxHeld: b.MaxHeld, Barrier: b.Barrier, Limit: b.Limit, Failures: b.Failures, Last: m.limits.lastMet(id, b.Name),
+		})
 	}
 	return out, nil
 }

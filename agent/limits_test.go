@@ -141,6 +141,9 @@ func TestSoftLimits(t *testing.T) {
 	var got []string
 	for _, b := range beans {
 		got = append(got, fmt.Sprint(b.Name, " ", b.Held, b.Barrier, b.Failures))
+		if b.Last.IsZero() != (b.Failures == 0) {
+			t.Errorf("when did it fail: %+v", b)
+		}
 	}
 	if want := []string{"numfile 30 30 0", "numsock 10 9 1", "diskspace 4 2 1"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)

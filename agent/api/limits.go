@@ -20,12 +20,13 @@ type LimitEvent struct {
 
 // Bean is one resource of a container, named and counted as user beancounters do. Without bounds Barrier and Limit are -1.
 type Bean struct {
-	Name     string `json:"name"`
-	Held     int64  `json:"held"`
-	MaxHeld  int64  `json:"maxheld"`
-	Barrier  int64  `json:"barrier"`
-	Limit    int64  `json:"limit"`
-	Failures int64  `json:"failcnt"`
+	Name     string    `json:"name"`
+	Held     int64     `json:"held"`
+	MaxHeld  int64     `json:"maxheld"`
+	Barrier  int64     `json:"barrier"`
+	Limit    int64     `json:"limit"`
+	Failures int64     `json:"failcnt"`
+	Last     time.Time `json:"last,omitzero"` // of the events about it on this host
 }
 
 // LimitEvents returns which limits were met, by all containers or by one, the latest last.

@@ -11,18 +11,25 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func TestSelected(t *testing.T) {
 	all := []api.Container{web(), db()}
+	moved := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Result: moveResult()}
 	for args, want := range map[string]string{
 		"stop --all":                    "web db",
 		"stop -l tier=front":            "web",
+		"snapshot create --all nightly": "web db",
+		"migrate -l tier host9":         "web",
+		"migrate -l tier " + web().Host: "",
 		"suspend -l tier":               "web",
 		"destroy -y -l tier=front -f":   "web",
 		"restart -l tier=front -l tier": "web",
 	} {
-		f := newFake(t, map[string]any{api.RouteAction: web(), api.RouteContainers: all})
+		f := newFake(t, map[string]any{
+			api.RouteAction: web(), api.RouteContainers: all, api.RouteContainer: web(), api.RouteSnapshot: web(), api.RouteMigrate: moved, api.RouteOperation: moved,
+		})
 		r := f.run(strings.Fields(args)...)
 		var names []string
 		for _, line := range f.asked {
@@ -35,7 +42,7 @@ func TestSelected(t *testing.T) {
 		}
 	}
 	f := newFake(t, map[string]any{api.RouteAction: web(), api.RouteContainers: all})
-	for args, code := range map[string]int{"stop": 2, "stop web --all": 2, "start -l none=x": 3} {
+	for args, code := range map[string]int{"stop": 2, "migrate": 2, "migrate --all web host1": 2, "stop web --all": 2, "start -l none=x": 3} {
 		if r := f.run(strings.Fields(args)...); r.code != code || r.stdout != "" {
 			t.Errorf("%s: %+v", args, r)
 		}

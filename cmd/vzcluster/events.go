@@ -80,7 +80,7 @@ func ubcCommand(e *env) *cli.Command {
 }
 
 func beansView(beans []api.Bean) view {
-	v := view{head: []string{"RESOURCE", "HELD", "MAXHELD", "BARRIER", "LIMIT", "FAILCNT"}}
+	v := view{head: []string{"RESOURCE", "HELD", "MAXHELD", "BARRIER", "LIMIT", "FAILCNT", "LAST"}}
 	bound := func(n int64) string {
 		if n < 0 {
 			return "unlimited"
@@ -90,7 +90,7 @@ func beansView(beans []api.Bean) view {
 	for _, b := range beans {
 		v.names = append(v.names, b.Name)
 		v.rows = append(v.rows, []string{
-			b.Name, strconv.FormatInt(b.Held, 10), strconv.FormatInt(b.MaxHeld, 10), bound(b.Barrier), bound(b.Limit), strconv.FormatInt(b.Failures, 10),
+			b.Name, strconv.FormatInt(b.Held, 10), strconv.FormatInt(b.MaxHeld, 10), bound(b.Barrier), bound(b.Limit), strconv.FormatInt(b.Failures, 10), moment(b.Last),
 		})
 	}
 	return v

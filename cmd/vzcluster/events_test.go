@@ -17,9 +17,9 @@ func TestEvents(t *testing.T) {
 	if r := f.run("events", "web"); r.stdout != want || r.code != 0 {
 		t.Errorf("events: %+v", r)
 	}
-	want = `RESOURCE  HELD  MAXHELD  BARRIER    LIMIT      FAILCNT
-numproc   5     9        40         40         3
-kmemsize  1     2        unlimited  unlimited  0
+	want = `RESOURCE  HELD  MAXHELD  BARRIER    LIMIT      FAILCNT  LAST
+numproc   5     9        40         40         3        -
+kmemsize  1     2        unlimited  unlimited  0        -
 `
 	if r := f.run("ubc", "web"); r.stdout != want || r.code != 0 {
 		t.Errorf("ubc: %+v", r)

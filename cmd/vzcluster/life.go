@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -32,6 +33,21 @@ func manyFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "all with the label `K=V`, or with the label K; repeated: that have all of them"},
 		&cli.BoolFlag{Name: "all", Usage: "all containers"},
 	}
+}
+
+func selecting(c *cli.Context) bool { return c.IsSet("selector") || c.Bool("all") }
+
+// forSelected is for commands of the form CT [WORD] whose CT was left out for a selector. It lists what the containers have become.
+func (e *env) forSelected(ctx context.Context, c *cli.Context, cl *api.Client, do func(name string) (api.Container, error)) error {
+	names, err := choose(ctx, c, cl, c.Args().Tail())
+	if err != nil {
+		return err
+	}
+	done, failed := e.each(ctx, names, do)
+	if len(done) == 0 {
+		return failed
+	}
+	return cmp.Or(e.show(c, done, containerView(done)), failed)
 }
 
 // chosen returns the names of the containers that a command is to act on: its arguments, or those that are selected.

@@ -15,23 +15,29 @@ import (
 func migrateCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "migrate", Usage: "move a container to another host while it runs", ArgsUsage: "CT [HOST]",
-		Description: "Without HOST the leader chooses. A failure before the hand-over leaves the container where it was; it runs on, or is started again from its disk if the fault has broken it.",
-		Flags: []cli.Flag{
+		Description: "Without HOST the leader chooses. Those that are selected in place of CT move one after the other. A failure before the hand-over leaves the container where it was; it runs on, or is started again from its disk if the fault has broken it.",
+		Flags: append(manyFlags(),
 			&cli.StringFlag{Name: "mode", Value: "live", Usage: "live; post-copy (live, and most of the memory follows when it runs there: until then the loss of either host loses it); near-live (copy it while it runs, stop it, start it there); offline (stop it, copy it, start it); auto (live, or near-live where something is in the way)"},
 			&cli.BoolFlag{Name: "offline", Usage: "the same as --mode offline"},
 			&cli.StringFlag{Name: "max-downtime", Usage: "for example `300ms`: refuse the move when more is predicted, and give it up when that is over before the hand-over"},
 			&cli.BoolFlag{Name: "force", Usage: "end the sessions of exec that are in the way, with exit code 129 (137 if they must be killed)"},
 			&cli.BoolFlag{Name: "check-only", Usage: "say whether it can be moved live, and what blocks it; change nothing"},
-		},
-		Action: e.with(1, 2, e.migrate),
+		),
+		Action: e.with(0, 2, e.migrate),
 	}
 }
 
 func (e *env) migrate(ctx context.Context, c *cli.Context, cl *api.Client) error {
-	ct := c.Args().First()
 	r, err := migrateRequest(c)
 	if err != nil {
 		return err
+	}
+	if selecting(c) {
+		return e.migrateSelected(ctx, c, cl, r)
+	}
+	ct := c.Args().First()
+	if ct == "" {
+		return usagef(c, "migrate needs CT [HOST]")
 	}
 	if c.Bool("check-only") {
 		v, err := cl.Check(ctx, ct, r)
@@ -40,15 +46,50 @@ func (e *env) migrate(ctx context.Context, c *cli.Context, cl *api.Client) error
 		}
 		return e.verdict(c, ct, v)
 	}
-	op, err := cl.Migrate(ctx, ct, r)
-	if err != nil {
-		return err
-	}
-	op, err = e.followMove(ctx, c, cl, ct, op)
+	op, err := e.move(ctx, c, cl, ct, r)
 	if err != nil {
 		return err
 	}
 	return e.moved(c, ct, op)
+}
+
+// move carries a migration out. If the mode is free and the rounds have shown that a live one cannot keep the downtime, post-copy is
+// tried where the cluster's settings allow it; the target has kept the layer for that.
+func (e *env) move(ctx context.Context, c *cli.Context, cl *api.Client, ct string, r api.MigrateRequest) (cluster.Operation, error) {
+	op, err := cl.Migrate(ctx, ct, r)
+	if err == nil {
+		op, err = e.followMove(ctx, c, cl, ct, op)
+	}
+	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || r.Mode != api.ModeAuto || r.MaxDowntimeMS == 0 {
+		return op, err
+	}
+	if s, err := cl.Settings(ctx); err != nil || !s.Automation.PostCopy {
+		return op, nil
+	}
+	e.progress("%s; post-copy is tried", op.Error)
+	r.Mode, r.To = cluster.ModePostCopy, op.To
+	return e.move(ctx, c, cl, ct, r)
+}
+
+// migrateSelected leaves those alone that are where they should be, so that a repeat does the rest.
+func (e *env) migrateSelected(ctx context.Context, c *cli.Context, cl *api.Client, r api.MigrateRequest) error {
+	if c.Bool("check-only") {
+		return usagef(c, "check-only: it takes one container; `vzcluster ls -o wide` says of all whether they can be moved")
+	}
+	r.To = c.Args().First()
+	return e.forSelected(ctx, c, cl, func(name string) (api.Container, error) {
+		if ct, err := cl.Container(ctx, name); err != nil || ct.Host == r.To {
+			return ct, err
+		}
+		op, err := e.move(ctx, c, cl, name, r)
+		if err == nil {
+			err = moveError(name, op)
+		}
+		if err != nil {
+			return api.Container{}, err
+		}
+		return cl.Container(ctx, name)
+	})
 }
 
 // migrateRequest reads the flags; what the agent would refuse is not asked for.
@@ -73,8 +114,8 @@ func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 	return r, nil
 }
 
-// moved prints what a migration measured, or fails with its reason.
-func (e *env) moved(c *cli.Context, ct string, op cluster.Operation) error {
+// moveError says why a migration has not moved its container.
+func moveError(ct string, op cluster.Operation) error {
 	if op.Status == cluster.OpAborted && op.Refused {
 		return api.Errorf(api.CodeRefused, "", "%s is still on %s and runs: %s", ct, op.From, dash(op.Error))
 	}
@@ -85,7 +126,12 @@ func (e *env) moved(c *cli.Context, ct string, op cluster.Operation) error {
 		}
 		return api.Errorf(api.CodeFailed, hint, "the migration of %s was undone, it is still on %s: %s", ct, op.From, dash(op.Error))
 	}
-	if err := opError(op, "the migration of "+ct); err != nil {
+	return opError(op, "the migration of "+ct)
+}
+
+// moved prints what a migration measured, or fails with its reason.
+func (e *env) moved(c *cli.Context, ct string, op cluster.Operation) error {
+	if err := moveError(ct, op); err != nil {
 		return err
 	}
 	if op.Result == nil {

@@ -265,3 +265,22 @@ func TestConsolidate(t *testing.T) {
 		t.Errorf("failed: %+v", r)
 	}
 }
+
+func TestPostCopyWhenTheRoundsDoNotSuffice(t *testing.T) {
+	refused := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true, To: "host1", Mode: cluster.ModeLive}
+	done := cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone, Mode: cluster.ModePostCopy, Result: moveResult()}
+	for _, c := range []struct {
+		mode    string
+		allowed bool
+		code    int
+	}{{"auto", true, 0}, {"auto", false, 7}, {"live", true, 7}} {
+		f := newFake(t, map[string]any{
+			api.RouteMigrate: sequence(refused, done), api.RouteOperation: sequence(refused, done),
+			api.RouteSettings: api.Settings{Automation: cluster.Automation{PostCopy: c.allowed}},
+		})
+		r := f.run("migrate", "web", "--mode", c.mode, "--max-downtime", "300ms")
+		if tried := strings.Contains(strings.Join(f.asked, " "), `"mode":"post-copy"`); r.code != c.code || tried != (c.code == 0) {
+			t.Errorf("%+v: %+v after %q", c, r, f.asked)
+		}
+	}
+}

@@ -26,13 +26,13 @@ func snapshotCommand(e *env) *cli.Command {
 		Subcommands: append(snapshotMountCommands(e), []*cli.Command{
 			{
 				Name: "create", Usage: "keep what a container is now", ArgsUsage: "CT [NAME]",
-				Flags: []cli.Flag{
+				Flags: append(manyFlags(),
 					&cli.BoolFlag{Name: "memory", Usage: "with what runs, so that switch goes on from here"},
 					&cli.StringFlag{Name: "description", Usage: "`TEXT` that says what it is good for"}, taskTimeout(),
-				},
+				),
 				Description: "Its layer is copied while it runs; it stands still for the last changes only, with --memory also while that is written. " +
 					"Without a name it is called after the time. Example: vzcluster snapshot create web before-upgrade --memory",
-				Action: e.with(1, 2, e.snapshotCreate),
+				Action: e.with(0, 2, e.snapshotCreate),
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list the snapshots of a container", ArgsUsage: "CT",
@@ -72,9 +72,15 @@ func (e *env) snapshotCreate(ctx context.Context, c *cli.Context, cl *api.Client
 	if err != nil {
 		return err
 	}
-	ct, err := cl.Snapshot(ctx, c.Args().First(), api.SnapshotRequest{
-		TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description"),
-	})
+	r := api.SnapshotRequest{TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description")}
+	if selecting(c) {
+		r.Name = c.Args().First()
+		return e.forSelected(ctx, c, cl, func(name string) (api.Container, error) { return cl.Snapshot(ctx, name, r) })
+	}
+	if c.NArg() == 0 {
+		return usagef(c, "snapshot create needs CT [NAME]")
+	}
+	ct, err := cl.Snapshot(ctx, c.Args().First(), r)
 	if err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ help: ## list the targets
 setup: ## install what vzcluster needs on this host (needs root; silent when there is nothing to do)
 	@sh cmd/vzcluster/setup.sh install
 
-machines: setup ## install QEMU too, for tests between separate kernels (needs root)
-	@sh cmd/vzcluster/setup.sh install --machines
+machines: setup ## install QEMU and what else tests need, and allow post-copy (needs root)
+	@sh cmd/vzcluster/setup.sh install --machines --post-copy
 
 unsetup: ## take away all that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
@@ -35,7 +35,7 @@ check: need-go ## vet, staticcheck, formatting, import rules
 test: machines build ## all tests, end to end ones too (needs root)
 	$(GO) test -count=1 -timeout 40m -p 1 ./...
 
-test-crash: setup build ## every fault at every step of a migration, 90 minutes (needs root)
+test-crash: machines build ## every fault at every step of a migration, 90 minutes (needs root)
 	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-2} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \
 		$(GO) test -count=1 -timeout 100m -v -run '^(TestCriuIsKilledWhileItDumps|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
 
@@ -59,7 +59,7 @@ demo: setup build ## a cluster on this machine and a live migration in it (needs
 bench: setup build ## the benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench
 
-bench-migrate: setup build ## the benchmarks of live migration, about an hour (needs root)
+bench-migrate: machines build ## the benchmarks of live migration, about an hour (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set migrate -limit 2h
 
 bench-scheduler: setup build ## the benchmarks of the scheduler; VZCLUSTER_TRACES is a folder of public traces (needs root)

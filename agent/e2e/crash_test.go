@@ -31,6 +31,7 @@ func scenes() []scene {
 		{name: "target fails late", harms: []harm{{"target", "target.committed", 1, fault.Fail}}},
 		{name: "target dies", harms: []harm{{"target", "target.restore", 1, fault.Kill}}},
 		{name: "target dies late", harms: []harm{{"target", "target.committed", 1, fault.Kill}}},
+		{name: "post-copy", mode: cluster.ModePostCopy},
 		{name: "near-live", mode: cluster.ModeNearLive},
 		{name: "offline", mode: cluster.ModeOffline},
 		{name: "memory lost", dead: true, harms: []harm{{"source", "source.assert", 1, fault.Hold}, {"target", "target.held", 1, fault.Fail}}},
@@ -174,8 +175,9 @@ func (c *crashLab) passages(these []scene) (all []crashCase, points []string) {
 			count := map[string]int{}
 			for _, p := range lines[role] {
 				count[p]++
-				if n := count[p]; ofMove(role, p) && n <= mostPassages && n > seen[role+p] {
-					seen[role+p] = n
+				place := fmt.Sprint(role, p, s.mode == cluster.ModePostCopy) // there the same points have other consequences
+				if n := count[p]; ofMove(role, p) && n <= mostPassages && n > seen[place] {
+					seen[place] = n
 					all = append(all, crashCase{scene: s, harm: harm{role: role, point: p, passage: n}})
 					if !slices.Contains(points, p) {
 						points = append(points, p)
@@ -252,6 +254,7 @@ func actions(p crashCase) (all []crashCase) {
 	}
 	if strings.HasPrefix(p.harm.point, "criu.") {
 		add(fault.Child, "")
+		add(fault.Slow, "")
 	}
 	return all
 }

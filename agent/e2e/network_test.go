@@ -58,6 +58,19 @@ func TestNetworks(t *testing.T) {
 	}
 	client := k.count("[" + bare(second.Addresses[1]) + "]:" + port)
 
+	k.inside("b", "nc -l -p 7 -e cat </dev/null >/dev/null 2>&1 &")
+	k.inside("a", "mkfifo /root/say; touch /root/heard; until nc "+all[3]+" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
+	echoed := func(word string) { // over the one connection that b takes
+		t.Helper()
+		k.until("the overlay's connection echoes "+word, recovery, func() error {
+			if heard := k.inside("a", "echo "+word+" 1<>/root/say; cat /root/heard"); !strings.Contains(heard, word) {
+				return fmt.Errorf("it has heard %q", heard)
+			}
+			return nil
+		})
+	}
+	echoed("before")
+
 	k.vz("firewall", "policy", "b", "--in", "deny")
 	k.vz("firewall", "allow", "b", "tcp/80")
 	denied := func(when string) {
@@ -72,6 +85,7 @@ func TestNetworks(t *testing.T) {
 	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted {
 		t.Fatalf("b was moved so: %+v", r)
 	}
+	echoed("after")
 	denied("after the move")
 	client.goesOn() // its connection was there before the firewall
 	t.Logf("over IPv6 the longest silence was %.0f ms", client.stop().GapMS)
@@ -201,4 +215,9 @@ func TestOwnNetworkMoves(t *testing.T) {
 		t.Fatal(out)
 	}
 	k.refused(7, []string{"vx (vxlan)", "--offline"}, "migrate", "router")
+	for _, want := range []string{cluster.ModeNearLive, cluster.ModeLive} { // the tunnel ends with the first
+		if r := k.migrate("router", "--mode", "auto"); r.Mode != want {
+			t.Errorf("it was moved %s, want %s", r.Mode, want)
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/fault"
 	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
@@ -20,7 +21,7 @@ const (
 // TestSnapshotsMoveAsDifferences into a pool, from a pool and from plain folders; each is afterwards what it was.
 func TestSnapshotsMoveAsDifferences(t *testing.T) {
 	k := storageLab(t, "pools", storage.Overlay, storage.Btrfs, storage.Btrfs)
-	k.run("web", "busybox", "--host", "host2", "--disk", "64M")
+	k.run("web", "busybox", "--host", "host2", "--disk", "64M", "--cpus", "1")
 	k.inside("web", someFiles)
 	k.inside("web", "httpd -p 80; httpd -p 81")
 	k.vz("set", "web", "--disk-soft", "30M", "--inodes-soft", "100", "--open-files-soft", "4", "--sockets-soft", "1")
@@ -108,5 +109,50 @@ func TestReplica(t *testing.T) {
 	k.vz("start", "web")
 	if k.inside("web", allFiles) != files {
 		t.Error("the replica has other files than its original had")
+	}
+}
+
+// TestPoolsUnderFaults harms hosts between two snapshots of a move, and at each step of a replication. A replica has the files of one
+// moment whatever happens, and a repeat succeeds.
+func TestPoolsUnderFaults(t *testing.T) {
+	c := newCrashLabOf(t, "poolfaults", 3, "busybox", storage.Btrfs, storage.Btrfs, storage.Btrfs)
+	for _, name := range []string{"first", "second"} {
+		c.inside(c.name, "echo "+name+" >/root/note")
+		c.vz("snapshot", "create", c.name, name)
+	}
+	for _, h := range []harm{{"target", "roots.branch", 2, fault.Fail}, {"target", "roots.branch", 2, fault.Kill}, {}} {
+		if outcome := c.play(crashCase{harm: h}, calm); outcome != "goes on" {
+			t.Errorf("%s: %s", h, outcome)
+		}
+	}
+	who := c.cast()
+	read := func(host, path string) string {
+		out, _ := c.on(host, "cat /var/lib/vzcluster/containers/"+path+"/layer/upper/root/note")
+		return out
+	}
+	if got := read(who["source"], fmt.Sprint(c.id, "/saved/snapshots/*")); got != "first\nsecond" {
+		t.Errorf("its snapshots have %q", got)
+	}
+	replica, was := ask[api.Container](c.kit, "replicate", c.name, "standby", "--host", who["target"]), "second"
+	for _, h := range []harm{{role: "source", point: "roots.save"}, {role: "target", point: "roots.next"}, {role: "target", point: "roots.exchange"}, {role: "target", point: "roots.save"}} {
+		for _, h.action = range []fault.Action{fault.Fail, fault.Kill} {
+			now := h.String()
+			c.inside(c.name, "echo "+now+" >/root/note")
+			c.arm(who, h)
+			r := c.try("replicate", c.name, "standby")
+			if got := read(replica.Host, fmt.Sprint(replica.ID)); !c.reached(who, h) || got != now && (got != was || r.code == 0) {
+				t.Errorf("%s: the replica has %q after %v", h, got, r)
+			}
+			c.disarm()
+			c.until(now+": a repeat succeeds", recovery, func() error {
+				if r := c.try("replicate", c.name, "standby"); r.code != 0 {
+					return fmt.Errorf("%v", r)
+				}
+				return nil
+			})
+			if was = read(replica.Host, fmt.Sprint(replica.ID)); was != now {
+				t.Errorf("%s: after the repeat the replica has %q", h, was)
+			}
+		}
 	}
 }

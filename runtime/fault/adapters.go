@@ -63,6 +63,10 @@ func (r roots) Remove(id int) error  { return r.in.done("roots.remove", r.Roots.
 
 func (r roots) Save(id int, to string) error { return r.in.done("roots.save", r.Roots.Save(id, to)) }
 
+func (r roots) Branch(from, to string) error {
+	return r.in.done("roots.branch", r.Roots.Branch(from, to))
+}
+
 func (r roots) Next(id int, from string, limit runtime.Space) (string, bool, error) {
 	upper, copied, err := r.Roots.Next(id, from, limit)
 	return upper, copied, r.in.done("roots.next", err)

@@ -28,6 +28,7 @@ const (
 	Kill  Action = "kill"  // the agent ends with SIGKILL
 	Child Action = "child" // the criu and runc that the agent runs end with SIGKILL
 	Stall Action = "stall" // the agent stands still for StallTime, as a machine that swaps
+	Slow  Action = "slow"  // the criu and runc that it runs do
 	Hold  Action = "hold"  // the step waits until the test removes the file that says it was reached
 )
 
@@ -72,7 +73,10 @@ func (in *Injector) At(point string) error {
 	case Kill:
 		return endSelf()
 	case Child:
-		return killChildren("criu", "runc")
+		return signalChildren(syscall.SIGKILL, "criu", "runc")
+	case Slow:
+		time.AfterFunc(StallTime, func() { _ = signalChildren(syscall.SIGCONT, "criu", "runc") })
+		return signalChildren(syscall.SIGSTOP, "criu", "runc")
 	case Stall:
 		return stall()
 	case Hold:
@@ -150,8 +154,8 @@ func stall() error {
 	return again.Wait()
 }
 
-// killChildren ends the processes of these names that this process has started.
-func killChildren(names ...string) error {
+// signalChildren signals the processes of these names that this process has started.
+func signalChildren(signal syscall.Signal, names ...string) error {
 	lists, err := filepath.Glob("/proc/self/task/*/children")
 	if err != nil {
 		return err
@@ -163,7 +167,7 @@ func killChildren(names ...string) error {
 			pid, err := strconv.Atoi(text)
 			for _, n := range names {
 				if err == nil && string(name) == n+"\n" {
-					_ = syscall.Kill(pid, syscall.SIGKILL)
+					_ = syscall.Kill(pid, signal)
 				}
 			}
 		}

@@ -65,9 +65,13 @@ func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	for _, m := range k.lab.Machines() { // memory that an emulated machine has never used must be made by its host first
 		k.on(m.Name, "head -c 600M /dev/zero > /dev/shm/all; rm /dev/shm/all")
 	}
-	const mib, moves = 256, 3
+	const moves = 3
 	blackout := map[string]float64{}
-	for _, how := range []string{"tracked", "untracked"} {
+	for _, how := range []string{"small", "tracked", "untracked"} {
+		mib := int64(256)
+		if how == "small" { // to say what the size costs
+			mib = 16
+		}
 		c := k.run(how, "busybox", "--ram", "384M")
 		args := fmt.Sprintf("%s %d", ballastPort, mib)
 		if how == "untracked" {
@@ -92,7 +96,7 @@ func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	if with, without := blackout["tracked"], blackout["untracked"]; with > without*0.9 {
 		t.Errorf("the blackout is %.0f ms with tracked pages and %.0f ms without", with, without)
 	} else {
-		t.Logf("%.0f ms with tracked pages, %.0f ms without", with, without)
+		t.Logf("%.0f ms with tracked pages, %.0f ms without, %.0f ms with 16 MiB", with, without, blackout["small"])
 	}
 }
 

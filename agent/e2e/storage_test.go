@@ -192,3 +192,17 @@ func (k *kit) killAgent(host string) {
 
 // TestFolders of hosts that have the same disk, and of one host.
 func TestFoldersOfHosts(t *testing.T) { sharedLab(t).folders() }
+
+// TestDiskRatesWithEveryDriver finds the limit on the device that a layer really is on: a container that writes past the cache waits.
+func TestDiskRatesWithEveryDriver(t *testing.T) {
+	k := storageLab(t, "rates")
+	k.run("slow", "busybox", "--host", "host1", "--disk", "64M", "--write-rate", "1M")
+	for _, host := range []string{"host2", "host3", "host1"} {
+		k.vz("migrate", "slow", host)
+		began := time.Now()
+		k.inside("slow", "dd if=/dev/zero of=/file bs=64k count=48 oflag=direct 2>/dev/null && rm /file")
+		if took := time.Since(began); took < 2*time.Second {
+			t.Errorf("on %s 3 MiB were written in %v, at 1 MiB a second", host, took)
+		}
+	}
+}

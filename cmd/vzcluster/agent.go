@@ -198,7 +198,7 @@ func newEngine(cfg agent.Config, images *image.Store, log *slog.Logger) (*engine
 	if err != nil {
 		return nil, err
 	}
-	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: cfg.DataDir})
+	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Layer: roots.Layer})
 	if err != nil {
 		return nil, err
 	}

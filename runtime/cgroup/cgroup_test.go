@@ -294,7 +294,7 @@ func TestDelegate(t *testing.T) {
 // limitsOf reads the limit files by base name.
 func limitsOf(t *testing.T, m *Manager) map[string]string {
 	t.Helper()
-	ss, err := m.settings(m.Path(ct), runtime.Limits{}, machine{disk: "8:0"})
+	ss, err := m.settings(m.Path(ct), runtime.Limits{}, machine{disks: []string{"8:0"}})
 	if err != nil {
 		t.Fatal(err)
 	}

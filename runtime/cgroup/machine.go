@@ -15,11 +15,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// machine is what limits become on this host: which CPUs and memory nodes (lists, empty for all), and the disk
-// ("8:0", empty if its I/O is neither limited nor could be).
+// machine is what limits become on this host: which CPUs and memory nodes (lists, empty for all), and the disks
+// ("8:0", none if its I/O is neither limited nor could be).
 type machine struct {
-	cpus, nodes, disk string
-	asked             bool // the user named the CPUs or nodes: a host that cannot have them is wrong
+	cpus, nodes string
+	disks       []string
+	asked       bool // the user named the CPUs or nodes: a host that cannot have them is wrong
 }
 
 // optional is the value of cpuset.cpus that a host without that file does well enough.
@@ -30,7 +31,7 @@ func (on machine) optional(cpus string) string {
 	return cpus
 }
 
-// machine chooses CPUs and finds the disk.
+// machine chooses CPUs and finds the disks.
 func (m *Manager) machine(id int, l runtime.Limits) (on machine, err error) {
 	if l.CPUMask != "" || l.NUMANodes != "" || l.CPUCount > 0 {
 		if on, err = m.place(id, l); err != nil {
@@ -38,13 +39,38 @@ func (m *Manager) machine(id int, l runtime.Limits) (on machine, err error) {
 		}
 	}
 	limited := l.ReadRate > 0 || l.WriteRate > 0 || l.ReadIOPS > 0 || l.WriteIOPS > 0
-	if m.disk == "" && !limited {
-		return on, nil
+	dirs := []string{m.disk}
+	if m.layer != nil && exists(m.layer(id)) {
+		dirs = append(dirs, m.layer(id))
 	}
-	if on.disk, err = diskBelow(m.disk); err != nil && limited {
-		return on, runtime.Unable("its I/O cannot be limited on this host: " + err.Error())
+	if !limited { // to find those of a pool takes a look at all mounts
+		on.disks, dirs = m.limitedDisks(id), nil
+	}
+	for _, dir := range dirs {
+		disk, err := diskBelow(dir)
+		if err != nil {
+			return on, runtime.Unable("its I/O cannot be limited on this host: " + err.Error())
+		}
+		on.disks = slices.Compact(append(on.disks, disk))
 	}
 	return on, nil
+}
+
+// limitedDisks are those on which a container has a limit now.
+func (m *Manager) limitedDisks(id int) (disks []string) {
+	files := []string{filepath.Join(m.tree.root, m.Path(id), "io.max")}
+	if !m.tree.v2 {
+		files, _ = filepath.Glob(filepath.Join(m.tree.root, "blkio", m.Path(id), "blkio.throttle.*_device"))
+	}
+	for _, file := range files {
+		b, _ := os.ReadFile(file) // without it there is none
+		for line := range strings.Lines(string(b)) {
+			if disk, _, ok := strings.Cut(line, " "); ok && !slices.Contains(disks, disk) {
+				disks = append(disks, disk)
+			}
+		}
+	}
+	return disks
 }
 
 // place chooses the CPUs and memory nodes of a container.

@@ -109,16 +109,15 @@ func (c v1) io(path string, l runtime.Limits, on machine) []setting {
 	if exists(at("blkio.weight")) {
 		ss[0].file, ss[0].value = at("blkio.weight"), number(max(ioWeight(l), 10))
 	}
-	if on.disk == "" {
-		return ss
-	}
 	for _, t := range []struct {
 		of string
 		n  int64
 	}{{"read_bps", l.ReadRate}, {"write_bps", l.WriteRate}, {"read_iops", l.ReadIOPS}, {"write_iops", l.WriteIOPS}} {
-		ss = append(ss, setting{
-			file: at("blkio.throttle." + t.of + "_device"), key: on.disk, value: number(t.n), none: "0", what: "its I/O",
-		})
+		for _, disk := range on.disks {
+			ss = append(ss, setting{
+				file: at("blkio.throttle." + t.of + "_device"), key: disk, value: number(t.n), none: "0", what: "its I/O",
+			})
+		}
 	}
 	return ss
 }

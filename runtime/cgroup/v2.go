@@ -80,9 +80,9 @@ func (c v2) settings(path string, l runtime.Limits, on machine) ([]setting, erro
 		weight.file = bfq
 	}
 	ss = append(ss, weight)
-	if on.disk != "" {
+	for _, disk := range on.disks {
 		ss = append(ss, setting{
-			file: at("io.max"), key: on.disk, none: "rbps=max wbps=max riops=max wiops=max", what: "its I/O",
+			file: at("io.max"), key: disk, none: "rbps=max wbps=max riops=max wiops=max", what: "its I/O",
 			value: fmt.Sprintf("rbps=%s wbps=%s riops=%s wiops=%s", orMax(l.ReadRate), orMax(l.WriteRate), orMax(l.ReadIOPS), orMax(l.WriteIOPS)),
 		})
 	}

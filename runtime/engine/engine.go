@@ -9,8 +9,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -148,7 +150,7 @@ func (e *Engine) clean(s runtime.Spec, path string) error {
 	defer root.Close()
 	owner := int(s.UIDBase)
 	for _, d := range e.OCI.Volatile() {
-		err := errors.Join(root.RemoveAll(d.Path), root.Mkdir(d.Path, 0o700), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
+		err := errors.Join(e.empty(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
 		if err != nil {
 			return fmt.Errorf("empty /%s: %w", d.Path, err)
 		}
@@ -163,6 +165,21 @@ func (e *Engine) clean(s runtime.Spec, path string) error {
 	}
 	defer f.Close()
 	return f.Chown(owner, owner)
+}
+
+// empty leaves a folder with nothing in it but volatile ones. They stay if they are there: on a full disk they could not be made again.
+func (e *Engine) empty(root *os.Root, dir string) error {
+	if st, err := root.Lstat(dir); err != nil || !st.IsDir() {
+		return errors.Join(root.RemoveAll(dir), root.Mkdir(dir, 0o700))
+	}
+	entries, err := fs.ReadDir(root.FS(), dir)
+	for _, entry := range entries {
+		path := filepath.Join(dir, entry.Name())
+		if !slices.ContainsFunc(e.OCI.Volatile(), func(d runtime.Dir) bool { return d.Path == path }) {
+			err = errors.Join(err, root.RemoveAll(path))
+		}
+	}
+	return err
 }
 
 // Log opens a container's boot log; fs.ErrNotExist when there is none.

@@ -36,6 +36,13 @@ func documented(t *testing.T, unit string) string {
 func TestContainersSurviveTheirHosts(t *testing.T) {
 	longOnly(t)
 	h := sharedLab(t).household()
+	defer func() { // the other tests want clocks that differ
+		k := sharedLab(t)
+		if err := k.lab.Machines()[1].Reboot(t.Context(), k.lab); err != nil {
+			t.Fatal(err)
+		}
+		k.together()
+	}()
 	t.Run("reboot", func(t *testing.T) {
 		k := sharedLab(t)
 		last := k.count(address(h.rich) + ":9000").end()

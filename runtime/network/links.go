@@ -3,6 +3,7 @@ package network
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -120,6 +121,9 @@ func (i iface) create(all []iface, here numbering) error {
 	said, err := parse(i.Data, 0)
 	if err != nil {
 		return err
+	}
+	if flags := said.get(unix.IFLA_VLAN_FLAGS); i.Kind == "vlan" && len(flags) == 8 {
+		binary.NativeEndian.PutUint32(flags[4:], 0x1f) // which of them are meant: the kernel says all, and takes only those that there are
 	}
 	m, data := i.describe(here), said.such(oneOf(kinds()[i.Kind]...))
 	if i.Kind == "veth" {

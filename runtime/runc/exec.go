@@ -14,6 +14,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// initScope is the cgroup that systemd lives in. On v2 commands join it, and so it is there from the start: while a process is in the
+// container's top one, the kernel lets systemd switch on no controller, and its units would be without their limits.
+const initScope = "init.scope"
+
 // Spawn implements runtime.OCI.
 func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *os.File) (pid int, err error) {
 	st, err := r.Status(id)
@@ -34,6 +38,11 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	defer os.RemoveAll(dir)
 	log, pidFile := filepath.Join(dir, "log"), filepath.Join(dir, "pid")
 	args := append([]string{"--log", log, "exec", "--detach", "--pid-file", pidFile}, who...)
+	if s, err := r.record(id); err == nil && r.cfg.Unified {
+		if _, err := os.Stat(filepath.Join(s.Cgroups[""], initScope)); err == nil {
+			args = append(args, "--cgroup", initScope)
+		}
+	}
 	for _, e := range o.Env {
 		args = append(args, "--env", e)
 	}

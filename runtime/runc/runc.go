@@ -135,6 +135,11 @@ func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) 
 	if err := r.run(ctx, s.ID, "create", "--bundle", dir, strconv.Itoa(s.ID)); err != nil {
 		return 0, err
 	}
+	if r.cfg.Unified && s.Systemd {
+		if err := os.MkdirAll(filepath.Join("/sys/fs/cgroup", cgroup, initScope), 0o755); err != nil {
+			return 0, fmt.Errorf("make the cgroup of the init of container %d: %w", s.ID, err)
+		}
+	}
 	created, err := r.record(s.ID)
 	return created.PID, err
 }
@@ -146,8 +151,9 @@ func (r *Runc) Start(ctx context.Context, id int) error {
 
 // state is the part of runc's state.json that is read back.
 type state struct {
-	PID   int    `json:"init_process_pid"`
-	Start uint64 `json:"init_process_start"`
+	PID     int               `json:"init_process_pid"`
+	Start   uint64            `json:"init_process_start"`
+	Cgroups map[string]string `json:"cgroup_paths"` // by controller; "" on v2
 }
 
 // known is a record as it was in a file. Each change puts a new file in its place.

@@ -213,9 +213,12 @@ func (k *kit) migrateBy(mode, name string) cluster.MoveResult {
 		k.t.Fatalf("%s was on %s, is %s on %s and was restarted %d times; reported was %+v",
 			name, before.Host, after.State, after.Host, after.Restarted, r)
 	}
-	if left := k.left(before.Host, before.ID); left != "" {
-		k.t.Errorf("%s still has %s", before.Host, left)
-	}
+	k.until("the source has cleared up", func() error { // the checkpoint goes after the end of the operation
+		if left := k.left(before.Host, before.ID); left != "" {
+			return fmt.Errorf("%s still has %s", before.Host, left)
+		}
+		return nil
+	})
 	k.t.Logf("%s: %s -> %s %s, blackout %.0f ms, total %.0f ms", name, r.From, r.To, mode, r.BlackoutMS, r.TotalMS)
 	return r
 }

@@ -3,6 +3,7 @@ package vm
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,6 +77,7 @@ func TestSystemdMovesThereAndBack(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	c := k.run("whole", debian, "--ram", "256M")
+	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &") // a command during the boot must not cost units their limits
 	k.isRunning("whole")
 	k.inside("whole", "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
 	client := k.count(address(c) + ":6379")
@@ -90,8 +92,11 @@ func TestSystemdMovesThereAndBack(t *testing.T) {
 	for range 2 {
 		r := k.migrate("whole")
 		client.goesOn()
-		if now := k.limits(r.To, c.ID); now != limits {
-			t.Errorf("the limits inside were\n%s\nand are\n%s", limits, now)
+		now := strings.Split(k.limits(r.To, c.ID), "\n")
+		for limit := range strings.SplitSeq(limits, "\n") { // a timer may have started another unit
+			if !slices.Contains(now, limit) {
+				t.Errorf("on %s %s is lost", r.To, limit)
+			}
 		}
 		k.isRunning("whole")
 	}

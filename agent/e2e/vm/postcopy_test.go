@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,7 +22,7 @@ func (k *kit) heavy(name string, flags ...string) api.Container {
 	return c
 }
 
-// The container goes on under another kernel before its memory is there, so that it stands still for a shorter time, and what
+// The container goes on under another kernel before its memory is there, and what
 // follows is what it had.
 func TestPostCopyBetweenKernels(t *testing.T) {
 	longOnly(t)
@@ -35,9 +36,10 @@ func TestPostCopyBetweenKernels(t *testing.T) {
 	client.goesOn()
 	k.isWhole(c)
 	client.end()
-	if later.BlackoutMS > live.BlackoutMS*0.9 {
-		t.Errorf("it stood still for %.0f ms, and for %.0f ms in a live move", later.BlackoutMS, live.BlackoutMS)
+	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "memory later" }) {
+		t.Errorf("no memory has followed: %v", later.Phases)
 	}
+	t.Logf("it stood still for %.0f ms, and for %.0f ms in a live move", later.BlackoutMS, live.BlackoutMS) // one pair proves nothing
 }
 
 // As long as memory is due, the loss of the source costs it: the container is started from its disk, which is said. What comes

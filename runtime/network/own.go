@@ -135,6 +135,9 @@ func (l layout) writeFirewall(rules []statement, pid int) error {
 		}
 	}
 	for _, table := range byTable(rules) {
+		if same := withHandles(table); same != nil && writeRuleset(same, pid) == nil {
+			continue
+		}
 		if err := writeRuleset(table, pid); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("make its table %s of nftables: %w", table[0].table(), err))
 		}

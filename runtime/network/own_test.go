@@ -105,6 +105,10 @@ func TestWhatAContainerHasSetItself(t *testing.T) {
 	for name, c := range map[string]struct{ needs, set, look string }{
 		"nothing":  {look: interfaces + routing},
 		"nftables": {set: withRuleset, look: "nft -s list ruleset"},
+		"handles": {look: "nft -a -s list ruleset", set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
+			for i in 1 2 3; do nft insert rule inet filter input tcp dport { $i, 9 } drop; nft add rule inet filter input index $((7 - i)) udp dport $i drop; done
+			nft add chain inet filter young; nft add element inet filter verdicts { 7 : jump young }; nft add rule inet filter input accept`},
+		"replaced": {look: "nft list ruleset", set: "nft add table t; nft add chain t a; nft add rule t a drop; nft add chain t b; nft replace rule t a handle 2 jump b"},
 		"sysctls": {
 			set:  "sysctl -w net.ipv4.ip_unprivileged_port_start=80 net.ipv4.ip_forward=1 net.ipv4.conf.eth0.forwarding=0 net.ipv6.conf.eth0.disable_ipv6=0",
 			look: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 net.ipv4.conf.eth0.forwarding",

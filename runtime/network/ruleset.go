@@ -60,8 +60,11 @@ const (
 
 // statement is a message that makes something.
 type statement struct {
-	Type uint16
-	Body []byte
+	Type   uint16
+	Body   []byte
+	Handle uint64 `json:",omitempty"` // that the kernel had given it
+
+	first bool // a rule that goes to the beginning of its chain
 }
 
 // maxRuleset is how many bytes of a firewall are taken along: hundreds of thousands of addresses.
@@ -110,7 +113,7 @@ func (r *reading) list(kind object, question []byte) (found []statement, err err
 			return errTooMuch
 		}
 		body, err := pick(message, kind.keep...)
-		found = append(found, statement{kind.add, body})
+		found = append(found, statement{Type: kind.add, Body: body, Handle: handleOf(kind.add, message)})
 		return err
 	})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EOPNOTSUPP) {
@@ -182,6 +185,9 @@ func writeRuleset(all []statement, pid int) error {
 			return err
 		}
 		m := netlink.Message{Header: netlink.Header{Type: subsys<<8 | netlink.HeaderType(s.Type), Flags: netlink.Request | netlink.Create | netlink.Append}, Data: body}
+		if s.first {
+			m.Header.Flags &^= netlink.Append
+		}
 		if i == len(all)-1 {
 			m.Header.Flags |= netlink.Acknowledge
 		}

@@ -375,8 +375,9 @@ func (k *kit) hasManyLimits(c api.Container) {
 	if got := k.limit(c, "pids.max", "pids.max"); got != "40" {
 		k.t.Errorf("pids on %s: %s", c.Host, got)
 	}
-	if got := k.limit(c, "memory.soft_limit_in_bytes", "memory.high"); got != fmt.Sprint(64<<20) {
-		k.t.Errorf("soft limit on %s: %s", c.Host, got)
+	ignored := strings.Contains(k.try("doctor").stdout, "ignores its soft limits")
+	if got := k.limit(c, "memory.soft_limit_in_bytes", "memory.high"); ignored != (got != fmt.Sprint(64<<20)) {
+		k.t.Errorf("soft limit on %s: %s; the doctor says that it is ignored: %t", c.Host, got, ignored)
 	}
 	if got := k.limit(c, "cpuset.cpus", "cpuset.cpus"); len(got) != 1 {
 		k.t.Errorf("CPUs on %s: %s", c.Host, got)

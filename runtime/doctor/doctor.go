@@ -63,6 +63,7 @@ type Program struct {
 type Cgroup struct {
 	Mode    string   // v1, hybrid or v2; empty: not at all
 	Lacking []string // controllers
+	NoSoft  bool     // a soft limit of memory is taken and forgotten
 }
 
 // Link is a network interface.

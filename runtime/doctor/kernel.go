@@ -67,6 +67,9 @@ func cgroups(f Facts) Finding {
 	case len(f.Cgroup.Lacking) > 0:
 		return bad(name, fmt.Sprintf("%s without %s", f.Cgroup.Mode, strings.Join(f.Cgroup.Lacking, ", ")), "containers: limits and the freezer of a migration",
 			"boot with cgroup v2 (systemd.unified_cgroup_hierarchy=1), or mount what is missing")
+	case f.Cgroup.NoSoft:
+		return warn(name, f.Cgroup.Mode+", and this kernel ignores its soft limits", "--ram-soft does nothing, and a guarantee of memory counts only in placement",
+			"boot with cgroup v2 (systemd.unified_cgroup_hierarchy=1)")
 	}
 	return good(name, f.Cgroup.Mode)
 }

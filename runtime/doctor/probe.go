@@ -134,6 +134,20 @@ func criuCheck(ctx context.Context, path string) string {
 	return strings.Join(said, "; ")
 }
 
+// forgetsSoftLimit tries it with an empty cgroup of v1's hierarchy of memory: new kernels have kept only the file.
+func forgetsSoftLimit(hierarchy string) bool {
+	dir, err := os.MkdirTemp(hierarchy, "vzdoctor-")
+	if err != nil {
+		return false
+	}
+	defer os.RemoveAll(dir)
+	const limit = "1048576\n"
+	file := filepath.Join(dir, "memory.soft_limit_in_bytes")
+	err = os.WriteFile(file, []byte(limit), 0o600)
+	kept, _ := os.ReadFile(file)
+	return err == nil && string(kept) != limit
+}
+
 // cgroupMode finds how cgroups are mounted below top, and which controllers are missing that the agent needs.
 func cgroupMode(top string) Cgroup {
 	has := func(name ...string) bool {
@@ -150,7 +164,7 @@ func cgroupMode(top string) Cgroup {
 		}
 		return c
 	}
-	c := Cgroup{}
+	c := Cgroup{NoSoft: forgetsSoftLimit(filepath.Join(top, "memory"))}
 	for _, need := range []string{"freezer", "memory", "cpu", "cpuacct", "pids", "systemd"} {
 		if has(need, "cgroup.procs") {
 			c.Mode = "v1"

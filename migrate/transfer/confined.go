@@ -149,3 +149,17 @@ func gone(err error) bool {
 
 // itself is a path to what a file is open on, usable for calls that take only paths and for links themselves.
 func itself(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
+
+// content opens a file for reading; nil if it is of none of these types. It looks first: a pipe would wait, a device would act.
+func (d dir) content(name string, types ...uint32) (*os.File, error) {
+	at, err := d.open(name, unix.O_PATH)
+	if err != nil {
+		return nil, err
+	}
+	defer at.Close()
+	var st unix.Stat_t
+	if err := unix.Fstat(int(at.Fd()), &st); err != nil || !slices.Contains(types, st.Mode&unix.S_IFMT) {
+		return nil, err
+	}
+	return os.OpenFile(itself(at), os.O_RDONLY|unix.O_NOATIME, 0)
+}

@@ -108,15 +108,7 @@ func (w *walker) regular(p string) *os.File {
 	if err != nil {
 		return nil
 	}
-	at, err := d.open(base, unix.O_PATH)
-	if err != nil {
-		return nil
-	}
-	defer at.Close()
-	if st, err := at.Stat(); err != nil || !st.Mode().IsRegular() {
-		return nil
-	}
-	f, _ := os.OpenFile(itself(at), os.O_RDONLY|unix.O_NOATIME, 0)
+	f, _ := d.content(base, unix.S_IFREG)
 	return f
 }
 

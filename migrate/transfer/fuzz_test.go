@@ -78,7 +78,8 @@ func seeds() [][]byte {
 		s.Files, s.Bytes = int64(len(records)), 4
 		_ = w.json(recEnd, s)
 		_ = w.Close()
-		plain, _ := io.ReadAll(&blockReader{r: &b})
+		var plain []byte
+		_ = readBlocks(&b, func(r *blockReader) (err error) { plain, err = io.ReadAll(r); return err })
 		all = append(all, plain)
 	}
 	return all

@@ -53,12 +53,12 @@ func Receive(ctx context.Context, r io.Reader, root string, have *Manifest, l Li
 	}
 	have.ended, have.brought = 0, nil
 	rc := &receiver{
-		in: newRecordReader(r), walker: walker{root: top}, have: have, limits: l,
+		walker: walker{root: top}, have: have, limits: l,
 		times: map[string]int64{}, linked: map[string]bool{},
 	}
 	defer rc.walker.close()
 	defer rc.forget()
-	if err := rc.pass(ctx); err != nil {
+	if err := readBlocks(r, func(b *blockReader) error { return rc.pass(ctx, b) }); err != nil {
 		rc.doubt()
 		return rc.have, rc.stats, fmt.Errorf("receive layer %s: %w", root, err)
 	}
@@ -87,7 +87,8 @@ type current struct {
 	blocks []uint64
 }
 
-func (r *receiver) pass(ctx context.Context) error {
+func (r *receiver) pass(ctx context.Context, blocks *blockReader) error {
+	r.in = newRecordReader(blocks)
 	kind, body, err := r.in.next()
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -48,17 +47,9 @@ func (r roots) syncSome(ctx context.Context, paths []string) error {
 // syncOne does it for a regular file, or for the names in a directory.
 func (r roots) syncOne(p string) error {
 	d, rest, _ := r.split(p)
-	at, err := d.open(rest, unix.O_PATH)
-	if err != nil {
+	f, err := d.content(rest, unix.S_IFREG, unix.S_IFDIR)
+	if f == nil { // removed or replaced meanwhile
 		return ignoreGone(err)
-	}
-	defer at.Close()
-	if st, err := at.Stat(); err != nil || !st.Mode().IsRegular() && !st.IsDir() { // replaced meanwhile
-		return err
-	}
-	f, err := os.Open(itself(at))
-	if err != nil {
-		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
 }

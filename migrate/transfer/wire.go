@@ -136,46 +136,74 @@ func (b *blockWriter) Close() error {
 	return b.flush()
 }
 
-// blockReader reads and checks blocks; io.EOF after the one that ends the pass.
+// blocksAhead is how many blocks may be read before they are used.
+const blocksAhead = 4
+
+// readBlocks reads and checks the blocks of a pass, while use takes their bytes on another processor: making files takes the longest.
+// When it returns, use has, and r is not being read. That use has failed is noticed with the next block.
+func readBlocks(r io.Reader, use func(*blockReader) error) error {
+	b := &blockReader{full: make(chan []byte, blocksAhead), free: make(chan []byte, blocksAhead)}
+	for range blocksAhead - 1 { // one more comes for the first that is used
+		b.free <- nil
+	}
+	used := make(chan error, 1)
+	go func() { used <- use(b) }()
+	for {
+		select {
+		case err := <-used:
+			return err
+		case buf := <-b.free:
+			if buf, b.end = readBlock(r, buf); b.end != nil {
+				close(b.full)
+				return <-used
+			}
+			b.full <- buf
+		}
+	}
+}
+
+// readBlock returns io.EOF for the one that ends the pass.
+func readBlock(r io.Reader, buf []byte) ([]byte, error) {
+	var h [blockHeader]byte
+	if _, err := io.ReadFull(r, h[:]); err != nil {
+		return nil, short(err)
+	}
+	n := binary.BigEndian.Uint32(h[:])
+	if n > maxBlock {
+		return nil, fmt.Errorf("the stream is damaged: a block of %d bytes", n)
+	}
+	buf = slices.Grow(buf[:0], int(n))[:n] // most passes are a single short block
+	if _, err := io.ReadFull(r, buf); err != nil {
+		return nil, short(err)
+	}
+	if crc32.Checksum(buf, crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(h[4:]) {
+		return nil, errors.New("the stream is damaged: a block has the wrong checksum")
+	}
+	if n == 0 {
+		return nil, io.EOF
+	}
+	return buf, nil
+}
+
+// blockReader has the bytes of blocks; io.EOF after the one that ends the pass.
 type blockReader struct {
-	r    io.Reader
-	buf  []byte
-	rest []byte
-	done bool
+	full, free chan []byte
+	end        error // once full is closed
+	buf, rest  []byte
 }
 
 func (b *blockReader) Read(p []byte) (int, error) {
-	for len(b.rest) == 0 {
-		if b.done {
-			return 0, io.EOF
+	if len(b.rest) == 0 {
+		next, more := <-b.full
+		if !more {
+			return 0, b.end
 		}
-		if err := b.next(); err != nil {
-			return 0, err
-		}
+		b.free <- b.buf
+		b.buf, b.rest = next, next
 	}
 	n := copy(p, b.rest)
 	b.rest = b.rest[n:]
 	return n, nil
-}
-
-func (b *blockReader) next() error {
-	var h [blockHeader]byte
-	if _, err := io.ReadFull(b.r, h[:]); err != nil {
-		return short(err)
-	}
-	n := binary.BigEndian.Uint32(h[:])
-	if n > maxBlock {
-		return fmt.Errorf("the stream is damaged: a block of %d bytes", n)
-	}
-	b.buf = slices.Grow(b.buf[:0], int(n)) // most passes are a single short block
-	if _, err := io.ReadFull(b.r, b.buf[:n]); err != nil {
-		return short(err)
-	}
-	if crc32.Checksum(b.buf[:n], crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(h[4:]) {
-		return errors.New("the stream is damaged: a block has the wrong checksum")
-	}
-	b.rest, b.done = b.buf[:n], n == 0
-	return nil
 }
 
 func short(err error) error {
@@ -224,8 +252,8 @@ type recordReader struct {
 	buf []byte
 }
 
-func newRecordReader(r io.Reader) *recordReader {
-	return &recordReader{r: &blockReader{r: r}, buf: make([]byte, maxHeader)}
+func newRecordReader(r *blockReader) *recordReader {
+	return &recordReader{r: r, buf: make([]byte, maxHeader)}
 }
 
 // next returns a record; its body is valid until the next call.

@@ -226,10 +226,15 @@ func mountBlockers(mounts []runtime.Mount) []Blocker {
 
 // Notes says what a live migration would lose without failing, one sentence each.
 func Notes(scan runtime.Scan) []string {
-	if scan.Waiting == nil {
-		return nil
-	}
 	var out []string
+	for _, p := range scan.Processes {
+		if slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Events }) {
+			out = append(out, fmt.Sprintf("process %d %s has not read of changes to files that it watches (inotify); unless it does before the move, it will not learn of them", p.PID, p.Name))
+		}
+	}
+	if scan.Waiting == nil {
+		return out
+	}
 	unaccepted, halfOpen := scan.Waiting()
 	if unaccepted > 0 {
 		out = append(out, fmt.Sprintf("%d connections that no process has accepted yet would be closed; their peers must connect again", unaccepted))

@@ -88,6 +88,9 @@ type Checkpointer interface {
 	// that says who sent it waits to be read by one of the processes: neither can be dumped. It is quick, and right for frozen
 	// processes too.
 	Connecting(init int, pids []int) (bool, error)
+	// Watching finds the queues of inotify that these running processes read. Unread says quickly, when they are frozen, whether
+	// events wait in one: those would be lost.
+	Watching(pids []int) (unread func() bool)
 }
 
 // Process is what the kernel shows of one of a container's processes that matters for a checkpoint.
@@ -118,6 +121,7 @@ type File struct {
 	Detached bool   // its file system is mounted nowhere in the container
 	Outside  bool   // it stands for a process that is not the container's, or for a single thread
 	Unread   bool   // a socket in which something waits that cannot be dumped, and nobody reads it
+	Events   bool   // of inotify wait in it
 	Counting bool   // an eventfd that was made as a semaphore
 }
 

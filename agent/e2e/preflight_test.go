@@ -145,6 +145,9 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			if len(blockers) > 0 != (names != "") || names != "" && !strings.Contains(blockers[0].What, names) {
 				t.Errorf("want a blocker that names %q, got %v", names, blockers)
 			}
+			if (kind == "inotify") != strings.Contains(strings.Join(notes, ""), "inotify") {
+				t.Errorf("of events that wait it notes %q", notes)
+			}
 			if kind == "waiting" && !strings.Contains(strings.Join(notes, ""), "no process has accepted") {
 				t.Errorf("the connection that waits is not noted")
 			}

@@ -132,13 +132,18 @@ func asksForSender(pid int, sockets map[string]bool) (out []string) {
 	return out
 }
 
-func isTold(pid, n int) bool {
+// borrow returns a copy of a process's descriptor, which is to be closed.
+func borrow(pid, n int) (fd int, err error) {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return false
+		return -1, err
 	}
 	defer unix.Close(process)
-	fd, err := unix.PidfdGetfd(process, n, 0)
+	return unix.PidfdGetfd(process, n, 0)
+}
+
+func isTold(pid, n int) bool {
+	fd, err := borrow(pid, n)
 	if err != nil {
 		return false
 	}

@@ -47,6 +47,7 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	pid, _ := strconv.Atoi(filepath.Base(dir))
 	var out []runtime.File
 	seen := map[string]bool{}
 	for _, fd := range fds {
@@ -62,7 +63,6 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 		case strings.HasPrefix(target, "/"):
 			s.named(&f, at, filepath.Join(dir, "fdinfo", fd.Name()))
 			if f.Device == ptmx {
-				pid, _ := strconv.Atoi(filepath.Base(dir))
 				s.masters[number(filepath.Join(dir, "fdinfo", fd.Name()), "tty-index:")] = pid
 			}
 			seen[target] = !strings.HasSuffix(target, deleted) && f.Device != ptmx // else two may have the same name
@@ -70,10 +70,12 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 			f.Counting = number(filepath.Join(dir, "fdinfo", fd.Name()), "eventfd-semaphore:") == 1
 		case target == "anon_inode:[pidfd]" || strings.HasPrefix(target, "pidfd:"):
 			f.Outside = s.outside(filepath.Join(dir, "fdinfo", fd.Name()))
-		case target == "anon_inode:inotify" || target == "anon_inode:[fanotify]":
+		case target == inotifyLink || target == "anon_inode:[fanotify]":
 			// To name a watched directory, as CRIU asks it to, overlay may have to copy it into the private layer. It shall do so
 			// now: in the dump, the last pass over the layer could miss it.
 			_, _ = os.ReadFile(filepath.Join(dir, "fdinfo", fd.Name()))
+			n, _ := strconv.Atoi(fd.Name())
+			f.Events = !queue{pid, n}.empty()
 		default:
 			seen[target] = strings.HasPrefix(target, "anon_inode:") || strings.HasPrefix(target, "pipe:")
 		}

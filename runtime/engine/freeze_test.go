@@ -33,15 +33,19 @@ type closing struct {
 
 func (c closing) Close(int) error { return c.note("close") }
 
-// calls makes connections at the first freezes.
+// calls makes connections at the first freezes, and has events wait at the next ones.
 type calls struct {
 	runtime.Checkpointer
-	left int
+	left, events int
 }
 
 func (c *calls) Connecting(int, []int) (bool, error) {
 	c.left--
 	return c.left >= 0, nil
+}
+
+func (c *calls) Watching([]int) func() bool {
+	return func() bool { c.events--; return c.events >= 0 }
 }
 
 func (*calls) Outsiders(int, []int) []runtime.Process { return nil }
@@ -54,16 +58,17 @@ func (nobody) Status(int) (runtime.Status, error) { return runtime.Status{}, nil
 // TestFreezeAtAGoodMoment lets a container go on that was met while a connection was being made, and ends frozen also
 // when that never passes.
 func TestFreezeAtAGoodMoment(t *testing.T) {
-	for busy, want := range map[int][]string{
-		0:    {"freeze", "close"},
-		2:    {"freeze", "thaw", "freeze", "thaw", "freeze", "close"},
-		1000: append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
+	for busy, want := range map[calls][]string{
+		{}:                   {"freeze", "close"},
+		{left: 1, events: 1}: {"freeze", "thaw", "freeze", "thaw", "freeze", "close"},
+		{events: 1000}:       append(slices.Repeat([]string{"freeze", "thaw"}, eventTries-1), "freeze", "close"),
+		{left: 1000}:         append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 	} {
 		var did notes
-		e := &Engine{Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: &calls{left: busy}, OCI: nobody{}}
+		e := &Engine{Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: new(busy), OCI: nobody{}}
 		synctest.Test(t, func(t *testing.T) { // time passes at once
 			if err := e.Freeze(t.Context(), 101); err != nil || !slices.Equal(did, want) {
-				t.Errorf("busy %d times: %v, %v", busy, did, err)
+				t.Errorf("busy so, %+v: %v, %v", busy, did, err)
 			}
 		})
 	}

@@ -14,6 +14,7 @@ import (
 // met in one goes on a little and is frozen again.
 const (
 	freezeTries = 60                   // 3.5 s
+	eventTries  = 8                    // 56 ms: for events of inotify, without which the dump succeeds
 	acceptTime  = 2 * time.Millisecond // after the first try; the n-th gives n times as much
 )
 
@@ -23,11 +24,13 @@ func (e *Engine) Freeze(ctx context.Context, id int) error {
 	if err := errors.Join(e.gates.of(id).close(ctx), e.detach(id)); err != nil {
 		return fmt.Errorf("freeze container %d: %w", id, err)
 	}
+	pids, _ := e.Cgroups.PIDs(id) // else the freezer says what is wrong
+	unread := e.Checkpoints.Watching(pids)
 	for try := 1; ; try++ {
 		if err := e.Cgroups.Freeze(ctx, id); err != nil {
 			return fmt.Errorf("freeze container %d: %w", id, err)
 		}
-		if try == freezeTries || !e.connecting(id) {
+		if busy := e.connecting(id) || try < eventTries && unread(); !busy || try == freezeTries {
 			break // what is still in the way then, the dump will name
 		}
 		if err := e.Cgroups.Thaw(ctx, id); err != nil {

@@ -181,6 +181,9 @@ func inotify(dir string) error {
 	if err == nil {
 		_, err = unix.InotifyAddWatch(fd, dir, unix.IN_CREATE)
 	}
+	if err == nil { // an event that is not read
+		err = os.Mkdir(filepath.Join(dir, "seen"), 0o700)
+	}
 	return err
 }
 

@@ -33,3 +33,25 @@ func (s *stopwatch) phases() []cluster.Phase { return s.laps }
 func milliseconds(d time.Duration) float64 {
 	return float64(d.Round(10*time.Microsecond)) / float64(time.Millisecond)
 }
+
+const clockQuestions = 5
+
+// compareClocks learns how far the target's clock is ahead of ours, from the quickest of a few questions: half of the
+// time that it took is what the estimate may be off (the idea of NTP).
+func (m *move) compareClocks() error {
+	best := time.Hour
+	for range clockQuestions {
+		asked := time.Now()
+		if err := m.s.send(msgClock, struct{}{}); err != nil {
+			return err
+		}
+		var answer clockMsg
+		if err := m.s.expect(msgClock, &answer, m.op.To); err != nil {
+			return err
+		}
+		if took := time.Since(asked); took < best {
+			best, m.offset = took, time.Unix(0, answer.Clock).Sub(asked.Add(took/2))
+		}
+	}
+	return nil
+}

@@ -34,15 +34,15 @@ type world struct {
 	volumes string             // folder
 	witness []string           // what must never be
 
-	loseReply map[string]int // "commit" or "abort" -> how many answers get lost on the way back
-	blockers  []runtime.Process
-	thawDump  bool // CRIU thaws the container in the middle of the dump
-	dumpFails bool
-	badOnce   bool   // the next restore fails
-	broken    bool   // a killed CRIU has left the source infected
-	dies      bool   // the source's init ends when it is thawed
-	frames    frames // what is sent to the container while it is nowhere
-	replayed  frames
+	loseReply   map[string]int // "commit" or "abort" -> how many answers get lost on the way back
+	blockers    []runtime.Process
+	thawDump    bool // CRIU thaws the container in the middle of the dump
+	dumpFails   bool
+	badRestores int    // so many of the next ones fail
+	broken      bool   // a killed CRIU has left the source infected
+	dies        bool   // the source's init ends when it is thawed
+	frames      frames // what is sent to the container while it is nowhere
+	replayed    frames
 }
 
 // copyOf is one host's copy of the container.
@@ -380,8 +380,8 @@ func (a *agent) Restore(_ context.Context, _ runtime.Spec, images string, split,
 
 func (a *agent) restore(images string) error {
 	defer a.enter()()
-	if a.w.badOnce {
-		a.w.badOnce = false
+	if a.w.badRestores > 0 {
+		a.w.badRestores--
 		return errors.New("criu: Can't restore an inotify watch")
 	}
 	b, err := os.ReadFile(filepath.Join(images, "pages-1.img"))
@@ -414,7 +414,10 @@ func (a *agent) Join(images string) error {
 	return os.RemoveAll(filepath.Join(images, "unfilled"))
 }
 
-func (a *agent) Fill(_ context.Context, images string, _ []int) error {
+func (a *agent) Fill(_ context.Context, images string, _ []int, ending func() error) error {
+	if err := ending(); err != nil {
+		return err
+	}
 	defer a.enter()()
 	b, err := os.ReadFile(filepath.Join(images, "pages-1.img"))
 	a.here().memory = string(bytes.TrimRight(b, "\x00"))

@@ -416,7 +416,7 @@ func TestRecoverKeepsTheCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.copies["b"] = &copyOf{layer: r.copies["a"].layer}
-	r.badOnce = true
+	r.badRestores = 2
 	tg := r.target(r.agents["b"])
 	tg.Ledger = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {
@@ -509,9 +509,34 @@ func TestBrokenSource(t *testing.T) {
 	}
 }
 
+// The commit does not wait for the last of the memory, the copy does; if that fails, it is restored again.
+func TestTheCommitOverlapsTheFilling(t *testing.T) {
+	for _, outcome := range []error{nil, errors.New("a page cannot be written")} {
+		r, committed, ctx := newRun(t, cluster.ModeLive), make(chan struct{}), bounded(t)
+		r.hook = func(at Point, _ string) error {
+			switch at {
+			case PointTargetCommitted:
+				close(committed)
+			case PointTargetFilling:
+				select {
+				case <-committed:
+				case <-ctx.Done():
+					t.Error("the commit waits for all of the memory")
+				}
+				return outcome
+			}
+			return nil
+		}
+		r.through("")
+		if c := r.copies["b"]; r.container().Host != "b" || r.container().Restarted != 0 || c.frozen || c.memory != "counter=42" {
+			t.Errorf("%v: it is %+v, with the copy %+v", outcome, r.container(), c)
+		}
+	}
+}
+
 func TestRestoreIsTriedTwice(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	r.badOnce = true
+	r.badRestores = 1
 	r.through("")
 	if r.container().Host != "b" {
 		t.Error("one failed restore undid the migration")

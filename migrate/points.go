@@ -39,7 +39,8 @@ const (
 	PointTargetDelta     Point = "target.delta"
 	PointTargetImages    Point = "target.images"
 	PointTargetRestore   Point = "target.restore"
-	PointTargetFill      Point = "target.fill" // restored, but for a part of its memory
+	PointTargetFill      Point = "target.fill"    // restored, but for a part of its memory
+	PointTargetFilling   Point = "target.filling" // so little of it is left that the commit may be asked for
 	PointTargetHeld      Point = "target.held"
 	PointTargetLacking   Point = "target.lacking" // post-copy: the copy runs, and most of its memory is not here
 	PointTargetWhole     Point = "target.whole"   // post-copy: all of it is, and the source does not know yet

@@ -118,7 +118,7 @@ func (a *arrival) again(ctx context.Context, j journal) error {
 	if err := a.Host.PrepareRestore(ctx, a.spec, a.images); err != nil {
 		return err
 	}
-	if err := a.restoreOnce(ctx, true); err != nil {
+	if err := a.restore(ctx, false); err != nil { // it may be the filling that has failed
 		return err
 	}
 	j.Stage = stageResuming

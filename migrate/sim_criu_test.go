@@ -196,8 +196,17 @@ func (k kernel) Join(images string) error {
 	})
 }
 
-func (k kernel) Fill(_ context.Context, images string, _ []int) error {
-	err := k.do("fill the memory", func(h *simHost) error {
+func (k kernel) Fill(_ context.Context, images string, _ []int, ending func() error) error {
+	if err := k.do("fill most of the memory", func(*simHost) error { return nil }); err != nil {
+		return err
+	}
+	if err := ending(); err != nil {
+		return err
+	}
+	err := k.do("fill the rest of the memory", func(h *simHost) error {
+		if h.s.chance(3) {
+			return errors.New("a page cannot be written")
+		}
 		if h.ct == nil {
 			return errors.New("there are no processes")
 		}

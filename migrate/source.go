@@ -46,9 +46,8 @@ type Source struct {
 
 // Passes over the layer are made while the container runs, until one moves so little that the pause is short.
 const (
-	maxPasses      = 4
-	smallDelta     = 8 << 20 // bytes
-	clockQuestions = 5
+	maxPasses  = 4
+	smallDelta = 8 << 20 // bytes
 )
 
 // move is one migration as the source sees it.
@@ -235,26 +234,6 @@ func (m *move) outsiders() error {
 		err = fmt.Errorf("%w: %s", ErrRefused, outsider(found[0]))
 	}
 	return err
-}
-
-// compareClocks learns how far the target's clock is ahead of ours, from the quickest of a few questions: half of the
-// time that it took is what the estimate may be off (the idea of NTP).
-func (m *move) compareClocks() error {
-	best := time.Hour
-	for range clockQuestions {
-		asked := time.Now()
-		if err := m.s.send(msgClock, struct{}{}); err != nil {
-			return err
-		}
-		var answer clockMsg
-		if err := m.s.expect(msgClock, &answer, m.op.To); err != nil {
-			return err
-		}
-		if took := time.Since(asked); took < best {
-			best, m.offset = took, time.Unix(0, answer.Clock).Sub(asked.Add(took/2))
-		}
-	}
-	return nil
 }
 
 func (m *move) prepare(context.Context) error {

@@ -70,6 +70,7 @@ type arrival struct {
 	running        bool // the source's copy ran when the migration began, so ours must in the end
 	// Both go on while the checkpoint arrives: mounting the root, and putting the last changes of the layer on disk.
 	root, synced background
+	filled       background // the last of the memory, beside the commit
 }
 
 // Serve answers one migration stream from peer, whose name was authenticated. It returns when the container runs here
@@ -94,7 +95,7 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	defer a.letGo()
 	if err := a.receive(ctx); err != nil {
 		err = a.Host.Blame(a.spec.ID, err)
-		_ = a.root.wait() // nothing is taken away while it is being made
+		_, _ = a.root.wait(), a.filled.wait() // nothing is taken away while it is being made
 		err = errors.Join(err, a.abandon(ctx, err))
 		a.explain(conn, err)
 		_ = a.synced.wait() // nor while it is written out, but the source need not wait for that
@@ -252,25 +253,6 @@ func (a *arrival) receive(ctx context.Context) error {
 // prepared is true once everything for a restore from memory was made; it never is in an offline migration.
 func (a *arrival) prepared() bool { return a.journal.Stage == stagePrepared }
 
-// background is a step that goes on beside others; nil: it has not begun.
-type background chan error
-
-func begin(step func() error) background {
-	b := make(background, 1)
-	go func() { b <- step() }()
-	return b
-}
-
-// wait returns when the step has ended, if it was begun.
-func (b *background) wait() error {
-	if *b == nil {
-		return nil
-	}
-	err := <-*b
-	*b = nil
-	return err
-}
-
 func (a *arrival) prepare(ctx context.Context) error {
 	if a.prepared() {
 		return fmt.Errorf("host %s sent message %d out of turn", a.peer, msgPrepare)
@@ -320,7 +302,7 @@ func (a *arrival) handOver(ctx context.Context) error {
 		if err := a.sync(); err != nil { // the source stands still until it runs here, however long that takes
 			return err
 		}
-	} else if err := a.restore(ctx); err != nil {
+	} else if err := a.restore(ctx, true); err != nil {
 		return err
 	}
 	a.clock.lap("restore")
@@ -342,6 +324,10 @@ func (a *arrival) handOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("commit")
+	if err := a.filled.wait(); err != nil { // then it is restored again: the images are here, and nothing of it has run
+		return err
+	}
+	a.clock.lap("fill")
 	resumed, err := a.resume(ctx)
 	if err != nil {
 		return err
@@ -351,26 +337,6 @@ func (a *arrival) handOver(ctx context.Context) error {
 		return err
 	}
 	return a.tell(ctx, resumed)
-}
-
-// restore restores the copy and holds it. A restore that fails is tried once more from the same images: CRIU loses a
-// rare race with systemd's inotify watches, and the source is still held.
-func (a *arrival) restore(ctx context.Context) error {
-	if err := a.root.wait(); err != nil {
-		return err
-	}
-	err := a.restoreOnce(ctx, true)
-	if err == nil || ctx.Err() != nil || a.postCopy() {
-		return err
-	}
-	if kept := keepLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
-		a.Log.Warn("the log of a failed restore is lost", "operation", a.op.ID, "error", kept)
-	}
-	a.Log.Warn("the restore failed and is tried once more", "container", a.spec.ID, "error", err)
-	if again := errors.Join(a.Host.Kill(ctx, a.spec.ID), a.Host.PrepareRestore(ctx, a.spec, a.images)); again != nil {
-		return errors.Join(err, again)
-	}
-	return a.restoreOnce(ctx, false)
 }
 
 // commit hands the container over to this host. From the first try on only the ledger knows how it ended.

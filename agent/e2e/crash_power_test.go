@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
 // outage is a loss of power at a stage.
@@ -83,4 +84,16 @@ func systemdCases() (all []crashCase) {
 		all = append(all, actions(crashCase{scene: scenes()[0], harm: at})...)
 	}
 	return all
+}
+
+// TestRestoredAgainAfterTheCommit: that the commit overlaps the end of the restore costs neither memory nor connection if the target's agent dies
+// in between.
+func TestRestoredAgainAfterTheCommit(t *testing.T) {
+	c := newCrashLabOf(t, "again", 3, debian)
+	again := crashCase{scene: unfilled(), harm: harm{"target", "target.again", 1, fault.Slow}} // there is nothing to slow down: it must be passed
+	for range 2 {
+		if outcome := c.play(again, calm); outcome != "goes on" {
+			t.Errorf("it %s", outcome)
+		}
+	}
 }

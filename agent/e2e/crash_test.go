@@ -31,11 +31,17 @@ func scenes() []scene {
 		{name: "target fails late", harms: []harm{{"target", "target.committed", 1, fault.Fail}}},
 		{name: "target dies", harms: []harm{{"target", "target.restore", 1, fault.Kill}}},
 		{name: "target dies late", harms: []harm{{"target", "target.committed", 1, fault.Kill}}},
+		unfilled(),
 		{name: "post-copy", mode: cluster.ModePostCopy},
 		{name: "near-live", mode: cluster.ModeNearLive},
 		{name: "offline", mode: cluster.ModeOffline},
 		{name: "memory lost", dead: true, harms: []harm{{"source", "source.assert", 1, fault.Hold}, {"target", "target.held", 1, fault.Fail}}},
 	}
+}
+
+// unfilled has the target die after the commit, when the last of the memory is not in the copy: it must be restored again.
+func unfilled() scene {
+	return scene{name: "target dies unfilled", harms: []harm{{"target", "target.filling", 1, fault.Hold}, {"target", "target.committed", 1, fault.Kill}}}
 }
 
 // crashCase is one fault in one scene.

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"runtime"
@@ -10,14 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fillShare is how many pages one thread fills; processes with more are filled by several.
+// fillShare is how many pages one thread fills with one call, which takes 1024 runs at most.
 const fillShare = 2 << 8
 
 // workers is how many threads work beside a CRIU that restores: it needs processors, too.
 func workers() int { return max(1, runtime.NumCPU()/2) }
 
-// Fill writes what Split has kept from CRIU into the restored processes, none of which may run before it returns.
-func (Filler) Fill(ctx context.Context, images string, pids []int) error {
+// Fill writes what Split has kept from CRIU into the restored processes, none of which may run before it returns. It calls
+// ending when no more than one share is left for each thread, a few milliseconds before that.
+func (Filler) Fill(ctx context.Context, images string, pids []int, ending func() error) error {
 	dir, err := os.OpenRoot(images)
 	if err != nil {
 		return fmt.Errorf("fill memory: %w", err)
@@ -36,32 +38,38 @@ func (Filler) Fill(ctx context.Context, images string, pids []int) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.NumCPU()) // CRIU has little left to do, and comes first
 	for _, pid := range plans {
-		if here[pid] == 0 {
-			return fmt.Errorf("fill memory: process %d was not restored", pid)
-		}
-		if err := fillProcess(ctx, group, dir, pid, here[pid]); err != nil {
-			return err
+		if err = fillProcess(ctx, group, dir, pid, here[pid]); err != nil {
+			break
 		}
 	}
-	if err := group.Wait(); err != nil {
+	if err == nil && ctx.Err() == nil {
+		err = ending()
+	}
+	if err := errors.Join(err, group.Wait()); err != nil {
 		return fmt.Errorf("fill memory: %w", err)
 	}
 	return filled(dir)
 }
 
 func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, inside, pid int) error {
+	if pid == 0 {
+		return fmt.Errorf("process %d was not restored", inside)
+	}
 	number, fill, err := readPlan(dir, inside)
 	if err != nil {
 		return err
 	}
 	for _, share := range shares(fill) {
 		group.Go(func() error {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
 			in, err := dir.Open(fmt.Sprintf("pages-%d.img", number))
 			if err != nil {
 				return err
 			}
 			defer in.Close()
-			return fillRuns(ctx, in, pid, share)
+			return fillRuns(in, pid, share)
 		})
 	}
 	return nil
@@ -84,43 +92,35 @@ func shares(fill []run) (all [][]run) {
 	return all
 }
 
-// fillRuns writes runs of pages into a process, as many at once as lie close to each other in the file.
-func fillRuns(ctx context.Context, in *os.File, pid int, fill []run) error {
-	buf := takeBuffer()
-	defer buf.giveBack()
-	var local []unix.Iovec
-	var remote []unix.RemoteIovec
-	for len(fill) > 0 {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		first := fill[0].at
-		local, remote = local[:0], remote[:0]
-		size, end := 0, first
-		for len(fill) > 0 && fill[0].at >= first && fill[0].at < first+maxRun && len(local) < maxRun {
-			r := &fill[0]
-			n := min(r.n, first+maxRun-r.at)
-			v := unix.Iovec{Base: &buf[int(r.at-first)*PageSize]}
-			v.SetLen(int(n) * PageSize)
-			local = append(local, v)
-			remote = append(remote, unix.RemoteIovec{Base: uintptr(r.page * PageSize), Len: int(n) * PageSize})
-			size, end = size+int(n)*PageSize, r.at+n
-			if r.n -= n; r.n == 0 {
-				fill = fill[1:]
-			} else {
-				r.page, r.at = r.page+uint64(n), r.at+n
-			}
-		}
-		if err := readPages(in, first, buf[:int(end-first)*PageSize]); err != nil {
-			return err
-		}
-		got, err := unix.ProcessVMWritev(pid, local, remote, 0)
-		if err != nil {
-			return fmt.Errorf("write into process %d: %w", pid, err)
-		}
-		if got != size {
-			return fmt.Errorf("write into process %d: %d of %d bytes at %#x", pid, got, size, remote[0].Base)
-		}
+// fillRuns writes a share into a process, straight from the file's cache. Only the kernel reads the mapping, so that a file that is too
+// short is an error and no signal.
+func fillRuns(in *os.File, pid int, fill []run) error {
+	first, end := int64(fill[0].at), int64(0)
+	for _, r := range fill {
+		first, end = min(first, int64(r.at)), max(end, int64(r.at)+int64(r.n))
+	}
+	flags := unix.MAP_SHARED
+	if end-first < 2*fillShare { // else most of it is not ours
+		flags |= unix.MAP_POPULATE
+	}
+	file, err := unix.Mmap(int(in.Fd()), first*PageSize, int(end-first)*PageSize, unix.PROT_READ, flags)
+	if err != nil {
+		return fmt.Errorf("map the pages of process %d: %w", pid, err)
+	}
+	defer func() { _ = unix.Munmap(file) }()
+	local, remote, size := make([]unix.Iovec, len(fill)), make([]unix.RemoteIovec, len(fill)), 0
+	for i, r := range fill {
+		remote[i] = unix.RemoteIovec{Base: uintptr(r.page * PageSize), Len: int(r.n) * PageSize}
+		local[i].Base = &file[(int64(r.at)-first)*PageSize]
+		local[i].SetLen(remote[i].Len)
+		size += remote[i].Len
+	}
+	got, err := unix.ProcessVMWritev(pid, local, remote, 0)
+	if err != nil {
+		return fmt.Errorf("write into process %d: %w", pid, err)
+	}
+	if got != size {
+		return fmt.Errorf("write into process %d: %d of %d bytes at %#x", pid, got, size, remote[0].Base)
 	}
 	return nil
 }

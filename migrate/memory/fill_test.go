@@ -174,10 +174,10 @@ func TestFill(t *testing.T) {
 	}
 	must(t, writePlan(root, cmd.Process.Pid, 1, fill))
 	must(t, root.WriteFile(unfilledName, nil, 0o600))
-	if err := (Filler{}).Fill(t.Context(), dir, []int{os.Getpid()}); err == nil {
+	if err := (Filler{}).Fill(t.Context(), dir, []int{os.Getpid()}, func() error { t.Error("what has failed is said to be nearly done"); return nil }); err == nil {
 		t.Error("filled a process that is not there")
 	}
-	must(t, Filler{}.Fill(t.Context(), dir, []int{cmd.Process.Pid}))
+	must(t, Filler{}.Fill(t.Context(), dir, []int{cmd.Process.Pid}, func() error { return nil }))
 	if whole, err := (Filler{}).Whole(dir); err != nil || !whole {
 		t.Errorf("filled, it is whole: %v, %v", whole, err)
 	}

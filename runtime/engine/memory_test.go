@@ -85,7 +85,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		if err != nil {
 			return err
 		}
-		return memory.Filler{}.Fill(ctx, images, pids)
+		return memory.Filler{}.Fill(ctx, images, pids, func() error { return nil })
 	}))
 	t.Logf("restored and filled in %v", time.Since(began))
 	must(t, h.Resume(ctx, s, func() {}))

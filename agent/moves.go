@@ -74,19 +74,18 @@ func suspended(c *cluster.Container) bool {
 	return c.State == cluster.Suspended && c.Desired == cluster.WantSuspended
 }
 
-// mode chooses a migration's mode: what the user wants, or live if nothing is in the way of it.
+// mode chooses a migration's mode: what the user wants, else one that keeps it alive. Only auto allows to stop it for the move.
 func (m *member) mode(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest, resting bool) (string, error) {
 	mode := req.Mode
 	switch {
 	case resting:
 		return cluster.ModeOffline, nil // there is nothing to keep alive
+	case req.Chooses() && req.MaxDowntimeMS > 0: // only a live one can promise one
+		return m.quickMode(ctx, c, to, req)
 	case mode == "":
 		mode = cluster.ModeLive
 	case mode == api.ModeAuto:
 		mode = cluster.ModeLive
-		if req.MaxDowntimeMS > 0 { // only a live one can promise one
-			return m.quickMode(ctx, c, to, req)
-		}
 		v, err := m.check(ctx, c, to, mode)
 		if err != nil {
 			return "", err

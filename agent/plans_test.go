@@ -319,7 +319,7 @@ func TestAutoKeepsADowntime(t *testing.T) {
 	}
 	ctx := t.Context()
 	move := func(name string, within int64) string {
-		op, err := hosts[0].Migrate(ctx, name, api.MigrateRequest{Mode: api.ModeAuto, MaxDowntimeMS: within})
+		op, err := hosts[0].Migrate(ctx, name, api.MigrateRequest{Mode: map[string]string{"web": api.ModeAuto}[name], MaxDowntimeMS: within})
 		must(t, err)
 		return hosts[0].finished(op.ID).Mode
 	}

@@ -339,6 +339,9 @@ type MigrateRequest struct {
 	Force         bool  `json:"force,omitempty"` // end the sessions of exec that are in the way
 }
 
+// Chooses says that the mode is left to the leader. With none named, that is one in which the container stays alive.
+func (r MigrateRequest) Chooses() bool { return r.Mode == "" || r.Mode == ModeAuto }
+
 // ModeAuto has the leader choose: live, or near-live where something is in the way of it.
 const ModeAuto = "auto"
 

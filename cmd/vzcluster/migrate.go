@@ -17,7 +17,7 @@ func migrateCommand(e *env) *cli.Command {
 		Name: "migrate", Usage: "move a container to another host while it runs", ArgsUsage: "CT [HOST]",
 		Description: "Without HOST the leader chooses. Those that are selected in place of CT move one after the other. A failure before the hand-over leaves the container where it was; it runs on, or is started again from its disk if the fault has broken it.",
 		Flags: append(manyFlags(),
-			&cli.StringFlag{Name: "mode", Value: "live", Usage: "live; post-copy (live, and most of the memory follows when it runs there: until then the loss of either host loses it); near-live (copy it while it runs, stop it, start it there); offline (stop it, copy it, start it); auto (live, or near-live where something is in the way)"},
+			&cli.StringFlag{Name: "mode", DefaultText: "live, or post-copy where --max-downtime needs it and the settings allow it", Usage: "live; post-copy (live, and most of the memory follows when it runs there: until then the loss of either host loses it); near-live (copy it while it runs, stop it, start it there); offline (stop it, copy it, start it); auto (as by default, or near-live where something is in the way)"},
 			&cli.BoolFlag{Name: "offline", Usage: "the same as --mode offline"},
 			&cli.StringFlag{Name: "max-downtime", Usage: "for example `300ms`: refuse the move when more is predicted, and give it up when that is over before the hand-over"},
 			&cli.BoolFlag{Name: "force", Usage: "end the sessions of exec that are in the way, with exit code 129 (137 if they must be killed)"},
@@ -60,7 +60,7 @@ func (e *env) move(ctx context.Context, c *cli.Context, cl *api.Client, ct strin
 	if err == nil {
 		op, err = e.followMove(ctx, c, cl, ct, op)
 	}
-	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || r.Mode != api.ModeAuto || r.MaxDowntimeMS == 0 {
+	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.Chooses() || r.MaxDowntimeMS == 0 {
 		return op, err
 	}
 	if s, err := cl.Settings(ctx); err != nil || !s.Automation.PostCopy {
@@ -95,7 +95,7 @@ func (e *env) migrateSelected(ctx context.Context, c *cli.Context, cl *api.Clien
 // migrateRequest reads the flags; what the agent would refuse is not asked for.
 func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 	r := api.MigrateRequest{To: c.Args().Get(1), Mode: c.String("mode"), Force: c.Bool("force")}
-	if !slices.Contains(api.Modes(), r.Mode) {
+	if c.IsSet("mode") && !slices.Contains(api.Modes(), r.Mode) {
 		return r, usagef(c, "mode: %s is not a mode, write one of %s", orNothing(r.Mode), strings.Join(api.Modes(), ", "))
 	}
 	if c.Bool("offline") {

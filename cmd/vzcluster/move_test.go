@@ -27,7 +27,7 @@ func TestMigrate(t *testing.T) {
 	if r := f.run("migrate", "web", "host1"); r != want {
 		t.Errorf("got\n%+v\nwant\n%+v", r, want)
 	}
-	if f.asked[0] != `POST /v1/containers/web/migrate {"to":"host1","mode":"live"}` || f.asked[1] != "GET /v1/operations/op1?progress=1&wait=0.25" {
+	if f.asked[0] != `POST /v1/containers/web/migrate {"to":"host1"}` || f.asked[1] != "GET /v1/operations/op1?progress=1&wait=0.25" {
 		t.Errorf("asked %v", f.asked)
 	}
 }
@@ -154,7 +154,7 @@ func TestMigrateCheck(t *testing.T) {
 	if r := f.run("migrate", "web", "--check-only"); r.code != 0 || r.stdout != "web can be moved live to host1\n" {
 		t.Errorf("can: %+v", r)
 	}
-	if f.last() != `{"mode":"live","check_only":true}` {
+	if f.last() != `{"check_only":true}` {
 		t.Errorf("sent %s", f.last())
 	}
 	r := f.run("migrate", "web", "--check-only")
@@ -273,12 +273,12 @@ func TestPostCopyWhenTheRoundsDoNotSuffice(t *testing.T) {
 		mode    string
 		allowed bool
 		code    int
-	}{{"auto", true, 0}, {"auto", false, 7}, {"live", true, 7}} {
+	}{{"", true, 0}, {"--mode auto", true, 0}, {"--mode auto", false, 7}, {"--mode live", true, 7}} {
 		f := newFake(t, map[string]any{
 			api.RouteMigrate: sequence(refused, done), api.RouteOperation: sequence(refused, done),
 			api.RouteSettings: api.Settings{Automation: cluster.Automation{PostCopy: c.allowed}},
 		})
-		r := f.run("migrate", "web", "--mode", c.mode, "--max-downtime", "300ms")
+		r := f.run(strings.Fields("migrate web --max-downtime 300ms " + c.mode)...)
 		if tried := strings.Contains(strings.Join(f.asked, " "), `"mode":"post-copy"`); r.code != c.code || tried != (c.code == 0) {
 			t.Errorf("%+v: %+v after %q", c, r, f.asked)
 		}

@@ -36,7 +36,7 @@ func settingsCommand(e *env) *cli.Command {
 					&cli.BoolFlag{Name: "rebalance", Usage: "even out how full hosts are"},
 					&cli.BoolFlag{Name: "consolidate", Usage: "free hosts, one at a time"},
 					&cli.BoolFlag{Name: "park", Usage: "switch free hosts off, and on again when room runs short"},
-					&cli.BoolFlag{Name: "post-copy", Usage: "migrate --mode auto --max-downtime may choose post-copy, which risks the memory until all of it has come"},
+					&cli.BoolFlag{Name: "post-copy", Usage: "migrate --max-downtime may choose post-copy, which risks the memory until all of it has come"},
 					&cli.StringFlag{Name: "window", Usage: "plans begin by themselves at `TIMES` (UTC), as \"sat,sun 22:00-04:00\"; always"},
 					&cli.IntFlag{Name: "imbalance", DefaultText: "as it is", Usage: "rebalance when hosts differ by `POINTS` of a hundred"},
 					&cli.IntFlag{Name: "spare", DefaultText: "as it is", Usage: "`POINTS` of a hundred that stay free when a host is switched off"},

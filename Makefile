@@ -35,9 +35,9 @@ check: need-go ## vet, staticcheck, formatting, import rules
 test: machines build ## all tests, end to end ones too (needs root)
 	$(GO) test -count=1 -timeout 40m -p 1 ./...
 
-test-crash: machines build ## every fault at every step of a migration, 90 minutes (needs root)
-	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-2} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \
-		$(GO) test -count=1 -timeout 100m -v -run '^(TestCriuIsKilledWhileItDumps|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
+test-crash: machines build ## every fault at every step of a migration, about an hour (needs root)
+	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-6} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \
+		$(GO) test -count=1 -timeout 100m -parallel 32 -v -run '^(TestCriuIsKilledWhileItDumps|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
 
 test-verbs: setup build ## programs killed, disks full, templates gone at every step of create, start, snapshot ..., three hours (needs root)
 	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_MINUTES=$${VZCLUSTER_CRASH_MINUTES:-130} $(GO) test -count=1 -v -timeout 200m -run '^(TestVerbsAreBrokenOff|TestFullDisk)$$' ./agent/e2e/

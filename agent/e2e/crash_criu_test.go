@@ -40,18 +40,38 @@ func works() map[string]work {
 	}
 }
 
-// stroke is a kill of a program when it has done a part of its work.
+// stroke is a kill, or a stall, of a program when it has done a part of its work.
 type stroke struct {
 	work
-	part float64
+	part  float64
+	stall bool
 }
 
-func (s stroke) String() string { return fmt.Sprintf("%s, killed at %.1f %%", s.name, 100*s.part) }
+func (s stroke) String() string {
+	how := "killed"
+	if s.stall {
+		how = "stalled"
+	}
+	return fmt.Sprintf("%s, %s at %.1f %%", s.name, how, 100*s.part)
+}
+
+// hit does it to a process.
+func (s stroke) hit(pid int) error {
+	p, err := os.FindProcess(pid)
+	if err != nil {
+		return err
+	}
+	if !s.stall {
+		return p.Kill()
+	}
+	time.AfterFunc(fault.StallTime, func() { _ = p.Signal(unix.SIGCONT) })
+	return p.Signal(unix.SIGSTOP)
+}
 
 // strokes spreads kills evenly over a program's work.
 func strokes(w work, n int) (all []stroke) {
 	for i := range n {
-		all = append(all, stroke{w, (float64(i) + 0.5) / float64(n)})
+		all = append(all, stroke{work: w, part: (float64(i) + 0.5) / float64(n)})
 	}
 	return all
 }
@@ -62,11 +82,17 @@ func TestCriuIsKilledWhileItDumps(t *testing.T) {
 	killAtWork(t, "dump", 5, strokes(works()["dump"], number(t, "VZCLUSTER_CRASH_KILLS", 200)))
 }
 
-// TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc.
+// TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc, and has each of them stand still for a while.
 func TestProgramsAreKilledAtWork(t *testing.T) {
 	var all []stroke
 	for _, name := range []string{"restore", "create", "start", "create again", "start again"} {
 		all = append(all, strokes(works()[name], 20)...)
+	}
+	for _, w := range works() {
+		for _, s := range strokes(w, 5) {
+			s.stall = true
+			all = append(all, s)
+		}
 	}
 	killAtWork(t, "work", 5, all)
 }
@@ -143,7 +169,7 @@ func (c *crashLab) killAt(host string, s stroke) (killed int) {
 		}
 		if known && time.Since(begun) >= time.Duration(s.part*float64(usual)) {
 			for _, pid := range pids {
-				if unix.Kill(pid, unix.SIGKILL) == nil {
+				if s.hit(pid) == nil {
 					killed++
 				}
 			}

@@ -289,11 +289,11 @@ func (c *crashLab) settled() (api.Container, error) {
 	if wrong := c.witness.twice(); len(wrong) > 0 {
 		c.t.Fatalf("two copies have run: %s", strings.Join(wrong, "; "))
 	}
-	if copies := c.copies(c.id); len(copies) != 1 || copies[0] != ct.Host {
-		return ct, fmt.Errorf("it belongs to %s and runs on %v", ct.Host, copies)
-	}
 	if ct.State != cluster.Running || ct.Operation != "" {
 		return ct, fmt.Errorf("it is %s, operation %q", ct.State, ct.Operation)
+	}
+	if copies := c.copies(c.id); len(copies) != 1 || copies[0] != ct.Host {
+		return ct, fmt.Errorf("it belongs to %s and runs on %v", ct.Host, copies)
 	}
 	if host, generation := c.witness.latest(); host != ct.Host || generation != ct.Generation {
 		return ct, fmt.Errorf("it belongs to %s with generation %d, and signs with %s and %d", ct.Host, ct.Generation, host, generation)

@@ -240,7 +240,7 @@ func (c *crashLab) strikeRunc(h harm, part float64, ended <-chan result) (killed
 	c.t.Helper()
 	who := cast{here: c.asked()}
 	c.awaitHold(who, h, ended)
-	s := stroke{work{program: "runc", begins: h, name: h.point}, part}
+	s := stroke{work: work{program: "runc", begins: h, name: h.point}, part: part}
 	c.usual[s.name] = cmp.Or(c.usual[s.name], runcWorks)
 	c.letGo(who, h)
 	return c.killAt(c.asked(), s)

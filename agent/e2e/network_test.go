@@ -58,17 +58,7 @@ func TestNetworks(t *testing.T) {
 	}
 	client := k.count("[" + bare(second.Addresses[1]) + "]:" + port)
 
-	k.inside("b", "nc -l -p 7 -e cat </dev/null >/dev/null 2>&1 &")
-	k.inside("a", "mkfifo /root/say; touch /root/heard; until nc "+all[3]+" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
-	echoed := func(word string) { // over the one connection that b takes
-		t.Helper()
-		k.until("the overlay's connection echoes "+word, recovery, func() error {
-			if heard := k.inside("a", "echo "+word+" 1<>/root/say; cat /root/heard"); !strings.Contains(heard, word) {
-				return fmt.Errorf("it has heard %q", heard)
-			}
-			return nil
-		})
-	}
+	echoed := k.echo("a", "b", all[3])
 	echoed("before")
 
 	k.vz("firewall", "policy", "b", "--in", "deny")
@@ -219,5 +209,60 @@ func TestOwnNetworkMoves(t *testing.T) {
 		if r := k.migrate("router", "--mode", "auto"); r.Mode != want {
 			t.Errorf("it was moved %s, want %s", r.Mode, want)
 		}
+	}
+}
+
+// TestAMoveThroughARouter has hosts that hear nobody but a router, and little bandwidth for moves: a container in an overlay keeps
+// address and connection, and its move keeps to the rate.
+func TestAMoveThroughARouter(t *testing.T) {
+	k := ownLab(t, "apart", 3)
+	sh := func(host, script string) string {
+		out, code := k.on(host, "set -e; "+script)
+		if code != 0 {
+			t.Fatalf("%s: %s", host, out)
+		}
+		return strings.TrimSpace(out)
+	}
+	router := sh(lab.Outside, "sysctl -qw net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0; cat /sys/class/net/eth0/address")
+	for _, host := range k.lab.Hosts() {
+		for _, other := range k.lab.Hosts() {
+			sh(host, "ip route add "+k.lab.Address(other)+" via "+k.lab.Address(lab.Outside))
+		}
+	}
+	for _, host := range k.lab.Hosts() {
+		sh(host, "echo 'table bridge apart { chain in { type filter hook prerouting priority 0; iifname eth0 ether saddr != "+router+" drop; }; }' | nft -f -")
+	}
+	k.vz("network", "create", "inner", "--overlay", "--pool", "10.9.0.0/24")
+	k.run("a", "busybox", "--host", "host1")
+	b := k.run("b", "busybox", "--host", "host2")
+	if k.inside("a", "ping -c 1 -W 1 "+address(b)+" >/dev/null 2>&1 || echo apart") != "apart" {
+		t.Fatal("the hosts have a LAN in common")
+	}
+	for _, name := range []string{"a", "b"} {
+		k.vz("set", name, "--nic-add", "eth1,network=inner")
+	}
+	inner, _, _ := strings.Cut(k.show("b").NICs[0].Addresses[0], "/")
+	echoed := k.echo("a", "b", inner)
+	echoed("before")
+	k.inside("b", "head -c 4000000 /dev/urandom > /root/ballast")
+	k.vz("settings", "set", "--host-move-rate", "16mbit")
+	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted || r.TotalMS-r.BlackoutMS < 1900 {
+		t.Errorf("4 MB at 2 MB a second were moved so: %+v", r)
+	}
+	echoed("after")
+}
+
+// echo connects two containers, once. What it returns waits until a word has come back over that connection.
+func (k *kit) echo(from, to, addr string) (echoed func(word string)) {
+	k.inside(to, "nc -l -p 7 -e cat </dev/null >/dev/null 2>&1 &")
+	k.inside(from, "mkfifo /root/say; touch /root/heard; until nc "+addr+" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
+	return func(word string) {
+		k.t.Helper()
+		k.until("the connection echoes "+word, recovery, func() error {
+			if heard := k.inside(from, "echo "+word+" 1<>/root/say; cat /root/heard"); !strings.Contains(heard, word) {
+				return fmt.Errorf("it has heard %q", heard)
+			}
+			return nil
+		})
 	}
 }

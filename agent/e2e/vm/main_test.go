@@ -100,7 +100,7 @@ func (w *world) up() {
 	defer cancel()
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{
-		Hosts: 2, Binary: w.vzcluster, Memory: 1536 << 20, Ahead: []time.Duration{0, 20 * time.Minute}, Storage: []string{"overlay", "btrfs"},
+		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20, Ahead: []time.Duration{0, 20 * time.Minute}, Storage: []string{"overlay", "btrfs"},
 		Tell: func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
 	})
 	fmt.Fprintf(os.Stderr, "vm: %5.1f s up\n", time.Since(began).Seconds())

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -63,16 +64,16 @@ func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	for _, m := range k.lab.Machines() { // memory that an emulated machine has never used must be made by its host first
-		k.on(m.Name, "head -c 600M /dev/zero > /dev/shm/all; rm /dev/shm/all")
+		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt", 2*ballastMiB()+88))
 	}
 	const moves = 3
 	blackout := map[string]float64{}
 	for _, how := range []string{"small", "tracked", "untracked"} {
-		mib := int64(256)
+		mib := ballastMiB()
 		if how == "small" { // to say what the size costs
 			mib = 16
 		}
-		c := k.run(how, "busybox", "--ram", "384M")
+		c := k.run(how, "busybox", "--ram", fmt.Sprint(mib+128, "M"))
 		args := fmt.Sprintf("%s %d", ballastPort, mib)
 		if how == "untracked" {
 			args += " untracked"
@@ -98,6 +99,12 @@ func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	} else {
 		t.Logf("%.0f ms with tracked pages, %.0f ms without, %.0f ms with 16 MiB", with, without, blackout["small"])
 	}
+}
+
+// ballastMiB is the memory that is compared with 16 MiB: 256, or what VZCLUSTER_TEST_VM_MIB says beyond that.
+func ballastMiB() int64 {
+	mib, _ := strconv.ParseInt(os.Getenv("VZCLUSTER_TEST_VM_MIB"), 10, 64)
+	return max(mib, 256)
 }
 
 // ballastPort is where ballast says whether the memory is whole.

@@ -162,13 +162,13 @@ func TestFreezeCoversSubCgroups(t *testing.T) {
 
 func TestFrozenProcessesDie(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if err := m.Create(ct, runtime.Limits{}, 0); err != nil {
 			t.Fatal(err)
 		}
 		var cats []*cat
-		for range 20 {
+		for range mostAwaited + 20 {
 			c := startCat(t)
 			if err := m.Add(ct, c.cmd.Process.Pid); err != nil {
 				t.Fatal(err)
@@ -178,10 +178,16 @@ func TestFrozenProcessesDie(t *testing.T) {
 		if err := m.Freeze(ctx, ct); err != nil {
 			t.Fatal(err)
 		}
+		for _, c := range cats {
+			c.send(t)
+		}
 		if err := m.KillAll(ctx, ct); err != nil {
 			t.Fatal(err)
 		}
 		for _, c := range cats { // they hold their pipes no longer: they are gone, not just marked
+			if n, _ := c.out.Read(make([]byte, 1)); n > 0 {
+				t.Fatal("a frozen process has run before it was killed")
+			}
 			if _, err := c.in.Write([]byte("x")); !errors.Is(err, syscall.EPIPE) {
 				t.Fatalf("a killed process still has its files: %v", err)
 			}

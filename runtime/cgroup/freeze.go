@@ -141,6 +141,9 @@ func (m *Manager) killV2(ctx context.Context, id int) error {
 	}
 }
 
+// mostAwaited is for how many processes a round waits, with an open file each. It kills all: none of a copy that was given up may run again.
+const mostAwaited = 512
+
 // killRound kills the processes that v1 lists now and waits for their ends; it returns how many there were. While they
 // are frozen nobody can fork away and no pid can be reused; a killed process dies when it is thawed.
 func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
@@ -151,8 +154,8 @@ func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 	_ = m.reach(freezing, id, true) // unfrozen it takes more rounds at worst
 	cancel()
 	pids, err := m.PIDs(id)
-	if err == nil {
-		pids = pids[:min(len(pids), 512)] // an open file each
+	if err != nil {
+		return 0, err
 	}
 	var fds []int
 	for _, pid := range pids {
@@ -160,15 +163,14 @@ func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 		if err != nil {
 			continue // gone
 		}
-		defer unix.Close(fd)
-		if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) == nil {
-			fds = append(fds, fd)
+		if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) != nil || len(fds) == mostAwaited {
+			unix.Close(fd)
+			continue
 		}
+		defer unix.Close(fd)
+		fds = append(fds, fd)
 	}
-	if terr := m.setFrozen(m.Path(id), false); err == nil && terr != nil && !gone(terr) {
-		err = terr
-	}
-	if err != nil {
+	if err := m.setFrozen(m.Path(id), false); err != nil && !gone(err) {
 		return 0, err
 	}
 	for _, fd := range fds {

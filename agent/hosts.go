@@ -36,6 +36,12 @@ func (m *member) handleHostRemove(_ http.ResponseWriter, r *http.Request) (any, 
 	if err := m.abortMovesOf(r.Context(), name); err != nil {
 		return nil, err
 	}
+	for _, op := range m.store.State().Operations() {
+		if op.Status == cluster.OpCommitted && op.From == name { // if that ended now, nobody would complete a held copy and let it go
+			return nil, api.Errorf(api.CodeConflict, "try again when it has; if it is gone for good too, forget it first",
+				"%s has not finished taking container %d over from %s", op.To, op.Container, name)
+		}
+	}
 	kept, err := applyHere[[]*cluster.Volume](r.Context(), m, cluster.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
 	return api.RemovedHost{Kept: kept}, err
 }

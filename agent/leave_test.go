@@ -227,3 +227,30 @@ func TestWhoMayNotLeave(t *testing.T) {
 	_, err = alive.Create(ctx, lost)
 	must(t, err)
 }
+
+func TestASourceIsForgottenWhenTheTargetHasTakenOver(t *testing.T) {
+	l, hosts := newCluster(t, 3)
+	ctx := t.Context()
+	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
+	f := l.followers()
+	source, target := f[0], f[1]
+	c, err := hosts[0].Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Host: source.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}})
+	must(t, err)
+	source.stop()
+	apply := func(c cluster.Command) {
+		_, err := l.leader().agent.Apply(ctx, c)
+		must(t, err)
+	}
+	apply(cluster.BeginMigration{Operation: cluster.Operation{
+		ID: "m", Kind: cluster.OpMigrate, Container: c.ID, Generation: c.Generation, From: source.cfg.Name, To: target.cfg.Name, Mode: cluster.ModeLive, Started: time.Now(),
+	}})
+	apply(cluster.CommitMigration{Operation: "m"})
+	eventually(t, "it is down, and not forgotten", func() error {
+		if _, err := target.RemoveHost(ctx, source.cfg.Name); err == nil || !strings.Contains(err.Error(), "has not finished taking") {
+			return fmt.Errorf("asked to forget it: %w", err)
+		}
+		return nil
+	})
+	apply(cluster.FinishMigration{Operation: "m", At: time.Now()})
+	l.forget(target, source)
+}

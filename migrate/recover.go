@@ -68,8 +68,11 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	if st.Running && st.Frozen && whole { // held, or about to go on when the agent died: it has never been let go
 		return false, a.Host.Resume(ctx, a.spec, func() {})
 	}
-	if st.Running && !st.Frozen && (whole || !a.postCopy()) || !a.running {
+	if whole && (st.Running || !a.running) {
 		return false, nil
+	}
+	if !a.running {
+		return false, a.Host.Kill(ctx, a.spec.ID)
 	}
 	j, ok, err := loadJournal(a.Disk, a.Dir, a.op.ID)
 	if err != nil {

@@ -344,6 +344,11 @@ func (a *arrival) commit(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetCommit, a.op.ID); err != nil {
 		return err
 	}
+	if a.filled.ended() { // if badly, there is still a way back
+		if err := a.filled.wait(); err != nil {
+			return err
+		}
+	}
 	a.committing.Store(true)
 	if a.lacking != nil && a.lacking.Err() != nil {
 		return a.lacking.Err()

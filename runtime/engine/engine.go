@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -32,7 +33,8 @@ type Engine struct {
 	Inside      func(root string, uidBase uint32) (runtime.Inside, error)
 	Dir         string // one folder per container: Dir/<id>
 
-	gates gates
+	gates   gates
+	watched sync.Map // CTID -> what Checkpoints.Watching has returned, from BeginCheckpoint to Freeze
 }
 
 // bootLog is where PID 1 of a container leaves its log, below the private layer.

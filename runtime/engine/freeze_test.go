@@ -66,6 +66,7 @@ func TestFreezeAtAGoodMoment(t *testing.T) {
 	} {
 		var did notes
 		e := &Engine{Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: new(busy), OCI: nobody{}}
+		e.watched.Store(101, e.Checkpoints.Watching(nil))
 		synctest.Test(t, func(t *testing.T) { // time passes at once
 			if err := e.Freeze(t.Context(), 101); err != nil || !slices.Equal(did, want) {
 				t.Errorf("busy so, %+v: %v, %v", busy, did, err)

@@ -24,13 +24,13 @@ func (e *Engine) Freeze(ctx context.Context, id int) error {
 	if err := errors.Join(e.gates.of(id).close(ctx), e.detach(id)); err != nil {
 		return fmt.Errorf("freeze container %d: %w", id, err)
 	}
-	pids, _ := e.Cgroups.PIDs(id) // else the freezer says what is wrong
-	unread := e.Checkpoints.Watching(pids)
+	watched, _ := e.watched.LoadAndDelete(id)
+	unread, begun := watched.(func() bool)
 	for try := 1; ; try++ {
 		if err := e.Cgroups.Freeze(ctx, id); err != nil {
 			return fmt.Errorf("freeze container %d: %w", id, err)
 		}
-		if busy := e.connecting(id) || try < eventTries && unread(); !busy || try == freezeTries {
+		if busy := e.connecting(id) || begun && try < eventTries && unread(); !busy || try == freezeTries {
 			break // what is still in the way then, the dump will name
 		}
 		if err := e.Cgroups.Thaw(ctx, id); err != nil {
@@ -107,6 +107,11 @@ func (e *Engine) BeginCheckpoint(s runtime.Spec, root, images string, pages *run
 	if err := e.noteSettings(s, pid, images); err != nil {
 		return err
 	}
+	pids, err := ct.PIDs()
+	if err != nil {
+		return err
+	}
+	e.watched.Store(s.ID, e.Checkpoints.Watching(pids))
 	return e.Checkpoints.Begin(ct, pid, images)
 }
 

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -287,7 +288,7 @@ func (c *crashLab) settled() (api.Container, error) {
 		return ct, err
 	}
 	if wrong := c.witness.twice(); len(wrong) > 0 {
-		c.t.Fatalf("two copies have run: %s", strings.Join(wrong, "; "))
+		c.t.Fatalf("two copies have run: %s\n%s", strings.Join(wrong, "; "), c.evidence())
 	}
 	if ct.State != cluster.Running || ct.Operation != "" {
 		return ct, fmt.Errorf("it is %s, operation %q", ct.State, ct.Operation)
@@ -314,6 +315,23 @@ func (c *crashLab) settled() (api.Container, error) {
 		return ct, fmt.Errorf("criu still runs, or what it has half restored: %v", left)
 	}
 	return ct, c.adds()
+}
+
+// evidence is what the next agent is going to clear away: the freezers, and the last words of CRIU.
+func (c *crashLab) evidence() string {
+	var all strings.Builder
+	for _, h := range c.lab.Hosts() {
+		files, _ := filepath.Glob(c.under(h, "/var/lib/vzcluster/migrations/*/*.log"))
+		for _, dir := range c.cgroups(h, c.id) {
+			files = append(files, filepath.Join(dir, "freezer.state"), filepath.Join(dir, "cgroup.freeze"))
+		}
+		for _, f := range files {
+			if b, err := os.ReadFile(f); err == nil {
+				fmt.Fprintf(&all, "%s %s: %s\n", h, f, bytes.TrimSpace(b[max(0, len(b)-2000):]))
+			}
+		}
+	}
+	return all.String()
 }
 
 // adds checks that every agent answers and sees that what is reserved is what the container needs.

@@ -1,12 +1,14 @@
 package criu
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -30,18 +32,19 @@ const (
 	maxCgroupImg = 16 << 20
 )
 
-// holdAtEnd makes both. Images that were changed before stay as they are: a restore may be tried twice.
+// holdAtEnd sees to that. Images that were changed before stay as they are: a restore may be tried twice.
 func holdAtEnd(ct runtime.Checkpoint, images string) error {
-	if !isUnified(ct) {
-		return nil
-	}
-	dir := filepath.Join(yardOf(images), freezerName, freezerGroup)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the freezer for a restore: %w", err)
-	}
-	err := os.Symlink(filepath.Join(ct.Freezer, "cgroup.freeze"), filepath.Join(dir, freezerFile))
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("make the freezer for a restore: %w", err)
+	change := onlyFreezing
+	if isUnified(ct) {
+		change = withFreezer
+		dir := filepath.Join(yardOf(images), freezerName, freezerGroup)
+		err := os.MkdirAll(dir, 0o700)
+		if err == nil {
+			err = os.Symlink(filepath.Join(ct.Freezer, "cgroup.freeze"), filepath.Join(dir, freezerFile))
+		}
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("make the freezer for a restore: %w", err)
+		}
 	}
 	file := filepath.Join(images, cgroupImage)
 	if st, err := os.Stat(file); err != nil || st.Size() > maxCgroupImg {
@@ -51,7 +54,7 @@ func holdAtEnd(ct runtime.Checkpoint, images string) error {
 	if err != nil {
 		return fmt.Errorf("read the checkpoint's cgroups: %w", err)
 	}
-	if b, err = withFreezer(b); err != nil {
+	if b, err = changeCgroups(b, change); err != nil {
 		return err
 	}
 	if err := os.WriteFile(file+".tmp", b, 0o644); err != nil {
@@ -60,23 +63,41 @@ func holdAtEnd(ct runtime.Checkpoint, images string) error {
 	return os.Rename(file+".tmp", file)
 }
 
-// withFreezer adds the freezer to an image. A message may be extended by what is written behind it.
-func withFreezer(image []byte) ([]byte, error) {
+// changeCgroups changes the message of an image.
+func changeCgroups(image []byte, change func(message []byte) []byte) ([]byte, error) {
 	if len(image) < imageHead || binary.LittleEndian.Uint32(image) != commonMagic || binary.LittleEndian.Uint32(image[4:]) != cgroupMagic ||
 		uint64(binary.LittleEndian.Uint32(image[8:])) != uint64(len(image)-imageHead) {
 		return nil, fmt.Errorf("%s is none of CRIU's", cgroupImage)
 	}
+	message := change(image[imageHead:])
+	return append(binary.LittleEndian.AppendUint32(slices.Clone(image[:8]), uint32(len(message))), message...), nil
+}
+
+// onlyFreezing leaves of what is said about a v1 freezer that it is frozen. CRIU 4.2 adds an owner and a mode from memory that it
+// has never set, and where it cannot give them to the file, it does not freeze and lets the processes go.
+func onlyFreezing(message []byte) []byte {
+	const controllers, dirs, properties = 2, 2, 3
+	name := field(1, []byte(freezerFile))
+	return within(message, controllers, func(controller []byte) []byte {
+		return within(controller, dirs, func(dir []byte) []byte {
+			return within(dir, properties, func(property []byte) []byte {
+				if !bytes.HasPrefix(property, name) {
+					return property
+				}
+				return slices.Concat(name, field(2, []byte("FROZEN")))
+			})
+		})
+	})
+}
+
+// withFreezer adds the freezer for v2. A message may be extended by what is written behind it.
+func withFreezer(message []byte) []byte {
 	// cgroup_entry{controllers: {cnames: "freezer", dirs: {dir_name: "hold", properties: {name: "freezer.state", value: "1"}}}}
 	property := append(field(1, []byte(freezerFile)), field(2, []byte("1"))...)
 	group := append(field(1, []byte(freezerGroup)), field(3, property)...)
 	controller := append(field(1, []byte(freezerName)), field(2, group)...)
 	more := field(2, controller)
-	if len(image) > imageHead+len(more) && string(image[len(image)-len(more):]) == string(more) {
-		return image, nil
-	}
-	image = append(image[:len(image):len(image)], more...)
-	binary.LittleEndian.PutUint32(image[8:], uint32(len(image)-imageHead))
-	return image, nil
+	return slices.Concat(bytes.TrimSuffix(message, more), more)
 }
 
 // field is one length-delimited field of a protobuf message.

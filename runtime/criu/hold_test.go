@@ -1,7 +1,9 @@
 package criu
 
 import (
+	"bytes"
 	"encoding/binary"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,6 +11,8 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/cgroup"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // image is what CRIU writes for a container with one cgroup.
@@ -73,11 +77,34 @@ func TestCriuIsGivenAFreezer(t *testing.T) {
 	}
 }
 
+func TestAFreezerHasNoOwnerByChance(t *testing.T) {
+	perms := &cgroup.CgroupPerms{Mode: new(uint32(0)), Uid: new(^uint32(0)), Gid: new(uint32(0))}
+	entry := func(state string, its *cgroup.CgroupPerms) []byte {
+		freezer := &cgroup.CgroupPropEntry{Name: new(freezerFile), Value: &state, Perms: its}
+		b, err := proto.Marshal(&cgroup.CgroupEntry{Controllers: []*cgroup.CgControllerEntry{{
+			Cnames: []string{freezerName},
+			Dirs:   []*cgroup.CgroupDirEntry{{DirName: new("vz/101"), Properties: []*cgroup.CgroupPropEntry{{Name: new("tasks"), Value: new(""), Perms: perms}, freezer, freezer}}},
+		}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return append(binary.LittleEndian.AppendUint32(image(t)[:8], uint32(len(b))), b...)
+	}
+	images := t.TempDir()
+	file := filepath.Join(images, cgroupImage)
+	if err := errors.Join(os.WriteFile(file, entry("THAWED", perms), 0o600), holdAtEnd(runtime.Checkpoint{Freezer: t.TempDir()}, images)); err != nil {
+		t.Fatal(err)
+	}
+	if got, _ := os.ReadFile(file); !bytes.Equal(got, entry("FROZEN", nil)) {
+		t.Errorf("the image now says %q", got)
+	}
+}
+
 func TestForeignCgroupImage(t *testing.T) {
 	good := image(t)
 	short, other := good[:len(good)-1], append([]byte{1}, good[1:]...)
 	for name, b := range map[string][]byte{"empty": nil, "cut off": short, "of another kind": other} {
-		if _, err := withFreezer(b); err == nil {
+		if _, err := changeCgroups(b, withFreezer); err == nil {
 			t.Errorf("an image that is %s was taken", name)
 		}
 	}

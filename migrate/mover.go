@@ -101,6 +101,9 @@ func (mv *Mover) Run(ctx context.Context) error {
 // confirmed works on an operation as the leader knows it: the replica may be behind, most of all after a restart, and
 // show as active what has ended long ago.
 func (mv *Mover) confirmed(ctx context.Context, op *cluster.Operation) {
+	if op.To == mv.name { // first: reconciliation, which is waited for below, cannot end a copy that a former agent's CRIU holds on to
+		_ = mv.target.Host.Settle(ctx, mv.target.imagesOf(op.ID)) // who works on it asks again
+	}
 	now, err := mv.source.Confirm(ctx, op)
 	if err != nil || mv.agent.Idle(ctx, op.Container) != nil {
 		return // the agent ends

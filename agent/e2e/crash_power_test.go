@@ -97,3 +97,24 @@ func TestRestoredAgainAfterTheCommit(t *testing.T) {
 		}
 	}
 }
+
+// TestTheCopyIsEndedUnderAnOrphanedCriu: the guard of a post-copy may be quicker than the CRIU of an agent that has died, which
+// then waits for ever, and with it whoever ends the copy.
+func TestTheCopyIsEndedUnderAnOrphanedCriu(t *testing.T) {
+	c := newCrashLab(t, "orphan", 3)
+	who, h := c.cast(), harm{"target", "criu.restore.pre-resume", 1, fault.Hold}
+	c.arm(who, h)
+	op := make(chan string, 1)
+	go func() { op <- c.move(who, cluster.ModeLive) }()
+	if !c.awaitPoint(who, crashCase{harm: h}, op) {
+		t.Fatalf("%s is not reached", h)
+	}
+	c.killInit(who["target"])
+	if err := c.lab.Kill(t.Context(), who["target"], false); err != nil {
+		t.Fatal(err)
+	}
+	c.within /= 2 // less than the patience with a CRIU that is merely slow
+	if outcome := c.settles(t.Name(), calm); outcome != "goes on" {
+		t.Errorf("it %s", outcome)
+	}
+}

@@ -330,7 +330,7 @@ func (c *Criu) awaitEnd(ctx context.Context, images string) error {
 		if err != nil || string(name) != "criu\n" {
 			return nil
 		}
-		if p.idle() > c.patience() {
+		if p.hangs(c.patience()) {
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 		select {

@@ -164,7 +164,7 @@ func (s *session) next() (*rpc.CriuResp, error) {
 	resp, err := s.receive()
 	s.waiting.Store(false)
 	if err != nil && s.stuck.Load() {
-		err = fmt.Errorf("it got nothing done for %s and was ended: %w", s.criu.patience(), err)
+		err = fmt.Errorf("it got nothing done and was ended: %w", err)
 	}
 	return resp, err
 }

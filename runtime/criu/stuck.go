@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,16 +34,38 @@ func (s *stuck) idle() time.Duration {
 	return time.Since(s.since)
 }
 
+// hangs says whether a criu is to be ended. One whose restored init was killed waits for the end of that, which waits for the processes
+// that criu itself still traces or has frozen: there is no need for patience, and nothing that could run.
+func (s *stuck) hangs(patience time.Duration) bool {
+	idle := s.idle()
+	return idle > patience || idle > look && slices.ContainsFunc(children(s.pid), killedInit)
+}
+
+func killedInit(pid int) bool {
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, after, _ := strings.Cut(string(b), "\nShdPnd:")
+	var pending uint64
+	_, _ = fmt.Sscanf(after, "%x", &pending) // none: it has ended
+	return pending&(1<<(unix.SIGKILL-1)) != 0 && insidePID(pid) == 1
+}
+
+func children(pid int) (all []int) {
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
+	for _, c := range strings.Fields(string(b)) {
+		if child, err := strconv.Atoi(c); err == nil {
+			all = append(all, child)
+		}
+	}
+	return all
+}
+
 // processorTime is that of a process and everything below it, in nanoseconds.
 func processorTime(pid int) uint64 {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/schedstat", pid))
 	first, _, _ := bytes.Cut(b, []byte(" "))
 	used, _ := strconv.ParseUint(string(first), 10, 64)
-	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
-	for _, c := range strings.Fields(string(children)) {
-		if child, err := strconv.Atoi(c); err == nil {
-			used += processorTime(child)
-		}
+	for _, child := range children(pid) {
+		used += processorTime(child)
 	}
 	return used
 }
@@ -64,7 +87,7 @@ func (s *session) guard() (stop func()) {
 			}
 			if !s.waiting.Load() {
 				p.since = time.Time{} // it waits for us
-			} else if p.idle() > s.criu.patience() {
+			} else if p.hangs(s.criu.patience()) {
 				s.stuck.Store(true)
 				_ = unix.Kill(-p.pid, unix.SIGKILL) // what it was inside of is looked at by whoever asked for the dump
 			}

@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
@@ -98,23 +99,40 @@ func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	}
 }
 
-// TestTheCopyIsEndedUnderAnOrphanedCriu: the guard of a post-copy may be quicker than the CRIU of an agent that has died, which
-// then waits for ever, and with it whoever ends the copy.
-func TestTheCopyIsEndedUnderAnOrphanedCriu(t *testing.T) {
-	c := newCrashLab(t, "orphan", 3)
-	who, h := c.cast(), harm{"target", "criu.restore.pre-resume", 1, fault.Hold}
-	c.arm(who, h)
-	op := make(chan string, 1)
-	go func() { op <- c.move(who, cluster.ModeLive) }()
-	if !c.awaitPoint(who, crashCase{harm: h}, op) {
-		t.Fatalf("%s is not reached", h)
-	}
-	c.killInit(who["target"])
-	if err := c.lab.Kill(t.Context(), who["target"], false); err != nil {
-		t.Fatal(err)
-	}
-	c.within /= 2 // less than the patience with a CRIU that is merely slow
-	if outcome := c.settles(t.Name(), calm); outcome != "goes on" {
-		t.Errorf("it %s", outcome)
+// TestTheCopyIsEndedUnderCriu: in a post-copy that is done by the guard when the agent dies, and by the agent when the source does. CRIU
+// may wait for ever then, and with it whoever clears up.
+func TestTheCopyIsEndedUnderCriu(t *testing.T) {
+	c := newCrashLab(t, "under", 3)
+	for point, orphan := range map[string]bool{"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false} {
+		who, h := c.cast(), harm{"target", point, 1, fault.Hold}
+		c.arm(who, h)
+		op := make(chan string, 1)
+		go func() { op <- c.move(who, cluster.ModeLive) }()
+		if !c.awaitPoint(who, crashCase{harm: h}, op) {
+			t.Fatalf("%s is not reached", h)
+		}
+		c.killInit(who["target"])
+		if orphan {
+			if err := c.lab.Kill(t.Context(), who["target"], false); err != nil {
+				t.Fatal(err)
+			}
+		} else {
+			c.until("its init has ended", c.within, func() error {
+				if left := c.inits(who["target"], c.id); len(left) > 0 {
+					return fmt.Errorf("it is %v", left)
+				}
+				return nil
+			})
+		}
+		c.letGo(who, h)
+		c.until(point+": it is cleared up", 15*time.Second, func() error { // less than the patience with a CRIU that is merely slow
+			if left := c.leftMigrations(who["target"]); len(left) > 0 {
+				return fmt.Errorf("there is %v", left)
+			}
+			return nil
+		})
+		if outcome := c.settles(point, calm); outcome != "goes on" {
+			t.Errorf("%s: it %s", point, outcome)
+		}
 	}
 }

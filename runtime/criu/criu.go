@@ -200,6 +200,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		case "pre-restore": // CRIU looks at threads next
 			return ready()
 		case "setup-namespaces":
+			s.init.Store(int32(pid))
 			return h.Namespaces(pid)
 		case "post-setup-namespaces": // the container's init is in its cgroup, the other processes and the sockets come next
 			return errors.Join(limit(), h.Connected())

@@ -51,10 +51,11 @@ type session struct {
 	pages *pageSocket
 	ended chan struct{} // closed when the process has ended
 
-	entered bool        // it works in namespaces of the container
-	asked   *asked      // a request that it has begun with; nil: none
-	waiting atomic.Bool // for its next message
-	stuck   atomic.Bool // it was ended by guard
+	entered bool         // it works in namespaces of the container
+	asked   *asked       // a request that it has begun with; nil: none
+	waiting atomic.Bool  // for its next message
+	init    atomic.Int32 // the pid of the one that it restores, once it has told
+	stuck   atomic.Bool  // it was ended by guard
 }
 
 // urgent is CRIU's nice value.

@@ -2,6 +2,7 @@ package criu
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -22,6 +23,7 @@ const look = time.Second
 // stuck tells whether a process and what it has started get on, by the processor time that they use.
 type stuck struct {
 	pid   int
+	init  int // that it restores; 0: none is known
 	used  uint64
 	since time.Time
 }
@@ -35,10 +37,13 @@ func (s *stuck) idle() time.Duration {
 }
 
 // hangs says whether a criu is to be ended. One whose restored init was killed waits for the end of that, which waits for the processes
-// that criu itself still traces or has frozen: there is no need for patience, and nothing that could run.
+// that criu itself still traces or has frozen, or has missed its end and waits for its next step: there is no need for patience, and nothing that could run.
 func (s *stuck) hangs(patience time.Duration) bool {
 	idle := s.idle()
-	return idle > patience || idle > look && slices.ContainsFunc(children(s.pid), killedInit)
+	if idle <= min(look, patience) {
+		return false
+	}
+	return idle > patience || slices.ContainsFunc(children(s.pid), killedInit) || s.init != 0 && errors.Is(unix.Kill(s.init, 0), unix.ESRCH)
 }
 
 func killedInit(pid int) bool {
@@ -85,7 +90,7 @@ func (s *session) guard() (stop func()) {
 				return
 			case <-tick.C:
 			}
-			if !s.waiting.Load() {
+			if p.init = int(s.init.Load()); !s.waiting.Load() {
 				p.since = time.Time{} // it waits for us
 			} else if p.hangs(s.criu.patience()) {
 				s.stuck.Store(true)

@@ -87,7 +87,10 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 		return t.again(conn, a.s, body, peer)
 	}
 	if err := a.hello(ctx, letter{k, body, err}, claim); err != nil {
-		a.explain(conn, err)
+		if a.explain(conn, err); a.spec.ID != 0 { // its place was begun with
+			dropKept(a.kept)
+			return errors.Join(err, a.discard(ctx))
+		}
 		return err
 	}
 	defer func() { dropKept(a.kept) }()

@@ -413,7 +413,11 @@ func (m *move) assert(ctx context.Context) error {
 func (m *move) allow(context.Context) error {
 	m.deadline.mu.Lock()
 	m.deadline.allowed = true
+	late := m.deadline.late
 	m.deadline.mu.Unlock()
+	if late { // the connection may not be closed yet
+		return errors.New("the hand-over was not allowed")
+	}
 	return m.s.send(msgAllow, struct{}{})
 }
 

@@ -534,6 +534,20 @@ func TestTheCommitOverlapsTheFilling(t *testing.T) {
 	}
 }
 
+func TestWhatMayHaveRunIsNotRestoredAgain(t *testing.T) {
+	r := newRun(t, cluster.ModeLive)
+	r.hook = func(at Point, _ string) error {
+		if at == PointTargetFill {
+			return runtime.ErrLetGo
+		}
+		return nil
+	}
+	r.through("")
+	if r.container().Host != "a" {
+		t.Error("its memory was restored over files that may be ahead of it")
+	}
+}
+
 func TestRestoreIsTriedTwice(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.badRestores = 1

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Filler brings memory into restored processes that do not run yet, so that CRIU need not, for which it takes longer;
@@ -30,6 +32,9 @@ func (a *arrival) restore(ctx context.Context, fill bool) error {
 	}
 	if kept := keepLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
 		a.Log.Warn("the log of a failed restore is lost", "operation", a.op.ID, "error", kept)
+	}
+	if errors.Is(err, runtime.ErrLetGo) {
+		return err
 	}
 	a.Log.Warn("the restore failed and is tried once more", "container", a.spec.ID, "error", err)
 	if again := errors.Join(a.Host.Kill(ctx, a.spec.ID), a.Host.PrepareRestore(ctx, a.spec, a.images)); again != nil {

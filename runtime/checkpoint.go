@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 )
@@ -141,3 +142,7 @@ type Mount struct {
 	Path, Type string
 	New        bool // only a process that is new has it
 }
+
+// ErrLetGo is part of the error of a restore whose processes were not held at its end. They may have written to their files, which
+// the images do not know: those must not be restored again.
+var ErrLetGo = errors.New("the copy may have run for a moment")

@@ -192,7 +192,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	if err := errors.Join(err, holdAtEnd(ct, images), mendFiles(images)); err != nil {
 		return 0, err
 	}
-	mended := make(chan error, 1)
+	mended, ending := make(chan error, 1), false
 	ready := runtime.Beside(func() error { return waitAgain(images) })
 	defer func() { _ = ready() }() // it writes into the images folder
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
@@ -208,6 +208,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			pids, err := ct.PIDs()
 			go func() { mended <- errors.Join(mendOpened(pids, images), countOn(pids)) }()
 			h.Mapped()
+			ending = true
 			return err
 		case "pre-resume": // not earlier: CRIU must still stop the processes once more
 			pids, err := ct.PIDs()
@@ -217,6 +218,9 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return nil
 	})
 	if err != nil {
+		if s.close(); ending && s.killed() { // it was all that held them
+			err = fmt.Errorf("%w: %w", runtime.ErrLetGo, err)
+		}
 		return 0, fmt.Errorf("restore: %w", decisive(err, filepath.Join(images, "restore.log")))
 	}
 	return int(resp.GetRestore().GetPid()), <-mended

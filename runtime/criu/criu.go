@@ -83,7 +83,7 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 
 // Begin implements runtime.Checkpointer: CRIU looks at the machine before it looks at processes.
 func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
-	s, err := c.startFor(images, pid)
+	s, err := c.startFor(images, job{in: pid})
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func dumpOptions(ct runtime.Checkpoint, pid int, images *os.File) (*rpc.CriuOpts
 // Restore implements runtime.Checkpointer. The full log is restore.log in the images directory.
 func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHooks) (pid int, err error) {
 	defer func() { err = afterFault(err, images) }()
-	s, err := c.startFor(images, 0)
+	s, err := c.startFor(images, job{restore: true})
 	if err != nil {
 		return 0, err
 	}
@@ -192,7 +192,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	if err := errors.Join(err, holdAtEnd(ct, images), mendFiles(images)); err != nil {
 		return 0, err
 	}
-	mended, ending := make(chan error, 1), false
+	mended := make(chan error, 1)
 	ready := runtime.Beside(func() error { return waitAgain(images) })
 	defer func() { _ = ready() }() // it writes into the images folder
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
@@ -208,7 +208,6 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			pids, err := ct.PIDs()
 			go func() { mended <- errors.Join(mendOpened(pids, images), countOn(pids)) }()
 			h.Mapped()
-			ending = true
 			return err
 		case "pre-resume": // not earlier: CRIU must still stop the processes once more
 			pids, err := ct.PIDs()
@@ -218,9 +217,6 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return nil
 	})
 	if err != nil {
-		if s.close(); ending && s.killed() { // it was all that held them
-			err = fmt.Errorf("%w: %w", runtime.ErrLetGo, err)
-		}
 		return 0, fmt.Errorf("restore: %w", decisive(err, filepath.Join(images, "restore.log")))
 	}
 	return int(resp.GetRestore().GetPid()), <-mended
@@ -231,7 +227,7 @@ const pidFile = "criu.pid"
 
 // Ready implements runtime.Checkpointer.
 func (c *Criu) Ready(images string, pid int) error {
-	s, err := c.startFor(images, pid)
+	s, err := c.startFor(images, job{restore: pid == 0, in: pid})
 	if err != nil {
 		return err
 	}
@@ -269,7 +265,7 @@ func (c *Criu) take(images string) *session {
 
 // startDump returns a criu for a dump, and the settings that it will leave to us; nil: none.
 func (c *Criu) startDump(images string, pid int) (*session, *settings, error) {
-	s, err := c.startFor(images, pid)
+	s, err := c.startFor(images, job{in: pid})
 	if err != nil || !s.entered {
 		return s, nil, err
 	}
@@ -277,20 +273,19 @@ func (c *Criu) startDump(images string, pid int) (*session, *settings, error) {
 		return s, own, nil
 	}
 	s.close() // something has come into the namespaces since it was started
-	s, err = c.startFor(images, 0)
+	s, err = c.startFor(images, job{})
 	return s, nil, err
 }
 
-// startFor returns the criu that waits for these images, or starts one: for a dump of the processes under pid, or, if that is zero, for
-// a restore.
-func (c *Criu) startFor(images string, pid int) (*session, error) {
+// startFor returns the criu that waits for these images, or starts one.
+func (c *Criu) startFor(images string, j job) (*session, error) {
 	if s := c.take(images); s != nil {
 		return s, nil
 	}
-	if pid != 0 && readSettings(pid) == nil {
-		pid = 0
+	if j.in != 0 && readSettings(j.in) == nil {
+		j.in = 0
 	}
-	s, err := c.start(pid)
+	s, err := c.start(j)
 	if err != nil {
 		return nil, err
 	}

@@ -30,7 +30,7 @@ func TestReady(t *testing.T) {
 		return string(pid)
 	}
 	first := begin()
-	s, err := c.startFor(images, 0)
+	s, err := c.startFor(images, job{restore: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -64,9 +64,28 @@ const urgent = -15
 // pagesFD is the number of CRIU's end of the page socket.
 const pagesFD = 4
 
-// start runs criu, in namespaces of a process if that is not zero. It is not killed with the context: a criu that is
-// killed in a dump may leave the container's processes broken, so it is let finish.
-func (c *Criu) start(in int) (*session, error) {
+// job is what a criu is started for.
+type job struct {
+	restore bool
+	in      int // the process in whose namespaces it dumps; 0: it stays in ours
+}
+
+// start runs criu. It is not killed with the context: a criu that is killed in a dump may leave the container's processes broken,
+// so it is let finish.
+func (c *Criu) start(j job) (*session, error) {
+	cmd := exec.Command(c.Binary, "swrk", "3")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// Symbols are bound at the start, which the container does not wait for: later, each of CRIU's forks would do it anew, and
+	// each of them would take down a gnutls that was set up for nothing.
+	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
+	if j.restore {
+		tether, err := openTether()
+		if err != nil {
+			return nil, err
+		}
+		defer tether.Close()
+		cmd.ExtraFiles, cmd.Env = []*os.File{tether}, append(cmd.Env, tetherEnv)
+	}
 	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("start criu: %w", err)
@@ -84,15 +103,10 @@ func (c *Criu) start(in int) (*session, error) {
 		return nil, err
 	}
 	defer pages.theirs.Close() // so that CRIU's end is seen when its process ends
-	cmd := exec.Command(c.Binary, "swrk", "3")
-	cmd.ExtraFiles = []*os.File{theirs, pages.theirs}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	// Symbols are bound at the start, which the container does not wait for: later, each of CRIU's forks would do it anew, and
-	// each of them would take down a gnutls that was set up for nothing.
-	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
+	cmd.ExtraFiles = append([]*os.File{theirs, pages.theirs}, cmd.ExtraFiles...)
 	begin := cmd.Start
-	if in != 0 {
-		begin = func() error { return enter(in, cmd.Start) }
+	if j.in != 0 {
+		begin = func() error { return enter(j.in, cmd.Start) }
 	}
 	if err := begin(); err != nil {
 		conn.Close()
@@ -101,7 +115,7 @@ func (c *Criu) start(in int) (*session, error) {
 	}
 	// The container stands still while CRIU works. What it restores gets its own priority back.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, urgent) // without the right to it only slower
-	s := &session{criu: c, cmd: cmd, entered: in != 0, conn: conn.(*net.UnixConn), pages: pages, ended: make(chan struct{})}
+	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn.(*net.UnixConn), pages: pages, ended: make(chan struct{})}
 	go s.watch()
 	return s, nil
 }
@@ -298,17 +312,20 @@ func (c *Criu) Version() (int, error) {
 
 // askVersion has criu say its version.
 func (c *Criu) askVersion() (int, error) {
-	s, err := c.start(0)
+	s, err := c.start(job{restore: true})
 	if err != nil {
 		return 0, err
 	}
 	defer s.close()
 	t := rpc.CriuReqType_VERSION
-	if err := s.send(&rpc.CriuReq{Type: &t}); err != nil {
+	if err := s.send(&rpc.CriuReq{Type: &t, KeepOpen: ptr(true)}); err != nil {
 		return 0, err
 	}
 	resp, err := s.receive()
 	if err != nil {
+		return 0, err
+	}
+	if err := s.tethered(); err != nil {
 		return 0, err
 	}
 	v := resp.GetVersion()

@@ -26,7 +26,7 @@ func TestAStuckCriuIsEnded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			binary := filepath.Join(dir, name)
-			s, err := (&Criu{Binary: binary, Patience: time.Second}).start(0)
+			s, err := (&Criu{Binary: binary, Patience: time.Second}).start(job{})
 			if err != nil {
 				t.Fatal(err)
 			}

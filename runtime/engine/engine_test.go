@@ -271,12 +271,7 @@ func TestCheckpoint(t *testing.T) {
 			goesOn("while the checkpoint has begun")
 		}
 		if begun == "is killed" {
-			pid, err := os.ReadFile(filepath.Join(images, "criu.pid"))
-			must(t, err)
-			n, err := strconv.Atoi(string(pid))
-			must(t, err)
-			must(t, syscall.Kill(n, syscall.SIGKILL))
-			h.eventually("CRIU has ended", func() bool { return syscall.Kill(n, 0) != nil })
+			h.killCriu(images)
 		}
 		if begun == "meets a semaphore" {
 			h.makeSemaphore()
@@ -323,6 +318,60 @@ func TestCheckpoint(t *testing.T) {
 		t.Errorf("the semaphore is lost: %s", list)
 	}
 	must(t, h.Stop(ctx, 101, 20*time.Second))
+}
+
+// killCriu kills the one that works with these images.
+func (h *host) killCriu(images string) {
+	h.Helper()
+	text, err := os.ReadFile(filepath.Join(images, "criu.pid"))
+	must(h.T, err)
+	pid, err := strconv.Atoi(string(text))
+	must(h.T, err)
+	must(h.T, syscall.Kill(pid, syscall.SIGKILL))
+	h.eventually("CRIU has ended", func() bool { return syscall.Kill(pid, 0) != nil })
+}
+
+// A copy that nothing but CRIU holds dies with it, and has not run: the same images can be restored again.
+func TestACopyDiesWithItsCriu(t *testing.T) {
+	h, s := newHost(t)
+	ctx, images := t.Context(), filepath.Join(h.dir, "images")
+	must(t, os.Mkdir(images, 0o755))
+	must(t, h.Start(ctx, s))
+	h.run("touch /root/n; setsid sh -c 'while :; do echo >> /root/n; done' </dev/null >/dev/null 2>&1 &")
+	written := func() int64 {
+		st, err := os.Stat(filepath.Join(h.Roots.Layer(s.ID), "root/n"))
+		must(t, err)
+		return st.Size()
+	}
+	h.eventually("it writes", func() bool { return written() > 0 })
+	root, err := h.Root(ctx, s)
+	must(t, err)
+	must(t, h.Freeze(ctx, s.ID))
+	must(t, h.Checkpoint(s, root, images, nil, nil))
+	restore := func(at func(point string) error) error {
+		h.Checkpoints.(*criu.Criu).At = at
+		must(t, h.Kill(ctx, s.ID))
+		must(t, h.PrepareRestore(ctx, s, images))
+		return h.Restore(ctx, s, images, nil, nil)
+	}
+	stood := written()
+	err = restore(func(point string) error {
+		if point == "criu.restore.pre-resume" {
+			h.killCriu(images)
+			h.eventually("the copy has ended, or runs", func() bool {
+				pids, err := h.PIDs(s.ID)
+				return err == nil && len(pids) == 0 || written() != stood
+			})
+		}
+		return nil
+	})
+	if err == nil || written() != stood {
+		t.Fatalf("it has written %d bytes, and the restore says: %v", written()-stood, err)
+	}
+	must(t, restore(nil))
+	must(t, h.Resume(ctx, s, func() {}))
+	h.eventually("it goes on", func() bool { return written() > stood })
+	must(t, h.Kill(ctx, s.ID))
 }
 
 // makeSemaphore makes one of System V, as the container's root.

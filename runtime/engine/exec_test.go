@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	goruntime "runtime"
 	"strconv"
 	"strings"
@@ -105,21 +106,23 @@ func TestSessions(t *testing.T) {
 	h.eventually("all that held sessions has ended but what runs this", func() bool { return h.run("ps | grep -c '/[.]vz-session'") == "2" })
 }
 
-// TestProgramIsItsSource builds the program that holds sessions again, with the compiler that has built it.
+// TestProgramIsItsSource builds what is written in C again, with the compiler that has built it.
 func TestProgramIsItsSource(t *testing.T) {
 	compiler := map[string]string{"amd64": "x86_64-linux-gnu-gcc", "arm64": "aarch64-linux-gnu-gcc"}[goruntime.GOARCH]
 	if v, err := exec.Command(compiler, "-dumpfullversion").Output(); err != nil || strings.TrimSpace(string(v)) != "12.2.0" {
 		t.Skipf("there is no %s 12.2.0", compiler)
 	}
-	name, dir := "session-"+goruntime.GOARCH, t.TempDir()
-	if out, err := exec.Command("make", "-C", "session", "OUT="+dir, dir+"/"+name).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	built, err := os.ReadFile(dir + "/" + name)
-	must(t, err)
-	kept, err := os.ReadFile("session/" + name)
-	must(t, err)
-	if !bytes.Equal(built, kept) {
-		t.Errorf("session/%s is not what session.c becomes; run make in that folder", name)
+	for _, source := range []string{"session", "../criu/tether"} {
+		name, dir := filepath.Base(source)+"-"+goruntime.GOARCH, t.TempDir()
+		if out, err := exec.Command("make", "-C", source, "OUT="+dir, dir+"/"+name).CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		built, err := os.ReadFile(dir + "/" + name)
+		must(t, err)
+		kept, err := os.ReadFile(source + "/" + name)
+		must(t, err)
+		if !bytes.Equal(built, kept) {
+			t.Errorf("%s/%s is not what its source becomes; run make in that folder", source, name)
+		}
 	}
 }

@@ -84,7 +84,7 @@ func decide(host string, c *cluster.Container, l local) action {
 	case l.Moving:
 		return adoptMoved(host, c, l)
 	case c != nil && c.Host == host && l.Acted.newer(c):
-		return action{Do: doNothing} // the replica is behind, as after a restart of the agent: more is on its way
+		return action{Do: doNothing} // the replica is behind what the leader has answered: more is on its way
 	case c == nil || c.Host != host:
 		if l.Trace || l.Running {
 			return action{Do: doDrop}

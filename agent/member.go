@@ -160,6 +160,17 @@ func (m *member) start(split *splitter) {
 	}
 }
 
+// replayed waits until the replica has left its past behind, or ctx ends. A state of back then would give containers their former limits and
+// firewalls, and take the held copy of a migration for the container that once ran here, and open its port.
+func (m *member) replayed(ctx context.Context) bool {
+	select {
+	case <-m.store.Replayed():
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
 // serveMigrations hands connections of other hosts to the Migrator.
 func (m *member) serveMigrations(ln net.Listener) error {
 	for {

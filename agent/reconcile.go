@@ -208,7 +208,7 @@ func (r *reconciler) poke(id int) {
 // slowly.
 func (r *reconciler) work(ctx context.Context, id int, j *job) {
 	pause := r.m.timing.Retry
-	for ctx.Err() == nil {
+	for r.m.replayed(ctx) && ctx.Err() == nil {
 		stepped := make(chan struct{})
 		r.mu.Lock()
 		j.stepped = stepped

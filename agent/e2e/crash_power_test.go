@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -96,6 +97,32 @@ func TestRestoredAgainAfterTheCommit(t *testing.T) {
 		if outcome := c.play(again, calm); outcome != "goes on" {
 			t.Errorf("it %s", outcome)
 		}
+	}
+}
+
+// TestThePastOpensNoHeldCopy: the replica of a restarted agent passes the time when the container ran on its host. If the held copy were taken
+// for that one and connected, its kernel would acknowledge what no process is ever going to read.
+func TestThePastOpensNoHeldCopy(t *testing.T) {
+	c := newCrashLab(t, "past", 3)
+	first := c.cast()
+	c.hosts = []string{first["source"], first["target"]}
+	c.play(crashCase{}, calm)
+	who, past := c.cast(), harm{"target", "raft.committed.BeginMigration", 2, fault.Hold} // this move's, then the first one's again
+	for _, h := range append(unfilled().harms, past) {
+		c.arm(who, h)
+	}
+	op := make(chan string, 1)
+	go func() { op <- c.move(who, cluster.ModeLive) }()
+	if !c.awaitPoint(who, crashCase{harm: past}, op) {
+		t.Fatal("the replica has not passed its past")
+	}
+	watch := fmt.Sprintf("cd /sys/class/net/vz%d && for i in $(seq 40); do sleep 0.1; ls; done", c.id) // the client repeats itself meanwhile
+	if out, code := c.on(who["target"], watch); code != 0 || strings.Contains(out, "brport") {
+		t.Errorf("the port of the held copy is open, or gone: code %d", code)
+	}
+	c.disarm()
+	if outcome := c.settles("a move back", calm); outcome != "goes on" {
+		t.Error(outcome)
 	}
 }
 

@@ -17,6 +17,7 @@ type fsm struct {
 	state  atomic.Pointer[cluster.State]
 	failed chan struct{} // closed by fail
 	at     func(point string) error
+	index  atomic.Uint64 // of the last command that is in the state
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at every change
@@ -54,6 +55,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if next != state {
 		f.set(next)
 	}
+	f.index.Store(entry.Index)
 	f.point("raft.applied", command)
 	return applied{result, err}
 }

@@ -97,6 +97,7 @@ type Store struct {
 	leader    chan bool     // closed by relay
 	leads     atomic.Bool   // as relay heard last: before the first entry of its own
 	stop      chan struct{} // closed by Close
+	replayed  chan struct{} // closed by watchReplay
 	relayed   sync.WaitGroup
 	closers   []io.Closer
 	closeOnce sync.Once
@@ -107,7 +108,7 @@ type Store struct {
 // leader makes it a member. Close it.
 func Open(cfg Config) (_ *Store, err error) {
 	cfg = cfg.withDefaults()
-	s := &Store{cfg: cfg, fsm: newFSM(cfg.At), leader: make(chan bool), stop: make(chan struct{})}
+	s := &Store{cfg: cfg, fsm: newFSM(cfg.At), leader: make(chan bool), stop: make(chan struct{}), replayed: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			_ = s.closeParts()
@@ -149,6 +150,8 @@ func Open(cfg Config) (_ *Store, err error) {
 	}
 	s.relayed.Go(func() { s.relay(notify) })
 	s.relayed.Go(s.watchRoom)
+	end := s.raft.LastIndex()
+	s.relayed.Go(func() { s.watchReplay(log, end) })
 	return s, nil
 }
 

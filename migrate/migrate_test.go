@@ -374,7 +374,7 @@ func TestRecoverOfAnUnfilledCopy(t *testing.T) {
 	images := filepath.Join(r.dirs["b"], operation)
 	content := append([]byte("counter=42"), make([]byte, 100)...)
 	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), content, 0o600), a.Split(images),
-		journal{Operation: operation, Container: ctid, Boot: LocalDisk{}.Boot(), Stage: stagePrepared}.save(LocalDisk{}, r.dirs["b"]))
+		r.notePrepared(images))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -388,6 +388,14 @@ func TestRecoverOfAnUnfilledCopy(t *testing.T) {
 	if c := r.copies["b"]; !c.running || c.frozen || c.memory != "counter=42" || r.container().Restarted != 0 {
 		t.Errorf("the copy is %+v, restarts: %d", c, r.container().Restarted)
 	}
+}
+
+// notePrepared leaves the journals of a target that has prepared a restore.
+func (r *run) notePrepared(images string) error {
+	j := journal{Operation: operation, Container: ctid, Boot: LocalDisk{}.Boot(), Stage: stagePrepared}
+	next := j
+	next.Stage = stageResuming
+	return errors.Join(j.save(LocalDisk{}, r.dirs["b"]), next.write(LocalDisk{}, (&arrival{images: images}).nextJournal()))
 }
 
 // noLeader is a ledger that cannot be told of a restart at first.
@@ -411,12 +419,12 @@ func TestRecoverKeepsTheCheckpoint(t *testing.T) {
 	r.must(cluster.CommitMigration{Operation: operation})
 	images := filepath.Join(r.dirs["b"], operation)
 	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), []byte("counter=42"), 0o600),
-		journal{Operation: operation, Container: ctid, Boot: LocalDisk{}.Boot(), Stage: stagePrepared}.save(LocalDisk{}, r.dirs["b"]))
+		r.notePrepared(images))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.copies["b"] = &copyOf{layer: r.copies["a"].layer}
-	r.badRestores = 2
+	r.badRestores = 4
 	tg := r.target(r.agents["b"])
 	tg.Ledger = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {

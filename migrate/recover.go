@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -65,8 +66,12 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	if err != nil {
 		return false, err
 	}
+	j, ok, err := loadJournal(a.Disk, a.Dir, a.op.ID)
+	if err != nil {
+		return false, err
+	}
 	if st.Running && st.Frozen && whole { // held, or about to go on when the agent died: it has never been let go
-		return false, a.Host.Resume(ctx, a.spec, func() {})
+		return false, a.resumeHeld(ctx, j)
 	}
 	if whole && (st.Running || !a.running) {
 		return false, nil
@@ -74,16 +79,18 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	if !a.running {
 		return false, a.Host.Kill(ctx, a.spec.ID)
 	}
-	j, ok, err := loadJournal(a.Disk, a.Dir, a.op.ID)
-	if err != nil {
-		return false, err
-	}
 	if ok && j.Stage == stagePrepared && j.Boot == a.Disk.Boot() && !a.postCopy() { // complete, and nothing of it has ever run
-		if err := a.again(ctx, j); err == nil {
-			return false, nil
-		} else {
-			a.Log.Warn("the checkpoint cannot be restored; the container is started from disk", "container", a.spec.ID, "error", err)
+		err := a.again(ctx)
+		if err != nil && !errors.Is(err, runtime.ErrLetGo) { // the memory is nowhere else
+			err = a.again(ctx)
 		}
+		if err == nil {
+			return false, a.resumeHeld(ctx, j)
+		}
+		if ctx.Err() != nil {
+			return false, err
+		}
+		a.Log.Warn("the checkpoint cannot be restored; the container is started from disk", "container", a.spec.ID, "error", err)
 	}
 	if err := a.Host.Kill(ctx, a.spec.ID); err != nil {
 		return false, err
@@ -110,8 +117,8 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	return lost, nil
 }
 
-// again restores a committed checkpoint a second time.
-func (a *arrival) again(ctx context.Context, j journal) error {
+// again restores a committed checkpoint a second time; the copy is held.
+func (a *arrival) again(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetAgain, a.op.ID); err != nil {
 		return err
 	}
@@ -121,12 +128,16 @@ func (a *arrival) again(ctx context.Context, j journal) error {
 	if err := a.Host.PrepareRestore(ctx, a.spec, a.images); err != nil {
 		return err
 	}
-	if err := a.restore(ctx, false); err != nil { // it may be the filling that has failed
-		return err
-	}
-	j.Stage = stageResuming
-	if err := j.save(a.Disk, a.Dir); err != nil {
-		return err
+	return a.restore(ctx, false) // it may be the filling that has failed
+}
+
+// resumeHeld lets a held copy go on, once the journal says that it may have run.
+func (a *arrival) resumeHeld(ctx context.Context, j journal) error {
+	if j.Stage == stagePrepared {
+		// As in resume: on a full disk, too, a file can be put into its place.
+		if err := a.Disk.Rename(a.nextJournal(), journalFile(a.Dir, a.op.ID)); err != nil {
+			return fmt.Errorf("write the journal: %w", err)
+		}
 	}
 	return a.Host.Resume(ctx, a.spec, func() {})
 }

@@ -427,7 +427,7 @@ func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("restore")
 	m.shown.stage(0, "on %s, clearing up", m.op.To)
 	if err := m.Hook.at(PointSourceResumed, m.op.ID); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrUnsettled, err) // the target may still need memory
 	}
 	incomplete := m.untilComplete(ctx)
 	if incomplete != nil && ctx.Err() != nil {

@@ -128,8 +128,8 @@ func (c *crashLab) part(name, mode string, at harm, how cut) string {
 	}
 	c.mendAll()
 	outcome := c.settles(name, calm)
-	if outcome == "restarted" {
-		c.t.Errorf("%s: no host died, and the memory was lost", name)
+	if outcome != "goes on" {
+		c.t.Fatalf("%s: no host died, and it ended so: %s", name, outcome)
 	}
 	return outcome
 }

@@ -59,6 +59,23 @@ func (c crashCase) String() string {
 	return text
 }
 
+// mayCost says whether an outcome is allowed. Memory and connections survive every fault but these.
+func (c crashCase) mayCost(outcome string, who cast, owner string) bool {
+	h := c.harm
+	switch {
+	case outcome == "goes on":
+		return true
+	case c.scene.mode == cluster.ModeOffline || c.scene.mode == cluster.ModeNearLive:
+		return outcome == "connection lost"
+	case h.action == fault.Child && strings.HasPrefix(h.point, "criu.dump."):
+		return true
+	case c.scene.mode == cluster.ModePostCopy: // the end of what brings the memory, after the commit
+		ended := who[h.role] == who["target"] && (h.action == fault.Kill || h.action == fault.Fail) || h.action == fault.Hold && who["leader"] == who["target"]
+		return outcome == "restarted" && ended && owner == who["target"]
+	}
+	return outcome == "restarted" && c.scene.dead
+}
+
 // play moves the container once in a scene, with one more harm, and waits until all is well again.
 func (c *crashLab) play(cs crashCase, calm time.Duration) (outcome string) {
 	c.t.Helper()
@@ -84,6 +101,9 @@ func (c *crashLab) play(cs crashCase, calm time.Duration) (outcome string) {
 		}
 	}
 	outcome = c.settles(cs.String(), calm)
+	if owner, _ := c.witness.latest(); !cs.mayCost(outcome, who, owner) {
+		c.t.Fatalf("%s must not end so: %s\n%s", cs, outcome, c.evidence())
+	}
 	if !reached && cs.harm.point != "" && !c.reached(who, cs.harm) {
 		outcome += ", not reached"
 	}

@@ -170,6 +170,27 @@ func TestHostShutsDown(t *testing.T) {
 	wantSays(t, err, api.CodeUsage, "suspend or stop")
 }
 
+// An agent that has only its past to go by does not thaw what may be the copy of a migration.
+func TestShutdownBeforeTheReplay(t *testing.T) {
+	l, hosts := newCluster(t, 3)
+	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
+	c := hosts[0].create("web", 64<<20)
+	h := hosts[slices.IndexFunc(hosts, func(h *testHost) bool { return h.cfg.Name == c.Host })]
+	must(t, h.agent.member.Load().store.Snapshot())
+	_, err := l.leader().Set(t.Context(), "web", api.SetRequest{RAM: new(int64(128 << 20))})
+	must(t, err)
+	for _, h := range hosts {
+		h.stop()
+	}
+	h.engine.set(func(e *fakeEngine) { e.frozen = true })
+	h.start()
+	_, err = h.Shutdown(t.Context(), api.ShutdownRequest{How: "stop"})
+	wantCode(t, err, api.CodeNoQuorum)
+	if ram := h.engine.limits(c.ID).RAM; !h.engine.runs(c.ID) || ram != 128<<20 {
+		t.Errorf("it was ended, or has its former limit: %d", ram)
+	}
+}
+
 func TestShutdownOrder(t *testing.T) {
 	ct := func(id, order int, want cluster.Desired, host string) *cluster.Container {
 		return &cluster.Container{ID: id, BootOrder: order, Desired: want, Host: host}

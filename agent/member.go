@@ -136,14 +136,14 @@ func (m *member) start(split *splitter) {
 		return errors.Join(err, m.store.Close())
 	})
 	m.spawn("leader", m.watchLeadership)
-	m.spawn("reconcile", m.rec.run)
-	m.spawn("volumes", m.sweepVolumes)
-	m.spawn("replicas", m.sweepBases)
-	m.spawn("self", m.describeSelf)
+	m.spawnReplayed("reconcile", m.rec.run)
+	m.spawnReplayed("volumes", m.sweepVolumes)
+	m.spawnReplayed("replicas", m.sweepBases)
+	m.spawnReplayed("self", m.describeSelf)
 	m.spawn("limits", m.limits.run)
 	m.spawn("soft limits", m.soft.run)
 	m.spawn("usage", m.usage.run)
-	m.spawn("reach", m.keepReach)
+	m.spawnReplayed("reach", m.keepReach)
 	m.spawn("membership", m.watchMembership)
 	if m.migrator != nil {
 		m.spawn("migrations", m.migrator.Run)
@@ -169,6 +169,16 @@ func (m *member) replayed(ctx context.Context) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// spawnReplayed starts what acts on the replica's word alone.
+func (m *member) spawnReplayed(name string, run func(context.Context) error) {
+	m.spawn(name, func(ctx context.Context) error {
+		if !m.replayed(ctx) {
+			return nil
+		}
+		return run(ctx)
+	})
 }
 
 // serveMigrations hands connections of other hosts to the Migrator.

@@ -20,9 +20,6 @@ const (
 
 // keepReach tells this host's network where containers are, until ctx ends.
 func (m *member) keepReach(ctx context.Context) error {
-	if !m.replayed(ctx) {
-		return nil
-	}
 	told := ""
 	rules := time.NewTicker(rulesEvery)
 	defer rules.Stop()

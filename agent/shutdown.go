@@ -46,11 +46,17 @@ func (a *Agent) handleShutdown(_ http.ResponseWriter, r *http.Request) (any, err
 func (r *reconciler) quiesce(ctx context.Context, how string) (n int, err error) {
 	ctx = context.WithoutCancel(ctx) // who asked may be gone
 	r.quiet.Store(true)
+	wait, cancel := context.WithTimeout(ctx, r.m.timing.Quorum)
+	defer cancel()
+	sure := r.m.replayed(wait)
+	if !sure {
+		err = api.Errorf(api.CodeNoQuorum, "repeat it when the cluster has a leader", "the agent of %s has heard no leader since it began, and may have left containers running", r.m.name)
+	}
 	for _, group := range shutdownOrder(r.m.store.State().Containers(), r.m.name) {
 		var g errgroup.Group
 		g.SetLimit(maxStarts)
 		for _, c := range group {
-			g.Go(func() error { return r.putDown(ctx, c, how) })
+			g.Go(func() error { return r.putDown(ctx, c, how, sure) })
 		}
 		err = errors.Join(err, g.Wait())
 		n += len(group)
@@ -74,14 +80,15 @@ func shutdownOrder(cs []*cluster.Container, host string) (groups [][]*cluster.Co
 	return groups
 }
 
-// putDown suspends a container; what cannot be suspended is stopped.
-func (r *reconciler) putDown(ctx context.Context, c *cluster.Container, how string) error {
+// putDown suspends a container; what cannot be suspended is stopped. Unless its record is sure, what is frozen may be the
+// copy of a migration, and stays so.
+func (r *reconciler) putDown(ctx context.Context, c *cluster.Container, how string, sure bool) error {
 	if err := r.m.Idle(ctx, c.ID); err != nil {
 		return err
 	}
 	e := r.m.deps.Engine
 	st, err := e.Status(c.ID)
-	if err != nil || !st.Running {
+	if err != nil || !st.Running || st.Frozen && !sure {
 		return err
 	}
 	state := cluster.Stopped

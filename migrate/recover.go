@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -70,8 +71,9 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	if err != nil {
 		return false, err
 	}
+	a.journal = j
 	if st.Running && st.Frozen && whole { // held, or about to go on when the agent died: it has never been let go
-		return false, a.resumeHeld(ctx, j)
+		return false, a.resumeHeld(ctx)
 	}
 	if whole && (st.Running || !a.running) {
 		return false, nil
@@ -79,18 +81,12 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	if !a.running {
 		return false, a.Host.Kill(ctx, a.spec.ID)
 	}
-	if ok && j.Stage == stagePrepared && j.Boot == a.Disk.Boot() && !a.postCopy() { // complete, and nothing of it has ever run
-		err := a.again(ctx)
-		if err != nil && !errors.Is(err, runtime.ErrLetGo) { // the memory is nowhere else
-			err = a.again(ctx)
-		}
-		if err == nil {
-			return false, a.resumeHeld(ctx, j)
-		}
-		if ctx.Err() != nil {
+	if a.prepared() && a.journal.Boot == a.Disk.Boot() && !a.postCopy() { // complete, and nothing of it has ever run
+		if held, err := a.holdAgain(ctx); err != nil {
 			return false, err
+		} else if held {
+			return false, a.resumeHeld(ctx)
 		}
-		a.Log.Warn("the checkpoint cannot be restored; the container is started from disk", "container", a.spec.ID, "error", err)
 	}
 	if err := a.Host.Kill(ctx, a.spec.ID); err != nil {
 		return false, err
@@ -101,9 +97,8 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 			return false, err
 		}
 	}
-	if ok { // from here on a part of the checkpoint may be gone
-		j.Stage = stageResuming
-		if err := j.save(a.Disk, a.Dir); err != nil {
+	if a.prepared() && a.journal.Boot == a.Disk.Boot() { // from here on a part of the checkpoint may be gone
+		if err := a.noteResuming(); err != nil && !errors.Is(err, fs.ErrNotExist) { // or all of it is
 			return false, err
 		}
 	}
@@ -115,6 +110,20 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 		return false, fmt.Errorf("start container %d from disk: %w", a.spec.ID, err)
 	}
 	return lost, nil
+}
+
+// holdAgain tries twice to restore a committed checkpoint, since the memory is nowhere else, and says whether there is a held copy.
+func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
+	for range 2 {
+		if err = a.again(ctx); err == nil {
+			return true, nil
+		}
+		a.Log.Warn("a committed checkpoint could not be restored", "container", a.spec.ID, "error", err)
+		if errors.Is(err, runtime.ErrLetGo) {
+			return false, a.noteResuming()
+		}
+	}
+	return false, ctx.Err()
 }
 
 // again restores a committed checkpoint a second time; the copy is held.
@@ -132,11 +141,10 @@ func (a *arrival) again(ctx context.Context) error {
 }
 
 // resumeHeld lets a held copy go on, once the journal says that it may have run.
-func (a *arrival) resumeHeld(ctx context.Context, j journal) error {
-	if j.Stage == stagePrepared {
-		// As in resume: on a full disk, too, a file can be put into its place.
-		if err := a.Disk.Rename(a.nextJournal(), journalFile(a.Dir, a.op.ID)); err != nil {
-			return fmt.Errorf("write the journal: %w", err)
+func (a *arrival) resumeHeld(ctx context.Context) error {
+	if a.prepared() {
+		if err := a.noteResuming(); err != nil {
+			return err
 		}
 	}
 	return a.Host.Resume(ctx, a.spec, func() {})

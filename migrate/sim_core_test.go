@@ -59,10 +59,12 @@ func newSim(seed uint64) *sim {
 	}
 	s.mode = cluster.ModeLive
 	if s.chance(15) {
-		s.mode = cluster.ModeOffline
+		s.mode = []string{cluster.ModeOffline, cluster.ModeNearLive}[seed%2]
 	} else if seed%5 == 0 {
 		s.mode = cluster.ModePostCopy
 		s.late = 2
+	} else {
+		s.sudden = seed%50 == 1
 	}
 	s.moves = 1
 	if s.chance(30) {
@@ -158,6 +160,7 @@ func (s *sim) step() {
 		synctest.Wait()
 	}
 	s.breakLate()
+	s.dieTogether()
 	s.begin()
 	events := s.enabled()
 	if len(events) == 0 || s.chance(6) {

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"fmt"
+	"testing/synctest"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -20,7 +21,8 @@ type witness struct {
 	// What may cost a post-copy migration the memory: a fault that takes it, or hosts that cannot be reached or stand still for too long.
 	costly bool
 	apart  time.Duration
-	late   int // connections that are still to break while memory lacks
+	sudden bool // a copy is still to die with its agent, just after it was let go
+	late   int  // connections that are still to break while memory lacks
 }
 
 // bearable is for how long hosts may be apart in all before memory may be lost.
@@ -208,6 +210,21 @@ func (s *sim) breakLate() {
 			s.faulted = time.Now()
 			s.breakAll()
 		}
+	}
+}
+
+// dieTogether is another rare moment: the images are still there, and only the journal says that they are used up.
+func (s *sim) dieTogether() {
+	op := s.operation()
+	if !s.sudden || op == nil || op.Status != cluster.OpCommitted {
+		return
+	}
+	if h := s.host(op.To); h.able() && s.chance(20) {
+		s.sudden, s.faulted = false, time.Now()
+		s.killInit(h)
+		s.note("FAULT: the agent on %s dies", h.name)
+		h.die()
+		synctest.Wait()
 	}
 }
 

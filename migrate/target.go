@@ -371,11 +371,8 @@ func (a *arrival) commit(ctx context.Context) error {
 func (a *arrival) resume(ctx context.Context) (resumed time.Time, err error) {
 	opened := func() { resumed = time.Now() }
 	if a.prepared() {
-		// After this the copy may have run, and must never be restored from the same images again. A loss of power may undo it,
-		// but images of another boot are not restored either.
-		a.journal.Stage = stageResuming
-		if err := a.Disk.Rename(a.nextJournal(), journalFile(a.Dir, a.op.ID)); err != nil {
-			return resumed, fmt.Errorf("write the journal: %w", err)
+		if err := a.noteResuming(); err != nil {
+			return resumed, err
 		}
 		if err := a.Hook.at(PointTargetResuming, a.op.ID); err != nil {
 			return resumed, err
@@ -387,6 +384,16 @@ func (a *arrival) resume(ctx context.Context) (resumed time.Time, err error) {
 	}
 	opened()
 	return resumed, err
+}
+
+// noteResuming journals that a prepared copy may have run, and must never be restored from the same images again. That takes no room and
+// no time. A loss of power may undo it, but images of another boot are not restored either.
+func (a *arrival) noteResuming() error {
+	if err := a.Disk.Rename(a.nextJournal(), journalFile(a.Dir, a.op.ID)); err != nil {
+		return fmt.Errorf("write the journal: %w", err)
+	}
+	a.journal.Stage = stageResuming
+	return nil
 }
 
 // tell reports to the source, first that the copy goes on, then that nothing is needed of the source's any more.

@@ -3,6 +3,8 @@ package agent
 import (
 	"context"
 	"net"
+	"sync/atomic"
+	"time"
 
 	tokens "golang.org/x/time/rate"
 
@@ -41,25 +43,31 @@ func (p *pace) wait(ctx context.Context, bytes int) {
 // paced is a connection that keeps to the pace until a container stands still for it.
 type paced struct {
 	net.Conn
-	pace  *pace
-	calm  context.Context
-	hurry context.CancelFunc
+	pace   *pace
+	calm   context.Context
+	hurry  context.CancelFunc
+	paused atomic.Int64 // nanoseconds
 }
 
 func (p *pace) keep(conn net.Conn) *paced {
 	calm, hurry := context.WithCancel(context.Background())
-	return &paced{conn, p, calm, hurry}
+	return &paced{Conn: conn, pace: p, calm: calm, hurry: hurry}
 }
 
 // Hurry implements migrate.Hurrier.
 func (c *paced) Hurry() { c.hurry() }
+
+// Paused is how long it has waited for the pace so far.
+func (c *paced) Paused() time.Duration { return time.Duration(c.paused.Load()) }
 
 func (c *paced) Write(b []byte) (n int, err error) {
 	for n < len(b) && err == nil {
 		next := b[n:]
 		if c.calm.Err() == nil && len(b) > paceFree {
 			next = next[:min(len(next), paceStep)]
+			began := time.Now()
 			c.pace.wait(c.calm, len(next))
+			c.paused.Add(int64(time.Since(began)))
 		}
 		var sent int
 		sent, err = c.Conn.Write(next)

@@ -14,8 +14,12 @@ import (
 // moved: a small Debian with systemd on a slow host.
 const defaultFixed = time.Second
 
-// minRate is assumed when nothing was measured, bytes per second.
-const minRate = 100 << 20
+// minRate is assumed at least, in bytes per second, of a round whose time may have gone into something else. One that has sent most of what it read,
+// and more than telling bytes, shows what the link can do.
+const (
+	minRate = 100 << 20
+	telling = 4 << 20
+)
 
 // prediction is how long the container is going to stand still.
 type prediction struct {
@@ -31,7 +35,11 @@ func (r *rounds) memoryTime() time.Duration {
 	if r == nil {
 		return 0
 	}
-	return at(r.size+max(r.size, r.full), r.size, r.lastTook) + at(r.rest, r.all, r.took)
+	quick := at(r.size+max(r.size, r.full), r.size, r.lastTook) + at(r.rest, r.all, r.took)
+	if r.all < max(telling, r.full/2) {
+		return quick
+	}
+	return max(quick, time.Duration(float64(r.took)*float64(r.rest)/float64(r.all))) // on a slow link all else happens meanwhile
 }
 
 // at is the time for some bytes if others took that long.
@@ -102,7 +110,7 @@ func (m *move) watch(ctx context.Context) {
 }
 
 func (m *move) tooLong() error {
-	return fmt.Errorf("%w: it had stood still for %s, and at most that is wanted", ErrRefused, m.budget())
+	return fmt.Errorf("%w: it had stood still for %s, and at most %s are wanted", ErrRefused, roughly(time.Since(m.frozen)), m.budget())
 }
 
 // inTime replaces an error that only follows from the deadline, and ends the watch.

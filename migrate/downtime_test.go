@@ -74,6 +74,14 @@ func TestPredictionFollowsTheRounds(t *testing.T) {
 	if got := r.memoryTime().Round(time.Millisecond); got != 1010*time.Millisecond {
 		t.Errorf("1 GiB, read in 500 ms and sent in 1 s, with 10 MiB left: %v", got)
 	}
+	r = &rounds{size: 50 << 20, full: 50 << 20, lastTook: 3 * time.Second, all: 50 << 20, took: 5 * time.Second, rest: 30 << 20}
+	if got := r.memoryTime(); got != 3*time.Second {
+		t.Errorf("30 MiB left, at 10 MiB a second: %v", got)
+	}
+	r = &rounds{size: 1 << 30, full: 1 << 30, lastTook: time.Second, all: 5 << 20, took: time.Second, rest: 50 << 20}
+	if got := r.memoryTime(); got != 2500*time.Millisecond {
+		t.Errorf("a return, whose first round says nothing of the link: %v", got)
+	}
 	if got := (*rounds)(nil).memoryTime(); got != 0 {
 		t.Errorf("without rounds: %v", got)
 	}

@@ -43,7 +43,7 @@ type rounds struct {
 	rest int64         // bytes that the last round had to send: about what the dump will have to
 	full int64         // bytes of memory that the first round has read: all
 	size int64         // bytes of memory that the last round has read: all, or what was written since the first one began
-	took time.Duration // for the first round, in which all of it was sent
+	took time.Duration // for the first round, in which all of it was sent, without the pauses of a limited rate
 	all  int64         // bytes of the first round
 
 	lastTook time.Duration // for the last round
@@ -60,7 +60,7 @@ func (m *move) copyMemory(ctx context.Context) error {
 	}
 	before := int64(math.MaxInt64)
 	for i := range maxMemoryRounds {
-		began := time.Now()
+		began, paused := time.Now(), m.paused()
 		of := int64(0)
 		if i == 0 {
 			of = m.need.RAM
@@ -75,7 +75,7 @@ func (m *move) copyMemory(ctx context.Context) error {
 		}
 		m.rounds.rest, m.rounds.size, m.rounds.lastTook = s.Bytes, int64(s.Pages)*memory.PageSize, time.Since(began)
 		if i == 0 {
-			m.rounds.all, m.rounds.full, m.rounds.took = s.Bytes, m.rounds.size, time.Since(began)
+			m.rounds.all, m.rounds.full, m.rounds.took = s.Bytes, m.rounds.size, time.Since(began)-(m.paused()-paused)
 			continue
 		}
 		if s.Bytes < smallRest || s.Bytes > before/4*3 {
@@ -84,6 +84,16 @@ func (m *move) copyMemory(ctx context.Context) error {
 		before = s.Bytes
 	}
 	return nil
+}
+
+// paused is how long the connection has waited to keep a limited rate, which does not hold in the blackout.
+func (m *move) paused() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c, is := m.conn.(interface{ Paused() time.Duration }); is {
+		return c.Paused()
+	}
+	return 0
 }
 
 func (m *move) memoryRound(ctx context.Context) error {

@@ -90,7 +90,7 @@ func (m *member) mode(ctx context.Context, c *cluster.Container, to string, req 
 		if err != nil {
 			return "", err
 		}
-		if !v.OK {
+		if len(inTheWay(v, req)) > 0 {
 			mode = cluster.ModeNearLive
 		}
 	}
@@ -108,7 +108,7 @@ func (m *member) quickMode(ctx context.Context, c *cluster.Container, to string,
 		return cluster.ModeLive, nil
 	}
 	v, err := m.check(ctx, c, to, cluster.ModePostCopy)
-	if err != nil || !v.OK || scheduler.Silence(s.LastMove(c.ID), v.RAM) <= float64(req.MaxDowntimeMS) {
+	if err != nil || len(inTheWay(v, req)) > 0 || scheduler.Silence(s.LastMove(c.ID), v.RAM) <= float64(req.MaxDowntimeMS) {
 		return cluster.ModeLive, err
 	}
 	return cluster.ModePostCopy, nil
@@ -135,17 +135,19 @@ func (m *member) check(ctx context.Context, c *cluster.Container, to, mode strin
 	return v, err
 }
 
+// inTheWay leaves out what force ends: sessions of exec.
+func inTheWay(v api.Verdict, req api.MigrateRequest) []api.Blocker {
+	return slices.DeleteFunc(v.Blockers, func(b api.Blocker) bool { return req.Force && b.Session })
+}
+
 // refuseBlocked refuses a migration that cannot succeed, with the first reason. Both hosts look once more before anything
-// is copied or frozen. With force, sessions of exec are no reason: they are ended.
+// is copied or frozen.
 func (m *member) refuseBlocked(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest) error {
 	v, err := m.check(ctx, c, to, req.Mode)
 	if err != nil {
 		return err
 	}
-	if req.Force {
-		v.Blockers = slices.DeleteFunc(v.Blockers, func(b api.Blocker) bool { return b.Session })
-	}
-	if len(v.Blockers) == 0 {
+	if v.Blockers = inTheWay(v, req); len(v.Blockers) == 0 {
 		return nil
 	}
 	b, more, how := v.Blockers[0], "", "moved"

@@ -302,6 +302,22 @@ func TestSavedPlanIsReplayed(t *testing.T) {
 	wantCode(t, err, api.CodeConflict)
 }
 
+func TestForceKeepsAutoAlive(t *testing.T) {
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, found: func(int) []api.Blocker {
+		return []api.Blocker{{What: "was started from outside", Session: true}}
+	}}
+	l.grow(2)
+	h := l.hosts[0]
+	h.create("web", 64<<20)
+	for force, want := range map[bool]string{false: cluster.ModeNearLive, true: cluster.ModeLive} {
+		op, err := h.Migrate(t.Context(), "web", api.MigrateRequest{Mode: api.ModeAuto, Force: force})
+		must(t, err)
+		if got := h.finished(op.ID).Mode; got != want {
+			t.Errorf("force %t: it was moved %s", force, got)
+		}
+	}
+}
+
 // TestAutoKeepsADowntime has the leader leave memory for later only where the settings allow it, the target can, and a live move
 // would take too long.
 func TestAutoKeepsADowntime(t *testing.T) {

@@ -603,7 +603,10 @@ func (f *fakeMigrator) Calm() func(func()) bool { return func(do func()) bool { 
 
 func (f *fakeMigrator) Kept() []api.KeptLayer { return nil }
 
-func (f *fakeMigrator) Handle(conn net.Conn, _ string) { conn.Close() }
+func (f *fakeMigrator) Handle(conn net.Conn, peer string) {
+	_, _ = io.WriteString(conn, "from "+peer)
+	conn.Close()
+}
 
 func (f *fakeMigrator) Offer(id int, live bool) (migrate.Offer, error) {
 	return migrate.Offer{Version: migrate.Version, Host: f.a.Name(), Live: live, Need: runtime.Need{Room: runtime.Room{RAM: int64(id)}}}, nil

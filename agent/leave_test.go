@@ -1,8 +1,10 @@
 package agent
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -253,4 +255,28 @@ func TestASourceIsForgottenWhenTheTargetHasTakenOver(t *testing.T) {
 	})
 	apply(cluster.FinishMigration{Operation: "m", At: time.Now()})
 	l.forget(target, source)
+}
+
+// A stream reaches the migration under the name of a host's certificate, and neither without one nor with that of a forgotten host.
+func TestStrangersGetNoMigrationStream(t *testing.T) {
+	l, hosts := newCluster(t, 3)
+	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
+	conf, err := trust.ClientTLS(hosts[2].agent.member.Load().id, "host1", alpnMigrate)
+	must(t, err)
+	takenFor := func(conf *tls.Config, want string) error {
+		conn, err := tls.Dial("tcp", hosts[0].cfg.Listen, conf)
+		must(t, err)
+		defer conn.Close()
+		if got, _ := io.ReadAll(conn); string(got) != want {
+			return fmt.Errorf("it is taken for %q, not %q", got, want)
+		}
+		return nil
+	}
+	must(t, takenFor(conf, "from host3"))
+	nobody := conf.Clone()
+	nobody.Certificates, nobody.GetClientCertificate = nil, nil
+	must(t, takenFor(nobody, ""))
+	hosts[2].stop()
+	l.forget(hosts[0], hosts[2])
+	eventually(t, "the forgotten host is refused", func() error { return takenFor(conf, "") })
 }

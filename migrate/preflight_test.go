@@ -96,3 +96,10 @@ func TestOnlyMovesAreAnnounced(t *testing.T) {
 		}
 	}
 }
+
+func TestConnectionsThatWouldBeLostAreNamed(t *testing.T) {
+	notes := Notes(runtime.Scan{Waiting: func() (unaccepted, halfOpen int) { return 2, 3 }})
+	if len(notes) != 2 || !strings.HasPrefix(notes[0], "2 connections that no process") || !strings.HasPrefix(notes[1], "3 connections that are just") {
+		t.Errorf("the notes are %q", notes)
+	}
+}

@@ -213,6 +213,24 @@ func TestConsolidateManyHostsIsGreedyAndQuick(t *testing.T) {
 }
 
 // What makes room for a step, or moves the same container before, is waited for; the rest goes on beside it.
+func TestTrafficKeepsThePolicy(t *testing.T) {
+	cost := cluster.MoveCost{Bytes: 1000, Seconds: 1}
+	steps := []cluster.Move{{Container: 1, From: "a", To: "b", Cost: cost}, {Container: 2, From: "a", To: "c", Cost: cost}, {Container: 3, From: "d", To: "e", Cost: cost}}
+	for _, c := range []struct {
+		policy cluster.Policy
+		beside int // the step that may begin beside the first
+	}{
+		{cluster.Policy{MovesPerHost: 2, HostMoveRate: 16000, MoveRate: 16000}, 1},
+		{cluster.Policy{MovesPerHost: 1}, 2},
+		{cluster.Policy{HostMoveRate: 15000}, 2},
+		{cluster.Policy{MoveRate: 15000}, -1},
+	} {
+		if got := (Snapshot{Policy: c.policy}).Traffic().Next(steps, []bool{true, false, false}, make([]bool, 3)); got != c.beside {
+			t.Errorf("%+v: step %d, want %d", c.policy, got, c.beside)
+		}
+	}
+}
+
 func TestTraffic(t *testing.T) {
 	steps := []cluster.Move{
 		{Container: 1, From: "a", To: "b"}, // makes room on a

@@ -201,7 +201,10 @@ func (c *crashLab) passages(these []scene) (all []crashCase, points []string) {
 			count := map[string]int{}
 			for _, p := range lines[role] {
 				count[p]++
-				place := fmt.Sprint(role, p, s.mode == cluster.ModePostCopy) // there the same points have other consequences
+				place := role + p
+				if s.mode == cluster.ModePostCopy || strings.HasPrefix(p, role+".") { // in another mode they have other consequences
+					place += s.mode
+				}
 				if n := count[p]; ofMove(role, p) && n <= mostPassages && n > seen[place] {
 					seen[place] = n
 					all = append(all, crashCase{scene: s, harm: harm{role: role, point: p, passage: n}})
@@ -220,7 +223,7 @@ func (c *crashLab) takesTooLong() {
 	who, h := c.cast(), harm{role: "target", point: "target.restore", action: fault.Hold}
 	c.arm(who, h)
 	defer c.disarm()
-	c.isRefusal(c.try("migrate", c.name, who["target"], "--max-downtime", "3s"), 7, []string{"stood still for 3s"}, "a move that takes too long")
+	c.isRefusal(c.try("migrate", c.name, who["target"], "--max-downtime", "3s"), 7, []string{"it had stood still for", "at most 3s"}, "a move that takes too long")
 	c.client.goesOn() // whatever the target does
 	c.t.Logf("it was silent for %.0f ms", c.client.now().GapMS)
 	c.letGo(who, h)

@@ -19,12 +19,13 @@ import (
 
 // A private layer of 1 GiB.
 const (
-	layerFiles  = 20_000
-	layerFile   = 1 << 30 / layerFiles // bytes
-	goalLayer   = 1.0                  // time over that of tar to tar
-	goalSecond  = 1000.0               // ms for a pass in which nothing has changed
-	goalFlat    = 1.5                  // frozen pass of all files over that of a tenth of them
-	frozenFiles = layerFiles / 10
+	layerFiles   = 20_000
+	layerFile    = 1 << 30 / layerFiles // bytes
+	goalLayer    = 1.0                  // time over that of tar to tar
+	goalSecond   = 1000.0               // ms for a pass in which nothing has changed
+	goalFlat     = 1.5                  // frozen pass of a layer with more files in as many folders over that of this one
+	manyFiles    = 3 * layerFiles
+	layerFolders = 100
 )
 
 // layer: a layer of 1 GiB in 20,000 files between two folders, by our passes and by tar to tar, in turns. Both write to
@@ -35,18 +36,18 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		return nil, fmt.Errorf("make a folder for the layer: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	large, small := filepath.Join(dir, "large"), filepath.Join(dir, "small")
-	if err := errors.Join(makeLayer(large, layerFiles), makeLayer(small, frozenFiles)); err != nil {
+	large, many := filepath.Join(dir, "large"), filepath.Join(dir, "many")
+	if err := errors.Join(makeLayer(large, layerFiles, layerFile), makeLayer(many, manyFiles, 0)); err != nil {
 		return nil, err
 	}
-	var ours, floor, second, frozen, few []float64
+	var ours, floor, second, frozen, more []float64
 	for range runs {
 		to := filepath.Join(dir, "to")
 		p, err := passes(ctx, large, to)
 		if err != nil {
 			return nil, err
 		}
-		s, err := passes(ctx, small, to)
+		s, err := passes(ctx, many, to)
 		if err != nil {
 			return nil, err
 		}
@@ -55,21 +56,21 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 			return nil, err
 		}
 		ours, floor = append(ours, p.first), append(floor, took)
-		second, frozen, few = append(second, p.second), append(frozen, p.last), append(few, s.last)
-		b.say("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, of a tenth of the files %.0f ms", p.first, took, p.second, p.last, s.last)
+		second, frozen, more = append(second, p.second), append(frozen, p.last), append(more, s.last)
+		b.say("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, of three times the files %.0f ms", p.first, took, p.second, p.last, s.last)
 	}
 	goal, flat := goalLayer, goalFlat
 	return []result{
 		compare("layer", ours, floor, &goal),
 		absolute("layer-second-pass", "ms", second, goalSecond),
-		compare("layer-frozen-pass", frozen, few, &flat),
+		compare("layer-frozen-pass", more, frozen, &flat),
 	}, nil
 }
 
-func makeLayer(dir string, files int) error {
-	content := make([]byte, layerFile)
+func makeLayer(dir string, files, size int) error {
+	content := make([]byte, size)
 	for n := range files {
-		folder := filepath.Join(dir, strconv.Itoa(n/200))
+		folder := filepath.Join(dir, strconv.Itoa(n*layerFolders/files))
 		if err := os.MkdirAll(folder, 0o755); err != nil {
 			return err
 		}

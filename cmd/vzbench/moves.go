@@ -122,7 +122,7 @@ func gigabyte(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	return []result{
 		compare("gigabyte-over-16MiB", ours.gaps, sm.gaps, &gb),
 		compare("gigabyte-over-sequence", ours.gaps, hand.gaps, &seq),
-		compare("gigabyte-wire", large.bytes(), []float64{largeMiB}, &wire).in("MiB"),
+		compare("gigabyte-wire", large.bytes()[:1], []float64{largeMiB}, &wire).in("MiB"), // the later moves are returns
 	}, b.destroy(ctx, large.Container)
 }
 

@@ -523,3 +523,27 @@ func TestSomethingIsAlwaysFrozen(t *testing.T) {
 		}
 	}
 }
+
+// frozenAgain is a freezer whose first thaw is undone at once, as by a restore that comes to its end.
+type frozenAgain struct {
+	control
+	undone bool
+}
+
+func (f *frozenAgain) setFrozen(path string, on bool) error {
+	if !on && !f.undone {
+		on, f.undone = true, true
+	}
+	return f.control.setFrozen(path, on)
+}
+
+func TestKilledProcessesDieThoughFrozenAgain(t *testing.T) {
+	hierarchies(t, func(t *testing.T, m *Manager) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		m.control = &frozenAgain{control: m.control}
+		if err := errors.Join(m.Create(ct, runtime.Limits{}, 0), m.Add(ct, startCat(t).cmd.Process.Pid), m.KillAll(ctx, ct)); err != nil {
+			t.Fatal(errors.Join(err, m.Thaw(t.Context(), ct)))
+		}
+	})
+}

@@ -174,7 +174,7 @@ func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 		return 0, err
 	}
 	for _, fd := range fds {
-		if err := waitEnd(ctx, fd); err != nil {
+		if err := m.waitEnd(ctx, id, fd); err != nil {
 			return 0, err
 		}
 	}
@@ -185,8 +185,8 @@ func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 	return len(pids), nil
 }
 
-// waitEnd waits until a process has ended, reaped or not.
-func waitEnd(ctx context.Context, pidfd int) error {
+// waitEnd waits until a killed process has ended, reaped or not. A restore that comes to its end meanwhile freezes it once more.
+func (m *Manager) waitEnd(ctx context.Context, id, pidfd int) error {
 	p := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}
 	for {
 		n, err := unix.Poll(p, 20)
@@ -198,6 +198,9 @@ func waitEnd(ctx context.Context, pidfd int) error {
 		}
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("a process did not end in time: %w", err)
+		}
+		if err := m.setFrozen(m.Path(id), false); err != nil && !gone(err) {
+			return err
 		}
 	}
 }

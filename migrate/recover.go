@@ -120,7 +120,10 @@ func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
 		}
 		a.Log.Warn("a committed checkpoint could not be restored", "container", a.spec.ID, "error", err)
 		if errors.Is(err, runtime.ErrLetGo) {
-			return false, a.noteResuming()
+			if err := a.noteResuming(); err != nil { // the next try must not find the images then
+				return false, errors.Join(err, a.Disk.RemoveAll(a.images))
+			}
+			return false, nil
 		}
 	}
 	return false, ctx.Err()

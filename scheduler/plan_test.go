@@ -212,7 +212,6 @@ func TestConsolidateManyHostsIsGreedyAndQuick(t *testing.T) {
 	check(t, s, p)
 }
 
-// What makes room for a step, or moves the same container before, is waited for; the rest goes on beside it.
 func TestTrafficKeepsThePolicy(t *testing.T) {
 	cost := cluster.MoveCost{Bytes: 1000, Seconds: 1}
 	steps := []cluster.Move{{Container: 1, From: "a", To: "b", Cost: cost}, {Container: 2, From: "a", To: "c", Cost: cost}, {Container: 3, From: "d", To: "e", Cost: cost}}
@@ -231,6 +230,7 @@ func TestTrafficKeepsThePolicy(t *testing.T) {
 	}
 }
 
+// What makes room for a step, or moves the same container before, is waited for; the rest goes on beside it.
 func TestTraffic(t *testing.T) {
 	steps := []cluster.Move{
 		{Container: 1, From: "a", To: "b"}, // makes room on a

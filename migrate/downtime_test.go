@@ -1,12 +1,16 @@
 package migrate
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
 // within runs a migration with a longest downtime, whose container stands still at a point until it is told to go on, and
@@ -85,4 +89,34 @@ func TestPredictionFollowsTheRounds(t *testing.T) {
 	if got := (*rounds)(nil).memoryTime(); got != 0 {
 		t.Errorf("without rounds: %v", got)
 	}
+}
+
+// limited is a connection on which a write takes a second, and a minute more to keep a rate.
+type limited struct {
+	io.ReadCloser
+	paused time.Duration
+}
+
+func (l *limited) Paused() time.Duration { return l.paused }
+
+func (l *limited) Write(p []byte) (int, error) {
+	time.Sleep(time.Minute + time.Second) // on the clock of synctest
+	l.paused += time.Minute
+	return len(p), nil
+}
+
+// The limit does not hold in the blackout.
+func TestPausesAreNoSlowLink(t *testing.T) {
+	r := newRun(t, cluster.ModeLive)
+	synctest.Test(t, func(t *testing.T) {
+		answers := bytes.Repeat([]byte{byte(msgPassDone), 0, 0, 0, 0}, maxMemoryRounds)
+		conn, host := &limited{ReadCloser: io.NopCloser(bytes.NewReader(answers))}, r.agents["a"]
+		m := &move{Source: r.source(host), op: r.op(), shown: &track{}, conn: conn, s: newStream(conn), rounds: &rounds{Memory: host, send: memory.NewSender()}}
+		if err := m.copyMemory(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if took := m.rounds.took; took < time.Second || took >= time.Minute {
+			t.Errorf("the first round counts %s", took)
+		}
+	})
 }

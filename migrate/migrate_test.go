@@ -412,9 +412,8 @@ func (n *noLeader) Restarted(ctx context.Context, op string, running bool) error
 	return n.agent.Restarted(ctx, op, running)
 }
 
-// A checkpoint that could not be restored is kept until the container is started from disk: the next try may succeed.
-func TestRecoverKeepsTheCheckpoint(t *testing.T) {
-	ctx := bounded(t)
+// committedCheckpoint is a migration that was handed over, of which the target has only the images.
+func committedCheckpoint(t *testing.T) *run {
 	r := newRun(t, cluster.ModeLive)
 	r.must(cluster.CommitMigration{Operation: operation})
 	images := filepath.Join(r.dirs["b"], operation)
@@ -424,7 +423,39 @@ func TestRecoverKeepsTheCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.copies["b"] = &copyOf{layer: r.copies["a"].layer}
-	r.badRestores = 4
+	return r
+}
+
+// Not by this try, nor by the next one after an error.
+func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
+	ctx := bounded(t)
+	r := committedCheckpoint(t)
+	restores := 0
+	r.hook = func(at Point, _ string) error {
+		if at != PointTargetAgain {
+			return nil
+		}
+		restores++
+		return runtime.ErrLetGo
+	}
+	tg := r.target(r.agents["b"])
+	tg.Ledger = &noLeader{agent: r.agents["b"]}
+	if err := tg.Recover(ctx, r.op(), spec()); err == nil {
+		t.Fatal("a restart that was not counted is no error")
+	}
+	if err := tg.Recover(ctx, r.op(), spec()); err != nil {
+		t.Fatal(err)
+	}
+	if restores != 1 || r.container().Restarted != 1 {
+		t.Errorf("it was restored %d times, and is %+v", restores, r.container())
+	}
+}
+
+// A checkpoint that could not be restored is kept until the container is started from disk: the next try may succeed.
+func TestRecoverKeepsTheCheckpoint(t *testing.T) {
+	ctx := bounded(t)
+	r := committedCheckpoint(t)
+	r.badRestores = committedTries
 	tg := r.target(r.agents["b"])
 	tg.Ledger = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {

@@ -97,9 +97,7 @@ func (a *arrival) postCopy() bool { return a.op.Mode == cluster.ModePostCopy }
 // restoreLazily restores the copy without most of its memory, which is looked after from the first of its processes on.
 func (a *arrival) restoreLazily(ctx context.Context) (err error) {
 	id := a.spec.ID
-	if a.ending == nil { // it may be the second try
-		a.ending = make(chan struct{}, 1)
-	}
+	a.ending = make(chan struct{}, 1)
 	a.lacking, err = a.bringer.Begin(a.images, a.pages, a.ask, func(lost error) {
 		a.Log.Error("a copy that lacks memory is ended", "container", id, "error", lost)
 		if err := a.end(ctx, false); err != nil {
@@ -123,6 +121,17 @@ func (a *arrival) bringRest(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetLacking, a.op.ID); err != nil {
 		return err
 	}
+	if err := a.untilWhole(ctx); err != nil {
+		return err
+	}
+	if err := a.Hook.at(PointTargetWhole, a.op.ID); err != nil {
+		return err
+	}
+	_ = a.s.send(msgWhole, struct{}{}) // a source that has gone, or has come again, asks
+	return nil
+}
+
+func (a *arrival) untilWhole(ctx context.Context) error {
 	began := time.Now()
 	err := a.lacking.Rest(ctx)
 	if a.expectNoMore(); err != nil {
@@ -130,11 +139,16 @@ func (a *arrival) bringRest(ctx context.Context) error {
 	}
 	a.complete = true
 	a.Log.Info("all of the memory is here", "container", a.spec.ID, "after", time.Since(began))
-	if err := a.Hook.at(PointTargetWhole, a.op.ID); err != nil {
-		return err
-	}
-	_ = a.s.send(msgWhole, struct{}{}) // a source that has gone, or has come again, asks
 	return nil
+}
+
+// salvage brings the rest of the memory after a step has failed behind the commit: the source still has it, and a copy that is
+// whole is recovered as in any live move.
+func (a *arrival) salvage(ctx context.Context) error {
+	if a.lacking == nil || !a.committed || a.complete || a.lacking.Err() != nil {
+		return nil
+	}
+	return a.untilWhole(ctx)
 }
 
 // abandon ends a copy that will not get its memory, before anything else is done.

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -19,6 +21,13 @@ type ending struct {
 
 func (e *ending) Kill(context.Context, int) error                           { e.kills++; return nil }
 func (e *ending) RestoreLazily(context.Context, runtime.Spec, string) error { return nil }
+
+// failing is a host whose CRIU writes why it cannot restore.
+type failing struct{ TargetHost }
+
+func (failing) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
+	return errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700), os.WriteFile(filepath.Join(images, restoreLog), []byte("why"), 0o600))
+}
 
 // lost is memory that never becomes complete.
 type lost struct{ Lacking }
@@ -53,5 +62,20 @@ func TestALateLossEndsNothing(t *testing.T) {
 	brought.fail(why)
 	if host.kills != 2 {
 		t.Error("what was started since was ended")
+	}
+}
+
+func TestLogOfAFailedPostCopyIsKept(t *testing.T) {
+	conn, _ := connect(t)
+	tg := &Target{Host: failing{}, Disk: LocalDisk{}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+	a := &arrival{s: newStream(conn), op: &cluster.Operation{ID: operation, Mode: cluster.ModePostCopy}, images: tg.imagesOf(operation), bringer: &losing{}, Target: tg}
+	if err := a.restore(t.Context()); err == nil {
+		t.Fatal("it was restored")
+	}
+	if err := tg.cleanUp(operation); err != nil {
+		t.Fatal(err)
+	}
+	if text, err := os.ReadFile(a.images + "." + restoreLog); string(text) != "why" {
+		t.Errorf("the log is %q: %v", text, err)
 	}
 }

@@ -112,9 +112,12 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	return lost, nil
 }
 
-// holdAgain tries twice to restore a committed checkpoint, since the memory is nowhere else, and says whether there is a held copy.
+// committedTries is how often a committed checkpoint is restored before its memory, which is nowhere else, is given up.
+const committedTries = 4
+
+// holdAgain tries to restore a committed checkpoint, and says whether there is a held copy.
 func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
-	for range 2 {
+	for range committedTries {
 		if err = a.again(ctx); err == nil {
 			return true, nil
 		}
@@ -140,7 +143,7 @@ func (a *arrival) again(ctx context.Context) error {
 	if err := a.Host.PrepareRestore(ctx, a.spec, a.images); err != nil {
 		return err
 	}
-	return a.restore(ctx, false) // it may be the filling that has failed
+	return a.restoreOnce(ctx, false) // it may be the filling that has failed
 }
 
 // resumeHeld lets a held copy go on, once the journal says that it may have run.

@@ -22,18 +22,12 @@ type Filler interface {
 
 // restore restores the copy and holds it. A restore that fails is tried once more from the same images: CRIU loses a
 // rare race with systemd's inotify watches.
-func (a *arrival) restore(ctx context.Context, fill bool) error {
+func (a *arrival) restore(ctx context.Context) error {
 	if err := a.root.wait(); err != nil {
 		return err
 	}
-	err := a.restoreOnce(ctx, fill)
-	if err == nil || ctx.Err() != nil || a.postCopy() {
-		return err
-	}
-	if kept := keepLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
-		a.Log.Warn("the log of a failed restore is lost", "operation", a.op.ID, "error", kept)
-	}
-	if errors.Is(err, runtime.ErrLetGo) {
+	err := a.restoreOnce(ctx, true)
+	if err == nil || ctx.Err() != nil || a.postCopy() || errors.Is(err, runtime.ErrLetGo) {
 		return err
 	}
 	a.Log.Warn("the restore failed and is tried once more", "container", a.spec.ID, "error", err)
@@ -44,8 +38,16 @@ func (a *arrival) restore(ctx context.Context, fill bool) error {
 }
 
 // restoreOnce restores the copy, which is held then. With fill, CRIU does a part of it only, and the last of the memory is there
-// when filled has ended.
-func (a *arrival) restoreOnce(ctx context.Context, fill bool) error {
+// when filled has ended. CRIU's log of a failure is kept with the operation.
+func (a *arrival) restoreOnce(ctx context.Context, fill bool) (err error) {
+	defer func() {
+		if err == nil {
+			return
+		}
+		if kept := keepLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
+			a.Log.Warn("the log of a failed restore is lost", "operation", a.op.ID, "error", kept)
+		}
+	}()
 	if a.postCopy() {
 		return a.restoreLazily(ctx)
 	}
@@ -58,7 +60,7 @@ func (a *arrival) restoreOnce(ctx context.Context, fill bool) error {
 		}
 		return a.Host.Restore(ctx, a.spec, a.images, nil, nil)
 	}
-	err := a.Host.Restore(ctx, a.spec, a.images, func() error { return a.Fill.Split(a.images) }, func() error { return a.fillMost(ctx) })
+	err = a.Host.Restore(ctx, a.spec, a.images, func() error { return a.Fill.Split(a.images) }, func() error { return a.fillMost(ctx) })
 	if err != nil || a.filled.ended() {
 		return errors.Join(err, a.filled.wait())
 	}

@@ -67,6 +67,7 @@ type arrival struct {
 	journal        journal
 	clock          *stopwatch
 	asked          bool // for the commit
+	committed      bool // and that was the answer
 	running        bool // the source's copy ran when the migration began, so ours must in the end
 	// Both go on while the checkpoint arrives: mounting the root, and putting the last changes of the layer on disk.
 	root, synced background
@@ -99,7 +100,7 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	if err := a.receive(ctx); err != nil {
 		err = a.Host.Blame(a.spec.ID, err)
 		_, _ = a.root.wait(), a.filled.wait() // nothing is taken away while it is being made
-		err = errors.Join(err, a.abandon(ctx, err))
+		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
 		a.explain(conn, err)
 		_ = a.synced.wait() // nor while it is written out, but the source need not wait for that
 		if a.asked {        // only the ledger knows whether there is a way back
@@ -305,7 +306,7 @@ func (a *arrival) handOver(ctx context.Context) error {
 		if err := a.sync(); err != nil { // the source stands still until it runs here, however long that takes
 			return err
 		}
-	} else if err := a.restore(ctx, true); err != nil {
+	} else if err := a.restore(ctx); err != nil {
 		return err
 	}
 	a.clock.lap("restore")
@@ -364,6 +365,7 @@ func (a *arrival) commit(ctx context.Context) error {
 	if fate != Committed {
 		return errors.New("the migration was aborted while the copy was held")
 	}
+	a.committed = true
 	return a.Hook.at(PointTargetCommitted, a.op.ID)
 }
 

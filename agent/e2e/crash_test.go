@@ -70,7 +70,7 @@ func (c crashCase) mayCost(outcome string, who cast, owner string) bool {
 	case h.action == fault.Child && strings.HasPrefix(h.point, "criu.dump."):
 		return true
 	case c.scene.mode == cluster.ModePostCopy: // the end of what brings the memory, after the commit
-		ended := who[h.role] == who["target"] && (h.action == fault.Kill || h.action == fault.Fail) || h.action == fault.Hold && who["leader"] == who["target"]
+		ended := who[h.role] == who["target"] && h.action == fault.Kill || h.action == fault.Hold && who["leader"] == who["target"]
 		return outcome == "restarted" && ended && owner == who["target"]
 	}
 	return outcome == "restarted" && c.scene.dead

@@ -50,12 +50,13 @@ func TestPostCopy(t *testing.T) {
 		{role: "target", point: "target.lacking", action: fault.Kill},
 		{role: "source", point: "source.resumed", action: fault.Kill},
 		{role: "target", point: "target.lacking", action: fault.Fail},
+		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory comes into a copy that is still held
 		{role: "target", point: "target.whole", action: fault.Kill},
 	} {
 		c.during(func() {
 			outcome := c.play(crashCase{scene: mode, harm: h}, aftermath)
 			c.t.Logf("%s: %s", h, outcome)
-			if want := map[bool]string{true: "restarted", false: "goes on"}[h.point == "target.lacking"]; outcome != want {
+			if want := map[bool]string{true: "restarted", false: "goes on"}[h.point == "target.lacking" && h.action == fault.Kill]; outcome != want {
 				c.t.Errorf("%s: it %s", h, outcome)
 			}
 			c.compares()

@@ -24,7 +24,7 @@ const (
 	goalLayer    = 1.0                  // time over that of tar to tar
 	goalSecond   = 1000.0               // ms for a pass in which nothing has changed
 	goalFlat     = 1.5                  // frozen pass of a layer with more files in as many folders over that of this one
-	manyFiles    = 3 * layerFiles
+	manyFiles    = 10 * layerFiles
 	layerFolders = 100
 )
 
@@ -57,7 +57,7 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		}
 		ours, floor = append(ours, p.first), append(floor, took)
 		second, frozen, more = append(second, p.second), append(frozen, p.last), append(more, s.last)
-		b.say("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, of three times the files %.0f ms", p.first, took, p.second, p.last, s.last)
+		b.say("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, of ten times the files %.0f ms", p.first, took, p.second, p.last, s.last)
 	}
 	goal, flat := goalLayer, goalFlat
 	return []result{

@@ -34,11 +34,20 @@ func (mv *mover) Offer(id int, live bool) (migrate.Offer, error) {
 
 // Unfit implements Migrator.
 func (mv *mover) Unfit(ctx context.Context, c *cluster.Container, o migrate.Offer) []migrate.Blocker {
+	return mv.unfit(ctx, c, o, mv.shelf.Kept())
+}
+
+// admit is Unfit for a container that does come: room is made for it.
+func (mv *mover) admit(ctx context.Context, c *cluster.Container, o migrate.Offer) []migrate.Blocker {
+	return mv.shelf.GiveWay(c.ID, func(free []migrate.Kept) []migrate.Blocker { return mv.unfit(ctx, c, o, free) })
+}
+
+func (mv *mover) unfit(ctx context.Context, c *cluster.Container, o migrate.Offer, free []migrate.Kept) []migrate.Blocker {
 	p, err := mv.place(ctx, c)
 	if err != nil {
 		return []migrate.Blocker{{What: fmt.Sprintf("%s cannot say whether it has what the container needs: %v", p.Host, err), Remedy: "see 'vzcluster doctor' there"}}
 	}
-	return migrate.Unfit(o, p)
+	return migrate.Unfit(o, p.Without(free...))
 }
 
 // place finds out what this host has for a container that comes.

@@ -71,7 +71,7 @@ func NewMigrator(engine MigrationEngine, hook migrate.Hook) func(*Agent) Migrato
 		if err := os.RemoveAll(mv.keptDir()); err != nil {
 			a.Log().Warn("memory that a former agent has kept cannot be deleted", "error", err)
 		}
-		source.Offer, source.EndSessions, target.Unfit = mv.Offer, engine.EndSessions, mv.Unfit
+		source.Offer, source.EndSessions, target.Unfit = mv.Offer, engine.EndSessions, mv.admit
 		mv.moves = migrate.NewMover(a, source, target)
 		return mv
 	}
@@ -129,7 +129,11 @@ func (mv *mover) keepMemory(container int, limit int64, round func(memory.Visit)
 	if err := os.RemoveAll(dir); err != nil {
 		return nil, fmt.Errorf("keep memory: %w", err)
 	}
-	k, err := memory.Keep(dir, limit, round)
+	_, free, err := apart(mv.a.Config().DataDir)
+	if err != nil {
+		return nil, err
+	}
+	k, err := memory.Keep(dir, min(limit, free/2), round) // a saving must not fill the disk
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}

@@ -289,6 +289,10 @@ func (a *arrival) welcome(ctx context.Context, hello helloMsg) (readyMsg, error)
 		return readyMsg{}, a.Host.Destroy(ctx, a.spec.ID)
 	}
 	a.have, a.kept = k.done, k.memory
+	if !cluster.Alive(a.op.Mode) { // its room was counted as free
+		dropKept(a.kept)
+		a.kept = nil
+	}
 	return readyMsg{Base: k.session, Passes: k.passes, Entries: k.done.Ended()}, nil
 }
 

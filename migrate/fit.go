@@ -36,6 +36,17 @@ type Place struct {
 	Template string // why the template cannot be had, "" when it can
 }
 
+// Without is the place when what is kept there for a return has been deleted: a saving must not be in the way of a move.
+func (p Place) Without(kept ...Kept) Place {
+	for _, k := range kept {
+		p.Room.Disk += k.Disk
+		if p.Apart {
+			p.Room.Disk, p.Memory = p.Room.Disk-k.Memory, p.Memory+k.Memory
+		}
+	}
+	return p
+}
+
 // oldestCRIU is the first that dumps and restores on the kernels of today.
 const oldestCRIU = 40200
 

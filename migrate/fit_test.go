@@ -29,6 +29,11 @@ func TestUnfit(t *testing.T) {
 		{"it fits", func(o *Offer, p *Place) { o.Need.Layer, p.Limit = 2<<20, 2<<20 }, "", false},
 		{"containers have a disk of their own", func(_ *Offer, p *Place) { p.Room.Disk, p.Apart, p.Memory = 1<<30+1, true, 512<<20 }, "", true},
 		{"no room beside the containers", func(_ *Offer, p *Place) { p.Apart, p.Memory = true, 1<<20 }, "its checkpoint takes 512M and b has 1M left on its disk beside", true},
+		{"memory that is kept gives way", func(_ *Offer, p *Place) { p.Apart = true; *p = p.Without(Kept{Disk: 1 << 30, Memory: 512 << 20}) }, "", true},
+		{"not on another disk", func(_ *Offer, p *Place) {
+			p.Apart, p.Room.Disk = true, 0
+			*p = p.Without(Kept{Disk: 1 << 30, Memory: 512 << 20})
+		}, "its disk takes 1G and b has 512M left", false},
 		{"no memory", func(_ *Offer, p *Place) { p.Room.RAM = 1 << 20 }, "it uses 512M of memory and b has 1M left", true},
 		{"no CRIU here", func(o *Offer, _ *Place) { o.Facts.CRIU, o.Facts.Fault = 0, "not found" }, "CRIU cannot be used on a: not found", true},
 		{"no CRIU there", func(_ *Offer, p *Place) { p.Facts.CRIU, p.Facts.Fault = 0, "not found" }, "CRIU cannot be used on b: not found", true},

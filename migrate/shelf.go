@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -93,6 +94,7 @@ func (k *shared) forget() error {
 type Kept struct {
 	Container int
 	Disk      int64 // bytes
+	Memory    int64 // how many of them are of the memory
 	Since     time.Time
 }
 
@@ -105,10 +107,34 @@ func (s *Shelf) Kept() (all []Kept) {
 	defer s.mu.Unlock()
 	for id, k := range s.shared {
 		if k.aside {
-			all = append(all, Kept{id, k.disk(), k.since})
+			all = append(all, Kept{id, k.disk(), k.disk() - k.done.Disk(), k.since})
 		}
 	}
 	return all
+}
+
+// GiveWay deletes what is aside, the oldest first, until nothing is in the way of a container that comes, and returns what still is.
+// Unfit looks at the disk anew each time, since what a deletion frees is not known, and counts what it is given as free: what is
+// kept of this container, which its move uses or deletes.
+func (s *Shelf) GiveWay(id int, unfit func(free []Kept) []Blocker) []Blocker {
+	for {
+		kept := s.Kept()
+		found := unfit(slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container != id }))
+		others := slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container == id })
+		if len(found) == 0 || len(others) == 0 {
+			return found
+		}
+		if hopeless := unfit(kept); len(hopeless) > 0 {
+			return hopeless
+		}
+		oldest := slices.MinFunc(others, func(a, b Kept) int { return a.Since.Compare(b.Since) })
+		s.mu.Lock()
+		err := s.drop(oldest.Container)
+		s.mu.Unlock()
+		if err != nil {
+			s.Log.Warn("a kept layer cannot be deleted", "error", err)
+		}
+	}
 }
 
 // put keeps something of a container that is and stays this host's.

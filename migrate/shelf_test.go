@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -374,11 +376,11 @@ func keepPages(dir string, n int) (KeptMemory, error) {
 	return keptMemory{k, new(int)}, err
 }
 
-func TestShelfIsBounded(t *testing.T) {
-	dir := t.TempDir()
+// newShelf has room for 100,000 bytes. Park puts a layer on it, with five pages of memory if the id is odd.
+func newShelf(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool) {
 	w := newWorld(t)
-	s := &Shelf{Store: store{w.newAgent("a"), dir}, For: time.Minute, Disk: 100_000, Log: slog.New(slog.DiscardHandler)}
-	park := func(id int, size int) bool {
+	s = &Shelf{Store: store{w.newAgent("a"), dir}, For: time.Minute, Disk: 100_000, Log: slog.New(slog.DiscardHandler)}
+	return s, func(id int, size int) bool {
 		layer, err := s.Store.(store).a.Layer(id)
 		if err != nil {
 			t.Fatal(err)
@@ -400,6 +402,39 @@ func TestShelfIsBounded(t *testing.T) {
 		}
 		return kept
 	}
+}
+
+func TestWhatIsKeptGivesWay(t *testing.T) {
+	for _, tt := range []struct {
+		name         string
+		needs, frees int // in layers: container 102, and a deletion
+		left         []int
+		fits         bool
+	}{
+		{"its own room is enough", 1, 1, []int{102, 104, 106}, true},
+		{"the oldest goes", 2, 1, []int{102, 106}, true},
+		{"nothing goes in vain", 4, 1, []int{102, 104, 106}, false},
+		{"a deletion frees nothing yet", 2, 0, []int{102}, false},
+	} {
+		s, park := newShelf(t, t.TempDir())
+		for _, id := range []int{102, 104, 106} {
+			park(id, 20_000)
+		}
+		found := s.GiveWay(102, func(free []Kept) []Blocker {
+			if len(free)+tt.frees*(3-len(s.Kept())) < tt.needs {
+				return []Blocker{{What: "no room"}}
+			}
+			return nil
+		})
+		if left := slices.Sorted(maps.Keys(s.shared)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
+			t.Errorf("%s: %v are kept, %v is in the way", tt.name, left, found)
+		}
+	}
+}
+
+func TestShelfIsBounded(t *testing.T) {
+	dir := t.TempDir()
+	s, park := newShelf(t, dir)
 	if park(101, 200_000) {
 		t.Error("a layer larger than the shelf is kept")
 	}

@@ -156,6 +156,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	c.fillsUp("host2")
 	c.during(c.moveToFull)
+	c.during(c.returnToFull)
 }
 
 // leftTemplates are what broken off imports have left.
@@ -217,6 +218,19 @@ func (c *crashLab) moveToFull() {
 			continue
 		}
 		c.isRefusal(r, 1, []string{"no room", "host2"}, what)
+	}
+	c.vz("migrate", c.name, "host2")
+	c.client.goesOn()
+}
+
+// returnToFull has a container leave a host that is nearly full and come back: what is kept for that neither fills the disk nor is in the way.
+func (c *crashLab) returnToFull() {
+	c.vz("set", c.name, "--ram", "256M")
+	c.inside(c.name, "head -c 60000000 /dev/urandom > /root/large; sync; mkfifo /run/in; dd if=/dev/urandom bs=30M count=1 iflag=fullblock 1<>/run/in 2>/dev/null </dev/null & head -c 1 /run/in >/dev/null")
+	defer c.fillBut("host2", 55<<20)()
+	c.vz("migrate", c.name, "host1")
+	if kept, _ := c.on("host2", "ls /var/lib/vzcluster/memory"); strings.TrimSpace(kept) != "" {
+		c.t.Errorf("memory is kept that takes most of the room: %s", kept)
 	}
 	c.vz("migrate", c.name, "host2")
 	c.client.goesOn()

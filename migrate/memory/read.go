@@ -142,13 +142,24 @@ func readMaps(pid int) ([]region, error) {
 	if err != nil {
 		return nil, err
 	}
-	var all []region
-	for line := range bytes.Lines(b) {
-		if r, ok := parseMap(string(line)); ok {
-			all = append(all, r)
+	return parseMaps(b), nil
+}
+
+// parseMaps returns regions that ascend. The kernel writes the list in pieces, so that a mapping which is merged with its neighbour
+// meanwhile can begin before the end of the one before it.
+func parseMaps(text []byte) (all []region) {
+	var end uint64
+	for line := range bytes.Lines(text) {
+		r, ok := parseMap(string(line))
+		if !ok || r.end <= end {
+			continue
 		}
+		if r.start < end {
+			r.start, r.offset = end, r.offset+end-r.start
+		}
+		all, end = append(all, r), r.end
 	}
-	return all, nil
+	return all
 }
 
 func parseMap(line string) (r region, ok bool) {

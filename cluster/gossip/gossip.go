@@ -22,14 +22,15 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Timing, chosen so that a dead host on a LAN is known within three seconds.
+// Timing, chosen so that a dead host on a LAN is known in about three seconds.
 const (
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 300 * time.Millisecond
 	suspicion     = 2 // probe intervals until a suspect counts as dead
 	rejoinFast    = time.Second
 	rejoinSlow    = 10 * time.Second
-	reclaimAfter  = 10 * time.Second // until a dead host may come back under another address
+	reclaimAfter  = 10 * time.Second      // until a dead host may come back under another address
+	refuteTime    = 50 * time.Millisecond // for a host that was told of its death
 	leaveTimeout  = time.Second
 	updateTimeout = 2 * time.Second
 )
@@ -75,10 +76,11 @@ type Member struct {
 
 // Gossip is this host's part in the gossip. Its methods may be called by any number of goroutines.
 type Gossip struct {
-	cfg    Config
-	list   *memberlist.Memberlist
-	cancel context.CancelFunc
-	joiner sync.WaitGroup
+	cfg     Config
+	list    *memberlist.Memberlist
+	cancel  context.CancelFunc
+	joiner  sync.WaitGroup
+	listens chan struct{} // closed when list is set
 
 	stopOnce sync.Once
 	stopErr  error
@@ -86,7 +88,8 @@ type Gossip struct {
 	mu      sync.Mutex
 	meta    []byte
 	members map[string]Member
-	changed chan struct{} // closed and replaced at every change
+	news    map[string]int // how often memberlist has spoken of each host
+	changed chan struct{}  // closed and replaced at every change
 }
 
 // Start listens, and keeps joining the hosts that Seeds names for as long as they are missing. Close it.
@@ -96,7 +99,10 @@ func Start(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Gossip{cfg: cfg, meta: meta, members: map[string]Member{}, changed: make(chan struct{})}
+	g := &Gossip{
+		cfg: cfg, meta: meta, members: map[string]Member{}, news: map[string]int{},
+		changed: make(chan struct{}), listens: make(chan struct{}),
+	}
 	mc, err := g.config()
 	if err != nil {
 		return nil, err
@@ -104,6 +110,7 @@ func Start(cfg Config) (*Gossip, error) {
 	if g.list, err = memberlist.Create(mc); err != nil {
 		return nil, fmt.Errorf("listen for gossip on %s: %w", cfg.Bind, err)
 	}
+	close(g.listens)
 	ctx, cancel := context.WithCancel(context.Background())
 	g.cancel = cancel
 	g.joiner.Go(func() { g.keepJoining(ctx) })
@@ -257,7 +264,8 @@ func (g *Gossip) stop(leave bool) error {
 	return g.stopErr
 }
 
-// note records what memberlist says about a host.
+// note records what memberlist says about a host. That it is dead is believed after it was asked: the suspicion against an
+// agent that was restarted can run out when it is back already, and a plan made in that moment would leave the host out.
 func (g *Gossip) note(n *memberlist.Node, alive bool) {
 	m := Member{Name: n.Name, Address: n.Address(), Alive: alive}
 	if err := json.Unmarshal(n.Meta, &m.Meta); err != nil && len(n.Meta) > 0 {
@@ -265,6 +273,44 @@ func (g *Gossip) note(n *memberlist.Node, alive bool) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.news[m.Name]++
+	if alive || m.Name == g.cfg.Name {
+		g.set(m)
+		return
+	}
+	news := g.news[m.Name]
+	go func() {
+		select {
+		case <-g.confront(m.Address):
+		case <-time.After(probeInterval):
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.news[m.Name] == news {
+			g.set(m)
+		}
+	}()
+}
+
+// confront exchanges states with a host that is said to be dead: the first time it learns of that, the next ones bring its
+// refutation. A ping would not do, since it takes along, and so uses up, what waits to be gossiped to the living.
+func (g *Gossip) confront(address string) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		<-g.listens
+		for i := range 3 {
+			time.Sleep(time.Duration(i) * refuteTime)
+			if _, err := g.list.Join([]string{address}); err != nil {
+				return
+			}
+		}
+	}()
+	return done
+}
+
+// set needs mu.
+func (g *Gossip) set(m Member) {
 	if g.members[m.Name] == m {
 		return
 	}

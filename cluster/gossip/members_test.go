@@ -1,11 +1,13 @@
 package gossip
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -46,6 +48,32 @@ func TestFourHosts(t *testing.T) {
 	}
 }
 
+// The death of an agent becomes known when its successor is there already.
+func TestHostThatIsBackIsNotDeadForAMoment(t *testing.T) {
+	a := start(t, "a", key(1))
+	b := start(t, "b", key(1), a.Address())
+	until(t, a, "b alive", func() bool { return a.Alive("b") })
+	former, err := Start(Config{Name: "b", Bind: "127.0.0.1:0", Advertise: b.Address(), Key: key(1), Meta: b.cfg.Meta})
+	if err != nil {
+		t.Fatal(err)
+	}
+	changed := a.Changed()
+	_, err = former.list.Join([]string{a.Address()})
+	if err = errors.Join(err, former.Close()); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-changed:
+		t.Fatalf("b was taken for dead: %+v", a.Members())
+	case <-time.After(2 * probeInterval): // by then a death is believed
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.news["b"] < 3 {
+		t.Errorf("a has had news of b %d times: not that it came, died and is back", a.news["b"])
+	}
+}
+
 // alone is a Gossip that hears only what the test tells it.
 func alone() *Gossip {
 	return &Gossip{members: map[string]Member{}, changed: make(chan struct{}), cfg: Config{}}
@@ -74,6 +102,7 @@ func TestNews(t *testing.T) {
 	} {
 		changed := g.Changed()
 		step.tell()
+		until(t, g, "believed", func() bool { return g.Alive("x") == step.want.Alive })
 		if got := member(g, "x"); got != step.want {
 			t.Errorf("x %s: known as %+v, want %+v", step.what, got, step.want)
 		}

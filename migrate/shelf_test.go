@@ -58,11 +58,12 @@ type trip struct {
 	shelves map[string]*Shelf
 	asides  map[string]string
 	legs    int
-	resumed int // how often kept memory was taken up
+	wayBack string // the mode of all legs but the first
+	resumed int    // how often kept memory was taken up
 }
 
 func newTrip(t *testing.T) *trip {
-	tr := &trip{run: newRun(t, cluster.ModeLive), shelves: map[string]*Shelf{}, asides: map[string]string{}}
+	tr := &trip{run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, shelves: map[string]*Shelf{}, asides: map[string]string{}}
 	for host, a := range tr.agents {
 		tr.asides[host] = t.TempDir()
 		tr.shelves[host] = &Shelf{Store: store{a, tr.asides[host]}, For: time.Hour, Disk: 1 << 30, Log: slog.New(slog.DiscardHandler)}
@@ -158,11 +159,34 @@ func (tr *trip) begin(from, to string) {
 	tr.legs++
 	tr.must(cluster.BeginMigration{Operation: cluster.Operation{
 		ID: fmt.Sprint("again", tr.legs), Kind: cluster.OpMigrate, Container: ctid, Generation: tr.container().Generation,
-		From: from, To: to, Mode: cluster.ModeLive, Started: time.Unix(int64(10+tr.legs), 0),
+		From: from, To: to, Mode: tr.wayBack, Started: time.Unix(int64(10+tr.legs), 0),
 	}})
 }
 
 func (tr *trip) bytes() int64 { return tr.state.LastMove(ctid).Bytes }
+
+// The room of kept memory counts as free for a return that does not use it, so it must be free before the files come.
+func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
+	tr := newTrip(t)
+	kept := filepath.Join(tr.asides["a"], "memory")
+	if err := tr.move("a", "b", nil); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(kept); err != nil {
+		t.Fatal(err)
+	}
+	tr.hook = func(at Point, _ string) error {
+		if _, err := os.Stat(kept); err == nil && (at == PointTargetCopy || at == PointTargetDelta) {
+			t.Errorf("at %s the memory is still kept", at)
+		}
+		return nil
+	}
+	tr.wayBack = cluster.ModeNearLive
+	tr.begin("b", "a")
+	if err := tr.move("b", "a", nil); err != nil {
+		t.Fatal(err)
+	}
+}
 
 // What returns crosses the wire only as far as it is new; what was kept for it is used up.
 func TestQuickReturn(t *testing.T) {

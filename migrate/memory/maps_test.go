@@ -1,13 +1,44 @@
 package memory
 
 import (
+	"os"
 	"slices"
+	"sync"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 func TestMappingsThatMergeAreReadOnce(t *testing.T) {
 	got := parseMaps([]byte("1000-3000 rw-p 0 00:00 0\n1000-5000 rw-p 0 00:00 0\n4000-5000 rw-p 0 00:00 0\n"))
 	if want := []region{{start: 0x1000, end: 0x3000}, {start: 0x3000, end: 0x5000, offset: 0x2000}}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// The same with the kernel's own list, of a process that splits and merges its mappings all the time.
+func TestRegionsAscendWhileMappingsMerge(t *testing.T) {
+	const pages = 256 // more mappings than the kernel lists at once
+	area, err := unix.Mmap(-1, 0, pages*PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
+	must(t, err)
+	var merger sync.WaitGroup
+	t.Cleanup(merger.Wait)
+	merger.Go(func() {
+		for t.Context().Err() == nil {
+			for i := 0; i < pages; i += 2 {
+				_ = unix.Mprotect(area[i*PageSize:][:PageSize], unix.PROT_READ)
+			}
+			_ = unix.Mprotect(area, unix.PROT_READ|unix.PROT_WRITE)
+		}
+		_ = unix.Munmap(area)
+	})
+	for round := range 1000 {
+		regions, err := readMaps(os.Getpid())
+		must(t, err)
+		for i, r := range regions[1:] {
+			if r.start < regions[i].end {
+				t.Fatalf("list %d: a region begins at %#x, the one before it ends at %#x", round, r.start, regions[i].end)
+			}
+		}
 	}
 }

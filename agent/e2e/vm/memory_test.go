@@ -18,7 +18,7 @@ import (
 func TestWrittenPagesAreTracked(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
-	out := k.tests(shared.memory, "Tracked|LeftOut")
+	out := k.tests(shared.memory, "Tracked|LeftOut|Merge")
 	if strings.Contains(out, "SKIP") || !strings.Contains(out, "--- PASS: TestTrackedRoundsAgreeWithReadingAll") {
 		t.Fatal(out)
 	}
@@ -58,47 +58,47 @@ func (k *kit) tests(program, which string) string {
 	return out
 }
 
-// Two programs hold as much memory and write to little of it. One has its written pages tracked by the kernel, so that little
-// is read while it stands still.
+// A program holds much memory and writes to little of it. In half of its moves the kernel tracks the written pages, so that little
+// is read while it stands still. Both kinds take turns, and go in both directions.
 func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	for _, m := range k.lab.Machines() { // memory that an emulated machine has never used must be made by its host first
 		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt", 2*ballastMiB()+88))
 	}
-	const moves = 3
-	blackout := map[string]float64{}
-	for _, how := range []string{"small", "tracked", "untracked"} {
-		mib := ballastMiB()
-		if how == "small" { // to say what the size costs
-			mib = 16
-		}
-		c := k.run(how, "busybox", "--ram", fmt.Sprint(mib+128, "M"))
-		args := fmt.Sprintf("%s %d", ballastPort, mib)
-		if how == "untracked" {
-			args += " untracked"
-		}
-		k.put(how, shared.ballast, args)
+	small := k.blackouts("small", 16, true, true, true, true)
+	large := k.blackouts("large", ballastMiB(), true, false, false, true, true, false, false, true)
+	with, without := large[true], large[false]
+	t.Logf("%.0f ms with tracked pages, %.0f ms without, %.0f ms with 16 MiB", with, without, small[true])
+	if with > without*0.9 {
+		t.Error("tracked pages do not save a tenth of the blackout")
+	}
+}
+
+// blackouts moves ballast once for each of tracked, and returns the median blackout of either kind in ms.
+func (k *kit) blackouts(name string, mib int64, tracked ...bool) map[bool]float64 {
+	k.t.Helper()
+	c := k.run(name, "busybox", "--ram", fmt.Sprint(mib+128, "M"))
+	k.put(name, shared.ballast, fmt.Sprint(ballastPort, " ", mib))
+	all := map[bool][]float64{}
+	for _, marks := range tracked {
+		k.inside(name, map[bool]string{true: "rm -f /untracked", false: "touch /untracked"}[marks])
 		k.isWhole(c)
-		var all []float64
-		for range moves {
-			r := k.migrate(how)
-			k.isWhole(c)
-			if r.Bytes > (mib+64)<<20 {
-				t.Errorf("%s: %d bytes were sent: the rounds do not end", how, r.Bytes)
-			}
-			t.Logf("%s: %v", how, r.Phases)
-			all = append(all, r.BlackoutMS)
+		r := k.migrate(name)
+		if r.Bytes > (mib+64)<<20 {
+			k.t.Errorf("%s: %d bytes were sent: the rounds do not end", name, r.Bytes)
 		}
-		slices.Sort(all)
-		blackout[how] = all[moves/2]
-		k.vz("stop", how)
+		k.t.Logf("tracked %v: %v", marks, r.Phases)
+		all[marks] = append(all[marks], r.BlackoutMS)
 	}
-	if with, without := blackout["tracked"], blackout["untracked"]; with > without*0.9 {
-		t.Errorf("the blackout is %.0f ms with tracked pages and %.0f ms without", with, without)
-	} else {
-		t.Logf("%.0f ms with tracked pages, %.0f ms without, %.0f ms with 16 MiB", with, without, blackout["small"])
+	k.isWhole(c)
+	k.vz("stop", name)
+	medians := map[bool]float64{}
+	for marks, ms := range all {
+		slices.Sort(ms)
+		medians[marks] = (ms[(len(ms)-1)/2] + ms[len(ms)/2]) / 2
 	}
+	return medians
 }
 
 // ballastMiB is the memory that is compared with 16 MiB: 256, or what VZCLUSTER_TEST_VM_MIB says beyond that.

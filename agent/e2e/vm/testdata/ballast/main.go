@@ -1,9 +1,10 @@
 // Command ballast holds memory, and writes to little of it:
 //
-//	ballast ADDR MIB [untracked]
+//	ballast ADDR MIB
 //
 // Ten times a second it changes one page. Every connection gets a line with "good" if all other pages are as they were
-// written. Untracked opens its own clear_refs, so that a migration must not use the kernel's marks of written pages.
+// written. If there is a file /untracked then, it holds its own clear_refs open until the next connection, so that a migration
+// must not use the kernel's marks of written pages.
 package main
 
 import (
@@ -29,7 +30,7 @@ func main() {
 
 func run() error {
 	if len(os.Args) < 3 {
-		return errors.New("usage: ballast ADDR MIB [untracked]")
+		return errors.New("usage: ballast ADDR MIB")
 	}
 	mib, err := strconv.Atoi(os.Args[2])
 	if err != nil {
@@ -38,13 +39,6 @@ func run() error {
 	memory, err := unix.Mmap(-1, 0, mib<<20, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
 		return err
-	}
-	if len(os.Args) > 3 {
-		f, err := os.OpenFile("/proc/self/clear_refs", os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
 	}
 	for at := 0; at < len(memory); at += pageSize {
 		binary.NativeEndian.PutUint64(memory[at:], content(at))
@@ -59,10 +53,17 @@ func run() error {
 	if err != nil {
 		return err
 	}
+	var refs *os.File
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
 			return err
+		}
+		refs.Close()
+		if _, err := os.Stat("/untracked"); err == nil {
+			if refs, err = os.OpenFile("/proc/self/clear_refs", os.O_WRONLY, 0); err != nil {
+				return err
+			}
 		}
 		if _, err := fmt.Fprintln(conn, check(memory)); err != nil {
 			fmt.Fprintln(os.Stderr, "ballast:", err)

@@ -174,7 +174,7 @@ type Migrator interface {
 	// Progress is how far a migration is of which this host is the source; without stages if nothing is known.
 	Progress(operation string) cluster.Progress
 	// Check says whether a container of this host could be moved live now.
-	Check(ctx context.Context, id int) (api.Verdict, error)
+	Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.Verdict, error)
 }
 
 // DNSDomain is where containers' names are found; inside, plain names do.

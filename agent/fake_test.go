@@ -624,7 +624,7 @@ func (f *fakeMigrator) Logs(operation string) (map[string][]byte, error) {
 	return map[string][]byte{"dump.log": []byte("Error of " + operation + " on " + f.a.Name())}, nil
 }
 
-func (f *fakeMigrator) Check(_ context.Context, id int) (api.Verdict, error) {
+func (f *fakeMigrator) Check(_ context.Context, id int, _ runtime.KeepsIdentity) (api.Verdict, error) {
 	v := api.Verdict{OK: id%2 == 1, Blockers: []api.Blocker{}}
 	if f.found != nil {
 		v.Blockers = f.found(id)

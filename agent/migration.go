@@ -63,7 +63,7 @@ func NewMigrator(engine MigrationEngine, hook migrate.Hook) func(*Agent) Migrato
 			Name: a.Name(), Host: scripted{engine, a}, Ledger: l, Copy: migrate.Layers{}, Memory: openPages, Fill: memory.Filler{}, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
 			Spec: mv.spec,
 		}
-		source.Before = a.beforeMove
+		source.Before, source.KeepsIdentity = a.beforeMove, a.migrationKeepsIdentity
 		source.Answers = func(send *memory.Sender, pids []int) (migrate.Answerer, error) { return memory.NewAnswerer(send, pids) }
 		target.Lazy = mv.lazy
 		source.Board, target.Fetching = mv.board, mv.fetching
@@ -211,15 +211,21 @@ func (a *Agent) Poke(container int) {
 	}
 }
 
+// migrationKeepsIdentity returns the predicate that says which files keep st_dev and st_ino in a live migration from
+// this host to target. Target "" asks about every other host, for the verdict that MOVABLE shows and plans use.
+func (*Agent) migrationKeepsIdentity(string) runtime.KeepsIdentity {
+	return func(runtime.Location) bool { return false }
+}
+
 // Check implements Migrator.
-func (mv *mover) Check(ctx context.Context, id int) (api.Verdict, error) {
+func (mv *mover) Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.Verdict, error) {
 	var want runtime.Spec
 	if m := mv.a.member.Load(); m != nil {
 		if c := m.store.State().Container(id); c != nil {
 			want.Folders, want.Nesting = foldersOf(c), slices.Contains(c.Features, cluster.FeatureNesting)
 		}
 	}
-	found, scan, err := migrate.Look(ctx, func() (runtime.Scan, error) { return mv.engine.Scan(id) }, want)
+	found, scan, err := migrate.Look(ctx, func() (runtime.Scan, error) { return mv.engine.Scan(id) }, want, keeps)
 	if errors.Is(err, runtime.ErrNotRunning) {
 		return api.Verdict{OK: true, Blockers: []api.Blocker{}}, nil // there is nothing that could be in the way
 	}

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -125,7 +127,8 @@ func unfitMode(c *cluster.Container, mode string) string {
 // check asks a container's owner what would be in the way of a live migration, and the target whether it could take it.
 func (m *member) check(ctx context.Context, c *cluster.Container, to, mode string) (v api.Verdict, err error) {
 	if cluster.Alive(mode) {
-		if err := m.peers.call(ctx, http.MethodPost, c.Host, fmt.Sprintf("/v1/local/containers/%d/check", c.ID), nil, &v); err != nil {
+		path := fmt.Sprintf("/v1/local/containers/%d/check?to=%s", c.ID, url.QueryEscape(to))
+		if err := m.peers.call(ctx, http.MethodPost, c.Host, path, nil, &v); err != nil {
 			return v, err
 		}
 	}
@@ -181,14 +184,18 @@ func (m *member) target(c *cluster.Container, want string) (string, error) {
 	return d.Host, nil
 }
 
-// handleOwnerCheck is the preflight on the owner.
+// handleOwnerCheck is the preflight on the owner: for a migration to the host in ?to=, else for a checkpoint to disk.
 func (m *member) handleOwnerCheck(_ http.ResponseWriter, r *http.Request) (any, error) {
 	id, err := m.migratable(r)
 	if err != nil {
 		return nil, err
 	}
 	m.survey.hurry(id)
-	v, err := m.migrator.Check(r.Context(), id)
+	keeps := runtime.CheckpointKeepsIdentity
+	if to := r.URL.Query().Get("to"); to != "" {
+		keeps = m.migrationKeepsIdentity(to)
+	}
+	v, err := m.migrator.Check(r.Context(), id, keeps)
 	if err != nil {
 		return v, err
 	}

@@ -126,7 +126,7 @@ func (v *surveyor) look(ctx context.Context, c *cluster.Container, l *look) time
 		return pause
 	}
 	l.cpu, l.last = cpu, time.Time{}
-	found, err := v.m.migrator.Check(ctx, c.ID)
+	found, err := v.m.migrator.Check(ctx, c.ID, v.m.migrationKeepsIdentity(""))
 	if err != nil {
 		v.m.log.Debug("a container cannot be looked at", "container", c.ID, "error", err)
 		return v.confirm()

@@ -16,12 +16,16 @@ const (
 )
 
 // Look names what is in the way of moving a container live that is to be as want says. It freezes and changes nothing.
-func Look(ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec) ([]Blocker, runtime.Scan, error) {
+// An open SQLite database is a blocker unless keeps reports that the operation keeps its identity.
+func Look(
+	ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec, keeps runtime.KeepsIdentity,
+) ([]Blocker, runtime.Scan, error) {
 	for began := time.Now(); ; {
 		s, err := scan()
 		if err != nil {
 			return nil, s, err
 		}
+		s.Processes = keeps.Filter(s.Processes, want.Folders)
 		found := inTheWay(s, want)
 		if len(found) == 0 || len(inTheWay(settled(s), want)) > 0 || time.Since(began) >= lookFor {
 			return found, s, nil

@@ -45,7 +45,7 @@ func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 						return tt.before, nil
 					}
 					return tt.after, nil
-				}, runtime.Spec{})
+				}, runtime.Spec{}, nil)
 				if err != nil || (len(found) == 0) != (tt.says == "") || len(found) > 0 && !strings.Contains(found[0].String(), tt.says) {
 					t.Errorf("found %v, %v, want %q", found, err, tt.says)
 				}
@@ -55,7 +55,7 @@ func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 			})
 		})
 	}
-	if _, _, err := Look(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, _, err := Look(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
 		t.Errorf("a container that does not run: %v", err)
 	}
 }

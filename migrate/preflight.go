@@ -110,6 +110,11 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 				return
 			}
 		}
+		for _, d := range p.Databases {
+			if !yield(d.Problem(), orOffline) {
+				return
+			}
+		}
 		said := map[string]bool{}
 		for _, f := range p.Files {
 			if what, remedy := fileBlocker(f); what != "" && !said[what] {

@@ -168,6 +168,8 @@ func (k kernel) Status(int) (st runtime.Status, err error) {
 
 func (k kernel) Scan(int) (runtime.Scan, error) { return runtime.Scan{Init: 1}, nil }
 
+func (k kernel) Databases(int) ([]runtime.Process, error) { return nil, nil }
+
 func (k kernel) Outsiders(int) ([]runtime.Process, error) { return nil, nil }
 
 func (k kernel) PIDs(int) ([]int, error) { return []int{1}, nil }

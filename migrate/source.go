@@ -39,6 +39,8 @@ type Source struct {
 	Before func(ctx context.Context, op *cluster.Operation) error
 	// EndSessions ends what exec has started in a container, for a migration that was forced; nil: it is in the way.
 	EndSessions func(ctx context.Context, id int) error
+	// KeepsIdentity returns the predicate for a live migration to a host. Nil: no file keeps its identity.
+	KeepsIdentity func(target string) runtime.KeepsIdentity
 	// LastMove returns what a container's last move measured, nil if it never moved.
 	LastMove func(container int) *cluster.MoveResult
 	Board    *Board // shows people how far migrations are; may be nil
@@ -211,7 +213,7 @@ func (m *move) movable(ctx context.Context) error {
 			return err
 		}
 	}
-	blockers, _, err := Look(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec)
+	blockers, _, err := Look(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, m.keepsIdentity())
 	if err != nil {
 		return err
 	}
@@ -232,6 +234,25 @@ func (m *move) outsiders() error {
 	found, err := m.Host.Outsiders(m.spec.ID)
 	if err == nil && len(found) > 0 {
 		err = fmt.Errorf("%w: %s", ErrRefused, outsider(found[0]))
+	}
+	return err
+}
+
+func (m *move) keepsIdentity() runtime.KeepsIdentity {
+	if m.KeepsIdentity == nil {
+		return nil
+	}
+	return m.KeepsIdentity(m.op.To)
+}
+
+// databases refuses the migration of a frozen container that has opened an SQLite database since the preflight.
+func (m *move) databases() error {
+	if !m.live {
+		return nil
+	}
+	found, err := m.Host.Databases(m.spec.ID)
+	if blockers := Preflight(runtime.Scan{Processes: m.keepsIdentity().Filter(found, m.spec.Folders)}); len(blockers) > 0 {
+		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
 	return err
 }
@@ -325,7 +346,7 @@ func (m *move) checkpoint(ctx context.Context) error {
 			stop() // the container stays here and must not wait for the rest of its layer
 		}
 	}()
-	err := errors.Join(m.outsiders(), m.Hook.at(PointSourceDelta, m.op.ID))
+	err := errors.Join(m.outsiders(), m.databases(), m.Hook.at(PointSourceDelta, m.op.ID))
 	if err == nil {
 		err = m.lastPass(passing)
 	}

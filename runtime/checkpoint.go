@@ -85,6 +85,9 @@ type Checkpointer interface {
 	// Outsiders returns those of the processes that were started from outside: a checkpoint would lose them
 	// without a word. It is quick, and right for frozen processes too.
 	Outsiders(init int, pids []int) []Process
+	// Databases returns those of the processes that have an SQLite database open, with only PID, Name, Unit and
+	// Databases set. The processes may be frozen.
+	Databases(init int, pids []int) []Process
 	// Connecting says whether a connection over a unix socket waits to be accepted in the network namespace of init, or a message
 	// that says who sent it waits to be read by one of the processes: neither can be dumped. It is quick, and right for frozen
 	// processes too.
@@ -103,6 +106,7 @@ type Process struct {
 	Namespaces map[string]string // kind -> identity
 	Files      []File            // what its descriptors are
 	Mapped     []string          // what its memory is mapped from, where that is no plain file
+	Databases  []Database        // SQLite databases that it has open or mapped
 	Traced     bool              // a debugger is attached to it
 	Stopped    bool              // some of its threads are stopped, others are not
 	Headless   bool              // its first thread has ended, others have not

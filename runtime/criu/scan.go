@@ -28,7 +28,7 @@ const passing = time.Second
 // container may serve itself: such a question might never be answered.
 func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 	s := scanner{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, masters: map[int]int{}}
-	s.scan.Init = init
+	s.scan.Init, s.databases = init, newDatabaseFinder(init)
 	if err := s.readMounts(init); err != nil {
 		return s.scan, err
 	}
@@ -69,6 +69,8 @@ type scanner struct {
 	seen   map[string]bool // mount namespaces that were read
 
 	masters map[int]int // number of a pseudo-terminal -> a process that holds its master
+
+	databases *databaseFinder
 }
 
 func (s *scanner) process(pid int) (runtime.Process, error) {
@@ -96,6 +98,7 @@ func (s *scanner) process(pid int) (runtime.Process, error) {
 	}
 	maps, err := os.ReadFile(dir + "/maps")
 	p.Mapped, p.Sealed = mapped(maps), sealed(maps)
+	p.Databases = s.databases.find(dir, maps)
 	return p, err
 }
 

@@ -104,7 +104,7 @@ func (s *scanner) named(f *runtime.File, at, info string) {
 		return // it was closed
 	}
 	kind, mounted := s.mounts[mount]
-	if slices.ContainsFunc([]string{"fuse", "nfs", "cifs", "9p"}, func(remote string) bool { return strings.HasPrefix(kind, remote) }) {
+	if isRemote(kind) {
 		return // its server may be in the container, and may not answer
 	}
 	var st unix.Statx_t

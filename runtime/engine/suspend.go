@@ -94,6 +94,14 @@ func (e *Engine) SaveMemory(ctx context.Context, s runtime.Spec, images string) 
 	if len(found) > 0 {
 		return fmt.Errorf("process %d %s was started by exec and would be lost; end it first", found[0].PID, found[0].Name)
 	}
+	if found, err = e.Databases(s.ID); err != nil {
+		return err
+	}
+	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Folders) {
+		if len(p.Databases) > 0 {
+			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
+		}
+	}
 	root, err := e.mount(ctx, s)
 	if err != nil {
 		return err

@@ -1,0 +1,61 @@
+package runtime
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Database is an SQLite database that a process has open or mapped. SQLite identifies an open database by its device
+// and inode number. If either changes under the process, committed transactions are lost or writes fail.
+type Database struct {
+	Path  string // as the process sees it
+	Mount string // mount point that holds the file, as the container's init sees it; "" if init has no such mount
+}
+
+// Problem says why the database blocks a checkpoint, with the process as "it".
+func (d Database) Problem() string {
+	return fmt.Sprintf("it has the SQLite database %s open, which loses data if its device or inode number changes", d.Path)
+}
+
+// Location is the kind of mount that holds a container's file.
+type Location int
+
+// The locations.
+const (
+	InOtherMount Location = iota // tmpfs, or another file system that is neither the root nor one of the Folders
+	InRoot
+	InVolume    // a named volume that moves with the container
+	InBindMount // a host directory or shared storage
+)
+
+// Location returns the kind of mount that holds the database in a container with these folders.
+func (d Database) Location(folders []Folder) Location {
+	i := slices.IndexFunc(folders, func(f Folder) bool { return f.Path == d.Mount })
+	switch {
+	case d.Mount == "/":
+		return InRoot
+	case i < 0:
+		return InOtherMount
+	case folders[i].Moves():
+		return InVolume
+	}
+	return InBindMount
+}
+
+// KeepsIdentity reports whether an operation keeps st_dev and st_ino of the files in a location. Nil keeps none.
+type KeepsIdentity func(Location) bool
+
+// CheckpointKeepsIdentity is the KeepsIdentity of suspend and of memory snapshots. The root gets a new device number
+// when it is mounted again, so no location qualifies.
+func CheckpointKeepsIdentity(Location) bool { return false }
+
+// Filter returns a copy of the processes without the databases whose identity is kept.
+func (keeps KeepsIdentity) Filter(processes []Process, folders []Folder) []Process {
+	out := slices.Clone(processes)
+	for i, p := range out {
+		out[i].Databases = slices.DeleteFunc(slices.Clone(p.Databases), func(d Database) bool {
+			return keeps != nil && keeps(d.Location(folders))
+		})
+	}
+	return out
+}

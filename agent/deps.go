@@ -81,9 +81,9 @@ type Engine interface {
 	Processes(id int) ([]runtime.Running, error)
 	Which(pid int) (id int, p runtime.Running, err error)
 	// Exec runs a command inside and returns its exit code; runtime.ErrMoved and runtime.ErrLeft when that must go on or begin
-	// where the container is now. EndOrphans ends sessions that nobody has come back to; it is called now and then.
+	// where the container is now. EndAbandoned ends sessions that nobody has come back to; it is called now and then.
 	Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error)
-	EndOrphans(ctx context.Context, id int) error
+	EndAbandoned(ctx context.Context, id int) error
 	// Log opens the boot log; fs.ErrNotExist when there is none. It was written by the container: the file is a plain
 	// one of its layer, no link is followed.
 	Log(id int) (*os.File, error)

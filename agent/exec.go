@@ -108,7 +108,7 @@ func (m *member) handleOwnerExec(w http.ResponseWriter, r *http.Request) {
 }
 
 // endAbandoned ends a command whose connection has broken, if that was its user's doing. If an agent through which the user came
-// has ended or cannot be reached, the user comes back by another way; if not, the engine ends the command as an orphan.
+// has ended or cannot be reached, the user comes back by another way; if not, the engine ends the command as abandoned.
 func (m *member) endAbandoned(r *http.Request, id int, s *session) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), dialTimeout)
 	defer cancel()

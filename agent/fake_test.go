@@ -202,8 +202,8 @@ func (e *fakeEngine) DropMemory(_ context.Context, id int) error {
 	return os.RemoveAll(e.MemoryDir(id))
 }
 
-func (e *fakeEngine) EndSessions(context.Context, int) error { return nil }
-func (e *fakeEngine) EndOrphans(context.Context, int) error  { return nil }
+func (e *fakeEngine) EndSessions(context.Context, int) error  { return nil }
+func (e *fakeEngine) EndAbandoned(context.Context, int) error { return nil }
 
 func (e *fakeEngine) Kill(_ context.Context, id int) error {
 	e.end(id)

@@ -118,7 +118,7 @@ func (v *surveyor) look(ctx context.Context, c *cluster.Container, l *look) time
 	if v.m.migrator.Busy(c.ID) { // what is left of a migration is being cleared away
 		return v.confirm()
 	}
-	if err := v.m.deps.Engine.EndOrphans(ctx, c.ID); err != nil {
+	if err := v.m.deps.Engine.EndAbandoned(ctx, c.ID); err != nil {
 		v.m.log.Warn("a session that nobody has come back to", "container", c.ID, "error", err)
 	}
 	cpu, err := v.m.deps.Engine.CPUTime(c.ID)

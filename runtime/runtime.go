@@ -204,6 +204,7 @@ type Images interface {
 // Roots makes and removes container roots: an overlay of the template below and the container's private layer above,
 // mounted with the container's uid range by idmapped mounts, so that both are unshifted on disk.
 type Roots interface {
+	Directories
 	// Create makes an empty private layer for a container (idempotent).
 	Create(id int) error
 	// Mount mounts the root and returns its path; mounting a mounted root returns the path again.

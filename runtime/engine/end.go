@@ -14,7 +14,7 @@ import (
 )
 
 // WaitEnd is Wait, and says how it ended: init is ended by the kernel with a signal of its own when it reboots or halts.
-// The kernel tells the parent only, which is this process, if it was made one (package orphans), for what it has started
+// The kernel tells the parent only, which is this process, if it was made one (package reaper), for what it has started
 // or restored itself.
 func (e *Engine) WaitEnd(ctx context.Context, id int) (runtime.End, error) {
 	st, err := e.OCI.Status(id)

@@ -7,14 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/orphans"
+	"github.com/vzcluster/vzcluster/runtime/reaper"
 )
 
 // TestEndFromInside tells a reboot from a halt, and both from an init that was killed: as a parent, by how init has ended,
 // and afterwards by its last words.
 func TestEndFromInside(t *testing.T) {
 	h, s := newHost(t)
-	must(t, orphans.Adopt())
+	must(t, reaper.Adopt())
 	t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0) })
 	for command, want := range map[string]struct{ end, words runtime.End }{
 		"reboot": {runtime.Rebooted, runtime.Rebooted}, "poweroff": {runtime.Halted, runtime.Halted}, "halt": {runtime.Halted, runtime.Halted},

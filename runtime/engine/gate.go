@@ -27,7 +27,7 @@ func (g *gates) of(id int) *gate {
 		g.by = map[int]*gate{}
 	}
 	if g.by[id] == nil {
-		g.by[id] = &gate{changed: make(chan struct{}), files: map[*os.File]bool{}, attached: map[string]bool{}, orphans: map[string]time.Time{}}
+		g.by[id] = &gate{changed: make(chan struct{}), files: map[*os.File]bool{}, attached: map[string]bool{}, userless: map[string]time.Time{}}
 	}
 	return g.by[id]
 }
@@ -52,7 +52,7 @@ type gate struct {
 	changed  chan struct{}     // closed at every change
 	files    map[*os.File]bool // whose reads and writes are cut short when it shuts
 	attached map[string]bool   // sessions that somebody here takes care of
-	orphans  map[string]time.Time
+	userless map[string]time.Time
 	alone    int64 // CPU time at which the container had no sessions; it has none until it computes again
 }
 

@@ -100,6 +100,9 @@ func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
 
 // VolumeSize is how many bytes a volume of this host takes.
 func (e *Engine) VolumeSize(name string) (int64, error) {
+	if missing, err := e.MissingVolume(name); err != nil || missing != "" { // measuring must not create it
+		return 0, err
+	}
 	dir, err := e.Volume(name)
 	if err != nil {
 		return 0, err

@@ -190,7 +190,7 @@ func TestSessionsAreLookedForAfterWork(t *testing.T) {
 	} {
 		cpu, groups.pids = step.cpu, step.pids
 		e.Cgroups = groups
-		if err := e.EndOrphans(t.Context(), 101); err != nil || looks != step.looked {
+		if err := e.EndAbandoned(t.Context(), 101); err != nil || looks != step.looked {
 			t.Errorf("%s: %d looks, %v", step.what, looks, err)
 		}
 	}

@@ -69,12 +69,12 @@ func (e *Engine) signalOutsiders(ctx context.Context, id int, sig unix.Signal) e
 	}
 }
 
-// orphaned is how long a session may have no user before it is hung up.
-const orphaned = time.Minute
+// abandonedAfter is how long a session may have no user before it is hung up.
+const abandonedAfter = time.Minute
 
-// EndOrphans hangs up those sessions of exec in a container whose users have not come back to them, after a move or after
+// EndAbandoned hangs up those sessions of exec in a container whose users have not come back to them, after a move or after
 // an agent has ended. It must be called now and then.
-func (e *Engine) EndOrphans(ctx context.Context, id int) error {
+func (e *Engine) EndAbandoned(ctx context.Context, id int) error {
 	cpu, err := e.Cgroups.CPUTime(id) // first: what begins meanwhile makes it more
 	g := e.gates.of(id)
 	if err == nil && g.without(cpu) {
@@ -84,7 +84,7 @@ func (e *Engine) EndOrphans(ctx context.Context, id int) error {
 	if err != nil {
 		return err
 	}
-	return e.endSessions(ctx, id, g.orphaned(holders(pids), cpu, time.Now()), true)
+	return e.endSessions(ctx, id, g.abandoned(holders(pids), cpu, time.Now()), true)
 }
 
 // endSessions ends all at the same time: a container can make any number that end slowly.
@@ -132,8 +132,8 @@ func (g *gate) without(cpu int64) bool {
 	return g.alone == cpu
 }
 
-// orphaned returns those that have had no user for long, of all that were found at a CPU time.
-func (g *gate) orphaned(found []holder, cpu int64, now time.Time) (long []holder) {
+// abandoned returns those that have had no user for long, of all that were found at a CPU time.
+func (g *gate) abandoned(found []holder, cpu int64, now time.Time) (long []holder) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.alone = cpu; len(found) > 0 {
@@ -145,13 +145,13 @@ func (g *gate) orphaned(found []holder, cpu int64, now time.Time) (long []holder
 			continue
 		}
 		since[h.session] = now
-		if first, seen := g.orphans[h.session]; seen {
+		if first, seen := g.userless[h.session]; seen {
 			since[h.session] = first
-			if now.Sub(first) >= orphaned {
+			if now.Sub(first) >= abandonedAfter {
 				long = append(long, h)
 			}
 		}
 	}
-	g.orphans = since
+	g.userless = since
 	return long
 }

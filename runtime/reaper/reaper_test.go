@@ -1,4 +1,4 @@
-package orphans_test
+package reaper_test
 
 import (
 	"bufio"
@@ -12,13 +12,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/runtime/orphans"
+	"github.com/vzcluster/vzcluster/runtime/reaper"
 )
 
 // TestOrphans has a command leave a process behind, which is ours from then on, and gone after two looks at it dead. What
 // a command of our own returns is not taken from it.
 func TestOrphans(t *testing.T) {
-	if err := orphans.Adopt(); err != nil {
+	if err := reaper.Adopt(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0) })
@@ -37,7 +37,7 @@ func TestOrphans(t *testing.T) {
 	if err := own.Start(); err != nil {
 		t.Fatal(err)
 	}
-	var r orphans.Reaper
+	var r reaper.Reaper
 	r.Look()
 	if err := unix.Kill(orphan, unix.SIGKILL); err != nil {
 		t.Fatal(err)

@@ -1,10 +1,10 @@
-// Package orphans makes this process the parent of what its commands leave behind: inits of containers first of all. Only
+// Package reaper makes this process the parent of what its commands leave behind: inits of containers first of all. Only
 // a parent is told for sure how a process has ended, and only as long as it has not taken note of that end. It owns the
 // taking note of those that nobody here has started; how an init has ended is read by whoever waits for it.
 //
 // The one rule for callers: a command is waited for as soon as it has ended. One that has been dead through two looks is
 // nobody's.
-package orphans
+package reaper
 
 import (
 	"context"
@@ -30,7 +30,7 @@ func Adopt() error {
 	return nil
 }
 
-// Reaper takes note of the end of orphans.
+// Reaper takes note of the end of adopted processes.
 type Reaper struct {
 	dead map[int]string // by pid: when those began that were dead at the last look
 }

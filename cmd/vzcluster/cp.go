@@ -18,6 +18,7 @@ func cpCommand(e *env) *cli.Command {
 		Name: "cp", Usage: "copy files and folders into and out of a container, which may be stopped", ArgsUsage: "CT:PATH TO | FROM CT:PATH",
 		Description: "A folder that is there is copied into, any other name is what the copy is called. - is a tar archive on the standard output or input. " +
 			"Copies inside belong to root, copies here to you. Links are copied as links, and inside lead nowhere out of the container. " +
+			"POSIX ACLs (with numeric ids) and the holes of sparse files are kept. " +
 			"Example: vzcluster cp ./site web:/var/www",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "archive", Aliases: []string{"a"}, Usage: "keep the numbers of owners, as they are inside; an archive on the standard input does"}},
 		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {

@@ -11,6 +11,8 @@ import (
 	slash "path"
 	"path/filepath"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // packTree writes a file or folder of this machine as a tar archive, whose names begin with its own.
@@ -19,18 +21,21 @@ func packTree(from string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	tw := tar.NewWriter(w)
+	tw := tarfile.NewWriter(w)
 	err = filepath.WalkDir(from, func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		return packEntry(tw, filepath.Dir(from), p, d)
 	})
-	return errors.Join(err, tw.Close())
+	if err != nil {
+		return err // without its end, the archive cannot pass for complete
+	}
+	return tw.Close()
 }
 
 // packEntry leaves sockets and devices out.
-func packEntry(tw *tar.Writer, top, p string, d fs.DirEntry) error {
+func packEntry(tw *tarfile.Writer, top, p string, d fs.DirEntry) error {
 	info, err := d.Info()
 	if err != nil {
 		return err
@@ -52,22 +57,27 @@ func packEntry(tw *tar.Writer, top, p string, d fs.DirEntry) error {
 		return err
 	}
 	h.Uname, h.Gname, h.Format = "", "", tar.FormatPAX
-	if err := tw.WriteHeader(h); err != nil || !info.Mode().IsRegular() {
+	if err := tarfile.AddACLs(h, p); err != nil {
 		return err
+	}
+	if !info.Mode().IsRegular() {
+		return tw.WriteHeader(h)
 	}
 	f, err := os.Open(p)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, err = io.CopyN(tw, f, h.Size)
-	return err
+	if err := tw.WriteFile(h, f); err != nil {
+		return fmt.Errorf("%s: %w", p, err)
+	}
+	return nil
 }
 
 // unpackTree makes what is in an archive that a container has sent: nothing outside of root is touched, whatever it says.
 // With a name, that takes the place of the archive's first one.
 func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) error {
-	tr := tar.NewReader(archive)
+	tr := tarfile.NewReader(archive)
 	for {
 		h, err := tr.Next()
 		if err == io.EOF {
@@ -95,12 +105,17 @@ func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) erro
 	}
 }
 
-func unpackEntry(root *os.Root, entry string, h *tar.Header, content io.Reader) error {
+func unpackEntry(root *os.Root, entry string, h *tar.Header, content *tarfile.Reader) error {
 	if h.Typeflag == tar.TypeDir {
 		if err := root.MkdirAll(entry, 0o755); err != nil {
 			return err
 		}
-		return root.Chmod(entry, fs.FileMode(h.Mode).Perm()|0o700) // so that what is in it can be written
+		dir, err := root.Open(entry)
+		if err != nil {
+			return err
+		}
+		defer dir.Close()
+		return setPermissions(dir, h, 0o700) // so that what is in it can be written
 	}
 	if dir := slash.Dir(entry); dir != "." {
 		if err := root.MkdirAll(dir, 0o755); err != nil {
@@ -122,7 +137,7 @@ func unpackEntry(root *os.Root, entry string, h *tar.Header, content io.Reader) 
 	return err
 }
 
-func makeEntry(root *os.Root, name string, h *tar.Header, content io.Reader) error {
+func makeEntry(root *os.Root, name string, h *tar.Header, content *tarfile.Reader) error {
 	if h.Typeflag == tar.TypeSymlink {
 		return root.Symlink(h.Linkname, name)
 	}
@@ -130,6 +145,17 @@ func makeEntry(root *os.Root, name string, h *tar.Header, content io.Reader) err
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, content)
-	return errors.Join(err, f.Chmod(fs.FileMode(h.Mode).Perm()), f.Close(), root.Chtimes(name, h.ModTime, h.ModTime))
+	return errors.Join(content.Extract(f), setPermissions(f, h, 0), f.Close(), root.Chtimes(name, h.ModTime, h.ModTime))
+}
+
+// setPermissions gives f the ACLs and the permission bits of an entry that an agent has packed, plus the bits in extra.
+func setPermissions(f *os.File, h *tar.Header, extra fs.FileMode) error {
+	acls, err := tarfile.HeaderACLs(h)
+	if err != nil {
+		return err
+	}
+	if err := acls.Apply(f, tarfile.IDs{}); err != nil {
+		return err
+	}
+	return f.Chmod(fs.FileMode(h.Mode).Perm() | extra)
 }

@@ -107,7 +107,8 @@ func rules() []rule {
 		{"cluster/...", []string{"cluster"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
-		{"runtime/...", []string{"runtime"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
+		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
+		{"runtime/...", []string{"runtime", "runtime/tarfile"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
 		{"scheduler/...", []string{"cluster"}, "a decision depends on a snapshot of the state and on nothing else", nil},
 		{"migrate", []string{"cluster", "runtime", "migrate/transfer", "migrate/memory"}, "migrations see kernel and cluster only through contracts", nil},
@@ -117,7 +118,7 @@ func rules() []rule {
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
 		{"agent", []string{"agent/api", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "cluster"}, "it translates old commands into requests to an agent", nil},
-		{"cmd/vzcluster", []string{"agent/api", "cluster", "cmd/vzcluster/vzctl"}, "client commands talk to an agent; what they cannot do over the API they cannot do", wiring()},
+		{"cmd/vzcluster", []string{"agent/api", "cluster", "cmd/vzcluster/vzctl", "runtime/tarfile"}, "client commands talk to an agent; what they cannot do over the API they cannot do", wiring()},
 		{"cmd/...", []string{"..."}, "programs wire", nil},
 	}
 }

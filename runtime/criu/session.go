@@ -78,6 +78,8 @@ func (c *Criu) start(j job) (*session, error) {
 	// Symbols are bound at the start, which the container does not wait for: later, each of CRIU's forks would do it anew, and
 	// each of them would take down a gnutls that was set up for nothing.
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
+	// CRIU copies each tmpfs with tar, which by default drops ACLs and other extended attributes.
+	cmd.Env = append(cmd.Env, "TAR_OPTIONS=--xattrs --xattrs-include=*")
 	if j.restore {
 		tether, err := openTether()
 		if err != nil {

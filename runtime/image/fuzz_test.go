@@ -49,7 +49,7 @@ func FuzzLayers(f *testing.F) {
 		l, err := newLayering(filepath.Join(top, "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
 		must(t, err)
 		defer l.close()
-		in := tar.NewReader(bytes.NewReader(imagetest.Tiny()))
+		in := newReader(bytes.NewReader(imagetest.Tiny()))
 		for {
 			h, err := in.Next()
 			if err != nil {

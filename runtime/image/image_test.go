@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -152,21 +151,6 @@ func TestDevicesAreLeftOut(t *testing.T) {
 	}
 	if st := stat(t, filepath.Join(tree, "dev/null")); st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != unix.Mkdev(1, 3) {
 		t.Errorf("/dev/null is device %x with mode %o", st.Rdev, st.Mode)
-	}
-}
-
-// TestHolesAreFilled takes an archive of GNU's tar with a sparse file, as vzdump writes it.
-func TestHolesAreFilled(t *testing.T) {
-	needRoot(t)
-	dir := t.TempDir()
-	must(t, os.Mkdir(filepath.Join(dir, "bin"), 0o755))
-	must(t, os.WriteFile(filepath.Join(dir, "bin/sh"), nil, 0o755))
-	must(t, exec.CommandContext(t.Context(), "truncate", "-s", "1M", filepath.Join(dir, "sparse")).Run())
-	packed, err := exec.CommandContext(t.Context(), "tar", "--format=gnu", "--sparse", "-C", dir, "-cf", "-", ".").Output()
-	must(t, err)
-	_, tree := take(t, open(t), packed)
-	if st := stat(t, filepath.Join(tree, "sparse")); st.Size != 1<<20 {
-		t.Errorf("it has %d bytes", st.Size)
 	}
 }
 

@@ -29,7 +29,7 @@ var ErrDigest = errors.New("the archive has another digest")
 // ImportOptions bound and steer an import. The zero value is right for most.
 type ImportOptions struct {
 	Init       []string // PID 1; empty: found by looking into the tree
-	MaxBytes   int64    // of the uncompressed archive, and of the files in it; 0: DefaultMaxBytes
+	MaxBytes   int64    // of the uncompressed archive, and of its files without their holes; 0: DefaultMaxBytes
 	MaxEntries int      // 0: DefaultMaxEntries
 }
 

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // layering unpacks one layer of an image over the other. Layers are as hostile as any archive: entries are written by
@@ -25,10 +27,7 @@ type layering struct {
 }
 
 func newLayering(tree string, limits ImportOptions) (*layering, error) {
-	if err := os.Mkdir(tree, 0o755); err != nil {
-		return nil, err
-	}
-	f, err := os.Open(tree)
+	f, err := makeTree(tree)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +37,7 @@ func newLayering(tree string, limits ImportOptions) (*layering, error) {
 		return nil, err
 	}
 	u := &unpacker{root: f, dirs: map[string]time.Time{}, limits: limits}
-	return &layering{unpacker: u, tree: root, own: map[string]bool{}}, f.Chmod(0o755)
+	return &layering{unpacker: u, tree: root, own: map[string]bool{}}, nil
 }
 
 func (l *layering) close() {
@@ -52,7 +51,7 @@ func (l *layering) apply(r io.Reader, digest string) error {
 	l.own = map[string]bool{}
 	sum := sha256.New()
 	all := bufio.NewReaderSize(io.TeeReader(&bounded{r: r, left: l.limits.MaxBytes}, sum), 256<<10)
-	for in := tar.NewReader(all); ; {
+	for in := newReader(all); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			break
@@ -73,8 +72,8 @@ func (l *layering) apply(r io.Reader, digest string) error {
 	return nil
 }
 
-func (l *layering) layerEntry(h *tar.Header, r io.Reader) error {
-	name, err := l.check(h)
+func (l *layering) layerEntry(h *tar.Header, r *tarfile.Reader) error {
+	name, err := l.check(h, r.DataSize())
 	if err != nil {
 		return err
 	}
@@ -89,8 +88,7 @@ func (l *layering) layerEntry(h *tar.Header, r io.Reader) error {
 	for up := name; up != "." && !l.own[up]; up = path.Dir(up) {
 		l.own[up] = true
 	}
-	l.entries, l.bytes = l.entries-1, l.bytes-h.Size // entry counts it again
-	return l.entry(h, r)
+	return l.write(name, h, r)
 }
 
 // makeWay removes what a layer below has under the name of an entry, unless both are directories.

@@ -10,6 +10,8 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // maxLook bounds a file that LookInto reads.
@@ -30,7 +32,7 @@ func LookInto(source string, names ...string) ([]byte, error) {
 		return nil, fmt.Errorf("read %s: %w", source, err)
 	}
 	defer archive.Close()
-	for in := tar.NewReader(archive); ; {
+	for in := tarfile.NewReader(archive); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			return nil, fs.ErrNotExist
@@ -39,7 +41,7 @@ func LookInto(source string, names ...string) ([]byte, error) {
 			return nil, fmt.Errorf("read %s: %w", source, err)
 		}
 		if h.Typeflag == tar.TypeReg && slices.Contains(names, path.Clean(h.Name)) {
-			return io.ReadAll(io.LimitReader(in, maxLook))
+			return in.Bytes(maxLook)
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package image
 
 import (
-	"archive/tar"
 	"bufio"
 	"cmp"
 	"context"
@@ -24,6 +23,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // registryPrefix begins the name of an image in a registry.
@@ -119,7 +120,7 @@ func kindOf(file string) (archiveKind, error) {
 	defer f.Close()
 	layoutOnly := regexp.MustCompile(`^(blobs(/.*)?|index\.json|oci-layout|manifest\.json|repositories|(sha256:)?[0-9a-f]{64}(/.*|\.json|\.tar(\.gz)?)?)$`)
 	kind := rootFS
-	for in := tar.NewReader(f); ; {
+	for in := tarfile.NewReader(f); ; {
 		h, err := in.Next()
 		if err != nil {
 			return kind, nil //nolint:nilerr // the same
@@ -176,11 +177,18 @@ func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error)
 	if err := unpack(f, dir, limits); err != nil {
 		return nil, fmt.Errorf("read the OCI layout: %w", err)
 	}
-	if err := filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
-		if err == nil && !e.IsDir() && !e.Type().IsRegular() {
-			err = fmt.Errorf("the OCI layout holds %q, which is no plain file", strings.TrimPrefix(name, dir+"/"))
+	left := limits.MaxBytes // holes count here, because the files are read in full
+	if err := filepath.Walk(dir, func(name string, info fs.FileInfo, err error) error {
+		switch {
+		case err != nil || info.IsDir():
+			return err
+		case !info.Mode().IsRegular():
+			return fmt.Errorf("the OCI layout holds %q, which is no plain file", strings.TrimPrefix(name, dir+"/"))
+		case info.Size() > left:
+			return fmt.Errorf("the OCI layout is larger than %d bytes", limits.MaxBytes)
 		}
-		return err
+		left -= info.Size()
+		return nil
 	}); err != nil {
 		return nil, err
 	}
@@ -290,7 +298,7 @@ func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportO
 			return fmt.Errorf("layer %d: %w", i+1, err)
 		}
 	}
-	return l.times()
+	return l.finish()
 }
 
 // RegistrySource says whether a source is in a registry, not on this machine.

@@ -197,16 +197,19 @@ func (p preparer) lines() error {
 	return nil
 }
 
-// text reads a small plain file. An archive can have a pipe in its place, which nobody writes to, or a device without an end.
-func (p preparer) text(name string) ([]byte, error) {
-	st, err := p.Stat(name)
+// text reads a small regular file.
+func (p preparer) text(name string) ([]byte, error) { return readRegular(p.Root, name, 1<<20) }
+
+// readRegular reads a regular file of at most limit bytes. An archive can have a pipe in its place, which would block.
+func readRegular(root *os.Root, name string, limit int64) ([]byte, error) {
+	st, err := root.Stat(name)
 	if err != nil {
 		return nil, err
 	}
-	if !st.Mode().IsRegular() || st.Size() > 1<<20 {
+	if !st.Mode().IsRegular() || st.Size() > limit {
 		return nil, fmt.Errorf("/%s is no text: %w", name, fs.ErrInvalid)
 	}
-	return p.ReadFile(name)
+	return root.ReadFile(name)
 }
 
 // places makes the directories that something is mounted on.

@@ -15,13 +15,15 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // TarDir writes a directory of this machine as a tar archive that Import takes: numeric owners, extended attributes,
-// hard links; no devices and no sockets. Two calls on the same tree write the same bytes. A tree that changes meanwhile is refused:
-// then the archive has no end.
+// ACLs, holes, hard links; no devices and no sockets. Two calls on the same tree write the same bytes. A tree that
+// changes meanwhile is refused: then the archive has no end.
 func TarDir(ctx context.Context, dir string, w io.Writer) error {
-	out := tar.NewWriter(w)
+	out := tarfile.NewWriter(w)
 	first := map[[2]uint64]string{} // device and inode of files with several names
 	read := stamps{}
 	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
@@ -52,7 +54,7 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error {
 	return nil
 }
 
-func tarEntry(out *tar.Writer, p, name string, first map[[2]uint64]string) error {
+func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string) error {
 	info, err := os.Lstat(p)
 	if err != nil {
 		return err
@@ -86,15 +88,18 @@ func tarEntry(out *tar.Writer, p, name string, first map[[2]uint64]string) error
 	if err := tarXattrs(h, p); err != nil {
 		return err
 	}
-	if err := out.WriteHeader(h); err != nil || h.Typeflag != tar.TypeReg {
+	if err := tarfile.AddACLs(h, p); err != nil {
 		return err
+	}
+	if h.Typeflag != tar.TypeReg {
+		return out.WriteHeader(h)
 	}
 	f, err := os.OpenFile(p, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if _, err := io.CopyN(out, f, h.Size); errors.Is(err, io.EOF) {
+	if err := out.WriteFile(h, f); errors.Is(err, tarfile.ErrShrunk) {
 		return changed(p)
 	} else if err != nil {
 		return fmt.Errorf("read %s: %w", p, err)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // Bounds of what one entry may carry beside its data.
@@ -30,27 +31,22 @@ type unpacker struct {
 	dirs    map[string]time.Time // modification times, to be set when nothing is written into them any more
 	parent  *os.File             // the last parent that was opened; entries come sorted by directory
 	name    string               // of parent
-	bytes   int64
+	acls    pendingACLs
+	bytes   int64 // of data; holes do not count
 	entries int
 	limits  ImportOptions
 }
 
 // unpack reads a tar archive to its end into a new directory.
 func unpack(r io.Reader, tree string, o ImportOptions) error {
-	if err := os.Mkdir(tree, 0o755); err != nil {
-		return err
-	}
-	root, err := os.Open(tree)
+	root, err := makeTree(tree)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	if err := root.Chmod(0o755); err != nil { // whatever the umask is
-		return err
-	}
 	u := &unpacker{root: root, dirs: map[string]time.Time{}, limits: o}
 	defer u.forget()
-	in := tar.NewReader(r)
+	in := newReader(r)
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -69,20 +65,59 @@ func unpack(r io.Reader, tree string, o ImportOptions) error {
 	if u.entries == 0 {
 		return errors.New("the archive holds no files")
 	}
+	return u.finish()
+}
+
+// makeTree creates and opens an empty directory that inherits neither the umask nor a default ACL.
+func makeTree(tree string) (*os.File, error) {
+	if err := os.Mkdir(tree, 0o755); err != nil {
+		return nil, err
+	}
+	root, err := os.Open(tree)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(tarfile.ACLs{}.Apply(root, tarfile.IDs{}), root.Chmod(0o755)); err != nil {
+		return nil, errors.Join(err, root.Close())
+	}
+	return root, nil
+}
+
+// newReader reads a template's archive. Zeros become holes, because mmdebstrap and the builders of OCI images write
+// holes as zeros.
+func newReader(r io.Reader) *tarfile.Reader {
+	in := tarfile.NewReader(r)
+	in.PunchZeros = true
+	return in
+}
+
+// finish sets the attributes that had to wait for the last entry.
+func (u *unpacker) finish() error {
+	if err := u.acls.apply(u.root); err != nil {
+		return err
+	}
 	return u.times()
 }
 
 // entry writes one entry.
-func (u *unpacker) entry(h *tar.Header, r io.Reader) error {
-	name, err := u.check(h)
+func (u *unpacker) entry(h *tar.Header, r *tarfile.Reader) error {
+	name, err := u.check(h, r.DataSize())
 	if err != nil {
 		return err
 	}
+	return u.write(name, h, r)
+}
+
+// write writes an entry that has passed check.
+func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	switch {
 	case h.Typeflag == tar.TypeXGlobalHeader, strings.HasPrefix(name, "dev/"): // every template gets a /dev of ours
 		return nil
 	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock: // what ran on a machine has some; they are not a container's to have
 		return nil
+	}
+	if err := u.acls.record(name, h); err != nil {
+		return fmt.Errorf("entry %q: %w", h.Name, err)
 	}
 	if name == "." {
 		if h.Typeflag != tar.TypeDir {
@@ -103,15 +138,14 @@ func (u *unpacker) entry(h *tar.Header, r io.Reader) error {
 	return nil
 }
 
-// check refuses what no template may hold, and returns the clean name.
-func (u *unpacker) check(h *tar.Header) (string, error) {
+// check refuses what no template may hold, and returns the clean name. The entry needs size bytes on disk.
+func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 	u.entries++
-	u.bytes += h.Size
 	name := path.Clean(h.Name)
 	switch {
 	case u.entries > u.limits.MaxEntries:
 		return "", fmt.Errorf("the archive holds more than %d entries", u.limits.MaxEntries)
-	case h.Size < 0 || u.bytes > u.limits.MaxBytes:
+	case size > u.limits.MaxBytes-u.bytes:
 		return "", fmt.Errorf("the archive's files are larger than %d bytes together", u.limits.MaxBytes)
 	case path.IsAbs(h.Name):
 		return "", fmt.Errorf("the archive holds the absolute path %q: pack it relative to its root", h.Name)
@@ -122,6 +156,7 @@ func (u *unpacker) check(h *tar.Header) (string, error) {
 	case h.Uid < 0 || h.Uid >= runtime.UIDs || h.Gid < 0 || h.Gid >= runtime.UIDs:
 		return "", fmt.Errorf("%q has the owner %d:%d: a template's owners are 0 to %d", h.Name, h.Uid, h.Gid, runtime.UIDs-1)
 	}
+	u.bytes += size
 	return name, nil
 }
 
@@ -140,6 +175,7 @@ func (u *unpacker) open(name string) (*os.File, string, error) {
 		if err := unix.Mkdirat(int(above.Fd()), last, 0o755); err != nil {
 			return nil, "", fmt.Errorf("entry %q: make its directory: %w", name, err)
 		}
+		delete(u.acls.byName, dir) // of a directory that a whiteout removed
 		if f, err = openBeneath(u.root, dir); err == nil {
 			err = f.Chmod(0o755)
 		}
@@ -164,8 +200,12 @@ func (u *unpacker) forget() {
 
 // openBeneath opens a directory of a tree, following no link at all.
 func openBeneath(root *os.File, name string) (*os.File, error) {
+	return openNoLinks(root, name, unix.O_RDONLY|unix.O_DIRECTORY)
+}
+
+func openNoLinks(root *os.File, name string, flags uint64) (*os.File, error) {
 	how := unix.OpenHow{
-		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC,
+		Flags:   flags | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV,
 	}
 	fd, err := unix.Openat2(int(root.Fd()), name, &how)
@@ -176,7 +216,7 @@ func openBeneath(root *os.File, name string) (*os.File, error) {
 }
 
 // make makes the file, directory or link itself.
-func (u *unpacker) make(dir *os.File, base string, h *tar.Header, r io.Reader) error {
+func (u *unpacker) make(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error {
 	at := int(dir.Fd())
 	if h.Typeflag == tar.TypeDir {
 		return u.directory(dir, base, h)
@@ -187,7 +227,7 @@ func (u *unpacker) make(dir *os.File, base string, h *tar.Header, r io.Reader) e
 		return err
 	}
 	switch h.Typeflag {
-	case tar.TypeReg, tar.TypeGNUSparse:
+	case tar.TypeReg:
 		return regular(dir, base, h, r)
 	case tar.TypeLink:
 		return u.hardlink(dir, base, h.Linkname)
@@ -232,13 +272,13 @@ func (u *unpacker) directory(dir *os.File, base string, h *tar.Header) error {
 }
 
 // regular writes a file with its data.
-func regular(dir *os.File, base string, h *tar.Header, r io.Reader) error {
+func regular(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error {
 	fd, err := unix.Openat(int(dir.Fd()), base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), base)
-	_, err = io.Copy(f, r)
+	err = r.Extract(f)
 	if err == nil {
 		err = attributes(f, h)
 	}

@@ -142,7 +142,8 @@ func (r *Root) replaceIn(parent *os.File, name string, content []byte, mode os.F
 			return err
 		}
 		_, err = f.Write(content)
-		return errors.Join(err, f.Chown(r.outer(uid), r.outer(gid)), f.Chmod(mode), f.Sync(), f.Close())
+		return errors.Join(err, keepACL(f, parent, name), f.Chown(r.outer(uid), r.outer(gid)), f.Chmod(mode),
+			f.Sync(), f.Close())
 	})
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
 // Find implements runtime.Inside; the last part of the path is not followed when that is a link.
@@ -24,11 +25,11 @@ func (r *Root) Find(name string) error {
 	return f.Close()
 }
 
-// Pack writes a file or folder of the container as a tar archive, whose names begin with the path's last part. Owners are
-// those that the container sees; sockets and devices are left out. A link is packed as one; with a slash at the end of the
-// name, what it leads to is.
+// Pack writes a file or folder of the container as a tar archive, whose names begin with the path's last part. Owners and
+// the ids in ACLs are those that the container sees. Holes are kept. Sockets and devices are left out. A link is packed
+// as one; with a slash at the end of the name, what it leads to is.
 func (r *Root) Pack(name string, w io.Writer) error {
-	tw := tar.NewWriter(w)
+	tw := tarfile.NewWriter(w)
 	top := clean(name)
 	if strings.HasSuffix(name, "/") || top == "." {
 		f, err := r.at(top, unix.O_PATH|unix.O_DIRECTORY, 0)
@@ -53,7 +54,7 @@ func (r *Root) Pack(name string, w io.Writer) error {
 }
 
 // pack writes one entry of a folder, and what is below it.
-func (r *Root) pack(tw *tar.Writer, parent *os.File, name, as string) error {
+func (r *Root) pack(tw *tarfile.Writer, parent *os.File, name, as string) error {
 	var st unix.Stat_t
 	if err := unix.Fstatat(int(parent.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return &os.PathError{Op: "stat", Path: as, Err: err}
@@ -77,7 +78,15 @@ func (r *Root) pack(tw *tar.Writer, parent *os.File, name, as string) error {
 		h.Typeflag, h.Linkname = tar.TypeSymlink, string(buf[:n])
 		return tw.WriteHeader(h)
 	case unix.S_IFIFO:
+		f, err := openEntry(parent, name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
 		h.Typeflag = tar.TypeFifo
+		if err := r.addACLs(h, f); err != nil {
+			return err
+		}
 		return tw.WriteHeader(h)
 	case unix.S_IFREG:
 		return r.packFile(tw, parent, name, as)
@@ -86,7 +95,7 @@ func (r *Root) pack(tw *tar.Writer, parent *os.File, name, as string) error {
 }
 
 // packFile writes a plain file. One that shrinks meanwhile is an error: an archive says beforehand how much comes.
-func (r *Root) packFile(tw *tar.Writer, parent *os.File, name, as string) error {
+func (r *Root) packFile(tw *tarfile.Writer, parent *os.File, name, as string) error {
 	f, st, err := regular(parent, name)
 	if err != nil {
 		return err
@@ -94,18 +103,17 @@ func (r *Root) packFile(tw *tar.Writer, parent *os.File, name, as string) error 
 	defer f.Close()
 	h := r.header(as, st)
 	h.Typeflag, h.Size = tar.TypeReg, st.Size
-	if err := tw.WriteHeader(h); err != nil {
+	if err := r.addACLs(h, f); err != nil {
 		return err
 	}
-	n, err := io.Copy(tw, io.LimitReader(f, st.Size))
-	if err == nil && n < st.Size {
-		err = fmt.Errorf("%s became shorter while it was read", as)
+	if err := tw.WriteFile(h, f); err != nil {
+		return fmt.Errorf("%s: %w", as, err)
 	}
-	return err
+	return nil
 }
 
 // packFolder writes an open folder, whose name may be empty for the root itself, and what is in it.
-func (r *Root) packFolder(tw *tar.Writer, folder *os.File, as string) error {
+func (r *Root) packFolder(tw *tarfile.Writer, folder *os.File, as string) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(folder.Fd()), &st); err != nil {
 		return &os.PathError{Op: "stat", Path: as, Err: err}
@@ -113,6 +121,9 @@ func (r *Root) packFolder(tw *tar.Writer, folder *os.File, as string) error {
 	if as != "" {
 		h := r.header(as+"/", st)
 		h.Typeflag = tar.TypeDir
+		if err := r.addACLs(h, folder); err != nil {
+			return err
+		}
 		if err := tw.WriteHeader(h); err != nil {
 			return err
 		}
@@ -143,7 +154,7 @@ func (r *Root) header(name string, st unix.Stat_t) *tar.Header {
 
 // Unpack puts what is in a tar archive below a folder of the container. The folder must be there, unless o.Rename is set: then
 // the archive's first name becomes the path's last part. Owners are those of the archive, or root's. What has the same name
-// is replaced, but a folder by nothing but a folder.
+// is replaced, but a folder by nothing but a folder. Every entry gets exactly the ACLs that it has in the archive.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
 	top, first := clean(name), ""
 	if st, err := r.at(top, unix.O_PATH|unix.O_DIRECTORY, 0); err == nil {
@@ -164,7 +175,7 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 		}
 		return path.Join(top, entry)
 	}
-	tr := tar.NewReader(archive)
+	tr, ids := tarfile.NewReader(archive), r.hostIDs()
 	for {
 		h, err := tr.Next()
 		if err == io.EOF {
@@ -180,7 +191,7 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 			h.Uid, h.Gid = 0, 0
 		}
 		h.Linkname = linkPlace(h, place)
-		if err := r.unpack(place(h.Name), h, tr); err != nil {
+		if err := r.unpack(place(h.Name), h, tr, ids); err != nil {
 			return fmt.Errorf("write /%s: %w", place(h.Name), err)
 		}
 	}
@@ -195,21 +206,35 @@ func linkPlace(h *tar.Header, place func(string) string) string {
 }
 
 // unpack makes one entry of an archive.
-func (r *Root) unpack(name string, h *tar.Header, content io.Reader) error {
+func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids tarfile.IDs) error {
+	acls, err := tarfile.HeaderACLs(h)
+	if err != nil {
+		return err
+	}
 	parent, err := r.folder(path.Dir(name), true)
 	if err != nil {
 		return err
 	}
 	defer parent.Close()
-	mode := uint32(h.Mode) & 0o7777
+	setPermissions := func(f *os.File) error {
+		// Inherited entries go first, or chmod would activate them. chown precedes chmod, because it clears setuid.
+		if err := acls.Apply(f, ids); err != nil {
+			return err
+		}
+		own := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
+		err := errors.Join(os.Chown(own, r.outer(h.Uid), r.outer(h.Gid)), unix.Chmod(own, uint32(h.Mode)&0o7777))
+		if err != nil || acls.Size() == 0 {
+			return err
+		}
+		return acls.Apply(f, ids) // chmod changed the mask: bsdtar stores the owning group's permissions in the mode
+	}
 	if h.Typeflag == tar.TypeDir {
 		f, err := r.folder(name, true) // through a link, if that is what leads there
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		own := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
-		return errors.Join(os.Chown(own, r.outer(h.Uid), r.outer(h.Gid)), unix.Chmod(own, mode))
+		return setPermissions(f)
 	}
 	return swap(parent, path.Base(name), func(half string) error {
 		fd := int(parent.Fd())
@@ -219,13 +244,18 @@ func (r *Root) unpack(name string, h *tar.Header, content io.Reader) error {
 			if err != nil {
 				return err
 			}
-			_, err = io.Copy(f, content)
-			own := f.Chown(r.outer(h.Uid), r.outer(h.Gid)) // before the mode: it takes setuid away
-			return errors.Join(err, own, unix.Fchmod(int(f.Fd()), mode), touch(f, h.ModTime), f.Close())
+			return errors.Join(content.Extract(f), setPermissions(f), touch(f, h.ModTime), f.Close())
 		case tar.TypeSymlink:
 			err = unix.Symlinkat(h.Linkname, fd, half)
 		case tar.TypeFifo:
-			err = unix.Mkfifoat(fd, half, mode)
+			if err := unix.Mkfifoat(fd, half, 0o600); err != nil {
+				return err
+			}
+			f, err := openEntry(parent, half)
+			if err != nil {
+				return err
+			}
+			return errors.Join(setPermissions(f), f.Close())
 		case tar.TypeLink:
 			old, err := r.folder(path.Dir(h.Linkname), false)
 			if err != nil {

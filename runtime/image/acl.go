@@ -1,0 +1,87 @@
+package image
+
+import (
+	"archive/tar"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/tarfile"
+)
+
+const (
+	maxACLBytes    = 64 << 20 // of all distinct ACLs of an archive
+	maxAccountFile = 64 << 20 // bytes of /etc/passwd or /etc/group
+)
+
+// pendingACLs holds the ACLs of a tree until all of it is unpacked. A default ACL that was set earlier would be
+// inherited by later entries, and names can be resolved only when /etc/passwd and /etc/group are final.
+type pendingACLs struct {
+	byName   map[string]*tarfile.ACLs
+	distinct map[tarfile.ACLs]*tarfile.ACLs
+	bytes    int
+}
+
+// record notes the ACLs of the entry that now has the name.
+func (p *pendingACLs) record(name string, h *tar.Header) error {
+	delete(p.byName, name)
+	acls, err := tarfile.HeaderACLs(h)
+	switch {
+	case err != nil:
+		return err
+	case h.Typeflag == tar.TypeLink:
+		if target := p.byName[path.Clean(h.Linkname)]; target != nil {
+			p.byName[name] = target
+		}
+		return nil
+	case h.Typeflag == tar.TypeSymlink, acls.Size() == 0:
+		return nil
+	case p.byName == nil:
+		p.byName, p.distinct = map[string]*tarfile.ACLs{}, map[tarfile.ACLs]*tarfile.ACLs{}
+	}
+	if p.distinct[acls] == nil {
+		if p.bytes += acls.Size(); p.bytes > maxACLBytes {
+			return fmt.Errorf("the archive's ACLs are larger than %d bytes together", maxACLBytes)
+		}
+		p.distinct[acls] = &acls
+	}
+	p.byName[name] = p.distinct[acls]
+	return nil
+}
+
+// apply sets the recorded ACLs in the tree.
+func (p *pendingACLs) apply(tree *os.File) error {
+	root, err := os.OpenRoot(tree.Name())
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	read := func(name string) ([]byte, error) { return readRegular(root, name, maxAccountFile) }
+	ids := tarfile.IDs{Map: templateID, Accounts: &tarfile.Accounts{ReadFile: read}}
+	for _, name := range slices.Sorted(maps.Keys(p.byName)) {
+		f, err := openNoLinks(tree, name, unix.O_PATH)
+		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+			continue // a later layer removed it
+		}
+		if err == nil {
+			err = errors.Join(p.byName[name].Apply(f, ids), f.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("entry %q: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func templateID(id uint32) (uint32, error) {
+	if id >= runtime.UIDs {
+		return 0, fmt.Errorf("its ACL names the id %d: a template's ids are 0 to %d", id, runtime.UIDs-1)
+	}
+	return id, nil
+}

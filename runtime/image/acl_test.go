@@ -1,0 +1,147 @@
+package image
+
+import (
+	"archive/tar"
+	"bytes"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
+	"github.com/vzcluster/vzcluster/runtime/tarfile/tartest"
+)
+
+// sampleRoot is a root file system with ACLs and sparse files.
+func sampleRoot(t *testing.T) string {
+	t.Helper()
+	needRoot(t)
+	dir := tartest.Tree(t)
+	tartest.Shell(t, dir, nil, `mkdir bin; echo sh > bin/sh; ln secret link; chmod g+s shared
+		mkfifo pipe; setfacl -m u:4242:w pipe`)
+	return dir
+}
+
+// unpacked returns the tree of an archive, as an import unpacks it.
+func unpacked(t *testing.T, archive []byte) (string, error) {
+	t.Helper()
+	parent := t.TempDir()
+	tartest.Shell(t, parent, nil, "setfacl -m d:u:99:rwx .") // must not be inherited
+	tree := filepath.Join(parent, "tree")
+	return tree, unpack(bytes.NewReader(archive), tree, ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+}
+
+// importImage returns the tree of a template made of an image with these layers.
+func importImage(t *testing.T, layers ...[]byte) string {
+	t.Helper()
+	saved := filepath.Join(t.TempDir(), "saved.tar")
+	must(t, tarball.WriteToFile(saved, nil, layersOf(t, layers...)))
+	tree, err := imported(t, saved, OpenOptions{})
+	must(t, err)
+	return tree
+}
+
+func TestArchivesKeepACLsAndHoles(t *testing.T) {
+	source := sampleRoot(t)
+	for name, archiver := range tartest.Archivers {
+		t.Run(name, func(t *testing.T) {
+			tree, err := unpacked(t, tartest.Pack(t, archiver, source))
+			must(t, err)
+			tartest.Compare(t, source, tree)
+		})
+	}
+}
+
+func TestEverySourceKeepsACLsAndHoles(t *testing.T) {
+	source := sampleRoot(t)
+	archive := tartest.Pack(t, "tar --acls --sparse", source)
+	t.Run("directory", func(t *testing.T) {
+		tree, err := imported(t, source, OpenOptions{})
+		must(t, err)
+		tartest.Compare(t, source, tree)
+	})
+	t.Run("image", func(t *testing.T) { tartest.Compare(t, source, importImage(t, archive)) })
+	t.Run("another host", func(t *testing.T) {
+		first, second := open(t), open(t)
+		info, _ := take(t, first, archive)
+		stream, _, err := first.Archive(info.Digest)
+		must(t, err)
+		defer stream.Close()
+		_, err = second.Fetch(t.Context(), info.Digest, stream)
+		must(t, err)
+		tree, err := second.Path(info.Digest)
+		must(t, err)
+		tartest.Compare(t, source, tree)
+	})
+}
+
+// mmdebstrap and image builders write holes as zeros.
+func TestZerosBecomeHoles(t *testing.T) {
+	needRoot(t)
+	source := t.TempDir()
+	tartest.Shell(t, source, nil, "echo a > f; truncate -s 300001 f; echo b >> f; truncate -s 700001 f")
+	tree, err := unpacked(t, tartest.Pack(t, "tar", source))
+	must(t, err)
+	tartest.Compare(t, source, tree)
+}
+
+func withACL(e imagetest.Entry, record, entries string) imagetest.Entry {
+	e.PAXRecords = map[string]string{"SCHILY.acl." + record: "user::rw-,group::---,other::---,mask::rw-," + entries}
+	return e
+}
+
+func namedEntries(t *testing.T, tree, name string) string {
+	t.Helper()
+	out := tartest.Shell(t, tree, nil, "getfacl -cn "+name+" | grep ':[0-9]' || true")
+	return strings.Join(strings.Fields(string(out)), " ")
+}
+
+func TestACLNamesAreThoseOfTheArchive(t *testing.T) {
+	needRoot(t)
+	tree, err := unpacked(t, imagetest.Tiny(
+		withACL(imagetest.File("./a", ""), "access", "user:daemon:r--,group:adm:rw-"), // other ids on the host
+		imagetest.File("./etc/passwd", "daemon:x:700:700::/:\n"), imagetest.File("./etc/group", "adm:x:800:\n"),
+	))
+	must(t, err)
+	if got := namedEntries(t, tree, "a"); got != "user:700:r-- group:800:rw-" {
+		t.Errorf("the ACL has %q", got)
+	}
+}
+
+func TestACLsThatCannotBeKeptAreRefused(t *testing.T) {
+	needRoot(t)
+	file := imagetest.File("./a", "")
+	for want, entry := range map[string]imagetest.Entry{
+		`"daemon", which is not in /etc/passwd`: withACL(file, "access", "user:daemon:r--"),
+		"the id 65536":                          withACL(file, "access", "group:65536:r--"),
+		"NFSv4":                                 withACL(file, "ace", ""),
+		"damaged": {Header: tar.Header{
+			Typeflag: tar.TypeReg, Name: "./a", PAXRecords: map[string]string{"SCHILY.xattr.system.posix_acl_access": "x"},
+		}},
+	} {
+		if _, err := unpacked(t, imagetest.Tiny(entry)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestLayersReplaceACLs(t *testing.T) {
+	needRoot(t)
+	tree := importImage(t,
+		imagetest.Tiny(
+			withACL(imagetest.File("./replaced", ""), "access", "user:5:r--"), imagetest.Hardlink("./link", "./replaced"),
+			withACL(imagetest.Dir("./removed/"), "default", "user:6:r--"),
+			withACL(imagetest.Dir("./kept/"), "default", "user:7:r--"),
+		),
+		imagetest.Tar(imagetest.File("./replaced", ""), imagetest.File("./.wh.removed", ""), imagetest.File("./kept/new", "")),
+		imagetest.Tar(imagetest.File("./removed/new", "")),
+	)
+	for name, want := range map[string]string{
+		"replaced": "", "link": "user:5:r--", "removed": "", "kept": "default:user:7:r--", "kept/new": "",
+	} {
+		if got := namedEntries(t, tree, name); got != want {
+			t.Errorf("%s has %q, want %q", name, got, want)
+		}
+	}
+}

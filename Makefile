@@ -4,6 +4,10 @@
 GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 RUNC = github.com/opencontainers/runc
 
+# The tests build programs too. With the same settings everywhere, each package is compiled only once.
+build check test: export CGO_ENABLED = 0
+build check test: export GOFLAGS += -trimpath
+
 .DEFAULT_GOAL := help
 .PHONY: help setup machines unsetup build check test test-crash test-verbs test-plans test-vm fuzz demo bench bench-migrate bench-scheduler bench-runtime clean need-go
 
@@ -32,8 +36,16 @@ check: need-go ## vet, staticcheck, formatting, import rules
 	@v=$$($(GO) list -m -f '{{.Version}}' $(RUNC)) && grep -qx "RUNC_VERSION=$$v" cmd/vzcluster/setup.sh || { \
 		echo "setup.sh must say RUNC_VERSION=$$v, as go.mod does"; exit 1; }
 
+# Three stages, each of which overlaps waiting with work. The emulated machines run beside packages that mostly wait.
+# The packages that keep both cores busy follow. agent/e2e overlaps its own tests: see agent/e2e/schedule_test.go.
+BUSY = ./migrate/... ./scheduler/... ./cmd/...
+GO_TEST = $(GO) test -count=1 -timeout 30m
 test: machines build ## all tests, end to end ones too (needs root)
-	$(GO) test -count=1 -timeout 40m -p 1 ./...
+	@later=$$($(GO) list $(BUSY) ./agent/e2e) && all=$$($(GO) list ./...) || exit 1; failed=0; \
+	$(GO_TEST) -p 3 $$(echo "$$all" | grep -vxF "$$later") || failed=1; \
+	$(GO_TEST) -p 2 $(BUSY) || failed=1; \
+	$(GO_TEST) ./agent/e2e || failed=1; \
+	exit $$failed
 
 test-crash: machines build ## every fault at every step of a migration, about an hour (needs root)
 	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-6} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \

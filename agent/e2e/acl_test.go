@@ -32,7 +32,7 @@ func TestMigrationKeepsACLsAndHoles(t *testing.T) {
 	k := sharedLab(t)
 	const name = "copied-acls"
 	sample := tartest.Tree(t)
-	k.run(name, debian, "--wait")
+	k.runDebian(name)
 	k.vz("cp", sample, name+":/srv/sample")
 	k.inside(name, "mount -t tmpfs tmpfs /mnt && cp -a /srv/sample /mnt && cp -a /srv/sample /run")
 	k.migrate(name)

@@ -36,6 +36,7 @@ func wholeCampaign() bool { return os.Getenv("VZCLUSTER_CRASH") == "all" }
 // run plays and returns how often there was each outcome.
 func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	t.Helper()
+	skipUnlessAble(t)
 	b := newBook(t, g.name)
 	turns := g.turns(b, cases)
 	until, labs := time.Now().Add(sampleTime), 1
@@ -80,6 +81,8 @@ func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 		}
 	})
 	if len(turns) > 0 {
+		shared.mu.Lock()
+		defer shared.mu.Unlock()
 		shared.left = append(shared.left, fmt.Sprintf("%s: %d of %d cases were not played; %s", g.name, len(turns), all, b.goOn()))
 	}
 	t.Logf("%s: %v", g.name, b.outcomes)

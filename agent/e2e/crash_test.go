@@ -290,6 +290,7 @@ func actions(p crashCase) (all []crashCase) {
 
 // TestCrashMatrix harms hosts at every point of a move: three rounds of all combinations, or a sample, see campaign.
 func TestCrashMatrix(t *testing.T) {
+	skipUnlessAble(t)
 	these := scenes()
 	if !wholeCampaign() && os.Getenv("VZCLUSTER_CRASH_ONLY") == "" {
 		these = []scene{these[0], these[1+moments(t).IntN(len(these)-1)]}
@@ -316,8 +317,8 @@ func TestCrashMatrix(t *testing.T) {
 	}.run(t, all)
 }
 
-// sampleTime is how long the sample of an ordinary test run takes.
-const sampleTime = 60 * time.Second
+// sampleTime is how long the sample of an ordinary test run may take. It shares the machine with two other tests.
+const sampleTime = 75 * time.Second
 
 func number(t *testing.T, name string, otherwise int) int {
 	t.Helper()

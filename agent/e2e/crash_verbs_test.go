@@ -365,6 +365,7 @@ func (c *crashLab) tidied(v verb) error {
 // each, for VZCLUSTER_CRASH_MINUTES, and VZCLUSTER_CRASH_ONLY those of commands that match, as "btrfs: (clone|snapshot)".
 // A container beside must not notice.
 func TestVerbsAreBrokenOff(t *testing.T) {
+	skipUnlessAble(t)
 	seed, only, drivers := seedOf(t), onlyThose(), storage.Drivers()
 	random := rand.New(rand.NewPCG(seed, 0))
 	if !wholeCampaign() && only.String() == "" {

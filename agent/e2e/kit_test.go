@@ -30,9 +30,10 @@ type kit struct {
 	front string // the host that is asked; empty: host1
 }
 
-// sharedLab returns the lab that most tests share, with both templates in it.
+// sharedLab returns the lab that most tests share, when it is the test's turn. No other test uses it meanwhile.
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
+	schedule(t, sharedLabQueue)
 	skipUnlessAble(t)
 	shared.once.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -73,11 +74,13 @@ func downAfter(t *testing.T, l *lab.Lab) {
 	})
 }
 
+// skipUnlessAble skips the test if this machine cannot run labs. Otherwise it returns when the test may create a lab.
 func skipUnlessAble(t *testing.T) {
 	t.Helper()
 	if shared.skip != "" {
 		t.Skip(shared.skip)
 	}
+	schedule(t, ownLabQueue)
 }
 
 // explainFailure prints what the agents said meanwhile when the test has failed.

@@ -2,12 +2,14 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,8 +24,12 @@ type world struct {
 	load, objects           string // for the workloads, see testdata
 	skip                    string // why nothing can be tested here; empty: everything can
 	begun                   time.Time
-	left                    []string // what campaigns had no time for
 	seed                    uint64   // unless another one is given
+
+	labs     atomic.Int32 // how many were named
+	programs sync.Map     // name -> func() error that builds it once
+	mu       sync.Mutex
+	left     []string // what campaigns had no time for; guarded by mu
 
 	once sync.Once
 	lab  *lab.Lab
@@ -36,7 +42,7 @@ var shared world
 func TestMain(m *testing.M) {
 	flag.Parse()
 	code := 1
-	if err := shared.prepare(); err != nil {
+	if err := errors.Join(liftParallelLimit(), shared.prepare()); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e:", err)
 	} else {
 		code = m.Run()
@@ -77,11 +83,18 @@ func (w *world) prepare() error {
 	for program, source := range map[string]string{
 		w.vzcluster: "../../cmd/vzcluster", w.traffic: "./testdata/traffic", w.load: "./testdata/load", w.objects: "./testdata/objects",
 	} {
-		build := exec.Command("go", "build", "-o", program, source)
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("build %s: %w: %s", source, err, out)
+		if err := buildProgram(program, source); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func buildProgram(program, source string) error {
+	build := exec.Command("go", "build", "-o", program, source)
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("build %s: %w: %s", source, err, out)
 	}
 	return nil
 }
@@ -110,4 +123,6 @@ func (w *world) options(name string, hosts int) lab.Options {
 }
 
 // labName makes a name that no other lab of this machine has.
-func labName(name string) string { return fmt.Sprintf("e2e-%s%d", name, os.Getpid()) }
+func labName(name string) string {
+	return fmt.Sprintf("e2e%d-%s%d", shared.labs.Add(1), name, os.Getpid())
+}

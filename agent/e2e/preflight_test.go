@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,10 +24,11 @@ import (
 func program(t *testing.T, name string) string {
 	t.Helper()
 	path := filepath.Join(shared.dir, name)
-	build := exec.Command("go", "build", "-o", path, "./testdata/"+name)
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v: %s", name, err, out)
+	build, _ := shared.programs.LoadOrStore(name, sync.OnceValue(func() error {
+		return buildProgram(path, "./testdata/"+name)
+	}))
+	if err := build.(func() error)(); err != nil {
+		t.Fatal(err)
 	}
 	return path
 }
@@ -157,6 +159,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 
 // What only CRIU knows fails the dump: the container goes on where it was, the reason is CRIU's own, and its log is kept.
 func TestAFailedDumpIsExplained(t *testing.T) {
+	runAlone(t) // it bounds the downtime
 	k := sharedLab(t)
 	c := k.run("undumpable", "busybox")
 	k.start(c, program(t, "holder"), "passed", "/tmp/ready")

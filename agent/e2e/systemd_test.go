@@ -15,7 +15,7 @@ import (
 // runDebian makes a container with systemd and waits until it has booted.
 func (k *kit) runDebian(name string, flags ...string) api.Container {
 	k.t.Helper()
-	c := k.run(name, debian, append([]string{"--ram", "256M"}, flags...)...)
+	c := k.run(name, debian, append([]string{"--ram", "256M", "--cpus", "1"}, flags...)...) // 0.1 CPUs slow the boot
 	k.isRunning(name)
 	return c
 }

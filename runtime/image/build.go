@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
@@ -123,6 +124,11 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 	slices.Sort(packages)
 	packages = slices.Compact(packages)
 	path := cached(o.CacheDir, name, append(packages, d.suite, recipe)...)
+	unlock, err := lockBuild(ctx, path, o.Log)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
 	if info, err := os.Stat(path); err == nil && !o.Fresh {
 		fmt.Fprintf(o.Log, "%s: using %s, built %s ago (--fresh builds it anew)\n", name, path, age(time.Since(info.ModTime())))
 		return path, nil
@@ -159,6 +165,34 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 		}
 		return nil
 	})
+}
+
+// lockBuild waits until no other process builds the archive at path, so that concurrent builds share one result.
+func lockBuild(ctx context.Context, path string, log io.Writer) (unlock func(), err error) {
+	f, err := os.OpenFile(path+".lock", os.O_CREATE|os.O_RDWR, 0o600)
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
+		return func() {}, nil // this user can only read the cache
+	}
+	if err != nil {
+		return nil, err
+	}
+	for waited := false; ; waited = true {
+		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		if err == nil {
+			return func() { f.Close() }, nil
+		}
+		if !errors.Is(err, syscall.EWOULDBLOCK) {
+			return nil, errors.Join(fmt.Errorf("lock %s: %w", f.Name(), err), f.Close())
+		}
+		if !waited {
+			fmt.Fprintln(log, "waiting for another process that builds the same template")
+		}
+		select {
+		case <-ctx.Done():
+			return nil, errors.Join(ctx.Err(), f.Close())
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
 }
 
 // mmdebstrap is its command line for a distribution.

@@ -1,7 +1,9 @@
 package image
 
 import (
+	"context"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -63,4 +65,19 @@ func TestLeftOut(t *testing.T) {
 			t.Errorf("%s: want it there: %v, got %v", name, want, err)
 		}
 	}
+}
+
+func TestBuildsOfOneArchiveTakeTurns(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "archive")
+	unlock, err := lockBuild(t.Context(), path, io.Discard)
+	must(t, err)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := lockBuild(canceled, path, io.Discard); !errors.Is(err, context.Canceled) {
+		t.Errorf("while another build runs: %v", err)
+	}
+	unlock()
+	unlock, err = lockBuild(t.Context(), path, io.Discard)
+	must(t, err)
+	unlock()
 }

@@ -1,0 +1,89 @@
+package e2e
+
+import (
+	"flag"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// Most of an end-to-end test is waiting, so tests overlap in two queues. Tests of the shared lab take turns, because
+// they may kill its agents or count its containers. Tests with labs of their own run beside them. Each queue starts its
+// tests in source order, so the shared lab has the same history in every run.
+//
+// The functions that return a lab put the test into a queue. Tests must not call t.Parallel themselves. A test that
+// asserts a duration calls runAlone first.
+var (
+	sharedLabQueue = &queue{free: 1}
+	ownLabQueue    = &queue{free: 2}
+
+	scheduled sync.Map // name of a running top-level test -> its *queue; nil if it runs alone
+)
+
+// queue is a semaphore that is granted in the order of the requests.
+type queue struct {
+	mu      sync.Mutex
+	free    int
+	waiting []chan struct{}
+}
+
+// request returns a channel that is closed when it is the caller's turn. The caller must then call release.
+func (q *queue) request() <-chan struct{} {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	turn := make(chan struct{})
+	if q.free > 0 {
+		q.free--
+		close(turn)
+	} else {
+		q.waiting = append(q.waiting, turn)
+	}
+	return turn
+}
+
+func (q *queue) release() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) == 0 {
+		q.free++
+		return
+	}
+	close(q.waiting[0])
+	q.waiting = q.waiting[1:]
+}
+
+// liftParallelLimit leaves the limit to the queues. The testing package counts a test that waits in a queue as running.
+func liftParallelLimit() error { return flag.Set("test.parallel", "1000") }
+
+// runAlone makes a top-level test run before the queues start, while no other test runs.
+func runAlone(t *testing.T) {
+	scheduled.Store(t.Name(), (*queue)(nil))
+	t.Cleanup(func() { scheduled.Delete(t.Name()) })
+}
+
+// schedule returns when it is the test's turn in q. Only the first call of a top-level test has an effect. A test that
+// asks for labs only in subtests runs alone. So do whole campaigns, which divide their time among themselves.
+func schedule(t *testing.T, q *queue) {
+	t.Helper()
+	top, _, isSubtest := strings.Cut(t.Name(), "/")
+	if first, ok := scheduled.Load(top); ok {
+		if q == sharedLabQueue && first == ownLabQueue {
+			t.Fatal("call sharedLab before any function that creates another lab")
+		}
+		return
+	}
+	if isSubtest || wholeCampaign() {
+		return
+	}
+	scheduled.Store(top, q)
+	turn := q.request()
+	t.Parallel()
+	<-turn
+	start := time.Now()
+	t.Cleanup(func() { // runs after the test's other cleanups
+		t.Logf("ran for %.1f s after its wait in the queue", time.Since(start).Seconds())
+		scheduled.Delete(top)
+		q.release()
+	})
+}

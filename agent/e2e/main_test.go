@@ -24,7 +24,7 @@ type world struct {
 	load, objects           string // for the workloads, see testdata
 	skip                    string // why nothing can be tested here; empty: everything can
 	begun                   time.Time
-	seed                    uint64   // unless another one is given
+	seed                    uint64 // unless another one is given
 
 	labs     atomic.Int32 // how many were named
 	programs sync.Map     // name -> func() error that builds it once

@@ -16,6 +16,9 @@ type Checkpoint struct {
 	Freezer string                // directory of the cgroup that freezes it
 	UID     uint32                // of its root, on this host
 	PIDs    func() ([]int, error) // its processes now, as this host numbers them
+	// CPUs returns the sorted numbers of the CPUs that it may use on this host. In a restore it also confines the
+	// container to them.
+	CPUs func() ([]int, error)
 	// Pages, if not nil, takes the pages of a dump; they are not written to files then.
 	Pages *Pages
 	// Lazy says that a dump leaves out what a restore can do without, and that a restore hands over its processes

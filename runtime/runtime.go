@@ -292,6 +292,8 @@ type Cgroups interface {
 	Freezer(id int) string
 	// PIDs lists the processes of the container, sub-cgroups included, in the host's pid namespace.
 	PIDs(id int) ([]int, error)
+	// CPUs lists the CPUs that the container may use now, sorted.
+	CPUs(id int) ([]int, error)
 	// KillAll kills every process of the container with SIGKILL and returns when they are gone; frozen or not.
 	KillAll(ctx context.Context, id int) error
 	// Remove deletes the cgroup (idempotent).

@@ -108,6 +108,7 @@ func rules() []rule {
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
 		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
+		{"runtime/criu/...", []string{"runtime", "runtime/criu/..."}, "the packages below runtime/criu are parts of that adapter", nil},
 		{"runtime/...", []string{"runtime", "runtime/tarfile"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
 		{"scheduler/...", []string{"cluster"}, "a decision depends on a snapshot of the state and on nothing else", nil},

@@ -97,6 +97,19 @@ func (m *Manager) place(id int, l runtime.Limits) (on machine, err error) {
 	return on, nil
 }
 
+// CPUs implements runtime.Cgroups.
+func (m *Manager) CPUs(id int) ([]int, error) {
+	file := filepath.Join(m.tree.root, "cpuset", m.Path(id), "cpuset.effective_cpus")
+	if m.tree.v2 {
+		file = filepath.Join(m.tree.root, m.Path(id), "cpuset.cpus.effective")
+	}
+	_, cpus := allowed(file)
+	if len(cpus) == 0 {
+		return nil, fmt.Errorf("cannot read the CPUs of cgroup %s from %s", m.Path(id), file)
+	}
+	return cpus, nil
+}
+
 // choose takes n of the CPUs for a container, others than its neighbours by number have.
 func choose(id, n int, cpus []int) []int {
 	var out []int

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/procstate"
 )
 
 // Dump implements runtime.Checkpointer. The error carries CRIU's own decisive line; the full log is dump.log in the
@@ -39,12 +40,14 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	}
 	noted := runtime.Beside(func() error { return errors.Join(noteOpened(before, images), dumpFolders(ct, images)) })
 	defer func() { _ = noted() }() // it writes into the images folder
+	capture := procstate.StartCapture(procstate.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
+	defer func() { _ = capture.Wait() }() // so does this
 	answer := func(script string, _ int) error {
 		switch script {
 		case "query-ext-files": // CRIU looks at open files next
-			return noted()
+			return errors.Join(noted(), capture.Ready())
 		case "post-dump":
-			if err := noted(); err != nil {
+			if err := errors.Join(noted(), capture.Wait()); err != nil {
 				return err
 			}
 			if own != nil {
@@ -192,13 +195,15 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	if err := errors.Join(err, holdAtEnd(ct, images), mendFiles(images)); err != nil {
 		return 0, err
 	}
+	var saved procstate.Saved
+	loaded := runtime.Beside(func() (err error) { saved, err = procstate.Load(images); return err })
 	mended := make(chan error, 1)
 	ready := runtime.Beside(func() error { return waitAgain(images) })
 	defer func() { _ = ready() }() // it writes into the images folder
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
 		switch script {
 		case "pre-restore": // CRIU looks at threads next
-			return ready()
+			return errors.Join(ready(), loaded())
 		case "setup-namespaces":
 			s.init.Store(int32(pid))
 			return h.Namespaces(pid)
@@ -206,9 +211,15 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			return errors.Join(limit(), h.Connected())
 		case "post-restore":
 			pids, err := ct.PIDs()
-			go func() { mended <- errors.Join(mendOpened(pids, images), countOn(pids)) }()
+			if err != nil {
+				return err
+			}
 			h.Mapped()
-			return err
+			counted := runtime.Beside(func() error { return countOn(pids) })
+			if err := saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs}); err != nil {
+				return errors.Join(err, counted())
+			}
+			go func() { mended <- errors.Join(mendOpened(pids, images), counted()) }()
 		case "pre-resume": // not earlier: CRIU must still stop the processes once more
 			pids, err := ct.PIDs()
 			lookAgain(pids)

@@ -149,6 +149,7 @@ func (e *Engine) describe(s runtime.Spec, root string) runtime.Checkpoint {
 	return runtime.Checkpoint{
 		Root: root, Binds: binds, Masked: masked, Cgroup: e.Cgroups.Path(id), Freezer: e.Cgroups.Freezer(id), UID: s.UIDBase,
 		PIDs: func() ([]int, error) { return e.Cgroups.PIDs(id) },
+		CPUs: func() ([]int, error) { return e.Cgroups.CPUs(id) },
 	}
 }
 
@@ -263,6 +264,15 @@ func (e *Engine) restore(ctx context.Context, s runtime.Spec, images string, how
 	}
 	ct := e.describe(s, root)
 	ct.Lazy = how.lazy
+	ct.CPUs = func() ([]int, error) {
+		// Pinned threads need the final cpuset now: before Linux 6.2, a later change of the cpuset resets their affinity.
+		limits := s.Limits
+		limits.MilliCPU = 0
+		if err := e.Cgroups.Update(s.ID, limits); err != nil {
+			return nil, err
+		}
+		return e.Cgroups.CPUs(s.ID)
+	}
 	pid, err := e.Checkpoints.Restore(ct, images, runtime.RestoreHooks{
 		Namespaces: func(pid int) error {
 			plug.begin(func() error { return e.plugAgain(s, pid, images, !how.resumed) })

@@ -1,0 +1,194 @@
+package procstate
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// task is a process of the container on this host.
+type task struct {
+	pid   int // in our pid namespace
+	inner int // in the container's
+	pidfd int
+}
+
+func openTask(pid int) (*task, error) {
+	status, err := readFields(fmt.Sprintf("/proc/%d/status", pid))
+	if err != nil {
+		return nil, err
+	}
+	pidfd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open process %d: %w", pid, err)
+	}
+	return &task{pid: pid, inner: status.innerPID(), pidfd: pidfd}, nil
+}
+
+// hasEnded reports whether a process is gone or a zombie.
+func hasEnded(pid int) bool {
+	pidfd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return err == unix.ESRCH
+	}
+	defer unix.Close(pidfd)
+	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
+	return n > 0
+}
+
+// tasks are the processes of a container.
+type tasks []*task
+
+func openTasks(pids []int) (all tasks, err error) {
+	for _, pid := range pids {
+		t, err := openTask(pid)
+		if err != nil {
+			all.close()
+			return nil, err
+		}
+		all = append(all, t)
+	}
+	return all, nil
+}
+
+func (all tasks) close() {
+	for _, t := range all {
+		unix.Close(t.pidfd)
+	}
+}
+
+func (t *task) path(name string) string { return "/proc/" + strconv.Itoa(t.pid) + "/" + name }
+
+// withFile calls use with a copy of the process's descriptor n.
+func (t *task) withFile(n int, use func(fd int) error) error {
+	fd, err := unix.PidfdGetfd(t.pidfd, n, 0)
+	if err == nil {
+		err = use(fd)
+		unix.Close(fd)
+	}
+	if err != nil {
+		return fmt.Errorf("descriptor %d: %w", n, err)
+	}
+	return nil
+}
+
+// descriptor is an entry of /proc/PID/fd.
+type descriptor struct {
+	n    int
+	link string
+}
+
+func (d descriptor) isSocket() bool { return strings.HasPrefix(d.link, "socket:") }
+func (d descriptor) isPipe() bool   { return strings.HasPrefix(d.link, "pipe:") }
+
+func (t *task) descriptors() (out []descriptor, err error) {
+	dir, err := os.Open(t.path("fd"))
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(-1)
+	if err != nil {
+		return nil, err
+	}
+	var link [64]byte // only the beginning of a path matters here
+	for _, name := range names {
+		n, _ := strconv.Atoi(name)
+		size, err := unix.Readlinkat(int(dir.Fd()), name, link[:])
+		switch err {
+		case nil:
+			out = append(out, descriptor{n, string(link[:size])})
+		case unix.ENAMETOOLONG:
+			out = append(out, descriptor{n, "/"})
+		case unix.ENOENT: // a running process has closed it
+		default:
+			return nil, fmt.Errorf("read descriptor %d: %w", n, err)
+		}
+	}
+	return out, nil
+}
+
+// threadIDs lists the threads of the process, in our pid namespace.
+func (t *task) threadIDs() (tids []int, err error) {
+	entries, err := os.ReadDir(t.path("task"))
+	for _, e := range entries {
+		tid, _ := strconv.Atoi(e.Name())
+		tids = append(tids, tid)
+	}
+	return tids, err
+}
+
+// fields is the text of a file in /proc whose lines are "key: value".
+type fields string
+
+func readFields(path string) (fields, error) {
+	b, err := os.ReadFile(path)
+	return fields(b), err
+}
+
+// all returns the words of each line with this key.
+func (f fields) all(key string) (out [][]string) {
+	for line := range strings.Lines(string(f)) {
+		if value, ok := strings.CutPrefix(line, key+":"); ok {
+			out = append(out, strings.Fields(value))
+		}
+	}
+	return out
+}
+
+// get returns the words of the first line with this key.
+func (f fields) get(key string) []string {
+	if lines := f.all(key); len(lines) > 0 {
+		return lines[0]
+	}
+	return nil
+}
+
+// innerPID returns, from a status file, the thread's id in its own pid namespace.
+func (f fields) innerPID() int {
+	ids := f.get("NSpid")
+	if len(ids) == 0 {
+		return 0
+	}
+	n, _ := strconv.Atoi(ids[len(ids)-1])
+	return n
+}
+
+func readNumber(path string, base int) (uint64, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(strings.TrimSpace(string(b)), base, 64)
+}
+
+// keepNumber writes a number to a file in /proc unless it is there already.
+func keepNumber(path string, base int, want uint64) error {
+	if have, err := readNumber(path, base); err != nil || have == want {
+		return err
+	}
+	return os.WriteFile(path, strconv.AppendUint(nil, want, 10), 0)
+}
+
+// threadsByInnerID maps the ids that the container sees to ours.
+func (t *task) threadsByInnerID() (map[int]int, error) {
+	tids, err := t.threadIDs()
+	if err != nil {
+		return nil, err
+	}
+	out := map[int]int{t.inner: t.pid}
+	for _, tid := range tids {
+		if tid == t.pid {
+			continue
+		}
+		status, err := readFields(fmt.Sprintf("/proc/%d/status", tid))
+		if err != nil {
+			return nil, err
+		}
+		out[status.innerPID()] = tid
+	}
+	return out, nil
+}

@@ -61,6 +61,8 @@ func (m *member) mayAct(ctx context.Context, c *cluster.Container, action string
 	switch {
 	case c.State == cluster.Suspended && (action == "restart" || action == "stop" && !req.Force):
 		return api.Errorf(api.CodeRefused, fmt.Sprintf("'vzcluster start %s' lets it go on, 'vzcluster stop --force %s' throws its memory away", c.Name, c.Name), "%s is suspended", c.Ref())
+	case c.State == cluster.Suspended && (action == "resume" || action == "start"):
+		return refuseRestore(ctx, m, c, "")
 	case action != "suspend" || c.Desired != cluster.WantRunning || c.State != cluster.Running:
 		return nil
 	}

@@ -27,6 +27,7 @@ type MigrationEngine interface {
 	migrate.Holder
 	migrate.Replayer
 	migrate.Counter
+	migrate.UsageReader
 	migrate.Pool
 	EndSessions(ctx context.Context, id int) error
 	// Facts says what this host is like, Room what it has left, Need what a container takes with it.

@@ -188,6 +188,7 @@ func peerRoutes() map[string]handler {
 		routeUsage:            jsonOf((*member).handleUsage),
 		routeLocalLog:         jsonOf((*member).handleLocalLog),
 		routeProgress:         jsonOf((*member).handleProgress),
+		routeRestorable:       jsonOf(handleRestorable),
 		routeOffer:            jsonOf((*member).handleOffer),
 		routeFit:              jsonOf((*member).handleFit),
 		routeSync:             jsonOf((*member).handleSync),

@@ -45,6 +45,11 @@ func (m *member) handleSwitch(_ http.ResponseWriter, r *http.Request) (any, erro
 	if err != nil {
 		return nil, err
 	}
+	if snap := c.Snapshot(r.PathValue("name")); snap != nil && snap.Memory {
+		if err := refuseRestore(r.Context(), m, c, snap.Name); err != nil {
+			return nil, err
+		}
+	}
 	return m.doTask(r.Context(), c, cluster.OpSwitch, cluster.Task{Snapshot: r.PathValue("name")}, cluster.BeginTask{}, req.Wait)
 }
 

@@ -311,6 +311,7 @@ type MoveResult struct {
 	Bytes      int64   `json:"bytes"`
 	Phases     []Phase `json:"phases"`
 	Restarted  bool    `json:"restarted,omitempty"` // a fault cost the memory: started again from disk
+	OOMKills   int64   `json:"oom_kills,omitempty"` // processes of the container that the OOM killer ended during the migration
 
 	PredictedMS   float64 `json:"predicted_ms,omitempty"`    // blackout, just before the freeze
 	FixedMS       float64 `json:"fixed_ms,omitempty"`        // the part of the blackout that does not depend on the memory's size

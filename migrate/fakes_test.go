@@ -36,6 +36,7 @@ type world struct {
 
 	loseReply   map[string]int // "commit" or "abort" -> how many answers get lost on the way back
 	blockers    []runtime.Process
+	footprint   runtime.Footprint
 	thawDump    bool // CRIU thaws the container in the middle of the dump
 	dumpFails   bool
 	badRestores int    // so many of the next ones fail

@@ -83,14 +83,18 @@ func Unfit(o Offer, p Place) []Blocker {
 	if !o.Live {
 		return out
 	}
-	if p.Apart && p.Memory < o.Need.RAM {
-		add("free some, or choose another host", "its checkpoint takes %s and %s has %s left on its disk beside the containers", cluster.Bytes(o.Need.RAM), p.Host, cluster.Bytes(p.Memory))
+	checkpoint := o.Need.RAM + o.Need.Memory.Shared // it holds a shared page once for each process
+	if p.Apart && p.Memory < checkpoint {
+		add("free some, or choose another host", "its checkpoint takes %s and %s has %s left on its disk beside the containers", cluster.Bytes(checkpoint), p.Host, cluster.Bytes(p.Memory))
 	}
-	if need := o.Need.Disk + o.Need.RAM; !p.Apart && p.Room.Disk >= o.Need.Disk && p.Room.Disk < need {
+	if need := o.Need.Disk + checkpoint; !p.Apart && p.Room.Disk >= o.Need.Disk && p.Room.Disk < need {
 		add("free some, or choose another host", "its disk and the checkpoint take %s and %s has %s left on its disk", cluster.Bytes(need), p.Host, cluster.Bytes(p.Room.Disk))
 	}
-	if p.Room.RAM < o.Need.RAM {
-		add("free some, or choose another host", "it uses %s of memory and %s has %s left", cluster.Bytes(o.Need.RAM), p.Host, cluster.Bytes(p.Room.RAM))
+	if ram := o.Need.RAM + o.Need.Memory.Restored(o.PostCopy) - o.Need.Memory.Used; p.Room.RAM < ram {
+		add("free some, or choose another host", "it uses %s of memory and %s has %s left", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Room.RAM))
+	}
+	if o.PostCopy && len(memoryBlockers(o.Need.Memory, false)) == 0 { // else the preflight names it
+		out = append(out, memoryBlockers(o.Need.Memory, true)...)
 	}
 	if o.PostCopy && !p.Facts.Userfault {
 		add("run 'vzcluster setup --post-copy' there, or leave out --mode post-copy", "on %s the processes of a container may not use userfaultfd (vm.unprivileged_userfaultfd is 0)", p.Host)

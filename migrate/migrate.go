@@ -52,6 +52,7 @@ type SourceHost interface {
 	Scan(id int) (runtime.Scan, error)
 	Outsiders(id int) ([]runtime.Process, error)
 	Databases(id int) ([]runtime.Process, error)
+	Footprint(id int) (runtime.Footprint, error)
 	Broken(id int) (bool, error)
 	Wait(ctx context.Context, id int) error
 	Freeze(ctx context.Context, id int) error

@@ -83,6 +83,7 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 			out = append(out, Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == borrowing})
 		}
 	}
+	out = append(out, memoryBlockers(scan.Memory, false)...)
 	for _, what := range scan.Network {
 		out = append(out, Blocker{What: "its network has " + what + ", which would be lost", Remedy: "take it away for the move, or move the container with --offline"})
 	}
@@ -90,6 +91,18 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 		return slices.ContainsFunc(folders, func(f runtime.Folder) bool { return f.Path == m.Path })
 	}
 	return append(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isFolder))...)
+}
+
+// memoryBlockers names the memory limit if the restored processes would exceed it.
+func memoryBlockers(f runtime.Footprint, postCopy bool) []Blocker {
+	what, remedy := f.Problem(postCopy)
+	if what == "" || f.Restored(postCopy) == f.Used { // without copies, what fits here fits there
+		return nil
+	}
+	if live, _ := f.Problem(false); live == "" {
+		return []Blocker{{What: what, Remedy: remedy + ", or use --mode live, which keeps more pages shared"}}
+	}
+	return []Blocker{{What: what, Remedy: remedy + ", or move the container with --offline"}}
 }
 
 // outsider is the blocker that a process from outside is: a checkpoint would lose it without a word.

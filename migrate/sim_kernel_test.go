@@ -170,6 +170,8 @@ func (k kernel) Scan(int) (runtime.Scan, error) { return runtime.Scan{Init: 1}, 
 
 func (k kernel) Databases(int) ([]runtime.Process, error) { return nil, nil }
 
+func (k kernel) Footprint(int) (runtime.Footprint, error) { return runtime.Footprint{}, nil }
+
 func (k kernel) Outsiders(int) ([]runtime.Process, error) { return nil, nil }
 
 func (k kernel) PIDs(int) ([]int, error) { return []int{1}, nil }

@@ -84,6 +84,7 @@ type move struct {
 	need      runtime.Need // of the container, as the target was told
 	predicted prediction
 	deadline  deadline
+	oom       *oomWatch
 }
 
 // Run carries a migration out, from the first message to the released lock. It returns nil when the container runs on
@@ -107,7 +108,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	m := &move{
 		Source: src, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
 		running: st.Running, live: st.Running && cluster.Alive(op.Mode), postCopy: st.Running && op.Mode == cluster.ModePostCopy,
-		shown: src.Board.begin(op.ID),
+		shown: src.Board.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
 	}
 	defer m.cleanUp(ctx)
 	stop := context.AfterFunc(ctx, m.hangUp)
@@ -120,7 +121,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	if err := m.untilAllowed(ctx); err != nil {
 		m.hangUp()
 		src.Shelf.put(op.Container, m.common)
-		err = src.GiveUp(ctx, op, spec, m.inTime(err))
+		err = src.GiveUp(ctx, op, spec, m.oom.explain(m.inTime(err)))
 		if kept := keepLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // only now: nothing slow may stand before the thaw
 			src.Log.Warn("the log of a failed checkpoint is lost", "operation", op.ID, "error", kept)
 		}
@@ -130,7 +131,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	var resumed resumedMsg
 	if err := m.inTime(m.s.expect(msgResumed, &resumed, op.To)); err != nil {
 		m.hangUp()
-		return src.GiveUp(ctx, op, spec, err)
+		return src.GiveUp(ctx, op, spec, m.oom.explain(err))
 	}
 	if err := m.handHeld(); err != nil {
 		src.Log.Warn("what was sent to the container while it moved will have to be sent again", "container", spec.ID, "error", err)
@@ -245,16 +246,25 @@ func (m *move) keepsIdentity() runtime.KeepsIdentity {
 	return m.KeepsIdentity(m.op.To)
 }
 
-// databases refuses the migration of a frozen container that has opened an SQLite database since the preflight.
-func (m *move) databases() error {
+// recheck refuses the migration of a frozen container that has changed since the preflight: it has opened an SQLite
+// database, or its shared pages no longer fit as copies.
+func (m *move) recheck() error {
 	if !m.live {
 		return nil
 	}
 	found, err := m.Host.Databases(m.spec.ID)
-	if blockers := Preflight(runtime.Scan{Processes: m.keepsIdentity().Filter(found, m.spec.Folders)}); len(blockers) > 0 {
+	if err != nil {
+		return err
+	}
+	footprint, err := m.Host.Footprint(m.spec.ID)
+	if err != nil {
+		return err
+	}
+	blockers := Preflight(runtime.Scan{Processes: m.keepsIdentity().Filter(found, m.spec.Folders)})
+	if blockers = append(blockers, memoryBlockers(footprint, m.postCopy)...); len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	return err
+	return nil
 }
 
 func (m *move) prepare(context.Context) error {
@@ -318,6 +328,7 @@ func (m *move) freeze(ctx context.Context) error {
 	}
 	if m.running {
 		m.shown.stage(0, "stopping the container")
+		m.oom.count()
 		return m.Host.Stop(ctx, m.spec.ID, stopTimeout)
 	}
 	return nil
@@ -346,7 +357,7 @@ func (m *move) checkpoint(ctx context.Context) error {
 			stop() // the container stays here and must not wait for the rest of its layer
 		}
 	}()
-	err := errors.Join(m.outsiders(), m.databases(), m.Hook.at(PointSourceDelta, m.op.ID))
+	err := errors.Join(m.outsiders(), m.recheck(), m.Hook.at(PointSourceDelta, m.op.ID))
 	if err == nil {
 		err = m.lastPass(passing)
 	}
@@ -457,7 +468,7 @@ func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 	if incomplete == nil {
 		m.keepMemory(ctx)
 	}
-	id := m.spec.ID
+	id, kills := m.spec.ID, m.oom.count()
 	if err := m.Host.Kill(ctx, id); err != nil {
 		m.Log.Error("end the source's copy", "container", id, "error", err)
 	}
@@ -465,13 +476,14 @@ func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 	if err := m.Hook.at(PointSourceEnd, m.op.ID); err != nil {
 		return err
 	}
-	if incomplete != nil || m.s.expect(msgDone, nil, m.op.To) != nil {
+	var done finishedMsg
+	if incomplete != nil || m.s.expect(msgDone, &done, m.op.To) != nil {
 		return nil // the target's agent finishes; our layer is kept until then
 	}
 	m.leave(ctx)
 	m.clock.lap("clean-up")
 	result := m.result(resumed)
-	result.Traffic = traffic
+	result.Traffic, result.OOMKills = traffic, kills+done.OOMKills
 	if err := m.Hook.at(PointSourceFinish, m.op.ID); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ const (
 	msgRestore                  // source: all images were sent
 	msgAllow                    // source: frozen and read back, the target may commit
 	msgResumed                  // target: resumedMsg
-	msgDone                     // target: the layer is on disk
+	msgDone                     // target: finishedMsg; the layer is on disk
 	msgError                    // target: errorMsg, the last frame
 	msgChunk                    // a part of a bulk transfer; an empty one ends it
 	msgHeld                     // source: frames for the container that came meanwhile; an empty one ends them
@@ -78,6 +78,10 @@ type passMsg struct {
 
 type doneMsg struct {
 	Bytes int64 `json:"bytes"`
+}
+
+type finishedMsg struct {
+	OOMKills int64 `json:"oom_kills,omitempty"` // in the container since it arrived
 }
 
 type imageMsg struct {

@@ -72,6 +72,8 @@ type arrival struct {
 	// Both go on while the checkpoint arrives: mounting the root, and putting the last changes of the layer on disk.
 	root, synced background
 	filled       background // the last of the memory, beside the commit
+
+	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Unfit has found disk space for them
 }
 
 // Serve answers one migration stream from peer, whose name was authenticated. It returns when the container runs here
@@ -155,6 +157,9 @@ func (a *arrival) hello(ctx context.Context, first letter, claim func(string) er
 			return fmt.Errorf("%w: %s", ErrRefused, found[0])
 		}
 	}
+	if hello.Offer != nil {
+		a.sharedPages = hello.Offer.Need.Memory.Shared
+	}
 	return a.makeReady(ctx, hello, op, ct)
 }
 
@@ -217,7 +222,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 
 // receive follows the source's messages up to the restore.
 func (a *arrival) receive(ctx context.Context) error {
-	room := budget{files: maxImages, bytes: a.spec.Limits.RAM + a.spec.Limits.Swap + imageSlack}
+	room := budget{files: maxImages, bytes: a.spec.Limits.RAM + a.spec.Limits.Swap + a.sharedPages + imageSlack}
 	if a.spec.Limits.RAM == 0 {
 		room.bytes = math.MaxInt64
 	}
@@ -416,7 +421,7 @@ func (a *arrival) tell(ctx context.Context, resumed time.Time) error {
 	}
 	a.keep()
 	if told == nil {
-		told = a.s.send(msgDone, struct{}{})
+		told = a.s.send(msgDone, finishedMsg{oomKills(a.Host, a.spec.ID)})
 	}
 	if told != nil || !a.finishedBySource(ctx) {
 		result := cluster.MoveResult{From: a.op.From, To: a.op.To, Mode: a.op.Mode, TotalMS: milliseconds(a.clock.total()), Phases: a.clock.phases()}

@@ -91,6 +91,9 @@ type Checkpointer interface {
 	// Databases returns those of the processes that have an SQLite database open, with only PID, Name, Unit and
 	// Databases set. The processes may be frozen.
 	Databases(init int, pids []int) []Process
+	// Sharing counts the copy-on-write pages of running or frozen processes. If a cheap upper bound is at most
+	// tolerance bytes, it returns that bound.
+	Sharing(pids []int, tolerance int64) Sharing
 	// Connecting says whether a connection over a unix socket waits to be accepted in the network namespace of init, or a message
 	// that says who sent it waits to be read by one of the processes: neither can be dumped. It is quick, and right for frozen
 	// processes too.
@@ -139,6 +142,7 @@ type Scan struct {
 	Processes []Process
 	Mounts    []Mount  // of all its mount namespaces
 	Network   []string // what it has made in its network that cannot be moved
+	Memory    Footprint
 	// Waiting counts connections that the kernel has accepted and no process has taken yet, and those whose peer has not confirmed
 	// yet. The kernel goes through the sockets of the whole host for it. Nil: there are none.
 	Waiting func() (unaccepted, halfOpen int)

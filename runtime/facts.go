@@ -24,10 +24,11 @@ type Room struct {
 // Need is what a container takes with it.
 type Need struct {
 	Room
-	Layer       int64    `json:"layer,omitempty"`        // of Room.Disk, what is in its private layer
-	Shared      int64    `json:"shared,omitempty"`       // of Room.Disk, what snapshots have once more: in a pool it takes no room
-	Devices     []Device `json:"devices,omitempty"`      // that lie in its private layer or are open
-	FileSystems []string `json:"file_systems,omitempty"` // that are mounted inside
+	Memory      Footprint `json:"memory,omitzero"`        // of a running container
+	Layer       int64     `json:"layer,omitempty"`        // of Room.Disk, what is in its private layer
+	Shared      int64     `json:"shared,omitempty"`       // of Room.Disk, what snapshots have once more: in a pool it takes no room
+	Devices     []Device  `json:"devices,omitempty"`      // that lie in its private layer or are open
+	FileSystems []string  `json:"file_systems,omitempty"` // that are mounted inside
 }
 
 // Device is a device file of a container.

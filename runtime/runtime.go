@@ -312,6 +312,7 @@ type Cgroups interface {
 type Usage struct {
 	RAM      int64 `json:"ram"`       // bytes
 	Own      int64 `json:"own"`       // of it what is no page cache: the memory of processes, bytes
+	Limit    int64 `json:"-"`         // of RAM as the kernel enforces it, bytes; 0: none
 	CPUUsec  int64 `json:"cpu_usec"`  // CPU time so far, microseconds
 	PIDs     int64 `json:"pids"`      // processes and threads
 	OOMKills int64 `json:"oom_kills"` // since the start

@@ -144,6 +144,9 @@ func (e *env) moved(c *cli.Context, ct string, op cluster.Operation) error {
 	if r.Restarted {
 		e.progress("%s lost its memory to a fault and was started again from its disk on %s", ct, r.To)
 	}
+	if r.OOMKills > 0 {
+		e.progress("warning: the OOM killer ended %d of the processes in %s during the migration; check its services", r.OOMKills, ct)
+	}
 	v := resultView(r)
 	if c.String("output") == "wide" {
 		v.text = v.table() + "\n" + phaseView(r).table()

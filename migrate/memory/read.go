@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -94,6 +95,11 @@ func (r *Reader) readProcess(ctx context.Context, pid int, space Space, buf []by
 		return err
 	}
 	defer pagemap.Close()
+	mem, err := openMemory(pid)
+	if err != nil {
+		return err
+	}
+	defer mem.Close()
 	for _, r := range regions {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -101,7 +107,7 @@ func (r *Reader) readProcess(ctx context.Context, pid int, space Space, buf []by
 		wanted := func(page, entry uint64) bool { return own(r, entry) && (r.shared || p == nil || p.look(page, entry)) }
 		err := runs(pagemap, r, wanted, func(first, n uint64) error {
 			if !r.shared {
-				return readRun(pid, first*PageSize, n, buf, func(addr uint64, data []byte) error {
+				return readRun(mem, first*PageSize, n, buf, func(addr uint64, data []byte) error {
 					return visit(space, addr/PageSize, data)
 				})
 			}
@@ -242,17 +248,18 @@ func runs(pagemap *os.File, r region, wanted func(page, entry uint64) bool, f fu
 	return flush()
 }
 
+// openMemory opens the memory of a process. process_vm_readv would be faster, but it pins the pages, and the kernel then
+// gives the process its own copy of each page that it shares since a fork, charged to the container.
+func openMemory(pid int) (*os.File, error) { return os.Open(fmt.Sprintf("/proc/%d/mem", pid)) }
+
 // readRun reads pages of a process in pieces. Those that went away meanwhile are left out.
-func readRun(pid int, addr, n uint64, buf []byte, visit func(addr uint64, data []byte) error) error {
+func readRun(mem *os.File, addr, n uint64, buf []byte, visit func(addr uint64, data []byte) error) error {
 	for n > 0 {
-		want := min(n, uint64(len(buf)/PageSize))
-		local := unix.Iovec{Base: &buf[0]}
-		local.SetLen(int(want * PageSize))
-		got, err := unix.ProcessVMReadv(pid, []unix.Iovec{local}, []unix.RemoteIovec{{Base: uintptr(addr), Len: int(want * PageSize)}}, 0)
-		if errors.Is(err, unix.EFAULT) {
-			got, err = 0, nil
+		got, err := mem.ReadAt(buf[:min(n*PageSize, uint64(len(buf)))], int64(addr))
+		if errors.Is(err, io.EOF) { // the process has exited or called exec
+			return unix.ESRCH
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, unix.EIO) {
 			return err
 		}
 		pages := uint64(got) / PageSize
@@ -271,7 +278,7 @@ func readRun(pid int, addr, n uint64, buf []byte, visit func(addr uint64, data [
 // readAll reads pages that a process which stands still is known to have, also those that it has taken the right to read from
 // itself, as programs do that hide a key.
 func readAll(pid int, first, n uint64, buf []byte, visit func(first uint64, data []byte) error) error {
-	mem, err := os.Open(fmt.Sprintf("/proc/%d/mem", pid))
+	mem, err := openMemory(pid)
 	if err != nil {
 		return err
 	}
@@ -300,9 +307,13 @@ func readShared(ctx context.Context, space Space, at map[uint64]source, buf []by
 		for n < len(pages) && pages[n] == first+uint64(n) && at[pages[n]] == (source{from.pid, from.addr + uint64(n)*PageSize}) {
 			n++
 		}
-		err := readRun(from.pid, from.addr, uint64(n), buf, func(addr uint64, data []byte) error {
-			return visit(space, first+(addr-from.addr)/PageSize, data)
-		})
+		mem, err := openMemory(from.pid)
+		if err == nil {
+			err = readRun(mem, from.addr, uint64(n), buf, func(addr uint64, data []byte) error {
+				return visit(space, first+(addr-from.addr)/PageSize, data)
+			})
+			mem.Close()
+		}
 		if err != nil && !gone(err) {
 			return fmt.Errorf("read shared memory: %w", err)
 		}

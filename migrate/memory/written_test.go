@@ -274,8 +274,8 @@ func dumpProcess(conn net.Conn, pid int) (left int, err error) {
 				_, err := say(conn, psAddFlags|peParent<<psFlagShift, 1, page*PageSize, space)
 				return err
 			}
-			return readRun(pid, page*PageSize, 1, buf, func(addr uint64, data []byte) error {
-				if _, err := say(conn, psAddFlags|pePresent<<psFlagShift, 1, addr, space); err != nil {
+			return readAll(pid, page, 1, buf, func(_ uint64, data []byte) error {
+				if _, err := say(conn, psAddFlags|pePresent<<psFlagShift, 1, page*PageSize, space); err != nil {
 					return err
 				}
 				_, err := conn.Write(data)

@@ -49,6 +49,7 @@ func (v2) cpuTime(text string) (int64, error) { return keyIn(text, "usage_usec")
 func (c v1) usage(path string) (u runtime.Usage) {
 	mem := filepath.Join(c.root, "memory", path)
 	u.RAM, u.Own = inUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
+	u.Limit = max(0, tally(mem, "memory.limit_in_bytes", 1, 0))
 	u.OOMKills = keyed(mem, "memory.oom_control", "oom_kill")
 	u.PIDs = tally(filepath.Join(c.root, "pids", path), "pids.current", 1, 0)
 	count(&u, c.disks(path))
@@ -107,6 +108,7 @@ func (c v1) disks(path string) (all []runtime.DiskUse) {
 func (c v2) usage(path string) (u runtime.Usage) {
 	dir := filepath.Join(c.root, path)
 	u.RAM, u.Own = inUse(dir, "memory.current", "inactive_file", "anon", "shmem")
+	u.Limit = max(0, tally(dir, "memory.max", 1, 0))
 	u.OOMKills = keyed(dir, "memory.events", "oom_kill")
 	u.PIDs = tally(dir, "pids.current", 1, 0)
 	count(&u, c.disks(path))

@@ -251,9 +251,13 @@ type restoring struct {
 
 func (e *Engine) restore(ctx context.Context, s runtime.Spec, images string, how restoring) (err error) {
 	var plug, splitting, filling background
+	kills := e.oomKills(s.ID)
 	defer func() {
 		_ = splitting.wait() // CRIU was told of its error
 		err = errors.Join(err, filling.wait())
+		if e.oomKills(s.ID) > kills { // CRIU may not notice: it sets the limits of inner cgroups last
+			err = errors.Join(errRestoreOOM, err)
+		}
 	}()
 	if how.split != nil {
 		splitting.begin(how.split)
@@ -332,6 +336,9 @@ func (e *Engine) Scan(id int) (runtime.Scan, error) {
 	scan.Processes = withoutSessions(scan.Processes)
 	if err == nil {
 		scan.Network, err = e.Network.Immovable(id, st.PID)
+	}
+	if err == nil {
+		scan.Memory, err = e.Footprint(id)
 	}
 	return scan, err
 }

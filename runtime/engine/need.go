@@ -94,6 +94,7 @@ func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
 	}
 	if u, err := e.Cgroups.Usage(id); err == nil { // else it has just ended
 		n.RAM = u.RAM
+		n.Memory, _ = e.footprint(id, true)
 	}
 	return n, nil
 }

@@ -102,6 +102,10 @@ func (e *Engine) SaveMemory(ctx context.Context, s runtime.Spec, images string) 
 			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
 		}
 	}
+	footprint, err := e.footprint(s.ID, true)
+	if err := errors.Join(err, memoryError(footprint)); err != nil {
+		return err
+	}
 	root, err := e.mount(ctx, s)
 	if err != nil {
 		return err
@@ -109,6 +113,9 @@ func (e *Engine) SaveMemory(ctx context.Context, s runtime.Spec, images string) 
 	// CRIU reads images as the container's root, who can reach this folder only through CRIU's descriptor.
 	if err := os.Mkdir(images, 0o755); err != nil {
 		return fmt.Errorf("make the folder for the memory: %w", err)
+	}
+	if err := footprint.Save(images); err != nil {
+		return err
 	}
 	if err := e.Checkpoint(s, root, images, nil, nil); err != nil {
 		return err
@@ -125,7 +132,11 @@ func (e *Engine) resume(ctx context.Context, s runtime.Spec) error {
 	if err := e.clearImages(ctx, old); err != nil {
 		return err
 	}
-	err := e.restoreHere(ctx, s, images)
+	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
+	if err := errors.Join(err, memoryError(footprint)); err != nil {
+		return fmt.Errorf("resume it from its memory, which is kept: %w", err)
+	}
+	err = e.restoreHere(ctx, s, images)
 	if err != nil && ctx.Err() == nil { // CRIU loses a rare race with systemd's inotify watches
 		if err = errors.Join(e.release(ctx, s.ID), e.Checkpoints.Settle(ctx, images)); err == nil {
 			err = e.restoreHere(ctx, s, images)

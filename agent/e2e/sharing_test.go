@@ -1,0 +1,102 @@
+package e2e
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// forkedWorkers makes nine processes that share 40 MiB: a parent, four children and four grandchildren. Each one keeps
+// a byte of its own. As copies they would not fit into 256 MiB.
+const forkedWorkers = `
+import os, time
+data = bytearray(os.urandom(40 << 20))
+for i in range(4):
+    if os.fork() == 0:
+        data[i << 12] = os.fork() & 255
+        break
+else:
+    open("/run/workers.ready", "w").write(str(os.getpid()))
+time.sleep(999)
+`
+
+// peakMemory returns the most bytes that a container has used on its host.
+func (k *kit) peakMemory(name string) int64 {
+	k.t.Helper()
+	c := k.show(name)
+	out, _ := k.on(c.Host, fmt.Sprintf(
+		"cd /sys/fs/cgroup; cat vz/%[1]d/memory.peak memory/vz/%[1]d/memory.max_usage_in_bytes 2>/dev/null", c.ID))
+	n, err := strconv.ParseInt(out, 10, 64)
+	if err != nil {
+		k.t.Fatal(err)
+	}
+	return n
+}
+
+func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
+	k := sharedLab(t)
+	k.buildWorkloads()
+	name := k.run("forked", workloads, "--ram", "256M", "--cpus", "2", "--wait").Name
+	k.inside(name, `mkdir /run/systemd/system/workers.service.d
+		printf '[Service]\nKillMode=process\n' > /run/systemd/system/workers.service.d/keep.conf`)
+	k.startScript(name, "workers", forkedWorkers)
+	alive := func(want string) {
+		t.Helper()
+		k.until(want+" workers", recovery, func() error {
+			if got := k.inside(name, "pgrep -cx python3 || true"); got != want {
+				return fmt.Errorf("there are %s", got)
+			}
+			return nil
+		})
+	}
+	alive("9")
+
+	// Both leave the container on its host, where the peak of its memory use can be read afterwards.
+	before := k.peakMemory(name)
+	k.vz("snapshot", "create", name, "shared", "--memory")
+	k.refused(7, []string{"at most 1ms"}, "migrate", name, "--max-downtime", "1ms") // after the rounds over the memory
+	// Half a copy of the data is allowed, because systemd and exec use memory meanwhile.
+	if after := k.peakMemory(name); after > before+20<<20 {
+		t.Errorf("reading the memory raised its peak from %d to %d bytes", before, after)
+	}
+	if r := k.migrate(name); r.OOMKills != 0 {
+		t.Errorf("the migration reports %d OOM kills", r.OOMKills)
+	}
+	alive("9")
+	if r := k.try("migrate", name, "--mode", cluster.ModePostCopy, "--check-only"); r.code != 7 || !strings.Contains(r.stdout, "use --mode live") {
+		t.Errorf("post-copy is not refused: %v", r)
+	}
+
+	// Without their parent, the children come back with a copy each.
+	k.inside(name, "kill $(cat /run/workers.ready)")
+	alive("8")
+	k.vz("set", name, "--ram", "160M")
+	for _, args := range [][]string{{"migrate", name}, {"suspend", name}, {"snapshot", "create", name, "s", "--memory"}} {
+		k.refused(7, []string{"as copies", "set --ram"}, args...)
+	}
+	k.vz("set", name, "--ram", "256M")
+	k.vz("snapshot", "create", name, "orphans", "--memory")
+	k.vz("set", name, "--ram", "160M")
+	k.refused(7, []string{"cannot switch", "as copies"}, "snapshot", "switch", name, "orphans", "-y")
+	alive("8")
+	k.vz("set", name, "--ram", "256M")
+	k.vz("suspend", name)
+	k.vz("set", name, "--ram", "160M")
+	k.refused(7, []string{"cannot resume", "as copies"}, "resume", name)
+	k.vz("set", name, "--ram", "256M")
+	k.vz("resume", name)
+	alive("8")
+}
+
+func TestAnOOMKillDuringAMigrationIsReported(t *testing.T) {
+	k := sharedLab(t)
+	c := k.run("oom", "busybox", "--ram", "32M", "--cpus", "1")
+	k.inside(c.Name, `setsid sh -c 'for i in $(seq 2000); do dd if=/dev/zero of=/dev/null bs=256M count=1; usleep 20000; done' </dev/null >/dev/null 2>&1 &`)
+	// The OOM killer may also make the dump fail. Then the error reports the kills.
+	if r := k.try("migrate", c.Name); !strings.Contains(r.stderr, "the OOM killer ended") {
+		t.Errorf("the migration ended with %v", r)
+	}
+}

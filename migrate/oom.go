@@ -1,0 +1,48 @@
+package migrate
+
+import (
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// UsageReader is an optional part of SourceHost and TargetHost. Without it, a migration reports no OOM kills.
+type UsageReader interface {
+	Usage(id int) (runtime.Usage, error)
+}
+
+// oomKills returns how many processes of a container the OOM killer has ended on a host; 0 if that is unknown.
+func oomKills(host any, id int) int64 {
+	h, ok := host.(UsageReader)
+	if !ok {
+		return 0
+	}
+	u, _ := h.Usage(id) // a stopped container has no counter
+	return u.OOMKills
+}
+
+// oomWatch counts the OOM kills on the source since a migration began.
+type oomWatch struct {
+	host          SourceHost
+	id            int
+	first, latest int64
+}
+
+func watchOOM(host SourceHost, id int) *oomWatch {
+	n := oomKills(host, id)
+	return &oomWatch{host: host, id: id, first: n, latest: n}
+}
+
+// count returns the kills so far. The counter disappears with the cgroup, so call it before the container is ended.
+func (w *oomWatch) count() int64 {
+	w.latest = max(w.latest, oomKills(w.host, w.id))
+	return w.latest - w.first
+}
+
+// explain adds the kills to the reason for an abort.
+func (w *oomWatch) explain(reason error) error {
+	if n := w.count(); n > 0 {
+		return fmt.Errorf("%w; the OOM killer ended %d of the container's processes during the migration", reason, n)
+	}
+	return reason
+}

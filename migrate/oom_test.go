@@ -1,0 +1,48 @@
+package migrate
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+func (a *agent) Footprint(int) (runtime.Footprint, error) {
+	defer a.enter()()
+	return a.w.footprint, nil
+}
+
+func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
+	ctx := bounded(t)
+	r := newRun(t, cluster.ModeLive)
+	r.hook = func(at Point, _ string) error {
+		if at == PointSourceFreeze { // the parent of the workers has exited
+			r.footprint = runtime.Footprint{Limit: 1 << 30, Used: 1 << 28, Sharing: runtime.Sharing{Shared: 1 << 30, Copies: 1 << 30}}
+		}
+		return nil
+	}
+	r.start(ctx)
+	r.settle(ctx, "")
+	r.verify()
+	if reason := r.op().Error; r.container().Host != "a" || !strings.Contains(reason, "as copies") {
+		t.Errorf("the container is on %s, the reason is %q", r.container().Host, reason)
+	}
+}
+
+func TestCopiesCountAgainstTheTargetsMemoryAndDisk(t *testing.T) {
+	const gib = 1 << 30
+	o := Offer{Version: Version, Live: true, Facts: runtime.Facts{CRIU: oldestCRIU}}
+	o.Need.RAM = gib
+	o.Need.Memory = runtime.Footprint{Used: gib, Sharing: runtime.Sharing{Shared: 8 * gib, Copies: 2 * gib}}
+	for room, want := range map[runtime.Room]string{
+		{Disk: 9 * gib, RAM: 3 * gib}: "",
+		{Disk: 8 * gib, RAM: 3 * gib}: "checkpoint",
+		{Disk: 9 * gib, RAM: 2 * gib}: "of memory",
+	} {
+		found := Unfit(o, Place{Facts: o.Facts, Room: room})
+		if (len(found) > 0) != (want != "") || want != "" && !strings.Contains(found[0].What, want) {
+			t.Errorf("with %+v: found %v, want %q", room, found, want)
+		}
+	}
+}

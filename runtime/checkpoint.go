@@ -98,9 +98,24 @@ type Checkpointer interface {
 	// that says who sent it waits to be read by one of the processes: neither can be dumped. It is quick, and right for frozen
 	// processes too.
 	Connecting(init int, pids []int) (bool, error)
+	// Waits returns an empty record of the waits of one container.
+	Waits() Waits
 	// Watching finds the queues of inotify that these running processes read. Unread says quickly, when they are frozen, whether
 	// events wait in one: those would be lost.
 	Watching(pids []int) (unread func() bool)
+}
+
+// Waits hides a freeze and a dump from threads that are blocked in a system call. Without it, sleep, poll, epoll_wait
+// and similar calls return EINTR.
+type Waits interface {
+	// Note records the timed waits of running processes. Call it just before each freeze, and Frozen just after it.
+	Note(pids []int)
+	Frozen()
+	// Save stores the record with a checkpoint, for Restore.
+	Save(images string) error
+	// Thaw calls thaw for frozen processes and makes their interrupted waits continue. It returns the error of thaw.
+	// A wait that was not noted starts again with its whole timeout.
+	Thaw(pids []int, thaw func() error) error
 }
 
 // Process is what the kernel shows of one of a container's processes that matters for a checkpoint.

@@ -3,16 +3,18 @@ package criu
 import (
 	"encoding/binary"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// thread is the image of one with these registers, the numbers of fields.
-func thread(registers map[protowire.Number]int64) []byte {
+// coreImage is the image of a 64-bit thread with these registers, the numbers of fields.
+func coreImage(registers map[protowire.Number]int64) []byte {
 	var inner []byte
+	registers[regCS] = codeSegment64
 	for number := range protowire.Number(29) {
-		if v, ok := registers[number]; ok {
-			inner = protowire.AppendVarint(protowire.AppendTag(inner, number, protowire.VarintType), uint64(v))
+		if number > 0 {
+			inner = protowire.AppendVarint(protowire.AppendTag(inner, number, protowire.VarintType), uint64(registers[number]))
 		}
 	}
 	info := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 99) // another field
@@ -22,27 +24,46 @@ func thread(registers map[protowire.Number]int64) []byte {
 	return append(binary.LittleEndian.AppendUint32(b, uint32(len(message))), message...)
 }
 
-// withSignal has a signal wait for a thread.
-func withSignal(image []byte) []byte {
-	message := append(image[imageHead:], field(coreThread, field(threadSignals, field(1, []byte("a signal"))))...)
+// withSignal makes SIGUSR1 pending for a thread that blocks the signals in a mask.
+func withSignal(image []byte, blocked uint64) []byte {
+	mask := protowire.AppendVarint(protowire.AppendTag(nil, 6, protowire.VarintType), blocked)
+	queue := field(9, field(1, field(1, []byte{10, 0, 0, 0})))
+	message := append(image[imageHead:], field(5, append(mask, queue...))...)
 	return append(binary.LittleEndian.AppendUint32(image[:8:8], uint32(len(message))), message...)
 }
 
-// TestThreadsWaitAgain: a thread that CRIU has disturbed in a wait begins that anew, all others go on as they were.
-func TestThreadsWaitAgain(t *testing.T) {
-	const poll, read, interrupted = 7, 0, -4
-	got, ok := withWait(thread(map[protowire.Number]int64{1: 5, regAX: interrupted, regSyscall: poll, regIP: 1002, 20: 8}))
-	want := thread(map[protowire.Number]int64{1: 5, regAX: poll, regSyscall: poll, regIP: 1000, 20: 8})
-	if !ok || string(got) != string(want) {
-		t.Errorf("%t: it is\n%x, not\n%x", ok, got, want)
+func TestRestoredThreadsContinueTheirWaits(t *testing.T) {
+	const closeCall, interrupted, dx = 3, -4, 13
+	in := func(call int64) []byte {
+		return coreImage(map[protowire.Number]int64{1: 5, regAX: interrupted, regSyscall: call, regIP: 1002, dx: 900})
 	}
-	for what, b := range map[string][]byte{
-		"one that runs": thread(map[protowire.Number]int64{regAX: 3, regSyscall: -1, regIP: 1002}), "one that reads": thread(map[protowire.Number]int64{regAX: interrupted, regSyscall: read, regIP: 1002}),
-		"one with a signal": withSignal(thread(map[protowire.Number]int64{regAX: interrupted, regSyscall: poll, regIP: 1002})),
-		"nonsense":          []byte("nonsense that is long enough"), "nothing": nil,
+	before := func(call, timeout int64) []byte {
+		return coreImage(map[protowire.Number]int64{1: 5, regAX: sysPoll, regSyscall: call, regIP: 1000, dx: timeout})
+	}
+	noted := notedWait{syscallState: syscallState{Call: sysPoll, Args: [6]uint64{2: 900}, IP: 1002}, Waited: 300 * time.Millisecond, Wrapper: true}
+	inlined, earlier, expired := noted, noted, noted
+	inlined.Wrapper, earlier.IP, expired.Waited = false, 77, time.Hour
+	for name, tt := range map[string]struct {
+		image []byte
+		noted notedWait
+		want  []byte
+	}{
+		"not noted":                 {in(sysPoll), notedWait{}, before(sysPoll, 900)},
+		"noted":                     {in(sysPoll), noted, before(sysPoll, 600)},
+		"expired":                   {in(sysPoll), expired, before(sysPoll, 0)},
+		"an inlined call":           {in(sysPoll), inlined, before(sysPoll, 900)},
+		"another wait was noted":    {in(sysPoll), earlier, before(sysPoll, 900)},
+		"frozen before":             {in(sysRestartSyscall), noted, before(sysRestartSyscall, 600)},
+		"frozen before, not noted":  {in(sysRestartSyscall), notedWait{}, nil},
+		"a call that had an effect": {in(closeCall), notedWait{}, nil},
+		"a pending signal":          {withSignal(in(sysPoll), 0), noted, nil},
+		"a blocked signal":          {withSignal(in(sysPoll), 1<<9), noted, withSignal(before(sysPoll, 600), 1<<9)},
+		"running":                   {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), noted, nil},
+		"nonsense":                  {[]byte("nonsense that is long enough"), noted, nil},
+		"empty":                     {nil, noted, nil},
 	} {
-		if _, ok := withWait(b); ok {
-			t.Errorf("%s was changed", what)
+		if got, ok := withWait(tt.image, tt.noted); ok != (tt.want != nil) || string(got) != string(tt.want) {
+			t.Errorf("%s: got %t\n%x, want\n%x", name, ok, got, tt.want)
 		}
 	}
 }

@@ -34,6 +34,7 @@ type Engine struct {
 	Dir         string // one folder per container: Dir/<id>
 
 	gates   gates
+	waits   sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
 	watched sync.Map // CTID -> what Checkpoints.Watching has returned, from BeginCheckpoint to Freeze
 }
 
@@ -286,6 +287,7 @@ func (e *Engine) DropParked(id int) error { return e.Roots.DropParked(id) }
 // then processes, records, cgroup and mounts. All of it is idempotent; every step is tried.
 func (e *Engine) release(ctx context.Context, id int) error {
 	e.gates.leave(id)
+	e.waits.Delete(id)
 	if err := errors.Join(e.Network.Close(id), e.Cgroups.KillAll(ctx, id)); err != nil {
 		return fmt.Errorf("end container %d: %w", id, err)
 	}

@@ -18,6 +18,7 @@ type noting struct {
 }
 
 func (n noting) PIDs(int) ([]int, error)           { return []int{7}, nil }
+func (n noting) Frozen(int) (bool, error)          { return true, nil }
 func (n noting) Freeze(context.Context, int) error { return n.note("freeze") }
 func (n noting) Thaw(context.Context, int) error   { return n.note("thaw") }
 
@@ -49,6 +50,14 @@ func (c *calls) Watching([]int) func() bool {
 }
 
 func (*calls) Outsiders(int, []int) []runtime.Process { return nil }
+
+func (*calls) Waits() runtime.Waits { return noWaits{} }
+
+type noWaits struct{ runtime.Waits }
+
+func (noWaits) Note([]int)                            {}
+func (noWaits) Frozen()                               {}
+func (noWaits) Thaw(_ []int, thaw func() error) error { return thaw() }
 
 // nobody is what is known of a container.
 type nobody struct{ runtime.OCI }

@@ -26,14 +26,18 @@ func (e *Engine) Freeze(ctx context.Context, id int) error {
 	}
 	watched, _ := e.watched.LoadAndDelete(id)
 	unread, begun := watched.(func() bool)
+	waits := e.waitsOf(id)
 	for try := 1; ; try++ {
+		pids, _ := e.Cgroups.PIDs(id) // the freeze reports a missing cgroup
+		waits.Note(pids)
 		if err := e.Cgroups.Freeze(ctx, id); err != nil {
 			return fmt.Errorf("freeze container %d: %w", id, err)
 		}
+		waits.Frozen()
 		if busy := e.connecting(id) || begun && try < eventTries && unread(); !busy || try == freezeTries {
 			break // what is still in the way then, the dump will name
 		}
-		if err := e.Cgroups.Thaw(ctx, id); err != nil {
+		if err := e.thaw(ctx, id); err != nil {
 			return fmt.Errorf("freeze container %d at a better moment: %w", id, err)
 		}
 		select {
@@ -84,7 +88,22 @@ func (e *Engine) AssertFrozen(ctx context.Context, id int) (moved bool, err erro
 // Thaw lets a frozen container go on, with its port open again.
 func (e *Engine) Thaw(ctx context.Context, s runtime.Spec) error {
 	defer e.gates.of(s.ID).open()
-	return errors.Join(e.Network.Open(s.ID, s.NICs), e.Cgroups.Thaw(ctx, s.ID))
+	defer e.waits.Delete(s.ID)
+	return errors.Join(e.Network.Open(s.ID, s.NICs), e.thaw(ctx, s.ID))
+}
+
+// thaw thaws the cgroup so that no waiting thread notices the freeze or a dump.
+func (e *Engine) thaw(ctx context.Context, id int) error {
+	var pids []int
+	if frozen, _ := e.Cgroups.Frozen(id); frozen { // the thaw reports a missing cgroup
+		pids, _ = e.Cgroups.PIDs(id)
+	}
+	return e.waitsOf(id).Thaw(pids, func() error { return e.Cgroups.Thaw(ctx, id) })
+}
+
+func (e *Engine) waitsOf(id int) runtime.Waits {
+	waits, _ := e.waits.LoadOrStore(id, e.Checkpoints.Waits())
+	return waits.(runtime.Waits)
 }
 
 // Checkpoint writes the memory and kernel state of a frozen container into the images folder; it stays frozen.
@@ -120,7 +139,7 @@ func (e *Engine) dump(s runtime.Spec, root, images string, pages *runtime.Pages,
 	if err != nil {
 		return err
 	}
-	noted := runtime.Beside(func() error { return e.noteOwn(s, pid, images) })
+	noted := runtime.Beside(func() error { return errors.Join(e.noteOwn(s, pid, images), e.waitsOf(s.ID).Save(images)) })
 	err = e.Checkpoints.Dump(ct, pid, images, func() {
 		if noted() == nil && ready != nil {
 			ready()

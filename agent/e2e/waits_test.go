@@ -1,0 +1,70 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+func TestWaitsDoNotEndEarly(t *testing.T) {
+	if runtime.GOARCH != "amd64" {
+		t.Skip("waits are continued on x86-64 only")
+	}
+	k := sharedLab(t)
+	k.buildWorkloads()
+	name := k.run("waits", workloads, "--ram", "512M", "--cpus", "2", "--wait").Name
+	script, err := os.ReadFile("testdata/waits.py")
+	if err != nil {
+		t.Fatal(err)
+	}
+	k.startScript(name, "waits", "import sys; sys.argv[1:] = ['600']\n"+string(script))
+	const kinds = 14
+	k.until("all threads wait", recovery, func() error {
+		count := `for p in $(pgrep -x python3); do cat /proc/$p/task/*/stat; done | grep -c ') S '`
+		if n := k.inside(name, count); n != fmt.Sprint(2*kinds+1) {
+			return fmt.Errorf("%s do", n)
+		}
+		return nil
+	})
+	for _, args := range [][]string{
+		{"snapshot", "create", name, "files"}, // a freeze alone; it leaves threads in restart_syscall
+		{"snapshot", "create", name, "first", "--memory"},
+		{"snapshot", "create", name, "second", "--memory"},
+		{"migrate", name},
+		{"suspend", name},
+		{"resume", name},
+	} {
+		k.vz(args...)
+		if args[0] == "suspend" {
+			continue
+		}
+		if ended := k.inside(name, "cat /run/waits.log"); ended != "" {
+			t.Fatalf("after %v these waits have ended:\n%s", args, ended)
+		}
+	}
+
+	// A descriptor in flight that CRIU cannot dump aborts a migration after CRIU has entered every process.
+	k.start(k.show(name), program(t, "holder"), "passed", "/run/passed")
+	k.until("the holder holds", recovery, func() error {
+		if got := k.inside(name, "cat /run/passed || true"); got != "ready" {
+			return fmt.Errorf("it says %q", got)
+		}
+		return nil
+	})
+	if r := k.try("migrate", name); r.code != 1 {
+		t.Fatalf("the migration was not aborted: %v", r)
+	}
+	if ended := k.inside(name, "cat /run/waits.log"); ended != "" {
+		t.Fatalf("after an aborted migration these waits have ended:\n%s", ended)
+	}
+
+	k.inside(name, "pkill -USR1 -x python3")
+	k.until("a real signal ends the waits of the main threads", recovery, func() error {
+		if ended := k.inside(name, "cat /run/waits.log"); strings.Count(ended, " main ") != kinds {
+			return fmt.Errorf("these have ended:\n%s", ended)
+		}
+		return nil
+	})
+}

@@ -5,9 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 var imageName = regexp.MustCompile(`^[a-z][a-zA-Z0-9._-]*\.img$`)
@@ -25,6 +29,29 @@ const (
 type budget struct {
 	files int
 	bytes int64
+	disk  int64 // further bytes for the contents of deleted files
+}
+
+// newBudget returns the budget for a checkpoint of a container. SharedPages is the size in bytes of the copies of shared pages.
+func newBudget(s runtime.Spec, sharedPages int64) budget {
+	memory := s.Limits.RAM + s.Limits.Swap + sharedPages
+	b := budget{files: maxImages, bytes: memory + imageSlack, disk: s.Limits.Disk.Bytes}
+	if s.Limits.RAM == 0 {
+		b.bytes = math.MaxInt64
+	}
+	if b.disk == 0 || len(s.Folders) > 0 { // the container can write files of any size
+		b.disk = math.MaxInt64
+	}
+	return b
+}
+
+// takeImage takes room for an image.
+func (b *budget) takeImage(name string, size int64) error {
+	if size > 0 && strings.HasPrefix(name, runtime.DeletedFileImage) {
+		fromDisk := min(size, b.disk)
+		b.disk, size = b.disk-fromDisk, size-fromDisk
+	}
+	return b.take(size)
 }
 
 func (b *budget) take(size int64) error {
@@ -102,7 +129,7 @@ func receiveImage(s *stream, disk Disk, dir string, body []byte, room *budget) e
 	if !isImage(head.Name) {
 		return fmt.Errorf("receive the checkpoint: %q is no name of an image", head.Name)
 	}
-	if err := room.take(head.Size); err != nil {
+	if err := room.takeImage(head.Name, head.Size); err != nil {
 		return err
 	}
 	f, err := disk.Open(filepath.Join(dir, head.Name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)

@@ -10,9 +10,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// GhostLimit is how large a file that has no name any more may be, in bytes: its contents go into the checkpoint.
-const GhostLimit = runtime.GhostLimit
-
 // Blocker is one thing that is in the way of a live migration, with its owner and the way out.
 type Blocker = cluster.Blocker
 
@@ -180,10 +177,6 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 		return "it watches a process outside of the container or a single thread", orOffline
 	case f.Detached:
 		return "it has " + f.Target + " open, whose file system is mounted nowhere in the container", "have it close that file, or stop it"
-	case f.Renamed:
-		return "it has " + f.Target + " open, a name that was deleted of a file that has another one", "have it open the file again (most services do so on reload)"
-	case f.Ghost > GhostLimit:
-		return fmt.Sprintf("it has %s open, %d MiB that only a checkpoint could carry; %d are the most", f.Target, f.Ghost>>20, GhostLimit>>20), "have it close that file, or restart it"
 	}
 	if slices.ContainsFunc(dumpable, func(prefix string) bool { return strings.HasPrefix(f.Target, prefix) }) {
 		return "", ""

@@ -27,7 +27,8 @@ func (a *arrival) restore(ctx context.Context) error {
 		return err
 	}
 	err := a.restoreOnce(ctx, true)
-	if err == nil || ctx.Err() != nil || a.postCopy() || errors.Is(err, runtime.ErrLetGo) {
+	if err == nil || ctx.Err() != nil || a.postCopy() || errors.Is(err, runtime.ErrLetGo) ||
+		errors.Is(err, runtime.ErrFilesChanged) {
 		return err
 	}
 	a.Log.Warn("the restore failed and is tried once more", "container", a.spec.ID, "error", err)

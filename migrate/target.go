@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -222,10 +221,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 
 // receive follows the source's messages up to the restore.
 func (a *arrival) receive(ctx context.Context) error {
-	room := budget{files: maxImages, bytes: a.spec.Limits.RAM + a.spec.Limits.Swap + a.sharedPages + imageSlack}
-	if a.spec.Limits.RAM == 0 {
-		room.bytes = math.MaxInt64
-	}
+	room := newBudget(a.spec, a.sharedPages)
 	for {
 		k, body, err := a.s.receive()
 		if err != nil {

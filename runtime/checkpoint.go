@@ -142,8 +142,6 @@ type File struct {
 	Target   string // what the kernel says it points to
 	Protocol string // of a socket, as the kernel names it ("TCP", "NETLINK")
 	Device   string // of a device file: "char 10:229", "block 8:0"
-	Ghost    int64  // bytes of a file that has no name any more
-	Renamed  bool   // its name was deleted, but the file has another one
 	Detached bool   // its file system is mounted nowhere in the container
 	Outside  bool   // it stands for a process that is not the container's, or for a single thread
 	Unread   bool   // a socket in which something waits that cannot be dumped, and nobody reads it
@@ -172,3 +170,11 @@ type Mount struct {
 // ErrLetGo is part of the error of a restore whose processes were not held at its end. They may have written to their files, which
 // the images do not know: those must not be restored again.
 var ErrLetGo = errors.New("the copy may have run for a moment")
+
+// ErrFilesChanged is part of the error of a restore after which a path in the container does not refer to the same file as
+// before. The restore must not be repeated on these files.
+var ErrFilesChanged = errors.New("files of the container changed during the restore")
+
+// DeletedFileImage begins the names of the images that hold the contents of deleted files in the root and in volumes. Their
+// size does not depend on the container's memory.
+const DeletedFileImage = "vz-deleted-"

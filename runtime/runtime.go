@@ -38,9 +38,6 @@ func (u Unable) Error() string { return string(u) }
 // UIDs is how many host uids and gids each container's user namespace spans.
 const UIDs = 65536
 
-// GhostLimit is how large a file that a process has open and that has no name any more may be in a checkpoint, in bytes.
-const GhostLimit = 64 << 20
-
 // Limits bound one container. Zero means no limit, except CPUUnits (zero is taken as 1024).
 type Limits struct {
 	RAM       int64  // bytes

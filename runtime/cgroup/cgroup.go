@@ -172,8 +172,8 @@ func delegated() []string {
 	return []string{"cgroup.procs", "tasks", "cgroup.threads", "cgroup.subtree_control"}
 }
 
-// Delegate hands the subtree that systemd inside manages to uid:uid: the container's cgroup itself in part, the ones
-// below it (there after a restore) completely.
+// Delegate lets uid:uid create cgroups below the container's own and move processes. Existing cgroups below it keep their
+// owners: a restore has set them.
 func (m *Manager) Delegate(id int, uid uint32) error {
 	for _, dir := range m.tree.delegable() {
 		top := filepath.Join(dir, m.Path(id))
@@ -184,34 +184,6 @@ func (m *Manager) Delegate(id int, uid uint32) error {
 			if err := os.Chown(filepath.Join(top, f), int(uid), int(uid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return fmt.Errorf("cannot hand over cgroup %s: %w", top, err)
 			}
-		}
-		if err := chownBelow(top, int(uid)); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func chownBelow(top string, uid int) error {
-	subs, err := os.ReadDir(top)
-	if err != nil {
-		return fmt.Errorf("cannot list cgroup %s: %w", top, err)
-	}
-	for _, s := range subs {
-		if !s.IsDir() {
-			continue
-		}
-		err := filepath.WalkDir(filepath.Join(top, s.Name()), func(p string, _ fs.DirEntry, err error) error {
-			if err == nil {
-				err = os.Lchown(p, uid, uid)
-			}
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil // removed from inside meanwhile
-			}
-			return err
-		})
-		if err != nil {
-			return fmt.Errorf("cannot hand over the cgroups below %s: %w", top, err)
 		}
 	}
 	return nil

@@ -283,7 +283,7 @@ func TestDelegate(t *testing.T) {
 		}
 		for _, dir := range m.tree.delegable() {
 			for name, want := range map[string]uint32{
-				"": uid, "cgroup.procs": uid, "system.slice/a.service/cgroup.procs": uid, "../cgroup.procs": 0,
+				"": uid, "cgroup.procs": uid, "system.slice/a.service/cgroup.procs": 0, "../cgroup.procs": 0,
 			} {
 				fi, err := os.Stat(filepath.Join(dir, m.Path(ct), name))
 				if err != nil {

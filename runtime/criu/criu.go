@@ -42,12 +42,27 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	defer func() { _ = noted() }() // it writes into the images folder
 	capture := procstate.StartCapture(procstate.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
 	defer func() { _ = capture.Wait() }() // so does this
+	inspected := runtime.Beside(func() error { return s.files.inspect(ct, pid, before) })
+	saved := runtime.Beside(func() error {
+		if err := inspected(); err != nil {
+			return err
+		}
+		return s.files.deleted.save(images)
+	})
+	defer func() { _ = saved(); s.files.pins.release() }()
 	answer := func(script string, _ int) error {
 		switch script {
 		case "query-ext-files": // CRIU looks at open files next
+			if err := inspected(); err != nil {
+				return err
+			}
+			s.external = s.files.deleted.keys()
 			return errors.Join(noted(), capture.Ready())
 		case "post-dump":
-			if err := errors.Join(noted(), capture.Wait()); err != nil {
+			if err := errors.Join(noted(), capture.Wait(), saved()); err != nil {
+				return err
+			}
+			if err := s.files.editImages(images); err != nil {
 				return err
 			}
 			if own != nil {
@@ -73,6 +88,7 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	if err != nil {
 		hurt := c.hurt(before, ct.PIDs) // at once: what CRIU has left in a process may end it at any moment
 		err = fmt.Errorf("checkpoint: %w", decisive(err, filepath.Join(images, "dump.log")))
+		_ = inspected() // close releases the pins that it makes
 		if s.close(); s.killed() && (hurt || c.hurtSoon(before, ct.PIDs)) {
 			return fmt.Errorf("%w: %w", runtime.ErrBroken, err)
 		}
@@ -89,6 +105,9 @@ func (c *Criu) Begin(ct runtime.Checkpoint, pid int, images string) error {
 	s, err := c.startFor(images, job{in: pid})
 	if err != nil {
 		return err
+	}
+	if pids, err := ct.PIDs(); err == nil {
+		_ = s.files.inspect(ct, pid, pids) // the processes still change; Dump repeats it and reports errors
 	}
 	err = s.askForDump(ct, pid, images)
 	if err == nil && s.asked.first.GetType() != rpc.CriuReqType_NOTIFY {
@@ -116,10 +135,8 @@ func (s *session) askForDump(ct runtime.Checkpoint, pid int, images string) erro
 	if ct.Pages != nil {
 		o.Ps = s.pages.option()
 	}
-	if ct.Lazy {
-		if err := s.leaveOut(o, images); err != nil {
-			return err
-		}
+	if err := configure(o, images, ct.Lazy); err != nil {
+		return err
 	}
 	if ct.Pages != nil && ct.Pages.Marked {
 		if err := marked(o, images); err != nil {
@@ -143,7 +160,6 @@ func dumpOptions(ct runtime.Checkpoint, pid int, images *os.File) (*rpc.CriuOpts
 	o.Pid = ptr(int32(pid))
 	o.LeaveRunning = ptr(true)
 	o.FreezeCgroup = ptr(ct.Freezer)
-	o.GhostLimit = ptr(uint32(runtime.GhostLimit))
 	o.TcpSkipInFlight = ptr(true)
 	for _, b := range ct.Binds {
 		o.ExtMnt = append(o.ExtMnt, &rpc.ExtMountMap{Key: ptr(b.Path), Val: ptr(b.Path)})
@@ -195,6 +211,11 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	if err := errors.Join(err, holdAtEnd(ct, images), mendFiles(images)); err != nil {
 		return 0, err
 	}
+	deletedFiles, err := createDeleted(ct, images)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, deletedFiles.finish(err == nil)) }()
 	var saved procstate.Saved
 	loaded := runtime.Beside(func() (err error) { saved, err = procstate.Load(images); return err })
 	mended := make(chan error, 1)

@@ -8,13 +8,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// foldersImage is a file of ours among CRIU's: the cgroups below the container's, with their limits. CRIU makes only those
-// again that have processes, but systemd watches the empty ones too, and it forgets the limits of cgroup v2.
+// foldersImage lists the cgroups below the container's, with their owners and limits. CRIU recreates only those that have
+// processes, but systemd uses the empty ones too. CRIU also drops the limits of cgroup v2 and the owners of most files.
 const foldersImage = "vz-cgroups.img"
 
 // folder is one cgroup.
@@ -22,6 +23,8 @@ type folder struct {
 	Name        string            `json:"name"`                  // below the container's; "." is that itself
 	Limits      map[string]string `json:"limits,omitempty"`      // of files below, where they are not the kernel's defaults
 	Controllers string            `json:"controllers,omitempty"` // that it hands down
+	Hierarchy   string            `json:"hierarchy,omitempty"`   // a key of managedCgroups
+	Access      cgroupAccess      `json:"access"`
 }
 
 // limits are the files that systemd inside sets limits in, with what the kernel has in them at first.
@@ -37,7 +40,7 @@ const controllersFile = "cgroup.subtree_control"
 // What a container may have of them; more is nobody's systemd.
 const (
 	maxFolders     = 4096
-	maxFoldersSize = 1 << 20 // bytes of the image
+	maxFoldersSize = 16 << 20 // bytes of the image
 )
 
 // isUnified says whether the container's cgroup is on a host with cgroup v2 only.
@@ -46,29 +49,47 @@ func isUnified(ct runtime.Checkpoint) bool {
 	return err == nil
 }
 
-// dumpFolders writes foldersImage. On hosts with cgroup v1 nothing watches cgroups.
-func dumpFolders(ct runtime.Checkpoint, images string) error {
-	if !isUnified(ct) {
-		return nil
+// managedCgroups returns the container's cgroup in each hierarchy that systemd inside manages, by the name of the
+// hierarchy. On a host with cgroup v2 only, that name is empty.
+func managedCgroups(ct runtime.Checkpoint) map[string]string {
+	if isUnified(ct) {
+		return map[string]string{"": ct.Freezer}
 	}
+	dirs := map[string]string{}
+	for _, name := range []string{"systemd", "unified"} {
+		dir := filepath.Join(filepath.Dir(strings.TrimSuffix(ct.Freezer, ct.Cgroup)), name, ct.Cgroup)
+		if _, err := os.Stat(dir); err == nil {
+			dirs[name] = dir
+		}
+	}
+	return dirs
+}
+
+// dumpFolders writes foldersImage.
+func dumpFolders(ct runtime.Checkpoint, images string) error {
 	var folders []folder
-	err := filepath.WalkDir(ct.Freezer, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.IsDir() {
+	for hierarchy, top := range managedCgroups(ct) {
+		err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
+			if err != nil || !d.IsDir() || hierarchy != "" && path == top {
+				return err
+			}
+			if len(folders) > maxFolders {
+				return fmt.Errorf("there are more than %d", maxFolders)
+			}
+			rel, err := filepath.Rel(top, path)
+			if err != nil {
+				return err
+			}
+			f, err := describeFolder(path, folder{Name: rel, Hierarchy: hierarchy})
+			folders = append(folders, f)
 			return err
-		}
-		if len(folders) > maxFolders {
-			return fmt.Errorf("there are more than %d", maxFolders)
-		}
-		rel, err := filepath.Rel(ct.Freezer, path)
+		})
 		if err != nil {
-			return err
+			return fmt.Errorf("list the container's cgroups: %w", err)
 		}
-		f, err := describeFolder(path, rel)
-		folders = append(folders, f)
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("list the container's cgroups: %w", err)
+	}
+	if len(folders) == 0 {
+		return nil
 	}
 	b, err := json.Marshal(folders)
 	if err != nil {
@@ -81,9 +102,11 @@ func dumpFolders(ct runtime.Checkpoint, images string) error {
 }
 
 // describeFolder reads what is set in one cgroup. The limits of the container's own are not its business.
-func describeFolder(path, name string) (f folder, err error) {
-	f = folder{Name: name}
-	if f.Controllers, err = readSetting(path, controllersFile); err != nil || name == "." {
+func describeFolder(path string, f folder) (_ folder, err error) {
+	if f.Access, err = readAccess(path); err != nil || f.Hierarchy != "" { // on v1 these hierarchies have no controllers
+		return f, err
+	}
+	if f.Controllers, err = readSetting(path, controllersFile); err != nil || f.Name == "." {
 		return f, err
 	}
 	for file, usual := range limits() {
@@ -128,35 +151,43 @@ func readNote(path string, limit int64, v any) (found bool, err error) {
 // container's own cgroup, and one that hands controllers down takes no process.
 func restoreFolders(ct runtime.Checkpoint, images string) (limit func() error, err error) {
 	var folders []folder
-	found, err := readNote(filepath.Join(images, foldersImage), maxFoldersSize, &folders)
-	if err != nil {
+	if _, err := readNote(filepath.Join(images, foldersImage), maxFoldersSize, &folders); err != nil {
 		return nil, fmt.Errorf("read the container's cgroups: %w", err)
 	}
-	if found && (len(folders) > maxFolders+1 || !isUnified(ct)) {
-		return nil, fmt.Errorf("the checkpoint has %d cgroups of a host with cgroup v2, which cannot be made here", len(folders))
+	tops := managedCgroups(ct)
+	if len(folders) > maxFolders+1 || slices.ContainsFunc(folders, func(f folder) bool { return tops[f.Hierarchy] == "" }) {
+		return nil, fmt.Errorf("the checkpoint has %d cgroups: too many, or in hierarchies that this host lacks", len(folders))
 	}
-	each := func(do func(*os.Root, folder) error) error {
-		if !found {
-			return nil
-		}
-		root, err := os.OpenRoot(ct.Freezer)
+	each := func(hierarchy string, do func(*os.Root, folder, uint32) error) error {
+		root, err := os.OpenRoot(tops[hierarchy])
 		if err != nil {
 			return fmt.Errorf("make the container's cgroups: %w", err)
 		}
 		defer root.Close()
 		for _, f := range folders {
-			if err := do(root, f); err != nil {
+			if f.Hierarchy != hierarchy {
+				continue
+			}
+			if err := do(root, f, ct.UID); err != nil {
 				return fmt.Errorf("make the container's cgroup %q: %w", f.Name, err)
 			}
 		}
 		return nil
 	}
-	return func() error { return each(limitFolder) }, each(func(root *os.Root, f folder) error { return makeFolder(root, f, int(ct.UID)) })
+	for hierarchy := range tops {
+		if err := each(hierarchy, makeFolder); err != nil {
+			return nil, err
+		}
+	}
+	if !isUnified(ct) {
+		return func() error { return nil }, nil
+	}
+	return func() error { return each("", limitFolder) }, nil
 }
 
-// makeFolder makes one cgroup, below one that was made before. Its files of pressure are the container's at once: systemd and its
-// services have them open to write, and CRIU opens them in their names.
-func makeFolder(root *os.Root, f folder, uid int) error {
+// makeFolder makes one cgroup, below one that was made before. It sets the owners at once: processes have files of their
+// cgroups open for writing, and CRIU opens those with the rights of the container's root.
+func makeFolder(root *os.Root, f folder, base uint32) error {
 	if !filepath.IsLocal(f.Name) {
 		return errors.New("that is no name of one")
 	}
@@ -172,16 +203,16 @@ func makeFolder(root *os.Root, f folder, uid int) error {
 	if err := root.Mkdir(f.Name, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	for _, what := range []string{"cpu", "io", "irq", "memory"} {
-		if err := root.Lchown(filepath.Join(f.Name, what+".pressure"), uid, uid); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
+	return f.Access.apply(root, f.Name, base)
 }
 
 // limitFolder sets the limits of a cgroup, whose parent hands their controllers down already, and what it hands down itself.
-func limitFolder(root *os.Root, f folder) error {
+func limitFolder(root *os.Root, f folder, base uint32) error {
+	if f.Name != "." { // the files of the controllers have appeared since makeFolder
+		if err := f.Access.apply(root, f.Name, base); err != nil {
+			return err
+		}
+	}
 	for file, v := range f.Limits {
 		if err := root.WriteFile(filepath.Join(f.Name, file), []byte(v), 0); err != nil {
 			return fmt.Errorf("limit it: %w", err)

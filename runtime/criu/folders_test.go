@@ -152,18 +152,44 @@ func TestForeignCgroupsAreRefused(t *testing.T) {
 	}
 }
 
-func TestNoCgroupsToMakeOnV1(t *testing.T) {
-	ct, images := host(t), t.TempDir()
-	if err := os.Remove(filepath.Join(filepath.Dir(filepath.Dir(ct.Freezer)), "cgroup.controllers")); err != nil {
-		t.Fatal(err)
+func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("changing owners needs root")
 	}
-	if err := dumpFolders(ct, images); err != nil {
-		t.Fatal(err)
+	const base, user, unit = 1 << 20, 1<<20 + 1500, "user.slice/user@1500.service"
+	v1 := func(t *testing.T) runtime.Checkpoint {
+		top := t.TempDir()
+		must(t, os.MkdirAll(filepath.Join(top, "systemd/vz/101"), 0o755))
+		return runtime.Checkpoint{Cgroup: "/vz/101", Freezer: filepath.Join(top, "freezer/vz/101")}
 	}
-	if err := restored(ct, images); err != nil {
-		t.Error(err)
-	}
-	if list, _ := os.ReadDir(images); len(list) != 0 {
-		t.Errorf("there is %v", list)
+	for hierarchy, newHost := range map[string]func(*testing.T) runtime.Checkpoint{"": host, "systemd": v1} {
+		from, to, images := newHost(t), newHost(t), t.TempDir()
+		to.UID = base
+		source, target := filepath.Join(managedCgroups(from)[hierarchy], unit), filepath.Join(managedCgroups(to)[hierarchy], unit)
+		before := map[string]int{".": user, "cgroup.procs": user, "memory.max": base, "foreign": 1000}
+		for _, dir := range []string{source, target} { // the kernel would make the files
+			must(t, os.MkdirAll(dir, 0o755))
+			for _, name := range []string{"cgroup.procs", "memory.max", "foreign"} {
+				must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o644))
+			}
+		}
+		for name, id := range before {
+			must(t, os.Chown(filepath.Join(source, name), id, id))
+		}
+		must(t, os.Chmod(source, 0o750))
+		hasXattrs := unix.Setxattr(source, "user.delegate", []byte("1"), 0) == nil
+		must(t, dumpFolders(from, images))
+		must(t, restored(to, images))
+		before["foreign"] = base
+		for name, id := range before {
+			var st unix.Stat_t
+			must(t, unix.Stat(filepath.Join(target, name), &st))
+			if int(st.Uid) != id || int(st.Gid) != id || name == "." && st.Mode&0o777 != 0o750 {
+				t.Errorf("hierarchy %q: %s has owner %d:%d and mode %o, want owner %d", hierarchy, name, st.Uid, st.Gid, st.Mode, id)
+			}
+		}
+		if _, err := unix.Getxattr(target, "user.delegate", nil); hasXattrs && err != nil {
+			t.Errorf("hierarchy %q: the attribute user.delegate is lost: %v", hierarchy, err)
+		}
 	}
 }

@@ -14,6 +14,9 @@ import (
 // inotifyLink is what the descriptor of a queue of inotify's events points to. CRIU keeps its watches, and drops the events.
 const inotifyLink = "anon_inode:inotify"
 
+// fanotifyLink is the target of the link to a fanotify descriptor in /proc.
+const fanotifyLink = "anon_inode:[fanotify]"
+
 // A queue that is not empty at any of so many looks, a millisecond apart, is not being read.
 const queueLooks = 10
 

@@ -75,14 +75,18 @@ func marked(o *rpc.CriuOpts, images string) error {
 	return nil
 }
 
-// leaveOut has a dump leave out private memory. CRIU would then wait to be asked for it: on its end of the page socket, which
-// a request cannot say but a file can.
-func (s *session) leaveOut(o *rpc.CriuOpts, images string) error {
-	file := filepath.Join(images, "lazy.conf")
-	if err := os.WriteFile(file, fmt.Appendf(nil, "ps-socket %d\n", pagesFD), 0o600); err != nil {
+// configure passes the options of a dump that a request cannot express in a file. One is the size limit for deleted files,
+// which has only 32 bits in a request. A lazy dump leaves out private memory, and CRIU then waits to be asked for it on its
+// end of the page socket.
+func configure(o *rpc.CriuOpts, images string, lazy bool) error {
+	file, text := filepath.Join(images, "dump.conf"), "ghost-limit 1048576G\n"
+	if lazy {
+		o.LazyPages, text = ptr(true), text+fmt.Sprintf("ps-socket %d\n", pagesFD)
+	}
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("configure criu: %w", err)
 	}
-	o.LazyPages, o.ConfigFile = ptr(true), ptr(file)
+	o.ConfigFile = ptr(file)
 	return nil
 }
 

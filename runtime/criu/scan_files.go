@@ -70,7 +70,7 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 			f.Counting = number(filepath.Join(dir, "fdinfo", fd.Name()), "eventfd-semaphore:") == 1
 		case target == "anon_inode:[pidfd]" || strings.HasPrefix(target, "pidfd:"):
 			f.Outside = s.outside(filepath.Join(dir, "fdinfo", fd.Name()))
-		case target == inotifyLink || target == "anon_inode:[fanotify]":
+		case target == inotifyLink || target == fanotifyLink:
 			// To name a watched directory, as CRIU asks it to, overlay may have to copy it into the private layer. It shall do so
 			// now: in the dump, the last pass over the layer could miss it.
 			_, _ = os.ReadFile(filepath.Join(dir, "fdinfo", fd.Name()))
@@ -121,10 +121,6 @@ func (s *scanner) named(f *runtime.File, at, info string) {
 			return
 		}
 		f.Detached = !mounted
-		if strings.HasSuffix(f.Target, deleted) {
-			f.Renamed = st.Nlink > 0
-			f.Ghost = int64(st.Blocks) * 512
-		}
 	case unix.S_IFDIR:
 		f.Detached = !mounted
 	}

@@ -56,6 +56,9 @@ type session struct {
 	waiting atomic.Bool  // for its next message
 	init    atomic.Int32 // the pid of the one that it restores, once it has told
 	stuck   atomic.Bool  // it was ended by guard
+
+	files    fileDump // of a dump
+	external []string // keys of files that CRIU shall not dump, for the answer to its next notification
 }
 
 // urgent is CRIU's nice value.
@@ -92,6 +95,8 @@ func (c *Criu) start(j job) (*session, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start criu: %w", err)
 	}
+	// The list of deleted files is one message, and may exceed the default buffer.
+	_ = unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20)
 	ours, theirs := os.NewFile(uintptr(fds[0]), "criu"), os.NewFile(uintptr(fds[1]), "criu")
 	defer theirs.Close()
 	conn, err := net.FileConn(ours)
@@ -202,7 +207,11 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 		if err := errors.Join(s.criu.point(step), notify(n.GetScript(), int(n.GetPid()))); err != nil {
 			refused = err
 		}
-		err := s.send(&rpc.CriuReq{Type: ptr(rpc.CriuReqType_NOTIFY), NotifySuccess: ptr(refused == nil)})
+		answer := &rpc.CriuReq{Type: ptr(rpc.CriuReqType_NOTIFY), NotifySuccess: ptr(refused == nil)}
+		if len(s.external) > 0 {
+			answer.Opts, s.external = &rpc.CriuOpts{ImagesDirFd: ptr(int32(-1)), External: s.external}, nil
+		}
+		err := s.send(answer)
 		if err == nil {
 			resp, err = s.next()
 		}
@@ -261,6 +270,7 @@ func closeRights(oob []byte) {
 func (s *session) close() {
 	s.conn.Close()
 	<-s.ended
+	s.files.pins.release()
 	if s.asked != nil {
 		s.asked.dir.Close()
 	}

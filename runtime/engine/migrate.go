@@ -319,7 +319,6 @@ func (e *Engine) restore(ctx context.Context, s runtime.Spec, images string, how
 	if !frozen {
 		return errors.Join(fmt.Errorf("the restored copy of container %d was not held: %w", s.ID, runtime.ErrLetGo), e.Cgroups.KillAll(ctx, s.ID))
 	}
-	// CRIU makes the folders between the container's cgroup and those with processes as root.
 	if err := e.Cgroups.Delegate(s.ID, s.UIDBase); err != nil {
 		return err
 	}

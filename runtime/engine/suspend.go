@@ -137,7 +137,8 @@ func (e *Engine) resume(ctx context.Context, s runtime.Spec) error {
 		return fmt.Errorf("resume it from its memory, which is kept: %w", err)
 	}
 	err = e.restoreHere(ctx, s, images)
-	if err != nil && ctx.Err() == nil { // CRIU loses a rare race with systemd's inotify watches
+	// CRIU loses a rare race with systemd's inotify watches.
+	if err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrFilesChanged) {
 		if err = errors.Join(e.release(ctx, s.ID), e.Checkpoints.Settle(ctx, images)); err == nil {
 			err = e.restoreHere(ctx, s, images)
 		}

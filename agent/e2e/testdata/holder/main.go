@@ -117,8 +117,6 @@ func kinds() map[string]func(dir string) error {
 		"opening":   opening,
 		"waiting":   waiting,
 		"ghost":     func(dir string) error { return ghost(dir, 1<<20) },
-		"big-ghost": func(dir string) error { return ghost(dir, 80<<20) },
-		"renamed":   renamed,
 		"detached":  detached,
 		"fuse":      open("/dev/fuse"),
 		"tun":       open("/dev/net/tun"),
@@ -326,16 +324,6 @@ func ghost(dir string, size int) error {
 		}
 	}
 	return nil
-}
-
-func renamed(dir string) error {
-	if _, err := unix.Open(dir+"/a", unix.O_CREAT|unix.O_RDWR, 0o600); err != nil {
-		return err
-	}
-	if err := unix.Link(dir+"/a", dir+"/b"); err != nil {
-		return err
-	}
-	return unix.Unlink(dir + "/a")
 }
 
 // detached has a file open on a file system that it has unmounted.

@@ -180,18 +180,3 @@ func (m *member) findTrashed(nameOrID string) (*cluster.Container, error) {
 	}
 	return found, nil
 }
-
-// emptyTrash deletes what has been in the trash for too long; only the leader does.
-func (m *member) emptyTrash(ctx context.Context, now time.Time) {
-	for _, c := range m.store.State().Containers() {
-		old := c.InTrash() && now.Sub(c.Trashed) > time.Duration(m.cfg.Trash.Hours)*time.Hour
-		if !old || c.Desired == cluster.WantDestroyed || c.Operation != "" {
-			continue
-		}
-		if _, err := m.store.Apply(ctx, cluster.SetDesired{ID: c.ID, Desired: cluster.WantDestroyed}); err != nil {
-			m.log.Warn("a container cannot be deleted from the trash", "container", c.ID, "error", err)
-			return
-		}
-		m.log.Info("deleting a container that was destroyed long ago", "container", c.ID, "name", c.Name, "destroyed", c.Trashed)
-	}
-}

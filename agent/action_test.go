@@ -149,15 +149,32 @@ func TestTrashIsDrained(t *testing.T) {
 	}
 }
 
+// The trash is emptied by time that has passed, whatever a leader's clock shows.
 func TestTrashIsEmptied(t *testing.T) {
 	h, c := oneHost(t)
 	h.act("web", "destroy", api.ActionRequest{})
 	m := h.agent.member.Load()
-	m.emptyTrash(t.Context(), time.Now().Add(23*time.Hour))
-	if m.store.State().Container(c.ID).Desired == cluster.WantDestroyed {
-		t.Fatal("it was deleted before its time")
+	leader := func(now time.Time) *trashCollector {
+		return &trashCollector{store: m.store, log: m.log, retention: 10 * cluster.TrashTick, ticked: now}
 	}
-	m.emptyTrash(t.Context(), time.Now().Add(25*time.Hour))
+	kept := func(when string) {
+		t.Helper()
+		if now := m.store.State().Container(c.ID); now == nil || now.Desired == cluster.WantDestroyed {
+			t.Fatalf("it was deleted %s", when)
+		}
+	}
+	now := time.Now()
+	first := leader(now)
+	now = now.AddDate(1, 0, 0)
+	must(t, first.tick(t.Context(), now))
+	kept("when the leader's clock jumped ahead by a year")
+	second := leader(now)
+	for range 9 {
+		now = now.Add(cluster.TrashTick)
+		must(t, errors.Join(second.tick(t.Context(), now), second.tick(t.Context(), now.Add(time.Second))))
+	}
+	kept("before its time by a new leader with a wrong clock")
+	must(t, second.tick(t.Context(), now.Add(cluster.TrashTick)))
 	eventually(t, "it is deleted", func() error {
 		if m.store.State().Container(c.ID) != nil {
 			return errors.New("it is still there")

@@ -220,6 +220,8 @@ func (m *member) mayApply(peer string, c cluster.Command) error {
 		ok = c.Host == peer
 	case cluster.ReportVerdict:
 		ok = c.Host == peer
+	case cluster.ReportData:
+		ok = c.Host == peer
 	case cluster.RemoveContainer:
 		ok = c.Host == peer
 	case cluster.UpdateHost:

@@ -65,7 +65,7 @@ func (l *testCluster) host(name string) *testHost {
 	if l.hooksDir != "" {
 		cfg.HooksDir = l.hooksDir
 	}
-	h := &testHost{t: t, cfg: cfg, engine: newFakeEngine(dir), images: &fakeTemplates{blobs: map[string][]byte{}}, lab: l}
+	h := &testHost{t: t, cfg: cfg, engine: newFakeEngine(cfg.OwnershipStore().Dir), images: &fakeTemplates{blobs: map[string][]byte{}}, lab: l}
 	l.engines[name] = h.engine
 	l.hosts = append(l.hosts, h)
 	t.Cleanup(func() { h.stop() })

@@ -81,6 +81,10 @@ func (m *member) collect(ctx context.Context, older time.Duration, dry bool) ([]
 	if err != nil {
 		return nil, err
 	}
+	user, err := templateUser(m.cfg)
+	if err != nil {
+		return nil, err
+	}
 	out := []api.TemplateCopy{}
 	for _, i := range images {
 		c := api.TemplateCopy{Host: m.name, Digest: i.Digest, Bytes: i.Size, Used: i.Used.UTC()}
@@ -94,6 +98,9 @@ func (m *member) collect(ctx context.Context, older time.Duration, dry bool) ([]
 		c.Kept = leftovers
 		if c.Kept == "" {
 			c.Kept = m.whyKept(i, older)
+		}
+		if c.Kept == "" && user(i.Digest) != "" {
+			c.Kept = "used by " + user(i.Digest)
 		}
 		if c.Kept == "" && !dry {
 			if err := m.removeCopy(ctx, i.Digest); errors.Is(err, cluster.ErrConflict) {

@@ -20,6 +20,9 @@ type local struct {
 	Fresh   bool   // its host has booted, and nothing was done for it since
 	Unsure  bool   // its host has booted, and it is not known yet what that means
 	Acted   acted
+
+	Unclaimed bool   // the directory under its CTID holds other data
+	Missing   string // which of its data is absent; empty: none
 }
 
 // acted is what the agent did last for a container. It is kept in run_dir, so that a reboot forgets it.
@@ -31,6 +34,7 @@ type acted struct {
 	Guarantee  int64          `json:"guarantee,omitempty"`
 	Refused    string         `json:"refused,omitempty"`    // why the kernel refused Limits
 	Failed     string         `json:"failed,omitempty"`     // why it does not run, in this epoch
+	Missing    bool           `json:"missing,omitempty"`    // it failed because its data was absent
 	Network    string         `json:"network,omitempty"`    // the fingerprint of the NICs that it has
 	Unplugged  string         `json:"unplugged,omitempty"`  // why it could not have them as it should
 	DNS        string         `json:"dns,omitempty"`        // what its resolver asks, if that is its own
@@ -67,7 +71,7 @@ const (
 	doWake    verb = "wake"    // have it started, because its host has booted
 	doHalt    verb = "halt"    // say that it is not to run any more
 	doTask    verb = "task"    // carry a local operation out
-	doDrop    verb = "drop"    // another host's, or nobody's: ask the leader, then delete the copy
+	doDrop    verb = "drop"    // not this container's data: ask the leader, then delete it or keep it as an orphan
 )
 
 // action is one transition, with what to report for doReport. A start with a detail is one that a fault made necessary.
@@ -83,6 +87,8 @@ func decide(host string, c *cluster.Container, l local) action {
 	switch {
 	case l.Moving:
 		return adoptMoved(host, c, l)
+	case l.Unclaimed:
+		return action{Do: doDrop}
 	case c != nil && c.Host == host && l.Acted.newer(c):
 		return action{Do: doNothing} // the replica is behind what the leader has answered: more is on its way
 	case c == nil || c.Host != host:
@@ -131,7 +137,7 @@ func decide(host string, c *cluster.Container, l local) action {
 // stayOff is for a container that ran and is not to be started when its host boots.
 func stayOff(l local) action {
 	state := cluster.Stopped
-	if l.Memory == runtime.Suspended {
+	if l.Memory == runtime.Suspended || l.Missing != "" { // the absent data may include memory, which a stop would delete
 		state = cluster.Suspended
 	}
 	return action{Do: doHalt, State: state, Detail: "not started at its host's boot"}
@@ -142,6 +148,8 @@ func getSuspended(c *cluster.Container, l local) action {
 	switch {
 	case l.Running:
 		return action{Do: doSuspend}
+	case l.Missing != "":
+		return report(c, cluster.Failed, l.Missing)
 	case l.Memory == runtime.Suspended:
 		return report(c, cluster.Suspended, "")
 	}
@@ -181,6 +189,10 @@ func getRunning(c *cluster.Container, l local) action {
 	switch {
 	case l.Fresh && c.OnBoot == cluster.BootNo:
 		return stayOff(l)
+	case l.Acted.Missing && l.Acted.current(c) && l.Missing != "":
+		return report(c, cluster.Failed, l.Acted.Failed)
+	case l.Acted.Missing && l.Acted.current(c): // its data is back
+		return action{Do: doStart}
 	case l.Memory == runtime.Suspended:
 		return action{Do: doStart}
 	case l.Memory == runtime.Resuming && l.Acted.Generation == 0:

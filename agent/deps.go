@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/migrate"
@@ -19,6 +20,7 @@ import (
 // Engine makes one host's containers real.
 type Engine interface {
 	Keeper
+	ownership.Engine
 	// Setup prepares the host: bridge, cgroup parent (idempotent).
 	Setup(ctx context.Context) error
 	// Start prepares root, cgroup and network and starts the container; nil when it runs already.
@@ -44,18 +46,14 @@ type Engine interface {
 	// this host, and returns where; Hide takes it away, and refuses what is in use (both idempotent).
 	Show(spec runtime.Spec, snapshot, saved string) (string, error)
 	Hide(id int, snapshot string) error
-	// Volumes lists the volumes that this host keeps, VolumeSize measures one; DropVolume takes one away at once, and rest deletes
-	// its files.
+	// Volumes lists the volumes that this host keeps, VolumeSize measures one.
 	VolumeSize(name string) (bytes int64, err error)
 	Volumes() ([]string, error)
-	DropVolume(name string) (rest func() error, err error)
 	// DiskUsage measures the private layer, SavedUsage one that a snapshot has saved.
 	DiskUsage(id int) (runtime.DiskUsage, error)
 	SavedUsage(dir string) (runtime.DiskUsage, error)
 	// Blame marks an error of a full disk if it is the container's own that is full, before anything is cleaned up.
 	Blame(id int, err error) error
-	// Destroy removes everything of a container, running or not (idempotent).
-	Destroy(ctx context.Context, id int) error
 	// Update changes the limits of a running container, all or nothing.
 	Update(id int, l runtime.Limits) error
 	// Connect makes the NICs of a running container these (idempotent). What was done before an error stays.

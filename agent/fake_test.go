@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -78,9 +79,9 @@ func (c *fakeContainer) running() bool {
 
 func (f *fakeTemplates) Edited(string) (string, error) { return "", nil }
 
-func (e *fakeEngine) Setup(context.Context) error { return nil }
+func (e *fakeEngine) Setup(context.Context) error { return os.MkdirAll(e.dir, 0o755) }
 
-func (e *fakeEngine) Start(_ context.Context, spec runtime.Spec) error {
+func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.fail != nil {
@@ -93,8 +94,11 @@ func (e *fakeEngine) Start(_ context.Context, spec runtime.Spec) error {
 	if c := e.cts[spec.ID]; c != nil && c.running() {
 		return nil
 	}
+	if err := e.createData(spec); err != nil {
+		return err
+	}
 	if spec.Mounted != nil {
-		if err := spec.Mounted(context.Background(), e.dir); err != nil {
+		if err := spec.Mounted(ctx, e.dir); err != nil {
 			return err
 		}
 	}
@@ -252,11 +256,13 @@ func (e *fakeEngine) Status(id int) (runtime.Status, error) {
 func (e *fakeEngine) List() ([]int, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var ids []int
+	ids, err := ownership.Store{Dir: e.dir}.Containers()
 	for id := range e.cts {
-		ids = append(ids, id)
+		if !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
 	}
-	return ids, nil
+	return ids, err
 }
 
 func (e *fakeEngine) WaitEnd(ctx context.Context, id int) (is runtime.End, err error) {
@@ -580,6 +586,10 @@ func (f *fakeMigrator) move(ctx context.Context, op *cluster.Operation) {
 	var spec runtime.Spec
 	running := from.runs(op.Container)
 	from.with(op.Container, func(c *fakeContainer) { spec = c.spec })
+	if to.receive(f.a.State(), op) != nil {
+		return
+	}
+	spec.Mounted = nil // it belongs to the source's agent
 	if _, err := f.a.Apply(ctx, cluster.CommitMigration{Operation: op.ID}); err != nil {
 		return
 	}

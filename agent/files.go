@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -118,6 +119,9 @@ func (m *member) withRoot(ctx context.Context, c *cluster.Container, write bool,
 		return err
 	}
 	defer done()
+	if err := m.data.Prepare(ctx, c, ownership.Everything); err != nil {
+		return m.explain(err)
+	}
 	kept, err := m.deps.Engine.Suspension(c.ID)
 	if err != nil {
 		return err
@@ -133,5 +137,12 @@ func (m *member) withRoot(ctx context.Context, c *cluster.Container, write bool,
 	if err != nil {
 		return err
 	}
-	return m.explain(m.deps.Engine.Within(ctx, spec, func(root runtime.Inside) error { return do(ctx, root) }))
+	return m.explain(m.deps.Engine.Within(ctx, spec, func(root runtime.Inside) error {
+		if write {
+			if err := m.data.Confirm(ctx, c); err != nil {
+				return err
+			}
+		}
+		return do(ctx, root)
+	}))
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -26,6 +27,9 @@ func (mv *mover) Offer(id int, live bool) (migrate.Offer, error) {
 	}
 	var volumes []string
 	if s := mv.a.State(); s != nil && s.Container(id) != nil {
+		if err := mv.a.member.Load().data.Check(s.Container(id), ownership.Travelling); err != nil {
+			return migrate.Offer{}, err
+		}
 		volumes = s.Travelling(s.Container(id))
 	}
 	need, err := mv.engine.Need(id, volumes...)

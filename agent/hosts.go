@@ -23,15 +23,19 @@ func (m *member) handleHostSet(_ http.ResponseWriter, r *http.Request) (any, err
 	return m.host(m.store.State(), h), nil
 }
 
-// handleHostRemove forgets a host that is down, and all that is on it. One that is up leaves in another way.
+// handleHostRemove removes a host that is down, with its containers. For a GET request it only lists what
+// would be lost.
 func (m *member) handleHostRemove(_ http.ResponseWriter, r *http.Request) (any, error) {
 	name := r.PathValue("host")
 	switch h := m.store.State().Host(name); {
 	case h == nil:
 		return nil, notFound("host", name, "vzcluster host ls")
-	case m.alive(name):
-		return nil, api.Errorf(api.CodeConflict, "'vzcluster host leave "+name+"' moves everything off it first; or stop its agent",
-			"host %s is up; what runs on it would go on without the cluster", name)
+	case !m.down(r.Context(), name):
+		return nil, api.Errorf(api.CodeConflict, "'vzcluster host leave "+name+"' moves everything off it first",
+			"host %s is up; its containers would keep running outside of the cluster", name)
+	}
+	if r.Method != http.MethodDelete {
+		return lostWith(m.store.State(), name), nil
 	}
 	if err := m.abortMovesOf(r.Context(), name); err != nil {
 		return nil, err
@@ -42,8 +46,21 @@ func (m *member) handleHostRemove(_ http.ResponseWriter, r *http.Request) (any, 
 				"%s has not finished taking container %d over from %s", op.To, op.Container, name)
 		}
 	}
+	removed := lostWith(m.store.State(), name)
 	kept, err := applyHere[[]*cluster.Volume](r.Context(), m, cluster.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
-	return api.RemovedHost{Kept: kept}, err
+	removed.Kept = kept
+	return removed, err
+}
+
+// lostWith lists the containers and volumes that only a host has.
+func lostWith(s *cluster.State, host string) api.RemovedHost {
+	lost := api.RemovedHost{Containers: append([]*cluster.Container{}, s.On(host)...), Volumes: []*cluster.Volume{}}
+	for _, v := range s.Volumes() {
+		if v.Host == host {
+			lost.Volumes = append(lost.Volumes, v)
+		}
+	}
+	return lost
 }
 
 // handleSettings tells how the cluster places containers and what it does by itself.

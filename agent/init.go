@@ -55,6 +55,7 @@ func (a *Agent) handleInit(_ http.ResponseWriter, r *http.Request) (any, error) 
 		return nil, err
 	}
 	m.log.Info("made a cluster", "id", first.Settings.ID)
+	m.data.awaitOrphans(r.Context())
 	return m.status(r), nil
 }
 

@@ -52,19 +52,13 @@ func (a *Agent) handleJoin(_ http.ResponseWriter, r *http.Request) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	for {
-		changed := m.store.Changed()
-		if m.store.State().Host(m.name) != nil {
-			m.log.Info("joined a cluster", "by", req.Address)
-			return m.status(r), nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "check that the members reach "+m.cfg.Advertise,
-				"the cluster has admitted this host but has not reached it within %s", joinTimeout)
-		}
+	if !m.replayed(ctx) {
+		return nil, api.Errorf(api.CodeTimeout, "check that the members reach "+m.cfg.Advertise,
+			"the cluster has admitted this host but has not reached it within %s", joinTimeout)
 	}
+	m.log.Info("joined a cluster", "by", req.Address)
+	m.data.awaitOrphans(ctx)
+	return m.status(r), nil
 }
 
 // portsFree looks before the token is used up whether this host will be able to listen.

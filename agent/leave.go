@@ -17,8 +17,8 @@ import (
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
-// ErrLeft is how Run ends when the host is no member of its cluster any more. Nothing of the cluster is left on it but
-// templates; a new agent on the same configuration belongs to no cluster.
+// ErrLeft is how Run ends when the host is no member of its cluster any more. Its templates, layers and volumes
+// stay; a new agent on the same configuration belongs to no cluster.
 var ErrLeft = errors.New("this host has left its cluster")
 
 // leftFile marks a host that leaves: whatever happens, its identity is not used again.
@@ -54,7 +54,7 @@ func (m *member) handleLeave(_ http.ResponseWriter, r *http.Request) (any, error
 func (m *member) mayLeave(s *cluster.State, host string) error {
 	switch owned := s.CountOn(host); {
 	case len(s.Hosts()) == 1:
-		return api.Errorf(api.CodeConflict, "stop its agent and remove its data_dir", "host %s is the last one of the cluster", host)
+		return api.Errorf(api.CodeConflict, "let another host join first; to give up the cluster, destroy its containers", "host %s is the last one of the cluster", host)
 	case owned > 0 && !m.alive(host):
 		return api.Errorf(api.CodeConflict, "'vzcluster host leave "+host+" --force' forgets the host and what is on it",
 			"host %s is down: its %d containers cannot be moved away", host, owned)
@@ -207,7 +207,8 @@ func (m *member) leave(f farewell) error {
 func (a *Agent) leftPath() string { return filepath.Join(a.cfg.DataDir, leftFile) }
 
 // forgetCluster removes what ties a host that has left to its cluster. Containers that still run here belong to nobody:
-// they are stopped, since their addresses may be given to others. Their layers stay until the host joins again.
+// they are stopped, since their addresses may be given to others. Their layers and volumes stay, and become
+// orphans when the host joins a cluster.
 func (a *Agent) forgetCluster(ctx context.Context) error {
 	text, err := os.ReadFile(a.leftPath())
 	if errors.Is(err, fs.ErrNotExist) {

@@ -37,6 +37,8 @@ type member struct {
 	timing   Timing
 	migrator Migrator // nil: this host cannot migrate
 	rec      *reconciler
+	data     *custodian
+	orphans  *orphanService
 	limits   *limitWatch
 	soft     *softWatch
 	survey   *surveyor
@@ -45,7 +47,8 @@ type member struct {
 	passed   passed      // through the sessions of exec here
 	quiet    *log.Logger // of the proxies
 
-	firstSeeds []string // gossip addresses that the cluster named when this host joined
+	firstSeeds []string      // gossip addresses that the cluster named when this host joined
+	admitted   chan struct{} // closed when the replica has reached this host's admission
 
 	noRoomFor map[int]time.Time // by CTID, guarded by placing: when no moves were found last that make room for it
 
@@ -68,7 +71,7 @@ type member struct {
 // of it is left.
 func (a *Agent) startMember(id *trust.Identity, seeds ...string) (_ *member, err error) {
 	m := &member{
-		firstSeeds: seeds, noRoomFor: map[int]time.Time{},
+		firstSeeds: seeds, admitted: make(chan struct{}), noRoomFor: map[int]time.Time{},
 		Agent: a, name: a.cfg.Name, run: rand.Text(), id: id, timing: a.deps.Timing,
 		quiet: slog.NewLogLogger(a.log.Handler(), slog.LevelDebug),
 	}
@@ -111,6 +114,7 @@ func (a *Agent) startMember(id *trust.Identity, seeds ...string) (_ *member, err
 	if m.rec, err = newReconciler(m); err != nil {
 		return nil, err
 	}
+	m.data, m.orphans = newCustodian(m), &orphanService{m: m}
 	if a.deps.Migrator != nil {
 		m.migrator = a.deps.Migrator(a)
 	}
@@ -136,8 +140,9 @@ func (m *member) start(split *splitter) {
 		return errors.Join(err, m.store.Close())
 	})
 	m.spawn("leader", m.watchLeadership)
+	m.spawn("admission", m.watchAdmission)
 	m.spawnReplayed("reconcile", m.rec.run)
-	m.spawnReplayed("volumes", m.sweepVolumes)
+	m.spawnReplayed("ownership", m.data.run)
 	m.spawnReplayed("replicas", m.sweepBases)
 	m.spawnReplayed("self", m.describeSelf)
 	m.spawnReplayed("limits", m.limits.run)
@@ -163,11 +168,34 @@ func (m *member) start(split *splitter) {
 // replayed waits until the replica has left its past behind, or ctx ends. A state of back then would give containers their former limits and
 // firewalls, and take the held copy of a migration for the container that once ran here, and open its port.
 func (m *member) replayed(ctx context.Context) bool {
-	select {
-	case <-m.store.Replayed():
-		return true
-	case <-ctx.Done():
-		return false
+	for _, reached := range []<-chan struct{}{m.store.Replayed(), m.admitted} {
+		select {
+		case <-reached:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// watchAdmission closes m.admitted when the replica shows this host with its present certificate. A host that joins
+// receives the whole log, whose older states may describe a former host with the same name and the same data.
+func (m *member) watchAdmission(ctx context.Context) error {
+	serial, err := trust.Serial(m.id.CertPEM)
+	if err != nil {
+		return err
+	}
+	for {
+		changed := m.store.Changed()
+		if h := m.store.State().Host(m.name); h != nil && h.Serial == serial {
+			close(m.admitted)
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
 	}
 }
 

@@ -62,7 +62,7 @@ func NewMigrator(engine MigrationEngine, hook migrate.Hook) func(*Agent) Migrato
 		}
 		target := &migrate.Target{
 			Name: a.Name(), Host: scripted{engine, a}, Ledger: l, Copy: migrate.Layers{}, Memory: openPages, Fill: memory.Filler{}, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
-			Spec: mv.spec,
+			Spec: mv.spec, Record: func(ct *cluster.Container) error { return a.member.Load().data.Receive(ct) },
 		}
 		source.Before, source.KeepsIdentity = a.beforeMove, a.migrationKeepsIdentity
 		source.Answers = func(send *memory.Sender, pids []int) (migrate.Answerer, error) { return memory.NewAnswerer(send, pids) }
@@ -164,10 +164,19 @@ func (a *Agent) moveRate() cluster.BitRate {
 }
 
 // spec makes a container's specification, and sees to it that its template is here and that reconciliation has let go
-// of the container.
+// of the container. Data that the migration would overwrite becomes an orphan, unless it is an older copy.
 func (mv *mover) spec(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
 	if err := mv.a.Idle(ctx, ct.ID); err != nil {
 		return runtime.Spec{}, err
+	}
+	if ct.Host != mv.a.Name() {
+		var volumes []string
+		if op := mv.a.State().ActiveMigration(ct.ID); op != nil && op.Status == cluster.OpRunning && op.To == mv.a.Name() {
+			volumes = op.Volumes
+		}
+		if err := mv.a.member.Load().data.MakeRoom(ctx, ct, volumes); err != nil {
+			return runtime.Spec{}, err
+		}
 	}
 	if err := mv.a.EnsureTemplate(ctx, ct.Digest); err != nil {
 		return runtime.Spec{}, err

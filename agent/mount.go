@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"errors"
 	"net/http"
 	"path/filepath"
 	"strconv"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -29,6 +31,9 @@ func (m *member) handleOwnerMount(_ http.ResponseWriter, r *http.Request) (any, 
 		return nil, err
 	}
 	defer done()
+	if err := m.data.Prepare(ctx, c, ownership.Layer); err != nil {
+		return nil, err
+	}
 	digest, saved := c.Digest, ""
 	if req.Snapshot != "" {
 		snap := c.Snapshot(req.Snapshot)
@@ -48,6 +53,11 @@ func (m *member) handleOwnerMount(_ http.ResponseWriter, r *http.Request) (any, 
 	}
 	spec.Template = digest
 	at, err := m.deps.Engine.Show(spec, req.Snapshot, saved)
+	if err == nil {
+		if err = m.data.Confirm(ctx, c); err != nil {
+			err = errors.Join(err, m.deps.Engine.Hide(c.ID, req.Snapshot))
+		}
+	}
 	return api.MountReply{Host: m.name, Path: at}, err
 }
 

@@ -248,6 +248,9 @@ func (m *member) placeWaiting(ctx context.Context) error {
 				return err
 			}
 		}
+		if err := m.store.State().LostVolume(c); err != nil {
+			d.Host, d.Why = "", err.Error()
+		}
 		if d.Host == "" && d.Why == c.Detail || d.Host != "" && !m.answers(ctx, d.Host) {
 			continue
 		}

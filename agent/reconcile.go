@@ -323,6 +323,10 @@ func (r *reconciler) sweepImages(old, now *cluster.State) {
 		if old.TemplateByDigest(i.Digest) == nil || now.TemplateByDigest(i.Digest) != nil {
 			continue
 		}
+		if user, err := templateUser(r.m.cfg); err != nil || user(i.Digest) != "" {
+			r.m.log.Info("keeping a removed template that a layer here may need", "digest", i.Digest, "error", err)
+			continue
+		}
 		if err := r.m.deps.Templates.Remove(i.Digest); err != nil {
 			r.m.log.Warn("a forgotten template cannot be removed", "digest", i.Digest, "error", err)
 		}

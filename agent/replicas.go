@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/transfer"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -188,6 +189,9 @@ func (m *member) takeBase(r *http.Request) (b bases, taken int64, err error) {
 	defer done()
 	if c = m.store.State().Original(replica); c == nil || c.Desired == cluster.WantDestroyed || c.Digest != replica.Digest || !m.deps.Engine.Storage().Instant {
 		return b, 0, api.Errorf(api.CodeConflict, "try again", "the original of %s was changed meanwhile", replica.Ref())
+	}
+	if err := m.data.Check(c, ownership.Layer); err != nil {
+		return b, 0, err
 	}
 	if _, err := m.deps.Engine.DiskUsage(c.ID); err != nil { // an empty one would be made, and take the place of all that the replica has
 		return b, 0, api.Errorf(api.CodeConflict, "", "%s has no files on %s: it was never started, or they are lost", c.Ref(), m.name)

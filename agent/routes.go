@@ -21,7 +21,6 @@ const (
 	routeTrack    = "GET /v1/local/containers/{id}/track"     // -> load.Track of a container that is here or has just left
 	routeUsage    = "POST /v1/local/usage"                    // usageReport -> {}: a hint for who leads
 	routeLeave    = "POST /v1/local/leave"                    // -> {}: the host is about to be forgotten
-	routeStray    = "POST /v1/read/volumes"                   // [Source] -> those that the asking host need not have, read after a barrier
 	routeChanges  = "GET /v1/local/replicas/{id}/changes"     // ?base= -> a pass over the layer of the replica's original
 	routeHostname = "POST /v1/local/containers/{id}/hostname" // hostnameRequest -> {}: of a running one, at once
 
@@ -102,6 +101,7 @@ func leaderRoutes() map[string]answerer {
 		api.RoutePlanAction:    (*member).handlePlanAction,
 		api.RouteHostSet:       (*member).handleHostSet,
 		api.RouteHostRemove:    (*member).handleHostRemove,
+		api.RouteHostLoss:      (*member).handleHostRemove,
 		api.RouteHostPower:     (*member).handleHostPower,
 		api.RouteSettings:      (*member).handleSettings,
 		api.RouteSettingsWrite: (*member).handleSettingsWrite,
@@ -138,6 +138,9 @@ func leaderRoutes() map[string]answerer {
 		api.RouteNetworkAdd:    (*member).handleNetworkAdd,
 		api.RouteNetworkDrop:   (*member).handleNetworkDrop,
 		api.RouteNetworkPool:   (*member).handleNetworkPool,
+		api.RouteOrphans:       onOrphans((*orphanService).list),
+		api.RouteOrphanAdopt:   onOrphans((*orphanService).adopt),
+		api.RouteOrphanRemove:  onOrphans((*orphanService).remove),
 	}
 }
 
@@ -183,7 +186,7 @@ func peerRoutes() map[string]handler {
 		api.RouteOwnerBeans:   jsonOf((*member).handleOwnerBeans),
 		api.RouteOwnerHistory: jsonOf((*member).handleOwnerHistory),
 		routeChanges:          (*member).handleChanges,
-		routeStray:            jsonOf((*member).handleStray),
+		routeJudge:            jsonOf(handleJudge),
 		routeTrack:            jsonOf((*member).handleTrack),
 		routeUsage:            jsonOf((*member).handleUsage),
 		routeLocalLog:         jsonOf((*member).handleLocalLog),
@@ -203,6 +206,10 @@ func peerRoutes() map[string]handler {
 		api.RouteOwnerUmount:  jsonOf((*member).handleOwnerUmount),
 		api.RouteOwnerDisk:    jsonOf((*member).handleOwnerDisk),
 		routeHostname:         jsonOf((*member).handleHostname),
+
+		routeLocalOrphans:       jsonOf(onOrphans((*orphanService).listLocal)),
+		routeLocalOrphanRemove:  jsonOf(onOrphans((*orphanService).removeLocal)),
+		routeLocalOrphanAdopted: jsonOf(onOrphans((*orphanService).awaitAdopted)),
 	}
 }
 

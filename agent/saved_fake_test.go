@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -85,3 +87,54 @@ func (e *fakeEngine) MakeSaved(id int) (string, error) {
 }
 
 func (e *fakeEngine) MemoryDir(id int) string { return filepath.Join(e.Saved(id), "memory") }
+
+// createData creates the layer and the volumes that are absent, as the real engine does when it mounts a root.
+func (e *fakeEngine) createData(spec runtime.Spec) error {
+	_, err := e.Layer(spec.ID)
+	for _, f := range spec.Folders {
+		if f.Moves() {
+			err = errors.Join(err, os.MkdirAll(filepath.Join(e.dir, "volumes", f.Source), 0o755))
+		}
+	}
+	return err
+}
+
+// receive creates what the target of a migration has before the commit.
+func (e *fakeEngine) receive(s *cluster.State, op *cluster.Operation) (err error) {
+	c := s.Container(op.Container)
+	records := []cluster.OwnerRecord{s.ContainerRecord(c)}
+	for _, source := range op.Volumes {
+		records = append(records, s.VolumeRecord(s.VolumeBySource(source)))
+	}
+	for _, r := range records {
+		r.Incoming = true
+		err = errors.Join(err, ownership.Store{Dir: e.dir}.Write(r))
+	}
+	return errors.Join(err, e.createData(runtime.Spec{ID: c.ID, Folders: foldersOf(c)}))
+}
+
+func absent(path string) (string, error) {
+	if _, err := os.Stat(path); err != nil {
+		return path, nil
+	}
+	return "", nil
+}
+
+func (e *fakeEngine) MissingLayer(id int) (string, error) {
+	return absent(filepath.Join(e.dir, fmt.Sprint(id), "layer"))
+}
+
+func (e *fakeEngine) MissingVolume(name string) (string, error) {
+	return absent(filepath.Join(e.dir, "volumes", name))
+}
+
+func (e *fakeEngine) MoveOut(ctx context.Context, id int, to string) error {
+	if err := os.Rename(filepath.Join(e.dir, fmt.Sprint(id)), to); err != nil {
+		return err
+	}
+	return e.Destroy(ctx, id)
+}
+
+func (e *fakeEngine) MoveVolumeOut(name, to string) error {
+	return os.Rename(filepath.Join(e.dir, "volumes", name), to)
+}

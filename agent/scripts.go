@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -174,6 +175,9 @@ func (r *reconciler) takeDown(ctx context.Context, c *cluster.Container, timeout
 		spec.Folders = nil // those that it has are mounted; what was set meanwhile comes with its next start
 		root := ""
 		if err == nil {
+			err = r.m.data.Check(c, ownership.Layer)
+		}
+		if err == nil {
 			root, err = e.Root(ctx, spec)
 		}
 		if err == nil {
@@ -196,6 +200,9 @@ func (a *Agent) beforeMove(ctx context.Context, op *cluster.Operation) error {
 	if c == nil {
 		return nil
 	}
+	if err := m.data.Prepare(ctx, c, ownership.Travelling); err != nil {
+		return err
+	}
 	if err := m.deps.Engine.Hide(c.ID, ""); err != nil {
 		return err
 	}
@@ -213,7 +220,12 @@ func (m *member) startFromDisk(ctx context.Context, c *cluster.Container, spec r
 	if err := before(ctx, cluster.ScriptPremount, ""); err != nil {
 		return err
 	}
-	spec.Mounted = func(ctx context.Context, root string) error { return before(ctx, cluster.ScriptMount, root) }
+	spec.Mounted = func(ctx context.Context, root string) error {
+		if err := m.data.Confirm(ctx, c); err != nil {
+			return err
+		}
+		return before(ctx, cluster.ScriptMount, root)
+	}
 	return m.deps.Engine.Start(ctx, spec)
 }
 
@@ -242,10 +254,16 @@ func (s scripted) Stop(ctx context.Context, id int, timeout time.Duration) error
 }
 
 // Start leaves a container stopped whose script fails: the migration would try for ever, and keep it locked against who wants to mend the
-// script. Afterwards it is found not to run, as any other.
+// script. Afterwards it is found not to run, as any other. The same holds for a container whose data is missing.
 func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
 	m := s.a.member.Load()
 	c := m.store.State().Container(spec.ID)
+	if c != nil {
+		if err := m.data.Check(c, ownership.Everything); errors.As(err, new(*ownership.MissingError)) {
+			m.log.Error("failed to start a container at the end of a migration", "container", c.ID, "error", err)
+			return nil
+		}
+	}
 	if kept, err := m.deps.Engine.Suspension(spec.ID); c == nil || err != nil || kept != "" {
 		return s.MigrationEngine.Start(ctx, spec)
 	}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -94,6 +95,9 @@ func (r *reconciler) putDown(ctx context.Context, c *cluster.Container, how stri
 	state := cluster.Stopped
 	if how == shutdownSuspend {
 		spec, err := r.m.spec(c)
+		if err == nil {
+			err = r.m.data.Check(c, ownership.Everything)
+		}
 		if err == nil {
 			err = errors.Join(e.EndSessions(ctx, c.ID), e.Suspend(ctx, spec))
 		}

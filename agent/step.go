@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -30,11 +31,16 @@ func (r *reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	}
 	s := r.m.store.State()
 	c := s.Container(id)
+	mine := c != nil && c.Host == r.m.name
+	if mine && s.ActiveMigration(id) == nil { // a migration must not wait for this write
+		if err := r.m.data.Refresh(s, c); err != nil { // on a full disk the container can still be stopped
+			r.m.log.Warn("failed to update an ownership record", "container", id, "error", err)
+		}
+	}
 	l, err := r.look(s, id)
 	if err != nil {
 		return false, err
 	}
-	mine := c != nil && c.Host == r.m.name
 	if mine && l.Unsure && !l.Running { // the replica may be behind; findBooted has it looked at again
 		return false, nil
 	}
@@ -95,7 +101,11 @@ func (r *reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	case doDestroy:
 		return false, r.destroy(ctx, c)
 	case doDrop:
-		return false, r.drop(ctx, id)
+		if err := r.m.data.Settle(ctx, id); err != nil || !mine {
+			return false, err
+		}
+		unclaimed, err := r.m.data.Unclaimed(s, id) // if it still is, the replica is behind and will change
+		return !unclaimed, err
 	}
 	return false, nil
 }
@@ -112,6 +122,14 @@ func (r *reconciler) look(s *cluster.State, id int) (local, error) {
 	}
 	l, err := r.recall(s, id)
 	l.Running, l.Left, l.Memory = status.Running, status.Left && !l.Lent, memory
+	c := s.Container(id)
+	if err != nil || c == nil || c.Host != r.m.name || l.Moving {
+		return l, err
+	}
+	if err := r.m.data.Check(c, ownership.Everything); err != nil {
+		l.Missing = err.Error()
+	}
+	l.Unclaimed, err = r.m.data.Unclaimed(s, id)
 	return l, err
 }
 
@@ -202,7 +220,7 @@ func (r *reconciler) start(ctx context.Context, c *cluster.Container, l local, f
 			return false, nil
 		}
 		r.m.log.Error("a container could not be started", "container", c.ID, "error", err)
-		done.Failed = runtime.Explain(err, r.m.name)
+		done.Failed, done.Missing = runtime.Explain(err, r.m.name), errors.As(err, new(*ownership.MissingError))
 	}
 	free()
 	if err := r.note(c.ID, done); err != nil {
@@ -223,6 +241,9 @@ func (r *reconciler) start(ctx context.Context, c *cluster.Container, l local, f
 
 // makeReal fetches what is missing, starts, or has a suspended one go on, and returns the fingerprint of the NICs.
 func (r *reconciler) makeReal(ctx context.Context, c *cluster.Container, suspended bool) (network string, err error) {
+	if err := r.m.data.Prepare(ctx, c, ownership.Everything); err != nil {
+		return "", err
+	}
 	if err := r.m.ensureTemplate(ctx, c.Digest); err != nil {
 		return "", err
 	}
@@ -307,7 +328,9 @@ type kill struct {
 // update brings changed limits to the kernel. A refusal is noted, for whoever waits for the change.
 func (r *reconciler) update(c *cluster.Container, a acted) error {
 	a.Limits, a.Guarantee, a.Refused = c.Limits, c.Rules.Guarantee, ""
-	if err := r.m.deps.Engine.Update(c.ID, limitsOf(c)); err != nil {
+	if err := r.m.data.Check(c, ownership.Layer); err != nil { // the update would create an empty layer
+		a.Refused = err.Error()
+	} else if err := r.m.deps.Engine.Update(c.ID, limitsOf(c)); err != nil {
 		a.Refused = refusalOf(c, err)
 		r.m.log.Warn("the kernel refused a container's new limits", "container", c.ID, "error", err)
 	}
@@ -338,26 +361,6 @@ func (r *reconciler) destroy(ctx context.Context, c *cluster.Container) error {
 		return nil
 	}
 	return err
-}
-
-// drop deletes a copy that belongs to another host or to nobody. The replica here may be behind, so the leader is
-// asked first.
-func (r *reconciler) drop(ctx context.Context, id int) error {
-	rctx, cancel := context.WithTimeout(ctx, confirmTimeout)
-	defer cancel()
-	c, err := r.m.read(rctx, id)
-	switch {
-	case errors.Is(err, cluster.ErrNotFound):
-	case err != nil:
-		return fmt.Errorf("container %d looks like another host's, but no leader confirms it: %w", id, err)
-	case c.Host == r.m.name || c.Operation != "":
-		return nil // the replica will show it
-	}
-	r.m.log.Info("deleting the copy of a container that is not this host's", "container", id)
-	if err := r.m.deps.Engine.Destroy(ctx, id); err != nil {
-		return err
-	}
-	return r.forget(id)
 }
 
 func limitsOf(c *cluster.Container) runtime.Limits {

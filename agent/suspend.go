@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -18,7 +19,8 @@ func (r *reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 	if err != nil {
 		return err
 	}
-	if r.takeKill(c.ID) {
+	err = r.m.data.Check(c, ownership.Everything)
+	if r.takeKill(c.ID) && err == nil {
 		err = r.m.deps.Engine.EndSessions(ctx, c.ID)
 	}
 	if err == nil {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -38,7 +39,7 @@ func (r *reconciler) task(ctx context.Context, c *cluster.Container) error {
 	}
 	r.m.log.Info("a local operation begins", "container", c.ID, "operation", op.ID, "kind", op.Kind)
 	end := cluster.EndTask{Operation: op.ID}
-	end.Bytes, err = r.carryOut(ctx, op, now)
+	end.Bytes, err = r.carryOutGuarded(ctx, op, now)
 	if ctx.Err() != nil {
 		return ctx.Err() // the next agent begins again
 	}
@@ -94,6 +95,41 @@ func (r *reconciler) shows(ctx context.Context, is func(*cluster.State) bool) er
 			return ctx.Err()
 		}
 	}
+}
+
+// carryOutGuarded refuses an operation that needs data which is missing, and records the layers that it has created.
+func (r *reconciler) carryOutGuarded(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
+	if err := r.m.data.Prepare(ctx, c, needOf(op)); err != nil {
+		return 0, err
+	}
+	written := c
+	if op.Kind == cluster.OpClone {
+		if written = r.m.store.State().Container(op.Task.Clone); written == nil {
+			return 0, fmt.Errorf("the clone %d does not exist any more", op.Task.Clone)
+		}
+		if err := r.m.data.Prepare(ctx, written, ownership.Nothing); err != nil {
+			return 0, err
+		}
+	}
+	bytes, err := r.carryOut(ctx, op, c)
+	if err != nil {
+		return 0, err
+	}
+	return bytes, r.m.data.Confirm(ctx, written)
+}
+
+// needOf returns which data of its container a local operation requires. Only a reinstall gives a new layer to a
+// container that has lost its own: any other operation could fail and leave an empty one.
+func needOf(op *cluster.Operation) ownership.Need {
+	switch {
+	case op.Kind == cluster.OpReinstall && len(op.Task.Keep) == 0:
+		return ownership.Nothing
+	case op.Kind == cluster.OpDropSnapshot:
+		return ownership.Directory
+	case op.Task.Memory:
+		return ownership.Everything
+	}
+	return ownership.Layer
 }
 
 // carryOut returns how large what it has made is.

@@ -36,6 +36,7 @@ type UpdateHost struct {
 	Capacity Resources
 	Labels   map[string]string
 	Boot     string `json:",omitempty"` // a word of its agent's for the boot of the machine
+	Orphans  *int   `json:",omitempty"` // how many it has
 }
 
 // SetHostState cordons, activates, parks or wakes a host. Result: *Host. ErrConflict when it is to be parked and still
@@ -329,7 +330,8 @@ type DropNetwork struct{ Name string }
 // AddVolume gives a folder a name. Result: *Volume. The same one again changes nothing.
 type AddVolume struct{ Volume Volume }
 
-// DropVolume forgets a volume, not its files; ErrConflict while containers have it.
+// DropVolume removes a volume; ErrConflict while containers have it. Hosts delete the data of one that moves, unless it
+// was lost. The files in a user's directory stay.
 type DropVolume struct{ Name string }
 
 // ReleaseVolumes says that what a forgotten host ran has ended: others may write to the volumes that were kept for it.
@@ -343,3 +345,36 @@ type AddPool struct {
 	Network string // empty: the default one
 	Pool    AddressPool
 }
+
+// ReportData records that the owner has created a container's layer and the data of some of its volumes. From then on
+// their absence is an error. Idempotent. ErrStale when the container is not this host's.
+type ReportData struct {
+	ID      int       `json:"id"`
+	Created time.Time `json:"created"` // of the container
+	Host    string    `json:"host"`
+	Volumes []string  `json:"volumes,omitempty"` // by Source
+}
+
+// AdoptOrphan makes a container or volume from an orphan, on the orphan's host. Result: *Adoption. A container is
+// stopped, or suspended if the orphan was. It keeps its CTID, user ids, addresses and ports where they are available.
+// ErrConflict when a name is taken or saved memory could not be restored, ErrNotFound when a template, network or
+// volume is missing, ErrNoFit when the host lacks capacity.
+type AdoptOrphan struct {
+	Orphan  Orphan    `json:"orphan"`
+	Volumes []Orphan  `json:"volumes,omitempty"` // orphaned volumes of the same host that the container mounts
+	Present []string  `json:"present,omitempty"` // digests of the orphan's templates that its host has
+	At      time.Time `json:"at"`
+	AdoptOptions
+}
+
+// AdoptOptions are a user's choices for an adoption. The zero value keeps everything.
+type AdoptOptions struct {
+	Name          string   `json:"name,omitempty"`
+	ID            int      `json:"id,omitempty"`             // CTID
+	Template      string   `json:"template,omitempty"`       // only for a container without an ownership record
+	Unbind        []string `json:"unbind,omitempty"`         // mounts to leave out, by their paths inside
+	DiscardMemory bool     `json:"discard_memory,omitempty"` // of a suspended container and of snapshots
+}
+
+// TickTrash advances the trash clock by one TrashTick. It is not idempotent.
+type TickTrash struct{}

@@ -68,6 +68,9 @@ func everyCommand() []Command {
 		former{CreateContainers{Specs: published, Items: []NewContainer{{Name: "a", Host: "h1"}}, At: at(2)}, kindCreatePublished},
 		SetContainer{ID: 101, Publish: published[0].Ports},
 		CreateContainers{Specs: published, Items: []NewContainer{{Name: "a", Host: "h1"}}, At: at(2)},
+		ReportData{ID: 101, Created: at(3), Host: "h1", Volumes: []string{"own.1"}},
+		AdoptOrphan{Orphan: Orphan{ID: "web-1", Host: "h1"}, At: at(2), AdoptOptions: AdoptOptions{Name: "web"}},
+		TickTrash{},
 	}
 }
 

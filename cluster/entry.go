@@ -69,6 +69,9 @@ const (
 	kindCreatePublished  Kind = 52
 	kindSetPublished     Kind = 53
 	kindCreateEntered    Kind = 54
+	kindReportData       Kind = 55
+	kindAdoptOrphan      Kind = 56
+	kindTickTrash        Kind = 57
 )
 
 // ignored stands for a command that this version does not know and may skip.
@@ -112,6 +115,9 @@ func (DropNetwork) Kind() Kind            { return kindDropNetwork }
 func (AddPool) Kind() Kind                { return kindAddPool }
 func (DropVolume) Kind() Kind             { return kindDropVolume }
 func (ReleaseVolumes) Kind() Kind         { return kindReleaseVolumes }
+func (ReportData) Kind() Kind             { return kindReportData }
+func (AdoptOrphan) Kind() Kind            { return kindAdoptOrphan }
+func (TickTrash) Kind() Kind              { return kindTickTrash }
 
 // Kind is another one when volumes are kept: an older version would give them to others.
 func (c RemoveHost) Kind() Kind {
@@ -289,5 +295,8 @@ func decoder(k Kind) func([]byte) (Command, error) {
 		kindAddMoving:        decodeAs[AddVolume],
 		kindSetDisabled:      decodeAs[SetContainer],
 		kindAddTranslated:    decodeAs[AddNetwork],
+		kindReportData:       decodeAs[ReportData],
+		kindAdoptOrphan:      decodeAs[AdoptOrphan],
+		kindTickTrash:        decodeAs[TickTrash],
 	}[k]
 }

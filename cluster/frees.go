@@ -5,7 +5,8 @@ package cluster
 func FreesRoom(c Command) bool {
 	switch c := c.(type) {
 	case TrashContainer, RemoveContainer, DropTemplate, TemplateOff, DropVolume, ReportContainer, ReportVerdict, TemplateOn, UpdateHost,
-		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan:
+		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
+		ReportData, TickTrash:
 		return true
 	case SetDesired:
 		return c.Desired == WantStopped || c.Desired == WantDestroyed

@@ -44,7 +44,8 @@ type Host struct {
 	Serial        string            `json:"serial"` // of the certificate that the cluster issued to it
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
-	Boot          string            `json:"boot,omitempty"` // changes when the host boots: who reads it knows all that came before
+	Boot          string            `json:"boot,omitempty"`    // changes when the host boots: who reads it knows all that came before
+	Orphans       int               `json:"orphans,omitempty"` // how many it reported last
 }
 
 // ContainerState is the last state that the owner reported.
@@ -152,6 +153,10 @@ type Container struct {
 	Replica   Replica           `json:"replica,omitzero"`     // zero: it is none
 	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was destroyed; zero: it was not
 	Traffic   Traffic           `json:"traffic,omitzero"`     // on the hosts that it has left
+
+	HasLayer    bool   `json:"has_layer,omitempty"`    // its layer was created, so a missing one is an error
+	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was made from
+	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 }
 
 // Ref names the container in sentences: name (CTID).

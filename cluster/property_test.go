@@ -270,6 +270,10 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		EndTask{Operation: op, Error: name, At: at(step)},
 		TrashContainer{id, at(step + 1)},
 		RestoreContainer{id, name},
+		[]Command{TickTrash{}, ReportData{ID: id, Created: at(3), Host: owner, Volumes: []string{"own.1"}}}[min(step%4, 1)],
+		AdoptOrphan{At: at(step), AdoptOptions: AdoptOptions{Name: name}, Orphan: Orphan{
+			ID: op, Name: "found", Host: host, Record: OwnerRecord{Settings: cmp.Or(s.Container(id), &c.Container)},
+		}},
 	}).Draw(t, "command")
 }
 

@@ -31,6 +31,8 @@ type snapshot struct {
 	NextID     int                 `json:"next_id"`
 	HighID     int                 `json:"high_id"`
 	Generation uint64              `json:"generation"`
+	Tombstones []Stamp             `json:"tombstones,omitempty"`
+	TrashClock int64               `json:"trash_clock,omitempty"`
 }
 
 // Snapshot writes the whole state; equal states write equal bytes. ReadState is its opposite.
@@ -54,6 +56,8 @@ func (s *State) Snapshot(w io.Writer) error {
 		NextID:     s.nextID,
 		HighID:     s.highID,
 		Generation: s.generation,
+		Tombstones: s.tombstones,
+		TrashClock: s.trashClock,
 	})
 	if err != nil {
 		return fmt.Errorf("write the snapshot: %w", err)
@@ -96,6 +100,7 @@ func ReadState(r io.Reader) (*State, error) {
 	s.hostsChanged()
 	s.changed = false
 	s.nextID, s.highID, s.generation = max(snap.NextID, FirstCTID), snap.HighID, snap.Generation
+	s.tombstones, s.trashClock = snap.Tombstones, snap.TrashClock
 	return s, nil
 }
 

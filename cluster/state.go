@@ -33,6 +33,9 @@ type State struct {
 	highID     int    // the highest CTID ever used
 	generation uint64 // the highest generation that a removed container ever had
 
+	tombstones []Stamp // of the containers and volumes that users deleted last, oldest first
+	trashClock int64   // in units of TrashTick
+
 	last    *change // of a container
 	changed bool    // while a command is applied: whether it changed anything
 	former  bool    // while one is applied: it is a former

@@ -365,6 +365,9 @@ func (c RemoveContainer) apply(s *State) (any, error) {
 	if err := s.locked(ct); err != nil {
 		return nil, err
 	}
+	if ct.HasLayer {
+		s.addTombstone(s.ContainerStamp(ct))
+	}
 	s.remove(ct)
 	return nil, nil
 }

@@ -116,6 +116,7 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
 	ct.Snapshots, ct.Trashed = nil, time.Time{}
+	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick = false, "", 0
 	if waits {
 		ct.Host, ct.Detail, ct.Placement = "", ct.Placement, ""
 	} else if err := s.checkRoom(ct.Host, ct); err != nil {

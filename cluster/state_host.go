@@ -148,6 +148,9 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	set(&h.Version, c.Version)
 	set(&h.Capacity, c.Capacity)
 	set(&h.Boot, c.Boot)
+	if c.Orphans != nil {
+		h.Orphans = *c.Orphans
+	}
 	if c.Labels != nil {
 		h.Labels = h.LabelsWith(c.Labels)
 	}
@@ -158,7 +161,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		return nil, err
 	}
 	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version &&
-		h.Capacity == old.Capacity && h.Boot == old.Boot && maps.Equal(h.Labels, old.Labels)
+		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans && maps.Equal(h.Labels, old.Labels)
 	if same {
 		return old, nil
 	}

@@ -199,7 +199,7 @@ func (c TrashContainer) apply(s *State) (any, error) {
 		return old, nil
 	}
 	ct := *old
-	ct.Trashed = c.At
+	ct.Trashed, ct.TrashedTick = c.At, s.trashClock
 	if ct.Desired == WantRunning {
 		ct.Desired = WantStopped // one that is suspended keeps its memory
 		ct.Epoch++
@@ -230,7 +230,7 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	if err := s.MountVolumes(&ct); err != nil {
 		return nil, err
 	}
-	ct.Trashed = time.Time{}
+	ct.Trashed, ct.TrashedTick = time.Time{}, 0
 	if why := Admit(s.site(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
 		return nil, Refuse(ErrNoFit, "host %q has no room for %s any more: %s; free some there", ct.Host, ct.Ref(), why)
 	}

@@ -110,7 +110,9 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	op.Status = OpCommitted
 	for _, v := range s.Volumes() {
 		if slices.Contains(op.Volumes, v.Source) {
-			s.moveVolume(v, op.To)
+			moved := *v
+			moved.Generation++
+			s.moveVolume(&moved, op.To)
 		}
 	}
 	s.putContainer(&ct)

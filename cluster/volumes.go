@@ -6,6 +6,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Volume is a folder with a name. It outlives the containers that have it, and one of them at a time may write there.
@@ -19,6 +20,13 @@ type Volume struct {
 	// Size is what the container that writes there reserves on its host for the files that move with it, bytes.
 	Size int64  `json:"size,omitempty"`
 	Kept Keeper `json:"kept,omitzero"` // it may still be written to; empty: only containers that the state has do
+
+	// The rest is set only for a volume that moves.
+	Created     time.Time `json:"created,omitzero"`
+	Generation  uint64    `json:"generation,omitempty"`   // grows by one at every migration
+	HasData     bool      `json:"has_data,omitempty"`     // its data was created, so missing data is an error
+	LostWith    string    `json:"lost_with,omitempty"`    // the removed host that had its data
+	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was made from
 }
 
 // Keeper is a container that was forgotten with its host, though it may still run there.
@@ -39,9 +47,23 @@ func (s *State) Volumes() []*Volume {
 // Volume returns a volume by name, nil when there is none.
 func (s *State) Volume(name string) *Volume { return s.volumes[name] }
 
+// VolumeBySource returns the moving volume that has a source, or nil.
+func (s *State) VolumeBySource(source string) *Volume {
+	for _, v := range s.volumes {
+		if v.Source == source && v.Moves() {
+			return v
+		}
+	}
+	return nil
+}
+
+// settings returns the volume without the fields that the state maintains.
+func (v *Volume) settings() Volume {
+	return Volume{Name: v.Name, Source: v.Source, Host: v.Host, Many: v.Many, Size: v.Size, Created: v.Created}
+}
+
 func (c AddVolume) apply(s *State) (any, error) {
-	v := c.Volume
-	v.Kept = Keeper{}
+	v := c.Volume.settings()
 	if err := CheckName("volume", v.Name); err != nil {
 		return nil, err
 	}
@@ -60,10 +82,8 @@ func (c AddVolume) apply(s *State) (any, error) {
 		}
 	}
 	for _, o := range s.Volumes() {
-		given := *o
-		given.Kept = Keeper{}
 		switch {
-		case given == v:
+		case o.settings() == v:
 			return o, nil
 		case o.Name == v.Name:
 			return nil, Refuse(ErrConflict, "there is a volume %q already; choose another name", v.Name)
@@ -87,6 +107,9 @@ func (c DropVolume) apply(s *State) (any, error) {
 		if slices.ContainsFunc(ct.Mounts, func(m Mount) bool { return m.Volume == c.Name }) {
 			return nil, Refuse(ErrConflict, "%s has volume %s mounted; destroy it first, also in the trash", ct.Ref(), c.Name)
 		}
+	}
+	if v.Moves() && v.LostWith == "" { // lost data that turns up again becomes an orphan
+		s.addTombstone(s.VolumeStamp(v))
 	}
 	drop(s, &s.volumes, c.Name)
 	return nil, nil
@@ -138,9 +161,24 @@ func noVolume(name string) error {
 	return Refuse(ErrNotFound, "there is no volume %q; 'vzcluster volume ls' shows the volumes", name)
 }
 
+// LostVolume returns ErrConflict if a container mounts a volume whose data was lost with its host.
+func (s *State) LostVolume(ct *Container) error {
+	for _, m := range ct.Mounts {
+		if v := s.volumes[m.Volume]; v != nil && v.LostWith != "" {
+			return Refuse(ErrConflict, "the data of volume %s was lost with host %s; if that host joins again, "+
+				"'vzcluster orphan adopt %s' recovers it; to start with an empty volume, remove this one and create it again",
+				v.Name, v.LostWith, v.Name)
+		}
+	}
+	return nil
+}
+
 // MountVolumes fills in what a container's volumes are. A volume of one host keeps the container there, and so does one that
 // moves, as long as others have it too.
 func (s *State) MountVolumes(ct *Container) error {
+	if err := s.LostVolume(ct); err != nil {
+		return err
+	}
 	ct.Mounts = slices.Clone(ct.Mounts)
 	for i := range ct.Mounts {
 		m := &ct.Mounts[i]
@@ -244,13 +282,17 @@ func (s *State) beginVolumes(ct *Container) {
 	}
 }
 
-// loseVolumes has the volumes that only a host had begin anew. What other hosts have left of an earlier visit is none of theirs, hence
-// the new name; containers that wait or are in the trash learn of it when they get the volume.
+// loseVolumes marks the volumes whose data is on a host as lost. A volume that never had data stays usable under a new
+// source; containers that wait or are in the trash learn of it when they get the volume.
 func (s *State) loseVolumes(host string) {
 	for _, v := range s.Volumes() {
 		if v.Moves() && v.Host == host {
 			now := *v
-			now.Host, now.Source = "", v.Source+"+"
+			if now.Host = ""; v.HasData {
+				now.LostWith = host
+			} else {
+				now.Source += "+"
+			}
 			put(s, &s.volumes, v.Name, &now)
 		}
 	}

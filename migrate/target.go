@@ -33,6 +33,8 @@ type Target struct {
 	Shelf *Shelf // may be nil: then nothing is kept
 	// Spec makes the specification of a container from its record and sees to it that its template is here.
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
+	// Record stores the ownership record of a container before its layer arrives; nil: none is stored.
+	Record func(ct *cluster.Container) error
 	// Unfit names what is in the way of taking a container here; nil: nothing is looked at.
 	Unfit func(ctx context.Context, ct *cluster.Container, o Offer) []Blocker
 	// Fetching says how large the template is that Spec will have to get first, 0: none; nil: the source is not told.
@@ -199,6 +201,11 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	ready, err := a.welcome(ctx, hello)
 	if err != nil {
 		return err
+	}
+	if a.Record != nil {
+		if err := a.Record(ct); err != nil {
+			return err
+		}
 	}
 	if err := a.Host.LimitDisk(a.spec); err != nil {
 		return err

@@ -13,6 +13,7 @@ const (
 	RoutePlanAction    = "POST /v1/plans/{id}/{action}" // action: approve reject pause resume stop -> cluster.Operation
 	RouteHostSet       = "PATCH /v1/hosts/{host}"       // HostSetRequest -> Host
 	RouteHostRemove    = "DELETE /v1/hosts/{host}"      // it is down for good, its containers are lost -> RemovedHost
+	RouteHostLoss      = "GET /v1/hosts/{host}/loss"    // what RouteHostRemove would drop -> RemovedHost
 	RouteLeave         = "POST /v1/hosts/{host}/leave"  // PlanRequest -> cluster.Operation
 	RouteHostPower     = "POST /v1/hosts/{host}/power"  // PowerRequest -> Host
 	RouteSettings      = "GET /v1/settings"             // -> Settings
@@ -33,9 +34,11 @@ type HostSetRequest struct {
 	Power         *cluster.Power     `json:"power,omitempty"`
 }
 
-// RemovedHost is what a host that was forgotten leaves behind.
+// RemovedHost lists what the cluster loses with a host that is removed by force.
 type RemovedHost struct {
-	Kept []*cluster.Volume `json:"kept"` // nobody else may write to them: its containers may still do so
+	Containers []*cluster.Container `json:"containers"` // those in the trash included
+	Volumes    []*cluster.Volume    `json:"volumes"`    // whose data is on the host
+	Kept       []*cluster.Volume    `json:"kept"`       // nobody else may write to them: its containers may still do so
 }
 
 // PowerRequest switches a host off or on.
@@ -76,6 +79,11 @@ func (c *Client) Leave(ctx context.Context, host string, r PlanRequest) (cluster
 // RemoveHost forgets a host that is down, and its containers.
 func (c *Client) RemoveHost(ctx context.Context, host string) (RemovedHost, error) {
 	return get[RemovedHost](ctx, c, RouteHostRemove, nil, host)
+}
+
+// PreviewRemoveHost returns what RemoveHost would drop, and changes nothing.
+func (c *Client) PreviewRemoveHost(ctx context.Context, host string) (RemovedHost, error) {
+	return get[RemovedHost](ctx, c, RouteHostLoss, nil, host)
 }
 
 // Settings returns how the cluster places containers and what it does by itself.

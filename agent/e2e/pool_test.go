@@ -94,12 +94,12 @@ func TestReplica(t *testing.T) {
 	files := k.inside("web", allFiles)
 	k.vz("stop", "web", "--force")
 	k.on("host2", fmt.Sprintf("btrfs subvolume delete /var/lib/vzcluster/containers/%d/layer", web.ID))
-	k.refused(1, []string{"has no files"}, "replicate", "web", "standby")
+	k.refused(1, []string{"is missing on host2"}, "replicate", "web", "standby")
 	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}
 	k.until("the host is forgotten", 2*recovery, func() error {
-		if r := k.try("host", "leave", "host2", "--force"); r.code != 0 {
+		if r := k.try("host", "leave", "host2", "--force", "--yes"); r.code != 0 {
 			return fmt.Errorf("%s", r)
 		}
 		return nil

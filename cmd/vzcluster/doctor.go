@@ -76,7 +76,7 @@ func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Findi
 		for _, f := range doctor.Evaluate(c, doctor.Probe(ctx, c)) {
 			found = append(found, api.Finding(f))
 		}
-		return found
+		return append(found, orphanFinding(cfg.OwnershipStore().OrphanIDs())...)
 	}
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -51,7 +52,7 @@ func moreHostCommands(e *env) []*cli.Command {
 		{
 			Name: "leave", Aliases: []string{"remove", "rm"}, Usage: "take a host out of the cluster for good", ArgsUsage: "HOST",
 			Description: "Everything on it is moved away first; then it is no member any more, and its certificate is worthless. It may join again.\n" +
-				"A host that is dead can be forgotten, with all that was on it:\n\n   vzcluster host leave host3\n   vzcluster host leave host4 --force",
+				"--force removes a host that is powered off. It lists the containers and volumes that are dropped, and asks:\n\n   vzcluster host leave host3\n   vzcluster host leave host4 --force",
 			Flags:  append(planFlags(), &cli.BoolFlag{Name: "force", Usage: "it is down and does not come back: forget it and its containers"}),
 			Action: e.with(1, 1, e.leave),
 		},
@@ -76,15 +77,28 @@ func (e *env) leave(ctx context.Context, c *cli.Context, cl *api.Client) error {
 		}
 		return err
 	}
-	for _, flag := range []string{"dry-run", "save", "offline", "parallel"} {
+	for _, flag := range []string{"save", "offline", "parallel"} {
 		if c.IsSet(flag) {
 			return usagef(c, "--force forgets a host that is down, nothing is moved; it does not go with --%s", flag)
 		}
 	}
-	if !c.Bool("yes") && e.terminal(e.stdin) {
-		if err := e.ask("forget %s and everything that is on it?", host); err != nil {
-			return err
-		}
+	return e.removeHost(ctx, c, cl, host)
+}
+
+// removeHost lists what is lost with a host that is down, asks, and removes the host.
+func (e *env) removeHost(ctx context.Context, c *cli.Context, cl *api.Client, host string) error {
+	loss, err := cl.PreviewRemoveHost(ctx, host)
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		return e.show(c, loss, view{text: lossText(host, loss), names: []string{host}})
+	}
+	e.progress("%s", strings.TrimSpace(lossText(host, loss)))
+	err = e.sure(c, "remove %s with %s and %s?", host,
+		number(len(loss.Containers), "container"), number(len(loss.Volumes), "volume"))
+	if err != nil {
+		return err
 	}
 	left, err := cl.RemoveHost(ctx, host)
 	if err != nil {
@@ -94,7 +108,31 @@ func (e *env) leave(ctx context.Context, c *cli.Context, cl *api.Client) error {
 	for _, v := range left.Kept {
 		e.progress("%s may still write to volume %s there, so nobody else may; when %s is off for sure, 'vzcluster volume release %s' lets others", v.Kept.Container, v.Name, host, v.Name)
 	}
-	return nil
+	if forPeople(c) {
+		return nil
+	}
+	return e.show(c, left, view{names: []string{host}})
+}
+
+// lossText describes what the forced removal of a host drops.
+func lossText(host string, loss api.RemovedHost) string {
+	if len(loss.Containers)+len(loss.Volumes) == 0 {
+		return host + " has no containers and no volumes\n"
+	}
+	v := view{head: []string{"KIND", "NAME", "CTID", "LAST STATE", "ADDRESSES"}}
+	for _, ct := range loss.Containers {
+		state := string(ct.State)
+		if ct.InTrash() {
+			state = "in the trash"
+		}
+		v.rows = append(v.rows, []string{"container", ct.Name, strconv.Itoa(ct.ID), state, dash(strings.Join(ct.Addresses, ","))})
+	}
+	for _, vol := range loss.Volumes {
+		v.rows = append(v.rows, []string{"volume", vol.Name, "-", "-", "-"})
+	}
+	return "The cluster drops these with " + host + ":\n" + v.table() +
+		"Make sure that " + host + " is powered off: containers outlive its agent, and their addresses are given to others.\n" +
+		"Their data stays on its disk. If it joins again, 'vzcluster orphan adopt' recovers them.\n"
 }
 
 func (e *env) setHost(ctx context.Context, c *cli.Context, cl *api.Client) error {

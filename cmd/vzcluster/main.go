@@ -59,6 +59,7 @@ func (e *env) commands() []*cli.Command {
 		"CONTAINERS": {
 			createCommand(e), runCommand(e), startCommand(e), stopCommand(e), restartCommand(e), destroyCommand(e), lsCommand(e), showCommand(e),
 			setCommand(e), suspendCommand(e), resumeCommand(e), snapshotCommand(e), cloneCommand(e), replicateCommand(e), reinstallCommand(e), applyCommand(e), diffCommand(e), exportCommand(e), renameCommand(e), describeCommand(e), labelCommand(e), trashCommand(e), undeleteCommand(e),
+			orphanCommand(e),
 			execCommand(e), enterCommand(e), runScriptCommand(e), cpCommand(e), topCommand(e), pidCommand(e), logsCommand(e), consoleCommand(e), eventsCommand(e), ubcCommand(e), statsCommand(e), dfCommand(e), mountCommand(e), umountCommand(e), scriptCommand(e), placeCommand(e), migrateCommand(e),
 		},
 		"TEMPLATES": {templateCommand(e), volumeCommand(e)},

@@ -48,6 +48,7 @@ func TestHostSet(t *testing.T) {
 	h := api.Host{Host: cluster.Host{Name: "h1", Reserve: cluster.Resources{MilliCPU: 500}}}
 	f := newFake(t, map[string]any{
 		api.RouteHosts: []api.Host{h}, api.RouteHostSet: h, api.RouteHostPower: h,
+		api.RouteHostLoss:   api.RemovedHost{},
 		api.RouteHostRemove: api.RemovedHost{Kept: []*cluster.Volume{{Name: "site", Kept: cluster.Keeper{Container: "db (101)", Host: "h1"}}}},
 	})
 	r := f.run("host", "set", "h1", "--label", "zone=b", "--reserve-ram", "2G", "--power", "command", "--power-hook", "switch")

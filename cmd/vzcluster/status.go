@@ -44,6 +44,9 @@ func statusText(st api.Status, wide bool) string {
 	if len(st.Operations) > 0 {
 		parts = append(parts, operationView(st.Operations).cut(!wide).table())
 	}
+	if line := orphanLine(st.Hosts); line != "" {
+		parts = append(parts, line)
+	}
 	return strings.Join(parts, "\n")
 }
 

@@ -97,6 +97,9 @@ func volumeView(vs []cluster.Volume, cs []api.Container) view {
 		if vol.Moves() {
 			folder, host = "moves with its container", dash(vol.Host)
 		}
+		if vol.LostWith != "" {
+			host = "LOST with " + vol.LostWith
+		}
 		var users []string
 		for _, ct := range cs {
 			if slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Volume == vol.Name }) {

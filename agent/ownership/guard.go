@@ -1,0 +1,308 @@
+package ownership
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Engine checks, renames and deletes the directories of containers and volumes. runtime/engine implements it.
+type Engine interface {
+	// MissingLayer and MissingVolume return the path that is missing, or "".
+	MissingLayer(id int) (string, error)
+	MissingVolume(source string) (string, error)
+	// MoveOut kills a container and renames its directory; MoveVolumeOut renames a volume's.
+	MoveOut(ctx context.Context, id int, to string) error
+	MoveVolumeOut(source, to string) error
+	// Destroy removes everything of a container, running or not (idempotent).
+	Destroy(ctx context.Context, id int) error
+	// DropVolume takes a volume away at once; rest deletes its files.
+	DropVolume(source string) (rest func() error, err error)
+	// DropSaved deletes a directory that holds layers (idempotent).
+	DropSaved(dir string) error
+	// MemoryDir is the directory that holds the memory of a container while it is suspended.
+	MemoryDir(id int) string
+}
+
+// Cluster is this host's access to the replicated state.
+type Cluster interface {
+	// State returns the local replica, which may be behind.
+	State() *cluster.State
+	// Apply commits an idempotent command.
+	Apply(ctx context.Context, c cluster.Command) (any, error)
+	// Judge has the leader rule on directories of this host, after a barrier. It returns one ruling per stamp.
+	Judge(ctx context.Context, stamps []cluster.Stamp) ([]cluster.Ruling, error)
+}
+
+// Guard decides which data on a host may be used, must be kept as an orphan, or may be deleted. It is safe for
+// concurrent use. All exported fields must be set.
+type Guard struct {
+	Host    string
+	Store   Store
+	Engine  Engine
+	Cluster Cluster
+	Log     *slog.Logger
+	// Removed is called when nothing of a container is left under its CTID.
+	Removed func(id int) error
+	// OrphansChanged is called when an orphan was added or removed. It must not block.
+	OrphansChanged func()
+
+	containers sync.Map   // CTID -> *sync.Mutex
+	volumes    sync.Mutex // taken after a container's lock
+}
+
+func (g *Guard) lock(id int) (unlock func()) {
+	entry, _ := g.containers.LoadOrStore(id, new(sync.Mutex))
+	mu := entry.(*sync.Mutex)
+	mu.Lock()
+	return mu.Unlock
+}
+
+// MissingError reports that data which a container once had is not on its host.
+type MissingError struct {
+	What string // "the layer of web (101)"
+	Host string
+	Path string // that does not exist
+}
+
+func (e *MissingError) Error() string {
+	return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it or restore it, "+
+		"or look for it with 'vzcluster orphan ls'", e.What, e.Host, e.Path)
+}
+
+// Need says which data of a container an operation requires.
+type Need int
+
+// The needs.
+const (
+	Everything Need = iota // the layer and all volumes
+	Travelling             // the layer and the volumes that a migration takes along
+	Layer                  // the layer only
+	Directory              // the container's directory with its snapshots, but not the layer
+	Nothing                // the operation replaces the layer without reading anything
+)
+
+// Check returns a *MissingError if data that the container once had is absent. It changes nothing.
+func (g *Guard) Check(c *cluster.Container, need Need) error {
+	s := g.Cluster.State()
+	if c.HasLayer && need != Nothing {
+		path, err := "", error(nil)
+		if need != Directory {
+			path, err = g.Engine.MissingLayer(c.ID)
+		}
+		if err := g.require("the layer of "+c.Ref(), s.ContainerStamp(c), path, err); err != nil {
+			return err
+		}
+	}
+	for _, v := range volumesOf(s, c) {
+		if !v.HasData || need != Everything && (need != Travelling || !slices.Contains(s.Travelling(c), v.Source)) {
+			continue
+		}
+		path, err := g.Engine.MissingVolume(v.Source)
+		if err := g.require("volume "+v.Name+" of "+c.Ref(), s.VolumeStamp(v), path, err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// require turns the result of the engine's check into an error. Data counts only together with its record: without
+// one, it may be an empty directory that was created while the real one was absent.
+func (g *Guard) require(what string, want cluster.Stamp, missing string, err error) error {
+	if err != nil {
+		return fmt.Errorf("check %s: %w", what, err)
+	}
+	if missing != "" {
+		return &MissingError{What: what, Host: g.Host, Path: missing}
+	}
+	r, err := g.Store.read(want)
+	if err != nil || r.Same(want) {
+		return err
+	}
+	path := g.Store.recordPath(want)
+	if exists(path) {
+		path = "a valid " + path
+	}
+	return &MissingError{What: "the ownership record for " + what, Host: g.Host, Path: path}
+}
+
+// volumesOf returns the volumes of a container whose data the hosts keep.
+func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
+	for _, m := range c.Mounts {
+		if v := s.Volume(m.Volume); v != nil && v.Moves() {
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
+// Prepare makes a container of this host ready for an operation. It moves other data under the same CTID away, returns
+// a *MissingError if needed data is absent, and writes the records of a layer and volumes that do not exist yet.
+func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) error {
+	defer g.lock(c.ID)()
+	s := g.Cluster.State()
+	want := s.ContainerStamp(c)
+	r, present, err := g.readContainer(c.ID)
+	switch {
+	case err != nil || !present || r.Same(want):
+	case r.Cluster == "" && need == Nothing:
+		err = g.orphanContainer(ctx, r, "it has no ownership record, and its container was given a new layer")
+	default:
+		err = g.settle(ctx, c.ID)
+	}
+	if err == nil {
+		err = g.finishAdoption(s, c)
+	}
+	if err == nil {
+		err = g.Check(c, need)
+	}
+	if err == nil && (need == Everything || need == Travelling) {
+		err = g.recordNewVolumes(s, c)
+	}
+	if err != nil {
+		return err
+	}
+	if r, present, err = g.readContainer(c.ID); err != nil || r.Same(want) {
+		return err
+	}
+	if present {
+		return fmt.Errorf("%s holds the data of another container; try again", g.Store.containerDir(c.ID))
+	}
+	return g.Store.Write(s.ContainerRecord(c))
+}
+
+func (g *Guard) readContainer(id int) (r cluster.OwnerRecord, present bool, err error) {
+	if present, err = g.Store.hasContainer(id); err != nil {
+		return r, false, err
+	}
+	r, err = g.Store.read(cluster.Stamp{Container: id})
+	return r, present, err
+}
+
+// Confirm tells the cluster that a prepared container's layer and volumes now exist, so that their absence is an error
+// from now on. It commits nothing if the cluster already knows, or if there is still no layer.
+func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
+	s := g.Cluster.State()
+	report := cluster.ReportData{ID: c.ID, Created: c.Created, Host: g.Host}
+	for _, v := range volumesOf(s, c) {
+		if v.HasData {
+			continue
+		}
+		missing, err := g.Engine.MissingVolume(v.Source)
+		if dir := g.Store.volumeDir(v.Source); err == nil && missing == "" {
+			err = errors.Join(syncPath(dir), syncPath(filepath.Dir(dir)), g.recordNewVolumes(s, c))
+			report.Volumes = append(report.Volumes, v.Source)
+		}
+		if err != nil {
+			return fmt.Errorf("sync volume %s: %w", v.Name, err)
+		}
+	}
+	if c.HasLayer && len(report.Volumes) == 0 {
+		return nil
+	}
+	if missing, err := g.Engine.MissingLayer(c.ID); err != nil || missing != "" {
+		return err
+	}
+	if err := g.Store.syncLayer(c.ID); err != nil {
+		return fmt.Errorf("sync the layer of %s: %w", c.Ref(), err)
+	}
+	if _, err := g.Cluster.Apply(ctx, report); err != nil {
+		return fmt.Errorf("record that %s has data on %s: %w", c.Ref(), g.Host, err)
+	}
+	return nil
+}
+
+// recordNewVolumes writes the records of those volumes of a container that have no data yet.
+func (g *Guard) recordNewVolumes(s *cluster.State, c *cluster.Container) (err error) {
+	g.volumes.Lock()
+	defer g.volumes.Unlock()
+	for _, v := range volumesOf(s, c) {
+		if !v.HasData {
+			err = errors.Join(err, g.Store.Write(s.VolumeRecord(v)))
+		}
+	}
+	return err
+}
+
+// Refresh brings the existing records of a container of this host, and of its volumes, up to date with the state. It
+// also moves the data of an adopted container into place.
+func (g *Guard) Refresh(s *cluster.State, c *cluster.Container) error {
+	defer g.lock(c.ID)()
+	if err := g.finishAdoption(s, c); err != nil {
+		return err
+	}
+	err := g.refresh(s.ContainerRecord(c))
+	g.volumes.Lock()
+	defer g.volumes.Unlock()
+	for _, v := range volumesOf(s, c) {
+		if v.Host == g.Host {
+			err = errors.Join(err, g.refresh(s.VolumeRecord(v)))
+		}
+	}
+	return err
+}
+
+func (g *Guard) refresh(now cluster.OwnerRecord) error {
+	old, err := g.Store.read(now.Stamp)
+	if err != nil || !old.Same(now.Stamp) || old.Incoming && old.Generation >= now.Generation {
+		return err
+	}
+	was, _ := json.Marshal(old) // records always marshal
+	if is, _ := json.Marshal(now); bytes.Equal(was, is) {
+		return nil
+	}
+	return g.Store.rewrite(now)
+}
+
+// MakeRoom is called on the target of a migration before it overwrites anything. Data under the container's CTID or
+// its volumes' sources becomes an orphan unless it is an older copy. The volumes get their records.
+func (g *Guard) MakeRoom(ctx context.Context, c *cluster.Container, volumes []string) error {
+	defer g.lock(c.ID)()
+	const reason = "a migration needed its place, and it is no older copy of what arrived"
+	s := g.Cluster.State()
+	r, present, err := g.readContainer(c.ID)
+	if err == nil && present && !r.SupersededBy(s.ContainerStamp(c)) &&
+		s.Judge(g.Host, r.Stamp).Disposition != cluster.DeleteData {
+		err = g.orphanContainer(ctx, r, reason)
+	}
+	if err != nil {
+		return err
+	}
+	g.volumes.Lock()
+	defer g.volumes.Unlock()
+	for _, source := range volumes {
+		v := s.VolumeBySource(source)
+		if v == nil {
+			return fmt.Errorf("%s does not know the volume %s yet; try again", g.Host, source)
+		}
+		incoming := s.VolumeRecord(v)
+		r, err := g.Store.read(incoming.Stamp)
+		if err == nil && exists(g.Store.volumeDir(source)) && !r.SupersededBy(incoming.Stamp) {
+			err = g.orphanVolume(r, reason)
+		}
+		if err != nil {
+			return err
+		}
+		incoming.Incoming = true
+		if err := g.Store.Write(incoming); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Receive writes the record for the layer that a migration is about to copy to this host. MakeRoom comes first.
+func (g *Guard) Receive(c *cluster.Container) error {
+	defer g.lock(c.ID)()
+	r := g.Cluster.State().ContainerRecord(c)
+	r.Incoming = true
+	return g.Store.Write(r)
+}

@@ -1,0 +1,295 @@
+// Package ownership protects the layers and volumes on one host. It stores an ownership record with each of them,
+// refuses to use data that is missing, and keeps data that the cluster does not claim as orphans.
+//
+// It owns the records and the directory of orphans, and treats the directories of containers and volumes as opaque. The
+// one rule for callers: call Guard.Prepare before an operation that would create a missing layer or volume, and
+// Guard.Confirm before anything is written to them.
+package ownership
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Names below Store.Dir. Everything is on the file system of the data, so that a rename moves a directory and a record
+// is absent whenever that file system is.
+const (
+	recordFile    = "owner.json"    // in a container's directory
+	volumeRecords = "volume-owners" // holds SOURCE.json
+	orphansDir    = "orphans"       // holds ID/orphanFile and ID/orphanData
+	orphanFile    = "orphan.json"
+	orphanData    = "data"
+	orphanRemoved = "removed" // orphanData while it is deleted
+	unfinished    = ".new"    // suffix of a file that is being written
+)
+
+// Store reads and writes the ownership records and orphans of a host.
+type Store struct {
+	Dir string // holds one directory per container, named by its CTID
+}
+
+func (s Store) containerDir(id int) string { return filepath.Join(s.Dir, strconv.Itoa(id)) }
+
+func (s Store) volumeDir(source string) string { return filepath.Join(s.Dir, runtime.Volumes, source) }
+
+// recordPath returns the file of the record that has a stamp.
+func (s Store) recordPath(st cluster.Stamp) string {
+	if st.Volume != "" {
+		return filepath.Join(s.Dir, volumeRecords, st.Volume+".json")
+	}
+	return filepath.Join(s.containerDir(st.Container), recordFile)
+}
+
+// read returns the stored record of the container or volume that a stamp names. A record that is absent, damaged or
+// names something else is returned without a cluster.
+func (s Store) read(of cluster.Stamp) (cluster.OwnerRecord, error) {
+	none := cluster.OwnerRecord{Stamp: cluster.Stamp{Container: of.Container, Volume: of.Volume}}
+	raw, err := os.ReadFile(s.recordPath(of))
+	if errors.Is(err, fs.ErrNotExist) {
+		return none, nil
+	}
+	if err != nil {
+		return none, fmt.Errorf("read an ownership record: %w", err)
+	}
+	var r cluster.OwnerRecord
+	if json.Unmarshal(raw, &r) != nil || r.Volume != of.Volume || r.Volume == "" && r.Settings == nil {
+		return none, nil
+	}
+	if r.Container != of.Container { // somebody renamed the directory: the settings are still its own
+		r.Stamp = none.Stamp
+	}
+	return r, nil
+}
+
+// Write stores a record durably, unless the same one is stored. It creates the directory that holds the record.
+func (s Store) Write(r cluster.OwnerRecord) error {
+	if err := makeDir(filepath.Dir(s.recordPath(r.Stamp))); err != nil {
+		return fmt.Errorf("write an ownership record: %w", err)
+	}
+	return s.rewrite(r)
+}
+
+// rewrite is Write for a directory that must exist.
+func (s Store) rewrite(r cluster.OwnerRecord) error {
+	if err := writeJSON(s.recordPath(r.Stamp), r); err != nil {
+		return fmt.Errorf("write an ownership record: %w", err)
+	}
+	return nil
+}
+
+// hasContainer reports whether a container's directory holds anything but a record that was never finished.
+func (s Store) hasContainer(id int) (bool, error) {
+	entries, err := readDir(s.containerDir(id))
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != recordFile+unfinished }), err
+}
+
+// Containers returns the CTIDs that have a directory.
+func (s Store) Containers() (ids []int, err error) {
+	entries, err := readDir(s.Dir)
+	for _, e := range entries {
+		if id, err := strconv.Atoi(e.Name()); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids, err
+}
+
+// syncLayer makes the existence of a container's layer durable.
+func (s Store) syncLayer(id int) error {
+	entries, err := readDir(s.containerDir(id))
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), "layer") {
+			err = errors.Join(err, syncPath(filepath.Join(s.containerDir(id), e.Name())))
+		}
+	}
+	return errors.Join(err, syncPath(s.containerDir(id)))
+}
+
+func (s Store) orphanPath(id string, part ...string) string {
+	return filepath.Join(append([]string{s.Dir, orphansDir, id}, part...)...)
+}
+
+// OrphanDir returns the directory that holds an orphan's data.
+func (s Store) OrphanDir(id string) string { return s.orphanPath(id, orphanData) }
+
+// OrphanIDs returns the IDs of the orphans, sorted.
+func (s Store) OrphanIDs() (ids []string, err error) {
+	entries, err := readDir(filepath.Join(s.Dir, orphansDir))
+	for _, e := range entries {
+		if exists(s.OrphanDir(e.Name())) { // else a crash interrupted its creation or removal
+			ids = append(ids, e.Name())
+		}
+	}
+	return ids, err
+}
+
+// Orphans returns the orphans, sorted by ID and without their host.
+func (s Store) Orphans() ([]cluster.Orphan, error) {
+	ids, err := s.OrphanIDs()
+	if err != nil {
+		return nil, err
+	}
+	all := make([]cluster.Orphan, len(ids))
+	for i, id := range ids {
+		raw, err := os.ReadFile(s.orphanPath(id, orphanFile))
+		if err == nil {
+			err = json.Unmarshal(raw, &all[i])
+		}
+		if err != nil { // one damaged file must not hide the others
+			all[i] = cluster.Orphan{Name: id, Reason: "its description cannot be read: " + err.Error()}
+		}
+		all[i].ID = id
+	}
+	return all, nil
+}
+
+// addOrphan describes an orphan and has move rename its data into place. It returns the orphan's ID.
+func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, error) {
+	suffix := make([]byte, 4)
+	_, _ = rand.Read(suffix) // never fails
+	o.Name = nameOf(o.Record)
+	o.ID, o.Since = o.Name+"-"+hex.EncodeToString(suffix), time.Now().UTC()
+	err := makeDir(filepath.Join(s.Dir, orphansDir))
+	if err == nil {
+		err = makeDir(s.orphanPath(o.ID))
+	}
+	if err == nil {
+		err = writeJSON(s.orphanPath(o.ID, orphanFile), o)
+	}
+	if err == nil {
+		err = move(s.OrphanDir(o.ID))
+	}
+	if err != nil {
+		return "", errors.Join(fmt.Errorf("keep %s as an orphan: %w", o.Name, err), s.removeDescription(o.ID))
+	}
+	return o.ID, syncPath(s.orphanPath(o.ID))
+}
+
+// removeDescription removes what is left of an orphan whose data is gone.
+func (s Store) removeDescription(id string) error {
+	if exists(s.OrphanDir(id)) {
+		return nil
+	}
+	return os.RemoveAll(s.orphanPath(id))
+}
+
+// nameOf returns the name of the container or volume of a record. The name is safe in a path.
+func nameOf(r cluster.OwnerRecord) string {
+	name, fallback := "", fmt.Sprintf("ct%d", r.Container)
+	switch {
+	case r.Settings != nil:
+		name = r.Settings.Name
+	case r.Volume != "" && len(r.Volumes) > 0:
+		name, fallback = r.Volumes[0].Name, "volume"
+	case r.Volume != "":
+		name, fallback = strings.TrimSuffix(r.Volume, filepath.Ext(r.Volume)), "volume"
+	}
+	if cluster.CheckName("orphan", name) != nil {
+		return fallback
+	}
+	return name
+}
+
+// TemplateUsers maps the digests of templates to a description of one layer on this host that needs each. The key ""
+// stands for an orphan that may need any template.
+func (s Store) TemplateUsers() (map[string]string, error) {
+	ids, err := s.Containers() // before the orphans, because a directory may become one meanwhile
+	if err != nil {
+		return nil, err
+	}
+	users := map[string]string{}
+	for _, id := range ids {
+		r, err := s.read(cluster.Stamp{Container: id})
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range r.Templates {
+			users[t.Digest] = "the layer of " + nameOf(r)
+		}
+	}
+	orphans, err := s.Orphans()
+	for _, o := range orphans {
+		if !o.IsVolume() && o.Record.Settings == nil {
+			users[""] = "orphan " + o.ID + ", whose template is unknown"
+		}
+		for _, t := range o.Record.Templates {
+			users[t.Digest] = "orphan " + o.ID
+		}
+	}
+	return users, err
+}
+
+// writeJSON replaces a file atomically and durably, unless it has the same content.
+func writeJSON(path string, value any) error {
+	raw, err := json.MarshalIndent(value, "", "\t")
+	if err != nil {
+		return err
+	}
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, raw) {
+		return nil
+	}
+	next := path + unfinished
+	_ = os.Remove(next) // O_EXCL below follows no link; the container's root owns its directory
+	f, err := os.OpenFile(next, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(raw)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(next, path)
+	}
+	if err != nil {
+		_ = os.Remove(next)
+		return err
+	}
+	return syncPath(filepath.Dir(path))
+}
+
+// makeDir durably creates a directory that only root can enter, unless it exists.
+func makeDir(dir string) error {
+	err := os.Mkdir(dir, 0o700)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return syncPath(filepath.Dir(dir))
+}
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// readDir treats a missing directory as an empty one.
+func readDir(dir string) ([]fs.DirEntry, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return entries, err
+}
+
+// exists reports false only if the path is known not to exist.
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}

@@ -1,0 +1,331 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Orphan is the directory of a container or volume that a host keeps although no container or volume of the cluster
+// uses it. Only a user deletes one.
+type Orphan struct {
+	ID        string      `json:"id"`   // unique in the cluster
+	Name      string      `json:"name"` // of the former container or volume
+	Host      string      `json:"host"`
+	Reason    string      `json:"reason"`
+	Since     time.Time   `json:"since"`
+	Suspended bool        `json:"suspended,omitempty"` // it includes the memory of a suspended container
+	Record    OwnerRecord `json:"record"`
+}
+
+// IsVolume reports whether the orphan is a volume and not a container.
+func (o *Orphan) IsVolume() bool { return o.Record.Volume != "" }
+
+// Adoption is the result of AdoptOrphan.
+type Adoption struct {
+	Container *Container `json:"container,omitempty"` // nil if the orphan was a volume
+	Volumes   []*Volume  `json:"volumes,omitempty"`   // adopted with it, or instead of it
+	Notes     []string   `json:"notes,omitempty"`     // settings that could not be kept
+}
+
+// Adopter names the container or volume that was made from an orphan. It returns "" if there is none.
+func (s *State) Adopter(o *Orphan) string {
+	for _, c := range s.On(o.Host) {
+		if c.AdoptedFrom == o.ID {
+			return "container " + c.Ref()
+		}
+	}
+	for _, v := range s.volumes {
+		if v.AdoptedFrom == o.ID && v.Host == o.Host {
+			return "volume " + v.Name
+		}
+	}
+	return ""
+}
+
+// adopter holds one AdoptOrphan while it is applied.
+type adopter struct {
+	AdoptOrphan
+	s      *State
+	result Adoption
+}
+
+func (c AdoptOrphan) apply(s *State) (any, error) {
+	if _, err := s.mustHost(c.Orphan.Host); err != nil {
+		return nil, err
+	}
+	if by := s.Adopter(&c.Orphan); by != "" {
+		return nil, Refuse(ErrConflict, "orphan %s was already adopted as %s", c.Orphan.ID, by)
+	}
+	a := &adopter{AdoptOrphan: c, s: s}
+	var err error
+	switch {
+	case !c.Orphan.IsVolume():
+		err = a.container()
+	case c.ID != 0 || c.Template != "" || len(c.Unbind) > 0 || c.DiscardMemory:
+		err = Refuse(ErrInvalid, "orphan %s is a volume; only its name can be chosen", c.Orphan.ID)
+	default:
+		_, err = a.volume(&c.Orphan, cmp.Or(c.Name, c.Orphan.Name))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &a.result, nil
+}
+
+func (a *adopter) note(format string, args ...any) {
+	a.result.Notes = append(a.result.Notes, fmt.Sprintf(format, args...))
+}
+
+// volume registers an orphaned volume. It takes the place of the volume that was lost with its host.
+func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
+	s, source := a.s, o.Record.Volume
+	if err := CheckName("volume", name); err != nil {
+		return nil, err
+	}
+	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Name != name) {
+		return nil, Refuse(ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
+			"remove that first with 'vzcluster volume rm %s'", o.ID, same.Name, same.Name)
+	}
+	if other := s.volumes[name]; other != nil && other.Source != source {
+		return nil, Refuse(ErrConflict, "another volume is named %q; "+
+			"adopt this one first with 'vzcluster orphan adopt %s --name NAME'", name, o.ID)
+	}
+	// The new creation time keeps other copies of the volume from being judged as older generations of this one.
+	v := &Volume{Name: name, Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID}
+	if len(o.Record.Volumes) > 0 {
+		v.Many, v.Size = o.Record.Volumes[0].Many, o.Record.Volumes[0].Size
+	}
+	if o.Record.Incoming {
+		a.note("volume %s was being copied by a migration and may be incomplete", name)
+	}
+	put(s, &s.volumes, name, v)
+	a.result.Volumes = append(a.result.Volumes, v)
+	return v, nil
+}
+
+// unrecordedRAM is the memory limit of a container that is adopted from a directory without settings.
+const unrecordedRAM = 512 << 20
+
+func (a *adopter) container() error {
+	s, o, old := a.s, &a.Orphan, a.Orphan.Record.Settings
+	switch {
+	case old != nil && a.Template != "":
+		return Refuse(ErrInvalid, "orphan %s needs its own template %s; omit --template", o.ID, old.Template)
+	case old == nil && a.Template == "":
+		return Refuse(ErrInvalid, "orphan %s has no settings; name the template that it was made from with --template", o.ID)
+	case old == nil:
+		old = &Container{ID: o.Record.Container, Template: a.Template, Limits: Limits{RAM: unrecordedRAM}}
+		a.note("it had no settings and got the defaults; change them with 'vzcluster set'")
+	}
+	if o.Record.Incoming {
+		a.note("it was being copied by a migration and may be incomplete")
+	}
+	ct := *old
+	ct.Name, ct.Host, ct.Desired, ct.State = cmp.Or(a.Name, o.Name), o.Host, WantStopped, Stopped
+	// The new creation time keeps other copies of the layer from being judged as older generations of this one.
+	ct.Created, ct.Placement, ct.Replica, ct.Ports = a.At, "adopted from orphan "+o.ID, Replica{}, nil
+	if ct.Rules.Pinned != "" {
+		ct.Rules.Pinned = o.Host
+	}
+	if other := s.containers.named(ct.Name); other != nil {
+		return Refuse(ErrConflict, "the name %q is taken by container %d; choose another one with --name", ct.Name, other.ID)
+	}
+	if ct.ID = cmp.Or(a.ID, old.ID); a.ID == 0 && (s.containers.get(old.ID) != nil || old.ID < FirstCTID) {
+		ct.ID = 0
+	}
+	if err := a.templates(&ct); err != nil {
+		return err
+	}
+	if err := a.mounts(&ct); err != nil {
+		return err
+	}
+	if err := s.create(&ct, a.addresses(&ct), false); err != nil {
+		return err
+	}
+	return a.finish(old, ct)
+}
+
+// finish restores what the creation of a container allocates or resets.
+func (a *adopter) finish(old *Container, ct Container) error {
+	s := a.s
+	ct.HasLayer, ct.AdoptedFrom, ct.Snapshots = true, a.Orphan.ID, slices.Clone(old.Snapshots)
+	if _, used := s.containers.uids.get(number(old.UIDBase)); !used && old.UIDBase >= firstUID {
+		ct.UIDBase = old.UIDBase
+	}
+	if ct.ID != old.ID && a.ID == 0 {
+		a.note("CTID %d is taken; its CTID is now %d", old.ID, ct.ID)
+	}
+	if was, is := old.bareAddresses(), ct.bareAddresses(); len(was) > 0 && !slices.Equal(was, is) {
+		a.note("not all of its addresses %v are available; its addresses are now %v", was, is)
+	}
+	for _, p := range old.Ports {
+		if err := (SetContainer{Publish: []PublishedPort{p}}).setPorts(s, &ct); err != nil {
+			a.note("port %d of %s is not published: %v", p.Host, p.Proto, err)
+		}
+	}
+	if err := a.memory(old, &ct); err != nil {
+		return err
+	}
+	s.putContainer(&ct)
+	a.result.Container = &ct
+	return nil
+}
+
+// memory keeps the saved memory of a container and its snapshots, which can be restored only with the former CTID,
+// user ids and mounts.
+func (a *adopter) memory(old, ct *Container) error {
+	if a.DiscardMemory {
+		for i := range ct.Snapshots {
+			ct.Snapshots[i].Memory = false
+		}
+		return nil
+	}
+	saved := a.Orphan.Suspended || slices.ContainsFunc(ct.Snapshots, func(s Snapshot) bool { return s.Memory })
+	if saved && (ct.ID != old.ID || ct.UIDBase != old.UIDBase || len(a.Unbind) > 0) {
+		return Refuse(ErrConflict, "orphan %s has saved memory that needs its former CTID %d, user ids from %d and mounts, "+
+			"and these cannot all be kept; --discard-memory adopts only its files", a.Orphan.ID, old.ID, old.UIDBase)
+	}
+	if a.Orphan.Suspended {
+		ct.Desired, ct.State = WantSuspended, Suspended
+	}
+	return nil
+}
+
+// templates registers the orphan's templates that the cluster does not know. One whose name is taken is known only by
+// its digest.
+func (a *adopter) templates(ct *Container) error {
+	s, host := a.s, a.Orphan.Host
+	for _, t := range a.Orphan.Record.Templates {
+		known, here := s.TemplateByDigest(t.Digest), slices.Contains(a.Present, t.Digest)
+		if !here && (known == nil || len(known.Hosts) == 0) {
+			if t.Digest == ct.Digest {
+				return Refuse(ErrNotFound, "no host has the template %s (%s) of orphan %s; "+
+					"import the same archive with 'vzcluster template import'", t.Name, t.Digest, a.Orphan.ID)
+			}
+			a.note("no host has the template %s (%s), which a snapshot needs", t.Name, t.Digest)
+		}
+		switch {
+		case known != nil:
+		case s.templates[t.Name] == nil && here:
+			put(s, &s.templates, t.Name, &t)
+		default:
+			put(s, &s.replaced, t.Digest, &t)
+		}
+		if here {
+			if _, err := (TemplateOn{Digest: t.Digest, Host: host}).apply(s); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// mounts points the container's mounts at volumes of this cluster, and registers those that it lacks.
+func (a *adopter) mounts(ct *Container) error {
+	for _, path := range a.Unbind {
+		if !slices.ContainsFunc(ct.Mounts, func(m Mount) bool { return m.Path == path }) {
+			return Refuse(ErrInvalid, "orphan %s has nothing mounted on %q", a.Orphan.ID, path)
+		}
+	}
+	ct.Mounts = slices.DeleteFunc(slices.Clone(ct.Mounts), func(m Mount) bool { return slices.Contains(a.Unbind, m.Path) })
+	for i, m := range ct.Mounts {
+		if m.Volume == "" {
+			continue
+		}
+		v, err := a.volumeFor(m)
+		if err != nil {
+			return err
+		}
+		ct.Mounts[i].Volume = v.Name
+	}
+	return nil
+}
+
+func (a *adopter) volumeFor(m Mount) (*Volume, error) {
+	s, recorded := a.s, a.Orphan.Record.Volumes
+	old := Volume{Name: m.Volume, Source: m.Source, HasData: m.moves()}
+	if i := slices.IndexFunc(recorded, func(v Volume) bool { return v.Name == m.Volume }); i >= 0 {
+		old = recorded[i]
+	}
+	if old.Host != "" {
+		old.Host = a.Orphan.Host
+	}
+	if o := a.orphanedVolume(m.Source); o != nil {
+		return a.volume(o, m.Volume)
+	}
+	for _, v := range s.Volumes() {
+		if v.Source == old.Source && (v.Moves() || v.Host == old.Host) {
+			return v, nil
+		}
+	}
+	if old.HasData {
+		return nil, Refuse(ErrNotFound, "the data of volume %s is not on host %s; --unbind %s adopts orphan %s without it",
+			m.Volume, a.Orphan.Host, m.Path, a.Orphan.ID)
+	}
+	if s.volumes[old.Name] != nil {
+		return nil, Refuse(ErrConflict, "another volume is named %q; --unbind %s adopts orphan %s without it",
+			old.Name, m.Path, a.Orphan.ID)
+	}
+	added, err := AddVolume{Volume: old}.apply(s)
+	if err != nil {
+		return nil, err
+	}
+	return added.(*Volume), nil
+}
+
+// orphanedVolume returns the newest copy of a volume among the host's orphans. It returns nil if there is none, or if
+// the volume was already adopted.
+func (a *adopter) orphanedVolume(source string) (newest *Orphan) {
+	if v := a.s.VolumeBySource(source); v != nil && v.AdoptedFrom != "" && v.LostWith == "" {
+		return nil
+	}
+	for i := range a.Volumes {
+		o := &a.Volumes[i]
+		if o.Record.Volume == source && (newest == nil || o.Since.After(newest.Since)) {
+			newest = o
+		}
+	}
+	return newest
+}
+
+// addresses rewrites the further NICs of a container to ask for their former addresses, and returns the same request
+// for the first NIC. An address that is not available is replaced by a free one.
+func (a *adopter) addresses(ct *Container) string {
+	available := func(network, word string) bool {
+		_, err := a.s.chooseAddresses(&Container{}, network, word, nil)
+		return err == nil
+	}
+	request := func(n NIC) []string {
+		var kept, others []string
+		for _, text := range n.Addresses {
+			p, err := netip.ParsePrefix(text)
+			auto := autoAddress6
+			if p.Addr().Is4() {
+				auto = autoAddress4
+			}
+			if err == nil && available(n.Network, p.Addr().String()) {
+				kept = append(kept, p.Addr().String())
+			} else if available(n.Network, auto) {
+				others = append(others, auto)
+			}
+		}
+		if len(kept)+len(others) == 0 {
+			return []string{noAddress}
+		}
+		return append(kept, others...)
+	}
+	if a.Orphan.Record.Settings == nil {
+		return ""
+	}
+	ct.NICs = slices.Clone(ct.NICs)
+	for i, n := range ct.NICs {
+		ct.NICs[i].Addresses = request(n)
+	}
+	first := request(ct.AllNICs()[0])
+	ct.Addresses = nil
+	return strings.Join(first, ",")
+}

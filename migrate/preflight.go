@@ -148,6 +148,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			{p.Stopped, "some of its threads are stopped and others are not", "let it go on (kill -CONT), or stop all of it"},
 			{p.Headless, "its first thread has ended while others go on", orOffline},
 			{p.Sealed, "the first code in its memory is shared, as PHP has it for its JIT", "set opcache.jit_buffer_size=0 in its php.ini and restart it, or move the container with --offline"},
+			{p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates", "try again, or raise its limit with prlimit --nofile"},
 			{p.Borrowing, borrowing, "quit it (pagers and editors do so, and shells but bash), or migrate with --force, which ends it if exec has started it"},
 			{p.Stuck, "it waits in the kernel and cannot be interrupted", "wait until its input or output has ended"},
 		} {

@@ -97,6 +97,7 @@ type Checkpointer interface {
 	// Connecting says whether a connection over a unix socket waits to be accepted in the network namespace of init, or a message
 	// that says who sent it waits to be read by one of the processes: neither can be dumped. It is quick, and right for frozen
 	// processes too.
+	// It also reports a process that has too few free file descriptors, as sshd has while a client authenticates.
 	Connecting(init int, pids []int) (bool, error)
 	// Waits returns an empty record of the waits of one container.
 	Waits() Waits
@@ -133,6 +134,7 @@ type Process struct {
 	Headless   bool              // its first thread has ended, others have not
 	Sealed     bool              // the first code in its memory is shared and cannot be written to, where CRIU would begin
 	Stuck      bool              // it waits in the kernel and cannot be interrupted
+	AtLimit    bool              // its RLIMIT_NOFILE leaves too few file descriptors for a dump
 	Borrowing  bool              // it has /dev/tty open, and others have that terminal too
 	New        bool              // it has begun within the last seconds, and may not be yet what it is going to be
 }

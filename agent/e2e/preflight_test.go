@@ -126,7 +126,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink", "log-line": "unix socket", "calling": "",
 		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret", "landlock": "landlock",
 		"traced": "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace", "detached": "mounted nowhere",
-		"sealed": "JIT",
+		"sealed": "JIT", "nofile": "limit of open files",
 	} {
 		t.Run(kind, func(t *testing.T) {
 			h := hold(t, holder, kind)

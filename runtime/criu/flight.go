@@ -19,6 +19,9 @@ const listening = 10 // TCP_LISTEN, which unix sockets use too
 
 // Connecting implements runtime.Checkpointer.
 func (*Criu) Connecting(init int, pids []int) (bool, error) {
+	if slices.ContainsFunc(pids, atFileLimit) { // usually sshd, while a client authenticates
+		return true, nil
+	}
 	found, err := unreadSockets(init)
 	if err != nil {
 		return false, fmt.Errorf("list the sockets of process %d: %w", init, err)

@@ -87,6 +87,7 @@ func (s *scanner) process(pid int) (runtime.Process, error) {
 		p.Headless = st.threads > 1
 		return p, nil
 	}
+	p.AtLimit = atFileLimit(pid)
 	p.Stopped = st.threads > 1 && partlyStopped(dir)
 	for _, kind := range namespaceKinds {
 		if id, err := os.Readlink(dir + "/ns/" + kind); err == nil {
@@ -213,6 +214,7 @@ func (s *scanner) lookAgain() {
 		}
 		for i := range s.scan.Processes {
 			p := &s.scan.Processes[i]
+			p.AtLimit = p.AtLimit && atFileLimit(p.PID)
 			if p.Stuck || p.Headless {
 				st, err := readStatus(fmt.Sprintf("/proc/%d", p.PID))
 				p.Stuck = p.Stuck && err == nil && st.state == 'D'
@@ -228,7 +230,8 @@ func (s *scanner) lookAgain() {
 // waits says whether something is in the way that may pass by itself.
 func (s *scanner) waits() bool {
 	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
-		return p.Stuck || p.Headless || slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread })
+		return p.Stuck || p.Headless || p.AtLimit ||
+			slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread })
 	})
 }
 

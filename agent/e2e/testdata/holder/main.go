@@ -131,6 +131,7 @@ func kinds() map[string]func(dir string) error {
 		"aio":       func(string) error { var id uintptr; return call(unix.SYS_IO_SETUP, 8, address(&id))("") },
 		"lease":     lease,
 		"landlock":  landlock,
+		"nofile":    func(string) error { return child(noDescriptors) },
 		"stopped":   func(string) error { return child(stop) },
 		"traced":    func(string) error { return child(unix.PtraceSeize) },
 		"zombie":    func(string) error { return child(zombie) },
@@ -413,6 +414,9 @@ func child(do func(pid int) error) error {
 		time.Sleep(time.Millisecond)
 	}
 }
+
+// noDescriptors lets a process open no more files.
+func noDescriptors(pid int) error { return unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil) }
 
 // zombie ends a child and returns when all of its threads have ended; nobody asks for its exit code.
 func zombie(pid int) error {

@@ -296,10 +296,11 @@ func (k *kit) on(machine, script string) (string, int) {
 	return strings.TrimSpace(out.String()), code
 }
 
-// until waits for a condition.
+// until waits for a condition. It polls less often as the wait grows, because most checks start a process and other
+// tests need the CPU.
 func (k *kit) until(what string, within time.Duration, met func() error) {
 	k.t.Helper()
-	deadline := time.After(within)
+	start, deadline := time.Now(), time.After(within)
 	for {
 		err := met()
 		if err == nil {
@@ -310,7 +311,7 @@ func (k *kit) until(what string, within time.Duration, met func() error) {
 			k.t.Fatalf("%s: not within %s: %v", what, within, err)
 		case <-k.t.Context().Done():
 			k.t.Fatalf("%s: %v", what, err)
-		case <-time.After(50 * time.Millisecond):
+		case <-time.After(min(50*time.Millisecond+time.Since(start)/20, 250*time.Millisecond)):
 		}
 	}
 }

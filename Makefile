@@ -5,11 +5,11 @@ GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 RUNC = github.com/opencontainers/runc
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-build check test: export CGO_ENABLED = 0
-build check test: export GOFLAGS += -trimpath
+build check test test-soak: export CGO_ENABLED = 0
+build check test test-soak: export GOFLAGS += -trimpath
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup build check test test-crash test-verbs test-plans test-vm fuzz demo bench bench-migrate bench-scheduler bench-runtime clean need-go
+.PHONY: help setup machines unsetup build check test test-soak test-crash test-verbs test-plans test-vm fuzz demo bench bench-migrate bench-scheduler bench-runtime clean need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -46,6 +46,9 @@ test: machines build ## all tests, end to end ones too (needs root)
 	$(GO_TEST) -p 2 $(BUSY) || failed=1; \
 	$(GO_TEST) ./agent/e2e || failed=1; \
 	exit $$failed
+
+test-soak: setup build ## migrations and suspends of a busy Debian container, for VZCLUSTER_SOAK, 20m by default (needs root)
+	VZCLUSTER_SOAK=$${VZCLUSTER_SOAK:-20m} $(GO) test -count=1 -v -timeout 0 -run '^TestSoak$$' ./agent/e2e/
 
 test-crash: machines build ## every fault at every step of a migration, about an hour (needs root)
 	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-6} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \

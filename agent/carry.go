@@ -248,7 +248,7 @@ func (m *member) nextStage(ctx context.Context, plan *cluster.Operation) (goesOn
 		if len(left) == 0 {
 			break
 		}
-		again := scheduler.Drain(m.snapshot(""), plan.Host)
+		again := redrain(m.snapshot(""), plan)
 		if len(again.Moves) > 0 && replans(plan) < maxReplans {
 			return true, m.extend(ctx, plan, again.Moves, nil)
 		}

@@ -131,6 +131,7 @@ func (m *member) check(ctx context.Context, c *cluster.Container, to, mode strin
 		if err := m.peers.call(ctx, http.MethodPost, c.Host, path, nil, &v); err != nil {
 			return v, err
 		}
+		v.Blockers = append(v.Blockers, c.Verdict.Failures()...)
 	}
 	found, err := m.unfit(ctx, c, to, unfitMode(c, mode))
 	v.To, v.Blockers = to, append(v.Blockers, found...)
@@ -150,6 +151,7 @@ func (m *member) refuseBlocked(ctx context.Context, c *cluster.Container, to str
 	if err != nil {
 		return err
 	}
+	v.Blockers = slices.DeleteFunc(v.Blockers, func(b api.Blocker) bool { return b.Failed }) // its cause may be gone
 	if v.Blockers = inTheWay(v, req); len(v.Blockers) == 0 {
 		return nil
 	}

@@ -112,7 +112,7 @@ func (m *member) planFor(r *http.Request, op cluster.Operation, plan func(schedu
 		return nil, err
 	}
 	markOffline(made.Moves, blocked)
-	op.Width, op.Partial, op.Park = width, req.Partial, req.Park
+	op.Width, op.Partial, op.Park, op.Offline = width, req.Partial, req.Park, req.Offline
 	return m.begin(r.Context(), op, made, req)
 }
 
@@ -137,6 +137,17 @@ func unblock(snap scheduler.Snapshot) map[int]string {
 		}
 	}
 	return blocked
+}
+
+// redrain plans a running drain again, for the containers that are still on its host.
+func redrain(snap scheduler.Snapshot, drain *cluster.Operation) scheduler.Plan {
+	var blocked map[int]string
+	if drain.Offline {
+		blocked = unblock(snap)
+	}
+	plan := scheduler.Drain(snap, drain.Host)
+	markOffline(plan.Moves, blocked)
+	return plan
 }
 
 // markOffline notes which moves stop their container.

@@ -94,6 +94,7 @@ func (m *member) preempt(ctx context.Context, making *roomMaking, c *cluster.Con
 	op := cluster.Operation{
 		ID: newOperationID(), Kind: cluster.OpPreempt, Container: c.ID, Host: made.Host, Automatic: true, Started: now.UTC(),
 		Steps: made.Moves, Why: fmt.Sprintf("%s for %s, whose priority is %d", made.Why, c.Ref(), c.Rules.Priority), Width: api.DefaultParallel,
+		Offline: c.Rules.Preempt == cluster.PreemptOffline,
 	}
 	begun, err := applyHere[*cluster.Operation](ctx, m, cluster.BeginPlan{Operation: op})
 	switch {

@@ -12,9 +12,10 @@ import (
 const maxTries = 3
 
 // toTryAgain are the moves of a plan that a fault has ended, as the restart of an agent, and that can still be made. What
-// a container or a policy does not allow is not tried again.
+// a container or a policy does not allow is not tried again. A plan that may restart containers does so after a failed dump
+// or restore.
 func (m *member) toTryAgain(plan *cluster.Operation) (moves []cluster.Move) {
-	s, tries := m.store.State(), map[int]int{}
+	s, tries, blocked := m.store.State(), map[int]int{}, map[int]string{}
 	for _, step := range plan.Steps {
 		if step.Status == cluster.StepFailed {
 			tries[step.Container]++
@@ -26,8 +27,12 @@ func (m *member) toTryAgain(plan *cluster.Operation) (moves []cluster.Move) {
 			continue
 		}
 		step.Operation, step.Status, step.Reason = "", "", ""
+		if why := c.Immovable(); plan.Offline && op.CheckpointFailed && why != "" {
+			blocked[c.ID] = why
+		}
 		moves = append(moves, step)
 	}
+	markOffline(moves, blocked)
 	return moves
 }
 

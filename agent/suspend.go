@@ -46,6 +46,7 @@ func (r *reconciler) suspend(ctx context.Context, c *cluster.Container) error {
 	}
 	_, err = r.send(ctx, cluster.ReportContainer{
 		ID: c.ID, Host: r.m.name, Generation: c.Generation, State: cluster.Running, Detail: notSuspended + runtime.Explain(err, r.m.name), Resumed: true,
+		CheckpointFailure: runtime.CheckpointFailure(err.Error()),
 	})
 	if err != nil {
 		return err

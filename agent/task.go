@@ -45,6 +45,7 @@ func (r *reconciler) task(ctx context.Context, c *cluster.Container) error {
 	}
 	if err != nil {
 		r.m.log.Error("a local operation failed", "container", c.ID, "operation", op.ID, "error", err)
+		end.CheckpointFailure = runtime.CheckpointFailure(err.Error())
 		end.Error = runtime.Explain(err, r.m.name)
 		if err := r.reviveAfter(ctx, c); err != nil {
 			return err

@@ -194,6 +194,8 @@ type ReportContainer struct {
 	Halted     bool   `json:",omitempty"` // it ended by its own will, or is not to be started at boot: it is wanted stopped
 	Booted     bool   `json:",omitempty"` // its host has booted, and it is to be started then
 	Operation  string // the migration that met the fault: its restart is counted once, however often it is reported; empty: its host went down
+	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
+	CheckpointFailure string `json:",omitempty"`
 }
 
 // RemoveContainer says that the owner has deleted a container that was to be destroyed.
@@ -217,6 +219,8 @@ type AbortMigration struct {
 	Reason    string
 	At        time.Time
 	Refused   bool // nothing had been frozen, or the wanted longest downtime was over
+	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
+	CheckpointFailure string `json:",omitempty"`
 }
 
 // FinishMigration ends a committed migration and unlocks the container. Result: *Operation. Idempotent.
@@ -306,6 +310,8 @@ type EndTask struct {
 	Error     string
 	Bytes     int64 // of a snapshot
 	At        time.Time
+	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
+	CheckpointFailure string `json:",omitempty"`
 }
 
 // TrashContainer stops a container and hides it; its name is free again. Result: *Container. Idempotent.

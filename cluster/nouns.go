@@ -245,6 +245,11 @@ type Operation struct {
 	Result        *MoveResult `json:"result,omitempty"`
 	Restarted     bool        `json:"restarted,omitempty"` // migrate: a fault cost the memory, and the container counts it
 	Task          *Task       `json:"task,omitempty"`      // of a local operation
+
+	// CheckpointFailed says that a migration was aborted because its dump or restore failed.
+	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`
+	// Offline lets a plan restart the containers that cannot be moved live.
+	Offline bool `json:"offline,omitempty"`
 }
 
 // Final reports whether the operation has ended.

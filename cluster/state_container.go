@@ -341,6 +341,7 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	if c.State != Running {
 		ct.Verdict = nil
 	}
+	ct.noteFailure(c.CheckpointFailure)
 	if want != old.Desired {
 		ct.Desired = want
 		if !c.Resumed { // it runs on, so that is no other start

@@ -124,6 +124,7 @@ func (c EndTask) apply(s *State) (any, error) {
 	var digests []string // that may be needed no more
 	s.unlock(&op, func(ct *Container) {
 		if c.Error != "" {
+			ct.noteFailure(c.CheckpointFailure)
 			return
 		}
 		digests = append(digests, ct.Digest)

@@ -107,6 +107,7 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	ct.Host = op.To
 	ct.Generation++
 	ct.Lost = "" // it runs there, by its memory or from disk
+	ct.Verdict = ct.Verdict.withFailure("")
 	op.Status = OpCommitted
 	for _, v := range s.Volumes() {
 		if slices.Contains(op.Volumes, v.Source) {
@@ -134,7 +135,9 @@ func (c AbortMigration) apply(s *State) (any, error) {
 	}
 	op := *old
 	op.Status, op.Error, op.Ended, op.Refused = OpAborted, c.Reason, c.At, c.Refused
+	op.CheckpointFailed = c.CheckpointFailure != ""
 	s.unlock(&op, func(ct *Container) {
+		ct.noteFailure(c.CheckpointFailure)
 		ct.note(Event{At: c.At, What: EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID})
 	})
 	s.end(&op)

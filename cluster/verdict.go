@@ -2,13 +2,14 @@ package cluster
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
 
 // Verdict is what an owner found in the way of moving a running container live.
 type Verdict struct {
-	Blockers []Blocker `json:"blockers"`       // the first MaxBlockers
+	Blockers []Blocker `json:"blockers"`       // the first MaxBlockers, followed by the record of a failure
 	More     int       `json:"more,omitempty"` // so many more
 }
 
@@ -19,6 +20,9 @@ type Blocker struct {
 	What    string `json:"what"`
 	Remedy  string `json:"remedy"`
 	Session bool   `json:"session,omitempty"` // a process that exec has started: it can be ended for the migration
+	// Failed marks the record of a dump or restore that failed although the preflight had passed. It stays until the container
+	// is restarted or migrated. It keeps plans and mode auto from a live migration, but a user may try one again.
+	Failed bool `json:"failed,omitempty"`
 }
 
 // Bounds of a verdict in the replicated state.
@@ -91,7 +95,9 @@ func (v Verdict) Within(o Verdict) bool {
 func (v Verdict) keys() map[string]bool {
 	keys := map[string]bool{}
 	for _, b := range v.Blockers {
-		keys[b.key()] = true
+		if !b.Failed { // no preflight finds it
+			keys[b.key()] = true
+		}
 	}
 	return keys
 }
@@ -102,6 +108,39 @@ func (c *Container) Immovable() string {
 		return ""
 	}
 	return c.Verdict.Blockers[0].String()
+}
+
+// Failures returns the record of a failed dump or restore, if there is one. V may be nil.
+func (v *Verdict) Failures() []Blocker {
+	if v == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(v.Blockers), func(b Blocker) bool { return !b.Failed })
+}
+
+// withFailure returns a copy of v that records this failure instead of an earlier one. An empty failure records none.
+func (v *Verdict) withFailure(failure string) *Verdict {
+	if v == nil && failure == "" {
+		return nil
+	}
+	out := Verdict{Blockers: []Blocker{}}
+	if v != nil {
+		out.More, out.Blockers = v.More, slices.DeleteFunc(slices.Clone(v.Blockers), func(b Blocker) bool { return b.Failed })
+	}
+	if failure != "" {
+		out.Blockers = append(out.Blockers, Blocker{
+			What: cut("at the last try " + failure), Failed: true,
+			Remedy: "restart the container, move it with --mode auto, or remove the cause and migrate it live",
+		})
+	}
+	return &out
+}
+
+// noteFailure records a failed dump or restore of a running container. It ignores an empty failure.
+func (c *Container) noteFailure(failure string) {
+	if failure != "" && c.State == Running {
+		c.Verdict = c.Verdict.withFailure(failure)
+	}
 }
 
 func (c ReportVerdict) apply(s *State) (any, error) {
@@ -117,10 +156,11 @@ func (c ReportVerdict) apply(s *State) (any, error) {
 			return nil, Refuse(ErrInvalid, "a blocker of container %d is described at too great length", c.ID)
 		}
 	}
-	if old.State != Running || old.Verdict != nil && reflect.DeepEqual(*old.Verdict, c.Verdict) {
+	ct, v := *old, c.Verdict
+	v.Blockers = append(slices.Clip(v.Blockers), old.Verdict.Failures()...)
+	if old.State != Running || old.Verdict != nil && reflect.DeepEqual(*old.Verdict, v) {
 		return old, nil
 	}
-	ct, v := *old, c.Verdict
 	ct.Verdict = &v
 	s.putContainer(&ct)
 	return &ct, nil

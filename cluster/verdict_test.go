@@ -50,3 +50,20 @@ func TestVerdictsAreBoundedAndCompared(t *testing.T) {
 		t.Error("verdicts are told apart by the numbers of processes, or not by their names")
 	}
 }
+
+func TestAFailedDumpOutlastsLaterVerdicts(t *testing.T) {
+	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
+	migration := Operation{ID: "m", Container: 101, From: "h1", To: "h2", Generation: 1}
+	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running}, BeginMigration{Operation: migration},
+		AbortMigration{Operation: "m", Reason: "why", CheckpointFailure: "the dump failed: why"})
+	clean := ReportVerdict{ID: 101, Host: "h1", Generation: 1, Verdict: NewVerdict(nil)}
+	unchanged(t, s, clean)
+	if ct := s.Container(101); !strings.Contains(ct.Immovable(), "the dump failed: why") || !ct.Verdict.Same(clean.Verdict) {
+		t.Errorf("after the failure the verdict is %+v", ct.Verdict)
+	}
+	migration.ID = "again"
+	s = must(t, s, BeginMigration{Operation: migration}, CommitMigration{Operation: "again"})
+	if why := s.Container(101).Immovable(); why != "" {
+		t.Errorf("after a migration it is still immovable: %s", why)
+	}
+}

@@ -54,6 +54,7 @@ func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Fa
 	reason = runtime.Explain(errors.New(reason), l.Host)
 	_, err := l.Cluster.Apply(ctx, cluster.AbortMigration{
 		Operation: operation, Reason: reason, Refused: strings.HasPrefix(reason, ErrRefused.Error()), At: time.Now().UTC(),
+		CheckpointFailure: runtime.CheckpointFailure(reason),
 	})
 	if err == nil {
 		return Aborted, nil

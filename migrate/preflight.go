@@ -84,6 +84,12 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 	for _, what := range scan.Network {
 		out = append(out, Blocker{What: "its network has " + what + ", which would be lost", Remedy: "take it away for the move, or move the container with --offline"})
 	}
+	for _, name := range scan.Queues {
+		out = append(out, Blocker{
+			What:   "it has the POSIX message queue " + name,
+			Remedy: "stop its users and remove /dev/mqueue" + name + ", or move the container with --offline",
+		})
+	}
 	isFolder := func(m runtime.Mount) bool {
 		return slices.ContainsFunc(folders, func(f runtime.Folder) bool { return f.Path == m.Path })
 	}
@@ -172,6 +178,10 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 		return "it does not read what was sent to its unix socket", "restart it (systemctl restart), or move the container with --offline"
 	case f.Unread:
 		return "it does not read the messages on a netlink socket", "restart it, or move the container with --offline"
+	case f.Packets:
+		return "it has a pipe in packet mode (O_DIRECT) open", orOffline
+	case f.Thread:
+		return "it has " + f.Target + " open, a file of one thread", orOffline
 	case f.Counting:
 		return "it has an eventfd that is a semaphore, which a checkpoint would make a plain one", orOffline
 	case f.Outside:

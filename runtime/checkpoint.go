@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"strings"
 )
 
 // Checkpoint says what a checkpointer must know of a container besides its processes.
@@ -148,6 +149,8 @@ type File struct {
 	Outside  bool   // it stands for a process that is not the container's, or for a single thread
 	Unread   bool   // a socket in which something waits that cannot be dumped, and nobody reads it
 	Events   bool   // of inotify wait in it
+	Packets  bool   // a pipe in packet mode (O_DIRECT)
+	Thread   bool   // a file in /proc/PID/task/TID of a thread other than the first
 	Counting bool   // an eventfd that was made as a semaphore
 }
 
@@ -158,6 +161,7 @@ type Scan struct {
 	Mounts    []Mount  // of all its mount namespaces
 	Network   []string // what it has made in its network that cannot be moved
 	Memory    Footprint
+	Queues    []string // names of its POSIX message queues
 	// Waiting counts connections that the kernel has accepted and no process has taken yet, and those whose peer has not confirmed
 	// yet. The kernel goes through the sockets of the whole host for it. Nil: there are none.
 	Waiting func() (unaccepted, halfOpen int)
@@ -180,3 +184,22 @@ var ErrFilesChanged = errors.New("files of the container changed during the rest
 // DeletedFileImage begins the names of the images that hold the contents of deleted files in the root and in volumes. Their
 // size does not depend on the container's memory.
 const DeletedFileImage = "vz-deleted-"
+
+// ErrDumpFailed and ErrRestoreFailed mark failures that the container's state has probably caused, so that another try would
+// fail too. A full disk, a killed CRIU and a broken connection are not marked.
+var (
+	ErrDumpFailed    = errors.New("the dump failed")
+	ErrRestoreFailed = errors.New("the restore failed")
+)
+
+// CheckpointFailure returns the line of an error message that begins with ErrDumpFailed or ErrRestoreFailed, or "" if there is
+// none. It takes text because the error may come from another host.
+func CheckpointFailure(message string) string {
+	for _, mark := range []error{ErrDumpFailed, ErrRestoreFailed} {
+		if i := strings.Index(message, mark.Error()); i >= 0 {
+			line, _, _ := strings.Cut(message[i:], "\n")
+			return line
+		}
+	}
+	return ""
+}

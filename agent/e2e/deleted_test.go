@@ -22,7 +22,7 @@ for f in replaced removed gone/deep/file now-link/file now-file/file linked twin
 done
 chown 1234:567 replaced; chmod 4750 replaced; ln linked far/away/other; ln twin twin2; mkfifo fifo
 dd if=/bin/busybox of=sparse bs=4096 count=3 seek=1000 2>/dev/null
-for i in 1 2 3 4 5 6 7 8; do hold "$PWD/bin/sleep" 9999 3<replaced; done
+for i in 1 2 3 4; do hold "$PWD/bin/sleep" 9999 3<replaced; done
 hold sleep 9999 3<removed 4<gone/deep/file 5<now-link/file 6<now-file/file 7<"$odd" 8<"$long" 9<'live (deleted)'
 hold sleep 9999 3<>linked 4<twin 5<twin2 6<>fifo 7<sparse
 (cd cwd; hold sleep 9999); (cd taken-dir; hold sleep 9999); (cd gone/deep; hold sleep 9999)
@@ -58,7 +58,7 @@ func TestDeletedFilesSurviveEveryRestore(t *testing.T) {
 	k.vz("volume", "create", "deleted")
 	t.Cleanup(func() { _ = k.command(context.Background(), "host1", "volume", "rm", "deleted").Run() })
 	c := k.run("deleted", "busybox", "--volume", "deleted:/vol", "--cpus", "0")
-	k.inside(c.Name, "mkdir -p /srv /mnt /bin/template-dir && mount -t tmpfs tmpfs /mnt")
+	k.inside(c.Name, "mkdir -p /srv /mnt && mount -t tmpfs tmpfs /mnt")
 	dirs := []string{"/srv", "/vol", "/mnt"}
 	for _, dir := range dirs {
 		k.inside(c.Name, "set -e; cd "+dir+holdDeletedFiles)

@@ -127,6 +127,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret", "landlock": "landlock",
 		"traced": "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace", "detached": "mounted nowhere",
 		"sealed": "JIT", "nofile": "limit of open files",
+		"packet-pipe": "packet mode", "thread-file": "one thread",
 	} {
 		t.Run(kind, func(t *testing.T) {
 			h := hold(t, holder, kind)
@@ -134,12 +135,15 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			scan.Mounts = nil // they are this machine's
+			scan.Mounts, scan.Queues = nil, nil // they are this machine's
 			blockers, notes := migrate.Preflight(scan), migrate.Notes(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
 			if forgets := kind == "semaphore"; forgets && refusal == "" {
 				refusal = "CRIU dumps it as something else"
+			}
+			if kind == "thread-file" && refusal == "" {
+				refusal = "CRIU dumps it and cannot restore it"
 			}
 			if (refusal != "") != (len(blockers) > 0) {
 				t.Errorf("criu says %q, the preflight %v", refusal, blockers)

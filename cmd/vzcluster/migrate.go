@@ -17,7 +17,7 @@ func migrateCommand(e *env) *cli.Command {
 		Name: "migrate", Usage: "move a container to another host while it runs", ArgsUsage: "CT [HOST]",
 		Description: "Without HOST the leader chooses. Those that are selected in place of CT move one after the other. A failure before the hand-over leaves the container where it was; it runs on, or is started again from its disk if the fault has broken it.",
 		Flags: append(manyFlags(),
-			&cli.StringFlag{Name: "mode", DefaultText: "live, or post-copy where --max-downtime needs it and the settings allow it", Usage: "live; post-copy (live, and most of the memory follows when it runs there: until then the loss of either host loses it); near-live (copy it while it runs, stop it, start it there); offline (stop it, copy it, start it); auto (as by default, or near-live where something is in the way)"},
+			&cli.StringFlag{Name: "mode", DefaultText: "live, or post-copy where --max-downtime needs it and the settings allow it", Usage: "live; post-copy (live, and most of the memory follows when it runs there: until then the loss of either host loses it); near-live (copy it while it runs, stop it, start it there); offline (stop it, copy it, start it); auto (as by default, or near-live if something is in the way or the dump or restore fails)"},
 			&cli.BoolFlag{Name: "offline", Usage: "the same as --mode offline"},
 			&cli.StringFlag{Name: "max-downtime", Usage: "for example `300ms`: refuse the move when more is predicted, and give it up when that is over before the hand-over"},
 			&cli.BoolFlag{Name: "force", Usage: "end the sessions of exec that are in the way, with exit code 129 (137 if they must be killed)"},
@@ -54,11 +54,17 @@ func (e *env) migrate(ctx context.Context, c *cli.Context, cl *api.Client) error
 }
 
 // move carries a migration out. If the mode is free and the rounds have shown that a live one cannot keep the downtime, post-copy is
-// tried where the cluster's settings allow it; the target has kept the layer for that.
+// tried where the cluster's settings allow it; the target has kept the layer for that. In mode auto a failed dump or restore is
+// followed by a near-live migration.
 func (e *env) move(ctx context.Context, c *cli.Context, cl *api.Client, ct string, r api.MigrateRequest) (cluster.Operation, error) {
 	op, err := cl.Migrate(ctx, ct, r)
 	if err == nil {
 		op, err = e.followMove(ctx, c, cl, ct, op)
+	}
+	if err == nil && op.CheckpointFailed && r.Mode == api.ModeAuto && r.MaxDowntimeMS == 0 {
+		e.progress("the live migration of %s failed, so it is restarted on %s: %s", ct, op.To, op.Error)
+		r.Mode, r.To = cluster.ModeNearLive, op.To
+		return e.move(ctx, c, cl, ct, r)
 	}
 	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.Chooses() || r.MaxDowntimeMS == 0 {
 		return op, err

@@ -2,6 +2,7 @@ package criu
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +33,12 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	if ct.Pages != nil {
 		s.pages.serve(ct.Pages.Serve)
 	}
-	defer func() { err = s.pages.end(err) }()
+	var hookErr error // of our own part of the dump
+	defer func() {
+		if err = s.pages.end(err); (s.gaveUp || hookErr != nil) && !s.pages.broken {
+			err = markFailure(runtime.ErrDumpFailed, err)
+		}
+	}()
 	defer func() { s.end(err) }()
 	before, err := ct.PIDs()
 	if err != nil {
@@ -50,7 +56,8 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 		return s.files.deleted.save(images)
 	})
 	defer func() { _ = saved(); s.files.pins.release() }()
-	answer := func(script string, _ int) error {
+	answer := func(script string, _ int) (err error) {
+		defer func() { hookErr = cmp.Or(hookErr, err) }()
 		switch script {
 		case "query-ext-files": // CRIU looks at open files next
 			if err := inspected(); err != nil {
@@ -87,7 +94,7 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	}
 	if err != nil {
 		hurt := c.hurt(before, ct.PIDs) // at once: what CRIU has left in a process may end it at any moment
-		err = fmt.Errorf("checkpoint: %w", decisive(err, filepath.Join(images, "dump.log")))
+		err = decisive(err, filepath.Join(images, "dump.log"))
 		_ = inspected() // close releases the pins that it makes
 		if s.close(); s.killed() && (hurt || c.hurtSoon(before, ct.PIDs)) {
 			return fmt.Errorf("%w: %w", runtime.ErrBroken, err)
@@ -213,7 +220,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	}
 	deletedFiles, err := createDeleted(ct, images)
 	if err != nil {
-		return 0, err
+		return 0, markFailure(runtime.ErrRestoreFailed, err)
 	}
 	defer func() { err = errors.Join(err, deletedFiles.finish(err == nil)) }()
 	var saved procstate.Saved
@@ -249,9 +256,20 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return nil
 	})
 	if err != nil {
-		return 0, fmt.Errorf("restore: %w", decisive(err, filepath.Join(images, "restore.log")))
+		if err = decisive(err, filepath.Join(images, "restore.log")); s.gaveUp {
+			return 0, markFailure(runtime.ErrRestoreFailed, err)
+		}
+		return 0, fmt.Errorf("restore: %w", err)
 	}
 	return int(resp.GetRestore().GetPid()), <-mended
+}
+
+// markFailure wraps err in runtime.ErrDumpFailed or runtime.ErrRestoreFailed, unless its cause is known to be temporary.
+func markFailure(mark, err error) error {
+	if err == nil || runtime.Full(err) || errors.Is(err, runtime.ErrCutOff) || errors.Is(err, runtime.ErrBroken) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", mark, err)
 }
 
 // pidFile names the criu that works with these images, for a caller that comes after one that died.

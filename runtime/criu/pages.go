@@ -20,6 +20,7 @@ type pageSocket struct {
 	ours   net.Conn
 	theirs *os.File   // CRIU's end, until it has it
 	served chan error // nil: nobody serves
+	broken bool       // set by end: serving failed, and not because CRIU had exited
 }
 
 // pagesAhead is how many bytes CRIU may be ahead of whoever takes its pages.
@@ -98,6 +99,7 @@ func (p *pageSocket) end(dumped error) error {
 		return dumped
 	}
 	served := <-p.served
+	p.broken = served != nil && !errors.Is(served, io.EOF) && !errors.Is(served, io.ErrUnexpectedEOF)
 	if dumped != nil && errors.Is(served, io.EOF) {
 		return dumped
 	}

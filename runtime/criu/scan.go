@@ -37,6 +37,7 @@ func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 			_ = s.readMounts(pid) // it has ended
 		}
 	}
+	s.scan.Queues = messageQueues(init)
 	for _, pid := range pids {
 		if p, err := s.process(pid); err == nil { // else it has ended
 			s.scan.Processes = append(s.scan.Processes, p)

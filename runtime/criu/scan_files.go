@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -76,8 +77,10 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 			_, _ = os.ReadFile(filepath.Join(dir, "fdinfo", fd.Name()))
 			n, _ := strconv.Atoi(fd.Name())
 			f.Events = !queue{pid, n}.empty()
+		case strings.HasPrefix(target, "pipe:"): // only the write end shows the mode
+			f.Packets = openFlags(filepath.Join(dir, "fdinfo", fd.Name()))&unix.O_DIRECT != 0
 		default:
-			seen[target] = strings.HasPrefix(target, "anon_inode:") || strings.HasPrefix(target, "pipe:")
+			seen[target] = strings.HasPrefix(target, "anon_inode:")
 		}
 		out = append(out, f)
 	}
@@ -107,6 +110,7 @@ func (s *scanner) named(f *runtime.File, at, info string) {
 	if isRemote(kind) {
 		return // its server may be in the container, and may not answer
 	}
+	f.Thread = kind == "proc" && isThreadFile(f.Target)
 	var st unix.Statx_t
 	if unix.Statx(unix.AT_FDCWD, at, unix.AT_STATX_DONT_SYNC, unix.STATX_BASIC_STATS, &st) != nil {
 		return
@@ -120,7 +124,8 @@ func (s *scanner) named(f *runtime.File, at, info string) {
 		if strings.HasPrefix(f.Target, "/memfd:") || strings.HasPrefix(f.Target, "/SYSV") || kind == "hugetlbfs" {
 			return
 		}
-		f.Detached = !mounted
+		// mq_open uses a mount of the kernel's own. The queue itself is reported.
+		f.Detached = !mounted && !slices.Contains(s.scan.Queues, f.Target)
 	case unix.S_IFDIR:
 		f.Detached = !mounted
 	}
@@ -129,10 +134,52 @@ func (s *scanner) named(f *runtime.File, at, info string) {
 // outside says whether a pidfd is one that no restore can make: of a process of somebody else, or of a thread.
 func (s *scanner) outside(info string) bool {
 	pid := number(info, "Pid:")
+	return pid >= 0 && !s.has(pid) || openFlags(info)&unix.O_EXCL != 0 // O_EXCL is PIDFD_THREAD
+}
+
+// openFlags reads the flags of a descriptor from its fdinfo file. It returns 0 if the descriptor was closed.
+func openFlags(info string) int64 {
 	b, _ := os.ReadFile(info)
 	_, after, _ := strings.Cut(string(b), "flags:")
 	flags, _ := strconv.ParseInt(strings.TrimSpace(strings.SplitN(after, "\n", 2)[0]), 8, 64)
-	return pid >= 0 && !s.has(pid) || flags&unix.O_EXCL != 0 // O_EXCL is PIDFD_THREAD
+	return flags
+}
+
+var threadFile = regexp.MustCompile(`/(\d+)/task/(\d+)(/|$| )`)
+
+// isThreadFile reports whether a path in /proc belongs to a thread other than the first. CRIU opens files before it
+// creates those threads.
+func isThreadFile(path string) bool {
+	ids := threadFile.FindStringSubmatch(path)
+	return ids != nil && ids[1] != ids[2]
+}
+
+// messageQueues lists the POSIX message queues that the container's init sees. CRIU dumps none, not even an empty one.
+func messageQueues(init int) (names []string) {
+	mounts, _ := readMountInfo(init) // Scan has reported an error already
+	i := slices.IndexFunc(mounts, func(m mount) bool { return m.FSType == "mqueue" && m.Root == "/" })
+	if i < 0 {
+		return nil
+	}
+	t, err := mounts[i].open()
+	if err != nil {
+		return nil
+	}
+	defer t.close()
+	var fs unix.Statfs_t
+	const mqueueMagic = 0x19800202
+	dir, err := t.open(".", unix.O_RDONLY|unix.O_DIRECTORY)
+	if err != nil {
+		return nil
+	}
+	defer unix.Close(dir)
+	if unix.Fstatfs(dir, &fs) != nil || fs.Type != mqueueMagic {
+		return nil // another mount covers it
+	}
+	for e := range dirEntries(dir, make([]byte, 4<<10)) {
+		names = append(names, "/"+e.name)
+	}
+	return names
 }
 
 // has says whether a process is the container's. One that has ended and that its parent has not asked for is, though its cgroup

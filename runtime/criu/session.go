@@ -57,6 +57,7 @@ type session struct {
 	init    atomic.Int32 // the pid of the one that it restores, once it has told
 	stuck   atomic.Bool  // it was ended by guard
 
+	gaveUp   bool     // criu has reported a failure that no answer of ours has caused
 	files    fileDump // of a dump
 	external []string // keys of files that CRIU shall not dump, for the answer to its next notification
 }
@@ -198,6 +199,7 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 	for {
 		if resp.GetType() != rpc.CriuReqType_NOTIFY {
 			if !resp.GetSuccess() {
+				s.gaveUp = refused == nil
 				return resp, errors.Join(refused, refusal(resp))
 			}
 			return resp, nil

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"time"
 	"unsafe"
 
@@ -140,6 +141,10 @@ func kinds() map[string]func(dir string) error {
 		"ipc-ns":    func(string) error { return nested(unix.CLONE_NEWIPC) },
 		"cgroup-ns": func(string) error { return nested(unix.CLONE_NEWCGROUP) },
 		"passed":    passed,
+
+		"packet-pipe":  func(string) error { return unix.Pipe2(make([]int, 2), unix.O_DIRECT) },
+		"stale-fdinfo": staleFdinfo,
+		"thread-file":  threadFile,
 	}
 }
 
@@ -431,4 +436,26 @@ func nested(flag uintptr) error {
 	cmd := exec.Command(os.Args[0], "nothing", os.Args[2]+".child")
 	cmd.SysProcAttr = &unix.SysProcAttr{Cloneflags: flag}
 	return cmd.Start()
+}
+
+// threadFile opens a file in /proc of a thread other than the first. The Go runtime always has such threads.
+func threadFile(string) error {
+	threads, err := os.ReadDir("/proc/self/task")
+	for _, t := range threads {
+		if t.Name() != strconv.Itoa(os.Getpid()) {
+			_, err = unix.Open("/proc/self/task/"+t.Name()+"/stat", unix.O_RDONLY, 0)
+			break
+		}
+	}
+	return err
+}
+
+// staleFdinfo keeps the fdinfo file of a closed descriptor open. A restore finds no such file.
+func staleFdinfo(string) error {
+	if err := unix.Dup3(0, 999, 0); err != nil {
+		return err
+	}
+	defer unix.Close(999)
+	_, err := unix.Open("/proc/self/fdinfo/999", unix.O_RDONLY, 0)
+	return err
 }

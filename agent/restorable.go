@@ -39,7 +39,7 @@ func handleRestorable(m *member, _ http.ResponseWriter, r *http.Request) (any, e
 	}
 	id, err := strconv.Atoi(r.PathValue("id"))
 	if err != nil || req.Snapshot != "" && !filepath.IsLocal(req.Snapshot) {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid CTID %q or snapshot name %q", r.PathValue("id"), req.Snapshot)
+		return nil, api.Errorf(api.CodeUsage, "", "bad CTID %q or snapshot %q", r.PathValue("id"), req.Snapshot)
 	}
 	images, action := m.deps.Engine.MemoryDir(id), "resume"
 	if req.Snapshot != "" {

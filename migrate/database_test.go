@@ -25,7 +25,8 @@ func TestADatabaseOpenedAfterThePreflightAbortsTheMigration(t *testing.T) {
 	r.start(ctx)
 	r.settle(ctx, "")
 	r.verify()
-	if reason := r.op().Error; r.container().Host != "a" || !strings.Contains(reason, "7 app") || !strings.Contains(reason, "/srv/late") {
+	reason := r.op().Error
+	if r.container().Host != "a" || !strings.Contains(reason, "7 app") || !strings.Contains(reason, "/srv/late") {
 		t.Errorf("the container is on %s, the reason is %q", r.container().Host, reason)
 	}
 }

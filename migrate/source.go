@@ -357,14 +357,15 @@ func (m *move) checkpoint(ctx context.Context) error {
 			stop() // the container stays here and must not wait for the rest of its layer
 		}
 	}()
-	err := errors.Join(m.outsiders(), m.recheck(), m.Hook.at(PointSourceDelta, m.op.ID))
+	rechecked := begin(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
+	err := errors.Join(m.outsiders(), m.Hook.at(PointSourceDelta, m.op.ID))
 	if err == nil {
 		err = m.lastPass(passing)
 	}
 	if err == nil {
 		err = m.writeShared()
 	}
-	if err != nil {
+	if err = errors.Join(rechecked.wait(), err); err != nil {
 		<-ended // CRIU is never interrupted
 		if dumped != nil && passing.Err() != nil && ctx.Err() == nil {
 			return dumped // that is why the pass was cut off

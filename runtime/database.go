@@ -1,9 +1,6 @@
 package runtime
 
-import (
-	"fmt"
-	"slices"
-)
+import "slices"
 
 // Database is an SQLite database that a process has open or mapped. SQLite identifies an open database by its device
 // and inode number. If either changes under the process, committed transactions are lost or writes fail.
@@ -14,7 +11,7 @@ type Database struct {
 
 // Problem says why the database blocks a checkpoint, with the process as "it".
 func (d Database) Problem() string {
-	return fmt.Sprintf("it has the SQLite database %s open, which loses data if its device or inode number changes", d.Path)
+	return "it has the SQLite database " + d.Path + " open, which loses data if its device or inode number changes"
 }
 
 // Location is the kind of mount that holds a container's file.

@@ -66,7 +66,8 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 		t.Errorf("the migration reports %d OOM kills", r.OOMKills)
 	}
 	alive("9")
-	if r := k.try("migrate", name, "--mode", cluster.ModePostCopy, "--check-only"); r.code != 7 || !strings.Contains(r.stdout, "use --mode live") {
+	r := k.try("migrate", name, "--mode", cluster.ModePostCopy, "--check-only")
+	if r.code != 7 || !strings.Contains(r.stdout, "use --mode live") {
 		t.Errorf("post-copy is not refused: %v", r)
 	}
 
@@ -94,7 +95,8 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 func TestAnOOMKillDuringAMigrationIsReported(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("oom", "busybox", "--ram", "32M", "--cpus", "1")
-	k.inside(c.Name, `setsid sh -c 'for i in $(seq 2000); do dd if=/dev/zero of=/dev/null bs=256M count=1; usleep 20000; done' </dev/null >/dev/null 2>&1 &`)
+	k.inside(c.Name, `setsid sh -c 'for i in $(seq 2000); do
+		dd if=/dev/zero of=/dev/null bs=256M count=1; usleep 20000; done' </dev/null >/dev/null 2>&1 &`)
 	// The OOM killer may also make the dump fail. Then the error reports the kills.
 	if r := k.try("migrate", c.Name); !strings.Contains(r.stderr, "the OOM killer ended") {
 		t.Errorf("the migration ended with %v", r)

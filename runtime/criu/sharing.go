@@ -164,7 +164,8 @@ func (c *pageCount) add(s, parent *addressSpace) {
 			}
 			for i, entry := range own.read(page, n) {
 				frame := entry & pageFrame
-				if entry&(pagePresent|pageSwapped) == 0 || entry&(pageFile|pageGuard|pageExclusive) != 0 || frame == zero {
+				exists := entry&(pagePresent|pageSwapped) != 0
+				if !exists || entry&(pageFile|pageGuard|pageExclusive) != 0 || frame == zero {
 					continue
 				}
 				c.mapped++

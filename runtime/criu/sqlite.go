@@ -69,7 +69,10 @@ func (f *databaseFinder) find(dir string, maps []byte) (out []runtime.Database) 
 	check := func(link, fdinfo string) {
 		name, err := os.Readlink(link)
 		// SQLite unlinks its temporary databases and does not check their identity.
-		if err != nil || !strings.HasPrefix(name, "/") || strings.HasSuffix(name, deleted) || fdinfo == "" && seen[name] {
+		if err != nil || !strings.HasPrefix(name, "/") || strings.HasSuffix(name, deleted) {
+			return
+		}
+		if fdinfo == "" && seen[name] { // a mapping tells nothing more than a descriptor
 			return
 		}
 		seen[name] = true
@@ -155,7 +158,8 @@ func hasDatabaseSuffix(name string) bool {
 // hasSQLiteHeader reads through a descriptor of our own. POSIX locks belong to the process that took them, so closing
 // it releases none of the container's locks.
 func hasSQLiteHeader(handle int) bool {
-	fd, err := unix.Open("/proc/self/fd/"+strconv.Itoa(handle), unix.O_RDONLY|unix.O_NOATIME|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	const flags = unix.O_RDONLY | unix.O_NOATIME | unix.O_NONBLOCK | unix.O_CLOEXEC
+	fd, err := unix.Open("/proc/self/fd/"+strconv.Itoa(handle), flags, 0)
 	if err != nil {
 		return false
 	}
@@ -195,7 +199,8 @@ func parseDescriptor(fdinfo string) (d descriptor) {
 func (f *databaseFinder) mountPoint(m *mountinfo.Info) string {
 	var widest *mountinfo.Info
 	for _, o := range f.initMounts {
-		contains := o.Major == m.Major && o.Minor == m.Minor && strings.HasPrefix(m.Root+"/", strings.TrimSuffix(o.Root, "/")+"/")
+		contains := o.Major == m.Major && o.Minor == m.Minor &&
+			strings.HasPrefix(m.Root+"/", strings.TrimSuffix(o.Root, "/")+"/")
 		if contains && (widest == nil || len(o.Root) < len(widest.Root)) {
 			widest = o
 		}

@@ -84,7 +84,9 @@ func signalled(core []byte) bool {
 	// The process and the thread each have a mask and a queue.
 	const task, taskMask, taskSignals, thread, threadMask, threadSignals = 3, 5, 10, 5, 6, 9
 	var blocked, pending uint64
-	for part, fields := range map[protowire.Number][2]protowire.Number{task: {taskMask, taskSignals}, thread: {threadMask, threadSignals}} {
+	for part, fields := range map[protowire.Number][2]protowire.Number{
+		task: {taskMask, taskSignals}, thread: {threadMask, threadSignals},
+	} {
 		within(core, part, func(b []byte) []byte {
 			blocked |= varints(b)[fields[0]]
 			return within(b, fields[1], func(queue []byte) []byte {

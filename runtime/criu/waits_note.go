@@ -146,7 +146,8 @@ func inWrapper(pid int, ip uint64) bool {
 	}
 	maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
 	for line := range strings.Lines(string(maps)) {
-		if strings.Contains(line, "/libc.so") || strings.Contains(line, "/libc-2") || strings.Contains(line, "/ld-musl") {
+		has := func(name string) bool { return strings.Contains(line, name) }
+		if has("/libc.so") || has("/libc-2") || has("/ld-musl") {
 			var start, end uint64
 			if _, err := fmt.Sscanf(line, "%x-%x", &start, &end); err == nil && start <= ip && ip < end {
 				return true

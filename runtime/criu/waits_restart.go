@@ -23,7 +23,8 @@ const (
 	sysEpollPwait     = 281
 )
 
-// hasRestartBlock reports whether the kernel continues an interrupted call with restart_syscall. CRIU turns that into EINTR.
+// hasRestartBlock reports whether the kernel continues an interrupted call with restart_syscall.
+// CRIU turns that into EINTR.
 func hasRestartBlock(call uint64) bool {
 	return slices.Contains([]uint64{sysPoll, sysNanosleep, sysFutex, sysRestartSyscall, sysClockNanosleep}, call)
 }

@@ -40,7 +40,8 @@ func TestRestoredThreadsContinueTheirWaits(t *testing.T) {
 	before := func(call, timeout int64) []byte {
 		return coreImage(map[protowire.Number]int64{1: 5, regAX: sysPoll, regSyscall: call, regIP: 1000, dx: timeout})
 	}
-	noted := notedWait{syscallState: syscallState{Call: sysPoll, Args: [6]uint64{2: 900}, IP: 1002}, Waited: 300 * time.Millisecond, Wrapper: true}
+	noted := notedWait{Waited: 300 * time.Millisecond, Wrapper: true}
+	noted.syscallState = syscallState{Call: sysPoll, Args: [6]uint64{2: 900}, IP: 1002}
 	inlined, earlier, expired := noted, noted, noted
 	inlined.Wrapper, earlier.IP, expired.Waited = false, 77, time.Hour
 	for name, tt := range map[string]struct {

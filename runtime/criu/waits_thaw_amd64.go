@@ -18,7 +18,8 @@ const (
 )
 
 const (
-	// attachTime bounds the wait for ptrace before the thaw: on cgroup v1, attaching to a stopped thread blocks until then.
+	// attachTime bounds the wait for ptrace before the thaw.
+	// On cgroup v1, attaching to a stopped thread blocks until then.
 	attachTime = 2 * time.Second
 	trapTime   = 5 * time.Second // for a thawed thread to reach its ptrace stop
 	cldTrapped = 4
@@ -99,7 +100,8 @@ func (w *waits) repair(t thread, r *unix.PtraceRegs) bool {
 	if r.Cs != codeSegment64 || int64(r.Rax) != -int64(unix.EINTR) {
 		return false
 	}
-	// The kernel still has the exact deadline, except in a main thread: CRIU leaves that one by sigreturn, which clears it.
+	// The kernel still has the exact deadline, except in a main thread.
+	// CRIU leaves that one by sigreturn, which clears the deadline.
 	if hasRestartBlock(r.Orig_rax) && t.tid != t.pid {
 		r.Rax = 1<<64 - errRestartRestartBlock
 		return true

@@ -42,7 +42,7 @@ func memoryError(f runtime.Footprint) error {
 	return nil
 }
 
-var errRestoreOOM = errors.New("the restore ran out of memory; raise the memory limit of the container or of its services")
+var errRestoreOOM = errors.New("the restore ran out of memory; raise the limit of the container or of its services")
 
 // oomKills returns 0 for a container without a cgroup.
 func (e *Engine) oomKills(id int) int64 {

@@ -239,8 +239,8 @@ func (k *kit) template(name string) {
 		return
 	}
 	args := []string{"template", "build", name}
-	if more := map[string]string{debian: "redis-server,nginx", newer: "mariadb-server"}[name]; more != "" {
-		args = append(args, "--include", more)
+	if r, ok := recipes[name]; ok {
+		args = append(args, "--suite", r.suite, "--include", r.packages)
 	}
 	k.vz(args...)
 }

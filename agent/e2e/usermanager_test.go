@@ -12,6 +12,7 @@ import (
 // services use. On Debian 12 the container has also been under memory pressure,
 // which reclaims the dentries of the files that systemd watches.
 func TestUserManagerMoves(t *testing.T) {
+	sharedLab(t) // queues the test with its subtests
 	for _, template := range []string{debian, newer} {
 		t.Run(template, func(t *testing.T) {
 			k := sharedLab(t)

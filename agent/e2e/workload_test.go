@@ -94,13 +94,7 @@ func setting(t *testing.T, name string, otherwise int) int {
 // buildWorkloads sees to it that the cluster has the template. Building it takes minutes once; then it is cached.
 func (k *kit) buildWorkloads() {
 	k.t.Helper()
-	if r := k.try("template", "show", workloads); r.code == 0 {
-		return
-	}
-	cmd := k.command(k.t.Context(), "host1", "template", "build", workloads, "--suite", debian, "--include", "cron,nginx,postgresql,python3,redis-server")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		k.t.Fatalf("build the template: %v: %s", err, out)
-	}
+	k.template(workloads)
 }
 
 // TestManyConnections moves a server with many established connections: none is reset, and all go on.

@@ -1,0 +1,29 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/image"
+)
+
+// recipes are the templates that tests build from packages. Each one takes a minute or two until it is cached, so add
+// packages to one of them instead of adding another.
+var recipes = map[string]struct{ suite, packages string }{
+	debian:    {debian, "redis-server,nginx"},
+	newer:     {newer, "mariadb-server"},
+	workloads: {debian, "cron,nginx,postgresql,python3,redis-server"},
+}
+
+// TestTemplatesBuild fills the cache early and in the queue for own labs, so that the tests of the shared lab, which
+// take turns, do not have to.
+func TestTemplatesBuild(t *testing.T) {
+	skipUnlessAble(t)
+	for _, name := range []string{workloads, newer} { // the first test of the shared lab builds debian
+		r := recipes[name]
+		options := image.BuildOptions{Include: strings.Split(r.packages, ",")}
+		if _, err := image.Build(t.Context(), r.suite, options); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

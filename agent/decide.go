@@ -125,6 +125,9 @@ func decide(host string, c *cluster.Container, l local) action {
 	switch {
 	case l.Running:
 		return action{Do: doStop}
+	case l.Memory == runtime.Suspended && c.State == cluster.Stopped:
+		// The cluster does not know this memory, so nobody has asked to delete it. The state may have gone back.
+		return action{Do: doHalt, State: cluster.Suspended, Detail: "its host has its suspended memory"}
 	case l.Memory != "":
 		return action{Do: doForget}
 	}

@@ -116,7 +116,8 @@ func (o *orphanService) adopt(r *http.Request) (any, error) {
 	o.m.spread()
 	ctx, cancel := context.WithTimeout(r.Context(), defaultWait)
 	defer cancel()
-	if err := o.m.peers.call(ctx, http.MethodPost, orphan.Host, localOrphans+"/"+orphan.ID+"/adopted", nil, nil); err != nil {
+	err = o.m.peers.call(ctx, http.MethodPost, orphan.Host, localOrphans+"/"+orphan.ID+"/adopted", nil, nil)
+	if err != nil {
 		return nil, api.Errorf(api.CodeFailed, "the host keeps trying; see its log",
 			"orphan %s is adopted, but %s has not moved its data into place: %v", orphan.ID, orphan.Host, err)
 	}

@@ -52,7 +52,8 @@ func (h *testHost) wantOrphans(names ...string) (found []api.Orphan) {
 	h.t.Helper()
 	eventually(h.t, "the orphans", func() error {
 		list, err := h.Orphans(h.t.Context())
-		found = slices.SortedFunc(slices.Values(list.Orphans), func(a, b api.Orphan) int { return strings.Compare(a.Name, b.Name) })
+		found = list.Orphans
+		slices.SortFunc(found, func(a, b api.Orphan) int { return strings.Compare(a.Name, b.Name) })
 		if err == nil && !slices.EqualFunc(found, names, func(o api.Orphan, name string) bool { return o.Name == name }) {
 			err = fmt.Errorf("got %+v, want %v", list, names)
 		}
@@ -108,11 +109,12 @@ func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
 	stays.wantOrphans()
 }
 
-// A new cluster on the same host reuses the CTID. The new container gets neither the old one's files nor its processes.
+// A new cluster on the same host reuses the CTID. The new container does not get the old one's files or memory.
 func TestInitKeepsOldContainers(t *testing.T) {
 	_, hosts := newCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
 	old := h.withData("web")
+	h.act("web", "suspend", api.ActionRequest{})
 	h.resetCluster()
 	_, err := h.Init(ctx, api.InitRequest{})
 	must(t, err)
@@ -141,22 +143,41 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	wantCode(t, h.RemoveOrphan(ctx, "host1", orphans[1].ID), api.CodeNotFound)
 	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, cluster.AdoptOptions{})
 	wantSays(t, err, api.CodeNotFound, "the data of volume web-data is not on host host1", "--unbind /srv")
-	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, cluster.AdoptOptions{Unbind: []string{"/srv"}})
+	options := cluster.AdoptOptions{Unbind: []string{"/srv"}}
+	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, options)
+	wantSays(t, err, api.CodeConflict, "--discard-memory")
+	options.DiscardMemory = true
+	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, options)
 	must(t, err)
+	if kept, _ := h.engine.Suspension(old.ID); kept != "" {
+		t.Error("the discarded memory is still there")
+	}
 }
 
 func TestStateThatWentBackDeletesNothing(t *testing.T) {
 	l, hosts := newCluster(t, 1)
 	h, backup := hosts[0], filepath.Join(t.TempDir(), "raft")
+	asleep := h.create("asleep", 64<<20)
+	h.act("asleep", "stop", api.ActionRequest{})
 	h.stop()
 	must(t, exec.Command("cp", "-a", h.agentPath("raft"), backup).Run())
 	h.start()
 	l.leader()
+	h.act("asleep", "start", api.ActionRequest{})
+	h.act("asleep", "suspend", api.ActionRequest{})
 	old := h.withData("web")
 	h.stop()
 	must(t, errors.Join(os.RemoveAll(h.agentPath("raft")), exec.Command("cp", "-a", backup, h.agentPath("raft")).Run()))
+	must(t, os.RemoveAll(filepath.Join(h.cfg.RunDir, "containers"))) // the host reboots
 	h.start()
 	l.leader()
+	eventually(t, "the memory that the state does not know is kept", func() error {
+		c, err := h.Container(t.Context(), "asleep")
+		if kept, _ := h.engine.Suspension(asleep.ID); err == nil && (c.Desired != cluster.WantSuspended || kept == "") {
+			err = fmt.Errorf("it is wanted %s, and its memory is %q", c.Desired, kept)
+		}
+		return err
+	})
 	orphan := h.wantOrphans("web", "web-data")[0]
 	adoption, err := h.AdoptOrphan(t.Context(), orphan.Host, orphan.ID, cluster.AdoptOptions{})
 	must(t, err)

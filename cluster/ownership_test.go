@@ -23,7 +23,8 @@ func TestJudge(t *testing.T) {
 	moved := must(t, migrating, CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
 	remove := func(s *State) *State {
 		c := s.Container(101)
-		return must(t, s, SetDesired{ID: 101, Desired: WantDestroyed}, RemoveContainer{101, c.Host, c.Generation}, DropVolume{"own"})
+		return must(t, s, SetDesired{ID: 101, Desired: WantDestroyed},
+			RemoveContainer{101, c.Host, c.Generation}, DropVolume{"own"})
 	}
 	restored, err := ReadState(strings.NewReader(dump(t, remove(moved))))
 	if err != nil {
@@ -81,10 +82,12 @@ func TestAdoptOrphan(t *testing.T) {
 	s, got := apply[*Adoption](t, empty, adopt)
 	c := got.Container
 	if c.ID != was.ID || c.UIDBase != was.UIDBase || c.State != Suspended || !c.HasLayer || len(got.Notes) > 0 ||
-		!slices.Equal(c.Addresses, was.Addresses) || !slices.Equal(c.Ports, was.Ports) || !slices.Equal(c.Snapshots, was.Snapshots) {
+		!slices.Equal(c.Addresses, was.Addresses) || !slices.Equal(c.Ports, was.Ports) ||
+		!slices.Equal(c.Snapshots, was.Snapshots) {
 		t.Errorf("adopted as %+v with the notes %q", c, got.Notes)
 	}
-	if v, deb := s.Volume("own"), s.Template("deb"); v.Host != "h2" || !v.HasData || !slices.Equal(deb.Hosts, []string{"h2"}) {
+	v, deb := s.Volume("own"), s.Template("deb")
+	if v.Host != "h2" || !v.HasData || !slices.Equal(deb.Hosts, []string{"h2"}) {
 		t.Errorf("its volume is %+v, its template %+v", v, deb)
 	}
 	checkInvariants(t, s)
@@ -106,7 +109,8 @@ func TestAdoptOrphan(t *testing.T) {
 	refused(crowded, adopt, ErrConflict, "--discard-memory")
 	adopt.DiscardMemory = true
 	s, got = apply[*Adoption](t, crowded, adopt)
-	if c := got.Container; c.ID != 102 || c.State != Stopped || c.Snapshots[0].Memory || len(c.Addresses) != 1 || len(got.Notes) != 3 {
+	c = got.Container
+	if c.ID != 102 || c.State != Stopped || c.Snapshots[0].Memory || len(c.Addresses) != 1 || len(got.Notes) != 3 {
 		t.Errorf("adopted as %+v with the notes %q", c, got.Notes)
 	}
 	checkInvariants(t, s)

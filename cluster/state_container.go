@@ -297,7 +297,7 @@ func (c ReportContainer) wants(old *Container) Desired {
 	switch {
 	case c.Resumed && old.Desired == WantSuspended, c.Booted && (old.Desired == WantStopped || old.Desired == WantSuspended) && !old.InTrash() && !old.Disabled:
 		return WantRunning
-	case c.Halted && old.Desired == WantRunning && c.State == Suspended:
+	case c.Halted && c.State == Suspended && (old.Desired == WantRunning || old.Desired == WantStopped && old.State == Stopped):
 		return WantSuspended
 	case c.Halted && old.Desired == WantRunning:
 		return WantStopped

@@ -72,8 +72,13 @@ func TestRepairsKeepData(t *testing.T) {
 	}
 	missing := []string{fmt.Sprintf("%s/%d/", containers, k.show("idle").ID)}
 	for _, args := range [][]string{
-		{"migrate", "idle", "host1"}, {"snapshot", "create", "idle", "empty"}, {"clone", "idle", "copy"},
-		{"cp", "idle:/etc/passwd", t.TempDir()}, {"cp", "/etc/passwd", "idle:/root/"}, {"mount", "idle"}, {"start", "idle"},
+		{"migrate", "idle", "host1"},
+		{"snapshot", "create", "idle", "empty"},
+		{"clone", "idle", "copy"},
+		{"cp", "idle:/etc/passwd", t.TempDir()},
+		{"cp", "/etc/passwd", "idle:/root/"},
+		{"mount", "idle"},
+		{"start", "idle"},
 	} {
 		k.refused(1, missing, args...)
 	}

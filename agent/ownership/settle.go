@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -160,6 +161,10 @@ func (g *Guard) finishAdoption(s *cluster.State, c *cluster.Container) error {
 	}
 	to := g.Store.containerDir(c.ID)
 	err := writeJSON(filepath.Join(g.Store.OrphanDir(c.AdoptedFrom), recordFile), s.ContainerRecord(c))
+	if err == nil && c.State == cluster.Stopped { // the user chose to discard the suspended memory, if there is any
+		memory := strings.TrimPrefix(g.Engine.MemoryDir(c.ID), to)
+		err = os.RemoveAll(filepath.Join(g.Store.OrphanDir(c.AdoptedFrom), memory))
+	}
 	if err == nil {
 		err = os.RemoveAll(to) // at most an unfinished record
 	}

@@ -16,8 +16,9 @@ import (
 func orphanCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "orphan", Usage: "list, adopt and delete data that no container or volume uses",
-		Description: "A host keeps a layer or volume as an orphan when the cluster does not know it, for example after the host\n" +
-			"was reinstalled or came from another cluster. ORPHAN is an ID, or a former name or CTID that is unambiguous.",
+		Description: "A host keeps a layer or volume as an orphan when the cluster does not know it, for example\n" +
+			"after the host was reinstalled or came from another cluster.\n" +
+			"ORPHAN is an ID, or a former name or CTID that is unambiguous.",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list the orphans of all hosts",
@@ -33,8 +34,8 @@ func orphanCommand(e *env) *cli.Command {
 					&cli.StringSliceFlag{Name: "unbind", Usage: "leave out the mount on `PATH`; may be repeated"},
 					&cli.BoolFlag{Name: "discard-memory", Usage: "drop its suspended memory and that of its snapshots"},
 				},
-				Description: "A container comes back on the same host, stopped or suspended, with its settings, snapshots, volumes and\n" +
-					"template. Example: vzcluster orphan adopt web",
+				Description: "A container comes back on the same host, stopped or suspended, with its settings, snapshots,\n" +
+					"volumes and template. Example: vzcluster orphan adopt web",
 				Action: e.with(1, 1, e.adoptOrphan),
 			},
 			{

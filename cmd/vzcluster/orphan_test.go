@@ -24,13 +24,15 @@ func TestOrphanRemoveNeedsOneOrphanAndConsent(t *testing.T) {
 			Failed:  []api.HostFailure{{Host: "h3", Error: "host h3 is down"}},
 		},
 	})
-	if r := f.run("orphan", "ls"); r.code != 0 || !strings.Contains(r.stdout, "web-2") || !strings.Contains(r.stderr, "h3 is down") {
+	r := f.run("orphan", "ls")
+	if r.code != 0 || !strings.Contains(r.stdout, "web-2") || !strings.Contains(r.stderr, "h3 is down") {
 		t.Errorf("ls: %+v", r)
 	}
 	for says, args := range map[string][]string{
 		"say -y": {"web-1"}, "web-1, web-2": {"-y", "web"}, `no orphan "db"`: {"-y", "web-1", "db"},
 	} {
-		if r := f.run(append([]string{"orphan", "rm"}, args...)...); r.code == 0 || deletes(f) || !strings.Contains(r.stderr, says) {
+		r := f.run(append([]string{"orphan", "rm"}, args...)...)
+		if r.code == 0 || deletes(f) || !strings.Contains(r.stderr, says) {
 			t.Errorf("rm %v: %+v, requests %v", args, r, f.asked)
 		}
 	}

@@ -54,8 +54,8 @@ test-crash: machines build ## every fault at every step of a migration, about an
 	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-6} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \
 		$(GO) test -count=1 -timeout 100m -parallel 32 -v -run '^(TestCriuIsKilledWhileItDumps|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
 
-test-verbs: setup build ## programs killed, disks full, templates gone at every step of create, start, snapshot ..., three hours (needs root)
-	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_MINUTES=$${VZCLUSTER_CRASH_MINUTES:-130} $(GO) test -count=1 -v -timeout 200m -run '^(TestVerbsAreBrokenOff|TestFullDisk)$$' ./agent/e2e/
+test-verbs: setup build ## programs killed, disks full, templates gone at every step of create, start, snapshot ..., about an hour (needs root)
+	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_MINUTES=$${VZCLUSTER_CRASH_MINUTES:-60} $(GO) test -count=1 -v -timeout 200m -run '^(TestVerbsAreBrokenOff|TestFullDisk)$$' ./agent/e2e/
 
 test-plans: setup build ## every plan with its leader killed in every role, about ten minutes (needs root)
 	VZCLUSTER_PLANS=all $(GO) test -count=1 -v -timeout 40m -run '^TestPlansWithEveryLeader$$' ./agent/e2e/

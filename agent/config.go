@@ -17,7 +17,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/anondev"
 )
 
 // Config is everything that can be set in agent.yaml. The doc tags are what `vzcluster agent --print-config` shows.
@@ -35,7 +35,7 @@ type Config struct {
 	Keep      KeepConfig        `yaml:"keep" doc:"private layers of containers that have left, kept for a quick return"`
 	HooksDir  string            `yaml:"hooks_dir" doc:"programs that switch hosts off and on, or maintain this one, and files of passwords for that"`
 	Trash     TrashConfig       `yaml:"trash" doc:"containers that were destroyed, kept in case that was a mistake"`
-	Storage   StorageConfig     `yaml:"storage" doc:"where private layers lie; to change the driver, move the containers away first"`
+	Storage   StorageConfig     `yaml:"storage" doc:"the disk images of private layers and volumes"`
 	Shutdown  string            `yaml:"shutdown" doc:"what vzcluster shutdown does to what runs here: suspend, or stop what cannot be; or stop"`
 	Network   NetworkConfig     `yaml:"network" doc:"the bridge that containers are plugged into, and their addresses"`
 	Runtime   RuntimeConfig     `yaml:"runtime" doc:"programs and cgroup of the containers"`
@@ -52,7 +52,7 @@ type GossipConfig struct {
 type CapacityConfig struct {
 	CPUs float64 `yaml:"cpus" doc:"cores; 0: all of the machine"`
 	RAM  Size    `yaml:"ram" doc:"memory, as 16G; 0: the machine's less 1/16 and at least 256M"`
-	Disk Size    `yaml:"disk" doc:"space for private layers, as 200G; 0: nine tenths of the btrfs pool, or of what data_dir would have free without containers"`
+	Disk Size    `yaml:"disk" doc:"space for private layers, as 200G; 0: nine tenths of what data_dir would have free without containers"`
 }
 
 // KeepConfig bounds what is kept of containers that have left this host. It takes its room from the tenth of the disk that is
@@ -67,12 +67,10 @@ type TrashConfig struct {
 	Hours int `yaml:"hours" doc:"how long, with their disk still reserved; 0: what is destroyed is gone"`
 }
 
-// StorageConfig says how private layers are kept.
+// StorageConfig says how the disk images of layers and volumes are kept.
 type StorageConfig struct {
-	Driver string `yaml:"driver" doc:"overlay: folders on any file system, --disk is a limit if that has project quotas; image: an ext4 image for each container, --disk is a limit; btrfs: a pool, --disk is a limit, snapshots and clones are instant"`
-	Pool   string `yaml:"pool" doc:"btrfs: device or file that the pool lies in; empty: the file pool.btrfs in data_dir"`
-	Size   Size   `yaml:"size" doc:"btrfs: how large the file is made, or grown to, as 200G; 0: nine tenths of what is free"`
-	Thin   bool   `yaml:"thin" doc:"image, and btrfs in a file: take the host's disk only as it is written, so that more can be promised than there is; if it becomes full, containers lose data"`
+	Thin          bool `yaml:"thin" doc:"do not reserve each container's --disk in advance; if the host's disk then fills up, writes fail and a container's disk may become read-only until it is restarted"`
+	DeviceNumbers int  `yaml:"device_numbers" doc:"keep the anonymous device numbers below this one free for containers, at 5 KiB each; the same on all hosts, and 1,200 more than the cluster has containers; 0: none, for agents that share a kernel"`
 }
 
 // NetworkConfig describes the containers' network on this host; the pool is used by init only.
@@ -102,17 +100,6 @@ type LogConfig struct {
 	Format string `yaml:"format" doc:"text or json"`
 }
 
-// minPool is the smallest btrfs pool that is worth it, in bytes.
-const minPool = 256 << 20
-
-// StoragePool is the device or file of the btrfs pool.
-func (c Config) StoragePool() string {
-	if c.Storage.Pool != "" {
-		return c.Storage.Pool
-	}
-	return filepath.Join(c.DataDir, "pool.btrfs")
-}
-
 // setupBin is where the set-up step puts runc and CRIU.
 const setupBin = "/var/cache/vzcluster/bin"
 
@@ -127,7 +114,7 @@ func DefaultConfig() Config {
 		Labels:  map[string]string{}, SoftDirty: true,
 		Keep:  KeepConfig{Minutes: 10, Disk: 8 << 30},
 		Trash: TrashConfig{Hours: 24}, Shutdown: shutdownSuspend,
-		Storage:  StorageConfig{Driver: "overlay"},
+		Storage:  StorageConfig{DeviceNumbers: 4096},
 		Network:  NetworkConfig{Bridge: "vzbr0", Pool: "10.77.0.0/16", Near: []string{}, DNS: []string{}},
 		Runtime:  RuntimeConfig{CgroupParent: "vz"},
 		Log:      LogConfig{Level: "info", Format: "text"},
@@ -202,14 +189,8 @@ func (c Config) Validate() error {
 	if c.Capacity.CPUs < 0 || c.Capacity.RAM < 0 || c.Capacity.Disk < 0 {
 		return errors.New("capacity: no part may be negative")
 	}
-	if all := runtime.StorageDrivers(); !slices.Contains(all, c.Storage.Driver) {
-		return fmt.Errorf("storage.driver: %q is none of %s", c.Storage.Driver, strings.Join(all, ", "))
-	}
-	if c.Storage.Pool != "" && !filepath.IsAbs(c.Storage.Pool) {
-		return fmt.Errorf("storage.pool: %q is not an absolute path", c.Storage.Pool)
-	}
-	if c.Storage.Size < 0 || c.Storage.Size > 0 && c.Storage.Size < minPool {
-		return fmt.Errorf("storage.size: a pool needs %s at least", cluster.Bytes(minPool))
+	if n := c.Storage.DeviceNumbers; n != 0 && (n < anondev.MinSize || n > anondev.MaxSize) {
+		return fmt.Errorf("storage.device_numbers: %d is neither 0 nor between %d and %d", n, anondev.MinSize, anondev.MaxSize)
 	}
 	if c.Keep.Minutes < 0 || c.Keep.Disk < 0 {
 		return errors.New("keep: no part may be negative")

@@ -42,7 +42,6 @@ func (m *member) handleCreate(_ http.ResponseWriter, r *http.Request) (any, erro
 		}
 	}
 	v := m.container(m.store.State(), c)
-	v.Notes = m.unenforced(c, req.DiskGiven, req.FilesGiven)
 	return v, nil
 }
 
@@ -82,7 +81,6 @@ func (m *member) handleCreateMany(_ http.ResponseWriter, r *http.Request) (any, 
 			c := o.made[len(made)].Container
 			made = append(made, api.Created{
 				ID: c.ID, Name: c.Name, Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail),
-				Notes: m.unenforced(c, req.DiskGiven, req.FilesGiven),
 			})
 		}
 	}
@@ -95,6 +93,9 @@ func (m *member) order(waits bool, reqs ...api.CreateRequest) (*order, error) {
 	for again := false; ; again = true {
 		o := &order{waits: waits}
 		for _, req := range reqs {
+			if err := checkDiskSize("--disk", req.Limits.Disk); err != nil {
+				return nil, err
+			}
 			if err := m.addToOrder(o, req); err != nil {
 				return nil, err
 			}
@@ -272,6 +273,9 @@ func (m *member) handleSet(_ http.ResponseWriter, r *http.Request) (any, error) 
 		NICAdd: req.NICAdd, NICDel: req.NICDel, Publish: req.Publish, Unpublish: req.Unpublish, NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, MountAdd: req.MountAdd, MountDel: req.MountDel,
 	}
 	limits := req.LimitsOver(old.Limits)
+	if err := checkDiskSize("--disk", limits.Disk); err != nil && req.Disk != nil {
+		return nil, err
+	}
 	if limits != old.Limits {
 		set.Limits = &limits
 	}
@@ -299,7 +303,7 @@ func (m *member) handleSet(_ http.ResponseWriter, r *http.Request) (any, error) 
 		}
 	}
 	v := m.container(m.store.State(), now)
-	v.Notes = append(m.later(r.Context(), old, now), m.unenforced(now, req.Disk != nil, req.Files != nil)...)
+	v.Notes = m.later(r.Context(), old, now)
 	return v, nil
 }
 

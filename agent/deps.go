@@ -49,9 +49,8 @@ type Engine interface {
 	// Volumes lists the volumes that this host keeps, VolumeSize measures one.
 	VolumeSize(name string) (bytes int64, err error)
 	Volumes() ([]string, error)
-	// DiskUsage measures the private layer, SavedUsage one that a snapshot has saved.
+	// DiskUsage measures the private layer.
 	DiskUsage(id int) (runtime.DiskUsage, error)
-	SavedUsage(dir string) (runtime.DiskUsage, error)
 	// Blame marks an error of a full disk if it is the container's own that is full, before anything is cleaned up.
 	Blame(id int, err error) error
 	// Update changes the limits of a running container, all or nothing.
@@ -94,9 +93,8 @@ type Engine interface {
 	Traffic(id int) (runtime.Traffic, error)
 	// DiskFull returns runtime.ErrOwnDisk or ErrOwnFiles if the private layer has reached its limit.
 	DiskFull(id int) error
-	// OpenFiles counts the descriptors of its processes and the sockets among them, Inodes the files of its private layer.
+	// OpenFiles counts the descriptors of its processes and the sockets among them.
 	OpenFiles(id int) (files, sockets int64, err error)
-	Inodes(id int) (int64, error)
 	// Beans counts what the container uses, and how often it met a limit.
 	Beans(id int) ([]runtime.Bean, error)
 }
@@ -110,20 +108,23 @@ type Keeper interface {
 	SaveMemory(ctx context.Context, spec runtime.Spec, images string) error
 	// ClearImages deletes a folder with memory when nobody works with it any more (idempotent).
 	ClearImages(ctx context.Context, images string) error
-	// Layer is the folder of the private layer, which is made if need be; it may be read while the container runs.
+	// WhileFrozen calls do while no process of the container runs; it needs no operation that locks the container.
+	WhileFrozen(ctx context.Context, id int, do func() error) error
+	// Layer returns the upper directory of the private layer; fs.ErrNotExist if the container has none.
 	Layer(id int) (string, error)
-	// Storage says what keeps the layers.
-	Storage() runtime.StorageTraits
-	// SaveLayer copies one into a new folder; where the storage makes instant copies as it is at one moment. DropSaved deletes that, or a
-	// folder like it (idempotent).
-	SaveLayer(id int, to string) error
-	DropSaved(dir string) error
-	// NextLayer makes the layer that ExchangeLayer puts in the place of a container's, and returns the folder of its files:
-	// those of a saved one if copied, else none. DropNextLayer deletes it (idempotent).
-	NextLayer(spec runtime.Spec, from string) (upper string, copied bool, err error)
+	// CopyLayer begins a copy of the layer to a new image, and ReadDisks opens the layer for another host. Without
+	// memory they leave out what a boot deletes.
+	CopyLayer(spec runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error)
+	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
+	// The next layer replaces the private layer in ExchangeLayer. NextLayer creates it from an image, or empty, and
+	// returns its upper directory. NextImage names its image for CopyLayer. WriteNextLayer opens it for writing, as a
+	// copy of the current layer. DropNextLayer deletes it (idempotent).
+	NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error)
+	NextImage(id int) (string, error)
+	WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error)
 	DropNextLayer(id int) error
 	// ExchangeLayer is for a container that does not run. After a crash it has the one layer or the other.
-	ExchangeLayer(id int) error
+	ExchangeLayer(spec runtime.Spec) error
 	// Unmount lets go of a container's root and layer, unless it runs.
 	Unmount(id int) error
 	// Saved is the folder of what is kept beside the layer, and moves with it; MakeSaved makes it.
@@ -146,8 +147,6 @@ type Templates interface {
 	// List says too when each was used last; Touch notes that one is used now.
 	List() ([]image.Info, error)
 	Touch(digest string) error
-	// Edited returns a path of a template's files that somebody has changed, "" when nobody has.
-	Edited(digest string) (string, error)
 }
 
 // Migrator carries out this host's part of migrations. Begin is not its business: a migration begins as a record.

@@ -4,21 +4,18 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// diskTime bounds how long hosts measure: without quotas every file is looked at.
+// diskTime bounds how long hosts measure.
 const diskTime = 2 * time.Minute
 
 // handleDisk gathers what containers take of the disks of all hosts that answer.
@@ -62,7 +59,7 @@ func (m *member) handleOwnerDisk(_ http.ResponseWriter, r *http.Request) (any, e
 	return out, nil
 }
 
-// diskOf measures a container of this host. What its layer and its snapshots share counts as the layer's.
+// diskOf measures a container of this host.
 func (m *member) diskOf(c *cluster.Container) (api.Disk, error) {
 	e, d := m.deps.Engine, api.Disk{ID: c.ID, Name: c.Name, Host: m.name, Limit: c.Limits.Disk}
 	u, err := e.DiskUsage(c.ID)
@@ -71,12 +68,7 @@ func (m *member) diskOf(c *cluster.Container) (api.Disk, error) {
 	}
 	d.Layer, d.Files = u.Bytes, u.Files
 	for _, s := range c.Snapshots {
-		dir := filepath.Join(e.Saved(c.ID), snapshotsDir, s.Name)
-		saved, err := e.SavedUsage(filepath.Join(dir, layerPart))
-		if err != nil {
-			return d, err
-		}
-		d.Snapshots += saved.Own + sizeIfThere(filepath.Join(dir, memoryPart))
+		d.Snapshots += sizeIfThere(filepath.Join(e.Saved(c.ID), snapshotsDir, s.Name))
 	}
 	d.Memory = sizeIfThere(e.MemoryDir(c.ID))
 	for _, v := range m.store.State().Travelling(c) {
@@ -88,25 +80,6 @@ func (m *member) diskOf(c *cluster.Container) (api.Disk, error) {
 	}
 	d.Total = d.Layer + d.Snapshots + d.Memory + d.Volumes
 	return d, nil
-}
-
-// unenforced says which limits of a container's disk, of those that the user gave, its host does not enforce.
-func (m *member) unenforced(c *cluster.Container, disk, files bool) []string {
-	var limits, better []string
-	storage := runtime.StorageOf(m.gossip.MetaOf(c.Host).Storage)
-	missing := func(limit string, given bool, enforces func(runtime.StorageTraits) bool) {
-		if given && storage.Driver != "" && !enforces(storage) {
-			limits, better = append(limits, limit), runtime.StorageNames(enforces)
-		}
-	}
-	missing("disk", disk && c.Limits.Disk > 0, func(t runtime.StorageTraits) bool { return t.Bytes })
-	missing("inodes", files && c.Limits.Files > 0, func(t runtime.StorageTraits) bool { return t.Files }) // who enforces these does so with bytes
-	if len(limits) == 0 {
-		return nil
-	}
-	last := len(better) - 1
-	return []string{fmt.Sprintf("its host's storage, %s, does not enforce the limit of its %s; %s and %s enforce it (docs/storage.md)",
-		storage, strings.Join(limits, " and "), strings.Join(better[:last], ", "), better[last])}
 }
 
 // sizeIfThere is how much room a folder takes; one that is gone takes none.

@@ -20,7 +20,7 @@ func (a *Agent) doctor(ctx context.Context) []api.Finding {
 	if m := a.member.Load(); m != nil && m.migrator != nil {
 		found = append(found, keptFinding(m.migrator.Kept()))
 	}
-	return append(found, a.editedTemplates()...)
+	return found
 }
 
 // keptFinding accounts for what this host keeps of containers that have left.

@@ -27,8 +27,7 @@ import (
 
 // fakeEngine is the kernel of one host in a test. It outlives agents, as containers do.
 type fakeEngine struct {
-	dir     string
-	storage string // what keeps the layers; empty: nothing that is known
+	dir string
 
 	mu      sync.Mutex
 	cts     map[int]*fakeContainer
@@ -76,8 +75,6 @@ func (c *fakeContainer) running() bool {
 		return true
 	}
 }
-
-func (f *fakeTemplates) Edited(string) (string, error) { return "", nil }
 
 func (e *fakeEngine) Setup(context.Context) error { return os.MkdirAll(e.dir, 0o755) }
 
@@ -156,6 +153,9 @@ func (e *fakeEngine) Root(_ context.Context, s runtime.Spec) (at string, err err
 func (e *fakeEngine) Show(s runtime.Spec, snapshot, _ string) (at string, err error) {
 	at = filepath.Join(e.dir, fmt.Sprint(s.ID), "shown", snapshot)
 	e.set(func(e *fakeEngine) { e.shown = at })
+	if snapshot == "" {
+		return e.Layer(s.ID)
+	}
 	return at, nil
 }
 
@@ -173,13 +173,8 @@ func (e *fakeEngine) DiskUsage(int) (runtime.DiskUsage, error) {
 }
 
 func (e *fakeEngine) OpenFiles(int) (files, sockets int64, err error) { return 30, 10, nil }
-func (e *fakeEngine) Inodes(int) (int64, error)                       { return 3, nil }
 
 func (e *fakeEngine) Blame(_ int, err error) error { return err }
-
-func (e *fakeEngine) SavedUsage(string) (runtime.DiskUsage, error) {
-	return runtime.DiskUsage{Own: 512}, nil
-}
 
 func (e *fakeEngine) Suspend(_ context.Context, spec runtime.Spec) error {
 	e.mu.Lock()

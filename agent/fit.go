@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strconv"
 
@@ -25,14 +23,18 @@ func (mv *mover) Offer(id int, live bool) (migrate.Offer, error) {
 	if err != nil {
 		return migrate.Offer{}, err
 	}
-	var volumes []string
-	if s := mv.a.State(); s != nil && s.Container(id) != nil {
-		if err := mv.a.member.Load().data.Check(s.Container(id), ownership.Travelling); err != nil {
-			return migrate.Offer{}, err
-		}
-		volumes = s.Travelling(s.Container(id))
+	s := mv.a.State()
+	if s == nil || s.Container(id) == nil {
+		return migrate.Offer{}, fmt.Errorf("container %d: %w", id, cluster.ErrNotFound)
 	}
-	need, err := mv.engine.Need(id, volumes...)
+	if err := mv.a.member.Load().data.Check(s.Container(id), ownership.Travelling); err != nil {
+		return migrate.Offer{}, err
+	}
+	spec, err := mv.a.Spec(s.Container(id))
+	if err != nil {
+		return migrate.Offer{}, err
+	}
+	need, err := mv.engine.Need(spec, s.Travelling(s.Container(id))...)
 	return migrate.Offer{Version: migrate.Version, Host: mv.a.Name(), Live: live, Facts: facts, Need: need}, err
 }
 
@@ -47,7 +49,7 @@ func (mv *mover) admit(ctx context.Context, c *cluster.Container, o migrate.Offe
 }
 
 func (mv *mover) unfit(ctx context.Context, c *cluster.Container, o migrate.Offer, free []migrate.Kept) []migrate.Blocker {
-	p, err := mv.place(ctx, c)
+	p, err := mv.place(ctx, c, o)
 	if err != nil {
 		return []migrate.Blocker{{What: fmt.Sprintf("%s cannot say whether it has what the container needs: %v", p.Host, err), Remedy: "see 'vzcluster doctor' there"}}
 	}
@@ -55,7 +57,7 @@ func (mv *mover) unfit(ctx context.Context, c *cluster.Container, o migrate.Offe
 }
 
 // place finds out what this host has for a container that comes.
-func (mv *mover) place(ctx context.Context, c *cluster.Container) (p migrate.Place, err error) {
+func (mv *mover) place(ctx context.Context, c *cluster.Container, o migrate.Offer) (p migrate.Place, err error) {
 	p.Host = mv.a.Name()
 	spec, err := mv.a.Spec(c)
 	if err != nil {
@@ -68,17 +70,19 @@ func (mv *mover) place(ctx context.Context, c *cluster.Container) (p migrate.Pla
 		return p, err
 	}
 	data := mv.a.Config().DataDir
-	p.Pool = mv.a.deps.Engine.Storage().Instant
 	if p.Apart, p.Memory, err = apart(data); err != nil {
 		return p, err
 	}
-	if s := mv.a.Config().Storage; s.Driver == "image" && !s.Thin {
-		if _, err := os.Lstat(filepath.Join(data, "containers", strconv.Itoa(c.ID))); errors.Is(err, fs.ErrNotExist) { // else it has its disk here
-			p.Claims = spec.Limits.Disk.Bytes
+	if !mv.a.Config().Storage.Thin {
+		p.Claims = spec.Limits.Disk.Bytes
+		for _, f := range spec.Folders {
+			p.Claims += f.Size
 		}
 	}
-	if mv.a.deps.Engine.Storage().Bytes {
-		p.Limit = spec.Limits.Disk.Bytes
+	if want := o.Need.Identity.ForMigration(p.Facts.Kernel); want != nil && o.Live {
+		if err := mv.engine.CheckIdentity(*want, c.Digest); err != nil {
+			p.Identity = runtime.Explain(err, p.Host)
+		}
 	}
 	p.Template = mv.a.member.Load().noTemplate(c.Digest)
 	p.Network, err = mv.engine.Ready(ctx, spec.NICs)

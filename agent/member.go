@@ -105,7 +105,7 @@ func (a *Agent) startMember(id *trust.Identity, seeds ...string) (_ *member, err
 	opened = append(opened, func() { m.store.Close() })
 	m.gossip, err = gossip.Start(gossip.Config{
 		Name: m.name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: id.GossipKey,
-		Seeds: m.seeds, Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Storage: a.deps.Engine.Storage().String()}, Log: a.log,
+		Seeds: m.seeds, Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()}, Log: a.log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gossip cannot be started, see gossip.bind in the configuration: %w", err)
@@ -143,7 +143,6 @@ func (m *member) start(split *splitter) {
 	m.spawn("admission", m.watchAdmission)
 	m.spawnReplayed("reconcile", m.rec.run)
 	m.spawnReplayed("ownership", m.data.run)
-	m.spawnReplayed("replicas", m.sweepBases)
 	m.spawnReplayed("self", m.describeSelf)
 	m.spawnReplayed("limits", m.limits.run)
 	m.spawnReplayed("soft limits", m.soft.run)

@@ -28,12 +28,15 @@ type MigrationEngine interface {
 	migrate.Replayer
 	migrate.Counter
 	migrate.UsageReader
-	migrate.Pool
+	migrate.Keeper
+	migrate.DiskHost
 	EndSessions(ctx context.Context, id int) error
 	// Facts says what this host is like, Room what it has left, Need what a container takes with it.
 	Facts() (runtime.Facts, error)
 	Room() (runtime.Room, error)
-	Need(id int, volumes ...string) (runtime.Need, error)
+	Need(s runtime.Spec, volumes ...string) (runtime.Need, error)
+	// CheckIdentity returns why this host could not give a container's files their device and inode numbers.
+	CheckIdentity(want runtime.Identity, digest string) error
 	// Ready says what of this host's network is in the way of a container that comes, "" for nothing.
 	Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 }
@@ -57,11 +60,11 @@ func NewMigrator(engine MigrationEngine, hook migrate.Hook) func(*Agent) Migrato
 		shelf := &migrate.Shelf{Store: engine, For: time.Duration(keep.Minutes) * time.Minute, Disk: int64(keep.Disk), Log: a.Log()}
 		mv, disk := &mover{a: a, engine: engine, shelf: shelf, board: &migrate.Board{}, pace: newPace(a.moveRate)}, hook.Disk(migrate.LocalDisk{})
 		source := &migrate.Source{
-			Host: scripted{engine, a}, Ledger: l, Copy: migrate.Layers{}, Memory: func() migrate.Memory { return memory.NewReader(a.Config().SoftDirty) }, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
+			Host: scripted{engine, a}, Ledger: l, Copy: migrate.Blocks{Host: engine}, Memory: func() migrate.Memory { return memory.NewReader(a.Config().SoftDirty) }, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
 			Dial: mv.dial, Spec: a.Spec, LastMove: func(container int) *cluster.MoveResult { return a.State().LastMove(container) },
 		}
 		target := &migrate.Target{
-			Name: a.Name(), Host: scripted{engine, a}, Ledger: l, Copy: migrate.Layers{}, Memory: openPages, Fill: memory.Filler{}, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
+			Name: a.Name(), Host: scripted{engine, a}, Ledger: l, Copy: migrate.Blocks{Host: engine}, Memory: openPages, Fill: memory.Filler{}, Disk: disk, Dir: dir, Hook: hook, Log: a.Log(),
 			Spec: mv.spec, Record: func(ct *cluster.Container) error { return a.member.Load().data.Receive(ct) },
 		}
 		source.Before, source.KeepsIdentity = a.beforeMove, a.migrationKeepsIdentity
@@ -117,8 +120,8 @@ func (k keptMemory) Resume(images string, charge func(bytes int64) error) (migra
 	return k.Kept.Resume(images, charge)
 }
 
-// keptDir is where memory waits for its container, on the file system of the checkpoints, among which it will be: a pool of layers is
-// another one. Like the layers that are aside it is deleted when the next agent begins.
+// keptDir is where memory waits for its container, on the file system of the checkpoints, among which it will be.
+// Like the layers that are aside it is deleted when the next agent begins.
 func (mv *mover) keptDir() string { return filepath.Join(mv.a.Config().DataDir, "memory") }
 
 // keepMemory keeps the memory of a container that has left, unless this host is being emptied: then it will not be back soon.
@@ -223,8 +226,20 @@ func (a *Agent) Poke(container int) {
 
 // migrationKeepsIdentity returns the predicate that says which files keep st_dev and st_ino in a live migration from
 // this host to target. Target "" asks about every other host, for the verdict that MOVABLE shows and plans use.
-func (*Agent) migrationKeepsIdentity(string) runtime.KeepsIdentity {
-	return func(runtime.Location) bool { return false }
+//
+// Hosts that share a kernel cannot have the same device number at once. The answer relies on gossip; before the
+// checkpoint is used, the target confirms it.
+func (a *Agent) migrationKeepsIdentity(target string) runtime.KeepsIdentity {
+	m := a.member.Load()
+	if m == nil {
+		return nil
+	}
+	for _, h := range m.store.State().Hosts() {
+		if h.Name != m.name && (target == "" || target == h.Name) && m.gossip.MetaOf(h.Name).Kernel == runtime.KernelID() {
+			return nil
+		}
+	}
+	return runtime.CheckpointKeepsIdentity
 }
 
 // Check implements Migrator.

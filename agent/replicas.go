@@ -1,31 +1,36 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// The hosts of a replica and of its original each keep a snapshot of what was sent last, their base, named after the moment when it was
-// taken. Only the difference to it is sent. Losing one costs nothing but that everything is sent once more.
+// The host of a replica sends checksums of its layer, and the host of the original answers with the blocks that differ.
 
-// Headers of the answer to routeChanges.
-const (
-	headerBase  = "Vz-Base"  // that the pass is to be applied to; empty: it has everything
-	headerTaken = "Vz-Taken" // the name of the next one
-)
+// headerSize, in the answer to routeChanges, is the size in bytes of the original's image. The passes follow only if the
+// request has named the same size.
+const headerSize = "Vz-Size"
+
+// livePasses are sent while the original runs. One more follows, for which it is frozen.
+const livePasses = 2
 
 // handleReplicate has a replica brought up to date, which is made if there is none.
 func (m *member) handleReplicate(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -37,7 +42,7 @@ func (m *member) handleReplicate(_ http.ResponseWriter, r *http.Request) (any, e
 	if err != nil {
 		return nil, err
 	}
-	if err := m.hasPool(r.Context(), c.Host); err != nil {
+	if err := m.checkReplicaHost(r.Context(), c.Host); err != nil {
 		return nil, err
 	}
 	replica, err := m.find(req.Name)
@@ -52,15 +57,13 @@ func (m *member) handleReplicate(_ http.ResponseWriter, r *http.Request) (any, e
 	return m.doTask(r.Context(), replica, cluster.OpReplicate, cluster.Task{}, cluster.BeginTask{}, req.Wait)
 }
 
-// hasPool refuses a host that cannot take part in a replication.
-func (m *member) hasPool(ctx context.Context, host string) error {
-	switch storage := runtime.StorageOf(m.gossip.MetaOf(host).Storage); {
+// checkReplicaHost refuses a host that cannot take part in a replication.
+func (m *member) checkReplicaHost(ctx context.Context, host string) error {
+	switch {
 	case m.store.State().Host(host) == nil:
 		return notFound("host", host, "vzcluster host ls")
 	case m.down(ctx, host):
 		return errDown(host)
-	case !storage.Instant:
-		return api.Errorf(api.CodeRefused, "use hosts with storage.driver btrfs", "replicas are made of snapshots, and the storage of %s is %s", host, storage)
 	}
 	return nil
 }
@@ -69,7 +72,7 @@ func (m *member) makeReplica(ctx context.Context, c *cluster.Container, req api.
 	if req.Host == "" || req.Host == c.Host {
 		return nil, api.Errorf(api.CodeUsage, "say where with --host", "a new replica of %s needs another host than %s", c.Ref(), c.Host)
 	}
-	if err := m.hasPool(ctx, req.Host); err != nil {
+	if err := m.checkReplicaHost(ctx, req.Host); err != nil {
 		return nil, err
 	}
 	return applyHere[*cluster.Container](ctx, m, cluster.CreateContainer{Container: cluster.Container{
@@ -88,7 +91,7 @@ func (m *member) setReplica(ctx context.Context, c, replica *cluster.Container, 
 	if host != "" && host != replica.Host {
 		return nil, api.Errorf(api.CodeConflict, "choose another name for one on "+host, "%s is on %s", replica.Ref(), replica.Host)
 	}
-	if err := m.hasPool(ctx, replica.Host); err != nil {
+	if err := m.checkReplicaHost(ctx, replica.Host); err != nil {
 		return nil, err
 	}
 	set := cluster.SetContainer{ID: replica.ID, Limits: &c.Limits, Firewall: cmp.Or(c.Firewall, &cluster.Firewall{}), Features: map[string]bool{}}
@@ -99,7 +102,7 @@ func (m *member) setReplica(ctx context.Context, c, replica *cluster.Container, 
 }
 
 // pull exchanges the layer of a replica of this host for that of its original, in one step, and returns how many bytes came for it.
-func (m *member) pull(ctx context.Context, c *cluster.Container, spec runtime.Spec) (bytes int64, err error) {
+func (m *member) pull(ctx context.Context, c *cluster.Container, spec runtime.Spec) (received int64, err error) {
 	original := m.store.State().Original(c)
 	if original == nil {
 		return 0, errors.New("its original is gone")
@@ -107,101 +110,142 @@ func (m *member) pull(ctx context.Context, c *cluster.Container, spec runtime.Sp
 	if err := m.ensureTemplate(ctx, c.Digest); err != nil {
 		return 0, err
 	}
-	e, bases := m.deps.Engine, m.basesOf(c.ID, c.ID)
-	base, from := bases.newest(), ""
-	res, err := m.peers.do(ctx, http.MethodGet, original.Host, fmt.Sprintf("/v1/local/replicas/%d/changes?base=%d", c.ID, base), nil)
-	if err != nil {
-		return 0, err
-	}
-	defer res.Body.Close()
-	taken, err := strconv.ParseInt(res.Header.Get(headerTaken), 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%s does not say what it sends: %w", original.Host, err)
-	}
-	if res.Header.Get(headerBase) != "" {
-		from = bases.path(base)
-	}
-	spec.Limits.Disk = runtime.Space{} // what is new comes before what is gone is deleted; a start sets it
-	files, _, err := e.NextLayer(spec, from)
-	if err != nil {
-		return 0, err
-	}
-	_, stats, err := transfer.Receive(ctx, res.Body, files, nil, transfer.Limits{})
-	if err == nil {
-		_, err = io.Copy(io.Discard, res.Body) // a sender who doubts what he has sent breaks off
-	}
-	if err == nil {
-		err = syncTree(files)
-	}
-	if err == nil {
-		err = e.ExchangeLayer(c.ID)
+	e := m.deps.Engine
+	if received, err = m.receiveLayer(ctx, c.ID, original.Host); err == nil {
+		err = e.ExchangeLayer(spec)
 	}
 	if err != nil {
 		return 0, errors.Join(fmt.Errorf("get the files of %s from %s: %w", original.Ref(), original.Host, err), e.DropNextLayer(c.ID))
 	}
-	if err := errors.Join(bases.take(taken), bases.keepOnly(taken)); err != nil {
-		m.log.Warn("all files of a replica will be sent again", "container", c.ID, "error", err)
-	}
-	return stats.Bytes, nil
+	return received, nil
 }
 
-// handleChanges sends what a replica lacks of its original, which is on this host and goes on meanwhile.
+// receiveLayer makes the next layer of a replica equal to the layer of its original.
+func (m *member) receiveLayer(ctx context.Context, id int, host string) (received int64, err error) {
+	ask := func(size int64, checksums io.Reader) (*http.Response, int64, error) {
+		res, err := m.peers.do(ctx, http.MethodPost, host, fmt.Sprintf("/v1/local/replicas/%d/changes?size=%d", id, size), checksums)
+		if err != nil {
+			return nil, 0, err
+		}
+		size, _ = strconv.ParseInt(res.Header.Get(headerSize), 10, 64) // WriteNextLayer refuses 0
+		return res, size, nil
+	}
+	res, size, err := ask(0, nil)
+	if err != nil {
+		return 0, err
+	}
+	res.Body.Close()
+	image, err := m.deps.Engine.WriteNextLayer(ctx, id, size)
+	if err != nil {
+		return 0, err
+	}
+	layer := blockcopy.NewReceiver([]int64{size}, image)
+	defer layer.Close()
+	var checksums bytes.Buffer
+	if err := layer.Checksums(ctx, &checksums); err != nil {
+		return 0, err
+	}
+	res, now, err := ask(size, &checksums)
+	if err != nil {
+		return 0, err
+	}
+	defer res.Body.Close()
+	if now != size {
+		return 0, errors.New("its disk was resized meanwhile; try again")
+	}
+	for range livePasses + 1 {
+		n, err := layer.Receive(ctx, res.Body)
+		if err != nil {
+			return 0, err
+		}
+		received += n
+	}
+	return received, layer.Sync()
+}
+
+// handleChanges sends what a replica lacks of its original, which is on this host.
 func (m *member) handleChanges(w http.ResponseWriter, r *http.Request) {
-	bases, taken, err := m.takeBase(r)
+	ctx, c, done, err := m.borrowOriginal(r)
 	if err != nil {
 		respond(w, nil, err)
 		return
 	}
-	base, _ := strconv.ParseInt(r.URL.Query().Get("base"), 10, 64) // 0: none
-	if err := bases.keepOnly(base, taken); err != nil {
+	defer done()
+	spec, err := m.spec(c)
+	var disks []runtime.Disk
+	if err == nil {
+		disks, err = m.deps.Engine.ReadDisks(spec, nil, false)
+	}
+	if err != nil {
 		respond(w, nil, err)
 		return
 	}
-	w.Header().Set(headerTaken, strconv.FormatInt(taken, 10))
-	if bases.has(base) {
-		w.Header().Set(headerBase, strconv.FormatInt(base, 10))
-		_, _, err = transfer.SendDifference(r.Context(), w, bases.files(taken), transfer.Base{Dir: bases.files(base), Taken: time.Unix(0, base)})
-	} else {
-		base = taken
-		_, _, err = transfer.SendFinal(r.Context(), w, bases.files(taken), nil)
+	layer := blockcopy.NewSender(disks...)
+	defer layer.Close()
+	size := strconv.FormatInt(layer.Sizes()[0], 10)
+	if w.Header().Set(headerSize, size); r.URL.Query().Get("size") != size {
+		return
 	}
-	if err != nil || !bases.has(base) || !bases.has(taken) { // those of a container that has left meanwhile looked empty
-		m.log.Warn("the files of a container were not sent to its replica", "container", bases.container, "error", err)
+	// The reconciler waits for this handler when it needs the container, so a stalled replica must not block it.
+	defer context.AfterFunc(ctx, func() {
+		control := http.NewResponseController(w)
+		_, _ = control.SetReadDeadline(time.Now()), control.SetWriteDeadline(time.Now())
+	})()
+	if err = layer.Learn(r.Body); err == nil {
+		err = m.sendLayer(ctx, w, c, layer)
+	}
+	if err != nil {
+		m.log.Warn("failed to send a layer to its replica", "container", c.ID, "error", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// takeBase makes a snapshot of the original of the replica that a request is about.
-func (m *member) takeBase(r *http.Request) (b bases, taken int64, err error) {
+// sendLayer writes the passes of a layer. The last one goes to a file first, so that the container is not frozen for as
+// long as the network takes.
+func (m *member) sendLayer(ctx context.Context, w io.Writer, c *cluster.Container, layer *blockcopy.Sender) error {
+	for range livePasses {
+		if _, err := layer.Send(ctx, w, false); err != nil {
+			return err
+		}
+	}
+	last, err := os.OpenFile(m.cfg.DataDir, os.O_RDWR|unix.O_TMPFILE, 0o600)
+	if err != nil {
+		return err
+	}
+	defer last.Close()
+	err = m.deps.Engine.WhileFrozen(ctx, c.ID, func() error { _, err := layer.Send(ctx, last, true); return err })
+	if err != nil {
+		return err
+	}
+	if now := m.store.State().Container(c.ID); now == nil || now.Generation != c.Generation {
+		return fmt.Errorf("%s has moved meanwhile", c.Ref())
+	}
+	_, err = io.Copy(w, io.NewSectionReader(last, 0, math.MaxInt64))
+	return err
+}
+
+// borrowOriginal borrows the root of the original of the replica that a request names.
+func (m *member) borrowOriginal(r *http.Request) (ctx context.Context, c *cluster.Container, done func(), err error) {
 	id, _ := strconv.Atoi(r.PathValue("id")) // 0 is not found
 	replica, err := m.read(r.Context(), id)
 	if err != nil {
-		return b, 0, err
+		return nil, nil, nil, err
 	}
-	c, err := m.own(r.Context(), replica.Replica.Of)
+	if c, err = m.own(r.Context(), replica.Replica.Of); err != nil {
+		return nil, nil, nil, err
+	}
+	if ctx, done, err = m.rec.borrow(r.Context(), c); err != nil {
+		return nil, nil, nil, err
+	}
+	if c = m.store.State().Original(replica); c == nil || c.Desired == cluster.WantDestroyed || c.Digest != replica.Digest {
+		err = api.Errorf(api.CodeConflict, "try again", "the original of %s was changed meanwhile", replica.Ref())
+	} else if err = m.data.Check(c, ownership.Layer); err == nil {
+		if _, missing := m.deps.Engine.DiskUsage(c.ID); missing != nil { // an empty layer would replace the replica's
+			err = api.Errorf(api.CodeConflict, "start it once", "%s has no files on %s", c.Ref(), m.name)
+		}
+	}
 	if err != nil {
-		return b, 0, err
+		done()
 	}
-	_, done, err := m.rec.borrow(r.Context(), c)
-	if err != nil {
-		return b, 0, err
-	}
-	defer done()
-	if c = m.store.State().Original(replica); c == nil || c.Desired == cluster.WantDestroyed || c.Digest != replica.Digest || !m.deps.Engine.Storage().Instant {
-		return b, 0, api.Errorf(api.CodeConflict, "try again", "the original of %s was changed meanwhile", replica.Ref())
-	}
-	if err := m.data.Check(c, ownership.Layer); err != nil {
-		return b, 0, err
-	}
-	if _, err := m.deps.Engine.DiskUsage(c.ID); err != nil { // an empty one would be made, and take the place of all that the replica has
-		return b, 0, api.Errorf(api.CodeConflict, "", "%s has no files on %s: it was never started, or they are lost", c.Ref(), m.name)
-	}
-	b, taken = m.basesOf(c.ID, id), time.Now().UnixNano()
-	if err := b.take(taken); err != nil {
-		return b, 0, err
-	}
-	if now := m.store.State().Container(c.ID); now == nil || now.Generation != c.Generation { // its layer may have been gone already
-		return b, 0, api.Errorf(api.CodeConflict, "try again", "%s has moved meanwhile", c.Ref())
-	}
-	return b, taken, nil
+	return ctx, c, done, err
 }

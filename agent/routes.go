@@ -21,7 +21,7 @@ const (
 	routeTrack    = "GET /v1/local/containers/{id}/track"     // -> load.Track of a container that is here or has just left
 	routeUsage    = "POST /v1/local/usage"                    // usageReport -> {}: a hint for who leads
 	routeLeave    = "POST /v1/local/leave"                    // -> {}: the host is about to be forgotten
-	routeChanges  = "GET /v1/local/replicas/{id}/changes"     // ?base= -> a pass over the layer of the replica's original
+	routeChanges  = "POST /v1/local/replicas/{id}/changes"    // ?size= checksums -> passes over the layer of the replica's original
 	routeHostname = "POST /v1/local/containers/{id}/hostname" // hostnameRequest -> {}: of a running one, at once
 
 	// Also for a host that the cluster has forgotten: GET -> membership; POST -> {}: its containers have ended.
@@ -133,6 +133,7 @@ func leaderRoutes() map[string]answerer {
 		api.RouteVolumes:       (*member).handleVolumes,
 		api.RouteVolumeAdd:     (*member).handleVolumeAdd,
 		api.RouteVolumeDrop:    (*member).handleVolumeDrop,
+		api.RouteVolumeResize:  (*member).handleVolumeResize,
 		api.RouteVolumeFree:    (*member).handleVolumeRelease,
 		api.RouteNetworks:      (*member).handleNetworks,
 		api.RouteNetworkAdd:    (*member).handleNetworkAdd,

@@ -43,19 +43,46 @@ func (e *fakeEngine) Layer(id int) (string, error) {
 	return dir, os.MkdirAll(dir, 0o755)
 }
 
-func (e *fakeEngine) Storage() runtime.StorageTraits { return runtime.StorageOf(e.storage) }
-func (e *fakeEngine) SaveLayer(int, string) error    { return nil }
-func (e *fakeEngine) DropSaved(dir string) error     { return os.RemoveAll(dir) }
+func (e *fakeEngine) WhileFrozen(_ context.Context, _ int, do func() error) error { return do() }
+
+// fakeCopy copies a directory that stands for an image.
+type fakeCopy struct{ from, to string }
+
+func (c fakeCopy) Pass(context.Context, bool) error {
+	return errors.Join(os.RemoveAll(c.to), os.CopyFS(c.to, os.DirFS(c.from)))
+}
+
+func (fakeCopy) Finish() error { return nil }
+func (fakeCopy) Close() error  { return nil }
+
+func (e *fakeEngine) CopyLayer(spec runtime.Spec, to string, _ bool) (runtime.LayerCopy, error) {
+	from, err := e.Layer(spec.ID)
+	return fakeCopy{from, to}, err
+}
+
+func (e *fakeEngine) ReadDisks(runtime.Spec, []string, bool) ([]runtime.Disk, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (e *fakeEngine) WriteNextLayer(context.Context, int, int64) (runtime.RawImage, error) {
+	return runtime.RawImage{}, errors.ErrUnsupported
+}
 
 func (e *fakeEngine) next(id int) string { return filepath.Join(e.dir, fmt.Sprint(id), "layer.new") }
 
-func (e *fakeEngine) NextLayer(spec runtime.Spec, _ string) (string, bool, error) {
-	return e.next(spec.ID), false, errors.Join(os.RemoveAll(e.next(spec.ID)), os.MkdirAll(e.next(spec.ID), 0o755))
+func (e *fakeEngine) NextImage(id int) (string, error) { return e.next(id), e.DropNextLayer(id) }
+
+func (e *fakeEngine) NextLayer(ctx context.Context, spec runtime.Spec, from string) (string, error) {
+	if from != "" {
+		return e.next(spec.ID), fakeCopy{from, e.next(spec.ID)}.Pass(ctx, true)
+	}
+	return e.next(spec.ID), errors.Join(os.RemoveAll(e.next(spec.ID)), os.MkdirAll(e.next(spec.ID), 0o755))
 }
 
 func (e *fakeEngine) DropNextLayer(id int) error { return os.RemoveAll(e.next(id)) }
 
-func (e *fakeEngine) ExchangeLayer(id int) error {
+func (e *fakeEngine) ExchangeLayer(spec runtime.Spec) error {
+	id := spec.ID
 	layer, err := e.Layer(id)
 	if err != nil {
 		return err

@@ -200,7 +200,7 @@ func TestTaskIsTakenUpAgain(t *testing.T) {
 		}
 		return nil
 	})
-	dir := filepath.Join(h.engine.Saved(c.ID), snapshotsDir, "cut", layerPart, filesPart)
+	dir := filepath.Join(h.engine.Saved(c.ID), snapshotsDir, "cut", layerPart)
 	if _, err := os.Stat(filepath.Join(dir, "rubbish")); err == nil {
 		t.Error("what was half-made is part of it")
 	}

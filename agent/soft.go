@@ -44,7 +44,7 @@ func (w *softWatch) resources(c *cluster.Container) []soft {
 		{"numfile", "--open-files-soft", "open files", l.SoftOpenFiles, 0, true, files},
 		{"numsock", "--sockets-soft", "sockets", l.SoftSockets, 0, true, sockets},
 		{"diskspace", "--disk-soft", "KiB on its disk", (l.SoftDisk + 1023) >> 10, l.Disk >> 10, false, space},
-		{"diskinodes", "--inodes-soft", "files on its disk", l.SoftFiles, l.Files, false, func() (int64, error) { return e.Inodes(c.ID) }},
+		{"diskinodes", "--inodes-soft", "files on its disk", l.SoftFiles, l.Files, false, func() (int64, error) { u, err := e.DiskUsage(c.ID); return u.Files, err }},
 	}
 }
 

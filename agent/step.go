@@ -394,7 +394,7 @@ func (m *member) spec(c *cluster.Container) (runtime.Spec, error) {
 	}
 	spec := runtime.Spec{
 		ID: c.ID, Generation: c.Generation, Name: c.Name, Hostname: c.Hostname, Template: c.Digest, Init: t.Init, Systemd: t.Systemd,
-		UIDBase: c.UIDBase, Limits: limitsOf(c), DNS: m.nameServers(),
+		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: limitsOf(c), DNS: m.nameServers(),
 	}
 	if m.deps.Resolver != nil {
 		spec.Search = []string{DNSDomain}
@@ -416,7 +416,9 @@ func (m *member) spec(c *cluster.Container) (runtime.Spec, error) {
 // foldersOf are the folders of hosts that a container has.
 func foldersOf(c *cluster.Container) (out []runtime.Folder) {
 	for _, f := range c.Mounts {
-		out = append(out, runtime.Folder{Source: f.Source, Path: f.Path, ReadOnly: f.ReadOnly, Shared: f.Shared})
+		out = append(out, runtime.Folder{
+			Source: f.Source, Path: f.Path, ReadOnly: f.ReadOnly, Shared: f.Shared, Size: f.Size, DeviceIndex: f.Device,
+		})
 	}
 	return out
 }

@@ -10,18 +10,16 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
 // Parts of a snapshot, which is a folder of what is kept beside a container's layer.
 const (
 	snapshotsDir = runtime.SnapshotsDir
-	layerPart    = runtime.SavedLayer
-	filesPart    = runtime.LayerFiles
+	layerPart    = runtime.LayerImage
 	memoryPart   = "memory"
 	beingMade    = ".new" // ends the name of what is not complete
 )
@@ -160,7 +158,15 @@ func (r *reconciler) carryOut(ctx context.Context, op *cluster.Operation, c *clu
 		}
 		return 0, t.switchTo(ctx, snap.Memory)
 	case cluster.OpClone:
-		return 0, t.clone(ctx)
+		clone, err := r.m.read(ctx, op.Task.Clone)
+		if err != nil {
+			return 0, err
+		}
+		to, err := r.m.spec(clone)
+		if err = errors.Join(err, r.m.ensureTemplate(ctx, clone.Digest)); err != nil {
+			return 0, err
+		}
+		return 0, t.clone(ctx, to)
 	case cluster.OpReplicate:
 		return r.m.pull(ctx, c, spec)
 	case cluster.OpReinstall:
@@ -206,7 +212,7 @@ func (t *taskRun) snapshot(ctx context.Context) (bytes int64, err error) {
 	if err := os.MkdirAll(half, 0o755); err != nil {
 		return 0, fmt.Errorf("make the snapshot's folder: %w", err)
 	}
-	if err := t.saveLayer(ctx, half); err != nil {
+	if err := t.copyLayer(ctx, filepath.Join(half, layerPart), half); err != nil {
 		return 0, err
 	}
 	if bytes, err = treeSize(half); err != nil {
@@ -215,44 +221,21 @@ func (t *taskRun) snapshot(ctx context.Context) (bytes int64, err error) {
 	return bytes, putInPlace(half, dir)
 }
 
-// saveLayer puts the layer into the folder of a snapshot, with the memory if that is wanted. Where the storage copies at
-// once nothing stands still for the layer alone.
-func (t *taskRun) saveLayer(ctx context.Context, dir string) error {
-	layer := filepath.Join(dir, layerPart)
-	switch {
-	case !t.e.Storage().Instant:
-		files := filepath.Join(layer, filesPart)
-		if err := os.MkdirAll(files, 0o755); err != nil {
-			return fmt.Errorf("make the snapshot's folder: %w", err)
-		}
-		return t.copyStill(ctx, t.inPasses(files), dir)
-	case !t.task.Memory:
-		return t.e.SaveLayer(t.spec.ID, layer)
+// copyLayer copies the layer, as it is at one instant, to a new image. If keep is not empty, the memory of a snapshot
+// goes into that directory.
+func (t *taskRun) copyLayer(ctx context.Context, image, keep string) error {
+	layer, err := t.e.CopyLayer(t.spec, image, keep != "" && t.task.Memory)
+	if err != nil {
+		return err
 	}
-	return t.copyStill(ctx, func(_ context.Context, last bool) error {
-		if !last {
-			return nil
-		}
-		return t.e.SaveLayer(t.spec.ID, layer)
-	}, dir)
+	if err = t.copyStill(ctx, layer.Pass, keep); err == nil {
+		err = layer.Finish()
+	}
+	return errors.Join(err, layer.Close())
 }
 
-// layerCopy copies the layer, while it is written to and once more when nobody writes any more.
-type layerCopy func(ctx context.Context, last bool) error
-
-// inPasses copies the files that have changed since the pass before.
-func (t *taskRun) inPasses(to string) layerCopy {
-	p := &passes{to: to}
-	return func(ctx context.Context, last bool) (err error) {
-		if p.from, err = t.e.Layer(t.spec.ID); err != nil {
-			return err
-		}
-		return p.copy(ctx, last)
-	}
-}
-
-// copyStill copies the layer as it is at one moment, and into keep, if it is not empty, what else a snapshot has.
-func (t *taskRun) copyStill(ctx context.Context, layer layerCopy, keep string) error {
+// copyStill runs the passes of a copy. A running container is frozen for the last one.
+func (t *taskRun) copyStill(ctx context.Context, layer func(ctx context.Context, last bool) error, keep string) error {
 	st, err := t.e.Status(t.spec.ID)
 	if err != nil {
 		return err
@@ -265,8 +248,10 @@ func (t *taskRun) copyStill(ctx context.Context, layer layerCopy, keep string) e
 		}
 		return layer(ctx, true)
 	}
-	if err := layer(ctx, false); err != nil {
-		return err
+	for range 2 { // the second pass copies what was written during the first, which may have been long
+		if err := layer(ctx, false); err != nil {
+			return err
+		}
 	}
 	if err := t.e.Freeze(ctx, t.spec.ID); err != nil {
 		return errors.Join(err, t.e.Thaw(ctx, t.spec))
@@ -292,7 +277,7 @@ func (t *taskRun) copyMemory(ctx context.Context, keep string) error {
 	if is != runtime.Suspended {
 		return errors.New("it does not run any more, so there is no memory to keep")
 	}
-	return copyTree(ctx, t.e.MemoryDir(t.spec.ID), filepath.Join(keep, memoryPart))
+	return blockcopy.CopyTree(ctx, t.e.MemoryDir(t.spec.ID), filepath.Join(keep, memoryPart))
 }
 
 // dropSnapshot deletes one.
@@ -306,9 +291,6 @@ func (t *taskRun) dropSnapshot(ctx context.Context) error {
 
 func (t *taskRun) removeSnapshot(ctx context.Context, dir string) error {
 	if err := t.e.ClearImages(ctx, filepath.Join(dir, memoryPart)); err != nil {
-		return err
-	}
-	if err := t.e.DropSaved(filepath.Join(dir, layerPart)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(dir); err != nil {
@@ -325,12 +307,9 @@ func (t *taskRun) switchTo(ctx context.Context, memory bool) error {
 	if err := t.e.ClearImages(ctx, images); err != nil {
 		return err
 	}
-	layer, err := t.nextLayer(ctx, t.spec, filepath.Join(dir, layerPart))
+	_, err := t.e.NextLayer(ctx, t.spec, filepath.Join(dir, layerPart))
 	if err == nil && memory {
-		err = copyTree(ctx, filepath.Join(dir, memoryPart), images)
-	}
-	if err == nil {
-		err = syncTree(layer)
+		err = blockcopy.CopyTree(ctx, filepath.Join(dir, memoryPart), images)
 	}
 	if err != nil {
 		return errors.Join(err, t.e.ClearImages(context.WithoutCancel(ctx), images), t.e.DropNextLayer(t.spec.ID))
@@ -338,7 +317,7 @@ func (t *taskRun) switchTo(ctx context.Context, memory bool) error {
 	if err := errors.Join(t.e.Kill(ctx, t.spec.ID), t.e.DropMemory(ctx, t.spec.ID)); err != nil {
 		return err
 	}
-	if err := t.e.ExchangeLayer(t.spec.ID); err != nil {
+	if err := t.e.ExchangeLayer(t.spec); err != nil {
 		return err
 	}
 	if memory {
@@ -347,54 +326,29 @@ func (t *taskRun) switchTo(ctx context.Context, memory bool) error {
 	return nil
 }
 
-// nextLayer makes the layer that a container is to have from one that was saved.
-func (t *taskRun) nextLayer(ctx context.Context, of runtime.Spec, saved string) (string, error) {
-	to, copied, err := t.e.NextLayer(of, saved)
-	if err != nil || copied {
-		return to, err
-	}
-	return to, t.e.Blame(of.ID, copyTree(ctx, filepath.Join(saved, filesPart), to))
-}
-
-// clone copies the layer, as it is or as it was at a snapshot, into that of the new container, which gets an identity of
-// its own when it starts.
-func (t *taskRun) clone(ctx context.Context) (err error) {
-	to := t.spec
-	to.ID = t.task.Clone
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, t.e.DropNextLayer(to.ID))
-		}
-	}()
-	layer, err := t.cloneLayer(ctx, to)
-	if err == nil {
-		err = forgetIdentity(layer)
-	}
-	if err == nil {
-		err = syncTree(layer)
-	}
-	if err == nil {
-		err = t.e.ExchangeLayer(to.ID)
-	}
-	if err != nil {
-		return err
-	}
-	return t.e.Unmount(to.ID)
-}
-
-func (t *taskRun) cloneLayer(ctx context.Context, to runtime.Spec) (string, error) {
+// clone copies the layer, as it is or as it was at a snapshot, to the new container. That container gets a machine-id
+// and host keys of its own when it starts.
+func (t *taskRun) clone(ctx context.Context, to runtime.Spec) (err error) {
 	if t.task.Snapshot != "" {
-		return t.nextLayer(ctx, to, filepath.Join(t.snapshotDir(t.task.Snapshot), layerPart))
+		_, err = t.e.NextLayer(ctx, to, filepath.Join(t.snapshotDir(t.task.Snapshot), layerPart))
+	} else {
+		var image string
+		if image, err = t.e.NextImage(to.ID); err == nil {
+			err = t.copyLayer(ctx, image, "")
+		}
 	}
-	from, err := t.e.Layer(t.spec.ID)
+	if err == nil {
+		err = t.e.ExchangeLayer(to)
+	}
 	if err != nil {
-		return "", err
+		return errors.Join(err, t.e.DropNextLayer(to.ID))
 	}
-	layer, copied, err := t.e.NextLayer(to, filepath.Dir(from))
-	if err != nil || copied {
-		return layer, err
+	// The files are removed through the overlay, which keeps its index consistent.
+	root, err := t.e.Show(to, "", "")
+	if err == nil {
+		err = errors.Join(forgetIdentity(root), syncTree(root))
 	}
-	return layer, t.e.Blame(to.ID, t.copyStill(ctx, t.inPasses(layer), ""))
+	return errors.Join(err, t.e.Unmount(to.ID))
 }
 
 // forgetIdentity removes what no two machines may share. A layer was written by its container: no link is followed out
@@ -410,7 +364,10 @@ func forgetIdentity(layer string) error {
 		names = append(names, keys...)
 	}
 	for _, name := range names {
-		if err := root.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTDIR) {
+		if st, err := root.Lstat(name); err != nil || !st.Mode().IsRegular() || st.Size() == 0 { // as in the template
+			continue
+		}
+		if err := root.Remove(name); err != nil {
 			return fmt.Errorf("give the clone an identity of its own: %w", err)
 		}
 	}
@@ -419,7 +376,7 @@ func forgetIdentity(layer string) error {
 
 // reinstall exchanges the layer for one that has nothing in it but what is to be kept. Until that one is complete nothing is lost.
 func (t *taskRun) reinstall(ctx context.Context) error {
-	fresh, _, err := t.e.NextLayer(t.spec, "")
+	fresh, err := t.e.NextLayer(ctx, t.spec, "")
 	if err == nil {
 		err = t.keep(ctx, fresh)
 	}
@@ -429,7 +386,7 @@ func (t *taskRun) reinstall(ctx context.Context) error {
 	if err := errors.Join(t.e.Kill(ctx, t.spec.ID), t.e.DropMemory(ctx, t.spec.ID)); err != nil {
 		return err
 	}
-	return t.e.ExchangeLayer(t.spec.ID)
+	return t.e.ExchangeLayer(t.spec)
 }
 
 // keep copies what is to be kept into another layer. The container stands still from then on, as what it wrote later would be
@@ -449,8 +406,13 @@ func (t *taskRun) keep(ctx context.Context, fresh string) (err error) {
 			return err
 		}
 	}
+	if len(t.task.Keep) == 0 {
+		return nil
+	}
 	old, err := t.e.Layer(t.spec.ID)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) { // it was never started
+		return nil
+	} else if err != nil {
 		return err
 	}
 	for _, path := range t.task.Keep {

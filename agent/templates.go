@@ -72,26 +72,6 @@ func (m *member) handleTemplatePut(_ http.ResponseWriter, r *http.Request) (any,
 	}})
 }
 
-// editedTemplates names the templates whose files somebody has changed on this host: containers made of them are not what their
-// digest says.
-func (a *Agent) editedTemplates() (found []api.Finding) {
-	all, err := a.deps.Templates.List()
-	if err != nil {
-		a.log.Warn("this host's templates cannot be listed", "error", err)
-	}
-	for _, t := range all {
-		if path, err := a.deps.Templates.Edited(t.Digest); err != nil {
-			a.log.Warn("a template cannot be looked at", "digest", t.Digest, "error", err)
-		} else if path != "" {
-			found = append(found, api.Finding{
-				Name: "files of a template", Warning: true, Found: path + " was changed here, and every container that is made of it sees that",
-				Remedy: "move the containers that use it away, then: vzcluster template gc --older 0s",
-			})
-		}
-	}
-	return found
-}
-
 // handleBlob sends a template's archive to another host.
 func (m *member) handleBlob(w http.ResponseWriter, r *http.Request) {
 	m.images.RLock()

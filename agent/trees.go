@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"strings"
@@ -14,50 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/migrate"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
+	"github.com/vzcluster/vzcluster/runtime"
 )
-
-// passes copies a folder on this host as a migration does from host to host: first while it is being written to, then
-// what has changed since.
-type passes struct {
-	from, to   string
-	sent, have *transfer.Manifest
-}
-
-// copy makes one pass; last says that nobody writes any more.
-func (p *passes) copy(ctx context.Context, last bool) error {
-	r, w := io.Pipe()
-	sent := make(chan error, 1)
-	go func() {
-		var err error
-		p.sent, _, err = migrate.Layers{}.Send(ctx, w, p.from, p.sent, last)
-		w.CloseWithError(err)
-		sent <- err
-	}()
-	var err error
-	p.have, _, err = migrate.Layers{}.Receive(ctx, r, p.to, p.have)
-	r.CloseWithError(errors.New("the copy has ended"))
-	if sendErr := <-sent; err == nil || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = sendErr
-	}
-	if err != nil {
-		return fmt.Errorf("copy the layer: %w", err)
-	}
-	return nil
-}
-
-// copyTree copies a folder that nobody writes to into a new one.
-func copyTree(ctx context.Context, from, to string) error {
-	st, err := os.Stat(from)
-	if err != nil {
-		return fmt.Errorf("copy a folder: %w", err)
-	}
-	if err := os.MkdirAll(to, st.Mode().Perm()); err != nil {
-		return fmt.Errorf("copy a folder: %w", err)
-	}
-	return (&passes{from: from, to: to}).copy(ctx, true)
-}
 
 // keepPath copies a file or folder, given by its path in a layer, from one layer into another. What is a link on the way
 // is refused: the container has made it. What is not there was not changed by the container, and need not be kept.
@@ -82,38 +40,46 @@ func keepPath(ctx context.Context, from, to, name string) error {
 		case err != nil:
 			return err
 		case st.Mode().IsRegular() && i == len(parts)-1:
-			return keepFile(old, fresh, at, st)
+			return copyFiles(ctx, filepath.Join(from, at), filepath.Join(to, at))
 		case !st.IsDir():
 			return fmt.Errorf("/%s is neither a folder nor a plain file", at)
 		}
 		if err := fresh.Mkdir(at, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
-		if err := own(fresh, at, st); err != nil {
+		if err := copyAttributes(filepath.Join(from, at), filepath.Join(to, at), st); err != nil {
 			return err
 		}
 	}
-	return (&passes{from: filepath.Join(from, name), to: filepath.Join(to, name)}).copy(ctx, true)
+	return copyFiles(ctx, filepath.Join(from, name), filepath.Join(to, name))
 }
 
-func keepFile(old, fresh *os.Root, name string, st fs.FileInfo) error {
-	in, err := old.Open(name)
-	if err != nil {
-		return err
+// copyFiles copies a file or a directory between two layers, with owners, times, hard links, holes, ACLs and extended
+// attributes. It follows no symbolic link.
+func copyFiles(ctx context.Context, from, to string) error {
+	// Naming xattr makes cp fail, and not only warn, if it cannot copy an attribute.
+	cp := exec.CommandContext(ctx, "cp", "--archive", "--preserve=xattr", "--no-target-directory", "--remove-destination", "--", from, to)
+	cp.Env = append(os.Environ(), "LC_ALL=C")
+	if out, err := cp.CombinedOutput(); err != nil {
+		first, _, _ := strings.Cut(string(out), "\n")
+		return fmt.Errorf("%w: %s", err, first)
 	}
-	defer in.Close()
-	out, err := fresh.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Close(), own(fresh, name, st))
+	return runtime.DropOverlayOrigins(to)
 }
 
-// own gives a file the owner and the mode of another one.
-func own(root *os.Root, name string, like fs.FileInfo) error {
+// copyAttributes gives a directory the owner, the mode and the ACLs of another one.
+func copyAttributes(from, to string, like fs.FileInfo) error {
 	st := like.Sys().(*syscall.Stat_t)
-	return errors.Join(root.Lchown(name, int(st.Uid), int(st.Gid)), root.Chmod(name, like.Mode()))
+	err := errors.Join(os.Lchown(to, int(st.Uid), int(st.Gid)), os.Chmod(to, like.Mode()))
+	acl := make([]byte, 64<<10) // the largest value of an attribute
+	for _, name := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
+		if n, missing := unix.Lgetxattr(from, name, acl); missing == nil {
+			err = errors.Join(err, unix.Lsetxattr(to, name, acl[:n], 0))
+		} else if failed := unix.Lremovexattr(to, name); !errors.Is(failed, unix.ENODATA) { // inherited from its parent
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
 }
 
 // treeSize is how much room a folder takes, in bytes.

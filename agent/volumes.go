@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 func (m *member) handleVolumes(http.ResponseWriter, *http.Request) (any, error) {
@@ -18,12 +19,37 @@ func (m *member) handleVolumeAdd(_ http.ResponseWriter, r *http.Request) (any, e
 	if err := readJSON(r, &v); err != nil {
 		return nil, err
 	}
+	if err := checkDiskSize("a volume", v.Size); err != nil {
+		return nil, err
+	}
 	if v.Source == "" { // never that of an earlier volume: a host that was away may still have its files
 		v.Source, v.Created = v.Name+"."+newOperationID(), time.Now().UTC()
 	}
 	made, err := applyHere[*cluster.Volume](r.Context(), m, cluster.AddVolume{Volume: v})
 	m.spread()
 	return made, err
+}
+
+func (m *member) handleVolumeResize(_ http.ResponseWriter, r *http.Request) (any, error) {
+	var resize cluster.ResizeVolume
+	if err := readJSON(r, &resize); err != nil {
+		return nil, err
+	}
+	if err := checkDiskSize("a volume", resize.Size); err != nil {
+		return nil, err
+	}
+	resize.Name = r.PathValue("name")
+	v, err := applyHere[*cluster.Volume](r.Context(), m, resize)
+	m.spread()
+	return v, err
+}
+
+// checkDiskSize refuses a size in bytes for which no disk image can be created.
+func checkDiskSize(of string, size int64) error {
+	if size > 0 && size < runtime.MinDisk {
+		return api.Errorf(api.CodeUsage, "give it at least "+cluster.Bytes(runtime.MinDisk), "%s is too small for %s", cluster.Bytes(size), of)
+	}
+	return nil
 }
 
 func (m *member) handleVolumeRelease(_ http.ResponseWriter, r *http.Request) (any, error) {

@@ -163,6 +163,10 @@ func macOf(id, nic int) string {
 	return fmt.Sprintf("02:76:%02x:%02x:%02x:%02x", 0x7a+nic, byte(id>>16), byte(id>>8), byte(id))
 }
 
+// DeviceIndex selects the device number of the container's root. It is the index of the container's range of user ids,
+// so it is unique in the cluster and as small as possible.
+func (c *Container) DeviceIndex() int { return int(max(c.UIDBase, firstUID)-firstUID) / uidsPerRange }
+
 func (s *State) freeUIDs() (uint32, error) {
 	for base := uint64(max(firstUID, s.containers.lowUID)); base <= lastUID; base += uidsPerRange {
 		if _, used := s.containers.uids.get(number(uint32(base))); !used {

@@ -336,6 +336,13 @@ type DropNetwork struct{ Name string }
 // AddVolume gives a folder a name. Result: *Volume. The same one again changes nothing.
 type AddVolume struct{ Volume Volume }
 
+// ResizeVolume sets the size in bytes of a volume that moves, and the reservation of the containers that have it. It
+// returns the *Volume. ErrNoFit: their host has no capacity for the increase. ErrConflict: one of them is locked.
+type ResizeVolume struct {
+	Name string `json:"name"`
+	Size int64  `json:"size"`
+}
+
 // DropVolume removes a volume; ErrConflict while containers have it. Hosts delete the data of one that moves, unless it
 // was lost. The files in a user's directory stay.
 type DropVolume struct{ Name string }

@@ -71,6 +71,7 @@ func everyCommand() []Command {
 		ReportData{ID: 101, Created: at(3), Host: "h1", Volumes: []string{"own.1"}},
 		AdoptOrphan{Orphan: Orphan{ID: "web-1", Host: "h1"}, At: at(2), AdoptOptions: AdoptOptions{Name: "web"}},
 		TickTrash{},
+		ResizeVolume{"own", 1 << 30},
 	}
 }
 

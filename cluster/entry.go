@@ -72,6 +72,7 @@ const (
 	kindReportData       Kind = 55
 	kindAdoptOrphan      Kind = 56
 	kindTickTrash        Kind = 57
+	kindResizeVolume     Kind = 58
 )
 
 // ignored stands for a command that this version does not know and may skip.
@@ -117,6 +118,7 @@ func (DropVolume) Kind() Kind             { return kindDropVolume }
 func (ReleaseVolumes) Kind() Kind         { return kindReleaseVolumes }
 func (ReportData) Kind() Kind             { return kindReportData }
 func (AdoptOrphan) Kind() Kind            { return kindAdoptOrphan }
+func (ResizeVolume) Kind() Kind           { return kindResizeVolume }
 func (TickTrash) Kind() Kind              { return kindTickTrash }
 
 // Kind is another one when volumes are kept: an older version would give them to others.
@@ -297,6 +299,7 @@ func decoder(k Kind) func([]byte) (Command, error) {
 		kindAddTranslated:    decodeAs[AddNetwork],
 		kindReportData:       decodeAs[ReportData],
 		kindAdoptOrphan:      decodeAs[AdoptOrphan],
+		kindResizeVolume:     decodeAs[ResizeVolume],
 		kindTickTrash:        decodeAs[TickTrash],
 	}[k]
 }

@@ -19,7 +19,8 @@ type Mount struct {
 	// Shared says that it is the same storage on every host: the container moves without it. Any other keeps the container on
 	// its host.
 	Shared bool  `json:"shared,omitempty"`
-	Size   int64 `json:"size,omitempty"` // the volume's
+	Size   int64 `json:"size,omitempty"`   // the volume's
+	Device int   `json:"device,omitempty"` // the volume's
 }
 
 // String is the mount as a user writes it.

@@ -95,7 +95,7 @@ func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 			"adopt this one first with 'vzcluster orphan adopt %s --name NAME'", name, o.ID)
 	}
 	// The new creation time keeps other copies of the volume from being judged as older generations of this one.
-	v := &Volume{Name: name, Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID}
+	v := &Volume{Name: name, Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID, Device: s.freeVolumeDevice()}
 	if len(o.Record.Volumes) > 0 {
 		v.Many, v.Size = o.Record.Volumes[0].Many, o.Record.Volumes[0].Size
 	}

@@ -236,6 +236,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		DropNetwork{"inner"},
 		AddVolume{[]Volume{{Name: "data", Source: "/srv/data", Host: host}, {Name: "site", Source: "/mnt/site"}, {Name: "own", Source: "own.1", Size: 100 * mib}}[step%3]},
 		DropVolume{[]string{"data", "own"}[step%2]},
+		ResizeVolume{"own", int64(step%3) << 28},
 		[]Command{
 			SetContainer{ID: id, MountAdd: volumes[step/2%3:][:1]}, SetContainer{ID: id, MountDel: []string{volumes[step/2%3].Path}},
 		}[step%2],

@@ -17,11 +17,12 @@ type Volume struct {
 	Source string `json:"source"`
 	Host   string `json:"host,omitempty"` // that has it; empty: it is the same storage on all, or of one that moves: it has no files yet
 	Many   bool   `json:"many,omitempty"` // several containers may write there
-	// Size is what the container that writes there reserves on its host for the files that move with it, bytes.
+	// Size limits a volume that moves, in bytes; 0: no limit. The container that writes there reserves it on its host.
 	Size int64  `json:"size,omitempty"`
 	Kept Keeper `json:"kept,omitzero"` // it may still be written to; empty: only containers that the state has do
 
 	// The rest is set only for a volume that moves.
+	Device      int       `json:"device,omitempty"` // unique, from 1 up; it selects the device number of the files
 	Created     time.Time `json:"created,omitzero"`
 	Generation  uint64    `json:"generation,omitempty"`   // grows by one at every migration
 	HasData     bool      `json:"has_data,omitempty"`     // its data was created, so missing data is an error
@@ -91,7 +92,45 @@ func (c AddVolume) apply(s *State) (any, error) {
 			return nil, Refuse(ErrConflict, "%s is volume %s already; use that", v.Source, o.Name)
 		}
 	}
+	if v.Moves() {
+		v.Device = s.freeVolumeDevice()
+	}
 	put(s, &s.volumes, v.Name, &v)
+	return &v, nil
+}
+
+func (s *State) freeVolumeDevice() int {
+	used := map[int]bool{}
+	for _, v := range s.volumes {
+		used[v.Device] = true
+	}
+	device := 1
+	for used[device] {
+		device++
+	}
+	return device
+}
+
+func (c ResizeVolume) apply(s *State) (any, error) {
+	if s.volumes[c.Name] == nil {
+		return nil, noVolume(c.Name)
+	}
+	v := *s.volumes[c.Name]
+	if v.Size = c.Size; !v.Moves() || v.Size < 0 {
+		return nil, Refuse(ErrInvalid, "volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
+	}
+	put(s, &s.volumes, v.Name, &v)
+	for _, old := range s.list() {
+		// A container in the trash gets the size when it is restored.
+		if old.InTrash() || !slices.ContainsFunc(old.Mounts, func(m Mount) bool { return m.Volume == v.Name }) {
+			continue
+		}
+		ct := *old
+		if err := cmp.Or(s.locked(old), s.checkChange(old, &ct)); err != nil {
+			return nil, err
+		}
+		s.putContainer(&ct)
+	}
 	return &v, nil
 }
 
@@ -189,7 +228,7 @@ func (s *State) MountVolumes(ct *Container) error {
 		if v == nil {
 			return noVolume(m.Volume)
 		}
-		m.Source, m.Shared, m.Size = v.Source, v.Host == "" && !v.Moves(), v.Size
+		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Moves(), v.Size, v.Device
 		if err := s.stayWith(v, ct); err != nil {
 			return err
 		}

@@ -240,3 +240,21 @@ func TestLostVolumeBeginsAnew(t *testing.T) {
 		t.Errorf("the container that came back on h2 has %+v of %+v", m, v)
 	}
 }
+
+func TestResizeVolume(t *testing.T) {
+	s := must(t, must(t, NewState(), threeHosts()...), AddVolume{Volume{Name: "own", Source: "own.1", Size: 1 << 30}}, AddVolume{Volume{Name: "other", Source: "other.1"}})
+	create := withVolume("db", "h1", false)
+	create.Container.Mounts[0].Volume = "own"
+	s = must(t, s, create)
+	before := s.Container(101).Need().Disk
+	if _, _, err := s.Apply(ResizeVolume{"own", 1 << 50}); !errors.Is(err, ErrNoFit) {
+		t.Errorf("a size beyond the host's capacity: %v", err)
+	}
+	s = must(t, s, ResizeVolume{"own", 3 << 30})
+	if grown := s.Container(101).Need().Disk - before; grown != 2<<30 {
+		t.Errorf("the reservation has grown by %d bytes", grown)
+	}
+	if own, other := s.Container(101).Mounts[0].Device, s.Volume("other").Device; own != 1 || other != 2 {
+		t.Errorf("the volumes have the device indexes %d and %d", own, other)
+	}
+}

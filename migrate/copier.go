@@ -4,31 +4,57 @@ import (
 	"context"
 	"io"
 
-	"github.com/vzcluster/vzcluster/migrate/transfer"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// Layers copies private layers with package transfer.
-type Layers struct{ Limits transfer.Limits }
+// Copier opens the disks of a container for a migration: its private layer, and then the named volumes.
+type Copier interface {
+	Read(s runtime.Spec, volumes []string) (DiskSender, error)
+	// Write keeps what the disks contain on this host, and gives them the sizes in bytes.
+	Write(s runtime.Spec, volumes []string, sizes []int64) (DiskReceiver, error)
+}
 
-// Send implements Copier.
-func (l Layers) Send(ctx context.Context, w io.Writer, root string, prev *transfer.Manifest, last bool, volumes ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error) {
-	if last {
-		return transfer.SendFinal(ctx, w, root, prev, volumes...)
+// DiskSender is the source's side of one copy; see blockcopy.Sender.
+type DiskSender interface {
+	Sizes() []int64
+	Learn(checksums io.Reader) error
+	Send(ctx context.Context, w io.Writer, last bool) (bytes int64, err error)
+	io.Closer
+}
+
+// DiskReceiver is the target's side of one copy; see blockcopy.Receiver.
+type DiskReceiver interface {
+	Checksums(ctx context.Context, w io.Writer) error
+	Receive(ctx context.Context, r io.Reader) (bytes int64, err error)
+	Release() error
+	Sync() error
+	io.Closer
+}
+
+// DiskHost gives access to the disk images of a host; runtime/engine implements it.
+type DiskHost interface {
+	ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
+	WriteDisks(s runtime.Spec, volumes []string, sizes []int64) ([]runtime.RawImage, error)
+}
+
+// Blocks implements Copier with package blockcopy.
+type Blocks struct{ Host DiskHost }
+
+// Read implements Copier. It includes /run and /dev/shm, which a stopped container needs too if it is suspended.
+func (b Blocks) Read(s runtime.Spec, volumes []string) (DiskSender, error) {
+	disks, err := b.Host.ReadDisks(s, volumes, true)
+	if err != nil {
+		return nil, err
 	}
-	return transfer.Send(ctx, w, root, prev, volumes...)
+	return blockcopy.NewSender(disks...), nil
 }
 
-// Sync implements Copier.
-func (l Layers) Sync(ctx context.Context, root string, have *transfer.Manifest, volumes ...transfer.Volume) error {
-	return have.Sync(ctx, root, volumes...)
-}
-
-// Watch implements Watcher.
-func (l Layers) Watch(ctx context.Context, done *transfer.Manifest, layer, mounted string) (func() error, error) {
-	return done.Watch(ctx, layer, mounted)
-}
-
-// Receive implements Copier.
-func (l Layers) Receive(ctx context.Context, r io.Reader, root string, have *transfer.Manifest, volumes ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error) {
-	return transfer.Receive(ctx, r, root, have, l.Limits, volumes...)
+// Write implements Copier.
+func (b Blocks) Write(s runtime.Spec, volumes []string, sizes []int64) (DiskReceiver, error) {
+	images, err := b.Host.WriteDisks(s, volumes, sizes)
+	if err != nil {
+		return nil, err
+	}
+	return blockcopy.NewReceiver(sizes, images...), nil
 }

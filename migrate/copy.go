@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // A connection that breaks before anything is frozen is made again, and the copy goes on where it was: maxDials times
@@ -106,13 +106,13 @@ func (m *move) hangUp() {
 	}
 }
 
-// hello names the operation, and finds out what the target has of the layer already.
-func (m *move) hello() error {
-	msg := helloMsg{Version: Version, Operation: m.op.ID, Session: fmt.Sprintf("%s.%d", m.op.ID, m.dialled)}
-	old := m.common
-	if old != nil {
-		msg.Base = old.session
+// hello names the operation, and learns what the target has of the disks already.
+func (m *move) hello() (err error) {
+	m.closeDisks() // of a connection that broke
+	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
+		return err
 	}
+	msg := helloMsg{Version: Version, Operation: m.op.ID, Disks: m.disks.Sizes()}
 	if m.Offer != nil {
 		offer, err := m.Offer(m.spec.ID, m.live)
 		offer.PostCopy = m.postCopy
@@ -129,11 +129,24 @@ func (m *move) hello() error {
 	if err != nil {
 		return err
 	}
-	m.common, m.toPool = &shared{session: msg.Session}, ready.Pool
-	if old != nil && ready.Base == old.session {
-		m.common.done = old.base(ready.Passes, ready.Entries)
+	m.sameDevices = ready.KeepsIdentity
+	in := &bulkReader{s: m.s}
+	count := &counter{r: in}
+	if err := m.disks.Learn(count); err != nil {
+		return err
 	}
-	return nil
+	m.s.n += count.n
+	return in.drain()
+}
+
+func (m *move) closeDisks() {
+	if m.disks == nil {
+		return
+	}
+	if err := m.disks.Close(); err != nil {
+		m.Log.Warn("failed to close the disks of a container", "container", m.spec.ID, "error", err)
+	}
+	m.disks = nil
 }
 
 // ready waits until the target can take the container.
@@ -154,35 +167,20 @@ func (m *move) ready() (ready readyMsg, err error) {
 	}
 }
 
-// pass sends what changed in the private layer since the pass before. In the last one the container stands still.
+// pass sends what has changed on the disks since the previous pass. In the last one the container is frozen.
 func (m *move) pass(ctx context.Context, last bool) (int64, error) {
-	layer, err := m.Host.Layer(m.spec.ID)
-	if err != nil {
-		return 0, err
-	}
-	volumes, err := volumesOf(m.Host, m.op)
-	if err != nil {
-		return 0, err
-	}
 	if err := m.s.send(msgPass, passMsg{last}); err != nil {
 		return 0, err
 	}
 	w := bulkWriter{m.s}
-	next, stats, err := m.Copy.Send(ctx, w, layer, m.common.done, last, volumes...)
-	m.common.broken, m.common.frozen, m.common.whole = next, last, err == nil
+	n, err := m.disks.Send(ctx, w, last)
 	if err != nil {
-		return 0, fmt.Errorf("copy the private layer of container %d: %w", m.spec.ID, err)
+		return 0, fmt.Errorf("copy the disks of container %d: %w", m.spec.ID, err)
 	}
-	return stats.Bytes, w.Close()
-}
-
-func (m *move) passDone() error {
-	var done doneMsg
-	if err := m.s.expect(msgPassDone, &done, m.op.To); err != nil {
-		return err
+	if err := w.Close(); err != nil || last {
+		return n, err
 	}
-	m.common = &shared{session: m.common.session, passes: m.common.passes + 1, done: m.common.broken}
-	return nil
+	return n, m.s.expect(msgPassDone, nil, m.op.To)
 }
 
 func (m *move) copyWhileRunning(ctx context.Context) error {
@@ -193,114 +191,84 @@ func (m *move) copyWhileRunning(ctx context.Context) error {
 	}
 	for i := range maxPasses {
 		of := int64(0) // of what has changed, nobody knows how much it is
-		if m.common.done == nil {
-			of = m.need.Disk
+		if i == 0 {
+			of = m.need.Disk - m.need.Saved
 		}
 		m.shown.stage(of, "copying the layer%s", nth("pass", i))
-		n, err := m.pass(ctx, false)
-		if err != nil {
+		if n, err := m.pass(ctx, false); err != nil || n < smallDelta {
 			return err
 		}
-		if err := m.passDone(); err != nil {
-			return err
-		}
-		if i == 0 && len(m.snapshots) > 0 { // much may change meanwhile, so another pass follows
-			if err := m.sendSnapshots(ctx); err != nil {
-				return err
-			}
-		} else if n < smallDelta {
-			break
-		}
 	}
-	return m.watchLayer(ctx)
-}
-
-// watchLayer makes the last pass quick, in which the container stands still.
-func (m *move) watchLayer(ctx context.Context) error {
-	m.endWatch()
-	w, can := m.Copy.(Watcher)
-	if !can || !m.live {
-		return nil
-	}
-	layer, err := m.Host.Layer(m.spec.ID)
-	if err != nil {
-		return err
-	}
-	m.unwatch, err = w.Watch(ctx, m.common.done, layer, m.mounted)
-	m.unwatched(err)
 	return nil
 }
 
-func (m *move) endWatch() {
-	if m.unwatch != nil {
-		m.unwatched(m.unwatch())
-		m.unwatch = nil
+// catchUp sends what a live container has written while its memory was copied, so that little is left for the downtime.
+func (m *move) catchUp(ctx context.Context) error {
+	for i := 0; m.live && i < maxPasses; i++ {
+		if n, err := m.pass(ctx, false); err != nil || n < smallDelta {
+			return err
+		}
 	}
+	return nil
 }
 
-// unwatched says why a container stands still longer than it might, if it does.
-func (m *move) unwatched(why error) {
-	if why != nil {
-		m.Log.Warn("all files of a layer are looked at while its container stands still", "container", m.spec.ID, "error", why)
-	}
-}
-
-// leave takes the container off this host after it was handed over. Its layer is kept aside for a while if there is
-// room: it may come back.
+// leave removes the container from this host after it was handed over. Its layer is kept for a while if there is
+// space, because it may come back.
 func (m *move) leave(ctx context.Context) {
-	last := &shared{session: m.common.session, done: m.common.broken, memory: m.kept}
-	m.kept = nil // the shelf's, whatever comes of it
-	kept, err := m.Shelf.park(ctx, m.spec.ID, last)
+	m.closeDisks()
+	memory := m.kept
+	m.kept = nil // the shelf owns it now
+	kept, err := m.Shelf.park(ctx, m.spec.ID, m.op.Volumes, memory)
 	if !kept {
 		err = errors.Join(err, m.Host.Destroy(ctx, m.spec.ID))
 	}
 	if err != nil {
-		m.Log.Error("remove the source's copy", "container", m.spec.ID, "error", err)
+		m.Log.Error("failed to remove the source's copy", "container", m.spec.ID, "error", err)
 	}
 }
 
-// keep notes, on the target, what is shared with the source of a layer that is now a container's here.
-func (a *arrival) keep() {
-	a.Shelf.put(a.spec.ID, &shared{session: a.session, done: a.have})
-}
-
-// park keeps aside what came of a layer whose migration failed before the commit was asked for: the source may try
-// again, or only the connection broke.
-func (a *arrival) park(ctx context.Context) (bool, error) {
-	if a.have == nil || a.passes == 0 && a.have.Ended() == 0 {
-		return false, nil
+// welcome takes back what this host has kept of the container, and decides which device numbers it gets.
+func (a *arrival) welcome(hello helloMsg) (err error) {
+	if hello.Offer != nil && hello.Offer.Live {
+		a.spec.Identity = hello.Offer.Need.Identity.ForMigration(runtime.KernelID())
 	}
-	return a.Shelf.park(ctx, a.spec.ID, &shared{session: a.session, passes: a.passes, done: a.have})
-}
-
-// welcome makes the layer that was kept aside the container's, if the source knows it, and says how much of it is what
-// the source thinks.
-func (a *arrival) welcome(ctx context.Context, hello helloMsg) (readyMsg, error) {
-	a.session = hello.Session
-	var k *shared
-	volumes, err := volumesOf(a.Host, a.op)
-	if err == nil {
-		k, err = a.Shelf.unpark(ctx, a.spec.ID, hello.Base, volumes...)
-	}
-	if err != nil {
-		return readyMsg{}, err
-	}
-	if k == nil { // what is there is none that the source knows
-		return readyMsg{}, a.Host.Destroy(ctx, a.spec.ID)
-	}
-	a.have, a.kept = k.done, k.memory
-	if !cluster.Alive(a.op.Mode) { // its room was counted as free
+	if a.kept, err = a.Shelf.unpark(a.spec.ID); !cluster.Alive(a.op.Mode) { // its space was counted as free
 		dropKept(a.kept)
 		a.kept = nil
 	}
-	return readyMsg{Base: k.session, Passes: k.passes, Entries: k.done.Ended()}, nil
+	return err
 }
 
-// pass takes what the source's pass sends.
+// sendReady tells the source to begin, and what it need not send.
+func (a *arrival) sendReady(ctx context.Context) error {
+	if err := a.s.send(msgReady, readyMsg{KeepsIdentity: a.spec.Identity != nil}); err != nil {
+		return err
+	}
+	w := bulkWriter{a.s}
+	if err := a.disks.Checksums(ctx, w); err != nil {
+		return fmt.Errorf("read the disks of container %d: %w", a.spec.ID, err)
+	}
+	return w.Close()
+}
+
+func (a *arrival) closeDisks() {
+	if a.disks == nil {
+		return
+	}
+	if err := a.disks.Close(); err != nil {
+		a.Log.Warn("failed to close the disks of a container", "container", a.spec.ID, "error", err)
+	}
+	a.disks = nil
+}
+
+// pass applies one pass of the source.
 func (a *arrival) pass(ctx context.Context, body []byte) error {
 	var msg passMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("read a message of %s: %w", a.peer, err)
+	}
+	if a.copied { // the disks may be mounted
+		return fmt.Errorf("host %s sent message %d out of turn", a.peer, msgPass)
 	}
 	point := PointTargetCopy
 	if msg.Last {
@@ -310,37 +278,27 @@ func (a *arrival) pass(ctx context.Context, body []byte) error {
 	if err := a.Hook.at(point, a.op.ID); err != nil {
 		return err
 	}
-	layer, err := a.Host.Layer(a.spec.ID)
-	if err != nil {
-		return err
-	}
-	volumes, err := volumesOf(a.Host, a.op)
-	if err != nil {
-		return err
-	}
 	in := &bulkReader{s: a.s}
-	have, stats, err := a.Copy.Receive(ctx, in, layer, a.have, volumes...)
+	n, err := a.disks.Receive(ctx, in)
 	if err == nil {
 		err = in.drain()
 	}
-	a.ended(have, err)
+	if err == nil && !msg.Last && a.prepared() { // the sync in the downtime then has little to do
+		err = a.sync()
+	}
 	if err != nil {
-		return fmt.Errorf("receive the private layer of container %d: %w", a.spec.ID, err)
+		return fmt.Errorf("receive the disks of container %d: %w", a.spec.ID, err)
 	}
-	if msg.Last {
-		if a.prepared() { // else nothing is restored, and all of it is put on disk before the hand-over
-			a.root = begin(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
-			a.synced = begin(func() error { return a.Copy.Sync(ctx, layer, have, volumes...) })
-		}
-		return nil
+	if !msg.Last {
+		return a.s.send(msgPassDone, doneMsg{n})
 	}
-	return a.s.send(msgPassDone, doneMsg{stats.Bytes})
-}
-
-// ended counts a pass that is complete.
-func (a *arrival) ended(have *transfer.Manifest, err error) {
-	a.have = have
-	if err == nil {
-		a.passes++
+	a.copied = true
+	if err := a.disks.Release(); err != nil {
+		return err
 	}
+	if a.prepared() { // else nothing is restored, and handOver syncs the disks
+		a.root = begin(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
+		a.synced = begin(a.sync)
+	}
+	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
 const (
@@ -50,7 +51,7 @@ type world struct {
 type copyOf struct {
 	running, frozen, open bool
 	memory                string // what only a live move keeps
-	layer                 string // folder
+	layer                 string // name of its image
 }
 
 // firstState is two hosts, and a container on a.
@@ -86,7 +87,7 @@ func firstState() *cluster.State {
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, copies: map[string]*copyOf{}, state: firstState(), volumes: t.TempDir(), loseReply: map[string]int{}}
 	w.copies["a"] = &copyOf{running: true, open: true, memory: "counter=42", layer: newLayer(t)}
-	if err := os.WriteFile(filepath.Join(w.copies["a"].layer, "file"), []byte("on disk"), 0o600); err != nil {
+	if err := os.WriteFile(w.copies["a"].layer, []byte("on disk"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return w
@@ -306,16 +307,36 @@ func (a *agent) Root(context.Context, runtime.Spec) (string, error) {
 	return "/", nil
 }
 
-func (a *agent) Layer(int) (string, error) {
+// images names the layer and the volumes. A volume stays on its host, whatever becomes of the container there.
+func (a *agent) images(volumes ...string) []string {
 	defer a.enter()()
-	return a.here().layer, nil
+	names := []string{a.here().layer}
+	for _, v := range volumes {
+		names = append(names, filepath.Join(a.w.volumes, a.host+"-"+v))
+	}
+	return names
 }
 
-// Volume is on the host, whatever becomes of the container there.
-func (a *agent) Volume(name string) (string, error) {
-	defer a.enter()()
-	dir := filepath.Join(a.w.volumes, a.host, name)
-	return dir, os.MkdirAll(dir, 0o755)
+func (a *agent) ReadDisks(_ runtime.Spec, volumes []string, _ bool) (disks []runtime.Disk, err error) {
+	for _, name := range a.images(volumes...) {
+		d, err := blockcopy.OpenFile(name)
+		if err != nil {
+			return nil, err
+		}
+		disks = append(disks, d)
+	}
+	return disks, nil
+}
+
+func (a *agent) WriteDisks(_ runtime.Spec, volumes []string, sizes []int64) (images []runtime.RawImage, err error) {
+	for i, name := range a.images(volumes...) {
+		f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
+		if err := errors.Join(err, f.Truncate(sizes[i])); err != nil {
+			return nil, err
+		}
+		images = append(images, runtime.RawImage{File: f})
+	}
+	return images, nil
 }
 
 // Saved is beside the layer.
@@ -350,8 +371,6 @@ func (a *agent) Destroy(context.Context, int) error {
 	delete(a.w.copies, a.host)
 	return nil
 }
-
-func (a *agent) LimitDisk(runtime.Spec) error { return nil }
 
 func (a *agent) Blame(_ int, err error) error { return err }
 
@@ -489,11 +508,5 @@ func (a *agent) Finish(_ context.Context, op string, r cluster.MoveResult) error
 	return a.ask("finish", cluster.FinishMigration{Operation: op, Result: r, At: time.Unix(9, 0)})
 }
 
-// newLayer makes a folder in a folder of its own, as a private layer is.
-func newLayer(t *testing.T) string {
-	layer := filepath.Join(t.TempDir(), "upper")
-	if err := os.Mkdir(layer, 0o755); err != nil {
-		panic(err)
-	}
-	return layer
-}
+// newLayer names the image of a private layer, in a directory of its own.
+func newLayer(t *testing.T) string { return filepath.Join(t.TempDir(), runtime.LayerImage) }

@@ -10,7 +10,7 @@ import (
 )
 
 // Version is that of the migration protocol.
-const Version = 2
+const Version = 3
 
 // Offer is what a source says of itself and of the container that it wants to send.
 type Offer struct {
@@ -27,12 +27,11 @@ type Place struct {
 	Host     string
 	Facts    runtime.Facts
 	Room     runtime.Room
-	Claims   int64  // bytes that the container's disk takes there at once, whatever is on it
-	Limit    int64  // of its private layer, if that is enforced there, in bytes
-	Pool     bool   // snapshots share there what they have in common
+	Claims   int64  // bytes that the layer and the volumes reserve there, whatever they contain
 	Apart    bool   // containers have a disk of their own there, on which memory that comes does not lie
 	Memory   int64  // bytes that are left for it elsewhere, if so
 	Network  string // what is in the way on its network, "" for nothing
+	Identity string // why the files could not keep their device and inode numbers there, "" when they can
 	Template string // why the template cannot be had, "" when it can
 }
 
@@ -66,22 +65,18 @@ func Unfit(o Offer, p Place) []Blocker {
 	if p.Network != "" {
 		add("see 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
 	}
-	if p.Pool {
-		o.Need.Disk -= o.Need.Shared
-	}
-	o.Need.Disk = max(o.Need.Disk, p.Claims)
+	o.Need.Disk = max(o.Need.Disk, p.Claims+o.Need.Saved)
 	if p.Room.Disk < o.Need.Disk {
 		add("free some, or choose another host", "its disk takes %s and %s has %s left on its disk", cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Room.Disk))
-	}
-	if p.Limit > 0 && o.Need.Layer > p.Limit {
-		add("give it more with 'vzcluster set --disk', or choose another host", "it has written %s to its disk, more than its limit of %s, which %s enforces",
-			cluster.Bytes(o.Need.Layer), cluster.Bytes(p.Limit), p.Host)
 	}
 	for _, lacks := range kernelLacks(o.Need, p.Facts) {
 		add("load its module there (modprobe), or choose another host", "the container has %s, which the kernel of %s has no driver for", lacks, p.Host)
 	}
 	if !o.Live {
 		return out
+	}
+	if p.Identity != "" {
+		add("choose another host, or move the container with --offline", "%s", p.Identity)
 	}
 	checkpoint := o.Need.RAM + o.Need.Memory.Shared // it holds a shared page once for each process
 	if p.Apart && p.Memory < checkpoint {

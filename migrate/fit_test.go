@@ -19,14 +19,14 @@ func TestUnfit(t *testing.T) {
 		live   bool   // it is in the way of a live move only
 	}{
 		{"twins", func(*Offer, *Place) {}, "", false},
-		{"another protocol", func(o *Offer, _ *Place) { o.Version++ }, "version 3 of the migration protocol", false},
+		{"another protocol", func(o *Offer, _ *Place) { o.Version++ }, "version 4 of the migration protocol", false},
 		{"no template", func(_ *Offer, p *Place) { p.Template = "no host that is up has a copy" }, "b cannot have the template: no host", false},
 		{"no bridge", func(_ *Offer, p *Place) { p.Network = "there is no bridge vzbr0" }, "on b, there is no bridge vzbr0", false},
 		{"no disk", func(_ *Offer, p *Place) { p.Room.Disk = 1 << 20 }, "its disk takes 1G and b has 1M left", false},
 		{"no disk for the checkpoint", func(_ *Offer, p *Place) { p.Room.Disk = 1<<30 + 1 }, "its disk and the checkpoint take", true},
 		{"its limit is taken at once", func(_ *Offer, p *Place) { p.Claims = 9 << 30 }, "its disk takes 9G and b has 8G left", false},
-		{"its limit is enforced there", func(o *Offer, p *Place) { o.Need.Layer, p.Limit = 3<<20, 2<<20 }, "more than its limit of 2M, which b enforces", false},
-		{"it fits", func(o *Offer, p *Place) { o.Need.Layer, p.Limit = 2<<20, 2<<20 }, "", false},
+		{"its device number is taken", func(_ *Offer, p *Place) { p.Identity = "0:1030 is in use on b" }, "0:1030 is in use on b", true},
+
 		{"containers have a disk of their own", func(_ *Offer, p *Place) { p.Room.Disk, p.Apart, p.Memory = 1<<30+1, true, 512<<20 }, "", true},
 		{"no room beside the containers", func(_ *Offer, p *Place) { p.Apart, p.Memory = true, 1<<20 }, "its checkpoint takes 512M and b has 1M left on its disk beside", true},
 		{"memory that is kept gives way", func(_ *Offer, p *Place) { p.Apart = true; *p = p.Without(Kept{Disk: 1 << 30, Memory: 512 << 20}) }, "", true},

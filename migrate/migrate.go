@@ -9,11 +9,9 @@ package migrate
 import (
 	"context"
 	"errors"
-	"io"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -67,8 +65,6 @@ type SourceHost interface {
 	CheckpointLazily(s runtime.Spec, root, images string, ready func()) error
 	Settle(ctx context.Context, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
-	VolumeKeeper
-	Layer(id int) (string, error)
 	Start(ctx context.Context, s runtime.Spec) error
 	Stop(ctx context.Context, id int, timeout time.Duration) error
 	Kill(ctx context.Context, id int) error
@@ -77,11 +73,7 @@ type SourceHost interface {
 
 // TargetHost is what the target needs of its kernel; runtime/engine implements it.
 type TargetHost interface {
-	VolumeKeeper
 	Status(id int) (runtime.Status, error)
-	Layer(id int) (string, error)
-	// LimitDisk makes the private layer with its limit, if there is none: what comes must fit into it.
-	LimitDisk(s runtime.Spec) error
 	// Blame marks an error of a full disk if it is the container's own that is full, before anything is cleaned up.
 	Blame(id int, err error) error
 	PrepareRestore(ctx context.Context, s runtime.Spec, images string) error
@@ -97,25 +89,6 @@ type TargetHost interface {
 	Start(ctx context.Context, s runtime.Spec) error
 	Kill(ctx context.Context, id int) error
 	Destroy(ctx context.Context, id int) error
-}
-
-// Copier copies a container's private layer, and the volumes that travel with it, in passes; package transfer implements it.
-type Copier interface {
-	// Send sends what changed since prev (nil: all). Last says that the container stands still and no pass follows. What
-	// it returns with an error is for Cut.
-	Send(ctx context.Context, w io.Writer, root string, prev *transfer.Manifest, last bool, volumes ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error)
-	// Receive writes a pass; have is what the pass before returned.
-	Receive(ctx context.Context, r io.Reader, root string, have *transfer.Manifest, volumes ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error)
-	// Sync returns when what Receive has last written is on disk.
-	Sync(ctx context.Context, root string, have *transfer.Manifest, volumes ...transfer.Volume) error
-}
-
-// Watcher is what a Copier may be able to do besides: find out what changes in a layer from now on, so that the last pass need
-// not look at all of it.
-type Watcher interface {
-	// Watch watches the layer of a container that runs, whose root is mounted, since the pass that returned done. Without it,
-	// an error included, the last pass looks at everything. Stop must be called, and says why that had to do so all the same.
-	Watch(ctx context.Context, done *transfer.Manifest, layer, mounted string) (stop func() error, err error)
 }
 
 // ErrRefused marks a migration that was refused before anything was frozen.

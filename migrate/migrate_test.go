@@ -17,7 +17,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -86,7 +85,7 @@ func spec() runtime.Spec { return runtime.Spec{ID: ctid} }
 
 func (r *run) source(a *agent) *Source {
 	return &Source{
-		Host: a, Ledger: a, Copy: Layers{}, Memory: func() Memory { return a }, Disk: LocalDisk{}, Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		Host: a, Ledger: a, Copy: Blocks{a}, Memory: func() Memory { return a }, Disk: LocalDisk{}, Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		LastMove: func(int) *cluster.MoveResult { return r.last }, Board: &r.board,
 		Dial: func(context.Context, string) (io.ReadWriteCloser, error) {
 			if r.conn == nil {
@@ -103,7 +102,7 @@ func openPages(images string, charge func(int64) error) (PageStore, error) {
 
 func (r *run) target(a *agent) *Target {
 	return &Target{
-		Name: "b", Host: a, Ledger: a, Copy: Layers{}, Memory: openPages, Fill: a, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		Name: "b", Host: a, Ledger: a, Copy: Blocks{a}, Memory: openPages, Fill: a, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
 		Spec:     func(context.Context, *cluster.Container) (runtime.Spec, error) { return spec(), nil },
 		Fetching: func(*cluster.Container) int64 { return 180 << 20 },
 	}
@@ -191,7 +190,7 @@ func (r *run) verify() {
 	if c.memory == "counter=42" && ct.Restarted != 0 {
 		r.t.Errorf("a restart was reported, but the memory is there")
 	}
-	if b, err := os.ReadFile(filepath.Join(c.layer, "file")); err != nil || string(b) != "on disk" {
+	if b, err := os.ReadFile(c.layer); err != nil || string(b) != "on disk" {
 		r.t.Errorf("the layer holds %q, %v", b, err)
 	}
 	if (ct.Host == "b") != (op.Status == cluster.OpDone) {
@@ -622,52 +621,23 @@ func TestAbortWinsTheRace(t *testing.T) {
 	}
 }
 
-// watching counts the watches over a layer that is mounted.
-type watching struct {
-	Layers
-	begun, ended *int
-}
-
-func (w watching) Watch(_ context.Context, done *transfer.Manifest, _, mounted string) (func() error, error) {
-	if done.Len() > 0 && mounted == "/" {
-		*w.begun++
-	}
-	return func() error { *w.ended++; return nil }, nil
-}
-
-// The layer of a container that runs is watched before its last pass, and no longer than the migration lasts.
-func TestLayerIsWatched(t *testing.T) {
-	for mode, want := range map[string]int{cluster.ModeLive: 1, cluster.ModeNearLive: 0} {
-		for _, fails := range []bool{false, true} {
-			ctx := bounded(t)
-			r := newRun(t, mode)
-			r.dumpFails = fails
-			ours, theirs := connect(t)
-			r.conn = ours
-			go func() {
-				r.targetDone <- r.target(r.agents["b"]).Serve(ctx, theirs, "a", func(string) error { return nil })
-			}()
-			begun, ended := 0, 0
-			src := r.source(r.agents["a"])
-			src.Copy = watching{begun: &begun, ended: &ended}
-			r.sourceDone <- src.Run(ctx, r.op(), spec())
-			r.settle(ctx, "")
-			if begun != want || ended != want {
-				t.Errorf("%s, dump fails %v: %d watches began, %d ended", mode, fails, begun, ended)
-			}
-		}
-	}
-}
-
 // slowLast is a layer whose last pass takes for ever, unless it is told to stop.
-type slowLast struct{ Layers }
+type slowLast struct {
+	Copier
+	DiskSender
+}
 
-func (s slowLast) Send(ctx context.Context, w io.Writer, root string, prev *transfer.Manifest, last bool, volumes ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error) {
+func (s slowLast) Read(spec runtime.Spec, volumes []string) (_ DiskSender, err error) {
+	s.DiskSender, err = s.Copier.Read(spec, volumes)
+	return s, err
+}
+
+func (s slowLast) Send(ctx context.Context, w io.Writer, last bool) (int64, error) {
 	if last {
 		<-ctx.Done()
-		return nil, transfer.Stats{}, ctx.Err()
+		return 0, ctx.Err()
 	}
-	return s.Layers.Send(ctx, w, root, prev, last, volumes...)
+	return s.DiskSender.Send(ctx, w, last)
 }
 
 // A checkpoint that fails gives the container back at once, whatever else is under way, says why in CRIU's words, and
@@ -682,7 +652,7 @@ func TestAFailedDumpWaitsForNothing(t *testing.T) {
 		r.targetDone <- r.target(r.agents["b"]).Serve(ctx, theirs, "a", func(string) error { return nil })
 	}()
 	src := r.source(r.agents["a"])
-	src.Copy = slowLast{}
+	src.Copy = slowLast{Copier: src.Copy}
 	mv, early := NewMover(nil, src, r.target(r.agents["b"])), 0
 	src.Hook = func(at Point, _ string) error {
 		if at == PointSourceBack { // the failure is known, and the log is not kept yet

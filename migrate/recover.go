@@ -45,9 +45,6 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	if err := t.Hook.at(PointTargetRecovered, op.ID); err != nil {
 		return err
 	}
-	if err := a.sync(); err != nil {
-		return err
-	}
 	if !now.Final() {
 		result := cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, TotalMS: milliseconds(a.clock.total()), Restarted: restarted}
 		if err := t.Ledger.Finish(ctx, op.ID, result); err != nil {

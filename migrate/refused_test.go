@@ -28,11 +28,11 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		"version":           {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
 		"no hello":          {"a", "b", func(s *stream) { _ = s.send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *stream) {
-			hello(helloMsg{Version: Version, Operation: operation})(s)
+			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.send(msgAllow, struct{}{})
 		}, "out of turn"},
 		"prepare twice": {"a", "b", func(s *stream) {
-			hello(helloMsg{Version: Version, Operation: operation})(s)
+			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.send(msgPrepare, struct{}{})
 			_ = s.send(msgPrepare, struct{}{})
 		}, "out of turn"},
@@ -94,7 +94,7 @@ func FuzzImages(f *testing.F) {
 
 // FuzzMessages reads any message as what it could be.
 func FuzzMessages(f *testing.F) {
-	good, _ := json.Marshal(readyMsg{Base: "op1.1", Passes: 1, Entries: 7})
+	good, _ := json.Marshal(readyMsg{KeepsIdentity: true})
 	f.Add(byte(msgReady), good)
 	f.Add(byte(msgError), []byte(`{"text":"no"}`))
 	f.Add(byte(0), []byte{})
@@ -104,12 +104,6 @@ func FuzzMessages(f *testing.F) {
 		_ = w.frame(kind(k), body)
 		_ = w.w.Flush()
 		var ready readyMsg
-		if err := newStream(&b).expect(msgReady, &ready, "host2"); err != nil {
-			return
-		}
-		known := &shared{session: "op1.1", passes: 1}
-		if base := known.base(ready.Passes, ready.Entries); base != nil {
-			t.Errorf("of nothing, %+v makes %v", ready, base)
-		}
+		_ = newStream(&b).expect(msgReady, &ready, "host2")
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/vzcluster/vzcluster/migrate/transfer"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
 // Keeper is what a host may be able to do besides: keep snapshots, and the memory of a suspended container, in a folder
@@ -18,7 +18,7 @@ type Keeper interface {
 	MakeSaved(id int) (string, error)
 }
 
-// sendSaved sends that folder, if there is one, as one pass that is complete in itself; to a Pool without the layers of snapshots.
+// sendSaved sends that folder, if there is one.
 func (m *move) sendSaved(ctx context.Context) error {
 	k, ok := m.Host.(Keeper)
 	if !ok {
@@ -34,15 +34,8 @@ func (m *move) sendSaved(ctx context.Context) error {
 	if err := m.s.send(msgSaved, struct{}{}); err != nil {
 		return err
 	}
-	var later []string
-	if m.snapshots = nil; m.toPool {
-		m.snapshots = snapshotsIn(dir)
-	}
-	for _, name := range m.snapshots {
-		later = append(later, layerOf(name))
-	}
 	w := bulkWriter{m.s}
-	if err := transfer.SendWithout(ctx, w, dir, later); err != nil {
+	if err := blockcopy.SendTree(ctx, w, dir); err != nil {
 		return fmt.Errorf("send what container %d keeps: %w", m.spec.ID, err)
 	}
 	if err := w.Close(); err != nil {
@@ -62,22 +55,12 @@ func (a *arrival) saved(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.branched = ""
-	if err := a.folder(ctx, dir); err != nil {
-		return fmt.Errorf("receive what container %d keeps: %w", a.spec.ID, err)
-	}
-	return nil
-}
-
-// folder applies a pass that no other one follows.
-func (a *arrival) folder(ctx context.Context, dir string) error {
 	in := &bulkReader{s: a.s}
-	_, stats, err := a.Copy.Receive(ctx, in, dir, nil)
-	if err == nil {
+	if err = blockcopy.ReceiveTree(ctx, in, dir); err == nil {
 		err = in.drain()
 	}
 	if err != nil {
-		return err
+		return fmt.Errorf("receive the snapshots and memory of container %d: %w", a.spec.ID, err)
 	}
-	return a.s.send(msgPassDone, doneMsg{stats.Bytes})
+	return a.s.send(msgPassDone, doneMsg{})
 }

@@ -8,80 +8,49 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 )
 
-// LayerStore puts private layers aside; runtime/engine implements it. A layer that is aside is no container: nothing
-// starts it, and it is not found by who lists containers.
+// LayerStore keeps the layers of containers that are not on this host; runtime/engine implements it. A kept layer is
+// not a container: nothing starts it or lists it.
 type LayerStore interface {
-	// Park ends what there is of a container and puts its layer aside, in place of one that was.
-	Park(ctx context.Context, id int) error
-	// Unpark makes the layer that is aside a container's again, which has none, as it is; it returns its folder. Reset
-	// must follow before it is mounted.
-	Unpark(id int) (string, error)
-	// Reset deletes what the last mount has left beside the layer: other names of its files.
-	Reset(id int) error
-	// DropParked deletes the layer that is aside (idempotent).
+	// Park removes a container but keeps its layer. It returns the bytes that the layer and the named volumes take.
+	Park(ctx context.Context, id int, volumes []string) (int64, error)
+	// Unpark makes the kept layer the layer of a container that has none.
+	Unpark(id int) error
+	// DropParked deletes the kept layer (idempotent).
 	DropParked(id int) error
 }
 
-// Shelf keeps, for a while, what this host has in common with another one of a container's layer: after a move the
-// layer itself, which waits here for the container's return; on the host that has the container, the manifest of what
-// it received, so that it knows what it need not send back; after a move that failed, either. What is kept is a
-// saving and never the truth: it is lost with the agent, whose successor deletes it.
+// Shelf keeps for a while the layer and the memory of a container that has left this host or failed to arrive. A later
+// migration to this host then sends only what differs. It compares checksums, so it does not rely on what is kept. The
+// next agent deletes all of it.
 type Shelf struct {
 	Store LayerStore
 	For   time.Duration // how long something is kept
-	Disk  int64         // how many bytes all layers that are aside may take; what is oldest goes first
+	Disk  int64         // bytes that everything together may take; the oldest is deleted first
 	Log   *slog.Logger
 
 	mu     sync.Mutex
-	shared map[int]*shared // by container
+	parked map[int]*parked // by container
 }
 
-// maxShared is how many paths the manifest of a layer may have that is kept: each takes a few hundred bytes of memory.
-const maxShared = 1 << 20
-
-// shared is what two hosts have in common of one layer.
-type shared struct {
-	session string             // in which they came to it
-	passes  int                // that are complete
-	done    *transfer.Manifest // after them
-	broken  *transfer.Manifest // of a source: after one more, of which the target may have a part
-	whole   bool               // all of that one was sent
-	frozen  bool               // it was sent of a container that stood still
-	aside   bool               // the layer is here, and not a container's
-	memory  KeptMemory         // beside a layer that is aside; nil: none
-	since   time.Time
+// parked is what is kept of one container.
+type parked struct {
+	layer  int64      // bytes, volumes included
+	memory KeptMemory // nil: none
+	since  time.Time
 }
 
-// base is what the next pass can be compared with, when the target says what it has; nil: with nothing.
-func (k *shared) base(passes, entries int) *transfer.Manifest {
-	switch {
-	case k.broken == nil && passes == k.passes:
-		return k.done
-	case k.broken != nil && k.frozen && (passes == k.passes || passes == k.passes+1):
-		// Of the container that stood still nothing was synced: what was sent of it proves nothing once it goes on.
-		return k.broken.Cut(0)
-	case k.broken != nil && k.whole && passes == k.passes+1:
-		return k.broken
-	case k.broken != nil && passes == k.passes && (k.done != nil || entries > 0):
-		return k.broken.Cut(entries)
-	}
-	return nil
-}
-
-// disk is what something that is aside takes, in bytes.
-func (k *shared) disk() int64 {
+// disk returns the bytes of the layer and the memory.
+func (k *parked) disk() int64 {
 	if k.memory == nil {
-		return k.done.Disk()
+		return k.layer
 	}
-	return k.done.Disk() + k.memory.Bytes()
+	return k.layer + k.memory.Bytes()
 }
 
-// forget deletes the memory that is kept.
-func (k *shared) forget() error {
+// forget deletes the memory.
+func (k *parked) forget() error {
 	if k.memory == nil {
 		return nil
 	}
@@ -105,10 +74,8 @@ func (s *Shelf) Kept() (all []Kept) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, k := range s.shared {
-		if k.aside {
-			all = append(all, Kept{id, k.disk(), k.disk() - k.done.Disk(), k.since})
-		}
+	for id, k := range s.parked {
+		all = append(all, Kept{id, k.disk(), k.disk() - k.layer, k.since})
 	}
 	return all
 }
@@ -137,56 +104,43 @@ func (s *Shelf) GiveWay(id int, unfit func(free []Kept) []Blocker) []Blocker {
 	}
 }
 
-// put keeps something of a container that is and stays this host's.
-func (s *Shelf) put(id int, k *shared) {
-	if s == nil || s.For <= 0 || k == nil || k.done == nil && k.broken == nil || tooMany(k.done) || tooMany(k.broken) {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.keep(id, k)
-}
-
-func (s *Shelf) keep(id int, k *shared) {
-	k.since = time.Now()
-	if s.shared == nil {
-		s.shared = map[int]*shared{}
-	}
-	s.shared[id] = k
-}
-
-func tooMany(m *transfer.Manifest) bool { return m != nil && m.Len() > maxShared }
-
-// park ends a container here and keeps its layer, if there is room for it. Kept says whether it was; if not, the
-// container is still here.
-func (s *Shelf) park(ctx context.Context, id int, k *shared) (kept bool, err error) {
-	if s == nil || s.For <= 0 || k.done == nil || tooMany(k.done) || k.done.Disk() > s.Disk {
+// park removes a container from this host and keeps its layer and memory as far as there is space. It takes over the
+// memory, which may be nil. If removed is false, the container is still here.
+func (s *Shelf) park(ctx context.Context, id int, volumes []string, memory KeptMemory) (removed bool, err error) {
+	k := &parked{memory: memory, since: time.Now()}
+	if s == nil || s.For <= 0 {
 		return false, k.forget()
 	}
-	if k.disk() > s.Disk { // then only the layer
-		err = k.forget()
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := errors.Join(err, s.drop(id), s.Store.Park(ctx, id)); err != nil {
-		return false, fmt.Errorf("put the layer of container %d aside: %w", id, errors.Join(err, k.forget()))
+	if err = s.drop(id); err == nil {
+		k.layer, err = s.Store.Park(ctx, id, volumes)
 	}
-	k.aside = true
-	s.keep(id, k)
-	return true, s.makeRoom()
+	if err != nil {
+		return false, fmt.Errorf("keep the layer of container %d: %w", id, errors.Join(err, k.forget()))
+	}
+	if s.parked == nil {
+		s.parked = map[int]*parked{}
+	}
+	s.parked[id] = k
+	if k.layer > s.Disk {
+		return true, s.drop(id)
+	}
+	if k.disk() > s.Disk {
+		err = k.forget()
+	}
+	return true, errors.Join(err, s.makeRoom())
 }
 
-// makeRoom drops the oldest layers until the rest may stay.
+// makeRoom deletes the oldest layers until the rest fits.
 func (s *Shelf) makeRoom() (err error) {
 	for {
 		var total int64
 		oldest := 0
-		for id, k := range s.shared {
-			if k.aside {
-				total += k.disk()
-				if oldest == 0 || k.since.Before(s.shared[oldest].since) {
-					oldest = id
-				}
+		for id, k := range s.parked {
+			total += k.disk()
+			if oldest == 0 || k.since.Before(s.parked[oldest].since) {
+				oldest = id
 			}
 		}
 		if total <= s.Disk {
@@ -197,52 +151,31 @@ func (s *Shelf) makeRoom() (err error) {
 }
 
 func (s *Shelf) drop(id int) error {
-	k := s.shared[id]
-	delete(s.shared, id)
-	if k == nil || !k.aside {
+	k := s.parked[id]
+	if k == nil {
 		return nil
 	}
+	delete(s.parked, id)
 	return errors.Join(k.forget(), s.Store.DropParked(id))
 }
 
-// take returns what is kept of a container that is this host's, and forgets it.
-func (s *Shelf) take(id int) *shared {
-	if s == nil {
-		return nil
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	k := s.shared[id]
-	if k == nil || k.aside {
-		return nil
-	}
-	delete(s.shared, id)
-	return k
-}
-
-// unpark makes a layer that is aside the container's, if the source knows it by this session and nobody has touched
-// it. Else it is deleted, and nil is returned: the container has no layer here.
-func (s *Shelf) unpark(ctx context.Context, id int, session string, volumes ...transfer.Volume) (*shared, error) {
+// unpark makes the kept layer, if there is one, the container's layer again. It returns the kept memory, or nil.
+func (s *Shelf) unpark(id int) (KeptMemory, error) {
 	if s == nil {
 		return nil, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.shared[id]
-	if k == nil || !k.aside || session == "" || k.session != session {
+	k := s.parked[id]
+	if k == nil {
+		return nil, nil
+	}
+	if err := s.Store.Unpark(id); err != nil {
+		s.Log.Warn("failed to reuse a kept layer; all of it is copied", "container", id, "error", err)
 		return nil, s.drop(id)
 	}
-	delete(s.shared, id)
-	layer, err := s.Store.Unpark(id)
-	if err != nil {
-		return nil, errors.Join(err, k.forget(), s.Store.DropParked(id))
-	}
-	touched, err := k.done.Adopt(ctx, layer, func() error { return s.Store.Reset(id) }, volumes...)
-	if err != nil || touched != "" {
-		s.Log.Warn("a kept layer cannot be used, all of it is copied", "container", id, "touched", touched, "error", err)
-		return nil, k.forget()
-	}
-	return k, nil
+	delete(s.parked, id)
+	return k.memory, nil
 }
 
 // Run deletes what was kept long enough, and what is of containers that are no more, until ctx ends.
@@ -264,7 +197,7 @@ func (s *Shelf) Run(ctx context.Context, exists func(container int) bool) {
 func (s *Shelf) prune(now time.Time, exists func(container int) bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, k := range s.shared {
+	for id, k := range s.parked {
 		if now.Sub(k.since) >= s.For || !exists(id) {
 			err = errors.Join(err, s.drop(id))
 		}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 )
 
 // store keeps the layers of one host of the world aside.
@@ -29,37 +28,28 @@ type store struct {
 
 func (s store) aside(id int) string { return filepath.Join(s.dir, fmt.Sprint(id)) }
 
-func (s store) Park(ctx context.Context, id int) error {
-	layer, err := s.a.Layer(id)
-	if err != nil {
-		return err
+func (s store) Park(ctx context.Context, id int, _ []string) (int64, error) {
+	layer := s.a.images()[0]
+	info, err := os.Stat(layer)
+	if err := errors.Join(err, os.Rename(layer, s.aside(id))); err != nil {
+		return 0, err
 	}
-	if err := errors.Join(os.RemoveAll(s.aside(id)), os.Rename(filepath.Dir(layer), s.aside(id))); err != nil {
-		return err
-	}
-	return s.a.Destroy(ctx, id)
+	return info.Size(), s.a.Destroy(ctx, id)
 }
 
-func (s store) Unpark(id int) (string, error) {
-	layer, err := s.a.Layer(id)
-	if err != nil {
-		return "", err
-	}
-	return layer, errors.Join(os.RemoveAll(filepath.Dir(layer)), os.Rename(s.aside(id), filepath.Dir(layer)))
-}
-
-func (s store) Reset(int) error { return nil }
+func (s store) Unpark(id int) error { return os.Rename(s.aside(id), s.a.images()[0]) }
 
 func (s store) DropParked(id int) error { return os.RemoveAll(s.aside(id)) }
 
 // trip is a world whose container goes to and fro.
 type trip struct {
 	*run
-	shelves map[string]*Shelf
-	asides  map[string]string
-	legs    int
-	wayBack string // the mode of all legs but the first
-	resumed int    // how often kept memory was taken up
+	shelves  map[string]*Shelf
+	asides   map[string]string
+	contents []byte // of the layer
+	legs     int
+	wayBack  string // the mode of all legs but the first
+	resumed  int    // how often kept memory was taken up
 }
 
 func newTrip(t *testing.T) *trip {
@@ -68,37 +58,16 @@ func newTrip(t *testing.T) *trip {
 		tr.asides[host] = t.TempDir()
 		tr.shelves[host] = &Shelf{Store: store{a, tr.asides[host]}, For: time.Hour, Disk: 1 << 30, Log: slog.New(slog.DiscardHandler)}
 	}
-	layer := tr.layer("a")
-	for i := range 50 {
-		if err := os.WriteFile(filepath.Join(layer, fmt.Sprint("file", i)), bytes.Repeat([]byte("x"), 20_000), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	tr.age()
-	tr.hook = func(at Point, _ string) error {
-		if at == PointSourcePrepare {
-			tr.age()
-		}
-		return nil
-	}
+	tr.contents = bytes.Repeat([]byte("x"), 1_000_000)
+	tr.write("a", 0, "")
 	return tr
 }
 
-// age returns when everything that was written before is so old, for the kernel's clock of files, that its time proves
-// that it has not changed. In real migrations that much passes anyway.
-func (tr *trip) age() {
-	probe := filepath.Join(tr.asides["a"], "..", "probe")
-	stamp := func() time.Time {
-		if err := os.WriteFile(probe, nil, 0o600); err != nil {
-			tr.t.Fatal(err)
-		}
-		st, err := os.Stat(probe)
-		if err != nil {
-			tr.t.Fatal(err)
-		}
-		return st.ModTime()
-	}
-	for began := stamp(); stamp().Before(began.Add(40 * time.Millisecond)); {
+// write changes the layer of the container on the host that has it.
+func (tr *trip) write(host string, offset int, text string) {
+	copy(tr.contents[offset:], text)
+	if err := os.WriteFile(tr.layer(host), tr.contents, 0o600); err != nil {
+		tr.t.Fatal(err)
 	}
 }
 
@@ -113,14 +82,7 @@ func (k keptMemory) Resume(images string, charge func(bytes int64) error) (PageS
 	return k.Kept.Resume(images, charge)
 }
 
-func (tr *trip) layer(host string) string {
-	tr.t.Helper()
-	layer, err := tr.agents[host].Layer(ctid)
-	if err != nil {
-		tr.t.Fatal(err)
-	}
-	return layer
-}
+func (tr *trip) layer(host string) string { return tr.agents[host].images()[0] }
 
 // move carries the operation that is under way out, over connections that wrap has looked at.
 func (tr *trip) move(from, to string, wrap func(net.Conn, int) net.Conn) error {
@@ -198,9 +160,7 @@ func TestQuickReturn(t *testing.T) {
 	if kept := tr.shelves["a"].Kept(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
 		t.Fatalf("kept on a: %+v", kept)
 	}
-	if err := os.WriteFile(filepath.Join(tr.layer("b"), "file7"), []byte("changed there"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	tr.write("b", 140_000, "changed there")
 	tr.begin("b", "a")
 	if err := tr.move("b", "a", nil); err != nil {
 		t.Fatal(err)
@@ -208,17 +168,13 @@ func TestQuickReturn(t *testing.T) {
 	if back := tr.bytes(); back > first*15/100 {
 		t.Errorf("coming back took %d bytes, going %d", back, first)
 	}
-	got, err := os.ReadFile(filepath.Join(tr.layer("a"), "file7"))
-	if err != nil || string(got) != "changed there" {
-		t.Errorf("file7 is %q: %v", got, err)
-	}
 	if entries, _ := os.ReadDir(tr.asides["a"]); len(entries) != 0 || len(tr.shelves["a"].Kept()) != 0 {
 		t.Error("what came back is still kept aside")
 	}
 	if c := tr.copies["a"]; tr.resumed != 1 || c.memory != "counter=42" {
 		t.Errorf("the memory that was kept was taken up %d times; the copy is %+v", tr.resumed, c)
 	}
-	tr.check(51)
+	tr.check()
 }
 
 // Memory that was kept and cannot be taken up costs one try.
@@ -238,7 +194,7 @@ func TestKeptMemoryIsSpoilt(t *testing.T) {
 	if err := tr.move("b", "a", nil); err != nil {
 		t.Fatal(err)
 	}
-	tr.check(51)
+	tr.check()
 }
 
 // A volume that moves with its container is copied as the layer is: there, and back only as far as it is new.
@@ -249,32 +205,23 @@ func TestVolumeGoesAlong(t *testing.T) {
 	}
 	tr.must(cluster.AddVolume{Volume: cluster.Volume{Name: "data", Source: "data.1"}})
 	tr.must(cluster.SetContainer{ID: ctid, MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
-	file := func(host, name string) string {
-		dir, err := tr.agents[host].Volume("data.1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return filepath.Join(dir, name)
-	}
+	file := func(host string) string { return tr.agents[host].images("data.1")[1] }
 	write := func(path, text string) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	write(file("b", "db"), strings.Repeat("0123456789abcdef", 1<<16))
-	write(file("a", "stale"), "whatever lay there")
-	tr.age()
+	write(file("a"), "whatever lay there")
 	for leg, to := range []string{"a", "b", "a"} {
 		from := map[string]string{"a": "b", "b": "a"}[to]
-		write(file(from, "leg"), fmt.Sprint(leg))
+		want := strings.Repeat("0123456789abcdef", 1<<16) + fmt.Sprint(leg)
+		write(file(from), want)
 		tr.begin(from, to)
 		if err := tr.move(from, to, nil); err != nil {
 			t.Fatal(err)
 		}
-		entries, err := os.ReadDir(file(to, ""))
-		got, _ := os.ReadFile(file(to, "leg"))
-		if err != nil || len(entries) != 2 || string(got) != fmt.Sprint(leg) || tr.state.Volume("data").Host != to {
-			t.Errorf("on %s the volume has %v and %q: %v", to, entries, got, err)
+		if got, err := os.ReadFile(file(to)); string(got) != want || tr.state.Volume("data").Host != to {
+			t.Errorf("the volume on %s differs from its source: %v", to, err)
 		}
 		if n := tr.bytes(); (leg == 0) != (n > 1<<20) {
 			t.Errorf("move %d took %d bytes", leg, n)
@@ -292,45 +239,41 @@ func TestVolumeGoesAlong(t *testing.T) {
 	if err := tr.move("a", "b", nil); err == nil || tr.state.Volume("data").Host != "a" {
 		t.Fatalf("it has moved to %s: %v", tr.state.Volume("data").Host, err)
 	}
-	write(file("a", "leg"), "after the fault")
+	write(file("a"), "after the fault")
 	tr.hook = nil
 	tr.begin("a", "b")
 	if err := tr.move("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := os.ReadFile(file("b", "leg")); string(got) != "after the fault" {
+	if got, err := os.ReadFile(file("b")); string(got) != "after the fault" {
 		t.Errorf("the volume has %q: %v", got, err)
 	}
 }
 
-func (tr *trip) check(files int) {
+func (tr *trip) check() {
 	tr.t.Helper()
-	entries, err := os.ReadDir(tr.layer(tr.container().Host))
-	if err != nil || len(entries) != files {
-		tr.t.Errorf("the layer has %d files, want %d: %v", len(entries), files, err)
+	if got, err := os.ReadFile(tr.layer(tr.container().Host)); !bytes.Equal(got, tr.contents) {
+		tr.t.Errorf("the layer differs from what was written: %v", err)
 	}
 	if len(tr.witness) > 0 {
 		tr.t.Error(tr.witness)
 	}
 }
 
-// A kept layer that was touched, or that is of another session, is not used.
-func TestTouchedLayerIsCopiedAnew(t *testing.T) {
+// What was changed in a kept layer is sent again.
+func TestKeptLayerIsNotTrusted(t *testing.T) {
 	tr := newTrip(t)
 	if err := tr.move("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
-	first := tr.bytes()
-	if err := os.WriteFile(filepath.Join(tr.asides["a"], fmt.Sprint(ctid), "upper/file3"), []byte("forged"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(tr.asides["a"], fmt.Sprint(ctid)), []byte("forged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	tr.begin("b", "a")
 	if err := tr.move("b", "a", nil); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ := os.ReadFile(filepath.Join(tr.layer("a"), "file3")); strings.Contains(string(got), "forged") || tr.bytes() < first*9/10 {
-		t.Errorf("a layer that was touched was used: %d of %d bytes", tr.bytes(), first)
-	}
+	tr.check()
 }
 
 // cable breaks after so many bytes.
@@ -365,7 +308,7 @@ func TestBrokenConnectionGoesOn(t *testing.T) {
 	if n := tr.bytes(); n > 2_200_000 {
 		t.Errorf("%d bytes were sent for a layer of 1,000,000", n)
 	}
-	tr.check(51)
+	tr.check()
 }
 
 // After a migration that failed, the next one begins with what arrived.
@@ -390,7 +333,7 @@ func TestFailedMigrationIsTakenUp(t *testing.T) {
 	if n := tr.bytes(); n > 100_000 {
 		t.Errorf("%d bytes were sent again", n)
 	}
-	tr.check(51)
+	tr.check()
 }
 
 func keepPages(dir string, n int) (KeptMemory, error) {
@@ -405,26 +348,16 @@ func newShelf(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool)
 	w := newWorld(t)
 	s = &Shelf{Store: store{w.newAgent("a"), dir}, For: time.Minute, Disk: 100_000, Log: slog.New(slog.DiscardHandler)}
 	return s, func(id int, size int) bool {
-		layer, err := s.Store.(store).a.Layer(id)
-		if err != nil {
+		var pages KeptMemory
+		err := os.WriteFile(s.Store.(store).a.images()[0], make([]byte, size), 0o600)
+		if id%2 == 1 && err == nil {
+			pages, err = keepPages(filepath.Join(dir, fmt.Sprint("memory", id)), 5)
+		}
+		_, parkErr := s.park(context.Background(), id, nil, pages)
+		if err := errors.Join(err, parkErr); err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(os.MkdirAll(layer, 0o755), os.WriteFile(filepath.Join(layer, "f"), make([]byte, size), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		m, _, err := transfer.Send(context.Background(), io.Discard, layer, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		k := &shared{session: "s", done: m}
-		if id%2 == 1 {
-			k.memory, err = keepPages(filepath.Join(dir, fmt.Sprint("memory", id)), 5)
-		}
-		kept, perr := s.park(context.Background(), id, k)
-		if err := errors.Join(err, perr); err != nil {
-			t.Fatal(err)
-		}
-		return kept
+		return s.parked[id] != nil
 	}
 }
 
@@ -450,7 +383,7 @@ func TestWhatIsKeptGivesWay(t *testing.T) {
 			}
 			return nil
 		})
-		if left := slices.Sorted(maps.Keys(s.shared)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
+		if left := slices.Sorted(maps.Keys(s.parked)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
 			t.Errorf("%s: %v are kept, %v is in the way", tt.name, left, found)
 		}
 	}

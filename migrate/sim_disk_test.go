@@ -79,10 +79,7 @@ func (d *simDisk) left() string {
 	return ""
 }
 
-const (
-	simDir       = "/migrations"
-	simLayerPath = "/layer"
-)
+const simDir = "/migrations"
 
 // agentDisk is the disk as one life of an agent sees it: what changes it is an event, what only reads it is not.
 type agentDisk struct{ a *simAgent }
@@ -124,9 +121,6 @@ func (d agentDisk) Open(name string, flag int, _ fs.FileMode) (File, error) {
 		return nil, errDead
 	}
 	i := disk.names[name]
-	if name == simLayerPath {
-		i = &inode{dir: true}
-	}
 	if i == nil {
 		return nil, fs.ErrNotExist
 	}

@@ -8,7 +8,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -238,15 +237,6 @@ func (h *simHost) thaw() error {
 
 func (k kernel) Root(context.Context, runtime.Spec) (string, error) { return "/root", nil }
 
-func (k kernel) Layer(int) (string, error) {
-	return simLayerPath, k.do("layer", func(h *simHost) error {
-		if h.layer == nil {
-			h.layer = &simLayer{}
-		}
-		return nil
-	})
-}
-
 func (k kernel) Start(context.Context, runtime.Spec) error {
 	running := false
 	err := k.do("start: clean", func(h *simHost) error {
@@ -294,8 +284,6 @@ func (k kernel) Destroy(ctx context.Context, id int) error {
 	return k.do("remove the layer", func(h *simHost) error { h.layer = nil; return nil })
 }
 
-func (k kernel) LimitDisk(runtime.Spec) error { return nil }
-
 func (k kernel) Blame(_ int, err error) error { return err }
 
 func (k kernel) PrepareRestore(context.Context, runtime.Spec, string) error {
@@ -323,11 +311,29 @@ func (k kernel) Resume(_ context.Context, _ runtime.Spec, opened func()) error {
 	return k.do("thaw", (*simHost).thaw)
 }
 
-func (k kernel) Volume(string) (string, error) { return "", errors.New("there are no volumes") }
+// simCopy is both sides of the copy of a simulated layer.
+type simCopy struct{ k kernel }
 
-func (k kernel) Send(_ context.Context, w io.Writer, _ string, _ *transfer.Manifest, _ bool, _ ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error) {
+func (k kernel) Read(runtime.Spec, []string) (DiskSender, error) { return simCopy{k}, nil }
+
+func (k kernel) Write(runtime.Spec, []string, []int64) (DiskReceiver, error) {
+	return simCopy{k}, k.do("create the layer", func(h *simHost) error {
+		if h.layer == nil {
+			h.layer = &simLayer{}
+		}
+		return nil
+	})
+}
+
+func (simCopy) Sizes() []int64                             { return nil }
+func (simCopy) Learn(io.Reader) error                      { return nil }
+func (simCopy) Checksums(context.Context, io.Writer) error { return nil }
+func (simCopy) Release() error                             { return nil }
+func (simCopy) Close() error                               { return nil }
+
+func (c simCopy) Send(_ context.Context, w io.Writer, _ bool) (int64, error) {
 	var b []byte
-	err := k.do("read the layer", func(h *simHost) (err error) {
+	err := c.k.do("read the layer", func(h *simHost) (err error) {
 		if h.layer == nil {
 			return errors.New("there is no layer")
 		}
@@ -337,15 +343,15 @@ func (k kernel) Send(_ context.Context, w io.Writer, _ string, _ *transfer.Manif
 	if err == nil {
 		_, err = w.Write(b)
 	}
-	return nil, transfer.Stats{Bytes: int64(len(b))}, err
+	return int64(len(b)), err
 }
 
-func (k kernel) Receive(_ context.Context, r io.Reader, _ string, _ *transfer.Manifest, _ ...transfer.Volume) (*transfer.Manifest, transfer.Stats, error) {
+func (c simCopy) Receive(_ context.Context, r io.Reader) (int64, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
-		return nil, transfer.Stats{}, err
+		return 0, err
 	}
-	return nil, transfer.Stats{Bytes: int64(len(b))}, k.do("write the layer", func(h *simHost) error {
+	return int64(len(b)), c.k.do("write the layer", func(h *simHost) error {
 		if h.layer == nil {
 			return errors.New("there is no layer")
 		}
@@ -354,10 +360,10 @@ func (k kernel) Receive(_ context.Context, r io.Reader, _ string, _ *transfer.Ma
 	})
 }
 
-func (k kernel) Sync(context.Context, string, *transfer.Manifest, ...transfer.Volume) error {
-	return k.do("put the last changes on disk", func(h *simHost) error {
+func (c simCopy) Sync() error {
+	return c.k.do("sync the layer", func(h *simHost) error {
 		if l := h.layer; l != nil {
-			l.durable, l.durableN = l.baseDurable, l.n
+			l.baseDurable, l.durable, l.durableN = l.base, l.base, l.n
 		}
 		return nil
 	})

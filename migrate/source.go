@@ -63,12 +63,11 @@ type move struct {
 	mu       sync.Mutex // of conn
 	conn     io.Closer
 	s        *stream
-	common   *shared // with the target
+	disks    DiskSender // nil: not open
 	dialled  int
 	sent     int64 // over connections that broke
 	images   string
-	mounted  string       // where its root is
-	unwatch  func() error // ends the watch over the layer; nil: there is none
+	mounted  string // where its root is
 	clock    *stopwatch
 	frozen   time.Time     // when the freeze began; zero: not yet
 	offset   time.Duration // the target's clock minus ours
@@ -77,8 +76,7 @@ type move struct {
 	answers  Answerer      // for a copy that lacks memory; nil: there is none yet
 	kept     KeptMemory    // for a return; nil: none
 
-	toPool    bool     // the target is one
-	snapshots []string // that it gets after the layer
+	sameDevices bool // the target has said that it gives the files their device numbers
 
 	shown     *track
 	need      runtime.Need // of the container, as the target was told
@@ -117,10 +115,9 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	if err := m.dial(ctx); err != nil {
 		return src.GiveUp(ctx, op, spec, err)
 	}
-	m.common = src.Shelf.take(op.Container)
 	if err := m.untilAllowed(ctx); err != nil {
 		m.hangUp()
-		src.Shelf.put(op.Container, m.common)
+		m.closeDisks()
 		err = src.GiveUp(ctx, op, spec, m.oom.explain(m.inTime(err)))
 		if kept := keepLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // only now: nothing slow may stand before the thaw
 			src.Log.Warn("the log of a failed checkpoint is lost", "operation", op.ID, "error", kept)
@@ -131,6 +128,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	var resumed resumedMsg
 	if err := m.inTime(m.s.expect(msgResumed, &resumed, op.To)); err != nil {
 		m.hangUp()
+		m.closeDisks()
 		return src.GiveUp(ctx, op, spec, m.oom.explain(err))
 	}
 	if err := m.handHeld(); err != nil {
@@ -150,7 +148,7 @@ func (m *move) cleanUp(ctx context.Context) {
 		m.held.Close()
 	}
 	dropKept(m.kept)
-	m.endWatch()
+	m.closeDisks()
 	err := m.Host.Settle(ctx, m.images)
 	if err == nil {
 		err = m.Disk.RemoveAll(m.images)
@@ -171,6 +169,7 @@ func (m *move) untilAllowed(ctx context.Context) error {
 		{"", "", m.copyOver}, // which may begin anew, and passes points of its own
 		{PointSourcePrepare, "prepare", m.prepare},
 		{PointSourceMemory, "memory", m.copyMemory},
+		{"", "catch-up", m.catchUp},
 		{PointSourcePredict, "", m.predict},
 		{PointSourceFreeze, "freeze", m.freeze},
 		{PointSourceFrozen, "dump", m.checkpoint},
@@ -252,6 +251,10 @@ func (m *move) recheck() error {
 	if !m.live {
 		return nil
 	}
+	var keeps runtime.KeepsIdentity // the preflight relied on gossip; here the target's own answer decides
+	if m.sameDevices {
+		keeps = runtime.CheckpointKeepsIdentity
+	}
 	found, err := m.Host.Databases(m.spec.ID)
 	if err != nil {
 		return err
@@ -260,7 +263,7 @@ func (m *move) recheck() error {
 	if err != nil {
 		return err
 	}
-	blockers := Preflight(runtime.Scan{Processes: m.keepsIdentity().Filter(found, m.spec.Folders)})
+	blockers := Preflight(runtime.Scan{Processes: keeps.Filter(found, m.spec.Folders)})
 	if blockers = append(blockers, memoryBlockers(footprint, m.postCopy)...); len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}

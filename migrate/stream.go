@@ -36,26 +36,21 @@ const (
 	msgPages                    // source: the answer to it
 	msgWhole                    // target: all of the memory is there
 	msgAgain                    // source: againMsg, a new connection for msgWant and msgPages
-	msgSnapshot                 // source: snapshotMsg, chunks of its difference to the one before follow; target: msgPassDone
 )
 
 // maxFrame bounds what a peer can make us allocate.
 const maxFrame = 1 << 20
 
 type helloMsg struct {
-	Version   int    `json:"version"`
-	Operation string `json:"operation"`
-	Session   string `json:"session"`        // names what the two hosts have in common of the layer from now on
-	Base      string `json:"base,omitempty"` // the session that the source remembers
-	Offer     *Offer `json:"offer,omitempty"`
+	Version   int     `json:"version"`
+	Operation string  `json:"operation"`
+	Offer     *Offer  `json:"offer,omitempty"`
+	Disks     []int64 `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
-// readyMsg says what the target has of the layer, if anything.
+// readyMsg is followed by chunks with the checksums of what the target has of the disks.
 type readyMsg struct {
-	Base    string `json:"base,omitempty"` // the session in which it came, which is the source's
-	Passes  int    `json:"passes"`         // that are complete
-	Entries int    `json:"entries"`        // that are complete of the pass after those
-	Pool    bool   `json:"pool,omitempty"` // snapshots may come as differences
+	KeepsIdentity bool `json:"keeps_identity"` // the files will have the source's device numbers
 }
 
 // fetchMsg says that the target must get the container's template first.

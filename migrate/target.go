@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/migrate/transfer"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -51,10 +50,8 @@ type arrival struct {
 	op         *cluster.Operation
 	spec       runtime.Spec
 	images     string
-	have       *transfer.Manifest     // the layer as it came
-	session    string                 // names it
-	passes     int                    // of it that are complete
-	branched   string                 // the layer of the snapshot that came last; empty: none
+	disks      DiskReceiver           // nil: not open
+	copied     bool                   // the last pass has arrived
 	pages      PageStore              // nil: none came yet
 	bringer    Bringer                // in a post-copy migration
 	lacking    Lacking                // the same, from the restore on
@@ -90,6 +87,7 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	if late.Stop(); err == nil && k == msgAgain {
 		return t.again(conn, a.s, body, peer)
 	}
+	defer a.closeDisks()
 	if err := a.hello(ctx, letter{k, body, err}, claim); err != nil {
 		if a.explain(conn, err); a.spec.ID != 0 { // its place was begun with
 			dropKept(a.kept)
@@ -106,7 +104,8 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
 		a.explain(conn, err)
 		_ = a.synced.wait() // nor while it is written out, but the source need not wait for that
-		if a.asked {        // only the ledger knows whether there is a way back
+		a.closeDisks()
+		if a.asked { // only the ledger knows whether there is a way back
 			return errors.Join(err, t.Recover(ctx, a.op, a.spec))
 		}
 		return errors.Join(err, a.putBack(ctx))
@@ -198,8 +197,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	if err := a.Host.Destroy(ctx, a.spec.ID); err != nil {
 		return err
 	}
-	ready, err := a.welcome(ctx, hello)
-	if err != nil {
+	if err := a.welcome(hello); err != nil {
 		return err
 	}
 	if a.Record != nil {
@@ -207,7 +205,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 			return err
 		}
 	}
-	if err := a.Host.LimitDisk(a.spec); err != nil {
+	if a.disks, err = a.Copy.Write(a.spec, op.Volumes, hello.Disks); err != nil {
 		return err
 	}
 	if err := a.Hook.at(PointTargetCleared, op.ID); err != nil {
@@ -222,8 +220,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	if err := a.journal.save(a.Disk, a.Dir); err != nil {
 		return err
 	}
-	ready.Pool = a.pool() != nil
-	return a.s.send(msgReady, ready)
+	return a.sendReady(ctx)
 }
 
 // receive follows the source's messages up to the restore.
@@ -243,8 +240,6 @@ func (a *arrival) receive(ctx context.Context) error {
 			err = a.memory(body, &room)
 		case msgSaved:
 			err = a.saved(ctx)
-		case msgSnapshot:
-			err = a.snapshot(ctx, body)
 		case msgPrepare:
 			err = a.prepare(ctx)
 		case msgImage:
@@ -307,6 +302,9 @@ func (a *arrival) nextJournal() string { return filepath.Join(a.images, "journal
 // disk.
 func (a *arrival) handOver(ctx context.Context) error {
 	a.clock.lap("images")
+	if !a.copied {
+		return fmt.Errorf("host %s sent message %d out of turn", a.peer, msgRestore)
+	}
 	if err := a.Hook.at(PointTargetRestore, a.op.ID); err != nil {
 		return err
 	}
@@ -422,7 +420,6 @@ func (a *arrival) tell(ctx context.Context, resumed time.Time) error {
 	if err := a.bringRest(ctx); err != nil {
 		return err
 	}
-	a.keep()
 	if told == nil {
 		told = a.s.send(msgDone, finishedMsg{oomKills(a.Host, a.spec.ID)})
 	}
@@ -445,30 +442,18 @@ func (a *arrival) finishedBySource(ctx context.Context) bool {
 	return err == nil && op.Final()
 }
 
-// sync puts the received layer on disk.
+// sync writes what was received of the disks to this host's disk.
 func (a *arrival) sync() error {
-	layer, err := a.Host.Layer(a.spec.ID)
-	if err != nil {
-		return err
-	}
-	volumes, err := volumesOf(a.Host, a.op)
-	if err != nil {
-		return err
-	}
-	err = writeOut(a.Disk, layer)
-	for _, v := range volumes { // they may be on another file system
-		err = errors.Join(err, writeOut(a.Disk, v.Dir))
-	}
-	if err != nil {
-		return fmt.Errorf("put the layer on disk: %w", err)
+	if err := a.disks.Sync(); err != nil {
+		return fmt.Errorf("write the disks of container %d: %w", a.spec.ID, err)
 	}
 	return nil
 }
 
-// putBack leaves nothing of a migration that failed but the layer, aside, if that may be kept.
+// putBack removes the copy of a failed migration. It keeps the layer if it may, because the source may try again.
 func (a *arrival) putBack(ctx context.Context) error {
 	return a.takeDown(ctx, func(ctx context.Context) error {
-		kept, err := a.park(ctx)
+		kept, err := a.Shelf.park(ctx, a.spec.ID, a.op.Volumes, nil)
 		if kept {
 			return err
 		}
@@ -483,6 +468,7 @@ func (a *arrival) discard(ctx context.Context) error {
 
 func (a *arrival) takeDown(ctx context.Context, remove func(context.Context) error) error {
 	ctx = context.WithoutCancel(ctx)
+	a.closeDisks()
 	if err := a.Hook.at(PointTargetDiscard, a.op.ID); err != nil {
 		return err
 	}

@@ -42,9 +42,9 @@ func (d Database) Location(folders []Folder) Location {
 // KeepsIdentity reports whether an operation keeps st_dev and st_ino of the files in a location. Nil keeps none.
 type KeepsIdentity func(Location) bool
 
-// CheckpointKeepsIdentity is the KeepsIdentity of suspend and of memory snapshots. The root gets a new device number
-// when it is mounted again, so no location qualifies.
-func CheckpointKeepsIdentity(Location) bool { return false }
+// CheckpointKeepsIdentity is the KeepsIdentity of suspend, of memory snapshots and of a migration to another kernel.
+// Only the root and the volumes are disk images whose device numbers can be chosen.
+func CheckpointKeepsIdentity(l Location) bool { return l == InRoot || l == InVolume }
 
 // Filter returns a copy of the processes without the databases whose identity is kept.
 func (keeps KeepsIdentity) Filter(processes []Process, folders []Folder) []Process {

@@ -2,6 +2,7 @@ package runtime
 
 // Facts are what two hosts must have in common to move a running container between them.
 type Facts struct {
+	Kernel  string   `json:"kernel"`          // the boot id; the hosts of a lab have the same one
 	CRIU    int      `json:"criu"`            // 10000*major + 100*minor + patch; 0: it cannot be used
 	Fault   string   `json:"fault,omitempty"` // why CRIU cannot be used
 	CPU     []string `json:"cpu"`             // what the CPU can do, as /proc/cpuinfo names it
@@ -25,8 +26,8 @@ type Room struct {
 type Need struct {
 	Room
 	Memory      Footprint `json:"memory,omitzero"`        // of a running container
-	Layer       int64     `json:"layer,omitempty"`        // of Room.Disk, what is in its private layer
-	Shared      int64     `json:"shared,omitempty"`       // of Room.Disk, what snapshots have once more: in a pool it takes no room
+	Saved       int64     `json:"saved,omitempty"`        // of Room.Disk, the bytes of snapshots and suspended memory
+	Identity    *Identity `json:"identity,omitempty"`     // of a running container
 	Devices     []Device  `json:"devices,omitempty"`      // that lie in its private layer or are open
 	FileSystems []string  `json:"file_systems,omitempty"` // that are mounted inside
 }

@@ -56,51 +56,7 @@ type Limits struct {
 	ReadIOPS  int64 // operations per second
 	WriteIOPS int64
 	Net       Rates
-	Disk      Space // of the private layer; what of it is enforced, Storage.Traits says
-}
-
-// Space is an amount of disk.
-type Space struct {
-	Bytes int64
-	Files int64 // and directories, links: inodes
-}
-
-// DiskUsage is what a directory of a Storage takes.
-type DiskUsage struct {
-	Space
-	Own int64 // bytes on the host that are free when it is gone: what it shares with its copies does not count
-}
-
-// Storage keeps directories that may have a limit: the private layers of containers, and their snapshots. It does not look
-// into them.
-type Storage interface {
-	// Create makes an empty directory with a limit (zero: none) that only root may enter, and opens it. One that exists is
-	// opened and left as it is.
-	Create(dir string, limit Space) error
-	// Close lets go of what an open directory takes besides disk (idempotent). Its files are not seen until Create.
-	Close(dir string) error
-	// Limit changes the limit of an open directory; zero: it has none, and no room of its own on the host's disk. Live says that a
-	// container uses it. What cannot be is refused and changes nothing: less than is in use, more than the disk has, or what this storage can
-	// do only for a stopped container.
-	Limit(dir string, limit Space, live bool) error
-	// Look opens a directory for reading, whether it is open or not. What that takes goes with the last file that is opened there.
-	Look(dir string) (*os.File, error)
-	// Usage measures a directory, open or not.
-	Usage(dir string) (DiskUsage, error)
-	// Full returns ErrOwnDisk or ErrOwnFiles if an open directory has reached a limit of its own, or is about to: who finds no room
-	// in it need not look at the host's disk. Exactly: it waits until the disk has all that was written; without it that of the last
-	// seconds may not count.
-	Full(dir string, exactly bool) error
-	// Copy makes a new directory like another one, with its limit: all of it or nothing. It is open afterwards. Who writes
-	// into the original meanwhile may be seen in part.
-	Copy(from, to string) error
-	// Rename gives a directory another name, which must be free but for an empty directory; it is open afterwards.
-	Rename(from, to string) error
-	// Exchange gives two directories each other's names: both or none, also if the process dies. The first is open afterwards.
-	Exchange(dir, with string) error
-	// Remove closes and deletes (idempotent).
-	Remove(dir string) error
-	Traits() StorageTraits
+	Disk      Space // of the private layer
 }
 
 // Spec is everything a host must know to make one container real.
@@ -113,11 +69,15 @@ type Spec struct {
 	Init       []string // PID 1 and its arguments
 	Systemd    bool     // PID 1 is systemd
 	UIDBase    uint32
-	Limits     Limits
-	NICs       []NIC
-	Folders    []Folder // of the host, that it has besides its root
-	Devices    []string // files of the host's devices that it may use, by the same names
-	Nesting    bool     // it may have containers inside
+	// DeviceIndex is unique in the cluster. It selects the device number of the root at a start from disk.
+	DeviceIndex int
+	// Identity, if not nil, holds the device numbers that the container's memory relies on.
+	Identity *Identity
+	Limits   Limits
+	NICs     []NIC
+	Folders  []Folder // of the host, that it has besides its root
+	Devices  []string // files of the host's devices that it may use, by the same names
+	Nesting  bool     // it may have containers inside
 	// Mounted is called at a start from disk, when the root is mounted and nothing runs yet; its error ends the start. May be nil.
 	Mounted func(ctx context.Context, root string) error `json:"-"`
 	DNS     []string                                     // name servers
@@ -153,6 +113,10 @@ type Folder struct {
 	Path     string // inside
 	ReadOnly bool
 	Shared   bool // it is the same storage on every host
+	// Of a volume that moves: its limit in bytes (0: none), and an index that is unique in the cluster and selects
+	// its device number.
+	Size        int64
+	DeviceIndex int
 }
 
 // Moves says whether it is a volume that the host keeps, and whose files move with the container.
@@ -196,73 +160,6 @@ const (
 type Images interface {
 	// Path returns the unpacked tree of a template, or ErrNoTemplate.
 	Path(digest string) (string, error)
-}
-
-// Roots makes and removes container roots: an overlay of the template below and the container's private layer above,
-// mounted with the container's uid range by idmapped mounts, so that both are unshifted on disk.
-type Roots interface {
-	Directories
-	// Create makes an empty private layer for a container (idempotent).
-	Create(id int) error
-	// Mount mounts the root and returns its path; mounting a mounted root returns the path again.
-	Mount(ctx context.Context, spec Spec, template string) (string, error)
-	// Personalize gives a mounted root what must be its own: hostname, hosts, resolv.conf, and at the first start
-	// machine-id and ssh host keys. It never follows a link out of the root.
-	Personalize(spec Spec, root string) error
-	// Unmount unmounts the root, the one that is shown too (idempotent). Mounted says whether it is mounted.
-	Unmount(id int) error
-	Mounted(id int) bool
-	// Show mounts the root of a container that does not run for people on its host, or read-only what a snapshot has saved,
-	// and returns where (idempotent). Until Hide nothing else can use the layer, but Unmount and Remove take the root away.
-	Show(id int, template, snapshot, saved string) (string, error)
-	// Hide unmounts it (idempotent); what is in use is refused.
-	Hide(id int, snapshot string) error
-	// Limit gives a private layer a limit, live too; it makes the layer when there is none. What cannot be is refused and
-	// changes nothing.
-	Limit(id int, limit Space) error
-	// Usage measures a private layer.
-	Usage(id int) (DiskUsage, error)
-	SavedUsage(saved string) (DiskUsage, error) // of a layer that Save has made, or of a plain folder like it
-	// Full says as Storage does whether a private layer, or one that Next has made, has reached a limit of its own.
-	Full(id int, exactly bool) error
-	// Save copies the private layer into a new directory below the containers'; at once where the storage makes instant
-	// copies. Open makes such a copy's files seen and returns their folder, Discard deletes it (idempotent).
-	Save(id int, to string) error
-	Open(saved string) (string, error)
-	Discard(saved string) error
-	// Branch copies a saved layer, or the parent of a Layer, into a new one without a limit.
-	Branch(from, to string) error
-	// Storage says what keeps the layers.
-	Storage() StorageTraits
-	// Next makes the layer that Exchange is to put in the place of the private one, and returns the folder of its files.
-	// Where the storage makes instant copies it is a copy of a saved layer, or of the parent of another container's Layer, and
-	// copied says so; else it is empty.
-	Next(id int, from string, limit Space) (upper string, copied bool, err error)
-	// DropNext deletes it (idempotent).
-	DropNext(id int) error
-	// Exchange puts it in place; a crash leaves the one or the other. The root must not be mounted.
-	Exchange(id int) error
-	// Layer returns the private layer's directory ("upper" of the overlay).
-	Layer(id int) string
-	// Look opens it for reading, also if nothing else uses it, and leaves nothing mounted; fs.ErrNotExist when there is none.
-	Look(id int) (*os.File, error)
-	// Reset removes the overlay's work directory contents, needed after the layer was written from outside.
-	Reset(id int) error
-	// Remove unmounts and deletes root and layer (idempotent).
-	Remove(id int) error
-	// Park removes the root, but puts the layer aside as it is. What was aside before is deleted. What is aside is
-	// deleted when the next process begins.
-	Park(id int) error
-	// Unpark makes the layer that is aside the container's again, as it is. Before it is mounted, overlay's notes of origin must
-	// be taken from its files, and Reset must follow.
-	Unpark(id int) error
-	// DropParked deletes the layer that is aside (idempotent).
-	DropParked(id int) error
-	// Volume returns the folder of a volume that this host keeps, which is made when there is none; Volumes lists them.
-	Volume(name string) (string, error)
-	Volumes() ([]string, error)
-	// DropVolume takes one away at once; rest deletes its files.
-	DropVolume(name string) (rest func() error, err error)
 }
 
 // Cgroups owns the containers' cgroups; v1, hybrid and v2 have the same meaning.

@@ -1,62 +1,134 @@
 package runtime
 
-import "slices"
-
-// Snapshots lie among what is kept beside a container's layer: their files are in SnapshotsDir/NAME/SavedLayer/LayerFiles.
-const (
-	SnapshotsDir = "snapshots"
-	SavedLayer   = "layer" // what the storage saved, or a folder like it
-	LayerFiles   = "upper"
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"strings"
 )
 
-// StorageTraits says what a Storage can do.
-type StorageTraits struct {
-	Driver  string
-	Quotas  bool // of the file system below, which may have them or not
-	Bytes   bool // it enforces limits of bytes
-	Files   bool // and of files
-	Shown   bool // df inside shows the limit
-	Instant bool // copies are made at once and share what neither side changes
+// A snapshot's copy of the private layer is the disk image SnapshotsDir/NAME/LayerImage in the container's saved directory.
+const (
+	SnapshotsDir = "snapshots"
+	LayerImage   = "layer.img"
+)
+
+// MinDisk is the smallest limit of a disk image, in bytes.
+const MinDisk = 16 << 20
+
+// ErrDeviceTaken reports that another file system of this kernel has the requested device number.
+var ErrDeviceTaken = errors.New("the device number is in use")
+
+// Space is an amount of disk space.
+type Space struct {
+	Bytes int64
+	Files int64 // inodes
 }
 
-// String is the name by which StorageOf knows it.
-func (t StorageTraits) String() string {
-	if t.Quotas {
-		return t.Driver + " with quotas"
+// DiskUsage is the space that a disk image uses.
+type DiskUsage struct {
+	Space       // used by the files inside
+	Own   int64 // bytes that the image takes on the host, reserved space included
+}
+
+// Storage manages disk images: regular files that each contain one file system. Private layers, volumes and snapshots
+// are disk images. A limit of zero bytes means that the image has the largest size and reserves no space on the host.
+// Methods return fs.ErrNotExist for an image that does not exist, unless they say that they create it.
+type Storage interface {
+	// Create creates an empty image, completely or not at all. It leaves an existing image unchanged.
+	Create(image string, limit Space) error
+	// Mount mounts an image on dir. A minor number other than zero selects the loop device, and with it the st_dev of
+	// the files. Mount returns ErrDeviceTaken if that device is in use or if the image is mounted from another one.
+	Mount(image, dir string, minor uint32, limit Space) error
+	// Unmount unmounts dir (idempotent). The loop device is released with the last mount of the image.
+	Unmount(dir string) error
+	// Device returns the minor number of the loop device that an image is attached to, or 0 if it has none.
+	Device(image string) uint32
+	// DeviceFree reports whether the loop device with this minor number is unused.
+	DeviceFree(minor uint32) bool
+	// Resize changes the limit. Live says that a container uses the image. A limit that cannot be applied is refused
+	// with Unable and changes nothing.
+	Resize(image string, limit Space, live bool) error
+	// Unreserve returns to the host the space that an image has reserved and not written.
+	Unreserve(image string) error
+	// Open opens the root directory of an image. The image stays mounted until all files opened in it are closed.
+	Open(image string) (*os.File, error)
+	// Usage measures an image without mounting it.
+	Usage(image string) (DiskUsage, error)
+	// Read opens an image for copying while it may be in use. The contents of files below the excluded directories,
+	// which are relative to the image's root, are not reported as changes.
+	Read(image string, exclude ...string) (Disk, error)
+	// Write opens an image for writing blocks, creates it if needed and sets its size in bytes. It waits a few seconds
+	// for an image that is still mounted.
+	Write(image string, size int64, limit Space) (RawImage, error)
+	// Remove deletes an image (idempotent).
+	Remove(image string) error
+}
+
+// Disk is a disk image that is read while its file system may be written.
+type Disk interface {
+	// ReadAt needs a buffer, an offset and a length that are aligned to 4,096 bytes.
+	io.ReaderAt
+	// Size returns the size of the image in bytes.
+	Size() int64
+	// Flush writes the data that the file system has cached to the image.
+	Flush() error
+	// Changes returns what was written since the previous call. The first call reports everything.
+	Changes() (Changes, error)
+	io.Closer
+}
+
+// Changes describes the writes to a Disk in some period.
+type Changes struct {
+	Extents Extents
+	// All means that any byte may have changed. Extents then covers the data in use; the rest is zero or unused.
+	All bool
+	// Busy means that a write had not completed. A later call reports it.
+	Busy bool
+}
+
+// None reports whether the disk was idle for the whole period.
+func (c Changes) None() bool { return len(c.Extents) == 0 && !c.All && !c.Busy }
+
+// RawImage is a disk image that is open for writing blocks. It cannot be mounted until Release or Close is called.
+type RawImage struct {
+	*os.File
+	Release func() error
+}
+
+// LayerCopy copies a private layer to another image of the same host, in passes.
+type LayerCopy interface {
+	// Pass copies what has changed since the previous pass. In the last pass the container must be frozen or stopped.
+	Pass(ctx context.Context, last bool) error
+	// Finish writes the copy to disk. It follows the last pass; the container may run again.
+	Finish() error
+	io.Closer
+}
+
+// Identity holds what decides the st_dev and st_ino of a container's files, besides the blocks of its images.
+type Identity struct {
+	Kernel   string            `json:"kernel"`            // boot id of the kernel that the container runs on
+	Template string            `json:"template"`          // identifies the numbering of the template's inodes
+	Root     uint32            `json:"root"`              // minor device number of the root; the major number is 0
+	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor numbers of the loop devices, by Folder.Source
+	// Required makes a mount fail if it cannot have these numbers. Otherwise the mount takes other numbers.
+	Required bool `json:"required,omitempty"`
+}
+
+// KernelID returns the boot id of the running kernel, or "" if it cannot be read.
+func KernelID() string {
+	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(b))
+}
+
+// ForMigration returns the identity that the target of a live migration must provide, given the id of its kernel.
+// It returns nil if the target shares the source's kernel, where the source still has the device numbers.
+func (id *Identity) ForMigration(kernel string) *Identity {
+	if id == nil || id.Kernel == kernel {
+		return nil
 	}
-	return t.Driver
-}
-
-// Storages are what a host can keep private layers with.
-func Storages() []StorageTraits {
-	return []StorageTraits{
-		{Driver: "overlay"}, // plain directories
-		{Driver: "image", Bytes: true, Files: true, Shown: true}, // an ext4 image for each
-		{Driver: "btrfs", Bytes: true, Instant: true},            // subvolumes of a pool
-		{Driver: "overlay", Quotas: true, Bytes: true, Files: true, Shown: true},
-	}
-}
-
-// StorageOf returns what a storage can do; nothing, if there is none of that name.
-func StorageOf(name string) StorageTraits {
-	all := Storages()
-	if i := slices.IndexFunc(all, func(t StorageTraits) bool { return t.String() == name }); i >= 0 {
-		return all[i]
-	}
-	return StorageTraits{}
-}
-
-// StorageNames are the names of those that can do something.
-func StorageNames(can func(StorageTraits) bool) (names []string) {
-	for _, t := range Storages() {
-		if can(t) {
-			names = append(names, t.String())
-		}
-	}
-	return names
-}
-
-// StorageDrivers are those that a host can be told to use. Whether there are quotas is a matter of its file system.
-func StorageDrivers() []string {
-	return StorageNames(func(t StorageTraits) bool { return !t.Quotas })
+	required := *id
+	required.Required = true
+	return &required
 }

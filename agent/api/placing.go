@@ -22,5 +22,4 @@ type Created struct {
 	State     cluster.ContainerState `json:"state"`
 	Addresses []string               `json:"addresses"`
 	Why       string                 `json:"why"`
-	Notes     []string               `json:"notes,omitempty"` // as those of a Container
 }

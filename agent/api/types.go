@@ -77,6 +77,7 @@ const (
 	RouteVolumes      = "GET /v1/volumes"                                  // -> []cluster.Volume
 	RouteVolumeAdd    = "POST /v1/volumes"                                 // cluster.Volume -> cluster.Volume
 	RouteVolumeDrop   = "DELETE /v1/volumes/{name}"                        // -> {}
+	RouteVolumeResize = "POST /v1/volumes/{name}/resize"                   // cluster.ResizeVolume -> cluster.Volume
 	RouteVolumeFree   = "POST /v1/volumes/{name}/release"                  // -> {}
 	RouteNetworks     = "GET /v1/networks"                                 // -> []cluster.Network
 	RouteNetworkAdd   = "POST /v1/networks"                                // cluster.Network -> cluster.Network
@@ -252,10 +253,6 @@ type CreateRequest struct {
 	OnBoot    cluster.OnBoot `json:"onboot,omitempty"`
 	BootOrder int            `json:"boot_order,omitempty"`
 	Text      string         `json:"text,omitempty"`
-
-	// Whether the user himself gave these limits: then the answer notes it if the host does not enforce them.
-	DiskGiven  bool `json:"disk_given,omitempty"`
-	FilesGiven bool `json:"files_given,omitempty"`
 
 	Start bool `json:"start"`
 	// WaitForRoom has it wait where no host has room; else it is refused.

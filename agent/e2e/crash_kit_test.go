@@ -42,14 +42,17 @@ func newCrashLab(t *testing.T, name string, hosts int) *crashLab {
 	return newCrashLabOf(t, name, hosts, "busybox")
 }
 
-// newCrashLabOf makes one whose container is of a template; storage are the hosts' drivers, if not the default one.
-func newCrashLabOf(t *testing.T, name string, hosts int, template string, storage ...string) *crashLab {
+// newCrashLabOf makes one whose container is of a template.
+func newCrashLabOf(t *testing.T, name string, hosts int, template string, options ...func(*lab.Options)) *crashLab {
 	t.Helper()
 	skipUnlessAble(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	o := shared.options(name+"-", hosts)
-	o.Faults, o.Storage = true, storage
+	o.Faults = true
+	for _, set := range options {
+		set(&o)
+	}
 	l, err := lab.Up(ctx, o)
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +79,7 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, storag
 	c.client = c.startCount(c.addr, rest)
 	t.Cleanup(func() { c.client.abandon() })
 	c.client.goesOn()
-	c.witness = c.watch(c.id, len(storage) > 0)
+	c.witness = c.watch(c.id)
 	return c
 }
 

@@ -22,7 +22,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 // Names of what the verbs are about.
@@ -106,8 +105,10 @@ func (c *crashLab) victim() (*cluster.Container, error) {
 }
 
 // noteOf reads a file in a container's layer, whatever state that is in. An image that is not mounted is read as it lies there.
-func (c *crashLab) noteOf(id int) string {
-	layer := c.under(c.asked(), fmt.Sprintf("/var/lib/vzcluster/containers/%d/layer", id))
+func (c *crashLab) noteOf(id int) string { return c.noteOn(c.asked(), id) }
+
+func (c *crashLab) noteOn(host string, id int) string {
+	layer := c.under(host, fmt.Sprintf("/var/lib/vzcluster/containers/%d/layer", id))
 	b, err := os.ReadFile(layer + "/upper/root/note")
 	if errors.Is(err, fs.ErrNotExist) {
 		b, _ = exec.Command("debugfs", "-R", "cat /upper/root/note", layer+".img").Output()
@@ -316,7 +317,7 @@ func (c *crashLab) unambiguous(v verb) error {
 func (c *crashLab) nothingHalf(ct api.Container) error {
 	dir := c.under(ct.Host, fmt.Sprintf("/var/lib/vzcluster/containers/%d", ct.ID))
 	var left []string
-	for _, pattern := range []string{"layer.new*", "*.img.new", "*/*.new", "*/*/*.new", "*/*.switch", ".copy-*", "*/*/.copy-*", "../.removed-*", "../.copy-*"} {
+	for _, pattern := range []string{"next.img", "*.img.new", "*/*.new", "*/*/*.new", "*/*.switch", "../.removed-*"} {
 		found, _ := filepath.Glob(filepath.Join(dir, pattern))
 		left = append(left, found...)
 	}
@@ -359,30 +360,22 @@ func (c *crashLab) tidied(v verb) error {
 	return err
 }
 
-// TestVerbsAreBrokenOff kills the agent, or runc and CRIU, at each step of what one does with containers and templates, with every
-// storage driver; at some of them the campaign has the template go. An ordinary test run plays one step of each verb, where it can one with another program than the agent, with a driver and
-// beginning with a verb that the seed decides, as long as there is time; VZCLUSTER_CRASH=all plays all steps, or VZCLUSTER_CRASH_SAMPLE of
-// each, for VZCLUSTER_CRASH_MINUTES, and VZCLUSTER_CRASH_ONLY those of commands that match, as "btrfs: (clone|snapshot)".
-// A container beside must not notice.
+// TestVerbsAreBrokenOff kills the agent, runc or CRIU at each step of the commands for containers and templates. A
+// container beside them must not notice. An ordinary run plays one step of each command for as long as there is time,
+// starting with a command that the seed decides. VZCLUSTER_CRASH=all plays all steps, or VZCLUSTER_CRASH_SAMPLE of
+// each, for VZCLUSTER_CRASH_MINUTES. VZCLUSTER_CRASH_ONLY selects commands, as in "clone|snapshot".
 func TestVerbsAreBrokenOff(t *testing.T) {
 	skipUnlessAble(t)
-	seed, only, drivers := seedOf(t), onlyThose(), storage.Drivers()
+	seed, only := seedOf(t), onlyThose()
 	random := rand.New(rand.NewPCG(seed, 0))
+	all := slices.DeleteFunc(verbs(), func(v verb) bool { return !only.MatchString(v.String()) })
 	if !wholeCampaign() && only.String() == "" {
-		driver, all := drivers[seed%uint64(len(drivers))], verbs()
 		first := int((seed - 1) % uint64(len(all)))
-		playVerbs(t, driver, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sampleTime), true})
+		playVerbs(t, slices.Concat(all[first:], all[:first]), sampling{random, 1, time.Now().Add(sampleTime), true})
 		return
 	}
-	end := time.Now().Add(time.Duration(number(t, "VZCLUSTER_CRASH_MINUTES", 85)) * time.Minute)
-	for i, driver := range drivers {
-		all := slices.DeleteFunc(verbs(), func(v verb) bool { return !only.MatchString(driver + ": " + v.String()) })
-		if len(all) > 0 {
-			share := time.Until(end) / time.Duration(len(drivers)-i)
-			which := sampling{random, number(t, "VZCLUSTER_CRASH_SAMPLE", 1000), time.Now().Add(share), false}
-			t.Run(driver, func(t *testing.T) { playVerbs(t, driver, all, which) })
-		}
-	}
+	end := time.Now().Add(time.Duration(number(t, "VZCLUSTER_CRASH_MINUTES", 30)) * time.Minute)
+	playVerbs(t, all, sampling{random, number(t, "VZCLUSTER_CRASH_SAMPLE", 1000), end, false})
 }
 
 func onlyThose() *regexp.Regexp { return regexp.MustCompile(os.Getenv("VZCLUSTER_CRASH_ONLY")) }
@@ -395,7 +388,7 @@ type sampling struct {
 	programs bool // first those at which another program than the agent is killed, and nothing else
 }
 
-// ofLayer puts the steps first at which the storage has worked: there drivers differ.
+// ofLayer puts the steps first at which the storage has worked.
 func ofLayer(h harm) int {
 	if strings.HasPrefix(h.point, "roots.") {
 		return 0
@@ -403,18 +396,18 @@ func ofLayer(h harm) int {
 	return 1
 }
 
-// playVerbs breaks verbs off on a host with a storage driver.
-func playVerbs(t *testing.T, driver string, all []verb, s sampling) {
+// playVerbs breaks verbs off.
+func playVerbs(t *testing.T, all []verb, s sampling) {
 	t.Helper()
-	c := newCrashLabOf(t, "verbs", 1, "busybox", driver)
+	c := newCrashLab(t, "verbs", 1)
 	for i, v := range all {
 		if i > 0 && time.Now().After(s.until) {
-			c.t.Logf("%s: there was no time for %s", driver, v)
+			c.t.Logf("there was no time for %s", v)
 			continue
 		}
 		var points []harm
 		c.during(func() { points = c.steps(v) })
-		c.t.Logf("%s: %s: %d steps", driver, v, len(points))
+		c.t.Logf("%s: %d steps", v, len(points))
 		s.random.Shuffle(len(points), func(i, j int) { points[i], points[j] = points[j], points[i] })
 		slices.SortStableFunc(points, func(a, b harm) int { return cmp.Compare(ofLayer(a), ofLayer(b)) })
 		if i := slices.IndexFunc(points, func(h harm) bool { return h.action != fault.Kill }); s.programs && i > 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// smallDisk puts what a host keeps on a file system of its own, which can be filled. A witness that began before does not see what containers write there.
+// smallDisk puts what a host keeps on a file system of its own, which can be filled.
 func (k *kit) smallDisk(host, size string) {
 	k.t.Helper()
 	if err := k.lab.Kill(k.t.Context(), host, true); err != nil {
@@ -117,7 +117,6 @@ func TestFullDisk(t *testing.T) {
 		c.vz("migrate", c.name, "host1")
 	}
 	c.smallDisk("host2", "300M")
-	c.witness = c.watch(c.id, true)
 	const small = "small"
 	c.during(func() {
 		defer c.fill("host2")()

@@ -174,7 +174,7 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 		return nil
 	})
 	k.serve(c, "witness :"+port+" /var/log")
-	client, seen := k.count(address(c)+":"+port), k.watch(c.ID, false)
+	client, seen := k.count(address(c)+":"+port), k.watch(c.ID)
 	r := k.try("migrate", "undumpable")
 	if r.code != 1 || !strings.Contains(r.stderr, "criu: ") || !strings.Contains(r.stderr, "PIDFD_THREAD") || !strings.Contains(r.stderr, "operation log") {
 		t.Errorf("the migration ended with %v", r)

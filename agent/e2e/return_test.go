@@ -38,14 +38,13 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 	}
 }
 
-// The kernel writes into the layer of a systemd container when its root is unmounted and when its watches are dumped,
-// and an image is mounted as another device each time: on no storage does a kept layer count as touched for that.
+// The kernel writes to the layer of a systemd container when it is mounted and unmounted. That must not cost much.
 func TestSystemdComesBack(t *testing.T) {
-	k := storageLab(t, "return")
+	k := sharedLab(t)
 	k.runDebian("returns", "--disk", "1G", "--host", "host1")
 	k.inside("returns", "rm -r /usr/share/doc/bash; echo >>/etc/profile; chmod 700 /etc/cron.d")
 	first := k.migrate("returns", "host2")
-	for i, to := range []string{"host1", "host2", "host3", "host2", "host3"} {
+	for i, to := range []string{"host1", "host2", "host3"} {
 		kept := k.keeps(to, k.show("returns").ID)
 		if isNew := i == 2; kept == isNew {
 			t.Errorf("that %s keeps its layer is %v", to, kept)

@@ -52,8 +52,6 @@ time.sleep(999)
 		{"migrate", c.Name},
 		{"migrate", c.Name, "--force"},
 		{"migrate", c.Name, "--mode", cluster.ModePostCopy},
-		{"suspend", c.Name},
-		{"snapshot", "create", c.Name, "s", "--memory"},
 	} {
 		k.refused(7, []string{"SQLite database /", "python3"}, args...)
 	}

@@ -10,22 +10,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
-// storageLab makes a lab with a host of each storage driver, or of each of these.
-func storageLab(t *testing.T, name string, drivers ...string) *kit {
+// reservingLab creates a lab whose hosts reserve disk space, as real hosts do.
+func reservingLab(t *testing.T, name string, hosts int) *kit {
 	t.Helper()
-	if drivers == nil {
-		drivers = storage.Drivers()
-	}
 	skipUnlessAble(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	o := shared.options(name+"-", len(drivers))
-	o.Storage = drivers
+	o := shared.options(name+"-", hosts)
+	o.Reserve = true
 	l, err := lab.Up(ctx, o)
 	if err != nil {
 		t.Fatal(err)
@@ -36,79 +31,49 @@ func storageLab(t *testing.T, name string, drivers ...string) *kit {
 	return k
 }
 
-// TestStorageDrivers has a container with a connection go around hosts with different drivers: it keeps its files, and
-// its limit where that is one; and its layer is found again by an agent that was killed.
-func TestStorageDrivers(t *testing.T) {
-	k := storageLab(t, "storage")
-	k.run("roams", "busybox", "--disk", "64M", "--host", "host2")
-	k.vz("volume", "create", "files")
-	talks := k.run("talks", "busybox", "--disk", "64M", "--inodes", "2000", "--host", "host2", "--volume", "files:/srv") // its server ends when its disk is full
-	k.inside("talks", "dd if=/dev/urandom of=/srv/big bs=1M count=80 2>/dev/null; sha256sum /srv/big > /srv/sum")
-	made := k.inside("talks", "mkdir /many; i=0; while [ $i -lt 2100 ] && true > /many/$i; do i=$((i+1)); done 2>/dev/null; rm -r /many; echo $i")
+// TestDiskLimits checks that the limits of a layer and of a volume hold on every host, also after the agent was killed.
+func TestDiskLimits(t *testing.T) {
+	k := reservingLab(t, "storage", 2)
+	k.vz("volume", "create", "files", "--size", "32M")
+	k.run("roams", "busybox", "--disk", "64M", "--inodes", "2000", "--host", "host1", "--volume", "files:/srv")
+	made := k.inside("roams", "mkdir /many; i=0; while [ $i -lt 2100 ] && true > /many/$i; do i=$((i+1)); done 2>/dev/null; rm -r /many; echo $i")
 	if n, err := strconv.Atoi(made); err != nil || n < 1000 || n > 2000 {
-		t.Errorf("an image of 2000 inodes has room for %s files", made)
+		t.Errorf("a disk of 2000 inodes has room for %s files", made)
 	}
-	k.serveCounter(talks)
-	client := k.count(address(talks) + ":" + port)
-	move := func(to string) {
+	fits := func(dir string, size int) bool {
+		return k.inside("roams", fmt.Sprintf("dd if=/dev/zero of=%[1]s/big bs=1M count=%d conv=fsync 2>/dev/null && echo fits; rm -f %[1]s/big; sync", dir, size)) == "fits"
+	}
+	holds := func(when string) {
 		t.Helper()
-		k.vz("migrate", "roams", to)
-		k.vz("migrate", "talks", to)
-		client.goesOn()
+		df := k.inside("roams", "for d in / /srv; do df -Pm $d | awk 'END { print int($2 / 8 + 0.5) * 8 }'; done")
+		if fits("/root", 70) || !fits("/root", 50) || fits("/srv", 40) || !fits("/srv", 24) || df != "64\n32" {
+			t.Errorf("%s the limits do not hold; df shows %q", when, df)
+		}
 	}
-	over := func(size int) bool {
-		said := k.inside("roams", fmt.Sprintf("dd if=/dev/zero of=/big bs=1M count=%d conv=fsync 2>/dev/null && echo fits; rm -f /big; sync", size))
-		return !strings.Contains(said, "fits")
-	}
-	if !over(90) || over(40) {
-		t.Error("an image does not hold the limit")
-	}
+	holds("at first")
 	k.inside("roams", "dd if=/dev/zero of=/big bs=1M count=90 2>/dev/null; sync")
-	k.until("it is told that the disk was full", recovery, func() error {
+	k.until("an event says that the disk was full", recovery, func() error {
 		if said := k.vz("events", "roams"); !strings.Contains(said, "its disk was full") {
-			return fmt.Errorf("it is said %q", said)
+			return fmt.Errorf("the events are %q", said)
 		}
 		return nil
 	})
-	k.inside("roams", "rm /big; sync")
-	k.inside("roams", "echo written on an image > /root/note; chown 7:8 /root/note; rm /etc/os-release")
-	move("host3")
-	if !over(90) || over(40) {
-		t.Error("after it came from an image, btrfs does not hold the limit")
-	}
-	k.vz("set", "roams", "--disk", "128M")
-	if over(90) || !over(150) {
-		t.Error("the limit did not grow live on btrfs")
-	}
-	k.refused(7, []string{"in use"}, "set", "roams", "--disk", "4K")
-	k.killAgent("host3")
-	move("host1")
-	if over(150) {
-		t.Error("a plain folder has a limit")
-	}
-	move("host2")
-	if got := k.inside("roams", "cat /root/note; stat -c %u:%g /root/note; ls /etc/os-release 2>/dev/null; df -m / | tail -1 | awk '$2 < 140 {print \"limited\"}'"); got != "written on an image\n7:8\nlimited" {
-		t.Errorf("after all moves it has %q", got)
-	}
-	client.stop()
-	if got := k.inside("talks", "sha256sum -c /srv/sum"); got != "/srv/big: OK" {
-		t.Errorf("its volume is %q", got)
-	}
-	k.vz("stop", "talks")
-	for _, host := range []string{"host1", "host2", "host3"} {
-		k.keepsAndCopies(host)
+	k.refused(7, []string{"in use"}, "set", "roams", "--disk", "32M")
+	k.inside("roams", "rm /big; echo a note > /root/note; sync")
+	k.vz("migrate", "roams", "host2")
+	k.killAgent("host2")
+	holds("after a migration")
+	if k.vz("set", "roams", "--disk", "32M"); fits("/root", 40) {
+		t.Error("a smaller limit is not enforced at once")
 	}
 	k.vz("stop", "roams")
-	k.vz("set", "roams", "--disk", "64M")
+	k.vz("set", "roams", "--disk", "128M", "--unbind", "/srv")
 	k.vz("start", "roams")
-	if !over(90) || k.show("roams").Limits.Disk != 64<<20 {
-		t.Error("the limit did not shrink at the next start")
+	if !fits("/root", 100) || fits("/root", 140) {
+		t.Error("the limit did not grow at the next start")
 	}
-	for _, f := range ask[[]api.Finding](k, "doctor") {
-		if f.Name == "storage" && !strings.Contains(f.Found, "overlay") {
-			t.Errorf("the doctor of host1 says %q", f.Found)
-		}
-	}
+	k.keepsAndCopies("host2")
+	k.keepsAndCopies("host1")
 }
 
 // folders has containers with folders of the hosts: the lab's hosts have this machine's disk in common.
@@ -137,7 +102,7 @@ func (k *kit) folders() {
 	}
 }
 
-// keepsAndCopies has a container with snapshots on a host: one that came with it, made by another driver, and one made there.
+// keepsAndCopies has a container with snapshots on a host: one that came with it, and one made there.
 func (k *kit) keepsAndCopies(host string) {
 	k.t.Helper()
 	if k.show("roams").Host != host {
@@ -151,14 +116,14 @@ func (k *kit) keepsAndCopies(host string) {
 	k.vz("snapshot", "switch", "-y", "roams", host)
 	const what = "cat /root/where; stat -c %h /root/where; ls /root/more 2>/dev/null; cat /root/note; rm -f /root/same /root/where"
 	for name, want := range map[string]string{"roams": host + "\n2", "then": host + "\n2", "now": "later\n2\n/root/more"} {
-		if got := k.inside(name, what); got != want+"\nwritten on an image" {
+		if got := k.inside(name, what); got != want+"\na note" {
 			k.t.Errorf("on %s %s has %q", host, name, got)
 		}
 	}
-	if host != "host1" {
-		k.vz("snapshot", "switch", "-y", "roams", "host1") // it has come here with the container
-		if got := k.inside("roams", "cat /root/where; rm /root/same"); got != "host1" {
-			k.t.Errorf("on %s the snapshot of another driver has %q", host, got)
+	if host == "host1" {
+		k.vz("snapshot", "switch", "-y", "roams", "host2") // it has come here with the container
+		if got := k.inside("roams", "cat /root/where; rm /root/same"); got != "host2" {
+			k.t.Errorf("on %s the snapshot of another host has %q", host, got)
 		}
 	}
 	k.vz("clone", "now", "idle")
@@ -169,9 +134,6 @@ func (k *kit) keepsAndCopies(host string) {
 	k.vz("reinstall", "-y", "now", "--keep", "/root/more")
 	if got := k.inside("now", "ls /root"); got != "more" {
 		k.t.Errorf("on %s a reinstalled container has %q", host, got)
-	}
-	if host != "host1" { // for plain folders TestFeatures does it
-		k.mountsOf("now")
 	}
 	k.vz("destroy", "-y", "--now", "now")
 	k.vz("destroy", "-y", "--now", "then")
@@ -193,16 +155,19 @@ func (k *kit) killAgent(host string) {
 // TestFolders of hosts that have the same disk, and of one host.
 func TestFoldersOfHosts(t *testing.T) { sharedLab(t).folders() }
 
-// TestDiskRatesWithEveryDriver finds the limit on the device that a layer really is on: a container that writes past the cache waits.
-func TestDiskRatesWithEveryDriver(t *testing.T) {
-	k := storageLab(t, "rates")
-	k.run("slow", "busybox", "--host", "host1", "--disk", "64M", "--write-rate", "1M")
-	for _, host := range []string{"host2", "host3", "host1"} {
-		k.vz("migrate", "slow", host)
+// TestDiskRates checks that the limit is on the devices of the layer and of a volume: a direct write waits for it.
+func TestDiskRates(t *testing.T) {
+	k := sharedLab(t)
+	k.vz("volume", "create", "slow")
+	c := k.run("slow", "busybox", "--disk", "64M", "--write-rate", "1M", "--volume", "slow:/srv")
+	k.vz("migrate", "slow", k.other(c.Host))
+	for _, file := range []string{"/file", "/srv/file"} {
 		began := time.Now()
-		k.inside("slow", "dd if=/dev/zero of=/file bs=64k count=48 oflag=direct 2>/dev/null && rm /file")
+		k.inside("slow", "dd if=/dev/zero of="+file+" bs=64k count=48 oflag=direct 2>/dev/null")
 		if took := time.Since(began); took < 2*time.Second {
-			t.Errorf("on %s 3 MiB were written in %v, at 1 MiB a second", host, took)
+			t.Errorf("3 MiB were written to %s in %v, at 1 MiB a second", file, took)
 		}
 	}
+	k.vz("destroy", "-y", "-f", "--now", "slow")
+	k.vz("volume", "rm", "slow")
 }

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
 // witness reads on every host, all the time, what the copies of a container write there, and knows from it when two
@@ -43,22 +41,17 @@ type signed struct {
 	first, last int64 // when
 }
 
-// watch begins to read. Where layers are mounted by their host (mounted), they are seen only as long as it is not switched off.
-func (k *kit) watch(id int, mounted bool) *witness {
+// watch begins to read. It sees a layer only while its host has it mounted.
+func (k *kit) watch(id int) *witness {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &witness{files: map[string]string{}, stop: cancel, ended: make(chan struct{}), read: map[string]int64{}}
 	w.fresh()
-	beat := fmt.Sprintf("containers/%d/layer/upper/var/log/beat", id)
-	for _, h := range k.lab.Hosts() {
-		w.files[h] = filepath.Join(lab.DefaultDir, k.lab.Name(), h, "data", beat)
-		if mounted {
-			w.files[h] = filepath.Join(k.under(h, "/var/lib/vzcluster"), beat)
-		}
-	}
 	go func() {
 		defer close(w.ended)
 		for ctx.Err() == nil {
-			for host := range w.files {
+			for _, host := range k.lab.Hosts() {
+				pid, _ := k.lab.InitPID(host) // 0: it is switched off
+				w.files[host] = fmt.Sprintf("/proc/%d/root/var/lib/vzcluster/containers/%d/layer/upper/var/log/beat", pid, id)
 				w.look(host)
 			}
 			select {

@@ -26,8 +26,6 @@ type Engine interface {
 	Destroy(ctx context.Context, id int) error
 	// DropVolume takes a volume away at once; rest deletes its files.
 	DropVolume(source string) (rest func() error, err error)
-	// DropSaved deletes a directory that holds layers (idempotent).
-	DropSaved(dir string) error
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string
 }

@@ -241,7 +241,7 @@ func (g *Guard) FinishRemovals() error {
 }
 
 func (g *Guard) finishRemoval(id string) error {
-	if err := g.Engine.DropSaved(g.Store.orphanPath(id, orphanRemoved)); err != nil {
+	if err := os.RemoveAll(g.Store.orphanPath(id, orphanRemoved)); err != nil {
 		return fmt.Errorf("delete orphan %s: %w", id, err)
 	}
 	return g.Store.removeDescription(id)

@@ -40,7 +40,7 @@ type Meta struct {
 	API     string            `json:"a,omitempty"` // host:port of API, raft and migration
 	Version string            `json:"v,omitempty"`
 	Free    cluster.Resources `json:"f,omitzero"`  // measured, a hint beside what is reserved
-	Storage string            `json:"s,omitempty"` // the driver that keeps private layers
+	Kernel  string            `json:"k,omitempty"` // boot id; the hosts of a lab have the same one
 }
 
 func (m Meta) encode() ([]byte, error) {

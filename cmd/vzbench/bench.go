@@ -203,7 +203,7 @@ func (b *bench) prepare(ctx context.Context, host, template string) (prepared, e
 		return prepared{}, err
 	}
 	hex, _ := strings.CutPrefix(t.Digest, "sha256:")
-	p := prepared{tree: hostData + "/templates/" + hex + "/rootfs", uid: c.UIDBase, config: config}
+	p := prepared{tree: hostData + "/templates/" + hex + "/mnt/rootfs", uid: c.UIDBase, config: config}
 	b.ready[key] = p
 	return p, b.destroy(ctx, c)
 }

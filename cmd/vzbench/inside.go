@@ -14,6 +14,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
@@ -53,7 +55,7 @@ type order struct {
 	Width  int      `json:"width,omitempty"` // raw: how many at once
 	Args   []string `json:"args,omitempty"`  // raw: the program
 	Count  int      `json:"count,omitempty"` // raw: how many of it; hash, calls: how often
-	Log    string   `json:"log,omitempty"`   // watch: in this file; subvolume: it
+	Log    string   `json:"log,omitempty"`   // watch: in this file
 	Text   string   `json:"text,omitempty"`  // watch: for this
 }
 
@@ -73,7 +75,7 @@ func inside(ctx context.Context, in io.Reader, out io.Writer) error {
 	verbs := map[string]func(context.Context, order) error{
 		"prepare": prepareFloor, "start": startFloor, "move": moveFloor, "again": againFloor, "stop": stopFloor, "watch": watch,
 		"raw-start": startRaw, "raw": moveRaw, "raw-stop": stopRaw,
-		"delete": deleteFloor, "subvolume": copySubvolume, "hash": hash, "calls": calls,
+		"delete": deleteFloor, "hash": hash, "calls": calls,
 	}
 	do, ok := verbs[o.Do]
 	if !ok {
@@ -92,11 +94,21 @@ func bundleOf(at string) string { return filepath.Join(floorDir, at, "bundle") }
 
 func rootsOf(at string) (*rootfs.Roots, error) {
 	dir := filepath.Join(floorDir, at, "roots")
-	store, err := storage.Open(storage.Config{Dir: dir})
-	if err != nil {
-		return nil, err
-	}
-	return rootfs.New(rootfs.Config{Dir: dir, Storage: store})
+	return rootfs.New(rootfs.Config{Dir: dir, Storage: directories{}})
+}
+
+// directories gives the floor its layers as plain directories, as a user of runc has them.
+type directories struct{ storage.Images }
+
+func (directories) Create(image string, _ runtime.Space) error { return os.MkdirAll(image, 0o700) }
+func (directories) Remove(image string) error                  { return os.RemoveAll(image) }
+
+func (directories) Mount(image, dir string, _ uint32, _ runtime.Space) error {
+	return unix.Mount(image, dir, "", unix.MS_BIND, "")
+}
+
+func floorImage(at string) string {
+	return filepath.Join(filepath.Dir(rootPath(at)), runtime.LayerImage)
 }
 
 func rootPath(at string) string {
@@ -222,7 +234,12 @@ func moveFloor(ctx context.Context, o order) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(to.Remove(floorID), to.Create(floorID)); err != nil {
+	if err := errors.Join(to.Remove(floorID), to.Prepare(specOf(o)), os.Mkdir(floorImage(dst), 0o700)); err != nil {
+		return err
+	}
+	fromLayer, fromErr := from.Layer(floorID)
+	toLayer, err := to.Layer(floorID)
+	if err := errors.Join(fromErr, err); err != nil {
 		return err
 	}
 	flags := []string{"--file-locks", "--tcp-established", "--ext-unix-sk", "--manage-cgroups-mode", "full", "--image-path", floorImages}
@@ -232,7 +249,7 @@ func moveFloor(ctx context.Context, o order) error {
 	}
 	const copyLayer = `tar -C "$0" --xattrs --xattrs-include='*' --xattrs-exclude=trusted.overlay.origin --numeric-owner -cf - . |
 		tar -C "$1" --xattrs --xattrs-include='*' --numeric-owner -xf -`
-	if text, err := exec.CommandContext(ctx, "sh", "-c", copyLayer, from.Layer(floorID), to.Layer(floorID)).CombinedOutput(); err != nil {
+	if text, err := exec.CommandContext(ctx, "sh", "-c", copyLayer, fromLayer, toLayer).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy the layer: %w: %s", err, text)
 	}
 	if _, err := to.Mount(ctx, specOf(o), o.Tree); err != nil {

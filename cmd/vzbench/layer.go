@@ -5,16 +5,15 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/vzcluster/vzcluster/migrate/transfer"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 // A private layer of 1 GiB.
@@ -36,7 +35,15 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		return nil, fmt.Errorf("make a folder for the layer: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	thin := storage.Images{Thin: true}
 	large, many := filepath.Join(dir, "large"), filepath.Join(dir, "many")
+	for _, at := range []string{large, many} {
+		limit := runtime.Space{Bytes: 4 << 30}
+		if err := errors.Join(os.Mkdir(at, 0o700), thin.Create(at+".img", limit), thin.Mount(at+".img", at, 0, limit)); err != nil {
+			return nil, err
+		}
+		defer thin.Unmount(at)
+	}
 	if err := errors.Join(makeLayer(large, layerFiles, layerFile), makeLayer(many, manyFiles, 0)); err != nil {
 		return nil, err
 	}
@@ -85,62 +92,31 @@ func makeLayer(dir string, files, size int) error {
 // passTimes are in milliseconds.
 type passTimes struct{ first, second, last float64 }
 
-// passes copies a layer as a migration does: everything, then what has changed, then, watched as that of a container that
-// runs, what has changed while it stands still. Nothing changes here.
+// passes copies the image of a layer as a migration does: everything, then the changes, then the last pass. Nothing
+// changes here.
 func passes(ctx context.Context, from, to string) (t passTimes, err error) {
-	if err := errors.Join(os.RemoveAll(to), os.MkdirAll(to, 0o755), flush()); err != nil {
+	if err := errors.Join(os.RemoveAll(to), flush()); err != nil {
 		return t, err
 	}
-	root, err := mount(from)
+	thin := storage.Images{Thin: true}
+	disk, err := thin.Read(from + ".img")
 	if err != nil {
 		return t, err
 	}
-	defer func() { err = errors.Join(err, unix.Unmount(root, 0)) }()
-	var manifest, have *transfer.Manifest
+	image, err := thin.Write(to, disk.Size(), runtime.Space{})
+	if err != nil {
+		return t, errors.Join(err, disk.Close())
+	}
+	c := blockcopy.Local{From: blockcopy.NewSender(disk), To: blockcopy.NewReceiver([]int64{disk.Size()}, image)}
+	defer c.Close()
 	for i, took := range []*float64{&t.first, &t.second, &t.last} {
-		r, w := io.Pipe()
-		received := make(chan error, 1)
-		go func() {
-			var err error
-			have, _, err = transfer.Receive(ctx, r, to, have, transfer.Limits{})
-			r.CloseWithError(err)
-			received <- err
-		}()
 		begin := time.Now()
-		if i == 2 {
-			_, _, err = transfer.SendFinal(ctx, w, from, manifest)
-		} else {
-			manifest, _, err = transfer.Send(ctx, w, from, manifest)
-		}
-		w.CloseWithError(err)
-		if err := errors.Join(err, <-received); err != nil {
+		if err := c.Pass(ctx, i == 2); err != nil {
 			return t, err
 		}
 		*took = ms(time.Since(begin))
-		if i == 1 { // while the container still runs
-			stop, err := manifest.Watch(ctx, from, root)
-			if err != nil {
-				return t, err
-			}
-			defer stop()
-		}
 	}
 	return t, nil
-}
-
-// mount mounts an overlay with this layer, as that of a container that runs, and returns where.
-func mount(layer string) (string, error) {
-	lower, work, root := layer+"-lower", layer+"-work", layer+"-root"
-	for _, dir := range []string{lower, work, root} {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return "", err
-		}
-	}
-	options := fmt.Sprintf("index=on,nfs_export=on,lowerdir=%s,upperdir=%s,workdir=%s", lower, layer, work)
-	if err := unix.Mount("overlay", root, "overlay", 0, options); err != nil {
-		return "", fmt.Errorf("mount an overlay with the layer %s: %w", layer, err)
-	}
-	return root, nil
 }
 
 func tarToTar(ctx context.Context, from, to string) (float64, error) {

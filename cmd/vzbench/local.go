@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strconv"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
-	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
 // Goals of what one host does by itself: ratios over plain runc, or milliseconds.
@@ -24,10 +22,8 @@ const (
 	goalLocalStart = 1.5
 	goalDelete     = 1.5
 	goalLocalBoot  = 2000.0 // ms
-	goalInstant    = 150.0  // ms
 	goalSet        = 20.0   // ms
 	goalWork       = 1.02
-	instantMiB     = 1024 // what the container that is cloned holds
 )
 
 // alone is a bench with a lab of one host, which is everything: it leads, is asked, and has the containers. What it returns
@@ -120,54 +116,6 @@ func localBoot(ctx context.Context, b *bench, runs int) (_ []result, err error) 
 		return nil, err
 	}
 	return []result{compare("local-boot", ours, floors, nil), absolute("local-boot-time", "ms", ours, goalLocalBoot)}, nil
-}
-
-// instant: a snapshot and a clone of a running container that holds a GiB, on btrfs, and a snapshot of its subvolume by hand.
-func instant(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{Storage: []string{storage.Btrfs}})
-	if err != nil {
-		return nil, err
-	}
-	defer away(&err)
-	if _, err := one.prepare(ctx, one.roles.owner, "busybox"); err != nil {
-		return nil, err
-	}
-	c, err := one.create(ctx, one.roles.owner, "busybox")
-	if err != nil {
-		return nil, err
-	}
-	fill := fmt.Sprintf("dd if=/dev/urandom of=/root/big bs=1M count=%d 2>/dev/null; sync", instantMiB)
-	if _, err := one.runIn(ctx, c.ID, nil, "sh", "-c", fill); err != nil {
-		return nil, err
-	}
-	var snaps, clones, floors []float64
-	for n := range runs {
-		name, ref := "s"+strconv.Itoa(n), strconv.Itoa(c.ID)
-		begin := time.Now()
-		if _, err := one.client().Snapshot(ctx, ref, api.SnapshotRequest{Name: name}); err != nil {
-			return nil, err
-		}
-		snaps = append(snaps, ms(time.Since(begin)))
-		begin = time.Now()
-		two, err := one.client().Clone(ctx, ref, api.CloneRequest{ID: one.id()})
-		if err != nil {
-			return nil, err
-		}
-		clones = append(clones, ms(time.Since(begin)))
-		d, err := one.inside(ctx, one.roles.owner, order{Do: "subvolume", Log: fmt.Sprintf("%s/containers/%d/layer", hostData, c.ID)})
-		if err != nil {
-			return nil, err
-		}
-		floors = append(floors, d.ms())
-		if err := one.destroy(ctx, two); err != nil {
-			return nil, err
-		}
-		b.say("instant: snapshot %.0f, clone %.0f, by hand %.0f ms", last(snaps), last(clones), last(floors))
-	}
-	return []result{
-		absolute("instant-snapshot", "ms", snaps, goalInstant), absolute("instant-clone", "ms", clones, goalInstant),
-		compare("instant-snapshot-by-hand", snaps, floors, nil),
-	}, nil
 }
 
 // set: a new limit of a running container, until the kernel has it.
@@ -310,13 +258,4 @@ func calls(_ context.Context, o order) error {
 // deleteFloor is the timed end of a floor's container.
 func deleteFloor(ctx context.Context, o order) error {
 	return plainRunc(ctx, o.Place, "delete", "--force", floorName)
-}
-
-// copySubvolume makes a snapshot of a subvolume by hand. It is deleted with the lab.
-func copySubvolume(_ context.Context, o order) error {
-	out, err := exec.Command("btrfs", "subvolume", "snapshot", o.Log, fmt.Sprintf("%s-%d", o.Log, time.Now().UnixNano())).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("snapshot by hand: %w: %s", err, out)
-	}
-	return nil
 }

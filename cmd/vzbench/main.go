@@ -66,7 +66,6 @@ func benchmarks() []benchmark {
 		{name: "durable", set: planned, runs: 3, run: durable},
 		{name: "local-start", set: local, runs: 20, run: localStart},
 		{name: "local-boot", set: local, runs: 5, run: localBoot},
-		{name: "instant", set: local, runs: 20, run: instant},
 		{name: "set", set: local, runs: 100, run: set},
 		{name: "work", set: local, runs: 20, run: work},
 		{name: "idle", set: local, runs: 1, slow: true, run: idle},

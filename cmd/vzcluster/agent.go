@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/anondev"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/engine"
@@ -82,7 +83,7 @@ func agentConfig(c *cli.Context) (agent.Config, error) {
 		cfg, err = agent.DefaultConfig(), nil
 	}
 	if err == nil && cfg.Capacity.Disk == 0 {
-		disk, _ := storage.Capacity(storageConfig(cfg, nil)) // what is wrong there the agent and the doctor say
+		disk, _ := storage.Capacity(containersDir(cfg)) // what is wrong there the agent and the doctor say
 		cfg.Capacity.Disk = agent.Size(disk / 10 * 9)
 	}
 	if err == nil {
@@ -111,7 +112,12 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 		}
 		harm.Host = cfg.Name
 	}
-	deps, err := agentDeps(cfg, log, harm)
+	devices, err := anondev.New(cfg.Storage.DeviceNumbers)
+	if err != nil {
+		return fmt.Errorf("%w; raise the agent's limit of open files, or lower storage.device_numbers", err)
+	}
+	defer devices.Close()
+	deps, err := agentDeps(cfg, devices, log, harm)
 	if err != nil {
 		return err
 	}
@@ -128,13 +134,13 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 		return err
 	}
 	go new(reaper.Reaper).Run(ctx)
-	go keepRoom(ctx, storageConfig(cfg, log))
+	go renewReservations(ctx, containersDir(cfg), log)
 	log.Info("the agent begins", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
 	return a.Run(ctx)
 }
 
 // agentDeps is where an agent gets the real host under it; harm is nil outside of tests.
-func agentDeps(cfg agent.Config, log *slog.Logger, harm *fault.Injector) (agent.Deps, error) {
+func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (agent.Deps, error) {
 	// Containers' users must be able to pass through it to their roots.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
 		return agent.Deps{}, fmt.Errorf("the agent's directory cannot be made: %w", err)
@@ -143,7 +149,7 @@ func agentDeps(cfg agent.Config, log *slog.Logger, harm *fault.Injector) (agent.
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	e, err := newEngine(cfg, images, log)
+	e, err := newEngine(cfg, images, devices, log)
 	if err != nil {
 		return agent.Deps{}, err
 	}
@@ -180,14 +186,11 @@ func (t harmedTemplates) Fetch(ctx context.Context, digest string, r io.Reader) 
 }
 
 // newEngine puts the adapters of this host together.
-func newEngine(cfg agent.Config, images *image.Store, log *slog.Logger) (*engine.Engine, error) {
-	kept := storageConfig(cfg, log)
-	containers := kept.Dir
-	store, err := storage.Open(kept)
-	if err != nil {
-		return nil, err
-	}
-	roots, err := rootfs.New(rootfs.Config{Dir: containers, Storage: store, Log: log})
+func newEngine(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger) (*engine.Engine, error) {
+	containers := containersDir(cfg)
+	roots, err := rootfs.New(rootfs.Config{
+		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +201,7 @@ func newEngine(cfg agent.Config, images *image.Store, log *slog.Logger) (*engine
 	if err != nil {
 		return nil, err
 	}
-	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Layer: roots.Layer})
+	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts})
 	if err != nil {
 		return nil, err
 	}
@@ -217,28 +220,21 @@ func newEngine(cfg agent.Config, images *image.Store, log *slog.Logger) (*engine
 	}, nil
 }
 
-// storageConfig says where private layers are kept.
-func storageConfig(cfg agent.Config, log *slog.Logger) storage.Config {
-	return storage.Config{
-		Driver: cfg.Storage.Driver, Dir: filepath.Join(cfg.DataDir, "containers"), Pool: cfg.StoragePool(), Size: int64(cfg.Storage.Size),
-		Thin: cfg.Storage.Thin, Log: log,
-	}
-}
+func containersDir(cfg agent.Config) string { return filepath.Join(cfg.DataDir, "containers") }
 
-// keepRoom sees to it that containers' disks own their room, whatever somebody does to them.
-func keepRoom(ctx context.Context, c storage.Config) {
+// renewReservations reserves again, until ctx ends, the space that disk images have lost to fstrim or to a copy.
+func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 	tick := time.NewTicker(10 * time.Minute)
 	defer tick.Stop()
-	var err, former error
+	var err, previous error
 	for {
+		if err, previous = storage.RenewReservations(dir), err; err != nil && previous == nil {
+			log.Warn("failed to reserve the space of disk images; their writes fail if the host's disk fills up", "error", err)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-		}
-		err, former = storage.Keep(c), err
-		if err != nil && former == nil { // once is enough
-			c.Log.Warn("disks of containers do not own their room: if the disk below them becomes full, what is written is lost", "error", err)
 		}
 	}
 }

@@ -77,7 +77,6 @@ func runCommand(e *env) *cli.Command {
 			if ct.Waits() {
 				return e.showContainer(c, ct)
 			}
-			notes := ct.Notes
 			if ct, err = e.waitRunning(ctx, cl, ct, wait); err != nil {
 				return err
 			}
@@ -86,7 +85,6 @@ func runCommand(e *env) *cli.Command {
 					return err
 				}
 			}
-			ct.Notes = notes
 			return e.showContainer(c, ct)
 		}),
 	}
@@ -175,7 +173,6 @@ func createRequest(ctx context.Context, c *cli.Context, cl *api.Client) (api.Cre
 	if r.Limits, err = limits(c); err != nil {
 		return r, err
 	}
-	r.DiskGiven, r.FilesGiven = c.IsSet("disk"), c.IsSet("inodes")
 	if r.IP, err = flagValue(c, "ip", parseIP); err != nil {
 		return r, err
 	}

@@ -23,14 +23,8 @@ func (e *env) createMany(ctx context.Context, c *cli.Context, cl *api.Client, r 
 	if err != nil {
 		return err
 	}
-	on, noted, waiting := map[string]bool{}, map[string]bool{}, 0
+	on, waiting := map[string]bool{}, 0
 	for _, m := range made {
-		for _, note := range m.Notes {
-			if !noted[note] { // it is mostly the same for all
-				e.progress("%s: %s", m.Name, note)
-			}
-			noted[note] = true
-		}
 		if m.Host == "" {
 			waiting++
 			continue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/runtime/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/doctor"
 	"github.com/vzcluster/vzcluster/runtime/storage"
 )
@@ -67,9 +68,12 @@ func (e *env) diagnose(c *cli.Context) ([]api.Finding, error) {
 // hostDoctor returns what looks at this host for an agent with a (resolved) configuration: agent.Deps.Doctor.
 func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Finding {
 	c := doctor.Config{
-		File: file, DataDir: cfg.DataDir, Storage: storage.Traits(storageConfig(cfg, nil)).String(), Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
-		Unowned: func() (int64, error) { return storage.Unowned(storageConfig(cfg, nil)) },
-		Bridge:  cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
+		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
+		Storage: doctor.Storage{
+			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
+			Shortfall: func() int64 { return storage.Shortfall(containersDir(cfg)) }, Tracing: blocktrace.Supported,
+		},
+		Bridge: cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
 	}
 	return func(ctx context.Context) []api.Finding {
 		found := []api.Finding{}

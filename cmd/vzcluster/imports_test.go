@@ -102,23 +102,28 @@ func wiring() []string {
 
 // rules: the first that names a folder counts.
 func rules() []rule {
+	const library = "a library for adapters knows no adapter"
 	return []rule{
 		{"cluster", nil, "the replicated state must run anywhere, so it knows nothing of a host", nil},
 		{"cluster/...", []string{"cluster"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
+		{"runtime/loop", []string{"runtime"}, library, nil},
+		{"runtime/blockcopy", []string{"runtime"}, library, nil},
+		{"runtime/blocktrace", []string{"runtime"}, library, nil},
+		{"runtime/anondev", []string{"runtime"}, library, nil},
 		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
 		{"runtime/criu/...", []string{"runtime", "runtime/criu/..."}, "the packages below runtime/criu are parts of that adapter", nil},
-		{"runtime/...", []string{"runtime", "runtime/tarfile"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
+		{"runtime/...", []string{"runtime", "runtime/tarfile", "runtime/loop", "runtime/blockcopy", "runtime/blocktrace", "runtime/anondev"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
 		{"scheduler/...", []string{"cluster"}, "a decision depends on a snapshot of the state and on nothing else", nil},
-		{"migrate", []string{"cluster", "runtime", "migrate/transfer", "migrate/memory"}, "migrations see kernel and cluster only through contracts", nil},
-		{"migrate/...", []string{"runtime"}, "the copying of layers is of use to anyone", nil},
+		{"migrate", []string{"cluster", "runtime", "runtime/blockcopy", "migrate/memory"}, "migrations see kernel and cluster only through contracts", nil},
+		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster", nil},
 		{"agent/api", []string{"cluster"}, "the client must be small and free of any host's adapters", nil},
 		{"agent/ownership", []string{"cluster", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
 		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
-		{"agent", []string{"agent/api", "agent/ownership", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
+		{"agent", []string{"agent/api", "agent/ownership", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image", "runtime/blockcopy", "runtime/anondev"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{"cmd/vzcluster", []string{"agent/api", "cluster", "cmd/vzcluster/vzctl", "runtime/tarfile"}, "client commands talk to an agent; what they cannot do over the API they cannot do", wiring()},
 		{"cmd/...", []string{"..."}, "programs wire", nil},

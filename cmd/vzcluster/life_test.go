@@ -26,7 +26,7 @@ func TestCreate(t *testing.T) {
 		"create 105 --ram 1G":                 func(r *api.CreateRequest) { r.ID, r.Limits.RAM = 105, 1<<30 },
 		"create --template debian-12":         func(r *api.CreateRequest) { r.Template = "debian-12" },
 		"create --swap 1G --cpus .5":          func(r *api.CreateRequest) { r.Limits.Swap, r.Limits.MilliCPU = 1<<30, 500 },
-		"create --cpuunits 10 --disk 1.5T":    func(r *api.CreateRequest) { r.Limits.CPUUnits, r.Limits.Disk, r.DiskGiven = 10, 3<<39, true },
+		"create --cpuunits 10 --disk 1.5T":    func(r *api.CreateRequest) { r.Limits.CPUUnits, r.Limits.Disk = 10, 3<<39 },
 		"create --ip none --host host3":       func(r *api.CreateRequest) { r.IP, r.Host = "none", "host3" },
 		"create --label a=b,c --label d=":     func(r *api.CreateRequest) { r.Labels = map[string]string{"a": "b,c", "d": ""} },
 		"create --hostname h --ip 10.77.0.99": func(r *api.CreateRequest) { r.Hostname, r.IP = "h", "10.77.0.99" },

@@ -62,7 +62,7 @@ func dfCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "df", Usage: "show what containers take of the disk", ArgsUsage: "[CT]",
 		Description: "LAYER is what the container has written, which its limit counts; SNAPSHOTS what those take beyond that; VOLUMES those that move with it. Templates, which containers share, do not " +
-			"count. Without a storage driver that counts, every file is looked at. Example: vzcluster df web",
+			"count. Example: vzcluster df web",
 		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
 			all, err := cl.Disk(ctx, c.Args().First())
 			if err != nil {

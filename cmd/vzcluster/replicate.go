@@ -15,7 +15,7 @@ func replicateCommand(e *env) *cli.Command {
 		Name: "replicate", Usage: "keep a standby of a container on another host; each time only what has changed is sent", ArgsUsage: "CT REPLICA",
 		Flags: []cli.Flag{&cli.StringFlag{Name: "host", Usage: "make the replica on `HOST`, if there is none of that name"}, taskTimeout()},
 		Description: "The replica is a disabled container with the files that the original had at one moment, without its volumes; that goes on meanwhile. " +
-			"Both hosts need the storage btrfs. 'set REPLICA --disabled=false' makes it a container of its own. Example: vzcluster replicate web web-standby --host host2",
+			"'set REPLICA --disabled=false' makes it a container of its own. Example: vzcluster replicate web web-standby --host host2",
 		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
 			task, err := taskRequest(c)
 			if err != nil {

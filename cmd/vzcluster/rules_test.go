@@ -12,8 +12,8 @@ func TestCreateManyWithRules(t *testing.T) {
 	f := newFake(t, map[string]any{
 		api.RouteTemplates: []cluster.Template{{Name: "deb"}},
 		api.RouteCreateMany: []api.Created{
-			{ID: 101, Name: "web-1", Host: "h1", Why: "h1 has the most room", Addresses: []string{"10.0.0.2/16"}, Notes: []string{"its disk has no limit"}},
-			{ID: 102, Name: "web-2", Why: "no host can take it", Notes: []string{"its disk has no limit"}},
+			{ID: 101, Name: "web-1", Host: "h1", Why: "h1 has the most room", Addresses: []string{"10.0.0.2/16"}},
+			{ID: 102, Name: "web-2", Why: "no host can take it"},
 		},
 	})
 	r := f.run("create", "web", "--count", "2", "--wait-for-room", "--constraint", "zone=a,b", "--constraint", "!slow", "--affinity", "ssd:20",
@@ -26,7 +26,7 @@ func TestCreateManyWithRules(t *testing.T) {
 			t.Errorf("the request lacks %s: %s", part, f.last())
 		}
 	}
-	if r.code != 0 || !strings.Contains(r.stdout, "web-2") || !strings.Contains(r.stderr, "1 of them wait for room") || strings.Count(r.stderr, "its disk has no limit") != 1 {
+	if r.code != 0 || !strings.Contains(r.stdout, "web-2") || !strings.Contains(r.stderr, "1 of them wait for room") {
 		t.Errorf("exit %d: %s%s", r.code, r.stdout, r.stderr)
 	}
 	for _, bad := range [][]string{

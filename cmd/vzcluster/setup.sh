@@ -33,11 +33,11 @@ RUNC=$CACHE/bin/runc
 # nftables, iproute2: networks and the packet gate of a migration. mmdebstrap, debian-archive-keyring, xz, zstd, tar:
 # templates. gcc, libc6-dev, pkg-config, libseccomp-dev: the build of runc. patchelf: the private CRIU. busybox-static,
 # redis-tools, openssh-client: workloads of demo and tests. libcap2-bin: capabilities shown by `doctor` and the tests.
-# btrfs-progs, e2fsprogs: the storage drivers btrfs and image. util-linux: nsenter, for rules of a container's firewall.
+# e2fsprogs: the disk images of layers, volumes and templates. util-linux: nsenter, for rules of a container's firewall.
 # gpgv: signed templates.
-PACKAGES='nftables iproute2 btrfs-progs e2fsprogs mmdebstrap libseccomp-dev pkg-config gcc libc6-dev xz-utils zstd openssh-client redis-tools
+PACKAGES='nftables iproute2 e2fsprogs mmdebstrap libseccomp-dev pkg-config gcc libc6-dev xz-utils zstd openssh-client redis-tools
 busybox-static patchelf ca-certificates debian-archive-keyring libcap2-bin tar util-linux gpgv'
-MACHINES='qemu-system-x86 iptables ipset acl libarchive-tools' # what only tests need, when it is asked for
+MACHINES='qemu-system-x86 iptables ipset acl libarchive-tools sqlite3' # what only tests need, when it is asked for
 
 # CRIU 4.2 is the first that can dump TCP sockets on Linux 6.16 and later.
 CRIU_MIN=4.2

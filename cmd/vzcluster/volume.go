@@ -23,12 +23,17 @@ func volumeCommand(e *env) *cli.Command {
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "on", Usage: "the folder is that of `HOST`: containers with the volume stay there"},
 					&cli.BoolFlag{Name: "shared", Usage: "the folder is the same storage on every host: containers move without it"},
-					&cli.StringFlag{Name: "size", Usage: "reserve `SIZE` for a volume without a folder, wherever its container is"},
+					&cli.StringFlag{Name: "size", Usage: "limit a volume without a folder to `SIZE` and reserve it on its host; default: at most 1T, not reserved"},
 					&cli.BoolFlag{Name: "many", Usage: "several containers may write there; default: one"},
 				},
 				Description: "Without a folder the hosts keep the files, and a move of the container takes them along: vzcluster volume create data\n" +
 					"A folder must exist, and is not copied: vzcluster volume create data /srv/data --on host1\nThen: vzcluster run db --volume data:/var/lib/postgresql",
 				Action: e.with(1, 2, e.createVolume),
+			},
+			{
+				Name: "resize", Usage: "change the size of a volume that moves with its container", ArgsUsage: "NAME SIZE",
+				Description: "The new size applies at the next start of the volume's container. Example: vzcluster volume resize data 40G",
+				Action:      e.with(2, 2, e.resizeVolume),
 			},
 			{
 				Name: "release", Usage: "let others write to a volume that is kept for a container of a forgotten host", ArgsUsage: "NAME",
@@ -60,6 +65,19 @@ func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *api.Client) 
 		return err
 	}
 	return e.show(c, made, volumeView([]cluster.Volume{made}, nil))
+}
+
+func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	size, err := parseSize(c.Args().Get(1))
+	if err != nil {
+		return usagef(c, "%v", err)
+	}
+	v, err := cl.ResizeVolume(ctx, c.Args().First(), size)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("volume %s has %s from the next start of its container on\n", v.Name, cluster.Bytes(v.Size))
+	return e.show(c, v, view{names: []string{v.Name}, text: text})
 }
 
 func (e *env) listVolumes(ctx context.Context, c *cli.Context, cl *api.Client) error {

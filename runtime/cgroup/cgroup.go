@@ -26,8 +26,8 @@ type Config struct {
 	Parent string // name of the cgroup above all containers; empty: "vz"
 	Root   string // where the hierarchies are mounted; empty: /sys/fs/cgroup
 	Disk   string // folder of the private layers: I/O is limited on the disk below it; empty: it cannot be limited
-	// Layer is the folder of a container's, which may be on a disk of its own: then I/O is limited there too. May be nil.
-	Layer func(id int) string
+	// Mounts returns the mount points of a container's own disks, whose I/O is limited too. May be nil.
+	Mounts func(id int) []string
 }
 
 // Manager implements runtime.Cgroups. Its methods may be called concurrently for different containers.
@@ -35,7 +35,7 @@ type Manager struct {
 	tree   Tree
 	parent string
 	disk   string
-	layer  func(id int) string
+	mounts func(id int) []string
 	times  kept // files of CPU times
 	control
 
@@ -73,7 +73,7 @@ func New(c Config) (*Manager, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, layer: c.Layer}
+	m := &Manager{tree: tree, parent: c.Parent, disk: c.Disk, mounts: c.Mounts}
 	if tree.v2 {
 		m.control, err = newV2(tree.root)
 	} else {

@@ -40,11 +40,10 @@ func (m *Manager) machine(id int, l runtime.Limits) (on machine, err error) {
 	}
 	limited := l.ReadRate > 0 || l.WriteRate > 0 || l.ReadIOPS > 0 || l.WriteIOPS > 0
 	dirs := []string{m.disk}
-	if m.layer != nil && exists(m.layer(id)) {
-		dirs = append(dirs, m.layer(id))
-	}
-	if !limited { // to find those of a pool takes a look at all mounts
+	if !limited {
 		on.disks, dirs = m.limitedDisks(id), nil
+	} else if m.mounts != nil {
+		dirs = append(dirs, m.mounts(id)...)
 	}
 	for _, dir := range dirs {
 		disk, err := diskBelow(dir)

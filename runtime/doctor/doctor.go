@@ -19,10 +19,9 @@ type Finding struct {
 type Config struct {
 	File    string // the configuration file, for remedies
 	DataDir string
-	Storage string                // what keeps private layers, as storage.Traits says
-	Unowned func() (int64, error) // as in Facts
-	Runc    string                // path
-	CRIU    string                // path
+	Storage Storage
+	Runc    string // path
+	CRIU    string // path
 	Bridge  string
 	Uplink  string // empty: none
 	NAT     bool
@@ -38,7 +37,7 @@ type Facts struct {
 	CRIU     Program
 	Check    string // what `criu check` complains of, empty: nothing
 	Runc     Program
-	Missing  []string // programs that are not in PATH, of those in optionalPrograms and storagePrograms
+	Missing  []string // programs that are not in PATH, of those in optionalPrograms and Storage.Programs
 	Cgroup   Cgroup
 	RunFS    string           // file system of /run
 	Sysctls  map[string]int64 // absent: this kernel has no such limit
@@ -48,8 +47,10 @@ type Facts struct {
 	LAN      string   // interface of the default route, empty: none
 	Dropping []string // chains of a firewall that drop what is forwarded to and from containers, as `nft` names them
 	Group    bool     // the socket's group exists
-	Unowned  int64    // bytes of the disk that private layers may need and do not own
-	NoRoom   string   // why there is no room to make what they are kept in
+	// Of the storage.
+	NoLoop    bool   // the kernel has no loop devices
+	Shortfall int64  // bytes that disk images should have reserved and have not
+	Untraced  string // why the writes to disk images cannot be traced; empty: they can
 }
 
 // Program is a program that the agent runs.
@@ -116,7 +117,7 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, kernel(f)...)
 	all = append(all, criu(f), check(f), runc(f))
 	all = append(all, programs(f)...)
-	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), group(c, f))
+	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f), group(c, f))
 	all = append(all, sysctls(f)...)
 	return append(all, network(c, f)...)
 }

@@ -53,9 +53,12 @@ func TestFindings(t *testing.T) {
 		{"no idmap", func(_ *Config, f *Facts) { f.Features[IDMap] = "not on nfs" }, "idmapped mounts", false, "not on nfs", "data_dir"},
 		{"no userns", func(_ *Config, f *Facts) { f.Features[UserNamespace] = "no" }, "user namespaces", false, "no", "max_user_namespaces"},
 		{"no soft dirty", func(_ *Config, f *Facts) { f.Features[SoftDirty] = "no" }, "soft-dirty", true, "no", "CONFIG_MEM_SOFT_DIRTY"},
-		{"no mkfs for a pool", func(c *Config, f *Facts) { c.Storage, f.Missing = "btrfs", []string{"mkfs.btrfs"} }, "storage", false, "mkfs.btrfs is not", "vzcluster setup"},
-		{"no room for a pool", func(c *Config, f *Facts) { c.Storage, f.NoRoom = "btrfs", "the pool needs 9G" }, "storage", false, "needs 9G", "/etc/agent.yaml"},
-		{"an old pool", func(c *Config, f *Facts) { c.Storage, f.Unowned = "btrfs", 3<<30 }, "storage", true, "3072 MiB", "restart the agent"},
+		{"no mkfs", func(c *Config, f *Facts) {
+			c.Storage.Programs, f.Missing = []string{"mkfs.ext4"}, []string{"mkfs.ext4"}
+		}, "storage", false, "mkfs.ext4 is not", "vzcluster setup"},
+		{"no loop devices", func(_ *Config, f *Facts) { f.NoLoop = true }, "storage", false, "loop-control", "modprobe loop"},
+		{"no tracepoints", func(_ *Config, f *Facts) { f.Untraced = "no tracefs" }, "write tracing", true, "no tracefs", "CONFIG_EVENT_TRACING"},
+		{"lost reservations", func(_ *Config, f *Facts) { f.Shortfall = 3 << 30 }, "storage", true, "3072 MiB", "free that much"},
 		{"no uffd", func(_ *Config, f *Facts) { f.Features[Userfault] = "no" }, "userfaultfd", true, "no", ""},
 		{"no criu", func(_ *Config, f *Facts) { f.CRIU = Program{} }, "criu", false, "not found", "vzcluster setup"},
 		{"criu dies", func(_ *Config, f *Facts) { f.CRIU.Error = "vdso" }, "criu", false, "does not run: vdso", "vzcluster setup"},

@@ -35,7 +35,7 @@ func Probe(ctx context.Context, c Config) Facts {
 			f.Missing = append(f.Missing, p.name)
 		}
 	}
-	for _, p := range storagePrograms() {
+	for _, p := range c.Storage.Programs {
 		if _, err := exec.LookPath(p); err != nil {
 			f.Missing = append(f.Missing, p)
 		}
@@ -48,12 +48,7 @@ func Probe(ctx context.Context, c Config) Facts {
 	if f.Root {
 		f.Dropping, _ = dropping(c.Bridge) // without nftables there are none, and features says so
 	}
-	if c.Unowned != nil {
-		var err error
-		if f.Unowned, err = c.Unowned(); err != nil {
-			f.NoRoom = err.Error()
-		}
-	}
+	c.Storage.probe(&f)
 	_, err := user.LookupGroup(c.Group)
 	f.Group = err == nil
 	return f

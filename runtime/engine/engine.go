@@ -35,6 +35,7 @@ type Engine struct {
 
 	gates   gates
 	waits   sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
+	pauses  pauses
 	watched sync.Map // CTID -> what Checkpoints.Watching has returned, from BeginCheckpoint to Freeze
 }
 
@@ -45,6 +46,9 @@ const bootLog = "dev/kmsg"
 func (e *Engine) Setup(ctx context.Context) error {
 	if err := os.MkdirAll(e.Dir, 0o711); err != nil {
 		return fmt.Errorf("make the containers' folder: %w", err)
+	}
+	if err := errors.Join(e.reserveIdentities(), e.endPauses(ctx)); err != nil {
+		return err
 	}
 	if err := e.Network.Setup(ctx); err != nil {
 		return err
@@ -87,6 +91,10 @@ func (e *Engine) Start(ctx context.Context, s runtime.Spec) (err error) {
 
 // boot starts a container from its disk.
 func (e *Engine) boot(ctx context.Context, s runtime.Spec) error {
+	s.Identity = nil
+	if err := e.Roots.Resize(s); err != nil {
+		return err
+	}
 	root, err := e.mount(ctx, s)
 	if err != nil {
 		return err
@@ -135,9 +143,6 @@ func (e *Engine) makeCgroup(s runtime.Spec) error {
 func (e *Engine) mount(ctx context.Context, s runtime.Spec) (string, error) {
 	template, err := e.Images.Path(s.Template)
 	if err != nil {
-		return "", err
-	}
-	if err := e.LimitDisk(s); err != nil {
 		return "", err
 	}
 	return e.Roots.Mount(ctx, s, template)
@@ -257,28 +262,21 @@ func (e *Engine) forget(id int) error {
 	return nil
 }
 
-// Park ends a container, removes it from this host, and puts its layer aside.
-func (e *Engine) Park(ctx context.Context, id int) error {
+// Park kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
+// the named volumes take.
+func (e *Engine) Park(ctx context.Context, id int, volumes []string) (int64, error) {
 	if err := errors.Join(e.release(ctx, id), e.settleSaved(ctx, id)); err != nil {
-		return err
+		return 0, err
 	}
-	if err := e.Roots.Park(id); err != nil {
-		return err
+	bytes, err := e.Roots.Park(id, volumes)
+	if err != nil {
+		return 0, err
 	}
-	return e.forget(id)
+	return bytes, e.forget(id)
 }
 
-// Unpark makes the layer that is aside that of a container that is not here, and returns its folder. Reset must follow
-// before it is mounted.
-func (e *Engine) Unpark(id int) (string, error) {
-	if err := e.Roots.Unpark(id); err != nil {
-		return "", err
-	}
-	return e.Layer(id)
-}
-
-// Reset deletes what the last mount has left beside a container's layer.
-func (e *Engine) Reset(id int) error { return e.Roots.Reset(id) }
+// Unpark makes the kept layer the layer of a container that is not on this host.
+func (e *Engine) Unpark(id int) error { return e.Roots.Unpark(id) }
 
 // DropParked deletes the layer that is aside (idempotent).
 func (e *Engine) DropParked(id int) error { return e.Roots.DropParked(id) }
@@ -393,8 +391,8 @@ func (e *Engine) CPUTime(id int) (int64, error) { return e.Cgroups.CPUTime(id) }
 // Pressure says how long processes of this host have waited; nil: its kernel does not measure it.
 func (e *Engine) Pressure() *runtime.Pressure { return e.Cgroups.Pressure() }
 
-// DiskFull returns runtime.ErrOwnDisk or ErrOwnFiles if a container's private layer has reached its limit, some seconds ago at least.
-func (e *Engine) DiskFull(id int) error { return e.Roots.Full(id, false) }
+// DiskFull returns runtime.ErrOwnDisk or ErrOwnFiles if a container's private layer has reached its limit.
+func (e *Engine) DiskFull(id int) error { return e.Roots.Full(id) }
 
 // Beans counts what a container uses, and how often it met a limit.
 func (e *Engine) Beans(id int) ([]runtime.Bean, error) { return e.Cgroups.Beans(id) }

@@ -88,12 +88,6 @@ type host struct {
 
 func newHost(t *testing.T) (*host, runtime.Spec) {
 	t.Helper()
-	return newHostOf(t, storage.Overlay)
-}
-
-// newHostOf has private layers kept by a driver.
-func newHostOf(t *testing.T, driver string) (*host, runtime.Spec) {
-	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("containers can only be made by root")
 	}
@@ -108,10 +102,10 @@ func newHostOf(t *testing.T, driver string) (*host, runtime.Spec) {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	must(t, unix.Mount("tmpfs", "/run", "tmpfs", 0, ""))
 	t.Cleanup(func() { _ = unix.Unmount("/run", unix.MNT_DETACH) })
-	return newEngine(t, dir, driver)
+	return newEngine(t, dir)
 }
 
-func newEngine(t *testing.T, dir, driver string) (*host, runtime.Spec) {
+func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	t.Helper()
 	images, err := image.Open(filepath.Join(dir, "templates"))
 	must(t, err)
@@ -123,9 +117,7 @@ func newEngine(t *testing.T, dir, driver string) (*host, runtime.Spec) {
 	info, err := images.Import(t.Context(), f, image.ImportOptions{})
 	must(t, err)
 	containers := filepath.Join(dir, "containers")
-	store, err := storage.Open(storage.Config{Driver: driver, Dir: containers, Pool: filepath.Join(dir, "pool"), Size: 1 << 30})
-	must(t, err)
-	roots, err := rootfs.New(rootfs.Config{Dir: containers, Storage: store, Log: slog.New(slog.DiscardHandler)})
+	roots, err := rootfs.New(rootfs.Config{Dir: containers, Storage: storage.Images{Thin: true}, Log: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	nics, err := network.New(network.Config{Bridge: "vzbr0", Address: "10.99.0.1/24"})
 	must(t, err)
@@ -144,11 +136,11 @@ func newEngine(t *testing.T, dir, driver string) (*host, runtime.Spec) {
 		must(t, e.Destroy(context.Background(), 101))
 		must(t, tree.Remove(context.Background(), "/"+parent))
 		_ = unix.Unmount(filepath.Join(containers, ".cgroup"), unix.MNT_DETACH)
-		_ = unix.Unmount(containers, unix.MNT_DETACH) // a pool
+		must(t, images.Close())
 	})
 	return h, runtime.Spec{
 		ID: 101, Name: "ct", Hostname: "ct", Template: info.Digest, Init: info.Init, Systemd: info.Systemd, UIDBase: 1 << 20,
-		Limits: runtime.Limits{RAM: 64 << 20, MilliCPU: 1000}, NICs: []runtime.NIC{{Name: "eth0", MAC: "02:76:7a:00:00:65"}},
+		Limits: runtime.Limits{RAM: 64 << 20, MilliCPU: 1000, Disk: runtime.Space{Bytes: 2 << 30}}, NICs: []runtime.NIC{{Name: "eth0", MAC: "02:76:7a:00:00:65"}},
 	}
 }
 
@@ -246,7 +238,7 @@ func TestCheckpoint(t *testing.T) {
 	must(t, h.Start(ctx, s))
 	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; done' </dev/null >/dev/null 2>&1 &")
 	count := func() int {
-		b, err := os.ReadFile(filepath.Join(h.Roots.Layer(101), "root/n"))
+		b, err := os.ReadFile(filepath.Join(h.layer(), "root/n"))
 		if err != nil {
 			return 0
 		}
@@ -339,7 +331,7 @@ func TestACopyDiesWithItsCriu(t *testing.T) {
 	must(t, h.Start(ctx, s))
 	h.run("touch /root/n; setsid sh -c 'while :; do echo >> /root/n; done' </dev/null >/dev/null 2>&1 &")
 	written := func() int64 {
-		st, err := os.Stat(filepath.Join(h.Roots.Layer(s.ID), "root/n"))
+		st, err := os.Stat(filepath.Join(h.layer(), "root/n"))
 		must(t, err)
 		return st.Size()
 	}

@@ -66,7 +66,7 @@ func TestEscapes(t *testing.T) {
 
 	t.Run("CVE-2025-31133: masked files behind a /dev/null that is none", func(t *testing.T) {
 		must(t, h.Stop(ctx, 101, 0))
-		root := h.Roots.Layer(101)
+		root := h.layer()
 		target := filepath.Join(h.dir, "target")
 		must(t, os.WriteFile(target, []byte("host"), 0o644))
 		must(t, os.MkdirAll(filepath.Join(root, "dev"), 0o755))
@@ -91,7 +91,7 @@ func TestEscapes(t *testing.T) {
 		must(t, os.Mkdir(outside, 0o777))
 		for _, point := range []string{"dev/pts", "dev/shm", "dev/mqueue", "sys", "proc"} {
 			must(t, h.Stop(ctx, 101, 0))
-			root := h.Roots.Layer(101)
+			root := h.layer()
 			must(t, os.RemoveAll(filepath.Join(root, point)))
 			must(t, os.MkdirAll(filepath.Dir(filepath.Join(root, point)), 0o755))
 			must(t, os.Symlink("../../../../../../../.."+outside, filepath.Join(root, point)))

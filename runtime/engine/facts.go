@@ -16,7 +16,7 @@ import (
 
 // Facts says what this host is like, for a container that comes from or goes to another one.
 func (e *Engine) Facts() (runtime.Facts, error) {
-	var f runtime.Facts
+	f := runtime.Facts{Kernel: runtime.KernelID()}
 	cpu, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
 		return f, fmt.Errorf("read what the CPU can do: %w", err)

@@ -65,7 +65,7 @@ done
 END
 for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	file := func(name string) string {
-		b, _ := os.ReadFile(filepath.Join(h.Roots.Layer(101), "root", name))
+		b, _ := os.ReadFile(filepath.Join(h.layer(), "root", name))
 		return string(b)
 	}
 	h.eventually("both hold their memory", func() bool { return file("n.1") != "" && file("n.2") != "" })

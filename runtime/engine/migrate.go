@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -24,6 +26,7 @@ func (e *Engine) Freeze(ctx context.Context, id int) error {
 	if err := errors.Join(e.gates.of(id).close(ctx), e.detach(id)); err != nil {
 		return fmt.Errorf("freeze container %d: %w", id, err)
 	}
+	defer e.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
 	watched, _ := e.watched.LoadAndDelete(id)
 	unread, begun := watched.(func() bool)
 	waits := e.waitsOf(id)
@@ -123,7 +126,7 @@ func (e *Engine) BeginCheckpoint(s runtime.Spec, root, images string, pages *run
 	if err != nil {
 		return err
 	}
-	if err := e.noteSettings(s, pid, images); err != nil {
+	if err := errors.Join(e.noteSettings(s, pid, images), e.writeIdentity(s, images, false)); err != nil {
 		return err
 	}
 	pids, err := ct.PIDs()
@@ -139,7 +142,9 @@ func (e *Engine) dump(s runtime.Spec, root, images string, pages *runtime.Pages,
 	if err != nil {
 		return err
 	}
-	noted := runtime.Beside(func() error { return errors.Join(e.noteOwn(s, pid, images), e.waitsOf(s.ID).Save(images)) })
+	noted := runtime.Beside(func() error {
+		return errors.Join(e.noteOwn(s, pid, images), e.waitsOf(s.ID).Save(images), e.writeIdentity(s, images, false))
+	})
 	err = e.Checkpoints.Dump(ct, pid, images, func() {
 		if noted() == nil && ready != nil {
 			ready()
@@ -178,17 +183,6 @@ func (e *Engine) PIDs(id int) ([]int, error) { return e.Cgroups.PIDs(id) }
 // Root mounts the container's root if it is not mounted, and returns its path.
 func (e *Engine) Root(ctx context.Context, s runtime.Spec) (string, error) { return e.mount(ctx, s) }
 
-// Layer is the folder of the container's private layer.
-func (e *Engine) Layer(id int) (string, error) {
-	if err := e.Roots.Create(id); err != nil {
-		return "", err
-	}
-	return e.Roots.Layer(id), nil
-}
-
-// LimitDisk gives the container's private layer the limit that it is to have, and makes the layer when there is none.
-func (e *Engine) LimitDisk(s runtime.Spec) error { return e.Roots.Limit(s.ID, s.Limits.Disk) }
-
 // PrepareCheckpoint makes ready what a Checkpoint into this folder needs, while the container runs.
 func (e *Engine) PrepareCheckpoint(id int, images string) error {
 	st, err := e.OCI.Status(id)
@@ -198,17 +192,16 @@ func (e *Engine) PrepareCheckpoint(id int, images string) error {
 	return e.Checkpoints.Ready(images, st.PID)
 }
 
-// PrepareRestore makes everything for a restore from this folder that does not need the source to stand still. The root
-// is unmounted again: the layer is going to be written from outside.
+// PrepareRestore prepares a restore from this directory while the source still runs. It does not mount the root,
+// because the layer is still being written.
 func (e *Engine) PrepareRestore(ctx context.Context, s runtime.Spec, images string) error {
-	root, err := e.mount(ctx, s)
-	if err != nil {
+	if _, err := e.Images.Path(s.Template); err != nil { // mounts the template
 		return err
 	}
-	if err := e.makeReady(ctx, s, root); err != nil {
+	if err := e.Roots.Prepare(s); err != nil {
 		return err
 	}
-	if err := e.unmount(s.ID); err != nil {
+	if err := e.makeReady(ctx, s, filepath.Join(e.Dir, strconv.Itoa(s.ID), "root")); err != nil {
 		return err
 	}
 	return e.Checkpoints.Ready(images, 0)
@@ -224,10 +217,6 @@ func (e *Engine) makeReady(ctx context.Context, s runtime.Spec, root string) err
 	}
 	e.Cgroups.Expect(s.ID)
 	return e.Network.Prepare(s.ID, s.NICs)
-}
-
-func (e *Engine) unmount(id int) error {
-	return errors.Join(e.Roots.Unmount(id), e.Roots.Reset(id))
 }
 
 // background is a step that goes on while CRIU works.
@@ -280,6 +269,12 @@ func (e *Engine) restore(ctx context.Context, s runtime.Spec, images string, how
 	}()
 	if how.split != nil {
 		splitting.begin(how.split)
+	}
+	if s.Identity, err = readIdentity(images); err != nil {
+		return err
+	}
+	if !how.resumed {
+		s.Identity = s.Identity.ForMigration(runtime.KernelID())
 	}
 	root, err := e.mount(ctx, s)
 	if err != nil {

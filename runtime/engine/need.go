@@ -17,13 +17,8 @@ import (
 
 // Need is what a container takes with it: its private layer with the device files in it, volumes, and of a running one its
 // memory, open devices and mounted file systems.
-func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
-	top, err := e.Roots.Look(id)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // then it has never been started
-		return n, err
-	}
-	defer top.Close()
-	layer := fmt.Sprintf("/proc/self/fd/%d", top.Fd())
+func (e *Engine) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err error) {
+	id := s.ID
 	devices, systems := drivers("/proc", modulesDir())
 	uses := func(path, device string) {
 		d := runtime.Device{Path: path, Are: driversOf(devices, device)}
@@ -31,37 +26,17 @@ func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
 			n.Devices = append(n.Devices, d)
 		}
 	}
-	seen := map[uint64]bool{} // files with several names
-	err = filepath.WalkDir(layer+"/.", func(path string, d fs.DirEntry, err error) error {
-		var st unix.Stat_t
-		if err == nil {
-			err = unix.Lstat(path, &st)
-		}
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // it was deleted meanwhile
-		}
-		kind := st.Mode & unix.S_IFMT
-		linked := kind != unix.S_IFDIR && st.Nlink > 1
-		if !linked || !seen[st.Ino] {
-			n.Layer += st.Blocks * 512
-		}
-		if linked {
-			seen[st.Ino] = true
-		}
-		if (kind == unix.S_IFCHR || kind == unix.S_IFBLK) && st.Rdev != 0 { // else it is a whiteout
-			uses(strings.TrimPrefix(path, layer), deviceName(kind == unix.S_IFBLK, st.Rdev))
-		}
-		return err
-	})
-	if err != nil {
+	layer, err := e.Roots.Usage(id)
+	if err == nil {
+		err = e.deviceFiles(id, uses)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // then it has never been started
 		return n, fmt.Errorf("measure the private layer of container %d: %w", id, err)
 	}
-	saved, err := diskUse(e.Saved(id))
-	if err != nil {
+	if n.Saved, err = diskUse(e.Saved(id)); err != nil {
 		return n, fmt.Errorf("measure what container %d keeps: %w", id, err)
 	}
-	n.Disk = n.Layer + saved
-	n.Shared = repeated(layer, e.Saved(id))
+	n.Disk = layer.Bytes + n.Saved
 	for _, v := range volumes {
 		size, err := e.VolumeSize(v)
 		if err != nil {
@@ -92,6 +67,11 @@ func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
 			n.FileSystems = append(n.FileSystems, kind)
 		}
 	}
+	identity, err := e.identity(s)
+	if err != nil {
+		return n, err
+	}
+	n.Identity = &identity
 	if u, err := e.Cgroups.Usage(id); err == nil { // else it has just ended
 		n.RAM = u.RAM
 		n.Memory, _ = e.footprint(id, true)
@@ -99,20 +79,33 @@ func (e *Engine) Need(id int, volumes ...string) (n runtime.Need, err error) {
 	return n, nil
 }
 
-// VolumeSize is how many bytes a volume of this host takes.
+// deviceFiles calls visit for each device file in a container's private layer.
+func (e *Engine) deviceFiles(id int, visit func(path, device string)) error {
+	top, err := e.Roots.Look(id)
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	layer := fmt.Sprintf("/proc/self/fd/%d", top.Fd())
+	return filepath.WalkDir(layer+"/.", func(path string, d fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err == nil && d.Type()&fs.ModeDevice != 0 && unix.Lstat(path, &st) == nil && st.Rdev != 0 { // 0 is a whiteout
+			visit(strings.TrimPrefix(path, layer), deviceName(st.Mode&unix.S_IFMT == unix.S_IFBLK, st.Rdev))
+		}
+		if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile
+			return nil
+		}
+		return err
+	})
+}
+
+// VolumeSize returns the bytes that the files of a volume take; 0 if this host does not have the volume.
 func (e *Engine) VolumeSize(name string) (int64, error) {
-	if missing, err := e.MissingVolume(name); err != nil || missing != "" { // measuring must not create it
-		return 0, err
-	}
-	dir, err := e.Volume(name)
-	if err != nil {
-		return 0, err
-	}
-	size, err := diskUse(dir)
-	if err != nil {
+	u, err := e.Roots.VolumeUsage(name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, fmt.Errorf("measure the volume %s: %w", name, err)
 	}
-	return size, nil
+	return u.Bytes, nil
 }
 
 // diskUse is how many bytes a folder takes; none if it does not exist.
@@ -217,33 +210,4 @@ func fields(file string) func(yield func([]string) bool) {
 			}
 		}
 	}
-}
-
-// repeated is about how many bytes the snapshots among what is saved have in common with the layer and with each other.
-func repeated(layer, saved string) (bytes int64) {
-	snapshots, _ := filepath.Glob(filepath.Join(saved, runtime.SnapshotsDir, "*", runtime.SavedLayer, runtime.LayerFiles))
-	if len(snapshots) == 0 {
-		return 0
-	}
-	type version struct {
-		path string
-		size int64
-		time unix.Timespec
-	}
-	seen := map[version]bool{}
-	for _, top := range append(snapshots, layer) {
-		_ = fs.WalkDir(os.DirFS(top), ".", func(path string, d fs.DirEntry, err error) error { // what cannot be read does not count
-			var st unix.Stat_t
-			if err != nil || !d.Type().IsRegular() || unix.Lstat(filepath.Join(top, path), &st) != nil || st.Nlink > 1 {
-				return nil
-			}
-			v := version{path, st.Size, st.Mtim}
-			if seen[v] {
-				bytes += st.Blocks * 512
-			}
-			seen[v] = true
-			return nil
-		})
-	}
-	return bytes
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // Show mounts the root of a container that does not run for people on its host, and returns where. With the name of a
-// snapshot it is, read-only, what that has saved in a folder; the container may run then.
+// snapshot it is, read-only, the image that the snapshot has saved; the container may run then.
 func (e *Engine) Show(s runtime.Spec, snapshot, saved string) (string, error) {
 	template, err := e.Images.Path(s.Template)
 	if err != nil {
@@ -21,11 +21,8 @@ func (e *Engine) Show(s runtime.Spec, snapshot, saved string) (string, error) {
 		if st.Running {
 			return "", fmt.Errorf("container %d runs", s.ID)
 		}
-		if err := e.LimitDisk(s); err != nil {
-			return "", err
-		}
 	}
-	return e.Roots.Show(s.ID, template, snapshot, saved)
+	return e.Roots.Show(s, template, snapshot, saved)
 }
 
 // Hide unmounts what Show has mounted (idempotent). What is in use stays, and is named.

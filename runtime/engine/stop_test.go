@@ -29,7 +29,7 @@ func TestPID1IsAsked(t *testing.T) {
 		h.eventually("PID 1 being "+c.name, func() bool { return h.run("cat /proc/1/comm") == c.name })
 		began := time.Now()
 		must(t, h.Stop(t.Context(), 101, time.Minute))
-		if asked, err := os.ReadFile(filepath.Join(h.Roots.Layer(101), "root/asked")); err != nil || strings.TrimSpace(string(asked)) != c.want {
+		if asked, err := os.ReadFile(filepath.Join(h.layer(), "root/asked")); err != nil || strings.TrimSpace(string(asked)) != c.want {
 			t.Errorf("%q was asked with %q, %v", c.init, asked, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {

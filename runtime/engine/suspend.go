@@ -117,6 +117,12 @@ func (e *Engine) SaveMemory(ctx context.Context, s runtime.Spec, images string) 
 	if err := footprint.Save(images); err != nil {
 		return err
 	}
+	if err := e.writeIdentity(s, images, len(found) > 0); err != nil {
+		return err
+	}
+	if err := e.reserveIdentity(s.ID, images); err != nil {
+		return err
+	}
 	if err := e.Checkpoint(s, root, images, nil, nil); err != nil {
 		return err
 	}
@@ -157,7 +163,10 @@ func (e *Engine) resume(ctx context.Context, s runtime.Spec) error {
 }
 
 // restoreHere makes the processes of a checkpoint and holds them.
-func (e *Engine) restoreHere(ctx context.Context, s runtime.Spec, images string) error {
+func (e *Engine) restoreHere(ctx context.Context, s runtime.Spec, images string) (err error) {
+	if s.Identity, err = readIdentity(images); err != nil {
+		return err
+	}
 	root, err := e.mount(ctx, s)
 	if err != nil {
 		return err
@@ -173,6 +182,8 @@ func (e *Engine) goOn(ctx context.Context, s runtime.Spec) error {
 	if err := e.Resume(ctx, s, func() {}); err != nil {
 		return err
 	}
+	// The limit may have changed since the checkpoint. If it cannot be applied now, the next start from disk applies it.
+	_ = e.Roots.Limit(s.ID, s.Limits.Disk)
 	return e.clearImages(ctx, filepath.Join(e.Saved(s.ID), memoryOld))
 }
 

@@ -16,7 +16,7 @@ func (h *host) counting() func() int {
 	h.Helper()
 	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; done' </dev/null >/dev/null 2>&1 &")
 	count := func() int {
-		b, _ := os.ReadFile(filepath.Join(h.Roots.Layer(101), "root/n"))
+		b, _ := os.ReadFile(filepath.Join(h.layer(), "root/n"))
 		n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 		return n
 	}

@@ -58,21 +58,48 @@ func (r roots) Mount(ctx context.Context, s runtime.Spec, template string) (stri
 }
 
 func (r roots) Unmount(id int) error { return r.in.done("roots.unmount", r.Roots.Unmount(id)) }
-func (r roots) Reset(id int) error   { return r.in.done("roots.reset", r.Roots.Reset(id)) }
 func (r roots) Remove(id int) error  { return r.in.done("roots.remove", r.Roots.Remove(id)) }
 
-func (r roots) Save(id int, to string) error { return r.in.done("roots.save", r.Roots.Save(id, to)) }
-
-func (r roots) Branch(from, to string) error {
-	return r.in.done("roots.branch", r.Roots.Branch(from, to))
+func (r roots) CopyLayer(s runtime.Spec, to string, exclude []string) (runtime.LayerCopy, error) {
+	c, err := r.Roots.CopyLayer(s, to, exclude)
+	if err != nil {
+		return nil, err
+	}
+	return layerCopy{c, r.in}, nil
 }
 
-func (r roots) Next(id int, from string, limit runtime.Space) (string, bool, error) {
-	upper, copied, err := r.Roots.Next(id, from, limit)
-	return upper, copied, r.in.done("roots.next", err)
+func (r roots) Next(ctx context.Context, s runtime.Spec, from string) (string, error) {
+	upper, err := r.Roots.Next(ctx, s, from)
+	return upper, r.in.done("roots.next", err)
 }
 
-func (r roots) Exchange(id int) error { return r.in.done("roots.exchange", r.Roots.Exchange(id)) }
+func (r roots) ReadDisks(s runtime.Spec, volumes, exclude []string) ([]runtime.Disk, error) {
+	if err := r.in.At("roots.read"); err != nil {
+		return nil, err
+	}
+	return r.Roots.ReadDisks(s, volumes, exclude)
+}
+
+func (r roots) WriteNext(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
+	image, err := r.Roots.WriteNext(ctx, id, size)
+	if err = r.in.done("roots.write", err); err != nil && image.File != nil {
+		image.Close()
+	}
+	return image, err
+}
+
+func (r roots) Exchange(s runtime.Spec) error {
+	return r.in.done("roots.exchange", r.Roots.Exchange(s))
+}
+
+type layerCopy struct {
+	runtime.LayerCopy
+	in *Injector
+}
+
+func (c layerCopy) Pass(ctx context.Context, last bool) error {
+	return c.in.done("roots.save", c.LayerCopy.Pass(ctx, last))
+}
 
 type network struct {
 	runtime.Network

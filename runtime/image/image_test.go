@@ -42,6 +42,7 @@ func open(t *testing.T) *Store {
 	t.Helper()
 	s, err := Open(filepath.Join(t.TempDir(), "store"))
 	must(t, err)
+	t.Cleanup(func() { must(t, s.Close()) })
 	return s
 }
 

@@ -50,7 +50,7 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 	if _, err := parseDigest(digest); err != nil {
 		return Info{}, err
 	}
-	if info, err := s.Info(digest); err == nil {
+	if info, err := s.Info(digest); err == nil && s.Has(digest) {
 		return info, nil
 	}
 	info, err := s.take(ctx, r, digest, ImportOptions{})
@@ -81,6 +81,9 @@ func (s *Store) take(ctx context.Context, r io.Reader, want string, o ImportOpti
 		return info, fmt.Errorf("%w: %s", ErrDigest, info.Digest)
 	}
 	if err := prepare(filepath.Join(made, treeDir), &info, o.Init); err != nil {
+		return info, err
+	}
+	if err := pack(ctx, made); err != nil {
 		return info, err
 	}
 	return info, s.publish(made, info)

@@ -45,38 +45,6 @@ func (f *steadyFile) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Edited returns a path of a template's tree that somebody has changed since it was unpacked, "" when nobody has. It looks at every file.
-func (s *Store) Edited(digest string) (string, error) {
-	tree, err := s.Path(digest)
-	if err != nil {
-		return "", err
-	}
-	// To get its name was the last that was done to the folder above.
-	info, err := os.Stat(filepath.Dir(tree))
-	if err != nil {
-		return "", fmt.Errorf("look at template %s: %w", digest, err)
-	}
-	published, found := info.Sys().(*syscall.Stat_t).Ctim, ""
-	err = filepath.WalkDir(tree, func(p string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		at := stamps{}
-		if err := at.note(p, d); err != nil {
-			return err
-		}
-		if last := at[p].ctime; last.Nano() > published.Nano() {
-			found = p
-			return fs.SkipAll
-		}
-		return nil
-	})
-	if err != nil {
-		return "", fmt.Errorf("look at template %s: %w", digest, err)
-	}
-	return found, nil
-}
-
 // stamp is what the kernel changes with everything that is done to a file.
 type stamp struct {
 	ino   uint64

@@ -41,30 +41,6 @@ func nextTick(t *testing.T) {
 	}
 }
 
-// Who edits the files of a template is found out; who uses it changes nothing.
-func TestEditedTemplate(t *testing.T) {
-	needRoot(t)
-	dir := t.TempDir()
-	must(t, errors.Join(os.MkdirAll(filepath.Join(dir, "bin"), 0o755), os.WriteFile(filepath.Join(dir, "bin/sh"), []byte("shell"), 0o755)))
-	var archive bytes.Buffer
-	must(t, TarDir(t.Context(), dir, &archive))
-	s := open(t)
-	info, err := s.Import(t.Context(), &archive, ImportOptions{})
-	must(t, err)
-	tree, err := s.Path(info.Digest)
-	must(t, err)
-	nextTick(t)
-	_, err = os.ReadFile(filepath.Join(tree, "bin/sh"))
-	must(t, errors.Join(err, s.Touch(info.Digest)))
-	if path, err := s.Edited(info.Digest); err != nil || path != "" {
-		t.Errorf("nobody has changed %q: %v", path, err)
-	}
-	must(t, os.Chmod(filepath.Join(tree, "bin/sh"), 0o700))
-	if path, err := s.Edited(info.Digest); err != nil || path != filepath.Join(tree, "bin/sh") {
-		t.Errorf("changed is %q: %v", path, err)
-	}
-}
-
 // A source that changes while it is read makes no template; what takes its place by a new name disturbs nothing.
 func TestSourceChangesWhileItIsRead(t *testing.T) {
 	needRoot(t)

@@ -23,14 +23,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // Parts of a template's directory.
 const (
-	treeDir     = "rootfs"
+	treeDir     = "rootfs" // while it is unpacked; later a directory of the image
+	imageFile   = "rootfs.img"
+	mountDir    = "mnt" // where the image is mounted, from its first use on
 	archiveFile = "archive.tar.zst"
 	infoFile    = "info.json"
 	temporary   = ".new-" // prefix of directories that are not complete, or on their way out
@@ -50,7 +54,7 @@ type Info struct {
 // Store implements runtime.Images. It is safe for concurrent use; one process at a time may have a directory open.
 type Store struct {
 	dir string
-	mu  sync.Mutex // orders the renames that make a template appear or disappear
+	mu  sync.Mutex // orders mounts, and the renames that make a template appear or disappear
 }
 
 var _ runtime.Images = (*Store)(nil)
@@ -100,23 +104,43 @@ func parseDigest(digest string) (string, error) {
 
 // Has reports whether the template is here.
 func (s *Store) Has(digest string) bool {
-	_, err := s.Path(digest)
+	home, err := s.home(digest)
+	if err == nil {
+		_, err = os.Lstat(filepath.Join(home, imageFile))
+	}
 	return err == nil
 }
 
-// Path returns the unpacked tree of a template, or ErrNoTemplate.
+// Path returns the read-only tree of a template, or ErrNoTemplate. The tree stays mounted until Remove or Close.
 func (s *Store) Path(digest string) (string, error) {
 	home, err := s.home(digest)
 	if err != nil {
 		return "", err
 	}
-	tree := filepath.Join(home, treeDir)
-	if _, err := os.Lstat(tree); errors.Is(err, fs.ErrNotExist) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.Has(digest) {
 		return "", fmt.Errorf("template %s: %w", digest, runtime.ErrNoTemplate)
-	} else if err != nil {
+	}
+	mounted, err := mountinfo.Mounted(filepath.Join(home, mountDir))
+	if err == nil && !mounted {
+		err = mountImage(home)
+	}
+	if err != nil {
 		return "", fmt.Errorf("template %s: %w", digest, err)
 	}
-	return tree, nil
+	return filepath.Join(home, mountDir, treeDir), nil
+}
+
+// Close unmounts all templates. Running containers keep theirs.
+func (s *Store) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	entries, err := os.ReadDir(s.dir)
+	for _, e := range entries {
+		err = errors.Join(err, loop.Unmount(filepath.Join(s.dir, e.Name(), mountDir)))
+	}
+	return err
 }
 
 // Archive opens a template's compressed archive (zstd), for another host to Fetch, and says how many bytes it has.
@@ -204,7 +228,9 @@ func (s *Store) Remove(digest string) error {
 		return fmt.Errorf("remove template %s: %w", digest, err)
 	}
 	s.mu.Lock()
-	err = os.Rename(home, filepath.Join(gone, "gone"))
+	if err = loop.Unmount(filepath.Join(home, mountDir)); err == nil {
+		err = os.Rename(home, filepath.Join(gone, "gone"))
+	}
 	s.mu.Unlock()
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -236,6 +262,10 @@ func (s *Store) publish(made string, info Info) error {
 	defer s.mu.Unlock()
 	if s.Has(info.Digest) {
 		return nil
+	}
+	// A template that has lost its image is replaced.
+	if err := errors.Join(loop.Unmount(filepath.Join(home, mountDir)), os.RemoveAll(home)); err != nil {
+		return err
 	}
 	return os.Rename(made, home)
 }

@@ -12,15 +12,12 @@ import (
 
 // MissingLayer implements runtime.Directories.
 func (r *Roots) MissingLayer(id int) (string, error) {
-	if r.Storage().Driver == "image" {
-		return missing(r.path(id, "layer.img"))
-	}
-	return missing(r.Layer(id))
+	return missing(r.path(id, runtime.LayerImage))
 }
 
 // MissingVolume implements runtime.Directories.
 func (r *Roots) MissingVolume(name string) (string, error) {
-	return missing(filepath.Join(r.dir, runtime.Volumes, name))
+	return missing(r.volumeImage(name))
 }
 
 // missing returns the path if it does not exist.
@@ -38,6 +35,7 @@ func (r *Roots) MoveOut(id int, to string) error {
 		return err
 	}
 	r.forgetMap(id)
+	r.devices.Forget(id)
 	if err := os.Rename(r.path(id), to); err != nil {
 		return fmt.Errorf("move the directory of container %d: %w", id, err)
 	}

@@ -27,10 +27,7 @@ func (r *Roots) mountFolders(spec runtime.Spec) error {
 
 func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) error {
 	if f.Moves() {
-		var err error
-		if f.Source, err = r.Volume(f.Source); err != nil {
-			return err
-		}
+		return r.mountVolume(spec, f, to)
 	}
 	st, err := os.Stat(f.Source)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -42,12 +39,22 @@ func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) erro
 	if !st.IsDir() {
 		return runtime.Unable(f.Source + " is no folder")
 	}
-	if err := makeDirs(r.path(spec.ID), dir{"folders", 0o711}, dir{filepath.Join("folders", filepath.Base(to)), 0o711}); err != nil {
-		return err
-	}
-	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
+	if mounted, err := r.folderMounted(spec.ID, to); err != nil || mounted {
 		return errors.Join(err, stillThat(to, f, st))
 	}
+	return r.bindFolder(spec, f, to)
+}
+
+// folderMounted creates the mount point of a folder and reports whether something is mounted on it.
+func (r *Roots) folderMounted(id int, at string) (bool, error) {
+	if err := makeDirs(r.path(id), dir{"folders", 0o711}, dir{filepath.Join("folders", filepath.Base(at)), 0o711}); err != nil {
+		return false, err
+	}
+	return mountinfo.Mounted(at)
+}
+
+// bindFolder mounts the host directory f.Source with the container's ids.
+func (r *Roots) bindFolder(spec runtime.Spec, f runtime.Folder, to string) error {
 	ids, err := r.mapOf(spec)
 	if err != nil {
 		return err
@@ -69,9 +76,13 @@ func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) erro
 func stillThat(at string, f runtime.Folder, wanted fs.FileInfo) error {
 	is, err := os.Stat(at)
 	if err == nil && !os.SameFile(is, wanted) {
-		return runtime.Unable(fmt.Sprintf("its mounts were changed while it ran: %s takes the place of another folder at its next start; restart it first", f.Source))
+		return mountsChanged(f)
 	}
 	return err
+}
+
+func mountsChanged(f runtime.Folder) error {
+	return runtime.Unable(fmt.Sprintf("its mounts were changed while it ran: %s takes the place of another folder at its next start; restart it first", f.Source))
 }
 
 // unmountFolders takes them away. What is still mounted must never be deleted with the container: an empty folder is all
@@ -87,7 +98,7 @@ func (r *Roots) unmountFolders(id int) error {
 	}
 	for _, e := range entries {
 		at := filepath.Join(top, e.Name())
-		if err := errors.Join(unmount(at), unix.Rmdir(at)); err != nil {
+		if err := errors.Join(r.storage.Unmount(at), unix.Rmdir(at)); err != nil {
 			return fmt.Errorf("unmount a folder of the host from %s: %w", at, err)
 		}
 	}

@@ -1,7 +1,6 @@
 package rootfs
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -101,21 +100,4 @@ func bind(from, to string, attr unix.MountAttr) error {
 		return &os.PathError{Op: "move_mount", Path: to, Err: err}
 	}
 	return nil
-}
-
-// unmount takes away every mount on path; nothing mounted, or nothing there, is fine.
-func unmount(path string) error {
-	for {
-		err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW)
-		if errors.Is(err, unix.EBUSY) {
-			err = unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
-		}
-		switch {
-		case err == nil:
-		case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOENT):
-			return nil
-		default:
-			return &os.PathError{Op: "unmount", Path: path, Err: err}
-		}
-	}
 }

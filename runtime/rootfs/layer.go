@@ -1,7 +1,7 @@
 package rootfs
 
 import (
-	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,157 +14,243 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// filled is a layer that is about to become the private one, or that was it until a moment ago.
-const filled = "layer.new"
+// The private layer is the image runtime.LayerImage, mounted on layerDir. The next layer is built beside it.
+const (
+	layerDir  = "layer"
+	nextImage = "next.img"
+	nextDir   = "next"
+	upperDir  = "upper" // in an image: the container's files
+	workDir   = "work"  // in an image: overlayfs's own files
+)
 
-// Limit gives the private layer a limit; it is made when there is none.
-func (r *Roots) Limit(id int, limit runtime.Space) error {
-	if err := r.create(id, limit); err != nil {
+// createLayer creates an empty private layer if the container has none.
+func (r *Roots) createLayer(spec runtime.Spec) error {
+	if err := r.Create(spec.ID); err != nil {
 		return err
 	}
-	live, err := mountinfo.Mounted(r.path(id, "root"))
-	if err == nil && !live {
-		live, err = mountinfo.Mounted(r.path(id, shown, ownRoot))
-		if errors.Is(err, fs.ErrNotExist) {
-			err = nil
+	if err := r.storage.Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
+		return fmt.Errorf("create the private layer of container %d: %w", spec.ID, err)
+	}
+	return nil
+}
+
+// openLayer creates the private layer if needed and mounts it.
+func (r *Roots) openLayer(spec runtime.Spec) error {
+	if err := r.createLayer(spec); err != nil {
+		return err
+	}
+	return r.mountImage(r.path(spec.ID, runtime.LayerImage), r.path(spec.ID, layerDir), spec.Limits.Disk)
+}
+
+// mountImage mounts the image of a layer (idempotent) and gives a new one its directories.
+func (r *Roots) mountImage(image, at string, limit runtime.Space) error {
+	mounted, err := mountinfo.Mounted(at)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = os.Mkdir(at, 0o700)
+	}
+	if err == nil && !mounted {
+		err = r.storage.Mount(image, at, 0, limit)
+	}
+	if _, missing := os.Lstat(filepath.Join(at, workDir)); err == nil && missing != nil {
+		err = errors.Join(os.Chmod(at, 0o700), makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755}))
+	}
+	return err
+}
+
+// Layer implements runtime.Layers.
+func (r *Roots) Layer(id int) (string, error) {
+	if err := r.mountImage(r.path(id, runtime.LayerImage), r.path(id, layerDir), runtime.Space{}); err != nil {
+		return "", fmt.Errorf("mount the layer of container %d: %w", id, err)
+	}
+	return r.path(id, layerDir, upperDir), nil
+}
+
+// DiskMounts returns the mount points of a container's layer and volumes, as far as they are mounted.
+func (r *Roots) DiskMounts(id int) []string {
+	folders, _ := filepath.Glob(r.path(id, "folders", "*")) // the pattern is valid
+	var mounts []string
+	for _, at := range append([]string{r.path(id, layerDir)}, folders...) {
+		var st unix.Stat_t
+		if mounted, _ := mountinfo.Mounted(at); mounted && unix.Stat(at, &st) == nil && unix.Major(st.Dev) == 7 {
+			mounts = append(mounts, at)
 		}
 	}
+	return mounts
+}
+
+// Look implements runtime.Layers.
+func (r *Roots) Look(id int) (*os.File, error) {
+	root, err := r.storage.Open(r.path(id, runtime.LayerImage))
 	if err != nil {
-		return fmt.Errorf("look at the root of container %d: %w", id, err)
+		return nil, fmt.Errorf("open the layer of container %d: %w", id, err)
 	}
-	if err := r.storage.Limit(r.path(id, "layer"), limit, live); err != nil {
+	defer root.Close()
+	upper, err := openDir(root, upperDir)
+	if err != nil {
+		return nil, fmt.Errorf("open the layer of container %d: %w", id, err)
+	}
+	return upper, nil
+}
+
+// openDir opens a directory below another one without following a link.
+func openDir(parent *os.File, name string) (*os.File, error) {
+	fd, err := unix.Openat2(int(parent.Fd()), name, &unix.OpenHow{
+		Flags: unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
+	})
+	if err != nil {
+		return nil, &os.PathError{Op: "open", Path: name, Err: err}
+	}
+	return os.NewFile(uintptr(fd), name), nil
+}
+
+// Usage implements runtime.Layers.
+func (r *Roots) Usage(id int) (runtime.DiskUsage, error) {
+	u, err := r.storage.Usage(r.path(id, runtime.LayerImage))
+	if err != nil {
+		return u, fmt.Errorf("measure the disk of container %d: %w", id, err)
+	}
+	return u, nil
+}
+
+// nearlyFull is the free space, in bytes, below which most writes that fail do so because of the limit.
+const nearlyFull = 2 << 20
+
+// Full implements runtime.Layers.
+func (r *Roots) Full(id int) error {
+	for _, at := range []string{r.path(id, layerDir), r.path(id, nextDir)} {
+		var st unix.Statfs_t
+		switch mounted, _ := mountinfo.Mounted(at); {
+		case !mounted || unix.Statfs(at, &st) != nil:
+		case int64(st.Bavail)*st.Bsize < nearlyFull:
+			return runtime.ErrOwnDisk
+		case st.Ffree == 0:
+			return runtime.ErrOwnFiles
+		}
+	}
+	return nil
+}
+
+// Limit implements runtime.Layers.
+func (r *Roots) Limit(id int, limit runtime.Space) error {
+	if err := r.storage.Resize(r.path(id, runtime.LayerImage), limit, true); err != nil {
 		return fmt.Errorf("limit the disk of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// Usage measures the private layer.
-func (r *Roots) Usage(id int) (runtime.DiskUsage, error) {
-	if _, err := os.Lstat(r.path(id, "layer")); err != nil {
-		return runtime.DiskUsage{}, fmt.Errorf("measure the disk of container %d: %w", id, err)
-	}
-	return r.storage.Usage(r.path(id, "layer"))
-}
-
-// Look implements runtime.Roots.
-func (r *Roots) Look(id int) (*os.File, error) {
-	dir, err := r.storage.Look(r.path(id, "layer"))
-	if err != nil {
-		return nil, fmt.Errorf("look into the layer of container %d: %w", id, err)
-	}
-	defer dir.Close()
-	upper, err := unix.Openat(int(dir.Fd()), filepath.Base(r.Layer(id)), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil, fmt.Errorf("look into the layer of container %d: %w", id, err)
-	}
-	return os.NewFile(uintptr(upper), r.Layer(id)), nil
-}
-
-// Save copies the private layer to a directory below the containers' that does not exist: all of it or nothing. What the
-// container writes meanwhile may be there in part.
-func (r *Roots) Save(id int, to string) error {
-	if err := r.Create(id); err != nil {
+// Resize implements runtime.Layers. It leaves out images that do not exist yet.
+func (r *Roots) Resize(spec runtime.Spec) error {
+	if err := r.refuseShown(spec.ID); err != nil {
 		return err
 	}
-	if err := r.storage.Copy(r.path(id, "layer"), to); err != nil {
-		return fmt.Errorf("copy the layer of container %d: %w", id, err)
+	err := r.storage.Resize(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("resize the disk of container %d: %w", spec.ID, err)
 	}
-	return r.storage.Close(to)
-}
-
-// Branch implements runtime.Roots.
-func (r *Roots) Branch(from, to string) error {
-	if err := r.storage.Copy(from, to); err != nil {
-		return err
-	}
-	return r.storage.Limit(to, runtime.Space{}, false)
-}
-
-// Storage implements runtime.Roots.
-func (r *Roots) Storage() runtime.StorageTraits { return r.storage.Traits() }
-
-// Next makes the layer that Exchange puts in the place of the private one, which stays what it is until then, and returns
-// the folder of its files. If the storage makes instant copies it has the files of a layer that was saved, or of another
-// container's (filepath.Dir(Layer)), and copied says so; else it is empty.
-func (r *Roots) Next(id int, from string, limit runtime.Space) (upper string, copied bool, err error) {
-	fail := func(err error) (string, bool, error) {
-		return "", false, fmt.Errorf("make another layer for container %d: %w", id, err)
-	}
-	if err := errors.Join(r.Create(id), r.DropNext(id)); err != nil {
-		return fail(err)
-	}
-	next := r.path(id, filled)
-	if from != "" && r.Storage().Instant {
-		err, copied = errors.Join(r.storage.Copy(from, next), r.storage.Limit(next, limit, false)), true
-	} else if err = r.roomFor(from); err == nil {
-		err = r.storage.Create(next, limit)
-	}
-	if err == nil {
-		err = makeDirs(next, dir{"upper", 0o755}, dir{"work", 0o755})
-	}
-	if err != nil {
-		return fail(errors.Join(err, r.DropNext(id)))
-	}
-	return filepath.Join(next, "upper"), copied, nil
-}
-
-// roomFor says whether the files of a layer find room once more in a layer with a file system of its own, which shares nothing and would
-// report a full disk below it as an I/O error.
-func (r *Roots) roomFor(from string) error {
-	if from == "" || !r.Storage().Shown {
-		return nil
-	}
-	u, err := r.storage.Usage(from)
-	if err != nil {
-		return err
-	}
-	var st unix.Statfs_t
-	if err := unix.Statfs(r.dir, &st); err != nil {
-		return fmt.Errorf("read the room on the disk: %w", err)
-	}
-	if int64(st.Bavail)*st.Bsize < u.Bytes {
-		return unix.ENOSPC
+	r.volumes.Lock()
+	defer r.volumes.Unlock()
+	for _, f := range spec.Folders {
+		if !f.Moves() {
+			continue
+		}
+		image := r.volumeImage(f.Source)
+		err := r.storage.Resize(image, runtime.Space{Bytes: f.Size}, r.storage.Device(image) != 0) // another container may use it
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("resize the volume %s: %w", f.Source, err)
+		}
 	}
 	return nil
 }
 
-// DropNext deletes what Next has made (idempotent).
-func (r *Roots) DropNext(id int) error { return r.storage.Remove(r.path(id, filled)) }
-
-// Exchange puts the layer that Next has made in the place of the private one, which is deleted. The root must not be
-// mounted.
-func (r *Roots) Exchange(id int) error {
-	if mounted, err := mountinfo.Mounted(r.path(id, "root")); err == nil && mounted {
-		return fmt.Errorf("the root of container %d is mounted: unmount it before its layer is exchanged", id)
-	}
-	if _, err := os.Lstat(r.path(id, filled)); err != nil {
-		return fmt.Errorf("exchange the layer of container %d: %w", id, err)
-	}
-	// In one step: to delete a layer takes long, and half of one is worse than none.
-	if err := r.storage.Exchange(r.path(id, "layer"), r.path(id, filled)); err != nil {
-		return fmt.Errorf("exchange the layer of container %d: %w", id, err)
-	}
-	if err := r.DropNext(id); err != nil { // it is done all the same: Next and Remove try again
-		r.log.Warn("a former layer is still there", "container", id, "error", err)
-	}
-	return r.Reset(id)
+// NextImage implements runtime.Layers.
+func (r *Roots) NextImage(id int) (string, error) {
+	return r.path(id, nextImage), errors.Join(r.Create(id), r.DropNext(id))
 }
 
-// Open makes the files of a saved layer seen, and returns their folder; Discard deletes one (idempotent).
-func (r *Roots) Open(saved string) (string, error) {
-	if _, err := os.Lstat(saved); err != nil {
-		return "", fmt.Errorf("open a saved layer: %w", err)
+// Next implements runtime.Layers.
+func (r *Roots) Next(ctx context.Context, spec runtime.Spec, from string) (upper string, err error) {
+	id := spec.ID
+	image, err := r.NextImage(id)
+	if err == nil && from == "" {
+		err = r.storage.Create(image, spec.Limits.Disk)
+	} else if err == nil {
+		err = r.copyIdle(ctx, from, image)
 	}
-	return filepath.Join(saved, "upper"), r.storage.Create(saved, runtime.Space{})
+	if err == nil {
+		err = r.mountImage(image, r.path(id, nextDir), runtime.Space{})
+	}
+	if err != nil {
+		return "", fmt.Errorf("create the next layer of container %d: %w", id, errors.Join(err, r.DropNext(id)))
+	}
+	return r.path(id, nextDir, upperDir), nil
 }
 
-// Full implements runtime.Roots.
-func (r *Roots) Full(id int, exactly bool) error {
-	return cmp.Or(r.storage.Full(r.path(id, "layer"), exactly), r.storage.Full(r.path(id, filled), exactly))
+// DropNext implements runtime.Layers.
+func (r *Roots) DropNext(id int) error {
+	return errors.Join(r.storage.Unmount(r.path(id, nextDir)), r.storage.Remove(r.path(id, nextImage)))
 }
 
-// SavedUsage measures a saved layer.
-func (r *Roots) SavedUsage(saved string) (runtime.DiskUsage, error) { return r.storage.Usage(saved) }
+// Exchange implements runtime.Layers.
+func (r *Roots) Exchange(spec runtime.Spec) error {
+	if r.Mounted(spec.ID) {
+		return fmt.Errorf("the root of container %d is mounted: unmount it before its layer is exchanged", spec.ID)
+	}
+	if err := r.exchange(spec); err != nil {
+		return fmt.Errorf("exchange the layer of container %d: %w", spec.ID, err)
+	}
+	return nil
+}
 
-// Discard deletes a saved layer (idempotent).
-func (r *Roots) Discard(saved string) error { return r.storage.Remove(saved) }
+func (r *Roots) exchange(spec runtime.Spec) error {
+	layer, next := r.path(spec.ID, runtime.LayerImage), r.path(spec.ID, nextImage)
+	if err := r.Unmount(spec.ID); err != nil {
+		return err
+	}
+	// The space of a layer that exists becomes free only with the rename, so the new one reserves its own afterwards.
+	_, missing := os.Lstat(layer)
+	first := runtime.Space{}
+	if missing != nil {
+		first = spec.Limits.Disk
+	}
+	if err := r.reserve(next, first); err != nil {
+		return err
+	}
+	if err := errors.Join(os.Rename(next, layer), syncDir(r.path(spec.ID))); err != nil {
+		return err
+	}
+	if err := r.reserve(layer, spec.Limits.Disk); err != nil {
+		r.log.Warn("failed to reserve the space of a new layer", "container", spec.ID, "error", err)
+	}
+	return nil
+}
+
+// reserve waits until an image is unmounted, reserves its space if it has a limit, and writes it to disk.
+func (r *Roots) reserve(image string, limit runtime.Space) error {
+	info, err := os.Stat(image)
+	if err != nil {
+		return err
+	}
+	raw, err := r.storage.Write(image, info.Size(), limit)
+	if err != nil {
+		return err
+	}
+	return errors.Join(raw.Sync(), raw.Close())
+}
+
+func syncDir(name string) error {
+	d, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+// dropIndex removes what a mounted layer records about the inodes of its template: the overlay's index and each
+// file's origin. The origin of the top directory goes last, so that a crash makes the next mount start over.
+func dropIndex(layer string) error {
+	work := filepath.Join(layer, workDir)
+	if err := errors.Join(os.RemoveAll(work), makeDirs(layer, dir{workDir, 0o755})); err != nil {
+		return err
+	}
+	return runtime.DropOverlayOrigins(filepath.Join(layer, upperDir))
+}

@@ -2,92 +2,98 @@ package rootfs
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// dying is a storage whose process dies while it deletes a layer that has files: some of them are gone.
-type dying struct{ runtime.Storage }
-
-func (s dying) Remove(dir string) error {
-	if err := os.Remove(filepath.Join(dir, "upper", "a")); err == nil {
-		panic(os.ErrProcessDone)
-	}
-	return s.Storage.Remove(dir)
+// save copies the layer of container 101 to a new image and returns its name.
+func save(t *testing.T, r *Roots, exclude ...string) string {
+	t.Helper()
+	image := filepath.Join(t.TempDir(), runtime.LayerImage)
+	c, err := r.CopyLayer(spec(101), image, exclude)
+	must(t, err)
+	must(t, errors.Join(c.Pass(t.Context(), true), c.Finish(), c.Close()))
+	return image
 }
 
-// Whoever dies in an exchange leaves the one layer or the other, and never half of one.
-func TestExchangeIsOneStep(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "containers")
-	r := open(t, dir)
-	put := func(upper, content string) {
-		t.Helper()
-		for _, name := range []string{"a", "b"} {
-			if err := os.WriteFile(filepath.Join(upper, name), []byte(content), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
+func TestExchangeWithACopy(t *testing.T) {
+	r, template := fixture(t)
+	root := mount(t, r, spec(101), template)
+	must(t, os.Mkdir(filepath.Join(root, "run"), 0o755))
+	for _, name := range []string{"file", "run/state"} {
+		must(t, os.WriteFile(filepath.Join(root, name), []byte("old"), 0o600))
 	}
-	if err := r.Create(101); err != nil {
-		t.Fatal(err)
+	saved := save(t, r, "run")
+	must(t, os.WriteFile(filepath.Join(root, "file"), []byte("new"), 0o600))
+	_, err := r.Next(t.Context(), spec(101), saved)
+	must(t, err)
+	if r.Exchange(spec(101)) == nil || read(t, filepath.Join(root, "file")) != "new" {
+		t.Error("the layer of a mounted root was exchanged")
 	}
-	put(r.Layer(101), "old")
-	next, _, err := r.Next(101, "", runtime.Space{})
-	if err != nil {
-		t.Fatal(err)
+	must(t, errors.Join(r.Unmount(101), r.Exchange(spec(101))))
+	root = mount(t, r, spec(101), template)
+	if _, err := os.Stat(filepath.Join(root, "run/state")); !errors.Is(err, fs.ErrNotExist) || read(t, filepath.Join(root, "file")) != "old" {
+		t.Errorf("the copy has an excluded file, or not the old contents: %v", err)
 	}
-	put(next, "new")
-	sound := r.storage
-	r.storage = dying{sound}
-	func() {
-		defer func() {
-			if died := recover(); died != os.ErrProcessDone {
-				t.Fatalf("it did not die: %v", died)
-			}
-		}()
-		t.Errorf("it returns %v", r.Exchange(101))
-	}()
-	r = open(t, dir)
-	if err := r.Create(101); err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"a", "b"} {
-		if got, err := os.ReadFile(filepath.Join(r.Layer(101), name)); err != nil || string(got) != "new" {
-			t.Errorf("%s holds %q: %v", name, got, err)
-		}
-	}
-	if next, _, err = r.Next(101, "", runtime.Space{}); err != nil {
-		t.Fatal(err)
-	}
-	if left, err := os.ReadDir(next); err != nil || len(left) > 0 {
-		t.Errorf("who begins again finds %v: %v", left, err)
+	if must(t, r.Unmount(101)); r.Exchange(spec(101)) == nil {
+		t.Error("the layer was exchanged for one that does not exist")
 	}
 }
 
-// large is a storage of file systems, with layers that do not fit on any disk.
-type large struct{ runtime.Storage }
-
-func (large) Traits() runtime.StorageTraits { return runtime.StorageOf("image") }
-
-func (large) Usage(string) (u runtime.DiskUsage, err error) {
-	u.Bytes = 1 << 60
-	return u, nil
+func TestPark(t *testing.T) {
+	r, template := fixture(t)
+	must(t, os.WriteFile(filepath.Join(mount(t, r, spec(101), template), "file"), []byte("kept"), 0o600))
+	if bytes, err := r.Park(101, nil); err != nil || bytes == 0 || bytes > 16<<20 {
+		t.Fatalf("a nearly empty layer takes %d bytes when it is parked: %v", bytes, err)
+	}
+	if path, _ := r.MissingLayer(101); path == "" {
+		t.Error("a parked layer is still the container's")
+	}
+	must(t, r.Unpark(101))
+	if got := read(t, filepath.Join(mount(t, r, spec(101), template), "file")); got != "kept" {
+		t.Errorf("the file contains %q", got)
+	}
+	_, err := r.Park(101, nil)
+	must(t, err)
+	if open(t, r.dir).Unpark(101) == nil {
+		t.Error("a parked layer has outlived its process")
+	}
 }
 
-// A copy that the disk has no room for is not begun.
-func TestNoRoomForAnotherLayer(t *testing.T) {
-	r := open(t, filepath.Join(t.TempDir(), "containers"))
-	r.storage = large{r.storage}
-	if _, _, err := r.Next(101, filepath.Dir(r.Layer(102)), runtime.Space{}); !runtime.Full(err) {
-		t.Errorf("it says %v", err)
+func TestVolumes(t *testing.T) {
+	r, template := fixture(t)
+	one, two := spec(101), spec(102)
+	one.Folders = []runtime.Folder{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
+	two.Folders = one.Folders
+	first, second := runtime.FolderMount(mount(t, r, one, template), 0), runtime.FolderMount(mount(t, r, two, template), 0)
+	if entries, err := os.ReadDir(first); err != nil || len(entries) > 0 {
+		t.Errorf("a new volume contains %v: %v", entries, err)
 	}
-	if _, err := os.Lstat(r.path(101, filled)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("something was made: %v", err)
+	if err := os.WriteFile(filepath.Join(first, "large"), make([]byte, 40<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("40 MiB in a volume of 32: %v", err)
 	}
-	if _, _, err := r.Next(101, "", runtime.Space{}); err != nil {
-		t.Error(err)
+	if _, err := os.Stat(filepath.Join(second, "large")); err != nil {
+		t.Errorf("a second container does not see the same files: %v", err)
+	}
+	one.Folders = []runtime.Folder{{Source: "other.1", Path: "/srv"}}
+	if _, err := r.Mount(t.Context(), one, template); err == nil {
+		t.Error("a mounted volume was taken for another one")
+	}
+	must(t, errors.Join(r.Unmount(101), r.Unmount(102)))
+	if names, err := open(t, r.dir).Volumes(); err != nil || !slices.Equal(names, []string{"data.1"}) {
+		t.Errorf("the volumes are %v: %v", names, err)
+	}
+	rest, err := r.DropVolume("data.1")
+	must(t, err)
+	must(t, rest())
+	if path, _ := r.MissingVolume("data.1"); path == "" {
+		t.Error("a deleted volume is still there")
 	}
 }

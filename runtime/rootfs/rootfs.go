@@ -3,7 +3,7 @@
 // one template serves containers of any range.
 //
 // It owns everything under Config.Dir and nothing of templates (runtime/image) or of a running container. The one rule
-// for callers: a private layer may be written from outside only while its root is not mounted, and Reset must follow.
+// for callers: the blocks of a layer may be written only while it is not mounted.
 //
 // The layers hold files of any owner and mode, set-uid root ones too, as they are. They are kept in a directory that
 // only root can enter; the directories above Config.Dir must let any uid pass (mode o+x), or the container's root
@@ -27,6 +27,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/anondev"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // busyWait bounds how long Mount waits for the kernel to let go of a layer that was mounted a moment ago: the mount
@@ -43,7 +45,8 @@ const (
 // Config says where the roots are.
 type Config struct {
 	Dir     string          // holds one directory per container, named by its CTID
-	Storage runtime.Storage // keeps the private layers, below Dir
+	Storage runtime.Storage // manages the disk images below Dir
+	Devices *anondev.Pool   // of the roots; nil: one that shares its kernel
 	Log     *slog.Logger
 }
 
@@ -51,7 +54,10 @@ type Config struct {
 type Roots struct {
 	dir     string
 	storage runtime.Storage
+	devices *anondev.Pool
 	log     *slog.Logger
+
+	volumes sync.Mutex // several containers may create or resize a volume at once
 
 	mu   sync.Mutex
 	maps map[int]mapping // by container, from the first mount of its root on
@@ -72,29 +78,25 @@ func New(c Config) (*Roots, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	r := &Roots{dir: dir, storage: c.Storage, log: log, maps: map[int]mapping{}}
+	if c.Devices == nil {
+		if c.Devices, err = anondev.New(0); err != nil {
+			return nil, err
+		}
+	}
+	r := &Roots{dir: dir, storage: c.Storage, devices: c.Devices, log: log, maps: map[int]mapping{}}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("list container roots: %w", err)
 	}
 	for _, e := range entries {
-		var err error
-		switch name := filepath.Join(dir, e.Name()); {
-		case strings.HasPrefix(e.Name(), removed):
-			err = r.discard(name)
-		case strings.HasPrefix(e.Name(), parked):
-			err = r.storage.Remove(name)
+		if !strings.HasPrefix(e.Name(), removed) && !strings.HasPrefix(e.Name(), parked) {
+			continue
 		}
-		if err != nil {
-			log.Warn("cannot delete what is left of a removed container", "dir", e.Name(), "error", err)
+		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
+			log.Warn("failed to delete the remains of a removed container", "dir", e.Name(), "error", err)
 		}
 	}
 	return r, nil
-}
-
-// discard deletes what was a container's directory.
-func (r *Roots) discard(dir string) error {
-	return errors.Join(r.storage.Remove(filepath.Join(dir, "layer")), r.storage.Remove(filepath.Join(dir, filled)), r.storage.Remove(dir))
 }
 
 // path of a part of a container's directory.
@@ -102,24 +104,20 @@ func (r *Roots) path(id int, part ...string) string {
 	return filepath.Join(append([]string{r.dir, strconv.Itoa(id)}, part...)...)
 }
 
-// Layer returns the directory of the private layer, the overlay's upper one.
-func (r *Roots) Layer(id int) string { return r.path(id, "layer", "upper") }
-
-// Create makes an empty private layer (idempotent; a layer that exists is opened and kept as it is).
-func (r *Roots) Create(id int) error { return r.create(id, runtime.Space{}) }
-
-func (r *Roots) create(id int, limit runtime.Space) error {
-	if err := makeDirs(r.path(id), dir{"", 0o700}, dir{"root", 0o755}, dir{"lower", 0o755}, dir{"up", 0o755}); err != nil {
-		return fmt.Errorf("make the directory of container %d: %w", id, err)
-	}
-	err := r.storage.Create(r.path(id, "layer"), limit)
-	if err == nil {
-		err = makeDirs(r.path(id, "layer"), dir{"upper", 0o755}, dir{"work", 0o755})
-	}
+// Create implements runtime.Roots.
+func (r *Roots) Create(id int) error {
+	err := makeDirs(r.path(id), dir{"", 0o700}, dir{"root", 0o755}, dir{"lower", 0o755}, dir{"up", 0o755}, dir{layerDir, 0o700})
 	if err != nil {
-		return fmt.Errorf("make the private layer of container %d: %w", id, err)
+		return fmt.Errorf("create the directory of container %d: %w", id, err)
 	}
 	return nil
+}
+
+// Prepare implements runtime.Roots.
+func (r *Roots) Prepare(spec runtime.Spec) error {
+	r.devices.Expect(spec.ID)
+	_, err := r.mapOf(spec)
+	return errors.Join(err, r.Create(spec.ID))
 }
 
 type dir struct {
@@ -144,17 +142,14 @@ func makeDirs(at string, dirs ...dir) error {
 	return nil
 }
 
-// Mount mounts the root over the template's tree and returns its path; a mounted root is left as it is. It makes the
-// private layer when there is none, and waits a few seconds for a layer that is still in use by a dead container.
+// Mount implements runtime.Roots. It waits a few seconds for a layer that a dead container still uses.
 func (r *Roots) Mount(ctx context.Context, spec runtime.Spec, template string) (string, error) {
 	root := r.path(spec.ID, "root")
-	if err := r.Create(spec.ID); err != nil {
-		return "", err
-	}
-	if mounted, err := mountinfo.Mounted(root); err != nil {
-		return "", fmt.Errorf("look at the root of container %d: %w", spec.ID, err)
-	} else if mounted {
-		return root, r.mountFolders(spec)
+	if r.Mounted(spec.ID) {
+		if err := r.mountFolders(spec); err != nil {
+			return "", err
+		}
+		return root, r.verifyIdentity(spec, template)
 	}
 	if err := r.refuseShown(spec.ID); err != nil {
 		return "", err
@@ -162,21 +157,32 @@ func (r *Roots) Mount(ctx context.Context, spec runtime.Spec, template string) (
 	if spec.UIDBase < runtime.UIDs {
 		return "", fmt.Errorf("container %d: uid base %d overlaps the host's own users; give it a range from %d up", spec.ID, spec.UIDBase, runtime.UIDs)
 	}
-	if err := r.guard(spec); err != nil {
-		return "", err
-	}
-	if err := r.bind(spec, template); err != nil {
-		return "", errors.Join(fmt.Errorf("map the layers of container %d: %w", spec.ID, err), r.unbind(spec.ID))
-	}
-	err := r.overlay(ctx, spec.ID)
-	// The overlay holds its own clones of both mounts: nobody needs to see them from now on.
-	if err := errors.Join(err, r.unbind(spec.ID)); err != nil {
-		return "", err
-	}
-	if err := r.mountFolders(spec); err != nil {
+	if err := r.mountRoot(ctx, spec, template); err != nil {
 		return "", errors.Join(err, r.Unmount(spec.ID))
 	}
 	return root, nil
+}
+
+func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template string) error {
+	if want := spec.Identity; want != nil && want.Required {
+		if err := checkTemplate(*want, template); err != nil {
+			return err
+		}
+	}
+	if err := r.openLayer(spec); err != nil {
+		return err
+	}
+	if err := r.guard(spec); err != nil {
+		return err
+	}
+	if err := r.bind(spec, template); err != nil {
+		return fmt.Errorf("map the layers of container %d: %w", spec.ID, err)
+	}
+	// The overlay holds its own clones of both mounts, so they can be unmounted at once.
+	if err := errors.Join(r.overlay(ctx, spec), r.unbind(spec.ID)); err != nil {
+		return err
+	}
+	return r.mountFolders(spec)
 }
 
 // guard lets only the container's root (and the host's) reach the container's directory: set-uid files in the mounted
@@ -204,34 +210,46 @@ func (r *Roots) bind(spec runtime.Spec, template string) error {
 	if err := bindMapped(template, r.path(spec.ID, "lower"), ids, unix.MOUNT_ATTR_RDONLY); err != nil {
 		return err
 	}
-	return bindMapped(r.path(spec.ID, "layer"), r.path(spec.ID, "up"), ids, 0)
+	return bindMapped(r.path(spec.ID, layerDir), r.path(spec.ID, "up"), ids, 0)
 }
 
 // unbind takes both away again (idempotent).
 func (r *Roots) unbind(id int) error {
-	return errors.Join(unmount(r.path(id, "lower")), unmount(r.path(id, "up")))
+	return errors.Join(loop.Unmount(r.path(id, "lower")), loop.Unmount(r.path(id, "up")))
 }
 
-// stable are options that make file handles stable, without which CRIU cannot dump an inotify watch. A layer always has the same.
-const stable = "index=on,nfs_export=on,redirect_dir=nofollow"
+// overlayOptions are the same at every mount of a layer. The index and nfs_export make file handles stable, which CRIU
+// needs for inotify watches. With xino every file reports the overlay's device number and keeps its inode number when
+// it is copied up.
+const overlayOptions = "index=on,nfs_export=on,redirect_dir=nofollow,xino=on"
 
-// overlay mounts the two layers.
-func (r *Roots) overlay(ctx context.Context, id int) error {
-	escape := strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`)
-	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+stable,
-		escape.Replace(r.path(id, "lower")), escape.Replace(r.path(id, "up", "upper")), escape.Replace(r.path(id, "up", "work")))
-	deadline, fresh := time.Now().Add(busyWait), false
+// escape quotes a path for the options of an overlay.
+func escape(path string) string {
+	return strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`).Replace(path)
+}
+
+// overlay mounts the two layers with the container's device number.
+func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
+	id, root := spec.ID, r.path(spec.ID, "root")
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
+		escape(r.path(id, "lower")), escape(r.path(id, "up", upperDir)), escape(r.path(id, "up", workDir)))
+	minor, required := r.devices.Number(spec.DeviceIndex), false
+	if spec.Identity != nil {
+		minor, required = spec.Identity.Root, spec.Identity.Required
+	}
+	deadline, reindexed := time.Now().Add(busyWait), false
 	for {
-		err := unix.Mount("overlay", r.path(id, "root"), "overlay", 0, options)
+		err := r.devices.Mount(id, minor, required, root, func() error { return unix.Mount("overlay", root, "overlay", 0, options) })
 		switch {
 		case err == nil:
 			return nil
-		case errors.Is(err, unix.ESTALE) && !fresh:
-			// The template was removed and fetched again since the layer was made: its index speaks of another tree.
-			r.log.Info("the template's tree is a new one, the layer's index is made anew", "container", id)
-			fresh = true
-			if err := r.reset(id); err != nil {
-				return err
+		case errors.Is(err, runtime.ErrDeviceTaken):
+			return rootDeviceTaken(minor)
+		case errors.Is(err, unix.ESTALE) && !reindexed && !required:
+			r.log.Info("the template's inode numbers have changed; rebuilding the overlay index", "container", id)
+			reindexed = true
+			if err := dropIndex(r.path(id, layerDir)); err != nil {
+				return fmt.Errorf("rebuild the overlay index of container %d: %w", id, err)
 			}
 		case errors.Is(err, unix.EBUSY) && time.Now().Before(deadline):
 			select {
@@ -245,9 +263,15 @@ func (r *Roots) overlay(ctx context.Context, id int) error {
 	}
 }
 
-// Unmount unmounts the root (idempotent). A root that is busy is detached: it goes when its last user does.
+// Unmount implements runtime.Roots. A root that is busy is detached, and ends with its last user.
 func (r *Roots) Unmount(id int) error {
-	if err := errors.Join(r.unbind(id), r.hideAll(id, false), r.unmountFolders(id), unmount(r.path(id, "root")), r.storage.Close(r.path(id, "layer"))); err != nil {
+	var minor uint32
+	if r.Mounted(id) {
+		minor, _ = minorOf(r.path(id, "root")) // 0 reclaims nothing
+	}
+	err := errors.Join(r.unbind(id), r.hideAll(id, false), r.unmountFolders(id), loop.Unmount(r.path(id, "root")))
+	r.devices.Reclaim(id, minor)
+	if err := errors.Join(err, r.storage.Unmount(r.path(id, layerDir)), r.storage.Unmount(r.path(id, nextDir))); err != nil {
 		return fmt.Errorf("unmount the root of container %d: %w", id, err)
 	}
 	return nil
@@ -259,45 +283,20 @@ func (r *Roots) Mounted(id int) bool {
 	return err == nil && mounted
 }
 
-// Reset makes a layer that was written from outside mountable: an empty work directory, and no trace of the template
-// that the layer lay on before. It refuses a root that is mounted.
-func (r *Roots) Reset(id int) error {
-	if mounted, err := mountinfo.Mounted(r.path(id, "root")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look at the root of container %d: %w", id, err)
-	} else if mounted {
-		return fmt.Errorf("the root of container %d is mounted: unmount it before its layer is reset", id)
-	}
-	if err := r.Create(id); err != nil {
-		return err
-	}
-	return r.reset(id)
-}
-
-func (r *Roots) reset(id int) error {
-	work := r.path(id, "layer", "work")
-	if err := os.RemoveAll(work); err != nil {
-		return fmt.Errorf("empty the work directory of container %d: %w", id, err)
-	}
-	err := unix.Lremovexattr(r.Layer(id), "trusted.overlay.origin")
-	if err != nil && !errors.Is(err, unix.ENODATA) && !errors.Is(err, unix.ENOTSUP) {
-		return fmt.Errorf("reset the layer of container %d: %w", id, err)
-	}
-	return r.Create(id)
-}
-
 // Remove unmounts and deletes the root with its layer (idempotent). What a crash leaves of it is deleted by New.
 func (r *Roots) Remove(id int) error {
 	if err := errors.Join(r.Unmount(id), r.hideAll(id, true)); err != nil {
 		return err
 	}
 	r.forgetMap(id)
+	r.devices.Forget(id)
 	gone := filepath.Join(r.dir, fmt.Sprintf("%s%d-%d", removed, id, time.Now().UnixNano()))
 	err := os.Rename(r.path(id), gone)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		err = r.discard(gone)
+		err = errors.Join(r.storage.Remove(filepath.Join(gone, runtime.LayerImage)), os.RemoveAll(gone))
 	}
 	if err != nil {
 		return fmt.Errorf("delete the root of container %d: %w", id, err)

@@ -54,16 +54,15 @@ func fixture(t *testing.T) (*Roots, string) {
 
 func open(t *testing.T, dir string) *Roots {
 	t.Helper()
-	store, err := storage.Open(storage.Config{Dir: dir})
-	must(t, err)
-	r, err := New(Config{Dir: dir, Storage: store})
+	r, err := New(Config{Dir: dir, Storage: storage.Images{}})
 	must(t, err)
 	return r
 }
 
 func spec(id int) runtime.Spec {
 	return runtime.Spec{
-		ID: id, Hostname: "web", UIDBase: base, DNS: []string{"10.0.0.1", "10.0.0.2"}, Search: []string{"vz.test"},
+		Limits: runtime.Limits{Disk: runtime.Space{Bytes: 64 << 20}},
+		ID:     id, Hostname: "web", UIDBase: base, DNS: []string{"10.0.0.1", "10.0.0.2"}, Search: []string{"vz.test"},
 		NICs: []runtime.NIC{{Addresses: []netip.Prefix{netip.MustParsePrefix("10.77.0.5/24")}}},
 	}
 }
@@ -101,10 +100,10 @@ func TestMountShiftsAndLayersStayUnshifted(t *testing.T) {
 	must(t, os.Chown(filepath.Join(root, "bin/sh"), base+33, base+33)) // copied up
 	must(t, os.WriteFile(filepath.Join(root, "new"), []byte("x"), 0o644))
 	must(t, os.Chown(filepath.Join(root, "new"), base+7, base+7))
-	if got := owner(t, filepath.Join(r.Layer(101), "bin/sh")); got != 33 {
+	if got := owner(t, filepath.Join(r.path(101, layerDir, upperDir), "bin/sh")); got != 33 {
 		t.Errorf("in the layer the file belongs to %d, want 33", got)
 	}
-	if got := owner(t, filepath.Join(r.Layer(101), "new")); got != 7 {
+	if got := owner(t, filepath.Join(r.path(101, layerDir, upperDir), "new")); got != 7 {
 		t.Errorf("in the layer the new file belongs to %d, want 7", got)
 	}
 	if got := owner(t, filepath.Join(template, "bin/sh")); got != 0 {
@@ -117,13 +116,13 @@ func TestMountShiftsAndLayersStayUnshifted(t *testing.T) {
 	}
 	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(r.dir))
 	must(t, err)
-	if len(mounts) != 2 {
-		t.Errorf("%d mounts for two roots", len(mounts))
+	if len(mounts) != 4 {
+		t.Errorf("%d mounts for two roots and their layers", len(mounts))
 	}
 	if st, err := os.Stat(r.path(101)); err != nil || st.Mode().Perm() != 0o700 || owner(t, r.path(101)) != base {
 		t.Errorf("others can enter the container's directory: %v %v", st.Mode(), err)
 	}
-	if st, err := os.Stat(filepath.Dir(r.Layer(101))); err != nil || st.Mode().Perm() != 0o700 {
+	if st, err := os.Stat(r.path(101, layerDir)); err != nil || st.Mode().Perm() != 0o700 {
 		t.Errorf("others can enter the layer: %v %v", st.Mode(), err)
 	}
 }
@@ -132,9 +131,6 @@ func TestUnmountAndRemove(t *testing.T) {
 	r, template := fixture(t)
 	root := mount(t, r, spec(101), template)
 	must(t, os.WriteFile(filepath.Join(root, "kept"), []byte("x"), 0o644))
-	if err := r.Reset(101); err == nil {
-		t.Error("a mounted root was reset")
-	}
 	must(t, r.Unmount(101))
 	must(t, r.Unmount(101))
 	root = mount(t, r, spec(101), template)
@@ -157,7 +153,7 @@ func TestUnmountAndRemove(t *testing.T) {
 // A crash between the mounts leaves binds behind; nothing may be deleted through them.
 func TestRemoveAfterACrash(t *testing.T) {
 	r, template := fixture(t)
-	must(t, r.Create(101))
+	must(t, r.openLayer(spec(101)))
 	must(t, r.bind(spec(101), template))
 	must(t, r.Remove(101))
 	if read(t, filepath.Join(template, "bin/sh")) != "template" {
@@ -170,14 +166,13 @@ func TestRemoveAfterACrash(t *testing.T) {
 	}
 }
 
-// A layer that came from another host has no work directory, and lies on another tree than it did there.
-func TestResetAndForeignTemplate(t *testing.T) {
+// A layer stays usable when the inode numbers of its template change.
+func TestRenumberedTemplate(t *testing.T) {
 	r, template := fixture(t)
 	root := mount(t, r, spec(101), template)
 	must(t, os.Remove(filepath.Join(root, "bin/sh")))
 	must(t, os.WriteFile(filepath.Join(root, "etc/new"), []byte("x"), 0o644))
 	must(t, r.Unmount(101))
-	must(t, r.Reset(101))
 	other := filepath.Join(t.TempDir(), "other")
 	must(t, os.CopyFS(other, os.DirFS(template)))
 	root = mount(t, r, spec(101), other)
@@ -188,7 +183,7 @@ func TestResetAndForeignTemplate(t *testing.T) {
 		t.Error("the new file is lost")
 	}
 	must(t, r.Unmount(101))
-	mount(t, r, spec(101), template) // no Reset: the index speaks of the other tree, Mount must mend that by itself
+	mount(t, r, spec(101), template)
 }
 
 func TestMountRefusesTheHostsIDs(t *testing.T) {
@@ -365,10 +360,9 @@ func TestShow(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(root, "file"), []byte("one"), 0o644))
 	must(t, os.Chown(filepath.Join(root, "file"), base, base))
 	must(t, r.Unmount(101))
-	saved := filepath.Join(t.TempDir(), "saved")
-	must(t, r.Save(101, saved))
+	saved := save(t, r)
 
-	at, err := r.Show(101, template, "", "")
+	at, err := r.Show(spec(101), template, "", "")
 	must(t, err)
 	if got := owner(t, filepath.Join(at, "file")); got != 0 {
 		t.Errorf("the file of the container's root belongs to %d", got)
@@ -392,7 +386,7 @@ func TestShow(t *testing.T) {
 		t.Errorf("inside it is %q: %v", b, err)
 	}
 
-	old, err := r.Show(101, template, "one", saved) // also while it runs
+	old, err := r.Show(spec(101), template, "one", saved) // also while it runs
 	must(t, err)
 	if b, err := os.ReadFile(filepath.Join(old, "file")); string(b) != "one" {
 		t.Errorf("the snapshot has %q: %v", b, err)

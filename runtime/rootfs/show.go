@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -21,36 +20,20 @@ const shown = "shown"
 const ownRoot = "root"
 
 // Show implements runtime.Roots. Files have the ids that the container sees: what root writes belongs to the container's root.
-func (r *Roots) Show(id int, template, snapshot, saved string) (string, error) {
-	if err := r.Create(id); err != nil {
-		return "", err
-	}
-	name, lower, upper := ownRoot, []string{template}, r.path(id, "layer")
-	if snapshot != "" {
-		name, lower, upper = "snapshot-"+snapshot, []string{filepath.Join(saved, "upper"), template}, ""
-	}
+func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (string, error) {
+	id, name := spec.ID, shownName(snapshot)
 	to := r.path(id, shown, name)
-	if err := makeDirs(r.path(id), dir{shown, 0o700}, dir{filepath.Join(shown, name), 0o755}); err != nil {
+	if err := errors.Join(r.Create(id), makeDirs(r.path(id), dir{shown, 0o700}, dir{filepath.Join(shown, name), 0o755})); err != nil {
 		return "", fmt.Errorf("mount the root of container %d: %w", id, err)
 	}
 	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
 		return to, err
 	}
-	escape := strings.NewReplacer(`\`, `\\`, `:`, `\:`, `,`, `\,`)
-	for i := range lower {
-		lower[i] = escape.Replace(lower[i])
-	}
-	options, flags := "lowerdir="+strings.Join(lower, ":"), uintptr(unix.MS_NOSUID|unix.MS_NODEV)
-	if upper == "" {
-		flags |= unix.MS_RDONLY
+	var err error
+	if snapshot == "" {
+		err = r.showLayer(spec, template, to)
 	} else {
-		options += fmt.Sprintf(",upperdir=%s,workdir=%s,%s", escape.Replace(filepath.Join(upper, "upper")), escape.Replace(filepath.Join(upper, "work")), stable)
-	}
-	err := unix.Mount("overlay", to, "overlay", flags, options)
-	if errors.Is(err, unix.ESTALE) && upper != "" { // as in overlay
-		if err = r.reset(id); err == nil {
-			err = unix.Mount("overlay", to, "overlay", flags, options)
-		}
+		err = r.showSnapshot(id, template, image, to)
 	}
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("mount the root of container %d with overlayfs: %w", id, err), r.Hide(id, snapshot))
@@ -58,12 +41,46 @@ func (r *Roots) Show(id int, template, snapshot, saved string) (string, error) {
 	return to, nil
 }
 
+func shownName(snapshot string) string {
+	if snapshot == "" {
+		return ownRoot
+	}
+	return "snapshot-" + snapshot
+}
+
+func (r *Roots) showLayer(spec runtime.Spec, template, to string) error {
+	if err := r.openLayer(spec); err != nil {
+		return err
+	}
+	layer := r.path(spec.ID, layerDir)
+	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,"+overlayOptions,
+		escape(template), escape(filepath.Join(layer, upperDir)), escape(filepath.Join(layer, workDir)))
+	err := unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options)
+	if errors.Is(err, unix.ESTALE) { // as in overlay
+		if err = dropIndex(layer); err == nil {
+			err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options)
+		}
+	}
+	return err
+}
+
+func (r *Roots) showSnapshot(id int, template, image, to string) error {
+	name := "image-" + filepath.Base(to) // the overlay keeps the image mounted without this mount point
+	at := r.path(id, shown, name)
+	if err := errors.Join(r.storage.Unmount(at), makeDirs(r.path(id, shown), dir{name, 0o700})); err != nil {
+		return err
+	}
+	err := r.storage.Mount(image, at, 0, runtime.Space{})
+	if err == nil {
+		options := "lowerdir=" + escape(filepath.Join(at, upperDir)) + ":" + escape(template)
+		err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_RDONLY, options)
+	}
+	return errors.Join(err, r.storage.Unmount(at), r.clearShown(id, name))
+}
+
 // Hide implements runtime.Roots.
 func (r *Roots) Hide(id int, snapshot string) error {
-	name := ownRoot
-	if snapshot != "" {
-		name = "snapshot-" + snapshot
-	}
+	name := shownName(snapshot)
 	at := r.path(id, shown, name)
 	err := unix.Unmount(at, unix.UMOUNT_NOFOLLOW)
 	switch {
@@ -72,7 +89,7 @@ func (r *Roots) Hide(id int, snapshot string) error {
 	case err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT):
 		return &os.PathError{Op: "unmount", Path: at, Err: err}
 	case err == nil && snapshot == "":
-		err = r.storage.Close(r.path(id, "layer"))
+		err = r.storage.Unmount(r.path(id, layerDir))
 	default:
 		err = nil
 	}
@@ -87,7 +104,7 @@ func (r *Roots) hideAll(id int, snapshots bool) error {
 	}
 	for _, e := range entries {
 		if e.Name() == ownRoot || snapshots {
-			err = errors.Join(err, unmount(r.path(id, shown, e.Name())), r.clearShown(id, e.Name()))
+			err = errors.Join(err, r.storage.Unmount(r.path(id, shown, e.Name())), r.clearShown(id, e.Name()))
 		}
 	}
 	return err

@@ -7,181 +7,216 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// An image, and a pool in a file, own their room on the host's disk: whatever else fills it, what the file system inside has
-// accepted can be written. It would be too late to find out then: the writer has been told that all is well.
+// An image with a limit reserves all of its blocks on the host. Otherwise its file system could accept a write for
+// which the host has no space later, and it would have to become read-only.
 
-// spare is what the host keeps for itself, in bytes; of a small disk a twentieth.
-const spare = 1 << 30
+const (
+	hostReserve  = 1 << 30 // bytes that images leave to the host; a twentieth of a small disk
+	allocateStep = 1 << 30 // bytes in one call of fallocate, during which writes to the image wait
+	minFree      = 8 * mib // bytes that the file system of a thin image needs to be created and mounted
+	reservedMark = "trusted.vzcluster.reserved"
+	noCOW        = 0x00800000 // FS_NOCOW_FL
+)
 
-// room is how much can be reserved on the disk that a directory is on.
-func room(dir string) (int64, error) {
-	free, used, err := space(dir)
-	return max(0, free-min(spare, (free+used)/20)), err
-}
-
-// piece is how much is reserved at once: who writes to the file waits meanwhile.
-const piece = 1 << 30
-
-// noRoom is why a file cannot own its room.
-type noRoom struct {
-	file       string
-	needs, has int64
-}
-
-func (e noRoom) Error() string {
-	return fmt.Sprintf("%s needs %s of the disk it lies on, which can give %s", e.file, amount(e.needs), amount(e.has))
-}
-
-func (noRoom) Unwrap() error { return unix.ENOSPC }
-
-// amount prints a size as the configuration has it.
-func amount(n int64) string {
-	if n < 1<<30 {
-		return fmt.Sprintf("%dM", n/mib)
-	}
-	return fmt.Sprintf("%.1fG", float64(n)/(1<<30))
-}
-
-// lacks is how much a file of some size would need of its disk, besides what it has.
-func lacks(file string, size int64) (int64, error) {
-	var st unix.Stat_t
-	if err := unix.Stat(file, &st); err != nil {
-		return 0, &os.PathError{Op: "stat", Path: file, Err: err}
-	}
-	return max(0, size-st.Blocks*512), nil
-}
-
-// whole says whether a file owns its room.
-func whole(file string) bool {
-	st, err := os.Stat(file)
-	if err != nil {
-		return false
-	}
-	n, err := lacks(file, st.Size())
-	return err == nil && n == 0
-}
-
-// afford says whether a file can own the room for some size, and changes nothing.
-func afford(file string, size int64) error {
-	needs, err := lacks(file, size)
-	if err != nil || needs == 0 {
-		return err
-	}
-	has, err := room(filepath.Dir(file))
-	if err == nil && needs > has {
-		err = noRoom{file, needs, has}
-	}
-	return err
-}
-
-// reserve has a file own its room, and be that large if it is smaller. Its content stays, and may be written meanwhile.
-func reserve(file string, size int64) error {
-	if err := afford(file, size); err != nil {
-		return err
-	}
-	f, err := os.OpenFile(file, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	st, err := f.Stat()
-	if err != nil {
-		return err
-	}
-	if copiesOnWrite(f) {
-		return fmt.Errorf("%s cannot own its room: its file system, btrfs, writes each change to another place", file)
-	}
-	for at := int64(0); at < size && err == nil; at += piece {
-		for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-			err = unix.Fallocate(int(f.Fd()), 0, at, min(piece, size-at))
-		}
-	}
-	if err != nil { // somebody else was faster
-		err = fmt.Errorf("reserve room for %s: %w", file, err)
-		if size > st.Size() {
-			err = errors.Join(err, f.Truncate(st.Size()))
-		}
-	}
-	return err
-}
-
-const noCOW = 0x00800000 // FS_NOCOW_FL
-
-// copiesOnWrite says whether a file's changes take new room, although it has its own.
-func copiesOnWrite(f *os.File) bool {
-	var st unix.Statfs_t
-	if unix.Fstatfs(int(f.Fd()), &st) != nil || st.Type != unix.BTRFS_SUPER_MAGIC {
-		return false
-	}
-	flags, err := unix.IoctlGetInt(int(f.Fd()), unix.FS_IOC_GETFLAGS)
-	return err == nil && flags&noCOW == 0
-}
-
-// makeFile makes an empty file whose changes are written in place, also by btrfs.
-func makeFile(name string) (*os.File, error) {
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
+// openOrCreate opens an image for writing. On btrfs a new image is marked to be overwritten in place, because a
+// reservation does not cover copies on write.
+func openOrCreate(name string) (*os.File, error) {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	if copiesOnWrite(f) {
-		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, noCOW) // else reserve says so
+	var st unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &st) == nil && st.Type == unix.BTRFS_SUPER_MAGIC {
+		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, noCOW) // has no effect on a file with data
 	}
 	return f, nil
 }
 
-// own has the file of a mounted file system own its room or, if it is thin, only what is written. Discard is the mount option
-// that gives back what is deleted inside.
-func own(file, dir, discard string, thin bool) error {
-	st, err := os.Stat(file)
-	if err != nil {
+// available returns the bytes that images may still take in the file system of dir.
+func available(dir string) (int64, error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	return max(0, int64(st.Bavail)*st.Bsize-min(hostReserve, int64(st.Blocks)*st.Bsize/20)), nil
+}
+
+// needSpace returns an error unless the file system of an image has the given bytes available.
+func needSpace(image string, bytes int64) error {
+	free, err := available(filepath.Dir(image))
+	if err == nil && bytes > free {
+		return noSpace{runtime.Unable(fmt.Sprintf("no room is left on the disk of this host: the container's disk needs %s more and %s is available; "+
+			"free some space, or give the container a smaller --disk", amount(bytes), amount(free)))}
+	}
+	return err
+}
+
+// noSpace is both a message for the user and ENOSPC.
+type noSpace struct{ runtime.Unable }
+
+func (e noSpace) Unwrap() []error { return []error{e.Unable, unix.ENOSPC} }
+
+func amount(n int64) string {
+	if n < 1<<30 {
+		return fmt.Sprintf("%dM", (n+mib-1)/mib)
+	}
+	return fmt.Sprintf("%.1fG", float64(n)/(1<<30))
+}
+
+// allocate sets the size of an image, and reserves its blocks if it has a limit and the storage is not thin. After an
+// error the image has its former size.
+func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
+	var st unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return err
 	}
-	had := whole(file)
-	switch {
-	case thin && had:
-		return errors.Join(remount(dir, discard), trim(dir))
-	case thin:
-		return nil
-	case !had:
-		if err := remount(dir, keeps); err != nil {
+	if s.Thin || limit.Bytes == 0 {
+		if size == st.Size {
+			return unreserve(f)
+		}
+		if err := needSpace(f.Name(), minFree); err != nil && size > st.Size {
+			return err
+		}
+		return errors.Join(f.Truncate(size), unreserve(f))
+	}
+	if missing := size - st.Blocks*512; missing > 0 || size > st.Size {
+		if err := needSpace(f.Name(), missing); err != nil {
+			return err
+		}
+		for at := int64(0); at < size; at += allocateStep {
+			if err := fallocate(f, 0, at, min(allocateStep, size-at)); err != nil { // another writer took the space
+				return errors.Join(fmt.Errorf("reserve space for %s: %w", f.Name(), err), f.Truncate(st.Size))
+			}
+		}
+	}
+	if size < st.Size {
+		if err := f.Truncate(size); err != nil {
 			return err
 		}
 	}
-	if err := reserve(file, st.Size()); err != nil {
-		return errors.Join(err, remount(dir, discard))
+	if isReserved(f.Name()) {
+		return nil
 	}
-	return nil
+	return os.NewSyscallError("fsetxattr", unix.Fsetxattr(int(f.Fd()), reservedMark, []byte{'y'}, 0))
 }
 
-// keeps is the mount option with which deleted files' blocks stay the file's. Without any btrfs would give them back.
-const keeps = "nodiscard"
-
-// discards is the option to mount a file with.
-func discards(file, discard string) string {
-	if whole(file) {
-		return keeps
+func fallocate(f *os.File, mode uint32, offset, length int64) error {
+	for {
+		if err := unix.Fallocate(int(f.Fd()), mode, offset, length); !errors.Is(err, unix.EINTR) {
+			return err
+		}
 	}
-	return discard
 }
 
-func remount(dir, option string) error {
-	if err := unix.Mount("", dir, "", unix.MS_REMOUNT, option); err != nil {
-		return fmt.Errorf("mount %s with the option %s: %w", dir, option, err)
-	}
-	return nil
+func isReserved(image string) bool {
+	_, err := unix.Getxattr(image, reservedMark, nil)
+	return err == nil
 }
 
-// trim gives back all blocks that a mounted file system does not use.
-func trim(dir string) error {
-	d, err := os.Open(dir)
+// unreserve only removes the mark. The image may be mounted, so its unwritten blocks cannot be identified safely.
+func unreserve(f *os.File) error {
+	if !isReserved(f.Name()) {
+		return nil
+	}
+	return os.NewSyscallError("fremovexattr", unix.Fremovexattr(int(f.Fd()), reservedMark))
+}
+
+// Unreserve implements runtime.Storage. The image must not be in use.
+func (s Images) Unreserve(image string) error {
+	if !isReserved(image) {
+		return nil
+	}
+	f, err := openLocked(image)
 	if err != nil {
 		return err
 	}
-	defer d.Close()
-	if err := ioctl(d, fsTrim, &trimRange{Length: 1<<64 - 1}); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
-		return fmt.Errorf("give back what %s does not use: %w", dir, err)
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	data, err := blockcopy.DataExtents(f)
+	if err := errors.Join(err, unreserve(f)); err != nil {
+		return err
+	}
+	for _, e := range (runtime.Extents{{End: info.Size()}}).Without(data) {
+		if err := fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, e.Start, e.End-e.Start); err != nil {
+			return fmt.Errorf("release the unused space of %s: %w", image, err)
+		}
 	}
 	return nil
+}
+
+// imagesIn lists the images of the layers and volumes below the containers' directory.
+func imagesIn(dir string) []string {
+	layers, _ := filepath.Glob(filepath.Join(dir, "*", "*.img")) // the patterns are valid
+	volumes, _ := filepath.Glob(filepath.Join(dir, runtime.Volumes, "*", "*.img"))
+	return append(layers, volumes...)
+}
+
+// Capacity returns the bytes that all images below dir may take together, those that they have taken included.
+func Capacity(dir string) (int64, error) {
+	existing := dir
+	for ; existing != "/"; existing = filepath.Dir(existing) {
+		if _, err := os.Stat(existing); err == nil {
+			break
+		}
+	}
+	total, err := available(existing)
+	for _, image := range imagesIn(dir) {
+		var st unix.Stat_t
+		if unix.Stat(image, &st) == nil {
+			total += st.Blocks * 512
+		}
+	}
+	// Limits count the space inside the images, which is less by their inode tables.
+	return total - total/(bytesPerInode/inodeSize), err
+}
+
+// Shortfall returns the bytes that the images below dir should have reserved and have not. A copy of the directory
+// loses reservations, and so does fstrim.
+func Shortfall(dir string) (bytes int64) {
+	for _, image := range imagesIn(dir) {
+		bytes += shortfall(image)
+	}
+	return bytes
+}
+
+func shortfall(image string) int64 {
+	var st unix.Stat_t
+	if unix.Stat(image, &st) != nil || !isReserved(image) {
+		return 0
+	}
+	return max(0, st.Size-st.Blocks*512)
+}
+
+// RenewReservations reserves what Shortfall counts. It may be called while the images are in use.
+func RenewReservations(dir string) (err error) {
+	for _, image := range imagesIn(dir) {
+		if missing := shortfall(image); missing > 0 {
+			err = errors.Join(err, renew(image, missing))
+		}
+	}
+	return err
+}
+
+func renew(image string, missing int64) error {
+	if err := needSpace(image, missing); err != nil {
+		return fmt.Errorf("reserve space for %s: %w", image, err)
+	}
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	for at := int64(0); err == nil && at < info.Size(); at += allocateStep {
+		err = fallocate(f, unix.FALLOC_FL_KEEP_SIZE, at, min(allocateStep, info.Size()-at))
+	}
+	return err
 }

@@ -4,189 +4,167 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
-// resize gives the image another size: ext4 grows while it is mounted, and shrinks while it is not.
-func (s images) resize(dir string, limit int64, live bool) error {
-	st, err := os.Stat(imageFile(dir))
+const (
+	ext4IocResizeFS = 0x40086610
+	// unusedTail is the most that ext4 leaves unused at the end of an image: it drops a block group that is too small.
+	unusedTail = 16 * mib
+)
+
+// Resize implements runtime.Storage. A mounted file system grows at once. A smaller limit is enforced at once too, but
+// the file system itself, and the size that df shows, shrink only while it is not mounted.
+func (s Images) Resize(image string, limit runtime.Space, live bool) error {
+	info, err := os.Stat(image)
+	if err != nil {
+		return err
+	}
+	sb, err := readSuperblock(image)
+	if err == nil {
+		err = errors.Join(checkMinimum(limit), checkFiles(sb, limit.Files))
+	}
 	if err != nil {
 		return err
 	}
 	size := imageSize(limit)
+	grow := size > info.Size() || size > sb.size+unusedTail // a crash may have interrupted the growth
 	switch {
-	case size == st.Size():
-		return nil
-	case size > st.Size():
-		err := s.grow(dir, size)
-		if errors.Is(err, unix.EPERM) && !live {
-			return explainImage(s.offline(dir, size))
-		}
-		if errors.Is(err, unix.EPERM) {
-			return runtime.Unable("the kernel lets only a process with CAP_SYS_RESOURCE make a file system larger that is in use: stop the container first")
-		}
-		return err
 	case live:
-		return runtime.Unable("the image of a running container cannot be made smaller: stop it first")
-	}
-	if limit < imageLeast*mib {
-		return fmt.Errorf("an image needs %d MiB at least", imageLeast)
-	}
-	u, err := s.Usage(dir)
-	if err == nil && u.Bytes > limit {
-		return tooSmall(u.Bytes, limit)
-	}
-	if err != nil {
-		return err
-	}
-	err = s.offline(dir, size)
-	if no := (noRoom{}); errors.As(err, &no) { // better than a container that does not start
-		s.Log.Warn("an image stays larger than its limit: there is no room for the copy with which it would be made smaller", "image", imageFile(dir), "error", err)
+		return s.resizeMounted(image, info.Size(), limit, grow)
+	case grow:
+		return s.resizeUnmounted(image, size, limit)
+	case size < info.Size():
+		if err := s.resizeUnmounted(image, size, limit); err != nil { // Mount enforces the limit anyway
+			s.log().Warn("failed to shrink a disk image to its limit", "image", image, "error", err)
+		}
 		return nil
 	}
-	return err
+	s.reserveAgain(image, size, limit)
+	return nil
 }
 
-// files says that an image cannot have another number of inodes, if so: it has what it was made with, and more as it grows.
-func (images) files(dir string, limit int64) error {
-	if limit == filesOf(dir) {
-		return nil
+// reserveAgain follows a change of the setting Thin. An image without its reservation is still usable.
+func (s Images) reserveAgain(image string, size int64, limit runtime.Space) {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err == nil {
+		err = errors.Join(s.allocate(f, size, limit), f.Close())
 	}
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return err
+	if err != nil {
+		s.log().Warn("failed to reserve the space of a disk image", "image", image, "error", err)
 	}
-	// An image is made with up to a whole block of inodes more in each group than it was asked for.
-	if have := int64(st.Files); limit > have || limit > 0 && limit < have-have/4-4096 {
-		return runtime.Unable(fmt.Sprintf("its image has %d inodes; how many is chosen when a container is created", have))
+}
+
+// checkFiles refuses a limit of files that the image cannot enforce. The number of inodes is fixed by mkfs.ext4,
+// which rounds it up, and grows with the file system.
+func checkFiles(sb superblock, limit int64) error {
+	if limit != sb.fileLimit && (limit > sb.inodes || limit > 0 && limit < sb.inodes-sb.inodes/4-4096) {
+		return runtime.Unable(fmt.Sprintf("its disk has %d inodes, and that number is fixed when the disk is created; set --inodes %d",
+			sb.inodes, sb.fileLimit))
 	}
 	return nil
 }
 
-func tooSmall(used, limit int64) error {
-	return runtime.Unable(fmt.Sprintf("%d MiB of its disk are in use, more than the new limit of %d MiB", (used+mib-1)/mib, limit/mib))
-}
-
-// grow makes a mounted image larger.
-func (s images) grow(dir string, size int64) (err error) {
-	file := imageFile(dir)
-	st, err := os.Stat(file)
-	if err != nil {
-		return err
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	var before, after unix.Statfs_t
-	if err := unix.Fstatfs(int(d.Fd()), &before); err != nil {
-		return err
-	}
-	dev, err := attach(file)
+func (s Images) resizeMounted(image string, oldSize int64, limit runtime.Space, grow bool) error {
+	dev, err := loop.Attach(image, loop.Options{})
 	if err != nil {
 		return err
 	}
 	defer dev.Close()
-	reach := func(size int64) error {
-		return errors.Join(os.Truncate(file, size), unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0))
-	}
-	if err := s.makeRoom(file, size); err != nil {
+	root, err := loop.OpenRoot(dev, mountOptions(image))
+	if err != nil {
 		return err
 	}
-	err = reach(size)
-	if err == nil {
-		blocks := uint64(size / before.Bsize)
-		err = ioctl(d, ext4Resize, &blocks)
-	}
-	if err == nil {
-		return nil
-	}
-	// What it has taken of the new room it must keep.
-	if unix.Fstatfs(int(d.Fd()), &after) == nil && after.Blocks == before.Blocks {
-		err = errors.Join(err, reach(st.Size()))
-	}
-	return fmt.Errorf("make the file system of %s larger: %w", dir, err)
-}
-
-// makeRoom has a file own the room to grow. A thin one needs some for the tables of ext4, without which it would break.
-func (s images) makeRoom(file string, size int64) error {
-	if !s.Thin {
-		return explainImage(reserve(file, size))
-	}
-	has, err := room(filepath.Dir(file))
-	if needs := size/60 + imageExtra*mib; err == nil && has < needs {
-		err = explainImage(noRoom{file, needs, has})
-	}
-	return err
-}
-
-// offline gives the image another size while nobody uses it. It works on a copy: a crash leaves the one or the other.
-func (s images) offline(dir string, size int64) (err error) {
-	file, half := imageFile(dir), imageFile(dir)+".new"
-	if err := s.roomForCopy(dir, size); err != nil {
+	defer root.Close()
+	var st unix.Statfs_t
+	if err := unix.Fstatfs(int(root.Fd()), &st); err != nil {
 		return err
 	}
-	if err := s.Close(dir); err != nil {
-		return err
+	if used := int64(st.Blocks-st.Bfree) * st.Bsize; imageSize(limit) < oldSize && used > capacity(limit) {
+		return runtime.Unable(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; delete files first",
+			amount(used), amount(limit.Bytes)))
 	}
-	if err := detached(file); err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			os.Remove(half)
+	if grow {
+		if err := s.growMounted(image, dev, root, oldSize, limit); err != nil {
+			return err
 		}
-		err = errors.Join(err, s.Create(dir, runtime.Space{}))
-	}()
-	f, err := makeFile(half)
+	}
+	return enforce(dev, fmt.Sprintf("/proc/self/fd/%d", root.Fd()), limit.Bytes)
+}
+
+func (s Images) growMounted(image string, dev, root *os.File, oldSize int64, limit runtime.Space) error {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := run("cp", "--reflink=auto", "--sparse=always", "--preserve=xattr", file, half); err != nil {
-		return fmt.Errorf("there is no room for a second copy of the image while its size changes: %w", err)
-	}
-	if err := check(half); err != nil {
+	size := imageSize(limit)
+	if err := s.allocate(f, max(size, oldSize), limit); err != nil {
 		return err
 	}
-	if st, err := f.Stat(); err != nil {
-		return err
-	} else if size > st.Size() {
-		if err := f.Truncate(size); err != nil {
-			return err
-		}
+	setCapacity := func() error { return unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0) }
+	if err := errors.Join(f.Sync(), setCapacity()); err != nil {
+		return fmt.Errorf("grow %s: %w", image, err)
 	}
-	if err := run("resize2fs", half, fmt.Sprintf("%dK", size>>10)); err != nil {
-		return err
+	blocks := uint64(size / blockSize)
+	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
+	case errors.Is(err, unix.EPERM): // the kernel has changed nothing
+		return errors.Join(runtime.Unable("the disk of a running container can grow only if the agent has CAP_SYS_RESOURCE, "+
+			"which it lacks on this host; stop the container first"), f.Truncate(oldSize), setCapacity())
+	case err != nil:
+		return fmt.Errorf("grow the file system of %s: %w", image, err)
 	}
-	if err := errors.Join(f.Truncate(size), f.Sync()); err != nil {
-		return err
-	}
-	return os.Rename(half, file)
+	return nil
 }
 
-// roomForCopy says whether there is room for what is in the image once more, and for what it grows by.
-func (s images) roomForCopy(dir string, size int64) error {
-	u, err := s.Usage(dir)
+// resizeUnmounted works on a copy, because an interrupted resize2fs damages the file system.
+func (s Images) resizeUnmounted(image string, size int64, limit runtime.Space) error {
+	old, err := openLocked(image)
 	if err != nil {
 		return err
 	}
-	st, err := os.Stat(imageFile(dir))
+	defer old.Close()
+	sb, err := readSuperblock(image)
 	if err != nil {
 		return err
 	}
-	needs := u.Bytes + imageExtra*mib
-	if !s.Thin {
-		needs += max(0, size-st.Size())
+	if err := needSpace(image, sb.used.Bytes+journalSize(limit)+minFree); err != nil {
+		return err
 	}
-	has, err := room(filepath.Dir(dir))
-	if err == nil && has < needs {
-		err = noRoom{imageFile(dir), needs, has}
+	return replace(image, func(f *os.File) error {
+		if err := run("cp", "--reflink=never", "--sparse=always", image, f.Name()); err != nil {
+			return err
+		}
+		if err := check(f.Name()); err != nil {
+			return err
+		}
+		if err := run("resize2fs", f.Name(), fmt.Sprintf("%dK", size>>10)); err != nil {
+			return err
+		}
+		return s.allocate(f, size, limit)
+	})
+}
+
+// openLocked opens an image that is not in use, and keeps it from being mounted until the file is closed.
+func openLocked(image string) (*os.File, error) {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
 	}
-	return err
+	if err := loop.Lock(f); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+func ioctl(f *os.File, request uintptr, arg unsafe.Pointer) error {
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(arg)); errno != 0 {
+		return errno
+	}
+	return nil
 }

@@ -1,9 +1,9 @@
-// Package storage keeps directories that can be given a limit, copied and thrown away: the private layers of one host's
-// containers, and the snapshots of them. Three drivers do it: plain directories on any file system, which enforce
-// limits if that has project quotas; an image with a file system of its own for each; and the subvolumes of a btrfs pool.
+// Package storage manages the disk images of one host: private layers, volumes and snapshots. Each image is a regular
+// file with an ext4 file system, mounted through a loop device. The size of the file system is the limit of the
+// container, and a copy of the blocks keeps every inode number.
 //
-// It owns the images, the pool and their mounts, and knows nothing of what is in a directory. The one rule for callers:
-// all directories lie below Config.Dir, and calls for the same directory do not overlap.
+// The package does not interpret the files in an image. The one rule for callers: calls that change the same image
+// must not overlap.
 package storage
 
 import (
@@ -13,149 +13,217 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
-// The drivers.
-const (
-	Overlay = "overlay" // plain directories
-	Image   = "image"   // an ext4 image for each
-	Btrfs   = "btrfs"   // subvolumes of a pool
-)
-
-// Drivers are the names that Config.Driver may have.
-func Drivers() []string { return runtime.StorageDrivers() }
-
-// Config says where and how directories are kept.
-type Config struct {
-	Driver string // one of Drivers; empty: Overlay
-	Dir    string // above all of them; a btrfs pool is mounted here
-	// Of a btrfs pool: the device or the file that it lies in, and how large a file is made or grown to (0: nine tenths of
-	// what is free beside it).
-	Pool string
-	Size int64
-	Thin bool // images, and a pool in a file, take the host's disk only as they are written
-	Log  *slog.Logger
+// Images implements runtime.Storage. The zero value reserves space and logs nothing.
+type Images struct {
+	// Thin makes images take space on the host only as they are written.
+	Thin bool
+	// Untraced switches off the tracing of writes, so that each pass of a copy reads the whole image.
+	Untraced bool
+	Log      *slog.Logger
 }
 
-// Traits says what can be done with what Open returns.
-func Traits(c Config) runtime.StorageTraits {
-	if quotas := runtime.StorageOf(Overlay + " with quotas"); c.Driver == Overlay && hasProjects(existing(c.Dir)) {
-		return quotas
+var _ runtime.Storage = Images{}
+
+func (s Images) log() *slog.Logger {
+	if s.Log == nil {
+		return slog.New(slog.DiscardHandler)
 	}
-	return runtime.StorageOf(c.Driver)
+	return s.Log
 }
 
-// note is a file beside Config.Dir that names the driver that made what is there.
-func (c Config) note() string { return strings.TrimSuffix(c.Dir, "/") + ".storage" }
+// incomplete names the file that replaces an image once it is complete.
+func incomplete(image string) string { return image + ".new" }
 
-// Open makes a driver ready, its pool mounted. It refuses to begin with another driver while directories of a former one
-// are there: they would not be seen.
-func Open(c Config) (runtime.Storage, error) {
-	if c.Driver == "" {
-		c.Driver = Overlay
+// Create implements runtime.Storage.
+func (s Images) Create(image string, limit runtime.Space) error {
+	if _, err := os.Lstat(image); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
+	if err := checkMinimum(limit); err != nil {
+		return err
 	}
-	note := c.note()
-	before, err := os.ReadFile(note)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("open the storage: %w", err)
+	return replace(image, func(f *os.File) error {
+		if err := s.allocate(f, imageSize(limit), limit); err != nil {
+			return err
+		}
+		return format(f.Name(), limit)
+	})
+}
+
+// replace has build fill a new file, and then renames that file to image. A crash leaves the old or the new image.
+func replace(image string, build func(*os.File) error) error {
+	if err := os.Remove(incomplete(image)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	former := strings.TrimSpace(string(before))
-	if former == "" { // made before there was a choice, or empty
-		former = Overlay
+	f, err := openOrCreate(incomplete(image))
+	if err != nil {
+		return err
 	}
-	if former != c.Driver {
-		if err := refuseUsed(c, former); err != nil {
-			return nil, err
+	defer f.Close()
+	if err = build(f); err == nil {
+		err = f.Sync()
+	}
+	if err == nil {
+		err = os.Rename(f.Name(), image)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return syncParents(image)
+}
+
+// syncParents makes the name of an image durable. The two directories above it may be new as well.
+func syncParents(path string) error {
+	for range 3 {
+		path = filepath.Dir(path)
+		d, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(d.Sync(), d.Close()); err != nil {
+			return err
 		}
 	}
-	s, err := open(c, former)
+	return nil
+}
+
+// Mount implements runtime.Storage.
+func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) error {
+	dev, err := s.attach(image, minor)
+	if err != nil {
+		return err
+	}
+	defer dev.Close()
+	if err := unix.Mount(dev.Name(), dir, "ext4", 0, mountOptions(image)); err != nil {
+		return explainMount(image, err)
+	}
+	if err := enforce(dev, dir, limit.Bytes); err != nil {
+		return errors.Join(err, loop.Unmount(dir))
+	}
+	return nil
+}
+
+// attach repairs an unused image in which the kernel has found errors, and returns its device.
+func (s Images) attach(image string, minor uint32) (*os.File, error) {
+	if err := repair(image); errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	} else if err != nil {
+		s.log().Warn("failed to repair a disk image; stop its container and run e2fsck on it", "image", image, "error", err)
+	}
+	return loop.Attach(image, loop.Options{Minor: minor})
+}
+
+func explainMount(image string, err error) error {
+	if free, _ := available(filepath.Dir(image)); free == 0 && !isReserved(image) { // the kernel reports an I/O error
+		err = errors.Join(err, unix.ENOSPC)
+	}
+	return fmt.Errorf("mount %s: %w", image, err)
+}
+
+// Unmount implements runtime.Storage.
+func (Images) Unmount(dir string) error {
+	var st unix.Stat_t
+	if unix.Stat(dir, &st) == nil && unix.Major(st.Dev) == loopMajor && unix.Minor(st.Dev) >= loop.FirstMinor {
+		defer func() { go loop.Prune() }() // removing a device takes tens of milliseconds
+	}
+	return loop.Unmount(dir)
+}
+
+const loopMajor = 7
+
+// Device implements runtime.Storage.
+func (Images) Device(image string) uint32 {
+	dev, _ := loop.Find(image) // an image that cannot be opened has no device
+	if dev == nil {
+		return 0
+	}
+	defer dev.Close()
+	return loop.Minor(dev)
+}
+
+// DeviceFree implements runtime.Storage.
+func (Images) DeviceFree(minor uint32) bool { return loop.Free(minor) }
+
+// Open implements runtime.Storage.
+func (s Images) Open(image string) (*os.File, error) {
+	dev, err := s.attach(image, 0)
 	if err != nil {
 		return nil, err
 	}
-	if string(before) == c.Driver+"\n" {
-		return s, nil
+	defer dev.Close()
+	root, err := loop.OpenRoot(dev, mountOptions(image))
+	if err != nil {
+		return nil, explainMount(image, err)
 	}
-	err = os.WriteFile(note+".new", []byte(c.Driver+"\n"), 0o600)
+	return root, nil
+}
+
+// Usage implements runtime.Storage. After a crash, the figures of an image are out of date until it is mounted again.
+func (Images) Usage(image string) (u runtime.DiskUsage, err error) {
+	var file unix.Stat_t
+	if err := unix.Stat(image, &file); err != nil {
+		return u, &os.PathError{Op: "stat", Path: image, Err: err}
+	}
+	u.Own = file.Blocks * 512
+	dev, err := loop.Find(image)
+	if err != nil {
+		return u, err
+	}
+	if dev == nil {
+		sb, err := readSuperblock(image)
+		u.Space = sb.used
+		return u, err
+	}
+	defer dev.Close()
+	root, err := loop.OpenRoot(dev, mountOptions(image))
+	if err != nil {
+		return u, fmt.Errorf("measure %s: %w", image, err)
+	}
+	defer root.Close()
+	var st unix.Statfs_t
+	err = unix.Fstatfs(int(root.Fd()), &st)
+	u.Bytes, u.Files = int64(st.Blocks-st.Bfree)*st.Bsize, int64(st.Files-st.Ffree)
+	return u, os.NewSyscallError("statfs", err)
+}
+
+// Write implements runtime.Storage.
+func (s Images) Write(image string, size int64, limit runtime.Space) (runtime.RawImage, error) {
+	if size <= 0 || size%mib != 0 {
+		return runtime.RawImage{}, fmt.Errorf("%d bytes is not a valid size for the disk image %s", size, image)
+	}
+	f, err := openOrCreate(image)
+	if err != nil {
+		return runtime.RawImage{}, err
+	}
+	if err = loop.Lock(f); err == nil {
+		err = s.allocate(f, size, limit)
+	}
 	if err == nil {
-		err = os.Rename(note+".new", note) // never half of it: on a full disk it would be empty
+		err = syncParents(image)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the storage: %w", err)
+		return runtime.RawImage{}, errors.Join(err, f.Close())
 	}
-	return s, nil
+	return runtime.RawImage{File: f, Release: func() error { return loop.Unlock(f) }}, nil
 }
 
-func open(c Config, former string) (runtime.Storage, error) {
-	if err := os.MkdirAll(c.Dir, 0o711); err != nil {
-		return nil, fmt.Errorf("make the directory of containers: %w", err)
+// Remove implements runtime.Storage.
+func (Images) Remove(image string) error {
+	// The space of an image is free only when its device is detached, and the caller may need that space now.
+	if f, err := openLocked(image); err == nil {
+		f.Close()
 	}
-	switch c.Driver {
-	case Overlay:
-		if err := c.noteOthers(); err != nil {
-			c.Log.Warn("this host offers less disk the more its containers use: set capacity.disk", "error", err)
-		}
-		return plain{Traits(c), c.Log}, nil
-	case Image:
-		return images{c}, nil
-	case Btrfs:
-		p, err := openPool(c, former == Btrfs)
-		if err == nil {
-			err = p.fit(c)
-		}
-		return p, err
-	}
-	return nil, fmt.Errorf("there is no storage driver %q: use one of %s", c.Driver, strings.Join(Drivers(), ", "))
-}
-
-// refuseUsed says that containers of a former driver are here, if so.
-func refuseUsed(c Config, former string) error {
-	was := c
-	if was.Driver = former; former == Btrfs {
-		p, err := openPool(was, true)
-		if err != nil {
-			return fmt.Errorf("this host's containers were kept by the storage driver btrfs, and its pool cannot be opened to see whether there are any: %w", err)
-		}
-		defer p.unmount()
-	}
-	entries, err := os.ReadDir(c.Dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("open the storage: %w", err)
-	}
-	for _, e := range entries {
-		if e.Name() == runtime.Volumes && (c.Driver == Btrfs || former == Btrfs) && !empty(filepath.Join(c.Dir, e.Name())) {
-			return fmt.Errorf("storage.driver is %s, but volumes of this host are kept by %s: set it back, move the containers that have them away, and change it then", c.Driver, former)
-		}
-		if _, err := strconv.Atoi(e.Name()); err == nil {
-			return fmt.Errorf("storage.driver is %s, but container %s of this host is kept by %s: set it back, move the containers away, and change it then",
-				c.Driver, e.Name(), former)
+	for _, name := range []string{image, incomplete(image)} {
+		if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
 		}
 	}
 	return nil
 }
-
-// little is less room than most that needs some asks for, in bytes.
-const little = 2 * mib
-
-// empty says whether a directory is missing or holds nothing.
-func empty(dir string) bool {
-	entries, err := os.ReadDir(dir)
-	return errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0
-}
-
-// makeDir makes a directory for nobody else, whatever the umask is.
-func makeDir(dir string) error {
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	return nil
-}
-
-// copyName is a copy that is not complete.
-func copyName(to string) string { return filepath.Join(filepath.Dir(to), ".copy-"+filepath.Base(to)) }

@@ -78,7 +78,7 @@ func TestContainersSurviveTheirHosts(t *testing.T) {
 }
 
 // household is containers that together have something of everything that a host must lay down again when it boots: rich and
-// asleep, which is suspended, on a host with a pool, plain and stopped on one with the default storage.
+// asleep, which is suspended, on one host, plain and stopped on the other.
 type household struct {
 	rich, plain api.Container
 	limits      string

@@ -94,13 +94,13 @@ func (w *world) remove() error {
 	return errors.Join(errs...)
 }
 
-// up makes the lab. The second host's wall clock is ahead of the other's, and its containers lie in a pool.
+// up makes the lab. The second host's wall clock is ahead of the other's.
 func (w *world) up() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{
-		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20, Ahead: []time.Duration{0, 20 * time.Minute}, Storage: []string{"overlay", "btrfs"},
+		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20, Ahead: []time.Duration{0, 20 * time.Minute},
 		Tell: func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
 	})
 	fmt.Fprintf(os.Stderr, "vm: %5.1f s up\n", time.Since(began).Seconds())

@@ -25,18 +25,10 @@ func TestWrittenPagesAreTracked(t *testing.T) {
 	t.Log(out)
 }
 
-// An image grows while it is mounted only where the kernel allows it, and no full disk costs it or a pool anything on this kernel either. These
-// machines' file system has project quotas.
+// The tests of the storage pass on the machines' kernel too, where a mounted image can grow.
 func TestStorageOfMachines(t *testing.T) {
 	longOnly(t)
-	k := sharedLab(t)
-	out := k.tests(shared.storage, "Conformance|Below|Mended|NoMoreFiles|OldDirectory")
-	if strings.Contains(out, "SKIP") || !strings.Contains(out, "--- PASS: TestFullDiskBelow") {
-		t.Fatal(out)
-	}
-	k.on("host1", "truncate -s 2G /xfs && mkfs.xfs -q /xfs && mount -o loop,prjquota /xfs /var/tmp")
-	defer k.on("host1", "umount /var/tmp && rm /xfs")
-	if out = k.tests(shared.storage, "Conformance/overlay|OldDirectory"); strings.Contains(out, "SKIP") {
+	if out := sharedLab(t).tests(shared.storage, "."); strings.Contains(out, "SKIP") {
 		t.Fatal(out)
 	}
 }

@@ -26,7 +26,7 @@ mmdebstrap --quiet --mode=root --variant=apt --architectures=amd64 \
 	--aptopt='Acquire::Languages "none"' --aptopt='Acquire::Check-Valid-Until "false"' \
 	--dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*' \
 	--dpkgopt='path-exclude=/usr/share/locale/*' \
-	--include=systemd,systemd-sysv,kmod,iproute2,nftables,libseccomp2,busybox-static,openssh-server,e2fsprogs,btrfs-progs,xfsprogs \
+	--include=systemd,systemd-sysv,kmod,iproute2,nftables,libseccomp2,busybox-static,openssh-server,e2fsprogs \
 	--customize-hook="sh $dir/kernel.sh \"\$1\"" \
 	trixie "$root" "deb [signed-by=$keyring] ${mirror:-http://deb.debian.org/debian} trixie main"
 
@@ -83,7 +83,7 @@ printf '%s\n' '[Journal]' 'Storage=volatile' >"$root/etc/systemd/journald.conf.d
 # The initrd: the modules of the root disk, in the order of their dependencies.
 mkdir -p "$dir/initrd.d/bin" "$dir/initrd.d/dev" "$dir/initrd.d/proc" "$dir/initrd.d/root"
 cp "$root/usr/bin/busybox" "$dir/initrd.d/bin/busybox"
-for module in virtio_pci virtio_blk ext4 quota_v2; do
+for module in virtio_pci virtio_blk ext4; do
 	chroot "$root" modprobe --set-version "$version" --show-depends "$module" | sed -n 's/^insmod \([^ ]*\).*/\1/p'
 done | awk '!seen[$0]++' >"$dir/modules"
 while read -r path; do
@@ -98,12 +98,12 @@ done <"$dir/modules" >"$dir/order"
 		*) printf '/bin/busybox insmod /%s\n' "$name" ;;
 		esac
 	done <"$dir/order"
-	printf '%s\n' '/bin/busybox mount -o noatime,prjquota /dev/vda /root' '/bin/busybox umount /proc' \
+	printf '%s\n' '/bin/busybox mount -o noatime /dev/vda /root' '/bin/busybox umount /proc' \
 		'/bin/busybox mount --move /dev /root/dev' 'exec /bin/busybox switch_root /root /lib/systemd/systemd'
 } >"$dir/initrd.d/init"
 chmod 755 "$dir/initrd.d/init"
 (cd "$dir/initrd.d" && find . | busybox cpio -o -H newc 2>/dev/null) >"$dir/initrd"
 
 truncate -s 8G "$dir/root.img"
-mke2fs -q -t ext4 -O project,quota -E quotatype=prjquota,lazy_itable_init=1,root_owner=0:0 -d "$root" "$dir/root.img"
+mke2fs -q -t ext4 -E lazy_itable_init=1,root_owner=0:0 -d "$root" "$dir/root.img"
 rm -rf --one-file-system "$root" "$dir/initrd.d" "$dir/kernel.sh" "$dir/modules" "$dir/order"

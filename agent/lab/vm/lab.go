@@ -19,13 +19,13 @@ import (
 
 // Options says which lab to make.
 type Options struct {
-	Hosts   int
-	Binary  string            // vzcluster, to be taken along
-	Memory  int64             // of each machine
-	Storage []string          // driver of the first host, the second, and so on; the last one counts for the rest; none: the default
-	Cache   string            // of the image; empty: DefaultCache
-	Ahead   []time.Duration   // how far each host's wall clock is ahead of this machine's
-	Tell    func(step string) // progress; may be nil
+	Hosts  int
+	Binary string // vzcluster, to be taken along
+	Memory int64  // of each machine
+
+	Cache string            // of the image; empty: DefaultCache
+	Ahead []time.Duration   // how far each host's wall clock is ahead of this machine's
+	Tell  func(step string) // progress; may be nil
 }
 
 // Lab is a cluster of machines.

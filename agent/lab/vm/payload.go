@@ -56,7 +56,7 @@ func (l *Lab) makePayload(ctx context.Context, o Options) error {
 		"known_hosts": append([]byte("* "), host...), // one key for all machines of this lab
 	}
 	for _, m := range l.machines {
-		if files["payload/hosts/"+m.Name+".yaml"], err = yaml.Marshal(config(m, o.Storage)); err != nil {
+		if files["payload/hosts/"+m.Name+".yaml"], err = yaml.Marshal(config(m)); err != nil {
 			return fmt.Errorf("write the configuration of %s: %w", m.Name, err)
 		}
 	}
@@ -79,14 +79,12 @@ func (l *Lab) key() string     { return filepath.Join(l.dir, "key") }
 const declaredDisk = 100 << 30
 
 // config is agent.yaml of a host.
-func config(m *Machine, storage []string) agent.Config {
+func config(m *Machine) agent.Config {
 	c := agent.DefaultConfig()
 	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
 	c.Gossip = agent.GossipConfig{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
 	c.Capacity.Disk = agent.Size(declaredDisk)
-	if len(storage) > 0 {
-		c.Storage.Driver = storage[min(m.index, len(storage))-1]
-	}
+	c.Storage.Thin = true // the declared disk is larger than the real one
 	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, Gateway
 	c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
 	return c

@@ -42,14 +42,12 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 	if err != nil {
 		return err
 	}
-	r.DiskGiven, r.FilesGiven = said.set.Disk != nil, said.set.Files != nil
 	t.warnAll(p.notes)
 	t.say("Creating container private area (%s)", r.Template)
 	c, err := cl.Create(ctx, r)
 	if err != nil {
 		return refused(err, p.ipAdd)
 	}
-	t.warnAll(c.Notes)
 	t.say("Performing postcreate actions")
 	if r, any := p.later(); any {
 		if _, err := cl.Set(ctx, id(c), r); err != nil {

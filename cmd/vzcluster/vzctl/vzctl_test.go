@@ -217,11 +217,6 @@ func (a *fakeAgent) create(r *http.Request) any {
 		c.Addresses = []string{q.IP + "/24"}
 	}
 	a.containers[q.ID] = c
-	if q.DiskGiven {
-		noted := *c
-		noted.Notes = []string{"nothing limits its disk"}
-		return noted
-	}
 	return c
 }
 

@@ -1,0 +1,54 @@
+package vm
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/e2e/identitytest"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Between separate kernels, files keep their device and inode numbers, and SQLite loses nothing.
+func TestSQLiteMigrates(t *testing.T) {
+	k := sharedLab(t)
+	k.vz("volume", "create", "sqlite", "--size", "64M")
+	k.afterwards("volume", "rm", "sqlite")
+	k.run("db", "busybox", "--host", "host1", "--volume", "sqlite:/data")
+	db := identitytest.Start(t, func(stdin io.Reader, script string) string {
+		t.Helper()
+		out, err := k.try(stdin, "exec", "db", "--", "sh", "-c", script)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.TrimSpace(out)
+	})
+	k.migrate("db")
+	db.Check("a live migration")
+
+	minor := k.inside("db", `d=$(stat -c %d /data); echo $(( d & 255 | d >> 12 & 0xfff00 ))`)
+	k.on("host1", fmt.Sprintf("truncate -s 1M /other; losetup /dev/loop%s /other", minor))
+	_, err := k.try(nil, "migrate", "db")
+	k.on("host1", fmt.Sprintf("losetup -d /dev/loop%s; rm /other", minor))
+	if err == nil || !strings.Contains(err.Error(), "exit status 7") || !strings.Contains(err.Error(), "device number 7:"+minor) {
+		t.Errorf("a migration to a host on which the device number is in use: %v", err)
+	}
+	if !shared.long {
+		return
+	}
+	k.migrateBy(cluster.ModePostCopy, "db")
+	db.Check("a post-copy migration")
+	k.vz("snapshot", "create", "db", "s", "--memory")
+	k.migrate("db")
+	k.vz("restart", "db")
+	k.vz("snapshot", "switch", "-y", "db", "s")
+	db.Check("a switch to a snapshot from another host")
+	k.vz("suspend", "db")
+	if err := k.lab.Machines()[1].Reboot(t.Context(), k.lab); err != nil {
+		t.Fatal(err)
+	}
+	k.together()
+	k.vz("resume", "db")
+	db.Check("a reboot of the host")
+}

@@ -1,0 +1,291 @@
+// Package anondev chooses the device number of a file system that has no block device, such as an overlay. The kernel
+// gives such a file system the lowest free minor number of major 0 (get_anon_bdev in fs/super.c). A Pool occupies the
+// other free numbers with placeholders, which are unmounted ramfs superblocks, so that the wanted number is the lowest.
+//
+// The one rule for callers: mount through Pool.Mount and call Pool.Reclaim after the unmount, or the kernel gives the
+// number to the next file system that anybody mounts.
+package anondev
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+const (
+	// first is the lowest number of a container. The numbers below it are for the file systems that the host mounts
+	// while no agent runs.
+	first = 1024
+	// spares are the highest numbers of a pool. A container gets one of them if its own number is in use.
+	spares = 128
+	// MinSize and MaxSize bound the size of a pool. MaxSize also bounds the numbers that a checkpoint can ask for.
+	MinSize = first + 2*spares
+	MaxSize = 1 << 16
+
+	// A pool that shares its kernel must occupy the lower numbers at each mount, at about 60 microseconds each.
+	sharedFirst = 512
+	sharedCount = 32
+	// Expect leaves this many low numbers free for other mounts, which would otherwise take those of containers.
+	sharedMargin = 64
+
+	// A superblock ends some time after its unmount if another mount namespace or a forked process still refers to it.
+	patience = 2 * time.Second
+	poll     = 5 * time.Millisecond
+)
+
+// Pool hands out the device numbers of one host's container roots. It is safe for concurrent use.
+type Pool struct {
+	size uint32
+
+	mu       sync.Mutex
+	held     map[uint32]int // minor number -> descriptor of its placeholder
+	reserved map[uint32]int // minor number -> the container that has a checkpoint with it
+	expected map[int]bool   // containers that are about to be mounted
+	closed   bool
+}
+
+// New returns a pool that occupies every free number below size until it is closed, so that the numbers which the
+// cluster allocates stay free on this host. Each takes a file descriptor and about 5 KiB of kernel memory.
+//
+// Size 0 is for agents that share a kernel. Such a pool keeps only the numbers given to Reserve.
+func New(size int) (*Pool, error) {
+	if size != 0 && (size < MinSize || size > MaxSize) {
+		return nil, fmt.Errorf("%d device numbers cannot be reserved: use 0, or %d to %d", size, MinSize, MaxSize)
+	}
+	p := &Pool{size: uint32(size), held: map[uint32]int{}, reserved: map[uint32]int{}, expected: map[int]bool{}}
+	if size > 0 {
+		if err := p.fill(p.size - 1); err != nil {
+			p.Close()
+			return nil, err
+		}
+		p.trim()
+	}
+	return p, nil
+}
+
+// Shared reports whether the pool was created with size 0.
+func (p *Pool) Shared() bool { return p.size == 0 }
+
+// Number returns the minor number for a container's cluster-wide index. Numbers repeat when there are more containers
+// than the pool has numbers.
+func (p *Pool) Number(index int) uint32 {
+	if p.Shared() {
+		return sharedFirst + uint32(index)%sharedCount
+	}
+	return first + uint32(index)%(p.size-first-spares)
+}
+
+// Mount calls mount, which must mount one file system on dir, so that the file system gets the minor number want. If
+// that number is in use, Mount takes another free number; with required it returns runtime.ErrDeviceTaken instead.
+func (p *Pool) Mount(id int, want uint32, required bool, dir string, mount func() error) error {
+	for deadline := time.Now().Add(patience); ; time.Sleep(poll) {
+		late := time.Now().After(deadline)
+		err := p.tryMount(id, want, required, dir, mount)
+		if !errors.Is(err, runtime.ErrDeviceTaken) || late && required {
+			return err
+		}
+		if late { // other mounts keep winning the race; any number will do
+			return mount()
+		}
+	}
+}
+
+func (p *Pool) tryMount(id int, want uint32, required bool, dir string, mount func() error) (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.expected, id)
+	defer func() { go p.locked(p.trim) }() // the caller may be in the downtime of a migration
+	if err := p.fill(want); err != nil {
+		return err
+	}
+	if _, free := p.held[want]; !free && required {
+		return runtime.ErrDeviceTaken
+	} else if !required && !p.usable(id, want) {
+		if want, err = p.substitute(id, want); err != nil {
+			return err
+		}
+	}
+	p.release(want)
+	if err := mount(); err != nil {
+		return errors.Join(err, p.fill(want))
+	}
+	var st unix.Stat_t
+	if err := unix.Stat(dir, &st); err == nil && unix.Minor(st.Dev) == want {
+		return nil
+	}
+	if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
+		return fmt.Errorf("unmount %s, which got the wrong device number: %w", dir, err)
+	}
+	return errors.Join(runtime.ErrDeviceTaken, p.fill(want))
+}
+
+// usable reports whether a number is free and not reserved for another container.
+func (p *Pool) usable(id int, minor uint32) bool {
+	_, free := p.held[minor]
+	owner, reserved := p.reserved[minor]
+	return free && (!reserved || owner == id)
+}
+
+// substitute finds a usable number. It prefers the spares, because the other hosts keep those free too.
+func (p *Pool) substitute(id int, want uint32) (uint32, error) {
+	if !p.Shared() {
+		if err := p.fill(p.size - 1); err != nil {
+			return 0, err
+		}
+		for i := range uint32(spares) {
+			if n := p.size - 1 - (want+i)%spares; p.usable(id, n) {
+				return n, nil
+			}
+		}
+	}
+	for from := max(want, p.size); ; {
+		for _, n := range slices.Sorted(maps.Keys(p.held)) {
+			if n >= from && p.usable(id, n) {
+				return n, nil
+			}
+		}
+		if _, err := p.take(); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// Free reports whether a mount could get a number now.
+func (p *Pool) Free(minor uint32) (free bool, err error) {
+	p.locked(func() {
+		defer p.trim()
+		err = p.fill(minor)
+		_, free = p.held[minor]
+	})
+	return free, err
+}
+
+// Expect does most of the work of a container's next Mount in advance. Mount, Reclaim or Forget ends its effect.
+func (p *Pool) Expect(id int) {
+	if p.Shared() {
+		p.locked(func() {
+			p.expected[id] = true
+			_ = p.fill(sharedFirst - sharedMargin) // Mount reports the error
+			p.trim()
+		})
+	}
+}
+
+// Reserve keeps a number for a container that has a checkpoint with it, until Forget.
+func (p *Pool) Reserve(id int, minor uint32) {
+	p.locked(func() {
+		p.reserved[minor] = id
+		_ = p.fill(minor) // Mount reports the error
+		p.trim()
+	})
+}
+
+// Forget ends the reservations of a container.
+func (p *Pool) Forget(id int) {
+	p.locked(func() {
+		maps.DeleteFunc(p.reserved, func(_ uint32, owner int) bool { return owner == id })
+		delete(p.expected, id)
+		p.trim()
+	})
+}
+
+// Reclaim takes back the number of a container's root that was just unmounted; 0 if it was not mounted.
+func (p *Pool) Reclaim(id int, minor uint32) {
+	reclaim := func() (done bool) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		defer p.trim()
+		if minor == 0 || !p.keeps(minor) || p.fill(minor) != nil {
+			return true
+		}
+		_, done = p.held[minor]
+		return done
+	}
+	p.locked(func() { delete(p.expected, id) })
+	if reclaim() {
+		return
+	}
+	go func() {
+		for pause := poll; pause < patience && !reclaim(); pause *= 2 {
+			time.Sleep(pause)
+		}
+	}()
+}
+
+// Close releases all numbers.
+func (p *Pool) Close() {
+	p.locked(func() {
+		p.closed = true
+		p.trim()
+	})
+}
+
+func (p *Pool) locked(do func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	do()
+}
+
+func (p *Pool) keeps(minor uint32) bool {
+	_, reserved := p.reserved[minor]
+	return !p.closed && (minor < p.size || reserved || len(p.expected) > 0 && minor < sharedFirst-sharedMargin)
+}
+
+// fill occupies every free number up to and including last, and usually one more.
+func (p *Pool) fill(last uint32) error {
+	if last >= MaxSize {
+		return runtime.ErrDeviceTaken
+	}
+	for {
+		if minor, err := p.take(); err != nil || minor >= last {
+			return err
+		}
+	}
+}
+
+// trim releases the placeholders that the pool does not keep, the lowest first: other mounts take that one next.
+func (p *Pool) trim() {
+	var surplus []uint32
+	for minor := range p.held {
+		if !p.keeps(minor) {
+			surplus = append(surplus, minor)
+		}
+	}
+	slices.Sort(surplus)
+	for _, minor := range surplus {
+		p.release(minor)
+	}
+}
+
+func (p *Pool) release(minor uint32) {
+	unix.Close(p.held[minor])
+	delete(p.held, minor)
+}
+
+// take occupies the lowest free number and returns it.
+func (p *Pool) take() (minor uint32, err error) {
+	context, err := unix.Fsopen("ramfs", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return 0, fmt.Errorf("reserve a device number: %w", err)
+	}
+	var st unix.Stat_t
+	if err = unix.FsconfigCreate(context); err == nil {
+		var mount int
+		if mount, err = unix.Fsmount(context, unix.FSMOUNT_CLOEXEC, 0); err == nil {
+			err = errors.Join(unix.Fstat(mount, &st), unix.Close(mount))
+		}
+	}
+	if err != nil {
+		unix.Close(context)
+		return 0, fmt.Errorf("reserve a device number: %w", err)
+	}
+	p.held[unix.Minor(st.Dev)] = context
+	return unix.Minor(st.Dev), nil
+}

@@ -1,0 +1,10 @@
+package anondev
+
+import (
+	"os"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime/mounttest"
+)
+
+func TestMain(m *testing.M) { os.Exit(mounttest.Run(m.Run)) }

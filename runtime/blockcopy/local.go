@@ -1,0 +1,83 @@
+package blockcopy
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Local connects a Sender and a Receiver of the same host.
+type Local struct {
+	From *Sender
+	To   *Receiver
+}
+
+// Pass copies what has changed since the previous pass; see Sender.Send.
+func (l Local) Pass(ctx context.Context, last bool) error {
+	if l.From.hasher == nil {
+		if err := pipe(func(w io.Writer) error { return l.To.Checksums(ctx, w) }, l.From.Learn); err != nil {
+			return err
+		}
+	}
+	return pipe(
+		func(w io.Writer) error { _, err := l.From.Send(ctx, w, last); return err },
+		func(r io.Reader) error { _, err := l.To.Receive(ctx, r); return err },
+	)
+}
+
+// Close closes both sides.
+func (l Local) Close() error { return errors.Join(l.From.Close(), l.To.Close()) }
+
+// pipe runs a writer and a reader concurrently. An error of either side ends the other one.
+func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
+	r, w := io.Pipe()
+	written := make(chan error, 1)
+	go func() {
+		err := write(w)
+		w.CloseWithError(err)
+		written <- err
+	}()
+	err := read(r)
+	r.Close()
+	if writeErr := <-written; err == nil {
+		return writeErr
+	}
+	return err
+}
+
+// file is a regular file as a Disk.
+type file struct {
+	*os.File
+	size  int64
+	stale bool
+}
+
+// OpenFile opens a regular file as a Disk. Writes to it are not tracked: each pass reads all of its data.
+func OpenFile(name string) (runtime.Disk, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return &file{File: f, size: info.Size(), stale: true}, nil
+}
+
+func (f *file) Size() int64 { return f.size }
+
+func (f *file) Flush() error {
+	f.stale = true
+	return nil
+}
+
+func (f *file) Changes() (c runtime.Changes, err error) {
+	if c.All, f.stale = f.stale, false; c.All {
+		c.Extents, err = DataExtents(f.File)
+	}
+	return c, err
+}

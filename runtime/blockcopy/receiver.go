@@ -1,0 +1,118 @@
+package blockcopy
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Receiver writes the passes of a Sender to a set of images. It writes nothing beyond the size that each image has.
+type Receiver struct {
+	images []runtime.RawImage
+	sizes  []int64
+	buffer []byte
+}
+
+// NewReceiver returns a Receiver that owns the images. They have the order and the sizes of the sender's disks.
+func NewReceiver(sizes []int64, images ...runtime.RawImage) *Receiver {
+	return &Receiver{images: images, sizes: sizes[:len(images)], buffer: newBuffer()}
+}
+
+// Checksums describes the current contents of the images for Sender.Learn. It reads all of their data.
+func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
+	var key [keySize]byte
+	rand.Read(key[:])
+	hasher, err := newHasher(key)
+	if err != nil {
+		return err
+	}
+	out := bufio.NewWriter(w) // Flush returns its first error
+	out.Write(key[:])
+	for i, image := range r.images {
+		data, err := DataExtents(image.File)
+		if err != nil {
+			return err
+		}
+		err = batches(data, r.sizes[i], func(offset int64, length int) error {
+			if _, err := image.ReadAt(r.buffer[:length], offset); err != nil {
+				return err
+			}
+			for at := 0; at < length; at += chunkSize {
+				if sum := hasher.sum(r.buffer[at:min(at+chunkSize, length)]); sum != (checksum{}) {
+					if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out, sum[:]); err != nil {
+						return err
+					}
+				}
+			}
+			return ctx.Err()
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return errors.Join(header{kind: kindEnd}.write(out, nil), out.Flush())
+}
+
+// Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.
+func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, err error) {
+	for {
+		h, err := readHeader(in, r.sizes)
+		if err = errors.Join(err, ctx.Err()); err != nil || h.kind == kindEnd {
+			return received, err
+		}
+		data, image := r.buffer[:h.length], r.images[h.disk]
+		switch h.kind {
+		case kindData:
+			if err := readFull(in, data); err != nil {
+				return received, err
+			}
+			received += int64(h.length)
+		case kindZero:
+			clear(data)
+		default:
+			return received, fmt.Errorf("the stream has a record of the unknown type %d", h.kind)
+		}
+		if _, err := image.WriteAt(data, h.offset); err != nil {
+			return received, err
+		}
+		// Starting the writeback now shortens Sync. Sync reports its errors.
+		_ = unix.SyncFileRange(int(image.Fd()), h.offset, int64(h.length), unix.SYNC_FILE_RANGE_WRITE)
+	}
+}
+
+// Release allows the images to be mounted. No pass may follow.
+func (r *Receiver) Release() (err error) {
+	for _, image := range r.images {
+		if image.Release != nil {
+			err = errors.Join(err, image.Release())
+		}
+	}
+	return err
+}
+
+// Sync returns when everything that was received is on disk. It may run while the images are mounted.
+func (r *Receiver) Sync() error {
+	for _, image := range r.images {
+		if err := image.Sync(); err != nil {
+			return err
+		}
+		_ = unix.Fadvise(int(image.Fd()), 0, 0, unix.FADV_DONTNEED) // loop devices do not use this cache
+	}
+	return nil
+}
+
+// Close closes the images (idempotent).
+func (r *Receiver) Close() (err error) {
+	for _, image := range r.images {
+		err = errors.Join(err, image.Close())
+	}
+	r.images = nil
+	return err
+}

@@ -1,0 +1,203 @@
+package blockcopy
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A file system still writes a little after its processes are frozen: journal checkpoints and access times. The last
+// pass repeats until a round finds no write, at most maxRounds times. It waits idleTimeout for a write to complete.
+const (
+	maxRounds   = 100
+	idleTimeout = time.Minute
+)
+
+// Sender sends a set of disks to one Receiver. After an error it no longer knows what the receiver has and must be
+// closed. It is not safe for concurrent use.
+type Sender struct {
+	disks  []runtime.Disk
+	known  []table // what the receiver has of each disk
+	hasher *hasher
+	buffer []byte
+	sent   int64 // bytes in the current pass
+}
+
+// NewSender returns a Sender that owns the disks. Learn must be called before Send.
+func NewSender(disks ...runtime.Disk) *Sender {
+	s := &Sender{disks: disks, buffer: newBuffer()}
+	for range disks {
+		s.known = append(s.known, table{})
+	}
+	return s
+}
+
+// Sizes returns the size of each disk in bytes. The receiver's images must have these sizes.
+func (s *Sender) Sizes() (sizes []int64) {
+	for _, d := range s.disks {
+		sizes = append(sizes, d.Size())
+	}
+	return sizes
+}
+
+// Learn reads the output of Receiver.Checksums. It may read beyond the end of that output.
+func (s *Sender) Learn(r io.Reader) (err error) {
+	r = bufio.NewReader(r)
+	var key [keySize]byte
+	if err := readFull(r, key[:]); err != nil {
+		return err
+	}
+	if s.hasher, err = newHasher(key); err != nil {
+		return err
+	}
+	for sizes := s.Sizes(); ; {
+		h, err := readHeader(r, sizes)
+		if err != nil || h.kind == kindEnd {
+			return err
+		}
+		if h.kind != kindChecksum || h.offset%chunkSize != 0 {
+			return fmt.Errorf("the stream has a record of type %d at offset %d where a checksum is expected", h.kind, h.offset)
+		}
+		var sum checksum
+		if err := readFull(r, sum[:]); err != nil {
+			return err
+		}
+		s.known[h.disk].swap(h.offset, sum)
+	}
+}
+
+// Send writes one pass with the chunks that the receiver lacks, and returns the number of data bytes in it.
+//
+// In the last pass no process may write to the disks. After it, the receiver has the state of all disks at one
+// instant, with everything that was written before the pass began. More passes may follow a last pass.
+func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error) {
+	s.sent = 0
+	for _, d := range s.disks {
+		if err := d.Flush(); err != nil {
+			return 0, err
+		}
+	}
+	for rounds, active := 0, time.Now(); ; {
+		idle, read, err := s.round(ctx, w)
+		switch {
+		case err != nil:
+			return s.sent, err
+		case idle || !last:
+			return s.sent, header{kind: kindEnd}.write(w, nil)
+		case rounds == maxRounds || time.Since(active) > idleTimeout && !read:
+			return s.sent, errors.New("the disk is still being written although its container is frozen; " +
+				"end the programs of the host that write to the container's files")
+		case read:
+			rounds, active = rounds+1, time.Now()
+		default:
+			time.Sleep(200 * time.Microsecond)
+		}
+	}
+}
+
+// round sends the changes of each disk once. Idle means that no disk has been written since the previous round
+// began; read means that the round has read from a disk.
+func (s *Sender) round(ctx context.Context, w io.Writer) (idle, read bool, err error) {
+	idle = true
+	for i, d := range s.disks {
+		changes, err := d.Changes()
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return false, false, err
+		}
+		if changes.All { // the receiver may have data where this disk has a hole
+			changes.Extents = append(changes.Extents, s.known[i].extents()...)
+		}
+		idle, read = idle && changes.None(), read || changes.All || len(changes.Extents) > 0
+		err = batches(changes.Extents, d.Size(), func(offset int64, length int) error {
+			if _, err := d.ReadAt(s.buffer[:length], offset); err != nil {
+				return fmt.Errorf("read a disk image: %w", err)
+			}
+			return errors.Join(s.sendChanged(w, i, offset, s.buffer[:length]), ctx.Err())
+		})
+		if err != nil {
+			return false, false, err
+		}
+	}
+	return idle, read, nil
+}
+
+// sendChanged sends the chunks of a batch that differ from the receiver's. Adjacent chunks of one kind share a record.
+func (s *Sender) sendChanged(w io.Writer, disk int, offset int64, batch []byte) error {
+	var records []header
+	for at := 0; at < len(batch); at += chunkSize {
+		chunk := batch[at:min(at+chunkSize, len(batch))]
+		sum := s.hasher.sum(chunk)
+		next := header{kindData, disk, len(chunk), offset + int64(at)}
+		if s.known[disk].swap(next.offset, sum) == sum {
+			continue
+		}
+		if sum == (checksum{}) {
+			next.kind = kindZero
+		}
+		if n := len(records) - 1; n >= 0 && records[n].kind == next.kind && records[n].offset+int64(records[n].length) == next.offset {
+			records[n].length += next.length
+		} else {
+			records = append(records, next)
+		}
+	}
+	for _, h := range records {
+		var body []byte
+		if h.kind == kindData {
+			body = batch[h.offset-offset:][:h.length]
+		}
+		if err := h.write(w, body); err != nil {
+			return err
+		}
+		s.sent += int64(len(body))
+	}
+	return nil
+}
+
+// Close closes the disks (idempotent).
+func (s *Sender) Close() (err error) {
+	for _, d := range s.disks {
+		err = errors.Join(err, d.Close())
+	}
+	s.disks = nil
+	return err
+}
+
+// table holds the checksums of a disk's chunks, in pages, so that unused parts of a large disk take no memory.
+type table map[int64]*[pageChunks]checksum
+
+const pageChunks = 256
+
+// swap stores the checksum of the chunk at an offset and returns the previous one.
+func (t table) swap(offset int64, sum checksum) (old checksum) {
+	page, index := offset/chunkSize/pageChunks, offset/chunkSize%pageChunks
+	if t[page] == nil {
+		if sum == old {
+			return old
+		}
+		t[page] = new([pageChunks]checksum)
+	}
+	old, t[page][index] = t[page][index], sum
+	return old
+}
+
+// extents returns the chunks that are not zero.
+func (t table) extents() (all runtime.Extents) {
+	for page, sums := range t {
+		for index, sum := range sums {
+			start := (page*pageChunks + int64(index)) * chunkSize
+			switch n := len(all) - 1; {
+			case sum == checksum{}:
+			case n >= 0 && all[n].End == start:
+				all[n].End += chunkSize
+			default:
+				all = append(all, runtime.Extent{Start: start, End: start + chunkSize})
+			}
+		}
+	}
+	return all
+}

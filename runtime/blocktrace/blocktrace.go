@@ -1,0 +1,135 @@
+// Package blocktrace records which parts of a block device are written. It reads the kernel's tracepoint
+// block:block_rq_complete through perf_event_open(2), and checks the result against the device's I/O counters.
+// When events are lost or the kernel has no tracepoints, it reports that anything may have changed.
+//
+// The one rule for callers: create the Tracker first and read the device afterwards, so that no write is missed.
+package blocktrace
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+const sectorSize = 512
+
+// Tracker records the writes to one block device. Its methods must not be called concurrently.
+type Tracker struct {
+	sysfs   string
+	counted int64 // sectors written according to the device's counter, at the previous call of Changes
+	trace   *trace
+	reason  error
+
+	mu       sync.Mutex
+	extents  runtime.Extents
+	merged   int   // length of extents after it was last merged
+	surplus  int64 // sectors seen in events minus sectors counted by the device
+	overflow bool
+}
+
+// New starts to record the writes to a device. It fails only if the device has no I/O counters.
+func New(device uint64) (*Tracker, error) {
+	t, err := NewCounting(device)
+	if err != nil {
+		return nil, err
+	}
+	if t.trace, t.reason = startTrace(device, t.drain); t.reason != nil {
+		return t, nil
+	}
+	t.trace.run()
+	// The counter is read again after the trace has started, so that every sector counted from now on has an event.
+	if t.counted, err = t.sectorsWritten(); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	return t, nil
+}
+
+// NewCounting returns a Tracker that uses no tracepoint: it tells whether the device was written, but not where.
+func NewCounting(device uint64) (t *Tracker, err error) {
+	t = &Tracker{sysfs: fmt.Sprintf("/sys/dev/block/%d:%d/", unix.Major(device), unix.Minor(device))}
+	t.reason = errors.New("tracing is switched off")
+	if on, err := os.ReadFile(t.sysfs + "queue/iostats"); err != nil || strings.TrimSpace(string(on)) != "1" {
+		if err := os.WriteFile(t.sysfs+"queue/iostats", []byte("1"), 0); err != nil {
+			return nil, fmt.Errorf("switch on the I/O counters of a block device: %w", err)
+		}
+	}
+	t.counted, err = t.sectorsWritten()
+	return t, err
+}
+
+// Untraced returns why the Tracker cannot tell where the device is written, or nil if it can.
+func (t *Tracker) Untraced() error { return t.reason }
+
+// Changes returns the writes that have completed since the previous call. If the result has All set, it has no extents.
+func (t *Tracker) Changes() (c runtime.Changes, err error) {
+	// The order matters. The kernel emits the event of a write first, then counts it, and ends the request last.
+	inFlight, err := t.field("inflight", 1)
+	if err != nil {
+		return c, err
+	}
+	counted, err := t.sectorsWritten()
+	if err != nil {
+		return c, err
+	}
+	t.drain()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.surplus -= counted - t.counted
+	c = runtime.Changes{Busy: inFlight > 0, All: t.overflow || t.surplus < 0}
+	if c.All {
+		t.surplus = 0
+	} else {
+		c.Extents = t.extents.Merged()
+	}
+	t.counted, t.extents, t.merged, t.overflow = counted, nil, 0, false
+	return c, nil
+}
+
+// drain moves the events from the kernel's buffers to the Tracker.
+func (t *Tracker) drain() {
+	if t.trace == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	complete := t.trace.read(func(sector, sectors int64) {
+		t.extents = append(t.extents, runtime.Extent{Start: sector * sectorSize, End: (sector + sectors) * sectorSize})
+		t.surplus += sectors
+	})
+	t.overflow = t.overflow || !complete
+	if len(t.extents) > 2*t.merged+4096 { // bounds the memory by the size of the device, not by the time
+		t.extents = t.extents.Merged()
+		t.merged = len(t.extents)
+	}
+}
+
+// Close stops the recording.
+func (t *Tracker) Close() error {
+	if t.trace != nil {
+		t.trace.stop()
+		t.trace = nil
+	}
+	return nil
+}
+
+// sectorsWritten reads the seventh field of the file stat (the kernel's Documentation/block/stat.rst).
+func (t *Tracker) sectorsWritten() (int64, error) { return t.field("stat", 6) }
+
+func (t *Tracker) field(file string, index int) (int64, error) {
+	b, err := os.ReadFile(t.sysfs + file)
+	if err != nil {
+		return 0, fmt.Errorf("read the I/O counters of a block device: %w", err)
+	}
+	fields := strings.Fields(string(b))
+	if len(fields) <= index {
+		return 0, fmt.Errorf("%s has only %d fields", t.sysfs+file, len(fields))
+	}
+	return strconv.ParseInt(fields[index], 10, 64)
+}

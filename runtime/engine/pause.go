@@ -1,0 +1,71 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+)
+
+// pauseMarker is a file in a container's directory. It tells the next agent that WhileFrozen did not thaw the container.
+const pauseMarker = "paused"
+
+// pauses has one mutex for each container, which keeps WhileFrozen and Freeze apart.
+type pauses struct{ locks sync.Map }
+
+func (p *pauses) lock(id int) (unlock func()) {
+	mu, _ := p.locks.LoadOrStore(id, new(sync.Mutex))
+	mu.(*sync.Mutex).Lock()
+	return mu.(*sync.Mutex).Unlock
+}
+
+// WhileFrozen calls do while no process of a container runs. Unlike Freeze, it leaves the network and exec sessions
+// alone and needs no operation that locks the container. It fails if the container is frozen already.
+func (e *Engine) WhileFrozen(ctx context.Context, id int, do func() error) error {
+	defer e.pauses.lock(id)()
+	st, err := e.Status(id)
+	switch {
+	case err != nil:
+		return err
+	case !st.Running:
+		return do()
+	case st.Frozen:
+		return fmt.Errorf("container %d is frozen by another operation; try again when that has ended", id)
+	}
+	if err := os.WriteFile(e.pauseMarker(id), nil, 0o600); err != nil {
+		return err
+	}
+	if err = e.Cgroups.Freeze(ctx, id); err == nil {
+		err = do()
+	}
+	return errors.Join(err, e.endPause(context.WithoutCancel(ctx), id))
+}
+
+func (e *Engine) pauseMarker(id int) string {
+	return filepath.Join(e.Dir, strconv.Itoa(id), pauseMarker)
+}
+
+func (e *Engine) endPause(ctx context.Context, id int) error {
+	st, err := e.OCI.Status(id)
+	if err == nil && st.Running {
+		err = e.Cgroups.Thaw(ctx, id)
+	}
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(e.pauseMarker(id))
+}
+
+// endPauses thaws the containers that a previous agent has left in WhileFrozen.
+func (e *Engine) endPauses(ctx context.Context) error {
+	ids, err := e.List()
+	for _, id := range ids {
+		if exists(e.pauseMarker(id)) {
+			err = errors.Join(err, e.endPause(ctx, id))
+		}
+	}
+	return err
+}

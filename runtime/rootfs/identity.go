@@ -1,0 +1,111 @@
+package rootfs
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Identity implements runtime.Identities.
+func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identity, err error) {
+	root := r.path(spec.ID, "root")
+	if !r.Mounted(spec.ID) {
+		return id, fmt.Errorf("container %d: %w", spec.ID, runtime.ErrNotRunning)
+	}
+	id = runtime.Identity{Kernel: runtime.KernelID(), Required: !r.devices.Shared(), Volumes: map[string]uint32{}}
+	if id.Template, err = numbering(template); err != nil {
+		return id, err
+	}
+	for _, f := range spec.Folders {
+		if minor := r.storage.Device(r.volumeImage(f.Source)); f.Moves() && minor != 0 {
+			id.Volumes[f.Source] = minor
+		}
+	}
+	id.Root, err = minorOf(root)
+	return id, err
+}
+
+// verifyIdentity checks that a root which is mounted already has the identity that the specification requires.
+func (r *Roots) verifyIdentity(spec runtime.Spec, template string) error {
+	want := spec.Identity
+	if want == nil || !want.Required {
+		return nil
+	}
+	have, err := r.Identity(spec, template)
+	if err != nil {
+		return err
+	}
+	if have.Root != want.Root {
+		return rootDeviceTaken(want.Root)
+	}
+	for name, minor := range have.Volumes {
+		if wanted, ok := want.Volumes[name]; ok && wanted != minor {
+			return volumeDeviceTaken(name, wanted)
+		}
+	}
+	return checkTemplate(*want, template)
+}
+
+// CheckIdentity implements runtime.Identities.
+func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
+	if free, err := r.devices.Free(want.Root); err != nil {
+		return err
+	} else if !free {
+		return rootDeviceTaken(want.Root)
+	}
+	for _, name := range slices.Sorted(maps.Keys(want.Volumes)) {
+		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) && r.storage.Device(r.volumeImage(name)) != minor {
+			return volumeDeviceTaken(name, minor)
+		}
+	}
+	if template == "" {
+		return nil
+	}
+	return checkTemplate(want, template)
+}
+
+// ReserveIdentity implements runtime.Identities. The numbers of volumes need no reservation: the kernel never chooses them.
+func (r *Roots) ReserveIdentity(id int, identity runtime.Identity) {
+	r.devices.Reserve(id, identity.Root)
+}
+
+func checkTemplate(want runtime.Identity, template string) error {
+	have, err := numbering(template)
+	if err == nil && have != want.Template {
+		return runtime.Unable("the files of its template have other inode numbers on this host than its processes rely on")
+	}
+	return err
+}
+
+// numbering identifies the inode numbers of a template. The UUID of a template's image is a hash of them, and ext4
+// derives the file system id from the UUID.
+func numbering(template string) (string, error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(template, &st); err != nil {
+		return "", &os.PathError{Op: "statfs", Path: template, Err: err}
+	}
+	return fmt.Sprintf("%08x%08x", uint32(st.Fsid.Val[0]), uint32(st.Fsid.Val[1])), nil
+}
+
+func minorOf(path string) (uint32, error) {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil {
+		return 0, &os.PathError{Op: "stat", Path: path, Err: err}
+	}
+	return unix.Minor(st.Dev), nil
+}
+
+func rootDeviceTaken(minor uint32) error {
+	return runtime.Unable(fmt.Sprintf("its processes rely on the device number 0:%d of its root, which is in use on this host", minor))
+}
+
+func volumeDeviceTaken(source string, minor uint32) error {
+	name, _, _ := strings.Cut(source, ".")
+	return runtime.Unable(fmt.Sprintf("its processes rely on the device number 7:%d of volume %s, which is in use on this host", minor, name))
+}

@@ -1,0 +1,103 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+	"github.com/vzcluster/vzcluster/runtime/blocktrace"
+)
+
+// disk implements runtime.Disk. It keeps the image mounted, so that all writes pass through the one traced device.
+type disk struct {
+	*os.File          // the image
+	root     *os.File // of its file system
+	size     int64
+	writes   *blocktrace.Tracker
+	exclude  []string
+	started  bool
+	// deferred holds changes that lay in excluded files. They are reported once they no longer do.
+	deferred runtime.Extents
+}
+
+// Read implements runtime.Storage.
+func (s Images) Read(image string, exclude ...string) (_ runtime.Disk, err error) {
+	d := &disk{exclude: exclude}
+	defer func() {
+		if err != nil {
+			d.Close()
+		}
+	}()
+	if d.root, err = s.Open(image); err != nil {
+		return nil, err
+	}
+	if d.File, err = openDirect(image); err != nil {
+		return nil, err
+	}
+	var file, root unix.Stat_t
+	if err := errors.Join(unix.Fstat(int(d.Fd()), &file), unix.Fstat(int(d.root.Fd()), &root)); err != nil {
+		return nil, err
+	}
+	track := blocktrace.New
+	if s.Untraced {
+		track = blocktrace.NewCounting
+	}
+	if d.writes, err = track(root.Dev); err != nil {
+		return nil, err
+	}
+	if err := d.writes.Untraced(); err != nil {
+		s.log().Warn("failed to trace the writes to a disk image; it is read completely while its container is frozen",
+			"image", image, "error", err)
+	}
+	d.size = file.Size
+	return d, nil
+}
+
+func (d *disk) Size() int64 { return d.size }
+
+func (d *disk) Flush() error {
+	if err := unix.Syncfs(int(d.root.Fd())); err != nil {
+		return fmt.Errorf("write the cached data of %s: %w", d.Name(), err)
+	}
+	return nil
+}
+
+func (d *disk) Changes() (runtime.Changes, error) {
+	c, err := d.writes.Changes()
+	if err != nil {
+		return c, err
+	}
+	if info, err := d.Stat(); err != nil || info.Size() != d.size {
+		return c, errors.Join(err, fmt.Errorf("%s was resized while it was copied; try again", d.Name()))
+	}
+	if c.All, d.started = c.All || !d.started, true; c.All {
+		data, err := blockcopy.DataExtents(d.File)
+		if err != nil {
+			return c, err
+		}
+		// A block that is free now is written before it is used again, and the next call reports that write.
+		c.Extents = data.Without(freeExtents(d.root))
+	}
+	changed := append(c.Extents, d.deferred...)
+	if len(d.exclude) > 0 && len(changed) > 0 {
+		c.Extents = changed.Without(fileExtents(d.root, d.exclude))
+		d.deferred = changed.Without(c.Extents)
+	}
+	return c, nil
+}
+
+func (d *disk) Close() (err error) {
+	if d.writes != nil {
+		err = d.writes.Close()
+	}
+	for _, f := range []*os.File{d.File, d.root} {
+		if f != nil {
+			err = errors.Join(err, f.Close())
+		}
+	}
+	return err
+}

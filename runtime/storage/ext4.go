@@ -1,0 +1,188 @@
+package storage
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	goruntime "runtime"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/loop"
+)
+
+const (
+	mib           = 1 << 20
+	blockSize     = 4096
+	inodeSize     = 256
+	bytesPerInode = 8192    // unless the number of files is limited
+	unlimited     = 1 << 40 // bytes in an image without a limit
+)
+
+// features is explicit, because the defaults of mkfs.ext4 change with its version and every host must be able to
+// mount and check every image.
+const features = "none,has_journal,ext_attr,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file," +
+	"dir_nlink,extra_isize,metadata_csum"
+
+// Programs returns the programs that this package runs.
+func Programs() []string { return []string{"mkfs.ext4", "resize2fs", "e2fsck"} }
+
+func capacity(limit runtime.Space) int64 {
+	if limit.Bytes == 0 {
+		return unlimited
+	}
+	return limit.Bytes
+}
+
+// journalSize is small because the target of a migration replays the journal during the downtime.
+func journalSize(limit runtime.Space) int64 { return min(max(capacity(limit)/128/mib, 4), 32) * mib }
+
+// imageSize returns the size of the image whose file system has room for the limit, besides its own structures.
+func imageSize(limit runtime.Space) int64 {
+	size := capacity(limit) + journalSize(limit)
+	inodeTables := size / (bytesPerInode/inodeSize - 1)
+	if limit.Files > 0 {
+		inodeTables = limit.Files * inodeSize
+	}
+	bitmaps := size / 16384
+	return (size + inodeTables + bitmaps + mib - 1) / mib * mib
+}
+
+func checkMinimum(limit runtime.Space) error {
+	if capacity(limit) < runtime.MinDisk {
+		return runtime.Unable(fmt.Sprintf("a disk needs at least %s; give it a larger size", amount(runtime.MinDisk)))
+	}
+	return nil
+}
+
+// format creates the file system in a file that contains only zeros. The label records the limit of files.
+func format(file string, limit runtime.Space) error {
+	inodes := []string{"-i", strconv.Itoa(bytesPerInode)}
+	if limit.Files > 0 {
+		inodes = []string{"-N", strconv.FormatInt(limit.Files, 10)}
+	}
+	return run("mkfs.ext4", append(inodes, "-q", "-F", "-T", "default", "-O", features, "-m", "0",
+		"-b", strconv.Itoa(blockSize), "-I", strconv.Itoa(inodeSize), "-L", strconv.FormatInt(limit.Files, 10),
+		"-J", fmt.Sprintf("size=%d", journalSize(limit)/mib),
+		"-E", "lazy_itable_init=1,lazy_journal_init=1,nodiscard,root_owner=0:0", file)...)
+}
+
+// mountOptions returns the options of an image. An image that reserves its space must not discard blocks.
+func mountOptions(image string) string {
+	const always = "noinit_itable,errors=remount-ro,"
+	if isReserved(image) {
+		return always + "nodiscard"
+	}
+	return always + "discard"
+}
+
+// enforce keeps a file system that is larger than its limit from allocating the difference. Ext4 cannot shrink while it
+// is mounted, but the number of clusters that it withholds from all users can be set.
+func enforce(dev *os.File, mounted string, limit int64) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(mounted, &st); err != nil {
+		return &os.PathError{Op: "statfs", Path: mounted, Err: err}
+	}
+	withheld := min(int64(st.Blocks)/50, 4096) // the kernel's default
+	if limit > 0 {
+		withheld = max(withheld, int64(st.Blocks)-limit/blockSize)
+	}
+	setting := filepath.Join("/sys/fs/ext4", filepath.Base(dev.Name()), "reserved_clusters")
+	if err := os.WriteFile(setting, strconv.AppendInt(nil, withheld, 10), 0); err != nil {
+		return fmt.Errorf("enforce the disk limit: %w", err)
+	}
+	return nil
+}
+
+// superblock holds the fields that this package needs (the kernel's Documentation/filesystems/ext4/super.rst).
+type superblock struct {
+	size      int64 // bytes
+	inodes    int64
+	used      runtime.Space
+	fileLimit int64
+	hasErrors bool
+}
+
+func readSuperblock(image string) (sb superblock, err error) {
+	f, err := openDirect(image)
+	if err != nil {
+		return sb, err
+	}
+	defer f.Close()
+	block, err := unix.Mmap(-1, 0, blockSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON) // aligned
+	if err != nil {
+		return sb, err
+	}
+	defer unix.Munmap(block)
+	b := block[1024:]
+	if _, err := f.ReadAt(block, 0); err != nil || binary.LittleEndian.Uint16(b[0x38:]) != unix.EXT4_SUPER_MAGIC {
+		return sb, errors.Join(fmt.Errorf("%s contains no ext4 file system", image), err)
+	}
+	u32 := func(offset int) int64 { return int64(binary.LittleEndian.Uint32(b[offset:])) }
+	blocks, free, overhead := u32(0x04)|u32(0x150)<<32, u32(0x0c)|u32(0x158)<<32, u32(0x248)
+	sb = superblock{size: blocks * blockSize, inodes: u32(0), hasErrors: b[0x3a]&2 != 0}
+	sb.used = runtime.Space{Bytes: max(0, blocks-free-overhead) * blockSize, Files: u32(0) - u32(0x10)}
+	sb.fileLimit, _ = strconv.ParseInt(string(bytes.TrimRight(b[0x78:0x88], "\x00")), 10, 64) // another label: no limit
+	return sb, nil
+}
+
+// openDirect opens an image for reading past the page cache, which a loop device with direct I/O does not keep current.
+func openDirect(image string) (*os.File, error) {
+	f, err := os.OpenFile(image, os.O_RDONLY|unix.O_DIRECT, 0)
+	if errors.Is(err, unix.EINVAL) { // without direct I/O, the loop device uses the page cache too
+		return os.Open(image)
+	}
+	return f, err
+}
+
+// repair runs e2fsck on an image that is not mounted and in which the kernel has recorded errors.
+func repair(image string) error {
+	dev, err := loop.Find(image)
+	if dev != nil {
+		return dev.Close()
+	}
+	if err != nil {
+		return err
+	}
+	if sb, err := readSuperblock(image); err != nil || !sb.hasErrors {
+		return err
+	}
+	f, err := openLocked(image)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return check(image)
+}
+
+// check repairs what e2fsck can repair without asking.
+func check(file string) error {
+	err := run("e2fsck", "-f", "-p", file)
+	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() == 1 { // errors were corrected
+		return nil
+	}
+	return err
+}
+
+func run(program string, args ...string) error {
+	cmd := exec.Command(program, args...)
+	cmd.Env = append(os.Environ(), "LC_ALL=C")
+	cmd.SysProcAttr = &unix.SysProcAttr{Pdeathsig: unix.SIGKILL} // it must not write to an image that the next agent uses
+	goruntime.LockOSThread()                                     // the signal is sent when the parent thread ends
+	defer goruntime.UnlockOSThread()
+	out, err := cmd.CombinedOutput()
+	if errors.Is(err, exec.ErrNotFound) {
+		return runtime.Unable(fmt.Sprintf("%s is not installed on this host; run 'vzcluster setup' there", program))
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w: %s", program, err, strings.Join(strings.Fields(string(out)), " "))
+	}
+	return nil
+}

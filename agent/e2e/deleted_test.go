@@ -10,10 +10,13 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// holdDeletedFiles starts processes that use deleted files of every kind in the current directory. It appends their pids
-// to /tmp/pids.
+// holdDeletedFiles starts processes that use deleted files of every kind in the current directory. It appends their
+// pids to /tmp/pids.
 const holdDeletedFiles = `
-hold() { setsid "$@" </dev/null >/dev/null 2>&1 & echo $! >>/tmp/pids; until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done; }
+hold() {
+	setsid "$@" </dev/null >/dev/null 2>&1 & echo $! >>/tmp/pids
+	until [ "$(cat /proc/$!/comm)" = sleep ]; do :; done
+}
 odd=$(printf 'a b\377') long=$(printf '%0250d' 0)
 mkdir -p bin gone/deep cwd taken-dir now-link now-file far/away
 cp /bin/busybox bin/sleep
@@ -89,7 +92,8 @@ func TestDeletedFilesSurviveEveryRestore(t *testing.T) {
 	for _, dir := range dirs {
 		k.inside(c.Name, "echo changed >"+dir+"/far/away/other")
 	}
-	seen := k.inside(c.Name, `for pid in $(cat /tmp/pids); do head -c 8 /proc/$pid/fd/3 2>/dev/null; done | grep -ao changed | wc -l`)
+	seen := k.inside(c.Name, `for pid in $(cat /tmp/pids); do head -c 8 /proc/$pid/fd/3 2>/dev/null; done |
+		grep -ao changed | wc -l`)
 	if seen != fmt.Sprint(len(dirs)) {
 		t.Errorf("%s of %d processes see a change that was made through the other name of their file", seen, len(dirs))
 	}

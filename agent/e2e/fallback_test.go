@@ -52,7 +52,8 @@ func TestAFailedCheckpointIsRemembered(t *testing.T) {
 		t.Helper()
 		from := k.show(c.Name).Host
 		k.vz(args...)
-		if now := k.show(c.Name); now.Host == from || now.State != cluster.Running || k.inside(c.Name, "pidof holder; true") != "" {
+		if now := k.show(c.Name); now.Host == from || now.State != cluster.Running ||
+			k.inside(c.Name, "pidof holder; true") != "" {
 			t.Fatalf("%v did not restart the container on another host: it is %s on %s", args, now.State, now.Host)
 		}
 		isMovable(strings.Join(args, " "))

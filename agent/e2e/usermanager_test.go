@@ -38,7 +38,8 @@ func TestUserManagerMoves(t *testing.T) {
 				t.Errorf("the user had %d cgroup files (-before +after):\n%s", len(before), diff)
 			}
 			k.isRunning(c.Name)
-			const run = "runuser -u u -- env XDG_RUNTIME_DIR=/run/user/1500 systemd-run -q --user -p Type=oneshot touch /tmp/works"
+			const run = "runuser -u u -- env XDG_RUNTIME_DIR=/run/user/1500 " +
+				"systemd-run -q --user -p Type=oneshot touch /tmp/works"
 			k.inside(c.Name, run+" && test -e /tmp/works")
 			k.until("systemd notices a change of the watched file", recovery, func() error {
 				if k.inside(c.Name, "echo >>/srv/a/b/watched; ls /srv") == "a" {

@@ -66,8 +66,8 @@ func readAccess(path string) (cgroupAccess, error) {
 	return a, err
 }
 
-// apply sets the owners, modes and attributes of a cgroup below root. Ids outside of the container's range, which begins
-// at base, become those of its root.
+// apply sets the owners, modes and attributes of a cgroup below root. Ids outside of the container's range, which
+// begins at base, become those of its root.
 func (a cgroupAccess) apply(root *os.Root, name string, base uint32) error {
 	dir, err := root.Open(name)
 	if err != nil {

@@ -14,11 +14,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Processes may use files whose name was deleted: after a package update, every running service does. CRIU restores such
-// a file by linking it to its old name, opening it and unlinking the name. That is unsafe when a new file has the name:
-// CRIU 4.2 sometimes unlinks the new file. It also fails for a file that has another hard link, and for a directory of
-// the template. So a dump declares these files as external to CRIU (deleted_dump.go), and the restore creates them under
-// temporary names, has CRIU open them as ordinary files, and deletes them again (deleted_restore.go).
+// Processes may use files whose name was deleted: after a package update, every running service does. CRIU restores
+// such a file by linking it to its old name, opening it and unlinking the name. That is unsafe when a new file has
+// the name: CRIU 4.2 sometimes unlinks the new file. It also fails for a file that has another hard link, and for a
+// directory of the template. So a dump declares these files as external to CRIU (deleted_dump.go), and the restore
+// creates them under temporary names, has CRIU open them as ordinary files, and deletes them again
+// (deleted_restore.go).
 
 // deletedImage lists the deleted files of a checkpoint.
 const (

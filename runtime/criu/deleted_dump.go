@@ -131,7 +131,9 @@ func describeDeleted(st *unix.Statx_t, store, name, temp string) deletedFile {
 
 // findContents sets f.Link if the restore can link to the file instead of copying it, and f.Target for a symbolic link.
 // Known are other deleted names of the same inode.
-func (d *deletedDump) findContents(f *deletedFile, l procLink, s store, known []deletedFile, linked bool, inode uint64) error {
+func (d *deletedDump) findContents(
+	f *deletedFile, l procLink, s store, known []deletedFile, linked bool, inode uint64,
+) error {
 	if len(known) > 0 && f.kind() != unix.S_IFDIR {
 		f.Link = known[0].Temp
 		return nil

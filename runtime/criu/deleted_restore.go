@@ -16,8 +16,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// undoLog is a file in the images directory. It exists while a restore may have files under wrong names, so that the next
-// restore can put them back after a crash. It is no image: it describes this host's disk.
+// undoLog is a file in the images directory. It exists while a restore may have files under wrong names, so that the
+// next restore can put them back after a crash. It is no image: it describes this host's disk.
 const undoLog = "vz-deleted.undo"
 
 // deletedRestore creates the deleted files of a checkpoint for CRIU and deletes them again.
@@ -204,7 +204,8 @@ func (r *deletedRestore) setAttributes(dir tree, name string, f deletedFile) err
 	}
 	defer unix.Close(fd)
 	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != f.kind() || f.kind() != unix.S_IFDIR && st.Nlink != 1 {
+	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != f.kind() ||
+		f.kind() != unix.S_IFDIR && st.Nlink != 1 {
 		return errors.Join(errors.New("its temporary name was replaced"), err)
 	}
 	if err := unix.Fchownat(fd, "", ownID(r.uid, f.UID), ownID(r.uid, f.GID), unix.AT_EMPTY_PATH); err != nil {
@@ -301,8 +302,9 @@ func (r *deletedRestore) undo() error {
 	return nil
 }
 
-// undoOne undoes the restore of one file from any intermediate state. It deletes only the temporary name, the inode that
-// the restore has created, and empty directories that did not exist before. Without a record nothing was renamed yet.
+// undoOne undoes the restore of one file from any intermediate state. It deletes only the temporary name, the inode
+// that the restore has created, and empty directories that did not exist before. Without a record nothing was renamed
+// yet.
 func undoOne(t tree, f deletedFile, record *undoRecord) error {
 	temp, paths := string(f.Temp), f.touchedPaths()
 	if record != nil {

@@ -22,7 +22,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// updatedRoot returns a root with a new library, and a checkpoint with the old one and with a file of a deleted directory.
+// updatedRoot returns a root with a new library, and a checkpoint with the old one and with a file of a deleted
+// directory.
 func updatedRoot(t *testing.T, more ...deletedFile) (ct runtime.Checkpoint, images string) {
 	t.Helper()
 	ct, images = runtime.Checkpoint{Root: t.TempDir()}, t.TempDir()

@@ -14,18 +14,20 @@ const (
 	mmExecutable = 12 // mm_entry
 )
 
-// separateExecutables gives the executable of a process its own entry in files if it shares one with an O_PATH descriptor.
+// separateExecutables gives the executable of a process its own entry in files if it shares one with an O_PATH
+// descriptor.
 //
-// CRIU 4.2 reuses the entry of any descriptor of the same file for /proc/PID/exe, and opens it with that descriptor's flags.
-// The kernel refuses an O_PATH descriptor as an executable, so the restore fails. systemd 255 and later holds such a
-// descriptor of systemd-executor, which runs as (sd-pam) in every user session.
+// CRIU 4.2 reuses the entry of any descriptor of the same file for /proc/PID/exe, and opens it with that descriptor's
+// flags. The kernel refuses an O_PATH descriptor as an executable, so the restore fails. systemd 255 and later holds
+// such a descriptor of systemd-executor, which runs as (sd-pam) in every user session.
 func separateExecutables(images string, files, remaps *entryImage) error {
 	var lastID uint64
 	pathOnly := map[uint64][]byte{}
 	for _, entry := range files.entries {
 		id, regular := varintField(entry, filesID), bytesField(entry, filesRegular)
 		lastID = max(lastID, id)
-		if varintField(regular, regularFlags)&unix.O_PATH != 0 && varintField(regular, regularMode)&unix.S_IFMT == unix.S_IFREG {
+		if varintField(regular, regularFlags)&unix.O_PATH != 0 &&
+			varintField(regular, regularMode)&unix.S_IFMT == unix.S_IFREG {
 			pathOnly[id] = entry
 		}
 	}

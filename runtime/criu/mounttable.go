@@ -120,7 +120,8 @@ func (m mount) open() (tree, error) {
 	return tree(fd), nil
 }
 
-// relativeTo returns the absolute path name relative to dir, and "." for dir itself. It reports false if name is outside.
+// relativeTo returns the absolute path name relative to dir, and "." for dir itself. It reports false if name is
+// outside.
 func relativeTo(dir, name string) (string, bool) {
 	if name == dir {
 		return ".", true

@@ -65,7 +65,8 @@ func (p *watchPins) pin(ct runtime.Checkpoint, init int, fdinfos []string) error
 		}
 	})
 	eachStore(table, func(s store, t tree) { p.pinBySearch(t, s.mount.device(), missing) })
-	// Encoding a handle can make overlayfs copy a directory up. That must happen before the layer is copied for the last time.
+	// Encoding a handle can make overlayfs copy a directory up. That must happen before the layer is copied for the last
+	// time.
 	for _, fdinfo := range fdinfos {
 		_, _ = os.ReadFile(fdinfo)
 	}

@@ -45,6 +45,7 @@ func TestSoak(t *testing.T) {
 		t.Fatalf("VZCLUSTER_SOAK is %q; set it to a duration such as 20m", os.Getenv("VZCLUSTER_SOAK"))
 	}
 	s := newSoak(t)
+	defer s.logState() // before the cleanups end the clients
 	random := moments(t)
 	migrations, suspends := tally{name: "migrations"}, tally{name: "suspends"}
 	for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
@@ -117,7 +118,7 @@ func newSoak(t *testing.T) *soak {
 		"cron,dbus-user-session,libpam-systemd,nginx,postgresql,python3")
 	s.container = s.run(soakName, soakName, "--ram", "2G", "--cpus", "2")
 	s.isRunning(soakName)
-	t.Cleanup(s.logJournal)
+	defer s.logState()
 
 	// The container has no access to a mirror, so it makes the package files from what is installed.
 	s.put(s.container, "testdata/repack.sh", "/root/repack.sh")
@@ -141,16 +142,17 @@ for (n,) in db.execute("select n from t order by rowid"): print(n)' `
 	return s
 }
 
-// logJournal shows what the workloads have logged if the test has failed.
-func (s *soak) logJournal() {
+// logState shows the container's processes, connections and journal if the test has failed.
+func (s *soak) logState() {
 	if !s.t.Failed() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), recovery)
 	defer cancel()
-	script := "systemctl --failed --no-legend; journalctl -n 40 -u 'soak-*'; journalctl -n 20 -p warning"
+	const script = `ps -eo pid,etimes,stat,wchan:20,args --forest --cols 150; ss -tno; systemctl list-jobs
+		systemctl --failed --no-legend; journalctl -n 40 -u 'soak-*'; journalctl -n 20 -p warning; journalctl -n 20`
 	out, err := s.command(ctx, s.asked(), "exec", soakName, "--", "sh", "-c", script).CombinedOutput()
-	s.t.Logf("the container's journal (%v):\n%s", err, out)
+	s.t.Logf("the container's state (%v):\n%s", err, out)
 }
 
 // startWorkload runs a workload of testdata/soak.py with a client outside. The script list prints the numbers of the

@@ -194,14 +194,15 @@ func (s *soak) startLogins() check {
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).CombinedOutput(); err != nil {
 		s.t.Fatalf("ssh-keygen: %v: %s", err, out)
 	}
-	// The instance of the lingering user lives through all operations. The other's starts and stops with the sessions.
+	// Both users' systemd instances live through all operations. With cgroup v1, a login that follows the stop of an
+	// instance can wait for minutes, also in a container that was never migrated or suspended.
 	users := []string{"lingering", "visiting"}
 	for _, user := range users {
 		s.inside(soakName, "useradd -m "+user)
 		s.vz("set", soakName, "--ssh-key", user+":"+key+".pub")
 	}
 	s.inside(soakName, `loginctl enable-linger lingering && install -m 666 /dev/null `+soakDir+`/logins.log &&
-		mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\nUserStopDelaySec=0\n' > /etc/systemd/logind.conf.d/soak.conf &&
+		mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\nUserStopDelaySec=infinity\n' > /etc/systemd/logind.conf.d/soak.conf &&
 		systemctl restart systemd-logind && systemctl start user@$(id -u lingering)`)
 
 	var (

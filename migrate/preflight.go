@@ -162,6 +162,11 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 				return
 			}
 		}
+		for _, o := range p.Obstacles {
+			if !yield(o.What, o.Remedy) {
+				return
+			}
+		}
 	}
 }
 
@@ -253,6 +258,10 @@ func Notes(scan runtime.Scan) []string {
 		if slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Events }) {
 			out = append(out, fmt.Sprintf("process %d %s has not read of changes to files that it watches (inotify); unless it does before the move, it will not learn of them", p.PID, p.Name))
 		}
+	}
+	if scan.Blind != nil {
+		out = append(out, "this host cannot see whether processes use Landlock, mseal or PR_SET_MDWE, "+
+			"and those restrictions would be lost: "+scan.Blind.Error())
 	}
 	if scan.Waiting == nil {
 		return out

@@ -96,8 +96,8 @@ type Checkpointer interface {
 	// tolerance bytes, it returns that bound.
 	Sharing(pids []int, tolerance int64) Sharing
 	// Connecting says whether a connection over a unix socket waits to be accepted in the network namespace of init, or a message
-	// that says who sent it waits to be read by one of the processes: neither can be dumped. It is quick, and right for frozen
-	// processes too.
+	// that says who sent it waits to be read by one of the processes: neither can be dumped. The same goes for a socket
+	// or a locked file in transit, and for a datagram with a sender address. It is quick; the processes must be frozen.
 	// It also reports a process that has too few free file descriptors, as sshd has while a client authenticates.
 	Connecting(init int, pids []int) (bool, error)
 	// Waits returns an empty record of the waits of one container.
@@ -130,6 +130,7 @@ type Process struct {
 	Files      []File            // what its descriptors are
 	Mapped     []string          // what its memory is mapped from, where that is no plain file
 	Databases  []Database        // SQLite databases that it has open or mapped
+	Obstacles  []Obstacle        // state that a checkpoint would lose without an error
 	Traced     bool              // a debugger is attached to it
 	Stopped    bool              // some of its threads are stopped, others are not
 	Headless   bool              // its first thread has ended, others have not
@@ -139,6 +140,9 @@ type Process struct {
 	Borrowing  bool              // it has /dev/tty open, and others have that terminal too
 	New        bool              // it has begun within the last seconds, and may not be yet what it is going to be
 }
+
+// Obstacle describes, for a user, state of a process that a checkpoint cannot keep.
+type Obstacle struct{ What, Remedy string }
 
 // File is one descriptor of a process, or several that are the same.
 type File struct {
@@ -162,6 +166,8 @@ type Scan struct {
 	Network   []string // what it has made in its network that cannot be moved
 	Memory    Footprint
 	Queues    []string // names of its POSIX message queues
+	// Blind says why this host cannot see Landlock domains and some other restrictions of processes; nil if it can.
+	Blind error
 	// Waiting counts connections that the kernel has accepted and no process has taken yet, and those whose peer has not confirmed
 	// yet. The kernel goes through the sockets of the whole host for it. Nil: there are none.
 	Waiting func() (unaccepted, halfOpen int)

@@ -33,7 +33,13 @@ func (*Criu) Connecting(init int, pids []int) (bool, error) {
 		}
 		unread[s.target()] = true
 	}
-	return len(unread) > 0 && slices.ContainsFunc(pids, func(pid int) bool { return len(asksForSender(pid, unread)) > 0 }), nil
+	if len(unread) == 0 {
+		return false, nil
+	}
+	if slices.ContainsFunc(pids, func(pid int) bool { return len(asksForSender(pid, unread)) > 0 }) {
+		return true, nil
+	}
+	return unsettled(init, pids)
 }
 
 // left marks the unix sockets in which messages wait that cannot be dumped. Systemd keeps those that it has made for a service: who has

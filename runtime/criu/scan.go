@@ -46,7 +46,8 @@ func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 	s.terminals()
 	s.connections(init)
 	s.lookAgain()
-	return s.scan, nil
+	err := s.obstacles()
+	return s.scan, err
 }
 
 // Outsiders implements runtime.Checkpointer.

@@ -116,6 +116,9 @@ func (c *Criu) start(j job) (*session, error) {
 	if j.in != 0 {
 		begin = func() error { return enter(j.in, cmd.Start) }
 	}
+	if j.restore {
+		begin = func() error { return withOwnKeyring(cmd.Start) }
+	}
 	if err := begin(); err != nil {
 		conn.Close()
 		pages.ours.Close()

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Saved is the validated state from a checkpoint.
@@ -19,9 +21,15 @@ func Load(images string) (Saved, error) {
 	return Saved{s}, nil
 }
 
-// Apply sets the state on restored processes. After an error they lack some of it and must not run.
+// Apply sets the state on restored processes. It must be called in CRIU's notification "post-restore", when they wait
+// in CRIU's code and still have all capabilities. After an error they lack some of the state and must not run.
 func (s Saved) Apply(c Container) error {
-	if err := apply(c, s.state); err != nil {
+	err := runtime.OnThread(func() error {
+		const urgent = -15 // the container is down meanwhile; without the right to this priority it only takes longer
+		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), urgent)
+		return apply(c, s.state)
+	})
+	if err != nil {
 		return fmt.Errorf("restore the state of the processes: %w", err)
 	}
 	return nil
@@ -30,23 +38,32 @@ func (s Saved) Apply(c Container) error {
 // writer changes the restored processes of one container.
 type writer struct {
 	Container
-	byPID map[int]*task // by the pid in the container
-	cpus  cpuMap
+	remotes      *remotes
+	cpus         cpuMap
+	keyringUsers map[int]int // threads that have yet to join each session keyring
 }
 
 func apply(c Container, s *state) error {
-	all, err := openTasks(c.PIDs)
+	in, err := takeInventory(c)
 	if err != nil {
 		return err
 	}
-	defer all.close()
-	w := writer{Container: c, byPID: map[int]*task{}}
-	for _, t := range all {
-		w.byPID[t.inner] = t
+	defer in.close()
+	rs := &remotes{byInner: map[int]*task{}, attached: map[int]*remote{}}
+	defer rs.abandon()
+	for _, t := range in.tasks {
+		rs.byInner[t.inner] = t
 	}
+	if rs.byInner[1] == nil {
+		return errors.New("process 1 was not restored")
+	}
+	w := writer{Container: c, remotes: rs, keyringUsers: map[int]int{}}
 	for _, p := range s.Processes {
-		if w.byPID[p.PID] == nil {
+		if rs.byInner[p.PID] == nil {
 			return fmt.Errorf("process %d was not restored", p.PID)
+		}
+		for _, th := range p.Threads {
+			w.keyringUsers[th.Keyring]++
 		}
 	}
 	if pinned := s.pinnedCPUs(); len(pinned) > 0 {
@@ -59,12 +76,15 @@ func apply(c Container, s *state) error {
 		}
 		w.cpus = newCPUMap(pinned, s.CPUs, here)
 	}
+	if err := restorePeers(in, rs, s); err != nil { // first, because it replaces sockets
+		return err
+	}
 	for _, p := range s.Processes {
-		if err := w.applyProcess(w.byPID[p.PID], p); err != nil {
+		if err := w.applyProcess(rs.byInner[p.PID], p); err != nil {
 			return fmt.Errorf("process %d: %w", p.PID, err)
 		}
 	}
-	return nil
+	return rs.release()
 }
 
 func (w *writer) applyProcess(t *task, p process) error {
@@ -76,6 +96,21 @@ func (w *writer) applyProcess(t *task, p process) error {
 			return err
 		}
 	}
+	if err := restoreLocks(w.remotes, t, p.Locks); err != nil {
+		return err
+	}
+	for _, o := range p.OneShots {
+		r, err := w.remotes.of(t)
+		if err == nil {
+			err = o.disarm(r)
+		}
+		if err != nil {
+			return fmt.Errorf("disarm the EPOLLONESHOT entries of descriptor %d: %w", o.Epoll, err)
+		}
+	}
+	if err := p.hidden.apply(w.remotes, t); err != nil {
+		return err
+	}
 	tids, err := t.threadsByInnerID()
 	if err != nil {
 		return err
@@ -85,7 +120,7 @@ func (w *writer) applyProcess(t *task, p process) error {
 		if !ok {
 			return fmt.Errorf("thread %d was not restored", th.TID)
 		}
-		if err := th.apply(tid, w.cpus); err != nil {
+		if err := errors.Join(th.apply(tid, w.cpus), w.restoreInThread(t, tid, th)); err != nil {
 			return fmt.Errorf("thread %d: %w", th.TID, err)
 		}
 	}

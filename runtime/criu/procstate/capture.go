@@ -18,22 +18,21 @@ type Capture struct {
 func StartCapture(c Container, images string) *Capture {
 	seized, ready, done := make(chan struct{}), make(chan error, 1), make(chan error, 1)
 	go func() {
-		r, err := readProcesses(c)
+		r := &reader{}
+		err := r.begin(c)
 		<-seized
 		// A process that was killed just before the freeze ends when CRIU attaches to it, and is not restored.
-		if alive := slices.DeleteFunc(slices.Clone(c.PIDs), hasEnded); len(alive) < len(c.PIDs) {
-			r.tasks.close()
-			c.PIDs = alive
-			r, err = readProcesses(c)
+		if slices.ContainsFunc(c.PIDs, hasEnded) {
+			r.close()
+			r = &reader{}
+			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasEnded)
+			err = r.begin(c)
 		}
 		ready <- err
 		if err == nil {
-			err = r.readTCP()
+			err = r.finish(images)
 		}
-		if err == nil {
-			err = r.state.save(images)
-		}
-		r.tasks.close()
+		r.close()
 		done <- err
 	}()
 	wait := func(result chan error) func() error {
@@ -61,49 +60,62 @@ func (c *Capture) Wait() error {
 }
 
 type reader struct {
-	Container
-	state   state
-	tasks   tasks // in the order of state.Processes
+	*inventory
+	checker *checker
+	state   state // its processes are in the order of the inventory's tasks
 	options optionReader
 	groups  []group
-	seen    map[string]bool // links of the sockets and pipes that were read
-	tcp     []tcpSocket
 }
 
-// tcpSocket is a socket that readProcesses has left to readTCP.
-type tcpSocket struct {
-	process, fd int
-	kind        kind
+func (r *reader) close() {
+	if r.inventory != nil {
+		r.inventory.close()
+	}
 }
 
-// readProcesses reads everything but TCP sockets. The tasks of the result must be closed, also after an error.
-func readProcesses(c Container) (*reader, error) {
-	r := &reader{Container: c, seen: map[string]bool{}}
-	return r, r.read()
+// begin reads what CRIU changes while it dumps: the lists of descriptors, unix sockets and leases.
+func (r *reader) begin(c Container) (err error) {
+	if r.inventory, err = takeInventory(c); err != nil {
+		return err
+	}
+	r.checker = &checker{inventory: r.inventory, frozen: true}
+	if err := r.checker.run(r.checker.checkUnixSockets, r.checker.checkLeases); err != nil {
+		return err
+	}
+	r.options.pidfd = r.init().pidfd
+	r.state.Processes = make([]process, len(r.tasks))
+	return r.eachProcess(func(t *task, p *process) error {
+		return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) != nil })
+	})
 }
 
-func (r *reader) read() (err error) {
-	if r.tasks, err = openTasks(r.PIDs); err != nil || len(r.tasks) == 0 {
+// finish reads the rest while CRIU dumps, and writes the image.
+func (r *reader) finish(images string) (err error) {
+	if err := r.checker.run(r.checker.checkProcesses, r.checker.checkRest); err != nil {
 		return err
 	}
 	if r.state.CPUs, err = r.CPUs(); err != nil {
 		return err
 	}
-	r.options.pidfd = r.tasks[0].pidfd
-	if r.groups, err = joinedGroups(r.tasks[0]); err != nil {
+	if r.groups, err = joinedGroups(r.init()); err != nil {
 		return err
 	}
-	r.state.Processes = make([]process, len(r.tasks))
+	if err := r.eachProcess(r.readProcess); err != nil {
+		return err
+	}
+	return r.state.save(images)
+}
+
+func (r *reader) eachProcess(read func(*task, *process) error) error {
 	for i, t := range r.tasks {
-		if err := r.readProcess(i); err != nil {
+		if err := read(t, &r.state.Processes[i]); err != nil {
 			return fmt.Errorf("process %d: %w", t.pid, err)
 		}
 	}
 	return nil
 }
 
-func (r *reader) readProcess(i int) error {
-	t, p := r.tasks[i], &r.state.Processes[i]
+func (r *reader) readProcess(t *task, p *process) error {
 	filter, err := readNumber(t.path("coredump_filter"), 16)
 	if err != nil {
 		return err
@@ -120,57 +132,45 @@ func (r *reader) readProcess(i int) error {
 		}
 		p.Threads = append(p.Threads, th)
 	}
-	descriptors, err := t.descriptors()
-	if err != nil {
+	for _, l := range r.checker.locks[t] {
+		p.Locks = append(p.Locks, l.lock)
+	}
+	if p.OneShots, err = t.readOneShots(); err != nil {
 		return err
 	}
-	for _, d := range descriptors {
-		if !d.isSocket() && !d.isPipe() || r.seen[d.link] {
+	if err := r.readHidden(t, p); err != nil {
+		return err
+	}
+	return r.readFiles(t, p, func(d descriptor) bool { return r.unixSocketOf(d) == nil })
+}
+
+// readFiles reads the selected sockets and pipes of a process.
+func (r *reader) readFiles(t *task, p *process, selected func(descriptor) bool) error {
+	for _, d := range t.descriptors {
+		if !r.isFirstHolder(t, d) || !selected(d) {
 			continue
 		}
-		r.seen[d.link] = true
-		err := t.withFile(d.n, func(fd int) (err error) {
-			var k kind
-			if d.isSocket() {
-				if k, err = kindOf(fd); err != nil {
-					return err
-				}
-			}
-			if k.isTCP() {
-				r.tcp = append(r.tcp, tcpSocket{i, d.n, k})
-				return nil
-			}
-			return r.readFile(p, d.n, fd, k)
-		})
-		if err != nil {
+		if err := t.withFile(d.n, func(fd int) error { return r.readFile(p, d, fd) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// readTCP reads the TCP sockets. There can be thousands, and a dump changes none of the options that are read, so CRIU
-// need not wait for it.
-func (r *reader) readTCP() error {
-	for _, s := range r.tcp {
-		t, p := r.tasks[s.process], &r.state.Processes[s.process]
-		if err := t.withFile(s.fd, func(fd int) error { return r.readFile(p, s.fd, fd, s.kind) }); err != nil {
-			return fmt.Errorf("process %d: %w", t.pid, err)
-		}
-	}
-	return nil
-}
-
-// readFile adds descriptor n, of which fd is a copy, to a process. The kind of a pipe is zero.
-func (r *reader) readFile(p *process, n, fd int, k kind) (err error) {
+// readFile adds a socket or a pipe, of which fd is a copy, to a process.
+func (r *reader) readFile(p *process, d descriptor, fd int) (err error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	f := file{FD: n}
+	f := file{FD: d.n}
 	f.UID, _ = r.innerID(st.Uid)
 	f.GID, _ = r.innerID(st.Gid)
-	if k != (kind{}) {
+	var k kind
+	if d.isSocket() {
+		if k, err = kindOf(fd); err != nil {
+			return err
+		}
 		if f.Options, err = r.options.read(fd, k); err != nil {
 			return err
 		}
@@ -183,7 +183,16 @@ func (r *reader) readFile(p *process, n, fd int, k kind) (err error) {
 			return err
 		}
 	}
-	if f.UID != 0 || f.GID != 0 || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
+	if s := r.unixSocketOf(d); s != nil && !r.isOddPair(s) {
+		if f.Peer, err = r.peerOf(fd); err != nil {
+			return err
+		}
+		// CRIU gives every unconnected datagram socket root's credentials. Such a socket must not become part of a pair.
+		if f.Peer != nil && f.Peer.isRoot() && s.datagram() && !r.unix.paired(s) {
+			f.Peer = nil
+		}
+	}
+	if f.UID != 0 || f.GID != 0 || f.Peer != nil || len(f.Options)+len(f.Interfaces)+len(f.Groups) > 0 {
 		p.Files = append(p.Files, f)
 	}
 	return nil

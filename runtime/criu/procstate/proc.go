@@ -3,6 +3,7 @@ package procstate
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,21 +12,26 @@ import (
 
 // task is a process of the container on this host.
 type task struct {
-	pid   int // in our pid namespace
-	inner int // in the container's
-	pidfd int
+	pid         int // in our pid namespace
+	inner       int // in the container's
+	pidfd       int
+	status      fields
+	descriptors []descriptor // sorted by number
 }
 
-func openTask(pid int) (*task, error) {
-	status, err := readFields(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
+func openTask(pid int) (t *task, err error) {
+	t = &task{pid: pid}
+	if t.status, err = readFields(t.path("status")); err != nil {
 		return nil, err
 	}
-	pidfd, err := unix.PidfdOpen(pid, 0)
-	if err != nil {
-		return nil, fmt.Errorf("open process %d: %w", pid, err)
+	t.inner = t.status.innerPID()
+	if t.descriptors, err = t.listDescriptors(); err != nil {
+		return nil, err
 	}
-	return &task{pid: pid, inner: status.innerPID(), pidfd: pidfd}, nil
+	if t.pidfd, err = unix.PidfdOpen(pid, 0); err != nil {
+		return nil, err
+	}
+	return t, nil
 }
 
 // hasEnded reports whether a process is gone or a zombie.
@@ -37,27 +43,6 @@ func hasEnded(pid int) bool {
 	defer unix.Close(pidfd)
 	n, _ := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
 	return n > 0
-}
-
-// tasks are the processes of a container.
-type tasks []*task
-
-func openTasks(pids []int) (all tasks, err error) {
-	for _, pid := range pids {
-		t, err := openTask(pid)
-		if err != nil {
-			all.close()
-			return nil, err
-		}
-		all = append(all, t)
-	}
-	return all, nil
-}
-
-func (all tasks) close() {
-	for _, t := range all {
-		unix.Close(t.pidfd)
-	}
 }
 
 func (t *task) path(name string) string { return "/proc/" + strconv.Itoa(t.pid) + "/" + name }
@@ -84,7 +69,18 @@ type descriptor struct {
 func (d descriptor) isSocket() bool { return strings.HasPrefix(d.link, "socket:") }
 func (d descriptor) isPipe() bool   { return strings.HasPrefix(d.link, "pipe:") }
 
-func (t *task) descriptors() (out []descriptor, err error) {
+// descriptor returns an empty link if the process does not have descriptor n.
+func (t *task) descriptor(n int) descriptor {
+	i, found := slices.BinarySearchFunc(t.descriptors, n, func(d descriptor, n int) int { return d.n - n })
+	if !found {
+		return descriptor{n: n}
+	}
+	return t.descriptors[i]
+}
+
+func (t *task) fdinfo(n int) (fields, error) { return readFields(t.path("fdinfo/" + strconv.Itoa(n))) }
+
+func (t *task) listDescriptors() (out []descriptor, err error) {
 	dir, err := os.Open(t.path("fd"))
 	if err != nil {
 		return nil, err
@@ -145,6 +141,14 @@ func (f fields) get(key string) []string {
 		return lines[0]
 	}
 	return nil
+}
+
+// word returns the first word of the first line with this key.
+func (f fields) word(key string) string {
+	if words := f.get(key); len(words) > 0 {
+		return words[0]
+	}
+	return ""
 }
 
 // innerPID returns, from a status file, the thread's id in its own pid namespace.

@@ -1,6 +1,6 @@
-// Package procstate keeps the state of processes that CRIU drops or changes without an error: socket options, multicast
-// memberships, owners of sockets and pipes, CPU affinity, I/O priority and timer slack. Capture reads it from frozen
-// processes, a file in the checkpoint carries it, and Apply sets it on the restored processes.
+// Package procstate keeps the state of processes that CRIU drops or changes without an error, such as socket options,
+// peer credentials, locks and CPU affinity. Capture reads it from frozen processes, a file in the checkpoint carries
+// it, and Apply sets it on the restored processes. Check finds the state that cannot be kept.
 //
 // The one rule for callers: the processes must not run during Capture or Apply.
 package procstate
@@ -27,7 +27,8 @@ const maxImageSize = 64 << 20
 type Container struct {
 	PIDs    []int  // all of its processes, in the caller's pid namespace
 	UIDBase uint32 // host id of its root user and root group
-	// CPUs returns the CPUs that the container may use on this host. Apply calls it only if a thread is pinned.
+	// CPUs returns the CPUs that the container may use on this host. Apply calls it only if a thread is pinned,
+	// and Check never does.
 	CPUs func() ([]int, error)
 }
 
@@ -38,10 +39,13 @@ type state struct {
 }
 
 type process struct {
-	PID            int      `json:"pid"`
-	CoredumpFilter uint32   `json:"coredump_filter"`
-	Threads        []thread `json:"threads"`
-	Files          []file   `json:"files,omitempty"`
+	PID            int        `json:"pid"`
+	CoredumpFilter uint32     `json:"coredump_filter"`
+	Threads        []thread   `json:"threads"`
+	Files          []file     `json:"files,omitempty"`
+	Locks          []lock     `json:"locks,omitempty"`
+	OneShots       []oneShots `json:"one_shots,omitempty"`
+	hidden
 }
 
 // file is a socket or a pipe. One that several descriptors share is listed once.
@@ -52,6 +56,7 @@ type file struct {
 	Options    map[string][]byte `json:"options,omitempty"`    // by name; values as getsockopt returns them
 	Interfaces map[string]string `json:"interfaces,omitempty"` // options whose value is a network interface
 	Groups     []membership      `json:"groups,omitempty"`
+	Peer       *identity         `json:"peer,omitempty"`
 }
 
 func (s *state) save(images string) error {
@@ -111,12 +116,17 @@ func (p process) validate() error {
 			return fmt.Errorf("descriptor %d: %w", f.FD, err)
 		}
 	}
-	return nil
+	return p.hidden.validate()
 }
 
 func (f file) validate() error {
 	for _, m := range f.Groups {
 		if err := m.validate(); err != nil {
+			return err
+		}
+	}
+	if f.Peer != nil {
+		if err := f.Peer.validate(); err != nil {
 			return err
 		}
 	}

@@ -14,6 +14,11 @@ type thread struct {
 	CPUs       []int  `json:"cpus,omitempty"` // its affinity; empty if it may use all CPUs of the container
 	IOPriority int    `json:"ioprio,omitempty"`
 	TimerSlack uint64 `json:"timer_slack,omitempty"` // nanoseconds
+	// Keyring identifies its session keyring if that is not the one of process 1.
+	Keyring int `json:"keyring,omitempty"`
+	// These are arguments of PR_SET_SPECULATION_CTRL.
+	StoreBypass    int `json:"store_bypass,omitempty"`
+	IndirectBranch int `json:"indirect_branch,omitempty"`
 }
 
 // See ioprio_set(2).
@@ -50,6 +55,8 @@ func captureThread(tid int, allowed []int) (t thread, err error) {
 		return t, err
 	}
 	t.TID = status.innerPID()
+	t.StoreBypass = speculation(status.get("Speculation_Store_Bypass"))
+	t.IndirectBranch = speculation(status.get("SpeculationIndirectBranch"))
 	cpus, err := getAffinity(tid)
 	if err != nil {
 		return t, fmt.Errorf("read the CPU affinity: %w", err)

@@ -1,0 +1,161 @@
+package procstate
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
+)
+
+// Obstacle is state of a process that a checkpoint can neither keep nor drop without harm.
+type Obstacle struct {
+	PID int // in the caller's pid namespace
+	runtime.Obstacle
+	transient bool // it usually ends within milliseconds
+}
+
+func (o Obstacle) Error() string { return fmt.Sprintf("process %d: %s; %s", o.PID, o.What, o.Remedy) }
+
+// patience is how long a transient obstacle must last until Check reports it.
+const patience = time.Second
+
+// Check returns the obstacles in a running container, and does not disturb it. It takes a second if it finds one that
+// may end by itself. Capture repeats the checks when the container is frozen.
+func Check(c Container) ([]Obstacle, error) {
+	found, err := checkOnce(c)
+	// An error can come from a process that has ended meanwhile.
+	unsettled := func() bool {
+		return err != nil || slices.ContainsFunc(found, func(o Obstacle) bool { return o.transient })
+	}
+	for end := time.Now().Add(patience); unsettled() && time.Now().Before(end); {
+		time.Sleep(20 * time.Millisecond)
+		again, failed := checkOnce(c)
+		switch {
+		case err != nil:
+			found, err = again, failed
+		case failed == nil:
+			found = slices.DeleteFunc(found, func(o Obstacle) bool { return !slices.Contains(again, o) })
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("check the state of the processes: %w", err)
+	}
+	return found, nil
+}
+
+func checkOnce(container Container) ([]Obstacle, error) {
+	in, err := takeInventory(container)
+	if err != nil {
+		return nil, err
+	}
+	defer in.close()
+	c := &checker{inventory: in}
+	err = c.run(c.checkUnixSockets, c.checkLeases, c.checkProcesses, c.checkRest)
+	return c.found, err
+}
+
+// Unsettled reports whether a frozen container has messages or connections in transit that would make Capture fail. The
+// caller should let it run for a moment and freeze it again.
+func Unsettled(container Container) (bool, error) {
+	in, err := takeInventory(container)
+	if err != nil {
+		return false, err
+	}
+	defer in.close()
+	c := &checker{inventory: in, frozen: true}
+	err = c.checkUnixSockets()
+	return slices.ContainsFunc(c.found, func(o Obstacle) bool { return o.transient }), err
+}
+
+// Blind returns why this host cannot see Landlock domains and the other state of package taskinfo; nil if it can. The
+// first call takes some tenths of a second.
+func Blind() error {
+	_, err := taskinfo.Open()
+	return err
+}
+
+// checker collects obstacles.
+type checker struct {
+	*inventory
+	frozen bool
+	found  []Obstacle
+
+	// The checks leave these for Capture.
+	locks       map[*task][]lockLine
+	info        *taskinfo.Reader // nil if the host is blind
+	threads     map[*task][]taskinfo.Thread
+	adjustments map[*task][]taskinfo.Adjustment
+}
+
+const offline = "stop it, or migrate the container with --offline"
+
+func (c *checker) add(o Obstacle) {
+	if !slices.Contains(c.found, o) {
+		c.found = append(c.found, o)
+	}
+}
+
+func (c *checker) lasting(t *task, what, remedy string) {
+	c.add(Obstacle{PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: remedy}})
+}
+
+func (c *checker) transient(t *task, what string) {
+	c.add(Obstacle{PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: "try again, " + offline}, transient: true})
+}
+
+// run makes checks until one cannot be made. In a frozen container the first obstacle is an error too.
+func (c *checker) run(checks ...func() error) error {
+	for _, check := range checks {
+		if err := check(); err != nil {
+			return err
+		}
+		if c.frozen && len(c.found) > 0 {
+			return c.found[0]
+		}
+	}
+	return nil
+}
+
+// checkRest makes the checks that a dump does not disturb.
+func (c *checker) checkRest() error { return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys) }
+
+// checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
+func (c *checker) checkProcesses() error {
+	objects, err := readIPCObjects(c.init())
+	if err != nil {
+		return err
+	}
+	c.info, _ = taskinfo.Open() // Blind reports the error
+	sets := map[int]int{}
+	for _, o := range objects {
+		c.checkCreator(o)
+		if o.kind != semaphoreSet || !o.used {
+			continue
+		}
+		if sets[o.id] = o.semaphores; c.info == nil {
+			c.lasting(c.init(), "the container uses System V semaphores, and this host cannot read their SEM_UNDO state",
+				"use a kernel with BTF (Linux 6.1 or later), or migrate the container with --offline")
+		}
+	}
+	if c.info == nil {
+		return nil
+	}
+	c.threads, c.adjustments = map[*task][]taskinfo.Thread{}, map[*task][]taskinfo.Adjustment{}
+	for _, t := range c.tasks {
+		if c.threads[t], err = c.info.Threads(t.pid); err != nil {
+			return err
+		}
+		if slices.ContainsFunc(c.threads[t], func(th taskinfo.Thread) bool { return th.Landlock }) {
+			c.lasting(t, "it has restricted itself with Landlock, and a restore would lift the restriction", offline)
+		}
+		if len(sets) == 0 {
+			continue
+		}
+		if c.adjustments[t], err = c.info.Adjustments(t.pid, sets); err != nil {
+			c.lasting(t, "vzcluster cannot "+err.Error(), offline)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,64 @@
+package taskinfo
+
+import (
+	"os"
+	"slices"
+	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+func reader(t *testing.T) *Reader {
+	t.Helper()
+	if _, err := os.Stat("/sys/kernel/btf/vmlinux"); err != nil || os.Geteuid() != 0 {
+		t.Skip("BPF iterators need root and a kernel with BTF")
+	}
+	r, err := Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func TestLandlockIsSeenOnlyInTheRestrictedThread(t *testing.T) {
+	r := reader(t)
+	err := runtime.OnThread(func() error {
+		if err := restrictThread(); err != nil {
+			t.Logf("this kernel has no Landlock: %v", err)
+			return nil
+		}
+		threads, err := r.Threads(os.Getpid())
+		if !slices.ContainsFunc(threads, func(th Thread) bool { return th.TID == unix.Gettid() && th.Landlock }) ||
+			!slices.ContainsFunc(threads, func(th Thread) bool { return th.TID == os.Getpid() && !th.Landlock }) {
+			t.Errorf("only thread %d is restricted; got %+v", unix.Gettid(), threads)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAdjustmentsAreThoseOfSemUndo(t *testing.T) {
+	r := reader(t)
+	const count, semUndo = 300, 0x1000
+	id, _, errno := unix.Syscall(unix.SYS_SEMGET, unix.IPC_PRIVATE, count, 0o600)
+	if errno != 0 {
+		t.Fatal(errno)
+	}
+	defer unix.Syscall(unix.SYS_SEMCTL, id, 0, unix.IPC_RMID)
+	ops := [][3]int16{{0, 5, 0}, {0, -2, semUndo}, {1, 1, 0}, {count - 1, 3, semUndo}}
+	if _, _, errno := unix.Syscall(unix.SYS_SEMOP, id, uintptr(unsafe.Pointer(&ops[0])), uintptr(len(ops))); errno != 0 {
+		t.Fatal(errno)
+	}
+	got, err := r.Adjustments(os.Getpid(), map[int]int{int(id): count})
+	if want := []Adjustment{{int(id), 0, 2}, {int(id), count - 1, -3}}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %v, %v; want %v", got, err, want)
+	}
+	if _, err := r.Adjustments(os.Getpid(), map[int]int{int(id): maxSetBytes}); err == nil {
+		t.Error("a set beyond the limit gives no error")
+	}
+}

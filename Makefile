@@ -9,7 +9,7 @@ build check test test-soak: export CGO_ENABLED = 0
 build check test test-soak: export GOFLAGS += -trimpath
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup build check test test-soak test-crash test-verbs test-plans test-vm fuzz demo bench bench-migrate bench-scheduler bench-runtime clean need-go
+.PHONY: help setup machines unsetup build check test test-soak test-crash test-verbs test-plans test-vm fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime clean need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -76,6 +76,9 @@ bench: setup build ## the benchmarks (needs root)
 
 bench-migrate: machines build ## the benchmarks of live migration, about an hour (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set migrate -limit 2h
+
+bench-compare: setup build ## start, downtime and pgbench against the binary in BASELINE, about ten minutes (needs root)
+	cmd/vzbench/compare.sh bin/vzcluster "$(BASELINE)"
 
 bench-scheduler: setup build ## the benchmarks of the scheduler; VZCLUSTER_TRACES is a folder of public traces (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set scheduler -limit 30m

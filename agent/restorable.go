@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"path/filepath"
 	"strconv"
@@ -26,7 +25,7 @@ func refuseRestore(ctx context.Context, m *member, c *cluster.Container, snapsho
 		return nil // the owner checks again before it restores
 	}
 	err := m.callOwner(ctx, c, "restorable", restorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)})
-	if errors.Is(err, errDial) {
+	if api.CodeOf(err) != api.CodeRefused { // the owner may have just restarted; it checks again
 		return nil
 	}
 	return err

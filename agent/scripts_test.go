@@ -125,7 +125,7 @@ func TestMountForPeople(t *testing.T) {
 	h.act("web", "stop", api.ActionRequest{})
 	at, err := h.Mount(t.Context(), "web", "")
 	must(t, err)
-	if at.Host == "" || !strings.HasSuffix(at.Path, "shown") {
+	if at.Host == "" || !strings.HasSuffix(at.Path, "layer") {
 		t.Errorf("it is mounted at %+v", at)
 	}
 	h.engine.set(func(e *fakeEngine) { e.entered = runtime.Unable("somebody is in there") })

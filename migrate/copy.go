@@ -108,11 +108,7 @@ func (m *move) hangUp() {
 
 // hello names the operation, and learns what the target has of the disks already.
 func (m *move) hello() (err error) {
-	m.closeDisks() // of a connection that broke
-	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
-		return err
-	}
-	msg := helloMsg{Version: Version, Operation: m.op.ID, Disks: m.disks.Sizes()}
+	msg := helloMsg{Version: Version, Operation: m.op.ID}
 	if m.Offer != nil {
 		offer, err := m.Offer(m.spec.ID, m.live)
 		offer.PostCopy = m.postCopy
@@ -121,6 +117,12 @@ func (m *move) hello() (err error) {
 		}
 		msg.Offer, m.need = &offer, offer.Need
 	}
+	m.closeDisks() // of a connection that broke
+	// Read creates a disk that does not exist, so it must follow Offer, which refuses a container that has lost one.
+	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
+		return err
+	}
+	msg.Disks = m.disks.Sizes()
 	m.shown.stage(0, "asking %s", m.op.To)
 	if err := m.s.send(msgHello, msg); err != nil {
 		return err

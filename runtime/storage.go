@@ -41,6 +41,8 @@ type Storage interface {
 	// Mount mounts an image on dir. A minor number other than zero selects the loop device, and with it the st_dev of
 	// the files. Mount returns ErrDeviceTaken if that device is in use or if the image is mounted from another one.
 	Mount(image, dir string, minor uint32, limit Space) error
+	// WithHeadroom calls do while the file system mounted on dir may use all of its blocks, also beyond its limit.
+	WithHeadroom(dir string, do func() error) error
 	// Unmount unmounts dir (idempotent). The loop device is released with the last mount of the image.
 	Unmount(dir string) error
 	// Device returns the minor number of the loop device that an image is attached to, or 0 if it has none.

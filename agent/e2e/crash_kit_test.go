@@ -66,8 +66,8 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 			t.Fatal(err)
 		}
 	}
-	c.vz("volume", "create", "answers")
-	ct := c.run(c.name, template, "--volume", "answers:/srv")
+	c.vz("volume", "create", "answers", "--size", "16M")
+	ct := c.run(c.name, template, "--volume", "answers:/srv", "--disk", "100M")
 	c.id, c.addr = ct.ID, address(ct)+":"+port
 	c.inside(c.name, "ln -s /srv/counter /var/log/counter") // so that harm to a volume is seen as well as harm to the layer
 	c.serve(ct, "witness :"+port+" /var/log")

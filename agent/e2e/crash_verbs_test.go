@@ -46,7 +46,7 @@ func (v verb) String() string { return strings.Join(v.args, " ") }
 
 func verbs() []verb {
 	return []verb{
-		{args: []string{"create", victim, "--template", "busybox", "--ram", "64M", "--cpus", "0.1"}, to: cluster.Stopped, made: (*crashLab).nothing},
+		{args: []string{"create", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1"}, to: cluster.Stopped, made: (*crashLab).nothing},
 		{args: []string{"start", victim}, from: cluster.Stopped, to: cluster.Running},
 		{args: []string{"stop", victim}, from: cluster.Running, to: cluster.Stopped},
 		{args: []string{"exec", victim, "--", "sh", "-c", "echo later > /root/note"}, from: cluster.Running, to: cluster.Running, note: "later"},
@@ -126,7 +126,7 @@ func (c *crashLab) prepare(v verb) {
 	if v.from == "" {
 		return
 	}
-	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--cpus", "0.1")
+	c.vz("run", victim, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1")
 	c.inside(victim, "echo before > /root/note")
 	if slices.Contains(v.args, "switch") {
 		c.vz("snapshot", "create", victim, "before")

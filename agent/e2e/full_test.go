@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
@@ -97,9 +98,12 @@ func (c *crashLab) withoutRoom(name string) {
 	c.inside(name, "sleep 1000000 > /dev/null 2>&1 & echo $! > /run/pid")
 	c.noRoom(host, name, "snapshot", "create", name, "whole", "--memory")
 	c.noRoom(host, name, "snapshot", "switch", "-y", name, "whole")
-	c.noRoom(host, name, "cp", other, name+":"+bigFile)
-	c.noRoom(host, name, "suspend", name)
 	free := c.fill(host)
+	c.vz("cp", other, name+":"+bigFile) // the layer has reserved its space
+	c.inside(name, "sync")
+	free()
+	c.noRoom(host, name, "suspend", name)
+	free = c.fill(host)
 	r := c.try("resume", name)
 	free()
 	if r.code != 0 { // it may well do without
@@ -112,15 +116,15 @@ func (c *crashLab) withoutRoom(name string) {
 
 // TestFullDisk does everything that needs room on a host without any, or has its disk become full at a step.
 func TestFullDisk(t *testing.T) {
-	c := newCrashLab(t, "full", 2)
+	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve = true })
 	if now, err := c.container(); err != nil || now.Host != "host1" {
 		c.vz("migrate", c.name, "host1")
 	}
-	c.smallDisk("host2", "300M")
+	c.smallDisk("host2", "400M")
 	const small = "small"
 	c.during(func() {
 		defer c.fill("host2")()
-		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", "host2")
+		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host", "host2")
 		c.isRefusal(r, 1, []string{"no room", "host2"}, "run")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
 			c.t.Errorf("of a template that did not fit there is left %v", left)

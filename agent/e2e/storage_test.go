@@ -59,8 +59,8 @@ func TestDiskLimits(t *testing.T) {
 		return nil
 	})
 	k.refused(7, []string{"in use"}, "set", "roams", "--disk", "32M")
-	k.inside("roams", "rm /big; echo a note > /root/note; sync")
-	k.vz("migrate", "roams", "host2")
+	k.vz("migrate", "roams", "host2") // with a full disk
+	k.inside("roams", "rm /big; sync; echo a note > /root/note")
 	k.killAgent("host2")
 	holds("after a migration")
 	if k.vz("set", "roams", "--disk", "32M"); fits("/root", 40) {

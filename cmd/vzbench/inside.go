@@ -103,6 +103,8 @@ type directories struct{ storage.Images }
 func (directories) Create(image string, _ runtime.Space) error { return os.MkdirAll(image, 0o700) }
 func (directories) Remove(image string) error                  { return os.RemoveAll(image) }
 
+func (directories) WithHeadroom(_ string, do func() error) error { return do() }
+
 func (directories) Mount(image, dir string, _ uint32, _ runtime.Space) error {
 	return unix.Mount(image, dir, "", unix.MS_BIND, "")
 }

@@ -68,7 +68,8 @@ func (r *Root) Edit(e runtime.Edits) error {
 		e.Hostname += "\n"
 	}
 	for _, f := range [][2]string{{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts}} {
-		if f[1] == "" {
+		// An unchanged file is left alone: a resumed container may have it open, and it must keep its inode.
+		if old, _, err := r.read(f[0]); f[1] == "" || err == nil && string(old) == f[1] {
 			continue
 		}
 		if err := r.replace(f[0], []byte(f[1]), 0o644, 0, 0); err != nil {

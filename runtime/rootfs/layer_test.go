@@ -97,3 +97,17 @@ func TestVolumes(t *testing.T) {
 		t.Error("a deleted volume is still there")
 	}
 }
+
+// A root whose layer is above its limit is still writable, so that its container can delete files.
+func TestLayerAboveItsLimit(t *testing.T) {
+	r, template := fixture(t)
+	s := spec(101)
+	must(t, os.WriteFile(filepath.Join(mount(t, r, s, template), "large"), make([]byte, 40<<20), 0o600))
+	must(t, r.Unmount(101))
+	s.Limits.Disk.Bytes = 32 << 20
+	root := mount(t, r, s, template)
+	if err := os.WriteFile(filepath.Join(root, "more"), make([]byte, 1<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("a write above the limit: %v", err)
+	}
+	must(t, os.Remove(filepath.Join(root, "large")))
+}

@@ -178,9 +178,14 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 	if err := r.bind(spec, template); err != nil {
 		return fmt.Errorf("map the layers of container %d: %w", spec.ID, err)
 	}
+	// Overlayfs creates a directory at each mount. If it cannot, it mounts read-only and reports no error.
+	err := r.storage.WithHeadroom(r.path(spec.ID, layerDir), func() error { return r.overlay(ctx, spec) })
 	// The overlay holds its own clones of both mounts, so they can be unmounted at once.
-	if err := errors.Join(r.overlay(ctx, spec), r.unbind(spec.ID)); err != nil {
+	if err := errors.Join(err, r.unbind(spec.ID)); err != nil {
 		return err
+	}
+	if st := new(unix.Statfs_t); unix.Statfs(r.path(spec.ID, "root"), st) == nil && st.Flags&unix.ST_RDONLY != 0 {
+		return fmt.Errorf("the root of container %d could only be mounted read-only: %w", spec.ID, unix.ENOSPC)
 	}
 	return r.mountFolders(spec)
 }

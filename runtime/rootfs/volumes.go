@@ -1,7 +1,6 @@
 package rootfs
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -109,11 +108,13 @@ func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.Folder, at string)
 			return err
 		case time.Now().After(deadline):
 			return volumeDeviceTaken(f.Source, minor)
-		case required: // a previous mount of the image may be about to end
-			time.Sleep(10 * time.Millisecond)
+		case required:
+		case r.storage.Device(image) >= loop.FirstMinor: // another container uses the volume
+			minor = r.storage.Device(image)
 		default:
-			minor = cmp.Or(r.storage.Device(image), random())
+			minor = random()
 		}
+		time.Sleep(5 * time.Millisecond) // a previous mount of the image may be about to end
 	}
 }
 

@@ -85,7 +85,7 @@ func mountOptions(image string) string {
 
 // enforce keeps a file system that is larger than its limit from allocating the difference. Ext4 cannot shrink while it
 // is mounted, but the number of clusters that it withholds from all users can be set.
-func enforce(dev *os.File, mounted string, limit int64) error {
+func enforce(mounted string, limit int64) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(mounted, &st); err != nil {
 		return &os.PathError{Op: "statfs", Path: mounted, Err: err}
@@ -94,11 +94,40 @@ func enforce(dev *os.File, mounted string, limit int64) error {
 	if limit > 0 {
 		withheld = max(withheld, int64(st.Blocks)-limit/blockSize)
 	}
-	setting := filepath.Join("/sys/fs/ext4", filepath.Base(dev.Name()), "reserved_clusters")
-	if err := os.WriteFile(setting, strconv.AppendInt(nil, withheld, 10), 0); err != nil {
+	setting, err := withheldSetting(mounted)
+	if err == nil {
+		err = os.WriteFile(setting, strconv.AppendInt(nil, withheld, 10), 0)
+	}
+	if err != nil {
 		return fmt.Errorf("enforce the disk limit: %w", err)
 	}
 	return nil
+}
+
+// withheldSetting returns the file in sysfs with the number of clusters that a mounted file system withholds.
+func withheldSetting(mounted string) (string, error) {
+	var st unix.Stat_t
+	if err := unix.Stat(mounted, &st); err != nil {
+		return "", &os.PathError{Op: "stat", Path: mounted, Err: err}
+	}
+	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	return filepath.Join("/sys/fs/ext4", filepath.Base(device), "reserved_clusters"), err
+}
+
+// WithHeadroom implements runtime.Storage.
+func (Images) WithHeadroom(dir string, do func() error) error {
+	setting, err := withheldSetting(dir)
+	if err != nil {
+		return err
+	}
+	withheld, err := os.ReadFile(setting)
+	if err == nil {
+		err = os.WriteFile(setting, []byte("0"), 0)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(do(), os.WriteFile(setting, withheld, 0))
 }
 
 // superblock holds the fields that this package needs (the kernel's Documentation/filesystems/ext4/super.rst).

@@ -94,7 +94,7 @@ func (s Images) resizeMounted(image string, oldSize int64, limit runtime.Space, 
 			return err
 		}
 	}
-	return enforce(dev, fmt.Sprintf("/proc/self/fd/%d", root.Fd()), limit.Bytes)
+	return enforce(fmt.Sprintf("/proc/self/fd/%d", root.Fd()), limit.Bytes)
 }
 
 func (s Images) growMounted(image string, dev, root *os.File, oldSize int64, limit runtime.Space) error {

@@ -104,7 +104,7 @@ func (s Images) Mount(image, dir string, minor uint32, limit runtime.Space) erro
 	if err := unix.Mount(dev.Name(), dir, "ext4", 0, mountOptions(image)); err != nil {
 		return explainMount(image, err)
 	}
-	if err := enforce(dev, dir, limit.Bytes); err != nil {
+	if err := enforce(dir, limit.Bytes); err != nil {
 		return errors.Join(err, loop.Unmount(dir))
 	}
 	return nil

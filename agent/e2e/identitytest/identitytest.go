@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -68,7 +69,8 @@ func (s *Subject) ask(commands string) string {
 func (s *Subject) Check(after string) {
 	s.t.Helper()
 	if now := s.exec(nil, Numbers("%d %i")); now != s.numbers {
-		s.t.Errorf("after %s the files have other numbers:\n%.300s\nbefore:\n%.300s", after, now, s.numbers)
+		changed := slices.DeleteFunc(strings.Split(now, "\n"), func(line string) bool { return strings.Contains(s.numbers+"\n", line+"\n") })
+		s.t.Errorf("after %s these files have other numbers: %.500s", after, strings.Join(changed, ", "))
 	}
 	s.rows += 10
 	var commands, count, want string

@@ -75,7 +75,8 @@ func (s *Subject) Check(after string) {
 	s.rows += 10
 	var commands, count, want string
 	for i, db := range databases() {
-		commands += fmt.Sprintf(".connection 4\n.open %s\nselect x from t where 0;\n.connection %d\n.connection close 4\n", db[0], i)
+		// The shell's .open would read the file itself and close it, which releases the process's locks.
+		commands += fmt.Sprintf(".connection 4\nattach '%s' as db; select x from t where 0; detach db;\n.connection %d\n", db[0], i)
 		commands += strings.Repeat("insert into t values(1);\n", 10)
 		count += "/sqlite/usr/bin/sqlite3 " + db[0] + " 'select count(*) from t' 2>&1; "
 		want += fmt.Sprintln(s.rows)

@@ -208,7 +208,7 @@ func (r *Reader) Sealed(pid int) ([]Range, error) {
 }
 
 // target selects one thread or all threads of a process: the member "task" of union bpf_iter_link_info.
-type target struct{ tid, pid, pidfd, _ uint32 }
+type target struct{ tid, pid, _, _ uint32 }
 
 func iterate[T any](program *ebpf.Program, t target) ([]T, error) {
 	b, err := run(program, t)

@@ -173,6 +173,9 @@ func (k *kit) reservationsAddUp() error {
 	need := map[string]cluster.Resources{}
 	for _, c := range st.Containers {
 		need[c.Host] = need[c.Host].Add(c.Limits.Resources())
+		for _, m := range c.Mounts {
+			need[c.Host] = need[c.Host].Add(cluster.Resources{Disk: m.Size})
+		}
 	}
 	for _, c := range ask[[]api.Container](k, "trash", "ls") {
 		need[c.Host] = need[c.Host].Add(cluster.Resources{Disk: c.Limits.Disk})

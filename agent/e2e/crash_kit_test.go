@@ -353,10 +353,10 @@ func (c *crashLab) adds() error {
 		for _, h := range st.Hosts {
 			want := cluster.Resources{}
 			if h.Name == ct.Host {
-				want = want.Add(ct.Limits.Resources())
+				want = want.Add(ct.Need())
 			}
 			if h.Reserved != want {
-				return fmt.Errorf("%s sees %v reserved on %s, and the container needs %v on %s", asked, h.Reserved, h.Name, ct.Limits.Resources(), ct.Host)
+				return fmt.Errorf("%s sees %v reserved on %s, and the container needs %v on %s", asked, h.Reserved, h.Name, ct.Need(), ct.Host)
 			}
 		}
 	}

@@ -259,10 +259,6 @@ func Notes(scan runtime.Scan) []string {
 			out = append(out, fmt.Sprintf("process %d %s has not read of changes to files that it watches (inotify); unless it does before the move, it will not learn of them", p.PID, p.Name))
 		}
 	}
-	if scan.Blind != nil {
-		out = append(out, "this host cannot see whether processes use Landlock, mseal or PR_SET_MDWE, "+
-			"and those restrictions would be lost: "+scan.Blind.Error())
-	}
 	if scan.Waiting == nil {
 		return out
 	}

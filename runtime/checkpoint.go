@@ -166,8 +166,6 @@ type Scan struct {
 	Network   []string // what it has made in its network that cannot be moved
 	Memory    Footprint
 	Queues    []string // names of its POSIX message queues
-	// Blind says why this host cannot see Landlock domains and some other restrictions of processes; nil if it can.
-	Blind error
 	// Waiting counts connections that the kernel has accepted and no process has taken yet, and those whose peer has not confirmed
 	// yet. The kernel goes through the sockets of the whole host for it. Nil: there are none.
 	Waiting func() (unaccepted, halfOpen int)

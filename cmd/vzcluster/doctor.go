@@ -10,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
 	"github.com/vzcluster/vzcluster/runtime/doctor"
 	"github.com/vzcluster/vzcluster/runtime/storage"
 )
@@ -73,7 +74,8 @@ func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Findi
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
 			Shortfall: func() int64 { return storage.Shortfall(containersDir(cfg)) }, Tracing: blocktrace.Supported,
 		},
-		Bridge: cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
+		Inspect: func() error { _, err := taskinfo.Open(); return err },
+		Bridge:  cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
 	}
 	return func(ctx context.Context) []api.Finding {
 		found := []api.Finding{}

@@ -36,7 +36,6 @@ func (s *scanner) obstacles() error {
 			s.scan.Processes[i].Obstacles = append(s.scan.Processes[i].Obstacles, o.Obstacle)
 		}
 	}
-	s.scan.Blind = procstate.Blind()
 	return err
 }
 

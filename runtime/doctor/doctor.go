@@ -20,8 +20,9 @@ type Config struct {
 	File    string // the configuration file, for remedies
 	DataDir string
 	Storage Storage
-	Runc    string // path
-	CRIU    string // path
+	Inspect func() error // returns why the state of processes cannot be read; may be nil
+	Runc    string       // path
+	CRIU    string       // path
 	Bridge  string
 	Uplink  string // empty: none
 	NAT     bool
@@ -30,23 +31,24 @@ type Config struct {
 
 // Facts is what Probe found.
 type Facts struct {
-	Root     bool
-	Caps     uint64             // effective capabilities, bit by number
-	Release  string             // of the kernel
-	Features map[Feature]string // why a feature does not work, empty: it works; absent: it was not tried
-	CRIU     Program
-	Check    string // what `criu check` complains of, empty: nothing
-	Runc     Program
-	Missing  []string // programs that are not in PATH, of those in optionalPrograms and Storage.Programs
-	Cgroup   Cgroup
-	RunFS    string           // file system of /run
-	Sysctls  map[string]int64 // absent: this kernel has no such limit
-	Closed   string           // the first directory above the containers' roots that other users cannot pass
-	Bridge   Link
-	Uplink   Link
-	LAN      string   // interface of the default route, empty: none
-	Dropping []string // chains of a firewall that drop what is forwarded to and from containers, as `nft` names them
-	Group    bool     // the socket's group exists
+	Root        bool
+	Caps        uint64             // effective capabilities, bit by number
+	Release     string             // of the kernel
+	Features    map[Feature]string // why a feature does not work, empty: it works; absent: it was not tried
+	CRIU        Program
+	Check       string // what `criu check` complains of, empty: nothing
+	Runc        Program
+	Missing     []string // programs that are not in PATH, of those in optionalPrograms and Storage.Programs
+	Cgroup      Cgroup
+	RunFS       string           // file system of /run
+	Sysctls     map[string]int64 // absent: this kernel has no such limit
+	Closed      string           // the first directory above the containers' roots that other users cannot pass
+	Bridge      Link
+	Uplink      Link
+	LAN         string   // interface of the default route, empty: none
+	Dropping    []string // chains of a firewall that drop what is forwarded to and from containers, as `nft` names them
+	Group       bool     // the socket's group exists
+	Uninspected string   // the error of Config.Inspect; empty: none
 	// Of the storage.
 	NoLoop    bool   // the kernel has no loop devices
 	Shortfall int64  // bytes that disk images should have reserved and have not
@@ -117,7 +119,7 @@ func Evaluate(c Config, f Facts) []Finding {
 	all = append(all, kernel(f)...)
 	all = append(all, criu(f), check(f), runc(f))
 	all = append(all, programs(f)...)
-	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f), group(c, f))
+	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
 	all = append(all, sysctls(f)...)
 	return append(all, network(c, f)...)
 }

@@ -56,6 +56,7 @@ func TestFindings(t *testing.T) {
 		{"no mkfs", func(c *Config, f *Facts) {
 			c.Storage.Programs, f.Missing = []string{"mkfs.ext4"}, []string{"mkfs.ext4"}
 		}, "storage", false, "mkfs.ext4 is not", "vzcluster setup"},
+		{"no BTF", func(_ *Config, f *Facts) { f.Uninspected = "no BTF" }, "process inspection", false, "no BTF", "CONFIG_DEBUG_INFO_BTF"},
 		{"no loop devices", func(_ *Config, f *Facts) { f.NoLoop = true }, "storage", false, "loop-control", "modprobe loop"},
 		{"no tracepoints", func(_ *Config, f *Facts) { f.Untraced = "no tracefs" }, "write tracing", true, "no tracefs", "CONFIG_EVENT_TRACING"},
 		{"lost reservations", func(_ *Config, f *Facts) { f.Shortfall = 3 << 30 }, "storage", true, "3072 MiB", "free that much"},

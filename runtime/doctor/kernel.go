@@ -125,3 +125,11 @@ func sysctls(f Facts) []Finding {
 	}
 	return all
 }
+
+func inspection(f Facts) Finding {
+	const name = "process inspection"
+	if f.Uninspected != "" {
+		return bad(name, f.Uninspected, "live migration, suspend and memory snapshots", "use Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF")
+	}
+	return good(name, "BPF task iterators show Landlock domains and SEM_UNDO")
+}

@@ -49,6 +49,11 @@ func Probe(ctx context.Context, c Config) Facts {
 		f.Dropping, _ = dropping(c.Bridge) // without nftables there are none, and features says so
 	}
 	c.Storage.probe(&f)
+	if c.Inspect != nil && f.Root {
+		if err := c.Inspect(); err != nil {
+			f.Uninspected = err.Error()
+		}
+	}
 	_, err := user.LookupGroup(c.Group)
 	f.Group = err == nil
 	return f

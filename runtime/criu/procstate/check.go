@@ -69,13 +69,6 @@ func Unsettled(container Container) (bool, error) {
 	return slices.ContainsFunc(c.found, func(o Obstacle) bool { return o.transient }), err
 }
 
-// Blind returns why this host cannot see Landlock domains and the other state of package taskinfo; nil if it can. The
-// first call takes some tenths of a second.
-func Blind() error {
-	_, err := taskinfo.Open()
-	return err
-}
-
 // checker collects obstacles.
 type checker struct {
 	*inventory
@@ -84,7 +77,7 @@ type checker struct {
 
 	// The checks leave these for Capture.
 	locks       map[*task][]lockLine
-	info        *taskinfo.Reader // nil if the host is blind
+	info        *taskinfo.Reader // nil if it cannot be loaded, which is an obstacle
 	threads     map[*task][]taskinfo.Thread
 	adjustments map[*task][]taskinfo.Adjustment
 }
@@ -127,20 +120,16 @@ func (c *checker) checkProcesses() error {
 	if err != nil {
 		return err
 	}
-	c.info, _ = taskinfo.Open() // Blind reports the error
+	if c.info, err = taskinfo.Open(); err != nil {
+		c.lasting(c.init(), "this host cannot see whether the processes use Landlock or SEM_UNDO, which would be lost: "+err.Error(),
+			"use Linux 6.1 or later with BTF, or migrate the container with --offline")
+		return nil
+	}
 	sets := map[int]int{}
 	for _, o := range objects {
-		c.checkCreator(o)
-		if o.kind != semaphoreSet || !o.used {
-			continue
+		if c.checkCreator(o); o.kind == semaphoreSet && o.used {
+			sets[o.id] = o.semaphores
 		}
-		if sets[o.id] = o.semaphores; c.info == nil {
-			c.lasting(c.init(), "the container uses System V semaphores, and this host cannot read their SEM_UNDO state",
-				"use a kernel with BTF (Linux 6.1 or later), or migrate the container with --offline")
-		}
-	}
-	if c.info == nil {
-		return nil
 	}
 	c.threads, c.adjustments = map[*task][]taskinfo.Thread{}, map[*task][]taskinfo.Adjustment{}
 	for _, t := range c.tasks {

@@ -106,6 +106,8 @@ type Keeper interface {
 	Thaw(ctx context.Context, spec runtime.Spec) error
 	// SaveMemory writes the memory of a frozen container into a new folder; runtime.ErrBroken: it cannot go on.
 	SaveMemory(ctx context.Context, spec runtime.Spec, images string) error
+	// ChangedFiles lists the files in volumes and host directories that saved memory has open and that have changed since.
+	ChangedFiles(ctx context.Context, spec runtime.Spec, images string) ([]string, error)
 	// ClearImages deletes a folder with memory when nobody works with it any more (idempotent).
 	ClearImages(ctx context.Context, images string) error
 	// WhileFrozen calls do while no process of the container runs; it needs no operation that locks the container.

@@ -36,6 +36,10 @@ func (e *fakeEngine) SaveMemory(_ context.Context, spec runtime.Spec, images str
 	return errors.Join(os.Mkdir(images, 0o755), os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
 }
 
+func (e *fakeEngine) ChangedFiles(context.Context, runtime.Spec, string) ([]string, error) {
+	return nil, nil
+}
+
 func (e *fakeEngine) ClearImages(_ context.Context, images string) error { return os.RemoveAll(images) }
 
 func (e *fakeEngine) Layer(id int) (string, error) {

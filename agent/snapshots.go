@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -37,7 +38,7 @@ func (m *member) handleSnapshot(_ http.ResponseWriter, r *http.Request) (any, er
 
 // handleSwitch makes a container what it was at a snapshot; one with memory goes on from there.
 func (m *member) handleSwitch(_ http.ResponseWriter, r *http.Request) (any, error) {
-	var req api.TaskRequest
+	var req api.SwitchRequest
 	if err := readJSON(r, &req); err != nil {
 		return nil, err
 	}
@@ -45,12 +46,13 @@ func (m *member) handleSwitch(_ http.ResponseWriter, r *http.Request) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	if snap := c.Snapshot(r.PathValue("name")); snap != nil && snap.Memory {
+	if snap := c.Snapshot(r.PathValue("name")); snap != nil && snap.Memory && !req.DiscardMemory {
 		if err := refuseRestore(r.Context(), m, c, snap.Name); err != nil {
 			return nil, err
 		}
 	}
-	return m.doTask(r.Context(), c, cluster.OpSwitch, cluster.Task{Snapshot: r.PathValue("name")}, cluster.BeginTask{}, req.Wait)
+	task := cluster.Task{Snapshot: r.PathValue("name"), DiscardMemory: req.DiscardMemory}
+	return m.doTask(r.Context(), c, cluster.OpSwitch, task, cluster.BeginTask{}, req.Wait)
 }
 
 func (m *member) handleSnapshotDrop(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -98,6 +100,9 @@ func (m *member) handleReinstall(_ http.ResponseWriter, r *http.Request) (any, e
 		return nil, err
 	}
 	task := cluster.Task{Template: req.Template, Keep: req.Keep}
+	for i, p := range task.Keep {
+		task.Keep[i] = strings.TrimSuffix(p, "/")
+	}
 	return m.doTask(r.Context(), c, cluster.OpReinstall, task, cluster.BeginTask{}, req.Wait)
 }
 

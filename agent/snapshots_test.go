@@ -68,13 +68,13 @@ func TestSnapshots(t *testing.T) {
 	h.put(c.ID, "etc/motd", "three")
 
 	starts := h.engine.count()
-	now, err = h.Switch(ctx, "web", "disk", api.TaskRequest{})
+	now, err = h.Switch(ctx, "web", "disk", api.SwitchRequest{})
 	must(t, err)
 	if h.got(c.ID, "etc/motd") != "one" || now.State != cluster.Running || h.engine.count() != starts+1 || h.engine.resumed {
 		t.Errorf("it has %q, is %s, resumed: %v", h.got(c.ID, "etc/motd"), now.State, h.engine.resumed)
 	}
 	h.act("web", "stop", api.ActionRequest{})
-	now, err = h.Switch(ctx, "web", "all", api.TaskRequest{})
+	now, err = h.Switch(ctx, "web", "all", api.SwitchRequest{})
 	must(t, err)
 	if h.got(c.ID, "etc/motd") != "two" || now.State != cluster.Running || !h.engine.resumed {
 		t.Errorf("it has %q, is %s, resumed: %v", h.got(c.ID, "etc/motd"), now.State, h.engine.resumed)
@@ -86,7 +86,7 @@ func TestSnapshots(t *testing.T) {
 	if len(now.Snapshots) != 0 {
 		t.Errorf("it still has %+v", now.Snapshots)
 	}
-	_, err = h.Switch(ctx, "web", "disk", api.TaskRequest{})
+	_, err = h.Switch(ctx, "web", "disk", api.SwitchRequest{})
 	wantSays(t, err, api.CodeNotFound, "snapshot ls")
 	h.onlySaved(c.ID, "snapshots")
 }
@@ -166,8 +166,20 @@ func TestReinstallKeeps(t *testing.T) {
 	}
 	h.act("web", "resume", api.ActionRequest{})
 	starts = h.engine.count()
-	now, err := h.Reinstall(t.Context(), "web", api.ReinstallRequest{Keep: []string{"/var/www", "/etc/app.conf", "/not/there"}})
+	root, _ := h.engine.Root(t.Context(), runtime.Spec{ID: c.ID})
+	must(t, os.MkdirAll(filepath.Join(root, "opt/unchanged"), 0o755))
+	_, err := h.Reinstall(t.Context(), "web", api.ReinstallRequest{Keep: []string{"/var/wwww"}})
+	wantSays(t, err, api.CodeFailed, "keep /var/wwww", "no such path")
+	for _, dir := range []string{"var", "var/www"} {
+		must(t, os.Chmod(filepath.Join(layer, dir), 0o775|os.ModeSetgid))
+	}
+	now, err := h.Reinstall(t.Context(), "web", api.ReinstallRequest{Keep: []string{"/var/www/", "/etc/app.conf", "/var/www/site", "/opt/unchanged"}})
 	must(t, err)
+	for dir, want := range map[string]bool{"var": true, "var/www": true, "var/www/site": false} {
+		if st, err := os.Stat(filepath.Join(layer, dir)); err != nil || (st.Mode()&os.ModeSetgid != 0) != want {
+			t.Errorf("the set-group-ID bit of /%s has changed: %v", dir, err)
+		}
+	}
 	if h.got(c.ID, "var/www/site/index") != "site" || h.got(c.ID, "etc/app.conf") != "conf" {
 		t.Error("what was to be kept is gone")
 	}

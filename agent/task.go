@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -156,7 +157,7 @@ func (r *reconciler) carryOut(ctx context.Context, op *cluster.Operation, c *clu
 		if err := r.m.ensureTemplate(ctx, snap.Digest); err != nil {
 			return 0, err
 		}
-		return 0, t.switchTo(ctx, snap.Memory)
+		return 0, t.switchTo(ctx, snap.Memory && !op.Task.DiscardMemory)
 	case cluster.OpClone:
 		clone, err := r.m.read(ctx, op.Task.Clone)
 		if err != nil {
@@ -311,6 +312,9 @@ func (t *taskRun) switchTo(ctx context.Context, memory bool) error {
 	if err == nil && memory {
 		err = blockcopy.CopyTree(ctx, filepath.Join(dir, memoryPart), images)
 	}
+	if err == nil && memory {
+		err = t.freezeFor(ctx, func() error { return t.checkMounts(ctx, images) })
+	}
 	if err != nil {
 		return errors.Join(err, t.e.ClearImages(context.WithoutCancel(ctx), images), t.e.DropNextLayer(t.spec.ID))
 	}
@@ -322,6 +326,34 @@ func (t *taskRun) switchTo(ctx context.Context, memory bool) error {
 	}
 	if memory {
 		return putInPlace(images, t.e.MemoryDir(t.spec.ID))
+	}
+	return nil
+}
+
+// checkMounts refuses memory that no longer matches the volumes: a database would write its old pages over newer ones.
+func (t *taskRun) checkMounts(ctx context.Context, images string) error {
+	changed, err := t.e.ChangedFiles(ctx, t.spec, images)
+	if err != nil || len(changed) == 0 {
+		return err
+	}
+	return fmt.Errorf("a snapshot holds no volumes or host directories, and its processes have files open there that have changed since (%s); "+
+		"use --discard-memory to boot from the snapshot's disk", strings.Join(changed[:min(len(changed), 3)], ", "))
+}
+
+// freezeFor calls do while no process of the container runs. The container stays frozen unless there is an error.
+func (t *taskRun) freezeFor(ctx context.Context, do func() error) error {
+	st, err := t.e.Status(t.spec.ID)
+	if err != nil {
+		return err
+	}
+	if !st.Running {
+		return do()
+	}
+	if err = t.e.Freeze(ctx, t.spec.ID); err == nil {
+		err = do()
+	}
+	if err != nil {
+		return errors.Join(err, t.e.Thaw(context.WithoutCancel(ctx), t.spec))
 	}
 	return nil
 }
@@ -377,8 +409,8 @@ func forgetIdentity(layer string) error {
 // reinstall exchanges the layer for one that has nothing in it but what is to be kept. Until that one is complete nothing is lost.
 func (t *taskRun) reinstall(ctx context.Context) error {
 	fresh, err := t.e.NextLayer(ctx, t.spec, "")
-	if err == nil {
-		err = t.keep(ctx, fresh)
+	if err == nil && len(t.task.Keep) > 0 {
+		err = t.freezeFor(ctx, func() error { return t.keep(ctx, fresh) })
 	}
 	if err != nil {
 		return errors.Join(err, t.e.DropNextLayer(t.spec.ID))
@@ -389,36 +421,48 @@ func (t *taskRun) reinstall(ctx context.Context) error {
 	return t.e.ExchangeLayer(t.spec)
 }
 
-// keep copies what is to be kept into another layer. The container stands still from then on, as what it wrote later would be
-// lost; after an error it goes on.
-func (t *taskRun) keep(ctx context.Context, fresh string) (err error) {
-	st, err := t.e.Status(t.spec.ID)
-	if err != nil {
-		return err
-	}
-	if st.Running && len(t.task.Keep) > 0 {
-		defer func() {
-			if err != nil {
-				err = errors.Join(err, t.e.Thaw(context.WithoutCancel(ctx), t.spec))
-			}
-		}()
-		if err := t.e.Freeze(ctx, t.spec.ID); err != nil {
-			return err
-		}
-	}
-	if len(t.task.Keep) == 0 {
-		return nil
-	}
+// keep copies what is to be kept into another layer. The container must not write any more.
+func (t *taskRun) keep(ctx context.Context, fresh string) error {
 	old, err := t.e.Layer(t.spec.ID)
 	if errors.Is(err, fs.ErrNotExist) { // it was never started
 		return nil
 	} else if err != nil {
 		return err
 	}
+	var dirs []string
 	for _, path := range t.task.Keep {
-		if err := keepPath(ctx, old, fresh, strings.TrimPrefix(path, "/")); err != nil {
+		if slices.ContainsFunc(t.task.Keep, func(outer string) bool { return strings.HasPrefix(path, outer+"/") }) {
+			continue
+		}
+		name := strings.TrimPrefix(path, "/")
+		parents, found, err := keepPath(ctx, old, fresh, name)
+		if err == nil && !found {
+			err = t.checkInTemplate(ctx, name)
+		}
+		if err != nil {
 			return fmt.Errorf("keep %s: %w", path, t.e.Blame(t.spec.ID, err))
+		}
+		dirs = append(dirs, parents...)
+	}
+	// This comes last, because a copy would inherit the set-group-ID bit and the default ACL of its parent.
+	for _, dir := range dirs {
+		if err := copyAttributes(filepath.Join(old, dir), filepath.Join(fresh, dir)); err != nil {
+			return fmt.Errorf("keep /%s: %w", dir, t.e.Blame(t.spec.ID, err))
 		}
 	}
 	return syncTree(fresh)
+}
+
+// checkInTemplate accepts a path that is missing from the layer only if the container has it from its template. A
+// misspelled path, or one through a link of the template, would otherwise keep nothing without an error.
+func (t *taskRun) checkInTemplate(ctx context.Context, name string) error {
+	root, err := t.e.Root(ctx, t.spec)
+	if err != nil {
+		return err
+	}
+	_, found, err := lookUp(root, name)
+	if err == nil && !found {
+		return errors.New("the container's root has no such path; correct or omit it (volumes are always kept)")
+	}
+	return err
 }

@@ -17,41 +17,48 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// keepPath copies a file or folder, given by its path in a layer, from one layer into another. What is a link on the way
-// is refused: the container has made it. What is not there was not changed by the container, and need not be kept.
-func keepPath(ctx context.Context, from, to, name string) error {
-	old, err := os.OpenRoot(from)
+// lookUp reports whether a directory or regular file exists below top, and returns the existing directories above it.
+// It refuses symbolic links, which the container may have made.
+func lookUp(top, name string) (parents []string, found bool, err error) {
+	root, err := os.OpenRoot(top)
 	if err != nil {
-		return err
+		return nil, false, err
 	}
-	defer old.Close()
-	fresh, err := os.OpenRoot(to)
-	if err != nil {
-		return err
-	}
-	defer fresh.Close()
+	defer root.Close()
 	parts := strings.Split(name, "/")
 	for i := range parts {
 		at := path.Join(parts[:i+1]...)
-		st, err := old.Lstat(at)
+		st, err := root.Lstat(at)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			return nil
+			return parents, false, nil
 		case err != nil:
-			return err
-		case st.Mode().IsRegular() && i == len(parts)-1:
-			return copyFiles(ctx, filepath.Join(from, at), filepath.Join(to, at))
-		case !st.IsDir():
-			return fmt.Errorf("/%s is neither a folder nor a plain file", at)
-		}
-		if err := fresh.Mkdir(at, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-			return err
-		}
-		if err := copyAttributes(filepath.Join(from, at), filepath.Join(to, at), st); err != nil {
-			return err
+			return nil, false, err
+		case at == name && (st.IsDir() || st.Mode().IsRegular()):
+		case st.IsDir():
+			parents = append(parents, at)
+		default:
+			return nil, false, fmt.Errorf("/%s is neither a folder nor a plain file", at)
 		}
 	}
-	return copyFiles(ctx, filepath.Join(from, name), filepath.Join(to, name))
+	return parents, true, nil
+}
+
+// keepPath copies a file or directory, if it exists, from one layer into another. It returns the directories above it,
+// which it creates without their attributes.
+func keepPath(ctx context.Context, from, to, name string) (parents []string, found bool, err error) {
+	if parents, found, err = lookUp(from, name); err != nil || !found {
+		return nil, false, err
+	}
+	fresh, err := os.OpenRoot(to)
+	if err != nil {
+		return nil, false, err
+	}
+	defer fresh.Close()
+	if err := fresh.MkdirAll(path.Dir(name), 0o700); err != nil {
+		return nil, false, err
+	}
+	return parents, true, copyFiles(ctx, filepath.Join(from, name), filepath.Join(to, name))
 }
 
 // copyFiles copies a file or a directory between two layers, with owners, times, hard links, holes, ACLs and extended
@@ -68,9 +75,13 @@ func copyFiles(ctx context.Context, from, to string) error {
 }
 
 // copyAttributes gives a directory the owner, the mode and the ACLs of another one.
-func copyAttributes(from, to string, like fs.FileInfo) error {
+func copyAttributes(from, to string) error {
+	like, err := os.Lstat(from)
+	if err != nil {
+		return err
+	}
 	st := like.Sys().(*syscall.Stat_t)
-	err := errors.Join(os.Lchown(to, int(st.Uid), int(st.Gid)), os.Chmod(to, like.Mode()))
+	err = errors.Join(os.Lchown(to, int(st.Uid), int(st.Gid)), os.Chmod(to, like.Mode()))
 	acl := make([]byte, 64<<10) // the largest value of an attribute
 	for _, name := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
 		if n, missing := unix.Lgetxattr(from, name, acl); missing == nil {

@@ -35,6 +35,8 @@ type Task struct {
 	Digest   string   `json:"digest,omitempty"`   // reinstall: of the template to begin from
 	Template string   `json:"template,omitempty"` // reinstall: its name
 	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths of files and folders that stay
+
+	DiscardMemory bool `json:"discard_memory,omitempty"` // switch: use only the snapshot's disk
 }
 
 // Snapshot is what a container was at one moment; it lies beside its layer and moves with it.

@@ -88,7 +88,9 @@ func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 	}
 	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Name != name) {
 		return nil, Refuse(ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
-			"remove that first with 'vzcluster volume rm %s'", o.ID, same.Name, same.Name)
+			"copy what you need from it, then delete it and its files with 'vzcluster volume rm %s'", o.ID, same.Name, same.Name)
+	} else if same != nil && !o.Record.Incoming && o.Record.Generation < same.Generation {
+		a.note("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
 	}
 	if other := s.volumes[name]; other != nil && other.Source != source {
 		return nil, Refuse(ErrConflict, "another volume is named %q; "+

@@ -135,6 +135,8 @@ func (s *State) judgeVolume(host string, st Stamp) Ruling {
 		return Ruling{OrphanData, reasonNoRecord}
 	case v == nil || !st.Same(s.VolumeStamp(v)):
 		return s.judgeUnknown(st)
+	case v.LostWith != "" && !st.Incoming && st.Generation < v.Generation:
+		return Ruling{OrphanData, "an outdated copy from before a migration; the current data was lost with host " + v.LostWith}
 	case v.LostWith != "":
 		return Ruling{OrphanData, "the volume was lost with host " + v.LostWith}
 	}

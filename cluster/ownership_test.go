@@ -63,6 +63,18 @@ func TestJudge(t *testing.T) {
 	}
 }
 
+func TestOutdatedCopyOfLostVolumeIsNamed(t *testing.T) {
+	s := withData(t)
+	moved := must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	lost := must(t, moved, RemoveHost{Name: "h2", Force: true, At: at(7), Lost: true})
+	for host, then := range map[string]*State{"h1": s, "h2": moved} {
+		got := lost.Judge(host, then.VolumeStamp(then.Volume("own")))
+		if got.Disposition != OrphanData || strings.Contains(got.Reason, "outdated") != (host == "h1") {
+			t.Errorf("the copy on %s gets %+v", host, got)
+		}
+	}
+}
+
 func TestAdoptOrphan(t *testing.T) {
 	old := must(t, withData(t),
 		SetContainer{ID: 101, Publish: []PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}},

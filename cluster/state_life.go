@@ -68,7 +68,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		if snap == nil {
 			return Refuse(ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' shows what there is", ct.Ref(), t.Snapshot, ct.Name)
 		}
-		if kind == OpSwitch && snap.Memory && ct.Disabled { // it would go on from there
+		if kind == OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // it would go on from there
 			return disabled(ct)
 		}
 	case OpReplicate:
@@ -162,7 +162,7 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 	case OpSwitch:
 		snap := c.Snapshot(t.Snapshot)
 		c.Digest = snap.Digest
-		c.begin(snap.Memory)
+		c.begin(snap.Memory && !t.DiscardMemory)
 	case OpReplicate:
 		c.Replica.At, c.Replica.Bytes = op.Started, end.Bytes
 		c.begin(false)

@@ -312,7 +312,7 @@ func (c *Client) Snapshot(ctx context.Context, ct string, r SnapshotRequest) (Co
 }
 
 // Switch makes a container what it was at a snapshot.
-func (c *Client) Switch(ctx context.Context, ct, name string, r TaskRequest) (Container, error) {
+func (c *Client) Switch(ctx context.Context, ct, name string, r SwitchRequest) (Container, error) {
 	return get[Container](ctx, c, RouteSwitch, r, ct, name)
 }
 

@@ -284,6 +284,12 @@ type TaskRequest struct {
 	Wait time.Duration `json:"wait,omitempty"` // 0: ten minutes
 }
 
+// SwitchRequest makes a container what it was at a snapshot.
+type SwitchRequest struct {
+	TaskRequest
+	DiscardMemory bool `json:"discard_memory,omitempty"` // use only the snapshot's disk
+}
+
 // SnapshotRequest keeps what a container is now.
 type SnapshotRequest struct {
 	TaskRequest

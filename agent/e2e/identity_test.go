@@ -40,6 +40,9 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	k.vz("restart", "db")
 	k.vz("snapshot", "switch", "-y", "db", "s")
 	db.Check("a switch to a snapshot")
+	// The check has committed to the databases in the volume, which the snapshot does not hold.
+	k.refused(1, []string{"have changed since", "/data/", "--discard-memory"}, "snapshot", "switch", "-y", "db", "s")
+	db.Check("a refused switch")
 
 	k.vz("suspend", "db")
 	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {
@@ -51,4 +54,8 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	k.seeEachOther(k.lab.Hosts())
 	k.vz("resume", "db")
 	db.Check("a reboot of the host")
+
+	k.inside("db", "echo new >/data/later; echo new >/later")
+	k.vz("snapshot", "switch", "-y", "--discard-memory", "db", "s")
+	k.inside("db", "test -e /data/later && test ! -e /later")
 }

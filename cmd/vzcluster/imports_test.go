@@ -112,9 +112,10 @@ func rules() []rule {
 		{"runtime/blockcopy", []string{"runtime"}, library, nil},
 		{"runtime/blocktrace", []string{"runtime"}, library, nil},
 		{"runtime/anondev", []string{"runtime"}, library, nil},
+		{"runtime/openfiles", nil, library, nil},
 		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
 		{"runtime/criu/...", []string{"runtime", "runtime/criu/..."}, "the packages below runtime/criu are parts of that adapter", nil},
-		{"runtime/...", []string{"runtime", "runtime/tarfile", "runtime/loop", "runtime/blockcopy", "runtime/blocktrace", "runtime/anondev"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
+		{"runtime/...", []string{"runtime", "runtime/tarfile", "runtime/loop", "runtime/blockcopy", "runtime/blocktrace", "runtime/anondev", "runtime/openfiles"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},
 		{"scheduler/...", []string{"cluster"}, "a decision depends on a snapshot of the state and on nothing else", nil},
 		{"migrate", []string{"cluster", "runtime", "runtime/blockcopy", "migrate/memory"}, "migrations see kernel and cluster only through contracts", nil},
@@ -240,7 +241,7 @@ func folderFaults(root string) ([]string, error) {
 	}
 	var faults, have []string
 	for _, e := range entries {
-		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" || e.Name() == "out" {
+		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" || e.Name() == "out" || e.Name() == "findings" {
 			continue
 		}
 		have = append(have, e.Name())

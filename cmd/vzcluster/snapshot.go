@@ -47,7 +47,10 @@ func snapshotCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "switch", Aliases: []string{"restore"}, Usage: "make a container what it was at a snapshot", ArgsUsage: "CT NAME",
-				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}, taskTimeout()},
+				Flags: []cli.Flag{
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
+					&cli.BoolFlag{Name: "discard-memory", Usage: "use only the disk of a snapshot that has memory"}, taskTimeout(),
+				},
 				Description: "What it is now is lost, unless there is a snapshot of it. One with memory goes on where it was; without, the container boots if " +
 					"it ran. Example: vzcluster snapshot switch -y web before-upgrade",
 				Action: e.with(2, 2, e.snapshotSwitch),
@@ -96,7 +99,7 @@ func (e *env) snapshotSwitch(ctx context.Context, c *cli.Context, cl *api.Client
 	if err := e.sure(c, "make %s what it was at %s, and lose what it is now?", name, snapshot); err != nil {
 		return err
 	}
-	ct, err := cl.Switch(ctx, name, snapshot, task)
+	ct, err := cl.Switch(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
 	if err != nil {
 		return err
 	}

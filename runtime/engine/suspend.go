@@ -120,7 +120,7 @@ func (e *Engine) SaveMemory(ctx context.Context, s runtime.Spec, images string) 
 	if err := e.writeIdentity(s, images, len(found) > 0); err != nil {
 		return err
 	}
-	if err := e.reserveIdentity(s.ID, images); err != nil {
+	if err := errors.Join(e.reserveIdentity(s.ID, images), e.writeOpenFiles(s, root, images)); err != nil {
 		return err
 	}
 	if err := e.Checkpoint(s, root, images, nil, nil); err != nil {

@@ -92,7 +92,7 @@ func (t *tool) snapshotSwitch(ctx context.Context, ct string, args []string) err
 		return fail(codeSnapSwitch, "Snapshot {%s} holds what ran and goes on with it, which --skip-resume does not prevent here", s.id)
 	}
 	t.say("Switching to snapshot {%s}", s.id)
-	if _, err := t.cl.Switch(ctx, id(c), s.id, api.TaskRequest{}); err != nil {
+	if _, err := t.cl.Switch(ctx, id(c), s.id, api.SwitchRequest{}); err != nil {
 		return classify(err, codeSnapSwitch)
 	}
 	t.say("Container has been successfully switched to another snapshot")

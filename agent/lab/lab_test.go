@@ -3,6 +3,7 @@ package lab
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"os"
@@ -121,12 +122,13 @@ func TestMachinesAreApart(t *testing.T) {
 	if got := l.sh(t, "host1", "cat /proc/1/comm; echo $(ls -d /proc/[0-9]* | wc -l)"); !strings.Contains(got, "vzcluster") && !strings.Contains(got, "lab") {
 		t.Errorf("PID 1 is %q", got)
 	}
-	l.sh(t, "host1", "echo mine > /var/lib/vzcluster/x && echo mine > /run/x && echo mine > /tmp/x && echo mine > /dev/shm/x")
+	name := "/" + rand.Text() // the machine may have a file of any fixed name
 	for _, dir := range []string{"/var/lib/vzcluster", "/run", "/tmp", "/dev/shm"} {
-		if out, code := l.try(t, "host2", "cat "+dir+"/x"); code == 0 {
+		l.sh(t, "host1", "echo mine > "+dir+name)
+		if out, code := l.try(t, "host2", "cat "+dir+name); code == 0 {
 			t.Errorf("host2 sees host1's %s: %s", dir, out)
 		}
-		if _, err := os.Stat(dir + "/x"); err == nil {
+		if _, err := os.Stat(dir + name); err == nil {
 			t.Errorf("the machine sees host1's %s", dir)
 		}
 	}

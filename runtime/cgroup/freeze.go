@@ -20,7 +20,7 @@ func (m *Manager) Freeze(ctx context.Context, id int) error {
 	if pids, err := m.PIDs(id); err == nil && !m.tree.v2 {
 		still = stopped(pids)
 	}
-	if err := m.reach(ctx, id, true); err != nil {
+	if err := m.freeze(ctx, id); err != nil {
 		if !errors.Is(err, runtime.ErrNotFound) {
 			_ = m.setFrozen(m.Path(id), false)
 		}
@@ -28,6 +28,29 @@ func (m *Manager) Freeze(ctx context.Context, id int) error {
 	}
 	stopAgain(still)
 	return nil
+}
+
+// firstAttempt is how long the first attempt of a freeze on cgroup v1 may take. Each further one may take a quarter longer.
+const firstAttempt = 100 * time.Millisecond
+
+// freeze starts again if a freeze on cgroup v1 does not complete. That freezer can stay in the state FREEZING until it is
+// thawed (seen on Linux 7.3), because a task that is not frozen yet may wait for one that is.
+func (m *Manager) freeze(ctx context.Context, id int) error {
+	if held, _, _ := m.frozen(m.Path(id)); m.tree.v2 || held { // an earlier freeze must not be undone
+		return m.reach(ctx, id, true)
+	}
+	for limit := firstAttempt; ; limit += limit / 4 {
+		attempt, cancel := context.WithTimeout(ctx, limit)
+		err := m.reach(attempt, id, true)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return err
+		}
+		if err := m.Thaw(ctx, id); err != nil {
+			return err
+		}
+		time.Sleep(time.Millisecond) // the waiting task continues
+	}
 }
 
 // Hold asks for a freeze without waiting for it.

@@ -24,6 +24,8 @@ type Request struct {
 	Template string // digest; HostView.HasTemplate speaks of it
 	Pin      string // the only host that may take it; empty: any
 	Exclude  string // a host that may not take it: the one that it is to leave
+
+	cores int64 // that an existing container may use; Need.Cores is less while its host has fewer
 }
 
 // Decision is a placement and its reasons.
@@ -58,6 +60,7 @@ func Place(snap Snapshot, req Request) Decision {
 			host := b.Host(i)
 			free := b.free[host]
 			b.Take(i)
+			req.cores = b.all[i].cores
 			b.free[host] = free // its room stays taken until it has left
 		}
 	}
@@ -68,6 +71,7 @@ func Place(snap Snapshot, req Request) Decision {
 func (b *Board) place(views []HostView, req Request) Decision {
 	d := Decision{}
 	item := b.Add(Item{Need: req.Need, Rules: &req.Rules})
+	b.all[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
 		d.Hosts = append(d.Hosts, b.judge(item, h, v, req))
 	}

@@ -122,7 +122,7 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 	for _, i := range moving {
 		c := p.cs[i]
 		p.unsettle(i)
-		d := p.place(views, Request{Need: p.all[i].Need, Rules: c.Rules, Exclude: host})
+		d := p.place(views, Request{Need: p.all[i].Need, Rules: c.Rules, Exclude: host, cores: p.all[i].cores})
 		if d.Host == "" {
 			p.settle(i, src)
 			left = append(left, Unplaced{c.ID, c.Name, d.Why})

@@ -252,3 +252,13 @@ func TestTraffic(t *testing.T) {
 		}
 	}
 }
+
+// A container that may use more cores than its host has needs all of them after a move to a larger host.
+func TestDrainSurvivesWithUnequalCores(t *testing.T) {
+	s := snapshot(three, ct(101, "wide", "host3", res(2, 1, 1)))
+	s.Policy.Survive = true
+	s.Hosts[1].Capacity.Cores, s.Hosts[2].Capacity.Cores = res(1, 0, 0).MilliCPU, res(1, 0, 0).MilliCPU
+	if got, want := to(Drain(s, "host3")), "wide:host3>host2"; got != want {
+		t.Errorf("moves %q, want %q", got, want)
+	}
+}

@@ -14,13 +14,14 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	runAlone(t) // other labs could take the device number while this one's host is off
 	k := ownLab(t, "identity", 2)
 	k.vz("volume", "create", "data")
-	k.run("db", "busybox", "--host", "host2", "--volume", "data:/data")
+	k.run("db", "busybox", "--host", "host1", "--volume", "data:/data")
 	k.inside("db", "echo >> /etc/passwd; echo new > /root/new; echo new > /data/new")
 	inodes := k.inside("db", identitytest.Numbers("%i"))
-	k.migrate("db", "host1")
 	k.migrate("db", "host2")
+	k.migrate("db", "host1")
+	k.migrate("db", "host2") // not where it was started, so a resume changes its name servers
 	if now := k.inside("db", identitytest.Numbers("%i")); now != inodes {
-		t.Errorf("after two migrations the inode numbers are\n%s\nand were\n%s", now, inodes)
+		t.Errorf("after three migrations the inode numbers are\n%s\nand were\n%s", now, inodes)
 	}
 	db := identitytest.Start(t, func(stdin io.Reader, script string) string {
 		t.Helper()

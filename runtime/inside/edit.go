@@ -68,8 +68,8 @@ func (r *Root) Edit(e runtime.Edits) error {
 		e.Hostname += "\n"
 	}
 	for _, f := range [][2]string{{"/etc/resolv.conf", e.ResolvConf}, {"/etc/hostname", e.Hostname}, {"/etc/hosts", e.Hosts}} {
-		// An unchanged file is left alone: a resumed container may have it open, and it must keep its inode.
-		if old, _, err := r.read(f[0]); f[1] == "" || err == nil && string(old) == f[1] {
+		// The file keeps its inode if possible: a resumed container gets the name servers of its new host this way.
+		if old, _, err := r.read(f[0]); f[1] == "" || err == nil && (string(old) == f[1] || r.overwrite(f[0], f[1]) == nil) {
 			continue
 		}
 		if err := r.replace(f[0], []byte(f[1]), 0o644, 0, 0); err != nil {
@@ -84,6 +84,33 @@ func (r *Root) Edit(e runtime.Edits) error {
 		r.replace("/etc/localtime", zone, 0o644, 0, 0),
 		r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0),
 		r.assign(runtime.SysconfigClock, "ZONE", e.TimeZone))
+}
+
+// overwrite changes a file in place. It accepts only a regular file that has one name, is on the root's own file
+// system and belongs to the container's root, so that it writes nothing that the container could not write itself.
+func (r *Root) overwrite(name, content string) error {
+	parent, err := r.folder(path.Dir(clean(name)), false)
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	old, st, err := regular(parent, path.Base(name))
+	if err != nil {
+		return err
+	}
+	defer old.Close()
+	var root unix.Stat_t
+	if err := unix.Fstat(int(r.dir.Fd()), &root); err != nil || st.Dev != root.Dev || st.Nlink != 1 || st.Uid != r.base {
+		return errors.Join(err, errNotPlain)
+	}
+	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", old.Fd()), os.O_WRONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = f.WriteString(content); err == nil {
+		err = errors.Join(f.Truncate(int64(len(content))), f.Sync())
+	}
+	return errors.Join(err, f.Close())
 }
 
 // assign changes a file of old distributions, if there is one; SUSE has a folder of that name.

@@ -66,6 +66,19 @@ func TestEdit(t *testing.T) {
 	if got := content(t, filepath.Join(dir, "etc/resolv.conf")); got != "nameserver 10.0.0.1\n" {
 		t.Errorf("resolv.conf has %q", got)
 	}
+	resolver := filepath.Join(dir, "etc/resolv.conf")
+	for _, linked := range []bool{false, true} {
+		if linked {
+			must(t, os.Link(resolver, resolver+".old"))
+		}
+		old, err := os.Stat(resolver)
+		must(t, err)
+		want := map[bool]string{false: "nameserver ::1\n", true: "nameserver ::2\n"}[linked]
+		must(t, r.Edit(runtime.Edits{ResolvConf: want}))
+		if now, err := os.Stat(resolver); err != nil || os.SameFile(old, now) == linked || content(t, resolver) != want {
+			t.Errorf("with a second name: %v; resolv.conf has %q, and must keep its inode only without one (%v)", linked, content(t, resolver), err)
+		}
+	}
 	// What one cannot have changes nothing, nor does a question.
 	before := content(t, filepath.Join(dir, "etc/shadow"))
 	must(t, r.Edit(runtime.Edits{Passwords: map[string]string{"root": "$6$y"}, Check: true}))

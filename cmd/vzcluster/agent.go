@@ -26,10 +26,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/criu"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/fault"
-	"github.com/vzcluster/vzcluster/runtime/figures"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/inside"
 	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/procfs"
 	"github.com/vzcluster/vzcluster/runtime/reaper"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
@@ -213,7 +213,7 @@ func newEngine(cfg agent.Config, images *image.Store, devices *anondev.Pool, log
 		Images: images, Roots: roots, Network: nics, Cgroups: cgroups, Dir: containers,
 		OCI: runc.New(runc.Config{
 			Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
-			Figures: runc.Figures{Dir: figuresDir(cfg), Files: figures.Files()},
+			Figures: runc.Figures{Dir: figuresDir(cfg), Files: procfs.Files()},
 		}),
 		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		Inside:      func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },

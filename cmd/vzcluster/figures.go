@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/engine"
-	"github.com/vzcluster/vzcluster/runtime/figures"
+	"github.com/vzcluster/vzcluster/runtime/procfs"
 )
 
 // figuresCommand is what an agent starts to show containers their own limits.
@@ -23,13 +23,13 @@ func figuresCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
-		return figures.Serve(c.Args().Get(1), groups)
+		return procfs.Serve(c.Args().Get(1), groups)
 	}}
 }
 
 // newFigures has that command run beside the agent.
-func newFigures(cfg agent.Config, e *engine.Engine, log *slog.Logger) *figures.Process {
-	return &figures.Process{
+func newFigures(cfg agent.Config, e *engine.Engine, log *slog.Logger) *procfs.Process {
+	return &procfs.Process{
 		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: figuresDir(cfg), Log: log,
 		Adopt: func(pid int) error {
 			tree, err := cgroup.OpenTree("")

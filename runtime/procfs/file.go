@@ -1,4 +1,4 @@
-package figures
+package procfs
 
 import (
 	"context"

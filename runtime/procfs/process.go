@@ -1,9 +1,9 @@
-// Package figures has one process per host that shows containers their own limits: a file system whose files say of a container
+// Package procfs has one process per host that shows containers their own limits: a file system whose files say of a container
 // what the host's /proc says of the host. They are bound over a container's own, so that free, top and nproc are right there. It
 // owns that process and its mount point; what a container has and uses it is told by a Source.
 //
 // The one rule for callers: containers run without it too; a failure here is a warning.
-package figures
+package procfs
 
 import (
 	"context"

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 )
 
 // load reads the records of what an earlier agent did since the machine booted.
@@ -50,8 +52,7 @@ func (r *reconciler) note(id int, a acted) error {
 	if err != nil {
 		return err
 	}
-	next := r.path(id) + ".new"
-	if err := errors.Join(os.WriteFile(next, raw, 0o600), os.Rename(next, r.path(id))); err != nil {
+	if err := atomicfile.WriteFileNoSync(r.path(id), raw, 0o600); err != nil {
 		return fmt.Errorf("what was done for container %d cannot be kept: %w", id, err)
 	}
 	r.mu.Lock()

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -52,7 +52,7 @@ func (r *reconciler) writeBoot(found map[int]bool) {
 	raw, err := json.Marshal(bootRecord{Boot: r.boot, Found: slices.Sorted(maps.Keys(found))})
 	file := filepath.Join(r.dir, bootFile)
 	if err == nil {
-		err = errors.Join(os.WriteFile(file+".new", raw, 0o600), os.Rename(file+".new", file))
+		err = atomicfile.WriteFileNoSync(file, raw, 0o600)
 	}
 	if err != nil {
 		r.m.log.Error("what the boot of this host has found cannot be kept", "error", err)

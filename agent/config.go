@@ -327,22 +327,12 @@ func printConfig(b *strings.Builder, v reflect.Value, indent string) {
 	}
 }
 
-// Size is an amount of bytes that is written with K, M, G or T (powers of 1024) or as a plain number.
+// Size is a number of bytes, written in any form that cluster.ParseBytes accepts.
 type Size int64
 
-// UnmarshalYAML reads "512M" or 536870912.
+// UnmarshalYAML parses a size such as "512M" or 536870912.
 func (s *Size) UnmarshalYAML(raw []byte) error {
-	text := strings.Trim(strings.TrimSpace(string(raw)), `"'`)
-	unit := int64(1)
-	if n := len(text); n > 0 {
-		if p := strings.IndexByte("KMGT", text[n-1]&^0x20); p >= 0 {
-			unit, text = 1<<(10*(p+1)), text[:n-1]
-		}
-	}
-	f, err := strconv.ParseFloat(text, 64)
-	if err != nil || f < 0 || f*float64(unit) > 1<<62 {
-		return fmt.Errorf("%q is not a size, as 512M or 4G", strings.TrimSpace(string(raw)))
-	}
-	*s = Size(f * float64(unit))
-	return nil
+	n, err := cluster.ParseBytes(strings.Trim(strings.TrimSpace(string(raw)), `"'`))
+	*s = Size(n)
+	return err
 }

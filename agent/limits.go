@@ -18,6 +18,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -235,9 +236,7 @@ func (w *limitWatch) save() {
 	defer w.mu.Unlock()
 	raw, err := json.Marshal(w.events)
 	if err == nil {
-		if err = os.WriteFile(w.file+".new", raw, 0o600); err == nil {
-			err = os.Rename(w.file+".new", w.file)
-		}
+		err = atomicfile.WriteFileNoSync(w.file, raw, 0o600)
 	}
 	if err != nil {
 		w.m.log.Warn("the limits that containers have met cannot be noted", "error", err)

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"encoding/gob"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/scheduler/load"
 )
@@ -194,18 +196,11 @@ func (w *usageWatch) save() {
 }
 
 func writeGob(file string, value any) error {
-	f, err := os.OpenFile(file+".new", os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
+	var b bytes.Buffer
+	if err := gob.NewEncoder(&b).Encode(value); err != nil {
 		return err
 	}
-	if err := gob.NewEncoder(f).Encode(value); err != nil {
-		f.Close()
-		return err
-	}
-	if err := f.Close(); err != nil {
-		return err
-	}
-	return os.Rename(file+".new", file)
+	return atomicfile.WriteFileNoSync(file, b.Bytes(), 0o600)
 }
 
 // known is the track of a container as it is now, an empty one if there is none.

@@ -1,6 +1,11 @@
 package cluster
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+)
 
 // BitRate is an amount of network, in bits per second.
 type BitRate int64
@@ -72,6 +77,30 @@ func (b BitRate) String() string {
 		i++
 	}
 	return fmt.Sprintf("%.4g %s", f, units[i])
+}
+
+// ParseBytes parses a size such as 512M, 1.5G, 4GB or 4GiB. K, M, G and T are powers of 1024, and case does not matter.
+// A number without a unit is in bytes.
+func ParseBytes(s string) (int64, error) { return ParseBytesIn(s, 1) }
+
+// ParseBytesIn is like ParseBytes, but a number without a unit is in multiples of unit bytes.
+func ParseBytesIn(s string, unit int64) (int64, error) {
+	text := strings.ToUpper(strings.TrimSpace(s))
+	suffix := strings.TrimLeft(text, "0123456789.")
+	f, err := strconv.ParseFloat(strings.TrimSuffix(text, suffix), 64)
+	valid := suffix == ""
+	for i, prefix := range []string{"", "K", "M", "G", "T"} {
+		if suffix == prefix+"B" || i > 0 && (suffix == prefix || suffix == prefix+"IB") {
+			unit, valid = 1<<(10*i), true
+		}
+	}
+	if err != nil || !valid {
+		return 0, fmt.Errorf("%q is not a size; use a value such as 512M or 2G", s)
+	}
+	if f *= float64(unit); f >= math.MaxInt64 {
+		return 0, fmt.Errorf("size %s is too large", s)
+	}
+	return int64(f), nil
 }
 
 // Bytes prints a size in the powers of 1024 that the CLI reads (K, M, G, T).

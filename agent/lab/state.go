@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 )
 
 // state is what lab.json holds. It is written before what it names can outlive its maker.
@@ -126,11 +128,7 @@ func (s *state) save() error {
 	if err != nil {
 		return err
 	}
-	tmp := filepath.Join(s.dir, "lab.json.new")
-	if err := os.WriteFile(tmp, b, 0o644); err != nil {
-		return err
-	}
-	return os.Rename(tmp, filepath.Join(s.dir, "lab.json"))
+	return atomicfile.WriteFileNoSync(filepath.Join(s.dir, "lab.json"), b, 0o644)
 }
 
 // set changes a process in the state and saves it.

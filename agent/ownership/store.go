@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -34,7 +35,6 @@ const (
 	orphanFile    = "orphan.json"
 	orphanData    = "data"
 	orphanRemoved = "removed" // orphanData while it is deleted
-	unfinished    = ".new"    // suffix of a file that is being written
 )
 
 // Store reads and writes the ownership records and orphans of a host.
@@ -94,7 +94,7 @@ func (s Store) rewrite(r cluster.OwnerRecord) error {
 // hasContainer reports whether a container's directory holds anything but a record that was never finished.
 func (s Store) hasContainer(id int) (bool, error) {
 	entries, err := readDir(s.containerDir(id))
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != recordFile+unfinished }), err
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !atomicfile.IsTemp(e.Name(), recordFile) }), err
 }
 
 // Containers returns the CTIDs that have a directory.
@@ -242,21 +242,7 @@ func writeJSON(path string, value any) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, raw) {
 		return nil
 	}
-	next := path + unfinished
-	_ = os.Remove(next) // O_EXCL below follows no link; the container's root owns its directory
-	f, err := os.OpenFile(next, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(raw)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(next, path)
-	}
-	if err != nil {
-		_ = os.Remove(next)
-		return err
-	}
-	return syncPath(filepath.Dir(path))
+	return atomicfile.WriteFile(path, raw, 0o600)
 }
 
 // makeDir durably creates a directory that only root can enter, unless it exists.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 )
 
 // Identity is what makes a host a member: who it is, and whom it trusts.
@@ -37,35 +39,10 @@ func SaveIdentity(dir string, id *Identity) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("save the host's identity: %w", err)
 	}
-	if err := writeFile(filepath.Join(dir, identityFile), text.Bytes()); err != nil {
+	if err := atomicfile.WriteFile(filepath.Join(dir, identityFile), text.Bytes(), 0o600); err != nil {
 		return fmt.Errorf("save the host's identity: %w", err)
 	}
 	return nil
-}
-
-// writeFile replaces a file atomically and durably; its mode is 0600.
-func writeFile(path string, data []byte) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // 0600 by itself
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			_ = os.Remove(f.Name())
-		}
-	}()
-	_, err = f.Write(data)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err = os.Rename(f.Name(), path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // LoadIdentity reads what SaveIdentity wrote; errors.Is(err, fs.ErrNotExist) when the host has no identity yet.

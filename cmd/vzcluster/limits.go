@@ -150,7 +150,7 @@ func parseList(s string) (string, error) {
 	return s, nil
 }
 
-// parseRate reads bits per second as 100mbit, or bytes per second as parseSize does.
+// parseRate reads bits per second as 100mbit, or bytes per second as cluster.ParseBytes does.
 func parseRate(s string) (cluster.BitRate, error) {
 	text := strings.TrimSuffix(strings.ToLower(s), "/s")
 	for unit, factor := range map[string]float64{"kbit": 1e3, "mbit": 1e6, "gbit": 1e9} {

@@ -13,33 +13,10 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// parseSize reads bytes, or K, M, G, T in powers of 1024, also with fractions: 512M, 1.5G. A trailing B or iB is
-// accepted. Nothing is smaller than zero.
-func parseSize(s string) (int64, error) {
-	bad := fmt.Errorf("%s is not a size, write for example 512M or 2G", orNothing(s))
-	number := strings.ToUpper(strings.TrimSpace(s))
-	number = strings.TrimSuffix(strings.TrimSuffix(number, "B"), "I")
-	shift := 0
-	if n := len(number); n > 0 {
-		if i := strings.IndexByte("KMGT", number[n-1]); i >= 0 {
-			shift, number = 10*(i+1), number[:n-1]
-		}
-	}
-	f, err := parseDecimal(number)
-	if err != nil || strings.HasSuffix(strings.ToUpper(s), "I") {
-		return 0, bad
-	}
-	f *= math.Pow(2, float64(shift))
-	if f >= math.MaxInt64 {
-		return 0, fmt.Errorf("%s is more than any machine has", s)
-	}
-	return int64(f), nil
-}
-
-// parseAmount is parseSize for what a container or a host gets. A bare number is bytes, which nobody means when it is
+// parseAmount is cluster.ParseBytes for what a container or a host gets. A bare number is bytes, which nobody means when it is
 // small.
 func parseAmount(s string) (int64, error) {
-	n, err := parseSize(s)
+	n, err := cluster.ParseBytes(s)
 	if _, bare := strconv.ParseInt(s, 10, 64); err == nil && bare == nil && n > 0 && n < 1<<20 {
 		return 0, fmt.Errorf("%s bytes is too little, write for example %sM", s, s)
 	}

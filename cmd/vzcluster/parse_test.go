@@ -11,28 +11,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-func TestParseSize(t *testing.T) {
-	for in, want := range map[string]int64{
-		"0": 0, "1": 1, "512M": 512 << 20, "512m": 512 << 20, "2G": 2 << 30, "1.5G": 3 << 29, "1T": 1 << 40, "64K": 64 << 10,
-		"1073741824": 1 << 30, "512MB": 512 << 20, "512MiB": 512 << 20, "2GiB": 2 << 30, "100B": 100, ".5K": 512,
-	} {
-		if got, err := parseSize(in); err != nil || got != want {
-			t.Errorf("parseSize(%q) = %d, %v; want %d", in, got, err, want)
-		}
-	}
-	for _, in := range []string{"12X", "", "M", "-1G", "1e3", "0x10", "inf", "nan", "1.2.3G", "1 G", "GM", "1i", "+5", "1_0"} {
-		if got, err := parseSize(in); err == nil || !strings.HasSuffix(err.Error(), "is not a size, write for example 512M or 2G") {
-			t.Errorf("parseSize(%q) = %d, %v; want an error", in, got, err)
-		}
-	}
-	if _, err := parseSize("12X"); err.Error() != "12X is not a size, write for example 512M or 2G" {
-		t.Errorf("%v", err)
-	}
-	if _, err := parseSize("99999999999T"); err == nil || err.Error() != "99999999999T is more than any machine has" {
-		t.Errorf("too much: %v", err)
-	}
-}
-
 func TestParseCPUs(t *testing.T) {
 	for in, want := range map[string]int64{"1": 1000, "0.5": 500, ".25": 250, "2.125": 2125, "0": 0, "16": 16000} {
 		if got, err := parseCPUs(in); err != nil || got != want {

@@ -54,7 +54,7 @@ func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *api.Client) 
 		return usagef(c, "say either which host's folder it is (--on), or that every host has the same (--shared)")
 	}
 	if c.IsSet("size") {
-		size, err := flagValue(c, "size", parseSize)
+		size, err := flagValue(c, "size", cluster.ParseBytes)
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *api.Client) 
 }
 
 func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *api.Client) error {
-	size, err := parseSize(c.Args().Get(1))
+	size, err := cluster.ParseBytes(c.Args().Get(1))
 	if err != nil {
 		return usagef(c, "%v", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -13,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -141,21 +143,7 @@ func stateOf(t tree, name string) pathState {
 
 // writeDurably writes v as JSON. After a crash the file is complete or absent.
 func writeDurably(file string, v any) error {
-	f, err := os.Create(file + ".tmp")
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(json.NewEncoder(f).Encode(v), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(file+".tmp", file); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(file))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return atomicfile.Write(file, 0o644, func(w io.Writer) error { return json.NewEncoder(w).Encode(v) })
 }
 
 // create creates one file under its temporary name.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -57,10 +58,10 @@ func holdAtEnd(ct runtime.Checkpoint, images string) error {
 	if b, err = changeCgroups(b, change); err != nil {
 		return err
 	}
-	if err := os.WriteFile(file+".tmp", b, 0o644); err != nil {
+	if err := atomicfile.WriteFileNoSync(file, b, 0o644); err != nil {
 		return fmt.Errorf("change the checkpoint's cgroups: %w", err)
 	}
-	return os.Rename(file+".tmp", file)
+	return nil
 }
 
 // changeCgroups changes the message of an image.

@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 )
 
 // coreMagic marks CRIU's files of threads, core-N.img: two magic numbers, a length, and one message.
@@ -45,11 +47,8 @@ func waitAgain(images string) error {
 			return fmt.Errorf("read a thread of the checkpoint: %w", err)
 		}
 		if mended, ok := withWait(b, noted[tid]); ok {
-			err := os.WriteFile(file+".tmp", mended, 0o644) // it may be the only copy of a suspended container's memory
-			if err == nil {
-				err = os.Rename(file+".tmp", file)
-			}
-			if err != nil {
+			// The file may be the only copy of a suspended container's memory.
+			if err := atomicfile.WriteFileNoSync(file, mended, 0o644); err != nil {
 				return fmt.Errorf("change a thread of the checkpoint: %w", err)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -35,26 +36,11 @@ func putProgram(path string) error {
 	if st, err := root.Lstat(name); err == nil && st.Mode().IsRegular() && st.Size() == int64(len(sessionProgram)) {
 		return nil
 	}
-	next := name + ".new"
-	err = func() error {
-		dev, err := root.Stat("dev")
-		if err != nil {
-			return err
-		}
-		if err := root.RemoveAll(next); err != nil {
-			return err
-		}
-		f, err := root.OpenFile(next, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o755)
-		if err != nil {
-			return err
-		}
+	dev, err := root.Stat("dev")
+	if err == nil {
 		owner := dev.Sys().(*syscall.Stat_t)
-		_, err = f.WriteString(sessionProgram)
-		if err := errors.Join(err, f.Chown(int(owner.Uid), int(owner.Gid)), f.Chmod(0o755), f.Close()); err != nil {
-			return errors.Join(err, root.Remove(next))
-		}
-		return root.Rename(next, name)
-	}()
+		err = atomicfile.WriteInRootNoSync(root, name, []byte(sessionProgram), 0o755, int(owner.Uid), int(owner.Gid))
+	}
 	if err != nil {
 		return fmt.Errorf("put the program that holds sessions into the container: %w", err)
 	}

@@ -22,6 +22,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 )
 
 // DefaultCacheDir is where Build keeps what it built.
@@ -280,28 +282,14 @@ func cached(dir, name string, ingredients ...string) string {
 }
 
 // save writes a compressed archive under its name, all of it or nothing.
-func save(path string, write func(io.Writer) error) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(path), ".new-*")
-	if err != nil {
-		return err
-	}
-	defer func() {
+func save(path string, write func(io.Writer) error) error {
+	return atomicfile.Write(path, 0o644, func(w io.Writer) error {
+		z, err := zstd.NewWriter(w)
 		if err != nil {
-			os.Remove(f.Name())
+			return err
 		}
-	}()
-	defer f.Close()
-	z, err := zstd.NewWriter(f)
-	if err != nil {
-		return err
-	}
-	if err := write(z); err != nil {
-		return errors.Join(err, z.Close())
-	}
-	if err := errors.Join(z.Close(), f.Chmod(0o644), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+		return errors.Join(write(z), z.Close())
+	})
 }
 
 // age rounds a duration to what people say.

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -212,25 +213,13 @@ func (p personal) put(name string, content []byte, mode os.FileMode) error {
 	if err := p.directory(path.Dir(name)); err != nil {
 		return err
 	}
-	temporary := name + ".vzcluster-new"
-	if err := p.RemoveAll(temporary); err != nil {
-		return err
-	}
-	f, err := p.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	// We write as the host's root: the file must become the container's.
-	if err := errors.Join(err, f.Chown(int(p.spec.UIDBase), int(p.spec.UIDBase)), f.Chmod(mode), f.Close()); err != nil {
-		return errors.Join(err, p.Remove(temporary))
-	}
 	if info, err := p.Lstat(name); err == nil && info.IsDir() {
 		if err := p.RemoveAll(name); err != nil {
 			return err
 		}
 	}
-	return p.Rename(temporary, name)
+	owner := int(p.spec.UIDBase) // the container's root
+	return atomicfile.WriteInRootNoSync(p.Root, name, content, mode, owner, owner)
 }
 
 // directory makes a missing directory, owned by the container's root.

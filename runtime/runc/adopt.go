@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/cgroups/manager"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -95,10 +96,7 @@ func (r *Runc) write(id int, record fields) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o711); err != nil {
 		return err
 	}
-	if err := os.WriteFile(file+".tmp", b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(file+".tmp", file)
+	return atomicfile.WriteFileNoSync(file, b, 0o600)
 }
 
 // nsNames are runc's names of the namespaces, with the kernel's.

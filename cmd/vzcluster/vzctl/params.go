@@ -184,20 +184,13 @@ func size(v string, unit int64, to **int64) error {
 	if unlimited(v) {
 		return errors.New("it must be limited here, since what is reserved decides where a container goes")
 	}
-	digits := v
-	if n := len(v); n > 0 {
-		if u, ok := map[byte]int64{'B': 1, 'K': 1 << 10, 'M': 1 << 20, 'G': 1 << 30, 'T': 1 << 40, 'P': page}[strings.ToUpper(v)[n-1]]; ok {
-			unit, digits = u, v[:n-1]
-		}
+	if pages, ok := strings.CutSuffix(strings.ToUpper(v), "P"); ok && pages != "" && strings.Trim(pages, "0123456789.") == "" {
+		v, unit = pages, page
 	}
-	f, err := strconv.ParseFloat(digits, 64)
-	if strings.Trim(digits, "0123456789.") != "" || err != nil {
-		return fmt.Errorf("%s is not a size, write for example 512M or 2G", v)
+	n, err := cluster.ParseBytesIn(v, unit)
+	if err != nil {
+		return err
 	}
-	if f *= float64(unit); f >= math.MaxInt64 {
-		return fmt.Errorf("%s is more than any machine has", v)
-	}
-	n := int64(f)
 	*to = &n
 	return nil
 }

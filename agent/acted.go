@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // load reads the records of what an earlier agent did since the machine booted.

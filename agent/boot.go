@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // bootWait bounds how long a container waits for those that come before it when its host boots.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Bounds of what is kept of limits that were met.

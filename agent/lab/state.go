@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // state is what lab.json holds. It is written before what it names can outlive its maker.

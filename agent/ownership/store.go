@@ -22,8 +22,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Names below Store.Dir. Everything is on the file system of the data, so that a rename moves a directory and a record

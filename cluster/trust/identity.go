@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Identity is what makes a host a member: who it is, and whom it trusts.

@@ -127,7 +127,7 @@ func rules() []rule {
 		{"agent", []string{"agent/api", "agent/ownership", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image", "runtime/blockcopy", "runtime/anondev"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{"cmd/vzcluster", []string{"agent/api", "cluster", "cmd/vzcluster/vzctl", "runtime/tarfile"}, "client commands talk to an agent; what they cannot do over the API they cannot do", wiring()},
-		{"internal/...", nil, "every package may import these utilities, so they import nothing of ours", nil},
+		{"runtime/atomicfile", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"cmd/...", []string{"..."}, "programs wire", nil},
 	}
 }
@@ -156,7 +156,7 @@ func importFaults(all []goFile) []string {
 		}
 		for _, p := range s.imports {
 			ours, is := strings.CutPrefix(p, module+"/")
-			if is && !within(ours, "internal/...") && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
+			if is && !within(ours, "runtime/atomicfile") && !slices.ContainsFunc(r.may, func(m string) bool { return within(ours, m) }) {
 				faults = append(faults, fmt.Sprintf("%s/%s imports %s, which %s must not: %s", s.dir, s.file, ours, r.dir, r.why))
 			}
 		}
@@ -167,7 +167,7 @@ func importFaults(all []goFile) []string {
 // confined are packages of others that few of ours may import, so that they can be exchanged in one place.
 func confined() map[string][]string {
 	return map[string][]string{
-		"github.com/google/renameio":       {"internal/atomicfile"},
+		"github.com/google/renameio":       {"runtime/atomicfile"},
 		"github.com/urfave/cli":            {"cmd/..."},
 		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent"}, // agent: only raft.StreamLayer; vzbench: the bare voters that ours are held against
 		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},

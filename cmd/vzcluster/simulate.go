@@ -14,7 +14,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 	"github.com/vzcluster/vzcluster/scheduler/simulate"
 )
 

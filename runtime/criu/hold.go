@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Whatever happens to us, CRIU lets no copy run that is not frozen: the last thing it does before it lets the processes

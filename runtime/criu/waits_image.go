@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // coreMagic marks CRIU's files of threads, core-N.img: two magic numbers, a length, and one message.

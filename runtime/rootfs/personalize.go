@@ -21,8 +21,8 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // maxRead bounds what is read of a file that the container may have written.

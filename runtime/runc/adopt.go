@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/cgroups/manager"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/atomicfile"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
 // Prepare implements runtime.OCI. It makes what `runc create` leaves, by runc's own libraries: the rules of the cgroup, and

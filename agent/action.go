@@ -76,7 +76,7 @@ func (m *member) mayDump(ctx context.Context, c *cluster.Container, how string, 
 		return errDown(c.Host)
 	}
 	var v api.Verdict
-	if err := m.peers.call(ctx, http.MethodPost, c.Host, fmt.Sprintf("/v1/local/containers/%d/check", c.ID), nil, &v); err != nil {
+	if err := m.peers.call(ctx, c.Host, api.RoutePeerPreflight.With(c.ID), nil, &v); err != nil {
 		return fmt.Errorf("it is not known whether %s can be %s: %w", c.Ref(), how, err)
 	}
 	for _, b := range v.Blockers {
@@ -87,7 +87,7 @@ func (m *member) mayDump(ctx context.Context, c *cluster.Container, how string, 
 	if len(v.Blockers) == 0 {
 		return nil
 	}
-	return m.callOwner(ctx, c, "kill", nil) // its sessions, before it is suspended
+	return m.callOwner(ctx, c, api.RoutePeerKill, nil) // its sessions, before it is suspended
 }
 
 // follow has the owner act on what is wanted of a container, and returns when that is reached.
@@ -99,12 +99,12 @@ func (m *member) follow(ctx context.Context, now *cluster.Container, want cluste
 		return nil, errDown(now.Host)
 	}
 	if force && (want == cluster.WantStopped || want == cluster.WantDestroyed) {
-		if err := m.callOwner(ctx, now, "kill", nil); err != nil && !errors.Is(err, errDial) {
+		if err := m.callOwner(ctx, now, api.RoutePeerKill, nil); err != nil && !errors.Is(err, errDial) {
 			return nil, fmt.Errorf("%s cannot be killed: %w", now.Ref(), err)
 		}
 	}
 	if restart {
-		if err := m.callOwner(ctx, now, "sync", syncRequest{Epoch: now.Epoch}); errors.Is(err, errDial) {
+		if err := m.callOwner(ctx, now, api.RoutePeerSync, syncRequest{Epoch: now.Epoch}); errors.Is(err, errDial) {
 			return nil, errDown(now.Host)
 		} else if err != nil {
 			return nil, err

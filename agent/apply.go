@@ -71,7 +71,7 @@ func (m *member) apply(ctx context.Context, c cluster.Command) (any, error) {
 			return result, err
 		}
 		result := resultOf(c)
-		err := m.peers.call(ctx, http.MethodPost, leader, "/v1/apply", json.RawMessage(quote(entry)), result)
+		err := m.peers.call(ctx, leader, api.RoutePeerApply, json.RawMessage(quote(entry)), result)
 		unknown = unknown || (retryable(err) && !errors.Is(err, errDial))
 		return result, err
 	})
@@ -87,7 +87,7 @@ func (m *member) read(ctx context.Context, id int) (*cluster.Container, error) {
 			return m.readHere(ctx, id)
 		}
 		c := &cluster.Container{}
-		return c, m.peers.call(ctx, http.MethodGet, leader, fmt.Sprintf("/v1/read/%d", id), nil, c)
+		return c, m.peers.call(ctx, leader, api.RoutePeerRead.With(id), nil, c)
 	})
 	if err != nil {
 		return nil, err

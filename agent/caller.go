@@ -57,13 +57,13 @@ func (a *Agent) identify(next http.Handler) http.Handler {
 			c.remote = true
 			name, serial, ok := trust.PeerOf(*r.TLS)
 			m := a.member.Load()
-			if ok && m != nil && r.URL.Path == routeMembership {
+			if ok && m != nil && r.URL.Path == api.RoutePeerMembership.Path() {
 				m.handleMembership(w, r)
 				return
 			}
 			if ok && m != nil && m.mayAsk(name, serial) {
 				c.peer = name
-			} else if r.Method+" "+r.URL.Path != api.RouteEnroll {
+			} else if api.Route(r.Method+" "+r.URL.Path) != api.RouteEnroll {
 				respond(w, nil, api.Errorf(api.CodeDenied, "use the agent's socket, or join the cluster",
 					"only hosts of this cluster may ask from afar"))
 				return

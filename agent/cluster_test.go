@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/migrate"
@@ -35,7 +36,7 @@ type testHost struct {
 	agent  *Agent
 	ended  chan error  // gets Run's error
 	full   atomic.Bool // the disk under the replicated state
-	*api.Client
+	*client.Client
 }
 
 // testCluster is a few hosts on the loopback interface.
@@ -120,7 +121,7 @@ func (h *testHost) start() {
 	case <-time.After(patience):
 		h.t.Fatalf("the agent of %s does not become ready", h.cfg.Name)
 	}
-	h.Client, err = api.NewClient("unix://"+a.SocketPath(), nil)
+	h.Client, err = client.New("unix://"+a.SocketPath(), nil)
 	must(h.t, err)
 }
 

@@ -28,7 +28,7 @@ func (m *member) handleCollect(_ http.ResponseWriter, r *http.Request) (any, err
 		var copies []api.TemplateCopy
 		err := errors.New("it is down")
 		if m.up(h.Name) {
-			err = m.peers.call(r.Context(), http.MethodPost, h.Name, "/v1/local/templates/gc", req, &copies)
+			err = m.peers.call(r.Context(), h.Name, api.RoutePeerTemplateGC, req, &copies)
 		}
 		if err != nil {
 			out.Failed = append(out.Failed, api.HostFailure{Host: h.Name, Error: err.Error()})

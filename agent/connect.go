@@ -115,7 +115,7 @@ func (m *member) connected(ctx context.Context, old, now *cluster.Container) err
 	if m.down(wait, now.Host) {
 		return errDown(now.Host)
 	}
-	err = m.callOwner(wait, now, "sync", syncRequest{Epoch: now.Epoch, Network: want})
+	err = m.callOwner(wait, now, api.RoutePeerSync, syncRequest{Epoch: now.Epoch, Network: want})
 	if api.CodeOf(err) == api.CodeRefused {
 		return errors.Join(err, m.putBack(ctx, old, now))
 	}

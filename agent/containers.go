@@ -169,7 +169,7 @@ func (m *member) answers(ctx context.Context, host string) bool {
 func (m *member) knock(ctx context.Context, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	err := m.peers.call(ctx, http.MethodGet, host, "/v1/local/ping", nil, nil)
+	err := m.peers.call(ctx, host, api.RoutePeerPing, nil, nil)
 	if errors.As(err, new(*api.Error)) {
 		return nil // it is there and does not want to talk
 	}
@@ -253,8 +253,8 @@ func (m *member) await(ctx context.Context, id int, done outcome) (*cluster.Cont
 }
 
 // callOwner sends a request to the agent of a container's host.
-func (m *member) callOwner(ctx context.Context, c *cluster.Container, what string, in any) error {
-	return m.peers.call(ctx, http.MethodPost, c.Host, fmt.Sprintf("/v1/local/containers/%d/%s", c.ID, what), in, nil)
+func (m *member) callOwner(ctx context.Context, c *cluster.Container, route api.Route, in any) error {
+	return m.peers.call(ctx, c.Host, route.With(c.ID), in, nil)
 }
 
 // handleSet changes a container. New limits of a running one are answered for when the kernel enforces them; when it
@@ -315,7 +315,7 @@ func (m *member) enforce(ctx context.Context, old, c *cluster.Container) error {
 	if m.down(wait, c.Host) {
 		return later
 	}
-	err := m.callOwner(wait, c, "sync", syncRequest{Epoch: c.Epoch, Limits: &c.Limits})
+	err := m.callOwner(wait, c, api.RoutePeerSync, syncRequest{Epoch: c.Epoch, Limits: &c.Limits})
 	switch {
 	case err == nil:
 		return nil

@@ -11,9 +11,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// routeLocalLog asks a host for what CRIU wrote there about an operation.
-const routeLocalLog = "GET /v1/local/operations/{id}/log" // -> map[string][]byte
-
 // Logs implements Migrator.
 func (mv *mover) Logs(operation string) (map[string][]byte, error) { return mv.moves.Logs(operation) }
 
@@ -40,7 +37,7 @@ func (m *member) handleOperationLog(w http.ResponseWriter, r *http.Request) {
 	var text []byte
 	for _, host := range []string{op.From, op.To} {
 		logs := map[string][]byte{}
-		if err := m.peers.call(r.Context(), http.MethodGet, host, "/v1/local/operations/"+id+"/log", nil, &logs); err != nil {
+		if err := m.peers.call(r.Context(), host, api.RoutePeerOperationLog.With(id), nil, &logs); err != nil {
 			text = fmt.Appendf(text, "== %s cannot be asked: %v ==\n", host, err)
 			continue
 		}

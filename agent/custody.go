@@ -8,12 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cluster"
 )
-
-// routeJudge takes []cluster.Stamp and answers []cluster.Ruling for the asking host, after a barrier.
-const routeJudge = "POST /v1/read/ownership"
 
 // OwnershipStore returns the ownership records and orphans of a host with this configuration.
 func (c Config) OwnershipStore() ownership.Store {
@@ -55,7 +53,7 @@ func (c *custodian) Judge(ctx context.Context, stamps []cluster.Stamp) (rulings 
 	defer cancel()
 	_, err = c.m.untilLed(ctx, func(leader string, mine bool) (_ any, err error) {
 		if !mine {
-			return nil, c.m.peers.call(ctx, http.MethodPost, leader, "/v1/read/ownership", stamps, &rulings)
+			return nil, c.m.peers.call(ctx, leader, api.RoutePeerOwnership, stamps, &rulings)
 		}
 		rulings, err = c.judgeHere(ctx, c.Host, stamps)
 		return nil, err

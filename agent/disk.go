@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -22,7 +23,7 @@ const diskTime = 2 * time.Minute
 func (m *member) handleDisk(_ http.ResponseWriter, r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), diskTime)
 	defer cancel()
-	hosts, path := m.store.State().Hosts(), "/v1/local/disk"
+	hosts, route := m.store.State().Hosts(), api.RoutePeerDisk
 	if ct := r.URL.Query().Get("ct"); ct != "" {
 		c, err := m.find(ct)
 		if err != nil {
@@ -31,10 +32,10 @@ func (m *member) handleDisk(_ http.ResponseWriter, r *http.Request) (any, error)
 		if !c.Waits() && !m.alive(c.Host) && c.Host != m.name {
 			return nil, errDown(c.Host)
 		}
-		path += "?ct=" + strconv.Itoa(c.ID)
+		route = route.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
 		hosts = []*cluster.Host{m.store.State().Host(c.Host)}
 	}
-	out := gather[api.Disk](ctx, m, hosts, path, "a host does not say what its containers take of the disk")
+	out := gather[api.Disk](ctx, m, hosts, route, "a host does not say what its containers take of the disk")
 	slices.SortFunc(out, func(a, b api.Disk) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
 }

@@ -29,17 +29,17 @@ const (
 
 // handleExec passes an exec session on to the container's owner.
 func (m *member) handleExec(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "exec", m.handleOwnerExec)
+	m.toOwner(w, r, api.RoutePeerExec, m.handleOwnerExec)
 }
 
 // handleLogs passes a request for a log on to the container's owner.
 func (m *member) handleLogs(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "logs", m.handleOwnerLogs)
+	m.toOwner(w, r, api.RoutePeerLogs, m.handleOwnerLogs)
 }
 
 // toOwner has a request answered by the container's owner, whom this replica or else the leader knows. While there is no
 // leader an unknown container may just not have come to this replica, as after a restart of the agent: that is waited for.
-func (m *member) toOwner(w http.ResponseWriter, r *http.Request, what string, here http.HandlerFunc) {
+func (m *member) toOwner(w http.ResponseWriter, r *http.Request, route api.Route, here http.HandlerFunc) {
 	ctx, cancel := context.WithTimeout(r.Context(), m.timing.Quorum)
 	defer cancel()
 	c, err := m.find(r.PathValue("ct"))
@@ -63,7 +63,7 @@ func (m *member) toOwner(w http.ResponseWriter, r *http.Request, what string, he
 		here(w, r)
 		return
 	}
-	m.passToOwner(c, what, w, r)
+	m.passToOwner(c, route, w, r)
 }
 
 // handleOwnerExec runs a command in a container of this host.
@@ -115,7 +115,7 @@ func (m *member) endAbandoned(r *http.Request, id int, s *session) {
 	for _, by := range s.through {
 		var now sign
 		host, run, _ := strings.Cut(by, "/")
-		if err := m.peers.call(ctx, http.MethodGet, host, "/v1/local/ping", nil, &now); err != nil || now.Agent != run {
+		if err := m.peers.call(ctx, host, api.RoutePeerPing, nil, &now); err != nil || now.Agent != run {
 			m.log.Info("a command waits for its user, who came through an agent that has ended", "container", id, "through", host)
 			return
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -199,7 +200,7 @@ func TestExecAndLogs(t *testing.T) {
 	for _, h := range l.hosts { // one of them owns it, the other does not
 		var out, errs bytes.Buffer
 		big := strings.Repeat("0123456789abcdef", 1<<16)
-		code, err := h.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}}, api.Streams{
+		code, err := h.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}}, client.Streams{
 			Stdin: strings.NewReader(big), Stdout: &out, Stderr: &errs,
 		})
 		must(t, err)
@@ -207,13 +208,13 @@ func TestExecAndLogs(t *testing.T) {
 			t.Errorf("cat through %s: code %d, %d bytes of %d came back", h.cfg.Name, code, out.Len(), len(big))
 		}
 		out.Reset()
-		code, err = h.Exec(t.Context(), "101", api.Exec{Args: []string{"nonsense"}}, api.Streams{Stdout: &out, Stderr: &errs})
+		code, err = h.Exec(t.Context(), "101", api.Exec{Args: []string{"nonsense"}}, client.Streams{Stdout: &out, Stderr: &errs})
 		must(t, err)
 		if code != 127 || errs.String() != "no such command" {
 			t.Errorf("nonsense through %s: code %d, %q", h.cfg.Name, code, errs.String())
 		}
 		out.Reset()
-		_, err = h.Exec(t.Context(), "web", api.Exec{Args: []string{"tty"}, TTY: true, Rows: 24, Cols: 80}, api.Streams{Stdout: &out, Stderr: &errs})
+		_, err = h.Exec(t.Context(), "web", api.Exec{Args: []string{"tty"}, TTY: true, Rows: 24, Cols: 80}, client.Streams{Stdout: &out, Stderr: &errs})
 		must(t, err)
 		if out.String() != "a terminal of 24x80 in 101" {
 			t.Errorf("a terminal through %s said %q", h.cfg.Name, out.String())
@@ -224,11 +225,11 @@ func TestExecAndLogs(t *testing.T) {
 			t.Errorf("the log through %s: %q", h.cfg.Name, out.String())
 		}
 	}
-	_, err := hosts[0].Exec(t.Context(), "none", api.Exec{Args: []string{"cat"}}, api.Streams{})
+	_, err := hosts[0].Exec(t.Context(), "none", api.Exec{Args: []string{"cat"}}, client.Streams{})
 	wantCode(t, err, api.CodeNotFound)
 	_, err = hosts[0].Action(t.Context(), "web", "stop", api.ActionRequest{})
 	must(t, err)
-	_, err = hosts[1].Exec(t.Context(), c.Name, api.Exec{Args: []string{"cat"}}, api.Streams{})
+	_, err = hosts[1].Exec(t.Context(), c.Name, api.Exec{Args: []string{"cat"}}, client.Streams{})
 	wantCode(t, err, api.CodeConflict)
 }
 
@@ -258,9 +259,9 @@ func TestExecOutlivesTheAgentThatWasAsked(t *testing.T) {
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Name: "web", Template: "tiny", Host: l.followers()[1].cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
 	must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	done, client := make(chan error, 1), asked.Client
+	done, conn := make(chan error, 1), asked.Client
 	go func() {
-		_, err := client.Exec(ctx, "web", api.Exec{Args: []string{"hang"}}, api.Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := conn.Exec(ctx, "web", api.Exec{Args: []string{"hang"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard})
 		done <- err
 	}()
 	is := func(running, returned int) func() error {
@@ -293,9 +294,9 @@ func TestExecWhoseOutputWasLost(t *testing.T) {
 	must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	done, client := make(chan error, 1), asked.Client
+	done, conn := make(chan error, 1), asked.Client
 	go func() {
-		_, err := client.Exec(ctx, "web", api.Exec{Args: []string{"hang", "a line"}}, api.Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := conn.Exec(ctx, "web", api.Exec{Args: []string{"hang", "a line"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard})
 		done <- err
 	}()
 	runs := func(n int) func() error {
@@ -321,7 +322,7 @@ func TestExecEndsWithItsClient(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		_, err := hosts[0].Exec(ctx, "web", api.Exec{Args: []string{"hang"}}, api.Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := hosts[0].Exec(ctx, "web", api.Exec{Args: []string{"hang"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard})
 		done <- err
 	}()
 	is := func(want int) func() error {

@@ -18,12 +18,12 @@ import (
 
 // handleFiles passes a copy out of a container on to the container's owner.
 func (m *member) handleFiles(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "files", m.handleOwnerFiles)
+	m.toOwner(w, r, api.RoutePeerFiles, m.handleOwnerFiles)
 }
 
 // handleFilesPut passes a copy into a container on to the container's owner.
 func (m *member) handleFilesPut(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "files", m.handleOwnerFilesPut)
+	m.toOwner(w, r, api.RoutePeerFilesPut, m.handleOwnerFilesPut)
 }
 
 // handleOwnerFiles sends a file or folder of a container of this host as a tar archive. What goes wrong after it has begun

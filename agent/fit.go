@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"path/filepath"
 	"strconv"
 
@@ -116,12 +117,6 @@ func (m *member) noTemplate(digest string) string {
 	return "no host that is up has a copy"
 }
 
-// routeFit asks a target whether it could take a container; routeOffer the owner for what the target must know.
-const (
-	routeOffer = "GET /v1/local/containers/{id}/offer" // ?live=1 -> migrate.Offer
-	routeFit   = "POST /v1/local/containers/{id}/fit"  // migrate.Offer -> []migrate.Blocker
-)
-
 func (m *member) handleOffer(_ http.ResponseWriter, r *http.Request) (any, error) {
 	id, err := m.migratable(r)
 	if err != nil {
@@ -163,14 +158,13 @@ func (m *member) migratable(r *http.Request) (int, error) {
 func (m *member) unfit(ctx context.Context, c *cluster.Container, to, mode string) ([]migrate.Blocker, error) {
 	var o migrate.Offer
 	var found []migrate.Blocker
-	path := fmt.Sprintf("/v1/local/containers/%d/", c.ID)
-	query := ""
+	query := url.Values{}
 	if cluster.Alive(mode) {
-		query = "?live=1"
+		query.Set("live", "1")
 	}
-	err := m.peers.call(ctx, http.MethodGet, c.Host, path+"offer"+query, nil, &o)
+	err := m.peers.call(ctx, c.Host, api.RoutePeerSourceInfo.With(c.ID).Query(query), nil, &o)
 	if o.PostCopy = mode == cluster.ModePostCopy; err == nil {
-		err = m.peers.call(ctx, http.MethodPost, to, path+"fit", o, &found)
+		err = m.peers.call(ctx, to, api.RoutePeerCheckTarget.With(c.ID), o, &found)
 	}
 	if errors.Is(err, cluster.ErrNotFound) || errors.Is(err, runtime.ErrNotFound) || api.CodeOf(err) == api.CodeNotFound {
 		return nil, nil

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httputil"
@@ -148,8 +147,8 @@ func (m *member) watchLeader(ctx context.Context, host string, got <-chan struct
 	}
 }
 
-// passToOwner sends a request to the host of a container; what names one of the hosts-only routes.
-func (m *member) passToOwner(c *cluster.Container, what string, w http.ResponseWriter, r *http.Request) {
+// passToOwner sends a request to the host of a container; route is one of the hosts-only routes.
+func (m *member) passToOwner(c *cluster.Container, route api.Route, w http.ResponseWriter, r *http.Request) {
 	if c.Waits() {
 		respond(w, nil, errWaits(c))
 		return
@@ -159,7 +158,7 @@ func (m *member) passToOwner(c *cluster.Container, what string, w http.ResponseW
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
 			p.Out.Header.Add(headerAgent, m.name+"/"+m.run)
-			p.Out.URL.Path, p.Out.URL.RawPath = fmt.Sprintf("/v1/local/containers/%d/%s", c.ID, what), ""
+			p.Out.URL.Path, p.Out.URL.RawPath = route.With(c.ID).Path(), ""
 		},
 		Transport:     m.peers.http,
 		FlushInterval: -1,

@@ -30,7 +30,7 @@ func (m *member) withoutRoom(ctx context.Context) []string {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dialTimeout) // who asks may have given up the leader already
 	defer cancel()
-	return gather[string](ctx, m, voters, "/v1/local/full", "a host does not say whether its disk is full")
+	return gather[string](ctx, m, voters, api.RoutePeerDiskFull, "a host does not say whether its disk is full")
 }
 
 // errNoLeader is what a request gets when no leader answered for it in time: because of a full disk, or of hosts that are down.

@@ -58,7 +58,7 @@ func (w *usageWatch) tell(ctx context.Context, now time.Time) {
 	r.Pressure = w.pressure(now)
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	if err := w.m.peers.call(ctx, http.MethodPost, leader, "/v1/local/usage", r, nil); err != nil {
+	if err := w.m.peers.call(ctx, leader, api.RoutePeerUsageReport, r, nil); err != nil {
 		w.told.leader = "" // all is told again
 		w.m.log.Debug("the leader was not told what containers use", "leader", leader, "error", err)
 		return

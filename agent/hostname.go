@@ -55,7 +55,7 @@ func (m *member) later(ctx context.Context, old, now *cluster.Container) (notes 
 	if now.Hostname != old.Hostname {
 		wait, cancel := context.WithTimeout(ctx, defaultWait)
 		defer cancel()
-		if err := m.callOwner(wait, now, "hostname", hostnameRequest{now.Hostname}); err != nil {
+		if err := m.callOwner(wait, now, api.RoutePeerHostname, hostnameRequest{now.Hostname}); err != nil {
 			m.log.Warn("a host name could not be changed at once", "container", now.ID, "error", err)
 			notes = append(notes, fmt.Sprintf("the host name %s needs a restart: %v", now.Hostname, err))
 		}

@@ -16,7 +16,7 @@ import (
 
 // handleInside passes changes of files inside a container on to the container's owner. They go into no log.
 func (m *member) handleInside(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "inside", jsonHandler(m, (*member).handleOwnerInside))
+	m.toOwner(w, r, api.RoutePeerCustomize, jsonHandler(m, (*member).handleOwnerInside))
 }
 
 func jsonHandler(m *member, f answerer) http.HandlerFunc {

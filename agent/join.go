@@ -95,7 +95,7 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 		return d.DialContext(ctx, "tcp", addr)
 	}}
 	defer transport.CloseIdleConnections()
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+req.Address+"/v1/enroll", bytes.NewReader(body))
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+req.Address+api.RouteEnroll.Path(), bytes.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -180,7 +180,7 @@ func TestWhoMayAskFromAfar(t *testing.T) {
 		t.Errorf("with an old certificate: %d %s", code, said)
 	}
 	// Routes for hosts are not for users on the socket.
-	if err := first.Call(t.Context(), api.RouteRead, nil, nil, "101"); api.CodeOf(err) != api.CodeDenied {
+	if err := first.Call(t.Context(), api.RoutePeerRead.With(101), nil, nil); api.CodeOf(err) != api.CodeDenied {
 		t.Errorf("a user asks as a host would: %v", err)
 	}
 }

@@ -101,7 +101,7 @@ func (m *member) letGo(ctx context.Context, plan *cluster.Operation) (goesOn boo
 				m.log.Debug("this host leaves, and leads until another one does", "error", err)
 			}
 		case !h.Voter && !told:
-			if err := m.peers.call(ctx, http.MethodPost, h.Name, "/v1/local/leave", nil, nil); err != nil {
+			if err := m.peers.call(ctx, h.Name, api.RoutePeerLeave, nil, nil); err != nil {
 				m.log.Warn("a host that leaves could not be told; it finds out when it asks", "host", h.Name, "error", err)
 			}
 			told = true
@@ -180,7 +180,7 @@ func (m *member) forgotten(ctx context.Context) bool {
 		}
 		ask, cancel := context.WithTimeout(ctx, 2*dialTimeout)
 		var answer membership
-		err := m.peers.call(ask, http.MethodGet, h.Name, routeMembership, nil, &answer)
+		err := m.peers.call(ask, h.Name, api.RoutePeerMembership, nil, &answer)
 		cancel()
 		if err == nil && answer.Gone {
 			return true
@@ -248,7 +248,7 @@ func (a *Agent) sayEnded(ctx context.Context, left []byte) {
 			continue
 		}
 		ask, cancel := context.WithTimeout(ctx, 2*dialTimeout)
-		if err := p.call(ask, http.MethodPost, host, routeMembership, nil, nil); err != nil { // only the leader takes it
+		if err := p.call(ask, host, api.RoutePeerReleaseVolumes, nil, nil); err != nil { // only the leader takes it
 			a.log.Debug("a host does not take it that the containers here have ended", "to", host, "error", err)
 		}
 		cancel()

@@ -268,7 +268,7 @@ func (m *member) handleEvents(_ http.ResponseWriter, r *http.Request) (any, erro
 	for i, h := range hosts {
 		if h.Name == m.name || m.alive(h.Name) {
 			all.Go(func() error {
-				if err := m.peers.call(ctx, http.MethodGet, h.Name, "/v1/local/events", nil, &found[i]); err != nil {
+				if err := m.peers.call(ctx, h.Name, api.RoutePeerEvents, nil, &found[i]); err != nil {
 					m.log.Warn("a host does not say which limits were met on it", "host", h.Name, "error", err)
 				}
 				return nil
@@ -288,7 +288,7 @@ func (m *member) handleBeans(w http.ResponseWriter, r *http.Request) {
 		respond(w, nil, err)
 		return
 	}
-	m.passToOwner(c, "beans", w, r)
+	m.passToOwner(c, api.RoutePeerBeancounters, w, r)
 }
 
 func (m *member) handleOwnerBeans(_ http.ResponseWriter, r *http.Request) (any, error) {

@@ -132,7 +132,7 @@ func (m *member) emptied(ctx context.Context, plan *cluster.Operation, round clu
 		return false, m.pauseFor(ctx, plan, h.Name+" is empty; 'vzcluster plan resume' when it is maintained")
 	}
 	var boot string
-	if err := m.peers.call(ctx, http.MethodGet, h.Name, "/v1/local/boot", nil, &boot); err != nil {
+	if err := m.peers.call(ctx, h.Name, api.RoutePeerBootID, nil, &boot); err != nil {
 		return false, fmt.Errorf("host %s does not say which kernel runs: %w", h.Name, err)
 	}
 	round.Stage, round.Boot = cluster.RoundHook, boot
@@ -195,7 +195,7 @@ func (m *member) runTurnHook(ctx context.Context, plan *cluster.Operation, round
 		return false, errors.New("this host is maintained, another one leads meanwhile")
 	}
 	ask := turnHook{Key: fmt.Sprintf("%s-%d", plan.ID, round.Turn), Hook: round.Hook, Boot: round.Boot}
-	err := m.peers.call(ctx, http.MethodPost, host, "/v1/local/turn", ask, nil)
+	err := m.peers.call(ctx, host, api.RoutePeerMaintenanceHook, ask, nil)
 	var answer *api.Error
 	if err != nil && errors.As(err, &answer) && ctx.Err() == nil {
 		return false, m.endPlan(ctx, plan.ID, cluster.OpFailed, fmt.Sprintf("the hook failed on %s, which stays cordoned: %v", host, err))

@@ -13,11 +13,11 @@ import (
 
 // handleMount and handleUmount pass on to the container's owner.
 func (m *member) handleMount(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "mount", jsonHandler(m, (*member).handleOwnerMount))
+	m.toOwner(w, r, api.RoutePeerMount, jsonHandler(m, (*member).handleOwnerMount))
 }
 
 func (m *member) handleUmount(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "umount", jsonHandler(m, (*member).handleOwnerUmount))
+	m.toOwner(w, r, api.RoutePeerUnmount, jsonHandler(m, (*member).handleOwnerUmount))
 }
 
 // handleOwnerMount mounts the root of a stopped container of this host, or a snapshot, for people.

@@ -127,8 +127,8 @@ func unfitMode(c *cluster.Container, mode string) string {
 // check asks a container's owner what would be in the way of a live migration, and the target whether it could take it.
 func (m *member) check(ctx context.Context, c *cluster.Container, to, mode string) (v api.Verdict, err error) {
 	if cluster.Alive(mode) {
-		path := fmt.Sprintf("/v1/local/containers/%d/check?to=%s", c.ID, url.QueryEscape(to))
-		if err := m.peers.call(ctx, http.MethodPost, c.Host, path, nil, &v); err != nil {
+		route := api.RoutePeerPreflight.With(c.ID).Query(url.Values{"to": {to}})
+		if err := m.peers.call(ctx, c.Host, route, nil, &v); err != nil {
 			return v, err
 		}
 		v.Blockers = append(v.Blockers, c.Verdict.Failures()...)

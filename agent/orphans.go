@@ -6,20 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-)
-
-// Routes by which the leader asks a host about its orphans.
-const (
-	localOrphans            = "/v1/local/orphans"
-	routeLocalOrphans       = "GET " + localOrphans                    // ?size=1 -> []hostOrphan
-	routeLocalOrphanRemove  = "DELETE " + localOrphans + "/{id}"       // -> {}
-	routeLocalOrphanAdopted = "POST " + localOrphans + "/{id}/adopted" // -> {}, when its data is in place
 )
 
 // hostOrphan is an orphan as its host describes it.
@@ -47,7 +40,7 @@ func (o *orphanService) list(r *http.Request) (any, error) {
 	found, errs := make([][]hostOrphan, len(hosts)), make([]error, len(hosts))
 	var all sync.WaitGroup
 	for i, h := range hosts {
-		all.Go(func() { found[i], errs[i] = o.ask(ctx, h.Name, "?size=1") })
+		all.Go(func() { found[i], errs[i] = o.ask(ctx, h.Name, url.Values{"size": {"1"}}) })
 	}
 	all.Wait()
 	out := api.OrphanList{Orphans: []api.Orphan{}}
@@ -62,11 +55,11 @@ func (o *orphanService) list(r *http.Request) (any, error) {
 	return out, nil
 }
 
-func (o *orphanService) ask(ctx context.Context, host, query string) (found []hostOrphan, err error) {
+func (o *orphanService) ask(ctx context.Context, host string, query url.Values) (found []hostOrphan, err error) {
 	if o.m.down(ctx, host) {
 		return nil, api.Errorf(api.CodeConflict, "", "host %s is down", host)
 	}
-	err = o.m.peers.call(ctx, http.MethodGet, host, localOrphans+query, nil, &found)
+	err = o.m.peers.call(ctx, host, api.RoutePeerOrphans.Query(query), nil, &found)
 	for i := range found {
 		found[i].Host = host
 	}
@@ -79,7 +72,7 @@ func (o *orphanService) find(r *http.Request) (hostOrphan, []hostOrphan, error) 
 	if o.m.store.State().Host(host) == nil {
 		return hostOrphan{}, nil, notFound("host", host, "vzcluster host ls")
 	}
-	all, err := o.ask(r.Context(), host, "")
+	all, err := o.ask(r.Context(), host, nil)
 	if err != nil {
 		return hostOrphan{}, nil, err
 	}
@@ -116,7 +109,7 @@ func (o *orphanService) adopt(r *http.Request) (any, error) {
 	o.m.spread()
 	ctx, cancel := context.WithTimeout(r.Context(), defaultWait)
 	defer cancel()
-	err = o.m.peers.call(ctx, http.MethodPost, orphan.Host, localOrphans+"/"+orphan.ID+"/adopted", nil, nil)
+	err = o.m.peers.call(ctx, orphan.Host, api.RoutePeerOrphanAdopted.With(orphan.ID), nil, nil)
 	if err != nil {
 		return nil, api.Errorf(api.CodeFailed, "the host keeps trying; see its log",
 			"orphan %s is adopted, but %s has not moved its data into place: %v", orphan.ID, orphan.Host, err)
@@ -137,7 +130,7 @@ func (o *orphanService) remove(r *http.Request) (any, error) {
 	if by := o.m.store.State().Adopter(&orphan.Orphan.Orphan); by != "" {
 		return nil, api.Errorf(api.CodeConflict, "", "orphan %s was adopted as %s", orphan.ID, by)
 	}
-	return nil, o.m.peers.call(r.Context(), http.MethodDelete, orphan.Host, localOrphans+"/"+orphan.ID, nil, nil)
+	return nil, o.m.peers.call(r.Context(), orphan.Host, api.RoutePeerOrphanRemove.With(orphan.ID), nil, nil)
 }
 
 func (o *orphanService) listLocal(r *http.Request) (any, error) {

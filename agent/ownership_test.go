@@ -120,7 +120,7 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	must(t, err)
 	_, err = h.PutTemplate(ctx, "tiny", nil, strings.NewReader("a tiny root"))
 	must(t, err)
-	must(t, h.Call(ctx, api.RouteTemplateDrop, nil, nil, "tiny"))
+	must(t, h.Call(ctx, api.RouteTemplateDelete.With("tiny"), nil, nil))
 	_, err = h.PutTemplate(ctx, "tiny", nil, strings.NewReader("a newer root"))
 	must(t, err)
 	starts := h.engine.count()

@@ -22,7 +22,7 @@ const dialTimeout = 2 * time.Second
 // errDial marks a request that never left: it may be tried again, whatever it was.
 var errDial = errors.New("cannot be reached")
 
-// peers speaks to the other hosts. URLs name hosts (https://host2/v1/...); where a host is, the replica knows.
+// peers speaks to the other hosts. URLs name hosts (https://host2/...); where a host is, the replica knows.
 type peers struct {
 	id      *trust.Identity
 	address func(host string) string // host:port, empty when unknown
@@ -68,7 +68,7 @@ func (p *peers) dial(ctx context.Context, name, address, alpn string) (net.Conn,
 
 // call sends JSON to a host and reads its answer into out (nil: thrown away). An error that the host answered is a
 // *api.Error and the sentinel that it was over there; one that wraps errDial has never reached the host.
-func (p *peers) call(ctx context.Context, method, host, path string, in, out any) error {
+func (p *peers) call(ctx context.Context, host string, route api.Route, in, out any) error {
 	var body io.Reader
 	if in != nil {
 		raw, err := json.Marshal(in)
@@ -77,7 +77,7 @@ func (p *peers) call(ctx context.Context, method, host, path string, in, out any
 		}
 		body = bytes.NewReader(raw)
 	}
-	res, err := p.do(ctx, method, host, path, body)
+	res, err := p.do(ctx, host, route, body)
 	if err != nil {
 		return err
 	}
@@ -93,8 +93,8 @@ func (p *peers) call(ctx context.Context, method, host, path string, in, out any
 }
 
 // do sends a request to a host and returns its successful answer.
-func (p *peers) do(ctx context.Context, method, host, path string, body io.Reader) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "https://"+host+path, body)
+func (p *peers) do(ctx context.Context, host string, route api.Route, body io.Reader) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, route.Method(), "https://"+host+route.Path(), body)
 	if err != nil {
 		return nil, err
 	}

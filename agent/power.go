@@ -77,7 +77,7 @@ func (m *member) switchPower(ctx context.Context, h *cluster.Host, on bool) erro
 		if on {
 			return wakeOnLAN(p)
 		}
-		err := m.peers.call(ctx, http.MethodPost, h.Name, "/v1/local/poweroff", nil, nil)
+		err := m.peers.call(ctx, h.Name, api.RoutePeerPowerOff, nil, nil)
 		if err != nil && !m.alive(h.Name) {
 			return nil // it was quicker than its answer
 		}

@@ -9,7 +9,7 @@ import (
 
 // handleProcesses passes on to the owner, which looks.
 func (m *member) handleProcesses(w http.ResponseWriter, r *http.Request) {
-	m.toOwner(w, r, "processes", jsonHandler(m, (*member).handleOwnerProcesses))
+	m.toOwner(w, r, api.RoutePeerProcesses, jsonHandler(m, (*member).handleOwnerProcesses))
 }
 
 func (m *member) handleOwnerProcesses(_ http.ResponseWriter, r *http.Request) (any, error) {

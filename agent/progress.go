@@ -11,9 +11,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// routeProgress asks the source of a migration how far it is.
-const routeProgress = "GET /v1/local/operations/{id}/progress" // -> cluster.Progress
-
 // progressTime is how long a source may take to say how far it is; an answer without that is better than none.
 const progressTime = time.Second
 
@@ -44,7 +41,7 @@ func (m *member) progress(ctx context.Context, op *cluster.Operation) *cluster.P
 	ctx, cancel := context.WithTimeout(ctx, progressTime)
 	defer cancel()
 	var p cluster.Progress
-	err := m.peers.call(ctx, http.MethodGet, op.From, "/v1/local/operations/"+op.ID+"/progress", nil, &p)
+	err := m.peers.call(ctx, op.From, api.RoutePeerProgress.With(op.ID), nil, &p)
 	if err != nil || len(p.Stages) == 0 {
 		return nil
 	}

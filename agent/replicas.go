@@ -9,6 +9,7 @@ import (
 	"io"
 	"math"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"strconv"
@@ -25,7 +26,7 @@ import (
 
 // The host of a replica sends checksums of its layer, and the host of the original answers with the blocks that differ.
 
-// headerSize, in the answer to routeChanges, is the size in bytes of the original's image. The passes follow only if the
+// headerSize, in the answer to api.RoutePeerReplicaChanges, is the size in bytes of the original's image. The passes follow only if the
 // request has named the same size.
 const headerSize = "Vz-Size"
 
@@ -123,7 +124,7 @@ func (m *member) pull(ctx context.Context, c *cluster.Container, spec runtime.Sp
 // receiveLayer makes the next layer of a replica equal to the layer of its original.
 func (m *member) receiveLayer(ctx context.Context, id int, host string) (received int64, err error) {
 	ask := func(size int64, checksums io.Reader) (*http.Response, int64, error) {
-		res, err := m.peers.do(ctx, http.MethodPost, host, fmt.Sprintf("/v1/local/replicas/%d/changes?size=%d", id, size), checksums)
+		res, err := m.peers.do(ctx, host, api.RoutePeerReplicaChanges.With(id).Query(url.Values{"size": {fmt.Sprint(size)}}), checksums)
 		if err != nil {
 			return nil, 0, err
 		}

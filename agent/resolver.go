@@ -53,7 +53,7 @@ func (m *member) resolving(ctx context.Context, old, now *cluster.Container) err
 	if m.down(wait, now.Host) {
 		return errDown(now.Host)
 	}
-	err := m.callOwner(wait, now, "sync", syncRequest{Epoch: now.Epoch, DNS: &want})
+	err := m.callOwner(wait, now, api.RoutePeerSync, syncRequest{Epoch: now.Epoch, DNS: &want})
 	if api.CodeOf(err) == api.CodeRefused {
 		return errors.Join(err, m.putBack(ctx, old, now))
 	}

@@ -11,9 +11,6 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// routeRestorable takes a restorableRequest, and fails with api.CodeRefused if the memory would not fit.
-const routeRestorable = "POST /v1/local/containers/{id}/restorable"
-
 type restorableRequest struct {
 	Snapshot string `json:"snapshot,omitempty"` // "": the memory of the suspended container
 	RAM      int64  `json:"ram"`                // the limit in bytes; the owner's replica may lag behind
@@ -24,7 +21,7 @@ func refuseRestore(ctx context.Context, m *member, c *cluster.Container, snapsho
 	if m.down(ctx, c.Host) {
 		return nil // the owner checks again before it restores
 	}
-	err := m.callOwner(ctx, c, "restorable", restorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)})
+	err := m.callOwner(ctx, c, api.RoutePeerRestorable, restorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)})
 	if api.CodeOf(err) != api.CodeRefused { // the owner may have just restarted; it checks again
 		return nil
 	}

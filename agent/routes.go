@@ -9,25 +9,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// Routes between agents that users have no client for.
-const (
-	routeSync     = "POST /v1/local/containers/{id}/sync"     // syncRequest -> {}: returns when the owner has acted
-	routeKill     = "POST /v1/local/containers/{id}/kill"     // -> {}: end a container's processes at once
-	routePoweroff = "POST /v1/local/poweroff"                 // -> {}: switch the host off
-	routeTurn     = "POST /v1/local/turn"                     // turnHook -> {}: run the hook of a maintenance
-	routeBoot     = "GET /v1/local/boot"                      // -> the boot id
-	routePing     = "GET /v1/local/ping"                      // -> sign
-	routeFull     = "GET /v1/local/full"                      // -> [name of the host] if its disk is full
-	routeTrack    = "GET /v1/local/containers/{id}/track"     // -> load.Track of a container that is here or has just left
-	routeUsage    = "POST /v1/local/usage"                    // usageReport -> {}: a hint for who leads
-	routeLeave    = "POST /v1/local/leave"                    // -> {}: the host is about to be forgotten
-	routeChanges  = "POST /v1/local/replicas/{id}/changes"    // ?size= checksums -> passes over the layer of the replica's original
-	routeHostname = "POST /v1/local/containers/{id}/hostname" // hostnameRequest -> {}: of a running one, at once
-
-	// Also for a host that the cluster has forgotten: GET -> membership; POST -> {}: its containers have ended.
-	routeMembership = "/v1/membership"
-)
-
 // maxBody bounds a JSON request, in bytes.
 const maxBody = 1 << 20
 
@@ -49,15 +30,15 @@ func (a *Agent) routes() http.Handler {
 	mux := http.NewServeMux()
 	a.routeBeforeCluster(mux)
 	for route, f := range leaderRoutes() {
-		mux.HandleFunc(route, a.onLeader(jsonOf(f)))
+		mux.HandleFunc(string(route), a.onLeader(jsonOf(f)))
 	}
-	mux.HandleFunc(api.RouteOperationLog, a.onLeader((*member).handleOperationLog))
-	mux.HandleFunc(api.RouteScript, rootOnly(a.onLeader(jsonOf((*member).handleScript))))
+	mux.HandleFunc(string(api.RouteOperationLog), a.onLeader((*member).handleOperationLog))
+	mux.HandleFunc(string(api.RouteScript), rootOnly(a.onLeader(jsonOf((*member).handleScript))))
 	for route, h := range memberRoutes() {
-		mux.HandleFunc(route, a.joined(h))
+		mux.HandleFunc(string(route), a.joined(h))
 	}
 	for route, h := range peerRoutes() {
-		mux.HandleFunc(route, a.joined(hostsOnly(h)))
+		mux.HandleFunc(string(route), a.joined(hostsOnly(h)))
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		respond(w, nil, api.Errorf(api.CodeNotFound, "is the client of the same version?", "%s %s is not known", r.Method, r.URL.Path))
@@ -67,8 +48,8 @@ func (a *Agent) routes() http.Handler {
 
 // routeBeforeCluster adds what a host answers also before it belongs to a cluster.
 func (a *Agent) routeBeforeCluster(mux *http.ServeMux) {
-	local := func(route string, f func(http.ResponseWriter, *http.Request) (any, error)) {
-		mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+	local := func(route api.Route, f func(http.ResponseWriter, *http.Request) (any, error)) {
+		mux.HandleFunc(string(route), func(w http.ResponseWriter, r *http.Request) {
 			if who(r).remote {
 				respond(w, nil, api.Errorf(api.CodeDenied, "use the agent's socket on that host", "%s is only answered locally", r.URL.Path))
 				return
@@ -78,139 +59,139 @@ func (a *Agent) routeBeforeCluster(mux *http.ServeMux) {
 		})
 	}
 	local(api.RouteInit, a.handleInit)
-	local(api.RouteJoinCluster, a.handleJoin)
+	local(api.RouteJoin, a.handleJoin)
 	local(api.RouteShutdown, a.handleShutdown)
-	mux.HandleFunc(api.RouteDoctor, func(w http.ResponseWriter, r *http.Request) { respond(w, a.doctor(r.Context()), nil) })
-	mux.HandleFunc(api.RouteStatus, a.handleStatus)
+	mux.HandleFunc(string(api.RouteDoctor), func(w http.ResponseWriter, r *http.Request) { respond(w, a.doctor(r.Context()), nil) })
+	mux.HandleFunc(string(api.RouteStatus), a.handleStatus)
 }
 
 // leaderRoutes are answered by the leader, whichever host was asked.
-func leaderRoutes() map[string]answerer {
-	return map[string]answerer{
-		api.RouteEnroll:        (*member).handleEnroll,
-		api.RouteTokens:        (*member).handleTokens,
-		api.RouteTokenCreate:   (*member).handleTokenCreate,
-		api.RouteTokenRevoke:   (*member).handleTokenRevoke,
-		api.RouteHosts:         (*member).handleHosts,
-		api.RouteHostState:     (*member).handleHostState,
-		api.RouteDrain:         (*member).handleDrain,
-		api.RouteLeave:         (*member).handleLeave,
-		api.RouteConsolidate:   (*member).handleConsolidate,
-		api.RouteRebalance:     (*member).handleRebalance,
-		api.RouteMaintain:      (*member).handleMaintain,
-		api.RoutePlanAction:    (*member).handlePlanAction,
-		api.RouteHostSet:       (*member).handleHostSet,
-		api.RouteHostRemove:    (*member).handleHostRemove,
-		api.RouteHostLoss:      (*member).handleHostRemove,
-		api.RouteHostPower:     (*member).handleHostPower,
-		api.RouteSettings:      (*member).handleSettings,
-		api.RouteSettingsWrite: (*member).handleSettingsWrite,
-		api.RouteStop:          (*member).handleStop,
-		api.RoutePlace:         (*member).handlePlace,
-		api.RouteCapacity:      (*member).handleCapacity,
-		api.RouteWhatIf:        (*member).handleWhatIf,
-		api.RouteContainers:    (*member).handleContainers,
-		api.RouteList:          (*member).handleList,
-		api.RouteCreate:        (*member).handleCreate,
-		api.RouteCreateMany:    (*member).handleCreateMany,
-		api.RouteContainer:     (*member).handleContainer,
-		api.RouteSet:           (*member).handleSet,
-		api.RouteAction:        (*member).handleAction,
-		api.RouteMigrate:       (*member).handleMigrate,
-		api.RouteTrash:         (*member).handleTrash,
-		api.RouteSnapshot:      (*member).handleSnapshot,
-		api.RouteSwitch:        (*member).handleSwitch,
-		api.RouteSnapshotDrop:  (*member).handleSnapshotDrop,
-		api.RouteClone:         (*member).handleClone,
-		api.RouteReplicate:     (*member).handleReplicate,
-		api.RouteReinstall:     (*member).handleReinstall,
-		api.RouteRestore:       (*member).handleRestore,
-		api.RouteTemplates:     (*member).handleTemplates,
-		api.RouteTemplate:      (*member).handleTemplate,
-		api.RouteTemplateDrop:  (*member).handleTemplateDrop,
-		api.RouteOperations:    (*member).handleOperations,
-		api.RouteOperation:     (*member).handleOperation,
-		api.RouteVolumes:       (*member).handleVolumes,
-		api.RouteVolumeAdd:     (*member).handleVolumeAdd,
-		api.RouteVolumeDrop:    (*member).handleVolumeDrop,
-		api.RouteVolumeResize:  (*member).handleVolumeResize,
-		api.RouteVolumeFree:    (*member).handleVolumeRelease,
-		api.RouteNetworks:      (*member).handleNetworks,
-		api.RouteNetworkAdd:    (*member).handleNetworkAdd,
-		api.RouteNetworkDrop:   (*member).handleNetworkDrop,
-		api.RouteNetworkPool:   (*member).handleNetworkPool,
-		api.RouteOrphans:       onOrphans((*orphanService).list),
-		api.RouteOrphanAdopt:   onOrphans((*orphanService).adopt),
-		api.RouteOrphanRemove:  onOrphans((*orphanService).remove),
+func leaderRoutes() map[api.Route]answerer {
+	return map[api.Route]answerer{
+		api.RouteEnroll:            (*member).handleEnroll,
+		api.RouteTokens:            (*member).handleTokens,
+		api.RouteTokenCreate:       (*member).handleTokenCreate,
+		api.RouteTokenRevoke:       (*member).handleTokenRevoke,
+		api.RouteHosts:             (*member).handleHosts,
+		api.RouteHostState:         (*member).handleHostState,
+		api.RouteDrain:             (*member).handleDrain,
+		api.RouteLeave:             (*member).handleLeave,
+		api.RouteConsolidate:       (*member).handleConsolidate,
+		api.RouteRebalance:         (*member).handleRebalance,
+		api.RouteMaintain:          (*member).handleMaintain,
+		api.RoutePlanAction:        (*member).handlePlanAction,
+		api.RouteHostSet:           (*member).handleHostSet,
+		api.RouteHostRemove:        (*member).handleHostRemove,
+		api.RouteHostRemovePreview: (*member).handleHostRemove,
+		api.RouteHostPower:         (*member).handleHostPower,
+		api.RouteSettings:          (*member).handleSettings,
+		api.RouteSettingsUpdate:    (*member).handleSettingsWrite,
+		api.RouteOperationStop:     (*member).handleStop,
+		api.RoutePlace:             (*member).handlePlace,
+		api.RouteCapacity:          (*member).handleCapacity,
+		api.RouteWhatIf:            (*member).handleWhatIf,
+		api.RouteContainers:        (*member).handleContainers,
+		api.RouteList:              (*member).handleList,
+		api.RouteCreate:            (*member).handleCreate,
+		api.RouteCreateMany:        (*member).handleCreateMany,
+		api.RouteContainer:         (*member).handleContainer,
+		api.RouteSet:               (*member).handleSet,
+		api.RouteAction:            (*member).handleAction,
+		api.RouteMigrate:           (*member).handleMigrate,
+		api.RouteTrash:             (*member).handleTrash,
+		api.RouteSnapshotCreate:    (*member).handleSnapshot,
+		api.RouteSnapshotSwitch:    (*member).handleSwitch,
+		api.RouteSnapshotDelete:    (*member).handleSnapshotDrop,
+		api.RouteClone:             (*member).handleClone,
+		api.RouteReplicate:         (*member).handleReplicate,
+		api.RouteReinstall:         (*member).handleReinstall,
+		api.RouteTrashRestore:      (*member).handleRestore,
+		api.RouteTemplates:         (*member).handleTemplates,
+		api.RouteTemplate:          (*member).handleTemplate,
+		api.RouteTemplateDelete:    (*member).handleTemplateDrop,
+		api.RouteOperations:        (*member).handleOperations,
+		api.RouteOperation:         (*member).handleOperation,
+		api.RouteVolumes:           (*member).handleVolumes,
+		api.RouteVolumeCreate:      (*member).handleVolumeAdd,
+		api.RouteVolumeDelete:      (*member).handleVolumeDrop,
+		api.RouteVolumeResize:      (*member).handleVolumeResize,
+		api.RouteVolumeRelease:     (*member).handleVolumeRelease,
+		api.RouteNetworks:          (*member).handleNetworks,
+		api.RouteNetworkCreate:     (*member).handleNetworkAdd,
+		api.RouteNetworkDelete:     (*member).handleNetworkDrop,
+		api.RouteNetworkAddPool:    (*member).handleNetworkPool,
+		api.RouteOrphans:           onOrphans((*orphanService).list),
+		api.RouteOrphanAdopt:       onOrphans((*orphanService).adopt),
+		api.RouteOrphanRemove:      onOrphans((*orphanService).remove),
 	}
 }
 
 // memberRoutes are answered by the host that was asked. Many of them ask a container's host in their turn, by one of the
 // peerRoutes.
-func memberRoutes() map[string]handler {
-	return map[string]handler{
-		api.RouteTemplatePut: jsonOf((*member).handleTemplatePut),
-		api.RouteExec:        (*member).handleExec,
-		api.RouteLogs:        (*member).handleLogs,
-		api.RouteFiles:       (*member).handleFiles,
-		api.RouteFilesPut:    (*member).handleFilesPut,
-		api.RouteInside:      (*member).handleInside,
-		api.RouteProcesses:   (*member).handleProcesses,
-		api.RouteWhich:       jsonOf((*member).handleWhich),
-		api.RouteEvents:      jsonOf((*member).handleEvents),
-		api.RouteCollect:     jsonOf((*member).handleCollect),
-		api.RouteMount:       (*member).handleMount,
-		api.RouteUmount:      (*member).handleUmount,
-		api.RouteDisk:        jsonOf((*member).handleDisk),
-		api.RouteStats:       jsonOf((*member).handleStats),
-		api.RouteBeans:       (*member).handleBeans,
-		api.RouteHistory:     (*member).handleHistory,
+func memberRoutes() map[api.Route]handler {
+	return map[api.Route]handler{
+		api.RouteTemplatePut:  jsonOf((*member).handleTemplatePut),
+		api.RouteExec:         (*member).handleExec,
+		api.RouteLogs:         (*member).handleLogs,
+		api.RouteFiles:        (*member).handleFiles,
+		api.RouteFilesPut:     (*member).handleFilesPut,
+		api.RouteCustomize:    (*member).handleInside,
+		api.RouteProcesses:    (*member).handleProcesses,
+		api.RouteProcessOwner: jsonOf((*member).handleWhich),
+		api.RouteEvents:       jsonOf((*member).handleEvents),
+		api.RouteTemplateGC:   jsonOf((*member).handleCollect),
+		api.RouteMount:        (*member).handleMount,
+		api.RouteUnmount:      (*member).handleUmount,
+		api.RouteDisk:         jsonOf((*member).handleDisk),
+		api.RouteStats:        jsonOf((*member).handleStats),
+		api.RouteBeancounters: (*member).handleBeans,
+		api.RouteUsageHistory: (*member).handleHistory,
 	}
 }
 
 // peerRoutes are for the agents of the cluster alone.
-func peerRoutes() map[string]handler {
-	return map[string]handler{
-		api.RouteBlob:         (*member).handleBlob,
-		api.RouteApply:        jsonOf((*member).handleApply),
-		api.RouteRead:         jsonOf((*member).handleRead),
-		api.RouteOwnerExec:    (*member).handleOwnerExec,
-		api.RouteOwnerLogs:    (*member).handleOwnerLogs,
-		api.RouteOwnerInside:  jsonOf((*member).handleOwnerInside),
-		api.RouteOwnerProcs:   jsonOf((*member).handleOwnerProcesses),
-		api.RouteOwnerFiles:   (*member).handleOwnerFiles,
-		api.RouteOwnerPut:     (*member).handleOwnerFilesPut,
-		api.RouteOwnerCheck:   jsonOf((*member).handleOwnerCheck),
-		api.RouteOwnerEvents:  jsonOf((*member).handleLocalEvents),
-		api.RouteOwnerStats:   jsonOf((*member).handleOwnerStats),
-		api.RouteOwnerGC:      jsonOf((*member).handleOwnerCollect),
-		api.RouteOwnerBeans:   jsonOf((*member).handleOwnerBeans),
-		api.RouteOwnerHistory: jsonOf((*member).handleOwnerHistory),
-		routeChanges:          (*member).handleChanges,
-		routeJudge:            jsonOf(handleJudge),
-		routeTrack:            jsonOf((*member).handleTrack),
-		routeUsage:            jsonOf((*member).handleUsage),
-		routeLocalLog:         jsonOf((*member).handleLocalLog),
-		routeProgress:         jsonOf((*member).handleProgress),
-		routeRestorable:       jsonOf(handleRestorable),
-		routeOffer:            jsonOf((*member).handleOffer),
-		routeFit:              jsonOf((*member).handleFit),
-		routeSync:             jsonOf((*member).handleSync),
-		routeKill:             jsonOf((*member).handleKill),
-		routePoweroff:         jsonOf((*member).handlePoweroff),
-		routeTurn:             jsonOf((*member).handleTurn),
-		routeBoot:             jsonOf((*member).handleBoot),
-		routePing:             jsonOf((*member).handlePing),
-		routeFull:             jsonOf((*member).handleFull),
-		routeLeave:            jsonOf((*member).handleLocalLeave),
-		api.RouteOwnerMount:   jsonOf((*member).handleOwnerMount),
-		api.RouteOwnerUmount:  jsonOf((*member).handleOwnerUmount),
-		api.RouteOwnerDisk:    jsonOf((*member).handleOwnerDisk),
-		routeHostname:         jsonOf((*member).handleHostname),
+func peerRoutes() map[api.Route]handler {
+	return map[api.Route]handler{
+		api.RoutePeerBlob:            (*member).handleBlob,
+		api.RoutePeerApply:           jsonOf((*member).handleApply),
+		api.RoutePeerRead:            jsonOf((*member).handleRead),
+		api.RoutePeerExec:            (*member).handleOwnerExec,
+		api.RoutePeerLogs:            (*member).handleOwnerLogs,
+		api.RoutePeerCustomize:       jsonOf((*member).handleOwnerInside),
+		api.RoutePeerProcesses:       jsonOf((*member).handleOwnerProcesses),
+		api.RoutePeerFiles:           (*member).handleOwnerFiles,
+		api.RoutePeerFilesPut:        (*member).handleOwnerFilesPut,
+		api.RoutePeerPreflight:       jsonOf((*member).handleOwnerCheck),
+		api.RoutePeerEvents:          jsonOf((*member).handleLocalEvents),
+		api.RoutePeerStats:           jsonOf((*member).handleOwnerStats),
+		api.RoutePeerTemplateGC:      jsonOf((*member).handleOwnerCollect),
+		api.RoutePeerBeancounters:    jsonOf((*member).handleOwnerBeans),
+		api.RoutePeerUsageHistory:    jsonOf((*member).handleOwnerHistory),
+		api.RoutePeerReplicaChanges:  (*member).handleChanges,
+		api.RoutePeerOwnership:       jsonOf(handleJudge),
+		api.RoutePeerUsageTrack:      jsonOf((*member).handleTrack),
+		api.RoutePeerUsageReport:     jsonOf((*member).handleUsage),
+		api.RoutePeerOperationLog:    jsonOf((*member).handleLocalLog),
+		api.RoutePeerProgress:        jsonOf((*member).handleProgress),
+		api.RoutePeerRestorable:      jsonOf(handleRestorable),
+		api.RoutePeerSourceInfo:      jsonOf((*member).handleOffer),
+		api.RoutePeerCheckTarget:     jsonOf((*member).handleFit),
+		api.RoutePeerSync:            jsonOf((*member).handleSync),
+		api.RoutePeerKill:            jsonOf((*member).handleKill),
+		api.RoutePeerPowerOff:        jsonOf((*member).handlePoweroff),
+		api.RoutePeerMaintenanceHook: jsonOf((*member).handleTurn),
+		api.RoutePeerBootID:          jsonOf((*member).handleBoot),
+		api.RoutePeerPing:            jsonOf((*member).handlePing),
+		api.RoutePeerDiskFull:        jsonOf((*member).handleFull),
+		api.RoutePeerLeave:           jsonOf((*member).handleLocalLeave),
+		api.RoutePeerMount:           jsonOf((*member).handleOwnerMount),
+		api.RoutePeerUnmount:         jsonOf((*member).handleOwnerUmount),
+		api.RoutePeerDisk:            jsonOf((*member).handleOwnerDisk),
+		api.RoutePeerHostname:        jsonOf((*member).handleHostname),
 
-		routeLocalOrphans:       jsonOf(onOrphans((*orphanService).listLocal)),
-		routeLocalOrphanRemove:  jsonOf(onOrphans((*orphanService).removeLocal)),
-		routeLocalOrphanAdopted: jsonOf(onOrphans((*orphanService).awaitAdopted)),
+		api.RoutePeerOrphans:       jsonOf(onOrphans((*orphanService).listLocal)),
+		api.RoutePeerOrphanRemove:  jsonOf(onOrphans((*orphanService).removeLocal)),
+		api.RoutePeerOrphanAdopted: jsonOf(onOrphans((*orphanService).awaitAdopted)),
 	}
 }
 

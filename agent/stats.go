@@ -45,7 +45,7 @@ func (m *member) handleOwnerStats(http.ResponseWriter, *http.Request) (any, erro
 func (m *member) handleStats(_ http.ResponseWriter, r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), progressTime)
 	defer cancel()
-	out := gather[api.Stats](ctx, m, m.store.State().Hosts(), "/v1/local/stats", "a host does not say what its containers use")
+	out := gather[api.Stats](ctx, m, m.store.State().Hosts(), api.RoutePeerStats, "a host does not say what its containers use")
 	slices.SortFunc(out, func(a, b api.Stats) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
 }
@@ -64,7 +64,7 @@ func (m *member) handleHistory(w http.ResponseWriter, r *http.Request) {
 		respond(w, nil, err)
 		return
 	}
-	m.passToOwner(c, "usage", w, r)
+	m.passToOwner(c, api.RoutePeerUsageHistory, w, r)
 }
 
 func (m *member) handleOwnerHistory(_ http.ResponseWriter, r *http.Request) (any, error) {

@@ -174,7 +174,7 @@ func (m *member) livingFirst(hosts []string) []string {
 
 func (m *member) fetchFrom(ctx context.Context, host, digest string) error {
 	from, err := openBlob(ctx, resumePause, func(ctx context.Context, header http.Header) (*http.Response, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+host+"/v1/blobs/"+digest, nil)
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+host+api.RoutePeerBlob.With(digest).Path(), nil)
 		if err != nil {
 			return nil, err
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/gob"
-	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -24,8 +23,6 @@ import (
 const (
 	trackKept = 10 * time.Minute // how long a track is kept here for the host that the container has gone to
 	savedEach = 15 * time.Minute // how often the tracks are written to disk
-
-	pathTrack = "/v1/local/containers/%d/track"
 )
 
 // usageWatch follows what the containers of this host use. The tracks outlive the agent, and go with their containers.
@@ -149,7 +146,7 @@ func (w *usageWatch) track(ctx context.Context, c *cluster.Container, now time.T
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		brought := load.NewTrack()
-		if err := w.m.peers.call(ctx, http.MethodGet, from, fmt.Sprintf(pathTrack, c.ID), nil, brought); err == nil && brought.Born.Equal(c.Created) {
+		if err := w.m.peers.call(ctx, from, api.RoutePeerUsageTrack.With(c.ID), nil, brought); err == nil && brought.Born.Equal(c.Created) {
 			t, fresh = &followed{Track: brought}, false
 		} else {
 			w.m.log.Debug("what a container has used before it came is not known", "container", c.ID, "from", from, "error", err)

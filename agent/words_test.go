@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -117,6 +118,6 @@ func TestSentences(t *testing.T) {
 	wantSays(t, err, api.CodeConflict, "web (101) is on host1 already")
 	_, err = h.Action(t.Context(), "web", "stop", api.ActionRequest{})
 	must(t, err)
-	_, err = h.Exec(t.Context(), "101", api.Exec{Args: []string{"cat"}}, api.Streams{})
+	_, err = h.Exec(t.Context(), "101", api.Exec{Args: []string{"cat"}}, client.Streams{})
 	wantSays(t, err, api.CodeConflict, "web (101) does not run")
 }

@@ -1,14 +1,7 @@
 package api
 
 import (
-	"context"
 	"time"
-)
-
-// Routes of what deletes copies of templates that their hosts do not need.
-const (
-	RouteCollect = "POST /v1/templates/gc"       // CollectRequest -> CollectResult, of all hosts that answer
-	RouteOwnerGC = "POST /v1/local/templates/gc" // hosts only: CollectRequest -> []TemplateCopy, of this host
 )
 
 // CollectRequest asks for copies to be deleted.
@@ -37,11 +30,4 @@ type TemplateCopy struct {
 	Bytes  int64     `json:"bytes"`          // of the unpacked tree and the archive, about
 	Used   time.Time `json:"used"`           // when it came, or a container was last made real or deleted with it
 	Kept   string    `json:"kept,omitempty"` // why it stays; empty: it is gone, or would be
-}
-
-// Collect deletes the copies of templates that their hosts do not need.
-func (c *Client) Collect(ctx context.Context, r CollectRequest) (CollectResult, error) {
-	var out CollectResult
-	err := c.Call(ctx, RouteCollect, r, &out)
-	return out, err
 }

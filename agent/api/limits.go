@@ -1,8 +1,6 @@
 package api
 
 import (
-	"context"
-	"net/url"
 	"time"
 )
 
@@ -27,20 +25,4 @@ type Bean struct {
 	Limit    int64     `json:"limit"`
 	Failures int64     `json:"failcnt"`
 	Last     time.Time `json:"last,omitzero"` // of the events about it on this host
-}
-
-// LimitEvents returns which limits were met, by all containers or by one, the latest last.
-func (c *Client) LimitEvents(ctx context.Context, ct string) ([]LimitEvent, error) {
-	var out []LimitEvent
-	q := url.Values{}
-	if ct != "" {
-		q.Set("ct", ct)
-	}
-	err := c.send(ctx, request{route: RouteEvents, query: q}, &out)
-	return out, err
-}
-
-// Beans counts what a container uses and how often it met a limit.
-func (c *Client) Beans(ctx context.Context, ct string) ([]Bean, error) {
-	return get[[]Bean](ctx, c, RouteBeans, nil, ct)
 }

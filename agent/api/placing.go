@@ -2,9 +2,6 @@ package api
 
 import "github.com/vzcluster/vzcluster/cluster"
 
-// RouteCreateMany creates all containers of a request or none.
-const RouteCreateMany = "POST /v1/batch" // CreateManyRequest -> []Created
-
 // CreateManyRequest asks for containers that are placed as one plan.
 type CreateManyRequest struct {
 	Containers  []CreateRequest `json:"containers"`

@@ -1,8 +1,6 @@
 package api
 
 import (
-	"context"
-	"strconv"
 	"time"
 )
 
@@ -23,14 +21,4 @@ type Which struct {
 	Name      string  `json:"name,omitempty"`
 	Host      string  `json:"host"`
 	Process   Running `json:"process"`
-}
-
-// Processes lists the processes of a running container.
-func (c *Client) Processes(ctx context.Context, ct string) ([]Running, error) {
-	return get[[]Running](ctx, c, RouteProcesses, nil, ct)
-}
-
-// Which says which container of the asked host a process belongs to.
-func (c *Client) Which(ctx context.Context, pid int) (Which, error) {
-	return get[Which](ctx, c, RouteWhich, nil, strconv.Itoa(pid))
 }

@@ -1,18 +1,9 @@
 package api
 
 import (
-	"context"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-)
-
-// Routes of what containers use.
-const (
-	RouteStats        = "GET /v1/stats"                       // -> []Stats, of all hosts that answer
-	RouteHistory      = "GET /v1/containers/{ct}/usage"       // -> UsageHistory
-	RouteOwnerStats   = "GET /v1/local/stats"                 // hosts only: of this host -> []Stats
-	RouteOwnerHistory = "GET /v1/local/containers/{id}/usage" // hosts only -> UsageHistory
 )
 
 // Stats is what a running container uses at one moment.
@@ -82,14 +73,4 @@ type UsagePoint struct {
 	Received int64     `json:"received"`
 	Sent     int64     `json:"sent"`
 	Pressure *Pressure `json:"pressure"` // null: it was not measured
-}
-
-// Stats returns what the running containers use, by CTID. Those of hosts that do not answer are missing.
-func (c *Client) Stats(ctx context.Context) ([]Stats, error) {
-	return get[[]Stats](ctx, c, RouteStats, nil)
-}
-
-// UsageHistory returns what a container used during the last day.
-func (c *Client) UsageHistory(ctx context.Context, ct string) (UsageHistory, error) {
-	return get[UsageHistory](ctx, c, RouteHistory, nil, ct)
 }

@@ -1,88 +1,13 @@
-// Package api is the agent's wire format: routes, requests, answers, errors with their codes, and the client that the
-// CLI and the agents themselves use. It owns no behaviour of the cluster.
+// Package api defines the agent's HTTP API: the route table, the request and response types, and the error codes. It
+// contains no cluster logic. Package client calls the API.
 //
-// The one rule for callers: any agent answers any request; what only the leader or the owner of a container can do is
-// passed on by the agent that was asked.
+// The one rule for callers: send a request to any agent, which forwards it to the leader or to the container's host.
 package api
 
 import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
-)
-
-// Routes. {ct} is a CTID or a name. Bodies are JSON unless said otherwise; errors are an Error with its HTTP status.
-const (
-	RouteInit         = "POST /v1/init"                                    // InitRequest -> Status        (local socket only)
-	RouteJoinCluster  = "POST /v1/join-cluster"                            // JoinRequest -> Status        (local socket only: this host joins)
-	RouteEnroll       = "POST /v1/enroll"                                  // EnrollRequest -> EnrollReply (no client certificate: the token is the proof)
-	RouteStatus       = "GET /v1/status"                                   // -> Status
-	RouteTokens       = "GET /v1/tokens"                                   // -> []cluster.Token
-	RouteTokenCreate  = "POST /v1/tokens"                                  // TokenRequest -> TokenReply
-	RouteTokenRevoke  = "DELETE /v1/tokens/{id}"                           // -> {}
-	RouteHosts        = "GET /v1/hosts"                                    // -> []Host
-	RouteHostState    = "PUT /v1/hosts/{host}/state"                       // HostStateRequest -> Host
-	RouteDrain        = "POST /v1/hosts/{host}/drain"                      // PlanRequest -> cluster.Operation (with dry_run: a plan, not started)
-	RouteConsolidate  = "POST /v1/consolidate"                             // PlanRequest -> cluster.Operation
-	RoutePlace        = "POST /v1/place"                                   // CreateRequest -> PlaceReply
-	RouteCapacity     = "POST /v1/capacity"                                // CreateRequest -> CapacityReply
-	RouteWhatIf       = "GET /v1/hosts/{host}/whatif"                      // -> WhatIfReply: what its loss would mean
-	RouteContainers   = "GET /v1/containers"                               // -> []Container
-	RouteList         = "GET /v1/list"                                     // -> []Listed
-	RouteCreate       = "POST /v1/containers"                              // CreateRequest -> Container
-	RouteContainer    = "GET /v1/containers/{ct}"                          // -> Container
-	RouteSet          = "PATCH /v1/containers/{ct}"                        // SetRequest -> Container
-	RouteAction       = "POST /v1/containers/{ct}/{action}"                // action: start stop restart suspend resume destroy; ActionRequest -> Container
-	RouteTrash        = "GET /v1/trash"                                    // -> []Container
-	RouteRestore      = "POST /v1/trash/{ct}/restore"                      // RestoreRequest -> Container
-	RouteSnapshot     = "POST /v1/containers/{ct}/snapshots"               // SnapshotRequest -> Container
-	RouteSwitch       = "POST /v1/containers/{ct}/snapshots/{name}/switch" // TaskRequest -> Container
-	RouteSnapshotDrop = "DELETE /v1/containers/{ct}/snapshots/{name}"      // -> Container
-	RouteClone        = "POST /v1/containers/{ct}/clone"                   // CloneRequest -> Container, the new one
-	RouteReplicate    = "POST /v1/containers/{ct}/replicate"               // ReplicateRequest -> Container, the replica
-	RouteReinstall    = "POST /v1/containers/{ct}/reinstall"               // ReinstallRequest -> Container
-	RouteMigrate      = "POST /v1/containers/{ct}/migrate"                 // MigrateRequest -> cluster.Operation (or, check_only, a Verdict)
-	RouteExec         = "GET /v1/containers/{ct}/exec"                     // websocket, see Exec
-	RouteLogs         = "GET /v1/containers/{ct}/logs"                     // ?follow=1 -> text/plain
-	RouteFiles        = "GET /v1/containers/{ct}/files"                    // ?path=/etc/hosts -> tar; errors on the way: trailer X-Vz-Error
-	RouteFilesPut     = "PUT /v1/containers/{ct}/files"                    // body: tar; ?path=/srv&rename=1&root=1 -> {}
-	RouteInside       = "POST /v1/containers/{ct}/inside"                  // InsideRequest -> {}
-	RouteProcesses    = "GET /v1/containers/{ct}/processes"                // -> []Running
-	RouteWhich        = "GET /v1/pids/{pid}"                               // -> Which, of the asked host
-	RouteTemplates    = "GET /v1/templates"                                // -> []cluster.Template
-	RouteTemplate     = "GET /v1/templates/{name}"                         // -> cluster.Template
-	RouteTemplatePut  = "PUT /v1/templates/{name}"                         // body: tar, maybe gzip, xz or zstd; ?systemd=auto&source=... -> cluster.Template
-	RouteTemplateDrop = "DELETE /v1/templates/{name}"                      // -> {}
-	RouteOperations   = "GET /v1/operations"                               // -> []cluster.Operation
-	RouteStop         = "POST /v1/operations/{id}/stop"                    // a drain or consolidation: no further move -> cluster.Operation
-	RouteOperation    = "GET /v1/operations/{id}"                          // ?wait=SECONDS&progress=1 -> Operation, at once when final
-	RouteOperationLog = "GET /v1/operations/{id}/log"                      // -> text/plain: what CRIU wrote about a migration that failed
-	RouteBlob         = "GET /v1/blobs/{digest}"                           // hosts only: the template's archive, zstd
-	RouteApply        = "POST /v1/apply"                                   // hosts only: a cluster command -> its result
-	RouteRead         = "GET /v1/read/{id}"                                // hosts only: a container's record, read from the leader after a barrier
-	RouteBecomeVoter  = "POST /v1/raft/rejoin"                             // hosts only
-	RouteOwnerExec    = "GET /v1/local/containers/{id}/exec"               // hosts only: exec on the owner
-	RouteOwnerLogs    = "GET /v1/local/containers/{id}/logs"               // hosts only: logs on the owner
-	RouteOwnerFiles   = "GET /v1/local/containers/{id}/files"              // hosts only: files on the owner
-	RouteOwnerPut     = "PUT /v1/local/containers/{id}/files"              // hosts only: files to the owner
-	RouteOwnerInside  = "POST /v1/local/containers/{id}/inside"            // hosts only: changes inside on the owner
-	RouteOwnerProcs   = "GET /v1/local/containers/{id}/processes"          // hosts only: processes on the owner
-	RouteOwnerCheck   = "POST /v1/local/containers/{id}/check"             // hosts only: preflight on the owner -> Verdict
-	RouteShutdown     = "POST /v1/shutdown"                                // ShutdownRequest -> ShutdownReply (local socket only)
-	RouteEvents       = "GET /v1/events"                                   // ?ct= -> []LimitEvent: limits that were met
-	RouteBeans        = "GET /v1/containers/{ct}/beans"                    // -> []Bean
-	RouteOwnerEvents  = "GET /v1/local/events"                             // hosts only: those noted on the asked host
-	RouteOwnerBeans   = "GET /v1/local/containers/{id}/beans"              // hosts only: counted on the owner
-	RouteDoctor       = "GET /v1/doctor"                                   // -> []Finding of the asked host
-	RouteVolumes      = "GET /v1/volumes"                                  // -> []cluster.Volume
-	RouteVolumeAdd    = "POST /v1/volumes"                                 // cluster.Volume -> cluster.Volume
-	RouteVolumeDrop   = "DELETE /v1/volumes/{name}"                        // -> {}
-	RouteVolumeResize = "POST /v1/volumes/{name}/resize"                   // cluster.ResizeVolume -> cluster.Volume
-	RouteVolumeFree   = "POST /v1/volumes/{name}/release"                  // -> {}
-	RouteNetworks     = "GET /v1/networks"                                 // -> []cluster.Network
-	RouteNetworkAdd   = "POST /v1/networks"                                // cluster.Network -> cluster.Network
-	RouteNetworkDrop  = "DELETE /v1/networks/{name}"                       // -> {}
-	RouteNetworkPool  = "POST /v1/networks/{name}/pools"                   // cluster.AddressPool -> cluster.Network
 )
 
 // Host is a host with what is observed of it.
@@ -447,6 +372,9 @@ const (
 	ExecSignal
 	ExecTaken
 )
+
+// MaxExecMessage bounds one message of an exec session, in bytes with its channel byte; both sides enforce it.
+const MaxExecMessage = 1 << 20
 
 // ExecWindow is how many bytes of stdin a client may send ahead of what is inside.
 const ExecWindow = 512 << 10

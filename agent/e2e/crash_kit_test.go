@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/fault"
@@ -28,7 +29,7 @@ type crashLab struct {
 	hosts     []string // that it is moved between; empty: all
 	client    *counter
 	witness   *witness
-	clients   map[string]*api.Client
+	clients   map[string]*client.Client
 	within    time.Duration            // all must be well again; recovery, unless a slow machine is given longer
 	restarted int                      // as of the last case
 	usual     map[string]time.Duration // how long a program works, see strike
@@ -58,11 +59,11 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 		t.Fatal(err)
 	}
 	downAfter(t, l)
-	c := &crashLab{kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*api.Client{}, usual: map[string]time.Duration{}}
+	c := &crashLab{kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*client.Client{}, usual: map[string]time.Duration{}}
 	c.within = time.Duration(number(t, "VZCLUSTER_CRASH_WITHIN", int(recovery/time.Second))) * time.Second
 	c.explainFailure()
 	for _, h := range l.Hosts() {
-		if c.clients[h], err = api.NewClient(l.Endpoint(h), nil); err != nil {
+		if c.clients[h], err = client.New(l.Endpoint(h), nil); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // dialogue is a command inside that a test talks to, as the command line does.
@@ -30,7 +31,7 @@ type dialogue struct {
 
 func (k *kit) talk(host, name string, tty bool, command ...string) *dialogue {
 	k.t.Helper()
-	client, err := api.NewClient(k.lab.Endpoint(host), nil)
+	conn, err := client.New(k.lab.Endpoint(host), nil)
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -50,7 +51,7 @@ func (k *kit) talk(host, name string, tty bool, command ...string) *dialogue {
 	}()
 	go func() {
 		defer close(d.ended)
-		d.code, d.err = client.Exec(ctx, name, api.Exec{Args: command, TTY: tty, Rows: 24, Cols: 80}, api.Streams{
+		d.code, d.err = conn.Exec(ctx, name, api.Exec{Args: command, TTY: tty, Rows: 24, Cols: 80}, client.Streams{
 			Stdin: in, Stdout: said, Stderr: said, Resize: d.sizes,
 		})
 		said.Close()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -18,7 +19,7 @@ import (
 const formTimeout = 60 * time.Second
 
 // Client returns a client of a host's agent.
-func (l *Lab) Client(host string) (*api.Client, error) { return api.NewClient(l.Endpoint(host), nil) }
+func (l *Lab) Client(host string) (*client.Client, error) { return client.New(l.Endpoint(host), nil) }
 
 // form makes one cluster of all hosts and waits until it has its voters.
 func (l *Lab) form(ctx context.Context, progress func(string)) error {
@@ -59,7 +60,7 @@ func (l *Lab) form(ctx context.Context, progress func(string)) error {
 	})
 }
 
-func (l *Lab) join(ctx context.Context, first *api.Client, host string) error {
+func (l *Lab) join(ctx context.Context, first *client.Client, host string) error {
 	token, err := first.CreateToken(ctx, 10*time.Minute)
 	if err != nil {
 		return fmt.Errorf("cannot make a token for %s: %w", host, err)

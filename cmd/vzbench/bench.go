@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/image"
@@ -33,7 +33,7 @@ type bench struct {
 	options options
 	dir     string // for programs built for the run
 	lab     *lab.Lab
-	clients map[string]*api.Client
+	clients map[string]*client.Client
 	roles   roles
 	ready   map[string]prepared // by host and template
 	nextID  int
@@ -67,7 +67,7 @@ func newBench(o options) (*bench, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make a folder for the programs of the run: %w", err)
 	}
-	return &bench{options: o, dir: dir, clients: map[string]*api.Client{}, ready: map[string]prepared{}, nextID: 5000}, nil
+	return &bench{options: o, dir: dir, clients: map[string]*client.Client{}, ready: map[string]prepared{}, nextID: 5000}, nil
 }
 
 // say tells people what goes on.
@@ -132,7 +132,7 @@ func (b *bench) up(ctx context.Context) error {
 }
 
 // client is that of the host that is asked.
-func (b *bench) client() *api.Client { return b.clients[b.roles.asked] }
+func (b *bench) client() *client.Client { return b.clients[b.roles.asked] }
 
 // install puts this program into a host, to carry out the floors there.
 func (b *bench) install(ctx context.Context, host string) error {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
@@ -38,7 +39,7 @@ func (b *bench) alone(ctx context.Context, o lab.Options) (*bench, func(*error),
 	if err != nil {
 		return nil, nil, err
 	}
-	one := &bench{options: b.options, dir: b.dir, lab: l, clients: map[string]*api.Client{}, ready: map[string]prepared{}, nextID: 5000}
+	one := &bench{options: b.options, dir: b.dir, lab: l, clients: map[string]*client.Client{}, ready: map[string]prepared{}, nextID: 5000}
 	h := l.Hosts()[0]
 	one.roles = roles{leader: h, owner: h, asked: h}
 	away := func(err *error) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -51,7 +52,7 @@ func (b *bench) destroy(ctx context.Context, c api.Container) error {
 // runIn runs a command in one of our containers and returns what it printed.
 func (b *bench) runIn(ctx context.Context, id int, stdin io.Reader, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
-	code, err := b.client().Exec(ctx, strconv.Itoa(id), api.Exec{Args: args}, api.Streams{Stdin: stdin, Stdout: &out, Stderr: &errs})
+	code, err := b.client().Exec(ctx, strconv.Itoa(id), api.Exec{Args: args}, client.Streams{Stdin: stdin, Stdout: &out, Stderr: &errs})
 	return out.Bytes(), outcome(args, code, err, errs.String())
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -18,7 +19,7 @@ import (
 type change struct {
 	Container string `json:"container"`
 	What      string `json:"what"`
-	do        func(ctx context.Context, cl *api.Client) (api.Container, error)
+	do        func(ctx context.Context, cl *client.Client) (api.Container, error)
 }
 
 const applyHelp = `The file is YAML, one container in each document:
@@ -45,7 +46,7 @@ func diffCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "diff", Usage: "show what apply would change; exits with 1 if anything", Flags: []cli.Flag{fileFlag(), timeoutFlag()},
 		Description: applyHelp + "diff -f web.yaml",
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			cs, err := e.changes(ctx, c, cl)
 			if err != nil {
 				return err
@@ -72,7 +73,7 @@ func changeView(cs []change) view {
 }
 
 // apply carries the changes out, one after the other, and stops at the first that fails.
-func (e *env) apply(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) apply(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	cs, err := e.changes(ctx, c, cl)
 	if err != nil {
 		return err
@@ -89,7 +90,7 @@ func (e *env) apply(ctx context.Context, c *cli.Context, cl *api.Client) error {
 }
 
 // changes compares a file with what there is.
-func (e *env) changes(ctx context.Context, c *cli.Context, cl *api.Client) ([]change, error) {
+func (e *env) changes(ctx context.Context, c *cli.Context, cl *client.Client) ([]change, error) {
 	wait, err := flagValue(c, "timeout", parseDuration)
 	if err != nil {
 		return nil, err
@@ -125,7 +126,7 @@ func (e *env) changes(ctx context.Context, c *cli.Context, cl *api.Client) ([]ch
 
 // changes of one container, in the order in which they are made.
 func (d document) changes(old *api.Container, r api.ActionRequest) (out []change, err error) {
-	add := func(what string, do func(ctx context.Context, cl *api.Client) (api.Container, error)) {
+	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
 		out = append(out, change{d.name, what, do})
 	}
 	left := maps.Clone(d.says)
@@ -134,7 +135,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 		if err != nil {
 			return nil, err
 		}
-		add("create from "+made.Template, func(ctx context.Context, cl *api.Client) (api.Container, error) {
+		add("create from "+made.Template, func(ctx context.Context, cl *client.Client) (api.Container, error) {
 			return cl.Create(ctx, made)
 		})
 		old = &api.Container{Container: cluster.Container{Name: d.name, Desired: cluster.WantStopped}}
@@ -145,7 +146,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 	}
 	verb := d.verb(old)
 	act := func() {
-		add(verb, func(ctx context.Context, cl *api.Client) (api.Container, error) {
+		add(verb, func(ctx context.Context, cl *client.Client) (api.Container, error) {
 			return cl.Action(ctx, d.name, verb, r)
 		})
 	}
@@ -153,7 +154,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 		act()
 	}
 	if len(options) > 0 {
-		add(strings.Join(said, "; "), func(ctx context.Context, cl *api.Client) (api.Container, error) {
+		add(strings.Join(said, "; "), func(ctx context.Context, cl *client.Client) (api.Container, error) {
 			return readOptions(setFlags(), options, func(c *cli.Context) (api.Container, error) {
 				r, err := setRequest(c)
 				if err != nil {

@@ -24,7 +24,7 @@ disabled: true
 func TestApply(t *testing.T) {
 	later := web()
 	later.Notes = []string{"it has them after its next start"}
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{web(), db()}, api.RouteCreate: web(), api.RouteSet: later, api.RouteAction: web(),
 	})
 	want := "CONTAINER  CHANGE\nweb        stop\nweb        labels: tier=front to tier=front, zone=a; ram: 512M to 1G\nnew        create from busybox\nnew        disabled: false to true\nnew        start\n"
@@ -50,7 +50,7 @@ func TestApply(t *testing.T) {
 	}
 	failed := web()
 	failed.State = cluster.Failed
-	again := newFake(t, map[string]any{api.RouteContainers: []api.Container{failed}, api.RouteAction: failed})
+	again := newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{failed}, api.RouteAction: failed})
 	if r := again.runWith(nil, "name: web\nstate: running\n", "apply", "-f", "-"); r.code != 0 || len(again.asked) != 2 {
 		t.Errorf("a start that failed is not tried again: %+v after %v", r, again.asked)
 	}

@@ -27,8 +27,8 @@ func TestSelected(t *testing.T) {
 		"destroy -y -l tier=front -f":   "web",
 		"restart -l tier=front -l tier": "web",
 	} {
-		f := newFake(t, map[string]any{
-			api.RouteAction: web(), api.RouteContainers: all, api.RouteContainer: web(), api.RouteSnapshot: web(), api.RouteMigrate: moved, api.RouteOperation: moved,
+		f := newFake(t, map[api.Route]any{
+			api.RouteAction: web(), api.RouteContainers: all, api.RouteContainer: web(), api.RouteSnapshotCreate: web(), api.RouteMigrate: moved, api.RouteOperation: moved,
 		})
 		r := f.run(strings.Fields(args)...)
 		var names []string
@@ -41,7 +41,7 @@ func TestSelected(t *testing.T) {
 			t.Errorf("%s acts on %q, want %q (%+v)", args, got, want, r)
 		}
 	}
-	f := newFake(t, map[string]any{api.RouteAction: web(), api.RouteContainers: all})
+	f := newFake(t, map[api.Route]any{api.RouteAction: web(), api.RouteContainers: all})
 	for args, code := range map[string]int{"stop": 2, "migrate": 2, "migrate --all web host1": 2, "stop web --all": 2, "start -l none=x": 3} {
 		if r := f.run(strings.Fields(args)...); r.code != code || r.stdout != "" {
 			t.Errorf("%s: %+v", args, r)
@@ -51,7 +51,7 @@ func TestSelected(t *testing.T) {
 
 func TestRunScript(t *testing.T) {
 	var got api.Exec
-	f := newFake(t, map[string]any{api.RouteExec: execServer(t, 5, &got)})
+	f := newFake(t, map[api.Route]any{api.RouteExec: execServer(t, 5, &got)})
 	script := filepath.Join(t.TempDir(), "script")
 	if err := os.WriteFile(script, []byte("echo hello\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func TestExecInSeveral(t *testing.T) {
 		defer lock.Unlock()
 		got = mine
 	}
-	f := newFake(t, map[string]any{api.RouteExec: http.HandlerFunc(answer), api.RouteContainers: []api.Container{web(), db()}})
+	f := newFake(t, map[api.Route]any{api.RouteExec: http.HandlerFunc(answer), api.RouteContainers: []api.Container{web(), db()}})
 	for args, want := range map[string]result{
 		"exec web,db -- ls -l":        {code: 5, stderr: "db: bye\nvzcluster: 1 of 2 ended with another code than 0: db (5)\nweb: bye\n"},
 		"exec --all ls -l":            {code: 5, stderr: "db: bye\nvzcluster: 1 of 2 ended with another code than 0: db (5)\nweb: bye\n"},
@@ -128,7 +128,7 @@ func TestSetSeveral(t *testing.T) {
 		}
 		_ = json.NewEncoder(w).Encode(web())
 	}
-	f := newFake(t, map[string]any{api.RouteSet: http.HandlerFunc(refuse), api.RouteContainers: []api.Container{web(), db()}})
+	f := newFake(t, map[api.Route]any{api.RouteSet: http.HandlerFunc(refuse), api.RouteContainers: []api.Container{web(), db()}})
 	r := f.run("set", "db", "web", "--ram", "2G", "-o", "name")
 	if r.code != 4 || r.stdout != "web\n" || r.stderr != "vzcluster: db: there is no room\n1 of 2 changed\n" {
 		t.Errorf("%+v", r)

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -16,7 +17,7 @@ func capacityCommand(e *env) *cli.Command {
 		Name: "capacity", Usage: "show how many more containers of a shape fit, now and with any one host dead", ArgsUsage: " ",
 		Description: "The shape is given as for create. Example: vzcluster capacity --ram 2G --cpus 1 --max-per-zone 10 --group web",
 		Flags:       append(cliLimits(true), ruleFlags()...),
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			var r api.CreateRequest
 			var err error
 			if r.Rules, err = readRules(c, cluster.Rules{}); err != nil {
@@ -45,7 +46,7 @@ func whatIfCommand(e *env) *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name: "host-dies", Usage: "where the containers of a host would fit if it died", ArgsUsage: "HOST",
 			Description: "Exit code 4 when some would fit nowhere. Containers with a negative priority do not count. Example: vzcluster whatif host-dies host2",
-			Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				w, err := cl.WhatIf(ctx, c.Args().First())
 				if err != nil {
 					return err

@@ -9,7 +9,7 @@ import (
 )
 
 func TestCapacity(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteCapacity: api.CapacityReply{Now: 12, AfterLoss: 7, Worst: "host2"}})
+	f := newFake(t, map[api.Route]any{api.RouteCapacity: api.CapacityReply{Now: 12, AfterLoss: 7, Worst: "host2"}})
 	r := f.run("capacity", "--ram", "2G", "--cpus", "2", "--group", "web")
 	if r.code != 0 || !strings.Contains(r.stdout, "12") || !strings.Contains(r.stdout, "7") || !strings.Contains(r.stdout, "host2") {
 		t.Errorf("capacity: %+v", r)
@@ -24,7 +24,7 @@ func TestCapacity(t *testing.T) {
 
 func TestWhatIf(t *testing.T) {
 	reply := api.WhatIfReply{Host: "host2", Why: "it would be survived", Protected: 1, Homes: []cluster.Move{{Container: 101, Name: "web", To: "host1"}}}
-	f := newFake(t, map[string]any{api.RouteWhatIf: func() any { return reply }})
+	f := newFake(t, map[api.Route]any{api.RouteWhatIf: func() any { return reply }})
 	if r := f.run("whatif", "host-dies", "host2"); r.code != 0 || !strings.Contains(r.stdout, "host1") || !strings.Contains(r.stderr, "survived") {
 		t.Errorf("a loss that would be survived: %+v", r)
 	}

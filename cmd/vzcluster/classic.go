@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
 )
 
@@ -23,15 +24,15 @@ func classic(args []string) (tool string, rest []string) {
 func (e *env) classicEnv() vzctl.Env {
 	return vzctl.Env{
 		Stdin: e.stdin, Stdout: e.stdout, Stderr: e.stderr, Version: version().Version, Hash: hashPassword, Open: e.open, Look: lookInto,
-		Connect: func() (*api.Client, error) {
+		Connect: func() (*client.Client, error) {
 			endpoint := cmp.Or(e.getenv("VZCLUSTER_HOST"), defaultHost)
 			conf, err := e.tlsFor(endpoint)
 			if err != nil {
 				return nil, err
 			}
-			return api.NewClient(endpoint, conf)
+			return client.New(endpoint, conf)
 		},
-		Session: func(ctx context.Context, cl *api.Client, ct string, x api.Exec) (int, error) {
+		Session: func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error) {
 			return e.session(ctx, cl, ct, x, false)
 		},
 		Booted: e.waitBooted, Console: e.console,

@@ -14,7 +14,7 @@ func TestExitCodes(t *testing.T) {
 		api.CodeFailed: 1, api.CodeUsage: 2, api.CodeNotFound: 3, api.CodeConflict: 1, api.CodeNoFit: 4, api.CodeNoQuorum: 5,
 		api.CodeTimeout: 6, api.CodeRefused: 7, api.CodeDenied: 1,
 	} {
-		f := newFake(t, map[string]any{api.RouteContainers: api.Errorf(code, "do that", "this happened")})
+		f := newFake(t, map[api.Route]any{api.RouteContainers: api.Errorf(code, "do that", "this happened")})
 		if r := f.run("ls"); r.code != want || r.stderr != "vzcluster: this happened; do that\n" || r.stdout != "" {
 			t.Errorf("%s: %+v, want exit code %d", code, r, want)
 		}
@@ -22,7 +22,7 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestUsageErrors(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteTemplates: []cluster.Template{{Name: "a"}, {Name: "b"}}})
+	f := newFake(t, map[api.Route]any{api.RouteTemplates: []cluster.Template{{Name: "a"}, {Name: "b"}}})
 	for args, want := range map[string]string{
 		"":                                   "", // the help, no error
 		"frobnicate":                         "vzcluster: there is no command `frobnicate`",
@@ -147,7 +147,7 @@ func TestHelp(t *testing.T) {
 
 // TestNamesLikeHelp: cli gives every command a subcommand "help" unless it is told not to.
 func TestNamesLikeHelp(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteContainer: web()})
+	f := newFake(t, map[api.Route]any{api.RouteContainer: web()})
 	for _, name := range []string{"h", "help"} {
 		if r := f.run("show", name); r.code != 0 || !strings.HasPrefix(r.stdout, "id ") {
 			t.Errorf("show %s: %+v", name, r)

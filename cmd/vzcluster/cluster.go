@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func initCommand(e *env) *cli.Command {
@@ -19,7 +20,7 @@ func initCommand(e *env) *cli.Command {
 			&cli.StringFlag{Name: "pool-last", Usage: "`ADDR` is the last that may be given out automatically"},
 			&cli.StringFlag{Name: "gateway", Usage: "containers' default route goes to `ADDR`"},
 		},
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			st, err := cl.Init(ctx, api.InitRequest{
 				Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"), Gateway: c.String("gateway"),
 			})
@@ -37,7 +38,7 @@ func joinCommand(e *env) *cli.Command {
 		Name: "join", Usage: "make this host a member of a cluster", ArgsUsage: "ADDR",
 		Description: "ADDR is host:port of any member; the token comes from `vzcluster token create` there.",
 		Flags:       []cli.Flag{&cli.StringFlag{Name: "token", Usage: "`TOKEN` that lets one host join once"}},
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			if c.String("token") == "" {
 				return usagef(c, "join needs --token; get one by `vzcluster token create` on a member")
 			}
@@ -65,7 +66,7 @@ func tokenCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list tokens, without their secrets",
-				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ts, err := cl.Tokens(ctx)
 					if err != nil {
 						return err
@@ -75,7 +76,7 @@ func tokenCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "revoke", Aliases: []string{"rm"}, Usage: "make a token worthless", ArgsUsage: "ID",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					id := c.Args().First()
 					if err := cl.RevokeToken(ctx, id); err != nil {
 						return err
@@ -87,7 +88,7 @@ func tokenCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) createToken(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) createToken(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	ttl, err := flagValue(c, "ttl", parseDuration)
 	if err != nil {
 		return err

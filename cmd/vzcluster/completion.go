@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // bashCompletion asks the program itself; where it knows nothing, bash offers files.
@@ -39,7 +40,7 @@ func completionCommand(e *env) *cli.Command {
 
 // completeCommand is what the shell asks: its arguments are the words so far, the last one unfinished.
 func completeCommand(e *env) *cli.Command {
-	return &cli.Command{Name: "complete", Hidden: true, Action: e.with(1, -1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	return &cli.Command{Name: "complete", Hidden: true, Action: e.with(1, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		words := c.Args().Slice()
 		last := words[len(words)-1]
 		fixed, kind := expected(e.app(), words[:len(words)-1], strings.HasPrefix(last, "-"))
@@ -99,7 +100,7 @@ func standsFor(f cli.Flag) string {
 }
 
 // namesOf asks the cluster; without an answer there is nothing to offer.
-func namesOf(ctx context.Context, cl *api.Client, kind string) (names []string) {
+func namesOf(ctx context.Context, cl *client.Client, kind string) (names []string) {
 	switch kind {
 	case "CT":
 		list, _ := cl.List(ctx)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestCompletion(t *testing.T) {
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{web(), db()}, api.RouteTemplates: []cluster.Template{{Name: "busybox"}},
 		api.RouteHosts: []api.Host{{Host: cluster.Host{Name: "host1"}}, {Host: cluster.Host{Name: "host2"}}},
 	})

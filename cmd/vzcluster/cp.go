@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func cpCommand(e *env) *cli.Command {
@@ -21,7 +22,7 @@ func cpCommand(e *env) *cli.Command {
 			"POSIX ACLs (with numeric ids) and the holes of sparse files are kept. " +
 			"Example: vzcluster cp ./site web:/var/www",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "archive", Aliases: []string{"a"}, Usage: "keep the numbers of owners, as they are inside; an archive on the standard input does"}},
-		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			from, to := c.Args().Get(0), c.Args().Get(1)
 			ct, path, out := remotePath(from)
 			ct2, path2, in := remotePath(to)
@@ -50,7 +51,7 @@ func remotePath(arg string) (ct, path string, is bool) {
 	return ct, path, true
 }
 
-func (e *env) copyOut(ctx context.Context, c *cli.Context, cl *api.Client, ct, path, to string) error {
+func (e *env) copyOut(ctx context.Context, c *cli.Context, cl *client.Client, ct, path, to string) error {
 	if to == "-" {
 		return cl.Files(ctx, ct, path, func(archive io.Reader) error {
 			_, err := io.Copy(e.stdout, archive)
@@ -72,7 +73,7 @@ func (e *env) copyOut(ctx context.Context, c *cli.Context, cl *api.Client, ct, p
 	return cl.Files(ctx, ct, path, func(archive io.Reader) error { return unpackTree(root, name, archive, c.Bool("archive")) })
 }
 
-func (e *env) copyIn(ctx context.Context, c *cli.Context, cl *api.Client, from, ct, path string) error {
+func (e *env) copyIn(ctx context.Context, c *cli.Context, cl *client.Client, from, ct, path string) error {
 	if from == "-" {
 		return cl.PutFiles(ctx, ct, path, e.stdin, false, false)
 	}

@@ -53,7 +53,7 @@ func archiveOf(t *testing.T, entries ...string) []byte {
 func TestCopyIn(t *testing.T) {
 	var query string
 	var names []string
-	f := newFake(t, map[string]any{api.RouteFilesPut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	f := newFake(t, map[api.Route]any{api.RouteFilesPut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		query, names = r.URL.RawQuery, nil
 		for tr := tar.NewReader(r.Body); ; {
 			h, err := tr.Next()
@@ -92,7 +92,7 @@ func TestCopyIn(t *testing.T) {
 func TestCopyOut(t *testing.T) {
 	var archive []byte
 	said := ""
-	f := newFake(t, map[string]any{api.RouteFiles: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	f := newFake(t, map[api.Route]any{api.RouteFiles: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Trailer", api.TrailerError)
 		_, _ = w.Write(archive)
 		w.Header().Set(api.TrailerError, said)

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -34,7 +35,7 @@ func createFlags() []cli.Flag {
 func createCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "create", Usage: "create a container", ArgsUsage: "[CTID|NAME]", Flags: append(createFlags(), insideFlags()...),
-		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			r, err := createRequest(ctx, c, cl)
 			if err != nil {
 				return err
@@ -57,7 +58,7 @@ func runCommand(e *env) *cli.Command {
 		Name: "run", Usage: "create a container and start it", ArgsUsage: "[CTID|NAME]", Flags: append(append(createFlags(), insideFlags()...), waitFlag(), timeout),
 		Description: "Everything has a default; `set` changes nearly all of it later, also while it runs. Examples:\n\n" +
 			"   vzcluster run web\n   vzcluster run web --template debian-12 --ram 1G --publish 8080:80\n   vzcluster run --name node --count 3",
-		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			wait, err := flagValue(c, "timeout", parseDuration)
 			if err != nil {
 				return err
@@ -90,7 +91,7 @@ func runCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) create(ctx context.Context, c *cli.Context, cl *api.Client, r api.CreateRequest) (ct api.Container, err error) {
+func (e *env) create(ctx context.Context, c *cli.Context, cl *client.Client, r api.CreateRequest) (ct api.Container, err error) {
 	err = e.furnish(ctx, c, cl, &r, func() ([]int, error) {
 		ct, err = cl.Create(ctx, r)
 		return []int{ct.ID}, err
@@ -110,7 +111,7 @@ func (e *env) create(ctx context.Context, c *cli.Context, cl *api.Client, r api.
 }
 
 // waitRunning asks until the container runs or has failed.
-func (e *env) waitRunning(ctx context.Context, cl *api.Client, ct api.Container, wait time.Duration) (api.Container, error) {
+func (e *env) waitRunning(ctx context.Context, cl *client.Client, ct api.Container, wait time.Duration) (api.Container, error) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for ct.State != cluster.Running {
@@ -153,7 +154,7 @@ func idOrName(c *cli.Context, word string) (id int, name string, err error) {
 }
 
 // createRequest reads the flags and the argument, a CTID or a name.
-func createRequest(ctx context.Context, c *cli.Context, cl *api.Client) (api.CreateRequest, error) {
+func createRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.CreateRequest, error) {
 	r := api.CreateRequest{Name: c.String("name"), Hostname: c.String("hostname"), Host: c.String("host"), Template: c.String("template"), Network: c.String("network")}
 	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
 	var err error
@@ -208,7 +209,7 @@ func createRequest(ctx context.Context, c *cli.Context, cl *api.Client) (api.Cre
 }
 
 // onlyTemplate returns the cluster's template when there is exactly one.
-func onlyTemplate(ctx context.Context, c *cli.Context, cl *api.Client) (string, error) {
+func onlyTemplate(ctx context.Context, c *cli.Context, cl *client.Client) (string, error) {
 	ts, err := cl.Templates(ctx)
 	if err != nil {
 		return "", err
@@ -226,7 +227,7 @@ func placeCommand(e *env) *cli.Command {
 	why := &cli.BoolFlag{Name: "why", Usage: "show every host and its reason"}
 	return &cli.Command{
 		Name: "place", Usage: "show where a container would be created, and why", ArgsUsage: "[CTID|NAME]", Flags: append(createFlags(), why),
-		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			r, err := createRequest(ctx, c, cl)
 			if err != nil {
 				return err

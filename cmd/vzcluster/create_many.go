@@ -7,11 +7,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // createMany creates --count containers as one plan: all of them, or none.
-func (e *env) createMany(ctx context.Context, c *cli.Context, cl *api.Client, r api.CreateRequest) error {
+func (e *env) createMany(ctx context.Context, c *cli.Context, cl *client.Client, r api.CreateRequest) error {
 	var made []api.Created
 	err := e.furnish(ctx, c, cl, &r, func() (ids []int, err error) {
 		made, err = cl.CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{r}, WaitForRoom: r.WaitForRoom})
@@ -44,7 +45,7 @@ func (e *env) createMany(ctx context.Context, c *cli.Context, cl *api.Client, r 
 }
 
 // waitAllRun waits until all of several containers run, those that wait for room aside.
-func (e *env) waitAllRun(ctx context.Context, c *cli.Context, cl *api.Client, made []api.Created) error {
+func (e *env) waitAllRun(ctx context.Context, c *cli.Context, cl *client.Client, made []api.Created) error {
 	wait, err := flagValue(c, "timeout", parseDuration)
 	if err != nil {
 		return err

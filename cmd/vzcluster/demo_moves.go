@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -87,7 +88,7 @@ func (d *demo) move(ctx context.Context, to string) error {
 
 // migrate moves a container live and returns the finished operation, which must have lost nothing.
 func (d *demo) migrate(ctx context.Context, ct, to string) (op cluster.Operation, err error) {
-	err = d.at(d.lab.Hosts()[0], func(cl *api.Client) error {
+	err = d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
 		if op, err = cl.Migrate(ctx, ct, api.MigrateRequest{To: to, Mode: "live"}); err != nil {
 			return fmt.Errorf("%s cannot be moved to %s: %w", ct, to, err)
 		}
@@ -185,7 +186,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 	}
 	d.result.Leader.Successor = st.Leader
 	d.say.line("%s leads now, and after %.1f s the cluster has accepted a create: %s goes to %s", st.Leader, d.result.Leader.Seconds, ct.Name, ct.Host)
-	if err := d.at(rest[0], func(cl *api.Client) error {
+	if err := d.at(rest[0], func(cl *client.Client) error {
 		_, err := cl.Action(ctx, ct.Name, "start", api.ActionRequest{})
 		return err
 	}); err != nil {
@@ -207,7 +208,7 @@ func (d *demo) createAnyway(ctx context.Context, host, name string) (ct api.Cont
 	err = d.until(ctx, "the cluster accepts a create", func(ctx context.Context) (bool, error) {
 		try, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		err := d.at(host, func(cl *api.Client) (err error) {
+		err := d.at(host, func(cl *client.Client) (err error) {
 			ct, err = cl.Create(try, r)
 			if api.CodeOf(err) == api.CodeConflict { // an earlier try was accepted, its answer got lost
 				ct, err = cl.Container(try, name)
@@ -251,7 +252,7 @@ func (d *demo) destroyHalf(ctx context.Context) error {
 	var g errgroup.Group
 	for _, name := range gone {
 		g.Go(func() error {
-			return d.at(d.lab.Hosts()[0], func(cl *api.Client) error {
+			return d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
 				_, err := cl.Action(ctx, name, "destroy", api.ActionRequest{Force: true, Now: true})
 				return err
 			})
@@ -296,7 +297,7 @@ func half(cts []api.Container, keep string) []string {
 
 func (d *demo) consolidate(ctx context.Context) error {
 	var op cluster.Operation
-	err := d.at(d.lab.Hosts()[0], func(cl *api.Client) error {
+	err := d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
 		plan, err := cl.Consolidate(ctx, api.PlanRequest{DryRun: true})
 		if err != nil {
 			return err
@@ -338,7 +339,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 }
 
 // consolidated notes what the moves of a plan have measured.
-func (d *demo) consolidated(ctx context.Context, cl *api.Client, op cluster.Operation) error {
+func (d *demo) consolidated(ctx context.Context, cl *client.Client, op cluster.Operation) error {
 	for _, s := range op.Steps {
 		m, err := cl.Operation(ctx, s.Operation, 0)
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -20,7 +21,7 @@ import (
 const demoContainers = 9
 
 // at calls f with a client of a host's agent.
-func (d *demo) at(host string, f func(*api.Client) error) error {
+func (d *demo) at(host string, f func(*client.Client) error) error {
 	cl, err := d.lab.Client(host)
 	if err != nil {
 		return err
@@ -30,7 +31,7 @@ func (d *demo) at(host string, f func(*api.Client) error) error {
 }
 
 func (d *demo) status(ctx context.Context, host string) (st api.Status, err error) {
-	err = d.at(host, func(cl *api.Client) (err error) {
+	err = d.at(host, func(cl *client.Client) (err error) {
 		st, err = cl.Status(ctx)
 		return err
 	})
@@ -59,8 +60,8 @@ func (d *demo) until(ctx context.Context, what string, ask func(context.Context)
 // in runs a shell script in a container and returns its output without the last newline.
 func (d *demo) in(ctx context.Context, ct, script string, stdin string) (string, error) {
 	var out, said bytes.Buffer
-	err := d.at(d.lab.Hosts()[0], func(cl *api.Client) error {
-		code, err := cl.Exec(ctx, ct, api.Exec{Args: []string{"sh", "-ec", script}}, api.Streams{
+	err := d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
+		code, err := cl.Exec(ctx, ct, api.Exec{Args: []string{"sh", "-ec", script}}, client.Streams{
 			Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &said,
 		})
 		if err == nil && code != 0 {
@@ -91,7 +92,7 @@ func (d *demo) template(ctx context.Context) error {
 	d.say.line("sending it to %s", host)
 	start = time.Now()
 	var t cluster.Template
-	err = d.at(host, func(cl *api.Client) (err error) {
+	err = d.at(host, func(cl *client.Client) (err error) {
 		t, err = cl.PutTemplate(ctx, demoRecipe, url.Values{"systemd": {"auto"}, "source": {"built from " + demoRecipe}}, archive)
 		return err
 	})
@@ -156,7 +157,7 @@ func (d *demo) createAll(ctx context.Context) error {
 
 // create creates a container through a host's agent and waits until it runs.
 func (d *demo) create(ctx context.Context, host, name string) (ct api.Container, err error) {
-	err = d.at(host, func(cl *api.Client) error {
+	err = d.at(host, func(cl *client.Client) error {
 		if ct, err = cl.Create(ctx, demoRequest(name)); err != nil {
 			return fmt.Errorf("%s cannot be created: %w", name, err)
 		}

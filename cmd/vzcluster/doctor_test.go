@@ -23,7 +23,7 @@ func TestDoctorAsksTheNamedAgent(t *testing.T) {
 		{[]api.Finding{fine, slow}, 0, "0 missing, 1 warnings, 2 looked at\n"},
 		{[]api.Finding{fine, slow, lost}, 1, "1 missing, 1 warnings, 3 looked at\n"},
 	} {
-		f := newFake(t, map[string]any{api.RouteDoctor: c.found})
+		f := newFake(t, map[api.Route]any{api.RouteDoctor: c.found})
 		r := f.run("doctor")
 		if r.code != c.code || !strings.HasSuffix(r.stdout, c.last) || r.stderr != "" {
 			t.Errorf("%+v", r)

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // eventsPoll is how often followed events are asked for.
@@ -19,7 +20,7 @@ func eventsCommand(e *env) *cli.Command {
 		Name: "events", Usage: "show which limits containers have met, how often and when", ArgsUsage: "[CT]",
 		Description: "For example: vzcluster events -f web\nEach host keeps its last 500. What is met again within a minute is counted, not told anew.",
 		Flags:       []cli.Flag{&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on as more are met"}},
-		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			events, err := cl.LimitEvents(ctx, c.Args().First())
 			if err != nil {
 				return err
@@ -33,7 +34,7 @@ func eventsCommand(e *env) *cli.Command {
 }
 
 // followEvents prints what there is, and then what comes or is counted on, until the user has enough.
-func (e *env) followEvents(ctx context.Context, c *cli.Context, cl *api.Client, events []api.LimitEvent) error {
+func (e *env) followEvents(ctx context.Context, c *cli.Context, cl *client.Client, events []api.LimitEvent) error {
 	told := map[string]time.Time{}
 	for {
 		for _, ev := range events {
@@ -69,7 +70,7 @@ func ubcCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "ubc", Usage: "show what a container uses and how often it met a limit, as user beancounters", ArgsUsage: "CT",
 		Description: "For example: vzcluster ubc web\nPages are of 4096 bytes. Counters begin when the container is started or comes to its host.",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			beans, err := cl.Beans(ctx, c.Args().First())
 			if err != nil {
 				return err

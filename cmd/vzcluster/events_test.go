@@ -7,9 +7,9 @@ import (
 )
 
 func TestEvents(t *testing.T) {
-	f := newFake(t, map[string]any{
-		api.RouteEvents: []api.LimitEvent{{First: at(0), Last: at(5), Host: "host2", Container: 101, Name: "web", Resource: "numproc", What: "it could not make another process", Times: 3}},
-		api.RouteBeans:  []api.Bean{{Name: "numproc", Held: 5, MaxHeld: 9, Barrier: 40, Limit: 40, Failures: 3}, {Name: "kmemsize", Held: 1, MaxHeld: 2, Barrier: -1, Limit: -1}},
+	f := newFake(t, map[api.Route]any{
+		api.RouteEvents:       []api.LimitEvent{{First: at(0), Last: at(5), Host: "host2", Container: 101, Name: "web", Resource: "numproc", What: "it could not make another process", Times: 3}},
+		api.RouteBeancounters: []api.Bean{{Name: "numproc", Held: 5, MaxHeld: 9, Barrier: 40, Limit: 40, Failures: 3}, {Name: "kmemsize", Held: 1, MaxHeld: 2, Barrier: -1, Limit: -1}},
 	})
 	want := `LAST                  CONTAINER  TIMES  WHAT
 2026-03-01T12:00:05Z  web (101)  3      it could not make another process

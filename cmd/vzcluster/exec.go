@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func execCommand(e *env) *cli.Command {
@@ -31,7 +32,7 @@ func execCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) exec(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) exec(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	selects := c.IsSet("selector") || c.Bool("all")
 	if !selects && c.Args().Len() < 2 {
 		return countArgs(c, 2, -1)
@@ -64,8 +65,8 @@ func (e *env) exec(ctx context.Context, c *cli.Context, cl *api.Client) error {
 }
 
 // session runs a command in a container with the user's streams, and the user's terminal if it is to have one.
-func (e *env) session(ctx context.Context, cl *api.Client, ct string, x api.Exec, interactive bool) (int, error) {
-	s := api.Streams{Stdout: e.stdout, Stderr: e.stderr}
+func (e *env) session(ctx context.Context, cl *client.Client, ct string, x api.Exec, interactive bool) (int, error) {
+	s := client.Streams{Stdout: e.stdout, Stderr: e.stderr}
 	terminal := e.terminal(e.stdin)
 	if x.TTY || interactive || !terminal {
 		s.Stdin = e.stdin
@@ -130,7 +131,7 @@ func enterCommand(e *env) *cli.Command {
 		Name: "enter", Aliases: []string{"shell"}, Usage: "open a shell in a container", ArgsUsage: "CT",
 		Flags:       []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "as `USER`; default: root"}},
 		Description: "It is bash where there is one, else sh. Example: vzcluster enter web",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			code, err := e.session(ctx, cl, c.Args().First(), api.Exec{Args: []string{"/bin/sh", "-c", "exec " + shell}, TTY: e.terminal(e.stdin), User: c.String("user")}, true)
 			if err == nil && code != 0 {
 				err = exitCode(code)
@@ -145,7 +146,7 @@ func runScriptCommand(e *env) *cli.Command {
 		Name: "runscript", Usage: "run a shell script of this machine in a container", ArgsUsage: "CT FILE [ARG...]",
 		Flags:       []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "as `USER`; default: root"}},
 		Description: "The script is read here, - is the standard input; /bin/sh runs it there. Example: vzcluster runscript web ./upgrade.sh --quick",
-		Action: e.with(2, -1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(2, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			var script io.Reader = e.stdin
 			if name := c.Args().Get(1); name != "-" {
 				f, err := os.Open(name)
@@ -158,7 +159,7 @@ func runScriptCommand(e *env) *cli.Command {
 			args := append([]string{"/bin/sh", "-s", "--"}, c.Args().Slice()[2:]...)
 			ctx, signals, stop := passSignals(ctx)
 			defer stop()
-			code, err := cl.Exec(ctx, c.Args().First(), api.Exec{Args: args, User: c.String("user")}, api.Streams{
+			code, err := cl.Exec(ctx, c.Args().First(), api.Exec{Args: args, User: c.String("user")}, client.Streams{
 				Stdin: script, Stdout: e.stdout, Stderr: e.stderr, Signals: signals,
 			})
 			if err == nil && code != 0 {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // execWidth is in how many containers a command runs at the same time.
@@ -18,7 +19,7 @@ const execWidth = 16
 
 // execMany runs a command in several containers, whose output is told apart by their names. What it ends with is the code of
 // the first that has another one than 0.
-func (e *env) execMany(ctx context.Context, cl *api.Client, names []string, x api.Exec) error {
+func (e *env) execMany(ctx context.Context, cl *client.Client, names []string, x api.Exec) error {
 	codes := make([]int, len(names))
 	var all errgroup.Group
 	all.SetLimit(execWidth)
@@ -26,7 +27,7 @@ func (e *env) execMany(ctx context.Context, cl *api.Client, names []string, x ap
 	for i, name := range names {
 		all.Go(func() error {
 			out, errs := &prefixed{to: e.stdout, name: name, writing: &writing}, &prefixed{to: e.stderr, name: name, writing: &writing}
-			code, err := cl.Exec(ctx, name, x, api.Streams{Stdout: out, Stderr: errs})
+			code, err := cl.Exec(ctx, name, x, client.Streams{Stdout: out, Stderr: errs})
 			out.end()
 			errs.end()
 			if codes[i] = code; err != nil {

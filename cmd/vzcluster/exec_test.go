@@ -10,7 +10,7 @@ import (
 
 func TestExec(t *testing.T) {
 	var got api.Exec
-	f := newFake(t, map[string]any{api.RouteExec: execServer(t, 42, &got)})
+	f := newFake(t, map[api.Route]any{api.RouteExec: execServer(t, 42, &got)})
 	r := f.runWith(nil, "hello\n", "exec", "-e", "A=b", "web", "--", "cat", "-n")
 	if r != (result{42, "hello\n", "bye\n"}) {
 		t.Errorf("got %+v", r)
@@ -30,18 +30,18 @@ func TestExec(t *testing.T) {
 	if r := f.runWith(term, "x", "exec", "-t", "web", "sh"); r.code != 42 || !got.TTY || !slices.Equal(got.Env, []string{"TERM=xterm"}) {
 		t.Errorf("with -t: %+v, sent %+v", r, got)
 	}
-	f = newFake(t, map[string]any{api.RouteExec: execServer(t, 0, &got)})
+	f = newFake(t, map[api.Route]any{api.RouteExec: execServer(t, 0, &got)})
 	if r := f.run("exec", "web", "true"); r.code != 0 {
 		t.Errorf("code 0: %+v", r)
 	}
-	f = newFake(t, map[string]any{api.RouteExec: api.Errorf(api.CodeNotFound, "", "there is no container web")})
+	f = newFake(t, map[api.Route]any{api.RouteExec: api.Errorf(api.CodeNotFound, "", "there is no container web")})
 	if r := f.run("exec", "web", "true"); r.code != 3 || r.stderr != "vzcluster: there is no container web\n" {
 		t.Errorf("no container: %+v", r)
 	}
 }
 
 func TestLogs(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteLogs: "boot\nlogin:"})
+	f := newFake(t, map[api.Route]any{api.RouteLogs: "boot\nlogin:"})
 	for args, want := range map[string]string{"logs web": "GET /v1/containers/web/logs", "logs web -f": "GET /v1/containers/web/logs?follow=1"} {
 		if r := f.run(strings.Fields(args)...); r.stdout != "boot\nlogin:" || f.asked[len(f.asked)-1] != want {
 			t.Errorf("%s: %+v, asked %v", args, r, f.asked)

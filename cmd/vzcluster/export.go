@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -21,7 +22,7 @@ func exportCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "export", Usage: "print containers as a file that apply takes", ArgsUsage: "CT...", Flags: manyFlags(),
 		Description: "What is as create makes it by itself is left out. Files inside, scripts and snapshots are no part of it. Example: vzcluster export --all > site.yaml",
-		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			names, err := chosen(ctx, c, cl)
 			if err != nil {
 				return err

@@ -22,12 +22,12 @@ import (
 // fake is an agent that answers from a map of routes and remembers what it was asked.
 type fake struct {
 	t       *testing.T
-	answers map[string]any // by route; an *api.Error is an error, a func() any is called
-	asked   []string       // "POST /v1/init {...}"
+	answers map[api.Route]any // by route; an *api.Error is an error, a func() any is called
+	asked   []string          // "POST /v1/init {...}"
 	socket  string
 }
 
-func newFake(t *testing.T, answers map[string]any) *fake {
+func newFake(t *testing.T, answers map[api.Route]any) *fake {
 	t.Helper()
 	f := &fake{t: t, answers: answers, socket: filepath.Join(t.TempDir(), "agent.sock")}
 	l, err := net.Listen("unix", f.socket)
@@ -36,10 +36,10 @@ func newFake(t *testing.T, answers map[string]any) *fake {
 	}
 	mux := http.NewServeMux()
 	if containers, ok := answers[api.RouteContainers]; ok { // an agent's list is made of them too
-		mux.HandleFunc(api.RouteList, func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, listed(containers)) })
+		mux.HandleFunc(string(api.RouteList), func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, listed(containers)) })
 	}
 	for route, answer := range answers {
-		mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, answer) })
+		mux.HandleFunc(string(route), func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, answer) })
 	}
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: mux}}
 	s.Start()

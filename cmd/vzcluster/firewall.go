@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -24,7 +25,7 @@ func firewallCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "firewall", Usage: "what a container may get and send; changed live, and moved with it",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list a container's rules", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list a container's rules", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				ct, err := cl.Container(ctx, c.Args().First())
 				if err != nil {
 					return err
@@ -43,7 +44,7 @@ func firewallCommand(e *env) *cli.Command {
 				Action:      e.with(1, 1, e.setPolicies),
 			},
 			{Name: "rm", Usage: "remove a rule by its number", ArgsUsage: "CT NUMBER", Action: e.with(2, 2, e.dropRule)},
-			{Name: "clear", Usage: "remove all rules and let everything through", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			{Name: "clear", Usage: "remove all rules and let everything through", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				return e.changeFirewall(ctx, c, cl, func(f *cluster.Firewall) error { *f = cluster.Firewall{}; return nil })
 			})},
 		},
@@ -51,7 +52,7 @@ func firewallCommand(e *env) *cli.Command {
 }
 
 // changeFirewall reads a container's firewall, changes it and sends it back.
-func (e *env) changeFirewall(ctx context.Context, c *cli.Context, cl *api.Client, change func(f *cluster.Firewall) error) error {
+func (e *env) changeFirewall(ctx context.Context, c *cli.Context, cl *client.Client, change func(f *cluster.Firewall) error) error {
 	ct, err := cl.Container(ctx, c.Args().First())
 	if err != nil {
 		return err
@@ -70,8 +71,8 @@ func (e *env) changeFirewall(ctx context.Context, c *cli.Context, cl *api.Client
 	return e.showFirewall(c, ct)
 }
 
-func (e *env) addRule(action string) func(context.Context, *cli.Context, *api.Client) error {
-	return func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) addRule(action string) func(context.Context, *cli.Context, *client.Client) error {
+	return func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		r, err := cluster.ParseFirewallRule(c.Args().Get(1))
 		if err != nil {
 			return usagef(c, "%v", err)
@@ -96,7 +97,7 @@ func (e *env) addRule(action string) func(context.Context, *cli.Context, *api.Cl
 	}
 }
 
-func (e *env) setPolicies(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) setPolicies(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if !c.IsSet("in") && !c.IsSet("out") {
 		return usagef(c, "policy needs --in or --out, for example --in deny")
 	}
@@ -115,7 +116,7 @@ func (e *env) setPolicies(ctx context.Context, c *cli.Context, cl *api.Client) e
 	})
 }
 
-func (e *env) dropRule(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) dropRule(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	return e.changeFirewall(ctx, c, cl, func(f *cluster.Firewall) error {
 		n, err := strconv.Atoi(c.Args().Get(1))
 		if err != nil || n < 1 || n > len(f.Rules) {

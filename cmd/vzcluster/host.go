@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -18,7 +19,7 @@ func hostCommand(e *env) *cli.Command {
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list hosts with what is reserved of them",
-				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					hs, err := cl.Hosts(ctx)
 					if err != nil {
 						return err
@@ -45,7 +46,7 @@ func hostCommand(e *env) *cli.Command {
 }
 
 func (e *env) hostState(state cluster.HostState) action {
-	return func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	return func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		h, err := cl.SetHostState(ctx, c.Args().First(), state)
 		if err != nil {
 			return err
@@ -54,7 +55,7 @@ func (e *env) hostState(state cluster.HostState) action {
 	}
 }
 
-func (e *env) drain(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) drain(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	host := c.Args().First()
 	return e.carryOut(ctx, c, planned{
 		cl: cl, what: "draining " + host, nothing: host + " has nothing to move",
@@ -71,7 +72,7 @@ func (e *env) drain(ctx context.Context, c *cli.Context, cl *api.Client) error {
 }
 
 // mustStay refuses a plan that leaves containers on the host, and lists all of them.
-func mustStay(ctx context.Context, cl *api.Client, host string, plan cluster.Operation) error {
+func mustStay(ctx context.Context, cl *client.Client, host string, plan cluster.Operation) error {
 	cs, err := cl.Containers(ctx)
 	if err != nil {
 		return err

@@ -8,13 +8,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // moreHostCommands are those that change what a host is for, or whether it is on.
 func moreHostCommands(e *env) []*cli.Command {
 	power := func(on bool) cli.ActionFunc {
-		return e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		return e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			h, err := cl.Power(ctx, c.Args().First(), on)
 			if err != nil {
 				return err
@@ -59,7 +60,7 @@ func moreHostCommands(e *env) []*cli.Command {
 	}
 }
 
-func (e *env) leave(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) leave(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	host := c.Args().First()
 	if c.Bool("partial") {
 		return usagef(c, "a host leaves when nothing is on it; --partial does not go with that")
@@ -86,7 +87,7 @@ func (e *env) leave(ctx context.Context, c *cli.Context, cl *api.Client) error {
 }
 
 // removeHost lists what is lost with a host that is down, asks, and removes the host.
-func (e *env) removeHost(ctx context.Context, c *cli.Context, cl *api.Client, host string) error {
+func (e *env) removeHost(ctx context.Context, c *cli.Context, cl *client.Client, host string) error {
 	loss, err := cl.PreviewRemoveHost(ctx, host)
 	if err != nil {
 		return err
@@ -135,7 +136,7 @@ func lossText(host string, loss api.RemovedHost) string {
 		"Their data stays on its disk. If it joins again, 'vzcluster orphan adopt' recovers them.\n"
 }
 
-func (e *env) setHost(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) setHost(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if c.NumFlags() == 0 {
 		return usagef(c, "host set needs something to change, for example --label zone=b")
 	}
@@ -150,7 +151,7 @@ func (e *env) setHost(ctx context.Context, c *cli.Context, cl *api.Client) error
 	return e.show(c, h, hostView([]api.Host{h}))
 }
 
-func hostRequest(ctx context.Context, c *cli.Context, cl *api.Client) (r api.HostSetRequest, err error) {
+func hostRequest(ctx context.Context, c *cli.Context, cl *client.Client) (r api.HostSetRequest, err error) {
 	if r.Labels, err = parseLabels(c.StringSlice("label")); err != nil {
 		return r, usagef(c, "label: %v", err)
 	}
@@ -175,7 +176,7 @@ func hostRequest(ctx context.Context, c *cli.Context, cl *api.Client) (r api.Hos
 }
 
 // reserve is what a host keeps for itself, with the changes.
-func reserve(ctx context.Context, c *cli.Context, cl *api.Client) (*cluster.Resources, error) {
+func reserve(ctx context.Context, c *cli.Context, cl *client.Client) (*cluster.Resources, error) {
 	hs, err := cl.Hosts(ctx)
 	if err != nil {
 		return nil, err

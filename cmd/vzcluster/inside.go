@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // insideFlags are about files inside, which only the container keeps.
@@ -75,7 +76,7 @@ func (e *env) insideRequest(c *cli.Context) (r api.InsideRequest, any bool, err 
 
 // furnish has containers created, and the files inside changed that the command line names; what is to be started begins after that.
 // If a file cannot be changed, nothing is left of them.
-func (e *env) furnish(ctx context.Context, c *cli.Context, cl *api.Client, r *api.CreateRequest, create func() ([]int, error)) error {
+func (e *env) furnish(ctx context.Context, c *cli.Context, cl *client.Client, r *api.CreateRequest, create func() ([]int, error)) error {
 	inside, files, err := e.insideRequest(c)
 	if err != nil {
 		return err
@@ -104,7 +105,7 @@ func (e *env) furnish(ctx context.Context, c *cli.Context, cl *api.Client, r *ap
 }
 
 // drop deletes containers that were made for nothing, also when nobody waits any more.
-func drop(ctx context.Context, cl *api.Client, made []int) error {
+func drop(ctx context.Context, cl *client.Client, made []int) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	var failed []error

@@ -12,7 +12,7 @@ import (
 )
 
 func TestSetInside(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteInside: struct{}{}, api.RouteContainer: api.Container{}, api.RouteSet: api.Container{}})
+	f := newFake(t, map[api.Route]any{api.RouteCustomize: struct{}{}, api.RouteContainer: api.Container{}, api.RouteSet: api.Container{}})
 	key := filepath.Join(t.TempDir(), "key")
 	write(t, key, "ssh-ed25519 AAAA me")
 	if r := f.runWith(nil, "ann:two:three\n", "set", "web", "--password", "root:secret", "--password", "-", "--ssh-key", "root:"+key, "--timezone", "Europe/Berlin"); r.code != 0 {
@@ -37,7 +37,7 @@ func TestSetInside(t *testing.T) {
 	if f.run("set", "web", "--ram", "1G", "--timezone", "Europe/Berlin"); !strings.Contains(strings.Join(f.asked, ""), "PATCH") {
 		t.Errorf("the limit was not set: %q", f.asked)
 	}
-	no := newFake(t, map[string]any{api.RouteInside: struct{}{}, api.RouteSet: api.Errorf(api.CodeNoFit, "", "there is no room")})
+	no := newFake(t, map[api.Route]any{api.RouteCustomize: struct{}{}, api.RouteSet: api.Errorf(api.CodeNoFit, "", "there is no room")})
 	if r := no.run("set", "web", "--ram", "99G", "--password", "root:secret"); r.code != 4 || len(no.asked) != 2 || !strings.Contains(no.asked[0], `"check":true`) {
 		t.Errorf("what is refused changes the password: %+v after %q", r, no.asked)
 	}
@@ -57,8 +57,8 @@ func TestSetInside(t *testing.T) {
 func TestCreateWithFilesInside(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")
 	write(t, key, "ssh-ed25519 AAAA me")
-	answers := map[string]any{
-		api.RouteCreate: db(), api.RouteInside: struct{}{}, api.RouteAction: web(), api.RouteContainer: web(),
+	answers := map[api.Route]any{
+		api.RouteCreate: db(), api.RouteCustomize: struct{}{}, api.RouteAction: web(), api.RouteContainer: web(),
 		api.RouteCreateMany: []api.Created{{ID: 103, Name: "n-1", Host: "host1"}, {ID: 104, Name: "n-2", Host: "host2"}},
 	}
 	for args, want := range map[string]string{
@@ -68,9 +68,9 @@ func TestCreateWithFilesInside(t *testing.T) {
 		"create broken":          "POST /v1/containers, POST /v1/containers/102/inside, POST /v1/containers/102/destroy",
 		"create web --ssh-key x": "",
 	} {
-		answers[api.RouteInside] = struct{}{}
+		answers[api.RouteCustomize] = struct{}{}
 		if strings.Contains(args, "broken") {
-			answers[api.RouteInside] = api.Errorf(api.CodeUsage, "", "there is no user ann")
+			answers[api.RouteCustomize] = api.Errorf(api.CodeUsage, "", "there is no user ann")
 		}
 		f := newFake(t, answers)
 		r := f.run(append(strings.Fields(args), "--template", "busybox", "--ssh-key", "ann:"+key, "--onboot", "yes", "--nic-add", "eth1,network=inner")...)

@@ -127,7 +127,7 @@ func TestSettingsAreReadBack(t *testing.T) {
 
 func TestExport(t *testing.T) {
 	full := everything()
-	f := newFake(t, map[string]any{api.RouteContainers: []api.Container{full}, api.RouteContainer: full, api.RouteSet: full})
+	f := newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{full}, api.RouteContainer: full, api.RouteSet: full})
 	file := f.run("export", "web")
 	if file.code != 0 {
 		t.Fatalf("%+v", file)
@@ -173,7 +173,7 @@ func TestExampleOfTheDocs(t *testing.T) {
 	_, section, _ := strings.Cut(string(text), "## From a file")
 	_, file, _ := strings.Cut(section, "```yaml\n")
 	file, _, _ = strings.Cut(file, "```")
-	f := newFake(t, map[string]any{api.RouteContainers: []api.Container{}})
+	f := newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{}})
 	if r := f.runWith(nil, file, "diff", "-f", "-"); r.code != 1 || !strings.Contains(r.stdout, "web        create from debian-12\n") {
 		t.Errorf("%+v", r)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func timeoutFlag() cli.Flag {
@@ -38,7 +39,7 @@ func manyFlags() []cli.Flag {
 func selecting(c *cli.Context) bool { return c.IsSet("selector") || c.Bool("all") }
 
 // forSelected is for commands of the form CT [WORD] whose CT was left out for a selector. It lists what the containers have become.
-func (e *env) forSelected(ctx context.Context, c *cli.Context, cl *api.Client, do func(name string) (api.Container, error)) error {
+func (e *env) forSelected(ctx context.Context, c *cli.Context, cl *client.Client, do func(name string) (api.Container, error)) error {
 	names, err := choose(ctx, c, cl, c.Args().Tail())
 	if err != nil {
 		return err
@@ -51,11 +52,11 @@ func (e *env) forSelected(ctx context.Context, c *cli.Context, cl *api.Client, d
 }
 
 // chosen returns the names of the containers that a command is to act on: its arguments, or those that are selected.
-func chosen(ctx context.Context, c *cli.Context, cl *api.Client) ([]string, error) {
+func chosen(ctx context.Context, c *cli.Context, cl *client.Client) ([]string, error) {
 	return choose(ctx, c, cl, c.Args().Slice())
 }
 
-func choose(ctx context.Context, c *cli.Context, cl *api.Client, names []string) ([]string, error) {
+func choose(ctx context.Context, c *cli.Context, cl *client.Client, names []string) ([]string, error) {
 	labels := c.StringSlice("selector")
 	switch {
 	case len(names) > 0 && (len(labels) > 0 || c.Bool("all")):
@@ -107,7 +108,7 @@ func waitFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "wait", Aliases: []string{"w"}, Usage: "wait for the end of the boot too"}
 }
 
-func (e *env) start(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) start(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if err := e.actOn(ctx, c, cl, "start"); err != nil || !c.Bool("wait") {
 		return err
 	}
@@ -141,7 +142,7 @@ elif [ -x /etc/init.d/rc ] || [ -x /etc/rc.d/rc ]; then
 fi`
 
 // waitBooted returns when the boot of a container that runs has ended.
-func (e *env) waitBooted(ctx context.Context, cl *api.Client, name string, wait time.Duration) error {
+func (e *env) waitBooted(ctx context.Context, cl *client.Client, name string, wait time.Duration) error {
 	ct, err := cl.Container(ctx, name)
 	if err != nil {
 		return err
@@ -158,7 +159,7 @@ func (e *env) waitBooted(ctx context.Context, cl *api.Client, name string, wait 
 	defer cancel()
 	for {
 		var said strings.Builder
-		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, api.Streams{Stdout: &said, Stderr: io.Discard})
+		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &said, Stderr: io.Discard})
 		switch state := strings.TrimSpace(said.String()); {
 		case err == nil && (state == "running" || !t.Systemd && state != "starting"):
 			return nil
@@ -221,12 +222,12 @@ func destroyCommand(e *env) *cli.Command {
 
 // act does one thing to every container that is named and prints what they have become.
 func (e *env) act(what string) action {
-	return func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	return func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		return e.actOn(ctx, c, cl, what)
 	}
 }
 
-func (e *env) destroy(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) destroy(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if !c.Bool("yes") {
 		if !e.terminal(e.stdin) {
 			return usagef(c, "destroy asks before it destroys, but this is no terminal; say -y if you mean it")
@@ -250,7 +251,7 @@ func (e *env) destroy(ctx context.Context, c *cli.Context, cl *api.Client) error
 
 // actOn acts on one container after the other, also when it fails for some: those are reported as they come, and the
 // first failure decides the exit code. A name that does not exist ends it before anything is done.
-func (e *env) actOn(ctx context.Context, c *cli.Context, cl *api.Client, what string) error {
+func (e *env) actOn(ctx context.Context, c *cli.Context, cl *client.Client, what string) error {
 	wait, err := flagValue(c, "timeout", parseDuration)
 	if err != nil {
 		return err

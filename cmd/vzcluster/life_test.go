@@ -15,7 +15,7 @@ import (
 )
 
 func TestCreate(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteCreate: web(), api.RouteTemplates: []cluster.Template{{Name: "only"}}})
+	f := newFake(t, map[api.Route]any{api.RouteCreate: web(), api.RouteTemplates: []cluster.Template{{Name: "only"}}})
 	base := api.CreateRequest{Template: "only", IP: "auto", Limits: cluster.Limits{RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096}}
 	for args, change := range map[string]func(*api.CreateRequest){
 		"create":                              func(*api.CreateRequest) {},
@@ -60,15 +60,15 @@ func TestCreate(t *testing.T) {
 func TestRunWaits(t *testing.T) {
 	pending, starting, failed := web(), web(), web()
 	pending.State, starting.State, failed.State, failed.Detail = cluster.Pending, cluster.Starting, cluster.Failed, "no such init"
-	f := newFake(t, map[string]any{api.RouteCreate: pending, api.RouteContainer: sequence(pending, starting, web())})
+	f := newFake(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: sequence(pending, starting, web())})
 	if r := f.run("run", "web", "--template", "x"); r.code != 0 || !strings.Contains(r.stdout, "running") || len(f.asked) != 4 {
 		t.Errorf("%+v after %v", r, f.asked)
 	}
-	f = newFake(t, map[string]any{api.RouteCreate: pending, api.RouteContainer: sequence(pending, failed)})
+	f = newFake(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: sequence(pending, failed)})
 	if r := f.run("run", "web", "--template", "x"); r.code != 1 || !strings.Contains(r.stderr, "web (101) did not start on host2: no such init; `vzcluster logs web` shows what it said") {
 		t.Errorf("failed: %+v", r)
 	}
-	f = newFake(t, map[string]any{api.RouteCreate: pending, api.RouteContainer: pending})
+	f = newFake(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: pending})
 	if r := f.run("run", "web", "--template", "x", "--timeout", "50ms"); r.code != 6 || !strings.Contains(r.stderr, "web (101) is pending, not running, after 50ms") {
 		t.Errorf("too slow: %+v", r)
 	}
@@ -79,7 +79,7 @@ func TestPlace(t *testing.T) {
 		{Host: "host1", Reason: "is cordoned", Free: cluster.Resources{RAM: 1 << 30}},
 		{Host: "host2", Fits: true, Score: .75, Free: cluster.Resources{RAM: 2 << 30, MilliCPU: 500, Disk: 1 << 40}, Reason: "75% free"},
 	}}
-	f := newFake(t, map[string]any{api.RoutePlace: func() any { return p }})
+	f := newFake(t, map[api.Route]any{api.RoutePlace: func() any { return p }})
 	want := `HOST     FITS  SCORE  FREE RAM  FREE CPUS  FREE DISK  REASON
 host1    no    0.000  1G        0          0          is cordoned
 host2 *  yes   0.750  2G        0.5        1T         75% free
@@ -104,7 +104,7 @@ host2 *  yes   0.750  2G        0.5        1T         75% free
 }
 
 func TestLife(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteAction: web(), api.RouteContainer: web(), api.RouteContainers: []api.Container{web(), db()}})
+	f := newFake(t, map[api.Route]any{api.RouteAction: web(), api.RouteContainer: web(), api.RouteContainers: []api.Container{web(), db()}})
 	for args, want := range map[string]string{
 		"start web":                   `POST /v1/containers/web/start {"wait":60000000000,"force":false}`,
 		"stop web -f":                 `POST /v1/containers/web/stop {"wait":60000000000,"force":true}`,
@@ -133,13 +133,13 @@ func TestLife(t *testing.T) {
 
 func TestLifeOfSeveral(t *testing.T) {
 	all := []api.Container{web(), db()}
-	f := newFake(t, map[string]any{api.RouteAction: web(), api.RouteContainers: all})
+	f := newFake(t, map[api.Route]any{api.RouteAction: web(), api.RouteContainers: all})
 	r := f.run("stop", "web", "nosuch", "101", "typo")
 	if want := "vzcluster: there is no container nosuch, typo; `vzcluster ls` lists what there is\n"; r.code != 3 || r.stdout != "" || r.stderr != want || len(f.asked) != 1 {
 		t.Errorf("%+v after %v, want %s", r, f.asked, want)
 	}
 	refused := api.Errorf(api.CodeTimeout, "", "it did not stop")
-	f = newFake(t, map[string]any{api.RouteAction: sequence(refused, web(), api.Errorf(api.CodeLocked, "", "it moves")), api.RouteContainers: all})
+	f = newFake(t, map[api.Route]any{api.RouteAction: sequence(refused, web(), api.Errorf(api.CodeLocked, "", "it moves")), api.RouteContainers: all})
 	r = f.run("stop", "102", "web", "db", "-o", "name")
 	if r.code != 6 || r.stdout != "web\n" || r.stderr != "vzcluster: 102: it did not stop\nvzcluster: db: it moves\n" || len(f.asked) != 4 {
 		t.Errorf("%+v after %v", r, f.asked)
@@ -147,7 +147,7 @@ func TestLifeOfSeveral(t *testing.T) {
 }
 
 func TestDestroyAsks(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteAction: web(), api.RouteContainer: web()})
+	f := newFake(t, map[api.Route]any{api.RouteAction: web(), api.RouteContainer: web()})
 	question := "destroy web (101), which is running on host2, with everything in it? [y/N] "
 	for answer, yes := range map[string]bool{"y\n": true, "YES\n": true, "n\n": false, "\n": false, "": false, "yo\n": false} {
 		f.asked = nil
@@ -198,7 +198,7 @@ func TestStartWaits(t *testing.T) {
 			}
 			_, _, _ = ws.Read(r.Context())
 		}
-		f := newFake(t, map[string]any{
+		f := newFake(t, map[api.Route]any{
 			api.RouteAction: web(), api.RouteContainer: web(), api.RouteTemplate: cluster.Template{Systemd: c.systemd}, api.RouteExec: http.HandlerFunc(session),
 		})
 		if r := f.run("start", "web", "--wait"); r.code != 0 || asked != len(c.says) {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestLs(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteContainers: []api.Container{web(), db()}})
+	f := newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{web(), db()}})
 	for format, want := range map[string]string{
 		"table": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE
 101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
@@ -32,7 +32,7 @@ func TestLs(t *testing.T) {
 }
 
 func TestLsOfSome(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteContainers: []api.Container{web(), db()}})
+	f := newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{web(), db()}})
 	for args, want := range map[string]string{
 		"ls -q": "101\n102\n", "ls db -q": "102\n", "ls 101 db -q": "101\n102\n", "ls web -o name": "web\n",
 		"ls -aq": "101\n102\n", "ls --on host1 -q": "102\n", "ls -l tier -q": "101\n", "ls -l tier=back -q": "",
@@ -49,7 +49,7 @@ func TestLsOfSome(t *testing.T) {
 // TestPlainLog also splits the log in the middle of a priority.
 func TestPlainLog(t *testing.T) {
 	log := "<30>systemd[1]: Hello.\n<6 <7>x\n\n<12>\na <30>b\n<3"
-	f := newFake(t, map[string]any{api.RouteLogs: log})
+	f := newFake(t, map[api.Route]any{api.RouteLogs: log})
 	want := "systemd[1]: Hello.\n<6 <7>x\n\n\na <30>b\n<3"
 	if r := f.run("logs", "web"); r.stdout != want {
 		t.Errorf("got %q, want %q", r.stdout, want)
@@ -93,7 +93,7 @@ func TestWidth(t *testing.T) {
 
 // TestJSONFields checks the names that scripts rely on.
 func TestJSONFields(t *testing.T) {
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{web()}, api.RouteContainer: web(), api.RouteHosts: hosts(), api.RouteStatus: api.Status{Host: "host1", Joined: true},
 		api.RouteTokens: []cluster.Token{{ID: "x"}}, api.RouteTemplates: []cluster.Template{{Name: "x"}}, api.RouteOperations: []cluster.Operation{{ID: "x"}},
 	})
@@ -126,7 +126,7 @@ func TestJSONFields(t *testing.T) {
 }
 
 func TestEmptyLists(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteContainers: "null", api.RouteHosts: "[]"})
+	f := newFake(t, map[api.Route]any{api.RouteContainers: "null", api.RouteHosts: "[]"})
 	for _, args := range []string{"ls -o json", "host ls -o json", "ls -o yaml"} {
 		if r := f.run(strings.Fields(args)...); r.code != 0 || r.stdout != "[]\n" {
 			t.Errorf("%s prints %q, want []", args, r.stdout)
@@ -140,7 +140,7 @@ func TestEmptyLists(t *testing.T) {
 func TestStatus(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: hosts(), Containers: []api.Container{web(), db()}}
 	st.Operations = []cluster.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: at(0)}}
-	f := newFake(t, map[string]any{api.RouteStatus: func() any { return st }})
+	f := newFake(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
 	want := `leader host1, quorum, 2 hosts (1 down), 2 containers (1 running), asked host1
 
 HOST   STATE          ROLE    RAM                    CPUS                 DISK                   CONTAINERS
@@ -176,7 +176,7 @@ op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -     -
 }
 
 func TestHosts(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteHosts: hosts(), api.RouteHostState: hosts()[1]})
+	f := newFake(t, map[api.Route]any{api.RouteHosts: hosts(), api.RouteHostState: hosts()[1]})
 	want := `NAME   STATE          ROLE    CONTAINERS  CPUS   RAM      DISK     ADDRESS
 host1  active         leader  1           0/4    2G/8G    0/100G   10.0.0.1:7443
 host2  down,cordoned  voter   1           1.5/4  512M/8G  2G/100G  10.0.0.2:7443
@@ -195,7 +195,7 @@ host2  down,cordoned  voter   1           1.5/4  512M/8G  2G/100G  10.0.0.2:7443
 func TestShowAndSet(t *testing.T) {
 	c := web()
 	c.LastMove = &cluster.MoveResult{From: "host1", To: "host2", Mode: "live", BlackoutMS: 143.2, TotalMS: 2100, Bytes: 3 << 20}
-	f := newFake(t, map[string]any{api.RouteContainer: c, api.RouteSet: web()})
+	f := newFake(t, map[api.Route]any{api.RouteContainer: c, api.RouteSet: web()})
 	want := `id          101
 name        web
 host        host2
@@ -223,7 +223,7 @@ last move   host1 -> host2, live, blackout 143 ms, total 2100 ms, 3M
 	}
 	noted := web()
 	noted.Notes = []string{"its memory was not shrunk"}
-	g := newFake(t, map[string]any{api.RouteSet: noted})
+	g := newFake(t, map[api.Route]any{api.RouteSet: noted})
 	if r := g.run("set", "web", "--ram", "1G"); r.code != 0 || r.stderr != "web: its memory was not shrunk\n" {
 		t.Errorf("notes: %+v", r)
 	}
@@ -247,7 +247,7 @@ last move   host1 -> host2, live, blackout 143 ms, total 2100 ms, 3M
 func TestOperations(t *testing.T) {
 	mig := cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0), Ended: at(3), Result: moveResult()}
 	drain := plan(cluster.OpFailed, "done", "failed")
-	f := newFake(t, map[string]any{api.RouteOperations: []cluster.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
+	f := newFake(t, map[api.Route]any{api.RouteOperations: []cluster.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
 	want := `ID   KIND     STATUS  WHAT                STARTED               TOOK  ERROR
 m    migrate  done    101 host2 -> host1  2026-03-01T12:00:00Z  3s    -
 op9  drain    failed  host2, 2 moves      2026-03-01T12:00:00Z  -     -

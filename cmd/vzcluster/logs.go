@@ -8,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func logsCommand(e *env) *cli.Command {
@@ -19,7 +19,7 @@ func logsCommand(e *env) *cli.Command {
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on as it writes more"},
 			&cli.BoolFlag{Name: "raw", Usage: "leave the kernel's priorities, as <30>, before the lines"},
 		},
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			if c.Bool("raw") {
 				return cl.Logs(ctx, c.Args().First(), c.Bool("follow"), e.stdout)
 			}
@@ -28,7 +28,7 @@ func logsCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) plainLogs(ctx context.Context, cl *api.Client, ct string, follow bool) error {
+func (e *env) plainLogs(ctx context.Context, cl *client.Client, ct string, follow bool) error {
 	w := &plainLog{to: e.stdout, begins: true}
 	err := cl.Logs(ctx, ct, follow, w)
 	if flushed := w.flush(); err == nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func lsCommand(e *env) *cli.Command {
@@ -19,7 +20,7 @@ func lsCommand(e *env) *cli.Command {
 			&cli.StringFlag{Name: "on", Usage: "only those of `HOST`"},
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "list stopped ones too, as is done in any case"},
 		},
-		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			names, labels, host := c.Args().Slice(), c.StringSlice("selector"), c.String("on")
 			if len(names)+len(labels) == 0 && host == "" && !slices.Contains([]string{"json", "yaml", "wide"}, c.String("output")) {
 				list, err := cl.List(ctx)
@@ -55,7 +56,7 @@ func (e *env) showList(c *cli.Context, value any, v view) error {
 func showCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "show", Usage: "show everything about a container", ArgsUsage: "CT",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			ct, err := cl.Container(ctx, c.Args().First())
 			if err != nil {
 				return err

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
 )
 
@@ -174,17 +175,17 @@ func subject(path string) string {
 }
 
 // client returns a client of the agent that the user chose.
-func (e *env) client(c *cli.Context) (*api.Client, error) {
+func (e *env) client(c *cli.Context) (*client.Client, error) {
 	endpoint := c.String("H") // "host" may be a flag of the command
 	conf, err := e.tlsFor(endpoint)
 	if err != nil {
 		return nil, err
 	}
-	return api.NewClient(endpoint, conf)
+	return client.New(endpoint, conf)
 }
 
 // action is a command's action that talks to an agent.
-type action func(ctx context.Context, c *cli.Context, cl *api.Client) error
+type action func(ctx context.Context, c *cli.Context, cl *client.Client) error
 
 // with checks the number of arguments (most < 0: any number), connects, and acts.
 func (e *env) with(least, most int, do action) cli.ActionFunc {

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -27,7 +28,7 @@ func migrateCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) migrate(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) migrate(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	r, err := migrateRequest(c)
 	if err != nil {
 		return err
@@ -56,7 +57,7 @@ func (e *env) migrate(ctx context.Context, c *cli.Context, cl *api.Client) error
 // move carries a migration out. If the mode is free and the rounds have shown that a live one cannot keep the downtime, post-copy is
 // tried where the cluster's settings allow it; the target has kept the layer for that. In mode auto a failed dump or restore is
 // followed by a near-live migration.
-func (e *env) move(ctx context.Context, c *cli.Context, cl *api.Client, ct string, r api.MigrateRequest) (cluster.Operation, error) {
+func (e *env) move(ctx context.Context, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest) (cluster.Operation, error) {
 	op, err := cl.Migrate(ctx, ct, r)
 	if err == nil {
 		op, err = e.followMove(ctx, c, cl, ct, op)
@@ -78,7 +79,7 @@ func (e *env) move(ctx context.Context, c *cli.Context, cl *api.Client, ct strin
 }
 
 // migrateSelected leaves those alone that are where they should be, so that a repeat does the rest.
-func (e *env) migrateSelected(ctx context.Context, c *cli.Context, cl *api.Client, r api.MigrateRequest) error {
+func (e *env) migrateSelected(ctx context.Context, c *cli.Context, cl *client.Client, r api.MigrateRequest) error {
 	if c.Bool("check-only") {
 		return usagef(c, "check-only: it takes one container; `vzcluster ls -o wide` says of all whether they can be moved")
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -16,7 +17,7 @@ func mountCommand(e *env) *cli.Command {
 		Name: "mount", Usage: "mount the root of a stopped container on its host", ArgsUsage: "CT",
 		Description: "It prints where. Files have the owners that the container sees. Nothing else can be done with the files until it is unmounted; a start does that by " +
 			"itself, unless somebody is still in there. Example: vzcluster mount web",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return e.mount(ctx, c, cl, "")
 		}),
 	}
@@ -25,7 +26,7 @@ func mountCommand(e *env) *cli.Command {
 func umountCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "umount", Aliases: []string{"unmount"}, Usage: "take away what mount has mounted", ArgsUsage: "CT",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return cl.Umount(ctx, c.Args().First(), "")
 		}),
 	}
@@ -36,20 +37,20 @@ func snapshotMountCommands(e *env) []*cli.Command {
 		{
 			Name: "mount", Usage: "mount a snapshot on its container's host, read-only", ArgsUsage: "CT NAME",
 			Description: "The container may run meanwhile. Example: vzcluster snapshot mount web before-upgrade",
-			Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				return e.mount(ctx, c, cl, c.Args().Get(1))
 			}),
 		},
 		{
 			Name: "umount", Aliases: []string{"unmount"}, Usage: "take away what mount has mounted", ArgsUsage: "CT NAME",
-			Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				return cl.Umount(ctx, c.Args().First(), c.Args().Get(1))
 			}),
 		},
 	}
 }
 
-func (e *env) mount(ctx context.Context, c *cli.Context, cl *api.Client, snapshot string) error {
+func (e *env) mount(ctx context.Context, c *cli.Context, cl *client.Client, snapshot string) error {
 	r, err := cl.Mount(ctx, c.Args().First(), snapshot)
 	if err != nil {
 		return err
@@ -63,7 +64,7 @@ func dfCommand(e *env) *cli.Command {
 		Name: "df", Usage: "show what containers take of the disk", ArgsUsage: "[CT]",
 		Description: "LAYER is what the container has written, which its limit counts; SNAPSHOTS what those take beyond that; VOLUMES those that move with it. Templates, which containers share, do not " +
 			"count. Example: vzcluster df web",
-		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			all, err := cl.Disk(ctx, c.Args().First())
 			if err != nil {
 				return err

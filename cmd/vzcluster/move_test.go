@@ -22,7 +22,7 @@ func TestMigrate(t *testing.T) {
 	op := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0)}
 	committed, done := op, op
 	committed.Status, done.Status, done.Result = cluster.OpCommitted, cluster.OpDone, moveResult()
-	f := newFake(t, map[string]any{api.RouteMigrate: op, api.RouteOperation: sequence(op, committed, done)})
+	f := newFake(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: sequence(op, committed, done)})
 	want := result{0, "web: host2 -> host1, longest silence 143 ms, 2.1 s in all, 3M sent\n", ""}
 	if r := f.run("migrate", "web", "host1"); r != want {
 		t.Errorf("got\n%+v\nwant\n%+v", r, want)
@@ -36,7 +36,7 @@ func TestMigrateWide(t *testing.T) {
 	op := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2", To: "host1", Mode: "live"}
 	done := op
 	done.Status, done.Result = cluster.OpDone, moveResult()
-	f := newFake(t, map[string]any{api.RouteMigrate: op, api.RouteOperation: done})
+	f := newFake(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: done})
 	want := result{0, `FROM   TO     MODE  BLACKOUT  TOTAL    BYTES
 host2  host1  live  143 ms    2100 ms  3M
 
@@ -73,7 +73,7 @@ func TestMigrateShowsItsProgress(t *testing.T) {
 		{"program", "host1\n", "", onTerminal, []string{"-o", "name"}},
 	} {
 		begun, seen := watched()
-		f := newFake(t, map[string]any{api.RouteMigrate: begun, api.RouteOperation: seen})
+		f := newFake(t, map[api.Route]any{api.RouteMigrate: begun, api.RouteOperation: seen})
 		r := f.runWith(tt.env, "", append([]string{"migrate", "web"}, tt.args...)...)
 		if tt.name == "program" {
 			r.stdout = tt.stdout // whatever it is
@@ -86,14 +86,14 @@ func TestMigrateShowsItsProgress(t *testing.T) {
 
 func TestWatch(t *testing.T) {
 	begun, seen := watched()
-	f := newFake(t, map[string]any{api.RouteOperation: sequence(begun, seen(), seen(), seen(), seen(), seen())})
+	f := newFake(t, map[api.Route]any{api.RouteOperation: sequence(begun, seen(), seen(), seen(), seen(), seen())})
 	r := f.run("operation", "watch", "op1")
 	if r.code != 0 || strings.Count(r.stderr, "101: host2 -> host1, ") != 4 || !strings.Contains(r.stdout, "done") {
 		t.Errorf("%+v", r)
 	}
 	ct := web()
 	ct.State, ct.Progress = cluster.Migrating, &cluster.Progress{Stages: []cluster.Stage{{Name: "copying the layer", Bytes: 1 << 20, Of: 4 << 20}}}
-	f = newFake(t, map[string]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: api.Operation{Operation: begun, Progress: ct.Progress}})
+	f = newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: api.Operation{Operation: begun, Progress: ct.Progress}})
 	for _, args := range [][]string{{"ls"}, {"operation", "show", "op1"}} {
 		if r := f.run(args...); !strings.Contains(r.stdout, "copying the layer, 1 MiB of 4 MiB") {
 			t.Errorf("%v shows %+v", args, r)
@@ -104,7 +104,7 @@ func TestWatch(t *testing.T) {
 func TestMigrateStopped(t *testing.T) {
 	done := cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", To: "host2", Mode: "offline", Result: moveResult()}
 	done.Result.To, done.Result.BlackoutMS = "host2", 0
-	f := newFake(t, map[string]any{api.RouteMigrate: done})
+	f := newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	if r := f.run("migrate", "bx"); r != (result{0, "bx is on host2 now (it does not run)\n", ""}) {
 		t.Errorf("%+v", r)
 	}
@@ -112,7 +112,7 @@ func TestMigrateStopped(t *testing.T) {
 
 func TestMigrateJSON(t *testing.T) {
 	done := cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host2", To: "host1", Mode: "offline", Result: moveResult()}
-	f := newFake(t, map[string]any{api.RouteMigrate: done})
+	f := newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	fields := func(text string) []string {
 		var m map[string]any
 		if err := json.Unmarshal([]byte(text), &m); err != nil {
@@ -128,7 +128,7 @@ func TestMigrateJSON(t *testing.T) {
 		t.Errorf("sent %s", f.last())
 	}
 	done.Result.Restarted, done.Result.Phases = true, nil
-	f = newFake(t, map[string]any{api.RouteMigrate: done})
+	f = newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	r = f.run("migrate", "web", "-o", "json")
 	if !strings.Contains(r.stdout, `"restarted": true`) || !strings.Contains(r.stdout, `"phases": []`) || !strings.Contains(r.stderr, "lost its memory to a fault") {
 		t.Errorf("restarted: %+v", r)
@@ -137,20 +137,20 @@ func TestMigrateJSON(t *testing.T) {
 
 func TestMigrateFails(t *testing.T) {
 	aborted := cluster.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", To: "host1", Error: "criu was killed"}
-	f := newFake(t, map[string]any{api.RouteMigrate: aborted})
+	f := newFake(t, map[api.Route]any{api.RouteMigrate: aborted})
 	if r := f.run("migrate", "web"); r.code != 1 || r.stdout != "" || !strings.Contains(r.stderr, "the migration of web was undone, it is still on host2: criu was killed") {
 		t.Errorf("aborted: %+v", r)
 	}
 	running := aborted
 	running.Status = cluster.OpRunning
-	f = newFake(t, map[string]any{api.RouteMigrate: running, api.RouteOperation: api.Errorf(api.CodeNoQuorum, "", "there is no leader")})
+	f = newFake(t, map[api.Route]any{api.RouteMigrate: running, api.RouteOperation: api.Errorf(api.CodeNoQuorum, "", "there is no leader")})
 	if r := f.run("migrate", "web"); r.code != 5 || !strings.Contains(r.stderr, "it goes on without being watched; `vzcluster operation show op1`") {
 		t.Errorf("lost sight: %+v", r)
 	}
 }
 
 func TestMigrateCheck(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteMigrate: sequence(api.Verdict{OK: true, To: "host1"}, api.Verdict{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
+	f := newFake(t, map[api.Route]any{api.RouteMigrate: sequence(api.Verdict{OK: true, To: "host1"}, api.Verdict{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
 	if r := f.run("migrate", "web", "--check-only"); r.code != 0 || r.stdout != "web can be moved live to host1\n" {
 		t.Errorf("can: %+v", r)
 	}
@@ -187,8 +187,8 @@ func plan(status cluster.OperationStatus, steps ...string) cluster.Operation {
 }
 
 func TestDrain(t *testing.T) {
-	answers := func() map[string]any {
-		return map[string]any{
+	answers := func() map[api.Route]any {
+		return map[api.Route]any{
 			api.RouteContainers:      []api.Container{web()}, // which the plan moves
 			api.RouteDrain:           sequence(plan(cluster.OpRunning, "", ""), plan(cluster.OpRunning, "running", "")),
 			api.RouteLeave:           sequence(plan(cluster.OpRunning, "", ""), plan(cluster.OpRunning, "running", "")),
@@ -236,7 +236,7 @@ func TestImpossibleDrain(t *testing.T) {
 	refused := cluster.Operation{Kind: cluster.OpDrain, Host: "host2", Status: cluster.OpDone, Error: "host2 cannot be emptied: 2 containers must stay: web: no room; big: no room"}
 	stays := []api.Container{web(), db(), web()}
 	stays[2].ID, stays[2].Name = 103, "big"
-	f := newFake(t, map[string]any{api.RouteDrain: refused, api.RouteContainers: stays})
+	f := newFake(t, map[api.Route]any{api.RouteDrain: refused, api.RouteContainers: stays})
 	want := "vzcluster: host2 cannot be emptied: 2 containers must stay: web: no room; big: no room\n"
 	for _, args := range []string{"host drain host2", "host drain host2 -y", "host drain host2 --dry-run"} {
 		f.asked = nil
@@ -251,7 +251,7 @@ func TestImpossibleDrain(t *testing.T) {
 
 func TestConsolidate(t *testing.T) {
 	nothing := cluster.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"}
-	f := newFake(t, map[string]any{api.RouteConsolidate: func() any { return nothing }})
+	f := newFake(t, map[api.Route]any{api.RouteConsolidate: func() any { return nothing }})
 	if r := f.runWith(onTerminal, "", "consolidate", "--max", "2"); r != (result{0, "no host can be freed: none has containers\n", ""}) {
 		t.Errorf("nothing to do: %+v", r)
 	}
@@ -260,7 +260,7 @@ func TestConsolidate(t *testing.T) {
 	}
 	failed := plan(cluster.OpFailed, "done", "failed")
 	failed.Error = "db cannot be moved"
-	f = newFake(t, map[string]any{api.RouteConsolidate: sequence(plan(cluster.OpRunning, "", ""), failed), api.RouteOperation: api.Errorf(api.CodeNotFound, "", "gone")})
+	f = newFake(t, map[api.Route]any{api.RouteConsolidate: sequence(plan(cluster.OpRunning, "", ""), failed), api.RouteOperation: api.Errorf(api.CodeNotFound, "", "gone")})
 	if r := f.run("consolidate"); r.code != 1 || !strings.Contains(r.stderr, "consolidation has failed: db cannot be moved") || !strings.Contains(r.stdout, "failed") {
 		t.Errorf("failed: %+v", r)
 	}
@@ -274,7 +274,7 @@ func TestPostCopyWhenTheRoundsDoNotSuffice(t *testing.T) {
 		allowed bool
 		code    int
 	}{{"", true, 0}, {"--mode auto", true, 0}, {"--mode auto", false, 7}, {"--mode live", true, 7}} {
-		f := newFake(t, map[string]any{
+		f := newFake(t, map[api.Route]any{
 			api.RouteMigrate: sequence(refused, done), api.RouteOperation: sequence(refused, done),
 			api.RouteSettings: api.Settings{Automation: cluster.Automation{PostCopy: c.allowed}},
 		})

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -46,7 +47,7 @@ func networkCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) listNetworks(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) listNetworks(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	ns, err := cl.Networks(ctx)
 	if err != nil {
 		return err
@@ -54,7 +55,7 @@ func (e *env) listNetworks(ctx context.Context, c *cli.Context, cl *api.Client) 
 	return e.show(c, ns, networkView(ns))
 }
 
-func (e *env) createNetwork(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) createNetwork(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	n := cluster.Network{Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat")}
 	kinds := 0
 	for kind, given := range map[cluster.NetworkKind]bool{
@@ -79,7 +80,7 @@ func (e *env) createNetwork(ctx context.Context, c *cli.Context, cl *api.Client)
 	return e.show(c, made, networkView([]cluster.Network{made}))
 }
 
-func (e *env) dropNetwork(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) dropNetwork(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
 	if err := cl.DropNetwork(ctx, name); err != nil {
 		return err
@@ -87,7 +88,7 @@ func (e *env) dropNetwork(ctx context.Context, c *cli.Context, cl *api.Client) e
 	return e.show(c, map[string]string{"removed": name}, view{names: []string{name}, text: "removed " + name + "\n"})
 }
 
-func (e *env) addPool(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) addPool(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	n, err := cl.AddPool(ctx, c.Args().First(), cluster.AddressPool{
 		Prefix: c.Args().Get(1), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway"),
 	})

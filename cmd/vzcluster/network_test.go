@@ -11,9 +11,9 @@ import (
 func TestNetworkCommands(t *testing.T) {
 	ct := web()
 	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}}}
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteContainer: ct, api.RouteSet: ct,
-		api.RouteNetworks: []cluster.Network{{Name: "default", Kind: cluster.NetworkLAN}}, api.RouteNetworkPool: cluster.Network{Name: "default"},
+		api.RouteNetworks: []cluster.Network{{Name: "default", Kind: cluster.NetworkLAN}}, api.RouteNetworkAddPool: cluster.Network{Name: "default"},
 	})
 	for args, want := range map[string]string{
 		"network add-pool default fd00::/64":            `{"prefix":"fd00::/64","first":"","last":""}`,
@@ -47,7 +47,7 @@ func TestNetworkCommands(t *testing.T) {
 }
 
 func TestResolverFlags(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
+	f := newFake(t, map[api.Route]any{api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
 	for args, want := range map[string]string{
 		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"name_servers":["10.0.0.1","10.0.0.2"]}`,
 		"set web --searchdomain a.org --searchdomain b.org":    `{"search_domains":["a.org","b.org"]}`,

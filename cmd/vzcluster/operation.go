@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -17,7 +18,7 @@ func operationCommand(e *env) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list operations by their start",
-				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ops, err := cl.Operations(ctx)
 					if err != nil {
 						return err
@@ -27,7 +28,7 @@ func operationCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "show", Usage: "show an operation with its steps or phases", ArgsUsage: "ID",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					op, err := cl.Watch(ctx, c.Args().First(), 0)
 					if err != nil {
 						return err
@@ -41,14 +42,14 @@ func operationCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "log", Usage: "print what CRIU wrote about a migration that failed, on both hosts", ArgsUsage: "ID",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					return cl.OperationLog(ctx, c.Args().First(), e.stdout)
 				}),
 			},
 			{
 				Name: "stop", Usage: "stop a drain or a consolidation half-way", ArgsUsage: "ID",
 				Description: "The move that is under way is finished, no other one begins.",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					op, err := cl.Stop(ctx, c.Args().First())
 					if err != nil {
 						return err

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -49,7 +50,7 @@ func orphanCommand(e *env) *cli.Command {
 }
 
 // orphans returns the orphans of the hosts that answer, and warns about the other hosts.
-func (e *env) orphans(ctx context.Context, cl *api.Client) ([]api.Orphan, error) {
+func (e *env) orphans(ctx context.Context, cl *client.Client) ([]api.Orphan, error) {
 	list, err := cl.Orphans(ctx)
 	for _, f := range list.Failed {
 		e.progress("the orphans of %s are not listed: %s", f.Host, f.Error)
@@ -57,7 +58,7 @@ func (e *env) orphans(ctx context.Context, cl *api.Client) ([]api.Orphan, error)
 	return list.Orphans, err
 }
 
-func (e *env) listOrphans(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) listOrphans(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	all, err := e.orphans(ctx, cl)
 	if err != nil {
 		return err
@@ -65,7 +66,7 @@ func (e *env) listOrphans(ctx context.Context, c *cli.Context, cl *api.Client) e
 	return e.show(c, all, orphanView(all))
 }
 
-func (e *env) adoptOrphan(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) adoptOrphan(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	all, err := e.orphans(ctx, cl)
 	if err != nil {
 		return err
@@ -94,7 +95,7 @@ func (e *env) adoptOrphan(ctx context.Context, c *cli.Context, cl *api.Client) e
 	return e.showContainer(c, api.Container{Container: *adoption.Container})
 }
 
-func (e *env) removeOrphans(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) removeOrphans(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	all, err := e.orphans(ctx, cl)
 	if err != nil {
 		return err

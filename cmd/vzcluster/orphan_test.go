@@ -17,7 +17,7 @@ func TestOrphanRemoveNeedsOneOrphanAndConsent(t *testing.T) {
 	orphan := func(id, host string) api.Orphan {
 		return api.Orphan{Orphan: cluster.Orphan{ID: id, Name: "web", Host: host}}
 	}
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteOrphanRemove: struct{}{},
 		api.RouteOrphans: api.OrphanList{
 			Orphans: []api.Orphan{orphan("web-1", "h1"), orphan("web-2", "h2")},
@@ -46,7 +46,7 @@ func TestForcedLeaveListsAndAsks(t *testing.T) {
 		Containers: []*cluster.Container{{ID: 101, Name: "db"}, {ID: 102, Name: "old", Trashed: at(5)}},
 		Volumes:    []*cluster.Volume{{Name: "pgdata"}},
 	}
-	f := newFake(t, map[string]any{api.RouteHostLoss: loss, api.RouteHostRemove: loss})
+	f := newFake(t, map[api.Route]any{api.RouteHostRemovePreview: loss, api.RouteHostRemove: loss})
 	for _, flags := range [][]string{{}, {"--dry-run"}} {
 		r := f.run(append([]string{"host", "leave", "h1", "--force"}, flags...)...)
 		if (r.code == 0) != (len(flags) > 0) || deletes(f) {

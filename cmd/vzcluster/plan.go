@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -23,7 +24,7 @@ func consolidateCommand(e *env) *cli.Command {
 		Flags: append(planFlags(), &cli.IntFlag{Name: "max", Usage: "free at most `N` hosts; 0: as many as possible"},
 			&cli.BoolFlag{Name: "park", Usage: "switch the freed hosts off, as their --power says"},
 			&cli.StringFlag{Name: "plan", Usage: "carry out the plan that was saved in `FILE`"}),
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			limit := c.Int("max")
 			if limit < 0 {
 				return usagef(c, "max: %d is not a number of hosts", limit)
@@ -74,7 +75,7 @@ func planFlags() []cli.Flag {
 
 // planned is a drain or a consolidation.
 type planned struct {
-	cl            *api.Client
+	cl            *client.Client
 	what, nothing string
 	question      string // asked even when nothing is moved; empty: whether the moves are to be made
 	start         func(dry bool) (cluster.Operation, error)
@@ -172,7 +173,7 @@ func keptText(op cluster.Operation) string {
 }
 
 // followPlan prints every step as it changes, with its blackout.
-func (e *env) followPlan(ctx context.Context, cl *api.Client, op cluster.Operation) (cluster.Operation, error) {
+func (e *env) followPlan(ctx context.Context, cl *client.Client, op cluster.Operation) (cluster.Operation, error) {
 	seen := map[int]string{}
 	return e.follow(ctx, cl, op, func(op cluster.Operation) {
 		for i, s := range op.Steps {

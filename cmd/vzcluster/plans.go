@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -14,7 +15,7 @@ func planCommand(e *env) *cli.Command {
 	act := func(verb, usage, more string) *cli.Command {
 		return &cli.Command{
 			Name: verb, Usage: usage, ArgsUsage: "ID", Description: more,
-			Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+			Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				op, err := cl.ActOnPlan(ctx, c.Args().First(), verb)
 				if err != nil {
 					return err
@@ -30,7 +31,7 @@ func planCommand(e *env) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list plans by their start",
-				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ops, err := cl.Operations(ctx)
 					if err != nil {
 						return err
@@ -46,7 +47,7 @@ func planCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "show", Usage: "show a plan with its moves and their reasons", ArgsUsage: "ID",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					op, err := cl.Watch(ctx, c.Args().First(), 0)
 					if err != nil {
 						return err
@@ -70,7 +71,7 @@ func rebalanceCommand(e *env) *cli.Command {
 		Description: "Containers go from the fullest hosts to the emptiest, as few as possible, until hosts differ by no more than --imbalance\n" +
 			"points. A host that has just joined is filled so:\n\n   vzcluster rebalance --dry-run",
 		Flags: append(planFlags(), &cli.IntFlag{Name: "imbalance", Value: 10, Usage: "hosts may differ by `POINTS` of a hundred"}),
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			points := c.Int("imbalance")
 			if points < 1 || points > 100 {
 				return usagef(c, "imbalance: hosts cannot differ by %d points of a hundred, write a number from 1 to 100", points)
@@ -94,7 +95,7 @@ func maintainCommand(e *env) *cli.Command {
 			"pauses when a host is empty, and `vzcluster plan resume` goes on. Without HOST all hosts have their turn:\n\n" +
 			"   vzcluster maintain host2 host3 --hook upgrade",
 		Flags: append(planFlags(), &cli.StringFlag{Name: "hook", Usage: "run `NAME` of hooks_dir on each host while it is empty, as NAME maintain HOST"}),
-		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return e.carryOut(ctx, c, planned{
 				cl: cl, what: "maintenance", nothing: "there is nothing to maintain",
 				start: func(dry bool) (cluster.Operation, error) {

@@ -6,11 +6,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // changing makes the action of a command that changes one container.
 func (e *env) changing(least, most int, request func(c *cli.Context) (api.SetRequest, error)) cli.ActionFunc {
-	return e.with(least, most, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	return e.with(least, most, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		r, err := request(c)
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -16,7 +17,7 @@ func replicateCommand(e *env) *cli.Command {
 		Flags: []cli.Flag{&cli.StringFlag{Name: "host", Usage: "make the replica on `HOST`, if there is none of that name"}, taskTimeout()},
 		Description: "The replica is a disabled container with the files that the original had at one moment, without its volumes; that goes on meanwhile. " +
 			"'set REPLICA --disabled=false' makes it a container of its own. Example: vzcluster replicate web web-standby --host host2",
-		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			task, err := taskRequest(c)
 			if err != nil {
 				return err

@@ -9,7 +9,7 @@ import (
 )
 
 func TestCreateManyWithRules(t *testing.T) {
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteTemplates: []cluster.Template{{Name: "deb"}},
 		api.RouteCreateMany: []api.Created{
 			{ID: 101, Name: "web-1", Host: "h1", Why: "h1 has the most room", Addresses: []string{"10.0.0.2/16"}},
@@ -48,7 +48,7 @@ func TestSetRules(t *testing.T) {
 	old := api.Container{Container: cluster.Container{ID: 101, Name: "web", Rules: cluster.Rules{
 		Group: "web", MaxPerHost: 2, Pinned: "h1", Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},
 	}}}
-	f := newFake(t, map[string]any{api.RouteContainer: old, api.RouteSet: old})
+	f := newFake(t, map[api.Route]any{api.RouteContainer: old, api.RouteSet: old})
 	if r := f.run("set", "web", "--max-per-host", "1", "--constraint", "none", "--pin", "none"); r.code != 0 {
 		t.Fatal(r.stderr)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -28,7 +29,7 @@ func scriptCommand(e *env) *cli.Command {
 			},
 			{
 				Name: "rm", Usage: "take a script away", ArgsUsage: "CT WHEN",
-				Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					_, err := cl.SetScript(ctx, c.Args().First(), c.Args().Get(1), cluster.Script{})
 					return err
 				}),
@@ -46,7 +47,7 @@ func scriptCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) setScript(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) setScript(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	limit, err := flagValue(c, "timeout", parseDuration)
 	if err != nil {
 		return err
@@ -68,7 +69,7 @@ func (e *env) setScript(ctx context.Context, c *cli.Context, cl *api.Client) err
 	return err
 }
 
-func (e *env) showScripts(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) showScripts(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	ct, err := cl.Container(ctx, c.Args().First())
 	if err != nil {
 		return err
@@ -90,7 +91,7 @@ func (e *env) showScripts(ctx context.Context, c *cli.Context, cl *api.Client) e
 	return e.show(c, ct.Scripts, v)
 }
 
-func (e *env) importScripts(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) importScripts(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	ct, err := cl.Container(ctx, c.Args().First())
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -56,7 +57,7 @@ func setCommand(e *env) *cli.Command {
 }
 
 // set changes one container, or several in the same way.
-func (e *env) set(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) set(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if !changes(c, manyFlags()) {
 		return usagef(c, "set needs something to change, for example --ram 2G")
 	}
@@ -107,7 +108,7 @@ func (e *env) set(ctx context.Context, c *cli.Context, cl *api.Client) error {
 }
 
 // setOne changes what the cluster keeps of a container.
-func setOne(ctx context.Context, c *cli.Context, cl *api.Client, name string, r api.SetRequest) (api.Container, error) {
+func setOne(ctx context.Context, c *cli.Context, cl *client.Client, name string, r api.SetRequest) (api.Container, error) {
 	if !changes(c, manyFlags(), insideFlags()) {
 		return cl.Container(ctx, name)
 	}

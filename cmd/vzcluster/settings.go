@@ -8,11 +8,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func settingsCommand(e *env) *cli.Command {
-	show := e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	show := e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		s, err := cl.Settings(ctx)
 		if err != nil {
 			return err
@@ -55,7 +56,7 @@ func settingsCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) setSettings(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) setSettings(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if c.NumFlags() == 0 {
 		return usagef(c, "settings set needs something to change, for example --rebalance")
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func shutdownCommand(e *env) *cli.Command {
@@ -14,7 +15,7 @@ func shutdownCommand(e *env) *cli.Command {
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "stop", Usage: "stop it"}, &cli.BoolFlag{Name: "suspend", Usage: "suspend it; what cannot be suspended is stopped"}},
 		Description: "Without a flag it does what the key shutdown of the configuration says. Those with the lowest boot order go first. They go on when the host is " +
 			"back, or when its agent is started again. A unit for systemd is in docs/configuration.md. Example: vzcluster shutdown --stop",
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			var r api.ShutdownRequest
 			switch {
 			case c.Bool("stop") && c.Bool("suspend"):

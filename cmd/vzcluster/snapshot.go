@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -37,7 +38,7 @@ func snapshotCommand(e *env) *cli.Command {
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list the snapshots of a container", ArgsUsage: "CT",
 				Description: "Example: vzcluster snapshot ls web",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ct, err := cl.Container(ctx, c.Args().First())
 					if err != nil {
 						return err
@@ -58,7 +59,7 @@ func snapshotCommand(e *env) *cli.Command {
 			{
 				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
 				Description: "Example: vzcluster snapshot rm web before-upgrade",
-				Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ct, err := cl.DropSnapshot(ctx, c.Args().First(), c.Args().Get(1))
 					if err != nil {
 						return err
@@ -70,7 +71,7 @@ func snapshotCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) snapshotCreate(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) snapshotCreate(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	task, err := taskRequest(c)
 	if err != nil {
 		return err
@@ -90,7 +91,7 @@ func (e *env) snapshotCreate(ctx context.Context, c *cli.Context, cl *api.Client
 	return e.show(c, ct.Snapshots, snapshotView(ct.Snapshots))
 }
 
-func (e *env) snapshotSwitch(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) snapshotSwitch(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	task, err := taskRequest(c)
 	if err != nil {
 		return err
@@ -143,7 +144,7 @@ func cloneCommand(e *env) *cli.Command {
 			"A running one stands still for the last changes only. Example: vzcluster clone web web2 --start\n" +
 			"It has the same folders and volumes. One that the old one writes to, and nobody else may, it gets read-only, or another one, or none:\n\n" +
 			"   vzcluster clone db db2 --volume data:/var/lib/postgresql:ro\n   vzcluster clone db db2 --unbind /var/lib/postgresql",
-		Action: e.with(1, 2, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			r, err := cloneRequest(c)
 			if err != nil {
 				return err
@@ -185,7 +186,7 @@ func reinstallCommand(e *env) *cli.Command {
 		},
 		Description: "It keeps its CTID, name, limits, addresses and snapshots. Of a folder that is kept stays what the container itself has written there. " +
 			"Example: vzcluster reinstall -y web --keep /var/www --keep /etc/nginx",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			task, err := taskRequest(c)
 			if err != nil {
 				return err

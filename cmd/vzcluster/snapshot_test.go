@@ -11,8 +11,8 @@ import (
 func TestSnapshotCommands(t *testing.T) {
 	c := web()
 	c.Snapshots = []cluster.Snapshot{{Name: "before", Created: at(1), Bytes: 3 << 20, Memory: true}}
-	f := newFake(t, map[string]any{
-		api.RouteSnapshot: c, api.RouteSwitch: c, api.RouteSnapshotDrop: c, api.RouteClone: db(), api.RouteReinstall: c, api.RouteContainer: c,
+	f := newFake(t, map[api.Route]any{
+		api.RouteSnapshotCreate: c, api.RouteSnapshotSwitch: c, api.RouteSnapshotDelete: c, api.RouteClone: db(), api.RouteReinstall: c, api.RouteContainer: c,
 	})
 	for args, want := range map[string]string{
 		"snapshot create web before --memory":            `POST /v1/containers/web/snapshots {"wait":600000000000,"name":"before","memory":true}`,

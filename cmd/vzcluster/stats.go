@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -25,7 +26,7 @@ func statsCommand(e *env) *cli.Command {
 			&cli.BoolFlag{Name: "watch", Usage: "go on until it is interrupted"},
 			&cli.BoolFlag{Name: "history", Usage: "show what one container used during the last day, the last hour by minutes"},
 		},
-		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			if c.Bool("history") {
 				return e.history(ctx, c, cl)
 			}
@@ -65,7 +66,7 @@ func statsCommand(e *env) *cli.Command {
 }
 
 // someStats measures the containers that are named, or all. One that does not run is an error.
-func someStats(ctx context.Context, cl *api.Client, names []string) ([]api.Stats, error) {
+func someStats(ctx context.Context, cl *client.Client, names []string) ([]api.Stats, error) {
 	all, err := cl.Stats(ctx)
 	if err != nil || len(names) == 0 {
 		return all, err
@@ -151,7 +152,7 @@ func cpuPercent(before []api.Stats, now api.Stats) string {
 }
 
 // history shows what one container used during the last day.
-func (e *env) history(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) history(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if c.NArg() != 1 {
 		return usagef(c, "--history wants one container")
 	}

@@ -9,13 +9,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func statusCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "status", Usage: "show the cluster on one screen",
-		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			st, err := cl.Status(ctx)
 			if err != nil {
 				return err

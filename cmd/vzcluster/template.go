@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
@@ -24,7 +25,7 @@ func templateCommand(e *env) *cli.Command {
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list templates", Action: e.with(0, 0, e.listTemplates)},
 			{
 				Name: "show", Usage: "show a template and what was changed to make it migratable", ArgsUsage: "NAME",
-				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					t, err := cl.Template(ctx, c.Args().First())
 					if err != nil {
 						return err
@@ -63,7 +64,7 @@ func templateCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) listTemplates(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) listTemplates(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	ts, err := cl.Templates(ctx)
 	if err != nil {
 		return err
@@ -71,7 +72,7 @@ func (e *env) listTemplates(ctx context.Context, c *cli.Context, cl *api.Client)
 	return e.show(c, ts, templateView(ts))
 }
 
-func (e *env) dropTemplate(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) dropTemplate(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
 	if err := cl.DropTemplate(ctx, name); err != nil {
 		return err
@@ -85,7 +86,7 @@ func (e *env) buildTemplate(c *cli.Context) error {
 		recipe = name
 	}
 	include := strings.FieldsFunc(c.String("include"), func(r rune) bool { return r == ',' || r == ' ' })
-	return e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+	return e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 		if err := image.CheckBuild(recipe, include); err != nil {
 			return usagef(c, "%v", err)
 		}
@@ -100,7 +101,7 @@ func (e *env) buildTemplate(c *cli.Context) error {
 	})(c)
 }
 
-func (e *env) importTemplate(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) importTemplate(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	path := c.Args().Get(1)
 	s := source{name: c.Args().First(), path: path, says: "imported from " + path}
 	if c.IsSet("keyring") || c.IsSet("signature") {
@@ -110,7 +111,7 @@ func (e *env) importTemplate(ctx context.Context, c *cli.Context, cl *api.Client
 }
 
 // sendSigned sends a copy of the very bytes whose signature was checked.
-func (e *env) sendSigned(ctx context.Context, c *cli.Context, cl *api.Client, s source) error {
+func (e *env) sendSigned(ctx context.Context, c *cli.Context, cl *client.Client, s source) error {
 	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
 	for _, file := range []string{s.path, signature, keyring} {
 		if st, err := os.Stat(file); err != nil || !st.Mode().IsRegular() {
@@ -149,7 +150,7 @@ type source struct {
 	says string // kept with the template
 }
 
-func (e *env) sendTemplate(ctx context.Context, c *cli.Context, cl *api.Client, s source) error {
+func (e *env) sendTemplate(ctx context.Context, c *cli.Context, cl *client.Client, s source) error {
 	archive, err := e.open(ctx, s.path)
 	if err != nil {
 		return api.Errorf(api.CodeUsage, "", "%s cannot be read: %v", s.path, err)

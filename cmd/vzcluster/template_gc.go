@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -25,7 +26,7 @@ func templateGCCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) collectTemplates(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) collectTemplates(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	older, err := flagValue(c, "older", parseDuration)
 	if err != nil {
 		return err

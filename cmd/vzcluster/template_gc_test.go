@@ -13,7 +13,7 @@ func TestTemplateGC(t *testing.T) {
 		{Host: "host2", Name: "debian-12", Digest: "sha256:aa", Bytes: 1 << 30, Used: at(0)},
 		{Host: "host2", Digest: "sha256:bb", Bytes: 512 << 20, Used: at(1)},
 	}}
-	f := newFake(t, map[string]any{api.RouteCollect: res})
+	f := newFake(t, map[api.Route]any{api.RouteTemplateGC: res})
 	want := `HOST   TEMPLATE   SIZE  USED                  WHAT
 host2  debian-12  1G    2026-03-01T12:00:00Z  would be deleted
 host2  sha256:bb  512M  2026-03-01T12:00:01Z  would be deleted
@@ -34,7 +34,7 @@ host2  sha256:bb  512M  2026-03-01T12:00:01Z  would be deleted
 	if r := f.run("template", "gc", "all"); r.code != 2 {
 		t.Errorf("an argument: %+v", r)
 	}
-	f = newFake(t, map[string]any{api.RouteCollect: api.CollectResult{Failed: []api.HostFailure{{Host: "host3", Error: "it is down"}}}})
+	f = newFake(t, map[api.Route]any{api.RouteTemplateGC: api.CollectResult{Failed: []api.HostFailure{{Host: "host3", Error: "it is down"}}}})
 	if r := f.run("template", "gc"); r.code != 1 || !strings.Contains(r.stdout, "0 of 0") || !strings.Contains(r.stderr, "host3: it is down") {
 		t.Errorf("a host is down: %+v", r)
 	}

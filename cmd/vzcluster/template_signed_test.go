@@ -23,7 +23,7 @@ func TestSignedTemplate(t *testing.T) {
 		"root.tar.gz --signature root.tar.gz.asc":                        2,
 	} {
 		var source atomic.Value
-		f := newFake(t, map[string]any{api.RouteTemplatePut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f := newFake(t, map[api.Route]any{api.RouteTemplatePut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			source.Store(r.URL.Query().Get("source"))
 			_ = json.NewEncoder(w).Encode(cluster.Template{Name: "signed"})
 		})})

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -26,7 +27,7 @@ func topCommand(e *env) *cli.Command {
 			&cli.BoolFlag{Name: "once", Usage: "only one page; it is so where there is no terminal"},
 			&cli.DurationFlag{Name: "delay", Aliases: []string{"d"}, Value: 2 * time.Second, Usage: "`TIME` between two looks"},
 		},
-		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			delay := c.Duration("delay")
 			if delay <= 0 {
 				return usagef(c, "delay: %s is no time to wait", delay)
@@ -64,7 +65,7 @@ func topCommand(e *env) *cli.Command {
 }
 
 // busiest shows the containers of all hosts, those first that have used most CPU time since the last look.
-func (e *env) busiest(ctx context.Context, c *cli.Context, cl *api.Client, delay time.Duration) error {
+func (e *env) busiest(ctx context.Context, c *cli.Context, cl *client.Client, delay time.Duration) error {
 	live := forPeople(c) && isTerminal(e.stdout) && !c.Bool("once")
 	before, err := cl.Stats(ctx)
 	if err != nil {
@@ -128,7 +129,7 @@ func pidCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "pid", Aliases: []string{"which"}, Usage: "say which container of a host a process belongs to", ArgsUsage: "PID",
 		Description: "PID is the number on the host whose agent is asked: this one, unless -H names another. Example: vzcluster pid 4711",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			pid, err := strconv.Atoi(c.Args().First())
 			if err != nil || pid <= 0 {
 				return usagef(c, "%s is not the number of a process", orNothing(c.Args().First()))

@@ -10,12 +10,12 @@ import (
 
 func TestTop(t *testing.T) {
 	n := time.Duration(0)
-	f := newFake(t, map[string]any{
+	f := newFake(t, map[api.Route]any{
 		api.RouteProcesses: func() any {
 			n += time.Second
 			return []api.Running{{PID: 10, Inside: 1, State: "S", Command: "init"}, {PID: 12, Inside: 7, State: "R", CPU: n, RAM: 3 << 20, Threads: 2, Command: "busy"}}
 		},
-		api.RouteWhich: api.Which{Container: 101, Name: "web", Process: api.Running{Inside: 7, Command: "busy"}},
+		api.RouteProcessOwner: api.Which{Container: 101, Name: "web", Process: api.Running{Inside: 7, Command: "busy"}},
 	})
 	r := f.run("top", "web", "-d", "10ms")
 	lines := strings.Split(r.stdout, "\n")
@@ -42,7 +42,7 @@ func TestTopOfAll(t *testing.T) {
 	idle, busy := api.Stats{ID: 101, Name: "idle", Host: "host1", At: at(0)}, api.Stats{ID: 102, Name: "busy", Host: "host2", At: at(0)}
 	idleNow, busyNow := idle, busy
 	idleNow.At, busyNow.At, busyNow.CPUUsec = at(1), at(1), 500_000
-	f := newFake(t, map[string]any{api.RouteStats: sequence([]api.Stats{idle, busy}, []api.Stats{idleNow, busyNow})})
+	f := newFake(t, map[api.Route]any{api.RouteStats: sequence([]api.Stats{idle, busy}, []api.Stats{idleNow, busyNow})})
 	if r := f.run("top", "-o", "name", "--delay", "1ms"); r.code != 0 || r.stdout != "busy\nidle\n" {
 		t.Errorf("%+v", r)
 	}

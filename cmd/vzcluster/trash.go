@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 func trashCommand(e *env) *cli.Command {
@@ -16,7 +17,7 @@ func trashCommand(e *env) *cli.Command {
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list what was destroyed",
 				Description: "Example: vzcluster trash ls",
-				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					cs, err := cl.Trash(ctx)
 					if err != nil {
 						return err
@@ -42,7 +43,7 @@ func restoreSubcommand(e *env, name string) *cli.Command {
 		Name: name, Usage: "bring a container back that was destroyed", ArgsUsage: "CT",
 		Flags:       []cli.Flag{&cli.StringFlag{Name: "name", Usage: "give it another `NAME`, if its own was taken meanwhile"}},
 		Description: "It is stopped, or suspended if it was. Example: vzcluster trash restore web",
-		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *api.Client) error {
+		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			ct, err := cl.Restore(ctx, c.Args().First(), api.RestoreRequest{Name: c.String("name")})
 			if err != nil {
 				return err
@@ -52,7 +53,7 @@ func restoreSubcommand(e *env, name string) *cli.Command {
 	}
 }
 
-func (e *env) emptyTrash(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) emptyTrash(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	wait, err := flagValue(c, "timeout", parseDuration)
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 func TestTrash(t *testing.T) {
 	gone := web()
 	gone.Trashed = at(5)
-	f := newFake(t, map[string]any{api.RouteTrash: []api.Container{gone}, api.RouteRestore: web(), api.RouteAction: gone})
+	f := newFake(t, map[api.Route]any{api.RouteTrash: []api.Container{gone}, api.RouteTrashRestore: web(), api.RouteAction: gone})
 	if r := f.run("trash", "ls"); r.code != 0 || !strings.Contains(r.stdout, "2026-03-01T12:00:05Z") {
 		t.Errorf("%+v", r)
 	}
@@ -37,7 +37,7 @@ func TestTrash(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	f := newFake(t, map[string]any{api.RouteSet: web()})
+	f := newFake(t, map[api.Route]any{api.RouteSet: web()})
 	for args, want := range map[string]string{
 		"rename web www":          `PATCH /v1/containers/web {"name":"www"}`,
 		"describe web shop":       `PATCH /v1/containers/web {"text":"shop"}`,

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -45,7 +46,7 @@ func volumeCommand(e *env) *cli.Command {
 	}
 }
 
-func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	v := cluster.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), Many: c.Bool("many")}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
 		return usagef(c, "--on and --shared are about a folder, and there is none: a volume without one is where its container is")
@@ -67,7 +68,7 @@ func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *api.Client) 
 	return e.show(c, made, volumeView([]cluster.Volume{made}, nil))
 }
 
-func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	size, err := cluster.ParseBytes(c.Args().Get(1))
 	if err != nil {
 		return usagef(c, "%v", err)
@@ -80,7 +81,7 @@ func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *api.Client) 
 	return e.show(c, v, view{names: []string{v.Name}, text: text})
 }
 
-func (e *env) listVolumes(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) listVolumes(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	vs, err := cl.Volumes(ctx)
 	if err != nil {
 		return err
@@ -92,7 +93,7 @@ func (e *env) listVolumes(ctx context.Context, c *cli.Context, cl *api.Client) e
 	return e.show(c, vs, volumeView(vs, cs))
 }
 
-func (e *env) releaseVolume(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) releaseVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
 	if err := cl.ReleaseVolume(ctx, name); err != nil {
 		return err
@@ -100,7 +101,7 @@ func (e *env) releaseVolume(ctx context.Context, c *cli.Context, cl *api.Client)
 	return e.show(c, map[string]string{"released": name}, view{names: []string{name}, text: "released " + name + "\n"})
 }
 
-func (e *env) dropVolume(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) dropVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
 	if err := cl.DropVolume(ctx, name); err != nil {
 		return err

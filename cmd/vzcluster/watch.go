@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -15,7 +16,7 @@ import (
 const watchEvery = 250 * time.Millisecond
 
 // follow waits until an operation has ended and calls back for every state of it that it sees, the last one included.
-func (e *env) follow(ctx context.Context, cl *api.Client, op cluster.Operation, saw func(cluster.Operation)) (cluster.Operation, error) {
+func (e *env) follow(ctx context.Context, cl *client.Client, op cluster.Operation, saw func(cluster.Operation)) (cluster.Operation, error) {
 	ask := func() (api.Operation, error) {
 		next, err := cl.Operation(ctx, op.ID, time.Second)
 		return api.Operation{Operation: next}, err
@@ -45,7 +46,7 @@ func (e *env) followBy(ctx context.Context, op cluster.Operation, ask func() (ap
 
 // followMove follows a migration and shows how far it is: on a terminal in one line that changes, else in a line per stage.
 // Formats for programs show nothing.
-func (e *env) followMove(ctx context.Context, c *cli.Context, cl *api.Client, what string, op cluster.Operation) (cluster.Operation, error) {
+func (e *env) followMove(ctx context.Context, c *cli.Context, cl *client.Client, what string, op cluster.Operation) (cluster.Operation, error) {
 	m := &meter{e: e, what: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.terminal(e.stderr)}
 	saw := m.show
 	if !forPeople(c) {
@@ -133,7 +134,7 @@ func underWay(p *cluster.Progress) string {
 }
 
 // watch follows an operation that somebody has begun.
-func (e *env) watch(ctx context.Context, c *cli.Context, cl *api.Client) error {
+func (e *env) watch(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	op, err := cl.Operation(ctx, c.Args().First(), 0)
 	if err != nil {
 		return err

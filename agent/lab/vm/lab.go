@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -132,7 +133,7 @@ func (l *Lab) Dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // Client returns a client of a machine's agent.
-func (m *Machine) Client() (*api.Client, error) { return api.NewClient("unix://"+m.Socket(), nil) }
+func (m *Machine) Client() (*client.Client, error) { return client.New("unix://"+m.Socket(), nil) }
 
 // form makes one cluster of all hosts and waits until it has its voters.
 func (l *Lab) form(ctx context.Context) error {
@@ -166,7 +167,7 @@ func (l *Lab) form(ctx context.Context) error {
 }
 
 // join tries again: on a busy machine an emulated host may be too slow for what an agent waits for.
-func (l *Lab) join(ctx context.Context, first *api.Client, m *Machine) error {
+func (l *Lab) join(ctx context.Context, first *client.Client, m *Machine) error {
 	c, err := m.Client()
 	if err != nil {
 		return err

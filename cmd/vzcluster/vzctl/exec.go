@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // shell runs bash where there is one, or else sh, with what follows as its arguments.
@@ -141,7 +142,7 @@ func (t *tool) runscript(ctx context.Context, ct string, args []string) error {
 		defer func() { _ = t.stopIt(context.WithoutCancel(ctx), c, false) }()
 	}
 	t.Stdin = script
-	code, err := t.cl.Exec(ctx, id(c), api.Exec{Args: inShell("-s")}, api.Streams{Stdin: script, Stdout: t.Stdout, Stderr: t.Stderr})
+	code, err := t.cl.Exec(ctx, id(c), api.Exec{Args: inShell("-s")}, client.Streams{Stdin: script, Stdout: t.Stdout, Stderr: t.Stderr})
 	if err != nil {
 		return classify(err, codeSystem)
 	}

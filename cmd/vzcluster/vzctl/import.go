@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // dumpedConfig is where vzdump puts a container's configuration in its archive.
@@ -63,7 +64,7 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 }
 
 // bringIn sends the files and creates the container. What fails leaves nothing in the cluster.
-func (t *tool) bringIn(ctx context.Context, cl *api.Client, source string, r api.CreateRequest, p params) error {
+func (t *tool) bringIn(ctx context.Context, cl *client.Client, source string, r api.CreateRequest, p params) error {
 	t.say("Reading %s", source)
 	archive, err := t.Open(ctx, source)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 )
 
 // Env is what a tool may touch of the outside.
@@ -22,7 +23,7 @@ type Env struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Version        string
-	Connect        func() (*api.Client, error)
+	Connect        func() (*client.Client, error)
 	// Open reads a root file system, a directory or an archive, as an archive; Look reads one file of it, fs.ErrNotExist when
 	// it has none of these names.
 	Open func(ctx context.Context, source string) (io.ReadCloser, error)
@@ -30,11 +31,11 @@ type Env struct {
 	// Hash makes of a password what crypt(5) describes.
 	Hash func(password string) (string, error)
 	// Session runs a command in a container with the caller's streams, and its terminal if wanted; it returns the exit code.
-	Session func(ctx context.Context, cl *api.Client, ct string, x api.Exec) (int, error)
+	Session func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error)
 	// Booted returns when the boot of a container that runs has ended.
-	Booted func(ctx context.Context, cl *api.Client, ct string, wait time.Duration) error
+	Booted func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error
 	// Console shows how a container has booted and is at its console until the caller leaves it.
-	Console func(ctx context.Context, cl *api.Client, ct string) error
+	Console func(ctx context.Context, cl *client.Client, ct string) error
 }
 
 func tools() map[string]func(*tool, context.Context, []string) error {
@@ -75,7 +76,7 @@ type tool struct {
 	name    string
 	quiet   bool
 	verbose int
-	cl      *api.Client
+	cl      *client.Client
 }
 
 // say prints a line of what goes on, as vzctl does, to stdout.
@@ -99,7 +100,7 @@ func (t *tool) warnAll(lines []string) {
 }
 
 // client connects to the agent, once.
-func (t *tool) client() (*api.Client, error) {
+func (t *tool) client() (*client.Client, error) {
 	if t.cl == nil {
 		cl, err := t.Connect()
 		if err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -59,21 +60,21 @@ func called(name string) func(*testscript.TestScript, bool, []string) {
 		env := Env{
 			Stdin: strings.NewReader(""), Stdout: ts.Stdout(), Stderr: ts.Stderr(), Version: "1",
 			Hash:    func(password string) (string, error) { return fmt.Sprintf("$6$%d", len(password)), nil },
-			Connect: func() (*api.Client, error) { return api.NewClient("unix://"+a.socket, nil) },
+			Connect: func() (*client.Client, error) { return client.New("unix://"+a.socket, nil) },
 			Open: func(_ context.Context, source string) (io.ReadCloser, error) {
 				return io.NopCloser(strings.NewReader(source)), nil
 			},
 			Look: func(source string, names ...string) ([]byte, error) {
 				return os.ReadFile(filepath.Join(source, names[0]))
 			},
-			Booted: func(_ context.Context, _ *api.Client, ct string, _ time.Duration) error {
+			Booted: func(_ context.Context, _ *client.Client, ct string, _ time.Duration) error {
 				fmt.Fprintf(ts.Stdout(), "%s boots\n", ct)
 				if a.containers[101].Name == "slow" {
 					return api.Errorf(api.CodeTimeout, "", "it is still starting")
 				}
 				return nil
 			},
-			Session: func(_ context.Context, _ *api.Client, ct string, x api.Exec) (int, error) {
+			Session: func(_ context.Context, _ *client.Client, ct string, x api.Exec) (int, error) {
 				return a.session(ts.Stdout(), ct, x)
 			},
 		}
@@ -104,8 +105,8 @@ type fakeAgent struct {
 
 func (a *fakeAgent) routes() http.Handler {
 	mux := http.NewServeMux()
-	handle := func(route string, answer func(r *http.Request) any) {
-		mux.HandleFunc(route, func(w http.ResponseWriter, r *http.Request) {
+	handle := func(route api.Route, answer func(r *http.Request) any) {
+		mux.HandleFunc(string(route), func(w http.ResponseWriter, r *http.Request) {
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			v := answer(r)
@@ -122,7 +123,7 @@ func (a *fakeAgent) routes() http.Handler {
 		a.imported = append(a.imported, cluster.Template{Name: r.PathValue("name")})
 		return a.imported[len(a.imported)-1]
 	})
-	handle(api.RouteTemplateDrop, func(r *http.Request) any {
+	handle(api.RouteTemplateDelete, func(r *http.Request) any {
 		a.imported = slices.DeleteFunc(a.imported, func(t cluster.Template) bool { return t.Name == r.PathValue("name") })
 		return struct{}{}
 	})
@@ -153,15 +154,15 @@ func (a *fakeAgent) routes() http.Handler {
 	handle(api.RouteContainer, a.one(func(c *api.Container, _ *http.Request) any { return c }))
 	handle(api.RouteSet, a.one(a.set))
 	handle(api.RouteAction, a.one(a.act))
-	handle(api.RouteInside, a.one(a.inside))
-	handle(api.RouteSnapshot, a.one(func(c *api.Container, r *http.Request) any {
+	handle(api.RouteCustomize, a.one(a.inside))
+	handle(api.RouteSnapshotCreate, a.one(func(c *api.Container, r *http.Request) any {
 		var q api.SnapshotRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		c.Snapshots = append(c.Snapshots, cluster.Snapshot{Name: q.Name, Text: q.Text, Memory: q.Memory, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local)})
 		return c
 	}))
-	handle(api.RouteSwitch, a.one(func(c *api.Container, _ *http.Request) any { return c }))
-	handle(api.RouteSnapshotDrop, a.one(func(c *api.Container, r *http.Request) any {
+	handle(api.RouteSnapshotSwitch, a.one(func(c *api.Container, _ *http.Request) any { return c }))
+	handle(api.RouteSnapshotDelete, a.one(func(c *api.Container, r *http.Request) any {
 		c.Snapshots = slices.DeleteFunc(c.Snapshots, func(s cluster.Snapshot) bool { return s.Name == r.PathValue("name") })
 		return c
 	}))
@@ -171,7 +172,7 @@ func (a *fakeAgent) routes() http.Handler {
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		return api.MountReply{Host: c.Host, Path: "/vz/root" + q.Snapshot}
 	}))
-	handle(api.RouteUmount, a.one(func(c *api.Container, _ *http.Request) any {
+	handle(api.RouteUnmount, a.one(func(c *api.Container, _ *http.Request) any {
 		if c.Name == "stubborn" {
 			return api.Errorf(api.CodeFailed, "", "it is in use")
 		}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -170,7 +171,7 @@ func (t *tool) vzlist(ctx context.Context, args []string) error {
 }
 
 // measure has the fields that only the hosts of containers know ask them; of those that do not answer they stay unknown.
-func measure(ctx context.Context, cl *api.Client, columns ...[]field) {
+func measure(ctx context.Context, cl *client.Client, columns ...[]field) {
 	measured := map[string]func(api.Stats) int64{
 		"numproc": func(s api.Stats) int64 { return s.PIDs }, "physpages": func(s api.Stats) int64 { return s.RAM / page },
 	}

@@ -1,4 +1,4 @@
-package api
+package client
 
 import (
 	"context"
@@ -13,17 +13,16 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
-)
 
-// MaxExecMessage bounds one message of an exec session, in bytes with its channel byte; both sides enforce it.
-const MaxExecMessage = 1 << 20
+	"github.com/vzcluster/vzcluster/agent/api"
+)
 
 // Streams are the ends of an exec session on the caller's side.
 type Streams struct {
 	Stdin          io.Reader // nil: the process sees the end of its input at once
 	Stdout, Stderr io.Writer
-	Resize         <-chan Resize    // of the terminal; may be nil
-	Signals        <-chan os.Signal // for the process; may be nil
+	Resize         <-chan api.Resize // of the terminal; may be nil
+	Signals        <-chan os.Signal  // for the process; may be nil
 }
 
 // Of a session whose connection broke.
@@ -38,7 +37,7 @@ const (
 //
 // The session goes on when the container moves, and when its host's agent or the one that is asked here is restarted: then it is found
 // again, and what was on its way inside is sent once more.
-func (c *Client) Exec(ctx context.Context, ct string, e Exec, s Streams) (int, error) {
+func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (int, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if e.Session == "" {
@@ -58,7 +57,7 @@ func (c *Client) Exec(ctx context.Context, ct string, e Exec, s Streams) (int, e
 		if err == nil && exit.Error != nil {
 			err = exit.Error
 		}
-		var refused *Error
+		var refused *api.Error
 		switch is := errors.As(err, &refused); {
 		case errors.Is(context.Cause(ctx), ErrDetached):
 			return 0, ErrDetached
@@ -72,14 +71,14 @@ func (c *Client) Exec(ctx context.Context, ct string, e Exec, s Streams) (int, e
 			return exit.Code, nil
 		case is && lost.IsZero():
 			return 0, refused
-		case is && refused.Code == CodeNotFound:
-			return 0, Errorf(CodeFailed, "", "the exec session broke off, and its command is gone: it has ended meanwhile, or its container was started again")
+		case is && refused.Code == api.CodeNotFound:
+			return 0, api.Errorf(api.CodeFailed, "", "the exec session broke off, and its command is gone: it has ended meanwhile, or its container was started again")
 		case lost.IsZero(), !is && time.Since(begun) > time.Second: // it had been found again
 			lost = time.Now()
 		case time.Since(lost) > execReturn && is:
-			return 0, Errorf(refused.Code, refused.Hint, "the exec session broke off: %s", refused.Message)
+			return 0, api.Errorf(refused.Code, refused.Hint, "the exec session broke off: %s", refused.Message)
 		case time.Since(lost) > execReturn:
-			return 0, Errorf(CodeFailed, "see 'vzcluster status'", "the exec session broke off: the container's host cannot be reached any more")
+			return 0, api.Errorf(api.CodeFailed, "see 'vzcluster status'", "the exec session broke off: the container's host cannot be reached any more")
 		}
 		e.Attach = e.Attach || !exit.Again
 		select {
@@ -96,9 +95,8 @@ var ErrDetached = errors.New("detached")
 var errSession = errors.New("the exec session broke")
 
 // attend is one connection of a session. An Error is from an agent; others say that the connection broke.
-func (c *Client) attend(ctx context.Context, ct string, e *Exec, s Streams, out *outbox) (exit ExecExit, err error) {
-	_, target := c.target(request{route: RouteExec, path: []string{ct}})
-	ws, resp, err := websocket.Dial(ctx, target, &websocket.DialOptions{HTTPClient: c.http})
+func (c *Client) attend(ctx context.Context, ct string, e *api.Exec, s Streams, out *outbox) (exit api.ExecExit, err error) {
+	ws, resp, err := websocket.Dial(ctx, c.base+api.RouteExec.With(ct).Path(), &websocket.DialOptions{HTTPClient: c.http})
 	if err != nil {
 		if resp != nil && resp.StatusCode/100 != 2 && resp.StatusCode != 101 {
 			return exit, c.refusal(resp)
@@ -106,7 +104,7 @@ func (c *Client) attend(ctx context.Context, ct string, e *Exec, s Streams, out 
 		return exit, c.failure(ctx, err)
 	}
 	defer ws.CloseNow()
-	ws.SetReadLimit(MaxExecMessage)
+	ws.SetReadLimit(api.MaxExecMessage)
 	e.Given = out.inside()
 	first, err := json.Marshal(e)
 	if err != nil {
@@ -127,7 +125,7 @@ func (c *Client) attend(ctx context.Context, ct string, e *Exec, s Streams, out 
 }
 
 // receive copies output until the last message, and counts it.
-func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, got *int64) (exit ExecExit, err error) {
+func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, got *int64) (exit api.ExecExit, err error) {
 	for {
 		kind, msg, err := ws.Read(ctx)
 		if err != nil {
@@ -137,18 +135,18 @@ func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, go
 			return exit, fmt.Errorf("%w: the agent sent something that is no message of a session", errSession)
 		}
 		data := msg[1:]
-		if msg[0] == ExecStdout || msg[0] == ExecStderr {
+		if msg[0] == api.ExecStdout || msg[0] == api.ExecStderr {
 			*got += int64(len(data))
 		}
 		switch msg[0] {
-		case ExecStdout:
+		case api.ExecStdout:
 			_, err = s.Stdout.Write(data)
-		case ExecStderr:
+		case api.ExecStderr:
 			_, err = s.Stderr.Write(data)
-		case ExecTaken:
+		case api.ExecTaken:
 			n, _ := strconv.Atoi(string(data))
 			out.taken(n)
-		case ExecDone:
+		case api.ExecDone:
 			if err := json.Unmarshal(data, &exit); err != nil {
 				return exit, fmt.Errorf("%w: its end cannot be read: %w", errSession, err)
 			}

@@ -1,4 +1,4 @@
-package api
+package client
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
 )
 
 type roundTrip func(*http.Request) (*http.Response, error)
@@ -39,7 +41,7 @@ func TestExecGivesUp(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		begun := time.Now()
-		_, err := c.Exec(ctx, "web", Exec{Args: []string{"cat"}}, Streams{Stdout: io.Discard, Stderr: io.Discard})
+		_, err := c.Exec(ctx, "web", api.Exec{Args: []string{"cat"}}, Streams{Stdout: io.Discard, Stderr: io.Discard})
 		if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "broke off") || took > 2*execReturn {
 			t.Errorf("after %s, asked %d times: %v", took, asked, err)
 		}

@@ -1,4 +1,4 @@
-package api_test
+package client_test
 
 import (
 	"bytes"
@@ -22,11 +22,12 @@ import (
 	"github.com/coder/websocket"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // serve answers on a unix socket and returns a client of it.
-func serve(t *testing.T, h http.Handler) *api.Client {
+func serve(t *testing.T, h http.Handler) *client.Client {
 	t.Helper()
 	sock := filepath.Join(t.TempDir(), "agent.sock")
 	l, err := net.Listen("unix", sock)
@@ -36,7 +37,7 @@ func serve(t *testing.T, h http.Handler) *api.Client {
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
 	s.Start()
 	t.Cleanup(s.Close)
-	c, err := api.NewClient("unix://"+sock, nil)
+	c, err := client.New("unix://"+sock, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +173,7 @@ func TestNoAgent(t *testing.T) {
 	}
 	l.Close()
 	for _, endpoint := range []string{"unix://" + dir + "/none.sock", "https://" + l.Addr().String()} {
-		c, err := api.NewClient(endpoint, nil)
+		c, err := client.New(endpoint, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -180,7 +181,7 @@ func TestNoAgent(t *testing.T) {
 		if _, err = c.Status(t.Context()); err == nil || err.Error() != want || api.CodeOf(err) != api.CodeFailed {
 			t.Errorf("status: %v, want %s", err, want)
 		}
-		if _, err = c.Exec(t.Context(), "web", api.Exec{}, api.Streams{}); err == nil || err.Error() != want {
+		if _, err = c.Exec(t.Context(), "web", api.Exec{}, client.Streams{}); err == nil || err.Error() != want {
 			t.Errorf("exec: %v, want %s", err, want)
 		}
 	}
@@ -202,7 +203,7 @@ func TestContextEnds(t *testing.T) {
 
 func TestBadEndpoints(t *testing.T) {
 	for _, e := range []string{"", "host1", "http://host1:7900", "unix://run/x", "https://", "https://h:1/path", "unix://", "https://h:x"} {
-		if _, err := api.NewClient(e, nil); api.CodeOf(err) != api.CodeUsage {
+		if _, err := client.New(e, nil); api.CodeOf(err) != api.CodeUsage {
 			t.Errorf("%q: %v, want a usage error", e, err)
 		}
 	}
@@ -213,14 +214,14 @@ func TestHTTPS(t *testing.T) {
 		_, _ = io.WriteString(w, `{"host":"host1"}`)
 	}))
 	defer s.Close()
-	c, err := api.NewClient(s.URL, s.Client().Transport.(*http.Transport).TLSClientConfig)
+	c, err := client.New(s.URL, s.Client().Transport.(*http.Transport).TLSClientConfig)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if st, err := c.Status(t.Context()); err != nil || st.Host != "host1" {
 		t.Errorf("got %+v, %v", st, err)
 	}
-	stranger, err := api.NewClient(s.URL, nil)
+	stranger, err := client.New(s.URL, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -288,7 +289,7 @@ func TestExec(t *testing.T) {
 	c := serve(t, upper(t))
 	input := strings.Repeat("abc", 100_000)
 	var out, errs bytes.Buffer
-	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"tr", "a"}}, api.Streams{Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs})
+	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"tr", "a"}}, client.Streams{Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs})
 	if err != nil || code != 42 || out.String() != strings.ToUpper(input) || errs.String() != "[tr a]" {
 		t.Errorf("code %d, error %v, %d bytes out, stderr %q", code, err, out.Len(), errs.String())
 	}
@@ -296,7 +297,7 @@ func TestExec(t *testing.T) {
 
 func TestExecWithoutInputAndWithSizes(t *testing.T) {
 	c := serve(t, upper(t))
-	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, api.Streams{Stdout: io.Discard, Stderr: io.Discard}); err != nil || code != 42 {
+	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard}); err != nil || code != 42 {
 		t.Errorf("no input: code %d, %v", code, err)
 	}
 	// The input ends only when the size has come back.
@@ -309,7 +310,7 @@ func TestExecWithoutInputAndWithSizes(t *testing.T) {
 		}
 		return len(p), nil
 	})
-	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, api.Streams{Stdin: r, Stdout: io.Discard, Stderr: seen, Resize: sizes}); err != nil || code != 42 {
+	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, client.Streams{Stdin: r, Stdout: io.Discard, Stderr: seen, Resize: sizes}); err != nil || code != 42 {
 		t.Errorf("sizes: code %d, %v", code, err)
 	}
 }
@@ -372,7 +373,7 @@ func TestExecFollows(t *testing.T) {
 		}
 	}))
 	var out bytes.Buffer
-	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}}, api.Streams{Stdin: strings.NewReader("0123456789"), Stdout: &out, Stderr: io.Discard})
+	code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}}, client.Streams{Stdin: strings.NewReader("0123456789"), Stdout: &out, Stderr: io.Discard})
 	if code != 7 || err != nil || out.String() != "0123456789" {
 		t.Errorf("code %d, %v, %q", code, err, out.String())
 	}
@@ -384,7 +385,7 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestExecFails(t *testing.T) {
 	c := serve(t, upper(t))
-	s := api.Streams{Stdout: io.Discard, Stderr: io.Discard}
+	s := client.Streams{Stdout: io.Discard, Stderr: io.Discard}
 	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"missing"}}, s); err == nil || err.Error() != "there is no missing" {
 		t.Errorf("an error at the end: %v", err)
 	}
@@ -410,7 +411,7 @@ func TestAgentThatEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	go func() { _ = s.Config.Serve(l) }()
-	c, err := api.NewClient("unix://"+socket, nil)
+	c, err := client.New("unix://"+socket, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

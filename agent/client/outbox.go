@@ -1,4 +1,4 @@
-package api
+package client
 
 import (
 	"context"
@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"github.com/coder/websocket"
+
+	"github.com/vzcluster/vzcluster/agent/api"
 )
 
 // execChunk is how much of stdin one message carries.
@@ -27,7 +29,7 @@ type outbox struct {
 	ended   bool   // there is no more
 	end     bool   // its end is on its way
 	endDone bool   // its end is known inside
-	size    *Resize
+	size    *api.Resize
 	sized   bool
 	signals []syscall.Signal
 	given   int64 // bytes that are inside
@@ -58,7 +60,7 @@ func (o *outbox) readStdin(stdin io.Reader) error {
 		}
 		for {
 			o.mu.Lock()
-			full, changed := len(o.kept) > ExecWindow-execChunk, o.changed
+			full, changed := len(o.kept) > api.ExecWindow-execChunk, o.changed
 			o.mu.Unlock()
 			if !full {
 				break
@@ -141,16 +143,16 @@ func (o *outbox) next() (msg []byte, changed <-chan struct{}) {
 	defer o.mu.Unlock()
 	switch rest := o.kept[o.sent:]; {
 	case len(o.signals) > 0:
-		msg = strconv.AppendInt([]byte{ExecSignal}, int64(o.signals[0]), 10)
+		msg = strconv.AppendInt([]byte{api.ExecSignal}, int64(o.signals[0]), 10)
 		o.signals = o.signals[1:]
 	case o.size != nil && !o.sized:
 		b, _ := json.Marshal(o.size) // two numbers
-		msg, o.sized = append([]byte{ExecResize}, b...), true
+		msg, o.sized = append([]byte{api.ExecResize}, b...), true
 	case len(rest) > 0:
 		rest = rest[:min(len(rest), execChunk)]
-		msg, o.sent = append([]byte{ExecStdin}, rest...), o.sent+len(rest)
+		msg, o.sent = append([]byte{api.ExecStdin}, rest...), o.sent+len(rest)
 	case o.ended && !o.end && !o.endDone:
-		msg, o.end = []byte{ExecStdinEnd}, true
+		msg, o.end = []byte{api.ExecStdinEnd}, true
 	}
 	return msg, o.changed
 }

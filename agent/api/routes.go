@@ -1,0 +1,396 @@
+package api
+
+import (
+	"fmt"
+	"net/url"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Route is an HTTP method and a path, in the pattern syntax of http.ServeMux. The placeholder {ct} is a CTID or a
+// container name.
+type Route string
+
+// With replaces the placeholders with args, in order, and escapes them. It panics if there are too many args.
+func (r Route) With(args ...any) Route {
+	s := string(r)
+	for _, arg := range args {
+		before, rest, ok := strings.Cut(s, "{")
+		if !ok {
+			panic("api: too many arguments for route " + string(r))
+		}
+		_, after, _ := strings.Cut(rest, "}")
+		s = before + url.PathEscape(fmt.Sprint(arg)) + after
+	}
+	return Route(s)
+}
+
+// Query appends q as the query string, unless q is empty. Call it at most once.
+func (r Route) Query(q url.Values) Route {
+	if len(q) == 0 {
+		return r
+	}
+	return r + Route("?"+q.Encode())
+}
+
+// Method returns the HTTP method.
+func (r Route) Method() string {
+	method, _, _ := strings.Cut(string(r), " ")
+	return method
+}
+
+// Path returns the escaped path, including the query string.
+func (r Route) Path() string {
+	_, path, _ := strings.Cut(string(r), " ")
+	return path
+}
+
+// Cluster membership and status.
+const (
+	RouteInit           Route = "POST /v1/init"
+	RouteJoin           Route = "POST /v1/join-cluster"
+	RouteShutdown       Route = "POST /v1/shutdown"
+	RouteDoctor         Route = "GET /v1/doctor"
+	RouteStatus         Route = "GET /v1/status"
+	RouteEnroll         Route = "POST /v1/enroll"
+	RouteTokens         Route = "GET /v1/tokens"
+	RouteTokenCreate    Route = "POST /v1/tokens"
+	RouteTokenRevoke    Route = "DELETE /v1/tokens/{id}"
+	RouteSettings       Route = "GET /v1/settings"
+	RouteSettingsUpdate Route = "PUT /v1/settings"
+)
+
+// Hosts.
+const (
+	RouteHosts             Route = "GET /v1/hosts"
+	RouteHostState         Route = "PUT /v1/hosts/{host}/state"
+	RouteHostSet           Route = "PATCH /v1/hosts/{host}"
+	RouteHostPower         Route = "POST /v1/hosts/{host}/power"
+	RouteHostRemove        Route = "DELETE /v1/hosts/{host}"
+	RouteHostRemovePreview Route = "GET /v1/hosts/{host}/loss"
+	RouteWhatIf            Route = "GET /v1/hosts/{host}/whatif"
+)
+
+// Plans and operations.
+const (
+	RouteDrain         Route = "POST /v1/hosts/{host}/drain"
+	RouteLeave         Route = "POST /v1/hosts/{host}/leave"
+	RouteConsolidate   Route = "POST /v1/consolidate"
+	RouteRebalance     Route = "POST /v1/rebalance"
+	RouteMaintain      Route = "POST /v1/maintain"
+	RoutePlanAction    Route = "POST /v1/plans/{id}/{action}"
+	RouteOperations    Route = "GET /v1/operations"
+	RouteOperation     Route = "GET /v1/operations/{id}"
+	RouteOperationLog  Route = "GET /v1/operations/{id}/log"
+	RouteOperationStop Route = "POST /v1/operations/{id}/stop"
+)
+
+// Containers.
+const (
+	RoutePlace          Route = "POST /v1/place"
+	RouteCapacity       Route = "POST /v1/capacity"
+	RouteContainers     Route = "GET /v1/containers"
+	RouteList           Route = "GET /v1/list"
+	RouteCreate         Route = "POST /v1/containers"
+	RouteCreateMany     Route = "POST /v1/batch"
+	RouteContainer      Route = "GET /v1/containers/{ct}"
+	RouteSet            Route = "PATCH /v1/containers/{ct}"
+	RouteAction         Route = "POST /v1/containers/{ct}/{action}"
+	RouteMigrate        Route = "POST /v1/containers/{ct}/migrate"
+	RouteClone          Route = "POST /v1/containers/{ct}/clone"
+	RouteReplicate      Route = "POST /v1/containers/{ct}/replicate"
+	RouteReinstall      Route = "POST /v1/containers/{ct}/reinstall"
+	RouteScript         Route = "PUT /v1/containers/{ct}/scripts/{when}"
+	RouteSnapshotCreate Route = "POST /v1/containers/{ct}/snapshots"
+	RouteSnapshotSwitch Route = "POST /v1/containers/{ct}/snapshots/{name}/switch"
+	RouteSnapshotDelete Route = "DELETE /v1/containers/{ct}/snapshots/{name}"
+	RouteTrash          Route = "GET /v1/trash"
+	RouteTrashRestore   Route = "POST /v1/trash/{ct}/restore"
+)
+
+// Processes and files in containers.
+const (
+	RouteExec         Route = "GET /v1/containers/{ct}/exec"
+	RouteLogs         Route = "GET /v1/containers/{ct}/logs"
+	RouteFiles        Route = "GET /v1/containers/{ct}/files"
+	RouteFilesPut     Route = "PUT /v1/containers/{ct}/files"
+	RouteCustomize    Route = "POST /v1/containers/{ct}/inside"
+	RouteMount        Route = "POST /v1/containers/{ct}/mount"
+	RouteUnmount      Route = "POST /v1/containers/{ct}/umount"
+	RouteProcesses    Route = "GET /v1/containers/{ct}/processes"
+	RouteProcessOwner Route = "GET /v1/pids/{pid}"
+)
+
+// Resource usage.
+const (
+	RouteStats        Route = "GET /v1/stats"
+	RouteUsageHistory Route = "GET /v1/containers/{ct}/usage"
+	RouteDisk         Route = "GET /v1/disk"
+	RouteEvents       Route = "GET /v1/events"
+	RouteBeancounters Route = "GET /v1/containers/{ct}/beans"
+)
+
+// Templates.
+const (
+	RouteTemplates      Route = "GET /v1/templates"
+	RouteTemplate       Route = "GET /v1/templates/{name}"
+	RouteTemplatePut    Route = "PUT /v1/templates/{name}"
+	RouteTemplateDelete Route = "DELETE /v1/templates/{name}"
+	RouteTemplateGC     Route = "POST /v1/templates/gc"
+)
+
+// Volumes, networks and orphans.
+const (
+	RouteVolumes        Route = "GET /v1/volumes"
+	RouteVolumeCreate   Route = "POST /v1/volumes"
+	RouteVolumeDelete   Route = "DELETE /v1/volumes/{name}"
+	RouteVolumeResize   Route = "POST /v1/volumes/{name}/resize"
+	RouteVolumeRelease  Route = "POST /v1/volumes/{name}/release"
+	RouteNetworks       Route = "GET /v1/networks"
+	RouteNetworkCreate  Route = "POST /v1/networks"
+	RouteNetworkDelete  Route = "DELETE /v1/networks/{name}"
+	RouteNetworkAddPool Route = "POST /v1/networks/{name}/pools"
+	RouteOrphans        Route = "GET /v1/orphans"
+	RouteOrphanAdopt    Route = "POST /v1/orphans/{host}/{id}/adopt"
+	RouteOrphanRemove   Route = "DELETE /v1/orphans/{host}/{id}"
+)
+
+// Between agents: the replicated state.
+const (
+	RoutePeerApply          Route = "POST /v1/apply"
+	RoutePeerRead           Route = "GET /v1/read/{id}"
+	RoutePeerOwnership      Route = "POST /v1/read/ownership"
+	RoutePeerUsageReport    Route = "POST /v1/local/usage"
+	RoutePeerMembership     Route = "GET /v1/membership"
+	RoutePeerReleaseVolumes Route = "POST /v1/membership"
+)
+
+// Between agents: a host.
+const (
+	RoutePeerPing            Route = "GET /v1/local/ping"
+	RoutePeerBootID          Route = "GET /v1/local/boot"
+	RoutePeerDiskFull        Route = "GET /v1/local/full"
+	RoutePeerPowerOff        Route = "POST /v1/local/poweroff"
+	RoutePeerMaintenanceHook Route = "POST /v1/local/turn"
+	RoutePeerLeave           Route = "POST /v1/local/leave"
+	RoutePeerBlob            Route = "GET /v1/blobs/{digest}"
+	RoutePeerTemplateGC      Route = "POST /v1/local/templates/gc"
+	RoutePeerStats           Route = "GET /v1/local/stats"
+	RoutePeerDisk            Route = "GET /v1/local/disk"
+	RoutePeerEvents          Route = "GET /v1/local/events"
+	RoutePeerOperationLog    Route = "GET /v1/local/operations/{id}/log"
+	RoutePeerProgress        Route = "GET /v1/local/operations/{id}/progress"
+	RoutePeerReplicaChanges  Route = "POST /v1/local/replicas/{id}/changes"
+	RoutePeerOrphans         Route = "GET /v1/local/orphans"
+	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
+	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
+)
+
+// Between agents: a container on the called host.
+const (
+	RoutePeerSync         Route = "POST /v1/local/containers/{id}/sync"
+	RoutePeerKill         Route = "POST /v1/local/containers/{id}/kill"
+	RoutePeerHostname     Route = "POST /v1/local/containers/{id}/hostname"
+	RoutePeerRestorable   Route = "POST /v1/local/containers/{id}/restorable"
+	RoutePeerPreflight    Route = "POST /v1/local/containers/{id}/check"
+	RoutePeerSourceInfo   Route = "GET /v1/local/containers/{id}/offer"
+	RoutePeerCheckTarget  Route = "POST /v1/local/containers/{id}/fit"
+	RoutePeerUsageTrack   Route = "GET /v1/local/containers/{id}/track"
+	RoutePeerUsageHistory Route = "GET /v1/local/containers/{id}/usage"
+	RoutePeerBeancounters Route = "GET /v1/local/containers/{id}/beans"
+	RoutePeerExec         Route = "GET /v1/local/containers/{id}/exec"
+	RoutePeerLogs         Route = "GET /v1/local/containers/{id}/logs"
+	RoutePeerFiles        Route = "GET /v1/local/containers/{id}/files"
+	RoutePeerFilesPut     Route = "PUT /v1/local/containers/{id}/files"
+	RoutePeerCustomize    Route = "POST /v1/local/containers/{id}/inside"
+	RoutePeerProcesses    Route = "GET /v1/local/containers/{id}/processes"
+	RoutePeerMount        Route = "POST /v1/local/containers/{id}/mount"
+	RoutePeerUnmount      Route = "POST /v1/local/containers/{id}/umount"
+)
+
+// ServedBy says which agent handles a route.
+type ServedBy int
+
+const (
+	// ByLeader routes are forwarded to the leader. Without a leader, GET requests are served from the local state.
+	ByLeader ServedBy = iota
+	// ByMember routes are handled by the agent that receives them, which may call other hosts in turn.
+	ByMember
+	// ByStandalone routes are like ByMember routes, but also work before the host has joined a cluster.
+	ByStandalone
+)
+
+// Access says who may call a route.
+type Access int
+
+const (
+	// Authenticated admits users of the local socket and hosts of the cluster.
+	Authenticated Access = iota
+	// SocketOnly admits users of the local socket.
+	SocketOnly
+	// RootOnly admits root on the local socket, and hosts of the cluster because they forward such requests.
+	RootOnly
+	// PeersOnly admits hosts of the cluster.
+	PeersOnly
+	// HostCertificate admits any host with a certificate from the cluster's CA, even after the host was removed.
+	HostCertificate
+	// TokenHolder requires no client certificate. The handler checks the join token in the request.
+	TokenHolder
+)
+
+// MediaType is the content type of a body.
+type MediaType string
+
+// Media types of request and response bodies.
+const (
+	MediaJSON MediaType = "application/json"
+	MediaTar  MediaType = "application/x-tar"
+	MediaText MediaType = "text/plain"
+)
+
+// RouteInfo describes a route. Every route reports a failure as an Error.
+type RouteInfo struct {
+	Route    Route
+	Summary  string
+	ServedBy ServedBy
+	Access   Access
+	// Request and Response hold a zero value of the JSON body, or the MediaType of any other body. They are nil if the
+	// body carries no data, and for the routes between agents, whose types are private.
+	Request, Response any
+}
+
+// Routes returns all routes of the API.
+func Routes() []RouteInfo {
+	return []RouteInfo{
+		{RouteInit, "Create a cluster with this host as its first member", ByStandalone, SocketOnly, InitRequest{}, Status{}},
+		{RouteJoin, "Join this host to a cluster", ByStandalone, SocketOnly, JoinRequest{}, Status{}},
+		{RouteShutdown, "Suspend or stop the containers of this host before it shuts down", ByStandalone, SocketOnly, ShutdownRequest{}, ShutdownReply{}},
+		{RouteDoctor, "Check the requirements of this host", ByStandalone, Authenticated, nil, []Finding{}},
+		{RouteStatus, "Get the status of the cluster", ByStandalone, Authenticated, nil, Status{}},
+		{RouteEnroll, "Exchange a join token for a host certificate", ByLeader, TokenHolder, EnrollRequest{}, EnrollReply{}},
+		{RouteTokens, "List join tokens", ByLeader, Authenticated, nil, []cluster.Token{}},
+		{RouteTokenCreate, "Create a join token", ByLeader, Authenticated, TokenRequest{}, TokenReply{}},
+		{RouteTokenRevoke, "Revoke a join token", ByLeader, Authenticated, nil, nil},
+		{RouteSettings, "Get the cluster settings", ByLeader, Authenticated, nil, Settings{}},
+		{RouteSettingsUpdate, "Replace the cluster settings", ByLeader, Authenticated, Settings{}, Settings{}},
+
+		{RouteHosts, "List hosts", ByLeader, Authenticated, nil, []Host{}},
+		{RouteHostState, "Cordon or activate a host", ByLeader, Authenticated, HostStateRequest{}, Host{}},
+		{RouteHostSet, "Change the settings of a host", ByLeader, Authenticated, HostSetRequest{}, Host{}},
+		{RouteHostPower, "Power a host off or on", ByLeader, Authenticated, PowerRequest{}, Host{}},
+		{RouteHostRemove, "Remove a dead host and its containers", ByLeader, Authenticated, nil, RemovedHost{}},
+		{RouteHostRemovePreview, "List what removing a host would delete", ByLeader, Authenticated, nil, RemovedHost{}},
+		{RouteWhatIf, "Predict the effect of losing a host", ByLeader, Authenticated, nil, WhatIfReply{}},
+
+		{RouteDrain, "Migrate all containers off a host", ByLeader, Authenticated, PlanRequest{}, cluster.Operation{}},
+		{RouteLeave, "Drain a host and remove it from the cluster", ByLeader, Authenticated, PlanRequest{}, cluster.Operation{}},
+		{RouteConsolidate, "Pack containers onto fewer hosts", ByLeader, Authenticated, PlanRequest{}, cluster.Operation{}},
+		{RouteRebalance, "Even out the load of the hosts", ByLeader, Authenticated, PlanRequest{}, cluster.Operation{}},
+		{RouteMaintain, "Start rolling maintenance", ByLeader, Authenticated, PlanRequest{}, cluster.Operation{}},
+		{RoutePlanAction, "Approve, reject, pause, resume or stop a plan", ByLeader, Authenticated, nil, cluster.Operation{}},
+		{RouteOperations, "List operations", ByLeader, Authenticated, nil, []cluster.Operation{}},
+		{RouteOperation, "Get an operation (?wait=SECONDS, ?progress=1)", ByLeader, Authenticated, nil, Operation{}},
+		{RouteOperationLog, "Get the CRIU logs of a failed migration", ByLeader, Authenticated, nil, MediaText},
+		{RouteOperationStop, "Stop a plan after its current migrations", ByLeader, Authenticated, nil, cluster.Operation{}},
+
+		{RoutePlace, "Explain where a container would be placed", ByLeader, Authenticated, CreateRequest{}, PlaceReply{}},
+		{RouteCapacity, "Count how many more such containers fit", ByLeader, Authenticated, CreateRequest{}, CapacityReply{}},
+		{RouteContainers, "List containers", ByLeader, Authenticated, nil, []Container{}},
+		{RouteList, "List container summaries", ByLeader, Authenticated, nil, []Listed{}},
+		{RouteCreate, "Create a container", ByLeader, Authenticated, CreateRequest{}, Container{}},
+		{RouteCreateMany, "Create several containers, all or none", ByLeader, Authenticated, CreateManyRequest{}, []Created{}},
+		{RouteContainer, "Get a container", ByLeader, Authenticated, nil, Container{}},
+		{RouteSet, "Change a container", ByLeader, Authenticated, SetRequest{}, Container{}},
+		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, Authenticated, ActionRequest{}, Container{}},
+		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, Authenticated, MigrateRequest{}, cluster.Operation{}},
+		{RouteClone, "Clone a container and return the clone", ByLeader, Authenticated, CloneRequest{}, Container{}},
+		{RouteReplicate, "Create or update a replica and return it", ByLeader, Authenticated, ReplicateRequest{}, Container{}},
+		{RouteReinstall, "Reinstall a container from a template", ByLeader, Authenticated, ReinstallRequest{}, Container{}},
+		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
+		{RouteSnapshotCreate, "Create a snapshot", ByLeader, Authenticated, SnapshotRequest{}, Container{}},
+		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, Authenticated, SwitchRequest{}, Container{}},
+		{RouteSnapshotDelete, "Delete a snapshot", ByLeader, Authenticated, nil, Container{}},
+		{RouteTrash, "List the containers in the trash", ByLeader, Authenticated, nil, []Container{}},
+		{RouteTrashRestore, "Restore a container from the trash", ByLeader, Authenticated, RestoreRequest{}, Container{}},
+
+		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, Authenticated, nil, nil},
+		{RouteLogs, "Get the boot log (?follow=1)", ByMember, Authenticated, nil, MediaText},
+		{RouteFiles, "Download files (?path=PATH); see TrailerError", ByMember, Authenticated, nil, MediaTar},
+		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, Authenticated, MediaTar, nil},
+		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, Authenticated, InsideRequest{}, nil},
+		{RouteMount, "Mount the root file system or a snapshot on the container's host", ByMember, Authenticated, MountRequest{}, MountReply{}},
+		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, Authenticated, MountRequest{}, nil},
+		{RouteProcesses, "List the processes of a container", ByMember, Authenticated, nil, []Running{}},
+		{RouteProcessOwner, "Find the container of a process on this host", ByMember, Authenticated, nil, Which{}},
+
+		{RouteStats, "Get the usage of all running containers", ByMember, Authenticated, nil, []Stats{}},
+		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, Authenticated, nil, UsageHistory{}},
+		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, Authenticated, nil, []Disk{}},
+		{RouteEvents, "List the limits that containers hit (?ct=CT)", ByMember, Authenticated, nil, []LimitEvent{}},
+		{RouteBeancounters, "Get the user beancounters of a container", ByMember, Authenticated, nil, []Bean{}},
+
+		{RouteTemplates, "List templates", ByLeader, Authenticated, nil, []cluster.Template{}},
+		{RouteTemplate, "Get a template", ByLeader, Authenticated, nil, cluster.Template{}},
+		{RouteTemplatePut, "Upload a template; the archive may be compressed", ByMember, Authenticated, MediaTar, cluster.Template{}},
+		{RouteTemplateDelete, "Delete a template", ByLeader, Authenticated, nil, nil},
+		{RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, Authenticated, CollectRequest{}, CollectResult{}},
+
+		{RouteVolumes, "List volumes", ByLeader, Authenticated, nil, []cluster.Volume{}},
+		{RouteVolumeCreate, "Create a volume", ByLeader, Authenticated, cluster.Volume{}, cluster.Volume{}},
+		{RouteVolumeDelete, "Delete a volume", ByLeader, Authenticated, nil, nil},
+		{RouteVolumeResize, "Resize a volume", ByLeader, Authenticated, cluster.ResizeVolume{}, cluster.Volume{}},
+		{RouteVolumeRelease, "Release a volume from the container of a removed host", ByLeader, Authenticated, nil, nil},
+		{RouteNetworks, "List networks", ByLeader, Authenticated, nil, []cluster.Network{}},
+		{RouteNetworkCreate, "Create a network", ByLeader, Authenticated, cluster.Network{}, cluster.Network{}},
+		{RouteNetworkDelete, "Delete a network", ByLeader, Authenticated, nil, nil},
+		{RouteNetworkAddPool, "Add an address pool to a network", ByLeader, Authenticated, cluster.AddressPool{}, cluster.Network{}},
+		{RouteOrphans, "List orphans", ByLeader, Authenticated, nil, OrphanList{}},
+		{RouteOrphanAdopt, "Adopt an orphan as a container or volume", ByLeader, Authenticated, cluster.AdoptOptions{}, cluster.Adoption{}},
+		{RouteOrphanRemove, "Delete an orphan", ByLeader, Authenticated, nil, nil},
+
+		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
+		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
+		{RoutePeerOwnership, "Check ownership stamps on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
+		{RoutePeerUsageReport, "Report container usage to the leader", ByMember, PeersOnly, nil, nil},
+		{RoutePeerMembership, "Ask whether the caller was removed from the cluster", ByMember, HostCertificate, nil, nil},
+		{RoutePeerReleaseVolumes, "Report that the containers of the removed caller have exited", ByMember, HostCertificate, nil, nil},
+
+		{RoutePeerPing, "Check that the agent is reachable", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBootID, "Get the boot ID", ByMember, PeersOnly, nil, nil},
+		{RoutePeerDiskFull, "Get a list with the host's name if its disk is full", ByMember, PeersOnly, nil, nil},
+		{RoutePeerPowerOff, "Power the host off", ByMember, PeersOnly, nil, nil},
+		{RoutePeerMaintenanceHook, "Run a maintenance hook", ByMember, PeersOnly, nil, nil},
+		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBlob, "Download a template archive (zstd)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStats, "Get the usage of the host's containers", ByMember, PeersOnly, nil, nil},
+		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerEvents, "List the limit events recorded on the host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},
+		{RoutePeerProgress, "Get the progress of a migration from its source", ByMember, PeersOnly, nil, nil},
+		{RoutePeerReplicaChanges, "Stream the blocks that differ from a replica's checksums (?size=BYTES)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
+		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},
+
+		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},
+		{RoutePeerKill, "Kill the container's processes", ByMember, PeersOnly, nil, nil},
+		{RoutePeerHostname, "Set the hostname of a running container", ByMember, PeersOnly, nil, nil},
+		{RoutePeerRestorable, "Check that saved memory fits the RAM limit", ByMember, PeersOnly, nil, nil},
+		{RoutePeerPreflight, "Run the migration preflight (?to=HOST)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerSourceInfo, "Get what a migration target must know (?live=1)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCheckTarget, "List what blocks a migration to this host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerUsageTrack, "Get the usage samples, also shortly after a migration", ByMember, PeersOnly, nil, nil},
+		{RoutePeerUsageHistory, "Get the usage over the last day", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBeancounters, "Get the user beancounters", ByMember, PeersOnly, nil, nil},
+		{RoutePeerExec, "Run a command over a WebSocket", ByMember, PeersOnly, nil, nil},
+		{RoutePeerLogs, "Get the boot log", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFiles, "Download files", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFilesPut, "Upload files", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCustomize, "Set passwords, SSH keys or the time zone", ByMember, PeersOnly, nil, nil},
+		{RoutePeerProcesses, "List processes", ByMember, PeersOnly, nil, nil},
+		{RoutePeerMount, "Mount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},
+		{RoutePeerUnmount, "Unmount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},
+	}
+}

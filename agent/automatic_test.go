@@ -177,7 +177,7 @@ func TestFreedHostIsParkedAndWoken(t *testing.T) {
 	}
 	// Less than what is to be spared wakes it.
 	for i := range 3 {
-		_, err := hosts[0].Create(ctx, api.CreateRequest{Name: fmt.Sprintf("late%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 800 << 20}, WaitForRoom: true, Start: true})
+		_, err := hosts[0].Create(ctx, api.CreateRequest{Name: fmt.Sprintf("late%d", i), Template: "tiny", Limits: cluster.Limits{RAM: 800 << 20}, WaitForCapacity: true, Start: true})
 		must(t, err)
 	}
 	eventually(t, "it is woken and takes what waits", func() error {

@@ -26,7 +26,7 @@ func (m *member) handleCreate(_ http.ResponseWriter, r *http.Request) (any, erro
 		return nil, err
 	}
 	req.Count = 1 // handleCreateMany is for more
-	o, err := m.order(req.WaitForRoom, req)
+	o, err := m.order(req.WaitForCapacity, req)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (m *member) handleCreateMany(_ http.ResponseWriter, r *http.Request) (any, 
 	if err := readJSON(r, &req); err != nil {
 		return nil, err
 	}
-	o, err := m.order(req.WaitForRoom, req.Containers...)
+	o, err := m.order(req.WaitForCapacity, req.Containers...)
 	if err != nil {
 		return nil, err
 	}

@@ -593,7 +593,7 @@ func (f *fakeMigrator) move(ctx context.Context, op *cluster.Operation) {
 		_ = to.Start(ctx, spec)
 	}
 	_, _ = f.a.Apply(ctx, cluster.FinishMigration{
-		Operation: op.ID, At: time.Now(), Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, BlackoutMS: 42},
+		Operation: op.ID, At: time.Now(), Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
 	})
 }
 

@@ -140,7 +140,7 @@ func TestCreateAtOnce(t *testing.T) {
 	}
 }
 
-func TestWaitForRoom(t *testing.T) {
+func TestWaitForCapacity(t *testing.T) {
 	l, hosts := newCluster(t, 1)
 	ctx := t.Context()
 	first := hosts[0].create("first", 700<<20)
@@ -148,7 +148,7 @@ func TestWaitForRoom(t *testing.T) {
 	req.Start = true
 	_, err := hosts[0].Create(ctx, req)
 	wantCode(t, err, api.CodeNoFit)
-	req.WaitForRoom = true
+	req.WaitForCapacity = true
 	late, err := hosts[0].Create(ctx, req)
 	must(t, err)
 	if late.Host != "" || late.State != cluster.Pending || !strings.Contains(late.Detail, "memory") {

@@ -158,7 +158,7 @@ func TestNewContainersKeepTheClusterSafe(t *testing.T) {
 	if !strings.Contains(err.Error(), "could not survive the loss of host") {
 		t.Errorf("the refusal is %v", err)
 	}
-	ask.WaitForRoom = true
+	ask.WaitForCapacity = true
 	c, err := h.Create(ctx, ask)
 	must(t, err)
 	if c.Host != "" || !strings.Contains(c.Detail, "could not survive the loss of host") {
@@ -188,7 +188,7 @@ func TestImpossibleConstraint(t *testing.T) {
 	}
 	_, err = h.Container(ctx, "web")
 	wantCode(t, err, api.CodeNotFound)
-	ask.WaitForRoom = true
+	ask.WaitForCapacity = true
 	c, err := h.Create(ctx, ask)
 	must(t, err)
 	if c.Host != "" || !strings.Contains(c.Detail, "constraint rack=7 not met") {

@@ -205,7 +205,7 @@ func (m *member) handlePlace(_ http.ResponseWriter, r *http.Request) (any, error
 	}
 	if want := wanted(req, &cluster.Template{}); d.Host == "" && req.Host == "" && mayPreempt(&want) {
 		if made := m.preempter().MakeRoom(request(&want, "")); made.Host != "" {
-			reply.RoomOn, reply.Moves, reply.Why = made.Host, made.Moves, d.Why+"; "+made.Why
+			reply.CapacityOn, reply.Moves, reply.Why = made.Host, made.Moves, d.Why+"; "+made.Why
 		}
 	}
 	return reply, nil

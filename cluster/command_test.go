@@ -33,7 +33,7 @@ func everyCommand() []Command {
 		BeginMigration{op},
 		CommitMigration{"m"},
 		AbortMigration{"m", "why", at(2), true, "failed"},
-		FinishMigration{"m", MoveResult{BlackoutMS: 1.5, Phases: []Phase{{"dump", 2}}}, at(2)},
+		FinishMigration{"m", MoveResult{DowntimeMS: 1.5, Phases: []Phase{{"dump", 2}}}, at(2)},
 		BeginPlan{op},
 		StepPlan{Operation: "d", Step: 1, Migration: "m", Status: "done"},
 		EndPlan{"d", OpDone, "", at(2)},

@@ -277,7 +277,7 @@ type Move struct {
 type MoveCost struct {
 	Bytes      int64   `json:"bytes"`
 	Seconds    float64 `json:"seconds"`
-	BlackoutMS float64 `json:"blackout_ms,omitempty"`
+	DowntimeMS float64 `json:"downtime_ms,omitempty"`
 	Assumed    bool    `json:"assumed,omitempty"` // the container has never moved: nothing was measured
 }
 
@@ -316,7 +316,7 @@ type MoveResult struct {
 	From       string  `json:"from"`
 	To         string  `json:"to"`
 	Mode       string  `json:"mode"`
-	BlackoutMS float64 `json:"blackout_ms"`
+	DowntimeMS float64 `json:"downtime_ms"`
 	TotalMS    float64 `json:"total_ms"`
 	Bytes      int64   `json:"bytes"`
 	Phases     []Phase `json:"phases"`

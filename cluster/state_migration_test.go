@@ -34,9 +34,9 @@ func TestMigration(t *testing.T) {
 		t.Errorf("a repeated commit returned %v", got)
 	}
 
-	fin := FinishMigration{Operation: "m", Result: MoveResult{From: "h1", To: "h2", BlackoutMS: 80}, At: at(6)}
+	fin := FinishMigration{Operation: "m", Result: MoveResult{From: "h1", To: "h2", DowntimeMS: 80}, At: at(6)}
 	s, op = apply[*Operation](t, s, fin)
-	if op.Status != OpDone || !op.Ended.Equal(at(6)) || op.Result.BlackoutMS != 80 || s.LastMove(101).To != "h2" {
+	if op.Status != OpDone || !op.Ended.Equal(at(6)) || op.Result.DowntimeMS != 80 || s.LastMove(101).To != "h2" {
 		t.Errorf("finished %+v", op)
 	}
 	if ct := s.Container(101); ct.Operation != "" || ct.Restarted != 0 || s.ActiveMigration(101) != nil {

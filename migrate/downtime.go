@@ -133,7 +133,7 @@ func (m *move) budgeted(r *cluster.MoveResult) {
 		return
 	}
 	r.PredictedMS, r.MaxDowntimeMS = milliseconds(m.predicted.total()), m.op.MaxDowntimeMS
-	r.FixedMS = max(r.BlackoutMS-milliseconds(m.predicted.memory), r.BlackoutMS/10)
+	r.FixedMS = max(r.DowntimeMS-milliseconds(m.predicted.memory), r.DowntimeMS/10)
 	r.MemoryMS = milliseconds(m.rounds.memoryTime())
 	r.Layer = m.need.Disk
 	if m.rounds != nil {

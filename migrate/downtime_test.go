@@ -68,7 +68,7 @@ func TestDeadlineAfterTheCommitIsReported(t *testing.T) {
 	if err != nil || r.container().Host != "b" {
 		t.Fatalf("it is on %s: %v", r.container().Host, err)
 	}
-	if result := r.state.LastMove(ctid); result.BlackoutMS < 300 || result.MaxDowntimeMS != 300 {
+	if result := r.state.LastMove(ctid); result.DowntimeMS < 300 || result.MaxDowntimeMS != 300 {
 		t.Errorf("the result is %+v", result)
 	}
 }

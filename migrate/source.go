@@ -523,7 +523,7 @@ func (m *move) result(resumed resumedMsg) cluster.MoveResult {
 	if !m.running {
 		r.Mode = cluster.ModeOffline // there was nothing to keep alive
 	} else {
-		r.BlackoutMS = milliseconds(time.Unix(0, resumed.Clock).Add(-m.offset).Sub(m.frozen))
+		r.DowntimeMS = milliseconds(time.Unix(0, resumed.Clock).Add(-m.offset).Sub(m.frozen))
 	}
 	m.budgeted(&r)
 	for _, p := range resumed.Phases {

@@ -29,7 +29,7 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 	last := s.Moves[c.ID]
 	cost := cluster.MoveCost{Assumed: last == nil}
 	rate, memory, dirty := float64(assumedRate), int64(0), 0.0
-	if last != nil && last.Bytes > 0 && last.TotalMS > last.BlackoutMS {
+	if last != nil && last.Bytes > 0 && last.TotalMS > last.DowntimeMS {
 		rate = max(float64(last.Bytes)/(last.TotalMS/1000), 1<<20)
 	}
 	if last != nil {
@@ -37,7 +37,7 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 	}
 	if c.State == cluster.Running {
 		memory = c.Limits.RAM
-		cost.BlackoutMS = Silence(last, 0) // what has grown since is no reason not to try: it is measured before the freeze
+		cost.DowntimeMS = Silence(last, 0) // what has grown since is no reason not to try: it is measured before the freeze
 		if last != nil && last.Memory > 0 {
 			memory, dirty = min(memory, last.Memory), last.DirtyRate
 		}
@@ -56,10 +56,10 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 // nil if there was none, and by the bytes of memory that it uses now.
 func Silence(last *cluster.MoveResult, memory int64) float64 {
 	perMiB := func(bytes int64) float64 { return float64(max(bytes, 0)>>20) * silencePerMiB }
-	if last == nil || last.BlackoutMS == 0 {
+	if last == nil || last.DowntimeMS == 0 {
 		return assumedBlackout + perMiB(memory)
 	}
-	silence := max(last.BlackoutMS, last.PredictedMS) + perMiB(memory-last.Memory)
+	silence := max(last.DowntimeMS, last.PredictedMS) + perMiB(memory-last.Memory)
 	if last.Mode == cluster.ModePostCopy {
 		silence += cmp.Or(last.MemoryMS, perMiB(last.Memory))
 	}
@@ -71,20 +71,20 @@ const mostDirty = 0.75
 
 // price is what a move must gain to be worth it, in points of a hundred of a host.
 func price(c cluster.MoveCost) float64 {
-	return c.Seconds/secondsPerPoint + c.BlackoutMS/blackoutPerPoint
+	return c.Seconds/secondsPerPoint + c.DowntimeMS/blackoutPerPoint
 }
 
 // OverBudget says why a container would stand still for longer in a move than it may, or "".
 func (s Snapshot) OverBudget(c cluster.Container) string {
 	cost := s.cost(c)
-	if c.State != cluster.Running || c.Rules.MaxDowntimeMS == 0 || cost.BlackoutMS <= float64(c.Rules.MaxDowntimeMS) {
+	if c.State != cluster.Running || c.Rules.MaxDowntimeMS == 0 || cost.DowntimeMS <= float64(c.Rules.MaxDowntimeMS) {
 		return ""
 	}
 	measured := "by its last move"
 	if cost.Assumed {
 		measured = "it has never moved"
 	}
-	return fmt.Sprintf("it would stand still for about %s (%s), and may for %s", millis(cost.BlackoutMS), measured, millis(float64(c.Rules.MaxDowntimeMS)))
+	return fmt.Sprintf("it would stand still for about %s (%s), and may for %s", millis(cost.DowntimeMS), measured, millis(float64(c.Rules.MaxDowntimeMS)))
 }
 
 func millis(ms float64) time.Duration {

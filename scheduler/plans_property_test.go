@@ -93,7 +93,7 @@ func (w *world) race(t *rapid.T, moves []cluster.Move) {
 func movable(s Snapshot, c *cluster.Container) (drain, others bool) {
 	blackout := 1000.0
 	if m := s.Moves[c.ID]; m != nil {
-		blackout = m.BlackoutMS
+		blackout = m.DowntimeMS
 	}
 	live := c.State == cluster.Running
 	drain = c.Operation == "" && !(live && c.Verdict != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && blackout > float64(c.Rules.MaxDowntimeMS))
@@ -230,7 +230,7 @@ func TestCirclesAreBrokenByAThirdHost(t *testing.T) {
 
 // The silence follows what was measured, and the memory that is in use now.
 func TestSilence(t *testing.T) {
-	live := cluster.MoveResult{Mode: cluster.ModeLive, BlackoutMS: 300, MemoryMS: 100, Memory: 100 << 20}
+	live := cluster.MoveResult{Mode: cluster.ModeLive, DowntimeMS: 300, MemoryMS: 100, Memory: 100 << 20}
 	late, old := live, live
 	late.Mode, late.MemoryMS = cluster.ModePostCopy, 5000 // much is written, and would have to be sent while it stands still
 	old.Mode, old.MemoryMS = cluster.ModePostCopy, 0
@@ -258,13 +258,13 @@ func TestWhatAMoveCosts(t *testing.T) {
 	s.Now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	s.Moves = map[int]*cluster.MoveResult{}
 	for _, id := range []int{101, 102} {
-		s.Moves[id] = &cluster.MoveResult{BlackoutMS: 300, TotalMS: 10_300, Bytes: 1 << 30, Memory: 1 << 30}
+		s.Moves[id] = &cluster.MoveResult{DowntimeMS: 300, TotalMS: 10_300, Bytes: 1 << 30, Memory: 1 << 30}
 	}
 	p := Rebalance(s, 10)
 	if len(p.Moves) != 1 {
 		t.Fatalf("%s: %s", to(p), p.Why)
 	}
-	if c := p.Moves[0].Cost; c.Bytes != 1<<30 || c.Seconds < 9 || c.Seconds > 11 || c.BlackoutMS != 300 || c.Assumed || p.Moves[0].Gain < 30 {
+	if c := p.Moves[0].Cost; c.Bytes != 1<<30 || c.Seconds < 9 || c.Seconds > 11 || c.DowntimeMS != 300 || c.Assumed || p.Moves[0].Gain < 30 {
 		t.Errorf("the move gains %.0f and costs %+v", p.Moves[0].Gain, c)
 	}
 	s.Moves[101].DirtyRate = 50 << 20

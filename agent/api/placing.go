@@ -4,8 +4,8 @@ import "github.com/vzcluster/vzcluster/cluster"
 
 // CreateManyRequest asks for containers that are placed as one plan.
 type CreateManyRequest struct {
-	Containers  []CreateRequest `json:"containers"`
-	WaitForRoom bool            `json:"wait_for_room,omitempty"`
+	Containers      []CreateRequest `json:"containers"`
+	WaitForCapacity bool            `json:"wait_for_capacity,omitempty"`
 }
 
 // MaxCreate is how many containers one request may ask for.

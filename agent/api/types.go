@@ -180,9 +180,9 @@ type CreateRequest struct {
 	Text      string         `json:"text,omitempty"`
 
 	Start bool `json:"start"`
-	// WaitForRoom has it wait where no host has room; else it is refused.
-	WaitForRoom bool `json:"wait_for_room,omitempty"`
-	Count       int  `json:"count,omitempty"` // in a CreateManyRequest: so many, named NAME-1 and so on; 0: one
+	// WaitForCapacity has it wait where no host has room; else it is refused.
+	WaitForCapacity bool `json:"wait_for_capacity,omitempty"`
+	Count           int  `json:"count,omitempty"` // in a CreateManyRequest: so many, named NAME-1 and so on; 0: one
 }
 
 // ActionRequest goes with start, stop, restart, suspend, resume and destroy.
@@ -294,8 +294,8 @@ type PlaceReply struct {
 	Why   string      `json:"why"`
 	Hosts []PlaceHost `json:"hosts"` // every host and its reason
 	// When it fits nowhere, but moves of containers of a lower priority make room: where, and which.
-	RoomOn string         `json:"room_on,omitempty"`
-	Moves  []cluster.Move `json:"moves,omitempty"`
+	CapacityOn string         `json:"capacity_on,omitempty"`
+	Moves      []cluster.Move `json:"moves,omitempty"`
 }
 
 // PlaceHost is one host's part of a placement decision.

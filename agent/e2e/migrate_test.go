@@ -41,7 +41,7 @@ func TestMigrateReports(t *testing.T) {
 	if err := json.Unmarshal([]byte(k.vz("migrate", "report", to, "--max-downtime", "30s", "-o", "json")), &fields); err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range []string{"from", "to", "mode", "blackout_ms", "total_ms", "bytes", "phases"} {
+	for _, f := range []string{"from", "to", "mode", "downtime_ms", "total_ms", "bytes", "phases"} {
 		if fields[f] == nil {
 			t.Errorf("%s is missing in %v", f, fields)
 		}
@@ -50,7 +50,7 @@ func TestMigrateReports(t *testing.T) {
 	if r == nil {
 		t.Fatal("the container does not show its last move")
 	}
-	if r.From != c.Host || r.To != to || r.Mode != "live" || r.BlackoutMS <= 0 || r.TotalMS <= r.BlackoutMS || r.Bytes <= 0 || len(r.Phases) < 5 || r.MaxDowntimeMS != 30000 {
+	if r.From != c.Host || r.To != to || r.Mode != "live" || r.DowntimeMS <= 0 || r.TotalMS <= r.DowntimeMS || r.Bytes <= 0 || len(r.Phases) < 5 || r.MaxDowntimeMS != 30000 {
 		t.Errorf("it was reported %+v", r)
 	}
 }

@@ -246,7 +246,7 @@ func TestAMoveThroughARouter(t *testing.T) {
 	echoed("before")
 	k.inside("b", "head -c 4000000 /dev/urandom > /root/ballast")
 	k.vz("settings", "set", "--host-move-rate", "16mbit")
-	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted || r.TotalMS-r.BlackoutMS < 1900 {
+	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted || r.TotalMS-r.DowntimeMS < 1900 {
 		t.Errorf("4 MB at 2 MB a second were moved so: %+v", r)
 	}
 	echoed("after")

@@ -151,7 +151,7 @@ func TestPreemptionMovesLive(t *testing.T) {
 		}
 		return nil
 	})
-	if now := k.show(low.name); now.Host == "host1" || now.LastMove == nil || now.LastMove.BlackoutMS == 0 {
+	if now := k.show(low.name); now.Host == "host1" || now.LastMove == nil || now.LastMove.DowntimeMS == 0 {
 		t.Errorf("the one of a lower priority is on %s, its last move was %+v", now.Host, now.LastMove)
 	}
 	k.allLive([]counted{low})

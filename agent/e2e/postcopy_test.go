@@ -36,7 +36,7 @@ func TestPostCopy(t *testing.T) {
 	c.compares()
 	for range 2 {
 		live, later := c.migrate(c.name, "--mode", cluster.ModeLive), c.migrate(c.name, "--mode", cluster.ModePostCopy)
-		t.Logf("silent for %.0f ms live and %.0f ms in post-copy, %v", live.BlackoutMS, later.BlackoutMS, later.Phases)
+		t.Logf("silent for %.0f ms live and %.0f ms in post-copy, %v", live.DowntimeMS, later.DowntimeMS, later.Phases)
 		if later.Mode != cluster.ModePostCopy {
 			t.Errorf("it was moved %s", later.Mode)
 		}

@@ -111,7 +111,7 @@ func TestRedisMovesUnderItsClient(t *testing.T) {
 		k.countOn(shell)
 		k.isRunning("redis")
 		k.seesItself("redis")
-		t.Logf("%s -> %s: blackout %.0f ms, total %.0f ms", r.From, r.To, r.BlackoutMS, r.TotalMS)
+		t.Logf("%s -> %s: blackout %.0f ms, total %.0f ms", r.From, r.To, r.DowntimeMS, r.TotalMS)
 	}
 	k.interrupts(shell)
 	shell.write("kill %1; wait %1; exit $?\n")

@@ -57,7 +57,7 @@ func TestWorkloads(t *testing.T) {
 	}
 	move := func(args ...string) {
 		r := k.migrate(c.Name, args...)
-		t.Logf("%s -> %s: blackout %.0f ms, total %.0f ms, %d MiB", r.From, r.To, r.BlackoutMS, r.TotalMS, r.Bytes>>20)
+		t.Logf("%s -> %s: blackout %.0f ms, total %.0f ms, %d MiB", r.From, r.To, r.DowntimeMS, r.TotalMS, r.Bytes>>20)
 		for _, w := range running {
 			w.goesOn()
 		}
@@ -68,8 +68,8 @@ func TestWorkloads(t *testing.T) {
 		move(c.Host)
 	}
 	before := k.show(c.Name).LastMove
-	silent := before.TotalMS - before.BlackoutMS // roughly: the freeze is near the end of a migration
-	<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(silent+before.BlackoutMS/2)*time.Millisecond)))
+	silent := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
+	<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(silent+before.DowntimeMS/2)*time.Millisecond)))
 	move(there)
 	for _, w := range running {
 		w.end()
@@ -107,7 +107,7 @@ func TestManyConnections(t *testing.T) {
 	client := k.client(shared.traffic, "count", address(c)+":"+port, "0s", fmt.Sprint(n))
 	for range 2 {
 		r := k.migrate(c.Name)
-		t.Logf("blackout with %d connections: %.0f ms", n, r.BlackoutMS)
+		t.Logf("blackout with %d connections: %.0f ms", n, r.DowntimeMS)
 		from := client.now().Last
 		k.until("every connection goes on", recovery, func() error {
 			if client.broken() {

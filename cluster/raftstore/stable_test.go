@@ -34,7 +34,7 @@ func TestTermsAfterTheEnd(t *testing.T) {
 }
 
 // A term that finds no room is written when there is some; raft would end the agent with a panic.
-func TestTermsWaitForRoom(t *testing.T) {
+func TestTermsWaitForCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, returned := 0, false
 		if err := untilRoom(nil, func() error {

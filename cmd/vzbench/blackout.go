@@ -103,7 +103,7 @@ func (b *bench) observeOurs(ctx context.Context, key []byte) (*moved, error) {
 			return err
 		}
 		here, there = there, here
-		b.say("the migration itself says: blackout %.0f ms, %.0f ms in all;%s", r.BlackoutMS, r.TotalMS, phases(r.Phases))
+		b.say("the migration itself says: blackout %.0f ms, %.0f ms in all;%s", r.DowntimeMS, r.TotalMS, phases(r.Phases))
 		return nil
 	}}, key, address, ourPort)
 }

@@ -19,7 +19,7 @@ boot_ms() {
 	quiet vz "$1" destroy -y -f --now boot
 }
 pgbench_tps() { vz "$1" exec db -- runuser -u postgres -- pgbench -c 4 -T 10 2>/dev/null | awk '/^tps/ { print $3 }'; }
-downtime() { vz "$1" migrate "$2" -o json 2>/dev/null | grep -o '"blackout_ms": *[0-9.]*' | grep -o '[0-9.]*$'; }
+downtime() { vz "$1" migrate "$2" -o json 2>/dev/null | grep -o '"downtime_ms": *[0-9.]*' | grep -o '[0-9.]*$'; }
 busybox_downtime_ms() { downtime "$1" small; }
 debian_downtime_ms() { downtime "$1" debian; }
 

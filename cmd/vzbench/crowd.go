@@ -192,7 +192,7 @@ func (b *bench) drainOnce(ctx context.Context, host string) (total float64, blac
 	slices.SortFunc(ops, func(a, b cluster.Operation) int { return a.Ended.Compare(b.Ended) })
 	for _, o := range ops {
 		if o.Parent == op.ID && o.Result != nil {
-			blackouts = append(blackouts, o.Result.BlackoutMS)
+			blackouts = append(blackouts, o.Result.DowntimeMS)
 		}
 	}
 	if len(blackouts) < drained {

@@ -146,7 +146,7 @@ func (l *loaded) move(ctx context.Context, b *bench) error {
 	}
 	l.here, l.there = l.there, l.here
 	l.results = append(l.results, r)
-	b.say("the migration itself says: blackout %.0f ms, %.0f ms in all, %.1f MiB;%s", r.BlackoutMS, r.TotalMS, float64(r.Bytes)/(1<<20), phases(r.Phases))
+	b.say("the migration itself says: blackout %.0f ms, %.0f ms in all, %.1f MiB;%s", r.DowntimeMS, r.TotalMS, float64(r.Bytes)/(1<<20), phases(r.Phases))
 	return nil
 }
 

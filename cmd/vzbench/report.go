@@ -108,7 +108,7 @@ func figure(f *float64) string {
 type anatomy struct {
 	Container string          `json:"container"`
 	Moves     int             `json:"moves"`
-	Blackout  float64         `json:"blackout_ms"` // median, as all of these
+	Blackout  float64         `json:"downtime_ms"` // median, as all of these
 	Phases    []cluster.Phase `json:"phases"`
 }
 
@@ -118,7 +118,7 @@ func dissect(container string, moves []*cluster.MoveResult) anatomy {
 	var blackouts []float64
 	times := map[string][]float64{}
 	for _, m := range moves {
-		blackouts = append(blackouts, m.BlackoutMS)
+		blackouts = append(blackouts, m.DowntimeMS)
 		for _, p := range m.Phases {
 			if times[p.Name] == nil {
 				a.Phases = append(a.Phases, cluster.Phase{Name: p.Name})

@@ -66,8 +66,8 @@ func TestSave(t *testing.T) {
 
 func TestPhases(t *testing.T) {
 	moves := []*cluster.MoveResult{
-		{BlackoutMS: 200, Phases: []cluster.Phase{{Name: "freeze", MS: 1}, {Name: "dump", MS: 100}}},
-		{BlackoutMS: 300, Phases: []cluster.Phase{{Name: "freeze", MS: 3}, {Name: "dump", MS: 120}}},
+		{DowntimeMS: 200, Phases: []cluster.Phase{{Name: "freeze", MS: 1}, {Name: "dump", MS: 100}}},
+		{DowntimeMS: 300, Phases: []cluster.Phase{{Name: "freeze", MS: 3}, {Name: "dump", MS: 120}}},
 	}
 	var b strings.Builder
 	if err := writePhases(&b, []anatomy{dissect("web", moves)}); err != nil {

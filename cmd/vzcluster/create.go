@@ -162,7 +162,7 @@ func createRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, err
 	}
 	r.OnBoot, r.BootOrder, r.Text = readBoot(c), c.Int("bootorder"), c.String("description")
-	r.WaitForRoom = c.Bool("wait-for-room")
+	r.WaitForCapacity = c.Bool("wait-for-room")
 	if r.Count = c.Int("count"); r.Count < 1 || r.Count > api.MaxCreate {
 		return r, usagef(c, "count: %d containers cannot be created at once, write a number from 1 to %d", r.Count, api.MaxCreate)
 	} else if r.Count == 1 {
@@ -239,7 +239,7 @@ func placeCommand(e *env) *cli.Command {
 			if err := e.show(c, p, placeView(p, c.Bool("why"))); err != nil {
 				return err
 			}
-			if p.RoomOn != "" {
+			if p.CapacityOn != "" {
 				return e.showRoomMaking(p)
 			}
 			if p.Host == "" {
@@ -257,7 +257,7 @@ func (e *env) showRoomMaking(p api.PlaceReply) error {
 	for i, m := range p.Moves {
 		e.progress("[%d/%d] %s: %s -> %s, %s", i+1, len(p.Moves), m.Name, m.From, m.To, m.Why)
 	}
-	e.progress("then it goes to %s", p.RoomOn)
+	e.progress("then it goes to %s", p.CapacityOn)
 	return nil
 }
 

@@ -15,7 +15,7 @@ import (
 func (e *env) createMany(ctx context.Context, c *cli.Context, cl *client.Client, r api.CreateRequest) error {
 	var made []api.Created
 	err := e.furnish(ctx, c, cl, &r, func() (ids []int, err error) {
-		made, err = cl.CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{r}, WaitForRoom: r.WaitForRoom})
+		made, err = cl.CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{r}, WaitForCapacity: r.WaitForCapacity})
 		for _, m := range made {
 			ids = append(ids, m.ID)
 		}

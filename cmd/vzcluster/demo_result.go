@@ -44,7 +44,7 @@ type demoMove struct {
 	Container string  `json:"container"`
 	From      string  `json:"from"`
 	To        string  `json:"to"`
-	Blackout  float64 `json:"blackout_ms"`
+	Blackout  float64 `json:"downtime_ms"`
 	Total     float64 `json:"total_ms"`
 	Bytes     int64   `json:"bytes"`
 	ClientGap float64 `json:"client_gap_ms,omitempty"` // the longest wait for one reply
@@ -52,7 +52,7 @@ type demoMove struct {
 }
 
 func newDemoMove(ct string, r cluster.MoveResult) demoMove {
-	return demoMove{Container: ct, From: r.From, To: r.To, Blackout: r.BlackoutMS, Total: r.TotalMS, Bytes: r.Bytes}
+	return demoMove{Container: ct, From: r.From, To: r.To, Blackout: r.DowntimeMS, Total: r.TotalMS, Bytes: r.Bytes}
 }
 
 func (m demoMove) String() string {

@@ -194,7 +194,7 @@ host2  down,cordoned  voter   1           1.5/4  512M/8G  2G/100G  10.0.0.2:7443
 
 func TestShowAndSet(t *testing.T) {
 	c := web()
-	c.LastMove = &cluster.MoveResult{From: "host1", To: "host2", Mode: "live", BlackoutMS: 143.2, TotalMS: 2100, Bytes: 3 << 20}
+	c.LastMove = &cluster.MoveResult{From: "host1", To: "host2", Mode: "live", DowntimeMS: 143.2, TotalMS: 2100, Bytes: 3 << 20}
 	f := newFake(t, map[api.Route]any{api.RouteContainer: c, api.RouteSet: web()})
 	want := `id          101
 name        web

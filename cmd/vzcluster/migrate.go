@@ -169,10 +169,10 @@ func movedText(ct string, r cluster.MoveResult) string {
 		return fmt.Sprintf("%s is on %s now (it does not run)\n", ct, r.To)
 	}
 	over := ""
-	if r.MaxDowntimeMS > 0 && r.BlackoutMS > float64(r.MaxDowntimeMS) {
+	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
 		over = fmt.Sprintf(" (at most %s were wanted; the hand-over had come first)", ms(float64(r.MaxDowntimeMS)))
 	}
-	return fmt.Sprintf("%s: %s -> %s, longest silence %s%s, %s in all, %s sent\n", ct, r.From, r.To, ms(r.BlackoutMS), over, long(r.TotalMS), cluster.Bytes(r.Bytes))
+	return fmt.Sprintf("%s: %s -> %s, longest silence %s%s, %s in all, %s sent\n", ct, r.From, r.To, ms(r.DowntimeMS), over, long(r.TotalMS), cluster.Bytes(r.Bytes))
 }
 
 // verdict prints a preflight; a container that can't be moved is a refusal.

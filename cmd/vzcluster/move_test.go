@@ -13,7 +13,7 @@ import (
 
 func moveResult() *cluster.MoveResult {
 	return &cluster.MoveResult{
-		From: "host2", To: "host1", Mode: "live", BlackoutMS: 143.25, TotalMS: 2100, Bytes: 3 << 20,
+		From: "host2", To: "host1", Mode: "live", DowntimeMS: 143.25, TotalMS: 2100, Bytes: 3 << 20,
 		Phases: []cluster.Phase{{Name: "preflight", MS: 12}, {Name: "dump", MS: 80.5}},
 	}
 }
@@ -103,7 +103,7 @@ func TestWatch(t *testing.T) {
 
 func TestMigrateStopped(t *testing.T) {
 	done := cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", To: "host2", Mode: "offline", Result: moveResult()}
-	done.Result.To, done.Result.BlackoutMS = "host2", 0
+	done.Result.To, done.Result.DowntimeMS = "host2", 0
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	if r := f.run("migrate", "bx"); r != (result{0, "bx is on host2 now (it does not run)\n", ""}) {
 		t.Errorf("%+v", r)
@@ -121,7 +121,7 @@ func TestMigrateJSON(t *testing.T) {
 		return slices.Sorted(maps.Keys(m))
 	}
 	r := f.run("migrate", "web", "--offline", "-o", "json")
-	if want := []string{"blackout_ms", "bytes", "from", "mode", "phases", "to", "total_ms"}; !slices.Equal(fields(r.stdout), want) {
+	if want := []string{"downtime_ms", "bytes", "from", "mode", "phases", "to", "total_ms"}; !slices.Equal(fields(r.stdout), want) {
 		t.Errorf("fields %v, want %v", fields(r.stdout), want)
 	}
 	if f.last() != `{"mode":"offline"}` {

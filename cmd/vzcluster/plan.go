@@ -184,7 +184,7 @@ func (e *env) followPlan(ctx context.Context, cl *client.Client, op cluster.Oper
 			result := ""
 			if s.Status == string(cluster.OpDone) && s.Operation != "" {
 				if m, err := cl.Operation(ctx, s.Operation, 0); err == nil && m.Result != nil && hadBlackout(*m.Result) {
-					result = ", blackout " + ms(m.Result.BlackoutMS)
+					result = ", blackout " + ms(m.Result.DowntimeMS)
 				}
 			}
 			if s.Reason != "" {

@@ -213,8 +213,8 @@ func costText(c cluster.MoveCost) string {
 		return "-"
 	}
 	text := fmt.Sprintf("%s in %s", cluster.Bytes(c.Bytes), long(c.Seconds*1000))
-	if c.BlackoutMS > 0 {
-		text += ", silent for " + ms(c.BlackoutMS)
+	if c.DowntimeMS > 0 {
+		text += ", silent for " + ms(c.DowntimeMS)
 	}
 	if c.Assumed {
 		text += " (assumed)"
@@ -226,19 +226,19 @@ func resultView(r cluster.MoveResult) view {
 	v := view{head: []string{"FROM", "TO", "MODE", "BLACKOUT", "TOTAL", "BYTES"}, names: []string{r.To}}
 	blackout := "-"
 	if hadBlackout(r) {
-		blackout = ms(r.BlackoutMS)
+		blackout = ms(r.DowntimeMS)
 	}
 	v.rows = [][]string{{r.From, r.To, r.Mode, blackout, ms(r.TotalMS), cluster.Bytes(r.Bytes)}}
 	return v
 }
 
 // hadBlackout reports whether there was something to fall silent; a container that was stopped has no blackout.
-func hadBlackout(r cluster.MoveResult) bool { return r.BlackoutMS > 0 }
+func hadBlackout(r cluster.MoveResult) bool { return r.DowntimeMS > 0 }
 
 func containerRecord(c api.Container) view {
 	last := ""
 	if m := c.LastMove; m != nil {
-		last = fmt.Sprintf("%s -> %s, %s, blackout %s, total %s, %s", m.From, m.To, m.Mode, ms(m.BlackoutMS), ms(m.TotalMS), cluster.Bytes(m.Bytes))
+		last = fmt.Sprintf("%s -> %s, %s, blackout %s, total %s, %s", m.From, m.To, m.Mode, ms(m.DowntimeMS), ms(m.TotalMS), cluster.Bytes(m.Bytes))
 		if !hadBlackout(*m) {
 			last = fmt.Sprintf("%s -> %s, %s, while it was stopped, total %s, %s", m.From, m.To, m.Mode, ms(m.TotalMS), cluster.Bytes(m.Bytes))
 		}

@@ -45,7 +45,7 @@ func TestClocksDoNotJump(t *testing.T) {
 		return err
 	})
 	for range 2 {
-		blackout := k.migrate("clocks").BlackoutMS / 1000
+		blackout := k.migrate("clocks").DowntimeMS / 1000
 		now, err := k.clocks(c)
 		if err != nil {
 			t.Fatal(err)

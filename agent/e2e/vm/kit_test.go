@@ -219,7 +219,7 @@ func (k *kit) migrateBy(mode, name string) cluster.MoveResult {
 		}
 		return nil
 	})
-	k.t.Logf("%s: %s -> %s %s, blackout %.0f ms, total %.0f ms", name, r.From, r.To, mode, r.BlackoutMS, r.TotalMS)
+	k.t.Logf("%s: %s -> %s %s, blackout %.0f ms, total %.0f ms", name, r.From, r.To, mode, r.DowntimeMS, r.TotalMS)
 	return r
 }
 

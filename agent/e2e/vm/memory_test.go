@@ -81,7 +81,7 @@ func (k *kit) blackouts(name string, mib int64, tracked ...bool) map[bool]float6
 			k.t.Errorf("%s: %d bytes were sent: the rounds do not end", name, r.Bytes)
 		}
 		k.t.Logf("tracked %v: %v", marks, r.Phases)
-		all[marks] = append(all[marks], r.BlackoutMS)
+		all[marks] = append(all[marks], r.DowntimeMS)
 	}
 	k.isWhole(c)
 	k.vz("stop", name)

@@ -39,7 +39,7 @@ func TestPostCopyBetweenKernels(t *testing.T) {
 	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "memory later" }) {
 		t.Errorf("no memory has followed: %v", later.Phases)
 	}
-	t.Logf("it stood still for %.0f ms, and for %.0f ms in a live move", later.BlackoutMS, live.BlackoutMS) // one pair proves nothing
+	t.Logf("it stood still for %.0f ms, and for %.0f ms in a live move", later.DowntimeMS, live.DowntimeMS) // one pair proves nothing
 }
 
 // As long as memory is due, the loss of the source costs it: the container is started from its disk, which is said. What comes

@@ -312,7 +312,7 @@ func (a *fakeAgent) migrate(c *api.Container, r *http.Request) any {
 		return api.Verdict{Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}}}
 	}
 	op := cluster.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
-		BlackoutMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},
+		DowntimeMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},
 	}}
 	if c.Name == "fuse" && q.Mode == cluster.ModeLive {
 		op.Status, op.Refused, op.Error = cluster.OpAborted, true, "process fuse (12) has a FUSE mount"

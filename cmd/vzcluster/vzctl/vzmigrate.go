@@ -161,7 +161,7 @@ func (t *tool) move(ctx context.Context, c api.Container, r api.MigrateRequest, 
 		for _, p := range op.Result.Phases {
 			t.say("%25s %7.2f", p.Name+" time:", p.MS/1000)
 		}
-		t.say("%25s %7.2f", "Total suspended time:", op.Result.BlackoutMS/1000)
+		t.say("%25s %7.2f", "Total suspended time:", op.Result.DowntimeMS/1000)
 	}
 	if op.Restarted {
 		t.warn("Warning: CT %d lost its memory to a fault and was started again from its disk", c.ID)

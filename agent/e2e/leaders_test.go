@@ -23,6 +23,9 @@ const planned = 5 * time.Minute
 type fleet struct {
 	*kit
 	all []service
+
+	// sidelined is a host that stays empty and cordoned; see sideline. While it is set, a plan must offer the requested role.
+	sidelined string
 }
 
 type service struct {
@@ -148,7 +151,11 @@ func (f *fleet) led(role string, steps []cluster.Move) string {
 		now = f.deposed(now)
 	}
 	if !slices.Contains(fit, now) {
-		f.t.Logf("no leader that is %s can be had: %s leads", role, now)
+		report := f.t.Logf
+		if f.sidelined != "" {
+			report = f.t.Errorf
+		}
+		report("found no leader that is %s; %s leads, and the plan is %+v", role, now, steps)
 	}
 	return now
 }
@@ -189,7 +196,7 @@ func (f *fleet) carriedOut(role string, args ...string) cluster.Operation {
 	f.t.Helper()
 	what := strings.Join(args, " ")
 	f.seeEachOther(f.inUse())
-	if role == neither {
+	if role == neither && f.sidelined == "" {
 		defer f.setAside(args)()
 	}
 	width := "2"
@@ -197,6 +204,9 @@ func (f *fleet) carriedOut(role string, args ...string) cluster.Operation {
 		width = "1" // two moves at once end together, and there is no middle
 	}
 	op := ask[cluster.Operation](f.kit, append(args, "--save", "--parallel", width)...)
+	if len(op.Steps) < 2 {
+		f.t.Fatalf("%s has %d migrations, want at least 2: %s; containers per host: %v", what, len(op.Steps), op.Why, f.spread())
+	}
 	leader := f.led(role, op.Steps)
 	f.leader()
 	f.vz("plan", "approve", op.ID)
@@ -255,6 +265,18 @@ func (f *fleet) setAside(args []string) (activate func()) {
 	}
 	f.vz("host", "cordon", leader)
 	return func() { f.vz("host", "activate", leader) }
+}
+
+// sideline activates the host that was sidelined before, then drains and cordons host, unless host is "".
+func (f *fleet) sideline(host string) {
+	f.t.Helper()
+	if f.sidelined != "" {
+		f.vz("host", "activate", f.sidelined)
+	}
+	if f.sidelined = host; host != "" {
+		f.seeEachOther(f.inUse())
+		f.vz("host", "drain", host)
+	}
 }
 
 // hookScript tells this test what it was asked for; the power of a virtual host is switched from the outside.
@@ -340,6 +362,9 @@ func TestPlansWithEveryLeader(t *testing.T) {
 	f := newFleet(t, 10, "host1")
 	f.joins("host4")
 	for _, role := range []string{source, target, neither} {
+		// Three hosts share the ten containers, so every plan has several migrations. Without host4, the only non-voter,
+		// every source and target can become the leader. Without host2, one voter takes part in no migration.
+		f.sideline(map[string]string{source: "host4", target: "host4", neither: "host2"}[role])
 		full := f.fullest()
 		f.carriedOut(role, "host", "drain", full)
 		f.vz("host", "activate", full)
@@ -421,6 +446,7 @@ func (f *fleet) parkedAndWoken(role string) {
 	}
 	f.front = f.stayer()
 	f.carriedOut(role, "consolidate", "--park")
+	f.sideline("")
 	f.nothingToDo("consolidate")
 	var parked string
 	f.until("a freed host is off", planned, func() error {

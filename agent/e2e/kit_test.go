@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // recovery is within which every fault must be over, without a human.
@@ -78,7 +79,7 @@ func downAfter(t *testing.T, l *lab.Lab) {
 func skipUnlessAble(t *testing.T) {
 	t.Helper()
 	if shared.skip != "" {
-		t.Skip(shared.skip)
+		testenv.Missing(t, shared.skip)
 	}
 	schedule(t, ownLabQueue)
 }

@@ -63,8 +63,8 @@ func (w *world) prepare() error {
 	if wholeCampaign() {
 		w.seed = uint64(w.begun.Unix())
 	}
-	if os.Geteuid() != 0 {
-		w.skip = "a lab needs root"
+	if testing.Short() || os.Geteuid() != 0 {
+		w.skip = "end-to-end tests need root and do not run with -short"
 		return nil
 	}
 	if _, err := os.Stat(criuBinary); err != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
@@ -28,7 +29,7 @@ done
 // then. What the container finds in its memory is what it had, or it was started from disk, which is said.
 func TestPostCopy(t *testing.T) {
 	if b, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); err != nil || strings.TrimSpace(string(b)) != "1" {
-		t.Skip("vm.unprivileged_userfaultfd is not 1: run `vzcluster setup --post-copy`")
+		testenv.Missing(t, "vm.unprivileged_userfaultfd is not 1: run `vzcluster setup --post-copy`")
 	}
 	c := newCrashLab(t, "later", 3)
 	c.vz("set", c.name, "--ram", "512M", "--cpus", "1") // the shell has its variable several times while it compares

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 )
 
@@ -32,9 +33,7 @@ func TestMain(m *testing.M) {
 // up makes a lab whose agents are stand-ins that do nothing.
 func up(t *testing.T, hosts int) *Lab {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("a lab needs root")
-	}
+	testenv.NeedRoot(t)
 	o := Options{Name: fmt.Sprintf("t%d", os.Getpid()), Dir: t.TempDir(), Hosts: hosts, Agent: []string{"/bin/sleep", "1000"}}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -352,9 +351,7 @@ func TestUpTwice(t *testing.T) {
 }
 
 func TestGivenUpInitEnds(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.NeedRoot(t)
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

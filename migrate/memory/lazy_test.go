@@ -16,6 +16,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // lackedPages is how much memory a lacker has that is not there.
@@ -41,9 +43,7 @@ const (
 // newLacker starts one that hands itself over in a folder.
 func newLacker(t *testing.T, dir string) *lacker {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root may use userfaultfd")
-	}
+	testenv.NeedRoot(t)
 	l := &lacker{t: t, cmd: exec.Command(os.Args[0], "-test.run=^TestLacker$")}
 	l.cmd.Env = append(os.Environ(), "LACK_MEMORY="+dir)
 	l.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -2,11 +2,11 @@ package anondev
 
 import (
 	"errors"
-	"os"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -14,9 +14,7 @@ import (
 const high = 1500
 
 func newPool(t *testing.T, size int) *Pool {
-	if os.Geteuid() != 0 {
-		t.Skip("mounts need root")
-	}
+	testenv.NeedRoot(t)
 	p, err := New(size)
 	if err != nil {
 		t.Fatal(err)

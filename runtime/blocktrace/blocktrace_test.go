@@ -9,12 +9,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // tracked returns a tracker of a new loop device, and a function that writes one block of 4,096 bytes to the device.
 func tracked(t *testing.T) (*Tracker, func(block int64)) {
+	testenv.NeedRoot(t)
 	if err := Supported(); err != nil {
 		t.Skip(err)
 	}

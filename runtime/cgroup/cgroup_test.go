@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -21,9 +22,7 @@ const ct = 101
 // open returns a manager whose cgroups go away with the test, processes included.
 func open(t *testing.T, root string) *Manager {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.NeedRoot(t)
 	parent := fmt.Sprintf("vztest-%d", os.Getpid())
 	m, err := New(Config{Parent: parent, Root: root})
 	if err != nil {

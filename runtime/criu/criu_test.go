@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -154,9 +155,7 @@ func TestCgroupRoots(t *testing.T) {
 
 // A criu that was killed leaves mounts, cgroups among them, where the checkpoint will be deleted.
 func TestSettleUnmounts(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
+	testenv.NeedRoot(t)
 	images := t.TempDir()
 	yard := filepath.Join(images, ".criu.cgyard")
 	mount := func(at string) {

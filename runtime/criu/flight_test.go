@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // TestConnecting sees a connection over a unix socket from the moment it is made until it is accepted.
 func TestConnecting(t *testing.T) {
-	if unix.Geteuid() != 0 {
-		t.Skip("a network namespace of its own needs root")
-	}
+	testenv.NeedRoot(t)
 	done := make(chan struct{})
 	go func() { // the thread ends with it, since it is never unlocked
 		defer close(done)

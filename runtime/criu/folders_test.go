@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -153,9 +154,7 @@ func TestForeignCgroupsAreRefused(t *testing.T) {
 }
 
 func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("changing owners needs root")
-	}
+	testenv.NeedRoot(t)
 	const base, user, unit = 1 << 20, 1<<20 + 1500, "user.slice/user@1500.service"
 	v1 := func(t *testing.T) runtime.Checkpoint {
 		top := t.TempDir()

@@ -7,13 +7,16 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // TestStreamsOfTheJournal: what the journal has noted of a service's output is found again under the name of the restored socket.
 func TestStreamsOfTheJournal(t *testing.T) {
+	testenv.NeedRoot(t)
 	busybox, err := exec.LookPath("busybox")
-	if err != nil || os.Getuid() != 0 {
-		t.Skip("needs a static busybox and root")
+	if err != nil {
+		testenv.Missing(t, err)
 	}
 	root, images := t.TempDir(), t.TempDir()
 	folder := filepath.Join(root, streams)

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // TestNumbersOfProcessesGoOn: CRIU asked for number 5000 and left the namespace counting from 10 on; the next process is 5001.
 func TestNumbersOfProcessesGoOn(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.NeedRoot(t)
 	const last = "/proc/sys/kernel/ns_last_pid"
 	init := exec.Command("sh", "-c", "echo 4999 >"+last+"; sleep 60 & echo 9 >"+last+"; echo $!; read go; sh -c 'echo $$'; exit")
 	init.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}

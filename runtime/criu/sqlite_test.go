@@ -9,12 +9,12 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 func TestDatabasesAreFoundWithoutSideEffects(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("reading /proc/PID/map_files needs root")
-	}
+	testenv.NeedRoot(t)
 	dir, pid := t.TempDir(), os.Getpid()
 	check := func(err error) {
 		t.Helper()

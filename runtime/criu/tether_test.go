@@ -5,13 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 func TestCriuWithoutTheTetherIsRefused(t *testing.T) {
 	const installed = "/var/cache/vzcluster/bin/criu"
-	if _, err := os.Stat(installed); err != nil || os.Geteuid() != 0 {
-		t.Skip("criu needs root and `make setup`")
-	}
+	testenv.NeedRoot(t)
+	testenv.NeedPrograms(t, installed)
 	if _, err := (&Criu{Binary: installed}).askVersion(); err != nil {
 		t.Fatal(err)
 	}

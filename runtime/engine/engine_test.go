@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/criu"
@@ -88,14 +89,8 @@ type host struct {
 
 func newHost(t *testing.T) (*host, runtime.Spec) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("containers can only be made by root")
-	}
-	for _, program := range []string{"runc", "criu"} {
-		if _, err := os.Stat(bin + program); err != nil {
-			t.Skipf("there is no %s: run `make setup`", program)
-		}
-	}
+	testenv.NeedRoot(t)
+	testenv.NeedPrograms(t, bin+"runc", bin+"criu")
 	dir, err := os.MkdirTemp("/var/tmp", "vzengine")
 	must(t, err)
 	must(t, os.Chmod(dir, 0o711))

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
@@ -44,7 +45,7 @@ func (s *source) answer(w memory.Want) ([]byte, error) {
 func TestLazyMemory(t *testing.T) {
 	b, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
 	if err != nil || strings.TrimSpace(string(b)) != "1" {
-		t.Skip("processes of a container may not use userfaultfd: vm.unprivileged_userfaultfd is not 1")
+		testenv.Missing(t, "processes of a container may not use userfaultfd: vm.unprivileged_userfaultfd is not 1")
 	}
 	h, s := newHost(t)
 	s.Limits.RAM = 512 << 20 // pages that processes had in common are each one's own afterwards

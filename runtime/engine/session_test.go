@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -87,9 +88,7 @@ func (i inside) PIDs(int) ([]int, error) { return i.pids, nil }
 // sleeper is a child of this process, with users of its own as a container has them.
 func sleeper(t *testing.T, uid uint32) int {
 	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("needs root")
-	}
+	testenv.NeedRoot(t)
 	cmd, ids := exec.Command("sleep", "60"), []syscall.SysProcIDMap{{HostID: 1 << 20, Size: 1 << 16}}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, Credential: &syscall.Credential{Uid: uid, Gid: uid, NoSetGroups: true},

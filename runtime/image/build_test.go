@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // TestBootstrapCommand shows what mmdebstrap is asked for: updates that mend security come from the start.
@@ -38,9 +40,8 @@ func TestBootstrapCommand(t *testing.T) {
 
 // TestLeftOut has dpkg unpack a package: its manual is left out, and the folder of it is there, since Java's installation needs it.
 func TestLeftOut(t *testing.T) {
-	if _, err := exec.LookPath("dpkg-deb"); err != nil || os.Getuid() != 0 {
-		t.Skip("needs dpkg and root")
-	}
+	testenv.NeedRoot(t)
+	testenv.NeedPrograms(t, "dpkg-deb")
 	dir, root := t.TempDir(), t.TempDir()
 	for name, content := range map[string]string{
 		"DEBIAN/control":            "Package: x\nVersion: 1\nArchitecture: all\nMaintainer: x <x@example.org>\nDescription: x\n",

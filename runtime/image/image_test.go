@@ -20,6 +20,7 @@ import (
 	"github.com/ulikunitz/xz"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 )
@@ -33,9 +34,7 @@ func must(t *testing.T, err error) {
 
 func needRoot(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("devices and owners need root")
-	}
+	testenv.NeedRoot(t)
 }
 
 func open(t *testing.T) *Store {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 )
 
@@ -141,7 +142,7 @@ func TestDanglingLocaltime(t *testing.T) {
 func TestBuildBusybox(t *testing.T) {
 	needRoot(t)
 	if _, err := staticBusybox(); err != nil {
-		t.Skip(err)
+		testenv.Missing(t, err)
 	}
 	o := BuildOptions{CacheDir: t.TempDir(), Log: &bytes.Buffer{}}
 	path, err := Build(context.Background(), "busybox", o)

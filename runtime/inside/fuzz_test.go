@@ -11,14 +11,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // FuzzUnpack copies any archive into a container that has links out of itself: nothing outside is changed.
 func FuzzUnpack(f *testing.F) {
-	if os.Geteuid() != 0 {
-		f.Skip("giving files to others needs root")
-	}
+	testenv.NeedRoot(f)
 	for _, entries := range [][]entry{
 		{{"a/b", "x", 0, 0o644, 0}, {"a/l", "b", tar.TypeSymlink, 0o777, 0}, {"h", "a/b", tar.TypeLink, 0o644, 0}},
 		{{"out/secret", "gone", 0, 0o644, 0}, {"../outside/secret", "gone", 0, 0o644, 0}},

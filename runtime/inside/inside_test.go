@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -22,9 +23,7 @@ const base = 100000
 // newRoot makes a container's root beside a file that no container may touch.
 func newRoot(t *testing.T) (r *Root, dir string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("giving files to others needs root")
-	}
+	testenv.NeedRoot(t)
 	top := t.TempDir()
 	dir = filepath.Join(top, "root")
 	for name, content := range map[string]string{"root/etc/hosts": "one", "outside/secret": "whole"} {

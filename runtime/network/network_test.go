@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net"
 	"net/netip"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -24,8 +26,8 @@ const isolated = "VZ_TEST_ISOLATED"
 
 // TestMain runs the tests in a network and mount namespace of their own: the machine's network is not touched.
 func TestMain(m *testing.M) {
-	if os.Geteuid() != 0 {
-		fmt.Println("skipped: network tests need root")
+	if flag.Parse(); testing.Short() || os.Geteuid() != 0 && !testenv.Strict() {
+		fmt.Println("skipped: network tests need root and do not run with -short")
 		return
 	}
 	if os.Getenv(isolated) == "" {

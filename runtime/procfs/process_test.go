@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -56,9 +57,7 @@ func TestMain(m *testing.M) {
 
 func newProcess(t *testing.T) *Process {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("only root may mount")
-	}
+	testenv.NeedRoot(t)
 	p := &Process{Command: []string{"/proc/self/exe", serves}, Dir: filepath.Join(t.TempDir(), "figures"), Log: slog.New(slog.DiscardHandler)}
 	t.Cleanup(func() {
 		if err := p.clear(); err != nil {

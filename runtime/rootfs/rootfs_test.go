@@ -14,6 +14,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/storage"
 )
@@ -30,9 +31,7 @@ func must(t *testing.T, err error) {
 // fixture has roots and a small template, and unmounts everything at the end.
 func fixture(t *testing.T) (*Roots, string) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounts need root")
-	}
+	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	template := filepath.Join(dir, "template")
 	for _, d := range []string{"etc/ssh", "usr/sbin", "bin"} {

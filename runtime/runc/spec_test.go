@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -154,9 +155,7 @@ func TestStatusOfWhatIsGone(t *testing.T) {
 
 // Many containers that are the first ones of a host, and start at once, find one folder of hierarchies.
 func TestFirstContainersAtOnce(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounts need root")
-	}
+	testenv.NeedRoot(t)
 	r := New(Config{Bundles: t.TempDir()})
 	t.Cleanup(func() {
 		for unix.Unmount(r.cgroupTop(), unix.MNT_DETACH) == nil {

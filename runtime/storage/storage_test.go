@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
@@ -29,9 +30,7 @@ func must(t *testing.T, err error) {
 }
 
 func tempDir(t *testing.T) string {
-	if os.Geteuid() != 0 {
-		t.Skip("loop devices need root")
-	}
+	testenv.NeedRoot(t)
 	return t.TempDir()
 }
 

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // Exec runs a shell script in the container and returns its trimmed output. It ends the test if the script fails.
@@ -42,7 +44,7 @@ func Start(t *testing.T, run Exec) *Subject {
 	t.Helper()
 	archive, err := exec.Command("sh", "-c", `p=$(command -v sqlite3) && tar -chf - "$p" $(ldd "$p" | grep -o '/[^ ]*') 2>/dev/null`).Output()
 	if err != nil {
-		t.Skipf("sqlite3 is not installed; `make machines` installs it: %v", err)
+		testenv.Missing(t, fmt.Errorf("needs sqlite3; run `make machines`: %w", err))
 	}
 	s := &Subject{t: t, exec: run}
 	run(bytes.NewReader(archive), `mkdir /sqlite && tar -xf - -C /sqlite && cp -a /sqlite/lib* / && mkfifo /run/sql && echo >> /etc/group

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
 // kit is one test's view of the lab.
@@ -27,15 +28,13 @@ type kit struct {
 
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("machines take minutes")
-	}
+	testenv.NeedRoot(t)
 	if err := vm.Able(); err != nil {
-		t.Skip(err)
+		testenv.Missing(t, err)
 	}
 	shared.once.Do(shared.up)
 	if errors.Is(shared.err, vm.ErrUnable) {
-		t.Skip(shared.err)
+		testenv.Missing(t, shared.err)
 	}
 	if shared.err != nil {
 		t.Fatalf("the lab: %v", shared.err)

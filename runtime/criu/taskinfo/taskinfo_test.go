@@ -8,13 +8,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 func reader(t *testing.T) *Reader {
 	t.Helper()
-	if _, err := os.Stat("/sys/kernel/btf/vmlinux"); err != nil || os.Geteuid() != 0 {
-		t.Skip("BPF iterators need root and a kernel with BTF")
+	testenv.NeedRoot(t)
+	if _, err := os.Stat("/sys/kernel/btf/vmlinux"); err != nil {
+		t.Skip("BPF iterators need a kernel with BTF")
 	}
 	r, err := Open()
 	if err != nil {

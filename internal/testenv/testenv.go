@@ -1,0 +1,61 @@
+// Package testenv decides whether a test that needs root, installed programs or a lot of time runs, skips or fails.
+//
+// With -short (make test-unit) such a test always skips, even as root. Otherwise it skips if the host lacks what it needs.
+// With VZCLUSTER_TEST_STRICT=1 (make test) it fails instead, so that a broken setup cannot hide tests.
+//
+// The one rule for callers: call t.Skip directly only for what `make machines` cannot provide, such as a kernel feature.
+package testenv
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+)
+
+// NeedRoot stops the test unless it runs as root and without -short.
+func NeedRoot(t testing.TB) {
+	t.Helper()
+	SkipIfShort(t, "needs root")
+	if os.Geteuid() != 0 {
+		Missing(t, "needs root")
+	}
+}
+
+// NeedPrograms stops the test unless all programs are installed and -short is off. Each is a name in PATH or a path.
+func NeedPrograms(t testing.TB, programs ...string) {
+	t.Helper()
+	for _, p := range programs {
+		SkipIfShort(t, "needs "+p)
+		if _, err := exec.LookPath(p); err != nil {
+			Missing(t, "needs "+p+"; run `make machines`")
+		}
+	}
+}
+
+// SkipIfShort skips the test under -short.
+func SkipIfShort(t testing.TB, reason string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("skipped with -short:", reason)
+	}
+}
+
+// Missing stops a test whose prerequisite is missing. The test fails in strict mode and skips otherwise.
+func Missing(t testing.TB, reason any) {
+	t.Helper()
+	if Strict() {
+		t.Fatal(reason)
+	}
+	t.Skip(reason)
+}
+
+// Strict reports whether a missing prerequisite is a failure.
+func Strict() bool { return os.Getenv("VZCLUSTER_TEST_STRICT") == "1" }
+
+// Scale returns short under -short, and full otherwise. Use it for the number of iterations of a slow test.
+func Scale[T any](short, full T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}

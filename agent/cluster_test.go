@@ -327,7 +327,7 @@ func TestThreeHosts(t *testing.T) {
 		now, err := hosts[2].Container(t.Context(), "web2")
 		must(t, err)
 		now.Verdict, c.Verdict = nil, nil // the owner's
-		if got, want := fmt.Sprintf("%+v", now.Container), fmt.Sprintf("%+v", c.Container); got != want {
+		if got, want := fmt.Sprintf("%+v", now), fmt.Sprintf("%+v", c); got != want {
 			t.Errorf("after a refusal there is\n%s, want\n%s", got, want)
 		}
 	})

@@ -150,7 +150,7 @@ func TestForeignCopyIsDeleted(t *testing.T) {
 		other = hosts[1]
 	}
 	other.stop()
-	spec, err := l.host("spare").agent.Spec(&c.Container)
+	spec, err := l.host("spare").agent.Spec(&cluster.Container{ID: c.ID, Template: c.Template, Digest: c.Digest})
 	if err == nil || spec.ID != 0 {
 		t.Fatal("a host without a cluster has made a specification")
 	}

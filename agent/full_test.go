@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Whoever is asked says whose disk is full. What frees room works, and when there is some all else does.
@@ -75,6 +74,6 @@ func TestFullDiskOfTheLastHost(t *testing.T) {
 		}
 		return err
 	})
-	_, err := hosts[2].AddVolume(t.Context(), cluster.Volume{Name: "data", Source: "/srv/data"})
+	_, err := hosts[2].AddVolume(t.Context(), api.Volume{Name: "data", Source: "/srv/data"})
 	wantSays(t, err, api.CodeNoQuorum, "most of the voting hosts are down")
 }

@@ -48,16 +48,18 @@ func (m *member) handleHostRemove(_ http.ResponseWriter, r *http.Request) (any, 
 	}
 	removed := lostWith(m.store.State(), name)
 	kept, err := applyHere[[]*cluster.Volume](r.Context(), m, cluster.RemoveHost{Name: name, Force: true, At: time.Now().UTC(), Lost: true})
-	removed.Kept = kept
+	for _, v := range kept {
+		removed.Kept = append(removed.Kept, api.NewVolume(v))
+	}
 	return removed, err
 }
 
 // lostWith lists the containers and volumes that only a host has.
 func lostWith(s *cluster.State, host string) api.RemovedHost {
-	lost := api.RemovedHost{Containers: append([]*cluster.Container{}, s.On(host)...), Volumes: []*cluster.Volume{}}
+	lost := api.RemovedHost{Containers: api.ConvertAll(s.On(host), api.NewContainer), Volumes: []api.Volume{}}
 	for _, v := range s.Volumes() {
 		if v.Host == host {
-			lost.Volumes = append(lost.Volumes, v)
+			lost.Volumes = append(lost.Volumes, api.NewVolume(v))
 		}
 	}
 	return lost

@@ -204,11 +204,7 @@ func (m *member) handleTokenCreate(_ http.ResponseWriter, r *http.Request) (any,
 
 // handleTokens lists the tokens, without what would let anybody use them.
 func (m *member) handleTokens(http.ResponseWriter, *http.Request) (any, error) {
-	out := []cluster.Token{}
-	for _, t := range m.store.State().Tokens() {
-		out = append(out, *t)
-	}
-	return out, nil
+	return api.ConvertAll(m.store.State().Tokens(), api.NewToken), nil
 }
 
 func (m *member) handleTokenRevoke(_ http.ResponseWriter, r *http.Request) (any, error) {

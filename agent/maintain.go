@@ -63,12 +63,12 @@ func (m *member) handleMaintain(_ http.ResponseWriter, r *http.Request) (any, er
 	}
 	if req.DryRun {
 		op.ID, op.Error = "", plan.Why
-		return &op, nil
+		return api.NewOperation(&op), nil
 	}
 	if req.Save {
 		op.Status = cluster.OpProposed
 	}
-	return applyHere[*cluster.Operation](r.Context(), m, cluster.BeginPlan{Operation: op})
+	return toWire(api.NewOperation)(applyHere[*cluster.Operation](r.Context(), m, cluster.BeginPlan{Operation: op}))
 }
 
 // nextTurn goes on with a maintenance when its steps have ended.

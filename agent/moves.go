@@ -68,7 +68,7 @@ func (m *member) handleMigrate(_ http.ResponseWriter, r *http.Request) (any, err
 	if err != nil {
 		return nil, err
 	}
-	return op, nil
+	return api.NewOperation(op), nil
 }
 
 // suspended says whether a container's memory lies on its host's disk and is going to stay there.

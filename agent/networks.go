@@ -9,14 +9,15 @@ import (
 )
 
 func (m *member) handleNetworks(http.ResponseWriter, *http.Request) (any, error) {
-	return m.store.State().Networks(), nil
+	return api.ConvertAll(m.store.State().Networks(), api.NewNetwork), nil
 }
 
 func (m *member) handleNetworkAdd(_ http.ResponseWriter, r *http.Request) (any, error) {
-	var n cluster.Network
-	if err := readJSON(r, &n); err != nil {
+	var req api.Network
+	if err := readJSON(r, &req); err != nil {
 		return nil, err
 	}
+	n := req.Record()
 	for i := range n.Pools {
 		if err := fillPool(&n.Pools[i], &n); err != nil {
 			return nil, err
@@ -24,7 +25,7 @@ func (m *member) handleNetworkAdd(_ http.ResponseWriter, r *http.Request) (any, 
 	}
 	made, err := applyHere[*cluster.Network](r.Context(), m, cluster.AddNetwork{Network: n})
 	m.spread()
-	return made, err
+	return toWire(api.NewNetwork)(made, err)
 }
 
 func (m *member) handleNetworkDrop(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -47,7 +48,7 @@ func (m *member) handleNetworkPool(_ http.ResponseWriter, r *http.Request) (any,
 	}
 	made, err := applyHere[*cluster.Network](r.Context(), m, cluster.AddPool{Network: r.PathValue("name"), Pool: pool})
 	m.spread()
-	return made, err
+	return toWire(api.NewNetwork)(made, err)
 }
 
 // fillPool completes a pool of which only the prefix is given: containers get its upper half, or all of it where no one else

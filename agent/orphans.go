@@ -17,7 +17,9 @@ import (
 
 // hostOrphan is an orphan as its host describes it.
 type hostOrphan struct {
-	api.Orphan
+	cluster.Orphan
+	Path    string   `json:"path"`
+	Bytes   int64    `json:"bytes"`
 	Present []string `json:"present,omitempty"` // digests of its templates that the host has
 }
 
@@ -49,7 +51,7 @@ func (o *orphanService) list(r *http.Request) (any, error) {
 			out.Failed = append(out.Failed, api.HostFailure{Host: h.Name, Error: errs[i].Error()})
 		}
 		for _, orphan := range found[i] {
-			out.Orphans = append(out.Orphans, orphan.Orphan)
+			out.Orphans = append(out.Orphans, api.NewOrphan(&orphan.Orphan, orphan.Path, orphan.Bytes))
 		}
 	}
 	return out, nil
@@ -95,11 +97,11 @@ func (o *orphanService) adopt(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	command.Orphan, command.Present = orphan.Orphan.Orphan, orphan.Present
+	command.Orphan, command.Present = orphan.Orphan, orphan.Present
 	for _, other := range all {
 		mounted := func(v cluster.Volume) bool { return v.Source == other.Record.Volume }
 		if !orphan.IsVolume() && slices.ContainsFunc(orphan.Record.Volumes, mounted) {
-			command.Volumes = append(command.Volumes, other.Orphan.Orphan)
+			command.Volumes = append(command.Volumes, other.Orphan)
 		}
 	}
 	adoption, err := applyHere[*cluster.Adoption](r.Context(), o.m, command)
@@ -114,7 +116,7 @@ func (o *orphanService) adopt(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeFailed, "the host keeps trying; see its log",
 			"orphan %s is adopted, but %s has not moved its data into place: %v", orphan.ID, orphan.Host, err)
 	}
-	return adoption, nil
+	return api.NewAdoption(adoption), nil
 }
 
 func (o *orphanService) remove(r *http.Request) (any, error) {
@@ -127,7 +129,7 @@ func (o *orphanService) remove(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if by := o.m.store.State().Adopter(&orphan.Orphan.Orphan); by != "" {
+	if by := o.m.store.State().Adopter(&orphan.Orphan); by != "" {
 		return nil, api.Errorf(api.CodeConflict, "", "orphan %s was adopted as %s", orphan.ID, by)
 	}
 	return nil, o.m.peers.call(r.Context(), orphan.Host, api.RoutePeerOrphanRemove.With(orphan.ID), nil, nil)
@@ -141,7 +143,7 @@ func (o *orphanService) listLocal(r *http.Request) (any, error) {
 	}
 	out := make([]hostOrphan, len(orphans))
 	for i, orphan := range orphans {
-		out[i].Orphan = api.Orphan{Orphan: orphan, Path: store.OrphanDir(orphan.ID)}
+		out[i] = hostOrphan{Orphan: orphan, Path: store.OrphanDir(orphan.ID)}
 		if r.URL.Query().Has("size") {
 			out[i].Bytes = sizeIfThere(out[i].Path)
 		}

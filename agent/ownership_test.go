@@ -18,27 +18,27 @@ import (
 // withData starts a container on a host with a volume of the same name. Both get a file "mark" that holds the name.
 func (h *testHost) withData(name string) api.Container {
 	h.t.Helper()
-	_, err := h.AddVolume(h.t.Context(), cluster.Volume{Name: name + "-data"})
+	_, err := h.AddVolume(h.t.Context(), api.Volume{Name: name + "-data"})
 	must(h.t, err)
 	c, err := h.Create(h.t.Context(), api.CreateRequest{
 		Name: name, Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
 		Mounts: []cluster.Mount{{Volume: name + "-data", Path: "/srv"}}, Labels: map[string]string{"tier": "gold"},
 	})
 	must(h.t, err)
-	for _, dir := range h.dataOf(&c.Container) {
+	for _, dir := range h.dataOf(&c) {
 		must(h.t, os.WriteFile(filepath.Join(dir, "mark"), []byte(name), 0o600))
 	}
 	return c
 }
 
 // dataOf returns the directories of a container's layer and first volume.
-func (h *testHost) dataOf(c *cluster.Container) []string {
+func (h *testHost) dataOf(c *api.Container) []string {
 	return []string{
 		filepath.Join(h.engine.dir, fmt.Sprint(c.ID), "layer"), filepath.Join(h.engine.dir, "volumes", c.Mounts[0].Source),
 	}
 }
 
-func (h *testHost) wantData(c *cluster.Container, mark string) {
+func (h *testHost) wantData(c *api.Container, mark string) {
 	h.t.Helper()
 	for _, dir := range h.dataOf(c) {
 		if got, err := os.ReadFile(filepath.Join(dir, "mark")); string(got) != mark {
@@ -223,7 +223,7 @@ func TestProvenCopiesAreDeleted(t *testing.T) {
 	gone := func(h *testHost) {
 		t.Helper()
 		eventually(t, "the data on "+h.cfg.Name+" is deleted", func() error {
-			for _, dir := range h.dataOf(&c.Container) {
+			for _, dir := range h.dataOf(&c) {
 				if _, err := os.Stat(dir); err == nil {
 					return errors.New(dir + " exists")
 				}
@@ -248,7 +248,7 @@ func TestMissingDataFailsUntilItIsBack(t *testing.T) {
 	_, hosts := newCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
 	c := h.withData("web")
-	layer, volume := h.dataOf(&c.Container)[0], h.dataOf(&c.Container)[1]
+	layer, volume := h.dataOf(&c)[0], h.dataOf(&c)[1]
 	aside := filepath.Join(h.engine.dir, "aside")
 	for _, path := range []string{filepath.Dir(layer), layer, volume, filepath.Join(filepath.Dir(layer), "owner.json")} {
 		h.act("web", "stop", api.ActionRequest{})
@@ -270,7 +270,7 @@ func TestMissingDataFailsUntilItIsBack(t *testing.T) {
 			}
 			return nil
 		})
-		h.wantData(&c.Container, "web")
+		h.wantData(&c, "web")
 	}
 
 	h.act("web", "stop", api.ActionRequest{})

@@ -113,7 +113,7 @@ func (m *member) planFor(r *http.Request, op cluster.Operation, plan func(schedu
 	}
 	markOffline(made.Moves, blocked)
 	op.Width, op.Partial, op.Park, op.Offline = width, req.Partial, req.Park, req.Offline
-	return m.begin(r.Context(), op, made, req)
+	return toWire(api.NewOperation)(m.begin(r.Context(), op, made, req))
 }
 
 // parallel is how many moves a plan may make at once.
@@ -232,15 +232,15 @@ func (m *member) cordon(ctx context.Context, host string) error {
 
 // handlePlanAction approves, rejects, pauses, resumes or stops a plan.
 func (m *member) handlePlanAction(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return m.actOnPlan(r.Context(), r.PathValue("id"), r.PathValue("action"))
+	return toWire(api.NewOperation)(m.actOnPlan(r.Context(), r.PathValue("id"), r.PathValue("action")))
 }
 
 // handleStop ends a plan.
 func (m *member) handleStop(_ http.ResponseWriter, r *http.Request) (any, error) {
-	return m.actOnPlan(r.Context(), r.PathValue("id"), "stop")
+	return toWire(api.NewOperation)(m.actOnPlan(r.Context(), r.PathValue("id"), "stop"))
 }
 
-func (m *member) actOnPlan(ctx context.Context, id, action string) (any, error) {
+func (m *member) actOnPlan(ctx context.Context, id, action string) (*cluster.Operation, error) {
 	op := m.store.State().Operation(id)
 	switch {
 	case op == nil:
@@ -283,7 +283,7 @@ func pastOf(action string) string {
 }
 
 // stopPlan ends a plan: the moves that are under way are finished, no other one begins.
-func (m *member) stopPlan(ctx context.Context, op *cluster.Operation) (any, error) {
+func (m *member) stopPlan(ctx context.Context, op *cluster.Operation) (*cluster.Operation, error) {
 	if op.Final() {
 		return op, nil
 	}

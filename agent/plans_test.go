@@ -13,9 +13,9 @@ import (
 )
 
 // finished waits for an operation's end.
-func (h *testHost) finished(id string) cluster.Operation {
+func (h *testHost) finished(id string) api.Operation {
 	h.t.Helper()
-	var op cluster.Operation
+	var op api.Operation
 	eventually(h.t, "operation "+id+" ends", func() (err error) {
 		op, err = h.Operation(h.t.Context(), id, 5*time.Second)
 		if err == nil && !op.Final() {
@@ -221,7 +221,7 @@ func TestPlanMovesInParallel(t *testing.T) {
 	})
 }
 
-func operations(t *testing.T, h *testHost) []cluster.Operation {
+func operations(t *testing.T, h *testHost) []api.Operation {
 	t.Helper()
 	all, err := h.Operations(t.Context())
 	must(t, err)

@@ -31,7 +31,7 @@ func full(t *testing.T, l *testCluster) {
 	}
 }
 
-func (h *testHost) preemptions() (plans []cluster.Operation) {
+func (h *testHost) preemptions() (plans []api.Operation) {
 	ops, err := h.Operations(h.t.Context())
 	must(h.t, err)
 	for _, op := range ops {

@@ -216,3 +216,13 @@ func readJSON(r *http.Request, to any) error {
 	}
 	return nil
 }
+
+// toWire returns a function that converts a handler's stored record to its wire type, unless there is an error.
+func toWire[R, T any](convert func(*R) T) func(*R, error) (any, error) {
+	return func(record *R, err error) (any, error) {
+		if err != nil {
+			return nil, err
+		}
+		return convert(record), nil
+	}
+}

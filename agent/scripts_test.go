@@ -144,7 +144,7 @@ func TestMountForPeople(t *testing.T) {
 	if err != nil || len(all) != 1 || all[0].Layer != 4096 || all[0].Total != 4096 {
 		t.Errorf("it takes %+v: %v", all, err)
 	}
-	_, err = h.AddVolume(t.Context(), cluster.Volume{Name: "data"})
+	_, err = h.AddVolume(t.Context(), api.Volume{Name: "data"})
 	must(t, err)
 	_, err = h.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
 	must(t, err)

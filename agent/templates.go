@@ -25,11 +25,7 @@ const (
 )
 
 func (m *member) handleTemplates(http.ResponseWriter, *http.Request) (any, error) {
-	out := []cluster.Template{}
-	for _, t := range m.store.State().Templates() {
-		out = append(out, *t)
-	}
-	return out, nil
+	return api.ConvertAll(m.store.State().Templates(), api.NewTemplate), nil
 }
 
 func (m *member) handleTemplate(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -37,7 +33,7 @@ func (m *member) handleTemplate(_ http.ResponseWriter, r *http.Request) (any, er
 	if t == nil {
 		return nil, notFound("template", r.PathValue("name"), "vzcluster template ls")
 	}
-	return t, nil
+	return api.NewTemplate(t), nil
 }
 
 func (m *member) handleTemplateDrop(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -66,10 +62,14 @@ func (m *member) handleTemplatePut(_ http.ResponseWriter, r *http.Request) (any,
 	case err != nil:
 		return nil, api.Errorf(api.CodeUsage, "", "template %q cannot be used: %v", name, err)
 	}
-	return m.apply(r.Context(), cluster.PutTemplate{Template: cluster.Template{
+	t, err := m.apply(r.Context(), cluster.PutTemplate{Template: cluster.Template{
 		Name: name, Digest: info.Digest, Size: info.Size, Init: info.Init, Systemd: info.Systemd, Prepared: info.Prepared,
 		Hosts: []string{m.name}, Created: time.Now().UTC(),
 	}})
+	if err != nil {
+		return nil, err
+	}
+	return api.NewTemplate(t.(*cluster.Template)), nil
 }
 
 // handleBlob sends a template's archive to another host.

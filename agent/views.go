@@ -20,7 +20,7 @@ func (a *Agent) handleStatus(w http.ResponseWriter, r *http.Request) {
 	if a.member.Load() == nil {
 		respond(w, api.Status{
 			Host: a.cfg.Name, Version: a.deps.Version,
-			Hosts: []api.Host{}, Containers: []api.Container{}, Operations: []cluster.Operation{},
+			Hosts: []api.Host{}, Containers: []api.Container{}, Operations: []api.Operation{},
 		}, nil)
 		return
 	}
@@ -31,7 +31,7 @@ func (m *member) status(r *http.Request) api.Status {
 	leader, mine := m.leader()
 	s := api.Status{
 		Host: m.name, Joined: true, Leader: leader, Quorum: mine || leader != "", Version: m.deps.Version,
-		Hosts: m.hosts(), Containers: m.withProgress(r.Context(), m.containers()), Operations: []cluster.Operation{},
+		Hosts: m.hosts(), Containers: m.withProgress(r.Context(), m.containers()), Operations: []api.Operation{},
 	}
 	if !s.Quorum {
 		s.Full = m.withoutRoom(r.Context())
@@ -43,7 +43,7 @@ func (m *member) status(r *http.Request) api.Status {
 	}
 	for _, op := range m.store.State().Operations() {
 		if !op.Final() {
-			s.Operations = append(s.Operations, *op)
+			s.Operations = append(s.Operations, api.NewOperation(op))
 		}
 	}
 	return s
@@ -60,10 +60,10 @@ func (m *member) hosts() []api.Host {
 
 func (m *member) host(s *cluster.State, h *cluster.Host) api.Host {
 	leader, _ := m.leader()
-	return api.Host{
-		Host: *h, Leader: h.Name == leader, Alive: m.alive(h.Name), Reserved: s.Reserved(h.Name), Containers: s.CountOn(h.Name),
-		OfferedCPU: s.Policy().Offer(h).MilliCPU, UsedCPU: m.heard.onHosts(s)[h.Name], Pressure: m.heard.pressureOn(h.Name),
-	}
+	v := api.NewHost(h)
+	v.Leader, v.Alive, v.Reserved, v.Containers = h.Name == leader, m.alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
+	v.OfferedCPU, v.UsedCPU, v.Pressure = s.Policy().Offer(h).MilliCPU, m.heard.onHosts(s)[h.Name], m.heard.pressureOn(h.Name)
+	return v
 }
 
 func (m *member) containers() []api.Container {
@@ -81,7 +81,8 @@ func (m *member) containers() []api.Container {
 
 // container adds what is observed: a container whose host is down is in a state that nobody knows.
 func (m *member) container(s *cluster.State, c *cluster.Container) api.Container {
-	v := api.Container{Container: *c, LastMove: s.LastMove(c.ID)}
+	v := api.NewContainer(c)
+	v.LastMove = s.LastMove(c.ID)
 	if !c.Waits() && !m.alive(c.Host) {
 		v.State = cluster.Unknown
 	} else if s.ActiveMigration(c.ID) != nil && c.State == cluster.Running {
@@ -153,11 +154,7 @@ func (m *member) handleRead(_ http.ResponseWriter, r *http.Request) (any, error)
 }
 
 func (m *member) handleOperations(http.ResponseWriter, *http.Request) (any, error) {
-	out := []cluster.Operation{}
-	for _, op := range m.store.State().Operations() {
-		out = append(out, *op)
-	}
-	return out, nil
+	return api.ConvertAll(m.store.State().Operations(), api.NewOperation), nil
 }
 
 // handleOperation returns an operation; with ?wait=SECONDS not before it has ended or the time is over, with ?progress=1
@@ -174,7 +171,7 @@ func (m *member) handleOperation(_ http.ResponseWriter, r *http.Request) (any, e
 	if err != nil && r.Context().Err() != nil {
 		return nil, err
 	}
-	v := api.Operation{Operation: *op}
+	v := api.NewOperation(op)
 	if r.URL.Query().Get("progress") != "" {
 		v.Progress = m.progress(r.Context(), op)
 	}

@@ -11,11 +11,11 @@ import (
 )
 
 func (m *member) handleVolumes(http.ResponseWriter, *http.Request) (any, error) {
-	return append([]*cluster.Volume{}, m.store.State().Volumes()...), nil
+	return api.ConvertAll(m.store.State().Volumes(), api.NewVolume), nil
 }
 
 func (m *member) handleVolumeAdd(_ http.ResponseWriter, r *http.Request) (any, error) {
-	var v cluster.Volume
+	var v api.Volume
 	if err := readJSON(r, &v); err != nil {
 		return nil, err
 	}
@@ -25,9 +25,9 @@ func (m *member) handleVolumeAdd(_ http.ResponseWriter, r *http.Request) (any, e
 	if v.Source == "" { // never that of an earlier volume: a host that was away may still have its files
 		v.Source, v.Created = v.Name+"."+newOperationID(), time.Now().UTC()
 	}
-	made, err := applyHere[*cluster.Volume](r.Context(), m, cluster.AddVolume{Volume: v})
+	made, err := applyHere[*cluster.Volume](r.Context(), m, cluster.AddVolume{Volume: v.Record()})
 	m.spread()
-	return made, err
+	return toWire(api.NewVolume)(made, err)
 }
 
 func (m *member) handleVolumeResize(_ http.ResponseWriter, r *http.Request) (any, error) {
@@ -41,7 +41,7 @@ func (m *member) handleVolumeResize(_ http.ResponseWriter, r *http.Request) (any
 	resize.Name = r.PathValue("name")
 	v, err := applyHere[*cluster.Volume](r.Context(), m, resize)
 	m.spread()
-	return v, err
+	return toWire(api.NewVolume)(v, err)
 }
 
 // checkDiskSize refuses a size in bytes for which no disk image can be created.

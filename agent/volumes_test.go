@@ -17,7 +17,7 @@ func TestVolumeDecidesTheHost(t *testing.T) {
 	hosts[0].create("first", 64<<20)
 	first, err := hosts[0].Container(t.Context(), "first")
 	must(t, err)
-	_, err = hosts[0].AddVolume(t.Context(), cluster.Volume{Name: "data", Source: "/srv/data", Host: first.Host}) // which has less room now
+	_, err = hosts[0].AddVolume(t.Context(), api.Volume{Name: "data", Source: "/srv/data", Host: first.Host}) // which has less room now
 	must(t, err)
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{
 		Name: "db", Template: first.Template, Limits: first.Limits, IP: "none", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
@@ -32,7 +32,7 @@ func TestVolumeDecidesTheHost(t *testing.T) {
 func TestCloneOfOneWithVolumes(t *testing.T) {
 	skipUnlessRoot(t)
 	h, c := oneHost(t)
-	for _, v := range []cluster.Volume{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", Many: true}} {
+	for _, v := range []api.Volume{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", Many: true}} {
 		_, err := h.AddVolume(t.Context(), v)
 		must(t, err)
 	}
@@ -62,7 +62,7 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 	hosts[0].create("first", 64<<20)
 	first, err := hosts[0].Container(ctx, "first")
 	must(t, err)
-	data, err := hosts[0].AddVolume(ctx, cluster.Volume{Name: "data"})
+	data, err := hosts[0].AddVolume(ctx, api.Volume{Name: "data"})
 	must(t, err)
 	folder := func(h *testHost) string { return filepath.Join(h.engine.dir, "volumes", data.Source) }
 	for _, h := range hosts {

@@ -20,9 +20,9 @@ type HostSetRequest struct {
 
 // RemovedHost lists what the cluster loses with a host that is removed by force.
 type RemovedHost struct {
-	Containers []*cluster.Container `json:"containers"` // those in the trash included
-	Volumes    []*cluster.Volume    `json:"volumes"`    // whose data is on the host
-	Kept       []*cluster.Volume    `json:"kept"`       // nobody else may write to them: its containers may still do so
+	Containers []Container `json:"containers"` // those in the trash included
+	Volumes    []Volume    `json:"volumes"`    // whose data is on the host
+	Kept       []Volume    `json:"kept"`       // nobody else may write to them: its containers may still do so
 }
 
 // PowerRequest switches a host off or on.

@@ -10,31 +10,11 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Host is a host with what is observed of it.
-type Host struct {
-	cluster.Host
-	Leader     bool              `json:"leader"`
-	Alive      bool              `json:"alive"`
-	Reserved   cluster.Resources `json:"reserved"`
-	Containers int               `json:"containers"`
-	OfferedCPU int64             `json:"offered_cpu"` // thousandths of a core that are promised, which may be more than there are
-	UsedCPU    int64             `json:"used_cpu"`    // thousandths of a core that its containers were measured to use lately
-	Pressure   *Pressure         `json:"pressure"`    // of the last minute; null: not known
-}
-
 // KeptLayer is the private layer of a container that has left a host, kept there for a while in case it comes back.
 type KeptLayer struct {
 	Container int       `json:"container"`
 	Disk      int64     `json:"disk"` // bytes
 	Since     time.Time `json:"since"`
-}
-
-// Container is a container with what is observed of it.
-type Container struct {
-	cluster.Container
-	LastMove *cluster.MoveResult `json:"last_move,omitempty"`
-	Notes    []string            `json:"notes,omitempty"`    // what the user should know of what was just done, one sentence each
-	Progress *cluster.Progress   `json:"progress,omitempty"` // of its migration, when one is under way
 }
 
 // Listed is what a list shows of a container: a thousand whole ones take long to write and to read.
@@ -55,23 +35,17 @@ func (c Container) Listed() Listed {
 	return Listed{c.ID, c.Name, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
 }
 
-// Operation is an operation with what is observed of it.
-type Operation struct {
-	cluster.Operation
-	Progress *cluster.Progress `json:"progress,omitempty"` // of a migration, as long as its source remembers
-}
-
 // Status is the cluster on one screen.
 type Status struct {
-	Host       string              `json:"host"`   // that answered
-	Joined     bool                `json:"joined"` // false: this host belongs to no cluster yet
-	Leader     string              `json:"leader"` // empty: none is known
-	Quorum     bool                `json:"quorum"`
-	Full       []string            `json:"full,omitempty"` // voting hosts whose full disks are why nothing, or with a quorum only what frees room, can be done
-	Version    string              `json:"version"`
-	Hosts      []Host              `json:"hosts"`
-	Containers []Container         `json:"containers"`
-	Operations []cluster.Operation `json:"operations"` // not final ones
+	Host       string      `json:"host"`   // that answered
+	Joined     bool        `json:"joined"` // false: this host belongs to no cluster yet
+	Leader     string      `json:"leader"` // empty: none is known
+	Quorum     bool        `json:"quorum"`
+	Full       []string    `json:"full,omitempty"` // voting hosts whose full disks are why nothing, or with a quorum only what frees room, can be done
+	Version    string      `json:"version"`
+	Hosts      []Host      `json:"hosts"`
+	Containers []Container `json:"containers"`
+	Operations []Operation `json:"operations"` // not final ones
 }
 
 // InitRequest makes the first host of a new cluster.

@@ -183,8 +183,8 @@ func (c *Client) Join(ctx context.Context, r api.JoinRequest) (api.Status, error
 }
 
 // Tokens lists the join tokens, without their secrets.
-func (c *Client) Tokens(ctx context.Context) ([]cluster.Token, error) {
-	return get[[]cluster.Token](ctx, c, api.RouteTokens, nil)
+func (c *Client) Tokens(ctx context.Context) ([]api.Token, error) {
+	return get[[]api.Token](ctx, c, api.RouteTokens, nil)
 }
 
 // CreateToken makes a join token; a ttl of 0 means one hour.
@@ -208,18 +208,18 @@ func (c *Client) SetHostState(ctx context.Context, host string, state cluster.Ho
 }
 
 // Drain moves everything off a host; it returns the operation that does so, or with DryRun the plan.
-func (c *Client) Drain(ctx context.Context, host string, r api.PlanRequest) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RouteDrain.With(host), r)
+func (c *Client) Drain(ctx context.Context, host string, r api.PlanRequest) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RouteDrain.With(host), r)
 }
 
 // Consolidate frees hosts; it returns the operation that does so, or with DryRun the plan.
-func (c *Client) Consolidate(ctx context.Context, r api.PlanRequest) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RouteConsolidate, r)
+func (c *Client) Consolidate(ctx context.Context, r api.PlanRequest) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RouteConsolidate, r)
 }
 
 // Stop ends a drain or a consolidation: the move that is under way is finished, no other one begins.
-func (c *Client) Stop(ctx context.Context, id string) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RouteOperationStop.With(id), nil)
+func (c *Client) Stop(ctx context.Context, id string) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RouteOperationStop.With(id), nil)
 }
 
 // Place explains where a container would be created.
@@ -313,9 +313,9 @@ func (c *Client) Reinstall(ctx context.Context, ct string, r api.ReinstallReques
 }
 
 // Migrate starts the migration of a container; follow it with Operation.
-func (c *Client) Migrate(ctx context.Context, ct string, r api.MigrateRequest) (cluster.Operation, error) {
+func (c *Client) Migrate(ctx context.Context, ct string, r api.MigrateRequest) (api.Operation, error) {
 	r.CheckOnly = false
-	return get[cluster.Operation](ctx, c, api.RouteMigrate.With(ct), r)
+	return get[api.Operation](ctx, c, api.RouteMigrate.With(ct), r)
 }
 
 // Check tells whether a container could be migrated, and what blocks it.
@@ -346,18 +346,18 @@ func (c *Client) copyLog(ctx context.Context, route api.Route, w io.Writer) erro
 }
 
 // Templates lists the templates by name.
-func (c *Client) Templates(ctx context.Context) ([]cluster.Template, error) {
-	return get[[]cluster.Template](ctx, c, api.RouteTemplates, nil)
+func (c *Client) Templates(ctx context.Context) ([]api.Template, error) {
+	return get[[]api.Template](ctx, c, api.RouteTemplates, nil)
 }
 
 // Template returns one template.
-func (c *Client) Template(ctx context.Context, name string) (cluster.Template, error) {
-	return get[cluster.Template](ctx, c, api.RouteTemplate.With(name), nil)
+func (c *Client) Template(ctx context.Context, name string) (api.Template, error) {
+	return get[api.Template](ctx, c, api.RouteTemplate.With(name), nil)
 }
 
 // PutTemplate streams an archive (tar, maybe compressed) to the cluster and returns the template that it became.
-func (c *Client) PutTemplate(ctx context.Context, name string, params url.Values, archive io.Reader) (cluster.Template, error) {
-	var out cluster.Template
+func (c *Client) PutTemplate(ctx context.Context, name string, params url.Values, archive io.Reader) (api.Template, error) {
+	var out api.Template
 	from := &source{Reader: archive}
 	err := c.send(ctx, api.RouteTemplatePut.With(name).Query(params), api.MediaTar, from, &out)
 	if why := from.err.Load(); err != nil && ctx.Err() == nil && why != nil { // what the agent says of half an archive is no help
@@ -386,13 +386,13 @@ func (c *Client) DropTemplate(ctx context.Context, name string) error {
 }
 
 // Networks lists the networks, the default one first.
-func (c *Client) Networks(ctx context.Context) ([]cluster.Network, error) {
-	return get[[]cluster.Network](ctx, c, api.RouteNetworks, nil)
+func (c *Client) Networks(ctx context.Context) ([]api.Network, error) {
+	return get[[]api.Network](ctx, c, api.RouteNetworks, nil)
 }
 
 // AddNetwork makes a network; parts of its pools that are empty are filled in.
-func (c *Client) AddNetwork(ctx context.Context, n cluster.Network) (cluster.Network, error) {
-	return get[cluster.Network](ctx, c, api.RouteNetworkCreate, n)
+func (c *Client) AddNetwork(ctx context.Context, n api.Network) (api.Network, error) {
+	return get[api.Network](ctx, c, api.RouteNetworkCreate, n)
 }
 
 // DropNetwork removes a network that no container is in.
@@ -401,22 +401,22 @@ func (c *Client) DropNetwork(ctx context.Context, name string) error {
 }
 
 // AddPool gives a network addresses; parts that are empty are filled in.
-func (c *Client) AddPool(ctx context.Context, network string, p cluster.AddressPool) (cluster.Network, error) {
-	return get[cluster.Network](ctx, c, api.RouteNetworkAddPool.With(network), p)
+func (c *Client) AddPool(ctx context.Context, network string, p cluster.AddressPool) (api.Network, error) {
+	return get[api.Network](ctx, c, api.RouteNetworkAddPool.With(network), p)
 }
 
 // Operations lists the operations by their start.
-func (c *Client) Operations(ctx context.Context) ([]cluster.Operation, error) {
-	return get[[]cluster.Operation](ctx, c, api.RouteOperations, nil)
+func (c *Client) Operations(ctx context.Context) ([]api.Operation, error) {
+	return get[[]api.Operation](ctx, c, api.RouteOperations, nil)
 }
 
 // Operation returns an operation: at once when it is final, or else after wait (whole seconds, 0: at once).
-func (c *Client) Operation(ctx context.Context, id string, wait time.Duration) (cluster.Operation, error) {
+func (c *Client) Operation(ctx context.Context, id string, wait time.Duration) (api.Operation, error) {
 	q := url.Values{}
 	if wait > 0 {
 		q.Set("wait", strconv.Itoa(int(wait.Seconds())))
 	}
-	return get[cluster.Operation](ctx, c, api.RouteOperation.With(id).Query(q), nil)
+	return get[api.Operation](ctx, c, api.RouteOperation.With(id).Query(q), nil)
 }
 
 // Watch returns an operation with how far it is, when it has ended or after wait.
@@ -497,8 +497,8 @@ func (c *Client) Orphans(ctx context.Context) (api.OrphanList, error) {
 }
 
 // AdoptOrphan makes a container or volume from an orphan. A refusal changes nothing; see cluster.AdoptOrphan.
-func (c *Client) AdoptOrphan(ctx context.Context, host, id string, o cluster.AdoptOptions) (cluster.Adoption, error) {
-	return get[cluster.Adoption](ctx, c, api.RouteOrphanAdopt.With(host, id), o)
+func (c *Client) AdoptOrphan(ctx context.Context, host, id string, o cluster.AdoptOptions) (api.Adoption, error) {
+	return get[api.Adoption](ctx, c, api.RouteOrphanAdopt.With(host, id), o)
 }
 
 // RemoveOrphan deletes an orphan permanently.
@@ -507,18 +507,18 @@ func (c *Client) RemoveOrphan(ctx context.Context, host, id string) error {
 }
 
 // Rebalance evens out how full hosts are; it returns the operation that does so, or with DryRun the plan.
-func (c *Client) Rebalance(ctx context.Context, r api.PlanRequest) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RouteRebalance, r)
+func (c *Client) Rebalance(ctx context.Context, r api.PlanRequest) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RouteRebalance, r)
 }
 
 // Maintain drains hosts one after the other, has a hook run on each, and fills it again.
-func (c *Client) Maintain(ctx context.Context, r api.PlanRequest) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RouteMaintain, r)
+func (c *Client) Maintain(ctx context.Context, r api.PlanRequest) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RouteMaintain, r)
 }
 
 // ActOnPlan approves, rejects, pauses, resumes or stops a plan.
-func (c *Client) ActOnPlan(ctx context.Context, id, action string) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RoutePlanAction.With(id, action), nil)
+func (c *Client) ActOnPlan(ctx context.Context, id, action string) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RoutePlanAction.With(id, action), nil)
 }
 
 // SetHost changes what is kept back on a host, its labels, and how it is switched off and on.
@@ -532,8 +532,8 @@ func (c *Client) Power(ctx context.Context, host string, on bool) (api.Host, err
 }
 
 // Leave empties a host and takes it out of the cluster; it returns the operation that does so, or with DryRun the plan.
-func (c *Client) Leave(ctx context.Context, host string, r api.PlanRequest) (cluster.Operation, error) {
-	return get[cluster.Operation](ctx, c, api.RouteLeave.With(host), r)
+func (c *Client) Leave(ctx context.Context, host string, r api.PlanRequest) (api.Operation, error) {
+	return get[api.Operation](ctx, c, api.RouteLeave.With(host), r)
 }
 
 // RemoveHost forgets a host that is down, and its containers.

@@ -8,17 +8,17 @@ import (
 )
 
 // Volumes lists the volumes by name.
-func (c *Client) Volumes(ctx context.Context) ([]cluster.Volume, error) {
-	return get[[]cluster.Volume](ctx, c, api.RouteVolumes, nil)
+func (c *Client) Volumes(ctx context.Context) ([]api.Volume, error) {
+	return get[[]api.Volume](ctx, c, api.RouteVolumes, nil)
 }
 
 // AddVolume gives a folder a name.
-func (c *Client) AddVolume(ctx context.Context, v cluster.Volume) (cluster.Volume, error) {
-	return get[cluster.Volume](ctx, c, api.RouteVolumeCreate, v)
+func (c *Client) AddVolume(ctx context.Context, v api.Volume) (api.Volume, error) {
+	return get[api.Volume](ctx, c, api.RouteVolumeCreate, v)
 }
 
 // ResizeVolume sets the size in bytes of a volume that moves. It applies at the next start of the volume's container.
-func (c *Client) ResizeVolume(ctx context.Context, name string, size int64) (v cluster.Volume, err error) {
+func (c *Client) ResizeVolume(ctx context.Context, name string, size int64) (v api.Volume, err error) {
 	err = c.Call(ctx, api.RouteVolumeResize.With(name), cluster.ResizeVolume{Size: size}, &v)
 	return v, err
 }

@@ -97,11 +97,11 @@ func (c *crashLab) templateMade() error {
 }
 
 // victim is the container as its agent knows it.
-func (c *crashLab) victim() (*cluster.Container, error) {
+func (c *crashLab) victim() (*api.Container, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
 	ct, err := c.clients[c.asked()].Container(ctx, victim)
-	return &ct.Container, err
+	return &ct, err
 }
 
 // noteOf reads a file in a container's layer, whatever state that is in. An image that is not mounted is read as it lies there.

@@ -113,7 +113,7 @@ func (f *fleet) spread() map[string]int {
 }
 
 // plan reads a plan from whichever agent answers.
-func (f *fleet) plan(id string) (op cluster.Operation, err error) {
+func (f *fleet) plan(id string) (op api.Operation, err error) {
 	f.t.Helper()
 	for _, h := range f.lab.Hosts() {
 		r := f.at(h, nil, "plan", "show", id, "-o", "json")
@@ -192,7 +192,7 @@ func (f *fleet) kill(host string) {
 
 // carriedOut makes a plan and approves it, kills the leader's agent in the middle, when one move has ended and another
 // is under way, and returns the plan when it has ended.
-func (f *fleet) carriedOut(role string, args ...string) cluster.Operation {
+func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	f.t.Helper()
 	what := strings.Join(args, " ")
 	f.seeEachOther(f.inUse())
@@ -200,10 +200,10 @@ func (f *fleet) carriedOut(role string, args ...string) cluster.Operation {
 		defer f.setAside(args)()
 	}
 	width := "2"
-	if plan := ask[cluster.Operation](f.kit, append(args, "--dry-run")...); len(plan.Steps) < 4 {
+	if plan := ask[api.Operation](f.kit, append(args, "--dry-run")...); len(plan.Steps) < 4 {
 		width = "1" // two moves at once end together, and there is no middle
 	}
-	op := ask[cluster.Operation](f.kit, append(args, "--save", "--parallel", width)...)
+	op := ask[api.Operation](f.kit, append(args, "--save", "--parallel", width)...)
 	if len(op.Steps) < 2 {
 		f.t.Fatalf("%s has %d migrations, want at least 2: %s; containers per host: %v", what, len(op.Steps), op.Why, f.spread())
 	}
@@ -403,7 +403,7 @@ func (f *fleet) fullest() (name string) {
 // nothingToDo checks that the same plan right after it was carried out has no moves.
 func (f *fleet) nothingToDo(args ...string) {
 	f.t.Helper()
-	if again := ask[cluster.Operation](f.kit, append(args, "--dry-run")...); len(again.Steps) != 0 {
+	if again := ask[api.Operation](f.kit, append(args, "--dry-run")...); len(again.Steps) != 0 {
 		f.t.Errorf("right after %v there is still to do: %+v", args, again.Steps)
 	}
 }
@@ -428,7 +428,7 @@ func (f *fleet) maintained(role string) {
 // stayer is the host that a consolidation would fill: it is not switched off.
 func (f *fleet) stayer() string {
 	f.t.Helper()
-	plan := ask[cluster.Operation](f.kit, "consolidate", "--dry-run")
+	plan := ask[api.Operation](f.kit, "consolidate", "--dry-run")
 	if len(plan.Steps) == 0 {
 		f.t.Fatalf("there is nothing to consolidate: %v", f.spread())
 	}

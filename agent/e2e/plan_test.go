@@ -71,13 +71,13 @@ func TestDrain(t *testing.T) {
 	k.run("drain2", "busybox", "--host", "host3")
 	k.vz("stop", "drain2")
 	before := k.facts()
-	if plan := ask[cluster.Operation](k, "host", "drain", "host3", "--dry-run"); len(plan.Steps) != 3 {
+	if plan := ask[api.Operation](k, "host", "drain", "host3", "--dry-run"); len(plan.Steps) != 3 {
 		t.Errorf("the plan is %+v", plan.Steps)
 	}
 	if after := k.facts(); after != before {
 		t.Errorf("showing the plan has changed\n%s\ninto\n%s", before, after)
 	}
-	op := ask[cluster.Operation](k, "host", "drain", "host3", "-y")
+	op := ask[api.Operation](k, "host", "drain", "host3", "-y")
 	if op.Status != cluster.OpDone || len(op.Steps) != 3 {
 		t.Errorf("it ended as %+v", op)
 	}
@@ -97,7 +97,7 @@ func TestConsolidate(t *testing.T) {
 	k := sharedLab(t)
 	all := []counted{k.runCounted("pack1", "host1"), k.runCounted("pack2", "host2"), k.runCounted("pack3", "host3")}
 	before := k.facts()
-	plan := ask[cluster.Operation](k, "consolidate", "--dry-run")
+	plan := ask[api.Operation](k, "consolidate", "--dry-run")
 	if len(plan.Steps) != 2 {
 		t.Fatalf("the plan is %+v", plan.Steps)
 	}
@@ -109,7 +109,7 @@ func TestConsolidate(t *testing.T) {
 	if after := k.facts(); after != before {
 		t.Errorf("showing the plan has changed\n%s\ninto\n%s", before, after)
 	}
-	op := ask[cluster.Operation](k, "consolidate", "-y")
+	op := ask[api.Operation](k, "consolidate", "-y")
 	if op.Status != cluster.OpDone {
 		t.Errorf("it ended as %+v", op)
 	}
@@ -123,7 +123,7 @@ func TestConsolidate(t *testing.T) {
 	if empty != 2 {
 		t.Errorf("%d hosts are empty", empty)
 	}
-	if again := ask[cluster.Operation](k, "consolidate", "-y"); len(again.Steps) != 0 {
+	if again := ask[api.Operation](k, "consolidate", "-y"); len(again.Steps) != 0 {
 		t.Errorf("there is still something to do: %+v", again.Steps)
 	}
 }
@@ -155,8 +155,8 @@ func TestPreemptionMovesLive(t *testing.T) {
 		t.Errorf("the one of a lower priority is on %s, its last move was %+v", now.Host, now.LastMove)
 	}
 	k.allLive([]counted{low})
-	var made []cluster.Operation
-	for _, op := range ask[[]cluster.Operation](k, "plan", "ls") {
+	var made []api.Operation
+	for _, op := range ask[[]api.Operation](k, "plan", "ls") {
 		if op.Kind == cluster.OpPreempt {
 			made = append(made, op)
 		}

@@ -189,7 +189,7 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 		t.Errorf("it stood still for %s", silence)
 	}
 	t.Logf("it stood still for %s, the dump that failed included", silence)
-	for _, op := range ask[[]cluster.Operation](k, "operation", "list") {
+	for _, op := range ask[[]api.Operation](k, "operation", "list") {
 		if op.Container == c.ID {
 			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") || !strings.Contains(log, "PIDFD_THREAD") {
 				t.Errorf("its log is %q", log)

@@ -44,7 +44,7 @@ func (k *kit) awaitState(name string, want cluster.ContainerState) (c api.Contai
 func TestRepairsKeepData(t *testing.T) {
 	k := ownLab(t, "repair", 2)
 	k.template("busybox")
-	volume := ask[cluster.Volume](k, "volume", "create", "site")
+	volume := ask[api.Volume](k, "volume", "create", "site")
 	for name, flags := range map[string][]string{"web": {"--volume", "site:/srv"}, "asleep": nil, "idle": nil} {
 		k.vz(append([]string{"run", name, "--template", "busybox", "--ram", "48M", "--host", "host2"}, flags...)...)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -64,7 +65,7 @@ time.sleep(999)
 		}
 		return nil
 	})
-	for _, step := range ask[cluster.Operation](k, "host", "drain", c.Host, "--offline", "--dry-run").Steps {
+	for _, step := range ask[api.Operation](k, "host", "drain", c.Host, "--offline", "--dry-run").Steps {
 		if step.Container == c.ID && (step.Mode == "" || cluster.Alive(step.Mode)) {
 			t.Errorf("drain --offline plans %+v", step)
 		}

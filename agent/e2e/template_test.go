@@ -15,7 +15,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/runtime/image"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 )
@@ -72,7 +72,7 @@ func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 	if r := k.at("host2", nil, "template", "import", "peer", source); r.code != 0 {
 		t.Fatal(r)
 	}
-	has := func() []string { return ask[cluster.Template](k, "template", "show", "peer").Hosts }
+	has := func() []string { return ask[api.Template](k, "template", "show", "peer").Hosts }
 	if got := has(); len(got) != 1 {
 		t.Fatalf("after the import it is on %v", got)
 	}
@@ -177,7 +177,7 @@ func TestImportOfEveryCompression(t *testing.T) {
 			t.Errorf("%s: %v", name, r)
 			continue
 		}
-		digests[ask[cluster.Template](k, "template", "show", "of-"+name).Digest] = true
+		digests[ask[api.Template](k, "template", "show", "of-"+name).Digest] = true
 	}
 	if len(digests) != 1 {
 		t.Errorf("the same archive has the digests %v", digests)
@@ -243,7 +243,7 @@ func TestBadArchivesAreRefused(t *testing.T) {
 func TestTemplateShowListsPreparations(t *testing.T) {
 	k := sharedLab(t)
 	k.template(debian)
-	tm := ask[cluster.Template](k, "template", "show", debian)
+	tm := ask[api.Template](k, "template", "show", debian)
 	if len(tm.Prepared) < 2 || !tm.Systemd {
 		t.Errorf("it is shown as %+v", tm)
 	}

@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/agent/api"
 )
 
 // TestVolumeTravels has a container write into a volume while it moves: what was answered is in there, on its host only.
 func TestVolumeTravels(t *testing.T) {
 	k := sharedLab(t)
-	source := ask[cluster.Volume](k, "volume", "create", "travels").Source
+	source := ask[api.Volume](k, "volume", "create", "travels").Source
 	c := k.run("writer", "busybox", "--volume", "travels:/srv")
 	k.inside("writer", `dd if=/dev/urandom of=/srv/big bs=1M count=24 2>/dev/null; chown 7:8 /srv/big; sha256sum /srv/big > /srv/sum
 setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null >/dev/null 2>&1 &`)

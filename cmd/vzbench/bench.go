@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -168,17 +169,17 @@ func (b *bench) exec(ctx context.Context, host string, stdin io.Reader, args ...
 }
 
 // template makes sure that the cluster has a template.
-func (b *bench) template(ctx context.Context, name string) (cluster.Template, error) {
+func (b *bench) template(ctx context.Context, name string) (api.Template, error) {
 	if t, err := b.client().Template(ctx, name); err == nil {
 		return t, nil
 	}
 	file, err := image.Build(ctx, name, image.BuildOptions{Log: os.Stderr})
 	if err != nil {
-		return cluster.Template{}, err
+		return api.Template{}, err
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return cluster.Template{}, fmt.Errorf("read the template %s: %w", name, err)
+		return api.Template{}, fmt.Errorf("read the template %s: %w", name, err)
 	}
 	defer f.Close()
 	return b.client().PutTemplate(ctx, name, url.Values{"systemd": {"auto"}, "source": {"vzbench"}}, f)

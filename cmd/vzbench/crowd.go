@@ -189,7 +189,7 @@ func (b *bench) drainOnce(ctx context.Context, host string) (total float64, blac
 	if err != nil {
 		return 0, nil, err
 	}
-	slices.SortFunc(ops, func(a, b cluster.Operation) int { return a.Ended.Compare(b.Ended) })
+	slices.SortFunc(ops, func(a, b api.Operation) int { return a.Ended.Compare(b.Ended) })
 	for _, o := range ops {
 		if o.Parent == op.ID && o.Result != nil {
 			blackouts = append(blackouts, o.Result.DowntimeMS)

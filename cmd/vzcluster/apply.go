@@ -138,7 +138,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 		add("create from "+made.Template, func(ctx context.Context, cl *client.Client) (api.Container, error) {
 			return cl.Create(ctx, made)
 		})
-		old = &api.Container{Container: cluster.Container{Name: d.name, Desired: cluster.WantStopped}}
+		old = &api.Container{Name: d.name, Desired: cluster.WantStopped}
 	}
 	options, said, err := differences(settingsOf(*old), left)
 	if err != nil {

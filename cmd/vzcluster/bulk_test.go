@@ -16,7 +16,7 @@ import (
 
 func TestSelected(t *testing.T) {
 	all := []api.Container{web(), db()}
-	moved := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Result: moveResult()}
+	moved := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Result: moveResult()}
 	for args, want := range map[string]string{
 		"stop --all":                    "web db",
 		"stop -l tier=front":            "web",

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func TestExitCodes(t *testing.T) {
@@ -22,7 +21,7 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestUsageErrors(t *testing.T) {
-	f := newFake(t, map[api.Route]any{api.RouteTemplates: []cluster.Template{{Name: "a"}, {Name: "b"}}})
+	f := newFake(t, map[api.Route]any{api.RouteTemplates: []api.Template{{Name: "a"}, {Name: "b"}}})
 	for args, want := range map[string]string{
 		"":                                   "", // the help, no error
 		"frobnicate":                         "vzcluster: there is no command `frobnicate`",

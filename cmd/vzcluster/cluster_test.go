@@ -7,14 +7,13 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func TestInitJoinTokens(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: hosts()}
 	f := newFake(t, map[api.Route]any{
 		api.RouteInit: st, api.RouteJoin: st, api.RouteTokenCreate: api.TokenReply{Token: "vz1.a.b.c", ID: "a", Expires: at(9)},
-		api.RouteTokenRevoke: struct{}{}, api.RouteTokens: []cluster.Token{{ID: "a", Created: at(1), Expires: at(9), UsedBy: "host2"}},
+		api.RouteTokenRevoke: struct{}{}, api.RouteTokens: []api.Token{{ID: "a", Created: at(1), Expires: at(9), UsedBy: "host2"}},
 	})
 	if r := f.run("init", "--pool", "10.1.0.0/16", "--gateway", "10.1.0.1"); r.code != 0 || f.last() != `{"pool":"10.1.0.0/16","pool_first":"","pool_last":"","gateway":"10.1.0.1"}` {
 		t.Errorf("init: %+v, sent %s", r, f.last())
@@ -36,9 +35,9 @@ func TestInitJoinTokens(t *testing.T) {
 }
 
 func TestTemplates(t *testing.T) {
-	tpl := cluster.Template{Name: "x", Digest: "sha256:ab", Size: 5 << 20, Init: []string{"/sbin/init"}, Systemd: true, Prepared: []string{"getty masked", "udev masked"}, Hosts: []string{"host1"}, Created: at(0)}
+	tpl := api.Template{Name: "x", Digest: "sha256:ab", Size: 5 << 20, Init: []string{"/sbin/init"}, Systemd: true, Prepared: []string{"getty masked", "udev masked"}, Hosts: []string{"host1"}, Created: at(0)}
 	f := newFake(t, map[api.Route]any{
-		api.RouteTemplates: []cluster.Template{tpl}, api.RouteTemplate: tpl, api.RouteTemplatePut: tpl, api.RouteTemplateDelete: struct{}{}, api.RouteStatus: api.Errorf(api.CodeNoQuorum, "", "no leader"),
+		api.RouteTemplates: []api.Template{tpl}, api.RouteTemplate: tpl, api.RouteTemplatePut: tpl, api.RouteTemplateDelete: struct{}{}, api.RouteStatus: api.Errorf(api.CodeNoQuorum, "", "no leader"),
 	})
 	if r := f.run("template", "list"); r.stdout != "NAME  SIZE  SYSTEMD  HOSTS  CREATED\nx     5M    yes      host1  2026-03-01T12:00:00Z\n" {
 		t.Errorf("list: %+v", r)

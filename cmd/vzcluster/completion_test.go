@@ -6,13 +6,12 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func TestCompletion(t *testing.T) {
 	f := newFake(t, map[api.Route]any{
-		api.RouteContainers: []api.Container{web(), db()}, api.RouteTemplates: []cluster.Template{{Name: "busybox"}},
-		api.RouteHosts: []api.Host{{Host: cluster.Host{Name: "host1"}}, {Host: cluster.Host{Name: "host2"}}},
+		api.RouteContainers: []api.Container{web(), db()}, api.RouteTemplates: []api.Template{{Name: "busybox"}},
+		api.RouteHosts: []api.Host{{Name: "host1"}, {Name: "host2"}},
 	})
 	for line, want := range map[string]string{
 		"mig":                    "migrate",

@@ -8,7 +8,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // createMany creates --count containers as one plan: all of them, or none.
@@ -54,7 +53,7 @@ func (e *env) waitAllRun(ctx context.Context, c *cli.Context, cl *client.Client,
 		if m.Host == "" {
 			continue
 		}
-		ct := api.Container{Container: cluster.Container{ID: m.ID, Name: m.Name, Host: m.Host, State: m.State}}
+		ct := api.Container{ID: m.ID, Name: m.Name, Host: m.Host, State: m.State}
 		now, err := e.waitRunning(ctx, cl, ct, wait)
 		if err != nil {
 			return err

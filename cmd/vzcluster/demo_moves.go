@@ -87,12 +87,12 @@ func (d *demo) move(ctx context.Context, to string) error {
 }
 
 // migrate moves a container live and returns the finished operation, which must have lost nothing.
-func (d *demo) migrate(ctx context.Context, ct, to string) (op cluster.Operation, err error) {
+func (d *demo) migrate(ctx context.Context, ct, to string) (op api.Operation, err error) {
 	err = d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
 		if op, err = cl.Migrate(ctx, ct, api.MigrateRequest{To: to, Mode: "live"}); err != nil {
 			return fmt.Errorf("%s cannot be moved to %s: %w", ct, to, err)
 		}
-		op, err = d.e.follow(ctx, cl, op, func(cluster.Operation) {})
+		op, err = d.e.follow(ctx, cl, op, func(api.Operation) {})
 		return err
 	})
 	switch {
@@ -296,7 +296,7 @@ func half(cts []api.Container, keep string) []string {
 }
 
 func (d *demo) consolidate(ctx context.Context) error {
-	var op cluster.Operation
+	var op api.Operation
 	err := d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
 		plan, err := cl.Consolidate(ctx, api.PlanRequest{DryRun: true})
 		if err != nil {
@@ -310,7 +310,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 		if op, err = cl.Consolidate(ctx, api.PlanRequest{}); err != nil {
 			return err
 		}
-		if op, err = d.e.follow(ctx, cl, op, func(cluster.Operation) {}); err != nil {
+		if op, err = d.e.follow(ctx, cl, op, func(api.Operation) {}); err != nil {
 			return err
 		}
 		return errors.Join(opError(op, "the consolidation"), d.consolidated(ctx, cl, op))
@@ -339,7 +339,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 }
 
 // consolidated notes what the moves of a plan have measured.
-func (d *demo) consolidated(ctx context.Context, cl *client.Client, op cluster.Operation) error {
+func (d *demo) consolidated(ctx context.Context, cl *client.Client, op api.Operation) error {
 	for _, s := range op.Steps {
 		m, err := cl.Operation(ctx, s.Operation, 0)
 		if err != nil {

@@ -91,7 +91,7 @@ func (d *demo) template(ctx context.Context) error {
 	host := d.lab.Hosts()[0]
 	d.say.line("sending it to %s", host)
 	start = time.Now()
-	var t cluster.Template
+	var t api.Template
 	err = d.at(host, func(cl *client.Client) (err error) {
 		t, err = cl.PutTemplate(ctx, demoRecipe, url.Values{"systemd": {"auto"}, "source": {"built from " + demoRecipe}}, archive)
 		return err

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func msAt(ms int) time.Time { return time.Unix(1000, 0).Add(time.Duration(ms) * time.Millisecond) }
@@ -242,7 +241,7 @@ func TestDemoHTTP(t *testing.T) {
 func TestHalf(t *testing.T) {
 	var cts []api.Container
 	for name, host := range map[string]string{"a": "h1", "b": "h1", "keep": "h1", "c": "h2", "d": "h2", "e": "h3", "f": "h3", "g": "h3", "h": "h3"} {
-		cts = append(cts, api.Container{Container: cluster.Container{Name: name, Host: host}})
+		cts = append(cts, api.Container{Name: name, Host: host})
 	}
 	slices.SortFunc(cts, func(a, b api.Container) int { return strings.Compare(a.Name, b.Name) })
 	gone := half(cts, "keep")
@@ -323,7 +322,7 @@ func TestDemoWords(t *testing.T) {
 		{ago(49 * time.Hour), "49 hours ago"},
 		{lastLine("one\ntwo \n\n"), "two"},
 		{lastLine(""), "-"},
-		{address(api.Container{Container: cluster.Container{Addresses: []string{"10.1.2.3/16"}}}), "10.1.2.3"},
+		{address(api.Container{Addresses: []string{"10.1.2.3/16"}}), "10.1.2.3"},
 	} {
 		if c.got != c.want {
 			t.Errorf("%q, want %q", c.got, c.want)

@@ -64,7 +64,7 @@ func exported(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 	case cluster.WantRunning, cluster.WantStopped:
 		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})
 	}
-	fresh := settingsOf(api.Container{Container: cluster.Container{Hostname: ct.Name, Limits: usual}})
+	fresh := settingsOf(api.Container{Hostname: ct.Name, Limits: usual})
 	fresh["ip"] = []string{"auto"}
 	has := settingsOf(ct)
 	for _, key := range slices.Sorted(maps.Keys(has)) {

@@ -138,27 +138,27 @@ func sequence(values ...any) func() any {
 }
 
 func web() api.Container {
-	return api.Container{Container: cluster.Container{
+	return api.Container{
 		ID: 101, Name: "web", Host: "host2", Generation: 3, Desired: cluster.WantRunning, State: cluster.Running, Template: "debian-12", Digest: "sha256:abc",
 		Limits:   cluster.Limits{RAM: 512 << 20, MilliCPU: 1500, CPUUnits: 1024, Disk: 2 << 30},
 		Hostname: "web", Addresses: []string{"10.77.0.5/16"}, MAC: "02:76:7a:00:00:65", UIDBase: 1 << 20,
 		Labels: map[string]string{"tier": "front"}, Created: at(0), Placement: "host2 has the most room",
-	}}
+	}
 }
 
 func db() api.Container {
-	return api.Container{Container: cluster.Container{ID: 102, Name: "db", Host: "host1", Generation: 1, State: cluster.Stopped, Template: "busybox", Limits: cluster.Limits{RAM: 2 << 30}}}
+	return api.Container{ID: 102, Name: "db", Host: "host1", Generation: 1, State: cluster.Stopped, Template: "busybox", Limits: cluster.Limits{RAM: 2 << 30}}
 }
 
 func hosts() []api.Host {
 	capacity := cluster.Resources{MilliCPU: 4000, RAM: 8 << 30, Disk: 100 << 30}
 	return []api.Host{
 		{
-			Host:   cluster.Host{Name: "host1", Address: "10.0.0.1:7443", Gossip: "10.0.0.1:7946", State: cluster.HostActive, Voter: true, Capacity: capacity},
+			Name: "host1", Address: "10.0.0.1:7443", Gossip: "10.0.0.1:7946", State: cluster.HostActive, Voter: true, Capacity: capacity,
 			Leader: true, Alive: true, Reserved: cluster.Resources{RAM: 2 << 30}, Containers: 1,
 		},
 		{
-			Host:     cluster.Host{Name: "host2", Address: "10.0.0.2:7443", State: cluster.HostCordoned, Voter: true, Capacity: capacity},
+			Name: "host2", Address: "10.0.0.2:7443", State: cluster.HostCordoned, Voter: true, Capacity: capacity,
 			Reserved: cluster.Resources{MilliCPU: 1500, RAM: 512 << 20, Disk: 2 << 30}, OfferedCPU: 8000, Containers: 1,
 		},
 	}

@@ -59,10 +59,10 @@ func (e *env) drain(ctx context.Context, c *cli.Context, cl *client.Client) erro
 	host := c.Args().First()
 	return e.carryOut(ctx, c, planned{
 		cl: cl, what: "draining " + host, nothing: host + " has nothing to move",
-		start: func(dry bool) (cluster.Operation, error) {
+		start: func(dry bool) (api.Operation, error) {
 			return cl.Drain(ctx, host, planRequest(c, dry))
 		},
-		impossible: func(plan cluster.Operation) error {
+		impossible: func(plan api.Operation) error {
 			if c.Bool("partial") {
 				return nil
 			}
@@ -72,7 +72,7 @@ func (e *env) drain(ctx context.Context, c *cli.Context, cl *client.Client) erro
 }
 
 // mustStay refuses a plan that leaves containers on the host, and lists all of them.
-func mustStay(ctx context.Context, cl *client.Client, host string, plan cluster.Operation) error {
+func mustStay(ctx context.Context, cl *client.Client, host string, plan api.Operation) error {
 	cs, err := cl.Containers(ctx)
 	if err != nil {
 		return err

@@ -68,10 +68,10 @@ func (e *env) leave(ctx context.Context, c *cli.Context, cl *client.Client) erro
 	if !c.Bool("force") {
 		err := e.carryOut(ctx, c, planned{
 			cl: cl, what: "leaving of " + host, nothing: host + " has nothing to move", question: "take " + host + " out of the cluster?",
-			start: func(dry bool) (cluster.Operation, error) {
+			start: func(dry bool) (api.Operation, error) {
 				return cl.Leave(ctx, host, planRequest(c, dry))
 			},
-			impossible: func(plan cluster.Operation) error { return mustStay(ctx, cl, host, plan) },
+			impossible: func(plan api.Operation) error { return mustStay(ctx, cl, host, plan) },
 		})
 		if err == nil && !c.Bool("dry-run") && !c.Bool("save") {
 			e.progress("%s is no member any more", host)

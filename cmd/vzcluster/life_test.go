@@ -15,7 +15,7 @@ import (
 )
 
 func TestCreate(t *testing.T) {
-	f := newFake(t, map[api.Route]any{api.RouteCreate: web(), api.RouteTemplates: []cluster.Template{{Name: "only"}}})
+	f := newFake(t, map[api.Route]any{api.RouteCreate: web(), api.RouteTemplates: []api.Template{{Name: "only"}}})
 	base := api.CreateRequest{Template: "only", IP: "auto", Limits: cluster.Limits{RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096}}
 	for args, change := range map[string]func(*api.CreateRequest){
 		"create":                              func(*api.CreateRequest) {},
@@ -199,7 +199,7 @@ func TestStartWaits(t *testing.T) {
 			_, _, _ = ws.Read(r.Context())
 		}
 		f := newFake(t, map[api.Route]any{
-			api.RouteAction: web(), api.RouteContainer: web(), api.RouteTemplate: cluster.Template{Systemd: c.systemd}, api.RouteExec: http.HandlerFunc(session),
+			api.RouteAction: web(), api.RouteContainer: web(), api.RouteTemplate: api.Template{Systemd: c.systemd}, api.RouteExec: http.HandlerFunc(session),
 		})
 		if r := f.run("start", "web", "--wait"); r.code != 0 || asked != len(c.says) {
 			t.Errorf("%s: it was asked %d times, %+v", name, asked, r)

@@ -80,7 +80,7 @@ func TestWidth(t *testing.T) {
 	if len(lines) != 4 || len(lines[0]) != 49 || strings.Join(lines, " ") != strings.TrimSpace(op.Steps[0].Why) {
 		t.Errorf("wrapped into %q", lines)
 	}
-	text := templateRecord(cluster.Template{Name: "x", Prepared: []string{op.Steps[0].Why, "short"}}).text
+	text := templateRecord(api.Template{Name: "x", Prepared: []string{op.Steps[0].Why, "short"}}).text
 	for line := range strings.Lines(text) {
 		if len(line) > lineMost+1 {
 			t.Errorf("too long: %s", line)
@@ -95,7 +95,7 @@ func TestWidth(t *testing.T) {
 func TestJSONFields(t *testing.T) {
 	f := newFake(t, map[api.Route]any{
 		api.RouteContainers: []api.Container{web()}, api.RouteContainer: web(), api.RouteHosts: hosts(), api.RouteStatus: api.Status{Host: "host1", Joined: true},
-		api.RouteTokens: []cluster.Token{{ID: "x"}}, api.RouteTemplates: []cluster.Template{{Name: "x"}}, api.RouteOperations: []cluster.Operation{{ID: "x"}},
+		api.RouteTokens: []api.Token{{ID: "x"}}, api.RouteTemplates: []api.Template{{Name: "x"}}, api.RouteOperations: []api.Operation{{ID: "x"}},
 	})
 	for args, want := range map[string]string{
 		"ls":             "id name host state addresses generation",
@@ -139,7 +139,7 @@ func TestEmptyLists(t *testing.T) {
 
 func TestStatus(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: hosts(), Containers: []api.Container{web(), db()}}
-	st.Operations = []cluster.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: at(0)}}
+	st.Operations = []api.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: at(0)}}
 	f := newFake(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
 	want := `leader host1, quorum, 2 hosts (1 down), 2 containers (1 running), asked host1
 
@@ -245,9 +245,9 @@ last move   host1 -> host2, live, blackout 143 ms, total 2100 ms, 3M
 }
 
 func TestOperations(t *testing.T) {
-	mig := cluster.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0), Ended: at(3), Result: moveResult()}
+	mig := api.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0), Ended: at(3), Result: moveResult()}
 	drain := plan(cluster.OpFailed, "done", "failed")
-	f := newFake(t, map[api.Route]any{api.RouteOperations: []cluster.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
+	f := newFake(t, map[api.Route]any{api.RouteOperations: []api.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
 	want := `ID   KIND     STATUS  WHAT                STARTED               TOOK  ERROR
 m    migrate  done    101 host2 -> host1  2026-03-01T12:00:00Z  3s    -
 op9  drain    failed  host2, 2 moves      2026-03-01T12:00:00Z  -     -
@@ -266,16 +266,16 @@ op9  drain    failed  host2, 2 moves      2026-03-01T12:00:00Z  -     -
 // Whether a container can be moved live is said before anyone tries.
 func TestMovable(t *testing.T) {
 	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
-	for want, c := range map[string]cluster.Container{
+	for want, c := range map[string]api.Container{
 		"-":   {State: cluster.Stopped, Verdict: &verdict},
 		"yes": {State: cluster.Running, Verdict: &cluster.Verdict{}},
 		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {State: cluster.Running, Verdict: &verdict},
 	} {
-		if got := movable(api.Container{Container: c}); got != want {
+		if got := movable(c); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if got := obstacles(api.Container{Container: cluster.Container{State: cluster.Running, Verdict: &verdict}}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
+	if got := obstacles(api.Container{State: cluster.Running, Verdict: &verdict}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
 		t.Errorf("show says %q", got)
 	}
 }

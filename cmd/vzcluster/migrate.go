@@ -57,7 +57,7 @@ func (e *env) migrate(ctx context.Context, c *cli.Context, cl *client.Client) er
 // move carries a migration out. If the mode is free and the rounds have shown that a live one cannot keep the downtime, post-copy is
 // tried where the cluster's settings allow it; the target has kept the layer for that. In mode auto a failed dump or restore is
 // followed by a near-live migration.
-func (e *env) move(ctx context.Context, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest) (cluster.Operation, error) {
+func (e *env) move(ctx context.Context, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest) (api.Operation, error) {
 	op, err := cl.Migrate(ctx, ct, r)
 	if err == nil {
 		op, err = e.followMove(ctx, c, cl, ct, op)
@@ -122,7 +122,7 @@ func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 }
 
 // moveError says why a migration has not moved its container.
-func moveError(ct string, op cluster.Operation) error {
+func moveError(ct string, op api.Operation) error {
 	if op.Status == cluster.OpAborted && op.Refused {
 		return api.Errorf(api.CodeRefused, "", "%s is still on %s and runs: %s", ct, op.From, dash(op.Error))
 	}
@@ -137,7 +137,7 @@ func moveError(ct string, op cluster.Operation) error {
 }
 
 // moved prints what a migration measured, or fails with its reason.
-func (e *env) moved(c *cli.Context, ct string, op cluster.Operation) error {
+func (e *env) moved(c *cli.Context, ct string, op api.Operation) error {
 	if err := moveError(ct, op); err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ func moveResult() *cluster.MoveResult {
 }
 
 func TestMigrate(t *testing.T) {
-	op := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0)}
+	op := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0)}
 	committed, done := op, op
 	committed.Status, done.Status, done.Result = cluster.OpCommitted, cluster.OpDone, moveResult()
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: sequence(op, committed, done)})
@@ -33,7 +33,7 @@ func TestMigrate(t *testing.T) {
 }
 
 func TestMigrateWide(t *testing.T) {
-	op := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2", To: "host1", Mode: "live"}
+	op := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, From: "host2", To: "host1", Mode: "live"}
 	done := op
 	done.Status, done.Result = cluster.OpDone, moveResult()
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: done})
@@ -50,14 +50,17 @@ dump       80 ms
 }
 
 // watched is a migration whose stages are seen one after the other.
-func watched() (begun cluster.Operation, seen func() any) {
-	begun = cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0)}
+func watched() (begun api.Operation, seen func() any) {
+	begun = api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0)}
 	done := begun
 	done.Status, done.Result, done.Ended = cluster.OpDone, moveResult(), at(2)
 	stages := []cluster.Stage{{Name: "copying the layer", Bytes: 120 << 20, Of: 480 << 20}, {Name: "copying the memory, round 2", Bytes: 5}, {Name: "frozen, the rest is sent"}, {Name: "on host1, clearing up"}}
-	upTo := func(n int) *cluster.Progress { return &cluster.Progress{Stages: stages[:n]} }
-	return begun, sequence(api.Operation{Operation: begun}, api.Operation{Operation: begun, Progress: upTo(1)}, api.Operation{Operation: begun, Progress: upTo(1)},
-		api.Operation{Operation: begun, Progress: upTo(2)}, api.Operation{Operation: done, Progress: upTo(4)})
+	upTo := func(op api.Operation, n int) api.Operation {
+		op.Progress = &cluster.Progress{Stages: stages[:n]}
+		return op
+	}
+	return begun, sequence(begun, upTo(begun, 1), upTo(begun, 1),
+		upTo(begun, 2), upTo(done, 4))
 }
 
 // Progress is a line per stage, or on a terminal one line that is rewritten and gone in the end. Programs see none of it.
@@ -93,7 +96,8 @@ func TestWatch(t *testing.T) {
 	}
 	ct := web()
 	ct.State, ct.Progress = cluster.Migrating, &cluster.Progress{Stages: []cluster.Stage{{Name: "copying the layer", Bytes: 1 << 20, Of: 4 << 20}}}
-	f = newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: api.Operation{Operation: begun, Progress: ct.Progress}})
+	begun.Progress = ct.Progress
+	f = newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: begun})
 	for _, args := range [][]string{{"ls"}, {"operation", "show", "op1"}} {
 		if r := f.run(args...); !strings.Contains(r.stdout, "copying the layer, 1 MiB of 4 MiB") {
 			t.Errorf("%v shows %+v", args, r)
@@ -102,7 +106,7 @@ func TestWatch(t *testing.T) {
 }
 
 func TestMigrateStopped(t *testing.T) {
-	done := cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", To: "host2", Mode: "offline", Result: moveResult()}
+	done := api.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", To: "host2", Mode: "offline", Result: moveResult()}
 	done.Result.To, done.Result.DowntimeMS = "host2", 0
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	if r := f.run("migrate", "bx"); r != (result{0, "bx is on host2 now (it does not run)\n", ""}) {
@@ -111,7 +115,7 @@ func TestMigrateStopped(t *testing.T) {
 }
 
 func TestMigrateJSON(t *testing.T) {
-	done := cluster.Operation{ID: "op1", Status: cluster.OpDone, From: "host2", To: "host1", Mode: "offline", Result: moveResult()}
+	done := api.Operation{ID: "op1", Status: cluster.OpDone, From: "host2", To: "host1", Mode: "offline", Result: moveResult()}
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	fields := func(text string) []string {
 		var m map[string]any
@@ -136,7 +140,7 @@ func TestMigrateJSON(t *testing.T) {
 }
 
 func TestMigrateFails(t *testing.T) {
-	aborted := cluster.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", To: "host1", Error: "criu was killed"}
+	aborted := api.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", To: "host1", Error: "criu was killed"}
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: aborted})
 	if r := f.run("migrate", "web"); r.code != 1 || r.stdout != "" || !strings.Contains(r.stderr, "the migration of web was undone, it is still on host2: criu was killed") {
 		t.Errorf("aborted: %+v", r)
@@ -174,8 +178,8 @@ func TestMigrateCheck(t *testing.T) {
 	}
 }
 
-func plan(status cluster.OperationStatus, steps ...string) cluster.Operation {
-	op := cluster.Operation{ID: "op9", Kind: cluster.OpDrain, Host: "host2", Status: status, Started: at(0)}
+func plan(status cluster.OperationStatus, steps ...string) api.Operation {
+	op := api.Operation{ID: "op9", Kind: cluster.OpDrain, Host: "host2", Status: status, Started: at(0)}
 	for i, s := range steps {
 		m := cluster.Move{Container: 101 + i, Name: []string{"web", "db"}[i], From: "host2", To: "host1", Why: "room", Status: s}
 		if s == "done" {
@@ -193,7 +197,7 @@ func TestDrain(t *testing.T) {
 			api.RouteDrain:           sequence(plan(cluster.OpRunning, "", ""), plan(cluster.OpRunning, "running", "")),
 			api.RouteLeave:           sequence(plan(cluster.OpRunning, "", ""), plan(cluster.OpRunning, "running", "")),
 			"GET /v1/operations/op9": sequence(plan(cluster.OpRunning, "done", "running"), plan(cluster.OpDone, "done", "done")),
-			"GET /v1/operations/mig": cluster.Operation{ID: "mig", Status: cluster.OpDone, Result: moveResult()},
+			"GET /v1/operations/mig": api.Operation{ID: "mig", Status: cluster.OpDone, Result: moveResult()},
 		}
 	}
 	f := newFake(t, answers())
@@ -233,7 +237,7 @@ func TestDrain(t *testing.T) {
 }
 
 func TestImpossibleDrain(t *testing.T) {
-	refused := cluster.Operation{Kind: cluster.OpDrain, Host: "host2", Status: cluster.OpDone, Error: "host2 cannot be emptied: 2 containers must stay: web: no room; big: no room"}
+	refused := api.Operation{Kind: cluster.OpDrain, Host: "host2", Status: cluster.OpDone, Error: "host2 cannot be emptied: 2 containers must stay: web: no room; big: no room"}
 	stays := []api.Container{web(), db(), web()}
 	stays[2].ID, stays[2].Name = 103, "big"
 	f := newFake(t, map[api.Route]any{api.RouteDrain: refused, api.RouteContainers: stays})
@@ -250,7 +254,7 @@ func TestImpossibleDrain(t *testing.T) {
 }
 
 func TestConsolidate(t *testing.T) {
-	nothing := cluster.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"}
+	nothing := api.Operation{Kind: cluster.OpConsolidate, Error: "no host can be freed: none has containers"}
 	f := newFake(t, map[api.Route]any{api.RouteConsolidate: func() any { return nothing }})
 	if r := f.runWith(onTerminal, "", "consolidate", "--max", "2"); r != (result{0, "no host can be freed: none has containers\n", ""}) {
 		t.Errorf("nothing to do: %+v", r)
@@ -267,8 +271,8 @@ func TestConsolidate(t *testing.T) {
 }
 
 func TestPostCopyWhenTheRoundsDoNotSuffice(t *testing.T) {
-	refused := cluster.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true, To: "host1", Mode: cluster.ModeLive}
-	done := cluster.Operation{ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone, Mode: cluster.ModePostCopy, Result: moveResult()}
+	refused := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpAborted, Refused: true, To: "host1", Mode: cluster.ModeLive}
+	done := api.Operation{ID: "op2", Kind: cluster.OpMigrate, Status: cluster.OpDone, Mode: cluster.ModePostCopy, Result: moveResult()}
 	for _, c := range []struct {
 		mode    string
 		allowed bool

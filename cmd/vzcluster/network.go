@@ -56,7 +56,7 @@ func (e *env) listNetworks(ctx context.Context, c *cli.Context, cl *client.Clien
 }
 
 func (e *env) createNetwork(ctx context.Context, c *cli.Context, cl *client.Client) error {
-	n := cluster.Network{Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat")}
+	n := api.Network{Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat")}
 	kinds := 0
 	for kind, given := range map[cluster.NetworkKind]bool{
 		cluster.NetworkOverlay: c.Bool("overlay") || c.IsSet("vni"), cluster.NetworkVLAN: c.IsSet("vlan"), cluster.NetworkBridge: c.IsSet("bridge"),
@@ -77,7 +77,7 @@ func (e *env) createNetwork(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err != nil {
 		return err
 	}
-	return e.show(c, made, networkView([]cluster.Network{made}))
+	return e.show(c, made, networkView([]api.Network{made}))
 }
 
 func (e *env) dropNetwork(ctx context.Context, c *cli.Context, cl *client.Client) error {
@@ -95,10 +95,10 @@ func (e *env) addPool(ctx context.Context, c *cli.Context, cl *client.Client) er
 	if err != nil {
 		return err
 	}
-	return e.show(c, n, networkView([]cluster.Network{n}))
+	return e.show(c, n, networkView([]api.Network{n}))
 }
 
-func networkView(ns []cluster.Network) view {
+func networkView(ns []api.Network) view {
 	v := view{head: []string{"NAME", "KIND", "NUMBER", "POOLS", "ADDRESSES", "GATEWAYS", "NAT"}, most: lineMost}
 	for _, n := range ns {
 		var pools, ranges, gateways []string
@@ -117,7 +117,7 @@ func networkView(ns []cluster.Network) view {
 }
 
 // networkNumber is what tells a network apart from others of its kind.
-func networkNumber(n cluster.Network) string {
+func networkNumber(n api.Network) string {
 	switch {
 	case n.VLAN != 0:
 		return strconv.Itoa(n.VLAN)

@@ -13,7 +13,7 @@ func TestNetworkCommands(t *testing.T) {
 	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Rules: []cluster.FirewallRule{{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}}}
 	f := newFake(t, map[api.Route]any{
 		api.RouteContainer: ct, api.RouteSet: ct,
-		api.RouteNetworks: []cluster.Network{{Name: "default", Kind: cluster.NetworkLAN}}, api.RouteNetworkAddPool: cluster.Network{Name: "default"},
+		api.RouteNetworks: []api.Network{{Name: "default", Kind: cluster.NetworkLAN}}, api.RouteNetworkAddPool: api.Network{Name: "default"},
 	})
 	for args, want := range map[string]string{
 		"network add-pool default fd00::/64":            `{"prefix":"fd00::/64","first":"","last":""}`,

@@ -54,17 +54,16 @@ func operationCommand(e *env) *cli.Command {
 					if err != nil {
 						return err
 					}
-					return e.show(c, op, operationRecord(api.Operation{Operation: op}))
+					return e.show(c, op, operationRecord(op))
 				}),
 			},
 		},
 	}
 }
 
-func operationRecord(op api.Operation) view {
-	o := op.Operation
+func operationRecord(o api.Operation) view {
 	text := record("id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "what", about(o), "mode", o.Mode, "part of", o.Parent,
-		"stage", stageNow(op), "started", moment(o.Started), "took", took(o), "why", o.Why, "turn", roundText(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
+		"stage", stageNow(o), "started", moment(o.Started), "took", took(o), "why", o.Why, "turn", roundText(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
 	if len(o.Steps) > 0 {
 		text += "\n" + explained(o).table() + keptText(o)
 	}

@@ -86,13 +86,13 @@ func (e *env) adoptOrphan(ctx context.Context, c *cli.Context, cl *client.Client
 		e.progress("%s: %s", o.Name, note)
 	}
 	if adoption.Container == nil {
-		v := *adoption.Volumes[0]
-		return e.show(c, v, volumeView([]cluster.Volume{v}, nil))
+		v := adoption.Volumes[0]
+		return e.show(c, v, volumeView([]api.Volume{v}, nil))
 	}
 	for _, v := range adoption.Volumes {
 		e.progress("%s: volume %s was adopted with it", o.Name, v.Name)
 	}
-	return e.showContainer(c, api.Container{Container: *adoption.Container})
+	return e.showContainer(c, *adoption.Container)
 }
 
 func (e *env) removeOrphans(ctx context.Context, c *cli.Context, cl *client.Client) error {

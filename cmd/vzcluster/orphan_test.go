@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func deletes(f *fake) bool {
@@ -15,7 +14,7 @@ func deletes(f *fake) bool {
 
 func TestOrphanRemoveNeedsOneOrphanAndConsent(t *testing.T) {
 	orphan := func(id, host string) api.Orphan {
-		return api.Orphan{Orphan: cluster.Orphan{ID: id, Name: "web", Host: host}}
+		return api.Orphan{ID: id, Name: "web", Host: host}
 	}
 	f := newFake(t, map[api.Route]any{
 		api.RouteOrphanRemove: struct{}{},
@@ -43,8 +42,8 @@ func TestOrphanRemoveNeedsOneOrphanAndConsent(t *testing.T) {
 
 func TestForcedLeaveListsAndAsks(t *testing.T) {
 	loss := api.RemovedHost{
-		Containers: []*cluster.Container{{ID: 101, Name: "db"}, {ID: 102, Name: "old", Trashed: at(5)}},
-		Volumes:    []*cluster.Volume{{Name: "pgdata"}},
+		Containers: []api.Container{{ID: 101, Name: "db"}, {ID: 102, Name: "old", Trashed: at(5)}},
+		Volumes:    []api.Volume{{Name: "pgdata"}},
 	}
 	f := newFake(t, map[api.Route]any{api.RouteHostRemovePreview: loss, api.RouteHostRemove: loss})
 	for _, flags := range [][]string{{}, {"--dry-run"}} {

@@ -35,7 +35,7 @@ func consolidateCommand(e *env) *cli.Command {
 			}
 			return e.carryOut(ctx, c, planned{
 				cl: cl, what: "consolidation", nothing: "no host can be freed",
-				start: func(dry bool) (cluster.Operation, error) {
+				start: func(dry bool) (api.Operation, error) {
 					r := planRequest(c, dry)
 					r.Max, r.Steps, r.Park = limit, steps, c.Bool("park")
 					return cl.Consolidate(ctx, r)
@@ -54,7 +54,7 @@ func savedPlan(file string) ([]cluster.Move, error) {
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "", "plan: %v", err)
 	}
-	var op cluster.Operation
+	var op api.Operation
 	if err := json.Unmarshal(raw, &op); err != nil || len(op.Steps) == 0 {
 		return nil, api.Errorf(api.CodeUsage, "save one with `vzcluster consolidate --dry-run -o json`", "plan: %s holds no plan", file)
 	}
@@ -78,8 +78,8 @@ type planned struct {
 	cl            *client.Client
 	what, nothing string
 	question      string // asked even when nothing is moved; empty: whether the moves are to be made
-	start         func(dry bool) (cluster.Operation, error)
-	impossible    func(plan cluster.Operation) error // why a plan would be refused; may be nil
+	start         func(dry bool) (api.Operation, error)
+	impossible    func(plan api.Operation) error // why a plan would be refused; may be nil
 }
 
 // carryOut shows the plan, asks on a terminal, starts it, and follows it to its end.
@@ -132,7 +132,7 @@ func (e *env) carryOut(ctx context.Context, c *cli.Context, p planned) error {
 }
 
 // agreed asks on a terminal whether a plan is to be carried out.
-func (e *env) agreed(c *cli.Context, plan cluster.Operation, p planned) error {
+func (e *env) agreed(c *cli.Context, plan api.Operation, p planned) error {
 	switch {
 	case c.Bool("yes"), !e.terminal(e.stdin):
 		return nil
@@ -145,7 +145,7 @@ func (e *env) agreed(c *cli.Context, plan cluster.Operation, p planned) error {
 }
 
 // showPlan prints a plan; one without moves is a sentence, unless it is refused: then the refusal is said instead.
-func (e *env) showPlan(c *cli.Context, op cluster.Operation, p planned, refused error) error {
+func (e *env) showPlan(c *cli.Context, op api.Operation, p planned, refused error) error {
 	v := planView(op)
 	if c.Bool("explain") {
 		v = explained(op)
@@ -165,7 +165,7 @@ func (e *env) showPlan(c *cli.Context, op cluster.Operation, p planned, refused 
 }
 
 // keptText lists what a plan leaves alone.
-func keptText(op cluster.Operation) string {
+func keptText(op api.Operation) string {
 	if len(op.Kept) == 0 {
 		return ""
 	}
@@ -173,9 +173,9 @@ func keptText(op cluster.Operation) string {
 }
 
 // followPlan prints every step as it changes, with its blackout.
-func (e *env) followPlan(ctx context.Context, cl *client.Client, op cluster.Operation) (cluster.Operation, error) {
+func (e *env) followPlan(ctx context.Context, cl *client.Client, op api.Operation) (api.Operation, error) {
 	seen := map[int]string{}
-	return e.follow(ctx, cl, op, func(op cluster.Operation) {
+	return e.follow(ctx, cl, op, func(op api.Operation) {
 		for i, s := range op.Steps {
 			if s.Status == "" || seen[i] == s.Status {
 				continue
@@ -196,7 +196,7 @@ func (e *env) followPlan(ctx context.Context, cl *client.Client, op cluster.Oper
 }
 
 // opError is the error that an ended operation means for the command, or nil.
-func opError(op cluster.Operation, what string) error {
+func opError(op api.Operation, what string) error {
 	if op.Status != cluster.OpFailed && op.Status != cluster.OpAborted {
 		return nil
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func planCommand(e *env) *cli.Command {
@@ -20,7 +19,7 @@ func planCommand(e *env) *cli.Command {
 				if err != nil {
 					return err
 				}
-				return e.show(c, op, operationRecord(api.Operation{Operation: op}))
+				return e.show(c, op, operationRecord(op))
 			}),
 		}
 	}
@@ -36,7 +35,7 @@ func planCommand(e *env) *cli.Command {
 					if err != nil {
 						return err
 					}
-					plans := []cluster.Operation{}
+					plans := []api.Operation{}
 					for _, op := range ops {
 						if op.IsPlan() {
 							plans = append(plans, op)
@@ -78,7 +77,7 @@ func rebalanceCommand(e *env) *cli.Command {
 			}
 			return e.carryOut(ctx, c, planned{
 				cl: cl, what: "rebalancing", nothing: "hosts are full alike",
-				start: func(dry bool) (cluster.Operation, error) {
+				start: func(dry bool) (api.Operation, error) {
 					r := planRequest(c, dry)
 					r.Imbalance = points
 					return cl.Rebalance(ctx, r)
@@ -98,7 +97,7 @@ func maintainCommand(e *env) *cli.Command {
 		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return e.carryOut(ctx, c, planned{
 				cl: cl, what: "maintenance", nothing: "there is nothing to maintain",
-				start: func(dry bool) (cluster.Operation, error) {
+				start: func(dry bool) (api.Operation, error) {
 					r := planRequest(c, dry)
 					r.Hosts, r.Hook = c.Args().Slice(), c.String("hook")
 					return cl.Maintain(ctx, r)
@@ -114,7 +113,7 @@ func planRequest(c *cli.Context, dry bool) api.PlanRequest {
 }
 
 // saved tells what to do with a plan that waits for approval.
-func (e *env) saved(c *cli.Context, op cluster.Operation) error {
+func (e *env) saved(c *cli.Context, op api.Operation) error {
 	e.progress("plan %s is saved: `vzcluster plan show %s` shows it, `vzcluster plan approve %s` has it carried out", op.ID, op.ID, op.ID)
 	v := planView(op)
 	if c.Bool("explain") {
@@ -124,7 +123,7 @@ func (e *env) saved(c *cli.Context, op cluster.Operation) error {
 }
 
 // roundText says how far a maintenance is.
-func roundText(o cluster.Operation) string {
+func roundText(o api.Operation) string {
 	if o.Round == nil {
 		return ""
 	}

@@ -9,8 +9,8 @@ import (
 )
 
 func TestPlansAreSavedAndActedOn(t *testing.T) {
-	op := cluster.Operation{ID: "p1", Kind: cluster.OpRebalance, Status: cluster.OpProposed, Steps: []cluster.Move{{Name: "web", From: "h1", To: "h2", Why: "h1 is 80% full", Status: cluster.StepWithdrawn, Reason: "web is on h3 now"}}}
-	f := newFake(t, map[api.Route]any{api.RouteRebalance: op, api.RoutePlanAction: op, api.RouteOperations: []cluster.Operation{op, {ID: "m", Kind: cluster.OpMigrate}}})
+	op := api.Operation{ID: "p1", Kind: cluster.OpRebalance, Status: cluster.OpProposed, Steps: []cluster.Move{{Name: "web", From: "h1", To: "h2", Why: "h1 is 80% full", Status: cluster.StepWithdrawn, Reason: "web is on h3 now"}}}
+	f := newFake(t, map[api.Route]any{api.RouteRebalance: op, api.RoutePlanAction: op, api.RouteOperations: []api.Operation{op, {ID: "m", Kind: cluster.OpMigrate}}})
 	r := f.run("rebalance", "--save", "--partial", "--imbalance", "7")
 	if got := f.last(); r.code != 0 || !strings.Contains(got, `"save":true,"partial":true,"imbalance":7`) || !strings.Contains(r.stderr, "plan approve p1") {
 		t.Errorf("exit %d: %s\n%s", r.code, got, r.stderr)
@@ -45,11 +45,11 @@ func TestSettingsChangeWhatIsSaid(t *testing.T) {
 }
 
 func TestHostSet(t *testing.T) {
-	h := api.Host{Host: cluster.Host{Name: "h1", Reserve: cluster.Resources{MilliCPU: 500}}}
+	h := api.Host{Name: "h1", Reserve: cluster.Resources{MilliCPU: 500}}
 	f := newFake(t, map[api.Route]any{
 		api.RouteHosts: []api.Host{h}, api.RouteHostSet: h, api.RouteHostPower: h,
 		api.RouteHostRemovePreview: api.RemovedHost{},
-		api.RouteHostRemove:        api.RemovedHost{Kept: []*cluster.Volume{{Name: "site", Kept: cluster.Keeper{Container: "db (101)", Host: "h1"}}}},
+		api.RouteHostRemove:        api.RemovedHost{Kept: []api.Volume{{Name: "site", Kept: cluster.Keeper{Container: "db (101)", Host: "h1"}}}},
 	})
 	r := f.run("host", "set", "h1", "--label", "zone=b", "--reserve-ram", "2G", "--power", "command", "--power-hook", "switch")
 	if got := f.last(); r.code != 0 || !strings.Contains(got, `"milli_cpu":500,"ram":2147483648`) || !strings.Contains(got, `"power":{"method":"command","hook":"switch"}`) {

@@ -10,7 +10,7 @@ import (
 
 func TestCreateManyWithRules(t *testing.T) {
 	f := newFake(t, map[api.Route]any{
-		api.RouteTemplates: []cluster.Template{{Name: "deb"}},
+		api.RouteTemplates: []api.Template{{Name: "deb"}},
 		api.RouteCreateMany: []api.Created{
 			{ID: 101, Name: "web-1", Host: "h1", Why: "h1 has the most room", Addresses: []string{"10.0.0.2/16"}},
 			{ID: 102, Name: "web-2", Why: "no host can take it"},
@@ -45,9 +45,9 @@ func TestCreateManyWithRules(t *testing.T) {
 
 // Of a container's rules `set` changes only what is said, and takes away what is none.
 func TestSetRules(t *testing.T) {
-	old := api.Container{Container: cluster.Container{ID: 101, Name: "web", Rules: cluster.Rules{
+	old := api.Container{ID: 101, Name: "web", Rules: cluster.Rules{
 		Group: "web", MaxPerHost: 2, Pinned: "h1", Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},
-	}}}
+	}}
 	f := newFake(t, map[api.Route]any{api.RouteContainer: old, api.RouteSet: old})
 	if r := f.run("set", "web", "--max-per-host", "1", "--constraint", "none", "--pin", "none"); r.code != 0 {
 		t.Fatal(r.stderr)

@@ -14,7 +14,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
@@ -164,7 +163,7 @@ func (e *env) sendTemplate(ctx context.Context, c *cli.Context, cl *client.Clien
 	for _, p := range t.Prepared {
 		e.progress("prepared: %s", p)
 	}
-	return e.show(c, t, templateView([]cluster.Template{t}))
+	return e.show(c, t, templateView([]api.Template{t}))
 }
 
 // open opens what a template is made of; - is stdin.

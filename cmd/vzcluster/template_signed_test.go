@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 func TestSignedTemplate(t *testing.T) {
@@ -25,7 +24,7 @@ func TestSignedTemplate(t *testing.T) {
 		var source atomic.Value
 		f := newFake(t, map[api.Route]any{api.RouteTemplatePut: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			source.Store(r.URL.Query().Get("source"))
-			_ = json.NewEncoder(w).Encode(cluster.Template{Name: "signed"})
+			_ = json.NewEncoder(w).Encode(api.Template{Name: "signed"})
 		})})
 		r := f.run(strings.Fields("template import signed " + args)...)
 		says, sent := source.Load().(string)

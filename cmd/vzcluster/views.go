@@ -112,7 +112,7 @@ func role(h api.Host) string {
 	return "-"
 }
 
-func tokenView(ts []cluster.Token) view {
+func tokenView(ts []api.Token) view {
 	v := view{head: []string{"ID", "CREATED", "EXPIRES", "USED BY"}}
 	for _, t := range ts {
 		v.names = append(v.names, t.ID)
@@ -121,7 +121,7 @@ func tokenView(ts []cluster.Token) view {
 	return v
 }
 
-func templateView(ts []cluster.Template) view {
+func templateView(ts []api.Template) view {
 	v := view{head: []string{"NAME", "SIZE", "SYSTEMD", "HOSTS", "CREATED", "INIT", "DIGEST"}, wide: 2}
 	for _, t := range ts {
 		v.names = append(v.names, t.Name)
@@ -130,7 +130,7 @@ func templateView(ts []cluster.Template) view {
 	return v
 }
 
-func templateRecord(t cluster.Template) view {
+func templateRecord(t api.Template) view {
 	var prepared []string
 	for _, p := range t.Prepared {
 		prepared = append(prepared, strings.Join(wrap(p, lineMost-12), "\n  "))
@@ -139,7 +139,7 @@ func templateRecord(t cluster.Template) view {
 		"systemd", yes(t.Systemd), "hosts", strings.Join(t.Hosts, ", "), "created", moment(t.Created), "prepared", strings.Join(prepared, "\n"))}
 }
 
-func operationView(ops []cluster.Operation) view {
+func operationView(ops []api.Operation) view {
 	v := view{head: []string{"ID", "KIND", "STATUS", "WHAT", "STARTED", "TOOK", "ERROR"}, most: lineMost}
 	for _, o := range ops {
 		v.names = append(v.names, o.ID)
@@ -149,7 +149,7 @@ func operationView(ops []cluster.Operation) view {
 }
 
 // about says what an operation is about.
-func about(o cluster.Operation) string {
+func about(o api.Operation) string {
 	switch o.Kind {
 	case cluster.OpMigrate:
 		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, o.To)
@@ -170,14 +170,14 @@ func moves(n int) string {
 	return fmt.Sprintf("%d moves", n)
 }
 
-func took(o cluster.Operation) string {
+func took(o api.Operation) string {
 	if o.Ended.IsZero() {
 		return "-"
 	}
 	return o.Ended.Sub(o.Started).Round(time.Millisecond).String()
 }
 
-func planView(o cluster.Operation) view {
+func planView(o api.Operation) view {
 	v := view{head: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "WHY"}, most: lineMost}
 	for i, m := range o.Steps {
 		v.names = append(v.names, m.Name)
@@ -191,7 +191,7 @@ func planView(o cluster.Operation) view {
 }
 
 // explained is a plan with what each move gains and costs, and its reasons in full.
-func explained(o cluster.Operation) view {
+func explained(o api.Operation) view {
 	v := planView(o).cut(false)
 	if !slices.ContainsFunc(o.Steps, func(m cluster.Move) bool { return m.Cost != (cluster.MoveCost{}) }) {
 		return v

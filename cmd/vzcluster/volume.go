@@ -47,7 +47,7 @@ func volumeCommand(e *env) *cli.Command {
 }
 
 func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
-	v := cluster.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), Many: c.Bool("many")}
+	v := api.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), Many: c.Bool("many")}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
 		return usagef(c, "--on and --shared are about a folder, and there is none: a volume without one is where its container is")
 	}
@@ -65,7 +65,7 @@ func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *client.Clien
 	if err != nil {
 		return err
 	}
-	return e.show(c, made, volumeView([]cluster.Volume{made}, nil))
+	return e.show(c, made, volumeView([]api.Volume{made}, nil))
 }
 
 func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
@@ -109,7 +109,7 @@ func (e *env) dropVolume(ctx context.Context, c *cli.Context, cl *client.Client)
 	return e.show(c, map[string]string{"removed": name}, view{names: []string{name}, text: "removed " + name + "\n"})
 }
 
-func volumeView(vs []cluster.Volume, cs []api.Container) view {
+func volumeView(vs []api.Volume, cs []api.Container) view {
 	v := view{head: []string{"NAME", "FOLDER", "HOST", "CONTAINERS"}}
 	for _, vol := range vs {
 		folder, host := vol.Source, cmp.Or(vol.Host, "all")

@@ -8,11 +8,11 @@ import (
 )
 
 func TestVolumes(t *testing.T) {
-	user := api.Container{Container: cluster.Container{ID: 101, Name: "db", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}}
+	user := api.Container{ID: 101, Name: "db", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}
 	f := newFake(t, map[api.Route]any{
-		api.RouteVolumes:      []cluster.Volume{{Name: "data", Source: "/srv/data", Host: "host1"}, {Name: "own", Source: "own.1", Host: "host2"}, {Name: "new", Source: "new.1"}, {Name: "site", Source: "/mnt/site"}},
+		api.RouteVolumes:      []api.Volume{{Name: "data", Source: "/srv/data", Host: "host1"}, {Name: "own", Source: "own.1", Host: "host2"}, {Name: "new", Source: "new.1"}, {Name: "site", Source: "/mnt/site"}},
 		api.RouteContainers:   []api.Container{user},
-		api.RouteVolumeCreate: cluster.Volume{Name: "big", Source: "big.1"},
+		api.RouteVolumeCreate: api.Volume{Name: "big", Source: "big.1"},
 	})
 	want := `NAME  FOLDER                    HOST   CONTAINERS
 data  /srv/data                 host1  db

@@ -16,20 +16,18 @@ import (
 const watchEvery = 250 * time.Millisecond
 
 // follow waits until an operation has ended and calls back for every state of it that it sees, the last one included.
-func (e *env) follow(ctx context.Context, cl *client.Client, op cluster.Operation, saw func(cluster.Operation)) (cluster.Operation, error) {
-	ask := func() (api.Operation, error) {
-		next, err := cl.Operation(ctx, op.ID, time.Second)
-		return api.Operation{Operation: next}, err
-	}
-	return e.followBy(ctx, op, ask, func(op api.Operation) { saw(op.Operation) })
+func (e *env) follow(ctx context.Context, cl *client.Client, op api.Operation, saw func(api.Operation)) (api.Operation, error) {
+	ask := func() (api.Operation, error) { return cl.Operation(ctx, op.ID, time.Second) }
+	return e.followBy(ctx, op, ask, saw)
 }
 
-func (e *env) followBy(ctx context.Context, op cluster.Operation, ask func() (api.Operation, error), saw func(api.Operation)) (cluster.Operation, error) {
-	now := api.Operation{Operation: op}
+func (e *env) followBy(ctx context.Context, op api.Operation, ask func() (api.Operation, error), saw func(api.Operation)) (api.Operation, error) {
+	now := op
 	for {
 		saw(now)
+		now.Progress = nil              // the result does not include it
 		if now.Final() || op.ID == "" { // an operation with nothing to do may have no record
-			return now.Operation, nil
+			return now, nil
 		}
 		asked := time.Now()
 		next, err := ask()
@@ -38,7 +36,7 @@ func (e *env) followBy(ctx context.Context, op cluster.Operation, ask func() (ap
 		}
 		if err != nil {
 			e.progress("it goes on without being watched; `vzcluster operation show %s` shows how far it is", op.ID)
-			return now.Operation, err
+			return now, err
 		}
 		now = next
 	}
@@ -46,7 +44,7 @@ func (e *env) followBy(ctx context.Context, op cluster.Operation, ask func() (ap
 
 // followMove follows a migration and shows how far it is: on a terminal in one line that changes, else in a line per stage.
 // Formats for programs show nothing.
-func (e *env) followMove(ctx context.Context, c *cli.Context, cl *client.Client, what string, op cluster.Operation) (cluster.Operation, error) {
+func (e *env) followMove(ctx context.Context, c *cli.Context, cl *client.Client, what string, op api.Operation) (api.Operation, error) {
 	m := &meter{e: e, what: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.terminal(e.stderr)}
 	saw := m.show
 	if !forPeople(c) {
@@ -147,7 +145,7 @@ func (e *env) watch(ctx context.Context, c *cli.Context, cl *client.Client) erro
 	if err != nil {
 		return err
 	}
-	if err := e.show(c, op, operationRecord(api.Operation{Operation: op})); err != nil {
+	if err := e.show(c, op, operationRecord(op)); err != nil {
 		return err
 	}
 	return opError(op, "operation "+op.ID)

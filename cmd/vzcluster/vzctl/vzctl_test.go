@@ -100,7 +100,7 @@ type fakeAgent struct {
 	mu         sync.Mutex
 	refuses    api.Code
 	containers map[int]*api.Container
-	imported   []cluster.Template
+	imported   []api.Template
 }
 
 func (a *fakeAgent) routes() http.Handler {
@@ -117,20 +117,20 @@ func (a *fakeAgent) routes() http.Handler {
 		})
 	}
 	handle(api.RouteTemplates, func(*http.Request) any {
-		return append([]cluster.Template{{Name: "debian-12"}, {Name: "busybox"}}, a.imported...)
+		return append([]api.Template{{Name: "debian-12"}, {Name: "busybox"}}, a.imported...)
 	})
 	handle(api.RouteTemplatePut, func(r *http.Request) any {
-		a.imported = append(a.imported, cluster.Template{Name: r.PathValue("name")})
+		a.imported = append(a.imported, api.Template{Name: r.PathValue("name")})
 		return a.imported[len(a.imported)-1]
 	})
 	handle(api.RouteTemplateDelete, func(r *http.Request) any {
-		a.imported = slices.DeleteFunc(a.imported, func(t cluster.Template) bool { return t.Name == r.PathValue("name") })
+		a.imported = slices.DeleteFunc(a.imported, func(t api.Template) bool { return t.Name == r.PathValue("name") })
 		return struct{}{}
 	})
 	handle(api.RouteHosts, func(*http.Request) any {
 		return []api.Host{
-			{Host: cluster.Host{Name: "host1", Address: "10.0.0.1:7443", Capacity: cluster.Resources{RAM: 16 << 30, Disk: 80 << 30}}},
-			{Host: cluster.Host{Name: "host2", Address: "10.0.0.2:7443", Capacity: cluster.Resources{RAM: 9 << 30, Disk: 80 << 30}, Reserve: cluster.Resources{RAM: 1 << 30}}},
+			{Name: "host1", Address: "10.0.0.1:7443", Capacity: cluster.Resources{RAM: 16 << 30, Disk: 80 << 30}},
+			{Name: "host2", Address: "10.0.0.2:7443", Capacity: cluster.Resources{RAM: 9 << 30, Disk: 80 << 30}, Reserve: cluster.Resources{RAM: 1 << 30}},
 		}
 	})
 	handle(api.RouteStats, func(*http.Request) any {
@@ -211,9 +211,9 @@ func (a *fakeAgent) create(r *http.Request) any {
 	if q.Hostname == "" {
 		q.Hostname = q.Name
 	}
-	c := &api.Container{Container: cluster.Container{
+	c := &api.Container{
 		ID: q.ID, Name: q.Name, Hostname: q.Hostname, Host: "host1", Template: q.Template, Limits: q.Limits, State: cluster.Stopped, Placement: "host1 has the most room",
-	}}
+	}
 	if q.IP != "none" {
 		c.Addresses = []string{q.IP + "/24"}
 	}
@@ -311,7 +311,7 @@ func (a *fakeAgent) migrate(c *api.Container, r *http.Request) any {
 	if q.CheckOnly {
 		return api.Verdict{Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}}}
 	}
-	op := cluster.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
+	op := api.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
 		DowntimeMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},
 	}}
 	if c.Name == "fuse" && q.Mode == cluster.ModeLive {

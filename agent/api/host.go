@@ -1,0 +1,47 @@
+package api
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Host describes a host.
+type Host struct {
+	Name          string            `json:"name"`
+	Address       string            `json:"address"` // host:port of the API, raft and migration
+	Gossip        string            `json:"gossip"`  // host:port
+	State         cluster.HostState `json:"state"`
+	Voter         bool              `json:"voter"`
+	Capacity      cluster.Resources `json:"capacity"`
+	Reserve       cluster.Resources `json:"reserve,omitzero"`         // kept for the host itself
+	MaxContainers int64             `json:"max_containers,omitempty"` // 0 for no limit
+	Labels        map[string]string `json:"labels,omitempty"`
+	Given         map[string]string `json:"given,omitempty"` // the labels set by a user rather than by agent.yaml
+	Power         cluster.Power     `json:"power,omitzero"`  // how to power the host off and on
+	Since         time.Time         `json:"since,omitzero"`  // when State last changed
+	Detail        string            `json:"detail,omitempty"`
+	Serial        string            `json:"serial"` // of the host's certificate
+	Joined        time.Time         `json:"joined"`
+	Version       string            `json:"version,omitempty"`
+	Boot          string            `json:"boot,omitempty"`    // changes when the host boots
+	Orphans       int               `json:"orphans,omitempty"` // number last reported
+
+	Leader     bool              `json:"leader"`
+	Alive      bool              `json:"alive"`
+	Reserved   cluster.Resources `json:"reserved"` // by its containers
+	Containers int               `json:"containers"`
+	OfferedCPU int64             `json:"offered_cpu"` // millicores that containers may reserve, including overcommit
+	UsedCPU    int64             `json:"used_cpu"`    // millicores that its containers used recently
+	Pressure   *Pressure         `json:"pressure"`    // over the last minute; null if unknown
+}
+
+// NewHost converts a stored host.
+func NewHost(h *cluster.Host) Host {
+	return Host{
+		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
+		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, Given: h.Given, Power: h.Power,
+		Since: h.Since, Detail: h.Detail, Serial: h.Serial, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
+		Orphans: h.Orphans,
+	}
+}

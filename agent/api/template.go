@@ -1,0 +1,27 @@
+package api
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Template describes a root file system that containers are created from.
+type Template struct {
+	Name     string    `json:"name"`
+	Digest   string    `json:"digest"` // sha256:HEX of the uncompressed archive
+	Size     int64     `json:"size"`   // bytes of the uncompressed archive
+	Init     []string  `json:"init"`   // command that runs as PID 1
+	Systemd  bool      `json:"systemd"`
+	Prepared []string  `json:"prepared,omitempty"` // changes made to allow live migration, one sentence each
+	Hosts    []string  `json:"hosts"`              // hosts that have a copy
+	Created  time.Time `json:"created"`
+}
+
+// NewTemplate converts a stored template.
+func NewTemplate(t *cluster.Template) Template {
+	return Template{
+		Name: t.Name, Digest: t.Digest, Size: t.Size, Init: t.Init, Systemd: t.Systemd, Prepared: t.Prepared,
+		Hosts: t.Hosts, Created: t.Created,
+	}
+}

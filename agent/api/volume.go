@@ -1,0 +1,45 @@
+package api
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Volume describes a named directory that containers can mount.
+type Volume struct {
+	Name   string         `json:"name"`
+	Source string         `json:"source"`         // absolute host path, or the unique name of a volume that migrates
+	Host   string         `json:"host,omitempty"` // empty for shared storage, and for a migrating volume without data
+	Many   bool           `json:"many,omitempty"` // several containers may write to it
+	Size   int64          `json:"size,omitempty"` // limit in bytes of a migrating volume; 0 for none
+	Kept   cluster.Keeper `json:"kept,omitzero"`  // container of a removed host that may still write to it
+
+	Device      int       `json:"device,omitempty"` // unique, from 1; selects the device number of the files
+	Created     time.Time `json:"created,omitzero"`
+	Generation  uint64    `json:"generation,omitempty"`   // increases by one with every migration
+	HasData     bool      `json:"has_data,omitempty"`     // its data was created
+	LostWith    string    `json:"lost_with,omitempty"`    // the removed host that had its data
+	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
+}
+
+// NewVolume converts a stored volume.
+func NewVolume(v *cluster.Volume) Volume {
+	return Volume{
+		Name: v.Name, Source: v.Source, Host: v.Host, Many: v.Many, Size: v.Size, Kept: v.Kept, Device: v.Device,
+		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
+		AdoptedFrom: v.AdoptedFrom,
+	}
+}
+
+// Record converts v to its stored form.
+func (v *Volume) Record() cluster.Volume {
+	return cluster.Volume{
+		Name: v.Name, Source: v.Source, Host: v.Host, Many: v.Many, Size: v.Size, Kept: v.Kept, Device: v.Device,
+		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
+		AdoptedFrom: v.AdoptedFrom,
+	}
+}
+
+// Moves reports whether the volume migrates with its container.
+func (v *Volume) Moves() bool { return (&cluster.Volume{Source: v.Source}).Moves() }

@@ -1,0 +1,122 @@
+package api_test
+
+import (
+	"encoding/json"
+	"flag"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+var update = flag.Bool("update", false, "rewrite the golden files")
+
+// fill sets every field of v to a nonzero value that depends only on its JSON key.
+func fill(v reflect.Value, key string) {
+	number := crc32.ChecksumIEEE([]byte(key))%9999 + 1
+	switch {
+	case v.Type() == reflect.TypeFor[time.Time]():
+		v.Set(reflect.ValueOf(time.Unix(int64(number), 0).UTC()))
+	case v.Kind() == reflect.Struct:
+		for i := range v.NumField() {
+			if f := v.Type().Field(i); f.IsExported() {
+				name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+				fill(v.Field(i), name)
+			}
+		}
+	case v.Kind() == reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem(), key)
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0), key)
+	case v.Kind() == reflect.Map:
+		k, elem := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		fill(k, "key")
+		fill(elem, key)
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(k, elem)
+	case v.Kind() == reflect.String:
+		v.SetString(key)
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	default:
+		v.Set(reflect.ValueOf(number).Convert(v.Type()))
+	}
+}
+
+func filled[T any]() *T {
+	v := new(T)
+	fill(reflect.ValueOf(v).Elem(), "")
+	return v
+}
+
+func encode(t *testing.T, v any) []byte {
+	t.Helper()
+	b, err := json.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return append(b, '\n')
+}
+
+// checkGolden compares the JSON of an empty and of a filled T with a golden file.
+func checkGolden[T any](t *testing.T) {
+	t.Helper()
+	file := filepath.Join("testdata", strings.ToLower(reflect.TypeFor[T]().Name())+".jsonl")
+	got := append(encode(t, new(T)), encode(t, filled[T]())...)
+	if *update {
+		if err := os.WriteFile(file, got, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want, err := os.ReadFile(file); err != nil || string(got) != string(want) {
+		t.Errorf("%s differs (%v); run with -update if the API change is intended\ngot:\n%swant:\n%s", file, err, got, want)
+	}
+}
+
+func TestWireFormat(t *testing.T) {
+	checkGolden[api.Container](t)
+	checkGolden[api.Host](t)
+	checkGolden[api.Operation](t)
+	checkGolden[api.Orphan](t)
+	checkGolden[api.RemovedHost](t)
+	checkGolden[api.Adoption](t)
+	checkGolden[api.Template](t)
+	checkGolden[api.Volume](t)
+	checkGolden[api.Network](t)
+	checkGolden[api.Token](t)
+}
+
+// checkConversion checks that convert copies every field that From and To have in common.
+func checkConversion[From, To any](t *testing.T, convert func(*From) To) {
+	t.Helper()
+	from := filled[From]()
+	var want To
+	if err := json.Unmarshal(encode(t, from), &want); err != nil {
+		t.Fatal(err)
+	}
+	if got := convert(from); !reflect.DeepEqual(got, want) {
+		t.Errorf("%T:\ngot  %swant %s", want, encode(t, got), encode(t, want))
+	}
+}
+
+func TestConversions(t *testing.T) {
+	checkConversion(t, api.NewContainer)
+	checkConversion(t, api.NewHost)
+	checkConversion(t, api.NewOperation)
+	checkConversion(t, api.NewAdoption)
+	checkConversion(t, api.NewTemplate)
+	checkConversion(t, api.NewVolume)
+	checkConversion(t, api.NewNetwork)
+	checkConversion(t, api.NewToken)
+	checkConversion(t, (*api.Volume).Record)
+	checkConversion(t, (*api.Network).Record)
+	checkConversion(t, func(o *cluster.Orphan) api.Orphan { return api.NewOrphan(o, "", 0) })
+}

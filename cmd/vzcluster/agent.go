@@ -47,12 +47,12 @@ const (
 
 func agentCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "agent", Usage: "run the agent of this host",
-		Description: "It runs until it is told to end (SIGTERM); containers go on without it.",
+		Name: "agent", Usage: "run the agent on this host",
+		Description: "The agent runs until it receives SIGTERM or SIGINT. Containers keep running when it exits.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "read `FILE`; the default one may be absent"},
-			&cli.StringFlag{Name: "fault-dir", Hidden: true, Usage: "for tests: do at each step what the files in `DIR` say"},
-			&cli.BoolFlag{Name: "print-config", Usage: "print every key with its default and what it means, and exit"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "read the configuration from `FILE` (the default file is optional)"},
+			&cli.StringFlag{Name: "fault-dir", Hidden: true, Usage: "for tests: inject the faults that the files in `DIR` describe"},
+			&cli.BoolFlag{Name: "print-config", Usage: "print a commented configuration with all defaults and exit"},
 		},
 		Action: func(c *cli.Context) error {
 			if err := countArgs(c, 0, 0); err != nil {
@@ -101,7 +101,7 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 	debug.SetGCPercent(gcPercent)
 	debug.SetMemoryLimit(memoryLimit)
 	if os.Geteuid() != 0 {
-		return api.Errorf(api.CodeDenied, "run it as root", "the agent makes containers, which only root can")
+		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
 	}
 	log := cfg.Log.Logger()
 	var harm *fault.Injector
@@ -114,7 +114,7 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 	}
 	devices, err := anondev.New(cfg.Storage.DeviceNumbers)
 	if err != nil {
-		return fmt.Errorf("%w; raise the agent's limit of open files, or lower storage.device_numbers", err)
+		return fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
 	}
 	defer devices.Close()
 	deps, err := agentDeps(cfg, devices, log, harm)
@@ -135,7 +135,7 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 	}
 	go new(reaper.Reaper).Run(ctx)
 	go renewReservations(ctx, containersDir(cfg), log)
-	log.Info("the agent begins", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
+	log.Info("agent started", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
 	return a.Run(ctx)
 }
 
@@ -143,7 +143,7 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (agent.Deps, error) {
 	// Containers' users must be able to pass through it to their roots.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
-		return agent.Deps{}, fmt.Errorf("the agent's directory cannot be made: %w", err)
+		return agent.Deps{}, fmt.Errorf("failed to create the data directory: %w", err)
 	}
 	images, err := image.Open(filepath.Join(cfg.DataDir, "templates"))
 	if err != nil {
@@ -229,7 +229,7 @@ func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 	var err, previous error
 	for {
 		if err, previous = storage.RenewReservations(dir), err; err != nil && previous == nil {
-			log.Warn("failed to reserve the space of disk images; their writes fail if the host's disk fills up", "error", err)
+			log.Warn("failed to reserve space for disk images; writes will fail if the host's disk fills up", "error", err)
 		}
 		select {
 		case <-ctx.Done():

@@ -22,21 +22,26 @@ type change struct {
 	do        func(ctx context.Context, cl *client.Client) (api.Container, error)
 }
 
-const applyHelp = `The file is YAML, one container in each document:
+const applyHelp = `The file is YAML, with one container per document:
 
-   name: web
-   template: debian-12
-   state: running        # or stopped; left out: as it is
-   ram: 1G
-   labels: {tier: front}
-   publish: [8080:80]
+  name: web
+  template: debian-12
+  state: running        # or stopped; omit it to keep the current state
+  ram: 1G
+  labels: {tier: front}
+  publish: [8080:80]
 
-The keys are the options of create and set, with the same values; one that can be repeated takes a list, and the list is all that the container has of it.
-For --label the key is labels, for --nic-add nic. What is left out is not touched; containers that the file does not name neither. Example: vzcluster `
+The keys are the flags of 'create' and 'set' and take the same values. The key for --label
+is 'labels', and the key for --nic-add is 'nic'. A repeatable flag takes a list, which
+replaces the container's current list. Omitted keys and containers that the file does not
+name are left unchanged.
+
+Example:
+  vzcluster `
 
 func applyCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "apply", Usage: "make containers what a file says", Flags: []cli.Flag{fileFlag(), timeoutFlag()},
+		Name: "apply", Usage: "create and update containers from a YAML file", Flags: []cli.Flag{fileFlag(), timeoutFlag()},
 		Description: applyHelp + "apply -f web.yaml",
 		Action:      e.with(0, 0, e.apply),
 	}
@@ -44,7 +49,7 @@ func applyCommand(e *env) *cli.Command {
 
 func diffCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "diff", Usage: "show what apply would change; exits with 1 if anything", Flags: []cli.Flag{fileFlag(), timeoutFlag()},
+		Name: "diff", Usage: "show what apply would change (exit code 1 if there are changes)", Flags: []cli.Flag{fileFlag(), timeoutFlag()},
 		Description: applyHelp + "diff -f web.yaml",
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			cs, err := e.changes(ctx, c, cl)
@@ -60,7 +65,7 @@ func diffCommand(e *env) *cli.Command {
 }
 
 func fileFlag() cli.Flag {
-	return &cli.StringFlag{Name: "file", Aliases: []string{"f"}, Required: true, Usage: "read `FILE`; - is the standard input"}
+	return &cli.StringFlag{Name: "file", Aliases: []string{"f"}, Required: true, Usage: "read `FILE` (- for standard input)"}
 }
 
 func changeView(cs []change) view {
@@ -115,7 +120,7 @@ func (e *env) changes(ctx context.Context, c *cli.Context, cl *client.Client) ([
 		if err != nil {
 			var said *api.Error
 			if errors.As(err, &said) {
-				err = errors.New(said.Message) // usagef has a hint of its own
+				err = errors.New(strings.TrimPrefix(said.Message, "--")) // name the key, not the flag; usagef adds the hint
 			}
 			return nil, usagef(c, "%s: %v", d.name, err)
 		}
@@ -173,7 +178,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 // create is the request for a container that is not there. The keys that create has an option for are taken out.
 func (d document) create(left map[string][]string) (api.CreateRequest, error) {
 	if strings.Join(d.says["template"], "") == "" {
-		return api.CreateRequest{}, errors.New("template: a container that is not there yet needs one")
+		return api.CreateRequest{}, errors.New("template is required to create a container")
 	}
 	options := []string{"--name=" + d.name, "--host=" + d.host}
 	for _, key := range slices.Sorted(maps.Keys(left)) {
@@ -196,9 +201,9 @@ func differences(has, wanted map[string][]string) (options, said []string, err e
 		was, want := strings.Join(has[key], ", "), strings.Join(wanted[key], ", ")
 		switch key {
 		case "template":
-			return nil, nil, fmt.Errorf("template: it was made from %s; `vzcluster reinstall` exchanges that", was)
+			return nil, nil, fmt.Errorf("template: cannot change the template %s with apply; use 'vzcluster reinstall'", was)
 		case "network":
-			return nil, nil, fmt.Errorf("network: eth0 is in %s and stays there; the key nic gives it a card in another one", was)
+			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; use the key nic to add an interface in another network", was)
 		}
 		some, err := optionsBetween(key, has[key], wanted[key])
 		if err != nil {
@@ -207,7 +212,7 @@ func differences(has, wanted map[string][]string) (options, said []string, err e
 		if len(some) > 0 {
 			options = append(options, some...)
 			if was != "" {
-				want = was + " to " + orNothing(want)
+				want = was + " to " + orNone(want)
 			}
 			said = append(said, key+": "+want)
 		}

@@ -19,5 +19,5 @@ func (e *env) ask(format string, args ...any) error {
 	case "y", "yes":
 		return nil
 	}
-	return api.Errorf(api.CodeFailed, "", "nothing was done")
+	return api.Errorf(api.CodeFailed, "", "canceled; nothing was changed")
 }

@@ -14,9 +14,13 @@ import (
 
 func capacityCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "capacity", Usage: "show how many more containers of a shape fit, now and with any one host dead", ArgsUsage: " ",
-		Description: "The shape is given as for create. Example: vzcluster capacity --ram 2G --cpus 1 --max-per-zone 10 --group web",
-		Flags:       append(cliLimits(true), ruleFlags()...),
+		Name: "capacity", Usage: "show how many more containers of a given size fit in the cluster", ArgsUsage: " ",
+		Description: `Describe the container with the same flags as for 'create'. The output shows how many fit
+now, how many fit after any one host fails, and which host's failure costs the most.
+
+Example:
+  vzcluster capacity --ram 2G --cpus 1 --group web --max-per-zone 10`,
+		Flags: append(cliLimits(true), ruleFlags()...),
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			var r api.CreateRequest
 			var err error
@@ -31,7 +35,7 @@ func capacityCommand(e *env) *cli.Command {
 				return err
 			}
 			v := view{
-				head:  []string{"FIT NOW", "WITH ONE HOST DEAD", "WORST TO LOSE"},
+				head:  []string{"FIT NOW", "AFTER A HOST FAILURE", "WORST HOST TO LOSE"},
 				rows:  [][]string{{strconv.Itoa(room.Now), strconv.Itoa(room.AfterLoss), dash(room.Worst)}},
 				names: []string{strconv.Itoa(room.Now)},
 			}
@@ -42,10 +46,14 @@ func capacityCommand(e *env) *cli.Command {
 
 func whatIfCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "whatif", Usage: "show what an event would mean; nothing is changed",
+		Name: "whatif", Usage: "predict the effect of a failure without changing anything",
 		Subcommands: []*cli.Command{{
-			Name: "host-dies", Usage: "where the containers of a host would fit if it died", ArgsUsage: "HOST",
-			Description: "Exit code 4 when some would fit nowhere. Containers with a negative priority do not count. Example: vzcluster whatif host-dies host2",
+			Name: "host-dies", Usage: "show where a host's containers would fit if the host failed", ArgsUsage: "HOST",
+			Description: `The exit code is 4 if a container would not fit on any host. Containers with a negative
+priority are ignored.
+
+Example:
+  vzcluster whatif host-dies host2`,
 			Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				w, err := cl.WhatIf(ctx, c.Args().First())
 				if err != nil {
@@ -68,7 +76,7 @@ func whatIfCommand(e *env) *cli.Command {
 }
 
 func whatIfView(w api.WhatIfReply) view {
-	v := view{head: []string{"CONTAINER", "WOULD FIT ON", "WHY NOT"}}
+	v := view{head: []string{"CONTAINER", "WOULD FIT ON", "REASON"}}
 	for _, m := range w.Homes {
 		v.rows = append(v.rows, []string{fmt.Sprintf("%s (%d)", m.Name, m.Container), m.To, "-"})
 		v.names = append(v.names, m.Name)

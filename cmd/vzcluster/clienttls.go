@@ -24,20 +24,20 @@ func (e *env) tlsFor(endpoint string) (*tls.Config, error) {
 // checkToken says what is wrong with the text of a join token; the cluster knows whether it is valid.
 func checkToken(text string) error {
 	if _, err := trust.ParseToken(text); err != nil {
-		return errors.New("it is no join token; copy all of what `vzcluster token create` printed")
+		return errors.New("invalid join token; copy the complete output of 'vzcluster token create'")
 	}
 	return nil
 }
 
 // clientTLS proves that the caller is a member of the cluster, with the identity in dir; any member may answer.
 func clientTLS(dir, endpoint string) (*tls.Config, error) {
-	const hint = "run this on a member as root, set VZCLUSTER_IDENTITY, or use the agent's socket"
+	const hint = "run this as root on a cluster host, set VZCLUSTER_IDENTITY, or use the agent's socket"
 	id, err := trust.LoadIdentity(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, api.Errorf(api.CodeDenied, hint, "there is no identity in %s to show to %s", dir, endpoint)
+		return nil, api.Errorf(api.CodeDenied, hint, "no host certificate in %s to authenticate with %s", dir, endpoint)
 	case errors.Is(err, fs.ErrPermission):
-		return nil, api.Errorf(api.CodeDenied, hint, "the identity in %s may not be read", dir)
+		return nil, api.Errorf(api.CodeDenied, hint, "cannot read the host certificate in %s: permission denied", dir)
 	case err != nil:
 		return nil, api.Errorf(api.CodeFailed, hint, "%v", err)
 	}

@@ -12,13 +12,14 @@ import (
 
 func initCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "init", Usage: "make this host the first of a new cluster",
-		Description: "The addresses of containers come from a pool; what is not given is taken from the agent's configuration.",
+		Name: "init", Usage: "create a new cluster with this host as its first member",
+		Description: `Containers get their addresses from a pool. Flags that you omit default to the values in the
+agent's configuration.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "pool", Usage: "containers' addresses come from `CIDR`"},
-			&cli.StringFlag{Name: "pool-first", Usage: "`ADDR` is the first address that a container may have"},
-			&cli.StringFlag{Name: "pool-last", Usage: "`ADDR` is the last that may be given out automatically"},
-			&cli.StringFlag{Name: "gateway", Usage: "containers' default route goes to `ADDR`"},
+			&cli.StringFlag{Name: "pool", Usage: "assign container addresses from `CIDR`"},
+			&cli.StringFlag{Name: "pool-first", Usage: "first `ADDR` of the pool that containers may use"},
+			&cli.StringFlag{Name: "pool-last", Usage: "last `ADDR` of the pool that is assigned automatically"},
+			&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 		},
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			st, err := cl.Init(ctx, api.InitRequest{
@@ -27,7 +28,7 @@ func initCommand(e *env) *cli.Command {
 			if err != nil {
 				return err
 			}
-			e.progress("%s is the first host of a new cluster; let others join with a token of `vzcluster token create`", st.Host)
+			e.progress("created a cluster on %s; to add a host, get a join token with 'vzcluster token create'", st.Host)
 			return e.showStatus(c, st)
 		}),
 	}
@@ -35,21 +36,22 @@ func initCommand(e *env) *cli.Command {
 
 func joinCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "join", Usage: "make this host a member of a cluster", ArgsUsage: "ADDR",
-		Description: "ADDR is host:port of any member; the token comes from `vzcluster token create` there.",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "token", Usage: "`TOKEN` that lets one host join once"}},
+		Name: "join", Usage: "add this host to an existing cluster", ArgsUsage: "ADDR",
+		Description: `ADDR is the host:port of any cluster host. Run 'vzcluster token create' there to get a
+token.`,
+		Flags: []cli.Flag{&cli.StringFlag{Name: "token", Usage: "single-use join `TOKEN`"}},
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			if c.String("token") == "" {
-				return usagef(c, "join needs --token; get one by `vzcluster token create` on a member")
+				return usagef(c, "missing flag --token; run 'vzcluster token create' on a cluster host to get one")
 			}
 			if err := checkToken(c.String("token")); err != nil {
-				return usagef(c, "token: %v", err)
+				return usagef(c, "--token: %v", err)
 			}
 			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token")})
 			if err != nil {
 				return err
 			}
-			e.progress("%s has joined a cluster of %s", st.Host, number(len(st.Hosts), "host"))
+			e.progress("%s joined the cluster, which now has %s", st.Host, number(len(st.Hosts), "host"))
 			return e.showStatus(c, st)
 		}),
 	}
@@ -57,15 +59,15 @@ func joinCommand(e *env) *cli.Command {
 
 func tokenCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "token", Usage: "tokens that let hosts join",
+		Name: "token", Usage: "manage join tokens",
 		Subcommands: []*cli.Command{
 			{
-				Name: "create", Usage: "make a token that lets one host join once",
-				Flags:  []cli.Flag{&cli.StringFlag{Name: "ttl", Value: "1h", Usage: "it expires after `TIME`"}},
+				Name: "create", Usage: "create a single-use token that lets one host join",
+				Flags:  []cli.Flag{&cli.StringFlag{Name: "ttl", Value: "1h", Usage: "expire the token after `DURATION`"}},
 				Action: e.with(0, 0, e.createToken),
 			},
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list tokens, without their secrets",
+				Name: "list", Aliases: []string{"ls"}, Usage: "list tokens (secrets are not shown)",
 				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ts, err := cl.Tokens(ctx)
 					if err != nil {
@@ -75,7 +77,7 @@ func tokenCommand(e *env) *cli.Command {
 				}),
 			},
 			{
-				Name: "revoke", Aliases: []string{"rm"}, Usage: "make a token worthless", ArgsUsage: "ID",
+				Name: "revoke", Aliases: []string{"rm"}, Usage: "revoke a token", ArgsUsage: "ID",
 				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					id := c.Args().First()
 					if err := cl.RevokeToken(ctx, id); err != nil {
@@ -94,13 +96,13 @@ func (e *env) createToken(ctx context.Context, c *cli.Context, cl *client.Client
 		return err
 	}
 	if ttl == 0 {
-		return usagef(c, "ttl: a token that expires at once lets nobody join")
+		return usagef(c, "--ttl must be greater than 0")
 	}
 	t, err := cl.CreateToken(ctx, ttl)
 	if err != nil {
 		return err
 	}
-	e.progress("for one host, until %s; on it: vzcluster join ADDR --token TOKEN", moment(t.Expires))
+	e.progress("the token is valid for one host until %s; on that host, run: vzcluster join ADDR --token TOKEN", moment(t.Expires))
 	return e.show(c, t, view{names: []string{t.Token}, text: t.Token + "\n"})
 }
 

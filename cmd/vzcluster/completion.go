@@ -23,14 +23,18 @@ complete -o default -F _vzcluster vzcluster
 
 func completionCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "completion", Usage: "print what has bash complete commands, options and names", ArgsUsage: "[bash]",
-		Description: "For this shell: eval \"$(vzcluster completion)\"\nFor all: vzcluster completion > /etc/bash_completion.d/vzcluster",
+		Name: "completion", Usage: "print the bash completion script", ArgsUsage: "[bash]",
+		Description: `Enable completion in the current shell:
+  eval "$(vzcluster completion)"
+
+Enable it for all users:
+  vzcluster completion > /etc/bash_completion.d/vzcluster`,
 		Action: func(c *cli.Context) error {
 			if err := countArgs(c, 0, 1); err != nil {
 				return err
 			}
 			if shell := c.Args().First(); shell != "" && shell != "bash" {
-				return usagef(c, "there is none for %s, only for bash", shell)
+				return usagef(c, "unsupported shell %q; only bash is supported", shell)
 			}
 			fmt.Fprint(e.stdout, bashCompletion)
 			return nil

@@ -28,9 +28,10 @@ done`
 
 func consoleCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "console", Usage: "show how a container has booted, and log in at its console", ArgsUsage: "CT",
-		Description: "ctrl-] leaves it; what runs there goes on, and the next 'console' is back at it. Of a container that does not run the start is waited for. " +
-			"'enter' needs no password.",
+		Name: "console", Usage: "show a container's boot log and attach to its console", ArgsUsage: "CT",
+		Description: `Press Ctrl-] to detach. Programs on the console keep running, and the next 'console'
+attaches to them again. If the container is not running, the command waits for it to start.
+For a shell without a password, use 'enter'.`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return e.console(ctx, cl, c.Args().First())
 		}),
@@ -45,7 +46,7 @@ func (e *env) console(ctx context.Context, cl *client.Client, ct string) error {
 	if err := e.plainLogs(ctx, cl, ct, false); err != nil {
 		return err
 	}
-	fmt.Fprintln(e.stderr, "ctrl-] leaves this console, Enter shows where it stands")
+	fmt.Fprintln(e.stderr, "attached to the console; press Enter for a prompt, Ctrl-] to detach")
 	x := api.Exec{Args: []string{"/bin/sh", "-c", atConsole}, TTY: true, Session: api.Console}
 	_, err := e.session(ctx, cl, ct, x, true)
 	if errors.Is(err, client.ErrDetached) {
@@ -62,7 +63,7 @@ func (e *env) untilRunning(ctx context.Context, cl *client.Client, ct string) er
 			return err
 		}
 		if !told {
-			fmt.Fprintf(e.stderr, "%s is %s; this waits for its start\n", c.Name, c.State)
+			fmt.Fprintf(e.stderr, "%s is %s; waiting for it to start", c.Name, c.State)
 		}
 		select {
 		case <-ctx.Done():

@@ -16,12 +16,18 @@ import (
 
 func cpCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "cp", Usage: "copy files and folders into and out of a container, which may be stopped", ArgsUsage: "CT:PATH TO | FROM CT:PATH",
-		Description: "A folder that is there is copied into, any other name is what the copy is called. - is a tar archive on the standard output or input. " +
-			"Copies inside belong to root, copies here to you. Links are copied as links, and inside lead nowhere out of the container. " +
-			"POSIX ACLs (with numeric ids) and the holes of sparse files are kept. " +
-			"Example: vzcluster cp ./site web:/var/www",
-		Flags: []cli.Flag{&cli.BoolFlag{Name: "archive", Aliases: []string{"a"}, Usage: "keep the numbers of owners, as they are inside; an archive on the standard input does"}},
+		Name: "cp", Usage: "copy files and directories to or from a container", ArgsUsage: "CT:SOURCE DEST | SOURCE CT:DEST",
+		Description: `The container may be running or stopped. If DEST is an existing directory, SOURCE is copied
+into it. Otherwise DEST is the name of the copy. Use - to read a tar archive from standard
+input or to write one to standard output.
+
+Files copied into a container belong to root, and files copied out belong to you. Symbolic
+links are copied as links and never resolve to a path outside the container. POSIX ACLs
+(with numeric IDs) and holes in sparse files are preserved.
+
+Example:
+  vzcluster cp ./site web:/var/www`,
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "archive", Aliases: []string{"a"}, Usage: "preserve numeric owners (always on for an archive from standard input)"}},
 		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			from, to := c.Args().Get(0), c.Args().Get(1)
 			ct, path, out := remotePath(from)
@@ -32,9 +38,9 @@ func cpCommand(e *env) *cli.Command {
 			case in && !out:
 				return e.copyIn(ctx, c, cl, from, ct2, path2)
 			case in:
-				return usagef(c, "both %s and %s are in containers; copy by way of this machine, or with -: cp %s - | cp - %s", from, to, from, to)
+				return usagef(c, "cannot copy directly from %s to %s; use a pipe: vzcluster cp %s - | vzcluster cp - %s", from, to, from, to)
 			}
-			return usagef(c, "neither %s nor %s is in a container, write for example web:/etc/hosts", from, to)
+			return usagef(c, "neither %s nor %s is a container path; use CT:PATH, for example web:/etc/hosts", from, to)
 		}),
 	}
 }
@@ -61,13 +67,13 @@ func (e *env) copyOut(ctx context.Context, c *cli.Context, cl *client.Client, ct
 	dir, name := to, ""
 	if st, err := os.Stat(to); err != nil || !st.IsDir() {
 		if strings.HasSuffix(to, "/") {
-			return usagef(c, "there is no folder %s", to)
+			return usagef(c, "directory %s does not exist", to)
 		}
 		dir, name = filepath.Dir(to), filepath.Base(to)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return usagef(c, "there is no folder to copy into: %v", err)
+		return usagef(c, "cannot open the destination directory: %v", err)
 	}
 	defer root.Close()
 	return cl.Files(ctx, ct, path, func(archive io.Reader) error { return unpackTree(root, name, archive, c.Bool("archive")) })
@@ -78,7 +84,7 @@ func (e *env) copyIn(ctx context.Context, c *cli.Context, cl *client.Client, fro
 		return cl.PutFiles(ctx, ct, path, e.stdin, false, false)
 	}
 	if _, err := os.Lstat(from); err != nil {
-		return usagef(c, "it cannot be copied: %v", err)
+		return usagef(c, "cannot read the source: %v", err)
 	}
 	archive, w := io.Pipe()
 	packed := make(chan error, 1)
@@ -90,7 +96,7 @@ func (e *env) copyIn(ctx context.Context, c *cli.Context, cl *client.Client, fro
 	err := cl.PutFiles(ctx, ct, path, archive, true, !c.Bool("archive"))
 	archive.CloseWithError(io.ErrClosedPipe) // the agent may have refused before it has read all
 	if why := <-packed; why != nil && !errors.Is(why, io.ErrClosedPipe) {
-		return api.Errorf(api.CodeFailed, "", "the copy is not complete: %v", why)
+		return api.Errorf(api.CodeFailed, "", "the copy is incomplete: %v", why)
 	}
 	return err
 }

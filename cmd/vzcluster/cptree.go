@@ -84,7 +84,7 @@ func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) erro
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("read the archive: %w", err)
+			return fmt.Errorf("failed to read the archive: %w", err)
 		}
 		entry := slash.Clean("/" + h.Name)[1:]
 		if name != "" {
@@ -95,7 +95,7 @@ func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) erro
 			continue
 		}
 		if err := unpackEntry(root, entry, h, tr); err != nil {
-			return fmt.Errorf("write %s: %w", entry, err)
+			return fmt.Errorf("failed to write %s: %w", entry, err)
 		}
 		if owners {
 			if err := root.Lchown(entry, h.Uid, h.Gid); err != nil {

@@ -16,19 +16,19 @@ import (
 
 func createFlags() []cli.Flag {
 	return append(slices.Concat(cliLimits(true), ruleFlags(), lifeFlags()),
-		&cli.StringFlag{Name: "template", Usage: "start from template `NAME`; needed if there is more than one"},
-		&cli.StringFlag{Name: "hostname", Usage: "`NAME` inside; default: the container's name"},
+		&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (required if the cluster has more than one)"},
+		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the container's name)"},
 		nameServerFlag(), searchDomainFlag(),
-		&cli.StringFlag{Name: "ip", Value: "auto", Usage: "`ADDRS` of the pools between commas, auto, auto4, auto6, or none"},
-		&cli.StringFlag{Name: "network", Usage: "eth0 is in network `NAME`; default: the hosts' LAN"},
-		&cli.StringFlag{Name: "host", Usage: "put it on `HOST` (the endpoint is -H here); default: the leader chooses"},
-		&cli.StringSliceFlag{Name: "bind", Usage: "mount a folder of the host, `FOLDER:PATH[:ro][:shared]`; shared: every host has the same; may be repeated"},
-		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, `NAME:PATH[:ro]`; may be repeated"},
+		&cli.StringFlag{Name: "ip", Value: "auto", Usage: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6 or none"},
+		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the hosts' LAN)"},
+		&cli.StringFlag{Name: "host", Usage: "create the container on `HOST` (default: chosen automatically); use -H to select the agent"},
+		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same directory (repeatable)"},
+		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, as `NAME:PATH[:ro]` (repeatable)"},
 		nicFlag(), publishFlag(), firewallFlag(), featureFlag(),
-		&cli.StringSliceFlag{Name: "label", Usage: "`K=V`, may be repeated"},
-		&cli.StringFlag{Name: "name", Usage: "`NAME`, unique in the cluster; default: ct<CTID>"},
-		&cli.IntFlag{Name: "count", Value: 1, Usage: "`N` of them as one plan, named NAME-1 to NAME-N: all or none"},
-		&cli.BoolFlag{Name: "wait-for-room", Usage: "if no host has room, let it wait until one has"},
+		&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE` (repeatable)"},
+		&cli.StringFlag{Name: "name", Usage: "container `NAME`, unique in the cluster (default: ct<CTID>)"},
+		&cli.IntFlag{Name: "count", Value: 1, Usage: "create `N` containers named NAME-1 to NAME-N; either all or none are created"},
+		&cli.BoolFlag{Name: "wait-for-capacity", Usage: "if no host has enough capacity, queue the container instead of failing"},
 	)
 }
 
@@ -53,11 +53,16 @@ func createCommand(e *env) *cli.Command {
 }
 
 func runCommand(e *env) *cli.Command {
-	timeout := &cli.StringFlag{Name: "timeout", Value: "2m", Usage: "wait until it runs for at most `TIME`"}
+	timeout := &cli.StringFlag{Name: "timeout", Value: "2m", Usage: "wait at most `DURATION` for the container to start"}
 	return &cli.Command{
-		Name: "run", Usage: "create a container and start it", ArgsUsage: "[CTID|NAME]", Flags: append(append(createFlags(), insideFlags()...), waitFlag(), timeout),
-		Description: "Everything has a default; `set` changes nearly all of it later, also while it runs. Examples:\n\n" +
-			"   vzcluster run web\n   vzcluster run web --template debian-12 --ram 1G --publish 8080:80\n   vzcluster run --name node --count 3",
+		Name: "run", Usage: "create and start a container", ArgsUsage: "[CTID|NAME]", Flags: append(append(createFlags(), insideFlags()...), waitFlag(), timeout),
+		Description: `Every setting has a default. Most can be changed later with 'set', even while the container
+is running.
+
+Examples:
+  vzcluster run web
+  vzcluster run web --template debian-12 --ram 1G --publish 8080:80
+  vzcluster run --name node --count 3`,
 		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			wait, err := flagValue(c, "timeout", parseDuration)
 			if err != nil {
@@ -102,9 +107,9 @@ func (e *env) create(ctx context.Context, c *cli.Context, cl *client.Client, r a
 	why := ct.Placement
 	switch {
 	case ct.Waits():
-		why = "it waits for room: " + ct.Detail
+		why = "waiting for capacity: " + ct.Detail
 	case why == "":
-		why = "it goes to " + ct.Host
+		why = "placed on " + ct.Host
 	}
 	e.progress("%s (%d): %s", ct.Name, ct.ID, why)
 	return ct, nil
@@ -116,7 +121,8 @@ func (e *env) waitRunning(ctx context.Context, cl *client.Client, ct api.Contain
 	defer cancel()
 	for ct.State != cluster.Running {
 		if ct.State == cluster.Failed {
-			return ct, api.Errorf(api.CodeFailed, "`vzcluster logs "+ct.Name+"` shows what it said", "%s (%d) did not start on %s: %s", ct.Name, ct.ID, ct.Host, dash(ct.Detail))
+			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Name+"'",
+				"%s (%d) failed to start on %s: %s", ct.Name, ct.ID, ct.Host, dash(ct.Detail))
 		}
 		err := e.pause(waiting, 100*time.Millisecond)
 		if err == nil {
@@ -126,7 +132,8 @@ func (e *env) waitRunning(ctx context.Context, cl *client.Client, ct api.Contain
 			}
 		}
 		if waiting.Err() != nil && ctx.Err() == nil {
-			return ct, api.Errorf(api.CodeTimeout, "it is still being started: `vzcluster show "+ct.Name+"`", "%s (%d) is %s, not running, after %s", ct.Name, ct.ID, ct.State, wait)
+			return ct, api.Errorf(api.CodeTimeout, "the start continues; check it with 'vzcluster show "+ct.Name+"'",
+				"%s (%d) is still %s after %s", ct.Name, ct.ID, ct.State, wait)
 		}
 		if err != nil {
 			return ct, err
@@ -143,12 +150,12 @@ func idOrName(c *cli.Context, word string) (id int, name string, err error) {
 	}
 	if id, err = strconv.Atoi(word); err == nil {
 		if id <= 0 {
-			return 0, "", usagef(c, "%s is not a CTID, they go from 101 up", word)
+			return 0, "", usagef(c, "invalid CTID %s; CTIDs start at 101", word)
 		}
 		return id, name, nil
 	}
 	if name != "" && name != word {
-		return 0, "", usagef(c, "it cannot be named both %s and %s", word, name)
+		return 0, "", usagef(c, "conflicting names %q and %q", word, name)
 	}
 	return 0, word, nil
 }
@@ -162,9 +169,9 @@ func createRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, err
 	}
 	r.OnBoot, r.BootOrder, r.Text = readBoot(c), c.Int("bootorder"), c.String("description")
-	r.WaitForCapacity = c.Bool("wait-for-room")
+	r.WaitForCapacity = c.Bool("wait-for-capacity")
 	if r.Count = c.Int("count"); r.Count < 1 || r.Count > api.MaxCreate {
-		return r, usagef(c, "count: %d containers cannot be created at once, write a number from 1 to %d", r.Count, api.MaxCreate)
+		return r, usagef(c, "--count must be between 1 and %d", api.MaxCreate)
 	} else if r.Count == 1 {
 		r.Count = 0
 	}
@@ -178,16 +185,16 @@ func createRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, err
 	}
 	if r.Mounts, err = parseBinds(c.StringSlice("bind")); err != nil {
-		return r, usagef(c, "bind: %v", err)
+		return r, usagef(c, "--bind: %v", err)
 	}
 	volumes, err := parseVolumes(c.StringSlice("volume"))
 	if err != nil {
-		return r, usagef(c, "volume: %v", err)
+		return r, usagef(c, "--volume: %v", err)
 	}
 	r.Mounts = append(r.Mounts, volumes...)
 	change, err := parseFeatures(c.StringSlice("feature"))
 	if err != nil {
-		return r, usagef(c, "feature: %v", err)
+		return r, usagef(c, "--feature: %v", err)
 	}
 	r.Features = cluster.Features{}.With(change)
 	if r.NICs, err = readNICs(c); err != nil {
@@ -200,7 +207,7 @@ func createRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, err
 	}
 	if r.Labels, err = parseLabels(c.StringSlice("label")); err != nil {
-		return r, usagef(c, "label: %v", err)
+		return r, usagef(c, "--label: %v", err)
 	}
 	if r.Template == "" {
 		r.Template, err = onlyTemplate(ctx, c, cl)
@@ -218,15 +225,15 @@ func onlyTemplate(ctx context.Context, c *cli.Context, cl *client.Client) (strin
 	case 1:
 		return ts[0].Name, nil
 	case 0:
-		return "", usagef(c, "the cluster has no template yet; make one with `vzcluster template build debian-12`")
+		return "", usagef(c, "the cluster has no templates; create one with 'vzcluster template build debian-12'")
 	}
-	return "", usagef(c, "which template? write --template with one of: %s", strings.Join(templateView(ts).names, ", "))
+	return "", usagef(c, "missing flag --template; choose one of: %s", strings.Join(templateView(ts).names, ", "))
 }
 
 func placeCommand(e *env) *cli.Command {
-	why := &cli.BoolFlag{Name: "why", Usage: "show every host and its reason"}
+	why := &cli.BoolFlag{Name: "why", Usage: "list every host with its score and the reason"}
 	return &cli.Command{
-		Name: "place", Usage: "show where a container would be created, and why", ArgsUsage: "[CTID|NAME]", Flags: append(createFlags(), why),
+		Name: "place", Usage: "show where a container would be placed, without creating it", ArgsUsage: "[CTID|NAME]", Flags: append(createFlags(), why),
 		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			r, err := createRequest(ctx, c, cl)
 			if err != nil {
@@ -257,7 +264,7 @@ func (e *env) showRoomMaking(p api.PlaceReply) error {
 	for i, m := range p.Moves {
 		e.progress("[%d/%d] %s: %s -> %s, %s", i+1, len(p.Moves), m.Name, m.From, m.To, m.Why)
 	}
-	e.progress("then it goes to %s", p.CapacityOn)
+	e.progress("the container would then be placed on %s", p.CapacityOn)
 	return nil
 }
 

@@ -31,9 +31,9 @@ func (e *env) createMany(ctx context.Context, c *cli.Context, cl *client.Client,
 		}
 		on[m.Host] = true
 	}
-	e.progress("%s on %s", number(len(made)-waiting, "container"), number(len(on), "host"))
+	e.progress("%s on %s", number(len(made)-waiting, "placed %s on %s"), number(len(on), "host"))
 	if waiting > 0 {
-		e.progress("%d of them wait for room, `vzcluster show` says why", waiting)
+		e.progress("%d waiting for capacity; 'vzcluster show CT' gives the reason", waiting)
 	}
 	if r.Start {
 		if err := e.waitAllRun(ctx, c, cl, made); err != nil {
@@ -69,7 +69,7 @@ func (e *env) waitAllRun(ctx context.Context, c *cli.Context, cl *client.Client,
 }
 
 func createdView(made []api.Created) view {
-	v := view{head: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "WHY"}, most: lineMost}
+	v := view{head: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "REASON"}, most: lineMost}
 	for _, m := range made {
 		address := ""
 		if len(m.Addresses) > 0 {

@@ -50,12 +50,13 @@ type demo struct {
 
 func demoCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "demo", Usage: "the whole story on this machine: place, move live, survive, consolidate",
-		Description: "Makes a lab of three hosts, runs nine Debian containers in it, moves one under a client's open connections,\n" +
-			"kills agents, frees a host, and takes the lab away again. Every step is checked and measured; needs root.",
+		Name: "demo", Usage: "demonstrate placement, live migration, failures and consolidation on this machine",
+		Description: `The demo creates a lab of three hosts and runs nine Debian containers in it. It migrates one
+container while a client is connected, kills agents, frees a host and removes the lab. Every
+step is verified and measured. The demo needs root.`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "fresh", Usage: "build the template again even if the cache has it"},
-			&cli.BoolFlag{Name: "keep", Usage: "leave the lab up at the end, to look around in it"},
+			&cli.BoolFlag{Name: "fresh", Usage: "rebuild the template even if it is cached"},
+			&cli.BoolFlag{Name: "keep", Usage: "keep the lab running afterwards"},
 		},
 		Action: e.demo,
 	}
@@ -83,17 +84,17 @@ type step struct {
 
 func (d *demo) steps() []step {
 	return []step{
-		{"Three hosts come up and form a cluster", d.labUp},
-		{"A Debian 12 template (systemd, sshd, redis, nginx) is made of packages and sent to the cluster", d.template},
-		{"Nine containers are created without naming a host", d.createAll},
-		{"A machine outside counts in redis over one TCP connection and holds an ssh session open", d.connect},
-		{"The container moves to another host while both go on", d.firstMove},
-		{"The agent of the host that it is on now is killed with -9", d.killAgent},
-		{"The container moves again", d.secondMove},
-		{"Client and server compare their books", d.balance},
-		{"The leader is killed and stays down", d.killLeader},
-		{"Half of the containers are destroyed", d.destroyHalf},
-		{"What is left is consolidated: a host is freed by live migration", d.consolidate},
+		{"Start three hosts and form a cluster", d.labUp},
+		{"Build a Debian 12 template (systemd, sshd, redis, nginx) and upload it", d.template},
+		{"Create nine containers and let the cluster place them", d.createAll},
+		{"Connect an external client: one TCP connection increments a redis counter, and an ssh session stays open", d.connect},
+		{"Migrate the container while both connections are in use", d.firstMove},
+		{"Kill the agent on the container's new host with SIGKILL", d.killAgent},
+		{"Migrate the container again", d.secondMove},
+		{"Verify that no request was lost or repeated", d.balance},
+		{"Kill the leader and keep it down", d.killLeader},
+		{"Destroy half of the containers", d.destroyHalf},
+		{"Consolidate the remaining containers to free a host", d.consolidate},
 	}
 }
 
@@ -103,11 +104,11 @@ func (d *demo) run(ctx context.Context) (err error) {
 		return api.Errorf(api.CodeDenied, "run it with sudo", "the demo needs root")
 	}
 	if missing := missingPrograms("criu", "runc", "nft", "ip", "ssh", "ssh-keygen"); len(missing) > 0 {
-		return api.Errorf(api.CodeFailed, "run `vzcluster setup` first", "this machine lacks %s", strings.Join(missing, ", "))
+		return api.Errorf(api.CodeFailed, "run 'vzcluster setup' first", "missing programs: %s", strings.Join(missing, ", "))
 	}
 	one, err := net.Listen("unix", "@vzcluster-demo") // gone with this process
 	if err != nil {
-		return api.Errorf(api.CodeConflict, "wait for its end", "another demo runs on this machine")
+		return api.Errorf(api.CodeConflict, "wait for it to finish", "another demo is running on this machine")
 	}
 	defer one.Close()
 	defer func() {
@@ -156,8 +157,8 @@ func (d *demo) labUp(ctx context.Context) error {
 		return err
 	}
 	d.result.LabSeconds = time.Since(start).Seconds()
-	d.say.line("%s are one cluster, all of them vote, %s leads: %.1f s", list(l.Hosts()), st.Leader, d.result.LabSeconds)
-	d.say.line("each offers %d cores and %s to containers; they share no files, only a LAN", demoCPUs, size(demoRAM))
+	d.say.line("%s formed a cluster of voters with %s as the leader in %.1f s", list(l.Hosts()), st.Leader, d.result.LabSeconds)
+	d.say.line("each host offers %d cores and %s to containers; the hosts share a LAN but no files", demoCPUs, size(demoRAM))
 	return nil
 }
 
@@ -171,18 +172,18 @@ func (d *demo) labDown(ctx context.Context, failed error) error {
 	}
 	fmt.Fprintln(d.e.stderr)
 	if d.keep {
-		d.say.line("the lab stays: eval \"$(vzcluster lab env --name %s)\"; vzcluster lab down --name %s takes it away", demoName, demoName)
+		d.say.line("the lab is still up; use it with eval \"$(vzcluster lab env --name %s)\" and remove it with 'vzcluster lab down --name %s'", demoName, demoName)
 		return nil
 	}
-	d.say.line("taking the lab down")
+	d.say.line("removing the lab")
 	clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
 	if err := d.lab.Down(clean); err != nil {
-		return fmt.Errorf("the lab could not be taken down, `vzcluster lab down --name %s` may: %w", demoName, err)
+		return fmt.Errorf("failed to remove the lab (try 'vzcluster lab down --name %s'): %w", demoName, err)
 	}
-	d.say.line("the lab is gone, with everything in it")
+	d.say.line("removed the lab")
 	if failed != nil && ctx.Err() == nil {
-		d.say.line("`vzcluster demo --keep` would leave it for a look")
+		d.say.line("run 'vzcluster demo --keep' to inspect the lab after a failure")
 	}
 	return nil
 }
@@ -225,7 +226,7 @@ func (d *demo) startOutside(ctx context.Context, stdin io.Reader, stdout io.Writ
 		var said bytes.Buffer
 		code, err := d.lab.Exec(ctx, lab.Outside, args, stdin, stdout, &said)
 		if err == nil && code != 0 {
-			err = fmt.Errorf("it ended with code %d: %s", code, lastLine(said.String()))
+			err = fmt.Errorf("exit code %d: %s", code, lastLine(said.String()))
 		}
 		done <- err
 	}()

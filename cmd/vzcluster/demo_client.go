@@ -22,9 +22,9 @@ import (
 // demoClientCommand is what the demo runs on the machine outside.
 func demoClientCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "demo-client", Hidden: true, Usage: "the demo's clients outside",
+		Name: "demo-client", Hidden: true, Usage: "run the demo's external clients",
 		Subcommands: []*cli.Command{
-			{Name: "count", Usage: "increment a redis counter until the end of stdin; report for every line of it", ArgsUsage: "HOST:PORT", Action: e.demoCount},
+			{Name: "count", Usage: "increment a redis counter until standard input closes; print a report for each input line", ArgsUsage: "HOST:PORT", Action: e.demoCount},
 			{Name: "http", Usage: "wait until every address serves a page", ArgsUsage: "ADDR...", Action: e.demoHTTP},
 		},
 	}
@@ -162,7 +162,7 @@ func readRedisInt(in *bufio.Reader) (int64, error) {
 	text, isInt := strings.CutPrefix(strings.TrimRight(line, "\r\n"), ":")
 	n, err := strconv.ParseInt(text, 10, 64)
 	if !isInt || err != nil {
-		return 0, fmt.Errorf("redis answered %q where a number was expected", strings.TrimSpace(line))
+		return 0, fmt.Errorf("unexpected reply %q from redis; expected a number", strings.TrimSpace(line))
 	}
 	return n, nil
 }
@@ -182,7 +182,7 @@ func (e *env) demoHTTP(c *cli.Context) error {
 					return nil
 				}
 				if e.pause(ctx, 100*time.Millisecond) != nil {
-					return fmt.Errorf("%s serves no page: %w", addr, err)
+					return fmt.Errorf("%s does not serve HTTP: %w", addr, err)
 				}
 			}
 		})

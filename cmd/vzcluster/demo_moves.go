@@ -61,7 +61,7 @@ func (d *demo) move(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	d.say.line("%s goes to %s; %d increments and %d lines so far", ct, to, before.Acked, lines)
+	d.say.line("migrating %s to %s after %d increments and %d ssh lines", ct, to, before.Acked, lines)
 	op, err := d.migrate(ctx, ct, to)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (d *demo) move(ctx context.Context, to string) error {
 	m.ClientGap, m.Counted = max(after.GapMS, back.GapMS), after.Acked-before.Acked
 	d.result.Moves = append(d.result.Moves, m)
 	d.say.line("%s", m)
-	d.say.line("the client's longest wait for one reply was %s; it is at %d, %d of them during the move", ms(m.ClientGap), back.Acked, m.Counted)
+	d.say.line("the client waited at most %s for a reply; the counter is at %d, with %d increments during the migration", ms(m.ClientGap), back.Acked, m.Counted)
 	d.say.line("the ssh session is at line %d", lines)
 	return nil
 }
@@ -90,7 +90,7 @@ func (d *demo) move(ctx context.Context, to string) error {
 func (d *demo) migrate(ctx context.Context, ct, to string) (op api.Operation, err error) {
 	err = d.at(d.lab.Hosts()[0], func(cl *client.Client) error {
 		if op, err = cl.Migrate(ctx, ct, api.MigrateRequest{To: to, Mode: "live"}); err != nil {
-			return fmt.Errorf("%s cannot be moved to %s: %w", ct, to, err)
+			return fmt.Errorf("failed to migrate %s to %s: %w", ct, to, err)
 		}
 		op, err = d.e.follow(ctx, cl, op, func(api.Operation) {})
 		return err
@@ -98,9 +98,9 @@ func (d *demo) migrate(ctx context.Context, ct, to string) (op api.Operation, er
 	switch {
 	case err != nil:
 	case op.Status != cluster.OpDone || op.Result == nil:
-		err = fmt.Errorf("the migration of %s to %s has %s: %s", ct, to, op.Status, dash(op.Error))
+		err = fmt.Errorf("migration of %s to %s %s: %s", ct, to, op.Status, dash(op.Error))
 	case op.Result.Restarted:
-		err = fmt.Errorf("%s was started again on %s instead of moved", ct, to)
+		err = fmt.Errorf("%s was restarted on %s instead of live-migrated", ct, to)
 	}
 	return op, err
 }
@@ -126,8 +126,8 @@ func (d *demo) killAgent(ctx context.Context) error {
 	if err := d.lab.Kill(ctx, host, false); err != nil {
 		return err
 	}
-	d.say.line("kill -9 %d, the agent of %s", old, host)
-	if err := d.until(ctx, "the agent of "+host+" is back", func(ctx context.Context) (bool, error) {
+	d.say.line("killed process %d, the agent of %s", old, host)
+	if err := d.until(ctx, "the agent of "+host+" to restart", func(ctx context.Context) (bool, error) {
 		st, err := d.status(ctx, host)
 		return err == nil && st.Joined && st.Quorum && st.Leader != "", err
 	}); err != nil {
@@ -142,8 +142,8 @@ func (d *demo) killAgent(ctx context.Context) error {
 		return err
 	}
 	d.result.Agent = demoFault{Host: host, Seconds: took.Seconds(), Containers: len(born)}
-	d.say.line("its init has started it again, it answers after %.1f s", took.Seconds())
-	d.say.line("its %s never stopped: the same PID 1 in each, %d increments meanwhile, none waited more than %s",
+	d.say.line("the host's init restarted the agent, which responded after %.1f s", took.Seconds())
+	d.say.line("%s kept running with the same PID 1; %d increments meanwhile, longest wait %s",
 		number(len(born), "container"), after.Acked-before.Acked, ms(after.GapMS))
 	return nil
 }
@@ -155,7 +155,7 @@ func (d *demo) sameProcesses(ctx context.Context, host string, born map[string]i
 		return err
 	}
 	if !maps.Equal(born, now) {
-		return fmt.Errorf("containers of %s were started again: PID 1 started at %v before and at %v after", host, born, now)
+		return fmt.Errorf("containers on %s were restarted: the start times of PID 1 changed from %v to %v", host, born, now)
 	}
 	return nil
 }
@@ -174,7 +174,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 	if err := d.lab.Kill(ctx, leader, true); err != nil {
 		return err
 	}
-	d.say.line("%s, which led, has no agent any more", leader)
+	d.say.line("killed the agent of the leader, %s", leader)
 	ct, err := d.createAnyway(ctx, rest[0], "late")
 	if err != nil {
 		return err
@@ -185,7 +185,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 		return err
 	}
 	d.result.Leader.Successor = st.Leader
-	d.say.line("%s leads now, and after %.1f s the cluster has accepted a create: %s goes to %s", st.Leader, d.result.Leader.Seconds, ct.Name, ct.Host)
+	d.say.line("%s is the new leader; after %.1f s the cluster created %s on %s", st.Leader, d.result.Leader.Seconds, ct.Name, ct.Host)
 	if err := d.at(rest[0], func(cl *client.Client) error {
 		_, err := cl.Action(ctx, ct.Name, "start", api.ActionRequest{})
 		return err
@@ -196,7 +196,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 	if err := d.allServe(ctx); err != nil {
 		return err
 	}
-	d.say.line("%s serve their pages, those on %s too", number(len(d.cts), "container"), leader)
+	d.say.line("%s serve HTTP, including those on %s", number(len(d.cts), "container"), leader)
 	return d.restartLeader(ctx, leader, born)
 }
 
@@ -205,7 +205,7 @@ func (d *demo) killLeader(ctx context.Context) error {
 func (d *demo) createAnyway(ctx context.Context, host, name string) (ct api.Container, err error) {
 	r := demoRequest(name)
 	r.Start = false
-	err = d.until(ctx, "the cluster accepts a create", func(ctx context.Context) (bool, error) {
+	err = d.until(ctx, "the cluster to accept a new container", func(ctx context.Context) (bool, error) {
 		try, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		err := d.at(host, func(cl *client.Client) (err error) {
@@ -224,7 +224,7 @@ func (d *demo) restartLeader(ctx context.Context, host string, born map[string]i
 	if err := d.lab.Start(ctx, host); err != nil {
 		return err
 	}
-	if err := d.until(ctx, host+" is a member again", func(ctx context.Context) (bool, error) {
+	if err := d.until(ctx, host+" to rejoin", func(ctx context.Context) (bool, error) {
 		st, err := d.status(ctx, host)
 		alive := 0
 		for _, h := range st.Hosts {
@@ -239,7 +239,7 @@ func (d *demo) restartLeader(ctx context.Context, host string, born map[string]i
 	if err := d.sameProcesses(ctx, host, born); err != nil {
 		return err
 	}
-	d.say.line("the agent of %s is started again; its %s never stopped", host, number(len(born), "container"))
+	d.say.line("restarted the agent of %s; %s kept running there", host, number(len(born), "container"))
 	return nil
 }
 
@@ -264,7 +264,7 @@ func (d *demo) destroyHalf(ctx context.Context) error {
 	d.cts = slices.DeleteFunc(d.cts, func(ct api.Container) bool { return slices.Contains(gone, ct.Name) })
 	d.result.Destroyed = len(gone)
 	d.say.line("destroyed %s", list(gone))
-	return d.until(ctx, "the status is without them", func(ctx context.Context) (bool, error) {
+	return d.until(ctx, "the containers to be destroyed", func(ctx context.Context) (bool, error) {
 		st, err := d.status(ctx, d.lab.Hosts()[0])
 		return len(st.Containers) == len(d.cts), err
 	})
@@ -305,7 +305,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 		if len(plan.Steps) == 0 {
 			return fmt.Errorf("no host can be freed: %s", dash(plan.Error))
 		}
-		d.say.line("the plan, shown before anything is done:")
+		d.say.line("the plan (dry run):")
 		d.say.block(planView(plan).table())
 		if op, err = cl.Consolidate(ctx, api.PlanRequest{}); err != nil {
 			return err
@@ -313,7 +313,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 		if op, err = d.e.follow(ctx, cl, op, func(api.Operation) {}); err != nil {
 			return err
 		}
-		return errors.Join(opError(op, "the consolidation"), d.consolidated(ctx, cl, op))
+		return errors.Join(opError(op, "consolidation"), d.consolidated(ctx, cl, op))
 	})
 	if err != nil {
 		return err
@@ -328,12 +328,12 @@ func (d *demo) consolidate(ctx context.Context) error {
 		}
 	}
 	if len(d.result.Freed) == 0 {
-		return errors.New("the consolidation has freed no host")
+		return errors.New("consolidation did not free a host")
 	}
 	if err := d.allServe(ctx); err != nil {
 		return err
 	}
-	d.say.line("empty now: %s; all pages are still served:", list(d.result.Freed))
+	d.say.line("freed %s; all containers still serve HTTP:", list(d.result.Freed))
 	d.say.block(statusText(st, false))
 	return nil
 }
@@ -346,7 +346,7 @@ func (d *demo) consolidated(ctx context.Context, cl *client.Client, op api.Opera
 			return err
 		}
 		if m.Result == nil || m.Result.Restarted {
-			return fmt.Errorf("%s was not moved live to %s", s.Name, s.To)
+			return fmt.Errorf("%s was not live-migrated to %s", s.Name, s.To)
 		}
 		d.result.Consolidated = append(d.result.Consolidated, newDemoMove(s.Name, *m.Result))
 		d.say.line("%-8s %s", s.Name, d.result.Consolidated[len(d.result.Consolidated)-1])

@@ -55,7 +55,7 @@ func (s *counterSession) read(err error) (r countReport, _ error) {
 		if fate := <-s.ended; fate != nil {
 			err = fate
 		}
-		return r, fmt.Errorf("the counting client is gone: %w", err)
+		return r, fmt.Errorf("the counting client exited: %w", err)
 	case r.Error != "":
 		return r, fmt.Errorf("the counting client failed after %d increments: %s", r.Acked, r.Error)
 	}
@@ -78,7 +78,7 @@ func (s *counterSession) progressed(ctx context.Context, e *env, from, more int6
 			return r, nil
 		}
 		if err := e.pause(ctx, 20*time.Millisecond); err != nil {
-			return r, fmt.Errorf("redis has not answered for %s: %w", ms(gap), err)
+			return r, fmt.Errorf("redis has not responded for %s: %w", ms(gap), err)
 		}
 	}
 }
@@ -104,11 +104,11 @@ func (s *shellSession) check() (int, error) {
 	lines, _, err := s.lines.state()
 	select {
 	case fate := <-s.ended:
-		return lines, fmt.Errorf("the ssh session is gone after %d lines: %v", lines, fate)
+		return lines, fmt.Errorf("the ssh session closed after %d lines: %v", lines, fate)
 	default:
 	}
 	if err != nil {
-		return lines, fmt.Errorf("the ssh session lost something: %w", err)
+		return lines, fmt.Errorf("the ssh session lost data: %w", err)
 	}
 	return lines, nil
 }
@@ -123,7 +123,7 @@ func (s *shellSession) progressed(ctx context.Context, e *env, from, more int) (
 			return n, err
 		}
 		if err := e.pause(ctx, 20*time.Millisecond); err != nil {
-			return n, fmt.Errorf("the ssh session says nothing after line %d: %w", n, err)
+			return n, fmt.Errorf("the ssh session stalled after line %d: %w", n, err)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func newDemoMove(ct string, r cluster.MoveResult) demoMove {
 }
 
 func (m demoMove) String() string {
-	return fmt.Sprintf("%s -> %s: blackout %s, %s sent, %s in all", m.From, m.To, ms(m.Blackout), cluster.Bytes(m.Bytes), ms(m.Total))
+	return fmt.Sprintf("%s -> %s: downtime %s, %s sent, %s total", m.From, m.To, ms(m.Blackout), cluster.Bytes(m.Bytes), ms(m.Total))
 }
 
 type demoFault struct {
@@ -68,35 +68,35 @@ type demoFault struct {
 
 // view is the closing table.
 func (r demoResult) view() view {
-	v := view{head: []string{"WHAT", "MEASURED"}}
+	v := view{head: []string{"STEP", "RESULT"}}
 	add := func(what, format string, args ...any) {
 		v.rows = append(v.rows, []string{what, fmt.Sprintf(format, args...)})
 	}
 	built := fmt.Sprintf("built in %.1f s", r.Template.BuildS)
 	if r.Template.AgeSeconds > 0 {
-		built = "tree built " + ago(time.Duration(r.Template.AgeSeconds*float64(time.Second)))
+		built = "cached, built " + ago(time.Duration(r.Template.AgeSeconds*float64(time.Second)))
 	}
-	add("lab of three hosts up", "%.1f s", r.LabSeconds)
-	add("template, "+cluster.Bytes(r.Template.Bytes), "%s, sent in %.1f s", built, r.Template.SendSeconds)
-	add(number(r.Create.Containers, "container")+" created and running", "%.1f s in all, median %.1f s", r.Create.RunningS, r.Create.MedianS)
-	add("  all of them serve HTTP", "after %.1f s", r.Create.ServingS)
+	add("lab with three hosts started", "%.1f s", r.LabSeconds)
+	add("template, "+cluster.Bytes(r.Template.Bytes), "%s, uploaded in %.1f s", built, r.Template.SendSeconds)
+	add(number(r.Create.Containers, "container")+" created and running", "%.1f s total, median %.1f s", r.Create.RunningS, r.Create.MedianS)
+	add("  all serving HTTP", "after %.1f s", r.Create.ServingS)
 	for i, m := range r.Moves {
-		add(fmt.Sprintf("move %d, %s -> %s", i+1, m.From, m.To), "blackout %s, client's longest wait %s, %s sent, %s in all",
+		add(fmt.Sprintf("migration %d, %s -> %s", i+1, m.From, m.To), "downtime %s, longest client wait %s, %s sent, %s total",
 			ms(m.Blackout), ms(m.ClientGap), cluster.Bytes(m.Bytes), ms(m.Total))
 	}
-	add("increments, one connection", "%d sent, %d acknowledged, %d in redis: %d lost, %d doubled",
+	add("increments, one connection", "%d sent, %d acknowledged, %d in redis: %d lost, %d duplicated",
 		r.Count.Sent, r.Count.Acked, r.Count.Counter, r.Count.Lost, r.Count.Doubled)
-	add("ssh session", "%d lines, all there and in order, longest gap %s", r.SSHLines, ms(r.SSHGapMS))
-	add("agent of "+r.Agent.Host+" killed -9", "back in %.1f s, its %s kept running", r.Agent.Seconds, number(r.Agent.Containers, "container"))
-	add("leader "+r.Leader.Host+" killed", "%s leads, a create is accepted after %.1f s, %s kept running",
+	add("ssh session", "%d lines, complete and in order, longest gap %s", r.SSHLines, ms(r.SSHGapMS))
+	add("agent of "+r.Agent.Host+" killed", "restarted in %.1f s, %s kept running", r.Agent.Seconds, number(r.Agent.Containers, "container"))
+	add("leader "+r.Leader.Host+" killed", "%s took over, container created after %.1f s, %s kept running",
 		r.Leader.Successor, r.Leader.Seconds, number(r.Leader.Containers, "container"))
 	var blackouts []string
 	for _, m := range r.Consolidated {
 		blackouts = append(blackouts, ms(m.Blackout))
 	}
-	add("consolidation after "+number(r.Destroyed, "destroy"), "%s freed by %s, blackout %s",
+	add("consolidation after destroying "+number(r.Destroyed, "container"), "%s freed by %s, downtime %s",
 		list(r.Freed), moves(len(r.Consolidated)), strings.Join(blackouts, ", "))
-	add("everything, lab down included", "%.1f s", r.TotalSeconds)
+	add("total, including lab removal", "%.1f s", r.TotalSeconds)
 	return v
 }
 

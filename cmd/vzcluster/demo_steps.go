@@ -51,9 +51,9 @@ func (d *demo) until(ctx context.Context, what string, ask func(context.Context)
 			continue
 		}
 		if ctx.Err() == nil && err != nil {
-			return fmt.Errorf("after %s still not: %s: %w", demoPatience, what, err)
+			return fmt.Errorf("timed out after %s waiting for %s: %w", demoPatience, what, err)
 		}
-		return fmt.Errorf("after %s still not: %s", demoPatience, what)
+		return fmt.Errorf("timed out after %s waiting for %s", demoPatience, what)
 	}
 }
 
@@ -65,7 +65,7 @@ func (d *demo) in(ctx context.Context, ct, script string, stdin string) (string,
 			Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &said,
 		})
 		if err == nil && code != 0 {
-			err = fmt.Errorf("it ended with code %d: %s", code, lastLine(said.String()))
+			err = fmt.Errorf("exit code %d: %s", code, lastLine(said.String()))
 		}
 		if err != nil {
 			return fmt.Errorf("exec in %s failed: %w", ct, err)
@@ -89,7 +89,7 @@ func (d *demo) template(ctx context.Context) error {
 	}
 	defer archive.Close()
 	host := d.lab.Hosts()[0]
-	d.say.line("sending it to %s", host)
+	d.say.line("uploading the template to %s", host)
 	start = time.Now()
 	var t api.Template
 	err = d.at(host, func(cl *client.Client) (err error) {
@@ -103,7 +103,7 @@ func (d *demo) template(ctx context.Context) error {
 	if !t.Systemd {
 		return fmt.Errorf("the template %s has no systemd", t.Name)
 	}
-	d.say.line("%s: %s, %s, unpacked and prepared for migration in %.1f s; `template show` lists the %d changes",
+	d.say.line("%s: %s, %s, unpacked and prepared for migration in %.1f s; 'template show' lists the %d changes",
 		t.Name, cluster.Bytes(t.Size), t.Digest[:min(19, len(t.Digest))], r.SendSeconds, len(t.Prepared))
 	return nil
 }
@@ -141,17 +141,17 @@ func (d *demo) createAll(ctx context.Context) error {
 	}
 	r := &d.result.Create
 	r.Containers, r.RunningS, r.MedianS = len(names), time.Since(start).Seconds(), median(times)
-	v := view{head: []string{"CONTAINER", "HOST", "ADDRESS", "RUNS AFTER", "WHY THERE"}}
+	v := view{head: []string{"CONTAINER", "HOST", "ADDRESS", "STARTED AFTER", "PLACEMENT"}}
 	for i, ct := range d.cts {
 		v.rows = append(v.rows, []string{ct.Name, ct.Host, address(ct), fmt.Sprintf("%.1f s", times[i].Seconds()), dash(ct.Placement)})
 	}
-	d.say.line("all %d run; the hosts without the template have fetched it from a peer first", len(names))
+	d.say.line("all %d are running; hosts without the template fetched it from a peer", len(names))
 	d.say.block(v.table())
 	if err := d.allServe(ctx); err != nil {
 		return err
 	}
 	r.ServingS = time.Since(start).Seconds()
-	d.say.line("systemd has started nginx in all of them: each serves a page to the machine outside")
+	d.say.line("systemd started nginx in every container, and each serves a page to the external machine")
 	return nil
 }
 
@@ -159,10 +159,10 @@ func (d *demo) createAll(ctx context.Context) error {
 func (d *demo) create(ctx context.Context, host, name string) (ct api.Container, err error) {
 	err = d.at(host, func(cl *client.Client) error {
 		if ct, err = cl.Create(ctx, demoRequest(name)); err != nil {
-			return fmt.Errorf("%s cannot be created: %w", name, err)
+			return fmt.Errorf("failed to create %s: %w", name, err)
 		}
 		if ct, err = d.e.waitRunning(ctx, cl, ct, demoPatience); err == nil {
-			d.say.line("%-8s runs on %s", name, ct.Host)
+			d.say.line("%-8s is running on %s", name, ct.Host)
 		}
 		return err
 	})
@@ -219,7 +219,7 @@ func (d *demo) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.say.line("%s -> %s:6379 (%s on %s): INCR, wait for the reply, it must be one more; %d so far", r.Client, address(ct), ct.Name, ct.Host, r.Acked)
+	d.say.line("%s -> %s:6379 (%s on %s): sending INCR and checking each reply; %d so far", r.Client, address(ct), ct.Name, ct.Host, r.Acked)
 	d.say.line("ssh root@%s prints a numbered line every 20 ms; %d so far", address(ct), lines)
 	return nil
 }
@@ -231,9 +231,9 @@ func (d *demo) balance(ctx context.Context) error {
 		return err
 	}
 	d.result.Count = r
-	d.say.line("increments: %d sent, %d acknowledged, a fresh connection reads %d: %d lost, %d doubled", r.Sent, r.Acked, r.Counter, r.Lost, r.Doubled)
+	d.say.line("increments: %d sent, %d acknowledged, a new connection reads %d: %d lost, %d duplicated", r.Sent, r.Acked, r.Counter, r.Lost, r.Doubled)
 	if r.Lost != 0 || r.Doubled != 0 || r.Counter != r.Acked || r.Sent != r.Acked {
-		return fmt.Errorf("redis has %d where %d increments were acknowledged", r.Counter, r.Acked)
+		return fmt.Errorf("the counter is %d, but %d increments were acknowledged", r.Counter, r.Acked)
 	}
 	if _, err := d.in(ctx, d.cts[0].Name, ": >"+shellEnd, ""); err != nil {
 		return err
@@ -247,11 +247,11 @@ func (d *demo) balance(ctx context.Context) error {
 	d.result.SSHLines, d.result.SSHGapMS = lines, float64(d.shell.lines.longest().Microseconds())/1000
 	switch {
 	case wrong != nil:
-		return fmt.Errorf("the ssh session lost something: %w", wrong)
+		return fmt.Errorf("the ssh session lost data: %w", wrong)
 	case err != nil || !ended:
-		return fmt.Errorf("the ssh session did not reach its end: %w", err)
+		return fmt.Errorf("the ssh session closed early: %w", err)
 	}
-	d.say.line("ssh: %d lines and the end, all of them there and in order", lines)
+	d.say.line("ssh: all %d lines arrived in order", lines)
 	return nil
 }
 
@@ -272,7 +272,7 @@ func (d *demo) firstProcesses(ctx context.Context, host string) (map[string]int,
 			return nil, err
 		}
 		if born[ct.Name], err = strconv.Atoi(text); err != nil {
-			return nil, fmt.Errorf("the start of %s's PID 1 cannot be read: %w", ct.Name, err)
+			return nil, fmt.Errorf("failed to read the start time of PID 1 in %s: %w", ct.Name, err)
 		}
 	}
 	return born, nil

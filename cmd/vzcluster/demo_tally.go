@@ -83,13 +83,13 @@ func (c *lineCheck) take(line string) {
 	switch {
 	case c.wrong != nil:
 	case c.ended:
-		c.wrong = fmt.Errorf("%q came after the end", line)
+		c.wrong = fmt.Errorf("unexpected line %q after the end marker", line)
 	case line == "end":
 		c.ended = true
 	case line == strconv.Itoa(c.last+1):
 		c.last++
 	default:
-		c.wrong = fmt.Errorf("after line %d came %q", c.last, line)
+		c.wrong = fmt.Errorf("line %d was followed by %q", c.last, line)
 	}
 }
 

@@ -17,11 +17,14 @@ import (
 
 func doctorCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "doctor", Usage: "show what this host lacks, what that costs, and the remedy",
-		Description: "It looks at this machine and needs no agent. With -H or VZCLUSTER_HOST the agent there looks at its own.\n" +
-			"The exit code is 1 if something is missing that containers or live migration need; warnings do not count.",
+		Name: "doctor", Usage: "check this host for missing requirements and suggest fixes",
+		Description: `The command checks the local machine and needs no agent. With -H or VZCLUSTER_HOST, the
+selected agent checks its own host instead.
+
+The exit code is 1 if a requirement for containers or live migration is missing. Warnings do
+not affect the exit code.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "look at what `FILE` configures; the default one may be absent"},
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "check against the configuration in `FILE` (the default file is optional)"},
 		},
 		Action: func(c *cli.Context) error {
 			if err := countArgs(c, 0, 0); err != nil {
@@ -57,8 +60,8 @@ func (e *env) diagnose(c *cli.Context) ([]api.Finding, error) {
 	cfg, err := agentConfig(c)
 	if err != nil {
 		file := api.Finding{
-			Name: "configuration", Found: err.Error(), Costs: "the agent: it does not start; below, the defaults are assumed",
-			Remedy: "mend " + c.String("config"),
+			Name: "configuration", Found: err.Error(), Costs: "the agent cannot start; the checks below assume the default configuration",
+			Remedy: "correct " + c.String("config"),
 		}
 		cfg, _ = agent.DefaultConfig().Resolve()
 		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"))(c.Context)...), nil
@@ -108,10 +111,10 @@ func doctorView(found []api.Finding) view {
 		}
 		fmt.Fprintf(&b, "%-7s  %-*s  %s\n", state, width, f.Name, f.Found)
 		if !f.OK {
-			fmt.Fprintf(&b, "%*s  costs: %s\n%*s  mend:  %s\n", width+9, "", f.Costs, width+9, "", f.Remedy)
+			fmt.Fprintf(&b, "%*s  impact: %s\n%*s  fix:    %s\n", width+9, "", f.Costs, width+9, "", f.Remedy)
 		}
 	}
-	fmt.Fprintf(&b, "\n%d missing, %d warnings, %d looked at\n", missing, warnings, len(found))
+	fmt.Fprintf(&b, "\n%d missing, %d warnings, %d checks\n", missing, warnings, len(found))
 	v.text = b.String()
 	return v
 }

@@ -27,7 +27,7 @@ func (e *env) readDocuments(c *cli.Context) ([]document, error) {
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return nil, usagef(c, "the file cannot be read: %v", err)
+			return nil, usagef(c, "cannot read the file: %v", err)
 		}
 		defer f.Close()
 		in = f
@@ -50,7 +50,7 @@ func (e *env) readDocuments(c *cli.Context) ([]document, error) {
 				return nil, usagef(c, "%s: document %d: %v", file, len(out)+1, err)
 			}
 			if slices.ContainsFunc(out, func(o document) bool { return o.name == next.name }) {
-				return nil, usagef(c, "%s: document %d has the name of another one, %s", file, len(out)+1, next.name)
+				return nil, usagef(c, "%s: document %d: duplicate name %q", file, len(out)+1, next.name)
 			}
 			out = append(out, next)
 		}
@@ -120,7 +120,7 @@ func written(n ast.Node) (string, error) {
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode:
 		return n.GetToken().Value, nil
 	}
-	return "", errors.New("a key has one value, a list of values, or names with values")
+	return "", errors.New("expected a scalar, a list of scalars or a map of scalars")
 }
 
 func newDocument(says map[string]words) (document, error) {
@@ -134,20 +134,20 @@ func newDocument(says map[string]words) (document, error) {
 		}
 		if !slices.Contains(known, key) {
 			if near := nearest(key, slices.Concat(known, slices.Sorted(maps.Keys(own)))); near != "" {
-				return d, fmt.Errorf("there is no key %s (did you mean %s?)", key, near)
+				return d, fmt.Errorf("unknown key %q (did you mean %q?)", key, near)
 			}
-			return d, fmt.Errorf("there is no key %s", key)
+			return d, fmt.Errorf("unknown key %q", key)
 		}
 		if says[key] == nil && repeated(key) {
-			return d, fmt.Errorf("%s: nothing is said; write [] for none", key)
+			return d, fmt.Errorf("%s: missing value; use [] for an empty list", key)
 		}
 		d.says[key] = says[key]
 	}
 	switch {
 	case d.name == "":
-		return d, errors.New("it has no name")
+		return d, errors.New("name is required")
 	case d.state != "" && d.state != "running" && d.state != "stopped":
-		return d, fmt.Errorf("state: %s is neither running nor stopped", d.state)
+		return d, fmt.Errorf("invalid state %q; use running or stopped", d.state)
 	}
 	return d, nil
 }

@@ -17,9 +17,13 @@ const eventsPoll = time.Second
 
 func eventsCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "events", Usage: "show which limits containers have met, how often and when", ArgsUsage: "[CT]",
-		Description: "For example: vzcluster events -f web\nEach host keeps its last 500. What is met again within a minute is counted, not told anew.",
-		Flags:       []cli.Flag{&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on as more are met"}},
+		Name: "events", Usage: "show when containers hit their resource limits", ArgsUsage: "[CT]",
+		Description: `Each host keeps its last 500 events. An event that repeats within a minute is counted
+instead of listed again.
+
+Example:
+  vzcluster events -f web`,
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events"}},
 		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			events, err := cl.LimitEvents(ctx, c.Args().First())
 			if err != nil {
@@ -56,7 +60,7 @@ func (e *env) followEvents(ctx context.Context, c *cli.Context, cl *client.Clien
 }
 
 func eventsView(events []api.LimitEvent) view {
-	v := view{head: []string{"LAST", "CONTAINER", "TIMES", "WHAT", "FIRST", "HOST", "RESOURCE"}, wide: 3}
+	v := view{head: []string{"LAST", "CONTAINER", "COUNT", "EVENT", "FIRST", "HOST", "RESOURCE"}, wide: 3}
 	for _, ev := range events {
 		v.names = append(v.names, ev.Name)
 		v.rows = append(v.rows, []string{
@@ -68,8 +72,12 @@ func eventsView(events []api.LimitEvent) view {
 
 func ubcCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "ubc", Usage: "show what a container uses and how often it met a limit, as user beancounters", ArgsUsage: "CT",
-		Description: "For example: vzcluster ubc web\nPages are of 4096 bytes. Counters begin when the container is started or comes to its host.",
+		Name: "ubc", Usage: "show a container's usage and limit failures as OpenVZ user beancounters", ArgsUsage: "CT",
+		Description: `Memory is counted in pages of 4096 bytes. The counters are reset when the container starts
+or migrates.
+
+Example:
+  vzcluster ubc web`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			beans, err := cl.Beans(ctx, c.Args().First())
 			if err != nil {

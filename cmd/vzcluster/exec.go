@@ -16,17 +16,24 @@ import (
 
 func execCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "exec", Usage: "run a command in a container, or in several", ArgsUsage: "CT[,CT...] [--] CMD...",
-		Description: "Exits with the command's code. Input is passed on when it is no terminal, or with -i or -t; so are the signals INT, TERM, HUP, QUIT, " +
-			"USR1 and USR2 without a terminal of its own. Flags go before CT. Example: vzcluster exec -u www-data -w /srv web -- make\n\n" +
-			"In several containers, vzcluster exec web,db -- uptime or vzcluster exec -l tier=front -- uptime, it runs at the same time, without input, and each line " +
-			"of its output begins with the container's name. The exit code is then 0 if it was 0 in all of them, else that of the first in the list where it was not.",
+		Name: "exec", Usage: "run a command in one or more containers", ArgsUsage: "CT[,CT...] [--] CMD...",
+		Description: `The exit code is that of CMD. Put flags before CT. Standard input is forwarded if it is not
+a terminal, or with -i or -t. Without -t, the signals INT, TERM, HUP, QUIT, USR1 and USR2
+are forwarded too.
+
+In several containers, CMD runs concurrently and without input, and each output line starts
+with the container's name. The exit code is the first non-zero one in the list, or 0.
+
+Examples:
+  vzcluster exec -u www-data -w /srv web -- make
+  vzcluster exec web,db -- uptime
+  vzcluster exec -l tier=front -- uptime`,
 		Flags: append(manyFlags(),
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "give it a terminal"},
-			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "pass input on from a terminal too"},
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set `K=V` in its environment, may be repeated"},
-			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run it as `USER`, a name or a number, also with :GROUP; default: root"},
-			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run it in the folder `DIR`; default: the user's home"},
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a pseudo-terminal"},
+			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "forward standard input even if it is a terminal"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `KEY=VALUE` (repeatable)"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: root)"},
+			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in the directory `DIR` (default: the user's home directory)"},
 		),
 		Action: e.with(1, -1, e.exec),
 	}
@@ -40,12 +47,12 @@ func (e *env) exec(ctx context.Context, c *cli.Context, cl *client.Client) error
 	x := api.Exec{Args: c.Args().Tail(), Env: c.StringSlice("env"), TTY: c.Bool("tty"), User: c.String("user"), Dir: c.String("workdir")}
 	for _, kv := range x.Env {
 		if k, _, ok := strings.Cut(kv, "="); !ok || k == "" {
-			return usagef(c, "env: %s is not a variable, write for example LANG=C", orNothing(kv))
+			return usagef(c, "--env: invalid variable %q; use KEY=VALUE, for example LANG=C", kv)
 		}
 	}
 	if first := c.Args().First(); selects || strings.Contains(first, ",") {
 		if x.TTY || c.Bool("interactive") {
-			return usagef(c, "several containers cannot share a terminal or its input")
+			return usagef(c, "--tty and --interactive cannot be used with several containers")
 		}
 		names := strings.Split(first, ",")
 		if selects {
@@ -81,7 +88,7 @@ func (e *env) session(ctx context.Context, cl *client.Client, ct string, x api.E
 		if terminal {
 			t, err := rawTerminal(e.stdin)
 			if err != nil {
-				return 0, api.Errorf(api.CodeFailed, "", "this terminal cannot be used: %v", err)
+				return 0, api.Errorf(api.CodeFailed, "", "failed to switch the terminal to raw mode: %v", err)
 			}
 			defer t.close()
 			x.Rows, x.Cols, s.Resize = t.size.Rows, t.size.Cols, t.resized
@@ -129,8 +136,11 @@ const shell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l +m)`
 func enterCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "enter", Aliases: []string{"shell"}, Usage: "open a shell in a container", ArgsUsage: "CT",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "as `USER`; default: root"}},
-		Description: "It is bash where there is one, else sh. Example: vzcluster enter web",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the shell as `USER` (default: root)"}},
+		Description: `The shell is bash if the container has it, and sh otherwise.
+
+Example:
+  vzcluster enter web`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			code, err := e.session(ctx, cl, c.Args().First(), api.Exec{Args: []string{"/bin/sh", "-c", "exec " + shell}, TTY: e.terminal(e.stdin), User: c.String("user")}, true)
 			if err == nil && code != 0 {
@@ -143,15 +153,18 @@ func enterCommand(e *env) *cli.Command {
 
 func runScriptCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "runscript", Usage: "run a shell script of this machine in a container", ArgsUsage: "CT FILE [ARG...]",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "as `USER`; default: root"}},
-		Description: "The script is read here, - is the standard input; /bin/sh runs it there. Example: vzcluster runscript web ./upgrade.sh --quick",
+		Name: "runscript", Usage: "run a local shell script in a container", ArgsUsage: "CT FILE [ARG...]",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the script as `USER` (default: root)"}},
+		Description: `FILE is read on this machine (- for standard input) and run by /bin/sh in the container.
+
+Example:
+  vzcluster runscript web ./upgrade.sh --quick`,
 		Action: e.with(2, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			var script io.Reader = e.stdin
 			if name := c.Args().Get(1); name != "-" {
 				f, err := os.Open(name)
 				if err != nil {
-					return api.Errorf(api.CodeUsage, "", "the script cannot be read: %v", err)
+					return api.Errorf(api.CodeUsage, "", "cannot read the script: %v", err)
 				}
 				defer f.Close()
 				script = f

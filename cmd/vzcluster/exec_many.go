@@ -56,7 +56,7 @@ func (e *env) execMany(ctx context.Context, cl *client.Client, names []string, x
 	if first == 0 {
 		return nil
 	}
-	e.progress("vzcluster: %d of %d ended with another code than 0: %s", len(failed), len(names), strings.Join(failed, ", "))
+	e.progress("vzcluster: the command failed in %d of %d containers: %s", len(failed), len(names), strings.Join(failed, ", "))
 	return exitCode(first)
 }
 

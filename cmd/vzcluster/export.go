@@ -20,8 +20,12 @@ import (
 
 func exportCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "export", Usage: "print containers as a file that apply takes", ArgsUsage: "CT...", Flags: manyFlags(),
-		Description: "What is as create makes it by itself is left out. Files inside, scripts and snapshots are no part of it. Example: vzcluster export --all > site.yaml",
+		Name: "export", Usage: "print container settings as YAML for apply", ArgsUsage: "CT...", Flags: manyFlags(),
+		Description: `Settings that have their default value are omitted. Files, action scripts and snapshots are
+not exported.
+
+Example:
+  vzcluster export --all > site.yaml`,
 		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			names, err := chosen(ctx, c, cl)
 			if err != nil {
@@ -44,7 +48,7 @@ func exportCommand(e *env) *cli.Command {
 					same, err = yaml.YAMLToJSON(text)
 				}
 				if err != nil {
-					return fmt.Errorf("%s cannot be written as YAML: %w", ct.Name, err)
+					return fmt.Errorf("failed to encode %s as YAML: %w", ct.Name, err)
 				}
 				documents, all, v.names = append(documents, string(text)), append(all, same), append(v.names, ct.Name)
 			}

@@ -10,7 +10,7 @@ import (
 func featureFlag() cli.Flag {
 	return &cli.StringSliceFlag{
 		Name:  "feature",
-		Usage: "let it have `WHAT` containers do not have by default: nesting, tun, fuse, or a device as /dev/ttyUSB0; WHAT=off takes it away; may be repeated",
+		Usage: "enable `FEATURE`: nesting, tun, fuse or a device such as /dev/ttyUSB0; FEATURE=off disables it (repeatable)",
 	}
 }
 
@@ -20,7 +20,7 @@ func parseFeatures(words []string) (map[string]bool, error) {
 	for _, word := range words {
 		name, state, said := strings.Cut(word, "=")
 		if said && state != "on" && state != "off" || name == "" {
-			return nil, fmt.Errorf("%s is neither a feature nor one with =on or =off behind it", orNothing(word))
+			return nil, fmt.Errorf("invalid feature %q; use NAME, NAME=on or NAME=off", word)
 		}
 		if out == nil {
 			out = map[string]bool{}

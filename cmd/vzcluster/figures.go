@@ -17,7 +17,7 @@ import (
 func figuresCommand() *cli.Command {
 	return &cli.Command{Name: "figures", Hidden: true, ArgsUsage: "CGROUP DIR", Action: func(c *cli.Context) error {
 		if c.NArg() != 2 { // without a folder it would cover the one that it is called in
-			return errors.New("only the agent runs this, with CGROUP and DIR")
+			return errors.New("this command is internal to the agent and takes CGROUP and DIR")
 		}
 		groups, err := cgroup.New(cgroup.Config{Parent: c.Args().First()})
 		if err != nil {

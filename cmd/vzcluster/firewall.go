@@ -17,13 +17,17 @@ import (
 
 func firewallCommand(e *env) *cli.Command {
 	ruleFlags := []cli.Flag{
-		&cli.StringFlag{Name: "peer", Usage: "only where the other side is of `CIDR`"},
-		&cli.BoolFlag{Name: "out", Usage: "what the container begins; else what others begin"},
-		&cli.IntFlag{Name: "at", Usage: "put it before rule `NUMBER`; default: last"},
+		&cli.StringFlag{Name: "peer", Usage: "match only remote addresses in `CIDR`"},
+		&cli.BoolFlag{Name: "out", Usage: "match outgoing connections (default: incoming)"},
+		&cli.IntFlag{Name: "at", Usage: "insert the rule before rule `NUMBER` (default: append it)"},
 	}
-	const about = "WHAT is tcp/80, udp/5000-5010, tcp, icmp or all. The first rule that matches decides: vzcluster firewall allow web tcp/80"
+	const about = `TRAFFIC is a protocol with optional ports: tcp/80, udp/5000-5010, tcp, icmp or all. The first
+matching rule applies.
+
+Example:
+  vzcluster firewall allow web tcp/80`
 	return &cli.Command{
-		Name: "firewall", Usage: "what a container may get and send; changed live, and moved with it",
+		Name: "firewall", Usage: "manage container firewalls (changes apply immediately)",
 		Subcommands: []*cli.Command{
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list a container's rules", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				ct, err := cl.Container(ctx, c.Args().First())
@@ -32,19 +36,20 @@ func firewallCommand(e *env) *cli.Command {
 				}
 				return e.showFirewall(c, ct)
 			})},
-			{Name: "allow", Usage: "add a rule that lets something through", ArgsUsage: "CT WHAT", Description: about, Flags: ruleFlags, Action: e.with(2, 2, e.addRule(cluster.Allow))},
-			{Name: "deny", Usage: "add a rule that drops something", ArgsUsage: "CT WHAT", Description: about, Flags: ruleFlags, Action: e.with(2, 2, e.addRule(cluster.Deny))},
+			{Name: "allow", Usage: "add a rule that allows traffic", ArgsUsage: "CT TRAFFIC", Description: about, Flags: ruleFlags, Action: e.with(2, 2, e.addRule(cluster.Allow))},
+			{Name: "deny", Usage: "add a rule that drops traffic", ArgsUsage: "CT TRAFFIC", Description: about, Flags: ruleFlags, Action: e.with(2, 2, e.addRule(cluster.Deny))},
 			{
-				Name: "policy", Usage: "say what becomes of what no rule is about", ArgsUsage: "CT",
+				Name: "policy", Usage: "set the default action for traffic that matches no rule", ArgsUsage: "CT",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "in", Usage: "`ACTION` for what others begin: allow or deny"},
-					&cli.StringFlag{Name: "out", Usage: "`ACTION` for what the container begins"},
+					&cli.StringFlag{Name: "in", Usage: "default `ACTION` for incoming connections: allow or deny"},
+					&cli.StringFlag{Name: "out", Usage: "default `ACTION` for outgoing connections: allow or deny"},
 				},
-				Description: "For a container that takes nothing but what rules allow: vzcluster firewall policy web --in deny",
-				Action:      e.with(1, 1, e.setPolicies),
+				Description: `To accept only the incoming traffic that a rule allows:
+  vzcluster firewall policy web --in deny`,
+				Action: e.with(1, 1, e.setPolicies),
 			},
 			{Name: "rm", Usage: "remove a rule by its number", ArgsUsage: "CT NUMBER", Action: e.with(2, 2, e.dropRule)},
-			{Name: "clear", Usage: "remove all rules and let everything through", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
+			{Name: "clear", Usage: "remove all rules and allow all traffic", ArgsUsage: "CT", Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				return e.changeFirewall(ctx, c, cl, func(f *cluster.Firewall) error { *f = cluster.Firewall{}; return nil })
 			})},
 		},
@@ -80,7 +85,7 @@ func (e *env) addRule(action string) func(context.Context, *cli.Context, *client
 		r.Action, r.Out, r.Peer = action, c.Bool("out"), c.String("peer")
 		if r.Peer != "" {
 			if _, err := netip.ParsePrefix(r.Peer); err != nil {
-				return usagef(c, "peer: %s is no network, write for example 10.77.0.0/16", orNothing(r.Peer))
+				return usagef(c, "--peer: invalid network %q; use CIDR notation, for example 10.77.0.0/16", r.Peer)
 			}
 		}
 		return e.changeFirewall(ctx, c, cl, func(f *cluster.Firewall) error {
@@ -89,7 +94,7 @@ func (e *env) addRule(action string) func(context.Context, *cli.Context, *client
 				at = c.Int("at") - 1
 			}
 			if at < 0 || at > len(f.Rules) {
-				return usagef(c, "at: there is no rule %d, there are %d", at+1, len(f.Rules))
+				return usagef(c, "--at: rule %d does not exist; the firewall has %s", at+1, number(len(f.Rules), "rule"))
 			}
 			f.Rules = slices.Insert(f.Rules, at, r)
 			return nil
@@ -99,11 +104,11 @@ func (e *env) addRule(action string) func(context.Context, *cli.Context, *client
 
 func (e *env) setPolicies(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if !c.IsSet("in") && !c.IsSet("out") {
-		return usagef(c, "policy needs --in or --out, for example --in deny")
+		return usagef(c, "missing flag --in or --out, for example --in deny")
 	}
 	for _, name := range []string{"in", "out"} {
 		if v := c.String(name); c.IsSet(name) && v != cluster.Allow && v != cluster.Deny {
-			return usagef(c, "%s: %s is neither allow nor deny", name, orNothing(v))
+			return usagef(c, "--%s: invalid action %q; use allow or deny", name, v)
 		}
 	}
 	return e.changeFirewall(ctx, c, cl, func(f *cluster.Firewall) error {
@@ -120,7 +125,7 @@ func (e *env) dropRule(ctx context.Context, c *cli.Context, cl *client.Client) e
 	return e.changeFirewall(ctx, c, cl, func(f *cluster.Firewall) error {
 		n, err := strconv.Atoi(c.Args().Get(1))
 		if err != nil || n < 1 || n > len(f.Rules) {
-			return usagef(c, "there is no rule %s, there are %d", c.Args().Get(1), len(f.Rules))
+			return usagef(c, "rule %s does not exist; the firewall has %s", c.Args().Get(1), number(len(f.Rules), "rule"))
 		}
 		f.Rules = slices.Delete(f.Rules, n-1, n)
 		return nil
@@ -132,7 +137,7 @@ func (e *env) showFirewall(c *cli.Context, ct api.Container) error {
 	if ct.Firewall != nil {
 		f = *ct.Firewall
 	}
-	v := view{head: []string{"NUMBER", "DIRECTION", "ACTION", "WHAT", "PEER"}}
+	v := view{head: []string{"NUMBER", "DIRECTION", "ACTION", "TRAFFIC", "PEER"}}
 	row := func(number string, out bool, action, what, peer string) {
 		direction := "in"
 		if out {
@@ -147,15 +152,15 @@ func (e *env) showFirewall(c *cli.Context, ct api.Container) error {
 		v.names = append(v.names, strconv.Itoa(i+1))
 		row(strconv.Itoa(i+1), r.Out, r.Action, r.What(), r.Peer)
 	}
-	row("else", false, f.In, "all", "")
-	row("else", true, f.Out, "all", "")
+	row("default", false, f.In, "all", "")
+	row("default", true, f.Out, "all", "")
 	return e.show(c, f, v)
 }
 
 func firewallFlag() cli.Flag {
 	return &cli.StringSliceFlag{
 		Name:  "firewall",
-		Usage: "`RULE` as \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\", \"deny else\" for what no rule is about; all of them, repeated in their order; none: everything is let through",
+		Usage: "set the firewall to these rules, in order; `RULE` is like \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\"; \"deny else\" drops unmatched traffic; none allows everything (repeatable)",
 	}
 }
 
@@ -166,7 +171,7 @@ func readFirewall(c *cli.Context) (*cluster.Firewall, error) {
 	}
 	f, err := parseFirewall(c.StringSlice("firewall"))
 	if err != nil {
-		return nil, usagef(c, "firewall: %v", err)
+		return nil, usagef(c, "--firewall: %v", err)
 	}
 	return f, nil
 }
@@ -187,7 +192,7 @@ func parseFirewall(rules []string) (*cluster.Firewall, error) {
 			words = slices.Delete(words, 1, 2)
 		}
 		if len(words) < 2 || len(words) > 3 || words[0] != cluster.Allow && words[0] != cluster.Deny {
-			return nil, fmt.Errorf("%s is no rule, write for example \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\"", orNothing(text))
+			return nil, fmt.Errorf("invalid rule %q; use for example \"allow tcp/80\" or \"deny out tcp/25 10.77.0.0/16\"", text)
 		}
 		if words[1] == anythingElse && len(words) == 2 {
 			policy := &f.In

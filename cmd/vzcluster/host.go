@@ -15,10 +15,10 @@ import (
 
 func hostCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "host", Usage: "hosts of the cluster",
+		Name: "host", Usage: "manage the hosts of the cluster",
 		Subcommands: append([]*cli.Command{
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list hosts with what is reserved of them",
+				Name: "list", Aliases: []string{"ls"}, Usage: "list hosts and their reserved resources",
 				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					hs, err := cl.Hosts(ctx)
 					if err != nil {
@@ -28,18 +28,19 @@ func hostCommand(e *env) *cli.Command {
 				}),
 			},
 			{
-				Name: "cordon", Usage: "let a host keep what it has and take nothing new", ArgsUsage: "HOST",
+				Name: "cordon", Usage: "stop placing new containers on a host", ArgsUsage: "HOST",
 				Action: e.with(1, 1, e.hostState(cluster.HostCordoned)),
 			},
 			{
-				Name: "activate", Usage: "let a host take containers again", ArgsUsage: "HOST",
+				Name: "activate", Usage: "allow new containers on a host again", ArgsUsage: "HOST",
 				Action: e.with(1, 1, e.hostState(cluster.HostActive)),
 			},
 			{
-				Name: "drain", Usage: "move everything off a host by live migration", ArgsUsage: "HOST",
-				Description: "The plan is shown first. The host stays cordoned afterwards; `host activate` takes that back.",
-				Flags:       planFlags(),
-				Action:      e.with(1, 1, e.drain),
+				Name: "drain", Usage: "migrate all containers off a host", ArgsUsage: "HOST",
+				Description: `The command shows the plan before it starts. The host stays cordoned until you run
+'vzcluster host activate'.`,
+				Flags:  planFlags(),
+				Action: e.with(1, 1, e.drain),
 			},
 		}, moreHostCommands(e)...),
 	}
@@ -58,7 +59,7 @@ func (e *env) hostState(state cluster.HostState) action {
 func (e *env) drain(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	host := c.Args().First()
 	return e.carryOut(ctx, c, planned{
-		cl: cl, what: "draining " + host, nothing: host + " has nothing to move",
+		cl: cl, what: "drain of " + host, nothing: host + " has no containers to migrate",
 		start: func(dry bool) (api.Operation, error) {
 			return cl.Drain(ctx, host, planRequest(c, dry))
 		},
@@ -88,5 +89,6 @@ func mustStay(ctx context.Context, cl *client.Client, host string, plan api.Oper
 	case 0:
 		return nil
 	}
-	return api.Errorf(api.CodeNoFit, "", "%s", cmp.Or(plan.Error, host+" cannot be emptied: "+strings.Join(names, ", ")+" must stay"))
+	return api.Errorf(api.CodeNoFit, "", "%s",
+		cmp.Or(plan.Error, "cannot drain "+host+": cannot migrate "+strings.Join(names, ", ")))
 }

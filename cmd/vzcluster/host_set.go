@@ -25,36 +25,50 @@ func moreHostCommands(e *env) []*cli.Command {
 	}
 	return []*cli.Command{
 		{
-			Name: "set", Usage: "change a host's labels, what it keeps for itself, and how it is switched off and on", ArgsUsage: "HOST",
-			Description: "   vzcluster host set host2 --label zone=b --reserve-ram 2G\n" +
-				"   vzcluster host set host2 --power ipmi --power-address 10.0.0.2 --power-user admin --power-password bmc.secret\n\n" +
-				"--power is command (a hook in the leader's hooks_dir, called with park or wake and the host's name), ipmi (needs ipmitool), wol\n" +
-				"(Wake-on-LAN; the host switches itself off) or none.",
+			Name: "set", Usage: "change a host's labels, reserved resources and power control", ArgsUsage: "HOST",
+			Description: `--power selects how 'host park' and 'host wake' control the host:
+  command  run a hook in the leader's hooks_dir as HOOK park|wake HOST
+  ipmi     use ipmitool
+  wol      let the host power itself off, and wake it with Wake-on-LAN
+  none     no power control
+
+Examples:
+  vzcluster host set host2 --label zone=b --reserve-ram 2G
+  vzcluster host set host2 --power ipmi --power-address 10.0.0.2 \
+    --power-user admin --power-password bmc.secret`,
 			Flags: []cli.Flag{
-				&cli.StringSliceFlag{Name: "label", Usage: "`K=V`, may be repeated; K= removes it; zone says what shares its fate"},
-				&cli.StringFlag{Name: "reserve-ram", Usage: "keep `SIZE` of memory for the host itself"},
-				&cli.StringFlag{Name: "reserve-cpus", Usage: "keep `CORES` for the host itself"},
-				&cli.StringFlag{Name: "reserve-disk", Usage: "keep `SIZE` of disk for the host itself"},
-				&cli.IntFlag{Name: "max-containers", Usage: "take at most `N` containers; 0: any number"},
-				&cli.StringFlag{Name: "power", Usage: "`METHOD`: command, ipmi, wol or none"},
-				&cli.StringFlag{Name: "power-hook", Usage: "command: `NAME` of the hook"},
-				&cli.StringFlag{Name: "power-address", Usage: "ipmi: `ADDR` of the controller; wol: where the packet goes"},
-				&cli.StringFlag{Name: "power-user", Usage: "ipmi: `NAME`"},
-				&cli.StringFlag{Name: "power-password", Usage: "ipmi: `FILE` in hooks_dir that holds the password"},
-				&cli.StringFlag{Name: "power-mac", Usage: "wol: `MAC` of the network card"},
+				&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE`, or remove it with KEY=; the label zone names the failure domain (repeatable)"},
+				&cli.StringFlag{Name: "reserve-ram", Usage: "reserve `SIZE` of memory for the host itself"},
+				&cli.StringFlag{Name: "reserve-cpus", Usage: "reserve `CORES` for the host itself"},
+				&cli.StringFlag{Name: "reserve-disk", Usage: "reserve `SIZE` of disk space for the host itself"},
+				&cli.IntFlag{Name: "max-containers", Usage: "allow at most `N` containers (0: unlimited)"},
+				&cli.StringFlag{Name: "power", Usage: "power control `METHOD`: command, ipmi, wol or none"},
+				&cli.StringFlag{Name: "power-hook", Usage: "`NAME` of the hook (for command)"},
+				&cli.StringFlag{Name: "power-address", Usage: "`ADDR` of the BMC (for ipmi) or destination of the packet (for wol)"},
+				&cli.StringFlag{Name: "power-user", Usage: "user `NAME` (for ipmi)"},
+				&cli.StringFlag{Name: "power-password", Usage: "`FILE` in hooks_dir that contains the password (for ipmi)"},
+				&cli.StringFlag{Name: "power-mac", Usage: "`MAC` address of the host's network interface (for wol)"},
 			},
 			Action: e.with(1, 1, e.setHost),
 		},
 		{
-			Name: "park", Usage: "switch an empty host off, as its --power says", ArgsUsage: "HOST", Action: power(false),
-			Description: "A host that the quorum needs is refused. `vzcluster host drain HOST` empties one.",
+			Name: "park", Usage: "power off an empty host", ArgsUsage: "HOST", Action: power(false),
+			Description: `Configure power control with 'vzcluster host set --power', and empty the host with
+'vzcluster host drain'. A host that is needed for the quorum cannot be parked.`,
 		},
-		{Name: "wake", Usage: "switch a parked host on again", ArgsUsage: "HOST", Action: power(true)},
+		{Name: "wake", Usage: "power on a parked host", ArgsUsage: "HOST", Action: power(true)},
 		{
-			Name: "leave", Aliases: []string{"remove", "rm"}, Usage: "take a host out of the cluster for good", ArgsUsage: "HOST",
-			Description: "Everything on it is moved away first; then it is no member any more, and its certificate is worthless. It may join again.\n" +
-				"--force removes a host that is powered off. It lists the containers and volumes that are dropped, and asks:\n\n   vzcluster host leave host3\n   vzcluster host leave host4 --force",
-			Flags:  append(planFlags(), &cli.BoolFlag{Name: "force", Usage: "it is down and does not come back: forget it and its containers"}),
+			Name: "leave", Aliases: []string{"remove", "rm"}, Usage: "remove a host from the cluster", ArgsUsage: "HOST",
+			Description: `The command drains the host, removes it from the cluster and revokes its certificate. The
+host can join again later.
+
+Use --force for a host that is powered off. The command then lists the containers and
+volumes that are removed with the host, and asks for confirmation.
+
+Examples:
+  vzcluster host leave host3
+  vzcluster host leave host4 --force`,
+			Flags:  append(planFlags(), &cli.BoolFlag{Name: "force", Usage: "remove a host that is permanently down, together with its containers"}),
 			Action: e.with(1, 1, e.leave),
 		},
 	}
@@ -63,24 +77,25 @@ func moreHostCommands(e *env) []*cli.Command {
 func (e *env) leave(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	host := c.Args().First()
 	if c.Bool("partial") {
-		return usagef(c, "a host leaves when nothing is on it; --partial does not go with that")
+		return usagef(c, "--partial cannot be used here: a host must be empty before it is removed")
 	}
 	if !c.Bool("force") {
 		err := e.carryOut(ctx, c, planned{
-			cl: cl, what: "leaving of " + host, nothing: host + " has nothing to move", question: "take " + host + " out of the cluster?",
+			cl: cl, what: "removal of " + host, nothing: host + " has no containers to migrate",
+			question: "remove " + host + " from the cluster?",
 			start: func(dry bool) (api.Operation, error) {
 				return cl.Leave(ctx, host, planRequest(c, dry))
 			},
 			impossible: func(plan api.Operation) error { return mustStay(ctx, cl, host, plan) },
 		})
 		if err == nil && !c.Bool("dry-run") && !c.Bool("save") {
-			e.progress("%s is no member any more", host)
+			e.progress("removed %s from the cluster", host)
 		}
 		return err
 	}
 	for _, flag := range []string{"save", "offline", "parallel"} {
 		if c.IsSet(flag) {
-			return usagef(c, "--force forgets a host that is down, nothing is moved; it does not go with --%s", flag)
+			return usagef(c, "--force cannot be used with --%s: it removes the host without migrating anything", flag)
 		}
 	}
 	return e.removeHost(ctx, c, cl, host)
@@ -105,9 +120,10 @@ func (e *env) removeHost(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err != nil {
 		return err
 	}
-	e.progress("%s is no member any more", host)
+	e.progress("removed %s from the cluster", host)
 	for _, v := range left.Kept {
-		e.progress("%s may still write to volume %s there, so nobody else may; when %s is off for sure, 'vzcluster volume release %s' lets others", v.Kept.Container, v.Name, host, v.Name)
+		e.progress("volume %[2]s stays locked because %[1]s may still write to it; "+
+			"once %[3]s is powered off, run 'vzcluster volume release %[2]s'", v.Kept.Container, v.Name, host)
 	}
 	if forPeople(c) {
 		return nil
@@ -131,14 +147,14 @@ func lossText(host string, loss api.RemovedHost) string {
 	for _, vol := range loss.Volumes {
 		v.rows = append(v.rows, []string{"volume", vol.Name, "-", "-", "-"})
 	}
-	return "The cluster drops these with " + host + ":\n" + v.table() +
-		"Make sure that " + host + " is powered off: containers outlive its agent, and their addresses are given to others.\n" +
-		"Their data stays on its disk. If it joins again, 'vzcluster orphan adopt' recovers them.\n"
+	return "The following will be removed together with " + host + ":\n" + v.table() +
+		"Make sure that " + host + " is powered off. Containers keep running without an agent, and their addresses will be reused.\n" +
+		"Their data stays on the host's disk. If the host joins again, 'vzcluster orphan adopt' recovers them.\n"
 }
 
 func (e *env) setHost(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if c.NumFlags() == 0 {
-		return usagef(c, "host set needs something to change, for example --label zone=b")
+		return usagef(c, "nothing to change; give at least one flag, for example --label zone=b")
 	}
 	r, err := hostRequest(ctx, c, cl)
 	if err != nil {
@@ -153,7 +169,7 @@ func (e *env) setHost(ctx context.Context, c *cli.Context, cl *client.Client) er
 
 func hostRequest(ctx context.Context, c *cli.Context, cl *client.Client) (r api.HostSetRequest, err error) {
 	if r.Labels, err = parseLabels(c.StringSlice("label")); err != nil {
-		return r, usagef(c, "label: %v", err)
+		return r, usagef(c, "--label: %v", err)
 	}
 	if c.IsSet("max-containers") {
 		n := int64(c.Int("max-containers"))
@@ -170,7 +186,7 @@ func hostRequest(ctx context.Context, c *cli.Context, cl *client.Client) (r api.
 			User: c.String("power-user"), Password: c.String("power-password"), MAC: c.String("power-mac"),
 		}
 	} else if c.IsSet("power-hook") || c.IsSet("power-address") || c.IsSet("power-mac") {
-		return r, usagef(c, "say with --power how the host is switched off and on")
+		return r, usagef(c, "missing flag --power, which selects the power control method")
 	}
 	return r, nil
 }

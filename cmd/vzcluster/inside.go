@@ -19,9 +19,9 @@ import (
 // insideFlags are about files inside, which only the container keeps.
 func insideFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "password", Usage: "`USER:PASSWORD` of a user inside, - reads such lines from the standard input; only a hash leaves this machine"},
-		&cli.StringSliceFlag{Name: "ssh-key", Usage: "let the keys in `USER:FILE` log in as that user, beside those that may already"},
-		&cli.StringFlag{Name: "timezone", Usage: "`ZONE` inside, for example Europe/Berlin"},
+		&cli.StringSliceFlag{Name: "password", Usage: "set a password, as `USER:PASSWORD`, or - to read such lines from standard input; only the hash is sent (repeatable)"},
+		&cli.StringSliceFlag{Name: "ssh-key", Usage: "add the public keys in FILE to the user's authorized keys, as `USER:FILE` (repeatable)"},
+		&cli.StringFlag{Name: "timezone", Usage: "set the time `ZONE`, for example Europe/Berlin"},
 	}
 }
 
@@ -29,7 +29,7 @@ func insideFlags() []cli.Flag {
 func (e *env) insideRequest(c *cli.Context) (r api.InsideRequest, any bool, err error) {
 	r.TimeZone = c.String("timezone")
 	if c.IsSet("timezone") && r.TimeZone == "" {
-		return r, false, usagef(c, "timezone: it cannot be empty")
+		return r, false, usagef(c, "--timezone must not be empty")
 	}
 	var lines []string
 	for _, word := range c.StringSlice("password") {
@@ -39,18 +39,18 @@ func (e *env) insideRequest(c *cli.Context) (r api.InsideRequest, any bool, err 
 		}
 		b, err := io.ReadAll(io.LimitReader(e.stdin, 1<<20))
 		if err != nil {
-			return r, false, usagef(c, "password: the standard input cannot be read: %v", err)
+			return r, false, usagef(c, "--password: failed to read standard input: %v", err)
 		}
 		lines = append(lines, strings.Split(strings.TrimSpace(string(b)), "\n")...)
 	}
 	for _, line := range lines {
 		user, password, ok := strings.Cut(line, ":")
 		if !ok || user == "" || password == "" {
-			return r, false, usagef(c, "password: write USER:PASSWORD") // what was written is not repeated
+			return r, false, usagef(c, "--password: invalid value; use USER:PASSWORD") // what was written is not repeated
 		}
 		hash, err := hashPassword(password)
 		if err != nil {
-			return r, false, api.Errorf(api.CodeFailed, "", "the password cannot be hashed: %v", err)
+			return r, false, api.Errorf(api.CodeFailed, "", "failed to hash the password: %v", err)
 		}
 		if r.Passwords == nil {
 			r.Passwords = map[string]string{}
@@ -60,11 +60,11 @@ func (e *env) insideRequest(c *cli.Context) (r api.InsideRequest, any bool, err 
 	for _, word := range c.StringSlice("ssh-key") {
 		user, file, ok := strings.Cut(word, ":")
 		if !ok || user == "" || file == "" {
-			return r, false, usagef(c, "ssh-key: %s is not USER:FILE", orNothing(word))
+			return r, false, usagef(c, "--ssh-key: invalid value %q; use USER:FILE", word)
 		}
 		keys, err := os.ReadFile(file)
 		if err != nil {
-			return r, false, usagef(c, "ssh-key: %v", err)
+			return r, false, usagef(c, "--ssh-key: %v", err)
 		}
 		if r.Keys == nil {
 			r.Keys = map[string]string{}

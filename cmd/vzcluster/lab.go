@@ -17,42 +17,43 @@ import (
 )
 
 func labCommand(e *env) *cli.Command {
-	name := &cli.StringFlag{Name: "name", Value: lab.DefaultName, Usage: "`NAME` of the lab; several may be up at once"}
+	name := &cli.StringFlag{Name: "name", Value: lab.DefaultName, Usage: "`NAME` of the lab; several labs can run at once"}
 	cmd := func(name0, usage, args string, do cli.ActionFunc, flags ...cli.Flag) *cli.Command {
 		return &cli.Command{Name: name0, Usage: usage, ArgsUsage: args, Action: do, Flags: append(flags, name)}
 	}
 	return &cli.Command{
-		Name: "lab", Usage: "a cluster of virtual hosts on this machine",
-		Description: "Hosts are host1 to hostN; `outside` is a plain machine on their LAN that reaches the containers.",
+		Name: "lab", Usage: "run a test cluster of virtual hosts on this machine",
+		Description: `The hosts are named host1 to hostN. The machine 'outside' is on the same LAN and can reach
+the containers, but runs no agent.`,
 		Subcommands: []*cli.Command{
-			cmd("up", "make a lab and form its cluster", "", e.labUp,
-				&cli.IntFlag{Name: "hosts", Aliases: []string{"n"}, Value: 3, Usage: "`N` hosts"},
-				&cli.StringFlag{Name: "host-cpus", Value: "0", Usage: "`CORES` that each host offers, 0: its share of the machine"},
-				&cli.StringFlag{Name: "host-ram", Value: "0", Usage: "memory `SIZE` that each host offers, 0: its share"},
-				&cli.StringFlag{Name: "host-disk", Value: "0", Usage: "disk `SIZE` that each host offers, 0: its share"},
+			cmd("up", "create a lab and form its cluster", "", e.labUp,
+				&cli.IntFlag{Name: "hosts", Aliases: []string{"n"}, Value: 3, Usage: "create `N` hosts"},
+				&cli.StringFlag{Name: "host-cpus", Value: "0", Usage: "`CORES` that each host offers (0: an equal share of this machine)"},
+				&cli.StringFlag{Name: "host-ram", Value: "0", Usage: "memory `SIZE` that each host offers (0: an equal share)"},
+				&cli.StringFlag{Name: "host-disk", Value: "0", Usage: "disk `SIZE` that each host offers (0: an equal share)"},
 				&cli.BoolFlag{Name: "reserve-disk", Usage: "reserve each container's --disk on this machine's disk, as real hosts do"},
 			),
 			cmd("down", "remove the lab and everything in it", "", e.labDown),
-			cmd("status", "show the machines of the lab", "", e.withLab(0, e.labStatus)),
+			cmd("status", "show the state of the lab's machines", "", e.withLab(0, e.labStatus)),
 			e.labVMCommand(),
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list the labs that are up", Action: e.labList},
-			cmd("exec", "run a command on a machine of the lab; --name goes before HOST", "HOST [--] CMD...", e.withLab(-2, e.labExec)),
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list running labs", Action: e.labList},
+			cmd("exec", "run a command on a lab machine (put --name before HOST)", "HOST [--] CMD...", e.withLab(-2, e.labExec)),
 			cmd("kill", "kill a host's agent with SIGKILL", "HOST", e.withLab(1, func(ctx context.Context, c *cli.Context, l *lab.Lab) error {
 				return l.Kill(ctx, c.Args().First(), c.Bool("stay"))
-			}), &cli.BoolFlag{Name: "stay", Usage: "it stays down until `lab start`"}),
-			cmd("start", "switch a machine on, or start its agent again", "HOST", e.withLab(1, func(ctx context.Context, c *cli.Context, l *lab.Lab) error {
+			}), &cli.BoolFlag{Name: "stay", Usage: "do not restart the agent until 'lab start'"}),
+			cmd("start", "power on a machine or restart its agent", "HOST", e.withLab(1, func(ctx context.Context, c *cli.Context, l *lab.Lab) error {
 				return l.Start(ctx, c.Args().First())
 			})),
-			cmd("poweroff", "cut a machine's power", "HOST", e.withLab(1, func(ctx context.Context, c *cli.Context, l *lab.Lab) error {
+			cmd("poweroff", "power off a machine abruptly", "HOST", e.withLab(1, func(ctx context.Context, c *cli.Context, l *lab.Lab) error {
 				return l.PowerOff(ctx, c.Args().First())
 			})),
-			cmd("partition", "cut machines off from the rest; they still see each other", "HOST...", e.withLab(-1, func(_ context.Context, c *cli.Context, l *lab.Lab) error {
+			cmd("partition", "isolate a group of machines from the rest of the network", "HOST...", e.withLab(-1, func(_ context.Context, c *cli.Context, l *lab.Lab) error {
 				return l.Partition(c.Args().Slice()...)
 			})),
-			cmd("heal", "undo partition", "", e.withLab(0, func(_ context.Context, _ *cli.Context, l *lab.Lab) error { return l.Heal() })),
-			cmd("env", "print the shell command that points vzcluster at the lab", "[HOST]", e.labEnv),
+			cmd("heal", "remove the network partition", "", e.withLab(0, func(_ context.Context, _ *cli.Context, l *lab.Lab) error { return l.Heal() })),
+			cmd("env", "print the shell command that connects vzcluster to the lab", "[HOST]", e.labEnv),
 			cmd("logs", "print a host's agent log", "HOST", e.withLab(1, e.labLogs),
-				&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on as it grows"}),
+				&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new log lines"}),
 		},
 	}
 }
@@ -83,7 +84,7 @@ func (e *env) withLab(args int, do func(context.Context, *cli.Context, *lab.Lab)
 func labName(c *cli.Context) (string, error) {
 	name := c.String("name")
 	if err := lab.CheckName(name); err != nil {
-		return "", usagef(c, "name: %v", err)
+		return "", usagef(c, "--name: %v", err)
 	}
 	return name, nil
 }
@@ -105,7 +106,7 @@ func (e *env) labUp(c *cli.Context) error {
 	}
 	o := lab.Options{Name: name, Hosts: c.Int("hosts"), Progress: func(step string) { e.progress("lab: %s", step) }}
 	if o.Hosts < 1 || o.Hosts > lab.MaxHosts {
-		return usagef(c, "hosts: a lab has between 1 and %d hosts, not %d", lab.MaxHosts, o.Hosts)
+		return usagef(c, "--hosts must be between 1 and %d", lab.MaxHosts)
 	}
 	milli, err := flagValue(c, "host-cpus", parseCPUs)
 	if err != nil {
@@ -124,7 +125,7 @@ func (e *env) labUp(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.progress("lab: up in %.1f s; to talk to it: %s", time.Since(start).Seconds(), labEval(l.Name()))
+	e.progress("lab: ready in %.1f s; to use it, run: %s", time.Since(start).Seconds(), labEval(l.Name()))
 	return nil
 }
 
@@ -148,11 +149,11 @@ func (e *env) labDown(c *cli.Context) error {
 		return err
 	}
 	if !there {
-		up := "none is up"
+		up := "no labs are running"
 		if names := lab.List(lab.DefaultDir); len(names) > 0 {
-			up = "up: " + strings.Join(names, ", ")
+			up = "running labs: " + strings.Join(names, ", ")
 		}
-		return api.Errorf(api.CodeNotFound, "", "there is no lab %s; %s", name, up)
+		return api.Errorf(api.CodeNotFound, "", "lab %s not found; %s", name, up)
 	}
 	return lab.Down(c.Context, lab.DefaultDir, name)
 }
@@ -190,7 +191,7 @@ func (e *env) labHint(err error) error {
 	if len(names) == 0 {
 		return err
 	}
-	return api.Errorf(a.Code, a.Hint+"; a lab is up: "+labEval(names[0]), "%s", a.Message)
+	return api.Errorf(a.Code, a.Hint+"; to use the running lab: "+labEval(names[0]), "%s", a.Message)
 }
 
 func (e *env) labStatus(_ context.Context, c *cli.Context, l *lab.Lab) error {
@@ -207,7 +208,7 @@ func (e *env) labStatus(_ context.Context, c *cli.Context, l *lab.Lab) error {
 				agent = "down"
 			}
 			if m.Partitioned {
-				lan = "cut off"
+				lan = "partitioned"
 			}
 			if m.Agent != 0 {
 				agent = "pid " + strconv.Itoa(m.Agent)
@@ -247,7 +248,7 @@ func (e *env) labEnv(c *cli.Context) error {
 		host = l.Hosts()[0]
 	}
 	if l.Address(host) == "" || host == lab.Outside {
-		return api.Errorf(api.CodeNotFound, "", "%s is no host of the lab, it has %s", host, strings.Join(l.Hosts(), ", "))
+		return api.Errorf(api.CodeNotFound, "", "host %s not found in the lab; its hosts are %s", host, strings.Join(l.Hosts(), ", "))
 	}
 	_, err = fmt.Fprintf(e.stdout, "export VZCLUSTER_HOST=%s\n", l.Endpoint(host))
 	return err
@@ -256,7 +257,7 @@ func (e *env) labEnv(c *cli.Context) error {
 func (e *env) labLogs(ctx context.Context, c *cli.Context, l *lab.Lab) error {
 	host := c.Args().First()
 	if l.Address(host) == "" {
-		return fmt.Errorf("%s: %w; it has %s", host, lab.ErrNoMachine, strings.Join(l.Hosts(), ", "))
+		return fmt.Errorf("%s: %w; the hosts are %s", host, lab.ErrNoMachine, strings.Join(l.Hosts(), ", "))
 	}
 	if host == lab.Outside {
 		return fmt.Errorf("%s: %w", host, lab.ErrNoAgent)

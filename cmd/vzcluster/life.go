@@ -17,22 +17,22 @@ import (
 )
 
 func timeoutFlag() cli.Flag {
-	return &cli.StringFlag{Name: "timeout", Value: "60s", Usage: "wait for the outcome for at most `TIME`"}
+	return &cli.StringFlag{Name: "timeout", Value: "60s", Usage: "wait at most `DURATION` for the result"}
 }
 
 func forceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "kill at once instead of shutting down"}
+	return &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "kill the container instead of shutting it down"}
 }
 
 func graceFlag() cli.Flag {
-	return &cli.StringFlag{Name: "grace", Value: "30s", Usage: "kill what has not ended by itself after `TIME`"}
+	return &cli.StringFlag{Name: "grace", Value: "30s", Usage: "kill the container if it has not shut down after `DURATION`"}
 }
 
 // manyFlags choose the containers of a command that takes several.
 func manyFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "all with the label `K=V`, or with the label K; repeated: that have all of them"},
-		&cli.BoolFlag{Name: "all", Usage: "all containers"},
+		&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select containers by label, as `KEY[=VALUE]`; if repeated, all must match"},
+		&cli.BoolFlag{Name: "all", Usage: "select all containers"},
 	}
 }
 
@@ -60,9 +60,9 @@ func choose(ctx context.Context, c *cli.Context, cl *client.Client, names []stri
 	labels := c.StringSlice("selector")
 	switch {
 	case len(names) > 0 && (len(labels) > 0 || c.Bool("all")):
-		return nil, usagef(c, "name containers or select them, not both")
+		return nil, usagef(c, "container names cannot be combined with --selector or --all")
 	case len(names) == 0 && len(labels) == 0 && !c.Bool("all"):
-		return nil, usagef(c, "%s needs CT..., or --selector, or --all", subject(path(c)))
+		return nil, usagef(c, "no container given; name one or use --selector or --all")
 	case len(names) == 1:
 		return names, nil
 	}
@@ -80,7 +80,7 @@ func choose(ctx context.Context, c *cli.Context, cl *client.Client, names []stri
 		}
 	}
 	if len(names) == 0 {
-		return nil, api.Errorf(api.CodeNotFound, "`vzcluster ls` lists what there is", "no container is selected")
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "no containers match the selection")
 	}
 	return names, nil
 }
@@ -97,15 +97,18 @@ func selected(ct api.Container, labels []string) bool {
 
 func startCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "start", Usage: "start containers; one that is suspended goes on", ArgsUsage: "CT...", Flags: append(manyFlags(), waitFlag(), timeoutFlag()),
-		Description: "With --wait it returns when the boot has ended: systemd is running or degraded; sysvinit, OpenRC and Upstart have gone through their runlevel. " +
-			"Example: vzcluster start -l tier=web --wait",
+		Name: "start", Usage: "start stopped or suspended containers", ArgsUsage: "CT...", Flags: append(manyFlags(), waitFlag(), timeoutFlag()),
+		Description: `With --wait, the command returns when the boot has finished: systemd reports running or
+degraded, or sysvinit, OpenRC or Upstart has completed its runlevel.
+
+Example:
+  vzcluster start -l tier=web --wait`,
 		Action: e.with(0, -1, e.start),
 	}
 }
 
 func waitFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "wait", Aliases: []string{"w"}, Usage: "wait for the end of the boot too"}
+	return &cli.BoolFlag{Name: "wait", Aliases: []string{"w"}, Usage: "wait until the container has finished booting"}
 }
 
 func (e *env) start(ctx context.Context, c *cli.Context, cl *client.Client) error {
@@ -164,10 +167,10 @@ func (e *env) waitBooted(ctx context.Context, cl *client.Client, name string, wa
 		case err == nil && (state == "running" || !t.Systemd && state != "starting"):
 			return nil
 		case err == nil && state == "degraded":
-			e.progress("%s has booted, but some of its services failed; `vzcluster exec %s systemctl --failed` names them", name, name)
+			e.progress("%s has booted, but some services failed; list them with 'vzcluster exec %s systemctl --failed'", name, name)
 			return nil
 		case waiting.Err() != nil && ctx.Err() == nil:
-			return api.Errorf(api.CodeTimeout, "`vzcluster logs "+name+"` shows how far it is", "%s is still %s after %s", name, dash(state), wait)
+			return api.Errorf(api.CodeTimeout, "see 'vzcluster logs "+name+"'", "%s is still %s after %s", name, dash(state), wait)
 		}
 		if err := e.pause(waiting, 200*time.Millisecond); err != nil && ctx.Err() != nil {
 			return err
@@ -177,45 +180,54 @@ func (e *env) waitBooted(ctx context.Context, cl *client.Client, name string, wa
 
 func stopCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "stop", Usage: "shut containers down", ArgsUsage: "CT...", Flags: append(manyFlags(), forceFlag(), graceFlag(), timeoutFlag()),
-		Description: "Init is asked to end first. Example: vzcluster stop web db --grace 2m. A suspended container is only stopped with --force, " +
-			"which throws its memory away.",
+		Name: "stop", Usage: "shut down containers", ArgsUsage: "CT...", Flags: append(manyFlags(), forceFlag(), graceFlag(), timeoutFlag()),
+		Description: `The container's init process is asked to shut down, and is killed after the grace period.
+Stopping a suspended container requires --force and discards its saved memory.
+
+Example:
+  vzcluster stop web db --grace 2m`,
 		Action: e.with(0, -1, e.act("stop")),
 	}
 }
 
 func restartCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "restart", Usage: "shut containers down and start them again", ArgsUsage: "CT...", Flags: append(manyFlags(), graceFlag(), timeoutFlag()),
+		Name: "restart", Usage: "restart containers", ArgsUsage: "CT...", Flags: append(manyFlags(), graceFlag(), timeoutFlag()),
 		Action: e.with(0, -1, e.act("restart")),
 	}
 }
 
 func suspendCommand(e *env) *cli.Command {
-	force := &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "end the sessions of exec that are in the way"}
+	force := &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "terminate exec sessions that block the checkpoint"}
 	return &cli.Command{
-		Name: "suspend", Aliases: []string{"chkpnt"}, Usage: "write what runs in containers to disk and end it; start goes on there", ArgsUsage: "CT...",
-		Flags:       append(manyFlags(), force, timeoutFlag()),
-		Description: "Example: vzcluster suspend web. The memory survives a reboot of the host. What cannot be suspended runs on, and the reason is said.",
-		Action:      e.with(0, -1, e.act("suspend")),
+		Name: "suspend", Aliases: []string{"chkpnt"}, Usage: "save the memory of containers to disk and stop them", ArgsUsage: "CT...",
+		Flags: append(manyFlags(), force, timeoutFlag()),
+		Description: `'resume' or 'start' continues the container where it stopped, even after the host reboots. A
+container that cannot be suspended keeps running, and the command reports why.
+
+Example:
+  vzcluster suspend web`,
+		Action: e.with(0, -1, e.act("suspend")),
 	}
 }
 
 func resumeCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "resume", Usage: "let suspended containers go on; the same as start", ArgsUsage: "CT...", Flags: append(manyFlags(), timeoutFlag()),
-		Description: "Example: vzcluster resume web",
-		Action:      e.with(0, -1, e.act("resume")),
+		Name: "resume", Usage: "resume suspended containers (same as start)", ArgsUsage: "CT...", Flags: append(manyFlags(), timeoutFlag()),
+		Action: e.with(0, -1, e.act("resume")),
 	}
 }
 
 func destroyCommand(e *env) *cli.Command {
-	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}
+	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
 	return &cli.Command{
-		Name: "destroy", Aliases: []string{"rm"}, Usage: "destroy containers with everything in them", ArgsUsage: "CT...",
-		Flags: append(manyFlags(), yes, forceFlag(), timeoutFlag(), &cli.BoolFlag{Name: "now", Usage: "for good: not into the trash"}),
-		Description: "They go to the trash and can be brought back for a day (trash.hours in the configuration): vzcluster trash ls, vzcluster trash restore web. " +
-			"Example: vzcluster destroy -y --now web",
+		Name: "destroy", Aliases: []string{"rm"}, Usage: "destroy containers and their data", ArgsUsage: "CT...",
+		Flags: append(manyFlags(), yes, forceFlag(), timeoutFlag(), &cli.BoolFlag{Name: "now", Usage: "delete permanently instead of moving to the trash"}),
+		Description: `Destroyed containers stay in the trash for one day (trash.hours in agent.yaml). Use
+'vzcluster trash ls' and 'vzcluster trash restore' to recover them.
+
+Example:
+  vzcluster destroy -y --now web`,
 		Action: e.with(0, -1, e.destroy),
 	}
 }
@@ -230,7 +242,7 @@ func (e *env) act(what string) action {
 func (e *env) destroy(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if !c.Bool("yes") {
 		if !e.terminal(e.stdin) {
-			return usagef(c, "destroy asks before it destroys, but this is no terminal; say -y if you mean it")
+			return usagef(c, "cannot ask for confirmation without a terminal; use -y to confirm")
 		}
 		names, err := chosen(ctx, c, cl)
 		if err != nil {
@@ -241,7 +253,7 @@ func (e *env) destroy(ctx context.Context, c *cli.Context, cl *client.Client) er
 			if err != nil {
 				return err
 			}
-			if err := e.ask("destroy %s (%d), which is %s on %s, with everything in it?", ct.Name, ct.ID, ct.State, ct.Host); err != nil {
+			if err := e.ask("destroy %s (%d, %s on %s) and all its data?", ct.Name, ct.ID, ct.State, ct.Host); err != nil {
 				return err
 			}
 		}
@@ -320,7 +332,7 @@ func pick(cs []api.Container, names []string) ([]api.Container, error) {
 	}
 	missing := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return known[n] })
 	if len(missing) > 0 {
-		return nil, api.Errorf(api.CodeNotFound, "`vzcluster ls` lists what there is", "there is no container %s", strings.Join(missing, ", "))
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s not found", strings.Join(missing, ", "))
 	}
 	return picked, nil
 }
@@ -330,7 +342,7 @@ func destroyed(cs []api.Container) string {
 	for _, c := range cs {
 		text += "destroyed " + c.Name
 		if c.InTrash() {
-			text += fmt.Sprintf(" (%d); it is in the trash", c.ID)
+			text += fmt.Sprintf(" (%d); moved to the trash", c.ID)
 		}
 		text += "\n"
 	}

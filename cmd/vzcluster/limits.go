@@ -21,28 +21,28 @@ type limitFlag struct {
 
 func limitFlags() []limitFlag {
 	return []limitFlag{
-		{"ram", "memory, `SIZE` as 512M or 2G", "512M", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.RAM })},
-		{"swap", "swap beyond the memory, `SIZE`", "0", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.Swap })},
-		{"ram-soft", "`SIZE` above which memory is taken back; 0: none", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.SoftRAM })},
-		{"cpus", "`CORES`, fractions too; 0: no limit, and none reserved", "1", into(parseCPUs, func(r *api.SetRequest) **int64 { return &r.MilliCPU })},
-		{"cpuunits", "`WEIGHT` against other containers, 1024 is normal", "1024", into(parseWeight, func(r *api.SetRequest) **int64 { return &r.CPUUnits })},
-		{"cpu-count", "so many `CPUS` are seen inside; 0: as many as --cpus needs", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.CPUCount })},
-		{"cpu-mask", "`LIST` of CPUs that it may use, as 0-3,8; all; none: the host chooses", "", into(parseList, func(r *api.SetRequest) **string { return &r.CPUMask })},
-		{"numa", "`LIST` of NUMA nodes that memory and CPUs are taken from; none: any", "", into(parseList, func(r *api.SetRequest) **string { return &r.NUMANodes })},
-		{"pids", "`NUMBER` of processes and threads; 0: no limit", "4096", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
-		{"disk", "limit the private layer to `SIZE` and reserve it on the host; 0: at most 1T, not reserved", "2G", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.Disk })},
-		{"inodes", "limit the private layer to about `NUMBER` files, fixed at the first start; 0: one for each 8K of --disk", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
-		{"disk-soft", "`SIZE` of the private layer above which an event is noted; 0: none", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.SoftDisk })},
-		{"inodes-soft", "`NUMBER` of files in the private layer above which an event is noted; 0: none", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
-		{"open-files-soft", "`NUMBER` of open files of all processes above which an event is noted; 0: none", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},
-		{"sockets-soft", "`NUMBER` of sockets above which an event is noted; 0: none", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftSockets })},
-		{"io-weight", "`WEIGHT` of its I/O against others, 1 to 1000, 100 is normal", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.IOWeight })},
-		{"read-rate", "`SIZE` per second from the disk; 0: no limit", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.ReadRate })},
-		{"write-rate", "`SIZE` per second to the disk; 0: no limit", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.WriteRate })},
-		{"read-iops", "reading `OPERATIONS` per second; 0: no limit", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.ReadIOPS })},
-		{"write-iops", "writing `OPERATIONS` per second; 0: no limit", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.WriteIOPS })},
-		{"net-in", "network `RATE` to the container, as 100mbit or 12M (bytes); 0: no limit", "", into(parseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetIn })},
-		{"net-out", "network `RATE` from the container; 0: no limit", "", into(parseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetOut })},
+		{"ram", "limit memory to `SIZE`, such as 512M or 2G", "512M", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.RAM })},
+		{"swap", "allow `SIZE` of swap in addition to --ram", "0", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.Swap })},
+		{"ram-soft", "reclaim memory above `SIZE` (0: off)", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.SoftRAM })},
+		{"cpus", "limit CPU time to `CORES`, such as 2 or 0.5 (0: unlimited, nothing reserved)", "1", into(parseCPUs, func(r *api.SetRequest) **int64 { return &r.MilliCPU })},
+		{"cpuunits", "relative CPU `WEIGHT` (1024 is normal)", "1024", into(parseWeight, func(r *api.SetRequest) **int64 { return &r.CPUUnits })},
+		{"cpu-count", "show `N` CPUs in the container (0: as many as --cpus needs)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.CPUCount })},
+		{"cpu-mask", "run only on the CPUs in `LIST`, such as 0-3,8 (all: every CPU; none: the host chooses)", "", into(parseList, func(r *api.SetRequest) **string { return &r.CPUMask })},
+		{"numa", "use memory and CPUs of the NUMA nodes in `LIST` (none: any node)", "", into(parseList, func(r *api.SetRequest) **string { return &r.NUMANodes })},
+		{"pids", "allow at most `N` processes and threads (0: unlimited)", "4096", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
+		{"disk", "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)", "2G", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.Disk })},
+		{"inodes", "allow about `N` files in the private layer; fixed at the first start (0: one per 8K of --disk)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
+		{"disk-soft", "record an event when the private layer exceeds `SIZE` (0: off)", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.SoftDisk })},
+		{"inodes-soft", "record an event when the private layer has more than `N` files (0: off)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
+		{"open-files-soft", "record an event when more than `N` files are open (0: off)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},
+		{"sockets-soft", "record an event when more than `N` sockets are open (0: off)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftSockets })},
+		{"io-weight", "relative I/O `WEIGHT` from 1 to 1000 (100 is normal)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.IOWeight })},
+		{"read-rate", "limit disk reads to `SIZE` per second (0: unlimited)", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.ReadRate })},
+		{"write-rate", "limit disk writes to `SIZE` per second (0: unlimited)", "", into(parseAmount, func(r *api.SetRequest) **int64 { return &r.WriteRate })},
+		{"read-iops", "limit disk reads to `N` operations per second (0: unlimited)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.ReadIOPS })},
+		{"write-iops", "limit disk writes to `N` operations per second (0: unlimited)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.WriteIOPS })},
+		{"net-in", "limit incoming traffic to `RATE`, such as 100mbit, or 12M for bytes per second (0: unlimited)", "", into(parseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetIn })},
+		{"net-out", "limit outgoing traffic to `RATE` (0: unlimited)", "", into(parseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetOut })},
 	}
 }
 
@@ -122,7 +122,7 @@ func limitPairs(l cluster.Limits) []string {
 func parseCount(s string) (int64, error) {
 	n, err := strconv.ParseUint(s, 10, 62)
 	if err != nil {
-		return 0, fmt.Errorf("%s is not a number", orNothing(s))
+		return 0, fmt.Errorf("invalid number %q", s)
 	}
 	return int64(n), nil
 }
@@ -131,10 +131,10 @@ func parseCount(s string) (int64, error) {
 func parseWeight(s string) (int64, error) {
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%s is not a number", orNothing(s))
+		return 0, fmt.Errorf("invalid number %q", s)
 	}
 	if n <= 0 {
-		return 0, fmt.Errorf("%d is not a weight, 1024 is normal", n)
+		return 0, fmt.Errorf("invalid weight %d; use a positive number (1024 is normal)", n)
 	}
 	return n, nil
 }
@@ -145,7 +145,7 @@ func parseList(s string) (string, error) {
 		return "", nil
 	}
 	if s == "" {
-		return "", fmt.Errorf("write a list as 0-3,8, or none")
+		return "", fmt.Errorf("empty list; use for example 0-3,8, or none")
 	}
 	return s, nil
 }
@@ -157,14 +157,14 @@ func parseRate(s string) (cluster.BitRate, error) {
 		if number, ok := strings.CutSuffix(text, unit); ok {
 			f, err := parseDecimal(number)
 			if err != nil || f*factor > 1<<60 {
-				return 0, fmt.Errorf("%s is not a rate, write for example 100mbit", s)
+				return 0, fmt.Errorf("invalid rate %q; use for example 100mbit", s)
 			}
 			return cluster.BitRate(math.Round(f * factor)), nil
 		}
 	}
 	n, err := parseAmount(text)
 	if err != nil || n > 1<<57 {
-		return 0, fmt.Errorf("%s is not a rate, write for example 100mbit, or 12M for bytes per second", orNothing(s))
+		return 0, fmt.Errorf("invalid rate %q; use for example 100mbit, or 12M for bytes per second", s)
 	}
 	return cluster.BitRate(8 * n), nil
 }

@@ -13,11 +13,11 @@ import (
 
 func logsCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "logs", Usage: "show what a container wrote while it booted", ArgsUsage: "CT",
-		Description: "One of busybox is empty: its init writes nothing.",
+		Name: "logs", Usage: "show a container's boot log", ArgsUsage: "CT",
+		Description: "The log of a busybox container is empty because its init prints nothing.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on as it writes more"},
-			&cli.BoolFlag{Name: "raw", Usage: "leave the kernel's priorities, as <30>, before the lines"},
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new log lines"},
+			&cli.BoolFlag{Name: "raw", Usage: "keep the syslog priority prefixes, such as <30>"},
 		},
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			if c.Bool("raw") {

@@ -13,12 +13,12 @@ import (
 
 func lsCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "ls", Aliases: []string{"list", "ps"}, Usage: "list containers, all or those that are named", ArgsUsage: "[CT...]",
+		Name: "ls", Aliases: []string{"list", "ps"}, Usage: "list containers", ArgsUsage: "[CT...]",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print CTIDs only"},
-			&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "only those with the label `K=V`, or with the label K; repeated: that have all of them"},
-			&cli.StringFlag{Name: "on", Usage: "only those of `HOST`"},
-			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "list stopped ones too, as is done in any case"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only CTIDs"},
+			&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "filter by label, as `KEY[=VALUE]`; if repeated, all must match"},
+			&cli.StringFlag{Name: "on", Usage: "list only the containers on `HOST`"},
+			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "no effect: stopped containers are always listed"},
 		},
 		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			names, labels, host := c.Args().Slice(), c.StringSlice("selector"), c.String("on")
@@ -55,7 +55,7 @@ func (e *env) showList(c *cli.Context, value any, v view) error {
 
 func showCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "show", Usage: "show everything about a container", ArgsUsage: "CT",
+		Name: "show", Usage: "show the details of a container", ArgsUsage: "CT",
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			ct, err := cl.Container(ctx, c.Args().First())
 			if err != nil {

@@ -80,10 +80,10 @@ func (e *env) commands() []*cli.Command {
 func (e *env) app() *cli.App {
 	app := &cli.App{
 		Name:  "vzcluster",
-		Usage: "a cluster of system containers that move while they run",
+		Usage: "run and live-migrate system containers on a cluster of hosts",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, Value: defaultHost, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "talk to the agent at `ENDPOINT`, unix:///path or https://host:port"},
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "print as `FORMAT`: table, wide, json, yaml or name"},
+			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, Value: defaultHost, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, wide, json, yaml or name"},
 		},
 		Commands:                  e.commands(),
 		Reader:                    e.stdin,
@@ -120,9 +120,9 @@ func badUsage(c *cli.Context, err error, _ bool) error {
 	case bad == nil:
 		return usagef(c, "%v", err)
 	case bad[1] != "":
-		return usagef(c, "%s: %s is neither true nor false", bad[3], orNothing(bad[2]))
+		return usagef(c, "--%s: invalid value %q; use true or false", bad[3], bad[2])
 	}
-	return usagef(c, "%s: %s is not a number", bad[3], orNothing(bad[2]))
+	return usagef(c, "--%s: invalid number %q", bad[3], bad[2])
 }
 
 // exitCode ends a command with a code of its own and without a word; it is a cli.ExitCoder.
@@ -158,7 +158,7 @@ func (e *env) run(ctx context.Context, args []string) int {
 
 // usagef makes a usage error that points to the command's help.
 func usagef(c *cli.Context, format string, args ...any) error {
-	return api.Errorf(api.CodeUsage, fmt.Sprintf("see `%s --help`", path(c)), format, args...)
+	return api.Errorf(api.CodeUsage, fmt.Sprintf("see '%s --help'", path(c)), format, args...)
 }
 
 // path is the command as the user typed it, "vzcluster host drain".
@@ -167,11 +167,6 @@ func path(c *cli.Context) string {
 		return "vzcluster"
 	}
 	return c.Command.HelpName
-}
-
-// subject is a command's path as a sentence begins with it; errors begin with the program's name anyway.
-func subject(path string) string {
-	return strings.TrimPrefix(path, "vzcluster ")
 }
 
 // client returns a client of the agent that the user chose.
@@ -207,14 +202,15 @@ func countArgs(c *cli.Context, least, most int) error {
 	n := c.Args().Len()
 	switch {
 	case n < least:
-		return usagef(c, "%s needs %s", subject(path(c)), c.Command.ArgsUsage)
-	case most == 0 && n > 0:
-		return usagef(c, "%s takes no arguments, but got `%s`", subject(path(c)), c.Args().First())
+		return usagef(c, "missing argument; usage: %s", synopsis(c))
 	case most >= 0 && n > most:
-		return usagef(c, "%s takes %s, `%s` is too much", subject(path(c)), c.Command.ArgsUsage, c.Args().Get(most))
+		return usagef(c, "unexpected argument %q; usage: %s", c.Args().Get(most), synopsis(c))
 	}
 	return nil
 }
+
+// synopsis returns the command with its arguments, such as "vzcluster show CT".
+func synopsis(c *cli.Context) string { return strings.TrimSpace(path(c) + " " + c.Command.ArgsUsage) }
 
 // progress prints a line for people to stderr.
 func (e *env) progress(format string, args ...any) {

@@ -19,7 +19,7 @@ func memoryGuardCommand() *cli.Command {
 	return &cli.Command{Name: "memory-guard", Hidden: true, ArgsUsage: "CGROUP CTID", Action: func(c *cli.Context) error {
 		id, err := strconv.Atoi(c.Args().Get(1))
 		if err != nil {
-			return fmt.Errorf("guard the memory of a container: %w", err)
+			return fmt.Errorf("invalid CTID: %w", err)
 		}
 		groups, err := cgroup.New(cgroup.Config{Parent: c.Args().First()})
 		if err != nil {
@@ -44,5 +44,5 @@ func endContainer(groups *cgroup.Manager, id int) error {
 		fmt.Fprintln(os.Stderr, err)
 		failed = err
 	}
-	return errors.Join(errors.New("a container that lacks memory could not be ended"), failed)
+	return errors.Join(errors.New("failed to kill a container with incomplete memory"), failed)
 }

@@ -15,14 +15,32 @@ import (
 
 func migrateCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "migrate", Usage: "move a container to another host while it runs", ArgsUsage: "CT [HOST]",
-		Description: "Without HOST the leader chooses. Those that are selected in place of CT move one after the other. A failure before the hand-over leaves the container where it was; it runs on, or is started again from its disk if the fault has broken it.",
+		Name: "migrate", Usage: "migrate a container to another host", ArgsUsage: "CT [HOST]",
+		Description: `Without HOST, the cluster chooses the target. With --selector or --all, omit CT; the
+containers are migrated one at a time.
+
+If a migration fails before the commit, the container stays on the source host. It keeps
+running, or is restarted from its disk if the failure damaged it.
+
+Modes:
+  live       copy memory and files while the container runs, then freeze it briefly
+  post-copy  like live, but fetch most memory after the container resumes on the target;
+             until that finishes, a failure of either host loses the container's memory
+  near-live  copy files while the container runs, then restart it on the target
+  offline    stop the container, copy it and start it on the target
+  auto       like the default, but use near-live if a live migration is blocked or fails
+
+The default is live. Post-copy is used instead if --max-downtime requires it and 'vzcluster
+settings set --post-copy' allows it.
+
+Example:
+  vzcluster migrate web host2 --max-downtime 300ms`,
 		Flags: append(manyFlags(),
-			&cli.StringFlag{Name: "mode", DefaultText: "live, or post-copy where --max-downtime needs it and the settings allow it", Usage: "live; post-copy (live, and most of the memory follows when it runs there: until then the loss of either host loses it); near-live (copy it while it runs, stop it, start it there); offline (stop it, copy it, start it); auto (as by default, or near-live if something is in the way or the dump or restore fails)"},
-			&cli.BoolFlag{Name: "offline", Usage: "the same as --mode offline"},
-			&cli.StringFlag{Name: "max-downtime", Usage: "for example `300ms`: refuse the move when more is predicted, and give it up when that is over before the hand-over"},
-			&cli.BoolFlag{Name: "force", Usage: "end the sessions of exec that are in the way, with exit code 129 (137 if they must be killed)"},
-			&cli.BoolFlag{Name: "check-only", Usage: "say whether it can be moved live, and what blocks it; change nothing"},
+			&cli.StringFlag{Name: "mode", DefaultText: "live", Usage: "migration `MODE`: live, post-copy, near-live, offline or auto"},
+			&cli.BoolFlag{Name: "offline", Usage: "same as --mode offline"},
+			&cli.StringFlag{Name: "max-downtime", Usage: "do not migrate if the predicted downtime exceeds `DURATION`, such as 300ms; abort if it is exceeded before the commit"},
+			&cli.BoolFlag{Name: "force", Usage: "terminate exec sessions that block the migration; they exit with code 129 (137 if killed)"},
+			&cli.BoolFlag{Name: "check-only", Usage: "only check whether a live migration is possible, and list what blocks it"},
 		),
 		Action: e.with(0, 2, e.migrate),
 	}
@@ -38,7 +56,7 @@ func (e *env) migrate(ctx context.Context, c *cli.Context, cl *client.Client) er
 	}
 	ct := c.Args().First()
 	if ct == "" {
-		return usagef(c, "migrate needs CT [HOST]")
+		return countArgs(c, 1, 2)
 	}
 	if c.Bool("check-only") {
 		v, err := cl.Check(ctx, ct, r)
@@ -63,7 +81,7 @@ func (e *env) move(ctx context.Context, c *cli.Context, cl *client.Client, ct st
 		op, err = e.followMove(ctx, c, cl, ct, op)
 	}
 	if err == nil && op.CheckpointFailed && r.Mode == api.ModeAuto && r.MaxDowntimeMS == 0 {
-		e.progress("the live migration of %s failed, so it is restarted on %s: %s", ct, op.To, op.Error)
+		e.progress("live migration of %s failed; restarting it on %s instead: %s", ct, op.To, op.Error)
 		r.Mode, r.To = cluster.ModeNearLive, op.To
 		return e.move(ctx, c, cl, ct, r)
 	}
@@ -73,7 +91,7 @@ func (e *env) move(ctx context.Context, c *cli.Context, cl *client.Client, ct st
 	if s, err := cl.Settings(ctx); err != nil || !s.Automation.PostCopy {
 		return op, nil
 	}
-	e.progress("%s; post-copy is tried", op.Error)
+	e.progress("%s; retrying with post-copy", op.Error)
 	r.Mode, r.To = cluster.ModePostCopy, op.To
 	return e.move(ctx, c, cl, ct, r)
 }
@@ -81,7 +99,7 @@ func (e *env) move(ctx context.Context, c *cli.Context, cl *client.Client, ct st
 // migrateSelected leaves those alone that are where they should be, so that a repeat does the rest.
 func (e *env) migrateSelected(ctx context.Context, c *cli.Context, cl *client.Client, r api.MigrateRequest) error {
 	if c.Bool("check-only") {
-		return usagef(c, "check-only: it takes one container; `vzcluster ls -o wide` says of all whether they can be moved")
+		return usagef(c, "--check-only takes a single container; 'vzcluster ls -o wide' shows the result for all")
 	}
 	r.To = c.Args().First()
 	return e.forSelected(ctx, c, cl, func(name string) (api.Container, error) {
@@ -103,11 +121,11 @@ func (e *env) migrateSelected(ctx context.Context, c *cli.Context, cl *client.Cl
 func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 	r := api.MigrateRequest{To: c.Args().Get(1), Mode: c.String("mode"), Force: c.Bool("force")}
 	if c.IsSet("mode") && !slices.Contains(api.Modes(), r.Mode) {
-		return r, usagef(c, "mode: %s is not a mode, write one of %s", orNothing(r.Mode), strings.Join(api.Modes(), ", "))
+		return r, usagef(c, "--mode: invalid mode %q; use one of: %s", r.Mode, strings.Join(api.Modes(), ", "))
 	}
 	if c.Bool("offline") {
 		if c.IsSet("mode") && r.Mode != cluster.ModeOffline {
-			return r, usagef(c, "offline: --mode says %s", r.Mode)
+			return r, usagef(c, "--offline cannot be used with --mode %s", r.Mode)
 		}
 		r.Mode = cluster.ModeOffline
 	}
@@ -124,16 +142,16 @@ func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 // moveError says why a migration has not moved its container.
 func moveError(ct string, op api.Operation) error {
 	if op.Status == cluster.OpAborted && op.Refused {
-		return api.Errorf(api.CodeRefused, "", "%s is still on %s and runs: %s", ct, op.From, dash(op.Error))
+		return api.Errorf(api.CodeRefused, "", "%s is still running on %s: %s", ct, op.From, dash(op.Error))
 	}
 	if op.Status == cluster.OpAborted {
 		hint := ""
 		if strings.Contains(op.Error, "criu: ") {
-			hint = "`vzcluster operation log " + op.ID + "` prints all that CRIU wrote"
+			hint = "see the CRIU log with 'vzcluster operation log " + op.ID + "'"
 		}
-		return api.Errorf(api.CodeFailed, hint, "the migration of %s was undone, it is still on %s: %s", ct, op.From, dash(op.Error))
+		return api.Errorf(api.CodeFailed, hint, "migration of %s was rolled back; it is still on %s: %s", ct, op.From, dash(op.Error))
 	}
-	return opError(op, "the migration of "+ct)
+	return opError(op, "migration of "+ct)
 }
 
 // moved prints what a migration measured, or fails with its reason.
@@ -142,17 +160,17 @@ func (e *env) moved(c *cli.Context, ct string, op api.Operation) error {
 		return err
 	}
 	if op.Result == nil {
-		return api.Errorf(api.CodeFailed, "", "%s is on %s, but nothing was measured", ct, op.To)
+		return api.Errorf(api.CodeFailed, "", "%s was migrated to %s, but the operation has no result", ct, op.To)
 	}
 	r := *op.Result
 	if r.Phases == nil {
 		r.Phases = []cluster.Phase{} // [] in JSON, not null
 	}
 	if r.Restarted {
-		e.progress("%s lost its memory to a fault and was started again from its disk on %s", ct, r.To)
+		e.progress("%s lost its memory in a failure and was restarted from its disk on %s", ct, r.To)
 	}
 	if r.OOMKills > 0 {
-		e.progress("warning: the OOM killer ended %d of the processes in %s during the migration; check its services", r.OOMKills, ct)
+		e.progress("warning: the OOM killer killed %d of the processes in %s during the migration; check its services", r.OOMKills, ct)
 	}
 	v := resultView(r)
 	if c.String("output") == "wide" {
@@ -166,18 +184,18 @@ func (e *env) moved(c *cli.Context, ct string, op api.Operation) error {
 // movedText is a migration in one line.
 func movedText(ct string, r cluster.MoveResult) string {
 	if !hadBlackout(r) {
-		return fmt.Sprintf("%s is on %s now (it does not run)\n", ct, r.To)
+		return fmt.Sprintf("%s was migrated to %s (not running)\n", ct, r.To)
 	}
 	over := ""
 	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
-		over = fmt.Sprintf(" (at most %s were wanted; the hand-over had come first)", ms(float64(r.MaxDowntimeMS)))
+		over = fmt.Sprintf(" (the limit of %s was exceeded after the commit)", ms(float64(r.MaxDowntimeMS)))
 	}
-	return fmt.Sprintf("%s: %s -> %s, longest silence %s%s, %s in all, %s sent\n", ct, r.From, r.To, ms(r.DowntimeMS), over, long(r.TotalMS), cluster.Bytes(r.Bytes))
+	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, ms(r.DowntimeMS), over, long(r.TotalMS), cluster.Bytes(r.Bytes))
 }
 
 // verdict prints a preflight; a container that can't be moved is a refusal.
 func (e *env) verdict(c *cli.Context, ct string, v api.Verdict) error {
-	out := view{head: []string{"PROCESS", "UNIT", "BLOCKER", "REMEDY"}, names: []string{v.To}}
+	out := view{head: []string{"PROCESS", "UNIT", "BLOCKER", "FIX"}, names: []string{v.To}}
 	for _, b := range v.Blockers {
 		out.rows = append(out.rows, []string{dash(b.Process), dash(b.Unit), b.What, dash(b.Remedy)})
 		if c.String("output") != "wide" {
@@ -189,7 +207,7 @@ func (e *env) verdict(c *cli.Context, ct string, v api.Verdict) error {
 		if v.To != "" {
 			to = " to " + v.To
 		}
-		out.text = fmt.Sprintf("%s can be moved live%s\n", ct, to)
+		out.text = fmt.Sprintf("%s can be live-migrated%s\n", ct, to)
 	}
 	for _, n := range v.Notes {
 		if c.String("output") != "wide" {
@@ -203,7 +221,7 @@ func (e *env) verdict(c *cli.Context, ct string, v api.Verdict) error {
 		return err
 	}
 	if !v.OK {
-		return api.Errorf(api.CodeRefused, "", "%s cannot be moved live: %s", ct, number(len(v.Blockers), "blocker"))
+		return api.Errorf(api.CodeRefused, "", "%s cannot be live-migrated: %s", ct, number(len(v.Blockers), "blocker"))
 	}
 	return nil
 }

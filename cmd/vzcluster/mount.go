@@ -14,9 +14,13 @@ import (
 
 func mountCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "mount", Usage: "mount the root of a stopped container on its host", ArgsUsage: "CT",
-		Description: "It prints where. Files have the owners that the container sees. Nothing else can be done with the files until it is unmounted; a start does that by " +
-			"itself, unless somebody is still in there. Example: vzcluster mount web",
+		Name: "mount", Usage: "mount a stopped container's root file system on its host", ArgsUsage: "CT",
+		Description: `The command prints the mount point. Files have the same owners as inside the container.
+Other operations on the container's files are refused until you run 'umount'. Starting the
+container unmounts it automatically, unless the mount is busy.
+
+Example:
+  vzcluster mount web`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return e.mount(ctx, c, cl, "")
 		}),
@@ -25,7 +29,7 @@ func mountCommand(e *env) *cli.Command {
 
 func umountCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "umount", Aliases: []string{"unmount"}, Usage: "take away what mount has mounted", ArgsUsage: "CT",
+		Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a container's root file system from its host", ArgsUsage: "CT",
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return cl.Umount(ctx, c.Args().First(), "")
 		}),
@@ -35,14 +39,17 @@ func umountCommand(e *env) *cli.Command {
 func snapshotMountCommands(e *env) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "mount", Usage: "mount a snapshot on its container's host, read-only", ArgsUsage: "CT NAME",
-			Description: "The container may run meanwhile. Example: vzcluster snapshot mount web before-upgrade",
+			Name: "mount", Usage: "mount a snapshot read-only on the container's host", ArgsUsage: "CT NAME",
+			Description: `The container may be running.
+
+Example:
+  vzcluster snapshot mount web before-upgrade`,
 			Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				return e.mount(ctx, c, cl, c.Args().Get(1))
 			}),
 		},
 		{
-			Name: "umount", Aliases: []string{"unmount"}, Usage: "take away what mount has mounted", ArgsUsage: "CT NAME",
+			Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a snapshot", ArgsUsage: "CT NAME",
 			Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 				return cl.Umount(ctx, c.Args().First(), c.Args().Get(1))
 			}),
@@ -55,15 +62,16 @@ func (e *env) mount(ctx context.Context, c *cli.Context, cl *client.Client, snap
 	if err != nil {
 		return err
 	}
-	e.progress("it is mounted on %s", r.Host)
+	e.progress("mounted on host %s", r.Host)
 	return e.show(c, r, view{names: []string{r.Path}, text: r.Path + "\n"})
 }
 
 func dfCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "df", Usage: "show what containers take of the disk", ArgsUsage: "[CT]",
-		Description: "LAYER is what the container has written, which its limit counts; SNAPSHOTS what those take beyond that; VOLUMES those that move with it. Templates, which containers share, do not " +
-			"count. Example: vzcluster df web",
+		Name: "df", Usage: "show the disk usage of containers", ArgsUsage: "[CT]",
+		Description: `LAYER is the data that the container has written, which counts against its limit. SNAPSHOTS
+is the additional space that its snapshots use. VOLUMES counts the volumes that migrate with
+it. Templates are shared between containers and are not counted.`,
 		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			all, err := cl.Disk(ctx, c.Args().First())
 			if err != nil {

@@ -15,33 +15,39 @@ import (
 
 func networkCommand(e *env) *cli.Command {
 	poolFlags := []cli.Flag{
-		&cli.StringFlag{Name: "first", Usage: "`ADDR` is the first address that a container may have; default: the pool's middle, or beginning if it is routed"},
-		&cli.StringFlag{Name: "last", Usage: "`ADDR` is the last one; default: the pool's end"},
-		&cli.StringFlag{Name: "gateway", Usage: "the default route of containers goes to `ADDR`"},
+		&cli.StringFlag{Name: "first", Usage: "first `ADDR` that containers may use (default: the middle of the pool, or its start in a routed network)"},
+		&cli.StringFlag{Name: "last", Usage: "last `ADDR` that containers may use (default: the end of the pool)"},
+		&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 	}
 	return &cli.Command{
-		Name: "network", Usage: "networks that containers are in, and their addresses",
+		Name: "network", Usage: "manage container networks and address pools",
 		Subcommands: []*cli.Command{
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list networks", Action: e.with(0, 0, e.listNetworks)},
 			{
-				Name: "create", Usage: "make a network of its own for containers", ArgsUsage: "NAME",
+				Name: "create", Usage: "create a network", ArgsUsage: "NAME",
 				Flags: append([]cli.Flag{
-					&cli.BoolFlag{Name: "overlay", Usage: "VXLAN between the hosts, which need no LAN in common"},
-					&cli.BoolFlag{Name: "nat", Usage: "an overlay's containers get out: each host is the gateway of its own, and masquerades them"},
-					&cli.IntFlag{Name: "vni", Usage: "`NUMBER` of the VXLAN; default: a free one"},
-					&cli.IntFlag{Name: "vlan", Usage: "VLAN `NUMBER` at the hosts' uplinks"},
-					&cli.StringFlag{Name: "bridge", Usage: "the bridge `NAME`, which every host has"},
-					&cli.BoolFlag{Name: "routed", Usage: "single addresses, to which a container's host routes from the LAN, as venet"},
-					&cli.StringFlag{Name: "pool", Usage: "addresses come from `CIDR`; more with add-pool; default: none"},
+					&cli.BoolFlag{Name: "overlay", Usage: "create a VXLAN overlay; the hosts do not need a shared LAN"},
+					&cli.BoolFlag{Name: "nat", Usage: "give an overlay outbound access: each host is the gateway for its containers and masquerades them"},
+					&cli.IntFlag{Name: "vni", Usage: "VXLAN network identifier `NUMBER` (default: a free one)"},
+					&cli.IntFlag{Name: "vlan", Usage: "use VLAN `NUMBER` on the hosts' uplinks"},
+					&cli.StringFlag{Name: "bridge", Usage: "use the bridge `NAME`, which must exist on every host"},
+					&cli.BoolFlag{Name: "routed", Usage: "route individual addresses through each container's host, like OpenVZ venet"},
+					&cli.StringFlag{Name: "pool", Usage: "assign addresses from `CIDR` (default: no pool; see add-pool)"},
 				}, poolFlags...),
-				Description: "One of --overlay, --vlan, --bridge and --routed: vzcluster network create inner --overlay --nat --pool 10.9.0.0/24",
-				Action:      e.with(1, 1, e.createNetwork),
+				Description: `Give exactly one of --overlay, --vlan, --bridge and --routed.
+
+Example:
+  vzcluster network create inner --overlay --nat --pool 10.9.0.0/24`,
+				Action: e.with(1, 1, e.createNetwork),
 			},
-			{Name: "rm", Usage: "remove a network that no container is in", ArgsUsage: "NAME", Action: e.with(1, 1, e.dropNetwork)},
+			{Name: "rm", Usage: "remove an unused network", ArgsUsage: "NAME", Action: e.with(1, 1, e.dropNetwork)},
 			{
-				Name: "add-pool", Usage: "give a network addresses, of IPv4 or IPv6, of which it has none yet", ArgsUsage: "NAME CIDR", Flags: poolFlags,
-				Description: "The network of the hosts' LAN is called default: vzcluster network add-pool default fd00:77::/64",
-				Action:      e.with(2, 2, e.addPool),
+				Name: "add-pool", Usage: "add an IPv4 or IPv6 address pool to a network", ArgsUsage: "NAME CIDR", Flags: poolFlags,
+				Description: `A network can have one pool per address family. The hosts' LAN is the network 'default'.
+
+Example:
+  vzcluster network add-pool default fd00:77::/64`,
+				Action: e.with(2, 2, e.addPool),
 			},
 		},
 	}
@@ -68,7 +74,7 @@ func (e *env) createNetwork(ctx context.Context, c *cli.Context, cl *client.Clie
 		}
 	}
 	if kinds != 1 {
-		return usagef(c, "create needs one of --overlay, --vlan, --bridge and --routed, for example --overlay --pool 10.9.0.0/24")
+		return usagef(c, "give exactly one of --overlay, --vlan, --bridge and --routed, for example --overlay --pool 10.9.0.0/24")
 	}
 	if c.IsSet("pool") {
 		n.Pools = []cluster.AddressPool{{Prefix: c.String("pool"), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway")}}
@@ -99,7 +105,7 @@ func (e *env) addPool(ctx context.Context, c *cli.Context, cl *client.Client) er
 }
 
 func networkView(ns []api.Network) view {
-	v := view{head: []string{"NAME", "KIND", "NUMBER", "POOLS", "ADDRESSES", "GATEWAYS", "NAT"}, most: lineMost}
+	v := view{head: []string{"NAME", "KIND", "ID", "POOLS", "ADDRESSES", "GATEWAYS", "NAT"}, most: lineMost}
 	for _, n := range ns {
 		var pools, ranges, gateways []string
 		for _, p := range n.Pools {
@@ -130,18 +136,18 @@ func networkNumber(n api.Network) string {
 // networkFlags change a container's network.
 func networkFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "ip", Usage: "`ADDRS` of eth0, all of them, between commas: addresses of the pools, auto (one of each pool), auto4, auto6; or none"},
-		&cli.StringSliceFlag{Name: "ip-add", Usage: "one more `ADDR`, also auto, auto4 or auto6; may be repeated"},
-		&cli.StringSliceFlag{Name: "ip-del", Usage: "take `ADDR` away; may be repeated"},
+		&cli.StringFlag{Name: "ip", Usage: "replace the addresses of eth0 with comma-separated `ADDRS` from the pools, or auto (one per pool), auto4, auto6 or none"},
+		&cli.StringSliceFlag{Name: "ip-add", Usage: "add the address `ADDR`, or auto, auto4 or auto6 (repeatable)"},
+		&cli.StringSliceFlag{Name: "ip-del", Usage: "remove the address `ADDR` (repeatable)"},
 		nicFlag(),
-		&cli.StringSliceFlag{Name: "nic-del", Usage: "take network card `NAME` away; may be repeated"},
+		&cli.StringSliceFlag{Name: "nic-del", Usage: "remove the network interface `NAME` (repeatable)"},
 		publishFlag(),
-		&cli.StringSliceFlag{Name: "unpublish", Usage: "take the published `HOSTPORT[/udp]` back; may be repeated"},
+		&cli.StringSliceFlag{Name: "unpublish", Usage: "stop publishing `HOSTPORT[/udp]` (repeatable)"},
 	}
 }
 
 func nicFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "nic-add", Usage: "one more network card, `NAME[,network=NETWORK][,ip=ADDR]...`, as eth1,network=inner; may be repeated"}
+	return &cli.StringSliceFlag{Name: "nic-add", Usage: "add a network interface, as `NAME[,network=NETWORK][,ip=ADDR]...` (repeatable)"}
 }
 
 // readNICs reads it.
@@ -149,7 +155,7 @@ func readNICs(c *cli.Context) (nics []cluster.NIC, err error) {
 	for _, text := range c.StringSlice("nic-add") {
 		n, err := parseNIC(text)
 		if err != nil {
-			return nil, usagef(c, "nic-add: %v", err)
+			return nil, usagef(c, "--nic-add: %v", err)
 		}
 		nics = append(nics, n)
 	}
@@ -157,7 +163,7 @@ func readNICs(c *cli.Context) (nics []cluster.NIC, err error) {
 }
 
 func publishFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "publish", Usage: "have `HOSTPORT:CTPORT[/udp]` of every host lead to it, wherever it is; may be repeated"}
+	return &cli.StringSliceFlag{Name: "publish", Usage: "forward a port of every host to the container, as `HOSTPORT:CTPORT[/udp]` (repeatable)"}
 }
 
 // readPorts reads a flag with published ports.
@@ -165,7 +171,7 @@ func readPorts(c *cli.Context, name string) (ports []cluster.PublishedPort, err 
 	for _, text := range c.StringSlice(name) {
 		p, err := cluster.ParsePublishedPort(text)
 		if err != nil {
-			return nil, usagef(c, "%s: %v", name, err)
+			return nil, usagef(c, "--%s: %v", name, err)
 		}
 		ports = append(ports, p)
 	}
@@ -183,7 +189,7 @@ func readNetwork(c *cli.Context, r *api.SetRequest) (err error) {
 	for name, to := range map[string]*[]string{"ip-add": &r.IPAdd, "ip-del": &r.IPDel} {
 		for _, word := range c.StringSlice(name) {
 			if _, err := parseIP(word); err != nil || word == "none" {
-				return usagef(c, "%s: %s is no address, write for example 10.0.0.7", name, orNothing(word))
+				return usagef(c, "--%s: invalid address %q; use for example 10.0.0.7", name, word)
 			}
 			*to = append(*to, word)
 		}
@@ -214,16 +220,16 @@ func parseNIC(text string) (cluster.NIC, error) {
 			}
 			n.Addresses = append(n.Addresses, value)
 		default:
-			return n, fmt.Errorf("%q is neither network= nor ip=; write for example eth1,network=inner,ip=auto", part)
+			return n, fmt.Errorf("unknown option %q; use network= or ip=, for example eth1,network=inner,ip=auto", part)
 		}
 	}
 	return n, nil
 }
 
 func nameServerFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "nameserver", Usage: "`ADDR` that it asks for names, instead of the cluster's; up to three, repeated; default: those of the cluster"}
+	return &cli.StringSliceFlag{Name: "nameserver", Usage: "use the DNS server `ADDR`; repeat for up to three (default: the cluster's)"}
 }
 
 func searchDomainFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "searchdomain", Usage: "`DOMAIN` that short names are looked for in, may be repeated; default: that of the cluster, . alone: none"}
+	return &cli.StringSliceFlag{Name: "searchdomain", Usage: "use the DNS search `DOMAIN`, or . for none (repeatable; default: the cluster's)"}
 }

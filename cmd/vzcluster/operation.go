@@ -14,10 +14,10 @@ import (
 
 func operationCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "operation", Aliases: []string{"op"}, Usage: "migrations, drains and consolidations, under way and past",
+		Name: "operation", Aliases: []string{"op"}, Usage: "inspect current and past operations, such as migrations and drains",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list operations by their start",
+				Name: "list", Aliases: []string{"ls"}, Usage: "list operations by start time",
 				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ops, err := cl.Operations(ctx)
 					if err != nil {
@@ -37,18 +37,18 @@ func operationCommand(e *env) *cli.Command {
 				}),
 			},
 			{
-				Name: "watch", Usage: "show how far an operation is, until it has ended", ArgsUsage: "ID",
+				Name: "watch", Usage: "show the progress of an operation until it finishes", ArgsUsage: "ID",
 				Action: e.with(1, 1, e.watch),
 			},
 			{
-				Name: "log", Usage: "print what CRIU wrote about a migration that failed, on both hosts", ArgsUsage: "ID",
+				Name: "log", Usage: "print the CRIU logs of a failed migration from both hosts", ArgsUsage: "ID",
 				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					return cl.OperationLog(ctx, c.Args().First(), e.stdout)
 				}),
 			},
 			{
-				Name: "stop", Usage: "stop a drain or a consolidation half-way", ArgsUsage: "ID",
-				Description: "The move that is under way is finished, no other one begins.",
+				Name: "stop", Usage: "stop a drain or consolidation", ArgsUsage: "ID",
+				Description: "Migrations in progress are completed. No new migration is started.",
 				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					op, err := cl.Stop(ctx, c.Args().First())
 					if err != nil {
@@ -62,8 +62,8 @@ func operationCommand(e *env) *cli.Command {
 }
 
 func operationRecord(o api.Operation) view {
-	text := record("id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "what", about(o), "mode", o.Mode, "part of", o.Parent,
-		"stage", stageNow(o), "started", moment(o.Started), "took", took(o), "why", o.Why, "turn", roundText(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
+	text := record("id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", about(o), "mode", o.Mode, "part of", o.Parent,
+		"stage", stageNow(o), "started", moment(o.Started), "duration", took(o), "reason", o.Why, "current host", roundText(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
 	if len(o.Steps) > 0 {
 		text += "\n" + explained(o).table() + keptText(o)
 	}

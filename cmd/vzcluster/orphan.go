@@ -17,33 +17,37 @@ import (
 func orphanCommand(e *env) *cli.Command {
 	return &cli.Command{
 		Name: "orphan", Usage: "list, adopt and delete data that no container or volume uses",
-		Description: "A host keeps a layer or volume as an orphan when the cluster does not know it, for example\n" +
-			"after the host was reinstalled or came from another cluster.\n" +
-			"ORPHAN is an ID, or a former name or CTID that is unambiguous.",
+		Description: `A host keeps a private layer or volume as an orphan when the cluster has no record of it,
+for example after the host was reinstalled or came from another cluster.
+
+ORPHAN is an orphan's ID, or its former name or CTID if that is unique.`,
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list the orphans of all hosts",
-				Description: "Example: vzcluster orphan ls -o wide",
-				Action:      e.with(0, 0, e.listOrphans),
+				Action: e.with(0, 0, e.listOrphans),
 			},
 			{
-				Name: "adopt", Usage: "make an orphan a container or volume again", ArgsUsage: "ORPHAN",
+				Name: "adopt", Usage: "turn an orphan back into a container or volume", ArgsUsage: "ORPHAN",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "name", Usage: "use `NAME` instead of its former name"},
-					&cli.IntFlag{Name: "id", Usage: "use `CTID`; default: its former one if that is free"},
+					&cli.IntFlag{Name: "id", Usage: "use `CTID` (default: its former CTID, if free)"},
 					&cli.StringFlag{Name: "template", Usage: "the `TEMPLATE` of an orphan that has no ownership record"},
-					&cli.StringSliceFlag{Name: "unbind", Usage: "leave out the mount on `PATH`; may be repeated"},
-					&cli.BoolFlag{Name: "discard-memory", Usage: "drop its suspended memory and that of its snapshots"},
+					&cli.StringSliceFlag{Name: "unbind", Usage: "omit the mount at `PATH` (repeatable)"},
+					&cli.BoolFlag{Name: "discard-memory", Usage: "discard the saved memory of the container and its snapshots"},
 				},
-				Description: "A container comes back on the same host, stopped or suspended, with its settings, snapshots,\n" +
-					"volumes and template. Example: vzcluster orphan adopt web",
+				Description: `A container is restored on the same host, stopped or suspended, with its settings,
+snapshots, volumes and template.
+
+Example:
+  vzcluster orphan adopt web`,
 				Action: e.with(1, 1, e.adoptOrphan),
 			},
 			{
 				Name: "rm", Aliases: []string{"remove"}, Usage: "delete orphans permanently", ArgsUsage: "ORPHAN...",
-				Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}},
-				Description: "Example: vzcluster orphan rm web-3fa81c02",
-				Action:      e.with(1, -1, e.removeOrphans),
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}},
+				Description: `Example:
+  vzcluster orphan rm web-3fa81c02`,
+				Action: e.with(1, -1, e.removeOrphans),
 			},
 		},
 	}
@@ -53,7 +57,7 @@ func orphanCommand(e *env) *cli.Command {
 func (e *env) orphans(ctx context.Context, cl *client.Client) ([]api.Orphan, error) {
 	list, err := cl.Orphans(ctx)
 	for _, f := range list.Failed {
-		e.progress("the orphans of %s are not listed: %s", f.Host, f.Error)
+		e.progress("failed to list the orphans of %s: %s", f.Host, f.Error)
 	}
 	return list.Orphans, err
 }
@@ -137,11 +141,11 @@ func findOrphan(all []api.Orphan, word string) (api.Orphan, error) {
 	}
 	switch len(found) {
 	case 0:
-		return api.Orphan{}, api.Errorf(api.CodeNotFound, "'vzcluster orphan ls' lists them", "there is no orphan %q", word)
+		return api.Orphan{}, api.Errorf(api.CodeNotFound, "see 'vzcluster orphan ls'", "orphan %q not found", word)
 	case 1:
 		return found[0], nil
 	}
-	return api.Orphan{}, api.Errorf(api.CodeUsage, "name one by its ID", "%q matches the orphans %s",
+	return api.Orphan{}, api.Errorf(api.CodeUsage, "use an ID", "%q matches several orphans: %s",
 		word, strings.Join(orphanView(found).names, ", "))
 }
 

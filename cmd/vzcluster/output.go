@@ -46,7 +46,7 @@ func forPeople(c *cli.Context) bool {
 
 func checkFormat(c *cli.Context) error {
 	if f := c.String("output"); !slices.Contains(formats(), f) {
-		return usagef(c, "%s is not an output format, write one of %s", f, strings.Join(formats(), ", "))
+		return usagef(c, "invalid output format %q; use one of: %s", f, strings.Join(formats(), ", "))
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func printValue(w io.Writer, format string, value any) error {
 		b, err = yaml.JSONToYAML(b)
 	}
 	if err != nil {
-		return fmt.Errorf("the answer cannot be printed as %s: %w", format, err)
+		return fmt.Errorf("failed to encode the output as %s: %w", format, err)
 	}
 	_, err = fmt.Fprintf(w, "%s\n", strings.TrimRight(string(b), "\n"))
 	return err

@@ -18,7 +18,7 @@ import (
 func parseAmount(s string) (int64, error) {
 	n, err := cluster.ParseBytes(s)
 	if _, bare := strconv.ParseInt(s, 10, 64); err == nil && bare == nil && n > 0 && n < 1<<20 {
-		return 0, fmt.Errorf("%s bytes is too little, write for example %sM", s, s)
+		return 0, fmt.Errorf("%s bytes is too small; did you mean %sM?", s, s)
 	}
 	return n, err
 }
@@ -27,7 +27,7 @@ func parseAmount(s string) (int64, error) {
 func parseCPUs(s string) (int64, error) {
 	f, err := parseDecimal(s)
 	if err != nil || f > 1<<20 {
-		return 0, fmt.Errorf("%s is not a number of cores, write for example 1 or 0.5", orNothing(s))
+		return 0, fmt.Errorf("invalid number of cores %q; use for example 1 or 0.5", s)
 	}
 	return int64(math.Round(f * 1000)), nil
 }
@@ -38,13 +38,6 @@ func parseDecimal(s string) (float64, error) {
 		return 0, strconv.ErrSyntax
 	}
 	return strconv.ParseFloat(s, 64)
-}
-
-func orNothing(s string) string {
-	if s == "" {
-		return "nothing"
-	}
-	return s
 }
 
 // parseIP reads what --ip takes; the state checks whether the address is free and in the pool.
@@ -58,7 +51,7 @@ func parseIP(s string) (string, error) {
 			continue
 		}
 		if _, err := netip.ParsePrefix(word); err != nil {
-			return "", fmt.Errorf("%s is not an address, write auto, none, or for example 10.0.0.7", orNothing(word))
+			return "", fmt.Errorf("invalid address %q; use auto, none or an address such as 10.0.0.7", word)
 		}
 	}
 	return s, nil
@@ -73,7 +66,7 @@ func parseLabels(pairs []string) (map[string]string, error) {
 	for _, p := range pairs {
 		k, v, ok := strings.Cut(p, "=")
 		if !ok || k == "" {
-			return nil, fmt.Errorf("%s is not a label, write for example tier=web", orNothing(p))
+			return nil, fmt.Errorf("invalid label %q; use KEY=VALUE, for example tier=web", p)
 		}
 		labels[k] = v
 	}
@@ -85,7 +78,7 @@ func parseBinds(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
 		parts := strings.Split(w, ":")
 		if len(parts) < 2 {
-			return nil, fmt.Errorf("%s names no folder inside, write for example /srv/data:/data:ro", orNothing(w))
+			return nil, fmt.Errorf("invalid mount %q; use DIR:PATH, for example /srv/data:/data:ro", w)
 		}
 		m := cluster.Mount{Source: parts[0], Path: parts[1]}
 		for _, option := range parts[2:] {
@@ -95,7 +88,7 @@ func parseBinds(words []string) (out []cluster.Mount, err error) {
 			case "shared":
 				m.Shared = true
 			default:
-				return nil, fmt.Errorf("%s: %s is neither ro nor shared", w, orNothing(option))
+				return nil, fmt.Errorf("%s: unknown option %q; use ro or shared", w, option)
 			}
 		}
 		if err := m.Check(); err != nil {
@@ -113,7 +106,7 @@ func parseDuration(s string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(s)
 	if err != nil || d < 0 {
-		return 0, fmt.Errorf("%s is not a time, write for example 30s or 1h", orNothing(s))
+		return 0, fmt.Errorf("invalid duration %q; use for example 30s or 1h", s)
 	}
 	return d, nil
 }
@@ -123,7 +116,7 @@ func parseDuration(s string) (time.Duration, error) {
 func parseDowntime(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < time.Millisecond {
-		return 0, fmt.Errorf("%s is not a downtime, write at least 1ms, for example 300ms or 2s", orNothing(s))
+		return 0, fmt.Errorf("invalid downtime %q; use at least 1ms, for example 300ms or 2s", s)
 	}
 	return d, nil
 }
@@ -132,7 +125,7 @@ func parseDowntime(s string) (time.Duration, error) {
 func flagValue[T any](c *cli.Context, name string, parse func(string) (T, error)) (T, error) {
 	v, err := parse(c.String(name))
 	if err != nil {
-		return v, usagef(c, "%s: %v", name, err)
+		return v, usagef(c, "--%s: %v", name, err)
 	}
 	return v, nil
 }

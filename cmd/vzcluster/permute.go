@@ -36,10 +36,10 @@ func permute(app *cli.App, args []string) ([]string, error) {
 		return append(append(args[:1:1], p.words...), "--help"), nil
 	}
 	if len(p.words) > 0 && len(p.commands) > 0 && p.command.Action == nil {
-		return nil, p.usage("%s needs one of: %s", subject(p.path), strings.Join(p.names(), ", "))
+		return nil, p.usage("missing subcommand; use one of: %s", strings.Join(p.names(), ", "))
 	}
 	if lacks := p.lacksFlag(); lacks != "" {
-		return nil, p.usage("%s needs --%s", subject(p.path), lacks)
+		return nil, p.usage("missing flag --%s", lacks)
 	}
 	out := slices.Concat(args[:1:1], p.global, p.words, p.flags)
 	if len(p.words) > 0 {
@@ -60,15 +60,7 @@ type permuter struct {
 }
 
 func (p *permuter) usage(format string, args ...any) error {
-	return api.Errorf(api.CodeUsage, fmt.Sprintf("see `%s --help`", p.path), format, args...)
-}
-
-// lacks begins the sentence that something is unknown; errors begin with the program's name anyway.
-func (p *permuter) lacks() string {
-	if p.command == nil {
-		return "there is no"
-	}
-	return subject(p.path) + " has no"
+	return api.Errorf(api.CodeUsage, fmt.Sprintf("see '%s --help'", p.path), format, args...)
 }
 
 // lacksFlag is the first flag that the command cannot do without and was not given; cli would print all of the help.
@@ -120,9 +112,9 @@ func (p *permuter) enter(word string) error {
 	if i < 0 {
 		hint := ""
 		if near := cmp.Or(nearest(word, p.names()), p.below(word)); near != "" {
-			hint = fmt.Sprintf(" (did you mean `%s`?)", near)
+			hint = fmt.Sprintf(" (did you mean %q?)", near)
 		}
-		return p.usage("%s command `%s`%s", p.lacks(), word, hint)
+		return p.usage("unknown command %q%s", word, hint)
 	}
 	p.command = p.commands[i]
 	p.commands = p.command.Subcommands
@@ -171,9 +163,9 @@ func (p *permuter) flag(word string) error {
 	}
 	hint := ""
 	if near := nearest(name, p.flagNames()); near != "" {
-		hint = fmt.Sprintf(" (did you mean `--%s`?)", near)
+		hint = fmt.Sprintf(" (did you mean --%s?)", near)
 	}
-	return p.usage("%s flag `%s`%s", p.lacks(), strings.SplitN(word, "=", 2)[0], hint)
+	return p.usage("unknown flag %s%s", strings.SplitN(word, "=", 2)[0], hint)
 }
 
 // shorts takes -itx as -i -t -x; one that wants a value takes the rest of the word.
@@ -182,7 +174,7 @@ func (p *permuter) shorts(letters string) error {
 		f, global := p.find(letters[i : i+1])
 		word := "-" + letters[i:i+1]
 		if f == nil {
-			return p.usage("%s flag `%s`", p.lacks(), word)
+			return p.usage("unknown flag %s", word)
 		}
 		if rest := letters[i+1:]; !isBool(f) && rest != "" {
 			return p.take(f, global, word, strings.TrimPrefix(rest, "="), true)
@@ -197,7 +189,7 @@ func (p *permuter) shorts(letters string) error {
 func (p *permuter) take(f cli.Flag, global bool, word, value string, hasValue bool) error {
 	if !hasValue && !isBool(f) {
 		if len(p.rest) == 0 {
-			return p.usage("%s wants a value", word)
+			return p.usage("flag %s needs a value", word)
 		}
 		value, hasValue = p.pop(), true
 	}
@@ -216,11 +208,22 @@ func (p *permuter) take(f cli.Flag, global bool, word, value string, hasValue bo
 // find looks for a flag in the command, then among the global ones.
 func (p *permuter) find(name string) (f cli.Flag, global bool) {
 	if p.command != nil {
+		name = cmp.Or(renamedFlag(name), name)
 		if f := findFlag(p.command.Flags, name); f != nil {
 			return f, false
 		}
 	}
 	return findFlag(p.app.Flags, name), true
+}
+
+// renamedFlag returns the current name of a flag whose former name is still accepted, or "".
+func renamedFlag(former string) string {
+	return map[string]string{
+		"wait-for-room":  "wait-for-capacity",
+		"moves-per-host": "migrations-per-host",
+		"host-move-rate": "host-migration-rate",
+		"move-rate":      "migration-rate",
+	}[former]
 }
 
 func (p *permuter) flagNames() []string {

@@ -18,16 +18,17 @@ import (
 
 func consolidateCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "consolidate", Usage: "free as many hosts as possible by live migration", ArgsUsage: " ",
-		Description: "The plan with the fewest and cheapest moves is shown first. It can be saved with --dry-run -o json, and carried out later\n" +
-			"with --plan; `vzcluster operation stop` stops it half-way.",
-		Flags: append(planFlags(), &cli.IntFlag{Name: "max", Usage: "free at most `N` hosts; 0: as many as possible"},
-			&cli.BoolFlag{Name: "park", Usage: "switch the freed hosts off, as their --power says"},
-			&cli.StringFlag{Name: "plan", Usage: "carry out the plan that was saved in `FILE`"}),
+		Name: "consolidate", Usage: "pack containers onto fewer hosts by live migration", ArgsUsage: " ",
+		Description: `The command shows the plan with the fewest and cheapest migrations before it starts. You can
+save the plan with --dry-run -o json and run it later with --plan. To interrupt it, use
+'vzcluster operation stop'.`,
+		Flags: append(planFlags(), &cli.IntFlag{Name: "max", Usage: "free at most `N` hosts (0: as many as possible)"},
+			&cli.BoolFlag{Name: "park", Usage: "power off the freed hosts (see 'host set --power')"},
+			&cli.StringFlag{Name: "plan", Usage: "run the plan saved in `FILE`"}),
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			limit := c.Int("max")
 			if limit < 0 {
-				return usagef(c, "max: %d is not a number of hosts", limit)
+				return usagef(c, "--max must not be negative")
 			}
 			steps, err := savedPlan(c.String("plan"))
 			if err != nil {
@@ -52,24 +53,25 @@ func savedPlan(file string) ([]cluster.Move, error) {
 	}
 	raw, err := os.ReadFile(file)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "plan: %v", err)
+		return nil, api.Errorf(api.CodeUsage, "", "--plan: %v", err)
 	}
 	var op api.Operation
 	if err := json.Unmarshal(raw, &op); err != nil || len(op.Steps) == 0 {
-		return nil, api.Errorf(api.CodeUsage, "save one with `vzcluster consolidate --dry-run -o json`", "plan: %s holds no plan", file)
+		return nil, api.Errorf(api.CodeUsage, "save one with 'vzcluster consolidate --dry-run -o json'",
+			"--plan: %s does not contain a plan", file)
 	}
 	return op.Steps, nil
 }
 
 func planFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "show the plan and change nothing"},
-		&cli.BoolFlag{Name: "explain", Usage: "show the reasons in full"},
-		&cli.BoolFlag{Name: "save", Usage: "keep the plan until vzcluster plan approve"},
-		&cli.BoolFlag{Name: "partial", Usage: "what cannot be moved stays where it is; else nothing is moved"},
-		&cli.BoolFlag{Name: "offline", Usage: "stop, move and start again the containers that cannot be moved live; else they must stay"},
-		&cli.IntFlag{Name: "parallel", Value: api.DefaultParallel, Usage: fmt.Sprintf("make `N` moves at once, 1 to %d", api.MaxParallel)},
-		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
+		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "show the plan without running it"},
+		&cli.BoolFlag{Name: "explain", Usage: "show the cost of each migration and the full reasons"},
+		&cli.BoolFlag{Name: "save", Usage: "save the plan for 'vzcluster plan approve' instead of running it"},
+		&cli.BoolFlag{Name: "partial", Usage: "skip containers that cannot be migrated instead of refusing the plan"},
+		&cli.BoolFlag{Name: "offline", Usage: "stop, copy and restart containers that cannot be live-migrated"},
+		&cli.IntFlag{Name: "parallel", Value: api.DefaultParallel, Usage: fmt.Sprintf("run `N` migrations concurrently, 1 to %d", api.MaxParallel)},
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 	}
 }
 
@@ -85,7 +87,7 @@ type planned struct {
 // carryOut shows the plan, asks on a terminal, starts it, and follows it to its end.
 func (e *env) carryOut(ctx context.Context, c *cli.Context, p planned) error {
 	if n := c.Int("parallel"); n < 1 || n > api.MaxParallel {
-		return usagef(c, "parallel: %d moves at once cannot be made, write a number from 1 to %d", n, api.MaxParallel)
+		return usagef(c, "--parallel must be between 1 and %d", api.MaxParallel)
 	}
 	plan, err := p.start(true)
 	if err != nil {
@@ -139,7 +141,7 @@ func (e *env) agreed(c *cli.Context, plan api.Operation, p planned) error {
 	case p.question != "":
 		return e.ask("%s", p.question)
 	case len(plan.Steps) > 0:
-		return e.ask("carry out %s?", moves(len(plan.Steps)))
+		return e.ask("run %s?", moves(len(plan.Steps)))
 	}
 	return nil
 }
@@ -169,7 +171,7 @@ func keptText(op api.Operation) string {
 	if len(op.Kept) == 0 {
 		return ""
 	}
-	return "\nleft alone:\n  " + strings.Join(op.Kept, "\n  ") + "\n"
+	return "\nnot migrated:\n  " + strings.Join(op.Kept, "\n  ") + "\n"
 }
 
 // followPlan prints every step as it changes, with its blackout.
@@ -184,7 +186,7 @@ func (e *env) followPlan(ctx context.Context, cl *client.Client, op api.Operatio
 			result := ""
 			if s.Status == string(cluster.OpDone) && s.Operation != "" {
 				if m, err := cl.Operation(ctx, s.Operation, 0); err == nil && m.Result != nil && hadBlackout(*m.Result) {
-					result = ", blackout " + ms(m.Result.DowntimeMS)
+					result = ", downtime " + ms(m.Result.DowntimeMS)
 				}
 			}
 			if s.Reason != "" {
@@ -200,5 +202,5 @@ func opError(op api.Operation, what string) error {
 	if op.Status != cluster.OpFailed && op.Status != cluster.OpAborted {
 		return nil
 	}
-	return api.Errorf(api.CodeFailed, "", "%s has %s: %s", what, op.Status, dash(op.Error))
+	return api.Errorf(api.CodeFailed, "", "%s %s: %s", what, op.Status, dash(op.Error))
 }

@@ -24,12 +24,17 @@ func planCommand(e *env) *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "plan", Usage: "plans that wait for approval, are carried out, or have been",
-		Description: "A plan comes from `host drain`, `rebalance`, `consolidate` or `maintain`; with --save it waits here:\n\n" +
-			"   vzcluster consolidate --save\n   vzcluster plan ls\n   vzcluster plan approve 3f9c0a7be112",
+		Name: "plan", Usage: "manage migration plans",
+		Description: `'host drain', 'rebalance', 'consolidate' and 'maintain' create plans. With --save, a plan
+waits for your approval.
+
+Example:
+  vzcluster consolidate --save
+  vzcluster plan ls
+  vzcluster plan approve 3f9c0a7be112`,
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list plans by their start",
+				Name: "list", Aliases: []string{"ls"}, Usage: "list plans by start time",
 				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ops, err := cl.Operations(ctx)
 					if err != nil {
@@ -45,7 +50,7 @@ func planCommand(e *env) *cli.Command {
 				}),
 			},
 			{
-				Name: "show", Usage: "show a plan with its moves and their reasons", ArgsUsage: "ID",
+				Name: "show", Usage: "show a plan's migrations and their reasons", ArgsUsage: "ID",
 				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					op, err := cl.Watch(ctx, c.Args().First(), 0)
 					if err != nil {
@@ -54,29 +59,33 @@ func planCommand(e *env) *cli.Command {
 					return e.show(c, op, operationRecord(op))
 				}),
 			},
-			{Name: "watch", Usage: "show how far a plan is, until it has ended", ArgsUsage: "ID", Action: e.with(1, 1, e.watch)},
-			act("approve", "have a saved plan carried out", "Each move is checked again when it begins; one that makes no sense any more is withdrawn, with the reason."),
-			act("reject", "throw a saved plan away", ""),
-			act("pause", "begin no further move; those under way are finished", ""),
-			act("resume", "go on with a plan that was paused", ""),
-			act("stop", "end a plan half-way", "The moves that are under way are finished, the others are withdrawn."),
+			{Name: "watch", Usage: "show the progress of a plan until it finishes", ArgsUsage: "ID", Action: e.with(1, 1, e.watch)},
+			act("approve", "run a saved plan",
+				"Each migration is checked again before it starts, and is withdrawn if it is no longer valid."),
+			act("reject", "discard a saved plan", ""),
+			act("pause", "pause a plan after the migrations in progress", ""),
+			act("resume", "resume a paused plan", ""),
+			act("stop", "stop a running plan", "Migrations in progress are completed. The remaining ones are withdrawn."),
 		},
 	}
 }
 
 func rebalanceCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "rebalance", Usage: "even out how full hosts are by live migration", ArgsUsage: " ",
-		Description: "Containers go from the fullest hosts to the emptiest, as few as possible, until hosts differ by no more than --imbalance\n" +
-			"points. A host that has just joined is filled so:\n\n   vzcluster rebalance --dry-run",
-		Flags: append(planFlags(), &cli.IntFlag{Name: "imbalance", Value: 10, Usage: "hosts may differ by `POINTS` of a hundred"}),
+		Name: "rebalance", Usage: "even out the load of hosts by live migration", ArgsUsage: " ",
+		Description: `The command migrates as few containers as possible from the fullest hosts to the emptiest,
+until hosts differ by at most --imbalance. Use it to fill a host that has just joined.
+
+Example:
+  vzcluster rebalance --dry-run`,
+		Flags: append(planFlags(), &cli.IntFlag{Name: "imbalance", Value: 10, Usage: "tolerate a difference of `N` percentage points between hosts"}),
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			points := c.Int("imbalance")
 			if points < 1 || points > 100 {
-				return usagef(c, "imbalance: hosts cannot differ by %d points of a hundred, write a number from 1 to 100", points)
+				return usagef(c, "--imbalance must be between 1 and 100")
 			}
 			return e.carryOut(ctx, c, planned{
-				cl: cl, what: "rebalancing", nothing: "hosts are full alike",
+				cl: cl, what: "rebalancing", nothing: "the hosts are already balanced",
 				start: func(dry bool) (api.Operation, error) {
 					r := planRequest(c, dry)
 					r.Imbalance = points
@@ -89,11 +98,14 @@ func rebalanceCommand(e *env) *cli.Command {
 
 func maintainCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "maintain", Usage: "drain hosts one after the other, run a hook on each, and fill it again", ArgsUsage: "[HOST...]",
-		Description: "The hook is a program in the host's hooks_dir; it may reboot the host, whose return is waited for. Without a hook the plan\n" +
-			"pauses when a host is empty, and `vzcluster plan resume` goes on. Without HOST all hosts have their turn:\n\n" +
-			"   vzcluster maintain host2 host3 --hook upgrade",
-		Flags: append(planFlags(), &cli.StringFlag{Name: "hook", Usage: "run `NAME` of hooks_dir on each host while it is empty, as NAME maintain HOST"}),
+		Name: "maintain", Usage: "do rolling maintenance: drain each host, run a hook on it and refill it", ArgsUsage: "[HOST...]",
+		Description: `Without HOST, all hosts are maintained, one at a time. The hook is a program in the host's
+hooks_dir. If it reboots the host, the plan waits for the host to return. Without a hook,
+the plan pauses whenever a host is empty; continue it with 'vzcluster plan resume'.
+
+Example:
+  vzcluster maintain host2 host3 --hook upgrade`,
+		Flags: append(planFlags(), &cli.StringFlag{Name: "hook", Usage: "run '`NAME` maintain HOST' from hooks_dir on each drained host"}),
 		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			return e.carryOut(ctx, c, planned{
 				cl: cl, what: "maintenance", nothing: "there is nothing to maintain",
@@ -114,7 +126,7 @@ func planRequest(c *cli.Context, dry bool) api.PlanRequest {
 
 // saved tells what to do with a plan that waits for approval.
 func (e *env) saved(c *cli.Context, op api.Operation) error {
-	e.progress("plan %s is saved: `vzcluster plan show %s` shows it, `vzcluster plan approve %s` has it carried out", op.ID, op.ID, op.ID)
+	e.progress("saved plan %[1]s; review it with 'vzcluster plan show %[1]s' and run it with 'vzcluster plan approve %[1]s'", op.ID)
 	v := planView(op)
 	if c.Bool("explain") {
 		v = explained(op)

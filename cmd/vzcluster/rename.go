@@ -26,8 +26,11 @@ func (e *env) changing(least, most int, request func(c *cli.Context) (api.SetReq
 
 func renameCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "rename", Usage: "give a container another name", ArgsUsage: "CT NAME",
-		Description: "Example: vzcluster rename web www. The host name inside stays; set --hostname changes it.",
+		Name: "rename", Usage: "rename a container", ArgsUsage: "CT NAME",
+		Description: `The hostname does not change; use 'set --hostname' for that.
+
+Example:
+  vzcluster rename web www`,
 		Action: e.changing(2, 2, func(c *cli.Context) (api.SetRequest, error) {
 			name := c.Args().Get(1)
 			return api.SetRequest{Name: &name}, nil
@@ -37,8 +40,11 @@ func renameCommand(e *env) *cli.Command {
 
 func describeCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "describe", Usage: "say what a container is good for", ArgsUsage: "CT TEXT",
-		Description: "Example: vzcluster describe web \"the shop, asks before restarting\". An empty text takes it away.",
+		Name: "describe", Usage: "set a container's description", ArgsUsage: "CT TEXT",
+		Description: `An empty TEXT removes the description.
+
+Example:
+  vzcluster describe web "online shop; ask before restarting"`,
 		Action: e.changing(2, 2, func(c *cli.Context) (api.SetRequest, error) {
 			text := c.Args().Get(1)
 			return api.SetRequest{Text: &text}, nil
@@ -48,8 +54,11 @@ func describeCommand(e *env) *cli.Command {
 
 func labelCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "label", Usage: "set labels of a container", ArgsUsage: "CT K=V...",
-		Description: "Example: vzcluster label web tier=front zone=; K= takes a label away.",
+		Name: "label", Usage: "set or remove a container's labels", ArgsUsage: "CT KEY=VALUE...",
+		Description: `KEY= removes a label.
+
+Example:
+  vzcluster label web tier=front zone=`,
 		Action: e.changing(2, -1, func(c *cli.Context) (api.SetRequest, error) {
 			labels, err := parseLabels(c.Args().Slice()[1:])
 			if err != nil {

@@ -13,10 +13,14 @@ import (
 
 func replicateCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "replicate", Usage: "keep a standby of a container on another host; each time only what has changed is sent", ArgsUsage: "CT REPLICA",
-		Flags: []cli.Flag{&cli.StringFlag{Name: "host", Usage: "make the replica on `HOST`, if there is none of that name"}, taskTimeout()},
-		Description: "The replica is a disabled container with the files that the original had at one moment, without its volumes; that goes on meanwhile. " +
-			"'set REPLICA --disabled=false' makes it a container of its own. Example: vzcluster replicate web web-standby --host host2",
+		Name: "replicate", Usage: "create or update a standby copy of a container on another host", ArgsUsage: "CT REPLICA",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "host", Usage: "create the replica on `HOST` if it does not exist yet"}, taskTimeout()},
+		Description: `A replica is a disabled container with a point-in-time copy of the original's files, without
+its volumes. The original keeps running. Later runs send only the changes. To turn the
+replica into an independent container, run 'vzcluster set REPLICA --disabled=false'.
+
+Example:
+  vzcluster replicate web web-standby --host host2`,
 		Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			task, err := taskRequest(c)
 			if err != nil {
@@ -27,7 +31,7 @@ func replicateCommand(e *env) *cli.Command {
 				return err
 			}
 			if original, err := cl.Container(ctx, c.Args().First()); err == nil && len(original.Mounts) > 0 {
-				e.progress("the volumes and folders of %s are not in its replica", original.Name)
+				e.progress("the volumes and bind mounts of %s are not replicated", original.Name)
 			}
 			return e.show(c, ct, view{names: []string{ct.Name}, text: fmt.Sprintf("%s on %s is a replica %s\n", ct.Name, ct.Host, replicaText(ct.Replica))})
 		}),
@@ -40,7 +44,7 @@ func replicaText(r cluster.Replica) string {
 	case r.Of == 0:
 		return ""
 	case r.At.IsZero():
-		return fmt.Sprintf("of %d, without its files yet", r.Of)
+		return fmt.Sprintf("of %d, not yet synchronized", r.Of)
 	}
-	return fmt.Sprintf("of %d as it was at %s, for which %s were sent", r.Of, moment(r.At), cluster.Bytes(r.Bytes))
+	return fmt.Sprintf("of %d as of %s (%s sent)", r.Of, moment(r.At), cluster.Bytes(r.Bytes))
 }

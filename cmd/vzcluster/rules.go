@@ -12,19 +12,19 @@ import (
 // ruleFlags are the flags of create, run, place and set that say where a container may be and when it may be moved.
 func ruleFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "constraint", Usage: "only on hosts with `LABEL`: zone=a,b or zone!=a or kernel>=6.8 or ssd or !ssd; may be repeated; none: no constraints"},
-		&cli.StringSliceFlag{Name: "affinity", Usage: "rather on hosts with `LABEL:WEIGHT`, from -100 to 100; group=web:-50 keeps away from others; may be repeated; none: none"},
-		&cli.StringFlag{Name: "group", Usage: "`NAME` of what --max-per-host and --max-per-zone count"},
-		&cli.IntFlag{Name: "max-per-host", Usage: "at most `N` of its group on its host; 0: any number"},
-		&cli.IntFlag{Name: "max-per-zone", Usage: "at most `N` of its group in its zone; 0: any number"},
-		&cli.IntFlag{Name: "priority", Usage: "`N` from -1000 to 1000: higher ones get room first, and lower ones are moved for them"},
-		&cli.StringFlag{Name: "preempt", Usage: "if it fits nowhere, move lower priorities away: `HOW` is live, offline (stop those that cannot move live) or never"},
-		&cli.StringFlag{Name: "policy", Usage: "how a host is chosen, `WAY` is spread, pack or balanced; default: the cluster's"},
-		&cli.StringFlag{Name: "pin", Usage: "it may only be on `HOST`, plans cannot move it; none: anywhere"},
-		&cli.StringFlag{Name: "guarantee", Usage: "`SIZE` of memory that is kept for it however much is overcommitted"},
-		&cli.BoolFlag{Name: "stay", Usage: "automatic plans leave it where it is; a drain may move it"},
-		&cli.StringFlag{Name: "max-downtime", Usage: "plans move it only if it is predicted to stand still for no longer than `TIME`, as 300ms or 2s; none: any time"},
-		&cli.StringFlag{Name: "window", Usage: "plans may move it at `TIMES` (UTC), as \"22:00-04:00\" or \"sat,sun 22:00-04:00\"; always: any time"},
+		&cli.StringSliceFlag{Name: "constraint", Usage: "require hosts that match `EXPR`, such as zone=a,b, zone!=a, kernel>=6.8, ssd or !ssd; none clears the list (repeatable)"},
+		&cli.StringSliceFlag{Name: "affinity", Usage: "prefer or avoid hosts, as `EXPR:WEIGHT` with a weight from -100 to 100, such as group=web:-50; none clears the list (repeatable)"},
+		&cli.StringFlag{Name: "group", Usage: "join the group `NAME`, which --max-per-host and --max-per-zone count"},
+		&cli.IntFlag{Name: "max-per-host", Usage: "allow at most `N` containers of the group per host (0: unlimited)"},
+		&cli.IntFlag{Name: "max-per-zone", Usage: "allow at most `N` containers of the group per zone (0: unlimited)"},
+		&cli.IntFlag{Name: "priority", Usage: "priority `N` from -1000 to 1000; higher priorities are placed first and can displace lower ones"},
+		&cli.StringFlag{Name: "preempt", Usage: "`MODE` of displacing lower priorities when nothing fits: live, offline (restart them if needed) or never"},
+		&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced (default: the cluster's)"},
+		&cli.StringFlag{Name: "pin", Usage: "pin the container to `HOST`, so that plans cannot migrate it (none: unpin)"},
+		&cli.StringFlag{Name: "guarantee", Usage: "guarantee `SIZE` of memory even if the host is overcommitted"},
+		&cli.BoolFlag{Name: "stay", Usage: "exclude the container from automatic plans; a drain still migrates it"},
+		&cli.StringFlag{Name: "max-downtime", Usage: "let plans migrate the container only if the predicted downtime is at most `DURATION`, such as 300ms (none: no limit)"},
+		&cli.StringFlag{Name: "window", Usage: "let plans migrate the container only during `WINDOW` (UTC), such as \"22:00-04:00\" or \"sat,sun 22:00-04:00\" (always: any time)"},
 	}
 }
 
@@ -103,7 +103,7 @@ func eachOf[T any](c *cli.Context, name string, parse func(string) (T, error)) (
 		}
 		v, err := parse(text)
 		if err != nil {
-			return nil, usagef(c, "%s: %v", name, err)
+			return nil, usagef(c, "--%s: %v", name, err)
 		}
 		out = append(out, v)
 	}
@@ -126,22 +126,22 @@ func rulesText(r cluster.Rules) string {
 		}
 	}
 	for _, k := range r.Constraints {
-		say(true, "only where "+k.String())
+		say(true, "requires "+k.String())
 	}
 	for _, a := range r.Affinities {
-		say(true, fmt.Sprintf("rather where %s, weight %d", a.Constraint, a.Weight))
+		say(true, fmt.Sprintf("prefers %s, weight %d", a.Constraint, a.Weight))
 	}
 	say(r.Group != "", "group "+r.Group)
-	say(r.MaxPerHost > 0, "at most "+number(r.MaxPerHost, "container")+" of its group on a host")
-	say(r.MaxPerZone > 0, "at most "+number(r.MaxPerZone, "container")+" of its group in a zone")
+	say(r.MaxPerHost > 0, "at most "+number(r.MaxPerHost, "container")+" of its group per host")
+	say(r.MaxPerZone > 0, "at most "+number(r.MaxPerZone, "container")+" of its group per zone")
 	say(r.Priority != 0, fmt.Sprintf("priority %d", r.Priority))
-	say(r.Preempt == cluster.PreemptOffline, "lower priorities are moved for it, stopped if need be")
-	say(r.Preempt == cluster.PreemptNever, "nothing is moved for it")
-	say(r.Policy != "", "placed by "+string(r.Policy))
-	say(r.Pinned != "", "only on "+r.Pinned)
+	say(r.Preempt == cluster.PreemptOffline, "preempts lower priorities, offline if needed")
+	say(r.Preempt == cluster.PreemptNever, "never preempts")
+	say(r.Policy != "", "placement policy "+string(r.Policy))
+	say(r.Pinned != "", "pinned to "+r.Pinned)
 	say(r.Guarantee > 0, cluster.Bytes(r.Guarantee)+" of memory guaranteed")
-	say(r.Stay, "automatic plans leave it where it is")
-	say(r.MaxDowntimeMS > 0, "plans move it if it stands still for at most "+ms(float64(r.MaxDowntimeMS)))
-	say(!r.Window.IsZero(), "plans move it "+r.Window.String())
+	say(r.Stay, "excluded from automatic plans")
+	say(r.MaxDowntimeMS > 0, "maximum downtime in plans "+ms(float64(r.MaxDowntimeMS)))
+	say(!r.Window.IsZero(), "migration window "+r.Window.String())
 	return strings.Join(lines, "\n")
 }

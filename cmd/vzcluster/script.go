@@ -19,29 +19,34 @@ import (
 
 func scriptCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "script", Usage: "action scripts: what is run when a container is started, ended or moved", Subcommands: []*cli.Command{
+		Name: "script", Usage: "manage action scripts, which run when a container starts, stops or migrates", Subcommands: []*cli.Command{
 			{
-				Name: "set", Usage: "give a container a script", ArgsUsage: "CT WHEN FILE",
-				Flags: []cli.Flag{&cli.StringFlag{Name: "timeout", Value: "1m", Usage: "kill it after `TIME`"}},
-				Description: "WHEN is one of " + strings.Join(cluster.ScriptTimes(), ", ") + ". start and stop run inside, the others on the container's host, as root; only root can set " +
-					"them. FILE is read here, - is the standard input. Example: vzcluster script set web mount ./web.mount --timeout 10s",
+				Name: "set", Usage: "set an action script", ArgsUsage: "CT EVENT FILE",
+				Flags: []cli.Flag{&cli.StringFlag{Name: "timeout", Value: "1m", Usage: "kill the script after `DURATION`"}},
+				Description: "EVENT is one of " + strings.Join(cluster.ScriptTimes(), ", ") + `.
+The start and stop scripts run in the container. The others run as root on its host, and
+only root can set them. FILE is read on this machine (- for standard input).
+
+Example:
+  vzcluster script set web mount ./web.mount --timeout 10s`,
 				Action: e.with(3, 3, e.setScript),
 			},
 			{
-				Name: "rm", Usage: "take a script away", ArgsUsage: "CT WHEN",
+				Name: "rm", Usage: "remove an action script", ArgsUsage: "CT EVENT",
 				Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					_, err := cl.SetScript(ctx, c.Args().First(), c.Args().Get(1), cluster.Script{})
 					return err
 				}),
 			},
 			{
-				Name: "show", Usage: "print a container's scripts, or one", ArgsUsage: "CT [WHEN]",
+				Name: "show", Usage: "list a container's action scripts, or print one", ArgsUsage: "CT [EVENT]",
 				Action: e.with(1, 2, e.showScripts),
 			},
 			{
-				Name: "import", Usage: "take over the scripts that OpenVZ has of a container", ArgsUsage: "CT [DIR]",
-				Description: "They are CTID.premount, CTID.mount, CTID.start, CTID.stop, CTID.umount and CTID.postumount in DIR, by default /etc/vz/conf.",
-				Action:      e.with(1, 2, e.importScripts),
+				Name: "import", Usage: "import a container's action scripts from OpenVZ", ArgsUsage: "CT [DIR]",
+				Description: `The command reads CTID.premount, CTID.mount, CTID.start, CTID.stop, CTID.umount and
+CTID.postumount from DIR (default: /etc/vz/conf).`,
+				Action: e.with(1, 2, e.importScripts),
 			},
 		},
 	}
@@ -56,7 +61,7 @@ func (e *env) setScript(ctx context.Context, c *cli.Context, cl *client.Client) 
 	if name := c.Args().Get(2); name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
-			return usagef(c, "the script cannot be read: %v", err)
+			return usagef(c, "cannot read the script: %v", err)
 		}
 		defer f.Close()
 		from = f
@@ -81,7 +86,7 @@ func (e *env) showScripts(ctx context.Context, c *cli.Context, cl *client.Client
 		}
 		return e.show(c, s, view{names: []string{when}, text: s.Text})
 	}
-	v := view{head: []string{"WHEN", "TIMEOUT", "BYTES"}}
+	v := view{head: []string{"EVENT", "TIMEOUT", "BYTES"}}
 	for _, when := range cluster.ScriptTimes() {
 		if s, ok := ct.Scripts[when]; ok {
 			v.names = append(v.names, when)
@@ -107,16 +112,16 @@ func (e *env) importScripts(ctx context.Context, c *cli.Context, cl *client.Clie
 			continue
 		}
 		if err != nil {
-			return usagef(c, "a script cannot be read: %v", err)
+			return usagef(c, "cannot read the script: %v", err)
 		}
 		if _, err := cl.SetScript(ctx, c.Args().First(), when, cluster.Script{Text: string(text)}); err != nil {
 			return err
 		}
-		e.progress("%s is now the %s script of %s", name, when, ct.Name)
+		e.progress("imported %s as the %s script of %s", name, when, ct.Name)
 		n++
 	}
 	if n == 0 {
-		return api.Errorf(api.CodeNotFound, "", "%s has no action scripts of container %d", dir, ct.ID)
+		return api.Errorf(api.CodeNotFound, "", "%s contains no action scripts for container %d", dir, ct.ID)
 	}
 	return nil
 }

@@ -13,24 +13,24 @@ import (
 
 func setFlags() []cli.Flag {
 	return append(slices.Concat(cliLimits(false), ruleFlags(), networkFlags(), insideFlags(), lifeFlags()),
-		&cli.StringFlag{Name: "hostname", Usage: "`NAME` inside"},
+		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME`"},
 		featureFlag(),
-		&cli.StringSliceFlag{Name: "bind", Usage: "mount a folder of the host from its next start on, `FOLDER:PATH[:ro][:shared]`, as at create; may be repeated"},
-		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume from its next start on, `NAME:PATH[:ro]`; may be repeated"},
-		&cli.StringSliceFlag{Name: "unbind", Usage: "take away the folder or volume that is mounted on `PATH`; may be repeated"},
+		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)"},
+		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume at the next start, as `NAME:PATH[:ro]` (repeatable)"},
+		&cli.StringSliceFlag{Name: "unbind", Usage: "remove the directory or volume mounted at `PATH` (repeatable)"},
 		nameServerFlag(), searchDomainFlag(), firewallFlag(),
-		&cli.BoolFlag{Name: "disabled", Usage: "a stopped container cannot be started, until --disabled=false"},
-		&cli.StringFlag{Name: "name", Usage: "`NAME`, unique in the cluster"},
-		&cli.StringSliceFlag{Name: "label", Usage: "`K=V`, may be repeated; K= removes it"},
+		&cli.BoolFlag{Name: "disabled", Usage: "prevent a stopped container from starting; undo with --disabled=false"},
+		&cli.StringFlag{Name: "name", Usage: "rename the container to `NAME`"},
+		&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE`, or remove it with KEY= (repeatable)"},
 	)
 }
 
 // lifeFlags are about a container's life on its host.
 func lifeFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "onboot", Usage: "when its host boots: `WHAT`, yes, no or as-before"},
-		&cli.IntFlag{Name: "bootorder", Usage: "the higher `N`, the earlier it is started then and the later it is stopped"},
-		&cli.StringFlag{Name: "description", Usage: "`TEXT` that says what it is good for; empty: none"},
+		&cli.StringFlag{Name: "onboot", Usage: "start the container when its host boots; `MODE` is yes, no or as-before"},
+		&cli.IntFlag{Name: "bootorder", Usage: "boot priority `N`; higher values start earlier and stop later"},
+		&cli.StringFlag{Name: "description", Usage: "describe the container with `TEXT`"},
 	}
 }
 
@@ -48,10 +48,13 @@ func readBoot(c *cli.Context) cluster.OnBoot {
 
 func setCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "set", Usage: "change containers, also while they run; all or nothing", ArgsUsage: "CT...",
+		Name: "set", Usage: "change the settings of containers", ArgsUsage: "CT...",
 		Flags: append(setFlags(), manyFlags()...),
-		Description: "All of the command line takes effect or none of it, for each container by itself. Several: name them, or select them with -l or --all. " +
-			"Example: vzcluster set -l tier=front --ram 2G",
+		Description: `Most changes apply immediately, even to a running container. For each container, either all
+changes are applied or none.
+
+Example:
+  vzcluster set -l tier=front --ram 2G`,
 		Action: e.with(0, -1, e.set),
 	}
 }
@@ -59,14 +62,14 @@ func setCommand(e *env) *cli.Command {
 // set changes one container, or several in the same way.
 func (e *env) set(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if !changes(c, manyFlags()) {
-		return usagef(c, "set needs something to change, for example --ram 2G")
+		return usagef(c, "nothing to change; give at least one flag, for example --ram 2G")
 	}
 	names, err := chosen(ctx, c, cl)
 	if err != nil {
 		return err
 	}
 	if len(names) > 1 && c.IsSet("name") {
-		return usagef(c, "name: %d containers cannot have the same one", len(names))
+		return usagef(c, "--name cannot be used with several containers")
 	}
 	r, err := setRequest(c)
 	if err != nil {
@@ -95,7 +98,7 @@ func (e *env) set(ctx context.Context, c *cli.Context, cl *client.Client) error 
 		return e.showContainer(c, done[0])
 	}
 	if len(names) > 1 {
-		e.progress("%d of %d changed", len(done), len(names))
+		e.progress("changed %d of %d containers", len(done), len(names))
 	}
 	if len(done) == 0 {
 		return failed
@@ -145,19 +148,19 @@ func setRequest(c *cli.Context) (r api.SetRequest, err error) {
 		if s := c.String(name); s != "" {
 			*to = &s
 		} else if c.IsSet(name) {
-			return r, usagef(c, "%s: it cannot be empty", name)
+			return r, usagef(c, "--%s must not be empty", name)
 		}
 	}
 	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
 	if r.Features, err = parseFeatures(c.StringSlice("feature")); err != nil {
-		return r, usagef(c, "feature: %v", err)
+		return r, usagef(c, "--feature: %v", err)
 	}
 	if r.MountAdd, err = parseBinds(c.StringSlice("bind")); err != nil {
-		return r, usagef(c, "bind: %v", err)
+		return r, usagef(c, "--bind: %v", err)
 	}
 	volumes, err := parseVolumes(c.StringSlice("volume"))
 	if err != nil {
-		return r, usagef(c, "volume: %v", err)
+		return r, usagef(c, "--volume: %v", err)
 	}
 	r.MountAdd = append(r.MountAdd, volumes...)
 	r.MountDel = c.StringSlice("unbind")
@@ -178,7 +181,7 @@ func setRequest(c *cli.Context) (r api.SetRequest, err error) {
 		r.Disabled = &off
 	}
 	if r.Labels, err = parseLabels(c.StringSlice("label")); err != nil {
-		return r, usagef(c, "label: %v", err)
+		return r, usagef(c, "--label: %v", err)
 	}
 	return r, nil
 }

@@ -21,34 +21,37 @@ func settingsCommand(e *env) *cli.Command {
 		return e.show(c, s, settingsView(s))
 	})
 	return &cli.Command{
-		Name: "settings", Usage: "how the cluster places containers, and what it does by itself", Action: show,
+		Name: "settings", Usage: "show and change the cluster's placement and automation settings", Action: show,
 		Subcommands: []*cli.Command{
-			{Name: "show", Usage: "show the settings; so does `settings` alone", Action: show},
+			{Name: "show", Usage: "show the settings (the default)", Action: show},
 			{
-				Name: "set", Usage: "change some of them", ArgsUsage: " ",
-				Description: "Nothing happens by itself unless it is switched on:\n\n" +
-					"   vzcluster settings set --rebalance --imbalance 25 --window \"22:00-04:00\"\n   vzcluster settings set --rebalance=false",
+				Name: "set", Usage: "change settings", ArgsUsage: " ",
+				Description: `All automation is off by default.
+
+Examples:
+  vzcluster settings set --rebalance --imbalance 25 --window "22:00-04:00"
+  vzcluster settings set --rebalance=false`,
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "placement", Usage: "choose hosts by `WAY`: spread, pack or balanced"},
-					&cli.IntFlag{Name: "cpu-percent", DefaultText: "as it is", Usage: "promise `N` percent of hosts' cores"},
-					&cli.IntFlag{Name: "ram-percent", DefaultText: "as it is", Usage: "promise `N` percent of hosts' memory"},
-					&cli.IntFlag{Name: "disk-percent", DefaultText: "as it is", Usage: "promise `N` percent of hosts' disks"},
-					&cli.BoolFlag{Name: "survive", Usage: "keep room so that any one host may die"},
-					&cli.BoolFlag{Name: "rebalance", Usage: "even out how full hosts are"},
-					&cli.BoolFlag{Name: "consolidate", Usage: "free hosts, one at a time"},
-					&cli.BoolFlag{Name: "park", Usage: "switch free hosts off, and on again when room runs short"},
-					&cli.BoolFlag{Name: "post-copy", Usage: "migrate --max-downtime may choose post-copy, which risks the memory until all of it has come"},
-					&cli.StringFlag{Name: "window", Usage: "plans begin by themselves at `TIMES` (UTC), as \"sat,sun 22:00-04:00\"; always"},
-					&cli.IntFlag{Name: "imbalance", DefaultText: "as it is", Usage: "rebalance when hosts differ by `POINTS` of a hundred"},
-					&cli.IntFlag{Name: "spare", DefaultText: "as it is", Usage: "`POINTS` of a hundred that stay free when a host is switched off"},
-					&cli.StringFlag{Name: "hold", Usage: "there must be a reason for `TIME` before a plan begins"},
-					&cli.IntFlag{Name: "moves-per-host", DefaultText: "as it is", Usage: "plans make at most `N` moves at once that a host is part of; 0: any number"},
-					&cli.StringFlag{Name: "host-move-rate", Usage: "moves take at most `RATE` from one host, as 500mbit, and those of plans to one host; 0: any"},
-					&cli.StringFlag{Name: "move-rate", Usage: "moves of plans take at most `RATE` in all, and no host sends more; 0: any"},
-					&cli.IntFlag{Name: "min-gain", DefaultText: "as it is", Usage: "a move must even out hosts by `POINTS` of a hundred, what it costs taken off"},
-					&cli.StringFlag{Name: "rest", Usage: "containers and hosts are left alone by automatic plans for `TIME` after they came"},
-					&cli.StringFlag{Name: "cool-down", Usage: "no plan begins by itself for `TIME` after another"},
-					&cli.StringFlag{Name: "idle", Usage: "a host is switched off after being free for `TIME`"},
+					&cli.StringFlag{Name: "placement", Usage: "default placement `POLICY`: spread, pack or balanced"},
+					&cli.IntFlag{Name: "cpu-percent", DefaultText: "unchanged", Usage: "allocate up to `N` percent of each host's cores"},
+					&cli.IntFlag{Name: "ram-percent", DefaultText: "unchanged", Usage: "allocate up to `N` percent of each host's memory"},
+					&cli.IntFlag{Name: "disk-percent", DefaultText: "unchanged", Usage: "allocate up to `N` percent of each host's disk space"},
+					&cli.BoolFlag{Name: "survive", Usage: "keep enough spare capacity to survive the failure of any one host"},
+					&cli.BoolFlag{Name: "rebalance", Usage: "rebalance hosts automatically"},
+					&cli.BoolFlag{Name: "consolidate", Usage: "consolidate automatically, freeing one host at a time"},
+					&cli.BoolFlag{Name: "park", Usage: "power off empty hosts, and power them on when capacity runs low"},
+					&cli.BoolFlag{Name: "post-copy", Usage: "let 'migrate --max-downtime' choose post-copy, which puts the container's memory at risk until it is transferred"},
+					&cli.StringFlag{Name: "window", Usage: "start automatic plans only during `WINDOW` (UTC), such as \"sat,sun 22:00-04:00\" (always: any time)"},
+					&cli.IntFlag{Name: "imbalance", DefaultText: "unchanged", Usage: "rebalance when hosts differ by `N` percentage points"},
+					&cli.IntFlag{Name: "spare", DefaultText: "unchanged", Usage: "keep `N` percent of the capacity free when powering off a host"},
+					&cli.StringFlag{Name: "hold", Usage: "start an automatic plan only after its cause has lasted for `DURATION`"},
+					&cli.IntFlag{Name: "migrations-per-host", DefaultText: "unchanged", Usage: "let plans run at most `N` concurrent migrations per host (0: unlimited)"},
+					&cli.StringFlag{Name: "host-migration-rate", Usage: "limit migration traffic from each host, and plan traffic to each host, to `RATE`, such as 500mbit (0: unlimited)"},
+					&cli.StringFlag{Name: "migration-rate", Usage: "limit the total migration traffic of plans, and that of any single host, to `RATE` (0: unlimited)"},
+					&cli.IntFlag{Name: "min-gain", DefaultText: "unchanged", Usage: "migrate only if it improves the balance by `N` percentage points after subtracting its cost"},
+					&cli.StringFlag{Name: "rest", Usage: "exclude newly arrived containers and hosts from automatic plans for `DURATION`"},
+					&cli.StringFlag{Name: "cool-down", Usage: "wait `DURATION` between automatic plans"},
+					&cli.StringFlag{Name: "idle", Usage: "power off a host after it has been empty for `DURATION`"},
 				},
 				Action: e.with(0, 0, e.setSettings),
 			},
@@ -58,7 +61,7 @@ func settingsCommand(e *env) *cli.Command {
 
 func (e *env) setSettings(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if c.NumFlags() == 0 {
-		return usagef(c, "settings set needs something to change, for example --rebalance")
+		return usagef(c, "nothing to change; give at least one flag, for example --rebalance")
 	}
 	s, err := cl.Settings(ctx)
 	if err != nil {
@@ -88,7 +91,7 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 			*to = c.Bool(name)
 		}
 	}
-	for name, to := range map[string]*int{"imbalance": &a.Imbalance, "spare": &a.Spare, "min-gain": &a.MinGain, "moves-per-host": &p.MovesPerHost} {
+	for name, to := range map[string]*int{"imbalance": &a.Imbalance, "spare": &a.Spare, "min-gain": &a.MinGain, "migrations-per-host": &p.MovesPerHost} {
 		if c.IsSet(name) {
 			*to = c.Int(name)
 		}
@@ -102,7 +105,7 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 			*to = d.Milliseconds()
 		}
 	}
-	for name, to := range map[string]*cluster.BitRate{"host-move-rate": &p.HostMoveRate, "move-rate": &p.MoveRate} {
+	for name, to := range map[string]*cluster.BitRate{"host-migration-rate": &p.HostMoveRate, "migration-rate": &p.MoveRate} {
 		if c.IsSet(name) {
 			if *to, err = flagValue(c, name, parseRate); err != nil {
 				return err
@@ -128,12 +131,12 @@ func settingsView(s api.Settings) view {
 		placement = string(cluster.Spread)
 	}
 	return view{text: record(
-		"placement", placement, "promised", fmt.Sprintf("%s of the cores, %s of the memory, %s of the disks", percent(p.CPUPercent), percent(p.RAMPercent), percent(p.DiskPercent)),
+		"placement", placement, "allocatable", fmt.Sprintf("%s of cores, %s of memory, %s of disk space", percent(p.CPUPercent), percent(p.RAMPercent), percent(p.DiskPercent)),
 		"survive", yes(p.Survive), "rebalance", yes(a.Rebalance), "consolidate", yes(a.Consolidate), "park", yes(a.Park), "post-copy", yes(a.PostCopy), "window", a.Window.String(),
 		"imbalance", strconv.Itoa(a.Imbalance), "spare", strconv.Itoa(a.Spare),
 		"hold", long(float64(a.HoldMS)), "cool-down", long(float64(a.CoolDownMS)), "idle", long(float64(a.IdleMS)), "rest", long(float64(a.RestMS)), "min gain", strconv.Itoa(a.MinGain),
-		"moves per host", unlimited(p.MovesPerHost, strconv.Itoa(p.MovesPerHost)), "move rate of a host", unlimited(int(p.HostMoveRate), p.HostMoveRate.String()),
-		"move rate", unlimited(int(p.MoveRate), p.MoveRate.String()))}
+		"migrations per host", unlimited(p.MovesPerHost, strconv.Itoa(p.MovesPerHost)), "host migration rate", unlimited(int(p.HostMoveRate), p.HostMoveRate.String()),
+		"migration rate", unlimited(int(p.MoveRate), p.MoveRate.String()))}
 }
 
 // unlimited says so of a limit that is none.

@@ -19,11 +19,11 @@ var setupScript string
 
 func setupCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "setup", Usage: "install what this host lacks; `setup remove` takes it away again", ArgsUsage: "[install|remove|list]",
+		Name: "setup", Usage: "install or remove the software and sysctls that this host needs", ArgsUsage: "[install|remove|list]",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "keep-packages", Usage: "remove: leave the packages installed"},
-			&cli.BoolFlag{Name: "post-copy", Usage: "install: set vm.unprivileged_userfaultfd too, which vzcluster migrate --mode post-copy needs and which lets every user delay the kernel"},
-			&cli.BoolFlag{Name: "machines", Usage: "install: QEMU too, which vzcluster lab vm needs"},
+			&cli.BoolFlag{Name: "keep-packages", Usage: "with remove: keep the installed packages"},
+			&cli.BoolFlag{Name: "post-copy", Usage: "with install: also set vm.unprivileged_userfaultfd, which post-copy migration needs; this lets any local user stall the kernel on page faults"},
+			&cli.BoolFlag{Name: "machines", Usage: "with install: also install QEMU, which 'vzcluster lab vm' needs"},
 		},
 		Action: func(c *cli.Context) error {
 			if err := countArgs(c, 0, 1); err != nil {
@@ -31,7 +31,7 @@ func setupCommand(e *env) *cli.Command {
 			}
 			what := cmp.Or(c.Args().First(), "install")
 			if !slices.Contains([]string{"install", "remove", "list"}, what) {
-				return usagef(c, "setup takes install, remove or list, not `%s`", what)
+				return usagef(c, "unknown action %q; use install, remove or list", what)
 			}
 			args := []string{"-c", setupScript, "vzcluster-setup", what}
 			for _, option := range []struct{ name, of string }{{"keep-packages", "remove"}, {"post-copy", "install"}, {"machines", "install"}} {
@@ -39,7 +39,7 @@ func setupCommand(e *env) *cli.Command {
 					continue
 				}
 				if what != option.of {
-					return usagef(c, "%s: only `vzcluster setup %s` takes it", option.name, option.of)
+					return usagef(c, "--%s can only be used with 'vzcluster setup %s'", option.name, option.of)
 				}
 				args = append(args, "--"+option.name)
 			}
@@ -49,7 +49,7 @@ func setupCommand(e *env) *cli.Command {
 			if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 				return exitCode(max(exit.ExitCode(), 1)) // it has said why
 			} else if err != nil {
-				return api.Errorf(api.CodeFailed, "", "set-up could not be started: %v", err)
+				return api.Errorf(api.CodeFailed, "", "failed to run the setup script: %v", err)
 			}
 			return nil
 		},

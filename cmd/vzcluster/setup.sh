@@ -1,5 +1,5 @@
 #!/bin/sh
-# Set-up of one Debian host for vzcluster: `vzcluster setup` (this file is embedded in the binary)
+# Setup of one Debian host for vzcluster: `vzcluster setup` (this file is embedded in the binary)
 # and `make setup` both run it.
 #
 #   setup.sh [install]               bring the host up to what vzcluster needs
@@ -23,7 +23,7 @@ export LC_ALL=C
 
 CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
 MARKER=$CACHE/.vzcluster-cache       # says that the directory is ours: `remove` deletes no other
-INSTALLED=$CACHE/packages.installed  # packages that this set-up added, one a line
+INSTALLED=$CACHE/packages.installed  # packages that this setup added, one a line
 BEFORE=$CACHE/sysctl.before          # "key value", as it was before the first change
 AT_BOOT=/etc/sysctl.d/10-vzcluster.conf # what an administrator sets comes later and wins
 LOG=$CACHE/setup.log                 # output of the last apt, dpkg and go commands
@@ -77,22 +77,22 @@ quietly() {
 # version_at_least HAVE WANT
 version_at_least() { dpkg --compare-versions "${1:-0}" ge "$2"; }
 
-need_root() { [ "$(id -u)" = 0 ] || die "needs root: run it with sudo."; }
+need_root() { [ "$(id -u)" = 0 ] || die "root privileges are required; run it with sudo"; }
 
 need_debian() {
 	if ! command -v apt-get >/dev/null || ! command -v dpkg-query >/dev/null; then
-		die "this is not Debian: install CRIU >= $CRIU_MIN, runc $RUNC_VERSION and these by hand:" $PACKAGES
+		die "only Debian is supported; manually install CRIU >= $CRIU_MIN, runc $RUNC_VERSION and these packages:" $PACKAGES
 	fi
 }
 
-# One set-up at a time. The lock is on the directory itself, so that there is no lock file to leave behind;
+# One setup at a time. The lock is on the directory itself, so that there is no lock file to leave behind;
 # `remove` may have deleted the directory that we waited for, hence the loop.
 lock() {
 	while :; do
 		mkdir -p "$CACHE"
 		exec 9<"$CACHE"
 		if ! flock -n 9; then
-			say "waiting for another set-up to finish"
+			say "waiting for another setup to finish"
 			flock 9
 		fi
 		[ "$(stat -L -c %d:%i "/proc/$$/fd/9")" = "$(stat -L -c %d:%i "$CACHE" 2>/dev/null)" ] && return 0
@@ -122,13 +122,13 @@ install_packages() {
 
 	# A third party's broken source must not stop us: whether the lists are good enough shows in the next step.
 	say "reading the package lists (apt-get update)"
-	quietly apt-get update || warn "apt-get update failed, going on with the lists there are."
+	quietly apt-get update || warn "apt-get update failed, continuing with the existing package lists"
 
 	plan=$(apt-get install -s --no-install-recommends --no-upgrade $want 2>&1) ||
 		die "apt cannot install $want: $(echo "$plan" | grep '^E:' | head -n 1)"
 	# "Inst name [old] (new ...)" is an upgrade, "Inst name (new ...)" is not.
 	touched=$(echo "$plan" | sed -n 's/^Inst \([^ ]*\) \[.*/\1/p; s/^Remv \([^ ]*\) .*/\1/p')
-	[ -z "$touched" ] || die "stopped: installing $want would upgrade or remove" $touched "- do that by hand first."
+	[ -z "$touched" ] || die "installing $want would upgrade or remove" $touched "- do that manually first"
 	new=$(echo "$plan" | sed -n 's/^Inst \([^ ]*\) .*/\1/p')
 
 	# Noted before it is done: if we are killed in between, `remove` looks at what is really installed.
@@ -136,7 +136,7 @@ install_packages() {
 	mv "$INSTALLED.new" "$INSTALLED"
 	say "installing packages:" $new
 	DEBIAN_FRONTEND=noninteractive quietly apt-get install -y --no-install-recommends --no-upgrade --no-remove \
-		-o DPkg::Lock::Timeout=300 $want || die "apt-get install failed, see above and $LOG."
+		-o DPkg::Lock::Timeout=300 $want || die "apt-get install failed; see above and $LOG"
 }
 
 # Takes away what install_packages added and nothing else: what meanwhile became a dependency of another package stays.
@@ -161,11 +161,11 @@ remove_packages() {
 		done
 		ours=$(printf '%s\n' $rest)
 	done
-	[ -z "$kept" ] || say "kept, because other packages need them now:$kept"
+	[ -z "$kept" ] || say "kept these packages because others now depend on them:$kept"
 	[ -n "$ours" ] || return 0
 	say "removing packages:" $ours
 	DEBIAN_FRONTEND=noninteractive quietly apt-get remove -y -o APT::Get::AutomaticRemove=false \
-		-o DPkg::Lock::Timeout=300 $ours || die "apt-get remove failed, see above; the cache is left as it was."
+		-o DPkg::Lock::Timeout=300 $ours || die "apt-get remove failed; see above; the cache was not changed"
 }
 
 # ---- CRIU ----
@@ -238,11 +238,11 @@ install_criu() {
 		Dir::Etc::preferencesparts "$apt/empty/";
 	EOF
 	quietly apt-get -c "$apt/apt.conf" -o APT::Update::Error-Mode=any update ||
-		die "cannot read Debian's package lists from $(mirror), see above."
+		die "cannot read Debian's package lists from $(mirror); see above"
 	if ! apt-get -c "$apt/apt.conf" install -y --download-only criu >"$LOG" 2>&1 9<&-; then
 		# Once sid's CRIU needs a newer library than the stable one, everything comes from sid.
 		rm "$apt/preferences"
-		quietly apt-get -c "$apt/apt.conf" install -y --download-only -t sid criu || die "cannot fetch CRIU, see above."
+		quietly apt-get -c "$apt/apt.conf" install -y --download-only -t sid criu || die "cannot fetch CRIU; see above"
 	fi
 
 	new=$CACHE/criu.new
@@ -258,31 +258,31 @@ install_criu() {
 			while read -r lib; do cp -Pf "$lib" "$new/lib/"; done <"$apt/libs"
 			rm -rf "$apt/x"
 			;;
-		esac || die "cannot unpack ${deb##*/}, see above."
+		esac || die "cannot unpack ${deb##*/}; see above"
 	done
 	rm -rf "$new/usr/share" "$new/etc" "$new/usr/include"
 	case $(dpkg --print-architecture) in
 	amd64) loader=ld-linux-x86-64.so.2 ;;
 	arm64) loader=ld-linux-aarch64.so.1 ;;
-	*) die "no CRIU for this machine's architecture: install CRIU >= $CRIU_MIN yourself." ;;
+	*) die "no CRIU package for this architecture; install CRIU >= $CRIU_MIN manually" ;;
 	esac
 	version=$("$new/lib/$loader" --library-path "$new/lib" "$new/usr/sbin/criu" --version 2>/dev/null |
 		sed -n 's/^Version: //p') || :
 	version_at_least "$version" $CRIU_MIN ||
-		die "CRIU $CRIU_MIN or newer is needed, $(mirror) has ${version:-one that does not start here}."
+		die "CRIU $CRIU_MIN or newer is required, but $(mirror) has ${version:-a version that does not run here}"
 	# The executable only: libraries find each other by its RPATH, and patching them breaks them.
 	quietly patchelf --set-interpreter "$CACHE/criu/lib/$loader" --force-rpath --set-rpath "$CACHE/criu/lib" \
-		"$new/usr/sbin/criu" || die "patchelf failed on CRIU, see above."
+		"$new/usr/sbin/criu" || die "patchelf failed on CRIU; see above"
 	quick_criu "$new"
 	rm -rf "$CACHE/criu"
 	mv "$new" "$CACHE/criu"
 	if ! LD_BIND_NOW=1 quietly "$CACHE/criu/quick/criu" --version; then # a later CRIU may need more of these libraries
-		warn "the agent's copy of CRIU does not start here; it uses CRIU as it is."
+		warn "the optimized copy of CRIU does not run here; the agent will use the standard one"
 		ln -sf ../usr/sbin/criu "$CACHE/criu/quick/criu"
 	fi
 	ln -sfn ../criu/usr/sbin/criu "$CRIU"
 	rm -rf "$apt"
-	say "CRIU $version is in $CRIU"
+	say "installed CRIU $version as $CRIU"
 }
 
 # CRIU forks for every namespace and process while a container stands still, and each fork pays for the pages that it writes:
@@ -315,7 +315,7 @@ quick_criu() {
 		ln -s idle.so "$at/$lib"
 	done
 	quietly gcc -O2 -w -fno-builtin -fPIC -shared -nostdlib -Wl,--version-script="$at/idle.map" -o "$at/idle.so" "$at/idle.c" &&
-		quietly patchelf --force-rpath --set-rpath "$CACHE/criu/quick:$CACHE/criu/lib" "$at/criu" || die "cannot make the agent's copy of CRIU, see above."
+		quietly patchelf --force-rpath --set-rpath "$CACHE/criu/quick:$CACHE/criu/lib" "$at/criu" || die "cannot build the optimized copy of CRIU; see above"
 	rm "$at/names" "$at/idle.c" "$at/idle.map"
 }
 
@@ -349,17 +349,17 @@ install_runc() {
 	version=$RUNC_VERSION
 	if [ -n "$src" ]; then
 		version=$(sed -n 's,^[[:space:]]*github.com/opencontainers/runc \(v[^ ]*\).*,\1,p' "$src/go.mod")
-		[ -n "$version" ] || die "$src/go.mod does not say which runc to build."
+		[ -n "$version" ] || die "$src/go.mod does not name a runc version"
 	fi
 	stamp=$CACHE/runc.version
 	if [ -x "$RUNC" ] && [ "$(cat "$stamp" 2>/dev/null)" = "$version" ]; then
 		return 0
 	fi
 	go=$(go_command)
-	[ -n "$go" ] || die "Go is needed to build runc: install Go 1.26 or newer (https://go.dev/dl) and run this again."
+	[ -n "$go" ] || die "Go is needed to build runc: install Go 1.26 or newer (https://go.dev/dl) and run this again"
 	# Go fetches a newer self by itself, but only since 1.21.
 	have=$("$go" version | sed -n 's/^go version go\([0-9.]*\).*/\1/p')
-	version_at_least "$have" 1.21 || die "Go $have is too old to build runc: install Go 1.26 or newer (https://go.dev/dl)."
+	version_at_least "$have" 1.21 || die "Go $have is too old to build runc: install Go 1.26 or newer (https://go.dev/dl)"
 	say "building runc $version"
 	rm -rf "$CACHE/runc.new"
 	mkdir "$CACHE/runc.new"
@@ -369,12 +369,12 @@ install_runc() {
 			github.com/opencontainers/runc
 	else
 		GOBIN=$CACHE/runc.new quietly "$go" install -trimpath -tags seccomp "github.com/opencontainers/runc@$version"
-	fi || die "building runc failed, see above."
+	fi || die "building runc failed; see above"
 	# By rename: a container that is starting right now keeps the old one.
 	mv -f "$CACHE/runc.new/runc" "$RUNC"
 	rmdir "$CACHE/runc.new"
 	echo "$version" >"$stamp"
-	say "runc $version is in $RUNC"
+	say "installed runc $version as $RUNC"
 }
 
 # ---- sysctls ----
@@ -397,7 +397,7 @@ raise_sysctls() {
 		[ -e "$file" ] || continue # this kernel has no such limit
 		wanted "$key" "$value" "$rule" || continue
 		if ! { echo "$value" >"$file"; } 2>/dev/null; then
-			warn "cannot set $key to $value (it is $now): this host does not let us."
+			warn "cannot set $key to $value (it is $now): the write was refused"
 			continue
 		fi
 		# The first value ever seen is the one to go back to.
@@ -418,10 +418,10 @@ keep_sysctls() {
 	changed=$(printf '%s\n' "$SYSCTLS" "$POST_COPY" | sort -u | while read -r key value rule; do
 		! grep -q "^$key " "$BEFORE" || echo "$key = $value"
 	done)
-	printf '# Made by `vzcluster setup`; `vzcluster setup remove` takes it away.\n%s\n' "$changed" >"$CACHE/at-boot"
+	printf '# Created by `vzcluster setup`; `vzcluster setup remove` deletes this file.\n%s\n' "$changed" >"$CACHE/at-boot"
 	if ! cmp -s "$CACHE/at-boot" "$AT_BOOT"; then
 		cp "$CACHE/at-boot" "$AT_BOOT"
-		say "wrote $AT_BOOT, which sets them at every boot"
+		say "wrote $AT_BOOT to apply the sysctls at boot"
 	fi
 	rm "$CACHE/at-boot"
 }
@@ -434,11 +434,11 @@ restore_sysctls() {
 		now=$(cat "$file" 2>/dev/null) || continue
 		[ "$now" != "$before" ] || continue
 		if [ "$now" != "$ours" ]; then
-			say "sysctl $key is $now, which set-up did not set: left alone"
+			say "sysctl $key was changed to $now after setup; not restoring it"
 		elif { echo "$before" >"$file"; } 2>/dev/null; then
 			say "sysctl $key: $now -> $before"
 		else
-			warn "cannot set $key back to $before (it is $now): this host does not let us."
+			warn "cannot set $key back to $before (it is $now): the write was refused"
 		fi
 	done <"$BEFORE"
 }
@@ -449,13 +449,13 @@ restore_sysctls() {
 add_group() {
 	! getent group vzcluster >/dev/null || return 0
 	: >"$CACHE/group.added"
-	groupadd --system vzcluster || die "cannot add the group vzcluster."
+	groupadd --system vzcluster || die "cannot add the group vzcluster"
 	say "added the group vzcluster: its members may use the agent's socket"
 }
 
 remove_group() {
 	[ -e "$CACHE/group.added" ] && getent group vzcluster >/dev/null || return 0
-	if groupdel vzcluster; then say "removed the group vzcluster"; else warn "cannot remove the group vzcluster."; fi
+	if groupdel vzcluster; then say "removed the group vzcluster"; else warn "cannot remove the group vzcluster"; fi
 }
 
 # ---- subcommands ----
@@ -486,13 +486,13 @@ remove() {
 	need_root
 	forget_sysctls
 	[ -d "$CACHE" ] || return 0
-	[ -e "$MARKER" ] || die "$CACHE was not made by this set-up, so it is not removed."
+	[ -e "$MARKER" ] || die "$CACHE was not created by setup; not removing it"
 	need_debian
 	lock
 	restore_sysctls
 	remove_group
 	if [ "$1" = keep ]; then
-		[ ! -s "$INSTALLED" ] || say "the set-up had installed these packages; to remove them:" \
+		[ ! -s "$INSTALLED" ] || say "to remove the packages that setup installed, run:" \
 			"apt-get remove" $(installed $(cat "$INSTALLED"))
 	else
 		remove_packages
@@ -508,14 +508,14 @@ list() {
 		if [ -n "$(missing "$p")" ]; then
 			state=missing
 		elif grep -qsx "$p" "$INSTALLED"; then
-			state="installed by set-up"
+			state="installed by setup"
 		else
-			state="was there before"
+			state="already installed"
 		fi
 		printf '%-9s%-34s%s\n' package "$p" "$state"
 	done
 	grep -vxF "$(printf '%s\n' $PACKAGES)" "$INSTALLED" 2>/dev/null | while read -r p; do
-		printf '%-9s%-34s%s\n' package "$p" "installed by set-up, as a dependency"
+		printf '%-9s%-34s%s\n' package "$p" "installed by setup, as a dependency"
 	done
 	version=$(criu_version "$CRIU") || :
 	printf '%-9s%-34s%s\n' program "$CRIU" "${version:-missing}"
@@ -533,7 +533,7 @@ list() {
 
 case $CACHE in
 /*/*) ;;
-*) die "VZCLUSTER_CACHE must be an absolute path, and not directly under the root." ;;
+*) die "VZCLUSTER_CACHE must be an absolute path at least two levels deep" ;;
 esac
 
 usage() {

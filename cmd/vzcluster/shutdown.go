@@ -11,15 +11,19 @@ import (
 
 func shutdownCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "shutdown", Usage: "suspend or stop what runs on this host, because the host is going down",
-		Flags: []cli.Flag{&cli.BoolFlag{Name: "stop", Usage: "stop it"}, &cli.BoolFlag{Name: "suspend", Usage: "suspend it; what cannot be suspended is stopped"}},
-		Description: "Without a flag it does what the key shutdown of the configuration says. Those with the lowest boot order go first. They go on when the host is " +
-			"back, or when its agent is started again. A unit for systemd is in docs/configuration.md. Example: vzcluster shutdown --stop",
+		Name: "shutdown", Usage: "suspend or stop this host's containers before the host shuts down",
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "stop", Usage: "stop the containers"},
+			&cli.BoolFlag{Name: "suspend", Usage: "suspend the containers, and stop those that cannot be suspended"},
+		},
+		Description: `Without a flag, the 'shutdown' key in agent.yaml decides. Containers with the lowest boot
+order go first. They are resumed or started when the host boots or its agent restarts.
+docs/configuration.md has a systemd unit that runs this command.`,
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			var r api.ShutdownRequest
 			switch {
 			case c.Bool("stop") && c.Bool("suspend"):
-				return usagef(c, "it cannot be stopped and suspended")
+				return usagef(c, "--stop cannot be used with --suspend")
 			case c.Bool("stop"):
 				r.How = "stop"
 			case c.Bool("suspend"):
@@ -29,7 +33,7 @@ func shutdownCommand(e *env) *cli.Command {
 			if err != nil {
 				return err
 			}
-			return e.show(c, done, view{text: number(done.Containers, "container") + " at rest\n"})
+			return e.show(c, done, view{text: "shut down " + number(done.Containers, "container") + "\n"})
 		}),
 	}
 }

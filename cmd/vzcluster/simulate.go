@@ -20,21 +20,27 @@ import (
 
 func simulateCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "simulate", Usage: "run the scheduler on files of hosts and containers", ArgsUsage: " ",
-		Description: "place puts the containers on hosts in the file's order; replay follows their arrivals and departures; consolidate empties\n" +
-			"hosts, from the column host or from --placement, which is then read and not written. Nothing is changed but the files\n" +
-			"that --moves and --placement name. The format of the files is in docs/scheduler.md.\n" +
-			"Example: vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv",
+		Name: "simulate", Usage: "run the scheduler offline on CSV files of hosts and containers", ArgsUsage: " ",
+		Description: `--plan selects the simulation:
+  place        place the containers in file order
+  replay       replay the containers' arrivals and departures
+  consolidate  free hosts, starting from the host column or from the --placement file
+
+The command writes only the files that --moves and --placement name. The file formats are
+described in docs/scheduler.md.
+
+Example:
+  vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "hosts", Usage: "`FILE` of hosts: name,cpu_milli,memory_mib[,disk_mib][,zone]", Required: true},
-			&cli.StringFlag{Name: "containers", Usage: "`FILE` of containers: name,cpu_milli,memory_mib[,disk_mib][,group][,max_per_host][,host][,arrive_s][,depart_s]", Required: true},
-			&cli.StringFlag{Name: "plan", Usage: "`WHAT` to do: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
-			&cli.StringFlag{Name: "policy", Usage: "`HOW` to choose between hosts: spread, pack or balanced", Value: string(cluster.Pack)},
-			&cli.Uint64Flag{Name: "seed", Usage: "`N` that decides between hosts that are alike; 0: their names"},
-			&cli.IntFlag{Name: "max-moves", Usage: "at most `N` migrations; 0: any number that the plan needs"},
-			&cli.Float64Flag{Name: "moves-per-arrival", Usage: "replay: migrations that each arrival allows, as a `FRACTION`; 0: none"},
+			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone]", Required: true},
+			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,group][,max_per_host][,host][,arrive_s][,depart_s]", Required: true},
+			&cli.StringFlag{Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
+			&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack)},
+			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},
+			&cli.IntFlag{Name: "max-moves", Usage: "allow at most `N` migrations (0: unlimited)"},
+			&cli.Float64Flag{Name: "moves-per-arrival", Usage: "with replay: allow `FRACTION` migrations per arrival"},
 			&cli.StringFlag{Name: "moves", Usage: "write the migrations to `FILE`: step,container,from,to"},
-			&cli.StringFlag{Name: "placement", Usage: "write container,host to `FILE`; consolidate reads it, if there is no column host"},
+			&cli.StringFlag{Name: "placement", Usage: "write container,host to `FILE`; consolidate reads the file instead"},
 		},
 		Action: func(c *cli.Context) error {
 			if err := countArgs(c, 0, 0); err != nil {
@@ -63,11 +69,11 @@ func (e *env) simulate(c *cli.Context) (*simulate.Result, error) {
 	}
 	switch {
 	case !slices.Contains(simulate.Plans(), o.Plan):
-		return nil, usagef(c, "plan: %q is none of %s", o.Plan, strings.Join(simulate.Plans(), ", "))
+		return nil, usagef(c, "--plan: invalid plan %q; use one of: %s", o.Plan, strings.Join(simulate.Plans(), ", "))
 	case !slices.Contains(cluster.Placements(), o.Policy):
-		return nil, usagef(c, "policy: %q is none of spread, pack, balanced", o.Policy)
+		return nil, usagef(c, "--policy: invalid policy %q; use spread, pack or balanced", o.Policy)
 	case o.MaxMoves < 0 || o.MovesPerArrival < 0 || math.IsNaN(o.MovesPerArrival) || math.IsInf(o.MovesPerArrival, 0):
-		return nil, usagef(c, "max-moves and moves-per-arrival cannot be negative or endless")
+		return nil, usagef(c, "--max-moves and --moves-per-arrival must be finite and not negative")
 	}
 	hosts, err := readFile(c.String("hosts"), simulate.ReadHosts)
 	if err != nil {
@@ -121,7 +127,7 @@ func writeFile(name string, write func(io.Writer) error) error {
 		return nil
 	}
 	if err := atomicfile.Write(name, 0o644, write); err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
+		return fmt.Errorf("failed to write %s: %w", name, err)
 	}
 	return nil
 }
@@ -129,7 +135,7 @@ func writeFile(name string, write func(io.Writer) error) error {
 // simulated shows the figures to people.
 func simulated(r *simulate.Result) view {
 	row := func(name, value string) []string { return []string{name, value} }
-	return view{head: []string{"FIGURE", "VALUE"}, names: []string{strconv.Itoa(r.HostsUsed)}, rows: [][]string{
+	return view{head: []string{"METRIC", "VALUE"}, names: []string{strconv.Itoa(r.HostsUsed)}, rows: [][]string{
 		row("hosts used", strconv.Itoa(r.HostsUsed)), row("placed", strconv.Itoa(r.Placed)), row("unplaced", strconv.Itoa(r.Unplaced)),
 		row("moves", strconv.Itoa(r.Moves)), row("host seconds", strconv.FormatInt(r.HostSeconds, 10)),
 		row("lower bound", strconv.FormatInt(r.LowerBound, 10)), row("seconds", fmt.Sprintf("%.3f", r.Seconds)),

@@ -13,7 +13,7 @@ import (
 
 // taskTimeout is how long what copies a disk is waited for.
 func taskTimeout() cli.Flag {
-	return &cli.StringFlag{Name: "timeout", Value: "10m", Usage: "wait for the end for at most `TIME`; it goes on without"}
+	return &cli.StringFlag{Name: "timeout", Value: "10m", Usage: "wait at most `DURATION`; the operation continues after a timeout"}
 }
 
 func taskRequest(c *cli.Context) (api.TaskRequest, error) {
@@ -23,21 +23,24 @@ func taskRequest(c *cli.Context) (api.TaskRequest, error) {
 
 func snapshotCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "snapshot", Aliases: []string{"snap"}, Usage: "keep what a container is, and go back to it",
+		Name: "snapshot", Aliases: []string{"snap"}, Usage: "create and restore snapshots",
 		Subcommands: append(snapshotMountCommands(e), []*cli.Command{
 			{
-				Name: "create", Usage: "keep what a container is now", ArgsUsage: "CT [NAME]",
+				Name: "create", Usage: "create a snapshot of a container", ArgsUsage: "CT [NAME]",
 				Flags: append(manyFlags(),
-					&cli.BoolFlag{Name: "memory", Usage: "with what runs, so that switch goes on from here"},
-					&cli.StringFlag{Name: "description", Usage: "`TEXT` that says what it is good for"}, taskTimeout(),
+					&cli.BoolFlag{Name: "memory", Usage: "include memory, so that a restore resumes the running processes"},
+					&cli.StringFlag{Name: "description", Usage: "describe the snapshot with `TEXT`"}, taskTimeout(),
 				),
-				Description: "Its layer is copied while it runs; it stands still for the last changes only, with --memory also while that is written. " +
-					"Without a name it is called after the time. Example: vzcluster snapshot create web before-upgrade --memory",
+				Description: `The private layer is copied while the container runs. The container is frozen only for the
+final changes and, with --memory, while its memory is written. NAME defaults to the current
+time.
+
+Example:
+  vzcluster snapshot create web before-upgrade --memory`,
 				Action: e.with(0, 2, e.snapshotCreate),
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list the snapshots of a container", ArgsUsage: "CT",
-				Description: "Example: vzcluster snapshot ls web",
 				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ct, err := cl.Container(ctx, c.Args().First())
 					if err != nil {
@@ -47,18 +50,20 @@ func snapshotCommand(e *env) *cli.Command {
 				}),
 			},
 			{
-				Name: "switch", Aliases: []string{"restore"}, Usage: "make a container what it was at a snapshot", ArgsUsage: "CT NAME",
+				Name: "switch", Aliases: []string{"restore"}, Usage: "restore a container to a snapshot", ArgsUsage: "CT NAME",
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
-					&cli.BoolFlag{Name: "discard-memory", Usage: "use only the disk of a snapshot that has memory"}, taskTimeout(),
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+					&cli.BoolFlag{Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory"}, taskTimeout(),
 				},
-				Description: "What it is now is lost, unless there is a snapshot of it. One with memory goes on where it was; without, the container boots if " +
-					"it ran. Example: vzcluster snapshot switch -y web before-upgrade",
+				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
+where they were. Otherwise the container boots if it was running.
+
+Example:
+  vzcluster snapshot switch -y web before-upgrade`,
 				Action: e.with(2, 2, e.snapshotSwitch),
 			},
 			{
 				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
-				Description: "Example: vzcluster snapshot rm web before-upgrade",
 				Action: e.with(2, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					ct, err := cl.DropSnapshot(ctx, c.Args().First(), c.Args().Get(1))
 					if err != nil {
@@ -82,7 +87,7 @@ func (e *env) snapshotCreate(ctx context.Context, c *cli.Context, cl *client.Cli
 		return e.forSelected(ctx, c, cl, func(name string) (api.Container, error) { return cl.Snapshot(ctx, name, r) })
 	}
 	if c.NArg() == 0 {
-		return usagef(c, "snapshot create needs CT [NAME]")
+		return countArgs(c, 1, 2)
 	}
 	ct, err := cl.Snapshot(ctx, c.Args().First(), r)
 	if err != nil {
@@ -97,7 +102,7 @@ func (e *env) snapshotSwitch(ctx context.Context, c *cli.Context, cl *client.Cli
 		return err
 	}
 	name, snapshot := c.Args().First(), c.Args().Get(1)
-	if err := e.sure(c, "make %s what it was at %s, and lose what it is now?", name, snapshot); err != nil {
+	if err := e.sure(c, "restore %s to snapshot %s and discard its current state?", name, snapshot); err != nil {
 		return err
 	}
 	ct, err := cl.Switch(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
@@ -113,7 +118,7 @@ func (e *env) sure(c *cli.Context, format string, args ...any) error {
 		return nil
 	}
 	if !e.terminal(e.stdin) {
-		return usagef(c, "%s asks before something is lost, but this is no terminal; say -y if you mean it", subject(path(c)))
+		return usagef(c, "cannot ask for confirmation without a terminal; use -y to confirm")
 	}
 	return e.ask(format, args...)
 }
@@ -129,21 +134,27 @@ func snapshotView(ss []cluster.Snapshot) view {
 
 func cloneCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "clone", Usage: "make another container with the same content, also of a running one", ArgsUsage: "CT [CTID|NAME]",
+		Name: "clone", Usage: "create a copy of a running or stopped container", ArgsUsage: "CT [CTID|NAME]",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "name", Usage: "`NAME`, unique in the cluster; default: ct<CTID>"},
-			&cli.StringFlag{Name: "hostname", Usage: "`NAME` inside; default: the container's name"},
-			&cli.StringFlag{Name: "ip", Value: "auto", Usage: "`ADDR` of the pool, auto or none"},
-			&cli.StringSliceFlag{Name: "label", Usage: "`K=V` beside the old one's, may be repeated"},
-			&cli.StringFlag{Name: "snapshot", Usage: "what it was at the snapshot `NAME`, not what it is now"},
-			&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, `NAME:PATH[:ro]`, in place of what the old one has on PATH; may be repeated"},
-			&cli.StringSliceFlag{Name: "unbind", Usage: "go without the folder or volume that the old one has on `PATH`; may be repeated"},
-			&cli.BoolFlag{Name: "start", Usage: "start it"}, taskTimeout(),
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the clone, unique in the cluster (default: ct<CTID>)"},
+			&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the clone's name)"},
+			&cli.StringFlag{Name: "ip", Value: "auto", Usage: "`ADDR` from the address pool, or auto or none"},
+			&cli.StringSliceFlag{Name: "label", Usage: "add the label `KEY=VALUE` to the original's labels (repeatable)"},
+			&cli.StringFlag{Name: "snapshot", Usage: "clone the snapshot `NAME` instead of the current state"},
+			&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume instead of the original's mount at PATH, as `NAME:PATH[:ro]` (repeatable)"},
+			&cli.StringSliceFlag{Name: "unbind", Usage: "omit the original's mount at `PATH` (repeatable)"},
+			&cli.BoolFlag{Name: "start", Usage: "start the clone"}, taskTimeout(),
 		},
-		Description: "It is made on the same host, with the same limits, an address, a machine-id and ssh host keys of its own. " +
-			"A running one stands still for the last changes only. Example: vzcluster clone web web2 --start\n" +
-			"It has the same folders and volumes. One that the old one writes to, and nobody else may, it gets read-only, or another one, or none:\n\n" +
-			"   vzcluster clone db db2 --volume data:/var/lib/postgresql:ro\n   vzcluster clone db db2 --unbind /var/lib/postgresql",
+		Description: `The clone is created on the same host with the same limits. It gets its own address, machine
+ID and SSH host keys. A running original is frozen only for the final changes.
+
+The clone inherits the original's bind mounts and volumes. If the original writes to a
+volume that allows only one writer, mount it read-only, replace it or omit it.
+
+Examples:
+  vzcluster clone web web2 --start
+  vzcluster clone db db2 --volume data:/var/lib/postgresql:ro
+  vzcluster clone db db2 --unbind /var/lib/postgresql`,
 		Action: e.with(1, 2, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			r, err := cloneRequest(c)
 			if err != nil {
@@ -161,7 +172,7 @@ func cloneCommand(e *env) *cli.Command {
 func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 	r = api.CloneRequest{Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"), MountDel: c.StringSlice("unbind")}
 	if r.MountAdd, err = parseVolumes(c.StringSlice("volume")); err != nil {
-		return r, usagef(c, "volume: %v", err)
+		return r, usagef(c, "--volume: %v", err)
 	}
 	if r.ID, r.Name, err = idOrName(c, c.Args().Get(1)); err != nil {
 		return r, err
@@ -170,7 +181,7 @@ func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 		return r, err
 	}
 	if r.Labels, err = parseLabels(c.StringSlice("label")); err != nil {
-		return r, usagef(c, "label: %v", err)
+		return r, usagef(c, "--label: %v", err)
 	}
 	r.TaskRequest, err = taskRequest(c)
 	return r, err
@@ -178,25 +189,28 @@ func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 
 func reinstallCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "reinstall", Usage: "have a container begin again from its template, or from another one", ArgsUsage: "CT",
+		Name: "reinstall", Usage: "reset a container's files to its template or another one", ArgsUsage: "CT",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "template", Usage: "begin from template `NAME`; default: its own, as it is now"},
-			&cli.StringSliceFlag{Name: "keep", Usage: "leave the file or folder `PATH` as it is, may be repeated"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}, taskTimeout(),
+			&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (default: the current version of its own template)"},
+			&cli.StringSliceFlag{Name: "keep", Usage: "keep the file or directory `PATH` (repeatable)"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, taskTimeout(),
 		},
-		Description: "It keeps its CTID, name, limits, addresses and snapshots. Of a folder that is kept stays what the container itself has written there. " +
-			"Example: vzcluster reinstall -y web --keep /var/www --keep /etc/nginx",
+		Description: `The container keeps its CTID, name, limits, addresses and snapshots. In a kept directory,
+only the files that the container itself wrote are preserved.
+
+Example:
+  vzcluster reinstall -y web --keep /var/www --keep /etc/nginx`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			task, err := taskRequest(c)
 			if err != nil {
 				return err
 			}
 			keep := c.StringSlice("keep")
-			what := "everything in it"
+			what := "all its files"
 			if len(keep) > 0 {
-				what = "everything but " + strings.Join(keep, ", ")
+				what = "all its files except " + strings.Join(keep, ", ")
 			}
-			if err := e.sure(c, "reinstall %s and lose %s?", c.Args().First(), what); err != nil {
+			if err := e.sure(c, "reinstall %s and delete %s?", c.Args().First(), what); err != nil {
 				return err
 			}
 			ct, err := cl.Reinstall(ctx, c.Args().First(), api.ReinstallRequest{TaskRequest: task, Template: c.String("template"), Keep: keep})

@@ -16,15 +16,23 @@ import (
 
 func statsCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "stats", Usage: "show what running containers use", ArgsUsage: "[CTID|NAME...]",
-		Description: "For example: vzcluster stats --watch web db\nCPU is in percent of one core, over the interval. Hosts that do not answer are left out.\n" +
-			"-o wide adds disk, network, pressure, and what a container uses as a rule: a mean of the last minutes, and what it stays below 95 % of the time.\n" +
-			"--net shows what went through the network cards since the container was created: with near networks (network.near of the hosts' configuration), and with the outside.",
+		Name: "stats", Usage: "show the resource usage of running containers", ArgsUsage: "[CT...]",
+		Description: `CPU % is relative to one core and is measured over the interval. Containers on unreachable
+hosts are omitted.
+
+-o wide adds disk and network rates, pressure, the average CPU usage of the last minutes,
+and the 95th percentiles of CPU and memory usage.
+
+--net shows the traffic since the container was created. LOCAL counts the networks in
+network.near in agent.yaml, and OUTSIDE counts all others.
+
+Example:
+  vzcluster stats --watch web db`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "net", Usage: "show network traffic, by class"},
-			&cli.StringFlag{Name: "interval", Value: "1s", Usage: "measure CPU time over `TIME`"},
-			&cli.BoolFlag{Name: "watch", Usage: "go on until it is interrupted"},
-			&cli.BoolFlag{Name: "history", Usage: "show what one container used during the last day, the last hour by minutes"},
+			&cli.BoolFlag{Name: "net", Usage: "show network traffic"},
+			&cli.StringFlag{Name: "interval", Value: "1s", Usage: "measure CPU usage over `DURATION`"},
+			&cli.BoolFlag{Name: "watch", Usage: "repeat until interrupted"},
+			&cli.BoolFlag{Name: "history", Usage: "show one container's usage over the last day (the last hour per minute)"},
 		},
 		Action: e.with(0, -1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			if c.Bool("history") {
@@ -35,7 +43,7 @@ func statsCommand(e *env) *cli.Command {
 				return err
 			}
 			if interval < 100*time.Millisecond {
-				return usagef(c, "interval: %s is too short to measure, write 100ms or more", interval)
+				return usagef(c, "--interval must be at least 100ms")
 			}
 			before, err := someStats(ctx, cl, c.Args().Slice())
 			if err != nil {
@@ -75,7 +83,7 @@ func someStats(ctx context.Context, cl *client.Client, names []string) ([]api.St
 	for _, name := range names {
 		i := slices.IndexFunc(all, func(s api.Stats) bool { return s.Name == name || strconv.Itoa(s.ID) == name })
 		if i < 0 {
-			return nil, api.Errorf(api.CodeNotFound, "see `vzcluster ls`", "no container %s runs on a host that answers", name)
+			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s is not running on a reachable host", name)
 		}
 		out = append(out, all[i])
 	}
@@ -85,7 +93,7 @@ func someStats(ctx context.Context, cl *client.Client, names []string) ([]api.St
 func statsView(before, now []api.Stats) view {
 	v := view{head: []string{
 		"CTID", "NAME", "HOST", "CPU %", "CPUS", "RAM", "LIMIT", "PIDS", "OOM KILLS",
-		"READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE", "USUAL CPU %", "P95 CPU %", "P95 RAM",
+		"READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE", "AVG CPU %", "P95 CPU %", "P95 RAM",
 	}, wide: 8}
 	for _, s := range now {
 		v.names = append(v.names, s.Name)
@@ -154,7 +162,7 @@ func cpuPercent(before []api.Stats, now api.Stats) string {
 // history shows what one container used during the last day.
 func (e *env) history(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	if c.NArg() != 1 {
-		return usagef(c, "--history wants one container")
+		return usagef(c, "--history takes exactly one container")
 	}
 	h, err := cl.UsageHistory(ctx, c.Args().First())
 	if err != nil {
@@ -165,7 +173,7 @@ func (e *env) history(ctx context.Context, c *cli.Context, cl *client.Client) er
 
 // historyView has the day before the last hour by quarters, and that by minutes.
 func historyView(h api.UsageHistory) view {
-	v := view{head: []string{"UNTIL", "OVER", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE"}}
+	v := view{head: []string{"UNTIL", "PERIOD", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE"}}
 	points := h.Minutes
 	if len(h.Minutes) > 0 {
 		first := h.Minutes[0].End
@@ -179,7 +187,7 @@ func historyView(h api.UsageHistory) view {
 		})
 	}
 	if len(v.rows) == 0 {
-		v.text = "nothing is known yet: it is measured once a minute while it runs\n"
+		v.text = "no history yet; usage is sampled once a minute while the container runs\n"
 	}
 	return v
 }

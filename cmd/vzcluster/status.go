@@ -15,7 +15,7 @@ import (
 
 func statusCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "status", Usage: "show the cluster on one screen",
+		Name: "status", Usage: "show an overview of the cluster",
 		Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			st, err := cl.Status(ctx)
 			if err != nil {
@@ -32,7 +32,7 @@ func (e *env) showStatus(c *cli.Context, st api.Status) error {
 
 func statusText(st api.Status, wide bool) string {
 	if !st.Joined {
-		return fmt.Sprintf("%s belongs to no cluster yet: run `vzcluster init` here, or `vzcluster join ADDR --token T`\n", st.Host)
+		return fmt.Sprintf("%s is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n", st.Host)
 	}
 	parts := []string{headline(st), hostBars(st.Hosts).table()}
 	cs := containerView(st.Containers)
@@ -68,20 +68,20 @@ func headline(st api.Status) string {
 	if st.Leader == "" {
 		leader = "no leader"
 	}
-	full := strings.Join(st.Full, " and of ")
+	full := strings.Join(st.Full, ", ")
 	switch {
 	case st.Quorum && full != "":
-		quorum = "DISK FULL: only what frees room can be done until there is some on the disk of " + full
+		quorum = "DISK FULL: only changes that free space are accepted until there is disk space on " + full
 	case full != "":
-		quorum = "NO QUORUM: nothing can be changed until there is room on the disk of " + full
+		quorum = "NO QUORUM: the cluster is read-only until there is disk space on " + full
 	case !st.Quorum:
-		quorum = "NO QUORUM: nothing can be changed until more hosts are back"
+		quorum = "NO QUORUM: the cluster is read-only until more hosts are up"
 	}
 	hosts := number(len(st.Hosts), "host")
 	if down > 0 {
 		hosts += fmt.Sprintf(" (%d down)", down)
 	}
-	return fmt.Sprintf("%s, %s, %s, %s (%d running), asked %s\n", leader, quorum, hosts, number(len(st.Containers), "container"), running, st.Host)
+	return fmt.Sprintf("%s, %s, %s, %s (%d running), reported by %s\n", leader, quorum, hosts, number(len(st.Containers), "container"), running, st.Host)
 }
 
 // hostBars shows how much of every host is reserved: a bar is full when nothing more fits, though more cores may be promised

@@ -19,11 +19,11 @@ import (
 
 func templateCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "template", Usage: "root file systems that containers start from",
+		Name: "template", Usage: "manage templates, the root file systems that containers are created from",
 		Subcommands: []*cli.Command{
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list templates", Action: e.with(0, 0, e.listTemplates)},
 			{
-				Name: "show", Usage: "show a template and what was changed to make it migratable", ArgsUsage: "NAME",
+				Name: "show", Usage: "show a template and the changes that prepared it for migration", ArgsUsage: "NAME",
 				Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					t, err := cl.Template(ctx, c.Args().First())
 					if err != nil {
@@ -33,29 +33,35 @@ func templateCommand(e *env) *cli.Command {
 				}),
 			},
 			{
-				Name: "import", Usage: "make a template of an archive, a directory or an OCI image", ArgsUsage: "NAME FILE|DIR|docker://IMAGE|-",
-				Description: "It takes a tar of a root file system (plain, gz, xz, zst; a cached template of OpenVZ is one), a directory with\n" +
-					"one, stdin (-), and OCI images: what `docker save` wrote, a layout (directory or tar), or one of a registry.\n" +
-					"Example: vzcluster template import alpine docker://docker.io/library/alpine:3.22",
+				Name: "import", Usage: "import a template from an archive, a directory or an OCI image", ArgsUsage: "NAME FILE|DIR|docker://IMAGE|-",
+				Description: `The source can be:
+  - a tar archive of a root file system (plain, gz, xz or zst), such as an OpenVZ template
+  - a directory that contains a root file system
+  - an OCI image: the output of 'docker save', an image layout, or docker://IMAGE
+  - '-' to read an archive from standard input
+
+Example:
+  vzcluster template import alpine docker://docker.io/library/alpine:3.22`,
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "keyring", Usage: "take the archive only if a key in `FILE` (of gpg --export) has signed it"},
-					&cli.StringFlag{Name: "signature", Usage: "`FILE` with that signature; default: the archive's name with .asc"},
+					&cli.StringFlag{Name: "keyring", Usage: "require a signature by a key in `FILE` (from gpg --export)"},
+					&cli.StringFlag{Name: "signature", Usage: "read the detached signature from `FILE` (default: the archive's name plus .asc)"},
 				},
 				Action: e.with(2, 2, e.importTemplate),
 			},
 			{
-				Name: "build", Usage: "make a template from packages, here, and send it to the cluster", ArgsUsage: "NAME",
-				Description: "NAME is " + strings.Join(image.Recipes(), ", ") + ", or a name of your own together with --suite.",
+				Name: "build", Usage: "build a template from distribution packages and upload it", ArgsUsage: "NAME",
+				Description: "NAME is one of " + strings.Join(image.Recipes(), ", ") + ".\n" +
+					"With --suite, NAME can be any name. The build runs on this machine.",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "include", Usage: "more `PACKAGES` of the distribution, separated by commas"},
-					&cli.StringFlag{Name: "suite", Usage: "build `RECIPE` under the name NAME"},
-					&cli.BoolFlag{Name: "fresh", Usage: "build again even if the cache has it"},
+					&cli.StringFlag{Name: "include", Usage: "install these comma-separated `PACKAGES` too"},
+					&cli.StringFlag{Name: "suite", Usage: "build `RECIPE` and store it as NAME"},
+					&cli.BoolFlag{Name: "fresh", Usage: "rebuild the template even if it is cached"},
 				},
 				Action: e.buildTemplate,
 			},
 			{
 				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a template that no container uses", ArgsUsage: "NAME",
-				Description: "Snapshots and what is in the trash count too. Example: vzcluster template rm debian-11",
+				Description: "A template is also in use while a snapshot or a container in the trash depends on it.",
 				Action:      e.with(1, 1, e.dropTemplate),
 			},
 			templateGCCommand(e),
@@ -114,7 +120,7 @@ func (e *env) sendSigned(ctx context.Context, c *cli.Context, cl *client.Client,
 	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
 	for _, file := range []string{s.path, signature, keyring} {
 		if st, err := os.Stat(file); err != nil || !st.Mode().IsRegular() {
-			return usagef(c, "a signed template takes three files, the archive, --signature and --keyring, and %q is none", file)
+			return usagef(c, "%q is not a regular file; a signed import needs the archive, --signature and --keyring as files", file)
 		}
 	}
 	archive, err := os.Open(s.path)
@@ -130,11 +136,12 @@ func (e *env) sendSigned(ctx context.Context, c *cli.Context, cl *client.Client,
 	defer checked.Close()
 	size, err := io.Copy(checked, archive)
 	if err != nil {
-		return fmt.Errorf("copy %s to check it; TMPDIR says where: %w", s.path, err)
+		return fmt.Errorf("failed to copy %s for verification (set TMPDIR to use another directory): %w", s.path, err)
 	}
 	key, err := image.Verify(ctx, io.NewSectionReader(checked, 0, size), signature, keyring)
 	if errors.Is(err, image.ErrUnsigned) {
-		return api.Errorf(api.CodeRefused, "get archive and key from their maker again", "%s is not imported, %v", s.path, err)
+		return api.Errorf(api.CodeRefused, "download the archive and the key from their publisher again",
+			"cannot import %s: %v", s.path, err)
 	} else if err != nil {
 		return err
 	}
@@ -152,10 +159,10 @@ type source struct {
 func (e *env) sendTemplate(ctx context.Context, c *cli.Context, cl *client.Client, s source) error {
 	archive, err := e.open(ctx, s.path)
 	if err != nil {
-		return api.Errorf(api.CodeUsage, "", "%s cannot be read: %v", s.path, err)
+		return api.Errorf(api.CodeUsage, "", "cannot read %s: %v", s.path, err)
 	}
 	defer archive.Close()
-	e.progress("sending %s", s.name)
+	e.progress("uploading %s", s.name)
 	t, err := cl.PutTemplate(ctx, s.name, url.Values{"systemd": {"auto"}, "source": {s.says}}, archive)
 	if err != nil {
 		return err
@@ -172,7 +179,7 @@ func (e *env) open(ctx context.Context, from string) (io.ReadCloser, error) {
 		return io.NopCloser(e.stdin), nil
 	}
 	if image.RegistrySource(from) {
-		e.progress("getting %s", from)
+		e.progress("downloading %s", from)
 	}
 	return image.OpenSource(ctx, from, image.OpenOptions{})
 }

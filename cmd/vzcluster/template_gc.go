@@ -14,13 +14,16 @@ import (
 
 func templateGCCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "gc", Usage: "delete the copies of templates that their hosts do not need",
-		Description: "A copy stays while a container, a snapshot or something in the trash of its host lies on it, while a container or a\n" +
-			"template is on its way there, and when it is the last one of a template; -o wide shows them too.\n" +
-			"Example: vzcluster template gc --older 24h --dry-run",
+		Name: "gc", Usage: "delete unused copies of templates from hosts",
+		Description: `A copy is kept if a container, a snapshot or the trash on its host depends on it, if a
+container or template is being transferred to that host, or if it is the last copy. -o wide
+also lists the copies that are kept.
+
+Example:
+  vzcluster template gc --older 24h --dry-run`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "older", Value: "720h", Usage: "only copies that were not used for `TIME`"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show them, and delete nothing"},
+			&cli.StringFlag{Name: "older", Value: "720h", Usage: "delete only copies that have been unused for `DURATION`"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "list the copies without deleting them"},
 		},
 		Action: e.with(0, 0, e.collectTemplates),
 	}
@@ -42,12 +45,12 @@ func (e *env) collectTemplates(ctx context.Context, c *cli.Context, cl *client.C
 	for _, f := range res.Failed {
 		failed = append(failed, f.Host+": "+f.Error)
 	}
-	return api.Errorf(api.CodeFailed, "repeat it when they are back", "not done on %s", strings.Join(failed, "; "))
+	return api.Errorf(api.CodeFailed, "retry when these hosts are up", "cleanup failed on %s", strings.Join(failed, "; "))
 }
 
 // collectView shows the copies that are gone, or would be; on demand those that stay too.
 func collectView(res api.CollectResult, dry, all bool) view {
-	v := view{head: []string{"HOST", "TEMPLATE", "SIZE", "USED", "WHAT"}}
+	v := view{head: []string{"HOST", "TEMPLATE", "SIZE", "LAST USED", "RESULT"}}
 	word := "deleted"
 	if dry {
 		word = "would be deleted"
@@ -61,7 +64,7 @@ func collectView(res api.CollectResult, dry, all bool) view {
 		if t.Kept == "" {
 			n, bytes = n+1, bytes+t.Bytes
 			v.names = append(v.names, t.Host+"/"+name)
-		} else if what = "stays: " + t.Kept; !all {
+		} else if what = "kept: " + t.Kept; !all {
 			continue
 		}
 		v.rows = append(v.rows, []string{t.Host, name, cluster.Bytes(t.Bytes), moment(t.Used), what})

@@ -25,7 +25,7 @@ type terminal struct {
 func rawTerminal(stdin io.Reader) (*terminal, error) {
 	f, ok := stdin.(*os.File)
 	if !ok {
-		return nil, fmt.Errorf("it is no file")
+		return nil, fmt.Errorf("standard input is not a file")
 	}
 	t := &terminal{fd: int(f.Fd()), resized: make(chan api.Resize, 1), signals: make(chan os.Signal, 1)}
 	t.size = t.measure()

@@ -20,17 +20,21 @@ const clearScreen = "\x1b[H\x1b[2J"
 
 func topCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "top", Usage: "show the busiest containers, or the processes of one and what they use", ArgsUsage: "[CT]",
-		Description: "On a terminal again and again, until ^C. PID is the number on its host, INSIDE in the container; CPU% is of one core, since the last look. " +
-			"Example: vzcluster top web --once -o json",
+		Name: "top", Usage: "show the busiest containers, or the processes of one container", ArgsUsage: "[CT]",
+		Description: `On a terminal, the display refreshes until you press Ctrl-C. PID is the process ID on the
+host, and CT PID is the ID in the container. CPU% is relative to one core and is measured
+since the last refresh.
+
+Example:
+  vzcluster top web --once -o json`,
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "once", Usage: "only one page; it is so where there is no terminal"},
-			&cli.DurationFlag{Name: "delay", Aliases: []string{"d"}, Value: 2 * time.Second, Usage: "`TIME` between two looks"},
+			&cli.BoolFlag{Name: "once", Usage: "print once and exit (the default without a terminal)"},
+			&cli.DurationFlag{Name: "delay", Aliases: []string{"d"}, Value: 2 * time.Second, Usage: "refresh every `DURATION`"},
 		},
 		Action: e.with(0, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			delay := c.Duration("delay")
 			if delay <= 0 {
-				return usagef(c, "delay: %s is no time to wait", delay)
+				return usagef(c, "--delay must be greater than 0")
 			}
 			if c.NArg() == 0 {
 				return e.busiest(ctx, c, cl, delay)
@@ -114,7 +118,7 @@ func topView(now, before []api.Running, took time.Duration) view {
 	slices.SortStableFunc(list, func(a, b api.Running) int {
 		return cmp.Or(cmp.Compare(share(b), share(a)), cmp.Compare(b.RAM, a.RAM), cmp.Compare(a.Inside, b.Inside))
 	})
-	v := view{head: []string{"PID", "INSIDE", "S", "CPU%", "TIME", "RAM", "THREADS", "COMMAND"}, most: lineMost}
+	v := view{head: []string{"PID", "CT PID", "S", "CPU%", "TIME", "RAM", "THREADS", "COMMAND"}, most: lineMost}
 	for _, p := range list {
 		v.names = append(v.names, strconv.Itoa(p.PID))
 		v.rows = append(v.rows, []string{
@@ -127,19 +131,22 @@ func topView(now, before []api.Running, took time.Duration) view {
 
 func pidCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "pid", Aliases: []string{"which"}, Usage: "say which container of a host a process belongs to", ArgsUsage: "PID",
-		Description: "PID is the number on the host whose agent is asked: this one, unless -H names another. Example: vzcluster pid 4711",
+		Name: "pid", Aliases: []string{"which"}, Usage: "find the container that a host process belongs to", ArgsUsage: "PID",
+		Description: `PID is a process ID on the agent's host: this host, or the one that -H selects.
+
+Example:
+  vzcluster pid 4711`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			pid, err := strconv.Atoi(c.Args().First())
 			if err != nil || pid <= 0 {
-				return usagef(c, "%s is not the number of a process", orNothing(c.Args().First()))
+				return usagef(c, "invalid PID %q", c.Args().First())
 			}
 			w, err := cl.Which(ctx, pid)
 			if err != nil {
 				return err
 			}
 			return e.show(c, w, view{
-				head: []string{"PID", "CTID", "NAME", "INSIDE", "COMMAND"}, names: []string{w.Name}, most: lineMost,
+				head: []string{"PID", "CTID", "NAME", "CT PID", "COMMAND"}, names: []string{w.Name}, most: lineMost,
 				rows: [][]string{{strconv.Itoa(pid), strconv.Itoa(w.Container), w.Name, strconv.Itoa(w.Process.Inside), w.Process.Command}},
 			})
 		}),

@@ -12,11 +12,10 @@ import (
 
 func trashCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "trash", Usage: "containers that were destroyed and can be brought back",
+		Name: "trash", Usage: "list, restore and delete destroyed containers",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Aliases: []string{"ls"}, Usage: "list what was destroyed",
-				Description: "Example: vzcluster trash ls",
+				Name: "list", Aliases: []string{"ls"}, Usage: "list destroyed containers",
 				Action: e.with(0, 0, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 					cs, err := cl.Trash(ctx)
 					if err != nil {
@@ -27,10 +26,11 @@ func trashCommand(e *env) *cli.Command {
 			},
 			restoreSubcommand(e, "restore"),
 			{
-				Name: "empty", Usage: "delete for good what was destroyed, all of it or some", ArgsUsage: "[CTID...]",
-				Flags:       []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"}, timeoutFlag()},
-				Description: "Example: vzcluster trash empty -y 105",
-				Action:      e.with(0, -1, e.emptyTrash),
+				Name: "empty", Usage: "permanently delete all or some containers in the trash", ArgsUsage: "[CTID...]",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, timeoutFlag()},
+				Description: `Example:
+  vzcluster trash empty -y 105`,
+				Action: e.with(0, -1, e.emptyTrash),
 			},
 		},
 	}
@@ -40,9 +40,12 @@ func undeleteCommand(e *env) *cli.Command { return restoreSubcommand(e, "undelet
 
 func restoreSubcommand(e *env, name string) *cli.Command {
 	return &cli.Command{
-		Name: name, Usage: "bring a container back that was destroyed", ArgsUsage: "CT",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "name", Usage: "give it another `NAME`, if its own was taken meanwhile"}},
-		Description: "It is stopped, or suspended if it was. Example: vzcluster trash restore web",
+		Name: name, Usage: "restore a destroyed container from the trash", ArgsUsage: "CT",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "name", Usage: "restore it as `NAME` if its name is now in use"}},
+		Description: `The container is restored as stopped, or as suspended if it was suspended before.
+
+Example:
+  vzcluster trash restore web`,
 		Action: e.with(1, 1, func(ctx context.Context, c *cli.Context, cl *client.Client) error {
 			ct, err := cl.Restore(ctx, c.Args().First(), api.RestoreRequest{Name: c.String("name")})
 			if err != nil {
@@ -71,7 +74,7 @@ func (e *env) emptyTrash(ctx context.Context, c *cli.Context, cl *client.Client)
 		e.progress("the trash is empty")
 		return e.show(c, cs, trashView(cs))
 	}
-	if err := e.sure(c, "delete %d containers for good?", len(cs)); err != nil {
+	if err := e.sure(c, "permanently delete %s?", number(len(cs), "container")); err != nil {
 		return err
 	}
 	text := ""

@@ -40,7 +40,7 @@ func version() versionInfo {
 
 func versionCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "version", Usage: "show the version of this program",
+		Name: "version", Usage: "show the vzcluster version",
 		Action: func(c *cli.Context) error {
 			if err := countArgs(c, 0, 0); err != nil {
 				return err

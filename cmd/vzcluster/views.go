@@ -18,7 +18,7 @@ func containerView(cs []api.Container) view {
 		list[i] = c.Listed()
 	}
 	v := listView(list)
-	v.head = append(v.head, "GENERATION", "MAC", "UIDBASE", "RESTARTED", "FEATURES", "MOVABLE", "DETAIL")
+	v.head = append(v.head, "GENERATION", "MAC", "UIDBASE", "RESTARTS", "FEATURES", "MIGRATABLE", "DETAIL")
 	v.wide = 7
 	for i, c := range cs {
 		v.rows[i] = append(v.rows[i],
@@ -78,7 +78,7 @@ func obstacles(c api.Container) string {
 }
 
 func hostView(hs []api.Host) view {
-	v := view{head: []string{"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "BUSY", "PRESSURE", "GOSSIP", "VERSION", "LABELS"}, wide: 5}
+	v := view{head: []string{"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP", "VERSION", "LABELS"}, wide: 5}
 	for _, h := range hs {
 		r, c := h.Reserved, h.Capacity
 		v.names = append(v.names, h.Name)
@@ -140,7 +140,7 @@ func templateRecord(t api.Template) view {
 }
 
 func operationView(ops []api.Operation) view {
-	v := view{head: []string{"ID", "KIND", "STATUS", "WHAT", "STARTED", "TOOK", "ERROR"}, most: lineMost}
+	v := view{head: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "DURATION", "ERROR"}, most: lineMost}
 	for _, o := range ops {
 		v.names = append(v.names, o.ID)
 		v.rows = append(v.rows, []string{o.ID, string(o.Kind), string(o.Status), about(o), moment(o.Started), took(o), dash(o.Error)})
@@ -163,12 +163,7 @@ func about(o api.Operation) string {
 	return moves(len(o.Steps))
 }
 
-func moves(n int) string {
-	if n == 1 {
-		return "1 move"
-	}
-	return fmt.Sprintf("%d moves", n)
-}
+func moves(n int) string { return number(n, "migration") }
 
 func took(o api.Operation) string {
 	if o.Ended.IsZero() {
@@ -178,7 +173,7 @@ func took(o api.Operation) string {
 }
 
 func planView(o api.Operation) view {
-	v := view{head: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "WHY"}, most: lineMost}
+	v := view{head: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "REASON"}, most: lineMost}
 	for i, m := range o.Steps {
 		v.names = append(v.names, m.Name)
 		why := m.Why
@@ -214,7 +209,7 @@ func costText(c cluster.MoveCost) string {
 	}
 	text := fmt.Sprintf("%s in %s", cluster.Bytes(c.Bytes), long(c.Seconds*1000))
 	if c.DowntimeMS > 0 {
-		text += ", silent for " + ms(c.DowntimeMS)
+		text += ", downtime " + ms(c.DowntimeMS)
 	}
 	if c.Assumed {
 		text += " (assumed)"
@@ -223,7 +218,7 @@ func costText(c cluster.MoveCost) string {
 }
 
 func resultView(r cluster.MoveResult) view {
-	v := view{head: []string{"FROM", "TO", "MODE", "BLACKOUT", "TOTAL", "BYTES"}, names: []string{r.To}}
+	v := view{head: []string{"FROM", "TO", "MODE", "DOWNTIME", "TOTAL", "BYTES"}, names: []string{r.To}}
 	blackout := "-"
 	if hadBlackout(r) {
 		blackout = ms(r.DowntimeMS)
@@ -238,9 +233,9 @@ func hadBlackout(r cluster.MoveResult) bool { return r.DowntimeMS > 0 }
 func containerRecord(c api.Container) view {
 	last := ""
 	if m := c.LastMove; m != nil {
-		last = fmt.Sprintf("%s -> %s, %s, blackout %s, total %s, %s", m.From, m.To, m.Mode, ms(m.DowntimeMS), ms(m.TotalMS), cluster.Bytes(m.Bytes))
+		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, ms(m.DowntimeMS), ms(m.TotalMS), cluster.Bytes(m.Bytes))
 		if !hadBlackout(*m) {
-			last = fmt.Sprintf("%s -> %s, %s, while it was stopped, total %s, %s", m.From, m.To, m.Mode, ms(m.TotalMS), cluster.Bytes(m.Bytes))
+			last = fmt.Sprintf("%s -> %s, %s, while stopped, total %s, %s", m.From, m.To, m.Mode, ms(m.TotalMS), cluster.Bytes(m.Bytes))
 		}
 	}
 	restarted := ""
@@ -248,11 +243,11 @@ func containerRecord(c api.Container) view {
 		restarted = strconv.Itoa(c.Restarted)
 	}
 	return view{names: []string{c.Name}, text: record(slices.Concat([]string{
-		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Listed()), "wanted", string(c.Desired), "detail", c.Detail,
+		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Listed()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "replica", replicaText(c.Replica), "snapshots", snapshotNames(c), "destroyed", trashed(c),
-		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "more cards", moreNICs(c), "published", published(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
+		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", moreNICs(c), "published", published(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, limitPairs(c.Limits), []string{
-		"labels", labels(c.Labels), "operation", c.Operation, "created", moment(c.Created), "restarted", restarted, "rules", rulesText(c.Rules), "placed", c.Placement, "history", history(c.History), "movable", obstacles(c), "last move", last,
+		"labels", labels(c.Labels), "operation", c.Operation, "created", moment(c.Created), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", obstacles(c), "last migration", last,
 	})...)}
 }
 

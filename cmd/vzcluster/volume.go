@@ -16,32 +16,43 @@ import (
 
 func volumeCommand(e *env) *cli.Command {
 	return &cli.Command{
-		Name: "volume", Usage: "folders that outlive the containers that have them",
+		Name: "volume", Usage: "manage volumes: directories that outlive containers",
 		Subcommands: []*cli.Command{
-			{Name: "list", Aliases: []string{"ls"}, Usage: "list volumes, and who has them", Action: e.with(0, 0, e.listVolumes)},
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list volumes and the containers that use them", Action: e.with(0, 0, e.listVolumes)},
 			{
-				Name: "create", Usage: "make a volume that moves with its container, or give a folder a name", ArgsUsage: "NAME [FOLDER]",
+				Name: "create", Usage: "create a volume", ArgsUsage: "NAME [DIR]",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "on", Usage: "the folder is that of `HOST`: containers with the volume stay there"},
-					&cli.BoolFlag{Name: "shared", Usage: "the folder is the same storage on every host: containers move without it"},
-					&cli.StringFlag{Name: "size", Usage: "limit a volume without a folder to `SIZE` and reserve it on its host; default: at most 1T, not reserved"},
-					&cli.BoolFlag{Name: "many", Usage: "several containers may write there; default: one"},
+					&cli.StringFlag{Name: "on", Usage: "DIR exists only on `HOST`; containers that use the volume stay there"},
+					&cli.BoolFlag{Name: "shared", Usage: "DIR is shared storage that all hosts mount; migrations do not copy it"},
+					&cli.StringFlag{Name: "size", Usage: "limit a volume without DIR to `SIZE` and reserve that space (default: up to 1T, not reserved)"},
+					&cli.BoolFlag{Name: "many", Usage: "allow several containers to write (default: only one)"},
 				},
-				Description: "Without a folder the hosts keep the files, and a move of the container takes them along: vzcluster volume create data\n" +
-					"A folder must exist, and is not copied: vzcluster volume create data /srv/data --on host1\nThen: vzcluster run db --volume data:/var/lib/postgresql",
+				Description: `Without DIR, vzcluster stores the files and migrates them with the container. With DIR, the
+volume refers to an existing directory, which is never copied.
+
+Examples:
+  vzcluster volume create data
+  vzcluster volume create data /srv/data --on host1
+  vzcluster run db --volume data:/var/lib/postgresql`,
 				Action: e.with(1, 2, e.createVolume),
 			},
 			{
-				Name: "resize", Usage: "change the size of a volume that moves with its container", ArgsUsage: "NAME SIZE",
-				Description: "The new size applies at the next start of the volume's container. Example: vzcluster volume resize data 40G",
-				Action:      e.with(2, 2, e.resizeVolume),
+				Name: "resize", Usage: "resize a volume that was created without DIR", ArgsUsage: "NAME SIZE",
+				Description: `The new size applies when the volume's container next starts.
+
+Example:
+  vzcluster volume resize data 40G`,
+				Action: e.with(2, 2, e.resizeVolume),
 			},
 			{
-				Name: "release", Usage: "let others write to a volume that is kept for a container of a forgotten host", ArgsUsage: "NAME",
-				Description: "`host leave HOST --force` forgets a host whose containers may still run. Say this only when it is off for sure: two that write\nto the same files can destroy them. A host that comes back stops its containers and releases their volumes by itself.",
-				Action:      e.with(1, 1, e.releaseVolume),
+				Name: "release", Usage: "unlock a volume that a container on a removed host may still write to", ArgsUsage: "NAME",
+				Description: `After 'host leave HOST --force', the host's containers may still be running. Release their
+volumes only when you are sure that the host is powered off, because two writers can corrupt
+the files. If the host comes back, it stops its containers and releases the volumes
+automatically.`,
+				Action: e.with(1, 1, e.releaseVolume),
 			},
-			{Name: "rm", Usage: "delete a volume that no container has; the files in a folder of yours stay", ArgsUsage: "NAME", Action: e.with(1, 1, e.dropVolume)},
+			{Name: "rm", Usage: "delete an unused volume (the files in a DIR that you gave are kept)", ArgsUsage: "NAME", Action: e.with(1, 1, e.dropVolume)},
 		},
 	}
 }
@@ -49,10 +60,10 @@ func volumeCommand(e *env) *cli.Command {
 func (e *env) createVolume(ctx context.Context, c *cli.Context, cl *client.Client) error {
 	v := api.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), Many: c.Bool("many")}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
-		return usagef(c, "--on and --shared are about a folder, and there is none: a volume without one is where its container is")
+		return usagef(c, "--on and --shared require DIR; a volume without DIR is stored on its container's host")
 	}
 	if v.Source != "" && (v.Host != "") == c.Bool("shared") {
-		return usagef(c, "say either which host's folder it is (--on), or that every host has the same (--shared)")
+		return usagef(c, "with DIR, give exactly one of --on HOST and --shared")
 	}
 	if c.IsSet("size") {
 		size, err := flagValue(c, "size", cluster.ParseBytes)
@@ -77,7 +88,7 @@ func (e *env) resizeVolume(ctx context.Context, c *cli.Context, cl *client.Clien
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("volume %s has %s from the next start of its container on\n", v.Name, cluster.Bytes(v.Size))
+	text := fmt.Sprintf("resized volume %s to %s; the change applies when its container next starts\n", v.Name, cluster.Bytes(v.Size))
 	return e.show(c, v, view{names: []string{v.Name}, text: text})
 }
 
@@ -110,11 +121,11 @@ func (e *env) dropVolume(ctx context.Context, c *cli.Context, cl *client.Client)
 }
 
 func volumeView(vs []api.Volume, cs []api.Container) view {
-	v := view{head: []string{"NAME", "FOLDER", "HOST", "CONTAINERS"}}
+	v := view{head: []string{"NAME", "DIRECTORY", "HOST", "CONTAINERS"}}
 	for _, vol := range vs {
 		folder, host := vol.Source, cmp.Or(vol.Host, "all")
 		if vol.Moves() {
-			folder, host = "moves with its container", dash(vol.Host)
+			folder, host = "migrates with its container", dash(vol.Host)
 		}
 		if vol.LostWith != "" {
 			host = "LOST with " + vol.LostWith
@@ -126,7 +137,7 @@ func volumeView(vs []api.Volume, cs []api.Container) view {
 			}
 		}
 		if vol.Kept != (cluster.Keeper{}) {
-			users = append(users, vol.Kept.Container+" on the forgotten "+vol.Kept.Host)
+			users = append(users, vol.Kept.Container+" on removed host "+vol.Kept.Host)
 		}
 		v.names = append(v.names, vol.Name)
 		v.rows = append(v.rows, []string{vol.Name, folder, host, dash(strings.Join(users, ","))})
@@ -140,7 +151,7 @@ func parseVolumes(words []string) (out []cluster.Mount, err error) {
 		name, rest, _ := strings.Cut(w, ":")
 		inside, option, more := strings.Cut(rest, ":")
 		if name == "" || strings.Contains(name, "/") || inside == "" || more && option != "ro" {
-			return nil, fmt.Errorf("%s is no volume and folder inside, write for example data:/srv or data:/srv:ro", orNothing(w))
+			return nil, fmt.Errorf("invalid volume mount %q; use NAME:PATH[:ro], for example data:/srv", w)
 		}
 		out = append(out, cluster.Mount{Volume: name, Path: inside, ReadOnly: more})
 	}

@@ -35,7 +35,7 @@ func (e *env) followBy(ctx context.Context, op api.Operation, ask func() (api.Op
 			err = e.pause(ctx, 200*time.Millisecond) // an agent that answers at once shall not be asked without end
 		}
 		if err != nil {
-			e.progress("it goes on without being watched; `vzcluster operation show %s` shows how far it is", op.ID)
+			e.progress("the operation continues in the background; see 'vzcluster operation show %s'", op.ID)
 			return now, err
 		}
 		now = next

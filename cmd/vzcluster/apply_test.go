@@ -56,9 +56,9 @@ func TestApply(t *testing.T) {
 	}
 	f.asked = nil
 	for text, word := range map[string]string{
-		"name: web\nrams: 1G\n": "no key rams (did you mean ram?)", "ram: 1G\n": "no name", "name: web\n---\nname: web\n": "another one", "name: web\nstate: asleep\n": "neither running",
-		"name: web\nram: much\n": "not a size", "name: fresh\n": "needs one", "name: fresh\ntemplate: \"\"\n": "needs one", "name: web\nfeature: [tun: on]\n": "a list of values", "name: web\ntemplate: other\n": "reinstall",
-		"name: web\nfirewall:\n  # - deny else\n": "write [] for none",
+		"name: web\nrams: 1G\n": `unknown key "rams" (did you mean "ram"?)`, "ram: 1G\n": "name is required", "name: web\n---\nname: web\n": "duplicate name", "name: web\nstate: asleep\n": "invalid state",
+		"name: web\nram: much\n": "not a size", "name: fresh\n": "template is required", "name: fresh\ntemplate: \"\"\n": "template is required", "name: web\nfeature: [tun: on]\n": "a list of scalars", "name: web\ntemplate: other\n": "reinstall",
+		"name: web\nfirewall:\n  # - deny else\n": "use [] for an empty list",
 	} {
 		r := f.runWith(nil, text, "apply", "-f", "-")
 		if r.code != 2 || !strings.Contains(r.stderr, word) {

@@ -86,8 +86,8 @@ func TestExecInSeveral(t *testing.T) {
 	}
 	f := newFake(t, map[api.Route]any{api.RouteExec: http.HandlerFunc(answer), api.RouteContainers: []api.Container{web(), db()}})
 	for args, want := range map[string]result{
-		"exec web,db -- ls -l":        {code: 5, stderr: "db: bye\nvzcluster: 1 of 2 ended with another code than 0: db (5)\nweb: bye\n"},
-		"exec --all ls -l":            {code: 5, stderr: "db: bye\nvzcluster: 1 of 2 ended with another code than 0: db (5)\nweb: bye\n"},
+		"exec web,db -- ls -l":        {code: 5, stderr: "db: bye\nvzcluster: the command failed in 1 of 2 containers: db (5)\nweb: bye\n"},
+		"exec --all ls -l":            {code: 5, stderr: "db: bye\nvzcluster: the command failed in 1 of 2 containers: db (5)\nweb: bye\n"},
 		"exec -l tier=front -- ls -l": {stderr: "web: bye\n"},
 	} {
 		r := f.run(strings.Fields(args)...)
@@ -130,7 +130,7 @@ func TestSetSeveral(t *testing.T) {
 	}
 	f := newFake(t, map[api.Route]any{api.RouteSet: http.HandlerFunc(refuse), api.RouteContainers: []api.Container{web(), db()}})
 	r := f.run("set", "db", "web", "--ram", "2G", "-o", "name")
-	if r.code != 4 || r.stdout != "web\n" || r.stderr != "vzcluster: db: there is no room\n1 of 2 changed\n" {
+	if r.code != 4 || r.stdout != "web\n" || r.stderr != "vzcluster: db: there is no room\nchanged 1 of 2 containers\n" {
 		t.Errorf("%+v", r)
 	}
 	if r := f.run("set", "-l", "tier=front", "--ram", "2G", "-o", "name"); r != (result{stdout: "web\n"}) {

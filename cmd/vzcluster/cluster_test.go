@@ -19,7 +19,7 @@ func TestInitJoinTokens(t *testing.T) {
 		t.Errorf("init: %+v, sent %s", r, f.last())
 	}
 	token := "vz1." + strings.Repeat("a", 8) + "." + strings.Repeat("b", 32) + "." + strings.Repeat("c", 64)
-	if r := f.run("join", "host1:7443", "--token", token); r.code != 0 || f.last() != `{"address":"host1:7443","token":"`+token+`"}` || !strings.Contains(r.stderr, "host1 has joined a cluster of 2 hosts") {
+	if r := f.run("join", "host1:7443", "--token", token); r.code != 0 || f.last() != `{"address":"host1:7443","token":"`+token+`"}` || !strings.Contains(r.stderr, "host1 joined the cluster, which now has 2 hosts") {
 		t.Errorf("join: %+v, sent %s", r, f.last())
 	}
 	// Only the token goes to stdout, so that TOKEN=$(vzcluster token create) works.

@@ -80,9 +80,9 @@ func TestLineCheck(t *testing.T) {
 	}{
 		{"whole", "1\n2\n3\nend\n", 3, true, ""},
 		{"under way", "1\n2\n3", 2, false, ""},
-		{"missing", "1\n3\nend\n", 1, false, `after line 1 came "3"`},
-		{"twice", "1\n2\n2\n", 2, false, `after line 2 came "2"`},
-		{"torn", "1\n2\n\n3\n", 2, false, `after line 2 came ""`},
+		{"missing", "1\n3\nend\n", 1, false, `line 1 was followed by "3"`},
+		{"twice", "1\n2\n2\n", 2, false, `line 2 was followed by "2"`},
+		{"torn", "1\n2\n\n3\n", 2, false, `line 2 was followed by ""`},
 		{"after the end", "1\nend\n2\n", 1, true, "after the end"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -275,12 +275,12 @@ func TestDemoTable(t *testing.T) {
 		Leader:    demoFault{Host: "host1", Successor: "host3", Seconds: 2, Containers: 3},
 		Destroyed: 5, Consolidated: []demoMove{{Blackout: 140}, {Blackout: 9.5}}, Freed: []string{"host3"},
 	}
-	got := r.view().table()
+	got := strings.Join(strings.Fields(r.view().table()), " ")
 	for _, want := range []string{
-		"lab of three hosts up             3.0 s", "template, 160M", "tree built 3 hours ago, sent in 4.0 s", "12.0 s in all, median 7.2 s",
-		"move 1, host1 -> host2            blackout 151 ms, client's longest wait 207 ms, 12M sent, 1500 ms in all",
-		"5 sent, 5 acknowledged, 5 in redis: 0 lost, 0 doubled", "back in 1.0 s, its 1 container kept running",
-		"host3 freed by 2 moves, blackout 140 ms, 9.5 ms", "61.0 s",
+		"lab with three hosts started 3.0 s", "template, 160M", "cached, built 3 hours ago, uploaded in 4.0 s", "12.0 s total, median 7.2 s",
+		"migration 1, host1 -> host2 downtime 151 ms, longest client wait 207 ms, 12M sent, 1500 ms total",
+		"5 sent, 5 acknowledged, 5 in redis: 0 lost, 0 duplicated", "restarted in 1.0 s, 1 container kept running",
+		"host3 freed by 2 migrations, downtime 140 ms, 9.5 ms", "61.0 s",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)

@@ -20,8 +20,8 @@ func TestDoctorAsksTheNamedAgent(t *testing.T) {
 		code  int
 		last  string
 	}{
-		{[]api.Finding{fine, slow}, 0, "0 missing, 1 warnings, 2 looked at\n"},
-		{[]api.Finding{fine, slow, lost}, 1, "1 missing, 1 warnings, 3 looked at\n"},
+		{[]api.Finding{fine, slow}, 0, "0 missing, 1 warnings, 2 checks\n"},
+		{[]api.Finding{fine, slow, lost}, 1, "1 missing, 1 warnings, 3 checks\n"},
 	} {
 		f := newFake(t, map[api.Route]any{api.RouteDoctor: c.found})
 		r := f.run("doctor")

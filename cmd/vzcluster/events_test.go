@@ -11,7 +11,7 @@ func TestEvents(t *testing.T) {
 		api.RouteEvents:       []api.LimitEvent{{First: at(0), Last: at(5), Host: "host2", Container: 101, Name: "web", Resource: "numproc", What: "it could not make another process", Times: 3}},
 		api.RouteBeancounters: []api.Bean{{Name: "numproc", Held: 5, MaxHeld: 9, Barrier: 40, Limit: 40, Failures: 3}, {Name: "kmemsize", Held: 1, MaxHeld: 2, Barrier: -1, Limit: -1}},
 	})
-	want := `LAST                  CONTAINER  TIMES  WHAT
+	want := `LAST                  CONTAINER  COUNT  EVENT
 2026-03-01T12:00:05Z  web (101)  3      it could not make another process
 `
 	if r := f.run("events", "web"); r.stdout != want || r.code != 0 {

@@ -19,7 +19,7 @@ import (
 func TestEveryOptionHasAKey(t *testing.T) {
 	reasons := map[string]string{
 		"name": "says which container a document is about", "host": "only says where it is created",
-		"count": "each has a document of its own", "wait-for-room": "is about the command, not the container",
+		"count": "each has a document of its own", "wait-for-capacity": "is about the command, not the container",
 		"ip-add": "the list is the key ip", "ip-del": "the list is the key ip", "nic-del": "the list is the key nic",
 		"unpublish": "the list is the key publish", "unbind": "the lists are the keys bind and volume",
 		"password": "is inside, where the cluster does not look", "ssh-key": "is inside", "timezone": "is inside",

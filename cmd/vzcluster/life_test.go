@@ -65,11 +65,11 @@ func TestRunWaits(t *testing.T) {
 		t.Errorf("%+v after %v", r, f.asked)
 	}
 	f = newFake(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: sequence(pending, failed)})
-	if r := f.run("run", "web", "--template", "x"); r.code != 1 || !strings.Contains(r.stderr, "web (101) did not start on host2: no such init; `vzcluster logs web` shows what it said") {
+	if r := f.run("run", "web", "--template", "x"); r.code != 1 || !strings.Contains(r.stderr, "web (101) failed to start on host2: no such init; see 'vzcluster logs web'") {
 		t.Errorf("failed: %+v", r)
 	}
 	f = newFake(t, map[api.Route]any{api.RouteCreate: pending, api.RouteContainer: pending})
-	if r := f.run("run", "web", "--template", "x", "--timeout", "50ms"); r.code != 6 || !strings.Contains(r.stderr, "web (101) is pending, not running, after 50ms") {
+	if r := f.run("run", "web", "--template", "x", "--timeout", "50ms"); r.code != 6 || !strings.Contains(r.stderr, "web (101) is still pending after 50ms") {
 		t.Errorf("too slow: %+v", r)
 	}
 }
@@ -92,7 +92,7 @@ host2 *  yes   0.750  2G        0.5        1T         75% free
 	}
 	p.Host, p.Why, p.CapacityOn = "", "no host can take it; 1 move makes room on host1", "host1"
 	p.Moves = []cluster.Move{{Name: "web", From: "host1", To: "host2", Why: "its priority is 0"}}
-	room := "no host can take it; 1 move makes room on host1\n[1/1] web: host1 -> host2, its priority is 0\nthen it goes to host1\n"
+	room := "no host can take it; 1 move makes room on host1\n[1/1] web: host1 -> host2, its priority is 0\nthe container would then be placed on host1\n"
 	if r := f.run("place", "--template", "x", "--priority", "5", "--preempt", "offline"); r.code != 0 || r.stderr != room || !strings.Contains(f.asked[len(f.asked)-1], `"preempt":"offline"`) {
 		t.Errorf("after moves: %+v", r)
 	}
@@ -135,7 +135,7 @@ func TestLifeOfSeveral(t *testing.T) {
 	all := []api.Container{web(), db()}
 	f := newFake(t, map[api.Route]any{api.RouteAction: web(), api.RouteContainers: all})
 	r := f.run("stop", "web", "nosuch", "101", "typo")
-	if want := "vzcluster: there is no container nosuch, typo; `vzcluster ls` lists what there is\n"; r.code != 3 || r.stdout != "" || r.stderr != want || len(f.asked) != 1 {
+	if want := "vzcluster: container nosuch, typo not found; see 'vzcluster ls'\n"; r.code != 3 || r.stdout != "" || r.stderr != want || len(f.asked) != 1 {
 		t.Errorf("%+v after %v, want %s", r, f.asked, want)
 	}
 	refused := api.Errorf(api.CodeTimeout, "", "it did not stop")
@@ -148,7 +148,7 @@ func TestLifeOfSeveral(t *testing.T) {
 
 func TestDestroyAsks(t *testing.T) {
 	f := newFake(t, map[api.Route]any{api.RouteAction: web(), api.RouteContainer: web()})
-	question := "destroy web (101), which is running on host2, with everything in it? [y/N] "
+	question := "destroy web (101, running on host2) and all its data? [y/N] "
 	for answer, yes := range map[string]bool{"y\n": true, "YES\n": true, "n\n": false, "\n": false, "": false, "yo\n": false} {
 		f.asked = nil
 		r := f.runWith(onTerminal, answer, "destroy", "101")
@@ -159,7 +159,7 @@ func TestDestroyAsks(t *testing.T) {
 		if done != yes || (r.code == 0) != yes || yes != (r.stdout == "destroyed web\n") {
 			t.Errorf("answer %q: destroyed %v, %+v", answer, done, r)
 		}
-		if !yes && !strings.Contains(r.stderr, "nothing was done") {
+		if !yes && !strings.Contains(r.stderr, "nothing was changed") {
 			t.Errorf("answer %q: %s", answer, r.stderr)
 		}
 	}

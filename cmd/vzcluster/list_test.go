@@ -16,9 +16,9 @@ func TestLs(t *testing.T) {
 101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
 102  db    host1  stopped  -             2G    -     busybox
 `,
-		"wide": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   GENERATION  MAC                UIDBASE  RESTARTED  FEATURES  MOVABLE  DETAIL
-101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  3           02:76:7a:00:00:65  1048576  0          -         -        -
-102  db    host1  stopped  -             2G    -     busybox    1           -                  0        0          -         -        -
+		"wide": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   GENERATION  MAC                UIDBASE  RESTARTS  FEATURES  MIGRATABLE  DETAIL
+101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  3           02:76:7a:00:00:65  1048576  0         -         -           -
+102  db    host1  stopped  -             2G    -     busybox    1           -                  0        0         -         -           -
 `,
 		"name": "web\ndb\n",
 	} {
@@ -41,7 +41,7 @@ func TestLsOfSome(t *testing.T) {
 			t.Errorf("%s: %+v, want %q", args, r, want)
 		}
 	}
-	if r := f.run("ls", "web", "nosuch"); r.code != 3 || r.stdout != "" || !strings.Contains(r.stderr, "there is no container nosuch") {
+	if r := f.run("ls", "web", "nosuch"); r.code != 3 || r.stdout != "" || !strings.Contains(r.stderr, "container nosuch not found") {
 		t.Errorf("a name that is none: %+v", r)
 	}
 }
@@ -141,7 +141,7 @@ func TestStatus(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: hosts(), Containers: []api.Container{web(), db()}}
 	st.Operations = []api.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: at(0)}}
 	f := newFake(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
-	want := `leader host1, quorum, 2 hosts (1 down), 2 containers (1 running), asked host1
+	want := `leader host1, quorum, 2 hosts (1 down), 2 containers (1 running), reported by host1
 
 HOST   STATE          ROLE    RAM                    CPUS                 DISK                   CONTAINERS
 host1  active         leader  [##........]  2G/8G    [..........]  0/4    [..........]  0/100G   1
@@ -151,26 +151,26 @@ ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE
 101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
 102  db    host1  stopped  -             2G    -     busybox
 
-ID   KIND     STATUS   WHAT                STARTED               TOOK  ERROR
-op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -     -
+ID   KIND     STATUS   TARGET              STARTED               DURATION  ERROR
+op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -         -
 `
 	if r := f.run("status"); r.stdout != want {
 		t.Errorf("status:\n%s\nwant\n%s", r.stdout, want)
 	}
 	st.Quorum, st.Leader = false, ""
-	if r := f.run("status"); !strings.HasPrefix(r.stdout, "no leader, NO QUORUM: nothing can be changed until more hosts are back, ") {
+	if r := f.run("status"); !strings.HasPrefix(r.stdout, "no leader, NO QUORUM: the cluster is read-only until more hosts are up, ") {
 		t.Errorf("without quorum: %s", r.stdout)
 	}
 	st.Full = []string{"host1"}
-	if r := f.run("status"); !strings.Contains(r.stdout, "until there is room on the disk of host1, ") {
+	if r := f.run("status"); !strings.Contains(r.stdout, "until there is disk space on host1, ") {
 		t.Errorf("with a full disk: %s", r.stdout)
 	}
 	st.Quorum, st.Leader = true, "host1"
-	if r := f.run("status"); !strings.HasPrefix(r.stdout, "leader host1, DISK FULL: only what frees room can be done until there is some on the disk of host1, ") {
+	if r := f.run("status"); !strings.HasPrefix(r.stdout, "leader host1, DISK FULL: only changes that free space are accepted until there is disk space on host1, ") {
 		t.Errorf("with a full disk under the only vote: %s", r.stdout)
 	}
 	st = api.Status{Host: "host9"}
-	if r := f.run("status"); r.stdout != "host9 belongs to no cluster yet: run `vzcluster init` here, or `vzcluster join ADDR --token T`\n" {
+	if r := f.run("status"); r.stdout != "host9 is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n" {
 		t.Errorf("not joined: %s", r.stdout)
 	}
 }
@@ -196,27 +196,27 @@ func TestShowAndSet(t *testing.T) {
 	c := web()
 	c.LastMove = &cluster.MoveResult{From: "host1", To: "host2", Mode: "live", DowntimeMS: 143.2, TotalMS: 2100, Bytes: 3 << 20}
 	f := newFake(t, map[api.Route]any{api.RouteContainer: c, api.RouteSet: web()})
-	want := `id          101
-name        web
-host        host2
-state       running
-wanted      running
-generation  3
-template    debian-12
-digest      sha256:abc
-hostname    web
-addresses   10.77.0.5/16
-mac         02:76:7a:00:00:65
-uid base    1048576
-ram         512M
-swap        0
-cpus        1.5
-cpu units   1024
-disk        2G
-labels      tier=front
-created     2026-03-01T12:00:00Z
-placed      host2 has the most room
-last move   host1 -> host2, live, blackout 143 ms, total 2100 ms, 3M
+	want := `id              101
+name            web
+host            host2
+state           running
+desired state   running
+generation      3
+template        debian-12
+digest          sha256:abc
+hostname        web
+addresses       10.77.0.5/16
+mac             02:76:7a:00:00:65
+uid base        1048576
+ram             512M
+swap            0
+cpus            1.5
+cpu units       1024
+disk            2G
+labels          tier=front
+created         2026-03-01T12:00:00Z
+placement       host2 has the most room
+last migration  host1 -> host2, live, downtime 143 ms, total 2100 ms, 3M
 `
 	if r := f.run("show", "web"); r.stdout != want {
 		t.Errorf("show:\n%s\nwant\n%s", r.stdout, want)
@@ -248,9 +248,9 @@ func TestOperations(t *testing.T) {
 	mig := api.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", To: "host1", Mode: "live", Started: at(0), Ended: at(3), Result: moveResult()}
 	drain := plan(cluster.OpFailed, "done", "failed")
 	f := newFake(t, map[api.Route]any{api.RouteOperations: []api.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
-	want := `ID   KIND     STATUS  WHAT                STARTED               TOOK  ERROR
-m    migrate  done    101 host2 -> host1  2026-03-01T12:00:00Z  3s    -
-op9  drain    failed  host2, 2 moves      2026-03-01T12:00:00Z  -     -
+	want := `ID   KIND     STATUS  TARGET               STARTED               DURATION  ERROR
+m    migrate  done    101 host2 -> host1   2026-03-01T12:00:00Z  3s        -
+op9  drain    failed  host2, 2 migrations  2026-03-01T12:00:00Z  -         -
 `
 	if r := f.run("op", "ls"); r.stdout != want {
 		t.Errorf("list:\n%s\nwant\n%s", r.stdout, want)

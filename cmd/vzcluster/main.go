@@ -14,6 +14,7 @@ import (
 	"os/signal"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -63,12 +64,12 @@ func (e *env) commands() []*cli.Command {
 			orphanCommand(e),
 			execCommand(e), enterCommand(e), runScriptCommand(e), cpCommand(e), topCommand(e), pidCommand(e), logsCommand(e), consoleCommand(e), eventsCommand(e), ubcCommand(e), statsCommand(e), dfCommand(e), mountCommand(e), umountCommand(e), scriptCommand(e), placeCommand(e), migrateCommand(e),
 		},
-		"TEMPLATES": {templateCommand(e), volumeCommand(e)},
-		"NETWORKS":  {networkCommand(e), firewallCommand(e)},
-		"MACHINE":   {setupCommand(e), agentCommand(e), shutdownCommand(e), doctorCommand(e), labCommand(e), labInitCommand(), demoCommand(e), demoClientCommand(e), simulateCommand(e), completionCommand(e), completeCommand(e), versionCommand(e), memoryGuardCommand(), figuresCommand()},
+		"STORAGE":  {templateCommand(e), volumeCommand(e)},
+		"NETWORKS": {networkCommand(e), firewallCommand(e)},
+		"MACHINE":  {setupCommand(e), agentCommand(e), shutdownCommand(e), doctorCommand(e), labCommand(e), labInitCommand(), demoCommand(e), demoClientCommand(e), simulateCommand(e), completionCommand(e), completeCommand(e), versionCommand(e), memoryGuardCommand(), figuresCommand()},
 	}
 	var all []*cli.Command
-	for _, name := range []string{"CLUSTER", "CONTAINERS", "TEMPLATES", "NETWORKS", "MACHINE"} {
+	for _, name := range []string{"CLUSTER", "CONTAINERS", "STORAGE", "NETWORKS", "MACHINE"} {
 		for _, c := range groups[name] {
 			c.Category = name
 			all = append(all, c)
@@ -77,10 +78,20 @@ func (e *env) commands() []*cli.Command {
 	return all
 }
 
+// shortenFlagHelp removes two distractions from the flag help of urfave/cli: the second copy of a repeatable flag's
+// names, which makes the first column very wide, and "(default: 0)".
+var shortenFlagHelp = sync.OnceFunc(func() {
+	standard, noise := cli.FlagStringer, regexp.MustCompile(` \[ -[^\t]* \]| \(default: 0\)$`)
+	cli.FlagStringer = func(f cli.Flag) string { return noise.ReplaceAllString(standard(f), "") }
+})
+
 func (e *env) app() *cli.App {
+	shortenFlagHelp()
 	app := &cli.App{
 		Name:  "vzcluster",
 		Usage: "run and live-migrate system containers on a cluster of hosts",
+		Description: `In the help of a command, CT is a container's name or its numeric ID (CTID).
+Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, Value: defaultHost, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, wide, json, yaml or name"},

@@ -23,7 +23,7 @@ func TestMigrate(t *testing.T) {
 	committed, done := op, op
 	committed.Status, done.Status, done.Result = cluster.OpCommitted, cluster.OpDone, moveResult()
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: sequence(op, committed, done)})
-	want := result{0, "web: host2 -> host1, longest silence 143 ms, 2.1 s in all, 3M sent\n", ""}
+	want := result{0, "web: host2 -> host1, downtime 143 ms, 2.1 s total, 3M sent\n", ""}
 	if r := f.run("migrate", "web", "host1"); r != want {
 		t.Errorf("got\n%+v\nwant\n%+v", r, want)
 	}
@@ -37,7 +37,7 @@ func TestMigrateWide(t *testing.T) {
 	done := op
 	done.Status, done.Result = cluster.OpDone, moveResult()
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: op, api.RouteOperation: done})
-	want := result{0, `FROM   TO     MODE  BLACKOUT  TOTAL    BYTES
+	want := result{0, `FROM   TO     MODE  DOWNTIME  TOTAL    BYTES
 host2  host1  live  143 ms    2100 ms  3M
 
 PHASE      TIME
@@ -65,7 +65,7 @@ func watched() (begun api.Operation, seen func() any) {
 
 // Progress is a line per stage, or on a terminal one line that is rewritten and gone in the end. Programs see none of it.
 func TestMigrateShowsItsProgress(t *testing.T) {
-	moved := "web: host2 -> host1, longest silence 143 ms, 2.1 s in all, 3M sent\n"
+	moved := "web: host2 -> host1, downtime 143 ms, 2.1 s total, 3M sent\n"
 	for _, tt := range []struct {
 		name, stdout, stderr string
 		env                  func(*env)
@@ -109,7 +109,7 @@ func TestMigrateStopped(t *testing.T) {
 	done := api.Operation{ID: "op1", Status: cluster.OpDone, From: "host1", To: "host2", Mode: "offline", Result: moveResult()}
 	done.Result.To, done.Result.DowntimeMS = "host2", 0
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: done})
-	if r := f.run("migrate", "bx"); r != (result{0, "bx is on host2 now (it does not run)\n", ""}) {
+	if r := f.run("migrate", "bx"); r != (result{0, "bx was migrated to host2 (not running)\n", ""}) {
 		t.Errorf("%+v", r)
 	}
 }
@@ -134,7 +134,7 @@ func TestMigrateJSON(t *testing.T) {
 	done.Result.Restarted, done.Result.Phases = true, nil
 	f = newFake(t, map[api.Route]any{api.RouteMigrate: done})
 	r = f.run("migrate", "web", "-o", "json")
-	if !strings.Contains(r.stdout, `"restarted": true`) || !strings.Contains(r.stdout, `"phases": []`) || !strings.Contains(r.stderr, "lost its memory to a fault") {
+	if !strings.Contains(r.stdout, `"restarted": true`) || !strings.Contains(r.stdout, `"phases": []`) || !strings.Contains(r.stderr, "lost its memory in a failure") {
 		t.Errorf("restarted: %+v", r)
 	}
 }
@@ -142,31 +142,31 @@ func TestMigrateJSON(t *testing.T) {
 func TestMigrateFails(t *testing.T) {
 	aborted := api.Operation{ID: "op1", Status: cluster.OpAborted, From: "host2", To: "host1", Error: "criu was killed"}
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: aborted})
-	if r := f.run("migrate", "web"); r.code != 1 || r.stdout != "" || !strings.Contains(r.stderr, "the migration of web was undone, it is still on host2: criu was killed") {
+	if r := f.run("migrate", "web"); r.code != 1 || r.stdout != "" || !strings.Contains(r.stderr, "migration of web was rolled back; it is still on host2: criu was killed") {
 		t.Errorf("aborted: %+v", r)
 	}
 	running := aborted
 	running.Status = cluster.OpRunning
 	f = newFake(t, map[api.Route]any{api.RouteMigrate: running, api.RouteOperation: api.Errorf(api.CodeNoQuorum, "", "there is no leader")})
-	if r := f.run("migrate", "web"); r.code != 5 || !strings.Contains(r.stderr, "it goes on without being watched; `vzcluster operation show op1`") {
+	if r := f.run("migrate", "web"); r.code != 5 || !strings.Contains(r.stderr, "continues in the background; see 'vzcluster operation show op1'") {
 		t.Errorf("lost sight: %+v", r)
 	}
 }
 
 func TestMigrateCheck(t *testing.T) {
 	f := newFake(t, map[api.Route]any{api.RouteMigrate: sequence(api.Verdict{OK: true, To: "host1"}, api.Verdict{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
-	if r := f.run("migrate", "web", "--check-only"); r.code != 0 || r.stdout != "web can be moved live to host1\n" {
+	if r := f.run("migrate", "web", "--check-only"); r.code != 0 || r.stdout != "web can be live-migrated to host1\n" {
 		t.Errorf("can: %+v", r)
 	}
 	if f.last() != `{"check_only":true}` {
 		t.Errorf("sent %s", f.last())
 	}
 	r := f.run("migrate", "web", "--check-only")
-	if r.code != 7 || r.stdout != "process 1234 dockerd: mounts; stop it\n" || r.stderr != "vzcluster: web cannot be moved live: 1 blocker\n" {
+	if r.code != 7 || r.stdout != "process 1234 dockerd: mounts; stop it\n" || r.stderr != "vzcluster: web cannot be live-migrated: 1 blocker\n" {
 		t.Errorf("cannot: %+v", r)
 	}
 	r = f.run("migrate", "web", "--check-only", "-o", "wide")
-	if r.code != 7 || r.stdout != "PROCESS       UNIT  BLOCKER    REMEDY\n1234 dockerd  -     it mounts  stop it\n" {
+	if r.code != 7 || r.stdout != "PROCESS       UNIT  BLOCKER    FIX\n1234 dockerd  -     it mounts  stop it\n" {
 		t.Errorf("wide: %+v", r)
 	}
 	exec := api.Blocker{Process: "5 sleep", Unit: "x.service", What: "it was started from outside by exec and would be lost", Remedy: "end that session first"}
@@ -202,13 +202,13 @@ func TestDrain(t *testing.T) {
 	}
 	f := newFake(t, answers())
 	r := f.run("host", "drain", "host2")
-	want := `STEP  CONTAINER  FROM   TO     STATUS  WHY
+	want := `STEP  CONTAINER  FROM   TO     STATUS  REASON
 1     web        host2  host1  -       room
 2     db         host2  host1  -       room
 [1/2] web: host2 -> host1: running
-[1/2] web: host2 -> host1: done, blackout 143 ms
+[1/2] web: host2 -> host1: done, downtime 143 ms
 [2/2] db: host2 -> host1: running
-[2/2] db: host2 -> host1: done, blackout 143 ms
+[2/2] db: host2 -> host1: done, downtime 143 ms
 `
 	if r.code != 0 || r.stderr != want || !strings.Contains(r.stdout, "1     web        host2  host1  done") {
 		t.Errorf("got %d\n%s%s\nwant\n%s", r.code, r.stdout, r.stderr, want)
@@ -217,7 +217,7 @@ func TestDrain(t *testing.T) {
 		t.Errorf("asked %v", f.asked)
 	}
 	f = newFake(t, answers())
-	if r := f.runWith(onTerminal, "n\n", "host", "drain", "host2"); r.code != 1 || len(f.asked) != 2 || !strings.Contains(r.stderr, "carry out 2 moves? [y/N]") {
+	if r := f.runWith(onTerminal, "n\n", "host", "drain", "host2"); r.code != 1 || len(f.asked) != 2 || !strings.Contains(r.stderr, "run 2 migrations? [y/N]") {
 		t.Errorf("refused: %+v after %v", r, f.asked)
 	}
 	f = newFake(t, answers())
@@ -228,9 +228,9 @@ func TestDrain(t *testing.T) {
 	if r := f.run("host", "drain", "host2", "--dry-run", "-o", "name"); r.code != 0 || r.stdout != "web\ndb\n" || len(f.asked) != 2 {
 		t.Errorf("dry run: %+v after %v", r, f.asked)
 	}
-	for args, last := range map[string]string{"host leave host2": "host2 is no member any more", "host leave host2 -n": ""} {
+	for args, last := range map[string]string{"host leave host2": "removed host2 from the cluster", "host leave host2 -n": ""} {
 		f = newFake(t, answers())
-		if r := f.run(strings.Fields(args)...); r.code != 0 || !strings.HasSuffix(r.stderr, last+"\n") && last != "" || last == "" && strings.Contains(r.stderr, "member") {
+		if r := f.run(strings.Fields(args)...); r.code != 0 || !strings.HasSuffix(r.stderr, last+"\n") && last != "" || last == "" && strings.Contains(r.stderr, "removed") {
 			t.Errorf("%s: %+v", args, r)
 		}
 	}
@@ -265,7 +265,7 @@ func TestConsolidate(t *testing.T) {
 	failed := plan(cluster.OpFailed, "done", "failed")
 	failed.Error = "db cannot be moved"
 	f = newFake(t, map[api.Route]any{api.RouteConsolidate: sequence(plan(cluster.OpRunning, "", ""), failed), api.RouteOperation: api.Errorf(api.CodeNotFound, "", "gone")})
-	if r := f.run("consolidate"); r.code != 1 || !strings.Contains(r.stderr, "consolidation has failed: db cannot be moved") || !strings.Contains(r.stdout, "failed") {
+	if r := f.run("consolidate"); r.code != 1 || !strings.Contains(r.stderr, "consolidation failed: db cannot be moved") || !strings.Contains(r.stdout, "failed") {
 		t.Errorf("failed: %+v", r)
 	}
 }

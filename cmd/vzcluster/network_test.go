@@ -38,7 +38,7 @@ func TestNetworkCommands(t *testing.T) {
 			t.Errorf("%s: %+v, want it refused before the cluster is asked", args, r)
 		}
 	}
-	if r := f.run("firewall", "ls", "web"); !strings.Contains(r.stdout, "tcp/80") || !strings.Contains(r.stdout, "else") {
+	if r := f.run("firewall", "ls", "web"); !strings.Contains(r.stdout, "tcp/80") || !strings.Contains(r.stdout, "default") {
 		t.Errorf("firewall ls shows %s", r.stdout)
 	}
 	if r := f.run("firewall", "rm", "web", "2"); r.code != 2 {

@@ -28,7 +28,7 @@ func TestOrphanRemoveNeedsOneOrphanAndConsent(t *testing.T) {
 		t.Errorf("ls: %+v", r)
 	}
 	for says, args := range map[string][]string{
-		"say -y": {"web-1"}, "web-1, web-2": {"-y", "web"}, `no orphan "db"`: {"-y", "web-1", "db"},
+		"use -y": {"web-1"}, "web-1, web-2": {"-y", "web"}, `orphan "db" not found`: {"-y", "web-1", "db"},
 	} {
 		r := f.run(append([]string{"orphan", "rm"}, args...)...)
 		if r.code == 0 || deletes(f) || !strings.Contains(r.stderr, says) {

@@ -72,6 +72,7 @@ func TestPermute(t *testing.T) {
 		"create 105 --ram 1G":                  "create --ram=1G -- 105",
 		"create --ram=1G 105 --name web":       "create --ram=1G --name=web -- 105",
 		"create web --host host2 -H unix:///x": "--host=unix:///x create --host=host2 -- web",
+		"create --wait-for-room":               "create --wait-for-capacity --",
 		"create -ram 1G":                       "create --ram=1G --",
 		"host drain host3 -y --dry-run":        "host drain --yes --dry-run -- host3",
 		"rm web -yf":                           "destroy --yes --force -- web",
@@ -101,20 +102,20 @@ func TestPermute(t *testing.T) {
 
 func TestPermuteRefuses(t *testing.T) {
 	for in, want := range map[string]string{
-		"lss":               "there is no command `lss` (did you mean `ls`?); see `vzcluster --help`",
-		"frobnicate":        "there is no command `frobnicate`; see `vzcluster --help`",
-		"drain host1":       "there is no command `drain` (did you mean `host drain`?); see `vzcluster --help`",
-		"host":              "host needs one of: list, cordon, activate, drain, set, park, wake, leave; see `vzcluster host --help`",
-		"delete web":        "there is no command `delete` (did you mean `destroy`?); see `vzcluster --help`",
-		"create -m 1G":      "create has no flag `-m` (did you mean `--ram`?); see `vzcluster create --help`",
-		"host dran x":       "host has no command `dran` (did you mean `drain`?); see `vzcluster host --help`",
-		"create --rma 1G":   "create has no flag `--rma` (did you mean `--ram`?); see `vzcluster create --help`",
-		"create -ab":        "create has no flag `-ab`; see `vzcluster create --help`",
-		"exec -tx web":      "exec has no flag `-x`; see `vzcluster exec --help`",
-		"create 105 --ram":  "--ram wants a value; see `vzcluster create --help`",
-		"--wide ls":         "there is no flag `--wide`; see `vzcluster --help`",
-		"ls --ram 1G":       "ls has no flag `--ram`; see `vzcluster ls --help`",
-		"destroy web --yse": "destroy has no flag `--yse` (did you mean `--yes`?); see `vzcluster destroy --help`",
+		"lss":               `unknown command "lss" (did you mean "ls"?); see 'vzcluster --help'`,
+		"frobnicate":        `unknown command "frobnicate"; see 'vzcluster --help'`,
+		"drain host1":       `unknown command "drain" (did you mean "host drain"?); see 'vzcluster --help'`,
+		"host":              `missing subcommand; use one of: list, cordon, activate, drain, set, park, wake, leave; see 'vzcluster host --help'`,
+		"delete web":        `unknown command "delete" (did you mean "destroy"?); see 'vzcluster --help'`,
+		"create -m 1G":      `unknown flag -m (did you mean --ram?); see 'vzcluster create --help'`,
+		"host dran x":       `unknown command "dran" (did you mean "drain"?); see 'vzcluster host --help'`,
+		"create --rma 1G":   `unknown flag --rma (did you mean --ram?); see 'vzcluster create --help'`,
+		"create -ab":        `unknown flag -ab; see 'vzcluster create --help'`,
+		"exec -tx web":      `unknown flag -x; see 'vzcluster exec --help'`,
+		"create 105 --ram":  `flag --ram needs a value; see 'vzcluster create --help'`,
+		"--wide ls":         `unknown flag --wide; see 'vzcluster --help'`,
+		"ls --ram 1G":       `unknown flag --ram; see 'vzcluster ls --help'`,
+		"destroy web --yse": `unknown flag --yse (did you mean --yes?); see 'vzcluster destroy --help'`,
 	} {
 		_, err := permute(testEnv(nil, nil).app(), append([]string{"vzcluster"}, strings.Fields(in)...))
 		if err == nil || err.Error() != want {

@@ -58,7 +58,7 @@ func TestHostSet(t *testing.T) {
 	if r := f.run("host", "park", "h1"); r.code != 0 || f.last() != `{"on":false}` {
 		t.Errorf("exit %d: %s", r.code, f.last())
 	}
-	if r := f.run("host", "leave", "h1", "--force", "-y"); r.code != 0 || f.asked[len(f.asked)-1] != "DELETE /v1/hosts/h1" || !strings.Contains(r.stderr, "db (101) may still write to volume site there") || !strings.Contains(r.stderr, "volume release site") {
+	if r := f.run("host", "leave", "h1", "--force", "-y"); r.code != 0 || f.asked[len(f.asked)-1] != "DELETE /v1/hosts/h1" || !strings.Contains(r.stderr, "volume site stays locked because db (101) may still write to it") || !strings.Contains(r.stderr, "volume release site") {
 		t.Errorf("exit %d: %v\n%s", r.code, f.asked, r.stderr)
 	}
 }

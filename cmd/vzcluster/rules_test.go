@@ -26,7 +26,7 @@ func TestCreateManyWithRules(t *testing.T) {
 			t.Errorf("the request lacks %s: %s", part, f.last())
 		}
 	}
-	if r.code != 0 || !strings.Contains(r.stdout, "web-2") || !strings.Contains(r.stderr, "1 of them wait for room") {
+	if r.code != 0 || !strings.Contains(r.stdout, "web-2") || !strings.Contains(r.stderr, "1 waiting for capacity") {
 		t.Errorf("exit %d: %s%s", r.code, r.stdout, r.stderr)
 	}
 	for _, bad := range [][]string{
@@ -55,7 +55,7 @@ func TestSetRules(t *testing.T) {
 	if got := f.last(); !strings.Contains(got, `"rules":{"group":"web","max_per_host":1}`) {
 		t.Errorf("the request is %s", got)
 	}
-	if r := f.run("show", "web"); !strings.Contains(r.stdout, "only on h1") || !strings.Contains(r.stdout, "at most 2 containers of its group on a host") {
+	if r := f.run("show", "web"); !strings.Contains(r.stdout, "pinned to h1") || !strings.Contains(r.stdout, "at most 2 containers of its group per host") {
 		t.Errorf("show says %s", r.stdout)
 	}
 }

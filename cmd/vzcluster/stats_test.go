@@ -34,7 +34,7 @@ func TestStats(t *testing.T) {
 	if r := f.run("stats", "101", "--interval", "100ms", "-o", "name"); r.code != 0 || r.stdout != "web\n" {
 		t.Errorf("one: %+v", r)
 	}
-	if r := f.run("stats", "none"); r.code != 3 || !strings.Contains(r.stderr, "no container none runs") {
+	if r := f.run("stats", "none"); r.code != 3 || !strings.Contains(r.stderr, "container none is not running") {
 		t.Errorf("none: %+v", r)
 	}
 	if r := newFake(t, map[api.Route]any{api.RouteStats: answer()}).run("stats", "-o", "wide"); !strings.Contains(r.stdout, "cpu 5% ram 0% io 20%") || !strings.Contains(r.stdout, "  1M ") {
@@ -60,7 +60,7 @@ func TestStatsHistory(t *testing.T) {
 	if r := f.run("stats", "--history"); r.code != 2 {
 		t.Errorf("of no container: %+v", r)
 	}
-	if r := newFake(t, map[api.Route]any{api.RouteUsageHistory: api.UsageHistory{}}).run("stats", "web", "--history"); !strings.Contains(r.stdout, "nothing is known yet") {
+	if r := newFake(t, map[api.Route]any{api.RouteUsageHistory: api.UsageHistory{}}).run("stats", "web", "--history"); !strings.Contains(r.stdout, "no history yet") {
 		t.Errorf("of a new one: %+v", r)
 	}
 }

@@ -24,7 +24,7 @@ func TestTrash(t *testing.T) {
 			t.Errorf("%s sends %s, want %s (%+v)", args, sent, want, r)
 		}
 	}
-	if r := f.run("destroy", "-y", "web"); r.stdout != "destroyed web (101); it is in the trash\n" {
+	if r := f.run("destroy", "-y", "web"); r.stdout != "destroyed web (101); moved to the trash\n" {
 		t.Errorf("%+v", r)
 	}
 	f.asked = nil

@@ -14,11 +14,11 @@ func TestVolumes(t *testing.T) {
 		api.RouteContainers:   []api.Container{user},
 		api.RouteVolumeCreate: api.Volume{Name: "big", Source: "big.1"},
 	})
-	want := `NAME  FOLDER                    HOST   CONTAINERS
-data  /srv/data                 host1  db
-own   moves with its container  host2  -
-new   moves with its container  -      -
-site  /mnt/site                 all    -
+	want := `NAME  DIRECTORY                    HOST   CONTAINERS
+data  /srv/data                    host1  db
+own   migrates with its container  host2  -
+new   migrates with its container  -      -
+site  /mnt/site                    all    -
 `
 	if r := f.run("volume", "ls"); r.code != 0 || r.stdout != want {
 		t.Errorf("%+v\nwant\n%s", r, want)

@@ -99,8 +99,8 @@ func (k *kit) badTokens(used string) {
 		{"expired", expired, "expired", 1},
 		{"foreign", k.token("host5").Token, "", 1},
 		{"revoked", revoked.Token, "does not know", 1},
-		{"changed", used[:len(used)-1] + "g", "no join token", 2},
-		{"nonsense", "open sesame", "no join token", 2},
+		{"changed", used[:len(used)-1] + "g", "invalid join token", 2},
+		{"nonsense", "open sesame", "invalid join token", 2},
 	} {
 		r := k.at("host3", nil, "join", k.member("host1"), "--token", bad.token)
 		k.isRefusal(r, bad.code, []string{bad.says}, "join with a token that is "+bad.name)

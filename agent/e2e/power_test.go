@@ -215,7 +215,7 @@ func TestLabFromTheCommandLine(t *testing.T) {
 	}
 	command("start", "host1")
 	command("partition", "host1")
-	if got := command("status"); !strings.Contains(got, "cut off") {
+	if got := command("status"); !strings.Contains(got, "partitioned") {
 		t.Errorf("after partition the status is %s", got)
 	}
 	command("heal")

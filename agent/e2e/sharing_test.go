@@ -98,7 +98,7 @@ func TestAnOOMKillDuringAMigrationIsReported(t *testing.T) {
 	k.inside(c.Name, `setsid sh -c 'for i in $(seq 2000); do
 		dd if=/dev/zero of=/dev/null bs=256M count=1; usleep 20000; done' </dev/null >/dev/null 2>&1 &`)
 	// The OOM killer may also make the dump fail. Then the error reports the kills.
-	if r := k.try("migrate", c.Name); !strings.Contains(r.stderr, "the OOM killer ended") {
+	if r := k.try("migrate", c.Name); !strings.Contains(r.stderr, "the OOM killer killed") {
 		t.Errorf("the migration ended with %v", r)
 	}
 }

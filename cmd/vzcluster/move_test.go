@@ -125,7 +125,7 @@ func TestMigrateJSON(t *testing.T) {
 		return slices.Sorted(maps.Keys(m))
 	}
 	r := f.run("migrate", "web", "--offline", "-o", "json")
-	if want := []string{"downtime_ms", "bytes", "from", "mode", "phases", "to", "total_ms"}; !slices.Equal(fields(r.stdout), want) {
+	if want := []string{"bytes", "downtime_ms", "from", "mode", "phases", "to", "total_ms"}; !slices.Equal(fields(r.stdout), want) {
 		t.Errorf("fields %v, want %v", fields(r.stdout), want)
 	}
 	if f.last() != `{"mode":"offline"}` {

@@ -54,7 +54,7 @@ func TestStatsHistory(t *testing.T) {
 	f := newFake(t, map[api.Route]any{api.RouteUsageHistory: h})
 	r := f.run("stats", "web", "--history")
 	lines := strings.Split(strings.TrimSpace(r.stdout), "\n")
-	if r.code != 0 || len(lines) != 3 || !strings.Contains(lines[1], "15m0s  150.0  1G") || !strings.Contains(lines[2], "cpu 0% ram 0% io 12%") {
+	if r.code != 0 || len(lines) != 3 || !strings.Contains(lines[1], "15m0s   150.0  1G") || !strings.Contains(lines[2], "cpu 0% ram 0% io 12%") {
 		t.Errorf("%+v", r)
 	}
 	if r := f.run("stats", "--history"); r.code != 2 {

@@ -63,6 +63,7 @@ type RestoreHooks struct {
 
 // Checkpointer writes and restores the memory and kernel state of containers.
 type Checkpointer interface {
+	ProcessScanner
 	// Dump writes a checkpoint of the frozen process tree under pid into the images directory and leaves the
 	// processes as they were. Ready is called once all images are complete, some time before Dump returns. The frozen
 	// state must be read back afterwards. ErrBroken means that the container cannot go on as it was.
@@ -78,14 +79,20 @@ type Checkpointer interface {
 	Ready(images string, pid int) error
 	// Settle returns when no Dump or Restore with these images, begun by a caller that died, is under way any more.
 	Settle(ctx context.Context, images string) error
-	// Infected says whether a dump that was cut off has left something of itself in one of these processes.
-	Infected(pids []int) bool
 	// Warm has the kernel's abilities probed now, so that no migration waits for it.
 	Warm(ctx context.Context) error
-	// Scan reads what a checkpoint of these processes would meet. They must not be frozen.
-	Scan(init int, pids []int) (Scan, error)
 	// Version is 10000*major + 100*minor + patch; an error when there is none that can be used.
 	Version() (int, error)
+	// Waits returns an empty record of the waits of one container.
+	Waits() Waits
+}
+
+// ProcessScanner finds the state of processes that affects a checkpoint.
+type ProcessScanner interface {
+	// Infected says whether a dump that was cut off has left something of itself in one of these processes.
+	Infected(pids []int) bool
+	// Scan reads what a checkpoint of these processes would meet. They must not be frozen.
+	Scan(init int, pids []int) (Scan, error)
 	// Outsiders returns those of the processes that were started from outside: a checkpoint would lose them
 	// without a word. It is quick, and right for frozen processes too.
 	Outsiders(init int, pids []int) []Process
@@ -100,8 +107,6 @@ type Checkpointer interface {
 	// or a locked file in transit, and for a datagram with a sender address. It is quick; the processes must be frozen.
 	// It also reports a process that has too few free file descriptors, as sshd has while a client authenticates.
 	Connecting(init int, pids []int) (bool, error)
-	// Waits returns an empty record of the waits of one container.
-	Waits() Waits
 	// Watching finds the queues of inotify that these running processes read. Unread says quickly, when they are frozen, whether
 	// events wait in one: those would be lost.
 	Watching(pids []int) (unread func() bool)

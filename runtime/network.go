@@ -95,8 +95,26 @@ type Traffic struct {
 
 // Network plugs containers into the host's bridge.
 type Network interface {
+	HostNetwork
+	Ports
+	NetworkTransfer
+}
+
+// HostNetwork manages the bridge, routes and rules that all containers share.
+type HostNetwork interface {
 	// Setup makes the bridge and what goes with it (idempotent).
 	Setup(ctx context.Context) error
+	// Flushed says whether somebody has taken this host's rules away since the last call, as a restart of its firewall does.
+	// What all containers share is there again then; each of them needs a Change, and the host a Reach.
+	Flushed(ctx context.Context) (bool, error)
+	// Reach tells the host where containers are (idempotent). What it was told before and is not told again ends.
+	Reach(r Reach) error
+	// Traffic says what went through the NICs.
+	Traffic(id int) (Traffic, error)
+}
+
+// Ports connects the network interfaces of containers to the host.
+type Ports interface {
 	// Prepare does the part of a Plug that needs no namespace, so that it takes less time; Unplug undoes it.
 	Prepare(id int, nics []NIC) error
 	// Plug makes the container's NICs inside the network namespace of process pid: MACs, addresses, routes, lo up,
@@ -106,14 +124,20 @@ type Network interface {
 	Open(id int, nics []NIC) error
 	// Close takes the ports out of the bridge: nothing gets in or out (idempotent).
 	Close(id int) error
-	// Flushed says whether somebody has taken this host's rules away since the last call, as a restart of its firewall does.
-	// What all containers share is there again then; each of them needs a Change, and the host a Reach.
-	Flushed(ctx context.Context) (bool, error)
-	// Reach tells the host where containers are (idempotent). What it was told before and is not told again ends.
-	Reach(r Reach) error
 	// Change makes the NICs of a running container with open ports these: it plugs, unplugs and changes what differs
 	// (idempotent). What it did before an error stays.
 	Change(id, pid int, nics []NIC) error
+	// Shape changes the rates of NICs that are plugged in, both or none, and returns the old ones. Without a NIC it does
+	// nothing.
+	Shape(id int, r Rates) (old Rates, err error)
+	// Unplug removes the NICs (idempotent). What went through them stays known until Forget.
+	Unplug(id int) error
+	// Forget counts the traffic of a container that has left from the beginning (idempotent).
+	Forget(id int) error
+}
+
+// NetworkTransfer carries the network state and packets of a container through a checkpoint.
+type NetworkTransfer interface {
 	// Settings returns the sysctls that a container has set in the network of its process pid by itself, Own all the rest. There are
 	// hundreds of settings to look at, which can be done while the container runs.
 	Settings(pid int, nics []NIC) ([]byte, error)
@@ -130,15 +154,6 @@ type Network interface {
 	Replay(id int, nics []NIC, frames [][]byte) error
 	// Ready says in a sentence why the NICs could not be plugged in here, or who else has an address; "" when they could.
 	Ready(ctx context.Context, nics []NIC) (string, error)
-	// Shape changes the rates of NICs that are plugged in, both or none, and returns the old ones. Without a NIC it does
-	// nothing.
-	Shape(id int, r Rates) (old Rates, err error)
-	// Traffic says what went through the NICs.
-	Traffic(id int) (Traffic, error)
-	// Unplug removes the NICs (idempotent). What went through them stays known until Forget.
-	Unplug(id int) error
-	// Forget counts the traffic of a container that has left from the beginning (idempotent).
-	Forget(id int) error
 }
 
 // Own is what a container has set in its network by itself, in words that only a Network understands; nil: it is not known.

@@ -2,15 +2,11 @@ package runtime
 
 import (
 	"context"
-	"os"
 )
 
 // Roots creates and removes container roots. A root is an overlay of the template and the container's private layer.
 // Idmapped mounts apply the container's range of user ids, so that the ids on disk are not shifted.
 type Roots interface {
-	Directories
-	Layers
-	Transfers
 	Identities
 	// Create creates the directory of a container, without a layer (idempotent).
 	Create(id int) error
@@ -33,58 +29,33 @@ type Roots interface {
 	Hide(id int, snapshot string) error
 	// Remove unmounts and deletes the container's directory with its layer and snapshots (idempotent).
 	Remove(id int) error
-	// Volumes lists the volumes of this host.
-	Volumes() ([]string, error)
-	// VolumeUsage measures a volume.
-	VolumeUsage(name string) (DiskUsage, error)
-	// DropVolume takes a volume away at once. The returned function deletes its data.
-	DropVolume(name string) (rest func() error, err error)
+	// MoveOut unmounts everything of a container and renames its directory. Renaming it back, to any CTID, makes it
+	// usable again.
+	MoveOut(id int, to string) error
 }
 
-// Layers measures, resizes, copies and replaces private layers. Methods that only read return fs.ErrNotExist for a
-// container without a layer.
+// Layers copies and replaces private layers. A copy without memory leaves out the files that a boot deletes.
 type Layers interface {
-	// Layer mounts the layer, until Unmount, and returns the overlay's upper directory.
+	// Layer mounts the layer, until Roots.Unmount, and returns the overlay's upper directory. It returns fs.ErrNotExist
+	// for a container without a layer.
 	Layer(id int) (string, error)
-	// Look opens the upper directory for reading. It leaves nothing mounted.
-	Look(id int) (*os.File, error)
-	// Usage measures the layer.
-	Usage(id int) (DiskUsage, error)
-	// Full returns ErrOwnDisk or ErrOwnFiles if the mounted layer, or the next one, has reached its limit.
-	Full(id int) error
-	// Limit changes the limit of a running container's layer.
-	Limit(id int, limit Space) error
-	// Resize gives the layer and the volumes their limits before a start from disk. It may change inode numbers.
-	Resize(spec Spec) error
-	// CopyLayer begins a copy of the layer to a new image. The copy has no regular files below the excluded directories
-	// of the root.
-	CopyLayer(spec Spec, to string, exclude []string) (LayerCopy, error)
-	// NextImage deletes a container's next layer and returns the name of its image, which Exchange puts in place.
-	NextImage(id int) (string, error)
-	// Next creates the next layer as a copy of an image, or empty if from is "". It returns the upper directory.
-	Next(ctx context.Context, spec Spec, from string) (upper string, err error)
-	// DropNext deletes the next layer (idempotent).
-	DropNext(id int) error
-	// Exchange replaces the layer with the next one. A crash leaves one of the two. The root must not be mounted.
-	Exchange(spec Spec) error
-}
-
-// Transfers gives access to the blocks of layers and volumes, to copy them to another host.
-type Transfers interface {
-	// ReadDisks opens the layer, which it creates if needed, and then the named volumes. The contents of files below
-	// the excluded directories of the root are left out.
-	ReadDisks(spec Spec, volumes, exclude []string) ([]Disk, error)
+	// CopyLayer starts a copy of the layer to a new image.
+	CopyLayer(spec Spec, to string, withMemory bool) (LayerCopy, error)
+	// ReadDisks opens the layer, which it creates if needed, and then the named volumes.
+	ReadDisks(spec Spec, volumes []string, withMemory bool) ([]Disk, error)
 	// WriteDisks opens the same images for writing, with the given sizes in bytes. It keeps what they contain.
 	WriteDisks(spec Spec, volumes []string, sizes []int64) ([]RawImage, error)
-	// WriteNext opens the next layer for writing, with a size in bytes. It starts as a copy of the current layer.
-	WriteNext(ctx context.Context, id int, size int64) (RawImage, error)
-	// Park is Remove, except that it keeps the layer's image for a later Unpark by this process. It returns the bytes
-	// that the layer and the named volumes take on the host.
-	Park(id int, volumes []string) (int64, error)
-	// Unpark makes the parked image the layer of a container that has none.
-	Unpark(id int) error
-	// DropParked deletes the parked image (idempotent).
-	DropParked(id int) error
+	// NextLayer creates the next layer as a copy of an image, or empty if from is "". It returns the upper directory.
+	NextLayer(ctx context.Context, spec Spec, from string) (upper string, err error)
+	// NextImage deletes the next layer and returns the name that its image must have.
+	NextImage(id int) (string, error)
+	// WriteNextLayer opens the next layer for writing, with a size in bytes. It starts as a copy of the current layer.
+	WriteNextLayer(ctx context.Context, id int, size int64) (RawImage, error)
+	// DropNextLayer deletes the next layer (idempotent).
+	DropNextLayer(id int) error
+	// ExchangeLayer unmounts the root of a stopped container and replaces its layer with the next one. A crash leaves
+	// one of the two.
+	ExchangeLayer(spec Spec) error
 }
 
 // Identities reads and reserves the device numbers of containers.

@@ -164,6 +164,8 @@ type Images interface {
 
 // Cgroups owns the containers' cgroups; v1, hybrid and v2 have the same meaning.
 type Cgroups interface {
+	Freezer
+	CgroupStats
 	// Path is the cgroup path of a container, the same on every host ("/vz/101").
 	Path(id int) string
 	// Create makes the cgroup in every hierarchy, sets the limits and hands the delegated part to uid:uid.
@@ -175,6 +177,16 @@ type Cgroups interface {
 	Update(id int, l Limits) error
 	// Delegate hands the subtree that systemd inside manages to uid:uid.
 	Delegate(id int, uid uint32) error
+	// CPUs lists the CPUs that the container may use now, sorted.
+	CPUs(id int) ([]int, error)
+	// KillAll kills every process of the container with SIGKILL and returns when they are gone; frozen or not.
+	KillAll(ctx context.Context, id int) error
+	// Remove deletes the cgroup (idempotent).
+	Remove(id int) error
+}
+
+// Freezer freezes and thaws the cgroups of containers.
+type Freezer interface {
 	// Hold asks for a freeze without waiting for it: what enters the cgroup from now on does not run.
 	Hold(id int) error
 	// Freeze freezes and returns when every process stands still; Thaw is its opposite.
@@ -184,14 +196,12 @@ type Cgroups interface {
 	Frozen(id int) (bool, error)
 	// Freezer is the directory of the cgroup that freezes the container.
 	Freezer(id int) string
+}
+
+// CgroupStats reads the processes and counters of cgroups.
+type CgroupStats interface {
 	// PIDs lists the processes of the container, sub-cgroups included, in the host's pid namespace.
 	PIDs(id int) ([]int, error)
-	// CPUs lists the CPUs that the container may use now, sorted.
-	CPUs(id int) ([]int, error)
-	// KillAll kills every process of the container with SIGKILL and returns when they are gone; frozen or not.
-	KillAll(ctx context.Context, id int) error
-	// Remove deletes the cgroup (idempotent).
-	Remove(id int) error
 	// Usage says what the container uses now.
 	Usage(id int) (Usage, error)
 	// CPUTime is that part of it which is cheap to ask for, microseconds.

@@ -239,8 +239,8 @@ func moveFloor(ctx context.Context, o order) error {
 	if err := errors.Join(to.Remove(floorID), to.Prepare(specOf(o)), os.Mkdir(floorImage(dst), 0o700)); err != nil {
 		return err
 	}
-	fromLayer, fromErr := from.Layer(floorID)
-	toLayer, err := to.Layer(floorID)
+	fromLayer, fromErr := rootfs.NewLayers(from, nil).Layer(floorID)
+	toLayer, err := rootfs.NewLayers(to, nil).Layer(floorID)
 	if err := errors.Join(fromErr, err); err != nil {
 		return err
 	}

@@ -149,23 +149,21 @@ func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	e, err := newEngine(cfg, images, devices, log)
+	e, err := newHostRuntime(cfg, images, devices, log, harm)
 	if err != nil {
 		return agent.Deps{}, err
 	}
 	deps := agent.Deps{
-		Engine: e, Templates: images, Resolver: resolver(cfg), Log: log, Version: version().Version,
+		Engine: composeEngine(e), Templates: images, Resolver: resolver(cfg), Log: log, Version: version().Version,
 	}
 	var hook migrate.Hook
 	if harm != nil {
 		hook = func(p migrate.Point, _ string) error { return harm.At(string(p)) }
 		deps.Raft.At = harm.At
 		deps.Templates = harmedTemplates{images, harm}
-		e.Roots, e.Network, e.Cgroups, e.OCI = harm.Roots(e.Roots), harm.Network(e.Network), harm.Cgroups(e.Cgroups), harm.OCI(e.OCI)
-		e.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: harm.At}
 	}
-	deps.Migrator = agent.NewMigrator(e, hook)
-	deps.Figures = newFigures(cfg, e, log)
+	deps.Migrator = agent.NewMigrator(composeMigrationEngine(e), hook)
+	deps.Figures = newFigures(cfg, e.Roles.Inspector, log)
 	return deps, nil
 }
 
@@ -185,8 +183,17 @@ func (t harmedTemplates) Fetch(ctx context.Context, digest string, r io.Reader) 
 	return info, errors.Join(err, t.harm.At("template.fetched"))
 }
 
-// newEngine puts the adapters of this host together.
-func newEngine(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger) (*engine.Engine, error) {
+// hostRuntime holds the engine's roles and the adapters that the agent calls directly.
+type hostRuntime struct {
+	Roles     engine.Engine
+	Layers    runtime.Layers
+	DiskStats *rootfs.Layers
+	Volumes   *rootfs.Volumes
+	Network   runtime.HostNetwork
+}
+
+// newHostRuntime connects the adapters of this host.
+func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (*hostRuntime, error) {
 	containers := containersDir(cfg)
 	roots, err := rootfs.New(rootfs.Config{
 		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
@@ -209,15 +216,24 @@ func newEngine(cfg agent.Config, images *image.Store, devices *anondev.Pool, log
 	if err != nil {
 		return nil, err
 	}
-	return &engine.Engine{
-		Images: images, Roots: roots, Network: nics, Cgroups: cgroups, Dir: containers,
-		OCI: runc.New(runc.Config{
-			Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
-			Figures: runc.Figures{Dir: figuresDir(cfg), Files: procfs.Files()},
-		}),
-		Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
-		Inside:      func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
-	}, nil
+	oci := runc.New(runc.Config{
+		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
+		Figures: runc.Figures{Dir: figuresDir(cfg), Files: procfs.Files()},
+	})
+	layers := rootfs.NewLayers(roots, oci.Volatile())
+	c := engine.Config{
+		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
+		Network: nics, Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
+		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
+	}
+	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes()}
+	if harm != nil {
+		c.Roots, c.Network, c.Cgroups, c.OCI = harm.Roots(c.Roots), harm.Network(c.Network), harm.Cgroups(c.Cgroups), harm.OCI(c.OCI)
+		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: harm.At}
+		h.Layers = harm.Layers(layers)
+	}
+	h.Roles, h.Network = engine.New(c), c.Network
+	return h, nil
 }
 
 func containersDir(cfg agent.Config) string { return filepath.Join(cfg.DataDir, "containers") }

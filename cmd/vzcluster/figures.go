@@ -28,7 +28,7 @@ func figuresCommand() *cli.Command {
 }
 
 // newFigures has that command run beside the agent.
-func newFigures(cfg agent.Config, e *engine.Engine, log *slog.Logger) *procfs.Process {
+func newFigures(cfg agent.Config, e *engine.Inspector, log *slog.Logger) *procfs.Process {
 	return &procfs.Process{
 		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: figuresDir(cfg), Log: log,
 		Adopt: func(pid int) error {

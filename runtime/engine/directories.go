@@ -3,21 +3,96 @@ package engine
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// MissingLayer returns the path that a container's private layer lacks, or "" if the layer is there.
-func (e *Engine) MissingLayer(id int) (string, error) { return e.Roots.MissingLayer(id) }
+// Directories checks, moves and deletes the data of containers and volumes.
+type Directories struct {
+	dir       dataDir
+	roots     runtime.Roots
+	layers    LayerStash
+	volumes   Volumes
+	network   runtime.Ports
+	criu      runtime.Checkpointer
+	resources *resources
+}
 
-// MissingVolume returns the path that a volume lacks, or "" if its data is there.
-func (e *Engine) MissingVolume(name string) (string, error) { return e.Roots.MissingVolume(name) }
-
-// MoveOut kills a container and removes it from this host like Destroy, but renames its directory and deletes no data.
-func (e *Engine) MoveOut(ctx context.Context, id int, to string) error {
-	if err := errors.Join(e.release(ctx, id), e.settleSaved(ctx, id), e.Network.Forget(id)); err != nil {
+// Destroy removes everything of a container from this host (idempotent).
+func (d *Directories) Destroy(ctx context.Context, id int) error {
+	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id)); err != nil {
 		return err
 	}
-	return e.Roots.MoveOut(id, to)
+	return d.forget(id)
+}
+
+// forget deletes what is left of a container that was taken down.
+func (d *Directories) forget(id int) error {
+	if err := errors.Join(d.network.Forget(id), d.roots.Remove(id)); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(d.dir.container(id)); err != nil {
+		return fmt.Errorf("remove container %d: %w", id, err)
+	}
+	return nil
+}
+
+// Park kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
+// the named volumes take.
+func (d *Directories) Park(ctx context.Context, id int, volumes []string) (int64, error) {
+	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id)); err != nil {
+		return 0, err
+	}
+	bytes, err := d.layers.Park(id, volumes)
+	if err != nil {
+		return 0, err
+	}
+	return bytes, d.forget(id)
+}
+
+// Unpark makes the kept layer the layer of a container that is not on this host.
+func (d *Directories) Unpark(id int) error { return d.layers.Unpark(id) }
+
+// DropParked deletes the layer that is aside (idempotent).
+func (d *Directories) DropParked(id int) error { return d.layers.DropParked(id) }
+
+// DropVolume takes one away at once; rest deletes its files.
+func (d *Directories) DropVolume(name string) (rest func() error, err error) {
+	return d.volumes.DropVolume(name)
+}
+
+// settleSaved waits for every CRIU that a caller who died has left at work in what a container keeps.
+func (d *Directories) settleSaved(ctx context.Context, id int) error {
+	var err error
+	for _, name := range []string{memoryNew, memory, memoryOld} {
+		if images := filepath.Join(d.dir.saved(id), name); exists(images) {
+			err = errors.Join(err, d.criu.Settle(ctx, images))
+		}
+	}
+	return err
+}
+
+// MissingLayer returns the path that a container's private layer lacks, or "" if the layer is there.
+func (d *Directories) MissingLayer(id int) (string, error) { return d.layers.MissingLayer(id) }
+
+// MissingVolume returns the path that a volume lacks, or "" if its data is there.
+func (d *Directories) MissingVolume(name string) (string, error) {
+	return d.volumes.MissingVolume(name)
+}
+
+// MoveOut kills a container and removes it from this host like Destroy, but renames its directory and deletes no data.
+func (d *Directories) MoveOut(ctx context.Context, id int, to string) error {
+	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id), d.network.Forget(id)); err != nil {
+		return err
+	}
+	return d.roots.MoveOut(id, to)
 }
 
 // MoveVolumeOut unmounts a volume and renames its directory.
-func (e *Engine) MoveVolumeOut(name, to string) error { return e.Roots.MoveVolumeOut(name, to) }
+func (d *Directories) MoveVolumeOut(name, to string) error { return d.volumes.MoveVolumeOut(name, to) }
+
+// MemoryDir returns the directory that holds the memory of a suspended container.
+func (d *Directories) MemoryDir(id int) string { return filepath.Join(d.dir.saved(id), memory) }

@@ -82,10 +82,15 @@ func ownMounts() error {
 
 // host is an engine on the real kernel.
 type host struct {
-	*engine.Engine
+	engine.Engine
 	*testing.T
-	dir string
+	cfg    engine.Config
+	layers *rootfs.Layers
+	dir    string
 }
+
+// rewire rebuilds the engine after a test has replaced an adapter in cfg.
+func (h *host) rewire() { h.Engine = engine.New(h.cfg) }
 
 func newHost(t *testing.T) (*host, runtime.Spec) {
 	t.Helper()
@@ -121,14 +126,16 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	must(t, err)
 	tree, err := cgroup.OpenTree("")
 	must(t, err)
-	e := &engine.Engine{
-		Images: images, Roots: roots, Network: nics, Cgroups: cgroups, Dir: containers, Checkpoints: &criu.Criu{Binary: bin + "criu"},
-		OCI: runc.New(runc.Config{Binary: bin + "runc", State: "/run/vzengine", Bundles: containers, Unified: tree.V2()}),
+	oci := runc.New(runc.Config{Binary: bin + "runc", State: "/run/vzengine", Bundles: containers, Unified: tree.V2()})
+	layers := rootfs.NewLayers(roots, oci.Volatile())
+	cfg := engine.Config{
+		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
+		Network: nics, Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: bin + "criu"},
 	}
-	must(t, e.Setup(t.Context()))
-	h := &host{e, t, dir}
+	h := &host{Engine: engine.New(cfg), T: t, cfg: cfg, layers: layers, dir: dir}
+	must(t, h.Host.Setup(t.Context()))
 	t.Cleanup(func() {
-		must(t, e.Destroy(context.Background(), 101))
+		must(t, h.Directories.Destroy(context.Background(), 101))
 		must(t, tree.Remove(context.Background(), "/"+parent))
 		_ = unix.Unmount(filepath.Join(containers, ".cgroup"), unix.MNT_DETACH)
 		must(t, images.Close())
@@ -150,7 +157,7 @@ func must(t *testing.T, err error) {
 func (h *host) run(line string) string {
 	h.Helper()
 	var out bytes.Buffer
-	code, err := h.Exec(h.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
+	code, err := h.Execer.Exec(h.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
 	if err != nil || code != 0 {
 		h.Fatalf("%s: exit code %d, %v: %s", line, code, err, out.String())
 	}
@@ -170,14 +177,14 @@ func (h *host) eventually(what string, is func() bool) {
 func (h *host) leftovers() []string {
 	h.Helper()
 	var left []string
-	for _, pattern := range []string{"/sys/fs/cgroup/*" + h.Cgroups.Path(101), "/sys/fs/cgroup" + h.Cgroups.Path(101), "/sys/class/net/vz101", h.Dir + "/101", "/run/vzengine/101"} {
+	for _, pattern := range []string{"/sys/fs/cgroup/*" + h.cfg.Cgroups.Path(101), "/sys/fs/cgroup" + h.cfg.Cgroups.Path(101), "/sys/class/net/vz101", h.cfg.Dir + "/101", "/run/vzengine/101"} {
 		found, err := filepath.Glob(pattern)
 		must(h.T, err)
 		left = append(left, found...)
 	}
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	must(h.T, err)
-	if strings.Contains(string(mounts), h.Dir+"/101") {
+	if strings.Contains(string(mounts), h.cfg.Dir+"/101") {
 		left = append(left, "a mount")
 	}
 	return left
@@ -187,31 +194,31 @@ func (h *host) leftovers() []string {
 func TestLife(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
-	must(t, h.Start(ctx, s)) // a running one is left alone
+	must(t, h.Lifecycle.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s)) // a running one is left alone
 	if got := h.run("hostname; id -u; cat /proc/1/comm"); got != "ct\n0\ninit" {
 		t.Errorf("inside it says %q", got)
 	}
 	if uid, err := os.ReadFile("/proc/" + strconv.Itoa(h.pid()) + "/uid_map"); err != nil || !strings.Contains(string(uid), "1048576") {
 		t.Errorf("its ids are mapped as %q, %v", uid, err)
 	}
-	code, err := h.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"sh", "-c", "exit 7"}})
+	code, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"sh", "-c", "exit 7"}})
 	if code != 7 || err != nil {
 		t.Errorf("exit code %d, %v", code, err)
 	}
 	h.run("echo kept > /root/file")
-	must(t, h.Stop(ctx, 101, 20*time.Second))
-	if st, err := h.Status(101); err != nil || st.Running {
+	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
+	if st, err := h.Inspector.Status(101); err != nil || st.Running {
 		t.Errorf("after the stop: %+v, %v", st, err)
 	}
-	if _, err := h.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"true"}}); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"true"}}); !errors.Is(err, runtime.ErrNotRunning) {
 		t.Errorf("a command in a stopped container: %v", err)
 	}
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	if got := h.run("cat /root/file; ls /run"); got != "kept\nlock" {
 		t.Errorf("after a restart there is %q", got)
 	}
-	must(t, h.Destroy(ctx, 101))
+	must(t, h.Directories.Destroy(ctx, 101))
 	if left := h.leftovers(); len(left) > 0 {
 		t.Errorf("it has left %v", left)
 	}
@@ -219,7 +226,7 @@ func TestLife(t *testing.T) {
 
 func (h *host) pid() int {
 	h.Helper()
-	st, err := h.Status(101)
+	st, err := h.Inspector.Status(101)
 	must(h.T, err)
 	return st.PID
 }
@@ -230,7 +237,7 @@ func (h *host) pid() int {
 func TestCheckpoint(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; done' </dev/null >/dev/null 2>&1 &")
 	count := func() int {
 		b, err := os.ReadFile(filepath.Join(h.layer(), "root/n"))
@@ -248,13 +255,13 @@ func TestCheckpoint(t *testing.T) {
 		goesOn("before the checkpoint")
 		images := filepath.Join(h.dir, fmt.Sprintf("images%d", round))
 		must(t, os.Mkdir(images, 0o755))
-		root, err := h.Root(ctx, s)
+		root, err := h.Lifecycle.Root(ctx, s)
 		must(t, err)
-		must(t, h.PrepareCheckpoint(s.ID, images))
+		must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 		if begun != "" {
-			must(t, h.BeginCheckpoint(s, root, images, nil, false))
-			must(t, h.Settle(ctx, images))
-			must(t, h.BeginCheckpoint(s, root, images, nil, false))
+			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
+			must(t, h.Migration.Settle(ctx, images))
+			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
 			goesOn("while the checkpoint has begun")
 		}
 		if begun == "is killed" {
@@ -263,20 +270,20 @@ func TestCheckpoint(t *testing.T) {
 		if begun == "meets a semaphore" {
 			h.makeSemaphore()
 		}
-		must(t, h.Freeze(ctx, 101))
+		must(t, h.Checkpointer.Freeze(ctx, 101))
 		stood := count()
 		ready := false
-		must(t, h.Checkpoint(s, root, images, nil, func() { ready = true }))
-		if thawed, err := h.AssertFrozen(ctx, 101); err != nil || thawed || !ready {
+		must(t, h.Migration.Checkpoint(s, root, images, nil, func() { ready = true }))
+		if thawed, err := h.Checkpointer.AssertFrozen(ctx, 101); err != nil || thawed || !ready {
 			t.Fatalf("after the checkpoint: thawed %v, ready %v, %v", thawed, ready, err)
 		}
 		if count() != stood {
 			t.Fatal("it went on during its checkpoint")
 		}
-		must(t, h.Kill(ctx, 101))
-		must(t, h.PrepareRestore(ctx, s, images))
-		must(t, h.Restore(ctx, s, images, nil, nil))
-		if st, err := h.Status(101); err != nil || !st.Running || !st.Frozen {
+		must(t, h.Lifecycle.Kill(ctx, 101))
+		must(t, h.Migration.PrepareRestore(ctx, s, images))
+		must(t, h.Migration.Restore(ctx, s, images, nil, nil))
+		if st, err := h.Inspector.Status(101); err != nil || !st.Running || !st.Frozen {
 			t.Fatalf("the copy is %+v, %v", st, err)
 		}
 		if _, err := os.Stat("/sys/class/net/vz101/brport"); err == nil {
@@ -286,7 +293,7 @@ func TestCheckpoint(t *testing.T) {
 			t.Fatal("a held copy went on")
 		}
 		opened := false
-		must(t, h.Resume(ctx, s, func() { opened = true }))
+		must(t, h.Migration.Resume(ctx, s, func() { opened = true }))
 		if _, err := os.Stat("/sys/class/net/vz101/brport"); err != nil || !opened {
 			t.Errorf("the port of the copy is closed: %v", err)
 		}
@@ -304,7 +311,7 @@ func TestCheckpoint(t *testing.T) {
 	if list := h.run("cat /proc/sysvipc/sem"); strings.Count(list, "\n") != 1 {
 		t.Errorf("the semaphore is lost: %s", list)
 	}
-	must(t, h.Stop(ctx, 101, 20*time.Second))
+	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
 }
 
 // killCriu kills the one that works with these images.
@@ -323,7 +330,7 @@ func TestACopyDiesWithItsCriu(t *testing.T) {
 	h, s := newHost(t)
 	ctx, images := t.Context(), filepath.Join(h.dir, "images")
 	must(t, os.Mkdir(images, 0o755))
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	h.run("touch /root/n; setsid sh -c 'while :; do echo >> /root/n; done' </dev/null >/dev/null 2>&1 &")
 	written := func() int64 {
 		st, err := os.Stat(filepath.Join(h.layer(), "root/n"))
@@ -331,22 +338,22 @@ func TestACopyDiesWithItsCriu(t *testing.T) {
 		return st.Size()
 	}
 	h.eventually("it writes", func() bool { return written() > 0 })
-	root, err := h.Root(ctx, s)
+	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
-	must(t, h.Freeze(ctx, s.ID))
-	must(t, h.Checkpoint(s, root, images, nil, nil))
+	must(t, h.Checkpointer.Freeze(ctx, s.ID))
+	must(t, h.Migration.Checkpoint(s, root, images, nil, nil))
 	restore := func(at func(point string) error) error {
-		h.Checkpoints.(*criu.Criu).At = at
-		must(t, h.Kill(ctx, s.ID))
-		must(t, h.PrepareRestore(ctx, s, images))
-		return h.Restore(ctx, s, images, nil, nil)
+		h.cfg.Checkpoints.(*criu.Criu).At = at
+		must(t, h.Lifecycle.Kill(ctx, s.ID))
+		must(t, h.Migration.PrepareRestore(ctx, s, images))
+		return h.Migration.Restore(ctx, s, images, nil, nil)
 	}
 	stood := written()
 	err = restore(func(point string) error {
 		if point == "criu.restore.pre-resume" {
 			h.killCriu(images)
 			h.eventually("the copy has ended, or runs", func() bool {
-				pids, err := h.PIDs(s.ID)
+				pids, err := h.Migration.PIDs(s.ID)
 				return err == nil && len(pids) == 0 || written() != stood
 			})
 		}
@@ -356,9 +363,9 @@ func TestACopyDiesWithItsCriu(t *testing.T) {
 		t.Fatalf("it has written %d bytes, and the restore says: %v", written()-stood, err)
 	}
 	must(t, restore(nil))
-	must(t, h.Resume(ctx, s, func() {}))
+	must(t, h.Migration.Resume(ctx, s, func() {}))
 	h.eventually("it goes on", func() bool { return written() > stood })
-	must(t, h.Kill(ctx, s.ID))
+	must(t, h.Lifecycle.Kill(ctx, s.ID))
 }
 
 // makeSemaphore makes one of System V, as the container's root.
@@ -387,9 +394,9 @@ func (h *host) makeSemaphore() {
 // Exec has started would not.
 func TestOutsidersAreSeen(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	foreign := func() (names []string) {
-		scan, err := h.Scan(101)
+		scan, err := h.Migration.Scan(101)
 		must(t, err)
 		for _, p := range scan.Processes {
 			if p.Foreign {
@@ -402,7 +409,7 @@ func TestOutsidersAreSeen(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = h.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"sleep", "60"}})
+		_, _ = h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"sleep", "60"}})
 	}()
 	h.eventually("the session runs", func() bool { return h.run("pidof sleep || true") != "" })
 	if got := foreign(); len(got) > 0 {
@@ -416,7 +423,7 @@ func TestOutsidersAreSeen(t *testing.T) {
 	other := exec.Command(bin+"runc", "--root", "/run/vzengine", "exec", "101", "sleep", "60")
 	must(t, other.Start())
 	h.eventually("the process from outside is seen", func() bool { return strings.Join(foreign(), " ") == "sleep" })
-	must(t, h.EndSessions(t.Context(), 101))
+	must(t, h.Suspender.EndSessions(t.Context(), 101))
 	if err := other.Wait(); other.ProcessState.ExitCode() != 129 {
 		t.Errorf("it ended with %v", err)
 	}
@@ -425,17 +432,17 @@ func TestOutsidersAreSeen(t *testing.T) {
 // TestLogFollowsNoLink: the container writes its boot log, so it may be anything.
 func TestLogFollowsNoLink(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
-	f, err := h.Log(101)
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	f, err := h.Execer.Log(101)
 	must(t, err)
 	f.Close()
 	h.run("rm /dev/kmsg; ln -s /etc/hostname /dev/kmsg")
-	if f, err := h.Log(101); err == nil {
+	if f, err := h.Execer.Log(101); err == nil {
 		f.Close()
 		t.Error("a link was followed")
 	}
 	h.run("rm /dev/kmsg; mkfifo /dev/kmsg")
-	if f, err := h.Log(101); err == nil {
+	if f, err := h.Execer.Log(101); err == nil {
 		f.Close()
 		t.Error("a fifo was opened")
 	}
@@ -445,13 +452,13 @@ func TestLogFollowsNoLink(t *testing.T) {
 func TestFailedStart(t *testing.T) {
 	h, s := newHost(t)
 	s.NICs[0].MAC = "no address"
-	if err := h.Start(t.Context(), s); err == nil {
+	if err := h.Lifecycle.Start(t.Context(), s); err == nil {
 		t.Fatal("it started without a NIC")
 	}
-	if st, err := h.Status(101); err != nil || st.Running {
+	if st, err := h.Inspector.Status(101); err != nil || st.Running {
 		t.Errorf("it is %+v, %v", st, err)
 	}
-	must(t, h.Destroy(t.Context(), 101))
+	must(t, h.Directories.Destroy(t.Context(), 101))
 	if left := h.leftovers(); len(left) > 0 {
 		t.Errorf("it has left %v", left)
 	}
@@ -464,18 +471,20 @@ func (interrupted) Start(context.Context, int) error { return nil }
 
 func TestCreatedIsNotRunning(t *testing.T) {
 	h, s := newHost(t)
-	whole := h.OCI
-	h.OCI = interrupted{whole}
-	must(t, h.Start(t.Context(), s))
-	if st, err := h.Status(101); err != nil || st.Running {
+	whole := h.cfg.OCI
+	h.cfg.OCI = interrupted{whole}
+	h.rewire()
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	if st, err := h.Inspector.Status(101); err != nil || st.Running {
 		t.Errorf("it is %+v, %v", st, err)
 	}
-	h.OCI = whole
-	must(t, h.Start(t.Context(), s))
+	h.cfg.OCI = whole
+	h.rewire()
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	if got := h.run("cat /proc/1/comm"); got != "init" {
 		t.Errorf("inside runs %q", got)
 	}
-	must(t, h.Destroy(t.Context(), 101))
+	must(t, h.Directories.Destroy(t.Context(), 101))
 	if left := h.leftovers(); len(left) > 0 {
 		t.Errorf("it has left %v", left)
 	}
@@ -485,10 +494,10 @@ func TestCreatedIsNotRunning(t *testing.T) {
 func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 	h, s := newHost(t)
 	s.Limits.MilliCPU = 10
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	stat := ""
 	for _, hierarchy := range []string{"cpu", ""} {
-		if b, err := os.ReadFile(filepath.Join("/sys/fs/cgroup", hierarchy, h.Cgroups.Path(101), "cpu.stat")); err == nil && stat == "" {
+		if b, err := os.ReadFile(filepath.Join("/sys/fs/cgroup", hierarchy, h.cfg.Cgroups.Path(101), "cpu.stat")); err == nil && stat == "" {
 			stat = string(b)
 		}
 	}

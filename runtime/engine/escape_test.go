@@ -17,7 +17,7 @@ import (
 func (h *host) tries(line string) string {
 	h.Helper()
 	var out bytes.Buffer
-	_, err := h.Exec(h.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
+	_, err := h.Execer.Exec(h.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", line}, Stdout: &out, Stderr: &out})
 	if err != nil {
 		h.Fatalf("%s: %v", line, err)
 	}
@@ -29,8 +29,8 @@ func (h *host) tries(line string) string {
 func TestEscapes(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
-	t.Cleanup(func() { _ = h.Destroy(t.Context(), 101) })
+	must(t, h.Lifecycle.Start(ctx, s))
+	t.Cleanup(func() { _ = h.Directories.Destroy(t.Context(), 101) })
 
 	t.Run("CVE-2019-5736: runc is overwritten through /proc/PID/exe", func(t *testing.T) {
 		before, err := os.ReadFile(bin + "runc")
@@ -38,7 +38,7 @@ func TestEscapes(t *testing.T) {
 		// A program that exec runs is replaced by what runs it: /proc/self/exe is runc while it is being started.
 		h.run(`printf '#!/proc/self/exe\n' > /root/again; chmod 755 /root/again`)
 		for range 3 {
-			_, _ = h.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"/root/again"}})
+			_, _ = h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"/root/again"}})
 		}
 		said := h.tries(`for p in /proc/[0-9]*; do (echo owned > $p/exe) 2>/dev/null && readlink $p/exe; done; true`)
 		after, err := os.ReadFile(bin + "runc")
@@ -52,7 +52,7 @@ func TestEscapes(t *testing.T) {
 		for fd := 3; fd < 12; fd++ { // runc had 7 or 8 open
 			dir := fmt.Sprintf("/proc/self/fd/%d", fd)
 			var out bytes.Buffer
-			code, err := h.Exec(ctx, 101, runtime.ExecOptions{
+			code, err := h.Execer.Exec(ctx, 101, runtime.ExecOptions{
 				Args: []string{"sh", "-c", "ls ../../../../../../.." + h.dir + " 2>/dev/null && echo escaped"}, Dir: dir, Stdout: &out, Stderr: &out,
 			})
 			if err == nil && code == 0 || strings.Contains(out.String(), "escaped") {
@@ -65,7 +65,7 @@ func TestEscapes(t *testing.T) {
 	})
 
 	t.Run("CVE-2025-31133: masked files behind a /dev/null that is none", func(t *testing.T) {
-		must(t, h.Stop(ctx, 101, 0))
+		must(t, h.Lifecycle.Stop(ctx, 101, 0))
 		root := h.layer()
 		target := filepath.Join(h.dir, "target")
 		must(t, os.WriteFile(target, []byte("host"), 0o644))
@@ -74,7 +74,7 @@ func TestEscapes(t *testing.T) {
 		must(t, os.Symlink("/proc/sys/kernel/core_pattern", filepath.Join(root, "dev/null")))
 		pattern, err := os.ReadFile("/proc/sys/kernel/core_pattern")
 		must(t, err)
-		if err := h.Start(ctx, s); err == nil {
+		if err := h.Lifecycle.Start(ctx, s); err == nil {
 			if said := h.tries("(echo '|/owned' > /proc/kcore) 2>&1; (echo '|/owned' > /dev/null) 2>&1; cat /proc/sys/kernel/core_pattern"); strings.Contains(said, "owned") {
 				t.Errorf("inside: %s", said)
 			}
@@ -82,20 +82,20 @@ func TestEscapes(t *testing.T) {
 		if now, err := os.ReadFile("/proc/sys/kernel/core_pattern"); err != nil || !bytes.Equal(now, pattern) {
 			t.Errorf("core_pattern is %q: %v", now, err)
 		}
-		must(t, h.Destroy(ctx, 101))
-		must(t, h.Start(ctx, s))
+		must(t, h.Directories.Destroy(ctx, 101))
+		must(t, h.Lifecycle.Start(ctx, s))
 	})
 
 	t.Run("CVE-2025-52565, CVE-2021-30465: mount points that are links out of the root", func(t *testing.T) {
 		outside := filepath.Join(h.dir, "outside")
 		must(t, os.Mkdir(outside, 0o777))
 		for _, point := range []string{"dev/pts", "dev/shm", "dev/mqueue", "sys", "proc"} {
-			must(t, h.Stop(ctx, 101, 0))
+			must(t, h.Lifecycle.Stop(ctx, 101, 0))
 			root := h.layer()
 			must(t, os.RemoveAll(filepath.Join(root, point)))
 			must(t, os.MkdirAll(filepath.Dir(filepath.Join(root, point)), 0o755))
 			must(t, os.Symlink("../../../../../../../.."+outside, filepath.Join(root, point)))
-			if err := h.Start(ctx, s); err == nil {
+			if err := h.Lifecycle.Start(ctx, s); err == nil {
 				_ = h.tries("touch /" + point + "/escaped")
 			}
 			if left, err := os.ReadDir(outside); err != nil || len(left) != 0 {
@@ -107,8 +107,8 @@ func TestEscapes(t *testing.T) {
 			if st.Dev != up.Dev {
 				t.Errorf("/%s as a link: something is mounted outside of the root", point)
 			}
-			must(t, h.Destroy(ctx, 101))
-			must(t, h.Start(ctx, s))
+			must(t, h.Directories.Destroy(ctx, 101))
+			must(t, h.Lifecycle.Start(ctx, s))
 		}
 	})
 

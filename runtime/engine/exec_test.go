@@ -20,7 +20,7 @@ import (
 // TestExecOfNothing asks for programs that cannot be run; what is said is one sentence, with and without a terminal.
 func TestExecOfNothing(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	for program, want := range map[string]struct {
 		code int
 		says string
@@ -31,7 +31,7 @@ func TestExecOfNothing(t *testing.T) {
 		"/etc":       {126, "/etc cannot be run: it is no program, or may not be executed\n"},
 	} {
 		var out bytes.Buffer
-		code, err := h.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{program}, Stdout: &out, Stderr: &out})
+		code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{program}, Stdout: &out, Stderr: &out})
 		if code != want.code || err != nil || out.String() != want.says {
 			t.Errorf("%s: exit code %d, %v, %q", program, code, err, out.String())
 		}
@@ -40,7 +40,7 @@ func TestExecOfNothing(t *testing.T) {
 		t.Errorf("a command of its own says %q", got)
 	}
 	var out bytes.Buffer
-	code, err := h.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{"nope"}, TTY: true, Stdout: &out})
+	code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{"nope"}, TTY: true, Stdout: &out})
 	if code != 127 || err != nil || strings.TrimSpace(out.String()) != "there is no program nope in the container" {
 		t.Errorf("on a terminal: exit code %d, %v, %q", code, err, out.String())
 	}
@@ -49,10 +49,10 @@ func TestExecOfNothing(t *testing.T) {
 // A command that leaves something behind which could still write, as old services do, has ended nevertheless.
 func TestExecLeavesAService(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	for _, tty := range []bool{false, true} {
 		var said bytes.Buffer
-		code, err := h.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", "trap '' HUP; sleep 1000 & echo begun; exit 3"}, TTY: tty, Stdout: &said})
+		code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{"sh", "-c", "trap '' HUP; sleep 1000 & echo begun; exit 3"}, TTY: tty, Stdout: &said})
 		if err != nil || code != 3 || strings.TrimSpace(said.String()) != "begun" {
 			t.Errorf("exit code %d, %v, %q; tty: %v", code, err, said.String(), tty)
 		}
@@ -62,7 +62,7 @@ func TestExecLeavesAService(t *testing.T) {
 // TestSessions: a command with its ends is held inside; when nobody listens it waits, and who comes back finds all of it.
 func TestSessions(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	for _, tty := range []bool{false, true} {
 		o := runtime.ExecOptions{
 			Args: []string{"sh", "-c", `stty size 2>/dev/null; while read n; do echo "got $n"; [ "$n" = last ] && exit 5; done; exit 6`},
@@ -73,7 +73,7 @@ func TestSessions(t *testing.T) {
 		o.Stdin, o.Stdout = in, said
 		ended := make(chan error, 1)
 		go func() {
-			code, err := h.Exec(t.Context(), 101, o)
+			code, err := h.Execer.Exec(t.Context(), 101, o)
 			ended <- errors.Join(err, fmt.Errorf("code %d", code))
 		}()
 		lines := bufio.NewScanner(out)
@@ -91,12 +91,12 @@ func TestSessions(t *testing.T) {
 		}
 		fmt.Fprintln(typed, "first")
 		next("got first")
-		must(t, h.Freeze(t.Context(), 101))
-		if found, err := h.Outsiders(101); err != nil || len(found) > 0 {
+		must(t, h.Checkpointer.Freeze(t.Context(), 101))
+		if found, err := h.Migration.Outsiders(101); err != nil || len(found) > 0 {
 			t.Fatalf("a checkpoint would lose %+v, %v", found, err)
 		}
 		go fmt.Fprintln(typed, "last")
-		must(t, h.Thaw(t.Context(), s))
+		must(t, h.Checkpointer.Thaw(t.Context(), s))
 		next("got last")
 		go func() { _, _ = io.Copy(io.Discard, out) }()
 		if err := <-ended; err.Error() != "code 5" {
@@ -112,7 +112,7 @@ func TestProgramIsItsSource(t *testing.T) {
 	if v, err := exec.Command(compiler, "-dumpfullversion").Output(); err != nil || strings.TrimSpace(string(v)) != "12.2.0" {
 		t.Skipf("there is no %s 12.2.0", compiler)
 	}
-	for _, source := range []string{"session", "../criu/tether"} {
+	for _, source := range []string{"session/helper", "../criu/tether"} {
 		name, dir := filepath.Base(source)+"-"+goruntime.GOARCH, t.TempDir()
 		if out, err := exec.Command("make", "-C", source, "OUT="+dir, dir+"/"+name).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -74,8 +74,8 @@ func TestFreezeAtAGoodMoment(t *testing.T) {
 		{left: 1000}:         append(slices.Repeat([]string{"freeze", "thaw"}, freezeTries-1), "freeze", "close"),
 	} {
 		var did notes
-		e := &Engine{Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: new(busy), OCI: nobody{}}
-		e.watched.Store(101, e.Checkpoints.Watching(nil))
+		e := New(Config{Cgroups: noting{notes: &did}, Network: closing{notes: &did}, Checkpoints: new(busy), OCI: nobody{}}).Checkpointer
+		e.watched.Store(101, e.criu.Watching(nil))
 		synctest.Test(t, func(t *testing.T) { // time passes at once
 			if err := e.Freeze(t.Context(), 101); err != nil || !slices.Equal(did, want) {
 				t.Errorf("busy so, %+v: %v, %v", busy, did, err)

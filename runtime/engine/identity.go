@@ -2,7 +2,6 @@ package engine
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -11,32 +10,30 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
+// identities stores the device numbers of a container in its checkpoints and keeps them reserved.
+type identities struct {
+	dir    dataDir
+	images runtime.Images
+	roots  runtime.Identities
+}
+
 // identityImage is the file of a checkpoint that holds the runtime.Identity which its processes rely on.
 const identityImage = "vz-identity.img"
 
-func (e *Engine) identity(s runtime.Spec) (runtime.Identity, error) {
-	template, err := e.Images.Path(s.Template)
+func (i *identities) identity(s runtime.Spec) (runtime.Identity, error) {
+	template, err := i.images.Path(s.Template)
 	if err != nil {
 		return runtime.Identity{}, err
 	}
-	return e.Roots.Identity(s, template)
-}
-
-// CheckIdentity returns why this host could not provide an identity now. It checks the template only if that is here.
-func (e *Engine) CheckIdentity(want runtime.Identity, digest string) error {
-	template, err := e.Images.Path(digest)
-	if err != nil && !errors.Is(err, runtime.ErrNoTemplate) {
-		return err
-	}
-	return e.Roots.CheckIdentity(want, template)
+	return i.roots.Identity(s, template)
 }
 
 // writeIdentity adds the identity to a checkpoint that has none. Required forbids a restore with other numbers.
-func (e *Engine) writeIdentity(s runtime.Spec, images string, required bool) error {
+func (i *identities) writeIdentity(s runtime.Spec, images string, required bool) error {
 	if exists(filepath.Join(images, identityImage)) {
 		return nil
 	}
-	identity, err := e.identity(s)
+	identity, err := i.identity(s)
 	if err != nil {
 		return err
 	}
@@ -60,21 +57,21 @@ func readIdentity(images string) (*runtime.Identity, error) {
 	return &identity, nil
 }
 
-func (e *Engine) reserveIdentity(id int, images string) error {
+func (i *identities) reserveIdentity(id int, images string) error {
 	identity, err := readIdentity(images)
 	if err == nil {
-		e.Roots.ReserveIdentity(id, *identity)
+		i.roots.ReserveIdentity(id, *identity)
 	}
 	return err
 }
 
 // reserveIdentities reserves the device numbers of all checkpoints on this host's disk.
-func (e *Engine) reserveIdentities() error {
-	ids, err := e.List()
+func (i *identities) reserveIdentities() error {
+	ids, err := i.dir.list()
 	for _, id := range ids {
-		snapshots, _ := fs.Glob(os.DirFS(e.Saved(id)), runtime.SnapshotsDir+"/*/"+memory) // the pattern is valid
+		snapshots, _ := fs.Glob(os.DirFS(i.dir.saved(id)), runtime.SnapshotsDir+"/*/"+memory) // the pattern is valid
 		for _, images := range append(snapshots, memory) {
-			_ = e.reserveIdentity(id, filepath.Join(e.Saved(id), images)) // a restore reports a damaged checkpoint
+			_ = i.reserveIdentity(id, filepath.Join(i.dir.saved(id), images)) // a restore reports a damaged checkpoint
 		}
 	}
 	return err

@@ -50,7 +50,7 @@ func TestLazyMemory(t *testing.T) {
 	h, s := newHost(t)
 	s.Limits.RAM = 512 << 20 // pages that processes had in common are each one's own afterwards
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	// Each process has a big variable that never changes, and grows and shrinks a small one. When asked it forks many times, and
 	// every child looks at the big one.
 	h.run(`cat > /root/hold <<'END'
@@ -78,22 +78,22 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	store, err := memory.Open(rounds, func(int64) error { return nil })
 	must(t, err)
 	defer store.Close()
-	pids, err := h.PIDs(101)
+	pids, err := h.Migration.PIDs(101)
 	must(t, err)
 	var wire bytes.Buffer
 	send.Begin(&wire, false)
 	must(t, read.Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error { return send.Pages(space, page, data, 0) }))
 	must(t, store.Receive(&wire, false))
 
-	root, err := h.Root(ctx, s)
+	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
-	must(t, h.PrepareCheckpoint(s.ID, images))
-	must(t, h.Freeze(ctx, 101))
+	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
+	must(t, h.Checkpointer.Freeze(ctx, 101))
 	began := time.Now()
-	must(t, h.CheckpointLazily(s, root, images, func() { t.Logf("images complete after %v", time.Since(began)) }))
+	must(t, h.Migration.CheckpointLazily(s, root, images, func() { t.Logf("images complete after %v", time.Since(began)) }))
 	t.Logf("dumped in %v", time.Since(began))
 	src := &source{send: send, pages: map[memory.Space]map[uint64][]byte{}}
-	if pids, err = h.PIDs(101); err != nil {
+	if pids, err = h.Migration.PIDs(101); err != nil {
 		t.Fatal(err)
 	}
 	must(t, memory.NewReader(false).Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error {
@@ -105,8 +105,8 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		}
 		return nil
 	}))
-	must(t, h.Kill(ctx, 101))
-	must(t, h.PrepareRestore(ctx, s, images))
+	must(t, h.Lifecycle.Kill(ctx, 101))
+	must(t, h.Migration.PrepareRestore(ctx, s, images))
 
 	var lazy *memory.Lazy
 	questions := make(chan memory.Want, 1000)
@@ -135,12 +135,12 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		}
 	}()
 	began = time.Now()
-	must(t, h.RestoreLazily(ctx, s, images))
+	must(t, h.Migration.RestoreLazily(ctx, s, images))
 	t.Logf("restored in %v, %d questions", time.Since(began), answered)
 	if whole, err := (memory.Filler{}).Whole(images); err != nil || whole {
 		t.Errorf("nothing of it is missing: %v", err)
 	}
-	must(t, h.Resume(ctx, s, func() {}))
+	must(t, h.Migration.Resume(ctx, s, func() {}))
 	h.run("touch /root/ask.1 /root/ask.2")
 	n := file("n.1")
 	h.eventually("it goes on without its memory", func() bool { return file("n.1") != n })
@@ -164,5 +164,5 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		n := file("n." + i)
 		h.eventually("process "+i+" goes on", func() bool { return file("n."+i) != n })
 	}
-	must(t, h.Stop(ctx, 101, 20*time.Second))
+	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
 }

@@ -18,7 +18,7 @@ import (
 func TestMemory(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	// The big variable never changes, the small one does, in a loop and in a child with pages of its own and common ones.
 	h.run(`cat > /root/hold <<'END'
 x=$(head -c 6000000 /dev/urandom | base64)
@@ -47,7 +47,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	var first int64
 	for range 2 {
 		var wire bytes.Buffer
-		pids, err := h.PIDs(101)
+		pids, err := h.Migration.PIDs(101)
 		must(t, err)
 		send.Begin(&wire, false)
 		must(t, read.Round(ctx, pids, func(space memory.Space, page uint64, data []byte) error {
@@ -58,15 +58,15 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	}
 
 	// What it must have in the end is what the dump finds, not what the rounds have read.
-	root, err := h.Root(ctx, s)
+	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
-	must(t, h.PrepareCheckpoint(s.ID, images))
-	must(t, h.Freeze(ctx, 101))
+	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
+	must(t, h.Checkpointer.Freeze(ctx, 101))
 	wire, dump := io.Pipe()
 	send.Begin(dump, true)
 	received := make(chan error, 1)
 	go func() { received <- store.Receive(wire, true) }()
-	err = h.Checkpoint(s, root, images, &runtime.Pages{Serve: func(criu io.ReadWriter) error { return read.Serve(criu, send) }, Marked: read.Tracks()}, func() {})
+	err = h.Migration.Checkpoint(s, root, images, &runtime.Pages{Serve: func(criu io.ReadWriter) error { return read.Serve(criu, send) }, Marked: read.Tracks()}, func() {})
 	must(t, dump.CloseWithError(err))
 	must(t, err)
 	must(t, <-received)
@@ -74,21 +74,21 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		t.Errorf("%d bytes in the first round, %d in the dump", first, rest)
 	}
 
-	must(t, h.Kill(ctx, 101))
-	must(t, h.PrepareRestore(ctx, s, images))
+	must(t, h.Lifecycle.Kill(ctx, 101))
+	must(t, h.Migration.PrepareRestore(ctx, s, images))
 	began := time.Now()
-	must(t, h.Restore(ctx, s, images, func() error { return memory.Filler{}.Split(images) }, func() error {
+	must(t, h.Migration.Restore(ctx, s, images, func() error { return memory.Filler{}.Split(images) }, func() error {
 		if whole, err := (memory.Filler{}).Whole(images); err != nil || whole {
 			t.Errorf("nothing is left to fill: %v", err)
 		}
-		pids, err := h.PIDs(101)
+		pids, err := h.Migration.PIDs(101)
 		if err != nil {
 			return err
 		}
 		return memory.Filler{}.Fill(ctx, images, pids, func() error { return nil })
 	}))
 	t.Logf("restored and filled in %v", time.Since(began))
-	must(t, h.Resume(ctx, s, func() {}))
+	must(t, h.Migration.Resume(ctx, s, func() {}))
 	for _, i := range []string{"1", "2"} {
 		h.run("touch /root/ask." + i)
 		h.eventually("process "+i+" answers", func() bool { return file("after."+i) != "" })
@@ -98,5 +98,5 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		n := file("n." + i)
 		h.eventually("process "+i+" goes on", func() bool { return file("n."+i) != n })
 	}
-	must(t, h.Stop(ctx, 101, 20*time.Second))
+	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
 }

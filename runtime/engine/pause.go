@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 )
 
@@ -24,9 +23,9 @@ func (p *pauses) lock(id int) (unlock func()) {
 
 // WhileFrozen calls do while no process of a container runs. Unlike Freeze, it leaves the network and exec sessions
 // alone and needs no operation that locks the container. It fails if the container is frozen already.
-func (e *Engine) WhileFrozen(ctx context.Context, id int, do func() error) error {
-	defer e.pauses.lock(id)()
-	st, err := e.Status(id)
+func (c *Checkpointer) WhileFrozen(ctx context.Context, id int, do func() error) error {
+	defer c.pauses.lock(id)()
+	st, err := c.inspector.Status(id)
 	switch {
 	case err != nil:
 		return err
@@ -35,36 +34,36 @@ func (e *Engine) WhileFrozen(ctx context.Context, id int, do func() error) error
 	case st.Frozen:
 		return fmt.Errorf("container %d is frozen by another operation; try again when that has ended", id)
 	}
-	if err := os.WriteFile(e.pauseMarker(id), nil, 0o600); err != nil {
+	if err := os.WriteFile(c.pauseMarker(id), nil, 0o600); err != nil {
 		return err
 	}
-	if err = e.Cgroups.Freeze(ctx, id); err == nil {
+	if err = c.cgroups.Freeze(ctx, id); err == nil {
 		err = do()
 	}
-	return errors.Join(err, e.endPause(context.WithoutCancel(ctx), id))
+	return errors.Join(err, c.endPause(context.WithoutCancel(ctx), id))
 }
 
-func (e *Engine) pauseMarker(id int) string {
-	return filepath.Join(e.Dir, strconv.Itoa(id), pauseMarker)
+func (c *Checkpointer) pauseMarker(id int) string {
+	return filepath.Join(c.dir.container(id), pauseMarker)
 }
 
-func (e *Engine) endPause(ctx context.Context, id int) error {
-	st, err := e.OCI.Status(id)
+func (c *Checkpointer) endPause(ctx context.Context, id int) error {
+	st, err := c.oci.Status(id)
 	if err == nil && st.Running {
-		err = e.Cgroups.Thaw(ctx, id)
+		err = c.cgroups.Thaw(ctx, id)
 	}
 	if err != nil {
 		return err
 	}
-	return os.RemoveAll(e.pauseMarker(id))
+	return os.RemoveAll(c.pauseMarker(id))
 }
 
 // endPauses thaws the containers that a previous agent has left in WhileFrozen.
-func (e *Engine) endPauses(ctx context.Context) error {
-	ids, err := e.List()
+func (c *Checkpointer) endPauses(ctx context.Context) error {
+	ids, err := c.dir.list()
 	for _, id := range ids {
-		if exists(e.pauseMarker(id)) {
-			err = errors.Join(err, e.endPause(ctx, id))
+		if exists(c.pauseMarker(id)) {
+			err = errors.Join(err, c.endPause(ctx, id))
 		}
 	}
 	return err

@@ -23,19 +23,19 @@ func TestPreparedAsRuncDoes(t *testing.T) {
 		must(t, err)
 		must(t, json.Unmarshal(b, &l.Record))
 		// On cgroup v2 they are programs, which are not compared.
-		if b, err = os.ReadFile(filepath.Join("/sys/fs/cgroup/devices", h.Cgroups.Path(101), "devices.list")); err == nil {
+		if b, err = os.ReadFile(filepath.Join("/sys/fs/cgroup/devices", h.cfg.Cgroups.Path(101), "devices.list")); err == nil {
 			l.Rules = string(b)
 		}
 		return l
 	}
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	created := read()
-	must(t, h.Kill(t.Context(), 101))
+	must(t, h.Lifecycle.Kill(t.Context(), 101))
 	images := filepath.Join(h.dir, "images")
 	must(t, os.Mkdir(images, 0o755))
-	must(t, h.PrepareRestore(t.Context(), s, images))
+	must(t, h.Migration.PrepareRestore(t.Context(), s, images))
 	prepared := read()
-	must(t, h.Settle(t.Context(), images))
+	must(t, h.Migration.Settle(t.Context(), images))
 
 	// What belongs to a process is written when there is one.
 	for _, name := range []string{"init_process_pid", "init_process_start", "created", "namespace_paths", "external_descriptors"} {

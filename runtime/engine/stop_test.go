@@ -12,10 +12,10 @@ import (
 // leave word of it, and nobody waits for the time to be over.
 func TestPID1IsAsked(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(`mkdir -p /opt /usr/local/sbin && cp /bin/busybox /opt/init
 		printf '#!/bin/sh\necho "$@" > /root/asked; poweroff\n' > /usr/local/sbin/init && chmod +x /usr/local/sbin/init`)
-	must(t, h.Stop(t.Context(), 101, time.Minute))
+	must(t, h.Lifecycle.Stop(t.Context(), 101, time.Minute))
 
 	for _, c := range []struct {
 		init       []string
@@ -25,10 +25,10 @@ func TestPID1IsAsked(t *testing.T) {
 		{[]string{"/bin/sh", "-c", "trap 'echo TERM > /root/asked; exit' TERM; echo app > /proc/1/comm; while :; do sleep 3600 & wait $!; done"}, "app", "TERM"},
 	} {
 		s.Init = c.init
-		must(t, h.Start(t.Context(), s))
+		must(t, h.Lifecycle.Start(t.Context(), s))
 		h.eventually("PID 1 being "+c.name, func() bool { return h.run("cat /proc/1/comm") == c.name })
 		began := time.Now()
-		must(t, h.Stop(t.Context(), 101, time.Minute))
+		must(t, h.Lifecycle.Stop(t.Context(), 101, time.Minute))
 		if asked, err := os.ReadFile(filepath.Join(h.layer(), "root/asked")); err != nil || strings.TrimSpace(string(asked)) != c.want {
 			t.Errorf("%q was asked with %q, %v", c.init, asked, err)
 		}

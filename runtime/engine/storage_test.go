@@ -18,7 +18,7 @@ import (
 func TestDiskLimit(t *testing.T) {
 	h, s := newHost(t)
 	s.Limits.Disk.Bytes = 32 << 20
-	must(t, h.Start(t.Context(), s))
+	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run("echo kept > /root/f")
 	const write = "dd if=/dev/urandom of=/root/big bs=1M count=40 conv=fsync 2>/dev/null && echo fits || echo full"
 	if got := h.run(write + "; rm /root/big; sync"); got != "full" {
@@ -29,33 +29,33 @@ func TestDiskLimit(t *testing.T) {
 		t.Errorf("df shows %v MiB, want 32", f)
 	}
 	saved := filepath.Join(h.dir, "copy.img")
-	c, err := h.CopyLayer(s, saved, false)
+	c, err := h.layers.CopyLayer(s, saved, false)
 	must(t, err)
-	must(t, h.WhileFrozen(t.Context(), 101, func() error { return c.Pass(t.Context(), true) }))
+	must(t, h.Checkpointer.WhileFrozen(t.Context(), 101, func() error { return c.Pass(t.Context(), true) }))
 	must(t, c.Finish())
 	h.run("echo later > /root/f; touch /root/big")
-	must(t, h.Stop(t.Context(), 101, 0))
+	must(t, h.Lifecycle.Stop(t.Context(), 101, 0))
 	h.looks()
 
 	full := s
 	full.Mounted = func(_ context.Context, root string) error {
 		return os.WriteFile(filepath.Join(root, "root/big"), make([]byte, 40<<20), 0o600)
 	}
-	if err := h.Start(t.Context(), full); !errors.Is(err, runtime.ErrOwnDisk) {
+	if err := h.Lifecycle.Start(t.Context(), full); !errors.Is(err, runtime.ErrOwnDisk) {
 		t.Errorf("a start without space says %v", err)
 	}
 	larger := s
 	larger.Limits.Disk.Bytes = 64 << 20
-	must(t, h.Start(t.Context(), larger))
+	must(t, h.Lifecycle.Start(t.Context(), larger))
 	if got := h.run("cat /root/f; " + write); got != "later\nfits" {
 		t.Errorf("with 64 MiB: %q", got)
 	}
-	if u, err := h.DiskUsage(101); err != nil || u.Bytes < 40<<20 || u.Bytes > 44<<20 {
+	if u, err := h.layers.DiskUsage(101); err != nil || u.Bytes < 40<<20 || u.Bytes > 44<<20 {
 		t.Errorf("40 MiB are counted as %+v: %v", u, err)
 	}
-	must(t, h.Stop(t.Context(), 101, 0))
-	_, err = h.NextLayer(t.Context(), s, saved)
-	must(t, errors.Join(err, h.ExchangeLayer(s), h.Start(t.Context(), s)))
+	must(t, h.Lifecycle.Stop(t.Context(), 101, 0))
+	_, err = h.layers.NextLayer(t.Context(), s, saved)
+	must(t, errors.Join(err, h.layers.ExchangeLayer(s), h.Lifecycle.Start(t.Context(), s)))
 	if got := h.run("cat /root/f; ls /root"); got != "kept\nf" {
 		t.Errorf("the copy contains %q", got)
 	}
@@ -64,11 +64,11 @@ func TestDiskLimit(t *testing.T) {
 // A container is thawed by the next agent if this one dies while it has the container frozen for a copy.
 func TestPauseEndsWithTheNextAgent(t *testing.T) {
 	h, s := newHost(t)
-	must(t, h.Start(t.Context(), s))
-	must(t, h.WhileFrozen(t.Context(), 101, func() error {
-		before, err := h.Status(101)
-		must(t, errors.Join(err, h.Setup(t.Context())))
-		if after, err := h.Status(101); err != nil || !before.Frozen || after.Frozen {
+	must(t, h.Lifecycle.Start(t.Context(), s))
+	must(t, h.Checkpointer.WhileFrozen(t.Context(), 101, func() error {
+		before, err := h.Inspector.Status(101)
+		must(t, errors.Join(err, h.Host.Setup(t.Context())))
+		if after, err := h.Inspector.Status(101); err != nil || !before.Frozen || after.Frozen {
 			t.Errorf("frozen before the next agent began: %v, afterwards: %v: %v", before.Frozen, after.Frozen, err)
 		}
 		return nil
@@ -78,7 +78,7 @@ func TestPauseEndsWithTheNextAgent(t *testing.T) {
 // layer returns the upper directory of container 101.
 func (h *host) layer() string {
 	h.Helper()
-	upper, err := h.Layer(101)
+	upper, err := h.layers.Layer(101)
 	must(h.T, err)
 	return upper
 }
@@ -86,13 +86,13 @@ func (h *host) layer() string {
 // looks reads what there is to know of a container that does not run. It must leave nothing mounted.
 func (h *host) looks() {
 	h.Helper()
-	log, err := h.Log(101)
+	log, err := h.Execer.Log(101)
 	must(h.T, err)
 	must(h.T, log.Close())
-	if u, err := h.DiskUsage(101); err != nil || u.Bytes == 0 {
+	if u, err := h.layers.DiskUsage(101); err != nil || u.Bytes == 0 {
 		h.Errorf("it takes %+v: %v", u, err)
 	}
-	if n, err := h.Need(runtime.Spec{ID: 101}); err != nil || n.Disk == 0 {
+	if n, err := h.Preflight.Need(runtime.Spec{ID: 101}); err != nil || n.Disk == 0 {
 		h.Errorf("it needs %+v: %v", n, err)
 	}
 	left, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(h.dir, "containers", "101")))

@@ -26,14 +26,14 @@ func (h *host) counting() func() int {
 
 func (h *host) suspension() runtime.Suspension {
 	h.Helper()
-	is, err := h.Suspension(101)
+	is, err := h.Suspender.Suspension(101)
 	must(h.T, err)
 	return is
 }
 
 func (h *host) running() bool {
 	h.Helper()
-	st, err := h.Status(101)
+	st, err := h.Inspector.Status(101)
 	must(h.T, err)
 	return st.Running
 }
@@ -41,29 +41,29 @@ func (h *host) running() bool {
 func TestSuspendAndResume(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	count := h.counting()
 	h.run("echo kept > /run/here")
 	for range 2 {
-		must(t, h.Suspend(ctx, s))
+		must(t, h.Suspender.Suspend(ctx, s))
 		stood := count()
 		if h.running() || h.suspension() != runtime.Suspended {
 			t.Fatalf("suspended it runs: %v, is kept: %q", h.running(), h.suspension())
 		}
-		must(t, h.Suspend(ctx, s)) // again
-		must(t, h.Start(ctx, s))
+		must(t, h.Suspender.Suspend(ctx, s)) // again
+		must(t, h.Lifecycle.Start(ctx, s))
 		h.eventually("it goes on", func() bool { return count() > stood })
 		if h.suspension() != "" || count() > stood+2000 || h.run("cat /run/here") != "kept" {
 			t.Errorf("it stood at %d and is at %d, kept: %q", stood, count(), h.suspension())
 		}
 	}
-	must(t, h.Suspend(ctx, s))
-	must(t, h.DropMemory(ctx, 101))
-	must(t, h.Start(ctx, s))
+	must(t, h.Suspender.Suspend(ctx, s))
+	must(t, h.Suspender.DropMemory(ctx, 101))
+	must(t, h.Lifecycle.Start(ctx, s))
 	if got := h.run("cat /run/here 2>/dev/null || echo booted"); got != "booted" {
 		t.Errorf("without its memory it has %q", got)
 	}
-	must(t, h.Destroy(ctx, 101))
+	must(t, h.Directories.Destroy(ctx, 101))
 	if left := h.leftovers(); len(left) > 0 {
 		t.Errorf("it has left %v", left)
 	}
@@ -73,9 +73,9 @@ func TestSuspendAndResume(t *testing.T) {
 func TestSuspendCutOff(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	count := h.counting()
-	saved, memory := h.Saved(101), h.MemoryDir(101)
+	saved, memory := h.Snapshots.Saved(101), h.Checkpointer.MemoryDir(101)
 
 	// While the memory was written: what there is of it is nothing, and it goes on.
 	must(t, os.MkdirAll(filepath.Join(saved, "memory.new/half"), 0o755))
@@ -83,36 +83,36 @@ func TestSuspendCutOff(t *testing.T) {
 		t.Fatal("half a memory counts")
 	}
 	// Behind that, before the processes were ended: it is suspended all the same.
-	must(t, h.Freeze(ctx, 101))
+	must(t, h.Checkpointer.Freeze(ctx, 101))
 	must(t, os.RemoveAll(filepath.Join(saved, "memory.new")))
-	must(t, h.SaveMemory(ctx, s, filepath.Join(saved, "memory.new")))
+	must(t, h.Checkpointer.SaveMemory(ctx, s, filepath.Join(saved, "memory.new")))
 	must(t, os.Rename(filepath.Join(saved, "memory.new"), memory))
 	stood := count()
-	must(t, h.Suspend(ctx, s))
+	must(t, h.Suspender.Suspend(ctx, s))
 	if h.running() || h.suspension() != runtime.Suspended {
 		t.Fatalf("it runs: %v, is kept: %q", h.running(), h.suspension())
 	}
 	// When the copy was made and held: it has not run, and is made again.
-	must(t, h.PrepareRestore(ctx, s, memory))
-	must(t, h.Restore(ctx, s, memory, nil, nil))
-	must(t, h.Start(ctx, s))
+	must(t, h.Migration.PrepareRestore(ctx, s, memory))
+	must(t, h.Migration.Restore(ctx, s, memory, nil, nil))
+	must(t, h.Lifecycle.Start(ctx, s))
 	h.eventually("it goes on", func() bool { return count() > stood })
 	// When the memory was marked as used up: what is held goes on.
-	must(t, h.Suspend(ctx, s))
+	must(t, h.Suspender.Suspend(ctx, s))
 	stood = count()
-	must(t, h.PrepareRestore(ctx, s, memory))
-	must(t, h.Restore(ctx, s, memory, nil, nil))
-	must(t, h.Checkpoints.Settle(ctx, memory))
+	must(t, h.Migration.PrepareRestore(ctx, s, memory))
+	must(t, h.Migration.Restore(ctx, s, memory, nil, nil))
+	must(t, h.cfg.Checkpoints.Settle(ctx, memory))
 	must(t, os.Rename(memory, filepath.Join(saved, "memory.old")))
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	h.eventually("it goes on", func() bool { return count() > stood })
 	if h.suspension() != "" {
 		t.Errorf("its memory is still kept: %q", h.suspension())
 	}
 	// And when its host went down then: it has to boot.
-	must(t, h.Kill(ctx, 101))
+	must(t, h.Lifecycle.Kill(ctx, 101))
 	must(t, os.Mkdir(filepath.Join(saved, "memory.old"), 0o755))
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	if got := h.run("cat /proc/1/comm"); got != "init" || h.suspension() != "" {
 		t.Errorf("inside runs %q, kept: %q", got, h.suspension())
 	}
@@ -122,21 +122,21 @@ func TestSuspendCutOff(t *testing.T) {
 func TestBadMemory(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	h.counting() // its init has opened its own streams by then
-	must(t, h.Suspend(ctx, s))
-	image := filepath.Join(h.MemoryDir(101), "inventory.img")
+	must(t, h.Suspender.Suspend(ctx, s))
+	image := filepath.Join(h.Checkpointer.MemoryDir(101), "inventory.img")
 	good, err := os.ReadFile(image)
 	must(t, err)
 	must(t, os.WriteFile(image, []byte("nonsense"), 0o600))
-	if err := h.Start(ctx, s); err == nil || !strings.Contains(err.Error(), "memory, which is kept") {
+	if err := h.Lifecycle.Start(ctx, s); err == nil || !strings.Contains(err.Error(), "memory, which is kept") {
 		t.Fatalf("it resumed from nonsense: %v", err)
 	}
 	if h.running() || h.suspension() != runtime.Suspended {
 		t.Fatalf("it runs: %v, is kept: %q", h.running(), h.suspension())
 	}
 	must(t, os.WriteFile(image, good, 0o644))
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	if !h.running() {
 		t.Error("it does not run")
 	}
@@ -146,11 +146,12 @@ func TestBadMemory(t *testing.T) {
 func TestSuspendRefused(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
-	must(t, h.Start(ctx, s))
+	must(t, h.Lifecycle.Start(ctx, s))
 	count := h.counting()
-	whole := h.Checkpoints
-	h.Checkpoints = failing{whole}
-	if err := h.Suspend(ctx, s); err == nil {
+	whole := h.cfg.Checkpoints
+	h.cfg.Checkpoints = failing{whole}
+	h.rewire()
+	if err := h.Suspender.Suspend(ctx, s); err == nil {
 		t.Fatal("it was suspended without a checkpoint")
 	}
 	stood := count()
@@ -158,8 +159,9 @@ func TestSuspendRefused(t *testing.T) {
 	if h.suspension() != "" {
 		t.Error("half of its memory is kept")
 	}
-	h.Checkpoints = whole
-	must(t, h.Suspend(ctx, s))
+	h.cfg.Checkpoints = whole
+	h.rewire()
+	must(t, h.Suspender.Suspend(ctx, s))
 }
 
 // failing is a checkpointer on a full disk.

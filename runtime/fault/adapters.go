@@ -14,6 +14,9 @@ import (
 // Roots passes roots.* points.
 func (in *Injector) Roots(r runtime.Roots) runtime.Roots { return roots{r, in} }
 
+// Layers passes roots.* points.
+func (in *Injector) Layers(l runtime.Layers) runtime.Layers { return layers{l, in} }
+
 // Network passes network.* points.
 func (in *Injector) Network(n runtime.Network) runtime.Network { return network{n, in} }
 
@@ -60,36 +63,41 @@ func (r roots) Mount(ctx context.Context, s runtime.Spec, template string) (stri
 func (r roots) Unmount(id int) error { return r.in.done("roots.unmount", r.Roots.Unmount(id)) }
 func (r roots) Remove(id int) error  { return r.in.done("roots.remove", r.Roots.Remove(id)) }
 
-func (r roots) CopyLayer(s runtime.Spec, to string, exclude []string) (runtime.LayerCopy, error) {
-	c, err := r.Roots.CopyLayer(s, to, exclude)
+type layers struct {
+	runtime.Layers
+	in *Injector
+}
+
+func (l layers) CopyLayer(s runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error) {
+	c, err := l.Layers.CopyLayer(s, to, withMemory)
 	if err != nil {
 		return nil, err
 	}
-	return layerCopy{c, r.in}, nil
+	return layerCopy{c, l.in}, nil
 }
 
-func (r roots) Next(ctx context.Context, s runtime.Spec, from string) (string, error) {
-	upper, err := r.Roots.Next(ctx, s, from)
-	return upper, r.in.done("roots.next", err)
+func (l layers) NextLayer(ctx context.Context, s runtime.Spec, from string) (string, error) {
+	upper, err := l.Layers.NextLayer(ctx, s, from)
+	return upper, l.in.done("roots.next", err)
 }
 
-func (r roots) ReadDisks(s runtime.Spec, volumes, exclude []string) ([]runtime.Disk, error) {
-	if err := r.in.At("roots.read"); err != nil {
+func (l layers) ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error) {
+	if err := l.in.At("roots.read"); err != nil {
 		return nil, err
 	}
-	return r.Roots.ReadDisks(s, volumes, exclude)
+	return l.Layers.ReadDisks(s, volumes, withMemory)
 }
 
-func (r roots) WriteNext(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
-	image, err := r.Roots.WriteNext(ctx, id, size)
-	if err = r.in.done("roots.write", err); err != nil && image.File != nil {
+func (l layers) WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
+	image, err := l.Layers.WriteNextLayer(ctx, id, size)
+	if err = l.in.done("roots.write", err); err != nil && image.File != nil {
 		image.Close()
 	}
 	return image, err
 }
 
-func (r roots) Exchange(s runtime.Spec) error {
-	return r.in.done("roots.exchange", r.Roots.Exchange(s))
+func (l layers) ExchangeLayer(s runtime.Spec) error {
+	return l.in.done("roots.exchange", l.Layers.ExchangeLayer(s))
 }
 
 type layerCopy struct {

@@ -4,13 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // mountFolders mounts folders of the host beside the root, with the container's ids, so that what its root writes is
@@ -103,4 +106,68 @@ func (r *Roots) unmountFolders(id int) error {
 		}
 	}
 	return unix.Rmdir(top)
+}
+
+// mountVolume mounts a volume for a container (idempotent).
+func (r *Roots) mountVolume(spec runtime.Spec, f runtime.Folder, to string) error {
+	if mounted, err := r.folderMounted(spec.ID, to); err != nil || mounted {
+		if minor, _ := minorOf(to); err == nil && minor != r.storage.Device(r.volumes.image(f.Source)) {
+			return mountsChanged(f)
+		}
+		return err
+	}
+	if err := r.volumes.create(f.Source, volumeLimit(spec, f.Source)); err != nil {
+		return err
+	}
+	// The whole image is mounted among the folders for a moment, where unmountFolders finds it after a crash.
+	whole := to + ".image"
+	if err := errors.Join(r.storage.Unmount(whole), os.MkdirAll(whole, 0o700)); err != nil {
+		return err
+	}
+	defer os.Remove(whole)
+	if err := r.mountVolumeImage(spec, f, whole); err != nil {
+		return err
+	}
+	f.Source = filepath.Join(whole, volumeData)
+	err := errors.Join(os.Chmod(whole, 0o700), makeDirs(whole, dir{volumeData, 0o755}))
+	if err == nil {
+		err = r.bindFolder(spec, f, to)
+	}
+	return errors.Join(err, loop.Unmount(whole))
+}
+
+// The loop devices of volumes have minor numbers from two ranges: one that the cluster allocates, and one from which
+// a volume gets a random number if its own is in use.
+const (
+	allocatedMinors = 8192
+	randomMinors    = (1<<20-loop.FirstMinor)/loop.MinorStep - allocatedMinors
+)
+
+func volumeMinor(index int) uint32 { return uint32(loop.FirstMinor + loop.MinorStep*index) }
+
+func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.Folder, at string) error {
+	image, limit := r.volumes.image(f.Source), runtime.Space{Bytes: f.Size}
+	random := func() uint32 { return volumeMinor(allocatedMinors + rand.IntN(randomMinors)) }
+	minor, required := volumeMinor(f.DeviceIndex%allocatedMinors), false
+	if r.devices.Shared() { // the other clusters of this kernel allocate the same numbers
+		minor = random()
+	}
+	if spec.Identity != nil && spec.Identity.Volumes[f.Source] != 0 {
+		minor, required = spec.Identity.Volumes[f.Source], spec.Identity.Required
+	}
+	for deadline := time.Now().Add(busyWait); ; {
+		err := r.storage.Mount(image, at, minor, limit)
+		switch {
+		case !errors.Is(err, runtime.ErrDeviceTaken):
+			return err
+		case time.Now().After(deadline):
+			return volumeDeviceTaken(f.Source, minor)
+		case required:
+		case r.storage.Device(image) >= loop.FirstMinor: // another container uses the volume
+			minor = r.storage.Device(image)
+		default:
+			minor = random()
+		}
+		time.Sleep(5 * time.Millisecond) // a previous mount of the image may be about to end
+	}
 }

@@ -23,7 +23,7 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 		return id, err
 	}
 	for _, f := range spec.Folders {
-		if minor := r.storage.Device(r.volumeImage(f.Source)); f.Moves() && minor != 0 {
+		if minor := r.storage.Device(r.volumes.image(f.Source)); f.Moves() && minor != 0 {
 			id.Volumes[f.Source] = minor
 		}
 	}
@@ -60,7 +60,7 @@ func (r *Roots) CheckIdentity(want runtime.Identity, template string) error {
 		return rootDeviceTaken(want.Root)
 	}
 	for _, name := range slices.Sorted(maps.Keys(want.Volumes)) {
-		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) && r.storage.Device(r.volumeImage(name)) != minor {
+		if minor := want.Volumes[name]; !r.storage.DeviceFree(minor) && r.storage.Device(r.volumes.image(name)) != minor {
 			return volumeDeviceTaken(name, minor)
 		}
 	}

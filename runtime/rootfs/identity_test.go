@@ -46,10 +46,10 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	id, err := a.Identity(s, template)
 	must(t, err)
 
-	disks, err := a.ReadDisks(s, []string{"data.1"}, nil)
+	disks, err := NewLayers(a, nil).ReadDisks(s, []string{"data.1"}, true)
 	must(t, err)
 	from := blockcopy.NewSender(disks...)
-	images, err := b.WriteDisks(s, []string{"data.1"}, from.Sizes())
+	images, err := NewLayers(b, nil).WriteDisks(s, []string{"data.1"}, from.Sizes())
 	must(t, err)
 	c := blockcopy.Local{From: from, To: blockcopy.NewReceiver(from.Sizes(), images...)}
 	must(t, errors.Join(c.Pass(t.Context(), true), c.Close()))

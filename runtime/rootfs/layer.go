@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 
@@ -23,64 +24,37 @@ const (
 	workDir   = "work"  // in an image: overlayfs's own files
 )
 
-// createLayer creates an empty private layer if the container has none.
-func (r *Roots) createLayer(spec runtime.Spec) error {
-	if err := r.Create(spec.ID); err != nil {
-		return err
-	}
-	if err := r.storage.Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
-		return fmt.Errorf("create the private layer of container %d: %w", spec.ID, err)
-	}
-	return nil
+// Layers measures, resizes, copies and replaces private layers. It implements runtime.Layers.
+type Layers struct {
+	roots    *Roots
+	volumes  *Volumes
+	storage  runtime.Storage
+	volatile []string // directories of a layer's image that a boot empties
+	log      *slog.Logger
 }
 
-// openLayer creates the private layer if needed and mounts it.
-func (r *Roots) openLayer(spec runtime.Spec) error {
-	if err := r.createLayer(spec); err != nil {
-		return err
-	}
-	return r.mountImage(r.path(spec.ID, runtime.LayerImage), r.path(spec.ID, layerDir), spec.Limits.Disk)
-}
+var _ runtime.Layers = (*Layers)(nil)
 
-// mountImage mounts the image of a layer (idempotent) and gives a new one its directories.
-func (r *Roots) mountImage(image, at string, limit runtime.Space) error {
-	mounted, err := mountinfo.Mounted(at)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = os.Mkdir(at, 0o700)
+// NewLayers returns the layers of the given roots. Volatile lists the directories that a boot empties.
+func NewLayers(r *Roots, volatile []runtime.Dir) *Layers {
+	l := &Layers{roots: r, volumes: r.volumes, storage: r.storage, log: r.log}
+	for _, d := range volatile {
+		l.volatile = append(l.volatile, filepath.Join(upperDir, d.Path))
 	}
-	if err == nil && !mounted {
-		err = r.storage.Mount(image, at, 0, limit)
-	}
-	if _, missing := os.Lstat(filepath.Join(at, workDir)); err == nil && missing != nil {
-		err = errors.Join(os.Chmod(at, 0o700), makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755}))
-	}
-	return err
+	return l
 }
 
 // Layer implements runtime.Layers.
-func (r *Roots) Layer(id int) (string, error) {
-	if err := r.mountImage(r.path(id, runtime.LayerImage), r.path(id, layerDir), runtime.Space{}); err != nil {
+func (l *Layers) Layer(id int) (string, error) {
+	if err := l.roots.mountImage(l.roots.path(id, runtime.LayerImage), l.roots.path(id, layerDir), runtime.Space{}); err != nil {
 		return "", fmt.Errorf("mount the layer of container %d: %w", id, err)
 	}
-	return r.path(id, layerDir, upperDir), nil
+	return l.roots.path(id, layerDir, upperDir), nil
 }
 
-// DiskMounts returns the mount points of a container's layer and volumes, as far as they are mounted.
-func (r *Roots) DiskMounts(id int) []string {
-	folders, _ := filepath.Glob(r.path(id, "folders", "*")) // the pattern is valid
-	var mounts []string
-	for _, at := range append([]string{r.path(id, layerDir)}, folders...) {
-		var st unix.Stat_t
-		if mounted, _ := mountinfo.Mounted(at); mounted && unix.Stat(at, &st) == nil && unix.Major(st.Dev) == 7 {
-			mounts = append(mounts, at)
-		}
-	}
-	return mounts
-}
-
-// Look implements runtime.Layers.
-func (r *Roots) Look(id int) (*os.File, error) {
-	root, err := r.storage.Open(r.path(id, runtime.LayerImage))
+// OpenLayer implements runtime.Layers.
+func (l *Layers) OpenLayer(id int) (*os.File, error) {
+	root, err := l.storage.Open(l.roots.path(id, runtime.LayerImage))
 	if err != nil {
 		return nil, fmt.Errorf("open the layer of container %d: %w", id, err)
 	}
@@ -103,9 +77,9 @@ func openDir(parent *os.File, name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// Usage implements runtime.Layers.
-func (r *Roots) Usage(id int) (runtime.DiskUsage, error) {
-	u, err := r.storage.Usage(r.path(id, runtime.LayerImage))
+// DiskUsage implements runtime.Layers.
+func (l *Layers) DiskUsage(id int) (runtime.DiskUsage, error) {
+	u, err := l.storage.Usage(l.roots.path(id, runtime.LayerImage))
 	if err != nil {
 		return u, fmt.Errorf("measure the disk of container %d: %w", id, err)
 	}
@@ -115,9 +89,9 @@ func (r *Roots) Usage(id int) (runtime.DiskUsage, error) {
 // nearlyFull is the free space, in bytes, below which most writes that fail do so because of the limit.
 const nearlyFull = 2 << 20
 
-// Full implements runtime.Layers.
-func (r *Roots) Full(id int) error {
-	for _, at := range []string{r.path(id, layerDir), r.path(id, nextDir)} {
+// DiskFull implements runtime.Layers.
+func (l *Layers) DiskFull(id int) error {
+	for _, at := range []string{l.roots.path(id, layerDir), l.roots.path(id, nextDir)} {
 		var st unix.Statfs_t
 		switch mounted, _ := mountinfo.Mounted(at); {
 		case !mounted || unix.Statfs(at, &st) != nil:
@@ -130,80 +104,77 @@ func (r *Roots) Full(id int) error {
 	return nil
 }
 
-// Limit implements runtime.Layers.
-func (r *Roots) Limit(id int, limit runtime.Space) error {
-	if err := r.storage.Resize(r.path(id, runtime.LayerImage), limit, true); err != nil {
+// Blame wraps a disk-full error in runtime.ErrOwnDisk or ErrOwnFiles if the container has hit its own limit. Call it
+// before deleting what was written.
+func (l *Layers) Blame(id int, err error) error {
+	if !runtime.Full(err) {
+		return err
+	}
+	if own := l.DiskFull(id); own != nil {
+		return fmt.Errorf("%w: %w", own, err)
+	}
+	return err
+}
+
+// SetLimit implements runtime.Layers.
+func (l *Layers) SetLimit(id int, limit runtime.Space) error {
+	if err := l.storage.Resize(l.roots.path(id, runtime.LayerImage), limit, true); err != nil {
 		return fmt.Errorf("limit the disk of container %d: %w", id, err)
 	}
 	return nil
 }
 
 // Resize implements runtime.Layers. It leaves out images that do not exist yet.
-func (r *Roots) Resize(spec runtime.Spec) error {
-	if err := r.refuseShown(spec.ID); err != nil {
+func (l *Layers) Resize(spec runtime.Spec) error {
+	if err := l.roots.refuseShown(spec.ID); err != nil {
 		return err
 	}
-	err := r.storage.Resize(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false)
+	err := l.storage.Resize(l.roots.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("resize the disk of container %d: %w", spec.ID, err)
 	}
-	r.volumes.Lock()
-	defer r.volumes.Unlock()
-	for _, f := range spec.Folders {
-		if !f.Moves() {
-			continue
-		}
-		image := r.volumeImage(f.Source)
-		err := r.storage.Resize(image, runtime.Space{Bytes: f.Size}, r.storage.Device(image) != 0) // another container may use it
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("resize the volume %s: %w", f.Source, err)
-		}
-	}
-	return nil
+	return l.volumes.resize(spec.Folders)
 }
 
 // NextImage implements runtime.Layers.
-func (r *Roots) NextImage(id int) (string, error) {
-	return r.path(id, nextImage), errors.Join(r.Create(id), r.DropNext(id))
+func (l *Layers) NextImage(id int) (string, error) {
+	return l.roots.path(id, nextImage), errors.Join(l.roots.Create(id), l.DropNextLayer(id))
 }
 
-// Next implements runtime.Layers.
-func (r *Roots) Next(ctx context.Context, spec runtime.Spec, from string) (upper string, err error) {
+// NextLayer implements runtime.Layers.
+func (l *Layers) NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error) {
 	id := spec.ID
-	image, err := r.NextImage(id)
+	image, err := l.NextImage(id)
 	if err == nil && from == "" {
-		err = r.storage.Create(image, spec.Limits.Disk)
+		err = l.storage.Create(image, spec.Limits.Disk)
 	} else if err == nil {
-		err = r.copyIdle(ctx, from, image)
+		err = l.copyIdle(ctx, from, image)
 	}
 	if err == nil {
-		err = r.mountImage(image, r.path(id, nextDir), runtime.Space{})
+		err = l.roots.mountImage(image, l.roots.path(id, nextDir), runtime.Space{})
 	}
 	if err != nil {
-		return "", fmt.Errorf("create the next layer of container %d: %w", id, errors.Join(err, r.DropNext(id)))
+		return "", fmt.Errorf("create the next layer of container %d: %w", id, errors.Join(err, l.DropNextLayer(id)))
 	}
-	return r.path(id, nextDir, upperDir), nil
+	return l.roots.path(id, nextDir, upperDir), nil
 }
 
-// DropNext implements runtime.Layers.
-func (r *Roots) DropNext(id int) error {
-	return errors.Join(r.storage.Unmount(r.path(id, nextDir)), r.storage.Remove(r.path(id, nextImage)))
+// DropNextLayer implements runtime.Layers.
+func (l *Layers) DropNextLayer(id int) error {
+	return errors.Join(l.storage.Unmount(l.roots.path(id, nextDir)), l.storage.Remove(l.roots.path(id, nextImage)))
 }
 
-// Exchange implements runtime.Layers.
-func (r *Roots) Exchange(spec runtime.Spec) error {
-	if r.Mounted(spec.ID) {
-		return fmt.Errorf("the root of container %d is mounted: unmount it before its layer is exchanged", spec.ID)
-	}
-	if err := r.exchange(spec); err != nil {
+// ExchangeLayer implements runtime.Layers.
+func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
+	if err := l.exchange(spec); err != nil {
 		return fmt.Errorf("exchange the layer of container %d: %w", spec.ID, err)
 	}
 	return nil
 }
 
-func (r *Roots) exchange(spec runtime.Spec) error {
-	layer, next := r.path(spec.ID, runtime.LayerImage), r.path(spec.ID, nextImage)
-	if err := r.Unmount(spec.ID); err != nil {
+func (l *Layers) exchange(spec runtime.Spec) error {
+	layer, next := l.roots.path(spec.ID, runtime.LayerImage), l.roots.path(spec.ID, nextImage)
+	if err := l.roots.Unmount(spec.ID); err != nil {
 		return err
 	}
 	// The space of a layer that exists becomes free only with the rename, so the new one reserves its own afterwards.
@@ -212,25 +183,25 @@ func (r *Roots) exchange(spec runtime.Spec) error {
 	if missing != nil {
 		first = spec.Limits.Disk
 	}
-	if err := r.reserve(next, first); err != nil {
+	if err := l.reserve(next, first); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Rename(next, layer), syncDir(r.path(spec.ID))); err != nil {
+	if err := errors.Join(os.Rename(next, layer), syncDir(l.roots.path(spec.ID))); err != nil {
 		return err
 	}
-	if err := r.reserve(layer, spec.Limits.Disk); err != nil {
-		r.log.Warn("failed to reserve the space of a new layer", "container", spec.ID, "error", err)
+	if err := l.reserve(layer, spec.Limits.Disk); err != nil {
+		l.log.Warn("failed to reserve the space of a new layer", "container", spec.ID, "error", err)
 	}
 	return nil
 }
 
 // reserve waits until an image is unmounted, reserves its space if it has a limit, and writes it to disk.
-func (r *Roots) reserve(image string, limit runtime.Space) error {
+func (l *Layers) reserve(image string, limit runtime.Space) error {
 	info, err := os.Stat(image)
 	if err != nil {
 		return err
 	}
-	raw, err := r.storage.Write(image, info.Size(), limit)
+	raw, err := l.storage.Write(image, info.Size(), limit)
 	if err != nil {
 		return err
 	}
@@ -245,12 +216,16 @@ func syncDir(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// dropIndex removes what a mounted layer records about the inodes of its template: the overlay's index and each
-// file's origin. The origin of the top directory goes last, so that a crash makes the next mount start over.
-func dropIndex(layer string) error {
-	work := filepath.Join(layer, workDir)
-	if err := errors.Join(os.RemoveAll(work), makeDirs(layer, dir{workDir, 0o755})); err != nil {
-		return err
+// MissingLayer implements runtime.Directories.
+func (l *Layers) MissingLayer(id int) (string, error) {
+	return missing(l.roots.path(id, runtime.LayerImage))
+}
+
+// missing returns the path if it does not exist.
+func missing(path string) (string, error) {
+	_, err := os.Stat(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return path, nil
 	}
-	return runtime.DropOverlayOrigins(filepath.Join(layer, upperDir))
+	return "", err
 }

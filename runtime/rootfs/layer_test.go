@@ -14,10 +14,10 @@ import (
 )
 
 // save copies the layer of container 101 to a new image and returns its name.
-func save(t *testing.T, r *Roots, exclude ...string) string {
+func save(t *testing.T, r *Roots, volatile ...runtime.Dir) string {
 	t.Helper()
 	image := filepath.Join(t.TempDir(), runtime.LayerImage)
-	c, err := r.CopyLayer(spec(101), image, exclude)
+	c, err := NewLayers(r, volatile).CopyLayer(spec(101), image, false)
 	must(t, err)
 	must(t, errors.Join(c.Pass(t.Context(), true), c.Finish(), c.Close()))
 	return image
@@ -30,19 +30,20 @@ func TestExchangeWithACopy(t *testing.T) {
 	for _, name := range []string{"file", "run/state"} {
 		must(t, os.WriteFile(filepath.Join(root, name), []byte("old"), 0o600))
 	}
-	saved := save(t, r, "run")
+	saved := save(t, r, runtime.Dir{Path: "run"})
 	must(t, os.WriteFile(filepath.Join(root, "file"), []byte("new"), 0o600))
-	_, err := r.Next(t.Context(), spec(101), saved)
+	l := NewLayers(r, nil)
+	_, err := l.NextLayer(t.Context(), spec(101), saved)
 	must(t, err)
-	if r.Exchange(spec(101)) == nil || read(t, filepath.Join(root, "file")) != "new" {
-		t.Error("the layer of a mounted root was exchanged")
+	if read(t, filepath.Join(root, "file")) != "new" {
+		t.Error("the next layer replaced the current one too early")
 	}
-	must(t, errors.Join(r.Unmount(101), r.Exchange(spec(101))))
+	must(t, l.ExchangeLayer(spec(101)))
 	root = mount(t, r, spec(101), template)
 	if _, err := os.Stat(filepath.Join(root, "run/state")); !errors.Is(err, fs.ErrNotExist) || read(t, filepath.Join(root, "file")) != "old" {
 		t.Errorf("the copy has an excluded file, or not the old contents: %v", err)
 	}
-	if must(t, r.Unmount(101)); r.Exchange(spec(101)) == nil {
+	if must(t, r.Unmount(101)); l.ExchangeLayer(spec(101)) == nil {
 		t.Error("the layer was exchanged for one that does not exist")
 	}
 }
@@ -50,19 +51,20 @@ func TestExchangeWithACopy(t *testing.T) {
 func TestPark(t *testing.T) {
 	r, template := fixture(t)
 	must(t, os.WriteFile(filepath.Join(mount(t, r, spec(101), template), "file"), []byte("kept"), 0o600))
-	if bytes, err := r.Park(101, nil); err != nil || bytes == 0 || bytes > 16<<20 {
+	l := NewLayers(r, nil)
+	if bytes, err := l.Park(101, nil); err != nil || bytes == 0 || bytes > 16<<20 {
 		t.Fatalf("a nearly empty layer takes %d bytes when it is parked: %v", bytes, err)
 	}
-	if path, _ := r.MissingLayer(101); path == "" {
+	if path, _ := l.MissingLayer(101); path == "" {
 		t.Error("a parked layer is still the container's")
 	}
-	must(t, r.Unpark(101))
+	must(t, l.Unpark(101))
 	if got := read(t, filepath.Join(mount(t, r, spec(101), template), "file")); got != "kept" {
 		t.Errorf("the file contains %q", got)
 	}
-	_, err := r.Park(101, nil)
+	_, err := l.Park(101, nil)
 	must(t, err)
-	if open(t, r.dir).Unpark(101) == nil {
+	if NewLayers(open(t, r.dir), nil).Unpark(101) == nil {
 		t.Error("a parked layer has outlived its process")
 	}
 }
@@ -87,13 +89,13 @@ func TestVolumes(t *testing.T) {
 		t.Error("a mounted volume was taken for another one")
 	}
 	must(t, errors.Join(r.Unmount(101), r.Unmount(102)))
-	if names, err := open(t, r.dir).Volumes(); err != nil || !slices.Equal(names, []string{"data.1"}) {
+	if names, err := open(t, r.dir).Volumes().Volumes(); err != nil || !slices.Equal(names, []string{"data.1"}) {
 		t.Errorf("the volumes are %v: %v", names, err)
 	}
-	rest, err := r.DropVolume("data.1")
+	rest, err := r.Volumes().DropVolume("data.1")
 	must(t, err)
 	must(t, rest())
-	if path, _ := r.MissingVolume("data.1"); path == "" {
+	if path, _ := r.Volumes().MissingVolume("data.1"); path == "" {
 		t.Error("a deleted volume is still there")
 	}
 }

@@ -55,9 +55,8 @@ type Roots struct {
 	dir     string
 	storage runtime.Storage
 	devices *anondev.Pool
+	volumes *Volumes
 	log     *slog.Logger
-
-	volumes sync.Mutex // several containers may create or resize a volume at once
 
 	mu   sync.Mutex
 	maps map[int]mapping // by container, from the first mount of its root on
@@ -84,6 +83,7 @@ func New(c Config) (*Roots, error) {
 		}
 	}
 	r := &Roots{dir: dir, storage: c.Storage, devices: c.Devices, log: log, maps: map[int]mapping{}}
+	r.volumes = &Volumes{dir: dir, storage: c.Storage}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("list container roots: %w", err)
@@ -98,6 +98,9 @@ func New(c Config) (*Roots, error) {
 	}
 	return r, nil
 }
+
+// Volumes returns the volumes that are stored next to the roots.
+func (r *Roots) Volumes() *Volumes { return r.volumes }
 
 // path of a part of a container's directory.
 func (r *Roots) path(id int, part ...string) string {
@@ -307,4 +310,74 @@ func (r *Roots) Remove(id int) error {
 		return fmt.Errorf("delete the root of container %d: %w", id, err)
 	}
 	return nil
+}
+
+// MoveOut implements runtime.Directories.
+func (r *Roots) MoveOut(id int, to string) error {
+	if err := errors.Join(r.Unmount(id), r.hideAll(id, true)); err != nil {
+		return err
+	}
+	r.forgetMap(id)
+	r.devices.Forget(id)
+	if err := os.Rename(r.path(id), to); err != nil {
+		return fmt.Errorf("move the directory of container %d: %w", id, err)
+	}
+	return nil
+}
+
+// createLayer creates an empty private layer if the container has none.
+func (r *Roots) createLayer(spec runtime.Spec) error {
+	if err := r.Create(spec.ID); err != nil {
+		return err
+	}
+	if err := r.storage.Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
+		return fmt.Errorf("create the private layer of container %d: %w", spec.ID, err)
+	}
+	return nil
+}
+
+// openLayer creates the private layer if needed and mounts it.
+func (r *Roots) openLayer(spec runtime.Spec) error {
+	if err := r.createLayer(spec); err != nil {
+		return err
+	}
+	return r.mountImage(r.path(spec.ID, runtime.LayerImage), r.path(spec.ID, layerDir), spec.Limits.Disk)
+}
+
+// mountImage mounts the image of a layer (idempotent) and gives a new one its directories.
+func (r *Roots) mountImage(image, at string, limit runtime.Space) error {
+	mounted, err := mountinfo.Mounted(at)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = os.Mkdir(at, 0o700)
+	}
+	if err == nil && !mounted {
+		err = r.storage.Mount(image, at, 0, limit)
+	}
+	if _, missing := os.Lstat(filepath.Join(at, workDir)); err == nil && missing != nil {
+		err = errors.Join(os.Chmod(at, 0o700), makeDirs(at, dir{upperDir, 0o755}, dir{workDir, 0o755}))
+	}
+	return err
+}
+
+// DiskMounts returns the mount points of a container's layer and volumes, as far as they are mounted.
+func (r *Roots) DiskMounts(id int) []string {
+	folders, _ := filepath.Glob(r.path(id, "folders", "*")) // the pattern is valid
+	var mounts []string
+	for _, at := range append([]string{r.path(id, layerDir)}, folders...) {
+		var st unix.Stat_t
+		if mounted, _ := mountinfo.Mounted(at); mounted && unix.Stat(at, &st) == nil && unix.Major(st.Dev) == 7 {
+			mounts = append(mounts, at)
+		}
+	}
+	return mounts
+}
+
+// dropIndex removes what a mounted layer records about the inodes of its template: the overlay's index and each
+// file's origin. The origin of the top directory goes last, so that a crash makes the next mount start over.
+func dropIndex(layer string) error {
+	work := filepath.Join(layer, workDir)
+	if err := errors.Join(os.RemoveAll(work), makeDirs(layer, dir{workDir, 0o755})); err != nil {
+		return err
+	}
+	return runtime.DropOverlayOrigins(filepath.Join(layer, upperDir))
 }

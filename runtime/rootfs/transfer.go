@@ -13,28 +13,28 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// inImage converts directories of a container's root to directories of its layer's image.
-func inImage(dirs []string) (out []string) {
-	for _, d := range dirs {
-		out = append(out, filepath.Join(upperDir, d))
+// excluded returns the directories of a layer's image that a copy leaves out.
+func (l *Layers) excluded(withMemory bool) []string {
+	if withMemory {
+		return nil
 	}
-	return out
+	return l.volatile
 }
 
-// ReadDisks implements runtime.Transfers.
-func (r *Roots) ReadDisks(spec runtime.Spec, volumes, exclude []string) ([]runtime.Disk, error) {
-	if err := r.createLayer(spec); err != nil {
+// ReadDisks implements runtime.Layers.
+func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error) {
+	if err := l.roots.createLayer(spec); err != nil {
 		return nil, err
 	}
-	layer, err := r.storage.Read(r.path(spec.ID, runtime.LayerImage), inImage(exclude)...)
+	layer, err := l.storage.Read(l.roots.path(spec.ID, runtime.LayerImage), l.excluded(withMemory)...)
 	if err != nil {
 		return nil, fmt.Errorf("read the layer of container %d: %w", spec.ID, err)
 	}
 	disks := []runtime.Disk{layer}
 	for _, name := range volumes {
 		var volume runtime.Disk
-		if err = r.createVolume(name, volumeLimit(spec, name)); err == nil {
-			volume, err = r.storage.Read(r.volumeImage(name))
+		if err = l.volumes.create(name, volumeLimit(spec, name)); err == nil {
+			volume, err = l.storage.Read(l.volumes.image(name))
 		}
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("read the volume %s: %w", name, err), blockcopy.NewSender(disks...).Close())
@@ -44,23 +44,23 @@ func (r *Roots) ReadDisks(spec runtime.Spec, volumes, exclude []string) ([]runti
 	return disks, nil
 }
 
-// WriteDisks implements runtime.Transfers.
-func (r *Roots) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) ([]runtime.RawImage, error) {
+// WriteDisks implements runtime.Layers.
+func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) ([]runtime.RawImage, error) {
 	if len(sizes) != 1+len(volumes) {
 		return nil, fmt.Errorf("container %d has %d disks, not %d", spec.ID, 1+len(volumes), len(sizes))
 	}
-	if err := r.Create(spec.ID); err != nil {
+	if err := l.roots.Create(spec.ID); err != nil {
 		return nil, err
 	}
-	layer, err := r.storage.Write(r.path(spec.ID, runtime.LayerImage), sizes[0], spec.Limits.Disk)
+	layer, err := l.storage.Write(l.roots.path(spec.ID, runtime.LayerImage), sizes[0], spec.Limits.Disk)
 	if err != nil {
 		return nil, fmt.Errorf("write the layer of container %d: %w", spec.ID, err)
 	}
 	images := []runtime.RawImage{layer}
 	for i, name := range volumes {
 		var volume runtime.RawImage
-		if err = r.volumeDir(name); err == nil {
-			volume, err = r.storage.Write(r.volumeImage(name), sizes[1+i], volumeLimit(spec, name))
+		if err = l.volumes.createDir(name); err == nil {
+			volume, err = l.storage.Write(l.volumes.image(name), sizes[1+i], volumeLimit(spec, name))
 		}
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("write the volume %s: %w", name, err), blockcopy.NewReceiver(sizes, images...).Close())
@@ -70,25 +70,25 @@ func (r *Roots) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) (
 	return images, nil
 }
 
-// WriteNext implements runtime.Transfers.
-func (r *Roots) WriteNext(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
-	next, err := r.NextImage(id)
-	if _, missing := os.Lstat(r.path(id, runtime.LayerImage)); err == nil && missing == nil {
-		err = r.copyIdle(ctx, r.path(id, runtime.LayerImage), next)
+// WriteNextLayer implements runtime.Layers.
+func (l *Layers) WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
+	next, err := l.NextImage(id)
+	if _, missing := os.Lstat(l.roots.path(id, runtime.LayerImage)); err == nil && missing == nil {
+		err = l.copyIdle(ctx, l.roots.path(id, runtime.LayerImage), next)
 	}
 	if err != nil {
 		return runtime.RawImage{}, fmt.Errorf("create the next layer of container %d: %w", id, err)
 	}
-	return r.storage.Write(next, size, runtime.Space{})
+	return l.storage.Write(next, size, runtime.Space{})
 }
 
 // copyIdle copies an image that nobody writes to, without mounting it.
-func (r *Roots) copyIdle(ctx context.Context, from, to string) error {
+func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 	disk, err := blockcopy.OpenFile(from)
 	if err != nil {
 		return err
 	}
-	c, err := r.beginCopy(disk, to)
+	c, err := l.beginCopy(disk, to)
 	if err != nil {
 		return err
 	}
@@ -99,8 +99,8 @@ func (r *Roots) copyIdle(ctx context.Context, from, to string) error {
 }
 
 // beginCopy takes over the disk, also when it fails.
-func (r *Roots) beginCopy(from runtime.Disk, to string) (blockcopy.Local, error) {
-	image, err := r.storage.Write(to, from.Size(), runtime.Space{})
+func (l *Layers) beginCopy(from runtime.Disk, to string) (blockcopy.Local, error) {
+	image, err := l.storage.Write(to, from.Size(), runtime.Space{})
 	if err != nil {
 		return blockcopy.Local{}, errors.Join(err, from.Close())
 	}
@@ -116,16 +116,16 @@ type layerCopy struct {
 }
 
 // CopyLayer implements runtime.Layers.
-func (r *Roots) CopyLayer(spec runtime.Spec, to string, exclude []string) (runtime.LayerCopy, error) {
-	disks, err := r.ReadDisks(spec, nil, exclude)
+func (l *Layers) CopyLayer(spec runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error) {
+	disks, err := l.ReadDisks(spec, nil, withMemory)
 	if err != nil {
 		return nil, err
 	}
-	c, err := r.beginCopy(disks[0], to)
+	c, err := l.beginCopy(disks[0], to)
 	if err != nil {
 		return nil, fmt.Errorf("copy the layer of container %d: %w", spec.ID, err)
 	}
-	return layerCopy{c, r.storage, to, inImage(exclude)}, nil
+	return layerCopy{c, l.storage, to, l.excluded(withMemory)}, nil
 }
 
 // Finish mounts the copy once. That replays its journal and proves that it can be mounted.
@@ -165,44 +165,46 @@ func removeFiles(parent *os.File, name string) error {
 	})
 }
 
-func (r *Roots) parked(id int) string { return filepath.Join(r.dir, parked+strconv.Itoa(id)+".img") }
-
-// Park implements runtime.Transfers.
-func (r *Roots) Park(id int, volumes []string) (bytes int64, err error) {
-	if err := errors.Join(r.Unmount(id), r.DropParked(id)); err != nil {
-		return 0, err
-	}
-	if err := os.Rename(r.path(id, runtime.LayerImage), r.parked(id)); err != nil {
-		return 0, fmt.Errorf("keep the layer of container %d: %w", id, err)
-	}
-	images := []string{r.parked(id)}
-	for _, name := range volumes {
-		images = append(images, r.volumeImage(name))
-	}
-	for _, image := range images {
-		if err := r.storage.Unreserve(image); err != nil {
-			r.log.Warn("failed to release the reserved space of a kept image", "image", image, "error", err)
-		}
-		u, _ := r.storage.Usage(image) // Own is right even if the image was received only in part
-		bytes += u.Own
-	}
-	return bytes, r.Remove(id)
+func (l *Layers) stashPath(id int) string {
+	return filepath.Join(l.roots.dir, parked+strconv.Itoa(id)+".img")
 }
 
-// Unpark implements runtime.Transfers.
-func (r *Roots) Unpark(id int) error {
-	if err := r.Create(id); err != nil {
+// Park implements runtime.Layers.
+func (l *Layers) Park(id int, volumes []string) (bytes int64, err error) {
+	if err := errors.Join(l.roots.Unmount(id), l.DropParked(id)); err != nil {
+		return 0, err
+	}
+	if err := os.Rename(l.roots.path(id, runtime.LayerImage), l.stashPath(id)); err != nil {
+		return 0, fmt.Errorf("keep the layer of container %d: %w", id, err)
+	}
+	images := []string{l.stashPath(id)}
+	for _, name := range volumes {
+		images = append(images, l.volumes.image(name))
+	}
+	for _, image := range images {
+		if err := l.storage.Unreserve(image); err != nil {
+			l.log.Warn("failed to release the reserved space of a kept image", "image", image, "error", err)
+		}
+		u, _ := l.storage.Usage(image) // Own is right even if the image was received only in part
+		bytes += u.Own
+	}
+	return bytes, l.roots.Remove(id)
+}
+
+// Unpark implements runtime.Layers.
+func (l *Layers) Unpark(id int) error {
+	if err := l.roots.Create(id); err != nil {
 		return err
 	}
-	if err := os.Rename(r.parked(id), r.path(id, runtime.LayerImage)); err != nil {
+	if err := os.Rename(l.stashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
 		return fmt.Errorf("take back the kept layer of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// DropParked implements runtime.Transfers.
-func (r *Roots) DropParked(id int) error {
-	if err := r.storage.Remove(r.parked(id)); err != nil {
+// DropParked implements runtime.Layers.
+func (l *Layers) DropParked(id int) error {
+	if err := l.storage.Remove(l.stashPath(id)); err != nil {
 		return fmt.Errorf("delete the kept layer of container %d: %w", id, err)
 	}
 	return nil

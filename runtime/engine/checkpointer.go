@@ -1,0 +1,251 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine/session"
+)
+
+// Checkpointer freezes containers and writes their memory to disk.
+type Checkpointer struct {
+	dir        dataDir
+	oci        runtime.OCI
+	cgroups    runtime.Cgroups
+	network    runtime.Network
+	criu       runtime.Checkpointer
+	inspector  *Inspector
+	scanner    *scanner
+	identities *identities
+	rootFS     *RootFS
+	resources  *resources
+	sessions   *session.Manager
+	waits      *sync.Map // CTID -> runtime.Waits, from Freeze to Thaw
+
+	pauses  pauses
+	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
+}
+
+// SaveMemory writes the memory of a frozen container into a new folder and has it on disk when it returns. The container
+// stays frozen, and nothing of it has moved meanwhile.
+func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
+	found, err := c.scanner.Outsiders(s.ID)
+	if err != nil {
+		return err
+	}
+	if len(found) > 0 {
+		return fmt.Errorf("process %d %s was started by exec and would be lost; end it first", found[0].PID, found[0].Name)
+	}
+	if found, err = c.scanner.Databases(s.ID); err != nil {
+		return err
+	}
+	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Folders) {
+		if len(p.Databases) > 0 {
+			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
+		}
+	}
+	footprint, err := c.scanner.footprint(s.ID, true)
+	if err := errors.Join(err, memoryError(footprint)); err != nil {
+		return err
+	}
+	root, err := c.rootFS.mount(ctx, s)
+	if err != nil {
+		return err
+	}
+	// CRIU reads images as the container's root, who can reach this folder only through CRIU's descriptor.
+	if err := os.Mkdir(images, 0o755); err != nil {
+		return fmt.Errorf("make the folder for the memory: %w", err)
+	}
+	if err := footprint.Save(images); err != nil {
+		return err
+	}
+	if err := c.identities.writeIdentity(s, images, len(found) > 0); err != nil {
+		return err
+	}
+	if err := errors.Join(c.identities.reserveIdentity(s.ID, images), c.writeOpenFiles(s, root, images)); err != nil {
+		return err
+	}
+	if err := c.dump(s, root, images, nil, false, nil); err != nil {
+		return err
+	}
+	if moved, err := c.AssertFrozen(ctx, s.ID); err != nil || moved {
+		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
+	}
+	return syncAll(images)
+}
+
+// MemoryDir is where the memory of a suspended container lies: who puts a complete folder there makes it one.
+func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
+
+// ClearImages deletes a checkpoint directory once CRIU no longer uses it (idempotent).
+func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
+	if _, err := os.Lstat(images); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := c.criu.Settle(ctx, images); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(images); err != nil {
+		return fmt.Errorf("delete a checkpoint: %w", err)
+	}
+	return nil
+}
+
+// A connection over a unix socket that nobody has accepted yet cannot be dumped, nor can a line that the journal has not read yet.
+// Busy servers have such moments all the time, most of them short, and a journal that is restarted has a longer one: a container that was
+// met in one goes on a little and is frozen again.
+const (
+	freezeTries = 60                   // 3.5 s
+	eventTries  = 8                    // 56 ms: for events of inotify, without which the dump succeeds
+	acceptTime  = 2 * time.Millisecond // after the first try; the n-th gives n times as much
+)
+
+// Freeze closes the container's port and stops its processes; nothing of it moves or gets out any more. Sessions of exec
+// wait for Thaw, and are the container's own from then on.
+func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
+	if err := c.sessions.Pause(ctx, id); err != nil {
+		return fmt.Errorf("freeze container %d: %w", id, err)
+	}
+	defer c.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
+	watched, _ := c.watched.LoadAndDelete(id)
+	unread, begun := watched.(func() bool)
+	waits := c.waitsOf(id)
+	for try := 1; ; try++ {
+		pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
+		waits.Note(pids)
+		if err := c.cgroups.Freeze(ctx, id); err != nil {
+			return fmt.Errorf("freeze container %d: %w", id, err)
+		}
+		waits.Frozen()
+		if busy := c.connecting(id) || begun && try < eventTries && unread(); !busy || try == freezeTries {
+			break // what is still in the way then, the dump will name
+		}
+		if err := c.thaw(ctx, id); err != nil {
+			return fmt.Errorf("freeze container %d at a better moment: %w", id, err)
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("freeze container %d at a better moment: %w", id, ctx.Err())
+		case <-time.After(time.Duration(try) * acceptTime):
+		}
+	}
+	if err := c.network.Close(id); err != nil {
+		return fmt.Errorf("close the port of container %d: %w", id, err)
+	}
+	return nil
+}
+
+// connecting says whether the container was met while a connection inside was being made, or such a message was under way.
+func (c *Checkpointer) connecting(id int) bool {
+	pids, err := c.cgroups.PIDs(id)
+	if err != nil || len(pids) == 0 {
+		return false
+	}
+	waits, err := c.criu.Connecting(pids[0], pids)
+	return err == nil && waits
+}
+
+// AssertFrozen freezes again, which a CRIU that was killed may have undone, and reads the state back. Moved says that
+// the processes had been thawed in between: what was checkpointed may then be out of date.
+func (c *Checkpointer) AssertFrozen(ctx context.Context, id int) (moved bool, err error) {
+	frozen, err := c.cgroups.Frozen(id)
+	if err != nil {
+		return false, err
+	}
+	if !frozen {
+		if err := c.cgroups.Freeze(ctx, id); err != nil {
+			return true, fmt.Errorf("freeze container %d again: %w", id, err)
+		}
+	}
+	return !frozen, nil
+}
+
+// Thaw lets a frozen container go on, with its port open again.
+func (c *Checkpointer) Thaw(ctx context.Context, s runtime.Spec) error {
+	defer c.sessions.Resume(s.ID)
+	defer c.waits.Delete(s.ID)
+	return errors.Join(c.network.Open(s.ID, s.NICs), c.thaw(ctx, s.ID))
+}
+
+// thaw thaws the cgroup so that no waiting thread notices the freeze or a dump.
+func (c *Checkpointer) thaw(ctx context.Context, id int) error {
+	var pids []int
+	if frozen, _ := c.cgroups.Frozen(id); frozen { // the thaw reports a missing cgroup
+		pids, _ = c.cgroups.PIDs(id)
+	}
+	return c.waitsOf(id).Thaw(pids, func() error { return c.cgroups.Thaw(ctx, id) })
+}
+
+func (c *Checkpointer) waitsOf(id int) runtime.Waits {
+	waits, _ := c.waits.LoadOrStore(id, c.criu.Waits())
+	return waits.(runtime.Waits)
+}
+
+// BeginCheckpoint has a Checkpoint, or a lazy one, come as far as it does while the container runs.
+func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error {
+	ct, pid, err := c.running(s, root, pages, lazy)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(c.noteSettings(s, pid, images), c.identities.writeIdentity(s, images, false)); err != nil {
+		return err
+	}
+	pids, err := ct.PIDs()
+	if err != nil {
+		return err
+	}
+	c.watched.Store(s.ID, c.criu.Watching(pids))
+	return c.criu.Begin(ct, pid, images)
+}
+
+func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool, ready func()) error {
+	ct, pid, err := c.running(s, root, pages, lazy)
+	if err != nil {
+		return err
+	}
+	noted := runtime.Beside(func() error {
+		return errors.Join(c.noteOwn(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.writeIdentity(s, images, false))
+	})
+	err = c.criu.Dump(ct, pid, images, func() {
+		if noted() == nil && ready != nil {
+			ready()
+		}
+	})
+	return errors.Join(err, noted())
+}
+
+// running describes a container to a checkpointer, with the pid of its init.
+func (c *Checkpointer) running(s runtime.Spec, root string, pages *runtime.Pages, lazy bool) (ct runtime.Checkpoint, pid int, err error) {
+	st, err := c.oci.Status(s.ID)
+	if err == nil && !st.Running {
+		err = fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)
+	}
+	if err != nil {
+		return ct, 0, err
+	}
+	ct = c.resources.describe(s, root)
+	ct.Pages, ct.Lazy = pages, lazy
+	return ct, st.PID, nil
+}
+
+// syncAll puts the file system of a folder on disk.
+func syncAll(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("put a checkpoint on disk: %w", err)
+	}
+	defer d.Close()
+	if err := unix.Syncfs(int(d.Fd())); err != nil {
+		return fmt.Errorf("put a checkpoint on disk: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,145 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine/session"
+)
+
+// Execer runs commands in containers and reads their process lists and boot logs.
+type Execer struct {
+	dir      dataDir
+	oci      runtime.OCI
+	cgroups  runtime.CgroupStats
+	disks    Disks
+	sessions *session.Manager
+}
+
+// Exec runs a command in a container and returns its exit code; see session.Manager.Exec.
+func (e *Execer) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error) {
+	return e.sessions.Exec(ctx, id, o)
+}
+
+// EndAbandoned hangs up the exec sessions that no client has reattached to. Call it periodically.
+func (e *Execer) EndAbandoned(ctx context.Context, id int) error {
+	return e.sessions.EndAbandoned(ctx, id)
+}
+
+// Log opens a container's boot log; fs.ErrNotExist when there is none.
+func (e *Execer) Log(id int) (*os.File, error) {
+	f, err := openLayerFile(e.disks, id, bootLog)
+	if err != nil {
+		return nil, fmt.Errorf("open the boot log of container %d: %w", id, err)
+	}
+	return f, nil
+}
+
+// ticks is how many of the kernel's units of processor time are a second.
+const ticks = 100
+
+// Processes lists the processes of a running container.
+func (e *Execer) Processes(id int) ([]runtime.Running, error) {
+	st, err := e.oci.Status(id)
+	if err != nil {
+		return nil, err
+	}
+	if !st.Running {
+		return nil, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
+	}
+	pids, err := e.cgroups.PIDs(id)
+	if err != nil {
+		return nil, err
+	}
+	var out []runtime.Running
+	for _, pid := range pids {
+		if p, ok := running(pid); ok {
+			out = append(out, p)
+		}
+	}
+	return out, nil
+}
+
+// Which finds the container of this host that a process belongs to; 0: none.
+func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
+	ids, err := e.dir.list()
+	if err != nil {
+		return 0, p, err
+	}
+	for _, id := range ids {
+		if st, err := e.oci.Status(id); err != nil || !st.Running {
+			continue
+		}
+		pids, err := e.cgroups.PIDs(id)
+		if err != nil {
+			return 0, p, err
+		}
+		for _, its := range pids {
+			if its == pid {
+				p, _ = running(pid)
+				return id, p, nil
+			}
+		}
+	}
+	return 0, p, nil
+}
+
+// running reads what the kernel shows of a process; false: it has just ended.
+func running(pid int) (p runtime.Running, ok bool) {
+	stat, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	status, err2 := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err1 != nil || err2 != nil {
+		return p, false
+	}
+	p = parseRunning(string(stat), string(status))
+	p.PID = pid
+	if command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(command) > 0 {
+		p.Command = printable(string(bytes.TrimRight(bytes.ReplaceAll(command, []byte{0}, []byte{' '}), " ")))
+	}
+	return p, true
+}
+
+func parseRunning(stat, status string) (p runtime.Running) {
+	open, end := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
+	if open < 0 || end < open {
+		return p
+	}
+	p.Command = "[" + printable(stat[open+1:end]) + "]"
+	if f := strings.Fields(stat[end+1:]); len(f) > 17 {
+		user, _ := strconv.ParseInt(f[11], 10, 64)
+		system, _ := strconv.ParseInt(f[12], 10, 64)
+		p.State = f[0]
+		p.CPU = time.Duration(user+system) * time.Second / ticks
+		p.Threads, _ = strconv.Atoi(f[17])
+	}
+	for line := range strings.Lines(status) {
+		f := strings.Fields(line)
+		if len(f) < 2 {
+			continue
+		}
+		switch n, _ := strconv.ParseInt(f[len(f)-1], 10, 64); f[0] {
+		case "NSpid:":
+			p.Inside = int(n)
+		case "VmRSS:":
+			kib, _ := strconv.ParseInt(f[1], 10, 64)
+			p.RAM = kib << 10
+		}
+	}
+	return p
+}
+
+// printable keeps what a container calls its processes from controlling a terminal.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 {
+			return '?'
+		}
+		return r
+	}, s)
+}

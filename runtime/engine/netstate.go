@@ -1,0 +1,71 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Files of ours among CRIU's: what the container has set in its network by itself.
+const (
+	settingsImage = "vz-sysctls.img"
+	firewallImage = "vz-firewall.img"
+	layoutImage   = "vz-network.img"
+	maxOwn        = 64 << 20 // bytes
+)
+
+// noteSettings writes down the container's own settings of its network, if that was not done before it stood still.
+func (c *Checkpointer) noteSettings(s runtime.Spec, pid int, images string) error {
+	file := filepath.Join(images, settingsImage)
+	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	own, err := c.network.Settings(pid, s.NICs)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, own, 0o600)
+}
+
+func (c *Checkpointer) noteOwn(s runtime.Spec, pid int, images string) error {
+	if err := c.noteSettings(s, pid, images); err != nil {
+		return err
+	}
+	own, err := c.network.Own(pid, s.NICs)
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		os.WriteFile(filepath.Join(images, layoutImage), own.Layout, 0o600),
+		os.WriteFile(filepath.Join(images, firewallImage), own.Firewall, 0o600),
+	)
+}
+
+// plugAgain plugs a restored container in, before it has processes, and sets what it had set itself: the whole, or what can be.
+func (r *restorer) plugAgain(s runtime.Spec, pid int, images string, whole bool) (err error) {
+	if err := r.network.Plug(s.ID, pid, s.NICs, true); err != nil {
+		return err
+	}
+	var own runtime.Own
+	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout, firewallImage: &own.Firewall} {
+		if *to, err = readOwn(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // an older agent wrote fewer
+			return err
+		}
+	}
+	return r.network.SetOwn(s.ID, pid, s.NICs, own, whole)
+}
+
+func readOwn(images, name string) ([]byte, error) {
+	st, err := os.Stat(filepath.Join(images, name))
+	if err != nil {
+		return nil, err
+	}
+	if st.Size() > maxOwn {
+		return nil, fmt.Errorf("%s is too large", name)
+	}
+	return os.ReadFile(filepath.Join(images, name))
+}

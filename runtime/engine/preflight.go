@@ -1,0 +1,214 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Preflight collects the facts that decide whether a container can migrate between two hosts.
+type Preflight struct {
+	dir        dataDir
+	images     runtime.Images
+	roots      runtime.Identities
+	disks      Disks
+	volumes    Volumes
+	cgroups    runtime.CgroupStats
+	network    runtime.NetworkTransfer
+	criu       runtime.Checkpointer
+	scanner    *scanner
+	identities *identities
+}
+
+// Need is what a container takes with it: its private layer with the device files in it, volumes, and of a running one its
+// memory, open devices and mounted file systems.
+func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err error) {
+	id := s.ID
+	devices, systems := drivers("/proc", modulesDir())
+	uses := func(path, device string) {
+		d := runtime.Device{Path: path, Are: driversOf(devices, device)}
+		if len(d.Are) > 0 && !slices.ContainsFunc(n.Devices, func(o runtime.Device) bool { return slices.Equal(o.Are, d.Are) }) {
+			n.Devices = append(n.Devices, d)
+		}
+	}
+	layer, err := p.disks.DiskUsage(id)
+	if err == nil {
+		err = p.deviceFiles(id, uses)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // then it has never been started
+		return n, fmt.Errorf("measure the private layer of container %d: %w", id, err)
+	}
+	if n.Saved, err = diskUse(p.dir.saved(id)); err != nil {
+		return n, fmt.Errorf("measure what container %d keeps: %w", id, err)
+	}
+	n.Disk = layer.Bytes + n.Saved
+	for _, v := range volumes {
+		size, err := p.volumes.VolumeSize(v)
+		if err != nil {
+			return n, err
+		}
+		n.Disk += size
+	}
+	scan, err := p.scanner.Scan(id)
+	if errors.Is(err, runtime.ErrNotRunning) {
+		return n, nil
+	}
+	if err != nil {
+		return n, err
+	}
+	for _, p := range scan.Processes {
+		for _, f := range p.Files {
+			if f.Device != "" {
+				uses(f.Target, f.Device)
+			}
+		}
+	}
+	for _, m := range scan.Mounts {
+		if m.Type == runtime.FiguresFS {
+			continue // a host without it has /proc in its place
+		}
+		kind, _, _ := strings.Cut(m.Type, ".") // "fuse.sshfs" is fuse for the kernel
+		if slices.Contains(systems, kind) && !slices.Contains(n.FileSystems, kind) {
+			n.FileSystems = append(n.FileSystems, kind)
+		}
+	}
+	identity, err := p.identities.identity(s)
+	if err != nil {
+		return n, err
+	}
+	n.Identity = &identity
+	if u, err := p.cgroups.Usage(id); err == nil { // else it has just ended
+		n.RAM = u.RAM
+		n.Memory, _ = p.scanner.footprint(id, true)
+	}
+	return n, nil
+}
+
+// deviceFiles calls visit for each device file in a container's private layer.
+func (p *Preflight) deviceFiles(id int, visit func(path, device string)) error {
+	top, err := p.disks.OpenLayer(id)
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	layer := fmt.Sprintf("/proc/self/fd/%d", top.Fd())
+	return filepath.WalkDir(layer+"/.", func(path string, d fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err == nil && d.Type()&fs.ModeDevice != 0 && unix.Lstat(path, &st) == nil && st.Rdev != 0 { // 0 is a whiteout
+			visit(strings.TrimPrefix(path, layer), deviceName(st.Mode&unix.S_IFMT == unix.S_IFBLK, st.Rdev))
+		}
+		if errors.Is(err, fs.ErrNotExist) { // it was deleted meanwhile
+			return nil
+		}
+		return err
+	})
+}
+
+// CheckIdentity returns why this host could not provide an identity now. It checks the template only if that is here.
+func (p *Preflight) CheckIdentity(want runtime.Identity, digest string) error {
+	template, err := p.images.Path(digest)
+	if err != nil && !errors.Is(err, runtime.ErrNoTemplate) {
+		return err
+	}
+	return p.roots.CheckIdentity(want, template)
+}
+
+// diskUse is how many bytes a folder takes; none if it does not exist.
+func diskUse(dir string) (n int64, err error) {
+	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		var st unix.Stat_t
+		if err == nil {
+			err = unix.Lstat(path, &st)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		n += st.Blocks * 512
+		return err
+	})
+	return n, err
+}
+
+// Facts says what this host is like, for a container that comes from or goes to another one.
+func (p *Preflight) Facts() (runtime.Facts, error) {
+	f := runtime.Facts{Kernel: runtime.KernelID()}
+	cpu, err := os.ReadFile("/proc/cpuinfo")
+	if err != nil {
+		return f, fmt.Errorf("read what the CPU can do: %w", err)
+	}
+	groups, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return f, fmt.Errorf("read the cgroup hierarchies: %w", err)
+	}
+	f.CPU, f.Cgroups = cpuFlags(string(cpu)), hierarchies(string(groups))
+	_, err = os.Stat("/proc/self/ns/time")
+	f.Time = err == nil
+	allowed, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
+	f.Userfault = err == nil && strings.TrimSpace(string(allowed)) == "1"
+	f.Devices, f.FileSystems = drivers("/proc", modulesDir())
+	if f.CRIU, err = p.criu.Version(); err != nil {
+		f.CRIU, f.Fault = 0, err.Error()
+	}
+	return f, nil
+}
+
+// cpuFlags are those of the first processor: "flags" on x86, "Features" on ARM.
+func cpuFlags(cpuinfo string) []string {
+	for line := range strings.Lines(cpuinfo) {
+		key, value, _ := strings.Cut(line, ":")
+		if key = strings.TrimSpace(key); key == "flags" || key == "Features" {
+			return strings.Fields(value)
+		}
+	}
+	return nil
+}
+
+// hierarchies are the cgroup hierarchies that a process is in, by their controllers.
+func hierarchies(groups string) []string {
+	var out []string
+	for line := range strings.Lines(groups) {
+		if f := strings.SplitN(line, ":", 3); len(f) == 3 {
+			controllers := strings.Split(f[1], ",")
+			slices.Sort(controllers)
+			out = append(out, strings.Join(controllers, ","))
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// Room is what this host has left for a container that comes.
+func (p *Preflight) Room() (r runtime.Room, err error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(string(p.dir), &st); err != nil {
+		return r, fmt.Errorf("read the room on the disk: %w", err)
+	}
+	r.Disk = int64(st.Bavail) * st.Bsize
+	b, err := os.ReadFile("/proc/meminfo")
+	if err != nil {
+		return r, fmt.Errorf("read the free memory: %w", err)
+	}
+	for line := range strings.Lines(string(b)) {
+		if f := strings.Fields(line); len(f) >= 2 && f[0] == "MemAvailable:" {
+			kib, err := strconv.ParseInt(f[1], 10, 64)
+			r.RAM = kib << 10
+			return r, err
+		}
+	}
+	return r, errors.New("the kernel does not say how much memory is free")
+}
+
+// Ready says what of this host's network is in the way of a container that comes; "" when nothing is.
+func (p *Preflight) Ready(ctx context.Context, nics []runtime.NIC) (string, error) {
+	return p.network.Ready(ctx, nics)
+}

@@ -1,0 +1,127 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// restorer recreates the processes of a container from a checkpoint.
+type restorer struct {
+	oci       runtime.OCI
+	cgroups   runtime.Cgroups
+	network   runtime.Network
+	criu      runtime.Checkpointer
+	rootFS    *RootFS
+	resources *resources
+}
+
+func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, how restoring) (err error) {
+	var plug, splitting, filling background
+	kills := r.oomKills(s.ID)
+	defer func() {
+		_ = splitting.wait() // CRIU was told of its error
+		err = errors.Join(err, filling.wait())
+		if r.oomKills(s.ID) > kills { // CRIU may not notice: it sets the limits of inner cgroups last
+			err = errors.Join(errRestoreOOM, err)
+		}
+	}()
+	if how.split != nil {
+		splitting.begin(how.split)
+	}
+	if s.Identity, err = readIdentity(images); err != nil {
+		return err
+	}
+	if !how.resumed {
+		s.Identity = s.Identity.ForMigration(runtime.KernelID())
+	}
+	root, err := r.rootFS.mount(ctx, s)
+	if err != nil {
+		return err
+	}
+	ct := r.resources.describe(s, root)
+	ct.Lazy = how.lazy
+	ct.CPUs = func() ([]int, error) {
+		// Pinned threads need the final cpuset now: before Linux 6.2, a later change of the cpuset resets their affinity.
+		limits := s.Limits
+		limits.MilliCPU = 0
+		if err := r.cgroups.Update(s.ID, limits); err != nil {
+			return nil, err
+		}
+		return r.cgroups.CPUs(s.ID)
+	}
+	pid, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
+		Namespaces: func(pid int) error {
+			plug.begin(func() error { return r.plugAgain(s, pid, images, !how.resumed) })
+			return nil
+		},
+		Connected: func() error { return errors.Join(plug.wait(), splitting.wait()) },
+		Mapped: func() {
+			if how.fill != nil {
+				filling.begin(how.fill)
+			}
+		},
+		Restored: func(int) error { return r.cgroups.Hold(s.ID) },
+	})
+	if err := errors.Join(err, plug.wait()); err != nil {
+		return err
+	}
+	frozen, err := r.cgroups.Frozen(s.ID)
+	if err != nil {
+		return err
+	}
+	if !frozen {
+		return errors.Join(fmt.Errorf("the restored copy of container %d was not held: %w", s.ID, runtime.ErrLetGo), r.cgroups.KillAll(ctx, s.ID))
+	}
+	if err := r.cgroups.Delegate(s.ID, s.UIDBase); err != nil {
+		return err
+	}
+	return r.oci.Adopt(s.ID, pid)
+}
+
+// Resume opens the network of a held copy and lets it go on. Opened is called when its first instruction is next.
+func (r *restorer) Resume(ctx context.Context, s runtime.Spec, opened func()) error {
+	if err := r.network.Open(s.ID, s.NICs); err != nil {
+		return err
+	}
+	opened()
+	if err := r.cgroups.Thaw(ctx, s.ID); err != nil {
+		return err
+	}
+	return r.cgroups.Update(s.ID, s.Limits)
+}
+
+// oomKills returns 0 for a container without a cgroup.
+func (r *restorer) oomKills(id int) int64 {
+	u, _ := r.cgroups.Usage(id)
+	return u.OOMKills
+}
+
+// background is a step that goes on while CRIU works.
+type background struct{ done chan error }
+
+func (b *background) begin(step func() error) {
+	b.done = make(chan error, 1)
+	go func() { b.done <- step() }()
+}
+
+// wait returns when the step has ended, if it was begun.
+func (b *background) wait() error {
+	if b.done == nil {
+		return nil
+	}
+	err := <-b.done
+	b.done <- err // whoever asks next learns the same
+	return err
+}
+
+// restoring is how one restore differs from others.
+type restoring struct {
+	lazy        bool
+	resumed     bool // no copy stands still that could go on instead
+	split, fill func() error
+}
+
+var errRestoreOOM = errors.New("the restore ran out of memory; raise the limit of the container or of its services")

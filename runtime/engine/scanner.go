@@ -1,0 +1,101 @@
+package engine
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine/session"
+)
+
+// scanner inspects the processes of a container before a checkpoint.
+type scanner struct {
+	oci     runtime.OCI
+	cgroups runtime.CgroupStats
+	network runtime.NetworkTransfer
+	criu    runtime.ProcessScanner
+}
+
+// Scan reads what a checkpoint of a running container will meet.
+func (s *scanner) Scan(id int) (runtime.Scan, error) {
+	st, err := s.oci.Status(id)
+	if err != nil {
+		return runtime.Scan{}, err
+	}
+	if !st.Running {
+		return runtime.Scan{}, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
+	}
+	pids, err := s.cgroups.PIDs(id)
+	if err != nil {
+		return runtime.Scan{}, err
+	}
+	scan, err := s.criu.Scan(st.PID, pids)
+	scan.Processes = session.WithoutHelpers(scan.Processes)
+	if err == nil {
+		scan.Network, err = s.network.Immovable(id, st.PID)
+	}
+	if err == nil {
+		scan.Memory, err = s.Footprint(id)
+	}
+	return scan, err
+}
+
+// Outsiders returns the processes of a container that exec has started; it may be frozen.
+func (s *scanner) Outsiders(id int) ([]runtime.Process, error) {
+	st, err := s.oci.Status(id)
+	if err != nil {
+		return nil, err
+	}
+	pids, err := s.cgroups.PIDs(id)
+	if err != nil {
+		return nil, err
+	}
+	return s.criu.Outsiders(st.PID, pids), nil
+}
+
+// Databases returns the processes of a container that have an SQLite database open. The container may be frozen.
+func (s *scanner) Databases(id int) ([]runtime.Process, error) {
+	st, err := s.oci.Status(id)
+	if err != nil {
+		return nil, err
+	}
+	pids, err := s.cgroups.PIDs(id)
+	if err != nil {
+		return nil, err
+	}
+	return s.criu.Databases(st.PID, pids), nil
+}
+
+// smallSharing is how many bytes of shared pages are not worth an exact count, where the number itself is used.
+const smallSharing = 16 << 20
+
+// Footprint predicts the memory that a running or frozen container needs after a restore. Its sizes are upper bounds
+// if even those fit into the container's limit.
+func (s *scanner) Footprint(id int) (runtime.Footprint, error) { return s.footprint(id, false) }
+
+func (s *scanner) footprint(id int, exact bool) (runtime.Footprint, error) {
+	u, err := s.cgroups.Usage(id)
+	if err != nil {
+		return runtime.Footprint{}, err
+	}
+	pids, err := s.cgroups.PIDs(id)
+	if err != nil {
+		return runtime.Footprint{}, err
+	}
+	tolerance := (u.Limit - u.Own) / 2 // Footprint.Required counts copies twice at most
+	if u.Limit == 0 {
+		tolerance = math.MaxInt64
+	}
+	if exact {
+		tolerance = min(tolerance, smallSharing)
+	}
+	return runtime.Footprint{Limit: u.Limit, Used: u.Own, Sharing: s.criu.Sharing(pids, tolerance)}, nil
+}
+
+// memoryError explains why a restore would exceed the memory limit. It returns nil if the restore fits.
+func memoryError(f runtime.Footprint) error {
+	if what, remedy := f.Problem(false); what != "" {
+		return fmt.Errorf("%s; %s", what, remedy)
+	}
+	return nil
+}

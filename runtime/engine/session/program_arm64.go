@@ -1,0 +1,6 @@
+package session
+
+import _ "embed" // the program that holds a session
+
+//go:embed helper/helper-arm64
+var sessionProgram string

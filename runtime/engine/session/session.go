@@ -1,0 +1,402 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
+)
+
+// Of a command that has ended, or is to.
+const (
+	hangUpTime    = 2 * time.Second        // to end when it is hung up
+	pipePatience  = 2 * time.Second        // for what its children still write
+	ttyPatience   = 200 * time.Millisecond // for the same on a terminal
+	sessionChunk  = 32 << 10
+	unread        = 2 << 20 // more than pipes hold, bytes: what comes after it was not said by the command
+	endOfTransmit = 4       // the key that ends the input of a terminal
+)
+
+// session is a command inside, with the far ends of its terminal or pipes, which its holder has too.
+type session struct {
+	id      string
+	command process
+	holder  process
+	tty     bool
+	gate    *gate
+	conn    *net.UnixConn // on which it says why it could not begin; nil: it has begun
+	in      *os.File      // nil: its input has ended
+	out     [2]*os.File   // standard output and error; of a terminal only the first
+	files   []*os.File
+
+	writing atomic.Int32 // how many outputs wait for the user now
+	passed  atomic.Int64 // bytes that the user has
+}
+
+// openSession finds the holder of a command. Which process that is was said by the container: one that is not inside, as the
+// parent of its init, is nobody to signal or to take descriptors from.
+func (m *Manager) openSession(id, command int, o runtime.ExecOptions) (s *session, err error) {
+	s = &session{id: o.Session, tty: o.TTY}
+	if s.command, err = openProcess(command); err != nil {
+		return nil, err
+	}
+	if s.holder, err = openProcess(parentOf(command)); err != nil {
+		return nil, errors.Join(err, s.close())
+	}
+	pids, err := m.cgroups.PIDs(id) // only now: both numbers belong to what was opened
+	if err == nil && (!slices.Contains(pids, s.holder.pid) || parentOf(command) != s.holder.pid) {
+		err = runtime.ErrNoSession
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.close())
+	}
+	return s, nil
+}
+
+// newSession takes the ends of a command from its holder.
+func (m *Manager) newSession(id, command int, o runtime.ExecOptions) (_ *session, err error) {
+	s, err := m.openSession(id, command, o)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			_ = s.close()
+		}
+	}()
+	take := func(fd int, is func(unix.Stat_t) bool) *os.File {
+		f, failed := s.holder.take(fd, is)
+		if failed != nil {
+			err = errors.Join(err, failed)
+			return nil
+		}
+		s.files = append(s.files, f)
+		return f
+	}
+	if s.tty {
+		s.in = take(0, isMaster)
+		s.out[0] = s.in
+		if err == nil && o.Size.Rows > 0 && o.Size.Cols > 0 {
+			s.resize(o.Size)
+		}
+		return s, err
+	}
+	if s.out = [2]*os.File{take(1, isPipe), take(2, isPipe)}; err != nil {
+		return nil, err
+	}
+	if s.in = take(0, isPipe); errors.Is(err, unix.EBADF) {
+		err = nil // it was closed
+	}
+	return s, err
+}
+
+// letGo closes the command's ends, which stops those who read there.
+func (s *session) letGo() {
+	for _, f := range s.files {
+		go f.Close() // a container that makes an end a blocking one holds up who reads there, and who closes it then
+	}
+}
+
+func (s *session) close() (err error) {
+	s.letGo()
+	for _, f := range []*os.File{s.command.fd, s.holder.fd} {
+		_ = f.Close() // it may be closed, or was never opened
+	}
+	if s.conn != nil {
+		err = s.conn.Close()
+	}
+	return err
+}
+
+// run copies what goes in and out until the command has ended.
+func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
+	out := s.copyOut(ctx, o)
+	go s.copyIn(ctx, o)
+	ended := make(chan struct{})
+	go s.control(o, ended)
+	err := procwait.Wait(ctx, s.command.pid)
+	close(ended)
+	if away := context.Cause(ctx); ctx.Err() != nil && (o.Keep || errors.Is(away, runtime.ErrAway)) {
+		return 0, away
+	}
+	if ctx.Err() != nil {
+		last := context.WithoutCancel(ctx)
+		return 0, errors.Join(ctx.Err(), s.hangUp(last), s.finish(last))
+	}
+	if err != nil {
+		return 0, err
+	}
+	patience := pipePatience
+	if s.tty {
+		patience = ttyPatience
+	}
+	if err := s.gate.enter(ctx); err != nil {
+		out.Wait()
+		return 0, err
+	}
+	code := exitCode(s.command.pid)
+	s.gate.exit()
+	s.drain(out, patience)
+	if s.conn != nil && code == notBegun {
+		code = s.explain(o)
+	}
+	return code, s.finish(ctx)
+}
+
+// drain returns when what a command has said was passed on, however slow its user reads, or long its container is frozen. What
+// others inside still hold open is given up after a while.
+func (s *session) drain(out *sync.WaitGroup, patience time.Duration) {
+	done := make(chan struct{})
+	go func() { out.Wait(); close(done) }()
+	const steps = 10
+	before := s.passed.Load()
+	for left := steps; left > 0; {
+		select {
+		case <-done:
+			return
+		case <-time.After(patience / steps):
+		}
+		if !s.gate.isShut() && (s.writing.Load() == 0 || s.passed.Load()-before > unread) {
+			left--
+		}
+	}
+	s.letGo()
+	select {
+	case <-done:
+	case <-time.After(patience):
+	}
+}
+
+// exitCode is that of a process whose end nobody has taken note of, as its holder takes care. If the container has ended,
+// it was killed.
+func exitCode(pid int) int {
+	status, err := procwait.ZombieStatus(pid)
+	switch {
+	case err != nil:
+		return 128 + int(unix.SIGKILL)
+	case status.Signaled():
+		return 128 + int(status.Signal())
+	}
+	return status.ExitStatus()
+}
+
+// notBegun is the exit code of a command that could not become the program.
+const notBegun = 127
+
+// explain says why a program could not be run, if it could not, and returns its exit code.
+func (s *session) explain(o runtime.ExecOptions) int {
+	why := make([]byte, 1)
+	_ = s.conn.SetReadDeadline(time.Now().Add(ttyPatience)) // it was said before the end, if it was
+	if n, _ := s.conn.Read(why); n == 0 {
+		return notBegun // it has begun, and returned that itself
+	}
+	code, said := whyNot(o.Args[0], syscall.Errno(why[0]))
+	to, end := o.Stderr, "\n"
+	if s.tty {
+		to, end = o.Stdout, "\r\n" // the terminal outside is raw
+	}
+	if to != nil {
+		_, _ = io.WriteString(to, said+end) // who asked may be gone
+	}
+	return code
+}
+
+// finish has the holder end, which nobody needs any more.
+func (s *session) finish(ctx context.Context) error {
+	if err := s.gate.enter(ctx); err != nil {
+		return err
+	}
+	defer s.gate.exit()
+	last, parent := s.holder.pid, parentOf(s.holder.pid)
+	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", parent)); string(name) == sessionName+"\n" {
+		last = parent
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hangUpTime)
+	defer cancel()
+	if err := s.holder.signal(unix.SIGTERM); err != nil {
+		return err
+	}
+	_, err := procwait.Status(ctx, last)
+	return err
+}
+
+// hangUp ends a command, by force if need be.
+func (s *session) hangUp(ctx context.Context) error {
+	for _, sig := range []unix.Signal{unix.SIGHUP, unix.SIGKILL} {
+		if err := s.signal(ctx, sig); err != nil {
+			return err
+		}
+		waiting, cancel := context.WithTimeout(ctx, hangUpTime)
+		err := procwait.Wait(waiting, s.command.pid)
+		cancel()
+		if err == nil {
+			break
+		}
+	}
+	return nil
+}
+
+func (s *session) signal(ctx context.Context, sig unix.Signal) error {
+	if err := s.gate.enter(ctx); err != nil {
+		return err
+	}
+	defer s.gate.exit()
+	return s.command.signal(sig)
+}
+
+// control passes signals and sizes on until the command has ended.
+func (s *session) control(o runtime.ExecOptions, ended <-chan struct{}) {
+	for {
+		select {
+		case sig, ok := <-o.Signal:
+			if n, known := sig.(syscall.Signal); ok && known {
+				_ = s.command.signal(n) // the kernel refuses what is no signal
+			}
+		case size, ok := <-o.Resize:
+			if ok && s.tty {
+				s.resize(size)
+			}
+		case <-ended:
+			return
+		}
+	}
+}
+
+func (s *session) resize(size runtime.Size) {
+	conn, err := s.out[0].SyscallConn()
+	if err != nil {
+		return
+	}
+	_ = conn.Control(func(fd uintptr) { // it only looks worse without
+		_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: size.Rows, Col: size.Cols})
+	})
+}
+
+// copyOut copies what the command says until nobody inside has the other end any more.
+func (s *session) copyOut(ctx context.Context, o runtime.ExecOptions) *sync.WaitGroup {
+	to := [2]io.Writer{o.Stdout, o.Stderr}
+	if same(o.Stdout, o.Stderr) {
+		one := &locked{w: o.Stdout} // who gave one writer for both is not to get two at once
+		to = [2]io.Writer{one, one}
+	}
+	var all sync.WaitGroup
+	for i, from := range s.out {
+		if from == nil {
+			continue
+		}
+		all.Go(func() {
+			buf := make([]byte, sessionChunk)
+			for {
+				n, err := s.gated(ctx, from.Read, buf)
+				if n > 0 && to[i] != nil {
+					s.writing.Add(1)
+					_, err := to[i].Write(buf[:n])
+					s.writing.Add(-1)
+					if err != nil {
+						return // nobody listens any more
+					}
+				}
+				s.passed.Add(int64(n))
+				if err != nil {
+					return // EIO is a terminal's end
+				}
+			}
+		})
+	}
+	return &all
+}
+
+// copyIn copies what the command is told, and ends its input.
+func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
+	taken := func(n int) {
+		if o.Taken != nil {
+			o.Taken(n)
+		}
+	}
+	buf := make([]byte, sessionChunk)
+	for o.Stdin != nil {
+		n, err := o.Stdin.Read(buf)
+		for rest := buf[:n]; len(rest) > 0; {
+			done, err := len(rest), error(nil)
+			if s.in != nil {
+				done, err = s.gated(ctx, s.in.Write, rest)
+			}
+			switch {
+			case errors.Is(err, runtime.ErrMoved), ctx.Err() != nil:
+				if done > 0 { // 0 would be the end
+					taken(done)
+				}
+				return
+			case err != nil:
+				done = len(rest) // a command need not read its input
+			}
+			taken(done)
+			rest = rest[done:]
+		}
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return
+		}
+	}
+	if s.in == nil || s.tty && o.Stdin == nil || ctx.Err() != nil { // who only leaves has not ended the input
+		return
+	}
+	if s.tty {
+		if _, err := s.gated(ctx, s.in.Write, []byte{endOfTransmit}); errors.Is(err, runtime.ErrMoved) {
+			return
+		}
+	} else {
+		if s.gate.enter(ctx) != nil {
+			return
+		}
+		_ = errors.Join(s.in.Close(), s.holder.signal(unix.SIGUSR1)) // the session may have ended
+		s.gate.exit()
+	}
+	taken(0)
+}
+
+// gated reads or writes when the gate is open. A write may be cut short with what was written and runtime.ErrMoved.
+func (s *session) gated(ctx context.Context, do func([]byte) (int, error), b []byte) (done int, err error) {
+	for {
+		if err := s.gate.enter(ctx); err != nil {
+			return done, err
+		}
+		n, err := do(b[done:])
+		s.gate.exit()
+		done += n
+		if !errors.Is(err, os.ErrDeadlineExceeded) || done > 0 && done == len(b) {
+			return done, err
+		}
+	}
+}
+
+// same compares two writers; those that cannot be compared differ.
+func same(a, b io.Writer) bool {
+	return a != nil && reflect.TypeOf(a).Comparable() && a == b
+}
+
+type locked struct {
+	mu sync.Mutex
+	w  io.Writer
+}
+
+func (l *locked) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.w.Write(p)
+}

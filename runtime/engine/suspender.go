@@ -1,0 +1,155 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/engine/session"
+)
+
+// Suspender suspends containers to disk and resumes them.
+type Suspender struct {
+	dir          dataDir
+	disks        Disks
+	criu         runtime.Checkpointer
+	snapshots    *Snapshots
+	rootFS       *RootFS
+	resources    *resources
+	checkpointer *Checkpointer
+	restorer     *restorer
+	sessions     *session.Manager
+}
+
+// Suspension says whether the memory of a container lies on disk.
+func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
+	for name, is := range map[string]runtime.Suspension{memory: runtime.Suspended, memoryOld: runtime.Resuming} {
+		_, err := os.Stat(filepath.Join(su.dir.saved(id), name))
+		if err == nil {
+			return is, nil
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return "", fmt.Errorf("look for the memory of container %d: %w", id, err)
+		}
+	}
+	return "", nil
+}
+
+// Suspend writes the memory of a running container to disk and ends its processes. After an error it runs on as before;
+// runtime.ErrBroken means that it cannot. It is idempotent.
+func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
+	kept, err := su.Suspension(s.ID)
+	if err != nil {
+		return err
+	}
+	if kept == runtime.Suspended { // by a caller who died before the next step: nothing has run since
+		return su.resources.release(ctx, s.ID)
+	}
+	dir, err := su.snapshots.MakeSaved(s.ID)
+	if err != nil {
+		return err
+	}
+	images := filepath.Join(dir, memoryNew)
+	if err := su.checkpointer.ClearImages(ctx, images); err != nil {
+		return err
+	}
+	if err := su.checkpointer.Freeze(ctx, s.ID); err != nil {
+		return errors.Join(err, su.checkpointer.Thaw(ctx, s))
+	}
+	if err := su.checkpointer.SaveMemory(ctx, s, images); err != nil {
+		return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
+	}
+	if err := replace(images, filepath.Join(dir, memory)); err != nil {
+		return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
+	}
+	return su.resources.release(ctx, s.ID)
+}
+
+// resume lets a suspended container go on. If that fails, its memory is still there.
+func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
+	images, old := filepath.Join(su.dir.saved(s.ID), memory), filepath.Join(su.dir.saved(s.ID), memoryOld)
+	if err := su.checkpointer.ClearImages(ctx, old); err != nil {
+		return err
+	}
+	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
+	if err := errors.Join(err, memoryError(footprint)); err != nil {
+		return fmt.Errorf("resume it from its memory, which is kept: %w", err)
+	}
+	err = su.restoreHere(ctx, s, images)
+	// CRIU loses a rare race with systemd's inotify watches.
+	if err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrFilesChanged) {
+		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.Settle(ctx, images)); err == nil {
+			err = su.restoreHere(ctx, s, images)
+		}
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("resume it from its memory, which is kept: %w", err), su.criu.Settle(ctx, images))
+	}
+	if err := su.criu.Settle(ctx, images); err != nil {
+		return err
+	}
+	// From now on it may have run, and must never be restored from the same memory again.
+	if err := replace(images, old); err != nil {
+		return err
+	}
+	return su.goOn(ctx, s)
+}
+
+// restoreHere makes the processes of a checkpoint and holds them.
+func (su *Suspender) restoreHere(ctx context.Context, s runtime.Spec, images string) (err error) {
+	if s.Identity, err = readIdentity(images); err != nil {
+		return err
+	}
+	root, err := su.rootFS.mount(ctx, s)
+	if err != nil {
+		return err
+	}
+	if err := su.resources.makeReady(ctx, s, root); err != nil {
+		return err
+	}
+	return su.restorer.restore(ctx, s, images, restoring{resumed: true})
+}
+
+// goOn lets a restored copy run, and deletes the memory that it was made of.
+func (su *Suspender) goOn(ctx context.Context, s runtime.Spec) error {
+	if err := su.restorer.Resume(ctx, s, func() {}); err != nil {
+		return err
+	}
+	// The limit may have changed since the checkpoint. If it cannot be applied now, the next start from disk applies it.
+	_ = su.disks.SetLimit(s.ID, s.Limits.Disk)
+	return su.checkpointer.ClearImages(ctx, filepath.Join(su.dir.saved(s.ID), memoryOld))
+}
+
+// DropMemory deletes the memory of a container that does not run (idempotent).
+func (su *Suspender) DropMemory(ctx context.Context, id int) error {
+	var err error
+	for _, name := range []string{memoryNew, memory, memoryOld} {
+		err = errors.Join(err, su.checkpointer.ClearImages(ctx, filepath.Join(su.dir.saved(id), name)))
+	}
+	return err
+}
+
+// replace renames a folder and has the new name on disk when it returns.
+func replace(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return fmt.Errorf("put a checkpoint in its place: %w", err)
+	}
+	d, err := os.Open(filepath.Dir(to))
+	if err != nil {
+		return fmt.Errorf("put a checkpoint in its place: %w", err)
+	}
+	defer d.Close()
+	if err := d.Sync(); err != nil {
+		return fmt.Errorf("put a checkpoint in its place: %w", err)
+	}
+	return nil
+}
+
+// EndSessions terminates the processes from outside that a checkpoint cannot include; see session.Manager.EndSessions.
+func (su *Suspender) EndSessions(ctx context.Context, id int) error {
+	return su.sessions.EndSessions(ctx, id)
+}

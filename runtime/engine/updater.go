@@ -1,0 +1,85 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Updater changes the settings of running containers.
+type Updater struct {
+	oci     runtime.OCI
+	cgroups runtime.Cgroups
+	network runtime.Ports
+	disks   Disks
+	rootFS  *RootFS
+}
+
+// Update changes limits, all or nothing. A container that does not run gets them at its next start.
+func (u *Updater) Update(id int, l runtime.Limits) error {
+	if st, err := u.oci.Status(id); err != nil || !st.Running {
+		return err
+	}
+	old, err := u.network.Shape(id, l.Net)
+	if err != nil {
+		return err
+	}
+	err = u.disks.SetLimit(id, l.Disk) // a larger one stays until the next start if the rest fails
+	if err == nil {
+		err = u.cgroups.Update(id, l)
+	}
+	if err != nil {
+		_, undo := u.network.Shape(id, old)
+		return errors.Join(err, undo)
+	}
+	return nil
+}
+
+// Connect makes the NICs of a running container these. One that does not run gets them at its next start.
+func (u *Updater) Connect(id int, nics []runtime.NIC) error {
+	st, err := u.oci.Status(id)
+	if err != nil || !st.Running {
+		return err
+	}
+	return u.network.Change(id, st.PID, nics)
+}
+
+// SetHostname has a running container call itself by the name in its specification from now on, in its files too.
+func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
+	st, err := u.oci.Status(s.ID)
+	if err != nil {
+		return err
+	}
+	if !st.Running {
+		return fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)
+	}
+	if err := runtime.OnThread(func() error { return setHostname(st.PID, s.Hostname) }); err != nil {
+		return fmt.Errorf("set the host name of container %d: %w", s.ID, err)
+	}
+	return u.rootFS.Within(ctx, s, func(root runtime.Inside) error {
+		return root.Edit(runtime.Edits{Hostname: s.Hostname, Hosts: s.Hosts()})
+	})
+}
+
+func setHostname(pid int, name string) error {
+	ns, err := unix.Open(fmt.Sprintf("/proc/%d/ns/uts", pid), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(ns)
+	var own, its unix.Stat_t
+	if err := errors.Join(unix.Stat("/proc/thread-self/ns/uts", &own), unix.Fstat(ns, &its)); err != nil {
+		return err
+	}
+	if own.Ino == its.Ino { // the container has ended, and its number is that of a process of this host
+		return runtime.ErrNotRunning
+	}
+	if err := unix.Setns(ns, unix.CLONE_NEWUTS); err != nil {
+		return err
+	}
+	return unix.Sethostname([]byte(name))
+}

@@ -13,24 +13,24 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
-// A connection that breaks while a copy runs that lacks memory costs nothing but time: the source, whose own copy stands still until
-// the other one is whole, connects anew, and what had no answer is asked again. Only the target decides that the memory is lost: when
-// the source says so, or when no answer has come for too long.
+// A connection that breaks during post-copy only costs time. The source's copy stays frozen, the source reconnects, and
+// the target repeats its unanswered requests. Only the target decides that the memory is lost: when the source reports
+// an error, or when no reply arrives for too long.
 
-// lendFor is how long the source tries to reach a target, which gives up sooner.
+// reconnectTimeout is how long the source tries to reach the target. The target gives up sooner.
 const lendFor = 30 * time.Second
 
-// lend answers questions for the memory of the copy that stands still here, over new connections, until the target needs none. Answers
-// is nil when a former agent had them.
+// servePages serves the frozen copy's memory over new connections until the target needs no more. Pages is nil after an
+// agent restart.
 func (src *Source) lend(ctx context.Context, op *cluster.Operation, answers Answerer) {
 	if op.Mode != cluster.ModePostCopy || op.Final() {
 		return
 	}
 	if answers == nil {
-		pids, _ := src.Host.PIDs(op.Container) // if they have ended, the target learns it from the first answer
+		pids, _ := src.Host.PIDs(op.Container) // if they have exited, the first reply tells the target
 		var err error
 		if answers, err = src.Answers(memory.NewSender(), pids); err != nil {
-			src.Log.Error("the memory of a copy that was handed over cannot be read", "container", op.Container, "error", err)
+			src.Log.Error("failed to read the memory of the source's copy", "container", op.Container, "error", err)
 			return
 		}
 	}
@@ -41,7 +41,7 @@ func (src *Source) lend(ctx context.Context, op *cluster.Operation, answers Answ
 			return
 		}
 		if !errors.As(err, &lost) {
-			src.Log.Error("the target does not get all of a container's memory", "container", op.Container, "error", err)
+			src.Log.Error("failed to serve post-copy pages", "container", op.Container, "error", err)
 			return
 		}
 		if reached {
@@ -53,14 +53,15 @@ func (src *Source) lend(ctx context.Context, op *cluster.Operation, answers Answ
 		case <-time.After(retryEvery):
 		}
 	}
-	src.Log.Error("the target that may lack memory cannot be reached", "container", op.Container, "for", lendFor)
+	src.Log.Error("failed to reach the target during post-copy", "container", op.Container, "for", lendFor)
 }
 
-// lendOnce does so over one connection, and says whether the target has taken it. It returns nil when that needs no more memory.
+// servePagesOnce serves pages over one new connection and reports whether the target accepted it. It returns nil if the
+// target needs no more pages.
 func (src *Source) lendOnce(ctx context.Context, op *cluster.Operation, answers Answerer) (reached bool, err error) {
 	conn, err := src.Dial(ctx, op.To)
 	if err != nil {
-		return false, &lostError{"reach host " + op.To, err}
+		return false, &lostError{"failed to reach host " + op.To, err}
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
@@ -91,19 +92,19 @@ func (src *Source) lendOnce(ctx context.Context, op *cluster.Operation, answers 
 			return true, err
 		}
 		if err := answer(s, answers, question); err != nil {
-			_ = s.send(msgError, errorMsg{err.Error()}) // if it is not the connection
+			_ = s.send(msgError, errorMsg{err.Error()}) // fails if err is a connection error
 			return true, err
 		}
 	}
 }
 
-// waiting are the copies of a host that lack memory, by operation.
+// lazyCopies holds this host's copies that are in post-copy, by operation.
 type waiting struct {
 	mu     sync.Mutex
 	copies map[string]*arrival
 }
 
-// expectAgain lets the source connect anew, until expectNoMore.
+// acceptReconnects lets the source reconnect until refuseReconnects is called.
 func (a *arrival) expectAgain() {
 	a.waiting.mu.Lock()
 	defer a.waiting.mu.Unlock()
@@ -125,10 +126,11 @@ func (a *arrival) expectNoMore() {
 	}
 }
 
-// ask sends a question to the source. If that cannot be reached it is asked again.
+// requestPages sends a page request. A request that is lost is repeated after the source reconnects.
 func (a *arrival) ask(question []byte) { _ = a.source.Load().post(msgWant, question) }
 
-// parted is told why no more comes over a connection. From the commit on another one may follow.
+// disconnected handles the end of a post-copy connection. Once the commit is requested, a broken connection is not
+// fatal.
 func (a *arrival) parted(err error) {
 	var lost *lostError
 	if !a.committing.Load() || !errors.As(err, &lost) {
@@ -136,20 +138,20 @@ func (a *arrival) parted(err error) {
 	}
 }
 
-// again takes a new connection of the source for a copy that lacks memory, and serves it until it ends.
+// reconnect serves a new post-copy connection until it closes.
 func (t *Target) again(conn io.Closer, s *stream, body []byte, peer string) error {
 	var msg againMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
-		return fmt.Errorf("read a message of %s: %w", peer, err)
+		return fmt.Errorf("failed to decode a message from %s: %w", peer, err)
 	}
 	if msg.Version != Version {
-		return s.send(msgError, errorMsg{fmt.Sprintf("%s speaks version %d of the migration protocol", t.Name, Version)})
+		return s.send(msgError, errorMsg{fmt.Sprintf("%s uses version %d of the migration protocol", t.Name, Version)})
 	}
 	t.waiting.mu.Lock()
 	a := t.waiting.copies[msg.Operation]
 	if a == nil || a.peer != peer || !a.committing.Load() {
 		t.waiting.mu.Unlock()
-		return s.send(msgWhole, struct{}{}) // no container lacks memory of this operation
+		return s.send(msgWhole, struct{}{}) // this operation needs no pages
 	}
 	last := a.renewed
 	a.renewed = conn
@@ -160,7 +162,7 @@ func (t *Target) again(conn io.Closer, s *stream, body []byte, peer string) erro
 	if err := s.send(msgReady, struct{}{}); err != nil {
 		return err
 	}
-	a.Log.Info("memory follows over a new connection", "container", a.spec.ID)
+	a.Log.Info("post-copy resumed on a new connection", "container", a.spec.ID)
 	a.source.Store(s)
 	a.lacking.Again()
 	for {

@@ -1,6 +1,6 @@
 package migrate
 
-// background is a step that goes on beside others; nil: it has not begun.
+// background is a step that runs concurrently. It is nil until the step starts.
 type background chan error
 
 func begin(step func() error) background {
@@ -9,7 +9,7 @@ func begin(step func() error) background {
 	return b
 }
 
-// wait returns when the step has ended, if it was begun.
+// wait returns the step's result. It returns nil if the step has not started or was already waited for.
 func (b *background) wait() error {
 	if *b == nil {
 		return nil
@@ -19,5 +19,5 @@ func (b *background) wait() error {
 	return err
 }
 
-// ended says that it was begun, and that wait would not wait.
+// ended reports whether the step has a result that wait would return at once.
 func (b *background) ended() bool { return len(*b) > 0 }

@@ -10,11 +10,11 @@ import (
 	"testing"
 )
 
-// patched is a line of a patch that names a file.
+// patched matches the line of a patch that names a file.
 var patched = regexp.MustCompile(`(?m)^\+\+\+ b/(\S+)`)
 
-// TestPlantedBugs plants each bug of testdata/bugs in a copy of the code: the simulation must find it. A patch that does
-// not apply any more fails too, and is to be written anew.
+// TestPlantedBugs applies each patch in testdata/bugs to a copy of the code, and expects the simulation to find the
+// bug. A patch that no longer applies fails the test and must be regenerated.
 func TestPlantedBugs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds this package once for each bug")

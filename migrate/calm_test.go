@@ -10,7 +10,7 @@ type idle struct{ Agent }
 
 func (idle) Poke(int) {}
 
-// What is done while no volume travels is not done when one has come, or is on its way.
+// The guard refuses if a volume migration is running or has run since the guard was created.
 func TestCalm(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	mv := NewMover(idle{}, r.source(r.agents["a"]), r.target(r.agents["b"]))
@@ -19,17 +19,17 @@ func TestCalm(t *testing.T) {
 		t.Helper()
 		done := false
 		if said := calm(func() { done = true }); said != want || done != want {
-			t.Errorf("%s it says %v and has done it: %v", when, said, done)
+			t.Errorf("%s: reported %v, ran %v", when, said, done)
 		}
 	}
 	before := mv.Calm()
 	mv.claim(empty)
-	does(before, true, "while one without volumes moves")
+	does(before, true, "during a migration without volumes")
 	mv.claim(laden)
-	does(before, false, "while a volume comes")
+	does(before, false, "during a volume migration")
 	during := mv.Calm()
 	mv.release(laden)
-	does(before, false, "when one has come since")
-	does(during, false, "when one came at the beginning")
+	does(before, false, "after a volume migration")
+	does(during, false, "created during a volume migration")
 	does(mv.Calm(), true, "afterwards")
 }

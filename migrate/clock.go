@@ -6,7 +6,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// stopwatch times phases that follow each other.
+// stopwatch times consecutive phases.
 type stopwatch struct {
 	start, last time.Time
 	laps        []cluster.Phase
@@ -17,7 +17,7 @@ func newStopwatch() *stopwatch {
 	return &stopwatch{start: now, last: now}
 }
 
-// lap ends a phase; without a name its time counts to the next one.
+// lap ends a phase. The time of an unnamed phase is added to the next one.
 func (s *stopwatch) lap(name string) {
 	if name == "" {
 		return
@@ -36,8 +36,8 @@ func milliseconds(d time.Duration) float64 {
 
 const clockQuestions = 5
 
-// compareClocks learns how far the target's clock is ahead of ours, from the quickest of a few questions: half of the
-// time that it took is what the estimate may be off (the idea of NTP).
+// compareClocks estimates how far the target's clock is ahead, as NTP does. It uses the fastest of a few probes; the
+// error is at most half of that round trip.
 func (m *move) compareClocks() error {
 	best := time.Hour
 	for range clockQuestions {

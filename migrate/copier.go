@@ -11,7 +11,7 @@ import (
 // Copier opens the disks of a container for a migration: its private layer, and then the named volumes.
 type Copier interface {
 	Read(s runtime.Spec, volumes []string) (DiskSender, error)
-	// Write keeps what the disks contain on this host, and gives them the sizes in bytes.
+	// Write opens the disks with the given sizes in bytes. It keeps their current contents.
 	Write(s runtime.Spec, volumes []string, sizes []int64) (DiskReceiver, error)
 }
 
@@ -38,7 +38,7 @@ type DiskHost interface {
 	WriteDisks(s runtime.Spec, volumes []string, sizes []int64) ([]runtime.RawImage, error)
 }
 
-// Blocks implements Copier with package blockcopy.
+// BlockCopier implements Copier with package blockcopy.
 type Blocks struct{ Host DiskHost }
 
 // Read implements Copier. It includes /run and /dev/shm, which a stopped container needs too if it is suspended.

@@ -11,26 +11,26 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A connection that breaks before anything is frozen is made again, and the copy goes on where it was: maxDials times
-// at most, with a pause that doubles.
+// Before the freeze, the source redials a broken connection and the copy continues. It dials at most maxDials times and
+// doubles the delay each time.
 const (
 	maxDials   = 6
 	firstPause = 200 * time.Millisecond
 )
 
-// copyOver reaches the target and copies the private layer while the container runs.
+// copyDisks greets the target and copies the disks while the container runs.
 func (m *move) copyOver(ctx context.Context) error {
 	pause := firstPause
 	for {
 		err := m.tryCopy(ctx)
 		var lost *lostError
 		var there *remoteError
-		// After a first try, the target may say no only because it has not noticed yet that the connection broke.
+		// After a redial, the target may refuse only because it still holds the old connection.
 		again := errors.As(err, &lost) || m.dialled > 1 && errors.As(err, &there)
 		if err == nil || !again || m.dialled >= maxDials {
 			return err
 		}
-		m.Log.Warn("the connection of a migration broke and is made again", "operation", m.op.ID, "container", m.op.Container, "error", err)
+		m.Log.Warn("migration connection failed, reconnecting", "operation", m.op.ID, "container", m.op.Container, "error", err)
 		m.hangUp()
 		if m.s != nil {
 			m.s, m.sent = nil, m.s.n
@@ -48,7 +48,7 @@ func (m *move) tryCopy(ctx context.Context) error {
 	if err := m.Hook.at(PointSourceHello, m.op.ID); err != nil {
 		return err
 	}
-	if m.s == nil { // it broke
+	if m.s == nil { // the connection broke
 		if err := m.dial(ctx); err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func (m *move) dial(ctx context.Context) error {
 	m.dialled++
 	conn, err := m.Dial(ctx, m.op.To)
 	if err != nil {
-		return &lostError{"reach host " + m.op.To, err}
+		return &lostError{"failed to reach host " + m.op.To, err}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -87,17 +87,17 @@ func (m *move) dial(ctx context.Context) error {
 	return nil
 }
 
-// Hurrier is a connection that may take its time until a container waits for it.
+// Unthrottler is a rate-limited connection whose limit can be lifted.
 type Hurrier interface{ Hurry() }
 
-// hurry is called when the container stands still, and for each connection after that. One that did not run waits for nothing.
+// unthrottle lifts the rate limit during the downtime. A container that was not running has no downtime.
 func (m *move) hurry() {
 	if c, is := m.conn.(Hurrier); is && m.running && !m.frozen.IsZero() {
 		c.Hurry()
 	}
 }
 
-// hangUp closes the connection, if there is one.
+// disconnect closes the connection, if there is one.
 func (m *move) hangUp() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,7 +106,7 @@ func (m *move) hangUp() {
 	}
 }
 
-// hello names the operation, and learns what the target has of the disks already.
+// hello announces the operation and receives the checksums of the blocks that the target already has.
 func (m *move) hello() (err error) {
 	msg := helloMsg{Version: Version, Operation: m.op.ID}
 	if m.Offer != nil {
@@ -117,13 +117,13 @@ func (m *move) hello() (err error) {
 		}
 		msg.Offer, m.need = &offer, offer.Need
 	}
-	m.closeDisks() // of a connection that broke
-	// Read creates a disk that does not exist, so it must follow Offer, which refuses a container that has lost one.
+	m.closeDisks() // left open by a broken connection
+	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.
 	if m.disks, err = m.Copy.Read(m.spec, m.op.Volumes); err != nil {
 		return err
 	}
 	msg.Disks = m.disks.Sizes()
-	m.shown.stage(0, "asking %s", m.op.To)
+	m.shown.stage(0, "checking %s", m.op.To)
 	if err := m.s.send(msgHello, msg); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (m *move) closeDisks() {
 	m.disks = nil
 }
 
-// ready waits until the target can take the container.
+// waitReady waits until the target is ready to receive the disks.
 func (m *move) ready() (ready readyMsg, err error) {
 	for {
 		k, body, err := m.s.receive()
@@ -165,7 +165,7 @@ func (m *move) ready() (ready readyMsg, err error) {
 		if err := m.s.is(k, body, msgFetch, &fetch, m.op.To); err != nil {
 			return ready, err
 		}
-		m.shown.stage(0, "%s gets the template, %s", m.op.To, cluster.Bytes(fetch.Size))
+		m.shown.stage(0, "fetching the template on %s, %s", m.op.To, cluster.Bytes(fetch.Size))
 	}
 }
 
@@ -177,7 +177,7 @@ func (m *move) pass(ctx context.Context, last bool) (int64, error) {
 	w := bulkWriter{m.s}
 	n, err := m.disks.Send(ctx, w, last)
 	if err != nil {
-		return 0, fmt.Errorf("copy the disks of container %d: %w", m.spec.ID, err)
+		return 0, fmt.Errorf("failed to copy the disks of container %d: %w", m.spec.ID, err)
 	}
 	if err := w.Close(); err != nil || last {
 		return n, err
@@ -186,13 +186,13 @@ func (m *move) pass(ctx context.Context, last bool) (int64, error) {
 }
 
 func (m *move) copyWhileRunning(ctx context.Context) error {
-	if m.op.Mode == cluster.ModeOffline { // nothing is copied while it runs
+	if m.op.Mode == cluster.ModeOffline { // stop the container before the copy
 		if err := m.freeze(ctx); err != nil {
 			return err
 		}
 	}
 	for i := range maxPasses {
-		of := int64(0) // of what has changed, nobody knows how much it is
+		of := int64(0) // the size of later passes is unknown
 		if i == 0 {
 			of = m.need.Disk - m.need.Saved
 		}
@@ -214,12 +214,12 @@ func (m *move) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// leave removes the container from this host after it was handed over. Its layer is kept for a while if there is
-// space, because it may come back.
+// leave removes the committed container from this host. It caches the layer if possible, because the container may
+// return.
 func (m *move) leave(ctx context.Context) {
 	m.closeDisks()
 	memory := m.kept
-	m.kept = nil // the shelf owns it now
+	m.kept = nil // the cache owns it now
 	kept, err := m.Shelf.park(ctx, m.spec.ID, m.op.Volumes, memory)
 	if !kept {
 		err = errors.Join(err, m.Host.Destroy(ctx, m.spec.ID))
@@ -229,7 +229,7 @@ func (m *move) leave(ctx context.Context) {
 	}
 }
 
-// welcome takes back what this host has kept of the container, and decides which device numbers it gets.
+// loadCached takes the container's layer and memory from the cache, and decides which device numbers it gets.
 func (a *arrival) welcome(hello helloMsg) (err error) {
 	if hello.Offer != nil && hello.Offer.Live {
 		a.spec.Identity = hello.Offer.Need.Identity.ForMigration(runtime.KernelID())
@@ -241,14 +241,14 @@ func (a *arrival) welcome(hello helloMsg) (err error) {
 	return err
 }
 
-// sendReady tells the source to begin, and what it need not send.
+// sendReady tells the source to start, and which blocks it can skip.
 func (a *arrival) sendReady(ctx context.Context) error {
 	if err := a.s.send(msgReady, readyMsg{KeepsIdentity: a.spec.Identity != nil}); err != nil {
 		return err
 	}
 	w := bulkWriter{a.s}
 	if err := a.disks.Checksums(ctx, w); err != nil {
-		return fmt.Errorf("read the disks of container %d: %w", a.spec.ID, err)
+		return fmt.Errorf("failed to read the disks of container %d: %w", a.spec.ID, err)
 	}
 	return w.Close()
 }
@@ -267,10 +267,10 @@ func (a *arrival) closeDisks() {
 func (a *arrival) pass(ctx context.Context, body []byte) error {
 	var msg passMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
-		return fmt.Errorf("read a message of %s: %w", a.peer, err)
+		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
 	}
 	if a.copied { // the disks may be mounted
-		return fmt.Errorf("host %s sent message %d out of turn", a.peer, msgPass)
+		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgPass)
 	}
 	point := PointTargetCopy
 	if msg.Last {
@@ -285,11 +285,11 @@ func (a *arrival) pass(ctx context.Context, body []byte) error {
 	if err == nil {
 		err = in.drain()
 	}
-	if err == nil && !msg.Last && a.prepared() { // the sync in the downtime then has little to do
+	if err == nil && !msg.Last && a.prepared() { // leaves little to sync during the downtime
 		err = a.sync()
 	}
 	if err != nil {
-		return fmt.Errorf("receive the disks of container %d: %w", a.spec.ID, err)
+		return fmt.Errorf("failed to receive the disks of container %d: %w", a.spec.ID, err)
 	}
 	if !msg.Last {
 		return a.s.send(msgPassDone, doneMsg{n})
@@ -298,7 +298,7 @@ func (a *arrival) pass(ctx context.Context, body []byte) error {
 	if err := a.disks.Release(); err != nil {
 		return err
 	}
-	if a.prepared() { // else nothing is restored, and handOver syncs the disks
+	if a.prepared() { // otherwise takeOver syncs the disks
 		a.root = begin(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
 		a.synced = begin(a.sync)
 	}

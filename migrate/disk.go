@@ -9,28 +9,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Disk is the file system that journals, checkpoints and layers are on. What was written survives a loss of power only
-// after a Sync of the file; a new name, only after a Sync of its folder.
+// Disk is the file system that holds journals and checkpoints. Data survives a power loss only after a Sync of its
+// file, and a new name only after a Sync of its directory.
 type Disk interface {
-	// Boot names the kernel's current boot, whose end may have cost what was not synced; empty when it is not known.
+	// Boot returns the kernel's boot ID, or "" if it is unknown.
 	Boot() string
-	// Open opens a file, or a folder, as os.OpenFile does.
+	// Open opens a file or directory like os.OpenFile.
 	Open(name string, flag int, perm fs.FileMode) (File, error)
 	Rename(from, to string) error
 	MkdirAll(name string, perm fs.FileMode) error
 	RemoveAll(name string) error
 }
 
-// File is an open file or folder.
+// File is an open file or directory.
 type File interface {
 	fs.ReadDirFile
 	io.Writer
 	Sync() error
-	// SyncAll does it for everything on the file system that the file is on.
+	// SyncAll syncs the whole file system that contains the file.
 	SyncAll() error
 }
 
-// LocalDisk is this host's.
+// LocalDisk implements Disk with this host's file system.
 type LocalDisk struct{}
 
 // Boot implements Disk.

@@ -10,27 +10,27 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
-// defaultFixed is the part of a blackout that does not depend on the size of the memory, for a container that has never
-// moved: a small Debian with systemd on a slow host.
+// defaultFixed is the size-independent downtime that is assumed for a container's first migration. It fits a small
+// Debian with systemd on a slow host.
 const defaultFixed = time.Second
 
-// minRate is assumed at least, in bytes per second, of a round whose time may have gone into something else. One that has sent most of what it read,
-// and more than telling bytes, shows what the link can do.
+// A round may spend its time on other things than the transfer, so predictions assume at least minRate bytes per
+// second. Only a round that sent most of what it read, and at least minSample bytes, measures the link.
 const (
 	minRate = 100 << 20
 	telling = 4 << 20
 )
 
-// prediction is how long the container is going to stand still.
+// prediction is the expected downtime.
 type prediction struct {
-	fixed  time.Duration // learned from its last move, or the default
-	memory time.Duration // to read all of it, to send the rest, to restore all of it
+	fixed  time.Duration // from the last migration, or defaultFixed
+	memory time.Duration // to dump the memory, send the changes and restore it
 }
 
 func (p prediction) total() time.Duration { return p.fixed + p.memory }
 
-// memoryTime is what the size of the memory adds to the blackout, by what the rounds have measured: the dump reads what the
-// last round has read, and the restore all of it, as quickly; what changed crosses the wire as quickly as in the first round.
+// memoryTime estimates the downtime that depends on the memory size. The dump reads as much as the last round, and the
+// restore reads everything, both at that round's rate. Changed pages are sent at the rate of the first round.
 func (r *rounds) memoryTime() time.Duration {
 	if r == nil {
 		return 0
@@ -39,10 +39,10 @@ func (r *rounds) memoryTime() time.Duration {
 	if r.all < max(telling, r.full/2) {
 		return quick
 	}
-	return max(quick, time.Duration(float64(r.took)*float64(r.rest)/float64(r.all))) // on a slow link all else happens meanwhile
+	return max(quick, time.Duration(float64(r.took)*float64(r.rest)/float64(r.all))) // a slow link hides the rest
 }
 
-// at is the time for some bytes if others took that long.
+// timeFor returns the time for bytes, given that sample bytes needed took.
 func at(bytes, others int64, took time.Duration) time.Duration {
 	rate := float64(minRate)
 	if took > 0 && others > memory.PageSize {
@@ -51,7 +51,7 @@ func at(bytes, others int64, took time.Duration) time.Duration {
 	return time.Duration(float64(bytes) / rate * float64(time.Second))
 }
 
-// predict refuses a migration whose blackout is going to be longer than is wanted.
+// predict refuses the migration if the predicted downtime exceeds the limit.
 func (m *move) predict(context.Context) error {
 	if !m.live {
 		return nil
@@ -66,7 +66,7 @@ func (m *move) predict(context.Context) error {
 		}
 	}
 	if budget := m.budget(); budget > 0 && m.predicted.total() > budget {
-		return fmt.Errorf("%w: it would stand still for about %s, of which %s are due to its memory, and at most %s are wanted",
+		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory), and the limit is %s",
 			ErrRefused, roughly(m.predicted.total()), roughly(m.predicted.memory), budget)
 	}
 	return nil
@@ -74,19 +74,19 @@ func (m *move) predict(context.Context) error {
 
 func roughly(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
 
-// budget is the longest blackout that is wanted; zero: any.
+// maxDowntime returns the downtime limit, or zero if there is none.
 func (m *move) budget() time.Duration { return time.Duration(m.op.MaxDowntimeMS) * time.Millisecond }
 
-// deadline ends a migration whose container has stood still for as long as is wanted.
+// deadline aborts a migration that reaches its downtime limit.
 type deadline struct {
 	mu      sync.Mutex
 	timer   *time.Timer
-	allowed bool // the target may commit: only the ledger can stop it
+	allowed bool // the target may commit; only a recorded abort stops it
 	late    bool
 }
 
-// watch begins with the freeze. Before the target may commit, it is enough to hang up; later the abort must win against the
-// commit. A commit that was first stands, and the result says how long it took.
+// startDeadline starts the timer at the freeze. Until the target may commit, closing the connection is enough to abort.
+// After that the abort races with the commit. If the commit wins, it stands, and the result shows the real downtime.
 func (m *move) watch(ctx context.Context) {
 	budget := m.budget()
 	if budget == 0 || !m.live {
@@ -110,10 +110,10 @@ func (m *move) watch(ctx context.Context) {
 }
 
 func (m *move) tooLong() error {
-	return fmt.Errorf("%w: it had stood still for %s, and at most %s are wanted", ErrRefused, roughly(time.Since(m.frozen)), m.budget())
+	return fmt.Errorf("%w: the container was frozen for %s, and the downtime limit is %s", ErrRefused, roughly(time.Since(m.frozen)), m.budget())
 }
 
-// inTime replaces an error that only follows from the deadline, and ends the watch.
+// stopDeadline stops the timer. If the deadline has caused err, the returned error says so.
 func (m *move) inTime(err error) error {
 	d := &m.deadline
 	if d.timer != nil {
@@ -127,7 +127,7 @@ func (m *move) inTime(err error) error {
 	return err
 }
 
-// budgeted adds to a result what was predicted and wanted.
+// addPrediction adds the prediction, the limit and the inputs for later predictions to r.
 func (m *move) budgeted(r *cluster.MoveResult) {
 	if !m.live {
 		return

@@ -13,8 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
-// within runs a migration with a longest downtime, whose container stands still at a point until it is told to go on, and
-// returns what the source says.
+// runWithLimit runs a migration with a downtime limit and pauses it at a failpoint. It returns the source's error.
 func within(t *testing.T, most time.Duration, last *cluster.MoveResult, at Point, until func(*run)) (*run, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -39,7 +38,7 @@ func quick() *cluster.MoveResult { return &cluster.MoveResult{FixedMS: 1} }
 
 func TestTooLongAPredictionIsRefused(t *testing.T) {
 	r, err := within(t, 100*time.Millisecond, &cluster.MoveResult{FixedMS: 900}, PointSourceFreeze, func(*run) {
-		t.Error("it was about to be frozen")
+		t.Error("the container was about to be frozen")
 	})
 	if !errors.Is(err, ErrRefused) || r.container().Host != "a" {
 		t.Errorf("it is on %s: %v", r.container().Host, err)
@@ -84,14 +83,14 @@ func TestPredictionFollowsTheRounds(t *testing.T) {
 	}
 	r = &rounds{size: 1 << 30, full: 1 << 30, lastTook: time.Second, all: 5 << 20, took: time.Second, rest: 50 << 20}
 	if got := r.memoryTime(); got != 2500*time.Millisecond {
-		t.Errorf("a return, whose first round says nothing of the link: %v", got)
+		t.Errorf("a return, whose first round does not measure the link: %v", got)
 	}
 	if got := (*rounds)(nil).memoryTime(); got != 0 {
 		t.Errorf("without rounds: %v", got)
 	}
 }
 
-// limited is a connection on which a write takes a second, and a minute more to keep a rate.
+// throttledConn takes a second for each write, plus a minute for its rate limit.
 type limited struct {
 	io.ReadCloser
 	paused time.Duration
@@ -100,12 +99,12 @@ type limited struct {
 func (l *limited) Paused() time.Duration { return l.paused }
 
 func (l *limited) Write(p []byte) (int, error) {
-	time.Sleep(time.Minute + time.Second) // on the clock of synctest
+	time.Sleep(time.Minute + time.Second) // fake time
 	l.paused += time.Minute
 	return len(p), nil
 }
 
-// The limit does not hold in the blackout.
+// The rate limit does not apply during the downtime, so it must not affect the prediction.
 func TestPausesAreNoSlowLink(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	synctest.Test(t, func(t *testing.T) {

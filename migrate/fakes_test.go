@@ -25,36 +25,36 @@ const (
 	operation = "op1"
 )
 
-// world is two hosts, one container and a ledger, with a witness that sees every instant at which a copy can run.
+// world is two hosts, one container and a coordinator. It checks the invariants whenever a copy can run.
 type world struct {
 	t  *testing.T
 	mu sync.Mutex
 
 	copies  map[string]*copyOf // by host
-	state   *cluster.State     // the production state is the ledger
-	volumes string             // folder
-	witness []string           // what must never be
+	state   *cluster.State     // the production state machine
+	volumes string             // directory
+	witness []string           // violated invariants
 
-	loseReply   map[string]int // "commit" or "abort" -> how many answers get lost on the way back
+	loseReply   map[string]int // "commit" or "abort" -> number of replies to lose
 	blockers    []runtime.Process
 	footprint   runtime.Footprint
 	thawDump    bool // CRIU thaws the container in the middle of the dump
 	dumpFails   bool
-	badRestores int    // so many of the next ones fail
-	broken      bool   // a killed CRIU has left the source infected
-	dies        bool   // the source's init ends when it is thawed
-	frames      frames // what is sent to the container while it is nowhere
+	badRestores int    // number of restores that will fail
+	broken      bool   // a killed CRIU has damaged the source's copy
+	dies        bool   // the source's init exits when it is thawed
+	frames      frames // packets that arrive during the downtime
 	replayed    frames
 }
 
-// copyOf is one host's copy of the container.
+// fakeCopy is one host's copy of the container.
 type copyOf struct {
 	running, frozen, open bool
-	memory                string // what only a live move keeps
+	memory                string // survives only a live migration
 	layer                 string // name of its image
 }
 
-// firstState is two hosts, and a container on a.
+// firstState returns a state with two hosts and a container on a.
 func firstState() *cluster.State {
 	room := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	host := func(name string) cluster.Host {
@@ -121,8 +121,8 @@ func (w *world) container() *cluster.Container {
 	return w.state.Container(ctid)
 }
 
-// look writes down what must never be: two copies that can run, or a copy that is heard and is not the owner's.
-// The caller holds the lock.
+// checkInvariants records a violation if two copies can run, or if a copy that is not the owner's is connected. The
+// caller holds the lock.
 func (w *world) look() {
 	able, owner := 0, w.state.Container(ctid).Host
 	for host, c := range w.copies {
@@ -130,7 +130,7 @@ func (w *world) look() {
 			able++
 		}
 		if c.running && c.open && !c.frozen && host != owner {
-			w.witness = append(w.witness, "a copy on "+host+" is heard, the owner is "+owner)
+			w.witness = append(w.witness, "a copy on "+host+" is connected, the owner is "+owner)
 		}
 	}
 	if able > 1 {
@@ -138,7 +138,7 @@ func (w *world) look() {
 	}
 }
 
-// agent is one life of a host's agent. What a dead one calls never returns.
+// agent is one agent process. After it is killed, its calls never return.
 type agent struct {
 	w    *world
 	host string
@@ -151,7 +151,7 @@ func (w *world) newAgent(host string) *agent {
 
 func (a *agent) kill() { close(a.dead) }
 
-// enter returns with the world locked, or never, when the agent is dead.
+// enter locks the world. It blocks forever if the agent is dead.
 func (a *agent) enter() func() {
 	a.w.mu.Lock()
 	select {
@@ -201,7 +201,7 @@ func (a *agent) Broken(int) (bool, error) {
 	return a.w.broken, nil
 }
 
-// Wait watches for no time at all: in this world nothing ends by itself but what is dead already.
+// Wait returns at once, because nothing in this world exits by itself.
 func (a *agent) Wait(context.Context, int) error {
 	defer a.enter()()
 	if a.w.dies {
@@ -234,25 +234,25 @@ func (a *agent) Thaw(context.Context, runtime.Spec) error {
 
 func (a *agent) PIDs(int) ([]int, error) { defer a.enter()(); return []int{1}, nil }
 
-// page is the container's memory.
+// page returns the container's memory.
 func (a *agent) page() []byte {
 	defer a.enter()()
 	return append([]byte(a.here().memory), make([]byte, memory.PageSize-len(a.here().memory))...)
 }
 
-// Round is one over a memory of one page.
+// Round reads the single page.
 func (a *agent) Round(_ context.Context, _ []int, visit memory.Visit) error {
 	return visit(memory.ProcessSpace(1), 16, a.page())
 }
 
-// Serve takes what sendPages says.
+// Serve receives what sendPages sends.
 func (a *agent) Serve(criu io.ReadWriter, send *memory.Sender) error {
 	return memory.Serve(criu, send, nil)
 }
 
 func (a *agent) Tracks() bool { return false }
 
-// sendPages speaks for CRIU.
+// sendPages plays CRIU's part of the page server protocol.
 func (a *agent) sendPages(take func(io.ReadWriter) error) error {
 	ours, theirs := net.Pipe()
 	taken := make(chan error, 1)
@@ -307,7 +307,7 @@ func (a *agent) Root(context.Context, runtime.Spec) (string, error) {
 	return "/", nil
 }
 
-// images names the layer and the volumes. A volume stays on its host, whatever becomes of the container there.
+// images returns the paths of the layer and the volumes. A volume's image stays when the container is removed.
 func (a *agent) images(volumes ...string) []string {
 	defer a.enter()()
 	names := []string{a.here().layer}
@@ -339,7 +339,7 @@ func (a *agent) WriteDisks(_ runtime.Spec, volumes []string, sizes []int64) (ima
 	return images, nil
 }
 
-// Saved is beside the layer.
+// Saved returns a directory next to the layer.
 func (a *agent) Saved(int) string {
 	defer a.enter()()
 	return filepath.Join(filepath.Dir(a.here().layer), "saved")
@@ -460,7 +460,7 @@ func (a *agent) Resume(_ context.Context, _ runtime.Spec, opened func()) error {
 	return nil
 }
 
-// ask applies a command as the agent; its answer may get lost.
+// ask applies a command for the agent. The reply may be lost.
 func (a *agent) ask(what string, c cluster.Command) error {
 	defer a.enter()()
 	next, _, err := a.w.state.Apply(c)

@@ -10,10 +10,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// retryEvery is the pause between questions to a ledger that does not answer.
+// retryInterval is the delay between attempts to reach the coordinator or the target.
 const retryEvery = 200 * time.Millisecond
 
-// untilKnown asks until the fate is known; only the end of ctx stops it.
+// retryUntilKnown calls ask until it returns an outcome or ctx is done.
 func untilKnown(ctx context.Context, ask func() (Fate, error)) (Fate, error) {
 	for {
 		fate, err := ask()
@@ -22,13 +22,13 @@ func untilKnown(ctx context.Context, ask func() (Fate, error)) (Fate, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return Undecided, fmt.Errorf("the fate of the migration is not known: %w", errors.Join(err, ctx.Err()))
+			return Undecided, fmt.Errorf("the outcome of the migration is unknown: %w", errors.Join(err, ctx.Err()))
 		case <-time.After(retryEvery):
 		}
 	}
 }
 
-// fateOf reads how an operation was decided.
+// outcomeOf derives the outcome from an operation's status.
 func fateOf(op *cluster.Operation) Fate {
 	switch op.Status {
 	case cluster.OpCommitted, cluster.OpDone:
@@ -39,8 +39,8 @@ func fateOf(op *cluster.Operation) Fate {
 	return Undecided
 }
 
-// Confirm returns an operation as the ledger has it, nil when its container is gone; only the end of ctx stops it from
-// asking.
+// Confirm reads an operation from the coordinator and retries until ctx is done. It returns nil if the container no
+// longer exists.
 func (src *Source) Confirm(ctx context.Context, op *cluster.Operation) (now *cluster.Operation, err error) {
 	_, err = untilKnown(ctx, func() (Fate, error) {
 		now, _, err = src.Ledger.Read(ctx, op.ID)
@@ -62,15 +62,15 @@ func (src *Source) fate(ctx context.Context, operation string) (Fate, error) {
 	})
 }
 
-// GiveUp ends a migration that met an error: back to the source if the abort is committed, forward if the hand-over
-// was. It returns the error that led here, or nil when the container runs on the target all the same.
+// Resolve ends a migration that failed with cause. It requests an abort and rolls back, or rolls forward if the commit
+// came first. It returns cause after a rollback, and nil if the container runs on the target.
 func (src *Source) GiveUp(ctx context.Context, op *cluster.Operation, spec runtime.Spec, cause error) error {
 	fate, err := untilKnown(ctx, func() (Fate, error) { return src.Ledger.Abort(ctx, op.ID, cause.Error()) })
 	if err != nil {
-		return errors.Join(cause, err) // the agent ends: the container stays frozen until the next one knows
+		return errors.Join(cause, err) // shutting down: the container stays frozen for the next agent
 	}
 	if fate == Committed {
-		src.Log.Info("the hand-over was committed before the fault", "container", op.Container, "fault", cause)
+		src.Log.Info("migration was committed before it failed", "container", op.Container, "error", cause)
 		if err := src.Hook.at(PointSourceForward, op.ID); err != nil {
 			return fmt.Errorf("%w: %w", ErrUnsettled, err)
 		}
@@ -88,24 +88,24 @@ func (src *Source) GiveUp(ctx context.Context, op *cluster.Operation, spec runti
 	return cause
 }
 
-// forward ends this host's copy after a commit whose target did not say that it goes on. The target's agent finishes
-// the operation; the layer is kept until then. In a post-copy migration the target's copy may need this one's memory before.
+// rollForward kills the source's copy after a commit that the target did not confirm. In a post-copy migration it first
+// serves the pages that the target still needs. The target finishes the operation; the layer stays until then.
 func (src *Source) forward(ctx context.Context, op *cluster.Operation) error {
 	if src.lend(ctx, op, nil); ctx.Err() != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, ctx.Err()) // the next agent answers on
+		return fmt.Errorf("%w: %w", ErrUnsettled, ctx.Err()) // the next agent serves the remaining pages
 	}
 	if err := src.Host.Kill(ctx, op.Container); err != nil {
-		return fmt.Errorf("%w: end the copy of container %d that was handed over: %w", ErrUnsettled, op.Container, err)
+		return fmt.Errorf("%w: failed to kill the source's copy of container %d: %w", ErrUnsettled, op.Container, err)
 	}
 	return nil
 }
 
-// aftermath is how long a container is watched that goes on after a fault: code that a killed CRIU has left in its
-// init ends it at once.
+// watchAfterThaw is how long init is watched after a rollback. Code that a killed CRIU has left in init crashes it at
+// once.
 const aftermath = 500 * time.Millisecond
 
-// back lets the container go on here after an abort. If a fault has ended it meanwhile, or has left it broken, it is
-// started from disk, and that is reported.
+// rollBack resumes the container on the source after an abort. If the container has exited or is damaged, rollBack
+// starts it from disk and reports the restart.
 func (src *Source) back(ctx context.Context, op *cluster.Operation, spec runtime.Spec, broken bool) error {
 	alive := false
 	if !broken {
@@ -118,12 +118,12 @@ func (src *Source) back(ctx context.Context, op *cluster.Operation, spec runtime
 	switch {
 	case err != nil:
 		return err
-	case alive && ct.Lost != "": // a former agent started it and did not live to say so
+	case alive && ct.Lost != "": // a previous agent started it and died before reporting that
 		return src.Ledger.Restarted(ctx, op.ID, true)
 	case alive || ct.Desired != cluster.WantRunning:
 		return nil
 	}
-	lost := cluster.Alive(op.Mode) // else it was stopped to be moved, and nothing is lost
+	lost := cluster.Alive(op.Mode) // other modes stop the container anyway
 	if lost {
 		if err := src.Ledger.Restarted(ctx, op.ID, false); err != nil {
 			return err
@@ -133,7 +133,7 @@ func (src *Source) back(ctx context.Context, op *cluster.Operation, spec runtime
 		return err
 	}
 	if err := errors.Join(src.Host.Kill(ctx, op.Container), src.Host.Start(ctx, spec)); err != nil {
-		return fmt.Errorf("start container %d from disk: %w", op.Container, err)
+		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
 	}
 	if err := src.Hook.at(PointSourceRestarted, op.ID); err != nil {
 		return err
@@ -144,7 +144,7 @@ func (src *Source) back(ctx context.Context, op *cluster.Operation, spec runtime
 	return src.Ledger.Restarted(ctx, op.ID, true)
 }
 
-// goOn thaws the container, and says whether it is alive and well.
+// thaw thaws the container and reports whether it is running and undamaged.
 func (src *Source) goOn(ctx context.Context, spec runtime.Spec) (bool, error) {
 	st, err := src.Host.Status(spec.ID)
 	if err != nil || !st.Running {
@@ -158,11 +158,11 @@ func (src *Source) goOn(ctx context.Context, spec runtime.Spec) (bool, error) {
 	}
 	watch, cancel := context.WithTimeout(ctx, aftermath)
 	defer cancel()
-	return src.Host.Wait(watch, spec.ID) != nil, nil // it did not end
+	return src.Host.Wait(watch, spec.ID) != nil, nil // Wait fails if init has not exited
 }
 
-// Recover takes over a migration away from this host that a former agent left, whatever has become of it. It waits for
-// what that agent started, asks for the abort, and goes back or forward as the ledger decides.
+// Recover takes over an outgoing migration that a previous agent left in any state. It waits for that agent's CRIU,
+// requests an abort, and rolls back or forward according to the outcome.
 func (src *Source) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 	if err := src.Hook.at(PointSourceRecover, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnsettled, err)
@@ -180,11 +180,11 @@ func (src *Source) Recover(ctx context.Context, op *cluster.Operation, spec runt
 	}
 	switch {
 	case ct.Operation != "" && ct.Operation != op.ID:
-		return nil // a later migration has it: it moves what is here, or lets it go on
+		return nil // a later migration holds the lock and takes care of this copy
 	case ct.Generation == op.Generation:
 		return src.GiveUp(ctx, op, spec, errors.New("the source's agent was restarted"))
 	case ct.Host != op.From:
-		return src.forward(ctx, op) // by this migration or a later one
+		return src.forward(ctx, op) // committed by this migration or a later one
 	}
-	return nil // it has moved on and come back since: what runs here is not this migration's business
+	return nil // the container has left and returned since; this copy is a newer one
 }

@@ -9,33 +9,33 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Version is that of the migration protocol.
+// Version is the version of the migration protocol.
 const Version = 3
 
-// Offer is what a source says of itself and of the container that it wants to send.
+// SourceInfo describes the source host and the container that it wants to send.
 type Offer struct {
 	Version  int           `json:"version"`
 	Host     string        `json:"host"`
 	Live     bool          `json:"live"`
-	PostCopy bool          `json:"later,omitempty"` // most of the memory follows when the container runs there
+	PostCopy bool          `json:"post_copy,omitempty"`
 	Facts    runtime.Facts `json:"facts"`
 	Need     runtime.Need  `json:"need"`
 }
 
-// Place is what a target finds of itself when it is offered a container.
+// TargetInfo describes the target host with respect to one container.
 type Place struct {
 	Host     string
 	Facts    runtime.Facts
 	Room     runtime.Room
-	Claims   int64  // bytes that the layer and the volumes reserve there, whatever they contain
-	Apart    bool   // containers have a disk of their own there, on which memory that comes does not lie
-	Memory   int64  // bytes that are left for it elsewhere, if so
-	Network  string // what is in the way on its network, "" for nothing
-	Identity string // why the files could not keep their device and inode numbers there, "" when they can
-	Template string // why the template cannot be had, "" when it can
+	Claims   int64  // bytes that the layer and the volumes reserve, regardless of their contents
+	Apart    bool   // containers and checkpoints are on different disks
+	Memory   int64  // free bytes for checkpoints, if SeparateDisk is set
+	Network  string // a network problem that blocks the migration, or ""
+	Identity string // why files cannot keep their device and inode numbers, or ""
+	Template string // why the template is unavailable, or ""
 }
 
-// Without is the place when what is kept there for a return has been deleted: a saving must not be in the way of a move.
+// WithoutCached returns p as it would be after the given layers were evicted. The cache must never block a migration.
 func (p Place) Without(kept ...Kept) Place {
 	for _, k := range kept {
 		p.Room.Disk += k.Disk
@@ -46,49 +46,49 @@ func (p Place) Without(kept ...Kept) Place {
 	return p
 }
 
-// oldestCRIU is the first that dumps and restores on the kernels of today.
+// oldestCRIU is CRIU 4.2, the first release that works on current kernels.
 const oldestCRIU = 40200
 
-// Unfit names everything that is in the way of taking an offered container at a place, with its remedy. It is asked
-// before anything is copied or frozen.
+// CheckTarget returns everything that blocks the migration to a target, with remedies. It runs before anything is
+// copied or frozen.
 func Unfit(o Offer, p Place) []Blocker {
 	var out []Blocker
 	add := func(remedy, format string, args ...any) {
 		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy})
 	}
 	if o.Version != Version {
-		add("upgrade the older one", "%s speaks version %d of the migration protocol, %s speaks %d", o.Host, o.Version, p.Host, Version)
+		add("upgrade the older host", "%s uses version %d of the migration protocol and %s uses version %d", o.Host, o.Version, p.Host, Version)
 	}
 	if p.Template != "" {
-		add("start a host that has it, or build it again", "%s cannot have the template: %s", p.Host, p.Template)
+		add("start a host that has it, or build it again", "%s cannot fetch the template: %s", p.Host, p.Template)
 	}
 	if p.Network != "" {
-		add("see 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
+		add("run 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
 	}
 	o.Need.Disk = max(o.Need.Disk, p.Claims+o.Need.Saved)
 	if p.Room.Disk < o.Need.Disk {
-		add("free some, or choose another host", "its disk takes %s and %s has %s left on its disk", cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Room.Disk))
+		add("free disk space there, or choose another host", "the container needs %s of disk space and %s has %s free", cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Room.Disk))
 	}
 	for _, lacks := range kernelLacks(o.Need, p.Facts) {
-		add("load its module there (modprobe), or choose another host", "the container has %s, which the kernel of %s has no driver for", lacks, p.Host)
+		add("load its module there (modprobe), or choose another host", "the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
 	}
 	if !o.Live {
 		return out
 	}
 	if p.Identity != "" {
-		add("choose another host, or move the container with --offline", "%s", p.Identity)
+		add("choose another host, or migrate the container with --offline", "%s", p.Identity)
 	}
 	checkpoint := o.Need.RAM + o.Need.Memory.Shared // it holds a shared page once for each process
 	if p.Apart && p.Memory < checkpoint {
-		add("free some, or choose another host", "its checkpoint takes %s and %s has %s left on its disk beside the containers", cluster.Bytes(checkpoint), p.Host, cluster.Bytes(p.Memory))
+		add("free disk space there, or choose another host", "the checkpoint needs %s and %s has %s free in its data directory", cluster.Bytes(checkpoint), p.Host, cluster.Bytes(p.Memory))
 	}
 	if need := o.Need.Disk + checkpoint; !p.Apart && p.Room.Disk >= o.Need.Disk && p.Room.Disk < need {
-		add("free some, or choose another host", "its disk and the checkpoint take %s and %s has %s left on its disk", cluster.Bytes(need), p.Host, cluster.Bytes(p.Room.Disk))
+		add("free disk space there, or choose another host", "the container and its checkpoint need %s of disk space and %s has %s free", cluster.Bytes(need), p.Host, cluster.Bytes(p.Room.Disk))
 	}
 	if ram := o.Need.RAM + o.Need.Memory.Restored(o.PostCopy) - o.Need.Memory.Used; p.Room.RAM < ram {
-		add("free some, or choose another host", "it uses %s of memory and %s has %s left", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Room.RAM))
+		add("free memory there, or choose another host", "the container needs %s of memory and %s has %s free", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Room.RAM))
 	}
-	if o.PostCopy && len(memoryBlockers(o.Need.Memory, false)) == 0 { // else the preflight names it
+	if o.PostCopy && len(memoryBlockers(o.Need.Memory, false)) == 0 { // otherwise the preflight reports it
 		out = append(out, memoryBlockers(o.Need.Memory, true)...)
 	}
 	if o.PostCopy && !p.Facts.Userfault {
@@ -97,7 +97,8 @@ func Unfit(o Offer, p Place) []Blocker {
 	return append(out, unlike(o, p)...)
 }
 
-// kernelLacks names the devices and file systems of a container that a kernel does not know, loadable modules included.
+// kernelLacks returns the container's devices and file systems that a kernel does not support, even with loadable
+// modules.
 func kernelLacks(need runtime.Need, kernel runtime.Facts) []string {
 	var out []string
 	for _, d := range need.Devices {
@@ -113,11 +114,11 @@ func kernelLacks(need runtime.Need, kernel runtime.Facts) []string {
 	return out
 }
 
-// unlike compares what two hosts must have in common for a live move.
+// checkCompatible checks what two hosts must have in common for a live migration.
 func unlike(o Offer, p Place) []Blocker {
 	var out []Blocker
 	add := func(remedy, format string, args ...any) {
-		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy + ", or move the container with --offline"})
+		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy + ", or migrate the container with --offline"})
 	}
 	for _, h := range []struct {
 		name  string
@@ -134,7 +135,7 @@ func unlike(o Offer, p Place) []Blocker {
 		add("run 'vzcluster setup' there", "%s has CRIU %s, older than %s of %s", p.Host, release(p.Facts.CRIU), release(o.Facts.CRIU), o.Host)
 	}
 	if missing := without(usable(o.Facts.CPU), p.Facts.CPU); len(missing) > 0 {
-		add("choose a host whose CPU has that", "the CPU of %s lacks what the container may use: %s", p.Host, strings.Join(missing, ", "))
+		add("choose a host with these CPU features", "the CPU of %s lacks features that the container may use: %s", p.Host, strings.Join(missing, ", "))
 	}
 	if missing := without(o.Facts.Cgroups, p.Facts.Cgroups); len(missing) > 0 {
 		add("boot both hosts with the same cgroup hierarchies", "%s lacks cgroup hierarchies of %s: %s", p.Host, o.Host, strings.Join(named(missing), ", "))
@@ -145,7 +146,7 @@ func unlike(o Offer, p Place) []Blocker {
 	return out
 }
 
-// release writes a CRIU version as its authors do.
+// criuVersion formats a version number such as 40201 as "4.2.1".
 func release(v int) string {
 	if v%100 == 0 {
 		return fmt.Sprintf("%d.%d", v/10000, v/100%100)
@@ -153,12 +154,12 @@ func release(v int) string {
 	return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)
 }
 
-// without returns those of want that have lacks.
+// without returns the elements of want that are not in have.
 func without(want, have []string) []string {
 	return slices.DeleteFunc(slices.Clone(want), func(w string) bool { return slices.Contains(have, w) })
 }
 
-// named names cgroup hierarchies for people.
+// hierarchyNames returns display names for cgroup hierarchies.
 func named(hierarchies []string) []string {
 	out := slices.Clone(hierarchies)
 	for i, h := range out {
@@ -169,7 +170,7 @@ func named(hierarchies []string) []string {
 	return out
 }
 
-// kernelOnly are x86 CPU flags that no program can use: a container moves between hosts that differ in them.
+// kernelOnly lists the x86 CPU flags that programs cannot use. Hosts may differ in them.
 const kernelOnly = `
  acpi amd_lbr_v2 amd_ppin aperfmperf apic arat arch_capabilities arch_lbr arch_perfmon autoibrs avic bpext bts bus_lock_detect cat_l2 cat_l3
  cdp_l2 cdp_l3 cmp_legacy constant_tsc cpb cpuid cqm cqm_llc cqm_mbm_local cqm_mbm_total cqm_occup_llc cr8_legacy dca de debug_swap decodeassists
@@ -182,7 +183,7 @@ const kernelOnly = `
  vpid wbnoinvd wdt x2apic x2avic xsaves xtopology xtpr
 `
 
-// usable are the CPU flags that a program may rely upon.
+// usable returns the CPU flags that a program may rely on.
 func usable(flags []string) []string {
 	kernel := strings.Fields(kernelOnly)
 	return slices.DeleteFunc(slices.Clone(flags), func(f string) bool { return slices.Contains(kernel, f) })

@@ -15,36 +15,36 @@ func TestUnfit(t *testing.T) {
 	tests := []struct {
 		name   string
 		change func(o *Offer, p *Place)
-		blocks string // what the blocker says; "" for none
-		live   bool   // it is in the way of a live move only
+		blocks string // part of the expected blocker; "" for none
+		live   bool   // blocks only a live migration
 	}{
 		{"twins", func(*Offer, *Place) {}, "", false},
 		{"another protocol", func(o *Offer, _ *Place) { o.Version++ }, "version 4 of the migration protocol", false},
-		{"no template", func(_ *Offer, p *Place) { p.Template = "no host that is up has a copy" }, "b cannot have the template: no host", false},
+		{"no template", func(_ *Offer, p *Place) { p.Template = "no host that is up has a copy" }, "b cannot fetch the template: no host", false},
 		{"no bridge", func(_ *Offer, p *Place) { p.Network = "there is no bridge vzbr0" }, "on b, there is no bridge vzbr0", false},
-		{"no disk", func(_ *Offer, p *Place) { p.Room.Disk = 1 << 20 }, "its disk takes 1G and b has 1M left", false},
-		{"no disk for the checkpoint", func(_ *Offer, p *Place) { p.Room.Disk = 1<<30 + 1 }, "its disk and the checkpoint take", true},
-		{"its limit is taken at once", func(_ *Offer, p *Place) { p.Claims = 9 << 30 }, "its disk takes 9G and b has 8G left", false},
+		{"no disk", func(_ *Offer, p *Place) { p.Room.Disk = 1 << 20 }, "needs 1G of disk space and b has 1M free", false},
+		{"no disk for the checkpoint", func(_ *Offer, p *Place) { p.Room.Disk = 1<<30 + 1 }, "the container and its checkpoint need", true},
+		{"the layer reserves its whole limit", func(_ *Offer, p *Place) { p.Claims = 9 << 30 }, "needs 9G of disk space and b has 8G free", false},
 		{"its device number is taken", func(_ *Offer, p *Place) { p.Identity = "0:1030 is in use on b" }, "0:1030 is in use on b", true},
 
 		{"containers have a disk of their own", func(_ *Offer, p *Place) { p.Room.Disk, p.Apart, p.Memory = 1<<30+1, true, 512<<20 }, "", true},
-		{"no room beside the containers", func(_ *Offer, p *Place) { p.Apart, p.Memory = true, 1<<20 }, "its checkpoint takes 512M and b has 1M left on its disk beside", true},
-		{"memory that is kept gives way", func(_ *Offer, p *Place) { p.Apart = true; *p = p.Without(Kept{Disk: 1 << 30, Memory: 512 << 20}) }, "", true},
+		{"no space in the data directory", func(_ *Offer, p *Place) { p.Apart, p.Memory = true, 1<<20 }, "the checkpoint needs 512M and b has 1M free in its data directory", true},
+		{"cached memory counts as free", func(_ *Offer, p *Place) { p.Apart = true; *p = p.Without(Kept{Disk: 1 << 30, Memory: 512 << 20}) }, "", true},
 		{"not on another disk", func(_ *Offer, p *Place) {
 			p.Apart, p.Room.Disk = true, 0
 			*p = p.Without(Kept{Disk: 1 << 30, Memory: 512 << 20})
-		}, "its disk takes 1G and b has 512M left", false},
-		{"no memory", func(_ *Offer, p *Place) { p.Room.RAM = 1 << 20 }, "it uses 512M of memory and b has 1M left", true},
+		}, "needs 1G of disk space and b has 512M free", false},
+		{"no memory", func(_ *Offer, p *Place) { p.Room.RAM = 1 << 20 }, "needs 512M of memory and b has 1M free", true},
 		{"no CRIU here", func(o *Offer, _ *Place) { o.Facts.CRIU, o.Facts.Fault = 0, "not found" }, "CRIU cannot be used on a: not found", true},
 		{"no CRIU there", func(_ *Offer, p *Place) { p.Facts.CRIU, p.Facts.Fault = 0, "not found" }, "CRIU cannot be used on b: not found", true},
 		{"CRIU of Debian 12", func(_ *Offer, p *Place) { p.Facts.CRIU = 31701 }, "b has CRIU 3.17.1, 4.2 is needed", true},
 		{"an older CRIU there", func(o *Offer, _ *Place) { o.Facts.CRIU = 40300 }, "b has CRIU 4.2.1, older than 4.3 of a", true},
 		{"a newer CRIU there", func(_ *Offer, p *Place) { p.Facts.CRIU = 50000 }, "", true},
-		{"an older CPU there", func(o *Offer, _ *Place) { o.Facts.CPU = append(o.Facts.CPU[:3:3], "avx512f", "vmx", "amx_tile") }, "lacks what the container may use: avx512f, amx_tile", true},
+		{"an older CPU there", func(o *Offer, _ *Place) { o.Facts.CPU = append(o.Facts.CPU[:3:3], "avx512f", "vmx", "amx_tile") }, "lacks features that the container may use: avx512f, amx_tile", true},
 		{"only the kernel notices", func(o *Offer, _ *Place) { o.Facts.CPU = append(o.Facts.CPU[:3:3], "vmx", "smep") }, "", true},
 		{"a newer CPU there", func(_ *Offer, p *Place) { p.Facts.CPU = append(p.Facts.CPU[:3:3], "avx512f") }, "", true},
 		{"pure version 2 there", func(_ *Offer, p *Place) { p.Facts.Cgroups = []string{""} }, "lacks cgroup hierarchies of a: cpu,cpuacct", true},
-		{"no FUSE there", func(_ *Offer, p *Place) { p.Facts.Devices = []string{"char 1 mem", "char 4 tty", "char 4 ttyS"} }, "the device /dev/fuse (char 10:229 fuse), which the kernel of b", false},
+		{"no FUSE there", func(_ *Offer, p *Place) { p.Facts.Devices = []string{"char 1 mem", "char 4 tty", "char 4 ttyS"} }, "the device /dev/fuse (char 10:229 fuse), for which the kernel of b", false},
 		{"another driver there", func(_ *Offer, p *Place) {
 			p.Facts.Devices = []string{"char 1 mem", "char 10:229 other", "char 4 ttyS"}
 		}, "the device /dev/fuse", false},
@@ -66,7 +66,7 @@ func TestUnfit(t *testing.T) {
 				t.Fatalf("got %v, want %q", got, tt.blocks)
 			}
 			if o.Live = false; len(Unfit(o, p)) != 0 && tt.live {
-				t.Errorf("an offline move is refused too: %v", Unfit(o, p))
+				t.Errorf("an offline migration is refused too: %v", Unfit(o, p))
 			}
 		})
 	}

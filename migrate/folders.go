@@ -6,21 +6,21 @@ import (
 	"os"
 )
 
-// writeShared has all that the container wrote to storage of both hosts on that storage. The copy on the target must see it, and
-// nothing of it may be written later, over what that copy has written.
+// syncShared flushes the container's writes to shared storage. The target's copy must see them, and a late write-back
+// must not overwrite what that copy writes.
 func (m *move) writeShared() error {
 	for _, f := range m.spec.Folders {
 		if !f.Shared || f.ReadOnly {
 			continue
 		}
 		if err := writeOut(m.Disk, f.Source); err != nil {
-			return fmt.Errorf("write out the shared folder %s: %w", f.Source, err)
+			return fmt.Errorf("failed to sync the shared directory %s: %w", f.Source, err)
 		}
 	}
 	return nil
 }
 
-// writeOut puts everything on disk that was written to the file system of a folder.
+// syncFS syncs the file system that contains dir.
 func writeOut(disk Disk, folder string) error {
 	d, err := disk.Open(folder, os.O_RDONLY, 0)
 	if err != nil {

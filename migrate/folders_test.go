@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// synced is a disk that calls back when the file system of a folder is written out.
+// syncSpy is a Disk that reports each SyncAll.
 type synced struct {
 	Disk
 	folder string
@@ -34,7 +34,7 @@ type syncedFile struct {
 
 func (f syncedFile) SyncAll() error { f.saw(); return f.File.SyncAll() }
 
-// What a container has written to shared storage is there before its next copy runs, and nothing of it comes later.
+// Writes to shared storage are synced before the target's copy runs.
 func TestSharedFoldersAreWrittenOut(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
@@ -47,7 +47,7 @@ func TestSharedFoldersAreWrittenOut(t *testing.T) {
 		defer r.mu.Unlock()
 		stood = append(stood, !r.copies["a"].running)
 		if b := r.copies["b"]; b != nil && b.running {
-			t.Error("the next copy runs already")
+			t.Error("the target's copy is already running")
 		}
 	}}
 	ours, theirs := connect(t)
@@ -64,6 +64,6 @@ func TestSharedFoldersAreWrittenOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !slices.Equal(stood, []bool{false, true}) {
-		t.Errorf("it was written out while the container stood still: %v, want once before and once then", stood)
+		t.Errorf("frozen at each sync: %v, want one sync before the freeze and one after", stood)
 	}
 }

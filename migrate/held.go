@@ -7,17 +7,18 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Holder is what a source's host may be able to do besides: keep the frames that come for a container that is nowhere.
+// PacketBuffer is an optional part of SourceHost. It buffers the packets that arrive for a container during the
+// downtime.
 type Holder interface {
 	Hold(s runtime.Spec) (runtime.Held, error)
 }
 
-// Replayer is its counterpart on the target.
+// PacketReplayer is an optional part of TargetHost. It delivers buffered packets to the resumed container.
 type Replayer interface {
 	Replay(s runtime.Spec, frames [][]byte) error
 }
 
-// hold begins to keep frames. Without it their senders would repeat them, some time later.
+// bufferPackets starts to buffer packets. Without it, senders would have to wait for their retransmission timers.
 func (m *move) hold() {
 	h, ok := m.Host.(Holder)
 	if !ok {
@@ -25,13 +26,13 @@ func (m *move) hold() {
 	}
 	held, err := h.Hold(m.spec)
 	if err != nil {
-		m.Log.Warn("what is sent to the container while it moves will have to be sent again", "container", m.spec.ID, "error", err)
+		m.Log.Warn("failed to buffer packets during the downtime", "container", m.spec.ID, "error", err)
 		return
 	}
 	m.held = held
 }
 
-// handHeld gives the target the frames that were held, as soon as the copy there is open.
+// sendBuffered sends the buffered packets once the target's copy is connected.
 func (m *move) handHeld() error {
 	if !m.live {
 		return nil
@@ -43,12 +44,12 @@ func (m *move) handHeld() error {
 	return sendFrames(m.s, frames)
 }
 
-// sendFrames sends frames and an empty message, which ends them.
+// sendPackets sends packets, followed by an empty message.
 func sendFrames(s *stream, frames [][]byte) error {
 	var body []byte
 	for _, f := range frames {
 		if len(f) > maxFrame/4 {
-			continue // no network has it
+			continue // larger than any MTU
 		}
 		if len(body)+4+len(f) > maxFrame {
 			if err := s.frame(msgHeld, body); err != nil {
@@ -66,16 +67,15 @@ func sendFrames(s *stream, frames [][]byte) error {
 	return s.post(msgHeld, nil)
 }
 
-// maxHeld bounds the messages of held frames.
+// maxPacketMessages limits the number of messages with buffered packets.
 const maxHeld = 16
 
-// replay hands the copy, which goes on already, what the source has held for it. A fault in here costs no more than
-// that senders have to repeat themselves.
+// replay delivers the source's buffered packets to the resumed copy. After a failure, senders just retransmit.
 func (a *arrival) replay() {
 	for range maxHeld {
 		k, body, err := a.s.receive()
 		if err == nil && k != msgHeld {
-			err = errors.New("held frames were expected")
+			err = errors.New("expected buffered packets")
 		}
 		if err == nil && len(body) == 0 {
 			return
@@ -88,10 +88,10 @@ func (a *arrival) replay() {
 			err = r.Replay(a.spec, frames)
 		}
 		if err != nil {
-			a.Log.Warn("what was sent to the container while it moved may have to be sent again", "container", a.spec.ID, "error", err)
+			a.Log.Warn("failed to replay buffered packets", "container", a.spec.ID, "error", err)
 		}
 		if frames == nil {
-			return // the stream is of no use any more
+			return // the stream is unusable
 		}
 	}
 }
@@ -100,11 +100,11 @@ func splitFrames(body []byte) ([][]byte, error) {
 	frames := [][]byte{}
 	for len(body) > 0 {
 		if len(body) < 4 {
-			return nil, errors.New("a held frame is cut off")
+			return nil, errors.New("a buffered packet is truncated")
 		}
 		n := binary.BigEndian.Uint32(body)
 		if body = body[4:]; uint64(n) > uint64(len(body)) {
-			return nil, errors.New("a held frame is cut off")
+			return nil, errors.New("a buffered packet is truncated")
 		}
 		frames, body = append(frames, body[:n]), body[n:]
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// frames are what a fake host holds.
+// packets is a fake packet buffer.
 type frames [][]byte
 
 func (f frames) Take() [][]byte { return f }
@@ -18,7 +18,7 @@ func (f frames) Close()         {}
 func (a *agent) Hold(runtime.Spec) (runtime.Held, error) {
 	defer a.enter()()
 	if !a.here().frozen {
-		a.w.t.Error("frames are held for a container that runs")
+		a.w.t.Error("packets are buffered for a running container")
 	}
 	return a.w.frames, nil
 }
@@ -26,7 +26,7 @@ func (a *agent) Hold(runtime.Spec) (runtime.Held, error) {
 func (a *agent) Replay(_ runtime.Spec, held [][]byte) error {
 	defer a.enter()()
 	if !a.here().open {
-		a.w.t.Error("frames are replayed to a container that is not open")
+		a.w.t.Error("packets are replayed to a disconnected container")
 	}
 	for _, f := range held {
 		a.w.replayed = append(a.w.replayed, bytes.Clone(f))
@@ -34,7 +34,7 @@ func (a *agent) Replay(_ runtime.Spec, held [][]byte) error {
 	return nil
 }
 
-// What was sent to the container while it was nowhere reaches it, in order, however much it was.
+// All packets that arrive during the downtime reach the container in order.
 func TestHeldFramesFollow(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	for i := range 40 {
@@ -42,17 +42,17 @@ func TestHeldFramesFollow(t *testing.T) {
 	}
 	r.through("")
 	if r.container().Host != "b" {
-		t.Fatal("the container did not move")
+		t.Fatal("the container was not migrated")
 	}
 	if !slices.EqualFunc(r.replayed, r.frames, bytes.Equal) {
-		t.Errorf("%d frames were held, %d replayed", len(r.frames), len(r.replayed))
+		t.Errorf("%d packets were buffered, %d replayed", len(r.frames), len(r.replayed))
 	}
 }
 
 func TestSplitFrames(t *testing.T) {
 	for _, body := range []string{"\x00", "\x00\x00\x00\x05abcd", "\xff\xff\xff\xffa", "\x00\x00\x00\x01a\x00"} {
 		if _, err := splitFrames([]byte(body)); err == nil {
-			t.Errorf("%q was taken", body)
+			t.Errorf("%q was accepted", body)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 var imageName = regexp.MustCompile(`^[a-z][a-zA-Z0-9._-]*\.img$`)
 
-// isImage says whether a file of a checkpoint may be called so.
+// isImage reports whether name is valid for a checkpoint file.
 func isImage(name string) bool { return len(name) <= 125 && imageName.MatchString(name) }
 
 // A checkpoint has a bounded number of files, and is little larger than the memory that it holds.
@@ -25,7 +25,7 @@ const (
 	imageSlack = 1 << 30 // bytes
 )
 
-// budget is what a peer may still send of a checkpoint.
+// budget limits how much checkpoint data a peer may still send.
 type budget struct {
 	files int
 	bytes int64
@@ -45,7 +45,7 @@ func newBudget(s runtime.Spec, sharedPages int64) budget {
 	return b
 }
 
-// takeImage takes room for an image.
+// takeImage charges one image file.
 func (b *budget) takeImage(name string, size int64) error {
 	if size > 0 && strings.HasPrefix(name, runtime.DeletedFileImage) {
 		fromDisk := min(size, b.disk)
@@ -56,16 +56,16 @@ func (b *budget) takeImage(name string, size int64) error {
 
 func (b *budget) take(size int64) error {
 	if b.files--; b.files < 0 {
-		return fmt.Errorf("receive the checkpoint: it has more than %d files", maxImages)
+		return fmt.Errorf("invalid checkpoint: more than %d files", maxImages)
 	}
 	if size < 0 || size > b.bytes {
-		return errors.New("receive the checkpoint: it is larger than the container's memory can be")
+		return errors.New("invalid checkpoint: larger than the container's memory limits allow")
 	}
 	b.bytes -= size
 	return nil
 }
 
-// charge takes room for memory that is no file of its own.
+// charge charges bytes without counting a file.
 func (b *budget) charge(bytes int64) error {
 	b.files++
 	return b.take(bytes)
@@ -75,19 +75,19 @@ func (b *budget) charge(bytes int64) error {
 func sendImages(s *stream, disk Disk, dir string) error {
 	folder, err := disk.Open(dir, os.O_RDONLY, 0)
 	if err != nil {
-		return fmt.Errorf("send the checkpoint: %w", err)
+		return fmt.Errorf("failed to send the checkpoint: %w", err)
 	}
 	defer folder.Close()
 	entries, err := folder.ReadDir(-1)
 	if err != nil {
-		return fmt.Errorf("send the checkpoint: %w", err)
+		return fmt.Errorf("failed to send the checkpoint: %w", err)
 	}
 	for _, e := range entries {
 		if !e.Type().IsRegular() || !isImage(e.Name()) {
 			continue
 		}
 		if err := sendImage(s, disk, filepath.Join(dir, e.Name())); err != nil {
-			return fmt.Errorf("send the checkpoint: %w", err)
+			return fmt.Errorf("failed to send the checkpoint: %w", err)
 		}
 	}
 	return nil
@@ -114,36 +114,35 @@ func sendImage(s *stream, disk Disk, file string) error {
 	if n, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{f}, s.copyBuffer); err != nil {
 		return err
 	} else if n != st.Size() {
-		return fmt.Errorf("%s changed its size while it was sent", file)
+		return fmt.Errorf("%s changed size while it was being sent", file)
 	}
 	return s.frame(msgChunk, nil)
 }
 
-// receiveImage writes one image into the folder, which is new and only ours. Names and sizes are checked: what comes is
-// hostile until proven.
+// receiveImage writes one image into dir, which must be new and private. It does not trust the peer's names and sizes.
 func receiveImage(s *stream, disk Disk, dir string, body []byte, room *budget) error {
 	var head imageMsg
 	if err := json.Unmarshal(body, &head); err != nil {
-		return fmt.Errorf("receive the checkpoint: %w", err)
+		return fmt.Errorf("failed to receive the checkpoint: %w", err)
 	}
 	if !isImage(head.Name) {
-		return fmt.Errorf("receive the checkpoint: %q is no name of an image", head.Name)
+		return fmt.Errorf("invalid checkpoint: bad image name %q", head.Name)
 	}
 	if err := room.takeImage(head.Name, head.Size); err != nil {
 		return err
 	}
 	f, err := disk.Open(filepath.Join(dir, head.Name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 	if err != nil {
-		return fmt.Errorf("receive the checkpoint: %w", err)
+		return fmt.Errorf("failed to receive the checkpoint: %w", err)
 	}
 	defer f.Close()
 	in := &bulkReader{s: s}
 	n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(in, head.Size+1), s.copyBuffer)
 	if err != nil {
-		return fmt.Errorf("receive the checkpoint: %w", err)
+		return fmt.Errorf("failed to receive the checkpoint: %w", err)
 	}
 	if n != head.Size {
-		return fmt.Errorf("receive the checkpoint: %s has not the size that was announced", head.Name)
+		return fmt.Errorf("invalid checkpoint: %s does not have the announced size", head.Name)
 	}
 	return in.drain()
 }

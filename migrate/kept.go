@@ -10,17 +10,17 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
-// KeptMemory is the memory that a container had when it left this host; memory.Kept is it. It waits beside the layer.
+// CachedMemory is the memory that a container had when it left this host. memory.Cache implements it.
 type KeptMemory interface {
 	Bytes() int64 // on disk
 	Drop() error
-	// Hashes tells the host that has the container what is here, for memory.Sender.Learn.
+	// Hashes writes the page hashes for the source's memory.Sender.LoadHashes.
 	Hashes(w io.Writer) error
-	// Resume makes it the store of a migration back; it is not kept any more then, whatever comes of it.
+	// Resume turns the cached memory into the page store of a migration. It consumes the cache even if it fails.
 	Resume(images string, charge func(bytes int64) error) (PageStore, error)
 }
 
-// keepMemory keeps the memory of the copy that was handed over and stands still, before it ends. It is only a saving.
+// cacheMemory caches the memory of the frozen copy before it is killed. A failure only makes a return slower.
 func (m *move) keepMemory(ctx context.Context) {
 	if m.KeepMemory == nil || m.rounds == nil || m.Shelf == nil || m.Shelf.For <= 0 {
 		return
@@ -30,29 +30,29 @@ func (m *move) keepMemory(ctx context.Context) {
 		m.kept, err = m.KeepMemory(m.spec.ID, m.Shelf.Disk, func(visit memory.Visit) error { return m.Memory().Round(ctx, pids, visit) })
 	}
 	if err != nil {
-		m.Log.Info("the memory of a container that has left is not kept", "container", m.spec.ID, "error", err)
+		m.Log.Info("failed to cache the memory of a migrated container", "container", m.spec.ID, "error", err)
 	}
 }
 
-// dropKept deletes kept memory that nobody took.
+// dropCached deletes cached memory that was not used.
 func dropKept(k KeptMemory) {
 	if k != nil {
-		_ = k.Drop() // what stays is deleted when the next agent begins
+		_ = k.Drop() // the next agent deletes any leftovers
 	}
 }
 
-// learn reads what the target has kept of the memory.
+// receiveHashes reads the hashes of the memory that the target has cached.
 func (m *move) learn() error {
 	in := &bulkReader{s: m.s}
 	count := &counter{r: in}
 	if err := m.rounds.send.Learn(bufio.NewReader(count)); err != nil {
 		return err
 	}
-	m.s.n += count.n // it has crossed the wire, too
+	m.s.n += count.n // the hashes count as transferred
 	return in.drain()
 }
 
-// counter counts what is read.
+// countingReader counts the bytes read.
 type counter struct {
 	r io.Reader
 	n int64
@@ -64,9 +64,9 @@ func (c *counter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// offer tells the source what is kept here of the memory, if anything.
+// sendPrepared confirms the preparation and sends the hashes of any cached memory.
 func (a *arrival) offer() error {
-	if err := a.s.send(msgPrepared, preparedMsg{Kept: a.kept != nil, Parts: true}); err != nil || a.kept == nil {
+	if err := a.s.send(msgPrepared, preparedMsg{Kept: a.kept != nil}); err != nil || a.kept == nil {
 		return err
 	}
 	w := bulkWriter{a.s}
@@ -76,13 +76,13 @@ func (a *arrival) offer() error {
 	return w.Close()
 }
 
-// openPages opens the store for the memory, with what was kept of it.
+// openPages opens the page store, starting from the cached memory if there is any.
 func (a *arrival) openPages(room *budget) error {
 	dir := a.images
-	if a.postCopy() { // the checkpoint has files of pages of its own
+	if a.postCopy() { // the checkpoint has its own pages files
 		dir = filepath.Join(a.images, roundsDir)
 		if err := a.Disk.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("keep memory: %w", err)
+			return fmt.Errorf("failed to create the directory for pre-copied memory: %w", err)
 		}
 	}
 	open := a.Memory
@@ -90,8 +90,8 @@ func (a *arrival) openPages(room *budget) error {
 		open, a.kept = a.kept.Resume, nil
 	}
 	pages, err := open(dir, room.charge)
-	if err != nil { // then pages may be an interface that holds nil
-		return fmt.Errorf("take up the memory of container %d: %w", a.spec.ID, err)
+	if err != nil { // pages may be a non-nil interface that holds nil
+		return fmt.Errorf("failed to open the page store of container %d: %w", a.spec.ID, err)
 	}
 	a.pages = pages
 	return nil

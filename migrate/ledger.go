@@ -11,29 +11,29 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Cluster is how a ClusterLedger reaches the replicated state. An error that is none of package cluster's refusals
-// means that nothing is known.
+// Cluster gives a ClusterCoordinator access to the replicated state. Any error other than a refusal of package cluster
+// means that the result is unknown.
 type Cluster interface {
-	// Apply has the leader commit a command and returns what it returned.
+	// Apply commits a command through the leader and returns its result.
 	Apply(ctx context.Context, c cluster.Command) (any, error)
-	// Read returns a container as the leader has it after a barrier.
+	// Read returns a container as the leader sees it after a barrier.
 	Read(ctx context.Context, container int) (*cluster.Container, error)
-	// State is this host's replica; it may be behind.
+	// State returns this host's replica, which may be stale.
 	State() *cluster.State
 	// Changed returns a channel that is closed at the next change of State.
 	Changed() <-chan struct{}
 }
 
-// ClusterLedger implements Ledger with commands to, and reads from, the leader.
+// ClusterCoordinator implements Coordinator with commands and reads that go to the leader.
 type ClusterLedger struct {
-	Host    string // this one
+	Host    string // name of this host
 	Cluster Cluster
 }
 
-// askTimeout bounds one question; who asks repeats it until there is an answer.
+// requestTimeout limits one request to the leader. Callers retry until they get an answer.
 const askTimeout = 3 * time.Second
 
-// Commit implements Ledger.
+// Commit implements Coordinator.
 func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Fate, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -41,13 +41,13 @@ func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Fate, err
 	if err == nil {
 		return Committed, nil
 	}
-	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) { // it cannot be committed: see to it that it ends
+	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) { // it can never be committed, so end it
 		return l.Abort(ctx, operation, err.Error())
 	}
 	return Undecided, err
 }
 
-// Abort implements Ledger.
+// Abort implements Coordinator.
 func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Fate, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -59,14 +59,14 @@ func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Fa
 	if err == nil {
 		return Aborted, nil
 	}
-	if errors.Is(err, cluster.ErrStale) { // it can only be too late for an abort after the commit
+	if errors.Is(err, cluster.ErrStale) { // an abort is stale only after the commit
 		return Committed, nil
 	}
 	return Undecided, err
 }
 
-// Read implements Ledger. An operation's status follows from its container's record: while the operation is
-// not final it holds the container's lock, and a commit changes the owner and the generation.
+// Read implements Coordinator. It derives the operation's status from the container: the operation holds the
+// container's lock until it is final, and a commit increases the generation.
 func (l *ClusterLedger) Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -93,7 +93,7 @@ func (l *ClusterLedger) Read(ctx context.Context, operation string) (*cluster.Op
 	return &now, ct, nil
 }
 
-// record waits for the replica to have the operation; what it says of its status may be old.
+// record waits until the replica contains the operation. The status in the result may be stale.
 func (l *ClusterLedger) record(ctx context.Context, operation string) (*cluster.Operation, error) {
 	for {
 		changed := l.Cluster.Changed()
@@ -103,12 +103,12 @@ func (l *ClusterLedger) record(ctx context.Context, operation string) (*cluster.
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("operation %s is not known: %w", operation, cluster.ErrNotFound)
+			return nil, fmt.Errorf("unknown operation %s: %w", operation, cluster.ErrNotFound)
 		}
 	}
 }
 
-// Restarted implements Ledger.
+// Restarted implements Coordinator.
 func (l *ClusterLedger) Restarted(ctx context.Context, operation string, running bool) error {
 	op, ct, err := l.Read(ctx, operation)
 	if err != nil {
@@ -118,7 +118,7 @@ func (l *ClusterLedger) Restarted(ctx context.Context, operation string, running
 	defer cancel()
 	report := cluster.ReportContainer{
 		ID: ct.ID, Host: l.Host, Generation: ct.Generation, State: cluster.Starting, Restarted: true, Operation: op.ID,
-		Detail: fmt.Sprintf("restarted from disk after a fault on the move from %s to %s", op.From, op.To),
+		Detail: fmt.Sprintf("restarted from disk after a failure in the migration from %s to %s", op.From, op.To),
 	}
 	if running {
 		report.State = cluster.Running
@@ -127,7 +127,7 @@ func (l *ClusterLedger) Restarted(ctx context.Context, operation string, running
 	return err
 }
 
-// Finish implements Ledger.
+// Finish implements Coordinator.
 func (l *ClusterLedger) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
 	for {
 		err := l.finish(ctx, operation, result)

@@ -12,44 +12,44 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// maxLog is how much is kept of one log of CRIU, in bytes: its beginning and its end.
+// maxLog is how many bytes of a CRIU log are saved. A longer log loses its middle.
 const maxLog = 1 << 20
 
-// Which of CRIU's logs there are; each is kept as Dir/<operation>.<name>.
+// CRIU's logs. Each is saved as Dir/<operation>.<name>.
 const (
 	dumpLog    = "dump.log"
 	restoreLog = "restore.log"
 )
 
-// keepLog keeps what CRIU wrote about a migration that failed, when the checkpoint that it lies in is about to be removed.
+// saveLog copies a CRIU log out of the checkpoint of a failed migration, before the checkpoint is removed.
 func keepLog(d Disk, dir, operation, name string) error {
 	text, err := readLog(d, filepath.Join(dir, operation, name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // CRIU has not come to it
+		return nil // CRIU did not run
 	}
 	if err != nil {
-		return fmt.Errorf("keep the log of CRIU: %w", err)
+		return fmt.Errorf("failed to save the CRIU log: %w", err)
 	}
 	to, err := d.Open(filepath.Join(dir, operation+"."+name), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
-		return fmt.Errorf("keep the log of CRIU: %w", err)
+		return fmt.Errorf("failed to save the CRIU log: %w", err)
 	}
 	_, err = to.Write(text)
 	return errors.Join(err, to.Close())
 }
 
-// readLog leaves out the middle of a long log.
+// readLog reads a log and omits its middle if it is longer than maxLog.
 func readLog(d Disk, path string) ([]byte, error) {
 	text, err := readFile(d, path)
 	if left := len(text) - maxLog; left > 0 {
 		half := maxLog / 2
-		text = fmt.Appendf(text[:half:half], "\n... %d bytes are left out ...\n%s", left, text[len(text)-half:])
+		text = fmt.Appendf(text[:half:half], "\n... %d bytes omitted ...\n%s", left, text[len(text)-half:])
 	}
 	return text, err
 }
 
-// Logs are what CRIU wrote on this host about an operation that failed, by the name of the log. Whoever hears of the failure
-// may ask before the log is kept: then it still lies in the checkpoint.
+// Logs returns this host's CRIU logs of a failed operation, by name. It also reads the checkpoint directory, because a
+// client may ask before the log is saved.
 func (mv *Mover) Logs(operation string) (map[string][]byte, error) {
 	out := map[string][]byte{}
 	for _, name := range []string{dumpLog, restoreLog} {
@@ -61,17 +61,17 @@ func (mv *Mover) Logs(operation string) (map[string][]byte, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read the log of CRIU: %w", err)
+			return nil, fmt.Errorf("failed to read the CRIU log: %w", err)
 		}
 		out[name] = text
 	}
 	return out, nil
 }
 
-// youngLog protects logs of operations that a replica which is behind does not know yet.
+// minLogAge protects the logs of operations that a stale replica does not contain yet.
 const youngLog = time.Hour
 
-// pruneLogs removes the logs of operations that are not remembered any more.
+// pruneLogs removes the logs of operations that have left the state.
 func (mv *Mover) pruneLogs(s *cluster.State) {
 	dir, err := mv.source.Disk.Open(mv.source.Dir, os.O_RDONLY, 0)
 	if err != nil {
@@ -86,7 +86,7 @@ func (mv *Mover) pruneLogs(s *cluster.State) {
 			continue
 		}
 		if err := mv.source.Disk.RemoveAll(filepath.Join(mv.source.Dir, f.Name())); err != nil {
-			mv.log.Warn("an old log of CRIU cannot be removed", "file", f.Name(), "error", err)
+			mv.log.Warn("failed to remove an old CRIU log", "file", f.Name(), "error", err)
 		}
 	}
 }

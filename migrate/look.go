@@ -8,15 +8,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A service that is being started is in the way for some milliseconds: systemd gives it namespaces, mounts and descriptors that are
-// gone when it runs. So what only new processes are in the way with is looked at again for a while.
+// A starting service can block a migration for a few milliseconds, because systemd gives it temporary namespaces,
+// mounts and descriptors. Run therefore repeats the scan for a while if only new processes and mounts block.
 const (
 	lookEvery = 100 * time.Millisecond
 	lookFor   = time.Second
 )
 
-// Look names what is in the way of moving a container live that is to be as want says. It freezes and changes nothing.
-// An open SQLite database is a blocker unless keeps reports that the operation keeps its identity.
+// Run scans a container and returns what blocks its live migration, together with the last scan. Want is the
+// container's configured specification. An open SQLite database is a blocker unless keeps reports that the operation
+// keeps its identity.
 func Look(
 	ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec, keeps runtime.KeepsIdentity,
 ) ([]Blocker, runtime.Scan, error) {
@@ -42,7 +43,7 @@ func inTheWay(s runtime.Scan, want runtime.Spec) []Blocker {
 	return append(Preflight(s, want.Folders...), Pending(s, want)...)
 }
 
-// settled is a container without what has just begun in it.
+// withoutNew returns s without the processes and mounts that have just appeared.
 func settled(s runtime.Scan) runtime.Scan {
 	s.Processes = slices.DeleteFunc(slices.Clone(s.Processes), func(p runtime.Process) bool { return p.New })
 	s.Mounts = slices.DeleteFunc(slices.Clone(s.Mounts), func(m runtime.Mount) bool { return m.New })

@@ -12,8 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// TestWhatPassesIsLookedAtAgain: what a service is in the way with while it is being started does not stop a migration, whatever stays
-// is refused, and at once if no waiting can help.
+// A blocker of a starting service is ignored once it disappears. A lasting one is reported, at once if it is not new.
 func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 	own, other := map[string]string{"user": "user:[1]"}, map[string]string{"user": "user:[2]"}
 	initial := runtime.Process{PID: 1, Name: "systemd", Namespaces: own}
@@ -60,7 +59,7 @@ func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 	}
 }
 
-// busyHost is one on which a service is in the middle of its start when it is first looked at.
+// busyHost has a service that is still starting during the first scans.
 type busyHost struct {
 	*agent
 	looks int
@@ -78,7 +77,7 @@ func TestAMoveWaitsForAServiceThatStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &move{Source: src, op: r.op(), spec: spec(), live: true, shown: src.Board.begin(operation)}
 		if err := m.preflight(context.Background()); err != nil {
-			t.Errorf("the move is refused: %v", err)
+			t.Errorf("the migration was refused: %v", err)
 		}
 	})
 }

@@ -1,9 +1,11 @@
-// Package migrate moves a container from one host to another: the stages on both sides, the stream between them, the
-// journal that a restarted agent reads, and the preflight that says beforehand what would be in the way.
+// Package migrate migrates a container from one host to another. It implements the stages on the source (Source) and
+// the target (Target), and the recovery after an agent restarts (Manager).
 //
-// It owns the order of things and what happens when one of them fails. It does not own a kernel, a cluster or a clock:
-// those are behind the contracts below. The rules it keeps are written in docs/migration.md; the first of them: the
-// source goes on only after an abort that is committed, and ends only after a commit that was read back.
+// It owns the order of the stages and the handling of their failures. It reaches the kernel and the cluster only
+// through the interfaces that it declares. docs/internals/migration.md describes the protocol.
+//
+// The one rule for callers: leave a container alone while Manager.Busy reports it. The source's copy resumes only after
+// an abort is recorded, and is killed only after the commit has been read back.
 package migrate
 
 import (
@@ -18,33 +20,33 @@ import (
 // Protocol is the ALPN name of the migration stream.
 const Protocol = "vz-migrate"
 
-// Fate is how a migration's hand-over was decided.
+// Outcome says whether a migration was committed or aborted.
 type Fate int
 
-// The fates.
+// Outcomes of a migration.
 const (
 	Undecided Fate = iota
 	Committed
 	Aborted
 )
 
-// Ledger is what a migration needs of the replicated state. Its answers come from the leader after a barrier; an error
-// means that nothing is known, never that something failed.
+// Coordinator commits and aborts migrations in the replicated state. Its answers come from the leader after a barrier.
+// An error means that the result is unknown, never that the command failed.
 type Ledger interface {
-	// Commit hands the container over. It returns the fate that was decided, now or before.
+	// Commit makes the target the container's owner. It returns the outcome, which may have been decided earlier.
 	Commit(ctx context.Context, operation string) (Fate, error)
-	// Abort gives the migration up. It returns the fate that was decided, now or before.
+	// Abort aborts the migration. It returns the outcome, which may have been decided earlier.
 	Abort(ctx context.Context, operation, reason string) (Fate, error)
-	// Read returns the operation's record and its container.
+	// Read returns the operation and its container.
 	Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error)
-	// Restarted reports that a container's memory was lost in a fault: that it is going to be started from disk here,
-	// which is counted once for an operation, or, with running, that it runs again.
+	// Restarted reports that a failure has cost the container its memory. Call it with running false before the start
+	// from disk, and with running true afterwards. The restart is counted once per operation.
 	Restarted(ctx context.Context, operation string, running bool) error
-	// Finish releases a committed migration's lock and keeps what was measured.
+	// Finish releases the lock of a committed migration and stores its measurements.
 	Finish(ctx context.Context, operation string, result cluster.MoveResult) error
 }
 
-// SourceHost is what the source needs of its kernel; runtime/engine implements it.
+// SourceHost is the container runtime as the source uses it. runtime/engine implements it.
 type SourceHost interface {
 	Status(id int) (runtime.Status, error)
 	Scan(id int) (runtime.Scan, error)
@@ -58,10 +60,10 @@ type SourceHost interface {
 	Thaw(ctx context.Context, s runtime.Spec) error
 	PIDs(id int) ([]int, error)
 	PrepareCheckpoint(id int, images string) error
-	// BeginCheckpoint has one of the next two come as far as it does while the container runs.
+	// BeginCheckpoint does the part of Checkpoint or CheckpointLazily that needs no freeze.
 	BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error
 	Checkpoint(s runtime.Spec, root, images string, pages *runtime.Pages, ready func()) error
-	// CheckpointLazily leaves most of the memory out, which stays readable in the processes.
+	// CheckpointLazily omits most of the memory, which stays readable in the frozen processes.
 	CheckpointLazily(s runtime.Spec, root, images string, ready func()) error
 	Settle(ctx context.Context, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
@@ -71,17 +73,19 @@ type SourceHost interface {
 	Destroy(ctx context.Context, id int) error
 }
 
-// TargetHost is what the target needs of its kernel; runtime/engine implements it.
+// TargetHost is the container runtime as the target uses it. runtime/engine implements it.
 type TargetHost interface {
 	Status(id int) (runtime.Status, error)
-	// Blame marks an error of a full disk if it is the container's own that is full, before anything is cleaned up.
+	// Blame marks a disk-full error if the container's own disk is full. Call it before any cleanup.
 	Blame(id int, err error) error
 	PrepareRestore(ctx context.Context, s runtime.Spec, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
-	// Restore restores and holds a copy. Both functions may be nil. Split is called at once, and ends before any memory is restored; fill when
-	// the memory of the copy's processes may be written, and goes on beside the rest.
+	// Restore restores a copy and holds it: the copy is frozen and disconnected. Split is called at once and returns
+	// before any memory is restored. Fill is called when the processes' memory can be written, concurrently with the
+	// rest of the restore. Both may be nil.
 	Restore(ctx context.Context, s runtime.Spec, images string, split, fill func() error) error
-	// RestoreLazily restores what CheckpointLazily has left; who listens in the images folder brings the rest.
+	// RestoreLazily restores the images of CheckpointLazily. A listener in the images directory supplies the remaining
+	// memory.
 	RestoreLazily(ctx context.Context, s runtime.Spec, images string) error
 	PIDs(id int) ([]int, error)
 	Resume(ctx context.Context, s runtime.Spec, opened func()) error
@@ -94,9 +98,9 @@ type TargetHost interface {
 // ErrRefused marks a migration that was refused before anything was frozen.
 var ErrRefused = errors.New("the migration was refused")
 
-// ErrUnsettled marks a migration whose fate is known and not yet made true on this host: Recover must be called until
-// it is.
-var ErrUnsettled = errors.New("the container is not yet where it must be")
+// ErrRecoveryNeeded marks a migration whose outcome has not been applied on this host yet. Call Recover until it
+// returns something else.
+var ErrUnsettled = errors.New("the migration needs recovery")
 
 // stopTimeout is how long a container may take to shut down in an offline migration.
 const stopTimeout = 60 * time.Second

@@ -23,18 +23,18 @@ import (
 // run is one migration from a to b in a world.
 type run struct {
 	*world
-	dirs       map[string]string // by host; they outlive agents
+	dirs       map[string]string // by host; they survive an agent restart
 	agents     map[string]*agent
 	conn       net.Conn // the source's end
 	sourceDone chan error
 	targetDone chan error
 	hook       Hook
-	board      Board               // of the source
-	last       *cluster.MoveResult // what the container's last move measured
-	hungUp     chan struct{}       // closed with the source's end of the connection
+	board      Board               // the source's
+	last       *cluster.MoveResult // the container's last migration
+	hungUp     chan struct{}       // closed when the source closes its connection
 }
 
-// hangUp tells of the end of a connection.
+// notifyConn signals when it is closed.
 type hangUp struct {
 	net.Conn
 	once sync.Once
@@ -48,7 +48,7 @@ func (h *hangUp) Close() error {
 
 func newRun(t *testing.T, mode string) *run { return newRunWithin(t, mode, 0) }
 
-// newRunWithin is a migration with a longest downtime.
+// newRunWithLimit returns a migration with a downtime limit.
 func newRunWithin(t *testing.T, mode string, most time.Duration) *run {
 	r := &run{
 		world: newWorld(t), dirs: map[string]string{"a": t.TempDir(), "b": t.TempDir()}, agents: map[string]*agent{},
@@ -108,7 +108,7 @@ func (r *run) target(a *agent) *Target {
 	}
 }
 
-// start lets both sides work.
+// start starts both sides.
 func (r *run) start(ctx context.Context) {
 	ours, theirs := connect(r.t)
 	r.hungUp = make(chan struct{})
@@ -119,8 +119,8 @@ func (r *run) start(ctx context.Context) {
 	go func() { r.sourceDone <- r.source(r.agents["a"]).Run(ctx, r.op(), spec()) }()
 }
 
-// settle brings the world to rest as the agents would: a side whose agent lives is waited for, one whose agent died is
-// taken over by a new one, and what is left on a host that does not own the container is removed.
+// settle finishes the migration as the agents would. It waits for live agents, lets a new agent recover for a dead one,
+// and removes the copy on the host that does not own the container.
 func (r *run) settle(ctx context.Context, died string) {
 	r.t.Helper()
 	ended := map[string]bool{died: true}
@@ -132,13 +132,13 @@ func (r *run) settle(ctx context.Context, died string) {
 		case <-done:
 			ended[side] = true
 		case <-ctx.Done():
-			r.t.Fatalf("host %s did not end its part", side)
+			r.t.Fatalf("host %s did not finish", side)
 		}
 	}
 	if died == "a" {
 		r.agents["a"] = r.newAgent("a")
 		if err := r.source(r.agents["a"]).Recover(ctx, r.op(), spec()); errors.Is(err, ErrUnsettled) {
-			r.t.Errorf("the new source says: %v", err)
+			r.t.Errorf("source recovery: %v", err)
 		}
 	}
 	if died == "b" {
@@ -147,13 +147,13 @@ func (r *run) settle(ctx context.Context, died string) {
 		tg := r.target(r.agents["b"])
 		if op := r.op(); op.Status == cluster.OpCommitted || tg.Left(operation) {
 			if err := tg.Recover(ctx, op, spec()); err != nil {
-				r.t.Errorf("the new target says: %v", err)
+				r.t.Errorf("target recovery: %v", err)
 			}
 		}
 	}
 	wait("a", r.sourceDone)
 	wait("b", r.targetDone)
-	if op := r.op(); op.Status == cluster.OpCommitted { // the target finishes what the source has left
+	if op := r.op(); op.Status == cluster.OpCommitted { // the source has left it unfinished
 		if err := r.target(r.agents["b"]).Recover(ctx, op, spec()); err != nil {
 			r.t.Errorf("the target cannot finish: %v", err)
 		}
@@ -165,13 +165,13 @@ func (r *run) settle(ctx context.Context, died string) {
 	}
 }
 
-// verify checks what must be true after any fault.
+// verify checks the invariants that hold after any failure.
 func (r *run) verify() {
 	r.t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, w := range r.witness {
-		r.t.Errorf("at some instant: %s", w)
+		r.t.Errorf("invariant violated: %s", w)
 	}
 	op, ct := r.state.Operation(operation), r.state.Container(ctid)
 	if !op.Final() || ct.Operation != "" {
@@ -188,7 +188,7 @@ func (r *run) verify() {
 		r.t.Errorf("the memory was lost, and no restart was reported")
 	}
 	if c.memory == "counter=42" && ct.Restarted != 0 {
-		r.t.Errorf("a restart was reported, but the memory is there")
+		r.t.Errorf("a restart was reported, but the memory was kept")
 	}
 	if b, err := os.ReadFile(c.layer); err != nil || string(b) != "on disk" {
 		r.t.Errorf("the layer holds %q, %v", b, err)
@@ -198,7 +198,7 @@ func (r *run) verify() {
 	}
 }
 
-// through lets the migration run to its end, and checks what must be true then.
+// complete runs the migration to its end and verifies the invariants.
 func (r *run) through(died string) {
 	r.t.Helper()
 	ctx := bounded(r.t)
@@ -235,29 +235,29 @@ func TestMigration(t *testing.T) {
 			r.start(ctx)
 			r.settle(ctx, "")
 			if b, err := os.ReadFile(filepath.Join(r.agents["b"].Saved(ctid), "snapshot")); string(b) != "of yesterday" {
-				t.Errorf("what it keeps beside its layer came as %q, %v", b, err)
+				t.Errorf("the snapshot arrived as %q, %v", b, err)
 			}
 			if mode == cluster.ModeOffline { // the memory is given up on purpose
 				r.copies["b"].memory = "counter=42"
 			}
 			r.verify()
 			if r.container().Host != "b" {
-				t.Fatal("the container did not move")
+				t.Fatal("the container was not migrated")
 			}
 			onlyLive := []Point{PointTargetPrepare, PointTargetMemory, PointTargetPrepared, PointTargetImages, PointTargetFill, PointTargetResuming}
 			for _, p := range Points() {
 				if !seen[p] && (mode == cluster.ModeLive || !slices.Contains(onlyLive, p)) {
-					t.Errorf("the point %s was not passed", p)
+					t.Errorf("failpoint %s was not reached", p)
 				}
 			}
 			if left, _ := filepath.Glob(r.dirs["b"] + "/*"); len(left) > 0 {
-				t.Errorf("the target has left %v", left)
+				t.Errorf("files left on the target: %v", left)
 			}
 		})
 	}
 }
 
-// TestFailure fails every point in turn: the step returns an error, both agents live on.
+// TestFailure returns an error at each failpoint in turn. Both agents stay alive.
 func TestFailure(t *testing.T) {
 	for _, p := range Points() {
 		t.Run(string(p), func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestFailure(t *testing.T) {
 			r.start(ctx)
 			r.settle(ctx, "")
 			if !failed {
-				t.Fatal("the point was not passed")
+				t.Fatal("the failpoint was not reached")
 			}
 			r.verify()
 			if r.container().Restarted != 0 {
@@ -287,8 +287,7 @@ func TestFailure(t *testing.T) {
 	}
 }
 
-// TestKill kills an agent at every point in turn: nothing that it would have done next happens, its connection breaks,
-// and after a while another agent takes its place.
+// TestKill kills an agent at each failpoint in turn. Its connection breaks, and a new agent takes over.
 func TestKill(t *testing.T) {
 	for _, p := range Points() {
 		t.Run(string(p), func(t *testing.T) {
@@ -313,7 +312,7 @@ func TestKill(t *testing.T) {
 			select {
 			case <-killed:
 			case <-ctx.Done():
-				t.Fatal("the point was not passed")
+				t.Fatal("the failpoint was not reached")
 			}
 			r.settle(ctx, side)
 			r.verify()
@@ -321,7 +320,7 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// TestKillAfterAbort kills the source when its abort is committed and the container still frozen.
+// TestKillAfterAbort kills the source after its abort is recorded, while the container is still frozen.
 func TestKillAfterAbort(t *testing.T) {
 	ctx := bounded(t)
 	r := newRun(t, cluster.ModeLive)
@@ -346,7 +345,7 @@ func TestKillAfterAbort(t *testing.T) {
 	r.verify()
 }
 
-// TestRecoverOfLongAgo: the mark of an old migration must not touch a container that has come back since.
+// The marker of an old migration must not affect a container that has returned since.
 func TestRecoverOfLongAgo(t *testing.T) {
 	ctx := bounded(t)
 	r := newRun(t, cluster.ModeLive)
@@ -363,8 +362,7 @@ func TestRecoverOfLongAgo(t *testing.T) {
 	}
 }
 
-// A committed copy that is held and has not all of its memory, because an agent died while it was brought in, must be
-// restored once more before it goes on.
+// A held copy whose agent died while filling its memory must be restored again before it resumes.
 func TestRecoverOfAnUnfilledCopy(t *testing.T) {
 	ctx := bounded(t)
 	r := newRun(t, cluster.ModeLive)
@@ -389,7 +387,7 @@ func TestRecoverOfAnUnfilledCopy(t *testing.T) {
 	}
 }
 
-// notePrepared leaves the journals of a target that has prepared a restore.
+// writePreparedJournal writes the journals of a target that has prepared a restore.
 func (r *run) notePrepared(images string) error {
 	j := journal{Operation: operation, Container: ctid, Boot: LocalDisk{}.Boot(), Stage: stagePrepared}
 	next := j
@@ -397,7 +395,7 @@ func (r *run) notePrepared(images string) error {
 	return errors.Join(j.save(LocalDisk{}, r.dirs["b"]), next.write(LocalDisk{}, (&arrival{images: images}).nextJournal()))
 }
 
-// noLeader is a ledger that cannot be told of a restart at first.
+// noLeader is a Coordinator whose Restarted fails at first.
 type noLeader struct {
 	*agent
 	asked bool
@@ -411,7 +409,7 @@ func (n *noLeader) Restarted(ctx context.Context, op string, running bool) error
 	return n.agent.Restarted(ctx, op, running)
 }
 
-// committedCheckpoint is a migration that was handed over, of which the target has only the images.
+// committedCheckpoint returns a committed migration of which the target has only the images.
 func committedCheckpoint(t *testing.T) *run {
 	r := newRun(t, cluster.ModeLive)
 	r.must(cluster.CommitMigration{Operation: operation})
@@ -425,7 +423,7 @@ func committedCheckpoint(t *testing.T) *run {
 	return r
 }
 
-// Not by this try, nor by the next one after an error.
+// Images that may have run are restored neither by this attempt nor by a retry.
 func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
 	ctx := bounded(t)
 	r := committedCheckpoint(t)
@@ -440,7 +438,7 @@ func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
 	tg := r.target(r.agents["b"])
 	tg.Ledger = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {
-		t.Fatal("a restart that was not counted is no error")
+		t.Fatal("Recover succeeded although the restart was not reported")
 	}
 	if err := tg.Recover(ctx, r.op(), spec()); err != nil {
 		t.Fatal(err)
@@ -458,7 +456,7 @@ func TestRecoverKeepsTheCheckpoint(t *testing.T) {
 	tg := r.target(r.agents["b"])
 	tg.Ledger = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {
-		t.Fatal("a restart that was not counted is no error")
+		t.Fatal("Recover succeeded although the restart was not reported")
 	}
 	if err := tg.Recover(ctx, r.op(), spec()); err != nil {
 		t.Fatal(err)
@@ -508,7 +506,7 @@ func TestRefusedByPreflight(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.blockers = []runtime.Process{{PID: 1, Name: "init"}, {PID: 7, Name: "dockerd", Unit: "docker.service", Files: []runtime.File{{Target: "anon_inode:bpf-prog"}}}}
 	r.start(ctx)
-	r.settle(ctx, "b") // the target never hears of it
+	r.settle(ctx, "b") // the target is never contacted
 	r.verify()
 	if r.container().Host != "a" || !strings.Contains(r.op().Error, "7 dockerd (docker.service)") {
 		t.Errorf("the container is on %s, the reason is %q", r.container().Host, r.op().Error)
@@ -520,7 +518,7 @@ func TestThawedByCRIU(t *testing.T) {
 	r.thawDump = true
 	r.through("")
 	if r.container().Host != "a" {
-		t.Error("a container that had run after its checkpoint was moved")
+		t.Error("a container that ran after its checkpoint was migrated")
 	}
 }
 
@@ -533,7 +531,7 @@ func TestFailedDumpGoesBack(t *testing.T) {
 	}
 }
 
-// TestBrokenSource has CRIU killed in the middle of a dump: what cannot go on is started from disk and reported.
+// TestDamagedSource kills CRIU during a dump. A container that cannot resume is started from disk and reported.
 func TestBrokenSource(t *testing.T) {
 	for _, how := range []string{"infected", "dies"} {
 		t.Run(how, func(t *testing.T) {
@@ -547,7 +545,8 @@ func TestBrokenSource(t *testing.T) {
 	}
 }
 
-// The commit does not wait for the last of the memory, the copy does; if that fails, it is restored again.
+// The commit does not wait for the last of the memory, but the resume does. If filling fails, the copy is restored
+// again.
 func TestTheCommitOverlapsTheFilling(t *testing.T) {
 	for _, outcome := range []error{nil, errors.New("a page cannot be written")} {
 		r, committed, ctx := newRun(t, cluster.ModeLive), make(chan struct{}), bounded(t)
@@ -582,7 +581,7 @@ func TestWhatMayHaveRunIsNotRestoredAgain(t *testing.T) {
 	}
 	r.through("")
 	if r.container().Host != "a" {
-		t.Error("its memory was restored over files that may be ahead of it")
+		t.Error("the memory was restored over files that may be newer")
 	}
 }
 
@@ -603,7 +602,7 @@ func TestTargetThatIsNotThere(t *testing.T) {
 	r.verify()
 }
 
-// TestAbortWinsTheRace has the source give up when the target is about to commit: the held copy must never go on.
+// The source aborts just before the target commits. The held copy must never resume.
 func TestAbortWinsTheRace(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Point, _ string) error {
@@ -621,7 +620,7 @@ func TestAbortWinsTheRace(t *testing.T) {
 	}
 }
 
-// slowLast is a layer whose last pass takes for ever, unless it is told to stop.
+// slowLast is a disk whose last pass blocks until it is canceled.
 type slowLast struct {
 	Copier
 	DiskSender
@@ -640,8 +639,7 @@ func (s slowLast) Send(ctx context.Context, w io.Writer, last bool) (int64, erro
 	return s.DiskSender.Send(ctx, w, last)
 }
 
-// A checkpoint that fails gives the container back at once, whatever else is under way, says why in CRIU's words, and
-// leaves CRIU's log.
+// A failed dump rolls back at once, reports CRIU's error and keeps CRIU's log.
 func TestAFailedDumpWaitsForNothing(t *testing.T) {
 	ctx := bounded(t)
 	r := newRun(t, cluster.ModeLive)
@@ -655,7 +653,7 @@ func TestAFailedDumpWaitsForNothing(t *testing.T) {
 	src.Copy = slowLast{Copier: src.Copy}
 	mv, early := NewMover(nil, src, r.target(r.agents["b"])), 0
 	src.Hook = func(at Point, _ string) error {
-		if at == PointSourceBack { // the failure is known, and the log is not kept yet
+		if at == PointSourceBack { // the dump has failed, and the log is not saved yet
 			early = logsOf(t, mv)
 		}
 		return nil
@@ -681,7 +679,7 @@ func TestAFailedDumpWaitsForNothing(t *testing.T) {
 		t.Error("the log of a known operation was removed")
 	}
 	if mv.pruneLogs(cluster.NewState()); logsOf(t, mv) != 0 {
-		t.Error("the log of a forgotten operation is kept")
+		t.Error("the log of a removed operation was kept")
 	}
 }
 
@@ -709,13 +707,13 @@ func TestALargeLogIsCut(t *testing.T) {
 	}
 }
 
-// A target that cannot take the container says so before anything is copied or frozen.
+// An unsuitable target refuses before anything is copied or frozen.
 func TestATargetThatDoesNotFitRefuses(t *testing.T) {
 	ctx := bounded(t)
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Point, _ string) error {
 		if at == PointSourceCopy || at == PointSourceFreeze || at == PointTargetHello {
-			t.Errorf("it came to %s", at)
+			t.Errorf("reached failpoint %s", at)
 		}
 		return nil
 	}
@@ -732,7 +730,7 @@ func TestATargetThatDoesNotFitRefuses(t *testing.T) {
 	r.sourceDone <- src.Run(ctx, r.op(), spec())
 	r.settle(ctx, "")
 	r.verify()
-	if op := r.op(); op.Status != cluster.OpAborted || !strings.Contains(op.Error, "the CPU of b lacks what the container may use: avx2") {
+	if op := r.op(); op.Status != cluster.OpAborted || !strings.Contains(op.Error, "the CPU of b lacks features that the container may use: avx2") {
 		t.Errorf("it is %s: %s", op.Status, op.Error)
 	}
 }

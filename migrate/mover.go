@@ -12,23 +12,23 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Agent is what a Mover needs of the agent that it is a part of.
+// Agent is the part of the host's agent that a Manager uses.
 type Agent interface {
-	// State is this host's replica of the cluster's state; it may be behind.
+	// State returns this host's replica of the cluster state, which may be stale.
 	State() *cluster.State
 	// Changed returns a channel that is closed at the next change of State.
 	Changed() <-chan struct{}
-	// Idle waits until reconciliation is not acting on a container. It then keeps away from one whose migration it has
-	// seen in the replica.
+	// Idle waits until the reconciler is not acting on the container. The reconciler then skips the container as long
+	// as the replica shows its migration.
 	Idle(ctx context.Context, container int) error
-	// RestartDue says whether a container runs here that is to be restarted.
+	// RestartDue reports whether the container runs here and is about to be restarted.
 	RestartDue(container int) bool
-	// Poke tells reconciliation that a container is not busy any more.
+	// Poke tells the reconciler that the container is no longer busy.
 	Poke(container int)
 }
 
-// Mover carries out one host's part of all migrations: it finds what this host must do, also for what a former agent
-// has left, and does one operation of a container at a time. Make it with NewMover.
+// Manager runs this host's side of all migrations, including those that a previous agent left unfinished. It works on
+// one operation per container at a time.
 type Mover struct {
 	name   string
 	agent  Agent
@@ -37,14 +37,14 @@ type Mover struct {
 	log    *slog.Logger
 
 	mu    sync.Mutex
-	busy  map[int]string  // container -> operation that this process works on
-	laden tally           // of those, migrations with volumes
-	swept map[string]bool // ended operations of which nothing is kept here
-	over  map[string]bool // operations that this process has nothing more to do with, until they are final
-	wake  chan struct{}   // an operation is not busy any more
+	busy  map[int]string  // container -> operation in progress
+	laden tally           // migrations with volumes
+	swept map[string]bool // final operations whose files were removed
+	over  map[string]bool // operations that are done here but not yet final in the replica
+	wake  chan struct{}   // signaled when an operation is released
 }
 
-// NewMover returns the mover of the host that target is named after. Both sides share a disk and a folder on it.
+// NewManager returns the Manager of the host target.Name. Source and target must have the same Disk and Dir.
 func NewMover(a Agent, source *Source, target *Target) *Mover {
 	return &Mover{
 		name: target.Name, agent: a, source: source, target: target, log: target.Log,
@@ -52,10 +52,10 @@ func NewMover(a Agent, source *Source, target *Target) *Mover {
 	}
 }
 
-// Run looks for migrations that nobody here works on, whenever the replica changes, until ctx ends.
+// Run starts or recovers unclaimed migrations whenever the replica changes, until ctx is done.
 func (mv *Mover) Run(ctx context.Context) error {
 	if err := mv.source.Disk.MkdirAll(mv.source.Dir, 0o700); err != nil {
-		return fmt.Errorf("make the folder for migrations: %w", err)
+		return fmt.Errorf("failed to create the directory for migrations: %w", err)
 	}
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -66,7 +66,7 @@ func (mv *Mover) Run(ctx context.Context) error {
 	}
 	for {
 		changed, state := mv.agent.Changed(), mv.agent.State()
-		mv.mu.Lock() // what the state has forgotten need not be remembered here
+		mv.mu.Lock() // drop operations that have left the state
 		remembered := len(mv.swept)
 		maps.DeleteFunc(mv.swept, func(id string, _ bool) bool { return state.Operation(id) == nil })
 		mv.source.Board.forget(func(id string) bool { return state.Operation(id) != nil })
@@ -98,17 +98,17 @@ func (mv *Mover) Run(ctx context.Context) error {
 	}
 }
 
-// confirmed works on an operation as the leader knows it: the replica may be behind, most of all after a restart, and
-// show as active what has ended long ago.
+// confirmAndRun reads the operation from the leader before it works on it. The replica may show a finished operation as
+// active, especially after a restart.
 func (mv *Mover) confirmed(ctx context.Context, op *cluster.Operation) {
-	if op.To == mv.name { // first: reconciliation, which is waited for below, cannot end a copy that a former agent's CRIU holds on to
-		_ = mv.target.Host.Settle(ctx, mv.target.imagesOf(op.ID)) // who works on it asks again
+	if op.To == mv.name { // first: Idle could block on a copy that a previous agent's CRIU still traces
+		_ = mv.target.Host.Settle(ctx, mv.target.imagesOf(op.ID)) // recovery repeats this and handles the error
 	}
 	now, err := mv.source.Confirm(ctx, op)
 	if err != nil || mv.agent.Idle(ctx, op.Container) != nil {
-		return // the agent ends
+		return // the agent is shutting down
 	}
-	if now == nil { // its container is gone, and what is left of it is reconciliation's
+	if now == nil { // the container was deleted; the reconciler removes what is left
 		mv.end(op)
 		return
 	}
@@ -119,31 +119,31 @@ func (mv *Mover) confirmed(ctx context.Context, op *cluster.Operation) {
 	}
 }
 
-// Handle serves one migration stream from peer, whose name was authenticated.
+// Handle serves one migration stream. The caller must have authenticated peer.
 func (mv *Mover) Handle(ctx context.Context, conn io.ReadWriteCloser, peer string) {
-	var op *cluster.Operation // that is ours
+	var op *cluster.Operation // set once claimed
 	err := mv.target.Serve(ctx, conn, peer, func(operation string) error {
 		known := mv.agent.State().Operation(operation)
 		if known == nil || !mv.claim(known) {
-			return fmt.Errorf("operation %s is worked on already", operation)
+			return fmt.Errorf("operation %s is already in progress", operation)
 		}
 		op = known
 		return nil
 	})
 	if err != nil {
-		mv.log.Error("a migration to this host failed", "from", peer, "error", err)
+		mv.log.Error("incoming migration failed", "from", peer, "error", err)
 	}
 	if op == nil {
 		return
 	}
 	if err == nil {
-		mv.done(op) // before the release, or Run would look at it once more
+		mv.done(op) // before release, or Run would pick it up again
 	}
 	mv.release(op)
 }
 
-// claim takes an operation to work on. A container has one at a time: what a later one froze, an earlier one must not
-// thaw.
+// claim reserves an operation and reports whether it succeeded. A container has one claim at a time, so that an earlier
+// operation cannot thaw what a later one froze.
 func (mv *Mover) claim(op *cluster.Operation) bool {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -157,7 +157,7 @@ func (mv *Mover) claim(op *cluster.Operation) bool {
 	return true
 }
 
-// release ends the work on an operation; what is left to do for it is found by Run.
+// release gives up a claim. Run picks up any remaining work.
 func (mv *Mover) release(op *cluster.Operation) {
 	mv.mu.Lock()
 	delete(mv.busy, op.Container)
@@ -172,15 +172,15 @@ func (mv *Mover) release(op *cluster.Operation) {
 	}
 }
 
-// done notes that this process has nothing more to do for an operation, though the replica may not show its end yet.
+// done records that this process has finished an operation, which the replica may not show yet.
 func (mv *Mover) done(op *cluster.Operation) {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
 	mv.over[op.ID] = true
 }
 
-// forget drops what is kept of an ended operation: for one that ended while no agent lived here, that is its
-// checkpoint, as large as the container's memory.
+// removeFiles removes the files of a final operation. If the operation ended while the agent was down, they include a
+// checkpoint as large as the container's memory.
 func (mv *Mover) forget(ctx context.Context, op *cluster.Operation) {
 	mv.mu.Lock()
 	delete(mv.over, op.ID)
@@ -198,15 +198,15 @@ func (mv *Mover) forget(ctx context.Context, op *cluster.Operation) {
 		err = errors.Join(err, mv.source.Disk.RemoveAll(left))
 	}
 	if err != nil {
-		mv.log.Warn("what a migration has left cannot be removed", "operation", op.ID, "error", err)
+		mv.log.Warn("failed to remove the files of a migration", "operation", op.ID, "error", err)
 	}
 }
 
-// tally counts what has begun and ended since the process began.
+// claimCount counts claims since the process started.
 type tally struct{ begun, ended int }
 
-// Calm returns what does something, if no migration with volumes has been worked on here since Calm was called, and says whether it
-// did; none begins meanwhile.
+// IdleGuard returns a function that calls do only if no volume migration has run since IdleGuard was called. It reports
+// whether do ran. No migration starts while do runs.
 func (mv *Mover) Calm() func(do func()) bool {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()
@@ -222,7 +222,7 @@ func (mv *Mover) Calm() func(do func()) bool {
 	}
 }
 
-// Busy says whether a migration of the container is worked on here.
+// Busy reports whether this host is working on a migration of the container.
 func (mv *Mover) Busy(container int) bool {
 	mv.mu.Lock()
 	defer mv.mu.Unlock()

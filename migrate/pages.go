@@ -14,43 +14,43 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Memory reads the memory of running processes for one migration; memory.Reader implements it. Without one, memory crosses
-// the wire only as files of a checkpoint.
+// Memory reads the memory of running processes for one migration. memory.Reader implements it. Without it, memory is
+// sent only as checkpoint files.
 type Memory interface {
 	Round(ctx context.Context, pids []int, visit memory.Visit) error
-	// Tracks says whether the kernel tells what was written since the first round.
+	// Tracks reports whether the kernel tracks the pages written since the first round.
 	Tracks() bool
-	// Serve sends what a dumping CRIU says as the last pass.
+	// Serve acts as the page server of a dumping CRIU and sends its pages as the last pass.
 	Serve(criu io.ReadWriter, send *memory.Sender) error
 }
 
-// PageStore takes the passes of a memory.Sender on the target; memory.Store implements it.
+// PageStore receives the passes of a memory.Sender on the target. memory.Store implements it.
 type PageStore interface {
 	Receive(in io.Reader, last bool) error
 	Close() error
 }
 
-// Rounds over the memory are made while the container runs, until the rest is small, or no longer gets much smaller.
+// Pre-copy rounds repeat until one sends less than smallRest or stops shrinking.
 const (
 	maxMemoryRounds = 5
 	smallRest       = 2 << 20 // bytes
 )
 
-// rounds is what the source knows of the memory that the target has.
+// precopy holds the state and the measurements of the memory rounds.
 type rounds struct {
 	Memory
 	send *memory.Sender
-	rest int64         // bytes that the last round had to send: about what the dump will have to
-	full int64         // bytes of memory that the first round has read: all
-	size int64         // bytes of memory that the last round has read: all, or what was written since the first one began
-	took time.Duration // for the first round, in which all of it was sent, without the pauses of a limited rate
-	all  int64         // bytes of the first round
+	rest int64         // bytes sent in the last round; the dump will send about as much
+	full int64         // bytes read in the first round: all memory
+	size int64         // bytes read in the last round
+	took time.Duration // duration of the first round, without rate-limit delays
+	all  int64         // bytes sent in the first round
 
-	lastTook time.Duration // for the last round
-	dirty    float64       // bytes a second that were written while the round before the last was sent
+	lastTook time.Duration // duration of the last round
+	dirty    float64       // bytes written per second during the second-to-last round
 
-	wire  sync.Mutex // held while something is sent that must not be interrupted, when the container stands still
-	taken chan error // what became of the last pass
+	wire  sync.Mutex // keeps the last memory pass and the last disk pass from interleaving
+	taken chan error // result of the last pass
 }
 
 // copyMemory sends the memory in rounds while the container runs.
@@ -67,7 +67,7 @@ func (m *move) copyMemory(ctx context.Context) error {
 		}
 		m.shown.stage(of, "copying the memory%s", nth("round", i))
 		if err := m.memoryRound(ctx); err != nil {
-			return fmt.Errorf("copy the memory of container %d: %w", m.spec.ID, err)
+			return fmt.Errorf("failed to copy the memory of container %d: %w", m.spec.ID, err)
 		}
 		s := m.rounds.send.Stats()
 		if before := m.rounds.lastTook; i > 0 && before > 0 {
@@ -86,7 +86,8 @@ func (m *move) copyMemory(ctx context.Context) error {
 	return nil
 }
 
-// paused is how long the connection has waited to keep a limited rate, which does not hold in the blackout.
+// throttledTime returns how long the rate limit has delayed the connection. The limit does not apply during the
+// downtime.
 func (m *move) paused() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -108,7 +109,7 @@ func (m *move) memoryRound(ctx context.Context) error {
 	m.rounds.send.Begin(w, false)
 	err = m.rounds.Round(ctx, pids, func(space memory.Space, first uint64, data []byte) error {
 		if m.postCopy && space.Shared() {
-			return nil // a part of the checkpoint
+			return nil // post-copy leaves shared memory in the checkpoint
 		}
 		return m.rounds.send.Pages(space, first, data, 0)
 	})
@@ -121,7 +122,7 @@ func (m *move) memoryRound(ctx context.Context) error {
 	return m.s.expect(msgPassDone, nil, m.op.To)
 }
 
-// pages is where the dump sends its pages; nil means into files.
+// pages returns the page server for the dump. If it is nil, CRIU writes pages to files.
 func (m *move) pages() *runtime.Pages {
 	if m.rounds == nil {
 		return nil
@@ -137,8 +138,8 @@ func (m *move) pages() *runtime.Pages {
 	return &runtime.Pages{Serve: serve, Marked: m.rounds.Tracks()}
 }
 
-// lastMemory sends the last pass over the memory. It begins with the first byte, and waits for the layer's last pass if
-// that is under way.
+// lastPassWriter sends the last memory pass. The first Write starts the pass, after waiting for a disk pass in
+// progress.
 type lastMemory struct {
 	m     *move
 	begun bool
@@ -155,7 +156,7 @@ func (l *lastMemory) Write(p []byte) (int, error) {
 	return bulkWriter{l.m.s}.Write(p)
 }
 
-// close ends the pass; one that failed is left open, and the connection with it.
+// close ends the pass. It leaves a failed pass unterminated, so that the target cannot take it for complete.
 func (l *lastMemory) close(failed error) error {
 	if !l.begun {
 		return nil
@@ -173,17 +174,17 @@ func (a *arrival) closePages() {
 	}
 }
 
-// memory takes a pass over the memory.
+// receiveMemory receives one memory pass.
 func (a *arrival) memory(body []byte, room *budget) error {
 	var msg passMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
-		return fmt.Errorf("read a message of %s: %w", a.peer, err)
+		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
 	}
 	if err := a.Hook.at(PointTargetMemory, a.op.ID); err != nil {
 		return err
 	}
 	if a.Memory == nil || !a.prepared() {
-		return fmt.Errorf("host %s sent memory, which %s did not prepare for", a.peer, a.Name)
+		return fmt.Errorf("host %s sent memory before %s was prepared for it", a.peer, a.Name)
 	}
 	if a.pages == nil {
 		if err := a.openPages(room); err != nil {
@@ -192,7 +193,7 @@ func (a *arrival) memory(body []byte, room *budget) error {
 	}
 	in := &bulkReader{s: a.s}
 	if err := a.pages.Receive(in, msg.Last); err != nil {
-		return fmt.Errorf("receive the memory of container %d: %w", a.spec.ID, err)
+		return fmt.Errorf("failed to receive the memory of container %d: %w", a.spec.ID, err)
 	}
 	if err := in.drain(); err != nil {
 		return err
@@ -204,7 +205,7 @@ func (a *arrival) memory(body []byte, room *budget) error {
 	return a.s.send(msgPassDone, doneMsg{})
 }
 
-// lastPass sends the layer's last changes while the dump, which sends pages, is under way.
+// lastPass sends the last disk pass, concurrently with the dump.
 func (m *move) lastPass(ctx context.Context) error {
 	if m.rounds != nil {
 		m.rounds.wire.Lock()

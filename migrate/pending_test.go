@@ -12,9 +12,9 @@ func TestPending(t *testing.T) {
 	now := []runtime.Mount{{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.FiguresFS}}
 	for says, want := range map[string]runtime.Spec{
 		"":                      {Folders: []runtime.Folder{folder}},
-		"until its next start":  {},
-		"to be mounted on /b":   {Folders: []runtime.Folder{folder, {Source: "/srv/b", Path: "/b"}}},
-		"it has the feature ne": {Folders: []runtime.Folder{folder}, Nesting: true},
+		"until the next start":  {},
+		"will be mounted on /b": {Folders: []runtime.Folder{folder, {Source: "/srv/b", Path: "/b"}}},
+		"the nesting feature":   {Folders: []runtime.Folder{folder}, Nesting: true},
 	} {
 		found := Pending(runtime.Scan{Mounts: now}, want)
 		if says == "" && len(found) == 0 {

@@ -2,10 +2,10 @@ package migrate
 
 import "io/fs"
 
-// Point is the name of a step at which state can differ between the hosts; tests fail or kill at each of them.
+// Failpoint names a step of a migration at which tests can inject a failure.
 type Point string
 
-// The points of the source and of the target, in the order in which they are passed.
+// Failpoints of the source, the target and the disk.
 const (
 	PointSourcePreflight Point = "source.preflight"
 	PointSourceHello     Point = "source.hello"
@@ -24,14 +24,14 @@ const (
 	PointSourceEnd       Point = "source.end"
 	PointSourceFinish    Point = "source.finish"
 	PointSourceFinished  Point = "source.finished"
-	PointSourceBack      Point = "source.back"    // only after a failure: the abort is committed
-	PointSourceForward   Point = "source.forward" // only after a failure: the commit came first
-	PointSourceWent      Point = "source.went"    // only after a failure: the container goes on here
-	PointSourceLost      Point = "source.lost"    // only after a failure: it is about to be started from disk
+	PointSourceBack      Point = "source.back"    // the abort is recorded
+	PointSourceForward   Point = "source.forward" // the commit came before the abort
+	PointSourceWent      Point = "source.went"    // the container has resumed on the source
+	PointSourceLost      Point = "source.lost"    // the container is about to be started from disk
 	PointSourceRestarted Point = "source.restarted"
-	PointSourceMarked    Point = "source.marked"  // on disk: this host has begun
-	PointSourceRecover   Point = "source.recover" // only in an agent that takes over
-	PointSourceSettled   Point = "source.settled" // and what the former one had started has ended
+	PointSourceMarked    Point = "source.marked"  // the source marker is on disk
+	PointSourceRecover   Point = "source.recover" // recovery starts
+	PointSourceSettled   Point = "source.settled" // the previous agent's CRIU has exited
 	PointTargetHello     Point = "target.hello"
 	PointTargetCopy      Point = "target.copy"
 	PointTargetPrepare   Point = "target.prepare"
@@ -39,34 +39,34 @@ const (
 	PointTargetDelta     Point = "target.delta"
 	PointTargetImages    Point = "target.images"
 	PointTargetRestore   Point = "target.restore"
-	PointTargetFill      Point = "target.fill"    // restored, but for a part of its memory
-	PointTargetFilling   Point = "target.filling" // so little of it is left that the commit may be asked for
+	PointTargetFill      Point = "target.fill"    // restored except for part of the memory
+	PointTargetFilling   Point = "target.filling" // little enough memory is left to request the commit
 	PointTargetHeld      Point = "target.held"
-	PointTargetLacking   Point = "target.lacking" // post-copy: the copy runs, and most of its memory is not here
-	PointTargetWhole     Point = "target.whole"   // post-copy: all of it is, and the source does not know yet
+	PointTargetLacking   Point = "target.lacking" // post-copy: the copy runs without most of its memory
+	PointTargetWhole     Point = "target.whole"   // post-copy: the memory is complete; the source does not know yet
 	PointTargetSynced    Point = "target.synced"  // the layer is on disk
 	PointTargetCommit    Point = "target.commit"
 	PointTargetCommitted Point = "target.committed"
-	PointTargetResuming  Point = "target.resuming" // the journal says so
+	PointTargetResuming  Point = "target.resuming" // recorded in the journal
 	PointTargetResumed   Point = "target.resumed"
-	PointTargetCleared   Point = "target.cleared"  // what an earlier try left is gone
-	PointTargetPrepared  Point = "target.prepared" // the journal says so
-	PointTargetTold      Point = "target.told"     // the source knows that the copy goes on
+	PointTargetCleared   Point = "target.cleared"  // leftovers of an earlier attempt are gone
+	PointTargetPrepared  Point = "target.prepared" // recorded in the journal
+	PointTargetTold      Point = "target.told"     // the source was told that the copy has resumed
 	PointTargetFinished  Point = "target.finished"
-	PointTargetDiscard   Point = "target.discard" // only after a failure: nothing of the copy may stay
+	PointTargetDiscard   Point = "target.discard" // the copy is about to be removed
 	PointTargetDiscarded Point = "target.discarded"
-	PointTargetRecover   Point = "target.recover" // only in an agent that takes over, or after a failure behind the first commit
-	PointTargetSettled   Point = "target.settled" // and its fate is known
+	PointTargetRecover   Point = "target.recover" // recovery starts
+	PointTargetSettled   Point = "target.settled" // recovery knows the outcome
 	PointTargetRecovered Point = "target.recovered"
-	PointTargetAgain     Point = "target.again" // the checkpoint is restored a second time
-	PointDiskWritten     Point = "disk.written" // a file's content is on disk, its name may not be
+	PointTargetAgain     Point = "target.again" // the checkpoint is restored again
+	PointDiskWritten     Point = "disk.written" // a file's content is durable, its name may not be
 	PointDiskRenamed     Point = "disk.renamed"
-	PointDiskNamed       Point = "disk.named" // the names in a folder are on disk
+	PointDiskNamed       Point = "disk.named" // the names in a directory are durable
 	PointDiskSynced      Point = "disk.synced"
 	PointDiskRemoved     Point = "disk.removed"
 )
 
-// Points lists the points that every live migration without a fault passes.
+// Failpoints returns the failpoints that every successful live migration passes.
 func Points() []Point {
 	return []Point{
 		PointSourcePreflight, PointSourceHello, PointSourceCopy, PointSourcePrepare, PointSourceMemory, PointSourcePredict, PointSourceFreeze, PointSourceFrozen, PointSourceDump,
@@ -77,7 +77,7 @@ func Points() []Point {
 	}
 }
 
-// Hook is called at each point of an operation; an error fails the step. Nil means none.
+// Hook is called at each failpoint. An error fails the step. A nil Hook does nothing.
 type Hook func(p Point, operation string) error
 
 func (h Hook) at(p Point, operation string) error {
@@ -87,7 +87,7 @@ func (h Hook) at(p Point, operation string) error {
 	return h(p, operation)
 }
 
-// Disk returns a disk that passes a point after everything that changes what a loss of power leaves.
+// Disk wraps d so that it calls h after every sync, rename and removal.
 func (h Hook) Disk(d Disk) Disk {
 	if h == nil {
 		return d
@@ -100,7 +100,7 @@ type hookedDisk struct {
 	hook Hook
 }
 
-// done passes a point if a step went well. A disk does not know whose operation it serves.
+// after calls h if err is nil. The operation is empty because a disk does not know it.
 func (h Hook) done(p Point, err error) error {
 	if err != nil {
 		return err

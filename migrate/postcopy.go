@@ -9,39 +9,41 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
-// Answerer answers questions for pages of a copy that was frozen and handed over; memory.Answerer implements it.
+// PageSource replies to page requests from the memory of the source's frozen copy. memory.PageSource implements it.
 type Answerer interface {
 	Answer(question []byte) ([]byte, error)
 }
 
-// Lacking is the memory of a copy that runs without most of it; memory.Lazy implements it.
+// LazyMemory is the memory of a copy that runs before all of its pages have arrived. memory.Lazy implements it.
 type Lacking interface {
-	// Take takes an answer of the source, Lose is told that no more will come. Nobody who waits for memory goes on then.
+	// Deliver applies a reply of the source. Abort reports that no more replies will come; processes that wait for a
+	// page stay blocked.
 	Take(answer []byte) error
 	Lose(err error)
-	// Again asks once more what has no answer.
+	// Resend repeats all unanswered requests.
 	Again()
-	// Err returns why it cannot become complete, nil if it can.
+	// Err returns why the memory cannot be completed, or nil.
 	Err() error
-	// Rest returns nil when all of the memory is there; from then on the copy is like any other.
+	// FetchAll fetches the remaining pages. After it returns nil, the copy no longer depends on the source.
 	Rest(ctx context.Context) error
-	// Close lets go of the processes, which must have ended unless Rest has returned nil.
+	// Close releases the processes. They must have exited, unless FetchAll has returned nil.
 	Close() error
 }
 
-// Bringer is ready to bring memory to a copy that lacks it.
+// PageFetcher fetches the memory of a post-copy migration.
 type Bringer interface {
-	// Begin waits in an images folder for such processes, asks for their memory and brings it; what has not changed is in the store.
-	// Fail is called once if it cannot go on; the processes must end before anything else is done.
+	// Begin listens in the images directory for restored processes and fetches their pages with request. Unchanged
+	// pages come from store. Begin calls fail once if fetching cannot continue; the caller must then kill the processes
+	// before anything else.
 	Begin(images string, store PageStore, ask func(question []byte), fail func(error)) (Lacking, error)
-	// Release is for a copy that did not come (idempotent).
+	// Release frees a PageFetcher whose copy was never restored. It is idempotent.
 	Release() error
 }
 
-// roundsDir is where the target keeps, in the images folder, the memory that came before the freeze.
+// roundsDir is the subdirectory of the images in which a post-copy target stores the pre-copy rounds.
 const roundsDir = "rounds"
 
-// servePages begins to answer the target's questions for memory, which come at any time from the restore on.
+// startPostCopy starts to serve page requests, which can arrive at any time once the restore has started.
 func (m *move) servePages() error {
 	if !m.postCopy {
 		return nil
@@ -61,7 +63,7 @@ func (m *move) servePages() error {
 	m.answers = answers
 	s := m.s
 	take := func(question []byte) error { return answer(s, answers, question) }
-	s.split(msgWant, take, func(error) { m.hangUp() }) // the target must not wait for an answer that never comes
+	s.split(msgWant, take, func(error) { m.hangUp() }) // the target must not wait for a reply that never comes
 	return nil
 }
 
@@ -73,35 +75,35 @@ func answer(s *stream, answers Answerer, question []byte) error {
 	return s.post(msgPages, pages)
 }
 
-// untilComplete returns when the target has all of the memory of the copy that stands still here, or never will.
+// waitPostCopy waits until the target has all memory or can no longer get it.
 func (m *move) untilComplete(ctx context.Context) error {
 	if !m.postCopy {
 		return nil
 	}
-	m.shown.stage(0, "on %s, the rest of the memory follows", m.op.To)
+	m.shown.stage(0, "running on %s, sending the remaining memory", m.op.To)
 	err := m.s.expect(msgWhole, nil, m.op.To)
 	if err != nil {
-		m.Log.Warn("the target is asked over a new connection whether it lacks memory", "container", m.spec.ID, "error", err)
+		m.Log.Warn("post-copy connection failed, reconnecting", "container", m.spec.ID, "error", err)
 		m.hangUp()
-		for range m.s.aside { // until nobody answers over it any more
+		for range m.s.aside { // until the old connection has stopped serving pages
 		}
 		m.lend(ctx, m.op, m.answers)
 	}
-	m.clock.lap("memory later")
+	m.clock.lap("post-copy")
 	return err
 }
 
-// postCopy says that most of the memory comes when the copy runs.
+// postCopy reports whether most of the memory arrives after the commit.
 func (a *arrival) postCopy() bool { return a.op.Mode == cluster.ModePostCopy }
 
-// restoreLazily restores the copy without most of its memory, which is looked after from the first of its processes on.
+// restoreLazily restores the copy without most of its memory, and handles its page faults from the first process on.
 func (a *arrival) restoreLazily(ctx context.Context) (err error) {
 	id := a.spec.ID
 	a.ending = make(chan struct{}, 1)
 	a.lacking, err = a.bringer.Begin(a.images, a.pages, a.ask, func(lost error) {
-		a.Log.Error("a copy that lacks memory is ended", "container", id, "error", lost)
+		a.Log.Error("post-copy failed, killing the container", "container", id, "error", lost)
 		if err := a.end(ctx, false); err != nil {
-			a.Log.Error("end a copy that lacks memory", "container", id, "error", err)
+			a.Log.Error("failed to kill a container with incomplete memory", "container", id, "error", err)
 		}
 	})
 	if err != nil {
@@ -113,7 +115,7 @@ func (a *arrival) restoreLazily(ctx context.Context) (err error) {
 	return a.Host.RestoreLazily(ctx, a.spec, a.images)
 }
 
-// bringRest brings what the running copy lacks, and tells the source that it is not needed any more.
+// finishPostCopy fetches the remaining pages and tells the source that the memory is complete.
 func (a *arrival) bringRest(ctx context.Context) error {
 	if a.lacking == nil {
 		return nil
@@ -127,7 +129,7 @@ func (a *arrival) bringRest(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetWhole, a.op.ID); err != nil {
 		return err
 	}
-	_ = a.s.send(msgWhole, struct{}{}) // a source that has gone, or has come again, asks
+	_ = a.s.send(msgWhole, struct{}{}) // a source that misses this reconnects and asks
 	return nil
 }
 
@@ -138,12 +140,12 @@ func (a *arrival) untilWhole(ctx context.Context) error {
 		return err
 	}
 	a.complete = true
-	a.Log.Info("all of the memory is here", "container", a.spec.ID, "after", time.Since(began))
+	a.Log.Info("post-copy completed", "container", a.spec.ID, "after", time.Since(began))
 	return nil
 }
 
-// salvage brings the rest of the memory after a step has failed behind the commit: the source still has it, and a copy that is
-// whole is recovered as in any live move.
+// salvage fetches the remaining pages after a step has failed after the commit. The source still has them, and a
+// complete copy can be recovered as in any live migration.
 func (a *arrival) salvage(ctx context.Context) error {
 	if a.lacking == nil || !a.committed || a.complete || a.lacking.Err() != nil {
 		return nil
@@ -151,7 +153,7 @@ func (a *arrival) salvage(ctx context.Context) error {
 	return a.untilWhole(ctx)
 }
 
-// abandon ends a copy that will not get its memory, before anything else is done.
+// abandon kills a copy whose memory will never be complete. It must run before any other cleanup.
 func (a *arrival) abandon(ctx context.Context, why error) error {
 	if a.lacking == nil || a.complete {
 		return nil
@@ -159,13 +161,13 @@ func (a *arrival) abandon(ctx context.Context, why error) error {
 	a.expectNoMore()
 	a.lacking.Lose(why)
 	if err := a.end(ctx, true); err != nil {
-		return fmt.Errorf("end a copy that lacks memory: %w", err)
+		return fmt.Errorf("failed to kill a container with incomplete memory: %w", err)
 	}
 	return nil
 }
 
-// end ends a copy that will not get its memory. The last one to do so says that: what runs afterwards was started from disk, and a
-// loss that is noticed late must not end it.
+// kill kills a copy whose memory will never be complete. After a successful call with last set it does nothing, so that
+// a late failure cannot kill a container that was since started from disk.
 func (a *arrival) end(ctx context.Context, last bool) error {
 	a.ending <- struct{}{}
 	defer func() { <-a.ending }()
@@ -177,18 +179,18 @@ func (a *arrival) end(ctx context.Context, last bool) error {
 	return err
 }
 
-// letGo ends what looks after the memory, at the very end. A copy that lacks memory and could not be ended waits for it for ever,
-// until this agent ends, and its guard ends the copy.
+// closePostCopy releases the page fetcher. If an incomplete copy could not be killed, the fetcher stays open: the copy
+// blocks until this agent exits and the guard kills it.
 func (a *arrival) letGo() {
 	if a.lacking == nil && a.bringer != nil {
 		if err := a.bringer.Release(); err != nil {
-			a.Log.Warn("what was to look after the memory of a copy does not end", "container", a.spec.ID, "error", err)
+			a.Log.Warn("failed to release the page fetcher", "container", a.spec.ID, "error", err)
 		}
 	}
 	if a.lacking == nil || !a.complete && !a.dead {
 		return
 	}
 	if err := a.lacking.Close(); err != nil {
-		a.Log.Warn("what looked after the memory of a copy does not end", "container", a.spec.ID, "error", err)
+		a.Log.Warn("failed to close the page fetcher", "container", a.spec.ID, "error", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// ending is a host that counts how often a container was ended.
+// killCounter is a host that counts calls to Kill.
 type ending struct {
 	TargetHost
 	kills int
@@ -22,19 +22,19 @@ type ending struct {
 func (e *ending) Kill(context.Context, int) error                           { e.kills++; return nil }
 func (e *ending) RestoreLazily(context.Context, runtime.Spec, string) error { return nil }
 
-// failing is a host whose CRIU writes why it cannot restore.
+// failingHost is a host whose restore fails and leaves a log.
 type failing struct{ TargetHost }
 
 func (failing) RestoreLazily(_ context.Context, _ runtime.Spec, images string) error {
 	return errors.Join(errors.New("criu failed"), os.MkdirAll(images, 0o700), os.WriteFile(filepath.Join(images, restoreLog), []byte("why"), 0o600))
 }
 
-// lost is memory that never becomes complete.
+// lostMemory never becomes complete.
 type lost struct{ Lacking }
 
 func (lost) Lose(error) {}
 
-// losing tells what it brings of a loss.
+// failingFetcher exposes the fail callback of Begin.
 type losing struct{ fail func(error) }
 
 func (l *losing) Begin(_ string, _ PageStore, _ func([]byte), fail func(error)) (Lacking, error) {
@@ -44,7 +44,7 @@ func (l *losing) Begin(_ string, _ PageStore, _ func([]byte), fail func(error)) 
 
 func (*losing) Release() error { return nil }
 
-// A loss that is noticed while the copy is restored ends it, and so does giving up; one that is noticed later meets a container that
+// A failure during the restore kills the copy, and so does abandon. A later failure must not kill the container that
 // was started from disk.
 func TestALateLossEndsNothing(t *testing.T) {
 	host, brought := &ending{}, &losing{}
@@ -57,11 +57,11 @@ func TestALateLossEndsNothing(t *testing.T) {
 	why := errors.New("the source has died")
 	brought.fail(why)
 	if err := a.abandon(t.Context(), why); err != nil || host.kills != 2 {
-		t.Errorf("it was ended %d times, want 2: %v", host.kills, err)
+		t.Errorf("killed %d times, want 2: %v", host.kills, err)
 	}
 	brought.fail(why)
 	if host.kills != 2 {
-		t.Error("what was started since was ended")
+		t.Error("the restarted container was killed")
 	}
 }
 

@@ -10,34 +10,34 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Blocker is one thing that is in the way of a live migration, with its owner and the way out.
+// Blocker describes something that blocks a migration, and its remedy.
 type Blocker = cluster.Blocker
 
-// nested says what a namespace of a process's own means and how it is avoided.
+// namespaceRemedies has the remedy for each kind of nested namespace.
 var nested = map[string]string{
 	"cgroup": "switch ProtectControlGroups to a plain yes or no in its unit, or stop it",
 	"ipc":    "switch PrivateIPC off in its unit, or stop it",
 	"net":    "switch PrivateNetwork off in its unit, or stop it",
-	"pid":    "stop it: containers inside the container cannot be moved live",
+	"pid":    "stop it: containers inside the container cannot be migrated live",
 	"time":   "stop it",
 	"user":   "switch PrivateUsers off in its unit, or stop it",
 	"uts":    "switch ProtectHostname off in its unit, or stop it",
 }
 
-// orOffline is what can be done about most things.
-const orOffline = "stop it, or move the container with --offline"
+// orOffline is the remedy for most blockers.
+const orOffline = "stop it, or migrate the container with --offline"
 
-// dumpable are the descriptors without a path that CRIU knows, by the beginning of what they point to.
+// dumpable lists the descriptors that CRIU can dump, as prefixes of their link targets in /proc/PID/fd.
 var dumpable = []string{
 	"socket:", "pipe:", "/", "anon_inode:[eventfd]", "anon_inode:[eventpoll]", "anon_inode:inotify", "anon_inode:[fanotify]",
 	"anon_inode:[signalfd]", "anon_inode:[timerfd]", "anon_inode:[pidfd]", "pidfd:",
 	"ipc:[", "net:[", "pid:[", "time:[", "user:[", "uts:[", "mnt:[", "cgroup:[",
 }
 
-// known names descriptors that CRIU cannot dump.
+// undumpable has display names for descriptors that CRIU cannot dump.
 var known = map[string]string{
 	"anon_inode:[io_uring]":         "an io_uring",
-	"anon_inode:bpf-map":            "a BPF map", // CRIU can dump it if it was built with libbpf; Debian\'s was not
+	"anon_inode:bpf-map":            "a BPF map", // needs a CRIU built with libbpf, and Debian's is not
 	"anon_inode:bpf-prog":           "a BPF program",
 	"anon_inode:bpf_link":           "a BPF link",
 	"anon_inode:[userfaultfd]":      "a userfaultfd",
@@ -49,19 +49,20 @@ var known = map[string]string{
 	"anon_inode:landlock-ruleset":   "a landlock rule set",
 }
 
-// protocols are the sockets that CRIU knows, as the kernel names them.
+// protocols lists the socket protocols that CRIU can dump, by their kernel names.
 var protocols = []string{
 	"TCP", "TCPv6", "UDP", "UDPv6", "UDP-Lite", "UDPLITEv6", "RAW", "RAWv6", "PING", "PINGv6", "UNIX", "UNIX-STREAM", "NETLINK", "PACKET", "",
 }
 
-// Preflight names everything in a container, which has folders of its host, that would make a live migration fail. It freezes and changes nothing.
+// Check returns everything in scan that would make a live migration fail. Dirs are the host directories that are
+// mounted in the container.
 func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 	var out []Blocker
 	for _, f := range folders {
 		if !f.Shared && !f.Moves() {
 			out = append(out, Blocker{
-				What:   fmt.Sprintf("the folder %s of its host is mounted on %s", f.Source, f.Path),
-				Remedy: "make it storage that all hosts have and create the container with --bind " + f.Source + ":" + f.Path + ":shared",
+				What:   fmt.Sprintf("the host directory %s is mounted on %s", f.Source, f.Path),
+				Remedy: "put it on storage that all hosts share and create the container with --bind " + f.Source + ":" + f.Path + ":shared",
 			})
 		}
 	}
@@ -82,12 +83,12 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 	}
 	out = append(out, memoryBlockers(scan.Memory, false)...)
 	for _, what := range scan.Network {
-		out = append(out, Blocker{What: "its network has " + what + ", which would be lost", Remedy: "take it away for the move, or move the container with --offline"})
+		out = append(out, Blocker{What: "its network has " + what + ", which would be lost", Remedy: "remove it before the migration, or migrate the container with --offline"})
 	}
 	for _, name := range scan.Queues {
 		out = append(out, Blocker{
 			What:   "it has the POSIX message queue " + name,
-			Remedy: "stop its users and remove /dev/mqueue" + name + ", or move the container with --offline",
+			Remedy: "stop its users and remove /dev/mqueue" + name + ", or migrate the container with --offline",
 		})
 	}
 	isFolder := func(m runtime.Mount) bool {
@@ -96,19 +97,19 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 	return append(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isFolder))...)
 }
 
-// memoryBlockers names the memory limit if the restored processes would exceed it.
+// CheckMemory returns a blocker if the restored processes would exceed the memory limit.
 func memoryBlockers(f runtime.Footprint, postCopy bool) []Blocker {
 	what, remedy := f.Problem(postCopy)
-	if what == "" || f.Restored(postCopy) == f.Used { // without copies, what fits here fits there
+	if what == "" || f.Restored(postCopy) == f.Used { // without extra copies, what fits now still fits
 		return nil
 	}
 	if live, _ := f.Problem(false); live == "" {
 		return []Blocker{{What: what, Remedy: remedy + ", or use --mode live, which keeps more pages shared"}}
 	}
-	return []Blocker{{What: what, Remedy: remedy + ", or move the container with --offline"}}
+	return []Blocker{{What: what, Remedy: remedy + ", or migrate the container with --offline"}}
 }
 
-// outsider is the blocker that a process from outside is: a checkpoint would lose it without a word.
+// ForeignProcess returns the blocker for a process that was started from outside. A checkpoint would silently lose it.
 func outsider(p runtime.Process) Blocker {
 	return Blocker{
 		Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, Session: true,
@@ -116,9 +117,9 @@ func outsider(p runtime.Process) Blocker {
 	}
 }
 
-const borrowing = "it has /dev/tty open, a terminal that other processes have too"
+const borrowing = "it has /dev/tty open on a terminal that other processes also use"
 
-// processBlockers yields what is in the way of one process, and the way out.
+// processBlockers yields the blockers of one process with their remedies.
 func processBlockers(p runtime.Process, own map[string]string) func(yield func(what, remedy string) bool) {
 	return func(yield func(what, remedy string) bool) {
 		for _, kind := range slices.Sorted(maps.Keys(nested)) {
@@ -142,7 +143,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 		}
 		for _, from := range p.Mapped {
 			name, _ := strings.CutPrefix(from, "anon_inode:")
-			if what := "it has memory of " + name + " mapped"; known[from] == "" && !yield(what, orOffline) { // else its descriptor says so
+			if what := "it has memory of " + name + " mapped"; known[from] == "" && !yield(what, orOffline) { // otherwise its descriptor is reported
 				return
 			}
 		}
@@ -151,12 +152,12 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			what, remedy string
 		}{
 			{p.Traced, "a debugger is attached to it", "detach the debugger (gdb, strace)"},
-			{p.Stopped, "some of its threads are stopped and others are not", "let it go on (kill -CONT), or stop all of it"},
-			{p.Headless, "its first thread has ended while others go on", orOffline},
-			{p.Sealed, "the first code in its memory is shared, as PHP has it for its JIT", "set opcache.jit_buffer_size=0 in its php.ini and restart it, or move the container with --offline"},
+			{p.Stopped, "some of its threads are stopped and others are not", "resume it (kill -CONT), or stop all of its threads"},
+			{p.Headless, "its main thread has exited while other threads still run", orOffline},
+			{p.Sealed, "its first executable mapping is shared memory, as with PHP's JIT", "set opcache.jit_buffer_size=0 in its php.ini and restart it, or migrate the container with --offline"},
 			{p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates", "try again, or raise its limit with prlimit --nofile"},
-			{p.Borrowing, borrowing, "quit it (pagers and editors do so, and shells but bash), or migrate with --force, which ends it if exec has started it"},
-			{p.Stuck, "it waits in the kernel and cannot be interrupted", "wait until its input or output has ended"},
+			{p.Borrowing, borrowing, "quit it (pagers, editors and shells other than bash open /dev/tty), or migrate with --force, which ends it if exec started it"},
+			{p.Stuck, "it is in an uninterruptible wait in the kernel", "wait until its I/O has finished"},
 		} {
 			if s.is && !yield(s.what, s.remedy) {
 				return
@@ -170,7 +171,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 	}
 }
 
-// fileBlocker says why a descriptor cannot be dumped, and the way out; "" when it can.
+// fileBlocker returns why a descriptor cannot be dumped, and the remedy. Both are empty if it can be dumped.
 func fileBlocker(f runtime.File) (what, remedy string) {
 	switch {
 	case strings.HasPrefix(f.Target, "/dev/fuse"):
@@ -180,19 +181,19 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	case !slices.Contains(protocols, f.Protocol):
 		return protocolBlocker(f.Protocol)
 	case f.Unread && f.Protocol != "NETLINK":
-		return "it does not read what was sent to its unix socket", "restart it (systemctl restart), or move the container with --offline"
+		return "it has unread messages on a unix socket", "restart it (systemctl restart), or migrate the container with --offline"
 	case f.Unread:
-		return "it does not read the messages on a netlink socket", "restart it, or move the container with --offline"
+		return "it has unread messages on a netlink socket", "restart it, or migrate the container with --offline"
 	case f.Packets:
 		return "it has a pipe in packet mode (O_DIRECT) open", orOffline
 	case f.Thread:
-		return "it has " + f.Target + " open, a file of one thread", orOffline
+		return "it has " + f.Target + " open, which belongs to a single thread", orOffline
 	case f.Counting:
-		return "it has an eventfd that is a semaphore, which a checkpoint would make a plain one", orOffline
+		return "it has an eventfd in semaphore mode, which a checkpoint does not preserve", orOffline
 	case f.Outside:
-		return "it watches a process outside of the container or a single thread", orOffline
+		return "it has a pidfd for a single thread or for a process outside the container", orOffline
 	case f.Detached:
-		return "it has " + f.Target + " open, whose file system is mounted nowhere in the container", "have it close that file, or stop it"
+		return "it has " + f.Target + " open, whose file system is not mounted in the container", "make it close that file, or stop it"
 	}
 	if slices.ContainsFunc(dumpable, func(prefix string) bool { return strings.HasPrefix(f.Target, prefix) }) {
 		return "", ""
@@ -201,7 +202,7 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 		return "it has " + name + " open", orOffline
 	}
 	name := strings.TrimPrefix(f.Target, "anon_inode:")
-	return "it has something open that no checkpoint can carry: " + name, orOffline
+	return "it has a file descriptor that cannot be checkpointed: " + name, orOffline
 }
 
 func protocolBlocker(protocol string) (what, remedy string) {
@@ -211,7 +212,7 @@ func protocolBlocker(protocol string) (what, remedy string) {
 	return "it has a socket of protocol " + protocol, orOffline
 }
 
-// dumpableDevice says whether CRIU can dump an open device file: memory devices and terminals.
+// dumpableDevice reports whether CRIU can dump an open device. It supports memory devices, terminals and autofs.
 func dumpableDevice(device string) bool {
 	var major, minor int
 	if n, err := fmt.Sscanf(device, "char %d:%d", &major, &minor); n != 2 || err != nil {
@@ -222,15 +223,15 @@ func dumpableDevice(device string) bool {
 	case major == mem, major == tty && minor < 64, major == aux && minor <= 2, major >= ptyFirst && major <= ptyLast:
 		return true
 	case major == misc:
-		return minor == autofs // a tun device would be in a network that is not dumped but plugged in anew
+		return minor == autofs // not tun: the network namespace is rebuilt, not dumped
 	}
 	return false
 }
 
-// undumpableFS are file systems that CRIU cannot dump. What a FUSE or a network file system is called goes on.
+// undumpableFS lists file systems that CRIU cannot dump. Types that start with "fuse." count too.
 var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "hugetlbfs", "ramfs", "bpf"}
 
-// isFigure says whether a mount is one of the files that show a container its own limits: they are bound anew.
+// isProcFS reports whether m is one of the files that show a container its own limits. The target mounts them again.
 func isFigure(m runtime.Mount) bool {
 	return m.Type == runtime.FiguresFS && (strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
 }
@@ -244,19 +245,19 @@ func mountBlockers(mounts []runtime.Mount) []Blocker {
 		if slices.Contains(undumpableFS, m.Type) || strings.HasPrefix(m.Type, "fuse.") {
 			out = append(out, Blocker{
 				What:   fmt.Sprintf("a %s file system is mounted on %s", m.Type, m.Path),
-				Remedy: "unmount it, or move the container with --offline",
+				Remedy: "unmount it, or migrate the container with --offline",
 			})
 		}
 	}
 	return out
 }
 
-// Notes says what a live migration would lose without failing, one sentence each.
+// Notes returns what a live migration would lose without failing, one sentence each.
 func Notes(scan runtime.Scan) []string {
 	var out []string
 	for _, p := range scan.Processes {
 		if slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Events }) {
-			out = append(out, fmt.Sprintf("process %d %s has not read of changes to files that it watches (inotify); unless it does before the move, it will not learn of them", p.PID, p.Name))
+			out = append(out, fmt.Sprintf("process %d %s has unread inotify events; they are lost unless it reads them before the migration", p.PID, p.Name))
 		}
 	}
 	if scan.Waiting == nil {
@@ -267,7 +268,7 @@ func Notes(scan runtime.Scan) []string {
 		out = append(out, fmt.Sprintf("%d connections that no process has accepted yet would be closed; their peers must connect again", unaccepted))
 	}
 	if halfOpen > 0 {
-		out = append(out, fmt.Sprintf("%d connections that are just being opened would be dropped; their peers try again by themselves", halfOpen))
+		out = append(out, fmt.Sprintf("%d half-open connections would be dropped; their peers retry automatically", halfOpen))
 	}
 	return out
 }

@@ -40,12 +40,12 @@ func TestPreflight(t *testing.T) {
 		{"io_uring", runtime.Process{PID: 11, Name: "db", Namespaces: own, Files: files("anon_inode:[io_uring]")}, runtime.Mount{}, "11 db: it has an io_uring"},
 		{"BPF", runtime.Process{PID: 11, Name: "trace", Namespaces: own, Files: files("anon_inode:bpf-prog")}, runtime.Mount{}, "11 trace: it has a BPF program"},
 		{"userfaultfd", runtime.Process{PID: 11, Name: "vm", Namespaces: own, Files: files("anon_inode:[userfaultfd]")}, runtime.Mount{}, "11 vm: it has a userfaultfd"},
-		{"a semaphore", runtime.Process{PID: 11, Name: "q", Namespaces: own, Files: []runtime.File{{Target: "anon_inode:[eventfd]", Counting: true}}}, runtime.Mount{}, "11 q: it has an eventfd that is a semaphore"},
+		{"a semaphore", runtime.Process{PID: 11, Name: "q", Namespaces: own, Files: []runtime.File{{Target: "anon_inode:[eventfd]", Counting: true}}}, runtime.Mount{}, "11 q: it has an eventfd in semaphore mode"},
 		{
 			"a journal that hangs",
 			runtime.Process{PID: 11, Name: "systemd-journal", Unit: "systemd-journald.service", Namespaces: own, Files: []runtime.File{{Target: "socket:[7]", Protocol: "UNIX", Unread: true}}},
 			runtime.Mount{},
-			"11 systemd-journal (systemd-journald.service): it does not read what was sent to its unix socket",
+			"11 systemd-journal (systemd-journald.service): it has unread messages on a unix socket",
 		},
 		{"a pager", runtime.Process{PID: 11, Name: "less", Namespaces: own, Borrowing: true}, runtime.Mount{}, "11 less: it has /dev/tty open"},
 		{"FUSE", runtime.Process{PID: 11, Name: "sshfs", Namespaces: own}, runtime.Mount{Path: "/mnt", Type: "fuse.sshfs"}, "a fuse.sshfs file system is mounted on /mnt"},
@@ -71,14 +71,14 @@ func TestPreflight(t *testing.T) {
 	}
 }
 
-// rootless is a host on which other folders are mounted than the container is to have.
+// rootless is a host on which the container's mounts differ from its configuration.
 type rootless struct{ *agent }
 
 func (rootless) Root(context.Context, runtime.Spec) (string, error) {
 	return "", runtime.Unable("its mounts were changed")
 }
 
-// TestOnlyMovesAreAnnounced: a script that is to run before a move does not run when the container cannot be moved.
+// Source.Before is not called for a container that cannot be migrated.
 func TestOnlyMovesAreAnnounced(t *testing.T) {
 	for name, blocked := range map[string]func(*run, *Source){
 		"":                        func(*run, *Source) {},
@@ -99,7 +99,7 @@ func TestOnlyMovesAreAnnounced(t *testing.T) {
 
 func TestConnectionsThatWouldBeLostAreNamed(t *testing.T) {
 	notes := Notes(runtime.Scan{Waiting: func() (unaccepted, halfOpen int) { return 2, 3 }})
-	if len(notes) != 2 || !strings.HasPrefix(notes[0], "2 connections that no process") || !strings.HasPrefix(notes[1], "3 connections that are just") {
+	if len(notes) != 2 || !strings.HasPrefix(notes[0], "2 connections that no process") || !strings.HasPrefix(notes[1], "3 half-open connections") {
 		t.Errorf("the notes are %q", notes)
 	}
 }

@@ -8,23 +8,23 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Board is where people see how far this host's migrations to others are. It is kept in memory only, for operations that
-// the replicated state knows; an agent that takes a migration over shows its own part. A nil Board shows nothing.
+// ProgressTracker records the progress of this host's outgoing migrations, in memory only. A nil ProgressTracker
+// records nothing.
 type Board struct {
 	mu  sync.Mutex
 	ops map[string]*track
 }
 
-// track is what a board shows of one migration.
+// progress is the progress of one migration.
 type track struct {
 	mu     sync.Mutex
 	stages []cluster.Stage
 }
 
-// maxStages bounds what a migration can show: connections may break and passes follow each other, but not so often.
+// maxStages limits the stages that are kept for one migration.
 const maxStages = 64
 
-// begin puts a migration on the board.
+// begin starts to track an operation.
 func (b *Board) begin(operation string) *track {
 	t := &track{}
 	if b == nil {
@@ -39,7 +39,7 @@ func (b *Board) begin(operation string) *track {
 	return t
 }
 
-// Progress is how far an operation is; it has no stages if this host is not its source.
+// Progress returns the progress of an operation. It has no stages unless this host is the source.
 func (b *Board) Progress(operation string) cluster.Progress {
 	p := cluster.Progress{Stages: []cluster.Stage{}}
 	if b == nil {
@@ -56,7 +56,7 @@ func (b *Board) Progress(operation string) cluster.Progress {
 	return p
 }
 
-// forget drops operations that the replicated state does not know any more.
+// prune drops operations that have left the replicated state.
 func (b *Board) forget(known func(operation string) bool) {
 	if b == nil {
 		return
@@ -70,13 +70,13 @@ func (b *Board) forget(known func(operation string) bool) {
 	}
 }
 
-// stage begins a stage, in which about so many bytes are sent (0: nobody knows).
+// stage starts a stage that is expected to send total bytes; 0 means unknown.
 func (t *track) stage(of int64, format string, args ...any) {
 	s := cluster.Stage{Name: fmt.Sprintf(format, args...), Of: of}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := len(t.stages); n > 0 && t.stages[n-1].Name == s.Name {
-		t.stages[n-1] = s // it is begun again
+		t.stages[n-1] = s // the stage is repeated
 		return
 	}
 	t.stages = append(t.stages, s)
@@ -85,7 +85,7 @@ func (t *track) stage(of int64, format string, args ...any) {
 	}
 }
 
-// sent counts bytes to the stage under way.
+// sent adds n bytes to the current stage.
 func (t *track) sent(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,7 +94,7 @@ func (t *track) sent(n int) {
 	}
 }
 
-// nth names repeated stages: the first has no number.
+// nth returns the suffix for repetition i of a stage. The first has none.
 func nth(what string, i int) string {
 	if i == 0 {
 		return ""

@@ -7,15 +7,15 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// What a migration does is shown stage by stage, with what each has sent, and forgotten with the operation.
+// Progress shows each stage with its bytes, and is dropped with the operation.
 func TestProgress(t *testing.T) {
 	for mode, want := range map[string][]string{
 		cluster.ModeLive: {
-			"looking for what is in the way", "asking b", "b gets the template, 180M", "copying the layer", "making b ready", "copying the memory",
-			"frozen, the rest is sent", "frozen, restored on b", "on b, clearing up",
+			"running preflight checks", "checking b", "fetching the template on b, 180M", "copying the layer", "preparing b", "copying the memory",
+			"frozen, sending the last changes", "frozen, restoring on b", "running on b, cleaning up",
 		},
 		cluster.ModeNearLive: {
-			"asking b", "b gets the template, 180M", "copying the layer", "stopping the container", "copying the rest of the layer", "starting on b", "on b, clearing up",
+			"checking b", "fetching the template on b, 180M", "copying the layer", "stopping the container", "copying the rest of the layer", "starting on b", "running on b, cleaning up",
 		},
 	} {
 		t.Run(mode, func(t *testing.T) {
@@ -37,13 +37,13 @@ func TestProgress(t *testing.T) {
 			}
 			r.board.forget(func(id string) bool { return id != operation })
 			if p := r.board.Progress(operation); len(p.Stages) > 0 {
-				t.Errorf("forgotten, it shows %v", p)
+				t.Errorf("after prune: %v", p)
 			}
 		})
 	}
 }
 
-// However often something is begun again, what is shown stays bounded.
+// The number of stages is limited, however often they repeat.
 func TestProgressIsBounded(t *testing.T) {
 	var none *Board
 	track := none.begin("x")

@@ -10,10 +10,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Recover takes over a migration to this host that no stream serves any more: the agent was restarted, or a step after
-// the first try to commit failed. It asks for the abort, so that no commit that is still on its way can come later.
-// Aborted, the copy is removed. Committed, the container runs here in the end: a held copy goes on, a checkpoint that
-// has never run is restored again, and only if there is neither is it started from disk, which is reported.
+// Recover takes over an incoming migration that has no stream: the agent was restarted, or a step failed after the
+// first commit attempt. It requests an abort, so that a commit in flight cannot succeed later.
+//
+// If the migration is aborted, Recover removes the copy. If it is committed, Recover resumes a held copy, or else
+// restores a checkpoint that has never run, or else starts the container from disk and reports the restart.
 func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 	if err := t.Hook.at(PointTargetRecover, op.ID); err != nil {
 		return err
@@ -23,7 +24,7 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	}
 	spec.Generation = op.Generation + 1
 	a := &arrival{Target: t, op: op, spec: spec, images: t.imagesOf(op.ID), clock: newStopwatch()}
-	fate, err := untilKnown(ctx, func() (Fate, error) { return t.Ledger.Abort(ctx, op.ID, "the target met a fault") })
+	fate, err := untilKnown(ctx, func() (Fate, error) { return t.Ledger.Abort(ctx, op.ID, "the migration failed on the target") })
 	if err != nil {
 		return err
 	}
@@ -54,7 +55,8 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	return t.cleanUp(op.ID)
 }
 
-// ensureRunning makes the container run here after a commit, at the least cost. It says whether the memory was lost.
+// ensureRunning makes the committed container run here, with its memory if possible. It reports whether the memory was
+// lost.
 func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error) {
 	st, err := a.Host.Status(a.spec.ID)
 	if err != nil {
@@ -69,7 +71,7 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 		return false, err
 	}
 	a.journal = j
-	if st.Running && st.Frozen && whole { // held, or about to go on when the agent died: it has never been let go
+	if st.Running && st.Frozen && whole { // still held, so it has never run
 		return false, a.resumeHeld(ctx)
 	}
 	if whole && (st.Running || !a.running) {
@@ -78,7 +80,7 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 	if !a.running {
 		return false, a.Host.Kill(ctx, a.spec.ID)
 	}
-	if a.prepared() && a.journal.Boot == a.Disk.Boot() && !a.postCopy() { // complete, and nothing of it has ever run
+	if a.prepared() && a.journal.Boot == a.Disk.Boot() && !a.postCopy() { // the images are complete and have never run
 		if held, err := a.holdAgain(ctx); err != nil {
 			return false, err
 		} else if held {
@@ -89,38 +91,38 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 		return false, err
 	}
 	lost := ok && cluster.Alive(a.op.Mode)
-	if lost { // counted before: who comes after a death of this agent finds it running
+	if lost { // report first: if this agent dies, the next one only sees a running container
 		if err := a.Ledger.Restarted(ctx, a.op.ID, false); err != nil {
 			return false, err
 		}
 	}
-	if a.prepared() && a.journal.Boot == a.Disk.Boot() { // from here on a part of the checkpoint may be gone
-		if err := a.noteResuming(); err != nil && !errors.Is(err, fs.ErrNotExist) { // or all of it is
+	if a.prepared() && a.journal.Boot == a.Disk.Boot() { // the checkpoint is about to be removed
+		if err := a.noteResuming(); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may be gone already
 			return false, err
 		}
 	}
-	// Who comes after a death of this agent must not take what is started now for a copy that lacks memory.
+	// Otherwise the next agent could mistake the started container for a copy with incomplete memory.
 	if err := a.Disk.RemoveAll(a.images); err != nil {
-		return false, fmt.Errorf("remove the checkpoint of container %d: %w", a.spec.ID, err)
+		return false, fmt.Errorf("failed to remove the checkpoint of container %d: %w", a.spec.ID, err)
 	}
 	if err := a.Host.Start(ctx, a.spec); err != nil {
-		return false, fmt.Errorf("start container %d from disk: %w", a.spec.ID, err)
+		return false, fmt.Errorf("failed to start container %d from disk: %w", a.spec.ID, err)
 	}
 	return lost, nil
 }
 
-// committedTries is how often a committed checkpoint is restored before its memory, which is nowhere else, is given up.
+// committedTries is how often a committed checkpoint is restored before its memory, the only copy, is given up.
 const committedTries = 4
 
-// holdAgain tries to restore a committed checkpoint, and says whether there is a held copy.
+// restoreCommitted tries to restore a committed checkpoint and reports whether a copy is held.
 func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
 	for range committedTries {
 		if err = a.again(ctx); err == nil {
 			return true, nil
 		}
-		a.Log.Warn("a committed checkpoint could not be restored", "container", a.spec.ID, "error", err)
+		a.Log.Warn("failed to restore a committed checkpoint", "container", a.spec.ID, "error", err)
 		if errors.Is(err, runtime.ErrLetGo) {
-			if err := a.noteResuming(); err != nil { // the next try must not find the images then
+			if err := a.noteResuming(); err != nil { // the copy may have run; never restore these images again
 				return false, errors.Join(err, a.Disk.RemoveAll(a.images))
 			}
 			return false, nil
@@ -129,7 +131,7 @@ func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
 	return false, ctx.Err()
 }
 
-// again restores a committed checkpoint a second time; the copy is held.
+// restoreAgain kills any earlier copy, and restores and holds a new one.
 func (a *arrival) again(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetAgain, a.op.ID); err != nil {
 		return err
@@ -140,10 +142,10 @@ func (a *arrival) again(ctx context.Context) error {
 	if err := a.Host.PrepareRestore(ctx, a.spec, a.images); err != nil {
 		return err
 	}
-	return a.restoreOnce(ctx, false) // it may be the filling that has failed
+	return a.restoreOnce(ctx, false) // filling may have caused the failure
 }
 
-// resumeHeld lets a held copy go on, once the journal says that it may have run.
+// resumeHeld records that the copy may have run, and resumes it.
 func (a *arrival) resumeHeld(ctx context.Context) error {
 	if a.prepared() {
 		if err := a.noteResuming(); err != nil {
@@ -153,7 +155,7 @@ func (a *arrival) resumeHeld(ctx context.Context) error {
 	return a.Host.Resume(ctx, a.spec, func() {})
 }
 
-// Left says whether a former agent of this host has begun to receive an operation and not ended it.
+// HasJournal reports whether an agent of this host has started to receive an operation and not finished it.
 func (t *Target) Left(operation string) bool {
 	_, ok, err := loadJournal(t.Disk, t.Dir, operation)
 	return ok || err != nil

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// A stream that does not belong to a running migration from the host that sends it to this one changes nothing here.
+// A stream changes nothing unless it belongs to a running migration from its sender to this host.
 func TestForeignStreamsAreRefused(t *testing.T) {
 	hello := func(m helloMsg) func(*stream) {
 		return func(s *stream) { _ = s.send(msgHello, m) }
@@ -22,21 +22,21 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		want       string
 	}{
 		"unknown operation": {"a", "b", hello(helloMsg{Version: Version, Operation: "op9"}), "record"},
-		"another source":    {"c", "b", hello(helloMsg{Version: Version, Operation: operation}), "no running migration"},
-		"another target":    {"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "no running migration"},
-		"its own target":    {"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "no running migration"},
+		"another source":    {"c", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
+		"another target":    {"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
+		"its own target":    {"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
 		"version":           {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
 		"no hello":          {"a", "b", func(s *stream) { _ = s.send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.send(msgAllow, struct{}{})
-		}, "out of turn"},
+		}, "unexpected message"},
 		"prepare twice": {"a", "b", func(s *stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.send(msgPrepare, struct{}{})
 			_ = s.send(msgPrepare, struct{}{})
-		}, "out of turn"},
-		"nothing at all": {"a", "b", func(*stream) {}, "hung up"},
+		}, "unexpected message"},
+		"nothing at all": {"a", "b", func(*stream) {}, "closed the connection"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRun(t, cluster.ModeLive)
@@ -46,7 +46,7 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 			done := make(chan error, 1)
 			go func() { done <- target.Serve(bounded(t), theirs, tt.peer, func(string) error { return nil }) }()
 			tt.say(newStream(ours))
-			_ = ours.(*net.TCPConn).CloseWrite() // what the target answers must still find somebody
+			_ = ours.(*net.TCPConn).CloseWrite() // keep reading, so that the target can reply
 			if err := <-done; err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("served: %v", err)
 			}
@@ -57,7 +57,7 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 	}
 }
 
-// FuzzImages gives the receiver of checkpoints any stream: what it writes has an image's name and is within bounds.
+// FuzzImages checks that receiveImage writes only valid names and stays within its budget.
 func FuzzImages(f *testing.F) {
 	for _, name := range []string{"pages-1.img", "../evil.img", "a/b.img", "x.sh", "core-1.img\x00", strings.Repeat("n", 200) + ".img"} {
 		var b bytes.Buffer
@@ -92,7 +92,7 @@ func FuzzImages(f *testing.F) {
 	})
 }
 
-// FuzzMessages reads any message as what it could be.
+// FuzzMessages decodes arbitrary frames.
 func FuzzMessages(f *testing.F) {
 	good, _ := json.Marshal(readyMsg{KeepsIdentity: true})
 	f.Add(byte(msgReady), good)

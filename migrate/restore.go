@@ -8,20 +8,20 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Filler brings memory into restored processes that do not run yet, so that CRIU need not, for which it takes longer;
-// memory.Filler implements it.
+// Filler writes memory into restored processes before they run, which is faster than CRIU's own restore. memory.Filler
+// implements it.
 type Filler interface {
-	// Split takes out of a checkpoint's images what Fill will bring; Join puts it back. Both may be repeated.
+	// Split removes from the images the pages that Fill will write. Join undoes Split. Both are idempotent.
 	Split(images string) error
 	Join(images string) error
-	// Fill brings it into the processes of the copy, and calls ending when only a few MiB are left.
+	// Fill writes those pages into the processes. It calls ending when only a few MiB are left.
 	Fill(ctx context.Context, images string, pids []int, ending func() error) error
-	// Whole says whether a copy that was restored from these images has all of its memory.
+	// Complete reports whether a copy that was restored from these images has all of its memory.
 	Whole(images string) (bool, error)
 }
 
-// restore restores the copy and holds it. A restore that fails is tried once more from the same images: CRIU loses a
-// rare race with systemd's inotify watches.
+// restore restores and holds the copy. It retries once, because CRIU occasionally loses a race with systemd's inotify
+// watches.
 func (a *arrival) restore(ctx context.Context) error {
 	if err := a.root.wait(); err != nil {
 		return err
@@ -31,22 +31,22 @@ func (a *arrival) restore(ctx context.Context) error {
 		errors.Is(err, runtime.ErrFilesChanged) {
 		return err
 	}
-	a.Log.Warn("the restore failed and is tried once more", "container", a.spec.ID, "error", err)
+	a.Log.Warn("restore failed, retrying", "container", a.spec.ID, "error", err)
 	if again := errors.Join(a.Host.Kill(ctx, a.spec.ID), a.Host.PrepareRestore(ctx, a.spec, a.images)); again != nil {
 		return errors.Join(err, again)
 	}
 	return a.restoreOnce(ctx, false)
 }
 
-// restoreOnce restores the copy, which is held then. With fill, CRIU does a part of it only, and the last of the memory is there
-// when filled has ended. CRIU's log of a failure is kept with the operation.
+// restoreOnce restores and holds the copy. With fill, CRIU restores only part of the memory, and the memory is complete
+// once filled has ended. After a failure it saves CRIU's log.
 func (a *arrival) restoreOnce(ctx context.Context, fill bool) (err error) {
 	defer func() {
 		if err == nil {
 			return
 		}
 		if kept := keepLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
-			a.Log.Warn("the log of a failed restore is lost", "operation", a.op.ID, "error", kept)
+			a.Log.Warn("failed to save the log of a failed restore", "operation", a.op.ID, "error", kept)
 		}
 	}()
 	if a.postCopy() {
@@ -68,7 +68,7 @@ func (a *arrival) restoreOnce(ctx context.Context, fill bool) (err error) {
 	return nil
 }
 
-// fillMost returns when so little of the memory is left that it takes about as long as the commit, beside which it is brought.
+// fillMost returns when the remaining memory takes about as long as the commit. That rest is written in the background.
 func (a *arrival) fillMost(ctx context.Context) error {
 	ending := make(chan struct{})
 	filled := begin(func() error {
@@ -86,7 +86,7 @@ func (a *arrival) fillMost(ctx context.Context) error {
 	}
 }
 
-// fill brings memory into the processes while CRIU and the rest of the restore come to their end.
+// fill writes memory into the processes while CRIU finishes the restore.
 func (a *arrival) fill(ctx context.Context, ending func() error) error {
 	if err := a.Hook.at(PointTargetFill, a.op.ID); err != nil {
 		return err
@@ -96,12 +96,12 @@ func (a *arrival) fill(ctx context.Context, ending func() error) error {
 		err = a.Fill.Fill(ctx, a.images, pids, ending)
 	}
 	if err != nil {
-		return fmt.Errorf("bring the memory into the copy: %w", err)
+		return fmt.Errorf("failed to write the memory of the restored container: %w", err)
 	}
 	return nil
 }
 
-// whole says whether a held copy can go on: an agent may have died before it had all of its memory.
+// memoryComplete reports whether a held copy has all of its memory. An agent may have died while filling it.
 func (a *arrival) whole() (bool, error) {
 	if a.Fill == nil {
 		return true, nil

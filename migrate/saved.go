@@ -10,15 +10,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// Keeper is what a host may be able to do besides: keep snapshots, and the memory of a suspended container, in a folder
-// beside its layer. Nobody writes there while a migration has the container locked.
+// SnapshotStore is an optional part of SourceHost and TargetHost. It keeps a container's snapshots and suspended memory
+// in one directory. Nothing else writes there while a migration holds the container's lock.
 type Keeper interface {
-	// Saved is the folder; it may not exist.
+	// Saved returns the path of the directory, which may not exist.
 	Saved(id int) string
 	MakeSaved(id int) (string, error)
 }
 
-// sendSaved sends that folder, if there is one.
+// sendSnapshots sends the container's snapshots and suspended memory, if it has any.
 func (m *move) sendSaved(ctx context.Context) error {
 	k, ok := m.Host.(Keeper)
 	if !ok {
@@ -28,7 +28,7 @@ func (m *move) sendSaved(ctx context.Context) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
-		return fmt.Errorf("look for what container %d keeps: %w", m.spec.ID, err)
+		return fmt.Errorf("failed to find the snapshots of container %d: %w", m.spec.ID, err)
 	}
 	m.shown.stage(0, "copying snapshots and memory")
 	if err := m.s.send(msgSaved, struct{}{}); err != nil {
@@ -36,7 +36,7 @@ func (m *move) sendSaved(ctx context.Context) error {
 	}
 	w := bulkWriter{m.s}
 	if err := blockcopy.SendTree(ctx, w, dir); err != nil {
-		return fmt.Errorf("send what container %d keeps: %w", m.spec.ID, err)
+		return fmt.Errorf("failed to send the snapshots and memory of container %d: %w", m.spec.ID, err)
 	}
 	if err := w.Close(); err != nil {
 		return err
@@ -45,11 +45,11 @@ func (m *move) sendSaved(ctx context.Context) error {
 	return m.s.expect(msgPassDone, &done, m.op.To)
 }
 
-// saved receives it.
+// receiveSnapshots receives what sendSnapshots sends.
 func (a *arrival) saved(ctx context.Context) error {
 	k, ok := a.Host.(Keeper)
 	if !ok {
-		return errors.New("this host cannot keep snapshots")
+		return errors.New("this host cannot store snapshots")
 	}
 	dir, err := k.MakeSaved(a.spec.ID)
 	if err != nil {
@@ -60,7 +60,7 @@ func (a *arrival) saved(ctx context.Context) error {
 		err = in.drain()
 	}
 	if err != nil {
-		return fmt.Errorf("receive the snapshots and memory of container %d: %w", a.spec.ID, err)
+		return fmt.Errorf("failed to receive the snapshots and memory of container %d: %w", a.spec.ID, err)
 	}
 	return a.s.send(msgPassDone, doneMsg{})
 }

@@ -10,34 +10,34 @@ import (
 	"time"
 )
 
-// LayerStore keeps the layers of containers that are not on this host; runtime/engine implements it. A kept layer is
-// not a container: nothing starts it or lists it.
+// LayerStore stores the layers of containers that are not on this host. runtime/engine implements it. A stashed layer
+// is not a container: nothing starts or lists it.
 type LayerStore interface {
-	// Park removes a container but keeps its layer. It returns the bytes that the layer and the named volumes take.
+	// Park removes a container but keeps its layer. It returns the bytes that the layer and the named volumes use.
 	Park(ctx context.Context, id int, volumes []string) (int64, error)
-	// Unpark makes the kept layer the layer of a container that has none.
+	// Unpark makes the stashed layer the layer of a container that has none.
 	Unpark(id int) error
-	// DropParked deletes the kept layer (idempotent).
+	// DropParked deletes the stashed layer. It is idempotent.
 	DropParked(id int) error
 }
 
-// Shelf keeps for a while the layer and the memory of a container that has left this host or failed to arrive. A later
-// migration to this host then sends only what differs. It compares checksums, so it does not rely on what is kept. The
-// next agent deletes all of it.
+// LayerCache keeps the layer and memory of a container that has left this host or failed to arrive. A later migration
+// to this host then sends only the differences. That migration compares checksums, so it does not trust the cache. An
+// agent restart empties the cache.
 type Shelf struct {
 	Store LayerStore
-	For   time.Duration // how long something is kept
-	Disk  int64         // bytes that everything together may take; the oldest is deleted first
+	For   time.Duration // how long an entry is kept
+	Disk  int64         // total size; the oldest entry is evicted first
 	Log   *slog.Logger
 
 	mu     sync.Mutex
 	parked map[int]*parked // by container
 }
 
-// parked is what is kept of one container.
+// cacheEntry is the cached data of one container.
 type parked struct {
 	layer  int64      // bytes, volumes included
-	memory KeptMemory // nil: none
+	memory KeptMemory // may be nil
 	since  time.Time
 }
 
@@ -49,7 +49,7 @@ func (k *parked) disk() int64 {
 	return k.layer + k.memory.Bytes()
 }
 
-// forget deletes the memory.
+// dropMemory deletes the cached memory.
 func (k *parked) forget() error {
 	if k.memory == nil {
 		return nil
@@ -59,15 +59,15 @@ func (k *parked) forget() error {
 	return err
 }
 
-// Kept is a layer that is aside, with the memory if that is kept too.
+// CachedLayer describes an entry of a LayerCache.
 type Kept struct {
 	Container int
 	Disk      int64 // bytes
-	Memory    int64 // how many of them are of the memory
+	Memory    int64 // the part of Disk that is cached memory
 	Since     time.Time
 }
 
-// Kept lists the layers that are aside.
+// List returns all entries.
 func (s *Shelf) Kept() (all []Kept) {
 	if s == nil {
 		return nil
@@ -80,9 +80,11 @@ func (s *Shelf) Kept() (all []Kept) {
 	return all
 }
 
-// GiveWay deletes what is aside, the oldest first, until nothing is in the way of a container that comes, and returns what still is.
-// Unfit looks at the disk anew each time, since what a deletion frees is not known, and counts what it is given as free: what is
-// kept of this container, which its move uses or deletes.
+// EvictFor evicts other containers' entries, oldest first, until check finds no blockers for container id. It returns
+// the remaining blockers, and evicts nothing if that cannot help.
+//
+// Check must measure the disk on every call, because an eviction frees an unknown amount. It must count the entries in
+// free as free space. The container's own entry is always among them, because its migration uses or deletes it.
 func (s *Shelf) GiveWay(id int, unfit func(free []Kept) []Blocker) []Blocker {
 	for {
 		kept := s.Kept()
@@ -99,12 +101,12 @@ func (s *Shelf) GiveWay(id int, unfit func(free []Kept) []Blocker) []Blocker {
 		err := s.drop(oldest.Container)
 		s.mu.Unlock()
 		if err != nil {
-			s.Log.Warn("a kept layer cannot be deleted", "error", err)
+			s.Log.Warn("failed to delete a cached layer", "error", err)
 		}
 	}
 }
 
-// park removes a container from this host and keeps its layer and memory as far as there is space. It takes over the
+// put removes a container from this host and caches its layer and memory as far as they fit. It takes ownership of
 // memory, which may be nil. If removed is false, the container is still here.
 func (s *Shelf) park(ctx context.Context, id int, volumes []string, memory KeptMemory) (removed bool, err error) {
 	k := &parked{memory: memory, since: time.Now()}
@@ -117,7 +119,7 @@ func (s *Shelf) park(ctx context.Context, id int, volumes []string, memory KeptM
 		k.layer, err = s.Store.Park(ctx, id, volumes)
 	}
 	if err != nil {
-		return false, fmt.Errorf("keep the layer of container %d: %w", id, errors.Join(err, k.forget()))
+		return false, fmt.Errorf("failed to cache the layer of container %d: %w", id, errors.Join(err, k.forget()))
 	}
 	if s.parked == nil {
 		s.parked = map[int]*parked{}
@@ -132,7 +134,7 @@ func (s *Shelf) park(ctx context.Context, id int, volumes []string, memory KeptM
 	return true, errors.Join(err, s.makeRoom())
 }
 
-// makeRoom deletes the oldest layers until the rest fits.
+// evict deletes the oldest entries until the rest fits.
 func (s *Shelf) makeRoom() (err error) {
 	for {
 		var total int64
@@ -159,7 +161,7 @@ func (s *Shelf) drop(id int) error {
 	return errors.Join(k.forget(), s.Store.DropParked(id))
 }
 
-// unpark makes the kept layer, if there is one, the container's layer again. It returns the kept memory, or nil.
+// take makes the cached layer, if there is one, the container's layer again. It returns the cached memory, or nil.
 func (s *Shelf) unpark(id int) (KeptMemory, error) {
 	if s == nil {
 		return nil, nil
@@ -171,14 +173,14 @@ func (s *Shelf) unpark(id int) (KeptMemory, error) {
 		return nil, nil
 	}
 	if err := s.Store.Unpark(id); err != nil {
-		s.Log.Warn("failed to reuse a kept layer; all of it is copied", "container", id, "error", err)
+		s.Log.Warn("failed to reuse a cached layer, copying it in full", "container", id, "error", err)
 		return nil, s.drop(id)
 	}
 	delete(s.parked, id)
 	return k.memory, nil
 }
 
-// Run deletes what was kept long enough, and what is of containers that are no more, until ctx ends.
+// Run deletes expired entries and those of deleted containers, until ctx is done.
 func (s *Shelf) Run(ctx context.Context, exists func(container int) bool) {
 	tick := time.NewTicker(min(max(s.For/20, time.Second), time.Minute))
 	defer tick.Stop()
@@ -188,7 +190,7 @@ func (s *Shelf) Run(ctx context.Context, exists func(container int) bool) {
 			return
 		case now := <-tick.C:
 			if err := s.prune(now, exists); err != nil {
-				s.Log.Warn("a kept layer cannot be deleted", "error", err)
+				s.Log.Warn("failed to delete a cached layer", "error", err)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate/memory"
 )
 
-// store keeps the layers of one host of the world aside.
+// store is the LayerStore of one host.
 type store struct {
 	a   *agent
 	dir string
@@ -41,15 +41,15 @@ func (s store) Unpark(id int) error { return os.Rename(s.aside(id), s.a.images()
 
 func (s store) DropParked(id int) error { return os.RemoveAll(s.aside(id)) }
 
-// trip is a world whose container goes to and fro.
+// trip is a world whose container migrates back and forth.
 type trip struct {
 	*run
 	shelves  map[string]*Shelf
 	asides   map[string]string
 	contents []byte // of the layer
 	legs     int
-	wayBack  string // the mode of all legs but the first
-	resumed  int    // how often kept memory was taken up
+	wayBack  string // mode of all migrations but the first
+	resumed  int    // how often cached memory was reused
 }
 
 func newTrip(t *testing.T) *trip {
@@ -71,7 +71,7 @@ func (tr *trip) write(host string, offset int, text string) {
 	}
 }
 
-// keptMemory counts how often memory that was kept is taken up.
+// countingMemory counts how often cached memory is reused.
 type keptMemory struct {
 	*memory.Kept
 	resumed *int
@@ -84,7 +84,7 @@ func (k keptMemory) Resume(images string, charge func(bytes int64) error) (PageS
 
 func (tr *trip) layer(host string) string { return tr.agents[host].images()[0] }
 
-// move carries the operation that is under way out, over connections that wrap has looked at.
+// migrate runs the current operation over connections that wrap returns.
 func (tr *trip) move(from, to string, wrap func(net.Conn, int) net.Conn) error {
 	ctx := bounded(tr.t)
 	target := tr.target(tr.agents[to])
@@ -111,11 +111,11 @@ func (tr *trip) move(from, to string, wrap func(net.Conn, int) net.Conn) error {
 		return ours, nil
 	}
 	err := source.Run(ctx, tr.state.ActiveMigration(ctid), spec())
-	busy <- struct{}{} // the target's part has ended, too
+	busy <- struct{}{} // wait for the target too
 	return err
 }
 
-// begin lets the state have another migration.
+// begin records another migration in the state.
 func (tr *trip) begin(from, to string) {
 	tr.t.Helper()
 	tr.legs++
@@ -127,7 +127,8 @@ func (tr *trip) begin(from, to string) {
 
 func (tr *trip) bytes() int64 { return tr.state.LastMove(ctid).Bytes }
 
-// The room of kept memory counts as free for a return that does not use it, so it must be free before the files come.
+// Cached memory counts as free space for a migration that does not use it, so it must be deleted before the disks
+// arrive.
 func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
 	tr := newTrip(t)
 	kept := filepath.Join(tr.asides["a"], "memory")
@@ -139,7 +140,7 @@ func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
 	}
 	tr.hook = func(at Point, _ string) error {
 		if _, err := os.Stat(kept); err == nil && (at == PointTargetCopy || at == PointTargetDelta) {
-			t.Errorf("at %s the memory is still kept", at)
+			t.Errorf("at %s the memory is still cached", at)
 		}
 		return nil
 	}
@@ -150,7 +151,7 @@ func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
 	}
 }
 
-// What returns crosses the wire only as far as it is new; what was kept for it is used up.
+// A return sends only what has changed, and consumes the cache entry.
 func TestQuickReturn(t *testing.T) {
 	tr := newTrip(t)
 	if err := tr.move("a", "b", nil); err != nil {
@@ -158,7 +159,7 @@ func TestQuickReturn(t *testing.T) {
 	}
 	first := tr.bytes()
 	if kept := tr.shelves["a"].Kept(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
-		t.Fatalf("kept on a: %+v", kept)
+		t.Fatalf("cached on a: %+v", kept)
 	}
 	tr.write("b", 140_000, "changed there")
 	tr.begin("b", "a")
@@ -169,15 +170,15 @@ func TestQuickReturn(t *testing.T) {
 		t.Errorf("coming back took %d bytes, going %d", back, first)
 	}
 	if entries, _ := os.ReadDir(tr.asides["a"]); len(entries) != 0 || len(tr.shelves["a"].Kept()) != 0 {
-		t.Error("what came back is still kept aside")
+		t.Error("the layer is still cached after the return")
 	}
 	if c := tr.copies["a"]; tr.resumed != 1 || c.memory != "counter=42" {
-		t.Errorf("the memory that was kept was taken up %d times; the copy is %+v", tr.resumed, c)
+		t.Errorf("the cached memory was reused %d times; the copy is %+v", tr.resumed, c)
 	}
 	tr.check()
 }
 
-// Memory that was kept and cannot be taken up costs one try.
+// Unusable cached memory fails only one migration.
 func TestKeptMemoryIsSpoilt(t *testing.T) {
 	tr := newTrip(t)
 	if err := tr.move("a", "b", nil); err != nil {
@@ -187,8 +188,8 @@ func TestKeptMemoryIsSpoilt(t *testing.T) {
 		t.Fatal(err)
 	}
 	tr.begin("b", "a")
-	if err := tr.move("b", "a", nil); err == nil || !strings.Contains(err.Error(), "take up") {
-		t.Fatalf("moved back with spoilt memory: %v", err)
+	if err := tr.move("b", "a", nil); err == nil || !strings.Contains(err.Error(), "failed to open the page store") {
+		t.Fatalf("migration with corrupt cached memory: %v", err)
 	}
 	tr.begin("b", "a")
 	if err := tr.move("b", "a", nil); err != nil {
@@ -197,7 +198,7 @@ func TestKeptMemoryIsSpoilt(t *testing.T) {
 	tr.check()
 }
 
-// A volume that moves with its container is copied as the layer is: there, and back only as far as it is new.
+// A volume is copied like the layer: in full at first, and only its changes on a return.
 func TestVolumeGoesAlong(t *testing.T) {
 	tr := newTrip(t)
 	if err := tr.move("a", "b", nil); err != nil {
@@ -224,11 +225,11 @@ func TestVolumeGoesAlong(t *testing.T) {
 			t.Errorf("the volume on %s differs from its source: %v", to, err)
 		}
 		if n := tr.bytes(); (leg == 0) != (n > 1<<20) {
-			t.Errorf("move %d took %d bytes", leg, n)
+			t.Errorf("migration %d sent %d bytes", leg, n)
 		}
 	}
 
-	// A move that fails at the last moment costs nothing, and the next one brings what was written since.
+	// A migration that fails at the last moment loses nothing, and the next one sends the later writes.
 	tr.hook = func(at Point, _ string) error {
 		if at == PointTargetHeld {
 			return errors.New("a fault")
@@ -237,7 +238,7 @@ func TestVolumeGoesAlong(t *testing.T) {
 	}
 	tr.begin("a", "b")
 	if err := tr.move("a", "b", nil); err == nil || tr.state.Volume("data").Host != "a" {
-		t.Fatalf("it has moved to %s: %v", tr.state.Volume("data").Host, err)
+		t.Fatalf("the volume is on %s: %v", tr.state.Volume("data").Host, err)
 	}
 	write(file("a"), "after the fault")
 	tr.hook = nil
@@ -260,7 +261,7 @@ func (tr *trip) check() {
 	}
 }
 
-// What was changed in a kept layer is sent again.
+// Blocks that were changed in a cached layer are sent again.
 func TestKeptLayerIsNotTrusted(t *testing.T) {
 	tr := newTrip(t)
 	if err := tr.move("a", "b", nil); err != nil {
@@ -276,7 +277,7 @@ func TestKeptLayerIsNotTrusted(t *testing.T) {
 	tr.check()
 }
 
-// cable breaks after so many bytes.
+// breakingConn fails after a number of bytes.
 type cable struct {
 	net.Conn
 	left int
@@ -293,7 +294,7 @@ func (c *cable) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A connection that breaks while files are copied is made again, and what has arrived is not sent again.
+// A connection that breaks during the disk copy is redialed, and received blocks are not sent again.
 func TestBrokenConnectionGoesOn(t *testing.T) {
 	tr := newTrip(t)
 	err := tr.move("a", "b", func(c net.Conn, dial int) net.Conn {
@@ -311,7 +312,7 @@ func TestBrokenConnectionGoesOn(t *testing.T) {
 	tr.check()
 }
 
-// After a migration that failed, the next one begins with what arrived.
+// After a failed migration, the next one reuses the received blocks.
 func TestFailedMigrationIsTakenUp(t *testing.T) {
 	tr := newTrip(t)
 	tr.hook = func(at Point, op string) error {
@@ -324,7 +325,7 @@ func TestFailedMigrationIsTakenUp(t *testing.T) {
 		t.Fatal("the migration did not fail")
 	}
 	if len(tr.shelves["b"].Kept()) != 1 {
-		t.Fatal("b keeps nothing")
+		t.Fatal("b has cached nothing")
 	}
 	tr.begin("a", "b")
 	if err := tr.move("a", "b", nil); err != nil {
@@ -343,7 +344,7 @@ func keepPages(dir string, n int) (KeptMemory, error) {
 	return keptMemory{k, new(int)}, err
 }
 
-// newShelf has room for 100,000 bytes. Park puts a layer on it, with five pages of memory if the id is odd.
+// newCache returns a cache of 100,000 bytes. Park adds a layer, with five pages of memory if the id is odd.
 func newShelf(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool) {
 	w := newWorld(t)
 	s = &Shelf{Store: store{w.newAgent("a"), dir}, For: time.Minute, Disk: 100_000, Log: slog.New(slog.DiscardHandler)}
@@ -364,13 +365,13 @@ func newShelf(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool)
 func TestWhatIsKeptGivesWay(t *testing.T) {
 	for _, tt := range []struct {
 		name         string
-		needs, frees int // in layers: container 102, and a deletion
+		needs, frees int // in layers: needed by container 102, and freed by an eviction
 		left         []int
 		fits         bool
 	}{
-		{"its own room is enough", 1, 1, []int{102, 104, 106}, true},
-		{"the oldest goes", 2, 1, []int{102, 106}, true},
-		{"nothing goes in vain", 4, 1, []int{102, 104, 106}, false},
+		{"its own entry frees enough", 1, 1, []int{102, 104, 106}, true},
+		{"the oldest is evicted", 2, 1, []int{102, 106}, true},
+		{"no useless eviction", 4, 1, []int{102, 104, 106}, false},
 		{"a deletion frees nothing yet", 2, 0, []int{102}, false},
 	} {
 		s, park := newShelf(t, t.TempDir())
@@ -384,7 +385,7 @@ func TestWhatIsKeptGivesWay(t *testing.T) {
 			return nil
 		})
 		if left := slices.Sorted(maps.Keys(s.parked)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
-			t.Errorf("%s: %v are kept, %v is in the way", tt.name, left, found)
+			t.Errorf("%s: cached %v, blockers %v", tt.name, left, found)
 		}
 	}
 }
@@ -393,13 +394,13 @@ func TestShelfIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	s, park := newShelf(t, dir)
 	if park(101, 200_000) {
-		t.Error("a layer larger than the shelf is kept")
+		t.Error("a layer larger than the cache was cached")
 	}
 	if !park(102, 60_000) || !park(103, 60_000) {
-		t.Error("a small layer is not kept")
+		t.Error("a small layer was not cached")
 	}
 	if kept := s.Kept(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk < 60_000+5*memory.PageSize {
-		t.Errorf("the shelf is fuller than it may be, or the newest went: %+v", kept)
+		t.Errorf("the cache exceeds its limit, or the newest entry was evicted: %+v", kept)
 	}
 	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil || len(s.Kept()) != 1 {
 		t.Errorf("pruned too early: %v", err)
@@ -408,13 +409,13 @@ func TestShelfIsBounded(t *testing.T) {
 		t.Errorf("kept too long: %v", err)
 	}
 	if !park(105, 85_000) || s.Kept()[0].Disk > 100_000 {
-		t.Errorf("memory is kept for which there is no room: %+v", s.Kept())
+		t.Errorf("memory that does not fit was cached: %+v", s.Kept())
 	}
 	park(104, 1000)
 	if err := s.prune(time.Now(), func(int) bool { return false }); err != nil {
 		t.Error(err)
 	}
 	if entries, _ := os.ReadDir(dir); len(entries) != 0 {
-		t.Errorf("left aside: %v", entries)
+		t.Errorf("files left in the store: %v", entries)
 	}
 }

@@ -12,19 +12,19 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// simAgent is one life of a host's agent. It implements Agent and Cluster.
+// simAgent is one agent process. It implements Agent and Cluster.
 type simAgent struct {
 	h       *simHost
 	ctx     context.Context
 	cancel  context.CancelFunc
 	dead    bool
-	stalled time.Time // it stands still until then
+	stalled time.Time // it is stalled until then
 	mover   *Mover
 	changed chan struct{}
 	asked   map[string]int
 
 	poked chan struct{}
-	step  chan struct{} // closed when reconciliation's step under way has ended; nil between steps
+	step  chan struct{} // closed when the current reconciliation step ends; nil between steps
 }
 
 // start starts an agent, with a replica that may be behind.
@@ -56,15 +56,15 @@ func (h *simHost) start() {
 	go a.reconcile()
 }
 
-// die kills the agent: its calls have no effect any more, and its connections end.
+// die kills the agent. Its calls have no effect any more, and its connections close.
 func (h *simHost) die() {
 	a := h.agent
 	if a == nil {
 		return
 	}
 	s := h.s
-	if h.ct != nil && h.ct.lacks { // the guard, which holds the memory too
-		s.note("the guard ends the copy on %s", h.name)
+	if h.ct != nil && h.ct.lacks { // the memory guard
+		s.note("the guard kills the copy on %s", h.name)
 		h.release()
 	}
 	s.mu.Lock()
@@ -93,7 +93,7 @@ func (h *simHost) die() {
 	a.cancel()
 }
 
-// do has something done when the scheduler lets it.
+// do runs f when the scheduler picks it.
 func (a *simAgent) do(what string, f func() error) error {
 	done := make(chan error, 1)
 	e := &event{
@@ -109,8 +109,8 @@ func (a *simAgent) do(what string, f func() error) error {
 
 type asker struct{}
 
-// ask sends a question to the leader and waits for the answer. The question arrives late, or never, or its answer
-// does, and who asks may not live to see it.
+// ask sends a request to the leader and waits for the reply. Either may be delayed or lost, and the agent may die in
+// between.
 func (a *simAgent) ask(ctx context.Context, what string, f func() (any, error)) (any, error) {
 	type answer struct {
 		v   any
@@ -218,8 +218,8 @@ func (a *simAgent) Idle(ctx context.Context, _ int) error {
 // confirmTimeout is how long reconciliation waits for the leader.
 const confirmTimeout = 10 * time.Second
 
-// reconcile does what agent/step.go does as far as migrations meet it: it removes a copy that is another host's, starts
-// one that is this host's and does not run, and keeps away from one whose migration is under way.
+// reconcile models the part of the reconciler that interacts with migrations. It removes another host's copy, starts
+// this host's stopped copy, and skips a container that is being migrated.
 func (a *simAgent) reconcile() {
 	ctx := context.WithValue(a.ctx, asker{}, "reconcile: ")
 	for a.ctx.Err() == nil {
@@ -244,7 +244,7 @@ func (a *simAgent) reconcile() {
 		case <-a.poked:
 		case <-time.After(pause):
 		}
-		select { // a select takes one of several at random, and the run must not depend on it
+		select { // select picks at random, and the run must be deterministic
 		case <-a.poked:
 		default:
 		}
@@ -279,7 +279,7 @@ func (a *simAgent) reconcileOnce(ctx context.Context) (more bool, err error) {
 		return false, k.Destroy(ctx, ctid)
 	case st.Running:
 		return false, a.noteActed(ct)
-	case a.h.acted == ct.Generation: // its init ended by itself
+	case a.h.acted == ct.Generation: // its init has exited
 		if ct.State == cluster.Failed {
 			return false, nil
 		}

@@ -13,19 +13,19 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// errDead is what a dead agent's calls return: they have no effect, and only let its goroutines end.
+// errDead is returned by a dead agent's calls. They have no effect, and only let its goroutines exit.
 var errDead = errors.New("the agent is dead")
 
 // event is something that can happen next.
 type event struct {
 	key   string
-	agent *simAgent   // who waits for it and takes it to the grave; nil: it happens all the same
+	agent *simAgent   // the event is canceled if this agent dies; may be nil
 	ready func() bool // nil: always
 	run   func()
-	dead  func() // the agent died; nil: nobody waits
+	dead  func() // called if the agent dies; may be nil
 }
 
-// sim is a world of two hosts and a ledger.
+// sim simulates two hosts and a leader.
 type sim struct {
 	rng     *rand.Rand
 	verbose bool
@@ -33,18 +33,18 @@ type sim struct {
 	began   time.Time
 	steps   int
 
-	mu     sync.Mutex // for agents' goroutines, which run side by side between two events; the scheduler then waits
+	mu     sync.Mutex // for the agents' goroutines, which run concurrently between two events
 	parked []*event
 
 	hosts []*simHost
 	conns []*simConn
-	conn  int              // how many there have been
+	conn  int              // number of connections so far
 	log   []*cluster.State // every state that was committed
 	mode  string
-	moves int // migrations that are still to be begun
+	moves int // migrations still to start
 	begun int
 
-	faults    []int // the steps at which one happens
+	faults    []int // the steps at which a fault is injected
 	faulted   time.Time
 	down      map[string]time.Time // "ab", "aL", "bL": the link is down until then
 	downSince map[string]time.Time
@@ -99,7 +99,7 @@ func (s *sim) note(format string, args ...any) {
 	s.trace = append(s.trace, '\n')
 }
 
-// park has an event wait for the scheduler. It returns false when the agent is dead.
+// park queues an event for the scheduler. It returns false if the agent is dead.
 func (s *sim) park(e *event) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +110,7 @@ func (s *sim) park(e *event) bool {
 	return true
 }
 
-// state is what is committed.
+// state returns the latest committed state.
 func (s *sim) state() *cluster.State         { return s.log[len(s.log)-1] }
 func (s *sim) container() *cluster.Container { return s.state().Container(ctid) }
 func (s *sim) operation() *cluster.Operation {
@@ -119,10 +119,10 @@ func (s *sim) operation() *cluster.Operation {
 func (s *sim) host(name string) *simHost   { return s.hosts[name[0]-'a'] }
 func (s *sim) link(one, other string) bool { return time.Now().After(s.down[one+other]) }
 
-// settleTime is how long the world may take to come to rest after the last fault.
+// settleTime is how long the simulation may take to settle after the last fault.
 const settleTime = 3 * time.Minute
 
-// run lets events happen until the world is at rest.
+// run runs events until the simulation has settled.
 func (s *sim) run() {
 	for _, h := range s.hosts {
 		h.start()
@@ -137,7 +137,7 @@ func (s *sim) run() {
 			rest++
 			s.faults = nil // they would hit nothing
 		} else if rest = 0; time.Since(s.faulted) > settleTime {
-			s.violate("the world did not come to rest: %s", why)
+			s.violate("the simulation did not settle: %s", why)
 			break
 		}
 	}
@@ -150,7 +150,7 @@ func (s *sim) run() {
 	synctest.Wait()
 }
 
-// step lets one event happen, or time pass.
+// step runs one event or advances the clock.
 func (s *sim) step() {
 	synctest.Wait()
 	s.steps++
@@ -207,7 +207,7 @@ func (s *sim) enabled() []*event {
 	return out
 }
 
-// begin begins the next migration, now or later.
+// begin starts the next migration, now or later.
 func (s *sim) begin() {
 	if s.moves == 0 || s.begun > 0 && !(s.operation().Final() && (s.chance(3) || s.atRest() == "")) {
 		return

@@ -9,7 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// simCRIU is a criu at work. It outlives the agent that started it until it next asks that agent something.
+// simCRIU is a running CRIU. It survives its agent until it next needs an answer from it.
 type simCRIU struct {
 	h        *simHost
 	caller   *simAgent
@@ -31,7 +31,7 @@ func (k kernel) criu(what, images string) *simCRIU {
 	return c
 }
 
-// end takes the process away.
+// end removes the process.
 func (c *simCRIU) end(err error) {
 	for i, other := range c.h.criu {
 		if other == c {
@@ -42,7 +42,7 @@ func (c *simCRIU) end(err error) {
 	c.h.somethingEnded()
 }
 
-// undo is what a criu does that fails by itself or has lost its caller.
+// undo cleans up as a CRIU does that fails or has lost its caller.
 func (c *simCRIU) undo(err error) {
 	if c.what == "restore" {
 		c.h.release()
@@ -50,7 +50,7 @@ func (c *simCRIU) undo(err error) {
 	c.end(err)
 }
 
-// kill ends it with a signal, in the middle of what it does.
+// kill kills it without cleanup.
 func (c *simCRIU) kill() {
 	h, s := c.h, c.h.s
 	err := errors.New("criu was killed")
@@ -63,7 +63,7 @@ func (c *simCRIU) kill() {
 			_ = h.thaw()
 		}
 		if h.ct != nil && s.chance(25) {
-			s.note("it leaves the container broken")
+			s.note("it leaves the container damaged")
 			switch s.rng.IntN(3) {
 			case 0:
 				h.ct.infected = true
@@ -89,7 +89,7 @@ func (c *simCRIU) next() {
 	}
 	if c.step == 1 && h.fails == c.what {
 		h.fails = ""
-		c.undo(errors.New("criu: an inotify watch is in the way"))
+		c.undo(errors.New("criu: an inotify watch cannot be dumped"))
 		return
 	}
 	if c.asking() {
@@ -106,14 +106,14 @@ func (c *simCRIU) next() {
 		c.undo(err)
 	case c.step == 5:
 		if c.what == "dump" && h.ct != nil && h.s.chance(5) {
-			h.s.note("it thaws the container, though it ends well")
+			h.s.note("it thaws the container although it succeeds")
 			_ = h.thaw()
 		}
 		c.end(nil)
 	}
 }
 
-// asking handles steps 3 and 4, the question to the caller; it says whether the step was one of them.
+// asking handles steps 3 and 4, the callback to the caller. It reports whether the step was one of them.
 func (c *simCRIU) asking() bool {
 	switch {
 	case c.step != 3 && c.step != 4:
@@ -130,7 +130,7 @@ func (c *simCRIU) asking() bool {
 	return true
 }
 
-// waits says whether it can do nothing before its caller has answered.
+// waits reports whether it is blocked on its caller's answer.
 func (c *simCRIU) waits() bool { return c.step == 3 && len(c.answer) == 0 && !c.caller.dead }
 
 func (c *simCRIU) dump() error {
@@ -146,7 +146,7 @@ func (c *simCRIU) dump() error {
 		return err
 	}
 	if h.disk.names[c.images] == nil {
-		return errors.New("criu: there is no folder for the images")
+		return errors.New("criu: the images directory does not exist")
 	}
 	h.disk.change(func(n map[string]*inode) { n[filepath.Join(c.images, "pages-1.img")] = &inode{data: b} })
 	return nil
@@ -179,7 +179,7 @@ func (c *simCRIU) restore() error {
 	return nil
 }
 
-// unfilled is a note that a restore from these images leaves holes in the memory.
+// unfilled returns the marker that says that a restore from these images leaves holes in the memory.
 func unfilled(images string) string { return filepath.Join(images, "unfilled") }
 
 func (k kernel) Split(images string) error {
@@ -268,7 +268,7 @@ func (k kernel) restore(images string, lazy bool, fill func() error) (err error)
 	})
 }
 
-// wait answers a criu's question and returns its result.
+// wait answers CRIU's callback and returns its result.
 func (k kernel) wait(c *simCRIU, answer func() error) error {
 	for {
 		select {

@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// simDisk is a host's disk for journals and checkpoints. A loss of power keeps what was synced, and of the rest what
-// the dice say.
+// simDisk is a host's disk for journals and checkpoints. A power loss keeps what was synced, and a random part of the
+// rest.
 type simDisk struct {
 	h       *simHost
 	names   map[string]*inode
-	durable map[string]*inode         // as of the last sync of a folder
-	changes []func(map[string]*inode) // of names since then, in their order
+	durable map[string]*inode         // as of the last directory sync
+	changes []func(map[string]*inode) // name changes since then, in order
 }
 
 type inode struct {
@@ -30,7 +30,7 @@ func newSimDisk(h *simHost) *simDisk {
 	return &simDisk{h: h, names: map[string]*inode{}, durable: map[string]*inode{}}
 }
 
-// change changes names now, and on disk at the next sync of a folder.
+// change applies a name change. It becomes durable at the next directory sync.
 func (d *simDisk) change(f func(map[string]*inode)) {
 	f(d.names)
 	d.changes = append(d.changes, f)
@@ -54,8 +54,7 @@ func (d *simDisk) syncAll() {
 	}
 }
 
-// powerLoss keeps the changes of names up to some moment, and for each file what was synced, or what was written, or
-// nothing of it.
+// powerLoss keeps a prefix of the name changes. Each file keeps its synced content, its written content, or nothing.
 func (d *simDisk) powerLoss() {
 	s := d.h.s
 	for _, f := range d.changes[:s.rng.IntN(len(d.changes)+1)] {
@@ -69,7 +68,7 @@ func (d *simDisk) powerLoss() {
 	}
 }
 
-// left names what is there besides the folder itself.
+// left lists the files below the directory.
 func (d *simDisk) left() string {
 	for _, name := range slices.Sorted(maps.Keys(d.names)) {
 		if name != simDir {
@@ -81,7 +80,7 @@ func (d *simDisk) left() string {
 
 const simDir = "/migrations"
 
-// agentDisk is the disk as one life of an agent sees it: what changes it is an event, what only reads it is not.
+// agentDisk is one agent's view of the disk. Writes are events, and reads are not.
 type agentDisk struct{ a *simAgent }
 
 func (d agentDisk) disk() *simDisk { return d.a.h.disk }
@@ -160,7 +159,7 @@ func (d agentDisk) RemoveAll(name string) error {
 	})
 }
 
-// simFile is an open file or folder.
+// simFile is an open file or directory.
 type simFile struct {
 	d    agentDisk
 	name string

@@ -11,13 +11,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// simHost is a host: what outlives its agent, and what outlives a loss of power.
+// simHost is the state of a host that survives its agent. Part of it also survives a power loss.
 type simHost struct {
 	s      *sim
 	index  int
 	name   string
 	agent  *simAgent // nil: dead
-	life   int       // of agents
+	life   int       // number of agent starts
 	back   time.Time // when the next agent starts
 	boots  int
 	bootID string
@@ -29,7 +29,7 @@ type simHost struct {
 	open    bool // the port
 	criu    []*simCRIU
 	ended   chan struct{} // closed when init or a criu ends
-	acted   uint64        // the generation that reconciliation has acted on; kept on a tmpfs
+	acted   uint64        // the generation that the reconciler has applied; kept on a tmpfs
 
 	// The disk.
 	disk  *simDisk
@@ -43,15 +43,15 @@ type simHost struct {
 // simProc is the container's processes with their memory: a counter.
 type simProc struct {
 	lineage, n int
-	restoring  bool // CRIU has not let it go
+	restoring  bool // CRIU still traces it
 	holes      bool // a part of its memory is not there yet
-	lacks      bool // the same, and it may run: it waits for what it touches (post-copy)
-	zeros      bool // nobody holds what it lacks any more
-	infected   bool // a killed CRIU has left its code, which can be seen
-	doomed     bool // the same, unseen: it ends when it is thawed
+	lacks      bool // post-copy: it may run, and blocks on missing pages
+	zeros      bool // its userfaultfd is closed, so missing pages read as zeros
+	infected   bool // a killed CRIU has left detectable code in it
+	doomed     bool // the same, but undetectable: it exits when it is thawed
 }
 
-// simLayer is a private layer: what was always there, and a file with the counter.
+// simLayer is a private layer with fixed content and a file with the counter.
 type simLayer struct {
 	base, baseDurable bool
 	n                 int
@@ -76,7 +76,7 @@ func (h *simHost) describe() string {
 	return out
 }
 
-// able says whether a copy can run.
+// able reports whether the copy can run.
 func (h *simHost) able() bool { return h.ct != nil && !h.frozen && !h.ct.restoring }
 
 func (h *simHost) somethingEnded() {
@@ -85,7 +85,7 @@ func (h *simHost) somethingEnded() {
 	close(old)
 }
 
-// end ends the container's processes.
+// end kills the container's processes.
 func (h *simHost) end() {
 	h.ct, h.adopted = nil, false
 	h.somethingEnded()
@@ -145,7 +145,7 @@ func (h *simHost) events() []*event {
 	return out
 }
 
-// kernel is what an agent calls; it implements SourceHost, TargetHost and Copier.
+// kernel is the simulated runtime. It implements SourceHost, TargetHost and Copier.
 type kernel struct {
 	a   *simAgent
 	who string

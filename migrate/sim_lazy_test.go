@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// simAnswerer answers from the copy that stands still.
+// simPageSource serves pages from the frozen copy.
 type simAnswerer struct{ kernel }
 
 func (a simAnswerer) Answer([]byte) (answer []byte, err error) {
@@ -22,7 +22,7 @@ func (a simAnswerer) Answer([]byte) (answer []byte, err error) {
 	return answer, err
 }
 
-// simLacking is the memory of a copy that lacks some.
+// simLazyMemory is the memory of a copy in post-copy.
 type simLacking struct {
 	kernel
 	images string
@@ -34,10 +34,10 @@ type simLacking struct {
 	failed   error
 	lost     chan struct{}
 	complete bool
-	open     bool // a question has no answer
+	open     bool // a request is unanswered
 }
 
-// simQuestions is how often a copy asks until it has all, simPatience how long it waits for an answer.
+// A copy needs simRequests requests to complete, and waits simTimeout for each reply.
 const (
 	simQuestions = 3
 	simPatience  = time.Minute

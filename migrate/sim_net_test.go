@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// simSilence is how long a peer may be silent before a connection breaks, as agent/silence.go has it.
+// simKeepalive is how long a peer may be unreachable before the agent's TCP keepalive closes the connection.
 const simSilence = 6 * time.Second
 
 var (
@@ -96,7 +96,7 @@ func (e *simEnd) Close() error {
 	return nil
 }
 
-// fail breaks an end. What had arrived can still be read.
+// fail breaks this end. Data that has arrived can still be read.
 func (e *simEnd) fail(err error) {
 	if e.alive() {
 		e.err = err

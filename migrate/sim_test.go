@@ -13,16 +13,16 @@ import (
 	"time"
 )
 
-// The simulation runs the production state, mover and stages of both sides with a fake clock, network, disk and kernel.
-// Everything that they do to the world is an event that waits until the scheduler, which a seed drives, lets it happen;
-// between two events the witness looks at the world. docs/migration.md says how a seed is replayed.
+// The simulation runs the production state machine, Manager, Source and Target with a fake clock, network, disk and
+// kernel. Each effect is an event that waits until a seeded scheduler picks it. The invariants are checked between
+// events. docs/internals/migration-testing.md explains how to replay a seed.
 var (
 	simSchedules = flag.Int("sim.schedules", 20_000, "how many schedules to simulate")
 	simSeed      = flag.Uint64("sim.seed", 0, "simulate only this seed, and print its trace")
 	simFirst     = flag.Uint64("sim.first", 1, "the first seed; 0: a random one")
 )
 
-// simulate runs one schedule and returns its trace and what must never be.
+// simulate runs one schedule and returns its trace and the violated invariants.
 func simulate(t *testing.T, seed uint64, verbose bool) (trace string, violations []string) {
 	synctest.Test(t, func(*testing.T) {
 		s := newSim(seed)
@@ -75,7 +75,7 @@ func TestSimulation(t *testing.T) {
 	fmt.Fprintf(os.Stderr, "simulated %d schedules from seed %d in %v: %.0f a minute\n", count.Load(), first+1, took.Round(time.Millisecond), float64(count.Load())/took.Minutes())
 }
 
-// TestSimulationReplays: the same seed twice is the same run, to the last event.
+// The same seed must produce the same trace.
 func TestSimulationReplays(t *testing.T) {
 	first := rand.Uint64() >> 20
 	for seed := first; seed < first+50; seed++ {
@@ -87,7 +87,7 @@ func TestSimulationReplays(t *testing.T) {
 	}
 }
 
-// firstDifference shows where two traces part.
+// firstDifference shows where two traces diverge.
 func firstDifference(one, two string) string {
 	i := 0
 	for i < len(one) && i < len(two) && one[i] == two[i] {

@@ -8,24 +8,24 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// witness is what somebody outside knows: the container's client, and who counts how often it was started.
+// witness is an outside observer. It plays the container's client and counts the container's starts.
 type witness struct {
 	violations []string
-	lineage    int  // of memory: every start from disk begins a new one
-	acked      int  // the highest counter that the client was told
+	lineage    int  // of the memory; every start from disk begins a new one
+	acked      int  // highest counter acknowledged to the client
 	ackedBy    int  // by which lineage
-	synced     int  // the highest counter that the client was told to be on disk
-	excused    int  // losses of memory that nobody need report: a loss of power, a stop
-	loseNext   int  // answers of the ledger
-	killed     bool // the container's init was ended by a fault
-	// What may cost a post-copy migration the memory: a fault that takes it, or hosts that cannot be reached or stand still for too long.
+	synced     int  // highest counter acknowledged as durable
+	excused    int  // memory losses that need no report: a power loss or a stop
+	loseNext   int  // replies of the leader to lose
+	killed     bool // a fault has killed the container's init
+	// Post-copy may lose the memory after a fatal fault, or if hosts are unreachable or stalled for too long.
 	costly bool
 	apart  time.Duration
-	sudden bool // a copy is still to die with its agent, just after it was let go
-	late   int  // connections that are still to break while memory lacks
+	sudden bool // a copy will die together with its agent just after it resumes
+	late   int  // connections that will break during post-copy
 }
 
-// bearable is for how long hosts may be apart in all before memory may be lost.
+// maxOutage is the total time for which hosts may be unreachable without a loss of memory.
 const bearable = 10 * time.Second
 
 func (s *sim) violate(format string, args ...any) {
@@ -34,7 +34,7 @@ func (s *sim) violate(format string, args ...any) {
 	s.violations = append(s.violations, v)
 }
 
-// look checks what must be so at every instant.
+// checkInvariants checks what must hold at every instant.
 func (s *sim) look() {
 	able, owner := 0, s.container().Host
 	durable := -1
@@ -49,10 +49,10 @@ func (s *sim) look() {
 			}
 		}
 		if h.able() && h.ct.zeros {
-			s.violate("the copy on %s can run, and what it lacks of its memory reads as zeros", h.name)
+			s.violate("the copy on %s can run, and its missing pages read as zeros", h.name)
 		}
 		if h.ct != nil && h.open && h.name != owner {
-			s.violate("the copy on %s is heard, the owner is %s", h.name, owner)
+			s.violate("the copy on %s is connected, the owner is %s", h.name, owner)
 		}
 		if l := h.layer; l != nil && l.durable {
 			durable = max(durable, l.durableN)
@@ -62,11 +62,11 @@ func (s *sim) look() {
 		s.violate("two copies run")
 	}
 	if durable < s.synced {
-		s.violate("what is on disk everywhere ends at %d, %d was acknowledged", durable, s.synced)
+		s.violate("the highest durable counter is %d, but %d was acknowledged", durable, s.synced)
 	}
 }
 
-// tick lets a copy that can run do one step of its work: count, write the count, tell the client.
+// tick lets a running copy do one step: increment the counter, write it, and acknowledge it to the client.
 func (s *sim) tick(h *simHost) {
 	if !h.able() {
 		return
@@ -98,7 +98,7 @@ func (s *sim) tick(h *simHost) {
 	}
 }
 
-// unsettled says what is not at rest; "" when everything is.
+// unsettled returns what has not settled yet, or "".
 func (s *sim) unsettled() string {
 	if s.moves > 0 {
 		return "a migration is to come"
@@ -106,7 +106,7 @@ func (s *sim) unsettled() string {
 	return s.atRest()
 }
 
-// atRest is the same of the migrations that have begun.
+// atRest is like unsettled, but ignores migrations that have not started.
 func (s *sim) atRest() string {
 	op, ct := s.operation(), s.container()
 	if !op.Final() || ct.Operation != "" {
@@ -134,13 +134,13 @@ func (s *sim) atRest() string {
 	return ""
 }
 
-// account compares the restarts that the state knows of with those that happened.
+// account compares the reported restarts with the real ones.
 func (s *sim) account() {
 	restarted, starts := s.container().Restarted, s.lineage-1
 	if s.mode == cluster.ModePostCopy && starts > 0 && !s.costly && s.apart < bearable {
 		s.violate("the memory was lost, though both hosts have it and were apart for no more than %s", s.apart)
 	}
-	if restarted > starts+s.excused { // one that did not come to its start is reported again by the next migration
+	if restarted > starts+s.excused { // the next migration reports a restart again if the start never happened
 		s.violate("%d restarts are reported, there were %d", restarted, starts)
 	}
 	if restarted < starts-s.excused {
@@ -148,7 +148,7 @@ func (s *sim) account() {
 	}
 }
 
-// fault lets something go wrong.
+// fault injects a random fault.
 func (s *sim) fault() {
 	s.faulted = time.Now()
 	h := s.hosts[s.rng.IntN(2)]
@@ -185,7 +185,7 @@ func (s *sim) fault() {
 		s.note("FAULT: the next %s on %s fails", h.fails, h.name)
 	case 14:
 		if h.agent != nil {
-			s.note("FAULT: the agent on %s stands still", h.name)
+			s.note("FAULT: the agent on %s stalls", h.name)
 			h.agent.stalled = time.Now().Add(s.between(time.Second, 8*time.Second))
 			s.faulted = h.agent.stalled
 			s.apart += time.Until(h.agent.stalled)
@@ -202,7 +202,7 @@ func (s *sim) breakAll() {
 	}
 }
 
-// breakLate breaks connections where faults that are spread over a whole migration rarely come: while a copy runs that lacks memory.
+// breakLate breaks connections during post-copy, which evenly spread faults rarely hit.
 func (s *sim) breakLate() {
 	for _, h := range s.hosts {
 		if h.able() && h.ct.lacks && s.late > 0 && s.chance(3) {
@@ -213,7 +213,8 @@ func (s *sim) breakLate() {
 	}
 }
 
-// dieTogether is another rare moment: the images are still there, and only the journal says that they are used up.
+// dieTogether kills a copy and its agent at another rare moment: the images still exist, and only the journal says that
+// they have run.
 func (s *sim) dieTogether() {
 	op := s.operation()
 	if !s.sudden || op == nil || op.Status != cluster.OpCommitted {
@@ -228,7 +229,7 @@ func (s *sim) dieTogether() {
 	}
 }
 
-// partition cuts links for a while; flapping is many of these.
+// partition cuts links for a while. Repeated partitions model flapping.
 func (s *sim) partition() {
 	links := []string{"ab", "aL", "bL", "LL"}
 	for range 1 + s.rng.IntN(2) {
@@ -255,13 +256,13 @@ func (s *sim) partition() {
 	}
 }
 
-// lose loses one question or answer that is on its way to or from the ledger, or the next one.
+// lose drops the next reply of the leader.
 func (s *sim) lose() {
 	s.loseNext++
-	s.note("FAULT: the next answer of the ledger is lost")
+	s.note("FAULT: the leader's next reply is lost")
 }
 
-// hurtCRIU kills a CRIU that works now, or else the next one in its middle.
+// killCRIU kills a running CRIU, or else the next one partway through.
 func (s *sim) hurtCRIU(h *simHost) {
 	s.note("FAULT: criu on %s is killed", h.name)
 	s.costly = true
@@ -272,7 +273,7 @@ func (s *sim) hurtCRIU(h *simHost) {
 	h.criu[0].kill()
 }
 
-// killInit ends the container's init where it runs during a migration.
+// killInit kills the container's init during a migration.
 func (s *sim) killInit(h *simHost) {
 	if h.ct == nil || !h.able() || s.container().Operation == "" {
 		return

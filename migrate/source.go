@@ -15,89 +15,89 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Source carries out migrations away from this host.
+// Source runs migrations away from this host.
 type Source struct {
 	Host   SourceHost
 	Ledger Ledger
 	Copy   Copier
 	Disk   Disk
-	Dir    string // on it, for checkpoints: Dir/<operation>
+	Dir    string // on Disk; checkpoints are in Dir/<operation>
 	Hook   Hook
 	Log    *slog.Logger
-	Memory func() Memory // for one migration; nil: it crosses the wire only when the container stands still
-	// KeepMemory keeps the memory that a round reads, if it takes no more than limit bytes; nil: none is kept.
+	Memory func() Memory // returns a reader for one migration; nil disables pre-copy
+	// CacheMemory stores the memory that round reads, up to limit bytes. Nil disables the memory cache.
 	KeepMemory func(container int, limit int64, round func(memory.Visit) error) (KeptMemory, error)
-	// Answers answers from the processes of a copy that stands still, for a post-copy migration; nil: there is none.
+	// NewPageSource serves post-copy pages from the frozen processes pids. Nil disables post-copy.
 	Answers func(send *memory.Sender, pids []int) (Answerer, error)
 	Dial    func(ctx context.Context, host string) (io.ReadWriteCloser, error)
-	Shelf   *Shelf // may be nil: then nothing is kept
-	// Spec makes the specification of a container from its record.
+	Shelf   *Shelf // nil disables caching
+	// Spec builds the runtime specification of a container.
 	Spec func(ct *cluster.Container) (runtime.Spec, error)
-	// Offer says what this host is like and what the container needs; nil: the target is not told.
+	// Describe reports this host's properties and the container's requirements. If nil, the target checks nothing.
 	Offer func(id int, live bool) (Offer, error)
-	// Before is asked before a migration begins; its error is why it does not. May be nil.
+	// Before is called after the preflight. An error refuses the migration. It may be nil.
 	Before func(ctx context.Context, op *cluster.Operation) error
-	// EndSessions ends what exec has started in a container, for a migration that was forced; nil: it is in the way.
+	// EndSessions ends the processes that were started from outside, for a forced migration. If nil, they block it.
 	EndSessions func(ctx context.Context, id int) error
 	// KeepsIdentity returns the predicate for a live migration to a host. Nil: no file keeps its identity.
 	KeepsIdentity func(target string) runtime.KeepsIdentity
-	// LastMove returns what a container's last move measured, nil if it never moved.
+	// LastMigration returns the measurements of a container's last migration, or nil if there was none.
 	LastMove func(container int) *cluster.MoveResult
-	Board    *Board // shows people how far migrations are; may be nil
+	Board    *Board // may be nil
 }
 
-// Passes over the layer are made while the container runs, until one moves so little that the pause is short.
+// Disk passes repeat while the container runs, until one sends less than smallDelta.
 const (
 	maxPasses  = 4
 	smallDelta = 8 << 20 // bytes
 )
 
-// move is one migration as the source sees it.
+// outgoing is the source's state of one migration.
 type move struct {
 	*Source
 	op       *cluster.Operation
 	spec     runtime.Spec
-	running  bool // when the migration began
+	running  bool // when the migration started
 	live     bool
-	postCopy bool       // most of the memory follows when the copy runs
-	mu       sync.Mutex // of conn
+	postCopy bool       // most of the memory is sent after the commit
+	mu       sync.Mutex // guards conn
 	conn     io.Closer
 	s        *stream
-	disks    DiskSender // nil: not open
+	disks    DiskSender // nil if not open
 	dialled  int
-	sent     int64 // over connections that broke
+	sent     int64 // bytes sent over earlier connections
 	images   string
-	mounted  string // where its root is
+	mounted  string // path of the container's root
 	clock    *stopwatch
-	frozen   time.Time     // when the freeze began; zero: not yet
+	frozen   time.Time     // start of the freeze; zero before it
 	offset   time.Duration // the target's clock minus ours
-	held     runtime.Held  // what comes for the container while it is nowhere; nil: nothing is kept
-	rounds   *rounds       // over the memory; nil: none
-	answers  Answerer      // for a copy that lacks memory; nil: there is none yet
-	kept     KeptMemory    // for a return; nil: none
+	held     runtime.Held  // packets that arrive during the downtime; may be nil
+	rounds   *rounds       // nil without pre-copy
+	answers  Answerer      // nil until post-copy starts
+	kept     KeptMemory    // for the layer cache; may be nil
 
-	sameDevices bool // the target has said that it gives the files their device numbers
+	sameDevices bool // the target has confirmed that files keep their device numbers
 
 	shown     *track
-	need      runtime.Need // of the container, as the target was told
+	need      runtime.Need // as sent to the target
 	predicted prediction
 	deadline  deadline
 	oom       *oomWatch
 }
 
-// Run carries a migration out, from the first message to the released lock. It returns nil when the container runs on
-// the target, and an error when it stayed here; it does not return before one of the two is decided and done.
-// Ctx ends only with the agent: then Recover of the next one takes over.
+// Run performs a migration, from the first message to the release of the lock. It returns nil if the container runs on
+// the target, and an error if it stayed here. Cancel ctx only when the agent shuts down; the next agent then calls
+// Recover.
 func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 	st, err := src.Host.Status(spec.ID)
 	if err != nil {
 		return src.GiveUp(ctx, op, spec, err)
 	}
 	if cluster.Alive(op.Mode) && !st.Running {
-		return src.GiveUp(ctx, op, spec, fmt.Errorf("container %d does not run: there is nothing to move live", op.Container))
+		return src.GiveUp(ctx, op, spec, fmt.Errorf("cannot migrate container %d live: it is not running", op.Container))
 	}
 	broken, err := src.Host.Broken(spec.ID)
-	if err == nil && broken { // by a migration before this one, which left the restart to us
+	if err == nil && broken { // an earlier migration damaged it and left the restart to this one
 		err = runtime.ErrBroken
 	}
 	if err != nil {
@@ -119,12 +119,12 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		m.hangUp()
 		m.closeDisks()
 		err = src.GiveUp(ctx, op, spec, m.oom.explain(m.inTime(err)))
-		if kept := keepLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // only now: nothing slow may stand before the thaw
-			src.Log.Warn("the log of a failed checkpoint is lost", "operation", op.ID, "error", kept)
+		if kept := keepLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // after Resolve, so that it does not delay the thaw
+			src.Log.Warn("failed to save the log of a failed checkpoint", "operation", op.ID, "error", kept)
 		}
 		return err
 	}
-	// The target may commit now: whatever happens, only the ledger knows how it ended.
+	// The target may commit from here on, so only the coordinator knows the outcome.
 	var resumed resumedMsg
 	if err := m.inTime(m.s.expect(msgResumed, &resumed, op.To)); err != nil {
 		m.hangUp()
@@ -132,17 +132,17 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 		return src.GiveUp(ctx, op, spec, m.oom.explain(err))
 	}
 	if err := m.handHeld(); err != nil {
-		src.Log.Warn("what was sent to the container while it moved will have to be sent again", "container", spec.ID, "error", err)
+		src.Log.Warn("failed to send buffered packets", "container", spec.ID, "error", err)
 	}
 	if fate, err := src.fate(ctx, op.ID); err != nil || fate != Committed {
-		return src.GiveUp(ctx, op, spec, errors.Join(err, fmt.Errorf("host %s says it goes on, but the hand-over is not committed", op.To)))
+		return src.GiveUp(ctx, op, spec, errors.Join(err, fmt.Errorf("host %s reports that the container has resumed, but the migration is not committed", op.To)))
 	}
 	return m.finish(ctx, resumed)
 }
 
 func (src *Source) imagesOf(operation string) string { return filepath.Join(src.Dir, operation) }
 
-// cleanUp removes the checkpoint, and what was made ready for one that did not come about.
+// cleanUp removes the checkpoint, or the preparations for one.
 func (m *move) cleanUp(ctx context.Context) {
 	if m.held != nil {
 		m.held.Close()
@@ -154,11 +154,11 @@ func (m *move) cleanUp(ctx context.Context) {
 		err = m.Disk.RemoveAll(m.images)
 	}
 	if err != nil {
-		m.Log.Warn("what a migration has left cannot be removed", "operation", m.op.ID, "error", err)
+		m.Log.Warn("failed to remove the files of a migration", "operation", m.op.ID, "error", err)
 	}
 }
 
-// untilAllowed does everything up to the permission to commit; until then every failure leads back.
+// runUntilAllowed runs the stages up to the permission to commit. Any failure in them causes a rollback.
 func (m *move) untilAllowed(ctx context.Context) error {
 	steps := []struct {
 		point Point
@@ -166,7 +166,7 @@ func (m *move) untilAllowed(ctx context.Context) error {
 		do    func(context.Context) error
 	}{
 		{PointSourcePreflight, "preflight", m.preflight},
-		{"", "", m.copyOver}, // which may begin anew, and passes points of its own
+		{"", "", m.copyOver}, // retries, and has its own failpoints
 		{PointSourcePrepare, "prepare", m.prepare},
 		{PointSourceMemory, "memory", m.copyMemory},
 		{"", "catch-up", m.catchUp},
@@ -190,7 +190,7 @@ func (m *move) untilAllowed(ctx context.Context) error {
 	return nil
 }
 
-// preflight refuses a live migration that cannot succeed, before anything is frozen. Only one that can is announced.
+// preflight refuses a live migration that cannot succeed. It calls Before only if the checks pass.
 func (m *move) preflight(ctx context.Context) error {
 	if m.live {
 		if err := m.movable(ctx); err != nil {
@@ -205,9 +205,9 @@ func (m *move) preflight(ctx context.Context) error {
 	return nil
 }
 
-// movable refuses a container that cannot be moved live, or not as it is.
+// checkLive refuses a container that cannot be migrated live in its current state.
 func (m *move) movable(ctx context.Context) error {
-	m.shown.stage(0, "looking for what is in the way")
+	m.shown.stage(0, "running preflight checks")
 	if m.op.Force && m.EndSessions != nil {
 		if err := m.EndSessions(ctx, m.spec.ID); err != nil {
 			return err
@@ -220,13 +220,14 @@ func (m *move) movable(ctx context.Context) error {
 	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	if m.mounted, err = m.Host.Root(ctx, m.spec); err != nil { // also when other folders are mounted than it is to have
+	if m.mounted, err = m.Host.Root(ctx, m.spec); err != nil { // also fails if the configured mounts have changed
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil
 }
 
-// outsiders refuses, when the container stands still, to lose without a word what exec has started meanwhile.
+// checkExecProcesses refuses a frozen container in which a process was started from outside since the preflight. The
+// checkpoint would silently lose that process.
 func (m *move) outsiders() error {
 	if !m.live {
 		return nil
@@ -274,9 +275,9 @@ func (m *move) prepare(context.Context) error {
 	if !m.live {
 		return nil
 	}
-	m.shown.stage(0, "making %s ready", m.op.To)
+	m.shown.stage(0, "preparing %s", m.op.To)
 	if err := m.Disk.MkdirAll(m.images, 0o700); err != nil {
-		return fmt.Errorf("make the folder for the checkpoint: %w", err)
+		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
 	}
 	if err := m.s.send(msgPrepare, struct{}{}); err != nil {
 		return err
@@ -290,13 +291,11 @@ func (m *move) prepare(context.Context) error {
 	}
 	if m.Memory != nil {
 		m.rounds = &rounds{Memory: m.Memory(), send: memory.NewSender(), taken: make(chan error, 1)}
-	}
-	if m.rounds != nil && prepared.Parts {
 		m.rounds.send.SendParts()
 	}
 	if prepared.Kept {
 		if m.rounds == nil {
-			return fmt.Errorf("host %s has kept memory, of which %s sends none", m.op.To, m.op.From)
+			return fmt.Errorf("host %s offers cached memory, but pre-copy is disabled on %s", m.op.To, m.op.From)
 		}
 		if err := m.learn(); err != nil {
 			return err
@@ -305,12 +304,12 @@ func (m *move) prepare(context.Context) error {
 	return m.compareClocks()
 }
 
-// freeze stops the container's processes; in an offline or near-live migration they are ended.
+// freeze freezes the container. In an offline or near-live migration it stops the container instead.
 func (m *move) freeze(ctx context.Context) error {
 	if !m.frozen.IsZero() {
 		return nil // it was stopped before the copy
 	}
-	if err := m.writeShared(); err != nil { // so that little is left for when it stands still
+	if err := m.writeShared(); err != nil { // leaves little to sync during the downtime
 		return err
 	}
 	if m.live {
@@ -322,7 +321,7 @@ func (m *move) freeze(ctx context.Context) error {
 	m.hurry()
 	m.watch(ctx)
 	if m.live {
-		m.shown.stage(0, "frozen, the rest is sent")
+		m.shown.stage(0, "frozen, sending the last changes")
 		err := m.Host.Freeze(ctx, m.spec.ID)
 		if err == nil {
 			m.hold()
@@ -337,7 +336,7 @@ func (m *move) freeze(ctx context.Context) error {
 	return nil
 }
 
-// beginCheckpoint does the part of it for which the container need not stand still.
+// beginCheckpoint does the part of the checkpoint that needs no freeze.
 func (m *move) beginCheckpoint(ctx context.Context) (err error) {
 	if m.mounted, err = m.Host.Root(ctx, m.spec); err != nil {
 		return err
@@ -348,16 +347,16 @@ func (m *move) beginCheckpoint(ctx context.Context) (err error) {
 	return m.Host.BeginCheckpoint(m.spec, m.mounted, m.images, m.pages(), false)
 }
 
-// checkpoint writes the memory to this host's disk while the last changes of the layer cross the wire, then sends it.
+// checkpoint dumps the container while the last disk pass is sent, and then sends the images.
 func (m *move) checkpoint(ctx context.Context) error {
 	complete, ended := make(chan struct{}), make(chan struct{})
 	passing, stop := context.WithCancel(ctx)
 	defer stop()
-	var dumped error // once ended is closed
+	var dumped error // valid once ended is closed
 	go func() {
 		defer close(ended)
 		if dumped = m.dump(complete); dumped != nil {
-			stop() // the container stays here and must not wait for the rest of its layer
+			stop() // the rollback must not wait for the disk pass
 		}
 	}()
 	rechecked := begin(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
@@ -371,7 +370,7 @@ func (m *move) checkpoint(ctx context.Context) error {
 	if err = errors.Join(rechecked.wait(), err); err != nil {
 		<-ended // CRIU is never interrupted
 		if dumped != nil && passing.Err() != nil && ctx.Err() == nil {
-			return dumped // that is why the pass was cut off
+			return dumped // the failed dump canceled the pass
 		}
 		return errors.Join(err, dumped)
 	}
@@ -404,18 +403,18 @@ func (m *move) checkpoint(ctx context.Context) error {
 	return errors.Join(err, dumped)
 }
 
-// lastStage is what the target does when everything was sent.
+// lastStage names the stage that follows once everything is sent.
 func (m *move) lastStage() string {
 	switch {
 	case m.live:
-		return "frozen, restored on " + m.op.To
+		return "frozen, restoring on " + m.op.To
 	case m.running:
 		return "starting on " + m.op.To
 	}
-	return "handed over to " + m.op.To
+	return "committing on " + m.op.To
 }
 
-// dump writes the checkpoint of a live container; complete is closed when its images are.
+// dump writes the checkpoint of a live container. It closes complete when the images are written.
 func (m *move) dump(complete chan struct{}) error {
 	if err := m.Hook.at(PointSourceDump, m.op.ID); err != nil {
 		return err
@@ -430,8 +429,8 @@ func (m *move) dump(complete chan struct{}) error {
 	return m.Host.Checkpoint(m.spec, m.mounted, m.images, m.pages(), func() { close(complete) })
 }
 
-// assert reads the frozen state back: a CRIU that was killed may have thawed the container, and what it did since
-// then is not in the checkpoint.
+// assertFrozen checks that the container has stayed frozen. A killed CRIU may thaw it, which makes the checkpoint
+// stale.
 func (m *move) assert(ctx context.Context) error {
 	if !m.live {
 		return nil
@@ -441,7 +440,7 @@ func (m *move) assert(ctx context.Context) error {
 		return err
 	}
 	if thawed {
-		return fmt.Errorf("container %d was thawed during its checkpoint; it stays here", m.spec.ID)
+		return fmt.Errorf("container %d was thawed during its checkpoint and stays on this host", m.spec.ID)
 	}
 	return nil
 }
@@ -452,29 +451,29 @@ func (m *move) allow(context.Context) error {
 	late := m.deadline.late
 	m.deadline.mu.Unlock()
 	if late { // the connection may not be closed yet
-		return errors.New("the hand-over was not allowed")
+		return errors.New("the downtime limit expired before the commit was allowed")
 	}
 	return m.s.send(msgAllow, struct{}{})
 }
 
-// finish ends the source after the commit was read back, waits until the target needs nothing more, and releases the lock.
-// Nothing in here can lead back.
+// finish kills the source's copy once the target no longer needs it, and releases the lock. The commit has been read
+// back, so no failure in finish causes a rollback.
 func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("restore")
-	m.shown.stage(0, "on %s, clearing up", m.op.To)
+	m.shown.stage(0, "running on %s, cleaning up", m.op.To)
 	if err := m.Hook.at(PointSourceResumed, m.op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnsettled, err) // the target may still need memory
 	}
 	incomplete := m.untilComplete(ctx)
 	if incomplete != nil && ctx.Err() != nil {
-		return ctx.Err() // the next agent answers on
+		return ctx.Err() // the next agent serves the remaining pages
 	}
 	if incomplete == nil {
 		m.keepMemory(ctx)
 	}
 	id, kills := m.spec.ID, m.oom.count()
 	if err := m.Host.Kill(ctx, id); err != nil {
-		m.Log.Error("end the source's copy", "container", id, "error", err)
+		m.Log.Error("failed to kill the source's copy", "container", id, "error", err)
 	}
 	traffic := m.traffic()
 	if err := m.Hook.at(PointSourceEnd, m.op.ID); err != nil {
@@ -482,7 +481,7 @@ func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 	}
 	var done finishedMsg
 	if incomplete != nil || m.s.expect(msgDone, &done, m.op.To) != nil {
-		return nil // the target's agent finishes; our layer is kept until then
+		return nil // the target finishes the operation; the layer stays until then
 	}
 	m.leave(ctx)
 	m.clock.lap("clean-up")
@@ -497,12 +496,12 @@ func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 	return m.Hook.at(PointSourceFinished, m.op.ID)
 }
 
-// Counter is what a source's host may be able to do besides: say what went through a container's network cards.
+// TrafficCounter is an optional part of SourceHost. It reports the traffic of a container's network interfaces.
 type Counter interface {
 	Traffic(id int) (runtime.Traffic, error)
 }
 
-// traffic is what the container leaves behind; it is counted from the beginning on its new host.
+// traffic returns the container's traffic on this host. The target's counters start at zero.
 func (m *move) traffic() cluster.Traffic {
 	h, ok := m.Host.(Counter)
 	if !ok {
@@ -510,7 +509,7 @@ func (m *move) traffic() cluster.Traffic {
 	}
 	t, err := h.Traffic(m.spec.ID)
 	if err != nil {
-		m.Log.Warn("what went through a container's network cards here is not counted any more", "container", m.spec.ID, "error", err)
+		m.Log.Warn("failed to read the traffic counters of a migrated container", "container", m.spec.ID, "error", err)
 	}
 	return cluster.Traffic(t)
 }
@@ -521,7 +520,7 @@ func (m *move) result(resumed resumedMsg) cluster.MoveResult {
 		TotalMS: milliseconds(m.clock.total()), Phases: m.clock.phases(),
 	}
 	if !m.running {
-		r.Mode = cluster.ModeOffline // there was nothing to keep alive
+		r.Mode = cluster.ModeOffline // a stopped container always migrates offline
 	} else {
 		r.DowntimeMS = milliseconds(time.Unix(0, resumed.Clock).Add(-m.offset).Sub(m.frozen))
 	}

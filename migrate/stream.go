@@ -10,50 +10,50 @@ import (
 	"sync"
 )
 
-// kind is what a frame of the migration stream carries.
+// Kind identifies the content of a frame.
 type kind byte
 
 const (
 	msgHello    kind = iota + 1 // source: helloMsg
-	msgReady                    // target: the operation is real, and nothing is in its way there
-	msgClock                    // source: what time is it; target: clockMsg
-	msgPass                     // source: passMsg, chunks of one pass over the layer follow
+	msgReady                    // target: readyMsg; the operation is valid and nothing blocks it
+	msgClock                    // source: clock probe; target: clockMsg
+	msgPass                     // source: passMsg, then the chunks of one disk pass
 	msgPassDone                 // target: doneMsg
 	msgPrepare                  // source
-	msgPrepared                 // target
-	msgImage                    // source: imageMsg, chunks of the file follow
+	msgPrepared                 // target: preparedMsg
+	msgImage                    // source: imageMsg, then the chunks of the file
 	msgRestore                  // source: all images were sent
-	msgAllow                    // source: frozen and read back, the target may commit
+	msgAllow                    // source: the container is still frozen; the target may commit
 	msgResumed                  // target: resumedMsg
-	msgDone                     // target: finishedMsg; the layer is on disk
-	msgError                    // target: errorMsg, the last frame
-	msgChunk                    // a part of a bulk transfer; an empty one ends it
-	msgHeld                     // source: frames for the container that came meanwhile; an empty one ends them
-	msgMemory                   // source: passMsg, chunks of one pass over the memory follow; target: msgPassDone, but not to the last
-	msgFetch                    // target: fetchMsg, it will take longer until msgReady
-	msgSaved                    // source: chunks of what the container keeps beside its layer follow; target: msgPassDone
-	msgWant                     // target: memory.Want, pages that a running copy lacks
-	msgPages                    // source: the answer to it
-	msgWhole                    // target: all of the memory is there
-	msgAgain                    // source: againMsg, a new connection for msgWant and msgPages
+	msgDone                     // target: finishedMsg; the source's copy is no longer needed
+	msgError                    // either side: the reason for a failure; always the last frame
+	msgChunk                    // part of a bulk transfer; an empty chunk ends it
+	msgHeld                     // source: packets buffered during the downtime; an empty frame ends them
+	msgMemory                   // source: passMsg, then the chunks of one memory pass
+	msgFetch                    // target: fetchMsg; the template must be fetched first
+	msgSaved                    // source: chunks of snapshots and suspended memory follow
+	msgWant                     // target: memory.PageRequest, in post-copy
+	msgPages                    // source: the requested pages
+	msgWhole                    // target: post-copy has fetched all memory
+	msgAgain                    // source: reconnectMsg; a new connection for post-copy
 )
 
-// maxFrame bounds what a peer can make us allocate.
+// MaxFrame is the largest frame body in bytes. It limits what a peer can make this host allocate.
 const maxFrame = 1 << 20
 
 type helloMsg struct {
 	Version   int     `json:"version"`
 	Operation string  `json:"operation"`
-	Offer     *Offer  `json:"offer,omitempty"`
+	Offer     *Offer  `json:"source,omitempty"`
 	Disks     []int64 `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
-// readyMsg is followed by chunks with the checksums of what the target has of the disks.
+// readyMsg is followed by chunks with the checksums of the disk blocks that the target already has.
 type readyMsg struct {
 	KeepsIdentity bool `json:"keeps_identity"` // the files will have the source's device numbers
 }
 
-// fetchMsg says that the target must get the container's template first.
+// fetchMsg announces that the target must fetch the container's template first.
 type fetchMsg struct {
 	Size int64 `json:"size"` // bytes
 }
@@ -63,12 +63,11 @@ type clockMsg struct {
 }
 
 type preparedMsg struct {
-	Kept  bool `json:"kept,omitempty"`  // hashes of memory that the target has kept follow
-	Parts bool `json:"parts,omitempty"` // it understands parts of pages
+	Kept bool `json:"cached,omitempty"` // hashes of the target's cached memory follow
 }
 
 type passMsg struct {
-	Last bool `json:"last"` // the container stands still; no answer is waited for
+	Last bool `json:"last"` // the container is frozen; the target does not reply
 }
 
 type doneMsg struct {
@@ -85,7 +84,7 @@ type imageMsg struct {
 }
 
 type resumedMsg struct {
-	Clock  int64   `json:"clock"`  // when its first instruction was next, in the target's Unix nanoseconds
+	Clock  int64   `json:"clock"`  // end of the downtime, in the target's Unix nanoseconds
 	Phases []phase `json:"phases"` // of the target
 }
 
@@ -94,7 +93,7 @@ type phase struct {
 	MS   float64 `json:"ms"`
 }
 
-// againMsg begins a connection in place of one that broke while a copy lacked memory.
+// reconnectMsg opens a connection that replaces one that broke during post-copy.
 type againMsg struct {
 	Version   int    `json:"version"`
 	Operation string `json:"operation"`
@@ -104,19 +103,19 @@ type errorMsg struct {
 	Text string `json:"text"`
 }
 
-// stream is one migration's connection: frames of a kind, a length and a body.
+// Stream carries the frames of one migration. A frame has a one-byte kind, a four-byte length and a body.
 type stream struct {
 	r *bufio.Reader
 	w *bufio.Writer
-	n int64 // bytes of bulk data sent
+	n int64 // bulk data transferred
 
-	out        sync.Mutex  // of w: questions and answers are sent at any time
-	aside      chan letter // what split has read, nil before
-	copyBuffer []byte      // for images: fresh memory for each of a thousand sockets would cost more time than their content
-	sent       func(n int) // told of bulk data as it is sent; nil: nobody is
+	out        sync.Mutex  // guards w: page requests and replies are sent concurrently
+	aside      chan letter // messages that Divert has read; nil before Divert
+	copyBuffer []byte      // reused for images: allocating per file would cost more than copying small ones
+	sent       func(n int) // called with the size of each chunk sent; may be nil
 }
 
-// streamBuffer is small, because every migration takes fresh ones, and what is large passes them by.
+// bufferSize is small because every migration allocates new buffers, and large writes bypass them.
 const streamBuffer = 32 << 10
 
 func newStream(c io.ReadWriter) *stream {
@@ -134,24 +133,24 @@ func (s *stream) write(k kind, body []byte) error {
 	head[0] = byte(k)
 	binary.BigEndian.PutUint32(head[1:], uint32(len(body)))
 	if _, err := s.w.Write(head[:]); err != nil {
-		return &lostError{"write to the other host", err}
+		return &lostError{"failed to write to the other host", err}
 	}
 	if _, err := s.w.Write(body); err != nil {
-		return &lostError{"write to the other host", err}
+		return &lostError{"failed to write to the other host", err}
 	}
 	return nil
 }
 
-// send writes a message and everything before it.
+// Send sends v as JSON and flushes the stream.
 func (s *stream) send(k kind, v any) error {
 	body, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("write to the other host: %w", err)
+		return fmt.Errorf("failed to write to the other host: %w", err)
 	}
 	return s.post(k, body)
 }
 
-// post sends a frame and everything before it.
+// SendRaw sends a frame and flushes the stream.
 func (s *stream) post(k kind, body []byte) error {
 	s.out.Lock()
 	defer s.out.Unlock()
@@ -159,23 +158,23 @@ func (s *stream) post(k kind, body []byte) error {
 		return err
 	}
 	if err := s.w.Flush(); err != nil {
-		return &lostError{"write to the other host", err}
+		return &lostError{"failed to write to the other host", err}
 	}
 	return nil
 }
 
-// letter is a message that was read by split.
+// message is a frame that was read, or the error that ended the stream.
 type letter struct {
 	k    kind
 	body []byte
 	err  error
 }
 
-// maxAside bounds the messages that nobody has taken yet: held frames are most of them.
+// maxQueued limits the messages that wait for Receive. Most of them are buffered packets.
 const maxAside = 4 * maxHeld
 
-// split gives messages of one kind to take from now on, whatever else comes in between; receive gets the others. Lost is told
-// when no more can come.
+// Divert starts reading in the background. It passes frames of kind one to take, and queues the others for Receive. It
+// calls lost when reading ends.
 func (s *stream) split(one kind, take func(body []byte) error, lost func(error)) {
 	aside := make(chan letter, maxAside)
 	s.aside = aside
@@ -188,7 +187,7 @@ func (s *stream) split(one kind, take func(body []byte) error, lost func(error))
 			case err == nil && len(aside) < maxAside-1:
 				aside <- letter{k: k, body: body}
 			case err == nil:
-				err = errors.New("the other host sent more messages than are waited for")
+				err = errors.New("the other host sent too many messages")
 			}
 			if err != nil {
 				aside <- letter{err: err}
@@ -206,7 +205,7 @@ func (s *stream) receive() (kind, []byte, error) {
 	}
 	l, ok := <-s.aside
 	if !ok {
-		return 0, nil, &lostError{"the other host hung up", io.ErrUnexpectedEOF}
+		return 0, nil, &lostError{"the other host closed the connection", io.ErrUnexpectedEOF}
 	}
 	return l.k, l.body, l.err
 }
@@ -214,20 +213,20 @@ func (s *stream) receive() (kind, []byte, error) {
 func (s *stream) read() (kind, []byte, error) {
 	var head [5]byte
 	if _, err := io.ReadFull(s.r, head[:]); err != nil {
-		return 0, nil, &lostError{"the other host hung up", err}
+		return 0, nil, &lostError{"the other host closed the connection", err}
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maxFrame {
-		return 0, nil, fmt.Errorf("the other host sent a frame of %d bytes, more than %d are never sent", n, maxFrame)
+		return 0, nil, fmt.Errorf("the other host sent a frame of %d bytes; the limit is %d", n, maxFrame)
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(s.r, body); err != nil {
-		return 0, nil, &lostError{"the other host hung up", err}
+		return 0, nil, &lostError{"the other host closed the connection", err}
 	}
 	return kind(head[0]), body, nil
 }
 
-// lostError says that the connection broke.
+// ConnError reports that the connection failed.
 type lostError struct {
 	what string
 	err  error
@@ -236,12 +235,12 @@ type lostError struct {
 func (e *lostError) Error() string { return e.what + ": " + e.err.Error() }
 func (e *lostError) Unwrap() error { return e.err }
 
-// remoteError is what the other host says went wrong there.
+// RemoteError is an error that the other host has reported.
 type remoteError struct{ host, text string }
 
 func (e *remoteError) Error() string { return e.host + ": " + e.text }
 
-// expect reads the message that must come now; an error message of the peer becomes the error.
+// Expect receives the next message and decodes it like Decode.
 func (s *stream) expect(want kind, v any, peer string) error {
 	k, body, err := s.receive()
 	if err != nil {
@@ -250,28 +249,29 @@ func (s *stream) expect(want kind, v any, peer string) error {
 	return s.is(k, body, want, v, peer)
 }
 
-// is reads a message that must be of a kind.
+// Decode checks that a frame is of kind want and decodes its body into v, which may be nil. An Error frame becomes a
+// RemoteError.
 func (s *stream) is(k kind, body []byte, want kind, v any, peer string) error {
 	if k == msgError {
 		var m errorMsg
 		if err := json.Unmarshal(body, &m); err != nil {
-			return fmt.Errorf("%s failed, and its reason cannot be read: %w", peer, err)
+			return fmt.Errorf("failed to decode the error that %s sent: %w", peer, err)
 		}
 		return &remoteError{peer, m.Text}
 	}
 	if k != want {
-		return fmt.Errorf("%s sent message %d where %d was expected", peer, k, want)
+		return fmt.Errorf("%s sent message %d, expected %d", peer, k, want)
 	}
 	if v == nil {
 		return nil
 	}
 	if err := json.Unmarshal(body, v); err != nil {
-		return fmt.Errorf("read a message of %s: %w", peer, err)
+		return fmt.Errorf("failed to decode a message from %s: %w", peer, err)
 	}
 	return nil
 }
 
-// bulkWriter sends what is written as chunks; Close ends the transfer.
+// BulkWriter sends data as chunks. Close ends the transfer.
 type bulkWriter struct{ s *stream }
 
 func (b bulkWriter) Write(p []byte) (int, error) {
@@ -293,7 +293,7 @@ func (b bulkWriter) Close() error {
 	return b.s.post(msgChunk, nil)
 }
 
-// bulkReader reads the chunks of a transfer up to its end.
+// BulkReader reads the chunks of one transfer.
 type bulkReader struct {
 	s    *stream
 	left int
@@ -307,11 +307,11 @@ func (b *bulkReader) Read(p []byte) (int, error) {
 		}
 		var head [5]byte
 		if _, err := io.ReadFull(b.s.r, head[:]); err != nil {
-			return 0, &lostError{"the other host hung up", io.ErrUnexpectedEOF}
+			return 0, &lostError{"the other host closed the connection", io.ErrUnexpectedEOF}
 		}
 		n := binary.BigEndian.Uint32(head[1:])
 		if kind(head[0]) != msgChunk || n > maxFrame {
-			return 0, fmt.Errorf("the other host broke a transfer off with message %d", head[0])
+			return 0, fmt.Errorf("the other host interrupted a transfer with message %d", head[0])
 		}
 		b.left, b.end = int(n), n == 0
 	}
@@ -323,7 +323,7 @@ func (b *bulkReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// drain reads a transfer to its end.
+// Drain discards the rest of the transfer.
 func (b *bulkReader) drain() error {
 	_, err := io.Copy(io.Discard, b)
 	return err

@@ -42,20 +42,20 @@ func TestBrokenStreams(t *testing.T) {
 	_, _ = (bulkWriter{w}).Write([]byte("half"))
 	_ = w.w.Flush()
 	if _, err := io.ReadAll(&bulkReader{s: r}); err == nil {
-		t.Error("a truncated transfer was taken for a whole one")
+		t.Error("a truncated transfer was accepted")
 	}
 	w, r = pair()
 	_ = w.send(msgAllow, struct{}{})
 	if _, err := io.ReadAll(&bulkReader{s: r}); err == nil {
-		t.Error("a message inside a transfer was taken for data")
+		t.Error("a message inside a transfer was accepted as data")
 	}
 	huge := newStream(bytes.NewBuffer([]byte{byte(msgHello), 0xff, 0xff, 0xff, 0xff}))
-	if _, _, err := huge.receive(); err == nil || !strings.Contains(err.Error(), "never sent") {
+	if _, _, err := huge.receive(); err == nil || !strings.Contains(err.Error(), "the limit is") {
 		t.Errorf("a frame of 4 GiB: %v", err)
 	}
 	w, r = pair()
-	_ = w.send(msgError, errorMsg{"no room"})
-	if err := r.expect(msgReady, nil, "host2"); err == nil || err.Error() != "host2: no room" {
+	_ = w.send(msgError, errorMsg{"disk full"})
+	if err := r.expect(msgReady, nil, "host2"); err == nil || err.Error() != "host2: disk full" {
 		t.Errorf("the other host's reason came out as %v", err)
 	}
 }
@@ -145,7 +145,7 @@ func TestSendImages(t *testing.T) {
 func TestJournal(t *testing.T) {
 	dir := t.TempDir()
 	if _, ok, err := loadJournal(LocalDisk{}, dir, "op"); ok || err != nil {
-		t.Fatal("there is a journal before there is one", err)
+		t.Fatal("found a journal before one was saved", err)
 	}
 	want := journal{Operation: "op", Container: 101, Stage: stagePrepared}
 	if err := want.save(LocalDisk{}, dir); err != nil {
@@ -158,9 +158,9 @@ func TestJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, _, err := loadJournal(LocalDisk{}, dir, "op"); err == nil {
-		t.Fatal("half a journal was read")
+		t.Fatal("a truncated journal was accepted")
 	}
 	if !(&Target{Disk: LocalDisk{}, Dir: dir}).Left("op") {
-		t.Error("a broken journal was taken for none")
+		t.Error("a corrupt journal was reported as absent")
 	}
 }

@@ -14,35 +14,36 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Target carries out migrations to this host.
+// Target runs migrations to this host.
 type Target struct {
 	Name   string // of this host
 	Host   TargetHost
 	Ledger Ledger
 	Copy   Copier
-	// Memory opens the store for pages in an images folder. Charge is asked before room is taken; an error refuses it.
+	// Memory opens the page store in an images directory. The store calls charge before it uses disk space, and stops
+	// if charge fails.
 	Memory func(images string, charge func(bytes int64) error) (PageStore, error)
-	Fill   Filler // nil: CRIU restores everything
-	// Lazy makes ready, while the source runs, what looks after a copy that lacks memory. Nil: there is no post-copy.
+	Fill   Filler // if nil, CRIU restores all memory
+	// NewPageFetcher prepares for post-copy while the container still runs on the source. Nil disables post-copy.
 	Lazy  func(container int) (Bringer, error)
 	Disk  Disk
-	Dir   string // on it, for checkpoints and journals
+	Dir   string // on Disk; holds checkpoints and journals
 	Hook  Hook
 	Log   *slog.Logger
-	Shelf *Shelf // may be nil: then nothing is kept
-	// Spec makes the specification of a container from its record and sees to it that its template is here.
+	Shelf *Shelf // nil disables caching
+	// Spec builds the runtime specification of a container and fetches its template if necessary.
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
-	// Record stores the ownership record of a container before its layer arrives; nil: none is stored.
+	// Record stores the ownership record of a container before its layer arrives. It may be nil.
 	Record func(ct *cluster.Container) error
-	// Unfit names what is in the way of taking a container here; nil: nothing is looked at.
+	// Check returns what blocks the migration to this host. It may be nil.
 	Unfit func(ctx context.Context, ct *cluster.Container, o Offer) []Blocker
-	// Fetching says how large the template is that Spec will have to get first, 0: none; nil: the source is not told.
+	// FetchSize returns the size in bytes of the template that Spec must fetch, or 0. It may be nil.
 	Fetching func(ct *cluster.Container) int64
 
 	waiting waiting
 }
 
-// arrival is one migration as the target sees it.
+// incoming is the target's state of one migration.
 type arrival struct {
 	*Target
 	peer       string
@@ -50,33 +51,33 @@ type arrival struct {
 	op         *cluster.Operation
 	spec       runtime.Spec
 	images     string
-	disks      DiskReceiver           // nil: not open
+	disks      DiskReceiver           // nil if not open
 	copied     bool                   // the last pass has arrived
-	pages      PageStore              // nil: none came yet
-	bringer    Bringer                // in a post-copy migration
-	lacking    Lacking                // the same, from the restore on
-	source     atomic.Pointer[stream] // that is asked for memory
-	renewed    io.Closer              // the connection in place of one that broke meanwhile, nil: none; with the lock of waiting
-	committing atomic.Bool            // the commit is about to be asked for, or was
-	// What has become of that: all of the memory is there, or the copy was ended.
+	pages      PageStore              // nil until memory arrives
+	bringer    Bringer                // post-copy only
+	lacking    Lacking                // post-copy only; set by the restore
+	source     atomic.Pointer[stream] // the stream for page requests
+	renewed    io.Closer              // the latest reconnection, or nil; guarded by lazyCopies.mu
+	committing atomic.Bool            // set just before the commit is requested
+	// Post-copy ends with all memory fetched (complete) or with the copy killed (dead).
 	complete, dead bool
-	ending         chan struct{} // full while the copy is ended for want of memory, and for dead; no mutex: a simulation stands still where one is waited for
-	kept           KeptMemory    // from when the container left this host; nil: none, or it is in pages
+	ending         chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
+	kept           KeptMemory    // from the layer cache; nil once pages has taken it over
 	journal        journal
 	clock          *stopwatch
-	asked          bool // for the commit
-	committed      bool // and that was the answer
-	running        bool // the source's copy ran when the migration began, so ours must in the end
-	// Both go on while the checkpoint arrives: mounting the root, and putting the last changes of the layer on disk.
+	asked          bool // the commit was requested
+	committed      bool // the commit was confirmed
+	running        bool // the container must run after the migration
+	// The root is mounted and the last disk pass is synced while the checkpoint arrives.
 	root, synced background
-	filled       background // the last of the memory, beside the commit
+	filled       background // writes the last of the memory during the commit
 
-	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Unfit has found disk space for them
+	sharedPages int64 // bytes by which the checkpoint exceeds the memory in use; Check has found disk space for them
 }
 
-// Serve answers one migration stream from peer, whose name was authenticated. It returns when the container runs here
-// and the source knows, or when nothing of it is left here. Claim is called once the operation is known, with its id; the
-// caller keeps others away from it until Serve returns.
+// Serve handles one migration stream from peer, which the caller must have authenticated. It returns when the container
+// runs here and the source knows it, or when the copy has been removed. Serve calls claim once it knows the operation.
+// The caller must hold that claim until Serve returns.
 func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string, claim func(operation string) error) error {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
@@ -89,7 +90,7 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	}
 	defer a.closeDisks()
 	if err := a.hello(ctx, letter{k, body, err}, claim); err != nil {
-		if a.explain(conn, err); a.spec.ID != 0 { // its place was begun with
+		if a.explain(conn, err); a.spec.ID != 0 { // setUp has started
 			dropKept(a.kept)
 			return errors.Join(err, a.discard(ctx))
 		}
@@ -100,12 +101,12 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	defer a.letGo()
 	if err := a.receive(ctx); err != nil {
 		err = a.Host.Blame(a.spec.ID, err)
-		_, _ = a.root.wait(), a.filled.wait() // nothing is taken away while it is being made
+		_, _ = a.root.wait(), a.filled.wait() // do not remove what is still being set up
 		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
 		a.explain(conn, err)
-		_ = a.synced.wait() // nor while it is written out, but the source need not wait for that
+		_ = a.synced.wait() // likewise, but the source need not wait for it
 		a.closeDisks()
-		if a.asked { // only the ledger knows whether there is a way back
+		if a.asked { // only the coordinator knows the outcome
 			return errors.Join(err, t.Recover(ctx, a.op, a.spec))
 		}
 		return errors.Join(err, a.putBack(ctx))
@@ -113,23 +114,23 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	return nil
 }
 
-// helloTime is how long a peer that has connected may say nothing.
+// helloTimeout is how long a peer may take to send its first message.
 const helloTime = 10 * time.Second
 
-// explainTime is how long the source has to read why the target gives up.
+// errorTimeout is how long the source has to read the target's error.
 const explainTime = 3 * time.Second
 
-// explain tells the source what went wrong here. What the source still sends is read and thrown away: to close with
-// data unread would reset the connection, and the reason would be lost with it.
+// sendError tells the source why the migration failed. It discards further input, because closing a socket with unread
+// data resets the connection and loses the message.
 func (a *arrival) explain(conn io.ReadWriteCloser, reason error) {
 	hangUp := time.AfterFunc(explainTime, func() { conn.Close() })
 	defer hangUp.Stop()
 	if err := a.s.send(msgError, errorMsg{runtime.Explain(reason, a.Name)}); err == nil {
-		_, _ = io.Copy(io.Discard, conn) // ends when the source hangs up
+		_, _ = io.Copy(io.Discard, conn) // until the source disconnects
 	}
 }
 
-// hello checks that the operation is real, runs, and is from the peer to us.
+// hello validates the source's first message, claims the operation and sets up the target.
 func (a *arrival) hello(ctx context.Context, first letter, claim func(string) error) error {
 	var hello helloMsg
 	if first.err != nil {
@@ -139,7 +140,7 @@ func (a *arrival) hello(ctx context.Context, first letter, claim func(string) er
 		return err
 	}
 	if hello.Version != Version {
-		return fmt.Errorf("host %s speaks version %d of the migration protocol, %s speaks %d; upgrade the older one", a.peer, hello.Version, a.Name, Version)
+		return fmt.Errorf("host %s uses version %d of the migration protocol and %s uses version %d; upgrade the older host", a.peer, hello.Version, a.Name, Version)
 	}
 	if _, _, err := a.announced(ctx, hello.Operation); err != nil {
 		return err
@@ -147,7 +148,7 @@ func (a *arrival) hello(ctx context.Context, first letter, claim func(string) er
 	if err := claim(hello.Operation); err != nil {
 		return err
 	}
-	// Before the claim it may have ended, and a later migration may have brought the container here.
+	// Read it again: before the claim it may have ended, and a later migration may have brought the container here.
 	op, ct, err := a.announced(ctx, hello.Operation)
 	if err != nil {
 		return err
@@ -163,19 +164,19 @@ func (a *arrival) hello(ctx context.Context, first letter, claim func(string) er
 	return a.makeReady(ctx, hello, op, ct)
 }
 
-// announced reads an operation that must be a running migration from the peer to us.
+// readOperation reads an operation and checks that it is a running migration from the peer to this host.
 func (a *arrival) announced(ctx context.Context, id string) (*cluster.Operation, *cluster.Container, error) {
 	op, ct, err := a.Ledger.Read(ctx, id)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the migration's record: %w", err)
+		return nil, nil, fmt.Errorf("failed to read the migration's record: %w", err)
 	}
 	if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || op.From != a.peer || op.To != a.Name {
-		return nil, nil, fmt.Errorf("operation %s is no running migration from %s to %s", op.ID, a.peer, a.Name)
+		return nil, nil, fmt.Errorf("operation %s is not a running migration from %s to %s", op.ID, a.peer, a.Name)
 	}
 	return op, ct, nil
 }
 
-// makeReady clears the place for the copy, takes up what an earlier try has left aside, and tells the source to begin.
+// setUp removes leftovers, takes the container's layer from the cache, and tells the source to start.
 func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Operation, ct *cluster.Container) (err error) {
 	if err := a.Hook.at(PointTargetHello, op.ID); err != nil {
 		return err
@@ -193,7 +194,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 		return err
 	}
 	a.spec.Generation = op.Generation + 1
-	// Whatever an earlier try has left, and is not kept aside, would mix with what comes now.
+	// Leftovers of an earlier attempt would mix with the new data.
 	if err := a.Host.Destroy(ctx, a.spec.ID); err != nil {
 		return err
 	}
@@ -211,10 +212,10 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	if err := a.Hook.at(PointTargetCleared, op.ID); err != nil {
 		return err
 	}
-	// The folder above is closed to everybody else; CRIU reads images as the container's root, who can reach this one
-	// only through CRIU's descriptor.
+	// The parent directory is private. CRIU reads the images as the container's root user, which can reach this
+	// directory only through CRIU's descriptor.
 	if err := errors.Join(a.Disk.RemoveAll(a.images), a.Disk.MkdirAll(a.images, 0o755)); err != nil {
-		return fmt.Errorf("make the folder for the checkpoint: %w", err)
+		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
 	}
 	a.journal = journal{Operation: op.ID, Container: op.Container, Boot: a.Disk.Boot(), Stage: stageReceiving}
 	if err := a.journal.save(a.Disk, a.Dir); err != nil {
@@ -223,7 +224,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	return a.sendReady(ctx)
 }
 
-// receive follows the source's messages up to the restore.
+// receive handles the source's messages up to the restore request, and then completes the migration.
 func (a *arrival) receive(ctx context.Context) error {
 	room := newBudget(a.spec, a.sharedPages)
 	for {
@@ -249,7 +250,7 @@ func (a *arrival) receive(ctx context.Context) error {
 		case msgRestore:
 			return a.handOver(ctx)
 		default:
-			err = fmt.Errorf("host %s sent message %d out of turn", a.peer, k)
+			err = fmt.Errorf("host %s sent unexpected message %d", a.peer, k)
 		}
 		if err != nil {
 			return err
@@ -257,12 +258,12 @@ func (a *arrival) receive(ctx context.Context) error {
 	}
 }
 
-// prepared is true once everything for a restore from memory was made; it never is in an offline migration.
+// prepared reports whether the target is ready to restore a checkpoint. It is never true in an offline migration.
 func (a *arrival) prepared() bool { return a.journal.Stage == stagePrepared }
 
 func (a *arrival) prepare(ctx context.Context) error {
 	if a.prepared() {
-		return fmt.Errorf("host %s sent message %d out of turn", a.peer, msgPrepare)
+		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgPrepare)
 	}
 	if err := a.Hook.at(PointTargetPrepare, a.op.ID); err != nil {
 		return err
@@ -276,7 +277,7 @@ func (a *arrival) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	// Most of the layer goes to disk now, while the source runs: what a loss of power could still take is little.
+	// Sync most of the layer now, so that little is left for the downtime.
 	if err := a.sync(); err != nil {
 		return err
 	}
@@ -295,21 +296,22 @@ func (a *arrival) prepare(ctx context.Context) error {
 	return a.offer()
 }
 
-// nextJournal is the journal of the next stage, which is only put into its place when the container waits for that.
+// nextJournal returns the path of the journal for stageResuming. It is written in advance, so that the downtime
+// includes only a rename.
 func (a *arrival) nextJournal() string { return filepath.Join(a.images, "journal") }
 
-// handOver restores the copy, which is held, commits, and lets it go; or, without a checkpoint, commits and starts it from
-// disk.
+// takeOver restores and holds the copy, commits, and resumes the copy. Without a checkpoint it commits and starts the
+// container from disk.
 func (a *arrival) handOver(ctx context.Context) error {
 	a.clock.lap("images")
 	if !a.copied {
-		return fmt.Errorf("host %s sent message %d out of turn", a.peer, msgRestore)
+		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgRestore)
 	}
 	if err := a.Hook.at(PointTargetRestore, a.op.ID); err != nil {
 		return err
 	}
 	if !a.prepared() {
-		if err := a.sync(); err != nil { // the source stands still until it runs here, however long that takes
+		if err := a.sync(); err != nil { // no restore to overlap with
 			return err
 		}
 	} else if err := a.restore(ctx); err != nil {
@@ -323,7 +325,7 @@ func (a *arrival) handOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("held")
-	if err := a.synced.wait(); err != nil { // what was on disk there must be so here, or a loss of power would take it back
+	if err := a.synced.wait(); err != nil { // data that was durable on the source must be durable here before the commit
 		return err
 	}
 	a.clock.lap("sync")
@@ -334,7 +336,7 @@ func (a *arrival) handOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("commit")
-	if err := a.filled.wait(); err != nil { // then it is restored again: the images are here, and nothing of it has run
+	if err := a.filled.wait(); err != nil { // recovery restores again; the copy has not run yet
 		return err
 	}
 	a.clock.lap("fill")
@@ -349,12 +351,12 @@ func (a *arrival) handOver(ctx context.Context) error {
 	return a.tell(ctx, resumed)
 }
 
-// commit hands the container over to this host. From the first try on only the ledger knows how it ended.
+// commit makes this host the container's owner. After the first attempt only the coordinator knows the outcome.
 func (a *arrival) commit(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetCommit, a.op.ID); err != nil {
 		return err
 	}
-	if a.filled.ended() { // if badly, there is still a way back
+	if a.filled.ended() { // a failure can still be rolled back
 		if err := a.filled.wait(); err != nil {
 			return err
 		}
@@ -369,13 +371,13 @@ func (a *arrival) commit(ctx context.Context) error {
 		return err
 	}
 	if fate != Committed {
-		return errors.New("the migration was aborted while the copy was held")
+		return errors.New("the migration was aborted before the commit")
 	}
 	a.committed = true
 	return a.Hook.at(PointTargetCommitted, a.op.ID)
 }
 
-// resume lets the committed copy go on and returns when its first instruction was next.
+// resume resumes or starts the committed copy. It returns the time at which the downtime ended.
 func (a *arrival) resume(ctx context.Context) (resumed time.Time, err error) {
 	opened := func() { resumed = time.Now() }
 	if a.prepared() {
@@ -394,17 +396,17 @@ func (a *arrival) resume(ctx context.Context) (resumed time.Time, err error) {
 	return resumed, err
 }
 
-// noteResuming journals that a prepared copy may have run, and must never be restored from the same images again. That takes no room and
-// no time. A loss of power may undo it, but images of another boot are not restored either.
+// recordResuming records that the copy may have run, so that its images are never restored again. It needs no disk
+// space and no sync. A power loss may undo it, but images from another boot are never restored either.
 func (a *arrival) noteResuming() error {
 	if err := a.Disk.Rename(a.nextJournal(), journalFile(a.Dir, a.op.ID)); err != nil {
-		return fmt.Errorf("write the journal: %w", err)
+		return fmt.Errorf("failed to write the journal: %w", err)
 	}
 	a.journal.Stage = stageResuming
 	return nil
 }
 
-// tell reports to the source, first that the copy goes on, then that nothing is needed of the source's any more.
+// finish tells the source that the copy has resumed, and later that the source's copy is no longer needed.
 func (a *arrival) tell(ctx context.Context, resumed time.Time) error {
 	msg := resumedMsg{Clock: resumed.UnixNano()}
 	for _, p := range a.clock.phases() {
@@ -435,22 +437,22 @@ func (a *arrival) tell(ctx context.Context, resumed time.Time) error {
 	return a.cleanUp(a.op.ID)
 }
 
-// finishedBySource waits for the source to hang up and asks whether it has finished the operation.
+// finishedBySource waits for the source to disconnect and reports whether it has finished the operation.
 func (a *arrival) finishedBySource(ctx context.Context) bool {
-	_, _, _ = a.s.receive() // returns when the connection ends
+	_, _, _ = a.s.receive() // returns when the connection closes
 	op, _, err := a.Ledger.Read(ctx, a.op.ID)
 	return err == nil && op.Final()
 }
 
-// sync writes what was received of the disks to this host's disk.
+// sync makes the received disks durable.
 func (a *arrival) sync() error {
 	if err := a.disks.Sync(); err != nil {
-		return fmt.Errorf("write the disks of container %d: %w", a.spec.ID, err)
+		return fmt.Errorf("failed to sync the disks of container %d: %w", a.spec.ID, err)
 	}
 	return nil
 }
 
-// putBack removes the copy of a failed migration. It keeps the layer if it may, because the source may try again.
+// rollBack removes the copy of a failed migration. It caches the layer if possible, because the source may try again.
 func (a *arrival) putBack(ctx context.Context) error {
 	return a.takeDown(ctx, func(ctx context.Context) error {
 		kept, err := a.Shelf.park(ctx, a.spec.ID, a.op.Volumes, nil)
@@ -461,7 +463,7 @@ func (a *arrival) putBack(ctx context.Context) error {
 	})
 }
 
-// discard removes what came of a migration that did not happen.
+// discard removes the copy of an aborted migration, including its layer.
 func (a *arrival) discard(ctx context.Context) error {
 	return a.takeDown(ctx, func(ctx context.Context) error { return a.Host.Destroy(ctx, a.spec.ID) })
 }
@@ -473,7 +475,7 @@ func (a *arrival) takeDown(ctx context.Context, remove func(context.Context) err
 		return err
 	}
 	if err := errors.Join(a.Host.Settle(ctx, a.images), remove(ctx)); err != nil {
-		return fmt.Errorf("remove the copy of an aborted migration: %w", err)
+		return fmt.Errorf("failed to remove the copy of an aborted migration: %w", err)
 	}
 	if err := a.Hook.at(PointTargetDiscarded, a.op.ID); err != nil {
 		return err
@@ -485,7 +487,7 @@ func (t *Target) imagesOf(operation string) string { return filepath.Join(t.Dir,
 
 func (t *Target) cleanUp(operation string) error {
 	if err := errors.Join(t.Disk.RemoveAll(t.imagesOf(operation)), t.Disk.RemoveAll(journalFile(t.Dir, operation))); err != nil {
-		return fmt.Errorf("remove the checkpoint of a finished migration: %w", err)
+		return fmt.Errorf("failed to remove the checkpoint of a finished migration: %w", err)
 	}
 	return nil
 }

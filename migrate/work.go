@@ -12,9 +12,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// workFor says what this host must do for an operation that it does not work on yet; nil: nothing. A source that has
-// begun has something to do even if the operation has ended: an abort that another one asked for, or that a former
-// agent did not live to act upon, leaves the container frozen here.
+// workFor returns what this host must do for an unclaimed operation, or nil. A source that has started has work even if
+// the operation is final: an abort that it has not acted on leaves the container frozen.
 func (mv *Mover) workFor(op *cluster.Operation) func(context.Context, *cluster.Operation) {
 	switch mv.name {
 	case op.From:
@@ -32,7 +31,7 @@ func (mv *Mover) workFor(op *cluster.Operation) func(context.Context, *cluster.O
 	return nil
 }
 
-// sourceMark is the file that says that an agent of this host has begun an operation and not ended it.
+// sourceMarker returns the path of the file that exists while this host works on an operation as its source.
 func (mv *Mover) sourceMark(op *cluster.Operation) string {
 	return filepath.Join(mv.source.Dir, op.ID+".source")
 }
@@ -49,7 +48,7 @@ func (mv *Mover) begun(op *cluster.Operation) bool {
 func (mv *Mover) mark(op *cluster.Operation) error {
 	f, err := mv.source.Disk.Open(mv.sourceMark(op), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("note that the migration has begun: %w", err)
+		return fmt.Errorf("failed to record the start of the migration: %w", err)
 	}
 	return f.Close()
 }
@@ -70,11 +69,11 @@ func (mv *Mover) runSource(ctx context.Context, op *cluster.Operation) {
 }
 
 func (mv *Mover) recoverSource(ctx context.Context, op *cluster.Operation) {
-	mv.log.Info("taking over a migration of a former agent", "operation", op.ID, "container", op.Container)
+	mv.log.Info("recovering an outgoing migration", "operation", op.ID, "container", op.Container)
 	mv.asSource(ctx, op, mv.source.Recover)
 }
 
-// asSource does the source's part, and repeats its end until the container runs where the ledger says.
+// asSource calls do, and then retries recovery until the outcome is applied on this host.
 func (mv *Mover) asSource(ctx context.Context, op *cluster.Operation, do func(context.Context, *cluster.Operation, runtime.Spec) error) {
 	log := mv.log.With("operation", op.ID, "container", op.Container, "from", op.From, "to", op.To)
 	for {
@@ -86,11 +85,11 @@ func (mv *Mover) asSource(ctx context.Context, op *cluster.Operation, do func(co
 			return // the next agent takes over
 		}
 		if err == nil || !errors.Is(err, ErrUnsettled) {
-			log.Info("this host's part of a migration has ended", "fault", err)
+			log.Info("outgoing migration ended", "error", err)
 			mv.end(op)
 			return
 		}
-		log.Error("a migration is not settled", "error", err)
+		log.Error("failed to apply the outcome of a migration", "error", err)
 		do = mv.source.Recover
 		select {
 		case <-ctx.Done():
@@ -103,7 +102,7 @@ func (mv *Mover) asSource(ctx context.Context, op *cluster.Operation, do func(co
 func (mv *Mover) sourceSpec(op *cluster.Operation) (runtime.Spec, error) {
 	ct := mv.agent.State().Container(op.Container)
 	if ct == nil {
-		return runtime.Spec{}, fmt.Errorf("container %d is not known any more", op.Container)
+		return runtime.Spec{}, fmt.Errorf("container %d no longer exists", op.Container)
 	}
 	spec, err := mv.source.Spec(ct)
 	if err != nil {
@@ -112,25 +111,25 @@ func (mv *Mover) sourceSpec(op *cluster.Operation) (runtime.Spec, error) {
 	return spec, nil
 }
 
-// end notes that this host has nothing more to do for an operation.
+// end records that the source has finished an operation.
 func (mv *Mover) end(op *cluster.Operation) {
 	mv.done(op)
 	if err := mv.source.Disk.RemoveAll(mv.sourceMark(op)); err != nil {
-		mv.log.Warn("a finished migration will be looked at again", "operation", op.ID, "error", err)
+		mv.log.Warn("failed to remove the marker of a finished migration", "operation", op.ID, "error", err)
 	}
 }
 
-// recoverTarget repeats until it is done: after a commit nobody else can make the container run.
+// recoverTarget retries until it succeeds, because after a commit no other host can run the container.
 func (mv *Mover) recoverTarget(ctx context.Context, op *cluster.Operation) {
 	log := mv.log.With("operation", op.ID, "container", op.Container, "from", op.From, "to", op.To)
-	log.Info("taking over a migration that nobody works on")
+	log.Info("recovering an incoming migration")
 	for ctx.Err() == nil {
 		err := mv.tryRecoverTarget(ctx, op)
 		if err == nil {
 			mv.done(op)
 			return
 		}
-		log.Error("take over a migration", "error", err)
+		log.Error("failed to recover an incoming migration", "error", err)
 		select {
 		case <-ctx.Done():
 		case <-time.After(recoverEvery):
@@ -138,7 +137,7 @@ func (mv *Mover) recoverTarget(ctx context.Context, op *cluster.Operation) {
 	}
 }
 
-// recoverEvery is the pause between tries to take a migration over.
+// recoverInterval is the delay between recovery attempts.
 const recoverEvery = time.Second
 
 func (mv *Mover) tryRecoverTarget(ctx context.Context, op *cluster.Operation) error {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// Want names neighbouring pages of a process that a target asks for: its copy runs there without them. Page is the number
-// that they have on the source.
+// PageRequest asks the source for consecutive pages of a process during post-copy. Page is the page number on the
+// source.
 type Want struct {
 	Space Space
 	Page  uint64
@@ -16,7 +16,7 @@ type Want struct {
 
 const (
 	wantSize = 20
-	maxWant  = 64 // pages: whoever waits for another page waits for no more than these
+	maxWant  = 64 // limits how long an urgent request waits behind another one
 )
 
 func (w Want) Encode() []byte {
@@ -26,29 +26,29 @@ func (w Want) Encode() []byte {
 
 func DecodeWant(b []byte) (Want, error) {
 	if len(b) < wantSize {
-		return Want{}, fmt.Errorf("%w: a question for pages was cut off", ErrProtocol)
+		return Want{}, fmt.Errorf("%w: truncated page request", ErrProtocol)
 	}
 	w := Want{Space(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}
 	if !w.Space.valid() || w.N == 0 || w.N > maxWant || w.Page > maxPage {
-		return w, fmt.Errorf("%w: a question for %d pages from page %#x on", ErrProtocol, w.N, w.Page)
+		return w, fmt.Errorf("%w: request for %d pages starting at page %#x", ErrProtocol, w.N, w.Page)
 	}
 	return w, nil
 }
 
-// Answerer answers questions for pages of processes that stand still.
+// PageSource replies to page requests from the memory of frozen processes.
 type Answerer struct {
 	send *Sender
 	pids map[Space]int
 	buf  []byte
 }
 
-// NewAnswerer answers from these processes. Send knows what the target has.
+// NewPageSource returns a PageSource for the given processes. Send knows which pages the target already has.
 func NewAnswerer(send *Sender, pids []int) (*Answerer, error) {
 	a := &Answerer{send: send, pids: map[Space]int{}, buf: make([]byte, maxWant*PageSize)}
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
 		if err != nil && !gone(err) {
-			return nil, fmt.Errorf("look at process %d: %w", pid, err)
+			return nil, fmt.Errorf("failed to inspect process %d: %w", pid, err)
 		}
 		if err == nil {
 			a.pids[ProcessSpace(inside)] = pid
@@ -57,7 +57,7 @@ func NewAnswerer(send *Sender, pids []int) (*Answerer, error) {
 	return a, nil
 }
 
-// Answer returns the answer to a question: the question, and records of its pages, all of them.
+// Reply returns the reply to a request: the request itself, followed by records for all of its pages.
 func (a *Answerer) Answer(question []byte) ([]byte, error) {
 	w, err := DecodeWant(question)
 	if err != nil {
@@ -65,7 +65,7 @@ func (a *Answerer) Answer(question []byte) ([]byte, error) {
 	}
 	pid := a.pids[w.Space]
 	if pid == 0 {
-		return nil, fmt.Errorf("%w: pages of space %#x are asked for, which is no process", ErrProtocol, uint64(w.Space))
+		return nil, fmt.Errorf("%w: request for pages of space %#x, which is not a process", ErrProtocol, uint64(w.Space))
 	}
 	out := bytes.NewBuffer(w.Encode())
 	err = readAll(pid, w.Page, uint64(w.N), a.buf, func(first uint64, data []byte) error {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// entry is a page that a space has, and its place, in the space's file or among those that wait.
+// entry is a page and its slot, in the pages file or in the file of fresh pages.
 type entry struct {
 	page  uint64
 	at    uint32
@@ -14,9 +14,8 @@ type entry struct {
 	flags byte
 }
 
-// arrange puts the pages of a list into the file, in ascending order, and in the last pass lists them for CRIU. A page
-// stays where it is unless new ones before it have taken its place; the places of pages that are no more, and room that
-// was left, end such a shift.
+// arrange puts the listed pages into the file in ascending order. In the last pass it also writes the pagemap. A page
+// moves only if new pages before it need its slot; the shift ends at the next free slot.
 func (p *pass) arrange(f *pages, list []entry) error {
 	if !p.last {
 		for i, page := range p.fresh.pages {
@@ -50,7 +49,7 @@ func (p *pass) arrange(f *pages, list []entry) error {
 	return p.write(f, list)
 }
 
-// shift is a page on its way to its new place. One that comes from the same file moves towards the end.
+// shift is the move of a page to a new slot. Within the pages file, pages move only toward the end.
 type shift struct {
 	from, to uint32
 	fresh    bool
@@ -60,7 +59,7 @@ func (s shift) follows(before shift) bool {
 	return s.fresh == before.fresh && s.from == before.from+1 && s.to == before.to+1
 }
 
-// shift moves pages, the last one first: the place that it leaves may be the next one's.
+// shift moves pages, starting with the last, whose old slot the previous page may need.
 func (p *pass) shift(f *pages, moves []shift) error {
 	for len(moves) > 0 {
 		first := len(moves) - 1
@@ -80,8 +79,8 @@ func (p *pass) shift(f *pages, moves []shift) error {
 	return nil
 }
 
-// write lists the pages of a space for CRIU, which takes them from the file one after another. Places that nobody uses
-// are listed as older content of the page behind them, which is then read over it.
+// write writes the pagemap of a space. CRIU reads the pages file sequentially, so each unused slot is listed as an
+// older version of the next page, which then overwrites it.
 func (p *pass) write(f *pages, list []entry) (err error) {
 	m, err := createPagemap(p.dir, p.space.image(), f.number)
 	if err != nil {

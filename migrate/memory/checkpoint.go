@@ -13,26 +13,26 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// run is a row of neighbouring pages and its place in a pages file.
+// run is a range of consecutive pages and its first slot in a pages file.
 type run struct {
 	page  uint64
 	n, at uint32
 	flags byte
 }
 
-// maxMessage bounds a message of an image: one lists all mappings of a process.
+// maxMessage limits the size of an image message. One message lists all mappings of a process.
 const maxMessage = 64 << 20
 
-// readImage calls f for each message of an image of CRIU's.
+// readImage calls f for each message of a CRIU image.
 func readImage(dir *os.Root, name string, f func(message []byte) error) error {
 	file, err := dir.Open(name)
 	if err != nil {
-		return fmt.Errorf("read the checkpoint: %w", err)
+		return fmt.Errorf("failed to read the checkpoint: %w", err)
 	}
 	defer file.Close()
 	in := bufio.NewReader(file)
 	if _, err := in.Discard(8); err != nil { // magic numbers
-		return fmt.Errorf("read the checkpoint's %s: %w", name, err)
+		return fmt.Errorf("failed to read the checkpoint's %s: %w", name, err)
 	}
 	var buf []byte
 	for {
@@ -40,22 +40,22 @@ func readImage(dir *os.Root, name string, f func(message []byte) error) error {
 		if err := binary.Read(in, binary.LittleEndian, &size); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return fmt.Errorf("read the checkpoint's %s: %w", name, err)
+			return fmt.Errorf("failed to read the checkpoint's %s: %w", name, err)
 		}
 		if size > maxMessage {
-			return fmt.Errorf("read the checkpoint's %s: a message of %d bytes", name, size)
+			return fmt.Errorf("failed to read the checkpoint's %s: oversized message of %d bytes", name, size)
 		}
 		buf = slices.Grow(buf[:0], int(size))[:size]
 		if _, err := io.ReadFull(in, buf); err != nil {
-			return fmt.Errorf("read the checkpoint's %s: %w", name, err)
+			return fmt.Errorf("failed to read the checkpoint's %s: %w", name, err)
 		}
 		if err := f(buf); err != nil {
-			return fmt.Errorf("read the checkpoint's %s: %w", name, err)
+			return fmt.Errorf("failed to read the checkpoint's %s: %w", name, err)
 		}
 	}
 }
 
-// fields calls f for each field of a protobuf message: with its number, and its value, or its content.
+// fields calls f for each field of a protobuf message, with its number and its varint value or content.
 func fields(b []byte, f func(number int, v uint64, content []byte) error) error {
 	take := func() (v uint64) {
 		v, n := binary.Uvarint(b)
@@ -84,7 +84,7 @@ func fields(b []byte, f func(number int, v uint64, content []byte) error) error 
 			return fmt.Errorf("%w: a field of type %d", ErrProtocol, tag&7)
 		}
 		if size > uint64(len(b)) {
-			return fmt.Errorf("%w: a message was cut off", ErrProtocol)
+			return fmt.Errorf("%w: truncated message", ErrProtocol)
 		}
 		content, b = b[:size], b[size:]
 		if err := f(int(tag>>3), v, content); err != nil {
@@ -94,13 +94,13 @@ func fields(b []byte, f func(number int, v uint64, content []byte) error) error 
 	return nil
 }
 
-// values returns the numbers in a message, by field; the last one of each counts.
+// values returns the varint fields of a message by number. The last value of a repeated field wins.
 func values(b []byte) (map[int]uint64, error) {
 	m := map[int]uint64{}
 	return m, fields(b, func(number int, v uint64, _ []byte) error { m[number] = v; return nil })
 }
 
-// readPagemap returns the pages file of a space, and what its list says in the end of each page.
+// readPagemap returns the number of a space's pages file and the final location of each page.
 func readPagemap(dir *os.Root, name string) (number uint32, runs []run, err error) {
 	at, first := uint64(0), true
 	err = readImage(dir, name, func(message []byte) error {
@@ -121,10 +121,10 @@ func readPagemap(dir *os.Root, name string) (number uint32, runs []run, err erro
 			return err
 		}
 		if n == 0 || n > maxPlace || at+n > maxPlace || page > maxPage || flags&pePresent == 0 {
-			return errors.Join(err, fmt.Errorf("%w: %d pages from page %#x on with flags %#x", ErrProtocol, n, page, flags))
+			return errors.Join(err, fmt.Errorf("%w: %d pages starting at page %#x with flags %#x", ErrProtocol, n, page, flags))
 		}
 		if last := len(runs) - 1; last >= 0 && runs[last].page == page {
-			runs = runs[:last] // it was listed only to pass over a place
+			runs = runs[:last] // it only skipped an unused slot
 		}
 		runs = append(runs, run{page, uint32(n), uint32(at), byte(flags)})
 		at += n
@@ -133,7 +133,7 @@ func readPagemap(dir *os.Root, name string) (number uint32, runs []run, err erro
 	return number, runs, err
 }
 
-// process is what a checkpoint says of a process's memory.
+// process describes the memory of a process in a checkpoint.
 type process struct {
 	pid, parent int
 	threads     []uint64
@@ -205,7 +205,7 @@ func (p *process) readMaps(dir *os.Root) error {
 	})
 }
 
-// rseq returns the pages in which CRIU itself leaves something for the threads, after it has restored them.
+// rseq returns the pages with the threads' rseq areas, which CRIU itself writes after it has restored the memory.
 func (p *process) rseq(dir *os.Root) (map[uint64]bool, error) {
 	pages := map[uint64]bool{}
 	take := func(_ int, _ uint64, content []byte) error {
@@ -242,7 +242,7 @@ func within(field int, f func(int, uint64, []byte) error) func(int, uint64, []by
 	}
 }
 
-// What a mapping is, in a checkpoint.
+// Status, protection and flag bits of a mapping in a checkpoint.
 const (
 	vmaRegular  = 1 << 0
 	vmaHeap     = 1 << 5
@@ -254,7 +254,7 @@ const (
 	mapHuge     = 1 << 18
 )
 
-// writable says that a mapping can be written from outside once it is restored, and is nothing special.
+// writable reports whether a is an ordinary private mapping that can be written from outside after the restore.
 func (a area) writable() bool {
 	return a.status&vmaRegular != 0 && a.status&(vmaFile|vmaAnon) != 0 && a.status&^(vmaRegular|vmaHeap|vmaFile|vmaAnon) == 0 &&
 		a.prot&protWrite != 0 && a.flags&mapPrivate != 0 && a.flags&(mapGrowDown|mapHuge) == 0

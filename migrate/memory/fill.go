@@ -11,18 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fillShare is how many pages one thread fills with one call, which takes 1024 runs at most.
+// batchPages is how many pages one process_vm_writev call writes. The call accepts at most 1024 ranges.
 const fillShare = 2 << 8
 
-// workers is how many threads work beside a CRIU that restores: it needs processors, too.
+// workers returns how many threads may run concurrently with a restoring CRIU, which also needs CPUs.
 func workers() int { return max(1, runtime.NumCPU()/2) }
 
-// Fill writes what Split has kept from CRIU into the restored processes, none of which may run before it returns. It calls
-// ending when no more than one share is left for each thread, a few milliseconds before that.
+// Fill writes the pages that Split removed into the restored processes, which must not run before it returns. It calls
+// ending a few milliseconds before it is done, when each thread has at most one batch left.
 func (Filler) Fill(ctx context.Context, images string, pids []int, ending func() error) error {
 	dir, err := os.OpenRoot(images)
 	if err != nil {
-		return fmt.Errorf("fill memory: %w", err)
+		return fmt.Errorf("failed to fill memory: %w", err)
 	}
 	defer dir.Close()
 	plans, err := planned(dir)
@@ -36,7 +36,7 @@ func (Filler) Fill(ctx context.Context, images string, pids []int, ending func()
 		}
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(runtime.NumCPU()) // CRIU has little left to do, and comes first
+	group.SetLimit(runtime.NumCPU()) // CRIU has little left to do, and has priority
 	for _, pid := range plans {
 		if err = fillProcess(ctx, group, dir, pid, here[pid]); err != nil {
 			break
@@ -46,7 +46,7 @@ func (Filler) Fill(ctx context.Context, images string, pids []int, ending func()
 		err = ending()
 	}
 	if err := errors.Join(err, group.Wait()); err != nil {
-		return fmt.Errorf("fill memory: %w", err)
+		return fmt.Errorf("failed to fill memory: %w", err)
 	}
 	return filled(dir)
 }
@@ -75,7 +75,7 @@ func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, insid
 	return nil
 }
 
-// shares divides runs, long ones too, into parts of fillShare pages.
+// batches divides runs into batches of batchPages pages, splitting long runs.
 func shares(fill []run) (all [][]run) {
 	room := uint32(0)
 	for _, r := range fill {
@@ -92,20 +92,20 @@ func shares(fill []run) (all [][]run) {
 	return all
 }
 
-// fillRuns writes a share into a process, straight from the file's cache. Only the kernel reads the mapping, so that a file that is too
-// short is an error and no signal.
+// fillRuns writes a batch into a process directly from the page cache. Only the kernel reads the mapping, so a short
+// file causes an error instead of SIGBUS.
 func fillRuns(in *os.File, pid int, fill []run) error {
 	first, end := int64(fill[0].at), int64(0)
 	for _, r := range fill {
 		first, end = min(first, int64(r.at)), max(end, int64(r.at)+int64(r.n))
 	}
 	flags := unix.MAP_SHARED
-	if end-first < 2*fillShare { // else most of it is not ours
+	if end-first < 2*fillShare { // otherwise most of the range belongs to other batches
 		flags |= unix.MAP_POPULATE
 	}
 	file, err := unix.Mmap(int(in.Fd()), first*PageSize, int(end-first)*PageSize, unix.PROT_READ, flags)
 	if err != nil {
-		return fmt.Errorf("map the pages of process %d: %w", pid, err)
+		return fmt.Errorf("failed to map the pages of process %d: %w", pid, err)
 	}
 	defer func() { _ = unix.Munmap(file) }()
 	local, remote, size := make([]unix.Iovec, len(fill)), make([]unix.RemoteIovec, len(fill)), 0
@@ -117,10 +117,10 @@ func fillRuns(in *os.File, pid int, fill []run) error {
 	}
 	got, err := unix.ProcessVMWritev(pid, local, remote, 0)
 	if err != nil {
-		return fmt.Errorf("write into process %d: %w", pid, err)
+		return fmt.Errorf("failed to write into process %d: %w", pid, err)
 	}
 	if got != size {
-		return fmt.Errorf("write into process %d: %d of %d bytes at %#x", pid, got, size, remote[0].Base)
+		return fmt.Errorf("failed to write into process %d: wrote %d of %d bytes at %#x", pid, got, size, remote[0].Base)
 	}
 	return nil
 }

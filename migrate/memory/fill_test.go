@@ -21,7 +21,7 @@ func writeImage(t *testing.T, dir, name string, messages ...[]byte) {
 	must(t, os.WriteFile(filepath.Join(dir, name), b, 0o644))
 }
 
-// message makes a message out of numbers and their values.
+// message builds a protobuf message from field numbers and values.
 func message(numbers ...uint64) (b []byte) {
 	for i := 0; i < len(numbers); i += 2 {
 		b = field(b, int(numbers[i]), numbers[i+1])
@@ -39,7 +39,7 @@ func mapped(first, n, prot, flags, status uint64) []byte {
 	return message(1, first*PageSize, 2, (first+n)*PageSize, 3, 0, 4, 0, 5, prot, 6, flags, 7, status, 8, 1)
 }
 
-// checkpoint makes what the store and CRIU make of two processes, the second one forked from the first.
+// checkpoint builds the images of two processes, the second forked from the first.
 func checkpoint(t *testing.T) (dir string, c content) {
 	t.Helper()
 	parent, child := ProcessSpace(1), ProcessSpace(2)
@@ -55,7 +55,7 @@ func checkpoint(t *testing.T) (dir string, c content) {
 	s.Begin(&wire, false)
 	must(t, c.round(s))
 	must(t, store.Receive(&wire, false))
-	c[parent][203], c[parent][301] = page(3), page(4) // new ones move others; 203 is divisible by 7
+	c[parent][203], c[parent][301] = page(3), page(4) // new pages shift others; 203 is divisible by 7
 	delete(c[parent], 150)
 	s.Begin(&wire, true)
 	_, err := serve(t, c, s)
@@ -70,7 +70,7 @@ func checkpoint(t *testing.T) (dir string, c content) {
 		}
 		writeImage(t, dir, fmt.Sprintf("mm-%d.img", pid), b)
 	}
-	writeImage(t, dir, "pstree.img", message(1, 1, 2, 0, 5, 1), message(1, 2, 2, 1, 5, 2), message(1, 3, 2, 1, 5, 3)) // 3 has ended
+	writeImage(t, dir, "pstree.img", message(1, 1, 2, 0, 5, 1), message(1, 2, 2, 1, 5, 2), message(1, 3, 2, 1, 5, 3)) // 3 has exited
 	maps(1, mapped(200, 200, 3, mapPrivate, anon), mapped(400, 100, 1, mapPrivate, anon),
 		mapped(500, 100, 3, mapPrivate|mapGrowDown, anon), mapped(600, 100, 3, mapPrivate, vmaRegular|vmaFile))
 	maps(2, mapped(200, 300, 3, mapPrivate, anon), mapped(500, 200, 3, mapPrivate, anon|1<<13))
@@ -80,11 +80,10 @@ func checkpoint(t *testing.T) (dir string, c content) {
 	return dir, c
 }
 
-// What CRIU restores and what Fill writes are together what was dumped; Fill has only what can be written from outside,
-// and nothing that CRIU restores in a way of its own.
+// CRIU and Fill together restore exactly what was dumped. Fill gets only the pages that can be written from outside.
 func TestSplit(t *testing.T) {
 	dir, c := checkpoint(t)
-	for range 2 { // it may be repeated
+	for range 2 { // Split is idempotent
 		must(t, Filler{}.Split(dir))
 	}
 	if whole, err := (Filler{}).Whole(dir); err != nil || whole {
@@ -134,7 +133,7 @@ func TestSplit(t *testing.T) {
 	}
 }
 
-// TestFill writes into a process, a copy of this test, which has memory and waits.
+// TestFill writes into a waiting child process, a copy of this test.
 func TestFill(t *testing.T) {
 	if os.Getenv("FILL_ME") != "" {
 		hold := make([]byte, 600*PageSize)
@@ -174,7 +173,7 @@ func TestFill(t *testing.T) {
 	}
 	must(t, writePlan(root, cmd.Process.Pid, 1, fill))
 	must(t, root.WriteFile(unfilledName, nil, 0o600))
-	if err := (Filler{}).Fill(t.Context(), dir, []int{os.Getpid()}, func() error { t.Error("what has failed is said to be nearly done"); return nil }); err == nil {
+	if err := (Filler{}).Fill(t.Context(), dir, []int{os.Getpid()}, func() error { t.Error("ending was called after a failure"); return nil }); err == nil {
 		t.Error("filled a process that is not there")
 	}
 	must(t, Filler{}.Fill(t.Context(), dir, []int{cmd.Process.Pid}, func() error { return nil }))
@@ -193,7 +192,7 @@ func TestFill(t *testing.T) {
 		n += k
 	}
 	if !bytes.Equal(got, want) {
-		t.Error("the process has other memory than it was filled with")
+		t.Error("the process's memory differs from what was written")
 	}
 	must(t, cmd.Wait())
 }

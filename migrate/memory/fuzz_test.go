@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// FuzzPass gives the store for memory two passes of anything: it takes no more room than it was allowed.
+// FuzzPass checks that a Store uses no more disk space than it has charged.
 func FuzzPass(f *testing.F) {
 	one, two := ProcessSpace(1), ProcessSpace(2)
 	for _, rows := range [][]record{
@@ -42,7 +42,7 @@ func FuzzPass(f *testing.F) {
 		defer s.Close()
 		if s.Receive(bytes.NewReader(first), false) == nil {
 			if s.Receive(bytes.NewReader(last), true) == nil && s.Receive(bytes.NewReader(first), false) == nil {
-				t.Error("it takes a pass after the last one")
+				t.Error("a pass after the last one was accepted")
 			}
 		}
 		entries, err := os.ReadDir(dir)
@@ -59,7 +59,7 @@ func FuzzPass(f *testing.F) {
 	})
 }
 
-// FuzzAnswer gives a copy that lacks memory any answer.
+// FuzzReply delivers arbitrary replies to a Lazy.
 func FuzzAnswer(f *testing.F) {
 	ask := Want{ProcessSpace(1), 16, 2}
 	for _, r := range []record{{what: recZero, n: 2, space: ask.Space, page: 16}, {what: recHave, n: 2, space: ask.Space, page: 16}, {what: recData, n: 2, space: ask.Space, page: 16}} {
@@ -74,12 +74,12 @@ func FuzzAnswer(f *testing.F) {
 		l := &Lazy{LazyNeeds: LazyNeeds{Store: s, Patience: time.Hour}, data: make([]byte, maxWant*PageSize), silence: time.NewTimer(time.Hour)}
 		l.change = sync.NewCond(&l.mu)
 		if l.Take(answer) == nil {
-			t.Error("an answer without a question was taken")
+			t.Error("a reply without a request was accepted")
 		}
 	})
 }
 
-// FuzzCheckpoint reads anything as the images of a process, of which the memory is to be restored from outside or later.
+// FuzzCheckpoint gives arbitrary images to Filler and Lazy.
 func FuzzCheckpoint(f *testing.F) {
 	image := func(messages ...[]byte) []byte {
 		dir := f.TempDir()

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// GuardProcess is a Guard in a process of its own: as long as it lives, nothing that is missing reads as zeros, and it ends the
-// container when the other end of its socket is closed without a word.
+// GuardProcess implements Guard with a separate process. While it lives, missing pages cannot read as zeros. It kills
+// the container if its socket closes without a release.
 type GuardProcess struct {
 	mu       sync.Mutex
 	conn     *net.UnixConn
@@ -23,7 +23,7 @@ type GuardProcess struct {
 	released bool
 }
 
-// What a guard is told: here is a descriptor, or that it is not needed any more.
+// Messages to the guard: hold the attached descriptor, or exit.
 const (
 	guardHold    = 'h'
 	guardRelease = 'r'
@@ -32,11 +32,11 @@ const (
 // guardFD is the guard's end of the socket.
 const guardFD = 3
 
-// StartGuard runs a command that calls Watch.
+// StartGuard starts a command that must call RunGuard.
 func StartGuard(name string, args ...string) (*GuardProcess, error) {
 	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("start the guard of a container's memory: %w", err)
+		return nil, fmt.Errorf("failed to start the memory guard: %w", err)
 	}
 	theirs := os.NewFile(uintptr(fds[1]), "guard")
 	defer theirs.Close()
@@ -46,15 +46,15 @@ func StartGuard(name string, args ...string) (*GuardProcess, error) {
 	}
 	cmd := exec.Command(name, args...)
 	cmd.ExtraFiles = []*os.File{theirs}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // what is sent to the agent's terminal or group does not meet it
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // signals to the agent's terminal or group must not reach it
 	if err := cmd.Start(); err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("start the guard of a container's memory: %w", err)
+		return nil, fmt.Errorf("failed to start the memory guard: %w", err)
 	}
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", cmd.Process.Pid), []byte("-1000"), 0) // without the right to it only less safe
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", cmd.Process.Pid), []byte("-1000"), 0) // best effort
 	g := &GuardProcess{conn: conn, lost: make(chan struct{})}
 	go func() {
-		_ = cmd.Wait() // its end says it all
+		_ = cmd.Wait() // only the exit matters
 		close(g.lost)
 	}()
 	return g, nil
@@ -65,15 +65,15 @@ func unixConn(fd int) (*net.UnixConn, error) {
 	defer f.Close()
 	c, err := net.FileConn(f)
 	if err != nil {
-		return nil, fmt.Errorf("use a socket: %w", err)
+		return nil, fmt.Errorf("failed to open the guard's socket: %w", err)
 	}
 	return c.(*net.UnixConn), nil
 }
 
-// Hold implements Guard. What lies in the socket is held too: no answer is waited for.
+// Hold implements Guard. It waits for no reply, because a descriptor in the socket's queue is held too.
 func (g *GuardProcess) Hold(fd int) error {
 	if _, _, err := g.conn.WriteMsgUnix([]byte{guardHold}, unix.UnixRights(fd), nil); err != nil {
-		return fmt.Errorf("give a descriptor to the guard: %w", err)
+		return fmt.Errorf("failed to pass a descriptor to the memory guard: %w", err)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func (g *GuardProcess) Release() error {
 	}
 	g.released = true
 	_, err := g.conn.Write([]byte{guardRelease})
-	if errors.Is(err, unix.EPIPE) { // it has ended
+	if errors.Is(err, unix.EPIPE) { // the guard has exited
 		err = nil
 	}
 	return errors.Join(err, g.conn.Close())
@@ -96,8 +96,9 @@ func (g *GuardProcess) Release() error {
 // Lost implements Guard.
 func (g *GuardProcess) Lost() <-chan struct{} { return g.lost }
 
-// Watch is the guard. It returns when it is not needed any more, or calls end when who needed it has died; end must return
-// only when the container's processes have ended. If those that it was given have ended before, what runs now is not its business.
+// RunGuard is the main loop of the guard process. It returns after a release. If the agent dies first, it calls end,
+// which must not return before the container's processes have exited. It skips end if all guarded processes have
+// already exited, because the container may have been restarted.
 func Watch(end func() error) error {
 	conn, err := unixConn(guardFD)
 	if err != nil {
@@ -112,7 +113,7 @@ func Watch(end func() error) error {
 		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {
-				err = fmt.Errorf("listen to the agent: %w", err)
+				err = fmt.Errorf("failed to read from the agent: %w", err)
 			}
 			if held = drop(held); len(held) == 0 {
 				return err
@@ -134,7 +135,7 @@ func Watch(end func() error) error {
 	}
 }
 
-// drop closes the descriptors of memory that is no more.
+// closeExited closes the descriptors of processes that have exited, and returns the others.
 func drop(held []int) (kept []int) {
 	for _, fd := range held {
 		if ended(fd) {
@@ -146,10 +147,11 @@ func drop(held []int) (kept []int) {
 	return kept
 }
 
-// askedAt is where ended asks: within what a process can have on every host, so above vm.mmap_min_addr.
+// probeAddress is a valid user address on every host, above vm.mmap_min_addr.
 const askedAt = 1 << 30
 
-// ended says that the process of a userfaultfd has ended, by a request that can do nothing: to allow writing, which nobody forbids.
+// exited reports whether the process of a userfaultfd has exited. It probes by removing write protection, which is
+// never set.
 func ended(fd int) bool {
 	arg := struct{ start, size, mode uint64 }{askedAt, PageSize, 0}
 	_, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), uffdProtect, uintptr(unsafe.Pointer(&arg)))

@@ -11,8 +11,8 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Kept is the memory that processes had when they left this host. When they come back, only what differs is sent: the
-// host that they come from is told the hash of every page.
+// Cache holds the memory that a container had when it left this host. When the container returns, the source receives
+// the hash of every cached page and sends only the differences.
 type Kept struct {
 	store *Store
 	send  *Sender
@@ -20,17 +20,17 @@ type Kept struct {
 	bytes int64
 }
 
-// Keep reads the memory of processes that stand still into a folder, which is new and must be removed after an error. It
-// takes at most limit bytes. Round is one over the memory.
+// NewCache stores the memory of frozen processes, which round reads, in the new directory dir. It fails if that takes
+// more than limit bytes. The caller must remove dir after an error.
 func Keep(dir string, limit int64, round func(Visit) error) (*Kept, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("keep memory: %w", err)
+		return nil, fmt.Errorf("failed to store memory: %w", err)
 	}
 	k := &Kept{send: NewSender(), dir: dir}
 	var err error
 	k.store, err = Open(dir, func(bytes int64) error {
 		if k.bytes += bytes; k.bytes > limit {
-			return errors.New("keep memory: it is more than may be kept")
+			return errors.New("the memory exceeds the cache's size limit")
 		}
 		return nil
 	})
@@ -41,7 +41,7 @@ func Keep(dir string, limit int64, round func(Visit) error) (*Kept, error) {
 	received := make(chan error, 1)
 	go func() {
 		err := k.store.Receive(in, false)
-		in.CloseWithError(err) // whoever reads is told at once
+		in.CloseWithError(err) // unblocks the writer
 		received <- err
 	}()
 	k.send.Begin(out, false)
@@ -53,13 +53,13 @@ func Keep(dir string, limit int64, round func(Visit) error) (*Kept, error) {
 	return k, nil
 }
 
-// Bytes is what it takes on disk.
+// Bytes returns the size on disk.
 func (k *Kept) Bytes() int64 { return k.bytes }
 
-// Drop deletes it.
+// Drop deletes the cache.
 func (k *Kept) Drop() error { return errors.Join(k.store.Close(), os.RemoveAll(k.dir)) }
 
-// Resume returns a store in another folder that has what was kept; nothing is left of it where it was.
+// Resume moves the cached pages into the images directory and returns a Store for them. It always deletes the cache.
 func (k *Kept) Resume(images string, charge func(bytes int64) error) (*Store, error) {
 	defer func() { _ = k.Drop() }()
 	if err := charge(k.bytes); err != nil {
@@ -73,15 +73,15 @@ func (k *Kept) Resume(images string, charge func(bytes int64) error) (*Store, er
 		name := fmt.Sprintf("pages-%d.img", f.number)
 		file := filepath.Join(images, name)
 		if err := errors.Join(os.Rename(filepath.Join(k.dir, name), file), os.Chmod(file, 0o644)); err != nil {
-			return nil, errors.Join(fmt.Errorf("take up kept memory: %w", err), s.Close())
+			return nil, errors.Join(fmt.Errorf("failed to reuse cached memory: %w", err), s.Close())
 		}
 	}
 	s.files = k.store.files
 	return s, nil
 }
 
-// Hashes writes the hash of every page that is kept, for Learn: the seed of the hashes, then runs of neighbouring pages,
-// each with its space, its first page, its length and the hashes.
+// Hashes writes the hash of every cached page, for Sender.LoadHashes. The format is the seed, followed by runs of
+// consecutive pages. A run has a space, a first page, a length and the hashes.
 func (k *Kept) Hashes(w io.Writer) error {
 	b := binary.LittleEndian.AppendUint64(nil, k.send.seed)
 	var err error
@@ -112,19 +112,19 @@ func (k *Kept) Hashes(w io.Writer) error {
 		flush()
 	}
 	if err != nil {
-		return fmt.Errorf("offer kept memory: %w", err)
+		return fmt.Errorf("failed to send the hashes of cached memory: %w", err)
 	}
 	return nil
 }
 
-// maxLearned bounds the pages that a peer may claim to have: their hashes take memory here.
+// maxCachedPages limits the pages that a peer may claim to have, because their hashes take memory here.
 const maxLearned = 1 << 28
 
-// Learn reads what the target has kept, before anything was sent.
+// LoadHashes reads the hashes of the target's cached memory. Call it before the first pass.
 func (s *Sender) Learn(r io.Reader) error {
 	var seed uint64
 	if err := binary.Read(r, binary.LittleEndian, &seed); err != nil {
-		return fmt.Errorf("learn what memory was kept: %w", err)
+		return fmt.Errorf("failed to read the hashes of cached memory: %w", err)
 	}
 	s.seed = seed
 	s.zero = s.hash(make([]byte, PageSize))
@@ -147,7 +147,7 @@ func (s *Sender) Learn(r io.Reader) error {
 			err = binary.Read(r, binary.LittleEndian, hashes)
 		}
 		if err != nil {
-			return fmt.Errorf("learn what memory was kept: %w", err)
+			return fmt.Errorf("failed to read the hashes of cached memory: %w", err)
 		}
 		if s.known[space] == nil {
 			s.known[space] = newTable[xxh3.Uint128]()

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Memory that comes back costs what has changed and the hashes, whatever has come and gone meanwhile.
+// A return transfers only the hashes and the changed pages.
 func TestMemoryThatComesBack(t *testing.T) {
 	c := content{ProcessSpace(1): {}, ProcessSpace(5): {}, SharedSpace(9): {}}
 	for space := range c {
@@ -42,7 +42,7 @@ func TestMemoryThatComesBack(t *testing.T) {
 	must(t, err)
 	defer store.Close()
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the folder is still there: %v", err)
+		t.Errorf("the directory still exists: %v", err)
 	}
 	var wire bytes.Buffer
 	s.Begin(&wire, false)
@@ -76,7 +76,7 @@ func TestKeptMemoryIsBounded(t *testing.T) {
 		c[ProcessSpace(1)][i] = page(byte(i), 1)
 	}
 	if _, err := Keep(filepath.Join(t.TempDir(), "kept"), 100*PageSize, c.visit); err == nil {
-		t.Error("1000 pages were kept where 100 may be")
+		t.Error("1000 pages were cached with a limit of 100")
 	}
 }
 
@@ -88,7 +88,7 @@ func TestHostileHashes(t *testing.T) {
 		"cut off in the pages": append(make([]byte, 8), append([]byte{1, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0}, make([]byte, 17)...)...),
 	} {
 		if err := NewSender().Learn(bytes.NewReader(b)); err == nil {
-			t.Errorf("%s: was taken", name)
+			t.Errorf("%s: accepted", name)
 		}
 	}
 }

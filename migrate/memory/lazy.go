@@ -12,84 +12,84 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lazy brings memory into processes that run already (post-copy). CRIU restores them without their anonymous memory, and hands
-// over a userfaultfd for each. What a process touches is asked for at once, everything else afterwards; what has not changed
-// since the rounds is taken from the store.
+// Lazy fetches memory for processes that already run (post-copy). CRIU restores them without their anonymous memory and
+// passes a userfaultfd for each. Lazy requests a page at once when a process touches it, and all other pages
+// afterwards. Pages that are unchanged since the rounds come from the Store.
 //
-// The rule for callers: once the descriptors are closed, what is missing reads as zeros. So the processes must have ended
-// before Close is called, unless Rest has returned nil. A Guard sees to that if this process dies.
+// Once the descriptors are closed, missing pages read as zeros. The processes must therefore have exited before Close,
+// unless FetchAll has returned nil. A Guard enforces this if this process dies.
 type Lazy struct {
 	LazyNeeds
 	images *os.Root
 	listen *lazySocket
-	data   []byte // of an answer
+	data   []byte // buffer for one reply
 
 	mu      sync.Mutex
 	change  *sync.Cond
-	lacks   map[Space]missing // of processes that CRIU has not handed over yet
+	lacks   map[Space]missing // for processes that CRIU has not passed yet
 	procs   []*lazyProcess
-	rest    []stretch // what is asked for in the background, in this order
-	resting bool      // that has begun
-	handed  bool      // CRIU hands over no more processes
-	whole   bool      // all of it is there
+	rest    []stretch // queue of background requests
+	resting bool      // background fetching has started
+	handed  bool      // CRIU has passed all processes
+	whole   bool      // all pages are present
 	urgent  []Want
-	asked   map[Want]bool // of the urgent ones, without an answer
-	open    []Want        // questions without an answer
-	twice   []Want        // those that were asked again: a second answer may come
-	limit   int           // processes, at which those that have ended are looked for
+	asked   map[Want]bool // unanswered urgent requests
+	open    []Want        // unanswered requests
+	twice   []Want        // repeated requests, which may get a second reply
+	limit   int           // number of processes at which sweep runs
 	closed  bool
 	failed  error
-	silence *time.Timer // of the source, while a question is open
-	taking  sync.Mutex  // an answer: two connections may bring them
+	silence *time.Timer // runs while a request is unanswered
+	taking  sync.Mutex  // serializes replies, which may come from two connections
 }
 
-// LazyNeeds is what a Lazy works with.
+// LazyConfig configures a Lazy.
 type LazyNeeds struct {
-	Store *Store // what came in the rounds
+	Store *Store // pages from the rounds
 	Guard Guard
-	Ask   func(question []byte) // sends a question, if it can; its answer is for Take
-	Fail  func(error)           // called once if it cannot go on; the processes must end then
-	// Patience is how long the source may leave all questions without an answer.
+	Ask   func(question []byte) // sends a request, best effort; pass the reply to Deliver
+	Fail  func(error)           // called once on failure; must kill the processes
+	// Timeout is how long the source may take to answer any open request.
 	Patience time.Duration
 }
 
-// Guard holds the descriptors too, and ends the processes if this process dies before Release.
+// Guard holds duplicates of the descriptors, and kills the processes if this process dies before Release.
 type Guard interface {
 	Hold(fd int) error
 	Release() error
-	// Lost is closed when it has ended by itself.
+	// Lost is closed when the guard exits.
 	Lost() <-chan struct{}
 }
 
-// stretch is neighbouring pages of a process.
+// pageRange is a range of pages of one process.
 type stretch struct {
 	space   Space
 	page, n uint64
 }
 
-// lazyProcess is memory that is not complete.
+// lazyProcess is a process with incomplete memory.
 type lazyProcess struct {
 	*uffd
 	space Space
 	lacks missing
-	child bool // forked here
+	child bool // forked after the restore
 }
 
-// While a question for the background waits for its answer, so does whoever needs a page at once: they are few.
+// An urgent request waits behind the open background requests, so maxOpen is small.
 const (
 	maxOpen   = 3
-	readAhead = 8 // pages that are asked for with one that is needed at once
+	readAhead = 8 // pages requested per fault
 	busyTime  = 100 * time.Microsecond
 )
 
-// Begin waits for a restore from the images folder.
+// StartLazy starts to listen for a restore from the images directory.
 func Begin(images string, needs LazyNeeds) (l *Lazy, err error) {
 	l = &Lazy{LazyNeeds: needs, lacks: map[Space]missing{}, asked: map[Want]bool{}, limit: 64, data: make([]byte, maxWant*PageSize)}
 	l.change = sync.NewCond(&l.mu)
-	l.silence = time.AfterFunc(l.Patience, func() { l.Lose(fmt.Errorf("no memory has come for %s", l.Patience)) })
+	l.silence = time.AfterFunc(l.Patience, func() { l.Lose(fmt.Errorf("the source has sent no pages for %s", l.Patience)) })
 	l.silence.Stop()
 	if l.images, err = os.OpenRoot(images); err != nil {
-		return nil, fmt.Errorf("bring memory later: %w", err)
+		return nil, fmt.Errorf("failed to start post-copy: %w", err)
 	}
 	if err = l.plan(); err == nil {
 		err = l.images.WriteFile(unfilledName, nil, 0o600)
@@ -98,18 +98,18 @@ func Begin(images string, needs LazyNeeds) (l *Lazy, err error) {
 		l.listen, err = listenLazy(l.images)
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("bring memory later: %w", err), l.images.Close())
+		return nil, errors.Join(fmt.Errorf("failed to start post-copy: %w", err), l.images.Close())
 	}
 	go l.asking()
 	go l.accept()
 	go func() {
 		<-l.Guard.Lost()
-		l.Lose(errors.New("the guard of its memory has ended"))
+		l.Lose(errors.New("the memory guard has exited"))
 	}()
 	return l, nil
 }
 
-// accept takes the processes over from CRIU.
+// accept receives the processes from CRIU.
 func (l *Lazy) accept() {
 	err := l.listen.take(func(pid, fd int) error {
 		if err := l.Guard.Hold(fd); err != nil {
@@ -130,7 +130,7 @@ func (l *Lazy) accept() {
 		return nil
 	})
 	if err != nil {
-		l.Lose(fmt.Errorf("take processes over from criu: %w", err))
+		l.Lose(fmt.Errorf("failed to receive processes from criu: %w", err))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -138,18 +138,18 @@ func (l *Lazy) accept() {
 	l.change.Broadcast()
 }
 
-// add begins to look after a process; the lock is held.
+// add starts to handle the events of a process. The caller holds l.mu.
 func (l *Lazy) add(p *lazyProcess) {
 	l.procs = append(l.procs, p)
 	go func() {
 		err := p.events(func() func() { l.mu.Lock(); return l.mu.Unlock }, func(e event) error { return l.happened(p, e) })
 		if err != nil {
-			l.Lose(fmt.Errorf("look after restored memory: %w", err))
+			l.Lose(fmt.Errorf("failed to handle userfaultfd events: %w", err))
 		}
 	}()
 }
 
-// happened follows what happens to the memory of a process; the lock is held.
+// handleEvent handles one userfaultfd event. The caller holds l.mu.
 func (l *Lazy) happened(p *lazyProcess, e event) error {
 	if l.closed {
 		if e.kind == eventFork {
@@ -162,7 +162,7 @@ func (l *Lazy) happened(p *lazyProcess, e event) error {
 		l.touched(p, e.address/PageSize)
 	case eventFork:
 		if err := l.Guard.Hold(e.child); err != nil {
-			return err // its descriptor stays open, so that the child waits
+			return err // the descriptor stays open, so that the child blocks
 		}
 		u, err := newUffd(e.child)
 		if err != nil {
@@ -178,7 +178,7 @@ func (l *Lazy) happened(p *lazyProcess, e event) error {
 	return nil
 }
 
-// sweep forgets processes that have ended: a container may fork very often. The lock is held.
+// sweep drops processes that have exited, because a container may fork very often. The caller holds l.mu.
 func (l *Lazy) sweep() {
 	if len(l.procs) < l.limit {
 		return
@@ -187,13 +187,14 @@ func (l *Lazy) sweep() {
 		if !ended(p.fd) {
 			return false
 		}
-		go p.close() // waits for who reads its events, and that one for the lock
+		go p.close() // close waits for the event reader, which waits for l.mu
 		return true
 	})
 	l.limit = 2*len(l.procs) + 64
 }
 
-// touched asks for a page that somebody waits for; the lock is held. One that the process never had is made of zeros.
+// handleFault requests a page that a process waits for. A page that it never had is filled with zeros. The caller holds
+// l.mu.
 func (l *Lazy) touched(p *lazyProcess, page uint64) {
 	if g, lacks := p.lacks.find(page); lacks {
 		w := Want{p.space, g.origin, uint32(min(g.n, readAhead))}
@@ -207,7 +208,7 @@ func (l *Lazy) touched(p *lazyProcess, page uint64) {
 	switch err := p.zero(page * PageSize); {
 	case errors.Is(err, unix.EEXIST):
 		_ = p.wake(page * PageSize)
-	case errors.Is(err, errBusy): // the event that says what has changed comes next, and then the page may be another one
+	case errors.Is(err, errBusy): // the mappings are changing; retry after that event
 		time.AfterFunc(busyTime, func() {
 			l.mu.Lock()
 			defer l.mu.Unlock()
@@ -218,7 +219,7 @@ func (l *Lazy) touched(p *lazyProcess, page uint64) {
 	}
 }
 
-// asking sends questions, the urgent ones first.
+// sendRequests sends requests, urgent ones first.
 func (l *Lazy) asking() {
 	for {
 		l.mu.Lock()
@@ -239,7 +240,7 @@ func (l *Lazy) asking() {
 	}
 }
 
-// Again asks once more what has no answer: there is a new connection to the source. It may be answered twice.
+// Resend repeats all unanswered requests after a reconnection. They may be answered twice.
 func (l *Lazy) Again() {
 	l.mu.Lock()
 	open := slices.Clone(l.open)
@@ -250,10 +251,10 @@ func (l *Lazy) Again() {
 	}
 }
 
-// over says that nothing more is to be done; the lock is held.
+// done reports whether fetching has ended. The caller holds l.mu.
 func (l *Lazy) over() bool { return l.closed || l.whole || l.failed != nil }
 
-// next takes the next question; the lock is held.
+// next dequeues the next request. The caller holds l.mu.
 func (l *Lazy) next() (w Want, ok bool) {
 	if len(l.urgent) > 0 {
 		w, l.urgent = l.urgent[0], l.urgent[1:]
@@ -275,21 +276,21 @@ func (l *Lazy) next() (w Want, ok bool) {
 	return Want{}, false
 }
 
-// lacked says whether some process lacks pages of a question; the lock is held.
+// needed reports whether any process lacks a page of w. The caller holds l.mu.
 func (l *Lazy) lacked(w Want) bool {
 	return slices.ContainsFunc(l.procs, func(p *lazyProcess) bool {
 		return p.space == w.Space && len(p.lacks.of(w.Page, w.Page+uint64(w.N))) > 0
 	})
 }
 
-// Err returns why it cannot go on, nil if it can.
+// Err returns why fetching has failed, or nil.
 func (l *Lazy) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.failed
 }
 
-// Lose says that nothing more will come. Nobody who waits for memory is woken.
+// Abort reports that no more pages will arrive. Processes that wait for a page stay blocked.
 func (l *Lazy) Lose(err error) {
 	l.mu.Lock()
 	first := !l.over()
@@ -303,7 +304,8 @@ func (l *Lazy) Lose(err error) {
 	}
 }
 
-// Rest asks for everything else, and returns nil when all of the memory is there. From then on nothing can be lost.
+// FetchAll requests all remaining pages. It returns nil once the memory is complete and no longer depends on the
+// source.
 func (l *Lazy) Rest(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { l.Lose(ctx.Err()) })
 	defer stop()
@@ -317,7 +319,7 @@ func (l *Lazy) Rest(ctx context.Context) error {
 		l.mu.Unlock()
 	}
 	l.Lose(err)
-	return fmt.Errorf("bring the rest of the memory: %w", err)
+	return fmt.Errorf("failed to fetch the remaining memory: %w", err)
 }
 
 // complete waits until nothing is missing.
@@ -333,18 +335,18 @@ func (l *Lazy) complete() error {
 		return l.failed
 	}
 	if len(l.lacks) > 0 {
-		return fmt.Errorf("%w: criu has not handed over %d processes", ErrProtocol, len(l.lacks))
+		return fmt.Errorf("%w: criu did not pass %d processes", ErrProtocol, len(l.lacks))
 	}
 	for _, p := range l.procs {
 		if len(p.lacks) > 0 {
-			return fmt.Errorf("%w: %d runs of pages of space %#x did not come", ErrProtocol, len(p.lacks), uint64(p.space))
+			return fmt.Errorf("%w: %d page runs of space %#x are missing", ErrProtocol, len(p.lacks), uint64(p.space))
 		}
 	}
 	l.whole = true
 	return nil
 }
 
-// Close lets go of the processes: they have ended, or have all of their memory.
+// Close releases the processes. They must have exited or have all of their memory.
 func (l *Lazy) Close() error {
 	l.mu.Lock()
 	was := l.closed
@@ -356,7 +358,7 @@ func (l *Lazy) Close() error {
 		return nil
 	}
 	err := errors.Join(l.listen.close(), l.Guard.Release(), l.images.Close())
-	for _, p := range l.procs { // none is added any more; who reads its events may still wait for the lock
+	for _, p := range l.procs { // procs no longer changes; an event reader may still wait for l.mu
 		err = errors.Join(err, p.close())
 	}
 	return err

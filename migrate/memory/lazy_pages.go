@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxLacking is how many neighbouring pages may be missing: 1 TiB.
+// maxMissing is the longest run of missing pages, 1 TiB.
 const maxLacking = 1 << 28
 
-// plan reads what CRIU has left out of the images of processes.
+// plan reads which pages CRIU has omitted from the images.
 func (l *Lazy) plan() error {
 	entries, err := fs.ReadDir(l.images.FS(), ".")
 	if err != nil {
@@ -41,11 +41,11 @@ func (l *Lazy) plan() error {
 
 func (l *Lazy) planProcess(space Space, name string) error {
 	if !space.valid() {
-		return fmt.Errorf("%w: %s is of no process", ErrProtocol, name)
+		return fmt.Errorf("%w: %s does not belong to a process", ErrProtocol, name)
 	}
 	first, end := true, uint64(0)
 	return readImage(l.images, name, func(message []byte) error {
-		if first { // the head
+		if first { // the header
 			first = false
 			return nil
 		}
@@ -55,7 +55,7 @@ func (l *Lazy) planProcess(space Space, name string) error {
 			return err
 		}
 		if page < end || page > maxPage || n == 0 || n > maxLacking {
-			return fmt.Errorf("%w: %d pages from page %#x on", ErrProtocol, n, page)
+			return fmt.Errorf("%w: %d pages starting at page %#x", ErrProtocol, n, page)
 		}
 		end = page + n
 		l.lacks[space] = append(l.lacks[space], gap{page, n, page})
@@ -64,7 +64,7 @@ func (l *Lazy) planProcess(space Space, name string) error {
 	})
 }
 
-// Take takes an answer.
+// Deliver applies a reply from the source.
 func (l *Lazy) Take(answer []byte) error {
 	w, err := DecodeWant(answer)
 	if err != nil {
@@ -80,14 +80,14 @@ func (l *Lazy) Take(answer []byte) error {
 			err = io.ErrUnexpectedEOF
 		}
 		if err != nil {
-			return fmt.Errorf("%w: an answer does not fit to its question: %w", ErrProtocol, err)
+			return fmt.Errorf("%w: reply does not match its request: %w", ErrProtocol, err)
 		}
 		data := l.data[:r.n*PageSize]
 		if err := l.content(r, in, data); err != nil {
 			return err
 		}
 		if err := l.bring(r, data); err != nil {
-			return fmt.Errorf("bring memory into a process: %w", err)
+			return fmt.Errorf("failed to write pages into a process: %w", err)
 		}
 		next += uint64(r.n)
 	}
@@ -100,7 +100,7 @@ func (l *Lazy) Take(answer []byte) error {
 		l.twice = slices.Delete(l.twice, i, i+1)
 		return nil
 	} else {
-		return fmt.Errorf("%w: an answer without a question", ErrProtocol)
+		return fmt.Errorf("%w: reply without a request", ErrProtocol)
 	}
 	if l.silence.Stop(); len(l.open) > 0 && !l.over() {
 		l.silence.Reset(l.Patience)
@@ -109,7 +109,7 @@ func (l *Lazy) Take(answer []byte) error {
 	return nil
 }
 
-// content is what a record brings.
+// content reads the page contents of a record into data.
 func (l *Lazy) content(r record, in io.Reader, data []byte) error {
 	switch r.what {
 	case recData:
@@ -124,7 +124,7 @@ func (l *Lazy) content(r record, in io.Reader, data []byte) error {
 	return nil
 }
 
-// bring puts pages into every process that lacks them.
+// install puts pages into every process that lacks them.
 func (l *Lazy) bring(r record, data []byte) error {
 	for {
 		l.mu.Lock()
@@ -138,17 +138,17 @@ func (l *Lazy) bring(r record, data []byte) error {
 		if !errors.Is(err, errBusy) {
 			return err
 		}
-		time.Sleep(busyTime) // who changes the memory goes on when the lock is free
+		time.Sleep(busyTime) // the process that changes its mappings continues once the lock is free
 	}
 }
 
-// bring puts those of the pages into the process that it lacks.
+// install puts the pages that p lacks into it.
 func (p *lazyProcess) bring(r record, data []byte) error {
 	for _, g := range p.lacks.of(r.page, r.page+uint64(r.n)) {
 		for g.n > 0 {
 			at := (g.origin - r.page) * PageSize
 			n, err := p.put(g.page, data[at:at+g.n*PageSize])
-			if errors.Is(err, unix.ESRCH) { // it has ended
+			if errors.Is(err, unix.ESRCH) { // the process has exited
 				p.lacks = nil
 				return nil
 			}
@@ -162,7 +162,7 @@ func (p *lazyProcess) bring(r record, data []byte) error {
 	return nil
 }
 
-// put puts some of neighbouring pages, which may lie in several mappings.
+// put installs a prefix of consecutive pages, which may span several mappings, and returns its length.
 func (p *lazyProcess) put(page uint64, data []byte) (n int, err error) {
 	n, err = p.copy(page*PageSize, data)
 	if errors.Is(err, unix.ENOENT) && len(data) > PageSize {
@@ -171,13 +171,13 @@ func (p *lazyProcess) put(page uint64, data []byte) (n int, err error) {
 	if errors.Is(err, unix.EEXIST) {
 		return 1, p.wake(page * PageSize)
 	}
-	if errors.Is(err, unix.ENOENT) && p.child { // its parent has kept it to itself (MADV_DONTFORK)
+	if errors.Is(err, unix.ENOENT) && p.child { // not inherited (MADV_DONTFORK)
 		return 1, nil
 	}
 	return n, err
 }
 
-// read reads pages as the rounds have left them.
+// read reads pages that the rounds have stored.
 func (s *Store) read(space Space, page uint64, data []byte) error {
 	f := s.files[space]
 	if f == nil {
@@ -201,16 +201,17 @@ func (s *Store) read(space Space, page uint64, data []byte) error {
 	return nil
 }
 
-// lazySocket is where CRIU hands over processes: for each its number inside, as four bytes, and then its userfaultfd with one
-// byte; for one that has ended only a number, negative.
+// lazySocket receives processes from CRIU. For each, CRIU sends the PID inside the container as four bytes, and then
+// one byte with the userfaultfd. For a process that has exited it sends only a negative PID.
 type lazySocket struct{ *net.UnixListener }
 
 const (
-	lazySocketName = "lazy-pages.socket" // in the folder in which CRIU works
-	lazyEnd        = 0x52535446          // in place of a number: all were handed over
+	lazySocketName = "lazy-pages.socket" // in CRIU's working directory
+	lazyEnd        = 0x52535446          // sent instead of a PID after the last process
 )
 
-// listenLazy makes the socket. The folder's path may be longer than the address of a socket.
+// listenLazy creates the socket. It binds through /proc, because the directory's path may be too long for a socket
+// address.
 func listenLazy(dir *os.Root) (*lazySocket, error) {
 	at, err := dir.Open(".")
 	if err != nil {
@@ -222,13 +223,13 @@ func listenLazy(dir *os.Root) (*lazySocket, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.SetUnlinkOnClose(false) // it goes with its folder
+	s.SetUnlinkOnClose(false) // removed with its directory
 	return &lazySocket{s}, nil
 }
 
 func (s *lazySocket) close() error { return s.Close() }
 
-// take calls handed for each process, until CRIU has handed over all or the socket is closed.
+// accept calls handed for each process, until CRIU has sent all or the socket is closed.
 func (s *lazySocket) take(handed func(pid, fd int) error) error {
 	conn, err := s.AcceptUnix()
 	if err != nil {
@@ -241,7 +242,7 @@ func (s *lazySocket) take(handed func(pid, fd int) error) error {
 	for {
 		var pid int32
 		if err := binary.Read(conn, binary.NativeEndian, &pid); errors.Is(err, io.EOF) {
-			return nil // CRIU has failed, and says why itself
+			return nil // CRIU has failed and reports the reason itself
 		} else if err != nil {
 			return err
 		}
@@ -269,11 +270,11 @@ func receiveFD(conn *net.UnixConn) (int, error) {
 	}
 	msgs, err := unix.ParseSocketControlMessage(oob[:n])
 	if err != nil || len(msgs) != 1 {
-		return 0, errors.Join(errors.New("no descriptor came"), err)
+		return 0, errors.Join(errors.New("no file descriptor received"), err)
 	}
 	fds, err := unix.ParseUnixRights(&msgs[0])
 	if err != nil || len(fds) != 1 {
-		return 0, errors.Join(errors.New("no descriptor came"), err)
+		return 0, errors.Join(errors.New("no file descriptor received"), err)
 	}
 	return fds[0], nil
 }

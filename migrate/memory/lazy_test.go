@@ -20,10 +20,10 @@ import (
 	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
-// lackedPages is how much memory a lacker has that is not there.
+// missingPages is how many pages a helper lacks.
 const lackedPages = 100
 
-// lacker is a process that lacks memory, as CRIU makes them. It does what it is told by one byte at a time.
+// helper is a process with missing memory, like one that CRIU restores lazily. It reads one-byte commands.
 type lacker struct {
 	t     *testing.T
 	cmd   *exec.Cmd
@@ -32,19 +32,19 @@ type lacker struct {
 	first uint64 // its first page
 }
 
-// What a lacker is told.
+// Commands for a helper.
 const (
 	handOver = 'h'
-	fork     = 'f' // and keep the second half of the memory to itself
-	breed    = 'b' // many children, which end at once
+	fork     = 'f' // with MADV_DONTFORK on the second half of the memory
+	breed    = 'b' // fork many children that exit at once
 	show     = 's'
 )
 
-// newLacker starts one that hands itself over in a folder.
+// newHelper starts a helper that passes its userfaultfd to the socket in a directory.
 func newLacker(t *testing.T, dir string) *lacker {
 	t.Helper()
 	testenv.NeedRoot(t)
-	l := &lacker{t: t, cmd: exec.Command(os.Args[0], "-test.run=^TestLacker$")}
+	l := &lacker{t: t, cmd: exec.Command(os.Args[0], "-test.run=^TestHelperProcess$")}
 	l.cmd.Env = append(os.Environ(), "LACK_MEMORY="+dir)
 	l.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	l.cmd.Stderr = os.Stderr
@@ -59,7 +59,7 @@ func newLacker(t *testing.T, dir string) *lacker {
 	return l
 }
 
-// end ends it and what it has forked.
+// end kills the helper and its children.
 func (l *lacker) end() {
 	_ = syscall.Kill(-l.cmd.Process.Pid, syscall.SIGKILL)
 	_ = l.cmd.Wait()
@@ -71,8 +71,8 @@ func (l *lacker) tell(what byte) {
 	must(l.t, err)
 }
 
-// TestLacker is a lacker; it tests nothing.
-func TestLacker(t *testing.T) {
+// TestHelperProcess is the helper's main function, not a test.
+func TestHelperProcess(t *testing.T) {
 	dir := os.Getenv("LACK_MEMORY")
 	if dir == "" {
 		return
@@ -119,7 +119,7 @@ func TestLacker(t *testing.T) {
 	}
 }
 
-// forkOne makes a child that ends at once, or does nothing for ever.
+// forkOne forks a child that exits at once or blocks forever.
 func forkOne(ends bool) int {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -133,7 +133,7 @@ func forkOne(ends bool) int {
 	return int(pid)
 }
 
-// handOverTo speaks as CRIU does, for the only process of a container.
+// passUffd plays CRIU's part for the only process of a container.
 func handOverTo(socket string, fd int) error {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socket, Net: "unix"})
 	if err != nil {
@@ -147,14 +147,14 @@ func handOverTo(socket string, fd int) error {
 	return errors.Join(err, binary.Write(conn, binary.NativeEndian, int32(lazyEnd)))
 }
 
-// unguarded stands for a guard: this test does not die.
+// unguarded is a Guard that does nothing.
 type unguarded struct{ lost chan struct{} }
 
 func (unguarded) Hold(int) error          { return nil }
 func (unguarded) Release() error          { return nil }
 func (g unguarded) Lost() <-chan struct{} { return g.lost }
 
-// lend begins to look after a lacker, whose memory comes from a source that answers, or does not.
+// startPostCopy starts a Lazy for a helper, with a source that may or may not reply.
 func lend(t *testing.T, answers bool, patience time.Duration) (*lacker, *Lazy, chan error) {
 	t.Helper()
 	dir := t.TempDir()
@@ -187,7 +187,7 @@ func lend(t *testing.T, answers bool, patience time.Duration) (*lacker, *Lazy, c
 	return p, l, failed
 }
 
-// memory is what it has once all is there.
+// memory returns the helper's expected memory.
 func (l *lacker) memory() []byte {
 	b := make([]byte, lackedPages*PageSize)
 	for i := range b {
@@ -203,11 +203,11 @@ func (l *lacker) hasAll() {
 	_, err := io.ReadFull(l.out, got)
 	must(l.t, err)
 	if !bytes.Equal(got, l.memory()) {
-		l.t.Error("its memory is not what it was")
+		l.t.Error("the helper's memory differs from the source's")
 	}
 }
 
-// CRIU may have restored a process that nobody has taken over yet when the rest of the memory is asked for.
+// FetchAll may be called before a restored process has been received from CRIU.
 func TestRestWaitsForProcesses(t *testing.T) {
 	p, l, _ := lend(t, true, time.Minute)
 	rest := make(chan error, 1)
@@ -222,7 +222,7 @@ func TestRestWaitsForProcesses(t *testing.T) {
 	p.hasAll()
 }
 
-// Children that have ended are forgotten while the memory follows.
+// Children that have exited are dropped during post-copy.
 func TestManyChildren(t *testing.T) {
 	p, l, failed := lend(t, true, time.Minute)
 	p.tell(handOver)
@@ -233,7 +233,7 @@ func TestManyChildren(t *testing.T) {
 	n := len(l.procs)
 	l.mu.Unlock()
 	if n > 70 {
-		t.Errorf("%d processes are looked after, of which one lives", n)
+		t.Errorf("%d processes are tracked, but only one is alive", n)
 	}
 	must(t, l.Rest(t.Context()))
 	p.hasAll()
@@ -244,7 +244,7 @@ func TestManyChildren(t *testing.T) {
 	}
 }
 
-// A child that lacks what its parent has kept to itself is no fault.
+// Memory that a child has not inherited is not an error.
 func TestMemoryThatIsNotForked(t *testing.T) {
 	p, l, _ := lend(t, true, time.Minute)
 	p.tell(handOver)
@@ -255,11 +255,11 @@ func TestMemoryThatIsNotForked(t *testing.T) {
 	p.hasAll()
 }
 
-// What was asked before a connection broke is asked again over the next one; that some of it may be answered twice is no fault.
+// Unanswered requests are repeated after a reconnection, and duplicate replies are accepted.
 func TestQuestionsAreAskedAgain(t *testing.T) {
 	p, l, failed := lend(t, true, time.Minute)
 	answer, broken := l.Ask, make(chan []byte, lackedPages)
-	l.mu.Lock() // nothing is asked yet
+	l.mu.Lock() // no request has been sent yet
 	l.Ask = func(q []byte) { broken <- q }
 	l.mu.Unlock()
 	p.tell(handOver)
@@ -275,7 +275,7 @@ func TestQuestionsAreAskedAgain(t *testing.T) {
 	p.hasAll()
 	select {
 	case err := <-failed:
-		t.Errorf("%v, after %d questions were lost", err, len(lost))
+		t.Errorf("%v, after %d requests were lost", err, len(lost))
 	default:
 	}
 }
@@ -288,24 +288,24 @@ func TestASourceThatDoesNotAnswer(t *testing.T) {
 	select {
 	case err := <-rest:
 		if err == nil {
-			t.Error("all of the memory is there without an answer")
+			t.Error("FetchAll succeeded without a reply")
 		}
 	case <-time.After(10 * time.Second):
-		t.Fatal("it is waited for memory for ever")
+		t.Fatal("FetchAll did not time out")
 	}
 	if err := <-failed; err == nil {
-		t.Error("nobody was told")
+		t.Error("Fail was not called")
 	}
 }
 
-// TestGuard lets the one die that a guard is for. It ends the container, unless that has ended before: then another one may run there.
+// When the agent dies, the guard kills the container, unless the guarded processes have already exited.
 func TestGuard(t *testing.T) {
 	if note := os.Getenv("GUARD_MEMORY"); note != "" {
 		must(t, Watch(func() error { return os.WriteFile(note, nil, 0o600) }))
 		os.Exit(0)
 	}
 	if askedAt < 64<<10 || askedAt%PageSize != 0 {
-		t.Errorf("hosts with the usual vm.mmap_min_addr refuse to say anything about %#x", askedAt)
+		t.Errorf("%#x is below the usual vm.mmap_min_addr", askedAt)
 	}
 	for _, alive := range []bool{true, false} {
 		dir := t.TempDir()
@@ -321,7 +321,7 @@ func TestGuard(t *testing.T) {
 		p.tell(handOver)
 		must(t, s.take(func(_, fd int) error {
 			if ended(fd) {
-				t.Error("a process that lives is said to have ended")
+				t.Error("a live process is reported as exited")
 			}
 			return errors.Join(g.Hold(fd), unix.Close(fd))
 		}))
@@ -331,7 +331,7 @@ func TestGuard(t *testing.T) {
 		must(t, errors.Join(g.conn.Close(), s.close(), root.Close()))
 		<-g.Lost()
 		if _, err := os.Stat(note); (err == nil) != alive {
-			t.Errorf("the process lives: %t, and what the guard has done: %v", alive, err)
+			t.Errorf("process alive: %t, guard's marker: %v", alive, err)
 		}
 	}
 }

@@ -16,7 +16,7 @@ func TestMappingsThatMergeAreReadOnce(t *testing.T) {
 	}
 }
 
-// The same with the kernel's own list, of a process that splits and merges its mappings all the time.
+// Regions must also ascend in the kernel's list for a process that keeps splitting and merging its mappings.
 func TestRegionsAscendWhileMappingsMerge(t *testing.T) {
 	const pages = 256 // more mappings than the kernel lists at once
 	area, err := unix.Mmap(-1, 0, pages*PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)

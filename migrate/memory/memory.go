@@ -1,11 +1,11 @@
-// Package memory copies a container's memory to another host while the container runs, and what has changed since once
-// it stands still. Reader reads it in rounds; PageServer takes it from a dumping CRIU, which would write it to files
-// otherwise; Sender sends only pages that the target does not have; Store writes them on the target as CRIU's images.
+// Package memory copies a container's memory to another host. Reader reads the running processes in rounds, and Serve
+// takes the last pass from a dumping CRIU. Sender sends only the pages that the target lacks. Store writes them on the
+// target as CRIU images. Filler and Lazy put them into the restored processes.
 //
-// It owns the format of a pass and CRIU's formats of pages, nothing of a stream, a freeze or a restore.
+// It owns the format of a pass and CRIU's page formats. It knows nothing about streams, freezing or restoring.
 //
-// The one rule for callers: what a round has read is a guess, because the container runs meanwhile. Only the last pass
-// decides what the memory is: every page that CRIU dumps then is compared with what was sent, by its hash.
+// The one rule for callers: a round is only an optimization, because the container runs while it is read. The last pass
+// decides what the memory contains: it compares every page that CRIU dumps with what was sent, by hash.
 package memory
 
 import (
@@ -13,11 +13,11 @@ import (
 	"fmt"
 )
 
-// PageSize is the size of a page.
+// PageSize is the size of a page in bytes.
 const PageSize = 4096
 
-// Space names what has pages of its own, a process or a piece of shared memory, as CRIU names it: the kind in the lowest
-// byte, above it the process as the container's pid namespace numbers it, or the inode.
+// Space identifies an address space or a shared memory segment, in CRIU's encoding. The lowest byte is the kind. The
+// other bytes are the PID inside the container, or the inode number.
 type Space uint64
 
 // The kinds of spaces.
@@ -26,13 +26,13 @@ const (
 	kindShared  = 2
 )
 
-// ProcessSpace is the private memory of a process, by its number inside the container.
+// ProcessSpace returns the private memory of the process with the given PID inside the container.
 func ProcessSpace(pid int) Space { return Space(uint64(pid)<<8 | kindProcess) }
 
-// SharedSpace is memory that processes share, by its inode. Its pages are numbered from its beginning.
+// SharedSpace returns the shared memory with the given inode number. Its pages are numbered from zero.
 func SharedSpace(inode uint64) Space { return Space(inode<<8 | kindShared) }
 
-// Shared says that it is shared memory.
+// Shared reports whether s is shared memory.
 func (s Space) Shared() bool { return uint64(s)&0xff == kindShared }
 
 func (s Space) id() uint64 { return uint64(s) >> 8 }
@@ -47,13 +47,13 @@ func (s Space) valid() bool {
 	return false
 }
 
-// What a peer can name: pids are below 2^22, and addresses have 57 bits at most.
+// Limits on what a peer may send. PIDs have 22 bits, and addresses at most 57.
 const (
 	maxPID  = 1 << 22
 	maxPage = 1 << (57 - 12)
 )
 
-// image is the name of the file in which CRIU looks for the list of a space's pages.
+// image returns the name of CRIU's pagemap image for s.
 func (s Space) image() string {
 	if uint64(s)&0xff == kindShared {
 		return fmt.Sprintf("pagemap-shmem-%d.img", s.id())
@@ -64,11 +64,11 @@ func (s Space) image() string {
 // maxRun is how many pages one record may carry.
 const maxRun = 256
 
-// runBuffer has room for maxRun pages.
+// runBuffer holds maxRun pages.
 type runBuffer [maxRun * PageSize]byte
 
-// spareBuffers are those that nobody uses. They are given on from the rounds over the memory to what is done when the container
-// stands still: to allocate and clear them anew then would take longer than what they are for.
+// spareBuffers passes buffers from the rounds to the last pass. Allocating and clearing new ones during the downtime
+// would take longer than the work itself.
 var spareBuffers = make(chan *runBuffer, 8)
 
 func takeBuffer() *runBuffer {
@@ -87,12 +87,12 @@ func (b *runBuffer) giveBack() {
 	}
 }
 
-// Stats say what a pass has moved.
+// Stats describes one pass.
 type Stats struct {
-	Pages int   // that were looked at
+	Pages int   // examined
 	Sent  int   // that the target did not have
-	Bytes int64 // that crossed the wire
+	Bytes int64 // transferred
 }
 
-// ErrProtocol marks what a peer, or a CRIU, must never send.
-var ErrProtocol = errors.New("memory: broken protocol")
+// ErrProtocol marks invalid data from a peer or from CRIU.
+var ErrProtocol = errors.New("memory protocol violation")

@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// space is a space's memory as a test knows it.
+// content is the expected memory, by space and page.
 type content map[Space]map[uint64][]byte
 
 func page(b ...byte) []byte { return append(b, make([]byte, PageSize-len(b))...) }
@@ -37,7 +37,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// round sends what is there now as one round of reading, in runs.
+// round sends the current content as one round.
 func (c content) round(s *Sender) error {
 	for space, pages := range c {
 		err := ascending(pages, func(first uint64, data []byte) error { return s.Pages(space, first, data, pePresent) })
@@ -75,7 +75,7 @@ func ascending(pages map[uint64][]byte, f func(first uint64, data []byte) error)
 	return err
 }
 
-// dump speaks CRIU's page protocol and returns the status that it was told.
+// dump plays CRIU's part of the page server protocol and returns the final status.
 func (c content) dump(conn net.Conn) (status int32, err error) {
 	say := func(cmd uint32, pages, addr uint64, space Space) {
 		var b [psSize]byte
@@ -118,7 +118,7 @@ func serve(t *testing.T, c content, s *Sender) (status int32, err error) {
 	return status, err
 }
 
-// load reads a space as CRIU would: what the list names twice is in the end what the file has of it last.
+// load reads a space as CRIU would. If a page is listed twice, the later entry wins.
 func load(t *testing.T, dir string, space Space) map[uint64][]byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(dir, space.image()))
@@ -176,7 +176,7 @@ func (c content) same(t *testing.T, dir string) {
 	}
 }
 
-// Whatever happens between the rounds, the images hold what the dump saw, and what had not changed was not sent again.
+// Whatever changes between the rounds, the images equal the dump, and unchanged pages are not sent again.
 func TestRoundsAndDump(t *testing.T) {
 	for seed := range uint64(30) {
 		r := rand.New(rand.NewPCG(seed, 3))
@@ -257,7 +257,7 @@ func TestOnlyChangesCrossTheWire(t *testing.T) {
 	s.Begin(&wire, true)
 	_, err := serve(t, c, s)
 	must(t, err)
-	// Where the parent is dumped first, its child has the only copy left of what changed.
+	// If the parent is dumped first, only its child still has the old content.
 	if got := s.Stats(); got.Pages != 2000 || got.Sent != 10 && got.Sent != 20 || got.Bytes > 21*PageSize {
 		t.Errorf("the last pass: %+v", got)
 	}
@@ -265,7 +265,7 @@ func TestOnlyChangesCrossTheWire(t *testing.T) {
 	c.same(t, dir)
 }
 
-// Of a page in which little has changed only that part is sent, to a target that understands it.
+// Only the changed part of a page is sent.
 func TestPartsCrossTheWire(t *testing.T) {
 	space := ProcessSpace(1)
 	c := content{space: {}}
@@ -299,7 +299,7 @@ func TestPartsCrossTheWire(t *testing.T) {
 	}
 }
 
-// New pages in the last pass must not cost a copy of everything behind them, nor must those that are gone.
+// Pages that appear or disappear in the last pass must not shift everything after them.
 func TestLittleMovesForNewPages(t *testing.T) {
 	const pages = 5000
 	space := ProcessSpace(1)
@@ -336,7 +336,7 @@ func TestLittleMovesForNewPages(t *testing.T) {
 	}
 }
 
-// A wire that breaks in the middle must not leave CRIU hanging: it ends in order, and hears that it was in vain.
+// If the connection breaks, CRIU must finish normally and receive a failure status.
 func TestPageServerGoesOnWithoutAWire(t *testing.T) {
 	s := NewSender()
 	s.Begin(broken{}, true)
@@ -348,7 +348,7 @@ func TestPageServerGoesOnWithoutAWire(t *testing.T) {
 
 type broken struct{}
 
-func (broken) Write([]byte) (int, error) { return 0, errors.New("the wire is broken") }
+func (broken) Write([]byte) (int, error) { return 0, errors.New("the connection is broken") }
 
 func TestHostileStream(t *testing.T) {
 	one, two := ProcessSpace(1), ProcessSpace(2)
@@ -357,23 +357,23 @@ func TestHostileStream(t *testing.T) {
 		last bool
 		rows []record
 	}{
-		"unknown kind":           {false, []record{{what: 9, n: 1, space: one, page: 1}}},
-		"no such space":          {false, []record{{what: recZero, n: 1, space: 3, page: 1}}},
-		"pid out of range":       {false, []record{{what: recZero, n: 1, space: ProcessSpace(1 << 30), page: 1}}},
-		"address out of range":   {false, []record{{what: recZero, n: 2, space: one, page: maxPage - 1}}},
-		"too many pages":         {false, []record{{what: recZero, n: maxRun + 1, space: one, page: 1}}},
-		"parent flag":            {true, []record{{what: recZero, n: 1, flags: peParent, space: one, page: 1}}},
-		"back in the space":      {false, []record{data, data}},
-		"back to the space":      {false, []record{data, {what: recZero, n: 1, space: two, page: 1}, {what: recZero, n: 1, space: one, page: 9}}},
-		"opened in a round":      {false, []record{{what: recOpen, space: one}}},
-		"opened twice":           {true, []record{{what: recOpen, space: one}, {what: recOpen, space: two}, {what: recOpen, space: one}}},
-		"had, but never sent":    {true, []record{{what: recHave, n: 1, space: one, page: 5}}},
-		"copied from itself":     {false, []record{data, {what: recCopy, n: 1, space: one, page: 6, from: one}}},
-		"copied from nowhere":    {false, []record{data, {what: recCopy, n: 2, space: two, page: 5, from: one}}},
-		"parts of nothing":       {false, []record{{what: recPart, n: 1, parts: 1, space: one, page: 5}}},
-		"no parts":               {false, []record{data, {what: recPart, n: 1, space: one, page: 6}}},
-		"parts of a whole page":  {false, []record{{what: recData, n: 1, parts: 1, space: one, page: 5}}},
-		"more than there's room": {false, []record{data, {what: recZero, n: 256, space: one, page: 512}, {what: recZero, n: 256, space: one, page: 1024}}},
+		"unknown kind":          {false, []record{{what: 9, n: 1, space: one, page: 1}}},
+		"no such space":         {false, []record{{what: recZero, n: 1, space: 3, page: 1}}},
+		"pid out of range":      {false, []record{{what: recZero, n: 1, space: ProcessSpace(1 << 30), page: 1}}},
+		"address out of range":  {false, []record{{what: recZero, n: 2, space: one, page: maxPage - 1}}},
+		"too many pages":        {false, []record{{what: recZero, n: maxRun + 1, space: one, page: 1}}},
+		"parent flag":           {true, []record{{what: recZero, n: 1, flags: peParent, space: one, page: 1}}},
+		"back in the space":     {false, []record{data, data}},
+		"back to the space":     {false, []record{data, {what: recZero, n: 1, space: two, page: 1}, {what: recZero, n: 1, space: one, page: 9}}},
+		"opened in a round":     {false, []record{{what: recOpen, space: one}}},
+		"opened twice":          {true, []record{{what: recOpen, space: one}, {what: recOpen, space: two}, {what: recOpen, space: one}}},
+		"had, but never sent":   {true, []record{{what: recHave, n: 1, space: one, page: 5}}},
+		"copied from itself":    {false, []record{data, {what: recCopy, n: 1, space: one, page: 6, from: one}}},
+		"copied from nowhere":   {false, []record{data, {what: recCopy, n: 2, space: two, page: 5, from: one}}},
+		"parts of nothing":      {false, []record{{what: recPart, n: 1, parts: 1, space: one, page: 5}}},
+		"no parts":              {false, []record{data, {what: recPart, n: 1, space: one, page: 6}}},
+		"parts of a whole page": {false, []record{{what: recData, n: 1, parts: 1, space: one, page: 5}}},
+		"more than the budget":  {false, []record{data, {what: recZero, n: 256, space: one, page: 512}, {what: recZero, n: 256, space: one, page: 1024}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			room := int64(1 << 20)

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// missing lists the pages that a process lacks: runs by their numbers now, with the numbers that they have on the source, which
-// differ once the process has moved them.
+// missing lists the runs of pages that a process lacks. Each run has its current page number and its number on the
+// source, which differ after an mremap.
 type missing []gap
 
 type gap struct {
@@ -18,7 +18,7 @@ func (g gap) cut(from, to uint64) gap {
 	return gap{page: from, n: to - from, origin: g.origin + from - g.page}
 }
 
-// find returns the rest of a run from a page on.
+// find returns the part of a run that starts at page.
 func (m missing) find(page uint64) (gap, bool) {
 	i, _ := slices.BinarySearchFunc(m, page, func(g gap, page uint64) int {
 		if g.page+g.n <= page {
@@ -53,7 +53,7 @@ func (m *missing) take(first, end uint64) (taken missing) {
 	return taken
 }
 
-// move follows pages that the process has moved. Whatever was missing where they are now is gone.
+// move applies an mremap. It replaces whatever was missing at the destination.
 func (m *missing) move(from, to, n uint64) {
 	moved := m.take(from, from+n)
 	m.take(to, to+n)
@@ -63,7 +63,7 @@ func (m *missing) move(from, to, n uint64) {
 	slices.SortFunc(*m, func(a, b gap) int { return cmp.Compare(a.page, b.page) })
 }
 
-// of returns what is missing of the source's pages from first to end.
+// of returns the missing pages whose numbers on the source are in [first, end).
 func (m missing) of(first, end uint64) (found missing) {
 	for _, g := range m {
 		if g.origin < end && first < g.origin+g.n {

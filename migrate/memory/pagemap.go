@@ -13,8 +13,8 @@ const (
 	magicPagemap = 0x56084025
 )
 
-// pagemap writes CRIU's list of the pages of one space: for each run of pages, that they are in the pages file beside
-// it, where they follow each other in the order of the list.
+// pagemap writes the CRIU pagemap image of one space. It lists runs of pages in the order in which the pages file holds
+// them.
 type pagemap struct {
 	f   *os.File
 	w   *bufio.Writer
@@ -24,11 +24,11 @@ type pagemap struct {
 	}
 }
 
-// createPagemap begins a list; pages is the number of its pages file.
+// createPagemap creates a pagemap for the pages file with the given number.
 func createPagemap(dir *os.Root, name string, pages uint32) (*pagemap, error) {
 	f, err := dir.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 	if err != nil {
-		return nil, fmt.Errorf("list pages: %w", err)
+		return nil, fmt.Errorf("failed to write a pagemap: %w", err)
 	}
 	m := &pagemap{f: f, w: bufio.NewWriter(f)}
 	m.uint32(magicImage)
@@ -37,7 +37,7 @@ func createPagemap(dir *os.Root, name string, pages uint32) (*pagemap, error) {
 	return m, nil
 }
 
-// add lists pages; neighbours of which the same is said become one entry.
+// add lists pages. It merges consecutive pages with the same flags.
 func (m *pagemap) add(page, n uint64, flags byte) {
 	if m.run.n > 0 && m.run.flags == flags && m.run.page+m.run.n == page {
 		m.run.n += n
@@ -47,7 +47,7 @@ func (m *pagemap) add(page, n uint64, flags byte) {
 	m.run.page, m.run.n, m.run.flags = page, n, flags
 }
 
-// again lists a page that the next entry lists once more: what is there is read, and then what is behind it.
+// skipSlot lists an unused slot as page. The next entry must list page again, so that CRIU overwrites it.
 func (m *pagemap) again(page uint64) {
 	m.flush()
 	m.run.page, m.run.n, m.run.flags = page, 1, pePresent
@@ -60,7 +60,7 @@ func (m *pagemap) flush() {
 		return
 	}
 	b := field(nil, 1, m.run.page*PageSize)
-	b = field(b, 2, 0) // the number of pages in older versions, which may not be absent
+	b = field(b, 2, 0) // the page count of older CRIU versions, a required field
 	b = field(b, 4, uint64(m.run.flags))
 	m.message(field(b, 5, m.run.n))
 }
@@ -72,7 +72,7 @@ func (m *pagemap) close() error {
 		err = cerr
 	}
 	if err != nil {
-		return fmt.Errorf("list pages: %w", err)
+		return fmt.Errorf("failed to write a pagemap: %w", err)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (m *pagemap) uint32(v uint32) {
 	_, _ = m.w.Write(binary.LittleEndian.AppendUint32(nil, v))
 }
 
-// field appends a field of a protobuf message, whose value is a varint.
+// field appends a varint field to a protobuf message.
 func field(b []byte, number int, v uint64) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(number)<<3), v)
 }

@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// Commands of CRIU's page server, and the layout that they have since version 4.2: command and flags, four bytes of
-// nothing, number of pages, address, space.
+// Commands of CRIU's page server protocol. Since CRIU 4.2 the layout is: command and flags, four unused bytes, page
+// count, address, space.
 const (
 	psAdd        = 1
 	psHole       = 2
@@ -31,23 +31,23 @@ const (
 	pePresent = 1 << 2
 )
 
-// PageServer serves a dumping CRIU, and sends the pages as the last pass. CRIU is never cut off: once sending has failed,
-// its pages are read and thrown away, and it is told so at the end.
+// pageServer receives pages from a dumping CRIU and sends them as the last pass. It never interrupts CRIU: after a send
+// has failed, it discards the remaining pages and reports the failure at the end.
 type PageServer struct {
 	send   *Sender
 	read   *Reader
-	same   map[Space]*table[bool] // pages that CRIU may leave out
+	same   map[Space]*table[bool] // pages that CRIU may omit
 	conn   io.ReadWriter
 	in     *bufio.Reader
 	buf    []byte
 	failed error
 }
 
-// Serve sends what CRIU says as the last pass, without pages that it may leave out.
+// Serve calls the function Serve with r as the reader.
 func (r *Reader) Serve(criu io.ReadWriter, send *Sender) error { return Serve(criu, send, r) }
 
-// Serve returns when CRIU has said that all was sent. The reader of the rounds, if there is one, knows which pages need not be
-// read once more.
+// Serve acts as CRIU's page server on conn until the dump has sent all pages. Read, which may be nil, knows which pages
+// are unchanged since the rounds.
 func Serve(conn io.ReadWriter, send *Sender, read *Reader) error {
 	buf := takeBuffer()
 	defer buf.giveBack()
@@ -55,7 +55,7 @@ func Serve(conn io.ReadWriter, send *Sender, read *Reader) error {
 	for {
 		end, err := p.step()
 		if err != nil {
-			return errors.Join(p.failed, fmt.Errorf("take pages from criu: %w", err))
+			return errors.Join(p.failed, fmt.Errorf("failed to receive pages from criu: %w", err))
 		}
 		if end {
 			return p.failed
@@ -99,11 +99,11 @@ func (p *PageServer) step() (end bool, err error) {
 	return false, fmt.Errorf("%w: command %#x", ErrProtocol, cmd)
 }
 
-// answer tells CRIU whether it may leave out pages that are not marked as written.
+// replyParent tells CRIU whether it may omit pages that are not soft-dirty.
 func (p *PageServer) answer(space Space) error {
 	same, err := p.read.unwritten(space)
 	if err != nil {
-		return fmt.Errorf("what was written: %w", err)
+		return fmt.Errorf("failed to find the written pages: %w", err)
 	}
 	parent := []byte{0}
 	if same != nil {
@@ -113,11 +113,11 @@ func (p *PageServer) answer(space Space) error {
 	return err
 }
 
-// hole takes pages that CRIU has left out. Those that are not as they were read are read now.
+// hole handles pages that CRIU has omitted. It reads those that may have changed since the rounds.
 func (p *PageServer) hole(space Space, first, n uint64) error {
 	same := p.same[space]
 	if same == nil {
-		return fmt.Errorf("%w: pages of space %#x were left out", ErrProtocol, uint64(space))
+		return fmt.Errorf("%w: criu omitted pages of space %#x", ErrProtocol, uint64(space))
 	}
 	for end := first + n; first < end; first += n {
 		known := same.get(first) && p.send.has(space, first)
@@ -132,7 +132,7 @@ func (p *PageServer) hole(space Space, first, n uint64) error {
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("read what was left out: %w", err)
+			return fmt.Errorf("failed to read pages that criu omitted: %w", err)
 		}
 	}
 	return nil

@@ -2,27 +2,29 @@ package memory
 
 import "github.com/zeebo/xxh3"
 
-// Most writes change little of a page. So of a page that is sent again only the parts cross the wire that have changed, which their hashes tell.
+// Most writes change only a little of a page. When a page is sent again, only the parts whose hashes differ are
+// transferred.
 const (
 	partSize = 1024
 	allParts = 1<<(PageSize/partSize) - 1
-	maxParts = 4096 // regions of pages, of 16 KiB of hashes each: the rest of larger memory is sent as whole pages
+	maxParts = 4096 // regions, with 16 KiB of hashes each; further memory is sent as whole pages
 )
 
-// partHashes are those of a page as the target has it; the zero value: that is not known.
+// partHashes are the hashes of the target's version of a page. The zero value means unknown.
 type partHashes [PageSize / partSize]uint64
 
-// parts remembers them for all pages that were sent.
+// parts holds the partHashes of the pages that were sent.
 type parts struct {
 	of     map[Space]*table[partHashes]
-	left   int // regions for which there is room
+	left   int // regions that may still be added
 	picked []byte
 }
 
-// SendParts has the sender send parts of pages, which not every target understands.
+// SendParts makes s send only the changed parts of pages that it has sent before.
 func (s *Sender) SendParts() { s.parts = &parts{of: map[Space]*table[partHashes]{}, left: maxParts} }
 
-// changed returns the parts of a page that the target lacks; none if it needs the whole page, or nothing.
+// changed returns the mask of the parts that the target lacks. It returns 0 if the target needs the whole page or
+// nothing.
 func (p *parts) changed(s *Sender, r record, page []byte) (changed byte) {
 	if p == nil || r.what == recHave {
 		return 0
@@ -34,13 +36,13 @@ func (p *parts) changed(s *Sender, r record, page []byte) (changed byte) {
 	}
 	before := t.get(r.page)
 	known := before != partHashes{}
-	if r.what != recData { // it is going to have something else there
+	if r.what != recData { // the stored hashes become stale
 		if known {
 			t.set(r.page, partHashes{})
 		}
 		return 0
 	}
-	if !known && (s.last || p.left == 0) { // after the last pass nothing is sent again
+	if !known && (s.last || p.left == 0) { // nothing is sent after the last pass
 		return 0
 	}
 	var now partHashes
@@ -59,7 +61,7 @@ func (p *parts) changed(s *Sender, r record, page []byte) (changed byte) {
 	return changed
 }
 
-// pick returns these parts of pages, one after the other. They are overwritten by the next call.
+// pick concatenates the selected parts of pages. The result is valid until the next call.
 func (p *parts) pick(pages []byte, which byte) []byte {
 	p.picked = p.picked[:0]
 	for ; len(pages) > 0; pages = pages[PageSize:] {
@@ -70,7 +72,7 @@ func (p *parts) pick(pages []byte, which byte) []byte {
 	return p.picked
 }
 
-// partsOf returns these parts of a page.
+// partsOf returns the selected parts of a page.
 func partsOf(page []byte, which byte) (found [][]byte) {
 	for i := range PageSize / partSize {
 		if which>>i&1 != 0 {

@@ -8,21 +8,21 @@ import (
 	"unsafe"
 )
 
-// pass is one pass on its way in. The records of a space follow each other.
+// pass is the state of one incoming pass. The records of a space are contiguous.
 type pass struct {
 	*Store
 	in   io.Reader
 	last bool
 
-	space Space // whose records come
+	space Space // the current space
 	done  map[Space]bool
-	next  uint64 // no page of the space below it may come
+	next  uint64 // lowest page number that may still arrive
 	file  *pages
 	fresh fresh
-	list  []entry // of the last pass: the pages that the space has
+	list  []entry // last pass only: the pages of the space
 }
 
-// fresh are new pages that lie between older ones. They wait in a file of their own until all are known.
+// fresh holds new pages that belong between existing ones. They stay in a temporary file until all are known.
 type fresh struct {
 	file  *os.File
 	pages []uint64
@@ -58,13 +58,13 @@ func (p *pass) take(r record) error {
 	return nil
 }
 
-// content returns the pages that a record brings, nil if it brings none.
+// content returns the page contents of a record, or nil if it has none.
 func (p *pass) content(r record) ([]byte, error) {
 	data := p.buf[:int(r.n)*PageSize]
 	switch r.what {
 	case recData:
 		if _, err := io.ReadFull(p.in, data); err != nil {
-			return nil, fmt.Errorf("receive memory: %w", err)
+			return nil, fmt.Errorf("failed to receive memory: %w", err)
 		}
 		p.stats.Sent += int(r.n)
 		p.stats.Bytes += int64(len(data))
@@ -77,7 +77,7 @@ func (p *pass) content(r record) ([]byte, error) {
 	return nil, nil
 }
 
-// patch reads pages as a round has left them, and the parts that have changed.
+// patch reads stored pages and applies their changed parts.
 func (p *pass) patch(r record, data []byte) error {
 	for i := range uint64(r.n) {
 		at, page := p.file.where.get(r.page+i), data[i*PageSize:(i+1)*PageSize]
@@ -89,7 +89,7 @@ func (p *pass) patch(r record, data []byte) error {
 		}
 		for _, part := range partsOf(page, r.parts) {
 			if _, err := io.ReadFull(p.in, part); err != nil {
-				return fmt.Errorf("receive memory: %w", err)
+				return fmt.Errorf("failed to receive memory: %w", err)
 			}
 			p.stats.Bytes += int64(len(part))
 		}
@@ -102,7 +102,7 @@ func (p *pass) patch(r record, data []byte) error {
 func (p *pass) copy(r record, data []byte) error {
 	from := p.files[r.from]
 	if from == nil || r.from == r.space {
-		return fmt.Errorf("%w: pages are copied from space %#x", ErrProtocol, uint64(r.from))
+		return fmt.Errorf("%w: cannot copy pages from space %#x", ErrProtocol, uint64(r.from))
 	}
 	if _, err := p.open(r.from); err != nil {
 		return err
@@ -119,13 +119,13 @@ func (p *pass) copy(r record, data []byte) error {
 	return nil
 }
 
-// enter ends the space before and begins the next one.
+// enter finishes the current space and starts the next one.
 func (p *pass) enter(space Space) error {
 	if err := p.leave(); err != nil {
 		return err
 	}
 	if p.done[space] {
-		return fmt.Errorf("%w: space %#x comes twice in a pass", ErrProtocol, uint64(space))
+		return fmt.Errorf("%w: space %#x appears twice in a pass", ErrProtocol, uint64(space))
 	}
 	if err := p.charge(entryCost); err != nil {
 		return err
@@ -136,10 +136,10 @@ func (p *pass) enter(space Space) error {
 	return err
 }
 
-// entryCost is what a space costs besides its pages.
+// entryCost is the charge for a space, in addition to its pages.
 const entryCost = 4096
 
-// leave makes the file of the space whose records came what it must be, and in the last pass lists its pages.
+// leave finishes the pages file of the current space. In the last pass it also writes the pagemap.
 func (p *pass) leave() error {
 	if p.file == nil {
 		return nil
@@ -154,13 +154,13 @@ func (p *pass) leave() error {
 		}
 	}
 	if err := errors.Join(f.file.Truncate(int64(f.end)*PageSize), f.close()); err != nil {
-		return fmt.Errorf("keep memory: %w", err)
+		return fmt.Errorf("failed to store memory: %w", err)
 	}
 	p.file, p.list, p.space = nil, list[:0], 0
 	return nil
 }
 
-// close closes the files. Those of which pages were copied are open until then.
+// close closes all files, including those that were opened to copy pages from.
 func (p *pass) close() error {
 	var errs []error
 	for _, f := range p.files {
@@ -172,7 +172,7 @@ func (p *pass) close() error {
 	return errors.Join(errs...)
 }
 
-// keep writes the first pages of a record's rest, those that can be written together, and says how many those are.
+// store writes as many pages of r from page on as fit in one write, and returns their number.
 func (p *pass) keep(r record, page uint64, data []byte) (n int, err error) {
 	at := p.file.where.get(page)
 	rest := int(p.next - page)
@@ -200,7 +200,7 @@ func (p *pass) keep(r record, page uint64, data []byte) (n int, err error) {
 	return n, nil
 }
 
-// note lists a page in the last pass.
+// addToList lists a page for the pagemap, in the last pass only.
 func (p *pass) note(r record, e entry) {
 	if p.last {
 		e.flags = r.flags | pePresent
@@ -208,7 +208,7 @@ func (p *pass) note(r record, e entry) {
 	}
 }
 
-// add writes pages that were not there before: at the end, if they come after all others.
+// add stores new pages. It appends them if they come after all existing pages.
 func (p *pass) add(r record, page uint64, rest int, data []byte) (n int, err error) {
 	if r.what == recHave {
 		return 0, fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(r.space))
@@ -224,7 +224,7 @@ func (p *pass) add(r record, page uint64, rest int, data []byte) (n int, err err
 		return 0, fmt.Errorf("%w: a space has too many pages", ErrProtocol)
 	}
 	first := f.end
-	for n < rest { // none of them is there: they come after the last one
+	for n < rest { // all are new, because they come after the last page
 		if err := p.pay(f.where.set(page+uint64(n), f.end+1)); err != nil {
 			return n, err
 		}
@@ -233,12 +233,12 @@ func (p *pass) add(r record, page uint64, rest int, data []byte) (n int, err err
 		f.end, f.since, n = f.end+1, f.since+1, n+1
 	}
 	if data == nil {
-		return n, nil // nothing was ever written there, and the file gets its length in the end
+		return n, nil // leave extends the file, and the hole reads as zeros
 	}
 	return n, f.write(first, data[:n*PageSize])
 }
 
-// pay charges for a new page.
+// chargePage charges for a new page, and for a new table region if grown is set.
 func (p *pass) pay(grown bool) error {
 	cost := int64(PageSize)
 	if grown {
@@ -247,10 +247,10 @@ func (p *pass) pay(grown bool) error {
 	return p.charge(cost)
 }
 
-// freshName is the file in which new pages wait.
+// freshName is the temporary file for fresh pages.
 const freshName = "fresh"
 
-// wait puts a page aside that comes between others.
+// addFresh stores a new page that belongs between existing ones.
 func (p *pass) wait(r record, page uint64, data []byte) (err error) {
 	if p.fresh.file == nil {
 		if p.fresh.file, err = p.create(freshName); err != nil {

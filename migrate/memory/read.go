@@ -17,24 +17,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reader reads the memory of running processes for one migration. On kernels that mark written pages a round reads only
-// what was written since the first one began.
+// Reader reads the memory of running processes for one migration. With soft-dirty tracking, later rounds read only the
+// pages written since the first round started.
 type Reader struct {
 	marks bool
 	begun bool
 	seen  map[Space]*tracked
 }
 
-// NewReader returns a reader that has read nothing yet. Track says that the kernel shall mark written pages, if it can.
+// NewReader returns a new Reader. If track is set, it uses soft-dirty tracking where the kernel supports it.
 func NewReader(track bool) *Reader {
 	return &Reader{marks: track && marks(), seen: map[Space]*tracked{}}
 }
 
-// Visit takes neighbouring pages of a space; data is valid until it returns.
+// Visit receives consecutive pages of a space. Data is valid until it returns.
 type Visit func(space Space, first uint64, data []byte) error
 
-// Round reads the memory that the processes have now, the pages of each space in ascending order. What changes or goes
-// away meanwhile is read as it is met, or left out.
+// Round reads the current memory of the processes, each space in ascending order. The result is not a consistent
+// snapshot, and pages that disappear during the round are skipped.
 func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 	if r.marks && !r.begun {
 		r.begun = true
@@ -48,12 +48,12 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 	defer buf.giveBack()
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
-		if space := ProcessSpace(inside); err == nil && !seen[space] { // a number may be given anew meanwhile
+		if space := ProcessSpace(inside); err == nil && !seen[space] { // a PID may be reused during the round
 			seen[space] = true
 			err = r.readProcess(ctx, pid, space, buf[:], shared, visit)
 		}
 		if err != nil && !gone(err) {
-			return fmt.Errorf("read the memory of process %d: %w", pid, err)
+			return fmt.Errorf("failed to read the memory of process %d: %w", pid, err)
 		}
 	}
 	for _, space := range slices.Sorted(maps.Keys(shared)) {
@@ -64,7 +64,7 @@ func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
 	return nil
 }
 
-// gone says that a process has ended.
+// gone reports whether err means that the process has exited.
 func gone(err error) bool { return errors.Is(err, unix.ESRCH) || errors.Is(err, fs.ErrNotExist) }
 
 // source is where a page of shared memory can be read.
@@ -127,7 +127,7 @@ func (r *Reader) readProcess(ctx context.Context, pid int, space Space, buf []by
 	return nil
 }
 
-// insidePID is a process's number in its own pid namespace.
+// insidePID returns the PID of a process in its own PID namespace.
 func insidePID(pid int) (int, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -139,10 +139,10 @@ func insidePID(pid int) (int, error) {
 			return strconv.Atoi(f[len(f)-1])
 		}
 	}
-	return 0, errors.New("the kernel does not say what number the process has inside")
+	return 0, errors.New("no NSpid in /proc/PID/status")
 }
 
-// readMaps lists what CRIU will dump pages of. Memory that nobody may touch is left for the dump.
+// readMaps returns the mappings whose pages CRIU will dump. It leaves PROT_NONE mappings to the dump.
 func readMaps(pid int) ([]region, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
 	if err != nil {
@@ -151,8 +151,8 @@ func readMaps(pid int) ([]region, error) {
 	return parseMaps(b), nil
 }
 
-// parseMaps returns regions that ascend. The kernel writes the list in pieces, so that a mapping which is merged with its neighbour
-// meanwhile can begin before the end of the one before it.
+// parseMaps returns ascending regions that do not overlap. The kernel produces the list in pieces, so a mapping that is
+// merged concurrently can start before the end of the previous one.
 func parseMaps(text []byte) (all []region) {
 	var end uint64
 	for line := range bytes.Lines(text) {
@@ -176,7 +176,7 @@ func parseMap(line string) (r region, ok bool) {
 	name := strings.Join(f[5:], " ")
 	r.shared = f[1][3] == 's'
 	anonymous := strings.HasPrefix(name, "/dev/zero (deleted)") || strings.HasPrefix(name, "/SYSV") || strings.HasPrefix(name, "/memfd:")
-	if r.shared && !anonymous || strings.HasPrefix(name, "[v") { // a file's, or the kernel's own: vvar, vsyscall
+	if r.shared && !anonymous || strings.HasPrefix(name, "[v") { // backed by a file, or vvar or vsyscall
 		return r, false
 	}
 	start, end, _ := strings.Cut(f[0], "-")
@@ -196,12 +196,12 @@ const (
 	pmGuard   = 1 << 58
 )
 
-// own says whether a region has the page of an entry for itself.
+// own reports whether a pagemap entry is a page that must be copied with the region.
 func own(r region, entry uint64) bool {
 	return entry&(pmPresent|pmSwapped) != 0 && entry&pmGuard == 0 && (r.shared || entry&pmFile == 0)
 }
 
-// entries calls f for every page of a region. Regions are many and mostly small: their entries are read onto the stack.
+// entries calls f for every page of a region. Regions are many and mostly small, so the buffer is on the stack.
 func entries(pagemap *os.File, r region, f func(page, entry uint64) error) error {
 	var buf [512 * 8]byte
 	for page, end := r.start/PageSize, r.end/PageSize; page < end; {
@@ -210,7 +210,7 @@ func entries(pagemap *os.File, r region, f func(page, entry uint64) error) error
 			return err
 		}
 		if n < 8 {
-			return nil // beyond what has a page table
+			return nil // beyond the page tables
 		}
 		for at := 0; at+8 <= n; at += 8 {
 			if err := f(page, binary.NativeEndian.Uint64(buf[at:])); err != nil {
@@ -252,7 +252,7 @@ func runs(pagemap *os.File, r region, wanted func(page, entry uint64) bool, f fu
 // gives the process its own copy of each page that it shares since a fork, charged to the container.
 func openMemory(pid int) (*os.File, error) { return os.Open(fmt.Sprintf("/proc/%d/mem", pid)) }
 
-// readRun reads pages of a process in pieces. Those that went away meanwhile are left out.
+// readRun reads pages of a process in pieces. It skips pages that have been unmapped.
 func readRun(mem *os.File, addr, n uint64, buf []byte, visit func(addr uint64, data []byte) error) error {
 	for n > 0 {
 		got, err := mem.ReadAt(buf[:min(n*PageSize, uint64(len(buf)))], int64(addr))
@@ -263,7 +263,7 @@ func readRun(mem *os.File, addr, n uint64, buf []byte, visit func(addr uint64, d
 			return err
 		}
 		pages := uint64(got) / PageSize
-		if pages == 0 { // the first one is gone
+		if pages == 0 { // the first page is gone
 			addr, n = addr+PageSize, n-1
 			continue
 		}
@@ -275,8 +275,8 @@ func readRun(mem *os.File, addr, n uint64, buf []byte, visit func(addr uint64, d
 	return nil
 }
 
-// readAll reads pages that a process which stands still is known to have, also those that it has taken the right to read from
-// itself, as programs do that hide a key.
+// readAll reads pages that a frozen process is known to have. That includes pages without read permission, which
+// programs use to hide keys.
 func readAll(pid int, first, n uint64, buf []byte, visit func(first uint64, data []byte) error) error {
 	mem, err := openMemory(pid)
 	if err != nil {
@@ -286,7 +286,7 @@ func readAll(pid int, first, n uint64, buf []byte, visit func(first uint64, data
 	for n > 0 {
 		part := min(n, uint64(len(buf)/PageSize))
 		if _, err := mem.ReadAt(buf[:part*PageSize], int64(first*PageSize)); err != nil {
-			return fmt.Errorf("read pages of process %d from %#x on: %w", pid, first*PageSize, err)
+			return fmt.Errorf("failed to read pages of process %d at %#x: %w", pid, first*PageSize, err)
 		}
 		if err := visit(first, buf[:part*PageSize]); err != nil {
 			return err
@@ -296,7 +296,7 @@ func readAll(pid int, first, n uint64, buf []byte, visit func(first uint64, data
 	return nil
 }
 
-// readShared reads shared memory through whichever process has a page of it mapped.
+// readShared reads each page of shared memory through a process that has it mapped.
 func readShared(ctx context.Context, space Space, at map[uint64]source, buf []byte, visit Visit) error {
 	pages := slices.Sorted(maps.Keys(at))
 	for len(pages) > 0 {
@@ -315,7 +315,7 @@ func readShared(ctx context.Context, space Space, at map[uint64]source, buf []by
 			mem.Close()
 		}
 		if err != nil && !gone(err) {
-			return fmt.Errorf("read shared memory: %w", err)
+			return fmt.Errorf("failed to read shared memory: %w", err)
 		}
 		pages = pages[n:]
 	}

@@ -8,24 +8,24 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
-// Sender sends pages that the target does not have, in passes. It remembers a hash of 128 bits for each page that was
-// sent: 0.4 % of the memory. The hash is seeded, so that nobody inside can make two pages that look alike.
+// Sender sends the pages that the target lacks, in passes. It keeps a 128-bit hash of each page sent, which takes 0.4 %
+// of the memory size. The hash has a random seed, so that the container cannot construct collisions.
 type Sender struct {
 	seed  uint64
-	zero  xxh3.Uint128 // of a page of zeros
+	zero  xxh3.Uint128 // hash of a zero page
 	known map[Space]*table[xxh3.Uint128]
 	w     io.Writer
 	last  bool
-	now   struct { // in the last pass: what the space has, once all of it was sent
+	now   struct { // last pass only: the pages of the current space
 		space Space
 		pages *table[xxh3.Uint128]
 	}
 	stats Stats
 	twin  twins
-	parts *parts // nil: whole pages are sent
+	parts *parts // if nil, whole pages are sent
 }
 
-// NewSender returns a sender to a target that has nothing yet.
+// NewSender returns a Sender for a target that has no pages yet.
 func NewSender() *Sender {
 	s := &Sender{seed: rand.Uint64(), known: map[Space]*table[xxh3.Uint128]{}}
 	s.zero = s.hash(make([]byte, PageSize))
@@ -40,10 +40,10 @@ func (s *Sender) hash(page []byte) xxh3.Uint128 {
 	return h
 }
 
-// Begin begins a pass; last says that the container stands still, and that the target is told of every page.
+// Begin starts a pass. In the last pass the container is frozen, and every page gets a record.
 func (s *Sender) Begin(w io.Writer, last bool) { s.w, s.last, s.stats = w, last, Stats{} }
 
-// Stats returns what the pass has moved so far.
+// Stats describes the current pass so far.
 func (s *Sender) Stats() Stats { return s.stats }
 
 // Open tells the target in the last pass that a space exists.
@@ -52,7 +52,8 @@ func (s *Sender) Open(space Space) error {
 	return s.write(record{what: recOpen, space: space}, nil)
 }
 
-// enter begins a space in the last pass, after which the target has of the one before only what that pass has named.
+// enter starts a space in the last pass. Of the previous space, the target then has only the pages that this pass
+// listed.
 func (s *Sender) enter(space Space) {
 	if !s.last || space == s.now.space {
 		return
@@ -63,7 +64,8 @@ func (s *Sender) enter(space Space) {
 	s.now.space, s.now.pages = space, newTable[xxh3.Uint128]()
 }
 
-// Pages sends what the target does not have of neighbouring pages. Flags are CRIU's, for the last pass.
+// Pages sends those of the consecutive pages in data that the target lacks. Flags are CRIU's page flags, for the last
+// pass.
 func (s *Sender) Pages(space Space, first uint64, data []byte, flags byte) error {
 	s.enter(space)
 	t := s.known[space]
@@ -80,8 +82,8 @@ func (s *Sender) Pages(space Space, first uint64, data []byte, flags byte) error
 	})
 }
 
-// Answer sends neighbouring pages of a process that stands still to a target that has asked for them. What the target has
-// from the rounds it must not have changed.
+// Reply writes records for requested pages of a frozen process. The target must not have modified the pages from the
+// rounds.
 func (s *Sender) Answer(w io.Writer, space Space, first uint64, data []byte) error {
 	s.w, s.last = w, true
 	t := s.known[space]
@@ -91,11 +93,11 @@ func (s *Sender) Answer(w io.Writer, space Space, first uint64, data []byte) err
 	return s.runs(t, nil, space, first, data, pePresent, func(uint64, xxh3.Uint128) {})
 }
 
-// runs sends neighbouring pages as few records; note is told the hash of each.
+// runs sends consecutive pages in as few records as possible. It calls note with the hash of each page.
 func (s *Sender) runs(t *table[xxh3.Uint128], parts *parts, space Space, first uint64, data []byte, flags byte, note func(uint64, xxh3.Uint128)) error {
 	n := len(data) / PageSize
 	s.stats.Pages += n
-	var run record // neighbours of which the same is said
+	var run record // consecutive pages that share one record
 	flush := func(end int) error {
 		if run.n == 0 || run.what == recHave && !s.last {
 			return nil
@@ -131,13 +133,13 @@ func (s *Sender) runs(t *table[xxh3.Uint128], parts *parts, space Space, first u
 	return flush(n)
 }
 
-// has says whether the target has some content of a page.
+// has reports whether the target has any version of a page.
 func (s *Sender) has(space Space, page uint64) bool {
 	t := s.known[space]
 	return t != nil && t.get(page) != xxh3.Uint128{}
 }
 
-// Same says in the last pass that neighbouring pages, which the target has, are as they were sent.
+// Same tells the target in the last pass that consecutive pages are unchanged.
 func (s *Sender) Same(space Space, first, n uint64) error {
 	s.enter(space)
 	s.stats.Pages += int(n)
@@ -154,8 +156,8 @@ func (s *Sender) Same(space Space, first, n uint64) error {
 	return nil
 }
 
-// judge says how the target comes to a page. A process that was just forked has the pages of its parent at the same
-// addresses, so that is where other spaces are looked at.
+// classify chooses the record kind for a page. It searches other spaces at the same address, because a newly forked
+// process has its parent's pages there.
 func (s *Sender) judge(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (what, Space) {
 	known := t.get(r.page)
 	switch {
@@ -184,15 +186,15 @@ func (s *Sender) judge(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (what, 
 	return recData, 0
 }
 
-// twins remembers where a page was found that another space has too.
+// twins remembers the space in which a duplicate page was last found.
 type twins struct {
 	of       Space
-	searched place // where all spaces were looked at last
-	misses   int   // for nothing
+	searched place // the region of the last full search
+	misses   int   // failed searches in that region
 }
 
-// maxMisses is how many pages of a region are looked for everywhere, which takes a while: of a process that was just
-// forked, the first of them may have changed in its parent.
+// maxMisses limits the slow searches of all spaces per region. One is not enough, because the parent of a newly forked
+// process may have changed the first pages.
 const maxMisses = 8
 
 type place struct {
@@ -203,10 +205,10 @@ type place struct {
 func (s *Sender) write(r record, data []byte) error {
 	head := r.encode()
 	if _, err := s.w.Write(head[:]); err != nil {
-		return fmt.Errorf("send memory: %w", err)
+		return fmt.Errorf("failed to send memory: %w", err)
 	}
 	if _, err := s.w.Write(data); err != nil {
-		return fmt.Errorf("send memory: %w", err)
+		return fmt.Errorf("failed to send memory: %w", err)
 	}
 	s.stats.Bytes += int64(headSize + len(data))
 	return nil

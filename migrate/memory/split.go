@@ -13,25 +13,24 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Filler brings memory into processes that CRIU has restored and that have not run yet. CRIU lets each page come by a page
-// fault of the process; a write from outside costs the kernel a small part of that. So Split takes most pages out of CRIU's
-// images before a restore, and Fill writes them into the processes afterwards. What is in which image is found in
-// the images folder: an agent that comes later can go on.
+// Filler writes memory into processes that CRIU has restored and that have not run yet. CRIU takes a page fault for
+// each page, and a write from outside is much cheaper. Split therefore removes most pages from CRIU's images, and Fill
+// writes them afterwards. All state is in the images directory, so that a restarted agent can continue.
 type Filler struct{}
 
-// Files in an images folder, beside CRIU's own. The first two have a process's number behind their name.
+// Files that Filler adds to the images directory. A PID follows the first two names.
 const (
 	planName     = "fill-"
 	wholeName    = "whole-"
-	unfilledName = "unfilled" // as long as Fill has something to do
-	firstKept    = 1 << 20    // the pages files that Split makes are numbered from here on
+	unfilledName = "unfilled" // exists until the memory is complete
+	firstKept    = 1 << 20    // first number for the pages files that Split creates
 )
 
 // Split prepares a restore after which Fill must be called.
 func (f Filler) Split(images string) error {
 	dir, err := os.OpenRoot(images)
 	if err != nil {
-		return fmt.Errorf("split the checkpoint: %w", err)
+		return fmt.Errorf("failed to split the checkpoint: %w", err)
 	}
 	defer dir.Close()
 	if err := join(dir); err != nil {
@@ -42,7 +41,7 @@ func (f Filler) Split(images string) error {
 		return err
 	}
 	if err := dir.WriteFile(unfilledName, nil, 0o600); err != nil {
-		return fmt.Errorf("split the checkpoint: %w", err)
+		return fmt.Errorf("failed to split the checkpoint: %w", err)
 	}
 	common := inherited(all)
 	var group errgroup.Group
@@ -50,7 +49,7 @@ func (f Filler) Split(images string) error {
 	for pid, p := range all {
 		group.Go(func() error {
 			if err := split(dir, pid, p, common); err != nil {
-				return fmt.Errorf("split the checkpoint of process %d: %w", pid, err)
+				return fmt.Errorf("failed to split the checkpoint of process %d: %w", pid, err)
 			}
 			return nil
 		})
@@ -58,14 +57,14 @@ func (f Filler) Split(images string) error {
 	return group.Wait()
 }
 
-// mapping names a mapping of a process by its process and its first address.
+// mapping identifies a mapping by its process and start address.
 type mapping struct {
 	pid   int
 	start uint64
 }
 
-// inherited lists the mappings that a parent and its child may have in common since a fork. CRIU restores them so that they
-// share pages again.
+// inherited returns the mappings that a parent and its child may share since a fork. CRIU must restore them, so that
+// their pages are shared again.
 func inherited(all map[int]*process) map[mapping]bool {
 	common := map[mapping]bool{}
 	for _, child := range all {
@@ -109,7 +108,7 @@ func split(dir *os.Root, pid int, p *process, common map[mapping]bool) error {
 	return writeKept(dir, name, number, firstKept+uint32(pid), keep)
 }
 
-// divide says which pages are written from outside and which ones CRIU restores.
+// divide separates the pages that Fill writes from those that CRIU restores.
 func (p *process) divide(runs []run, special map[uint64]bool, common map[mapping]bool) (fill, keep []run) {
 	maps := p.maps
 	for _, r := range runs {
@@ -155,7 +154,7 @@ func appendRun(to []run, r run) []run {
 	return append(to, r)
 }
 
-// writeKept makes the image of the pages that CRIU restores.
+// writeKept writes the images of the pages that CRIU restores.
 func writeKept(dir *os.Root, name string, from, number uint32, keep []run) (err error) {
 	in, err := dir.Open(fmt.Sprintf("pages-%d.img", from))
 	if err != nil {
@@ -187,7 +186,7 @@ func writeKept(dir *os.Root, name string, from, number uint32, keep []run) (err 
 	return nil
 }
 
-// writePlan notes what Fill has to write into a process, and from which pages file.
+// writePlan records which pages Fill must write into a process, and from which pages file.
 func writePlan(dir *os.Root, pid int, number uint32, fill []run) error {
 	b := binary.LittleEndian.AppendUint32(nil, number)
 	for _, r := range fill {
@@ -201,7 +200,7 @@ func writePlan(dir *os.Root, pid int, number uint32, fill []run) error {
 func readPlan(dir *os.Root, pid int) (number uint32, fill []run, err error) {
 	b, err := dir.ReadFile(planName + strconv.Itoa(pid))
 	if err != nil || len(b)%16 != 4 {
-		return 0, nil, fmt.Errorf("read what process %d is filled with: %w", pid, err)
+		return 0, nil, fmt.Errorf("failed to read the fill plan of process %d: %w", pid, err)
 	}
 	in := bytes.NewBuffer(b)
 	number = binary.LittleEndian.Uint32(in.Next(4))
@@ -211,11 +210,11 @@ func readPlan(dir *os.Root, pid int) (number uint32, fill []run, err error) {
 	return number, fill, nil
 }
 
-// Join undoes Split: CRIU restores everything.
+// Join undoes Split, so that CRIU restores all pages.
 func (Filler) Join(images string) error {
 	dir, err := os.OpenRoot(images)
 	if err != nil {
-		return fmt.Errorf("join the checkpoint: %w", err)
+		return fmt.Errorf("failed to join the checkpoint: %w", err)
 	}
 	defer dir.Close()
 	return join(dir)
@@ -228,35 +227,35 @@ func join(dir *os.Root) error {
 	}
 	for _, pid := range pids {
 		err := dir.Rename(wholeName+strconv.Itoa(pid), ProcessSpace(pid).image())
-		if errors.Is(err, fs.ErrNotExist) { // a split that was not finished
+		if errors.Is(err, fs.ErrNotExist) { // Split was interrupted
 			err = nil
 		}
 		if err := errors.Join(err, dir.Remove(planName+strconv.Itoa(pid))); err != nil {
-			return fmt.Errorf("join the checkpoint: %w", err)
+			return fmt.Errorf("failed to join the checkpoint: %w", err)
 		}
 	}
 	return filled(dir)
 }
 
-// filled notes that there is nothing to do for Fill.
+// markFilled records that the memory is complete.
 func filled(dir *os.Root) error {
 	if err := dir.Remove(unfilledName); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("fill memory: %w", err)
+		return fmt.Errorf("failed to fill memory: %w", err)
 	}
 	return nil
 }
 
-// planned lists the processes that Fill has to do with.
+// planned returns the processes that have a fill plan.
 func planned(dir *os.Root) (pids []int, err error) {
 	entries, err := fs.ReadDir(dir.FS(), ".")
 	if err != nil {
-		return nil, fmt.Errorf("read the checkpoint: %w", err)
+		return nil, fmt.Errorf("failed to read the checkpoint: %w", err)
 	}
 	for _, e := range entries {
 		if after, ok := strings.CutPrefix(e.Name(), planName); ok {
 			pid, err := strconv.Atoi(after)
 			if err != nil {
-				return nil, fmt.Errorf("read the checkpoint: %w", err)
+				return nil, fmt.Errorf("failed to read the checkpoint: %w", err)
 			}
 			pids = append(pids, pid)
 		}
@@ -264,14 +263,15 @@ func planned(dir *os.Root) (pids []int, err error) {
 	return pids, nil
 }
 
-// Whole says whether a copy that was restored from a folder has all of its memory. Where there is no folder any more, it has.
+// Complete reports whether a copy that was restored from images has all of its memory. It returns true if the directory
+// no longer exists.
 func (Filler) Whole(images string) (bool, error) {
 	dir, err := os.OpenRoot(images)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("read the checkpoint: %w", err)
+		return false, fmt.Errorf("failed to read the checkpoint: %w", err)
 	}
 	defer dir.Close()
 	_, err = dir.Stat(unfilledName)

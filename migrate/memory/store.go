@@ -7,48 +7,48 @@ import (
 	"os"
 )
 
-// Store writes what a Sender sends as CRIU's images: one list and one file of pages for each space, without parents, so
-// that CRIU reads them in large pieces. The file keeps its pages in ascending order from the first round on, with a little
-// room between them. The last pass changes what has changed, in place, and moves only what stands in the way of new pages.
+// Store writes the passes of a Sender as CRIU images: one pagemap and one pages file per space. The images have no
+// parents, so CRIU reads them in large pieces. A pages file is in ascending order from the first round on, with some
+// free slots. Later passes overwrite changed pages in place and shift only the pages that block new ones.
 type Store struct {
 	dir    *os.Root
-	charge func(bytes int64) error // what comes costs room here; an error refuses it
+	charge func(bytes int64) error // called before disk space is used; an error stops the pass
 	files  map[Space]*pages
-	buf    *runBuffer // until the last pass has come
+	buf    *runBuffer // nil after the last pass
 	zeros  [PageSize]byte
 	stats  Stats
 }
 
-// pages is the file with the pages of one space. Their order in it is that of their numbers.
+// pagesFile holds the pages of one space in ascending order.
 type pages struct {
 	number uint32
-	where  *table[uint32] // the place of each page in the file, counted from one
-	last   uint64         // page of the highest number, if there is any
-	end    uint32         // places that are taken, up to the last one
-	since  uint32         // pages since room was left
-	file   *os.File       // while it is needed
+	where  *table[uint32] // page -> slot in the file, counted from one
+	last   uint64         // highest page number, if there is a page
+	end    uint32         // slots up to and including the last used one
+	since  uint32         // pages since the last free slots
+	file   *os.File       // nil while closed
 }
 
-// In the file, spareRoom places are left free after about spareEvery pages.
+// A pages file has spareSlots free slots after about every spareEvery pages.
 const (
 	spareEvery = 256
 	spareRoom  = 4
 	maxPlace   = 1<<31 - 1
 )
 
-// Open returns a store that writes into the images directory. Charge is asked before room is taken.
+// Open returns a Store that writes into the images directory. It calls charge before it uses disk space.
 func Open(images string, charge func(bytes int64) error) (*Store, error) {
 	dir, err := os.OpenRoot(images)
 	if err != nil {
-		return nil, fmt.Errorf("keep memory: %w", err)
+		return nil, fmt.Errorf("failed to store memory: %w", err)
 	}
 	return &Store{dir: dir, charge: charge, files: map[Space]*pages{}, buf: takeBuffer()}, nil
 }
 
-// Stats returns what the last pass that was received has brought.
+// Stats describes the most recent pass.
 func (s *Store) Stats() Stats { return s.stats }
 
-// Receive takes one pass. Whatever comes is hostile until proven.
+// Receive receives one pass. It does not trust the input.
 func (s *Store) Receive(in io.Reader, last bool) (err error) {
 	if s.buf == nil {
 		return fmt.Errorf("%w: a pass after the last one", ErrProtocol)
@@ -101,7 +101,7 @@ func (s *Store) open(space Space) (*pages, error) {
 func (s *Store) create(name string) (*os.File, error) {
 	f, err := s.dir.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
-		return nil, fmt.Errorf("keep memory: %w", err)
+		return nil, fmt.Errorf("failed to store memory: %w", err)
 	}
 	return f, nil
 }
@@ -115,21 +115,21 @@ func (f *pages) close() error {
 	return err
 }
 
-// write writes neighbouring pages; places count from zero.
+// write writes consecutive pages. Slots count from zero.
 func (f *pages) write(place uint32, data []byte) error { return writePages(f.file, place, data) }
 
 func writePages(f *os.File, place uint32, data []byte) error {
 	if _, err := f.WriteAt(data, int64(place)*PageSize); err != nil {
-		return fmt.Errorf("keep memory: %w", err)
+		return fmt.Errorf("failed to store memory: %w", err)
 	}
 	return nil
 }
 
-// readPages reads neighbouring pages. Zeros at the end of a file need not have been written.
+// readPages reads consecutive pages. Pages beyond the end of the file are zero.
 func readPages(f *os.File, place uint32, data []byte) error {
 	n, err := f.ReadAt(data, int64(place)*PageSize)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("keep memory: %w", err)
+		return fmt.Errorf("failed to store memory: %w", err)
 	}
 	clear(data[n:])
 	return nil

@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// table keeps a value for pages of a space; the zero value means none.
+// table maps the pages of a space to values. The zero value of V means absent.
 type table[V comparable] struct {
 	regions map[uint64]*[regionPages]V
 }
 
-// regionPages is how many neighbouring pages are kept together.
+// regionPages is how many consecutive pages share one allocation.
 const regionPages = 512
 
 func newTable[V comparable]() *table[V] { return &table[V]{map[uint64]*[regionPages]V{}} }
@@ -22,7 +22,7 @@ func (t *table[V]) get(page uint64) (v V) {
 	return v
 }
 
-// set keeps a value, and says whether that took memory for a new region.
+// set stores a value and reports whether it allocated a new region.
 func (t *table[V]) set(page uint64, v V) (grown bool) {
 	r := t.regions[page/regionPages]
 	if r == nil {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Requests to a userfaultfd, and what it reports.
+// Ioctls and events of a userfaultfd.
 const (
 	uffdWake    = 0x8010aa02
 	uffdCopy    = 0xc028aa03
@@ -28,17 +28,17 @@ const (
 	eventSize = 32
 )
 
-// uffd is the userfaultfd of a process's memory. Once its last descriptor is closed, what is missing there reads as zeros.
+// uffd is the userfaultfd of a process. Once its last descriptor is closed, missing pages read as zeros.
 type uffd struct {
 	file *os.File
 	conn interface {
 		Read(f func(fd uintptr) bool) error
 	}
 	fd     int
-	closed atomic.Bool // by close: whoever reads its events learns only that it cannot
+	closed atomic.Bool // lets events tell a close from a read error
 }
 
-// close closes the descriptor, and ends events.
+// close closes the descriptor, which makes events return.
 func (u *uffd) close() error {
 	u.closed.Store(true)
 	return u.file.Close()
@@ -56,11 +56,11 @@ func newUffd(fd int) (*uffd, error) {
 	return u, nil
 }
 
-// errBusy says that the memory is being changed; what changes it is the next event.
+// errBusy means that the mappings are changing. The next event describes the change.
 var errBusy = unix.EAGAIN
 
-// copy puts pages where they are missing, and wakes who waits for them. It returns how many were put, and unix.EEXIST if the next
-// one is there already.
+// copy installs missing pages and wakes the threads that wait for them. It returns how many it installed, or
+// unix.EEXIST if the first page is already present.
 func (u *uffd) copy(addr uint64, data []byte) (pages int, err error) {
 	arg := struct {
 		dst, src, size, mode uint64
@@ -74,7 +74,7 @@ func (u *uffd) copy(addr uint64, data []byte) (pages int, err error) {
 	return 0, err
 }
 
-// zero puts a page of zeros, and wakes who waits for it.
+// zero installs a zero page and wakes the threads that wait for it.
 func (u *uffd) zero(addr uint64) error {
 	arg := struct {
 		start, size, mode uint64
@@ -83,7 +83,7 @@ func (u *uffd) zero(addr uint64) error {
 	return u.do(uffdZero, unsafe.Pointer(&arg))
 }
 
-// wake wakes who waits for a page that is there.
+// wake wakes the threads that wait for a page that is present.
 func (u *uffd) wake(addr uint64) error {
 	arg := struct{ start, size uint64 }{addr, PageSize}
 	return u.do(uffdWake, unsafe.Pointer(&arg))
@@ -96,13 +96,13 @@ func (u *uffd) do(request uintptr, arg unsafe.Pointer) error {
 	return nil
 }
 
-// event is what happened to the memory: an access to a missing page, or a change of the mappings.
+// event is a page fault, a fork or a change of the mappings.
 type event struct {
 	kind             byte
 	address          uint64 // of a fault
-	child            int    // descriptor for the memory of a child
-	from, to, length uint64 // of a move
-	start, end       uint64 // of what is gone
+	child            int    // userfaultfd of a forked child
+	from, to, length uint64 // of an mremap
+	start, end       uint64 // of a removed range
 }
 
 func parseEvent(b []byte) (event, error) {
@@ -118,13 +118,13 @@ func parseEvent(b []byte) (event, error) {
 	case eventRemove, eventUnmap:
 		e.start, e.end = at(0), at(1)
 	default:
-		return e, fmt.Errorf("the kernel reports event %#x of a userfaultfd, which nobody knows", e.kind)
+		return e, fmt.Errorf("unknown userfaultfd event %#x", e.kind)
 	}
 	return e, nil
 }
 
-// events calls handle for each event until the descriptor is closed. Read runs with lock held from before an event is taken from
-// the kernel: a process that forks, or changes its mappings, goes on as soon as that is done.
+// events calls handle for each event until the descriptor is closed. It takes lock before it reads an event, because a
+// process that forks or changes its mappings continues as soon as the event is read.
 func (u *uffd) events(lock func() func(), handle func(event) error) error {
 	var failed error
 	buf := make([]byte, eventSize)
@@ -138,7 +138,7 @@ func (u *uffd) events(lock func() func(), handle func(event) error) error {
 			case err != nil:
 				failed = err
 			case n != eventSize:
-				failed = fmt.Errorf("the kernel reports %d bytes of a userfaultfd", n)
+				failed = fmt.Errorf("short read of %d bytes from a userfaultfd", n)
 			default:
 				var e event
 				if e, failed = parseEvent(buf); failed == nil {

@@ -7,17 +7,17 @@ import (
 	"io"
 )
 
-// A pass is a row of records, each with a head of headSize bytes: what, CRIU's flags, which parts of the pages, a byte of nothing, the number of
-// pages, their space, the number of the first page, and the space that they are copied from. Within a pass the pages of a space ascend.
+// A pass is a sequence of records. Each has a header of headerSize bytes: kind, CRIU's flags, part mask, one unused
+// byte, page count, space, first page number, and the space to copy from. The pages of a space ascend within a pass.
 type what byte
 
 const (
 	recOpen what = iota + 1 // last pass only: the space exists, even if it has no pages
 	recData                 // the pages follow
 	recZero                 // the pages are all zeros
-	recHave                 // last pass only: the pages are as they were sent in a round before
-	recCopy                 // the pages are as those of the same numbers in another space, as a round has left them
-	recPart                 // the pages are as they were sent in a round before, but for some parts, which follow
+	recHave                 // last pass only: the pages are unchanged since a round
+	recCopy                 // the pages equal those with the same numbers in another space
+	recPart                 // the changed parts of the pages follow
 )
 
 const headSize = 32
@@ -28,8 +28,8 @@ type record struct {
 	n     uint32
 	space Space
 	page  uint64
-	from  Space // of recCopy
-	parts byte  // of recPart: a bit for each that follows
+	from  Space // for recCopy
+	parts byte  // for recPart: one bit for each part that follows
 }
 
 func (r record) encode() [headSize]byte {
@@ -42,13 +42,13 @@ func (r record) encode() [headSize]byte {
 	return b
 }
 
-// readRecord reads and checks the head of a record; io.EOF is the end of the pass.
+// readRecord reads and validates a record header. It returns io.EOF at the end of the pass.
 func readRecord(in io.Reader) (record, error) {
 	var b [headSize]byte
 	if _, err := io.ReadFull(in, b[:]); errors.Is(err, io.EOF) {
 		return record{}, io.EOF
 	} else if err != nil {
-		return record{}, fmt.Errorf("receive memory: %w", err)
+		return record{}, fmt.Errorf("failed to receive memory: %w", err)
 	}
 	r := record{
 		what: what(b[0]), flags: b[1], parts: b[2], n: binary.BigEndian.Uint32(b[4:]),
@@ -62,13 +62,13 @@ func (r record) check() error {
 	case r.what < recOpen || r.what > recPart:
 		return fmt.Errorf("%w: record of kind %d", ErrProtocol, r.what)
 	case !r.space.valid():
-		return fmt.Errorf("%w: there is no space %#x", ErrProtocol, uint64(r.space))
+		return fmt.Errorf("%w: invalid space %#x", ErrProtocol, uint64(r.space))
 	case r.what == recOpen:
 		return nil
 	case r.n == 0 || r.n > maxRun || r.page > maxPage || r.page+uint64(r.n) > maxPage:
-		return fmt.Errorf("%w: %d pages from page %#x on", ErrProtocol, r.n, r.page)
+		return fmt.Errorf("%w: %d pages starting at page %#x", ErrProtocol, r.n, r.page)
 	case (r.what == recPart) != (r.parts != 0) || r.parts >= allParts:
-		return fmt.Errorf("%w: parts %#x of pages", ErrProtocol, r.parts)
+		return fmt.Errorf("%w: invalid part mask %#x", ErrProtocol, r.parts)
 	case r.flags&^(peLazy|pePresent) != 0:
 		return fmt.Errorf("%w: pages with flags %#x", ErrProtocol, r.flags)
 	}

@@ -12,25 +12,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tracked is a process whose written pages the kernel marks (soft-dirty), and what the rounds have read of it.
+// tracked is a process under soft-dirty tracking, with the pages that the rounds have read.
 //
-// The marks are cleared once, before the first round: what is written between looking at them and clearing them would be
-// lost. Marks alone are not enough. When mremap moves a whole page table the kernel forgets to mark its pages, which then
-// look like those that were at this address before; so a page must also lie in the same frame as when it was read.
+// The soft-dirty bits are cleared only once, before the first round: clearing them again would lose writes between the
+// read and the clear. The bits alone are not enough. When mremap moves a whole page table, the kernel does not mark its
+// pages, so they look like the pages that were at that address before. A page is therefore unchanged only if it is also
+// in the same frame.
 type tracked struct {
 	pid     int
-	started uint64         // when, in ticks: numbers are given anew
-	read    *table[uint64] // mark and frame of what was read; nil: unknown, everything has to be read
+	started uint64         // start time in ticks; detects PID reuse
+	read    *table[uint64] // bit and frame of each page read; if nil, every page must be read
 }
 
 // Parts of an entry of /proc/PID/pagemap.
 const (
 	pmWritten = 1 << 55
-	pmNumber  = 1<<55 - 1 // of the frame, or where it is swapped to; zero if we may not see it
+	pmNumber  = 1<<55 - 1 // frame number or swap location; zero without the privilege to see it
 	pmFrame   = pmNumber | pmPresent | pmSwapped
 )
 
-// same says whether a page is as it was read.
+// same reports whether a page is unchanged since it was read.
 func (p *tracked) same(page, entry uint64) bool {
 	if p.read == nil {
 		return false
@@ -39,14 +40,14 @@ func (p *tracked) same(page, entry uint64) bool {
 	if was&pmFrame != entry&pmFrame || entry&pmNumber == 0 {
 		return false
 	}
-	if was&pmWritten != 0 && entry&pmWritten == 0 { // somebody else has cleared the marks
+	if was&pmWritten != 0 && entry&pmWritten == 0 { // another process has cleared the bits
 		p.read = nil
 		return false
 	}
 	return entry&pmWritten == 0
 }
 
-// look says whether a round has to read a page, and notes that it does.
+// needsRead reports whether a round must read a page, and records it as read.
 func (p *tracked) look(page, entry uint64) bool {
 	if p.same(page, entry) {
 		return false
@@ -57,7 +58,7 @@ func (p *tracked) look(page, entry uint64) bool {
 	return true
 }
 
-// marks says whether this kernel marks pages that are written, by trying it.
+// hasSoftDirty tests whether the kernel supports soft-dirty tracking.
 func marks() bool {
 	page, err := unix.Mmap(-1, 0, PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
@@ -93,8 +94,8 @@ func clearMarks(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("4"), 0)
 }
 
-// begin clears the marks of all processes, before any of them is read: some may share their memory. Descendants that
-// come later have the marks of their parents; those of others are all set.
+// begin clears the soft-dirty bits of all processes before any is read, because some may share an address space. Later
+// children inherit their parent's bits; other new processes have all bits set.
 func (r *Reader) begin(pids []int) error {
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
@@ -106,13 +107,14 @@ func (r *Reader) begin(pids []int) error {
 			err = clearMarks(pid)
 		}
 		if err != nil && !gone(err) {
-			return fmt.Errorf("track what process %d writes: %w", pid, err)
+			return fmt.Errorf("failed to track the writes of process %d: %w", pid, err)
 		}
 	}
 	return nil
 }
 
-// clearsItself says that a process uses marks of its own, as some garbage collectors do. They must not be taken from it.
+// clearsItself reports whether a process uses soft-dirty bits itself, as some garbage collectors do. Its bits must not
+// be cleared.
 func clearsItself(pid int) bool {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
 	files, err := os.ReadDir(dir)
@@ -127,7 +129,7 @@ func clearsItself(pid int) bool {
 	return false
 }
 
-// track returns what is known of a process, nil if the kernel does not mark what is written.
+// track returns the tracking state of a process, or nil without soft-dirty tracking.
 func (r *Reader) track(pid int, space Space) (*tracked, error) {
 	if !r.marks {
 		return nil, nil
@@ -144,7 +146,7 @@ func (r *Reader) track(pid int, space Space) (*tracked, error) {
 	return p, nil
 }
 
-// startOf is when a process began.
+// startOf returns the start time of a process in ticks.
 func startOf(pid int) (uint64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -153,15 +155,16 @@ func startOf(pid int) (uint64, error) {
 	_, rest, _ := strings.Cut(string(b[strings.LastIndexByte(string(b), ')')+1:]), " ")
 	f := strings.Fields(rest)
 	if len(f) < 20 {
-		return 0, errors.New("the kernel does not say when the process began")
+		return 0, errors.New("no start time in /proc/PID/stat")
 	}
 	return strconv.ParseUint(f[19], 10, 64)
 }
 
-// Tracks says whether the kernel tells which pages were written.
+// Tracks reports whether r uses soft-dirty tracking.
 func (r *Reader) Tracks() bool { return r != nil && r.marks }
 
-// unwritten lists the pages of a process that stands still which are as a round has read them; nil: unknown.
+// unwritten returns the pages of a frozen process that are unchanged since a round read them, or nil if that is
+// unknown.
 func (r *Reader) unwritten(space Space) (*table[bool], error) {
 	if !r.Tracks() {
 		return nil, nil
@@ -171,7 +174,7 @@ func (r *Reader) unwritten(space Space) (*table[bool], error) {
 		return nil, nil
 	}
 	if started, err := startOf(p.pid); err != nil || started != p.started {
-		return nil, nil // it has ended, and another one has its number inside
+		return nil, nil // it has exited, and another process has its PID inside the container
 	}
 	pagemap, err := os.Open(fmt.Sprintf("/proc/%d/pagemap", p.pid))
 	if err != nil {

@@ -45,7 +45,7 @@ func TestMarksAndFramesDecide(t *testing.T) {
 	}
 }
 
-// anonymous maps pages; at zero the kernel chooses where.
+// anonymous maps pages. At address zero the kernel chooses the address.
 func anonymous(at uintptr, pages int) uintptr {
 	flags := uintptr(unix.MAP_PRIVATE | unix.MAP_ANONYMOUS)
 	if at != 0 {
@@ -64,8 +64,8 @@ func poke(at uintptr, page int, v byte) {
 	*(*byte)(unsafe.Add(*(*unsafe.Pointer)(unsafe.Pointer(&at)), page*PageSize)) = v
 }
 
-// CRIU may leave out what was read and not written since. What it leaves out and was never read, or lies in another frame
-// by now, is read when it is left out, also where the process itself may not read.
+// CRIU may omit pages that were read and not written since. An omitted page that was never read, or is in another
+// frame, must be read then, even without read permission.
 func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 	const pages = 600
 	at := anonymous(0, pages)
@@ -95,7 +95,7 @@ func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 		}
 	}
 	must(t, store.Receive(&wire, false))
-	for i := 100; i < 200; i++ { // other memory comes in its place, unmarked as after a move of page tables
+	for i := 100; i < 200; i++ { // replace the pages without marking them, as a page table move does
 		c[space][first+uint64(i)] = page(250)
 	}
 	anonymous(at+100*PageSize, 100)
@@ -113,7 +113,7 @@ func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 	c.same(t, dir)
 }
 
-// leaveOut is a CRIU that leaves out all pages.
+// omitAll plays a CRIU that omits all pages.
 func leaveOut(send *Sender, r *Reader, space Space, first uint64, pages int) error {
 	theirs, ours := net.Pipe()
 	done := make(chan error, 1)
@@ -121,7 +121,7 @@ func leaveOut(send *Sender, r *Reader, space Space, first uint64, pages int) err
 		defer theirs.Close()
 		parent, err := say(theirs, psOpen2, 0, 0, space)
 		if err == nil && !parent {
-			err = errors.New("nothing may be left out")
+			err = errors.New("omitting pages was not allowed")
 		}
 		if err == nil {
 			_, err = say(theirs, psAddFlags|peParent<<psFlagShift, uint64(pages), first*PageSize, space)
@@ -136,7 +136,7 @@ func leaveOut(send *Sender, r *Reader, space Space, first uint64, pages int) err
 	return errors.Join(err, <-done)
 }
 
-// say is one command of CRIU and what is answered.
+// command sends one CRIU command and reads the reply.
 func say(conn net.Conn, cmd uint32, pages, addr uint64, space Space) (parent bool, err error) {
 	var b [psSize]byte
 	binary.NativeEndian.PutUint32(b[:], cmd)
@@ -160,7 +160,7 @@ func say(conn net.Conn, cmd uint32, pages, addr uint64, space Space) (parent boo
 	return false, err
 }
 
-// hide takes the right to read from everybody in this process, as programs do with a key in memory.
+// hide removes read permission, as programs do to protect a key.
 func hide(t *testing.T, at uintptr, pages int) {
 	t.Helper()
 	if _, _, errno := unix.Syscall(unix.SYS_MPROTECT, at, uintptr(pages*PageSize), unix.PROT_NONE); errno != 0 {
@@ -168,8 +168,8 @@ func hide(t *testing.T, at uintptr, pages int) {
 	}
 }
 
-// Processes write, map, unmap, move, give up and fork all the time, while rounds read them. In the end they are stopped:
-// the images must hold what reading all of it finds.
+// Processes keep writing, mapping, unmapping, remapping and forking during the rounds. After they are stopped, the
+// images must equal a full read.
 func TestTrackedRoundsAgreeWithReadingAll(t *testing.T) {
 	if !marks() {
 		t.Skip("this kernel does not mark written pages")
@@ -190,7 +190,7 @@ func TestTrackedRoundsAgreeWithReadingAll(t *testing.T) {
 			}
 			must(t, store.Receive(&wire, false))
 			if seed%3 == 1 && i == 2 {
-				must(t, clearMarks(restless.pids(t)[0])) // somebody who should not
+				must(t, clearMarks(restless.pids(t)[0])) // as another process might
 			}
 			restless.goesOn(t)
 		}
@@ -222,7 +222,7 @@ func TestTrackedRoundsAgreeWithReadingAll(t *testing.T) {
 	}
 }
 
-// dumpMarked dumps stopped processes as CRIU does: of those that may be, it leaves out pages that are not marked.
+// dumpMarked dumps stopped processes as CRIU does. Where allowed, it omits pages that are not soft-dirty.
 func dumpMarked(pids []int, send *Sender, r *Reader) (left int, err error) {
 	theirs, ours := net.Pipe()
 	done := make(chan error, 1)
@@ -289,17 +289,17 @@ func dumpProcess(conn net.Conn, pid int) (left int, err error) {
 	return left, nil
 }
 
-// restless is a process that changes its memory, with its descendants.
+// mutator is a process that keeps changing its memory, with its descendants.
 type restless struct {
 	cmd  *exec.Cmd
-	file string // its first page counts what it does
+	file string // its first page counts the operations
 }
 
 const restlessSeed = "VZCLUSTER_TEST_RESTLESS"
 
 func startRestless(t *testing.T, seed uint64) *restless {
 	t.Helper()
-	r := &restless{cmd: exec.Command(os.Args[0], "-test.run=^TestBeRestless$"), file: filepath.Join(t.TempDir(), "count")}
+	r := &restless{cmd: exec.Command(os.Args[0], "-test.run=^TestMutatorProcess$"), file: filepath.Join(t.TempDir(), "count")}
 	must(t, os.WriteFile(r.file, make([]byte, PageSize), 0o600))
 	r.cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s", restlessSeed, seed, r.file), "GODEBUG=asyncpreemptoff=1")
 	r.cmd.Stderr = os.Stderr
@@ -321,7 +321,7 @@ func (r *restless) count(t *testing.T) uint64 {
 	return binary.NativeEndian.Uint64(b)
 }
 
-// goesOn waits until it has done a few dozen more things.
+// advance waits for a few dozen more operations.
 func (r *restless) goesOn(t *testing.T) {
 	t.Helper()
 	until(t, func(from uint64) bool { return r.count(t) > from+40 }, r.count(t))
@@ -334,13 +334,13 @@ func until[T any](t *testing.T, met func(T) bool, v T) {
 	for !met(v) {
 		select {
 		case <-ctx.Done():
-			t.Fatal("it has not come about within two minutes")
+			t.Fatal("timed out after two minutes")
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }
 
-// pids are the process and its descendants.
+// pids returns the process and its descendants.
 func (r *restless) pids(t *testing.T) []int {
 	t.Helper()
 	all := []int{r.cmd.Process.Pid}
@@ -358,7 +358,7 @@ func (r *restless) pids(t *testing.T) []int {
 	return all
 }
 
-// stop returns when all stand still.
+// stop returns when all processes are stopped.
 func (r *restless) stop(t *testing.T) (pids []int) {
 	t.Helper()
 	must(t, unix.Kill(r.cmd.Process.Pid, unix.SIGSTOP)) // it forks no more
@@ -384,8 +384,8 @@ func (r *restless) stop(t *testing.T) (pids []int) {
 	return pids
 }
 
-// TestBeRestless is that process.
-func TestBeRestless(t *testing.T) {
+// TestMutatorProcess is the mutator's main function, not a test.
+func TestMutatorProcess(t *testing.T) {
 	var seed uint64
 	var file string
 	if _, err := fmt.Sscan(os.Getenv(restlessSeed), &seed, &file); err != nil {
@@ -396,7 +396,7 @@ func TestBeRestless(t *testing.T) {
 	count, err := unix.Mmap(int(f.Fd()), 0, PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	must(t, err)
 	r := rand.New(rand.NewPCG(seed, 4))
-	// A few areas of 2 MiB, as large as a page table, at places that keep coming back.
+	// A few areas of 2 MiB, the span of one page table, at recurring addresses.
 	const areas, pages = 4, 512
 	base := (anonymous(0, (areas+1)*pages) + pages*PageSize - 1) &^ (pages*PageSize - 1)
 	at := func(area int) uintptr { return base + uintptr(area*pages*PageSize) }
@@ -436,7 +436,8 @@ func TestBeRestless(t *testing.T) {
 	}
 }
 
-// forkRestless forks a process that writes for ever, with nothing but system calls: Go's runtime has only one thread there.
+// forkMutator forks a process that writes forever. It uses only raw system calls, because the child has none of the Go
+// runtime's threads.
 func forkRestless(base uintptr, pages int, x uint32) {
 	pid, _, _ := unix.RawSyscall6(unix.SYS_CLONE, uintptr(unix.SIGCHLD), 0, 0, 0, 0, 0)
 	if pid != 0 {

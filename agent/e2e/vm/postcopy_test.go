@@ -36,7 +36,7 @@ func TestPostCopyBetweenKernels(t *testing.T) {
 	client.goesOn()
 	k.isWhole(c)
 	client.end()
-	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "memory later" }) {
+	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "post-copy" }) {
 		t.Errorf("no memory has followed: %v", later.Phases)
 	}
 	t.Logf("it stood still for %.0f ms, and for %.0f ms in a live move", later.DowntimeMS, live.DowntimeMS) // one pair proves nothing

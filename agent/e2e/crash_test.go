@@ -223,7 +223,7 @@ func (c *crashLab) takesTooLong() {
 	who, h := c.cast(), harm{role: "target", point: "target.restore", action: fault.Hold}
 	c.arm(who, h)
 	defer c.disarm()
-	c.isRefusal(c.try("migrate", c.name, who["target"], "--max-downtime", "3s"), 7, []string{"it had stood still for", "at most 3s"}, "a move that takes too long")
+	c.isRefusal(c.try("migrate", c.name, who["target"], "--max-downtime", "3s"), 7, []string{"the container was frozen for", "limit is 3s"}, "a move that takes too long")
 	c.client.goesOn() // whatever the target does
 	c.t.Logf("it was silent for %.0f ms", c.client.now().GapMS)
 	c.letGo(who, h)

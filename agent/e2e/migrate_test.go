@@ -33,7 +33,7 @@ func TestMigrateReports(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("report", "busybox")
 	to := k.other(c.Host)
-	k.refused(7, []string{"stand still", "at most 1ms"}, "migrate", "report", to, "--max-downtime", "1ms")
+	k.refused(7, []string{"predicted downtime", "limit is 1ms"}, "migrate", "report", to, "--max-downtime", "1ms")
 	if now := k.show("report"); now.Host != c.Host || now.State != cluster.Running || now.Operation != "" || now.Restarted != 0 {
 		t.Errorf("a move that would take too long has left it %+v", now)
 	}

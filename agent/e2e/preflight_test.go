@@ -122,12 +122,12 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"raw": "", "ping": "", "tcp": "", "tcp6": "", "udp": "", "udplite": "", "unix": "", "seqpacket": "", "opening": "", "waiting": "", "ghost": "",
 		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "", "tty": "",
 		"pager": "/dev/tty", "semaphore": "semaphore",
-		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "device", "cgroup-ns": "cgroup namespace", "bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside of the container",
+		"io_uring": "io_uring", "bpf-map": "BPF map", "tun": "device", "cgroup-ns": "cgroup namespace", "bpf-prog": "BPF program", "uffd": "userfaultfd", "perf": "perf event", "watcher": "outside the container",
 		"mptcp": "MPTCP", "sctp": "SCTP", "vsock": "VSOCK", "alg": "ALG", "key": "KEY", "unread": "netlink", "log-line": "unix socket", "calling": "",
 		"fuse": "FUSE", "kvm": "device", "loop": "device /dev/loop-control", "block": "device", "secret": "secret", "landlock": "landlock",
-		"traced": "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace", "detached": "mounted nowhere",
+		"traced": "debugger", "pid-ns": "pid namespace", "uts-ns": "uts namespace", "ipc-ns": "ipc namespace", "detached": "not mounted in the container",
 		"sealed": "JIT", "nofile": "limit of open files",
-		"packet-pipe": "packet mode", "thread-file": "one thread",
+		"packet-pipe": "packet mode", "thread-file": "single thread",
 	} {
 		t.Run(kind, func(t *testing.T) {
 			h := hold(t, holder, kind)

@@ -3,7 +3,7 @@ package migrate
 // background is a step that runs concurrently. It is nil until the step starts.
 type background chan error
 
-func begin(step func() error) background {
+func startBackground(step func() error) background {
 	b := make(background, 1)
 	go func() { b <- step() }()
 	return b

@@ -31,11 +31,11 @@ type ClusterLedger struct {
 }
 
 // requestTimeout limits one request to the leader. Callers retry until they get an answer.
-const askTimeout = 3 * time.Second
+const requestTimeout = 3 * time.Second
 
 // Commit implements Coordinator.
-func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Fate, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, err := l.Cluster.Apply(ctx, cluster.CommitMigration{Operation: operation})
 	if err == nil {
@@ -48,8 +48,8 @@ func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Fate, err
 }
 
 // Abort implements Coordinator.
-func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Fate, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	reason = runtime.Explain(errors.New(reason), l.Host)
 	_, err := l.Cluster.Apply(ctx, cluster.AbortMigration{
@@ -68,7 +68,7 @@ func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Fa
 // Read implements Coordinator. It derives the operation's status from the container: the operation holds the
 // container's lock until it is final, and a commit increases the generation.
 func (l *ClusterLedger) Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	op, err := l.record(ctx, operation)
 	if err != nil {
@@ -114,7 +114,7 @@ func (l *ClusterLedger) Restarted(ctx context.Context, operation string, running
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	report := cluster.ReportContainer{
 		ID: ct.ID, Host: l.Host, Generation: ct.Generation, State: cluster.Starting, Restarted: true, Operation: op.ID,
@@ -138,7 +138,7 @@ func (l *ClusterLedger) Finish(ctx context.Context, operation string, result clu
 }
 
 func (l *ClusterLedger) finish(ctx context.Context, operation string, result cluster.MoveResult) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, err := l.Cluster.Apply(ctx, cluster.FinishMigration{Operation: operation, Result: result, At: time.Now().UTC()})
 	return err

@@ -13,8 +13,8 @@ func (a *agent) Databases(int) ([]runtime.Process, error) {
 	return a.w.blockers, nil
 }
 
-func TestADatabaseOpenedAfterThePreflightAbortsTheMigration(t *testing.T) {
-	ctx := bounded(t)
+func TestDatabaseOpenedAfterPreflightAborts(t *testing.T) {
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Point, _ string) error {
 		if at == PointSourceFreeze {

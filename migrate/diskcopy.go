@@ -15,25 +15,25 @@ import (
 // doubles the delay each time.
 const (
 	maxDials   = 6
-	firstPause = 200 * time.Millisecond
+	firstDelay = 200 * time.Millisecond
 )
 
 // copyDisks greets the target and copies the disks while the container runs.
-func (m *move) copyOver(ctx context.Context) error {
-	pause := firstPause
+func (m *outgoing) copyDisks(ctx context.Context) error {
+	pause := firstDelay
 	for {
 		err := m.tryCopy(ctx)
 		var lost *lostError
-		var there *remoteError
+		var remote *remoteError
 		// After a redial, the target may refuse only because it still holds the old connection.
-		again := errors.As(err, &lost) || m.dialled > 1 && errors.As(err, &there)
-		if err == nil || !again || m.dialled >= maxDials {
+		again := errors.As(err, &lost) || m.dials > 1 && errors.As(err, &remote)
+		if err == nil || !again || m.dials >= maxDials {
 			return err
 		}
 		m.Log.Warn("migration connection failed, reconnecting", "operation", m.op.ID, "container", m.op.Container, "error", err)
-		m.hangUp()
+		m.disconnect()
 		if m.s != nil {
-			m.s, m.sent = nil, m.s.n
+			m.s, m.sent = nil, m.s.Bytes
 		}
 		select {
 		case <-ctx.Done():
@@ -44,7 +44,7 @@ func (m *move) copyOver(ctx context.Context) error {
 	}
 }
 
-func (m *move) tryCopy(ctx context.Context) error {
+func (m *outgoing) tryCopy(ctx context.Context) error {
 	if err := m.Hook.at(PointSourceHello, m.op.ID); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (m *move) tryCopy(ctx context.Context) error {
 	if err := m.Hook.at(PointSourceCopy, m.op.ID); err != nil {
 		return err
 	}
-	if err := m.sendSaved(ctx); err != nil {
+	if err := m.sendSnapshots(ctx); err != nil {
 		return err
 	}
 	if err := m.copyWhileRunning(ctx); err != nil {
@@ -70,8 +70,8 @@ func (m *move) tryCopy(ctx context.Context) error {
 	return nil
 }
 
-func (m *move) dial(ctx context.Context) error {
-	m.dialled++
+func (m *outgoing) dial(ctx context.Context) error {
+	m.dials++
 	conn, err := m.Dial(ctx, m.op.To)
 	if err != nil {
 		return &lostError{"failed to reach host " + m.op.To, err}
@@ -79,8 +79,8 @@ func (m *move) dial(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.conn, m.s = conn, newStream(conn)
-	m.s.n, m.s.sent = m.sent, m.shown.sent
-	m.hurry()
+	m.s.Bytes, m.s.OnSend = m.sent, m.progress.sent
+	m.unthrottle()
 	if ctx.Err() != nil {
 		conn.Close()
 	}
@@ -91,14 +91,14 @@ func (m *move) dial(ctx context.Context) error {
 type Hurrier interface{ Hurry() }
 
 // unthrottle lifts the rate limit during the downtime. A container that was not running has no downtime.
-func (m *move) hurry() {
-	if c, is := m.conn.(Hurrier); is && m.running && !m.frozen.IsZero() {
+func (m *outgoing) unthrottle() {
+	if c, ok := m.conn.(Hurrier); ok && m.running && !m.frozen.IsZero() {
 		c.Hurry()
 	}
 }
 
 // disconnect closes the connection, if there is one.
-func (m *move) hangUp() {
+func (m *outgoing) disconnect() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.conn != nil {
@@ -107,7 +107,7 @@ func (m *move) hangUp() {
 }
 
 // hello announces the operation and receives the checksums of the blocks that the target already has.
-func (m *move) hello() (err error) {
+func (m *outgoing) hello() (err error) {
 	msg := helloMsg{Version: Version, Operation: m.op.ID}
 	if m.Offer != nil {
 		offer, err := m.Offer(m.spec.ID, m.live)
@@ -115,7 +115,7 @@ func (m *move) hello() (err error) {
 		if err != nil {
 			return err
 		}
-		msg.Offer, m.need = &offer, offer.Need
+		msg.Source, m.need = &offer, offer.Need
 	}
 	m.closeDisks() // left open by a broken connection
 	// Read creates a missing disk, so it must follow Describe, which refuses a container that has lost one.
@@ -123,25 +123,25 @@ func (m *move) hello() (err error) {
 		return err
 	}
 	msg.Disks = m.disks.Sizes()
-	m.shown.stage(0, "checking %s", m.op.To)
-	if err := m.s.send(msgHello, msg); err != nil {
+	m.progress.stage(0, "checking %s", m.op.To)
+	if err := m.s.Send(msgHello, msg); err != nil {
 		return err
 	}
-	ready, err := m.ready()
+	ready, err := m.waitReady()
 	if err != nil {
 		return err
 	}
 	m.sameDevices = ready.KeepsIdentity
 	in := &bulkReader{s: m.s}
-	count := &counter{r: in}
+	count := &countingReader{r: in}
 	if err := m.disks.Learn(count); err != nil {
 		return err
 	}
-	m.s.n += count.n
-	return in.drain()
+	m.s.Bytes += count.n
+	return in.Drain()
 }
 
-func (m *move) closeDisks() {
+func (m *outgoing) closeDisks() {
 	if m.disks == nil {
 		return
 	}
@@ -152,26 +152,26 @@ func (m *move) closeDisks() {
 }
 
 // waitReady waits until the target is ready to receive the disks.
-func (m *move) ready() (ready readyMsg, err error) {
+func (m *outgoing) waitReady() (ready readyMsg, err error) {
 	for {
-		k, body, err := m.s.receive()
+		k, body, err := m.s.Receive()
 		if err != nil {
 			return ready, err
 		}
 		var fetch fetchMsg
 		if k != msgFetch {
-			return ready, m.s.is(k, body, msgReady, &ready, m.op.To)
+			return ready, m.s.Decode(k, body, msgReady, &ready, m.op.To)
 		}
-		if err := m.s.is(k, body, msgFetch, &fetch, m.op.To); err != nil {
+		if err := m.s.Decode(k, body, msgFetch, &fetch, m.op.To); err != nil {
 			return ready, err
 		}
-		m.shown.stage(0, "fetching the template on %s, %s", m.op.To, cluster.Bytes(fetch.Size))
+		m.progress.stage(0, "fetching the template on %s, %s", m.op.To, cluster.Bytes(fetch.Size))
 	}
 }
 
 // pass sends what has changed on the disks since the previous pass. In the last one the container is frozen.
-func (m *move) pass(ctx context.Context, last bool) (int64, error) {
-	if err := m.s.send(msgPass, passMsg{last}); err != nil {
+func (m *outgoing) pass(ctx context.Context, last bool) (int64, error) {
+	if err := m.s.Send(msgPass, passMsg{last}); err != nil {
 		return 0, err
 	}
 	w := bulkWriter{m.s}
@@ -182,21 +182,21 @@ func (m *move) pass(ctx context.Context, last bool) (int64, error) {
 	if err := w.Close(); err != nil || last {
 		return n, err
 	}
-	return n, m.s.expect(msgPassDone, nil, m.op.To)
+	return n, m.s.Expect(msgPassDone, nil, m.op.To)
 }
 
-func (m *move) copyWhileRunning(ctx context.Context) error {
+func (m *outgoing) copyWhileRunning(ctx context.Context) error {
 	if m.op.Mode == cluster.ModeOffline { // stop the container before the copy
 		if err := m.freeze(ctx); err != nil {
 			return err
 		}
 	}
 	for i := range maxPasses {
-		of := int64(0) // the size of later passes is unknown
+		total := int64(0) // the size of later passes is unknown
 		if i == 0 {
-			of = m.need.Disk - m.need.Saved
+			total = m.need.Disk - m.need.Saved
 		}
-		m.shown.stage(of, "copying the layer%s", nth("pass", i))
+		m.progress.stage(total, "copying the layer%s", nth("pass", i))
 		if n, err := m.pass(ctx, false); err != nil || n < smallDelta {
 			return err
 		}
@@ -205,7 +205,7 @@ func (m *move) copyWhileRunning(ctx context.Context) error {
 }
 
 // catchUp sends what a live container has written while its memory was copied, so that little is left for the downtime.
-func (m *move) catchUp(ctx context.Context) error {
+func (m *outgoing) catchUp(ctx context.Context) error {
 	for i := 0; m.live && i < maxPasses; i++ {
 		if n, err := m.pass(ctx, false); err != nil || n < smallDelta {
 			return err
@@ -216,11 +216,11 @@ func (m *move) catchUp(ctx context.Context) error {
 
 // leave removes the committed container from this host. It caches the layer if possible, because the container may
 // return.
-func (m *move) leave(ctx context.Context) {
+func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
-	memory := m.kept
-	m.kept = nil // the cache owns it now
-	kept, err := m.Shelf.park(ctx, m.spec.ID, m.op.Volumes, memory)
+	memory := m.cached
+	m.cached = nil // the cache owns it now
+	kept, err := m.Shelf.put(ctx, m.spec.ID, m.op.Volumes, memory)
 	if !kept {
 		err = errors.Join(err, m.Host.Destroy(ctx, m.spec.ID))
 	}
@@ -230,20 +230,20 @@ func (m *move) leave(ctx context.Context) {
 }
 
 // loadCached takes the container's layer and memory from the cache, and decides which device numbers it gets.
-func (a *arrival) welcome(hello helloMsg) (err error) {
-	if hello.Offer != nil && hello.Offer.Live {
-		a.spec.Identity = hello.Offer.Need.Identity.ForMigration(runtime.KernelID())
+func (a *incoming) loadCached(hello helloMsg) (err error) {
+	if hello.Source != nil && hello.Source.Live {
+		a.spec.Identity = hello.Source.Need.Identity.ForMigration(runtime.KernelID())
 	}
-	if a.kept, err = a.Shelf.unpark(a.spec.ID); !cluster.Alive(a.op.Mode) { // its space was counted as free
-		dropKept(a.kept)
-		a.kept = nil
+	if a.cached, err = a.Shelf.take(a.spec.ID); !cluster.Alive(a.op.Mode) { // its space was counted as free
+		dropCached(a.cached)
+		a.cached = nil
 	}
 	return err
 }
 
 // sendReady tells the source to start, and which blocks it can skip.
-func (a *arrival) sendReady(ctx context.Context) error {
-	if err := a.s.send(msgReady, readyMsg{KeepsIdentity: a.spec.Identity != nil}); err != nil {
+func (a *incoming) sendReady(ctx context.Context) error {
+	if err := a.s.Send(msgReady, readyMsg{KeepsIdentity: a.spec.Identity != nil}); err != nil {
 		return err
 	}
 	w := bulkWriter{a.s}
@@ -253,7 +253,7 @@ func (a *arrival) sendReady(ctx context.Context) error {
 	return w.Close()
 }
 
-func (a *arrival) closeDisks() {
+func (a *incoming) closeDisks() {
 	if a.disks == nil {
 		return
 	}
@@ -263,8 +263,8 @@ func (a *arrival) closeDisks() {
 	a.disks = nil
 }
 
-// pass applies one pass of the source.
-func (a *arrival) pass(ctx context.Context, body []byte) error {
+// receivePass applies one pass of the source.
+func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 	var msg passMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
@@ -283,7 +283,7 @@ func (a *arrival) pass(ctx context.Context, body []byte) error {
 	in := &bulkReader{s: a.s}
 	n, err := a.disks.Receive(ctx, in)
 	if err == nil {
-		err = in.drain()
+		err = in.Drain()
 	}
 	if err == nil && !msg.Last && a.prepared() { // leaves little to sync during the downtime
 		err = a.sync()
@@ -292,15 +292,15 @@ func (a *arrival) pass(ctx context.Context, body []byte) error {
 		return fmt.Errorf("failed to receive the disks of container %d: %w", a.spec.ID, err)
 	}
 	if !msg.Last {
-		return a.s.send(msgPassDone, doneMsg{n})
+		return a.s.Send(msgPassDone, doneMsg{n})
 	}
 	a.copied = true
 	if err := a.disks.Release(); err != nil {
 		return err
 	}
 	if a.prepared() { // otherwise takeOver syncs the disks
-		a.root = begin(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
-		a.synced = begin(a.sync)
+		a.root = startBackground(func() error { _, err := a.Host.Root(ctx, a.spec); return err })
+		a.synced = startBackground(a.sync)
 	}
 	return nil
 }

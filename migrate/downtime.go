@@ -17,8 +17,8 @@ const defaultFixed = time.Second
 // A round may spend its time on other things than the transfer, so predictions assume at least minRate bytes per
 // second. Only a round that sent most of what it read, and at least minSample bytes, measures the link.
 const (
-	minRate = 100 << 20
-	telling = 4 << 20
+	minRate   = 100 << 20
+	minSample = 4 << 20
 )
 
 // prediction is the expected downtime.
@@ -31,51 +31,53 @@ func (p prediction) total() time.Duration { return p.fixed + p.memory }
 
 // memoryTime estimates the downtime that depends on the memory size. The dump reads as much as the last round, and the
 // restore reads everything, both at that round's rate. Changed pages are sent at the rate of the first round.
-func (r *rounds) memoryTime() time.Duration {
+func (r *precopy) memoryTime() time.Duration {
 	if r == nil {
 		return 0
 	}
-	quick := at(r.size+max(r.size, r.full), r.size, r.lastTook) + at(r.rest, r.all, r.took)
-	if r.all < max(telling, r.full/2) {
+	quick := timeFor(r.lastRead+max(r.lastRead, r.firstRead), r.lastRead, r.lastTook) + timeFor(r.lastSent, r.firstSent, r.firstTook)
+	if r.firstSent < max(minSample, r.firstRead/2) {
 		return quick
 	}
-	return max(quick, time.Duration(float64(r.took)*float64(r.rest)/float64(r.all))) // a slow link hides the rest
+	return max(quick, time.Duration(float64(r.firstTook)*float64(r.lastSent)/float64(r.firstSent))) // a slow link hides the rest
 }
 
 // timeFor returns the time for bytes, given that sample bytes needed took.
-func at(bytes, others int64, took time.Duration) time.Duration {
+func timeFor(bytes, sample int64, took time.Duration) time.Duration {
 	rate := float64(minRate)
-	if took > 0 && others > memory.PageSize {
-		rate = max(rate, float64(others)/took.Seconds())
+	if took > 0 && sample > memory.PageSize {
+		rate = max(rate, float64(sample)/took.Seconds())
 	}
 	return time.Duration(float64(bytes) / rate * float64(time.Second))
 }
 
 // predict refuses the migration if the predicted downtime exceeds the limit.
-func (m *move) predict(context.Context) error {
+func (m *outgoing) predict(context.Context) error {
 	if !m.live {
 		return nil
 	}
 	m.predicted = prediction{fixed: defaultFixed}
 	if !m.postCopy {
-		m.predicted.memory = m.rounds.memoryTime()
+		m.predicted.memory = m.precopy.memoryTime()
 	}
 	if m.LastMove != nil {
 		if last := m.LastMove(m.op.Container); last != nil && last.FixedMS > 0 {
 			m.predicted.fixed = time.Duration(last.FixedMS * float64(time.Millisecond))
 		}
 	}
-	if budget := m.budget(); budget > 0 && m.predicted.total() > budget {
+	if budget := m.maxDowntime(); budget > 0 && m.predicted.total() > budget {
 		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory), and the limit is %s",
-			ErrRefused, roughly(m.predicted.total()), roughly(m.predicted.memory), budget)
+			ErrRefused, roundDowntime(m.predicted.total()), roundDowntime(m.predicted.memory), budget)
 	}
 	return nil
 }
 
-func roughly(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
+func roundDowntime(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
 
 // maxDowntime returns the downtime limit, or zero if there is none.
-func (m *move) budget() time.Duration { return time.Duration(m.op.MaxDowntimeMS) * time.Millisecond }
+func (m *outgoing) maxDowntime() time.Duration {
+	return time.Duration(m.op.MaxDowntimeMS) * time.Millisecond
+}
 
 // deadline aborts a migration that reaches its downtime limit.
 type deadline struct {
@@ -87,8 +89,8 @@ type deadline struct {
 
 // startDeadline starts the timer at the freeze. Until the target may commit, closing the connection is enough to abort.
 // After that the abort races with the commit. If the commit wins, it stands, and the result shows the real downtime.
-func (m *move) watch(ctx context.Context) {
-	budget := m.budget()
+func (m *outgoing) startDeadline(ctx context.Context) {
+	budget := m.maxDowntime()
 	if budget == 0 || !m.live {
 		return
 	}
@@ -98,23 +100,23 @@ func (m *move) watch(ctx context.Context) {
 		allowed := d.allowed
 		d.mu.Unlock()
 		if allowed {
-			if fate, err := m.Ledger.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil || fate != Aborted {
+			if outcome, err := m.Ledger.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil || outcome != Aborted {
 				return
 			}
 		}
 		d.mu.Lock()
 		d.late = true
 		d.mu.Unlock()
-		m.hangUp()
+		m.disconnect()
 	})
 }
 
-func (m *move) tooLong() error {
-	return fmt.Errorf("%w: the container was frozen for %s, and the downtime limit is %s", ErrRefused, roughly(time.Since(m.frozen)), m.budget())
+func (m *outgoing) tooLong() error {
+	return fmt.Errorf("%w: the container was frozen for %s, and the downtime limit is %s", ErrRefused, roundDowntime(time.Since(m.frozen)), m.maxDowntime())
 }
 
 // stopDeadline stops the timer. If the deadline has caused err, the returned error says so.
-func (m *move) inTime(err error) error {
+func (m *outgoing) stopDeadline(err error) error {
 	d := &m.deadline
 	if d.timer != nil {
 		d.timer.Stop()
@@ -128,15 +130,15 @@ func (m *move) inTime(err error) error {
 }
 
 // addPrediction adds the prediction, the limit and the inputs for later predictions to r.
-func (m *move) budgeted(r *cluster.MoveResult) {
+func (m *outgoing) addPrediction(r *cluster.MoveResult) {
 	if !m.live {
 		return
 	}
 	r.PredictedMS, r.MaxDowntimeMS = milliseconds(m.predicted.total()), m.op.MaxDowntimeMS
 	r.FixedMS = max(r.DowntimeMS-milliseconds(m.predicted.memory), r.DowntimeMS/10)
-	r.MemoryMS = milliseconds(m.rounds.memoryTime())
+	r.MemoryMS = milliseconds(m.precopy.memoryTime())
 	r.Layer = m.need.Disk
-	if m.rounds != nil {
-		r.Memory, r.DirtyRate = m.rounds.full, m.rounds.dirty
+	if m.precopy != nil {
+		r.Memory, r.DirtyRate = m.precopy.firstRead, m.precopy.dirtyRate
 	}
 }

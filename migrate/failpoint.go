@@ -101,7 +101,7 @@ type hookedDisk struct {
 }
 
 // after calls h if err is nil. The operation is empty because a disk does not know it.
-func (h Hook) done(p Point, err error) error {
+func (h Hook) after(p Point, err error) error {
 	if err != nil {
 		return err
 	}
@@ -117,11 +117,11 @@ func (d hookedDisk) Open(name string, flag int, perm fs.FileMode) (File, error) 
 }
 
 func (d hookedDisk) Rename(from, to string) error {
-	return d.hook.done(PointDiskRenamed, d.Disk.Rename(from, to))
+	return d.hook.after(PointDiskRenamed, d.Disk.Rename(from, to))
 }
 
 func (d hookedDisk) RemoveAll(name string) error {
-	return d.hook.done(PointDiskRemoved, d.Disk.RemoveAll(name))
+	return d.hook.after(PointDiskRemoved, d.Disk.RemoveAll(name))
 }
 
 type hookedFile struct {
@@ -138,7 +138,7 @@ func (f hookedFile) Sync() error {
 	if st.IsDir() {
 		p = PointDiskNamed
 	}
-	return f.hook.done(p, f.File.Sync())
+	return f.hook.after(p, f.File.Sync())
 }
 
-func (f hookedFile) SyncAll() error { return f.hook.done(PointDiskSynced, f.File.SyncAll()) }
+func (f hookedFile) SyncAll() error { return f.hook.after(PointDiskSynced, f.File.SyncAll()) }

@@ -30,25 +30,25 @@ type world struct {
 	t  *testing.T
 	mu sync.Mutex
 
-	copies  map[string]*copyOf // by host
-	state   *cluster.State     // the production state machine
-	volumes string             // directory
-	witness []string           // violated invariants
+	copies     map[string]*fakeCopy // by host
+	state      *cluster.State       // the production state machine
+	volumes    string               // directory
+	violations []string             // violated invariants
 
 	loseReply   map[string]int // "commit" or "abort" -> number of replies to lose
 	blockers    []runtime.Process
 	footprint   runtime.Footprint
 	thawDump    bool // CRIU thaws the container in the middle of the dump
 	dumpFails   bool
-	badRestores int    // number of restores that will fail
-	broken      bool   // a killed CRIU has damaged the source's copy
-	dies        bool   // the source's init exits when it is thawed
-	frames      frames // packets that arrive during the downtime
-	replayed    frames
+	badRestores int     // number of restores that will fail
+	broken      bool    // a killed CRIU has damaged the source's copy
+	dies        bool    // the source's init exits when it is thawed
+	packets     packets // packets that arrive during the downtime
+	replayed    packets
 }
 
 // fakeCopy is one host's copy of the container.
-type copyOf struct {
+type fakeCopy struct {
 	running, frozen, open bool
 	memory                string // survives only a live migration
 	layer                 string // name of its image
@@ -56,9 +56,9 @@ type copyOf struct {
 
 // firstState returns a state with two hosts and a container on a.
 func firstState() *cluster.State {
-	room := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
+	capacity := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	host := func(name string) cluster.Host {
-		return cluster.Host{Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: room, Serial: "5e" + name}
+		return cluster.Host{Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: capacity, Serial: "5e" + name}
 	}
 	digest := "sha256:" + fmt.Sprintf("%064d", 1)
 	s := cluster.NewState()
@@ -85,8 +85,8 @@ func firstState() *cluster.State {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, copies: map[string]*copyOf{}, state: firstState(), volumes: t.TempDir(), loseReply: map[string]int{}}
-	w.copies["a"] = &copyOf{running: true, open: true, memory: "counter=42", layer: newLayer(t)}
+	w := &world{t: t, copies: map[string]*fakeCopy{}, state: firstState(), volumes: t.TempDir(), loseReply: map[string]int{}}
+	w.copies["a"] = &fakeCopy{running: true, open: true, memory: "counter=42", layer: newLayer(t)}
 	if err := os.WriteFile(w.copies["a"].layer, []byte("on disk"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -123,18 +123,18 @@ func (w *world) container() *cluster.Container {
 
 // checkInvariants records a violation if two copies can run, or if a copy that is not the owner's is connected. The
 // caller holds the lock.
-func (w *world) look() {
+func (w *world) checkInvariants() {
 	able, owner := 0, w.state.Container(ctid).Host
 	for host, c := range w.copies {
 		if c.running && !c.frozen {
 			able++
 		}
 		if c.running && c.open && !c.frozen && host != owner {
-			w.witness = append(w.witness, "a copy on "+host+" is connected, the owner is "+owner)
+			w.violations = append(w.violations, "a copy on "+host+" is connected, the owner is "+owner)
 		}
 	}
 	if able > 1 {
-		w.witness = append(w.witness, "two copies run")
+		w.violations = append(w.violations, "two copies run")
 	}
 }
 
@@ -161,15 +161,15 @@ func (a *agent) enter() func() {
 	default:
 	}
 	return func() {
-		a.w.look()
+		a.w.checkInvariants()
 		a.w.mu.Unlock()
 	}
 }
 
-func (a *agent) here() *copyOf {
+func (a *agent) here() *fakeCopy {
 	c := a.w.copies[a.host]
 	if c == nil {
-		c = &copyOf{layer: newLayer(a.w.t)}
+		c = &fakeCopy{layer: newLayer(a.w.t)}
 		a.w.copies[a.host] = c
 	}
 	return c
@@ -257,18 +257,18 @@ func (a *agent) sendPages(take func(io.ReadWriter) error) error {
 	ours, theirs := net.Pipe()
 	taken := make(chan error, 1)
 	go func() { taken <- take(theirs) }()
-	say := func(cmd uint32, pages uint64) {
+	command := func(cmd uint32, pages uint64) {
 		b := binary.NativeEndian.AppendUint64(nil, uint64(cmd))
 		b = binary.NativeEndian.AppendUint64(b, pages)
 		b = binary.NativeEndian.AppendUint64(b, 16*memory.PageSize)
 		_, _ = ours.Write(binary.NativeEndian.AppendUint64(b, uint64(memory.ProcessSpace(1))))
 	}
 	const open, add, present, end = 4, 6, 4 << 16, 0x1024
-	say(open, 0)
+	command(open, 0)
 	_, _ = io.ReadFull(ours, make([]byte, 1))
-	say(add|present, 1)
+	command(add|present, 1)
 	_, _ = ours.Write(a.page())
-	say(end, 0)
+	command(end, 0)
 	_, _ = io.ReadFull(ours, make([]byte, 4))
 	return <-taken
 }
@@ -352,7 +352,7 @@ func (a *agent) MakeSaved(id int) (string, error) {
 
 func (a *agent) Start(context.Context, runtime.Spec) error {
 	defer a.enter()()
-	*a.here() = copyOf{running: true, open: true, memory: "fresh", layer: a.here().layer}
+	*a.here() = fakeCopy{running: true, open: true, memory: "fresh", layer: a.here().layer}
 	return nil
 }
 
@@ -362,7 +362,7 @@ func (a *agent) Stop(ctx context.Context, id int, _ time.Duration) error {
 
 func (a *agent) Kill(context.Context, int) error {
 	defer a.enter()()
-	*a.here() = copyOf{layer: a.here().layer}
+	*a.here() = fakeCopy{layer: a.here().layer}
 	return nil
 }
 
@@ -412,7 +412,7 @@ func (a *agent) restore(images string) error {
 	if _, err := os.Stat(filepath.Join(images, "unfilled")); err == nil {
 		b = nil
 	}
-	*a.here() = copyOf{running: true, frozen: true, memory: string(b), layer: a.here().layer}
+	*a.here() = fakeCopy{running: true, frozen: true, memory: string(b), layer: a.here().layer}
 	return nil
 }
 
@@ -472,7 +472,7 @@ func (a *agent) ask(what string, c cluster.Command) error {
 	return err
 }
 
-func (a *agent) Commit(_ context.Context, op string) (Fate, error) {
+func (a *agent) Commit(_ context.Context, op string) (Outcome, error) {
 	err := a.ask("commit", cluster.CommitMigration{Operation: op})
 	if errors.Is(err, cluster.ErrStale) {
 		return Aborted, nil
@@ -480,7 +480,7 @@ func (a *agent) Commit(_ context.Context, op string) (Fate, error) {
 	return Committed, err
 }
 
-func (a *agent) Abort(_ context.Context, op, reason string) (Fate, error) {
+func (a *agent) Abort(_ context.Context, op, reason string) (Outcome, error) {
 	err := a.ask("abort", cluster.AbortMigration{Operation: op, Reason: reason, At: time.Unix(9, 0)})
 	if errors.Is(err, cluster.ErrStale) {
 		return Committed, nil

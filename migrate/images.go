@@ -73,12 +73,12 @@ func (b *budget) charge(bytes int64) error {
 
 // sendImages sends every image of a checkpoint.
 func sendImages(s *stream, disk Disk, dir string) error {
-	folder, err := disk.Open(dir, os.O_RDONLY, 0)
+	d, err := disk.Open(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return fmt.Errorf("failed to send the checkpoint: %w", err)
 	}
-	defer folder.Close()
-	entries, err := folder.ReadDir(-1)
+	defer d.Close()
+	entries, err := d.ReadDir(-1)
 	if err != nil {
 		return fmt.Errorf("failed to send the checkpoint: %w", err)
 	}
@@ -107,7 +107,7 @@ func sendImage(s *stream, disk Disk, file string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.frame(msgImage, head); err != nil {
+	if err := s.WriteFrame(msgImage, head); err != nil {
 		return err
 	}
 	w := bulkWriter{s}
@@ -116,11 +116,11 @@ func sendImage(s *stream, disk Disk, file string) error {
 	} else if n != st.Size() {
 		return fmt.Errorf("%s changed size while it was being sent", file)
 	}
-	return s.frame(msgChunk, nil)
+	return s.WriteFrame(msgChunk, nil)
 }
 
 // receiveImage writes one image into dir, which must be new and private. It does not trust the peer's names and sizes.
-func receiveImage(s *stream, disk Disk, dir string, body []byte, room *budget) error {
+func receiveImage(s *stream, disk Disk, dir string, body []byte, limit *budget) error {
 	var head imageMsg
 	if err := json.Unmarshal(body, &head); err != nil {
 		return fmt.Errorf("failed to receive the checkpoint: %w", err)
@@ -128,7 +128,7 @@ func receiveImage(s *stream, disk Disk, dir string, body []byte, room *budget) e
 	if !isImage(head.Name) {
 		return fmt.Errorf("invalid checkpoint: bad image name %q", head.Name)
 	}
-	if err := room.takeImage(head.Name, head.Size); err != nil {
+	if err := limit.takeImage(head.Name, head.Size); err != nil {
 		return err
 	}
 	f, err := disk.Open(filepath.Join(dir, head.Name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
@@ -144,5 +144,5 @@ func receiveImage(s *stream, disk Disk, dir string, body []byte, room *budget) e
 	if n != head.Size {
 		return fmt.Errorf("invalid checkpoint: %s does not have the announced size", head.Name)
 	}
-	return in.drain()
+	return in.Drain()
 }

@@ -30,19 +30,19 @@ type Shelf struct {
 	Disk  int64         // total size; the oldest entry is evicted first
 	Log   *slog.Logger
 
-	mu     sync.Mutex
-	parked map[int]*parked // by container
+	mu      sync.Mutex
+	entries map[int]*cacheEntry // by container
 }
 
 // cacheEntry is the cached data of one container.
-type parked struct {
+type cacheEntry struct {
 	layer  int64      // bytes, volumes included
 	memory KeptMemory // may be nil
 	since  time.Time
 }
 
 // disk returns the bytes of the layer and the memory.
-func (k *parked) disk() int64 {
+func (k *cacheEntry) disk() int64 {
 	if k.memory == nil {
 		return k.layer
 	}
@@ -50,7 +50,7 @@ func (k *parked) disk() int64 {
 }
 
 // dropMemory deletes the cached memory.
-func (k *parked) forget() error {
+func (k *cacheEntry) dropMemory() error {
 	if k.memory == nil {
 		return nil
 	}
@@ -74,7 +74,7 @@ func (s *Shelf) Kept() (all []Kept) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, k := range s.parked {
+	for id, k := range s.entries {
 		all = append(all, Kept{id, k.disk(), k.disk() - k.layer, k.since})
 	}
 	return all
@@ -85,16 +85,16 @@ func (s *Shelf) Kept() (all []Kept) {
 //
 // Check must measure the disk on every call, because an eviction frees an unknown amount. It must count the entries in
 // free as free space. The container's own entry is always among them, because its migration uses or deletes it.
-func (s *Shelf) GiveWay(id int, unfit func(free []Kept) []Blocker) []Blocker {
+func (s *Shelf) GiveWay(id int, check func(free []Kept) []Blocker) []Blocker {
 	for {
 		kept := s.Kept()
-		found := unfit(slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container != id }))
+		found := check(slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container != id }))
 		others := slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container == id })
 		if len(found) == 0 || len(others) == 0 {
 			return found
 		}
-		if hopeless := unfit(kept); len(hopeless) > 0 {
-			return hopeless
+		if remaining := check(kept); len(remaining) > 0 {
+			return remaining
 		}
 		oldest := slices.MinFunc(others, func(a, b Kept) int { return a.Since.Compare(b.Since) })
 		s.mu.Lock()
@@ -108,10 +108,10 @@ func (s *Shelf) GiveWay(id int, unfit func(free []Kept) []Blocker) []Blocker {
 
 // put removes a container from this host and caches its layer and memory as far as they fit. It takes ownership of
 // memory, which may be nil. If removed is false, the container is still here.
-func (s *Shelf) park(ctx context.Context, id int, volumes []string, memory KeptMemory) (removed bool, err error) {
-	k := &parked{memory: memory, since: time.Now()}
+func (s *Shelf) put(ctx context.Context, id int, volumes []string, memory KeptMemory) (removed bool, err error) {
+	k := &cacheEntry{memory: memory, since: time.Now()}
 	if s == nil || s.For <= 0 {
-		return false, k.forget()
+		return false, k.dropMemory()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,29 +119,29 @@ func (s *Shelf) park(ctx context.Context, id int, volumes []string, memory KeptM
 		k.layer, err = s.Store.Park(ctx, id, volumes)
 	}
 	if err != nil {
-		return false, fmt.Errorf("failed to cache the layer of container %d: %w", id, errors.Join(err, k.forget()))
+		return false, fmt.Errorf("failed to cache the layer of container %d: %w", id, errors.Join(err, k.dropMemory()))
 	}
-	if s.parked == nil {
-		s.parked = map[int]*parked{}
+	if s.entries == nil {
+		s.entries = map[int]*cacheEntry{}
 	}
-	s.parked[id] = k
+	s.entries[id] = k
 	if k.layer > s.Disk {
 		return true, s.drop(id)
 	}
 	if k.disk() > s.Disk {
-		err = k.forget()
+		err = k.dropMemory()
 	}
-	return true, errors.Join(err, s.makeRoom())
+	return true, errors.Join(err, s.evict())
 }
 
 // evict deletes the oldest entries until the rest fits.
-func (s *Shelf) makeRoom() (err error) {
+func (s *Shelf) evict() (err error) {
 	for {
 		var total int64
 		oldest := 0
-		for id, k := range s.parked {
+		for id, k := range s.entries {
 			total += k.disk()
-			if oldest == 0 || k.since.Before(s.parked[oldest].since) {
+			if oldest == 0 || k.since.Before(s.entries[oldest].since) {
 				oldest = id
 			}
 		}
@@ -153,22 +153,22 @@ func (s *Shelf) makeRoom() (err error) {
 }
 
 func (s *Shelf) drop(id int) error {
-	k := s.parked[id]
+	k := s.entries[id]
 	if k == nil {
 		return nil
 	}
-	delete(s.parked, id)
-	return errors.Join(k.forget(), s.Store.DropParked(id))
+	delete(s.entries, id)
+	return errors.Join(k.dropMemory(), s.Store.DropParked(id))
 }
 
 // take makes the cached layer, if there is one, the container's layer again. It returns the cached memory, or nil.
-func (s *Shelf) unpark(id int) (KeptMemory, error) {
+func (s *Shelf) take(id int) (KeptMemory, error) {
 	if s == nil {
 		return nil, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	k := s.parked[id]
+	k := s.entries[id]
 	if k == nil {
 		return nil, nil
 	}
@@ -176,7 +176,7 @@ func (s *Shelf) unpark(id int) (KeptMemory, error) {
 		s.Log.Warn("failed to reuse a cached layer, copying it in full", "container", id, "error", err)
 		return nil, s.drop(id)
 	}
-	delete(s.parked, id)
+	delete(s.entries, id)
 	return k.memory, nil
 }
 
@@ -199,7 +199,7 @@ func (s *Shelf) Run(ctx context.Context, exists func(container int) bool) {
 func (s *Shelf) prune(now time.Time, exists func(container int) bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, k := range s.parked {
+	for id, k := range s.entries {
 		if now.Sub(k.since) >= s.For || !exists(id) {
 			err = errors.Join(err, s.drop(id))
 		}

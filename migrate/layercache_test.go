@@ -26,26 +26,26 @@ type store struct {
 	dir string
 }
 
-func (s store) aside(id int) string { return filepath.Join(s.dir, fmt.Sprint(id)) }
+func (s store) stashPath(id int) string { return filepath.Join(s.dir, fmt.Sprint(id)) }
 
 func (s store) Park(ctx context.Context, id int, _ []string) (int64, error) {
 	layer := s.a.images()[0]
 	info, err := os.Stat(layer)
-	if err := errors.Join(err, os.Rename(layer, s.aside(id))); err != nil {
+	if err := errors.Join(err, os.Rename(layer, s.stashPath(id))); err != nil {
 		return 0, err
 	}
 	return info.Size(), s.a.Destroy(ctx, id)
 }
 
-func (s store) Unpark(id int) error { return os.Rename(s.aside(id), s.a.images()[0]) }
+func (s store) Unpark(id int) error { return os.Rename(s.stashPath(id), s.a.images()[0]) }
 
-func (s store) DropParked(id int) error { return os.RemoveAll(s.aside(id)) }
+func (s store) DropParked(id int) error { return os.RemoveAll(s.stashPath(id)) }
 
 // trip is a world whose container migrates back and forth.
 type trip struct {
 	*run
-	shelves  map[string]*Shelf
-	asides   map[string]string
+	caches   map[string]*Shelf
+	stashes  map[string]string
 	contents []byte // of the layer
 	legs     int
 	wayBack  string // mode of all migrations but the first
@@ -53,10 +53,10 @@ type trip struct {
 }
 
 func newTrip(t *testing.T) *trip {
-	tr := &trip{run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, shelves: map[string]*Shelf{}, asides: map[string]string{}}
+	tr := &trip{run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, caches: map[string]*Shelf{}, stashes: map[string]string{}}
 	for host, a := range tr.agents {
-		tr.asides[host] = t.TempDir()
-		tr.shelves[host] = &Shelf{Store: store{a, tr.asides[host]}, For: time.Hour, Disk: 1 << 30, Log: slog.New(slog.DiscardHandler)}
+		tr.stashes[host] = t.TempDir()
+		tr.caches[host] = &Shelf{Store: store{a, tr.stashes[host]}, For: time.Hour, Disk: 1 << 30, Log: slog.New(slog.DiscardHandler)}
 	}
 	tr.contents = bytes.Repeat([]byte("x"), 1_000_000)
 	tr.write("a", 0, "")
@@ -72,12 +72,12 @@ func (tr *trip) write(host string, offset int, text string) {
 }
 
 // countingMemory counts how often cached memory is reused.
-type keptMemory struct {
+type countingMemory struct {
 	*memory.Kept
 	resumed *int
 }
 
-func (k keptMemory) Resume(images string, charge func(bytes int64) error) (PageStore, error) {
+func (k countingMemory) Resume(images string, charge func(bytes int64) error) (PageStore, error) {
 	*k.resumed++
 	return k.Kept.Resume(images, charge)
 }
@@ -85,15 +85,15 @@ func (k keptMemory) Resume(images string, charge func(bytes int64) error) (PageS
 func (tr *trip) layer(host string) string { return tr.agents[host].images()[0] }
 
 // migrate runs the current operation over connections that wrap returns.
-func (tr *trip) move(from, to string, wrap func(net.Conn, int) net.Conn) error {
-	ctx := bounded(tr.t)
+func (tr *trip) migrate(from, to string, wrap func(net.Conn, int) net.Conn) error {
+	ctx := testContext(tr.t)
 	target := tr.target(tr.agents[to])
-	target.Name, target.Dir, target.Shelf = to, tr.dirs[to], tr.shelves[to]
+	target.Name, target.Dir, target.Shelf = to, tr.dirs[to], tr.caches[to]
 	source := tr.source(tr.agents[from])
-	source.Dir, source.Shelf = tr.dirs[from], tr.shelves[from]
+	source.Dir, source.Shelf = tr.dirs[from], tr.caches[from]
 	source.KeepMemory = func(_ int, limit int64, round func(memory.Visit) error) (KeptMemory, error) {
-		k, err := memory.Keep(filepath.Join(tr.asides[from], "memory"), limit, round)
-		return keptMemory{k, &tr.resumed}, err
+		k, err := memory.Keep(filepath.Join(tr.stashes[from], "memory"), limit, round)
+		return countingMemory{k, &tr.resumed}, err
 	}
 	busy := make(chan struct{}, 1)
 	dials := 0
@@ -129,10 +129,10 @@ func (tr *trip) bytes() int64 { return tr.state.LastMove(ctid).Bytes }
 
 // Cached memory counts as free space for a migration that does not use it, so it must be deleted before the disks
 // arrive.
-func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
+func TestOfflineReturnDropsCachedMemory(t *testing.T) {
 	tr := newTrip(t)
-	kept := filepath.Join(tr.asides["a"], "memory")
-	if err := tr.move("a", "b", nil); err != nil {
+	kept := filepath.Join(tr.stashes["a"], "memory")
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(kept); err != nil {
@@ -146,7 +146,7 @@ func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
 	}
 	tr.wayBack = cluster.ModeNearLive
 	tr.begin("b", "a")
-	if err := tr.move("b", "a", nil); err != nil {
+	if err := tr.migrate("b", "a", nil); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -154,22 +154,22 @@ func TestReturnWithoutMemoryDropsWhatWasKept(t *testing.T) {
 // A return sends only what has changed, and consumes the cache entry.
 func TestQuickReturn(t *testing.T) {
 	tr := newTrip(t)
-	if err := tr.move("a", "b", nil); err != nil {
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
 	first := tr.bytes()
-	if kept := tr.shelves["a"].Kept(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
+	if kept := tr.caches["a"].Kept(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
 		t.Fatalf("cached on a: %+v", kept)
 	}
 	tr.write("b", 140_000, "changed there")
 	tr.begin("b", "a")
-	if err := tr.move("b", "a", nil); err != nil {
+	if err := tr.migrate("b", "a", nil); err != nil {
 		t.Fatal(err)
 	}
 	if back := tr.bytes(); back > first*15/100 {
 		t.Errorf("coming back took %d bytes, going %d", back, first)
 	}
-	if entries, _ := os.ReadDir(tr.asides["a"]); len(entries) != 0 || len(tr.shelves["a"].Kept()) != 0 {
+	if entries, _ := os.ReadDir(tr.stashes["a"]); len(entries) != 0 || len(tr.caches["a"].Kept()) != 0 {
 		t.Error("the layer is still cached after the return")
 	}
 	if c := tr.copies["a"]; tr.resumed != 1 || c.memory != "counter=42" {
@@ -179,29 +179,29 @@ func TestQuickReturn(t *testing.T) {
 }
 
 // Unusable cached memory fails only one migration.
-func TestKeptMemoryIsSpoilt(t *testing.T) {
+func TestCorruptCachedMemory(t *testing.T) {
 	tr := newTrip(t)
-	if err := tr.move("a", "b", nil); err != nil {
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(filepath.Join(tr.asides["a"], "memory", "pages-1.img")); err != nil {
+	if err := os.Remove(filepath.Join(tr.stashes["a"], "memory", "pages-1.img")); err != nil {
 		t.Fatal(err)
 	}
 	tr.begin("b", "a")
-	if err := tr.move("b", "a", nil); err == nil || !strings.Contains(err.Error(), "failed to open the page store") {
+	if err := tr.migrate("b", "a", nil); err == nil || !strings.Contains(err.Error(), "failed to open the page store") {
 		t.Fatalf("migration with corrupt cached memory: %v", err)
 	}
 	tr.begin("b", "a")
-	if err := tr.move("b", "a", nil); err != nil {
+	if err := tr.migrate("b", "a", nil); err != nil {
 		t.Fatal(err)
 	}
 	tr.check()
 }
 
 // A volume is copied like the layer: in full at first, and only its changes on a return.
-func TestVolumeGoesAlong(t *testing.T) {
+func TestVolumeIsMigrated(t *testing.T) {
 	tr := newTrip(t)
-	if err := tr.move("a", "b", nil); err != nil {
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
 	tr.must(cluster.AddVolume{Volume: cluster.Volume{Name: "data", Source: "data.1"}})
@@ -218,7 +218,7 @@ func TestVolumeGoesAlong(t *testing.T) {
 		want := strings.Repeat("0123456789abcdef", 1<<16) + fmt.Sprint(leg)
 		write(file(from), want)
 		tr.begin(from, to)
-		if err := tr.move(from, to, nil); err != nil {
+		if err := tr.migrate(from, to, nil); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := os.ReadFile(file(to)); string(got) != want || tr.state.Volume("data").Host != to {
@@ -237,13 +237,13 @@ func TestVolumeGoesAlong(t *testing.T) {
 		return nil
 	}
 	tr.begin("a", "b")
-	if err := tr.move("a", "b", nil); err == nil || tr.state.Volume("data").Host != "a" {
+	if err := tr.migrate("a", "b", nil); err == nil || tr.state.Volume("data").Host != "a" {
 		t.Fatalf("the volume is on %s: %v", tr.state.Volume("data").Host, err)
 	}
 	write(file("a"), "after the fault")
 	tr.hook = nil
 	tr.begin("a", "b")
-	if err := tr.move("a", "b", nil); err != nil {
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(file("b")); string(got) != "after the fault" {
@@ -256,34 +256,34 @@ func (tr *trip) check() {
 	if got, err := os.ReadFile(tr.layer(tr.container().Host)); !bytes.Equal(got, tr.contents) {
 		tr.t.Errorf("the layer differs from what was written: %v", err)
 	}
-	if len(tr.witness) > 0 {
-		tr.t.Error(tr.witness)
+	if len(tr.violations) > 0 {
+		tr.t.Error(tr.violations)
 	}
 }
 
 // Blocks that were changed in a cached layer are sent again.
-func TestKeptLayerIsNotTrusted(t *testing.T) {
+func TestCachedLayerIsNotTrusted(t *testing.T) {
 	tr := newTrip(t)
-	if err := tr.move("a", "b", nil); err != nil {
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(tr.asides["a"], fmt.Sprint(ctid)), []byte("forged"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(tr.stashes["a"], fmt.Sprint(ctid)), []byte("forged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	tr.begin("b", "a")
-	if err := tr.move("b", "a", nil); err != nil {
+	if err := tr.migrate("b", "a", nil); err != nil {
 		t.Fatal(err)
 	}
 	tr.check()
 }
 
 // breakingConn fails after a number of bytes.
-type cable struct {
+type breakingConn struct {
 	net.Conn
 	left int
 }
 
-func (c *cable) Write(p []byte) (int, error) {
+func (c *breakingConn) Write(p []byte) (int, error) {
 	if len(p) > c.left {
 		n, _ := c.Conn.Write(p[:c.left])
 		c.left = 0
@@ -295,11 +295,11 @@ func (c *cable) Write(p []byte) (int, error) {
 }
 
 // A connection that breaks during the disk copy is redialed, and received blocks are not sent again.
-func TestBrokenConnectionGoesOn(t *testing.T) {
+func TestDiskCopySurvivesBrokenConnection(t *testing.T) {
 	tr := newTrip(t)
-	err := tr.move("a", "b", func(c net.Conn, dial int) net.Conn {
+	err := tr.migrate("a", "b", func(c net.Conn, dial int) net.Conn {
 		if dial < 4 {
-			return &cable{c, 600_000}
+			return &breakingConn{c, 600_000}
 		}
 		return c
 	})
@@ -313,7 +313,7 @@ func TestBrokenConnectionGoesOn(t *testing.T) {
 }
 
 // After a failed migration, the next one reuses the received blocks.
-func TestFailedMigrationIsTakenUp(t *testing.T) {
+func TestRetryReusesReceivedBlocks(t *testing.T) {
 	tr := newTrip(t)
 	tr.hook = func(at Point, op string) error {
 		if at == PointSourcePrepare && op == operation {
@@ -321,14 +321,14 @@ func TestFailedMigrationIsTakenUp(t *testing.T) {
 		}
 		return nil
 	}
-	if err := tr.move("a", "b", nil); err == nil {
+	if err := tr.migrate("a", "b", nil); err == nil {
 		t.Fatal("the migration did not fail")
 	}
-	if len(tr.shelves["b"].Kept()) != 1 {
+	if len(tr.caches["b"].Kept()) != 1 {
 		t.Fatal("b has cached nothing")
 	}
 	tr.begin("a", "b")
-	if err := tr.move("a", "b", nil); err != nil {
+	if err := tr.migrate("a", "b", nil); err != nil {
 		t.Fatal(err)
 	}
 	if n := tr.bytes(); n > 100_000 {
@@ -337,32 +337,32 @@ func TestFailedMigrationIsTakenUp(t *testing.T) {
 	tr.check()
 }
 
-func keepPages(dir string, n int) (KeptMemory, error) {
+func cachePages(dir string, n int) (KeptMemory, error) {
 	k, err := memory.Keep(dir, 1<<20, func(visit memory.Visit) error {
 		return visit(memory.ProcessSpace(1), 16, make([]byte, n*memory.PageSize))
 	})
-	return keptMemory{k, new(int)}, err
+	return countingMemory{k, new(int)}, err
 }
 
 // newCache returns a cache of 100,000 bytes. Park adds a layer, with five pages of memory if the id is odd.
-func newShelf(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool) {
+func newCache(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool) {
 	w := newWorld(t)
 	s = &Shelf{Store: store{w.newAgent("a"), dir}, For: time.Minute, Disk: 100_000, Log: slog.New(slog.DiscardHandler)}
 	return s, func(id int, size int) bool {
 		var pages KeptMemory
 		err := os.WriteFile(s.Store.(store).a.images()[0], make([]byte, size), 0o600)
 		if id%2 == 1 && err == nil {
-			pages, err = keepPages(filepath.Join(dir, fmt.Sprint("memory", id)), 5)
+			pages, err = cachePages(filepath.Join(dir, fmt.Sprint("memory", id)), 5)
 		}
-		_, parkErr := s.park(context.Background(), id, nil, pages)
+		_, parkErr := s.put(context.Background(), id, nil, pages)
 		if err := errors.Join(err, parkErr); err != nil {
 			t.Fatal(err)
 		}
-		return s.parked[id] != nil
+		return s.entries[id] != nil
 	}
 }
 
-func TestWhatIsKeptGivesWay(t *testing.T) {
+func TestEvictFor(t *testing.T) {
 	for _, tt := range []struct {
 		name         string
 		needs, frees int // in layers: needed by container 102, and freed by an eviction
@@ -374,7 +374,7 @@ func TestWhatIsKeptGivesWay(t *testing.T) {
 		{"no useless eviction", 4, 1, []int{102, 104, 106}, false},
 		{"a deletion frees nothing yet", 2, 0, []int{102}, false},
 	} {
-		s, park := newShelf(t, t.TempDir())
+		s, park := newCache(t, t.TempDir())
 		for _, id := range []int{102, 104, 106} {
 			park(id, 20_000)
 		}
@@ -384,15 +384,15 @@ func TestWhatIsKeptGivesWay(t *testing.T) {
 			}
 			return nil
 		})
-		if left := slices.Sorted(maps.Keys(s.parked)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
+		if left := slices.Sorted(maps.Keys(s.entries)); !slices.Equal(left, tt.left) || (len(found) == 0) != tt.fits {
 			t.Errorf("%s: cached %v, blockers %v", tt.name, left, found)
 		}
 	}
 }
 
-func TestShelfIsBounded(t *testing.T) {
+func TestLayerCacheLimits(t *testing.T) {
 	dir := t.TempDir()
-	s, park := newShelf(t, dir)
+	s, park := newCache(t, dir)
 	if park(101, 200_000) {
 		t.Error("a layer larger than the cache was cached")
 	}

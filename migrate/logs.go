@@ -22,7 +22,7 @@ const (
 )
 
 // saveLog copies a CRIU log out of the checkpoint of a failed migration, before the checkpoint is removed.
-func keepLog(d Disk, dir, operation, name string) error {
+func saveLog(d Disk, dir, operation, name string) error {
 	text, err := readLog(d, filepath.Join(dir, operation, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // CRIU did not run
@@ -50,12 +50,12 @@ func readLog(d Disk, path string) ([]byte, error) {
 
 // Logs returns this host's CRIU logs of a failed operation, by name. It also reads the checkpoint directory, because a
 // client may ask before the log is saved.
-func (mv *Mover) Logs(operation string) (map[string][]byte, error) {
+func (mgr *Mover) Logs(operation string) (map[string][]byte, error) {
 	out := map[string][]byte{}
 	for _, name := range []string{dumpLog, restoreLog} {
-		text, err := readLog(mv.source.Disk, filepath.Join(mv.source.Dir, operation, name))
+		text, err := readLog(mgr.source.Disk, filepath.Join(mgr.source.Dir, operation, name))
 		if errors.Is(err, fs.ErrNotExist) {
-			text, err = readFile(mv.source.Disk, filepath.Join(mv.source.Dir, operation+"."+name))
+			text, err = readFile(mgr.source.Disk, filepath.Join(mgr.source.Dir, operation+"."+name))
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -69,11 +69,11 @@ func (mv *Mover) Logs(operation string) (map[string][]byte, error) {
 }
 
 // minLogAge protects the logs of operations that a stale replica does not contain yet.
-const youngLog = time.Hour
+const minLogAge = time.Hour
 
 // pruneLogs removes the logs of operations that have left the state.
-func (mv *Mover) pruneLogs(s *cluster.State) {
-	dir, err := mv.source.Disk.Open(mv.source.Dir, os.O_RDONLY, 0)
+func (mgr *Mover) pruneLogs(s *cluster.State) {
+	dir, err := mgr.source.Disk.Open(mgr.source.Dir, os.O_RDONLY, 0)
 	if err != nil {
 		return // there are none
 	}
@@ -82,11 +82,11 @@ func (mv *Mover) pruneLogs(s *cluster.State) {
 	for _, f := range files {
 		operation, name, _ := strings.Cut(f.Name(), ".")
 		info, err := f.Info()
-		if name != dumpLog && name != restoreLog || s.Operation(operation) != nil || err != nil || time.Since(info.ModTime()) < youngLog {
+		if name != dumpLog && name != restoreLog || s.Operation(operation) != nil || err != nil || time.Since(info.ModTime()) < minLogAge {
 			continue
 		}
-		if err := mv.source.Disk.RemoveAll(filepath.Join(mv.source.Dir, f.Name())); err != nil {
-			mv.log.Warn("failed to remove an old CRIU log", "file", f.Name(), "error", err)
+		if err := mgr.source.Disk.RemoveAll(filepath.Join(mgr.source.Dir, f.Name())); err != nil {
+			mgr.log.Warn("failed to remove an old CRIU log", "file", f.Name(), "error", err)
 		}
 	}
 }

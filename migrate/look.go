@@ -11,8 +11,8 @@ import (
 // A starting service can block a migration for a few milliseconds, because systemd gives it temporary namespaces,
 // mounts and descriptors. Run therefore repeats the scan for a while if only new processes and mounts block.
 const (
-	lookEvery = 100 * time.Millisecond
-	lookFor   = time.Second
+	rescanInterval = 100 * time.Millisecond
+	rescanTimeout  = time.Second
 )
 
 // Run scans a container and returns what blocks its live migration, together with the last scan. Want is the
@@ -21,30 +21,30 @@ const (
 func Look(
 	ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec, keeps runtime.KeepsIdentity,
 ) ([]Blocker, runtime.Scan, error) {
-	for began := time.Now(); ; {
+	for started := time.Now(); ; {
 		s, err := scan()
 		if err != nil {
 			return nil, s, err
 		}
 		s.Processes = keeps.Filter(s.Processes, want.Folders)
-		found := inTheWay(s, want)
-		if len(found) == 0 || len(inTheWay(settled(s), want)) > 0 || time.Since(began) >= lookFor {
+		found := allBlockers(s, want)
+		if len(found) == 0 || len(allBlockers(withoutNew(s), want)) > 0 || time.Since(started) >= rescanTimeout {
 			return found, s, nil
 		}
 		select {
 		case <-ctx.Done():
 			return nil, s, ctx.Err()
-		case <-time.After(lookEvery):
+		case <-time.After(rescanInterval):
 		}
 	}
 }
 
-func inTheWay(s runtime.Scan, want runtime.Spec) []Blocker {
-	return append(Preflight(s, want.Folders...), Pending(s, want)...)
+func allBlockers(s runtime.Scan, want runtime.Spec) []Blocker {
+	return append(Preflight(s, want.Folders...), pendingChanges(s, want)...)
 }
 
 // withoutNew returns s without the processes and mounts that have just appeared.
-func settled(s runtime.Scan) runtime.Scan {
+func withoutNew(s runtime.Scan) runtime.Scan {
 	s.Processes = slices.DeleteFunc(slices.Clone(s.Processes), func(p runtime.Process) bool { return p.New })
 	s.Mounts = slices.DeleteFunc(slices.Clone(s.Mounts), func(m runtime.Mount) bool { return m.New })
 	return s

@@ -13,7 +13,7 @@ import (
 )
 
 // A blocker of a starting service is ignored once it disappears. A lasting one is reported, at once if it is not new.
-func TestWhatPassesIsLookedAtAgain(t *testing.T) {
+func TestRunRescansNewBlockers(t *testing.T) {
 	own, other := map[string]string{"user": "user:[1]"}, map[string]string{"user": "user:[2]"}
 	initial := runtime.Process{PID: 1, Name: "systemd", Namespaces: own}
 	starting := runtime.Process{PID: 7, Name: "(journald)", Namespaces: other, New: true}
@@ -31,16 +31,16 @@ func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 		"nothing":                       {scanOf(started), scanOf(started), "", 0},
 		"a service that starts":         {scanOf(starting), scanOf(started), "", 300 * time.Millisecond},
 		"its credentials":               {scanOf(started, ramfs), scanOf(started), "", 300 * time.Millisecond},
-		"one that stays as it is":       {scanOf(starting), scanOf(starting), "user namespace", lookFor},
+		"one that stays as it is":       {scanOf(starting), scanOf(starting), "user namespace", rescanTimeout},
 		"one that has long been so":     {scanOf(runtime.Process{PID: 7, Namespaces: other}), scanOf(started), "user namespace", 0},
 		"a mount of the container":      {scanOf(starting, runtime.Mount{Path: "/mnt", Type: "nfs"}), scanOf(started), "user namespace", 0},
 		"a service that has just ended": {scanOf(starting), runtime.Scan{Init: 1, Processes: []runtime.Process{initial}}, "", 300 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				began := time.Now()
+				start := time.Now()
 				found, _, err := Look(t.Context(), func() (runtime.Scan, error) {
-					if time.Since(began) < 250*time.Millisecond {
+					if time.Since(start) < 250*time.Millisecond {
 						return tt.before, nil
 					}
 					return tt.after, nil
@@ -48,7 +48,7 @@ func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 				if err != nil || (len(found) == 0) != (tt.says == "") || len(found) > 0 && !strings.Contains(found[0].String(), tt.says) {
 					t.Errorf("found %v, %v, want %q", found, err, tt.says)
 				}
-				if took := time.Since(began); took != tt.takes {
+				if took := time.Since(start); took != tt.takes {
 					t.Errorf("it took %s, want %s", took, tt.takes)
 				}
 			})
@@ -62,20 +62,20 @@ func TestWhatPassesIsLookedAtAgain(t *testing.T) {
 // busyHost has a service that is still starting during the first scans.
 type busyHost struct {
 	*agent
-	looks int
+	scans int
 }
 
 func (h *busyHost) Scan(int) (runtime.Scan, error) {
-	h.looks++
-	return runtime.Scan{Init: 1, Processes: []runtime.Process{{PID: 7, Name: "(journald)", Traced: h.looks < 3, New: true}}}, nil
+	h.scans++
+	return runtime.Scan{Init: 1, Processes: []runtime.Process{{PID: 7, Name: "(journald)", Traced: h.scans < 3, New: true}}}, nil
 }
 
-func TestAMoveWaitsForAServiceThatStarts(t *testing.T) {
+func TestPreflightWaitsForStartingService(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	src := r.source(r.agents["a"])
 	src.Host = &busyHost{agent: r.agents["a"]}
 	synctest.Test(t, func(t *testing.T) {
-		m := &move{Source: src, op: r.op(), spec: spec(), live: true, shown: src.Board.begin(operation)}
+		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Board.begin(operation)}
 		if err := m.preflight(context.Background()); err != nil {
 			t.Errorf("the migration was refused: %v", err)
 		}

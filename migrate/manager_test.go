@@ -11,25 +11,25 @@ type idle struct{ Agent }
 func (idle) Poke(int) {}
 
 // The guard refuses if a volume migration is running or has run since the guard was created.
-func TestCalm(t *testing.T) {
+func TestIdleGuard(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	mv := NewMover(idle{}, r.source(r.agents["a"]), r.target(r.agents["b"]))
-	laden, empty := &cluster.Operation{ID: "1", Container: 101, Volumes: []string{"data.1"}}, &cluster.Operation{ID: "2", Container: 102}
-	does := func(calm func(func()) bool, want bool, when string) {
+	mgr := NewMover(idle{}, r.source(r.agents["a"]), r.target(r.agents["b"]))
+	withVolume, empty := &cluster.Operation{ID: "1", Container: 101, Volumes: []string{"data.1"}}, &cluster.Operation{ID: "2", Container: 102}
+	does := func(guard func(func()) bool, want bool, when string) {
 		t.Helper()
 		done := false
-		if said := calm(func() { done = true }); said != want || done != want {
-			t.Errorf("%s: reported %v, ran %v", when, said, done)
+		if got := guard(func() { done = true }); got != want || done != want {
+			t.Errorf("%s: reported %v, ran %v", when, got, done)
 		}
 	}
-	before := mv.Calm()
-	mv.claim(empty)
+	before := mgr.Calm()
+	mgr.claim(empty)
 	does(before, true, "during a migration without volumes")
-	mv.claim(laden)
+	mgr.claim(withVolume)
 	does(before, false, "during a volume migration")
-	during := mv.Calm()
-	mv.release(laden)
+	during := mgr.Calm()
+	mgr.release(withVolume)
 	does(before, false, "after a volume migration")
 	does(during, false, "created during a volume migration")
-	does(mv.Calm(), true, "afterwards")
+	does(mgr.Calm(), true, "afterwards")
 }

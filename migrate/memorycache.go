@@ -21,13 +21,13 @@ type KeptMemory interface {
 }
 
 // cacheMemory caches the memory of the frozen copy before it is killed. A failure only makes a return slower.
-func (m *move) keepMemory(ctx context.Context) {
-	if m.KeepMemory == nil || m.rounds == nil || m.Shelf == nil || m.Shelf.For <= 0 {
+func (m *outgoing) cacheMemory(ctx context.Context) {
+	if m.KeepMemory == nil || m.precopy == nil || m.Shelf == nil || m.Shelf.For <= 0 {
 		return
 	}
 	pids, err := m.Host.PIDs(m.spec.ID)
 	if err == nil {
-		m.kept, err = m.KeepMemory(m.spec.ID, m.Shelf.Disk, func(visit memory.Visit) error { return m.Memory().Round(ctx, pids, visit) })
+		m.cached, err = m.KeepMemory(m.spec.ID, m.Shelf.Disk, func(visit memory.Visit) error { return m.Memory().Round(ctx, pids, visit) })
 	}
 	if err != nil {
 		m.Log.Info("failed to cache the memory of a migrated container", "container", m.spec.ID, "error", err)
@@ -35,49 +35,49 @@ func (m *move) keepMemory(ctx context.Context) {
 }
 
 // dropCached deletes cached memory that was not used.
-func dropKept(k KeptMemory) {
+func dropCached(k KeptMemory) {
 	if k != nil {
 		_ = k.Drop() // the next agent deletes any leftovers
 	}
 }
 
 // receiveHashes reads the hashes of the memory that the target has cached.
-func (m *move) learn() error {
+func (m *outgoing) receiveHashes() error {
 	in := &bulkReader{s: m.s}
-	count := &counter{r: in}
-	if err := m.rounds.send.Learn(bufio.NewReader(count)); err != nil {
+	count := &countingReader{r: in}
+	if err := m.precopy.send.LoadHashes(bufio.NewReader(count)); err != nil {
 		return err
 	}
-	m.s.n += count.n // the hashes count as transferred
-	return in.drain()
+	m.s.Bytes += count.n // the hashes count as transferred
+	return in.Drain()
 }
 
 // countingReader counts the bytes read.
-type counter struct {
+type countingReader struct {
 	r io.Reader
 	n int64
 }
 
-func (c *counter) Read(p []byte) (int, error) {
+func (c *countingReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
 	c.n += int64(n)
 	return n, err
 }
 
 // sendPrepared confirms the preparation and sends the hashes of any cached memory.
-func (a *arrival) offer() error {
-	if err := a.s.send(msgPrepared, preparedMsg{Kept: a.kept != nil}); err != nil || a.kept == nil {
+func (a *incoming) sendPrepared() error {
+	if err := a.s.Send(msgPrepared, preparedMsg{Cached: a.cached != nil}); err != nil || a.cached == nil {
 		return err
 	}
 	w := bulkWriter{a.s}
-	if err := a.kept.Hashes(w); err != nil {
+	if err := a.cached.Hashes(w); err != nil {
 		return err
 	}
 	return w.Close()
 }
 
 // openPages opens the page store, starting from the cached memory if there is any.
-func (a *arrival) openPages(room *budget) error {
+func (a *incoming) openPages(limit *budget) error {
 	dir := a.images
 	if a.postCopy() { // the checkpoint has its own pages files
 		dir = filepath.Join(a.images, roundsDir)
@@ -86,10 +86,10 @@ func (a *arrival) openPages(room *budget) error {
 		}
 	}
 	open := a.Memory
-	if a.kept != nil {
-		open, a.kept = a.kept.Resume, nil
+	if a.cached != nil {
+		open, a.cached = a.cached.Resume, nil
 	}
-	pages, err := open(dir, room.charge)
+	pages, err := open(dir, limit.charge)
 	if err != nil { // pages may be a non-nil interface that holds nil
 		return fmt.Errorf("failed to open the page store of container %d: %w", a.spec.ID, err)
 	}

@@ -21,22 +21,22 @@ import (
 const Protocol = "vz-migrate"
 
 // Outcome says whether a migration was committed or aborted.
-type Fate int
+type Outcome int
 
 // Outcomes of a migration.
 const (
-	Undecided Fate = iota
+	Undecided Outcome = iota
 	Committed
 	Aborted
 )
 
 // Coordinator commits and aborts migrations in the replicated state. Its answers come from the leader after a barrier.
 // An error means that the result is unknown, never that the command failed.
-type Ledger interface {
+type Coordinator interface {
 	// Commit makes the target the container's owner. It returns the outcome, which may have been decided earlier.
-	Commit(ctx context.Context, operation string) (Fate, error)
+	Commit(ctx context.Context, operation string) (Outcome, error)
 	// Abort aborts the migration. It returns the outcome, which may have been decided earlier.
-	Abort(ctx context.Context, operation, reason string) (Fate, error)
+	Abort(ctx context.Context, operation, reason string) (Outcome, error)
 	// Read returns the operation and its container.
 	Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error)
 	// Restarted reports that a failure has cost the container its memory. Call it with running false before the start
@@ -100,7 +100,7 @@ var ErrRefused = errors.New("the migration was refused")
 
 // ErrRecoveryNeeded marks a migration whose outcome has not been applied on this host yet. Call Recover until it
 // returns something else.
-var ErrUnsettled = errors.New("the migration needs recovery")
+var ErrRecoveryNeeded = errors.New("the migration needs recovery")
 
 // stopTimeout is how long a container may take to shut down in an offline migration.
 const stopTimeout = 60 * time.Second

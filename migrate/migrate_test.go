@@ -29,27 +29,27 @@ type run struct {
 	sourceDone chan error
 	targetDone chan error
 	hook       Hook
-	board      Board               // the source's
+	progress   Board               // the source's
 	last       *cluster.MoveResult // the container's last migration
-	hungUp     chan struct{}       // closed when the source closes its connection
+	closed     chan struct{}       // closed when the source closes its connection
 }
 
 // notifyConn signals when it is closed.
-type hangUp struct {
+type notifyConn struct {
 	net.Conn
 	once sync.Once
 	tell chan struct{}
 }
 
-func (h *hangUp) Close() error {
+func (h *notifyConn) Close() error {
 	h.once.Do(func() { close(h.tell) })
 	return h.Conn.Close()
 }
 
-func newRun(t *testing.T, mode string) *run { return newRunWithin(t, mode, 0) }
+func newRun(t *testing.T, mode string) *run { return newRunWithLimit(t, mode, 0) }
 
 // newRunWithLimit returns a migration with a downtime limit.
-func newRunWithin(t *testing.T, mode string, most time.Duration) *run {
+func newRunWithLimit(t *testing.T, mode string, most time.Duration) *run {
 	r := &run{
 		world: newWorld(t), dirs: map[string]string{"a": t.TempDir(), "b": t.TempDir()}, agents: map[string]*agent{},
 		sourceDone: make(chan error, 1), targetDone: make(chan error, 1),
@@ -86,7 +86,7 @@ func spec() runtime.Spec { return runtime.Spec{ID: ctid} }
 func (r *run) source(a *agent) *Source {
 	return &Source{
 		Host: a, Ledger: a, Copy: Blocks{a}, Memory: func() Memory { return a }, Disk: LocalDisk{}, Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
-		LastMove: func(int) *cluster.MoveResult { return r.last }, Board: &r.board,
+		LastMove: func(int) *cluster.MoveResult { return r.last }, Board: &r.progress,
 		Dial: func(context.Context, string) (io.ReadWriteCloser, error) {
 			if r.conn == nil {
 				return nil, errors.New("connection refused")
@@ -111,8 +111,8 @@ func (r *run) target(a *agent) *Target {
 // start starts both sides.
 func (r *run) start(ctx context.Context) {
 	ours, theirs := connect(r.t)
-	r.hungUp = make(chan struct{})
-	r.conn = &hangUp{Conn: ours, tell: r.hungUp}
+	r.closed = make(chan struct{})
+	r.conn = &notifyConn{Conn: ours, tell: r.closed}
 	go func() {
 		r.targetDone <- r.target(r.agents["b"]).Serve(ctx, theirs, "a", func(string) error { return nil })
 	}()
@@ -137,7 +137,7 @@ func (r *run) settle(ctx context.Context, died string) {
 	}
 	if died == "a" {
 		r.agents["a"] = r.newAgent("a")
-		if err := r.source(r.agents["a"]).Recover(ctx, r.op(), spec()); errors.Is(err, ErrUnsettled) {
+		if err := r.source(r.agents["a"]).Recover(ctx, r.op(), spec()); errors.Is(err, ErrRecoveryNeeded) {
 			r.t.Errorf("source recovery: %v", err)
 		}
 	}
@@ -145,7 +145,7 @@ func (r *run) settle(ctx context.Context, died string) {
 		wait("a", r.sourceDone)
 		r.agents["b"] = r.newAgent("b")
 		tg := r.target(r.agents["b"])
-		if op := r.op(); op.Status == cluster.OpCommitted || tg.Left(operation) {
+		if op := r.op(); op.Status == cluster.OpCommitted || tg.HasJournal(operation) {
 			if err := tg.Recover(ctx, op, spec()); err != nil {
 				r.t.Errorf("target recovery: %v", err)
 			}
@@ -170,7 +170,7 @@ func (r *run) verify() {
 	r.t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, w := range r.witness {
+	for _, w := range r.violations {
 		r.t.Errorf("invariant violated: %s", w)
 	}
 	op, ct := r.state.Operation(operation), r.state.Container(ctid)
@@ -199,15 +199,15 @@ func (r *run) verify() {
 }
 
 // complete runs the migration to its end and verifies the invariants.
-func (r *run) through(died string) {
+func (r *run) complete(died string) {
 	r.t.Helper()
-	ctx := bounded(r.t)
+	ctx := testContext(r.t)
 	r.start(ctx)
 	r.settle(ctx, died)
 	r.verify()
 }
 
-func bounded(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	t.Cleanup(cancel)
 	return ctx
@@ -216,7 +216,7 @@ func bounded(t *testing.T) context.Context {
 func TestMigration(t *testing.T) {
 	for _, mode := range []string{cluster.ModeLive, cluster.ModeOffline} {
 		t.Run(mode, func(t *testing.T) {
-			ctx := bounded(t)
+			ctx := testContext(t)
 			r := newRun(t, mode)
 			seen := map[Point]bool{}
 			r.hook = func(p Point, _ string) error {
@@ -262,7 +262,7 @@ func TestFailure(t *testing.T) {
 	for _, p := range Points() {
 		t.Run(string(p), func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
+			ctx := testContext(t)
 			r := newRun(t, cluster.ModeLive)
 			failed := false
 			r.hook = func(at Point, _ string) error {
@@ -292,7 +292,7 @@ func TestKill(t *testing.T) {
 	for _, p := range Points() {
 		t.Run(string(p), func(t *testing.T) {
 			t.Parallel()
-			ctx := bounded(t)
+			ctx := testContext(t)
 			r := newRun(t, cluster.ModeLive)
 			side := map[bool]string{true: "a", false: "b"}[strings.HasPrefix(string(p), "source.")]
 			killed := make(chan struct{})
@@ -322,7 +322,7 @@ func TestKill(t *testing.T) {
 
 // TestKillAfterAbort kills the source after its abort is recorded, while the container is still frozen.
 func TestKillAfterAbort(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	killed := make(chan struct{})
 	r.hook = func(at Point, _ string) error {
@@ -346,8 +346,8 @@ func TestKillAfterAbort(t *testing.T) {
 }
 
 // The marker of an old migration must not affect a container that has returned since.
-func TestRecoverOfLongAgo(t *testing.T) {
-	ctx := bounded(t)
+func TestRecoverIgnoresOldMigration(t *testing.T) {
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.must(cluster.CommitMigration{Operation: operation})
 	r.must(cluster.FinishMigration{Operation: operation, At: time.Unix(6, 0)})
@@ -363,19 +363,19 @@ func TestRecoverOfLongAgo(t *testing.T) {
 }
 
 // A held copy whose agent died while filling its memory must be restored again before it resumes.
-func TestRecoverOfAnUnfilledCopy(t *testing.T) {
-	ctx := bounded(t)
+func TestRecoverRestoresUnfilledCopy(t *testing.T) {
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.must(cluster.CommitMigration{Operation: operation})
 	a := r.agents["b"]
 	images := filepath.Join(r.dirs["b"], operation)
 	content := append([]byte("counter=42"), make([]byte, 100)...)
 	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), content, 0o600), a.Split(images),
-		r.notePrepared(images))
+		r.writePreparedJournal(images))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.copies["b"] = &copyOf{layer: r.copies["a"].layer}
+	r.copies["b"] = &fakeCopy{layer: r.copies["a"].layer}
 	if err := a.Restore(ctx, spec(), images, nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -388,11 +388,11 @@ func TestRecoverOfAnUnfilledCopy(t *testing.T) {
 }
 
 // writePreparedJournal writes the journals of a target that has prepared a restore.
-func (r *run) notePrepared(images string) error {
+func (r *run) writePreparedJournal(images string) error {
 	j := journal{Operation: operation, Container: ctid, Boot: LocalDisk{}.Boot(), Stage: stagePrepared}
 	next := j
 	next.Stage = stageResuming
-	return errors.Join(j.save(LocalDisk{}, r.dirs["b"]), next.write(LocalDisk{}, (&arrival{images: images}).nextJournal()))
+	return errors.Join(j.save(LocalDisk{}, r.dirs["b"]), next.write(LocalDisk{}, (&incoming{images: images}).nextJournal()))
 }
 
 // noLeader is a Coordinator whose Restarted fails at first.
@@ -415,17 +415,17 @@ func committedCheckpoint(t *testing.T) *run {
 	r.must(cluster.CommitMigration{Operation: operation})
 	images := filepath.Join(r.dirs["b"], operation)
 	err := errors.Join(os.MkdirAll(images, 0o755), os.WriteFile(filepath.Join(images, "pages-1.img"), []byte("counter=42"), 0o600),
-		r.notePrepared(images))
+		r.writePreparedJournal(images))
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.copies["b"] = &copyOf{layer: r.copies["a"].layer}
+	r.copies["b"] = &fakeCopy{layer: r.copies["a"].layer}
 	return r
 }
 
 // Images that may have run are restored neither by this attempt nor by a retry.
 func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testContext(t)
 	r := committedCheckpoint(t)
 	restores := 0
 	r.hook = func(at Point, _ string) error {
@@ -450,7 +450,7 @@ func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
 
 // A checkpoint that could not be restored is kept until the container is started from disk: the next try may succeed.
 func TestRecoverKeepsTheCheckpoint(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testContext(t)
 	r := committedCheckpoint(t)
 	r.badRestores = committedTries
 	tg := r.target(r.agents["b"])
@@ -480,7 +480,7 @@ func TestLostReplies(t *testing.T) {
 		for _, p := range append([]Point{""}, PointSourceAllow, PointTargetHeld, PointTargetCommit, PointTargetCommitted) {
 			t.Run(what+" "+string(p), func(t *testing.T) {
 				t.Parallel()
-				ctx := bounded(t)
+				ctx := testContext(t)
 				r := newRun(t, cluster.ModeLive)
 				r.loseReply[what] = 2
 				failed := false
@@ -502,7 +502,7 @@ func TestLostReplies(t *testing.T) {
 }
 
 func TestRefusedByPreflight(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.blockers = []runtime.Process{{PID: 1, Name: "init"}, {PID: 7, Name: "dockerd", Unit: "docker.service", Files: []runtime.File{{Target: "anon_inode:bpf-prog"}}}}
 	r.start(ctx)
@@ -516,28 +516,28 @@ func TestRefusedByPreflight(t *testing.T) {
 func TestThawedByCRIU(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.thawDump = true
-	r.through("")
+	r.complete("")
 	if r.container().Host != "a" {
 		t.Error("a container that ran after its checkpoint was migrated")
 	}
 }
 
-func TestFailedDumpGoesBack(t *testing.T) {
+func TestFailedDumpRollsBack(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.dumpFails = true
-	r.through("")
+	r.complete("")
 	if r.container().Host != "a" || !strings.Contains(r.op().Error, "inotify") {
 		t.Errorf("the container is on %s, the reason is %q", r.container().Host, r.op().Error)
 	}
 }
 
 // TestDamagedSource kills CRIU during a dump. A container that cannot resume is started from disk and reported.
-func TestBrokenSource(t *testing.T) {
+func TestDamagedSource(t *testing.T) {
 	for _, how := range []string{"infected", "dies"} {
 		t.Run(how, func(t *testing.T) {
 			r := newRun(t, cluster.ModeLive)
 			r.dumpFails, r.broken, r.dies = true, how == "infected", how == "dies"
-			r.through("")
+			r.complete("")
 			if ct := r.container(); ct.Host != "a" || ct.Restarted != 1 {
 				t.Errorf("the container is on %s, restarted %d times", ct.Host, ct.Restarted)
 			}
@@ -547,9 +547,9 @@ func TestBrokenSource(t *testing.T) {
 
 // The commit does not wait for the last of the memory, but the resume does. If filling fails, the copy is restored
 // again.
-func TestTheCommitOverlapsTheFilling(t *testing.T) {
+func TestCommitOverlapsFill(t *testing.T) {
 	for _, outcome := range []error{nil, errors.New("a page cannot be written")} {
-		r, committed, ctx := newRun(t, cluster.ModeLive), make(chan struct{}), bounded(t)
+		r, committed, ctx := newRun(t, cluster.ModeLive), make(chan struct{}), testContext(t)
 		r.hook = func(at Point, _ string) error {
 			switch at {
 			case PointTargetCommitted:
@@ -564,14 +564,14 @@ func TestTheCommitOverlapsTheFilling(t *testing.T) {
 			}
 			return nil
 		}
-		r.through("")
+		r.complete("")
 		if c := r.copies["b"]; r.container().Host != "b" || r.container().Restarted != 0 || c.frozen || c.memory != "counter=42" {
 			t.Errorf("%v: it is %+v, with the copy %+v", outcome, r.container(), c)
 		}
 	}
 }
 
-func TestWhatMayHaveRunIsNotRestoredAgain(t *testing.T) {
+func TestResumedCopyIsNotRestoredAgain(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Point, _ string) error {
 		if at == PointTargetFill {
@@ -579,7 +579,7 @@ func TestWhatMayHaveRunIsNotRestoredAgain(t *testing.T) {
 		}
 		return nil
 	}
-	r.through("")
+	r.complete("")
 	if r.container().Host != "a" {
 		t.Error("the memory was restored over files that may be newer")
 	}
@@ -588,14 +588,14 @@ func TestWhatMayHaveRunIsNotRestoredAgain(t *testing.T) {
 func TestRestoreIsTriedTwice(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	r.badRestores = 1
-	r.through("")
+	r.complete("")
 	if r.container().Host != "b" {
 		t.Error("one failed restore undid the migration")
 	}
 }
 
-func TestTargetThatIsNotThere(t *testing.T) {
-	ctx := bounded(t)
+func TestUnreachableTarget(t *testing.T) {
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.sourceDone <- r.source(r.agents["a"]).Run(ctx, r.op(), spec())
 	r.settle(ctx, "b")
@@ -614,7 +614,7 @@ func TestAbortWinsTheRace(t *testing.T) {
 		}
 		return nil
 	}
-	r.through("")
+	r.complete("")
 	if r.container().Host != "a" || r.op().Status != cluster.OpAborted {
 		t.Errorf("the container is on %s, the migration is %s", r.container().Host, r.op().Status)
 	}
@@ -640,8 +640,8 @@ func (s slowLast) Send(ctx context.Context, w io.Writer, last bool) (int64, erro
 }
 
 // A failed dump rolls back at once, reports CRIU's error and keeps CRIU's log.
-func TestAFailedDumpWaitsForNothing(t *testing.T) {
-	ctx := bounded(t)
+func TestFailedDumpCancelsDiskPass(t *testing.T) {
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.dumpFails = true
 	ours, theirs := connect(t)
@@ -651,10 +651,10 @@ func TestAFailedDumpWaitsForNothing(t *testing.T) {
 	}()
 	src := r.source(r.agents["a"])
 	src.Copy = slowLast{Copier: src.Copy}
-	mv, early := NewMover(nil, src, r.target(r.agents["b"])), 0
+	mgr, early := NewMover(nil, src, r.target(r.agents["b"])), 0
 	src.Hook = func(at Point, _ string) error {
 		if at == PointSourceBack { // the dump has failed, and the log is not saved yet
-			early = logsOf(t, mv)
+			early = logsOf(t, mgr)
 		}
 		return nil
 	}
@@ -667,38 +667,38 @@ func TestAFailedDumpWaitsForNothing(t *testing.T) {
 	if got := r.op().Error; got != "criu: an inotify watch cannot be dumped" {
 		t.Errorf("the reason is %q", got)
 	}
-	logs, err := mv.Logs(operation)
+	logs, err := mgr.Logs(operation)
 	if err != nil || !strings.Contains(string(logs["dump.log"]), "an inotify watch") || len(logs) != 1 || early != 1 {
 		t.Errorf("the logs are %q (%v), and there were %d at first", logs, err, early)
 	}
-	old := time.Now().Add(-2 * youngLog)
+	old := time.Now().Add(-2 * minLogAge)
 	if err := os.Chtimes(filepath.Join(r.dirs["a"], operation+"."+dumpLog), old, old); err != nil {
 		t.Fatal(err)
 	}
-	if mv.pruneLogs(r.state); logsOf(t, mv) != 1 {
+	if mgr.pruneLogs(r.state); logsOf(t, mgr) != 1 {
 		t.Error("the log of a known operation was removed")
 	}
-	if mv.pruneLogs(cluster.NewState()); logsOf(t, mv) != 0 {
+	if mgr.pruneLogs(cluster.NewState()); logsOf(t, mgr) != 0 {
 		t.Error("the log of a removed operation was kept")
 	}
 }
 
-func logsOf(t *testing.T, mv *Mover) int {
+func logsOf(t *testing.T, mgr *Mover) int {
 	t.Helper()
-	logs, err := mv.Logs(operation)
+	logs, err := mgr.Logs(operation)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return len(logs)
 }
 
-func TestALargeLogIsCut(t *testing.T) {
+func TestLargeLogIsTruncated(t *testing.T) {
 	dir := t.TempDir()
 	text := append([]byte("begin"), make([]byte, 3*maxLog)...)
 	if err := errors.Join(os.Mkdir(filepath.Join(dir, operation), 0o700), os.WriteFile(filepath.Join(dir, operation, dumpLog), append(text, "end"...), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if err := keepLog(LocalDisk{}, dir, operation, dumpLog); err != nil {
+	if err := saveLog(LocalDisk{}, dir, operation, dumpLog); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := os.ReadFile(filepath.Join(dir, operation+"."+dumpLog))
@@ -708,8 +708,8 @@ func TestALargeLogIsCut(t *testing.T) {
 }
 
 // An unsuitable target refuses before anything is copied or frozen.
-func TestATargetThatDoesNotFitRefuses(t *testing.T) {
-	ctx := bounded(t)
+func TestUnsuitableTargetRefuses(t *testing.T) {
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Point, _ string) error {
 		if at == PointSourceCopy || at == PointSourceFreeze || at == PointTargetHello {

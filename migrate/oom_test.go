@@ -14,7 +14,7 @@ func (a *agent) Footprint(int) (runtime.Footprint, error) {
 }
 
 func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
-	ctx := bounded(t)
+	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	r.hook = func(at Point, _ string) error {
 		if at == PointSourceFreeze { // the parent of the workers has exited
@@ -35,14 +35,14 @@ func TestCopiesCountAgainstTheTargetsMemoryAndDisk(t *testing.T) {
 	o := Offer{Version: Version, Live: true, Facts: runtime.Facts{CRIU: oldestCRIU}}
 	o.Need.RAM = gib
 	o.Need.Memory = runtime.Footprint{Used: gib, Sharing: runtime.Sharing{Shared: 8 * gib, Copies: 2 * gib}}
-	for room, want := range map[runtime.Room]string{
+	for free, want := range map[runtime.Room]string{
 		{Disk: 9 * gib, RAM: 3 * gib}: "",
 		{Disk: 8 * gib, RAM: 3 * gib}: "checkpoint",
 		{Disk: 9 * gib, RAM: 2 * gib}: "of memory",
 	} {
-		found := Unfit(o, Place{Facts: o.Facts, Room: room})
+		found := Unfit(o, Place{Facts: o.Facts, Room: free})
 		if (len(found) > 0) != (want != "") || want != "" && !strings.Contains(found[0].What, want) {
-			t.Errorf("with %+v: found %v, want %q", room, found, want)
+			t.Errorf("with %+v: found %v, want %q", free, found, want)
 		}
 	}
 }

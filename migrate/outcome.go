@@ -11,25 +11,25 @@ import (
 )
 
 // retryInterval is the delay between attempts to reach the coordinator or the target.
-const retryEvery = 200 * time.Millisecond
+const retryInterval = 200 * time.Millisecond
 
 // retryUntilKnown calls ask until it returns an outcome or ctx is done.
-func untilKnown(ctx context.Context, ask func() (Fate, error)) (Fate, error) {
+func retryUntilKnown(ctx context.Context, ask func() (Outcome, error)) (Outcome, error) {
 	for {
-		fate, err := ask()
+		outcome, err := ask()
 		if err == nil {
-			return fate, nil
+			return outcome, nil
 		}
 		select {
 		case <-ctx.Done():
 			return Undecided, fmt.Errorf("the outcome of the migration is unknown: %w", errors.Join(err, ctx.Err()))
-		case <-time.After(retryEvery):
+		case <-time.After(retryInterval):
 		}
 	}
 }
 
 // outcomeOf derives the outcome from an operation's status.
-func fateOf(op *cluster.Operation) Fate {
+func outcomeOf(op *cluster.Operation) Outcome {
 	switch op.Status {
 	case cluster.OpCommitted, cluster.OpDone:
 		return Committed
@@ -42,7 +42,7 @@ func fateOf(op *cluster.Operation) Fate {
 // Confirm reads an operation from the coordinator and retries until ctx is done. It returns nil if the container no
 // longer exists.
 func (src *Source) Confirm(ctx context.Context, op *cluster.Operation) (now *cluster.Operation, err error) {
-	_, err = untilKnown(ctx, func() (Fate, error) {
+	_, err = retryUntilKnown(ctx, func() (Outcome, error) {
 		now, _, err = src.Ledger.Read(ctx, op.ID)
 		if errors.Is(err, cluster.ErrNotFound) {
 			now, err = nil, nil
@@ -52,65 +52,65 @@ func (src *Source) Confirm(ctx context.Context, op *cluster.Operation) (now *clu
 	return now, err
 }
 
-func (src *Source) fate(ctx context.Context, operation string) (Fate, error) {
-	return untilKnown(ctx, func() (Fate, error) {
+func (src *Source) outcome(ctx context.Context, operation string) (Outcome, error) {
+	return retryUntilKnown(ctx, func() (Outcome, error) {
 		op, _, err := src.Ledger.Read(ctx, operation)
 		if err != nil {
 			return Undecided, err
 		}
-		return fateOf(op), nil
+		return outcomeOf(op), nil
 	})
 }
 
 // Resolve ends a migration that failed with cause. It requests an abort and rolls back, or rolls forward if the commit
 // came first. It returns cause after a rollback, and nil if the container runs on the target.
-func (src *Source) GiveUp(ctx context.Context, op *cluster.Operation, spec runtime.Spec, cause error) error {
-	fate, err := untilKnown(ctx, func() (Fate, error) { return src.Ledger.Abort(ctx, op.ID, cause.Error()) })
+func (src *Source) Resolve(ctx context.Context, op *cluster.Operation, spec runtime.Spec, cause error) error {
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return src.Ledger.Abort(ctx, op.ID, cause.Error()) })
 	if err != nil {
 		return errors.Join(cause, err) // shutting down: the container stays frozen for the next agent
 	}
-	if fate == Committed {
+	if outcome == Committed {
 		src.Log.Info("migration was committed before it failed", "container", op.Container, "error", cause)
 		if err := src.Hook.at(PointSourceForward, op.ID); err != nil {
-			return fmt.Errorf("%w: %w", ErrUnsettled, err)
+			return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 		}
-		return src.forward(ctx, op)
+		return src.rollForward(ctx, op)
 	}
 	if err := src.Hook.at(PointSourceBack, op.ID); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, errors.Join(cause, err))
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
-	if err := src.back(ctx, op, spec, errors.Is(cause, runtime.ErrBroken)); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, errors.Join(cause, err))
+	if err := src.rollBack(ctx, op, spec, errors.Is(cause, runtime.ErrBroken)); err != nil {
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
 	if err := src.Hook.at(PointSourceWent, op.ID); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, errors.Join(cause, err))
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
 	return cause
 }
 
 // rollForward kills the source's copy after a commit that the target did not confirm. In a post-copy migration it first
 // serves the pages that the target still needs. The target finishes the operation; the layer stays until then.
-func (src *Source) forward(ctx context.Context, op *cluster.Operation) error {
-	if src.lend(ctx, op, nil); ctx.Err() != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, ctx.Err()) // the next agent serves the remaining pages
+func (src *Source) rollForward(ctx context.Context, op *cluster.Operation) error {
+	if src.servePages(ctx, op, nil); ctx.Err() != nil {
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, ctx.Err()) // the next agent serves the remaining pages
 	}
 	if err := src.Host.Kill(ctx, op.Container); err != nil {
-		return fmt.Errorf("%w: failed to kill the source's copy of container %d: %w", ErrUnsettled, op.Container, err)
+		return fmt.Errorf("%w: failed to kill the source's copy of container %d: %w", ErrRecoveryNeeded, op.Container, err)
 	}
 	return nil
 }
 
 // watchAfterThaw is how long init is watched after a rollback. Code that a killed CRIU has left in init crashes it at
 // once.
-const aftermath = 500 * time.Millisecond
+const watchAfterThaw = 500 * time.Millisecond
 
 // rollBack resumes the container on the source after an abort. If the container has exited or is damaged, rollBack
 // starts it from disk and reports the restart.
-func (src *Source) back(ctx context.Context, op *cluster.Operation, spec runtime.Spec, broken bool) error {
+func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec runtime.Spec, broken bool) error {
 	alive := false
 	if !broken {
 		var err error
-		if alive, err = src.goOn(ctx, spec); err != nil {
+		if alive, err = src.thaw(ctx, spec); err != nil {
 			return err
 		}
 	}
@@ -145,7 +145,7 @@ func (src *Source) back(ctx context.Context, op *cluster.Operation, spec runtime
 }
 
 // thaw thaws the container and reports whether it is running and undamaged.
-func (src *Source) goOn(ctx context.Context, spec runtime.Spec) (bool, error) {
+func (src *Source) thaw(ctx context.Context, spec runtime.Spec) (bool, error) {
 	st, err := src.Host.Status(spec.ID)
 	if err != nil || !st.Running {
 		return false, err
@@ -156,7 +156,7 @@ func (src *Source) goOn(ctx context.Context, spec runtime.Spec) (bool, error) {
 	if err := src.Host.Thaw(ctx, spec); err != nil {
 		return false, err
 	}
-	watch, cancel := context.WithTimeout(ctx, aftermath)
+	watch, cancel := context.WithTimeout(ctx, watchAfterThaw)
 	defer cancel()
 	return src.Host.Wait(watch, spec.ID) != nil, nil // Wait fails if init has not exited
 }
@@ -165,26 +165,26 @@ func (src *Source) goOn(ctx context.Context, spec runtime.Spec) (bool, error) {
 // requests an abort, and rolls back or forward according to the outcome.
 func (src *Source) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 	if err := src.Hook.at(PointSourceRecover, op.ID); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, err)
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
 	if err := src.Host.Settle(ctx, src.imagesOf(op.ID)); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, err)
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
 	if err := src.Hook.at(PointSourceSettled, op.ID); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, err)
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
 	defer src.Disk.RemoveAll(src.imagesOf(op.ID))
 	_, ct, err := src.Ledger.Read(ctx, op.ID)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, err)
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
 	switch {
 	case ct.Operation != "" && ct.Operation != op.ID:
 		return nil // a later migration holds the lock and takes care of this copy
 	case ct.Generation == op.Generation:
-		return src.GiveUp(ctx, op, spec, errors.New("the source's agent was restarted"))
+		return src.Resolve(ctx, op, spec, errors.New("the source's agent was restarted"))
 	case ct.Host != op.From:
-		return src.forward(ctx, op) // committed by this migration or a later one
+		return src.rollForward(ctx, op) // committed by this migration or a later one
 	}
 	return nil // the container has left and returned since; this copy is a newer one
 }

@@ -15,11 +15,11 @@ type Holder interface {
 
 // PacketReplayer is an optional part of TargetHost. It delivers buffered packets to the resumed container.
 type Replayer interface {
-	Replay(s runtime.Spec, frames [][]byte) error
+	Replay(s runtime.Spec, packets [][]byte) error
 }
 
 // bufferPackets starts to buffer packets. Without it, senders would have to wait for their retransmission timers.
-func (m *move) hold() {
+func (m *outgoing) bufferPackets() {
 	h, ok := m.Host.(Holder)
 	if !ok {
 		return
@@ -29,30 +29,30 @@ func (m *move) hold() {
 		m.Log.Warn("failed to buffer packets during the downtime", "container", m.spec.ID, "error", err)
 		return
 	}
-	m.held = held
+	m.packets = held
 }
 
 // sendBuffered sends the buffered packets once the target's copy is connected.
-func (m *move) handHeld() error {
+func (m *outgoing) sendBuffered() error {
 	if !m.live {
 		return nil
 	}
-	var frames [][]byte
-	if m.held != nil {
-		frames = m.held.Take()
+	var packets [][]byte
+	if m.packets != nil {
+		packets = m.packets.Take()
 	}
-	return sendFrames(m.s, frames)
+	return sendPackets(m.s, packets)
 }
 
 // sendPackets sends packets, followed by an empty message.
-func sendFrames(s *stream, frames [][]byte) error {
+func sendPackets(s *stream, packets [][]byte) error {
 	var body []byte
-	for _, f := range frames {
+	for _, f := range packets {
 		if len(f) > maxFrame/4 {
 			continue // larger than any MTU
 		}
 		if len(body)+4+len(f) > maxFrame {
-			if err := s.frame(msgHeld, body); err != nil {
+			if err := s.WriteFrame(msgPackets, body); err != nil {
 				return err
 			}
 			body = body[:0]
@@ -60,44 +60,44 @@ func sendFrames(s *stream, frames [][]byte) error {
 		body = append(binary.BigEndian.AppendUint32(body, uint32(len(f))), f...)
 	}
 	if len(body) > 0 {
-		if err := s.frame(msgHeld, body); err != nil {
+		if err := s.WriteFrame(msgPackets, body); err != nil {
 			return err
 		}
 	}
-	return s.post(msgHeld, nil)
+	return s.SendRaw(msgPackets, nil)
 }
 
 // maxPacketMessages limits the number of messages with buffered packets.
-const maxHeld = 16
+const maxPacketMessages = 16
 
 // replay delivers the source's buffered packets to the resumed copy. After a failure, senders just retransmit.
-func (a *arrival) replay() {
-	for range maxHeld {
-		k, body, err := a.s.receive()
-		if err == nil && k != msgHeld {
+func (a *incoming) replay() {
+	for range maxPacketMessages {
+		k, body, err := a.s.Receive()
+		if err == nil && k != msgPackets {
 			err = errors.New("expected buffered packets")
 		}
 		if err == nil && len(body) == 0 {
 			return
 		}
-		var frames [][]byte
+		var packets [][]byte
 		if err == nil {
-			frames, err = splitFrames(body)
+			packets, err = splitPackets(body)
 		}
 		if r, ok := a.Host.(Replayer); ok && err == nil {
-			err = r.Replay(a.spec, frames)
+			err = r.Replay(a.spec, packets)
 		}
 		if err != nil {
 			a.Log.Warn("failed to replay buffered packets", "container", a.spec.ID, "error", err)
 		}
-		if frames == nil {
+		if packets == nil {
 			return // the stream is unusable
 		}
 	}
 }
 
-func splitFrames(body []byte) ([][]byte, error) {
-	frames := [][]byte{}
+func splitPackets(body []byte) ([][]byte, error) {
+	packets := [][]byte{}
 	for len(body) > 0 {
 		if len(body) < 4 {
 			return nil, errors.New("a buffered packet is truncated")
@@ -106,7 +106,7 @@ func splitFrames(body []byte) ([][]byte, error) {
 		if body = body[4:]; uint64(n) > uint64(len(body)) {
 			return nil, errors.New("a buffered packet is truncated")
 		}
-		frames, body = append(frames, body[:n]), body[n:]
+		packets, body = append(packets, body[:n]), body[n:]
 	}
-	return frames, nil
+	return packets, nil
 }

@@ -10,17 +10,17 @@ import (
 )
 
 // packets is a fake packet buffer.
-type frames [][]byte
+type packets [][]byte
 
-func (f frames) Take() [][]byte { return f }
-func (f frames) Close()         {}
+func (f packets) Take() [][]byte { return f }
+func (f packets) Close()         {}
 
 func (a *agent) Hold(runtime.Spec) (runtime.Held, error) {
 	defer a.enter()()
 	if !a.here().frozen {
 		a.w.t.Error("packets are buffered for a running container")
 	}
-	return a.w.frames, nil
+	return a.w.packets, nil
 }
 
 func (a *agent) Replay(_ runtime.Spec, held [][]byte) error {
@@ -35,23 +35,23 @@ func (a *agent) Replay(_ runtime.Spec, held [][]byte) error {
 }
 
 // All packets that arrive during the downtime reach the container in order.
-func TestHeldFramesFollow(t *testing.T) {
+func TestBufferedPacketsAreReplayed(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
 	for i := range 40 {
-		r.frames = append(r.frames, bytes.Repeat([]byte{byte(i)}, 60<<10))
+		r.packets = append(r.packets, bytes.Repeat([]byte{byte(i)}, 60<<10))
 	}
-	r.through("")
+	r.complete("")
 	if r.container().Host != "b" {
 		t.Fatal("the container was not migrated")
 	}
-	if !slices.EqualFunc(r.replayed, r.frames, bytes.Equal) {
-		t.Errorf("%d packets were buffered, %d replayed", len(r.frames), len(r.replayed))
+	if !slices.EqualFunc(r.replayed, r.packets, bytes.Equal) {
+		t.Errorf("%d packets were buffered, %d replayed", len(r.packets), len(r.replayed))
 	}
 }
 
-func TestSplitFrames(t *testing.T) {
+func TestSplitPackets(t *testing.T) {
 	for _, body := range []string{"\x00", "\x00\x00\x00\x05abcd", "\xff\xff\xff\xffa", "\x00\x00\x00\x01a\x00"} {
-		if _, err := splitFrames([]byte(body)); err == nil {
+		if _, err := splitPackets([]byte(body)); err == nil {
 			t.Errorf("%q was accepted", body)
 		}
 	}

@@ -12,8 +12,8 @@ var diskFS = []string{"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "bc
 
 // pendingChanges returns the settings that take effect only at the container's next start. They block a live migration,
 // because the target would build the copy from the new settings.
-func Pending(scan runtime.Scan, want runtime.Spec) (out []Blocker) {
-	say := func(what string) {
+func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []Blocker) {
+	add := func(what string) {
 		out = append(out, Blocker{What: what, Remedy: "restart it first"})
 	}
 	has := func(path string) bool {
@@ -21,17 +21,17 @@ func Pending(scan runtime.Scan, want runtime.Spec) (out []Blocker) {
 	}
 	for _, f := range want.Folders {
 		if !has(f.Path) {
-			say(fmt.Sprintf("the directory %s will be mounted on %s at the next start", f.Source, f.Path))
+			add(fmt.Sprintf("the directory %s will be mounted on %s at the next start", f.Source, f.Path))
 		}
 	}
 	for _, m := range scan.Mounts {
 		wanted := slices.ContainsFunc(want.Folders, func(f runtime.Folder) bool { return f.Path == m.Path })
 		if m.Path != "/" && slices.Contains(diskFS, m.Type) && !wanted {
-			say(fmt.Sprintf("a host directory stays mounted on %s until the next start", m.Path))
+			add(fmt.Sprintf("a host directory stays mounted on %s until the next start", m.Path))
 		}
 	}
-	if want.Nesting && slices.ContainsFunc(scan.Mounts, isFigure) {
-		say("the nesting feature takes effect at the next start")
+	if want.Nesting && slices.ContainsFunc(scan.Mounts, isProcFS) {
+		add("the nesting feature takes effect at the next start")
 	}
 	return out
 }

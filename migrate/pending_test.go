@@ -7,16 +7,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-func TestPending(t *testing.T) {
-	folder := runtime.Folder{Source: "/srv/a", Path: "/mnt/a"}
+func TestPendingChanges(t *testing.T) {
+	dir := runtime.Folder{Source: "/srv/a", Path: "/mnt/a"}
 	now := []runtime.Mount{{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.FiguresFS}}
 	for says, want := range map[string]runtime.Spec{
-		"":                      {Folders: []runtime.Folder{folder}},
+		"":                      {Folders: []runtime.Folder{dir}},
 		"until the next start":  {},
-		"will be mounted on /b": {Folders: []runtime.Folder{folder, {Source: "/srv/b", Path: "/b"}}},
-		"the nesting feature":   {Folders: []runtime.Folder{folder}, Nesting: true},
+		"will be mounted on /b": {Folders: []runtime.Folder{dir, {Source: "/srv/b", Path: "/b"}}},
+		"the nesting feature":   {Folders: []runtime.Folder{dir}, Nesting: true},
 	} {
-		found := Pending(runtime.Scan{Mounts: now}, want)
+		found := pendingChanges(runtime.Scan{Mounts: now}, want)
 		if says == "" && len(found) == 0 {
 			continue
 		}

@@ -11,7 +11,7 @@ import (
 
 // PageSource replies to page requests from the memory of the source's frozen copy. memory.PageSource implements it.
 type Answerer interface {
-	Answer(question []byte) ([]byte, error)
+	Reply(request []byte) ([]byte, error)
 }
 
 // LazyMemory is the memory of a copy that runs before all of its pages have arrived. memory.Lazy implements it.
@@ -21,7 +21,7 @@ type Lacking interface {
 	Take(answer []byte) error
 	Lose(err error)
 	// Resend repeats all unanswered requests.
-	Again()
+	Resend()
 	// Err returns why the memory cannot be completed, or nil.
 	Err() error
 	// FetchAll fetches the remaining pages. After it returns nil, the copy no longer depends on the source.
@@ -35,7 +35,7 @@ type Bringer interface {
 	// Begin listens in the images directory for restored processes and fetches their pages with request. Unchanged
 	// pages come from store. Begin calls fail once if fetching cannot continue; the caller must then kill the processes
 	// before anything else.
-	Begin(images string, store PageStore, ask func(question []byte), fail func(error)) (Lacking, error)
+	Begin(images string, store PageStore, ask func(request []byte), fail func(error)) (Lacking, error)
 	// Release frees a PageFetcher whose copy was never restored. It is idempotent.
 	Release() error
 }
@@ -44,7 +44,7 @@ type Bringer interface {
 const roundsDir = "rounds"
 
 // startPostCopy starts to serve page requests, which can arrive at any time once the restore has started.
-func (m *move) servePages() error {
+func (m *outgoing) startPostCopy() error {
 	if !m.postCopy {
 		return nil
 	}
@@ -53,56 +53,56 @@ func (m *move) servePages() error {
 		return err
 	}
 	send := memory.NewSender()
-	if m.rounds != nil {
-		send = m.rounds.send
+	if m.precopy != nil {
+		send = m.precopy.send
 	}
-	answers, err := m.Answers(send, pids)
+	pages, err := m.Answers(send, pids)
 	if err != nil {
 		return err
 	}
-	m.answers = answers
+	m.pageSource = pages
 	s := m.s
-	take := func(question []byte) error { return answer(s, answers, question) }
-	s.split(msgWant, take, func(error) { m.hangUp() }) // the target must not wait for a reply that never comes
+	take := func(request []byte) error { return replyToRequest(s, pages, request) }
+	s.Divert(msgPageRequest, take, func(error) { m.disconnect() }) // the target must not wait for a reply that never comes
 	return nil
 }
 
-func answer(s *stream, answers Answerer, question []byte) error {
-	pages, err := answers.Answer(question)
+func replyToRequest(s *stream, pages Answerer, request []byte) error {
+	reply, err := pages.Reply(request)
 	if err != nil {
 		return err
 	}
-	return s.post(msgPages, pages)
+	return s.SendRaw(msgPages, reply)
 }
 
 // waitPostCopy waits until the target has all memory or can no longer get it.
-func (m *move) untilComplete(ctx context.Context) error {
+func (m *outgoing) waitPostCopy(ctx context.Context) error {
 	if !m.postCopy {
 		return nil
 	}
-	m.shown.stage(0, "running on %s, sending the remaining memory", m.op.To)
-	err := m.s.expect(msgWhole, nil, m.op.To)
+	m.progress.stage(0, "running on %s, sending the remaining memory", m.op.To)
+	err := m.s.Expect(msgComplete, nil, m.op.To)
 	if err != nil {
 		m.Log.Warn("post-copy connection failed, reconnecting", "container", m.spec.ID, "error", err)
-		m.hangUp()
-		for range m.s.aside { // until the old connection has stopped serving pages
+		m.disconnect()
+		for range m.s.queue { // until the old connection has stopped serving pages
 		}
-		m.lend(ctx, m.op, m.answers)
+		m.servePages(ctx, m.op, m.pageSource)
 	}
 	m.clock.lap("post-copy")
 	return err
 }
 
 // postCopy reports whether most of the memory arrives after the commit.
-func (a *arrival) postCopy() bool { return a.op.Mode == cluster.ModePostCopy }
+func (a *incoming) postCopy() bool { return a.op.Mode == cluster.ModePostCopy }
 
 // restoreLazily restores the copy without most of its memory, and handles its page faults from the first process on.
-func (a *arrival) restoreLazily(ctx context.Context) (err error) {
+func (a *incoming) restoreLazily(ctx context.Context) (err error) {
 	id := a.spec.ID
-	a.ending = make(chan struct{}, 1)
-	a.lacking, err = a.bringer.Begin(a.images, a.pages, a.ask, func(lost error) {
+	a.killLock = make(chan struct{}, 1)
+	a.lazy, err = a.fetcher.Begin(a.images, a.pages, a.requestPages, func(lost error) {
 		a.Log.Error("post-copy failed, killing the container", "container", id, "error", lost)
-		if err := a.end(ctx, false); err != nil {
+		if err := a.kill(ctx, false); err != nil {
 			a.Log.Error("failed to kill a container with incomplete memory", "container", id, "error", err)
 		}
 	})
@@ -110,57 +110,57 @@ func (a *arrival) restoreLazily(ctx context.Context) (err error) {
 		return err
 	}
 	a.source.Store(a.s)
-	a.s.split(msgPages, a.lacking.Take, a.parted)
-	a.expectAgain()
+	a.s.Divert(msgPages, a.lazy.Take, a.disconnected)
+	a.acceptReconnects()
 	return a.Host.RestoreLazily(ctx, a.spec, a.images)
 }
 
 // finishPostCopy fetches the remaining pages and tells the source that the memory is complete.
-func (a *arrival) bringRest(ctx context.Context) error {
-	if a.lacking == nil {
+func (a *incoming) finishPostCopy(ctx context.Context) error {
+	if a.lazy == nil {
 		return nil
 	}
 	if err := a.Hook.at(PointTargetLacking, a.op.ID); err != nil {
 		return err
 	}
-	if err := a.untilWhole(ctx); err != nil {
+	if err := a.fetchAll(ctx); err != nil {
 		return err
 	}
 	if err := a.Hook.at(PointTargetWhole, a.op.ID); err != nil {
 		return err
 	}
-	_ = a.s.send(msgWhole, struct{}{}) // a source that misses this reconnects and asks
+	_ = a.s.Send(msgComplete, struct{}{}) // a source that misses this reconnects and asks
 	return nil
 }
 
-func (a *arrival) untilWhole(ctx context.Context) error {
-	began := time.Now()
-	err := a.lacking.Rest(ctx)
-	if a.expectNoMore(); err != nil {
+func (a *incoming) fetchAll(ctx context.Context) error {
+	started := time.Now()
+	err := a.lazy.Rest(ctx)
+	if a.refuseReconnects(); err != nil {
 		return err
 	}
 	a.complete = true
-	a.Log.Info("post-copy completed", "container", a.spec.ID, "after", time.Since(began))
+	a.Log.Info("post-copy completed", "container", a.spec.ID, "after", time.Since(started))
 	return nil
 }
 
 // salvage fetches the remaining pages after a step has failed after the commit. The source still has them, and a
 // complete copy can be recovered as in any live migration.
-func (a *arrival) salvage(ctx context.Context) error {
-	if a.lacking == nil || !a.committed || a.complete || a.lacking.Err() != nil {
+func (a *incoming) salvage(ctx context.Context) error {
+	if a.lazy == nil || !a.committed || a.complete || a.lazy.Err() != nil {
 		return nil
 	}
-	return a.untilWhole(ctx)
+	return a.fetchAll(ctx)
 }
 
 // abandon kills a copy whose memory will never be complete. It must run before any other cleanup.
-func (a *arrival) abandon(ctx context.Context, why error) error {
-	if a.lacking == nil || a.complete {
+func (a *incoming) abandon(ctx context.Context, why error) error {
+	if a.lazy == nil || a.complete {
 		return nil
 	}
-	a.expectNoMore()
-	a.lacking.Lose(why)
-	if err := a.end(ctx, true); err != nil {
+	a.refuseReconnects()
+	a.lazy.Lose(why)
+	if err := a.kill(ctx, true); err != nil {
 		return fmt.Errorf("failed to kill a container with incomplete memory: %w", err)
 	}
 	return nil
@@ -168,9 +168,9 @@ func (a *arrival) abandon(ctx context.Context, why error) error {
 
 // kill kills a copy whose memory will never be complete. After a successful call with last set it does nothing, so that
 // a late failure cannot kill a container that was since started from disk.
-func (a *arrival) end(ctx context.Context, last bool) error {
-	a.ending <- struct{}{}
-	defer func() { <-a.ending }()
+func (a *incoming) kill(ctx context.Context, last bool) error {
+	a.killLock <- struct{}{}
+	defer func() { <-a.killLock }()
 	if a.dead {
 		return nil
 	}
@@ -181,16 +181,16 @@ func (a *arrival) end(ctx context.Context, last bool) error {
 
 // closePostCopy releases the page fetcher. If an incomplete copy could not be killed, the fetcher stays open: the copy
 // blocks until this agent exits and the guard kills it.
-func (a *arrival) letGo() {
-	if a.lacking == nil && a.bringer != nil {
-		if err := a.bringer.Release(); err != nil {
+func (a *incoming) closePostCopy() {
+	if a.lazy == nil && a.fetcher != nil {
+		if err := a.fetcher.Release(); err != nil {
 			a.Log.Warn("failed to release the page fetcher", "container", a.spec.ID, "error", err)
 		}
 	}
-	if a.lacking == nil || !a.complete && !a.dead {
+	if a.lazy == nil || !a.complete && !a.dead {
 		return
 	}
-	if err := a.lacking.Close(); err != nil {
+	if err := a.lazy.Close(); err != nil {
 		a.Log.Warn("failed to close the page fetcher", "container", a.spec.ID, "error", err)
 	}
 }

@@ -37,45 +37,45 @@ const (
 )
 
 // precopy holds the state and the measurements of the memory rounds.
-type rounds struct {
+type precopy struct {
 	Memory
-	send *memory.Sender
-	rest int64         // bytes sent in the last round; the dump will send about as much
-	full int64         // bytes read in the first round: all memory
-	size int64         // bytes read in the last round
-	took time.Duration // duration of the first round, without rate-limit delays
-	all  int64         // bytes sent in the first round
+	send      *memory.Sender
+	lastSent  int64         // bytes sent in the last round; the dump will send about as much
+	firstRead int64         // bytes read in the first round: all memory
+	lastRead  int64         // bytes read in the last round
+	firstTook time.Duration // duration of the first round, without rate-limit delays
+	firstSent int64         // bytes sent in the first round
 
-	lastTook time.Duration // duration of the last round
-	dirty    float64       // bytes written per second during the second-to-last round
+	lastTook  time.Duration // duration of the last round
+	dirtyRate float64       // bytes written per second during the second-to-last round
 
-	wire  sync.Mutex // keeps the last memory pass and the last disk pass from interleaving
-	taken chan error // result of the last pass
+	sendMu   sync.Mutex // keeps the last memory pass and the last disk pass from interleaving
+	lastPass chan error // result of the last pass
 }
 
 // copyMemory sends the memory in rounds while the container runs.
-func (m *move) copyMemory(ctx context.Context) error {
-	if m.rounds == nil {
+func (m *outgoing) copyMemory(ctx context.Context) error {
+	if m.precopy == nil {
 		return nil
 	}
 	before := int64(math.MaxInt64)
 	for i := range maxMemoryRounds {
-		began, paused := time.Now(), m.paused()
-		of := int64(0)
+		started, paused := time.Now(), m.throttledTime()
+		total := int64(0)
 		if i == 0 {
-			of = m.need.RAM
+			total = m.need.RAM
 		}
-		m.shown.stage(of, "copying the memory%s", nth("round", i))
+		m.progress.stage(total, "copying the memory%s", nth("round", i))
 		if err := m.memoryRound(ctx); err != nil {
 			return fmt.Errorf("failed to copy the memory of container %d: %w", m.spec.ID, err)
 		}
-		s := m.rounds.send.Stats()
-		if before := m.rounds.lastTook; i > 0 && before > 0 {
-			m.rounds.dirty = float64(s.Bytes) / before.Seconds()
+		s := m.precopy.send.Stats()
+		if before := m.precopy.lastTook; i > 0 && before > 0 {
+			m.precopy.dirtyRate = float64(s.Bytes) / before.Seconds()
 		}
-		m.rounds.rest, m.rounds.size, m.rounds.lastTook = s.Bytes, int64(s.Pages)*memory.PageSize, time.Since(began)
+		m.precopy.lastSent, m.precopy.lastRead, m.precopy.lastTook = s.Bytes, int64(s.Pages)*memory.PageSize, time.Since(started)
 		if i == 0 {
-			m.rounds.all, m.rounds.full, m.rounds.took = s.Bytes, m.rounds.size, time.Since(began)-(m.paused()-paused)
+			m.precopy.firstSent, m.precopy.firstRead, m.precopy.firstTook = s.Bytes, m.precopy.lastRead, time.Since(started)-(m.throttledTime()-paused)
 			continue
 		}
 		if s.Bytes < smallRest || s.Bytes > before/4*3 {
@@ -88,30 +88,30 @@ func (m *move) copyMemory(ctx context.Context) error {
 
 // throttledTime returns how long the rate limit has delayed the connection. The limit does not apply during the
 // downtime.
-func (m *move) paused() time.Duration {
+func (m *outgoing) throttledTime() time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c, is := m.conn.(interface{ Paused() time.Duration }); is {
+	if c, ok := m.conn.(interface{ Paused() time.Duration }); ok {
 		return c.Paused()
 	}
 	return 0
 }
 
-func (m *move) memoryRound(ctx context.Context) error {
+func (m *outgoing) memoryRound(ctx context.Context) error {
 	pids, err := m.Host.PIDs(m.spec.ID)
 	if err != nil {
 		return err
 	}
-	if err := m.s.send(msgMemory, passMsg{}); err != nil {
+	if err := m.s.Send(msgMemory, passMsg{}); err != nil {
 		return err
 	}
 	w := bulkWriter{m.s}
-	m.rounds.send.Begin(w, false)
-	err = m.rounds.Round(ctx, pids, func(space memory.Space, first uint64, data []byte) error {
+	m.precopy.send.Begin(w, false)
+	err = m.precopy.Round(ctx, pids, func(space memory.Space, first uint64, data []byte) error {
 		if m.postCopy && space.Shared() {
 			return nil // post-copy leaves shared memory in the checkpoint
 		}
-		return m.rounds.send.Pages(space, first, data, 0)
+		return m.precopy.send.Pages(space, first, data, 0)
 	})
 	if err != nil {
 		return err
@@ -119,37 +119,37 @@ func (m *move) memoryRound(ctx context.Context) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	return m.s.expect(msgPassDone, nil, m.op.To)
+	return m.s.Expect(msgPassDone, nil, m.op.To)
 }
 
 // pages returns the page server for the dump. If it is nil, CRIU writes pages to files.
-func (m *move) pages() *runtime.Pages {
-	if m.rounds == nil {
+func (m *outgoing) pages() *runtime.Pages {
+	if m.precopy == nil {
 		return nil
 	}
 	serve := func(criu io.ReadWriter) error {
-		w := &lastMemory{m: m}
-		m.rounds.send.Begin(w, true)
-		err := m.rounds.Serve(criu, m.rounds.send)
+		w := &lastPassWriter{m: m}
+		m.precopy.send.Begin(w, true)
+		err := m.precopy.Serve(criu, m.precopy.send)
 		err = errors.Join(err, w.close(err))
-		m.rounds.taken <- err
+		m.precopy.lastPass <- err
 		return err
 	}
-	return &runtime.Pages{Serve: serve, Marked: m.rounds.Tracks()}
+	return &runtime.Pages{Serve: serve, Marked: m.precopy.Tracks()}
 }
 
 // lastPassWriter sends the last memory pass. The first Write starts the pass, after waiting for a disk pass in
 // progress.
-type lastMemory struct {
-	m     *move
-	begun bool
+type lastPassWriter struct {
+	m       *outgoing
+	started bool
 }
 
-func (l *lastMemory) Write(p []byte) (int, error) {
-	if !l.begun {
-		l.begun = true
-		l.m.rounds.wire.Lock()
-		if err := l.m.s.send(msgMemory, passMsg{Last: true}); err != nil {
+func (l *lastPassWriter) Write(p []byte) (int, error) {
+	if !l.started {
+		l.started = true
+		l.m.precopy.sendMu.Lock()
+		if err := l.m.s.Send(msgMemory, passMsg{Last: true}); err != nil {
 			return 0, err
 		}
 	}
@@ -157,25 +157,25 @@ func (l *lastMemory) Write(p []byte) (int, error) {
 }
 
 // close ends the pass. It leaves a failed pass unterminated, so that the target cannot take it for complete.
-func (l *lastMemory) close(failed error) error {
-	if !l.begun {
+func (l *lastPassWriter) close(failed error) error {
+	if !l.started {
 		return nil
 	}
-	defer l.m.rounds.wire.Unlock()
+	defer l.m.precopy.sendMu.Unlock()
 	if failed != nil {
 		return nil
 	}
 	return bulkWriter{l.m.s}.Close()
 }
 
-func (a *arrival) closePages() {
+func (a *incoming) closePages() {
 	if a.pages != nil {
 		_ = a.pages.Close()
 	}
 }
 
 // receiveMemory receives one memory pass.
-func (a *arrival) memory(body []byte, room *budget) error {
+func (a *incoming) receiveMemory(body []byte, limit *budget) error {
 	var msg passMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
@@ -187,7 +187,7 @@ func (a *arrival) memory(body []byte, room *budget) error {
 		return fmt.Errorf("host %s sent memory before %s was prepared for it", a.peer, a.Name)
 	}
 	if a.pages == nil {
-		if err := a.openPages(room); err != nil {
+		if err := a.openPages(limit); err != nil {
 			return err
 		}
 	}
@@ -195,24 +195,24 @@ func (a *arrival) memory(body []byte, room *budget) error {
 	if err := a.pages.Receive(in, msg.Last); err != nil {
 		return fmt.Errorf("failed to receive the memory of container %d: %w", a.spec.ID, err)
 	}
-	if err := in.drain(); err != nil {
+	if err := in.Drain(); err != nil {
 		return err
 	}
 	if msg.Last {
 		a.clock.lap("memory")
 		return nil
 	}
-	return a.s.send(msgPassDone, doneMsg{})
+	return a.s.Send(msgPassDone, doneMsg{})
 }
 
 // lastPass sends the last disk pass, concurrently with the dump.
-func (m *move) lastPass(ctx context.Context) error {
-	if m.rounds != nil {
-		m.rounds.wire.Lock()
-		defer m.rounds.wire.Unlock()
+func (m *outgoing) lastPass(ctx context.Context) error {
+	if m.precopy != nil {
+		m.precopy.sendMu.Lock()
+		defer m.precopy.sendMu.Unlock()
 	}
 	if !m.live {
-		m.shown.stage(0, "copying the rest of the layer")
+		m.progress.stage(0, "copying the rest of the layer")
 	}
 	_, err := m.pass(ctx, true)
 	return err

@@ -14,7 +14,7 @@ import (
 type Blocker = cluster.Blocker
 
 // namespaceRemedies has the remedy for each kind of nested namespace.
-var nested = map[string]string{
+var namespaceRemedies = map[string]string{
 	"cgroup": "switch ProtectControlGroups to a plain yes or no in its unit, or stop it",
 	"ipc":    "switch PrivateIPC off in its unit, or stop it",
 	"net":    "switch PrivateNetwork off in its unit, or stop it",
@@ -35,7 +35,7 @@ var dumpable = []string{
 }
 
 // undumpable has display names for descriptors that CRIU cannot dump.
-var known = map[string]string{
+var undumpable = map[string]string{
 	"anon_inode:[io_uring]":         "an io_uring",
 	"anon_inode:bpf-map":            "a BPF map", // needs a CRIU built with libbpf, and Debian's is not
 	"anon_inode:bpf-prog":           "a BPF program",
@@ -56,9 +56,9 @@ var protocols = []string{
 
 // Check returns everything in scan that would make a live migration fail. Dirs are the host directories that are
 // mounted in the container.
-func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
+func Preflight(scan runtime.Scan, dirs ...runtime.Folder) []Blocker {
 	var out []Blocker
-	for _, f := range folders {
+	for _, f := range dirs {
 		if !f.Shared && !f.Moves() {
 			out = append(out, Blocker{
 				What:   fmt.Sprintf("the host directory %s is mounted on %s", f.Source, f.Path),
@@ -78,7 +78,7 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 			continue
 		}
 		for what, remedy := range processBlockers(p, own) {
-			out = append(out, Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == borrowing})
+			out = append(out, Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == sharedTTY})
 		}
 	}
 	out = append(out, memoryBlockers(scan.Memory, false)...)
@@ -91,10 +91,10 @@ func Preflight(scan runtime.Scan, folders ...runtime.Folder) []Blocker {
 			Remedy: "stop its users and remove /dev/mqueue" + name + ", or migrate the container with --offline",
 		})
 	}
-	isFolder := func(m runtime.Mount) bool {
-		return slices.ContainsFunc(folders, func(f runtime.Folder) bool { return f.Path == m.Path })
+	isHostDir := func(m runtime.Mount) bool {
+		return slices.ContainsFunc(dirs, func(f runtime.Folder) bool { return f.Path == m.Path })
 	}
-	return append(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isFolder))...)
+	return append(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isHostDir))...)
 }
 
 // CheckMemory returns a blocker if the restored processes would exceed the memory limit.
@@ -117,13 +117,13 @@ func outsider(p runtime.Process) Blocker {
 	}
 }
 
-const borrowing = "it has /dev/tty open on a terminal that other processes also use"
+const sharedTTY = "it has /dev/tty open on a terminal that other processes also use"
 
 // processBlockers yields the blockers of one process with their remedies.
 func processBlockers(p runtime.Process, own map[string]string) func(yield func(what, remedy string) bool) {
 	return func(yield func(what, remedy string) bool) {
-		for _, kind := range slices.Sorted(maps.Keys(nested)) {
-			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] && !yield("it has a "+kind+" namespace of its own", nested[kind]) {
+		for _, kind := range slices.Sorted(maps.Keys(namespaceRemedies)) {
+			if id := p.Namespaces[kind]; id != "" && own[kind] != "" && id != own[kind] && !yield("it has a "+kind+" namespace of its own", namespaceRemedies[kind]) {
 				return
 			}
 		}
@@ -132,10 +132,10 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 				return
 			}
 		}
-		said := map[string]bool{}
+		seen := map[string]bool{}
 		for _, f := range p.Files {
-			if what, remedy := fileBlocker(f); what != "" && !said[what] {
-				said[what] = true
+			if what, remedy := fileBlocker(f); what != "" && !seen[what] {
+				seen[what] = true
 				if !yield(what, remedy) {
 					return
 				}
@@ -143,7 +143,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 		}
 		for _, from := range p.Mapped {
 			name, _ := strings.CutPrefix(from, "anon_inode:")
-			if what := "it has memory of " + name + " mapped"; known[from] == "" && !yield(what, orOffline) { // otherwise its descriptor is reported
+			if what := "it has memory of " + name + " mapped"; undumpable[from] == "" && !yield(what, orOffline) { // otherwise its descriptor is reported
 				return
 			}
 		}
@@ -156,7 +156,7 @@ func processBlockers(p runtime.Process, own map[string]string) func(yield func(w
 			{p.Headless, "its main thread has exited while other threads still run", orOffline},
 			{p.Sealed, "its first executable mapping is shared memory, as with PHP's JIT", "set opcache.jit_buffer_size=0 in its php.ini and restart it, or migrate the container with --offline"},
 			{p.AtLimit, "it is at its limit of open files, as sshd is while a client authenticates", "try again, or raise its limit with prlimit --nofile"},
-			{p.Borrowing, borrowing, "quit it (pagers, editors and shells other than bash open /dev/tty), or migrate with --force, which ends it if exec started it"},
+			{p.Borrowing, sharedTTY, "quit it (pagers, editors and shells other than bash open /dev/tty), or migrate with --force, which ends it if exec started it"},
 			{p.Stuck, "it is in an uninterruptible wait in the kernel", "wait until its I/O has finished"},
 		} {
 			if s.is && !yield(s.what, s.remedy) {
@@ -198,7 +198,7 @@ func fileBlocker(f runtime.File) (what, remedy string) {
 	if slices.ContainsFunc(dumpable, func(prefix string) bool { return strings.HasPrefix(f.Target, prefix) }) {
 		return "", ""
 	}
-	if name := known[f.Target]; name != "" {
+	if name := undumpable[f.Target]; name != "" {
 		return "it has " + name + " open", orOffline
 	}
 	name := strings.TrimPrefix(f.Target, "anon_inode:")
@@ -232,14 +232,14 @@ func dumpableDevice(device string) bool {
 var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9p", "ceph", "hugetlbfs", "ramfs", "bpf"}
 
 // isProcFS reports whether m is one of the files that show a container its own limits. The target mounts them again.
-func isFigure(m runtime.Mount) bool {
+func isProcFS(m runtime.Mount) bool {
 	return m.Type == runtime.FiguresFS && (strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
 }
 
 func mountBlockers(mounts []runtime.Mount) []Blocker {
 	var out []Blocker
 	for _, m := range mounts {
-		if isFigure(m) {
+		if isProcFS(m) {
 			continue
 		}
 		if slices.Contains(undumpableFS, m.Type) || strings.HasPrefix(m.Type, "fuse.") {

@@ -16,7 +16,7 @@ func files(targets ...string) (out []runtime.File) {
 	return out
 }
 
-func TestPreflight(t *testing.T) {
+func TestCheck(t *testing.T) {
 	own := map[string]string{"pid": "pid:[1]", "uts": "uts:[1]", "ipc": "ipc:[1]", "user": "user:[1]", "net": "net:[1]", "time": "time:[1]"}
 	with := func(kind, id string) map[string]string {
 		m := map[string]string{}
@@ -79,7 +79,7 @@ func (rootless) Root(context.Context, runtime.Spec) (string, error) {
 }
 
 // Source.Before is not called for a container that cannot be migrated.
-func TestOnlyMovesAreAnnounced(t *testing.T) {
+func TestBeforeRunsOnlyAfterPreflight(t *testing.T) {
 	for name, blocked := range map[string]func(*run, *Source){
 		"":                        func(*run, *Source) {},
 		"from outside":            func(r *run, _ *Source) { r.blockers = []runtime.Process{{PID: 7, Name: "sleep", Foreign: true}} },
@@ -89,7 +89,7 @@ func TestOnlyMovesAreAnnounced(t *testing.T) {
 		src, announced := r.source(r.agents["a"]), false
 		src.Before = func(context.Context, *cluster.Operation) error { announced = true; return nil }
 		blocked(r, src)
-		m := &move{Source: src, op: r.op(), spec: spec(), live: true, shown: src.Board.begin(operation)}
+		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Board.begin(operation)}
 		err := m.preflight(t.Context())
 		if announced != (name == "") || (err == nil) != (name == "") || err != nil && !strings.Contains(err.Error(), name) {
 			t.Errorf("%q: announced: %v, %v", name, announced, err)
@@ -97,7 +97,7 @@ func TestOnlyMovesAreAnnounced(t *testing.T) {
 	}
 }
 
-func TestConnectionsThatWouldBeLostAreNamed(t *testing.T) {
+func TestNotesReportLostConnections(t *testing.T) {
 	notes := Notes(runtime.Scan{Waiting: func() (unaccepted, halfOpen int) { return 2, 3 }})
 	if len(notes) != 2 || !strings.HasPrefix(notes[0], "2 connections that no process") || !strings.HasPrefix(notes[1], "3 half-open connections") {
 		t.Errorf("the notes are %q", notes)

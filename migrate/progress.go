@@ -12,11 +12,11 @@ import (
 // records nothing.
 type Board struct {
 	mu  sync.Mutex
-	ops map[string]*track
+	ops map[string]*progress
 }
 
 // progress is the progress of one migration.
-type track struct {
+type progress struct {
 	mu     sync.Mutex
 	stages []cluster.Stage
 }
@@ -25,15 +25,15 @@ type track struct {
 const maxStages = 64
 
 // begin starts to track an operation.
-func (b *Board) begin(operation string) *track {
-	t := &track{}
+func (b *Board) begin(operation string) *progress {
+	t := &progress{}
 	if b == nil {
 		return t
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ops == nil {
-		b.ops = map[string]*track{}
+		b.ops = map[string]*progress{}
 	}
 	b.ops[operation] = t
 	return t
@@ -57,7 +57,7 @@ func (b *Board) Progress(operation string) cluster.Progress {
 }
 
 // prune drops operations that have left the replicated state.
-func (b *Board) forget(known func(operation string) bool) {
+func (b *Board) prune(known func(operation string) bool) {
 	if b == nil {
 		return
 	}
@@ -71,8 +71,8 @@ func (b *Board) forget(known func(operation string) bool) {
 }
 
 // stage starts a stage that is expected to send total bytes; 0 means unknown.
-func (t *track) stage(of int64, format string, args ...any) {
-	s := cluster.Stage{Name: fmt.Sprintf(format, args...), Of: of}
+func (t *progress) stage(total int64, format string, args ...any) {
+	s := cluster.Stage{Name: fmt.Sprintf(format, args...), Of: total}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := len(t.stages); n > 0 && t.stages[n-1].Name == s.Name {
@@ -86,7 +86,7 @@ func (t *track) stage(of int64, format string, args ...any) {
 }
 
 // sent adds n bytes to the current stage.
-func (t *track) sent(n int) {
+func (t *progress) sent(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if last := len(t.stages) - 1; last >= 0 {

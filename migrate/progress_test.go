@@ -20,11 +20,11 @@ func TestProgress(t *testing.T) {
 	} {
 		t.Run(mode, func(t *testing.T) {
 			r := newRun(t, mode)
-			ctx := bounded(t)
+			ctx := testContext(t)
 			r.start(ctx)
 			r.settle(ctx, "")
 			var got []string
-			for _, s := range r.board.Progress(operation).Stages {
+			for _, s := range r.progress.Progress(operation).Stages {
 				if !strings.Contains(s.Name, ", pass") && !strings.Contains(s.Name, ", round") { // there may be more of them
 					got = append(got, s.Name)
 				}
@@ -35,8 +35,8 @@ func TestProgress(t *testing.T) {
 			if strings.Join(got, "; ") != strings.Join(want, "; ") {
 				t.Errorf("the stages were\n%s\nwant\n%s", strings.Join(got, "; "), strings.Join(want, "; "))
 			}
-			r.board.forget(func(id string) bool { return id != operation })
-			if p := r.board.Progress(operation); len(p.Stages) > 0 {
+			r.progress.prune(func(id string) bool { return id != operation })
+			if p := r.progress.Progress(operation); len(p.Stages) > 0 {
 				t.Errorf("after prune: %v", p)
 			}
 		})

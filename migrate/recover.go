@@ -23,15 +23,15 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 		return err
 	}
 	spec.Generation = op.Generation + 1
-	a := &arrival{Target: t, op: op, spec: spec, images: t.imagesOf(op.ID), clock: newStopwatch()}
-	fate, err := untilKnown(ctx, func() (Fate, error) { return t.Ledger.Abort(ctx, op.ID, "the migration failed on the target") })
+	a := &incoming{Target: t, op: op, spec: spec, images: t.imagesOf(op.ID), clock: newStopwatch()}
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return t.Ledger.Abort(ctx, op.ID, "the migration failed on the target") })
 	if err != nil {
 		return err
 	}
 	if err := t.Hook.at(PointTargetSettled, op.ID); err != nil {
 		return err
 	}
-	if fate != Committed {
+	if outcome != Committed {
 		return a.discard(ctx)
 	}
 	now, ct, err := t.Ledger.Read(ctx, op.ID)
@@ -57,12 +57,12 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 
 // ensureRunning makes the committed container run here, with its memory if possible. It reports whether the memory was
 // lost.
-func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error) {
+func (a *incoming) ensureRunning(ctx context.Context) (restarted bool, err error) {
 	st, err := a.Host.Status(a.spec.ID)
 	if err != nil {
 		return false, err
 	}
-	whole, err := a.whole()
+	whole, err := a.memoryComplete()
 	if err != nil {
 		return false, err
 	}
@@ -81,7 +81,7 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 		return false, a.Host.Kill(ctx, a.spec.ID)
 	}
 	if a.prepared() && a.journal.Boot == a.Disk.Boot() && !a.postCopy() { // the images are complete and have never run
-		if held, err := a.holdAgain(ctx); err != nil {
+		if held, err := a.restoreCommitted(ctx); err != nil {
 			return false, err
 		} else if held {
 			return false, a.resumeHeld(ctx)
@@ -97,7 +97,7 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 		}
 	}
 	if a.prepared() && a.journal.Boot == a.Disk.Boot() { // the checkpoint is about to be removed
-		if err := a.noteResuming(); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may be gone already
+		if err := a.recordResuming(); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may be gone already
 			return false, err
 		}
 	}
@@ -115,14 +115,14 @@ func (a *arrival) ensureRunning(ctx context.Context) (restarted bool, err error)
 const committedTries = 4
 
 // restoreCommitted tries to restore a committed checkpoint and reports whether a copy is held.
-func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
+func (a *incoming) restoreCommitted(ctx context.Context) (held bool, err error) {
 	for range committedTries {
-		if err = a.again(ctx); err == nil {
+		if err = a.restoreAgain(ctx); err == nil {
 			return true, nil
 		}
 		a.Log.Warn("failed to restore a committed checkpoint", "container", a.spec.ID, "error", err)
 		if errors.Is(err, runtime.ErrLetGo) {
-			if err := a.noteResuming(); err != nil { // the copy may have run; never restore these images again
+			if err := a.recordResuming(); err != nil { // the copy may have run; never restore these images again
 				return false, errors.Join(err, a.Disk.RemoveAll(a.images))
 			}
 			return false, nil
@@ -132,7 +132,7 @@ func (a *arrival) holdAgain(ctx context.Context) (held bool, err error) {
 }
 
 // restoreAgain kills any earlier copy, and restores and holds a new one.
-func (a *arrival) again(ctx context.Context) error {
+func (a *incoming) restoreAgain(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetAgain, a.op.ID); err != nil {
 		return err
 	}
@@ -146,9 +146,9 @@ func (a *arrival) again(ctx context.Context) error {
 }
 
 // resumeHeld records that the copy may have run, and resumes it.
-func (a *arrival) resumeHeld(ctx context.Context) error {
+func (a *incoming) resumeHeld(ctx context.Context) error {
 	if a.prepared() {
-		if err := a.noteResuming(); err != nil {
+		if err := a.recordResuming(); err != nil {
 			return err
 		}
 	}
@@ -156,7 +156,7 @@ func (a *arrival) resumeHeld(ctx context.Context) error {
 }
 
 // HasJournal reports whether an agent of this host has started to receive an operation and not finished it.
-func (t *Target) Left(operation string) bool {
+func (t *Target) HasJournal(operation string) bool {
 	_, ok, err := loadJournal(t.Disk, t.Dir, operation)
 	return ok || err != nil
 }

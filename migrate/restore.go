@@ -22,7 +22,7 @@ type Filler interface {
 
 // restore restores and holds the copy. It retries once, because CRIU occasionally loses a race with systemd's inotify
 // watches.
-func (a *arrival) restore(ctx context.Context) error {
+func (a *incoming) restore(ctx context.Context) error {
 	if err := a.root.wait(); err != nil {
 		return err
 	}
@@ -40,12 +40,12 @@ func (a *arrival) restore(ctx context.Context) error {
 
 // restoreOnce restores and holds the copy. With fill, CRIU restores only part of the memory, and the memory is complete
 // once filled has ended. After a failure it saves CRIU's log.
-func (a *arrival) restoreOnce(ctx context.Context, fill bool) (err error) {
+func (a *incoming) restoreOnce(ctx context.Context, fill bool) (err error) {
 	defer func() {
 		if err == nil {
 			return
 		}
-		if kept := keepLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
+		if kept := saveLog(a.Disk, a.Dir, a.op.ID, restoreLog); kept != nil {
 			a.Log.Warn("failed to save the log of a failed restore", "operation", a.op.ID, "error", kept)
 		}
 	}()
@@ -69,9 +69,9 @@ func (a *arrival) restoreOnce(ctx context.Context, fill bool) (err error) {
 }
 
 // fillMost returns when the remaining memory takes about as long as the commit. That rest is written in the background.
-func (a *arrival) fillMost(ctx context.Context) error {
+func (a *incoming) fillMost(ctx context.Context) error {
 	ending := make(chan struct{})
-	filled := begin(func() error {
+	filled := startBackground(func() error {
 		return a.fill(ctx, func() error {
 			ending <- struct{}{}
 			return a.Hook.at(PointTargetFilling, a.op.ID)
@@ -87,7 +87,7 @@ func (a *arrival) fillMost(ctx context.Context) error {
 }
 
 // fill writes memory into the processes while CRIU finishes the restore.
-func (a *arrival) fill(ctx context.Context, ending func() error) error {
+func (a *incoming) fill(ctx context.Context, ending func() error) error {
 	if err := a.Hook.at(PointTargetFill, a.op.ID); err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (a *arrival) fill(ctx context.Context, ending func() error) error {
 }
 
 // memoryComplete reports whether a held copy has all of its memory. An agent may have died while filling it.
-func (a *arrival) whole() (bool, error) {
+func (a *incoming) memoryComplete() (bool, error) {
 	if a.Fill == nil {
 		return true, nil
 	}

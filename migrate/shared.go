@@ -8,12 +8,12 @@ import (
 
 // syncShared flushes the container's writes to shared storage. The target's copy must see them, and a late write-back
 // must not overwrite what that copy writes.
-func (m *move) writeShared() error {
+func (m *outgoing) syncShared() error {
 	for _, f := range m.spec.Folders {
 		if !f.Shared || f.ReadOnly {
 			continue
 		}
-		if err := writeOut(m.Disk, f.Source); err != nil {
+		if err := syncFS(m.Disk, f.Source); err != nil {
 			return fmt.Errorf("failed to sync the shared directory %s: %w", f.Source, err)
 		}
 	}
@@ -21,8 +21,8 @@ func (m *move) writeShared() error {
 }
 
 // syncFS syncs the file system that contains dir.
-func writeOut(disk Disk, folder string) error {
-	d, err := disk.Open(folder, os.O_RDONLY, 0)
+func syncFS(disk Disk, dir string) error {
+	d, err := disk.Open(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return err
 	}

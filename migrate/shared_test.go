@@ -13,36 +13,36 @@ import (
 )
 
 // syncSpy is a Disk that reports each SyncAll.
-type synced struct {
+type syncSpy struct {
 	Disk
 	folder string
 	saw    func()
 }
 
-func (d synced) Open(name string, flag int, perm fs.FileMode) (File, error) {
+func (d syncSpy) Open(name string, flag int, perm fs.FileMode) (File, error) {
 	f, err := d.Disk.Open(name, flag, perm)
 	if err != nil || name != d.folder {
 		return f, err
 	}
-	return syncedFile{f, d.saw}, nil
+	return syncSpyFile{f, d.saw}, nil
 }
 
-type syncedFile struct {
+type syncSpyFile struct {
 	File
 	saw func()
 }
 
-func (f syncedFile) SyncAll() error { f.saw(); return f.File.SyncAll() }
+func (f syncSpyFile) SyncAll() error { f.saw(); return f.File.SyncAll() }
 
 // Writes to shared storage are synced before the target's copy runs.
-func TestSharedFoldersAreWrittenOut(t *testing.T) {
+func TestSharedDirectoriesAreSynced(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	r := newRun(t, cluster.ModeNearLive)
-	folder := t.TempDir()
+	dir := t.TempDir()
 	var stood []bool
 	src := r.source(r.agents["a"])
-	src.Disk = synced{src.Disk, folder, func() {
+	src.Disk = syncSpy{src.Disk, dir, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		stood = append(stood, !r.copies["a"].running)
@@ -56,7 +56,7 @@ func TestSharedFoldersAreWrittenOut(t *testing.T) {
 		r.targetDone <- r.target(r.agents["b"]).Serve(ctx, theirs, "a", func(string) error { return nil })
 	}()
 	s := spec()
-	s.Folders = []runtime.Folder{{Source: folder, Path: "/srv", Shared: true}, {Source: "/nowhere", Path: "/ro", Shared: true, ReadOnly: true}}
+	s.Folders = []runtime.Folder{{Source: dir, Path: "/srv", Shared: true}, {Source: "/nowhere", Path: "/ro", Shared: true, ReadOnly: true}}
 	if err := src.Run(ctx, r.op(), s); err != nil {
 		t.Fatal(err)
 	}

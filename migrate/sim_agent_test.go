@@ -38,18 +38,18 @@ func (h *simHost) start() {
 	a := &simAgent{h: h, changed: make(chan struct{}), poked: make(chan struct{}, 1), asked: map[string]int{}}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	h.agent = a
-	disk, log, ledger := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterLedger{Host: h.name, Cluster: a}
+	disk, log, coordinator := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterLedger{Host: h.name, Cluster: a}
 	source := &Source{
-		Host: kernel{a, "source: "}, Ledger: ledger, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir, Log: log, Dial: a.dial,
+		Host: kernel{a, "source: "}, Ledger: coordinator, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir, Log: log, Dial: a.dial,
 		Spec: func(*cluster.Container) (runtime.Spec, error) { return spec(), nil },
 	}
 	target := &Target{
-		Name: h.name, Host: kernel{a, "target: "}, Ledger: ledger, Copy: kernel{a, "target: "}, Fill: kernel{a, "target: "}, Disk: disk, Dir: simDir, Log: log,
+		Name: h.name, Host: kernel{a, "target: "}, Ledger: coordinator, Copy: kernel{a, "target: "}, Fill: kernel{a, "target: "}, Disk: disk, Dir: simDir, Log: log,
 		Spec: func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
 			return spec(), a.Idle(ctx, ct.ID)
 		},
 	}
-	source.Answers = func(*memory.Sender, []int) (Answerer, error) { return simAnswerer{kernel{a, "source: "}}, nil }
+	source.Answers = func(*memory.Sender, []int) (Answerer, error) { return simPageSource{kernel{a, "source: "}}, nil }
 	target.Lazy = kernel{a, "target: "}.lazy
 	a.mover = NewMover(a, source, target)
 	go func() { _ = a.mover.Run(a.ctx) }()
@@ -64,7 +64,7 @@ func (h *simHost) die() {
 	}
 	s := h.s
 	if h.ct != nil && h.ct.lacks { // the memory guard
-		s.note("the guard kills the copy on %s", h.name)
+		s.logf("the guard kills the copy on %s", h.name)
 		h.release()
 	}
 	s.mu.Lock()
@@ -131,11 +131,11 @@ func (a *simAgent) ask(ctx context.Context, what string, f func() (any, error)) 
 	s.park(&event{key: key + " is asked", ready: link, run: func() {
 		v, err := f()
 		if err != nil {
-			s.note("it is refused: %v", err)
+			s.logf("it is refused: %v", err)
 		}
 		if s.loseNext > 0 && s.chance(50) {
 			s.loseNext--
-			s.note("the answer is lost: %v", err)
+			s.logf("the answer is lost: %v", err)
 			return
 		}
 		s.park(&event{key: key + " is answered", ready: link, agent: a, run: func() { got <- answer{v, err} }})
@@ -263,10 +263,10 @@ func (a *simAgent) reconcileOnce(ctx context.Context) (more bool, err error) {
 	switch {
 	case moving || ct.Operation != "":
 		if ct.Host == a.h.name && st.Running {
-			return false, a.noteActed(ct)
+			return false, a.recordApplied(ct)
 		}
 		return false, nil
-	case ct.Host == a.h.name && a.h.acted > ct.Generation:
+	case ct.Host == a.h.name && a.h.applied > ct.Generation:
 		return false, nil
 	case ct.Host != a.h.name:
 		if !st.Running && a.h.layer == nil && a.h.ct == nil {
@@ -278,8 +278,8 @@ func (a *simAgent) reconcileOnce(ctx context.Context) (more bool, err error) {
 		}
 		return false, k.Destroy(ctx, ctid)
 	case st.Running:
-		return false, a.noteActed(ct)
-	case a.h.acted == ct.Generation: // its init has exited
+		return false, a.recordApplied(ct)
+	case a.h.applied == ct.Generation: // its init has exited
 		if ct.State == cluster.Failed {
 			return false, nil
 		}
@@ -293,18 +293,18 @@ func (a *simAgent) reconcileOnce(ctx context.Context) (more bool, err error) {
 	if err := k.Start(ctx, spec()); err != nil {
 		return false, err
 	}
-	if err := a.noteActed(ct); err != nil {
+	if err := a.recordApplied(ct); err != nil {
 		return false, err
 	}
 	_, err = a.report(ctx, ct, cluster.Running)
 	return false, err
 }
 
-func (a *simAgent) noteActed(ct *cluster.Container) error {
-	if a.h.acted == ct.Generation {
+func (a *simAgent) recordApplied(ct *cluster.Container) error {
+	if a.h.applied == ct.Generation {
 		return nil
 	}
-	return a.do("reconcile: note", func() error { a.h.acted = ct.Generation; return nil })
+	return a.do("reconcile: note", func() error { a.h.applied = ct.Generation; return nil })
 }
 
 func (a *simAgent) report(ctx context.Context, ct *cluster.Container, state cluster.ContainerState) (*cluster.Container, error) {

@@ -36,13 +36,13 @@ type sim struct {
 	mu     sync.Mutex // for the agents' goroutines, which run concurrently between two events
 	parked []*event
 
-	hosts []*simHost
-	conns []*simConn
-	conn  int              // number of connections so far
-	log   []*cluster.State // every state that was committed
-	mode  string
-	moves int // migrations still to start
-	begun int
+	hosts      []*simHost
+	conns      []*simConn
+	conn       int              // number of connections so far
+	log        []*cluster.State // every state that was committed
+	mode       string
+	migrations int // migrations still to start
+	begun      int
 
 	faults    []int // the steps at which a fault is injected
 	faulted   time.Time
@@ -66,9 +66,9 @@ func newSim(seed uint64) *sim {
 	} else {
 		s.sudden = seed%50 == 1
 	}
-	s.moves = 1
+	s.migrations = 1
 	if s.chance(30) {
-		s.moves = 2
+		s.migrations = 2
 	}
 	for range s.rng.IntN(5) {
 		s.faults = append(s.faults, s.rng.IntN(250))
@@ -91,7 +91,7 @@ func (s *sim) between(from, to time.Duration) time.Duration {
 	return from + time.Duration(s.rng.Int64N(int64(to-from)))
 }
 
-func (s *sim) note(format string, args ...any) {
+func (s *sim) logf(format string, args ...any) {
 	if s.verbose {
 		s.trace = append(s.trace, fmt.Sprintf("%4d %9s ", s.steps, time.Since(s.began).Round(time.Millisecond))...)
 	}
@@ -168,11 +168,11 @@ func (s *sim) step() {
 		if s.chance(20) || len(events) == 0 && s.chance(50) {
 			d = s.between(200*time.Millisecond, 4*time.Second)
 		}
-		s.note("time passes: %v", d)
+		s.logf("time passes: %v", d)
 		time.Sleep(d)
 	} else {
 		e := events[s.rng.IntN(len(events))]
-		s.note("%s", e.key)
+		s.logf("%s", e.key)
 		s.mu.Lock()
 		if i := slices.Index(s.parked, e); i >= 0 {
 			s.parked = slices.Delete(s.parked, i, i+1)
@@ -186,7 +186,7 @@ func (s *sim) step() {
 			s.tick(h)
 		}
 	}
-	s.look()
+	s.checkInvariants()
 }
 
 // enabled lists what can happen now, in an order that does not depend on the Go scheduler.
@@ -209,7 +209,7 @@ func (s *sim) enabled() []*event {
 
 // begin starts the next migration, now or later.
 func (s *sim) begin() {
-	if s.moves == 0 || s.begun > 0 && !(s.operation().Final() && (s.chance(3) || s.atRest() == "")) {
+	if s.migrations == 0 || s.begun > 0 && !(s.operation().Final() && (s.chance(3) || s.atRest() == "")) {
 		return
 	}
 	ct := s.container()
@@ -224,8 +224,8 @@ func (s *sim) begin() {
 		return
 	}
 	s.log = append(s.log, next)
-	s.moves--
+	s.migrations--
 	s.begun++
 	s.faulted = time.Now()
-	s.note("%s begins: %s to %s, %s", op.ID, op.From, op.To, op.Mode)
+	s.logf("%s begins: %s to %s, %s", op.ID, op.From, op.To, op.Mode)
 }

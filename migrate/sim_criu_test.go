@@ -59,11 +59,11 @@ func (c *simCRIU) kill() {
 		h.release()
 	case c.step > 0 && h.ct != nil:
 		if s.chance(40) {
-			s.note("it thaws the container")
+			s.logf("it thaws the container")
 			_ = h.thaw()
 		}
 		if h.ct != nil && s.chance(25) {
-			s.note("it leaves the container damaged")
+			s.logf("it leaves the container damaged")
 			switch s.rng.IntN(3) {
 			case 0:
 				h.ct.infected = true
@@ -106,7 +106,7 @@ func (c *simCRIU) next() {
 		c.undo(err)
 	case c.step == 5:
 		if c.what == "dump" && h.ct != nil && h.s.chance(5) {
-			h.s.note("it thaws the container although it succeeds")
+			h.s.logf("it thaws the container although it succeeds")
 			_ = h.thaw()
 		}
 		c.end(nil)
@@ -252,7 +252,7 @@ func (k kernel) restore(images string, lazy bool, fill func() error) (err error)
 	defer func() { err = errors.Join(err, filling.wait()) }()
 	err = k.wait(c, func() error {
 		if fill != nil {
-			filling = begin(fill)
+			filling = startBackground(fill)
 		}
 		return k.do("hold", func(h *simHost) error { h.frozen = true; return nil })
 	})

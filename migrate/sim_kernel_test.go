@@ -29,7 +29,7 @@ type simHost struct {
 	open    bool // the port
 	criu    []*simCRIU
 	ended   chan struct{} // closed when init or a criu ends
-	acted   uint64        // the generation that the reconciler has applied; kept on a tmpfs
+	applied uint64        // the generation that the reconciler has applied; kept on a tmpfs
 
 	// The disk.
 	disk  *simDisk
@@ -60,7 +60,7 @@ type simLayer struct {
 }
 
 func newSimHost(s *sim, index int, name string) *simHost {
-	h := &simHost{s: s, index: index, name: name, ended: make(chan struct{}), acted: 1, bootID: name + "0"}
+	h := &simHost{s: s, index: index, name: name, ended: make(chan struct{}), applied: 1, bootID: name + "0"}
 	h.disk = newSimDisk(h)
 	return h
 }
@@ -111,7 +111,7 @@ func (h *simHost) powerLoss() {
 	h.release()
 	h.boots++
 	h.bootID = fmt.Sprint(h.name, h.boots)
-	h.acted = 0
+	h.applied = 0
 	h.disk.powerLoss()
 	for _, c := range s.conns {
 		for _, e := range c.ends {

@@ -9,9 +9,9 @@ import (
 )
 
 // simPageSource serves pages from the frozen copy.
-type simAnswerer struct{ kernel }
+type simPageSource struct{ kernel }
 
-func (a simAnswerer) Answer([]byte) (answer []byte, err error) {
+func (a simPageSource) Reply([]byte) (answer []byte, err error) {
 	err = a.do("answer a question", func(h *simHost) error {
 		if h.ct == nil {
 			return errors.New("the processes are gone")
@@ -23,7 +23,7 @@ func (a simAnswerer) Answer([]byte) (answer []byte, err error) {
 }
 
 // simLazyMemory is the memory of a copy in post-copy.
-type simLacking struct {
+type simLazyMemory struct {
 	kernel
 	images string
 	ask    func([]byte)
@@ -39,27 +39,27 @@ type simLacking struct {
 
 // A copy needs simRequests requests to complete, and waits simTimeout for each reply.
 const (
-	simQuestions = 3
-	simPatience  = time.Minute
+	simRequests = 3
+	simTimeout  = time.Minute
 )
 
-func (k kernel) lazy(int) (Bringer, error) { return simBringer{k}, nil }
+func (k kernel) lazy(int) (Bringer, error) { return simPageFetcher{k}, nil }
 
-type simBringer struct{ k kernel }
+type simPageFetcher struct{ k kernel }
 
-func (b simBringer) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (Lacking, error) {
-	l := &simLacking{kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{})}
+func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (Lacking, error) {
+	l := &simLazyMemory{kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{})}
 	return l, b.k.Split(images)
 }
 
-func (simBringer) Release() error { return nil }
+func (simPageFetcher) Release() error { return nil }
 
-func (l *simLacking) Take(answer []byte) error {
+func (l *simLazyMemory) Take(answer []byte) error {
 	l.answers <- answer
 	return nil
 }
 
-func (l *simLacking) Again() {
+func (l *simLazyMemory) Resend() {
 	l.mu.Lock()
 	open := l.open
 	l.mu.Unlock()
@@ -68,7 +68,7 @@ func (l *simLacking) Again() {
 	}
 }
 
-func (l *simLacking) Lose(err error) {
+func (l *simLazyMemory) Lose(err error) {
 	l.mu.Lock()
 	first := l.failed == nil && !l.complete
 	if first {
@@ -81,27 +81,27 @@ func (l *simLacking) Lose(err error) {
 	}
 }
 
-func (l *simLacking) Err() error {
+func (l *simLazyMemory) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.failed
 }
 
-func (l *simLacking) waits(open bool) {
+func (l *simLazyMemory) waits(open bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.open = open
 }
 
-func (l *simLacking) Rest(ctx context.Context) error {
-	for range simQuestions {
+func (l *simLazyMemory) Rest(ctx context.Context) error {
+	for range simRequests {
 		l.waits(true)
 		l.ask(nil)
 		var answer []byte
 		select {
 		case answer = <-l.answers:
 			l.waits(false)
-		case <-time.After(simPatience):
+		case <-time.After(simTimeout):
 			l.Lose(errTimeout)
 			return errTimeout
 		case <-l.lost:
@@ -139,7 +139,7 @@ func (l *simLacking) Rest(ctx context.Context) error {
 	return err
 }
 
-func (l *simLacking) Close() error {
+func (l *simLazyMemory) Close() error {
 	return l.do("let go of the memory", func(h *simHost) error {
 		if h.ct != nil && h.ct.lacks {
 			h.ct.zeros = true

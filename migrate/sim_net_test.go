@@ -11,7 +11,7 @@ import (
 )
 
 // simKeepalive is how long a peer may be unreachable before the agent's TCP keepalive closes the connection.
-const simSilence = 6 * time.Second
+const simKeepalive = 6 * time.Second
 
 var (
 	errReset   = errors.New("connection reset by peer")
@@ -130,7 +130,7 @@ func (c *simConn) events() []*event {
 			if up && len(e.inflight) > 0 && e.gone.IsZero() {
 				add("nobody reads on", func() { e.inflight = nil; p.fail(errReset) })
 			}
-		case !p.gone.IsZero() && time.Since(p.gone) > simSilence || !up && time.Since(c.s.downSince["ab"]) > simSilence:
+		case !p.gone.IsZero() && time.Since(p.gone) > simKeepalive || !up && time.Since(c.s.downSince["ab"]) > simKeepalive:
 			add("times out on", func() { e.fail(errTimeout) })
 		case !up:
 		case p.err != nil || !p.gone.IsZero() && p.h.agent != nil:

@@ -51,7 +51,7 @@ func TestSimulation(t *testing.T) {
 		schedules = min(schedules, 3_000)
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // streams have large buffers
-	began := time.Now()
+	started := time.Now()
 	var count, failed atomic.Int64
 	var workers sync.WaitGroup
 	for range 2 {
@@ -71,7 +71,7 @@ func TestSimulation(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	took := time.Since(began)
+	took := time.Since(started)
 	fmt.Fprintf(os.Stderr, "simulated %d schedules from seed %d in %v: %.0f a minute\n", count.Load(), first+1, took.Round(time.Millisecond), float64(count.Load())/took.Minutes())
 }
 

@@ -26,16 +26,16 @@ type witness struct {
 }
 
 // maxOutage is the total time for which hosts may be unreachable without a loss of memory.
-const bearable = 10 * time.Second
+const maxOutage = 10 * time.Second
 
 func (s *sim) violate(format string, args ...any) {
 	v := fmt.Sprintf(format, args...)
-	s.note("VIOLATION: %s", v)
+	s.logf("VIOLATION: %s", v)
 	s.violations = append(s.violations, v)
 }
 
 // checkInvariants checks what must hold at every instant.
-func (s *sim) look() {
+func (s *sim) checkInvariants() {
 	able, owner := 0, s.container().Host
 	durable := -1
 	for _, h := range s.hosts {
@@ -100,7 +100,7 @@ func (s *sim) tick(h *simHost) {
 
 // unsettled returns what has not settled yet, or "".
 func (s *sim) unsettled() string {
-	if s.moves > 0 {
+	if s.migrations > 0 {
 		return "a migration is to come"
 	}
 	return s.atRest()
@@ -137,7 +137,7 @@ func (s *sim) atRest() string {
 // account compares the reported restarts with the real ones.
 func (s *sim) account() {
 	restarted, starts := s.container().Restarted, s.lineage-1
-	if s.mode == cluster.ModePostCopy && starts > 0 && !s.costly && s.apart < bearable {
+	if s.mode == cluster.ModePostCopy && starts > 0 && !s.costly && s.apart < maxOutage {
 		s.violate("the memory was lost, though both hosts have it and were apart for no more than %s", s.apart)
 	}
 	if restarted > starts+s.excused { // the next migration reports a restart again if the start never happened
@@ -154,7 +154,7 @@ func (s *sim) fault() {
 	h := s.hosts[s.rng.IntN(2)]
 	switch s.rng.IntN(16) {
 	case 0, 1, 2, 3:
-		s.note("FAULT: the agent on %s dies", h.name)
+		s.logf("FAULT: the agent on %s dies", h.name)
 		h.die()
 		h.back = time.Now().Add(s.between(100*time.Millisecond, 3*time.Second))
 		if s.chance(20) {
@@ -167,7 +167,7 @@ func (s *sim) fault() {
 			s.costly = true
 		}
 	case 4, 5:
-		s.note("FAULT: %s loses power", h.name)
+		s.logf("FAULT: %s loses power", h.name)
 		s.costly = true
 		h.powerLoss()
 		h.back = time.Now().Add(s.between(time.Second, 20*time.Second))
@@ -179,13 +179,13 @@ func (s *sim) fault() {
 	case 9, 10:
 		s.lose()
 	case 11, 12:
-		s.hurtCRIU(h)
+		s.killCRIU(h)
 	case 13:
 		h.fails = []string{"dump", "restore"}[s.rng.IntN(2)]
-		s.note("FAULT: the next %s on %s fails", h.fails, h.name)
+		s.logf("FAULT: the next %s on %s fails", h.fails, h.name)
 	case 14:
 		if h.agent != nil {
-			s.note("FAULT: the agent on %s stalls", h.name)
+			s.logf("FAULT: the agent on %s stalls", h.name)
 			h.agent.stalled = time.Now().Add(s.between(time.Second, 8*time.Second))
 			s.faulted = h.agent.stalled
 			s.apart += time.Until(h.agent.stalled)
@@ -196,7 +196,7 @@ func (s *sim) fault() {
 }
 
 func (s *sim) breakAll() {
-	s.note("FAULT: connections break")
+	s.logf("FAULT: connections break")
 	for _, c := range s.conns {
 		c.cut()
 	}
@@ -223,7 +223,7 @@ func (s *sim) dieTogether() {
 	if h := s.host(op.To); h.able() && s.chance(20) {
 		s.sudden, s.faulted = false, time.Now()
 		s.killInit(h)
-		s.note("FAULT: the agent on %s dies", h.name)
+		s.logf("FAULT: the agent on %s dies", h.name)
 		h.die()
 		synctest.Wait()
 	}
@@ -238,7 +238,7 @@ func (s *sim) partition() {
 		if s.chance(40) {
 			until = time.Now().Add(s.between(3*time.Second, 30*time.Second))
 		}
-		s.note("FAULT: the link %s is down until %v", l, until.Sub(s.began))
+		s.logf("FAULT: the link %s is down until %v", l, until.Sub(s.began))
 		s.apart += time.Until(until)
 		cut := []string{l}
 		if l == "LL" { // there is no leader
@@ -259,12 +259,12 @@ func (s *sim) partition() {
 // lose drops the next reply of the leader.
 func (s *sim) lose() {
 	s.loseNext++
-	s.note("FAULT: the leader's next reply is lost")
+	s.logf("FAULT: the leader's next reply is lost")
 }
 
 // killCRIU kills a running CRIU, or else the next one partway through.
-func (s *sim) hurtCRIU(h *simHost) {
-	s.note("FAULT: criu on %s is killed", h.name)
+func (s *sim) killCRIU(h *simHost) {
+	s.logf("FAULT: criu on %s is killed", h.name)
 	s.costly = true
 	if len(h.criu) == 0 {
 		h.killNext = true
@@ -278,7 +278,7 @@ func (s *sim) killInit(h *simHost) {
 	if h.ct == nil || !h.able() || s.container().Operation == "" {
 		return
 	}
-	s.note("FAULT: the container's init on %s is killed", h.name)
+	s.logf("FAULT: the container's init on %s is killed", h.name)
 	s.killed, s.costly = true, true
 	s.excused++
 	h.end()

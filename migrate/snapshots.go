@@ -19,7 +19,7 @@ type Keeper interface {
 }
 
 // sendSnapshots sends the container's snapshots and suspended memory, if it has any.
-func (m *move) sendSaved(ctx context.Context) error {
+func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	k, ok := m.Host.(Keeper)
 	if !ok {
 		return nil
@@ -30,8 +30,8 @@ func (m *move) sendSaved(ctx context.Context) error {
 	} else if err != nil {
 		return fmt.Errorf("failed to find the snapshots of container %d: %w", m.spec.ID, err)
 	}
-	m.shown.stage(0, "copying snapshots and memory")
-	if err := m.s.send(msgSaved, struct{}{}); err != nil {
+	m.progress.stage(0, "copying snapshots and memory")
+	if err := m.s.Send(msgSnapshots, struct{}{}); err != nil {
 		return err
 	}
 	w := bulkWriter{m.s}
@@ -42,11 +42,11 @@ func (m *move) sendSaved(ctx context.Context) error {
 		return err
 	}
 	var done doneMsg
-	return m.s.expect(msgPassDone, &done, m.op.To)
+	return m.s.Expect(msgPassDone, &done, m.op.To)
 }
 
 // receiveSnapshots receives what sendSnapshots sends.
-func (a *arrival) saved(ctx context.Context) error {
+func (a *incoming) receiveSnapshots(ctx context.Context) error {
 	k, ok := a.Host.(Keeper)
 	if !ok {
 		return errors.New("this host cannot store snapshots")
@@ -57,10 +57,10 @@ func (a *arrival) saved(ctx context.Context) error {
 	}
 	in := &bulkReader{s: a.s}
 	if err = blockcopy.ReceiveTree(ctx, in, dir); err == nil {
-		err = in.drain()
+		err = in.Drain()
 	}
 	if err != nil {
 		return fmt.Errorf("failed to receive the snapshots and memory of container %d: %w", a.spec.ID, err)
 	}
-	return a.s.send(msgPassDone, doneMsg{})
+	return a.s.Send(msgPassDone, doneMsg{})
 }

@@ -18,7 +18,7 @@ import (
 // Source runs migrations away from this host.
 type Source struct {
 	Host   SourceHost
-	Ledger Ledger
+	Ledger Coordinator
 	Copy   Copier
 	Disk   Disk
 	Dir    string // on Disk; checkpoints are in Dir/<operation>
@@ -53,32 +53,32 @@ const (
 )
 
 // outgoing is the source's state of one migration.
-type move struct {
+type outgoing struct {
 	*Source
-	op       *cluster.Operation
-	spec     runtime.Spec
-	running  bool // when the migration started
-	live     bool
-	postCopy bool       // most of the memory is sent after the commit
-	mu       sync.Mutex // guards conn
-	conn     io.Closer
-	s        *stream
-	disks    DiskSender // nil if not open
-	dialled  int
-	sent     int64 // bytes sent over earlier connections
-	images   string
-	mounted  string // path of the container's root
-	clock    *stopwatch
-	frozen   time.Time     // start of the freeze; zero before it
-	offset   time.Duration // the target's clock minus ours
-	held     runtime.Held  // packets that arrive during the downtime; may be nil
-	rounds   *rounds       // nil without pre-copy
-	answers  Answerer      // nil until post-copy starts
-	kept     KeptMemory    // for the layer cache; may be nil
+	op         *cluster.Operation
+	spec       runtime.Spec
+	running    bool // when the migration started
+	live       bool
+	postCopy   bool       // most of the memory is sent after the commit
+	mu         sync.Mutex // guards conn
+	conn       io.Closer
+	s          *stream
+	disks      DiskSender // nil if not open
+	dials      int
+	sent       int64 // bytes sent over earlier connections
+	images     string
+	root       string // path of the container's root
+	clock      *stopwatch
+	frozen     time.Time     // start of the freeze; zero before it
+	offset     time.Duration // the target's clock minus ours
+	packets    runtime.Held  // packets that arrive during the downtime; may be nil
+	precopy    *precopy      // nil without pre-copy
+	pageSource Answerer      // nil until post-copy starts
+	cached     KeptMemory    // for the layer cache; may be nil
 
 	sameDevices bool // the target has confirmed that files keep their device numbers
 
-	shown     *track
+	progress  *progress
 	need      runtime.Need // as sent to the target
 	predicted prediction
 	deadline  deadline
@@ -91,51 +91,51 @@ type move struct {
 func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 	st, err := src.Host.Status(spec.ID)
 	if err != nil {
-		return src.GiveUp(ctx, op, spec, err)
+		return src.Resolve(ctx, op, spec, err)
 	}
 	if cluster.Alive(op.Mode) && !st.Running {
-		return src.GiveUp(ctx, op, spec, fmt.Errorf("cannot migrate container %d live: it is not running", op.Container))
+		return src.Resolve(ctx, op, spec, fmt.Errorf("cannot migrate container %d live: it is not running", op.Container))
 	}
 	broken, err := src.Host.Broken(spec.ID)
 	if err == nil && broken { // an earlier migration damaged it and left the restart to this one
 		err = runtime.ErrBroken
 	}
 	if err != nil {
-		return src.GiveUp(ctx, op, spec, err)
+		return src.Resolve(ctx, op, spec, err)
 	}
-	m := &move{
+	m := &outgoing{
 		Source: src, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
 		running: st.Running, live: st.Running && cluster.Alive(op.Mode), postCopy: st.Running && op.Mode == cluster.ModePostCopy,
-		shown: src.Board.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
+		progress: src.Board.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
 	}
 	defer m.cleanUp(ctx)
-	stop := context.AfterFunc(ctx, m.hangUp)
+	stop := context.AfterFunc(ctx, m.disconnect)
 	defer stop()
-	defer m.hangUp()
+	defer m.disconnect()
 	if err := m.dial(ctx); err != nil {
-		return src.GiveUp(ctx, op, spec, err)
+		return src.Resolve(ctx, op, spec, err)
 	}
-	if err := m.untilAllowed(ctx); err != nil {
-		m.hangUp()
+	if err := m.runUntilAllowed(ctx); err != nil {
+		m.disconnect()
 		m.closeDisks()
-		err = src.GiveUp(ctx, op, spec, m.oom.explain(m.inTime(err)))
-		if kept := keepLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // after Resolve, so that it does not delay the thaw
+		err = src.Resolve(ctx, op, spec, m.oom.explain(m.stopDeadline(err)))
+		if kept := saveLog(src.Disk, src.Dir, op.ID, dumpLog); kept != nil { // after Resolve, so that it does not delay the thaw
 			src.Log.Warn("failed to save the log of a failed checkpoint", "operation", op.ID, "error", kept)
 		}
 		return err
 	}
 	// The target may commit from here on, so only the coordinator knows the outcome.
 	var resumed resumedMsg
-	if err := m.inTime(m.s.expect(msgResumed, &resumed, op.To)); err != nil {
-		m.hangUp()
+	if err := m.stopDeadline(m.s.Expect(msgResumed, &resumed, op.To)); err != nil {
+		m.disconnect()
 		m.closeDisks()
-		return src.GiveUp(ctx, op, spec, m.oom.explain(err))
+		return src.Resolve(ctx, op, spec, m.oom.explain(err))
 	}
-	if err := m.handHeld(); err != nil {
+	if err := m.sendBuffered(); err != nil {
 		src.Log.Warn("failed to send buffered packets", "container", spec.ID, "error", err)
 	}
-	if fate, err := src.fate(ctx, op.ID); err != nil || fate != Committed {
-		return src.GiveUp(ctx, op, spec, errors.Join(err, fmt.Errorf("host %s reports that the container has resumed, but the migration is not committed", op.To)))
+	if outcome, err := src.outcome(ctx, op.ID); err != nil || outcome != Committed {
+		return src.Resolve(ctx, op, spec, errors.Join(err, fmt.Errorf("host %s reports that the container has resumed, but the migration is not committed", op.To)))
 	}
 	return m.finish(ctx, resumed)
 }
@@ -143,11 +143,11 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 func (src *Source) imagesOf(operation string) string { return filepath.Join(src.Dir, operation) }
 
 // cleanUp removes the checkpoint, or the preparations for one.
-func (m *move) cleanUp(ctx context.Context) {
-	if m.held != nil {
-		m.held.Close()
+func (m *outgoing) cleanUp(ctx context.Context) {
+	if m.packets != nil {
+		m.packets.Close()
 	}
-	dropKept(m.kept)
+	dropCached(m.cached)
 	m.closeDisks()
 	err := m.Host.Settle(ctx, m.images)
 	if err == nil {
@@ -159,21 +159,21 @@ func (m *move) cleanUp(ctx context.Context) {
 }
 
 // runUntilAllowed runs the stages up to the permission to commit. Any failure in them causes a rollback.
-func (m *move) untilAllowed(ctx context.Context) error {
+func (m *outgoing) runUntilAllowed(ctx context.Context) error {
 	steps := []struct {
 		point Point
 		name  string
 		do    func(context.Context) error
 	}{
 		{PointSourcePreflight, "preflight", m.preflight},
-		{"", "", m.copyOver}, // retries, and has its own failpoints
+		{"", "", m.copyDisks}, // retries, and has its own failpoints
 		{PointSourcePrepare, "prepare", m.prepare},
 		{PointSourceMemory, "memory", m.copyMemory},
 		{"", "catch-up", m.catchUp},
 		{PointSourcePredict, "", m.predict},
 		{PointSourceFreeze, "freeze", m.freeze},
 		{PointSourceFrozen, "dump", m.checkpoint},
-		{PointSourceAssert, "assert", m.assert},
+		{PointSourceAssert, "assert", m.assertFrozen},
 		{PointSourceAllow, "", m.allow},
 	}
 	for _, step := range steps {
@@ -191,9 +191,9 @@ func (m *move) untilAllowed(ctx context.Context) error {
 }
 
 // preflight refuses a live migration that cannot succeed. It calls Before only if the checks pass.
-func (m *move) preflight(ctx context.Context) error {
+func (m *outgoing) preflight(ctx context.Context) error {
 	if m.live {
-		if err := m.movable(ctx); err != nil {
+		if err := m.checkLive(ctx); err != nil {
 			return err
 		}
 	}
@@ -206,8 +206,8 @@ func (m *move) preflight(ctx context.Context) error {
 }
 
 // checkLive refuses a container that cannot be migrated live in its current state.
-func (m *move) movable(ctx context.Context) error {
-	m.shown.stage(0, "running preflight checks")
+func (m *outgoing) checkLive(ctx context.Context) error {
+	m.progress.stage(0, "running preflight checks")
 	if m.op.Force && m.EndSessions != nil {
 		if err := m.EndSessions(ctx, m.spec.ID); err != nil {
 			return err
@@ -220,7 +220,7 @@ func (m *move) movable(ctx context.Context) error {
 	if len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
-	if m.mounted, err = m.Host.Root(ctx, m.spec); err != nil { // also fails if the configured mounts have changed
+	if m.root, err = m.Host.Root(ctx, m.spec); err != nil { // also fails if the configured mounts have changed
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	return nil
@@ -228,7 +228,7 @@ func (m *move) movable(ctx context.Context) error {
 
 // checkExecProcesses refuses a frozen container in which a process was started from outside since the preflight. The
 // checkpoint would silently lose that process.
-func (m *move) outsiders() error {
+func (m *outgoing) checkExecProcesses() error {
 	if !m.live {
 		return nil
 	}
@@ -239,7 +239,7 @@ func (m *move) outsiders() error {
 	return err
 }
 
-func (m *move) keepsIdentity() runtime.KeepsIdentity {
+func (m *outgoing) keepsIdentity() runtime.KeepsIdentity {
 	if m.KeepsIdentity == nil {
 		return nil
 	}
@@ -248,7 +248,7 @@ func (m *move) keepsIdentity() runtime.KeepsIdentity {
 
 // recheck refuses the migration of a frozen container that has changed since the preflight: it has opened an SQLite
 // database, or its shared pages no longer fit as copies.
-func (m *move) recheck() error {
+func (m *outgoing) recheck() error {
 	if !m.live {
 		return nil
 	}
@@ -271,33 +271,33 @@ func (m *move) recheck() error {
 	return nil
 }
 
-func (m *move) prepare(context.Context) error {
+func (m *outgoing) prepare(context.Context) error {
 	if !m.live {
 		return nil
 	}
-	m.shown.stage(0, "preparing %s", m.op.To)
+	m.progress.stage(0, "preparing %s", m.op.To)
 	if err := m.Disk.MkdirAll(m.images, 0o700); err != nil {
 		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
 	}
-	if err := m.s.send(msgPrepare, struct{}{}); err != nil {
+	if err := m.s.Send(msgPrepare, struct{}{}); err != nil {
 		return err
 	}
 	if err := m.Host.PrepareCheckpoint(m.spec.ID, m.images); err != nil {
 		return err
 	}
 	var prepared preparedMsg
-	if err := m.s.expect(msgPrepared, &prepared, m.op.To); err != nil {
+	if err := m.s.Expect(msgPrepared, &prepared, m.op.To); err != nil {
 		return err
 	}
 	if m.Memory != nil {
-		m.rounds = &rounds{Memory: m.Memory(), send: memory.NewSender(), taken: make(chan error, 1)}
-		m.rounds.send.SendParts()
+		m.precopy = &precopy{Memory: m.Memory(), send: memory.NewSender(), lastPass: make(chan error, 1)}
+		m.precopy.send.SendParts()
 	}
-	if prepared.Kept {
-		if m.rounds == nil {
+	if prepared.Cached {
+		if m.precopy == nil {
 			return fmt.Errorf("host %s offers cached memory, but pre-copy is disabled on %s", m.op.To, m.op.From)
 		}
-		if err := m.learn(); err != nil {
+		if err := m.receiveHashes(); err != nil {
 			return err
 		}
 	}
@@ -305,11 +305,11 @@ func (m *move) prepare(context.Context) error {
 }
 
 // freeze freezes the container. In an offline or near-live migration it stops the container instead.
-func (m *move) freeze(ctx context.Context) error {
+func (m *outgoing) freeze(ctx context.Context) error {
 	if !m.frozen.IsZero() {
 		return nil // it was stopped before the copy
 	}
-	if err := m.writeShared(); err != nil { // leaves little to sync during the downtime
+	if err := m.syncShared(); err != nil { // leaves little to sync during the downtime
 		return err
 	}
 	if m.live {
@@ -318,18 +318,18 @@ func (m *move) freeze(ctx context.Context) error {
 		}
 	}
 	m.frozen = time.Now()
-	m.hurry()
-	m.watch(ctx)
+	m.unthrottle()
+	m.startDeadline(ctx)
 	if m.live {
-		m.shown.stage(0, "frozen, sending the last changes")
+		m.progress.stage(0, "frozen, sending the last changes")
 		err := m.Host.Freeze(ctx, m.spec.ID)
 		if err == nil {
-			m.hold()
+			m.bufferPackets()
 		}
 		return err
 	}
 	if m.running {
-		m.shown.stage(0, "stopping the container")
+		m.progress.stage(0, "stopping the container")
 		m.oom.count()
 		return m.Host.Stop(ctx, m.spec.ID, stopTimeout)
 	}
@@ -337,55 +337,55 @@ func (m *move) freeze(ctx context.Context) error {
 }
 
 // beginCheckpoint does the part of the checkpoint that needs no freeze.
-func (m *move) beginCheckpoint(ctx context.Context) (err error) {
-	if m.mounted, err = m.Host.Root(ctx, m.spec); err != nil {
+func (m *outgoing) beginCheckpoint(ctx context.Context) (err error) {
+	if m.root, err = m.Host.Root(ctx, m.spec); err != nil {
 		return err
 	}
 	if m.postCopy {
-		return m.Host.BeginCheckpoint(m.spec, m.mounted, m.images, nil, true)
+		return m.Host.BeginCheckpoint(m.spec, m.root, m.images, nil, true)
 	}
-	return m.Host.BeginCheckpoint(m.spec, m.mounted, m.images, m.pages(), false)
+	return m.Host.BeginCheckpoint(m.spec, m.root, m.images, m.pages(), false)
 }
 
 // checkpoint dumps the container while the last disk pass is sent, and then sends the images.
-func (m *move) checkpoint(ctx context.Context) error {
+func (m *outgoing) checkpoint(ctx context.Context) error {
 	complete, ended := make(chan struct{}), make(chan struct{})
-	passing, stop := context.WithCancel(ctx)
+	passCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	var dumped error // valid once ended is closed
+	var dumpErr error // valid once ended is closed
 	go func() {
 		defer close(ended)
-		if dumped = m.dump(complete); dumped != nil {
+		if dumpErr = m.dump(complete); dumpErr != nil {
 			stop() // the rollback must not wait for the disk pass
 		}
 	}()
-	rechecked := begin(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
-	err := errors.Join(m.outsiders(), m.Hook.at(PointSourceDelta, m.op.ID))
+	rechecked := startBackground(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
+	err := errors.Join(m.checkExecProcesses(), m.Hook.at(PointSourceDelta, m.op.ID))
 	if err == nil {
-		err = m.lastPass(passing)
+		err = m.lastPass(passCtx)
 	}
 	if err == nil {
-		err = m.writeShared()
+		err = m.syncShared()
 	}
 	if err = errors.Join(rechecked.wait(), err); err != nil {
 		<-ended // CRIU is never interrupted
-		if dumped != nil && passing.Err() != nil && ctx.Err() == nil {
-			return dumped // the failed dump canceled the pass
+		if dumpErr != nil && passCtx.Err() != nil && ctx.Err() == nil {
+			return dumpErr // the failed dump canceled the pass
 		}
-		return errors.Join(err, dumped)
+		return errors.Join(err, dumpErr)
 	}
 	m.clock.lap("delta")
 	select {
 	case <-complete:
 	case <-ended:
-		if dumped != nil {
-			return dumped
+		if dumpErr != nil {
+			return dumpErr
 		}
 	}
-	if m.rounds != nil && !m.postCopy {
-		if err := <-m.rounds.taken; err != nil {
+	if m.precopy != nil && !m.postCopy {
+		if err := <-m.precopy.lastPass; err != nil {
 			<-ended
-			return errors.Join(err, dumped)
+			return errors.Join(err, dumpErr)
 		}
 	}
 	err = m.Hook.at(PointSourceImages, m.op.ID)
@@ -393,18 +393,18 @@ func (m *move) checkpoint(ctx context.Context) error {
 		err = sendImages(m.s, m.Disk, m.images)
 	}
 	if err == nil {
-		err = m.servePages()
+		err = m.startPostCopy()
 	}
 	if err == nil {
-		m.shown.stage(0, "%s", m.lastStage())
-		err = m.s.send(msgRestore, struct{}{})
+		m.progress.stage(0, "%s", m.lastStage())
+		err = m.s.Send(msgRestore, struct{}{})
 	}
 	<-ended
-	return errors.Join(err, dumped)
+	return errors.Join(err, dumpErr)
 }
 
 // lastStage names the stage that follows once everything is sent.
-func (m *move) lastStage() string {
+func (m *outgoing) lastStage() string {
 	switch {
 	case m.live:
 		return "frozen, restoring on " + m.op.To
@@ -415,7 +415,7 @@ func (m *move) lastStage() string {
 }
 
 // dump writes the checkpoint of a live container. It closes complete when the images are written.
-func (m *move) dump(complete chan struct{}) error {
+func (m *outgoing) dump(complete chan struct{}) error {
 	if err := m.Hook.at(PointSourceDump, m.op.ID); err != nil {
 		return err
 	}
@@ -424,14 +424,14 @@ func (m *move) dump(complete chan struct{}) error {
 		return nil
 	}
 	if m.postCopy {
-		return m.Host.CheckpointLazily(m.spec, m.mounted, m.images, func() { close(complete) })
+		return m.Host.CheckpointLazily(m.spec, m.root, m.images, func() { close(complete) })
 	}
-	return m.Host.Checkpoint(m.spec, m.mounted, m.images, m.pages(), func() { close(complete) })
+	return m.Host.Checkpoint(m.spec, m.root, m.images, m.pages(), func() { close(complete) })
 }
 
 // assertFrozen checks that the container has stayed frozen. A killed CRIU may thaw it, which makes the checkpoint
 // stale.
-func (m *move) assert(ctx context.Context) error {
+func (m *outgoing) assertFrozen(ctx context.Context) error {
 	if !m.live {
 		return nil
 	}
@@ -445,7 +445,7 @@ func (m *move) assert(ctx context.Context) error {
 	return nil
 }
 
-func (m *move) allow(context.Context) error {
+func (m *outgoing) allow(context.Context) error {
 	m.deadline.mu.Lock()
 	m.deadline.allowed = true
 	late := m.deadline.late
@@ -453,23 +453,23 @@ func (m *move) allow(context.Context) error {
 	if late { // the connection may not be closed yet
 		return errors.New("the downtime limit expired before the commit was allowed")
 	}
-	return m.s.send(msgAllow, struct{}{})
+	return m.s.Send(msgAllow, struct{}{})
 }
 
 // finish kills the source's copy once the target no longer needs it, and releases the lock. The commit has been read
 // back, so no failure in finish causes a rollback.
-func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
+func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("restore")
-	m.shown.stage(0, "running on %s, cleaning up", m.op.To)
+	m.progress.stage(0, "running on %s, cleaning up", m.op.To)
 	if err := m.Hook.at(PointSourceResumed, m.op.ID); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnsettled, err) // the target may still need memory
+		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err) // the target may still need memory
 	}
-	incomplete := m.untilComplete(ctx)
+	incomplete := m.waitPostCopy(ctx)
 	if incomplete != nil && ctx.Err() != nil {
 		return ctx.Err() // the next agent serves the remaining pages
 	}
 	if incomplete == nil {
-		m.keepMemory(ctx)
+		m.cacheMemory(ctx)
 	}
 	id, kills := m.spec.ID, m.oom.count()
 	if err := m.Host.Kill(ctx, id); err != nil {
@@ -480,7 +480,7 @@ func (m *move) finish(ctx context.Context, resumed resumedMsg) error {
 		return err
 	}
 	var done finishedMsg
-	if incomplete != nil || m.s.expect(msgDone, &done, m.op.To) != nil {
+	if incomplete != nil || m.s.Expect(msgDone, &done, m.op.To) != nil {
 		return nil // the target finishes the operation; the layer stays until then
 	}
 	m.leave(ctx)
@@ -502,7 +502,7 @@ type Counter interface {
 }
 
 // traffic returns the container's traffic on this host. The target's counters start at zero.
-func (m *move) traffic() cluster.Traffic {
+func (m *outgoing) traffic() cluster.Traffic {
 	h, ok := m.Host.(Counter)
 	if !ok {
 		return cluster.Traffic{}
@@ -514,9 +514,9 @@ func (m *move) traffic() cluster.Traffic {
 	return cluster.Traffic(t)
 }
 
-func (m *move) result(resumed resumedMsg) cluster.MoveResult {
+func (m *outgoing) result(resumed resumedMsg) cluster.MoveResult {
 	r := cluster.MoveResult{
-		From: m.op.From, To: m.op.To, Mode: m.op.Mode, Bytes: m.s.n,
+		From: m.op.From, To: m.op.To, Mode: m.op.Mode, Bytes: m.s.Bytes,
 		TotalMS: milliseconds(m.clock.total()), Phases: m.clock.phases(),
 	}
 	if !m.running {
@@ -524,7 +524,7 @@ func (m *move) result(resumed resumedMsg) cluster.MoveResult {
 	} else {
 		r.DowntimeMS = milliseconds(time.Unix(0, resumed.Clock).Add(-m.offset).Sub(m.frozen))
 	}
-	m.budgeted(&r)
+	m.addPrediction(&r)
 	for _, p := range resumed.Phases {
 		r.Phases = append(r.Phases, cluster.Phase{Name: "target " + p.Name, MS: p.MS})
 	}

@@ -34,19 +34,19 @@ func milliseconds(d time.Duration) float64 {
 	return float64(d.Round(10*time.Microsecond)) / float64(time.Millisecond)
 }
 
-const clockQuestions = 5
+const clockProbes = 5
 
 // compareClocks estimates how far the target's clock is ahead, as NTP does. It uses the fastest of a few probes; the
 // error is at most half of that round trip.
-func (m *move) compareClocks() error {
+func (m *outgoing) compareClocks() error {
 	best := time.Hour
-	for range clockQuestions {
+	for range clockProbes {
 		asked := time.Now()
-		if err := m.s.send(msgClock, struct{}{}); err != nil {
+		if err := m.s.Send(msgClock, struct{}{}); err != nil {
 			return err
 		}
 		var answer clockMsg
-		if err := m.s.expect(msgClock, &answer, m.op.To); err != nil {
+		if err := m.s.Expect(msgClock, &answer, m.op.To); err != nil {
 			return err
 		}
 		if took := time.Since(asked); took < best {

@@ -14,28 +14,28 @@ import (
 type kind byte
 
 const (
-	msgHello    kind = iota + 1 // source: helloMsg
-	msgReady                    // target: readyMsg; the operation is valid and nothing blocks it
-	msgClock                    // source: clock probe; target: clockMsg
-	msgPass                     // source: passMsg, then the chunks of one disk pass
-	msgPassDone                 // target: doneMsg
-	msgPrepare                  // source
-	msgPrepared                 // target: preparedMsg
-	msgImage                    // source: imageMsg, then the chunks of the file
-	msgRestore                  // source: all images were sent
-	msgAllow                    // source: the container is still frozen; the target may commit
-	msgResumed                  // target: resumedMsg
-	msgDone                     // target: finishedMsg; the source's copy is no longer needed
-	msgError                    // either side: the reason for a failure; always the last frame
-	msgChunk                    // part of a bulk transfer; an empty chunk ends it
-	msgHeld                     // source: packets buffered during the downtime; an empty frame ends them
-	msgMemory                   // source: passMsg, then the chunks of one memory pass
-	msgFetch                    // target: fetchMsg; the template must be fetched first
-	msgSaved                    // source: chunks of snapshots and suspended memory follow
-	msgWant                     // target: memory.PageRequest, in post-copy
-	msgPages                    // source: the requested pages
-	msgWhole                    // target: post-copy has fetched all memory
-	msgAgain                    // source: reconnectMsg; a new connection for post-copy
+	msgHello       kind = iota + 1 // source: helloMsg
+	msgReady                       // target: readyMsg; the operation is valid and nothing blocks it
+	msgClock                       // source: clock probe; target: clockMsg
+	msgPass                        // source: passMsg, then the chunks of one disk pass
+	msgPassDone                    // target: doneMsg
+	msgPrepare                     // source
+	msgPrepared                    // target: preparedMsg
+	msgImage                       // source: imageMsg, then the chunks of the file
+	msgRestore                     // source: all images were sent
+	msgAllow                       // source: the container is still frozen; the target may commit
+	msgResumed                     // target: resumedMsg
+	msgDone                        // target: finishedMsg; the source's copy is no longer needed
+	msgError                       // either side: the reason for a failure; always the last frame
+	msgChunk                       // part of a bulk transfer; an empty chunk ends it
+	msgPackets                     // source: packets buffered during the downtime; an empty frame ends them
+	msgMemory                      // source: passMsg, then the chunks of one memory pass
+	msgFetch                       // target: fetchMsg; the template must be fetched first
+	msgSnapshots                   // source: chunks of snapshots and suspended memory follow
+	msgPageRequest                 // target: memory.PageRequest, in post-copy
+	msgPages                       // source: the requested pages
+	msgComplete                    // target: post-copy has fetched all memory
+	msgReconnect                   // source: reconnectMsg; a new connection for post-copy
 )
 
 // MaxFrame is the largest frame body in bytes. It limits what a peer can make this host allocate.
@@ -44,7 +44,7 @@ const maxFrame = 1 << 20
 type helloMsg struct {
 	Version   int     `json:"version"`
 	Operation string  `json:"operation"`
-	Offer     *Offer  `json:"source,omitempty"`
+	Source    *Offer  `json:"source,omitempty"`
 	Disks     []int64 `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
@@ -63,7 +63,7 @@ type clockMsg struct {
 }
 
 type preparedMsg struct {
-	Kept bool `json:"cached,omitempty"` // hashes of the target's cached memory follow
+	Cached bool `json:"cached,omitempty"` // hashes of the target's cached memory follow
 }
 
 type passMsg struct {
@@ -94,7 +94,7 @@ type phase struct {
 }
 
 // reconnectMsg opens a connection that replaces one that broke during post-copy.
-type againMsg struct {
+type reconnectMsg struct {
 	Version   int    `json:"version"`
 	Operation string `json:"operation"`
 }
@@ -105,24 +105,24 @@ type errorMsg struct {
 
 // Stream carries the frames of one migration. A frame has a one-byte kind, a four-byte length and a body.
 type stream struct {
-	r *bufio.Reader
-	w *bufio.Writer
-	n int64 // bulk data transferred
+	r     *bufio.Reader
+	w     *bufio.Writer
+	Bytes int64 // bulk data transferred
 
-	out        sync.Mutex  // guards w: page requests and replies are sent concurrently
-	aside      chan letter // messages that Divert has read; nil before Divert
-	copyBuffer []byte      // reused for images: allocating per file would cost more than copying small ones
-	sent       func(n int) // called with the size of each chunk sent; may be nil
+	out        sync.Mutex   // guards w: page requests and replies are sent concurrently
+	queue      chan message // messages that Divert has read; nil before Divert
+	copyBuffer []byte       // reused for images: allocating per file would cost more than copying small ones
+	OnSend     func(n int)  // called with the size of each chunk sent; may be nil
 }
 
 // bufferSize is small because every migration allocates new buffers, and large writes bypass them.
-const streamBuffer = 32 << 10
+const bufferSize = 32 << 10
 
 func newStream(c io.ReadWriter) *stream {
-	return &stream{r: bufio.NewReaderSize(c, streamBuffer), w: bufio.NewWriterSize(c, streamBuffer), copyBuffer: make([]byte, streamBuffer)}
+	return &stream{r: bufio.NewReaderSize(c, bufferSize), w: bufio.NewWriterSize(c, bufferSize), copyBuffer: make([]byte, bufferSize)}
 }
 
-func (s *stream) frame(k kind, body []byte) error {
+func (s *stream) WriteFrame(k kind, body []byte) error {
 	s.out.Lock()
 	defer s.out.Unlock()
 	return s.write(k, body)
@@ -142,16 +142,16 @@ func (s *stream) write(k kind, body []byte) error {
 }
 
 // Send sends v as JSON and flushes the stream.
-func (s *stream) send(k kind, v any) error {
+func (s *stream) Send(k kind, v any) error {
 	body, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("failed to write to the other host: %w", err)
 	}
-	return s.post(k, body)
+	return s.SendRaw(k, body)
 }
 
 // SendRaw sends a frame and flushes the stream.
-func (s *stream) post(k kind, body []byte) error {
+func (s *stream) SendRaw(k kind, body []byte) error {
 	s.out.Lock()
 	defer s.out.Unlock()
 	if err := s.write(k, body); err != nil {
@@ -164,33 +164,33 @@ func (s *stream) post(k kind, body []byte) error {
 }
 
 // message is a frame that was read, or the error that ended the stream.
-type letter struct {
-	k    kind
+type message struct {
+	kind kind
 	body []byte
 	err  error
 }
 
 // maxQueued limits the messages that wait for Receive. Most of them are buffered packets.
-const maxAside = 4 * maxHeld
+const maxQueued = 4 * maxPacketMessages
 
 // Divert starts reading in the background. It passes frames of kind one to take, and queues the others for Receive. It
 // calls lost when reading ends.
-func (s *stream) split(one kind, take func(body []byte) error, lost func(error)) {
-	aside := make(chan letter, maxAside)
-	s.aside = aside
+func (s *stream) Divert(one kind, take func(body []byte) error, lost func(error)) {
+	aside := make(chan message, maxQueued)
+	s.queue = aside
 	go func() {
 		for {
 			k, body, err := s.read()
 			switch {
 			case err == nil && k == one:
 				err = take(body)
-			case err == nil && len(aside) < maxAside-1:
-				aside <- letter{k: k, body: body}
+			case err == nil && len(aside) < maxQueued-1:
+				aside <- message{kind: k, body: body}
 			case err == nil:
 				err = errors.New("the other host sent too many messages")
 			}
 			if err != nil {
-				aside <- letter{err: err}
+				aside <- message{err: err}
 				close(aside)
 				lost(err)
 				return
@@ -199,15 +199,15 @@ func (s *stream) split(one kind, take func(body []byte) error, lost func(error))
 	}()
 }
 
-func (s *stream) receive() (kind, []byte, error) {
-	if s.aside == nil {
+func (s *stream) Receive() (kind, []byte, error) {
+	if s.queue == nil {
 		return s.read()
 	}
-	l, ok := <-s.aside
+	l, ok := <-s.queue
 	if !ok {
 		return 0, nil, &lostError{"the other host closed the connection", io.ErrUnexpectedEOF}
 	}
-	return l.k, l.body, l.err
+	return l.kind, l.body, l.err
 }
 
 func (s *stream) read() (kind, []byte, error) {
@@ -241,17 +241,17 @@ type remoteError struct{ host, text string }
 func (e *remoteError) Error() string { return e.host + ": " + e.text }
 
 // Expect receives the next message and decodes it like Decode.
-func (s *stream) expect(want kind, v any, peer string) error {
-	k, body, err := s.receive()
+func (s *stream) Expect(want kind, v any, peer string) error {
+	k, body, err := s.Receive()
 	if err != nil {
 		return err
 	}
-	return s.is(k, body, want, v, peer)
+	return s.Decode(k, body, want, v, peer)
 }
 
 // Decode checks that a frame is of kind want and decodes its body into v, which may be nil. An Error frame becomes a
 // RemoteError.
-func (s *stream) is(k kind, body []byte, want kind, v any, peer string) error {
+func (s *stream) Decode(k kind, body []byte, want kind, v any, peer string) error {
 	if k == msgError {
 		var m errorMsg
 		if err := json.Unmarshal(body, &m); err != nil {
@@ -277,20 +277,20 @@ type bulkWriter struct{ s *stream }
 func (b bulkWriter) Write(p []byte) (int, error) {
 	for done := 0; done < len(p); {
 		n := min(len(p)-done, maxFrame)
-		if err := b.s.frame(msgChunk, p[done:done+n]); err != nil {
+		if err := b.s.WriteFrame(msgChunk, p[done:done+n]); err != nil {
 			return done, err
 		}
 		done += n
-		b.s.n += int64(n)
-		if b.s.sent != nil {
-			b.s.sent(n)
+		b.s.Bytes += int64(n)
+		if b.s.OnSend != nil {
+			b.s.OnSend(n)
 		}
 	}
 	return len(p), nil
 }
 
 func (b bulkWriter) Close() error {
-	return b.s.post(msgChunk, nil)
+	return b.s.SendRaw(msgChunk, nil)
 }
 
 // BulkReader reads the chunks of one transfer.
@@ -324,7 +324,7 @@ func (b *bulkReader) Read(p []byte) (int, error) {
 }
 
 // Drain discards the rest of the transfer.
-func (b *bulkReader) drain() error {
+func (b *bulkReader) Drain() error {
 	_, err := io.Copy(io.Discard, b)
 	return err
 }

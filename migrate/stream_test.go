@@ -25,14 +25,14 @@ func TestBulk(t *testing.T) {
 	if err := (bulkWriter{w}).Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.send(msgRestore, struct{}{}); err != nil {
+	if err := w.Send(msgRestore, struct{}{}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := io.ReadAll(&bulkReader{s: r})
 	if err != nil || !bytes.Equal(got, data) {
 		t.Fatalf("%d bytes arrived of %d, %v", len(got), len(data), err)
 	}
-	if err := r.expect(msgRestore, nil, "b"); err != nil {
+	if err := r.Expect(msgRestore, nil, "b"); err != nil {
 		t.Fatalf("what follows the transfer: %v", err)
 	}
 }
@@ -45,17 +45,17 @@ func TestBrokenStreams(t *testing.T) {
 		t.Error("a truncated transfer was accepted")
 	}
 	w, r = pair()
-	_ = w.send(msgAllow, struct{}{})
+	_ = w.Send(msgAllow, struct{}{})
 	if _, err := io.ReadAll(&bulkReader{s: r}); err == nil {
 		t.Error("a message inside a transfer was accepted as data")
 	}
 	huge := newStream(bytes.NewBuffer([]byte{byte(msgHello), 0xff, 0xff, 0xff, 0xff}))
-	if _, _, err := huge.receive(); err == nil || !strings.Contains(err.Error(), "the limit is") {
+	if _, _, err := huge.Receive(); err == nil || !strings.Contains(err.Error(), "the limit is") {
 		t.Errorf("a frame of 4 GiB: %v", err)
 	}
 	w, r = pair()
-	_ = w.send(msgError, errorMsg{"disk full"})
-	if err := r.expect(msgReady, nil, "host2"); err == nil || err.Error() != "host2: disk full" {
+	_ = w.Send(msgError, errorMsg{"disk full"})
+	if err := r.Expect(msgReady, nil, "host2"); err == nil || err.Error() != "host2: disk full" {
 		t.Errorf("the other host's reason came out as %v", err)
 	}
 }
@@ -63,12 +63,12 @@ func TestBrokenStreams(t *testing.T) {
 // sendOne sends one image under a name and with an announced size of the sender's choice.
 func sendOne(w *stream, name string, size int64, body string) {
 	head, _ := json.Marshal(imageMsg{Name: name, Size: size})
-	_ = w.frame(msgImage, head)
+	_ = w.WriteFrame(msgImage, head)
 	_, _ = (bulkWriter{w}).Write([]byte(body))
 	_ = (bulkWriter{w}).Close()
 }
 
-func TestImagesAreHostile(t *testing.T) {
+func TestInvalidImagesAreRejected(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		size int64
@@ -95,7 +95,7 @@ func TestImagesAreHostile(t *testing.T) {
 			_ = os.Symlink(filepath.Join(outside, "x"), filepath.Join(dir, "link.img"))
 			w, r := pair()
 			sendOne(w, tt.name, tt.size, "data")
-			k, body, err := r.receive()
+			k, body, err := r.Receive()
 			if err != nil || k != msgImage {
 				t.Fatal(k, err)
 			}
@@ -121,9 +121,9 @@ func TestSendImages(t *testing.T) {
 	if err := sendImages(w, LocalDisk{}, from); err != nil {
 		t.Fatal(err)
 	}
-	_ = w.send(msgRestore, struct{}{})
+	_ = w.Send(msgRestore, struct{}{})
 	for {
-		k, body, err := r.receive()
+		k, body, err := r.Receive()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,7 +160,7 @@ func TestJournal(t *testing.T) {
 	if _, _, err := loadJournal(LocalDisk{}, dir, "op"); err == nil {
 		t.Fatal("a truncated journal was accepted")
 	}
-	if !(&Target{Disk: LocalDisk{}, Dir: dir}).Left("op") {
+	if !(&Target{Disk: LocalDisk{}, Dir: dir}).HasJournal("op") {
 		t.Error("a corrupt journal was reported as absent")
 	}
 }

@@ -18,7 +18,7 @@ import (
 type Target struct {
 	Name   string // of this host
 	Host   TargetHost
-	Ledger Ledger
+	Ledger Coordinator
 	Copy   Copier
 	// Memory opens the page store in an images directory. The store calls charge before it uses disk space, and stops
 	// if charge fails.
@@ -40,34 +40,34 @@ type Target struct {
 	// FetchSize returns the size in bytes of the template that Spec must fetch, or 0. It may be nil.
 	Fetching func(ct *cluster.Container) int64
 
-	waiting waiting
+	lazyCopies lazyCopies
 }
 
 // incoming is the target's state of one migration.
-type arrival struct {
+type incoming struct {
 	*Target
-	peer       string
-	s          *stream
-	op         *cluster.Operation
-	spec       runtime.Spec
-	images     string
-	disks      DiskReceiver           // nil if not open
-	copied     bool                   // the last pass has arrived
-	pages      PageStore              // nil until memory arrives
-	bringer    Bringer                // post-copy only
-	lacking    Lacking                // post-copy only; set by the restore
-	source     atomic.Pointer[stream] // the stream for page requests
-	renewed    io.Closer              // the latest reconnection, or nil; guarded by lazyCopies.mu
-	committing atomic.Bool            // set just before the commit is requested
+	peer        string
+	s           *stream
+	op          *cluster.Operation
+	spec        runtime.Spec
+	images      string
+	disks       DiskReceiver           // nil if not open
+	copied      bool                   // the last pass has arrived
+	pages       PageStore              // nil until memory arrives
+	fetcher     Bringer                // post-copy only
+	lazy        Lacking                // post-copy only; set by the restore
+	source      atomic.Pointer[stream] // the stream for page requests
+	reconnected io.Closer              // the latest reconnection, or nil; guarded by lazyCopies.mu
+	committing  atomic.Bool            // set just before the commit is requested
 	// Post-copy ends with all memory fetched (complete) or with the copy killed (dead).
-	complete, dead bool
-	ending         chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
-	kept           KeptMemory    // from the layer cache; nil once pages has taken it over
-	journal        journal
-	clock          *stopwatch
-	asked          bool // the commit was requested
-	committed      bool // the commit was confirmed
-	running        bool // the container must run after the migration
+	complete, dead  bool
+	killLock        chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
+	cached          KeptMemory    // from the layer cache; nil once pages has taken it over
+	journal         journal
+	clock           *stopwatch
+	commitRequested bool // the commit was requested
+	committed       bool // the commit was confirmed
+	running         bool // the container must run after the migration
 	// The root is mounted and the last disk pass is synced while the checkpoint arrives.
 	root, synced background
 	filled       background // writes the last of the memory during the commit
@@ -82,90 +82,90 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	a := &arrival{Target: t, peer: peer, s: newStream(conn), clock: newStopwatch()}
-	late := time.AfterFunc(helloTime, func() { conn.Close() })
-	k, body, err := a.s.receive()
-	if late.Stop(); err == nil && k == msgAgain {
-		return t.again(conn, a.s, body, peer)
+	a := &incoming{Target: t, peer: peer, s: newStream(conn), clock: newStopwatch()}
+	late := time.AfterFunc(helloTimeout, func() { conn.Close() })
+	k, body, err := a.s.Receive()
+	if late.Stop(); err == nil && k == msgReconnect {
+		return t.reconnect(conn, a.s, body, peer)
 	}
 	defer a.closeDisks()
-	if err := a.hello(ctx, letter{k, body, err}, claim); err != nil {
-		if a.explain(conn, err); a.spec.ID != 0 { // setUp has started
-			dropKept(a.kept)
+	if err := a.hello(ctx, message{k, body, err}, claim); err != nil {
+		if a.sendError(conn, err); a.spec.ID != 0 { // setUp has started
+			dropCached(a.cached)
 			return errors.Join(err, a.discard(ctx))
 		}
 		return err
 	}
-	defer func() { dropKept(a.kept) }()
+	defer func() { dropCached(a.cached) }()
 	defer a.closePages()
-	defer a.letGo()
+	defer a.closePostCopy()
 	if err := a.receive(ctx); err != nil {
 		err = a.Host.Blame(a.spec.ID, err)
 		_, _ = a.root.wait(), a.filled.wait() // do not remove what is still being set up
 		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
-		a.explain(conn, err)
+		a.sendError(conn, err)
 		_ = a.synced.wait() // likewise, but the source need not wait for it
 		a.closeDisks()
-		if a.asked { // only the coordinator knows the outcome
+		if a.commitRequested { // only the coordinator knows the outcome
 			return errors.Join(err, t.Recover(ctx, a.op, a.spec))
 		}
-		return errors.Join(err, a.putBack(ctx))
+		return errors.Join(err, a.rollBack(ctx))
 	}
 	return nil
 }
 
 // helloTimeout is how long a peer may take to send its first message.
-const helloTime = 10 * time.Second
+const helloTimeout = 10 * time.Second
 
 // errorTimeout is how long the source has to read the target's error.
-const explainTime = 3 * time.Second
+const errorTimeout = 3 * time.Second
 
 // sendError tells the source why the migration failed. It discards further input, because closing a socket with unread
 // data resets the connection and loses the message.
-func (a *arrival) explain(conn io.ReadWriteCloser, reason error) {
-	hangUp := time.AfterFunc(explainTime, func() { conn.Close() })
-	defer hangUp.Stop()
-	if err := a.s.send(msgError, errorMsg{runtime.Explain(reason, a.Name)}); err == nil {
+func (a *incoming) sendError(conn io.ReadWriteCloser, reason error) {
+	timer := time.AfterFunc(errorTimeout, func() { conn.Close() })
+	defer timer.Stop()
+	if err := a.s.Send(msgError, errorMsg{runtime.Explain(reason, a.Name)}); err == nil {
 		_, _ = io.Copy(io.Discard, conn) // until the source disconnects
 	}
 }
 
 // hello validates the source's first message, claims the operation and sets up the target.
-func (a *arrival) hello(ctx context.Context, first letter, claim func(string) error) error {
+func (a *incoming) hello(ctx context.Context, first message, claim func(string) error) error {
 	var hello helloMsg
 	if first.err != nil {
 		return first.err
 	}
-	if err := a.s.is(first.k, first.body, msgHello, &hello, a.peer); err != nil {
+	if err := a.s.Decode(first.kind, first.body, msgHello, &hello, a.peer); err != nil {
 		return err
 	}
 	if hello.Version != Version {
 		return fmt.Errorf("host %s uses version %d of the migration protocol and %s uses version %d; upgrade the older host", a.peer, hello.Version, a.Name, Version)
 	}
-	if _, _, err := a.announced(ctx, hello.Operation); err != nil {
+	if _, _, err := a.readOperation(ctx, hello.Operation); err != nil {
 		return err
 	}
 	if err := claim(hello.Operation); err != nil {
 		return err
 	}
 	// Read it again: before the claim it may have ended, and a later migration may have brought the container here.
-	op, ct, err := a.announced(ctx, hello.Operation)
+	op, ct, err := a.readOperation(ctx, hello.Operation)
 	if err != nil {
 		return err
 	}
-	if a.Unfit != nil && hello.Offer != nil {
-		if found := a.Unfit(ctx, ct, *hello.Offer); len(found) > 0 {
+	if a.Unfit != nil && hello.Source != nil {
+		if found := a.Unfit(ctx, ct, *hello.Source); len(found) > 0 {
 			return fmt.Errorf("%w: %s", ErrRefused, found[0])
 		}
 	}
-	if hello.Offer != nil {
-		a.sharedPages = hello.Offer.Need.Memory.Shared
+	if hello.Source != nil {
+		a.sharedPages = hello.Source.Need.Memory.Shared
 	}
-	return a.makeReady(ctx, hello, op, ct)
+	return a.setUp(ctx, hello, op, ct)
 }
 
 // readOperation reads an operation and checks that it is a running migration from the peer to this host.
-func (a *arrival) announced(ctx context.Context, id string) (*cluster.Operation, *cluster.Container, error) {
+func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Operation, *cluster.Container, error) {
 	op, ct, err := a.Ledger.Read(ctx, id)
 	if err != nil {
 		return nil, nil, fmt.Errorf("failed to read the migration's record: %w", err)
@@ -177,7 +177,7 @@ func (a *arrival) announced(ctx context.Context, id string) (*cluster.Operation,
 }
 
 // setUp removes leftovers, takes the container's layer from the cache, and tells the source to start.
-func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Operation, ct *cluster.Container) (err error) {
+func (a *incoming) setUp(ctx context.Context, hello helloMsg, op *cluster.Operation, ct *cluster.Container) (err error) {
 	if err := a.Hook.at(PointTargetHello, op.ID); err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	a.running = ct.Desired == cluster.WantRunning
 	if a.Fetching != nil {
 		if size := a.Fetching(ct); size > 0 {
-			if err := a.s.send(msgFetch, fetchMsg{size}); err != nil {
+			if err := a.s.Send(msgFetch, fetchMsg{size}); err != nil {
 				return err
 			}
 		}
@@ -198,7 +198,7 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 	if err := a.Host.Destroy(ctx, a.spec.ID); err != nil {
 		return err
 	}
-	if err := a.welcome(hello); err != nil {
+	if err := a.loadCached(hello); err != nil {
 		return err
 	}
 	if a.Record != nil {
@@ -225,30 +225,30 @@ func (a *arrival) makeReady(ctx context.Context, hello helloMsg, op *cluster.Ope
 }
 
 // receive handles the source's messages up to the restore request, and then completes the migration.
-func (a *arrival) receive(ctx context.Context) error {
-	room := newBudget(a.spec, a.sharedPages)
+func (a *incoming) receive(ctx context.Context) error {
+	limit := newBudget(a.spec, a.sharedPages)
 	for {
-		k, body, err := a.s.receive()
+		k, body, err := a.s.Receive()
 		if err != nil {
 			return err
 		}
 		switch k {
 		case msgPass:
-			err = a.pass(ctx, body)
+			err = a.receivePass(ctx, body)
 		case msgClock:
-			err = a.s.send(msgClock, clockMsg{time.Now().UnixNano()})
+			err = a.s.Send(msgClock, clockMsg{time.Now().UnixNano()})
 		case msgMemory:
-			err = a.memory(body, &room)
-		case msgSaved:
-			err = a.saved(ctx)
+			err = a.receiveMemory(body, &limit)
+		case msgSnapshots:
+			err = a.receiveSnapshots(ctx)
 		case msgPrepare:
 			err = a.prepare(ctx)
 		case msgImage:
 			if err = a.Hook.at(PointTargetImages, a.op.ID); err == nil {
-				err = receiveImage(a.s, a.Disk, a.images, body, &room)
+				err = receiveImage(a.s, a.Disk, a.images, body, &limit)
 			}
 		case msgRestore:
-			return a.handOver(ctx)
+			return a.takeOver(ctx)
 		default:
 			err = fmt.Errorf("host %s sent unexpected message %d", a.peer, k)
 		}
@@ -259,9 +259,9 @@ func (a *arrival) receive(ctx context.Context) error {
 }
 
 // prepared reports whether the target is ready to restore a checkpoint. It is never true in an offline migration.
-func (a *arrival) prepared() bool { return a.journal.Stage == stagePrepared }
+func (a *incoming) prepared() bool { return a.journal.Stage == stagePrepared }
 
-func (a *arrival) prepare(ctx context.Context) error {
+func (a *incoming) prepare(ctx context.Context) error {
 	if a.prepared() {
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgPrepare)
 	}
@@ -273,7 +273,7 @@ func (a *arrival) prepare(ctx context.Context) error {
 	}
 	if a.postCopy() {
 		var err error
-		if a.bringer, err = a.Lazy(a.spec.ID); err != nil {
+		if a.fetcher, err = a.Lazy(a.spec.ID); err != nil {
 			return err
 		}
 	}
@@ -293,16 +293,16 @@ func (a *arrival) prepare(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetPrepared, a.op.ID); err != nil {
 		return err
 	}
-	return a.offer()
+	return a.sendPrepared()
 }
 
 // nextJournal returns the path of the journal for stageResuming. It is written in advance, so that the downtime
 // includes only a rename.
-func (a *arrival) nextJournal() string { return filepath.Join(a.images, "journal") }
+func (a *incoming) nextJournal() string { return filepath.Join(a.images, "journal") }
 
 // takeOver restores and holds the copy, commits, and resumes the copy. Without a checkpoint it commits and starts the
 // container from disk.
-func (a *arrival) handOver(ctx context.Context) error {
+func (a *incoming) takeOver(ctx context.Context) error {
 	a.clock.lap("images")
 	if !a.copied {
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgRestore)
@@ -321,7 +321,7 @@ func (a *arrival) handOver(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetHeld, a.op.ID); err != nil {
 		return err
 	}
-	if err := a.s.expect(msgAllow, nil, a.peer); err != nil {
+	if err := a.s.Expect(msgAllow, nil, a.peer); err != nil {
 		return err
 	}
 	a.clock.lap("held")
@@ -348,11 +348,11 @@ func (a *arrival) handOver(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetResumed, a.op.ID); err != nil {
 		return err
 	}
-	return a.tell(ctx, resumed)
+	return a.finish(ctx, resumed)
 }
 
 // commit makes this host the container's owner. After the first attempt only the coordinator knows the outcome.
-func (a *arrival) commit(ctx context.Context) error {
+func (a *incoming) commit(ctx context.Context) error {
 	if err := a.Hook.at(PointTargetCommit, a.op.ID); err != nil {
 		return err
 	}
@@ -362,15 +362,15 @@ func (a *arrival) commit(ctx context.Context) error {
 		}
 	}
 	a.committing.Store(true)
-	if a.lacking != nil && a.lacking.Err() != nil {
-		return a.lacking.Err()
+	if a.lazy != nil && a.lazy.Err() != nil {
+		return a.lazy.Err()
 	}
-	a.asked = true
-	fate, err := untilKnown(ctx, func() (Fate, error) { return a.Ledger.Commit(ctx, a.op.ID) })
+	a.commitRequested = true
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return a.Ledger.Commit(ctx, a.op.ID) })
 	if err != nil {
 		return err
 	}
-	if fate != Committed {
+	if outcome != Committed {
 		return errors.New("the migration was aborted before the commit")
 	}
 	a.committed = true
@@ -378,10 +378,10 @@ func (a *arrival) commit(ctx context.Context) error {
 }
 
 // resume resumes or starts the committed copy. It returns the time at which the downtime ended.
-func (a *arrival) resume(ctx context.Context) (resumed time.Time, err error) {
+func (a *incoming) resume(ctx context.Context) (resumed time.Time, err error) {
 	opened := func() { resumed = time.Now() }
 	if a.prepared() {
-		if err := a.noteResuming(); err != nil {
+		if err := a.recordResuming(); err != nil {
 			return resumed, err
 		}
 		if err := a.Hook.at(PointTargetResuming, a.op.ID); err != nil {
@@ -398,7 +398,7 @@ func (a *arrival) resume(ctx context.Context) (resumed time.Time, err error) {
 
 // recordResuming records that the copy may have run, so that its images are never restored again. It needs no disk
 // space and no sync. A power loss may undo it, but images from another boot are never restored either.
-func (a *arrival) noteResuming() error {
+func (a *incoming) recordResuming() error {
 	if err := a.Disk.Rename(a.nextJournal(), journalFile(a.Dir, a.op.ID)); err != nil {
 		return fmt.Errorf("failed to write the journal: %w", err)
 	}
@@ -407,25 +407,25 @@ func (a *arrival) noteResuming() error {
 }
 
 // finish tells the source that the copy has resumed, and later that the source's copy is no longer needed.
-func (a *arrival) tell(ctx context.Context, resumed time.Time) error {
+func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 	msg := resumedMsg{Clock: resumed.UnixNano()}
 	for _, p := range a.clock.phases() {
 		msg.Phases = append(msg.Phases, phase(p))
 	}
-	told := a.s.send(msgResumed, msg)
-	if told == nil && a.journal.Stage == stageResuming {
+	sendErr := a.s.Send(msgResumed, msg)
+	if sendErr == nil && a.journal.Stage == stageResuming {
 		a.replay()
 	}
 	if err := a.Hook.at(PointTargetTold, a.op.ID); err != nil {
 		return err
 	}
-	if err := a.bringRest(ctx); err != nil {
+	if err := a.finishPostCopy(ctx); err != nil {
 		return err
 	}
-	if told == nil {
-		told = a.s.send(msgDone, finishedMsg{oomKills(a.Host, a.spec.ID)})
+	if sendErr == nil {
+		sendErr = a.s.Send(msgDone, finishedMsg{oomKills(a.Host, a.spec.ID)})
 	}
-	if told != nil || !a.finishedBySource(ctx) {
+	if sendErr != nil || !a.finishedBySource(ctx) {
 		result := cluster.MoveResult{From: a.op.From, To: a.op.To, Mode: a.op.Mode, TotalMS: milliseconds(a.clock.total()), Phases: a.clock.phases()}
 		if err := a.Ledger.Finish(ctx, a.op.ID, result); err != nil {
 			return err
@@ -438,14 +438,14 @@ func (a *arrival) tell(ctx context.Context, resumed time.Time) error {
 }
 
 // finishedBySource waits for the source to disconnect and reports whether it has finished the operation.
-func (a *arrival) finishedBySource(ctx context.Context) bool {
-	_, _, _ = a.s.receive() // returns when the connection closes
+func (a *incoming) finishedBySource(ctx context.Context) bool {
+	_, _, _ = a.s.Receive() // returns when the connection closes
 	op, _, err := a.Ledger.Read(ctx, a.op.ID)
 	return err == nil && op.Final()
 }
 
 // sync makes the received disks durable.
-func (a *arrival) sync() error {
+func (a *incoming) sync() error {
 	if err := a.disks.Sync(); err != nil {
 		return fmt.Errorf("failed to sync the disks of container %d: %w", a.spec.ID, err)
 	}
@@ -453,9 +453,9 @@ func (a *arrival) sync() error {
 }
 
 // rollBack removes the copy of a failed migration. It caches the layer if possible, because the source may try again.
-func (a *arrival) putBack(ctx context.Context) error {
-	return a.takeDown(ctx, func(ctx context.Context) error {
-		kept, err := a.Shelf.park(ctx, a.spec.ID, a.op.Volumes, nil)
+func (a *incoming) rollBack(ctx context.Context) error {
+	return a.tearDown(ctx, func(ctx context.Context) error {
+		kept, err := a.Shelf.put(ctx, a.spec.ID, a.op.Volumes, nil)
 		if kept {
 			return err
 		}
@@ -464,11 +464,11 @@ func (a *arrival) putBack(ctx context.Context) error {
 }
 
 // discard removes the copy of an aborted migration, including its layer.
-func (a *arrival) discard(ctx context.Context) error {
-	return a.takeDown(ctx, func(ctx context.Context) error { return a.Host.Destroy(ctx, a.spec.ID) })
+func (a *incoming) discard(ctx context.Context) error {
+	return a.tearDown(ctx, func(ctx context.Context) error { return a.Host.Destroy(ctx, a.spec.ID) })
 }
 
-func (a *arrival) takeDown(ctx context.Context, remove func(context.Context) error) error {
+func (a *incoming) tearDown(ctx context.Context, remove func(context.Context) error) error {
 	ctx = context.WithoutCancel(ctx)
 	a.closeDisks()
 	if err := a.Hook.at(PointTargetDiscard, a.op.ID); err != nil {

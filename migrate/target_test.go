@@ -14,7 +14,7 @@ import (
 // A stream changes nothing unless it belongs to a running migration from its sender to this host.
 func TestForeignStreamsAreRefused(t *testing.T) {
 	hello := func(m helloMsg) func(*stream) {
-		return func(s *stream) { _ = s.send(msgHello, m) }
+		return func(s *stream) { _ = s.Send(msgHello, m) }
 	}
 	for name, tt := range map[string]struct {
 		peer, here string
@@ -26,15 +26,15 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		"another target":    {"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
 		"its own target":    {"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
 		"version":           {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
-		"no hello":          {"a", "b", func(s *stream) { _ = s.send(msgAllow, struct{}{}) }, "message"},
+		"no hello":          {"a", "b", func(s *stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
 		"allow at once": {"a", "b", func(s *stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
-			_ = s.send(msgAllow, struct{}{})
+			_ = s.Send(msgAllow, struct{}{})
 		}, "unexpected message"},
 		"prepare twice": {"a", "b", func(s *stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
-			_ = s.send(msgPrepare, struct{}{})
-			_ = s.send(msgPrepare, struct{}{})
+			_ = s.Send(msgPrepare, struct{}{})
+			_ = s.Send(msgPrepare, struct{}{})
 		}, "unexpected message"},
 		"nothing at all": {"a", "b", func(*stream) {}, "closed the connection"},
 	} {
@@ -44,7 +44,7 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 			target.Name = tt.here
 			ours, theirs := connect(t)
 			done := make(chan error, 1)
-			go func() { done <- target.Serve(bounded(t), theirs, tt.peer, func(string) error { return nil }) }()
+			go func() { done <- target.Serve(testContext(t), theirs, tt.peer, func(string) error { return nil }) }()
 			tt.say(newStream(ours))
 			_ = ours.(*net.TCPConn).CloseWrite() // keep reading, so that the target can reply
 			if err := <-done; err == nil || !strings.Contains(err.Error(), tt.want) {
@@ -70,13 +70,13 @@ func FuzzImages(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
 		s := newStream(bytes.NewBuffer(in))
-		room := budget{files: 3, bytes: 1000}
+		limit := budget{files: 3, bytes: 1000}
 		for {
-			k, body, err := s.receive()
+			k, body, err := s.Receive()
 			if err != nil || k != msgImage {
 				break
 			}
-			if err := receiveImage(s, LocalDisk{}, dir, body, &room); err != nil {
+			if err := receiveImage(s, LocalDisk{}, dir, body, &limit); err != nil {
 				break
 			}
 		}
@@ -101,9 +101,9 @@ func FuzzMessages(f *testing.F) {
 	f.Fuzz(func(t *testing.T, k byte, body []byte) {
 		var b bytes.Buffer
 		w := newStream(&b)
-		_ = w.frame(kind(k), body)
+		_ = w.WriteFrame(kind(k), body)
 		_ = w.w.Flush()
 		var ready readyMsg
-		_ = newStream(&b).expect(msgReady, &ready, "host2")
+		_ = newStream(&b).Expect(msgReady, &ready, "host2")
 	})
 }

@@ -94,7 +94,7 @@ func Unfit(o Offer, p Place) []Blocker {
 	if o.PostCopy && !p.Facts.Userfault {
 		add("run 'vzcluster setup --post-copy' there, or leave out --mode post-copy", "on %s the processes of a container may not use userfaultfd (vm.unprivileged_userfaultfd is 0)", p.Host)
 	}
-	return append(out, unlike(o, p)...)
+	return append(out, checkCompatible(o, p)...)
 }
 
 // kernelLacks returns the container's devices and file systems that a kernel does not support, even with loadable
@@ -115,7 +115,7 @@ func kernelLacks(need runtime.Need, kernel runtime.Facts) []string {
 }
 
 // checkCompatible checks what two hosts must have in common for a live migration.
-func unlike(o Offer, p Place) []Blocker {
+func checkCompatible(o Offer, p Place) []Blocker {
 	var out []Blocker
 	add := func(remedy, format string, args ...any) {
 		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy + ", or migrate the container with --offline"})
@@ -128,17 +128,17 @@ func unlike(o Offer, p Place) []Blocker {
 		case h.facts.CRIU == 0:
 			add("run 'vzcluster setup' there", "CRIU cannot be used on %s: %s", h.name, h.facts.Fault)
 		case h.facts.CRIU < oldestCRIU:
-			add("run 'vzcluster setup' there", "%s has CRIU %s, %s is needed", h.name, release(h.facts.CRIU), release(oldestCRIU))
+			add("run 'vzcluster setup' there", "%s has CRIU %s, %s is needed", h.name, criuVersion(h.facts.CRIU), criuVersion(oldestCRIU))
 		}
 	}
 	if p.Facts.CRIU >= oldestCRIU && p.Facts.CRIU/100 < o.Facts.CRIU/100 {
-		add("run 'vzcluster setup' there", "%s has CRIU %s, older than %s of %s", p.Host, release(p.Facts.CRIU), release(o.Facts.CRIU), o.Host)
+		add("run 'vzcluster setup' there", "%s has CRIU %s, older than %s of %s", p.Host, criuVersion(p.Facts.CRIU), criuVersion(o.Facts.CRIU), o.Host)
 	}
 	if missing := without(usable(o.Facts.CPU), p.Facts.CPU); len(missing) > 0 {
 		add("choose a host with these CPU features", "the CPU of %s lacks features that the container may use: %s", p.Host, strings.Join(missing, ", "))
 	}
 	if missing := without(o.Facts.Cgroups, p.Facts.Cgroups); len(missing) > 0 {
-		add("boot both hosts with the same cgroup hierarchies", "%s lacks cgroup hierarchies of %s: %s", p.Host, o.Host, strings.Join(named(missing), ", "))
+		add("boot both hosts with the same cgroup hierarchies", "%s lacks cgroup hierarchies of %s: %s", p.Host, o.Host, strings.Join(hierarchyNames(missing), ", "))
 	}
 	if o.Facts.Time && !p.Facts.Time {
 		add("run a kernel with time namespaces there", "the kernel of %s has no time namespaces", p.Host)
@@ -147,7 +147,7 @@ func unlike(o Offer, p Place) []Blocker {
 }
 
 // criuVersion formats a version number such as 40201 as "4.2.1".
-func release(v int) string {
+func criuVersion(v int) string {
 	if v%100 == 0 {
 		return fmt.Sprintf("%d.%d", v/10000, v/100%100)
 	}
@@ -160,7 +160,7 @@ func without(want, have []string) []string {
 }
 
 // hierarchyNames returns display names for cgroup hierarchies.
-func named(hierarchies []string) []string {
+func hierarchyNames(hierarchies []string) []string {
 	out := slices.Clone(hierarchies)
 	for i, h := range out {
 		if h == "" {

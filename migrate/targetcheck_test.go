@@ -7,7 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-func TestUnfit(t *testing.T) {
+func TestCheckTarget(t *testing.T) {
 	facts := runtime.Facts{
 		CRIU: 40201, CPU: []string{"fpu", "sse2", "avx2"}, Cgroups: []string{"", "cpu,cpuacct"}, Time: true,
 		Devices: []string{"char 1 mem", "char 10:229 fuse", "char 4 /dev/vc/0", "char 4 ttyS"}, FileSystems: []string{"fuse", "proc", "xfs"},

@@ -16,7 +16,7 @@ type entry struct {
 
 // arrange puts the listed pages into the file in ascending order. In the last pass it also writes the pagemap. A page
 // moves only if new pages before it need its slot; the shift ends at the next free slot.
-func (p *pass) arrange(f *pages, list []entry) error {
+func (p *pass) arrange(f *pagesFile, list []entry) error {
 	if !p.last {
 		for i, page := range p.fresh.pages {
 			list = append(list, entry{page: page, at: uint32(i), fresh: true})
@@ -41,7 +41,7 @@ func (p *pass) arrange(f *pages, list []entry) error {
 	if err := p.shift(f, moves); err != nil {
 		return err
 	}
-	f.where, f.end = where, end
+	f.slots, f.end = where, end
 	p.fresh.pages = p.fresh.pages[:0]
 	if !p.last {
 		return nil
@@ -60,7 +60,7 @@ func (s shift) follows(before shift) bool {
 }
 
 // shift moves pages, starting with the last, whose old slot the previous page may need.
-func (p *pass) shift(f *pages, moves []shift) error {
+func (p *pass) shift(f *pagesFile, moves []shift) error {
 	for len(moves) > 0 {
 		first := len(moves) - 1
 		for first > 0 && len(moves)-first < maxRun && moves[first].follows(moves[first-1]) {
@@ -81,7 +81,7 @@ func (p *pass) shift(f *pages, moves []shift) error {
 
 // write writes the pagemap of a space. CRIU reads the pages file sequentially, so each unused slot is listed as an
 // older version of the next page, which then overwrites it.
-func (p *pass) write(f *pages, list []entry) (err error) {
+func (p *pass) write(f *pagesFile, list []entry) (err error) {
 	m, err := createPagemap(p.dir, p.space.image(), f.number)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (p *pass) write(f *pages, list []entry) (err error) {
 	end := uint32(0)
 	for _, e := range list {
 		for ; end < e.at; end++ {
-			m.again(e.page)
+			m.skipSlot(e.page)
 		}
 		m.add(e.page, 1, e.flags)
 		end = e.at + 1

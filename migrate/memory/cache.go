@@ -118,17 +118,17 @@ func (k *Kept) Hashes(w io.Writer) error {
 }
 
 // maxCachedPages limits the pages that a peer may claim to have, because their hashes take memory here.
-const maxLearned = 1 << 28
+const maxCachedPages = 1 << 28
 
 // LoadHashes reads the hashes of the target's cached memory. Call it before the first pass.
-func (s *Sender) Learn(r io.Reader) error {
+func (s *Sender) LoadHashes(r io.Reader) error {
 	var seed uint64
 	if err := binary.Read(r, binary.LittleEndian, &seed); err != nil {
 		return fmt.Errorf("failed to read the hashes of cached memory: %w", err)
 	}
 	s.seed = seed
 	s.zero = s.hash(make([]byte, PageSize))
-	learned := 0
+	total := 0
 	for {
 		var head struct {
 			Space, First uint64
@@ -139,7 +139,7 @@ func (s *Sender) Learn(r io.Reader) error {
 			return nil
 		}
 		space := Space(head.Space)
-		if learned += int(head.N); err == nil && (!space.valid() || head.N > maxRun || head.First > maxPage || learned > maxLearned) {
+		if total += int(head.N); err == nil && (!space.valid() || head.N > maxRun || head.First > maxPage || total > maxCachedPages) {
 			err = ErrProtocol
 		}
 		hashes := make([]struct{ Hi, Lo uint64 }, min(head.N, maxRun))

@@ -9,7 +9,7 @@ import (
 )
 
 // A return transfers only the hashes and the changed pages.
-func TestMemoryThatComesBack(t *testing.T) {
+func TestCacheSendsOnlyChanges(t *testing.T) {
 	c := content{ProcessSpace(1): {}, ProcessSpace(5): {}, SharedSpace(9): {}}
 	for space := range c {
 		for i := range uint64(1000) {
@@ -36,7 +36,7 @@ func TestMemoryThatComesBack(t *testing.T) {
 	if n := hashes.Len(); n > 3000*17 {
 		t.Errorf("the hashes of 3000 pages take %d bytes", n)
 	}
-	must(t, s.Learn(&hashes))
+	must(t, s.LoadHashes(&hashes))
 	images := t.TempDir()
 	store, err := k.Resume(images, free)
 	must(t, err)
@@ -70,7 +70,7 @@ func (c content) visit(visit Visit) error {
 	return nil
 }
 
-func TestKeptMemoryIsBounded(t *testing.T) {
+func TestCacheLimit(t *testing.T) {
 	c := content{ProcessSpace(1): {}}
 	for i := range uint64(1000) {
 		c[ProcessSpace(1)][i] = page(byte(i), 1)
@@ -80,14 +80,14 @@ func TestKeptMemoryIsBounded(t *testing.T) {
 	}
 }
 
-func TestHostileHashes(t *testing.T) {
+func TestInvalidHashes(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"cut off in the seed":  {1, 2, 3},
 		"cut off in a head":    make([]byte, 8+5),
 		"no such space":        append(make([]byte, 8), append([]byte{3}, make([]byte, 19)...)...),
 		"cut off in the pages": append(make([]byte, 8), append([]byte{1, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0}, make([]byte, 17)...)...),
 	} {
-		if err := NewSender().Learn(bytes.NewReader(b)); err == nil {
+		if err := NewSender().LoadHashes(bytes.NewReader(b)); err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}

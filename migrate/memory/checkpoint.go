@@ -120,7 +120,7 @@ func readPagemap(dir *os.Root, name string) (number uint32, runs []run, err erro
 			number, first = uint32(file), false
 			return err
 		}
-		if n == 0 || n > maxPlace || at+n > maxPlace || page > maxPage || flags&pePresent == 0 {
+		if n == 0 || n > maxSlot || at+n > maxSlot || page > maxPage || flags&pePresent == 0 {
 			return errors.Join(err, fmt.Errorf("%w: %d pages starting at page %#x with flags %#x", ErrProtocol, n, page, flags))
 		}
 		if last := len(runs) - 1; last >= 0 && runs[last].page == page {
@@ -138,7 +138,7 @@ type process struct {
 	pid, parent int
 	threads     []uint64
 	maps        []area
-	ended       bool
+	exited      bool
 }
 
 // area is a mapping.
@@ -176,12 +176,12 @@ func readProcesses(dir *os.Root) (map[int]*process, error) {
 			if err := p.readMaps(dir); !errors.Is(err, os.ErrNotExist) {
 				return err
 			}
-			p.ended = true
+			p.exited = true
 			return nil
 		})
 	}
 	err = group.Wait()
-	maps.DeleteFunc(all, func(_ int, p *process) bool { return p.ended })
+	maps.DeleteFunc(all, func(_ int, p *process) bool { return p.exited })
 	return all, err
 }
 

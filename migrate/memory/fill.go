@@ -12,7 +12,7 @@ import (
 )
 
 // batchPages is how many pages one process_vm_writev call writes. The call accepts at most 1024 ranges.
-const fillShare = 2 << 8
+const batchPages = 2 << 8
 
 // workers returns how many threads may run concurrently with a restoring CRIU, which also needs CPUs.
 func workers() int { return max(1, runtime.NumCPU()/2) }
@@ -48,7 +48,7 @@ func (Filler) Fill(ctx context.Context, images string, pids []int, ending func()
 	if err := errors.Join(err, group.Wait()); err != nil {
 		return fmt.Errorf("failed to fill memory: %w", err)
 	}
-	return filled(dir)
+	return markFilled(dir)
 }
 
 func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, inside, pid int) error {
@@ -59,7 +59,7 @@ func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, insid
 	if err != nil {
 		return err
 	}
-	for _, share := range shares(fill) {
+	for _, batch := range batches(fill) {
 		group.Go(func() error {
 			if err := ctx.Err(); err != nil {
 				return err
@@ -69,24 +69,24 @@ func fillProcess(ctx context.Context, group *errgroup.Group, dir *os.Root, insid
 				return err
 			}
 			defer in.Close()
-			return fillRuns(in, pid, share)
+			return fillRuns(in, pid, batch)
 		})
 	}
 	return nil
 }
 
 // batches divides runs into batches of batchPages pages, splitting long runs.
-func shares(fill []run) (all [][]run) {
-	room := uint32(0)
+func batches(fill []run) (all [][]run) {
+	free := uint32(0)
 	for _, r := range fill {
 		for r.n > 0 {
-			if room == 0 {
-				all, room = append(all, nil), fillShare
+			if free == 0 {
+				all, free = append(all, nil), batchPages
 			}
 			part := r
-			part.n = min(r.n, room)
+			part.n = min(r.n, free)
 			all[len(all)-1] = append(all[len(all)-1], part)
-			r.page, r.at, r.n, room = r.page+uint64(part.n), r.at+part.n, r.n-part.n, room-part.n
+			r.page, r.at, r.n, free = r.page+uint64(part.n), r.at+part.n, r.n-part.n, free-part.n
 		}
 	}
 	return all
@@ -100,7 +100,7 @@ func fillRuns(in *os.File, pid int, fill []run) error {
 		first, end = min(first, int64(r.at)), max(end, int64(r.at)+int64(r.n))
 	}
 	flags := unix.MAP_SHARED
-	if end-first < 2*fillShare { // otherwise most of the range belongs to other batches
+	if end-first < 2*batchPages { // otherwise most of the range belongs to other batches
 		flags |= unix.MAP_POPULATE
 	}
 	file, err := unix.Mmap(int(in.Fd()), first*PageSize, int(end-first)*PageSize, unix.PROT_READ, flags)

@@ -15,11 +15,11 @@ import (
 func FuzzPass(f *testing.F) {
 	one, two := ProcessSpace(1), ProcessSpace(2)
 	for _, rows := range [][]record{
-		{{what: recZero, n: 3, space: one, page: 1}, {what: recCopy, n: 2, space: two, page: 1, from: one}},
-		{{what: recOpen, space: one}, {what: recHave, n: 1, space: one, page: 5}},
-		{{what: recZero, n: 2, space: one, page: 1}, {what: recPart, n: 1, parts: 5, space: one, page: 3}},
-		{{what: recPart, n: 2, parts: 1, space: one, page: 1}},
-		{{what: recZero, n: maxRun, space: one, page: maxPage - maxRun}, {what: recZero, n: 1, space: one, page: 1}},
+		{{kind: recZero, n: 3, space: one, page: 1}, {kind: recCopy, n: 2, space: two, page: 1, from: one}},
+		{{kind: recOpen, space: one}, {kind: recHave, n: 1, space: one, page: 5}},
+		{{kind: recZero, n: 2, space: one, page: 1}, {kind: recPart, n: 1, parts: 5, space: one, page: 3}},
+		{{kind: recPart, n: 2, parts: 1, space: one, page: 1}},
+		{{kind: recZero, n: maxRun, space: one, page: maxPage - maxRun}, {kind: recZero, n: 1, space: one, page: 1}},
 	} {
 		var b bytes.Buffer
 		for _, r := range rows {
@@ -31,9 +31,9 @@ func FuzzPass(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, first, last []byte) {
 		const most = 1 << 20
-		dir, room := t.TempDir(), int64(most)
+		dir, left := t.TempDir(), int64(most)
 		s, err := Open(dir, func(n int64) error {
-			if room -= n; room < 0 {
+			if left -= n; left < 0 {
 				return errors.New("full")
 			}
 			return nil
@@ -60,20 +60,20 @@ func FuzzPass(f *testing.F) {
 }
 
 // FuzzReply delivers arbitrary replies to a Lazy.
-func FuzzAnswer(f *testing.F) {
+func FuzzReply(f *testing.F) {
 	ask := Want{ProcessSpace(1), 16, 2}
-	for _, r := range []record{{what: recZero, n: 2, space: ask.Space, page: 16}, {what: recHave, n: 2, space: ask.Space, page: 16}, {what: recData, n: 2, space: ask.Space, page: 16}} {
+	for _, r := range []record{{kind: recZero, n: 2, space: ask.Space, page: 16}, {kind: recHave, n: 2, space: ask.Space, page: 16}, {kind: recData, n: 2, space: ask.Space, page: 16}} {
 		head := r.encode()
 		f.Add(append(ask.Encode(), head[:]...))
 		f.Add(append(append(ask.Encode(), head[:]...), make([]byte, 2*PageSize)...))
 	}
-	f.Fuzz(func(t *testing.T, answer []byte) {
+	f.Fuzz(func(t *testing.T, reply []byte) {
 		s, err := Open(t.TempDir(), free)
 		must(t, err)
 		defer s.Close()
-		l := &Lazy{LazyNeeds: LazyNeeds{Store: s, Patience: time.Hour}, data: make([]byte, maxWant*PageSize), silence: time.NewTimer(time.Hour)}
+		l := &Lazy{LazyNeeds: LazyNeeds{Store: s, Patience: time.Hour}, data: make([]byte, maxRequestPages*PageSize), timeout: time.NewTimer(time.Hour)}
 		l.change = sync.NewCond(&l.mu)
-		if l.Take(answer) == nil {
+		if l.Take(reply) == nil {
 			t.Error("a reply without a request was accepted")
 		}
 	})
@@ -105,7 +105,7 @@ func FuzzCheckpoint(f *testing.F) {
 		root, err := os.OpenRoot(dir)
 		must(t, err)
 		defer root.Close()
-		l := &Lazy{images: root, lacks: map[Space]missing{}}
+		l := &Lazy{images: root, missing: map[Space]missing{}}
 		_ = l.plan()
 		_ = Filler{}.Split(dir)
 		entries, err := os.ReadDir(dir)

@@ -115,7 +115,7 @@ func Watch(end func() error) error {
 			if !errors.Is(err, io.EOF) {
 				err = fmt.Errorf("failed to read from the agent: %w", err)
 			}
-			if held = drop(held); len(held) == 0 {
+			if held = closeExited(held); len(held) == 0 {
 				return err
 			}
 			return errors.Join(end(), err)
@@ -129,16 +129,16 @@ func Watch(end func() error) error {
 			continue
 		}
 		if held = append(held, fds...); len(held) > limit {
-			held = drop(held)
+			held = closeExited(held)
 			limit = 2*len(held) + 64
 		}
 	}
 }
 
 // closeExited closes the descriptors of processes that have exited, and returns the others.
-func drop(held []int) (kept []int) {
+func closeExited(held []int) (kept []int) {
 	for _, fd := range held {
-		if ended(fd) {
+		if exited(fd) {
 			unix.Close(fd)
 		} else {
 			kept = append(kept, fd)
@@ -148,12 +148,12 @@ func drop(held []int) (kept []int) {
 }
 
 // probeAddress is a valid user address on every host, above vm.mmap_min_addr.
-const askedAt = 1 << 30
+const probeAddress = 1 << 30
 
 // exited reports whether the process of a userfaultfd has exited. It probes by removing write protection, which is
 // never set.
-func ended(fd int) bool {
-	arg := struct{ start, size, mode uint64 }{askedAt, PageSize, 0}
+func exited(fd int) bool {
+	arg := struct{ start, size, mode uint64 }{probeAddress, PageSize, 0}
 	_, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), uffdProtect, uintptr(unsafe.Pointer(&arg)))
 	return e == unix.ESRCH
 }

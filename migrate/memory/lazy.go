@@ -24,31 +24,31 @@ type Lazy struct {
 	listen *lazySocket
 	data   []byte // buffer for one reply
 
-	mu      sync.Mutex
-	change  *sync.Cond
-	lacks   map[Space]missing // for processes that CRIU has not passed yet
-	procs   []*lazyProcess
-	rest    []stretch // queue of background requests
-	resting bool      // background fetching has started
-	handed  bool      // CRIU has passed all processes
-	whole   bool      // all pages are present
-	urgent  []Want
-	asked   map[Want]bool // unanswered urgent requests
-	open    []Want        // unanswered requests
-	twice   []Want        // repeated requests, which may get a second reply
-	limit   int           // number of processes at which sweep runs
-	closed  bool
-	failed  error
-	silence *time.Timer // runs while a request is unanswered
-	taking  sync.Mutex  // serializes replies, which may come from two connections
+	mu         sync.Mutex
+	change     *sync.Cond
+	missing    map[Space]missing // for processes that CRIU has not passed yet
+	procs      []*lazyProcess
+	background []pageRange // queue of background requests
+	fetching   bool        // background fetching has started
+	accepted   bool        // CRIU has passed all processes
+	isComplete bool        // all pages are present
+	urgent     []Want
+	requested  map[Want]bool // unanswered urgent requests
+	open       []Want        // unanswered requests
+	repeated   []Want        // repeated requests, which may get a second reply
+	limit      int           // number of processes at which sweep runs
+	closed     bool
+	failed     error
+	timeout    *time.Timer // runs while a request is unanswered
+	deliverMu  sync.Mutex  // serializes replies, which may come from two connections
 }
 
 // LazyConfig configures a Lazy.
 type LazyNeeds struct {
 	Store *Store // pages from the rounds
 	Guard Guard
-	Ask   func(question []byte) // sends a request, best effort; pass the reply to Deliver
-	Fail  func(error)           // called once on failure; must kill the processes
+	Ask   func(request []byte) // sends a request, best effort; pass the reply to Deliver
+	Fail  func(error)          // called once on failure; must kill the processes
 	// Timeout is how long the source may take to answer any open request.
 	Patience time.Duration
 }
@@ -62,7 +62,7 @@ type Guard interface {
 }
 
 // pageRange is a range of pages of one process.
-type stretch struct {
+type pageRange struct {
 	space   Space
 	page, n uint64
 }
@@ -70,24 +70,24 @@ type stretch struct {
 // lazyProcess is a process with incomplete memory.
 type lazyProcess struct {
 	*uffd
-	space Space
-	lacks missing
-	child bool // forked after the restore
+	space   Space
+	missing missing
+	child   bool // forked after the restore
 }
 
 // An urgent request waits behind the open background requests, so maxOpen is small.
 const (
 	maxOpen   = 3
 	readAhead = 8 // pages requested per fault
-	busyTime  = 100 * time.Microsecond
+	busyRetry = 100 * time.Microsecond
 )
 
 // StartLazy starts to listen for a restore from the images directory.
-func Begin(images string, needs LazyNeeds) (l *Lazy, err error) {
-	l = &Lazy{LazyNeeds: needs, lacks: map[Space]missing{}, asked: map[Want]bool{}, limit: 64, data: make([]byte, maxWant*PageSize)}
+func Begin(images string, cfg LazyNeeds) (l *Lazy, err error) {
+	l = &Lazy{LazyNeeds: cfg, missing: map[Space]missing{}, requested: map[Want]bool{}, limit: 64, data: make([]byte, maxRequestPages*PageSize)}
 	l.change = sync.NewCond(&l.mu)
-	l.silence = time.AfterFunc(l.Patience, func() { l.Lose(fmt.Errorf("the source has sent no pages for %s", l.Patience)) })
-	l.silence.Stop()
+	l.timeout = time.AfterFunc(l.Patience, func() { l.Lose(fmt.Errorf("the source has sent no pages for %s", l.Patience)) })
+	l.timeout.Stop()
 	if l.images, err = os.OpenRoot(images); err != nil {
 		return nil, fmt.Errorf("failed to start post-copy: %w", err)
 	}
@@ -100,7 +100,7 @@ func Begin(images string, needs LazyNeeds) (l *Lazy, err error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("failed to start post-copy: %w", err), l.images.Close())
 	}
-	go l.asking()
+	go l.sendRequests()
 	go l.accept()
 	go func() {
 		<-l.Guard.Lost()
@@ -111,7 +111,7 @@ func Begin(images string, needs LazyNeeds) (l *Lazy, err error) {
 
 // accept receives the processes from CRIU.
 func (l *Lazy) accept() {
-	err := l.listen.take(func(pid, fd int) error {
+	err := l.listen.accept(func(pid, fd int) error {
 		if err := l.Guard.Hold(fd); err != nil {
 			return errors.Join(err, unix.Close(fd))
 		}
@@ -125,8 +125,8 @@ func (l *Lazy) accept() {
 			return u.close()
 		}
 		space := ProcessSpace(pid)
-		l.add(&lazyProcess{uffd: u, space: space, lacks: l.lacks[space]})
-		delete(l.lacks, space)
+		l.add(&lazyProcess{uffd: u, space: space, missing: l.missing[space]})
+		delete(l.missing, space)
 		return nil
 	})
 	if err != nil {
@@ -134,7 +134,7 @@ func (l *Lazy) accept() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.handed = true
+	l.accepted = true
 	l.change.Broadcast()
 }
 
@@ -142,7 +142,7 @@ func (l *Lazy) accept() {
 func (l *Lazy) add(p *lazyProcess) {
 	l.procs = append(l.procs, p)
 	go func() {
-		err := p.events(func() func() { l.mu.Lock(); return l.mu.Unlock }, func(e event) error { return l.happened(p, e) })
+		err := p.events(func() func() { l.mu.Lock(); return l.mu.Unlock }, func(e event) error { return l.handleEvent(p, e) })
 		if err != nil {
 			l.Lose(fmt.Errorf("failed to handle userfaultfd events: %w", err))
 		}
@@ -150,7 +150,7 @@ func (l *Lazy) add(p *lazyProcess) {
 }
 
 // handleEvent handles one userfaultfd event. The caller holds l.mu.
-func (l *Lazy) happened(p *lazyProcess, e event) error {
+func (l *Lazy) handleEvent(p *lazyProcess, e event) error {
 	if l.closed {
 		if e.kind == eventFork {
 			return unix.Close(e.child)
@@ -159,7 +159,7 @@ func (l *Lazy) happened(p *lazyProcess, e event) error {
 	}
 	switch e.kind {
 	case eventFault:
-		l.touched(p, e.address/PageSize)
+		l.handleFault(p, e.address/PageSize)
 	case eventFork:
 		if err := l.Guard.Hold(e.child); err != nil {
 			return err // the descriptor stays open, so that the child blocks
@@ -169,11 +169,11 @@ func (l *Lazy) happened(p *lazyProcess, e event) error {
 			return err
 		}
 		l.sweep()
-		l.add(&lazyProcess{uffd: u, space: p.space, lacks: slices.Clone(p.lacks), child: true})
+		l.add(&lazyProcess{uffd: u, space: p.space, missing: slices.Clone(p.missing), child: true})
 	case eventRemap:
-		p.lacks.move(e.from/PageSize, e.to/PageSize, e.length/PageSize)
+		p.missing.move(e.from/PageSize, e.to/PageSize, e.length/PageSize)
 	case eventRemove, eventUnmap:
-		p.lacks.take(e.start/PageSize, e.end/PageSize)
+		p.missing.take(e.start/PageSize, e.end/PageSize)
 	}
 	return nil
 }
@@ -184,7 +184,7 @@ func (l *Lazy) sweep() {
 		return
 	}
 	l.procs = slices.DeleteFunc(l.procs, func(p *lazyProcess) bool {
-		if !ended(p.fd) {
+		if !exited(p.fd) {
 			return false
 		}
 		go p.close() // close waits for the event reader, which waits for l.mu
@@ -195,11 +195,11 @@ func (l *Lazy) sweep() {
 
 // handleFault requests a page that a process waits for. A page that it never had is filled with zeros. The caller holds
 // l.mu.
-func (l *Lazy) touched(p *lazyProcess, page uint64) {
-	if g, lacks := p.lacks.find(page); lacks {
+func (l *Lazy) handleFault(p *lazyProcess, page uint64) {
+	if g, lacks := p.missing.find(page); lacks {
 		w := Want{p.space, g.origin, uint32(min(g.n, readAhead))}
-		if !l.asked[w] {
-			l.asked[w] = true
+		if !l.requested[w] {
+			l.requested[w] = true
 			l.urgent = append(l.urgent, w)
 			l.change.Broadcast()
 		}
@@ -209,31 +209,31 @@ func (l *Lazy) touched(p *lazyProcess, page uint64) {
 	case errors.Is(err, unix.EEXIST):
 		_ = p.wake(page * PageSize)
 	case errors.Is(err, errBusy): // the mappings are changing; retry after that event
-		time.AfterFunc(busyTime, func() {
+		time.AfterFunc(busyRetry, func() {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			if !l.closed {
-				l.touched(p, page)
+				l.handleFault(p, page)
 			}
 		})
 	}
 }
 
 // sendRequests sends requests, urgent ones first.
-func (l *Lazy) asking() {
+func (l *Lazy) sendRequests() {
 	for {
 		l.mu.Lock()
 		w, ok := l.next()
-		for !ok && !l.over() {
+		for !ok && !l.done() {
 			l.change.Wait()
 			w, ok = l.next()
 		}
-		if l.over() {
+		if l.done() {
 			l.mu.Unlock()
 			return
 		}
 		if l.open = append(l.open, w); len(l.open) == 1 {
-			l.silence.Reset(l.Patience)
+			l.timeout.Reset(l.Patience)
 		}
 		l.mu.Unlock()
 		l.Ask(w.Encode())
@@ -241,10 +241,10 @@ func (l *Lazy) asking() {
 }
 
 // Resend repeats all unanswered requests after a reconnection. They may be answered twice.
-func (l *Lazy) Again() {
+func (l *Lazy) Resend() {
 	l.mu.Lock()
 	open := slices.Clone(l.open)
-	l.twice = append(l.twice, open...)
+	l.repeated = append(l.repeated, open...)
 	l.mu.Unlock()
 	for _, w := range open {
 		l.Ask(w.Encode())
@@ -252,7 +252,7 @@ func (l *Lazy) Again() {
 }
 
 // done reports whether fetching has ended. The caller holds l.mu.
-func (l *Lazy) over() bool { return l.closed || l.whole || l.failed != nil }
+func (l *Lazy) done() bool { return l.closed || l.isComplete || l.failed != nil }
 
 // next dequeues the next request. The caller holds l.mu.
 func (l *Lazy) next() (w Want, ok bool) {
@@ -260,16 +260,16 @@ func (l *Lazy) next() (w Want, ok bool) {
 		w, l.urgent = l.urgent[0], l.urgent[1:]
 		return w, true
 	}
-	for l.resting && l.handed && len(l.rest) > 0 && len(l.open) < maxOpen {
-		r := &l.rest[0]
-		w = Want{r.space, r.page, uint32(min(maxWant, r.n))}
+	for l.fetching && l.accepted && len(l.background) > 0 && len(l.open) < maxOpen {
+		r := &l.background[0]
+		w = Want{r.space, r.page, uint32(min(maxRequestPages, r.n))}
 		if r.page, r.n = r.page+uint64(w.N), r.n-uint64(w.N); r.n == 0 {
-			l.rest = l.rest[1:]
+			l.background = l.background[1:]
 		}
-		if l.lacked(w) {
+		if l.needed(w) {
 			return w, true
 		}
-		if len(l.rest) == 0 {
+		if len(l.background) == 0 {
 			l.change.Broadcast()
 		}
 	}
@@ -277,9 +277,9 @@ func (l *Lazy) next() (w Want, ok bool) {
 }
 
 // needed reports whether any process lacks a page of w. The caller holds l.mu.
-func (l *Lazy) lacked(w Want) bool {
+func (l *Lazy) needed(w Want) bool {
 	return slices.ContainsFunc(l.procs, func(p *lazyProcess) bool {
-		return p.space == w.Space && len(p.lacks.of(w.Page, w.Page+uint64(w.N))) > 0
+		return p.space == w.Space && len(p.missing.of(w.Page, w.Page+uint64(w.N))) > 0
 	})
 }
 
@@ -293,7 +293,7 @@ func (l *Lazy) Err() error {
 // Abort reports that no more pages will arrive. Processes that wait for a page stay blocked.
 func (l *Lazy) Lose(err error) {
 	l.mu.Lock()
-	first := !l.over()
+	first := !l.done()
 	if first {
 		l.failed = err
 		l.change.Broadcast()
@@ -309,40 +309,40 @@ func (l *Lazy) Lose(err error) {
 func (l *Lazy) Rest(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { l.Lose(ctx.Err()) })
 	defer stop()
-	err := l.complete()
+	err := l.waitComplete()
 	if err == nil {
-		if err = filled(l.images); err == nil {
+		if err = markFilled(l.images); err == nil {
 			return l.Close()
 		}
 		l.mu.Lock()
-		l.whole = false
+		l.isComplete = false
 		l.mu.Unlock()
 	}
 	l.Lose(err)
 	return fmt.Errorf("failed to fetch the remaining memory: %w", err)
 }
 
-// complete waits until nothing is missing.
-func (l *Lazy) complete() error {
+// waitComplete waits until nothing is missing.
+func (l *Lazy) waitComplete() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.resting = true
+	l.fetching = true
 	l.change.Broadcast()
-	for !l.over() && (!l.handed || len(l.rest)+len(l.urgent)+len(l.open) > 0) {
+	for !l.done() && (!l.accepted || len(l.background)+len(l.urgent)+len(l.open) > 0) {
 		l.change.Wait()
 	}
-	if l.over() {
+	if l.done() {
 		return l.failed
 	}
-	if len(l.lacks) > 0 {
-		return fmt.Errorf("%w: criu did not pass %d processes", ErrProtocol, len(l.lacks))
+	if len(l.missing) > 0 {
+		return fmt.Errorf("%w: criu did not pass %d processes", ErrProtocol, len(l.missing))
 	}
 	for _, p := range l.procs {
-		if len(p.lacks) > 0 {
-			return fmt.Errorf("%w: %d page runs of space %#x are missing", ErrProtocol, len(p.lacks), uint64(p.space))
+		if len(p.missing) > 0 {
+			return fmt.Errorf("%w: %d page runs of space %#x are missing", ErrProtocol, len(p.missing), uint64(p.space))
 		}
 	}
-	l.whole = true
+	l.isComplete = true
 	return nil
 }
 
@@ -351,7 +351,7 @@ func (l *Lazy) Close() error {
 	l.mu.Lock()
 	was := l.closed
 	l.closed = true
-	l.silence.Stop()
+	l.timeout.Stop()
 	l.change.Broadcast()
 	l.mu.Unlock()
 	if was {

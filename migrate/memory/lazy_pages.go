@@ -18,7 +18,7 @@ import (
 )
 
 // maxMissing is the longest run of missing pages, 1 TiB.
-const maxLacking = 1 << 28
+const maxMissing = 1 << 28
 
 // plan reads which pages CRIU has omitted from the images.
 func (l *Lazy) plan() error {
@@ -27,9 +27,9 @@ func (l *Lazy) plan() error {
 		return err
 	}
 	for _, e := range entries {
-		name, is := strings.CutPrefix(e.Name(), "pagemap-")
+		name, ok := strings.CutPrefix(e.Name(), "pagemap-")
 		pid, err := strconv.Atoi(strings.TrimSuffix(name, ".img"))
-		if !is || err != nil {
+		if !ok || err != nil {
 			continue
 		}
 		if err := l.planProcess(ProcessSpace(pid), e.Name()); err != nil {
@@ -54,29 +54,29 @@ func (l *Lazy) planProcess(space Space, name string) error {
 		if err != nil || v[4]&pePresent != 0 || v[4]&peLazy == 0 {
 			return err
 		}
-		if page < end || page > maxPage || n == 0 || n > maxLacking {
+		if page < end || page > maxPage || n == 0 || n > maxMissing {
 			return fmt.Errorf("%w: %d pages starting at page %#x", ErrProtocol, n, page)
 		}
 		end = page + n
-		l.lacks[space] = append(l.lacks[space], gap{page, n, page})
-		l.rest = append(l.rest, stretch{space, page, n})
+		l.missing[space] = append(l.missing[space], gap{page, n, page})
+		l.background = append(l.background, pageRange{space, page, n})
 		return nil
 	})
 }
 
 // Deliver applies a reply from the source.
-func (l *Lazy) Take(answer []byte) error {
-	w, err := DecodeWant(answer)
+func (l *Lazy) Take(reply []byte) error {
+	w, err := DecodeWant(reply)
 	if err != nil {
 		return err
 	}
-	l.taking.Lock()
-	defer l.taking.Unlock()
-	in := bytes.NewReader(answer[wantSize:])
+	l.deliverMu.Lock()
+	defer l.deliverMu.Unlock()
+	in := bytes.NewReader(reply[requestSize:])
 	next, end := w.Page, w.Page+uint64(w.N)
 	for next < end {
 		r, err := readRecord(in)
-		if err == nil && (r.space != w.Space || r.page != next || next+uint64(r.n) > end || r.what == recOpen) {
+		if err == nil && (r.space != w.Space || r.page != next || next+uint64(r.n) > end || r.kind == recOpen) {
 			err = io.ErrUnexpectedEOF
 		}
 		if err != nil {
@@ -86,24 +86,24 @@ func (l *Lazy) Take(answer []byte) error {
 		if err := l.content(r, in, data); err != nil {
 			return err
 		}
-		if err := l.bring(r, data); err != nil {
+		if err := l.install(r, data); err != nil {
 			return fmt.Errorf("failed to write pages into a process: %w", err)
 		}
 		next += uint64(r.n)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.asked, w)
+	delete(l.requested, w)
 	if i := slices.Index(l.open, w); i >= 0 {
 		l.open = slices.Delete(l.open, i, i+1)
-	} else if i = slices.Index(l.twice, w); i >= 0 {
-		l.twice = slices.Delete(l.twice, i, i+1)
+	} else if i = slices.Index(l.repeated, w); i >= 0 {
+		l.repeated = slices.Delete(l.repeated, i, i+1)
 		return nil
 	} else {
 		return fmt.Errorf("%w: reply without a request", ErrProtocol)
 	}
-	if l.silence.Stop(); len(l.open) > 0 && !l.over() {
-		l.silence.Reset(l.Patience)
+	if l.timeout.Stop(); len(l.open) > 0 && !l.done() {
+		l.timeout.Reset(l.Patience)
 	}
 	l.change.Broadcast()
 	return nil
@@ -111,7 +111,7 @@ func (l *Lazy) Take(answer []byte) error {
 
 // content reads the page contents of a record into data.
 func (l *Lazy) content(r record, in io.Reader, data []byte) error {
-	switch r.what {
+	switch r.kind {
 	case recData:
 		_, err := io.ReadFull(in, data)
 		return err
@@ -125,37 +125,37 @@ func (l *Lazy) content(r record, in io.Reader, data []byte) error {
 }
 
 // install puts pages into every process that lacks them.
-func (l *Lazy) bring(r record, data []byte) error {
+func (l *Lazy) install(r record, data []byte) error {
 	for {
 		l.mu.Lock()
 		var err error
 		for _, p := range l.procs {
-			if p.space == r.space && err == nil && !l.over() {
-				err = p.bring(r, data)
+			if p.space == r.space && err == nil && !l.done() {
+				err = p.install(r, data)
 			}
 		}
 		l.mu.Unlock()
 		if !errors.Is(err, errBusy) {
 			return err
 		}
-		time.Sleep(busyTime) // the process that changes its mappings continues once the lock is free
+		time.Sleep(busyRetry) // the process that changes its mappings continues once the lock is free
 	}
 }
 
 // install puts the pages that p lacks into it.
-func (p *lazyProcess) bring(r record, data []byte) error {
-	for _, g := range p.lacks.of(r.page, r.page+uint64(r.n)) {
+func (p *lazyProcess) install(r record, data []byte) error {
+	for _, g := range p.missing.of(r.page, r.page+uint64(r.n)) {
 		for g.n > 0 {
 			at := (g.origin - r.page) * PageSize
 			n, err := p.put(g.page, data[at:at+g.n*PageSize])
 			if errors.Is(err, unix.ESRCH) { // the process has exited
-				p.lacks = nil
+				p.missing = nil
 				return nil
 			}
 			if err != nil {
 				return err
 			}
-			p.lacks.take(g.page, g.page+uint64(n))
+			p.missing.take(g.page, g.page+uint64(n))
 			g = g.cut(g.page+uint64(n), g.page+g.n)
 		}
 	}
@@ -187,11 +187,11 @@ func (s *Store) read(space Space, page uint64, data []byte) error {
 		return err
 	}
 	for n := uint64(0); len(data) > 0; data, page = data[n*PageSize:], page+n {
-		at := f.where.get(page)
+		at := f.slots.get(page)
 		if at == 0 {
 			return fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(space))
 		}
-		for n = 1; n < uint64(len(data)/PageSize) && f.where.get(page+n) == at+uint32(n); {
+		for n = 1; n < uint64(len(data)/PageSize) && f.slots.get(page+n) == at+uint32(n); {
 			n++
 		}
 		if err := readPages(f.file, at-1, data[:n*PageSize]); err != nil {
@@ -230,7 +230,7 @@ func listenLazy(dir *os.Root) (*lazySocket, error) {
 func (s *lazySocket) close() error { return s.Close() }
 
 // accept calls handed for each process, until CRIU has sent all or the socket is closed.
-func (s *lazySocket) take(handed func(pid, fd int) error) error {
+func (s *lazySocket) accept(handed func(pid, fd int) error) error {
 	conn, err := s.AcceptUnix()
 	if err != nil {
 		if errors.Is(err, net.ErrClosed) {

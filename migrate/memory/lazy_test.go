@@ -21,10 +21,10 @@ import (
 )
 
 // missingPages is how many pages a helper lacks.
-const lackedPages = 100
+const missingPages = 100
 
 // helper is a process with missing memory, like one that CRIU restores lazily. It reads one-byte commands.
-type lacker struct {
+type helper struct {
 	t     *testing.T
 	cmd   *exec.Cmd
 	in    io.WriteCloser
@@ -41,11 +41,11 @@ const (
 )
 
 // newHelper starts a helper that passes its userfaultfd to the socket in a directory.
-func newLacker(t *testing.T, dir string) *lacker {
+func newHelper(t *testing.T, dir string) *helper {
 	t.Helper()
 	testenv.NeedRoot(t)
-	l := &lacker{t: t, cmd: exec.Command(os.Args[0], "-test.run=^TestHelperProcess$")}
-	l.cmd.Env = append(os.Environ(), "LACK_MEMORY="+dir)
+	l := &helper{t: t, cmd: exec.Command(os.Args[0], "-test.run=^TestHelperProcess$")}
+	l.cmd.Env = append(os.Environ(), "LAZY_HELPER_DIR="+dir)
 	l.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	l.cmd.Stderr = os.Stderr
 	var err error
@@ -60,12 +60,12 @@ func newLacker(t *testing.T, dir string) *lacker {
 }
 
 // end kills the helper and its children.
-func (l *lacker) end() {
+func (l *helper) end() {
 	_ = syscall.Kill(-l.cmd.Process.Pid, syscall.SIGKILL)
 	_ = l.cmd.Wait()
 }
 
-func (l *lacker) tell(what byte) {
+func (l *helper) tell(what byte) {
 	l.t.Helper()
 	_, err := l.in.Write([]byte{what})
 	must(l.t, err)
@@ -73,11 +73,11 @@ func (l *lacker) tell(what byte) {
 
 // TestHelperProcess is the helper's main function, not a test.
 func TestHelperProcess(t *testing.T) {
-	dir := os.Getenv("LACK_MEMORY")
+	dir := os.Getenv("LAZY_HELPER_DIR")
 	if dir == "" {
 		return
 	}
-	region, err := unix.Mmap(-1, 0, lackedPages*PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	region, err := unix.Mmap(-1, 0, missingPages*PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	must(t, err)
 	at := uint64(uintptr(unsafe.Pointer(&region[0])))
 	fd, _, e := unix.Syscall(unix.SYS_USERFAULTFD, unix.O_CLOEXEC|unix.O_NONBLOCK, 0, 0)
@@ -99,9 +99,9 @@ func TestHelperProcess(t *testing.T) {
 		}
 		switch told[0] {
 		case handOver:
-			must(t, handOverTo(filepath.Join(dir, lazySocketName), int(fd)))
+			must(t, passUffd(filepath.Join(dir, lazySocketName), int(fd)))
 		case fork:
-			must(t, unix.Madvise(region[lackedPages/2*PageSize:], unix.MADV_DONTFORK))
+			must(t, unix.Madvise(region[missingPages/2*PageSize:], unix.MADV_DONTFORK))
 			forkOne(false)
 			_, err = os.Stdout.Write(told)
 			must(t, err)
@@ -134,7 +134,7 @@ func forkOne(ends bool) int {
 }
 
 // passUffd plays CRIU's part for the only process of a container.
-func handOverTo(socket string, fd int) error {
+func passUffd(socket string, fd int) error {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socket, Net: "unix"})
 	if err != nil {
 		return err
@@ -155,12 +155,12 @@ func (unguarded) Release() error          { return nil }
 func (g unguarded) Lost() <-chan struct{} { return g.lost }
 
 // startPostCopy starts a Lazy for a helper, with a source that may or may not reply.
-func lend(t *testing.T, answers bool, patience time.Duration) (*lacker, *Lazy, chan error) {
+func startPostCopy(t *testing.T, answers bool, patience time.Duration) (*helper, *Lazy, chan error) {
 	t.Helper()
 	dir := t.TempDir()
-	p := newLacker(t, dir)
-	writeImage(t, dir, "pagemap-1.img", message(1, 1), message(1, p.first*PageSize, 4, peLazy, 5, lackedPages))
-	questions, failed := make(chan []byte, lackedPages), make(chan error, 1)
+	p := newHelper(t, dir)
+	writeImage(t, dir, "pagemap-1.img", message(1, 1), message(1, p.first*PageSize, 4, peLazy, 5, missingPages))
+	questions, failed := make(chan []byte, missingPages), make(chan error, 1)
 	l, err := Begin(dir, LazyNeeds{
 		Guard: unguarded{make(chan struct{})}, Patience: patience,
 		Ask:  func(q []byte) { questions <- q },
@@ -188,18 +188,18 @@ func lend(t *testing.T, answers bool, patience time.Duration) (*lacker, *Lazy, c
 }
 
 // memory returns the helper's expected memory.
-func (l *lacker) memory() []byte {
-	b := make([]byte, lackedPages*PageSize)
+func (l *helper) memory() []byte {
+	b := make([]byte, missingPages*PageSize)
 	for i := range b {
 		b[i] = byte(1 + i/PageSize)
 	}
 	return b
 }
 
-func (l *lacker) hasAll() {
+func (l *helper) hasAll() {
 	l.t.Helper()
 	l.tell(show)
-	got := make([]byte, lackedPages*PageSize)
+	got := make([]byte, missingPages*PageSize)
 	_, err := io.ReadFull(l.out, got)
 	must(l.t, err)
 	if !bytes.Equal(got, l.memory()) {
@@ -208,13 +208,13 @@ func (l *lacker) hasAll() {
 }
 
 // FetchAll may be called before a restored process has been received from CRIU.
-func TestRestWaitsForProcesses(t *testing.T) {
-	p, l, _ := lend(t, true, time.Minute)
+func TestFetchAllWaitsForProcesses(t *testing.T) {
+	p, l, _ := startPostCopy(t, true, time.Minute)
 	rest := make(chan error, 1)
 	go func() { rest <- l.Rest(t.Context()) }()
 	for resting := false; !resting; {
 		l.mu.Lock()
-		resting = l.resting
+		resting = l.fetching
 		l.mu.Unlock()
 	}
 	p.tell(handOver)
@@ -224,7 +224,7 @@ func TestRestWaitsForProcesses(t *testing.T) {
 
 // Children that have exited are dropped during post-copy.
 func TestManyChildren(t *testing.T) {
-	p, l, failed := lend(t, true, time.Minute)
+	p, l, failed := startPostCopy(t, true, time.Minute)
 	p.tell(handOver)
 	p.tell(breed)
 	_, err := p.out.Read(make([]byte, 1))
@@ -246,7 +246,7 @@ func TestManyChildren(t *testing.T) {
 
 // Memory that a child has not inherited is not an error.
 func TestMemoryThatIsNotForked(t *testing.T) {
-	p, l, _ := lend(t, true, time.Minute)
+	p, l, _ := startPostCopy(t, true, time.Minute)
 	p.tell(handOver)
 	p.tell(fork)
 	_, err := p.out.Read(make([]byte, 1))
@@ -256,9 +256,9 @@ func TestMemoryThatIsNotForked(t *testing.T) {
 }
 
 // Unanswered requests are repeated after a reconnection, and duplicate replies are accepted.
-func TestQuestionsAreAskedAgain(t *testing.T) {
-	p, l, failed := lend(t, true, time.Minute)
-	answer, broken := l.Ask, make(chan []byte, lackedPages)
+func TestResend(t *testing.T) {
+	p, l, failed := startPostCopy(t, true, time.Minute)
+	reply, broken := l.Ask, make(chan []byte, missingPages)
 	l.mu.Lock() // no request has been sent yet
 	l.Ask = func(q []byte) { broken <- q }
 	l.mu.Unlock()
@@ -267,10 +267,10 @@ func TestQuestionsAreAskedAgain(t *testing.T) {
 	go func() { rest <- l.Rest(t.Context()) }()
 	lost := [][]byte{<-broken, <-broken}
 	l.mu.Lock()
-	l.Ask = answer
+	l.Ask = reply
 	l.mu.Unlock()
-	l.Again()
-	l.Again()
+	l.Resend()
+	l.Resend()
 	must(t, <-rest)
 	p.hasAll()
 	select {
@@ -280,8 +280,8 @@ func TestQuestionsAreAskedAgain(t *testing.T) {
 	}
 }
 
-func TestASourceThatDoesNotAnswer(t *testing.T) {
-	p, l, failed := lend(t, false, 50*time.Millisecond)
+func TestSourceTimeout(t *testing.T) {
+	p, l, failed := startPostCopy(t, false, 50*time.Millisecond)
 	p.tell(handOver)
 	rest := make(chan error, 1)
 	go func() { rest <- l.Rest(t.Context()) }()
@@ -304,13 +304,13 @@ func TestGuard(t *testing.T) {
 		must(t, Watch(func() error { return os.WriteFile(note, nil, 0o600) }))
 		os.Exit(0)
 	}
-	if askedAt < 64<<10 || askedAt%PageSize != 0 {
-		t.Errorf("%#x is below the usual vm.mmap_min_addr", askedAt)
+	if probeAddress < 64<<10 || probeAddress%PageSize != 0 {
+		t.Errorf("%#x is below the usual vm.mmap_min_addr", probeAddress)
 	}
 	for _, alive := range []bool{true, false} {
 		dir := t.TempDir()
 		note := filepath.Join(dir, "ended")
-		p := newLacker(t, dir)
+		p := newHelper(t, dir)
 		root, err := os.OpenRoot(dir)
 		must(t, err)
 		s, err := listenLazy(root)
@@ -319,8 +319,8 @@ func TestGuard(t *testing.T) {
 		g, err := StartGuard(os.Args[0], "-test.run=^TestGuard$")
 		must(t, err)
 		p.tell(handOver)
-		must(t, s.take(func(_, fd int) error {
-			if ended(fd) {
+		must(t, s.accept(func(_, fd int) error {
+			if exited(fd) {
 				t.Error("a live process is reported as exited")
 			}
 			return errors.Join(g.Hold(fd), unix.Close(fd))

@@ -71,7 +71,7 @@ type runBuffer [maxRun * PageSize]byte
 // would take longer than the work itself.
 var spareBuffers = make(chan *runBuffer, 8)
 
-func takeBuffer() *runBuffer {
+func getBuffer() *runBuffer {
 	select {
 	case b := <-spareBuffers:
 		return b
@@ -80,7 +80,7 @@ func takeBuffer() *runBuffer {
 	}
 }
 
-func (b *runBuffer) giveBack() {
+func (b *runBuffer) release() {
 	select {
 	case spareBuffers <- b:
 	default:

@@ -88,9 +88,9 @@ func (c content) dump(conn net.Conn) (status int32, err error) {
 	}
 	for space, pages := range c {
 		say(psOpen2, 0, 0, space)
-		answer := make([]byte, 1)
-		if _, err := io.ReadFull(conn, answer); err != nil || answer[0] != 0 {
-			return 0, fmt.Errorf("answer %v: %w", answer, err)
+		reply := make([]byte, 1)
+		if _, err := io.ReadFull(conn, reply); err != nil || reply[0] != 0 {
+			return 0, fmt.Errorf("answer %v: %w", reply, err)
 		}
 		_ = ascending(pages, func(first uint64, data []byte) error {
 			say(psAddFlags|pePresent<<psFlagShift, uint64(len(data)/PageSize), first*PageSize, space)
@@ -236,7 +236,7 @@ func TestRoundsAndDump(t *testing.T) {
 	}
 }
 
-func TestOnlyChangesCrossTheWire(t *testing.T) {
+func TestOnlyChangesAreSent(t *testing.T) {
 	c := content{ProcessSpace(1): {}}
 	for i := range uint64(1000) {
 		c[ProcessSpace(1)][i] = page(byte(i), byte(i>>8), 1)
@@ -266,7 +266,7 @@ func TestOnlyChangesCrossTheWire(t *testing.T) {
 }
 
 // Only the changed part of a page is sent.
-func TestPartsCrossTheWire(t *testing.T) {
+func TestOnlyChangedPartsAreSent(t *testing.T) {
 	space := ProcessSpace(1)
 	c := content{space: {}}
 	random := rand.NewChaCha8([32]byte{1})
@@ -286,7 +286,7 @@ func TestPartsCrossTheWire(t *testing.T) {
 		} else {
 			must(t, c.round(s))
 		}
-		if got := s.Stats(); pass > 0 && (got.Sent != 100 || got.Bytes > 100*partSize+500*headSize) {
+		if got := s.Stats(); pass > 0 && (got.Sent != 100 || got.Bytes > 100*partSize+500*headerSize) {
 			t.Errorf("pass %d: %+v", pass, got)
 		}
 		must(t, store.Receive(&wire, last))
@@ -300,7 +300,7 @@ func TestPartsCrossTheWire(t *testing.T) {
 }
 
 // Pages that appear or disappear in the last pass must not shift everything after them.
-func TestLittleMovesForNewPages(t *testing.T) {
+func TestNewPagesShiftLittle(t *testing.T) {
 	const pages = 5000
 	space := ProcessSpace(1)
 	c := content{space: {}}
@@ -313,7 +313,7 @@ func TestLittleMovesForNewPages(t *testing.T) {
 	s.Begin(&wire, false)
 	must(t, c.round(s))
 	must(t, store.Receive(&wire, false))
-	before := maps.Clone(store.files[space].where.regions)
+	before := maps.Clone(store.files[space].slots.regions)
 	for _, at := range []uint64{1001, 1003, 5001, 9001} {
 		c[space][at] = page(7, byte(at))
 	}
@@ -326,7 +326,7 @@ func TestLittleMovesForNewPages(t *testing.T) {
 	must(t, store.Receive(&wire, true))
 	c.same(t, dir)
 	moved := 0
-	store.files[space].where.all(func(page uint64, at uint32) {
+	store.files[space].slots.all(func(page uint64, at uint32) {
 		if r := before[page/regionPages]; r != nil && r[page%regionPages] != 0 && r[page%regionPages] != at {
 			moved++
 		}
@@ -337,7 +337,7 @@ func TestLittleMovesForNewPages(t *testing.T) {
 }
 
 // If the connection breaks, CRIU must finish normally and receive a failure status.
-func TestPageServerGoesOnWithoutAWire(t *testing.T) {
+func TestPageServerSurvivesBrokenConnection(t *testing.T) {
 	s := NewSender()
 	s.Begin(broken{}, true)
 	status, err := serve(t, content{ProcessSpace(1): {4: page(1), 5: page(2), 9: page(3)}}, s)
@@ -350,35 +350,35 @@ type broken struct{}
 
 func (broken) Write([]byte) (int, error) { return 0, errors.New("the connection is broken") }
 
-func TestHostileStream(t *testing.T) {
+func TestInvalidStream(t *testing.T) {
 	one, two := ProcessSpace(1), ProcessSpace(2)
-	data := record{what: recData, n: 1, space: one, page: 5}
+	data := record{kind: recData, n: 1, space: one, page: 5}
 	for name, tt := range map[string]struct {
 		last bool
 		rows []record
 	}{
-		"unknown kind":          {false, []record{{what: 9, n: 1, space: one, page: 1}}},
-		"no such space":         {false, []record{{what: recZero, n: 1, space: 3, page: 1}}},
-		"pid out of range":      {false, []record{{what: recZero, n: 1, space: ProcessSpace(1 << 30), page: 1}}},
-		"address out of range":  {false, []record{{what: recZero, n: 2, space: one, page: maxPage - 1}}},
-		"too many pages":        {false, []record{{what: recZero, n: maxRun + 1, space: one, page: 1}}},
-		"parent flag":           {true, []record{{what: recZero, n: 1, flags: peParent, space: one, page: 1}}},
+		"unknown kind":          {false, []record{{kind: 9, n: 1, space: one, page: 1}}},
+		"no such space":         {false, []record{{kind: recZero, n: 1, space: 3, page: 1}}},
+		"pid out of range":      {false, []record{{kind: recZero, n: 1, space: ProcessSpace(1 << 30), page: 1}}},
+		"address out of range":  {false, []record{{kind: recZero, n: 2, space: one, page: maxPage - 1}}},
+		"too many pages":        {false, []record{{kind: recZero, n: maxRun + 1, space: one, page: 1}}},
+		"parent flag":           {true, []record{{kind: recZero, n: 1, flags: peParent, space: one, page: 1}}},
 		"back in the space":     {false, []record{data, data}},
-		"back to the space":     {false, []record{data, {what: recZero, n: 1, space: two, page: 1}, {what: recZero, n: 1, space: one, page: 9}}},
-		"opened in a round":     {false, []record{{what: recOpen, space: one}}},
-		"opened twice":          {true, []record{{what: recOpen, space: one}, {what: recOpen, space: two}, {what: recOpen, space: one}}},
-		"had, but never sent":   {true, []record{{what: recHave, n: 1, space: one, page: 5}}},
-		"copied from itself":    {false, []record{data, {what: recCopy, n: 1, space: one, page: 6, from: one}}},
-		"copied from nowhere":   {false, []record{data, {what: recCopy, n: 2, space: two, page: 5, from: one}}},
-		"parts of nothing":      {false, []record{{what: recPart, n: 1, parts: 1, space: one, page: 5}}},
-		"no parts":              {false, []record{data, {what: recPart, n: 1, space: one, page: 6}}},
-		"parts of a whole page": {false, []record{{what: recData, n: 1, parts: 1, space: one, page: 5}}},
-		"more than the budget":  {false, []record{data, {what: recZero, n: 256, space: one, page: 512}, {what: recZero, n: 256, space: one, page: 1024}}},
+		"back to the space":     {false, []record{data, {kind: recZero, n: 1, space: two, page: 1}, {kind: recZero, n: 1, space: one, page: 9}}},
+		"opened in a round":     {false, []record{{kind: recOpen, space: one}}},
+		"opened twice":          {true, []record{{kind: recOpen, space: one}, {kind: recOpen, space: two}, {kind: recOpen, space: one}}},
+		"had, but never sent":   {true, []record{{kind: recHave, n: 1, space: one, page: 5}}},
+		"copied from itself":    {false, []record{data, {kind: recCopy, n: 1, space: one, page: 6, from: one}}},
+		"copied from nowhere":   {false, []record{data, {kind: recCopy, n: 2, space: two, page: 5, from: one}}},
+		"parts of nothing":      {false, []record{{kind: recPart, n: 1, parts: 1, space: one, page: 5}}},
+		"no parts":              {false, []record{data, {kind: recPart, n: 1, space: one, page: 6}}},
+		"parts of a whole page": {false, []record{{kind: recData, n: 1, parts: 1, space: one, page: 5}}},
+		"more than the budget":  {false, []record{data, {kind: recZero, n: 256, space: one, page: 512}, {kind: recZero, n: 256, space: one, page: 1024}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			room := int64(1 << 20)
+			left := int64(1 << 20)
 			store, _ := newStore(t, func(n int64) error {
-				if room -= n; room < 0 {
+				if left -= n; left < 0 {
 					return errors.New("full")
 				}
 				return nil
@@ -387,7 +387,7 @@ func TestHostileStream(t *testing.T) {
 			for _, r := range tt.rows {
 				head := r.encode()
 				wire.Write(head[:])
-				if r.what == recData {
+				if r.kind == recData {
 					wire.Write(make([]byte, int(r.n)*PageSize))
 				}
 			}

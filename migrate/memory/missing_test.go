@@ -7,7 +7,7 @@ import (
 
 // TestMissing compares the runs of missing pages with a plain map of pages, over random changes.
 func TestMissing(t *testing.T) {
-	const room = 64
+	const space = 64
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		m, want := missing{{page: 8, n: 20, origin: 8}, {page: 40, n: 10, origin: 40}}, map[uint64]uint64{}
@@ -17,7 +17,7 @@ func TestMissing(t *testing.T) {
 			}
 		}
 		for range 40 {
-			first, n, to := random.Uint64N(room), 1+random.Uint64N(12), random.Uint64N(room)
+			first, n, to := random.Uint64N(space), 1+random.Uint64N(12), random.Uint64N(space)
 			if random.IntN(2) == 0 {
 				m.take(first, first+n)
 				for page := first; page < first+n; page++ {
@@ -37,14 +37,14 @@ func TestMissing(t *testing.T) {
 					want[page] = origin
 				}
 			}
-			compare(t, seed, m, want, 2*room)
+			compare(t, seed, m, want, 2*space)
 		}
 	}
 }
 
-func compare(t *testing.T, seed uint64, m missing, want map[uint64]uint64, room uint64) {
+func compare(t *testing.T, seed uint64, m missing, want map[uint64]uint64, space uint64) {
 	t.Helper()
-	for page := range room {
+	for page := range space {
 		g, lacks := m.find(page)
 		if origin, does := want[page]; lacks != does || does && g.origin != origin {
 			t.Fatalf("seed %d: page %d of %v: %v %v, want %d %v", seed, page, m, g, lacks, origin, does)
@@ -67,11 +67,11 @@ func compare(t *testing.T, seed uint64, m missing, want map[uint64]uint64, room 
 	}
 }
 
-func FuzzDecodeWant(f *testing.F) {
+func FuzzDecodePageRequest(f *testing.F) {
 	f.Add(Want{ProcessSpace(1), 16, 8}.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		w, err := DecodeWant(b)
-		if err == nil && string(w.Encode()) != string(b[:wantSize]) {
+		if err == nil && string(w.Encode()) != string(b[:requestSize]) {
 			t.Errorf("%x is understood as %+v", b, w)
 		}
 	})

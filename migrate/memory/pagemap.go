@@ -48,7 +48,7 @@ func (m *pagemap) add(page, n uint64, flags byte) {
 }
 
 // skipSlot lists an unused slot as page. The next entry must list page again, so that CRIU overwrites it.
-func (m *pagemap) again(page uint64) {
+func (m *pagemap) skipSlot(page uint64) {
 	m.flush()
 	m.run.page, m.run.n, m.run.flags = page, 1, pePresent
 	m.flush()

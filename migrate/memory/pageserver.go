@@ -33,7 +33,7 @@ const (
 
 // pageServer receives pages from a dumping CRIU and sends them as the last pass. It never interrupts CRIU: after a send
 // has failed, it discards the remaining pages and reports the failure at the end.
-type PageServer struct {
+type pageServer struct {
 	send   *Sender
 	read   *Reader
 	same   map[Space]*table[bool] // pages that CRIU may omit
@@ -49,9 +49,9 @@ func (r *Reader) Serve(criu io.ReadWriter, send *Sender) error { return Serve(cr
 // Serve acts as CRIU's page server on conn until the dump has sent all pages. Read, which may be nil, knows which pages
 // are unchanged since the rounds.
 func Serve(conn io.ReadWriter, send *Sender, read *Reader) error {
-	buf := takeBuffer()
-	defer buf.giveBack()
-	p := &PageServer{send: send, read: read, same: map[Space]*table[bool]{}, conn: conn, in: bufio.NewReaderSize(conn, 16<<10), buf: buf[:]}
+	buf := getBuffer()
+	defer buf.release()
+	p := &pageServer{send: send, read: read, same: map[Space]*table[bool]{}, conn: conn, in: bufio.NewReaderSize(conn, 16<<10), buf: buf[:]}
 	for {
 		end, err := p.step()
 		if err != nil {
@@ -64,7 +64,7 @@ func Serve(conn io.ReadWriter, send *Sender, read *Reader) error {
 }
 
 // step answers one command.
-func (p *PageServer) step() (end bool, err error) {
+func (p *pageServer) step() (end bool, err error) {
 	var b [psSize]byte
 	if _, err := io.ReadFull(p.in, b[:]); err != nil {
 		return false, err
@@ -81,7 +81,7 @@ func (p *PageServer) step() (end bool, err error) {
 		if cmd == psOpen {
 			return false, nil
 		}
-		return false, p.answer(space)
+		return false, p.replyParent(space)
 	case psParent:
 		_, err = p.conn.Write(make([]byte, 4)) // none
 		return false, err
@@ -100,7 +100,7 @@ func (p *PageServer) step() (end bool, err error) {
 }
 
 // replyParent tells CRIU whether it may omit pages that are not soft-dirty.
-func (p *PageServer) answer(space Space) error {
+func (p *pageServer) replyParent(space Space) error {
 	same, err := p.read.unwritten(space)
 	if err != nil {
 		return fmt.Errorf("failed to find the written pages: %w", err)
@@ -114,7 +114,7 @@ func (p *PageServer) answer(space Space) error {
 }
 
 // hole handles pages that CRIU has omitted. It reads those that may have changed since the rounds.
-func (p *PageServer) hole(space Space, first, n uint64) error {
+func (p *pageServer) hole(space Space, first, n uint64) error {
 	same := p.same[space]
 	if same == nil {
 		return fmt.Errorf("%w: criu omitted pages of space %#x", ErrProtocol, uint64(space))
@@ -138,7 +138,7 @@ func (p *PageServer) hole(space Space, first, n uint64) error {
 	return nil
 }
 
-func (p *PageServer) pages(space Space, addr, pages uint64, flags uint32) error {
+func (p *pageServer) pages(space Space, addr, pages uint64, flags uint32) error {
 	if flags == peParent && addr%PageSize == 0 {
 		return p.hole(space, addr/PageSize, pages)
 	}
@@ -158,7 +158,7 @@ func (p *PageServer) pages(space Space, addr, pages uint64, flags uint32) error 
 	return nil
 }
 
-func (p *PageServer) try(do func() error) {
+func (p *pageServer) try(do func() error) {
 	if p.failed == nil {
 		p.failed = do()
 	}

@@ -15,8 +15,8 @@ type Want struct {
 }
 
 const (
-	wantSize = 20
-	maxWant  = 64 // limits how long an urgent request waits behind another one
+	requestSize     = 20
+	maxRequestPages = 64 // limits how long an urgent request waits behind another one
 )
 
 func (w Want) Encode() []byte {
@@ -25,11 +25,11 @@ func (w Want) Encode() []byte {
 }
 
 func DecodeWant(b []byte) (Want, error) {
-	if len(b) < wantSize {
+	if len(b) < requestSize {
 		return Want{}, fmt.Errorf("%w: truncated page request", ErrProtocol)
 	}
 	w := Want{Space(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}
-	if !w.Space.valid() || w.N == 0 || w.N > maxWant || w.Page > maxPage {
+	if !w.Space.valid() || w.N == 0 || w.N > maxRequestPages || w.Page > maxPage {
 		return w, fmt.Errorf("%w: request for %d pages starting at page %#x", ErrProtocol, w.N, w.Page)
 	}
 	return w, nil
@@ -44,7 +44,7 @@ type Answerer struct {
 
 // NewPageSource returns a PageSource for the given processes. Send knows which pages the target already has.
 func NewAnswerer(send *Sender, pids []int) (*Answerer, error) {
-	a := &Answerer{send: send, pids: map[Space]int{}, buf: make([]byte, maxWant*PageSize)}
+	a := &Answerer{send: send, pids: map[Space]int{}, buf: make([]byte, maxRequestPages*PageSize)}
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
 		if err != nil && !gone(err) {
@@ -58,8 +58,8 @@ func NewAnswerer(send *Sender, pids []int) (*Answerer, error) {
 }
 
 // Reply returns the reply to a request: the request itself, followed by records for all of its pages.
-func (a *Answerer) Answer(question []byte) ([]byte, error) {
-	w, err := DecodeWant(question)
+func (a *Answerer) Reply(request []byte) ([]byte, error) {
+	w, err := DecodeWant(request)
 	if err != nil {
 		return nil, err
 	}

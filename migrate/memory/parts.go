@@ -26,7 +26,7 @@ func (s *Sender) SendParts() { s.parts = &parts{of: map[Space]*table[partHashes]
 // changed returns the mask of the parts that the target lacks. It returns 0 if the target needs the whole page or
 // nothing.
 func (p *parts) changed(s *Sender, r record, page []byte) (changed byte) {
-	if p == nil || r.what == recHave {
+	if p == nil || r.kind == recHave {
 		return 0
 	}
 	t := p.of[r.space]
@@ -36,7 +36,7 @@ func (p *parts) changed(s *Sender, r record, page []byte) (changed byte) {
 	}
 	before := t.get(r.page)
 	known := before != partHashes{}
-	if r.what != recData { // the stored hashes become stale
+	if r.kind != recData { // the stored hashes become stale
 		if known {
 			t.set(r.page, partHashes{})
 		}

@@ -17,7 +17,7 @@ type pass struct {
 	space Space // the current space
 	done  map[Space]bool
 	next  uint64 // lowest page number that may still arrive
-	file  *pages
+	file  *pagesFile
 	fresh fresh
 	list  []entry // last pass only: the pages of the space
 }
@@ -28,13 +28,13 @@ type fresh struct {
 	pages []uint64
 }
 
-func (p *pass) take(r record) error {
+func (p *pass) apply(r record) error {
 	if r.space != p.space {
 		if err := p.enter(r.space); err != nil {
 			return err
 		}
 	}
-	if r.what == recOpen {
+	if r.kind == recOpen {
 		return nil
 	}
 	if r.page < p.next {
@@ -47,7 +47,7 @@ func (p *pass) take(r record) error {
 		return err
 	}
 	for page := r.page; page < p.next; {
-		n, err := p.keep(r, page, data)
+		n, err := p.store(r, page, data)
 		if err != nil {
 			return err
 		}
@@ -61,7 +61,7 @@ func (p *pass) take(r record) error {
 // content returns the page contents of a record, or nil if it has none.
 func (p *pass) content(r record) ([]byte, error) {
 	data := p.buf[:int(r.n)*PageSize]
-	switch r.what {
+	switch r.kind {
 	case recData:
 		if _, err := io.ReadFull(p.in, data); err != nil {
 			return nil, fmt.Errorf("failed to receive memory: %w", err)
@@ -80,7 +80,7 @@ func (p *pass) content(r record) ([]byte, error) {
 // patch reads stored pages and applies their changed parts.
 func (p *pass) patch(r record, data []byte) error {
 	for i := range uint64(r.n) {
-		at, page := p.file.where.get(r.page+i), data[i*PageSize:(i+1)*PageSize]
+		at, page := p.file.slots.get(r.page+i), data[i*PageSize:(i+1)*PageSize]
 		if at == 0 {
 			return fmt.Errorf("%w: parts of page %#x of space %#x, which was never sent", ErrProtocol, r.page+i, uint64(r.space))
 		}
@@ -108,7 +108,7 @@ func (p *pass) copy(r record, data []byte) error {
 		return err
 	}
 	for i := range uint64(r.n) {
-		at := from.where.get(r.page + i)
+		at := from.slots.get(r.page + i)
 		if at == 0 {
 			return fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, r.page+i, uint64(r.from))
 		}
@@ -146,7 +146,7 @@ func (p *pass) leave() error {
 	}
 	f, list := p.file, p.list
 	if !p.last && len(p.fresh.pages) > 0 {
-		f.where.all(func(page uint64, at uint32) { list = append(list, entry{page: page, at: at - 1}) })
+		f.slots.all(func(page uint64, at uint32) { list = append(list, entry{page: page, at: at - 1}) })
 	}
 	if len(p.fresh.pages) > 0 || p.last {
 		if err := p.arrange(f, list); err != nil {
@@ -173,21 +173,21 @@ func (p *pass) close() error {
 }
 
 // store writes as many pages of r from page on as fit in one write, and returns their number.
-func (p *pass) keep(r record, page uint64, data []byte) (n int, err error) {
-	at := p.file.where.get(page)
+func (p *pass) store(r record, page uint64, data []byte) (n int, err error) {
+	at := p.file.slots.get(page)
 	rest := int(p.next - page)
 	if at == 0 {
 		n, err = p.add(r, page, rest, data)
 		return n, err
 	}
-	for n = 1; n < rest && p.file.where.get(page+uint64(n)) == at+uint32(n); {
+	for n = 1; n < rest && p.file.slots.get(page+uint64(n)) == at+uint32(n); {
 		n++
 	}
 	for i := range n {
-		p.note(r, entry{page: page + uint64(i), at: at - 1 + uint32(i)})
+		p.addToList(r, entry{page: page + uint64(i), at: at - 1 + uint32(i)})
 	}
 	switch {
-	case r.what == recHave:
+	case r.kind == recHave:
 		return n, nil
 	case data != nil:
 		return n, p.file.write(at-1, data[:n*PageSize])
@@ -201,7 +201,7 @@ func (p *pass) keep(r record, page uint64, data []byte) (n int, err error) {
 }
 
 // addToList lists a page for the pagemap, in the last pass only.
-func (p *pass) note(r record, e entry) {
+func (p *pass) addToList(r record, e entry) {
 	if p.last {
 		e.flags = r.flags | pePresent
 		p.list = append(p.list, e)
@@ -210,25 +210,25 @@ func (p *pass) note(r record, e entry) {
 
 // add stores new pages. It appends them if they come after all existing pages.
 func (p *pass) add(r record, page uint64, rest int, data []byte) (n int, err error) {
-	if r.what == recHave {
+	if r.kind == recHave {
 		return 0, fmt.Errorf("%w: page %#x of space %#x was never sent", ErrProtocol, page, uint64(r.space))
 	}
 	f := p.file
 	if f.end > 0 && page < f.last {
-		return 1, p.wait(r, page, data)
+		return 1, p.addFresh(r, page, data)
 	}
 	if f.since >= spareEvery {
-		f.end, f.since = f.end+spareRoom, 0
+		f.end, f.since = f.end+spareSlots, 0
 	}
-	if f.end > maxPlace-maxRun-spareRoom {
+	if f.end > maxSlot-maxRun-spareSlots {
 		return 0, fmt.Errorf("%w: a space has too many pages", ErrProtocol)
 	}
 	first := f.end
 	for n < rest { // all are new, because they come after the last page
-		if err := p.pay(f.where.set(page+uint64(n), f.end+1)); err != nil {
+		if err := p.chargePage(f.slots.set(page+uint64(n), f.end+1)); err != nil {
 			return n, err
 		}
-		p.note(r, entry{page: page + uint64(n), at: f.end})
+		p.addToList(r, entry{page: page + uint64(n), at: f.end})
 		f.last = page + uint64(n)
 		f.end, f.since, n = f.end+1, f.since+1, n+1
 	}
@@ -239,7 +239,7 @@ func (p *pass) add(r record, page uint64, rest int, data []byte) (n int, err err
 }
 
 // chargePage charges for a new page, and for a new table region if grown is set.
-func (p *pass) pay(grown bool) error {
+func (p *pass) chargePage(grown bool) error {
 	cost := int64(PageSize)
 	if grown {
 		cost += int64(unsafe.Sizeof([regionPages]uint32{}))
@@ -251,14 +251,14 @@ func (p *pass) pay(grown bool) error {
 const freshName = "fresh"
 
 // addFresh stores a new page that belongs between existing ones.
-func (p *pass) wait(r record, page uint64, data []byte) (err error) {
+func (p *pass) addFresh(r record, page uint64, data []byte) (err error) {
 	if p.fresh.file == nil {
 		if p.fresh.file, err = p.create(freshName); err != nil {
 			return err
 		}
 	}
 	at := uint32(len(p.fresh.pages))
-	if err := p.pay(at == 0 || p.fresh.pages[at-1]/regionPages != page/regionPages); err != nil {
+	if err := p.chargePage(at == 0 || p.fresh.pages[at-1]/regionPages != page/regionPages); err != nil {
 		return err
 	}
 	content := p.zeros[:]
@@ -266,6 +266,6 @@ func (p *pass) wait(r record, page uint64, data []byte) (err error) {
 		content = data[:PageSize]
 	}
 	p.fresh.pages = append(p.fresh.pages, page)
-	p.note(r, entry{page: page, at: at, fresh: true})
+	p.addToList(r, entry{page: page, at: at, fresh: true})
 	return writePages(p.fresh.file, at, content)
 }

@@ -20,14 +20,14 @@ import (
 // Reader reads the memory of running processes for one migration. With soft-dirty tracking, later rounds read only the
 // pages written since the first round started.
 type Reader struct {
-	marks bool
-	begun bool
-	seen  map[Space]*tracked
+	softDirty bool
+	started   bool
+	seen      map[Space]*tracked
 }
 
 // NewReader returns a new Reader. If track is set, it uses soft-dirty tracking where the kernel supports it.
 func NewReader(track bool) *Reader {
-	return &Reader{marks: track && marks(), seen: map[Space]*tracked{}}
+	return &Reader{softDirty: track && hasSoftDirty(), seen: map[Space]*tracked{}}
 }
 
 // Visit receives consecutive pages of a space. Data is valid until it returns.
@@ -36,16 +36,16 @@ type Visit func(space Space, first uint64, data []byte) error
 // Round reads the current memory of the processes, each space in ascending order. The result is not a consistent
 // snapshot, and pages that disappear during the round are skipped.
 func (r *Reader) Round(ctx context.Context, pids []int, visit Visit) error {
-	if r.marks && !r.begun {
-		r.begun = true
+	if r.softDirty && !r.started {
+		r.started = true
 		if err := r.begin(pids); err != nil {
 			return err
 		}
 	}
 	seen := map[Space]bool{}
 	shared := map[Space]map[uint64]source{}
-	buf := takeBuffer()
-	defer buf.giveBack()
+	buf := getBuffer()
+	defer buf.release()
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
 		if space := ProcessSpace(inside); err == nil && !seen[space] { // a PID may be reused during the round
@@ -104,7 +104,9 @@ func (r *Reader) readProcess(ctx context.Context, pid int, space Space, buf []by
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		wanted := func(page, entry uint64) bool { return own(r, entry) && (r.shared || p == nil || p.look(page, entry)) }
+		wanted := func(page, entry uint64) bool {
+			return own(r, entry) && (r.shared || p == nil || p.needsRead(page, entry))
+		}
 		err := runs(pagemap, r, wanted, func(first, n uint64) error {
 			if !r.shared {
 				return readRun(mem, first*PageSize, n, buf, func(addr uint64, data []byte) error {

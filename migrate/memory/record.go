@@ -9,21 +9,21 @@ import (
 
 // A pass is a sequence of records. Each has a header of headerSize bytes: kind, CRIU's flags, part mask, one unused
 // byte, page count, space, first page number, and the space to copy from. The pages of a space ascend within a pass.
-type what byte
+type recordKind byte
 
 const (
-	recOpen what = iota + 1 // last pass only: the space exists, even if it has no pages
-	recData                 // the pages follow
-	recZero                 // the pages are all zeros
-	recHave                 // last pass only: the pages are unchanged since a round
-	recCopy                 // the pages equal those with the same numbers in another space
-	recPart                 // the changed parts of the pages follow
+	recOpen recordKind = iota + 1 // last pass only: the space exists, even if it has no pages
+	recData                       // the pages follow
+	recZero                       // the pages are all zeros
+	recHave                       // last pass only: the pages are unchanged since a round
+	recCopy                       // the pages equal those with the same numbers in another space
+	recPart                       // the changed parts of the pages follow
 )
 
-const headSize = 32
+const headerSize = 32
 
 type record struct {
-	what  what
+	kind  recordKind
 	flags byte
 	n     uint32
 	space Space
@@ -32,9 +32,9 @@ type record struct {
 	parts byte  // for recPart: one bit for each part that follows
 }
 
-func (r record) encode() [headSize]byte {
-	var b [headSize]byte
-	b[0], b[1], b[2] = byte(r.what), r.flags, r.parts
+func (r record) encode() [headerSize]byte {
+	var b [headerSize]byte
+	b[0], b[1], b[2] = byte(r.kind), r.flags, r.parts
 	binary.BigEndian.PutUint32(b[4:], r.n)
 	binary.BigEndian.PutUint64(b[8:], uint64(r.space))
 	binary.BigEndian.PutUint64(b[16:], r.page)
@@ -44,14 +44,14 @@ func (r record) encode() [headSize]byte {
 
 // readRecord reads and validates a record header. It returns io.EOF at the end of the pass.
 func readRecord(in io.Reader) (record, error) {
-	var b [headSize]byte
+	var b [headerSize]byte
 	if _, err := io.ReadFull(in, b[:]); errors.Is(err, io.EOF) {
 		return record{}, io.EOF
 	} else if err != nil {
 		return record{}, fmt.Errorf("failed to receive memory: %w", err)
 	}
 	r := record{
-		what: what(b[0]), flags: b[1], parts: b[2], n: binary.BigEndian.Uint32(b[4:]),
+		kind: recordKind(b[0]), flags: b[1], parts: b[2], n: binary.BigEndian.Uint32(b[4:]),
 		space: Space(binary.BigEndian.Uint64(b[8:])), page: binary.BigEndian.Uint64(b[16:]), from: Space(binary.BigEndian.Uint64(b[24:])),
 	}
 	return r, r.check()
@@ -59,15 +59,15 @@ func readRecord(in io.Reader) (record, error) {
 
 func (r record) check() error {
 	switch {
-	case r.what < recOpen || r.what > recPart:
-		return fmt.Errorf("%w: record of kind %d", ErrProtocol, r.what)
+	case r.kind < recOpen || r.kind > recPart:
+		return fmt.Errorf("%w: record of kind %d", ErrProtocol, r.kind)
 	case !r.space.valid():
 		return fmt.Errorf("%w: invalid space %#x", ErrProtocol, uint64(r.space))
-	case r.what == recOpen:
+	case r.kind == recOpen:
 		return nil
 	case r.n == 0 || r.n > maxRun || r.page > maxPage || r.page+uint64(r.n) > maxPage:
 		return fmt.Errorf("%w: %d pages starting at page %#x", ErrProtocol, r.n, r.page)
-	case (r.what == recPart) != (r.parts != 0) || r.parts >= allParts:
+	case (r.kind == recPart) != (r.parts != 0) || r.parts >= allParts:
 		return fmt.Errorf("%w: invalid part mask %#x", ErrProtocol, r.parts)
 	case r.flags&^(peLazy|pePresent) != 0:
 		return fmt.Errorf("%w: pages with flags %#x", ErrProtocol, r.flags)

@@ -49,7 +49,7 @@ func (s *Sender) Stats() Stats { return s.stats }
 // Open tells the target in the last pass that a space exists.
 func (s *Sender) Open(space Space) error {
 	s.enter(space)
-	return s.write(record{what: recOpen, space: space}, nil)
+	return s.write(record{kind: recOpen, space: space}, nil)
 }
 
 // enter starts a space in the last pass. Of the previous space, the target then has only the pages that this pass
@@ -99,15 +99,15 @@ func (s *Sender) runs(t *table[xxh3.Uint128], parts *parts, space Space, first u
 	s.stats.Pages += n
 	var run record // consecutive pages that share one record
 	flush := func(end int) error {
-		if run.n == 0 || run.what == recHave && !s.last {
+		if run.n == 0 || run.kind == recHave && !s.last {
 			return nil
 		}
-		if run.what != recData && run.what != recPart {
+		if run.kind != recData && run.kind != recPart {
 			return s.write(run, nil)
 		}
 		s.stats.Sent += int(run.n)
 		pages := data[(end-int(run.n))*PageSize : end*PageSize]
-		if run.what == recPart {
+		if run.kind == recPart {
 			pages = parts.pick(pages, run.parts)
 		}
 		return s.write(run, pages)
@@ -116,12 +116,12 @@ func (s *Sender) runs(t *table[xxh3.Uint128], parts *parts, space Space, first u
 		r := record{flags: flags, n: 1, space: space, page: first + uint64(i)}
 		page := data[i*PageSize : (i+1)*PageSize]
 		h := s.hash(page)
-		r.what, r.from = s.judge(t, r, h)
+		r.kind, r.from = s.classify(t, r, h)
 		if r.parts = parts.changed(s, r, page); r.parts != 0 {
-			r.what = recPart
+			r.kind = recPart
 		}
 		note(r.page, h)
-		if run.n > 0 && run.what == r.what && run.from == r.from && run.parts == r.parts && run.n < maxRun {
+		if run.n > 0 && run.kind == r.kind && run.from == r.from && run.parts == r.parts && run.n < maxRun {
 			run.n++
 			continue
 		}
@@ -147,7 +147,7 @@ func (s *Sender) Same(space Space, first, n uint64) error {
 		s.now.pages.set(page, s.known[space].get(page))
 	}
 	for n > 0 {
-		run := record{what: recHave, n: uint32(min(n, maxRun)), space: space, page: first}
+		run := record{kind: recHave, n: uint32(min(n, maxRun)), space: space, page: first}
 		if err := s.write(run, nil); err != nil {
 			return err
 		}
@@ -158,7 +158,7 @@ func (s *Sender) Same(space Space, first, n uint64) error {
 
 // classify chooses the record kind for a page. It searches other spaces at the same address, because a newly forked
 // process has its parent's pages there.
-func (s *Sender) judge(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (what, Space) {
+func (s *Sender) classify(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (recordKind, Space) {
 	known := t.get(r.page)
 	switch {
 	case known == h:
@@ -171,7 +171,7 @@ func (s *Sender) judge(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (what, 
 	if twin := s.known[s.twin.of]; twin != nil && s.twin.of != r.space && twin.get(r.page) == h {
 		return recCopy, s.twin.of
 	}
-	if at := (place{r.space, r.page / regionPages}); at != s.twin.searched {
+	if at := (regionKey{r.space, r.page / regionPages}); at != s.twin.searched {
 		s.twin.searched, s.twin.misses = at, 0
 	}
 	if s.twin.misses < maxMisses {
@@ -189,15 +189,15 @@ func (s *Sender) judge(t *table[xxh3.Uint128], r record, h xxh3.Uint128) (what, 
 // twins remembers the space in which a duplicate page was last found.
 type twins struct {
 	of       Space
-	searched place // the region of the last full search
-	misses   int   // failed searches in that region
+	searched regionKey // the region of the last full search
+	misses   int       // failed searches in that region
 }
 
 // maxMisses limits the slow searches of all spaces per region. One is not enough, because the parent of a newly forked
 // process may have changed the first pages.
 const maxMisses = 8
 
-type place struct {
+type regionKey struct {
 	space  Space
 	region uint64
 }
@@ -210,6 +210,6 @@ func (s *Sender) write(r record, data []byte) error {
 	if _, err := s.w.Write(data); err != nil {
 		return fmt.Errorf("failed to send memory: %w", err)
 	}
-	s.stats.Bytes += int64(headSize + len(data))
+	s.stats.Bytes += int64(headerSize + len(data))
 	return nil
 }

@@ -26,9 +26,9 @@ type tracked struct {
 
 // Parts of an entry of /proc/PID/pagemap.
 const (
-	pmWritten = 1 << 55
-	pmNumber  = 1<<55 - 1 // frame number or swap location; zero without the privilege to see it
-	pmFrame   = pmNumber | pmPresent | pmSwapped
+	pmSoftDirty = 1 << 55
+	pmNumber    = 1<<55 - 1 // frame number or swap location; zero without the privilege to see it
+	pmFrame     = pmNumber | pmPresent | pmSwapped
 )
 
 // same reports whether a page is unchanged since it was read.
@@ -40,26 +40,26 @@ func (p *tracked) same(page, entry uint64) bool {
 	if was&pmFrame != entry&pmFrame || entry&pmNumber == 0 {
 		return false
 	}
-	if was&pmWritten != 0 && entry&pmWritten == 0 { // another process has cleared the bits
+	if was&pmSoftDirty != 0 && entry&pmSoftDirty == 0 { // another process has cleared the bits
 		p.read = nil
 		return false
 	}
-	return entry&pmWritten == 0
+	return entry&pmSoftDirty == 0
 }
 
 // needsRead reports whether a round must read a page, and records it as read.
-func (p *tracked) look(page, entry uint64) bool {
+func (p *tracked) needsRead(page, entry uint64) bool {
 	if p.same(page, entry) {
 		return false
 	}
 	if p.read != nil {
-		p.read.set(page, entry&(pmFrame|pmWritten))
+		p.read.set(page, entry&(pmFrame|pmSoftDirty))
 	}
 	return true
 }
 
 // hasSoftDirty tests whether the kernel supports soft-dirty tracking.
-func marks() bool {
+func hasSoftDirty() bool {
 	page, err := unix.Mmap(-1, 0, PageSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
 		return false
@@ -68,13 +68,13 @@ func marks() bool {
 	at := uint64(uintptr(unsafe.Pointer(&page[0]))) / PageSize
 	page[0] = 1
 	self := os.Getpid()
-	if clearMarks(self) != nil {
+	if clearSoftDirty(self) != nil {
 		return false
 	}
 	before, err := entryOf(self, at)
 	page[0] = 2
 	after, err2 := entryOf(self, at)
-	return err == nil && err2 == nil && before&pmWritten == 0 && after&pmWritten != 0
+	return err == nil && err2 == nil && before&pmSoftDirty == 0 && after&pmSoftDirty != 0
 }
 
 func entryOf(pid int, page uint64) (e uint64, err error) {
@@ -90,7 +90,7 @@ func entryOf(pid int, page uint64) (e uint64, err error) {
 	return e, err
 }
 
-func clearMarks(pid int) error {
+func clearSoftDirty(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("4"), 0)
 }
 
@@ -104,7 +104,7 @@ func (r *Reader) begin(pids []int) error {
 			continue
 		}
 		if err == nil {
-			err = clearMarks(pid)
+			err = clearSoftDirty(pid)
 		}
 		if err != nil && !gone(err) {
 			return fmt.Errorf("failed to track the writes of process %d: %w", pid, err)
@@ -131,7 +131,7 @@ func clearsItself(pid int) bool {
 
 // track returns the tracking state of a process, or nil without soft-dirty tracking.
 func (r *Reader) track(pid int, space Space) (*tracked, error) {
-	if !r.marks {
+	if !r.softDirty {
 		return nil, nil
 	}
 	started, err := startOf(pid)
@@ -161,7 +161,7 @@ func startOf(pid int) (uint64, error) {
 }
 
 // Tracks reports whether r uses soft-dirty tracking.
-func (r *Reader) Tracks() bool { return r != nil && r.marks }
+func (r *Reader) Tracks() bool { return r != nil && r.softDirty }
 
 // unwritten returns the pages of a frozen process that are unchanged since a round read them, or nil if that is
 // unknown.

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestMarksAndFramesDecide(t *testing.T) {
+func TestSoftDirtyAndFrame(t *testing.T) {
 	const frame, other = pmPresent | 7, pmPresent | 8
 	for name, tt := range map[string]struct {
 		was, is uint64
@@ -29,13 +29,13 @@ func TestMarksAndFramesDecide(t *testing.T) {
 		unknown bool
 	}{
 		"as it was read":            {frame, frame, true, false},
-		"written":                   {frame, frame | pmWritten, false, false},
-		"written before and since":  {frame | pmWritten, frame | pmWritten, false, false},
+		"written":                   {frame, frame | pmSoftDirty, false, false},
+		"written before and since":  {frame | pmSoftDirty, frame | pmSoftDirty, false, false},
 		"moved, as mremap does it":  {frame, other, false, false},
 		"swapped out":               {frame, pmSwapped | 7, false, false},
 		"never read":                {0, frame, false, false},
 		"we may not see the frame":  {pmPresent, pmPresent, false, false},
-		"somebody cleared the mark": {frame | pmWritten, frame, false, true},
+		"somebody cleared the mark": {frame | pmSoftDirty, frame, false, true},
 	} {
 		p := &tracked{read: newTable[uint64]()}
 		p.read.set(5, tt.was)
@@ -66,13 +66,13 @@ func poke(at uintptr, page int, v byte) {
 
 // CRIU may omit pages that were read and not written since. An omitted page that was never read, or is in another
 // frame, must be read then, even without read permission.
-func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
+func TestOmittedPagesAreCheckedByFrame(t *testing.T) {
 	const pages = 600
 	at := anonymous(0, pages)
 	for i := range pages {
 		poke(at, i, byte(i)|1)
 	}
-	must(t, clearMarks(os.Getpid()))
+	must(t, clearSoftDirty(os.Getpid()))
 	pid, first := os.Getpid(), uint64(at/PageSize)
 	inside, err := insidePID(pid)
 	must(t, err)
@@ -80,7 +80,7 @@ func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 	started, err := startOf(pid)
 	must(t, err)
 	p := &tracked{pid: pid, started: started, read: newTable[uint64]()}
-	r := &Reader{marks: true, begun: true, seen: map[Space]*tracked{space: p}}
+	r := &Reader{softDirty: true, started: true, seen: map[Space]*tracked{space: p}}
 	send, c := NewSender(), content{space: {}}
 	store, dir := newStore(t, free)
 	var wire bytes.Buffer
@@ -90,7 +90,7 @@ func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 		if i%7 != 0 {
 			e, err := entryOf(pid, first+uint64(i))
 			must(t, err)
-			p.look(first+uint64(i), e)
+			p.needsRead(first+uint64(i), e)
 			must(t, send.Pages(space, first+uint64(i), c[space][first+uint64(i)], 0))
 		}
 	}
@@ -102,10 +102,10 @@ func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 	for i := 100; i < 200; i++ {
 		poke(at, i, 250)
 	}
-	must(t, clearMarks(pid))
+	must(t, clearSoftDirty(pid))
 	hide(t, at+300*PageSize, 20)
 	send.Begin(&wire, true)
-	must(t, leaveOut(send, r, space, first, pages))
+	must(t, omitAll(send, r, space, first, pages))
 	if got := send.Stats(); got.Pages != pages || got.Sent > 100+pages/7+1 {
 		t.Errorf("the last pass: %+v", got)
 	}
@@ -114,20 +114,20 @@ func TestLeftOutPagesAreCheckedByFrame(t *testing.T) {
 }
 
 // omitAll plays a CRIU that omits all pages.
-func leaveOut(send *Sender, r *Reader, space Space, first uint64, pages int) error {
+func omitAll(send *Sender, r *Reader, space Space, first uint64, pages int) error {
 	theirs, ours := net.Pipe()
 	done := make(chan error, 1)
 	go func() {
 		defer theirs.Close()
-		parent, err := say(theirs, psOpen2, 0, 0, space)
+		parent, err := command(theirs, psOpen2, 0, 0, space)
 		if err == nil && !parent {
 			err = errors.New("omitting pages was not allowed")
 		}
 		if err == nil {
-			_, err = say(theirs, psAddFlags|peParent<<psFlagShift, uint64(pages), first*PageSize, space)
+			_, err = command(theirs, psAddFlags|peParent<<psFlagShift, uint64(pages), first*PageSize, space)
 		}
 		if err == nil {
-			_, err = say(theirs, psForceClose, 0, 0, 0)
+			_, err = command(theirs, psForceClose, 0, 0, 0)
 		}
 		done <- err
 	}()
@@ -137,7 +137,7 @@ func leaveOut(send *Sender, r *Reader, space Space, first uint64, pages int) err
 }
 
 // command sends one CRIU command and reads the reply.
-func say(conn net.Conn, cmd uint32, pages, addr uint64, space Space) (parent bool, err error) {
+func command(conn net.Conn, cmd uint32, pages, addr uint64, space Space) (parent bool, err error) {
 	var b [psSize]byte
 	binary.NativeEndian.PutUint32(b[:], cmd)
 	binary.NativeEndian.PutUint64(b[8:], pages)
@@ -148,9 +148,9 @@ func say(conn net.Conn, cmd uint32, pages, addr uint64, space Space) (parent boo
 	}
 	switch cmd {
 	case psOpen2:
-		answer := make([]byte, 1)
-		_, err = io.ReadFull(conn, answer)
-		return answer[0] != 0, err
+		reply := make([]byte, 1)
+		_, err = io.ReadFull(conn, reply)
+		return reply[0] != 0, err
 	case psForceClose:
 		var status int32
 		if err = binary.Read(conn, binary.NativeEndian, &status); err == nil && status != 0 {
@@ -171,18 +171,18 @@ func hide(t *testing.T, at uintptr, pages int) {
 // Processes keep writing, mapping, unmapping, remapping and forking during the rounds. After they are stopped, the
 // images must equal a full read.
 func TestTrackedRoundsAgreeWithReadingAll(t *testing.T) {
-	if !marks() {
+	if !hasSoftDirty() {
 		t.Skip("this kernel does not mark written pages")
 	}
 	for seed := range uint64(6) {
-		restless := startRestless(t, seed)
+		mut := startMutator(t, seed)
 		read, send := NewReader(true), NewSender()
 		store, dir := newStore(t, func(int64) error { return nil })
 		var all, last int
 		for i := range 4 {
 			var wire bytes.Buffer
 			send.Begin(&wire, false)
-			must(t, read.Round(t.Context(), restless.pids(t), func(space Space, first uint64, data []byte) error {
+			must(t, read.Round(t.Context(), mut.pids(t), func(space Space, first uint64, data []byte) error {
 				return send.Pages(space, first, data, 0)
 			}))
 			if last = send.Stats().Pages; i == 0 {
@@ -190,11 +190,11 @@ func TestTrackedRoundsAgreeWithReadingAll(t *testing.T) {
 			}
 			must(t, store.Receive(&wire, false))
 			if seed%3 == 1 && i == 2 {
-				must(t, clearMarks(restless.pids(t)[0])) // as another process might
+				must(t, clearSoftDirty(mut.pids(t)[0])) // as another process might
 			}
-			restless.goesOn(t)
+			mut.advance(t)
 		}
-		pids := restless.stop(t)
+		pids := mut.stop(t)
 		want := content{}
 		must(t, (&Reader{}).Round(t.Context(), pids, func(space Space, first uint64, data []byte) error {
 			if want[space] == nil {
@@ -236,7 +236,7 @@ func dumpMarked(pids []int, send *Sender, r *Reader) (left int, err error) {
 				return
 			}
 		}
-		_, err := say(theirs, psForceClose, 0, 0, 0)
+		_, err := command(theirs, psForceClose, 0, 0, 0)
 		done <- err
 	}()
 	err = Serve(ours, send, r)
@@ -250,7 +250,7 @@ func dumpProcess(conn net.Conn, pid int) (left int, err error) {
 		return 0, err
 	}
 	space := ProcessSpace(inside)
-	parent, err := say(conn, psOpen2, 0, 0, space)
+	parent, err := command(conn, psOpen2, 0, 0, space)
 	if err != nil {
 		return 0, err
 	}
@@ -269,13 +269,13 @@ func dumpProcess(conn net.Conn, pid int) (left int, err error) {
 			if reg.shared || !own(reg, e) {
 				return nil
 			}
-			if parent && e&pmWritten == 0 {
+			if parent && e&pmSoftDirty == 0 {
 				left++
-				_, err := say(conn, psAddFlags|peParent<<psFlagShift, 1, page*PageSize, space)
+				_, err := command(conn, psAddFlags|peParent<<psFlagShift, 1, page*PageSize, space)
 				return err
 			}
 			return readAll(pid, page, 1, buf, func(_ uint64, data []byte) error {
-				if _, err := say(conn, psAddFlags|pePresent<<psFlagShift, 1, page*PageSize, space); err != nil {
+				if _, err := command(conn, psAddFlags|pePresent<<psFlagShift, 1, page*PageSize, space); err != nil {
 					return err
 				}
 				_, err := conn.Write(data)
@@ -290,18 +290,18 @@ func dumpProcess(conn net.Conn, pid int) (left int, err error) {
 }
 
 // mutator is a process that keeps changing its memory, with its descendants.
-type restless struct {
+type mutator struct {
 	cmd  *exec.Cmd
 	file string // its first page counts the operations
 }
 
-const restlessSeed = "VZCLUSTER_TEST_RESTLESS"
+const mutatorSeed = "VZCLUSTER_TEST_RESTLESS"
 
-func startRestless(t *testing.T, seed uint64) *restless {
+func startMutator(t *testing.T, seed uint64) *mutator {
 	t.Helper()
-	r := &restless{cmd: exec.Command(os.Args[0], "-test.run=^TestMutatorProcess$"), file: filepath.Join(t.TempDir(), "count")}
+	r := &mutator{cmd: exec.Command(os.Args[0], "-test.run=^TestMutatorProcess$"), file: filepath.Join(t.TempDir(), "count")}
 	must(t, os.WriteFile(r.file, make([]byte, PageSize), 0o600))
-	r.cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s", restlessSeed, seed, r.file), "GODEBUG=asyncpreemptoff=1")
+	r.cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d %s", mutatorSeed, seed, r.file), "GODEBUG=asyncpreemptoff=1")
 	r.cmd.Stderr = os.Stderr
 	must(t, r.cmd.Start())
 	t.Cleanup(func() {
@@ -310,11 +310,11 @@ func startRestless(t *testing.T, seed uint64) *restless {
 		}
 		_ = r.cmd.Wait()
 	})
-	r.goesOn(t)
+	r.advance(t)
 	return r
 }
 
-func (r *restless) count(t *testing.T) uint64 {
+func (r *mutator) count(t *testing.T) uint64 {
 	t.Helper()
 	b, err := os.ReadFile(r.file)
 	must(t, err)
@@ -322,7 +322,7 @@ func (r *restless) count(t *testing.T) uint64 {
 }
 
 // advance waits for a few dozen more operations.
-func (r *restless) goesOn(t *testing.T) {
+func (r *mutator) advance(t *testing.T) {
 	t.Helper()
 	until(t, func(from uint64) bool { return r.count(t) > from+40 }, r.count(t))
 }
@@ -341,7 +341,7 @@ func until[T any](t *testing.T, met func(T) bool, v T) {
 }
 
 // pids returns the process and its descendants.
-func (r *restless) pids(t *testing.T) []int {
+func (r *mutator) pids(t *testing.T) []int {
 	t.Helper()
 	all := []int{r.cmd.Process.Pid}
 	for i := 0; i < len(all); i++ {
@@ -359,7 +359,7 @@ func (r *restless) pids(t *testing.T) []int {
 }
 
 // stop returns when all processes are stopped.
-func (r *restless) stop(t *testing.T) (pids []int) {
+func (r *mutator) stop(t *testing.T) (pids []int) {
 	t.Helper()
 	must(t, unix.Kill(r.cmd.Process.Pid, unix.SIGSTOP)) // it forks no more
 	stopped := func(pid int) bool {
@@ -388,7 +388,7 @@ func (r *restless) stop(t *testing.T) (pids []int) {
 func TestMutatorProcess(t *testing.T) {
 	var seed uint64
 	var file string
-	if _, err := fmt.Sscan(os.Getenv(restlessSeed), &seed, &file); err != nil {
+	if _, err := fmt.Sscan(os.Getenv(mutatorSeed), &seed, &file); err != nil {
 		t.Skip("only for the test above")
 	}
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
@@ -424,7 +424,7 @@ func TestMutatorProcess(t *testing.T) {
 		case 4:
 			if forks < 4 && n > 30 {
 				forks++
-				forkRestless(base, areas*pages, uint32(n))
+				forkMutator(base, areas*pages, uint32(n))
 			}
 		default:
 			for i := range r.IntN(20) {
@@ -438,7 +438,7 @@ func TestMutatorProcess(t *testing.T) {
 
 // forkMutator forks a process that writes forever. It uses only raw system calls, because the child has none of the Go
 // runtime's threads.
-func forkRestless(base uintptr, pages int, x uint32) {
+func forkMutator(base uintptr, pages int, x uint32) {
 	pid, _, _ := unix.RawSyscall6(unix.SYS_CLONE, uintptr(unix.SIGCHLD), 0, 0, 0, 0, 0)
 	if pid != 0 {
 		return

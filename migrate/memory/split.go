@@ -171,8 +171,8 @@ func writeKept(dir *os.Root, name string, from, number uint32, keep []run) (err 
 		return err
 	}
 	defer func() { err = errors.Join(err, list.close()) }()
-	buf, end := takeBuffer(), uint32(0)
-	defer buf.giveBack()
+	buf, end := getBuffer(), uint32(0)
+	defer buf.release()
 	for _, r := range keep {
 		list.add(r.page, uint64(r.n), r.flags)
 		for r.n > 0 {
@@ -234,11 +234,11 @@ func join(dir *os.Root) error {
 			return fmt.Errorf("failed to join the checkpoint: %w", err)
 		}
 	}
-	return filled(dir)
+	return markFilled(dir)
 }
 
 // markFilled records that the memory is complete.
-func filled(dir *os.Root) error {
+func markFilled(dir *os.Root) error {
 	if err := dir.Remove(unfilledName); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("failed to fill memory: %w", err)
 	}

@@ -13,16 +13,16 @@ import (
 type Store struct {
 	dir    *os.Root
 	charge func(bytes int64) error // called before disk space is used; an error stops the pass
-	files  map[Space]*pages
+	files  map[Space]*pagesFile
 	buf    *runBuffer // nil after the last pass
 	zeros  [PageSize]byte
 	stats  Stats
 }
 
 // pagesFile holds the pages of one space in ascending order.
-type pages struct {
+type pagesFile struct {
 	number uint32
-	where  *table[uint32] // page -> slot in the file, counted from one
+	slots  *table[uint32] // page -> slot in the file, counted from one
 	last   uint64         // highest page number, if there is a page
 	end    uint32         // slots up to and including the last used one
 	since  uint32         // pages since the last free slots
@@ -32,8 +32,8 @@ type pages struct {
 // A pages file has spareSlots free slots after about every spareEvery pages.
 const (
 	spareEvery = 256
-	spareRoom  = 4
-	maxPlace   = 1<<31 - 1
+	spareSlots = 4
+	maxSlot    = 1<<31 - 1
 )
 
 // Open returns a Store that writes into the images directory. It calls charge before it uses disk space.
@@ -42,7 +42,7 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to store memory: %w", err)
 	}
-	return &Store{dir: dir, charge: charge, files: map[Space]*pages{}, buf: takeBuffer()}, nil
+	return &Store{dir: dir, charge: charge, files: map[Space]*pagesFile{}, buf: getBuffer()}, nil
 }
 
 // Stats describes the most recent pass.
@@ -62,17 +62,17 @@ func (s *Store) Receive(in io.Reader, last bool) (err error) {
 			if err := p.leave(); err != nil || !last {
 				return err
 			}
-			s.buf.giveBack()
+			s.buf.release()
 			s.buf = nil
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		if (r.what == recOpen || r.what == recHave) && !last {
-			return fmt.Errorf("%w: record of kind %d in a round", ErrProtocol, r.what)
+		if (r.kind == recOpen || r.kind == recHave) && !last {
+			return fmt.Errorf("%w: record of kind %d in a round", ErrProtocol, r.kind)
 		}
-		if err := p.take(r); err != nil {
+		if err := p.apply(r); err != nil {
 			return err
 		}
 	}
@@ -82,10 +82,10 @@ func (s *Store) Receive(in io.Reader, last bool) (err error) {
 func (s *Store) Close() error { return s.dir.Close() }
 
 // open opens the file of a space, or creates it.
-func (s *Store) open(space Space) (*pages, error) {
+func (s *Store) open(space Space) (*pagesFile, error) {
 	f := s.files[space]
 	if f == nil {
-		f = &pages{number: uint32(len(s.files) + 1), where: newTable[uint32]()}
+		f = &pagesFile{number: uint32(len(s.files) + 1), slots: newTable[uint32]()}
 	}
 	if f.file != nil {
 		return f, nil
@@ -106,7 +106,7 @@ func (s *Store) create(name string) (*os.File, error) {
 	return f, nil
 }
 
-func (f *pages) close() error {
+func (f *pagesFile) close() error {
 	if f.file == nil {
 		return nil
 	}
@@ -116,18 +116,18 @@ func (f *pages) close() error {
 }
 
 // write writes consecutive pages. Slots count from zero.
-func (f *pages) write(place uint32, data []byte) error { return writePages(f.file, place, data) }
+func (f *pagesFile) write(slot uint32, data []byte) error { return writePages(f.file, slot, data) }
 
-func writePages(f *os.File, place uint32, data []byte) error {
-	if _, err := f.WriteAt(data, int64(place)*PageSize); err != nil {
+func writePages(f *os.File, slot uint32, data []byte) error {
+	if _, err := f.WriteAt(data, int64(slot)*PageSize); err != nil {
 		return fmt.Errorf("failed to store memory: %w", err)
 	}
 	return nil
 }
 
 // readPages reads consecutive pages. Pages beyond the end of the file are zero.
-func readPages(f *os.File, place uint32, data []byte) error {
-	n, err := f.ReadAt(data, int64(place)*PageSize)
+func readPages(f *os.File, slot uint32, data []byte) error {
+	n, err := f.ReadAt(data, int64(slot)*PageSize)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("failed to store memory: %w", err)
 	}

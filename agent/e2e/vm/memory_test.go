@@ -18,7 +18,7 @@ import (
 func TestWrittenPagesAreTracked(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
-	out := k.tests(shared.memory, "Tracked|LeftOut|Merge")
+	out := k.tests(shared.memory, "Tracked|Omitted|Merge")
 	if strings.Contains(out, "SKIP") || !strings.Contains(out, "--- PASS: TestTrackedRoundsAgreeWithReadingAll") {
 		t.Fatal(out)
 	}

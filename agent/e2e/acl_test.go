@@ -8,7 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile/tartest"
 )
 
-// hasCopy checks that a directory of a container has the same files, ACLs and holes as sample.
+// checkCopy checks that a directory of a container has the same files, ACLs and holes as sample.
 func (k *kit) hasCopy(name, dir, sample string) {
 	k.t.Helper()
 	out := filepath.Join(k.t.TempDir(), "out")
@@ -24,7 +24,7 @@ func TestTemplatesKeepACLsAndHoles(t *testing.T) {
 	tartest.Shell(t, root, nil, "mkdir bin; cp /bin/busybox bin/sh; ln bin/sh bin/sleep; cp -a "+sample+" sample")
 	k.vz("template", "import", name, root)
 	t.Cleanup(func() { _ = k.command(context.Background(), "host1", "template", "rm", name).Run() })
-	k.run(name, name, "--host", "host2") // it fetches the template from host1
+	k.run(name, name, "--host", "host2") // host2 fetches the template from host1
 	k.hasCopy(name, "/sample", sample)
 }
 

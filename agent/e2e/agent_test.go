@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// seeEachOther waits until each of these hosts answers as a member and knows that the others are up, also those whose agents were killed.
+// waitForMembers waits until each of the hosts answers and sees all hosts that are not parked as alive.
 func (k *kit) seeEachOther(hosts []string) {
 	k.t.Helper()
 	k.until("all hosts see each other", recovery, func() error {
@@ -38,7 +38,7 @@ func TestContainersOutliveTheAgent(t *testing.T) {
 	bb := k.runCounted("outlives2", "host2")
 	init, log := k.inits("host2", c.ID), k.vz("logs", "outlives")
 	if len(init) != 1 || log == "" {
-		t.Fatalf("before: PID 1 is %v, the log %q", init, log)
+		t.Fatalf("before the kill: PID 1 is %v, log is %q", init, log)
 	}
 	ends := map[string]func() error{
 		"kill -9":    func() error { return k.lab.Kill(t.Context(), "host2", false) },
@@ -54,31 +54,31 @@ func TestContainersOutliveTheAgent(t *testing.T) {
 		}
 		k.until("a new agent", recovery, func() error {
 			if pid, err := k.lab.AgentPID("host2"); err != nil || pid == 0 || pid == before {
-				return fmt.Errorf("it is %d (%v)", pid, err)
+				return fmt.Errorf("the agent's pid is %d (%v)", pid, err)
 			}
 			return nil
 		})
 		k.seeEachOther(k.lab.Hosts())
 		if now := k.inits("host2", c.ID); !slices.Equal(now, init) {
-			t.Errorf("after %s end PID 1 was %v and is %v", how, init, now)
+			t.Errorf("after %s exit of the agent, PID 1 changed from %v to %v", how, init, now)
 		}
 		if now := k.show("outlives"); now.State != cluster.Running || now.Restarted != 0 {
-			t.Errorf("after %s end it is %s, restarted %d times", how, now.State, now.Restarted)
+			t.Errorf("after %s exit of the agent, the container is %s and was restarted %d times", how, now.State, now.Restarted)
 		}
 		bb.client.goesOn()
 		if got := k.vz("logs", "outlives"); !strings.HasPrefix(got, log) {
-			t.Errorf("after %s end the boot log is %d bytes, not the %d from before", how, len(got), len(log))
+			t.Errorf("after %s exit of the agent, the boot log (%d bytes) does not start with the earlier %d bytes", how, len(got), len(log))
 		}
 		k.inside("outlives", "systemctl restart nginx")
 	}
 	bb.client.stop()
-	// It is really found again: it can be stopped, and moved.
+	// The new agent has adopted the containers: it can migrate and stop them.
 	k.migrate("outlives2")
 	k.vz("stop", "outlives")
 	k.noMore("host2", c.ID)
 }
 
-// noMore checks that no copy runs on a host.
+// checkNotRunning checks that no copy of a container runs on a host.
 func (k *kit) noMore(host string, id int) {
 	k.t.Helper()
 	if n := k.inits(host, id); len(n) != 0 {
@@ -115,10 +115,10 @@ func TestWhatIsWantedWhileTheAgentIsDown(t *testing.T) {
 	})
 }
 
-// moveLeadership has another host than this one lead.
+// moveLeadership makes sure that a host other than from is the leader.
 func (k *kit) moveLeadership(from string) {
 	k.t.Helper()
-	k.until("another host leads than "+from, 2*recovery, func() error {
+	k.until("the leader is not "+from, 2*recovery, func() error {
 		if k.leader() != from {
 			return nil
 		}
@@ -155,7 +155,7 @@ func TestLeaderIsKilled(t *testing.T) {
 		}
 	})
 	k.destroyAfter("orphan")
-	k.until("the others carry on", recovery, func() error {
+	k.until("the other hosts accept a create", recovery, func() error {
 		r := k.at(alive, nil, "run", "orphan", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", alive)
 		if r.code != 0 && !strings.Contains(r.stderr, "taken") {
 			return fmt.Errorf("%v", r)
@@ -165,7 +165,7 @@ func TestLeaderIsKilled(t *testing.T) {
 	if st := k.statusOf(alive); st.Leader == old || st.Leader == "" {
 		t.Errorf("the leader is %q, %s was killed", st.Leader, old)
 	}
-	on.client.goesOn() // the killed agent's containers run on
+	on.client.goesOn() // the containers of the killed agent keep running
 	if err := k.lab.Start(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}

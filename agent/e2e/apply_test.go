@@ -45,7 +45,8 @@ bootorder: 7
 labels: {tier: front}
 `
 
-// TestApply has a file make a container: it then has all that the file says, and what is exported of it is the same.
+// TestApply creates and changes a container from manifests. Afterwards diff must find no difference to the manifest or
+// to the container's export.
 func TestApply(t *testing.T) {
 	k := sharedLab(t)
 	k.template("busybox")

@@ -10,7 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// TestClassicTools drives a real container with the commands of OpenVZ, called by their names through links: create, start, exec, set, a live move, suspend.
+// TestClassicTools manages a real container with the OpenVZ commands, called through symbolic links: create, start,
+// exec, set, live migration and suspend.
 func TestClassicTools(t *testing.T) {
 	k := sharedLab(t)
 	k.template("busybox")

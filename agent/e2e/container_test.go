@@ -71,7 +71,7 @@ func TestRestartBeginsAnew(t *testing.T) {
 	}
 }
 
-// TestFeatures switches them on and off, and moves the container with them.
+// TestFeatures switches features on and off, and migrates the container with them.
 func TestFeatures(t *testing.T) {
 	k := sharedLab(t)
 	k.run("extra", "busybox")
@@ -102,7 +102,7 @@ func TestFeatures(t *testing.T) {
 	k.mountsOf("extra")
 }
 
-// scriptsOf has action scripts run around the life of a container, and one that keeps it from being started.
+// checkActionScripts checks that action scripts run at start and stop, and that a failing one prevents the start.
 func (k *kit) scriptsOf(name string) {
 	t, host := k.t, k.show(name).Host
 	t.Helper()
@@ -130,7 +130,7 @@ func (k *kit) scriptsOf(name string) {
 	}
 	script("premount", "echo not today; exit 3")
 	k.vz("migrate", name, "--offline")
-	k.until("it says why it was not started where it has come", recovery, func() error {
+	k.until("the container reports why it did not start on the target", recovery, func() error {
 		if c := k.show(name); c.State != cluster.Failed || !strings.Contains(c.Detail, "not today") {
 			return fmt.Errorf("it is %s: %s", c.State, c.Detail)
 		}
@@ -146,7 +146,8 @@ func (k *kit) scriptsOf(name string) {
 	k.vz("start", name)
 }
 
-// movesWithScripts has the scripts of a move run around a live one, none of the others, and one that keeps it where it is.
+// checkMigrationScripts checks that a live migration runs only the migration scripts, and that a failing premigrate
+// script prevents it.
 func (k *kit) movesWithScripts(name string, script func(when, text string, more ...string)) {
 	t, from := k.t, k.show(name).Host
 	t.Helper()
@@ -159,22 +160,22 @@ func (k *kit) movesWithScripts(name string, script func(when, text string, more 
 	script("postmigrate", "echo $VE_HOST $VE_ACTION > /run/came-$VE_NAME")
 	to := k.migrate(name).To
 	if got, _ := k.on(from, "cat /run/left-"+name+"; ls /run/of-"+name+" 2>/dev/null"); got != from+" premigrate" {
-		t.Errorf("on the host that it has left is %q", got)
+		t.Errorf("the source has %q", got)
 	}
-	k.until("the script runs where it has come", recovery, func() error {
+	k.until("the postmigrate script runs on the target", recovery, func() error {
 		if got, _ := k.on(to, "cat /run/came-"+name); got != to+" postmigrate" {
 			return errors.New(got)
 		}
 		return nil
 	})
 	if got := k.inside(name, traces); got != "" {
-		t.Errorf("a live move has run the scripts that leave %q", got)
+		t.Errorf("a live migration ran the scripts that create %q", got)
 	}
 	k.vz("script", "rm", name, "premigrate")
 	k.vz("script", "rm", name, "postmigrate")
 }
 
-// mountsOf looks at the files of a container and of its snapshot from its host, and leaves it to a start to clean up.
+// checkHostMounts reads the files of a container and of its snapshot from the host. A start must remove those mounts.
 func (k *kit) mountsOf(name string) {
 	t, host := k.t, k.show(name).Host
 	t.Helper()
@@ -186,13 +187,13 @@ func (k *kit) mountsOf(name string) {
 	old := strings.TrimSpace(k.vz("snapshot", "mount", name, "one"))
 	now := strings.TrimSpace(k.vz("mount", name))
 	if got, _ := k.on(host, "cat "+old+"/root/file "+now+"/root/file; stat -c %u "+now+"/root/file; echo three > "+now+"/root/file"); got != "one\ntwo\n0" {
-		t.Errorf("on its host are %q", got)
+		t.Errorf("the host reads %q", got)
 	}
 	if all := ask[[]api.Disk](k, "df", name); len(all) != 1 || all[0].Layer == 0 || all[0].Snapshots == 0 {
-		t.Errorf("it takes %+v", all)
+		t.Errorf("df reports %+v", all)
 	}
 	k.killAgent(host)
-	k.until("it starts, whoever leads now", recovery, func() error {
+	k.until("the container starts", recovery, func() error {
 		if r := k.try("start", name); r.code != 0 {
 			return errors.New(r.String())
 		}
@@ -216,9 +217,9 @@ func TestExec(t *testing.T) {
 		}
 	})
 	t.Run("stdin", func(t *testing.T) {
-		text := strings.Repeat("0123456789abcdef\n", 1<<16) // more than any buffer on the way
+		text := strings.Repeat("0123456789abcdef\n", 1<<16) // larger than any buffer on the way
 		if r := k.at("host2", strings.NewReader(text), "exec", "exec", "cat"); r.code != 0 || r.stdout != text {
-			t.Errorf("of %d bytes came back %d, exit code %d, %s", len(text), len(r.stdout), r.code, r.stderr)
+			t.Errorf("sent %d bytes and received %d, exit code %d, %s", len(text), len(r.stdout), r.code, r.stderr)
 		}
 	})
 	t.Run("terminal", func(t *testing.T) {
@@ -235,7 +236,7 @@ func TestExec(t *testing.T) {
 			t.Error(r)
 		}
 	})
-	t.Run("user and folder", func(t *testing.T) {
+	t.Run("user and directory", func(t *testing.T) {
 		k.inside("exec", "echo 'www:x:33:33::/tmp:/bin/sh' >> /etc/passwd; mkdir -p /srv")
 		if r := k.try("exec", "-u", "www", "exec", "sh", "-c", "id -u; pwd; echo $HOME"); r.stdout != "33\n/tmp\n/tmp\n" {
 			t.Error(r)
@@ -264,18 +265,18 @@ func TestExec(t *testing.T) {
 			t.Errorf("it ended with %v", err)
 		}
 	})
-	t.Run("script of this machine", func(t *testing.T) {
+	t.Run("local script", func(t *testing.T) {
 		r := k.at("host2", strings.NewReader("hostname; echo $1; exit 6\n"), "runscript", "exec", "-", "--quick")
 		if r.code != 6 || r.stdout != "exec\n--quick\n" {
 			t.Error(r)
 		}
 	})
-	t.Run("whose process", func(t *testing.T) {
+	t.Run("owner of a pid", func(t *testing.T) {
 		all := pidsOf(k.inits(c.Host, c.ID)[0])
 		r := k.at(c.Host, nil, "pid", all[len(all)-2], "-o", "json")
 		var w api.Which
 		if err := json.Unmarshal([]byte(r.stdout), &w); err != nil || w.Container != c.ID || w.Name != "exec" || w.Host != c.Host || w.Process.Inside != 1 {
-			t.Errorf("its init, %v, is of %v (%v)", all, r, err)
+			t.Errorf("pid lookup of init %v: %v (%v)", all, r, err)
 		}
 		k.isRefusal(k.at(c.Host, nil, "pid", "1"), 3, []string{"in no container"}, "pid 1")
 	})
@@ -290,7 +291,7 @@ func TestExec(t *testing.T) {
 	})
 }
 
-// limit reads a file of a container's cgroup on its host, by its v1 or its v2 name.
+// cgroupValue reads a file of a container's cgroup on its host, by its v1 or its v2 name.
 func (k *kit) limit(c api.Container, v1, v2 string) string {
 	k.t.Helper()
 	for _, dir := range k.cgroups(c.Host, c.ID) {
@@ -330,9 +331,9 @@ func TestLimitsAreInTheKernel(t *testing.T) {
 		t.Errorf("200 MB fitted into 80M: %v", r)
 	}
 	k.vz("set", "limits", "--net-out", "100K")
-	k.inside("limits", "for i in 1 2 3 4; do ping -s 60000 10.77.0.1 >/dev/null 2>&1 & done") // every second each
+	k.inside("limits", "for i in 1 2 3 4; do ping -s 60000 10.77.0.1 >/dev/null 2>&1 & done") // each pings once a second
 	for _, met := range []string{"a process was killed", "raise --net-out"} {
-		k.until("it is told: "+met, recovery, func() error {
+		k.until("an event reports: "+met, recovery, func() error {
 			if out := k.vz("events", "limits"); !strings.Contains(out, met) {
 				return fmt.Errorf("events are %q", out)
 			}
@@ -343,11 +344,11 @@ func TestLimitsAreInTheKernel(t *testing.T) {
 		t.Errorf("beancounters are %q", got)
 	}
 	if got := k.show("limits").State; got != cluster.Running {
-		t.Errorf("the container is %s after one of its processes wanted too much memory", got)
+		t.Errorf("the container is %s after one of its processes exceeded the memory limit", got)
 	}
 }
 
-// manyLimits changes one limit after the other of a running container, then all of them at once.
+// setManyLimits changes several limits of a running container, and checks that a refused change has no effect.
 func (k *kit) manyLimits(c api.Container) {
 	k.t.Helper()
 	for _, flags := range [][]string{
@@ -377,7 +378,7 @@ func (k *kit) hasManyLimits(c api.Container) {
 	}
 	ignored := strings.Contains(k.try("doctor").stdout, "ignores its soft limits")
 	if got := k.limit(c, "memory.soft_limit_in_bytes", "memory.high"); ignored != (got != fmt.Sprint(64<<20)) {
-		k.t.Errorf("soft limit on %s: %s; the doctor says that it is ignored: %t", c.Host, got, ignored)
+		k.t.Errorf("soft limit on %s: %s; doctor reports it as ignored: %t", c.Host, got, ignored)
 	}
 	if got := k.limit(c, "cpuset.cpus", "cpuset.cpus"); len(got) != 1 {
 		k.t.Errorf("CPUs on %s: %s", c.Host, got)

@@ -15,10 +15,10 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
-// port is where containers count.
+// port is the TCP port of the counter server in a container.
 const port = "9000"
 
-// serveCounter has a container count in memory and in a file that it holds open.
+// serveCounter starts a server that counts in memory and in a file that it holds open.
 func (k *kit) serveCounter(c api.Container) {
 	k.t.Helper()
 	k.serve(c, "serve :"+port+" /var/log/counter")
@@ -32,7 +32,7 @@ func (k *kit) serve(c api.Container, args string) {
 	k.listens(c, port)
 }
 
-// put copies a file of this machine into a container, as a program.
+// copyProgram copies a file of this machine into a container and makes it executable.
 func (k *kit) put(c api.Container, from, to string) {
 	k.t.Helper()
 	f, err := os.Open(from)
@@ -45,7 +45,7 @@ func (k *kit) put(c api.Container, from, to string) {
 	}
 }
 
-// listens waits until a TCP port of a container is open.
+// waitForPort waits until a TCP port of a container is open.
 func (k *kit) listens(c api.Container, port string) {
 	k.t.Helper()
 	k.until("port "+port+" listens", recovery, func() error {
@@ -56,7 +56,7 @@ func (k *kit) listens(c api.Container, port string) {
 	})
 }
 
-// report is what the counting client says, see testdata/traffic.
+// report is the output of the counting client; see testdata/traffic.
 type report struct {
 	First  int64   `json:"first"`
 	Last   int64   `json:"last"`
@@ -65,12 +65,12 @@ type report struct {
 	Closed bool    `json:"closed"`
 }
 
-// counter is a client on the outside that works until it is stopped.
+// counter is a client outside the cluster that sends requests until it is stopped.
 type counter struct {
 	k      *kit
 	stdin  *os.File
 	cancel func()
-	ended  chan struct{} // closed when the client has ended
+	ended  chan struct{} // closed when the client has exited
 
 	mu   sync.Mutex
 	last report
@@ -78,22 +78,22 @@ type counter struct {
 	code int
 }
 
-// count starts a client and returns when it counts.
+// count starts a client and waits for its first reply.
 func (k *kit) count(addr string) *counter { return k.countAtRest(addr, 0) }
 
-// countAtRest starts a client that rests before every question.
+// countEvery is like count, but the client sleeps before every request.
 func (k *kit) countAtRest(addr string, rest time.Duration) *counter {
 	k.t.Helper()
 	return k.client(shared.traffic, "count", addr, rest.String())
 }
 
-// startCount starts a counting client that somebody else ends.
+// startCount starts a counting client. The caller must stop it.
 func (k *kit) startCount(addr string, rest time.Duration) *counter {
 	k.t.Helper()
 	return k.startClient(shared.traffic, "count", addr, rest.String())
 }
 
-// client starts a client that reports as testdata/traffic does, and returns when something was done.
+// client starts a client that reports in the format of testdata/traffic, and waits for its first progress.
 func (k *kit) client(command ...string) *counter {
 	k.t.Helper()
 	c := k.startClient(command...)
@@ -104,7 +104,7 @@ func (k *kit) client(command ...string) *counter {
 
 func (k *kit) startClient(command ...string) *counter {
 	k.t.Helper()
-	in, stdin, err := os.Pipe() // no io.Pipe: whoever reads that for the client does not see it end
+	in, stdin, err := os.Pipe() // not io.Pipe: the goroutine that copies from it would not notice that the client has exited
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -146,18 +146,18 @@ func (c *counter) now() report {
 	return c.last
 }
 
-// goesOn waits until the client counts further than now.
+// waitForProgress waits until the client has counted further.
 func (c *counter) goesOn() {
 	c.k.t.Helper()
 	from := c.now().Last
-	c.k.until("the connection goes on", recovery, func() error {
+	c.k.until("the client makes progress", recovery, func() error {
 		select {
 		case <-c.ended:
-			c.k.t.Fatalf("the client has ended with code %d after %d: %s", c.code, c.now().Last, c.errs.String())
+			c.k.t.Fatalf("the client exited with code %d after value %d: %s", c.code, c.now().Last, c.errs.String())
 		default:
 		}
 		if now := c.now().Last; now <= from {
-			return fmt.Errorf("it stands at %d", now)
+			return fmt.Errorf("the counter is still at %d", now)
 		}
 		return nil
 	})
@@ -173,25 +173,25 @@ func (c *counter) broken() bool {
 	}
 }
 
-// abandon ends a client whose server has gone.
+// abandon kills a client whose server is gone.
 func (c *counter) abandon() {
 	c.stdin.Close()
 	c.cancel()
 	<-c.ended
 }
 
-// stop ends the client, which has seen every value exactly once, and returns what it saw.
+// stop stops the client, checks that it saw every value exactly once, and returns its report.
 func (c *counter) stop() report {
 	c.k.t.Helper()
 	c.stdin.Close()
 	select {
 	case <-c.ended:
 	case <-time.After(recovery):
-		c.k.t.Fatal("the client does not end")
+		c.k.t.Fatal("the client does not exit")
 	}
 	r := c.now()
 	if c.code != 0 || !r.Closed || r.Last-r.First+1 != r.Sent {
-		c.k.t.Fatalf("the client has ended with code %d and %+v: %s", c.code, r, c.errs.String())
+		c.k.t.Fatalf("the client exited with code %d and report %+v: %s", c.code, r, c.errs.String())
 	}
 	return r
 }

@@ -16,24 +16,24 @@ import (
 	"time"
 )
 
-// campaign plays many cases in labs of its own, in an order that the seed decides. An ordinary test run plays a sample;
-// with VZCLUSTER_CRASH=all everything is played, as far as the time allows, VZCLUSTER_CRASH_LABS side by side.
+// campaign runs many fault cases in its own labs, in an order that depends on the seed. An ordinary test run takes a
+// sample. With VZCLUSTER_CRASH=all, all cases run as far as time allows, in VZCLUSTER_CRASH_LABS concurrent labs.
 type campaign[T fmt.Stringer] struct {
 	name   string
-	rounds int     // how often each case is played
-	sample int     // how many cases an ordinary test run plays
-	share  float64 // of the time for all campaigns; what others leave is for the last one
+	rounds int     // how often each case runs
+	sample int     // number of cases in an ordinary test run
+	share  float64 // fraction of the time for all campaigns; the last campaign gets the rest
 	lab    func(t *testing.T, name string) *crashLab
 	play   func(c *crashLab, what T) (outcome string)
 }
 
-// failed is the outcome of a case that found a fault.
+// failed is the outcome of a case that found a bug.
 const failed = "failed"
 
-// wholeCampaign says whether all cases are wanted.
+// fullCampaign reports whether all cases are requested.
 func wholeCampaign() bool { return os.Getenv("VZCLUSTER_CRASH") == "all" }
 
-// run plays and returns how often there was each outcome.
+// run runs the cases and returns how often each outcome occurred.
 func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	t.Helper()
 	skipUnlessAble(t)
@@ -72,7 +72,7 @@ func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 		for n := range labs {
 			t.Run(fmt.Sprint(n), func(t *testing.T) {
 				t.Parallel()
-				for again := range mostLabs { // a lab that a failure has left in disorder is replaced
+				for again := range mostLabs { // replace a lab that a failure has left broken
 					if _, _, more := next(false); more {
 						t.Run("", func(t *testing.T) { work(t, fmt.Sprintf("%s%d%d", g.name, n, again)) })
 					}
@@ -83,16 +83,16 @@ func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	if len(turns) > 0 {
 		shared.mu.Lock()
 		defer shared.mu.Unlock()
-		shared.left = append(shared.left, fmt.Sprintf("%s: %d of %d cases were not played; %s", g.name, len(turns), all, b.goOn()))
+		shared.left = append(shared.left, fmt.Sprintf("%s: %d of %d cases did not run; %s", g.name, len(turns), all, b.goOn()))
 	}
 	t.Logf("%s: %v", g.name, b.outcomes)
 	return b.outcomes
 }
 
-// mostLabs is how many labs may be spoilt.
+// maxLabs limits how often a broken lab is replaced.
 const mostLabs = 8
 
-// turn is a case in one of the rounds.
+// caseRun is one case in one round.
 type turn[T fmt.Stringer] struct {
 	round int
 	what  T
@@ -100,8 +100,8 @@ type turn[T fmt.Stringer] struct {
 
 func (t turn[T]) String() string { return fmt.Sprintf("%d\t%s", t.round, t.what) }
 
-// turns lists what is to be played and was not yet. The order does not depend on which other cases there are, so that
-// what a seed has played can be gone on with even if a rare point was not met this time.
+// pendingRuns lists the cases that have not passed yet. A case's position does not depend on the other cases, so a run
+// with the same seed can be resumed even if a rare failpoint was not reached this time.
 func (g campaign[T]) turns(b *book, cases []T) (all []turn[T]) {
 	only := os.Getenv("VZCLUSTER_CRASH_ONLY")
 	for _, what := range cases {
@@ -126,7 +126,7 @@ func (g campaign[T]) turns(b *book, cases []T) (all []turn[T]) {
 	return all
 }
 
-// turn plays one case.
+// runOne runs one case and records its outcome.
 func (g campaign[T]) turn(c *crashLab, b *book, what turn[T], name string) {
 	from, outcome := time.Now(), failed
 	c.during(func() { outcome = g.play(c, what.what) })
@@ -139,16 +139,16 @@ func (g campaign[T]) turn(c *crashLab, b *book, what turn[T], name string) {
 	}
 }
 
-// book keeps what was played with a seed, so that a run that was interrupted can be gone on with.
+// progressLog records the cases that ran with a seed, so that an interrupted run can be resumed.
 type book struct {
 	seed     uint64
-	file     string // empty: nothing is kept
+	file     string // empty: nothing is stored
 	mu       sync.Mutex
-	played   map[string]bool // what ended well
+	played   map[string]bool // cases that passed
 	outcomes map[string]int
 }
 
-// newBook opens VZCLUSTER_CRASH_DIR/<seed>-<name>.
+// newProgressLog opens VZCLUSTER_CRASH_DIR/<seed>-<name>.
 func newBook(t *testing.T, name string) *book {
 	t.Helper()
 	b := &book{seed: seedOf(t), played: map[string]bool{}, outcomes: map[string]int{}}
@@ -173,12 +173,12 @@ func newBook(t *testing.T, name string) *book {
 	return b
 }
 
-// goOn says how what is left can be played.
+// resumeHint explains how to run the remaining cases.
 func (b *book) goOn() string {
 	if b.file == "" {
-		return "what was played is noted only with VZCLUSTER_CRASH_DIR, so that the next run begins anew"
+		return "progress is recorded only with VZCLUSTER_CRASH_DIR, so the next run starts over"
 	}
-	return fmt.Sprintf("'VZCLUSTER_E2E_SEED=%d make test-crash' goes on with them", b.seed)
+	return fmt.Sprintf("'VZCLUSTER_E2E_SEED=%d make test-crash' runs them", b.seed)
 }
 
 func (b *book) note(t *testing.T, what, outcome string, seconds float64) {

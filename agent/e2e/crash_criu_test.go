@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// work is a program at work for a move: it begins right behind a point.
+// programRun is a run of CRIU or runc during a migration. It starts right after a failpoint.
 type work struct {
 	program string
 	begins  harm
@@ -23,7 +23,8 @@ type work struct {
 	name    string
 }
 
-// works are the programs that can be killed. What follows is a failure where that spares a whole move.
+// programRuns lists the programs that can be killed. Where possible, a later failpoint aborts the migration to save
+// time.
 func works() map[string]work {
 	offline := scene{name: "offline", mode: cluster.ModeOffline}
 	lost := scenes()[len(scenes())-1]
@@ -40,7 +41,7 @@ func works() map[string]work {
 	}
 }
 
-// stroke is a kill, or a stall, of a program when it has done a part of its work.
+// timedKill kills or stalls a program after it has done a fraction of its work.
 type stroke struct {
 	work
 	part  float64
@@ -55,7 +56,7 @@ func (s stroke) String() string {
 	return fmt.Sprintf("%s, %s at %.1f %%", s.name, how, 100*s.part)
 }
 
-// hit does it to a process.
+// signal kills or stalls a process.
 func (s stroke) hit(pid int) error {
 	p, err := os.FindProcess(pid)
 	if err != nil {
@@ -68,7 +69,7 @@ func (s stroke) hit(pid int) error {
 	return p.Signal(unix.SIGSTOP)
 }
 
-// strokes spreads kills evenly over a program's work.
+// timedKills spreads n kills evenly over a program's run time.
 func strokes(w work, n int) (all []stroke) {
 	for i := range n {
 		all = append(all, stroke{work: w, part: (float64(i) + 0.5) / float64(n)})
@@ -76,13 +77,13 @@ func strokes(w work, n int) (all []stroke) {
 	return all
 }
 
-// TestCriuIsKilledWhileItDumps kills a dumping CRIU again and again, all over its work: the container goes on where it was, its
-// connection unharmed or not, or is restarted from its disk and says so; never two, never none.
+// TestCRIUIsKilledDuringDump kills CRIU at many moments of a dump. The container must resume on the source, with or
+// without its connection, or be restarted from disk and report that. Exactly one copy runs.
 func TestCriuIsKilledWhileItDumps(t *testing.T) {
 	killAtWork(t, "dump", 5, strokes(works()["dump"], number(t, "VZCLUSTER_CRASH_KILLS", 200)))
 }
 
-// TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc, and has each of them stand still for a while.
+// TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc. It also stalls each program for a while.
 func TestProgramsAreKilledAtWork(t *testing.T) {
 	var all []stroke
 	for _, name := range []string{"restore", "create", "start", "create again", "start again"} {
@@ -105,10 +106,10 @@ func killAtWork(t *testing.T, name string, sample int, all []stroke) {
 	}.run(t, all)
 }
 
-// mostTries is how many moves may pass before a kill meets its program at work.
+// maxTries limits the migrations that may pass before a kill hits its program.
 const mostTries = 20
 
-// strike kills a program at work. How long the work takes is learnt from those that came too late.
+// killProgram kills a program while it works. Attempts that come too late refine the estimate of its run time.
 func (c *crashLab) strike(s stroke) (outcome string) {
 	c.t.Helper()
 	for range mostTries {
@@ -117,7 +118,7 @@ func (c *crashLab) strike(s stroke) (outcome string) {
 			return outcome
 		}
 	}
-	c.t.Fatalf("%s: in %d moves there was none at work at that time", s, mostTries)
+	c.t.Fatalf("%s: the program was not running at that moment in any of %d migrations", s, mostTries)
 	return ""
 }
 
@@ -144,12 +145,12 @@ func (c *crashLab) strikeOnce(s stroke) (killed int, outcome string) {
 	return killed, c.settles(s.String(), aftermath)
 }
 
-// atWork is how long a program may take to begin.
+// programStartTimeout is how long a program may take to start.
 const atWork = 2 * time.Second
 
-// killAt waits until a host's program is at work, and until it must have done its part, and kills it.
+// killAt waits until a host's program runs and has done its fraction of the work, and then kills it.
 func (c *crashLab) killAt(host string, s stroke) (killed int) {
-	usual, known := c.usual[s.name] // the first is only watched
+	usual, known := c.usual[s.name] // the first run is only measured
 	var begun time.Time
 	for waited := time.Now(); begun.IsZero() || time.Since(begun) < c.within; time.Sleep(time.Millisecond) {
 		pids := c.working(host, s.program, s.begins.role == "source")
@@ -160,7 +161,7 @@ func (c *crashLab) killAt(host string, s stroke) (killed int) {
 			}
 			continue
 		case len(pids) == 0:
-			if c.usual[s.name] = time.Since(begun); known { // a little less in any case, or the last moments are never met
+			if c.usual[s.name] = time.Since(begun); known { // always shorten the estimate, or kills near the end never hit
 				c.usual[s.name] = min((2*usual+time.Since(begun))/3, usual*19/20)
 			}
 			return 0
@@ -179,8 +180,8 @@ func (c *crashLab) killAt(host string, s stroke) (killed int) {
 	return 0
 }
 
-// working returns the pids of a host's programs of a name, as seen from here; titled: only of a CRIU that has changed its
-// title, as it does when it begins to dump.
+// programPIDs returns the pids of a host's processes with that name, as seen from the test. With titled, it returns
+// only CRIU processes that have changed their title, which CRIU does when it starts to dump.
 func (k *kit) working(host, program string, titled bool) (pids []int) {
 	k.t.Helper()
 	init := k.init1(host)
@@ -195,7 +196,7 @@ func (k *kit) working(host, program string, titled bool) (pids []int) {
 		}
 		line, err := os.ReadFile(filepath.Join(dir, "cmdline"))
 		if in, _ := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || in != space {
-			continue // another host's
+			continue // belongs to another host
 		}
 		if program == "criu" && titled && !strings.HasPrefix(string(line), "criu: ") {
 			continue
@@ -207,7 +208,7 @@ func (k *kit) working(host, program string, titled bool) (pids []int) {
 	return pids
 }
 
-// processes returns the pids of what runs on a host outside of its containers.
+// processes returns the pids of a host's processes outside of its containers.
 func (k *kit) processes(host string) []string {
 	k.t.Helper()
 	for _, pattern := range []string{"/sys/fs/cgroup/pids/vzlab-%s/%s/cgroup.procs", "/sys/fs/cgroup/vzlab-%s/%s/cgroup.procs"} {

@@ -20,22 +20,22 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// crashLab is a lab whose agents can be told to do harm, and one container that is moved in it again and again.
+// crashLab is a lab whose agents have failpoints, with one container that migrates repeatedly.
 type crashLab struct {
 	*kit
 	id        int
 	name      string
 	addr      string
-	hosts     []string // that it is moved between; empty: all
+	hosts     []string // hosts that the container migrates between; empty: all
 	client    *counter
 	witness   *witness
 	clients   map[string]*client.Client
-	within    time.Duration            // all must be well again; recovery, unless a slow machine is given longer
-	restarted int                      // as of the last case
-	usual     map[string]time.Duration // how long a program works, see strike
+	within    time.Duration            // time allowed for recovery; recoveryTimeout unless VZCLUSTER_CRASH_WITHIN is set
+	restarted int                      // restart count after the last case
+	usual     map[string]time.Duration // estimated run time of each program; see killProgram
 }
 
-// rest is the pause between two questions of the client: it counts, it does not measure.
+// requestInterval is the time between two requests of the client. The client checks values, not latency.
 const rest = 5 * time.Millisecond
 
 func newCrashLab(t *testing.T, name string, hosts int) *crashLab {
@@ -43,7 +43,7 @@ func newCrashLab(t *testing.T, name string, hosts int) *crashLab {
 	return newCrashLabOf(t, name, hosts, "busybox")
 }
 
-// newCrashLabOf makes one whose container is of a template.
+// newCrashLabOf is like newCrashLab, with a container of the given template.
 func newCrashLabOf(t *testing.T, name string, hosts int, template string, options ...func(*lab.Options)) *crashLab {
 	t.Helper()
 	skipUnlessAble(t)
@@ -70,9 +70,9 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 	c.vz("volume", "create", "answers", "--size", "16M")
 	ct := c.run(c.name, template, "--volume", "answers:/srv", "--disk", "100M")
 	c.id, c.addr = ct.ID, address(ct)+":"+port
-	c.inside(c.name, "ln -s /srv/counter /var/log/counter") // so that harm to a volume is seen as well as harm to the layer
+	c.inside(c.name, "ln -s /srv/counter /var/log/counter") // so that damage to the volume shows, as well as damage to the layer
 	c.serve(ct, "witness :"+port+" /var/log")
-	if template == debian { // after a restart from disk it goes on by itself
+	if template == debian { // start the server again after a restart from disk
 		c.inside(c.name, `printf '[Service]\nExecStart=/bin/traffic witness :`+port+` /var/log\n[Install]\nWantedBy=multi-user.target\n' > /etc/systemd/system/traffic.service; systemctl enable -q traffic`)
 	} else {
 		c.inside(c.name, `printf '#!/bin/sh\n/bin/traffic witness :`+port+` /var/log </dev/null >/dev/null 2>&1 &\n' > /etc/rc`)
@@ -84,7 +84,7 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 	return c
 }
 
-// during runs one case as a test of its own, so that the next ones are played even if it fails.
+// subtest runs one case as a subtest, so that the next cases run even if it fails.
 func (c *crashLab) during(do func()) {
 	outer := c.kit
 	outer.t.Run("", func(t *testing.T) {
@@ -96,10 +96,10 @@ func (c *crashLab) during(do func()) {
 	c.kit, c.client.k = outer, outer
 }
 
-// patience is how long one question to an agent may take in a crash test.
+// requestTimeout limits one request to an agent in a crash test.
 const patience = 4 * time.Second
 
-// container asks any agent that answers.
+// container returns the container from the first agent that answers.
 func (c *crashLab) container() (ct api.Container, err error) {
 	for _, h := range c.lab.Hosts() {
 		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
@@ -112,7 +112,7 @@ func (c *crashLab) container() (ct api.Container, err error) {
 	return ct, err
 }
 
-// harm is what is done to one host at one point.
+// injection is a fault that is injected into one host at one failpoint.
 type harm struct {
 	role    string // source, target or leader
 	point   string
@@ -128,13 +128,13 @@ func (h harm) String() string {
 	return fmt.Sprintf("%s %s %s", h.role, at, h.action)
 }
 
-// cast says which host plays which role in a move.
+// roles maps each role in a migration to its host.
 type cast map[string]string
 
 func (c *crashLab) cast() cast {
 	c.t.Helper()
 	var ct api.Container
-	c.until("its record", c.within, func() (err error) { ct, err = c.container(); return err })
+	c.until("an agent returns the container", c.within, func() (err error) { ct, err = c.container(); return err })
 	hosts := c.hosts
 	if len(hosts) == 0 {
 		hosts = c.lab.Hosts()
@@ -144,7 +144,7 @@ func (c *crashLab) cast() cast {
 	return cast{"source": ct.Host, "target": hosts[to], "leader": c.leaderNow()}
 }
 
-// leaderNow waits for a leader that all agents agree on.
+// agreedLeader waits for a leader that all agents agree on.
 func (c *crashLab) leaderNow() (name string) {
 	c.t.Helper()
 	c.until("all agents agree on a leader", c.within, func() error {
@@ -177,13 +177,13 @@ func (c *crashLab) arm(who cast, h harm) {
 	}
 }
 
-// reached says whether a harm was done, or in the case of hold, is being waited with.
+// reached reports whether a fault was injected or, for fault.Hold, whether the host is waiting at the failpoint.
 func (c *crashLab) reached(who cast, h harm) bool {
 	_, err := os.Stat(c.file(who, h) + fault.Reached)
 	return err == nil
 }
 
-// letGo has a host wait at a point no longer, now or when it comes there.
+// release lets a host pass a failpoint, whether or not it is already waiting there.
 func (c *crashLab) letGo(who cast, h harm) {
 	c.t.Helper()
 	for _, f := range []string{c.file(who, h), c.file(who, h) + fault.Reached} {
@@ -204,7 +204,8 @@ func (c *crashLab) disarm() {
 	}
 }
 
-// move begins a move and returns its operation; it may not have begun, or not be known, if the leader was harmed.
+// startMigration starts a migration and returns its operation. It returns "" if the request failed, as it may after a
+// fault in the leader.
 func (c *crashLab) move(who cast, mode string) string {
 	asked := c.clients[c.other(who["source"], who["target"])]
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
@@ -216,7 +217,7 @@ func (c *crashLab) move(who cast, mode string) string {
 	return op.ID
 }
 
-// ended says whether an operation has ended, as far as an agent knows.
+// operationDone reports whether an agent knows that an operation has finished.
 func (c *crashLab) ended(who cast, op string) bool {
 	if op == "" {
 		return true
@@ -227,18 +228,19 @@ func (c *crashLab) ended(who cast, op string) bool {
 	return err == nil && o.Final()
 }
 
-// settles waits for the one outcome that a fault may have, and says what it cost.
+// waitForOutcome waits until exactly one copy runs and nothing is left over. It returns whether the container
+// continued, lost its connection or was restarted.
 func (c *crashLab) settles(what string, calm time.Duration) (outcome string) {
 	c.t.Helper()
-	var since time.Time // all is well
+	var since time.Time // healthy since then
 	var from int64
 	var ct api.Container
 	c.until(what+": exactly one copy", c.within, func() (err error) {
 		ct, err = c.settled()
 		return err
 	})
-	// A client that met silence tries again less and less often, so its next try may come as late again.
-	c.until(what+": the copy goes on", 3*c.within, func() (err error) {
+	// After a downtime the client's TCP backs off, so its next retransmission may take as long again.
+	c.until(what+": the copy makes progress", 3*c.within, func() (err error) {
 		if ct, err = c.settled(); err != nil {
 			since = time.Time{}
 			return err
@@ -250,7 +252,7 @@ func (c *crashLab) settles(what string, calm time.Duration) (outcome string) {
 		case ct.Restarted > c.restarted || c.client.broken():
 			return nil
 		case time.Since(since) < calm || now <= from:
-			return fmt.Errorf("it has been well for %s, the counter went from %d to %d", time.Since(since), from, now)
+			return fmt.Errorf("healthy for %s; the counter went from %d to %d", time.Since(since), from, now)
 		}
 		return nil
 	})
@@ -260,13 +262,13 @@ func (c *crashLab) settles(what string, calm time.Duration) (outcome string) {
 	return c.newClient(what, ct)
 }
 
-// newClient follows a container whose connection was lost: what was answered before must not be answered again, and
-// nothing may be missing but the answer that was on its way.
+// reconnect opens a new connection after the old one was lost. No value may repeat, and only the reply that was in
+// flight may be missing.
 func (c *crashLab) newClient(what string, ct api.Container) string {
 	c.t.Helper()
 	c.client.abandon()
 	last := c.client.now().Last
-	c.until(what+": a new connection", c.within, func() error { // after a restart it takes a moment until it listens
+	c.until(what+": a new connection", c.within, func() error { // after a restart the server needs a moment to listen
 		if c.client.broken() {
 			c.client = c.startCount(c.addr, rest)
 		}
@@ -285,7 +287,7 @@ func (c *crashLab) newClient(what string, ct api.Container) string {
 	return "connection lost"
 }
 
-// settled says what is not as it must be.
+// checkSettled returns an error unless the container and all hosts are in a clean state.
 func (c *crashLab) settled() (api.Container, error) {
 	ct, err := c.container()
 	if err != nil {
@@ -301,7 +303,7 @@ func (c *crashLab) settled() (api.Container, error) {
 		return ct, fmt.Errorf("it belongs to %s and runs on %v", ct.Host, copies)
 	}
 	if host, generation := c.witness.latest(); host != ct.Host || generation != ct.Generation {
-		return ct, fmt.Errorf("it belongs to %s with generation %d, and signs with %s and %d", ct.Host, ct.Generation, host, generation)
+		return ct, fmt.Errorf("the container belongs to %s with generation %d, but its last heartbeat is from %s with generation %d", ct.Host, ct.Generation, host, generation)
 	}
 	for _, h := range c.lab.Hosts() {
 		if c.init1(h) == 0 {
@@ -316,12 +318,12 @@ func (c *crashLab) settled() (api.Container, error) {
 		}
 	}
 	if left := (&faulty{kit: c.kit}).strays(); len(left) > 0 {
-		return ct, fmt.Errorf("criu still runs, or what it has half restored: %v", left)
+		return ct, fmt.Errorf("CRIU or a half-restored process still runs: %v", left)
 	}
 	return ct, c.adds()
 }
 
-// evidence is what the next agent is going to clear away: the freezers, and the last words of CRIU.
+// evidence returns the freezer states and the end of CRIU's logs, before the next agent removes them.
 func (c *crashLab) evidence() string {
 	var all strings.Builder
 	for _, h := range c.lab.Hosts() {
@@ -338,7 +340,7 @@ func (c *crashLab) evidence() string {
 	return all.String()
 }
 
-// adds checks that every agent answers and sees that what is reserved is what the container needs.
+// checkAgentViews checks that every agent answers, and that the reservations it sees match the container's needs.
 func (c *crashLab) adds() error {
 	for _, asked := range c.lab.Hosts() {
 		ctx, cancel := context.WithTimeout(c.t.Context(), patience)

@@ -11,14 +11,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// cut is a way to part the hosts of a move, as pairs of roles that do not hear each other any more.
+// partition separates the hosts of a migration. Each pair names two roles that cannot reach each other.
 type cut struct {
 	name  string
 	pairs [][2]string
-	flap  bool // it comes and goes
+	flap  bool // the partition comes and goes
 }
 
-// cuts: the quorum are the voters, which are neither source nor target.
+// partitions lists all partitions. The role "quorum" stands for the voters, which are neither source nor target.
 func cuts() []cut {
 	return []cut{
 		{name: "source|target", pairs: [][2]string{{"source", "target"}}},
@@ -33,7 +33,7 @@ func cuts() []cut {
 	}
 }
 
-// stages are the points at which the cut is made, one in each stage of a move.
+// stages returns one failpoint in each stage of a migration.
 func stages() []harm {
 	var all []harm
 	for _, role := range []string{"source", "target"} {
@@ -49,7 +49,7 @@ func stages() []harm {
 	return all
 }
 
-// newPartLab makes a lab of three voters and two more hosts, between which the container is moved.
+// newPartitionLab creates a lab with three voters and two more hosts, between which the container migrates.
 func newPartLab(t *testing.T, name string) *crashLab {
 	t.Helper()
 	c := newCrashLab(t, name, 5)
@@ -68,7 +68,7 @@ func newPartLab(t *testing.T, name string) *crashLab {
 	return c
 }
 
-// parting is a cut at a stage.
+// partitionCase is a partition at one stage.
 type parting struct {
 	at  harm
 	how cut
@@ -76,8 +76,8 @@ type parting struct {
 
 func (p parting) String() string { return fmt.Sprintf("%s cut at %s", p.how.name, p.at.point) }
 
-// TestPartitionsAtEachStage parts the hosts of a move at each of its stages for longer than anybody waits for an
-// answer. While it lasts no two copies run; when it is over all is well again, and nothing was restarted.
+// TestPartitionsAtEachStage partitions the hosts of a migration at each stage, for longer than any timeout. Two copies
+// must never run. Afterwards the cluster must recover without a restart of the container.
 func TestPartitionsAtEachStage(t *testing.T) {
 	var all []parting
 	for _, at := range stages() {
@@ -93,7 +93,7 @@ func TestPartitionsAtEachStage(t *testing.T) {
 	}.run(t, all)
 }
 
-// cutTime is how long a cut lasts: longer than a silent peer or an unanswered question is waited for.
+// partitionTime is longer than the keepalive and request timeouts of the agents.
 const cutTime = 8 * time.Second
 
 func (c *crashLab) part(name, mode string, at harm, how cut) string {
@@ -129,12 +129,12 @@ func (c *crashLab) part(name, mode string, at harm, how cut) string {
 	c.mendAll()
 	outcome := c.settles(name, calm)
 	if outcome != "goes on" {
-		c.t.Fatalf("%s: no host died, and it ended so: %s", name, outcome)
+		c.t.Fatalf("%s: no host failed, but the outcome is: %s", name, outcome)
 	}
 	return outcome
 }
 
-// running counts the copies that beat now.
+// runningCopies returns 2 if the heartbeats prove that two copies ran, and 1 otherwise.
 func (c *crashLab) running() int {
 	if len(c.witness.twice()) > 0 {
 		return 2
@@ -142,7 +142,7 @@ func (c *crashLab) running() int {
 	return 1
 }
 
-// cut has the hosts drop what comes from each other.
+// partition makes the hosts drop each other's packets.
 func (c *crashLab) cut(who cast, how cut) {
 	c.t.Helper()
 	for _, p := range how.pairs {
@@ -175,7 +175,7 @@ nft add rule inet crash in ip saddr %s drop`
 func (c *crashLab) drop(at, from string) {
 	c.t.Helper()
 	if out, code := c.on(at, fmt.Sprintf(dropScript, c.lab.Address(from))); code != 0 {
-		c.t.Fatalf("part %s from %s: %s", at, from, out)
+		c.t.Fatalf("partition %s from %s: %s", at, from, out)
 	}
 }
 
@@ -183,7 +183,7 @@ func (c *crashLab) mendAll() {
 	c.t.Helper()
 	for _, h := range c.lab.Hosts() {
 		if out, code := c.on(h, "nft list table inet crash >/dev/null 2>&1 || exit 0; nft delete table inet crash"); code != 0 {
-			c.t.Fatalf("join %s again: %s", h, out)
+			c.t.Fatalf("heal the partition of %s: %s", h, out)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// outage is a loss of power at a stage.
+// outage is a power loss at one stage.
 type outage struct {
 	at   harm
 	role string
@@ -20,8 +20,8 @@ func (o outage) String() string {
 	return fmt.Sprintf("power of the %s lost at %s", o.role, o.at.point)
 }
 
-// TestPowerIsLostDuringMigration switches a host of a move off at each of its stages, and on again a little later. What
-// ran there has lost its memory and says so; what ran on the other host goes on.
+// TestPowerIsLostDuringMigration powers a host off and on again at each stage of a migration. A container on that host
+// is restarted and reports it. A container on the other host continues.
 func TestPowerIsLostDuringMigration(t *testing.T) {
 	var all []outage
 	for _, at := range stages() {
@@ -36,7 +36,7 @@ func TestPowerIsLostDuringMigration(t *testing.T) {
 	}.run(t, all)
 }
 
-// blackOut switches the host of a role off at a point.
+// cutPower powers the host of a role off at a failpoint.
 func (c *crashLab) blackOut(name string, at harm, role string) string {
 	c.t.Helper()
 	who := c.cast()
@@ -60,7 +60,7 @@ func (c *crashLab) blackOut(name string, at harm, role string) string {
 	return c.settles(name, calm)
 }
 
-// TestSystemdContainerUnderFaults plays some of the matrix with a container that has systemd and services in it.
+// TestSystemdContainerUnderFaults runs a part of the crash matrix with a container that has systemd and services.
 func TestSystemdContainerUnderFaults(t *testing.T) {
 	campaign[crashCase]{
 		name: "systemd", sample: 3, share: 0.08,
@@ -69,7 +69,8 @@ func TestSystemdContainerUnderFaults(t *testing.T) {
 	}.run(t, systemdCases())
 }
 
-// systemdCases are all faults at the points at which such a container differs: CRIU's, and those around the hand-over.
+// systemdCases returns all faults at the failpoints where systemd makes a difference: those of CRIU and those around
+// the commit.
 func systemdCases() (all []crashCase) {
 	for _, at := range []harm{
 		{role: "source", point: "criu.started"},
@@ -88,11 +89,11 @@ func systemdCases() (all []crashCase) {
 	return all
 }
 
-// TestRestoredAgainAfterTheCommit: that the commit overlaps the end of the restore costs neither memory nor connection if the target's agent dies
-// in between.
+// TestRestoredAgainAfterTheCommit kills the target's agent after the commit but before the end of the restore. The
+// container must keep its memory and its connection.
 func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	c := newCrashLabOf(t, "again", 3, debian)
-	again := crashCase{scene: unfilled(), harm: harm{"target", "target.again", 1, fault.Slow}} // there is nothing to slow down: it must be passed
+	again := crashCase{scene: unfilled(), harm: harm{"target", "target.again", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
 	for range 2 {
 		if outcome := c.play(again, calm); outcome != "goes on" {
 			t.Errorf("it %s", outcome)
@@ -100,23 +101,24 @@ func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	}
 }
 
-// TestThePastOpensNoHeldCopy: the replica of a restarted agent passes the time when the container ran on its host. If the held copy were taken
-// for that one and connected, its kernel would acknowledge what no process is ever going to read.
+// TestLogReplayDoesNotConnectHeldCopy restarts an agent, which replays the raft log from when the container ran on its
+// host. If the agent mistook the held copy for that container and connected it, the kernel would acknowledge data that
+// no process ever reads.
 func TestThePastOpensNoHeldCopy(t *testing.T) {
 	c := newCrashLab(t, "past", 3)
 	first := c.cast()
 	c.hosts = []string{first["source"], first["target"]}
 	c.play(crashCase{}, calm)
-	who, past := c.cast(), harm{"target", "raft.committed.BeginMigration", 2, fault.Hold} // this move's, then the first one's again
+	who, past := c.cast(), harm{"target", "raft.committed.BeginMigration", 2, fault.Hold} // first this migration's entry, then the replayed entry of the first one
 	for _, h := range append(unfilled().harms, past) {
 		c.arm(who, h)
 	}
 	op := make(chan string, 1)
 	go func() { op <- c.move(who, cluster.ModeLive) }()
 	if !c.awaitPoint(who, crashCase{harm: past}, op) {
-		t.Fatal("the replica has not passed its past")
+		t.Fatal("the agent did not replay the first migration")
 	}
-	watch := fmt.Sprintf("cd /sys/class/net/vz%d && for i in $(seq 40); do sleep 0.1; ls; done", c.id) // the client repeats itself meanwhile
+	watch := fmt.Sprintf("cd /sys/class/net/vz%d && for i in $(seq 40); do sleep 0.1; ls; done", c.id) // the client retransmits meanwhile
 	if out, code := c.on(who["target"], watch); code != 0 || strings.Contains(out, "brport") {
 		t.Errorf("the port of the held copy is open, or gone: code %d", code)
 	}
@@ -126,8 +128,9 @@ func TestThePastOpensNoHeldCopy(t *testing.T) {
 	}
 }
 
-// TestTheCopyIsEndedUnderCriu: in a post-copy that is done by the guard when the agent dies, and by the agent when the source does. CRIU
-// may wait for ever then, and with it whoever clears up.
+// TestCopyIsKilledDuringRestore kills the copy that CRIU is restoring. In a post-copy migration the memory guard does
+// that when the agent dies, and the agent does it when the source dies. CRIU may then wait forever, and the cleanup
+// must not wait for it.
 func TestTheCopyIsEndedUnderCriu(t *testing.T) {
 	c := newCrashLab(t, "under", 3)
 	for point, orphan := range map[string]bool{"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false} {
@@ -144,7 +147,7 @@ func TestTheCopyIsEndedUnderCriu(t *testing.T) {
 				t.Fatal(err)
 			}
 		} else {
-			c.until("its init has ended", c.within, func() error {
+			c.until("init has exited", c.within, func() error {
 				if left := c.inits(who["target"], c.id); len(left) > 0 {
 					return fmt.Errorf("it is %v", left)
 				}
@@ -152,7 +155,7 @@ func TestTheCopyIsEndedUnderCriu(t *testing.T) {
 			})
 		}
 		c.letGo(who, h)
-		c.until(point+": it is cleared up", 15*time.Second, func() error { // less than the patience with a CRIU that is merely slow
+		c.until(point+": the target has cleaned up", 15*time.Second, func() error { // shorter than the timeout for a CRIU that is only slow
 			if left := c.leftMigrations(who["target"]); len(left) > 0 {
 				return fmt.Errorf("there is %v", left)
 			}

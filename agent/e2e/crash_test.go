@@ -14,12 +14,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// scene is a kind of move whose points are harmed: one that goes well, or one that meets a fault already.
+// scenario is a kind of migration into which faults are injected. It may already contain faults of its own.
 type scene struct {
 	name  string
 	mode  string
 	harms []harm
-	dead  bool // the container's processes end while it stands still
+	dead  bool // the container's processes are killed while it is frozen
 }
 
 func scenes() []scene {
@@ -39,16 +39,17 @@ func scenes() []scene {
 	}
 }
 
-// unfilled has the target die after the commit, when the last of the memory is not in the copy: it must be restored again.
+// restoreAgainScenario kills the target after the commit, before the copy has all its memory. The copy must be restored
+// again.
 func unfilled() scene {
 	return scene{name: "target dies unfilled", harms: []harm{{"target", "target.filling", 1, fault.Hold}, {"target", "target.committed", 1, fault.Kill}}}
 }
 
-// crashCase is one fault in one scene.
+// crashCase is one fault in one scenario.
 type crashCase struct {
 	scene scene
 	harm  harm
-	what  string // done by the test while the point is held; empty: the agent does all
+	what  string // what the test does while the failpoint is held; empty: nothing
 }
 
 func (c crashCase) String() string {
@@ -59,7 +60,7 @@ func (c crashCase) String() string {
 	return text
 }
 
-// mayCost says whether an outcome is allowed. Memory and connections survive every fault but these.
+// allows reports whether an outcome is acceptable. Memory and connections must survive all other faults.
 func (c crashCase) mayCost(outcome string, who cast, owner string) bool {
 	h := c.harm
 	switch {
@@ -69,14 +70,14 @@ func (c crashCase) mayCost(outcome string, who cast, owner string) bool {
 		return outcome == "connection lost"
 	case h.action == fault.Child && strings.HasPrefix(h.point, "criu.dump."):
 		return true
-	case c.scene.mode == cluster.ModePostCopy: // the end of what brings the memory, after the commit
+	case c.scene.mode == cluster.ModePostCopy: // the process that fetches the memory dies after the commit
 		ended := who[h.role] == who["target"] && h.action == fault.Kill || h.action == fault.Hold && who["leader"] == who["target"]
 		return outcome == "restarted" && ended && owner == who["target"]
 	}
 	return outcome == "restarted" && c.scene.dead
 }
 
-// play moves the container once in a scene, with one more harm, and waits until all is well again.
+// runCase migrates the container once in a scenario with one more fault, and waits until the cluster has recovered.
 func (c *crashLab) play(cs crashCase, calm time.Duration) (outcome string) {
 	c.t.Helper()
 	who := c.cast()
@@ -95,14 +96,14 @@ func (c *crashLab) play(cs crashCase, calm time.Duration) (outcome string) {
 	}
 	reached := c.awaitPoint(who, cs, op)
 	if cs.harm.action == fault.Hold {
-		_ = os.Remove(c.file(who, cs.harm)) // from now on nothing is held
+		_ = os.Remove(c.file(who, cs.harm)) // hold nothing from now on
 		if reached = reached || c.reached(who, cs.harm); reached {
 			c.whileHeld(who, cs)
 		}
 	}
 	outcome = c.settles(cs.String(), calm)
 	if owner, _ := c.witness.latest(); !cs.mayCost(outcome, who, owner) {
-		c.t.Fatalf("%s must not end so: %s\n%s", cs, outcome, c.evidence())
+		c.t.Fatalf("%s: unacceptable outcome: %s\n%s", cs, outcome, c.evidence())
 	}
 	if !reached && cs.harm.point != "" && !c.reached(who, cs.harm) {
 		outcome += ", not reached"
@@ -110,11 +111,11 @@ func (c *crashLab) play(cs crashCase, calm time.Duration) (outcome string) {
 	return outcome
 }
 
-// awaitPoint waits until the case's point is reached or the move has ended.
+// awaitPoint waits until the case's failpoint is reached or the migration has finished.
 func (c *crashLab) awaitPoint(who cast, cs crashCase, begun <-chan string) (reached bool) {
 	c.t.Helper()
 	op, known, over := "", false, time.Time{}
-	c.until(cs.String()+": the point is reached or the move ends", 2*c.within, func() error {
+	c.until(cs.String()+": the failpoint is reached or the migration finishes", 2*c.within, func() error {
 		if cs.harm.point != "" && c.reached(who, cs.harm) {
 			reached = true
 			return nil
@@ -124,17 +125,17 @@ func (c *crashLab) awaitPoint(who cast, cs crashCase, begun <-chan string) (reac
 			case op = <-begun:
 				known = true
 			default:
-				return fmt.Errorf("it has not begun")
+				return fmt.Errorf("the migration has not started")
 			}
 		}
 		if !c.ended(who, op) {
 			over = time.Time{}
-			return fmt.Errorf("operation %q goes on", op)
+			return fmt.Errorf("operation %q is still running", op)
 		}
 		if cs.harm.point == "" {
 			return nil
 		}
-		if _, err := c.settled(); err != nil { // what is done after the end has points too
+		if _, err := c.settled(); err != nil { // the cleanup has failpoints too
 			over = time.Time{}
 			return err
 		}
@@ -149,14 +150,14 @@ func (c *crashLab) awaitPoint(who cast, cs crashCase, begun <-chan string) (reac
 	return reached || cs.harm.point != "" && c.reached(who, cs.harm)
 }
 
-// endMemory kills the container's processes while it stands still.
+// killWhileFrozen kills the container's processes while it is frozen.
 func (c *crashLab) endMemory(who cast, cs crashCase) {
 	at := cs.scene.harms[0]
 	deadline := time.After(2 * c.within)
 	for !c.reached(who, at) {
 		select {
 		case <-deadline:
-			return // the other harm came first
+			return // the other fault came first
 		case <-time.After(5 * time.Millisecond):
 		}
 		if cs.harm.point != "" && c.reached(who, cs.harm) {
@@ -167,19 +168,20 @@ func (c *crashLab) endMemory(who cast, cs crashCase) {
 	_ = os.Remove(c.file(who, at) + fault.Reached)
 }
 
-// whileHeld does what the test has to do itself, and lets the agent go on.
+// killLeaderWhileHeld kills the leader's agent and then releases the failpoint.
 func (c *crashLab) whileHeld(who cast, cs crashCase) {
 	c.t.Helper()
 	if err := c.lab.Kill(c.t.Context(), who["leader"], false); err != nil {
 		c.t.Fatal(err)
 	}
-	_ = os.Remove(c.file(who, cs.harm) + fault.Reached) // the leader may be the one that waited
+	_ = os.Remove(c.file(who, cs.harm) + fault.Reached) // the leader may be the host that waited
 }
 
-// passages plays scenes without further harm and lists the points that the hosts pass, each with its first passages.
+// tracePoints runs scenarios without further faults and lists the failpoints that the hosts pass, with the first
+// passages of each.
 func (c *crashLab) passages(these []scene) (all []crashCase, points []string) {
 	c.t.Helper()
-	seen := map[string]int{} // role and point -> most passages that are listed
+	seen := map[string]int{} // role and failpoint -> highest passage listed
 	for _, s := range these {
 		who := c.cast()
 		for _, h := range c.lab.Hosts() {
@@ -202,7 +204,7 @@ func (c *crashLab) passages(these []scene) (all []crashCase, points []string) {
 			for _, p := range lines[role] {
 				count[p]++
 				place := role + p
-				if s.mode == cluster.ModePostCopy || strings.HasPrefix(p, role+".") { // in another mode they have other consequences
+				if s.mode == cluster.ModePostCopy || strings.HasPrefix(p, role+".") { // these have different consequences in each mode
 					place += s.mode
 				}
 				if n := count[p]; ofMove(role, p) && n <= mostPassages && n > seen[place] {
@@ -218,22 +220,23 @@ func (c *crashLab) passages(these []scene) (all []crashCase, points []string) {
 	return all, points
 }
 
-// takesTooLong has a target that restores nothing: when the longest downtime is over, the container goes on at the source.
+// checkMaxDowntime holds the target before the restore. The container must resume on the source when --max-downtime is
+// exceeded.
 func (c *crashLab) takesTooLong() {
 	who, h := c.cast(), harm{role: "target", point: "target.restore", action: fault.Hold}
 	c.arm(who, h)
 	defer c.disarm()
 	c.isRefusal(c.try("migrate", c.name, who["target"], "--max-downtime", "3s"), 7, []string{"the container was frozen for", "limit is 3s"}, "a move that takes too long")
-	c.client.goesOn() // whatever the target does
-	c.t.Logf("it was silent for %.0f ms", c.client.now().GapMS)
+	c.client.goesOn() // while the target is still held
+	c.t.Logf("the downtime was %.0f ms", c.client.now().GapMS)
 	c.letGo(who, h)
 	if outcome := c.settles("a move that takes too long", calm); outcome != "goes on" || c.show(c.name).Host != who["source"] {
 		c.t.Errorf("it %s on %s", outcome, c.show(c.name).Host)
 	}
 }
 
-// ofMove says whether a point is a host's business in a role. A replica passes those of raft for all that was ever
-// committed when its agent begins.
+// belongsToRole reports whether a failpoint matters for a role. A starting agent passes the raft failpoints for every
+// entry that it replays.
 func ofMove(role, point string) bool {
 	if !strings.HasPrefix(point, "raft.") {
 		return role != "leader"
@@ -241,7 +244,7 @@ func ofMove(role, point string) bool {
 	return role == "leader" && (strings.HasSuffix(point, "Migration") || strings.HasSuffix(point, "ReportContainer"))
 }
 
-// mostPassages is how many passages of the same point in one move are harmed.
+// maxPassages is how many passages of one failpoint in one migration get a fault.
 const mostPassages = 2
 
 func (c *crashLab) playTraced(s scene, before func()) {
@@ -263,10 +266,10 @@ func (c *crashLab) playTraced(s scene, before func()) {
 	before()
 }
 
-// calm is how long a container must be well until it is believed.
+// stableTime is how long a container must be healthy before it counts as recovered.
 const calm = 200 * time.Millisecond
 
-// actions are the faults that make sense at a point.
+// withActions returns one case for each fault that makes sense at a failpoint.
 func actions(p crashCase) (all []crashCase) {
 	add := func(a fault.Action, what string) {
 		next := p
@@ -288,7 +291,8 @@ func actions(p crashCase) (all []crashCase) {
 	return all
 }
 
-// TestCrashMatrix harms hosts at every point of a move: three rounds of all combinations, or a sample, see campaign.
+// TestCrashMatrix injects faults at every failpoint of a migration: three rounds of all combinations, or a sample. See
+// campaign.
 func TestCrashMatrix(t *testing.T) {
 	skipUnlessAble(t)
 	these := scenes()
@@ -333,7 +337,7 @@ func number(t *testing.T, name string, otherwise int) int {
 	return n
 }
 
-// killInit ends a host's copy of the container, whatever its agent does.
+// killInit kills a host's copy of the container without involving its agent.
 func (c *crashLab) killInit(host string) {
 	for _, pid := range c.inits(host, c.id) {
 		p, err := os.FindProcess(pid)

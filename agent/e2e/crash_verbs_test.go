@@ -24,22 +24,22 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// Names of what the verbs are about.
+// Names of the objects that the commands act on.
 const (
-	victim = "victim" // a container, and a template
+	victim = "victim" // a container, and also a template
 	copied = "copied" // a clone
-	here   = "host"   // the role of the host that is asked, and has them
+	here   = "host"   // the role of the host that receives the commands and has the objects
 )
 
-// verb is a command in which the agent, or a program that it runs, is killed at every step.
+// commandCase is a command during which the agent, or a program that it runs, is killed at every step.
 type verb struct {
 	args []string
-	from cluster.ContainerState // of the victim before; empty: there is none
-	to   cluster.ContainerState // and afterwards
-	// made is what it has made, if a repeat may say that this is there already.
+	from cluster.ContainerState // state of the victim before; empty: it does not exist
+	to   cluster.ContainerState // state of the victim afterwards
+	// checkResult checks what the command has created. If it is set, a retry may report that the result already exists.
 	made func(c *crashLab) error
-	note string                 // what /root/note has afterwards; empty: as before
-	may  cluster.ContainerState // what the victim may be as well when the verb has failed; empty: nothing else
+	note string                 // content of /root/note afterwards; empty: unchanged
+	may  cluster.ContainerState // another state that is allowed after the command has failed; empty: none
 }
 
 func (v verb) String() string { return strings.Join(v.args, " ") }
@@ -96,7 +96,7 @@ func (c *crashLab) templateMade() error {
 	return nil
 }
 
-// victim is the container as its agent knows it.
+// victim returns the container as its agent knows it.
 func (c *crashLab) victim() (*api.Container, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
@@ -104,7 +104,8 @@ func (c *crashLab) victim() (*api.Container, error) {
 	return &ct, err
 }
 
-// noteOf reads a file in a container's layer, whatever state that is in. An image that is not mounted is read as it lies there.
+// readNote reads /root/note in a container's layer, in any state of the container. It reads an unmounted image with
+// debugfs.
 func (c *crashLab) noteOf(id int) string { return c.noteOn(c.asked(), id) }
 
 func (c *crashLab) noteOn(host string, id int) string {
@@ -119,10 +120,10 @@ func (c *crashLab) noteOn(host string, id int) string {
 	return strings.TrimSpace(string(b))
 }
 
-// prepare makes what a verb needs.
+// prepare creates what a command needs.
 func (c *crashLab) prepare(v verb) {
 	c.t.Helper()
-	c.clear("before " + v.String()) // a case that has failed
+	c.clear("before " + v.String()) // a failed case may have left objects
 	if v.from == "" {
 		return
 	}
@@ -140,14 +141,14 @@ func (c *crashLab) prepare(v verb) {
 	}
 }
 
-// tidy removes what a verb was about, and checks that nothing but the bystander is left.
+// cleanUp removes the command's objects, and checks that only the lab's own container is left.
 func (c *crashLab) tidy(what string) {
 	c.t.Helper()
 	c.clear(what)
 	c.settles(what, calm)
 }
 
-// clear removes what a verb was about.
+// removeObjects removes the command's objects.
 func (c *crashLab) clear(what string) {
 	c.t.Helper()
 	for _, args := range [][]string{
@@ -159,7 +160,7 @@ func (c *crashLab) clear(what string) {
 	}
 }
 
-// say runs a verb.
+// runCommand runs a command.
 func (c *crashLab) say(v verb) result {
 	c.t.Helper()
 	var in io.Reader
@@ -169,7 +170,7 @@ func (c *crashLab) say(v verb) result {
 	return c.at(c.asked(), in, v.args...)
 }
 
-// archive is a template that is like no other one.
+// uniqueArchive returns a template archive with a new digest.
 func (c *crashLab) archive() []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -184,8 +185,8 @@ func (c *crashLab) archive() []byte {
 	return append(b.Bytes(), busyboxTar(c.t)...)
 }
 
-// steps does a verb without harm and returns what can be done at the points that the agent passes, as often as is worth a case: it is
-// killed, or the program that it runs there.
+// steps runs a command without faults and traces its failpoints. For the first passages of each, it returns the
+// possible faults: a kill of the agent, or of the program that runs there.
 func (c *crashLab) steps(v verb) (all []harm) {
 	c.t.Helper()
 	c.prepare(v)
@@ -201,7 +202,7 @@ func (c *crashLab) steps(v verb) (all []harm) {
 		c.t.Fatal(err)
 	}
 	c.disarm()
-	c.until(v.String()+" without harm", recovery, func() error { return c.tidied(v) })
+	c.until(v.String()+" without faults", recovery, func() error { return c.tidied(v) })
 	c.tidy(v.String())
 	count := map[string]int{}
 	for _, p := range strings.Fields(string(b)) {
@@ -214,7 +215,7 @@ func (c *crashLab) steps(v verb) (all []harm) {
 			h.action = fault.Child
 			all = append(all, h)
 		}
-		if strings.HasPrefix(p, "runc.") && strings.HasSuffix(p, "ing") { // it begins then, see strikeRunc
+		if strings.HasPrefix(p, "runc.") && strings.HasSuffix(p, "ing") { // runc starts next; see killRunc
 			h.action = fault.Hold
 			all = append(all, h)
 		}
@@ -222,10 +223,10 @@ func (c *crashLab) steps(v verb) (all []harm) {
 	return all
 }
 
-// runcWorks is how long runc is at work, until that is measured.
+// runcEstimate is runc's run time until it has been measured.
 const runcWorks = 50 * time.Millisecond
 
-// awaitHold waits until a host waits at a point, or the verb has ended.
+// awaitHold waits until a host is held at a failpoint or the command has finished.
 func (c *crashLab) awaitHold(who cast, h harm, ended <-chan result) {
 	c.t.Helper()
 	c.until(h.String(), c.within, func() error {
@@ -236,7 +237,7 @@ func (c *crashLab) awaitHold(who cast, h harm, ended <-chan result) {
 	})
 }
 
-// strikeRunc kills the runc that begins at a point, when it has done a part of its work.
+// killRunc kills the runc that starts at a failpoint, after it has done a fraction of its work.
 func (c *crashLab) strikeRunc(h harm, part float64, ended <-chan result) (killed int) {
 	c.t.Helper()
 	who := cast{here: c.asked()}
@@ -247,7 +248,7 @@ func (c *crashLab) strikeRunc(h harm, part float64, ended <-chan result) (killed
 	return c.killAt(c.asked(), s)
 }
 
-// breakOff harms a host at a step of a verb, and repeats the verb once all is clear again.
+// interrupt injects a fault at one step of a command, and retries the command after the recovery.
 func (c *crashLab) breakOff(v verb, h harm, part float64) {
 	c.t.Helper()
 	what, who := fmt.Sprintf("%s: %s", v, h), cast{here: c.asked()}
@@ -259,33 +260,34 @@ func (c *crashLab) breakOff(v verb, h harm, part float64) {
 	go func() { ended <- c.say(v) }()
 	reached := false
 	if h.action == fault.Hold {
-		what = fmt.Sprintf("%s: runc killed behind %s when it had done %.0f %%", v, h.point, 100*part)
+		what = fmt.Sprintf("%s: runc killed after %s at %.0f %% of its work", v, h.point, 100*part)
 		reached, v.may = c.strikeRunc(h, part, ended) > 0, cluster.Failed
 	}
 	first := <-ended
 	reached = reached || c.reached(who, h)
 	c.disarm()
 	if said := strings.Split(strings.TrimSpace(first.stderr), "\n"); first.code != 0 && !strings.HasPrefix(said[len(said)-1], "vzcluster: ") {
-		c.t.Errorf("%s: it is said %v", what, first)
+		c.t.Errorf("%s: the command failed without an error message: %v", what, first)
 	}
 	again := c.repeat(v, what)
-	c.t.Logf("%s: reached %t, said %q, then %q, %.1f s", what, reached, first.stderr, again.stderr, time.Since(began).Seconds())
+	c.t.Logf("%s: reached %t, stderr %q, stderr of the retry %q, %.1f s", what, reached, first.stderr, again.stderr, time.Since(began).Seconds())
 }
 
-// repeat gives a command again that has failed or not, and leaves nothing of it.
+// retry runs a command again, whether or not it has failed, checks the result and cleans up.
 func (c *crashLab) repeat(v verb, what string) (again result) {
 	c.t.Helper()
-	c.until(what+": a clear state", recovery, func() error { return c.unambiguous(v) })
+	c.until(what+": a consistent state", recovery, func() error { return c.unambiguous(v) })
 	again = c.say(v)
 	if there := v.made != nil && (strings.Contains(again.stderr, "taken") || strings.Contains(again.stderr, "there is no") || strings.Contains(again.stderr, "already")); again.code != 0 && !there {
-		c.t.Errorf("%s: a repeat: %v", what, again)
+		c.t.Errorf("%s: retry: %v", what, again)
 	}
 	c.until(what+": done", recovery, func() error { return c.tidied(v) })
 	c.tidy(what)
 	return again
 }
 
-// unambiguous says what is not clear after a verb was broken off: the victim is as before or as it was to be.
+// checkConsistent checks the state after an interrupted command: the victim is either unchanged or in the requested
+// state.
 func (c *crashLab) unambiguous(v verb) error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
@@ -308,12 +310,13 @@ func (c *crashLab) unambiguous(v verb) error {
 		}
 	}
 	if left, _ := filepath.Glob(c.under(c.asked(), "/var/lib/vzcluster/templates/.*")); len(left) > 0 {
-		return fmt.Errorf("there is left %v", left)
+		return fmt.Errorf("left over: %v", left)
 	}
 	return c.reservationsAddUp()
 }
 
-// nothingHalf says what of a container is half-made, or there though it does not run.
+// checkNoLeftovers returns an error if a container has incomplete files, or has runtime resources although it is not
+// running.
 func (c *crashLab) nothingHalf(ct api.Container) error {
 	dir := c.under(ct.Host, fmt.Sprintf("/var/lib/vzcluster/containers/%d", ct.ID))
 	var left []string
@@ -328,7 +331,7 @@ func (c *crashLab) nothingHalf(ct api.Container) error {
 		left = append(left, c.cgroups(ct.Host, ct.ID)...)
 		left = append(left, c.mounts(ct.Host, fmt.Sprintf("/containers/%d/", ct.ID))...)
 		if _, err := os.Lstat(c.under(ct.Host, fmt.Sprintf("/sys/class/net/vz%d", ct.ID))); err == nil {
-			left = append(left, "its network card")
+			left = append(left, "its network interface")
 		}
 	}
 	if n := len(c.inits(ct.Host, ct.ID)); (n == 1) != (ct.State == cluster.Running) {
@@ -340,7 +343,7 @@ func (c *crashLab) nothingHalf(ct api.Container) error {
 	return nil
 }
 
-// tidied says what is missing after a verb was done.
+// checkDone checks that a command has had its effect.
 func (c *crashLab) tidied(v verb) error {
 	if err := c.unambiguous(v); err != nil {
 		return err
@@ -360,10 +363,10 @@ func (c *crashLab) tidied(v verb) error {
 	return err
 }
 
-// TestVerbsAreBrokenOff kills the agent, runc or CRIU at each step of the commands for containers and templates. A
-// container beside them must not notice. An ordinary run plays one step of each command for as long as there is time,
-// starting with a command that the seed decides. VZCLUSTER_CRASH=all plays all steps, or VZCLUSTER_CRASH_SAMPLE of
-// each, for VZCLUSTER_CRASH_MINUTES. VZCLUSTER_CRASH_ONLY selects commands, as in "clone|snapshot".
+// TestCommandsAreInterrupted kills the agent, runc or CRIU at each step of the commands for containers and templates.
+// Another container must not notice. An ordinary run tests one step of each command for as long as there is time,
+// starting with a command that depends on the seed. VZCLUSTER_CRASH=all tests all steps, or VZCLUSTER_CRASH_SAMPLE of
+// each command, for VZCLUSTER_CRASH_MINUTES. VZCLUSTER_CRASH_ONLY selects commands, as in "clone|snapshot".
 func TestVerbsAreBrokenOff(t *testing.T) {
 	skipUnlessAble(t)
 	seed, only := seedOf(t), onlyThose()
@@ -380,15 +383,15 @@ func TestVerbsAreBrokenOff(t *testing.T) {
 
 func onlyThose() *regexp.Regexp { return regexp.MustCompile(os.Getenv("VZCLUSTER_CRASH_ONLY")) }
 
-// sampling says which steps are played.
+// sampling selects the steps that are tested.
 type sampling struct {
 	random   *rand.Rand
-	most     int // of each verb
+	most     int // steps per command
 	until    time.Time
-	programs bool // first those at which another program than the agent is killed, and nothing else
+	programs bool // prefer a step that kills a program other than the agent, and inject no disruptions
 }
 
-// ofLayer puts the steps first at which the storage has worked.
+// storageFirst is a sort key that puts the failpoints of the storage first.
 func ofLayer(h harm) int {
 	if strings.HasPrefix(h.point, "roots.") {
 		return 0
@@ -396,7 +399,7 @@ func ofLayer(h harm) int {
 	return 1
 }
 
-// playVerbs breaks verbs off.
+// interruptCommands interrupts each command at the sampled steps.
 func playVerbs(t *testing.T, all []verb, s sampling) {
 	t.Helper()
 	c := newCrashLab(t, "verbs", 1)
@@ -419,7 +422,7 @@ func playVerbs(t *testing.T, all []verb, s sampling) {
 				break
 			}
 			c.during(func() { c.breakOff(v, h, s.random.Float64()) })
-			held := strings.HasPrefix(h.point, "raft.") && !strings.HasPrefix(h.point, "raft.asked") // nothing can be changed meanwhile
+			held := strings.HasPrefix(h.point, "raft.") && !strings.HasPrefix(h.point, "raft.asked") // the cluster state cannot change meanwhile
 			if !s.programs && n%4 == 0 && !held && v.args[0] != "template" {
 				c.during(func() { c.befall(v, h, templateGoes()) })
 			}

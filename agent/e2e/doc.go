@@ -1,6 +1,6 @@
-// Package e2e holds the end-to-end tests: a lab with real agents, runc and CRIU, driven by the real command line as a
-// user drives it. It owns no code of the product.
+// Package e2e holds the end-to-end tests. They run the real command line against a lab with real agents, runc and CRIU.
+// The package has no product code.
 //
-// The one rule for who adds a test: most tests share one lab, so a test makes containers of its own, and what it
-// changes of the hosts it puts back.
+// The one rule for callers: most tests share one lab, so a new test must create its own containers and undo its changes
+// to the hosts.
 package e2e

@@ -11,7 +11,7 @@ import (
 
 // Scripts that make a checkpoint fail although the preflight passes.
 const (
-	// breakDump gives a process a descriptor that is on its way through a socket.
+	// breakDump gives a process a descriptor that is in flight on a socket.
 	breakDump = "rm -f /tmp/ready; setsid /bin/holder passed /tmp/ready </dev/null >/dev/null 2>&1 &"
 	// breakRestore gives a process a file in /proc that does not exist any more.
 	breakRestore = "rm -f /tmp/ready; setsid /bin/holder stale-fdinfo /tmp/ready </dev/null >/dev/null 2>&1 &"

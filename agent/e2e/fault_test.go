@@ -18,15 +18,15 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// faulty is a container that is moved while something is killed.
+// faultSubject is a container that migrates while something is killed.
 type faulty struct {
 	*kit
 	id     int
 	name   string
 	client *counter
 	addr   string
-	// A CRIU that dies in a dump leaves sockets in a state in which a process that uses them at once loses its connection;
-	// then the memory must live on all the same.
+	// fragile allows the connection to be lost, but not the memory. A CRIU that dies in a dump leaves sockets in a
+	// state in which their first use breaks the connection.
 	fragile bool
 }
 
@@ -39,12 +39,12 @@ func (k *kit) runFaulty(name string) *faulty {
 	return f
 }
 
-// wound begins a migration, does harm to it, and waits until all is well again.
+// migrateWithFault starts a migration, calls inject, and waits until the cluster has recovered.
 func (f *faulty) wound(what string, harm func(source, target string, ended <-chan struct{})) {
 	f.t.Helper()
 	before := f.show(f.name)
 	to := f.other(before.Host)
-	asked := f.other(before.Host, to) // its agent may be killed too, and what it answers does not matter
+	asked := f.other(before.Host, to) // its agent may be killed too; its reply does not matter
 	cmd := f.command(f.t.Context(), asked, "migrate", f.name, to)
 	if err := cmd.Start(); err != nil {
 		f.t.Fatal(err)
@@ -54,21 +54,21 @@ func (f *faulty) wound(what string, harm func(source, target string, ended <-cha
 	harm(before.Host, to, ended)
 	hurt := time.Now()
 	f.settles(what, before.Restarted)
-	f.t.Logf("%s: well after %.1f s", what, time.Since(hurt).Seconds())
+	f.t.Logf("%s: recovered after %.1f s", what, time.Since(hurt).Seconds())
 	select {
 	case <-ended:
 	case <-time.After(recovery):
-		f.t.Errorf("%s: the command line does not end", what)
+		f.t.Errorf("%s: the command does not exit", what)
 		_ = cmd.Process.Kill()
 		<-ended
 	}
 }
 
-// settles waits for the one outcome that a fault may have: exactly one running copy, where the cluster says, that goes
-// on or is reported as restarted, and nothing of it anywhere else.
+// waitForOutcome waits for the only acceptable outcome of a fault. Exactly one copy runs, on the recorded host. It has
+// continued or is reported as restarted. No other host has anything of it.
 func (f *faulty) settles(what string, restarted int) {
 	f.t.Helper()
-	var calm time.Time // since then all is well
+	var calm time.Time // healthy since then
 	var from int64
 	f.until(what+": exactly one copy", recovery, func() error {
 		if err := f.settled(); err != nil {
@@ -87,7 +87,7 @@ func (f *faulty) settles(what string, restarted int) {
 		case f.client.broken():
 			return errors.New("the connection is broken, and no restart is reported")
 		case well < aftermath || now <= from:
-			return fmt.Errorf("it has been well for %s, the counter went from %d to %d", well, from, now)
+			return fmt.Errorf("healthy for %s; the counter went from %d to %d", well, from, now)
 		}
 		return nil
 	})
@@ -103,22 +103,22 @@ func (f *faulty) settles(what string, restarted int) {
 		f.client = f.count(f.addr)
 		first := f.client.now().First
 		f.t.Logf("%s: the connection was lost after %d, the next one begins with %d", what, last, first)
-		if first != last+1 && first != last+2 { // the answer to one may have been on its way
+		if first != last+1 && first != last+2 { // one reply may have been in flight
 			f.t.Errorf("%s: the memory was lost too", what)
 		}
 	}
 }
 
-// aftermath is how long a container must be well until it is believed: what a killed criu has left in a process may
-// end it a little later.
+// longStableTime is like stableTime, for faults whose effect is delayed: the code that a killed CRIU leaves in a
+// process may crash it a little later.
 const aftermath = time.Second
 
-// settled says what is not as it must be.
+// checkSettled returns an error unless the container and all hosts are in a clean state.
 func (f *faulty) settled() error {
 	r := f.at(f.other(), nil, "show", f.name, "-o", "json")
 	var c api.Container
 	if err := json.Unmarshal([]byte(r.stdout), &c); err != nil || r.code != 0 {
-		return fmt.Errorf("it cannot be asked for: %v", r)
+		return fmt.Errorf("show failed: %v", r)
 	}
 	if copies := f.copies(f.id); len(copies) != 1 || copies[0] != c.Host {
 		return fmt.Errorf("it belongs to %s and runs on %v", c.Host, copies)
@@ -136,12 +136,12 @@ func (f *faulty) settled() error {
 		}
 	}
 	if left := f.strays(); len(left) > 0 {
-		return fmt.Errorf("criu still runs, or what it has half restored: %v", left)
+		return fmt.Errorf("CRIU or a half-restored process still runs: %v", left)
 	}
 	return f.reservationsAddUp()
 }
 
-// strays returns the processes of the lab that are criu, or something half restored that still has its name.
+// strayCRIUs returns the lab's processes that are named criu. A half-restored process still has that name.
 func (f *faulty) strays() (pids []string) {
 	f.t.Helper()
 	all, err := filepath.Glob("/proc/[0-9]*/comm")
@@ -160,10 +160,10 @@ func (f *faulty) strays() (pids []string) {
 	return pids
 }
 
-// rounds is how often each fault is tried, at another moment each time.
+// rounds is how often each fault is injected, each time at a different moment.
 const rounds = 3
 
-// seedOf returns where the moments and the order of a test's faults come from, and prints it.
+// seedOf returns and logs the seed for the timing and order of a test's faults.
 func seedOf(t *testing.T) uint64 {
 	t.Helper()
 	seed := shared.seed
@@ -178,13 +178,13 @@ func seedOf(t *testing.T) uint64 {
 	return seed
 }
 
-// moments makes the moments of a test's faults.
+// seededRandom returns the random source for a test's faults.
 func moments(t *testing.T) *rand.Rand {
 	t.Helper()
 	return rand.New(rand.NewPCG(seedOf(t), 0))
 }
 
-// usual is how long a migration takes here without a fault.
+// measureMigration returns how long a migration takes without a fault.
 func (f *faulty) usual() time.Duration {
 	return time.Duration(f.migrate(f.name).TotalMS * float64(time.Millisecond))
 }
@@ -224,7 +224,7 @@ func TestCriuIsKilledDuringMigration(t *testing.T) {
 			f.wound(what, func(source, target string, ended <-chan struct{}) {
 				host := map[string]string{"source": source, "target": target}[side]
 				if n := k.killCriu(host, after, ended); n == 0 {
-					t.Logf("%s: there was none any more", what)
+					t.Logf("%s: CRIU had already exited", what)
 				}
 			})
 		}
@@ -232,7 +232,7 @@ func TestCriuIsKilledDuringMigration(t *testing.T) {
 	f.client.stop()
 }
 
-// killCriu waits until a host's criu works on a container, and a while more, and kills it.
+// killCRIU waits until CRIU works on a container on the host, waits for after, and kills it.
 func (k *kit) killCriu(host string, after time.Duration, ended <-chan struct{}) (killed int) {
 	for len(k.working(host, "criu", true)) == 0 {
 		select {

@@ -15,13 +15,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// smallDisk puts what a host keeps on a file system of its own, which can be filled.
+// useSmallDisk moves a host's data directory to a separate small file system that a test can fill.
 func (k *kit) smallDisk(host, size string) {
 	k.t.Helper()
 	if err := k.lab.Kill(k.t.Context(), host, true); err != nil {
 		k.t.Fatal(err)
 	}
-	// The name is the host's own: mount takes another host's loop device for this one if their files are named alike.
+	// The file name includes the host: mount reuses another host's loop device if the backing files have the same name.
 	out, code := k.on(host, strings.NewReplacer("DISK", "/var/lib/small."+host, "DATA", "/var/lib/vzcluster").Replace(
 		`set -e; truncate -s `+size+` DISK; mkfs.ext4 -q -m 0 DISK; mkdir -p /var/lib/old
 mount -o loop DISK /var/lib/old; cp -a DATA/. /var/lib/old; umount /var/lib/old; mount -o loop DISK DATA`))
@@ -34,10 +34,10 @@ mount -o loop DISK /var/lib/old; cp -a DATA/. /var/lib/old; umount /var/lib/old;
 	k.seeEachOther(k.lab.Hosts())
 }
 
-// fill leaves no room on a host's disk, and returns what makes room again.
+// fill fills a host's disk and returns a function that frees the space again.
 func (c *crashLab) fill(host string) (free func()) { return c.fillBut(host, 0) }
 
-// fillBut leaves some bytes.
+// fillExcept is like fill, but leaves some bytes free.
 func (c *crashLab) fillBut(host string, left int) (free func()) {
 	c.t.Helper()
 	c.on(host, fmt.Sprintf("cd /var/lib/vzcluster; cat /dev/zero > ballast; sync; cat /dev/zero >> ballast; truncate -s -%d ballast; sync", left))
@@ -49,8 +49,8 @@ func (c *crashLab) fillBut(host string, left int) (free func()) {
 	}
 }
 
-// noRoom runs a command that must fail for want of room on a host, and does it again when there is some. Before that the container
-// is looked at.
+// failsWhenFull runs a command that must fail because a host's disk is full, and checks that the container is
+// undamaged. It then frees the space, and the command must succeed.
 func (c *crashLab) noRoom(host, name string, args ...string) {
 	c.t.Helper()
 	free := c.fill(host)
@@ -67,17 +67,17 @@ func (c *crashLab) noRoom(host, name string, args ...string) {
 	}
 	free()
 	if r := run(); r.code != 0 {
-		c.t.Errorf("%s, with room: %v", what, r)
+		c.t.Errorf("%s, with free disk space: %v", what, r)
 	}
 }
 
-// bigFile is a file in a container, and its size.
+// A large file in a container, and its size.
 const (
 	bigFile = "/root/big"
 	bigSize = 5000000
 )
 
-// unharmed checks that a container runs on with its file and its process, and that nothing is half-made.
+// checkUndamaged checks that a container still has its file and its process, and no incomplete files.
 func (c *crashLab) unharmed(name, what string) {
 	c.t.Helper()
 	if err := c.nothingHalf(c.show(name)); err != nil {
@@ -88,7 +88,7 @@ func (c *crashLab) unharmed(name, what string) {
 	}
 }
 
-// withoutRoom does what needs room for a container that runs, and must go on.
+// commandsWhenFull runs the commands that need disk space on a running container, which must keep running.
 func (c *crashLab) withoutRoom(name string) {
 	c.t.Helper()
 	host, other := c.show(name).Host, filepath.Join(c.t.TempDir(), "other")
@@ -106,7 +106,7 @@ func (c *crashLab) withoutRoom(name string) {
 	free = c.fill(host)
 	r := c.try("resume", name)
 	free()
-	if r.code != 0 { // it may well do without
+	if r.code != 0 { // it may succeed without free space
 		c.isRefusal(r, 1, []string{"no room", host}, "resume")
 		c.vz("resume", name)
 	}
@@ -114,7 +114,7 @@ func (c *crashLab) withoutRoom(name string) {
 	c.noRoom(host, name, "reinstall", "-y", name, "--keep", bigFile)
 }
 
-// TestFullDisk does everything that needs room on a host without any, or has its disk become full at a step.
+// TestFullDisk runs every command that needs disk space on a full host, and fills the disk at single steps of commands.
 func TestFullDisk(t *testing.T) {
 	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve = true })
 	if now, err := c.container(); err != nil || now.Host != "host1" {
@@ -127,7 +127,7 @@ func TestFullDisk(t *testing.T) {
 		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host", "host2")
 		c.isRefusal(r, 1, []string{"no room", "host2"}, "run")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
-			c.t.Errorf("of a template that did not fit there is left %v", left)
+			c.t.Errorf("a template that did not fit left %v", left)
 		}
 	})
 	c.during(func() {
@@ -139,7 +139,7 @@ func TestFullDisk(t *testing.T) {
 		free := c.fill("host2")
 		r := c.try("start", small)
 		free()
-		if r.code != 0 { // it may well do without
+		if r.code != 0 { // it may succeed without free space
 			c.isRefusal(r, 1, []string{"no room", "host2"}, "start")
 			c.vz("start", small)
 		}
@@ -151,7 +151,7 @@ func TestFullDisk(t *testing.T) {
 	c.during(func() {
 		c.noRoom("host2", "", "template", "import", "another", "-")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
-			c.t.Errorf("there is left %v", left)
+			c.t.Errorf("left over: %v", left)
 		}
 	})
 	for _, args := range [][]string{{"destroy", "-y", "-f", "--now", small}, {"destroy", "-y", "-f", "--now", copied}, {"template", "rm", "another"}} {
@@ -162,7 +162,7 @@ func TestFullDisk(t *testing.T) {
 	c.during(c.returnToFull)
 }
 
-// leftTemplates are what broken off imports have left.
+// leftTemplates lists the files that interrupted imports have left.
 func (c *crashLab) leftTemplates(host string) (left []string) {
 	for _, path := range c.storeOf(host) {
 		if strings.Contains(path, "/templates/.") {
@@ -172,7 +172,8 @@ func (c *crashLab) leftTemplates(host string) (left []string) {
 	return left
 }
 
-// TestFullDiskOfTheOnlyHost has a container write all of the disk under the only vote, and go on trying. What makes room works.
+// TestFullDiskOfTheOnlyHost lets a container fill the disk of the only voter and keep writing. Commands that free space
+// must still work.
 func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k := ownLab(t, "only", 1)
 	k.smallDisk("host1", "300M")
@@ -184,15 +185,15 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k.killAgent("host1")
 	k.seeEachOther(k.lab.Hosts())
 	k.refused(1, []string{"no room", "host1"}, "snapshot", "create", "modest", "new")
-	k.vz("snapshot", "rm", "modest", "old") // greedy has its room at once
+	k.vz("snapshot", "rm", "modest", "old") // greedy takes the freed space at once
 	k.vz("stop", "--force", "modest")
 	k.vz("destroy", "-y", "-f", "--now", "greedy")
 	k.vz("start", "modest")
 	k.run("another", "busybox")
 }
 
-// moveToFull moves a container to a host whose disk is full from the beginning, or from a step on: from two of them, or with
-// VZCLUSTER_CRASH=all from each.
+// migrateToFull migrates a container to a host whose disk is full from the start, or becomes full at a failpoint. It
+// tests two failpoints, or all with VZCLUSTER_CRASH=all.
 func (c *crashLab) moveToFull() {
 	free := c.fill("host2")
 	c.isRefusal(c.try("migrate", c.name, "host2"), 7, []string{"host2"}, "migrate to a full host")
@@ -216,7 +217,7 @@ func (c *crashLab) moveToFull() {
 			c.t.Errorf("%s: it %s", what, outcome)
 		}
 		c.t.Logf("%s: %d, %q, %.1f s", what, r.code, r.stderr, time.Since(began).Seconds())
-		if r.code == 0 { // it had all that it needs
+		if r.code == 0 { // it needed no more space
 			c.vz("migrate", c.name, "host1")
 			continue
 		}
@@ -226,14 +227,15 @@ func (c *crashLab) moveToFull() {
 	c.client.goesOn()
 }
 
-// returnToFull has a container leave a host that is nearly full and come back: what is kept for that neither fills the disk nor is in the way.
+// returnToFull migrates a container away from a nearly full host and back. The cache for its return must neither fill
+// the disk nor block the return.
 func (c *crashLab) returnToFull() {
 	c.vz("set", c.name, "--ram", "256M")
 	c.inside(c.name, "head -c 60000000 /dev/urandom > /root/large; sync; mkfifo /run/in; dd if=/dev/urandom bs=30M count=1 iflag=fullblock 1<>/run/in 2>/dev/null </dev/null & head -c 1 /run/in >/dev/null")
 	defer c.fillBut("host2", 55<<20)()
 	c.vz("migrate", c.name, "host1")
 	if kept, _ := c.on("host2", "ls /var/lib/vzcluster/memory"); strings.TrimSpace(kept) != "" {
-		c.t.Errorf("memory is kept that takes most of the room: %s", kept)
+		c.t.Errorf("the host caches memory that takes most of its free space: %s", kept)
 	}
 	c.vz("migrate", c.name, "host2")
 	c.client.goesOn()

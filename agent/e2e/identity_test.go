@@ -11,7 +11,7 @@ import (
 // SQLite loses nothing in a suspend, also across a reboot of the host, and in a snapshot with memory. The hosts of this
 // lab share a kernel, so a migration keeps only the inode numbers.
 func TestFilesKeepTheirIdentity(t *testing.T) {
-	runAlone(t) // other labs could take the device number while this one's host is off
+	runAlone(t) // other labs could take the device number while the host is off
 	k := ownLab(t, "identity", 2)
 	k.vz("volume", "create", "data")
 	k.run("db", "busybox", "--host", "host1", "--volume", "data:/data")

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// facts is what a refused command must leave as it was.
+// clusterFacts returns the state that a refused command must not change.
 func (k *kit) facts() string {
 	k.t.Helper()
 	st := k.status()
@@ -71,7 +71,7 @@ func TestBadInput(t *testing.T) {
 		k.refused(bad.code, bad.words, bad.args...)
 	}
 	if after := k.facts(); after != before {
-		t.Errorf("what was refused has changed\n%s\ninto\n%s", before, after)
+		t.Errorf("refused commands changed\n%s\ninto\n%s", before, after)
 	}
 	if r := k.try(create("--host", "host1", "--ram", "64G")...); !strings.Contains(r.stderr, "host1") {
 		t.Error(r)
@@ -95,7 +95,7 @@ func TestUnknownConfigurationKey(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(dir); err == nil {
-		t.Error("it has made its directory all the same")
+		t.Error("the agent created its data directory despite the error")
 	}
 }
 
@@ -119,7 +119,7 @@ func TestPlacement(t *testing.T) {
 		t.Errorf("six containers were put on %v", on)
 	}
 	if c := k.show("spread0"); c.Placement == "" {
-		t.Error("a container does not say why it is where it is")
+		t.Error("the container has no explanation of its placement")
 	}
 	p := ask[api.PlaceReply](k, "place", "--why", "--template", "busybox", "--ram", "1G", "--cpus", "1")
 	if p.Host == "" || p.Why == "" || len(p.Hosts) != 3 {

@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
-// unformed makes a lab whose hosts belong to no cluster yet.
+// unjoinedLab creates a lab whose hosts belong to no cluster yet.
 func unformed(t *testing.T, name string, o lab.Options) *kit {
 	t.Helper()
 	skipUnlessAble(t)
@@ -77,7 +77,7 @@ func TestJoin(t *testing.T) {
 	if st := k.statusOf("host5"); len(st.Hosts) != 1 {
 		t.Errorf("the other cluster has %d hosts", len(st.Hosts))
 	}
-	t.Run("a stranger is not served", func(t *testing.T) {
+	t.Run("a client without a certificate is rejected", func(t *testing.T) {
 		cli := fmt.Sprintf("VZCLUSTER_HOST=https://%s %s ls", k.member("host1"), shared.vzcluster)
 		if out, code := k.on(lab.Outside, cli); code == 0 {
 			t.Errorf("without a certificate it was answered %q", out)
@@ -85,7 +85,7 @@ func TestJoin(t *testing.T) {
 	})
 }
 
-// badTokens has host3 try every kind of token that must not let it in.
+// checkBadTokens checks that host3 cannot join with any kind of invalid token.
 func (k *kit) badTokens(used string) {
 	k.t.Helper()
 	revoked := k.token("host1")
@@ -113,14 +113,14 @@ func (k *kit) badTokens(used string) {
 	}
 	k.isRefusal(k.at("host3", nil, "join", k.member("host1")), 2, []string{"--token"}, "join without a token")
 	if r := k.at("host3", nil, "join", "10.77.0.99:7443", "--token", k.token("host1").Token); r.code == 0 {
-		k.t.Errorf("joining where nobody is: %v", r)
+		k.t.Errorf("join to an unused address: %v", r)
 	}
 }
 
-// voters waits until three of the four hosts vote, and not the one that joined last.
+// waitForVoters waits until the first three hosts are voters and the fourth is not.
 func (k *kit) voters() {
 	k.t.Helper()
-	k.until("three voters, the fourth host none", recovery, func() error {
+	k.until("three voters and one non-voter", recovery, func() error {
 		var votes []string
 		for _, h := range k.statusOf("host4").Hosts {
 			if h.Voter {
@@ -161,7 +161,7 @@ func TestAnyAgentAnswers(t *testing.T) {
 			}
 		}
 		if st := k.statusOf(h); st.Host != h || !st.Quorum || len(st.Hosts) != 3 {
-			t.Errorf("%s knows of itself %+v", h, st)
+			t.Errorf("the status of %s is %+v", h, st)
 		}
 	}
 }

@@ -21,14 +21,14 @@ import (
 	"github.com/vzcluster/vzcluster/internal/testenv"
 )
 
-// recovery is within which every fault must be over, without a human.
+// recoveryTimeout is the time within which the cluster must recover from any fault by itself.
 const recovery = 30 * time.Second
 
 // kit is one test's view of a lab.
 type kit struct {
 	t     *testing.T
 	lab   *lab.Lab
-	front string // the host that is asked; empty: host1
+	front string // the host that receives commands; empty: host1
 }
 
 // sharedLab returns the lab that most tests share, when it is the test's turn. No other test uses it meanwhile.
@@ -49,7 +49,7 @@ func sharedLab(t *testing.T) *kit {
 	return k
 }
 
-// ownLab makes a lab for one test, which may destroy it.
+// ownLab creates a lab for one test, which may break it.
 func ownLab(t *testing.T, name string, hosts int) *kit {
 	t.Helper()
 	skipUnlessAble(t)
@@ -75,7 +75,7 @@ func downAfter(t *testing.T, l *lab.Lab) {
 	})
 }
 
-// skipUnlessAble skips the test if this machine cannot run labs. Otherwise it returns when the test may create a lab.
+// requireLab stops the test if this machine cannot run labs. Otherwise it returns when the test may create a lab.
 func skipUnlessAble(t *testing.T) {
 	t.Helper()
 	if shared.skip != "" {
@@ -84,7 +84,7 @@ func skipUnlessAble(t *testing.T) {
 	schedule(t, ownLabQueue)
 }
 
-// explainFailure prints what the agents said meanwhile when the test has failed.
+// logAgentsOnFailure prints the end of what each agent logged during the test, if the test fails.
 func (k *kit) explainFailure() {
 	begun := map[string]int64{}
 	for _, h := range k.lab.Hosts() {
@@ -102,14 +102,14 @@ func (k *kit) explainFailure() {
 				b = b[begun[h]:]
 			}
 			lines := slices.DeleteFunc(strings.Split(strings.TrimSpace(string(b)), "\n"), func(line string) bool {
-				return strings.Contains(line, "part=raft") || strings.Contains(line, "part=gossip") // they say much and mean little
+				return strings.Contains(line, "part=raft") || strings.Contains(line, "part=gossip") // too verbose
 			})
 			k.t.Logf("%s said:\n  %s", h, strings.Join(lines[max(0, len(lines)-40):], "\n  "))
 		}
 	})
 }
 
-// result is how a command ended.
+// result is the exit code and output of a command.
 type result struct {
 	code           int
 	stdout, stderr string
@@ -119,14 +119,14 @@ func (r result) String() string {
 	return fmt.Sprintf("exit code %d\nstdout: %s\nstderr: %s", r.code, r.stdout, r.stderr)
 }
 
-// command prepares the command line against a host's agent.
+// command prepares a vzcluster command that talks to a host's agent.
 func (k *kit) command(ctx context.Context, host string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, shared.vzcluster, args...)
 	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST="+k.lab.Endpoint(host))
 	return cmd
 }
 
-// at runs the command line against a host's agent, with nothing or a text as its input.
+// at runs a vzcluster command against a host's agent. stdin may be nil.
 func (k *kit) at(host string, stdin io.Reader, args ...string) result {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 6*time.Minute)
@@ -140,7 +140,7 @@ func (k *kit) at(host string, stdin io.Reader, args ...string) result {
 	return r
 }
 
-// result runs a prepared command to its end.
+// result runs a prepared command until it exits.
 func (k *kit) result(cmd *exec.Cmd) result {
 	k.t.Helper()
 	var out, errs bytes.Buffer
@@ -153,16 +153,16 @@ func (k *kit) result(cmd *exec.Cmd) result {
 	return result{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
-// try runs the command line against the host that is asked.
+// try runs a vzcluster command against the entry host. The command may fail.
 func (k *kit) try(args ...string) result {
 	k.t.Helper()
 	return k.at(k.asked(), nil, args...)
 }
 
-// asked is the host that is asked.
+// entryHost returns the host that receives commands.
 func (k *kit) asked() string { return cmp.Or(k.front, "host1") }
 
-// vz runs a command that must go well and returns its standard output.
+// vz runs a command that must succeed and returns its standard output.
 func (k *kit) vz(args ...string) string {
 	k.t.Helper()
 	r := k.try(args...)
@@ -172,7 +172,7 @@ func (k *kit) vz(args ...string) string {
 	return r.stdout
 }
 
-// ask runs a command that must go well and reads its JSON.
+// vzJSON runs a command that must succeed and decodes its JSON output.
 func ask[T any](k *kit, args ...string) (v T) {
 	k.t.Helper()
 	out := k.vz(append(args, "-o", "json")...)
@@ -182,7 +182,7 @@ func ask[T any](k *kit, args ...string) (v T) {
 	return v
 }
 
-// refused runs a command that must fail with a code and one sentence that has all the words.
+// mustFail runs a command that must fail with the exit code and with an error message that contains all words.
 func (k *kit) refused(code int, words []string, args ...string) {
 	k.t.Helper()
 	k.isRefusal(k.try(args...), code, words, strings.Join(args, " "))
@@ -199,7 +199,7 @@ func (k *kit) isRefusal(r result, code int, words []string, what string) {
 	lines := strings.Split(strings.TrimSpace(r.stderr), "\n")
 	said := lines[len(lines)-1]
 	if !strings.HasPrefix(said, "vzcluster: ") {
-		k.t.Errorf("%s: the last line is no error of ours: %q", what, r.stderr)
+		k.t.Errorf("%s: the last line is not a vzcluster error: %q", what, r.stderr)
 	}
 	for _, w := range words {
 		if !strings.Contains(said, w) {
@@ -208,7 +208,7 @@ func (k *kit) isRefusal(r result, code int, words []string, what string) {
 	}
 }
 
-// run makes a container and destroys it after the test.
+// run creates and starts a container, and destroys it after the test.
 func (k *kit) run(name, template string, flags ...string) api.Container {
 	k.t.Helper()
 	k.template(template)
@@ -233,7 +233,7 @@ const (
 	newer  = "debian-13"
 )
 
-// template sees to it that the cluster has a template.
+// ensureTemplate builds a template unless the cluster has it.
 func (k *kit) template(name string) {
 	k.t.Helper()
 	if r := k.try("template", "show", name); r.code == 0 {
@@ -267,7 +267,7 @@ func (k *kit) host(name string) api.Host {
 	return api.Host{}
 }
 
-// other returns a host that is none of these.
+// otherHost returns a host that is not among not.
 func (k *kit) other(not ...string) string {
 	for _, h := range k.lab.Hosts() {
 		if !strings.Contains(" "+strings.Join(not, " ")+" ", " "+h+" ") {
@@ -297,8 +297,8 @@ func (k *kit) on(machine, script string) (string, int) {
 	return strings.TrimSpace(out.String()), code
 }
 
-// until waits for a condition. It polls less often as the wait grows, because most checks start a process and other
-// tests need the CPU.
+// waitFor polls until met returns nil. It polls less often as the wait grows, because most checks start a process and
+// other tests need the CPU.
 func (k *kit) until(what string, within time.Duration, met func() error) {
 	k.t.Helper()
 	start, deadline := time.Now(), time.After(within)
@@ -334,7 +334,7 @@ func (k *kit) leader() (name string) {
 	return name
 }
 
-// migrate moves a container and checks what every move must keep.
+// migrate migrates a container and checks what every migration must preserve.
 func (k *kit) migrate(name string, args ...string) cluster.MoveResult {
 	k.t.Helper()
 	before := k.show(name)

@@ -16,10 +16,10 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// planned is how long a plan of ten moves may take on a machine that does much else.
+// planTimeout limits a plan of ten migrations on a busy machine.
 const planned = 5 * time.Minute
 
-// fleet is a lab with systemd containers, each with a client outside that counts in its redis.
+// fleet is a lab with systemd containers. An outside client increments a counter in the Redis of each.
 type fleet struct {
 	*kit
 	all []service
@@ -31,10 +31,11 @@ type fleet struct {
 type service struct {
 	name   string
 	client *counter
-	begun  string // when init and redis were started: what a restart would change
+	begun  string // start times of init and Redis, which a restart would change
 }
 
-// newFleet makes a cluster of three hosts, with a fourth one that belongs to no cluster yet, and hooks that this test answers.
+// newFleet creates a cluster of three hosts and a fourth host that has not joined. The test implements their power
+// hooks.
 func newFleet(t *testing.T, containers int, on string) *fleet {
 	t.Helper()
 	k := unformed(t, "plans", lab.Options{Hosts: 4, CPUs: 4, RAM: 4 << 30, Disk: 50 << 30})
@@ -61,16 +62,16 @@ func (k *kit) joins(host string) {
 	}
 }
 
-// whenBegun says when init and redis were started.
+// startTimesScript prints when init and Redis were started.
 const whenBegun = `systemctl show --value -p UserspaceTimestampMonotonic && systemctl show --value -p MainPID -p ExecMainStartTimestampMonotonic redis-server`
 
-// serves waits until a container has booted and has a client count in it.
+// startService waits until a container has booted and starts a counting client for it.
 func (f *fleet) serves(name string) service {
 	f.t.Helper()
 	const open = `systemctl is-system-running --wait >/dev/null && redis-cli config set protected-mode no >/dev/null && redis-cli config set bind '* -::*' >/dev/null && `
 	var begun string
 	f.until("systemd and redis of "+name, 2*recovery, func() error {
-		r := f.try("exec", name, "--", "sh", "-c", open+whenBegun) // fails at once before the bus is there
+		r := f.try("exec", name, "--", "sh", "-c", open+whenBegun) // fails at once until D-Bus is up
 		begun = strings.TrimSpace(r.stdout)
 		if r.code != 0 || len(strings.Fields(begun)) != 3 {
 			return errors.New(r.String())
@@ -80,7 +81,7 @@ func (f *fleet) serves(name string) service {
 	return service{name, f.countAtRest(address(f.show(name))+":6379", 50*time.Millisecond), begun}
 }
 
-// unharmed checks that no client has lost its connection and no container was started again.
+// checkUndamaged checks that no client has lost its connection and no container was restarted.
 func (f *fleet) unharmed(after string) {
 	f.t.Helper()
 	for _, s := range f.all {
@@ -91,7 +92,7 @@ func (f *fleet) unharmed(after string) {
 	}
 }
 
-// end ends every client, which has seen every acknowledged value exactly once.
+// finish stops all clients. Each must have seen every acknowledged value exactly once.
 func (f *fleet) end() {
 	f.t.Helper()
 	for _, s := range f.all {
@@ -102,7 +103,7 @@ func (f *fleet) end() {
 	}
 }
 
-// spread says how many containers each host has.
+// containersPerHost returns the number of containers on each host.
 func (f *fleet) spread() map[string]int {
 	f.t.Helper()
 	on := map[string]int{}
@@ -112,7 +113,7 @@ func (f *fleet) spread() map[string]int {
 	return on
 }
 
-// plan reads a plan from whichever agent answers.
+// plan reads a plan from the first agent that answers.
 func (f *fleet) plan(id string) (op api.Operation, err error) {
 	f.t.Helper()
 	for _, h := range f.lab.Hosts() {
@@ -125,14 +126,14 @@ func (f *fleet) plan(id string) (op api.Operation, err error) {
 	return op, err
 }
 
-// Roles of the host whose agent leads while a plan is carried out, and is killed.
+// Roles in a plan of the leader that is killed.
 const (
 	source  = "a source"
 	target  = "a target"
 	neither = "neither source nor target"
 )
 
-// led makes a voter lead that has a role in a plan, if there is one; who leads at last is told.
+// electLeader tries to make a voter with the given role in a plan the leader. It returns the resulting leader.
 func (f *fleet) led(role string, steps []cluster.Move) string {
 	f.t.Helper()
 	from, to := map[string]bool{}, map[string]bool{}
@@ -160,7 +161,7 @@ func (f *fleet) led(role string, steps []cluster.Move) string {
 	return now
 }
 
-// deposed keeps a leader's agent down until another one leads, which it returns.
+// depose keeps the leader's agent down until another host leads, and returns that host.
 func (f *fleet) deposed(leader string) (next string) {
 	f.t.Helper()
 	if err := f.lab.Kill(f.t.Context(), leader, true); err != nil {
@@ -175,11 +176,11 @@ func (f *fleet) deposed(leader string) (next string) {
 	if err := errors.Join(f.lab.Start(f.t.Context(), leader), f.lab.WaitReady(f.t.Context(), leader)); err != nil {
 		f.t.Fatal(err)
 	}
-	f.seeEachOther(f.inUse()) // or a plan leaves out what is on it
+	f.seeEachOther(f.inUse()) // otherwise a plan ignores the containers of that host
 	return next
 }
 
-// kill ends an agent with SIGKILL and waits until it answers again.
+// kill kills an agent with SIGKILL and waits until the next one answers.
 func (f *fleet) kill(host string) {
 	f.t.Helper()
 	if err := f.lab.Kill(f.t.Context(), host, false); err != nil {
@@ -190,8 +191,8 @@ func (f *fleet) kill(host string) {
 	}
 }
 
-// carriedOut makes a plan and approves it, kills the leader's agent in the middle, when one move has ended and another
-// is under way, and returns the plan when it has ended.
+// runPlanAndKillLeader creates and approves a plan. It kills the leader's agent when one migration has finished and
+// another is running. It returns the finished plan.
 func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	f.t.Helper()
 	what := strings.Join(args, " ")
@@ -201,7 +202,7 @@ func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	}
 	width := "2"
 	if plan := ask[api.Operation](f.kit, append(args, "--dry-run")...); len(plan.Steps) < 4 {
-		width = "1" // two moves at once end together, and there is no middle
+		width = "1" // two concurrent migrations finish together, which leaves no moment for the kill
 	}
 	op := ask[api.Operation](f.kit, append(args, "--save", "--parallel", width)...)
 	if len(op.Steps) < 2 {
@@ -210,7 +211,7 @@ func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	leader := f.led(role, op.Steps)
 	f.leader()
 	f.vz("plan", "approve", op.ID)
-	f.until(what+" is in the middle", planned, func() (err error) {
+	f.until(what+" is half done", planned, func() (err error) {
 		ended, running := 0, 0
 		if op, err = f.plan(op.ID); err != nil {
 			return err
@@ -226,7 +227,7 @@ func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 			f.t.Fatalf("%s has ended before its leader was killed: %s, %s, %+v", what, op.Status, op.Error, op.Steps)
 		}
 		if ended == 0 || running == 0 {
-			return fmt.Errorf("%d moves have ended, %d are under way", ended, running)
+			return fmt.Errorf("%d migrations are done, %d are running", ended, running)
 		}
 		return nil
 	})
@@ -246,7 +247,7 @@ func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	return op
 }
 
-// inUse are the hosts that are not switched off.
+// awakeHosts returns the hosts that are not parked.
 func (f *fleet) inUse() (names []string) {
 	for _, h := range ask[[]api.Host](f.kit, "host", "ls") {
 		if h.State != cluster.HostParked {
@@ -256,7 +257,7 @@ func (f *fleet) inUse() (names []string) {
 	return names
 }
 
-// setAside keeps the leader out of a plan that is about to be made.
+// cordonLeader keeps the leader out of the next plan.
 func (f *fleet) setAside(args []string) (activate func()) {
 	f.t.Helper()
 	leader := f.leader()
@@ -279,13 +280,13 @@ func (f *fleet) sideline(host string) {
 	}
 }
 
-// hookScript tells this test what it was asked for; the power of a virtual host is switched from the outside.
+// hookScript records each request for the test, which switches the power of a lab host from outside.
 const hookScript = `#!/bin/sh
 echo "$1 $2" >>/etc/vzcluster/hooks/asked
 [ "$1" != maintain ] || sleep 60 # the reboot ends it
 `
 
-// answerHooks gives every host a hook and does what the hooks are asked for, as a power controller would.
+// serveHooks installs a hook on every host and executes the hooks' requests, as a power controller would.
 func (f *fleet) answerHooks() {
 	f.t.Helper()
 	asked := map[string]string{}
@@ -334,8 +335,8 @@ func (f *fleet) answer(line string) {
 	}
 }
 
-// TestPlansOutliveTheirLeaders carries out every plan with systemd containers under load from outside. In the middle of each
-// the leader's agent is killed; the next one finishes the plan, and nobody notices.
+// TestPlansOutliveTheirLeaders runs every kind of plan with systemd containers under load. It kills the leader's agent
+// in the middle of each. The next leader must finish the plan without any client noticing.
 func TestPlansOutliveTheirLeaders(t *testing.T) {
 	f := newFleet(t, 10, "host1")
 	if op := f.carriedOut(source, "host", "drain", "host1"); len(op.Steps) < 10 || f.spread()["host1"] != 0 {
@@ -354,10 +355,11 @@ func TestPlansOutliveTheirLeaders(t *testing.T) {
 	f.end()
 }
 
-// TestPlansWithEveryLeader is the long form: the leader that is killed is a source, a target and neither, for every plan.
+// TestPlansWithEveryLeader is the long form of TestPlansOutliveTheirLeaders. For every plan, the killed leader is once
+// a source, once a target and once neither.
 func TestPlansWithEveryLeader(t *testing.T) {
 	if os.Getenv("VZCLUSTER_PLANS") == "" {
-		t.Skip("it takes minutes: make test-plans")
+		t.Skip("only `make test-plans` runs this")
 	}
 	f := newFleet(t, 10, "host1")
 	f.joins("host4")
@@ -382,7 +384,7 @@ func TestPlansWithEveryLeader(t *testing.T) {
 	f.carriedOut(source, "host", "leave", leaving)
 	f.until("the host that has left belongs to no cluster", planned, func() error {
 		if st := f.statusOf(leaving); st.Joined {
-			return errors.New("it does")
+			return errors.New("it is still a member")
 		}
 		return nil
 	})
@@ -400,15 +402,15 @@ func (f *fleet) fullest() (name string) {
 	return name
 }
 
-// nothingToDo checks that the same plan right after it was carried out has no moves.
+// checkNothingToDo checks that a plan has no migrations right after the same plan was executed.
 func (f *fleet) nothingToDo(args ...string) {
 	f.t.Helper()
 	if again := ask[api.Operation](f.kit, append(args, "--dry-run")...); len(again.Steps) != 0 {
-		f.t.Errorf("right after %v there is still to do: %+v", args, again.Steps)
+		f.t.Errorf("right after %v the same plan still has steps: %+v", args, again.Steps)
 	}
 }
 
-// maintained has a host emptied, switched off and on by its hook, and filled again.
+// maintain drains a host, power-cycles it through its hook, and checks that its containers return.
 func (f *fleet) maintained(role string) {
 	f.t.Helper()
 	const host = "host3"
@@ -420,12 +422,12 @@ func (f *fleet) maintained(role string) {
 	if h := f.host(host); h.State != cluster.HostActive {
 		f.t.Errorf("after the maintenance %s is %s", host, h.State)
 	}
-	if len(op.Steps) < 2*before[host] { // more, if the fault has ended one
+	if len(op.Steps) < 2*before[host] { // there are more if the kill aborted a migration
 		f.t.Errorf("%d moves were made to empty and to fill %s with its %d containers", len(op.Steps), host, before[host])
 	}
 }
 
-// stayer is the host that a consolidation would fill: it is not switched off.
+// consolidationTarget returns the host that a consolidation would fill, and which therefore stays powered on.
 func (f *fleet) stayer() string {
 	f.t.Helper()
 	plan := ask[api.Operation](f.kit, "consolidate", "--dry-run")
@@ -435,10 +437,11 @@ func (f *fleet) stayer() string {
 	return plan.Steps[0].To
 }
 
-// burst is how many containers come at once: three hosts have room for five.
+// burst is the number of containers that are created at once. Three hosts have capacity for five.
 const burst = 7
 
-// parkedAndWoken frees hosts, of which one is switched off; more containers than there is room for wake it.
+// parkAndWake consolidates, so that a host is parked. It then creates more containers than fit, which must wake the
+// host.
 func (f *fleet) parkedAndWoken(role string) {
 	f.t.Helper()
 	for _, h := range f.lab.Hosts() {
@@ -465,7 +468,7 @@ func (f *fleet) parkedAndWoken(role string) {
 		f.destroyAfter(fmt.Sprintf("burst-%d", i+1))
 	}
 	f.vz("create", "burst", "--count", fmt.Sprint(burst), "--template", "busybox", "--ram", "1536M", "--cpus", "0.1", "--wait-for-room")
-	f.until("it is woken and has containers", planned, func() error {
+	f.until("the parked host is awake and has containers", planned, func() error {
 		if h := f.host(parked); h.State != cluster.HostActive || h.Containers == 0 {
 			return fmt.Errorf("%s is %s with %d containers", parked, h.State, h.Containers)
 		}

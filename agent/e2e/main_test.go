@@ -18,25 +18,25 @@ import (
 
 const criuBinary = "/var/cache/vzcluster/bin/criu"
 
-// world is what all tests share.
+// suite is the state that all tests share.
 type world struct {
 	dir, vzcluster, traffic string
-	load, objects           string // for the workloads, see testdata
-	skip                    string // why nothing can be tested here; empty: everything can
+	load, objects           string // programs for the workloads; see testdata
+	skip                    string // why the tests cannot run here; empty: they can
 	begun                   time.Time
-	seed                    uint64 // unless another one is given
+	seed                    uint64 // default for VZCLUSTER_E2E_SEED
 
-	labs     atomic.Int32 // how many were named
+	labs     atomic.Int32 // number of lab names handed out
 	programs sync.Map     // name -> func() error that builds it once
 	mu       sync.Mutex
-	left     []string // what campaigns had no time for; guarded by mu
+	left     []string // cases that campaigns had no time for; guarded by mu
 
 	once sync.Once
 	lab  *lab.Lab
 	err  error
 }
 
-// It is filled by TestMain, before the first test.
+// TestMain fills shared before the first test.
 var shared world
 
 func TestMain(m *testing.M) {
@@ -57,9 +57,9 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// prepare builds the programs where the lab's hosts, each with a /tmp of its own, see them too.
+// prepare builds the programs in a directory that the lab's hosts can see. Each host has its own /tmp.
 func (w *world) prepare() error {
-	w.begun, w.seed = time.Now(), 1 // a run that fails shall say something about the change
+	w.begun, w.seed = time.Now(), 1 // a fixed seed, so that a failure points to the change under test
 	if wholeCampaign() {
 		w.seed = uint64(w.begun.Unix())
 	}
@@ -113,7 +113,7 @@ func (w *world) remove() error {
 	return os.RemoveAll(w.dir)
 }
 
-// up makes a lab whose hosts have room for many small containers.
+// up creates a lab whose hosts have capacity for many small containers.
 func (w *world) up(ctx context.Context, name string, hosts int) (*lab.Lab, error) {
 	return lab.Up(ctx, w.options(name, hosts))
 }
@@ -122,7 +122,7 @@ func (w *world) options(name string, hosts int) lab.Options {
 	return lab.Options{Name: labName(name), Hosts: hosts, Binary: w.vzcluster, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30}
 }
 
-// labName makes a name that no other lab of this machine has.
+// labName returns a name that no other lab on this machine has.
 func labName(name string) string {
 	return fmt.Sprintf("e2e%d-%s%d", shared.labs.Add(1), name, os.Getpid())
 }

@@ -23,7 +23,7 @@ func TestConnectionAndOpenFilesMove(t *testing.T) {
 	if seen.First != 1 {
 		t.Errorf("the first value was %d", seen.First)
 	}
-	// The file was held open all the time and has every value once, in their order.
+	// The file was open all the time. It must have every value once, in order.
 	if got := k.inside("moves", "awk '$1 != NR {print \"wrong at \" NR; exit} END {print NR}' /var/log/counter"); got != fmt.Sprint(seen.Last) {
 		t.Errorf("the file holds %s values, the client saw %d", got, seen.Last)
 	}
@@ -55,7 +55,7 @@ func TestMigrateReports(t *testing.T) {
 	}
 }
 
-// TestAProcessFromOutsideBlocks: what runc itself has started in a container is no session that could move along.
+// TestForeignProcessBlocksMigration starts a process with runc itself. It is not an exec session, so it cannot migrate.
 func TestAProcessFromOutsideBlocks(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("blocked", "busybox")
@@ -63,7 +63,7 @@ func TestAProcessFromOutsideBlocks(t *testing.T) {
 	if out, code := k.on(c.Host, enter); code != 0 {
 		t.Fatalf("runc: %s", out)
 	}
-	k.until("runc has become what it starts", recovery, func() error {
+	k.until("runc has executed sleep", recovery, func() error {
 		if r := k.try("exec", "blocked", "--", "pidof", "sleep"); r.code != 0 {
 			return fmt.Errorf("%v", r)
 		}
@@ -75,13 +75,13 @@ func TestAProcessFromOutsideBlocks(t *testing.T) {
 		t.Fatalf("%v: %v", err, r)
 	}
 	if v.OK || len(v.Blockers) != 1 || !strings.Contains(v.Blockers[0].Process, "sleep") || v.Blockers[0].Remedy == "" {
-		t.Errorf("it was judged %+v", v)
+		t.Errorf("the preflight result is %+v", v)
 	}
 	k.refused(7, []string{"sleep", "from outside"}, "migrate", "blocked")
 	if now := k.show("blocked"); now.Host != c.Host || now.State != cluster.Running || now.Operation != "" {
 		t.Errorf("the refused migration has left it %+v", now)
 	}
-	k.migrate("blocked", "--force") // ends it
+	k.migrate("blocked", "--force") // kills the process
 	if got := k.inside("blocked", "pidof sleep || true"); got != "" {
 		t.Errorf("it has moved with the container, as %s", got)
 	}
@@ -133,7 +133,7 @@ func TestMemoryMoves(t *testing.T) {
 	sum := func() string {
 		out, code := k.on("outside", fmt.Sprintf("echo | timeout 10 busybox nc -w 5 %s %s", address(c), port))
 		if code != 0 || !strings.HasPrefix(out, ":") {
-			t.Fatalf("asked for its checksum it says %q", out)
+			t.Fatalf("the checksum request returned %q", out)
 		}
 		return out
 	}
@@ -166,7 +166,7 @@ func TestTwoMovesOfOneContainer(t *testing.T) {
 		}
 	}
 	if won == 0 {
-		t.Error("none of three migrations at once went well")
+		t.Error("none of three concurrent migrations succeeded")
 	}
 	now := k.show("contested")
 	if int(now.Generation-c.Generation) != won || len(k.copies(c.ID)) != 1 || now.Restarted != 0 {

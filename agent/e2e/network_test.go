@@ -10,8 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// TestNetworks gives two running containers further network cards, in two overlays, addresses of IPv6, a
-// firewall and a published port, and moves one of them live: all of it goes with it.
+// TestNetworks gives two running containers interfaces in two overlays, IPv6 addresses, a firewall and a published
+// port. All of them must survive a live migration.
 func TestNetworks(t *testing.T) {
 	k := ownLab(t, "networks", 3)
 	k.vz("network", "add-pool", "default", "fd77::/64")
@@ -73,16 +73,16 @@ func TestNetworks(t *testing.T) {
 	}
 	denied("before the move")
 	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted {
-		t.Fatalf("b was moved so: %+v", r)
+		t.Fatalf("unexpected migration result: %+v", r)
 	}
 	echoed("after")
 	denied("after the move")
-	client.goesOn() // its connection was there before the firewall
-	t.Logf("over IPv6 the longest silence was %.0f ms", client.stop().GapMS)
-	if out, code := k.on("host3", "nft flush ruleset"); code != 0 { // what a restart of the host's firewall begins with
+	client.goesOn() // its connection is older than the firewall
+	t.Logf("the downtime over IPv6 was %.0f ms", client.stop().GapMS)
+	if out, code := k.on("host3", "nft flush ruleset"); code != 0 { // a restart of the host's firewall starts with this
 		t.Fatal(out)
 	}
-	k.until("the rules of b are laid down again", recovery, func() error {
+	k.until("the rules of b are applied again", recovery, func() error {
 		if out, _ := k.on("host3", "nft list map bridge vzcluster ports"); !strings.Contains(out, fmt.Sprintf("vz%d", b.ID)) {
 			return fmt.Errorf("there is %s", out)
 		}
@@ -96,18 +96,18 @@ func TestNetworks(t *testing.T) {
 	}
 	k.vz("set", "b", "--nic-del", "eth2", "--unpublish", "8080")
 	if out := k.inside("b", "ip link show eth2 2>&1 || true"); strings.Contains(out, "UP") {
-		t.Errorf("a card that was taken away is still there: %s", out)
+		t.Errorf("a removed network interface still exists: %s", out)
 	}
 	k.refused(1, []string{"inner", "is in network"}, "network", "rm", "inner")
 }
 
-// TestRoutedAddressMoves has a container whose addresses are not of the hosts' LAN: the LAN finds them wherever it is, and a
-// connection over one outlives its moves.
+// TestRoutedAddressMigrates gives a container addresses outside the hosts' LAN. The LAN must reach them on any host,
+// and a connection must survive migrations.
 func TestRoutedAddressMoves(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("network", "create", "public", "--routed", "--pool", "203.0.113.0/30")
 	k.vz("network", "add-pool", "public", "2001:db8::/126")
-	if out, code := k.on(lab.Outside, "ip route replace 203.0.113.0/30 dev eth0"); code != 0 { // as the LAN's router has it
+	if out, code := k.on(lab.Outside, "ip route replace 203.0.113.0/30 dev eth0"); code != 0 { // the route that the LAN's router would have
 		t.Fatal(out)
 	}
 	c := k.run("routed", "busybox", "--network", "public")
@@ -122,7 +122,7 @@ func TestRoutedAddressMoves(t *testing.T) {
 	before := counted()
 	for range 2 {
 		if r := k.migrate("routed"); r.Mode != "live" || r.Restarted {
-			t.Fatalf("it was moved so: %+v", r)
+			t.Fatalf("unexpected migration result: %+v", r)
 		}
 		client.goesOn()
 		for _, host := range k.lab.Hosts() {
@@ -138,11 +138,11 @@ func TestRoutedAddressMoves(t *testing.T) {
 	if seen.First != 1 {
 		t.Errorf("the first value was %d", seen.First)
 	}
-	t.Logf("the longest silence was %.0f ms", seen.GapMS)
+	t.Logf("the downtime was %.0f ms", seen.GapMS)
 }
 
-// TestOverlayGetsOut has a container whose only network is an overlay ask a machine beyond it, which sees the container's host, and
-// be asked by a published port of every host, before and after a move.
+// TestOverlayEgress tests a container whose only network is an overlay, before and after a migration. It reaches an
+// outside machine, which sees the host's address. It is reachable through a published port on every host.
 func TestOverlayGetsOut(t *testing.T) {
 	k := sharedLab(t)
 	server, code := k.on(lab.Outside, `mkdir -p /tmp/www/cgi-bin && cd /tmp/www && printf '#!/bin/sh\necho; echo $REMOTE_ADDR\n' >cgi-bin/who &&
@@ -157,7 +157,7 @@ func TestOverlayGetsOut(t *testing.T) {
 	getsOut := func(when string) {
 		t.Helper()
 		host := k.show("hidden").Host
-		k.until("it gets out "+when, recovery, func() error {
+		k.until("the container reaches the outside "+when, recovery, func() error {
 			if seen := k.inside("hidden", "timeout 3 wget -q -O - http://"+k.lab.Address(lab.Outside)+":8088/cgi-bin/who || true"); !strings.Contains(seen, k.lab.Address(host)+"]") {
 				return fmt.Errorf("it is seen as %q, and is on %s", seen, host)
 			}
@@ -177,12 +177,13 @@ func TestOverlayGetsOut(t *testing.T) {
 	}
 	getsOut("before the move")
 	if r := k.migrate("hidden"); r.Mode != "live" {
-		t.Fatalf("it was moved so: %+v", r)
+		t.Fatalf("unexpected migration result: %+v", r)
 	}
 	getsOut("after the move")
 }
 
-// TestOwnNetworkMoves has a container build a network of its own, in which a server listens, and moves it; what cannot go along is named.
+// TestContainerNetworkSetupMigrates migrates a container that has built its own bridge, routes and rules. A device that
+// cannot migrate must be named in the refusal.
 func TestOwnNetworkMoves(t *testing.T) {
 	k := sharedLab(t)
 	k.run("router", "busybox")
@@ -205,15 +206,15 @@ func TestOwnNetworkMoves(t *testing.T) {
 		t.Fatal(out)
 	}
 	k.refused(7, []string{"vx (vxlan)", "--offline"}, "migrate", "router")
-	for _, want := range []string{cluster.ModeNearLive, cluster.ModeLive} { // the tunnel ends with the first
+	for _, want := range []string{cluster.ModeNearLive, cluster.ModeLive} { // the first migration drops the tunnel
 		if r := k.migrate("router", "--mode", "auto"); r.Mode != want {
 			t.Errorf("it was moved %s, want %s", r.Mode, want)
 		}
 	}
 }
 
-// TestAMoveThroughARouter has hosts that hear nobody but a router, and little bandwidth for moves: a container in an overlay keeps
-// address and connection, and its move keeps to the rate.
+// TestMigrationThroughRouter uses hosts that reach each other only through a router, and a low migration rate. A
+// container in an overlay keeps its address and connection, and the migration obeys the rate.
 func TestAMoveThroughARouter(t *testing.T) {
 	k := ownLab(t, "apart", 3)
 	sh := func(host, script string) string {
@@ -247,12 +248,12 @@ func TestAMoveThroughARouter(t *testing.T) {
 	k.inside("b", "head -c 4000000 /dev/urandom > /root/ballast")
 	k.vz("settings", "set", "--host-move-rate", "16mbit")
 	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted || r.TotalMS-r.DowntimeMS < 1900 {
-		t.Errorf("4 MB at 2 MB a second were moved so: %+v", r)
+		t.Errorf("migration of 4 MB at 2 MB/s: %+v", r)
 	}
 	echoed("after")
 }
 
-// echo connects two containers, once. What it returns waits until a word has come back over that connection.
+// connectEcho opens one connection between two containers. The returned function waits until a word is echoed over it.
 func (k *kit) echo(from, to, addr string) (echoed func(word string)) {
 	k.inside(to, "nc -l -p 7 -e cat </dev/null >/dev/null 2>&1 &")
 	k.inside(from, "mkfifo /root/say; touch /root/heard; until nc "+addr+" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
@@ -260,7 +261,7 @@ func (k *kit) echo(from, to, addr string) (echoed func(word string)) {
 		k.t.Helper()
 		k.until("the connection echoes "+word, recovery, func() error {
 			if heard := k.inside(from, "echo "+word+" 1<>/root/say; cat /root/heard"); !strings.Contains(heard, word) {
-				return fmt.Errorf("it has heard %q", heard)
+				return fmt.Errorf("received %q", heard)
 			}
 			return nil
 		})

@@ -9,13 +9,13 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// counted is a container with a client that counts in it.
+// countedContainer is a container with a counting client.
 type counted struct {
 	name   string
 	client *counter
 }
 
-// runCounted makes a container on a host and has a client count in it.
+// runCounted creates a container on a host and starts a counting client for it.
 func (k *kit) runCounted(name, host string) counted {
 	k.t.Helper()
 	c := k.run(name, "busybox", "--host", host)
@@ -23,7 +23,7 @@ func (k *kit) runCounted(name, host string) counted {
 	return counted{name, k.count(address(c) + ":" + port)}
 }
 
-// allLive checks that every container was moved without a restart: its connection has lived on.
+// checkAllLive checks that no container was restarted and that every connection survived.
 func (k *kit) allLive(all []counted) {
 	k.t.Helper()
 	for _, c := range all {
@@ -124,12 +124,12 @@ func TestConsolidate(t *testing.T) {
 		t.Errorf("%d hosts are empty", empty)
 	}
 	if again := ask[api.Operation](k, "consolidate", "-y"); len(again.Steps) != 0 {
-		t.Errorf("there is still something to do: %+v", again.Steps)
+		t.Errorf("a second consolidation still has steps: %+v", again.Steps)
 	}
 }
 
-// TestPreemptionMovesLive has a container of a higher priority get room by the live migration of one of a lower priority, which
-// serves a client from outside all the time.
+// TestPreemptionMigratesLive makes a low-priority container migrate live to free capacity for a high-priority one. The
+// migrating container serves an outside client all the time.
 func TestPreemptionMovesLive(t *testing.T) {
 	k := sharedLab(t)
 	low := counted{name: "low"}
@@ -145,14 +145,14 @@ func TestPreemptionMovesLive(t *testing.T) {
 	if r := k.try(append([]string{"run", "vip", "--priority", "10"}, wish...)...); r.code != 0 {
 		t.Fatal(r)
 	}
-	k.until("the one of a higher priority runs", 2*recovery, func() error {
+	k.until("the high-priority container runs", 2*recovery, func() error {
 		if c := k.show("vip"); c.State != cluster.Running || c.Host != "host1" {
 			return fmt.Errorf("it is %s on %q: %s", c.State, c.Host, c.Detail)
 		}
 		return nil
 	})
 	if now := k.show(low.name); now.Host == "host1" || now.LastMove == nil || now.LastMove.DowntimeMS == 0 {
-		t.Errorf("the one of a lower priority is on %s, its last move was %+v", now.Host, now.LastMove)
+		t.Errorf("the low-priority container is on %s, its last migration was %+v", now.Host, now.LastMove)
 	}
 	k.allLive([]counted{low})
 	var made []api.Operation
@@ -162,6 +162,6 @@ func TestPreemptionMovesLive(t *testing.T) {
 		}
 	}
 	if len(made) != 1 || made[0].Status != cluster.OpDone || len(made[0].Steps) != 1 {
-		t.Errorf("the plans that made room are %+v", made)
+		t.Errorf("the preemption plans are %+v", made)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// holder keeps 16 MB that it compares again and again with what they were. It writes down each time whether they still are.
+// memoryChecker holds 16 MB, compares their checksum repeatedly with the first one, and logs each result.
 const holder = `x=$(head -c 12000000 /dev/urandom | base64)
 is=$(echo "$x" | md5sum)
 while :; do
@@ -25,19 +25,19 @@ while :; do
 done
 `
 
-// TestPostCopy moves a container that runs on the target before its memory is there, and kills each of those that must live until
-// then. What the container finds in its memory is what it had, or it was started from disk, which is said.
+// TestPostCopy migrates a container that resumes on the target before its memory has arrived. It kills each process
+// that is needed until then. The container must have its old memory, or be restarted from disk and report that.
 func TestPostCopy(t *testing.T) {
 	if b, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); err != nil || strings.TrimSpace(string(b)) != "1" {
 		testenv.Missing(t, "vm.unprivileged_userfaultfd is not 1: run `vzcluster setup --post-copy`")
 	}
 	c := newCrashLab(t, "later", 3)
-	c.vz("set", c.name, "--ram", "512M", "--cpus", "1") // the shell has its variable several times while it compares
+	c.vz("set", c.name, "--ram", "512M", "--cpus", "1") // the shell holds several copies of its variable while it compares
 	c.inside(c.name, "cat > /root/hold <<'END'\n"+holder+"END\necho 'sh /root/hold </dev/null >/dev/null 2>&1 &' >> /etc/rc; sh /root/hold </dev/null >/dev/null 2>&1 &")
 	c.compares()
 	for range 2 {
 		live, later := c.migrate(c.name, "--mode", cluster.ModeLive), c.migrate(c.name, "--mode", cluster.ModePostCopy)
-		t.Logf("silent for %.0f ms live and %.0f ms in post-copy, %v", live.DowntimeMS, later.DowntimeMS, later.Phases)
+		t.Logf("downtime: %.0f ms live, %.0f ms with post-copy, %v", live.DowntimeMS, later.DowntimeMS, later.Phases)
 		if later.Mode != cluster.ModePostCopy {
 			t.Errorf("it was moved %s", later.Mode)
 		}
@@ -51,7 +51,7 @@ func TestPostCopy(t *testing.T) {
 		{role: "target", point: "target.lacking", action: fault.Kill},
 		{role: "source", point: "source.resumed", action: fault.Kill},
 		{role: "target", point: "target.lacking", action: fault.Fail},
-		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory comes into a copy that is still held
+		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory arrives while the copy is still held
 		{role: "target", point: "target.whole", action: fault.Kill},
 	} {
 		c.during(func() {
@@ -66,13 +66,14 @@ func TestPostCopy(t *testing.T) {
 	c.during(c.guardDies)
 	c.during(c.connectionBreaks)
 	c.during(func() {
-		apart := cuts()[0] // the hosts do not hear each other for a while
+		apart := cuts()[0] // partition source and target for a while
 		c.t.Log(apart.name, ": ", c.part("post-copy", cluster.ModePostCopy, harm{"target", "target.lacking", 1, fault.Hold}, apart))
 		c.compares()
 	})
 }
 
-// lacking moves the container by post-copy, and holds the target while the copy runs without most of its memory, until letGo.
+// holdWithoutMemory starts a post-copy migration. It holds the target while the copy runs without most of its memory,
+// until release.
 func (c *crashLab) lacking() (cast, harm) {
 	who, h := c.cast(), harm{role: "target", point: "target.lacking", action: fault.Hold}
 	c.witness.fresh()
@@ -86,7 +87,8 @@ func (c *crashLab) lacking() (cast, harm) {
 	return who, h
 }
 
-// connectionBreaks cuts the connections between the two hosts while a copy lacks memory: the rest of it comes over another one.
+// breakConnection resets the connections between the two hosts while the copy lacks memory. The rest must arrive over a
+// new connection.
 func (c *crashLab) connectionBreaks() {
 	who, h := c.lacking()
 	defer c.disarm()
@@ -101,7 +103,7 @@ func (c *crashLab) connectionBreaks() {
 	c.compares()
 }
 
-// guardDies kills the guard of a copy that lacks memory.
+// killGuard kills the memory guard of a copy that lacks memory.
 func (c *crashLab) guardDies() {
 	who, h := c.lacking()
 	defer c.disarm()
@@ -116,7 +118,7 @@ func (c *crashLab) guardDies() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.until("the copy is ended", c.within, func() error { // before its memory can come
+	c.until("the copy is killed", c.within, func() error { // before its memory can arrive
 		if left, _ := c.on(who["target"], fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/cgroup.procs /sys/fs/cgroup/pids/vz/%[1]d/cgroup.procs 2>/dev/null", ct.ID)); left != "" {
 			return errors.New("it has processes")
 		}
@@ -129,11 +131,11 @@ func (c *crashLab) guardDies() {
 	c.compares()
 }
 
-// guards are the processes of this lab that guard a container's memory.
+// guards returns the pids of the lab's memory guards.
 func (c *crashLab) guards() (pids []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, path := range all {
-		line, _ := os.ReadFile(path) // of a process that has ended: it is none
+		line, _ := os.ReadFile(path) // empty if the process has exited
 		groups, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "cgroup"))
 		if strings.Contains(string(line), "\x00memory-guard\x00") && strings.Contains(string(groups), "/vzlab-"+c.lab.Name()+"/") {
 			if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path))); err == nil {
@@ -144,7 +146,7 @@ func (c *crashLab) guards() (pids []int) {
 	return pids
 }
 
-// compares waits until the holder has found its memory as it was, and nothing else.
+// checkMemory waits for two more comparisons of memoryChecker, and fails if any found a difference.
 func (c *crashLab) compares() {
 	c.t.Helper()
 	before := strings.Count(c.inside(c.name, "cat /var/log/held || :"), "same")

@@ -21,7 +21,7 @@ func TestPartition(t *testing.T) {
 	c := k.runCounted("alone", alone)
 	id := k.show("alone").ID
 	majority := k.other(alone)
-	k.run("before", "busybox", "--host", majority) // its template must be on this side
+	k.run("before", "busybox", "--host", majority) // the majority needs a copy of the template
 	if err := k.lab.Partition(alone); err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +33,7 @@ func TestPartition(t *testing.T) {
 	})
 	k.until("the minority knows that it has no quorum", recovery, func() error {
 		if st := k.statusOf(alone); st.Quorum {
-			return errors.New("it believes to have one")
+			return errors.New("it still reports a quorum")
 		}
 		return nil
 	})
@@ -88,7 +88,7 @@ func TestPowerCut(t *testing.T) {
 	if err := k.lab.PowerOff(t.Context(), dead); err != nil {
 		t.Fatal(err)
 	}
-	k.until("its host is known to be lost", recovery, func() error {
+	k.until("the container's state is unknown", recovery, func() error {
 		for _, c := range k.statusOf(alive).Containers {
 			if c.Name == "survivor" && c.State != cluster.Unknown {
 				return fmt.Errorf("%s is %s", c.Name, c.State)
@@ -102,7 +102,7 @@ func TestPowerCut(t *testing.T) {
 	if err := k.lab.Start(t.Context(), dead); err != nil {
 		t.Fatal(err)
 	}
-	k.until("what ran runs again, and nothing else", 2*recovery, func() error {
+	k.until("only the container that was running is started again", 2*recovery, func() error {
 		for _, c := range k.statusOf(alive).Containers {
 			want := map[string]cluster.ContainerState{"survivor": cluster.Running, "stopped": cluster.Stopped}[c.Name]
 			if c.State != want || c.Host != dead {
@@ -125,10 +125,11 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
-// machine is what a lab must leave of this machine as it was.
+// machineState holds the parts of this machine that a lab must leave unchanged.
 type machine struct{ links, mounts, cgroups, processes []string }
 
-// look lists it; mounts, cgroups and processes only as far as they may be of a lab.
+// readMachineState lists all network interfaces, and the mounts, cgroups and processes that may belong to the named
+// lab.
 func look(t *testing.T, name string) (m machine) {
 	t.Helper()
 	links, err := net.Interfaces()

@@ -20,7 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/criu"
 )
 
-// program builds a program of testdata where lab hosts see it too.
+// testProgram builds a program of testdata in a directory that the lab's hosts can see.
 func program(t *testing.T, name string) string {
 	t.Helper()
 	path := filepath.Join(shared.dir, name)
@@ -33,13 +33,13 @@ func program(t *testing.T, name string) string {
 	return path
 }
 
-// held is a process outside of any container that holds one kind of thing.
+// holderProcess is a process outside of any container that holds one kind of kernel object.
 type held struct {
 	dir string
 	pid int
 }
 
-// hold starts a holder and skips the test if this kernel does not know the kind.
+// startHolder starts a holder. It skips the test if the kernel lacks that kind of object.
 func hold(t *testing.T, program, kind string) held {
 	t.Helper()
 	dir, err := os.MkdirTemp(shared.dir, "held-")
@@ -74,7 +74,7 @@ func hold(t *testing.T, program, kind string) held {
 	return held{dir, cmd.Process.Pid}
 }
 
-// family is a process and everything below it.
+// processTree returns a process and all its descendants.
 func family(pid int) []int {
 	all := []int{pid}
 	tasks, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/children")
@@ -89,7 +89,7 @@ func family(pid int) []int {
 	return all
 }
 
-// dump has CRIU itself say whether it can dump a process, as a migration would have it.
+// dump runs CRIU on the process with the options of a migration, and returns CRIU's error or "".
 func (h held) dump(t *testing.T) (refusal string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -112,12 +112,12 @@ func (h held) dump(t *testing.T) (refusal string) {
 	return err.Error()
 }
 
-// What the preflight refuses CRIU refuses, and what it lets pass CRIU dumps: neither a move that cannot succeed is begun
-// nor one that could is refused.
+// The preflight must refuse exactly what CRIU refuses, so that it neither starts a hopeless migration nor refuses a
+// possible one.
 func TestThePreflightAgreesWithCRIU(t *testing.T) {
 	skipUnlessAble(t)
 	holder := program(t, "holder")
-	for kind, names := range map[string]string{ // what the blocker names; "" when there is none
+	for kind, names := range map[string]string{ // a word of the blocker; "" if there is none
 		"nothing": "", "inotify": "", "memfd": "", "eventfd": "", "timerfd": "", "pidfd": "", "packet": "", "ring": "", "netlink": "", "generic": "", "audit": "",
 		"raw": "", "ping": "", "tcp": "", "tcp6": "", "udp": "", "udplite": "", "unix": "", "seqpacket": "", "opening": "", "waiting": "", "ghost": "",
 		"full": "", "terminal": "", "shm": "", "aio": "", "lease": "", "stopped": "", "zombie": "", "fanotify": "", "tty": "",
@@ -135,7 +135,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			scan.Mounts, scan.Queues = nil, nil // they are this machine's
+			scan.Mounts, scan.Queues = nil, nil // these belong to this machine
 			blockers, notes := migrate.Preflight(scan), migrate.Notes(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
@@ -152,18 +152,19 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 				t.Errorf("want a blocker that names %q, got %v", names, blockers)
 			}
 			if (kind == "inotify") != strings.Contains(strings.Join(notes, ""), "inotify") {
-				t.Errorf("of events that wait it notes %q", notes)
+				t.Errorf("the notes about queued inotify events are %q", notes)
 			}
 			if kind == "waiting" && !strings.Contains(strings.Join(notes, ""), "no process has accepted") {
-				t.Errorf("the connection that waits is not noted")
+				t.Errorf("the notes do not mention the unaccepted connection")
 			}
 		})
 	}
 }
 
-// What only CRIU knows fails the dump: the container goes on where it was, the reason is CRIU's own, and its log is kept.
+// A dump can fail for a reason that only CRIU knows. The container then resumes on the source, the error quotes CRIU,
+// and the log is kept.
 func TestAFailedDumpIsExplained(t *testing.T) {
-	runAlone(t) // it bounds the downtime
+	runAlone(t) // it asserts a limit on the downtime
 	k := sharedLab(t)
 	c := k.run("undumpable", "busybox")
 	k.start(c, program(t, "holder"), "passed", "/tmp/ready")
@@ -185,10 +186,10 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	client.goesOn()
 	client.stop()
 	silence := seen.silence()
-	if silence == 0 || silence > time.Second { // 0: nobody has looked
-		t.Errorf("it stood still for %s", silence)
+	if silence == 0 || silence > time.Second { // 0: no heartbeat was read
+		t.Errorf("the downtime was %s", silence)
 	}
-	t.Logf("it stood still for %s, the dump that failed included", silence)
+	t.Logf("the downtime was %s, including the failed dump", silence)
 	for _, op := range ask[[]api.Operation](k, "operation", "list") {
 		if op.Container == c.ID {
 			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") || !strings.Contains(log, "PIDFD_THREAD") {
@@ -198,7 +199,7 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	}
 }
 
-// A host whose CPU lacks what the container may use is refused before anything begins.
+// A target whose CPU lacks features that the container may use is refused before the migration starts.
 func TestAnOlderCPUIsRefused(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("modern", "busybox")
@@ -219,7 +220,7 @@ func TestAnOlderCPUIsRefused(t *testing.T) {
 	k.migrate("modern", k.other(c.Host, to))
 }
 
-// start puts a program into a container and has it run there, as a child of init.
+// startProgram copies a program into a container and runs it there as a child of init.
 func (k *kit) start(c api.Container, path string, args ...string) {
 	k.t.Helper()
 	name := filepath.Base(path)

@@ -57,8 +57,8 @@ func (k *kit) askSelfState(c api.Container, order string) (properties map[string
 	return properties
 }
 
-// The differential test: all that processes can read about themselves is the same after each kind of checkpoint, except
-// for the documented differences. They run beside sshd, cron, nginx and PostgreSQL.
+// TestProcessStateIsKept compares everything that processes can read about themselves before and after each kind of
+// checkpoint. Only the documented differences are allowed. sshd, cron, nginx and PostgreSQL run in the same container.
 func TestProcessStateIsKept(t *testing.T) {
 	document, err := os.ReadFile("../../docs/migration.md")
 	if err != nil {
@@ -119,7 +119,7 @@ func TestProcessStateIsKept(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", what, got[what], want)
 		}
 	}
-	// These use connections that were made again: D-Bus, nginx's channels to its workers, and the journal's streams.
+	// These commands use restored connections: D-Bus, nginx's channels to its workers, and the journal's streams.
 	k.inside(c.Name, "busctl --timeout=20 status org.freedesktop.systemd1 && systemctl restart systemd-journald nginx && "+
 		"runuser -u postgres -- psql -c 'select 1'")
 	k.isRunning(c.Name)

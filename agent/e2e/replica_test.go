@@ -47,7 +47,8 @@ func TestSnapshotsMove(t *testing.T) {
 	}
 }
 
-// TestReplica keeps a standby up to date, also after both agents were killed, and has it take over from a host that is lost.
+// TestReplica keeps a standby up to date, also after both agents were killed. The standby then takes over from a lost
+// host.
 func TestReplica(t *testing.T) {
 	k := ownLab(t, "replica", 3)
 	k.template("busybox")
@@ -64,7 +65,7 @@ func TestReplica(t *testing.T) {
 		k.inside("web", fmt.Sprintf(fewChanges, i+1))
 		sent := ask[api.Container](k, "replicate", "web", "standby", "--host", "host3").Replica.Bytes
 		if t.Logf("%d KiB were sent", sent>>10); sent > most || sent == 0 {
-			t.Error("that is not what has changed")
+			t.Error("the transfer does not match the size of the changes")
 		}
 	}
 	k.refused(1, []string{"disabled"}, "start", "standby")
@@ -81,7 +82,7 @@ func TestReplica(t *testing.T) {
 	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}
-	k.until("the host is forgotten", 2*recovery, func() error {
+	k.until("the host is removed", 2*recovery, func() error {
 		if r := k.try("host", "leave", "host2", "--force", "--yes"); r.code != 0 {
 			return fmt.Errorf("%s", r)
 		}
@@ -95,8 +96,8 @@ func TestReplica(t *testing.T) {
 	}
 }
 
-// TestReplicationUnderFaults harms the hosts at each step of a replication. The replica has the files of one instant
-// whatever happens, and a repeat succeeds.
+// TestReplicationUnderFaults injects faults at each step of a replication. The replica must always have the files of
+// one instant, and a retry must succeed.
 func TestReplicationUnderFaults(t *testing.T) {
 	c := newCrashLab(t, "replicafaults", 3)
 	c.inside(c.name, "echo first >/root/note")

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// A container that comes back brings only what changed since it left; all of its files are what they were.
+// A container that returns to a host transfers only the changes since it left, and all its files are intact.
 func TestQuickReturn(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("boomerang", "busybox", "--ram", "128M")
@@ -20,7 +20,7 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 	there := k.other(c.Host)
 	first := k.migrate("boomerang", there)
 	if !k.keeps(c.Host, c.ID) {
-		t.Errorf("%s does not say that it keeps the layer", c.Host)
+		t.Errorf("%s does not report the cached layer", c.Host)
 	}
 	k.inside("boomerang", "cd /data && echo changed >f7 && rm f8 && dd if=/dev/urandom of=big bs=64k seek=30 count=1 conv=notrunc 2>/dev/null")
 	sum := "cd /data && ls -l && cat f* big linked soft | sha256sum"
@@ -34,7 +34,7 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 		t.Errorf("going took %d bytes, coming back %d", first.Bytes, back.Bytes)
 	}
 	if k.keeps(c.Host, c.ID) {
-		t.Errorf("%s still says that it keeps the layer", c.Host)
+		t.Errorf("%s still reports the cached layer", c.Host)
 	}
 }
 
@@ -47,7 +47,7 @@ func TestSystemdComesBack(t *testing.T) {
 	for i, to := range []string{"host1", "host2", "host3"} {
 		kept := k.keeps(to, k.show("returns").ID)
 		if isNew := i == 2; kept == isNew {
-			t.Errorf("that %s keeps its layer is %v", to, kept)
+			t.Errorf("%s has a cached layer: %v", to, kept)
 		}
 		r := k.migrate("returns", to)
 		t.Logf("%s -> %s: %d bytes, kept there: %v", r.From, r.To, r.Bytes, kept)
@@ -57,7 +57,7 @@ func TestSystemdComesBack(t *testing.T) {
 	}
 }
 
-// The memory of a container that comes back crosses the wire only as far as it has changed.
+// When a container returns to a host, only its changed memory is transferred.
 func TestMemoryComesBack(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("remember", "busybox", "--ram", "256M")
@@ -65,7 +65,7 @@ func TestMemoryComesBack(t *testing.T) {
 	sum := func() string {
 		out, code := k.on("outside", fmt.Sprintf("echo | timeout 10 busybox nc -w 5 %s %s", address(c), port))
 		if code != 0 || !strings.HasPrefix(out, ":") {
-			t.Fatalf("asked for its checksum it says %q", out)
+			t.Fatalf("the checksum request returned %q", out)
 		}
 		return out
 	}
@@ -82,7 +82,7 @@ func TestMemoryComesBack(t *testing.T) {
 	}
 }
 
-// keeps says whether a host keeps the layer of a container that has left.
+// hasCachedLayer reports whether a host caches the layer of a container that has left.
 func (k *kit) keeps(host string, id int) bool {
 	k.t.Helper()
 	r := k.at(host, nil, "doctor", "-o", "json")

@@ -9,7 +9,7 @@ import (
 )
 
 // Most of an end-to-end test is waiting, so tests overlap in two queues. Tests of the shared lab take turns, because
-// they may kill its agents or count its containers. Tests with labs of their own run beside them. Each queue starts its
+// they may kill its agents or count its containers. Tests with their own labs run concurrently. Each queue starts its
 // tests in source order, so the shared lab has the same history in every run.
 //
 // The functions that return a lab put the test into a queue. Tests must not call t.Parallel themselves. A test that

@@ -16,14 +16,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 )
 
-// dialogue is a command inside that a test talks to, as the command line does.
+// execSession is an interactive command in a container. The test talks to it as the command line does.
 type dialogue struct {
 	t     *testing.T
 	typed *io.PipeWriter
 	sizes chan api.Resize
 
 	mu    sync.Mutex
-	lines []string // without what ends them
+	lines []string // without line endings
 	code  int
 	err   error
 	ended chan struct{}
@@ -45,7 +45,7 @@ func (k *kit) talk(host, name string, tty bool, command ...string) *dialogue {
 		for s := bufio.NewScanner(out); s.Scan(); {
 			d.mu.Lock()
 			line := strings.TrimRight(s.Text(), "\r")
-			d.lines = append(d.lines, line[strings.LastIndexByte(line, '\r')+1:]) // as a terminal shows it: bash writes codes before
+			d.lines = append(d.lines, line[strings.LastIndexByte(line, '\r')+1:]) // as a terminal shows it; bash writes control codes first
 			d.mu.Unlock()
 		}
 	}()
@@ -68,7 +68,7 @@ func (d *dialogue) write(text string) {
 	}
 }
 
-// numbers are the lines "n N" so far. They must be 1, 2, 3 ...
+// lastNumber returns the N of the last line "n N". The numbers must be 1, 2, 3 and so on.
 func (d *dialogue) numbers() (last int) {
 	d.t.Helper()
 	d.mu.Lock()
@@ -103,28 +103,28 @@ func (d *dialogue) ends(with int) {
 	select {
 	case <-d.ended:
 	case <-time.After(recovery):
-		d.t.Fatal("it does not end")
+		d.t.Fatal("the session does not exit")
 	}
 	if d.code != with || d.err != nil {
 		d.t.Errorf("it ended with %d, %v", d.code, d.err)
 	}
 }
 
-// countOn waits until each of them has printed more lines.
+// waitForLines waits until each session has printed more lines.
 func (k *kit) countOn(all ...*dialogue) {
 	k.t.Helper()
 	for _, d := range all {
 		from := d.numbers()
-		k.until("it goes on", recovery, func() error {
+		k.until("the session prints more lines", recovery, func() error {
 			if now := d.numbers(); now < from+20 {
-				return fmt.Errorf("from %d it has come to %d", from, now)
+				return fmt.Errorf("the number went from %d to %d", from, now)
 			}
 			return nil
 		})
 	}
 }
 
-// interrupts ends what a shell runs by a key, and finds that the shell is there and its terminal has a new size.
+// interruptAndResize sends Ctrl-C and a new terminal size to a shell, and checks that the shell reports that size.
 func (k *kit) interrupts(shell *dialogue) {
 	k.t.Helper()
 	shell.write("\x03") // ^C
@@ -138,9 +138,8 @@ func (k *kit) interrupts(shell *dialogue) {
 	})
 }
 
-// TestSessionsMoveAlong: a shell on a terminal that prints lines and a command that copies its input, while their container
-// moves there and back: nothing is lost and nothing comes twice, keys and sizes go on to mean what they mean, and the exit
-// codes arrive.
+// TestSessionsMigrate migrates a container with two sessions: a shell on a terminal that prints lines, and a command
+// that copies its input. No data may be lost or repeated. Ctrl-C, resizing and exit codes must still work.
 func TestSessionsMoveAlong(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("talks", "busybox")
@@ -177,7 +176,7 @@ func TestSessionsMoveAlong(t *testing.T) {
 	t.Logf("%d lines of the shell and %d there and back", shell.numbers(), last)
 }
 
-// visitor is somebody at a container's console.
+// consoleClient is a running `vzcluster console`.
 type visitor struct {
 	k   *kit
 	cmd *exec.Cmd
@@ -211,7 +210,7 @@ func (v visitor) types(text string) {
 	}
 }
 
-// reads waits until the console has shown a text.
+// expect waits until the console has shown a text.
 func (v visitor) reads(want string) {
 	v.k.t.Helper()
 	var all strings.Builder
@@ -229,12 +228,12 @@ func (v visitor) leaves() {
 	v.types("\x1d")
 	_, _ = io.Copy(io.Discard, v.out)
 	if err := v.cmd.Wait(); err != nil {
-		v.k.t.Errorf("the console was left: %v", err)
+		v.k.t.Errorf("detach from the console: %v", err)
 	}
 }
 
-// TestConsole: it waits for the start, shows the boot log, stays open while its container moves, and goes on for the next one
-// who comes, wherever the container is.
+// TestConsole checks that a console waits for the container's start, stays open during a migration, and keeps its shell
+// for the next client.
 func TestConsole(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("create", "console", "--template", "busybox")
@@ -253,8 +252,8 @@ func TestConsole(t *testing.T) {
 	next.leaves()
 }
 
-// TestSessionsOutliveTheAskedAgent: an agent that only passes a session on is killed; the command goes on, and its user is back with
-// it when there is an agent again.
+// TestSessionsOutliveTheForwardingAgent kills an agent that only forwards a session. The command keeps running, and the
+// client reattaches when the agent is back.
 func TestSessionsOutliveTheAskedAgent(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("asked", "busybox")

@@ -9,8 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// forkedWorkers makes nine processes that share 40 MiB: a parent, four children and four grandchildren. Each one keeps
-// a byte of its own. As copies they would not fit into 256 MiB.
+// forkedWorkers starts nine processes that share 40 MiB: a parent, four children and four grandchildren. Each changes
+// one byte. As separate copies they would not fit into 256 MiB.
 const forkedWorkers = `
 import os, time
 data = bytearray(os.urandom(40 << 20))
@@ -57,7 +57,7 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	// Both leave the container on its host, where the peak of its memory use can be read afterwards.
 	before := k.peakMemory(name)
 	k.vz("snapshot", "create", name, "shared", "--memory")
-	k.refused(7, []string{"limit is 1ms"}, "migrate", name, "--max-downtime", "1ms") // after the rounds over the memory
+	k.refused(7, []string{"limit is 1ms"}, "migrate", name, "--max-downtime", "1ms") // refused after the pre-copy rounds
 	// Half a copy of the data is allowed, because systemd and exec use memory meanwhile.
 	if after := k.peakMemory(name); after > before+20<<20 {
 		t.Errorf("reading the memory raised its peak from %d to %d bytes", before, after)

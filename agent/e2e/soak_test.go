@@ -68,7 +68,7 @@ func TestSoak(t *testing.T) {
 	suspends.judge(t)
 }
 
-// pause lets the next operation meet the workloads at a random point of their work.
+// sleepRandomly lets the next operation hit the workloads at a random point of their work.
 func pause(random *rand.Rand) { time.Sleep(time.Duration(random.Int64N(int64(time.Second)))) }
 
 // tally counts the outcomes of one kind of operation.
@@ -94,8 +94,8 @@ func (y *tally) count(t *testing.T, r result) bool {
 	return false
 }
 
-// judge fails the test if too few operations succeeded. A refusal or a failure that leaves the container unharmed loses
-// nothing, but a soak that consists of them shows nothing.
+// checkRates fails the test if too few operations succeeded. A refusal or a failure that leaves the container undamaged
+// loses no data, but a soak that consists of them proves nothing.
 func (y *tally) judge(t *testing.T) {
 	t.Helper()
 	t.Logf("%s: %d succeeded, %d were refused, %d failed", y.name, y.succeeded, y.refused, y.failed)
@@ -120,7 +120,7 @@ func newSoak(t *testing.T) *soak {
 	s.isRunning(soakName)
 	defer s.logState()
 
-	// The container has no access to a mirror, so it makes the package files from what is installed.
+	// The container has no access to a mirror, so it rebuilds the package files from what is installed.
 	s.put(s.container, "testdata/repack.sh", "/root/repack.sh")
 	s.inside(soakName, "mkdir -m 1777 "+soakDir+" && cd "+soakDir+" && /root/repack.sh "+soakPackages)
 	s.inside(soakName, "cd "+soakDir+" && cat > verify <<'END'\n"+verifyScript+"END\nchmod +x verify && ./verify")

@@ -38,7 +38,7 @@ func TestDiskLimits(t *testing.T) {
 	k.run("roams", "busybox", "--disk", "64M", "--inodes", "2000", "--host", "host1", "--volume", "files:/srv")
 	made := k.inside("roams", "mkdir /many; i=0; while [ $i -lt 2100 ] && true > /many/$i; do i=$((i+1)); done 2>/dev/null; rm -r /many; echo $i")
 	if n, err := strconv.Atoi(made); err != nil || n < 1000 || n > 2000 {
-		t.Errorf("a disk of 2000 inodes has room for %s files", made)
+		t.Errorf("a disk of 2000 inodes holds %s files", made)
 	}
 	fits := func(dir string, size int) bool {
 		return k.inside("roams", fmt.Sprintf("dd if=/dev/zero of=%[1]s/big bs=1M count=%d conv=fsync 2>/dev/null && echo fits; rm -f %[1]s/big; sync", dir, size)) == "fits"
@@ -76,7 +76,7 @@ func TestDiskLimits(t *testing.T) {
 	k.keepsAndCopies("host1")
 }
 
-// folders has containers with folders of the hosts: the lab's hosts have this machine's disk in common.
+// checkBindMounts tests containers with bind mounts of host directories. The lab's hosts share this machine's disk.
 func (k *kit) folders() {
 	k.t.Helper()
 	dir, err := os.MkdirTemp("/var/tmp", "vzfolders")
@@ -91,18 +91,19 @@ func (k *kit) folders() {
 	k.inside("shared", "echo one > /data/f; tail -f /data/f > /root/log 2>&1 &")
 	k.vz("migrate", "shared", "host2")
 	if got := k.inside("shared", "echo two >> /data/f; cat /data/f") + k.inside("local", "cat /data/f"); got != "one\ntwoone\ntwo" {
-		k.t.Errorf("in the shared folder there is %q", got)
+		k.t.Errorf("the shared directory has %q", got)
 	}
 	k.refused(4, []string{"pinned to host1"}, "migrate", "local", "host2")
 	k.refused(4, []string{"pinned to host1"}, "migrate", "local", "--check-only")
 	k.vz("destroy", "-y", "--now", "local")
 	k.vz("destroy", "-y", "--now", "shared")
 	if b, err := os.ReadFile(filepath.Join(dir, "f")); err != nil || string(b) != "one\ntwo\n" {
-		k.t.Errorf("the containers are gone, and their folder has %q: %v", b, err)
+		k.t.Errorf("after the containers were destroyed, their directory has %q: %v", b, err)
 	}
 }
 
-// keepsAndCopies has a container with snapshots on a host: one that came with it, and one made there.
+// checkSnapshotsAndClones tests snapshots and clones on a host, with a snapshot that was created there and one that
+// migrated there.
 func (k *kit) keepsAndCopies(host string) {
 	k.t.Helper()
 	if k.show("roams").Host != host {
@@ -121,7 +122,7 @@ func (k *kit) keepsAndCopies(host string) {
 		}
 	}
 	if host == "host1" {
-		k.vz("snapshot", "switch", "-y", "roams", "host2") // it has come here with the container
+		k.vz("snapshot", "switch", "-y", "roams", "host2") // this snapshot migrated with the container
 		if got := k.inside("roams", "cat /root/where; rm /root/same"); got != "host2" {
 			k.t.Errorf("on %s the snapshot of another host has %q", host, got)
 		}
@@ -152,7 +153,7 @@ func (k *kit) killAgent(host string) {
 	}
 }
 
-// TestFolders of hosts that have the same disk, and of one host.
+// TestBindMounts tests a directory that all hosts share, and one that belongs to a single host.
 func TestFoldersOfHosts(t *testing.T) { sharedLab(t).folders() }
 
 // TestDiskRates checks that the limit is on the devices of the layer and of a volume: a direct write waits for it.

@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// runDebian makes a container with systemd and waits until it has booted.
+// runDebian creates a container with systemd and waits until it has booted.
 func (k *kit) runDebian(name string, flags ...string) api.Container {
 	k.t.Helper()
 	c := k.run(name, debian, append([]string{"--ram", "256M", "--cpus", "1"}, flags...)...) // 0.1 CPUs slow the boot
@@ -20,11 +20,11 @@ func (k *kit) runDebian(name string, flags ...string) api.Container {
 	return c
 }
 
-// isRunning waits until systemd is done and finds that nothing has failed.
+// waitForSystemd waits until systemd has finished booting, and checks that no unit has failed.
 func (k *kit) isRunning(name string) {
 	k.t.Helper()
 	k.until("systemd of "+name, 2*recovery, func() error {
-		r := k.try("exec", name, "--", "systemctl", "is-system-running", "--wait") // fails at once before the bus is there
+		r := k.try("exec", name, "--", "systemctl", "is-system-running", "--wait") // fails at once until D-Bus is up
 		switch strings.TrimSpace(r.stdout) {
 		case "running":
 			return nil
@@ -91,7 +91,7 @@ func TestSystemd(t *testing.T) {
 	})
 }
 
-// The main job: a real service with systemd around it moves under its client's connection, again and again.
+// The main use case: a real service under systemd migrates repeatedly while a client is connected.
 func TestRedisMovesUnderItsClient(t *testing.T) {
 	k := sharedLab(t)
 	c := k.runDebian("redis")
@@ -99,9 +99,9 @@ func TestRedisMovesUnderItsClient(t *testing.T) {
 	k.seesItself("redis")
 	client := k.count(address(c) + ":6379")
 	pid := k.inside("redis", "systemctl show -p MainPID redis-server")
-	k.inside("redis", "sysctl -qw net.ipv4.tcp_keepalive_time=77")              // for what a container sets in its network itself
-	k.inside("redis", "systemd-run -q sh -c 'exec sleep infinity </proc/stat'") // as monitors keep it open
-	shell := k.talk("host1", "redis", true, "bash")                             // with job control: what it runs in front has a process group of its own
+	k.inside("redis", "sysctl -qw net.ipv4.tcp_keepalive_time=77")              // a network setting that the container makes itself
+	k.inside("redis", "systemd-run -q sh -c 'exec sleep infinity </proc/stat'") // monitoring tools keep this file open
+	shell := k.talk("host1", "redis", true, "bash")                             // with job control, so the foreground job has its own process group
 	shell.write(`sleep 1000 & perl -e '$| = 1; for (1 .. 1e9) { print "n $_\n"; select undef, undef, undef, 0.01 }'` + "\n")
 	k.countOn(shell)
 	booted := k.booted("redis")
@@ -117,14 +117,14 @@ func TestRedisMovesUnderItsClient(t *testing.T) {
 	shell.write("kill %1; wait %1; exit $?\n")
 	shell.ends(128 + int(syscall.SIGTERM))
 	if got := k.inside("redis", "sysctl -n net.ipv4.tcp_keepalive_time"); got != "77" {
-		t.Errorf("what it has set in its network is %s now", got)
+		t.Errorf("the container's sysctl is now %s", got)
 	}
-	if now := k.booted("redis"); now < booted || now > booted+10 { // what stood still does not count
+	if now := k.booted("redis"); now < booted || now > booted+10 { // the downtime does not count as uptime
 		t.Errorf("a monitor sees a reboot: it was booted at %d, and then at %d", booted, now)
 	}
 	host := k.show("redis").Host
 	k.on(host, "kill -9 $(cat /run/vzcluster/figures.pid)")
-	k.until("its figures are back", recovery, func() error {
+	k.until("the virtual /proc files are back", recovery, func() error {
 		if r := k.try("exec", "redis", "--", "cat", "/proc/meminfo"); r.code != 0 {
 			return errors.New(r.stderr)
 		}
@@ -154,18 +154,19 @@ func TestRedisMovesUnderItsClient(t *testing.T) {
 	k.isRunning("redis")
 }
 
-// seesItself finds a container's own limits in /proc.
+// checkProcShowsLimits checks that /proc shows the container's own limits.
 func (k *kit) seesItself(name string) {
 	k.t.Helper()
 	if got := k.inside(name, "free -m | awk '/^Mem/ {print $2}'; nproc; top -b -n 1 | grep -c 'MiB Mem :    256.0'"); got != "256\n1\n1" {
 		k.t.Errorf("free, nproc and top say %q", got)
 	}
 	if from := k.inside(name, "ps -o etimes= -p $$"); from != "0" && from != "1" {
-		k.t.Errorf("it says that a process has run for %s seconds when it begins", from)
+		k.t.Errorf("ps reports an age of %s seconds for a new process", from)
 	}
 }
 
-// booted is when a container began, in seconds: it says so in two ways, which monitors compare with what they saw before.
+// bootTime returns a container's boot time in Unix seconds. It checks that /proc/uptime and /proc/stat agree, because
+// monitoring tools use both to detect reboots.
 func (k *kit) booted(name string) int64 {
 	k.t.Helper()
 	var up, began, now int64
@@ -173,13 +174,14 @@ func (k *kit) booted(name string) int64 {
 		k.t.Fatal(err)
 	}
 	if other := now - up; other < began-1 || other > began+2 {
-		k.t.Errorf("its uptime says that it began at %d, its /proc/stat %d", other, began)
+		k.t.Errorf("the boot time is %d by /proc/uptime and %d by /proc/stat", other, began)
 	}
 	return began
 }
 
-// TestNewerSystemdGoesOn: since version 254 systemd waits for memory pressure. It must not be busy with that for ever after a move,
-// deaf to everything else. Since 257 it knows processes by numbers that a move changes. The journal knows services by such numbers. MariaDB, which reads and writes its files by AIO, goes on beside it.
+// TestNewerSystemdSurvivesMigration covers what newer programs rely on. Since version 254, systemd polls for memory
+// pressure; it must not spin on that after a migration. Since version 257, it identifies processes by numbers that a
+// migration changes, as the journal does for services. MariaDB uses AIO for its files.
 func TestNewerSystemdGoesOn(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("newer", newer, "--ram", "512M", "--cpus", "0")
@@ -188,14 +190,14 @@ func TestNewerSystemdGoesOn(t *testing.T) {
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
 	for i := range 3 {
 		if got := k.inside(c.Name, "mariadb -N -e 'update shop.sold set n = n + 1; select n from shop.sold'"); got != fmt.Sprint(i+1) {
-			t.Errorf("after %d moves %s were sold", i, got)
+			t.Errorf("after %d migrations the database has the value %s", i, got)
 		}
 		k.migrate(c.Name)
 		k.isRunning(c.Name)
-		k.inside(c.Name, "timeout 60 systemctl reload systemd-logind") // which ends when systemd believes that logind is logind
+		k.inside(c.Name, "timeout 60 systemctl reload systemd-logind") // finishes only if systemd recognizes logind's process
 		k.inside(c.Name, "systemctl restart systemd-journald")
 		if got := k.inside(c.Name, "timeout 60 journalctl -f -n 0 -o cat -u ticker | head -n 1"); got != "tick" {
-			t.Errorf("a journal that was started anew hears %q of a service", got)
+			t.Errorf("the restarted journal received %q from the service", got)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func busyboxTar(t *testing.T) []byte {
 	return b
 }
 
-// unpacked is busybox as a directory, with a file that tells it from other templates.
+// unpackBusybox unpacks the busybox template into a directory, with a file that distinguishes it from other templates.
 func unpacked(t *testing.T, mark string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -61,7 +61,7 @@ func unpacked(t *testing.T, mark string) string {
 
 func (k *kit) dropAfter(template string) {
 	k.t.Cleanup(func() {
-		_ = k.command(context.Background(), "host1", "template", "rm", template).Run() // the lab goes anyway
+		_ = k.command(context.Background(), "host1", "template", "rm", template).Run() // the lab is removed anyway
 	})
 }
 
@@ -89,7 +89,7 @@ func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 	})
 	k.refused(1, []string{"peer"}, "template", "rm", "peer") // in use
 
-	// The directory is edited and imported again by the same name: that is for the next ones.
+	// A new import under the same name affects only new containers.
 	if err := os.WriteFile(filepath.Join(source, "etc/mark"), []byte("edited"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -97,15 +97,15 @@ func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 	k.run("edited", "peer", "--host", to)
 	k.vz("restart", "fetched")
 	if r := k.at(to, nil, "doctor", "-o", "json"); strings.Contains(r.stdout, "files of a template") {
-		t.Errorf("nobody has edited a template's own files: %v", r)
+		t.Errorf("doctor reports edited template files although there are none: %v", r)
 	}
 	if got := k.inside("fetched", "cat /etc/mark") + ", " + k.inside("edited", "cat /etc/mark"); got != "from a directory, edited" {
 		t.Errorf("the old and the new container have %q", got)
 	}
 }
 
-// TestTemplateChangesUnderACreate replaces a template, and has the copies that nobody uses deleted, as fast as it goes: each
-// container has the one or the other whole.
+// TestTemplateChangesDuringCreate replaces a template and collects unused copies in a tight loop. Each new container
+// must get one complete version.
 func TestTemplateChangesUnderACreate(t *testing.T) {
 	k := sharedLab(t)
 	k.dropAfter("moving")
@@ -186,7 +186,7 @@ func TestImportOfEveryCompression(t *testing.T) {
 	k.inside("of", "test -x /bin/busybox")
 }
 
-// storeOf lists what a host has of templates, unfinished ones too.
+// templateFiles lists the entries of a host's template directory, including incomplete ones.
 func (k *kit) storeOf(host string) []string {
 	k.t.Helper()
 	found, err := filepath.Glob(k.under(host, "/var/lib/vzcluster/templates/*"))
@@ -221,7 +221,7 @@ func TestBadArchivesAreRefused(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			r := k.at("host1", bytes.NewReader(archive), "template", "import", "hostile", "-")
 			if r.code == 0 || r.stdout != "" || !strings.Contains(r.stderr, "vzcluster: ") {
-				t.Errorf("it was taken: %v", r)
+				t.Errorf("the archive was accepted: %v", r)
 			}
 		})
 	}
@@ -247,7 +247,7 @@ func TestTemplateShowListsPreparations(t *testing.T) {
 	if len(tm.Prepared) < 2 || !tm.Systemd {
 		t.Errorf("it is shown as %+v", tm)
 	}
-	text := strings.Join(strings.Fields(k.vz("template", "show", debian)), " ") // it is wrapped
+	text := strings.Join(strings.Fields(k.vz("template", "show", debian)), " ") // the output is wrapped
 	for _, p := range tm.Prepared {
 		if !strings.Contains(text, p) {
 			t.Errorf("%q is missing in %s", p, text)

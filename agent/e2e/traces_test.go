@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// init1 returns the pid of a host's PID 1, 0 when it is switched off.
+// hostInitPID returns the pid of a host's PID 1, or 0 if the host is powered off.
 func (k *kit) init1(host string) int {
 	k.t.Helper()
 	pid, err := k.lab.InitPID(host)
@@ -24,12 +24,12 @@ func (k *kit) init1(host string) int {
 	return pid
 }
 
-// under is a path of a host as it is seen from here.
+// hostPath returns the path under which the test sees a file of a host.
 func (k *kit) under(host, path string) string {
 	return fmt.Sprintf("/proc/%d/root%s", k.init1(host), path)
 }
 
-// cgroups returns what a host has of a container's cgroups, one folder for each hierarchy.
+// cgroups returns a container's cgroups on a host, one directory for each hierarchy.
 func (k *kit) cgroups(host string, id int) []string {
 	var found []string
 	for _, pattern := range []string{"/sys/fs/cgroup/vz/%d", "/sys/fs/cgroup/*/vz/%d"} {
@@ -42,7 +42,7 @@ func (k *kit) cgroups(host string, id int) []string {
 	return found
 }
 
-// inits returns the pids, as seen from here, of the processes on a host that are PID 1 of a copy of a container.
+// initPIDs returns the PID 1 of each copy of a container on a host, as the test sees those pids.
 func (k *kit) inits(host string, id int) []int {
 	k.t.Helper()
 	pids := map[int]bool{}
@@ -70,7 +70,7 @@ func (k *kit) inits(host string, id int) []int {
 	return out
 }
 
-// ignoreGone takes what is removed while it is looked at for absent.
+// ignoreGone ignores the errors of a file that is removed while it is read.
 func ignoreGone(err error) error {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENODEV) {
 		return nil
@@ -83,7 +83,8 @@ func isInit(pid int) bool {
 	return len(all) > 0 && all[len(all)-1] == "1"
 }
 
-// pidsOf returns the numbers that a process has, from the one seen from here to the one inside its container; none when it has ended.
+// pidsOf returns a process's pid in each namespace, from the test's to the container's. It returns nil if the process
+// has exited.
 func pidsOf(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil || strings.Contains(string(b), "State:\tZ") {
@@ -94,7 +95,7 @@ func pidsOf(pid int) []string {
 	return strings.Fields(line)
 }
 
-// copies returns the hosts on which a container runs, each once for every copy.
+// copies returns the hosts on which a container runs, one entry for each copy.
 func (k *kit) copies(id int) []string {
 	k.t.Helper()
 	var hosts []string
@@ -109,7 +110,7 @@ func (k *kit) copies(id int) []string {
 	return hosts
 }
 
-// traces lists everything that a host still has of a container.
+// leftovers lists everything that a host still has of a container.
 func (k *kit) traces(host string, id int) []string {
 	k.t.Helper()
 	found := k.cgroups(host, id)
@@ -125,7 +126,7 @@ func (k *kit) traces(host string, id int) []string {
 	return append(found, k.mounts(host, fmt.Sprintf("/containers/%d/", id))...)
 }
 
-// mounts lists a host's mount points whose path has a part.
+// mounts lists a host's mount points whose path contains part.
 func (k *kit) mounts(host, part string) (found []string) {
 	k.t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", k.init1(host)))
@@ -149,14 +150,14 @@ func (k *kit) leftMigrations(host string) (found []string) {
 	}
 	for _, e := range left {
 		if strings.HasSuffix(e.Name(), ".log") {
-			continue // of a CRIU that failed: it is kept as long as its operation is remembered
+			continue // the log of a failed CRIU is kept as long as its operation
 		}
 		found = append(found, "migrations/"+e.Name())
 	}
 	return append(found, k.mounts(host, "/migrations/")...)
 }
 
-// noTraces waits until a host has nothing of a container any more.
+// waitForCleanup waits until a host has nothing left of a container.
 func (k *kit) noTraces(host string, id int) {
 	k.t.Helper()
 	k.until(fmt.Sprintf("nothing of container %d is left on %s", id, host), recovery, func() error {
@@ -167,7 +168,7 @@ func (k *kit) noTraces(host string, id int) {
 	})
 }
 
-// reservationsAddUp checks that what is reserved on each host is what its containers need.
+// checkReservations checks that each host's reservations equal the needs of its containers.
 func (k *kit) reservationsAddUp() error {
 	st := k.status()
 	need := map[string]cluster.Resources{}

@@ -12,19 +12,19 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/fault"
 )
 
-// trouble is what befalls a host while a verb is at a step.
+// disruption is a change of a host's conditions while a command is held at a step.
 type trouble struct {
 	name string
-	// begin brings it about, end mends it.
+	// begin starts the disruption and returns a function that ends it.
 	begin func(c *crashLab) (end func())
-	// spares says which verbs must go well all the same.
+	// spares reports whether a command must succeed despite the disruption.
 	spares func(verb string) bool
-	// words are in the sentence with which the others may fail.
+	// words must be in the error message of the other commands, if they fail.
 	words []string
 	code  int
 }
 
-// diskFills leaves less room than most verbs need.
+// diskFills leaves less disk space than most commands need.
 func diskFills(host string, left int) trouble {
 	return trouble{
 		name:   fmt.Sprintf("the disk has %d bytes", left),
@@ -34,7 +34,7 @@ func diskFills(host string, left int) trouble {
 	}
 }
 
-// templateGoes has the victim's template replaced, the copies that nobody needs deleted, and its name as well.
+// templateRemoved replaces the victim's template, removes its name and collects the unused copies.
 func templateGoes() trouble {
 	return trouble{
 		name: "the template is replaced and deleted",
@@ -59,8 +59,9 @@ func templateGoes() trouble {
 	}
 }
 
-// fillsUp has a host's disk become full at the steps of what one does with containers and templates: at one step of some verbs, or with
-// VZCLUSTER_CRASH=all at each of all, or VZCLUSTER_CRASH_SAMPLE of each, of VZCLUSTER_CRASH_ONLY.
+// fillDiskDuringCommands fills a host's disk at steps of the commands for containers and templates. An ordinary run
+// tests one step each of three commands. VZCLUSTER_CRASH=all tests all steps, or VZCLUSTER_CRASH_SAMPLE of each
+// command. VZCLUSTER_CRASH_ONLY selects commands.
 func (c *crashLab) fillsUp(host string) {
 	c.t.Helper()
 	c.front = host
@@ -90,8 +91,8 @@ func (c *crashLab) fillsUp(host string) {
 	}
 }
 
-// befall has trouble begin when a verb comes to a step. The verb fails with one sentence or does without, nothing of it is left even while
-// the trouble lasts, and it can be repeated afterwards.
+// disrupt starts a disruption when a command reaches a step. The command must succeed or fail with one clear error. It
+// must leave nothing incomplete, even while the disruption lasts, and a later retry must succeed.
 func (c *crashLab) befall(v verb, h harm, t trouble) {
 	c.t.Helper()
 	h.action = fault.Hold
@@ -111,10 +112,10 @@ func (c *crashLab) befall(v verb, h harm, t trouble) {
 		c.isRefusal(first, t.code, t.words, what)
 		v.may = cluster.Failed
 		if t.spares(v.args[0]) {
-			c.t.Errorf("%s: it fails, and need not", what)
+			c.t.Errorf("%s: the command failed but should have succeeded", what)
 		}
 	}
-	c.until(what+": nothing half-made", recovery, func() error { return c.unambiguous(v) })
+	c.until(what+": a consistent state", recovery, func() error { return c.unambiguous(v) })
 	end()
 	c.repeat(v, what)
 	c.t.Logf("%s: %d, %q, %.1f s", what, first.code, first.stderr, time.Since(began).Seconds())

@@ -8,9 +8,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestUserManagerMoves moves a systemd user manager, which every login has, after an update of libraries that sandboxed
-// services use. On Debian 12 the container has also been under memory pressure,
-// which reclaims the dentries of the files that systemd watches.
+// TestUserManagerMigrates migrates a systemd user manager, which every login has, after an update of libraries that
+// sandboxed services use. On Debian 12 the container has also been under memory pressure, which reclaims the dentries
+// of the files that systemd watches.
 func TestUserManagerMoves(t *testing.T) {
 	sharedLab(t) // queues the test with its subtests
 	for _, template := range []string{debian, newer} {

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// counting has a container count in /run/n, which a boot empties, and returns what reads it.
+// startFileCounter starts a counter in /run/n, which a boot clears. It returns a function that reads the counter.
 func (k *kit) countIn(name string) func() int {
 	k.t.Helper()
 	k.inside(name, "setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /run/n.new; mv /run/n.new /run/n; usleep 5000; done' </dev/null >/dev/null 2>&1 &")
@@ -30,24 +30,24 @@ func (k *kit) countIn(name string) func() int {
 	return read
 }
 
-// goesOn wants the count to go on where it stood, not from the beginning.
+// checkCounterContinues checks that the counter continues from its earlier value instead of starting over.
 func (k *kit) goesOn(what string, read func() int, stood int) {
 	k.t.Helper()
 	k.until(what, recovery, func() error {
 		if n := read(); n <= stood {
-			return fmt.Errorf("it stood at %d and is at %d", stood, n)
+			return fmt.Errorf("the counter was at %d and is at %d", stood, n)
 		}
 		return nil
 	})
 }
 
-// TestVerbs does with one container after the other what one does with them in the course of a year.
+// TestEverydayCommands runs the common commands on one container, one after the other.
 func TestVerbs(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("year", "busybox")
 	read := k.countIn("year")
 
-	// Suspend, and let it go on; on another host, too.
+	// Suspend, and resume on another host.
 	stood := read()
 	if now := ask[api.Container](k, "suspend", "year"); now.State != cluster.Suspended || len(k.copies(c.ID)) != 0 {
 		t.Fatalf("suspended it is %s and runs on %v", now.State, k.copies(c.ID))
@@ -79,7 +79,7 @@ func TestVerbs(t *testing.T) {
 		t.Errorf("it was kept at %d and is at %d", kept, n)
 	}
 
-	// A clone of a running one is another one.
+	// A clone of a running container has its own identity.
 	two := ask[api.Container](k, "clone", "year", "year2", "--start")
 	k.destroyAfter("year2")
 	if two.State != cluster.Running || two.ID == c.ID {
@@ -112,7 +112,7 @@ func TestVerbs(t *testing.T) {
 		t.Errorf("back from the trash it has %q", got)
 	}
 
-	// From the beginning, but for one folder.
+	// Reinstall, keeping one directory.
 	k.inside("spare", "mkdir -p /srv/site; echo site > /srv/site/index")
 	k.vz("reinstall", "-y", "spare", "--keep", "/srv/site")
 	if got := k.inside("spare", "cat /srv/site/index; cat /root/file 2>/dev/null || echo gone"); got != "site\ngone" {
@@ -124,7 +124,7 @@ func TestVerbs(t *testing.T) {
 
 	k.filesOf("year")
 
-	// What it does to itself, also when its agent is not the one that has started it.
+	// Reboot and power-off from inside, also after a restart of the agent.
 	rebooted := func() {
 		t.Helper()
 		k.inside("year", "echo 1 > /run/n")
@@ -139,9 +139,9 @@ func TestVerbs(t *testing.T) {
 	off := func() {
 		t.Helper()
 		k.until("it is off", recovery, func() error {
-			k.try("exec", "year", "poweroff") // again, if its init had only just begun and did not listen yet
+			k.try("exec", "year", "poweroff") // repeated, because an init that has just started may ignore it
 			if now := k.show("year"); now.State != cluster.Stopped || now.Desired != cluster.WantStopped {
-				return fmt.Errorf("it is %s, wanted %s (%s)", now.State, now.Desired, now.Detail)
+				return fmt.Errorf("the state is %s, the requested state is %s (%s)", now.State, now.Desired, now.Detail)
 			}
 			return nil
 		})
@@ -166,7 +166,8 @@ func TestVerbs(t *testing.T) {
 	}
 }
 
-// filesOf copies into a running container and out of it when it is stopped, by way of another host, and sets what is inside.
+// checkFileCommands copies files into a running container and out of a stopped one, through every host. It also tests
+// the settings that change files in the container.
 func (k *kit) filesOf(name string) {
 	t := k.t
 	t.Helper()
@@ -197,7 +198,7 @@ func (k *kit) filesOf(name string) {
 		t.Errorf("its resolver asks %q", got)
 	}
 	if k.vz("set", name, "--nameserver", "default", "--searchdomain", "default"); k.inside(name, "cat /etc/resolv.conf") != usual {
-		t.Errorf("its resolver does not ask what it asked before: %q", usual)
+		t.Errorf("resolv.conf was not restored to %q", usual)
 	}
 	k.vz("stop", name)
 	for _, host := range k.lab.Hosts() {
@@ -214,7 +215,7 @@ func (k *kit) filesOf(name string) {
 	}
 	k.vz("start", name)
 	if got := k.inside(name, "cat /etc/site/index"); got != "hello" {
-		t.Errorf("by way of a link that leads out it is %q", got)
+		t.Errorf("the file copied through a link that points outside the root has %q", got)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// TestVolumeTravels has a container write into a volume while it moves: what was answered is in there, on its host only.
+// TestVolumeMigrates migrates a container that writes to a volume. Every acknowledged write must be in the volume.
 func TestVolumeTravels(t *testing.T) {
 	k := sharedLab(t)
 	source := ask[api.Volume](k, "volume", "create", "travels").Source

@@ -14,9 +14,9 @@ import (
 	"time"
 )
 
-// witness reads on every host, all the time, what the copies of a container write there, and knows from it when two
-// copies have run: of the same memory, if the same number was written at two times, of the same disk, if a process
-// went on after the next one had begun, or of whatever, if one signed with an older generation after a newer one had.
+// duplicateDetector continuously reads the heartbeats that a container's copies write on every host. It detects that
+// two copies have run in three ways: the same beat has two times (same memory), a process wrote after its successor had
+// started (same disk), or an older generation wrote after a newer one.
 type witness struct {
 	files map[string]string // host -> file
 	stop  func()
@@ -24,24 +24,24 @@ type witness struct {
 
 	mu     sync.Mutex
 	read   map[string]int64
-	beats  map[beatKey]int64 // -> when
+	beats  map[beatKey]int64 // -> time
 	lives  map[int64]int64   // process -> its last beat
 	copies map[uint64]*signed
 	last   signed
 	wrongs []string
 }
 
-// beatKey names a beat: which process wrote it, and its number.
+// beatKey identifies a heartbeat by its process and its number.
 type beatKey struct{ life, number int64 }
 
-// signed is what was written by the copy with a generation.
+// copySpan describes the heartbeats of the copy with one generation.
 type signed struct {
 	host        string
 	generation  uint64
-	first, last int64 // when
+	first, last int64 // times
 }
 
-// watch begins to read. It sees a layer only while its host has it mounted.
+// detectDuplicates starts a detector. It sees a layer only while its host has it mounted.
 func (k *kit) watch(id int) *witness {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &witness{files: map[string]string{}, stop: cancel, ended: make(chan struct{}), read: map[string]int64{}}
@@ -50,7 +50,7 @@ func (k *kit) watch(id int) *witness {
 		defer close(w.ended)
 		for ctx.Err() == nil {
 			for _, host := range k.lab.Hosts() {
-				pid, _ := k.lab.InitPID(host) // 0: it is switched off
+				pid, _ := k.lab.InitPID(host) // 0 if the host is powered off
 				w.files[host] = fmt.Sprintf("/proc/%d/root/var/lib/vzcluster/containers/%d/layer/upper/var/log/beat", pid, id)
 				w.look(host)
 			}
@@ -64,14 +64,14 @@ func (k *kit) watch(id int) *witness {
 	return w
 }
 
-// fresh forgets what was seen; what is still in the files is seen again.
+// reset discards the heartbeats that were read so far.
 func (w *witness) fresh() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.beats, w.lives, w.copies, w.wrongs = map[beatKey]int64{}, map[int64]int64{}, map[uint64]*signed{}, nil
 }
 
-// look reads what a host's copy has written since the last look.
+// poll reads the heartbeats that a host's copy has written since the last poll.
 func (w *witness) look(host string) {
 	f, err := os.Open(w.files[host])
 	if err != nil {
@@ -98,14 +98,14 @@ func (w *witness) look(host string) {
 		var sum uint32
 		text := line[:max(0, strings.LastIndexByte(line, ' '))]
 		n, _ := fmt.Sscanf(line, "%d %d %d %s %d %d", &k.life, &k.number, &by.first, &by.host, &by.generation, &sum)
-		if n == 6 && sum == crc32.ChecksumIEEE([]byte(text)) { // else it is part of a line, of a file that is being written
+		if n == 6 && sum == crc32.ChecksumIEEE([]byte(text)) { // otherwise the line is still being written
 			w.beat(host, k, by.first)
 			w.sign(by)
 		}
 	}
 }
 
-// beat notes one; the caller holds the lock.
+// recordBeat records a heartbeat. The caller holds the lock.
 func (w *witness) beat(host string, k beatKey, at int64) {
 	if before, seen := w.beats[k]; seen && before != at {
 		w.wrongs = append(w.wrongs, fmt.Sprintf("beat %d was written at two times, %s apart, the later known copy on %s", k.number, time.Duration(at-before), host))
@@ -122,7 +122,7 @@ func (w *witness) beat(host string, k beatKey, at int64) {
 	}
 }
 
-// sign notes who wrote a beat; the caller holds the lock.
+// recordWriter records which copy wrote a heartbeat. The caller holds the lock.
 func (w *witness) sign(by signed) {
 	at := by.first
 	if w.copies[by.generation] == nil {
@@ -137,7 +137,7 @@ func (w *witness) sign(by signed) {
 	for older, o := range w.copies {
 		for newer, n := range w.copies {
 			if older < newer && o.last > n.first {
-				w.wrongs = append(w.wrongs, fmt.Sprintf("generation %d ran on %s for %s beside generation %d on %s",
+				w.wrongs = append(w.wrongs, fmt.Sprintf("generation %d ran on %s for %s concurrently with generation %d on %s",
 					older, o.host, time.Duration(o.last-n.first), newer, n.host))
 			}
 		}
@@ -147,21 +147,21 @@ func (w *witness) sign(by signed) {
 	}
 }
 
-// latest returns who wrote last.
+// latest returns the host and generation of the last heartbeat.
 func (w *witness) latest() (host string, generation uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.last.host, w.last.generation
 }
 
-// twice says what proves that two copies have run.
+// violations returns up to three proofs that two copies have run.
 func (w *witness) twice() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.wrongs[:min(3, len(w.wrongs))]
 }
 
-// silence is the longest time between two beats.
+// downtime returns the longest time between two heartbeats.
 func (w *witness) silence() (longest time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,17 +174,17 @@ func (w *witness) silence() (longest time.Duration) {
 
 func TestTwoCopiesAreSeen(t *testing.T) {
 	for name, c := range map[string]struct {
-		here, there string // what was written on two hosts: process, number, time, signature
+		here, there string // heartbeats on two hosts: process, number, time, host, generation
 		seen        bool
-		more        string // without a checksum of its own
+		more        string // appended without a checksum
 	}{
-		"a move":                            {"1 1 10 h1 1\n", "1 1 10 h1 1\n1 2 20 h2 2\n", false, ""},
-		"a restart from disk":               {"1 1 10 h1 1\n15 1 20 h1 1\n", "", false, ""},
-		"one number at two times":           {"1 1 10 h1 1\n1 2 20 h1 1\n", "1 1 10 h1 1\n1 2 21 h1 1\n", true, ""},
-		"a process beside its follower":     {"1 1 10 h1 1\n1 2 30 h1 1\n", "20 1 21 h2 2\n", true, ""},
-		"an old generation beside a newer":  {"1 1 10 h1 1\n1 3 30 h1 1\n", "1 2 20 h2 2\n", true, ""},
-		"a generation that two hosts claim": {"1 1 10 h1 1\n", "1 2 20 h2 1\n", true, ""},
-		"a part of a line says nothing":     {"1 1 10 h1 1\n", "", false, "1 1 25 h1 1 77\n1 3"},
+		"a move":                             {"1 1 10 h1 1\n", "1 1 10 h1 1\n1 2 20 h2 2\n", false, ""},
+		"a restart from disk":                {"1 1 10 h1 1\n15 1 20 h1 1\n", "", false, ""},
+		"one number at two times":            {"1 1 10 h1 1\n1 2 20 h1 1\n", "1 1 10 h1 1\n1 2 21 h1 1\n", true, ""},
+		"a process overlaps its successor":   {"1 1 10 h1 1\n1 2 30 h1 1\n", "20 1 21 h2 2\n", true, ""},
+		"an old generation overlaps a newer": {"1 1 10 h1 1\n1 3 30 h1 1\n", "1 2 20 h2 2\n", true, ""},
+		"a generation that two hosts claim":  {"1 1 10 h1 1\n", "1 2 20 h2 1\n", true, ""},
+		"an incomplete line is ignored":      {"1 1 10 h1 1\n", "", false, "1 1 25 h1 1 77\n1 3"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := &witness{files: map[string]string{}, read: map[string]int64{}}

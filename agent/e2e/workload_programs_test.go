@@ -9,10 +9,10 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
-// goesOn is the check of a workload that one client uses all the time.
+// check returns the check for a workload that one client uses continuously.
 func (c *counter) check() check { return check{goesOn: c.goesOn, end: func() { c.stop() }} }
 
-// startObjects holds one of every kernel object.
+// startObjects starts a workload that holds one kernel object of every kind.
 func startObjects(k *kit, c api.Container) check {
 	k.startObjectsServer(c)
 	ask := func() {
@@ -31,7 +31,7 @@ func startObjects(k *kit, c api.Container) check {
 	return check{ask, ask}
 }
 
-// startObjectsServer starts the server of the objects, which others use too.
+// startObjectsServer starts the object server unless it is running. Several workloads use it.
 func (k *kit) startObjectsServer(c api.Container) {
 	k.t.Helper()
 	if k.inside(c.Name, "systemctl is-active objects || true") == "active" {
@@ -82,7 +82,7 @@ func startNginx(k *kit, c api.Container) check {
 	return k.client(shared.load, "get", "http://"+address(c)+"/").check()
 }
 
-// startDownload is a large file on its way.
+// startDownload starts a long download of a large file.
 func startDownload(k *kit, c api.Container) check {
 	sum := k.inside(c.Name, "cd /var/www/html && head -c 64M /dev/urandom > large && sha256sum large | cut -d' ' -f1")
 	return k.client(shared.load, "download", "http://"+address(c)+"/large", sum).check()

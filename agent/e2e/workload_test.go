@@ -12,22 +12,22 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// workloads is the template with the programs that are moved.
+// workloads is the name of the template with the workloads' programs.
 const workloads = "workloads"
 
-// workload is something that runs in a container and must not notice that it is moved.
+// workload is a program in a container that must not notice a migration.
 type workload struct {
 	name  string
 	start func(k *kit, c api.Container) check
 }
 
-// check finds out whether a workload goes on as if nothing had happened.
+// check verifies that a workload continues undisturbed.
 type check struct {
-	goesOn func() // after a move
-	end    func() // after the last one; what was begun must come to its end
+	goesOn func() // called after each migration
+	end    func() // called after the last migration; work in progress must complete
 }
 
-// all of them run in one container and are moved together.
+// allWorkloads run in one container and migrate together.
 var all = []workload{
 	{"objects", startObjects},
 	{"redis", startRedis},
@@ -41,9 +41,9 @@ var all = []workload{
 	{"ssh", startSSH},
 }
 
-// TestWorkloads moves programs that people run, under load, there and back again, and once while the minute ends, so
-// that cron's and systemd's timers fall due while the container stands still. VZCLUSTER_E2E_ROUNDS is how often
-// (default 1), VZCLUSTER_E2E_WORKLOADS names which (default all).
+// TestWorkloads migrates common programs under load to another host and back. One more migration happens at the end of
+// a minute, so that timers of cron and systemd become due while the container is frozen. VZCLUSTER_E2E_ROUNDS sets the
+// number of round trips (default 1). VZCLUSTER_E2E_WORKLOADS selects workloads (default all).
 func TestWorkloads(t *testing.T) {
 	k := sharedLab(t)
 	k.buildWorkloads()
@@ -91,14 +91,15 @@ func setting(t *testing.T, name string, otherwise int) int {
 	return n
 }
 
-// buildWorkloads sees to it that the cluster has the template. Building it takes minutes once; then it is cached.
+// buildWorkloads builds the workloads template unless the cluster has it. The first build takes minutes; then it is
+// cached.
 func (k *kit) buildWorkloads() {
 	k.t.Helper()
 	k.template(workloads)
 }
 
-// TestManyConnections moves a server with many established connections: none is reset, and all go on.
-// VZCLUSTER_E2E_CONNECTIONS is how many (default 250).
+// TestManyConnections migrates a server with many established connections, all of which must continue.
+// VZCLUSTER_E2E_CONNECTIONS sets their number (default 250).
 func TestManyConnections(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("many", "busybox")
@@ -109,7 +110,7 @@ func TestManyConnections(t *testing.T) {
 		r := k.migrate(c.Name)
 		t.Logf("blackout with %d connections: %.0f ms", n, r.DowntimeMS)
 		from := client.now().Last
-		k.until("every connection goes on", recovery, func() error {
+		k.until("every connection makes progress", recovery, func() error {
 			if client.broken() {
 				t.Fatalf("the client has ended: %s", client.errs.String())
 			}

@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
-// timers write down when they fire: cron and a calendar timer every minute, another every 20 seconds, which is
-// longer than a container stands still, even on a loaded machine.
+// timers sets up timers that log when they fire: cron and a calendar timer every minute, and another timer every 20
+// seconds. That is longer than a container is frozen, even on a busy machine.
 const timers = `cd /etc/systemd/system
 for every in 20 60; do
 	printf '[Service]\nType=oneshot\nExecStart=/bin/sh -c "date +%%%%s >> /var/log/fired-%s"\n' $every > fired-$every.service
@@ -27,12 +27,12 @@ systemctl daemon-reload
 systemctl start fired-20.timer fired-60.timer
 echo '* * * * * root date +\%s >> /var/log/fired-cron' > /etc/cron.d/workload`
 
-// startTimers has every timer fire once whenever it is due, however often the container moves.
+// startTimers checks that every timer fires exactly once when it is due, however often the container migrates.
 func startTimers(k *kit, c api.Container) check {
 	k.inside(c.Name, timers)
 	once := 0
 	began := time.Now()
-	return check{func() { // a timer that is running at the next move
+	return check{func() { // a timer that is pending during the next migration
 		once++
 		k.inside(c.Name, fmt.Sprintf(`systemd-run --on-active=3s --timer-property=AccuracySec=1ms sh -c 'echo %d >> /var/log/fired-once'`, once))
 	}, func() {
@@ -52,13 +52,13 @@ func startTimers(k *kit, c api.Container) check {
 	}}
 }
 
-// firesOnce reads when a timer has fired: once in every period since the test began.
+// checkFiresOnce checks that a timer has fired once in every period since the test started.
 func (k *kit) firesOnce(c api.Container, name string, period time.Duration, began time.Time) {
 	k.t.Helper()
 	k.until("timer "+name, recovery, func() error {
 		seconds := int64(period.Seconds())
 		first := began.Unix()/seconds + 1
-		want := k.now(c)/seconds - first + 1 // so many periods have begun since
+		want := k.now(c)/seconds - first + 1 // periods that have started since then
 		got := int64(0)
 		for _, line := range strings.Fields(k.inside(c.Name, "cat /var/log/fired-"+name+" || true")) {
 			at, err := strconv.ParseInt(line, 10, 64)
@@ -79,7 +79,7 @@ func (k *kit) firesOnce(c api.Container, name string, period time.Duration, bega
 	})
 }
 
-// now is the time in a container.
+// now returns the Unix time in a container.
 func (k *kit) now(c api.Container) int64 {
 	k.t.Helper()
 	n, err := strconv.ParseInt(k.inside(c.Name, "date +%s"), 10, 64)
@@ -120,7 +120,7 @@ func startSSH(k *kit, c api.Container) check {
 	return check{goesOn, goesOn}
 }
 
-// outside starts a program on the outside that is talked to line by line. It is killed after the test.
+// startOutside starts a line-oriented program on the outside machine. It is killed after the test.
 func (k *kit) outside(command ...string) (in *os.File, lines <-chan string) {
 	k.t.Helper()
 	stdin, in, err := os.Pipe()
@@ -158,7 +158,7 @@ func (k *kit) outside(command ...string) (in *os.File, lines <-chan string) {
 	return in, said
 }
 
-// line waits for a program's next line.
+// readLine waits for a program's next line.
 func (k *kit) line(lines <-chan string) string {
 	k.t.Helper()
 	select {
@@ -168,7 +168,7 @@ func (k *kit) line(lines <-chan string) string {
 		}
 		return l
 	case <-time.After(recovery):
-		k.t.Fatal("the program says nothing")
+		k.t.Fatal("the program printed nothing")
 	}
 	return ""
 }

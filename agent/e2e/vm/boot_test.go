@@ -16,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// documented returns a systemd unit as the documentation tells people to write it.
+// documentedUnit returns the text of a systemd unit from the documentation.
 func documented(t *testing.T, unit string) string {
 	t.Helper()
 	doc, err := os.ReadFile("../../../docs/configuration.md")
@@ -31,12 +31,12 @@ func documented(t *testing.T, unit string) string {
 	return text
 }
 
-// When all hosts are rebooted, or lose their power, at once, the only one with a vote too, they have afterwards what they had
-// before: with its memory where that could be kept, else from its disk.
+// All hosts, including the only voter, reboot or lose power at once. Afterwards their containers must be back: with
+// their memory if it could be saved, and otherwise from disk.
 func TestContainersSurviveTheirHosts(t *testing.T) {
 	longOnly(t)
 	h := sharedLab(t).household()
-	defer func() { // the other tests want clocks that differ
+	defer func() { // the other tests need clocks that differ
 		k := sharedLab(t)
 		if err := k.lab.Machines()[1].Reboot(t.Context(), k.lab); err != nil {
 			t.Fatal(err)
@@ -77,8 +77,8 @@ func TestContainersSurviveTheirHosts(t *testing.T) {
 	})
 }
 
-// household is containers that together have something of everything that a host must lay down again when it boots: rich and
-// asleep, which is suspended, on one host, plain and stopped on the other.
+// bootFixture is a set of containers that use everything a host must set up again when it boots. "rich" and the
+// suspended "asleep" are on one host, "plain" and "stopped" on the other.
 type household struct {
 	rich, plain api.Container
 	limits      string
@@ -98,28 +98,28 @@ func (k *kit) household() *household {
 	k.run("asleep", "busybox", "--host", "host2")
 	k.inside("rich", "echo kept | tee /srv/file > /root/file")
 	for _, name := range []string{"plain", "asleep"} {
-		k.inside(name, "echo kept | tee /root/file > /dev/shm/memory") // the latter is empty after each start
+		k.inside(name, "echo kept | tee /root/file > /dev/shm/memory") // /dev/shm is empty after each start
 	}
 	k.run("stopped", "busybox", "--host", "host1")
 	k.vz("stop", "stopped")
 	for _, m := range k.lab.Machines() {
-		k.on(m.Name, "sync") // what nobody has put on disk may be lost with the power
+		k.on(m.Name, "sync") // unsynced data may be lost with the power
 	}
-	k.vz("suspend", "asleep") // which does so by itself
+	k.vz("suspend", "asleep") // a suspend syncs by itself
 	h.rich = ask[api.Container](k, "show", "rich")
 	h.limits = k.limits(h.rich.Host, h.rich.ID)
 	h.isWhole(k)
 	return h
 }
 
-// isWell checks that everything is there, also of what is asleep.
+// checkAll checks all containers, including the suspended one.
 func (h *household) isWell(k *kit) {
 	k.t.Helper()
 	h.isWhole(k)
 	k.vz("start", "asleep")
 	for _, script := range []string{"cat /dev/shm/memory", "cat /root/file"} {
 		if got := k.inside("asleep", script); got != "kept" {
-			k.t.Errorf("what was asleep says to %s: %q", script, got)
+			k.t.Errorf("in the resumed container, %s prints %q", script, got)
 		}
 	}
 	k.vz("suspend", "asleep")
@@ -142,7 +142,7 @@ func (h *household) isWhole(k *kit) {
 	for _, m := range k.lab.Machines() {
 		k.count(m.Address + ":8080").end()
 	}
-	// Nobody listens there: what gets through the firewall is answered at once.
+	// Nothing listens on this port, so a packet that passes the firewall is rejected at once.
 	ctx, cancel := context.WithTimeout(k.t.Context(), 5*time.Second)
 	defer cancel()
 	if _, err := k.lab.Dial(ctx, address(h.rich)+":9"); !os.IsTimeout(err) {
@@ -154,7 +154,7 @@ func (h *household) isWhole(k *kit) {
 	})
 }
 
-// reboot has all hosts rebooted as their administrator does it.
+// reboot reboots all hosts in an orderly way.
 func (k *kit) reboot() {
 	k.t.Helper()
 	ctx, cancel := context.WithTimeout(k.t.Context(), 2*patience)
@@ -172,7 +172,7 @@ func (k *kit) reboot() {
 	}
 }
 
-// are waits until containers are in these states where they were made, after so many restarts from disk.
+// waitForStates waits until the containers have these states and this restart count.
 func (k *kit) are(want map[string]cluster.ContainerState, restarted int) {
 	k.t.Helper()
 	for name, state := range want {

@@ -11,19 +11,20 @@ import (
 	"time"
 )
 
-// clientRest is between two increments: without it an emulated host has little time for anything else.
+// requestInterval is the time between two increments. Without it, an emulated host has little CPU time for anything
+// else.
 const clientRest = 50 * time.Millisecond
 
-// counter increments over one TCP connection from a third place, until it is stopped.
+// counter increments a value over one TCP connection from outside the machines, until it is stopped.
 type counter struct {
 	k     *kit
 	conn  net.Conn
 	last  atomic.Int64
 	stop  atomic.Bool
-	ended chan error // gets why it has ended, nil if it was stopped
+	ended chan error // receives the error that ended the client, or nil after a stop
 }
 
-// count connects and returns when it counts.
+// count connects and waits for the first reply.
 func (k *kit) count(addr string) *counter {
 	k.t.Helper()
 	c := &counter{k: k, ended: make(chan error, 1)}
@@ -50,7 +51,7 @@ func (c *counter) increment() error {
 			return err
 		}
 		v, err := strconv.ParseInt(strings.TrimPrefix(strings.TrimSpace(line), ":"), 10, 64)
-		if last := c.last.Load(); err != nil || last > 0 && v != last+1 { // another may have counted before
+		if last := c.last.Load(); err != nil || last > 0 && v != last+1 { // another client may have counted before
 			return fmt.Errorf("%q came after %d", line, c.last.Load())
 		}
 		c.last.Store(v)
@@ -59,24 +60,24 @@ func (c *counter) increment() error {
 	return nil
 }
 
-// goesOn waits until it counts further than now.
+// waitForProgress waits until the client has counted further.
 func (c *counter) goesOn() {
 	c.k.t.Helper()
 	from := c.last.Load()
-	c.k.until("the connection goes on", func() error {
+	c.k.until("the client makes progress", func() error {
 		select {
 		case err := <-c.ended:
 			c.k.t.Fatalf("the connection has ended after %d: %v", c.last.Load(), err)
 		default:
 		}
 		if c.last.Load() <= from {
-			return fmt.Errorf("it stands at %d", from)
+			return fmt.Errorf("the counter is still at %d", from)
 		}
 		return nil
 	})
 }
 
-// end stops it and returns the last value: every one before it was seen once.
+// finish stops the client and returns the last value. Every earlier value was seen once.
 func (c *counter) end() int64 {
 	c.k.t.Helper()
 	c.stop.Store(true)

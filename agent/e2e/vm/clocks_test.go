@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// clocks is what testdata/clocks tells.
+// clocks is the output of testdata/clocks.
 type clocks struct {
 	Start    float64            `json:"start"`
 	Now      float64            `json:"now"`
@@ -31,12 +31,12 @@ func (k *kit) clocks(c api.Container) (v clocks, err error) {
 	return v, json.NewDecoder(conn).Decode(&v)
 }
 
-// The kernels were booted at different times, and one wall clock is 20 minutes ahead: a program that measures time does
-// not notice, and what it waits for comes once, when its own clock says so.
+// The kernels booted at different times, and one wall clock is 20 minutes ahead. A program that measures time must not
+// notice. Each timer must fire once, at the right time of its own clock.
 func TestClocksDoNotJump(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
-	const wait = 120 // longer than the moves below take, or the timers prove nothing
+	const wait = 120 // longer than the migrations below, or the timers prove nothing
 	c := k.run("clocks", "busybox")
 	k.put("clocks", shared.clocks, ":9000 "+strconv.Itoa(wait))
 	var before clocks
@@ -54,7 +54,7 @@ func TestClocksDoNotJump(t *testing.T) {
 			if now.Back[clock] > 0 {
 				t.Errorf("after the move %s has gone back by %.3f s", clock, now.Back[clock])
 			}
-			// Frozen time may count or not, but no other kernel's may. The rest is an emulator's hiccups.
+			// The downtime may count, but the other kernel's uptime must not. The margin is for the emulator.
 			if step := now.Forward[clock]; step > blackout+15 {
 				t.Errorf("after a blackout of %.1f s %s has made a step of %.1f s", blackout, clock, step)
 			}
@@ -93,7 +93,7 @@ func TestSystemdTimersFireOnce(t *testing.T) {
 		}
 		return up
 	}
-	// Of three timers two end while it moves back and forth, or soon after; the last is for later.
+	// Two timers expire during the migrations or soon after. The third must not fire.
 	for _, s := range []string{"20", "90", "3000"} {
 		k.inside("timers", "systemd-run --quiet --on-active="+s+" --timer-property=AccuracySec=100ms sh -c 'echo "+s+" >> /root/fired'")
 	}

@@ -1,6 +1,6 @@
-// Package vm tests clusters of QEMU machines from outside: hosts that share nothing, no kernel and no clock either, and
-// have cgroup v2 only. It owns its machines; its tests use the binary, the machines' shells and TCP connections from a
-// third place.
+// Package vm tests clusters of QEMU machines from outside. These hosts share neither a kernel nor a clock, and have
+// only cgroup v2. The package owns its machines. Its tests use the vzcluster binary, the machines' shells and TCP
+// connections from outside.
 //
-// The one rule for callers: nobody imports it.
+// The one rule for callers: do not import it.
 package vm

@@ -44,7 +44,7 @@ func sharedLab(t *testing.T) *kit {
 	return k
 }
 
-// longOnly skips what only `make test-vm` runs.
+// longOnly skips the test unless `make test-vm` runs it.
 func longOnly(t *testing.T) {
 	t.Helper()
 	if !shared.long {
@@ -52,7 +52,7 @@ func longOnly(t *testing.T) {
 	}
 }
 
-// explain prints what the agents and CRIU said when the test has failed.
+// logAgentsOnFailure prints the end of each agent's log if the test has failed.
 func (k *kit) explain() {
 	if !k.t.Failed() {
 		return
@@ -61,18 +61,18 @@ func (k *kit) explain() {
 	defer cancel()
 	for _, m := range k.lab.Machines() {
 		out, err := m.Run(ctx, "journalctl -q -o cat -u vzcluster | grep -v -e part=raft -e part=gossip | tail -n 40", nil)
-		k.t.Logf("%s said (%v):\n%s", m.Name, err, out)
+		k.t.Logf("log of %s (%v):\n%s", m.Name, err, out)
 	}
 }
 
-// command prepares the command line against a host's agent.
+// command prepares a vzcluster command that talks to a host's agent.
 func (k *kit) command(ctx context.Context, host int, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, shared.vzcluster, args...)
 	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=unix://"+k.lab.Machines()[host-1].Socket())
 	return cmd
 }
 
-// try runs the command line against host1's agent.
+// try runs a vzcluster command against host1's agent.
 func (k *kit) try(stdin io.Reader, args ...string) (stdout string, err error) {
 	ctx, cancel := context.WithTimeout(k.t.Context(), patience)
 	defer cancel()
@@ -85,7 +85,7 @@ func (k *kit) try(stdin io.Reader, args ...string) (stdout string, err error) {
 	return out.String(), nil
 }
 
-// vz runs a command that must go well.
+// vz runs a command that must succeed.
 func (k *kit) vz(args ...string) string {
 	k.t.Helper()
 	out, err := k.try(nil, args...)
@@ -95,7 +95,7 @@ func (k *kit) vz(args ...string) string {
 	return out
 }
 
-// afterwards has a command run when the test has ended.
+// vzAfterTest runs a command when the test has finished.
 func (k *kit) afterwards(args ...string) {
 	k.t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -115,13 +115,13 @@ func ask[T any](k *kit, args ...string) (v T) {
 	return v
 }
 
-// run makes a container and destroys it after the test.
+// run creates and starts a container, and destroys it after the test.
 func (k *kit) run(name, template string, flags ...string) api.Container {
 	k.t.Helper()
 	if _, err := k.try(nil, "template", "show", template); err != nil {
 		args := []string{"template", "build", template}
 		if template == debian {
-			args = append(args, "--include", "redis-server,nginx") // as the other end-to-end tests, which have it built already
+			args = append(args, "--include", "redis-server,nginx") // the same packages as in the other end-to-end tests, so the build is cached
 		}
 		k.vz(args...)
 	}
@@ -156,7 +156,7 @@ func (k *kit) on(host, script string) string {
 	return ""
 }
 
-// together waits until all hosts are one cluster, as they are not while one of them boots.
+// waitForCluster waits until all hosts are alive and there is a leader.
 func (k *kit) together() {
 	k.t.Helper()
 	k.until("all hosts are there", func() error {
@@ -177,7 +177,7 @@ func (k *kit) together() {
 	})
 }
 
-// until waits for a condition.
+// waitFor polls until met returns nil.
 func (k *kit) until(what string, met func() error) {
 	k.t.Helper()
 	deadline := time.After(patience)
@@ -196,13 +196,13 @@ func (k *kit) until(what string, met func() error) {
 	}
 }
 
-// migrate moves a container live and checks what every move must keep.
+// migrate migrates a container live and checks what every migration must preserve.
 func (k *kit) migrate(name string) cluster.MoveResult {
 	k.t.Helper()
 	return k.migrateBy(cluster.ModeLive, name)
 }
 
-// migrateBy does so in another mode that keeps the memory.
+// migrateWithMode is like migrate, for any mode that preserves the memory.
 func (k *kit) migrateBy(mode, name string) cluster.MoveResult {
 	k.t.Helper()
 	before := ask[api.Container](k, "show", name)
@@ -212,7 +212,7 @@ func (k *kit) migrateBy(mode, name string) cluster.MoveResult {
 		k.t.Fatalf("%s was on %s, is %s on %s and was restarted %d times; reported was %+v",
 			name, before.Host, after.State, after.Host, after.Restarted, r)
 	}
-	k.until("the source has cleared up", func() error { // the checkpoint goes after the end of the operation
+	k.until("the source has cleaned up", func() error { // the checkpoint is deleted after the operation has finished
 		if left := k.left(before.Host, before.ID); left != "" {
 			return fmt.Errorf("%s still has %s", before.Host, left)
 		}
@@ -222,14 +222,14 @@ func (k *kit) migrateBy(mode, name string) cluster.MoveResult {
 	return r
 }
 
-// left is what a host has of a container that is elsewhere: nothing, if all is well.
+// leftovers lists what a host still has of a container that has left.
 func (k *kit) left(host string, id int) string {
 	k.t.Helper()
 	return k.on(host, fmt.Sprintf("ls -d /sys/fs/cgroup/vz/%d /var/lib/vzcluster/containers/%[1]d /var/lib/vzcluster/migrations/* 2>/dev/null || true", id))
 }
 
-// moved migrates. A move that could not begin is asked for again: on a busy machine an emulated host may be too slow to
-// answer others, and is down for them meanwhile. One that has begun must not fail.
+// migrateWithRetry retries a migration that could not start: on a busy machine an emulated host may answer so slowly
+// that others consider it down. A migration that has started must not fail.
 func (k *kit) moved(name, mode string) (r cluster.MoveResult) {
 	k.t.Helper()
 	const failed = 1 // exit code
@@ -247,7 +247,7 @@ func (k *kit) moved(name, mode string) (r cluster.MoveResult) {
 	return r
 }
 
-// put copies a program into a container, and starts it there, now and whenever the container starts.
+// installProgram copies a program into a container and starts it, now and at every start of the container.
 func (k *kit) put(name, program, args string) {
 	k.t.Helper()
 	f, err := os.Open(program)

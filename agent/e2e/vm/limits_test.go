@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// limits are all that is set in a container's cgroup and below, on the host where it is.
+// limits returns all limits in a container's cgroup and its descendants on a host.
 func (k *kit) limits(host string, id int) string {
 	k.t.Helper()
 	return k.on(host, fmt.Sprintf("cd /sys/fs/cgroup/vz/%d && find . -name '*.max' -o -name '*.high' -o -name cpu.weight -o -name cgroup.subtree_control | sort | xargs grep -H ''", id))
 }
 
-// What limits a container on cgroup v2 does so on the next host too, from the first moment.
+// A container's cgroup v2 limits apply on the target from the first moment.
 func TestLimitsHold(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
@@ -29,16 +29,16 @@ func TestLimitsHold(t *testing.T) {
 	if after := k.limits(r.To, c.ID); after != before {
 		t.Errorf("the limits were\n%s\nand are\n%s", before, after)
 	}
-	// Somebody inside takes more memory than there is.
+	// A process in the container exceeds the memory limit.
 	if out, err := k.try(nil, "exec", "tight", "--", "sh", "-c", "head -c 200m /dev/zero | tail"); err == nil {
 		t.Errorf("200 MiB fit into 64: %.100q", out)
 	}
 	if kills := k.on(r.To, fmt.Sprintf("sed -n 's/^oom_kill //p' /sys/fs/cgroup/vz/%d/memory.events", c.ID)); kills == "0" || kills == "" {
-		t.Errorf("nothing was killed for want of memory: %q", kills)
+		t.Errorf("the OOM kill count is %q", kills)
 	}
 }
 
-// What a container writes to the disk is slowed down on cgroup v2, also what goes through the page cache, and on the next host as well.
+// On cgroup v2 the write rate limit also covers writes through the page cache, before and after a migration.
 func TestWriteRateHolds(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
@@ -58,7 +58,7 @@ func TestWriteRateHolds(t *testing.T) {
 	holds(k.migrate("slow").To)
 }
 
-// The limit of the disk is enforced, shown inside, and grows while the container runs.
+// The disk limit is enforced, is visible in the container, and can grow while the container runs.
 func TestDiskLimitHolds(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)

@@ -16,17 +16,17 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 )
 
-// long, in the environment, asks for all tests; `make test-vm` sets it.
+// long names the environment variable that enables all tests. `make test-vm` sets it.
 const long = "VZCLUSTER_TEST_VM"
 
-// patience is for what an emulated machine does, on a host that may have other work: a boot takes minutes then.
+// timeout limits any action of an emulated machine. On a busy host a boot takes minutes.
 const patience = 10 * time.Minute
 
-// world is what all tests share. It is filled by TestMain, before the first test.
+// suite is the state that all tests share. TestMain fills it before the first test.
 type world struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
-	memory, storage, network            string // tests, of migrate/memory, runtime/storage and runtime/network
+	memory, storage, network            string // test binaries of migrate/memory, runtime/storage and runtime/network
 	long                                bool
 
 	once sync.Once
@@ -54,7 +54,7 @@ func TestMain(m *testing.M) {
 func (w *world) prepare() (err error) {
 	w.long = os.Getenv(long) != ""
 	if vm.Able() != nil || testing.Short() {
-		return nil // every test says so
+		return nil // each test reports why it cannot run
 	}
 	if w.dir, err = os.MkdirTemp("/var/tmp", "vzcluster-vm-"); err != nil {
 		return err
@@ -94,7 +94,7 @@ func (w *world) remove() error {
 	return errors.Join(errs...)
 }
 
-// up makes the lab. The second host's wall clock is ahead of the other's.
+// up creates the lab. The second host's wall clock is ahead of the first's.
 func (w *world) up() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()

@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// The kernel of the machines marks written pages. What is read and sent because of these marks must be what reading all of the
-// memory finds: the tests of migrate/memory, of which those skip themselves elsewhere.
+// The machines' kernel tracks written pages. This test runs the tests of migrate/memory that need that and skip
+// elsewhere. They compare the tracked pages with a full read of the memory.
 func TestWrittenPagesAreTracked(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
@@ -25,7 +25,7 @@ func TestWrittenPagesAreTracked(t *testing.T) {
 	t.Log(out)
 }
 
-// The tests of the storage pass on the machines' kernel too, where a mounted image can grow.
+// The storage tests also pass on the machines' kernel, where a mounted image can grow.
 func TestStorageOfMachines(t *testing.T) {
 	longOnly(t)
 	if out := sharedLab(t).tests(shared.storage, "."); strings.Contains(out, "SKIP") {
@@ -33,7 +33,7 @@ func TestStorageOfMachines(t *testing.T) {
 	}
 }
 
-// tests runs tests of a package on the first machine, and returns what they say.
+// runTestBinary runs tests of another package on the first machine, and returns their output.
 func (k *kit) tests(program, which string) string {
 	k.t.Helper()
 	f, err := os.Open(program)
@@ -50,12 +50,12 @@ func (k *kit) tests(program, which string) string {
 	return out
 }
 
-// A program holds much memory and writes to little of it. In half of its moves the kernel tracks the written pages, so that little
-// is read while it stands still. Both kinds take turns, and go in both directions.
+// A program holds much memory and writes to little of it. In half of the migrations the kernel tracks the written
+// pages, so little is read while the container is frozen. Both kinds alternate and run in both directions.
 func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
-	for _, m := range k.lab.Machines() { // memory that an emulated machine has never used must be made by its host first
+	for _, m := range k.lab.Machines() { // touch the memory once, because the host allocates an emulated machine's memory on first use
 		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt", 2*ballastMiB()+88))
 	}
 	small := k.blackouts("small", 16, true, true, true, true)
@@ -67,7 +67,7 @@ func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
 	}
 }
 
-// blackouts moves ballast once for each of tracked, and returns the median blackout of either kind in ms.
+// measureDowntimes migrates ballast once for each entry of tracked, and returns the median downtime of each kind in ms.
 func (k *kit) blackouts(name string, mib int64, tracked ...bool) map[bool]float64 {
 	k.t.Helper()
 	c := k.run(name, "busybox", "--ram", fmt.Sprint(mib+128, "M"))
@@ -93,16 +93,16 @@ func (k *kit) blackouts(name string, mib int64, tracked ...bool) map[bool]float6
 	return medians
 }
 
-// ballastMiB is the memory that is compared with 16 MiB: 256, or what VZCLUSTER_TEST_VM_MIB says beyond that.
+// ballastMiB returns the memory size that is compared with 16 MiB: VZCLUSTER_TEST_VM_MIB, but at least 256.
 func ballastMiB() int64 {
 	mib, _ := strconv.ParseInt(os.Getenv("VZCLUSTER_TEST_VM_MIB"), 10, 64)
 	return max(mib, 256)
 }
 
-// ballastPort is where ballast says whether the memory is whole.
+// ballastPort is the port on which ballast reports whether its memory is intact.
 const ballastPort = ":9001"
 
-// isWhole waits until ballast answers, and checks that its memory is what it wrote.
+// checkBallast waits until ballast answers, and checks that its memory is intact.
 func (k *kit) isWhole(c api.Container) {
 	k.t.Helper()
 	var line []byte

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// The machines are what the tests below take for granted: kernels of their own, cgroup v2 only, clocks that differ.
+// The other tests assume that the machines have separate kernels, only cgroup v2, and different clocks.
 func TestMachinesAreSeparate(t *testing.T) {
 	k := sharedLab(t)
 	boots := map[string]string{}
@@ -25,7 +25,7 @@ func TestMachinesAreSeparate(t *testing.T) {
 			t.Errorf("%s has at /sys/fs/cgroup: %s", m.Name, got)
 		}
 	}
-	// When a kernel was booted, by the clock of this machine, and how far its own wall clock is ahead.
+	// clocks returns a kernel's boot time by this machine's clock, and how far its wall clock is ahead.
 	clocks := func(host string) (booted time.Time, ahead float64) {
 		asked := time.Now()
 		var up, wall float64
@@ -41,7 +41,7 @@ func TestMachinesAreSeparate(t *testing.T) {
 	}
 }
 
-// It moves live, and back by post-copy, for which few build machines have the right and these have it: the memory follows when it runs.
+// The container migrates live, and back by post-copy. Few build machines permit post-copy, but these machines do.
 func TestBusyboxMovesThereAndBack(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("small", "busybox")
@@ -57,7 +57,7 @@ func TestBusyboxMovesThereAndBack(t *testing.T) {
 	}
 }
 
-// isRunning waits until systemd is done and finds that nothing has failed.
+// waitForSystemd waits until systemd has finished booting, and checks that no unit has failed.
 func (k *kit) isRunning(name string) {
 	k.t.Helper()
 	k.until("systemd of "+name, func() error {
@@ -77,7 +77,7 @@ func TestSystemdMovesThereAndBack(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	c := k.run("whole", debian, "--ram", "256M")
-	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &") // a command during the boot must not cost units their limits
+	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &") // an exec during the boot must not cost units their limits
 	k.isRunning("whole")
 	k.inside("whole", "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
 	client := k.count(address(c) + ":6379")

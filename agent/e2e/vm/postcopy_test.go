@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// heavy runs a container with 100 MiB of memory.
+// runWithBallast runs a container that uses 100 MiB of memory.
 func (k *kit) heavy(name string, flags ...string) api.Container {
 	k.t.Helper()
 	c := k.run(name, "busybox", append([]string{"--ram", "256M"}, flags...)...)
@@ -22,8 +22,7 @@ func (k *kit) heavy(name string, flags ...string) api.Container {
 	return c
 }
 
-// The container goes on under another kernel before its memory is there, and what
-// follows is what it had.
+// The container resumes on another kernel before its memory has arrived, and the memory arrives intact.
 func TestPostCopyBetweenKernels(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
@@ -39,11 +38,11 @@ func TestPostCopyBetweenKernels(t *testing.T) {
 	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "post-copy" }) {
 		t.Errorf("no memory has followed: %v", later.Phases)
 	}
-	t.Logf("it stood still for %.0f ms, and for %.0f ms in a live move", later.DowntimeMS, live.DowntimeMS) // one pair proves nothing
+	t.Logf("downtime: %.0f ms with post-copy, %.0f ms live", later.DowntimeMS, live.DowntimeMS) // only logged: one sample proves nothing
 }
 
-// As long as memory is due, the loss of the source costs it: the container is started from its disk, which is said. What comes
-// back of the source never runs.
+// If the source is lost while memory is outstanding, the container is restarted from disk and reports that. The
+// source's copy never runs again.
 func TestSourceIsLostInPostCopy(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
@@ -87,7 +86,7 @@ func (k *kit) lose(source, target *vm.Machine, happens, ends func(context.Contex
 		}
 		return nil
 	})
-	// The kernel kills what is frozen without thawing it: if that is ever asked for, the copy would run.
+	// The kernel kills frozen processes without thawing them. Any thaw would let the source's copy run.
 	k.on(source.Name, fmt.Sprintf(`nohup sh -c 'while f=$(cat /sys/fs/cgroup/vz/%d/cgroup.freeze); do echo $f; sleep 0.05; done' > /var/log/freezer 2>/dev/null </dev/null &`, c.ID))
 	if err := happens(k.t.Context()); err != nil {
 		k.t.Fatal(err)
@@ -107,7 +106,7 @@ func (k *kit) lose(source, target *vm.Machine, happens, ends func(context.Contex
 	if err := ends(k.t.Context()); err != nil {
 		k.t.Fatal(err)
 	}
-	k.until("the source has nothing of it", func() error {
+	k.until("the source has cleaned up", func() error {
 		if left := k.left(source.Name, c.ID); left != "" {
 			return errors.New(left)
 		}

@@ -27,7 +27,7 @@ func TestVLANJoinsHosts(t *testing.T) {
 	reached("on two hosts again")
 }
 
-// The kernel of the machines has VLANs, dummies and flowtables, which a container may make itself.
+// The machines' kernel has VLANs, dummy interfaces and flowtables, which a container may create itself.
 func TestOwnNetworkOfMachines(t *testing.T) {
 	longOnly(t)
 	if out := sharedLab(t).tests(shared.network, "HasSetItself/modules"); !strings.Contains(out, "--- PASS: TestWhatAContainerHasSetItself/modules") {

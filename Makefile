@@ -63,12 +63,12 @@ test-soak: setup build ## migrate and suspend a busy Debian container for VZCLUS
 
 test-crash: machines build ## inject every fault at every step of a migration; about an hour (needs root)
 	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_LABS=$${VZCLUSTER_CRASH_LABS:-6} VZCLUSTER_CRASH_DIR=$(CURDIR)/out/crash \
-		$(GO) test -count=1 -timeout 100m -parallel 32 -v -run '^(TestCriuIsKilledWhileItDumps|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
+		$(GO) test -count=1 -timeout 100m -parallel 32 -v -run '^(TestCRIUIsKilledDuringDump|TestProgramsAreKilledAtWork|TestPartitionsAtEachStage|TestPowerIsLostDuringMigration|TestSystemdContainerUnderFaults|TestCrashMatrix)$$' ./agent/e2e/
 
 test-verbs: setup build ## inject faults into create, start, snapshot and other commands; about an hour (needs root)
-	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_MINUTES=$${VZCLUSTER_CRASH_MINUTES:-60} $(GO) test -count=1 -v -timeout 200m -run '^(TestVerbsAreBrokenOff|TestFullDisk)$$' ./agent/e2e/
+	VZCLUSTER_CRASH=all VZCLUSTER_CRASH_MINUTES=$${VZCLUSTER_CRASH_MINUTES:-60} $(GO) test -count=1 -v -timeout 200m -run '^(TestCommandsAreInterrupted|TestFullDisk)$$' ./agent/e2e/
 
-test-plans: setup build ## run every kind of plan and kill the leader in each role (needs root)
+test-plans: setup build ## run every kind of plan and kill the leader in each role; about ten minutes (needs root)
 	VZCLUSTER_PLANS=all $(GO) test -count=1 -v -timeout 40m -run '^TestPlansWithEveryLeader$$' ./agent/e2e/
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)

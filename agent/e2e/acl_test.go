@@ -9,7 +9,7 @@ import (
 )
 
 // checkCopy checks that a directory of a container has the same files, ACLs and holes as sample.
-func (k *kit) hasCopy(name, dir, sample string) {
+func (k *kit) checkCopy(name, dir, sample string) {
 	k.t.Helper()
 	out := filepath.Join(k.t.TempDir(), "out")
 	k.vz("cp", name+":"+dir, out)
@@ -25,7 +25,7 @@ func TestTemplatesKeepACLsAndHoles(t *testing.T) {
 	k.vz("template", "import", name, root)
 	t.Cleanup(func() { _ = k.command(context.Background(), "host1", "template", "rm", name).Run() })
 	k.run(name, name, "--host", "host2") // host2 fetches the template from host1
-	k.hasCopy(name, "/sample", sample)
+	k.checkCopy(name, "/sample", sample)
 }
 
 func TestMigrationKeepsACLsAndHoles(t *testing.T) {
@@ -37,6 +37,6 @@ func TestMigrationKeepsACLsAndHoles(t *testing.T) {
 	k.inside(name, "mount -t tmpfs tmpfs /mnt && cp -a /srv/sample /mnt && cp -a /srv/sample /run")
 	k.migrate(name)
 	for _, dir := range []string{"/srv/sample", "/run/sample", "/mnt/sample"} {
-		k.hasCopy(name, dir, sample)
+		k.checkCopy(name, dir, sample)
 	}
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // waitForMembers waits until each of the hosts answers and sees all hosts that are not parked as alive.
-func (k *kit) seeEachOther(hosts []string) {
+func (k *kit) waitForMembers(hosts []string) {
 	k.t.Helper()
-	k.until("all hosts see each other", recovery, func() error {
+	k.waitFor("all hosts see each other", recoveryTimeout, func() error {
 		for _, asked := range hosts {
 			r := k.at(asked, nil, "host", "ls", "-o", "json")
 			var seen []api.Host
@@ -36,12 +36,12 @@ func TestContainersOutliveTheAgent(t *testing.T) {
 	k := sharedLab(t)
 	c := k.runDebian("outlives", "--host", "host2")
 	bb := k.runCounted("outlives2", "host2")
-	init, log := k.inits("host2", c.ID), k.vz("logs", "outlives")
+	init, log := k.initPIDs("host2", c.ID), k.vz("logs", "outlives")
 	if len(init) != 1 || log == "" {
 		t.Fatalf("before the kill: PID 1 is %v, log is %q", init, log)
 	}
 	ends := map[string]func() error{
-		"kill -9":    func() error { return k.lab.Kill(t.Context(), "host2", false) },
+		"a forced":   func() error { return k.lab.Kill(t.Context(), "host2", false) },
 		"an orderly": func() error { _, _ = k.on("host2", "kill -TERM $(cat /run/lab/agent.pid)"); return nil },
 	}
 	for how, end := range ends {
@@ -52,20 +52,20 @@ func TestContainersOutliveTheAgent(t *testing.T) {
 		if err := end(); err != nil {
 			t.Fatal(err)
 		}
-		k.until("a new agent", recovery, func() error {
+		k.waitFor("a new agent", recoveryTimeout, func() error {
 			if pid, err := k.lab.AgentPID("host2"); err != nil || pid == 0 || pid == before {
 				return fmt.Errorf("the agent's pid is %d (%v)", pid, err)
 			}
 			return nil
 		})
-		k.seeEachOther(k.lab.Hosts())
-		if now := k.inits("host2", c.ID); !slices.Equal(now, init) {
+		k.waitForMembers(k.lab.Hosts())
+		if now := k.initPIDs("host2", c.ID); !slices.Equal(now, init) {
 			t.Errorf("after %s exit of the agent, PID 1 changed from %v to %v", how, init, now)
 		}
 		if now := k.show("outlives"); now.State != cluster.Running || now.Restarted != 0 {
 			t.Errorf("after %s exit of the agent, the container is %s and was restarted %d times", how, now.State, now.Restarted)
 		}
-		bb.client.goesOn()
+		bb.client.waitForProgress()
 		if got := k.vz("logs", "outlives"); !strings.HasPrefix(got, log) {
 			t.Errorf("after %s exit of the agent, the boot log (%d bytes) does not start with the earlier %d bytes", how, len(got), len(log))
 		}
@@ -75,18 +75,18 @@ func TestContainersOutliveTheAgent(t *testing.T) {
 	// The new agent has adopted the containers: it can migrate and stop them.
 	k.migrate("outlives2")
 	k.vz("stop", "outlives")
-	k.noMore("host2", c.ID)
+	k.checkNotRunning("host2", c.ID)
 }
 
 // checkNotRunning checks that no copy of a container runs on a host.
-func (k *kit) noMore(host string, id int) {
+func (k *kit) checkNotRunning(host string, id int) {
 	k.t.Helper()
-	if n := k.inits(host, id); len(n) != 0 {
+	if n := k.initPIDs(host, id); len(n) != 0 {
 		k.t.Errorf("%s still runs container %d as %v", host, id, n)
 	}
 }
 
-func TestWhatIsWantedWhileTheAgentIsDown(t *testing.T) {
+func TestStopWhileTheAgentIsDown(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("meanwhile", "busybox", "--host", "host3")
 	if k.leader() == "host3" {
@@ -101,15 +101,15 @@ func TestWhatIsWantedWhileTheAgentIsDown(t *testing.T) {
 		t.Errorf("with its agent down: %v", r)
 	}
 	if n := k.copies(c.ID); len(n) != 1 {
-		t.Errorf("it runs on %v", n)
+		t.Errorf("the container runs on %v", n)
 	}
 	if err := k.lab.Start(t.Context(), "host3"); err != nil {
 		t.Fatal(err)
 	}
-	k.seeEachOther(k.lab.Hosts())
-	k.until("it is stopped", recovery, func() error {
+	k.waitForMembers(k.lab.Hosts())
+	k.waitFor("it is stopped", recoveryTimeout, func() error {
 		if now := k.show("meanwhile"); now.State != cluster.Stopped || len(k.copies(c.ID)) != 0 {
-			return fmt.Errorf("it is %s", now.State)
+			return fmt.Errorf("the state is %s", now.State)
 		}
 		return nil
 	})
@@ -118,7 +118,7 @@ func TestWhatIsWantedWhileTheAgentIsDown(t *testing.T) {
 // moveLeadership makes sure that a host other than from is the leader.
 func (k *kit) moveLeadership(from string) {
 	k.t.Helper()
-	k.until("the leader is not "+from, 2*recovery, func() error {
+	k.waitFor("the leader is not "+from, 2*recoveryTimeout, func() error {
 		if k.leader() != from {
 			return nil
 		}
@@ -126,7 +126,7 @@ func (k *kit) moveLeadership(from string) {
 			return err
 		}
 		var now string
-		k.until("another leader", recovery, func() error {
+		k.waitFor("another leader", recoveryTimeout, func() error {
 			for _, h := range k.lab.Hosts() {
 				if h != from {
 					if now = k.statusOf(h).Leader; now != "" && now != from {
@@ -134,7 +134,7 @@ func (k *kit) moveLeadership(from string) {
 					}
 				}
 			}
-			return fmt.Errorf("it is %q", now)
+			return fmt.Errorf("got %q", now)
 		})
 		return k.lab.Start(k.t.Context(), from)
 	})
@@ -144,7 +144,7 @@ func TestLeaderIsKilled(t *testing.T) {
 	k := sharedLab(t)
 	old := k.leader()
 	on := k.runCounted("led", old)
-	alive := k.other(old)
+	alive := k.otherHost(old)
 	if err := k.lab.Kill(t.Context(), old, true); err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestLeaderIsKilled(t *testing.T) {
 		}
 	})
 	k.destroyAfter("orphan")
-	k.until("the other hosts accept a create", recovery, func() error {
+	k.waitFor("the other hosts accept a create", recoveryTimeout, func() error {
 		r := k.at(alive, nil, "run", "orphan", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", alive)
 		if r.code != 0 && !strings.Contains(r.stderr, "taken") {
 			return fmt.Errorf("%v", r)
@@ -165,12 +165,12 @@ func TestLeaderIsKilled(t *testing.T) {
 	if st := k.statusOf(alive); st.Leader == old || st.Leader == "" {
 		t.Errorf("the leader is %q, %s was killed", st.Leader, old)
 	}
-	on.client.goesOn() // the containers of the killed agent keep running
+	on.client.waitForProgress() // the containers of the killed agent keep running
 	if err := k.lab.Start(t.Context(), old); err != nil {
 		t.Fatal(err)
 	}
 	started = true
-	k.seeEachOther(k.lab.Hosts())
+	k.waitForMembers(k.lab.Hosts())
 	k.migrate("led")
-	k.allLive([]counted{on})
+	k.checkAllLive([]countedContainer{on})
 }

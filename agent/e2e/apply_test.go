@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-const described = `name: described
+const fullManifest = `name: described
 template: busybox
 state: running
 ram: 128M
@@ -49,7 +49,7 @@ labels: {tier: front}
 // to the container's export.
 func TestApply(t *testing.T) {
 	k := sharedLab(t)
-	k.template("busybox")
+	k.ensureTemplate("busybox")
 	k.vz("volume", "create", "described")
 	k.destroyAfter("described")
 	follow := func(file string) {
@@ -63,7 +63,7 @@ func TestApply(t *testing.T) {
 			}
 		}
 	}
-	follow(described)
+	follow(fullManifest)
 	follow("name: described\nip: [auto, 10.77.9.9]\nnic: [\"eth1,ip=none\", eth2]\npublish: [18080:81]\nfirewall: []\nvolume: [described:/data:ro]\nbind: []\nfeature: []\nconstraint: []\n" +
 		"nameserver: []\nlabels: {tier: back, zone: a}\ncpu-mask: none\ncpu-count: 1\nstay: false\nwindow: always\nstate: stopped\n")
 

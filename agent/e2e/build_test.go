@@ -11,15 +11,15 @@ import (
 // packages to one of them instead of adding another.
 var recipes = map[string]struct{ suite, packages string }{
 	debian:    {debian, "redis-server,nginx"},
-	newer:     {newer, "mariadb-server"},
+	debian13:  {debian13, "mariadb-server"},
 	workloads: {debian, "cron,nginx,postgresql,python3,redis-server"},
 }
 
 // TestTemplatesBuild fills the cache early and in the queue for own labs, so that the tests of the shared lab, which
 // take turns, do not have to.
 func TestTemplatesBuild(t *testing.T) {
-	skipUnlessAble(t)
-	for _, name := range []string{workloads, newer} { // the first test of the shared lab builds debian
+	requireLab(t)
+	for _, name := range []string{workloads, debian13} { // the first test of the shared lab builds debian
 		r := recipes[name]
 		options := image.BuildOptions{Include: strings.Split(r.packages, ",")}
 		if _, err := image.Build(t.Context(), r.suite, options); err != nil {

@@ -14,7 +14,7 @@ import (
 // exec, set, live migration and suspend.
 func TestClassicTools(t *testing.T) {
 	k := sharedLab(t)
-	k.template("busybox")
+	k.ensureTemplate("busybox")
 	k.destroyAfter("classic")
 	links := t.TempDir()
 	for _, name := range []string{"vzctl", "vzlist", "vzmigrate"} {

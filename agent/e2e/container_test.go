@@ -18,16 +18,16 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-func TestContainerLife(t *testing.T) {
+func TestContainerLifecycle(t *testing.T) {
 	k := sharedLab(t)
-	k.template("busybox")
+	k.ensureTemplate("busybox")
 	k.destroyAfter("life")
-	c := ask[api.Container](k, "create", "life", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--label", "tier=web")
+	c := vzJSON[api.Container](k, "create", "life", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--label", "tier=web")
 	if c.State != cluster.Stopped && c.State != cluster.Pending || c.Labels["tier"] != "web" || c.ID < 101 {
 		t.Fatalf("it was created as %+v", c)
 	}
 	if n := k.copies(c.ID); len(n) != 0 {
-		t.Fatalf("it runs on %v without having been started", n)
+		t.Fatalf("the container runs on %v without having been started", n)
 	}
 	for _, step := range []struct {
 		command string
@@ -49,20 +49,20 @@ func TestContainerLife(t *testing.T) {
 		t.Errorf("destroy without -y and terminal: %v", r)
 	}
 	k.vz("destroy", "-y", "--now", "life")
-	k.refused(3, []string{"life"}, "show", "life")
-	k.noTraces(c.Host, c.ID)
-	if err := k.reservationsAddUp(); err != nil {
+	k.mustFail(3, []string{"life"}, "show", "life")
+	k.waitForCleanup(c.Host, c.ID)
+	if err := k.checkReservations(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestRestartBeginsAnew(t *testing.T) {
+func TestRestartKeepsOnlyTheDisk(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("anew", "busybox")
 	k.inside("anew", "echo kept > /root/file; echo lost > /run/file")
-	before := k.inits(c.Host, c.ID)
+	before := k.initPIDs(c.Host, c.ID)
 	k.vz("restart", "anew")
-	after := k.inits(c.Host, c.ID)
+	after := k.initPIDs(c.Host, c.ID)
 	if len(before) != 1 || len(after) != 1 || before[0] == after[0] {
 		t.Errorf("PID 1 was %v and is %v", before, after)
 	}
@@ -86,9 +86,9 @@ func TestFeatures(t *testing.T) {
 	}
 	k.migrate("extra")
 	if got := k.inside("extra", all); got != "nesting\nfuse\nnet/tun" {
-		t.Errorf("after a move it has %q", got)
+		t.Errorf("after a migration it has %q", got)
 	}
-	k.refused(2, []string{"NFS", "--bind"}, "set", "extra", "--feature", "nfs")
+	k.mustFail(2, []string{"NFS", "--bind"}, "set", "extra", "--feature", "nfs")
 	k.vz("set", "extra", "--feature", "nesting=off", "--feature", "fuse=off", "--feature", "tun=off")
 	k.vz("restart", "extra")
 	if got := k.inside("extra", all); got != "" {
@@ -98,12 +98,12 @@ func TestFeatures(t *testing.T) {
 	if got := k.inside("extra", "hostname; cat /etc/hostname; grep -c other /etc/hosts"); got != "other\nother\n1" {
 		t.Errorf("with another name it has %q", got)
 	}
-	k.scriptsOf("extra")
-	k.mountsOf("extra")
+	k.checkActionScripts("extra")
+	k.checkHostMounts("extra")
 }
 
 // checkActionScripts checks that action scripts run at start and stop, and that a failing one prevents the start.
-func (k *kit) scriptsOf(name string) {
+func (k *kit) checkActionScripts(name string) {
 	t, host := k.t, k.show(name).Host
 	t.Helper()
 	script := func(when, text string, more ...string) {
@@ -123,23 +123,23 @@ func (k *kit) scriptsOf(name string) {
 	if got, _ := k.on(host, "cat /run/of-"+name); got != "stopped\numount" {
 		t.Errorf("its scripts have left %q on its host", got)
 	}
-	k.movesWithScripts(name, script)
+	k.checkMigrationScripts(name, script)
 	k.migrate(name, "--mode", cluster.ModeNearLive)
 	if got := k.inside(name, "cd /root; ls mounted started stopped 2>&1 || true"); got != "mounted\nstarted\nstopped" {
-		t.Errorf("the scripts of a move that stops and starts it have left %q", got)
+		t.Errorf("the scripts of a migration that stops and starts it have left %q", got)
 	}
 	script("premount", "echo not today; exit 3")
 	k.vz("migrate", name, "--offline")
-	k.until("the container reports why it did not start on the target", recovery, func() error {
+	k.waitFor("the container reports why it did not start on the target", recoveryTimeout, func() error {
 		if c := k.show(name); c.State != cluster.Failed || !strings.Contains(c.Detail, "not today") {
-			return fmt.Errorf("it is %s: %s", c.State, c.Detail)
+			return fmt.Errorf("the state is %s: %s", c.State, c.Detail)
 		}
 		return nil
 	})
 	k.vz("stop", name)
-	k.refused(1, []string{"premount", "exit code 3", "not today"}, "start", name)
+	k.mustFail(1, []string{"premount", "exit code 3", "not today"}, "start", name)
 	script("premount", "sleep 60", "--timeout", "1s")
-	k.refused(1, []string{"premount", "killed after 1s"}, "start", name)
+	k.mustFail(1, []string{"premount", "killed after 1s"}, "start", name)
 	for _, when := range []string{"premount", "mount", "start", "stop", "umount"} {
 		k.vz("script", "rm", name, when)
 	}
@@ -148,21 +148,21 @@ func (k *kit) scriptsOf(name string) {
 
 // checkMigrationScripts checks that a live migration runs only the migration scripts, and that a failing premigrate
 // script prevents it.
-func (k *kit) movesWithScripts(name string, script func(when, text string, more ...string)) {
+func (k *kit) checkMigrationScripts(name string, script func(when, text string, more ...string)) {
 	t, from := k.t, k.show(name).Host
 	t.Helper()
 	const traces = "cd /root; ls mounted started stopped 2>/dev/null || true"
 	k.inside(name, "cd /root; rm -f mounted started stopped")
 	k.on(from, "rm /run/of-"+name)
 	script("premigrate", "echo busy; exit 4")
-	k.refused(7, []string{"premigrate", "exit code 4", "busy"}, "migrate", name)
+	k.mustFail(7, []string{"premigrate", "exit code 4", "busy"}, "migrate", name)
 	script("premigrate", "echo $VE_HOST $VE_ACTION > /run/left-$VE_NAME")
 	script("postmigrate", "echo $VE_HOST $VE_ACTION > /run/came-$VE_NAME")
 	to := k.migrate(name).To
 	if got, _ := k.on(from, "cat /run/left-"+name+"; ls /run/of-"+name+" 2>/dev/null"); got != from+" premigrate" {
 		t.Errorf("the source has %q", got)
 	}
-	k.until("the postmigrate script runs on the target", recovery, func() error {
+	k.waitFor("the postmigrate script runs on the target", recoveryTimeout, func() error {
 		if got, _ := k.on(to, "cat /run/came-"+name); got != to+" postmigrate" {
 			return errors.New(got)
 		}
@@ -176,24 +176,24 @@ func (k *kit) movesWithScripts(name string, script func(when, text string, more 
 }
 
 // checkHostMounts reads the files of a container and of its snapshot from the host. A start must remove those mounts.
-func (k *kit) mountsOf(name string) {
+func (k *kit) checkHostMounts(name string) {
 	t, host := k.t, k.show(name).Host
 	t.Helper()
 	k.inside(name, "echo one > /root/file")
 	k.vz("snapshot", "create", name, "one")
 	k.inside(name, "echo two > /root/file")
-	k.refused(1, []string{"runs"}, "mount", name)
+	k.mustFail(1, []string{"runs"}, "mount", name)
 	k.vz("stop", name)
 	old := strings.TrimSpace(k.vz("snapshot", "mount", name, "one"))
 	now := strings.TrimSpace(k.vz("mount", name))
 	if got, _ := k.on(host, "cat "+old+"/root/file "+now+"/root/file; stat -c %u "+now+"/root/file; echo three > "+now+"/root/file"); got != "one\ntwo\n0" {
 		t.Errorf("the host reads %q", got)
 	}
-	if all := ask[[]api.Disk](k, "df", name); len(all) != 1 || all[0].Layer == 0 || all[0].Snapshots == 0 {
+	if all := vzJSON[[]api.Disk](k, "df", name); len(all) != 1 || all[0].Layer == 0 || all[0].Snapshots == 0 {
 		t.Errorf("df reports %+v", all)
 	}
 	k.killAgent(host)
-	k.until("the container starts", recovery, func() error {
+	k.waitFor("the container starts", recoveryTimeout, func() error {
 		if r := k.try("start", name); r.code != 0 {
 			return errors.New(r.String())
 		}
@@ -244,7 +244,7 @@ func TestExec(t *testing.T) {
 		if r := k.try("exec", "-w", "/srv", "exec", "pwd"); r.stdout != "/srv\n" {
 			t.Error(r)
 		}
-		k.refused(1, []string{"no user \"nobody-there\""}, "exec", "-u", "nobody-there", "exec", "true")
+		k.mustFail(1, []string{"no user \"nobody-there\""}, "exec", "-u", "nobody-there", "exec", "true")
 	})
 	t.Run("signal", func(t *testing.T) {
 		cmd := k.command(t.Context(), "host2", "exec", "exec", "sh", "-c", "trap 'exit 7' TERM; echo ready; while :; do sleep 0.1; done")
@@ -262,7 +262,7 @@ func TestExec(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 7 {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("the command exited with %v", err)
 		}
 	})
 	t.Run("local script", func(t *testing.T) {
@@ -272,13 +272,13 @@ func TestExec(t *testing.T) {
 		}
 	})
 	t.Run("owner of a pid", func(t *testing.T) {
-		all := pidsOf(k.inits(c.Host, c.ID)[0])
+		all := pidsOf(k.initPIDs(c.Host, c.ID)[0])
 		r := k.at(c.Host, nil, "pid", all[len(all)-2], "-o", "json")
 		var w api.Which
 		if err := json.Unmarshal([]byte(r.stdout), &w); err != nil || w.Container != c.ID || w.Name != "exec" || w.Host != c.Host || w.Process.Inside != 1 {
 			t.Errorf("pid lookup of init %v: %v (%v)", all, r, err)
 		}
-		k.isRefusal(k.at(c.Host, nil, "pid", "1"), 3, []string{"in no container"}, "pid 1")
+		k.checkFailure(k.at(c.Host, nil, "pid", "1"), 3, []string{"in no container"}, "pid 1")
 	})
 	t.Run("no such program", func(t *testing.T) {
 		if r := k.try("exec", "exec", "/no/such/program"); r.code == 0 || r.stderr == "" {
@@ -287,12 +287,12 @@ func TestExec(t *testing.T) {
 	})
 	t.Run("stopped container", func(t *testing.T) {
 		k.vz("stop", "exec")
-		k.refused(1, []string{"does not run", "vzcluster start"}, "exec", "exec", "true")
+		k.mustFail(1, []string{"does not run", "vzcluster start"}, "exec", "exec", "true")
 	})
 }
 
 // cgroupValue reads a file of a container's cgroup on its host, by its v1 or its v2 name.
-func (k *kit) limit(c api.Container, v1, v2 string) string {
+func (k *kit) cgroupValue(c api.Container, v1, v2 string) string {
 	k.t.Helper()
 	for _, dir := range k.cgroups(c.Host, c.ID) {
 		for _, name := range []string{v1, v2} {
@@ -310,30 +310,30 @@ func TestLimitsAreInTheKernel(t *testing.T) {
 	c := k.run("limits", "busybox", "--ram", "96M", "--cpus", "0.25")
 	check := func(c api.Container, ram, quota string) {
 		t.Helper()
-		if got := k.limit(c, "memory.limit_in_bytes", "memory.max"); got != ram {
+		if got := k.cgroupValue(c, "memory.limit_in_bytes", "memory.max"); got != ram {
 			t.Errorf("memory on %s: want %s, got %s", c.Host, ram, got)
 		}
-		if got := k.limit(c, "cpu.cfs_quota_us", "cpu.max"); strings.Fields(got)[0] != quota {
+		if got := k.cgroupValue(c, "cpu.cfs_quota_us", "cpu.max"); strings.Fields(got)[0] != quota {
 			t.Errorf("quota on %s: want %s, got %s", c.Host, quota, got)
 		}
 	}
 	check(c, fmt.Sprint(96<<20), "25000")
 	k.vz("set", "limits", "--ram", "80M", "--cpus", "0.5", "--hostname", "other")
 	check(c, fmt.Sprint(80<<20), "50000")
-	if r := k.host(c.Host).Reserved; r.RAM < 80<<20 || k.reservationsAddUp() != nil {
-		t.Errorf("%s has %v reserved: %v", c.Host, r, k.reservationsAddUp())
+	if r := k.host(c.Host).Reserved; r.RAM < 80<<20 || k.checkReservations() != nil {
+		t.Errorf("%s has %v reserved: %v", c.Host, r, k.checkReservations())
 	}
-	k.manyLimits(c)
+	k.setManyLimits(c)
 	k.migrate("limits")
 	check(k.show("limits"), fmt.Sprint(80<<20), "50000")
-	k.hasManyLimits(k.show("limits"))
+	k.checkManyLimits(k.show("limits"))
 	if r := k.try("exec", "limits", "--", "sh", "-c", "x=$(yes | head -c 200000000); echo survived"); strings.Contains(r.stdout, "survived") {
 		t.Errorf("200 MB fitted into 80M: %v", r)
 	}
 	k.vz("set", "limits", "--net-out", "100K")
 	k.inside("limits", "for i in 1 2 3 4; do ping -s 60000 10.77.0.1 >/dev/null 2>&1 & done") // each pings once a second
 	for _, met := range []string{"a process was killed", "raise --net-out"} {
-		k.until("an event reports: "+met, recovery, func() error {
+		k.waitFor("an event reports: "+met, recoveryTimeout, func() error {
 			if out := k.vz("events", "limits"); !strings.Contains(out, met) {
 				return fmt.Errorf("events are %q", out)
 			}
@@ -349,7 +349,7 @@ func TestLimitsAreInTheKernel(t *testing.T) {
 }
 
 // setManyLimits changes several limits of a running container, and checks that a refused change has no effect.
-func (k *kit) manyLimits(c api.Container) {
+func (k *kit) setManyLimits(c api.Container) {
 	k.t.Helper()
 	for _, flags := range [][]string{
 		{"--pids", "40"},
@@ -361,29 +361,29 @@ func (k *kit) manyLimits(c api.Container) {
 	} {
 		k.vz(append([]string{"set", c.Name}, flags...)...)
 	}
-	k.hasManyLimits(c)
+	k.checkManyLimits(c)
 	before := k.show(c.Name).Limits
-	k.refused(7, []string{"has the CPUs", "nothing was changed"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4000")
-	k.refused(2, []string{"no cpu mask"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4-")
+	k.mustFail(7, []string{"has the CPUs", "nothing was changed"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4000")
+	k.mustFail(2, []string{"no cpu mask"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4-")
 	if got := k.show(c.Name).Limits; got != before {
 		k.t.Errorf("refused limits have changed %+v into %+v", before, got)
 	}
-	k.hasManyLimits(c)
+	k.checkManyLimits(c)
 }
 
-func (k *kit) hasManyLimits(c api.Container) {
+func (k *kit) checkManyLimits(c api.Container) {
 	k.t.Helper()
-	if got := k.limit(c, "pids.max", "pids.max"); got != "40" {
+	if got := k.cgroupValue(c, "pids.max", "pids.max"); got != "40" {
 		k.t.Errorf("pids on %s: %s", c.Host, got)
 	}
 	ignored := strings.Contains(k.try("doctor").stdout, "ignores its soft limits")
-	if got := k.limit(c, "memory.soft_limit_in_bytes", "memory.high"); ignored != (got != fmt.Sprint(64<<20)) {
+	if got := k.cgroupValue(c, "memory.soft_limit_in_bytes", "memory.high"); ignored != (got != fmt.Sprint(64<<20)) {
 		k.t.Errorf("soft limit on %s: %s; doctor reports it as ignored: %t", c.Host, got, ignored)
 	}
-	if got := k.limit(c, "cpuset.cpus", "cpuset.cpus"); len(got) != 1 {
+	if got := k.cgroupValue(c, "cpuset.cpus", "cpuset.cpus"); len(got) != 1 {
 		k.t.Errorf("CPUs on %s: %s", c.Host, got)
 	}
-	if got := k.limit(c, "blkio.throttle.read_bps_device", "io.max"); !strings.Contains(got, "10485760") {
+	if got := k.cgroupValue(c, "blkio.throttle.read_bps_device", "io.max"); !strings.Contains(got, "10485760") {
 		k.t.Errorf("read rate on %s: %s", c.Host, got)
 	}
 	if out, _ := k.on(c.Host, fmt.Sprintf("tc qdisc show dev vz%d", c.ID)); !strings.Contains(out, "tbf") {
@@ -401,7 +401,7 @@ func TestSetIsAllOrNothing(t *testing.T) {
 	k := sharedLab(t)
 	k.run("set", "busybox")
 	before := k.show("set")
-	k.refused(4, nil, "set", "set", "--hostname", "changed", "--ram", "500G")
+	k.mustFail(4, nil, "set", "set", "--hostname", "changed", "--ram", "500G")
 	if after := k.show("set"); after.Hostname != before.Hostname || after.Limits != before.Limits {
 		t.Errorf("a refused change has changed %+v into %+v", before, after)
 	}
@@ -423,14 +423,14 @@ func TestContainersReachEachOtherByName(t *testing.T) {
 	k.migrate("beta", "host3")
 	k.inside("alpha", "ping -c 1 -W 2 beta")
 	if out, code := k.on(lab.Outside, "busybox ping -c 1 -W 2 "+address(b)); code != 0 {
-		t.Errorf("outside does not reach beta after its move: %s", out)
+		t.Errorf("outside does not reach beta after its migration: %s", out)
 	}
 	if got, want := k.inside("beta", "cat /sys/class/net/eth0/address"), b.MAC; got != want {
-		t.Errorf("after the move beta's MAC is %s, not %s", got, want)
+		t.Errorf("after the migration beta's MAC is %s, not %s", got, want)
 	}
 }
 
-func TestWantedAddress(t *testing.T) {
+func TestRequestedAddress(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("wanted", "busybox", "--ip", "10.77.200.7")
 	if address(c) != "10.77.200.7" {

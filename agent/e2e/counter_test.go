@@ -27,13 +27,13 @@ func (k *kit) serveCounter(c api.Container) {
 // serve starts the traffic program in a container and waits until it listens.
 func (k *kit) serve(c api.Container, args string) {
 	k.t.Helper()
-	k.put(c, shared.traffic, "/bin/traffic")
+	k.copyProgram(c, shared.traffic, "/bin/traffic")
 	k.inside(c.Name, "setsid /bin/traffic "+args+" </dev/null >/dev/null 2>&1 &")
-	k.listens(c, port)
+	k.waitForPort(c, port)
 }
 
 // copyProgram copies a file of this machine into a container and makes it executable.
-func (k *kit) put(c api.Container, from, to string) {
+func (k *kit) copyProgram(c api.Container, from, to string) {
 	k.t.Helper()
 	f, err := os.Open(from)
 	if err != nil {
@@ -46,9 +46,9 @@ func (k *kit) put(c api.Container, from, to string) {
 }
 
 // waitForPort waits until a TCP port of a container is open.
-func (k *kit) listens(c api.Container, port string) {
+func (k *kit) waitForPort(c api.Container, port string) {
 	k.t.Helper()
-	k.until("port "+port+" listens", recovery, func() error {
+	k.waitFor("port "+port+" listens", recoveryTimeout, func() error {
 		if out, code := k.on(lab.Outside, fmt.Sprintf("timeout 1 bash -c '</dev/tcp/%s/%s'", address(c), port)); code != 0 {
 			return errors.New(out)
 		}
@@ -70,7 +70,7 @@ type counter struct {
 	k      *kit
 	stdin  *os.File
 	cancel func()
-	ended  chan struct{} // closed when the client has exited
+	exited chan struct{} // closed when the client has exited
 
 	mu   sync.Mutex
 	last report
@@ -79,10 +79,10 @@ type counter struct {
 }
 
 // count starts a client and waits for its first reply.
-func (k *kit) count(addr string) *counter { return k.countAtRest(addr, 0) }
+func (k *kit) count(addr string) *counter { return k.countEvery(addr, 0) }
 
 // countEvery is like count, but the client sleeps before every request.
-func (k *kit) countAtRest(addr string, rest time.Duration) *counter {
+func (k *kit) countEvery(addr string, rest time.Duration) *counter {
 	k.t.Helper()
 	return k.client(shared.traffic, "count", addr, rest.String())
 }
@@ -98,7 +98,7 @@ func (k *kit) client(command ...string) *counter {
 	k.t.Helper()
 	c := k.startClient(command...)
 	k.t.Cleanup(c.abandon)
-	c.goesOn()
+	c.waitForProgress()
 	return c
 }
 
@@ -109,7 +109,7 @@ func (k *kit) startClient(command ...string) *counter {
 		k.t.Fatal(err)
 	}
 	out, stdout := io.Pipe()
-	c := &counter{k: k, stdin: stdin, ended: make(chan struct{})}
+	c := &counter{k: k, stdin: stdin, exited: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.cancel = cancel
 	read := make(chan struct{})
@@ -127,7 +127,7 @@ func (k *kit) startClient(command ...string) *counter {
 		}
 	}()
 	go func() {
-		defer close(c.ended)
+		defer close(c.exited)
 		defer in.Close()
 		code, err := k.lab.Exec(ctx, lab.Outside, command, in, stdout, &c.errs)
 		stdout.CloseWithError(io.EOF)
@@ -140,23 +140,23 @@ func (k *kit) startClient(command ...string) *counter {
 	return c
 }
 
-func (c *counter) now() report {
+func (c *counter) latest() report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.last
 }
 
 // waitForProgress waits until the client has counted further.
-func (c *counter) goesOn() {
+func (c *counter) waitForProgress() {
 	c.k.t.Helper()
-	from := c.now().Last
-	c.k.until("the client makes progress", recovery, func() error {
+	from := c.latest().Last
+	c.k.waitFor("the client makes progress", recoveryTimeout, func() error {
 		select {
-		case <-c.ended:
-			c.k.t.Fatalf("the client exited with code %d after value %d: %s", c.code, c.now().Last, c.errs.String())
+		case <-c.exited:
+			c.k.t.Fatalf("the client exited with code %d after value %d: %s", c.code, c.latest().Last, c.errs.String())
 		default:
 		}
-		if now := c.now().Last; now <= from {
+		if now := c.latest().Last; now <= from {
 			return fmt.Errorf("the counter is still at %d", now)
 		}
 		return nil
@@ -166,7 +166,7 @@ func (c *counter) goesOn() {
 // broken reports whether the client has lost its connection.
 func (c *counter) broken() bool {
 	select {
-	case <-c.ended:
+	case <-c.exited:
 		return true
 	default:
 		return false
@@ -177,7 +177,7 @@ func (c *counter) broken() bool {
 func (c *counter) abandon() {
 	c.stdin.Close()
 	c.cancel()
-	<-c.ended
+	<-c.exited
 }
 
 // stop stops the client, checks that it saw every value exactly once, and returns its report.
@@ -185,11 +185,11 @@ func (c *counter) stop() report {
 	c.k.t.Helper()
 	c.stdin.Close()
 	select {
-	case <-c.ended:
-	case <-time.After(recovery):
+	case <-c.exited:
+	case <-time.After(recoveryTimeout):
 		c.k.t.Fatal("the client does not exit")
 	}
-	r := c.now()
+	r := c.latest()
 	if c.code != 0 || !r.Closed || r.Last-r.First+1 != r.Sent {
 		c.k.t.Fatalf("the client exited with code %d and report %+v: %s", c.code, r, c.errs.String())
 	}

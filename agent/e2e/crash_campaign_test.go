@@ -19,42 +19,42 @@ import (
 // campaign runs many fault cases in its own labs, in an order that depends on the seed. An ordinary test run takes a
 // sample. With VZCLUSTER_CRASH=all, all cases run as far as time allows, in VZCLUSTER_CRASH_LABS concurrent labs.
 type campaign[T fmt.Stringer] struct {
-	name   string
-	rounds int     // how often each case runs
-	sample int     // number of cases in an ordinary test run
-	share  float64 // fraction of the time for all campaigns; the last campaign gets the rest
-	lab    func(t *testing.T, name string) *crashLab
-	play   func(c *crashLab, what T) (outcome string)
+	name    string
+	rounds  int     // how often each case runs
+	sample  int     // number of cases in an ordinary test run
+	share   float64 // fraction of the time for all campaigns; the last campaign gets the rest
+	lab     func(t *testing.T, name string) *crashLab
+	runCase func(c *crashLab, what T) (outcome string)
 }
 
 // failed is the outcome of a case that found a bug.
 const failed = "failed"
 
 // fullCampaign reports whether all cases are requested.
-func wholeCampaign() bool { return os.Getenv("VZCLUSTER_CRASH") == "all" }
+func fullCampaign() bool { return os.Getenv("VZCLUSTER_CRASH") == "all" }
 
 // run runs the cases and returns how often each outcome occurred.
 func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	t.Helper()
-	skipUnlessAble(t)
-	b := newBook(t, g.name)
-	turns := g.turns(b, cases)
+	requireLab(t)
+	b := newProgressLog(t, g.name)
+	turns := g.pendingRuns(b, cases)
 	until, labs := time.Now().Add(sampleTime), 1
-	if wholeCampaign() {
-		all := time.Duration(number(t, "VZCLUSTER_CRASH_MINUTES", 85)) * time.Minute
+	if fullCampaign() {
+		all := time.Duration(envInt(t, "VZCLUSTER_CRASH_MINUTES", 85)) * time.Minute
 		until = time.Now().Add(time.Duration(g.share * float64(all)))
-		if end := shared.begun.Add(all); end.Before(until) {
+		if end := shared.started.Add(all); end.Before(until) {
 			until = end
 		}
-		labs = number(t, "VZCLUSTER_CRASH_LABS", 1)
+		labs = envInt(t, "VZCLUSTER_CRASH_LABS", 1)
 	}
 	all := len(turns)
 	var mu sync.Mutex
-	next := func(take bool) (turn[T], int, bool) {
+	next := func(take bool) (caseRun[T], int, bool) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(turns) == 0 || time.Now().After(until) {
-			return turn[T]{}, 0, false
+			return caseRun[T]{}, 0, false
 		}
 		first, n := turns[0], all-len(turns)
 		if take {
@@ -65,14 +65,14 @@ func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	work := func(t *testing.T, name string) {
 		c := g.lab(t, name)
 		for what, n, more := next(true); more; what, n, more = next(true) {
-			g.turn(c, b, what, fmt.Sprintf("%s %d of %d", g.name, n, all))
+			g.runOne(c, b, what, fmt.Sprintf("%s %d of %d", g.name, n, all))
 		}
 	}
 	t.Run("labs", func(t *testing.T) {
 		for n := range labs {
 			t.Run(fmt.Sprint(n), func(t *testing.T) {
 				t.Parallel()
-				for again := range mostLabs { // replace a lab that a failure has left broken
+				for again := range maxLabs { // replace a lab that a failure has left broken
 					if _, _, more := next(false); more {
 						t.Run("", func(t *testing.T) { work(t, fmt.Sprintf("%s%d%d", g.name, n, again)) })
 					}
@@ -83,75 +83,75 @@ func (g campaign[T]) run(t *testing.T, cases []T) map[string]int {
 	if len(turns) > 0 {
 		shared.mu.Lock()
 		defer shared.mu.Unlock()
-		shared.left = append(shared.left, fmt.Sprintf("%s: %d of %d cases did not run; %s", g.name, len(turns), all, b.goOn()))
+		shared.incomplete = append(shared.incomplete, fmt.Sprintf("%s: %d of %d cases did not run; %s", g.name, len(turns), all, b.resumeHint()))
 	}
 	t.Logf("%s: %v", g.name, b.outcomes)
 	return b.outcomes
 }
 
 // maxLabs limits how often a broken lab is replaced.
-const mostLabs = 8
+const maxLabs = 8
 
 // caseRun is one case in one round.
-type turn[T fmt.Stringer] struct {
+type caseRun[T fmt.Stringer] struct {
 	round int
 	what  T
 }
 
-func (t turn[T]) String() string { return fmt.Sprintf("%d\t%s", t.round, t.what) }
+func (t caseRun[T]) String() string { return fmt.Sprintf("%d\t%s", t.round, t.what) }
 
 // pendingRuns lists the cases that have not passed yet. A case's position does not depend on the other cases, so a run
 // with the same seed can be resumed even if a rare failpoint was not reached this time.
-func (g campaign[T]) turns(b *book, cases []T) (all []turn[T]) {
+func (g campaign[T]) pendingRuns(b *progressLog, cases []T) (all []caseRun[T]) {
 	only := os.Getenv("VZCLUSTER_CRASH_ONLY")
 	for _, what := range cases {
 		for round := range max(1, g.rounds) {
-			next := turn[T]{round, what}
-			if strings.Contains(what.String(), only) && !b.played[next.String()] {
+			next := caseRun[T]{round, what}
+			if strings.Contains(what.String(), only) && !b.passed[next.String()] {
 				all = append(all, next)
 			}
 		}
 	}
-	place := func(t turn[T]) uint64 {
+	place := func(t caseRun[T]) uint64 {
 		h := fnv.New64a()
 		fmt.Fprintf(h, "%d %s", b.seed, t)
 		return h.Sum64()
 	}
-	slices.SortFunc(all, func(x, y turn[T]) int {
+	slices.SortFunc(all, func(x, y caseRun[T]) int {
 		return cmp.Or(cmp.Compare(x.round, y.round), cmp.Compare(place(x), place(y)))
 	})
-	if !wholeCampaign() && only == "" {
+	if !fullCampaign() && only == "" {
 		all = all[:min(len(all), g.sample)]
 	}
 	return all
 }
 
 // runOne runs one case and records its outcome.
-func (g campaign[T]) turn(c *crashLab, b *book, what turn[T], name string) {
+func (g campaign[T]) runOne(c *crashLab, b *progressLog, what caseRun[T], name string) {
 	from, outcome := time.Now(), failed
-	c.during(func() { outcome = g.play(c, what.what) })
+	c.subtest(func() { outcome = g.runCase(c, what.what) })
 	took := time.Since(from).Seconds()
 	fmt.Printf("%s, %s: %s, %.1f s\n", name, what.what, outcome, took)
-	b.note(c.t, what.String(), outcome, took)
+	b.record(c.t, what.String(), outcome, took)
 	if outcome == failed {
-		c.mendAll()
-		c.settles("after a failed case", calm)
+		c.healAll()
+		c.waitForOutcome("after a failed case", stableTime)
 	}
 }
 
 // progressLog records the cases that ran with a seed, so that an interrupted run can be resumed.
-type book struct {
+type progressLog struct {
 	seed     uint64
 	file     string // empty: nothing is stored
 	mu       sync.Mutex
-	played   map[string]bool // cases that passed
+	passed   map[string]bool // cases that passed
 	outcomes map[string]int
 }
 
 // newProgressLog opens VZCLUSTER_CRASH_DIR/<seed>-<name>.
-func newBook(t *testing.T, name string) *book {
+func newProgressLog(t *testing.T, name string) *progressLog {
 	t.Helper()
-	b := &book{seed: seedOf(t), played: map[string]bool{}, outcomes: map[string]int{}}
+	b := &progressLog{seed: seedOf(t), passed: map[string]bool{}, outcomes: map[string]int{}}
 	dir := os.Getenv("VZCLUSTER_CRASH_DIR")
 	if dir == "" {
 		return b
@@ -166,22 +166,22 @@ func newBook(t *testing.T, name string) *book {
 	}
 	for line := range strings.Lines(string(old)) {
 		if f := strings.Split(strings.TrimSpace(line), "\t"); len(f) == 4 {
-			b.played[f[0]+"\t"+f[1]] = f[2] != failed
+			b.passed[f[0]+"\t"+f[1]] = f[2] != failed
 		}
 	}
-	maps.DeleteFunc(b.played, func(_ string, well bool) bool { return !well })
+	maps.DeleteFunc(b.passed, func(_ string, healthy bool) bool { return !healthy })
 	return b
 }
 
 // resumeHint explains how to run the remaining cases.
-func (b *book) goOn() string {
+func (b *progressLog) resumeHint() string {
 	if b.file == "" {
 		return "progress is recorded only with VZCLUSTER_CRASH_DIR, so the next run starts over"
 	}
 	return fmt.Sprintf("'VZCLUSTER_E2E_SEED=%d make test-crash' runs them", b.seed)
 }
 
-func (b *book) note(t *testing.T, what, outcome string, seconds float64) {
+func (b *progressLog) record(t *testing.T, what, outcome string, seconds float64) {
 	t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -16,23 +16,23 @@ import (
 )
 
 // programRun is a run of CRIU or runc during a migration. It starts right after a failpoint.
-type work struct {
-	program string
-	begins  harm
-	scene   scene
-	name    string
+type programRun struct {
+	program  string
+	startsAt injection
+	scenario scenario
+	name     string
 }
 
 // programRuns lists the programs that can be killed. Where possible, a later failpoint aborts the migration to save
 // time.
-func works() map[string]work {
-	offline := scene{name: "offline", mode: cluster.ModeOffline}
-	lost := scenes()[len(scenes())-1]
-	at := func(role, point string) harm { return harm{role, point, 1, fault.Hold} }
-	return map[string]work{
-		"dump": {"criu", at("source", "source.dump"), scene{name: "dump", harms: []harm{{"source", "source.images", 1, fault.Fail}}}, "criu, dumping"},
+func programRuns() map[string]programRun {
+	offline := scenario{name: "offline", mode: cluster.ModeOffline}
+	lost := scenarios()[len(scenarios())-1]
+	at := func(role, point string) injection { return injection{role, point, 1, fault.Hold} }
+	return map[string]programRun{
+		"dump": {"criu", at("source", "source.dump"), scenario{name: "dump", injections: []injection{{"source", "source.images", 1, fault.Fail}}}, "criu, dumping"},
 		"restore": {
-			"criu", at("target", "target.restore"), scene{name: "restore", harms: []harm{{"target", "target.held", 1, fault.Fail}}}, "criu, restoring",
+			"criu", at("target", "target.restore"), scenario{name: "restore", injections: []injection{{"target", "target.held", 1, fault.Fail}}}, "criu, restoring",
 		},
 		"create":       {"runc", at("target", "runc.creating"), offline, "runc create after an offline move"},
 		"start":        {"runc", at("target", "runc.starting"), offline, "runc start after an offline move"},
@@ -42,22 +42,22 @@ func works() map[string]work {
 }
 
 // timedKill kills or stalls a program after it has done a fraction of its work.
-type stroke struct {
-	work
-	part  float64
-	stall bool
+type timedKill struct {
+	programRun
+	fraction float64
+	stall    bool
 }
 
-func (s stroke) String() string {
+func (s timedKill) String() string {
 	how := "killed"
 	if s.stall {
 		how = "stalled"
 	}
-	return fmt.Sprintf("%s, %s at %.1f %%", s.name, how, 100*s.part)
+	return fmt.Sprintf("%s, %s at %.1f %%", s.name, how, 100*s.fraction)
 }
 
 // signal kills or stalls a process.
-func (s stroke) hit(pid int) error {
+func (s timedKill) signal(pid int) error {
 	p, err := os.FindProcess(pid)
 	if err != nil {
 		return err
@@ -70,107 +70,107 @@ func (s stroke) hit(pid int) error {
 }
 
 // timedKills spreads n kills evenly over a program's run time.
-func strokes(w work, n int) (all []stroke) {
+func timedKills(w programRun, n int) (all []timedKill) {
 	for i := range n {
-		all = append(all, stroke{work: w, part: (float64(i) + 0.5) / float64(n)})
+		all = append(all, timedKill{programRun: w, fraction: (float64(i) + 0.5) / float64(n)})
 	}
 	return all
 }
 
 // TestCRIUIsKilledDuringDump kills CRIU at many moments of a dump. The container must resume on the source, with or
 // without its connection, or be restarted from disk and report that. Exactly one copy runs.
-func TestCriuIsKilledWhileItDumps(t *testing.T) {
-	killAtWork(t, "dump", 5, strokes(works()["dump"], number(t, "VZCLUSTER_CRASH_KILLS", 200)))
+func TestCRIUIsKilledDuringDump(t *testing.T) {
+	runKillCampaign(t, "dump", 5, timedKills(programRuns()["dump"], envInt(t, "VZCLUSTER_CRASH_KILLS", 200)))
 }
 
 // TestProgramsAreKilledAtWork does the same to a restoring CRIU and to runc. It also stalls each program for a while.
 func TestProgramsAreKilledAtWork(t *testing.T) {
-	var all []stroke
+	var all []timedKill
 	for _, name := range []string{"restore", "create", "start", "create again", "start again"} {
-		all = append(all, strokes(works()[name], 20)...)
+		all = append(all, timedKills(programRuns()[name], 20)...)
 	}
-	for _, w := range works() {
-		for _, s := range strokes(w, 5) {
+	for _, w := range programRuns() {
+		for _, s := range timedKills(w, 5) {
 			s.stall = true
 			all = append(all, s)
 		}
 	}
-	killAtWork(t, "work", 5, all)
+	runKillCampaign(t, "work", 5, all)
 }
 
-func killAtWork(t *testing.T, name string, sample int, all []stroke) {
-	campaign[stroke]{
+func runKillCampaign(t *testing.T, name string, sample int, all []timedKill) {
+	campaign[timedKill]{
 		name: name, sample: sample, share: 0.15,
-		lab:  func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
-		play: (*crashLab).strike,
+		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
+		runCase: (*crashLab).killProgram,
 	}.run(t, all)
 }
 
 // maxTries limits the migrations that may pass before a kill hits its program.
-const mostTries = 20
+const maxTries = 20
 
 // killProgram kills a program while it works. Attempts that come too late refine the estimate of its run time.
-func (c *crashLab) strike(s stroke) (outcome string) {
+func (c *crashLab) killProgram(s timedKill) (outcome string) {
 	c.t.Helper()
-	for range mostTries {
+	for range maxTries {
 		killed := 0
-		if killed, outcome = c.strikeOnce(s); killed > 0 {
+		if killed, outcome = c.tryKillProgram(s); killed > 0 {
 			return outcome
 		}
 	}
-	c.t.Fatalf("%s: the program was not running at that moment in any of %d migrations", s, mostTries)
+	c.t.Fatalf("%s: the program was not running at that moment in any of %d migrations", s, maxTries)
 	return ""
 }
 
-func (c *crashLab) strikeOnce(s stroke) (killed int, outcome string) {
+func (c *crashLab) tryKillProgram(s timedKill) (killed int, outcome string) {
 	c.t.Helper()
-	who := c.cast()
-	c.witness.fresh()
+	hostOf := c.assignRoles()
+	c.detector.reset()
 	defer c.disarm()
-	for _, h := range s.scene.harms {
-		c.arm(who, h)
+	for _, h := range s.scenario.injections {
+		c.arm(hostOf, h)
 	}
-	c.arm(who, s.begins)
+	c.arm(hostOf, s.startsAt)
 	op := make(chan string, 1)
-	go func() { op <- c.move(who, s.scene.mode) }()
-	cs := crashCase{scene: s.scene, harm: s.begins}
-	if s.scene.dead {
-		c.endMemory(who, cs)
+	go func() { op <- c.startMigration(hostOf, s.scenario.mode) }()
+	cs := crashCase{scenario: s.scenario, injection: s.startsAt}
+	if s.scenario.dead {
+		c.killWhileFrozen(hostOf, cs)
 	}
-	reached := c.awaitPoint(who, cs, op)
-	c.letGo(who, s.begins)
+	reached := c.awaitPoint(hostOf, cs, op)
+	c.release(hostOf, s.startsAt)
 	if reached {
-		killed = c.killAt(who[s.begins.role], s)
+		killed = c.killAt(hostOf[s.startsAt.role], s)
 	}
-	return killed, c.settles(s.String(), aftermath)
+	return killed, c.waitForOutcome(s.String(), longStableTime)
 }
 
 // programStartTimeout is how long a program may take to start.
-const atWork = 2 * time.Second
+const programStartTimeout = 2 * time.Second
 
 // killAt waits until a host's program runs and has done its fraction of the work, and then kills it.
-func (c *crashLab) killAt(host string, s stroke) (killed int) {
-	usual, known := c.usual[s.name] // the first run is only measured
-	var begun time.Time
-	for waited := time.Now(); begun.IsZero() || time.Since(begun) < c.within; time.Sleep(time.Millisecond) {
-		pids := c.working(host, s.program, s.begins.role == "source")
+func (c *crashLab) killAt(host string, s timedKill) (killed int) {
+	usual, known := c.runTime[s.name] // the first run is only measured
+	var started time.Time
+	for waited := time.Now(); started.IsZero() || time.Since(started) < c.timeout; time.Sleep(time.Millisecond) {
+		pids := c.programPIDs(host, s.program, s.startsAt.role == "source")
 		switch {
-		case len(pids) == 0 && begun.IsZero():
-			if time.Since(waited) > atWork {
+		case len(pids) == 0 && started.IsZero():
+			if time.Since(waited) > programStartTimeout {
 				return 0
 			}
 			continue
 		case len(pids) == 0:
-			if c.usual[s.name] = time.Since(begun); known { // always shorten the estimate, or kills near the end never hit
-				c.usual[s.name] = min((2*usual+time.Since(begun))/3, usual*19/20)
+			if c.runTime[s.name] = time.Since(started); known { // always shorten the estimate, or kills near the end never hit
+				c.runTime[s.name] = min((2*usual+time.Since(started))/3, usual*19/20)
 			}
 			return 0
-		case begun.IsZero():
-			begun = time.Now()
+		case started.IsZero():
+			started = time.Now()
 		}
-		if known && time.Since(begun) >= time.Duration(s.part*float64(usual)) {
+		if known && time.Since(started) >= time.Duration(s.fraction*float64(usual)) {
 			for _, pid := range pids {
-				if s.hit(pid) == nil {
+				if s.signal(pid) == nil {
 					killed++
 				}
 			}
@@ -182,9 +182,9 @@ func (c *crashLab) killAt(host string, s stroke) (killed int) {
 
 // programPIDs returns the pids of a host's processes with that name, as seen from the test. With titled, it returns
 // only CRIU processes that have changed their title, which CRIU does when it starts to dump.
-func (k *kit) working(host, program string, titled bool) (pids []int) {
+func (k *kit) programPIDs(host, program string, titled bool) (pids []int) {
 	k.t.Helper()
-	init := k.init1(host)
+	init := k.hostInitPID(host)
 	space, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init))
 	if err != nil {
 		return nil // the host is off

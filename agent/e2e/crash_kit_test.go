@@ -28,15 +28,15 @@ type crashLab struct {
 	addr      string
 	hosts     []string // hosts that the container migrates between; empty: all
 	client    *counter
-	witness   *witness
+	detector  *duplicateDetector
 	clients   map[string]*client.Client
-	within    time.Duration            // time allowed for recovery; recoveryTimeout unless VZCLUSTER_CRASH_WITHIN is set
+	timeout   time.Duration            // time allowed for recovery; recoveryTimeout unless VZCLUSTER_CRASH_WITHIN is set
 	restarted int                      // restart count after the last case
-	usual     map[string]time.Duration // estimated run time of each program; see killProgram
+	runTime   map[string]time.Duration // estimated run time of each program; see killProgram
 }
 
 // requestInterval is the time between two requests of the client. The client checks values, not latency.
-const rest = 5 * time.Millisecond
+const requestInterval = 5 * time.Millisecond
 
 func newCrashLab(t *testing.T, name string, hosts int) *crashLab {
 	t.Helper()
@@ -46,7 +46,7 @@ func newCrashLab(t *testing.T, name string, hosts int) *crashLab {
 // newCrashLabOf is like newCrashLab, with a container of the given template.
 func newCrashLabOf(t *testing.T, name string, hosts int, template string, options ...func(*lab.Options)) *crashLab {
 	t.Helper()
-	skipUnlessAble(t)
+	requireLab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	o := shared.options(name+"-", hosts)
@@ -59,9 +59,9 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 		t.Fatal(err)
 	}
 	downAfter(t, l)
-	c := &crashLab{kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*client.Client{}, usual: map[string]time.Duration{}}
-	c.within = time.Duration(number(t, "VZCLUSTER_CRASH_WITHIN", int(recovery/time.Second))) * time.Second
-	c.explainFailure()
+	c := &crashLab{kit: &kit{t: t, lab: l}, name: "wounded", clients: map[string]*client.Client{}, runTime: map[string]time.Duration{}}
+	c.timeout = time.Duration(envInt(t, "VZCLUSTER_CRASH_WITHIN", int(recoveryTimeout/time.Second))) * time.Second
+	c.logAgentsOnFailure()
 	for _, h := range l.Hosts() {
 		if c.clients[h], err = client.New(l.Endpoint(h), nil); err != nil {
 			t.Fatal(err)
@@ -77,32 +77,32 @@ func newCrashLabOf(t *testing.T, name string, hosts int, template string, option
 	} else {
 		c.inside(c.name, `printf '#!/bin/sh\n/bin/traffic witness :`+port+` /var/log </dev/null >/dev/null 2>&1 &\n' > /etc/rc`)
 	}
-	c.client = c.startCount(c.addr, rest)
+	c.client = c.startCount(c.addr, requestInterval)
 	t.Cleanup(func() { c.client.abandon() })
-	c.client.goesOn()
-	c.witness = c.watch(c.id)
+	c.client.waitForProgress()
+	c.detector = c.detectDuplicates(c.id)
 	return c
 }
 
 // subtest runs one case as a subtest, so that the next cases run even if it fails.
-func (c *crashLab) during(do func()) {
+func (c *crashLab) subtest(do func()) {
 	outer := c.kit
 	outer.t.Run("", func(t *testing.T) {
-		c.kit = &kit{t: t, lab: outer.lab, front: outer.front}
+		c.kit = &kit{t: t, lab: outer.lab, entry: outer.entry}
 		c.client.k = c.kit
-		c.explainFailure()
+		c.logAgentsOnFailure()
 		do()
 	})
 	c.kit, c.client.k = outer, outer
 }
 
 // requestTimeout limits one request to an agent in a crash test.
-const patience = 4 * time.Second
+const requestTimeout = 4 * time.Second
 
 // container returns the container from the first agent that answers.
 func (c *crashLab) container() (ct api.Container, err error) {
 	for _, h := range c.lab.Hosts() {
-		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), requestTimeout)
 		ct, err = c.clients[h].Container(ctx, c.name)
 		cancel()
 		if err == nil {
@@ -113,14 +113,14 @@ func (c *crashLab) container() (ct api.Container, err error) {
 }
 
 // injection is a fault that is injected into one host at one failpoint.
-type harm struct {
+type injection struct {
 	role    string // source, target or leader
 	point   string
 	passage int
 	action  fault.Action
 }
 
-func (h harm) String() string {
+func (h injection) String() string {
 	at := h.point
 	if h.passage > 1 {
 		at += fmt.Sprintf("#%d", h.passage)
@@ -129,28 +129,28 @@ func (h harm) String() string {
 }
 
 // roles maps each role in a migration to its host.
-type cast map[string]string
+type roles map[string]string
 
-func (c *crashLab) cast() cast {
+func (c *crashLab) assignRoles() roles {
 	c.t.Helper()
 	var ct api.Container
-	c.until("an agent returns the container", c.within, func() (err error) { ct, err = c.container(); return err })
+	c.waitFor("an agent returns the container", c.timeout, func() (err error) { ct, err = c.container(); return err })
 	hosts := c.hosts
 	if len(hosts) == 0 {
 		hosts = c.lab.Hosts()
 	}
 	to := slices.IndexFunc(hosts, func(h string) bool { return h != ct.Host })
 	c.restarted = ct.Restarted
-	return cast{"source": ct.Host, "target": hosts[to], "leader": c.leaderNow()}
+	return roles{"source": ct.Host, "target": hosts[to], "leader": c.agreedLeader()}
 }
 
 // agreedLeader waits for a leader that all agents agree on.
-func (c *crashLab) leaderNow() (name string) {
+func (c *crashLab) agreedLeader() (name string) {
 	c.t.Helper()
-	c.until("all agents agree on a leader", c.within, func() error {
+	c.waitFor("all agents agree on a leader", c.timeout, func() error {
 		name = ""
 		for _, h := range c.lab.Hosts() {
-			ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+			ctx, cancel := context.WithTimeout(c.t.Context(), requestTimeout)
 			st, err := c.clients[h].Status(ctx)
 			cancel()
 			if err != nil {
@@ -166,27 +166,27 @@ func (c *crashLab) leaderNow() (name string) {
 	return name
 }
 
-func (c *crashLab) file(who cast, h harm) string {
-	return filepath.Join(c.lab.FaultDir(who[h.role]), h.point)
+func (c *crashLab) failpointFile(hostOf roles, h injection) string {
+	return filepath.Join(c.lab.FaultDir(hostOf[h.role]), h.point)
 }
 
-func (c *crashLab) arm(who cast, h harm) {
+func (c *crashLab) arm(hostOf roles, h injection) {
 	c.t.Helper()
-	if err := os.WriteFile(c.file(who, h), fmt.Appendf(nil, "%s %d", h.action, max(1, h.passage)), 0o600); err != nil {
+	if err := os.WriteFile(c.failpointFile(hostOf, h), fmt.Appendf(nil, "%s %d", h.action, max(1, h.passage)), 0o600); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
 // reached reports whether a fault was injected or, for fault.Hold, whether the host is waiting at the failpoint.
-func (c *crashLab) reached(who cast, h harm) bool {
-	_, err := os.Stat(c.file(who, h) + fault.Reached)
+func (c *crashLab) reached(hostOf roles, h injection) bool {
+	_, err := os.Stat(c.failpointFile(hostOf, h) + fault.Reached)
 	return err == nil
 }
 
 // release lets a host pass a failpoint, whether or not it is already waiting there.
-func (c *crashLab) letGo(who cast, h harm) {
+func (c *crashLab) release(hostOf roles, h injection) {
 	c.t.Helper()
-	for _, f := range []string{c.file(who, h), c.file(who, h) + fault.Reached} {
+	for _, f := range []string{c.failpointFile(hostOf, h), c.failpointFile(hostOf, h) + fault.Reached} {
 		if err := os.Remove(f); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			c.t.Fatal(err)
 		}
@@ -206,11 +206,11 @@ func (c *crashLab) disarm() {
 
 // startMigration starts a migration and returns its operation. It returns "" if the request failed, as it may after a
 // fault in the leader.
-func (c *crashLab) move(who cast, mode string) string {
-	asked := c.clients[c.other(who["source"], who["target"])]
+func (c *crashLab) startMigration(hostOf roles, mode string) string {
+	asked := c.clients[c.otherHost(hostOf["source"], hostOf["target"])]
 	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 	defer cancel()
-	op, err := asked.Migrate(ctx, c.name, api.MigrateRequest{To: who["target"], Mode: mode})
+	op, err := asked.Migrate(ctx, c.name, api.MigrateRequest{To: hostOf["target"], Mode: mode})
 	if err != nil {
 		return ""
 	}
@@ -218,66 +218,66 @@ func (c *crashLab) move(who cast, mode string) string {
 }
 
 // operationDone reports whether an agent knows that an operation has finished.
-func (c *crashLab) ended(who cast, op string) bool {
+func (c *crashLab) operationDone(hostOf roles, op string) bool {
 	if op == "" {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), requestTimeout)
 	defer cancel()
-	o, err := c.clients[c.other(who["source"], who["target"])].Operation(ctx, op, 0)
+	o, err := c.clients[c.otherHost(hostOf["source"], hostOf["target"])].Operation(ctx, op, 0)
 	return err == nil && o.Final()
 }
 
 // waitForOutcome waits until exactly one copy runs and nothing is left over. It returns whether the container
 // continued, lost its connection or was restarted.
-func (c *crashLab) settles(what string, calm time.Duration) (outcome string) {
+func (c *crashLab) waitForOutcome(what string, stable time.Duration) (outcome string) {
 	c.t.Helper()
 	var since time.Time // healthy since then
 	var from int64
 	var ct api.Container
-	c.until(what+": exactly one copy", c.within, func() (err error) {
-		ct, err = c.settled()
+	c.waitFor(what+": exactly one copy", c.timeout, func() (err error) {
+		ct, err = c.checkSettled()
 		return err
 	})
 	// After a downtime the client's TCP backs off, so its next retransmission may take as long again.
-	c.until(what+": the copy makes progress", 3*c.within, func() (err error) {
-		if ct, err = c.settled(); err != nil {
+	c.waitFor(what+": the copy makes progress", 3*c.timeout, func() (err error) {
+		if ct, err = c.checkSettled(); err != nil {
 			since = time.Time{}
 			return err
 		}
 		if since.IsZero() {
-			since, from = time.Now(), c.client.now().Last
+			since, from = time.Now(), c.client.latest().Last
 		}
-		switch now := c.client.now().Last; {
+		switch now := c.client.latest().Last; {
 		case ct.Restarted > c.restarted || c.client.broken():
 			return nil
-		case time.Since(since) < calm || now <= from:
+		case time.Since(since) < stable || now <= from:
 			return fmt.Errorf("healthy for %s; the counter went from %d to %d", time.Since(since), from, now)
 		}
 		return nil
 	})
 	if ct.Restarted == c.restarted && !c.client.broken() {
-		return "goes on"
+		return "continued"
 	}
-	return c.newClient(what, ct)
+	return c.reconnect(what, ct)
 }
 
 // reconnect opens a new connection after the old one was lost. No value may repeat, and only the reply that was in
 // flight may be missing.
-func (c *crashLab) newClient(what string, ct api.Container) string {
+func (c *crashLab) reconnect(what string, ct api.Container) string {
 	c.t.Helper()
 	c.client.abandon()
-	last := c.client.now().Last
-	c.until(what+": a new connection", c.within, func() error { // after a restart the server needs a moment to listen
+	last := c.client.latest().Last
+	c.waitFor(what+": a new connection", c.timeout, func() error { // after a restart the server needs a moment to listen
 		if c.client.broken() {
-			c.client = c.startCount(c.addr, rest)
+			c.client = c.startCount(c.addr, requestInterval)
 		}
-		if c.client.now().Sent == 0 {
+		if c.client.latest().Sent == 0 {
 			return errors.New("no answer yet")
 		}
 		return nil
 	})
-	first := c.client.now().First
+	first := c.client.latest().First
 	if first != last+1 && first != last+2 {
 		c.t.Errorf("%s: the last answer was %d, the first of the next connection %d", what, last, first)
 	}
@@ -288,28 +288,28 @@ func (c *crashLab) newClient(what string, ct api.Container) string {
 }
 
 // checkSettled returns an error unless the container and all hosts are in a clean state.
-func (c *crashLab) settled() (api.Container, error) {
+func (c *crashLab) checkSettled() (api.Container, error) {
 	ct, err := c.container()
 	if err != nil {
 		return ct, err
 	}
-	if wrong := c.witness.twice(); len(wrong) > 0 {
+	if wrong := c.detector.violations(); len(wrong) > 0 {
 		c.t.Fatalf("two copies have run: %s\n%s", strings.Join(wrong, "; "), c.evidence())
 	}
 	if ct.State != cluster.Running || ct.Operation != "" {
-		return ct, fmt.Errorf("it is %s, operation %q", ct.State, ct.Operation)
+		return ct, fmt.Errorf("the state is %s, operation %q", ct.State, ct.Operation)
 	}
 	if copies := c.copies(c.id); len(copies) != 1 || copies[0] != ct.Host {
-		return ct, fmt.Errorf("it belongs to %s and runs on %v", ct.Host, copies)
+		return ct, fmt.Errorf("the container belongs to %s and runs on %v", ct.Host, copies)
 	}
-	if host, generation := c.witness.latest(); host != ct.Host || generation != ct.Generation {
+	if host, generation := c.detector.latest(); host != ct.Host || generation != ct.Generation {
 		return ct, fmt.Errorf("the container belongs to %s with generation %d, but its last heartbeat is from %s with generation %d", ct.Host, ct.Generation, host, generation)
 	}
 	for _, h := range c.lab.Hosts() {
-		if c.init1(h) == 0 {
+		if c.hostInitPID(h) == 0 {
 			return ct, fmt.Errorf("%s is off", h)
 		}
-		left := c.traces(h, c.id)
+		left := c.leftovers(h, c.id)
 		if h == ct.Host {
 			left = c.leftMigrations(h)
 		}
@@ -317,17 +317,17 @@ func (c *crashLab) settled() (api.Container, error) {
 			return ct, fmt.Errorf("%s, owned by %s, has left on %s: %s", c.name, ct.Host, h, strings.Join(left, ", "))
 		}
 	}
-	if left := (&faulty{kit: c.kit}).strays(); len(left) > 0 {
+	if left := (&faultSubject{kit: c.kit}).strayCRIUs(); len(left) > 0 {
 		return ct, fmt.Errorf("CRIU or a half-restored process still runs: %v", left)
 	}
-	return ct, c.adds()
+	return ct, c.checkAgentViews()
 }
 
 // evidence returns the freezer states and the end of CRIU's logs, before the next agent removes them.
 func (c *crashLab) evidence() string {
 	var all strings.Builder
 	for _, h := range c.lab.Hosts() {
-		files, _ := filepath.Glob(c.under(h, "/var/lib/vzcluster/migrations/*/*.log"))
+		files, _ := filepath.Glob(c.hostPath(h, "/var/lib/vzcluster/migrations/*/*.log"))
 		for _, dir := range c.cgroups(h, c.id) {
 			files = append(files, filepath.Join(dir, "freezer.state"), filepath.Join(dir, "cgroup.freeze"))
 		}
@@ -341,9 +341,9 @@ func (c *crashLab) evidence() string {
 }
 
 // checkAgentViews checks that every agent answers, and that the reservations it sees match the container's needs.
-func (c *crashLab) adds() error {
+func (c *crashLab) checkAgentViews() error {
 	for _, asked := range c.lab.Hosts() {
-		ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(c.t.Context(), requestTimeout)
 		st, err := c.clients[asked].Status(ctx)
 		cancel()
 		if err != nil {

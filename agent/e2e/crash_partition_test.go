@@ -12,15 +12,15 @@ import (
 )
 
 // partition separates the hosts of a migration. Each pair names two roles that cannot reach each other.
-type cut struct {
+type partition struct {
 	name  string
 	pairs [][2]string
 	flap  bool // the partition comes and goes
 }
 
 // partitions lists all partitions. The role "quorum" stands for the voters, which are neither source nor target.
-func cuts() []cut {
-	return []cut{
+func partitions() []partition {
+	return []partition{
 		{name: "source|target", pairs: [][2]string{{"source", "target"}}},
 		{name: "source|quorum", pairs: [][2]string{{"source", "quorum"}}},
 		{name: "target|quorum", pairs: [][2]string{{"target", "quorum"}}},
@@ -34,15 +34,15 @@ func cuts() []cut {
 }
 
 // stages returns one failpoint in each stage of a migration.
-func stages() []harm {
-	var all []harm
+func stages() []injection {
+	var all []injection
 	for _, role := range []string{"source", "target"} {
 		for _, p := range []string{
 			"source.hello", "source.prepare", "source.frozen", "source.images", "source.assert", "source.resumed", "source.finish",
 			"target.copy", "target.restore", "target.held", "target.commit", "target.committed", "target.resuming", "target.told",
 		} {
 			if strings.HasPrefix(p, role) {
-				all = append(all, harm{role, p, 1, fault.Hold})
+				all = append(all, injection{role, p, 1, fault.Hold})
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func stages() []harm {
 }
 
 // newPartitionLab creates a lab with three voters and two more hosts, between which the container migrates.
-func newPartLab(t *testing.T, name string) *crashLab {
+func newPartitionLab(t *testing.T, name string) *crashLab {
 	t.Helper()
 	c := newCrashLab(t, name, 5)
 	st := c.status()
@@ -69,85 +69,85 @@ func newPartLab(t *testing.T, name string) *crashLab {
 }
 
 // partitionCase is a partition at one stage.
-type parting struct {
-	at  harm
-	how cut
+type partitionCase struct {
+	at  injection
+	how partition
 }
 
-func (p parting) String() string { return fmt.Sprintf("%s cut at %s", p.how.name, p.at.point) }
+func (p partitionCase) String() string { return fmt.Sprintf("%s cut at %s", p.how.name, p.at.point) }
 
 // TestPartitionsAtEachStage partitions the hosts of a migration at each stage, for longer than any timeout. Two copies
 // must never run. Afterwards the cluster must recover without a restart of the container.
 func TestPartitionsAtEachStage(t *testing.T) {
-	var all []parting
+	var all []partitionCase
 	for _, at := range stages() {
-		for _, how := range cuts() {
-			all = append(all, parting{at, how})
+		for _, how := range partitions() {
+			all = append(all, partitionCase{at, how})
 		}
 	}
-	campaign[parting]{
-		name: "part", sample: 3, share: 0.25, lab: newPartLab,
-		play: func(c *crashLab, what parting) string {
-			return c.part(what.String(), cluster.ModeLive, what.at, what.how)
+	campaign[partitionCase]{
+		name: "part", sample: 3, share: 0.25, lab: newPartitionLab,
+		runCase: func(c *crashLab, what partitionCase) string {
+			return c.runPartitionCase(what.String(), cluster.ModeLive, what.at, what.how)
 		},
 	}.run(t, all)
 }
 
 // partitionTime is longer than the keepalive and request timeouts of the agents.
-const cutTime = 8 * time.Second
+const partitionTime = 8 * time.Second
 
-func (c *crashLab) part(name, mode string, at harm, how cut) string {
+func (c *crashLab) runPartitionCase(name, mode string, at injection, how partition) string {
 	c.t.Helper()
-	who := c.cast()
-	c.witness.fresh()
+	hostOf := c.assignRoles()
+	c.detector.reset()
 	defer c.disarm()
-	defer c.mendAll()
-	c.arm(who, at)
+	defer c.healAll()
+	c.arm(hostOf, at)
 	op := make(chan string, 1)
-	go func() { op <- c.move(who, mode) }()
-	if !c.awaitPoint(who, crashCase{scene: scene{name: name}, harm: at}, op) {
-		c.letGo(who, at)
-		return c.settles(name, calm) + ", not reached"
+	go func() { op <- c.startMigration(hostOf, mode) }()
+	if !c.awaitPoint(hostOf, crashCase{scenario: scenario{name: name}, injection: at}, op) {
+		c.release(hostOf, at)
+		return c.waitForOutcome(name, stableTime) + ", not reached"
 	}
 	const flaps = 4
 	for n := range 2 * flaps {
 		switch {
 		case n == 0 || how.flap && n%2 == 0:
-			c.cut(who, how)
+			c.partition(hostOf, how)
 		case how.flap:
-			c.mendAll()
+			c.healAll()
 		}
 		if n == 0 {
-			c.letGo(who, at)
+			c.release(hostOf, at)
 		}
-		for end := time.Now().Add(cutTime / (2 * flaps)); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
-			if n := c.running(); n > 1 {
+		for end := time.Now().Add(partitionTime / (2 * flaps)); time.Now().Before(end); <-time.After(20 * time.Millisecond) {
+			if n := c.runningCopies(); n > 1 {
 				c.t.Fatalf("%s: %d copies run", name, n)
 			}
 		}
 	}
-	c.mendAll()
-	outcome := c.settles(name, calm)
-	if outcome != "goes on" {
+	c.healAll()
+	outcome := c.waitForOutcome(name, stableTime)
+	if outcome != "continued" {
 		c.t.Fatalf("%s: no host failed, but the outcome is: %s", name, outcome)
 	}
 	return outcome
 }
 
 // runningCopies returns 2 if the heartbeats prove that two copies ran, and 1 otherwise.
-func (c *crashLab) running() int {
-	if len(c.witness.twice()) > 0 {
+func (c *crashLab) runningCopies() int {
+	if len(c.detector.violations()) > 0 {
 		return 2
 	}
 	return 1
 }
 
 // partition makes the hosts drop each other's packets.
-func (c *crashLab) cut(who cast, how cut) {
+func (c *crashLab) partition(hostOf roles, how partition) {
 	c.t.Helper()
 	for _, p := range how.pairs {
-		for _, a := range c.playing(who, p[0]) {
-			for _, b := range c.playing(who, p[1]) {
+		for _, a := range c.hostsWithRole(hostOf, p[0]) {
+			for _, b := range c.hostsWithRole(hostOf, p[1]) {
 				c.drop(a, b)
 				c.drop(b, a)
 			}
@@ -155,9 +155,9 @@ func (c *crashLab) cut(who cast, how cut) {
 	}
 }
 
-func (c *crashLab) playing(who cast, role string) []string {
+func (c *crashLab) hostsWithRole(hostOf roles, role string) []string {
 	if role != "quorum" {
-		return []string{who[role]}
+		return []string{hostOf[role]}
 	}
 	var voters []string
 	for _, h := range c.lab.Hosts() {
@@ -179,7 +179,7 @@ func (c *crashLab) drop(at, from string) {
 	}
 }
 
-func (c *crashLab) mendAll() {
+func (c *crashLab) healAll() {
 	c.t.Helper()
 	for _, h := range c.lab.Hosts() {
 		if out, code := c.on(h, "nft list table inet crash >/dev/null 2>&1 || exit 0; nft delete table inet crash"); code != 0 {

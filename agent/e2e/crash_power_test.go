@@ -12,7 +12,7 @@ import (
 
 // outage is a power loss at one stage.
 type outage struct {
-	at   harm
+	at   injection
 	role string
 }
 
@@ -31,48 +31,48 @@ func TestPowerIsLostDuringMigration(t *testing.T) {
 	}
 	campaign[outage]{
 		name: "power", sample: 2, share: 0.07,
-		lab:  func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
-		play: func(c *crashLab, what outage) string { return c.blackOut(what.String(), what.at, what.role) },
+		lab:     func(t *testing.T, name string) *crashLab { return newCrashLab(t, name, 3) },
+		runCase: func(c *crashLab, what outage) string { return c.cutPower(what.String(), what.at, what.role) },
 	}.run(t, all)
 }
 
 // cutPower powers the host of a role off at a failpoint.
-func (c *crashLab) blackOut(name string, at harm, role string) string {
+func (c *crashLab) cutPower(name string, at injection, role string) string {
 	c.t.Helper()
-	who := c.cast()
-	c.witness.fresh()
+	hostOf := c.assignRoles()
+	c.detector.reset()
 	defer c.disarm()
-	c.arm(who, at)
+	c.arm(hostOf, at)
 	op := make(chan string, 1)
-	go func() { op <- c.move(who, cluster.ModeLive) }()
-	cs := crashCase{scene: scene{name: name}, harm: at}
-	if !c.awaitPoint(who, cs, op) {
-		c.letGo(who, at)
-		return c.settles(name, calm) + ", not reached"
+	go func() { op <- c.startMigration(hostOf, cluster.ModeLive) }()
+	cs := crashCase{scenario: scenario{name: name}, injection: at}
+	if !c.awaitPoint(hostOf, cs, op) {
+		c.release(hostOf, at)
+		return c.waitForOutcome(name, stableTime) + ", not reached"
 	}
-	if err := c.lab.PowerOff(c.t.Context(), who[role]); err != nil {
+	if err := c.lab.PowerOff(c.t.Context(), hostOf[role]); err != nil {
 		c.t.Fatal(err)
 	}
-	c.letGo(who, at)
-	if err := c.lab.Start(c.t.Context(), who[role]); err != nil {
+	c.release(hostOf, at)
+	if err := c.lab.Start(c.t.Context(), hostOf[role]); err != nil {
 		c.t.Fatal(err)
 	}
-	return c.settles(name, calm)
+	return c.waitForOutcome(name, stableTime)
 }
 
 // TestSystemdContainerUnderFaults runs a part of the crash matrix with a container that has systemd and services.
 func TestSystemdContainerUnderFaults(t *testing.T) {
 	campaign[crashCase]{
 		name: "systemd", sample: 3, share: 0.08,
-		lab:  func(t *testing.T, name string) *crashLab { return newCrashLabOf(t, name, 3, debian) },
-		play: func(c *crashLab, what crashCase) string { return c.play(what, calm) },
+		lab:     func(t *testing.T, name string) *crashLab { return newCrashLabOf(t, name, 3, debian) },
+		runCase: func(c *crashLab, what crashCase) string { return c.runCase(what, stableTime) },
 	}.run(t, systemdCases())
 }
 
 // systemdCases returns all faults at the failpoints where systemd makes a difference: those of CRIU and those around
 // the commit.
 func systemdCases() (all []crashCase) {
-	for _, at := range []harm{
+	for _, at := range []injection{
 		{role: "source", point: "criu.started"},
 		{role: "source", point: "criu.dump.post-dump"},
 		{role: "source", point: "source.assert"},
@@ -84,7 +84,7 @@ func systemdCases() (all []crashCase) {
 		{role: "target", point: "target.resuming"},
 		{role: "target", point: "network.open"},
 	} {
-		all = append(all, actions(crashCase{scene: scenes()[0], harm: at})...)
+		all = append(all, withActions(crashCase{scenario: scenarios()[0], injection: at})...)
 	}
 	return all
 }
@@ -93,10 +93,10 @@ func systemdCases() (all []crashCase) {
 // container must keep its memory and its connection.
 func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	c := newCrashLabOf(t, "again", 3, debian)
-	again := crashCase{scene: unfilled(), harm: harm{"target", "target.again", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
+	again := crashCase{scenario: restoreAgainScenario(), injection: injection{"target", "target.again", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
 	for range 2 {
-		if outcome := c.play(again, calm); outcome != "goes on" {
-			t.Errorf("it %s", outcome)
+		if outcome := c.runCase(again, stableTime); outcome != "continued" {
+			t.Errorf("the outcome is %s", outcome)
 		}
 	}
 }
@@ -104,26 +104,26 @@ func TestRestoredAgainAfterTheCommit(t *testing.T) {
 // TestLogReplayDoesNotConnectHeldCopy restarts an agent, which replays the raft log from when the container ran on its
 // host. If the agent mistook the held copy for that container and connected it, the kernel would acknowledge data that
 // no process ever reads.
-func TestThePastOpensNoHeldCopy(t *testing.T) {
+func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 	c := newCrashLab(t, "past", 3)
-	first := c.cast()
+	first := c.assignRoles()
 	c.hosts = []string{first["source"], first["target"]}
-	c.play(crashCase{}, calm)
-	who, past := c.cast(), harm{"target", "raft.committed.BeginMigration", 2, fault.Hold} // first this migration's entry, then the replayed entry of the first one
-	for _, h := range append(unfilled().harms, past) {
-		c.arm(who, h)
+	c.runCase(crashCase{}, stableTime)
+	hostOf, past := c.assignRoles(), injection{"target", "raft.committed.BeginMigration", 2, fault.Hold} // first this migration's entry, then the replayed entry of the first one
+	for _, h := range append(restoreAgainScenario().injections, past) {
+		c.arm(hostOf, h)
 	}
 	op := make(chan string, 1)
-	go func() { op <- c.move(who, cluster.ModeLive) }()
-	if !c.awaitPoint(who, crashCase{harm: past}, op) {
+	go func() { op <- c.startMigration(hostOf, cluster.ModeLive) }()
+	if !c.awaitPoint(hostOf, crashCase{injection: past}, op) {
 		t.Fatal("the agent did not replay the first migration")
 	}
 	watch := fmt.Sprintf("cd /sys/class/net/vz%d && for i in $(seq 40); do sleep 0.1; ls; done", c.id) // the client retransmits meanwhile
-	if out, code := c.on(who["target"], watch); code != 0 || strings.Contains(out, "brport") {
+	if out, code := c.on(hostOf["target"], watch); code != 0 || strings.Contains(out, "brport") {
 		t.Errorf("the port of the held copy is open, or gone: code %d", code)
 	}
 	c.disarm()
-	if outcome := c.settles("a move back", calm); outcome != "goes on" {
+	if outcome := c.waitForOutcome("a migration back", stableTime); outcome != "continued" {
 		t.Error(outcome)
 	}
 }
@@ -131,38 +131,38 @@ func TestThePastOpensNoHeldCopy(t *testing.T) {
 // TestCopyIsKilledDuringRestore kills the copy that CRIU is restoring. In a post-copy migration the memory guard does
 // that when the agent dies, and the agent does it when the source dies. CRIU may then wait forever, and the cleanup
 // must not wait for it.
-func TestTheCopyIsEndedUnderCriu(t *testing.T) {
+func TestCopyIsKilledDuringRestore(t *testing.T) {
 	c := newCrashLab(t, "under", 3)
 	for point, orphan := range map[string]bool{"criu.restore.pre-resume": true, "criu.restore.post-setup-namespaces": false} {
-		who, h := c.cast(), harm{"target", point, 1, fault.Hold}
-		c.arm(who, h)
+		hostOf, h := c.assignRoles(), injection{"target", point, 1, fault.Hold}
+		c.arm(hostOf, h)
 		op := make(chan string, 1)
-		go func() { op <- c.move(who, cluster.ModeLive) }()
-		if !c.awaitPoint(who, crashCase{harm: h}, op) {
+		go func() { op <- c.startMigration(hostOf, cluster.ModeLive) }()
+		if !c.awaitPoint(hostOf, crashCase{injection: h}, op) {
 			t.Fatalf("%s is not reached", h)
 		}
-		c.killInit(who["target"])
+		c.killInit(hostOf["target"])
 		if orphan {
-			if err := c.lab.Kill(t.Context(), who["target"], false); err != nil {
+			if err := c.lab.Kill(t.Context(), hostOf["target"], false); err != nil {
 				t.Fatal(err)
 			}
 		} else {
-			c.until("init has exited", c.within, func() error {
-				if left := c.inits(who["target"], c.id); len(left) > 0 {
-					return fmt.Errorf("it is %v", left)
+			c.waitFor("init has exited", c.timeout, func() error {
+				if left := c.initPIDs(hostOf["target"], c.id); len(left) > 0 {
+					return fmt.Errorf("got %v", left)
 				}
 				return nil
 			})
 		}
-		c.letGo(who, h)
-		c.until(point+": the target has cleaned up", 15*time.Second, func() error { // shorter than the timeout for a CRIU that is only slow
-			if left := c.leftMigrations(who["target"]); len(left) > 0 {
-				return fmt.Errorf("there is %v", left)
+		c.release(hostOf, h)
+		c.waitFor(point+": the target has cleaned up", 15*time.Second, func() error { // shorter than the timeout for a CRIU that is only slow
+			if left := c.leftMigrations(hostOf["target"]); len(left) > 0 {
+				return fmt.Errorf("found %v", left)
 			}
 			return nil
 		})
-		if outcome := c.settles(point, calm); outcome != "goes on" {
-			t.Errorf("%s: it %s", point, outcome)
+		if outcome := c.waitForOutcome(point, stableTime); outcome != "continued" {
+			t.Errorf("%s: the outcome is %s", point, outcome)
 		}
 	}
 }

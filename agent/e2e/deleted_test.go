@@ -102,15 +102,15 @@ func TestDeletedFilesSurviveEveryRestore(t *testing.T) {
 func TestNamedSemaphoresStayShared(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("semaphores", "busybox")
-	k.start(c, program(t, "semaphores"))
-	for moves := range 3 {
-		if moves > 0 {
+	k.startProgram(c, testProgram(t, "semaphores"))
+	for migrations := range 3 {
+		if migrations > 0 {
 			k.migrate(c.Name)
 		}
 		const ask = `rm -f /tmp/answer; touch /tmp/ask
 			timeout 30 sh -c 'until [ -s /tmp/answer ]; do sleep 0.05; done'; cat /tmp/answer; echo; ls -A /dev/shm`
 		if got := k.inside(c.Name, ask); got != "ok\nsem.linked" {
-			t.Fatalf("after %d migrations: %s", moves, got)
+			t.Fatalf("after %d migrations: %s", migrations, got)
 		}
 	}
 }

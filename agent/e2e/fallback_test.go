@@ -20,7 +20,7 @@ const (
 func (k *kit) breakCheckpoint(name, script string) {
 	k.t.Helper()
 	k.inside(name, script)
-	k.until("the holder is ready", recovery, func() error {
+	k.waitFor("the holder is ready", recoveryTimeout, func() error {
 		if got := k.inside(name, "cat /tmp/ready || true"); got != "ready" {
 			return errors.New(got)
 		}
@@ -32,7 +32,7 @@ func (k *kit) breakCheckpoint(name, script string) {
 func TestAFailedCheckpointIsRemembered(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("fails", "busybox")
-	k.start(c, program(t, "holder"), "nothing", "/tmp/other")
+	k.startProgram(c, testProgram(t, "holder"), "nothing", "/tmp/other")
 	hasFailed := func(what string) {
 		t.Helper()
 		if list := k.vz("ls", "-o", "wide"); !strings.Contains(list, "no: at the last try the "+what+" failed") {
@@ -60,14 +60,14 @@ func TestAFailedCheckpointIsRemembered(t *testing.T) {
 	}
 
 	k.breakCheckpoint(c.Name, breakRestore)
-	k.refused(1, []string{"the restore failed"}, "migrate", c.Name)
+	k.mustFail(1, []string{"the restore failed"}, "migrate", c.Name)
 	hasFailed("restore")
 	k.inside(c.Name, "killall holder")
 	k.migrate(c.Name)
 	isMovable("a live migration")
 
 	k.breakCheckpoint(c.Name, breakDump)
-	k.refused(1, []string{"the dump failed"}, "suspend", c.Name)
+	k.mustFail(1, []string{"the dump failed"}, "suspend", c.Name)
 	hasFailed("dump")
 	k.vz("restart", c.Name)
 	isMovable("a restart")
@@ -85,7 +85,7 @@ func TestAMessageQueueIsRefused(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("queue", "busybox")
 	k.inside(c.Name, "touch /dev/mqueue/jobs")
-	k.refused(7, []string{"POSIX message queue /jobs"}, "migrate", c.Name)
+	k.mustFail(7, []string{"POSIX message queue /jobs"}, "migrate", c.Name)
 	k.inside(c.Name, "rm /dev/mqueue/jobs")
 	k.migrate(c.Name)
 }

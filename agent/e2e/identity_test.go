@@ -42,7 +42,7 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	k.vz("snapshot", "switch", "-y", "db", "s")
 	db.Check("a switch to a snapshot")
 	// The check has committed to the databases in the volume, which the snapshot does not hold.
-	k.refused(1, []string{"have changed since", "/data/", "--discard-memory"}, "snapshot", "switch", "-y", "db", "s")
+	k.mustFail(1, []string{"have changed since", "/data/", "--discard-memory"}, "snapshot", "switch", "-y", "db", "s")
 	db.Check("a refused switch")
 
 	k.vz("suspend", "db")
@@ -52,7 +52,7 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	if err := k.lab.Start(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}
-	k.seeEachOther(k.lab.Hosts())
+	k.waitForMembers(k.lab.Hosts())
 	k.vz("resume", "db")
 	db.Check("a reboot of the host")
 

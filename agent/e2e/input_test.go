@@ -12,7 +12,7 @@ import (
 )
 
 // clusterFacts returns the state that a refused command must not change.
-func (k *kit) facts() string {
+func (k *kit) clusterFacts() string {
 	k.t.Helper()
 	st := k.status()
 	var out strings.Builder
@@ -31,7 +31,7 @@ func TestBadInput(t *testing.T) {
 	create := func(flags ...string) []string {
 		return append([]string{"create", "new", "--template", "busybox", "--ram", "64M", "--cpus", "0.1"}, flags...)
 	}
-	before := k.facts()
+	before := k.clusterFacts()
 	for _, bad := range []struct {
 		code  int
 		words []string
@@ -68,9 +68,9 @@ func TestBadInput(t *testing.T) {
 		{2, []string{"CT"}, []string{"start"}},
 		{1, []string{"busybox"}, []string{"template", "rm", "busybox"}},
 	} {
-		k.refused(bad.code, bad.words, bad.args...)
+		k.mustFail(bad.code, bad.words, bad.args...)
 	}
-	if after := k.facts(); after != before {
+	if after := k.clusterFacts(); after != before {
 		t.Errorf("refused commands changed\n%s\ninto\n%s", before, after)
 	}
 	if r := k.try(create("--host", "host1", "--ram", "64G")...); !strings.Contains(r.stderr, "host1") {
@@ -79,7 +79,7 @@ func TestBadInput(t *testing.T) {
 }
 
 func TestUnknownConfigurationKey(t *testing.T) {
-	skipUnlessAble(t)
+	requireLab(t)
 	conf := filepath.Join(t.TempDir(), "agent.yaml")
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.WriteFile(conf, []byte("data_dir: "+dir+"\nnetwork:\n  birdge: br0\n"), 0o600); err != nil {
@@ -87,7 +87,7 @@ func TestUnknownConfigurationKey(t *testing.T) {
 	}
 	out, err := exec.Command(shared.vzcluster, "agent", "--config", conf).CombinedOutput()
 	if exitOf(err) != 2 {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the command exited with %v", err)
 	}
 	for _, word := range []string{"vzcluster: ", conf, "birdge", "line 3", "--print-config"} {
 		if !strings.Contains(string(out), word) {
@@ -100,11 +100,12 @@ func TestUnknownConfigurationKey(t *testing.T) {
 }
 
 func TestNoAgent(t *testing.T) {
-	skipUnlessAble(t)
+	requireLab(t)
+	socket := filepath.Join(t.TempDir(), "agent.sock")
 	cmd := exec.Command(shared.vzcluster, "ls")
-	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=unix:///nowhere/agent.sock")
+	cmd.Env = append(os.Environ(), "VZCLUSTER_HOST=unix://"+socket)
 	out, err := cmd.CombinedOutput()
-	if err == nil || !strings.HasPrefix(string(out), "vzcluster: ") || !strings.Contains(string(out), "/nowhere/agent.sock") {
+	if err == nil || !strings.HasPrefix(string(out), "vzcluster: ") || !strings.Contains(string(out), socket) {
 		t.Errorf("%v: %s", err, out)
 	}
 }
@@ -121,7 +122,7 @@ func TestPlacement(t *testing.T) {
 	if c := k.show("spread0"); c.Placement == "" {
 		t.Error("the container has no explanation of its placement")
 	}
-	p := ask[api.PlaceReply](k, "place", "--why", "--template", "busybox", "--ram", "1G", "--cpus", "1")
+	p := vzJSON[api.PlaceReply](k, "place", "--why", "--template", "busybox", "--ram", "1G", "--cpus", "1")
 	if p.Host == "" || p.Why == "" || len(p.Hosts) != 3 {
 		t.Fatalf("the placement is explained as %+v", p)
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 // unjoinedLab creates a lab whose hosts belong to no cluster yet.
-func unformed(t *testing.T, name string, o lab.Options) *kit {
+func unjoinedLab(t *testing.T, name string, o lab.Options) *kit {
 	t.Helper()
-	skipUnlessAble(t)
+	requireLab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	o.Name, o.Binary, o.Agent = labName(name), shared.vzcluster, []string{"/run/bin/vzcluster", "agent"}
@@ -25,7 +25,7 @@ func unformed(t *testing.T, name string, o lab.Options) *kit {
 	}
 	downAfter(t, l)
 	k := &kit{t: t, lab: l}
-	k.explainFailure()
+	k.logAgentsOnFailure()
 	for _, h := range l.Hosts() {
 		if err := l.WaitReady(ctx, h); err != nil {
 			t.Fatal(err)
@@ -53,32 +53,32 @@ func (k *kit) statusOf(host string) (st api.Status) {
 	return st
 }
 
-func (k *kit) member(host string) string { return k.lab.Address(host) + ":7443" }
+func (k *kit) peerAddress(host string) string { return k.lab.Address(host) + ":7443" }
 
 func TestJoin(t *testing.T) {
-	k := unformed(t, "join", lab.Options{Hosts: 5, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30})
+	k := unjoinedLab(t, "join", lab.Options{Hosts: 5, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30})
 	for _, first := range []string{"host1", "host5"} { // two clusters
 		if r := k.at(first, nil, "init"); r.code != 0 {
 			t.Fatal(r)
 		}
 	}
-	k.refused(1, []string{"cluster"}, "init")
+	k.mustFail(1, []string{"cluster"}, "init")
 	used := k.token("host1").Token
-	if r := k.at("host2", nil, "join", k.member("host1"), "--token", used); r.code != 0 {
+	if r := k.at("host2", nil, "join", k.peerAddress("host1"), "--token", used); r.code != 0 {
 		t.Fatal(r)
 	}
-	k.badTokens(used)
+	k.checkBadTokens(used)
 	for _, h := range []string{"host3", "host4"} {
-		if r := k.at(h, nil, "join", k.member("host2"), "--token", k.token("host2").Token); r.code != 0 { // not the first host
+		if r := k.at(h, nil, "join", k.peerAddress("host2"), "--token", k.token("host2").Token); r.code != 0 { // not the first host
 			t.Fatal(r)
 		}
 	}
-	k.voters()
+	k.waitForVoters()
 	if st := k.statusOf("host5"); len(st.Hosts) != 1 {
 		t.Errorf("the other cluster has %d hosts", len(st.Hosts))
 	}
 	t.Run("a client without a certificate is rejected", func(t *testing.T) {
-		cli := fmt.Sprintf("VZCLUSTER_HOST=https://%s %s ls", k.member("host1"), shared.vzcluster)
+		cli := fmt.Sprintf("VZCLUSTER_HOST=https://%s %s ls", k.peerAddress("host1"), shared.vzcluster)
 		if out, code := k.on(lab.Outside, cli); code == 0 {
 			t.Errorf("without a certificate it was answered %q", out)
 		}
@@ -86,7 +86,7 @@ func TestJoin(t *testing.T) {
 }
 
 // checkBadTokens checks that host3 cannot join with any kind of invalid token.
-func (k *kit) badTokens(used string) {
+func (k *kit) checkBadTokens(used string) {
 	k.t.Helper()
 	revoked := k.token("host1")
 	k.vz("token", "revoke", revoked.ID)
@@ -102,8 +102,8 @@ func (k *kit) badTokens(used string) {
 		{"changed", used[:len(used)-1] + "g", "invalid join token", 2},
 		{"nonsense", "open sesame", "invalid join token", 2},
 	} {
-		r := k.at("host3", nil, "join", k.member("host1"), "--token", bad.token)
-		k.isRefusal(r, bad.code, []string{bad.says}, "join with a token that is "+bad.name)
+		r := k.at("host3", nil, "join", k.peerAddress("host1"), "--token", bad.token)
+		k.checkFailure(r, bad.code, []string{bad.says}, "join with a token that is "+bad.name)
 		if st := k.statusOf("host3"); st.Joined {
 			k.t.Errorf("with a token that is %s it has joined", bad.name)
 		}
@@ -111,16 +111,16 @@ func (k *kit) badTokens(used string) {
 			k.t.Errorf("with a token that is %s the cluster has %d hosts", bad.name, len(st.Hosts))
 		}
 	}
-	k.isRefusal(k.at("host3", nil, "join", k.member("host1")), 2, []string{"--token"}, "join without a token")
+	k.checkFailure(k.at("host3", nil, "join", k.peerAddress("host1")), 2, []string{"--token"}, "join without a token")
 	if r := k.at("host3", nil, "join", "10.77.0.99:7443", "--token", k.token("host1").Token); r.code == 0 {
 		k.t.Errorf("join to an unused address: %v", r)
 	}
 }
 
 // waitForVoters waits until the first three hosts are voters and the fourth is not.
-func (k *kit) voters() {
+func (k *kit) waitForVoters() {
 	k.t.Helper()
-	k.until("three voters and one non-voter", recovery, func() error {
+	k.waitFor("three voters and one non-voter", recoveryTimeout, func() error {
 		var votes []string
 		for _, h := range k.statusOf("host4").Hosts {
 			if h.Voter {
@@ -137,7 +137,7 @@ func (k *kit) voters() {
 
 func TestAnyAgentAnswers(t *testing.T) {
 	k := sharedLab(t)
-	k.template("busybox")
+	k.ensureTemplate("busybox")
 	for _, h := range k.lab.Hosts() {
 		name := "asked-" + h
 		k.destroyAfter(name)

@@ -22,20 +22,20 @@ import (
 )
 
 // recoveryTimeout is the time within which the cluster must recover from any fault by itself.
-const recovery = 30 * time.Second
+const recoveryTimeout = 30 * time.Second
 
 // kit is one test's view of a lab.
 type kit struct {
 	t     *testing.T
 	lab   *lab.Lab
-	front string // the host that receives commands; empty: host1
+	entry string // the host that receives commands; empty: host1
 }
 
 // sharedLab returns the lab that most tests share, when it is the test's turn. No other test uses it meanwhile.
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
 	schedule(t, sharedLabQueue)
-	skipUnlessAble(t)
+	requireLab(t)
 	shared.once.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
@@ -45,14 +45,14 @@ func sharedLab(t *testing.T) *kit {
 		t.Fatalf("the shared lab: %v", shared.err)
 	}
 	k := &kit{t: t, lab: shared.lab}
-	k.explainFailure()
+	k.logAgentsOnFailure()
 	return k
 }
 
 // ownLab creates a lab for one test, which may break it.
 func ownLab(t *testing.T, name string, hosts int) *kit {
 	t.Helper()
-	skipUnlessAble(t)
+	requireLab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	l, err := shared.up(ctx, name+"-", hosts)
@@ -61,7 +61,7 @@ func ownLab(t *testing.T, name string, hosts int) *kit {
 	}
 	downAfter(t, l)
 	k := &kit{t: t, lab: l}
-	k.explainFailure()
+	k.logAgentsOnFailure()
 	return k
 }
 
@@ -76,7 +76,7 @@ func downAfter(t *testing.T, l *lab.Lab) {
 }
 
 // requireLab stops the test if this machine cannot run labs. Otherwise it returns when the test may create a lab.
-func skipUnlessAble(t *testing.T) {
+func requireLab(t *testing.T) {
 	t.Helper()
 	if shared.skip != "" {
 		testenv.Missing(t, shared.skip)
@@ -85,11 +85,11 @@ func skipUnlessAble(t *testing.T) {
 }
 
 // logAgentsOnFailure prints the end of what each agent logged during the test, if the test fails.
-func (k *kit) explainFailure() {
-	begun := map[string]int64{}
+func (k *kit) logAgentsOnFailure() {
+	started := map[string]int64{}
 	for _, h := range k.lab.Hosts() {
 		if st, err := os.Stat(k.lab.Log(h)); err == nil {
-			begun[h] = st.Size()
+			started[h] = st.Size()
 		}
 	}
 	k.t.Cleanup(func() {
@@ -98,13 +98,13 @@ func (k *kit) explainFailure() {
 		}
 		for _, h := range k.lab.Hosts() {
 			b, err := os.ReadFile(k.lab.Log(h))
-			if err == nil && int64(len(b)) >= begun[h] {
-				b = b[begun[h]:]
+			if err == nil && int64(len(b)) >= started[h] {
+				b = b[started[h]:]
 			}
 			lines := slices.DeleteFunc(strings.Split(strings.TrimSpace(string(b)), "\n"), func(line string) bool {
 				return strings.Contains(line, "part=raft") || strings.Contains(line, "part=gossip") // too verbose
 			})
-			k.t.Logf("%s said:\n  %s", h, strings.Join(lines[max(0, len(lines)-40):], "\n  "))
+			k.t.Logf("log of %s:\n  %s", h, strings.Join(lines[max(0, len(lines)-40):], "\n  "))
 		}
 	})
 }
@@ -156,11 +156,11 @@ func (k *kit) result(cmd *exec.Cmd) result {
 // try runs a vzcluster command against the entry host. The command may fail.
 func (k *kit) try(args ...string) result {
 	k.t.Helper()
-	return k.at(k.asked(), nil, args...)
+	return k.at(k.entryHost(), nil, args...)
 }
 
 // entryHost returns the host that receives commands.
-func (k *kit) asked() string { return cmp.Or(k.front, "host1") }
+func (k *kit) entryHost() string { return cmp.Or(k.entry, "host1") }
 
 // vz runs a command that must succeed and returns its standard output.
 func (k *kit) vz(args ...string) string {
@@ -173,7 +173,7 @@ func (k *kit) vz(args ...string) string {
 }
 
 // vzJSON runs a command that must succeed and decodes its JSON output.
-func ask[T any](k *kit, args ...string) (v T) {
+func vzJSON[T any](k *kit, args ...string) (v T) {
 	k.t.Helper()
 	out := k.vz(append(args, "-o", "json")...)
 	if err := json.Unmarshal([]byte(out), &v); err != nil {
@@ -183,12 +183,12 @@ func ask[T any](k *kit, args ...string) (v T) {
 }
 
 // mustFail runs a command that must fail with the exit code and with an error message that contains all words.
-func (k *kit) refused(code int, words []string, args ...string) {
+func (k *kit) mustFail(code int, words []string, args ...string) {
 	k.t.Helper()
-	k.isRefusal(k.try(args...), code, words, strings.Join(args, " "))
+	k.checkFailure(k.try(args...), code, words, strings.Join(args, " "))
 }
 
-func (k *kit) isRefusal(r result, code int, words []string, what string) {
+func (k *kit) checkFailure(r result, code int, words []string, what string) {
 	k.t.Helper()
 	if r.code != code {
 		k.t.Errorf("%s: want exit code %d, got %v", what, code, r)
@@ -197,13 +197,13 @@ func (k *kit) isRefusal(r result, code int, words []string, what string) {
 		k.t.Errorf("%s: want nothing on stdout, got %q", what, r.stdout)
 	}
 	lines := strings.Split(strings.TrimSpace(r.stderr), "\n")
-	said := lines[len(lines)-1]
-	if !strings.HasPrefix(said, "vzcluster: ") {
+	output := lines[len(lines)-1]
+	if !strings.HasPrefix(output, "vzcluster: ") {
 		k.t.Errorf("%s: the last line is not a vzcluster error: %q", what, r.stderr)
 	}
 	for _, w := range words {
-		if !strings.Contains(said, w) {
-			k.t.Errorf("%s: want %q in %q", what, w, said)
+		if !strings.Contains(output, w) {
+			k.t.Errorf("%s: want %q in %q", what, w, output)
 		}
 	}
 }
@@ -211,9 +211,9 @@ func (k *kit) isRefusal(r result, code int, words []string, what string) {
 // run creates and starts a container, and destroys it after the test.
 func (k *kit) run(name, template string, flags ...string) api.Container {
 	k.t.Helper()
-	k.template(template)
+	k.ensureTemplate(template)
 	k.destroyAfter(name)
-	return ask[api.Container](k, append([]string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0.1"}, flags...)...)
+	return vzJSON[api.Container](k, append([]string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0.1"}, flags...)...)
 }
 
 func (k *kit) destroyAfter(name string) {
@@ -229,12 +229,12 @@ func (k *kit) destroyAfter(name string) {
 
 // Templates with systemd and real services.
 const (
-	debian = "debian-12"
-	newer  = "debian-13"
+	debian   = "debian-12"
+	debian13 = "debian-13"
 )
 
 // ensureTemplate builds a template unless the cluster has it.
-func (k *kit) template(name string) {
+func (k *kit) ensureTemplate(name string) {
 	k.t.Helper()
 	if r := k.try("template", "show", name); r.code == 0 {
 		return
@@ -248,17 +248,17 @@ func (k *kit) template(name string) {
 
 func (k *kit) show(name string) api.Container {
 	k.t.Helper()
-	return ask[api.Container](k, "show", name)
+	return vzJSON[api.Container](k, "show", name)
 }
 
 func (k *kit) status() api.Status {
 	k.t.Helper()
-	return ask[api.Status](k, "status")
+	return vzJSON[api.Status](k, "status")
 }
 
 func (k *kit) host(name string) api.Host {
 	k.t.Helper()
-	for _, h := range ask[[]api.Host](k, "host", "ls") {
+	for _, h := range vzJSON[[]api.Host](k, "host", "ls") {
 		if h.Name == name {
 			return h
 		}
@@ -268,7 +268,7 @@ func (k *kit) host(name string) api.Host {
 }
 
 // otherHost returns a host that is not among not.
-func (k *kit) other(not ...string) string {
+func (k *kit) otherHost(not ...string) string {
 	for _, h := range k.lab.Hosts() {
 		if !strings.Contains(" "+strings.Join(not, " ")+" ", " "+h+" ") {
 			return h
@@ -299,7 +299,7 @@ func (k *kit) on(machine, script string) (string, int) {
 
 // waitFor polls until met returns nil. It polls less often as the wait grows, because most checks start a process and
 // other tests need the CPU.
-func (k *kit) until(what string, within time.Duration, met func() error) {
+func (k *kit) waitFor(what string, within time.Duration, met func() error) {
 	k.t.Helper()
 	start, deadline := time.Now(), time.After(within)
 	for {
@@ -320,7 +320,7 @@ func (k *kit) until(what string, within time.Duration, met func() error) {
 // leader waits until there is a leader and returns it.
 func (k *kit) leader() (name string) {
 	k.t.Helper()
-	k.until("a leader", recovery, func() error {
+	k.waitFor("a leader", recoveryTimeout, func() error {
 		for _, h := range k.lab.Hosts() {
 			r := k.at(h, nil, "status", "-o", "json")
 			var st api.Status
@@ -338,19 +338,19 @@ func (k *kit) leader() (name string) {
 func (k *kit) migrate(name string, args ...string) cluster.MoveResult {
 	k.t.Helper()
 	before := k.show(name)
-	r := ask[cluster.MoveResult](k, append([]string{"migrate", name}, args...)...)
+	r := vzJSON[cluster.MoveResult](k, append([]string{"migrate", name}, args...)...)
 	after := k.show(name)
 	if after.Host != r.To || after.Host == before.Host || after.Generation != before.Generation+1 || after.State != before.State {
 		k.t.Fatalf("%s was %s on %s with generation %d, is %s on %s with %d, and %+v was reported",
 			name, before.State, before.Host, before.Generation, after.State, after.Host, after.Generation, r)
 	}
 	if after.MAC != before.MAC || fmt.Sprint(after.Addresses) != fmt.Sprint(before.Addresses) || after.UIDBase != before.UIDBase {
-		k.t.Errorf("a move has changed addresses of %s: %+v, %+v", name, before, after)
+		k.t.Errorf("a migration has changed addresses of %s: %+v, %+v", name, before, after)
 	}
 	if after.Restarted != 0 || r.Restarted {
-		k.t.Errorf("%s was restarted by its move", name)
+		k.t.Errorf("%s was restarted by its migration", name)
 	}
-	k.noTraces(before.Host, before.ID)
+	k.waitForCleanup(before.Host, before.ID)
 	return r
 }
 

@@ -19,17 +19,17 @@ import (
 const criuBinary = "/var/cache/vzcluster/bin/criu"
 
 // suite is the state that all tests share.
-type world struct {
+type suite struct {
 	dir, vzcluster, traffic string
 	load, objects           string // programs for the workloads; see testdata
 	skip                    string // why the tests cannot run here; empty: they can
-	begun                   time.Time
+	started                 time.Time
 	seed                    uint64 // default for VZCLUSTER_E2E_SEED
 
-	labs     atomic.Int32 // number of lab names handed out
-	programs sync.Map     // name -> func() error that builds it once
-	mu       sync.Mutex
-	left     []string // cases that campaigns had no time for; guarded by mu
+	labs       atomic.Int32 // number of lab names handed out
+	programs   sync.Map     // name -> func() error that builds it once
+	mu         sync.Mutex
+	incomplete []string // cases that campaigns had no time for; guarded by mu
 
 	once sync.Once
 	lab  *lab.Lab
@@ -37,7 +37,7 @@ type world struct {
 }
 
 // TestMain fills shared before the first test.
-var shared world
+var shared suite
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -47,7 +47,7 @@ func TestMain(m *testing.M) {
 	} else {
 		code = m.Run()
 	}
-	for _, what := range shared.left {
+	for _, what := range shared.incomplete {
 		fmt.Println("INCOMPLETE:", what)
 	}
 	if err := shared.remove(); err != nil {
@@ -58,10 +58,10 @@ func TestMain(m *testing.M) {
 }
 
 // prepare builds the programs in a directory that the lab's hosts can see. Each host has its own /tmp.
-func (w *world) prepare() error {
-	w.begun, w.seed = time.Now(), 1 // a fixed seed, so that a failure points to the change under test
-	if wholeCampaign() {
-		w.seed = uint64(w.begun.Unix())
+func (w *suite) prepare() error {
+	w.started, w.seed = time.Now(), 1 // a fixed seed, so that a failure points to the change under test
+	if fullCampaign() {
+		w.seed = uint64(w.started.Unix())
 	}
 	if testing.Short() || os.Geteuid() != 0 {
 		w.skip = "end-to-end tests need root and do not run with -short"
@@ -99,7 +99,7 @@ func buildProgram(program, source string) error {
 	return nil
 }
 
-func (w *world) remove() error {
+func (w *suite) remove() error {
 	if w.lab != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -114,11 +114,11 @@ func (w *world) remove() error {
 }
 
 // up creates a lab whose hosts have capacity for many small containers.
-func (w *world) up(ctx context.Context, name string, hosts int) (*lab.Lab, error) {
+func (w *suite) up(ctx context.Context, name string, hosts int) (*lab.Lab, error) {
 	return lab.Up(ctx, w.options(name, hosts))
 }
 
-func (w *world) options(name string, hosts int) lab.Options {
+func (w *suite) options(name string, hosts int) lab.Options {
 	return lab.Options{Name: labName(name), Hosts: hosts, Binary: w.vzcluster, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30}
 }
 

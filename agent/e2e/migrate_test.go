@@ -10,14 +10,14 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-func TestConnectionAndOpenFilesMove(t *testing.T) {
+func TestConnectionAndOpenFilesMigrate(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("moves", "busybox")
 	k.serveCounter(c)
 	client := k.count(address(c) + ":" + port)
 	for range 3 {
 		k.migrate("moves")
-		client.goesOn()
+		client.waitForProgress()
 	}
 	seen := client.stop()
 	if seen.First != 1 {
@@ -32,10 +32,10 @@ func TestConnectionAndOpenFilesMove(t *testing.T) {
 func TestMigrateReports(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("report", "busybox")
-	to := k.other(c.Host)
-	k.refused(7, []string{"predicted downtime", "limit is 1ms"}, "migrate", "report", to, "--max-downtime", "1ms")
+	to := k.otherHost(c.Host)
+	k.mustFail(7, []string{"predicted downtime", "limit is 1ms"}, "migrate", "report", to, "--max-downtime", "1ms")
 	if now := k.show("report"); now.Host != c.Host || now.State != cluster.Running || now.Operation != "" || now.Restarted != 0 {
-		t.Errorf("a move that would take too long has left it %+v", now)
+		t.Errorf("a migration that would take too long has left it %+v", now)
 	}
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(k.vz("migrate", "report", to, "--max-downtime", "30s", "-o", "json")), &fields); err != nil {
@@ -48,7 +48,7 @@ func TestMigrateReports(t *testing.T) {
 	}
 	r := k.show("report").LastMove
 	if r == nil {
-		t.Fatal("the container does not show its last move")
+		t.Fatal("the container does not show its last migration")
 	}
 	if r.From != c.Host || r.To != to || r.Mode != "live" || r.DowntimeMS <= 0 || r.TotalMS <= r.DowntimeMS || r.Bytes <= 0 || len(r.Phases) < 5 || r.MaxDowntimeMS != 30000 {
 		t.Errorf("it was reported %+v", r)
@@ -56,14 +56,14 @@ func TestMigrateReports(t *testing.T) {
 }
 
 // TestForeignProcessBlocksMigration starts a process with runc itself. It is not an exec session, so it cannot migrate.
-func TestAProcessFromOutsideBlocks(t *testing.T) {
+func TestForeignProcessBlocksMigration(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("blocked", "busybox")
 	enter := fmt.Sprintf("/var/cache/vzcluster/bin/runc --root /run/vzcluster/runc exec -d %d sleep 4321 </dev/null >/dev/null 2>&1", c.ID)
 	if out, code := k.on(c.Host, enter); code != 0 {
 		t.Fatalf("runc: %s", out)
 	}
-	k.until("runc has executed sleep", recovery, func() error {
+	k.waitFor("runc has executed sleep", recoveryTimeout, func() error {
 		if r := k.try("exec", "blocked", "--", "pidof", "sleep"); r.code != 0 {
 			return fmt.Errorf("%v", r)
 		}
@@ -77,13 +77,13 @@ func TestAProcessFromOutsideBlocks(t *testing.T) {
 	if v.OK || len(v.Blockers) != 1 || !strings.Contains(v.Blockers[0].Process, "sleep") || v.Blockers[0].Remedy == "" {
 		t.Errorf("the preflight result is %+v", v)
 	}
-	k.refused(7, []string{"sleep", "from outside"}, "migrate", "blocked")
+	k.mustFail(7, []string{"sleep", "from outside"}, "migrate", "blocked")
 	if now := k.show("blocked"); now.Host != c.Host || now.State != cluster.Running || now.Operation != "" {
 		t.Errorf("the refused migration has left it %+v", now)
 	}
 	k.migrate("blocked", "--force") // kills the process
 	if got := k.inside("blocked", "pidof sleep || true"); got != "" {
-		t.Errorf("it has moved with the container, as %s", got)
+		t.Errorf("it has migrated with the container, as %s", got)
 	}
 }
 
@@ -96,37 +96,37 @@ func TestOfflineMigration(t *testing.T) {
 	}
 	got := k.inside("offline", "cat /root/link; stat -c %u:%g:%F /root/file; stat -c %F /root/pipe; ls /etc/os-release /run/file 2>/dev/null | wc -l")
 	if got != "kept\n33:44:regular file\nfifo\n0" {
-		t.Errorf("after the move there is %q", got)
+		t.Errorf("after the migration there is %q", got)
 	}
 }
 
-func TestStoppedContainerMoves(t *testing.T) {
+func TestStoppedContainerMigrates(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("stopped", "busybox")
 	k.inside("stopped", "echo kept > /root/file")
 	k.vz("stop", "stopped")
 	k.migrate("stopped")
 	if n := k.copies(c.ID); len(n) != 0 {
-		t.Errorf("the move has started it on %v", n)
+		t.Errorf("the migration has started it on %v", n)
 	}
 	k.vz("start", "stopped")
 	if got := k.inside("stopped", "cat /root/file"); got != "kept" {
-		t.Errorf("its file is %q", got)
+		t.Errorf("the file has %q", got)
 	}
 }
 
-func TestNoRoomNoMove(t *testing.T) {
+func TestMigrationNeedsCapacity(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("large", "busybox", "--ram", "5G")
-	to := k.other(c.Host)
+	to := k.otherHost(c.Host)
 	k.run("filler", "busybox", "--ram", "5G", "--host", to)
-	k.refused(4, []string{to, "memory"}, "migrate", "large", to)
+	k.mustFail(4, []string{to, "memory"}, "migrate", "large", to)
 	if now := k.show("large"); now.Host != c.Host || now.State != cluster.Running {
-		t.Errorf("it is %s on %s", now.State, now.Host)
+		t.Errorf("the state is %s on %s", now.State, now.Host)
 	}
 }
 
-func TestMemoryMoves(t *testing.T) {
+func TestMemoryMigrates(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("memory", "busybox", "--ram", "256M")
 	k.serve(c, "hold :"+port+" 64")
@@ -139,14 +139,14 @@ func TestMemoryMoves(t *testing.T) {
 	}
 	before := sum()
 	if r := k.migrate("memory"); r.Bytes < 64<<20 {
-		t.Errorf("only %d bytes were moved", r.Bytes)
+		t.Errorf("only %d bytes were migrated", r.Bytes)
 	}
 	if after := sum(); after != before {
 		t.Errorf("the memory had the checksum %s and has %s", before, after)
 	}
 }
 
-func TestTwoMovesOfOneContainer(t *testing.T) {
+func TestConcurrentMigrationsOfOneContainer(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("contested", "busybox")
 	k.serveCounter(c)
@@ -172,6 +172,6 @@ func TestTwoMovesOfOneContainer(t *testing.T) {
 	if int(now.Generation-c.Generation) != won || len(k.copies(c.ID)) != 1 || now.Restarted != 0 {
 		t.Errorf("%d migrations have made it %+v with copies on %v", won, now, k.copies(c.ID))
 	}
-	client.goesOn()
+	client.waitForProgress()
 	client.stop()
 }

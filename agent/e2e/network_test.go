@@ -22,8 +22,8 @@ func TestNetworks(t *testing.T) {
 		k.vz("set", name, "--nic-add", "eth1,network=inner", "--nic-add", "eth2,network=office", "--ip-add", "10.77.9."+map[string]string{"a": "1", "b": "2"}[name])
 	}
 	k.vz("set", "b", "--publish", "8080:80")
-	k.refused(1, []string{"8080", "b ("}, "set", "a", "--publish", "8080:81")
-	k.refused(1, []string{"10.77.9.2", "taken"}, "set", "a", "--ip-add", "10.77.9.2")
+	k.mustFail(1, []string{"8080", "b ("}, "set", "a", "--publish", "8080:81")
+	k.mustFail(1, []string{"10.77.9.2", "taken"}, "set", "a", "--ip-add", "10.77.9.2")
 	k.inside("b", "mkdir -p /tmp/www && echo hello >/tmp/www/index.html && httpd -p 80 -h /tmp/www")
 
 	first, second := k.show("a"), k.show("b")
@@ -35,7 +35,7 @@ func TestNetworks(t *testing.T) {
 	reached := func(when string) {
 		t.Helper()
 		for _, addr := range all {
-			k.until("a reaches "+addr+" "+when, recovery, func() error {
+			k.waitFor("a reaches "+addr+" "+when, recoveryTimeout, func() error {
 				if out := k.inside("a", "ping -c 1 -W 1 "+addr+" >/dev/null 2>&1 && echo yes || echo no"); strings.TrimSpace(out) != "yes" {
 					return fmt.Errorf("%s", out)
 				}
@@ -43,7 +43,7 @@ func TestNetworks(t *testing.T) {
 			})
 		}
 		for _, host := range k.lab.Hosts() {
-			k.until("port 8080 of "+host+" leads to b "+when, recovery, func() error {
+			k.waitFor("port 8080 of "+host+" forwards to b "+when, recoveryTimeout, func() error {
 				if out, code := k.on(lab.Outside, "timeout 3 busybox wget -q -O - http://"+k.lab.Address(host)+":8080/"); code != 0 || strings.TrimSpace(out) != "hello" {
 					return fmt.Errorf("exit code %d: %s", code, out)
 				}
@@ -51,14 +51,14 @@ func TestNetworks(t *testing.T) {
 			})
 		}
 	}
-	reached("before the move")
+	reached("before the migration")
 	k.serveCounter(b)
 	if out, code := k.on(lab.Outside, "sysctl -qw net.ipv6.conf.eth0.disable_ipv6=0 && ip address add fd77::ffff/64 dev eth0 nodad"); code != 0 {
 		t.Fatal(out)
 	}
 	client := k.count("[" + bare(second.Addresses[1]) + "]:" + port)
 
-	echoed := k.echo("a", "b", all[3])
+	echoed := k.connectEcho("a", "b", all[3])
 	echoed("before")
 
 	k.vz("firewall", "policy", "b", "--in", "deny")
@@ -71,39 +71,39 @@ func TestNetworks(t *testing.T) {
 			}
 		}
 	}
-	denied("before the move")
+	denied("before the migration")
 	if r := k.migrate("b", "host3"); r.Mode != "live" || r.Restarted {
 		t.Fatalf("unexpected migration result: %+v", r)
 	}
 	echoed("after")
-	denied("after the move")
-	client.goesOn() // its connection is older than the firewall
+	denied("after the migration")
+	client.waitForProgress() // its connection is older than the firewall
 	t.Logf("the downtime over IPv6 was %.0f ms", client.stop().GapMS)
 	if out, code := k.on("host3", "nft flush ruleset"); code != 0 { // a restart of the host's firewall starts with this
 		t.Fatal(out)
 	}
-	k.until("the rules of b are applied again", recovery, func() error {
+	k.waitFor("the rules of b are applied again", recoveryTimeout, func() error {
 		if out, _ := k.on("host3", "nft list map bridge vzcluster ports"); !strings.Contains(out, fmt.Sprintf("vz%d", b.ID)) {
-			return fmt.Errorf("there is %s", out)
+			return fmt.Errorf("found %s", out)
 		}
 		return nil
 	})
 	denied("after the host's firewall was flushed")
 	k.vz("firewall", "clear", "b")
-	reached("after the move")
+	reached("after the migration")
 	if got := k.inside("b", "ping -c 1 -W 5 "+bare(first.NICs[0].Addresses[0])+" >/dev/null && echo yes"); strings.TrimSpace(got) != "yes" {
-		t.Error("b does not reach a through the overlay after its move")
+		t.Error("b does not reach a through the overlay after its migration")
 	}
 	k.vz("set", "b", "--nic-del", "eth2", "--unpublish", "8080")
 	if out := k.inside("b", "ip link show eth2 2>&1 || true"); strings.Contains(out, "UP") {
 		t.Errorf("a removed network interface still exists: %s", out)
 	}
-	k.refused(1, []string{"inner", "is in network"}, "network", "rm", "inner")
+	k.mustFail(1, []string{"inner", "is in network"}, "network", "rm", "inner")
 }
 
 // TestRoutedAddressMigrates gives a container addresses outside the hosts' LAN. The LAN must reach them on any host,
 // and a connection must survive migrations.
-func TestRoutedAddressMoves(t *testing.T) {
+func TestRoutedAddressMigrates(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("network", "create", "public", "--routed", "--pool", "203.0.113.0/30")
 	k.vz("network", "add-pool", "public", "2001:db8::/126")
@@ -117,14 +117,14 @@ func TestRoutedAddressMoves(t *testing.T) {
 	k.serveCounter(c)
 	client := k.count(address(c) + ":" + port)
 	counted := func() cluster.Traffic {
-		return ask[[]api.Stats](k, "stats", "--net", "routed", "-o", "json")[0].Traffic
+		return vzJSON[[]api.Stats](k, "stats", "--net", "routed", "-o", "json")[0].Traffic
 	}
 	before := counted()
 	for range 2 {
 		if r := k.migrate("routed"); r.Mode != "live" || r.Restarted {
 			t.Fatalf("unexpected migration result: %+v", r)
 		}
-		client.goesOn()
+		client.waitForProgress()
 		for _, host := range k.lab.Hosts() {
 			if out, code := k.on(host, "busybox ping -c 1 -W 2 203.0.113.0"); code != 0 {
 				t.Errorf("%s does not reach it: %s", host, out)
@@ -132,7 +132,7 @@ func TestRoutedAddressMoves(t *testing.T) {
 		}
 	}
 	if after := counted(); before.LocalIn == 0 || after.LocalIn <= before.LocalIn || after.LocalOutPackets <= before.LocalOutPackets {
-		t.Errorf("its traffic was %+v, and %+v after two moves", before, after)
+		t.Errorf("its traffic was %+v, and %+v after two migrations", before, after)
 	}
 	seen := client.stop()
 	if seen.First != 1 {
@@ -143,7 +143,7 @@ func TestRoutedAddressMoves(t *testing.T) {
 
 // TestOverlayEgress tests a container whose only network is an overlay, before and after a migration. It reaches an
 // outside machine, which sees the host's address. It is reachable through a published port on every host.
-func TestOverlayGetsOut(t *testing.T) {
+func TestOverlayEgress(t *testing.T) {
 	k := sharedLab(t)
 	server, code := k.on(lab.Outside, `mkdir -p /tmp/www/cgi-bin && cd /tmp/www && printf '#!/bin/sh\necho; echo $REMOTE_ADDR\n' >cgi-bin/who &&
 		chmod +x cgi-bin/who && { busybox httpd -f -p 8088 >/dev/null 2>&1 & echo $!; }`)
@@ -157,14 +157,14 @@ func TestOverlayGetsOut(t *testing.T) {
 	getsOut := func(when string) {
 		t.Helper()
 		host := k.show("hidden").Host
-		k.until("the container reaches the outside "+when, recovery, func() error {
+		k.waitFor("the container reaches the outside "+when, recoveryTimeout, func() error {
 			if seen := k.inside("hidden", "timeout 3 wget -q -O - http://"+k.lab.Address(lab.Outside)+":8088/cgi-bin/who || true"); !strings.Contains(seen, k.lab.Address(host)+"]") {
 				return fmt.Errorf("it is seen as %q, and is on %s", seen, host)
 			}
 			return nil
 		})
 		for _, host := range k.lab.Hosts() {
-			k.until("port 8085 of "+host+" leads to it "+when, recovery, func() error {
+			k.waitFor("port 8085 of "+host+" forwards to it "+when, recoveryTimeout, func() error {
 				if out, code := k.on(lab.Outside, "timeout 3 busybox wget -q -O - http://"+k.lab.Address(host)+":8085/"); code != 0 || strings.TrimSpace(out) != "hello" {
 					return fmt.Errorf("exit code %d: %s", code, out)
 				}
@@ -175,28 +175,28 @@ func TestOverlayGetsOut(t *testing.T) {
 			t.Errorf("names are not answered %s: %s", when, found)
 		}
 	}
-	getsOut("before the move")
+	getsOut("before the migration")
 	if r := k.migrate("hidden"); r.Mode != "live" {
 		t.Fatalf("unexpected migration result: %+v", r)
 	}
-	getsOut("after the move")
+	getsOut("after the migration")
 }
 
 // TestContainerNetworkSetupMigrates migrates a container that has built its own bridge, routes and rules. A device that
 // cannot migrate must be named in the refusal.
-func TestOwnNetworkMoves(t *testing.T) {
+func TestContainerNetworkSetupMigrates(t *testing.T) {
 	k := sharedLab(t)
 	k.run("router", "busybox")
 	k.inside("router", `set -e; ip link add br0 type bridge; ip link set br0 up; ip address add 172.17.0.1/16 dev br0
 		ip route replace default via 10.77.0.5; ip route add 192.0.2.0/24 via 172.17.0.2 table 7; ip rule add fwmark 5 table 7
 		mkdir -p /tmp/www; echo hello >/tmp/www/index.html; httpd -p 172.17.0.1:80 -h /tmp/www`)
-	const look = "wget -q -O - http://172.17.0.1/; ip route; ip route show table 7; ip rule"
-	was := k.inside("router", look)
+	const describe = "wget -q -O - http://172.17.0.1/; ip route; ip route show table 7; ip rule"
+	was := k.inside("router", describe)
 	for _, verbs := range [][]string{{"migrate"}, {"migrate"}, {"suspend", "resume"}} {
 		for _, verb := range verbs {
 			k.vz(verb, "router")
 		}
-		if is := k.inside("router", look); is != was {
+		if is := k.inside("router", describe); is != was {
 			t.Fatalf("before %s it had\n%s\nand has\n%s", verbs[0], was, is)
 		}
 	}
@@ -205,17 +205,17 @@ func TestOwnNetworkMoves(t *testing.T) {
 	if out, code := k.on(c.Host, tunnel); code != 0 {
 		t.Fatal(out)
 	}
-	k.refused(7, []string{"vx (vxlan)", "--offline"}, "migrate", "router")
+	k.mustFail(7, []string{"vx (vxlan)", "--offline"}, "migrate", "router")
 	for _, want := range []string{cluster.ModeNearLive, cluster.ModeLive} { // the first migration drops the tunnel
 		if r := k.migrate("router", "--mode", "auto"); r.Mode != want {
-			t.Errorf("it was moved %s, want %s", r.Mode, want)
+			t.Errorf("the container was migrated %s, want %s", r.Mode, want)
 		}
 	}
 }
 
 // TestMigrationThroughRouter uses hosts that reach each other only through a router, and a low migration rate. A
 // container in an overlay keeps its address and connection, and the migration obeys the rate.
-func TestAMoveThroughARouter(t *testing.T) {
+func TestMigrationThroughRouter(t *testing.T) {
 	k := ownLab(t, "apart", 3)
 	sh := func(host, script string) string {
 		out, code := k.on(host, "set -e; "+script)
@@ -243,7 +243,7 @@ func TestAMoveThroughARouter(t *testing.T) {
 		k.vz("set", name, "--nic-add", "eth1,network=inner")
 	}
 	inner, _, _ := strings.Cut(k.show("b").NICs[0].Addresses[0], "/")
-	echoed := k.echo("a", "b", inner)
+	echoed := k.connectEcho("a", "b", inner)
 	echoed("before")
 	k.inside("b", "head -c 4000000 /dev/urandom > /root/ballast")
 	k.vz("settings", "set", "--host-move-rate", "16mbit")
@@ -254,12 +254,12 @@ func TestAMoveThroughARouter(t *testing.T) {
 }
 
 // connectEcho opens one connection between two containers. The returned function waits until a word is echoed over it.
-func (k *kit) echo(from, to, addr string) (echoed func(word string)) {
+func (k *kit) connectEcho(from, to, addr string) (echoed func(word string)) {
 	k.inside(to, "nc -l -p 7 -e cat </dev/null >/dev/null 2>&1 &")
 	k.inside(from, "mkfifo /root/say; touch /root/heard; until nc "+addr+" 7 <>/root/say >/root/heard; do :; done </dev/null >/dev/null 2>&1 &")
 	return func(word string) {
 		k.t.Helper()
-		k.until("the connection echoes "+word, recovery, func() error {
+		k.waitFor("the connection echoes "+word, recoveryTimeout, func() error {
 			if heard := k.inside(from, "echo "+word+" 1<>/root/say; cat /root/heard"); !strings.Contains(heard, word) {
 				return fmt.Errorf("received %q", heard)
 			}

@@ -10,24 +10,24 @@ import (
 )
 
 // countedContainer is a container with a counting client.
-type counted struct {
+type countedContainer struct {
 	name   string
 	client *counter
 }
 
 // runCounted creates a container on a host and starts a counting client for it.
-func (k *kit) runCounted(name, host string) counted {
+func (k *kit) runCounted(name, host string) countedContainer {
 	k.t.Helper()
 	c := k.run(name, "busybox", "--host", host)
 	k.serveCounter(c)
-	return counted{name, k.count(address(c) + ":" + port)}
+	return countedContainer{name, k.count(address(c) + ":" + port)}
 }
 
 // checkAllLive checks that no container was restarted and that every connection survived.
-func (k *kit) allLive(all []counted) {
+func (k *kit) checkAllLive(all []countedContainer) {
 	k.t.Helper()
 	for _, c := range all {
-		c.client.goesOn()
+		c.client.waitForProgress()
 		c.client.stop()
 		if now := k.show(c.name); now.Restarted != 0 || now.State != cluster.Running {
 			k.t.Errorf("%s is %s and was restarted %d times", c.name, now.State, now.Restarted)
@@ -47,16 +47,16 @@ func TestCordonedHostTakesNothingNew(t *testing.T) {
 	k := sharedLab(t)
 	k.activateAfterTest("host2")
 	kept := k.run("kept", "busybox", "--host", "host2")
-	if h := ask[api.Host](k, "host", "cordon", "host2"); h.State != cluster.HostCordoned {
-		t.Fatalf("it is %s", h.State)
+	if h := vzJSON[api.Host](k, "host", "cordon", "host2"); h.State != cluster.HostCordoned {
+		t.Fatalf("the state is %s", h.State)
 	}
 	for i := range 3 {
 		if c := k.run(fmt.Sprintf("elsewhere%d", i), "busybox"); c.Host == "host2" {
 			t.Errorf("%s was put on the cordoned host", c.Name)
 		}
 	}
-	k.refused(4, []string{"host2", "cordoned"}, "create", "pinned", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", "host2")
-	k.refused(4, []string{"host2", "cordoned"}, "migrate", "elsewhere0", "host2")
+	k.mustFail(4, []string{"host2", "cordoned"}, "create", "pinned", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", "host2")
+	k.mustFail(4, []string{"host2", "cordoned"}, "migrate", "elsewhere0", "host2")
 	if n := k.copies(kept.ID); len(n) != 1 || n[0] != "host2" {
 		t.Errorf("what it had runs on %v", n)
 	}
@@ -67,26 +67,26 @@ func TestCordonedHostTakesNothingNew(t *testing.T) {
 func TestDrain(t *testing.T) {
 	k := sharedLab(t)
 	k.activateAfterTest("host3")
-	all := []counted{k.runCounted("drain0", "host3"), k.runCounted("drain1", "host3")}
+	all := []countedContainer{k.runCounted("drain0", "host3"), k.runCounted("drain1", "host3")}
 	k.run("drain2", "busybox", "--host", "host3")
 	k.vz("stop", "drain2")
-	before := k.facts()
-	if plan := ask[api.Operation](k, "host", "drain", "host3", "--dry-run"); len(plan.Steps) != 3 {
+	before := k.clusterFacts()
+	if plan := vzJSON[api.Operation](k, "host", "drain", "host3", "--dry-run"); len(plan.Steps) != 3 {
 		t.Errorf("the plan is %+v", plan.Steps)
 	}
-	if after := k.facts(); after != before {
+	if after := k.clusterFacts(); after != before {
 		t.Errorf("showing the plan has changed\n%s\ninto\n%s", before, after)
 	}
-	op := ask[api.Operation](k, "host", "drain", "host3", "-y")
+	op := vzJSON[api.Operation](k, "host", "drain", "host3", "-y")
 	if op.Status != cluster.OpDone || len(op.Steps) != 3 {
-		t.Errorf("it ended as %+v", op)
+		t.Errorf("the operation ended as %+v", op)
 	}
 	if h := k.host("host3"); h.Containers != 0 || h.Reserved != (cluster.Resources{}) || h.State != cluster.HostCordoned {
 		t.Errorf("the drained host is %+v", h)
 	}
-	k.allLive(all)
+	k.checkAllLive(all)
 	for _, step := range op.Steps {
-		k.noTraces("host3", step.Container)
+		k.waitForCleanup("host3", step.Container)
 	}
 	if c := k.show("drain2"); c.State != cluster.Stopped || c.Host == "host3" {
 		t.Errorf("the stopped container is %s on %s", c.State, c.Host)
@@ -95,9 +95,9 @@ func TestDrain(t *testing.T) {
 
 func TestConsolidate(t *testing.T) {
 	k := sharedLab(t)
-	all := []counted{k.runCounted("pack1", "host1"), k.runCounted("pack2", "host2"), k.runCounted("pack3", "host3")}
-	before := k.facts()
-	plan := ask[api.Operation](k, "consolidate", "--dry-run")
+	all := []countedContainer{k.runCounted("pack1", "host1"), k.runCounted("pack2", "host2"), k.runCounted("pack3", "host3")}
+	before := k.clusterFacts()
+	plan := vzJSON[api.Operation](k, "consolidate", "--dry-run")
 	if len(plan.Steps) != 2 {
 		t.Fatalf("the plan is %+v", plan.Steps)
 	}
@@ -106,16 +106,16 @@ func TestConsolidate(t *testing.T) {
 			t.Errorf("a step is %+v", s)
 		}
 	}
-	if after := k.facts(); after != before {
+	if after := k.clusterFacts(); after != before {
 		t.Errorf("showing the plan has changed\n%s\ninto\n%s", before, after)
 	}
-	op := ask[api.Operation](k, "consolidate", "-y")
+	op := vzJSON[api.Operation](k, "consolidate", "-y")
 	if op.Status != cluster.OpDone {
-		t.Errorf("it ended as %+v", op)
+		t.Errorf("the operation ended as %+v", op)
 	}
-	k.allLive(all)
+	k.checkAllLive(all)
 	empty := 0
-	for _, h := range ask[[]api.Host](k, "host", "ls") {
+	for _, h := range vzJSON[[]api.Host](k, "host", "ls") {
 		if h.Containers == 0 {
 			empty++
 		}
@@ -123,40 +123,40 @@ func TestConsolidate(t *testing.T) {
 	if empty != 2 {
 		t.Errorf("%d hosts are empty", empty)
 	}
-	if again := ask[api.Operation](k, "consolidate", "-y"); len(again.Steps) != 0 {
+	if again := vzJSON[api.Operation](k, "consolidate", "-y"); len(again.Steps) != 0 {
 		t.Errorf("a second consolidation still has steps: %+v", again.Steps)
 	}
 }
 
 // TestPreemptionMigratesLive makes a low-priority container migrate live to free capacity for a high-priority one. The
 // migrating container serves an outside client all the time.
-func TestPreemptionMovesLive(t *testing.T) {
+func TestPreemptionMigratesLive(t *testing.T) {
 	k := sharedLab(t)
-	low := counted{name: "low"}
+	low := countedContainer{name: "low"}
 	c := k.run(low.name, "busybox", "--host", "host1", "--ram", "3G")
 	k.serveCounter(c)
 	low.client = k.count(address(c) + ":" + port)
 	for host, ram := range map[string]string{"host1": "2G", "host2": "4G", "host3": "4G"} {
 		k.run("firm-"+host, "busybox", "--host", host, "--ram", ram, "--priority", "10")
 	}
-	wish := []string{"--template", "busybox", "--ram", "5G", "--cpus", "0.1"}
-	k.refused(4, []string{"no host can take it"}, append([]string{"create", "humble"}, wish...)...)
+	flags := []string{"--template", "busybox", "--ram", "5G", "--cpus", "0.1"}
+	k.mustFail(4, []string{"no host can take it"}, append([]string{"create", "humble"}, flags...)...)
 	k.destroyAfter("vip")
-	if r := k.try(append([]string{"run", "vip", "--priority", "10"}, wish...)...); r.code != 0 {
+	if r := k.try(append([]string{"run", "vip", "--priority", "10"}, flags...)...); r.code != 0 {
 		t.Fatal(r)
 	}
-	k.until("the high-priority container runs", 2*recovery, func() error {
+	k.waitFor("the high-priority container runs", 2*recoveryTimeout, func() error {
 		if c := k.show("vip"); c.State != cluster.Running || c.Host != "host1" {
-			return fmt.Errorf("it is %s on %q: %s", c.State, c.Host, c.Detail)
+			return fmt.Errorf("the state is %s on %q: %s", c.State, c.Host, c.Detail)
 		}
 		return nil
 	})
 	if now := k.show(low.name); now.Host == "host1" || now.LastMove == nil || now.LastMove.DowntimeMS == 0 {
 		t.Errorf("the low-priority container is on %s, its last migration was %+v", now.Host, now.LastMove)
 	}
-	k.allLive([]counted{low})
+	k.checkAllLive([]countedContainer{low})
 	var made []api.Operation
-	for _, op := range ask[[]api.Operation](k, "plan", "ls") {
+	for _, op := range vzJSON[[]api.Operation](k, "plan", "ls") {
 		if op.Kind == cluster.OpPreempt {
 			made = append(made, op)
 		}

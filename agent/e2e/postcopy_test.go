@@ -16,7 +16,7 @@ import (
 )
 
 // memoryChecker holds 16 MB, compares their checksum repeatedly with the first one, and logs each result.
-const holder = `x=$(head -c 12000000 /dev/urandom | base64)
+const memoryChecker = `x=$(head -c 12000000 /dev/urandom | base64)
 is=$(echo "$x" | md5sum)
 while :; do
 	now=$(echo "$x" | md5sum)
@@ -33,79 +33,79 @@ func TestPostCopy(t *testing.T) {
 	}
 	c := newCrashLab(t, "later", 3)
 	c.vz("set", c.name, "--ram", "512M", "--cpus", "1") // the shell holds several copies of its variable while it compares
-	c.inside(c.name, "cat > /root/hold <<'END'\n"+holder+"END\necho 'sh /root/hold </dev/null >/dev/null 2>&1 &' >> /etc/rc; sh /root/hold </dev/null >/dev/null 2>&1 &")
-	c.compares()
+	c.inside(c.name, "cat > /root/hold <<'END'\n"+memoryChecker+"END\necho 'sh /root/hold </dev/null >/dev/null 2>&1 &' >> /etc/rc; sh /root/hold </dev/null >/dev/null 2>&1 &")
+	c.checkMemory()
 	for range 2 {
 		live, later := c.migrate(c.name, "--mode", cluster.ModeLive), c.migrate(c.name, "--mode", cluster.ModePostCopy)
 		t.Logf("downtime: %.0f ms live, %.0f ms with post-copy, %v", live.DowntimeMS, later.DowntimeMS, later.Phases)
 		if later.Mode != cluster.ModePostCopy {
-			t.Errorf("it was moved %s", later.Mode)
+			t.Errorf("the container was migrated %s", later.Mode)
 		}
-		c.compares()
+		c.checkMemory()
 	}
 	if c.client.broken() {
 		t.Error("its connection was lost")
 	}
-	mode := scene{name: "post-copy", mode: cluster.ModePostCopy}
-	for _, h := range []harm{
+	mode := scenario{name: "post-copy", mode: cluster.ModePostCopy}
+	for _, h := range []injection{
 		{role: "target", point: "target.lacking", action: fault.Kill},
 		{role: "source", point: "source.resumed", action: fault.Kill},
 		{role: "target", point: "target.lacking", action: fault.Fail},
 		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory arrives while the copy is still held
 		{role: "target", point: "target.whole", action: fault.Kill},
 	} {
-		c.during(func() {
-			outcome := c.play(crashCase{scene: mode, harm: h}, aftermath)
+		c.subtest(func() {
+			outcome := c.runCase(crashCase{scenario: mode, injection: h}, longStableTime)
 			c.t.Logf("%s: %s", h, outcome)
-			if want := map[bool]string{true: "restarted", false: "goes on"}[h.point == "target.lacking" && h.action == fault.Kill]; outcome != want {
-				c.t.Errorf("%s: it %s", h, outcome)
+			if want := map[bool]string{true: "restarted", false: "continued"}[h.point == "target.lacking" && h.action == fault.Kill]; outcome != want {
+				c.t.Errorf("%s: the outcome is %s", h, outcome)
 			}
-			c.compares()
+			c.checkMemory()
 		})
 	}
-	c.during(c.guardDies)
-	c.during(c.connectionBreaks)
-	c.during(func() {
-		apart := cuts()[0] // partition source and target for a while
-		c.t.Log(apart.name, ": ", c.part("post-copy", cluster.ModePostCopy, harm{"target", "target.lacking", 1, fault.Hold}, apart))
-		c.compares()
+	c.subtest(c.killGuard)
+	c.subtest(c.breakConnection)
+	c.subtest(func() {
+		apart := partitions()[0] // partition source and target for a while
+		c.t.Log(apart.name, ": ", c.runPartitionCase("post-copy", cluster.ModePostCopy, injection{"target", "target.lacking", 1, fault.Hold}, apart))
+		c.checkMemory()
 	})
 }
 
 // holdWithoutMemory starts a post-copy migration. It holds the target while the copy runs without most of its memory,
 // until release.
-func (c *crashLab) lacking() (cast, harm) {
-	who, h := c.cast(), harm{role: "target", point: "target.lacking", action: fault.Hold}
-	c.witness.fresh()
-	c.arm(who, h)
+func (c *crashLab) holdWithoutMemory() (roles, injection) {
+	hostOf, h := c.assignRoles(), injection{role: "target", point: "target.lacking", action: fault.Hold}
+	c.detector.reset()
+	c.arm(hostOf, h)
 	op := make(chan string, 1)
-	go func() { op <- c.move(who, cluster.ModePostCopy) }()
-	if !c.awaitPoint(who, crashCase{harm: h}, op) {
+	go func() { op <- c.startMigration(hostOf, cluster.ModePostCopy) }()
+	if !c.awaitPoint(hostOf, crashCase{injection: h}, op) {
 		c.disarm()
 		c.t.Fatalf("%s is not reached", h)
 	}
-	return who, h
+	return hostOf, h
 }
 
 // breakConnection resets the connections between the two hosts while the copy lacks memory. The rest must arrive over a
 // new connection.
-func (c *crashLab) connectionBreaks() {
-	who, h := c.lacking()
+func (c *crashLab) breakConnection() {
+	hostOf, h := c.holdWithoutMemory()
 	defer c.disarm()
-	cut, code := c.on(who["source"], "ss -HKnt state established dst "+c.lab.Address(who["target"]))
+	cut, code := c.on(hostOf["source"], "ss -HKnt state established dst "+c.lab.Address(hostOf["target"]))
 	if code != 0 || strings.TrimSpace(cut) == "" {
 		c.t.Errorf("no connection was cut: %s", cut)
 	}
-	c.letGo(who, h)
-	if outcome := c.settles("the connection is cut", aftermath); outcome != "goes on" {
-		c.t.Errorf("it %s", outcome)
+	c.release(hostOf, h)
+	if outcome := c.waitForOutcome("the connection is cut", longStableTime); outcome != "continued" {
+		c.t.Errorf("the outcome is %s", outcome)
 	}
-	c.compares()
+	c.checkMemory()
 }
 
 // killGuard kills the memory guard of a copy that lacks memory.
-func (c *crashLab) guardDies() {
-	who, h := c.lacking()
+func (c *crashLab) killGuard() {
+	hostOf, h := c.holdWithoutMemory()
 	defer c.disarm()
 	guards := c.guards()
 	if len(guards) != 1 {
@@ -118,17 +118,17 @@ func (c *crashLab) guardDies() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.until("the copy is killed", c.within, func() error { // before its memory can arrive
-		if left, _ := c.on(who["target"], fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/cgroup.procs /sys/fs/cgroup/pids/vz/%[1]d/cgroup.procs 2>/dev/null", ct.ID)); left != "" {
+	c.waitFor("the copy is killed", c.timeout, func() error { // before its memory can arrive
+		if left, _ := c.on(hostOf["target"], fmt.Sprintf("cat /sys/fs/cgroup/vz/%d/cgroup.procs /sys/fs/cgroup/pids/vz/%[1]d/cgroup.procs 2>/dev/null", ct.ID)); left != "" {
 			return errors.New("it has processes")
 		}
 		return nil
 	})
-	c.letGo(who, h)
-	if outcome := c.settles("the guard is killed", aftermath); outcome != "restarted" {
-		c.t.Errorf("it %s", outcome)
+	c.release(hostOf, h)
+	if outcome := c.waitForOutcome("the guard is killed", longStableTime); outcome != "restarted" {
+		c.t.Errorf("the outcome is %s", outcome)
 	}
-	c.compares()
+	c.checkMemory()
 }
 
 // guards returns the pids of the lab's memory guards.
@@ -147,10 +147,10 @@ func (c *crashLab) guards() (pids []int) {
 }
 
 // checkMemory waits for two more comparisons of memoryChecker, and fails if any found a difference.
-func (c *crashLab) compares() {
+func (c *crashLab) checkMemory() {
 	c.t.Helper()
 	before := strings.Count(c.inside(c.name, "cat /var/log/held || :"), "same")
-	c.until("its memory is compared", 2*recovery, func() error {
+	c.waitFor("its memory is compared", 2*recoveryTimeout, func() error {
 		held := c.inside(c.name, "cat /var/log/held || :")
 		if strings.Contains(held, "became") {
 			c.t.Fatalf("its memory has changed: %s", held)

@@ -20,18 +20,18 @@ func TestPartition(t *testing.T) {
 	alone := k.leader()
 	c := k.runCounted("alone", alone)
 	id := k.show("alone").ID
-	majority := k.other(alone)
+	majority := k.otherHost(alone)
 	k.run("before", "busybox", "--host", majority) // the majority needs a copy of the template
 	if err := k.lab.Partition(alone); err != nil {
 		t.Fatal(err)
 	}
-	k.until("the majority has a leader", recovery, func() error {
+	k.waitFor("the majority has a leader", recoveryTimeout, func() error {
 		if st := k.statusOf(majority); st.Leader == alone || st.Leader == "" || !st.Quorum {
-			return fmt.Errorf("it is %q", st.Leader)
+			return fmt.Errorf("got %q", st.Leader)
 		}
 		return nil
 	})
-	k.until("the minority knows that it has no quorum", recovery, func() error {
+	k.waitFor("the minority knows that it has no quorum", recoveryTimeout, func() error {
 		if st := k.statusOf(alone); st.Quorum {
 			return errors.New("it still reports a quorum")
 		}
@@ -41,13 +41,13 @@ func TestPartition(t *testing.T) {
 		t.Errorf("the minority, asked to list: %v", r)
 	}
 	r := k.at(alone, nil, "create", "never", "--template", "busybox", "--ram", "64M", "--cpus", "0.1")
-	k.isRefusal(r, 5, []string{"leader"}, "create on the minority's side")
+	k.checkFailure(r, 5, []string{"leader"}, "create on the minority's side")
 	k.destroyAfter("meanwhile")
 	if r := k.at(majority, nil, "run", "meanwhile", "--template", "busybox", "--ram", "64M", "--cpus", "0.1", "--host", majority); r.code != 0 {
 		t.Errorf("the majority, asked to run: %v", r)
 	}
 	if r := k.at(majority, nil, "migrate", "alone", majority); r.code == 0 {
-		t.Errorf("a container that cannot be reached was moved: %v", r)
+		t.Errorf("a container that cannot be reached was migrated: %v", r)
 	}
 	if n := k.copies(id); !slices.Equal(n, []string{alone}) {
 		t.Errorf("during the partition it runs on %v", n)
@@ -55,7 +55,7 @@ func TestPartition(t *testing.T) {
 	if err := k.lab.Heal(); err != nil {
 		t.Fatal(err)
 	}
-	k.until("all are one cluster again", 2*recovery, func() error {
+	k.waitFor("all are one cluster again", 2*recoveryTimeout, func() error {
 		for _, h := range k.lab.Hosts() {
 			st := k.statusOf(h)
 			names := []string{}
@@ -74,7 +74,7 @@ func TestPartition(t *testing.T) {
 	if n := k.copies(id); !slices.Equal(n, []string{alone}) {
 		t.Errorf("after the partition it runs on %v", n)
 	}
-	k.allLive([]counted{c})
+	k.checkAllLive([]countedContainer{c})
 }
 
 func TestPowerCut(t *testing.T) {
@@ -84,11 +84,11 @@ func TestPowerCut(t *testing.T) {
 	k.run("stopped", "busybox", "--host", dead)
 	k.vz("stop", "stopped")
 	k.inside("survivor", "echo kept > /root/file; sync")
-	alive := k.other(dead)
+	alive := k.otherHost(dead)
 	if err := k.lab.PowerOff(t.Context(), dead); err != nil {
 		t.Fatal(err)
 	}
-	k.until("the container's state is unknown", recovery, func() error {
+	k.waitFor("the container's state is unknown", recoveryTimeout, func() error {
 		for _, c := range k.statusOf(alive).Containers {
 			if c.Name == "survivor" && c.State != cluster.Unknown {
 				return fmt.Errorf("%s is %s", c.Name, c.State)
@@ -102,7 +102,7 @@ func TestPowerCut(t *testing.T) {
 	if err := k.lab.Start(t.Context(), dead); err != nil {
 		t.Fatal(err)
 	}
-	k.until("only the container that was running is started again", 2*recovery, func() error {
+	k.waitFor("only the container that was running is started again", 2*recoveryTimeout, func() error {
 		for _, c := range k.statusOf(alive).Containers {
 			want := map[string]cluster.ContainerState{"survivor": cluster.Running, "stopped": cluster.Stopped}[c.Name]
 			if c.State != want || c.Host != dead {
@@ -110,15 +110,15 @@ func TestPowerCut(t *testing.T) {
 			}
 		}
 		if n := k.copies(c.ID); len(n) != 1 {
-			return fmt.Errorf("it runs on %v", n)
+			return fmt.Errorf("the container runs on %v", n)
 		}
 		return nil
 	})
 	if got := k.inside("survivor", "cat /root/file"); got != "kept" {
-		t.Errorf("its file is %q", got)
+		t.Errorf("the file has %q", got)
 	}
 	if lost, never := k.show("survivor"), k.show("stopped"); lost.Restarted != 1 || !strings.Contains(lost.Detail, "host went down") || never.Restarted != 0 {
-		t.Errorf("it says %q and counts %d restarts, the stopped one %d", lost.Detail, lost.Restarted, never.Restarted)
+		t.Errorf("the output is %q and counts %d restarts, the stopped one %d", lost.Detail, lost.Restarted, never.Restarted)
 	}
 	if out, code := k.on(lab.Outside, "busybox ping -c 1 -W 2 "+address(c)); code != 0 {
 		t.Errorf("outside does not reach it: %s", out)
@@ -126,11 +126,11 @@ func TestPowerCut(t *testing.T) {
 }
 
 // machineState holds the parts of this machine that a lab must leave unchanged.
-type machine struct{ links, mounts, cgroups, processes []string }
+type machineState struct{ links, mounts, cgroups, processes []string }
 
 // readMachineState lists all network interfaces, and the mounts, cgroups and processes that may belong to the named
 // lab.
-func look(t *testing.T, name string) (m machine) {
+func readMachineState(t *testing.T, name string) (m machineState) {
 	t.Helper()
 	links, err := net.Interfaces()
 	if err != nil {
@@ -172,9 +172,9 @@ func look(t *testing.T, name string) (m machine) {
 }
 
 func TestLabFromTheCommandLine(t *testing.T) {
-	skipUnlessAble(t)
+	requireLab(t)
 	name := labName("cli")
-	before := look(t, name)
+	before := readMachineState(t, name)
 	vz := func(env string, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(shared.vzcluster, args...)
@@ -224,11 +224,11 @@ func TestLabFromTheCommandLine(t *testing.T) {
 	if got := command("status"); !strings.Contains(got, "off") {
 		t.Errorf("after poweroff the status is %s", got)
 	}
-	if now := look(t, name); len(now.mounts) != 0 || !slices.Equal(now.links, before.links) {
+	if now := readMachineState(t, name); len(now.mounts) != 0 || !slices.Equal(now.links, before.links) {
 		t.Errorf("the lab shows on this machine: %+v", now)
 	}
 	command("down")
-	if after := look(t, name); !slices.Equal(after.links, before.links) || len(after.mounts)+len(after.cgroups)+len(after.processes) != 0 {
+	if after := readMachineState(t, name); !slices.Equal(after.links, before.links) || len(after.mounts)+len(after.cgroups)+len(after.processes) != 0 {
 		t.Errorf("the lab has left %+v", after)
 	}
 	if _, err := os.Stat(filepath.Join(lab.DefaultDir, name)); err == nil {

@@ -21,7 +21,7 @@ import (
 )
 
 // testProgram builds a program of testdata in a directory that the lab's hosts can see.
-func program(t *testing.T, name string) string {
+func testProgram(t *testing.T, name string) string {
 	t.Helper()
 	path := filepath.Join(shared.dir, name)
 	build, _ := shared.programs.LoadOrStore(name, sync.OnceValue(func() error {
@@ -34,13 +34,13 @@ func program(t *testing.T, name string) string {
 }
 
 // holderProcess is a process outside of any container that holds one kind of kernel object.
-type held struct {
+type holderProcess struct {
 	dir string
 	pid int
 }
 
 // startHolder starts a holder. It skips the test if the kernel lacks that kind of object.
-func hold(t *testing.T, program, kind string) held {
+func startHolder(t *testing.T, program, kind string) holderProcess {
 	t.Helper()
 	dir, err := os.MkdirTemp(shared.dir, "held-")
 	if err != nil {
@@ -54,7 +54,7 @@ func hold(t *testing.T, program, kind string) held {
 	ended := make(chan struct{})
 	go func() { _ = cmd.Wait(); close(ended) }()
 	t.Cleanup(func() {
-		for _, pid := range family(cmd.Process.Pid) {
+		for _, pid := range processTree(cmd.Process.Pid) {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
 		<-ended
@@ -71,18 +71,18 @@ func hold(t *testing.T, program, kind string) held {
 	if string(word) != "ready" {
 		t.Skipf("this machine has no %s: %s", kind, word)
 	}
-	return held{dir, cmd.Process.Pid}
+	return holderProcess{dir, cmd.Process.Pid}
 }
 
 // processTree returns a process and all its descendants.
-func family(pid int) []int {
+func processTree(pid int) []int {
 	all := []int{pid}
 	tasks, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/children")
 	for _, t := range tasks {
 		b, _ := os.ReadFile(t)
 		for _, f := range strings.Fields(string(b)) {
 			if child, err := strconv.Atoi(f); err == nil {
-				all = append(all, family(child)...)
+				all = append(all, processTree(child)...)
 			}
 		}
 	}
@@ -90,7 +90,7 @@ func family(pid int) []int {
 }
 
 // dump runs CRIU on the process with the options of a migration, and returns CRIU's error or "".
-func (h held) dump(t *testing.T) (refusal string) {
+func (h holderProcess) dump(t *testing.T) (refusal string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -115,8 +115,8 @@ func (h held) dump(t *testing.T) (refusal string) {
 // The preflight must refuse exactly what CRIU refuses, so that it neither starts a hopeless migration nor refuses a
 // possible one.
 func TestThePreflightAgreesWithCRIU(t *testing.T) {
-	skipUnlessAble(t)
-	holder := program(t, "holder")
+	requireLab(t)
+	holder := testProgram(t, "holder")
 	for kind, names := range map[string]string{ // a word of the blocker; "" if there is none
 		"nothing": "", "inotify": "", "memfd": "", "eventfd": "", "timerfd": "", "pidfd": "", "packet": "", "ring": "", "netlink": "", "generic": "", "audit": "",
 		"raw": "", "ping": "", "tcp": "", "tcp6": "", "udp": "", "udplite": "", "unix": "", "seqpacket": "", "opening": "", "waiting": "", "ghost": "",
@@ -130,8 +130,8 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 		"packet-pipe": "packet mode", "thread-file": "single thread",
 	} {
 		t.Run(kind, func(t *testing.T) {
-			h := hold(t, holder, kind)
-			scan, err := (&criu.Criu{Binary: criuBinary}).Scan(h.pid, family(h.pid))
+			h := startHolder(t, holder, kind)
+			scan, err := (&criu.Criu{Binary: criuBinary}).Scan(h.pid, processTree(h.pid))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -139,7 +139,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 			blockers, notes := migrate.Preflight(scan), migrate.Notes(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
-			if forgets := kind == "semaphore"; forgets && refusal == "" {
+			if silentlyWrong := kind == "semaphore"; silentlyWrong && refusal == "" {
 				refusal = "CRIU dumps it as something else"
 			}
 			if kind == "thread-file" && refusal == "" {
@@ -167,30 +167,30 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	runAlone(t) // it asserts a limit on the downtime
 	k := sharedLab(t)
 	c := k.run("undumpable", "busybox")
-	k.start(c, program(t, "holder"), "passed", "/tmp/ready")
-	k.until("the holder holds", recovery, func() error {
+	k.startProgram(c, testProgram(t, "holder"), "passed", "/tmp/ready")
+	k.waitFor("the holder holds", recoveryTimeout, func() error {
 		if got := k.inside("undumpable", "cat /tmp/ready || true"); got != "ready" {
-			return fmt.Errorf("it says %q", got)
+			return fmt.Errorf("the output is %q", got)
 		}
 		return nil
 	})
 	k.serve(c, "witness :"+port+" /var/log")
-	client, seen := k.count(address(c)+":"+port), k.watch(c.ID)
+	client, seen := k.count(address(c)+":"+port), k.detectDuplicates(c.ID)
 	r := k.try("migrate", "undumpable")
 	if r.code != 1 || !strings.Contains(r.stderr, "criu: ") || !strings.Contains(r.stderr, "PIDFD_THREAD") || !strings.Contains(r.stderr, "operation log") {
 		t.Errorf("the migration ended with %v", r)
 	}
 	if now := k.show("undumpable"); now.Host != c.Host || now.State != cluster.Running || now.Restarted != 0 {
-		t.Errorf("it is %s on %s, restarted %d times", now.State, now.Host, now.Restarted)
+		t.Errorf("the state is %s on %s, restarted %d times", now.State, now.Host, now.Restarted)
 	}
-	client.goesOn()
+	client.waitForProgress()
 	client.stop()
-	silence := seen.silence()
-	if silence == 0 || silence > time.Second { // 0: no heartbeat was read
-		t.Errorf("the downtime was %s", silence)
+	downtime := seen.downtime()
+	if downtime == 0 || downtime > time.Second { // 0: no heartbeat was read
+		t.Errorf("the downtime was %s", downtime)
 	}
-	t.Logf("the downtime was %s, including the failed dump", silence)
-	for _, op := range ask[[]api.Operation](k, "operation", "list") {
+	t.Logf("the downtime was %s, including the failed dump", downtime)
+	for _, op := range vzJSON[[]api.Operation](k, "operation", "list") {
 		if op.Container == c.ID {
 			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") || !strings.Contains(log, "PIDFD_THREAD") {
 				t.Errorf("its log is %q", log)
@@ -203,7 +203,7 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 func TestAnOlderCPUIsRefused(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("modern", "busybox")
-	to := k.other(c.Host)
+	to := k.otherHost(c.Host)
 	if out, code := k.on(to, "sed 's/\\bsse4_2\\b//' /proc/cpuinfo > /run/cpuinfo && mount --bind /run/cpuinfo /proc/cpuinfo"); code != 0 {
 		t.Fatal(out)
 	}
@@ -212,16 +212,16 @@ func TestAnOlderCPUIsRefused(t *testing.T) {
 			t.Error(out)
 		}
 	}()
-	k.refused(7, []string{"the CPU of " + to, "sse4_2"}, "migrate", "modern", to)
+	k.mustFail(7, []string{"the CPU of " + to, "sse4_2"}, "migrate", "modern", to)
 	r := k.try("migrate", "modern", to, "--check-only", "-o", "json")
 	if r.code != 7 || !strings.Contains(r.stdout, "sse4_2") {
 		t.Errorf("the check says %v", r)
 	}
-	k.migrate("modern", k.other(c.Host, to))
+	k.migrate("modern", k.otherHost(c.Host, to))
 }
 
 // startProgram copies a program into a container and runs it there as a child of init.
-func (k *kit) start(c api.Container, path string, args ...string) {
+func (k *kit) startProgram(c api.Container, path string, args ...string) {
 	k.t.Helper()
 	name := filepath.Base(path)
 	program, err := os.Open(path)

@@ -31,8 +31,8 @@ func (k *kit) runSelfState(name string, flags ...string) api.Container {
 	k.t.Helper()
 	k.buildWorkloads()
 	c := k.run(name, workloads, append([]string{"--ram", "1G", "--cpus", "2"}, flags...)...)
-	k.isRunning(name)
-	k.put(c, "testdata/selfstate.py", "/srv/selfstate.py")
+	k.waitForSystemd(name)
+	k.copyProgram(c, "testdata/selfstate.py", "/srv/selfstate.py")
 	return c
 }
 
@@ -40,7 +40,7 @@ func (k *kit) runSelfState(name string, flags ...string) api.Container {
 func (k *kit) startSelfState(c api.Container, name, args string) {
 	k.t.Helper()
 	k.inside(c.Name, fmt.Sprintf("systemd-run -q -u selfstate-%s python3 /srv/selfstate.py %s", name, args))
-	k.until("selfstate.py "+args+" is ready", recovery, func() error {
+	k.waitFor("selfstate.py "+args+" is ready", recoveryTimeout, func() error {
 		if out := k.inside(c.Name, "test -e /srv/self/"+name+" || journalctl -u selfstate-"+name); out != "" {
 			return fmt.Errorf("its log: %s", out)
 		}
@@ -122,7 +122,7 @@ func TestProcessStateIsKept(t *testing.T) {
 	// These commands use restored connections: D-Bus, nginx's channels to its workers, and the journal's streams.
 	k.inside(c.Name, "busctl --timeout=20 status org.freedesktop.systemd1 && systemctl restart systemd-journald nginx && "+
 		"runuser -u postgres -- psql -c 'select 1'")
-	k.isRunning(c.Name)
+	k.waitForSystemd(c.Name)
 }
 
 // State that no checkpoint can keep is refused by the preflight, and by a suspend, which checks the frozen container.
@@ -165,7 +165,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 	// Services keep separate session keyrings, and the threads of a service keep a common one.
 	k.startSelfState(c, "a", "keyrings a")
 	k.startSelfState(c, "b", "keyrings b")
-	k.until("nothing is refused any more", recovery, func() error { // the kernel removes the key in the background
+	k.waitFor("nothing is refused any more", recoveryTimeout, func() error { // the kernel removes the key in the background
 		if r := k.try("migrate", c.Name, "--check-only"); r.code != 0 {
 			return fmt.Errorf("%v", r)
 		}
@@ -173,7 +173,7 @@ func TestProcessStateIsRefused(t *testing.T) {
 	})
 	k.migrate(c.Name)
 	k.inside(c.Name, "systemctl kill -s USR1 selfstate-a selfstate-b")
-	k.until("each service has a keyring of its own", recovery, func() error {
+	k.waitFor("each service has a keyring of its own", recoveryTimeout, func() error {
 		const count = `cat /srv/self/keyring-* >/tmp/k; echo $(wc -l </tmp/k) $(sort -u /tmp/k | wc -l) $(cut -d' ' -f2 /tmp/k | sort -u | wc -l)`
 		if got := k.inside(c.Name, count); got != "4 2 2" {
 			return fmt.Errorf("threads, pairs of process and keyring, and keyrings: %s", got)

@@ -30,9 +30,9 @@ func (k *kit) repair(host string, change func(dataDir string) error) {
 // awaitState waits until a container has a state, and returns the container.
 func (k *kit) awaitState(name string, want cluster.ContainerState) (c api.Container) {
 	k.t.Helper()
-	k.until(fmt.Sprintf("%s is %s", name, want), recovery, func() error {
+	k.waitFor(fmt.Sprintf("%s is %s", name, want), recoveryTimeout, func() error {
 		if c = k.show(name); c.State != want {
-			return fmt.Errorf("it is %s: %s", c.State, c.Detail)
+			return fmt.Errorf("the state is %s: %s", c.State, c.Detail)
 		}
 		return nil
 	})
@@ -43,8 +43,8 @@ func (k *kit) awaitState(name string, want cluster.ContainerState) (c api.Contai
 // suspended one and a stopped one.
 func TestRepairsKeepData(t *testing.T) {
 	k := ownLab(t, "repair", 2)
-	k.template("busybox")
-	volume := ask[api.Volume](k, "volume", "create", "site")
+	k.ensureTemplate("busybox")
+	volume := vzJSON[api.Volume](k, "volume", "create", "site")
 	for name, flags := range map[string][]string{"web": {"--volume", "site:/srv"}, "asleep": nil, "idle": nil} {
 		k.vz(append([]string{"run", name, "--template", "busybox", "--ram", "48M", "--host", "host2"}, flags...)...)
 	}
@@ -80,7 +80,7 @@ func TestRepairsKeepData(t *testing.T) {
 		{"mount", "idle"},
 		{"start", "idle"},
 	} {
-		k.refused(1, missing, args...)
+		k.mustFail(1, missing, args...)
 	}
 	k.vz("df")
 	if out, _ := k.on("host2", "cd "+containers+" && ls -d [0-9]* volumes/* 2>/dev/null"); out != "" {
@@ -96,15 +96,15 @@ func TestRepairsKeepData(t *testing.T) {
 	k.awaitState("idle", cluster.Running)
 	k.vz("df")
 	path := containers + "/volumes/" + volume.Source
-	k.refused(1, []string{path}, "start", "web")
-	k.refused(1, []string{path}, "migrate", "web", "host1")
+	k.mustFail(1, []string{path}, "start", "web")
+	k.mustFail(1, []string{path}, "migrate", "web", "host1")
 	k.on("host2", "mv "+containers+"/aside "+path)
 	k.vz("start", "web")
 	hasData("new")
 
 	t.Log("the host is reinstalled, keeps its containers' files, and joins again")
 	k.repair("host2", func(data string) error {
-		k.until("the removal lists what it drops, and asks", recovery, func() error {
+		k.waitFor("the removal lists what it drops, and asks", recoveryTimeout, func() error {
 			r := k.try("host", "leave", "host2", "--force")
 			if r.code != 2 || !strings.Contains(r.stderr, "asleep") || !strings.Contains(r.stderr, "site") {
 				return fmt.Errorf("%v", r)
@@ -114,9 +114,9 @@ func TestRepairsKeepData(t *testing.T) {
 		k.vz("host", "leave", "host2", "--force", "--yes")
 		return errors.Join(os.RemoveAll(data+"/raft"), os.RemoveAll(data+"/identity"))
 	})
-	k.refused(1, []string{"lost with host host2"}, "run", "next", "--template", "busybox", "--volume", "site:/srv")
+	k.mustFail(1, []string{"lost with host host2"}, "run", "next", "--template", "busybox", "--volume", "site:/srv")
 	k.vz("template", "rm", "busybox")
-	if r := k.at("host2", nil, "join", k.member("host1"), "--token", k.token("host1").Token); r.code != 0 ||
+	if r := k.at("host2", nil, "join", k.peerAddress("host1"), "--token", k.token("host1").Token); r.code != 0 ||
 		!strings.Contains(r.stdout+k.vz("status"), "4 orphans on host2") {
 		t.Fatalf("join: %v\n%s", r, k.vz("status"))
 	}
@@ -128,7 +128,7 @@ func TestRepairsKeepData(t *testing.T) {
 	k.vz("orphan", "adopt", "asleep")
 	k.vz("resume", "asleep")
 	k.inside("asleep", "pidof httpd")
-	is := ask[api.Container](k, "orphan", "adopt", "web")
+	is := vzJSON[api.Container](k, "orphan", "adopt", "web")
 	if is.ID != was.ID || is.Limits != was.Limits || address(is) != address(was) {
 		t.Errorf("web was %+v, is %+v", was, is)
 	}
@@ -137,7 +137,7 @@ func TestRepairsKeepData(t *testing.T) {
 	k.migrate("web", "host1")
 	k.vz("snapshot", "switch", "-y", "web", "before")
 	hasData("old")
-	if left := ask[[]api.Orphan](k, "orphan", "ls"); len(left) > 0 || strings.Contains(k.vz("status"), "orphan") {
+	if left := vzJSON[[]api.Orphan](k, "orphan", "ls"); len(left) > 0 || strings.Contains(k.vz("status"), "orphan") {
 		t.Errorf("there are still orphans: %+v", left)
 	}
 }

@@ -17,8 +17,8 @@ const (
 	allFiles   = `cd /data; (cat * /etc/group; stat -c '%n %u %a %h %Y' *; ls /etc/os-release 2>&1) | sha256sum`
 )
 
-// TestSnapshotsMove checks that each snapshot is the same after its container has migrated.
-func TestSnapshotsMove(t *testing.T) {
+// TestSnapshotsMigrate checks that each snapshot is the same after its container has migrated.
+func TestSnapshotsMigrate(t *testing.T) {
 	k := ownLab(t, "snapshots", 2)
 	k.run("web", "busybox", "--host", "host2", "--disk", "64M", "--cpus", "1")
 	k.inside("web", someFiles)
@@ -51,38 +51,38 @@ func TestSnapshotsMove(t *testing.T) {
 // host.
 func TestReplica(t *testing.T) {
 	k := ownLab(t, "replica", 3)
-	k.template("busybox")
-	web := ask[api.Container](k, "run", "web", "--template", "busybox", "--host", "host2")
+	k.ensureTemplate("busybox")
+	web := vzJSON[api.Container](k, "run", "web", "--template", "busybox", "--host", "host2")
 	k.run("other", "busybox", "--host", "host3")
 	k.inside("web", someFiles)
-	k.refused(2, []string{"--host"}, "replicate", "web", "standby")
-	k.refused(1, []string{"no replica"}, "replicate", "web", "other")
+	k.mustFail(2, []string{"--host"}, "replicate", "web", "standby")
+	k.mustFail(1, []string{"no replica"}, "replicate", "web", "other")
 	for i, most := range []int64{44 << 20, 2 << 20, 2 << 20} {
 		if i == 2 {
 			k.killAgent("host2")
 			k.killAgent("host3")
 		}
 		k.inside("web", fmt.Sprintf(fewChanges, i+1))
-		sent := ask[api.Container](k, "replicate", "web", "standby", "--host", "host3").Replica.Bytes
+		sent := vzJSON[api.Container](k, "replicate", "web", "standby", "--host", "host3").Replica.Bytes
 		if t.Logf("%d KiB were sent", sent>>10); sent > most || sent == 0 {
 			t.Error("the transfer does not match the size of the changes")
 		}
 	}
-	k.refused(1, []string{"disabled"}, "start", "standby")
+	k.mustFail(1, []string{"disabled"}, "start", "standby")
 
 	k.vz("replicate", "web", "trial", "--host", "host3")
 	k.vz("set", "trial", "--disabled=false")
 	k.vz("set", "trial", "--disabled")
-	k.refused(1, []string{"no replica"}, "replicate", "web", "trial")
+	k.mustFail(1, []string{"no replica"}, "replicate", "web", "trial")
 
 	files := k.inside("web", allFiles)
 	k.vz("stop", "web", "--force")
 	k.on("host2", fmt.Sprintf("rm /var/lib/vzcluster/containers/%d/layer.img", web.ID))
-	k.refused(1, []string{"is missing on host2"}, "replicate", "web", "standby")
+	k.mustFail(1, []string{"is missing on host2"}, "replicate", "web", "standby")
 	if err := k.lab.PowerOff(t.Context(), "host2"); err != nil {
 		t.Fatal(err)
 	}
-	k.until("the host is removed", 2*recovery, func() error {
+	k.waitFor("the host is removed", 2*recoveryTimeout, func() error {
 		if r := k.try("host", "leave", "host2", "--force", "--yes"); r.code != 0 {
 			return fmt.Errorf("%s", r)
 		}
@@ -101,20 +101,20 @@ func TestReplica(t *testing.T) {
 func TestReplicationUnderFaults(t *testing.T) {
 	c := newCrashLab(t, "replicafaults", 3)
 	c.inside(c.name, "echo first >/root/note")
-	who := c.cast()
-	replica, was := ask[api.Container](c.kit, "replicate", c.name, "standby", "--host", who["target"]), "first"
-	read := func() string { return c.noteOn(replica.Host, replica.ID) }
-	for _, h := range []harm{{role: "source", point: "roots.read"}, {role: "target", point: "roots.write"}, {role: "target", point: "roots.exchange"}} {
+	hostOf := c.assignRoles()
+	replica, was := vzJSON[api.Container](c.kit, "replicate", c.name, "standby", "--host", hostOf["target"]), "first"
+	read := func() string { return c.readNoteOn(replica.Host, replica.ID) }
+	for _, h := range []injection{{role: "source", point: "roots.read"}, {role: "target", point: "roots.write"}, {role: "target", point: "roots.exchange"}} {
 		for _, h.action = range []fault.Action{fault.Fail, fault.Kill} {
 			now := h.String()
 			c.inside(c.name, "echo "+now+" >/root/note")
-			c.arm(who, h)
+			c.arm(hostOf, h)
 			r := c.try("replicate", c.name, "standby")
-			if got := read(); !c.reached(who, h) || got != now && (got != was || r.code == 0) {
+			if got := read(); !c.reached(hostOf, h) || got != now && (got != was || r.code == 0) {
 				t.Errorf("%s: the replica has %q after %v", h, got, r)
 			}
 			c.disarm()
-			c.until(now+": a repeat succeeds", recovery, func() error {
+			c.waitFor(now+": a repeat succeeds", recoveryTimeout, func() error {
 				if r := c.try("replicate", c.name, "standby"); r.code != 0 {
 					return fmt.Errorf("%v", r)
 				}

@@ -17,9 +17,9 @@ func TestQuickReturn(t *testing.T) {
 	c := k.run("boomerang", "busybox", "--ram", "128M")
 	k.inside("boomerang", `mkdir /data && cd /data && for i in $(seq 100); do dd if=/dev/urandom of=f$i bs=64k count=2 2>/dev/null; done
 dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 soft; mkfifo pipe; sync`)
-	there := k.other(c.Host)
+	there := k.otherHost(c.Host)
 	first := k.migrate("boomerang", there)
-	if !k.keeps(c.Host, c.ID) {
+	if !k.hasCachedLayer(c.Host, c.ID) {
 		t.Errorf("%s does not report the cached layer", c.Host)
 	}
 	k.inside("boomerang", "cd /data && echo changed >f7 && rm f8 && dd if=/dev/urandom of=big bs=64k seek=30 count=1 conv=notrunc 2>/dev/null")
@@ -31,34 +31,34 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 	}
 	t.Logf("%d bytes there, %d bytes back", first.Bytes, back.Bytes)
 	if first.Bytes < 25<<20 || back.Bytes > first.Bytes*15/100 {
-		t.Errorf("going took %d bytes, coming back %d", first.Bytes, back.Bytes)
+		t.Errorf("the first migration sent %d bytes, the return %d", first.Bytes, back.Bytes)
 	}
-	if k.keeps(c.Host, c.ID) {
+	if k.hasCachedLayer(c.Host, c.ID) {
 		t.Errorf("%s still reports the cached layer", c.Host)
 	}
 }
 
 // The kernel writes to the layer of a systemd container when it is mounted and unmounted. That must not cost much.
-func TestSystemdComesBack(t *testing.T) {
+func TestQuickReturnWithSystemd(t *testing.T) {
 	k := sharedLab(t)
 	k.runDebian("returns", "--disk", "1G", "--host", "host1")
 	k.inside("returns", "rm -r /usr/share/doc/bash; echo >>/etc/profile; chmod 700 /etc/cron.d")
 	first := k.migrate("returns", "host2")
 	for i, to := range []string{"host1", "host2", "host3"} {
-		kept := k.keeps(to, k.show("returns").ID)
+		kept := k.hasCachedLayer(to, k.show("returns").ID)
 		if isNew := i == 2; kept == isNew {
 			t.Errorf("%s has a cached layer: %v", to, kept)
 		}
 		r := k.migrate("returns", to)
 		t.Logf("%s -> %s: %d bytes, kept there: %v", r.From, r.To, r.Bytes, kept)
 		if kept && r.Bytes > first.Bytes*15/100 {
-			t.Errorf("going took %d bytes, coming back to %s %d", first.Bytes, to, r.Bytes)
+			t.Errorf("the first migration sent %d bytes, the return to %s %d", first.Bytes, to, r.Bytes)
 		}
 	}
 }
 
 // When a container returns to a host, only its changed memory is transferred.
-func TestMemoryComesBack(t *testing.T) {
+func TestQuickReturnOfMemory(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("remember", "busybox", "--ram", "256M")
 	k.serve(c, "hold :"+port+" 64")
@@ -70,12 +70,12 @@ func TestMemoryComesBack(t *testing.T) {
 		return out
 	}
 	before := sum()
-	first := k.migrate("remember", k.other(c.Host))
+	first := k.migrate("remember", k.otherHost(c.Host))
 	back := k.migrate("remember", c.Host)
 	again := k.migrate("remember", first.To)
 	t.Logf("%d bytes there, %d back, %d there again", first.Bytes, back.Bytes, again.Bytes)
 	if first.Bytes < 64<<20 || back.Bytes > first.Bytes*15/100 || again.Bytes > first.Bytes*15/100 {
-		t.Errorf("going took %d bytes, coming back %d, going again %d", first.Bytes, back.Bytes, again.Bytes)
+		t.Errorf("the first migration sent %d bytes, the return %d, going again %d", first.Bytes, back.Bytes, again.Bytes)
 	}
 	if after := sum(); after != before {
 		t.Errorf("the memory had the checksum %s and has %s", before, after)
@@ -83,7 +83,7 @@ func TestMemoryComesBack(t *testing.T) {
 }
 
 // hasCachedLayer reports whether a host caches the layer of a container that has left.
-func (k *kit) keeps(host string, id int) bool {
+func (k *kit) hasCachedLayer(host string, id int) bool {
 	k.t.Helper()
 	r := k.at(host, nil, "doctor", "-o", "json")
 	var all []api.Finding

@@ -73,7 +73,7 @@ func schedule(t *testing.T, q *queue) {
 		}
 		return
 	}
-	if isSubtest || wholeCampaign() {
+	if isSubtest || fullCampaign() {
 		return
 	}
 	scheduled.Store(top, q)

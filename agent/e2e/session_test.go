@@ -17,9 +17,9 @@ import (
 )
 
 // execSession is an interactive command in a container. The test talks to it as the command line does.
-type dialogue struct {
+type execSession struct {
 	t     *testing.T
-	typed *io.PipeWriter
+	stdin *io.PipeWriter
 	sizes chan api.Resize
 
 	mu    sync.Mutex
@@ -29,15 +29,15 @@ type dialogue struct {
 	ended chan struct{}
 }
 
-func (k *kit) talk(host, name string, tty bool, command ...string) *dialogue {
+func (k *kit) startSession(host, name string, tty bool, command ...string) *execSession {
 	k.t.Helper()
 	conn, err := client.New(k.lab.Endpoint(host), nil)
 	if err != nil {
 		k.t.Fatal(err)
 	}
 	in, typed := io.Pipe()
-	out, said := io.Pipe()
-	d := &dialogue{t: k.t, typed: typed, sizes: make(chan api.Resize), ended: make(chan struct{})}
+	out, output := io.Pipe()
+	d := &execSession{t: k.t, stdin: typed, sizes: make(chan api.Resize), ended: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	read := make(chan struct{})
 	go func() {
@@ -52,24 +52,24 @@ func (k *kit) talk(host, name string, tty bool, command ...string) *dialogue {
 	go func() {
 		defer close(d.ended)
 		d.code, d.err = conn.Exec(ctx, name, api.Exec{Args: command, TTY: tty, Rows: 24, Cols: 80}, client.Streams{
-			Stdin: in, Stdout: said, Stderr: said, Resize: d.sizes,
+			Stdin: in, Stdout: output, Stderr: output, Resize: d.sizes,
 		})
-		said.Close()
+		output.Close()
 		<-read
 	}()
 	k.t.Cleanup(func() { cancel(); <-d.ended })
 	return d
 }
 
-func (d *dialogue) write(text string) {
+func (d *execSession) write(text string) {
 	d.t.Helper()
-	if _, err := io.WriteString(d.typed, text); err != nil {
+	if _, err := io.WriteString(d.stdin, text); err != nil {
 		d.t.Fatal(err)
 	}
 }
 
 // lastNumber returns the N of the last line "n N". The numbers must be 1, 2, 3 and so on.
-func (d *dialogue) numbers() (last int) {
+func (d *execSession) lastNumber() (last int) {
 	d.t.Helper()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -86,37 +86,37 @@ func (d *dialogue) numbers() (last int) {
 	return last
 }
 
-func (d *dialogue) said(line string) bool {
+func (d *execSession) printed(line string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Contains(d.lines, line)
 }
 
-func (d *dialogue) lately() []string {
+func (d *execSession) lastLines() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.lines[max(0, len(d.lines)-5):])
 }
 
-func (d *dialogue) ends(with int) {
+func (d *execSession) waitForExit(with int) {
 	d.t.Helper()
 	select {
 	case <-d.ended:
-	case <-time.After(recovery):
+	case <-time.After(recoveryTimeout):
 		d.t.Fatal("the session does not exit")
 	}
 	if d.code != with || d.err != nil {
-		d.t.Errorf("it ended with %d, %v", d.code, d.err)
+		d.t.Errorf("the command exited with %d, %v", d.code, d.err)
 	}
 }
 
 // waitForLines waits until each session has printed more lines.
-func (k *kit) countOn(all ...*dialogue) {
+func (k *kit) waitForLines(all ...*execSession) {
 	k.t.Helper()
 	for _, d := range all {
-		from := d.numbers()
-		k.until("the session prints more lines", recovery, func() error {
-			if now := d.numbers(); now < from+20 {
+		from := d.lastNumber()
+		k.waitFor("the session prints more lines", recoveryTimeout, func() error {
+			if now := d.lastNumber(); now < from+20 {
 				return fmt.Errorf("the number went from %d to %d", from, now)
 			}
 			return nil
@@ -125,14 +125,14 @@ func (k *kit) countOn(all ...*dialogue) {
 }
 
 // interruptAndResize sends Ctrl-C and a new terminal size to a shell, and checks that the shell reports that size.
-func (k *kit) interrupts(shell *dialogue) {
+func (k *kit) interruptAndResize(shell *execSession) {
 	k.t.Helper()
 	shell.write("\x03") // ^C
 	shell.sizes <- api.Resize{Rows: 33, Cols: 101}
-	k.until("the terminal has its new size", recovery, func() error {
+	k.waitFor("the terminal has its new size", recoveryTimeout, func() error {
 		shell.write("stty size\n")
-		if !shell.said("33 101") {
-			return fmt.Errorf("it says %q", shell.lately())
+		if !shell.printed("33 101") {
+			return fmt.Errorf("the output is %q", shell.lastLines())
 		}
 		return nil
 	})
@@ -140,12 +140,12 @@ func (k *kit) interrupts(shell *dialogue) {
 
 // TestSessionsMigrate migrates a container with two sessions: a shell on a terminal that prints lines, and a command
 // that copies its input. No data may be lost or repeated. Ctrl-C, resizing and exit codes must still work.
-func TestSessionsMoveAlong(t *testing.T) {
+func TestSessionsMigrate(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("talks", "busybox")
-	shell := k.talk("host1", "talks", true, "sh", "+m") // with job control it has /dev/tty open, which CRIU refuses
+	shell := k.startSession("host1", "talks", true, "sh", "+m") // with job control it has /dev/tty open, which CRIU refuses
 	shell.write("i=0; while :; do i=$((i+1)); echo n $i; usleep 5000; done\n")
-	copier := k.talk(k.other(c.Host), "talks", false, "sh", "-c", "cat; exit 9")
+	copier := k.startSession(k.otherHost(c.Host), "talks", false, "sh", "-c", "cat; exit 9")
 	stop, fed := make(chan struct{}), make(chan int)
 	go func() {
 		for n := 1; ; n++ {
@@ -154,39 +154,39 @@ func TestSessionsMoveAlong(t *testing.T) {
 				fed <- n - 1
 				return
 			default:
-				fmt.Fprintf(copier.typed, "n %d\n", n)
+				fmt.Fprintf(copier.stdin, "n %d\n", n)
 			}
 		}
 	}()
-	k.countOn(shell, copier)
+	k.waitForLines(shell, copier)
 	for range 2 {
 		k.migrate("talks")
-		k.countOn(shell, copier)
+		k.waitForLines(shell, copier)
 	}
-	k.interrupts(shell)
+	k.interruptAndResize(shell)
 	shell.write("exit 7\n")
-	shell.ends(7)
+	shell.waitForExit(7)
 	close(stop)
 	last := <-fed
-	copier.typed.Close()
-	copier.ends(9)
-	if got := copier.numbers(); got != last {
+	copier.stdin.Close()
+	copier.waitForExit(9)
+	if got := copier.lastNumber(); got != last {
 		t.Errorf("of %d lines %d came back", last, got)
 	}
-	t.Logf("%d lines of the shell and %d there and back", shell.numbers(), last)
+	t.Logf("%d lines of the shell and %d there and back", shell.lastNumber(), last)
 }
 
 // consoleClient is a running `vzcluster console`.
-type visitor struct {
+type consoleClient struct {
 	k   *kit
 	cmd *exec.Cmd
 	in  io.Writer
 	out io.Reader
 }
 
-func (k *kit) console(name string) visitor {
+func (k *kit) console(name string) consoleClient {
 	k.t.Helper()
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*recovery)
+	ctx, cancel := context.WithTimeout(k.t.Context(), 2*recoveryTimeout)
 	k.t.Cleanup(cancel)
 	cmd := k.command(ctx, "host1", "console", name)
 	in, err := cmd.StdinPipe()
@@ -200,10 +200,10 @@ func (k *kit) console(name string) visitor {
 	if err := cmd.Start(); err != nil {
 		k.t.Fatal(err)
 	}
-	return visitor{k, cmd, in, out}
+	return consoleClient{k, cmd, in, out}
 }
 
-func (v visitor) types(text string) {
+func (v consoleClient) send(text string) {
 	v.k.t.Helper()
 	if _, err := io.WriteString(v.in, text); err != nil {
 		v.k.t.Fatal(err)
@@ -211,7 +211,7 @@ func (v visitor) types(text string) {
 }
 
 // expect waits until the console has shown a text.
-func (v visitor) reads(want string) {
+func (v consoleClient) expect(want string) {
 	v.k.t.Helper()
 	var all strings.Builder
 	for buf := make([]byte, 4096); !strings.Contains(all.String(), want); {
@@ -223,9 +223,9 @@ func (v visitor) reads(want string) {
 	}
 }
 
-func (v visitor) leaves() {
+func (v consoleClient) detach() {
 	v.k.t.Helper()
-	v.types("\x1d")
+	v.send("\x1d")
 	_, _ = io.Copy(io.Discard, v.out)
 	if err := v.cmd.Wait(); err != nil {
 		v.k.t.Errorf("detach from the console: %v", err)
@@ -239,31 +239,31 @@ func TestConsole(t *testing.T) {
 	k.vz("create", "console", "--template", "busybox")
 	k.destroyAfter("console")
 	first := k.console("console")
-	first.types("x=kept; echo a$((40+2))\n")
+	first.send("x=kept; echo a$((40+2))\n")
 	k.vz("start", "console")
-	first.reads("a42")
+	first.expect("a42")
 	k.migrate("console")
-	first.types("echo still $x\n")
-	first.reads("still kept")
-	first.leaves()
+	first.send("echo still $x\n")
+	first.expect("still kept")
+	first.detach()
 	next := k.console("console")
-	next.types("echo it is $x\n")
-	next.reads("it is kept")
-	next.leaves()
+	next.send("echo it is $x\n")
+	next.expect("it is kept")
+	next.detach()
 }
 
 // TestSessionsOutliveTheForwardingAgent kills an agent that only forwards a session. The command keeps running, and the
 // client reattaches when the agent is back.
-func TestSessionsOutliveTheAskedAgent(t *testing.T) {
+func TestSessionsOutliveTheForwardingAgent(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("asked", "busybox")
-	asked := k.other(c.Host)
-	copier := k.talk(asked, "asked", false, "sh", "-c", "cat; exit 9")
+	asked := k.otherHost(c.Host)
+	copier := k.startSession(asked, "asked", false, "sh", "-c", "cat; exit 9")
 	for n := range 3 {
-		fmt.Fprintf(copier.typed, "n %d\n", n+1)
-		k.until("it answers", recovery, func() error {
-			if copier.numbers() != n+1 {
-				return fmt.Errorf("it says %q", copier.lately())
+		fmt.Fprintf(copier.stdin, "n %d\n", n+1)
+		k.waitFor("it answers", recoveryTimeout, func() error {
+			if copier.lastNumber() != n+1 {
+				return fmt.Errorf("the output is %q", copier.lastLines())
 			}
 			return nil
 		})
@@ -273,7 +273,7 @@ func TestSessionsOutliveTheAskedAgent(t *testing.T) {
 			}
 		}
 	}
-	k.seeEachOther(k.lab.Hosts())
-	copier.typed.Close()
-	copier.ends(9)
+	k.waitForMembers(k.lab.Hosts())
+	copier.stdin.Close()
+	copier.waitForExit(9)
 }

@@ -45,7 +45,7 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	k.startScript(name, "workers", forkedWorkers)
 	alive := func(want string) {
 		t.Helper()
-		k.until(want+" workers", recovery, func() error {
+		k.waitFor(want+" workers", recoveryTimeout, func() error {
 			if got := k.inside(name, "pgrep -cx python3 || true"); got != want {
 				return fmt.Errorf("there are %s", got)
 			}
@@ -57,7 +57,7 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	// Both leave the container on its host, where the peak of its memory use can be read afterwards.
 	before := k.peakMemory(name)
 	k.vz("snapshot", "create", name, "shared", "--memory")
-	k.refused(7, []string{"limit is 1ms"}, "migrate", name, "--max-downtime", "1ms") // refused after the pre-copy rounds
+	k.mustFail(7, []string{"limit is 1ms"}, "migrate", name, "--max-downtime", "1ms") // refused after the pre-copy rounds
 	// Half a copy of the data is allowed, because systemd and exec use memory meanwhile.
 	if after := k.peakMemory(name); after > before+20<<20 {
 		t.Errorf("reading the memory raised its peak from %d to %d bytes", before, after)
@@ -76,17 +76,17 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	alive("8")
 	k.vz("set", name, "--ram", "160M")
 	for _, args := range [][]string{{"migrate", name}, {"suspend", name}, {"snapshot", "create", name, "s", "--memory"}} {
-		k.refused(7, []string{"as copies", "set --ram"}, args...)
+		k.mustFail(7, []string{"as copies", "set --ram"}, args...)
 	}
 	k.vz("set", name, "--ram", "256M")
 	k.vz("snapshot", "create", name, "orphans", "--memory")
 	k.vz("set", name, "--ram", "160M")
-	k.refused(7, []string{"cannot switch", "as copies"}, "snapshot", "switch", name, "orphans", "-y")
+	k.mustFail(7, []string{"cannot switch", "as copies"}, "snapshot", "switch", name, "orphans", "-y")
 	alive("8")
 	k.vz("set", name, "--ram", "256M")
 	k.vz("suspend", name)
 	k.vz("set", name, "--ram", "160M")
-	k.refused(7, []string{"cannot resume", "as copies"}, "resume", name)
+	k.mustFail(7, []string{"cannot resume", "as copies"}, "resume", name)
 	k.vz("set", name, "--ram", "256M")
 	k.vz("resume", name)
 	alive("8")

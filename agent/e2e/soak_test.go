@@ -46,30 +46,30 @@ func TestSoak(t *testing.T) {
 	}
 	s := newSoak(t)
 	defer s.logState() // before the cleanups end the clients
-	random := moments(t)
+	random := seededRandom(t)
 	migrations, suspends := tally{name: "migrations"}, tally{name: "suspends"}
 	for end := time.Now().Add(duration); time.Now().Before(end) && !t.Failed(); {
 		for range 1 + random.IntN(3) {
 			// The hosts of this lab share a kernel, so a migration cannot keep the device number that SQLite relies on.
 			s.setSQLiteOpen(false)
-			pause(random)
+			sleepRandomly(random)
 			migrations.count(t, s.try("migrate", soakName, s.randomTarget(random), "--mode", cluster.ModeLive))
 			s.setSQLiteOpen(true)
 			s.checkProgress()
 		}
-		pause(random)
+		sleepRandomly(random)
 		if suspends.count(t, s.try("suspend", soakName)) {
 			s.vz("resume", soakName)
 		}
 		s.checkProgress()
 	}
 	s.finish()
-	migrations.judge(t)
-	suspends.judge(t)
+	migrations.checkRates(t)
+	suspends.checkRates(t)
 }
 
 // sleepRandomly lets the next operation hit the workloads at a random point of their work.
-func pause(random *rand.Rand) { time.Sleep(time.Duration(random.Int64N(int64(time.Second)))) }
+func sleepRandomly(random *rand.Rand) { time.Sleep(time.Duration(random.Int64N(int64(time.Second)))) }
 
 // tally counts the outcomes of one kind of operation.
 type tally struct {
@@ -96,7 +96,7 @@ func (y *tally) count(t *testing.T, r result) bool {
 
 // checkRates fails the test if too few operations succeeded. A refusal or a failure that leaves the container undamaged
 // loses no data, but a soak that consists of them proves nothing.
-func (y *tally) judge(t *testing.T) {
+func (y *tally) checkRates(t *testing.T) {
 	t.Helper()
 	t.Logf("%s: %d succeeded, %d were refused, %d failed", y.name, y.succeeded, y.refused, y.failed)
 	if all := y.succeeded + y.refused + y.failed; 4*y.succeeded < 3*all || 10*y.failed > all {
@@ -117,14 +117,14 @@ func newSoak(t *testing.T) *soak {
 	s.vz("template", "build", soakName, "--suite", debian, "--include",
 		"cron,dbus-user-session,libpam-systemd,nginx,postgresql,python3")
 	s.container = s.run(soakName, soakName, "--ram", "2G", "--cpus", "2")
-	s.isRunning(soakName)
+	s.waitForSystemd(soakName)
 	defer s.logState()
 
 	// The container has no access to a mirror, so it rebuilds the package files from what is installed.
-	s.put(s.container, "testdata/repack.sh", "/root/repack.sh")
+	s.copyProgram(s.container, "testdata/repack.sh", "/root/repack.sh")
 	s.inside(soakName, "mkdir -m 1777 "+soakDir+" && cd "+soakDir+" && /root/repack.sh "+soakPackages)
 	s.inside(soakName, "cd "+soakDir+" && cat > verify <<'END'\n"+verifyScript+"END\nchmod +x verify && ./verify")
-	s.put(s.container, "testdata/soak.py", soakDir+"/soak.py")
+	s.copyProgram(s.container, "testdata/soak.py", soakDir+"/soak.py")
 
 	const rows = `python3 -c 'import sqlite3, sys
 db = sqlite3.connect(sys.argv[1])
@@ -147,11 +147,11 @@ func (s *soak) logState() {
 	if !s.t.Failed() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), recovery)
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
 	defer cancel()
 	const script = `ps -eo pid,etimes,stat,wchan:20,args --forest --cols 150; ss -tno; systemctl list-jobs
 		systemctl --failed --no-legend; journalctl -n 40 -u 'soak-*'; journalctl -n 20 -p warning; journalctl -n 20`
-	out, err := s.command(ctx, s.asked(), "exec", soakName, "--", "sh", "-c", script).CombinedOutput()
+	out, err := s.command(ctx, s.entryHost(), "exec", soakName, "--", "sh", "-c", script).CombinedOutput()
 	s.t.Logf("the container's state (%v):\n%s", err, out)
 }
 
@@ -161,9 +161,9 @@ func (s *soak) startWorkload(name, port, interval, list string) check {
 	s.t.Helper()
 	const start = "touch %[1]s/%[2]s.log && systemd-run -q -u soak-%[2]s python3 %[1]s/soak.py %[2]s %[3]s %[4]s"
 	s.inside(soakName, fmt.Sprintf(start, soakDir, name, port, soakPackages))
-	s.listens(s.container, port)
+	s.waitForPort(s.container, port)
 	client := s.client(shared.traffic, "count", address(s.container)+":"+port, interval)
-	return check{goesOn: client.goesOn, end: func() {
+	return check{progress: client.waitForProgress, finish: func() {
 		var acknowledged []string
 		for n := range client.stop().Last {
 			acknowledged = append(acknowledged, fmt.Sprint(n+1))
@@ -239,8 +239,8 @@ func (s *soak) startLogins() check {
 	s.t.Cleanup(func() { stop(); running.Wait() })
 
 	seen := 0
-	return check{goesOn: func() {
-		s.until("another login succeeds", 2*recovery, func() error {
+	return check{progress: func() {
+		s.waitFor("another login succeeds", 2*recoveryTimeout, func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			if len(acknowledged) == seen {
@@ -249,7 +249,7 @@ func (s *soak) startLogins() check {
 			seen = len(acknowledged)
 			return nil
 		})
-	}, end: func() {
+	}, finish: func() {
 		stop()
 		running.Wait()
 		if len(broken) > 0 {
@@ -266,7 +266,7 @@ func (s *soak) setSQLiteOpen(open bool) {
 	if open {
 		request, want = "rm -f close-sqlite", "2"
 	}
-	s.until(want+" SQLite databases are open", recovery, func() error {
+	s.waitFor(want+" SQLite databases are open", recoveryTimeout, func() error {
 		if got := s.inside(soakName, "cd "+soakDir+" && "+request+" && find . -name '*.open' | wc -l"); got != want {
 			return fmt.Errorf("%s are", got)
 		}
@@ -287,7 +287,7 @@ func (s *soak) checkProgress() {
 		s.t.Fatalf("the container is %s and was restarted %d times: %s", c.State, c.Restarted, c.Detail)
 	}
 	for _, w := range s.workloads {
-		w.goesOn()
+		w.progress()
 	}
 }
 
@@ -295,12 +295,12 @@ func (s *soak) checkProgress() {
 func (s *soak) finish() {
 	s.t.Helper()
 	for _, w := range s.workloads {
-		w.end()
+		w.finish()
 	}
 	const verify = soakDir + `/verify && test -z "$(dpkg --audit)"`
 	s.inside(soakName, verify)
-	s.isRunning(soakName)
+	s.waitForSystemd(soakName)
 	s.vz("restart", soakName)
-	s.isRunning(soakName)
+	s.waitForSystemd(soakName)
 	s.inside(soakName, verify)
 }

@@ -14,10 +14,10 @@ import (
 func (k *kit) startScript(container, name, program string) {
 	k.t.Helper()
 	script := fmt.Sprintf("cat > /root/%[1]s.py; rm -f /run/%[1]s.ready; systemd-run -q -u %[1]s python3 /root/%[1]s.py", name)
-	if r := k.at(k.asked(), strings.NewReader(program), "exec", container, "--", "sh", "-c", script); r.code != 0 {
+	if r := k.at(k.entryHost(), strings.NewReader(program), "exec", container, "--", "sh", "-c", script); r.code != 0 {
 		k.t.Fatal(r)
 	}
-	k.until(name+" is ready", recovery, func() error {
+	k.waitFor(name+" is ready", recoveryTimeout, func() error {
 		if k.try("exec", container, "--", "test", "-e", "/run/"+name+".ready").code != 0 {
 			return errors.New(k.inside(container, "journalctl -n 5 -u "+name))
 		}
@@ -54,23 +54,23 @@ time.sleep(999)
 		{"migrate", c.Name, "--force"},
 		{"migrate", c.Name, "--mode", cluster.ModePostCopy},
 	} {
-		k.refused(7, []string{"SQLite database /", "python3"}, args...)
+		k.mustFail(7, []string{"SQLite database /", "python3"}, args...)
 	}
 	if after := locks(); after != before {
 		t.Errorf("the locks were\n%s\nand are\n%s", before, after)
 	}
-	k.until("MOVABLE names the database", recovery, func() error {
+	k.waitFor("MOVABLE names the database", recoveryTimeout, func() error {
 		if ct := k.show(c.Name); !strings.Contains(ct.Immovable(), "SQLite") {
-			return fmt.Errorf("it says %q", ct.Immovable())
+			return fmt.Errorf("the output is %q", ct.Immovable())
 		}
 		return nil
 	})
-	for _, step := range ask[api.Operation](k, "host", "drain", c.Host, "--offline", "--dry-run").Steps {
+	for _, step := range vzJSON[api.Operation](k, "host", "drain", c.Host, "--offline", "--dry-run").Steps {
 		if step.Container == c.ID && (step.Mode == "" || cluster.Alive(step.Mode)) {
 			t.Errorf("drain --offline plans %+v", step)
 		}
 	}
-	if moved := ask[cluster.MoveResult](k, "migrate", c.Name, "--mode", "auto"); moved.Mode != cluster.ModeNearLive {
+	if moved := vzJSON[cluster.MoveResult](k, "migrate", c.Name, "--mode", "auto"); moved.Mode != cluster.ModeNearLive {
 		t.Errorf("--mode auto chose %s", moved.Mode)
 	}
 	count := `python3 -c 'import sqlite3; print(sqlite3.connect("/srv/wal").execute("select count(*) from t").fetchone()[0])'`

@@ -16,7 +16,7 @@ import (
 // reservingLab creates a lab whose hosts reserve disk space, as real hosts do.
 func reservingLab(t *testing.T, name string, hosts int) *kit {
 	t.Helper()
-	skipUnlessAble(t)
+	requireLab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	o := shared.options(name+"-", hosts)
@@ -27,7 +27,7 @@ func reservingLab(t *testing.T, name string, hosts int) *kit {
 	}
 	downAfter(t, l)
 	k := &kit{t: t, lab: l}
-	k.explainFailure()
+	k.logAgentsOnFailure()
 	return k
 }
 
@@ -52,13 +52,13 @@ func TestDiskLimits(t *testing.T) {
 	}
 	holds("at first")
 	k.inside("roams", "dd if=/dev/zero of=/big bs=1M count=90 2>/dev/null; sync")
-	k.until("an event says that the disk was full", recovery, func() error {
-		if said := k.vz("events", "roams"); !strings.Contains(said, "its disk was full") {
-			return fmt.Errorf("the events are %q", said)
+	k.waitFor("an event says that the disk was full", recoveryTimeout, func() error {
+		if output := k.vz("events", "roams"); !strings.Contains(output, "its disk was full") {
+			return fmt.Errorf("the events are %q", output)
 		}
 		return nil
 	})
-	k.refused(7, []string{"in use"}, "set", "roams", "--disk", "32M")
+	k.mustFail(7, []string{"in use"}, "set", "roams", "--disk", "32M")
 	k.vz("migrate", "roams", "host2") // with a full disk
 	k.inside("roams", "rm /big; sync; echo a note > /root/note")
 	k.killAgent("host2")
@@ -72,29 +72,29 @@ func TestDiskLimits(t *testing.T) {
 	if !fits("/root", 100) || fits("/root", 140) {
 		t.Error("the limit did not grow at the next start")
 	}
-	k.keepsAndCopies("host2")
-	k.keepsAndCopies("host1")
+	k.checkSnapshotsAndClones("host2")
+	k.checkSnapshotsAndClones("host1")
 }
 
 // checkBindMounts tests containers with bind mounts of host directories. The lab's hosts share this machine's disk.
-func (k *kit) folders() {
+func (k *kit) checkBindMounts() {
 	k.t.Helper()
-	dir, err := os.MkdirTemp("/var/tmp", "vzfolders")
+	dir, err := os.MkdirTemp("/var/tmp", "vzbind")
 	if err != nil {
 		k.t.Fatal(err)
 	}
 	k.t.Cleanup(func() { os.RemoveAll(dir) })
 	k.run("local", "busybox", "--bind", dir+":/data:ro", "--host", "host1")
 	k.run("shared", "busybox", "--bind", dir+":/data:shared", "--host", "host1")
-	k.refused(2, []string{"of which", "--host"}, "create", "other", "--template", "busybox", "--bind", dir+":/data")
-	k.refused(2, []string{"belongs to the kernel"}, "create", "other", "--template", "busybox", "--bind", "/proc/1:/data", "--host", "host1")
+	k.mustFail(2, []string{"of which", "--host"}, "create", "other", "--template", "busybox", "--bind", dir+":/data")
+	k.mustFail(2, []string{"belongs to the kernel"}, "create", "other", "--template", "busybox", "--bind", "/proc/1:/data", "--host", "host1")
 	k.inside("shared", "echo one > /data/f; tail -f /data/f > /root/log 2>&1 &")
 	k.vz("migrate", "shared", "host2")
 	if got := k.inside("shared", "echo two >> /data/f; cat /data/f") + k.inside("local", "cat /data/f"); got != "one\ntwoone\ntwo" {
 		k.t.Errorf("the shared directory has %q", got)
 	}
-	k.refused(4, []string{"pinned to host1"}, "migrate", "local", "host2")
-	k.refused(4, []string{"pinned to host1"}, "migrate", "local", "--check-only")
+	k.mustFail(4, []string{"pinned to host1"}, "migrate", "local", "host2")
+	k.mustFail(4, []string{"pinned to host1"}, "migrate", "local", "--check-only")
 	k.vz("destroy", "-y", "--now", "local")
 	k.vz("destroy", "-y", "--now", "shared")
 	if b, err := os.ReadFile(filepath.Join(dir, "f")); err != nil || string(b) != "one\ntwo\n" {
@@ -104,7 +104,7 @@ func (k *kit) folders() {
 
 // checkSnapshotsAndClones tests snapshots and clones on a host, with a snapshot that was created there and one that
 // migrated there.
-func (k *kit) keepsAndCopies(host string) {
+func (k *kit) checkSnapshotsAndClones(host string) {
 	k.t.Helper()
 	if k.show("roams").Host != host {
 		k.vz("migrate", "roams", host)
@@ -146,7 +146,7 @@ func (k *kit) killAgent(host string) {
 	if err := k.lab.Kill(k.t.Context(), host, false); err != nil {
 		k.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(k.t.Context(), recovery)
+	ctx, cancel := context.WithTimeout(k.t.Context(), recoveryTimeout)
 	defer cancel()
 	if err := k.lab.WaitReady(ctx, host); err != nil {
 		k.t.Fatal(err)
@@ -154,14 +154,14 @@ func (k *kit) killAgent(host string) {
 }
 
 // TestBindMounts tests a directory that all hosts share, and one that belongs to a single host.
-func TestFoldersOfHosts(t *testing.T) { sharedLab(t).folders() }
+func TestBindMounts(t *testing.T) { sharedLab(t).checkBindMounts() }
 
 // TestDiskRates checks that the limit is on the devices of the layer and of a volume: a direct write waits for it.
 func TestDiskRates(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("volume", "create", "slow")
 	c := k.run("slow", "busybox", "--disk", "64M", "--write-rate", "1M", "--volume", "slow:/srv")
-	k.vz("migrate", "slow", k.other(c.Host))
+	k.vz("migrate", "slow", k.otherHost(c.Host))
 	for _, file := range []string{"/file", "/srv/file"} {
 		began := time.Now()
 		k.inside("slow", "dd if=/dev/zero of="+file+" bs=64k count=48 oflag=direct 2>/dev/null")

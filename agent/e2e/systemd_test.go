@@ -16,14 +16,14 @@ import (
 func (k *kit) runDebian(name string, flags ...string) api.Container {
 	k.t.Helper()
 	c := k.run(name, debian, append([]string{"--ram", "256M", "--cpus", "1"}, flags...)...) // 0.1 CPUs slow the boot
-	k.isRunning(name)
+	k.waitForSystemd(name)
 	return c
 }
 
 // waitForSystemd waits until systemd has finished booting, and checks that no unit has failed.
-func (k *kit) isRunning(name string) {
+func (k *kit) waitForSystemd(name string) {
 	k.t.Helper()
-	k.until("systemd of "+name, 2*recovery, func() error {
+	k.waitFor("systemd of "+name, 2*recoveryTimeout, func() error {
 		r := k.try("exec", name, "--", "systemctl", "is-system-running", "--wait") // fails at once until D-Bus is up
 		switch strings.TrimSpace(r.stdout) {
 		case "running":
@@ -78,13 +78,13 @@ func TestSystemd(t *testing.T) {
 	k.inside("deb-a", "systemctl stop apart")
 	t.Run("boot log", func(t *testing.T) {
 		if log := k.vz("logs", "deb-a"); !strings.Contains(log, "systemd") {
-			t.Errorf("it says %q", log)
+			t.Errorf("the output is %q", log)
 		}
 	})
 	t.Run("identity survives a restart", func(t *testing.T) {
 		id := k.inside("deb-b", "cat /etc/machine-id")
 		k.vz("restart", "deb-b")
-		k.isRunning("deb-b")
+		k.waitForSystemd("deb-b")
 		if got := k.inside("deb-b", "cat /etc/machine-id"); got != id {
 			t.Errorf("its machine-id was %s and is %s", id, got)
 		}
@@ -92,45 +92,45 @@ func TestSystemd(t *testing.T) {
 }
 
 // The main use case: a real service under systemd migrates repeatedly while a client is connected.
-func TestRedisMovesUnderItsClient(t *testing.T) {
+func TestRedisMigratesWithClientConnected(t *testing.T) {
 	k := sharedLab(t)
 	c := k.runDebian("redis")
 	k.inside("redis", "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
-	k.seesItself("redis")
+	k.checkProcShowsLimits("redis")
 	client := k.count(address(c) + ":6379")
 	pid := k.inside("redis", "systemctl show -p MainPID redis-server")
 	k.inside("redis", "sysctl -qw net.ipv4.tcp_keepalive_time=77")              // a network setting that the container makes itself
 	k.inside("redis", "systemd-run -q sh -c 'exec sleep infinity </proc/stat'") // monitoring tools keep this file open
-	shell := k.talk("host1", "redis", true, "bash")                             // with job control, so the foreground job has its own process group
+	shell := k.startSession("host1", "redis", true, "bash")                     // with job control, so the foreground job has its own process group
 	shell.write(`sleep 1000 & perl -e '$| = 1; for (1 .. 1e9) { print "n $_\n"; select undef, undef, undef, 0.01 }'` + "\n")
-	k.countOn(shell)
-	booted := k.booted("redis")
+	k.waitForLines(shell)
+	booted := k.bootTime("redis")
 	for range 4 {
 		r := k.migrate("redis")
-		client.goesOn()
-		k.countOn(shell)
-		k.isRunning("redis")
-		k.seesItself("redis")
-		t.Logf("%s -> %s: blackout %.0f ms, total %.0f ms", r.From, r.To, r.DowntimeMS, r.TotalMS)
+		client.waitForProgress()
+		k.waitForLines(shell)
+		k.waitForSystemd("redis")
+		k.checkProcShowsLimits("redis")
+		t.Logf("%s -> %s: downtime %.0f ms, total %.0f ms", r.From, r.To, r.DowntimeMS, r.TotalMS)
 	}
-	k.interrupts(shell)
+	k.interruptAndResize(shell)
 	shell.write("kill %1; wait %1; exit $?\n")
-	shell.ends(128 + int(syscall.SIGTERM))
+	shell.waitForExit(128 + int(syscall.SIGTERM))
 	if got := k.inside("redis", "sysctl -n net.ipv4.tcp_keepalive_time"); got != "77" {
 		t.Errorf("the container's sysctl is now %s", got)
 	}
-	if now := k.booted("redis"); now < booted || now > booted+10 { // the downtime does not count as uptime
+	if now := k.bootTime("redis"); now < booted || now > booted+10 { // the downtime does not count as uptime
 		t.Errorf("a monitor sees a reboot: it was booted at %d, and then at %d", booted, now)
 	}
 	host := k.show("redis").Host
 	k.on(host, "kill -9 $(cat /run/vzcluster/figures.pid)")
-	k.until("the virtual /proc files are back", recovery, func() error {
+	k.waitFor("the virtual /proc files are back", recoveryTimeout, func() error {
 		if r := k.try("exec", "redis", "--", "cat", "/proc/meminfo"); r.code != 0 {
 			return errors.New(r.stderr)
 		}
 		return nil
 	})
-	k.seesItself("redis")
+	k.checkProcShowsLimits("redis")
 	seen := client.stop()
 	if got := k.inside("redis", "redis-cli get counter"); got != fmt.Sprint(seen.Last) {
 		t.Errorf("redis has counted to %s, its client to %d", got, seen.Last)
@@ -148,14 +148,14 @@ func TestRedisMovesUnderItsClient(t *testing.T) {
 		t.Errorf("it took %s to stop", took)
 	}
 	if got := k.show("redis"); got.State != cluster.Stopped {
-		t.Errorf("it is %s", got.State)
+		t.Errorf("the state is %s", got.State)
 	}
 	k.vz("start", "redis")
-	k.isRunning("redis")
+	k.waitForSystemd("redis")
 }
 
 // checkProcShowsLimits checks that /proc shows the container's own limits.
-func (k *kit) seesItself(name string) {
+func (k *kit) checkProcShowsLimits(name string) {
 	k.t.Helper()
 	if got := k.inside(name, "free -m | awk '/^Mem/ {print $2}'; nproc; top -b -n 1 | grep -c 'MiB Mem :    256.0'"); got != "256\n1\n1" {
 		k.t.Errorf("free, nproc and top say %q", got)
@@ -167,7 +167,7 @@ func (k *kit) seesItself(name string) {
 
 // bootTime returns a container's boot time in Unix seconds. It checks that /proc/uptime and /proc/stat agree, because
 // monitoring tools use both to detect reboots.
-func (k *kit) booted(name string) int64 {
+func (k *kit) bootTime(name string) int64 {
 	k.t.Helper()
 	var up, began, now int64
 	if _, err := fmt.Sscan(k.inside(name, "echo $(cut -d. -f1 /proc/uptime) $(awk '/^btime/ {print $2}' /proc/stat) $(date +%s)"), &up, &began, &now); err != nil {
@@ -182,10 +182,10 @@ func (k *kit) booted(name string) int64 {
 // TestNewerSystemdSurvivesMigration covers what newer programs rely on. Since version 254, systemd polls for memory
 // pressure; it must not spin on that after a migration. Since version 257, it identifies processes by numbers that a
 // migration changes, as the journal does for services. MariaDB uses AIO for its files.
-func TestNewerSystemdGoesOn(t *testing.T) {
+func TestNewerSystemdSurvivesMigration(t *testing.T) {
 	k := sharedLab(t)
-	c := k.run("newer", newer, "--ram", "512M", "--cpus", "0")
-	k.isRunning(c.Name)
+	c := k.run("newer", debian13, "--ram", "512M", "--cpus", "0")
+	k.waitForSystemd(c.Name)
 	k.inside(c.Name, "mariadb -e 'create database shop; create table shop.sold (n int) engine=innodb; insert into shop.sold values (0)'")
 	k.inside(c.Name, "systemd-run -q -u ticker sh -c 'while sleep 0.1; do echo tick; done'")
 	for i := range 3 {
@@ -193,7 +193,7 @@ func TestNewerSystemdGoesOn(t *testing.T) {
 			t.Errorf("after %d migrations the database has the value %s", i, got)
 		}
 		k.migrate(c.Name)
-		k.isRunning(c.Name)
+		k.waitForSystemd(c.Name)
 		k.inside(c.Name, "timeout 60 systemctl reload systemd-logind") // finishes only if systemd recognizes logind's process
 		k.inside(c.Name, "systemctl restart systemd-journald")
 		if got := k.inside(c.Name, "timeout 60 journalctl -f -n 0 -o cat -u ticker | head -n 1"); got != "tick" {

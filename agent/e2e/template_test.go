@@ -45,7 +45,7 @@ func busyboxTar(t *testing.T) []byte {
 }
 
 // unpackBusybox unpacks the busybox template into a directory, with a file that distinguishes it from other templates.
-func unpacked(t *testing.T, mark string) string {
+func unpackBusybox(t *testing.T, mark string) string {
 	t.Helper()
 	dir := t.TempDir()
 	tar := exec.Command("tar", "-x", "-C", dir)
@@ -59,7 +59,7 @@ func unpacked(t *testing.T, mark string) string {
 	return dir
 }
 
-func (k *kit) dropAfter(template string) {
+func (k *kit) removeTemplateAfter(template string) {
 	k.t.Cleanup(func() {
 		_ = k.command(context.Background(), "host1", "template", "rm", template).Run() // the lab is removed anyway
 	})
@@ -67,27 +67,27 @@ func (k *kit) dropAfter(template string) {
 
 func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 	k := sharedLab(t)
-	k.dropAfter("peer")
-	source := unpacked(t, "from a directory")
+	k.removeTemplateAfter("peer")
+	source := unpackBusybox(t, "from a directory")
 	if r := k.at("host2", nil, "template", "import", "peer", source); r.code != 0 {
 		t.Fatal(r)
 	}
-	has := func() []string { return ask[api.Template](k, "template", "show", "peer").Hosts }
+	has := func() []string { return vzJSON[api.Template](k, "template", "show", "peer").Hosts }
 	if got := has(); len(got) != 1 {
 		t.Fatalf("after the import it is on %v", got)
 	}
-	to := k.other(has()...)
+	to := k.otherHost(has()...)
 	k.run("fetched", "peer", "--host", to)
 	if got := k.inside("fetched", "cat /etc/mark"); got != "from a directory" {
-		t.Errorf("inside is %q", got)
+		t.Errorf("the container has %q", got)
 	}
-	k.until("the cluster knows of the copy", recovery, func() error {
+	k.waitFor("the cluster knows of the copy", recoveryTimeout, func() error {
 		if got := has(); !slices.Contains(got, to) {
 			return fmt.Errorf("it is on %v", got)
 		}
 		return nil
 	})
-	k.refused(1, []string{"peer"}, "template", "rm", "peer") // in use
+	k.mustFail(1, []string{"peer"}, "template", "rm", "peer") // in use
 
 	// A new import under the same name affects only new containers.
 	if err := os.WriteFile(filepath.Join(source, "etc/mark"), []byte("edited"), 0o644); err != nil {
@@ -106,10 +106,10 @@ func TestTemplateIsFetchedFromAPeer(t *testing.T) {
 
 // TestTemplateChangesDuringCreate replaces a template and collects unused copies in a tight loop. Each new container
 // must get one complete version.
-func TestTemplateChangesUnderACreate(t *testing.T) {
+func TestTemplateChangesDuringCreate(t *testing.T) {
 	k := sharedLab(t)
-	k.dropAfter("moving")
-	sources := []string{unpacked(t, "one"), unpacked(t, "other")}
+	k.removeTemplateAfter("moving")
+	sources := []string{unpackBusybox(t, "one"), unpackBusybox(t, "other")}
 	for i, source := range sources {
 		if err := os.WriteFile(filepath.Join(source, "bin/mark"), []byte([]string{"one", "other"}[i]), 0o644); err != nil {
 			t.Fatal(err)
@@ -132,8 +132,8 @@ func TestTemplateChangesUnderACreate(t *testing.T) {
 	}()
 	defer func() {
 		stop()
-		if said, ok := <-failed; ok {
-			t.Error(said)
+		if output, ok := <-failed; ok {
+			t.Error(output)
 		}
 		t.Logf("%d changes", changes)
 	}()
@@ -172,12 +172,12 @@ func TestImportOfEveryCompression(t *testing.T) {
 	for name, archive := range map[string][]byte{
 		"tar": plain, "gz": pack("gzip", "-c"), "xz": pack("xz", "-1", "-c"), "zst": zst.Bytes(),
 	} {
-		k.dropAfter("of-" + name)
+		k.removeTemplateAfter("of-" + name)
 		if r := k.at("host1", bytes.NewReader(archive), "template", "import", "of-"+name, "-"); r.code != 0 {
 			t.Errorf("%s: %v", name, r)
 			continue
 		}
-		digests[ask[api.Template](k, "template", "show", "of-"+name).Digest] = true
+		digests[vzJSON[api.Template](k, "template", "show", "of-"+name).Digest] = true
 	}
 	if len(digests) != 1 {
 		t.Errorf("the same archive has the digests %v", digests)
@@ -187,13 +187,13 @@ func TestImportOfEveryCompression(t *testing.T) {
 }
 
 // templateFiles lists the entries of a host's template directory, including incomplete ones.
-func (k *kit) storeOf(host string) []string {
+func (k *kit) templateFiles(host string) []string {
 	k.t.Helper()
-	found, err := filepath.Glob(k.under(host, "/var/lib/vzcluster/templates/*"))
+	found, err := filepath.Glob(k.hostPath(host, "/var/lib/vzcluster/templates/*"))
 	if err != nil {
 		k.t.Fatal(err)
 	}
-	more, err := filepath.Glob(k.under(host, "/var/lib/vzcluster/templates/.*"))
+	more, err := filepath.Glob(k.hostPath(host, "/var/lib/vzcluster/templates/.*"))
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -202,7 +202,7 @@ func (k *kit) storeOf(host string) []string {
 
 func TestBadArchivesAreRefused(t *testing.T) {
 	k := sharedLab(t)
-	k.template("busybox")
+	k.ensureTemplate("busybox")
 	bad := imagetest.Hostile()
 	var gz bytes.Buffer
 	w := gzip.NewWriter(&gz)
@@ -215,7 +215,7 @@ func TestBadArchivesAreRefused(t *testing.T) {
 	bad["truncated gzip"] = gz.Bytes()[:gz.Len()/2]
 	templates, store := k.vz("template", "ls", "-o", "json"), map[string][]string{}
 	for _, h := range k.lab.Hosts() {
-		store[h] = k.storeOf(h)
+		store[h] = k.templateFiles(h)
 	}
 	for what, archive := range bad {
 		t.Run(what, func(t *testing.T) {
@@ -229,11 +229,11 @@ func TestBadArchivesAreRefused(t *testing.T) {
 		t.Errorf("the templates were %s and are %s", templates, got)
 	}
 	for _, h := range k.lab.Hosts() {
-		if got := k.storeOf(h); !slices.Equal(got, store[h]) {
+		if got := k.templateFiles(h); !slices.Equal(got, store[h]) {
 			t.Errorf("%s had %v and has %v", h, store[h], got)
 		}
 		for _, evil := range []string{"/tmp/vzcluster-evil", "/etc/vzcluster-evil", "/tmp/outside", "/outside", "/var/lib/vzcluster/outside", "/var/lib/vzcluster/templates/outside"} {
-			if _, err := os.Lstat(k.under(h, evil)); err == nil {
+			if _, err := os.Lstat(k.hostPath(h, evil)); err == nil {
 				t.Errorf("an archive has written %s on %s", evil, h)
 			}
 		}
@@ -242,8 +242,8 @@ func TestBadArchivesAreRefused(t *testing.T) {
 
 func TestTemplateShowListsPreparations(t *testing.T) {
 	k := sharedLab(t)
-	k.template(debian)
-	tm := ask[api.Template](k, "template", "show", debian)
+	k.ensureTemplate(debian)
+	tm := vzJSON[api.Template](k, "template", "show", debian)
 	if len(tm.Prepared) < 2 || !tm.Systemd {
 		t.Errorf("it is shown as %+v", tm)
 	}

@@ -11,13 +11,13 @@ import (
 // TestUserManagerMigrates migrates a systemd user manager, which every login has, after an update of libraries that
 // sandboxed services use. On Debian 12 the container has also been under memory pressure, which reclaims the dentries
 // of the files that systemd watches.
-func TestUserManagerMoves(t *testing.T) {
+func TestUserManagerMigrates(t *testing.T) {
 	sharedLab(t) // queues the test with its subtests
-	for _, template := range []string{debian, newer} {
+	for _, template := range []string{debian, debian13} {
 		t.Run(template, func(t *testing.T) {
 			k := sharedLab(t)
 			c := k.run("user-manager", template, "--ram", "384M", "--cpus", "0")
-			k.isRunning(c.Name)
+			k.waitForSystemd(c.Name)
 			const updated = "/usr/lib/*/libc.so.6 /usr/lib/*/systemd/libsystemd-shared* /usr/lib/systemd/systemd-logind"
 			k.inside(c.Name, `set -e; useradd -m -u 1500 u; mkdir -p /run/systemd/system/user@.service.d
 				printf '[Service]\nEnvironment=XDG_RUNTIME_DIR=/run/user/%%i\n' >/run/systemd/system/user@.service.d/no-pam.conf
@@ -37,11 +37,11 @@ func TestUserManagerMoves(t *testing.T) {
 			if diff := cmp.Diff(before, owners()); diff != "" || len(before) < 3 {
 				t.Errorf("the user had %d cgroup files (-before +after):\n%s", len(before), diff)
 			}
-			k.isRunning(c.Name)
+			k.waitForSystemd(c.Name)
 			const run = "runuser -u u -- env XDG_RUNTIME_DIR=/run/user/1500 " +
 				"systemd-run -q --user -p Type=oneshot touch /tmp/works"
 			k.inside(c.Name, run+" && test -e /tmp/works")
-			k.until("systemd notices a change of the watched file", recovery, func() error {
+			k.waitFor("systemd notices a change of the watched file", recoveryTimeout, func() error {
 				if k.inside(c.Name, "echo >>/srv/a/b/watched; ls /srv") == "a" {
 					return errors.New("the path unit has not fired")
 				}

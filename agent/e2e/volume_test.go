@@ -13,26 +13,26 @@ import (
 )
 
 // TestVolumeMigrates migrates a container that writes to a volume. Every acknowledged write must be in the volume.
-func TestVolumeTravels(t *testing.T) {
+func TestVolumeMigrates(t *testing.T) {
 	k := sharedLab(t)
-	source := ask[api.Volume](k, "volume", "create", "travels").Source
+	source := vzJSON[api.Volume](k, "volume", "create", "travels").Source
 	c := k.run("writer", "busybox", "--volume", "travels:/srv")
 	k.inside("writer", `dd if=/dev/urandom of=/srv/big bs=1M count=24 2>/dev/null; chown 7:8 /srv/big; sha256sum /srv/big > /srv/sum
 setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null >/dev/null 2>&1 &`)
-	k.put(c, shared.traffic, "/bin/traffic")
+	k.copyProgram(c, shared.traffic, "/bin/traffic")
 	k.inside("writer", "setsid /bin/traffic serve :"+port+" /srv/counter </dev/null >/dev/null 2>&1 &")
-	k.listens(c, port)
+	k.waitForPort(c, port)
 	client := k.count(address(c) + ":" + port)
-	client.goesOn()
+	client.waitForProgress()
 
-	there := k.other(c.Host)
-	k.refused(1, []string{"moves with", "--pin"}, "create", "reader", "--template", "busybox", "--volume", "travels:/srv:ro")
+	there := k.otherHost(c.Host)
+	k.mustFail(1, []string{"moves with", "--pin"}, "create", "reader", "--template", "busybox", "--volume", "travels:/srv:ro")
 	first := k.migrate("writer", there)
-	client.goesOn()
+	client.waitForProgress()
 	back := k.migrate("writer", c.Host)
-	client.goesOn()
+	client.waitForProgress()
 	if t.Logf("%d bytes there, %d back", first.Bytes, back.Bytes); first.Bytes < 24<<20 || back.Bytes > first.Bytes/3 {
-		t.Errorf("going took %d bytes, coming back %d", first.Bytes, back.Bytes)
+		t.Errorf("the first migration sent %d bytes, the return %d", first.Bytes, back.Bytes)
 	}
 	last := client.stop().Last
 	if got := k.inside("writer", "tail -n 1 /srv/counter; awk '$1 != NR' /srv/counter | wc -l; sha256sum -c /srv/sum; stat -c %u:%g /srv/big"); got != fmt.Sprintf("%d\n0\n/srv/big: OK\n7:8", last) {
@@ -52,9 +52,9 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 	k.vz("migrate", "next", c.Host, "--offline")
 	k.vz("destroy", "-y", "--now", "next")
 	k.vz("volume", "rm", "travels")
-	k.until("the files are deleted", 2*recovery, func() error {
+	k.waitFor("the files are deleted", 2*recoveryTimeout, func() error {
 		for _, h := range k.lab.Hosts() {
-			if _, err := os.Stat(k.under(h, filepath.Join("/var/lib/vzcluster/containers/volumes", source))); !errors.Is(err, os.ErrNotExist) {
+			if _, err := os.Stat(k.hostPath(h, filepath.Join("/var/lib/vzcluster/containers/volumes", source))); !errors.Is(err, os.ErrNotExist) {
 				return fmt.Errorf("on %s: %v", h, err)
 			}
 		}

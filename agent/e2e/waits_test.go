@@ -21,7 +21,7 @@ func TestWaitsDoNotEndEarly(t *testing.T) {
 	}
 	k.startScript(name, "waits", "import sys; sys.argv[1:] = ['600']\n"+string(script))
 	const kinds = 14
-	k.until("all threads wait", recovery, func() error {
+	k.waitFor("all threads wait", recoveryTimeout, func() error {
 		count := `for p in $(pgrep -x python3); do cat /proc/$p/task/*/stat; done | grep -c ') S '`
 		if n := k.inside(name, count); n != fmt.Sprint(2*kinds+1) {
 			return fmt.Errorf("%s do", n)
@@ -46,10 +46,10 @@ func TestWaitsDoNotEndEarly(t *testing.T) {
 	}
 
 	// A descriptor in flight that CRIU cannot dump aborts a migration after CRIU has entered every process.
-	k.start(k.show(name), program(t, "holder"), "passed", "/run/passed")
-	k.until("the holder holds", recovery, func() error {
+	k.startProgram(k.show(name), testProgram(t, "holder"), "passed", "/run/passed")
+	k.waitFor("the holder holds", recoveryTimeout, func() error {
 		if got := k.inside(name, "cat /run/passed || true"); got != "ready" {
-			return fmt.Errorf("it says %q", got)
+			return fmt.Errorf("the output is %q", got)
 		}
 		return nil
 	})
@@ -61,7 +61,7 @@ func TestWaitsDoNotEndEarly(t *testing.T) {
 	}
 
 	k.inside(name, "pkill -USR1 -x python3")
-	k.until("a real signal ends the waits of the main threads", recovery, func() error {
+	k.waitFor("a real signal ends the waits of the main threads", recoveryTimeout, func() error {
 		if ended := k.inside(name, "cat /run/waits.log"); strings.Count(ended, " main ") != kinds {
 			return fmt.Errorf("these have ended:\n%s", ended)
 		}

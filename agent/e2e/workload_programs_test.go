@@ -10,7 +10,9 @@ import (
 )
 
 // check returns the check for a workload that one client uses continuously.
-func (c *counter) check() check { return check{goesOn: c.goesOn, end: func() { c.stop() }} }
+func (c *counter) check() check {
+	return check{progress: c.waitForProgress, finish: func() { c.stop() }}
+}
 
 // startObjects starts a workload that holds one kernel object of every kind.
 func startObjects(k *kit, c api.Container) check {
@@ -19,11 +21,11 @@ func startObjects(k *kit, c api.Container) check {
 		k.t.Helper()
 		out, code := k.on(lab.Outside, "timeout 30 busybox wget -q -O - http://"+address(c)+":9100/check")
 		if code != 0 || !strings.Contains(out, "OK zombie child") {
-			k.t.Fatalf("asked for its objects it says %q; its log: %s", out, k.inside(c.Name, "journalctl -u objects --no-pager | tail -20"))
+			k.t.Fatalf("the object check returned %q; log: %s", out, k.inside(c.Name, "journalctl -u objects --no-pager | tail -20"))
 		}
 		for line := range strings.Lines(out) {
 			if !strings.HasPrefix(line, "OK ") {
-				k.t.Errorf("after a move: %s", line)
+				k.t.Errorf("after a migration: %s", line)
 			}
 		}
 	}
@@ -37,9 +39,9 @@ func (k *kit) startObjectsServer(c api.Container) {
 	if k.inside(c.Name, "systemctl is-active objects || true") == "active" {
 		return
 	}
-	k.put(c, shared.objects, "/usr/local/bin/objects")
+	k.copyProgram(c, shared.objects, "/usr/local/bin/objects")
 	k.inside(c.Name, "mkdir /var/lib/objects && systemd-run --unit=objects -p WorkingDirectory=/var/lib/objects /usr/local/bin/objects serve :9100")
-	k.listens(c, "9100")
+	k.waitForPort(c, "9100")
 }
 
 func startGo(k *kit, c api.Container) check {
@@ -54,8 +56,8 @@ func startUDP(k *kit, c api.Container) check {
 
 func startRedis(k *kit, c api.Container) check {
 	k.inside(c.Name, "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
-	client := k.countAtRest(address(c)+":6379", 5*time.Millisecond)
-	return check{client.goesOn, func() {
+	client := k.countEvery(address(c)+":6379", 5*time.Millisecond)
+	return check{client.waitForProgress, func() {
 		seen := client.stop()
 		if got := k.inside(c.Name, "redis-cli get counter"); got != fmt.Sprint(seen.Last) {
 			k.t.Errorf("redis has counted to %s, its client to %d", got, seen.Last)
@@ -66,9 +68,9 @@ func startRedis(k *kit, c api.Container) check {
 func startPostgres(k *kit, c api.Container) check {
 	k.inside(c.Name, `cd /etc/postgresql/*/main && echo "listen_addresses = '*'" > conf.d/workload.conf &&
 		echo 'host all all 0.0.0.0/0 trust' >> pg_hba.conf && systemctl restart postgresql@15-main`)
-	k.listens(c, "5432")
+	k.waitForPort(c, "5432")
 	client := k.client(shared.load, "postgres", address(c)+":5432", "4")
-	return check{client.goesOn, func() {
+	return check{client.waitForProgress, func() {
 		k.t.Logf("PostgreSQL has committed %d transactions", client.stop().Last)
 		if log := k.inside(c.Name, "grep -hE 'PANIC|FATAL|ERROR|interrupted' /var/log/postgresql/*.log || true"); log != "" {
 			k.t.Errorf("PostgreSQL complains: %s", log)
@@ -78,7 +80,7 @@ func startPostgres(k *kit, c api.Container) check {
 
 func startNginx(k *kit, c api.Container) check {
 	k.inside(c.Name, "echo 'keepalive_requests 1000000000;' > /etc/nginx/conf.d/workload.conf && systemctl restart nginx")
-	k.listens(c, "80")
+	k.waitForPort(c, "80")
 	return k.client(shared.load, "get", "http://"+address(c)+"/").check()
 }
 
@@ -89,15 +91,15 @@ func startDownload(k *kit, c api.Container) check {
 }
 
 func startPython(k *kit, c api.Container) check {
-	k.put(c, "testdata/threads.py", "/usr/local/bin/threads.py")
+	k.copyProgram(c, "testdata/threads.py", "/usr/local/bin/threads.py")
 	k.inside(c.Name, "systemd-run --unit=threads python3 /usr/local/bin/threads.py 9200")
-	k.listens(c, "9200")
-	client := k.countAtRest(address(c)+":9200", 5*time.Millisecond)
+	k.waitForPort(c, "9200")
+	client := k.countEvery(address(c)+":9200", 5*time.Millisecond)
 	ticks := func() string { return k.inside(c.Name, "cat /run/threads.ticks") }
 	return check{func() {
-		client.goesOn()
+		client.waitForProgress()
 		before := ticks()
-		k.until("its interval timer ticks", recovery, func() error {
+		k.waitFor("its interval timer ticks", recoveryTimeout, func() error {
 			if now := ticks(); now == before {
 				return fmt.Errorf("at %s", now)
 			}

@@ -23,12 +23,12 @@ type workload struct {
 
 // check verifies that a workload continues undisturbed.
 type check struct {
-	goesOn func() // called after each migration
-	end    func() // called after the last migration; work in progress must complete
+	progress func() // called after each migration
+	finish   func() // called after the last migration; work in progress must complete
 }
 
 // allWorkloads run in one container and migrate together.
-var all = []workload{
+var allWorkloads = []workload{
 	{"objects", startObjects},
 	{"redis", startRedis},
 	{"postgres", startPostgres},
@@ -48,33 +48,33 @@ func TestWorkloads(t *testing.T) {
 	k := sharedLab(t)
 	k.buildWorkloads()
 	c := k.run("workloads", workloads, "--ram", "1G", "--cpus", "2")
-	k.isRunning(c.Name)
+	k.waitForSystemd(c.Name)
 	var running []check
-	for _, w := range all {
+	for _, w := range allWorkloads {
 		if only := os.Getenv("VZCLUSTER_E2E_WORKLOADS"); only == "" || slices.Contains(strings.Split(only, ","), w.name) {
 			running = append(running, w.start(k, c))
 		}
 	}
-	move := func(args ...string) {
+	migrate := func(args ...string) {
 		r := k.migrate(c.Name, args...)
-		t.Logf("%s -> %s: blackout %.0f ms, total %.0f ms, %d MiB", r.From, r.To, r.DowntimeMS, r.TotalMS, r.Bytes>>20)
+		t.Logf("%s -> %s: downtime %.0f ms, total %.0f ms, %d MiB", r.From, r.To, r.DowntimeMS, r.TotalMS, r.Bytes>>20)
 		for _, w := range running {
-			w.goesOn()
+			w.progress()
 		}
 	}
-	there := k.other(c.Host)
+	there := k.otherHost(c.Host)
 	for range setting(t, "VZCLUSTER_E2E_ROUNDS", 1) {
-		move(there)
-		move(c.Host)
+		migrate(there)
+		migrate(c.Host)
 	}
 	before := k.show(c.Name).LastMove
-	silent := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
-	<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(silent+before.DowntimeMS/2)*time.Millisecond)))
-	move(there)
+	untilFreeze := before.TotalMS - before.DowntimeMS // roughly: the freeze is near the end of a migration
+	<-time.After(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute - time.Duration(untilFreeze+before.DowntimeMS/2)*time.Millisecond)))
+	migrate(there)
 	for _, w := range running {
-		w.end()
+		w.finish()
 	}
-	k.isRunning(c.Name)
+	k.waitForSystemd(c.Name)
 }
 
 // setting is a number of the environment.
@@ -95,7 +95,7 @@ func setting(t *testing.T, name string, otherwise int) int {
 // cached.
 func (k *kit) buildWorkloads() {
 	k.t.Helper()
-	k.template(workloads)
+	k.ensureTemplate(workloads)
 }
 
 // TestManyConnections migrates a server with many established connections, all of which must continue.
@@ -108,14 +108,14 @@ func TestManyConnections(t *testing.T) {
 	client := k.client(shared.traffic, "count", address(c)+":"+port, "0s", fmt.Sprint(n))
 	for range 2 {
 		r := k.migrate(c.Name)
-		t.Logf("blackout with %d connections: %.0f ms", n, r.DowntimeMS)
-		from := client.now().Last
-		k.until("every connection makes progress", recovery, func() error {
+		t.Logf("downtime with %d connections: %.0f ms", n, r.DowntimeMS)
+		from := client.latest().Last
+		k.waitFor("every connection makes progress", recoveryTimeout, func() error {
 			if client.broken() {
-				t.Fatalf("the client has ended: %s", client.errs.String())
+				t.Fatalf("the client exited: %s", client.errs.String())
 			}
-			if now := client.now().Last; now < from+2*int64(n) {
-				return fmt.Errorf("%d answers since the move", now-from)
+			if now := client.latest().Last; now < from+2*int64(n) {
+				return fmt.Errorf("%d answers since the migration", now-from)
 			}
 			return nil
 		})

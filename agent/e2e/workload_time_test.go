@@ -36,14 +36,14 @@ func startTimers(k *kit, c api.Container) check {
 		once++
 		k.inside(c.Name, fmt.Sprintf(`systemd-run --on-active=3s --timer-property=AccuracySec=1ms sh -c 'echo %d >> /var/log/fired-once'`, once))
 	}, func() {
-		k.firesOnce(c, "cron", time.Minute, began)
-		k.firesOnce(c, "60", time.Minute, began)
-		k.firesOnce(c, "20", 20*time.Second, began)
+		k.checkFiresOnce(c, "cron", time.Minute, began)
+		k.checkFiresOnce(c, "60", time.Minute, began)
+		k.checkFiresOnce(c, "20", 20*time.Second, began)
 		var want []string
 		for n := range once {
 			want = append(want, fmt.Sprint(n+1))
 		}
-		k.until("timers that fire once", recovery, func() error {
+		k.waitFor("timers that fire once", recoveryTimeout, func() error {
 			if got := strings.Fields(k.inside(c.Name, "cat /var/log/fired-once")); fmt.Sprint(got) != fmt.Sprint(want) {
 				return fmt.Errorf("%v have fired, not %v", got, want)
 			}
@@ -53,9 +53,9 @@ func startTimers(k *kit, c api.Container) check {
 }
 
 // checkFiresOnce checks that a timer has fired once in every period since the test started.
-func (k *kit) firesOnce(c api.Container, name string, period time.Duration, began time.Time) {
+func (k *kit) checkFiresOnce(c api.Container, name string, period time.Duration, began time.Time) {
 	k.t.Helper()
-	k.until("timer "+name, recovery, func() error {
+	k.waitFor("timer "+name, recoveryTimeout, func() error {
 		seconds := int64(period.Seconds())
 		first := began.Unix()/seconds + 1
 		want := k.now(c)/seconds - first + 1 // periods that have started since then
@@ -96,18 +96,18 @@ func startSSH(k *kit, c api.Container) check {
 		k.t.Fatalf("%v: %s", err, out)
 	}
 	k.inside(c.Name, "mkdir -p -m 700 /root/.ssh")
-	k.put(c, key+".pub", "/root/.ssh/authorized_keys")
-	in, out := k.outside("ssh", "-i", key, "-tt", "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
+	k.copyProgram(c, key+".pub", "/root/.ssh/authorized_keys")
+	in, out := k.startOutside("ssh", "-i", key, "-tt", "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR",
 		"root@"+address(c), "stty -echo; echo 0; n=0; while read -r line; do n=$((n+1)); echo $n; done")
 	n := 0
 	answers := func() {
 		k.t.Helper()
-		if line := k.line(out); line != fmt.Sprint(n) {
+		if line := k.readLine(out); line != fmt.Sprint(n) {
 			k.t.Fatalf("the ssh session says %q, not %d", line, n)
 		}
 	}
 	answers()
-	goesOn := func() {
+	progress := func() {
 		k.t.Helper()
 		for range 5 {
 			n++
@@ -117,11 +117,11 @@ func startSSH(k *kit, c api.Container) check {
 			answers()
 		}
 	}
-	return check{goesOn, goesOn}
+	return check{progress, progress}
 }
 
 // startOutside starts a line-oriented program on the outside machine. It is killed after the test.
-func (k *kit) outside(command ...string) (in *os.File, lines <-chan string) {
+func (k *kit) startOutside(command ...string) (in *os.File, lines <-chan string) {
 	k.t.Helper()
 	stdin, in, err := os.Pipe()
 	if err != nil {
@@ -132,17 +132,17 @@ func (k *kit) outside(command ...string) (in *os.File, lines <-chan string) {
 		k.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	said, ended := make(chan string), make(chan struct{})
+	output, ended := make(chan string), make(chan struct{})
 	go func() {
 		defer close(ended)
 		_, _ = k.lab.Exec(ctx, lab.Outside, command, stdin, stdout, stdout)
 		stdout.Close()
 	}()
 	go func() {
-		defer close(said)
+		defer close(output)
 		for s := bufio.NewScanner(out); s.Scan(); {
 			select {
-			case said <- strings.TrimSpace(s.Text()):
+			case output <- strings.TrimSpace(s.Text()):
 			case <-ctx.Done():
 				return
 			}
@@ -155,11 +155,11 @@ func (k *kit) outside(command ...string) (in *os.File, lines <-chan string) {
 			f.Close()
 		}
 	})
-	return in, said
+	return in, output
 }
 
 // readLine waits for a program's next line.
-func (k *kit) line(lines <-chan string) string {
+func (k *kit) readLine(lines <-chan string) string {
 	k.t.Helper()
 	select {
 	case l, more := <-lines:
@@ -167,7 +167,7 @@ func (k *kit) line(lines <-chan string) string {
 			k.t.Fatal("the program has ended")
 		}
 		return l
-	case <-time.After(recovery):
+	case <-time.After(recoveryTimeout):
 		k.t.Fatal("the program printed nothing")
 	}
 	return ""

@@ -17,7 +17,7 @@ import (
 )
 
 // documentedUnit returns the text of a systemd unit from the documentation.
-func documented(t *testing.T, unit string) string {
+func documentedUnit(t *testing.T, unit string) string {
 	t.Helper()
 	doc, err := os.ReadFile("../../../docs/configuration.md")
 	if err != nil {
@@ -35,28 +35,28 @@ func documented(t *testing.T, unit string) string {
 // their memory if it could be saved, and otherwise from disk.
 func TestContainersSurviveTheirHosts(t *testing.T) {
 	longOnly(t)
-	h := sharedLab(t).household()
+	h := sharedLab(t).newBootFixture()
 	defer func() { // the other tests need clocks that differ
 		k := sharedLab(t)
 		if err := k.lab.Machines()[1].Reboot(t.Context(), k.lab); err != nil {
 			t.Fatal(err)
 		}
-		k.together()
+		k.waitForCluster()
 	}()
 	t.Run("reboot", func(t *testing.T) {
 		k := sharedLab(t)
-		last := k.count(address(h.rich) + ":9000").end()
+		last := k.count(address(h.rich) + ":9000").finish()
 		k.reboot()
-		k.are(map[string]cluster.ContainerState{
+		k.waitForStates(map[string]cluster.ContainerState{
 			"rich": cluster.Running, "plain": cluster.Running, "asleep": cluster.Suspended, "stopped": cluster.Stopped,
 		}, 0)
-		if now := k.count(address(h.rich) + ":9000").end(); now <= last {
+		if now := k.count(address(h.rich) + ":9000").finish(); now <= last {
 			t.Errorf("the program had counted to %d and is at %d", last, now)
 		}
 		if got := k.inside("plain", "cat /dev/shm/memory"); got != "kept" {
 			t.Errorf("what ran on the other host has %q in its memory", got)
 		}
-		h.isWell(k)
+		h.checkAll(k)
 	})
 	t.Run("power cut", func(t *testing.T) {
 		k := sharedLab(t)
@@ -71,30 +71,30 @@ func TestContainersSurviveTheirHosts(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		k.are(map[string]cluster.ContainerState{"rich": cluster.Running, "plain": cluster.Running}, 1)
-		k.are(map[string]cluster.ContainerState{"stopped": cluster.Running, "asleep": cluster.Suspended}, 0)
-		h.isWell(k)
+		k.waitForStates(map[string]cluster.ContainerState{"rich": cluster.Running, "plain": cluster.Running}, 1)
+		k.waitForStates(map[string]cluster.ContainerState{"stopped": cluster.Running, "asleep": cluster.Suspended}, 0)
+		h.checkAll(k)
 	})
 }
 
 // bootFixture is a set of containers that use everything a host must set up again when it boots. "rich" and the
 // suspended "asleep" are on one host, "plain" and "stopped" on the other.
-type household struct {
+type bootFixture struct {
 	rich, plain api.Container
 	limits      string
 }
 
-func (k *kit) household() *household {
+func (k *kit) newBootFixture() *bootFixture {
 	k.t.Helper()
-	k.together()
+	k.waitForCluster()
 	k.vz("volume", "create", "data")
-	k.afterwards("volume", "rm", "data")
+	k.vzAfterTest("volume", "rm", "data")
 	k.vz("network", "create", "inner", "--overlay", "--pool", "10.79.0.0/24")
-	k.afterwards("network", "rm", "inner")
-	h := &household{plain: k.run("plain", "busybox", "--host", "host1", "--network", "inner")}
+	k.vzAfterTest("network", "rm", "inner")
+	h := &bootFixture{plain: k.run("plain", "busybox", "--host", "host1", "--network", "inner")}
 	k.run("rich", "busybox", "--host", "host2", "--ram", "96M", "--pids", "99", "--volume", "data:/srv")
 	k.vz("set", "rich", "--nic-add", "eth1,network=inner", "--publish", "8080:9000", "--firewall", "allow tcp/9000", "--firewall", "deny else")
-	k.put("rich", shared.traffic, "serve :9000 /var/log/counter")
+	k.installProgram("rich", shared.traffic, "serve :9000 /var/log/counter")
 	k.run("asleep", "busybox", "--host", "host2")
 	k.inside("rich", "echo kept | tee /srv/file > /root/file")
 	for _, name := range []string{"plain", "asleep"} {
@@ -106,16 +106,16 @@ func (k *kit) household() *household {
 		k.on(m.Name, "sync") // unsynced data may be lost with the power
 	}
 	k.vz("suspend", "asleep") // a suspend syncs by itself
-	h.rich = ask[api.Container](k, "show", "rich")
+	h.rich = vzJSON[api.Container](k, "show", "rich")
 	h.limits = k.limits(h.rich.Host, h.rich.ID)
-	h.isWhole(k)
+	h.checkRich(k)
 	return h
 }
 
 // checkAll checks all containers, including the suspended one.
-func (h *household) isWell(k *kit) {
+func (h *bootFixture) checkAll(k *kit) {
 	k.t.Helper()
-	h.isWhole(k)
+	h.checkRich(k)
 	k.vz("start", "asleep")
 	for _, script := range []string{"cat /dev/shm/memory", "cat /root/file"} {
 		if got := k.inside("asleep", script); got != "kept" {
@@ -128,9 +128,9 @@ func (h *household) isWell(k *kit) {
 	}
 }
 
-func (h *household) isWhole(k *kit) {
+func (h *bootFixture) checkRich(k *kit) {
 	k.t.Helper()
-	if now := ask[api.Container](k, "show", "rich"); !slices.Equal(now.Addresses, h.rich.Addresses) || now.Host != h.rich.Host {
+	if now := vzJSON[api.Container](k, "show", "rich"); !slices.Equal(now.Addresses, h.rich.Addresses) || now.Host != h.rich.Host {
 		k.t.Errorf("it was %v on %s and is %v on %s", h.rich.Addresses, h.rich.Host, now.Addresses, now.Host)
 	}
 	if got := k.inside("rich", "cat /srv/file /root/file"); got != "kept\nkept" {
@@ -140,7 +140,7 @@ func (h *household) isWhole(k *kit) {
 		k.t.Errorf("its limits were\n%s\nand are\n%s", h.limits, now)
 	}
 	for _, m := range k.lab.Machines() {
-		k.count(m.Address + ":8080").end()
+		k.count(m.Address + ":8080").finish()
 	}
 	// Nothing listens on this port, so a packet that passes the firewall is rejected at once.
 	ctx, cancel := context.WithTimeout(k.t.Context(), 5*time.Second)
@@ -148,7 +148,7 @@ func (h *household) isWhole(k *kit) {
 	if _, err := k.lab.Dial(ctx, address(h.rich)+":9"); !os.IsTimeout(err) {
 		k.t.Errorf("its firewall lets everything through: %v", err)
 	}
-	k.until("it reaches the other host's container over the overlay", func() error {
+	k.waitFor("it reaches the other host's container over the overlay", func() error {
 		_, err := k.try(nil, "exec", "rich", "--", "ping", "-c", "1", "-W", "10", address(h.plain))
 		return err
 	})
@@ -157,11 +157,11 @@ func (h *household) isWhole(k *kit) {
 // reboot reboots all hosts in an orderly way.
 func (k *kit) reboot() {
 	k.t.Helper()
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(k.t.Context(), 2*timeout)
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, m := range k.lab.Machines() {
-		k.on(m.Name, "cat > /etc/systemd/system/vzcluster-shutdown.service <<'END'\n"+documented(k.t, "vzcluster-shutdown.service")+"END\n"+
+		k.on(m.Name, "cat > /etc/systemd/system/vzcluster-shutdown.service <<'END'\n"+documentedUnit(k.t, "vzcluster-shutdown.service")+"END\n"+
 			"systemctl daemon-reload && systemctl start vzcluster-shutdown")
 	}
 	for _, m := range k.lab.Machines() {
@@ -173,10 +173,10 @@ func (k *kit) reboot() {
 }
 
 // waitForStates waits until the containers have these states and this restart count.
-func (k *kit) are(want map[string]cluster.ContainerState, restarted int) {
+func (k *kit) waitForStates(want map[string]cluster.ContainerState, restarted int) {
 	k.t.Helper()
 	for name, state := range want {
-		k.until(name+" is "+string(state), func() error {
+		k.waitFor(name+" is "+string(state), func() error {
 			out, err := k.try(nil, "show", name, "-o", "json")
 			if err != nil {
 				return err // the cluster may have no leader yet
@@ -186,7 +186,7 @@ func (k *kit) are(want map[string]cluster.ContainerState, restarted int) {
 				return err
 			}
 			if c.State != state || c.Restarted != restarted {
-				return fmt.Errorf("it is %s and was restarted %d times: %s", c.State, c.Restarted, c.Detail)
+				return fmt.Errorf("the state is %s and was restarted %d times: %s", c.State, c.Restarted, c.Detail)
 			}
 			return nil
 		})

@@ -13,7 +13,7 @@ import (
 
 // requestInterval is the time between two increments. Without it, an emulated host has little CPU time for anything
 // else.
-const clientRest = 50 * time.Millisecond
+const requestInterval = 50 * time.Millisecond
 
 // counter increments a value over one TCP connection from outside the machines, until it is stopped.
 type counter struct {
@@ -28,19 +28,19 @@ type counter struct {
 func (k *kit) count(addr string) *counter {
 	k.t.Helper()
 	c := &counter{k: k, ended: make(chan error, 1)}
-	k.until("a connection to "+addr, func() (err error) {
+	k.waitFor("a connection to "+addr, func() (err error) {
 		c.conn, err = k.lab.Dial(k.t.Context(), addr)
 		return err
 	})
 	k.t.Cleanup(func() { c.conn.Close() })
 	go func() { c.ended <- c.increment() }()
-	c.goesOn()
+	c.waitForProgress()
 	return c
 }
 
 func (c *counter) increment() error {
 	for r := bufio.NewReader(c.conn); !c.stop.Load(); {
-		if err := c.conn.SetDeadline(time.Now().Add(patience)); err != nil {
+		if err := c.conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 			return err
 		}
 		if _, err := io.WriteString(c.conn, "INCR counter\r\n"); err != nil {
@@ -55,16 +55,16 @@ func (c *counter) increment() error {
 			return fmt.Errorf("%q came after %d", line, c.last.Load())
 		}
 		c.last.Store(v)
-		time.Sleep(clientRest)
+		time.Sleep(requestInterval)
 	}
 	return nil
 }
 
 // waitForProgress waits until the client has counted further.
-func (c *counter) goesOn() {
+func (c *counter) waitForProgress() {
 	c.k.t.Helper()
 	from := c.last.Load()
-	c.k.until("the client makes progress", func() error {
+	c.k.waitFor("the client makes progress", func() error {
 		select {
 		case err := <-c.ended:
 			c.k.t.Fatalf("the connection has ended after %d: %v", c.last.Load(), err)
@@ -78,7 +78,7 @@ func (c *counter) goesOn() {
 }
 
 // finish stops the client and returns the last value. Every earlier value was seen once.
-func (c *counter) end() int64 {
+func (c *counter) finish() int64 {
 	c.k.t.Helper()
 	c.stop.Store(true)
 	if err := <-c.ended; err != nil {

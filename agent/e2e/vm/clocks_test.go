@@ -38,25 +38,25 @@ func TestClocksDoNotJump(t *testing.T) {
 	k := sharedLab(t)
 	const wait = 120 // longer than the migrations below, or the timers prove nothing
 	c := k.run("clocks", "busybox")
-	k.put("clocks", shared.clocks, ":9000 "+strconv.Itoa(wait))
+	k.installProgram("clocks", shared.clocks, ":9000 "+strconv.Itoa(wait))
 	var before clocks
-	k.until("it answers", func() (err error) {
+	k.waitFor("it answers", func() (err error) {
 		before, err = k.clocks(c)
 		return err
 	})
 	for range 2 {
-		blackout := k.migrate("clocks").DowntimeMS / 1000
+		downtime := k.migrate("clocks").DowntimeMS / 1000
 		now, err := k.clocks(c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, clock := range []string{"monotonic", "boottime"} {
 			if now.Back[clock] > 0 {
-				t.Errorf("after the move %s has gone back by %.3f s", clock, now.Back[clock])
+				t.Errorf("after the migration %s has gone back by %.3f s", clock, now.Back[clock])
 			}
 			// The downtime may count, but the other kernel's uptime must not. The margin is for the emulator.
-			if step := now.Forward[clock]; step > blackout+15 {
-				t.Errorf("after a blackout of %.1f s %s has made a step of %.1f s", blackout, clock, step)
+			if step := now.Forward[clock]; step > downtime+15 {
+				t.Errorf("after a downtime of %.1f s %s has made a step of %.1f s", downtime, clock, step)
 			}
 		}
 		if d := now.BootDiff - before.BootDiff; d < -1 || d > 1 {
@@ -64,7 +64,7 @@ func TestClocksDoNotJump(t *testing.T) {
 		}
 	}
 	var after clocks
-	k.until("the timers have fired", func() (err error) {
+	k.waitFor("the timers have fired", func() (err error) {
 		if after, err = k.clocks(c); err == nil && (len(after.Fired) < 3 || after.Now-after.Start < wait+10) {
 			err = fmt.Errorf("after %.0f s: %v", after.Now-after.Start, after.Fired)
 		}
@@ -84,7 +84,7 @@ func TestSystemdTimersFireOnce(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	k.run("timers", debian, "--ram", "256M")
-	k.isRunning("timers")
+	k.waitForSystemd("timers")
 	uptime := func() float64 {
 		s, _, _ := strings.Cut(k.inside("timers", "cat /proc/uptime"), " ")
 		up, err := strconv.ParseFloat(s, 64)
@@ -105,7 +105,7 @@ func TestSystemdTimersFireOnce(t *testing.T) {
 			t.Errorf("its uptime was %.1f s and is %.1f s", was, now)
 		}
 	}
-	k.until("the timers fire", func() error {
+	k.waitFor("the timers fire", func() error {
 		if got := k.inside("timers", "cat /root/fired 2>/dev/null || true"); len(strings.Fields(got)) < 2 || uptime()-begun < 100 {
 			return fmt.Errorf("after %.0f s: %q", uptime()-begun, got)
 		}

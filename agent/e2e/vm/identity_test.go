@@ -14,7 +14,7 @@ import (
 func TestSQLiteMigrates(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("volume", "create", "sqlite", "--size", "64M")
-	k.afterwards("volume", "rm", "sqlite")
+	k.vzAfterTest("volume", "rm", "sqlite")
 	k.run("db", "busybox", "--host", "host1", "--volume", "sqlite:/data")
 	db := identitytest.Start(t, func(stdin io.Reader, script string) string {
 		t.Helper()
@@ -37,7 +37,7 @@ func TestSQLiteMigrates(t *testing.T) {
 	if !shared.long {
 		return
 	}
-	k.migrateBy(cluster.ModePostCopy, "db")
+	k.migrateWithMode(cluster.ModePostCopy, "db")
 	db.Check("a post-copy migration")
 	k.vz("snapshot", "create", "db", "s", "--memory")
 	k.migrate("db")
@@ -48,7 +48,7 @@ func TestSQLiteMigrates(t *testing.T) {
 	if err := k.lab.Machines()[1].Reboot(t.Context(), k.lab); err != nil {
 		t.Fatal(err)
 	}
-	k.together()
+	k.waitForCluster()
 	k.vz("resume", "db")
 	db.Check("a reboot of the host")
 }

@@ -40,7 +40,7 @@ func sharedLab(t *testing.T) *kit {
 		t.Fatalf("the lab: %v", shared.err)
 	}
 	k := &kit{t, shared.lab}
-	t.Cleanup(k.explain)
+	t.Cleanup(k.logAgentsOnFailure)
 	return k
 }
 
@@ -53,7 +53,7 @@ func longOnly(t *testing.T) {
 }
 
 // logAgentsOnFailure prints the end of each agent's log if the test has failed.
-func (k *kit) explain() {
+func (k *kit) logAgentsOnFailure() {
 	if !k.t.Failed() {
 		return
 	}
@@ -74,7 +74,7 @@ func (k *kit) command(ctx context.Context, host int, args ...string) *exec.Cmd {
 
 // try runs a vzcluster command against host1's agent.
 func (k *kit) try(stdin io.Reader, args ...string) (stdout string, err error) {
-	ctx, cancel := context.WithTimeout(k.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(k.t.Context(), timeout)
 	defer cancel()
 	cmd := k.command(ctx, 1, args...)
 	var out, errs bytes.Buffer
@@ -96,9 +96,9 @@ func (k *kit) vz(args ...string) string {
 }
 
 // vzAfterTest runs a command when the test has finished.
-func (k *kit) afterwards(args ...string) {
+func (k *kit) vzAfterTest(args ...string) {
 	k.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if out, err := k.command(ctx, 1, args...).CombinedOutput(); err != nil {
 			k.t.Errorf("vzcluster %s: %v: %s", strings.Join(args, " "), err, out)
@@ -106,7 +106,7 @@ func (k *kit) afterwards(args ...string) {
 	})
 }
 
-func ask[T any](k *kit, args ...string) (v T) {
+func vzJSON[T any](k *kit, args ...string) (v T) {
 	k.t.Helper()
 	out := k.vz(append(args, "-o", "json")...)
 	if err := json.Unmarshal([]byte(out), &v); err != nil {
@@ -125,9 +125,9 @@ func (k *kit) run(name, template string, flags ...string) api.Container {
 		}
 		k.vz(args...)
 	}
-	k.afterwards("destroy", "-y", "-f", "--now", name)
+	k.vzAfterTest("destroy", "-y", "-f", "--now", name)
 	args := []string{"run", name, "--template", template, "--ram", "128M", "--cpus", "0", "--timeout", "4m"}
-	return ask[api.Container](k, append(args, flags...)...)
+	return vzJSON[api.Container](k, append(args, flags...)...)
 }
 
 // debian is the template with systemd and real services.
@@ -141,7 +141,7 @@ func (k *kit) inside(name, script string) string {
 // on runs a script on a host.
 func (k *kit) on(host, script string) string {
 	k.t.Helper()
-	ctx, cancel := context.WithTimeout(k.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(k.t.Context(), timeout)
 	defer cancel()
 	for _, m := range k.lab.Machines() {
 		if m.Name == host {
@@ -157,9 +157,9 @@ func (k *kit) on(host, script string) string {
 }
 
 // waitForCluster waits until all hosts are alive and there is a leader.
-func (k *kit) together() {
+func (k *kit) waitForCluster() {
 	k.t.Helper()
-	k.until("all hosts are there", func() error {
+	k.waitFor("all hosts are there", func() error {
 		out, err := k.try(nil, "status", "-o", "json")
 		if err != nil {
 			return err
@@ -178,9 +178,9 @@ func (k *kit) together() {
 }
 
 // waitFor polls until met returns nil.
-func (k *kit) until(what string, met func() error) {
+func (k *kit) waitFor(what string, met func() error) {
 	k.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(timeout)
 	for {
 		err := met()
 		if err == nil {
@@ -188,7 +188,7 @@ func (k *kit) until(what string, met func() error) {
 		}
 		select {
 		case <-deadline:
-			k.t.Fatalf("%s: not within %s: %v", what, patience, err)
+			k.t.Fatalf("%s: not within %s: %v", what, timeout, err)
 		case <-k.t.Context().Done():
 			k.t.Fatalf("%s: %v", what, err)
 		case <-time.After(200 * time.Millisecond):
@@ -199,41 +199,41 @@ func (k *kit) until(what string, met func() error) {
 // migrate migrates a container live and checks what every migration must preserve.
 func (k *kit) migrate(name string) cluster.MoveResult {
 	k.t.Helper()
-	return k.migrateBy(cluster.ModeLive, name)
+	return k.migrateWithMode(cluster.ModeLive, name)
 }
 
 // migrateWithMode is like migrate, for any mode that preserves the memory.
-func (k *kit) migrateBy(mode, name string) cluster.MoveResult {
+func (k *kit) migrateWithMode(mode, name string) cluster.MoveResult {
 	k.t.Helper()
-	before := ask[api.Container](k, "show", name)
-	r := k.moved(name, mode)
-	after := ask[api.Container](k, "show", name)
+	before := vzJSON[api.Container](k, "show", name)
+	r := k.migrateWithRetry(name, mode)
+	after := vzJSON[api.Container](k, "show", name)
 	if after.Host != r.To || after.Host == before.Host || after.State != cluster.Running || after.Restarted != 0 || r.Restarted || r.Mode != mode {
 		k.t.Fatalf("%s was on %s, is %s on %s and was restarted %d times; reported was %+v",
 			name, before.Host, after.State, after.Host, after.Restarted, r)
 	}
-	k.until("the source has cleaned up", func() error { // the checkpoint is deleted after the operation has finished
-		if left := k.left(before.Host, before.ID); left != "" {
+	k.waitFor("the source has cleaned up", func() error { // the checkpoint is deleted after the operation has finished
+		if left := k.leftovers(before.Host, before.ID); left != "" {
 			return fmt.Errorf("%s still has %s", before.Host, left)
 		}
 		return nil
 	})
-	k.t.Logf("%s: %s -> %s %s, blackout %.0f ms, total %.0f ms", name, r.From, r.To, mode, r.DowntimeMS, r.TotalMS)
+	k.t.Logf("%s: %s -> %s %s, downtime %.0f ms, total %.0f ms", name, r.From, r.To, mode, r.DowntimeMS, r.TotalMS)
 	return r
 }
 
 // leftovers lists what a host still has of a container that has left.
-func (k *kit) left(host string, id int) string {
+func (k *kit) leftovers(host string, id int) string {
 	k.t.Helper()
 	return k.on(host, fmt.Sprintf("ls -d /sys/fs/cgroup/vz/%d /var/lib/vzcluster/containers/%[1]d /var/lib/vzcluster/migrations/* 2>/dev/null || true", id))
 }
 
 // migrateWithRetry retries a migration that could not start: on a busy machine an emulated host may answer so slowly
 // that others consider it down. A migration that has started must not fail.
-func (k *kit) moved(name, mode string) (r cluster.MoveResult) {
+func (k *kit) migrateWithRetry(name, mode string) (r cluster.MoveResult) {
 	k.t.Helper()
 	const failed = 1 // exit code
-	k.until("the move of "+name, func() error {
+	k.waitFor("the migration of "+name, func() error {
 		out, err := k.try(nil, "migrate", name, "--mode", mode, "-o", "json")
 		if err == nil {
 			return json.Unmarshal([]byte(out), &r)
@@ -248,7 +248,7 @@ func (k *kit) moved(name, mode string) (r cluster.MoveResult) {
 }
 
 // installProgram copies a program into a container and starts it, now and at every start of the container.
-func (k *kit) put(name, program, args string) {
+func (k *kit) installProgram(name, program, args string) {
 	k.t.Helper()
 	f, err := os.Open(program)
 	if err != nil {

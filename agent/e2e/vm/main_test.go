@@ -20,10 +20,10 @@ import (
 const long = "VZCLUSTER_TEST_VM"
 
 // timeout limits any action of an emulated machine. On a busy host a boot takes minutes.
-const patience = 10 * time.Minute
+const timeout = 10 * time.Minute
 
 // suite is the state that all tests share. TestMain fills it before the first test.
-type world struct {
+type suite struct {
 	dir                                 string
 	vzcluster, traffic, clocks, ballast string // programs
 	memory, storage, network            string // test binaries of migrate/memory, runtime/storage and runtime/network
@@ -34,7 +34,7 @@ type world struct {
 	err  error
 }
 
-var shared world
+var shared suite
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func (w *world) prepare() (err error) {
+func (w *suite) prepare() (err error) {
 	w.long = os.Getenv(long) != ""
 	if vm.Able() != nil || testing.Short() {
 		return nil // each test reports why it cannot run
@@ -83,7 +83,7 @@ func (w *world) prepare() (err error) {
 	return nil
 }
 
-func (w *world) remove() error {
+func (w *suite) remove() error {
 	var errs []error
 	if w.lab != nil {
 		errs = append(errs, w.lab.Down())
@@ -95,8 +95,8 @@ func (w *world) remove() error {
 }
 
 // up creates the lab. The second host's wall clock is ahead of the first's.
-func (w *world) up() {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+func (w *suite) up() {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*timeout)
 	defer cancel()
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{

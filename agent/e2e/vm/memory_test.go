@@ -18,7 +18,7 @@ import (
 func TestWrittenPagesAreTracked(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
-	out := k.tests(shared.memory, "Tracked|Omitted|Merge")
+	out := k.runTestBinary(shared.memory, "Tracked|Omitted|Merge")
 	if strings.Contains(out, "SKIP") || !strings.Contains(out, "--- PASS: TestTrackedRoundsAgreeWithReadingAll") {
 		t.Fatal(out)
 	}
@@ -26,22 +26,22 @@ func TestWrittenPagesAreTracked(t *testing.T) {
 }
 
 // The storage tests also pass on the machines' kernel, where a mounted image can grow.
-func TestStorageOfMachines(t *testing.T) {
+func TestStorageOnMachines(t *testing.T) {
 	longOnly(t)
-	if out := sharedLab(t).tests(shared.storage, "."); strings.Contains(out, "SKIP") {
+	if out := sharedLab(t).runTestBinary(shared.storage, "."); strings.Contains(out, "SKIP") {
 		t.Fatal(out)
 	}
 }
 
 // runTestBinary runs tests of another package on the first machine, and returns their output.
-func (k *kit) tests(program, which string) string {
+func (k *kit) runTestBinary(program, which string) string {
 	k.t.Helper()
 	f, err := os.Open(program)
 	if err != nil {
 		k.t.Fatal(err)
 	}
 	defer f.Close()
-	ctx, cancel := context.WithTimeout(k.t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(k.t.Context(), 2*timeout)
 	defer cancel()
 	out, err := k.lab.Machines()[0].Run(ctx, `cd "$(mktemp -d)" && cat > it.test && chmod +x it.test && TMPDIR=$PWD ./it.test -test.v -test.run '`+which+`'; code=$?; rm -r "$PWD"; exit $code`, f)
 	if err != nil {
@@ -52,30 +52,30 @@ func (k *kit) tests(program, which string) string {
 
 // A program holds much memory and writes to little of it. In half of the migrations the kernel tracks the written
 // pages, so little is read while the container is frozen. Both kinds alternate and run in both directions.
-func TestTrackedMemoryShortensTheBlackout(t *testing.T) {
+func TestTrackedMemoryShortensTheDowntime(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	for _, m := range k.lab.Machines() { // touch the memory once, because the host allocates an emulated machine's memory on first use
 		k.on(m.Name, fmt.Sprintf("mount -t tmpfs -o size=100%% all /mnt; head -c %dM /dev/zero > /mnt/all; umount /mnt", 2*ballastMiB()+88))
 	}
-	small := k.blackouts("small", 16, true, true, true, true)
-	large := k.blackouts("large", ballastMiB(), true, false, false, true, true, false, false, true)
+	small := k.measureDowntimes("small", 16, true, true, true, true)
+	large := k.measureDowntimes("large", ballastMiB(), true, false, false, true, true, false, false, true)
 	with, without := large[true], large[false]
 	t.Logf("%.0f ms with tracked pages, %.0f ms without, %.0f ms with 16 MiB", with, without, small[true])
 	if with > without*0.9 {
-		t.Error("tracked pages do not save a tenth of the blackout")
+		t.Error("tracked pages do not save a tenth of the downtime")
 	}
 }
 
 // measureDowntimes migrates ballast once for each entry of tracked, and returns the median downtime of each kind in ms.
-func (k *kit) blackouts(name string, mib int64, tracked ...bool) map[bool]float64 {
+func (k *kit) measureDowntimes(name string, mib int64, tracked ...bool) map[bool]float64 {
 	k.t.Helper()
 	c := k.run(name, "busybox", "--ram", fmt.Sprint(mib+128, "M"))
-	k.put(name, shared.ballast, fmt.Sprint(ballastPort, " ", mib))
+	k.installProgram(name, shared.ballast, fmt.Sprint(ballastPort, " ", mib))
 	all := map[bool][]float64{}
 	for _, marks := range tracked {
 		k.inside(name, map[bool]string{true: "rm -f /untracked", false: "touch /untracked"}[marks])
-		k.isWhole(c)
+		k.checkBallast(c)
 		r := k.migrate(name)
 		if r.Bytes > (mib+64)<<20 {
 			k.t.Errorf("%s: %d bytes were sent: the rounds do not end", name, r.Bytes)
@@ -83,7 +83,7 @@ func (k *kit) blackouts(name string, mib int64, tracked ...bool) map[bool]float6
 		k.t.Logf("tracked %v: %v", marks, r.Phases)
 		all[marks] = append(all[marks], r.DowntimeMS)
 	}
-	k.isWhole(c)
+	k.checkBallast(c)
 	k.vz("stop", name)
 	medians := map[bool]float64{}
 	for marks, ms := range all {
@@ -103,10 +103,10 @@ func ballastMiB() int64 {
 const ballastPort = ":9001"
 
 // checkBallast waits until ballast answers, and checks that its memory is intact.
-func (k *kit) isWhole(c api.Container) {
+func (k *kit) checkBallast(c api.Container) {
 	k.t.Helper()
 	var line []byte
-	k.until("ballast answers", func() error {
+	k.waitFor("ballast answers", func() error {
 		conn, err := k.lab.Dial(k.t.Context(), address(c)+ballastPort)
 		if err != nil {
 			return err

@@ -14,11 +14,11 @@ import (
 )
 
 // runWithBallast runs a container that uses 100 MiB of memory.
-func (k *kit) heavy(name string, flags ...string) api.Container {
+func (k *kit) runWithBallast(name string, flags ...string) api.Container {
 	k.t.Helper()
 	c := k.run(name, "busybox", append([]string{"--ram", "256M"}, flags...)...)
-	k.put(name, shared.ballast, ballastPort+" 100")
-	k.isWhole(c)
+	k.installProgram(name, shared.ballast, ballastPort+" 100")
+	k.checkBallast(c)
 	return c
 }
 
@@ -26,15 +26,15 @@ func (k *kit) heavy(name string, flags ...string) api.Container {
 func TestPostCopyBetweenKernels(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
-	c := k.heavy("later")
-	k.put("later", shared.traffic, "serve :9000 /var/log/counter")
+	c := k.runWithBallast("later")
+	k.installProgram("later", shared.traffic, "serve :9000 /var/log/counter")
 	client := k.count(address(c) + ":9000")
 	live := k.migrate("later")
-	client.goesOn()
-	later := k.migrateBy(cluster.ModePostCopy, "later")
-	client.goesOn()
-	k.isWhole(c)
-	client.end()
+	client.waitForProgress()
+	later := k.migrateWithMode(cluster.ModePostCopy, "later")
+	client.waitForProgress()
+	k.checkBallast(c)
+	client.finish()
 	if !slices.ContainsFunc(later.Phases, func(p cluster.Phase) bool { return p.Name == "post-copy" }) {
 		t.Errorf("no memory has followed: %v", later.Phases)
 	}
@@ -65,22 +65,22 @@ func TestSourceIsLostInPostCopy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := &kit{t, k.lab}
-			k.together()
-			k.lose(source, target, loss.happens, loss.ends)
+			k.waitForCluster()
+			k.loseSource(source, target, loss.happens, loss.ends)
 		})
 	}
 }
 
-func (k *kit) lose(source, target *vm.Machine, happens, ends func(context.Context) error) {
+func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.Context) error) {
 	k.t.Helper()
-	c := k.heavy("torn", "--host", source.Name)
+	c := k.runWithBallast("torn", "--host", source.Name)
 	k.on(target.Name, "echo hold > /run/faults/target.lacking")
 	moved := make(chan error, 1)
 	go func() {
 		_, err := k.try(nil, "migrate", "torn", target.Name, "--mode", cluster.ModePostCopy)
 		moved <- err
 	}()
-	k.until("it runs and lacks memory", func() error {
+	k.waitFor("it runs and lacks memory", func() error {
 		if out := k.on(target.Name, "ls /run/faults"); out != "target.lacking.reached" {
 			return errors.New(out)
 		}
@@ -92,22 +92,22 @@ func (k *kit) lose(source, target *vm.Machine, happens, ends func(context.Contex
 		k.t.Fatal(err)
 	}
 	k.on(target.Name, "rm /run/faults/target.lacking.reached")
-	k.until("it is started from disk", func() error {
-		c := ask[api.Container](k, "show", "torn")
+	k.waitFor("it is started from disk", func() error {
+		c := vzJSON[api.Container](k, "show", "torn")
 		if c.Host != target.Name || c.State != cluster.Running || c.Restarted != 1 || c.Operation != "" {
-			return fmt.Errorf("it is %s on %s, was restarted %d times, and %q has it locked", c.State, c.Host, c.Restarted, c.Operation)
+			return fmt.Errorf("the state is %s on %s, was restarted %d times, and %q has it locked", c.State, c.Host, c.Restarted, c.Operation)
 		}
 		return nil
 	})
 	if err := <-moved; err != nil {
 		k.t.Error(err)
 	}
-	k.isWhole(c)
+	k.checkBallast(c)
 	if err := ends(k.t.Context()); err != nil {
 		k.t.Fatal(err)
 	}
-	k.until("the source has cleaned up", func() error {
-		if left := k.left(source.Name, c.ID); left != "" {
+	k.waitFor("the source has cleaned up", func() error {
+		if left := k.leftovers(source.Name, c.ID); left != "" {
 			return errors.New(left)
 		}
 		return nil
@@ -115,7 +115,7 @@ func (k *kit) lose(source, target *vm.Machine, happens, ends func(context.Contex
 	if states := k.on(source.Name, "sort -u /var/log/freezer || true"); strings.Contains(states, "0") {
 		k.t.Errorf("the source's copy has run")
 	}
-	if c := ask[api.Container](k, "show", "torn"); c.Host != target.Name || c.State != cluster.Running || c.Restarted != 1 {
+	if c := vzJSON[api.Container](k, "show", "torn"); c.Host != target.Name || c.State != cluster.Running || c.Restarted != 1 {
 		k.t.Errorf("afterwards it is %s on %s and was restarted %d times", c.State, c.Host, c.Restarted)
 	}
 }

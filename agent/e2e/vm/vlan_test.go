@@ -10,12 +10,12 @@ func TestVLANJoinsHosts(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	k.vz("network", "create", "tagged", "--vlan", "77", "--pool", "10.77.0.0/24")
-	k.afterwards("network", "rm", "tagged")
+	k.vzAfterTest("network", "rm", "tagged")
 	server := k.run("server", "busybox", "--host", "host1", "--network", "tagged")
 	k.run("caller", "busybox", "--host", "host2", "--network", "tagged")
 	reached := func(when string) {
 		t.Helper()
-		k.until("the server is reached "+when, func() error {
+		k.waitFor("the server is reached "+when, func() error {
 			_, err := k.try(nil, "exec", "caller", "--", "ping", "-c", "1", "-W", "10", address(server))
 			return err
 		})
@@ -28,9 +28,9 @@ func TestVLANJoinsHosts(t *testing.T) {
 }
 
 // The machines' kernel has VLANs, dummy interfaces and flowtables, which a container may create itself.
-func TestOwnNetworkOfMachines(t *testing.T) {
+func TestContainerNetworkSetupOnMachines(t *testing.T) {
 	longOnly(t)
-	if out := sharedLab(t).tests(shared.network, "HasSetItself/modules"); !strings.Contains(out, "--- PASS: TestWhatAContainerHasSetItself/modules") {
+	if out := sharedLab(t).runTestBinary(shared.network, "HasSetItself/modules"); !strings.Contains(out, "--- PASS: TestWhatAContainerHasSetItself/modules") {
 		t.Fatal(out)
 	}
 }

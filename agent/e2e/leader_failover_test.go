@@ -17,7 +17,7 @@ import (
 )
 
 // planTimeout limits a plan of ten migrations on a busy machine.
-const planned = 5 * time.Minute
+const planTimeout = 5 * time.Minute
 
 // fleet is a lab with systemd containers. An outside client increments a counter in the Redis of each.
 type fleet struct {
@@ -29,63 +29,63 @@ type fleet struct {
 }
 
 type service struct {
-	name   string
-	client *counter
-	begun  string // start times of init and Redis, which a restart would change
+	name       string
+	client     *counter
+	startTimes string // start times of init and Redis, which a restart would change
 }
 
 // newFleet creates a cluster of three hosts and a fourth host that has not joined. The test implements their power
 // hooks.
 func newFleet(t *testing.T, containers int, on string) *fleet {
 	t.Helper()
-	k := unformed(t, "plans", lab.Options{Hosts: 4, CPUs: 4, RAM: 4 << 30, Disk: 50 << 30})
+	k := unjoinedLab(t, "plans", lab.Options{Hosts: 4, CPUs: 4, RAM: 4 << 30, Disk: 50 << 30})
 	if r := k.at("host1", nil, "init"); r.code != 0 {
 		t.Fatal(r)
 	}
-	k.joins("host2")
-	k.joins("host3")
+	k.join("host2")
+	k.join("host3")
 	f := &fleet{kit: k}
-	f.answerHooks()
+	f.serveHooks()
 	for i := range containers {
 		k.run(fmt.Sprintf("deb%d", i), debian, "--ram", "256M", "--host", on)
 	}
 	for i := range containers {
-		f.all = append(f.all, f.serves(fmt.Sprintf("deb%d", i)))
+		f.all = append(f.all, f.startService(fmt.Sprintf("deb%d", i)))
 	}
 	return f
 }
 
-func (k *kit) joins(host string) {
+func (k *kit) join(host string) {
 	k.t.Helper()
-	if r := k.at(host, nil, "join", k.member("host1"), "--token", k.token("host1").Token); r.code != 0 {
+	if r := k.at(host, nil, "join", k.peerAddress("host1"), "--token", k.token("host1").Token); r.code != 0 {
 		k.t.Fatal(r)
 	}
 }
 
 // startTimesScript prints when init and Redis were started.
-const whenBegun = `systemctl show --value -p UserspaceTimestampMonotonic && systemctl show --value -p MainPID -p ExecMainStartTimestampMonotonic redis-server`
+const startTimesScript = `systemctl show --value -p UserspaceTimestampMonotonic && systemctl show --value -p MainPID -p ExecMainStartTimestampMonotonic redis-server`
 
 // startService waits until a container has booted and starts a counting client for it.
-func (f *fleet) serves(name string) service {
+func (f *fleet) startService(name string) service {
 	f.t.Helper()
 	const open = `systemctl is-system-running --wait >/dev/null && redis-cli config set protected-mode no >/dev/null && redis-cli config set bind '* -::*' >/dev/null && `
-	var begun string
-	f.until("systemd and redis of "+name, 2*recovery, func() error {
-		r := f.try("exec", name, "--", "sh", "-c", open+whenBegun) // fails at once until D-Bus is up
-		begun = strings.TrimSpace(r.stdout)
-		if r.code != 0 || len(strings.Fields(begun)) != 3 {
+	var started string
+	f.waitFor("systemd and redis of "+name, 2*recoveryTimeout, func() error {
+		r := f.try("exec", name, "--", "sh", "-c", open+startTimesScript) // fails at once until D-Bus is up
+		started = strings.TrimSpace(r.stdout)
+		if r.code != 0 || len(strings.Fields(started)) != 3 {
 			return errors.New(r.String())
 		}
 		return nil
 	})
-	return service{name, f.countAtRest(address(f.show(name))+":6379", 50*time.Millisecond), begun}
+	return service{name, f.countEvery(address(f.show(name))+":6379", 50*time.Millisecond), started}
 }
 
 // checkUndamaged checks that no client has lost its connection and no container was restarted.
-func (f *fleet) unharmed(after string) {
+func (f *fleet) checkUndamaged(after string) {
 	f.t.Helper()
 	for _, s := range f.all {
-		s.client.goesOn()
+		s.client.waitForProgress()
 		if c := f.show(s.name); c.State != cluster.Running || c.Restarted != 0 || c.Operation != "" {
 			f.t.Errorf("after %s %s is %s (%s), operation %q, was restarted %d times", after, s.name, c.State, c.Detail, c.Operation, c.Restarted)
 		}
@@ -93,21 +93,21 @@ func (f *fleet) unharmed(after string) {
 }
 
 // finish stops all clients. Each must have seen every acknowledged value exactly once.
-func (f *fleet) end() {
+func (f *fleet) finish() {
 	f.t.Helper()
 	for _, s := range f.all {
-		if now := f.inside(s.name, whenBegun); now != s.begun {
-			f.t.Errorf("in %s init and redis were started at %q, and now %q: something was started again", s.name, s.begun, now)
+		if now := f.inside(s.name, startTimesScript); now != s.startTimes {
+			f.t.Errorf("in %s init and redis were started at %q, and now %q: something was started again", s.name, s.startTimes, now)
 		}
 		s.client.stop()
 	}
 }
 
 // containersPerHost returns the number of containers on each host.
-func (f *fleet) spread() map[string]int {
+func (f *fleet) containersPerHost() map[string]int {
 	f.t.Helper()
 	on := map[string]int{}
-	for _, h := range ask[[]api.Host](f.kit, "host", "ls") {
+	for _, h := range vzJSON[[]api.Host](f.kit, "host", "ls") {
 		on[h.Name] = h.Containers
 	}
 	return on
@@ -134,7 +134,7 @@ const (
 )
 
 // electLeader tries to make a voter with the given role in a plan the leader. It returns the resulting leader.
-func (f *fleet) led(role string, steps []cluster.Move) string {
+func (f *fleet) electLeader(role string, steps []cluster.Move) string {
 	f.t.Helper()
 	from, to := map[string]bool{}, map[string]bool{}
 	for _, s := range steps {
@@ -149,7 +149,7 @@ func (f *fleet) led(role string, steps []cluster.Move) string {
 	}
 	now := f.leader()
 	for tries := 0; len(fit) > 0 && !slices.Contains(fit, now) && tries < 20; tries++ {
-		now = f.deposed(now)
+		now = f.depose(now)
 	}
 	if !slices.Contains(fit, now) {
 		report := f.t.Logf
@@ -162,21 +162,21 @@ func (f *fleet) led(role string, steps []cluster.Move) string {
 }
 
 // depose keeps the leader's agent down until another host leads, and returns that host.
-func (f *fleet) deposed(leader string) (next string) {
+func (f *fleet) depose(leader string) (next string) {
 	f.t.Helper()
 	if err := f.lab.Kill(f.t.Context(), leader, true); err != nil {
 		f.t.Fatal(err)
 	}
-	f.until("another host leads", 2*recovery, func() error {
+	f.waitFor("another host leads", 2*recoveryTimeout, func() error {
 		if next = f.leader(); next == leader {
-			return fmt.Errorf("it is %s still", next)
+			return fmt.Errorf("the state is %s still", next)
 		}
 		return nil
 	})
 	if err := errors.Join(f.lab.Start(f.t.Context(), leader), f.lab.WaitReady(f.t.Context(), leader)); err != nil {
 		f.t.Fatal(err)
 	}
-	f.seeEachOther(f.inUse()) // otherwise a plan ignores the containers of that host
+	f.waitForMembers(f.awakeHosts()) // otherwise a plan ignores the containers of that host
 	return next
 }
 
@@ -193,25 +193,25 @@ func (f *fleet) kill(host string) {
 
 // runPlanAndKillLeader creates and approves a plan. It kills the leader's agent when one migration has finished and
 // another is running. It returns the finished plan.
-func (f *fleet) carriedOut(role string, args ...string) api.Operation {
+func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation {
 	f.t.Helper()
 	what := strings.Join(args, " ")
-	f.seeEachOther(f.inUse())
+	f.waitForMembers(f.awakeHosts())
 	if role == neither && f.sidelined == "" {
-		defer f.setAside(args)()
+		defer f.cordonLeader(args)()
 	}
 	width := "2"
-	if plan := ask[api.Operation](f.kit, append(args, "--dry-run")...); len(plan.Steps) < 4 {
+	if plan := vzJSON[api.Operation](f.kit, append(args, "--dry-run")...); len(plan.Steps) < 4 {
 		width = "1" // two concurrent migrations finish together, which leaves no moment for the kill
 	}
-	op := ask[api.Operation](f.kit, append(args, "--save", "--parallel", width)...)
+	op := vzJSON[api.Operation](f.kit, append(args, "--save", "--parallel", width)...)
 	if len(op.Steps) < 2 {
-		f.t.Fatalf("%s has %d migrations, want at least 2: %s; containers per host: %v", what, len(op.Steps), op.Why, f.spread())
+		f.t.Fatalf("%s has %d migrations, want at least 2: %s; containers per host: %v", what, len(op.Steps), op.Why, f.containersPerHost())
 	}
-	leader := f.led(role, op.Steps)
+	leader := f.electLeader(role, op.Steps)
 	f.leader()
 	f.vz("plan", "approve", op.ID)
-	f.until(what+" is half done", planned, func() (err error) {
+	f.waitFor(what+" is half done", planTimeout, func() (err error) {
 		ended, running := 0, 0
 		if op, err = f.plan(op.ID); err != nil {
 			return err
@@ -233,9 +233,9 @@ func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	})
 	killed := time.Now()
 	f.kill(leader)
-	f.until(what+" has ended", planned, func() (err error) {
+	f.waitFor(what+" has ended", planTimeout, func() (err error) {
 		if op, err = f.plan(op.ID); err == nil && !op.Final() {
-			err = fmt.Errorf("it is %s: %s", op.Status, op.Error)
+			err = fmt.Errorf("the state is %s: %s", op.Status, op.Error)
 		}
 		return err
 	})
@@ -243,13 +243,13 @@ func (f *fleet) carriedOut(role string, args ...string) api.Operation {
 	if op.Status != cluster.OpDone || op.Error != "" {
 		f.t.Errorf("%s is %s: %s, %+v", what, op.Status, op.Error, op.Steps)
 	}
-	f.unharmed(what)
+	f.checkUndamaged(what)
 	return op
 }
 
 // awakeHosts returns the hosts that are not parked.
-func (f *fleet) inUse() (names []string) {
-	for _, h := range ask[[]api.Host](f.kit, "host", "ls") {
+func (f *fleet) awakeHosts() (names []string) {
+	for _, h := range vzJSON[[]api.Host](f.kit, "host", "ls") {
 		if h.State != cluster.HostParked {
 			names = append(names, h.Name)
 		}
@@ -258,11 +258,11 @@ func (f *fleet) inUse() (names []string) {
 }
 
 // cordonLeader keeps the leader out of the next plan.
-func (f *fleet) setAside(args []string) (activate func()) {
+func (f *fleet) cordonLeader(args []string) (activate func()) {
 	f.t.Helper()
 	leader := f.leader()
 	for slices.Contains(args, leader) {
-		leader = f.deposed(leader)
+		leader = f.depose(leader)
 	}
 	f.vz("host", "cordon", leader)
 	return func() { f.vz("host", "activate", leader) }
@@ -275,7 +275,7 @@ func (f *fleet) sideline(host string) {
 		f.vz("host", "activate", f.sidelined)
 	}
 	if f.sidelined = host; host != "" {
-		f.seeEachOther(f.inUse())
+		f.waitForMembers(f.awakeHosts())
 		f.vz("host", "drain", host)
 	}
 }
@@ -287,7 +287,7 @@ echo "$1 $2" >>/etc/vzcluster/hooks/asked
 `
 
 // serveHooks installs a hook on every host and executes the hooks' requests, as a power controller would.
-func (f *fleet) answerHooks() {
+func (f *fleet) serveHooks() {
 	f.t.Helper()
 	asked := map[string]string{}
 	for _, h := range f.lab.Hosts() {
@@ -308,7 +308,7 @@ func (f *fleet) answerHooks() {
 				b, _ := os.ReadFile(file)
 				asked[file] = string(b)
 				for line := range strings.Lines(strings.TrimPrefix(string(b), before)) {
-					f.answer(strings.TrimSpace(line))
+					f.serveHook(strings.TrimSpace(line))
 				}
 			}
 			select {
@@ -320,7 +320,7 @@ func (f *fleet) answerHooks() {
 	f.t.Cleanup(func() { <-ended })
 }
 
-func (f *fleet) answer(line string) {
+func (f *fleet) serveHook(line string) {
 	verb, host, _ := strings.Cut(line, " ")
 	f.t.Logf("the hook was asked to %s", line)
 	var err error
@@ -339,20 +339,20 @@ func (f *fleet) answer(line string) {
 // in the middle of each. The next leader must finish the plan without any client noticing.
 func TestPlansOutliveTheirLeaders(t *testing.T) {
 	f := newFleet(t, 10, "host1")
-	if op := f.carriedOut(source, "host", "drain", "host1"); len(op.Steps) < 10 || f.spread()["host1"] != 0 {
-		t.Errorf("the drain has made %d moves, and left %v", len(op.Steps), f.spread())
+	if op := f.runPlanAndKillLeader(source, "host", "drain", "host1"); len(op.Steps) < 10 || f.containersPerHost()["host1"] != 0 {
+		t.Errorf("the drain has made %d moves, and left %v", len(op.Steps), f.containersPerHost())
 	}
 	f.vz("host", "activate", "host1")
-	f.joins("host4")
-	f.carriedOut(source, "rebalance")
-	for h, n := range f.spread() {
+	f.join("host4")
+	f.runPlanAndKillLeader(source, "rebalance")
+	for h, n := range f.containersPerHost() {
 		if n < 1 || n > 4 {
 			t.Errorf("after the rebalancing %s has %d of ten containers", h, n)
 		}
 	}
-	f.maintained(neither)
-	f.parkedAndWoken(target)
-	f.end()
+	f.maintain(neither)
+	f.parkAndWake(target)
+	f.finish()
 }
 
 // TestPlansWithEveryLeader is the long form of TestPlansOutliveTheirLeaders. For every plan, the killed leader is once
@@ -362,39 +362,39 @@ func TestPlansWithEveryLeader(t *testing.T) {
 		t.Skip("only `make test-plans` runs this")
 	}
 	f := newFleet(t, 10, "host1")
-	f.joins("host4")
+	f.join("host4")
 	for _, role := range []string{source, target, neither} {
 		// Three hosts share the ten containers, so every plan has several migrations. Without host4, the only non-voter,
 		// every source and target can become the leader. Without host2, one voter takes part in no migration.
 		f.sideline(map[string]string{source: "host4", target: "host4", neither: "host2"}[role])
 		full := f.fullest()
-		f.carriedOut(role, "host", "drain", full)
+		f.runPlanAndKillLeader(role, "host", "drain", full)
 		f.vz("host", "activate", full)
-		f.carriedOut(role, "rebalance")
-		f.maintained(role)
-		f.carriedOut(role, "consolidate")
-		f.nothingToDo("consolidate")
-		f.carriedOut(role, "rebalance")
+		f.runPlanAndKillLeader(role, "rebalance")
+		f.maintain(role)
+		f.runPlanAndKillLeader(role, "consolidate")
+		f.checkNothingToDo("consolidate")
+		f.runPlanAndKillLeader(role, "rebalance")
 	}
-	f.parkedAndWoken(neither)
+	f.parkAndWake(neither)
 	for i := range burst {
 		f.vz("destroy", "-y", "--now", fmt.Sprintf("burst-%d", i+1))
 	}
 	leaving := f.fullest()
-	f.carriedOut(source, "host", "leave", leaving)
-	f.until("the host that has left belongs to no cluster", planned, func() error {
+	f.runPlanAndKillLeader(source, "host", "leave", leaving)
+	f.waitFor("the host that has left belongs to no cluster", planTimeout, func() error {
 		if st := f.statusOf(leaving); st.Joined {
 			return errors.New("it is still a member")
 		}
 		return nil
 	})
-	f.end()
+	f.finish()
 }
 
 func (f *fleet) fullest() (name string) {
 	f.t.Helper()
 	most := -1
-	for h, n := range f.spread() {
+	for h, n := range f.containersPerHost() {
 		if n > most {
 			name, most = h, n
 		}
@@ -403,20 +403,20 @@ func (f *fleet) fullest() (name string) {
 }
 
 // checkNothingToDo checks that a plan has no migrations right after the same plan was executed.
-func (f *fleet) nothingToDo(args ...string) {
+func (f *fleet) checkNothingToDo(args ...string) {
 	f.t.Helper()
-	if again := ask[api.Operation](f.kit, append(args, "--dry-run")...); len(again.Steps) != 0 {
+	if again := vzJSON[api.Operation](f.kit, append(args, "--dry-run")...); len(again.Steps) != 0 {
 		f.t.Errorf("right after %v the same plan still has steps: %+v", args, again.Steps)
 	}
 }
 
 // maintain drains a host, power-cycles it through its hook, and checks that its containers return.
-func (f *fleet) maintained(role string) {
+func (f *fleet) maintain(role string) {
 	f.t.Helper()
 	const host = "host3"
-	before := f.spread()
-	op := f.carriedOut(role, "maintain", host, "--hook", "switch")
-	if after := f.spread(); fmt.Sprint(after) != fmt.Sprint(before) {
+	before := f.containersPerHost()
+	op := f.runPlanAndKillLeader(role, "maintain", host, "--hook", "switch")
+	if after := f.containersPerHost(); fmt.Sprint(after) != fmt.Sprint(before) {
 		f.t.Errorf("before the maintenance hosts had %v, after it %v", before, after)
 	}
 	if h := f.host(host); h.State != cluster.HostActive {
@@ -428,11 +428,11 @@ func (f *fleet) maintained(role string) {
 }
 
 // consolidationTarget returns the host that a consolidation would fill, and which therefore stays powered on.
-func (f *fleet) stayer() string {
+func (f *fleet) consolidationTarget() string {
 	f.t.Helper()
-	plan := ask[api.Operation](f.kit, "consolidate", "--dry-run")
+	plan := vzJSON[api.Operation](f.kit, "consolidate", "--dry-run")
 	if len(plan.Steps) == 0 {
-		f.t.Fatalf("there is nothing to consolidate: %v", f.spread())
+		f.t.Fatalf("there is nothing to consolidate: %v", f.containersPerHost())
 	}
 	return plan.Steps[0].To
 }
@@ -442,37 +442,37 @@ const burst = 7
 
 // parkAndWake consolidates, so that a host is parked. It then creates more containers than fit, which must wake the
 // host.
-func (f *fleet) parkedAndWoken(role string) {
+func (f *fleet) parkAndWake(role string) {
 	f.t.Helper()
 	for _, h := range f.lab.Hosts() {
 		f.vz("host", "set", h, "--power", "command", "--power-hook", "switch")
 	}
-	f.front = f.stayer()
-	f.carriedOut(role, "consolidate", "--park")
+	f.entry = f.consolidationTarget()
+	f.runPlanAndKillLeader(role, "consolidate", "--park")
 	f.sideline("")
-	f.nothingToDo("consolidate")
+	f.checkNothingToDo("consolidate")
 	var parked string
-	f.until("a freed host is off", planned, func() error {
-		for _, h := range ask[[]api.Host](f.kit, "host", "ls") {
+	f.waitFor("a freed host is off", planTimeout, func() error {
+		for _, h := range vzJSON[[]api.Host](f.kit, "host", "ls") {
 			if h.State == cluster.HostParked && !h.Alive {
 				parked = h.Name
 				return nil
 			}
 		}
-		return fmt.Errorf("they are %v", ask[[]api.Host](f.kit, "host", "ls"))
+		return fmt.Errorf("they are %v", vzJSON[[]api.Host](f.kit, "host", "ls"))
 	})
-	f.front = f.other(parked)
+	f.entry = f.otherHost(parked)
 	f.vz("settings", "set", "--park", "--idle", "1h")
-	f.template("busybox")
+	f.ensureTemplate("busybox")
 	for i := range burst {
 		f.destroyAfter(fmt.Sprintf("burst-%d", i+1))
 	}
 	f.vz("create", "burst", "--count", fmt.Sprint(burst), "--template", "busybox", "--ram", "1536M", "--cpus", "0.1", "--wait-for-room")
-	f.until("the parked host is awake and has containers", planned, func() error {
+	f.waitFor("the parked host is awake and has containers", planTimeout, func() error {
 		if h := f.host(parked); h.State != cluster.HostActive || h.Containers == 0 {
 			return fmt.Errorf("%s is %s with %d containers", parked, h.State, h.Containers)
 		}
 		return nil
 	})
-	f.unharmed("the burst")
+	f.checkUndamaged("the burst")
 }

@@ -14,14 +14,14 @@ import (
 )
 
 // startFileCounter starts a counter in /run/n, which a boot clears. It returns a function that reads the counter.
-func (k *kit) countIn(name string) func() int {
+func (k *kit) startFileCounter(name string) func() int {
 	k.t.Helper()
 	k.inside(name, "setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /run/n.new; mv /run/n.new /run/n; usleep 5000; done' </dev/null >/dev/null 2>&1 &")
 	read := func() int {
 		n, _ := strconv.Atoi(k.inside(name, "cat /run/n 2>/dev/null || echo 0"))
 		return n
 	}
-	k.until("it counts", recovery, func() error {
+	k.waitFor("it counts", recoveryTimeout, func() error {
 		if read() == 0 {
 			return fmt.Errorf("not yet")
 		}
@@ -31,36 +31,36 @@ func (k *kit) countIn(name string) func() int {
 }
 
 // checkCounterContinues checks that the counter continues from its earlier value instead of starting over.
-func (k *kit) goesOn(what string, read func() int, stood int) {
+func (k *kit) checkCounterContinues(what string, read func() int, earlier int) {
 	k.t.Helper()
-	k.until(what, recovery, func() error {
-		if n := read(); n <= stood {
-			return fmt.Errorf("the counter was at %d and is at %d", stood, n)
+	k.waitFor(what, recoveryTimeout, func() error {
+		if n := read(); n <= earlier {
+			return fmt.Errorf("the counter was at %d and is at %d", earlier, n)
 		}
 		return nil
 	})
 }
 
 // TestEverydayCommands runs the common commands on one container, one after the other.
-func TestVerbs(t *testing.T) {
+func TestEverydayCommands(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("year", "busybox")
-	read := k.countIn("year")
+	read := k.startFileCounter("year")
 
 	// Suspend, and resume on another host.
-	stood := read()
-	if now := ask[api.Container](k, "suspend", "year"); now.State != cluster.Suspended || len(k.copies(c.ID)) != 0 {
+	earlier := read()
+	if now := vzJSON[api.Container](k, "suspend", "year"); now.State != cluster.Suspended || len(k.copies(c.ID)) != 0 {
 		t.Fatalf("suspended it is %s and runs on %v", now.State, k.copies(c.ID))
 	}
-	k.refused(7, []string{"is suspended", "stop --force"}, "stop", "year")
+	k.mustFail(7, []string{"is suspended", "stop --force"}, "stop", "year")
 	if r := k.migrate("year"); r.Mode != cluster.ModeOffline {
-		t.Errorf("it was moved %+v", r)
+		t.Errorf("the container was migrated %+v", r)
 	}
 	if now := k.show("year"); now.State != cluster.Suspended || now.Host == c.Host {
 		t.Fatalf("moved it is %s on %s", now.State, now.Host)
 	}
 	k.vz("resume", "year")
-	k.goesOn("after a suspension", read, stood)
+	k.checkCounterContinues("after a suspension", read, earlier)
 
 	// Snapshots.
 	k.inside("year", "echo one > /root/file")
@@ -74,13 +74,13 @@ func TestVerbs(t *testing.T) {
 		t.Errorf("at the snapshot of the disk it has %q", got)
 	}
 	k.vz("snapshot", "switch", "-y", "year", "all")
-	k.goesOn("at the snapshot of everything", read, kept-1)
+	k.checkCounterContinues("at the snapshot of everything", read, kept-1)
 	if n := read(); n > kept+20000 {
 		t.Errorf("it was kept at %d and is at %d", kept, n)
 	}
 
 	// A clone of a running container has its own identity.
-	two := ask[api.Container](k, "clone", "year", "year2", "--start")
+	two := vzJSON[api.Container](k, "clone", "year", "year2", "--start")
 	k.destroyAfter("year2")
 	if two.State != cluster.Running || two.ID == c.ID {
 		t.Errorf("the clone is %+v", two)
@@ -97,12 +97,12 @@ func TestVerbs(t *testing.T) {
 	k.vz("describe", "spare", "a spare one")
 	k.vz("label", "spare", "tier=none")
 	if now := k.show("spare"); now.Text != "a spare one" || now.Labels["tier"] != "none" || now.ID != two.ID {
-		t.Errorf("it is %+v", now)
+		t.Errorf("got %+v", now)
 	}
 
 	// The trash.
 	k.vz("destroy", "-y", "-f", "spare")
-	k.refused(3, []string{"spare"}, "show", "spare")
+	k.mustFail(3, []string{"spare"}, "show", "spare")
 	if out := k.vz("trash", "ls"); !strings.Contains(out, "spare") {
 		t.Errorf("the trash has %q", out)
 	}
@@ -122,14 +122,14 @@ func TestVerbs(t *testing.T) {
 		k.vz("snapshot", "rm", "year", name)
 	}
 
-	k.filesOf("year")
+	k.checkFileCommands("year")
 
 	// Reboot and power-off from inside, also after a restart of the agent.
 	rebooted := func() {
 		t.Helper()
 		k.inside("year", "echo 1 > /run/n")
 		k.try("exec", "year", "reboot")
-		k.until("it has rebooted", recovery, func() error {
+		k.waitFor("it has rebooted", recoveryTimeout, func() error {
 			if r := k.try("exec", "year", "--", "sh", "-c", "cat /run/n 2>/dev/null || echo booted"); r.stdout != "booted\n" {
 				return fmt.Errorf("%v", r)
 			}
@@ -138,7 +138,7 @@ func TestVerbs(t *testing.T) {
 	}
 	off := func() {
 		t.Helper()
-		k.until("it is off", recovery, func() error {
+		k.waitFor("it is off", recoveryTimeout, func() error {
 			k.try("exec", "year", "poweroff") // repeated, because an init that has just started may ignore it
 			if now := k.show("year"); now.State != cluster.Stopped || now.Desired != cluster.WantStopped {
 				return fmt.Errorf("the state is %s, the requested state is %s (%s)", now.State, now.Desired, now.Detail)
@@ -168,7 +168,7 @@ func TestVerbs(t *testing.T) {
 
 // checkFileCommands copies files into a running container and out of a stopped one, through every host. It also tests
 // the settings that change files in the container.
-func (k *kit) filesOf(name string) {
+func (k *kit) checkFileCommands(name string) {
 	t := k.t
 	t.Helper()
 	dir := t.TempDir()

@@ -15,7 +15,7 @@ import (
 )
 
 // hostInitPID returns the pid of a host's PID 1, or 0 if the host is powered off.
-func (k *kit) init1(host string) int {
+func (k *kit) hostInitPID(host string) int {
 	k.t.Helper()
 	pid, err := k.lab.InitPID(host)
 	if err != nil {
@@ -25,15 +25,15 @@ func (k *kit) init1(host string) int {
 }
 
 // hostPath returns the path under which the test sees a file of a host.
-func (k *kit) under(host, path string) string {
-	return fmt.Sprintf("/proc/%d/root%s", k.init1(host), path)
+func (k *kit) hostPath(host, path string) string {
+	return fmt.Sprintf("/proc/%d/root%s", k.hostInitPID(host), path)
 }
 
 // cgroups returns a container's cgroups on a host, one directory for each hierarchy.
 func (k *kit) cgroups(host string, id int) []string {
 	var found []string
 	for _, pattern := range []string{"/sys/fs/cgroup/vz/%d", "/sys/fs/cgroup/*/vz/%d"} {
-		dirs, err := filepath.Glob(k.under(host, fmt.Sprintf(pattern, id)))
+		dirs, err := filepath.Glob(k.hostPath(host, fmt.Sprintf(pattern, id)))
 		if err != nil {
 			k.t.Fatal(err)
 		}
@@ -43,7 +43,7 @@ func (k *kit) cgroups(host string, id int) []string {
 }
 
 // initPIDs returns the PID 1 of each copy of a container on a host, as the test sees those pids.
-func (k *kit) inits(host string, id int) []int {
+func (k *kit) initPIDs(host string, id int) []int {
 	k.t.Helper()
 	pids := map[int]bool{}
 	for _, dir := range k.cgroups(host, id) {
@@ -100,10 +100,10 @@ func (k *kit) copies(id int) []string {
 	k.t.Helper()
 	var hosts []string
 	for _, h := range k.lab.Hosts() {
-		if k.init1(h) == 0 {
+		if k.hostInitPID(h) == 0 {
 			continue
 		}
-		for range k.inits(h, id) {
+		for range k.initPIDs(h, id) {
 			hosts = append(hosts, h)
 		}
 	}
@@ -111,14 +111,14 @@ func (k *kit) copies(id int) []string {
 }
 
 // leftovers lists everything that a host still has of a container.
-func (k *kit) traces(host string, id int) []string {
+func (k *kit) leftovers(host string, id int) []string {
 	k.t.Helper()
 	found := k.cgroups(host, id)
 	for _, path := range []string{
 		fmt.Sprintf("/sys/class/net/vz%d", id), fmt.Sprintf("/run/vzcluster/runc/%d", id), fmt.Sprintf("/run/vzcluster/containers/%d.json", id),
 		fmt.Sprintf("/var/lib/vzcluster/containers/%d", id),
 	} {
-		if _, err := os.Lstat(k.under(host, path)); err == nil {
+		if _, err := os.Lstat(k.hostPath(host, path)); err == nil {
 			found = append(found, path)
 		}
 	}
@@ -129,7 +129,7 @@ func (k *kit) traces(host string, id int) []string {
 // mounts lists a host's mount points whose path contains part.
 func (k *kit) mounts(host, part string) (found []string) {
 	k.t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", k.init1(host)))
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", k.hostInitPID(host)))
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func (k *kit) mounts(host, part string) (found []string) {
 // leftMigrations lists the checkpoints, journals and mounts that migrations have left on a host.
 func (k *kit) leftMigrations(host string) (found []string) {
 	k.t.Helper()
-	left, err := os.ReadDir(k.under(host, "/var/lib/vzcluster/migrations"))
+	left, err := os.ReadDir(k.hostPath(host, "/var/lib/vzcluster/migrations"))
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -158,18 +158,18 @@ func (k *kit) leftMigrations(host string) (found []string) {
 }
 
 // waitForCleanup waits until a host has nothing left of a container.
-func (k *kit) noTraces(host string, id int) {
+func (k *kit) waitForCleanup(host string, id int) {
 	k.t.Helper()
-	k.until(fmt.Sprintf("nothing of container %d is left on %s", id, host), recovery, func() error {
-		if found := k.traces(host, id); len(found) > 0 {
-			return fmt.Errorf("there is still %s", strings.Join(found, ", "))
+	k.waitFor(fmt.Sprintf("nothing of container %d is left on %s", id, host), recoveryTimeout, func() error {
+		if found := k.leftovers(host, id); len(found) > 0 {
+			return fmt.Errorf("left over: %s", strings.Join(found, ", "))
 		}
 		return nil
 	})
 }
 
 // checkReservations checks that each host's reservations equal the needs of its containers.
-func (k *kit) reservationsAddUp() error {
+func (k *kit) checkReservations() error {
 	st := k.status()
 	need := map[string]cluster.Resources{}
 	for _, c := range st.Containers {
@@ -178,7 +178,7 @@ func (k *kit) reservationsAddUp() error {
 			need[c.Host] = need[c.Host].Add(cluster.Resources{Disk: m.Size})
 		}
 	}
-	for _, c := range ask[[]api.Container](k, "trash", "ls") {
+	for _, c := range vzJSON[[]api.Container](k, "trash", "ls") {
 		need[c.Host] = need[c.Host].Add(cluster.Resources{Disk: c.Limits.Disk})
 	}
 	for _, h := range st.Hosts {

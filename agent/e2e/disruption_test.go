@@ -13,7 +13,7 @@ import (
 )
 
 // disruption is a change of a host's conditions while a command is held at a step.
-type trouble struct {
+type disruption struct {
 	name string
 	// begin starts the disruption and returns a function that ends it.
 	begin func(c *crashLab) (end func())
@@ -25,22 +25,22 @@ type trouble struct {
 }
 
 // diskFills leaves less disk space than most commands need.
-func diskFills(host string, left int) trouble {
-	return trouble{
+func diskFills(host string, left int) disruption {
+	return disruption{
 		name:   fmt.Sprintf("the disk has %d bytes", left),
-		begin:  func(c *crashLab) func() { return c.fillBut(host, left) },
+		begin:  func(c *crashLab) func() { return c.fillExcept(host, left) },
 		spares: func(verb string) bool { return verb == "create" || verb == "stop" || verb == "destroy" },
 		words:  []string{"no room", host}, code: 1,
 	}
 }
 
 // templateRemoved replaces the victim's template, removes its name and collects the unused copies.
-func templateGoes() trouble {
-	return trouble{
+func templateRemoved() disruption {
+	return disruption{
 		name: "the template is replaced and deleted",
 		begin: func(c *crashLab) func() {
 			c.t.Helper()
-			if r := c.at(c.asked(), bytes.NewReader(c.archive()), "template", "import", "busybox", "-"); r.code != 0 {
+			if r := c.at(c.entryHost(), bytes.NewReader(c.uniqueArchive()), "template", "import", "busybox", "-"); r.code != 0 {
 				c.t.Fatal(r)
 			}
 			c.vz("template", "rm", "busybox")
@@ -49,7 +49,7 @@ func templateGoes() trouble {
 			}
 			return func() {
 				c.t.Helper()
-				if r := c.at(c.asked(), bytes.NewReader(busyboxTar(c.t)), "template", "import", "busybox", "-"); r.code != 0 {
+				if r := c.at(c.entryHost(), bytes.NewReader(busyboxTar(c.t)), "template", "import", "busybox", "-"); r.code != 0 {
 					c.t.Fatal(r)
 				}
 			}
@@ -62,61 +62,61 @@ func templateGoes() trouble {
 // fillDiskDuringCommands fills a host's disk at steps of the commands for containers and templates. An ordinary run
 // tests one step each of three commands. VZCLUSTER_CRASH=all tests all steps, or VZCLUSTER_CRASH_SAMPLE of each
 // command. VZCLUSTER_CRASH_ONLY selects commands.
-func (c *crashLab) fillsUp(host string) {
+func (c *crashLab) fillDiskDuringCommands(host string) {
 	c.t.Helper()
-	c.front = host
-	defer func() { c.front = "" }()
+	c.entry = host
+	defer func() { c.entry = "" }()
 	for _, h := range c.lab.Hosts() {
 		if h != host {
 			c.vz("host", "cordon", h)
 			defer c.vz("host", "activate", h)
 		}
 	}
-	random, all, sample, only := moments(c.t), verbs(), 1, onlyThose()
-	all = slices.DeleteFunc(all, func(v verb) bool { return v.args[0] == "exec" || !only.MatchString(v.String()) })
-	if wholeCampaign() || only.String() != "" {
-		sample = number(c.t, "VZCLUSTER_CRASH_SAMPLE", 1000)
+	random, all, sample, only := seededRandom(c.t), commandCases(), 1, commandFilter()
+	all = slices.DeleteFunc(all, func(v commandCase) bool { return v.args[0] == "exec" || !only.MatchString(v.String()) })
+	if fullCampaign() || only.String() != "" {
+		sample = envInt(c.t, "VZCLUSTER_CRASH_SAMPLE", 1000)
 	} else {
 		random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		all = all[:3]
 	}
 	for _, v := range all {
-		var points []harm
-		c.during(func() { points = c.steps(v) })
-		points = slices.DeleteFunc(points, func(h harm) bool { return h.action != fault.Kill })
+		var points []injection
+		c.subtest(func() { points = c.steps(v) })
+		points = slices.DeleteFunc(points, func(h injection) bool { return h.action != fault.Kill })
 		random.Shuffle(len(points), func(i, j int) { points[i], points[j] = points[j], points[i] })
 		for _, h := range points[:min(sample, len(points))] {
-			c.during(func() { c.befall(v, h, diskFills(host, random.IntN(2)*random.IntN(2*bigSize))) })
+			c.subtest(func() { c.disrupt(v, h, diskFills(host, random.IntN(2)*random.IntN(2*bigSize))) })
 		}
 	}
 }
 
 // disrupt starts a disruption when a command reaches a step. The command must succeed or fail with one clear error. It
 // must leave nothing incomplete, even while the disruption lasts, and a later retry must succeed.
-func (c *crashLab) befall(v verb, h harm, t trouble) {
+func (c *crashLab) disrupt(v commandCase, h injection, t disruption) {
 	c.t.Helper()
 	h.action = fault.Hold
-	who, began := cast{here: c.asked()}, time.Now()
+	hostOf, began := roles{localRole: c.entryHost()}, time.Now()
 	what := fmt.Sprintf("%s: from %s#%d on %s", v, h.point, h.passage, t.name)
 	c.prepare(v)
-	c.arm(who, h)
+	c.arm(hostOf, h)
 	defer c.disarm()
 	ended := make(chan result, 1)
-	go func() { ended <- c.say(v) }()
-	c.awaitHold(who, h, ended)
+	go func() { ended <- c.runCommand(v) }()
+	c.awaitHold(hostOf, h, ended)
 	end := sync.OnceFunc(t.begin(c))
 	defer end()
-	c.letGo(who, h)
+	c.release(hostOf, h)
 	first := <-ended
 	if first.code != 0 {
-		c.isRefusal(first, t.code, t.words, what)
-		v.may = cluster.Failed
+		c.checkFailure(first, t.code, t.words, what)
+		v.afterFailure = cluster.Failed
 		if t.spares(v.args[0]) {
 			c.t.Errorf("%s: the command failed but should have succeeded", what)
 		}
 	}
-	c.until(what+": a consistent state", recovery, func() error { return c.unambiguous(v) })
+	c.waitFor(what+": a consistent state", recoveryTimeout, func() error { return c.checkConsistent(v) })
 	end()
-	c.repeat(v, what)
+	c.retry(v, what)
 	c.t.Logf("%s: %d, %q, %.1f s", what, first.code, first.stderr, time.Since(began).Seconds())
 }

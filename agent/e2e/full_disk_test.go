@@ -16,7 +16,7 @@ import (
 )
 
 // useSmallDisk moves a host's data directory to a separate small file system that a test can fill.
-func (k *kit) smallDisk(host, size string) {
+func (k *kit) useSmallDisk(host, size string) {
 	k.t.Helper()
 	if err := k.lab.Kill(k.t.Context(), host, true); err != nil {
 		k.t.Fatal(err)
@@ -31,14 +31,14 @@ mount -o loop DISK /var/lib/old; cp -a DATA/. /var/lib/old; umount /var/lib/old;
 	if err := k.lab.Start(k.t.Context(), host); err != nil {
 		k.t.Fatal(err)
 	}
-	k.seeEachOther(k.lab.Hosts())
+	k.waitForMembers(k.lab.Hosts())
 }
 
 // fill fills a host's disk and returns a function that frees the space again.
-func (c *crashLab) fill(host string) (free func()) { return c.fillBut(host, 0) }
+func (c *crashLab) fill(host string) (free func()) { return c.fillExcept(host, 0) }
 
 // fillExcept is like fill, but leaves some bytes free.
-func (c *crashLab) fillBut(host string, left int) (free func()) {
+func (c *crashLab) fillExcept(host string, left int) (free func()) {
 	c.t.Helper()
 	c.on(host, fmt.Sprintf("cd /var/lib/vzcluster; cat /dev/zero > ballast; sync; cat /dev/zero >> ballast; truncate -s -%d ballast; sync", left))
 	return func() {
@@ -51,7 +51,7 @@ func (c *crashLab) fillBut(host string, left int) (free func()) {
 
 // failsWhenFull runs a command that must fail because a host's disk is full, and checks that the container is
 // undamaged. It then frees the space, and the command must succeed.
-func (c *crashLab) noRoom(host, name string, args ...string) {
+func (c *crashLab) failsWhenFull(host, name string, args ...string) {
 	c.t.Helper()
 	free := c.fill(host)
 	run := func() result {
@@ -61,9 +61,9 @@ func (c *crashLab) noRoom(host, name string, args ...string) {
 		return c.try(args...)
 	}
 	what := strings.Join(args, " ")
-	c.isRefusal(run(), 1, []string{"no room", host}, what)
+	c.checkFailure(run(), 1, []string{"no room", host}, what)
 	if name != "" {
-		c.unharmed(name, what)
+		c.checkUndamaged(name, what)
 	}
 	free()
 	if r := run(); r.code != 0 {
@@ -78,40 +78,40 @@ const (
 )
 
 // checkUndamaged checks that a container still has its file and its process, and no incomplete files.
-func (c *crashLab) unharmed(name, what string) {
+func (c *crashLab) checkUndamaged(name, what string) {
 	c.t.Helper()
-	if err := c.nothingHalf(c.show(name)); err != nil {
+	if err := c.checkNoLeftovers(c.show(name)); err != nil {
 		c.t.Errorf("%s: %v", what, err)
 	}
 	if got := c.inside(name, "ls -A /root; stat -c %s "+bigFile+"; kill -0 $(cat /run/pid) 2>&1"); got != fmt.Sprintf("big\n%d", bigSize) {
-		c.t.Errorf("%s: inside is %q", what, got)
+		c.t.Errorf("%s: the container has %q", what, got)
 	}
 }
 
 // commandsWhenFull runs the commands that need disk space on a running container, which must keep running.
-func (c *crashLab) withoutRoom(name string) {
+func (c *crashLab) commandsWhenFull(name string) {
 	c.t.Helper()
 	host, other := c.show(name).Host, filepath.Join(c.t.TempDir(), "other")
 	if err := os.WriteFile(other, make([]byte, bigSize), 0o600); err != nil {
 		c.t.Fatal(err)
 	}
 	c.inside(name, "sleep 1000000 > /dev/null 2>&1 & echo $! > /run/pid")
-	c.noRoom(host, name, "snapshot", "create", name, "whole", "--memory")
-	c.noRoom(host, name, "snapshot", "switch", "-y", name, "whole")
+	c.failsWhenFull(host, name, "snapshot", "create", name, "whole", "--memory")
+	c.failsWhenFull(host, name, "snapshot", "switch", "-y", name, "whole")
 	free := c.fill(host)
 	c.vz("cp", other, name+":"+bigFile) // the layer has reserved its space
 	c.inside(name, "sync")
 	free()
-	c.noRoom(host, name, "suspend", name)
+	c.failsWhenFull(host, name, "suspend", name)
 	free = c.fill(host)
 	r := c.try("resume", name)
 	free()
 	if r.code != 0 { // it may succeed without free space
-		c.isRefusal(r, 1, []string{"no room", host}, "resume")
+		c.checkFailure(r, 1, []string{"no room", host}, "resume")
 		c.vz("resume", name)
 	}
-	c.unharmed(name, "resume")
-	c.noRoom(host, name, "reinstall", "-y", name, "--keep", bigFile)
+	c.checkUndamaged(name, "resume")
+	c.failsWhenFull(host, name, "reinstall", "-y", name, "--keep", bigFile)
 }
 
 // TestFullDisk runs every command that needs disk space on a full host, and fills the disk at single steps of commands.
@@ -120,36 +120,36 @@ func TestFullDisk(t *testing.T) {
 	if now, err := c.container(); err != nil || now.Host != "host1" {
 		c.vz("migrate", c.name, "host1")
 	}
-	c.smallDisk("host2", "400M")
+	c.useSmallDisk("host2", "400M")
 	const small = "small"
-	c.during(func() {
+	c.subtest(func() {
 		defer c.fill("host2")()
 		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host", "host2")
-		c.isRefusal(r, 1, []string{"no room", "host2"}, "run")
+		c.checkFailure(r, 1, []string{"no room", "host2"}, "run")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
 			c.t.Errorf("a template that did not fit left %v", left)
 		}
 	})
-	c.during(func() {
+	c.subtest(func() {
 		c.vz("start", small)
 		c.inside(small, fmt.Sprintf("head -c %d /dev/urandom > %s; sync", bigSize, bigFile))
-		c.noRoom("host2", "", "snapshot", "create", small, "kept")
-		c.noRoom("host2", "", "clone", small, copied)
+		c.failsWhenFull("host2", "", "snapshot", "create", small, "kept")
+		c.failsWhenFull("host2", "", "clone", small, copied)
 		c.vz("stop", small)
 		free := c.fill("host2")
 		r := c.try("start", small)
 		free()
 		if r.code != 0 { // it may succeed without free space
-			c.isRefusal(r, 1, []string{"no room", "host2"}, "start")
+			c.checkFailure(r, 1, []string{"no room", "host2"}, "start")
 			c.vz("start", small)
 		}
 		if got := c.inside(small, "stat -c %s "+bigFile); got != fmt.Sprint(bigSize) {
-			c.t.Errorf("its file has %s bytes", got)
+			c.t.Errorf("the file has %s bytes", got)
 		}
 	})
-	c.during(func() { c.withoutRoom(small) })
-	c.during(func() {
-		c.noRoom("host2", "", "template", "import", "another", "-")
+	c.subtest(func() { c.commandsWhenFull(small) })
+	c.subtest(func() {
+		c.failsWhenFull("host2", "", "template", "import", "another", "-")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
 			c.t.Errorf("left over: %v", left)
 		}
@@ -157,14 +157,14 @@ func TestFullDisk(t *testing.T) {
 	for _, args := range [][]string{{"destroy", "-y", "-f", "--now", small}, {"destroy", "-y", "-f", "--now", copied}, {"template", "rm", "another"}} {
 		c.vz(args...)
 	}
-	c.fillsUp("host2")
-	c.during(c.moveToFull)
-	c.during(c.returnToFull)
+	c.fillDiskDuringCommands("host2")
+	c.subtest(c.migrateToFull)
+	c.subtest(c.returnToFull)
 }
 
 // leftTemplates lists the files that interrupted imports have left.
 func (c *crashLab) leftTemplates(host string) (left []string) {
-	for _, path := range c.storeOf(host) {
+	for _, path := range c.templateFiles(host) {
 		if strings.Contains(path, "/templates/.") {
 			left = append(left, path)
 		}
@@ -176,15 +176,15 @@ func (c *crashLab) leftTemplates(host string) (left []string) {
 // must still work.
 func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k := ownLab(t, "only", 1)
-	k.smallDisk("host1", "300M")
+	k.useSmallDisk("host1", "300M")
 	k.run("greedy", "busybox", "--cpus", "0.2")
 	k.run("modest", "busybox")
 	k.inside("modest", "head -c 5000000 /dev/urandom > /root/big")
 	k.vz("snapshot", "create", "modest", "old")
 	k.inside("greedy", "cat /dev/zero > /big; sync; (while :; do cat /dev/zero; done >> /big) > /dev/null 2>&1 &")
 	k.killAgent("host1")
-	k.seeEachOther(k.lab.Hosts())
-	k.refused(1, []string{"no room", "host1"}, "snapshot", "create", "modest", "new")
+	k.waitForMembers(k.lab.Hosts())
+	k.mustFail(1, []string{"no room", "host1"}, "snapshot", "create", "modest", "new")
 	k.vz("snapshot", "rm", "modest", "old") // greedy takes the freed space at once
 	k.vz("stop", "--force", "modest")
 	k.vz("destroy", "-y", "-f", "--now", "greedy")
@@ -194,37 +194,37 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 
 // migrateToFull migrates a container to a host whose disk is full from the start, or becomes full at a failpoint. It
 // tests two failpoints, or all with VZCLUSTER_CRASH=all.
-func (c *crashLab) moveToFull() {
+func (c *crashLab) migrateToFull() {
 	free := c.fill("host2")
-	c.isRefusal(c.try("migrate", c.name, "host2"), 7, []string{"host2"}, "migrate to a full host")
+	c.checkFailure(c.try("migrate", c.name, "host2"), 7, []string{"host2"}, "migrate to a full host")
 	free()
 	points := []migrate.Point{migrate.PointTargetCopy, migrate.PointTargetPrepared}
-	if wholeCampaign() {
+	if fullCampaign() {
 		points = slices.DeleteFunc(migrate.Points(), func(p migrate.Point) bool { return !strings.HasPrefix(string(p), "target.") })
 	}
 	for _, point := range points {
-		who, h := cast{"source": "host1", "target": "host2"}, harm{role: "target", point: string(point), action: fault.Hold}
+		hostOf, h := roles{"source": "host1", "target": "host2"}, injection{role: "target", point: string(point), action: fault.Hold}
 		what, began := "the disk is full from "+h.point+" on", time.Now()
-		c.arm(who, h)
+		c.arm(hostOf, h)
 		ended := make(chan result, 1)
 		go func() { ended <- c.try("migrate", c.name, "host2") }()
-		c.awaitHold(who, h, ended)
+		c.awaitHold(hostOf, h, ended)
 		free := c.fill("host2")
-		c.letGo(who, h)
+		c.release(hostOf, h)
 		r := <-ended
 		free()
-		if outcome := c.settles(what, calm); outcome != "goes on" {
-			c.t.Errorf("%s: it %s", what, outcome)
+		if outcome := c.waitForOutcome(what, stableTime); outcome != "continued" {
+			c.t.Errorf("%s: the outcome is %s", what, outcome)
 		}
 		c.t.Logf("%s: %d, %q, %.1f s", what, r.code, r.stderr, time.Since(began).Seconds())
 		if r.code == 0 { // it needed no more space
 			c.vz("migrate", c.name, "host1")
 			continue
 		}
-		c.isRefusal(r, 1, []string{"no room", "host2"}, what)
+		c.checkFailure(r, 1, []string{"no room", "host2"}, what)
 	}
 	c.vz("migrate", c.name, "host2")
-	c.client.goesOn()
+	c.client.waitForProgress()
 }
 
 // returnToFull migrates a container away from a nearly full host and back. The cache for its return must neither fill
@@ -232,11 +232,11 @@ func (c *crashLab) moveToFull() {
 func (c *crashLab) returnToFull() {
 	c.vz("set", c.name, "--ram", "256M")
 	c.inside(c.name, "head -c 60000000 /dev/urandom > /root/large; sync; mkfifo /run/in; dd if=/dev/urandom bs=30M count=1 iflag=fullblock 1<>/run/in 2>/dev/null </dev/null & head -c 1 /run/in >/dev/null")
-	defer c.fillBut("host2", 55<<20)()
+	defer c.fillExcept("host2", 55<<20)()
 	c.vz("migrate", c.name, "host1")
 	if kept, _ := c.on("host2", "ls /var/lib/vzcluster/memory"); strings.TrimSpace(kept) != "" {
 		c.t.Errorf("the host caches memory that takes most of its free space: %s", kept)
 	}
 	c.vz("migrate", c.name, "host2")
-	c.client.goesOn()
+	c.client.waitForProgress()
 }

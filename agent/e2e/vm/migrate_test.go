@@ -42,25 +42,25 @@ func TestMachinesAreSeparate(t *testing.T) {
 }
 
 // The container migrates live, and back by post-copy. Few build machines permit post-copy, but these machines do.
-func TestBusyboxMovesThereAndBack(t *testing.T) {
+func TestBusyboxMigratesAndReturns(t *testing.T) {
 	k := sharedLab(t)
 	c := k.run("small", "busybox")
-	k.put("small", shared.traffic, "serve :9000 /var/log/counter")
+	k.installProgram("small", shared.traffic, "serve :9000 /var/log/counter")
 	client := k.count(address(c) + ":9000")
 	for _, mode := range []string{cluster.ModeLive, cluster.ModePostCopy} {
-		k.migrateBy(mode, "small")
-		client.goesOn()
+		k.migrateWithMode(mode, "small")
+		client.waitForProgress()
 	}
-	last := client.end()
+	last := client.finish()
 	if got := k.inside("small", "awk '$1 != NR {print \"wrong at \" NR; exit} END {print NR}' /var/log/counter"); got != fmt.Sprint(last) {
 		t.Errorf("the file holds %s values, the client saw %d", got, last)
 	}
 }
 
 // waitForSystemd waits until systemd has finished booting, and checks that no unit has failed.
-func (k *kit) isRunning(name string) {
+func (k *kit) waitForSystemd(name string) {
 	k.t.Helper()
-	k.until("systemd of "+name, func() error {
+	k.waitFor("systemd of "+name, func() error {
 		out, err := k.try(nil, "exec", name, "--", "systemctl", "is-system-running", "--wait")
 		switch strings.TrimSpace(out) {
 		case "running":
@@ -69,16 +69,16 @@ func (k *kit) isRunning(name string) {
 			failed, _ := k.try(nil, "exec", name, "--", "systemctl", "--failed", "--no-legend")
 			k.t.Fatalf("units of %s have failed: %s", name, failed)
 		}
-		return errors.Join(fmt.Errorf("it is %q", out), err)
+		return errors.Join(fmt.Errorf("got %q", out), err)
 	})
 }
 
-func TestSystemdMovesThereAndBack(t *testing.T) {
+func TestSystemdMigratesAndReturns(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)
 	c := k.run("whole", debian, "--ram", "256M")
 	k.inside("whole", "sleep 3600 </dev/null >/dev/null 2>&1 &") // an exec during the boot must not cost units their limits
-	k.isRunning("whole")
+	k.waitForSystemd("whole")
 	k.inside("whole", "redis-cli config set protected-mode no && redis-cli config set bind '* -::*'")
 	client := k.count(address(c) + ":6379")
 	pid := k.inside("whole", "systemctl show -p MainPID redis-server")
@@ -91,16 +91,16 @@ func TestSystemdMovesThereAndBack(t *testing.T) {
 	}
 	for range 2 {
 		r := k.migrate("whole")
-		client.goesOn()
+		client.waitForProgress()
 		now := strings.Split(k.limits(r.To, c.ID), "\n")
 		for limit := range strings.SplitSeq(limits, "\n") { // a timer may have started another unit
 			if !slices.Contains(now, limit) {
 				t.Errorf("on %s %s is lost", r.To, limit)
 			}
 		}
-		k.isRunning("whole")
+		k.waitForSystemd("whole")
 	}
-	last := client.end()
+	last := client.finish()
 	if got := k.inside("whole", "redis-cli get counter"); got != fmt.Sprint(last) {
 		t.Errorf("redis has counted to %s, its client to %d", got, last)
 	}

@@ -9,7 +9,7 @@ ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-vm
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
-# These targets install what their tests need, so a missing prerequisite is a failure. See internal/testenv.
+# These targets install what their tests need, so a missing prerequisite is a failure. See runtime/testenv.
 $(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help

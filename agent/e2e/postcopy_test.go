@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // memoryChecker holds 16 MB, compares their checksum repeatedly with the first one, and logs each result.

@@ -129,6 +129,7 @@ func rules() []rule {
 		{"agent", []string{"agent/api", "agent/ownership", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image", "runtime/blockcopy", "runtime/anondev"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{"cmd/vzcluster", []string{"agent/api", "agent/client", "cluster", "cmd/vzcluster/vzctl", "runtime/tarfile"}, "client commands talk to an agent; what they cannot do over the API they cannot do", wiring()},
+		{"runtime/testenv", nil, "the tests of every package may import it, so it imports nothing of ours", nil},
 		{"runtime/atomicfile", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"cmd/...", []string{"..."}, "programs wire", nil},
 	}

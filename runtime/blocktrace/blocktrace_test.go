@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // tracked returns a tracker of a new loop device, and a function that writes one block of 4,096 bytes to the device.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestNumbersOfProcessesGoOn: CRIU asked for number 5000 and left the namespace counting from 10 on; the next process is 5001.

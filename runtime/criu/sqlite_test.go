@@ -10,7 +10,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func TestDatabasesAreFoundWithoutSideEffects(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func TestCriuWithoutTheTetherIsRefused(t *testing.T) {

@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/criu"
@@ -27,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
 	"github.com/vzcluster/vzcluster/runtime/runc"
 	"github.com/vzcluster/vzcluster/runtime/storage"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // These tests make containers with the real runc, CRIU, overlay, cgroups and bridge, in namespaces of their own.

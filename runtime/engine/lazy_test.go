@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/migrate/memory"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // held stands for a guard: this test does not die.

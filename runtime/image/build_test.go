@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // TestBootstrapCommand shows what mmdebstrap is asked for: updates that mend security come from the start.

@@ -20,9 +20,9 @@ import (
 	"github.com/ulikunitz/xz"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func must(t *testing.T, err error) {

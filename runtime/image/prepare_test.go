@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // debianLike has what preparing looks at in a Debian tree.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // FuzzUnpack copies any archive into a container that has links out of itself: nothing outside is changed.

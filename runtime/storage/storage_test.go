@@ -15,11 +15,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
 	"github.com/vzcluster/vzcluster/runtime/loop"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 func must(t *testing.T, err error) {

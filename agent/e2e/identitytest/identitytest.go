@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // Exec runs a shell script in the container and returns its trimmed output. It ends the test if the script fails.

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/lab/vm"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/internal/testenv"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // kit is one test's view of the lab.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vzcluster/vzcluster/internal/testenv"
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // slow is a user who takes his time for each piece.

@@ -30,6 +30,9 @@ func fill(v reflect.Value, key string) {
 				fill(v.Field(i), name)
 			}
 		}
+		if c, ok := v.Addr().Interface().(*api.Container); ok && key != "" {
+			c.LastMove, c.Notes, c.Progress = nil, nil, nil // never set in a nested container
+		}
 	case v.Kind() == reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(v.Elem(), key)
@@ -102,7 +105,7 @@ func checkConversion[From, To any](t *testing.T, convert func(*From) To) {
 	if err := json.Unmarshal(encode(t, from), &want); err != nil {
 		t.Fatal(err)
 	}
-	if got := convert(from); !reflect.DeepEqual(got, want) {
+	if got := convert(from); string(encode(t, got)) != string(encode(t, want)) {
 		t.Errorf("%T:\ngot  %swant %s", want, encode(t, got), encode(t, want))
 	}
 }

@@ -9,66 +9,65 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Board is a cluster while many decisions are made about it: each one changes it and costs microseconds. It is what
-// plans and simulations are made on. It is not for use by two goroutines.
-type Board struct {
-	hosts   []*cluster.Host
-	offer   []cluster.Resources
-	free    []cluster.Resources
-	per     []inverse // of the offer, so that a score needs no division
-	use     []int64   // thousandths of a core that a host's containers were measured to use
-	shut    []string  // why a host takes nothing at all; empty: it does
-	zone    []int
-	rank    []int32 // equal hosts: the lower one is taken
-	items   [][]int32
-	index   map[string]int
-	groups  map[string]*group
-	allowed map[string][]bool // by constraints: the hosts that fulfil them
-	all     []Item
-	policy  cluster.Policy
-	safe    *survival // nil: losses of hosts are not asked about
+// Model is a mutable model of a cluster for plans and simulations. Each decision updates it and takes microseconds.
+// Hosts and items are identified by index. A Model is not safe for concurrent use.
+type Model struct {
+	hosts       []*cluster.Host
+	capacity    []cluster.Resources
+	free        []cluster.Resources
+	invCapacity []inverse // 1/capacity, so that scoring needs no division
+	use         []int64   // measured CPU use per host, in millicores
+	unavailable []string  // why a host accepts nothing; empty: it is available
+	zone        []int
+	rank        []int32 // tie-breaker; the lower rank wins
+	hostItems   [][]int32
+	index       map[string]int
+	groups      map[string]*groupTally
+	allowed     map[string][]bool // cache: the hosts that satisfy a set of constraints
+	items       []Item
+	policy      cluster.Policy
+	survival    *survival // nil if the policy does not require surviving a host loss
 
-	worth *worth
-	waste []float64 // of what is free, as the table has it now
-	used  int       // hosts with containers
-	open  float64   // room of use on them, in hosts
+	wasteTable *wasteTable
+	waste      []float64 // per host, from the current waste table
+	used       int       // hosts with containers
+	usable     float64   // usable free CPU on those hosts, in units of the largest host
 }
 
 // Item is a container as the scheduler sees it.
 type Item struct {
 	Need  cluster.Resources
 	Rules *cluster.Rules
-	host  int32 // -1: nowhere
-	use   int64 // thousandths of a core that it was measured to use
-	cores int64 // thousandths, that it may use at once; where a host has fewer, Need asks for no more of others
-	fixed bool  // may not be moved
+	host  int32 // -1: unplaced
+	use   int64 // measured CPU use, in millicores
+	cores int64 // CPU limit in millicores; Need.Cores is capped at the current host's cores
+	fixed bool  // must not be migrated
 }
 
 type inverse struct{ cpu, ram, disk float64 }
 
-// group is what hosts and zones have of a group.
-type group struct {
+// groupTally counts the members of a group per host and per zone.
+type groupTally struct {
 	onHost, inZone map[int]cluster.Tally
-	limited        bool // one of them ever had a limit per zone
+	zoneLimited    bool // some member has had a per-zone limit
 }
 
-// noRules are those of a container without any. It is only read.
 func noRules() *cluster.Rules { return &cluster.Rules{} }
 
-// NewBoard makes a board without containers. The seed decides between hosts that are alike; with 0 it is their name.
-func NewBoard(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Board {
+// NewModel returns a Model without containers. The seed breaks ties between hosts; with 0 they are ordered by name.
+func NewBoard(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model {
 	n := len(hosts)
-	b := &Board{
-		hosts: hosts, offer: make([]cluster.Resources, n), free: make([]cluster.Resources, n), per: make([]inverse, n),
-		use: make([]int64, n), shut: make([]string, n), zone: make([]int, n), rank: make([]int32, n), items: make([][]int32, n), waste: make([]float64, n),
-		index: make(map[string]int, n), groups: map[string]*group{}, allowed: map[string][]bool{}, policy: policy,
+	b := &Model{
+		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n), invCapacity: make([]inverse, n),
+		use: make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n), hostItems: make([][]int32, n), waste: make([]float64, n),
+		index: make(map[string]int, n), groups: map[string]*groupTally{}, allowed: map[string][]bool{}, policy: policy,
 	}
 	order := make([]int, n)
 	zones := map[string]int{}
 	for i, h := range hosts {
 		order[i] = i
 		b.index[h.Name] = i
-		b.setOffer(i, policy.Offer(h))
+		b.setCapacity(i, policy.Offer(h))
 		if _, ok := zones[h.Zone()]; !ok {
 			zones[h.Zone()] = len(zones)
 		}
@@ -82,75 +81,75 @@ func NewBoard(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Board 
 	for rank, i := range order {
 		b.rank[i] = int32(rank)
 	}
-	b.worth = newWorth(b.offer)
+	b.wasteTable = newWasteTable(b.capacity)
 	return b
 }
 
-func (b *Board) setOffer(i int, offer cluster.Resources) {
-	b.offer[i], b.free[i] = offer, offer
+func (b *Model) setCapacity(i int, offer cluster.Resources) {
+	b.capacity[i], b.free[i] = offer, offer
 	invert := func(n int64) float64 {
 		if n <= 0 {
 			return 0
 		}
 		return 1 / float64(n)
 	}
-	b.per[i] = inverse{invert(offer.MilliCPU), invert(offer.RAM), invert(offer.Disk)}
+	b.invCapacity[i] = inverse{invert(offer.MilliCPU), invert(offer.RAM), invert(offer.Disk)}
 }
 
-// Add makes a container known, which is on no host yet, and returns its number.
-func (b *Board) Add(it Item) int {
+// Add registers an unplaced container and returns its index.
+func (b *Model) Add(it Item) int {
 	it.host, it.cores = -1, it.Need.Cores
 	if it.Rules == nil {
 		it.Rules = noRules()
 	}
-	b.all = append(b.all, it)
-	return len(b.all) - 1
+	b.items = append(b.items, it)
+	return len(b.items) - 1
 }
 
-// Learn counts a container's shape among those that are to be expected.
-func (b *Board) Learn(item int) {
-	if b.worth.learn(&b.all[item].Need) {
-		b.reassess()
+// Learn adds an item's shape to the expected workload.
+func (b *Model) Learn(item int) {
+	if b.wasteTable.learn(&b.items[item].Need) {
+		b.refreshWaste()
 	}
 }
 
-// LearnAll counts what is there, as if it had come in this order.
-func (b *Board) LearnAll() {
-	for i := range b.all {
-		if b.all[i].host >= 0 {
-			b.worth.learn(&b.all[i].Need)
+// LearnAll calls Learn for all placed items, in index order.
+func (b *Model) LearnAll() {
+	for i := range b.items {
+		if b.items[i].host >= 0 {
+			b.wasteTable.learn(&b.items[i].Need)
 		}
 	}
-	if b.worth.count > 0 {
-		b.worth.rebuild()
+	if b.wasteTable.count > 0 {
+		b.wasteTable.rebuild()
 	}
-	b.reassess()
+	b.refreshWaste()
 }
 
-// reassess looks up anew what the open room is worth.
-func (b *Board) reassess() {
-	b.open = 0
+// refreshWaste recomputes each host's waste and the total usable capacity.
+func (b *Model) refreshWaste() {
+	b.usable = 0
 	for h := range b.hosts {
-		b.waste[h] = b.worth.waste(&b.free[h])
-		if len(b.items[h]) > 0 {
-			b.open += b.room(h)
+		b.waste[h] = b.wasteTable.waste(&b.free[h])
+		if len(b.hostItems[h]) > 0 {
+			b.usable += b.usableCPU(h)
 		}
 	}
 }
 
-// room is the free CPU of a host that will be of use.
-func (b *Board) room(h int) float64 {
-	return float64(b.free[h].MilliCPU)*b.worth.cpu/cpuCells - b.waste[h]
+// usableCPU returns the free CPU of a host that is not expected to be wasted.
+func (b *Model) usableCPU(h int) float64 {
+	return float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells - b.waste[h]
 }
 
-// Host is the number of the host that a container is on, -1 when it is on none.
-func (b *Board) Host(item int) int { return int(b.all[item].host) }
+// Host returns the index of an item's host, or -1 if the item is unplaced.
+func (b *Model) Host(item int) int { return int(b.items[item].host) }
 
-// Name is a host's name.
-func (b *Board) Name(host int) string { return b.hosts[host].Name }
+// Name returns the name of a host.
+func (b *Model) Name(host int) string { return b.hosts[host].Name }
 
-// Find is the number of a host, -1 when there is none of this name.
-func (b *Board) Find(name string) int {
+// Find returns the index of the named host, or -1.
+func (b *Model) Find(name string) int {
 	if i, ok := b.index[name]; ok {
 		return i
 	}
@@ -158,65 +157,65 @@ func (b *Board) Find(name string) int {
 }
 
 // On lists the containers of a host. The list is the board's own and changes with it.
-func (b *Board) On(host int) []int32 { return b.items[host] }
+func (b *Model) On(host int) []int32 { return b.hostItems[host] }
 
-// Used is how many hosts have containers.
-func (b *Board) Used() int { return b.used }
+// Used returns the number of hosts with containers.
+func (b *Model) Used() int { return b.used }
 
-// Put places a container on a host, whether it fits or not; Why asks that.
-func (b *Board) Put(item, host int) {
-	b.change(item, host, func(it *Item) {
+// Put places an item on a host without checking that it fits; see Check.
+func (b *Model) Put(item, host int) {
+	b.update(item, host, func(it *Item) {
 		b.free[host] = b.free[host].Sub(it.Need)
 		b.use[host] += it.use
-		b.items[host] = append(b.items[host], int32(item))
+		b.hostItems[host] = append(b.hostItems[host], int32(item))
 		it.host = int32(host)
-		it.Need.Cores = cluster.CoresBeside(it.cores, b.offer[host].Cores)
+		it.Need.Cores = cluster.CoresBeside(it.cores, b.capacity[host].Cores)
 	})
-	if g := b.all[item].Rules.Group; g != "" {
-		b.tally(g, host)
+	if g := b.items[item].Rules.Group; g != "" {
+		b.recountGroup(g, host)
 	}
 }
 
-// Take takes a container off its host.
-func (b *Board) Take(item int) {
-	host := int(b.all[item].host)
-	b.change(item, host, func(it *Item) {
+// Take removes an item from its host.
+func (b *Model) Take(item int) {
+	host := int(b.items[item].host)
+	b.update(item, host, func(it *Item) {
 		b.free[host] = b.free[host].Add(it.Need)
 		b.use[host] -= it.use
-		i := slices.Index(b.items[host], int32(item))
-		b.items[host] = slices.Delete(b.items[host], i, i+1)
+		i := slices.Index(b.hostItems[host], int32(item))
+		b.hostItems[host] = slices.Delete(b.hostItems[host], i, i+1)
 		it.host = -1
 	})
-	if g := b.all[item].Rules.Group; g != "" {
-		b.tally(g, host)
+	if g := b.items[item].Rules.Group; g != "" {
+		b.recountGroup(g, host)
 	}
 }
 
-// change keeps what is known of a host true while its containers change.
-func (b *Board) change(item, host int, do func(*Item)) {
-	if len(b.items[host]) > 0 {
+// update calls do and keeps the values derived from the host's items current.
+func (b *Model) update(item, host int, do func(*Item)) {
+	if len(b.hostItems[host]) > 0 {
 		b.used--
-		b.open -= b.room(host)
+		b.usable -= b.usableCPU(host)
 	}
-	do(&b.all[item])
-	b.waste[host] = b.worth.waste(&b.free[host])
-	if len(b.items[host]) > 0 {
+	do(&b.items[item])
+	b.waste[host] = b.wasteTable.waste(&b.free[host])
+	if len(b.hostItems[host]) > 0 {
 		b.used++
-		b.open += b.room(host)
+		b.usable += b.usableCPU(host)
 	}
 }
 
-// tally counts anew what a host and its zone have of a group.
-func (b *Board) tally(name string, host int) {
+// recountGroup recounts the members of a group on a host and in its zone.
+func (b *Model) recountGroup(name string, host int) {
 	g := b.groups[name]
 	if g == nil {
-		g = &group{onHost: map[int]cluster.Tally{}, inZone: map[int]cluster.Tally{}}
+		g = &groupTally{onHost: map[int]cluster.Tally{}, inZone: map[int]cluster.Tally{}}
 		b.groups[name] = g
 	}
-	was := g.onHost[host]
+	before := g.onHost[host]
 	var now cluster.Tally
-	for _, i := range b.items[host] {
-		if r := b.all[i].Rules; r.Group == name {
+	for _, i := range b.hostItems[host] {
+		if r := b.items[i].Rules; r.Group == name {
 			now = now.Add(r.MaxPerHost)
 		}
 	}
@@ -227,8 +226,8 @@ func (b *Board) tally(name string, host int) {
 	}
 	z := b.zone[host]
 	zone := g.inZone[z]
-	zone.Count += now.Count - was.Count
-	if g.limited = g.limited || b.zoneLimit(name, host) > 0; g.limited {
+	zone.Count += now.Count - before.Count
+	if g.zoneLimited = g.zoneLimited || b.zoneLimit(name, host) > 0; g.zoneLimited {
 		zone.Max = 0
 		for h := range g.onHost {
 			if limit := b.zoneLimit(name, h); b.zone[h] == z && limit > 0 && (zone.Max == 0 || limit < zone.Max) {
@@ -239,24 +238,24 @@ func (b *Board) tally(name string, host int) {
 	g.inZone[z] = zone
 }
 
-// zoneLimit is the tightest limit per zone among a host's containers of a group, 0 for none.
-func (b *Board) zoneLimit(name string, host int) (limit int) {
-	for _, i := range b.items[host] {
-		if r := b.all[i].Rules; r.Group == name && r.MaxPerZone > 0 && (limit == 0 || r.MaxPerZone < limit) {
+// zoneLimit returns the lowest per-zone limit among a host's members of a group, or 0.
+func (b *Model) zoneLimit(name string, host int) (limit int) {
+	for _, i := range b.hostItems[host] {
+		if r := b.items[i].Rules; r.Group == name && r.MaxPerZone > 0 && (limit == 0 || r.MaxPerZone < limit) {
 			limit = r.MaxPerZone
 		}
 	}
 	return limit
 }
 
-// takes reports whether the limits of a container's group allow it on a host.
-func (b *Board) takes(r *cluster.Rules, host int) bool {
+// groupAllows reports whether the limits of a container's group allow it on a host.
+func (b *Model) groupAllows(r *cluster.Rules, host int) bool {
 	g := b.groups[r.Group]
 	return r.Group == "" || g == nil || g.onHost[host].Takes(r.MaxPerHost) && g.inZone[b.zone[host]].Takes(r.MaxPerZone)
 }
 
-// may returns the hosts that fulfil a container's constraints, nil for all.
-func (b *Board) may(r *cluster.Rules) []bool {
+// eligibleHosts returns the hosts that satisfy the constraints, or nil for all hosts.
+func (b *Model) eligibleHosts(r *cluster.Rules) []bool {
 	if len(r.Constraints) == 0 && r.Pinned == "" {
 		return nil
 	}
@@ -277,16 +276,16 @@ func (b *Board) may(r *cluster.Rules) []bool {
 	return ok
 }
 
-// Why says why a container that is nowhere cannot be put on a host, or "". It is the state's own predicate.
-func (b *Board) Why(item, host int) string {
-	if b.shut[host] != "" {
-		return "is " + b.shut[host]
+// Check returns why an unplaced item cannot go on a host, or "". It uses the same predicate as the state.
+func (b *Model) Check(item, host int) string {
+	if b.unavailable[host] != "" {
+		return "is " + b.unavailable[host]
 	}
-	it := &b.all[item]
-	return cluster.Admit(b.site(it.Rules, host), it.Rules, it.Need)
+	it := &b.items[item]
+	return cluster.Admit(b.candidate(it.Rules, host), it.Rules, it.Need)
 }
 
-func (b *Board) site(r *cluster.Rules, host int) cluster.Site {
+func (b *Model) candidate(r *cluster.Rules, host int) cluster.Site {
 	site := cluster.Site{Host: b.hosts[host], Free: b.free[host]}
 	if g := b.groups[r.Group]; r.Group != "" && g != nil {
 		site.OnHost, site.InZone = g.onHost[host], g.inZone[b.zone[host]]
@@ -294,5 +293,5 @@ func (b *Board) site(r *cluster.Rules, host int) cluster.Site {
 	return site
 }
 
-// byRank orders hosts as the seed has it.
-func (b *Board) byRank(x, y int) int { return cmp.Compare(b.rank[x], b.rank[y]) }
+// byRank orders hosts by their tie-breaking rank.
+func (b *Model) byRank(x, y int) int { return cmp.Compare(b.rank[x], b.rank[y]) }

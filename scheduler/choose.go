@@ -6,14 +6,14 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Choose returns the host that suits a container best under its policy, -1 when it fits nowhere. Hosts in without are
-// not asked; it may be nil.
-func (b *Board) Choose(item int, without func(host int) bool) int {
-	it := &b.all[item]
+// Choose returns the best host for an item under its policy, or -1 if none fits. It ignores hosts for which skip
+// returns true; skip may be nil.
+func (b *Model) Choose(item int, skip func(host int) bool) int {
+	it := &b.items[item]
 	if b.placement(it.Rules) == cluster.Pack {
-		return b.choosePack(it, without)
+		return b.choosePack(it, skip)
 	}
-	used, empty := b.best(it, without, true), b.best(it, without, false)
+	used, empty := b.best(it, skip, true), b.best(it, skip, false)
 	switch {
 	case used.host < 0:
 		return empty.host
@@ -23,32 +23,32 @@ func (b *Board) Choose(item int, without func(host int) bool) int {
 	return used.host
 }
 
-// choosePack takes the host in use on which least is lost. An empty one is taken if there is no other, or if much would
-// be lost, the more the more room is open already.
-func (b *Board) choosePack(it *Item, without func(int) bool) int {
-	used := b.best(it, without, true)
-	if used.host >= 0 && -used.score <= b.patience() {
+// choosePack returns the used host with the least added waste. It returns an empty host if no used host fits or the
+// waste exceeds wasteTolerance.
+func (b *Model) choosePack(it *Item, skip func(int) bool) int {
+	used := b.best(it, skip, true)
+	if used.host >= 0 && -used.score <= b.wasteTolerance() {
 		return used.host
 	}
-	empty := b.best(it, without, false)
+	empty := b.best(it, skip, false)
 	switch {
 	case used.host < 0:
 		return empty.host
-	case empty.host >= 0 && empty.score-used.score > b.patience():
+	case empty.host >= 0 && empty.score-used.score > b.wasteTolerance():
 		return empty.host
 	}
 	return used.host
 }
 
-// patience is how much may be lost before an empty host is taken. It grows with the open room that there is above what
-// is welcome; more is while little is known of what comes, for what is stacked badly then may stay for long.
-func (b *Board) patience() float64 {
+// wasteTolerance returns the waste above which an empty host is preferred. It grows with the usable capacity beyond a
+// target. The target is higher while few shapes are known, because early bad placements may last long.
+func (b *Model) wasteTolerance() float64 {
 	used := float64(max(b.used, 1))
-	welcome := openRoom*used/1000 + openEarly*float64(len(b.hosts))*math.Exp(-float64(b.worth.count)/known)
-	return max(openCost*math.Exp(b.open-welcome), smallCluster/used)
+	target := usableTarget*used/1000 + earlyUsableTarget*float64(len(b.hosts))*math.Exp(-float64(b.wasteTable.count)/warmupCount)
+	return max(baseTolerance*math.Exp(b.usable-target), smallCluster/used)
 }
 
-func (b *Board) placement(r *cluster.Rules) cluster.Placement {
+func (b *Model) placement(r *cluster.Rules) cluster.Placement {
 	switch {
 	case r.Policy != "":
 		return r.Policy
@@ -58,14 +58,14 @@ func (b *Board) placement(r *cluster.Rules) cluster.Placement {
 	return cluster.Spread
 }
 
-// candidate is a host that takes a container, and how well it suits.
-type candidate struct {
+// scoredHost is a host that fits, with its score.
+type scoredHost struct {
 	host  int
 	score float64
 }
 
-// better reports whether a suits better than c; alike hosts are told apart by rank.
-func (b *Board) better(a, c candidate) bool {
+// better reports whether a is better than c. Rank breaks ties.
+func (b *Model) better(a, c scoredHost) bool {
 	switch {
 	case c.host < 0 || a.score > c.score:
 		return true
@@ -75,34 +75,34 @@ func (b *Board) better(a, c candidate) bool {
 	return b.rank[a.host] < b.rank[c.host]
 }
 
-// best looks at all hosts with containers, or at all without.
-func (b *Board) best(it *Item, without func(int) bool, used bool) candidate {
-	best := candidate{host: -1}
-	ok, policy, need := b.may(it.Rules), b.placement(it.Rules), &it.Need
-	wishes := len(it.Rules.Affinities) > 0
+// best returns the best host among the used hosts, or among the empty ones.
+func (b *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
+	best := scoredHost{host: -1}
+	ok, policy, need := b.eligibleHosts(it.Rules), b.placement(it.Rules), &it.Need
+	affinity := len(it.Rules.Affinities) > 0
 	for h := range b.free {
-		if len(b.items[h]) > 0 != used || !b.free[h].Fits(*need) || b.shut[h] != "" || ok != nil && !ok[h] {
+		if len(b.hostItems[h]) > 0 != used || !b.free[h].Fits(*need) || b.unavailable[h] != "" || ok != nil && !ok[h] {
 			continue
 		}
-		c := candidate{h, b.score(h, need, policy)}
-		if wishes {
-			c.score += b.wishes(it.Rules, h)
+		c := scoredHost{h, b.score(h, need, policy)}
+		if affinity {
+			c.score += b.affinityScore(it.Rules, h)
 		}
-		if b.better(c, best) && b.takes(it.Rules, h) && (without == nil || !without(h)) {
+		if b.better(c, best) && b.groupAllows(it.Rules, h) && (skip == nil || !skip(h)) {
 			best = c
 		}
 	}
 	return best
 }
 
-// score says how well a host suits a container that fits: more is better, between -1 and 1.
-func (b *Board) score(h int, need *cluster.Resources, policy cluster.Placement) float64 {
+// score rates a host on which the container fits, from -1 to 1. Higher is better.
+func (b *Model) score(h int, need *cluster.Resources, policy cluster.Placement) float64 {
 	free := &b.free[h]
 	if policy == cluster.Pack {
 		left := free.Sub(*need)
-		return b.waste[h] - b.worth.waste(&left)
+		return b.waste[h] - b.wasteTable.waste(&left)
 	}
-	p := &b.per[h]
+	p := &b.invCapacity[h]
 	cpu, ram, disk := 1.0, 1.0, 1.0
 	if p.cpu > 0 {
 		cpu = float64(free.MilliCPU-need.MilliCPU) * p.cpu
@@ -115,19 +115,19 @@ func (b *Board) score(h int, need *cluster.Resources, policy cluster.Placement) 
 	}
 	least := min(cpu, ram, disk)
 	if policy == cluster.Balanced {
-		return least*evenness - math.Abs(cpu-ram)
+		return least*freeShareWeight - math.Abs(cpu-ram)
 	}
-	return float64(int(least*1000+0.5))/1000 - fewer*float64(len(b.items[h]))
+	return float64(int(least*1000+0.5))/1000 - containerPenalty*float64(len(b.hostItems[h]))
 }
 
-// fewer makes the host with fewer containers win among those that have the same room, to a thousandth.
-const fewer = 1e-9
+// containerPenalty breaks ties in favor of the host with fewer containers.
+const containerPenalty = 1e-9
 
-// evenness is what an even use of a host's resources is worth beside its free room, for the policy balanced.
-const evenness = 0.25
+// freeShareWeight weighs free capacity against even resource use under the balanced policy.
+const freeShareWeight = 0.25
 
-// wishes adds up the affinities that a host fulfils.
-func (b *Board) wishes(r *cluster.Rules, h int) float64 {
+// affinityScore sums the weights of the affinities that a host satisfies.
+func (b *Model) affinityScore(r *cluster.Rules, h int) float64 {
 	sum := 0
 	for _, a := range r.Affinities {
 		holds := false

@@ -5,29 +5,29 @@ import (
 	"slices"
 )
 
-// Step is one move on a board.
+// Step is one move in a Model.
 type Step struct{ Item, From, To int }
 
-// Compaction bounds what Compact may do.
+// Compaction holds the limits for Compact.
 type Compaction struct {
-	Keep     func(host int) bool // hosts that are not to be emptied; nil: none
-	MaxHosts int                 // hosts to empty at most; 0: any number
-	MaxMoves int                 // 0: any number
-	// Safe says whether the board may become as it is; nil: it may. Then nothing is moved only to make room for something
-	// else, and what holds at the end holds in between.
+	Keep     func(host int) bool // hosts that must not be emptied; nil: none
+	MaxHosts int                 // maximum number of hosts to empty; 0: no limit
+	MaxMoves int                 // 0: no limit
+	// Safe reports whether the model's current state is acceptable; nil accepts all. If it is set, no container is
+	// displaced for another, so a safe final state implies safe intermediate states.
 	Safe func() bool
 }
 
 func (c Compaction) safe() bool { return c.Safe == nil || c.Safe() }
 
-// Compact empties hosts. It returns the moves in an order in which each one fits when those before it have ended; the
-// board is then as after them. First it looks for the fewest hosts that can take everything of the others, so that each
-// container that stood on an emptied host moves once. Then it empties single hosts for which others must make room.
-func (b *Board) Compact(c Compaction) []Step {
+// Compact empties hosts, applies the moves to the model, and returns them in a feasible order. It first finds the
+// fewest hosts that can hold everything, so that each container moves once. It then empties single hosts by displacing
+// other containers.
+func (b *Model) Compact(c Compaction) []Step {
 	if c.Keep == nil {
 		c.Keep = func(int) bool { return false }
 	}
-	steps, freed := b.fewest(c)
+	steps, freed := b.fewestHosts(c)
 	more := c
 	if c.MaxHosts > 0 {
 		more.MaxHosts = c.MaxHosts - freed
@@ -38,30 +38,30 @@ func (b *Board) Compact(c Compaction) []Step {
 	if c.MaxHosts > 0 && more.MaxHosts <= 0 || c.MaxMoves > 0 && more.MaxMoves <= 0 {
 		return steps
 	}
-	return append(steps, b.singly(more, len(steps))...)
+	return append(steps, b.emptySingleHosts(more, len(steps))...)
 }
 
-// stuckOn reports whether a host has to stay in use.
-func (b *Board) stuckOn(h int) bool {
-	return b.shut[h] == down || slices.ContainsFunc(b.items[h], func(i int32) bool { return b.all[i].fixed })
+// mustStayInUse reports whether a host cannot be emptied.
+func (b *Model) mustStayInUse(h int) bool {
+	return b.unavailable[h] == down || slices.ContainsFunc(b.hostItems[h], func(i int32) bool { return b.items[i].fixed })
 }
 
-// load is how full a host is.
-func (b *Board) load(h int) float64 {
-	free, _ := freeShare(b.free[h], b.offer[h])
+// load returns the reserved share of a host's scarcest resource.
+func (b *Model) load(h int) float64 {
+	free, _ := freeShare(b.free[h], b.capacity[h])
 	return 1 - free
 }
 
-// fewest searches by halves for the smallest number of hosts, the fullest, that hold everything.
-func (b *Board) fewest(c Compaction) (steps []Step, freed int) {
+// fewestHosts binary-searches for the smallest number of the fullest hosts that hold everything.
+func (b *Model) fewestHosts(c Compaction) (steps []Step, freed int) {
 	var order []int
 	stay := 0
 	for h := range b.hosts {
-		if len(b.items[h]) > 0 {
+		if len(b.hostItems[h]) > 0 {
 			order = append(order, h)
 		}
 	}
-	kept := func(h int) bool { return c.Keep(h) || b.stuckOn(h) }
+	kept := func(h int) bool { return c.Keep(h) || b.mustStayInUse(h) }
 	slices.SortFunc(order, func(x, y int) int { // the last ones are emptied first
 		if kx, ky := kept(x), kept(y); kx != ky {
 			if kx {
@@ -76,44 +76,44 @@ func (b *Board) fewest(c Compaction) (steps []Step, freed int) {
 			stay++
 		}
 	}
-	least, most := stay, len(order)
+	least, limit := stay, len(order)
 	if c.MaxHosts > 0 {
-		least = max(least, most-c.MaxHosts)
+		least = max(least, limit-c.MaxHosts)
 	}
-	for least < most {
-		n := (least + most) / 2
-		moves, ok := b.hold(order[:n], order[n:], c.MaxMoves)
+	for least < limit {
+		n := (least + limit) / 2
+		moves, ok := b.moveAll(order[:n], order[n:], c.MaxMoves)
 		if ok && c.safe() {
-			most, steps = n, moves
+			limit, steps = n, moves
 		} else {
 			least = n + 1
 		}
 		b.Undo(moves)
 	}
 	b.Redo(steps)
-	return steps, len(order) - most
+	return steps, len(order) - limit
 }
 
-// hold moves everything from some hosts to others, the biggest first, each to where it fits tightest. The board is as
-// before when it does not fit, or would take too many moves.
-func (b *Board) hold(stay, leave []int, most int) ([]Step, bool) {
+// moveAll moves all items from the leave hosts to the stay hosts by best fit, largest first. It leaves the model
+// unchanged if they do not fit or need more than limit moves.
+func (b *Model) moveAll(stay, leave []int, limit int) ([]Step, bool) {
 	var items []int
 	for _, h := range leave {
-		for _, i := range b.items[h] {
+		for _, i := range b.hostItems[h] {
 			items = append(items, int(i))
 		}
 	}
-	if most > 0 && len(items) > most {
+	if limit > 0 && len(items) > limit {
 		return nil, false
 	}
 	slices.SortFunc(items, func(x, y int) int {
-		return cmp.Or(cmp.Compare(b.size(&b.all[y]), b.size(&b.all[x])), cmp.Compare(x, y))
+		return cmp.Or(cmp.Compare(b.size(&b.items[y]), b.size(&b.items[x])), cmp.Compare(x, y))
 	})
 	var steps []Step
 	for _, i := range items {
 		from := b.Host(i)
 		b.Take(i)
-		to := b.tightestOf(&b.all[i], stay)
+		to := b.tightestOf(&b.items[i], stay)
 		if to < 0 {
 			b.Put(i, from)
 			b.Undo(steps)
@@ -126,71 +126,71 @@ func (b *Board) hold(stay, leave []int, most int) ([]Step, bool) {
 }
 
 // tightestOf is tightest among some hosts.
-func (b *Board) tightestOf(it *Item, hosts []int) int {
+func (b *Model) tightestOf(it *Item, hosts []int) int {
 	best, least := -1, 0.0
-	ok := b.may(it.Rules)
+	ok := b.eligibleHosts(it.Rules)
 	for _, h := range hosts {
-		if b.shut[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] {
+		if b.unavailable[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] {
 			continue
 		}
-		left := float64(b.free[h].MilliCPU)*b.worth.cpu/cpuCells + float64(b.free[h].RAM)*b.worth.ram/ramCells
-		if (best < 0 || left < least || left == least && b.rank[h] < b.rank[best]) && b.takes(it.Rules, h) {
+		left := float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells + float64(b.free[h].RAM)*b.wasteTable.ram/ramCells
+		if (best < 0 || left < least || left == least && b.rank[h] < b.rank[best]) && b.groupAllows(it.Rules, h) {
 			best, least = h, left
 		}
 	}
 	return best
 }
 
-// Undo takes back moves, Redo makes them again.
-func (b *Board) Undo(steps []Step) {
+// Undo reverts steps.
+func (b *Model) Undo(steps []Step) {
 	for _, s := range slices.Backward(steps) {
-		b.unsettle(s.Item)
-		b.settle(s.Item, s.From)
+		b.unassign(s.Item)
+		b.assign(s.Item, s.From)
 	}
 }
 
-// Redo makes moves that were taken back.
-func (b *Board) Redo(steps []Step) {
+// Redo applies reverted steps again.
+func (b *Model) Redo(steps []Step) {
 	for _, s := range steps {
-		b.unsettle(s.Item)
-		b.settle(s.Item, s.To)
+		b.unassign(s.Item)
+		b.assign(s.Item, s.To)
 	}
 }
 
-// makeRoom is how many containers, per hundred that leave an emptied host, may be moved on other hosts to make room.
-const makeRoom = 5
+// displacePercent limits displaced containers, as a percentage of those that leave emptied hosts.
+const displacePercent = 5
 
-// singly empties one host after the other, moving others out of the way where that helps. Of those that can be emptied it
-// takes the one after which the room that is left is least in pieces, so that more can follow.
-func (b *Board) singly(c Compaction, before int) (steps []Step) {
+// emptySingleHosts empties one host at a time and displaces containers where that helps. It picks the host that leaves
+// free capacity least fragmented, so that more hosts can follow.
+func (b *Model) emptySingleHosts(c Compaction, before int) (steps []Step) {
 	freed, moved, tries, unsafe := 0, before, 0, 0
-	for tries < tryMost && unsafe < unsafeMost && (c.MaxHosts == 0 || freed < c.MaxHosts) {
+	for tries < maxHostTries && unsafe < maxUnsafe && (c.MaxHosts == 0 || freed < c.MaxHosts) {
 		var best []Step
-		most, found := -1.0, 0
+		bestScore, found := -1.0, 0
 		for _, h := range b.lightestFirst(c) {
-			if tries++; tries > tryMost || found >= chooseAmong || unsafe >= unsafeMost {
+			if tries++; tries > maxHostTries || found >= maxAlternatives || unsafe >= maxUnsafe {
 				break
 			}
-			if !b.roomElsewhere(h) {
+			if !b.largestFitsElsewhere(h) {
 				continue
 			}
-			n := len(b.items[h])
-			limit := n + max((moved+n)*makeRoom/100-(len(steps)+before-moved), 0)
+			n := len(b.hostItems[h])
+			limit := n + max((moved+n)*displacePercent/100-(len(steps)+before-moved), 0)
 			if c.MaxMoves > 0 {
 				limit = min(limit, c.MaxMoves-len(steps))
 			}
 			if c.Safe != nil {
 				limit = min(limit, n)
 			}
-			for _, to := range []func(*Item, int) int{b.bestBut, b.tightestBut} {
-				more := b.empty(h, limit, to)
+			for _, to := range []func(*Item, int) int{b.bestOther, b.bestFitOther} {
+				more := b.emptyHost(h, limit, to)
 				if more == nil {
 					continue
 				}
 				found++
-				if whole := b.whole(); whole > most {
+				if score := b.contiguity(); score > bestScore {
 					if c.safe() {
-						best, most = more, whole
+						best, bestScore = more, score
 					} else {
 						unsafe++
 					}
@@ -202,7 +202,7 @@ func (b *Board) singly(c Compaction, before int) (steps []Step) {
 			return steps
 		}
 		b.Redo(best)
-		moved += len(best) // those that made room are among them: never more than allowed
+		moved += len(best) // the loop below subtracts displaced containers
 		for _, s := range best {
 			if s.From != best[len(best)-1].From {
 				moved--
@@ -213,17 +213,17 @@ func (b *Board) singly(c Compaction, before int) (steps []Step) {
 	return steps
 }
 
-// How many hosts are tried in all, among how many ways of emptying one is chosen, and how many may be refused as unsafe.
+// Limits on the hosts tried, the alternatives compared per round, and the alternatives rejected as unsafe.
 const (
-	tryMost     = 5000
-	chooseAmong = 100
-	unsafeMost  = 50
+	maxHostTries    = 5000
+	maxAlternatives = 100
+	maxUnsafe       = 50
 )
 
 // lightestFirst lists the hosts in use that may be emptied.
-func (b *Board) lightestFirst(c Compaction) (order []int) {
+func (b *Model) lightestFirst(c Compaction) (order []int) {
 	for h := range b.hosts {
-		if len(b.items[h]) > 0 && !c.Keep(h) && !b.stuckOn(h) {
+		if len(b.hostItems[h]) > 0 && !c.Keep(h) && !b.mustStayInUse(h) {
 			order = append(order, h)
 		}
 	}
@@ -231,48 +231,48 @@ func (b *Board) lightestFirst(c Compaction) (order []int) {
 	return order
 }
 
-// roomElsewhere reports whether the biggest container of a host fits on another one in use, as a quick look.
-func (b *Board) roomElsewhere(host int) bool {
-	biggest := b.items[host][0]
-	for _, i := range b.items[host] {
-		if b.size(&b.all[i]) > b.size(&b.all[biggest]) {
+// largestFitsElsewhere is a quick check that a host's largest item fits on another used host.
+func (b *Model) largestFitsElsewhere(host int) bool {
+	biggest := b.hostItems[host][0]
+	for _, i := range b.hostItems[host] {
+		if b.size(&b.items[i]) > b.size(&b.items[biggest]) {
 			biggest = i
 		}
 	}
-	need := &b.all[biggest].Need
+	need := &b.items[biggest].Need
 	for h := range b.free {
-		if h != host && len(b.items[h]) > 0 && b.free[h].Fits(*need) {
+		if h != host && len(b.hostItems[h]) > 0 && b.free[h].Fits(*need) {
 			return true
 		}
 	}
 	return false
 }
 
-// whole tells how little the free room of the hosts in use is in pieces: the sum of its squares.
-func (b *Board) whole() (sum float64) {
+// contiguity returns the sum of squares of the free capacity of used hosts. Higher is less fragmented.
+func (b *Model) contiguity() (sum float64) {
 	for h := range b.hosts {
-		if len(b.items[h]) > 0 {
-			free := min(float64(b.free[h].MilliCPU)*b.worth.cpu/cpuCells, float64(b.free[h].RAM)*b.worth.ram/ramCells)
+		if len(b.hostItems[h]) > 0 {
+			free := min(float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells, float64(b.free[h].RAM)*b.wasteTable.ram/ramCells)
 			sum += free * free
 		}
 	}
 	return sum
 }
 
-// bestBut is the host in use, other than the one, that suits a container best.
-func (b *Board) bestBut(it *Item, host int) int {
+// bestOther returns the best used host for an item, other than host.
+func (b *Model) bestOther(it *Item, host int) int {
 	return b.best(it, func(h int) bool { return h == host }, true).host
 }
 
-// tightestBut is the host in use, other than the one, with the least room that takes a container.
-func (b *Board) tightestBut(it *Item, host int) int {
+// bestFitOther is bestFit among the used hosts other than host.
+func (b *Model) bestFitOther(it *Item, host int) int {
 	best, least := -1, 0.0
-	ok := b.may(it.Rules)
+	ok := b.eligibleHosts(it.Rules)
 	for h := range b.free {
-		if h == host || len(b.items[h]) == 0 || b.shut[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] || !b.takes(it.Rules, h) {
+		if h == host || len(b.hostItems[h]) == 0 || b.unavailable[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] || !b.groupAllows(it.Rules, h) {
 			continue
 		}
-		left := float64(b.free[h].MilliCPU)*b.worth.cpu/cpuCells + float64(b.free[h].RAM)*b.worth.ram/ramCells
+		left := float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells + float64(b.free[h].RAM)*b.wasteTable.ram/ramCells
 		if best < 0 || left < least || left == least && b.rank[h] < b.rank[best] {
 			best, least = h, left
 		}
@@ -280,27 +280,27 @@ func (b *Board) tightestBut(it *Item, host int) int {
 	return best
 }
 
-// Empty moves everything off a host onto others in use, with at most so many moves, and returns them; nil when that
-// cannot be done, and the board is as before.
-func (b *Board) Empty(host, most int) (steps []Step) { return b.empty(host, most, b.bestBut) }
+// Empty moves all items of a host to other used hosts in at most limit moves. If that fails, it returns nil and leaves
+// the model unchanged.
+func (b *Model) Empty(host, limit int) (steps []Step) { return b.emptyHost(host, limit, b.bestOther) }
 
-func (b *Board) empty(host, most int, choose func(it *Item, but int) int) (steps []Step) {
-	if len(b.items[host]) > most || b.stuckOn(host) {
+func (b *Model) emptyHost(host, limit int, choose func(it *Item, except int) int) (steps []Step) {
+	if len(b.hostItems[host]) > limit || b.mustStayInUse(host) {
 		return nil
 	}
-	items := slices.Clone(b.items[host])
+	items := slices.Clone(b.hostItems[host])
 	slices.SortFunc(items, func(x, y int32) int {
-		return cmp.Or(cmp.Compare(b.size(&b.all[y]), b.size(&b.all[x])), cmp.Compare(x, y))
+		return cmp.Or(cmp.Compare(b.size(&b.items[y]), b.size(&b.items[x])), cmp.Compare(x, y))
 	})
-	aside := most - len(items)
+	displace := limit - len(items)
 	steps = []Step{}
 	for _, i := range items {
-		it := &b.all[i]
+		it := &b.items[i]
 		b.Take(int(i))
 		to := choose(it, host)
-		if to < 0 && aside > 0 {
-			if s, ok := b.aside(it, host); ok {
-				steps, to, aside = append(steps, s), s.From, aside-1
+		if to < 0 && displace > 0 {
+			if s, ok := b.displace(it, host); ok {
+				steps, to, displace = append(steps, s), s.From, displace-1
 			}
 		}
 		if to < 0 {
@@ -314,21 +314,21 @@ func (b *Board) empty(host, most int, choose func(it *Item, but int) int) (steps
 	return steps
 }
 
-// aside moves one smaller container away so that a host has room for a container that is nowhere.
-func (b *Board) aside(it *Item, without int) (Step, bool) {
-	ok := b.may(it.Rules)
+// displace moves one smaller item away, so that the unplaced item fits on that item's host.
+func (b *Model) displace(it *Item, skip int) (Step, bool) {
+	ok := b.eligibleHosts(it.Rules)
 	for h := range b.hosts {
-		if h == without || len(b.items[h]) == 0 || b.shut[h] != "" || ok != nil && !ok[h] || !b.takes(it.Rules, h) {
+		if h == skip || len(b.hostItems[h]) == 0 || b.unavailable[h] != "" || ok != nil && !ok[h] || !b.groupAllows(it.Rules, h) {
 			continue
 		}
-		for _, j := range b.items[h] {
-			other := &b.all[j]
+		for _, j := range b.hostItems[h] {
+			other := &b.items[j]
 			if other.fixed || b.size(other) >= b.size(it) || !b.free[h].Add(other.Need).Fits(it.Need) {
 				continue
 			}
 			b.Take(int(j))
-			to := b.best(other, func(x int) bool { return x == h || x == without }, true).host
-			if to >= 0 && b.takes(it.Rules, h) {
+			to := b.best(other, func(x int) bool { return x == h || x == skip }, true).host
+			if to >= 0 && b.groupAllows(it.Rules, h) {
 				b.Put(int(j), to)
 				return Step{int(j), h, to}, true
 			}

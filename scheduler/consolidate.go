@@ -11,32 +11,32 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// exactHosts is up to how many hosts every choice of hosts to free is looked at; above it hosts are freed greedily.
+// exactHosts is the largest number of hosts for which every subset is tried. Larger clusters use a heuristic.
 const exactHosts = 10
 
-// Consolidate plans to empty as many hosts as possible, but at most limit of them (0: no limit), moving as little
-// memory as possible. Containers move only from hosts that become empty to those that stay in use, and again so from there
-// while that frees more. A host stays in use if it is down or holds a container that can't be moved now; a cordoned host
-// can be emptied but takes nothing.
+// Consolidate plans to empty as many hosts as possible, up to limit (0: no limit), while migrating as little memory as
+// possible. Containers migrate only from emptied hosts to hosts that stay in use, and planning repeats while that frees
+// more. A host stays in use if it is down or has a container that cannot be migrated now. A cordoned host can be
+// emptied but receives nothing.
 //
-// If losses of hosts are to be survived, they still are when the hosts that are empty then are gone. Containers that were
-// measured to be busy are not moved together beyond what the cores of a host can do.
+// If the policy requires surviving a host loss, that must hold without the emptied hosts. Busy containers are not
+// combined beyond a host's cores.
 func Consolidate(snap Snapshot, limit int) Plan {
 	peak, differs := snap.atPeak()
 	if !differs {
 		return consolidate(snap, limit)
 	}
 	plan := Plan{}
-	if !snap.Policy.Survive { // else what is reserved must be planned with, at each step
+	if !snap.Policy.Survive { // survival must be checked against real reservations at each step
 		plan = consolidate(peak, limit)
 	}
 	if len(plan.Moves) > 0 {
 		return plan
 	}
 	plan = consolidate(snap, limit)
-	if len(plan.Moves) > 0 && peak.after(plan.Moves).crowded(plan.Moves) {
-		plan = Plan{Kept: plan.Kept, Why: fmt.Sprintf("%s could be freed by what is reserved, but at peak times its containers would use more than "+
-			"%.0f%% of the cores of a host, or all of its memory", list(plan.Freed), crowdedAt*100)}
+	if len(plan.Moves) > 0 && peak.after(plan.Moves).overloaded(plan.Moves) {
+		plan = Plan{Kept: plan.Kept, Why: fmt.Sprintf("%s could be freed based on reservations, but at peak load the containers would use more than "+
+			"%.0f%% of the cores of a host, or all of its memory", joinNames(plan.Freed), maxPeakShare*100)}
 	}
 	return plan
 }
@@ -44,7 +44,7 @@ func Consolidate(snap Snapshot, limit int) Plan {
 func consolidate(snap Snapshot, limit int) Plan {
 	var first *consolidation
 	freed := 0
-	moves := snap.until(func(s Snapshot) []cluster.Move {
+	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
 		if limit > 0 && freed >= limit {
 			return nil
 		}
@@ -57,22 +57,22 @@ func consolidate(snap Snapshot, limit int) Plan {
 		return moves
 	})
 	if len(moves) == 0 {
-		return Plan{Why: first.nothing(), Kept: first.kept}
+		return Plan{Why: first.explainNoPlan(), Kept: first.kept}
 	}
 	return first.plan(moves)
 }
 
 func newConsolidation(snap Snapshot, limit int) *consolidation {
 	c := &consolidation{planner: newPlanner(snap), limit: limit, on: map[string][]cluster.Container{}, index: map[int]int{}}
-	for i := range c.cs {
-		c.index[c.cs[i].ID] = i
+	for i := range c.containers {
+		c.index[c.containers[i].ID] = i
 	}
 	if snap.Policy.Survive {
-		c.before = newSurvival(c.Board)
+		c.before = newSurvival(c.Model)
 	}
-	for _, h := range snap.hosts() {
-		c.on[h.Name] = snap.on(h.Name)
-		if why := c.stuck(h); why == "" {
+	for _, h := range snap.sortedHosts() {
+		c.on[h.Name] = snap.containersOn(h.Name)
+		if why := c.blocker(h); why == "" {
 			c.freeable = append(c.freeable, h.Name)
 			if len(c.on[h.Name]) == 0 {
 				c.empty++
@@ -84,11 +84,11 @@ func newConsolidation(snap Snapshot, limit int) *consolidation {
 	return c
 }
 
-// moves frees as many hosts as can be, and says how many.
+// moves frees as many hosts as possible and returns their number.
 func (c *consolidation) moves() (moves []cluster.Move, freed int) {
 	if len(c.freeable) <= exactHosts {
 		if best := c.exact(); best != nil {
-			return c.chosen(*best), len(best.freed)
+			return c.movesOf(*best), len(best.freed)
 		}
 		return nil, 0
 	}
@@ -97,48 +97,48 @@ func (c *consolidation) moves() (moves []cluster.Move, freed int) {
 
 type consolidation struct {
 	*planner
-	index    map[int]int // of containers on the board
-	before   *survival   // what losses of hosts mean now; nil: that is not asked
-	unsafe   bool        // fewer hosts would do, but not if one of them died
+	index    map[int]int // CTID to item index
+	before   *survival   // failover state before the plan; nil if not required
+	unsafe   bool        // fewer hosts would suffice, but would not survive a host loss
 	limit    int
 	on       map[string][]cluster.Container
 	freeable []string // hosts that are or can become empty
-	empty    int      // how many of them are empty now
+	empty    int      // number of freeable hosts that are already empty
 	kept     []string // why the others are not freeable
 }
 
-// choice is a set of hosts that shall be empty, what must move for that, and where to.
+// choice is a set of hosts to empty, with the moves that empty them.
 type choice struct {
 	hosts []string
-	freed []string // those that are not empty now
+	freed []string // hosts that are not empty yet
 	items []cluster.Container
 	steps []Step
 }
 
-// stuck says why a host cannot become empty, or "".
-func (c *consolidation) stuck(h HostView) string {
+// blocker returns why a host cannot be emptied, or "".
+func (c *consolidation) blocker(h HostView) string {
 	if !h.Alive {
 		return h.Name + " is down"
 	}
 	if h.Fresh && len(c.on[h.Name]) > 0 {
-		return h.Name + " takes containers only since lately"
+		return h.Name + " was uncordoned or woken too recently"
 	}
 	for _, ct := range c.on[h.Name] {
-		if why := c.snap.unwilling(ct); why != "" {
+		if why := c.snap.autoMoveBlocker(ct); why != "" {
 			return fmt.Sprintf("%s holds %s: %s", h.Name, ct.Name, why)
 		}
 	}
-	if !sum(c.on[h.Name]).Fits(h.Reserved) {
-		return "a migration to " + h.Name + " is under way"
+	if !totalNeed(c.on[h.Name]).Fits(h.Reserved) {
+		return "a migration to " + h.Name + " is in progress"
 	}
-	if cost := c.price(c.on[h.Name]); cost > hostWorth-c.snap.minGain() {
-		return fmt.Sprintf("to free %s costs more than it gains: %.0f points for its moves, a host is worth %.0f", h.Name, cost, float64(hostWorth))
+	if cost := c.price(c.on[h.Name]); cost > hostValue-c.snap.minGain() {
+		return fmt.Sprintf("freeing %s costs more than it gains: the migrations cost %.0f points and a free host gains %.0f", h.Name, cost, float64(hostValue))
 	}
 	return ""
 }
 
-// hostWorth is what a free host is worth, in points of a hundred of a host.
-const hostWorth = 100
+// hostValue is the gain from freeing a host, in percentage points.
+const hostValue = 100
 
 func (c *consolidation) price(all []cluster.Container) (sum float64) {
 	for _, ct := range all {
@@ -147,31 +147,31 @@ func (c *consolidation) price(all []cluster.Container) (sum float64) {
 	return sum
 }
 
-// safe says whether no loss of a host is harder to survive than before, the hosts that are empty on the board left out.
-func (c *consolidation) safe() bool {
+// survivable reports whether no host loss is harder to survive than before, not counting empty hosts.
+func (c *consolidation) survivable() bool {
 	if c.before == nil {
 		return true
 	}
-	var shut []int
+	var unavailable []int
 	for h := range c.hosts {
-		if len(c.items[h]) == 0 && c.shut[h] == "" {
-			shut = append(shut, h)
-			c.shut[h] = "free"
+		if len(c.hostItems[h]) == 0 && c.unavailable[h] == "" {
+			unavailable = append(unavailable, h)
+			c.unavailable[h] = "free"
 		}
 	}
-	after, ok := newSurvival(c.Board), true
+	after, ok := newSurvival(c.Model), true
 	for h := range c.hosts {
 		ok = ok && after.lost[h] <= c.before.lost[h]
 	}
-	for _, h := range shut {
-		c.shut[h] = ""
+	for _, h := range unavailable {
+		c.unavailable[h] = ""
 	}
 	c.unsafe = c.unsafe || !ok
 	return ok
 }
 
-// choose makes the choice of a set of hosts.
-func (c *consolidation) choose(hosts []string) choice {
+// newChoice returns the choice that empties the hosts.
+func (c *consolidation) newChoice(hosts []string) choice {
 	ch := choice{hosts: hosts}
 	for _, h := range hosts {
 		if len(c.on[h]) > 0 {
@@ -179,51 +179,51 @@ func (c *consolidation) choose(hosts []string) choice {
 			ch.items = append(ch.items, c.on[h]...)
 		}
 	}
-	slices.SortFunc(ch.items, biggerFirst)
+	slices.SortFunc(ch.items, largerFirst)
 	return ch
 }
 
-// worth reports whether a choice gains a host and keeps the limit.
-func (c *consolidation) worth(ch choice) bool {
+// useful reports whether a choice frees a host and respects the limit.
+func (c *consolidation) useful(ch choice) bool {
 	return len(ch.hosts) > c.empty && (c.limit <= 0 || len(ch.freed) <= c.limit)
 }
 
-// pack finds places for everything that a choice moves, and an order for the moves.
+// pack finds targets and an order for the moves of a choice.
 func (c *consolidation) pack(ch *choice) bool {
-	without := map[string]bool{}
+	skip := map[string]bool{}
 	for _, h := range ch.hosts {
-		without[h] = true
+		skip[h] = true
 	}
 	items := make([]int, len(ch.items))
 	for i, ct := range ch.items {
 		items[i] = c.index[ct.ID]
 	}
-	if !c.Board.pack(items, func(h int) bool { return !without[c.Name(h)] }) {
+	if !c.Model.pack(items, func(h int) bool { return !skip[c.Name(h)] }) {
 		return false
 	}
-	ok := c.safe()
-	wants := make([]Step, len(items))
+	ok := c.survivable()
+	pending := make([]Step, len(items))
 	for k, i := range items {
-		wants[k] = Step{i, c.Find(ch.items[k].Host), c.Host(i)}
+		pending[k] = Step{i, c.Find(ch.items[k].Host), c.Host(i)}
 		c.Take(i)
-		c.Put(i, wants[k].From)
+		c.Put(i, pending[k].From)
 	}
-	return ok && c.order(ch, wants)
+	return ok && c.order(ch, pending)
 }
 
-// order has a choice's moves follow each other so that each is possible, and safe, when those before it have ended: host
-// by host if that can be, so that a plan which is stopped half-way has emptied some hosts rather than none.
-func (c *consolidation) order(ch *choice, wants []Step) bool {
-	slices.SortStableFunc(wants, func(x, y Step) int { return c.byCost(c.Name(x.From), c.Name(y.From)) })
-	c.guard()
-	defer func() { c.Board.safe = nil }()
-	steps, stuck := c.Route(wants)
+// order sorts a choice's moves so that each is feasible and survivable. It goes host by host if possible, so that a
+// plan stopped halfway has still emptied some hosts.
+func (c *consolidation) order(ch *choice, pending []Step) bool {
+	slices.SortStableFunc(pending, func(x, y Step) int { return c.byCost(c.Name(x.From), c.Name(y.From)) })
+	c.trackSurvival()
+	defer func() { c.Model.survival = nil }()
+	steps, stuck := c.Route(pending)
 	c.Undo(steps)
 	ch.steps = steps
-	return len(stuck) == 0 && len(steps) == len(wants)
+	return len(stuck) == 0 && len(steps) == len(pending)
 }
 
-// exact looks at every set of hosts, those with the most hosts and the least memory to move first.
+// exact tries every subset of hosts, preferring more hosts and then less memory to migrate.
 func (c *consolidation) exact() *choice {
 	var choices []choice
 	for set := uint(1); set < 1<<len(c.freeable); set++ {
@@ -233,12 +233,12 @@ func (c *consolidation) exact() *choice {
 				hosts = append(hosts, h)
 			}
 		}
-		if ch := c.choose(hosts); c.worth(ch) {
+		if ch := c.newChoice(hosts); c.useful(ch) {
 			choices = append(choices, ch)
 		}
 	}
 	slices.SortFunc(choices, func(a, b choice) int {
-		return cmp.Or(cmp.Compare(len(b.hosts), len(a.hosts)), cmp.Compare(sum(a.items).RAM, sum(b.items).RAM),
+		return cmp.Or(cmp.Compare(len(b.hosts), len(a.hosts)), cmp.Compare(totalNeed(a.items).RAM, totalNeed(b.items).RAM),
 			cmp.Compare(len(a.items), len(b.items)), slices.Compare(a.hosts, b.hosts))
 	})
 	for i := range choices {
@@ -249,36 +249,36 @@ func (c *consolidation) exact() *choice {
 	return nil
 }
 
-// compact plans for many hosts, where not every choice can be looked at.
+// compact plans for clusters that are too large for exact.
 func (c *consolidation) compact() (moves []cluster.Move, freed int) {
 	bounds := Compaction{Keep: func(h int) bool { return !slices.Contains(c.freeable, c.Name(h)) }, MaxHosts: c.limit}
 	if c.before != nil {
-		bounds.Safe = c.safe
+		bounds.Safe = c.survivable
 	}
 	steps := c.Compact(bounds)
 	for _, s := range steps {
-		ct := c.cs[s.Item]
+		ct := c.containers[s.Item]
 		why := c.why(ct, c.Name(s.To))
-		if len(c.items[s.From]) > 0 {
-			why = fmt.Sprintf("%s makes room on %s for what comes from a host that is freed", ct.Name, c.Name(s.From))
+		if len(c.hostItems[s.From]) > 0 {
+			why = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host", ct.Name, c.Name(s.From))
 		}
 		moves = append(moves, c.move(s, why, c.gain(ct, s)))
 	}
 	return moves, len(c.freed())
 }
 
-// gain is a move's part in a free host.
+// gain returns a move's share of hostValue.
 func (c *consolidation) gain(ct cluster.Container, s Step) float64 {
-	if len(c.items[s.From]) > 0 {
+	if len(c.hostItems[s.From]) > 0 {
 		return 0
 	}
-	return hostWorth / float64(max(len(c.on[ct.Host]), 1))
+	return hostValue / float64(max(len(c.on[ct.Host]), 1))
 }
 
-// freed are the hosts that are empty on the board and were not at first.
+// freed returns the hosts that the plan has emptied.
 func (c *consolidation) freed() (names []string) {
 	for h := range c.hosts {
-		if name := c.Name(h); len(c.items[h]) == 0 && len(c.on[name]) > 0 {
+		if name := c.Name(h); len(c.hostItems[h]) == 0 && len(c.on[name]) > 0 {
 			names = append(names, name)
 		}
 	}
@@ -286,49 +286,49 @@ func (c *consolidation) freed() (names []string) {
 	return names
 }
 
-// chosen are the moves of a choice.
-func (c *consolidation) chosen(ch choice) []cluster.Move {
+// movesOf returns the moves of a choice.
+func (c *consolidation) movesOf(ch choice) []cluster.Move {
 	moves := make([]cluster.Move, len(ch.steps))
 	for k, s := range ch.steps {
-		ct := c.cs[s.Item]
-		moves[k] = c.move(s, c.why(ct, c.Name(s.To)), hostWorth/float64(len(c.on[ct.Host])))
+		ct := c.containers[s.Item]
+		moves[k] = c.move(s, c.why(ct, c.Name(s.To)), hostValue/float64(len(c.on[ct.Host])))
 	}
 	return moves
 }
 
-// plan describes moves from where the consolidation began.
+// plan builds the Plan for moves that start from the original snapshot.
 func (c *consolidation) plan(moves []cluster.Move) Plan {
 	end := newConsolidation(c.snap.after(moves), 0)
 	end.on = c.on
 	var bytes int64
 	receivers := map[string]bool{}
 	for _, m := range moves {
-		bytes += c.cs[c.index[m.Container]].Limits.RAM
+		bytes += c.containers[c.index[m.Container]].Limits.RAM
 		receivers[m.To] = true
 	}
 	plan := Plan{Moves: moves, Freed: end.freed(), Kept: c.kept}
-	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", list(plan.Freed), count(len(moves), "move"),
-		cluster.Bytes(bytes), list(slices.Sorted(maps.Keys(receivers))))
+	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", joinNames(plan.Freed), plural(len(moves), "move"),
+		cluster.Bytes(bytes), joinNames(slices.Sorted(maps.Keys(receivers))))
 	return plan
 }
 
 func (c *consolidation) why(ct cluster.Container, to string) string {
 	all := c.on[ct.Host]
 	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", ct.Host,
-		count(len(all), "container"), cluster.Bytes(sum(all).RAM), ct.Name, to)
+		plural(len(all), "container"), cluster.Bytes(totalNeed(all).RAM), ct.Name, to)
 }
 
 func (c *consolidation) byCost(a, b string) int {
-	return cmp.Or(cmp.Compare(sum(c.on[a]).RAM, sum(c.on[b]).RAM), strings.Compare(a, b))
+	return cmp.Or(cmp.Compare(totalNeed(c.on[a]).RAM, totalNeed(c.on[b]).RAM), strings.Compare(a, b))
 }
 
-// nothing says why no host can be freed.
-func (c *consolidation) nothing() string {
+// explainNoPlan explains why no host can be freed.
+func (c *consolidation) explainNoPlan() string {
 	why := "no host can be freed"
 	if len(c.freeable) > c.empty {
-		why += ": what is on one does not fit on the others"
+		why += ": the containers of any one host do not fit on the others"
 		if c.unsafe {
-			why += " so that the loss of any one of those could be survived"
+			why += " with enough spare capacity to survive a host loss"
 		}
 	}
 	if len(c.kept) > 0 {

@@ -5,17 +5,17 @@ import (
 	"slices"
 )
 
-// packBudget bounds how many placements one packing may try, so that a plan is made in milliseconds.
+// packBudget limits the placements that one packing tries, so that planning takes milliseconds.
 const packBudget = 2000
 
-// pack finds a host for every item, best fit first, going back when it gets stuck. It reports false when there is none,
-// or none was found within the budget; the board is then as before. Else the items are where they are to go.
-func (b *Board) pack(items []int, onto func(host int) bool) bool {
+// pack places all items by best fit with backtracking. If it finds no packing within the budget, it returns false and
+// leaves the model unchanged.
+func (b *Model) pack(items []int, onto func(host int) bool) bool {
 	budget := packBudget
 	return b.packFrom(items, onto, &budget)
 }
 
-func (b *Board) packFrom(items []int, onto func(int) bool, budget *int) bool {
+func (b *Model) packFrom(items []int, onto func(int) bool, budget *int) bool {
 	if len(items) == 0 {
 		return true
 	}
@@ -23,7 +23,7 @@ func (b *Board) packFrom(items []int, onto func(int) bool, budget *int) bool {
 	if from >= 0 {
 		b.Take(items[0])
 	}
-	for _, h := range b.candidates(items, onto) {
+	for _, h := range b.packCandidates(items, onto) {
 		if *budget--; *budget < 0 {
 			break
 		}
@@ -39,24 +39,24 @@ func (b *Board) packFrom(items []int, onto func(int) bool, budget *int) bool {
 	return false
 }
 
-// candidates returns the hosts that take the first item, the one that would be fullest first; of hosts that look alike only
-// one, if no item has rules that tell them apart.
-func (b *Board) candidates(items []int, onto func(int) bool) []int {
+// packCandidates returns the hosts that fit the first item, tightest first. If no item has rules, it returns only one
+// of several identical hosts.
+func (b *Model) packCandidates(items []int, onto func(int) bool) []int {
 	type candidate struct {
 		host int
 		left float64
 	}
-	item, it := items[0], &b.all[items[0]]
-	plain := !slices.ContainsFunc(items, func(i int) bool { return !b.all[i].Rules.IsZero() })
+	item, it := items[0], &b.items[items[0]]
+	plain := !slices.ContainsFunc(items, func(i int) bool { return !b.items[i].Rules.IsZero() })
 	var cs []candidate
 	for h := range b.hosts {
-		if !onto(h) || !b.free[h].Fits(it.Need) || b.Why(item, h) != "" {
+		if !onto(h) || !b.free[h].Fits(it.Need) || b.Check(item, h) != "" {
 			continue
 		}
-		if plain && slices.ContainsFunc(cs, func(c candidate) bool { return b.free[c.host] == b.free[h] && b.offer[c.host] == b.offer[h] }) {
+		if plain && slices.ContainsFunc(cs, func(c candidate) bool { return b.free[c.host] == b.free[h] && b.capacity[c.host] == b.capacity[h] }) {
 			continue
 		}
-		left, _ := freeShare(b.free[h].Sub(it.Need), b.offer[h])
+		left, _ := freeShare(b.free[h].Sub(it.Need), b.capacity[h])
 		cs = append(cs, candidate{h, left})
 	}
 	slices.SortFunc(cs, func(x, y candidate) int { return cmp.Or(cmp.Compare(x.left, y.left), b.byRank(x.host, y.host)) })

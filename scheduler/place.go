@@ -9,49 +9,48 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// emptyLast is what an empty host is worth less when containers are packed.
-const emptyLast = 1
+// emptyHostPenalty lowers the score of an empty host under the pack policy.
+const emptyHostPenalty = 1
 
-// templateBonus is what a copy of the template is worth, in parts of a host's capacity: it breaks near-ties and never
-// outweighs real room.
+// templateBonus is the score of a local copy of the template, as a fraction of host capacity. It only breaks near-ties.
 const templateBonus = 0.02
 
-// Request asks for room for one container.
+// Request describes one container to place.
 type Request struct {
 	Need     cluster.Resources
 	Rules    cluster.Rules
-	ID       int    // of the container, when it is there already: it is not counted among those of its group
-	Template string // digest; HostView.HasTemplate speaks of it
-	Pin      string // the only host that may take it; empty: any
-	Exclude  string // a host that may not take it: the one that it is to leave
+	ID       int    // CTID of an existing container, so that it is not counted in its own group
+	Template string // digest; see HostView.HasTemplate
+	Pin      string // the only allowed host; empty: any
+	Exclude  string // the host that the container must leave
 
-	cores int64 // that an existing container may use; Need.Cores is less while its host has fewer
+	cores int64 // CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
 }
 
 // Decision is a placement and its reasons.
 type Decision struct {
-	Host  string // empty: nowhere
+	Host  string // empty: no host fits
 	Why   string // one sentence
 	Hosts []HostReason
 }
 
-// HostReason is one host's part of a decision.
+// HostReason is the evaluation of one host in a Decision.
 type HostReason struct {
 	Host   string
 	Fits   bool
-	Score  float64 // higher is better; 0 where it does not fit
+	Score  float64 // higher is better; 0 if the container does not fit
 	Free   cluster.Resources
 	Reason string
 
 	containers int
 	rank       int32
-	topic      string // what Reason says, to be followed by "on HOST"; or a predicate of the host
+	topic      string // groups equal reasons in explainNoFit; empty: omit this host
 }
 
-// Place chooses the host that suits a container best: with the policy spread the one with the most room left after
-// placement, measured by its scarcest resource, less the part of its cores that is busy; equals are told apart by the number of containers, then by name.
+// Place chooses the best host for a container. Under the spread policy, the score is the free share of the scarcest
+// resource after placement, minus a penalty for busy cores. Ties go to the host with fewer containers, then by name.
 func Place(snap Snapshot, req Request) Decision {
-	b, cs := snap.board()
+	b, cs := snap.model()
 	if req.Rules.Policy == cluster.Pack {
 		b.LearnAll()
 	}
@@ -60,44 +59,44 @@ func Place(snap Snapshot, req Request) Decision {
 			host := b.Host(i)
 			free := b.free[host]
 			b.Take(i)
-			req.cores = b.all[i].cores
-			b.free[host] = free // its room stays taken until it has left
+			req.cores = b.items[i].cores
+			b.free[host] = free // its capacity stays reserved until it has left
 		}
 	}
-	b.guard()
-	return b.place(snap.hosts(), req)
+	b.trackSurvival()
+	return b.place(snap.sortedHosts(), req)
 }
 
-func (b *Board) place(views []HostView, req Request) Decision {
+func (b *Model) place(views []HostView, req Request) Decision {
 	d := Decision{}
 	item := b.Add(Item{Need: req.Need, Rules: &req.Rules})
-	b.all[item].cores = max(req.Need.Cores, req.cores)
+	b.items[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
-		d.Hosts = append(d.Hosts, b.judge(item, h, v, req))
+		d.Hosts = append(d.Hosts, b.evaluateHost(item, h, v, req))
 	}
-	best, fitting := b.bestOf(item, d.Hosts)
+	best, fitting := b.bestHost(item, d.Hosts)
 	switch {
 	case best == nil:
-		d.Why = nowhere(d.Hosts, req)
+		d.Why = explainNoFit(d.Hosts, req)
 	case req.Pin != "":
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s was asked for and has room: %s", best.Host, best.Reason)
+		d.Host, d.Why = best.Host, fmt.Sprintf("%s was requested and has capacity: %s", best.Host, best.Reason)
 	case fitting == 1:
 		d.Host, d.Why = best.Host, fmt.Sprintf("%s is the only host that can take it: %s", best.Host, best.Reason)
 	default:
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, b.praise(&req.Rules), fitting, best.Reason)
+		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, b.advantage(&req.Rules), fitting, best.Reason)
 	}
 	return d
 }
 
-// bestOf returns the best of the hosts that take a container, and how many do. If losses of hosts are to be survived, those
-// that are better but would spoil that are noted as not fitting.
-func (b *Board) bestOf(item int, hosts []HostReason) (best *HostReason, fitting int) {
+// bestHost returns the best host that fits, and how many hosts fit. It marks a host as not fitting if the placement
+// would make a host loss unsurvivable.
+func (b *Model) bestHost(item int, hosts []HostReason) (best *HostReason, fitting int) {
 	for {
 		best, fitting = nil, 0
 		for i := range hosts {
 			if r := &hosts[i]; r.Fits {
 				fitting++
-				if best == nil || better(*r, *best) < 0 {
+				if best == nil || compareHosts(*r, *best) < 0 {
 					best = r
 				}
 			}
@@ -105,7 +104,7 @@ func (b *Board) bestOf(item int, hosts []HostReason) (best *HostReason, fitting 
 		if best == nil {
 			return nil, 0
 		}
-		why := b.risk(item, b.Find(best.Host))
+		why := b.survivalBlocker(item, b.Find(best.Host))
 		if why == "" {
 			return best, fitting
 		}
@@ -113,51 +112,51 @@ func (b *Board) bestOf(item int, hosts []HostReason) (best *HostReason, fitting 
 	}
 }
 
-// praise says what the chosen host has over the others.
-func (b *Board) praise(r *cluster.Rules) string {
+// advantage describes why the chosen host is better than the others.
+func (b *Model) advantage(r *cluster.Rules) string {
 	if len(r.Affinities) > 0 {
-		return "suits best"
+		return "is the best match"
 	}
 	switch b.placement(r) {
 	case cluster.Pack:
-		return "is where least is lost"
+		return "wastes the least capacity"
 	case cluster.Balanced:
 		return "is used most evenly"
 	}
-	return "has the most room"
+	return "has the most free capacity"
 }
 
-// judge runs one host through the filters and scores it.
-func (b *Board) judge(item, host int, h HostView, req Request) HostReason {
-	containers := len(b.items[host])
+// evaluateHost runs one host through the filters and scores it.
+func (b *Model) evaluateHost(item, host int, h HostView, req Request) HostReason {
+	containers := len(b.hostItems[host])
 	r := HostReason{Host: h.Name, Free: b.free[host], containers: containers, rank: b.rank[host]}
 	switch {
 	case req.Pin != "" && h.Name != req.Pin:
-		r.Reason = "another host was asked for"
+		r.Reason = "another host was requested"
 	case h.Name == req.Exclude:
-		r.Reason = "it is there already"
-	case h.barred() != "":
-		r.topic, r.Reason = h.barred(), "is "+h.barred()
-	case b.Why(item, host) != "":
-		r.Reason = b.Why(item, host)
+		r.Reason = "the container is already on this host"
+	case h.unavailable() != "":
+		r.topic, r.Reason = h.unavailable(), "is "+h.unavailable()
+	case b.Check(item, host) != "":
+		r.Reason = b.Check(item, host)
 		r.topic = r.Reason
 	default:
 		share, scarcest := freeShare(r.Free.Sub(req.Need), h.Capacity)
 		r.Fits, r.Score = true, share
-		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, count(containers, "container"))
+		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))
 		if policy := b.placement(&req.Rules); policy != cluster.Spread {
 			r.Score = b.score(host, &req.Need, policy)
 			if policy == cluster.Pack && containers == 0 {
-				r.Score -= emptyLast
+				r.Score -= emptyHostPenalty
 			}
 		}
-		if busy := b.saysBusy(host); busy != "" {
+		if busy := b.describeBusy(host); busy != "" {
 			r.Score -= b.busy(host)
 			r.Reason += ", " + busy
 		}
-		if wishes := b.wishes(&req.Rules, host); wishes != 0 {
-			r.Score += wishes
-			r.Reason += fmt.Sprintf(", affinity %+.0f", wishes*cluster.MaxWeight/2)
+		if affinity := b.affinityScore(&req.Rules, host); affinity != 0 {
+			r.Score += affinity
+			r.Reason += fmt.Sprintf(", affinity %+.0f", affinity*cluster.MaxWeight/2)
 		}
 		if h.HasTemplate {
 			r.Score += templateBonus
@@ -167,14 +166,14 @@ func (b *Board) judge(item, host int, h HostView, req Request) HostReason {
 	return r
 }
 
-func better(a, b HostReason) int {
+func compareHosts(a, b HostReason) int {
 	return cmp.Or(cmp.Compare(b.Score, a.Score), cmp.Compare(a.containers, b.containers), cmp.Compare(a.rank, b.rank), strings.Compare(a.Host, b.Host))
 }
 
-// nowhere says in one sentence why no host can take the container, hosts with the same reason together.
-func nowhere(hosts []HostReason, req Request) string {
+// explainNoFit explains in one sentence why no host fits. It groups hosts with the same reason.
+func explainNoFit(hosts []HostReason, req Request) string {
 	if req.Pin != "" && req.Pin == req.Exclude {
-		return fmt.Sprintf("no host can take it: it is on %s already", req.Pin)
+		return fmt.Sprintf("no host can take it: it is already on %s", req.Pin)
 	}
 	if req.Pin != "" && !slices.ContainsFunc(hosts, func(r HostReason) bool { return r.Host == req.Pin }) {
 		return fmt.Sprintf("no host can take it: there is no host named %s", req.Pin)
@@ -199,9 +198,9 @@ func nowhere(hosts []HostReason, req Request) string {
 			if len(ns) > 1 {
 				verb = " are "
 			}
-			parts = append(parts, list(ns)+verb+t)
+			parts = append(parts, joinNames(ns)+verb+t)
 		default:
-			parts = append(parts, t+" on "+list(ns))
+			parts = append(parts, t+" on "+joinNames(ns))
 		}
 	}
 	if len(parts) == 0 && req.Exclude != "" {

@@ -32,7 +32,7 @@ func snapshot(names []string, cs ...cluster.Container) Snapshot {
 	for _, n := range names {
 		h := HostView{Name: n, State: cluster.HostActive, Alive: true, Capacity: many(res(4, 8, 100))}
 		h.Capacity.Cores = h.Capacity.MilliCPU
-		h.Reserved = sum(s.on(n))
+		h.Reserved = totalNeed(s.containersOn(n))
 		s.Hosts = append(s.Hosts, h)
 	}
 	return s
@@ -46,7 +46,7 @@ func TestPlaceSpreads(t *testing.T) {
 	if d.Host != "host3" {
 		t.Fatalf("placed on %q, want the empty host3: %s", d.Host, d.Why)
 	}
-	if want := "host3 has the most room of 3 hosts: 75% of its cpu stays free, 0 containers"; d.Why != want {
+	if want := "host3 has the most free capacity of 3 hosts: 75% of its cpu stays free, 0 containers"; d.Why != want {
 		t.Errorf("why: %q, want %q", d.Why, want)
 	}
 	if len(d.Hosts) != 3 || d.Hosts[0].Reason != "50% of its cpu stays free, 1 container" {
@@ -115,12 +115,12 @@ func TestPlaceExplainsNoFit(t *testing.T) {
 func TestPlacePin(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host2", res(1, 1, 1)))
 	d := Place(s, Request{Need: res(1, 1, 1), Pin: "host2"})
-	if d.Host != "host2" || d.Hosts[0].Reason != "another host was asked for" {
+	if d.Host != "host2" || d.Hosts[0].Reason != "another host was requested" {
 		t.Errorf("got %+v", d)
 	}
 }
 
-func TestPlaceOvercommittedHostIsNoPanic(t *testing.T) {
+func TestPlaceOnOvercommittedHost(t *testing.T) {
 	s := snapshot([]string{"host1"})
 	s.Hosts[0].Reserved = res(9, 90, 900) // it came back smaller than it was
 	if d := Place(s, Request{}); d.Host != "" {
@@ -157,7 +157,7 @@ func TestCoresOfOneContainer(t *testing.T) {
 	if p := Drain(s, "host1"); len(p.Moves) > 0 || len(p.Unplaced) != 1 || !strings.Contains(p.Unplaced[0].Why, "cores: needs 8, there are 2") {
 		t.Errorf("host1 is drained by %+v", p)
 	}
-	if p := MakeRoom(s, Request{Need: wide.Need(), Rules: cluster.Rules{Priority: 5}, Exclude: "host1"}); p.Host != "" {
+	if p := Preempt(s, Request{Need: wide.Need(), Rules: cluster.Rules{Priority: 5}, Exclude: "host1"}); p.Host != "" {
 		t.Errorf("room is made on %s", p.Host)
 	}
 	s.Hosts[0].Capacity.Cores = 2000 // it has lost some: the other one is as good

@@ -7,21 +7,21 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Placer places containers one after the other, each with those before it in sight. What it looks at is made once, so
-// that a decision costs in proportion to the hosts and not to the containers.
+// Placer places a series of containers; each decision sees the earlier ones. It builds its model once, so a decision
+// takes time proportional to the number of hosts, not containers.
 type Placer struct {
-	board   *Board
+	model   *Model
 	views   []HostView
-	learned bool // what is there was learned from
+	learned bool // the waste table has learned the existing containers
 	policy  cluster.Policy
-	items   map[int]int // by CTID: those of the containers that are on a host
+	items   map[int]int // CTID to item index, for placed containers
 }
 
-// NewPlacer returns a Placer of the cluster as it is.
+// NewPlacer returns a Placer for the snapshot.
 func NewPlacer(snap Snapshot) *Placer {
-	b, cs := snap.board()
-	b.guard()
-	p := &Placer{board: b, views: snap.hosts(), learned: snap.packs(), policy: snap.Policy, items: make(map[int]int, len(cs))}
+	b, cs := snap.model()
+	b.trackSurvival()
+	p := &Placer{model: b, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: make(map[int]int, len(cs))}
 	for i := range cs {
 		if b.Host(i) >= 0 {
 			p.items[cs[i].ID] = i
@@ -30,83 +30,83 @@ func NewPlacer(snap Snapshot) *Placer {
 	return p
 }
 
-// Placement is a decision that can be carried out on the Placer's board.
+// Placement is a decision that Placer.Put can apply.
 type Placement struct {
 	Decision
 	item int
 }
 
-// Place decides where a container goes, as the function of that name does.
+// Place chooses a host, like the function Place.
 func (p *Placer) Place(req Request) Placement {
 	if req.Rules.Policy == cluster.Pack && !p.learned {
-		p.board.LearnAll()
+		p.model.LearnAll()
 		p.learned = true
 	}
-	d := p.board.place(p.views, req)
-	return Placement{d, len(p.board.all) - 1}
+	d := p.model.place(p.views, req)
+	return Placement{d, len(p.model.items) - 1}
 }
 
-// Put has the container where it was decided that it goes: the next ones see it.
+// Put applies a placement, so that later decisions see it.
 func (p *Placer) Put(it Placement) {
 	if p.learned {
-		p.board.Learn(it.item)
+		p.model.Learn(it.item)
 	}
-	p.board.settle(it.item, p.board.Find(it.Host))
+	p.model.assign(it.item, p.model.Find(it.Host))
 }
 
-// Take takes a container away again.
-func (p *Placer) Take(it Placement) { p.board.unsettle(it.item) }
+// Take reverts Put.
+func (p *Placer) Take(it Placement) { p.model.unassign(it.item) }
 
-// Keep has a container that was put keep its place as the one with a CTID: it has been created.
+// Confirm associates an applied placement with the CTID of the created container.
 func (p *Placer) Keep(it Placement, id int) { p.items[id] = it.item }
 
-// Set takes note of how a container is now; nil: there is none any more.
+// Set updates a container in the model. A nil c removes it.
 func (p *Placer) Set(id int, c *cluster.Container) {
 	host := -1
 	if c != nil {
-		host = p.board.Find(c.Host)
+		host = p.model.Find(c.Host)
 	}
 	if i, ok := p.items[id]; ok {
-		it := &p.board.all[i]
-		if host >= 0 && p.board.Host(i) == host && it.Need == c.NeedBeside(p.board.offer[host].Cores) && it.Rules.Equal(c.Rules) {
+		it := &p.model.items[i]
+		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedBeside(p.model.capacity[host].Cores) && it.Rules.Equal(c.Rules) {
 			return
 		}
-		p.board.Take(i)
+		p.model.Take(i)
 		delete(p.items, id)
 	}
 	if host >= 0 {
-		i := p.board.Add(Item{Need: c.Need(), Rules: &c.Rules})
-		p.board.Put(i, host)
+		i := p.model.Add(Item{Need: c.Need(), Rules: &c.Rules})
+		p.model.Put(i, host)
 		p.items[id] = i
 		if p.learned {
-			p.board.Learn(i)
+			p.model.Learn(i)
 		}
 	}
 }
 
-// Refresh takes note of how the hosts are now, when Set has been told of all containers that have changed. It reports
-// false when another Placer must be made: the hosts are others, or there is too much on the board that is not used.
+// Refresh updates the hosts, after Set was called for every changed container. It returns false if the caller needs a
+// new Placer: the hosts or policy changed, or the model holds too many unused items.
 func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
-	views := Snapshot{Hosts: hosts}.hosts()
-	if policy != p.policy || policy.Survive || len(p.board.all) > 2*len(p.items)+1<<14 || !slices.EqualFunc(views, p.views, sameHost) {
+	views := Snapshot{Hosts: hosts}.sortedHosts()
+	if policy != p.policy || policy.Survive || len(p.model.items) > 2*len(p.items)+1<<14 || !slices.EqualFunc(views, p.views, sameHost) {
 		return false
 	}
 	p.views = views
 	for i, v := range views {
-		p.board.free[i], p.board.shut[i], p.board.use[i] = v.Free(), v.barred(), v.Use
+		p.model.free[i], p.model.unavailable[i], p.model.use[i] = v.Free(), v.unavailable(), v.Use
 	}
 	if p.learned {
-		p.board.reassess()
+		p.model.refreshWaste()
 	}
 	return true
 }
 
-// sameHost says whether a board has what is needed of a host that is in another state, or has other containers.
+// sameHost reports whether a and b are equal in the fields that Refresh cannot update.
 func sameHost(a, b HostView) bool {
 	return a.Name == b.Name && a.Capacity == b.Capacity && maps.Equal(a.Labels, b.Labels)
 }
 
-// packs says whether something is packed, for which the board learns what shapes there are.
-func (s Snapshot) packs() bool {
+// usesPack reports whether anything uses the pack policy, which needs the waste table.
+func (s Snapshot) usesPack() bool {
 	return s.Policy.Placement == cluster.Pack || slices.ContainsFunc(s.Containers, func(c cluster.Container) bool { return c.Rules.Policy == cluster.Pack })
 }

@@ -49,7 +49,7 @@ func TestPlacerSeesWhatItPlaced(t *testing.T) {
 }
 
 // A Placer that is kept, and told what has changed, decides as one that is made anew.
-func TestPlacerThatIsKept(t *testing.T) {
+func TestPlacerReuse(t *testing.T) {
 	const gib = 1 << 30
 	for _, policy := range []cluster.Placement{cluster.Spread, cluster.Balanced} {
 		r := rand.New(rand.NewPCG(1, 2))

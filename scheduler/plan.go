@@ -8,26 +8,26 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Plan is an ordered list of moves; carried out one after the other, or as Traffic allows, no host is overcommitted at any
-// step.
+// Plan is an ordered list of moves. No host is overcommitted at any step if the moves run in order, or as
+// ConcurrencyLimits allows.
 type Plan struct {
 	Moves    []cluster.Move
-	Freed    []string // hosts that are empty afterwards and were not before
+	Freed    []string // hosts that the plan empties
 	Unplaced []Unplaced
-	Kept     []string // containers that it leaves alone although they could be moved, and why
-	Why      string   // the plan in one sentence, or why there is nothing to do
+	Kept     []string // containers or hosts that the plan skips, with reasons
+	Why      string   // one-sentence summary, or why there is nothing to do
 }
 
-// Unplaced is a container that a plan leaves where it is.
+// Unplaced is a container for which a plan found no target.
 type Unplaced struct {
 	Container int
 	Name      string
 	Why       string
 }
 
-// Drain plans to move everything off a host, the biggest container first, spread over the others as each container's
-// policy has it. If that leaves something over, the others are packed tightly instead; what still fits nowhere is listed.
-// If the policy wants the cluster to survive the loss of a host, no move takes that away.
+// Drain plans to migrate every container off a host, largest first, each by its own policy. If some do not fit, it
+// packs them tightly instead, and lists those that still do not fit. If the policy requires surviving a host loss,
+// every move preserves that.
 func Drain(snap Snapshot, host string) Plan {
 	var plan Plan
 	at := slices.IndexFunc(snap.Hosts, func(h HostView) bool { return h.Name == host })
@@ -36,8 +36,8 @@ func Drain(snap Snapshot, host string) Plan {
 		return plan
 	}
 	now := snap
-	for { // what has left may have kept another one of its group from where that can go
-		moves, left := drain(now, host)
+	for { // a departed container may have blocked another member of its group
+		moves, left := drainOnce(now, host)
 		plan.Moves, plan.Unplaced = append(plan.Moves, moves...), left
 		if len(moves) == 0 || len(left) == 0 {
 			break
@@ -46,28 +46,28 @@ func Drain(snap Snapshot, host string) Plan {
 	}
 	switch {
 	case len(plan.Unplaced) > 0:
-		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, count(len(plan.Unplaced), "container"), stay(plan.Unplaced))
+		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"), describeUnplaced(plan.Unplaced))
 	case len(plan.Moves) == 0:
 		plan.Why = host + " has no containers"
-	case !sum(snap.on(host)).Fits(snap.Hosts[at].Reserved):
-		plan.Why = fmt.Sprintf("%s will not be empty: a migration to it is under way", host)
+	case !totalNeed(snap.containersOn(host)).Fits(snap.Hosts[at].Reserved):
+		plan.Why = fmt.Sprintf("%s will not be empty: a migration to it is in progress", host)
 	default:
 		plan.Freed = []string{host}
-		plan.Why = fmt.Sprintf("%s is emptied by %s", host, count(len(plan.Moves), "move"))
+		plan.Why = fmt.Sprintf("%s is emptied by %s", host, plural(len(plan.Moves), "move"))
 	}
 	return plan
 }
 
-// drain plans the moves of a drain that are possible at once, and says what they leave.
-func drain(snap Snapshot, host string) (moves []cluster.Move, left []Unplaced) {
+// drainOnce plans the moves that are possible now, and returns the containers that remain.
+func drainOnce(snap Snapshot, host string) (moves []cluster.Move, left []Unplaced) {
 	p := newPlanner(snap)
 	src := p.Find(host)
 	var moving []int
 	var stay []Unplaced
-	for _, i := range p.sorted(p.cs, src) {
-		c := p.cs[i]
-		why := snap.immovable(c)
-		if why == "" && p.shut[src] == down {
+	for _, i := range p.largestFirst(p.containers, src) {
+		c := p.containers[i]
+		why := snap.moveBlocker(c)
+		if why == "" && p.unavailable[src] == down {
 			why = host + " is down"
 		}
 		if why != "" {
@@ -76,70 +76,70 @@ func drain(snap Snapshot, host string) (moves []cluster.Move, left []Unplaced) {
 		}
 		moving = append(moving, i)
 	}
-	moves, left = p.emptied(src).spread(src, moving)
+	moves, left = p.markDrained(src).spread(src, moving)
 	if len(left) > 0 {
-		if packed, still := newPlanner(snap).emptied(src).tightly(src, moving); len(still) < len(left) {
+		if packed, still := newPlanner(snap).markDrained(src).packTightly(src, moving); len(still) < len(left) {
 			moves, left = packed, still
 		}
 	}
 	return moves, append(stay, left...)
 }
 
-// namedMost bounds how many containers one sentence names.
-const namedMost = 10
+// maxUnplacedListed limits the number of containers in one sentence.
+const maxUnplacedListed = 10
 
-// stay names the containers that must stay, each with its reason.
-func stay(left []Unplaced) string {
+// describeUnplaced lists containers with their reasons.
+func describeUnplaced(left []Unplaced) string {
 	var parts []string
-	for _, u := range left[:min(len(left), namedMost)] {
+	for _, u := range left[:min(len(left), maxUnplacedListed)] {
 		parts = append(parts, u.Name+": "+u.Why)
 	}
-	if more := len(left) - namedMost; more > 0 {
+	if more := len(left) - maxUnplacedListed; more > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(parts, "; ")
 }
 
-// emptied has the planner take a host for one that is being drained: nothing comes to it, whichever other host dies.
-func (p *planner) emptied(host int) *planner {
-	if p.shut[host] == "" {
-		p.shut[host] = "drained"
+// markDrained makes a host unavailable, also as a failover target.
+func (p *planner) markDrained(host int) *planner {
+	if p.unavailable[host] == "" {
+		p.unavailable[host] = "drained"
 	}
-	p.guard()
+	p.trackSurvival()
 	return p
 }
 
-// Left names what the plan leaves where it is, each with its reason.
-func (p Plan) Left() string { return stay(p.Unplaced) }
+// DescribeUnplaced lists the unplaced containers with their reasons.
+func (p Plan) Left() string { return describeUnplaced(p.Unplaced) }
 
-// spread places one container after the other as if each were new, each move seeing the ones before it.
+// spread places the containers in order as if each were new.
 func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Unplaced) {
-	views := p.snap.hosts()
+	views := p.snap.sortedHosts()
 	for i := range views {
-		views[i].HasTemplate = false // says nothing about these containers' templates
+		views[i].HasTemplate = false // refers to another template
 	}
 	host := p.Name(src)
 	for _, i := range moving {
-		c := p.cs[i]
-		p.unsettle(i)
-		d := p.place(views, Request{Need: p.all[i].Need, Rules: c.Rules, Exclude: host, cores: p.all[i].cores})
+		c := p.containers[i]
+		p.unassign(i)
+		d := p.place(views, Request{Need: p.items[i].Need, Rules: c.Rules, Exclude: host, cores: p.items[i].cores})
 		if d.Host == "" {
-			p.settle(i, src)
+			p.assign(i, src)
 			left = append(left, Unplaced{c.ID, c.Name, d.Why})
 			continue
 		}
 		to := p.Find(d.Host)
-		p.settle(i, to)
+		p.assign(i, to)
 		moves = append(moves, p.move(Step{i, src, to}, fmt.Sprintf("%s is drained: %s", host, d.Why), 0))
 	}
 	return moves, left
 }
 
-// tightly packs what leaves a host onto the others. What would make a loss harder to survive stays.
-func (p *planner) tightly(src int, moving []int) (moves []cluster.Move, left []Unplaced) {
+// packTightly packs the containers onto the other hosts. It skips moves that make a host loss harder to survive.
+func (p *planner) packTightly(src int, moving []int) (moves []cluster.Move, left []Unplaced) {
 	if !p.pack(moving, func(h int) bool { return h != src }) {
 		for _, i := range moving {
-			left = append(left, Unplaced{p.cs[i].ID, p.cs[i].Name, "no packing was found"})
+			left = append(left, Unplaced{p.containers[i].ID, p.containers[i].Name, "no packing was found"})
 		}
 		return nil, left
 	}
@@ -152,8 +152,8 @@ func (p *planner) tightly(src int, moving []int) (moves []cluster.Move, left []U
 		p.Put(i, src)
 	}
 	for k, i := range moving {
-		c, s := p.cs[i], Step{i, src, to[k]}
-		if !p.try(i, to[k]) {
+		c, s := p.containers[i], Step{i, src, to[k]}
+		if !p.tryMove(i, to[k]) {
 			left = append(left, Unplaced{c.ID, c.Name, p.whyStuck(s)})
 			continue
 		}
@@ -162,17 +162,17 @@ func (p *planner) tightly(src int, moving []int) (moves []cluster.Move, left []U
 	return moves, left
 }
 
-// sorted lists a host's containers, the biggest first.
-func (b *Board) sorted(cs []cluster.Container, host int) []int {
+// largestFirst lists a host's items, largest first.
+func (b *Model) largestFirst(cs []cluster.Container, host int) []int {
 	var is []int
-	for _, i := range b.items[host] {
+	for _, i := range b.hostItems[host] {
 		is = append(is, int(i))
 	}
-	slices.SortFunc(is, func(x, y int) int { return biggerFirst(cs[x], cs[y]) })
+	slices.SortFunc(is, func(x, y int) int { return largerFirst(cs[x], cs[y]) })
 	return is
 }
 
-func sum(cs []cluster.Container) (r cluster.Resources) {
+func totalNeed(cs []cluster.Container) (r cluster.Resources) {
 	for _, c := range cs {
 		r = r.Add(c.Need())
 	}

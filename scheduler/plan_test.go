@@ -11,12 +11,12 @@ import (
 )
 
 // What is known to be in the way of a live move is known to every plan.
-func TestPlansKnowWhatCannotMove(t *testing.T) {
+func TestPlansSkipImmovableContainers(t *testing.T) {
 	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
-	room := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
+	headroom := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	var s Snapshot
 	for _, h := range []string{"host1", "host2", "host3"} {
-		s.Hosts = append(s.Hosts, HostView{Name: h, State: cluster.HostActive, Alive: true, Capacity: many(room)})
+		s.Hosts = append(s.Hosts, HostView{Name: h, State: cluster.HostActive, Alive: true, Capacity: many(headroom)})
 	}
 	for id := 101; id <= 103; id++ {
 		c := cluster.Container{ID: id, Name: fmt.Sprintf("ct%d", id), Host: "host3", State: cluster.Running, Desired: cluster.WantRunning, Limits: cluster.Limits{RAM: 1 << 20}}
@@ -30,7 +30,7 @@ func TestPlansKnowWhatCannotMove(t *testing.T) {
 	if len(p.Moves) != 1 || len(p.Unplaced) != 2 {
 		t.Fatalf("%d move and %d stay", len(p.Moves), len(p.Unplaced))
 	}
-	for _, want := range []string{"2 containers must stay", "ct102: it cannot be moved live: 12 dockerd: it has a BPF program open", "ct103: it cannot"} {
+	for _, want := range []string{"2 containers must stay", "ct102: it cannot be migrated live: 12 dockerd: it has a BPF program open", "ct103: it cannot"} {
 		if !strings.Contains(p.Why, want) {
 			t.Errorf("want %q in %q", want, p.Why)
 		}
@@ -46,7 +46,7 @@ func TestPlansKnowWhatCannotMove(t *testing.T) {
 	}
 }
 
-func to(p Plan) string {
+func targetsOf(p Plan) string {
 	var parts []string
 	for _, m := range p.Moves {
 		parts = append(parts, fmt.Sprintf("%s:%s>%s", m.Name, m.From, m.To))
@@ -57,13 +57,13 @@ func to(p Plan) string {
 func TestDrainBiggestFirst(t *testing.T) {
 	s := snapshot(three, ct(101, "small", "host3", res(1, 1, 1)), ct(102, "big", "host3", res(1, 4, 1)), ct(103, "other", "host1", res(1, 1, 1)))
 	p := Drain(s, "host3")
-	if got, want := to(p), "big:host3>host2 small:host3>host1"; got != want {
+	if got, want := targetsOf(p), "big:host3>host2 small:host3>host1"; got != want {
 		t.Errorf("moves %q, want %q", got, want)
 	}
 	if !slices.Equal(p.Freed, []string{"host3"}) || len(p.Unplaced) > 0 {
 		t.Errorf("freed %v, unplaced %v", p.Freed, p.Unplaced)
 	}
-	if want := "host3 is drained: host2 has the most room of 2 hosts: 50% of its memory stays free, 0 containers"; p.Moves[0].Why != want {
+	if want := "host3 is drained: host2 has the most free capacity of 2 hosts: 50% of its memory stays free, 0 containers"; p.Moves[0].Why != want {
 		t.Errorf("why %q, want %q", p.Moves[0].Why, want)
 	}
 }
@@ -76,12 +76,12 @@ func TestDrainPacksWhenSpreadingFails(t *testing.T) {
 	s.Hosts[0].Capacity, s.Hosts[1].Capacity = many(res(4, 5, 100)), many(res(4, 6, 100))
 	p := Drain(s, "host3")
 	if len(p.Unplaced) > 0 || len(p.Moves) != 3 {
-		t.Fatalf("moves %q, unplaced %v; all three fit", to(p), p.Unplaced)
+		t.Fatalf("moves %q, unplaced %v; all three fit", targetsOf(p), p.Unplaced)
 	}
 	check(t, s, p)
 }
 
-func TestDrainSaysWhatStays(t *testing.T) {
+func TestDrainReportsUnplaced(t *testing.T) {
 	locked := ct(102, "locked", "host3", res(1, 1, 1))
 	locked.Operation = "op1"
 	starting := ct(103, "starting", "host3", res(1, 1, 1))
@@ -92,7 +92,7 @@ func TestDrainSaysWhatStays(t *testing.T) {
 		t.Fatalf("plan %+v", p)
 	}
 	want := []Unplaced{
-		{102, "locked", "it is being migrated already"},
+		{102, "locked", "it is already being migrated"},
 		{103, "starting", "it is starting"},
 		{104, "huge", "no host can take it: memory: needs 5G, 2G free on host1"},
 	}
@@ -148,17 +148,17 @@ func TestConsolidate(t *testing.T) {
 		},
 		{
 			"a host that is down is left alone", down(snapshot(three[:2], ct(101, "a", "host1", half), ct(103, "c", "host2", half)), 0), 0,
-			"", "", "no host can be freed: what is on one does not fit on the others; host1 is down",
+			"", "", "no host can be freed: the containers of any one host do not fit on the others; host1 is down",
 		},
 		{
 			"no room", snapshot(three[:2], ct(101, "a", "host1", res(3, 2, 1)), ct(103, "c", "host2", res(3, 2, 1))), 0,
-			"", "", "no host can be freed: what is on one does not fit on the others",
+			"", "", "no host can be freed: the containers of any one host do not fit on the others",
 		},
 		{"nothing there", snapshot(three), 0, "", "", "no host can be freed: none has containers"},
 	} {
 		p := Consolidate(c.snap, c.limit)
-		if got := strings.Join(p.Freed, " "); got != c.freed || to(p) != c.moves || p.Why != c.why {
-			t.Errorf("%s:\n  freed %q, want %q\n  moves %q, want %q\n  why %q,\n want %q", c.name, got, c.freed, to(p), c.moves, p.Why, c.why)
+		if got := strings.Join(p.Freed, " "); got != c.freed || targetsOf(p) != c.moves || p.Why != c.why {
+			t.Errorf("%s:\n  freed %q, want %q\n  moves %q, want %q\n  why %q,\n want %q", c.name, got, c.freed, targetsOf(p), c.moves, p.Why, c.why)
 		}
 		check(t, c.snap, p)
 	}
@@ -170,7 +170,7 @@ func TestConsolidateUsesAnEmptyHostWhenItPays(t *testing.T) {
 	s.Hosts[2].Capacity = many(res(8, 16, 100))
 	p := Consolidate(s, 0)
 	if !slices.Equal(p.Freed, []string{"host1", "host2"}) {
-		t.Errorf("freed %v by %s", p.Freed, to(p))
+		t.Errorf("freed %v by %s", p.Freed, targetsOf(p))
 	}
 	check(t, s, p)
 }
@@ -204,7 +204,7 @@ func TestConsolidateManyHostsIsGreedyAndQuick(t *testing.T) {
 	p := Consolidate(s, 0)
 	t.Logf("%d hosts freed by %d moves in %s", len(p.Freed), len(p.Moves), time.Since(start))
 	if again := Consolidate(s.after(p.Moves), 0); len(again.Moves) > 0 {
-		t.Errorf("a second plan right after the first: %s", to(again))
+		t.Errorf("a second plan right after the first: %s", targetsOf(again))
 	}
 	if len(p.Freed) < 20 { // 200 containers of 0.3 cores and 0.5 GiB need 15 hosts of 4 cores
 		t.Errorf("only %d of 40 hosts freed", len(p.Freed))
@@ -212,7 +212,7 @@ func TestConsolidateManyHostsIsGreedyAndQuick(t *testing.T) {
 	check(t, s, p)
 }
 
-func TestTrafficKeepsThePolicy(t *testing.T) {
+func TestConcurrencyLimitsFollowPolicy(t *testing.T) {
 	cost := cluster.MoveCost{Bytes: 1000, Seconds: 1}
 	steps := []cluster.Move{{Container: 1, From: "a", To: "b", Cost: cost}, {Container: 2, From: "a", To: "c", Cost: cost}, {Container: 3, From: "d", To: "e", Cost: cost}}
 	for _, c := range []struct {
@@ -231,24 +231,24 @@ func TestTrafficKeepsThePolicy(t *testing.T) {
 }
 
 // What makes room for a step, or moves the same container before, is waited for; the rest goes on beside it.
-func TestTraffic(t *testing.T) {
+func TestConcurrencyLimits(t *testing.T) {
 	steps := []cluster.Move{
 		{Container: 1, From: "a", To: "b"}, // makes room on a
 		{Container: 2, From: "c", To: "a"}, // waits for it
 		{Container: 3, From: "c", To: "b"},
 		{Container: 1, From: "b", To: "c"}, // waits for all before it
 	}
-	begun, ended := make([]bool, len(steps)), make([]bool, len(steps))
+	started, finished := make([]bool, len(steps)), make([]bool, len(steps))
 	for _, c := range []struct{ end, want int }{{-1, 0}, {-1, 2}, {-1, -1}, {0, 1}, {2, -1}, {1, 3}, {3, -1}} {
 		if c.end >= 0 {
-			ended[c.end] = true
+			finished[c.end] = true
 		}
-		got := Traffic{}.Next(steps, begun, ended)
+		got := ConcurrencyLimits{}.Next(steps, started, finished)
 		if got != c.want {
 			t.Fatalf("after the end of step %d: step %d, want %d", c.end, got, c.want)
 		}
 		if got >= 0 {
-			begun[got] = true
+			started[got] = true
 		}
 	}
 }
@@ -258,7 +258,7 @@ func TestDrainSurvivesWithUnequalCores(t *testing.T) {
 	s := snapshot(three, ct(101, "wide", "host3", res(2, 1, 1)))
 	s.Policy.Survive = true
 	s.Hosts[1].Capacity.Cores, s.Hosts[2].Capacity.Cores = res(1, 0, 0).MilliCPU, res(1, 0, 0).MilliCPU
-	if got, want := to(Drain(s, "host3")), "wide:host3>host2"; got != want {
+	if got, want := targetsOf(Drain(s, "host3")), "wide:host3>host2"; got != want {
 		t.Errorf("moves %q, want %q", got, want)
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// walk makes a plan's moves one after the other and asks of every state in between what must hold: nothing overcommitted
+// runSequentially makes a plan's moves one after the other and asks of every state in between what must hold: nothing overcommitted
 // while the container has its room on both hosts, no rule broken that was not, no loss of a host that could be survived
 // and now could not.
-func (w *world) walk(t *rapid.T, moves []cluster.Move, drained string) {
+func (w *world) runSequentially(t *rapid.T, moves []cluster.Move, drained string) {
 	before, safe := w.excess(), w.survivable(false, drained)
 	for i, m := range moves {
 		c, to := w.containers[m.Container], w.hosts[m.To]
@@ -43,19 +43,19 @@ func (w *world) walk(t *rapid.T, moves []cluster.Move, drained string) {
 	}
 }
 
-// race makes a plan's moves as Traffic allows, several at once, in an order of beginnings and ends that is drawn.
-func (w *world) race(t *rapid.T, moves []cluster.Move) {
+// runConcurrently makes a plan's moves as Traffic allows, several at once, in an order of beginnings and ends that is drawn.
+func (w *world) runConcurrently(t *rapid.T, moves []cluster.Move) {
 	before := w.excess()
 	perHost := rapid.IntRange(0, 2).Draw(t, "per host")
 	traffic := w.snap.Traffic()
 	traffic.PerHost = perHost
-	begun, ended := make([]bool, len(moves)), make([]bool, len(moves))
+	started, finished := make([]bool, len(moves)), make([]bool, len(moves))
 	for {
-		var under []int
+		var running []int
 		busy := map[string]int{}
 		for i, m := range moves {
-			if begun[i] && !ended[i] {
-				under = append(under, i)
+			if started[i] && !finished[i] {
+				running = append(running, i)
 				busy[m.From]++
 				busy[m.To]++
 			}
@@ -65,26 +65,26 @@ func (w *world) race(t *rapid.T, moves []cluster.Move) {
 				t.Fatalf("%s is part of %d moves at once", host, n)
 			}
 		}
-		next := traffic.Next(moves, begun, ended)
+		next := traffic.Next(moves, started, finished)
 		switch {
-		case next < 0 && len(under) == 0:
+		case next < 0 && len(running) == 0:
 			for i := range moves {
-				if !ended[i] {
+				if !finished[i] {
 					t.Fatalf("move %d never begins", i)
 				}
 			}
 			return
-		case next >= 0 && (len(under) == 0 || rapid.Bool().Draw(t, "begin")):
-			begun[next] = true
+		case next >= 0 && (len(running) == 0 || rapid.Bool().Draw(t, "begin")):
+			started[next] = true
 			w.coming[moves[next].Container] = moves[next].To
-		case len(under) > 0:
-			i := rapid.SampledFrom(under).Draw(t, "end")
-			ended[i] = true
+		case len(running) > 0:
+			i := rapid.SampledFrom(running).Draw(t, "end")
+			finished[i] = true
 			w.at[moves[i].Container] = moves[i].To
 			delete(w.coming, moves[i].Container)
 		}
 		if what := worse(before, w.excess()); what != "" {
-			t.Fatalf("with several moves at once: %s (%v under way)", what, under)
+			t.Fatalf("with several moves at once: %s (%v under way)", what, running)
 		}
 	}
 }
@@ -100,15 +100,15 @@ func movable(s Snapshot, c *cluster.Container) (drain, others bool) {
 	return drain, drain && !c.Rules.Stay && c.Rules.Window.Open(s.Now)
 }
 
-func (w *world) judge(t *rapid.T, p Plan, drained string) {
+func (w *world) checkPlan(t *rapid.T, p Plan, drained string) {
 	for _, m := range p.Moves {
 		drain, others := movable(w.snap, w.containers[m.Container])
 		if !drain || drained == "" && !others {
 			t.Fatalf("%s must not be moved: %+v", m.Name, w.containers[m.Container])
 		}
 	}
-	w.walk(t, p.Moves, drained)
-	newWorld(w.snap).race(t, p.Moves)
+	w.runSequentially(t, p.Moves, drained)
+	newWorld(w.snap).runConcurrently(t, p.Moves)
 	if len(p.Moves) == 0 && p.Why == "" {
 		t.Fatal("no reason for no moves")
 	}
@@ -128,16 +128,16 @@ func TestPlansKeepTheRules(t *testing.T) {
 		"consolidate": func(s Snapshot) Plan { return Consolidate(s, 0) },
 	} {
 		t.Run(name, rapid.MakeCheck(func(t *rapid.T) {
-			s := drawRuled(t)
+			s := drawSnapshotWithRules(t)
 			p := make(s)
 			w := newWorld(s)
 			safe := w.survivable(false, "")
-			w.judge(t, p, "")
+			w.checkPlan(t, p, "")
 			if again := make(shuffled(s, rapid.Uint64().Draw(t, "order"))); !reflect.DeepEqual(p, again) {
 				t.Fatalf("another order, another plan:\n%+v\n%+v", p, again)
 			}
 			if again := make(s.after(p.Moves)); len(again.Moves) > 0 {
-				t.Fatalf("after %s\na second plan moves %s", to(p), to(again))
+				t.Fatalf("after %s\na second plan moves %s", targetsOf(p), targetsOf(again))
 			}
 			if name == "consolidate" && s.Policy.Survive && len(p.Moves) > 0 {
 				for host, now := range w.survivable(true, "") {
@@ -153,11 +153,11 @@ func TestPlansKeepTheRules(t *testing.T) {
 // TestDrainKeepsTheRules: a drain empties the host, or says what stays and why.
 func TestDrainKeepsTheRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := drawRuled(t)
+		s := drawSnapshotWithRules(t)
 		host := rapid.SampledFrom(s.Hosts).Draw(t, "drained").Name
 		p := Drain(s, host)
 		w := newWorld(s)
-		w.judge(t, p, host)
+		w.checkPlan(t, p, host)
 		stay := map[int]bool{}
 		for _, u := range p.Unplaced {
 			if u.Why == "" || w.at[u.Container] != host {
@@ -174,7 +174,7 @@ func TestDrainKeepsTheRules(t *testing.T) {
 			t.Fatalf("another order, another plan:\n%+v\n%+v", p, again)
 		}
 		if again := Drain(s.after(p.Moves), host); len(again.Moves) > 0 {
-			t.Fatalf("after %s\na second drain moves %s (%s)", to(p), to(again), p.Why)
+			t.Fatalf("after %s\na second drain moves %s (%s)", targetsOf(p), targetsOf(again), p.Why)
 		}
 	})
 }
@@ -183,17 +183,17 @@ func TestDrainKeepsTheRules(t *testing.T) {
 // and whatever is not possible is named.
 func TestArrangeFindsAnOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := drawRuled(t)
-		var wanted []cluster.Move
+		s := drawSnapshotWithRules(t)
+		var requested []cluster.Move
 		for _, c := range s.Containers {
 			if to := rapid.SampledFrom(s.Hosts).Draw(t, "to").Name; to != c.Host {
-				wanted = append(wanted, cluster.Move{Container: c.ID, Name: c.Name, From: c.Host, To: to, Why: "wanted"})
+				requested = append(requested, cluster.Move{Container: c.ID, Name: c.Name, From: c.Host, To: to, Why: "wanted"})
 			}
 		}
-		p := Arrange(s, wanted)
+		p := Arrange(s, requested)
 		w := newWorld(s)
-		w.walk(t, p.Moves, "")
-		newWorld(s).race(t, p.Moves)
+		w.runSequentially(t, p.Moves, "")
+		newWorld(s).runConcurrently(t, p.Moves)
 		stuck := map[int]bool{}
 		for _, u := range p.Unplaced {
 			if u.Why == "" {
@@ -201,7 +201,7 @@ func TestArrangeFindsAnOrder(t *testing.T) {
 			}
 			stuck[u.Container] = true
 		}
-		for _, m := range wanted {
+		for _, m := range requested {
 			if at := w.at[m.Container]; stuck[m.Container] && at != m.From || !stuck[m.Container] && at != m.To {
 				t.Fatalf("%+v ends on %s, stuck: %v", m, at, stuck[m.Container])
 			}
@@ -209,27 +209,27 @@ func TestArrangeFindsAnOrder(t *testing.T) {
 	})
 }
 
-func TestCirclesAreBrokenByAThirdHost(t *testing.T) {
+func TestArrangeBreaksCycles(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 7, 1)), ct(102, "b", "host2", res(1, 6, 1)))
-	wanted := []cluster.Move{{Container: 101, Name: "a", From: "host1", To: "host2", Why: "w"}, {Container: 102, Name: "b", From: "host2", To: "host1", Why: "w"}}
-	p := Arrange(s, wanted)
-	if got := to(p); got != "b:host2>host3 a:host1>host2 b:host3>host1" || len(p.Unplaced) > 0 {
+	requested := []cluster.Move{{Container: 101, Name: "a", From: "host1", To: "host2", Why: "w"}, {Container: 102, Name: "b", From: "host2", To: "host1", Why: "w"}}
+	p := Arrange(s, requested)
+	if got := targetsOf(p); got != "b:host2>host3 a:host1>host2 b:host3>host1" || len(p.Unplaced) > 0 {
 		t.Errorf("%s, %v", got, p.Unplaced)
 	}
 	check(t, s, p)
 	s.Hosts[2].Alive = false
-	if p := Arrange(s, wanted); len(p.Moves) != 0 || len(p.Unplaced) != 2 {
-		t.Errorf("without a third host: %s, %v", to(p), p.Unplaced)
+	if p := Arrange(s, requested); len(p.Moves) != 0 || len(p.Unplaced) != 2 {
+		t.Errorf("without a third host: %s, %v", targetsOf(p), p.Unplaced)
 	}
 	// A plan that was made so is carried out so again.
 	s.Hosts[2].Alive = true
-	if again := Arrange(s, p.Moves); to(again) != to(p) {
-		t.Errorf("the saved plan is %s", to(again))
+	if again := Arrange(s, p.Moves); targetsOf(again) != targetsOf(p) {
+		t.Errorf("the saved plan is %s", targetsOf(again))
 	}
 }
 
 // The silence follows what was measured, and the memory that is in use now.
-func TestSilence(t *testing.T) {
+func TestPredictDowntime(t *testing.T) {
 	live := cluster.MoveResult{Mode: cluster.ModeLive, DowntimeMS: 300, MemoryMS: 100, Memory: 100 << 20}
 	late, old := live, live
 	late.Mode, late.MemoryMS = cluster.ModePostCopy, 5000 // much is written, and would have to be sent while it stands still
@@ -253,7 +253,7 @@ func TestSilence(t *testing.T) {
 }
 
 // What has moved lately, would be silent for too long, or gains less than it costs, is left alone.
-func TestWhatAMoveCosts(t *testing.T) {
+func TestMoveCost(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 3, 1)), ct(102, "b", "host1", res(1, 3, 1)))
 	s.Now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	s.Moves = map[int]*cluster.MoveResult{}
@@ -262,7 +262,7 @@ func TestWhatAMoveCosts(t *testing.T) {
 	}
 	p := Rebalance(s, 10)
 	if len(p.Moves) != 1 {
-		t.Fatalf("%s: %s", to(p), p.Why)
+		t.Fatalf("%s: %s", targetsOf(p), p.Why)
 	}
 	if c := p.Moves[0].Cost; c.Bytes != 1<<30 || c.Seconds < 9 || c.Seconds > 11 || c.DowntimeMS != 300 || c.Assumed || p.Moves[0].Gain < 30 {
 		t.Errorf("the move gains %.0f and costs %+v", p.Moves[0].Gain, c)
@@ -284,12 +284,12 @@ func TestWhatAMoveCosts(t *testing.T) {
 		}
 		for _, p := range []Plan{Rebalance(other, 10), Consolidate(other, 0)} {
 			if len(p.Moves) > 0 || len(p.Kept) == 0 {
-				t.Errorf("%s: %s, kept %v", name, to(p), p.Kept)
+				t.Errorf("%s: %s, kept %v", name, targetsOf(p), p.Kept)
 			}
 		}
 	}
 	s.Gain = 60
 	if p := Rebalance(s, 10); len(p.Moves) > 0 {
-		t.Errorf("a move that gains less than what was asked for: %s, %.0f points", to(p), p.Moves[0].Gain)
+		t.Errorf("a move that gains less than what was asked for: %s, %.0f points", targetsOf(p), p.Moves[0].Gain)
 	}
 }

@@ -50,7 +50,7 @@ func check(t rapid.TB, s Snapshot, p Plan) {
 	t.Helper()
 	hosts, owner := map[string]*HostView{}, map[int]string{}
 	byID := map[int]cluster.Container{}
-	for _, h := range s.hosts() {
+	for _, h := range s.sortedHosts() {
 		hosts[h.Name] = &h
 	}
 	for _, c := range s.Containers {
@@ -66,8 +66,8 @@ func check(t rapid.TB, s Snapshot, p Plan) {
 			t.Fatalf("move %d: %s moves to the host that it is on", i, m.Name)
 		case !to.Alive || !from.Alive || to.State != cluster.HostActive:
 			t.Fatalf("move %d: from %+v to %+v", i, from, to)
-		case immovable(c) != "":
-			t.Fatalf("move %d: %s moves but %s", i, c.Name, immovable(c))
+		case stateBlocker(c) != "":
+			t.Fatalf("move %d: %s moves but %s", i, c.Name, stateBlocker(c))
 		case !to.Free().Fits(need):
 			t.Fatalf("move %d: %s lacks %s", i, m.To, to.Free().Lacks(need))
 		case m.Why == "":
@@ -107,13 +107,13 @@ func TestPlacementProperties(t *testing.T) {
 		}
 		possible := false
 		for _, h := range s.Hosts {
-			possible = possible || h.barred() == "" && h.Free().Fits(req.Need)
+			possible = possible || h.unavailable() == "" && h.Free().Fits(req.Need)
 		}
 		if possible != (d.Host != "") {
 			t.Fatalf("possible: %v, but placed on %q: %s", possible, d.Host, d.Why)
 		}
 		if d.Host != "" {
-			if h := find(s.Hosts, d.Host); h.barred() != "" || !h.Free().Fits(req.Need) {
+			if h := find(s.Hosts, d.Host); h.unavailable() != "" || !h.Free().Fits(req.Need) {
 				t.Fatalf("placed on %+v", h)
 			}
 		}
@@ -135,12 +135,12 @@ func TestDrainProperties(t *testing.T) {
 		if again := Drain(shuffled(s, rapid.Uint64().Draw(t, "seed")), host); !reflect.DeepEqual(p, again) {
 			t.Fatalf("another order, another plan:\n%+v\n%+v", p, again)
 		}
-		if n := len(s.on(host)); len(p.Moves)+len(p.Unplaced) != n {
+		if n := len(s.containersOn(host)); len(p.Moves)+len(p.Unplaced) != n {
 			t.Fatalf("%d moves and %d that stay, of %d containers", len(p.Moves), len(p.Unplaced), n)
 		}
 		for i := 1; i < len(p.Moves); i++ {
 			if ram(s, p.Moves[i-1]) < ram(s, p.Moves[i]) {
-				t.Fatalf("not the biggest first: %s", to(p))
+				t.Fatalf("not the biggest first: %s", targetsOf(p))
 			}
 		}
 	})
@@ -181,20 +181,20 @@ func TestConsolidateIsExact(t *testing.T) {
 		if len(s.Hosts) > 4 || len(s.Containers) > 8 {
 			return
 		}
-		before := len(emptyHosts(s.hosts()))
+		before := len(emptyHosts(s.sortedHosts()))
 		p := Consolidate(s, 0)
 		gained := 0
 		if len(p.Moves) > 0 {
 			received := map[string]bool{}
 			for _, m := range p.Moves {
-				if sum(s.on(m.To)) == (cluster.Resources{}) {
+				if totalNeed(s.containersOn(m.To)) == (cluster.Resources{}) {
 					received[m.To] = true
 				}
 			}
 			gained = len(p.Freed) - len(received)
 		}
 		if best := bruteForce(s) - before; gained < best {
-			t.Fatalf("gained %d hosts, %d are possible: %s", gained, best, to(p))
+			t.Fatalf("gained %d hosts, %d are possible: %s", gained, best, targetsOf(p))
 		}
 	})
 }
@@ -211,22 +211,22 @@ func emptyHosts(hosts []HostView) []string {
 
 // bruteForce returns how many living hosts can be empty when whole hosts are emptied into those that stay.
 func bruteForce(s Snapshot) int {
-	hosts, best := s.hosts(), 0
+	hosts, best := s.sortedHosts(), 0
 	for set := range 1 << len(hosts) {
 		var items []cluster.Container
 		n, ok := 0, true
 		stay := map[string]cluster.Resources{}
 		for i, h := range hosts {
 			if set&(1<<i) == 0 {
-				if h.barred() == "" {
+				if h.unavailable() == "" {
 					stay[h.Name] = h.Free()
 				}
 				continue
 			}
 			n++
 			ok = ok && h.Alive
-			for _, c := range s.on(h.Name) {
-				ok = ok && immovable(c) == ""
+			for _, c := range s.containersOn(h.Name) {
+				ok = ok && stateBlocker(c) == ""
 				items = append(items, c)
 			}
 		}

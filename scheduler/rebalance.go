@@ -8,76 +8,76 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// rebalanceMost bounds the moves of one rebalancing.
-const rebalanceMost = 200
+// maxRebalanceMoves limits the moves of one rebalancing round.
+const maxRebalanceMoves = 200
 
-// Rebalance plans to even out how full hosts are, by what is reserved of their scarcest resource, and how busy, by what their
-// containers were measured to use, until they differ by no more than so many points of a hundred of both together. Each move brings a full host and another one nearer to each other, by more than the move costs; where
-// no single move does, two containers change places. A second plan right after the first has nothing to do.
+// Rebalance plans to even out host pressure until hosts differ by at most points percentage points. Pressure is the
+// reserved share of the scarcest resource plus measured CPU use. Each move must gain more than it costs. If no single
+// move does, two containers are swapped. A second run right after the plan has nothing to do.
 func Rebalance(snap Snapshot, points int) Plan {
-	moves := snap.until(func(s Snapshot) []cluster.Move {
-		r := &rebalancing{planner: newPlanner(s), most: float64(points) / 100}
-		r.guard()
-		for len(r.moves) < rebalanceMost && r.relieve() {
+	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
+		r := &rebalancing{planner: newPlanner(s), maxGap: float64(points) / 100}
+		r.trackSurvival()
+		for len(r.moves) < maxRebalanceMoves && r.relieve() {
 		}
 		return r.moves
 	})
-	end := &rebalancing{planner: newPlanner(snap.after(moves)), most: float64(points) / 100}
+	end := &rebalancing{planner: newPlanner(snap.after(moves)), maxGap: float64(points) / 100}
 	gap := end.gap() * 100
-	plan := Plan{Moves: moves, Kept: end.kept()}
+	plan := Plan{Moves: moves, Kept: end.skipped()}
 	switch {
 	case len(moves) == 0 && gap <= float64(points):
-		plan.Why = fmt.Sprintf("hosts are full and busy within %.0f points of each other", gap)
+		plan.Why = fmt.Sprintf("host loads are within %.0f points of each other", gap)
 	case len(moves) == 0:
-		plan.Why = fmt.Sprintf("hosts differ by %.0f points, but no move would make it less by what it costs", gap)
+		plan.Why = fmt.Sprintf("hosts differ by %.0f points, but no migration would gain more than it costs", gap)
 	default:
-		plan.Why = fmt.Sprintf("%s bring hosts within %.0f points of each other", count(len(moves), "move"), gap)
+		plan.Why = fmt.Sprintf("%s bring hosts within %.0f points of each other", plural(len(moves), "move"), gap)
 	}
 	return plan
 }
 
 type rebalancing struct {
 	*planner
-	most  float64 // how much hosts may differ
-	moves []cluster.Move
+	maxGap float64 // allowed difference between hosts
+	moves  []cluster.Move
 }
 
-// burden is how full and how busy a host is.
-func (r *rebalancing) burden(h int) float64 { return r.load(h) + r.busy(h) }
+// pressure returns the reserved share of a host plus its weighted CPU use.
+func (r *rebalancing) pressure(h int) float64 { return r.load(h) + r.busy(h) }
 
-// byLoad lists the hosts that take part, the one with the largest burden first.
-func (r *rebalancing) byLoad() []int {
+// byPressure lists the available hosts, highest pressure first.
+func (r *rebalancing) byPressure() []int {
 	var hosts []int
 	for h := range r.hosts {
-		if r.shut[h] == "" {
+		if r.unavailable[h] == "" {
 			hosts = append(hosts, h)
 		}
 	}
-	slices.SortFunc(hosts, func(x, y int) int { return cmp.Or(cmp.Compare(r.burden(y), r.burden(x)), r.byRank(x, y)) })
+	slices.SortFunc(hosts, func(x, y int) int { return cmp.Or(cmp.Compare(r.pressure(y), r.pressure(x)), r.byRank(x, y)) })
 	return hosts
 }
 
 func (r *rebalancing) gap() float64 {
-	hosts := r.byLoad()
+	hosts := r.byPressure()
 	if len(hosts) == 0 {
 		return 0
 	}
-	return r.burden(hosts[0]) - r.burden(hosts[len(hosts)-1])
+	return r.pressure(hosts[0]) - r.pressure(hosts[len(hosts)-1])
 }
 
-// relieve makes the one move, or the one exchange, that is worth most for the fullest host for which there is one.
+// relieve applies the best move or swap for the fullest host that has one.
 func (r *rebalancing) relieve() bool {
-	hosts := r.byLoad()
+	hosts := r.byPressure()
 	if len(hosts) == 0 {
 		return false
 	}
-	least := r.burden(hosts[len(hosts)-1])
+	least := r.pressure(hosts[len(hosts)-1])
 	for _, exchange := range []bool{false, true} {
 		for _, src := range hosts {
-			if r.burden(src)-least <= r.most {
+			if r.pressure(src)-least <= r.maxGap {
 				break
 			}
-			if exchange && r.exchange(src, hosts) || !exchange && r.single(src, hosts) {
+			if exchange && r.swap(src, hosts) || !exchange && r.moveOne(src, hosts) {
 				return true
 			}
 		}
@@ -85,53 +85,54 @@ func (r *rebalancing) relieve() bool {
 	return false
 }
 
-// relief is a move or an exchange and what it is worth: its gain without its price.
-type relief struct {
-	item, back int // back goes the other way; -1: nothing does
+// option is a move or swap, with its gain before and after subtracting the price.
+type option struct {
+	item, back int // back is the item that moves the other way, or -1
 	to         int
 	gain, net  float64
 }
 
-// triesMost bounds how many of the best reliefs are tried that turn out to be forbidden.
-const triesMost = 20
+// maxOptions limits how many of the best options are tried.
+const maxOptions = 20
 
-// best keeps the reliefs that are worth it, the best first.
-func (r *rebalancing) best(all []relief) []relief {
-	all = slices.DeleteFunc(all, func(x relief) bool { return x.net < r.snap.minGain() })
-	slices.SortFunc(all, func(x, y relief) int {
+// best returns the options with enough net gain, best first.
+func (r *rebalancing) best(all []option) []option {
+	all = slices.DeleteFunc(all, func(x option) bool { return x.net < r.snap.minGain() })
+	slices.SortFunc(all, func(x, y option) int {
 		return cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back), r.byRank(x.to, y.to))
 	})
-	return all[:min(len(all), triesMost)]
+	return all[:min(len(all), maxOptions)]
 }
 
-// gain is by how many points the larger burden of two hosts is less when one gives and gets, and the other one the reverse.
+// gain returns the drop in the higher pressure of two hosts, in percentage points, if src gives one item and gets
+// another.
 func (r *rebalancing) gain(src, dst int, gives, gets *Item) float64 {
 	with := func(h int, comes, goes *Item) float64 {
-		share, _ := freeShare(r.free[h].Add(goes.Need).Sub(comes.Need), r.offer[h])
-		return 1 - share + r.busier(h, comes.use-goes.use)
+		share, _ := freeShare(r.free[h].Add(goes.Need).Sub(comes.Need), r.capacity[h])
+		return 1 - share + r.busyWith(h, comes.use-goes.use)
 	}
-	return (r.burden(src) - max(with(src, gets, gives), with(dst, gives, gets))) * 100
+	return (r.pressure(src) - max(with(src, gets, gives), with(dst, gives, gets))) * 100
 }
 
-// single moves one container off a host.
-func (r *rebalancing) single(src int, hosts []int) bool {
-	var all []relief
-	for _, i := range r.items[src] {
-		it := &r.all[i]
+// moveOne moves one container off a host.
+func (r *rebalancing) moveOne(src int, hosts []int) bool {
+	var all []option
+	for _, i := range r.hostItems[src] {
+		it := &r.items[i]
 		if it.fixed {
 			continue
 		}
-		cost := price(r.snap.cost(r.cs[i]))
+		cost := price(r.snap.cost(r.containers[i]))
 		for _, dst := range hosts {
 			if dst != src && r.free[dst].Fits(it.Need) {
 				gain := r.gain(src, dst, it, &Item{})
-				all = append(all, relief{int(i), -1, dst, gain, gain - cost})
+				all = append(all, option{int(i), -1, dst, gain, gain - cost})
 			}
 		}
 	}
 	for _, x := range r.best(all) {
 		why := r.whyFull(src, x.to)
-		if r.try(x.item, x.to) {
+		if r.tryMove(x.item, x.to) {
 			r.moves = append(r.moves, r.move(Step{x.item, src, x.to}, why, x.gain))
 			return true
 		}
@@ -142,7 +143,7 @@ func (r *rebalancing) single(src int, hosts []int) bool {
 func (r *rebalancing) whyFull(src, dst int) string {
 	is := func(h int) string {
 		text := fmt.Sprintf("%.0f%% full", r.load(h)*100)
-		if busy := r.saysBusy(h); busy != "" {
+		if busy := r.describeBusy(h); busy != "" {
 			text += " (" + busy + ")"
 		}
 		return text
@@ -150,23 +151,23 @@ func (r *rebalancing) whyFull(src, dst int) string {
 	return fmt.Sprintf("%s is %s and %s %s", r.Name(src), is(src), r.Name(dst), is(dst))
 }
 
-// exchange has a container of a host and a smaller one of an emptier host change places.
-func (r *rebalancing) exchange(src int, hosts []int) bool {
-	var all []relief
-	for _, dst := range hosts[max(0, len(hosts)-exchangeAmong):] {
+// swap exchanges a container of src with a smaller one from an emptier host.
+func (r *rebalancing) swap(src int, hosts []int) bool {
+	var all []option
+	for _, dst := range hosts[max(0, len(hosts)-swapHosts):] {
 		if dst == src {
 			continue
 		}
-		for _, i := range r.items[src] {
-			for _, j := range r.items[dst] {
-				x, y := &r.all[i], &r.all[j]
+		for _, i := range r.hostItems[src] {
+			for _, j := range r.hostItems[dst] {
+				x, y := &r.items[i], &r.items[j]
 				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use {
 					continue
 				}
 				gain := r.gain(src, dst, x, y)
-				cost := price(r.snap.cost(r.cs[i])) + price(r.snap.cost(r.cs[j]))
+				cost := price(r.snap.cost(r.containers[i])) + price(r.snap.cost(r.containers[j]))
 				if gain-cost >= r.snap.minGain() {
-					all = append(all, relief{int(i), int(j), dst, gain, gain - cost})
+					all = append(all, option{int(i), int(j), dst, gain, gain - cost})
 				}
 			}
 		}
@@ -177,10 +178,10 @@ func (r *rebalancing) exchange(src int, hosts []int) bool {
 			r.Undo(steps)
 			continue
 		}
-		why := fmt.Sprintf("%s and %s change places, by which %s has less to do", r.cs[x.item].Name, r.cs[x.back].Name, r.Name(src))
+		why := fmt.Sprintf("%s and %s swap hosts to reduce the load on %s", r.containers[x.item].Name, r.containers[x.back].Name, r.Name(src))
 		for k, s := range steps {
 			gain := 0.0
-			if k == len(steps)-1 { // it is there only when all are made
+			if k == len(steps)-1 { // the gain is realized only by the last step
 				gain = x.gain
 			}
 			r.moves = append(r.moves, r.move(s, why, gain))
@@ -190,5 +191,5 @@ func (r *rebalancing) exchange(src int, hosts []int) bool {
 	return false
 }
 
-// exchangeAmong is with how many of the emptiest hosts containers are exchanged.
-const exchangeAmong = 8
+// swapHosts is the number of emptiest hosts considered for a swap.
+const swapHosts = 8

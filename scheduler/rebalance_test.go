@@ -16,7 +16,7 @@ func TestRebalanceFillsANewHost(t *testing.T) {
 	p := Rebalance(s, 15)
 	check(t, s, p)
 	if len(p.Moves) != 3 {
-		t.Errorf("%d moves, want one of each old host: %s (%s)", len(p.Moves), to(p), p.Why)
+		t.Errorf("%d moves, want one of each old host: %s (%s)", len(p.Moves), targetsOf(p), p.Why)
 	}
 	for _, m := range p.Moves {
 		if m.To != "host4" {
@@ -27,6 +27,6 @@ func TestRebalanceFillsANewHost(t *testing.T) {
 		s.Containers[i].Rules.Constraints = []cluster.Constraint{{Key: cluster.NameKey, Op: cluster.OpNotIn, Values: []string{"host4"}}}
 	}
 	if none := Rebalance(s, 15); len(none.Moves) != 0 || none.Why == "" {
-		t.Errorf("moves that are not allowed: %s (%s)", to(none), none.Why)
+		t.Errorf("moves that are not allowed: %s (%s)", targetsOf(none), none.Why)
 	}
 }

@@ -5,14 +5,13 @@ import (
 	"slices"
 )
 
-// Route orders moves so that each fits when those before it have ended; until then it has its room on the host that it
-// leaves as well. From is where its container is, of which there is one move at most. Moves that wait for each other in a
-// circle are freed by taking a container to a third host in between: it has two steps then. What cannot be done in any
-// order is returned as stuck. The board is afterwards as after the steps.
-func (b *Board) Route(wants []Step) (steps, stuck []Step) {
-	staying := map[int]bool{} // a detour of theirs came to nothing
+// orderSteps orders and applies moves so that each fits once the earlier ones have finished. A migrating container
+// reserves capacity on both hosts. Each item may have one move, and From must be its current host. Cycles are broken by
+// a detour through a third host, which adds a step. Moves that fit in no order are returned as stuck.
+func (b *Model) Route(pending []Step) (steps, stuck []Step) {
+	staying := map[int]bool{} // items whose detour did not help
 	for {
-		steps, stuck := b.route(wants, staying)
+		steps, stuck := b.tryOrder(pending, staying)
 		stranded := slices.IndexFunc(stuck, func(s Step) bool { return b.Host(s.Item) != s.From })
 		if stranded < 0 {
 			return steps, stuck
@@ -22,14 +21,14 @@ func (b *Board) Route(wants []Step) (steps, stuck []Step) {
 	}
 }
 
-func (b *Board) route(wants []Step, staying map[int]bool) (steps, left []Step) {
-	left = slices.Clone(wants)
+func (b *Model) tryOrder(pending []Step, staying map[int]bool) (steps, left []Step) {
+	left = slices.Clone(pending)
 	detoured := map[int]bool{}
 	for len(left) > 0 {
 		n := len(left)
 		left = slices.DeleteFunc(left, func(w Step) bool {
 			from := b.Host(w.Item)
-			if !b.try(w.Item, w.To) {
+			if !b.tryMove(w.Item, w.To) {
 				return false
 			}
 			steps = append(steps, Step{w.Item, from, w.To})
@@ -48,35 +47,34 @@ func (b *Board) route(wants []Step, staying map[int]bool) (steps, left []Step) {
 	return steps, left
 }
 
-// try moves a container if it may be on a host and has room there, and if no loss of a host is worse to survive then.
-func (b *Board) try(item, to int) bool {
+// tryMove moves an item if the target admits it and no host loss becomes harder to survive.
+func (b *Model) tryMove(item, to int) bool {
 	from := b.Host(item)
-	b.unsettle(item)
-	if b.Why(item, to) == "" && b.risk(item, to) == "" {
-		b.settle(item, to)
+	b.unassign(item)
+	if b.Check(item, to) == "" && b.survivalBlocker(item, to) == "" {
+		b.assign(item, to)
 		return true
 	}
-	b.settle(item, from)
+	b.assign(item, from)
 	return false
 }
 
-// detour takes a container out of the way of another one that is to come where it is: the smallest that helps, to where
-// it is in nobody's way if there is such a host.
-func (b *Board) detour(left []Step, not func(item int) bool) (Step, bool) {
+// detour moves the smallest item that blocks another move to a temporary host, preferably one that is not a target.
+func (b *Model) detour(left []Step, exclude func(item int) bool) (Step, bool) {
 	order := slices.Clone(left)
-	slices.SortStableFunc(order, func(x, y Step) int { return cmp.Compare(b.size(&b.all[x.Item]), b.size(&b.all[y.Item])) })
-	wanted := map[int]bool{}
+	slices.SortStableFunc(order, func(x, y Step) int { return cmp.Compare(b.size(&b.items[x.Item]), b.size(&b.items[y.Item])) })
+	requested := map[int]bool{}
 	for _, w := range left {
-		wanted[w.To] = true
+		requested[w.To] = true
 	}
-	for _, helps := range []bool{true, false} { // one may not be enough
+	for _, helps := range []bool{true, false} { // one detour may not be enough
 		for _, w := range order {
-			if not(w.Item) || helps && !b.helps(w, left) {
+			if exclude(w.Item) || helps && !b.unblocks(w, left) {
 				continue
 			}
 			from := b.Host(w.Item)
-			for _, h := range b.aways(w.Item, wanted) {
-				if h != from && b.try(w.Item, h) {
+			for _, h := range b.detourHosts(w.Item, requested) {
+				if h != from && b.tryMove(w.Item, h) {
 					return Step{w.Item, from, h}, true
 				}
 			}
@@ -85,19 +83,19 @@ func (b *Board) detour(left []Step, not func(item int) bool) (Step, bool) {
 	return Step{}, false
 }
 
-// helps reports whether another move becomes possible when a container is away.
-func (b *Board) helps(w Step, left []Step) (yes bool) {
+// unblocks reports whether removing w's item makes another move possible.
+func (b *Model) unblocks(w Step, left []Step) (yes bool) {
 	from := b.Host(w.Item)
-	b.unsettle(w.Item)
-	defer b.settle(w.Item, from)
+	b.unassign(w.Item)
+	defer b.assign(w.Item, from)
 	for _, o := range left {
 		if o.Item == w.Item || o.To != from {
 			continue
 		}
 		at := b.Host(o.Item)
-		b.unsettle(o.Item)
-		yes = b.Why(o.Item, o.To) == ""
-		b.settle(o.Item, at)
+		b.unassign(o.Item)
+		yes = b.Check(o.Item, o.To) == ""
+		b.assign(o.Item, at)
 		if yes {
 			return true
 		}
@@ -105,17 +103,17 @@ func (b *Board) helps(w Step, left []Step) (yes bool) {
 	return false
 }
 
-// aways lists hosts that take a container for a while: first those where no other one is to come, then by their room.
-func (b *Board) aways(item int, wanted map[int]bool) []int {
+// detourHosts lists the hosts that fit an item: non-targets first, then by load.
+func (b *Model) detourHosts(item int, requested map[int]bool) []int {
 	var hosts []int
-	need := b.all[item].Need
+	need := b.items[item].Need
 	for h := range b.hosts {
-		if b.shut[h] == "" && b.free[h].Fits(need) {
+		if b.unavailable[h] == "" && b.free[h].Fits(need) {
 			hosts = append(hosts, h)
 		}
 	}
 	later := func(h int) int {
-		if wanted[h] {
+		if requested[h] {
 			return 1
 		}
 		return 0

@@ -11,27 +11,27 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// HostView is what the scheduler must know of a host.
+// HostView holds the facts about a host that the scheduler needs.
 type HostView struct {
 	Name        string
 	State       cluster.HostState
 	Alive       bool
 	Labels      map[string]string
-	Capacity    cluster.Resources // what it offers: cluster.Policy.Offer
-	Reserved    cluster.Resources // by its containers and by migrations on their way to it
-	Use         int64             // thousandths of a core: what its containers were measured to use
-	HasTemplate bool              // the template of the request that is being placed
-	Fresh       bool              // it takes containers only since lately: it is not to be emptied again
+	Capacity    cluster.Resources // see cluster.Policy.Offer
+	Reserved    cluster.Resources // by its containers and by incoming migrations
+	Use         int64             // measured CPU use of its containers, in millicores
+	HasTemplate bool              // has the template of the request being placed
+	Fresh       bool              // recently uncordoned or woken; must not be emptied again yet
 }
 
-// Free is what is not reserved; parts are negative on a host that lost capacity.
+// Free returns the unreserved capacity. Values are negative on a host that lost capacity.
 func (h HostView) Free() cluster.Resources { return h.Capacity.Sub(h.Reserved) }
 
-// down is why a host that is not alive takes nothing.
+// down is the reason why a host that is not alive accepts nothing.
 const down = "down"
 
-// barred says why the host takes no containers at all ("down", "cordoned"), or "" when it does.
-func (h HostView) barred() string {
+// unavailable returns why the host accepts no containers ("down", "cordoned"), or "".
+func (h HostView) unavailable() string {
 	switch {
 	case !h.Alive:
 		return down
@@ -41,26 +41,26 @@ func (h HostView) barred() string {
 	return ""
 }
 
-// Snapshot is the cluster at one moment. The order of its parts does not matter.
+// Snapshot is the cluster at one point in time. The order of its slices does not matter.
 type Snapshot struct {
 	Hosts      []HostView
 	Containers []cluster.Container
 	Policy     cluster.Policy
-	Seed       uint64        // decides between hosts that are alike; 0: by name
-	Uses       map[int]Use   // what containers were measured to use; one that is missing counts as idle
-	cores      map[int]int64 // what containers may use at once, whose limits atPeak has raised
+	Seed       uint64        // breaks ties between hosts; 0: by name
+	Uses       map[int]Use   // measured use by CTID; a missing container counts as idle
+	cores      map[int]int64 // original cores of the containers whose limits atPeak raised
 
-	// For plans that nobody depends on: all but drains.
-	Now   time.Time                   // for windows; zero: all are open
-	Rest  time.Duration               // how long a container is left alone after a move
-	Gain  float64                     // points of a hundred that a move must gain, its price taken off; 0: defaultGain
-	Moves map[int]*cluster.MoveResult // the last move of each container: what the next one will cost
+	// The remaining fields apply to optional plans, which are all plans except drains.
+	Now   time.Time                   // for migration windows; zero: all are open
+	Rest  time.Duration               // cooldown of a container after a migration
+	Gain  float64                     // minimum net gain of a move, in percentage points; 0: defaultGain
+	Moves map[int]*cluster.MoveResult // last migration of each container, to predict the next
 }
 
-// after is the snapshot when moves have been made.
+// after returns the snapshot that results from the moves.
 func (s Snapshot) after(moves []cluster.Move) Snapshot {
 	now := s
-	now.Hosts, now.Containers = s.hosts(), slices.Clone(s.Containers)
+	now.Hosts, now.Containers = s.sortedHosts(), slices.Clone(s.Containers)
 	at := make(map[string]int, len(now.Hosts))
 	for i, h := range now.Hosts {
 		at[h.Name] = i
@@ -79,20 +79,19 @@ func (s Snapshot) after(moves []cluster.Move) Snapshot {
 	return now
 }
 
-// board turns the snapshot into one that decisions change. The i-th item is the i-th container of the returned list,
-// which is in the order of their numbers.
-func (s Snapshot) board() (*Board, []cluster.Container) {
-	views := s.hosts()
+// model builds a Model from the snapshot. Item i is container i of the returned slice, which is sorted by CTID.
+func (s Snapshot) model() (*Model, []cluster.Container) {
+	views := s.sortedHosts()
 	hosts := make([]*cluster.Host, len(views))
 	for i, v := range views {
 		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State}
 	}
 	b := NewBoard(hosts, s.Policy, s.Seed)
 	for i, v := range views {
-		b.setOffer(i, v.Capacity)
-		b.shut[i] = v.barred()
+		b.setCapacity(i, v.Capacity)
+		b.unavailable[i] = v.unavailable()
 	}
-	b.worth = newWorth(b.offer)
+	b.wasteTable = newWasteTable(b.capacity)
 	cs := slices.SortedFunc(slices.Values(s.Containers), func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
 	for i := range cs {
 		need := cs[i].Need()
@@ -105,76 +104,77 @@ func (s Snapshot) board() (*Board, []cluster.Container) {
 		}
 	}
 	for i, v := range views {
-		b.free[i] = v.Free() // migrations on their way are part of what is reserved
+		b.free[i] = v.Free() // includes the reservations of incoming migrations
 		b.use[i] = v.Use
 	}
-	if s.packs() {
+	if s.usesPack() {
 		b.LearnAll()
 	}
 	return b, cs
 }
 
-// hosts returns the hosts by name.
-func (s Snapshot) hosts() []HostView {
+// sortedHosts returns the hosts sorted by name.
+func (s Snapshot) sortedHosts() []HostView {
 	return slices.SortedFunc(slices.Values(s.Hosts), func(a, b HostView) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// on returns the containers that a host owns, the biggest first.
-func (s Snapshot) on(host string) []cluster.Container {
+// containersOn returns the containers of a host, largest first.
+func (s Snapshot) containersOn(host string) []cluster.Container {
 	var cs []cluster.Container
 	for _, c := range s.Containers {
 		if c.Host == host {
 			cs = append(cs, c)
 		}
 	}
-	slices.SortFunc(cs, biggerFirst)
+	slices.SortFunc(cs, largerFirst)
 	return cs
 }
 
-// biggerFirst orders by memory, then CPU, then disk, then CTID: memory is what a move costs and what runs out first.
-func biggerFirst(a, b cluster.Container) int {
+// largerFirst orders by memory, CPU, disk and CTID. Memory comes first because it determines the cost of a migration
+// and runs out first.
+func largerFirst(a, b cluster.Container) int {
 	x, y := a.Limits, b.Limits
 	return cmp.Or(cmp.Compare(y.RAM, x.RAM), cmp.Compare(y.MilliCPU, x.MilliCPU), cmp.Compare(y.Disk, x.Disk), cmp.Compare(a.ID, b.ID))
 }
 
-// unwilling says why a plan of the cluster's own may not move a container now, or "" when it may.
-func (s Snapshot) unwilling(c cluster.Container) string {
+// autoMoveBlocker returns why an optional plan must not migrate the container now, or "".
+func (s Snapshot) autoMoveBlocker(c cluster.Container) string {
 	switch {
-	case s.immovable(c) != "":
-		return s.immovable(c)
+	case s.moveBlocker(c) != "":
+		return s.moveBlocker(c)
 	case c.Rules.Stay:
-		return "it is to stay where it is"
+		return "it has --stay set"
 	case !s.Now.IsZero() && !c.Rules.Window.Open(s.Now):
-		return "it may be moved " + c.Rules.Window.String() + " only"
+		return "its migration window is " + c.Rules.Window.String()
 	}
-	return s.resting(c)
+	return s.cooldownBlocker(c)
 }
 
-// immovable says why a container cannot be moved now, or not within the downtime that it may have, or "".
-func (s Snapshot) immovable(c cluster.Container) string {
-	if why := immovable(c); why != "" {
+// moveBlocker returns why the container cannot be migrated now or within its downtime limit, or "".
+func (s Snapshot) moveBlocker(c cluster.Container) string {
+	if why := stateBlocker(c); why != "" {
 		return why
 	}
 	return s.OverBudget(c)
 }
 
-// immovable says why a container can't be moved now ("it is starting"), or "" when it can.
-func immovable(c cluster.Container) string {
+// stateBlocker returns why the container's state prevents a migration ("it is starting"), or "".
+func stateBlocker(c cluster.Container) string {
 	switch {
 	case c.Operation != "":
-		return "it is being migrated already"
+		return "it is already being migrated"
 	case c.Desired == cluster.WantDestroyed:
 		return "it is being destroyed"
 	case c.State != cluster.Running && c.State != cluster.Stopped && c.State != cluster.Suspended:
 		return fmt.Sprintf("it is %s", c.State)
 	case c.Immovable() != "":
-		return "it cannot be moved live: " + c.Immovable()
+		return "it cannot be migrated live: " + c.Immovable()
 	}
 	return ""
 }
 
-// freeShare is the part of the capacity that is free, of the resource that is scarcest: the complement of the dominant
-// share. Resources that the host does not declare are left out.
+// freeShare returns the free fraction of the scarcest resource, the complement of the dominant share. It ignores
+// resources that the host does not declare.
 func freeShare(free, capacity cluster.Resources) (share float64, scarcest string) {
 	share, scarcest = 1, "memory"
 	for _, r := range []struct {
@@ -188,17 +188,17 @@ func freeShare(free, capacity cluster.Resources) (share float64, scarcest string
 			share, scarcest = f, r.name
 		}
 	}
-	// A thousandth is as fine as it gets, so that hosts which differ by less are ties.
+	// Round to a thousandth, so that nearly equal hosts tie.
 	return math.Round(share*1000) / 1000, scarcest
 }
 
-// listMost bounds how many names a sentence lists.
-const listMost = 8
+// maxListed limits the number of names in one sentence.
+const maxListed = 8
 
-// list joins names as in a sentence, the first ones of many.
-func list(names []string) string {
-	if more := len(names) - listMost; more > 1 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:listMost], ", "), more)
+// joinNames formats names as "a, b and c", and truncates long lists.
+func joinNames(names []string) string {
+	if more := len(names) - maxListed; more > 1 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListed], ", "), more)
 	}
 	if n := len(names); n > 1 {
 		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
@@ -206,8 +206,8 @@ func list(names []string) string {
 	return strings.Join(names, "")
 }
 
-// count prints a number with its noun.
-func count(n int, noun string) string {
+// plural formats a count with its noun.
+func plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}

@@ -8,75 +8,74 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// survival knows for every host of a board where its protected containers would go if it died, so that the question
-// whether one more container spoils that costs little. The answer is a sufficient one: homes that are not found count as
-// homes that there are not.
+// survival caches a failover target for every protected container, so that checking one more placement is cheap. The
+// check is conservative: it may miss targets that exist.
 type survival struct {
-	b     *Board
-	homes []map[int32]int32             // by host: the new homes of its protected containers
-	load  []map[int32]cluster.Resources // by host: what the loss of each other host would bring to it
-	lost  []int                         // by host: protected containers that have no new home
+	model   *Model
+	targets []map[int32]int32             // by host: item to failover target
+	load    []map[int32]cluster.Resources // by host: the load that each other host's failure would add
+	lost    []int                         // by host: protected containers without a target
 }
 
-// newSurvival looks at every host that takes containers. What is on one that does not is on its way elsewhere, and finds
-// there what it needs.
-func newSurvival(b *Board) *survival {
+// newSurvival computes targets for every available host. Containers on an unavailable host are about to leave it, and
+// get their targets then.
+func newSurvival(b *Model) *survival {
 	n := len(b.hosts)
-	s := &survival{b: b, homes: make([]map[int32]int32, n), load: make([]map[int32]cluster.Resources, n), lost: make([]int, n)}
+	s := &survival{model: b, targets: make([]map[int32]int32, n), load: make([]map[int32]cluster.Resources, n), lost: make([]int, n)}
 	for h := range b.hosts {
-		if b.shut[h] == "" {
-			homes, lost := s.rehome(h)
-			s.set(h, homes, lost)
+		if b.unavailable[h] == "" {
+			targets, lost := s.findTargets(h)
+			s.set(h, targets, lost)
 		}
 	}
 	return s
 }
 
-// rehome finds new homes for what is on a host: quickly on the hosts that follow it, or else as lose does.
-func (s *survival) rehome(host int) (homes map[int32]int32, lost int) {
-	mourned := s.b.mourned(host)
-	if len(mourned) == 0 {
+// findTargets finds failover targets for a host: by next fit, then best fit, then search.
+func (s *survival) findTargets(host int) (targets map[int32]int32, lost int) {
+	protected := s.model.protectedOn(host)
+	if len(protected) == 0 {
 		return nil, 0
 	}
-	if homes := s.walk(host); homes != nil {
-		return homes, 0
+	if targets := s.nextFit(host); targets != nil {
+		return targets, 0
 	}
-	homes = map[int32]int32{}
-	for i, h := range s.b.lose(host) {
-		homes[int32(i)] = int32(h)
+	targets = map[int32]int32{}
+	for i, h := range s.model.failoverTargets(host) {
+		targets[int32(i)] = int32(h)
 	}
-	if len(homes) < len(mourned) && len(s.b.hosts) <= exactHosts {
+	if len(targets) < len(protected) && len(s.model.hosts) <= exactHosts {
 		if exact := s.search(host); exact != nil {
-			homes = exact
+			targets = exact
 		}
 	}
-	return homes, len(mourned) - len(homes)
+	return targets, len(protected) - len(targets)
 }
 
-// search looks at every way to bring a host's containers elsewhere, within bounds; nil when there is none.
-func (s *survival) search(host int) (homes map[int32]int32) {
-	b := s.b
-	b.without(host, func(mourned []int) {
-		if !b.pack(mourned, func(int) bool { return true }) {
+// search finds targets by bounded backtracking, or returns nil.
+func (s *survival) search(host int) (targets map[int32]int32) {
+	b := s.model
+	b.withoutHost(host, func(protected []int) {
+		if !b.pack(protected, func(int) bool { return true }) {
 			return
 		}
-		homes = make(map[int32]int32, len(mourned))
-		for _, i := range mourned {
-			homes[int32(i)] = int32(b.Host(i))
+		targets = make(map[int32]int32, len(protected))
+		for _, i := range protected {
+			targets[int32(i)] = int32(b.Host(i))
 		}
 	})
-	return homes
+	return targets
 }
 
-// walk gives each container the first host with room, from where the last one found it; nil when one finds none. The
-// board is afterwards as before.
-func (s *survival) walk(host int) (homes map[int32]int32) {
-	b, n := s.b, len(s.b.hosts)
-	b.without(host, func(mourned []int) {
-		found, at := make(map[int32]int32, len(mourned)), host
-		for _, i := range mourned {
+// nextFit gives each item the first host that fits, starting at the previous item's target. It returns nil if an item
+// fits nowhere, and leaves the model unchanged.
+func (s *survival) nextFit(host int) (targets map[int32]int32) {
+	b, n := s.model, len(s.model.hosts)
+	b.withoutHost(host, func(protected []int) {
+		found, at := make(map[int32]int32, len(protected)), host
+		for _, i := range protected {
 			k := 0
-			for k < n && (!b.free[(at+k)%n].Fits(b.all[i].Need) || b.Why(i, (at+k)%n) != "") {
+			for k < n && (!b.free[(at+k)%n].Fits(b.items[i].Need) || b.Check(i, (at+k)%n) != "") {
 				k++
 			}
 			if k == n {
@@ -86,23 +85,23 @@ func (s *survival) walk(host int) (homes map[int32]int32) {
 			b.Put(i, at)
 			found[int32(i)] = int32(at)
 		}
-		homes = found
+		targets = found
 	})
-	return homes
+	return targets
 }
 
-func (s *survival) set(host int, homes map[int32]int32, lost int) {
-	for i, x := range s.homes[host] {
-		s.carry(host, int(x), cluster.Resources{}.Sub(s.b.all[i].Need))
+func (s *survival) set(host int, targets map[int32]int32, lost int) {
+	for i, x := range s.targets[host] {
+		s.addLoad(host, int(x), cluster.Resources{}.Sub(s.model.items[i].Need))
 	}
-	for i, x := range homes {
-		s.carry(host, int(x), s.b.all[i].Need)
+	for i, x := range targets {
+		s.addLoad(host, int(x), s.model.items[i].Need)
 	}
-	s.homes[host], s.lost[host] = homes, lost
+	s.targets[host], s.lost[host] = targets, lost
 }
 
-// carry changes what the loss of a host would bring to another one.
-func (s *survival) carry(dead, to int, by cluster.Resources) {
+// addLoad adjusts the load that the failure of one host would add to another.
+func (s *survival) addLoad(dead, to int, by cluster.Resources) {
 	if s.load[to] == nil {
 		s.load[to] = map[int32]cluster.Resources{}
 	}
@@ -113,40 +112,40 @@ func (s *survival) carry(dead, to int, by cluster.Resources) {
 	}
 }
 
-// finding is new homes for what is on one host.
-type finding struct {
-	host  int
-	homes map[int32]int32
-	lost  int
+// failover holds the targets for one host's containers.
+type failover struct {
+	host    int
+	targets map[int32]int32
+	lost    int
 }
 
-// admit says whether every loss is survived as well as before now that an item has come to a host. The findings are to be
-// kept if it stays there. Else it names a host whose loss is worse: the lowest one, so that it is always the same.
-func (s *survival) admit(item int) (found []finding, worse int) {
-	b, host := s.b, s.b.Host(item)
+// admit checks that placing item made no host loss harder to survive. It returns updated targets, which the caller
+// applies if the item stays, and -1. Otherwise it returns the lowest-indexed host whose loss became worse.
+func (s *survival) admit(item int) (found []failover, worse int) {
+	b, host := s.model, s.model.Host(item)
 	ask := map[int32]bool{}
 	for h, load := range s.load[host] {
 		if !b.free[host].Fits(load) {
 			ask[h] = true
 		}
 	}
-	if g := b.groups[b.all[item].Rules.Group]; g != nil {
+	if g := b.groups[b.items[item].Rules.Group]; g != nil {
 		for h := range g.onHost {
-			ask[int32(h)] = true // its limits count in new homes too
+			ask[int32(h)] = true // group limits also apply to failover targets
 		}
 	}
 	delete(ask, int32(host))
-	for _, h := range slices.Sorted(maps.Keys(ask)) { // in order: what is done to the board leaves traces in its sums
-		if b.shut[h] != "" {
+	for _, h := range slices.Sorted(maps.Keys(ask)) { // sorted, because floating-point sums in the model depend on the order
+		if b.unavailable[h] != "" {
 			continue
 		}
-		homes, lost := s.rehome(int(h))
+		targets, lost := s.findTargets(int(h))
 		if lost > s.lost[h] {
 			return nil, int(h)
 		}
-		found = append(found, finding{int(h), homes, lost})
+		found = append(found, failover{int(h), targets, lost})
 	}
-	if b.shut[host] == "" && b.all[item].Rules.Protected() {
+	if b.unavailable[host] == "" && b.items[item].Rules.Protected() {
 		f := s.extend(host, item)
 		if f.lost > s.lost[host] {
 			return nil, host
@@ -156,95 +155,95 @@ func (s *survival) admit(item int) (found []finding, worse int) {
 	return found, -1
 }
 
-// extend finds a home for one more container of a host, the others keep theirs if that suffices.
-func (s *survival) extend(host, item int) finding {
-	b := s.b
-	if b.all[item].Rules.Group == "" && s.lost[host] == 0 {
+// extend finds a target for one more item of a host, and keeps the other targets if possible.
+func (s *survival) extend(host, item int) failover {
+	b := s.model
+	if b.items[item].Rules.Group == "" && s.lost[host] == 0 {
 		gone := map[int32]cluster.Resources{}
-		for _, x := range s.homes[host] {
+		for _, x := range s.targets[host] {
 			gone[x] = s.load[x][int32(host)]
 		}
 		for x, load := range gone {
 			b.free[x] = b.free[x].Sub(load)
 		}
-		to := b.tightest(&b.all[item], host)
+		to := b.bestFit(&b.items[item], host)
 		for x, load := range gone {
 			b.free[x] = b.free[x].Add(load)
 		}
 		if to >= 0 {
-			homes := maps.Clone(s.homes[host])
-			if homes == nil {
-				homes = map[int32]int32{}
+			targets := maps.Clone(s.targets[host])
+			if targets == nil {
+				targets = map[int32]int32{}
 			}
-			homes[int32(item)] = int32(to)
-			return finding{host, homes, 0}
+			targets[int32(item)] = int32(to)
+			return failover{host, targets, 0}
 		}
 	}
-	homes, lost := s.rehome(host)
-	return finding{host, homes, lost}
+	targets, lost := s.findTargets(host)
+	return failover{host, targets, lost}
 }
 
-func (s *survival) keep(found []finding) {
+func (s *survival) apply(found []failover) {
 	for _, f := range found {
-		s.set(f.host, f.homes, f.lost)
+		s.set(f.host, f.targets, f.lost)
 	}
 }
 
-// left notes that an item is no longer on a host.
-func (s *survival) left(item, host int) {
-	home, ok := s.homes[host][int32(item)]
+// remove records that an item left a host.
+func (s *survival) remove(item, host int) {
+	home, ok := s.targets[host][int32(item)]
 	switch {
 	case ok:
-		delete(s.homes[host], int32(item))
-		s.carry(host, int(home), cluster.Resources{}.Sub(s.b.all[item].Need))
-	case s.b.shut[host] == "" && s.b.all[item].Rules.Protected():
+		delete(s.targets[host], int32(item))
+		s.addLoad(host, int(home), cluster.Resources{}.Sub(s.model.items[item].Need))
+	case s.model.unavailable[host] == "" && s.model.items[item].Rules.Protected():
 		s.lost[host]--
 	}
 }
 
-// risk says why a container that is nowhere should not come to a host where it has room, or "".
-func (b *Board) risk(item, host int) string {
-	if b.safe == nil {
+// survivalBlocker returns a reason if placing the item on the host makes a host loss unsurvivable, or "".
+func (b *Model) survivalBlocker(item, host int) string {
+	if b.survival == nil {
 		return ""
 	}
 	b.Put(item, host)
-	_, worse := b.safe.admit(item)
+	_, worse := b.survival.admit(item)
 	b.Take(item)
 	return b.riskOf(worse)
 }
 
-func (b *Board) riskOf(worse int) string {
+func (b *Model) riskOf(worse int) string {
 	if worse < 0 {
 		return ""
 	}
-	return fmt.Sprintf("the cluster could not survive the loss of %s with it", b.Name(worse))
+	return fmt.Sprintf("the cluster could then not survive the loss of %s", b.Name(worse))
 }
 
-// settle puts a container that is nowhere on a host, and has the board know what that means for losses of hosts.
-func (b *Board) settle(item, host int) {
+// assign is Put that also updates the failover targets.
+func (b *Model) assign(item, host int) {
 	b.Put(item, host)
-	if b.safe == nil {
+	if b.survival == nil {
 		return
 	}
-	if found, worse := b.safe.admit(item); worse < 0 {
-		b.safe.keep(found)
+	if found, worse := b.survival.admit(item); worse < 0 {
+		b.survival.apply(found)
 		return
 	}
-	b.safe = newSurvival(b)
+	b.survival = newSurvival(b)
 }
 
-// unsettle takes a container off its host again.
-func (b *Board) unsettle(item int) {
+// unassign is Take that also updates the failover targets.
+func (b *Model) unassign(item int) {
 	host := b.Host(item)
 	b.Take(item)
-	if b.safe != nil {
-		b.safe.left(item, host)
+	if b.survival != nil {
+		b.survival.remove(item, host)
 	}
 }
 
-// guard has the board know what the loss of a host would mean, if the policy wants that to be survived.
-func (b *Board) guard() {
+// trackSurvival computes failover targets if the policy requires surviving a host loss.
+func (b *Model) trackSurvival() {
 	if b.policy.Survive {
-		b.safe = newSurvival(b)
+		b.survival = newSurvival(b)
 	}
 }

@@ -8,39 +8,39 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Loss is what the cluster could not do if a host died.
+// Loss describes the effect of a host failure.
 type Loss struct {
 	Host     string
-	Protects int        // containers on it that are protected
-	Unplaced []Unplaced // those of them that would fit nowhere
+	Protects int        // number of protected containers on it
+	Unplaced []Unplaced // protected containers that would fit nowhere
 }
 
-// WhatIf says where the protected containers of a host would go if it died, and which would fit nowhere.
+// WhatIf returns where the protected containers of a host would go if it failed, and which would fit nowhere.
 func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
-	b, cs := snap.board()
+	b, cs := snap.model()
 	h := b.Find(host)
 	if h < 0 {
 		return Loss{Host: host}, nil
 	}
 	loss := Loss{Host: host}
 	var moves []cluster.Move
-	homes := b.lose(h)
-	for _, i := range b.mourned(h) {
+	targets := b.failoverTargets(h)
+	for _, i := range b.protectedOn(h) {
 		loss.Protects++
 		c := cs[i]
-		if to, ok := homes[i]; ok {
-			moves = append(moves, cluster.Move{Container: c.ID, Name: c.Name, From: host, To: b.Name(to), Why: host + " died"})
+		if to, ok := targets[i]; ok {
+			moves = append(moves, cluster.Move{Container: c.ID, Name: c.Name, From: host, To: b.Name(to), Why: host + " failed"})
 			continue
 		}
-		loss.Unplaced = append(loss.Unplaced, Unplaced{c.ID, c.Name, "no host has room for it after the others of " + host})
+		loss.Unplaced = append(loss.Unplaced, Unplaced{c.ID, c.Name, "no host has capacity for it after placing the other containers of " + host})
 	}
 	return loss, moves
 }
 
-// Losses says of which hosts the loss could not be survived.
+// Losses returns the host failures that the cluster could not survive.
 func Losses(snap Snapshot) []Loss {
 	var losses []Loss
-	for _, v := range snap.hosts() {
+	for _, v := range snap.sortedHosts() {
 		if loss, _ := WhatIf(snap, v.Name); len(loss.Unplaced) > 0 {
 			losses = append(losses, loss)
 		}
@@ -48,72 +48,72 @@ func Losses(snap Snapshot) []Loss {
 	return losses
 }
 
-// mourned lists the protected containers of a host, the biggest first.
-func (b *Board) mourned(host int) []int {
+// protectedOn lists the protected items of a host by priority, then largest first.
+func (b *Model) protectedOn(host int) []int {
 	var is []int
-	for _, i := range b.items[host] {
-		if b.all[i].Rules.Protected() {
+	for _, i := range b.hostItems[host] {
+		if b.items[i].Rules.Protected() {
 			is = append(is, int(i))
 		}
 	}
 	slices.SortFunc(is, func(x, y int) int {
-		p, q := &b.all[x], &b.all[y]
+		p, q := &b.items[x], &b.items[y]
 		return cmp.Or(cmp.Compare(q.Rules.Priority, p.Rules.Priority), cmp.Compare(b.size(q), b.size(p)), cmp.Compare(x, y))
 	})
 	return is
 }
 
-// size is a container's largest part of a host of the largest kind.
-func (b *Board) size(it *Item) float64 {
-	return max(float64(it.Need.MilliCPU)*b.worth.cpu/cpuCells, float64(it.Need.RAM)*b.worth.ram/ramCells)
+// size returns an item's dominant share of the largest host.
+func (b *Model) size(it *Item) float64 {
+	return max(float64(it.Need.MilliCPU)*b.wasteTable.cpu/cpuCells, float64(it.Need.RAM)*b.wasteTable.ram/ramCells)
 }
 
-// without has something done on a board from which a host is gone with all that is on it: that takes no room, and counts
-// in no group. It is given the protected containers, which it may put elsewhere. The board is afterwards as before.
-func (b *Board) without(host int, do func(mourned []int)) {
-	mourned, all := b.mourned(host), slices.Clone(b.items[host])
-	free, shut := b.free[host], b.shut[host]
-	b.shut[host] = down
+// withoutHost calls do with a host and its items removed, so that they count in no group. do receives the protected
+// items and may place them elsewhere. The model is restored afterwards.
+func (b *Model) withoutHost(host int, do func(protected []int)) {
+	protected, all := b.protectedOn(host), slices.Clone(b.hostItems[host])
+	free, unavailable := b.free[host], b.unavailable[host]
+	b.unavailable[host] = down
 	for _, i := range all {
 		b.Take(int(i))
 	}
-	do(mourned)
+	do(protected)
 	for _, i := range all {
 		if b.Host(int(i)) >= 0 {
 			b.Take(int(i))
 		}
 		b.Put(int(i), host)
 	}
-	b.free[host], b.shut[host] = free, shut
+	b.free[host], b.unavailable[host] = free, unavailable
 }
 
-// lose finds new homes for the protected containers of a host that dies.
-func (b *Board) lose(host int) (homes map[int]int) {
-	b.without(host, func(mourned []int) { homes = b.shelter(mourned) })
-	return homes
+// failoverTargets finds new hosts for the protected items of a failed host.
+func (b *Model) failoverTargets(host int) (targets map[int]int) {
+	b.withoutHost(host, func(protected []int) { targets = b.placeBestFit(protected) })
+	return targets
 }
 
-// shelter puts containers that are nowhere where they fit tightest, and says where that is.
-func (b *Board) shelter(items []int) map[int]int {
-	homes := make(map[int]int, len(items))
+// placeBestFit places unplaced items by best fit and returns their hosts.
+func (b *Model) placeBestFit(items []int) map[int]int {
+	targets := make(map[int]int, len(items))
 	for _, i := range items {
-		if to := b.tightest(&b.all[i], -1); to >= 0 {
+		if to := b.bestFit(&b.items[i], -1); to >= 0 {
 			b.Put(i, to)
-			homes[i] = to
+			targets[i] = to
 		}
 	}
-	return homes
+	return targets
 }
 
-// tightest returns the host with the least free memory and CPU that takes a container, -1 for none.
-func (b *Board) tightest(it *Item, without int) int {
+// bestFit returns the host with the least free CPU and memory that fits the item, or -1.
+func (b *Model) bestFit(it *Item, skip int) int {
 	best, least := -1, 0.0
-	ok := b.may(it.Rules)
+	ok := b.eligibleHosts(it.Rules)
 	for h := range b.free {
-		if h == without || b.shut[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] || !b.takes(it.Rules, h) {
+		if h == skip || b.unavailable[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] || !b.groupAllows(it.Rules, h) {
 			continue
 		}
-		left := float64(b.free[h].MilliCPU)*b.worth.cpu/cpuCells + float64(b.free[h].RAM)*b.worth.ram/ramCells
+		left := float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells + float64(b.free[h].RAM)*b.wasteTable.ram/ramCells
 		if best < 0 || left < least || left == least && b.rank[h] < b.rank[best] {
 			best, least = h, left
 		}
@@ -121,58 +121,58 @@ func (b *Board) tightest(it *Item, without int) int {
 	return best
 }
 
-// Room is how many more containers of a shape fit.
-type Room struct {
+// Headroom is the number of additional containers of one shape that fit.
+type Headroom struct {
 	Now      int
-	AfterAny int    // with the worst host dead, its protected containers placed elsewhere
-	Worst    string // that host
+	AfterAny int    // after the worst host failure and its failover
+	Worst    string // the host of that failure
 }
 
-// roomMost bounds what is counted: a shape that asks for nothing would fit for ever.
-const roomMost = 1_000_000
+// maxHeadroom caps the count, because an empty shape always fits.
+const maxHeadroom = 1_000_000
 
-// Capacity says how many more containers like the request fit, now and after the loss of any one host.
-func Capacity(snap Snapshot, req Request) Room {
-	b, _ := snap.board()
-	room := Room{Now: b.count(req)}
-	room.AfterAny = room.Now
+// Capacity counts how many more containers like the request fit, now and after any one host failure.
+func Capacity(snap Snapshot, req Request) Headroom {
+	b, _ := snap.model()
+	headroom := Headroom{Now: b.fill(req)}
+	headroom.AfterAny = headroom.Now
 	for h := range b.hosts {
-		if b.shut[h] != "" {
+		if b.unavailable[h] != "" {
 			continue
 		}
-		b, _ := snap.board()
-		b.without(h, func(mourned []int) {
-			b.shelter(mourned)
-			if n := b.count(req); n < room.AfterAny || room.Worst == "" {
-				room.AfterAny, room.Worst = min(n, room.AfterAny), b.Name(h)
+		b, _ := snap.model()
+		b.withoutHost(h, func(protected []int) {
+			b.placeBestFit(protected)
+			if n := b.fill(req); n < headroom.AfterAny || headroom.Worst == "" {
+				headroom.AfterAny, headroom.Worst = min(n, headroom.AfterAny), b.Name(h)
 			}
 		})
 	}
-	return room
+	return headroom
 }
 
-// count puts containers on the board until no more fit.
-func (b *Board) count(req Request) (n int) {
-	for n < roomMost {
+// fill adds containers until no more fit, and returns their number.
+func (b *Model) fill(req Request) (n int) {
+	for n < maxHeadroom {
 		i := b.Add(Item{Need: req.Need, Rules: &req.Rules})
-		h := b.tightest(&b.all[i], -1)
+		h := b.bestFit(&b.items[i], -1)
 		if h < 0 {
 			return n
 		}
 		b.Put(i, h)
 		n++
-		if k := b.more(h, req); k > 1 && req.Rules.Group == "" {
-			k = min(k, roomMost-n)
-			b.free[h] = b.free[h].Sub(times(req.Need, int64(k)))
+		if k := b.copiesThatFit(h, req); k > 1 && req.Rules.Group == "" {
+			k = min(k, maxHeadroom-n)
+			b.free[h] = b.free[h].Sub(scale(req.Need, int64(k)))
 			n += k
 		}
 	}
 	return n
 }
 
-// more is how many more of a shape fit on one host.
-func (b *Board) more(h int, req Request) int {
-	n := int64(roomMost)
+// copiesThatFit returns how many more containers of a shape fit on one host.
+func (b *Model) copiesThatFit(h int, req Request) int {
+	n := int64(maxHeadroom)
 	for _, part := range [][2]int64{
 		{b.free[h].MilliCPU, req.Need.MilliCPU},
 		{b.free[h].RAM, req.Need.RAM},
@@ -188,7 +188,7 @@ func (b *Board) more(h int, req Request) int {
 	return int(max(n, 0))
 }
 
-func times(r cluster.Resources, n int64) cluster.Resources {
+func scale(r cluster.Resources, n int64) cluster.Resources {
 	return cluster.Resources{
 		MilliCPU: r.MilliCPU * n, RAM: r.RAM * n, Disk: r.Disk * n,
 		Network: r.Network * cluster.BitRate(n), Containers: r.Containers * n, Guaranteed: r.Guaranteed * n,
@@ -197,7 +197,7 @@ func times(r cluster.Resources, n int64) cluster.Resources {
 
 func (l Loss) String() string {
 	if len(l.Unplaced) == 0 {
-		return fmt.Sprintf("the loss of %s would be survived: its %s fit elsewhere", l.Host, count(l.Protects, "protected container"))
+		return fmt.Sprintf("the loss of %s would be survived: its %s fit elsewhere", l.Host, plural(l.Protects, "protected container"))
 	}
-	return fmt.Sprintf("after the loss of %s %s would fit nowhere: %s", l.Host, count(len(l.Unplaced), "container"), stay(l.Unplaced))
+	return fmt.Sprintf("after the loss of %s %s would fit nowhere: %s", l.Host, plural(len(l.Unplaced), "container"), describeUnplaced(l.Unplaced))
 }

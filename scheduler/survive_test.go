@@ -16,9 +16,9 @@ func TestWhatIfAndCapacity(t *testing.T) {
 	if len(loss.Unplaced) > 0 || len(moves) != 2 || loss.Protects != 2 || moves[0].To != "host3" {
 		t.Errorf("%s, %+v", loss, moves)
 	}
-	room := Capacity(s, Request{Need: res(1, 3, 1)})
-	if room.Now != 3 || room.AfterAny != 1 {
-		t.Errorf("%+v; 1 fits on host2 and 2 on host3, and 1 on host2 or host3 once what was on host1 has gone there", room)
+	headroom := Capacity(s, Request{Need: res(1, 3, 1)})
+	if headroom.Now != 3 || headroom.AfterAny != 1 {
+		t.Errorf("%+v; 1 fits on host2 and 2 on host3, and 1 on host2 or host3 once what was on host1 has gone there", headroom)
 	}
 	s.Containers[2].Limits.RAM, s.Containers[0].Limits.RAM = 7*gib, 0
 	s = snapshot(three[:2], s.Containers[1], s.Containers[2])
@@ -47,12 +47,12 @@ func TestDrainKeepsTheClusterSafe(t *testing.T) {
 	p = Drain(s, "host4")
 	check(t, s, p)
 	if len(p.Unplaced) != 0 {
-		t.Errorf("16G fit on any two of three hosts, if they are put there with that in mind: %s, %s", to(p), p.Why)
+		t.Errorf("16G fit on any two of three hosts, if they are put there with that in mind: %s, %s", targetsOf(p), p.Why)
 	}
 	s = snapshot(s.names(), append(s.Containers, ct(107, "g", "host4", res(0.5, 1, 1)))...)
 	s.Policy.Survive = true
 	if p := Drain(s, "host4"); len(p.Unplaced) == 0 || !strings.Contains(p.Why, "could not survive the loss") {
-		t.Errorf("with so much on three hosts none may die: %s, %s", to(p), p.Why)
+		t.Errorf("with so much on three hosts none may die: %s, %s", targetsOf(p), p.Why)
 	}
 	s.Policy.Survive = false
 	if p := Drain(s, "host4"); len(p.Unplaced) != 0 {
@@ -61,13 +61,13 @@ func TestDrainKeepsTheClusterSafe(t *testing.T) {
 }
 
 func (s Snapshot) names() (names []string) {
-	for _, h := range s.hosts() {
+	for _, h := range s.sortedHosts() {
 		names = append(names, h.Name)
 	}
 	return names
 }
 
-func TestPlaceAsksTheRules(t *testing.T) {
+func TestPlaceAppliesRules(t *testing.T) {
 	web := ct(101, "a", "host1", res(1, 1, 1))
 	web.Rules = cluster.Rules{Group: "web", MaxPerHost: 1}
 	s := snapshot(three, web)
@@ -120,7 +120,7 @@ func TestPlacementKeepsTheClusterSafe(t *testing.T) {
 // one that cannot; and all that it refuses for that reason names a host.
 func TestAdmissionProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := drawRuled(t)
+		s := drawSnapshotWithRules(t)
 		s.Policy.Survive = true
 		w := newWorld(s)
 		safe := w.survivable(false, "")

@@ -2,19 +2,19 @@ package scheduler
 
 import "github.com/vzcluster/vzcluster/cluster"
 
-// Traffic says which moves of a plan may be under way together.
-type Traffic struct {
-	Zone  map[string]string // of each host
-	Group map[int]string    // of the containers that have one
-	// PerHost is how many moves a host may be part of, HostRate and Rate how many bytes a second may go from or to one host,
-	// and in all; 0: any number. One move is always allowed.
+// ConcurrencyLimits decides which moves of a plan may run concurrently.
+type ConcurrencyLimits struct {
+	Zone  map[string]string // by host
+	Group map[int]string    // by CTID, for containers in a group
+	// PerHost limits the concurrent moves of one host. HostRate and Rate limit the bytes per second of one host and of
+	// the cluster. Zero means no limit. One move is always allowed.
 	PerHost        int
 	HostRate, Rate float64
 }
 
-// Traffic is that of a plan which is made of the snapshot.
-func (s Snapshot) Traffic() Traffic {
-	t := Traffic{
+// ConcurrencyLimits returns the limits for plans based on the snapshot.
+func (s Snapshot) Traffic() ConcurrencyLimits {
+	t := ConcurrencyLimits{
 		Zone: map[string]string{}, Group: map[int]string{},
 		PerHost: s.Policy.MovesPerHost, HostRate: float64(s.Policy.HostMoveRate) / 8, Rate: float64(s.Policy.MoveRate) / 8,
 	}
@@ -29,22 +29,22 @@ func (s Snapshot) Traffic() Traffic {
 	return t
 }
 
-// Next returns the first step that has not begun and may begin: it waits for none, and there is bandwidth for it. So every
-// host is at any time as full as in the plan's order, or less. -1 means none.
-func (t Traffic) Next(steps []cluster.Move, begun, ended []bool) int {
-	var under []cluster.Move
+// Next returns the first unstarted step that depends on no unfinished step and has bandwidth, or -1. No host is then
+// ever fuller than in the plan's order.
+func (t ConcurrencyLimits) Next(steps []cluster.Move, started, finished []bool) int {
+	var running []cluster.Move
 	for i := range steps {
-		if begun[i] && !ended[i] {
-			under = append(under, steps[i])
+		if started[i] && !finished[i] {
+			running = append(running, steps[i])
 		}
 	}
 	for i, step := range steps {
-		if begun[i] || !t.room(step, under) {
+		if started[i] || !t.hasBandwidth(step, running) {
 			continue
 		}
 		free := true
 		for j, earlier := range steps[:i] {
-			if !ended[j] && t.waits(step, earlier) {
+			if !finished[j] && t.dependsOn(step, earlier) {
 				free = false
 				break
 			}
@@ -56,20 +56,20 @@ func (t Traffic) Next(steps []cluster.Move, begun, ended []bool) int {
 	return -1
 }
 
-// waits reports whether a step must not begin before an earlier one has ended: that moves the same container, or makes room
-// where this one goes, on the host or in the zone of its group.
-func (t Traffic) waits(step, earlier cluster.Move) bool {
+// dependsOn reports whether step must wait for an earlier step. It must if that step moves the same container, or frees
+// capacity on the target host or in the group's target zone.
+func (t ConcurrencyLimits) dependsOn(step, earlier cluster.Move) bool {
 	group := t.Group[step.Container]
 	return earlier.Container == step.Container || earlier.From == step.To ||
 		group != "" && group == t.Group[earlier.Container] && t.Zone[earlier.From] == t.Zone[step.To]
 }
 
-// room reports whether there is bandwidth for one more move.
-func (t Traffic) room(step cluster.Move, under []cluster.Move) bool {
+// hasBandwidth reports whether the limits allow one more move.
+func (t ConcurrencyLimits) hasBandwidth(step cluster.Move, running []cluster.Move) bool {
 	total := rate(step)
 	for _, host := range []string{step.From, step.To} {
 		moves, bytes := 0, rate(step)
-		for _, u := range under {
+		for _, u := range running {
 			if u.From == host || u.To == host {
 				moves, bytes = moves+1, bytes+rate(u)
 			}
@@ -78,13 +78,13 @@ func (t Traffic) room(step cluster.Move, under []cluster.Move) bool {
 			return false
 		}
 	}
-	for _, u := range under {
+	for _, u := range running {
 		total += rate(u)
 	}
-	return t.Rate <= 0 || len(under) == 0 || total <= t.Rate
+	return t.Rate <= 0 || len(running) == 0 || total <= t.Rate
 }
 
-// rate is how many bytes a second a move is expected to send.
+// rate returns the expected bytes per second of a move.
 func rate(m cluster.Move) float64 {
 	if m.Cost.Seconds <= 0 {
 		return assumedRate

@@ -9,45 +9,44 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Use is what a container was measured to use. It is a hint: what is reserved is what may not be exceeded.
+// Use is the measured resource use of a container. It is only a hint; reservations are the hard limit.
 type Use struct {
-	Mean    int64 `json:"mean"`     // thousandths of a core, during the last minutes
-	Steady  int64 `json:"steady"`   // thousandths of a core: the part of Mean that is no burst
-	Peak    int64 `json:"peak"`     // thousandths of a core; most of the time it is less
-	PeakRAM int64 `json:"peak_ram"` // bytes, likewise
+	Mean    int64 `json:"mean"`     // millicores, over the last minutes
+	Steady  int64 `json:"steady"`   // millicores; Mean without bursts
+	Peak    int64 `json:"peak"`     // millicores, 95th percentile
+	PeakRAM int64 `json:"peak_ram"` // bytes, 95th percentile
 }
 
-// calm is the part of its cores up to which a host counts as idle: what containers do without a user is no reason to
-// prefer one host to another, or to move anything.
-const calm = 0.1
+// idleShare is the fraction of its cores up to which a host counts as idle. Background activity must not affect
+// placement or cause migrations.
+const idleShare = 0.1
 
-// felt is how much more a core counts that is busy than one that is only promised.
-const felt = 2
+// busyWeight is the weight of a busy core relative to a reserved one.
+const busyWeight = 2
 
-// crowdedAt is the part of its cores that the containers of a host may use at peak times when others are moved there only
-// to free a host.
-const crowdedAt = 0.8
+// maxPeakShare is the fraction of a host's cores that consolidation may fill with peak use.
+const maxPeakShare = 0.8
 
-// busy is how busy a host is above what counts as idle, to be weighed against the part of it that is promised.
-func (b *Board) busy(h int) float64 { return b.busier(h, 0) }
+// busy returns the weighted CPU use of a host above idleShare, comparable to its reserved share.
+func (b *Model) busy(h int) float64 { return b.busyWith(h, 0) }
 
-// busier is how busy a host would be if its containers used so much more.
-func (b *Board) busier(h int, more int64) float64 {
-	if b.offer[h].Cores <= 0 {
+// busyWith returns what busy would return with more millicores in use.
+func (b *Model) busyWith(h int, more int64) float64 {
+	if b.capacity[h].Cores <= 0 {
 		return 0
 	}
-	return felt * max(float64(b.use[h]+more)/float64(b.offer[h].Cores)-calm, 0)
+	return busyWeight * max(float64(b.use[h]+more)/float64(b.capacity[h].Cores)-idleShare, 0)
 }
 
-// saysBusy is the part of its cores that a host was measured to use, in words; "" when it is idle.
-func (b *Board) saysBusy(h int) string {
+// describeBusy describes the measured CPU use of a host, or returns "" if it is idle.
+func (b *Model) describeBusy(h int) string {
 	if b.busy(h) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%.0f%% of its cores are busy", float64(b.use[h])/float64(b.offer[h].Cores)*100)
+	return fmt.Sprintf("%.0f%% of its cores are busy", float64(b.use[h])/float64(b.capacity[h].Cores)*100)
 }
 
-// Steady is the snapshot for plans that nobody has asked for: bursts end by themselves, and move nothing.
+// Steady returns the snapshot without CPU bursts. Automatic plans use it, so that bursts cause no migrations.
 func (s Snapshot) Steady() Snapshot {
 	s.Hosts, s.Uses = slices.Clone(s.Hosts), maps.Clone(s.Uses)
 	bursts := map[string]int64{}
@@ -64,16 +63,16 @@ func (s Snapshot) Steady() Snapshot {
 	return s
 }
 
-// atPeak is the snapshot with containers that need what they use at peak times, if that is more than what they reserve: a
-// plan that frees hosts then leaves busy containers apart. What is promised more than once is needed more than once here.
+// atPeak returns the snapshot with each container's limits raised to its peak use, so that consolidation keeps busy
+// containers apart. Peak use is scaled by the overcommit ratio.
 func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 	peak = s
-	peak.Hosts, peak.Containers, peak.cores = s.hosts(), slices.Clone(s.Containers), map[int]int64{}
+	peak.Hosts, peak.Containers, peak.cores = s.sortedHosts(), slices.Clone(s.Containers), map[int]int64{}
 	at := map[string]*HostView{}
 	for i := range peak.Hosts {
 		at[peak.Hosts[i].Name] = &peak.Hosts[i]
 	}
-	promised := func(n, percent int64) int64 { return n * cmp.Or(percent, 100) / 100 }
+	overcommitted := func(n, percent int64) int64 { return n * cmp.Or(percent, 100) / 100 }
 	for i := range peak.Containers {
 		c := &peak.Containers[i]
 		use, known := s.Uses[c.ID]
@@ -81,10 +80,10 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 			continue
 		}
 		if c.Limits.RAM > 0 {
-			use.PeakRAM = min(use.PeakRAM, c.Limits.RAM) // it is rounded up
+			use.PeakRAM = min(use.PeakRAM, c.Limits.RAM) // the histogram rounds up
 		}
-		cpu := max(promised(int64(float64(use.Peak)/crowdedAt), s.Policy.CPUPercent)-c.Limits.MilliCPU, 0)
-		ram := max(promised(use.PeakRAM, s.Policy.RAMPercent)-c.Limits.RAM, 0)
+		cpu := max(overcommitted(int64(float64(use.Peak)/maxPeakShare), s.Policy.CPUPercent)-c.Limits.MilliCPU, 0)
+		ram := max(overcommitted(use.PeakRAM, s.Policy.RAMPercent)-c.Limits.RAM, 0)
 		if cpu == 0 && ram == 0 {
 			continue
 		}
@@ -98,8 +97,8 @@ func (s Snapshot) atPeak() (peak Snapshot, changed bool) {
 	return peak, changed
 }
 
-// crowded says whether a host to which something was moved has too little for peak times.
-func (s Snapshot) crowded(moves []cluster.Move) bool {
+// overloaded reports whether the target of any move has too little CPU or memory.
+func (s Snapshot) overloaded(moves []cluster.Move) bool {
 	return slices.ContainsFunc(s.Hosts, func(h HostView) bool {
 		free := h.Free()
 		return (free.MilliCPU < 0 || free.RAM < 0) && slices.ContainsFunc(moves, func(m cluster.Move) bool { return m.To == h.Name })

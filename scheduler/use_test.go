@@ -15,7 +15,7 @@ func measured(s Snapshot, uses map[int]int64) Snapshot {
 	s.Uses = map[int]Use{}
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		for _, c := range s.on(h.Name) {
+		for _, c := range s.containersOn(h.Name) {
 			h.Use += uses[c.ID]
 			s.Uses[c.ID] = Use{Mean: uses[c.ID], Peak: uses[c.ID]}
 		}
@@ -24,7 +24,7 @@ func measured(s Snapshot, uses map[int]int64) Snapshot {
 }
 
 // Among hosts with the same room the idle one is preferred; but room is room.
-func TestPlaceLooksAtMeasuredUse(t *testing.T) {
+func TestPlaceConsidersMeasuredUse(t *testing.T) {
 	small, big := res(1, 1, 1), res(3.5, 1, 1)
 	two := []string{"host1", "host2"}
 	for name, c := range map[string]struct {
@@ -63,16 +63,16 @@ func TestRebalanceEvensMeasuredUse(t *testing.T) {
 	check(t, s, p)
 	now := s.after(p.Moves)
 	if len(p.Moves) == 0 || now.Hosts[0].Use != 2000 || now.Hosts[1].Use != 2000 {
-		t.Errorf("hosts use %d and %d after %s (%s)", now.Hosts[0].Use, now.Hosts[1].Use, to(p), p.Why)
+		t.Errorf("hosts use %d and %d after %s (%s)", now.Hosts[0].Use, now.Hosts[1].Use, targetsOf(p), p.Why)
 	}
 	if why := p.Moves[0].Why; !strings.Contains(why, "100% of its cores are busy") && !strings.Contains(why, "has less to do") {
 		t.Errorf("the reason says nothing of the use: %s", why)
 	}
 	if again := Rebalance(now, 10); len(again.Moves) > 0 {
-		t.Errorf("there is still to do: %s", to(again))
+		t.Errorf("there is still to do: %s", targetsOf(again))
 	}
 	if idle := Rebalance(measured(snapshot(three[:2], cs...), map[int]int64{101: 300}), 10); len(idle.Moves) > 0 {
-		t.Errorf("for what is hardly anything: %s", to(idle))
+		t.Errorf("for what is hardly anything: %s", targetsOf(idle))
 	}
 }
 
@@ -126,21 +126,21 @@ func TestBurstsMoveNothing(t *testing.T) {
 func TestConsolidateLeavesBusyContainersApart(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(0.5, 1, 1)), ct(102, "b", "host2", res(0.5, 1, 1)), ct(103, "c", "host3", res(0.5, 1, 1)))
 	if p := Consolidate(measured(s, nil), 0); len(p.Freed) != 2 {
-		t.Errorf("idle ones: %s (%s)", to(p), p.Why)
+		t.Errorf("idle ones: %s (%s)", targetsOf(p), p.Why)
 	}
 	some := measured(s, map[int]int64{101: 2000, 102: 2000})
 	if p := Consolidate(some, 0); len(p.Freed) != 1 {
-		t.Errorf("two busy ones and an idle one: %s (%s)", to(p), p.Why)
+		t.Errorf("two busy ones and an idle one: %s (%s)", targetsOf(p), p.Why)
 	}
 	all := measured(s, map[int]int64{101: 2000, 102: 2000, 103: 2000})
 	if p := Consolidate(all, 0); len(p.Moves) != 0 || !strings.Contains(p.Why, "more than 80% of the cores") {
-		t.Errorf("busy ones: %s (%s)", to(p), p.Why)
+		t.Errorf("busy ones: %s (%s)", targetsOf(p), p.Why)
 	}
 	all.Policy.CPUPercent = 200
 	for i := range all.Hosts {
 		all.Hosts[i].Capacity.MilliCPU *= 2
 	}
 	if p := Consolidate(all, 0); len(p.Moves) != 0 {
-		t.Errorf("busy ones, where cores are promised twice: %s (%s)", to(p), p.Why)
+		t.Errorf("busy ones, where cores are promised twice: %s (%s)", targetsOf(p), p.Why)
 	}
 }

@@ -8,70 +8,70 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// How the worth of free room is learned. The figures were chosen on public traces; docs/scheduler.md says how.
+// Parameters of the waste table, tuned on public traces; see docs/internals/scheduler.md.
 const (
-	cpuCells     = 240   // the grid of the table: cells of the largest host's CPU
-	ramCells     = 128   // and of its memory
-	learnEvery   = 100   // containers between two tables
-	learnAlways  = 20    // the first ones count at once
-	forget       = 0.998 // what a container's shape still counts when the next one came
-	waitCost     = 0.06  // of waiting for the shape that fills the room, times the square of the mean size
-	tooRare      = 0.2   // a shape that costs more to wait for than this part of a host is not waited for
-	openCost     = 0.001 // from which waste on an empty host is taken, when little room is open
-	openRoom     = 3.0   // hosts' worth of open room that are welcome, per thousand hosts in use
-	openEarly    = 0.03  // and while little is known of what comes, as a part of all hosts
-	known        = 1500  // containers after which that is a third of it
-	supposed     = 3     // containers of each shape that are supposed to have come before the first
-	supposedPart = 16    // of the largest host's CPU: their size
-	smallCluster = 0.5   // divided by the hosts in use: the waste from which a small cluster takes an empty host
-	roundRAM     = 0.3   // the part of a cell that a container's memory may stick out
+	cpuCells          = 240   // table cells for the largest host's CPU
+	ramCells          = 128   // table cells for its memory
+	learnEvery        = 100   // containers between table rebuilds
+	learnAlways       = 20    // rebuild for each of the first containers
+	shapeDecay        = 0.998 // decay of a shape's weight per new container
+	waitCost          = 0.06  // cost of waiting for a shape, times the squared mean size
+	maxWaitCost       = 0.2   // ignore shapes whose waiting cost exceeds this fraction of a host
+	baseTolerance     = 0.001 // waste tolerance when usable capacity is at its target
+	usableTarget      = 3.0   // target usable capacity, in hosts per 1,000 used hosts
+	earlyUsableTarget = 0.03  // extra target while few shapes are known, as a fraction of all hosts
+	warmupCount       = 1500  // containers after which that extra has decayed to 1/e
+	priorWeight       = 3     // initial weight of each prior shape
+	priorDivisor      = 16    // prior shapes are the largest host divided by this
+	smallCluster      = 0.5   // divided by the used hosts: minimum waste tolerance
+	ramSlack          = 0.3   // fraction of a cell by which a shape's memory may overhang
 )
 
-// worth tells how much of a host's CPU will stay unused in the end, for what is free of its CPU and memory: the free
-// room is filled with shapes that came often lately, each for the price of waiting for it, so that the least is lost. It
-// is what tells room of use from room that nothing will ever fit into.
-type worth struct {
+// wasteTable estimates, from a host's free CPU and memory, how much CPU will stay unused. It fills the free capacity
+// with recently common shapes, each priced by the wait for it, and minimizes the loss. This separates usable capacity
+// from fragments that nothing will fit.
+type wasteTable struct {
 	cpu, ram float64 // cells per unit
 	table    []float32
-	shapes   map[shape]*seen
-	list     []*seen // in the order of their first container: sums must not depend on a map
-	weight   float64 // of the last container: instead of making all others lighter
+	shapes   map[shape]*weightedShape
+	list     []*weightedShape // in order of first appearance; sums must not depend on map order
+	weight   float64          // of the latest container; grows instead of decaying all others
 	count    int
 	size     float64 // sum of the sizes
 	total    float64 // sum of the weights
 }
 
-// shape is what the table tells apart of a container.
+// shape is the CPU and memory that a container needs.
 type shape struct{ cpu, ram int64 }
 
-type seen struct {
+type weightedShape struct {
 	shape
 	weight float64
 }
 
-func newWorth(offers []cluster.Resources) *worth {
-	w := &worth{shapes: map[shape]*seen{}, weight: 1}
-	var most cluster.Resources
+func newWasteTable(offers []cluster.Resources) *wasteTable {
+	w := &wasteTable{shapes: map[shape]*weightedShape{}, weight: 1}
+	var limit cluster.Resources
 	for _, o := range offers {
-		most.MilliCPU, most.RAM = max(most.MilliCPU, o.MilliCPU), max(most.RAM, o.RAM)
+		limit.MilliCPU, limit.RAM = max(limit.MilliCPU, o.MilliCPU), max(limit.RAM, o.RAM)
 	}
-	w.cpu, w.ram = cpuCells/float64(max(most.MilliCPU, 1)), ramCells/float64(max(most.RAM, 1))
-	w.suppose(most)
+	w.cpu, w.ram = cpuCells/float64(max(limit.MilliCPU, 1)), ramCells/float64(max(limit.RAM, 1))
+	w.addPriors(limit)
 	return w
 }
 
-// suppose has the table begin with small shapes, of the hosts' own proportion and of half the memory, that are forgotten
-// as others come: the first ones may be of one kind, and would else be stacked on hosts where they leave much unused.
-func (w *worth) suppose(most cluster.Resources) {
-	for _, ram := range []int64{most.RAM, most.RAM / 2} {
-		s := &seen{shape: shape{most.MilliCPU / supposedPart, ram / supposedPart}, weight: supposed}
+// addPriors seeds the table with two small shapes: one in the host's proportions and one with half the memory. Without
+// them, a uniform first batch would be packed in a way that wastes capacity.
+func (w *wasteTable) addPriors(limit cluster.Resources) {
+	for _, ram := range []int64{limit.RAM, limit.RAM / 2} {
+		s := &weightedShape{shape: shape{limit.MilliCPU / priorDivisor, ram / priorDivisor}, weight: priorWeight}
 		w.shapes[s.shape], w.list = s, append(w.list, s)
-		w.total += supposed
+		w.total += priorWeight
 	}
 }
 
-// waste is the part of the largest host's CPU that will stay unused of the free room.
-func (w *worth) waste(free *cluster.Resources) float64 {
+// waste returns the CPU expected to stay unused, as a fraction of the largest host's CPU.
+func (w *wasteTable) waste(free *cluster.Resources) float64 {
 	if w.table == nil {
 		return 0
 	}
@@ -82,15 +82,15 @@ func (w *worth) waste(free *cluster.Resources) float64 {
 	return float64(w.table[min(i, cpuCells)*(ramCells+1)+min(j, ramCells)])
 }
 
-// learn counts one more container, and reports whether the table is another now.
-func (w *worth) learn(need *cluster.Resources) bool {
+// learn records one container and reports whether it rebuilt the table.
+func (w *wasteTable) learn(need *cluster.Resources) bool {
 	key := shape{need.MilliCPU, need.RAM}
 	s := w.shapes[key]
 	if s == nil {
-		s = &seen{shape: key}
+		s = &weightedShape{shape: key}
 		w.shapes[key], w.list = s, append(w.list, s)
 	}
-	w.weight /= forget
+	w.weight /= shapeDecay
 	s.weight += w.weight
 	w.total += w.weight
 	w.size += max(float64(key.cpu)*w.cpu/cpuCells, float64(key.ram)*w.ram/ramCells)
@@ -108,22 +108,22 @@ func (w *worth) learn(need *cluster.Resources) bool {
 	return true
 }
 
-// filler is a shape that room can be filled with, in cells.
+// filler is a shape, measured in cells, with its waiting cost.
 type filler struct {
 	cpu, ram int
 	price    float32
 }
 
-func (w *worth) fillers() []filler {
+func (w *wasteTable) fillers() []filler {
 	mean := w.size / float64(w.count)
 	var fs []filler
 	for _, s := range w.list {
 		price := waitCost * mean * mean * w.total / s.weight
-		if price >= tooRare || s.cpu <= 0 {
+		if price >= maxWaitCost || s.cpu <= 0 {
 			continue
 		}
 		fs = append(fs, filler{
-			int(math.Ceil(float64(s.cpu)*w.cpu - 1e-6)), int(max(math.Ceil(float64(s.ram)*w.ram-roundRAM), 0)), float32(price),
+			int(math.Ceil(float64(s.cpu)*w.cpu - 1e-6)), int(max(math.Ceil(float64(s.ram)*w.ram-ramSlack), 0)), float32(price),
 		})
 	}
 	slices.SortFunc(fs, func(a, b filler) int {
@@ -132,9 +132,9 @@ func (w *worth) fillers() []filler {
 	return fs
 }
 
-// rebuild fills the table, the smallest room first: what is lost is everything, or the least that is lost of what is
-// left when one of the shapes is put in.
-func (w *worth) rebuild() {
+// rebuild fills the table by dynamic programming, smallest cell first. The waste of a cell is all its CPU, or the
+// lowest waste that remains after adding one filler.
+func (w *wasteTable) rebuild() {
 	if w.table == nil {
 		w.table = make([]float32, (cpuCells+1)*(ramCells+1))
 	}

@@ -1,12 +1,11 @@
 package scheduler
 
-// Waves says which moves may run together: the number of the wave of each, from 0 up. A move waits for every earlier
-// one that moves the same container or makes room where it goes, in the host or in the zone of its group. So no host
-// is at any time fuller than when the moves are made one after the other. Of one wave, a host is part of so many moves
-// at most.
-func (b *Board) Waves(steps []Step, perHost int) []int {
+// Waves assigns each step to a wave, numbered from 0; the steps of a wave may run concurrently. A step waits for
+// earlier steps that move the same container, or that free capacity on its target host or in its group's target zone.
+// No host is then fuller than in sequential order. A host takes part in at most perHost steps per wave.
+func (b *Model) Waves(steps []Step, perHost int) []int {
 	waves := make([]int, len(steps))
-	left, moved := map[int]int{}, map[int]int{} // the first wave after those that leave a host, or move a container
+	left, moved := map[int]int{}, map[int]int{} // first wave after a host's departures, or an item's moves
 	type part struct {
 		zone  int
 		group string
@@ -15,8 +14,8 @@ func (b *Board) Waves(steps []Step, perHost int) []int {
 	busy := map[[2]int]int{}
 	for k, s := range steps {
 		w := max(left[s.To], moved[s.Item])
-		group := b.all[s.Item].Rules.Group
-		if g := b.groups[group]; group != "" && g != nil && g.limited {
+		group := b.items[s.Item].Rules.Group
+		if g := b.groups[group]; group != "" && g != nil && g.zoneLimited {
 			w = max(w, zones[part{b.zone[s.To], group}])
 		}
 		for busy[[2]int{w, s.From}] >= perHost || busy[[2]int{w, s.To}] >= perHost {
@@ -34,11 +33,11 @@ func (b *Board) Waves(steps []Step, perHost int) []int {
 	return waves
 }
 
-// Lightest returns the hosts in use with the least on them, those that can be emptied only.
-func (b *Board) Lightest(n int) []int {
+// Lightest returns the n least loaded hosts that are in use and can be emptied.
+func (b *Model) Lightest(n int) []int {
 	var out []int
 	for h := range b.hosts {
-		if len(b.items[h]) == 0 || b.stuckOn(h) {
+		if len(b.hostItems[h]) == 0 || b.mustStayInUse(h) {
 			continue
 		}
 		at := len(out)
@@ -55,7 +54,7 @@ func (b *Board) Lightest(n int) []int {
 	return out
 }
 
-func (b *Board) lighter(x, y int) bool {
-	f, g := b.free[x].MilliCPU*b.offer[y].MilliCPU, b.free[y].MilliCPU*b.offer[x].MilliCPU
+func (b *Model) lighter(x, y int) bool {
+	f, g := b.free[x].MilliCPU*b.capacity[y].MilliCPU, b.free[y].MilliCPU*b.capacity[x].MilliCPU
 	return f > g || f == g && b.rank[x] < b.rank[y]
 }

@@ -131,13 +131,13 @@ func (w *world) survivable(withoutEmpty bool, drained string) map[string]bool {
 		if !h.Alive || h.State != cluster.HostActive || name == drained {
 			continue
 		}
-		var dead, mourned []int
+		var dead, protected []int
 		for _, id := range w.ids() {
 			if w.at[id] != name {
 				continue
 			}
 			if dead = append(dead, id); w.containers[id].Rules.Priority >= 0 {
-				mourned = append(mourned, id)
+				protected = append(protected, id)
 			}
 		}
 		used := map[string]bool{}
@@ -147,7 +147,7 @@ func (w *world) survivable(withoutEmpty bool, drained string) map[string]bool {
 		for _, id := range dead {
 			w.at[id], w.lost[id] = "", name
 		}
-		out[name] = w.rehome(mourned, func(h HostView) bool {
+		out[name] = w.rehome(protected, func(h HostView) bool {
 			return h.Name != name && h.Name != drained && h.Alive && h.State == cluster.HostActive && (used[h.Name] || !withoutEmpty)
 		})
 		for _, id := range dead {
@@ -158,14 +158,14 @@ func (w *world) survivable(withoutEmpty bool, drained string) map[string]bool {
 	return out
 }
 
-func (w *world) rehome(mourned []int, takes func(HostView) bool) bool {
-	if len(mourned) == 0 {
+func (w *world) rehome(protected []int, takes func(HostView) bool) bool {
+	if len(protected) == 0 {
 		return true
 	}
-	id := mourned[0]
+	id := protected[0]
 	defer func() { w.at[id] = "" }()
 	for _, h := range w.snap.Hosts {
-		if w.at[id] = h.Name; takes(h) && w.keeps(id) && w.rehome(mourned[1:], takes) {
+		if w.at[id] = h.Name; takes(h) && w.keeps(id) && w.rehome(protected[1:], takes) {
 			return true
 		}
 	}
@@ -197,8 +197,8 @@ func worse(before, now map[string]int64) string {
 	return fmt.Sprint(names)[1:][:max(len(fmt.Sprint(names))-2, 0)]
 }
 
-// drawRuled draws a cluster with rules of every kind, some of them broken already.
-func drawRuled(t *rapid.T) Snapshot {
+// drawSnapshotWithRules draws a cluster with rules of every kind, some of them broken already.
+func drawSnapshotWithRules(t *rapid.T) Snapshot {
 	some := func(name string, n int) bool { return rapid.IntRange(0, n).Draw(t, name) == 0 }
 	s := Snapshot{Now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), Moves: map[int]*cluster.MoveResult{}, Uses: map[int]Use{}, Seed: uint64(rapid.IntRange(0, 3).Draw(t, "seed"))}
 	s.Policy = cluster.Policy{

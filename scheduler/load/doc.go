@@ -1,5 +1,5 @@
-// Package load keeps what a container was measured to use: how much lately, how much at peak times, and when. It is pure;
-// time comes with the figures.
+// Package load tracks the measured resource use of a container: recent means, peaks and history. It is pure; callers
+// pass the time with each sample.
 //
-// The one rule for callers: what it says is a hint, and never a reason to exceed what is reserved.
+// The one rule for callers: the results are hints and never justify exceeding a reservation.
 package load

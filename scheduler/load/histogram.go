@@ -5,33 +5,33 @@ import (
 	"time"
 )
 
-// Histogram keeps how long a quantity had which size. Buckets grow exponentially, and what was counted weighs half as
-// much after each half-life, so that a percentile follows the present without forgetting the peaks of yesterday. So do the
-// recommenders of Borg (Rzadca et al., Autopilot: workload autoscaling at Google, EuroSys 2020, section 3.2.1) and of
-// Kubernetes' Vertical Pod Autoscaler.
+// Histogram records how long a quantity had each value. Buckets grow exponentially and samples decay with a half-life,
+// so that percentiles follow the present but remember yesterday's peaks. The recommenders of Borg (Rzadca et al.,
+// Autopilot: workload autoscaling at Google, EuroSys 2020, section 3.2.1) and of the Kubernetes Vertical Pod Autoscaler
+// work the same way.
 type Histogram struct {
-	Least    float64 // all that is less is in the first bucket
+	Least    float64 // upper bound of the first bucket
 	HalfLife time.Duration
-	Since    time.Time // when what was counted weighed its own length
+	Since    time.Time // reference time, at which a sample weighs its duration
 	Weights  []float32 // seconds, by bucket
 }
 
-// widening is how much wider each bucket is than the one before: the error of a percentile.
-const widening = 1.1
+// bucketRatio is the growth factor of the buckets, and thus the error of a percentile.
+const bucketRatio = 1.1
 
-// buckets bounds the memory: the last one begins at 70,000,000 times the least value.
+// buckets limits memory use. The last bucket starts at about 70,000,000 times the first bound.
 const buckets = 190
 
-// mostHalvings is after how many half-lives weights are computed anew, so that they stay small.
-const mostHalvings = 20
+// maxHalvings is the number of half-lives after which weights are rescaled to avoid overflow.
+const maxHalvings = 20
 
-// Add counts a value that the quantity had for so long.
-func (h *Histogram) Add(value float64, lasted time.Duration, at time.Time) {
+// Add records that the quantity had value for the elapsed time.
+func (h *Histogram) Add(value float64, elapsed time.Duration, at time.Time) {
 	if h.Since.IsZero() {
 		h.Since = at
 	}
 	halvings := float64(at.Sub(h.Since)) / float64(h.HalfLife)
-	if halvings > mostHalvings {
+	if halvings > maxHalvings {
 		for i := range h.Weights {
 			h.Weights[i] *= float32(math.Exp2(-halvings))
 		}
@@ -39,16 +39,16 @@ func (h *Histogram) Add(value float64, lasted time.Duration, at time.Time) {
 	}
 	i := 0
 	if value > h.Least {
-		i = min(int(math.Ceil(math.Log(value/h.Least)/math.Log(widening))), buckets-1)
+		i = min(int(math.Ceil(math.Log(value/h.Least)/math.Log(bucketRatio))), buckets-1)
 	}
 	for len(h.Weights) <= i {
 		h.Weights = append(h.Weights, 0)
 	}
-	h.Weights[i] += float32(lasted.Seconds() * math.Exp2(halvings))
+	h.Weights[i] += float32(elapsed.Seconds() * math.Exp2(halvings))
 }
 
-// Quantile is the value below which the quantity was for a part of the time, rounded up to the end of its bucket; 0 if
-// nothing was counted, or no more than the least value.
+// Quantile returns the quantile, rounded up to the end of its bucket. It returns 0 without samples or for the first
+// bucket.
 func (h *Histogram) Quantile(part float64) float64 {
 	total := 0.0
 	for _, w := range h.Weights {
@@ -60,7 +60,7 @@ func (h *Histogram) Quantile(part float64) float64 {
 			if i == 0 {
 				return 0
 			}
-			return h.Least * math.Pow(widening, float64(i))
+			return h.Least * math.Pow(bucketRatio, float64(i))
 		}
 	}
 	return 0

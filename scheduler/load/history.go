@@ -2,7 +2,7 @@ package load
 
 import "time"
 
-// What is kept: an hour of minutes and a day of quarters.
+// The history holds one hour of minutes and one day of quarter hours.
 const (
 	minute   = time.Minute
 	minutes  = 60
@@ -10,57 +10,58 @@ const (
 	quarters = 96
 )
 
-// Point is what a container used over some time.
+// Point is a container's resource use over one interval.
 type Point struct {
-	End      uint32   `json:"end"`     // seconds since 1970
-	Seconds  uint32   `json:"seconds"` // how long it was
-	CPU      uint32   `json:"cpu"`     // thousandths of a core
-	RAM      uint32   `json:"ram"`     // KiB: at the end of a minute, the most of a quarter
-	Read     uint32   `json:"read"`    // bytes per second, as the next ones
+	End      uint32   `json:"end"`     // Unix time
+	Seconds  uint32   `json:"seconds"` // length of the interval
+	CPU      uint32   `json:"cpu"`     // millicores
+	RAM      uint32   `json:"ram"`     // KiB; last value of a minute, maximum of a quarter hour
+	Read     uint32   `json:"read"`    // bytes per second, like the next three
 	Written  uint32   `json:"written"`
 	Received uint32   `json:"received"`
 	Sent     uint32   `json:"sent"`
-	Waited   [3]int16 `json:"waited"` // thousandths of the time, for CPU, memory and disk; -1: not measured
+	Waited   [3]int16 `json:"waited"` // per mille stalled on CPU, memory and I/O; -1: not measured
 }
 
-// Due says whether it is time for the next Note.
-func (t *Track) Due(at time.Time) bool { return at.Sub(t.noted) >= minute }
+// Due reports whether it is time to call Record.
+func (t *Track) Due(at time.Time) bool { return at.Sub(t.recordedAt) >= minute }
 
-// Rests notes that a container has used nothing, if its CPU time is that of the last Note: then all else need not be read.
+// RecordIfIdle records an idle interval and returns true if the CPU time has not changed since the last Record. The
+// caller can then skip reading the other counters.
 func (t *Track) Rests(at time.Time, cpu int64) bool {
-	rests := !t.noted.IsZero() && cpu == t.was.CPU
+	rests := !t.recordedAt.IsZero() && cpu == t.recorded.CPU
 	if rests {
-		t.Note(at, t.was)
+		t.Note(at, t.recorded)
 	}
 	return rests
 }
 
-// Note takes down what was used since the last time.
+// Record adds the use since the previous call to the history.
 func (t *Track) Note(at time.Time, now Counters) {
-	was, lasted := t.was, at.Sub(t.noted)
-	first := t.noted.IsZero() || now.CPU < was.CPU
-	t.noted, t.was = at, now
-	if first || lasted < time.Second {
+	prev, elapsed := t.recorded, at.Sub(t.recordedAt)
+	first := t.recordedAt.IsZero() || now.CPU < prev.CPU
+	t.recordedAt, t.recorded = at, now
+	if first || elapsed < time.Second {
 		return
 	}
-	rate := func(a, b int64) uint32 { return uint32(min(max(float64(b-a)/lasted.Seconds(), 0), 1<<32-1)) }
+	rate := func(a, b int64) uint32 { return uint32(min(max(float64(b-a)/elapsed.Seconds(), 0), 1<<32-1)) }
 	p := Point{
-		End: uint32(at.Unix()), Seconds: uint32(lasted.Round(time.Second).Seconds()), CPU: rate(was.CPU/1000, now.CPU/1000), RAM: uint32(now.RAM >> 10),
-		Read: rate(was.Read, now.Read), Written: rate(was.Written, now.Written),
-		Received: rate(was.Received, now.Received), Sent: rate(was.Sent, now.Sent), Waited: [3]int16{-1, -1, -1},
+		End: uint32(at.Unix()), Seconds: uint32(elapsed.Round(time.Second).Seconds()), CPU: rate(prev.CPU/1000, now.CPU/1000), RAM: uint32(now.RAM >> 10),
+		Read: rate(prev.Read, now.Read), Written: rate(prev.Written, now.Written),
+		Received: rate(prev.Received, now.Received), Sent: rate(prev.Sent, now.Sent), Waited: [3]int16{-1, -1, -1},
 	}
-	if a, b := was.Waited, now.Waited; a != nil && b != nil {
+	if a, b := prev.Waited, now.Waited; a != nil && b != nil {
 		part := func(a, b int64) int16 { return int16(min(rate(a/1000, b/1000), 1000)) }
 		p.Waited = [3]int16{part(a.CPU, b.CPU), part(a.RAM, b.RAM), part(a.IO, b.IO)}
 	}
-	t.RAM.Add(float64(now.RAM), lasted, at)
-	t.Hour = keep(t.Hour, p, minutes)
+	t.RAM.Add(float64(now.RAM), elapsed, at)
+	t.Hour = appendBounded(t.Hour, p, minutes)
 	if recent := t.sinceQuarter(); span(recent) >= quarter {
-		t.Day = keep(t.Day, together(recent), quarters)
+		t.Day = appendBounded(t.Day, merge(recent), quarters)
 	}
 }
 
-// sinceQuarter are the minutes that are part of no quarter yet.
+// sinceQuarter returns the minutes that are not yet merged into a quarter hour.
 func (t *Track) sinceQuarter() []Point {
 	for i, p := range t.Hour {
 		if len(t.Day) == 0 || p.End > t.Day[len(t.Day)-1].End {
@@ -77,16 +78,16 @@ func span(ps []Point) (d time.Duration) {
 	return d
 }
 
-// keep adds a point and forgets the oldest beyond so many. The memory stays where it is.
-func keep(ps []Point, p Point, most int) []Point {
-	if len(ps) >= most {
-		ps = ps[:copy(ps, ps[len(ps)-most+1:])]
+// appendBounded appends p and drops the oldest points beyond limit, reusing the slice.
+func appendBounded(ps []Point, p Point, limit int) []Point {
+	if len(ps) >= limit {
+		ps = ps[:copy(ps, ps[len(ps)-limit+1:])]
 	}
 	return append(ps, p)
 }
 
-// together makes one point of several.
-func together(ps []Point) Point {
+// merge combines several points into one.
+func merge(ps []Point) Point {
 	out := ps[len(ps)-1]
 	var seconds, cpu, read, written, received, sent float64
 	var waited [3]float64

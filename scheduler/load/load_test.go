@@ -146,7 +146,7 @@ func TestHistory(t *testing.T) {
 }
 
 // What has used no CPU time is noted as it was, and need not be measured.
-func TestRests(t *testing.T) {
+func TestRecordIfIdle(t *testing.T) {
 	track := NewTrack()
 	at := time.Unix(1e9, 0)
 	if track.Rests(at, 0) {

@@ -6,18 +6,17 @@ import (
 	"time"
 )
 
-// Half-lives of what is remembered: of the mean, by which hosts are evened out, of the one that tells a burst from what lasts,
-// and of the peaks.
+// Half-lives of the short mean (for rebalancing), the long mean (to filter bursts) and the peak histograms.
 const (
 	meanHalfLife = 3 * time.Minute
 	longHalfLife = time.Hour
 	peakHalfLife = 24 * time.Hour
 )
 
-// boot is how long a container that has just been started is not judged by what it uses.
-const boot = time.Minute
+// bootTime is how long CPU samples are ignored after a start.
+const bootTime = time.Minute
 
-// Counters are what a container has used so far on its host. What cannot be measured is nil.
+// Counters holds a container's cumulative use on its current host. Waited is nil if unavailable.
 type Counters struct {
 	CPU                           int64 // microseconds
 	RAM                           int64 // bytes, now
@@ -25,66 +24,68 @@ type Counters struct {
 	Waited                        *Waited
 }
 
-// Waited is how long some process has waited so far for CPU, memory and disk, in microseconds.
+// Pressure is the cumulative time that some process stalled on CPU, memory and I/O, in microseconds.
 type Waited struct{ CPU, RAM, IO int64 }
 
-// Track is what is kept of one container. It moves with it.
+// Track holds the measurements of one container and migrates with it.
 type Track struct {
-	Born time.Time // when the container was created: numbers are given again
-	Mean Mean      // thousandths of a core
-	Long Mean      // the same, over a longer time
-	CPU  Histogram // thousandths of a core
+	Born time.Time // creation time of the container, because CTIDs are reused
+	Mean Mean      // millicores
+	Long Mean      // millicores, with the long half-life
+	CPU  Histogram // millicores
 	RAM  Histogram // bytes
-	Hour []Point   // a minute each, the oldest first
-	Day  []Point   // quarters of an hour
+	Hour []Point   // one point per minute, oldest first
+	Day  []Point   // one point per 15 minutes
 
-	at    time.Time // when CPU time was read last on this host, and what it was
-	cpu   int64
-	calm  time.Time // until then it boots
-	noted time.Time // when the last point ended, and what the counters were
-	was   Counters
+	at         time.Time // time and value of the last CPU sample on this host
+	cpu        int64
+	bootEnd    time.Time // end of the boot time
+	recordedAt time.Time // end and counters of the last point
+	recorded   Counters
 }
 
-// NewTrack begins to follow a container.
+// NewTrack returns an empty Track.
 func NewTrack() *Track {
 	return &Track{
 		CPU: Histogram{Least: 10, HalfLife: peakHalfLife}, RAM: Histogram{Least: 1 << 20, HalfLife: peakHalfLife},
 	}
 }
 
-// Starts tells that the container has just been started: its counters are new, and the next minute is left out, since
-// booting says nothing about what comes.
-func (t *Track) Starts(at time.Time) { t.at, t.noted, t.calm = time.Time{}, time.Time{}, at.Add(boot) }
+// Started records that the container just started. It resets the counters and ignores the next minute, because booting
+// does not predict later use.
+func (t *Track) Starts(at time.Time) {
+	t.at, t.recordedAt, t.bootEnd = time.Time{}, time.Time{}, at.Add(bootTime)
+}
 
-// Tick counts CPU time, in microseconds since the container came to its host. Less than before means a new start.
+// Tick records the cumulative CPU time on this host, in microseconds. A decrease indicates a restart.
 func (t *Track) Tick(at time.Time, cpu int64) {
-	lasted, used := at.Sub(t.at), cpu-t.cpu
+	elapsed, used := at.Sub(t.at), cpu-t.cpu
 	first := t.at.IsZero()
 	if !first && used < 0 {
 		t.Starts(at)
 	}
 	t.at, t.cpu = at, cpu
-	if first || used < 0 || lasted <= 0 || at.Add(-lasted).Before(t.calm) {
+	if first || used < 0 || elapsed <= 0 || at.Add(-elapsed).Before(t.bootEnd) {
 		return
 	}
-	milli := float64(used) / float64(lasted.Microseconds()) * 1000
-	t.Mean.add(milli, lasted, at, meanHalfLife)
-	t.Long.add(milli, lasted, at, longHalfLife)
-	t.CPU.Add(milli, lasted, at)
+	milli := float64(used) / float64(elapsed.Microseconds()) * 1000
+	t.Mean.add(milli, elapsed, at, meanHalfLife)
+	t.Long.add(milli, elapsed, at, longHalfLife)
+	t.CPU.Add(milli, elapsed, at)
 }
 
-// Mean is a mean over time in which what was weighs half as much after each half-life.
+// Mean is an exponentially weighted moving average.
 type Mean struct {
 	Sum, Weight float64
 	At          time.Time
 }
 
-func (m *Mean) add(value float64, lasted time.Duration, at time.Time, halfLife time.Duration) {
+func (m *Mean) add(value float64, elapsed time.Duration, at time.Time, halfLife time.Duration) {
 	fade := math.Exp2(-float64(at.Sub(m.At)) / float64(halfLife)) // 0 at first
-	m.Sum, m.Weight, m.At = m.Sum*fade+value*lasted.Seconds(), m.Weight*fade+lasted.Seconds(), at
+	m.Sum, m.Weight, m.At = m.Sum*fade+value*elapsed.Seconds(), m.Weight*fade+elapsed.Seconds(), at
 }
 
-// Value is the mean, 0 if nothing was counted.
+// Value returns the mean, or 0 without samples.
 func (m Mean) Value() float64 {
 	if m.Weight == 0 {
 		return 0
@@ -92,22 +93,22 @@ func (m Mean) Value() float64 {
 	return m.Sum / m.Weight
 }
 
-// often is the part of the time in which a container uses no more than what counts as its peak.
-const often = 0.95
+// peakQuantile is the quantile that counts as peak use.
+const peakQuantile = 0.95
 
-// Use is what to expect: thousandths of a core lately and at peak times, and bytes of memory at peak times.
+// Use returns the recent and peak CPU use in millicores, and the peak memory use in bytes.
 func (t *Track) Use() (mean, peak, ram int64) {
 	mean = int64(t.Mean.Value())
-	return mean, max(int64(t.CPU.Quantile(often)), mean), int64(t.RAM.Quantile(often))
+	return mean, max(int64(t.CPU.Quantile(peakQuantile)), mean), int64(t.RAM.Quantile(peakQuantile))
 }
 
-// Steady is what it uses lately and has used for long, in thousandths of a core: neither a burst nor what has ended counts for
-// much. A time in which it was not measured counts as idle.
+// Steady returns the lower of the short and long CPU means in millicores, which discounts both bursts and past load.
+// Unmeasured time counts as idle.
 func (t *Track) Steady() int64 {
 	return int64(min(t.Mean.Value(), t.Long.Sum/(longHalfLife.Seconds()/math.Ln2)))
 }
 
-// Clone returns a copy that shares nothing.
+// Clone returns a deep copy.
 func (t *Track) Clone() *Track {
 	c := *t
 	c.CPU.Weights, c.RAM.Weights = slices.Clone(t.CPU.Weights), slices.Clone(t.RAM.Weights)

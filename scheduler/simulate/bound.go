@@ -6,18 +6,18 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// bound tells the fewest hosts that could hold a demand, if containers could be cut into pieces: for each resource the
-// largest hosts until they hold it, and the most of these numbers.
-type bound struct{ sums [3][]int64 }
+// lowerBound computes the fewest hosts that could hold a demand if containers were divisible. It counts the largest
+// hosts needed for each resource and takes the maximum.
+type lowerBound struct{ sums [3][]int64 }
 
 func parts(r cluster.Resources) [3]int64 { return [3]int64{r.MilliCPU, r.RAM, r.Disk} }
 
-func newBound(hosts []*cluster.Host) *bound {
-	b := &bound{}
+func newLowerBound(hosts []*cluster.Host) *lowerBound {
+	b := &lowerBound{}
 	for k := range b.sums {
 		var sizes []int64
 		for _, h := range hosts {
-			sizes = append(sizes, min(parts(h.Capacity)[k], 1<<48)) // what is not counted must not overflow
+			sizes = append(sizes, min(parts(h.Capacity)[k], 1<<48)) // an unlimited resource must not overflow the sum
 		}
 		slices.SortFunc(sizes, func(x, y int64) int { return int(max(min(y-x, 1), -1)) })
 		sum := int64(0)
@@ -29,7 +29,7 @@ func newBound(hosts []*cluster.Host) *bound {
 	return b
 }
 
-func (b *bound) hosts(demand cluster.Resources) int {
+func (b *lowerBound) hosts(demand cluster.Resources) int {
 	most := 0
 	for k, need := range parts(demand) {
 		n, exact := slices.BinarySearch(b.sums[k], need)

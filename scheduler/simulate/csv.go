@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// never is when a container departs that has no time of departure.
+// never is the departure time of a container that does not depart.
 const never = math.MaxInt64
 
 // Container is one line of containers.csv.
@@ -22,10 +22,10 @@ type Container struct {
 	Name           string
 	Need           cluster.Resources
 	Rules          *cluster.Rules // nil: none
-	Host           string         // where it is, empty: nowhere
+	Host           string         // initial host; empty: unplaced
 	Arrive, Depart int64          // seconds
-	first          bool           // there from the start
-	file           string         // where its host, or else the container, is named
+	first          bool           // present from the start
+	file           string         // where its host, or else the container, is defined
 	line           int
 }
 
@@ -37,26 +37,26 @@ type table struct {
 	row  []string
 }
 
-// open reads the header. Columns may be in any order; one that is not known, doubled or missing is an error.
+// open reads the header. Columns may be in any order. An unknown, duplicate or missing column is an error.
 func open(name string, r io.Reader, required, optional []string) (*table, error) {
 	t := &table{name: name, csv: csv.NewReader(bufio.NewReaderSize(r, 1<<16)), col: map[string]int{}}
 	t.csv.ReuseRecord = true
 	header, err := t.csv.Read()
 	if errors.Is(err, io.EOF) {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "%s: the file is empty; its first line names the columns: %s", name, strings.Join(required, ","))
+		return nil, cluster.Refuse(cluster.ErrInvalid, "%s: the file is empty; the first line must name the columns: %s", name, strings.Join(required, ","))
 	}
 	if err != nil {
-		return nil, t.broken(err)
+		return nil, t.parseError(err)
 	}
 	if len(header) > 0 {
 		header[0] = strings.TrimPrefix(header[0], "\ufeff")
 	}
 	for i, c := range header {
 		if !slices.Contains(required, c) && !slices.Contains(optional, c) {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: %q is not known; the columns are %s", name, i+1, c, strings.Join(append(required, optional...), ", "))
+			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: unknown name %q; the columns are %s", name, i+1, c, strings.Join(append(required, optional...), ", "))
 		}
 		if _, twice := t.col[c]; twice {
-			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: %s is there twice", name, i+1, c)
+			return nil, cluster.Refuse(cluster.ErrInvalid, "%s:1: column %d: duplicate column %s", name, i+1, c)
 		}
 		t.col[c] = i
 	}
@@ -68,16 +68,16 @@ func open(name string, r io.Reader, required, optional []string) (*table, error)
 	return t, nil
 }
 
-// broken names the place of what is no CSV.
-func (t *table) broken(err error) error {
+// parseError adds the file position to a CSV error.
+func (t *table) parseError(err error) error {
 	var p *csv.ParseError
 	switch {
 	case errors.As(err, &p) && errors.Is(p.Err, csv.ErrFieldCount):
-		return cluster.Refuse(cluster.ErrInvalid, "%s:%d: the line has %d columns, the first one has %d", t.name, p.Line, len(t.row), len(t.col))
+		return cluster.Refuse(cluster.ErrInvalid, "%s:%d: the line has %d columns, but the header has %d", t.name, p.Line, len(t.row), len(t.col))
 	case errors.As(err, &p):
 		return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column %d: %v", t.name, p.Line, p.Column, p.Err)
 	}
-	return fmt.Errorf("read %s: %w", t.name, err)
+	return fmt.Errorf("failed to read %s: %w", t.name, err)
 }
 
 // next reads a line; false at the end.
@@ -88,7 +88,7 @@ func (t *table) next() (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, t.broken(err)
+		return false, t.parseError(err)
 	}
 	return true, nil
 }
@@ -98,12 +98,12 @@ func (t *table) line() int {
 	return line
 }
 
-// wrong is an error about a field of the line.
-func (t *table) wrong(column, format string, args ...any) error {
+// fieldError returns an error about a field of the current line.
+func (t *table) fieldError(column, format string, args ...any) error {
 	return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column %s: %s", t.name, t.line(), column, fmt.Sprintf(format, args...))
 }
 
-// text returns a field, empty when there is no such column.
+// text returns a field, or "" if the column is absent.
 func (t *table) text(column string) string {
 	if i, ok := t.col[column]; ok {
 		return t.row[i]
@@ -111,16 +111,16 @@ func (t *table) text(column string) string {
 	return ""
 }
 
-// name returns a field that names something.
+// label returns a field that must not be empty.
 func (t *table) label(column string) (string, error) {
 	s := t.text(column)
 	if s == "" {
-		return "", t.wrong(column, "it is empty")
+		return "", t.fieldError(column, "a value is required")
 	}
 	return strings.Clone(s), nil
 }
 
-// number returns a whole number from 0 up, times a unit, or def when the field is empty.
+// number returns a non-negative integer field multiplied by unit, or def if the field is empty.
 func (t *table) number(column string, unit, def int64) (int64, error) {
 	s := t.text(column)
 	if s == "" {
@@ -128,7 +128,7 @@ func (t *table) number(column string, unit, def int64) (int64, error) {
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || n < 0 || n > (1<<53)/unit {
-		return 0, t.wrong(column, "%q is no whole number from 0 to %d", s, (1<<53)/unit)
+		return 0, t.fieldError(column, "%q is not an integer from 0 to %d", s, (1<<53)/unit)
 	}
 	return n * unit, nil
 }
@@ -143,7 +143,7 @@ func (t *table) resources() (r cluster.Resources, err error) {
 		to     *int64
 	}{{"cpu_milli", 1, &r.MilliCPU}, {"memory_mib", mib, &r.RAM}, {"disk_mib", mib, &r.Disk}} {
 		if t.text(c.column) == "" && c.column != "disk_mib" {
-			return r, t.wrong(c.column, "it is empty")
+			return r, t.fieldError(c.column, "a value is required")
 		}
 		if *c.to, err = t.number(c.column, c.unit, 0); err != nil {
 			return r, err
@@ -152,7 +152,7 @@ func (t *table) resources() (r cluster.Resources, err error) {
 	return r, nil
 }
 
-// ReadHosts reads hosts.csv. What is wrong is named by file, line and column.
+// ReadHosts reads hosts.csv. Errors name the file, line and column.
 func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "zone"})
 	if err != nil {
@@ -173,14 +173,14 @@ func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 			return nil, err
 		}
 		if at := seen[h.Name]; at > 0 {
-			return nil, t.wrong("name", "%q is there already, on line %d", h.Name, at)
+			return nil, t.fieldError("name", "%q is already defined on line %d", h.Name, at)
 		}
 		seen[h.Name] = t.line()
 		if h.Capacity, err = t.resources(); err != nil {
 			return nil, err
 		}
 		if _, counted := t.col["disk_mib"]; !counted || t.text("disk_mib") == "" {
-			h.Capacity.Disk = 1 << 62 // not counted
+			h.Capacity.Disk = 1 << 62 // unlimited
 		}
 		if zone := t.text("zone"); zone != "" {
 			h.Labels = map[string]string{cluster.ZoneLabel: strings.Clone(zone)}
@@ -189,7 +189,7 @@ func ReadHosts(name string, r io.Reader) ([]*cluster.Host, error) {
 	}
 }
 
-// ReadContainers reads containers.csv. What is wrong is named by file, line and column.
+// ReadContainers reads containers.csv. Errors name the file, line and column.
 func ReadContainers(name string, r io.Reader) ([]Container, error) {
 	t, err := open(name, r, []string{"name", "cpu_milli", "memory_mib"}, []string{"disk_mib", "group", "max_per_host", "host", "arrive_s", "depart_s"})
 	if err != nil {
@@ -219,7 +219,7 @@ func (t *table) container(seen map[string]int, rules map[cluster.Tally]map[strin
 		return c, err
 	}
 	if at := seen[c.Name]; at > 0 {
-		return c, t.wrong("name", "%q is there already, on line %d", c.Name, at)
+		return c, t.fieldError("name", "%q is already defined on line %d", c.Name, at)
 	}
 	c.file, c.line = t.name, t.line()
 	seen[c.Name] = c.line
@@ -234,9 +234,9 @@ func (t *table) container(seen map[string]int, rules map[cluster.Tally]map[strin
 	group := t.text("group")
 	switch {
 	case t.text("max_per_host") != "" && limit == 0:
-		return c, t.wrong("max_per_host", "0 would allow it nowhere; leave it empty for no limit")
+		return c, t.fieldError("max_per_host", "0 would allow no host; leave it empty for no limit")
 	case limit > 0 && group == "":
-		return c, t.wrong("group", "it is empty, but max_per_host counts the containers of a group")
+		return c, t.fieldError("group", "a value is required with max_per_host")
 	case group != "":
 		key := cluster.Tally{Max: int(limit)}
 		if rules[key] == nil {
@@ -260,12 +260,12 @@ func (t *table) times(c *Container) (err error) {
 	}
 	c.first = c.Arrive == 0
 	if c.Depart < c.Arrive {
-		return t.wrong("depart_s", "it departs at %d s, before it arrives at %d s", c.Depart, c.Arrive)
+		return t.fieldError("depart_s", "it departs at %d s, before it arrives at %d s", c.Depart, c.Arrive)
 	}
 	return nil
 }
 
-// ReadPlacement reads a placement as WritePlacement writes it: the host of each container it names.
+// ReadPlacement reads the output of WritePlacement and sets the host of each container.
 func ReadPlacement(name string, r io.Reader, hosts []*cluster.Host, all []Container) error {
 	t, err := open(name, r, []string{"container", "host"}, nil)
 	if err != nil {
@@ -288,11 +288,11 @@ func ReadPlacement(name string, r io.Reader, hosts []*cluster.Host, all []Contai
 		host := strings.Clone(t.text("host"))
 		switch {
 		case !ok:
-			return t.wrong("container", "there is no container %q", t.text("container"))
+			return t.fieldError("container", "there is no container %q", t.text("container"))
 		case seen[all[i].Name] > 0:
-			return t.wrong("container", "%q is there already, on line %d", all[i].Name, seen[all[i].Name])
+			return t.fieldError("container", "%q is already defined on line %d", all[i].Name, seen[all[i].Name])
 		case host != "" && !known[host]:
-			return t.wrong("host", "there is no host %q", host)
+			return t.fieldError("host", "there is no host %q", host)
 		}
 		seen[all[i].Name] = t.line()
 		all[i].Host, all[i].file, all[i].line = host, t.name, t.line()

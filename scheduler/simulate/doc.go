@@ -1,6 +1,6 @@
-// Package simulate runs the scheduler on hosts and containers that are read from CSV files: it places them in their
-// order, replays their arrivals and departures, or consolidates a placement.
+// Package simulate runs the scheduler on hosts and containers from CSV files. It places containers in order, replays
+// arrivals and departures, or consolidates a placement.
 //
-// It decides nothing itself: every decision is that of package scheduler. It owns the files' format and the figures of
-// the result. The one rule for callers: write the results only after a run has succeeded, so that nothing is half-done.
+// It owns the file formats and the result statistics; package scheduler makes every decision. The one rule for callers:
+// write results only after a run has succeeded, so that no partial output exists.
 package simulate

@@ -10,74 +10,74 @@ import (
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
-// What a run does.
+// Kinds of simulation.
 const (
 	Place       = "place"
 	Replay      = "replay"
 	Consolidate = "consolidate"
 )
 
-// Plans lists them.
+// Plans lists the kinds of simulation.
 func Plans() []string { return []string{Place, Replay, Consolidate} }
 
-// Options say how a run decides.
+// Options configures a run.
 type Options struct {
 	Plan            string
 	Policy          cluster.Placement
 	Seed            uint64
-	MaxMoves        int     // of the whole run; 0: as many as the plan needs, in a replay as MovesPerArrival allows
-	MovesPerArrival float64 // replay: migrations that each arrival allows; 0: none, or MaxMoves at any time
+	MaxMoves        int     // for the whole run; 0: no limit other than MovesPerArrival
+	MovesPerArrival float64 // replay: migrations allowed per arrival; 0: only MaxMoves applies, if set
 }
 
-// Result are the figures of a run.
+// Result holds the statistics and output of a run.
 type Result struct {
-	HostsUsed   int     `json:"hosts_used"` // with containers: at the end; in a replay the most at any time
+	HostsUsed   int     `json:"hosts_used"` // hosts with containers at the end; replay: the maximum
 	Placed      int     `json:"placed"`
 	Unplaced    int     `json:"unplaced"`
 	Moves       int     `json:"moves"`
 	HostSeconds int64   `json:"host_seconds"` // replay: of hosts with containers
 	LowerBound  int64   `json:"lower_bound"`  // hosts; replay: host-seconds
-	Seconds     float64 `json:"seconds"`      // of deciding
+	Seconds     float64 `json:"seconds"`      // run time
 	PerSecond   float64 `json:"placements_per_s"`
 
 	Placement []Placed `json:"-"`
 	Plan      []Move   `json:"-"`
 }
 
-// Placed is one line of the placement; no host: it stayed unplaced, or has departed without ever being placed.
+// Placed is one row of the placement. Host is empty if the container was never placed.
 type Placed struct{ Container, Host string }
 
-// Move is one migration; those of one step may run together.
+// Move is one migration. Moves with the same Step may run concurrently.
 type Move struct {
 	Step                int
 	Container, From, To string
-	event               int // replay: the event after which it was made
+	event               int // replay: index of the preceding event
 }
 
-// run is a simulation under way.
+// run is the state of a simulation.
 type run struct {
-	board   *scheduler.Board
-	hosts   []*cluster.Host
-	all     []Container
-	options Options
-	result  Result
-	bound   *bound
-	begin   time.Time
-	where   []int // the last host of each container, -1: none
-	demand  cluster.Resources
-	step    int
-	event   int     // of a replay, the one under way
-	rest    int     // and the one before which no host is emptied
-	credit  float64 // migrations that arrivals have allowed and that were not made
+	model        *scheduler.Model
+	hosts        []*cluster.Host
+	containers   []Container
+	options      Options
+	result       Result
+	bound        *lowerBound
+	start        time.Time
+	where        []int // the last host of each container, -1: none
+	demand       cluster.Resources
+	step         int
+	event        int     // replay: index of the current event
+	backoffUntil int     // replay: no host is emptied before this event
+	credit       float64 // migrations earned by arrivals and not yet used
 }
 
-// Run simulates. What it returns as an error is ErrInvalid: a plan that makes no sense with these files.
+// Run runs a simulation. It returns cluster.ErrInvalid if the plan does not match the input.
 func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
-	r := &run{hosts: hosts, all: all, options: o, bound: newBound(hosts), where: make([]int, len(all)), begin: time.Now()}
-	r.board = scheduler.NewBoard(hosts, cluster.Policy{Placement: o.Policy}, o.Seed)
+	r := &run{hosts: hosts, containers: all, options: o, bound: newLowerBound(hosts), where: make([]int, len(all)), start: time.Now()}
+	r.model = scheduler.NewBoard(hosts, cluster.Policy{Placement: o.Policy}, o.Seed)
 	for i := range all {
 		r.where[i] = -1
-		r.board.Add(scheduler.Item{Need: all[i].Need, Rules: all[i].Rules})
+		r.model.Add(scheduler.Item{Need: all[i].Need, Rules: all[i].Rules})
 	}
 	var err error
 	switch o.Plan {
@@ -88,7 +88,7 @@ func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
 	case Consolidate:
 		err = r.consolidate()
 	default:
-		err = cluster.Refuse(cluster.ErrInvalid, "%q is no plan; use place, replay or consolidate", o.Plan)
+		err = cluster.Refuse(cluster.ErrInvalid, "unknown plan %q; use place, replay or consolidate", o.Plan)
 	}
 	if err != nil {
 		return nil, err
@@ -96,17 +96,17 @@ func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
 	return r.finish(), nil
 }
 
-// fixed puts the containers that have a host where they are, which must be possible.
-func (r *run) fixed() error {
-	for i, c := range r.all {
+// placeAssigned places the containers whose host is given in the input.
+func (r *run) placeAssigned() error {
+	for i, c := range r.containers {
 		if c.Host == "" {
 			continue
 		}
-		h := r.board.Find(c.Host)
+		h := r.model.Find(c.Host)
 		if h < 0 {
-			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s is on %q, and there is no such host", c.file, c.line, c.Name, c.Host)
+			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s is on unknown host %q", c.file, c.line, c.Name, c.Host)
 		}
-		if why := r.board.Why(i, h); why != "" {
+		if why := r.model.Check(i, h); why != "" {
 			return cluster.Refuse(cluster.ErrInvalid, "%s:%d: column host: container %s cannot be on %s: %s", c.file, c.line, c.Name, c.Host, why)
 		}
 		r.put(i, h)
@@ -115,30 +115,30 @@ func (r *run) fixed() error {
 }
 
 func (r *run) put(i, host int) {
-	r.board.Put(i, host)
+	r.model.Put(i, host)
 	r.where[i] = host
 	r.result.Placed++
 }
 
-// place puts the containers in file order, each without a look at the later ones.
+// place places the containers in file order, without lookahead.
 func (r *run) place() error {
-	if err := r.fixed(); err != nil {
+	if err := r.placeAssigned(); err != nil {
 		return err
 	}
-	for i := range r.all {
-		r.demand = r.demand.Add(r.all[i].Need)
+	for i := range r.containers {
+		r.demand = r.demand.Add(r.containers[i].Need)
 		if r.where[i] < 0 {
 			r.arrive(i)
 		}
 	}
 	r.result.LowerBound = int64(r.bound.hosts(r.demand))
-	r.result.HostsUsed = r.board.Used()
+	r.result.HostsUsed = r.model.Used()
 	return nil
 }
 
 func (r *run) arrive(i int) {
-	r.board.Learn(i)
-	if h := r.board.Choose(i, nil); h >= 0 {
+	r.model.Learn(i)
+	if h := r.model.Choose(i, nil); h >= 0 {
 		r.put(i, h)
 	} else {
 		r.result.Unplaced++
@@ -154,12 +154,12 @@ type event struct {
 
 // replay follows arrivals and departures in time, departures first within a second.
 func (r *run) replay() error {
-	if err := r.fixed(); err != nil {
+	if err := r.placeAssigned(); err != nil {
 		return err
 	}
 	var events []event
 	end := int64(0)
-	for i, c := range r.all {
+	for i, c := range r.containers {
 		events = append(events, event{c.Arrive, true, i})
 		end = max(end, c.Arrive)
 		if c.Depart != never {
@@ -168,66 +168,66 @@ func (r *run) replay() error {
 		}
 	}
 	slices.SortStableFunc(events, func(a, b event) int {
-		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(ord(a), ord(b)))
+		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(eventOrder(a), eventOrder(b)))
 	})
 	now := int64(0)
 	for k, e := range events {
-		r.pass(now, e.at)
+		r.advance(now, e.at)
 		now, r.event = e.at, k
 		if !e.arrive {
 			r.depart(e.item)
 		} else {
-			r.demand = r.demand.Add(r.all[e.item].Need)
+			r.demand = r.demand.Add(r.containers[e.item].Need)
 			if r.where[e.item] < 0 {
 				r.arrive(e.item)
 			}
-			if !r.all[e.item].first {
+			if !r.containers[e.item].first {
 				r.credit += r.options.MovesPerArrival
 			}
 		}
 		r.improve(r.budget())
-		r.result.HostsUsed = max(r.result.HostsUsed, r.board.Used())
+		r.result.HostsUsed = max(r.result.HostsUsed, r.model.Used())
 	}
 	return nil
 }
 
-// ord puts the departures of a second before its arrivals; who comes and goes in the same second comes first.
-func ord(e event) int {
+// eventOrder sorts departures before arrivals within one second.
+func eventOrder(e event) int {
 	if e.arrive {
 		return 1
 	}
 	return 0
 }
 
-func (r *run) pass(from, to int64) {
-	r.result.HostSeconds += (to - from) * int64(r.board.Used())
+func (r *run) advance(from, to int64) {
+	r.result.HostSeconds += (to - from) * int64(r.model.Used())
 	r.result.LowerBound += (to - from) * int64(r.bound.hosts(r.demand))
 }
 
 func (r *run) depart(i int) {
-	r.demand = r.demand.Sub(r.all[i].Need)
-	if r.board.Host(i) >= 0 {
-		r.board.Take(i)
+	r.demand = r.demand.Sub(r.containers[i].Need)
+	if r.model.Host(i) >= 0 {
+		r.model.Take(i)
 	}
 }
 
-// finish fills in what all runs have in common.
+// finish fills in the results common to all kinds of run.
 func (r *run) finish() *Result {
-	r.result.Seconds = time.Since(r.begin).Seconds()
+	r.result.Seconds = time.Since(r.start).Seconds()
 	if r.result.Seconds > 0 {
 		r.result.PerSecond = float64(r.result.Placed) / r.result.Seconds
 	}
-	for i, c := range r.all {
+	for i, c := range r.containers {
 		p := Placed{Container: c.Name}
 		if r.where[i] >= 0 {
-			p.Host = r.board.Name(r.where[i])
+			p.Host = r.model.Name(r.where[i])
 		}
 		r.result.Placement = append(r.result.Placement, p)
 	}
 	return &r.result
 }
 
-// budget is how many migrations a replay may make now.
+// budget returns the number of migrations that a replay may use now.
 func (r *run) budget() int {
 	left := math.MaxInt
 	if r.options.MaxMoves > 0 {
@@ -239,13 +239,13 @@ func (r *run) budget() int {
 	return left
 }
 
-// improve spends the migrations that a replay may make on emptying hosts. To move single containers to where less is lost was
-// tried, and takes more from this than it wins.
+// improve spends the migration budget on emptying hosts. Moving single containers to reduce waste was tried, and was a
+// worse use of the budget.
 func (r *run) improve(budget int) {
-	for budget > 0 && r.event >= r.rest {
+	for budget > 0 && r.event >= r.backoffUntil {
 		steps := r.emptyOne(budget)
 		if len(steps) == 0 {
-			r.rest = r.event + r.board.Used()/restPart
+			r.backoffUntil = r.event + r.model.Used()/backoffDivisor
 			return
 		}
 		r.record(steps)
@@ -253,61 +253,61 @@ func (r *run) improve(budget int) {
 	}
 }
 
-// restPart says how many arrivals and departures are waited for when no host could be emptied: one for so many hosts in use.
-// Meanwhile migrations are saved up, and are not spent on the first host that happens to have little on it.
-const restPart = 100
+// backoffDivisor sets the backoff after no host could be emptied: one event per this many used hosts. The budget
+// accumulates meanwhile instead of going to the first lightly loaded host.
+const backoffDivisor = 100
 
-// emptyOne empties one of the hosts with the least on them.
+// emptyOne empties one of the least loaded hosts.
 func (r *run) emptyOne(budget int) []scheduler.Step {
-	for _, h := range r.board.Lightest(emptyAmong) {
-		if steps := r.board.Empty(h, budget); steps != nil {
+	for _, h := range r.model.Lightest(emptyCandidates) {
+		if steps := r.model.Empty(h, budget); steps != nil {
 			return steps
 		}
 	}
 	return nil
 }
 
-// emptyAmong is how many hosts are tried.
-const emptyAmong = 4
+// emptyCandidates is the number of hosts that emptyOne tries.
+const emptyCandidates = 4
 
-// record notes moves that were made one after the other.
+// record appends sequential moves to the result.
 func (r *run) record(steps []scheduler.Step) {
 	for _, s := range steps {
 		r.step++
-		r.result.Plan = append(r.result.Plan, Move{r.step, r.all[s.Item].Name, r.board.Name(s.From), r.board.Name(s.To), r.event})
+		r.result.Plan = append(r.result.Plan, Move{r.step, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), r.event})
 		r.where[s.Item] = s.To
 	}
 	r.result.Moves += len(steps)
 }
 
-// consolidate empties as many hosts as it can, starting from the hosts that the containers are on.
+// consolidate empties as many hosts as possible, starting from the given placement.
 func (r *run) consolidate() error {
-	if err := r.fixed(); err != nil {
+	if err := r.placeAssigned(); err != nil {
 		return err
 	}
-	for i := range r.all {
+	for i := range r.containers {
 		if r.where[i] < 0 {
 			r.result.Unplaced++
 			continue
 		}
-		r.demand = r.demand.Add(r.all[i].Need)
+		r.demand = r.demand.Add(r.containers[i].Need)
 	}
 	if r.result.Placed == 0 {
-		return cluster.Refuse(cluster.ErrInvalid, "no container is on a host; give a placement, or a column host")
+		return cluster.Refuse(cluster.ErrInvalid, "no container is on a host; use --placement or add a host column")
 	}
-	r.board.LearnAll()
-	steps := r.board.Compact(scheduler.Compaction{MaxMoves: r.options.MaxMoves})
-	for k, at := range r.board.Waves(steps, movesPerHost) {
+	r.model.LearnAll()
+	steps := r.model.Compact(scheduler.Compaction{MaxMoves: r.options.MaxMoves})
+	for k, at := range r.model.Waves(steps, movesPerHost) {
 		s := steps[k]
-		r.result.Plan = append(r.result.Plan, Move{at + 1, r.all[s.Item].Name, r.board.Name(s.From), r.board.Name(s.To), 0})
+		r.result.Plan = append(r.result.Plan, Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
 		r.where[s.Item] = s.To
 	}
 	slices.SortStableFunc(r.result.Plan, func(a, b Move) int { return cmp.Compare(a.Step, b.Step) })
 	r.result.Moves = len(steps)
 	r.result.LowerBound = int64(r.bound.hosts(r.demand))
-	r.result.HostsUsed = r.board.Used()
+	r.result.HostsUsed = r.model.Used()
 	return nil
 }
 
-// movesPerHost is how many moves of one step a host may be part of.
+// movesPerHost limits the moves of one host within one step.
 const movesPerHost = 4

@@ -8,80 +8,80 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Verify follows a result from the files it was made of, move by move, and says what is wrong with it, nil when nothing
-// is. It shares no code with what made the result: it knows hosts' sizes, limits per host and budgets of moves, and adds
-// up by itself. The moves of one step run together: each takes room on both hosts until the step has ended.
+// Verify replays a result against its input and returns the first violation. It shares no code with the scheduler, and
+// checks capacity, per-host limits and move budgets itself. Moves of one step run concurrently and reserve capacity on
+// both hosts until the step ends.
 func Verify(hosts []*cluster.Host, all []Container, o Options, r *Result) error {
-	v := &verifier{options: o, result: r, all: all, spots: map[string]*spot{}, index: map[string]int{}, at: make([]string, len(all))}
+	v := &verifier{options: o, result: r, all: all, hosts: map[string]*hostState{}, index: map[string]int{}, at: make([]string, len(all))}
 	for _, h := range hosts {
-		v.spots[h.Name] = &spot{name: h.Name, free: h.Capacity, groups: map[string][]int{}}
+		v.hosts[h.Name] = &hostState{name: h.Name, free: h.Capacity, groups: map[string][]int{}}
 	}
 	for i, c := range all {
 		v.index[c.Name] = i
 	}
-	if err := v.begin(); err != nil {
+	if err := v.findInitialHosts(); err != nil {
 		return err
 	}
 	var err error
 	if o.Plan == Replay {
 		err = v.events()
 	} else {
-		err = v.still()
+		err = v.static()
 	}
 	if err != nil {
 		return err
 	}
-	return v.end()
+	return v.checkTotals()
 }
 
 type verifier struct {
 	options Options
 	result  *Result
 	all     []Container
-	spots   map[string]*spot
+	hosts   map[string]*hostState
 	index   map[string]int
-	at      []string // where each container is, empty: nowhere
-	goal    []string // where each one is in the end
-	birth   []string // and where it was put first
-	next    int      // the first move that was not made yet
+	at      []string // current host of each container; empty: unplaced
+	final   []string // final host
+	initial []string // initial host
+	next    int      // index of the next move
 	busy    int      // hosts with containers
-	most    int      // of them, at any time
+	maxBusy int      // maximum of busy
 	hostSec int64
 }
 
-// spot is a host with what is on it: for each group the limits of its containers, 0 for none.
-type spot struct {
+// hostState is a host's free capacity and, per group, the limits of its containers (0: none).
+type hostState struct {
 	name   string
 	free   cluster.Resources
 	groups map[string][]int
 	count  int
 }
 
-// begin finds out where each container was put first: it is where it ends, or where its first move begins.
-func (v *verifier) begin() error {
+// findInitialHosts derives each container's initial host from its first move, or else its final host.
+func (v *verifier) findInitialHosts() error {
 	r := v.result
 	if len(r.Placement) != len(v.all) {
-		return fmt.Errorf("%d containers have a line in the placement, there are %d", len(r.Placement), len(v.all))
+		return fmt.Errorf("the placement has %d containers, want %d", len(r.Placement), len(v.all))
 	}
-	v.goal, v.birth = make([]string, len(v.all)), make([]string, len(v.all))
+	v.final, v.initial = make([]string, len(v.all)), make([]string, len(v.all))
 	placed := 0
 	for i, p := range r.Placement {
 		if p.Container != v.all[i].Name {
 			return fmt.Errorf("line %d of the placement is about %s, not about %s", i+1, p.Container, v.all[i].Name)
 		}
-		if v.goal[i], v.birth[i] = p.Host, p.Host; p.Host != "" {
+		if v.final[i], v.initial[i] = p.Host, p.Host; p.Host != "" {
 			placed++
 		}
 	}
 	if placed != r.Placed || len(v.all)-placed != r.Unplaced || len(r.Plan) != r.Moves {
-		return fmt.Errorf("%d placed, %d not, %d moves are reported; it is %d, %d, %d", r.Placed, r.Unplaced, r.Moves, placed, len(v.all)-placed, len(r.Plan))
+		return fmt.Errorf("reported %d placed, %d unplaced, %d moves; counted %d, %d, %d", r.Placed, r.Unplaced, r.Moves, placed, len(v.all)-placed, len(r.Plan))
 	}
 	for _, m := range slices.Backward(r.Plan) {
 		i, ok := v.index[m.Container]
 		if !ok {
-			return fmt.Errorf("step %d moves %s, which there is not", m.Step, m.Container)
+			return fmt.Errorf("step %d moves %s, which does not exist", m.Step, m.Container)
 		}
-		v.birth[i] = m.From
+		v.initial[i] = m.From
 	}
 	if limit := v.options.MaxMoves; limit > 0 && len(r.Plan) > limit {
 		return fmt.Errorf("%d moves, %d are allowed", len(r.Plan), limit)
@@ -89,31 +89,31 @@ func (v *verifier) begin() error {
 	return nil
 }
 
-// still is a run without time: everything is put where it begins, and then the moves are made.
-func (v *verifier) still() error {
+// static verifies a run without time: it places everything and then applies the moves.
+func (v *verifier) static() error {
 	for i, c := range v.all {
-		if v.options.Plan == Consolidate && c.Host != v.birth[i] || c.Host != "" && c.Host != v.birth[i] {
-			return fmt.Errorf("%s is on %q, but the result begins with %q", c.Name, c.Host, v.birth[i])
+		if v.options.Plan == Consolidate && c.Host != v.initial[i] || c.Host != "" && c.Host != v.initial[i] {
+			return fmt.Errorf("%s is on %q, but the result begins with %q", c.Name, c.Host, v.initial[i])
 		}
-		if err := v.put(i, v.birth[i]); err != nil {
+		if err := v.put(i, v.initial[i]); err != nil {
 			return err
 		}
 	}
 	if err := v.moves(len(v.result.Plan)); err != nil {
 		return err
 	}
-	v.most = v.busy
+	v.maxBusy = v.busy
 	return nil
 }
 
-// moment is a second in which containers leave and come, and the index of what happens first in it.
+// moment is an arrival or departure.
 type moment struct {
 	at    int64
 	leave bool
 	item  int
 }
 
-// events follows time, and makes the moves after the events that they were made after.
+// events replays arrivals and departures, and applies each move after its event.
 func (v *verifier) events() error {
 	var all []moment
 	for i, c := range v.all {
@@ -135,7 +135,7 @@ func (v *verifier) events() error {
 	for k, m := range all {
 		v.hostSec += int64(v.busy) * (m.at - now)
 		now = m.at
-		if err := v.happen(m); err != nil {
+		if err := v.apply(m); err != nil {
 			return fmt.Errorf("at %d s: %w", m.at, err)
 		}
 		if !m.leave && m.at > 0 {
@@ -151,21 +151,21 @@ func (v *verifier) events() error {
 		if err := v.moves(n); err != nil {
 			return fmt.Errorf("at %d s: %w", m.at, err)
 		}
-		v.most = max(v.most, v.busy)
+		v.maxBusy = max(v.maxBusy, v.busy)
 	}
 	if v.next < len(v.result.Plan) {
-		return fmt.Errorf("step %d comes after nothing that happens", v.result.Plan[v.next].Step)
+		return fmt.Errorf("step %d follows no event", v.result.Plan[v.next].Step)
 	}
 	return nil
 }
 
-func (v *verifier) happen(m moment) error {
+func (v *verifier) apply(m moment) error {
 	if !m.leave {
-		return v.put(m.item, v.birth[m.item])
+		return v.put(m.item, v.initial[m.item])
 	}
 	if v.at[m.item] != "" {
-		if v.at[m.item] != v.goal[m.item] {
-			return fmt.Errorf("%s leaves from %s, the placement has it on %s", v.all[m.item].Name, v.at[m.item], v.goal[m.item])
+		if v.at[m.item] != v.final[m.item] {
+			return fmt.Errorf("%s leaves from %s, the placement has it on %s", v.all[m.item].Name, v.at[m.item], v.final[m.item])
 		}
 		v.leave(m.item, v.at[m.item])
 		v.at[m.item] = ""
@@ -173,7 +173,7 @@ func (v *verifier) happen(m moment) error {
 	return nil
 }
 
-// moves makes the moves up to the n-th, step by step.
+// moves applies the moves before index n, step by step.
 func (v *verifier) moves(n int) error {
 	plan := v.result.Plan
 	for v.next < n {
@@ -198,14 +198,14 @@ func (v *verifier) moves(n int) error {
 	return nil
 }
 
-// put has a container take room on a host, which must suffice.
+// put reserves capacity for a container and fails if the host has too little.
 func (v *verifier) put(i int, host string) error {
 	if host == "" {
 		return nil
 	}
-	c, s := &v.all[i], v.spots[host]
+	c, s := &v.all[i], v.hosts[host]
 	if s == nil {
-		return fmt.Errorf("%s is put on %s, which there is not", c.Name, host)
+		return fmt.Errorf("%s is put on %s, which does not exist", c.Name, host)
 	}
 	if s.free = s.free.Sub(c.Need); s.free.MilliCPU < 0 || s.free.RAM < 0 || s.free.Disk < 0 {
 		return fmt.Errorf("%s does not fit on %s", c.Name, host)
@@ -215,7 +215,7 @@ func (v *verifier) put(i int, host string) error {
 		s.groups[c.Rules.Group] = limits
 		for _, most := range limits {
 			if most > 0 && len(limits) > most {
-				return fmt.Errorf("%s is the container number %d of group %s on %s, where %d are allowed", c.Name, len(limits), c.Rules.Group, host, most)
+				return fmt.Errorf("%s is container number %d of group %s on %s, where %d are allowed", c.Name, len(limits), c.Rules.Group, host, most)
 			}
 		}
 	}
@@ -226,9 +226,9 @@ func (v *verifier) put(i int, host string) error {
 	return nil
 }
 
-// leave gives back what a container takes on a host.
+// leave releases a container's capacity on a host.
 func (v *verifier) leave(i int, host string) {
-	c, s := &v.all[i], v.spots[host]
+	c, s := &v.all[i], v.hosts[host]
 	s.free = s.free.Add(c.Need)
 	if c.Rules != nil && c.Rules.Group != "" {
 		limits := s.groups[c.Rules.Group]
@@ -240,16 +240,16 @@ func (v *verifier) leave(i int, host string) {
 	}
 }
 
-// end compares what is there with what is reported.
-func (v *verifier) end() error {
+// checkTotals compares the final state with the reported result.
+func (v *verifier) checkTotals() error {
 	r := v.result
 	for i, host := range v.at {
-		if host != "" && host != v.goal[i] || host == "" && v.goal[i] != "" && v.options.Plan != Replay {
-			return fmt.Errorf("%s is on %q after the moves, the placement has it on %q", v.all[i].Name, host, v.goal[i])
+		if host != "" && host != v.final[i] || host == "" && v.final[i] != "" && v.options.Plan != Replay {
+			return fmt.Errorf("%s is on %q after the moves, the placement has it on %q", v.all[i].Name, host, v.final[i])
 		}
 	}
-	if v.most != r.HostsUsed || v.hostSec != r.HostSeconds {
-		return fmt.Errorf("%d hosts and %d host-seconds are reported; it is %d and %d", r.HostsUsed, r.HostSeconds, v.most, v.hostSec)
+	if v.maxBusy != r.HostsUsed || v.hostSec != r.HostSeconds {
+		return fmt.Errorf("%d hosts and %d host-seconds are reported; counted %d and %d", r.HostsUsed, r.HostSeconds, v.maxBusy, v.hostSec)
 	}
 	return nil
 }

@@ -149,7 +149,7 @@ func TestVerifyFindsFaults(t *testing.T) {
 		"other start":    {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h2"}, {"d", "h3"}}}, `b is on "h1"`},
 		"other end":      {still, Options{Plan: Consolidate}, Result{HostsUsed: 2, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h1"}, {"d", "h3"}}}, "b is on"},
 		"from nowhere":   {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h3", 0}, {2, "b", "h1", "h3", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h2"}, {"d", "h3"}}}, `but it is on "h3"`},
-		"no such host":   {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h9", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h9"}, {"c", "h2"}, {"d", "h3"}}}, "which there is not"},
+		"no such host":   {still, Options{Plan: Consolidate}, Result{HostsUsed: 3, Plan: []Move{{1, "b", "h1", "h9", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h9"}, {"c", "h2"}, {"d", "h3"}}}, "which does not exist"},
 		"steps go back":  {still, Options{Plan: Consolidate}, Result{HostsUsed: 2, Plan: []Move{{2, "b", "h1", "h3", 0}, {1, "c", "h2", "h1", 0}}, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}}, "step 1 comes after step 2"},
 		"hosts used":     {still, Options{Plan: Consolidate}, Result{HostsUsed: 1, Plan: swap, Placement: []Placed{{"a", "h1"}, {"b", "h3"}, {"c", "h1"}, {"d", "h3"}}}, "1 hosts"},
 		"replayed":       {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, HostSeconds: 40, Plan: rest, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, ""},

@@ -51,7 +51,7 @@ func TestVerdictsAreKeptAndPlannedWith(t *testing.T) {
 	if now := h.agent.State().Find("web"); now.Verdict != verdict {
 		t.Errorf("the same verdict was reported again: %+v", now.Verdict)
 	}
-	if _, err := h.Drain(t.Context(), c.Host, api.PlanRequest{}); err == nil || !strings.Contains(err.Error(), "web: it cannot be moved live") {
+	if _, err := h.Drain(t.Context(), c.Host, api.PlanRequest{}); err == nil || !strings.Contains(err.Error(), "web: it cannot be migrated live") {
 		t.Errorf("the drain was refused with %v", err)
 	}
 	plan, err := h.Drain(t.Context(), c.Host, api.PlanRequest{DryRun: true, Offline: true})

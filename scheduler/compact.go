@@ -23,11 +23,11 @@ func (c Compaction) safe() bool { return c.Safe == nil || c.Safe() }
 // Compact empties hosts, applies the moves to the model, and returns them in a feasible order. It first finds the
 // fewest hosts that can hold everything, so that each container moves once. It then empties single hosts by displacing
 // other containers.
-func (b *Model) Compact(c Compaction) []Step {
+func Compact(m *Model, c Compaction) []Step {
 	if c.Keep == nil {
 		c.Keep = func(int) bool { return false }
 	}
-	steps, freed := b.fewestHosts(c)
+	steps, freed := fewestHosts(m, c)
 	more := c
 	if c.MaxHosts > 0 {
 		more.MaxHosts = c.MaxHosts - freed
@@ -38,30 +38,24 @@ func (b *Model) Compact(c Compaction) []Step {
 	if c.MaxHosts > 0 && more.MaxHosts <= 0 || c.MaxMoves > 0 && more.MaxMoves <= 0 {
 		return steps
 	}
-	return append(steps, b.emptySingleHosts(more, len(steps))...)
+	return append(steps, emptySingleHosts(m, more, len(steps))...)
 }
 
 // mustStayInUse reports whether a host cannot be emptied.
-func (b *Model) mustStayInUse(h int) bool {
-	return b.unavailable[h] == down || slices.ContainsFunc(b.hostItems[h], func(i int32) bool { return b.items[i].fixed })
-}
-
-// load returns the reserved share of a host's scarcest resource.
-func (b *Model) load(h int) float64 {
-	free, _ := freeShare(b.free[h], b.capacity[h])
-	return 1 - free
+func (m *Model) mustStayInUse(h int) bool {
+	return m.unavailable[h] == down || slices.ContainsFunc(m.hostItems[h], func(i int32) bool { return m.items[i].fixed })
 }
 
 // fewestHosts binary-searches for the smallest number of the fullest hosts that hold everything.
-func (b *Model) fewestHosts(c Compaction) (steps []Step, freed int) {
+func fewestHosts(m *Model, c Compaction) (steps []Step, freed int) {
 	var order []int
 	stay := 0
-	for h := range b.hosts {
-		if len(b.hostItems[h]) > 0 {
+	for h := range m.hosts {
+		if len(m.hostItems[h]) > 0 {
 			order = append(order, h)
 		}
 	}
-	kept := func(h int) bool { return c.Keep(h) || b.mustStayInUse(h) }
+	kept := func(h int) bool { return c.Keep(h) || m.mustStayInUse(h) }
 	slices.SortFunc(order, func(x, y int) int { // the last ones are emptied first
 		if kx, ky := kept(x), kept(y); kx != ky {
 			if kx {
@@ -69,7 +63,7 @@ func (b *Model) fewestHosts(c Compaction) (steps []Step, freed int) {
 			}
 			return 1
 		}
-		return cmp.Or(cmp.Compare(b.load(y), b.load(x)), b.byRank(x, y))
+		return cmp.Or(cmp.Compare(m.load(y), m.load(x)), m.byRank(x, y))
 	})
 	for _, h := range order {
 		if kept(h) {
@@ -82,79 +76,45 @@ func (b *Model) fewestHosts(c Compaction) (steps []Step, freed int) {
 	}
 	for least < limit {
 		n := (least + limit) / 2
-		moves, ok := b.moveAll(order[:n], order[n:], c.MaxMoves)
+		moves, ok := moveAll(m, order[:n], order[n:], c.MaxMoves)
 		if ok && c.safe() {
 			limit, steps = n, moves
 		} else {
 			least = n + 1
 		}
-		b.Undo(moves)
+		m.Undo(moves)
 	}
-	b.Redo(steps)
+	m.Redo(steps)
 	return steps, len(order) - limit
 }
 
 // moveAll moves all items from the leave hosts to the stay hosts by best fit, largest first. It leaves the model
 // unchanged if they do not fit or need more than limit moves.
-func (b *Model) moveAll(stay, leave []int, limit int) ([]Step, bool) {
+func moveAll(m *Model, stay, leave []int, limit int) ([]Step, bool) {
 	var items []int
 	for _, h := range leave {
-		for _, i := range b.hostItems[h] {
+		for _, i := range m.hostItems[h] {
 			items = append(items, int(i))
 		}
 	}
 	if limit > 0 && len(items) > limit {
 		return nil, false
 	}
-	slices.SortFunc(items, func(x, y int) int {
-		return cmp.Or(cmp.Compare(b.size(&b.items[y]), b.size(&b.items[x])), cmp.Compare(x, y))
-	})
+	slices.SortFunc(items, m.bySize)
 	var steps []Step
 	for _, i := range items {
-		from := b.Host(i)
-		b.Take(i)
-		to := b.tightestOf(&b.items[i], stay)
+		from := m.Host(i)
+		m.Take(i)
+		to := m.bestFitAmong(&m.items[i], stay, -1, false)
 		if to < 0 {
-			b.Put(i, from)
-			b.Undo(steps)
+			m.Put(i, from)
+			m.Undo(steps)
 			return nil, false
 		}
-		b.Put(i, to)
+		m.Put(i, to)
 		steps = append(steps, Step{i, from, to})
 	}
 	return steps, true
-}
-
-// tightestOf is tightest among some hosts.
-func (b *Model) tightestOf(it *Item, hosts []int) int {
-	best, least := -1, 0.0
-	ok := b.eligibleHosts(it.Rules)
-	for _, h := range hosts {
-		if b.unavailable[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] {
-			continue
-		}
-		left := float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells + float64(b.free[h].RAM)*b.wasteTable.ram/ramCells
-		if (best < 0 || left < least || left == least && b.rank[h] < b.rank[best]) && b.groupAllows(it.Rules, h) {
-			best, least = h, left
-		}
-	}
-	return best
-}
-
-// Undo reverts steps.
-func (b *Model) Undo(steps []Step) {
-	for _, s := range slices.Backward(steps) {
-		b.unassign(s.Item)
-		b.assign(s.Item, s.From)
-	}
-}
-
-// Redo applies reverted steps again.
-func (b *Model) Redo(steps []Step) {
-	for _, s := range steps {
-		b.unassign(s.Item)
-		b.assign(s.Item, s.To)
-	}
 }
 
 // displacePercent limits displaced containers, as a percentage of those that leave emptied hosts.
@@ -162,19 +122,19 @@ const displacePercent = 5
 
 // emptySingleHosts empties one host at a time and displaces containers where that helps. It picks the host that leaves
 // free capacity least fragmented, so that more hosts can follow.
-func (b *Model) emptySingleHosts(c Compaction, before int) (steps []Step) {
+func emptySingleHosts(m *Model, c Compaction, before int) (steps []Step) {
 	freed, moved, tries, unsafe := 0, before, 0, 0
 	for tries < maxHostTries && unsafe < maxUnsafe && (c.MaxHosts == 0 || freed < c.MaxHosts) {
 		var best []Step
 		bestScore, found := -1.0, 0
-		for _, h := range b.lightestFirst(c) {
+		for _, h := range lightestFirst(m, c) {
 			if tries++; tries > maxHostTries || found >= maxAlternatives || unsafe >= maxUnsafe {
 				break
 			}
-			if !b.largestFitsElsewhere(h) {
+			if !largestFitsElsewhere(m, h) {
 				continue
 			}
-			n := len(b.hostItems[h])
+			n := len(m.hostItems[h])
 			limit := n + max((moved+n)*displacePercent/100-(len(steps)+before-moved), 0)
 			if c.MaxMoves > 0 {
 				limit = min(limit, c.MaxMoves-len(steps))
@@ -182,26 +142,26 @@ func (b *Model) emptySingleHosts(c Compaction, before int) (steps []Step) {
 			if c.Safe != nil {
 				limit = min(limit, n)
 			}
-			for _, to := range []func(*Item, int) int{b.bestOther, b.bestFitOther} {
-				more := b.emptyHost(h, limit, to)
+			for _, to := range []func(*Model, *Item, int) int{bestOther, bestFitOther} {
+				more := emptyHost(m, h, limit, to)
 				if more == nil {
 					continue
 				}
 				found++
-				if score := b.contiguity(); score > bestScore {
+				if score := contiguity(m); score > bestScore {
 					if c.safe() {
 						best, bestScore = more, score
 					} else {
 						unsafe++
 					}
 				}
-				b.Undo(more)
+				m.Undo(more)
 			}
 		}
 		if best == nil {
 			return steps
 		}
-		b.Redo(best)
+		m.Redo(best)
 		moved += len(best) // the loop below subtracts displaced containers
 		for _, s := range best {
 			if s.From != best[len(best)-1].From {
@@ -221,27 +181,27 @@ const (
 )
 
 // lightestFirst lists the hosts in use that may be emptied.
-func (b *Model) lightestFirst(c Compaction) (order []int) {
-	for h := range b.hosts {
-		if len(b.hostItems[h]) > 0 && !c.Keep(h) && !b.mustStayInUse(h) {
+func lightestFirst(m *Model, c Compaction) (order []int) {
+	for h := range m.hosts {
+		if len(m.hostItems[h]) > 0 && !c.Keep(h) && !m.mustStayInUse(h) {
 			order = append(order, h)
 		}
 	}
-	slices.SortFunc(order, func(x, y int) int { return cmp.Or(cmp.Compare(b.load(x), b.load(y)), b.byRank(x, y)) })
+	slices.SortFunc(order, func(x, y int) int { return cmp.Or(cmp.Compare(m.load(x), m.load(y)), m.byRank(x, y)) })
 	return order
 }
 
 // largestFitsElsewhere is a quick check that a host's largest item fits on another used host.
-func (b *Model) largestFitsElsewhere(host int) bool {
-	biggest := b.hostItems[host][0]
-	for _, i := range b.hostItems[host] {
-		if b.size(&b.items[i]) > b.size(&b.items[biggest]) {
+func largestFitsElsewhere(m *Model, host int) bool {
+	biggest := m.hostItems[host][0]
+	for _, i := range m.hostItems[host] {
+		if m.size(&m.items[i]) > m.size(&m.items[biggest]) {
 			biggest = i
 		}
 	}
-	need := &b.items[biggest].Need
-	for h := range b.free {
-		if h != host && len(b.hostItems[h]) > 0 && b.free[h].Fits(*need) {
+	need := &m.items[biggest].Need
+	for h := range m.free {
+		if h != host && len(m.hostItems[h]) > 0 && m.free[h].Fits(*need) {
 			return true
 		}
 	}
@@ -249,10 +209,10 @@ func (b *Model) largestFitsElsewhere(host int) bool {
 }
 
 // contiguity returns the sum of squares of the free capacity of used hosts. Higher is less fragmented.
-func (b *Model) contiguity() (sum float64) {
-	for h := range b.hosts {
-		if len(b.hostItems[h]) > 0 {
-			free := min(float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells, float64(b.free[h].RAM)*b.wasteTable.ram/ramCells)
+func contiguity(m *Model) (sum float64) {
+	for h := range m.hosts {
+		if len(m.hostItems[h]) > 0 {
+			free := min(float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells, float64(m.free[h].RAM)*m.wasteTable.ram/ramCells)
 			sum += free * free
 		}
 	}
@@ -260,80 +220,93 @@ func (b *Model) contiguity() (sum float64) {
 }
 
 // bestOther returns the best used host for an item, other than host.
-func (b *Model) bestOther(it *Item, host int) int {
-	return b.best(it, func(h int) bool { return h == host }, true).host
+func bestOther(m *Model, it *Item, host int) int {
+	return m.best(it, func(h int) bool { return h == host }, true).host
 }
 
-// bestFitOther is bestFit among the used hosts other than host.
-func (b *Model) bestFitOther(it *Item, host int) int {
-	best, least := -1, 0.0
-	ok := b.eligibleHosts(it.Rules)
-	for h := range b.free {
-		if h == host || len(b.hostItems[h]) == 0 || b.unavailable[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] || !b.groupAllows(it.Rules, h) {
-			continue
-		}
-		left := float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells + float64(b.free[h].RAM)*b.wasteTable.ram/ramCells
-		if best < 0 || left < least || left == least && b.rank[h] < b.rank[best] {
-			best, least = h, left
-		}
-	}
-	return best
+// bestFitOther returns the tightest used host for an item, other than host.
+func bestFitOther(m *Model, it *Item, host int) int {
+	return m.bestFitAmong(it, m.everyHost, host, true)
 }
 
 // Empty moves all items of a host to other used hosts in at most limit moves. If that fails, it returns nil and leaves
 // the model unchanged.
-func (b *Model) Empty(host, limit int) (steps []Step) { return b.emptyHost(host, limit, b.bestOther) }
+func Empty(m *Model, host, limit int) (steps []Step) { return emptyHost(m, host, limit, bestOther) }
 
-func (b *Model) emptyHost(host, limit int, choose func(it *Item, except int) int) (steps []Step) {
-	if len(b.hostItems[host]) > limit || b.mustStayInUse(host) {
+func emptyHost(m *Model, host, limit int, choose func(m *Model, it *Item, except int) int) (steps []Step) {
+	if len(m.hostItems[host]) > limit || m.mustStayInUse(host) {
 		return nil
 	}
-	items := slices.Clone(b.hostItems[host])
-	slices.SortFunc(items, func(x, y int32) int {
-		return cmp.Or(cmp.Compare(b.size(&b.items[y]), b.size(&b.items[x])), cmp.Compare(x, y))
-	})
-	displace := limit - len(items)
+	items := slices.Clone(m.hostItems[host])
+	slices.SortFunc(items, func(x, y int32) int { return m.bySize(int(x), int(y)) })
+	spare := limit - len(items)
 	steps = []Step{}
 	for _, i := range items {
-		it := &b.items[i]
-		b.Take(int(i))
-		to := choose(it, host)
-		if to < 0 && displace > 0 {
-			if s, ok := b.displace(it, host); ok {
-				steps, to, displace = append(steps, s), s.From, displace-1
+		it := &m.items[i]
+		m.Take(int(i))
+		to := choose(m, it, host)
+		if to < 0 && spare > 0 {
+			if s, ok := displace(m, it, host); ok {
+				steps, to, spare = append(steps, s), s.From, spare-1
 			}
 		}
 		if to < 0 {
-			b.Put(int(i), host)
-			b.Undo(steps)
+			m.Put(int(i), host)
+			m.Undo(steps)
 			return nil
 		}
-		b.Put(int(i), to)
+		m.Put(int(i), to)
 		steps = append(steps, Step{int(i), host, to})
 	}
 	return steps
 }
 
 // displace moves one smaller item away, so that the unplaced item fits on that item's host.
-func (b *Model) displace(it *Item, skip int) (Step, bool) {
-	ok := b.eligibleHosts(it.Rules)
-	for h := range b.hosts {
-		if h == skip || len(b.hostItems[h]) == 0 || b.unavailable[h] != "" || ok != nil && !ok[h] || !b.groupAllows(it.Rules, h) {
+func displace(m *Model, it *Item, skip int) (Step, bool) {
+	ok := m.eligibleHosts(it.Rules)
+	for h := range m.hosts {
+		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.groupAllows(it.Rules, h) {
 			continue
 		}
-		for _, j := range b.hostItems[h] {
-			other := &b.items[j]
-			if other.fixed || b.size(other) >= b.size(it) || !b.free[h].Add(other.Need).Fits(it.Need) {
+		for _, j := range m.hostItems[h] {
+			other := &m.items[j]
+			if other.fixed || m.size(other) >= m.size(it) || !m.free[h].Add(other.Need).Fits(it.Need) {
 				continue
 			}
-			b.Take(int(j))
-			to := b.best(other, func(x int) bool { return x == h || x == skip }, true).host
-			if to >= 0 && b.groupAllows(it.Rules, h) {
-				b.Put(int(j), to)
+			m.Take(int(j))
+			to := m.best(other, func(x int) bool { return x == h || x == skip }, true).host
+			if to >= 0 && m.groupAllows(it.Rules, h) {
+				m.Put(int(j), to)
 				return Step{int(j), h, to}, true
 			}
-			b.Put(int(j), h)
+			m.Put(int(j), h)
 		}
 	}
 	return Step{}, false
+}
+
+// Lightest returns the n least loaded hosts that are in use and can be emptied.
+func Lightest(m *Model, n int) []int {
+	var out []int
+	for h := range m.hosts {
+		if len(m.hostItems[h]) == 0 || m.mustStayInUse(h) {
+			continue
+		}
+		at := len(out)
+		for at > 0 && lighter(m, h, out[at-1]) {
+			at--
+		}
+		if at < n {
+			out = append(out, 0)
+			copy(out[at+1:], out[at:])
+			out[at] = h
+			out = out[:min(len(out), n)]
+		}
+	}
+	return out
+}
+
+func lighter(m *Model, x, y int) bool {
+	f, g := m.free[x].MilliCPU*m.capacity[y].MilliCPU, m.free[y].MilliCPU*m.capacity[x].MilliCPU
+	return f > g || f == g && m.rank[x] < m.rank[y]
 }

@@ -68,7 +68,7 @@ func newConsolidation(snap Snapshot, limit int) *consolidation {
 		c.index[c.containers[i].ID] = i
 	}
 	if snap.Policy.Survive {
-		c.before = newSurvival(c.Model)
+		c.before = newSurvival(c.model)
 	}
 	for _, h := range snap.sortedHosts() {
 		c.on[h.Name] = snap.containersOn(h.Name)
@@ -153,18 +153,18 @@ func (c *consolidation) survivable() bool {
 		return true
 	}
 	var unavailable []int
-	for h := range c.hosts {
-		if len(c.hostItems[h]) == 0 && c.unavailable[h] == "" {
+	for h := range c.model.hosts {
+		if len(c.model.hostItems[h]) == 0 && c.model.unavailable[h] == "" {
 			unavailable = append(unavailable, h)
-			c.unavailable[h] = "free"
+			c.model.unavailable[h] = "free"
 		}
 	}
-	after, ok := newSurvival(c.Model), true
-	for h := range c.hosts {
+	after, ok := newSurvival(c.model), true
+	for h := range c.model.hosts {
 		ok = ok && after.lost[h] <= c.before.lost[h]
 	}
 	for _, h := range unavailable {
-		c.unavailable[h] = ""
+		c.model.unavailable[h] = ""
 	}
 	c.unsafe = c.unsafe || !ok
 	return ok
@@ -198,15 +198,15 @@ func (c *consolidation) pack(ch *choice) bool {
 	for i, ct := range ch.items {
 		items[i] = c.index[ct.ID]
 	}
-	if !c.Model.pack(items, func(h int) bool { return !skip[c.Name(h)] }) {
+	if !pack(c.model, items, func(h int) bool { return !skip[c.model.Name(h)] }) {
 		return false
 	}
 	ok := c.survivable()
 	pending := make([]Step, len(items))
 	for k, i := range items {
-		pending[k] = Step{i, c.Find(ch.items[k].Host), c.Host(i)}
-		c.Take(i)
-		c.Put(i, pending[k].From)
+		pending[k] = Step{i, c.model.Find(ch.items[k].Host), c.model.Host(i)}
+		c.model.Take(i)
+		c.model.Put(i, pending[k].From)
 	}
 	return ok && c.order(ch, pending)
 }
@@ -214,11 +214,11 @@ func (c *consolidation) pack(ch *choice) bool {
 // order sorts a choice's moves so that each is feasible and survivable. It goes host by host if possible, so that a
 // plan stopped halfway has still emptied some hosts.
 func (c *consolidation) order(ch *choice, pending []Step) bool {
-	slices.SortStableFunc(pending, func(x, y Step) int { return c.byCost(c.Name(x.From), c.Name(y.From)) })
-	c.trackSurvival()
-	defer func() { c.Model.survival = nil }()
-	steps, stuck := c.Route(pending)
-	c.Undo(steps)
+	slices.SortStableFunc(pending, func(x, y Step) int { return c.byCost(c.model.Name(x.From), c.model.Name(y.From)) })
+	c.model.trackSurvival()
+	defer func() { c.model.survival = nil }()
+	steps, stuck := orderSteps(c.model, pending)
+	c.model.Undo(steps)
 	ch.steps = steps
 	return len(stuck) == 0 && len(steps) == len(pending)
 }
@@ -251,16 +251,16 @@ func (c *consolidation) exact() *choice {
 
 // compact plans for clusters that are too large for exact.
 func (c *consolidation) compact() (moves []cluster.Move, freed int) {
-	bounds := Compaction{Keep: func(h int) bool { return !slices.Contains(c.freeable, c.Name(h)) }, MaxHosts: c.limit}
+	bounds := Compaction{Keep: func(h int) bool { return !slices.Contains(c.freeable, c.model.Name(h)) }, MaxHosts: c.limit}
 	if c.before != nil {
 		bounds.Safe = c.survivable
 	}
-	steps := c.Compact(bounds)
+	steps := Compact(c.model, bounds)
 	for _, s := range steps {
 		ct := c.containers[s.Item]
-		why := c.why(ct, c.Name(s.To))
-		if len(c.hostItems[s.From]) > 0 {
-			why = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host", ct.Name, c.Name(s.From))
+		why := c.why(ct, c.model.Name(s.To))
+		if len(c.model.hostItems[s.From]) > 0 {
+			why = fmt.Sprintf("%s frees capacity on %s for containers from an emptied host", ct.Name, c.model.Name(s.From))
 		}
 		moves = append(moves, c.move(s, why, c.gain(ct, s)))
 	}
@@ -269,7 +269,7 @@ func (c *consolidation) compact() (moves []cluster.Move, freed int) {
 
 // gain returns a move's share of hostValue.
 func (c *consolidation) gain(ct cluster.Container, s Step) float64 {
-	if len(c.hostItems[s.From]) > 0 {
+	if len(c.model.hostItems[s.From]) > 0 {
 		return 0
 	}
 	return hostValue / float64(max(len(c.on[ct.Host]), 1))
@@ -277,8 +277,8 @@ func (c *consolidation) gain(ct cluster.Container, s Step) float64 {
 
 // freed returns the hosts that the plan has emptied.
 func (c *consolidation) freed() (names []string) {
-	for h := range c.hosts {
-		if name := c.Name(h); len(c.hostItems[h]) == 0 && len(c.on[name]) > 0 {
+	for h := range c.model.hosts {
+		if name := c.model.Name(h); len(c.model.hostItems[h]) == 0 && len(c.on[name]) > 0 {
 			names = append(names, name)
 		}
 	}
@@ -291,7 +291,7 @@ func (c *consolidation) movesOf(ch choice) []cluster.Move {
 	moves := make([]cluster.Move, len(ch.steps))
 	for k, s := range ch.steps {
 		ct := c.containers[s.Item]
-		moves[k] = c.move(s, c.why(ct, c.Name(s.To)), hostValue/float64(len(c.on[ct.Host])))
+		moves[k] = c.move(s, c.why(ct, c.model.Name(s.To)), hostValue/float64(len(c.on[ct.Host])))
 	}
 	return moves
 }

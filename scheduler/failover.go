@@ -17,19 +17,19 @@ type Loss struct {
 
 // WhatIf returns where the protected containers of a host would go if it failed, and which would fit nowhere.
 func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
-	b, cs := snap.model()
-	h := b.Find(host)
+	m, cs := snap.model()
+	h := m.Find(host)
 	if h < 0 {
 		return Loss{Host: host}, nil
 	}
 	loss := Loss{Host: host}
 	var moves []cluster.Move
-	targets := b.failoverTargets(h)
-	for _, i := range b.protectedOn(h) {
+	targets := m.failoverTargets(h)
+	for _, i := range m.protectedOn(h) {
 		loss.Protects++
 		c := cs[i]
 		if to, ok := targets[i]; ok {
-			moves = append(moves, cluster.Move{Container: c.ID, Name: c.Name, From: host, To: b.Name(to), Why: host + " failed"})
+			moves = append(moves, cluster.Move{Container: c.ID, Name: c.Name, From: host, To: m.Name(to), Why: host + " failed"})
 			continue
 		}
 		loss.Unplaced = append(loss.Unplaced, Unplaced{c.ID, c.Name, "no host has capacity for it after placing the other containers of " + host})
@@ -37,88 +37,56 @@ func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
 	return loss, moves
 }
 
-// Losses returns the host failures that the cluster could not survive.
-func Losses(snap Snapshot) []Loss {
-	var losses []Loss
-	for _, v := range snap.sortedHosts() {
-		if loss, _ := WhatIf(snap, v.Name); len(loss.Unplaced) > 0 {
-			losses = append(losses, loss)
-		}
-	}
-	return losses
-}
-
 // protectedOn lists the protected items of a host by priority, then largest first.
-func (b *Model) protectedOn(host int) []int {
+func (m *Model) protectedOn(host int) []int {
 	var is []int
-	for _, i := range b.hostItems[host] {
-		if b.items[i].Rules.Protected() {
+	for _, i := range m.hostItems[host] {
+		if m.items[i].Rules.Protected() {
 			is = append(is, int(i))
 		}
 	}
 	slices.SortFunc(is, func(x, y int) int {
-		p, q := &b.items[x], &b.items[y]
-		return cmp.Or(cmp.Compare(q.Rules.Priority, p.Rules.Priority), cmp.Compare(b.size(q), b.size(p)), cmp.Compare(x, y))
+		p, q := &m.items[x], &m.items[y]
+		return cmp.Or(cmp.Compare(q.Rules.Priority, p.Rules.Priority), cmp.Compare(m.size(q), m.size(p)), cmp.Compare(x, y))
 	})
 	return is
 }
 
-// size returns an item's dominant share of the largest host.
-func (b *Model) size(it *Item) float64 {
-	return max(float64(it.Need.MilliCPU)*b.wasteTable.cpu/cpuCells, float64(it.Need.RAM)*b.wasteTable.ram/ramCells)
-}
-
 // withoutHost calls do with a host and its items removed, so that they count in no group. do receives the protected
 // items and may place them elsewhere. The model is restored afterwards.
-func (b *Model) withoutHost(host int, do func(protected []int)) {
-	protected, all := b.protectedOn(host), slices.Clone(b.hostItems[host])
-	free, unavailable := b.free[host], b.unavailable[host]
-	b.unavailable[host] = down
+func (m *Model) withoutHost(host int, do func(protected []int)) {
+	protected, all := m.protectedOn(host), slices.Clone(m.hostItems[host])
+	free, unavailable := m.free[host], m.unavailable[host]
+	m.unavailable[host] = down
 	for _, i := range all {
-		b.Take(int(i))
+		m.Take(int(i))
 	}
 	do(protected)
 	for _, i := range all {
-		if b.Host(int(i)) >= 0 {
-			b.Take(int(i))
+		if m.Host(int(i)) >= 0 {
+			m.Take(int(i))
 		}
-		b.Put(int(i), host)
+		m.Put(int(i), host)
 	}
-	b.free[host], b.unavailable[host] = free, unavailable
+	m.free[host], m.unavailable[host] = free, unavailable
 }
 
 // failoverTargets finds new hosts for the protected items of a failed host.
-func (b *Model) failoverTargets(host int) (targets map[int]int) {
-	b.withoutHost(host, func(protected []int) { targets = b.placeBestFit(protected) })
+func (m *Model) failoverTargets(host int) (targets map[int]int) {
+	m.withoutHost(host, func(protected []int) { targets = m.placeBestFit(protected) })
 	return targets
 }
 
 // placeBestFit places unplaced items by best fit and returns their hosts.
-func (b *Model) placeBestFit(items []int) map[int]int {
+func (m *Model) placeBestFit(items []int) map[int]int {
 	targets := make(map[int]int, len(items))
 	for _, i := range items {
-		if to := b.bestFit(&b.items[i], -1); to >= 0 {
-			b.Put(i, to)
+		if to := m.bestFit(&m.items[i], -1); to >= 0 {
+			m.Put(i, to)
 			targets[i] = to
 		}
 	}
 	return targets
-}
-
-// bestFit returns the host with the least free CPU and memory that fits the item, or -1.
-func (b *Model) bestFit(it *Item, skip int) int {
-	best, least := -1, 0.0
-	ok := b.eligibleHosts(it.Rules)
-	for h := range b.free {
-		if h == skip || b.unavailable[h] != "" || !b.free[h].Fits(it.Need) || ok != nil && !ok[h] || !b.groupAllows(it.Rules, h) {
-			continue
-		}
-		left := float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells + float64(b.free[h].RAM)*b.wasteTable.ram/ramCells
-		if best < 0 || left < least || left == least && b.rank[h] < b.rank[best] {
-			best, least = h, left
-		}
-	}
-	return best
 }
 
 // Headroom is the number of additional containers of one shape that fit.
@@ -133,18 +101,18 @@ const maxHeadroom = 1_000_000
 
 // Capacity counts how many more containers like the request fit, now and after any one host failure.
 func Capacity(snap Snapshot, req Request) Headroom {
-	b, _ := snap.model()
-	headroom := Headroom{Now: b.fill(req)}
+	m, _ := snap.model()
+	headroom := Headroom{Now: fill(m, req)}
 	headroom.AfterAny = headroom.Now
-	for h := range b.hosts {
-		if b.unavailable[h] != "" {
+	for h := range m.hosts {
+		if m.unavailable[h] != "" {
 			continue
 		}
-		b, _ := snap.model()
-		b.withoutHost(h, func(protected []int) {
-			b.placeBestFit(protected)
-			if n := b.fill(req); n < headroom.AfterAny || headroom.Worst == "" {
-				headroom.AfterAny, headroom.Worst = min(n, headroom.AfterAny), b.Name(h)
+		m, _ := snap.model()
+		m.withoutHost(h, func(protected []int) {
+			m.placeBestFit(protected)
+			if n := fill(m, req); n < headroom.AfterAny || headroom.Worst == "" {
+				headroom.AfterAny, headroom.Worst = min(n, headroom.AfterAny), m.Name(h)
 			}
 		})
 	}
@@ -152,18 +120,18 @@ func Capacity(snap Snapshot, req Request) Headroom {
 }
 
 // fill adds containers until no more fit, and returns their number.
-func (b *Model) fill(req Request) (n int) {
+func fill(m *Model, req Request) (n int) {
 	for n < maxHeadroom {
-		i := b.Add(Item{Need: req.Need, Rules: &req.Rules})
-		h := b.bestFit(&b.items[i], -1)
+		i := m.Add(Item{Need: req.Need, Rules: &req.Rules})
+		h := m.bestFit(&m.items[i], -1)
 		if h < 0 {
 			return n
 		}
-		b.Put(i, h)
+		m.Put(i, h)
 		n++
-		if k := b.copiesThatFit(h, req); k > 1 && req.Rules.Group == "" {
+		if k := copiesThatFit(m, h, req); k > 1 && req.Rules.Group == "" {
 			k = min(k, maxHeadroom-n)
-			b.free[h] = b.free[h].Sub(scale(req.Need, int64(k)))
+			m.free[h] = m.free[h].Sub(scale(req.Need, int64(k)))
 			n += k
 		}
 	}
@@ -171,15 +139,15 @@ func (b *Model) fill(req Request) (n int) {
 }
 
 // copiesThatFit returns how many more containers of a shape fit on one host.
-func (b *Model) copiesThatFit(h int, req Request) int {
+func copiesThatFit(m *Model, h int, req Request) int {
 	n := int64(maxHeadroom)
 	for _, part := range [][2]int64{
-		{b.free[h].MilliCPU, req.Need.MilliCPU},
-		{b.free[h].RAM, req.Need.RAM},
-		{b.free[h].Disk, req.Need.Disk},
-		{int64(b.free[h].Network), int64(req.Need.Network)},
-		{b.free[h].Containers, req.Need.Containers},
-		{b.free[h].Guaranteed, req.Need.Guaranteed},
+		{m.free[h].MilliCPU, req.Need.MilliCPU},
+		{m.free[h].RAM, req.Need.RAM},
+		{m.free[h].Disk, req.Need.Disk},
+		{int64(m.free[h].Network), int64(req.Need.Network)},
+		{m.free[h].Containers, req.Need.Containers},
+		{m.free[h].Guaranteed, req.Need.Guaranteed},
 	} {
 		if part[1] > 0 {
 			n = min(n, part[0]/part[1])

@@ -22,13 +22,13 @@ func TestWhatIfAndCapacity(t *testing.T) {
 	}
 	s.Containers[2].Limits.RAM, s.Containers[0].Limits.RAM = 7*gib, 0
 	s = snapshot(three[:2], s.Containers[1], s.Containers[2])
-	if losses := Losses(s); len(losses) != 2 || !strings.Contains(losses[0].String(), "would fit nowhere") {
+	if losses := fatalLosses(s); len(losses) != 2 || !strings.Contains(losses[0].String(), "would fit nowhere") {
 		t.Errorf("%v", losses)
 	}
 	for i := range s.Containers {
 		s.Containers[i].Rules.Priority = -1
 	}
-	if losses := Losses(s); len(losses) != 0 {
+	if losses := fatalLosses(s); len(losses) != 0 {
 		t.Errorf("what is not protected counts: %v", losses)
 	}
 }
@@ -88,15 +88,14 @@ func TestPlaceAppliesRules(t *testing.T) {
 	}
 }
 
-// With the policy survive a container comes only where any one host may die afterwards, and the reason names the host
-// whose death would be too much.
+// With the survive policy, a placement must keep every host loss survivable. The reason names the critical host.
 func TestPlacementKeepsTheClusterSafe(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 5, 1)), ct(102, "b", "host2", res(1, 2, 1)))
 	s.Policy.Survive = true
 	if d := Place(s, Request{Need: res(1, 3, 1)}); d.Host != "host3" {
 		t.Errorf("placed on %q: %s", d.Host, d.Why)
 	}
-	// On host3 it leaves a no home that is big enough but host2, and there it would have none itself.
+	// On host3, only host2 could still take over container a. On host2, it would have no failover target itself.
 	full := snapshot(three, ct(101, "a", "host1", res(1, 5, 1)), ct(102, "b", "host2", res(1, 5, 1)))
 	full.Policy.Survive = true
 	d := Place(full, Request{Need: res(1, 4, 1)})
@@ -116,8 +115,7 @@ func TestPlacementKeepsTheClusterSafe(t *testing.T) {
 	}
 }
 
-// TestAdmissionProperties: whatever a Placer has admitted one after the other, no loss that could be survived at first is
-// one that cannot; and all that it refuses for that reason names a host.
+// No series of placements makes a survivable host loss unsurvivable, and each such refusal names a host.
 func TestAdmissionProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSnapshotWithRules(t)
@@ -145,7 +143,7 @@ func TestAdmissionProperties(t *testing.T) {
 	})
 }
 
-// BenchmarkPlaceSafely is what the policy survive adds to a placement.
+// BenchmarkPlaceSafely measures the cost of the survive policy.
 func BenchmarkPlaceSafely(b *testing.B) {
 	for _, hosts := range []int{100, 1000} {
 		for _, survive := range []bool{false, true} {
@@ -167,4 +165,15 @@ func BenchmarkPlaceSafely(b *testing.B) {
 			})
 		}
 	}
+}
+
+// fatalLosses returns the host failures that the cluster could not survive.
+func fatalLosses(snap Snapshot) []Loss {
+	var losses []Loss
+	for _, v := range snap.sortedHosts() {
+		if loss, _ := WhatIf(snap, v.Name); len(loss.Unplaced) > 0 {
+			losses = append(losses, loss)
+		}
+	}
+	return losses
 }

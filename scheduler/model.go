@@ -13,6 +13,7 @@ import (
 // Hosts and items are identified by index. A Model is not safe for concurrent use.
 type Model struct {
 	hosts       []*cluster.Host
+	everyHost   []int // 0 to len(hosts)-1
 	capacity    []cluster.Resources
 	free        []cluster.Resources
 	invCapacity []inverse // 1/capacity, so that scoring needs no division
@@ -57,7 +58,7 @@ func noRules() *cluster.Rules { return &cluster.Rules{} }
 // NewModel returns a Model without containers. The seed breaks ties between hosts; with 0 they are ordered by name.
 func NewBoard(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model {
 	n := len(hosts)
-	b := &Model{
+	m := &Model{
 		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n), invCapacity: make([]inverse, n),
 		use: make([]int64, n), unavailable: make([]string, n), zone: make([]int, n), rank: make([]int32, n), hostItems: make([][]int32, n), waste: make([]float64, n),
 		index: make(map[string]int, n), groups: map[string]*groupTally{}, allowed: map[string][]bool{}, policy: policy,
@@ -66,156 +67,154 @@ func NewBoard(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model 
 	zones := map[string]int{}
 	for i, h := range hosts {
 		order[i] = i
-		b.index[h.Name] = i
-		b.setCapacity(i, policy.Offer(h))
+		m.index[h.Name] = i
+		m.setCapacity(i, policy.Offer(h))
 		if _, ok := zones[h.Zone()]; !ok {
 			zones[h.Zone()] = len(zones)
 		}
-		b.zone[i] = zones[h.Zone()]
+		m.zone[i] = zones[h.Zone()]
 	}
+	m.everyHost = slices.Clone(order)
 	slices.SortFunc(order, func(x, y int) int { return strings.Compare(hosts[x].Name, hosts[y].Name) })
 	if seed != 0 {
 		r := rand.New(rand.NewPCG(seed, 0))
 		r.Shuffle(n, func(i, j int) { order[i], order[j] = order[j], order[i] })
 	}
 	for rank, i := range order {
-		b.rank[i] = int32(rank)
+		m.rank[i] = int32(rank)
 	}
-	b.wasteTable = newWasteTable(b.capacity)
-	return b
+	m.wasteTable = newWasteTable(m.capacity)
+	return m
 }
 
-func (b *Model) setCapacity(i int, offer cluster.Resources) {
-	b.capacity[i], b.free[i] = offer, offer
+func (m *Model) setCapacity(i int, offer cluster.Resources) {
+	m.capacity[i], m.free[i] = offer, offer
 	invert := func(n int64) float64 {
 		if n <= 0 {
 			return 0
 		}
 		return 1 / float64(n)
 	}
-	b.invCapacity[i] = inverse{invert(offer.MilliCPU), invert(offer.RAM), invert(offer.Disk)}
+	m.invCapacity[i] = inverse{invert(offer.MilliCPU), invert(offer.RAM), invert(offer.Disk)}
 }
 
 // Add registers an unplaced container and returns its index.
-func (b *Model) Add(it Item) int {
+func (m *Model) Add(it Item) int {
 	it.host, it.cores = -1, it.Need.Cores
 	if it.Rules == nil {
 		it.Rules = noRules()
 	}
-	b.items = append(b.items, it)
-	return len(b.items) - 1
+	m.items = append(m.items, it)
+	return len(m.items) - 1
 }
 
 // Learn adds an item's shape to the expected workload.
-func (b *Model) Learn(item int) {
-	if b.wasteTable.learn(&b.items[item].Need) {
-		b.refreshWaste()
+func (m *Model) Learn(item int) {
+	if m.wasteTable.learn(&m.items[item].Need) {
+		m.refreshWaste()
 	}
 }
 
 // LearnAll calls Learn for all placed items, in index order.
-func (b *Model) LearnAll() {
-	for i := range b.items {
-		if b.items[i].host >= 0 {
-			b.wasteTable.learn(&b.items[i].Need)
+func (m *Model) LearnAll() {
+	for i := range m.items {
+		if m.items[i].host >= 0 {
+			m.wasteTable.learn(&m.items[i].Need)
 		}
 	}
-	if b.wasteTable.count > 0 {
-		b.wasteTable.rebuild()
+	if m.wasteTable.count > 0 {
+		m.wasteTable.rebuild()
 	}
-	b.refreshWaste()
+	m.refreshWaste()
 }
 
 // refreshWaste recomputes each host's waste and the total usable capacity.
-func (b *Model) refreshWaste() {
-	b.usable = 0
-	for h := range b.hosts {
-		b.waste[h] = b.wasteTable.waste(&b.free[h])
-		if len(b.hostItems[h]) > 0 {
-			b.usable += b.usableCPU(h)
+func (m *Model) refreshWaste() {
+	m.usable = 0
+	for h := range m.hosts {
+		m.waste[h] = m.wasteTable.waste(&m.free[h])
+		if len(m.hostItems[h]) > 0 {
+			m.usable += m.usableCPU(h)
 		}
 	}
 }
 
 // usableCPU returns the free CPU of a host that is not expected to be wasted.
-func (b *Model) usableCPU(h int) float64 {
-	return float64(b.free[h].MilliCPU)*b.wasteTable.cpu/cpuCells - b.waste[h]
+func (m *Model) usableCPU(h int) float64 {
+	return float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells - m.waste[h]
 }
 
 // Host returns the index of an item's host, or -1 if the item is unplaced.
-func (b *Model) Host(item int) int { return int(b.items[item].host) }
+func (m *Model) Host(item int) int { return int(m.items[item].host) }
 
 // Name returns the name of a host.
-func (b *Model) Name(host int) string { return b.hosts[host].Name }
+func (m *Model) Name(host int) string { return m.hosts[host].Name }
 
 // Find returns the index of the named host, or -1.
-func (b *Model) Find(name string) int {
-	if i, ok := b.index[name]; ok {
+func (m *Model) Find(name string) int {
+	if i, ok := m.index[name]; ok {
 		return i
 	}
 	return -1
 }
 
-// On lists the containers of a host. The list is the board's own and changes with it.
-func (b *Model) On(host int) []int32 { return b.hostItems[host] }
-
 // Used returns the number of hosts with containers.
-func (b *Model) Used() int { return b.used }
+func (m *Model) Used() int { return m.used }
 
 // Put places an item on a host without checking that it fits; see Check.
-func (b *Model) Put(item, host int) {
-	b.update(item, host, func(it *Item) {
-		b.free[host] = b.free[host].Sub(it.Need)
-		b.use[host] += it.use
-		b.hostItems[host] = append(b.hostItems[host], int32(item))
+func (m *Model) Put(item, host int) {
+	m.update(item, host, func(it *Item) {
+		m.free[host] = m.free[host].Sub(it.Need)
+		m.use[host] += it.use
+		m.hostItems[host] = append(m.hostItems[host], int32(item))
 		it.host = int32(host)
-		it.Need.Cores = cluster.CoresBeside(it.cores, b.capacity[host].Cores)
+		it.Need.Cores = cluster.CoresBeside(it.cores, m.capacity[host].Cores)
 	})
-	if g := b.items[item].Rules.Group; g != "" {
-		b.recountGroup(g, host)
+	if g := m.items[item].Rules.Group; g != "" {
+		m.recountGroup(g, host)
 	}
 }
 
 // Take removes an item from its host.
-func (b *Model) Take(item int) {
-	host := int(b.items[item].host)
-	b.update(item, host, func(it *Item) {
-		b.free[host] = b.free[host].Add(it.Need)
-		b.use[host] -= it.use
-		i := slices.Index(b.hostItems[host], int32(item))
-		b.hostItems[host] = slices.Delete(b.hostItems[host], i, i+1)
+func (m *Model) Take(item int) {
+	host := int(m.items[item].host)
+	m.update(item, host, func(it *Item) {
+		m.free[host] = m.free[host].Add(it.Need)
+		m.use[host] -= it.use
+		i := slices.Index(m.hostItems[host], int32(item))
+		m.hostItems[host] = slices.Delete(m.hostItems[host], i, i+1)
 		it.host = -1
 	})
-	if g := b.items[item].Rules.Group; g != "" {
-		b.recountGroup(g, host)
+	if g := m.items[item].Rules.Group; g != "" {
+		m.recountGroup(g, host)
 	}
 }
 
 // update calls do and keeps the values derived from the host's items current.
-func (b *Model) update(item, host int, do func(*Item)) {
-	if len(b.hostItems[host]) > 0 {
-		b.used--
-		b.usable -= b.usableCPU(host)
+func (m *Model) update(item, host int, do func(*Item)) {
+	if len(m.hostItems[host]) > 0 {
+		m.used--
+		m.usable -= m.usableCPU(host)
 	}
-	do(&b.items[item])
-	b.waste[host] = b.wasteTable.waste(&b.free[host])
-	if len(b.hostItems[host]) > 0 {
-		b.used++
-		b.usable += b.usableCPU(host)
+	do(&m.items[item])
+	m.waste[host] = m.wasteTable.waste(&m.free[host])
+	if len(m.hostItems[host]) > 0 {
+		m.used++
+		m.usable += m.usableCPU(host)
 	}
 }
 
 // recountGroup recounts the members of a group on a host and in its zone.
-func (b *Model) recountGroup(name string, host int) {
-	g := b.groups[name]
+func (m *Model) recountGroup(name string, host int) {
+	g := m.groups[name]
 	if g == nil {
 		g = &groupTally{onHost: map[int]cluster.Tally{}, inZone: map[int]cluster.Tally{}}
-		b.groups[name] = g
+		m.groups[name] = g
 	}
 	before := g.onHost[host]
 	var now cluster.Tally
-	for _, i := range b.hostItems[host] {
-		if r := b.items[i].Rules; r.Group == name {
+	for _, i := range m.hostItems[host] {
+		if r := m.items[i].Rules; r.Group == name {
 			now = now.Add(r.MaxPerHost)
 		}
 	}
@@ -224,13 +223,13 @@ func (b *Model) recountGroup(name string, host int) {
 	} else {
 		g.onHost[host] = now
 	}
-	z := b.zone[host]
+	z := m.zone[host]
 	zone := g.inZone[z]
 	zone.Count += now.Count - before.Count
-	if g.zoneLimited = g.zoneLimited || b.zoneLimit(name, host) > 0; g.zoneLimited {
+	if g.zoneLimited = g.zoneLimited || m.zoneLimit(name, host) > 0; g.zoneLimited {
 		zone.Max = 0
 		for h := range g.onHost {
-			if limit := b.zoneLimit(name, h); b.zone[h] == z && limit > 0 && (zone.Max == 0 || limit < zone.Max) {
+			if limit := m.zoneLimit(name, h); m.zone[h] == z && limit > 0 && (zone.Max == 0 || limit < zone.Max) {
 				zone.Max = limit
 			}
 		}
@@ -239,9 +238,9 @@ func (b *Model) recountGroup(name string, host int) {
 }
 
 // zoneLimit returns the lowest per-zone limit among a host's members of a group, or 0.
-func (b *Model) zoneLimit(name string, host int) (limit int) {
-	for _, i := range b.hostItems[host] {
-		if r := b.items[i].Rules; r.Group == name && r.MaxPerZone > 0 && (limit == 0 || r.MaxPerZone < limit) {
+func (m *Model) zoneLimit(name string, host int) (limit int) {
+	for _, i := range m.hostItems[host] {
+		if r := m.items[i].Rules; r.Group == name && r.MaxPerZone > 0 && (limit == 0 || r.MaxPerZone < limit) {
 			limit = r.MaxPerZone
 		}
 	}
@@ -249,13 +248,13 @@ func (b *Model) zoneLimit(name string, host int) (limit int) {
 }
 
 // groupAllows reports whether the limits of a container's group allow it on a host.
-func (b *Model) groupAllows(r *cluster.Rules, host int) bool {
-	g := b.groups[r.Group]
-	return r.Group == "" || g == nil || g.onHost[host].Takes(r.MaxPerHost) && g.inZone[b.zone[host]].Takes(r.MaxPerZone)
+func (m *Model) groupAllows(r *cluster.Rules, host int) bool {
+	g := m.groups[r.Group]
+	return r.Group == "" || g == nil || g.onHost[host].Takes(r.MaxPerHost) && g.inZone[m.zone[host]].Takes(r.MaxPerZone)
 }
 
 // eligibleHosts returns the hosts that satisfy the constraints, or nil for all hosts.
-func (b *Model) eligibleHosts(r *cluster.Rules) []bool {
+func (m *Model) eligibleHosts(r *cluster.Rules) []bool {
 	if len(r.Constraints) == 0 && r.Pinned == "" {
 		return nil
 	}
@@ -265,33 +264,65 @@ func (b *Model) eligibleHosts(r *cluster.Rules) []bool {
 		key.WriteByte(' ')
 		key.WriteString(c.String())
 	}
-	ok := b.allowed[key.String()]
+	ok := m.allowed[key.String()]
 	if ok == nil {
-		ok = make([]bool, len(b.hosts))
-		for i, h := range b.hosts {
+		ok = make([]bool, len(m.hosts))
+		for i, h := range m.hosts {
 			ok[i] = r.Bars(h) == ""
 		}
-		b.allowed[key.String()] = ok
+		m.allowed[key.String()] = ok
 	}
 	return ok
 }
 
 // Check returns why an unplaced item cannot go on a host, or "". It uses the same predicate as the state.
-func (b *Model) Check(item, host int) string {
-	if b.unavailable[host] != "" {
-		return "is " + b.unavailable[host]
+func (m *Model) Check(item, host int) string {
+	if m.unavailable[host] != "" {
+		return "is " + m.unavailable[host]
 	}
-	it := &b.items[item]
-	return cluster.Admit(b.candidate(it.Rules, host), it.Rules, it.Need)
+	it := &m.items[item]
+	return cluster.Admit(m.candidate(it.Rules, host), it.Rules, it.Need)
 }
 
-func (b *Model) candidate(r *cluster.Rules, host int) cluster.Site {
-	site := cluster.Site{Host: b.hosts[host], Free: b.free[host]}
-	if g := b.groups[r.Group]; r.Group != "" && g != nil {
-		site.OnHost, site.InZone = g.onHost[host], g.inZone[b.zone[host]]
+func (m *Model) candidate(r *cluster.Rules, host int) cluster.Site {
+	site := cluster.Site{Host: m.hosts[host], Free: m.free[host]}
+	if g := m.groups[r.Group]; r.Group != "" && g != nil {
+		site.OnHost, site.InZone = g.onHost[host], g.inZone[m.zone[host]]
 	}
 	return site
 }
 
 // byRank orders hosts by their tie-breaking rank.
-func (b *Model) byRank(x, y int) int { return cmp.Compare(b.rank[x], b.rank[y]) }
+func (m *Model) byRank(x, y int) int { return cmp.Compare(m.rank[x], m.rank[y]) }
+
+// Undo reverts steps.
+func (m *Model) Undo(steps []Step) {
+	for _, s := range slices.Backward(steps) {
+		m.unassign(s.Item)
+		m.assign(s.Item, s.From)
+	}
+}
+
+// Redo applies reverted steps again.
+func (m *Model) Redo(steps []Step) {
+	for _, s := range steps {
+		m.unassign(s.Item)
+		m.assign(s.Item, s.To)
+	}
+}
+
+// load returns the reserved share of a host's scarcest resource.
+func (m *Model) load(h int) float64 {
+	free, _ := freeShare(m.free[h], m.capacity[h])
+	return 1 - free
+}
+
+// size returns an item's dominant share of the largest host.
+func (m *Model) size(it *Item) float64 {
+	return max(float64(it.Need.MilliCPU)*m.wasteTable.cpu/cpuCells, float64(it.Need.RAM)*m.wasteTable.ram/ramCells)
+}
+
+// bySize orders items by size, largest first.
+func (m *Model) bySize(x, y int) int {
+	return cmp.Or(cmp.Compare(m.size(&m.items[y]), m.size(&m.items[x])), cmp.Compare(x, y))
+}

@@ -50,31 +50,31 @@ type HostReason struct {
 // Place chooses the best host for a container. Under the spread policy, the score is the free share of the scarcest
 // resource after placement, minus a penalty for busy cores. Ties go to the host with fewer containers, then by name.
 func Place(snap Snapshot, req Request) Decision {
-	b, cs := snap.model()
+	m, cs := snap.model()
 	if req.Rules.Policy == cluster.Pack {
-		b.LearnAll()
+		m.LearnAll()
 	}
 	for i := range cs {
-		if req.ID != 0 && cs[i].ID == req.ID && b.Host(i) >= 0 {
-			host := b.Host(i)
-			free := b.free[host]
-			b.Take(i)
-			req.cores = b.items[i].cores
-			b.free[host] = free // its capacity stays reserved until it has left
+		if req.ID != 0 && cs[i].ID == req.ID && m.Host(i) >= 0 {
+			host := m.Host(i)
+			free := m.free[host]
+			m.Take(i)
+			req.cores = m.items[i].cores
+			m.free[host] = free // its capacity stays reserved until it has left
 		}
 	}
-	b.trackSurvival()
-	return b.place(snap.sortedHosts(), req)
+	m.trackSurvival()
+	return place(m, snap.sortedHosts(), req)
 }
 
-func (b *Model) place(views []HostView, req Request) Decision {
+func place(m *Model, views []HostView, req Request) Decision {
 	d := Decision{}
-	item := b.Add(Item{Need: req.Need, Rules: &req.Rules})
-	b.items[item].cores = max(req.Need.Cores, req.cores)
+	item := m.Add(Item{Need: req.Need, Rules: &req.Rules})
+	m.items[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
-		d.Hosts = append(d.Hosts, b.evaluateHost(item, h, v, req))
+		d.Hosts = append(d.Hosts, evaluateHost(m, item, h, v, req))
 	}
-	best, fitting := b.bestHost(item, d.Hosts)
+	best, fitting := bestHost(m, item, d.Hosts)
 	switch {
 	case best == nil:
 		d.Why = explainNoFit(d.Hosts, req)
@@ -83,14 +83,14 @@ func (b *Model) place(views []HostView, req Request) Decision {
 	case fitting == 1:
 		d.Host, d.Why = best.Host, fmt.Sprintf("%s is the only host that can take it: %s", best.Host, best.Reason)
 	default:
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, b.advantage(&req.Rules), fitting, best.Reason)
+		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req.Rules), fitting, best.Reason)
 	}
 	return d
 }
 
 // bestHost returns the best host that fits, and how many hosts fit. It marks a host as not fitting if the placement
 // would make a host loss unsurvivable.
-func (b *Model) bestHost(item int, hosts []HostReason) (best *HostReason, fitting int) {
+func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting int) {
 	for {
 		best, fitting = nil, 0
 		for i := range hosts {
@@ -104,7 +104,7 @@ func (b *Model) bestHost(item int, hosts []HostReason) (best *HostReason, fittin
 		if best == nil {
 			return nil, 0
 		}
-		why := b.survivalBlocker(item, b.Find(best.Host))
+		why := m.survivalBlocker(item, m.Find(best.Host))
 		if why == "" {
 			return best, fitting
 		}
@@ -113,11 +113,11 @@ func (b *Model) bestHost(item int, hosts []HostReason) (best *HostReason, fittin
 }
 
 // advantage describes why the chosen host is better than the others.
-func (b *Model) advantage(r *cluster.Rules) string {
+func advantage(m *Model, r *cluster.Rules) string {
 	if len(r.Affinities) > 0 {
 		return "is the best match"
 	}
-	switch b.placement(r) {
+	switch m.placement(r) {
 	case cluster.Pack:
 		return "wastes the least capacity"
 	case cluster.Balanced:
@@ -127,9 +127,9 @@ func (b *Model) advantage(r *cluster.Rules) string {
 }
 
 // evaluateHost runs one host through the filters and scores it.
-func (b *Model) evaluateHost(item, host int, h HostView, req Request) HostReason {
-	containers := len(b.hostItems[host])
-	r := HostReason{Host: h.Name, Free: b.free[host], containers: containers, rank: b.rank[host]}
+func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason {
+	containers := len(m.hostItems[host])
+	r := HostReason{Host: h.Name, Free: m.free[host], containers: containers, rank: m.rank[host]}
 	switch {
 	case req.Pin != "" && h.Name != req.Pin:
 		r.Reason = "another host was requested"
@@ -137,24 +137,24 @@ func (b *Model) evaluateHost(item, host int, h HostView, req Request) HostReason
 		r.Reason = "the container is already on this host"
 	case h.unavailable() != "":
 		r.topic, r.Reason = h.unavailable(), "is "+h.unavailable()
-	case b.Check(item, host) != "":
-		r.Reason = b.Check(item, host)
+	case m.Check(item, host) != "":
+		r.Reason = m.Check(item, host)
 		r.topic = r.Reason
 	default:
 		share, scarcest := freeShare(r.Free.Sub(req.Need), h.Capacity)
 		r.Fits, r.Score = true, share
 		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))
-		if policy := b.placement(&req.Rules); policy != cluster.Spread {
-			r.Score = b.score(host, &req.Need, policy)
+		if policy := m.placement(&req.Rules); policy != cluster.Spread {
+			r.Score = m.score(host, &req.Need, policy)
 			if policy == cluster.Pack && containers == 0 {
 				r.Score -= emptyHostPenalty
 			}
 		}
-		if busy := b.describeBusy(host); busy != "" {
-			r.Score -= b.busy(host)
+		if busy := m.describeBusy(host); busy != "" {
+			r.Score -= m.busy(host)
 			r.Reason += ", " + busy
 		}
-		if affinity := b.affinityScore(&req.Rules, host); affinity != 0 {
+		if affinity := m.affinityScore(&req.Rules, host); affinity != 0 {
 			r.Score += affinity
 			r.Reason += fmt.Sprintf(", affinity %+.0f", affinity*cluster.MaxWeight/2)
 		}

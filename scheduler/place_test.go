@@ -10,15 +10,15 @@ import (
 
 const gib = int64(1) << 30
 
-// res makes resources of cores and GiB.
+// res returns resources from cores and GiB.
 func res(cores, ram, disk float64) cluster.Resources {
 	return cluster.Resources{MilliCPU: int64(cores * 1000), RAM: int64(ram * float64(gib)), Disk: int64(disk * float64(gib))}
 }
 
-// many is a host's capacity that counts no containers.
+// many removes the container limit from a host's capacity.
 func many(r cluster.Resources) cluster.Resources { r.Containers = 1 << 20; return r }
 
-// ct makes a running container.
+// ct returns a running container.
 func ct(id int, name, host string, need cluster.Resources) cluster.Container {
 	return cluster.Container{
 		ID: id, Name: name, Host: host, State: cluster.Running, Desired: cluster.WantRunning,
@@ -26,7 +26,7 @@ func ct(id int, name, host string, need cluster.Resources) cluster.Container {
 	}
 }
 
-// snapshot makes active, living hosts of 4 cores, 8 GiB and 100 GiB, with what the containers reserve.
+// snapshot returns active hosts of 4 cores, 8 GiB RAM and 100 GiB disk, with the containers' reservations.
 func snapshot(names []string, cs ...cluster.Container) Snapshot {
 	s := Snapshot{Containers: cs}
 	for _, n := range names {
@@ -63,7 +63,7 @@ func TestPlaceTies(t *testing.T) {
 	s = snapshot([]string{"host1", "host2"}, ct(101, "a", "host1", res(1, 1, 0)), ct(102, "b", "host1", res(1, 1, 0)),
 		ct(103, "c", "host2", res(2, 2, 0)))
 	if d := Place(s, Request{Need: res(1, 1, 1)}); d.Host != "host2" {
-		t.Errorf("equal room: placed on %s, want the host with fewer containers", d.Host)
+		t.Errorf("equal capacity: placed on %s, want the host with fewer containers", d.Host)
 	}
 }
 
@@ -75,7 +75,7 @@ func TestPlaceTemplateBreaksNearTies(t *testing.T) {
 	}
 	s.Hosts[2].Reserved = res(1, 0, 0)
 	if d := Place(s, Request{Need: res(1, 1, 1), Template: "sha256:1"}); d.Host != "host1" {
-		t.Errorf("placed on %s: a template must not outweigh room", d.Host)
+		t.Errorf("placed on %s: a template must not outweigh capacity", d.Host)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestPlaceExplainsNoFit(t *testing.T) {
 		{"disk", snapshot(three), Request{Need: res(1, 1, 200)}, "no host can take it: disk: needs 200G, 100G free on host1, host2 and host3"},
 		{"pin unknown", s, Request{Pin: "moon"}, "no host can take it: there is no host named moon"},
 		{"pin cordoned", s, Request{Pin: "host3"}, "no host can take it: host3 is cordoned"},
-		{"pin is where it is", s, Request{Pin: "host1", Exclude: "host1"}, "no host can take it: it is on host1 already"},
+		{"pin is where it is", s, Request{Pin: "host1", Exclude: "host1"}, "no host can take it: it is already on host1"},
 		{"alone", snapshot([]string{"host1"}), Request{Exclude: "host1"}, "no host can take it: there is no other host"},
 		{"no hosts", Snapshot{}, Request{}, "no host can take it: the cluster has no hosts"},
 	} {
@@ -141,8 +141,8 @@ func TestPlaceNineOverThree(t *testing.T) {
 	}
 }
 
-// A host with fewer cores than a container may use at once is no place for it, however much of them is promised: not for a new
-// one, nor when its host is drained or freed, nor is room made there.
+// A host with fewer cores than a container's CPU limit is never its target: not for placement, drain, consolidation or
+// preemption, whatever the overcommit ratio.
 func TestCoresOfOneContainer(t *testing.T) {
 	wide := ct(101, "wide", "host1", res(8, 1, 1))
 	s := snapshot(three, wide, ct(102, "low", "host2", res(1, 7, 1)))
@@ -158,7 +158,7 @@ func TestCoresOfOneContainer(t *testing.T) {
 		t.Errorf("host1 is drained by %+v", p)
 	}
 	if p := Preempt(s, Request{Need: wide.Need(), Rules: cluster.Rules{Priority: 5}, Exclude: "host1"}); p.Host != "" {
-		t.Errorf("room is made on %s", p.Host)
+		t.Errorf("capacity is freed on %s", p.Host)
 	}
 	s.Hosts[0].Capacity.Cores = 2000 // it has lost some: the other one is as good
 	if p := Drain(s, "host1"); len(p.Moves) != 1 {

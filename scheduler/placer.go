@@ -19,11 +19,11 @@ type Placer struct {
 
 // NewPlacer returns a Placer for the snapshot.
 func NewPlacer(snap Snapshot) *Placer {
-	b, cs := snap.model()
-	b.trackSurvival()
-	p := &Placer{model: b, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: make(map[int]int, len(cs))}
+	m, cs := snap.model()
+	m.trackSurvival()
+	p := &Placer{model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: make(map[int]int, len(cs))}
 	for i := range cs {
-		if b.Host(i) >= 0 {
+		if m.Host(i) >= 0 {
 			p.items[cs[i].ID] = i
 		}
 	}
@@ -42,7 +42,7 @@ func (p *Placer) Place(req Request) Placement {
 		p.model.LearnAll()
 		p.learned = true
 	}
-	d := p.model.place(p.views, req)
+	d := place(p.model, p.views, req)
 	return Placement{d, len(p.model.items) - 1}
 }
 

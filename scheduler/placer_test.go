@@ -8,7 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// A Placer decides as Place does on a snapshot in which what it has placed already is, and forgets what is taken back.
+// A Placer decides like Place on a snapshot that includes its earlier placements, and Take reverts them.
 func TestPlacerSeesWhatItPlaced(t *testing.T) {
 	const gib = 1 << 30
 	for _, policy := range []cluster.Placement{cluster.Spread, cluster.Pack, cluster.Balanced} {
@@ -48,7 +48,7 @@ func TestPlacerSeesWhatItPlaced(t *testing.T) {
 	}
 }
 
-// A Placer that is kept, and told what has changed, decides as one that is made anew.
+// A reused Placer that is told of changes decides like a new one.
 func TestPlacerReuse(t *testing.T) {
 	const gib = 1 << 30
 	for _, policy := range []cluster.Placement{cluster.Spread, cluster.Balanced} {
@@ -64,7 +64,7 @@ func TestPlacerReuse(t *testing.T) {
 		for step := range 300 {
 			id := 101 + r.IntN(40)
 			switch c := there[id]; {
-			case c == nil: // it is placed on the one that is kept, and created or given up
+			case c == nil: // place it with the reused Placer, then confirm or revert
 				c = &cluster.Container{ID: id, Limits: cluster.Limits{RAM: int64(1+r.IntN(3)) * gib, MilliCPU: 500}}
 				c.Rules = cluster.Rules{Group: fmt.Sprintf("g%d", id%4), MaxPerHost: 2}
 				req := Request{Need: c.Need(), Rules: c.Rules}

@@ -61,13 +61,13 @@ func Drain(snap Snapshot, host string) Plan {
 // drainOnce plans the moves that are possible now, and returns the containers that remain.
 func drainOnce(snap Snapshot, host string) (moves []cluster.Move, left []Unplaced) {
 	p := newPlanner(snap)
-	src := p.Find(host)
+	src := p.model.Find(host)
 	var moving []int
 	var stay []Unplaced
-	for _, i := range p.largestFirst(p.containers, src) {
+	for _, i := range p.model.largestFirst(p.containers, src) {
 		c := p.containers[i]
 		why := snap.moveBlocker(c)
-		if why == "" && p.unavailable[src] == down {
+		if why == "" && p.model.unavailable[src] == down {
 			why = host + " is down"
 		}
 		if why != "" {
@@ -102,10 +102,10 @@ func describeUnplaced(left []Unplaced) string {
 
 // markDrained makes a host unavailable, also as a failover target.
 func (p *planner) markDrained(host int) *planner {
-	if p.unavailable[host] == "" {
-		p.unavailable[host] = "drained"
+	if p.model.unavailable[host] == "" {
+		p.model.unavailable[host] = "drained"
 	}
-	p.trackSurvival()
+	p.model.trackSurvival()
 	return p
 }
 
@@ -118,18 +118,18 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 	for i := range views {
 		views[i].HasTemplate = false // refers to another template
 	}
-	host := p.Name(src)
+	host := p.model.Name(src)
 	for _, i := range moving {
 		c := p.containers[i]
-		p.unassign(i)
-		d := p.place(views, Request{Need: p.items[i].Need, Rules: c.Rules, Exclude: host, cores: p.items[i].cores})
+		p.model.unassign(i)
+		d := place(p.model, views, Request{Need: p.model.items[i].Need, Rules: c.Rules, Exclude: host, cores: p.model.items[i].cores})
 		if d.Host == "" {
-			p.assign(i, src)
+			p.model.assign(i, src)
 			left = append(left, Unplaced{c.ID, c.Name, d.Why})
 			continue
 		}
-		to := p.Find(d.Host)
-		p.assign(i, to)
+		to := p.model.Find(d.Host)
+		p.model.assign(i, to)
 		moves = append(moves, p.move(Step{i, src, to}, fmt.Sprintf("%s is drained: %s", host, d.Why), 0))
 	}
 	return moves, left
@@ -137,7 +137,7 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 
 // packTightly packs the containers onto the other hosts. It skips moves that make a host loss harder to survive.
 func (p *planner) packTightly(src int, moving []int) (moves []cluster.Move, left []Unplaced) {
-	if !p.pack(moving, func(h int) bool { return h != src }) {
+	if !pack(p.model, moving, func(h int) bool { return h != src }) {
 		for _, i := range moving {
 			left = append(left, Unplaced{p.containers[i].ID, p.containers[i].Name, "no packing was found"})
 		}
@@ -145,27 +145,27 @@ func (p *planner) packTightly(src int, moving []int) (moves []cluster.Move, left
 	}
 	to := make([]int, len(moving))
 	for k, i := range moving {
-		to[k] = p.Host(i)
+		to[k] = p.model.Host(i)
 	}
 	for _, i := range moving {
-		p.Take(i)
-		p.Put(i, src)
+		p.model.Take(i)
+		p.model.Put(i, src)
 	}
 	for k, i := range moving {
 		c, s := p.containers[i], Step{i, src, to[k]}
-		if !p.tryMove(i, to[k]) {
+		if !p.model.tryMove(i, to[k]) {
 			left = append(left, Unplaced{c.ID, c.Name, p.whyStuck(s)})
 			continue
 		}
-		moves = append(moves, p.move(s, fmt.Sprintf("%s is drained: everything on it fits elsewhere only if %s goes to %s", p.Name(src), c.Name, p.Name(to[k])), 0))
+		moves = append(moves, p.move(s, fmt.Sprintf("%s is drained: everything on it fits elsewhere only if %s goes to %s", p.model.Name(src), c.Name, p.model.Name(to[k])), 0))
 	}
 	return moves, left
 }
 
 // largestFirst lists a host's items, largest first.
-func (b *Model) largestFirst(cs []cluster.Container, host int) []int {
+func (m *Model) largestFirst(cs []cluster.Container, host int) []int {
 	var is []int
-	for _, i := range b.hostItems[host] {
+	for _, i := range m.hostItems[host] {
 		is = append(is, int(i))
 	}
 	slices.SortFunc(is, func(x, y int) int { return largerFirst(cs[x], cs[y]) })

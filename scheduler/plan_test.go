@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// What is known to be in the way of a live move is known to every plan.
+// Every plan respects known blockers of live migration.
 func TestPlansSkipImmovableContainers(t *testing.T) {
 	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
 	headroom := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
@@ -35,11 +35,11 @@ func TestPlansSkipImmovableContainers(t *testing.T) {
 			t.Errorf("want %q in %q", want, p.Why)
 		}
 	}
-	if p := Consolidate(s, 0); len(p.Moves) != 0 || !strings.Contains(p.Why, "host3 holds ct102: it cannot be moved live") {
+	if p := Consolidate(s, 0); len(p.Moves) != 0 || !strings.Contains(p.Why, "host3 holds ct102: it cannot be migrated live") {
 		t.Errorf("a consolidation moves %v: %s", p.Moves, p.Why)
 	}
 	for i := range s.Containers {
-		s.Containers[i].State = cluster.Stopped // whatever was in the way does not run
+		s.Containers[i].State = cluster.Stopped // the blocking process is not running
 	}
 	if p := Drain(s, "host3"); len(p.Moves) != 3 {
 		t.Errorf("stopped containers must stay: %s", p.Why)
@@ -69,7 +69,7 @@ func TestDrainBiggestFirst(t *testing.T) {
 }
 
 func TestDrainPacksWhenSpreadingFails(t *testing.T) {
-	// Spread puts the two of 3 on different hosts, which leaves no room for the third of 6; only packing empties host3.
+	// Spreading puts the two containers of 3 on different hosts, so the one of 6 fits nowhere. Only packing empties host3.
 	s := snapshot(three, ct(101, "a", "host1", res(0, 2, 0)), ct(104, "x", "host3", res(0, 3, 0)), ct(105, "y", "host3", res(0, 3, 0)),
 		ct(106, "z", "host3", res(0, 2, 0)))
 	s.Hosts[1].Reserved = res(0, 1, 0)
@@ -151,7 +151,7 @@ func TestConsolidate(t *testing.T) {
 			"", "", "no host can be freed: the containers of any one host do not fit on the others; host1 is down",
 		},
 		{
-			"no room", snapshot(three[:2], ct(101, "a", "host1", res(3, 2, 1)), ct(103, "c", "host2", res(3, 2, 1))), 0,
+			"no capacity", snapshot(three[:2], ct(101, "a", "host1", res(3, 2, 1)), ct(103, "c", "host2", res(3, 2, 1))), 0,
 			"", "", "no host can be freed: the containers of any one host do not fit on the others",
 		},
 		{"nothing there", snapshot(three), 0, "", "", "no host can be freed: none has containers"},
@@ -165,7 +165,7 @@ func TestConsolidate(t *testing.T) {
 }
 
 func TestConsolidateUsesAnEmptyHostWhenItPays(t *testing.T) {
-	// Neither of host1 and host2 has room for the other's container; the big empty host3 has room for both.
+	// Neither host1 nor host2 fits the other's container. The large empty host3 fits both.
 	s := snapshot(three, ct(101, "a", "host1", res(3, 3, 1)), ct(102, "b", "host2", res(3, 3, 1)))
 	s.Hosts[2].Capacity = many(res(8, 16, 100))
 	p := Consolidate(s, 0)
@@ -176,7 +176,7 @@ func TestConsolidateUsesAnEmptyHostWhenItPays(t *testing.T) {
 }
 
 func TestConsolidateBacktracks(t *testing.T) {
-	// Room for 6 and 7. Best fit puts 3 and 3 into 6; a packing that then fails has to go back.
+	// The hosts have 6 and 7 free. Best fit puts 3 and 3 into 6, fails later, and must backtrack.
 	s := snapshot(three, ct(101, "p", "host1", res(0, 2, 0)), ct(102, "q", "host2", res(0, 1, 0)),
 		ct(103, "w", "host3", res(0, 3, 0)), ct(104, "x", "host3", res(0, 3, 0)), ct(105, "y", "host3", res(0, 3, 0)),
 		ct(106, "z", "host3", res(0, 2, 0)), ct(107, "v", "host3", res(0, 2, 0)))
@@ -217,7 +217,7 @@ func TestConcurrencyLimitsFollowPolicy(t *testing.T) {
 	steps := []cluster.Move{{Container: 1, From: "a", To: "b", Cost: cost}, {Container: 2, From: "a", To: "c", Cost: cost}, {Container: 3, From: "d", To: "e", Cost: cost}}
 	for _, c := range []struct {
 		policy cluster.Policy
-		beside int // the step that may begin beside the first
+		beside int // the step that may run concurrently with the first
 	}{
 		{cluster.Policy{MovesPerHost: 2, HostMoveRate: 16000, MoveRate: 16000}, 1},
 		{cluster.Policy{MovesPerHost: 1}, 2},
@@ -230,10 +230,10 @@ func TestConcurrencyLimitsFollowPolicy(t *testing.T) {
 	}
 }
 
-// What makes room for a step, or moves the same container before, is waited for; the rest goes on beside it.
+// A step waits for steps that free its target or move the same container. Other steps run concurrently.
 func TestConcurrencyLimits(t *testing.T) {
 	steps := []cluster.Move{
-		{Container: 1, From: "a", To: "b"}, // makes room on a
+		{Container: 1, From: "a", To: "b"}, // frees capacity on a
 		{Container: 2, From: "c", To: "a"}, // waits for it
 		{Container: 3, From: "c", To: "b"},
 		{Container: 1, From: "b", To: "c"}, // waits for all before it

@@ -10,24 +10,24 @@ import (
 // planner is shared by drain, consolidate, rebalance and saved plans. It ensures that each move fits once the earlier
 // ones have finished and, if the policy requires it, that no step makes a host loss harder to survive.
 type planner struct {
-	*Model
+	model      *Model
 	snap       Snapshot
 	containers []cluster.Container
 }
 
 func newPlanner(snap Snapshot) *planner {
-	b, cs := snap.model()
+	m, cs := snap.model()
 	for i := range cs {
-		b.items[i].fixed = snap.autoMoveBlocker(cs[i]) != ""
+		m.items[i].fixed = snap.autoMoveBlocker(cs[i]) != ""
 	}
-	return &planner{b, snap, cs}
+	return &planner{m, snap, cs}
 }
 
 // move converts a step to a cluster.Move.
 func (p *planner) move(s Step, why string, gain float64) cluster.Move {
 	c := p.containers[s.Item]
 	return cluster.Move{
-		Container: c.ID, Name: c.Name, From: p.Name(s.From), To: p.Name(s.To), Why: why, Gain: gain, Cost: p.snap.cost(c),
+		Container: c.ID, Name: c.Name, From: p.model.Name(s.From), To: p.model.Name(s.To), Why: why, Gain: gain, Cost: p.snap.cost(c),
 	}
 }
 
@@ -102,7 +102,7 @@ func (s Snapshot) mergeMoves(moves []cluster.Move) []cluster.Move {
 // returned as unplaced.
 func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 	p := newPlanner(snap)
-	p.trackSurvival()
+	p.model.trackSurvival()
 	index := make(map[int]int, len(p.containers))
 	for i, c := range p.containers {
 		index[c.ID] = i
@@ -111,13 +111,13 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 	why := map[int]cluster.Move{}
 	for _, m := range requested {
 		i, known := index[m.Container]
-		to := p.Find(m.To)
-		if !known || to < 0 || p.Host(i) < 0 {
+		to := p.model.Find(m.To)
+		if !known || to < 0 || p.model.Host(i) < 0 {
 			plan.Unplaced = append(plan.Unplaced, Unplaced{m.Container, m.Name, "the container or the target host does not exist"})
 			continue
 		}
 		reason := snap.moveBlocker(p.containers[i])
-		if reason == "" && p.unavailable[p.Host(i)] == down {
+		if reason == "" && p.model.unavailable[p.model.Host(i)] == down {
 			reason = p.containers[i].Host + " is down"
 		}
 		if reason != "" {
@@ -126,16 +126,16 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 		}
 		pending = slices.DeleteFunc(pending, func(s Step) bool { return s.Item == i })
 		why[i] = m
-		if to != p.Host(i) {
-			pending = append(pending, Step{i, p.Host(i), to})
+		if to != p.model.Host(i) {
+			pending = append(pending, Step{i, p.model.Host(i), to})
 		}
 	}
-	steps, stuck := p.Route(pending)
+	steps, stuck := orderSteps(p.model, pending)
 	for _, s := range steps {
 		m := why[s.Item]
 		reason, gain := m.Why, m.Gain
-		if to := p.Find(m.To); s.To != to {
-			reason, gain = fmt.Sprintf("%s goes via %s to %s to break a cycle of migrations that wait for each other", m.Name, p.Name(s.To), m.To), 0
+		if to := p.model.Find(m.To); s.To != to {
+			reason, gain = fmt.Sprintf("%s goes via %s to %s to break a cycle of migrations that wait for each other", m.Name, p.model.Name(s.To), m.To), 0
 		}
 		move := p.move(s, reason, gain)
 		move.Mode = m.Mode
@@ -149,12 +149,12 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 
 // whyStuck explains why a move fits in none of the orders tried.
 func (p *planner) whyStuck(s Step) string {
-	from := p.Host(s.Item)
-	p.unassign(s.Item)
-	defer p.assign(s.Item, from)
-	why := p.Check(s.Item, s.To)
+	from := p.model.Host(s.Item)
+	p.model.unassign(s.Item)
+	defer p.model.assign(s.Item, from)
+	why := p.model.Check(s.Item, s.To)
 	if why == "" {
-		why = p.survivalBlocker(s.Item, s.To)
+		why = p.model.survivalBlocker(s.Item, s.To)
 	}
-	return fmt.Sprintf("it cannot go to %s: %s", p.Name(s.To), why)
+	return fmt.Sprintf("it cannot go to %s: %s", p.model.Name(s.To), why)
 }

@@ -10,9 +10,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// runSequentially makes a plan's moves one after the other and asks of every state in between what must hold: nothing overcommitted
-// while the container has its room on both hosts, no rule broken that was not, no loss of a host that could be survived
-// and now could not.
+// runSequentially applies a plan's moves in order. It checks at each step that no host is overcommitted while the
+// container reserves both hosts, no new rule is broken, and no host loss becomes unsurvivable.
 func (w *world) runSequentially(t *rapid.T, moves []cluster.Move, drained string) {
 	before, safe := w.excess(), w.survivable(false, drained)
 	for i, m := range moves {
@@ -43,7 +42,7 @@ func (w *world) runSequentially(t *rapid.T, moves []cluster.Move, drained string
 	}
 }
 
-// runConcurrently makes a plan's moves as Traffic allows, several at once, in an order of beginnings and ends that is drawn.
+// runConcurrently applies a plan's moves as ConcurrencyLimits allows, starting and finishing them in random order.
 func (w *world) runConcurrently(t *rapid.T, moves []cluster.Move) {
 	before := w.excess()
 	perHost := rapid.IntRange(0, 2).Draw(t, "per host")
@@ -89,14 +88,14 @@ func (w *world) runConcurrently(t *rapid.T, moves []cluster.Move) {
 	}
 }
 
-// movable says whether a plan may move a container at all, and one that nobody depends on.
+// movable reports whether a drain, and an optional plan, may migrate a container.
 func movable(s Snapshot, c *cluster.Container) (drain, others bool) {
-	blackout := 1000.0
+	downtime := 1000.0
 	if m := s.Moves[c.ID]; m != nil {
-		blackout = m.DowntimeMS
+		downtime = m.BlackoutMS
 	}
 	live := c.State == cluster.Running
-	drain = c.Operation == "" && !(live && c.Verdict != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && blackout > float64(c.Rules.MaxDowntimeMS))
+	drain = c.Operation == "" && !(live && c.Verdict != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && downtime > float64(c.Rules.MaxDowntimeMS))
 	return drain, drain && !c.Rules.Stay && c.Rules.Window.Open(s.Now)
 }
 
@@ -179,8 +178,7 @@ func TestDrainKeepsTheRules(t *testing.T) {
 	})
 }
 
-// TestArrangeFindsAnOrder: containers that change places in a circle are brought there if there is any room for a detour,
-// and whatever is not possible is named.
+// Arrange resolves a cycle of moves if there is capacity for a detour, and reports impossible moves.
 func TestArrangeFindsAnOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSnapshotWithRules(t)
@@ -221,18 +219,18 @@ func TestArrangeBreaksCycles(t *testing.T) {
 	if p := Arrange(s, requested); len(p.Moves) != 0 || len(p.Unplaced) != 2 {
 		t.Errorf("without a third host: %s, %v", targetsOf(p), p.Unplaced)
 	}
-	// A plan that was made so is carried out so again.
+	// Arranging the result again must not change it.
 	s.Hosts[2].Alive = true
 	if again := Arrange(s, p.Moves); targetsOf(again) != targetsOf(p) {
 		t.Errorf("the saved plan is %s", targetsOf(again))
 	}
 }
 
-// The silence follows what was measured, and the memory that is in use now.
+// The predicted downtime follows the last measurement and the current memory use.
 func TestPredictDowntime(t *testing.T) {
 	live := cluster.MoveResult{Mode: cluster.ModeLive, DowntimeMS: 300, MemoryMS: 100, Memory: 100 << 20}
 	late, old := live, live
-	late.Mode, late.MemoryMS = cluster.ModePostCopy, 5000 // much is written, and would have to be sent while it stands still
+	late.Mode, late.MemoryMS = cluster.ModePostCopy, 5000 // many dirty pages would be sent while it is frozen
 	old.Mode, old.MemoryMS = cluster.ModePostCopy, 0
 	for name, c := range map[string]struct {
 		last   *cluster.MoveResult
@@ -252,7 +250,7 @@ func TestPredictDowntime(t *testing.T) {
 	}
 }
 
-// What has moved lately, would be silent for too long, or gains less than it costs, is left alone.
+// Plans skip containers in their cooldown, over their downtime limit, or with too little gain.
 func TestMoveCost(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 3, 1)), ct(102, "b", "host1", res(1, 3, 1)))
 	s.Now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -272,7 +270,7 @@ func TestMoveCost(t *testing.T) {
 		t.Errorf("what is written meanwhile does not count: %+v", c)
 	}
 	for name, change := range map[string]func(*cluster.Container){
-		"silent for too long": func(c *cluster.Container) { c.Rules.MaxDowntimeMS = 100 },
+		"downtime too long": func(c *cluster.Container) { c.Rules.MaxDowntimeMS = 100 },
 		"moved lately": func(c *cluster.Container) {
 			c.History = []cluster.Event{{What: cluster.EventMoved, At: s.Now.Add(-time.Minute)}}
 		},

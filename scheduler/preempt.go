@@ -41,9 +41,9 @@ type Preempter struct {
 
 // NewPreempter returns a Preempter for the snapshot.
 func NewPreempter(snap Snapshot) *Preempter {
-	b, cs := snap.model()
-	b.trackSurvival()
-	return &Preempter{Placer{model: b, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: map[int]int{}}, snap, cs}
+	m, cs := snap.model()
+	m.trackSurvival()
+	return &Preempter{Placer{model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: map[int]int{}}, snap, cs}
 }
 
 // Preempt plans a preemption for a container for which Place found no host. On success it applies the moves and the
@@ -315,13 +315,11 @@ func (r *preemptSearch) survivable(host int) bool {
 // then displacing one more container.
 func (r *preemptSearch) relocate(host int, chosen []int) ([]Step, bool) {
 	items := slices.Clone(chosen)
-	slices.SortFunc(items, func(x, y int) int {
-		return cmp.Or(cmp.Compare(r.model.size(&r.model.items[y]), r.model.size(&r.model.items[x])), cmp.Compare(x, y))
-	})
+	slices.SortFunc(items, r.model.bySize)
 	if steps, ok := r.moveEach(items, host, nil); ok {
 		return steps, true
 	}
-	if r.model.pack(items, func(h int) bool { return h != host }) {
+	if pack(r.model, items, func(h int) bool { return h != host }) {
 		steps := make([]Step, len(items))
 		for k, i := range items {
 			steps[k] = Step{i, host, r.model.Host(i)}

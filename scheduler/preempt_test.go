@@ -14,7 +14,7 @@ func important(need cluster.Resources, priority int) Request {
 	return Request{Need: need, Rules: cluster.Rules{Priority: priority}}
 }
 
-// The fewest moves are made, of those the cheapest, and what is as important stays.
+// Preemption picks the fewest moves, then the cheapest, and never a container of equal priority.
 func TestPreempt(t *testing.T) {
 	cs := []cluster.Container{
 		ct(101, "a", "host1", res(1, 5, 1)), ct(102, "b", "host1", res(1, 2, 1)),
@@ -23,25 +23,25 @@ func TestPreempt(t *testing.T) {
 	s := snapshot(three, cs...)
 	p := Preempt(s, important(res(1, 3, 1), 10))
 	if got := targetsOf(p.Plan); p.Host != "host1" || got != "b:host1>host2" {
-		t.Errorf("room is made on %s by %s: %s", p.Host, got, p.Why)
+		t.Errorf("capacity is freed on %s by %s: %s", p.Host, got, p.Why)
 	}
 	check(t, s, p.Plan)
-	if p := Preempt(s, important(res(1, 3, 1), 0)); p.Host != "" || len(p.Moves) > 0 || !strings.Contains(p.Why, "nothing of a lower priority") {
+	if p := Preempt(s, important(res(1, 3, 1), 0)); p.Host != "" || len(p.Moves) > 0 || !strings.Contains(p.Why, "no lower-priority containers") {
 		t.Errorf("for a container of the same priority: %+v", p)
 	}
 	if p := Preempt(s, important(res(1, 2, 1), 10)); p.Host == "" || len(p.Moves) > 0 {
 		t.Errorf("for one that fits anyway: %+v", p)
 	}
-	if p := Preempt(s, important(res(1, 8, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "no room either") {
+	if p := Preempt(s, important(res(1, 8, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "would not free enough capacity") {
 		t.Errorf("for one that needs a whole host: %+v", p)
 	}
 	s.Containers[1].Rules.Stay = true
-	if p := Preempt(s, important(res(1, 3, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "b must stay: it is to stay") {
+	if p := Preempt(s, important(res(1, 3, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "b must stay: it has --stay set") {
 		t.Errorf("what is to stay is moved: %+v", p)
 	}
 }
 
-// What fits nowhere else is given room by moving a third container aside.
+// A victim that fits nowhere else displaces a third container.
 func TestPreemptDisplacesThirdContainer(t *testing.T) {
 	s := snapshot(three,
 		ct(101, "a", "host1", res(1, 4, 1)), ct(102, "big", "host1", res(1, 4, 1)),
@@ -54,11 +54,11 @@ func TestPreemptDisplacesThirdContainer(t *testing.T) {
 	p := Preempt(s, important(res(1, 4, 1), 10))
 	check(t, s, p.Plan)
 	if got := targetsOf(p.Plan); p.Host != "host1" || got != "small:host2>host3 big:host1>host2" {
-		t.Errorf("room is made on %s by %s: %s", p.Host, got, p.Why)
+		t.Errorf("capacity is freed on %s by %s: %s", p.Host, got, p.Why)
 	}
 }
 
-// What cannot be moved live is stopped only if that is allowed, and only if nothing else helps.
+// A container is stopped for the migration only if that is allowed and nothing else helps.
 func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
 	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
 	s := snapshot(three, ct(101, "a", "host1", res(1, 7, 1)), ct(102, "b", "host2", res(1, 7, 1)), ct(103, "c", "host3", res(1, 1, 1)))
@@ -81,7 +81,7 @@ func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
 	}
 }
 
-// A group's limit is an obstacle like memory: the container of the group makes room.
+// A group limit blocks like memory does, so a member of the group is preempted.
 func TestPreemptWithGroupLimit(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 1, 1)), ct(102, "b", "host2", res(1, 1, 1)), ct(103, "c", "host1", res(1, 1, 1)))
 	for i := range 2 {
@@ -91,11 +91,11 @@ func TestPreemptWithGroupLimit(t *testing.T) {
 	p := Preempt(s, req)
 	check(t, s, p.Plan)
 	if targetsOf(p.Plan) != "a:host1>host3" {
-		t.Errorf("room is made by %s: %s", targetsOf(p.Plan), p.Why)
+		t.Errorf("capacity is freed by %s: %s", targetsOf(p.Plan), p.Why)
 	}
 }
 
-// With the policy that a loss is to be survived, no room is made that spoils it.
+// Preemption must not make a host loss unsurvivable.
 func TestPreemptPreservesSurvival(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 5, 1)), ct(102, "b", "host2", res(1, 5, 1)))
 	s.Policy.Survive = true
@@ -134,7 +134,7 @@ func TestPreemptProperties(t *testing.T) {
 		}
 		if p.Host != "" {
 			if h := find(after.Hosts, p.Host); h.unavailable() != "" || !h.Free().Fits(req.Need) {
-				t.Fatalf("no room on %s after %s", p.Host, targetsOf(p.Plan))
+				t.Fatalf("no capacity on %s after %s", p.Host, targetsOf(p.Plan))
 			}
 		}
 		if len(s.Hosts) <= 4 && !fits {
@@ -145,7 +145,7 @@ func TestPreemptProperties(t *testing.T) {
 	})
 }
 
-// fewestMoves tries every set of containers of one host, 0 when none makes room.
+// fewestMoves tries every set of one host's containers. It returns 0 if none frees enough capacity.
 func fewestMoves(s Snapshot, req Request) int {
 	best := 0
 	for _, h := range s.sortedHosts() {

@@ -17,7 +17,7 @@ const maxRebalanceMoves = 200
 func Rebalance(snap Snapshot, points int) Plan {
 	moves := snap.planUntilStable(func(s Snapshot) []cluster.Move {
 		r := &rebalancing{planner: newPlanner(s), maxGap: float64(points) / 100}
-		r.trackSurvival()
+		r.model.trackSurvival()
 		for len(r.moves) < maxRebalanceMoves && r.relieve() {
 		}
 		return r.moves
@@ -43,17 +43,17 @@ type rebalancing struct {
 }
 
 // pressure returns the reserved share of a host plus its weighted CPU use.
-func (r *rebalancing) pressure(h int) float64 { return r.load(h) + r.busy(h) }
+func (r *rebalancing) pressure(h int) float64 { return r.model.load(h) + r.model.busy(h) }
 
 // byPressure lists the available hosts, highest pressure first.
 func (r *rebalancing) byPressure() []int {
 	var hosts []int
-	for h := range r.hosts {
-		if r.unavailable[h] == "" {
+	for h := range r.model.hosts {
+		if r.model.unavailable[h] == "" {
 			hosts = append(hosts, h)
 		}
 	}
-	slices.SortFunc(hosts, func(x, y int) int { return cmp.Or(cmp.Compare(r.pressure(y), r.pressure(x)), r.byRank(x, y)) })
+	slices.SortFunc(hosts, func(x, y int) int { return cmp.Or(cmp.Compare(r.pressure(y), r.pressure(x)), r.model.byRank(x, y)) })
 	return hosts
 }
 
@@ -99,7 +99,7 @@ const maxOptions = 20
 func (r *rebalancing) best(all []option) []option {
 	all = slices.DeleteFunc(all, func(x option) bool { return x.net < r.snap.minGain() })
 	slices.SortFunc(all, func(x, y option) int {
-		return cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back), r.byRank(x.to, y.to))
+		return cmp.Or(cmp.Compare(y.net, x.net), cmp.Compare(x.item, y.item), cmp.Compare(x.back, y.back), r.model.byRank(x.to, y.to))
 	})
 	return all[:min(len(all), maxOptions)]
 }
@@ -108,8 +108,8 @@ func (r *rebalancing) best(all []option) []option {
 // another.
 func (r *rebalancing) gain(src, dst int, gives, gets *Item) float64 {
 	with := func(h int, comes, goes *Item) float64 {
-		share, _ := freeShare(r.free[h].Add(goes.Need).Sub(comes.Need), r.capacity[h])
-		return 1 - share + r.busyWith(h, comes.use-goes.use)
+		share, _ := freeShare(r.model.free[h].Add(goes.Need).Sub(comes.Need), r.model.capacity[h])
+		return 1 - share + r.model.busyWith(h, comes.use-goes.use)
 	}
 	return (r.pressure(src) - max(with(src, gets, gives), with(dst, gives, gets))) * 100
 }
@@ -117,14 +117,14 @@ func (r *rebalancing) gain(src, dst int, gives, gets *Item) float64 {
 // moveOne moves one container off a host.
 func (r *rebalancing) moveOne(src int, hosts []int) bool {
 	var all []option
-	for _, i := range r.hostItems[src] {
-		it := &r.items[i]
+	for _, i := range r.model.hostItems[src] {
+		it := &r.model.items[i]
 		if it.fixed {
 			continue
 		}
 		cost := price(r.snap.cost(r.containers[i]))
 		for _, dst := range hosts {
-			if dst != src && r.free[dst].Fits(it.Need) {
+			if dst != src && r.model.free[dst].Fits(it.Need) {
 				gain := r.gain(src, dst, it, &Item{})
 				all = append(all, option{int(i), -1, dst, gain, gain - cost})
 			}
@@ -132,7 +132,7 @@ func (r *rebalancing) moveOne(src int, hosts []int) bool {
 	}
 	for _, x := range r.best(all) {
 		why := r.whyFull(src, x.to)
-		if r.tryMove(x.item, x.to) {
+		if r.model.tryMove(x.item, x.to) {
 			r.moves = append(r.moves, r.move(Step{x.item, src, x.to}, why, x.gain))
 			return true
 		}
@@ -142,13 +142,13 @@ func (r *rebalancing) moveOne(src int, hosts []int) bool {
 
 func (r *rebalancing) whyFull(src, dst int) string {
 	is := func(h int) string {
-		text := fmt.Sprintf("%.0f%% full", r.load(h)*100)
-		if busy := r.describeBusy(h); busy != "" {
+		text := fmt.Sprintf("%.0f%% full", r.model.load(h)*100)
+		if busy := r.model.describeBusy(h); busy != "" {
 			text += " (" + busy + ")"
 		}
 		return text
 	}
-	return fmt.Sprintf("%s is %s and %s %s", r.Name(src), is(src), r.Name(dst), is(dst))
+	return fmt.Sprintf("%s is %s and %s %s", r.model.Name(src), is(src), r.model.Name(dst), is(dst))
 }
 
 // swap exchanges a container of src with a smaller one from an emptier host.
@@ -158,9 +158,9 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 		if dst == src {
 			continue
 		}
-		for _, i := range r.hostItems[src] {
-			for _, j := range r.hostItems[dst] {
-				x, y := &r.items[i], &r.items[j]
+		for _, i := range r.model.hostItems[src] {
+			for _, j := range r.model.hostItems[dst] {
+				x, y := &r.model.items[i], &r.model.items[j]
 				if x.fixed || y.fixed || x.Need == y.Need && x.use == y.use {
 					continue
 				}
@@ -173,12 +173,12 @@ func (r *rebalancing) swap(src int, hosts []int) bool {
 		}
 	}
 	for _, x := range r.best(all) {
-		steps, stuck := r.Route([]Step{{x.item, src, x.to}, {x.back, x.to, src}})
+		steps, stuck := orderSteps(r.model, []Step{{x.item, src, x.to}, {x.back, x.to, src}})
 		if len(stuck) > 0 {
-			r.Undo(steps)
+			r.model.Undo(steps)
 			continue
 		}
-		why := fmt.Sprintf("%s and %s swap hosts to reduce the load on %s", r.containers[x.item].Name, r.containers[x.back].Name, r.Name(src))
+		why := fmt.Sprintf("%s and %s swap hosts to reduce the load on %s", r.containers[x.item].Name, r.containers[x.back].Name, r.model.Name(src))
 		for k, s := range steps {
 			gain := 0.0
 			if k == len(steps)-1 { // the gain is realized only by the last step

@@ -8,16 +8,16 @@ import (
 
 // Choose returns the best host for an item under its policy, or -1 if none fits. It ignores hosts for which skip
 // returns true; skip may be nil.
-func (b *Model) Choose(item int, skip func(host int) bool) int {
-	it := &b.items[item]
-	if b.placement(it.Rules) == cluster.Pack {
-		return b.choosePack(it, skip)
+func (m *Model) Choose(item int, skip func(host int) bool) int {
+	it := &m.items[item]
+	if m.placement(it.Rules) == cluster.Pack {
+		return m.choosePack(it, skip)
 	}
-	used, empty := b.best(it, skip, true), b.best(it, skip, false)
+	used, empty := m.best(it, skip, true), m.best(it, skip, false)
 	switch {
 	case used.host < 0:
 		return empty.host
-	case empty.host >= 0 && b.better(empty, used):
+	case empty.host >= 0 && m.better(empty, used):
 		return empty.host
 	}
 	return used.host
@@ -25,16 +25,16 @@ func (b *Model) Choose(item int, skip func(host int) bool) int {
 
 // choosePack returns the used host with the least added waste. It returns an empty host if no used host fits or the
 // waste exceeds wasteTolerance.
-func (b *Model) choosePack(it *Item, skip func(int) bool) int {
-	used := b.best(it, skip, true)
-	if used.host >= 0 && -used.score <= b.wasteTolerance() {
+func (m *Model) choosePack(it *Item, skip func(int) bool) int {
+	used := m.best(it, skip, true)
+	if used.host >= 0 && -used.score <= m.wasteTolerance() {
 		return used.host
 	}
-	empty := b.best(it, skip, false)
+	empty := m.best(it, skip, false)
 	switch {
 	case used.host < 0:
 		return empty.host
-	case empty.host >= 0 && empty.score-used.score > b.wasteTolerance():
+	case empty.host >= 0 && empty.score-used.score > m.wasteTolerance():
 		return empty.host
 	}
 	return used.host
@@ -42,18 +42,18 @@ func (b *Model) choosePack(it *Item, skip func(int) bool) int {
 
 // wasteTolerance returns the waste above which an empty host is preferred. It grows with the usable capacity beyond a
 // target. The target is higher while few shapes are known, because early bad placements may last long.
-func (b *Model) wasteTolerance() float64 {
-	used := float64(max(b.used, 1))
-	target := usableTarget*used/1000 + earlyUsableTarget*float64(len(b.hosts))*math.Exp(-float64(b.wasteTable.count)/warmupCount)
-	return max(baseTolerance*math.Exp(b.usable-target), smallCluster/used)
+func (m *Model) wasteTolerance() float64 {
+	used := float64(max(m.used, 1))
+	target := usableTarget*used/1000 + earlyUsableTarget*float64(len(m.hosts))*math.Exp(-float64(m.wasteTable.count)/warmupCount)
+	return max(baseTolerance*math.Exp(m.usable-target), smallCluster/used)
 }
 
-func (b *Model) placement(r *cluster.Rules) cluster.Placement {
+func (m *Model) placement(r *cluster.Rules) cluster.Placement {
 	switch {
 	case r.Policy != "":
 		return r.Policy
-	case b.policy.Placement != "":
-		return b.policy.Placement
+	case m.policy.Placement != "":
+		return m.policy.Placement
 	}
 	return cluster.Spread
 }
@@ -65,30 +65,30 @@ type scoredHost struct {
 }
 
 // better reports whether a is better than c. Rank breaks ties.
-func (b *Model) better(a, c scoredHost) bool {
+func (m *Model) better(a, c scoredHost) bool {
 	switch {
 	case c.host < 0 || a.score > c.score:
 		return true
 	case a.score < c.score:
 		return false
 	}
-	return b.rank[a.host] < b.rank[c.host]
+	return m.rank[a.host] < m.rank[c.host]
 }
 
 // best returns the best host among the used hosts, or among the empty ones.
-func (b *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
+func (m *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
 	best := scoredHost{host: -1}
-	ok, policy, need := b.eligibleHosts(it.Rules), b.placement(it.Rules), &it.Need
+	ok, policy, need := m.eligibleHosts(it.Rules), m.placement(it.Rules), &it.Need
 	affinity := len(it.Rules.Affinities) > 0
-	for h := range b.free {
-		if len(b.hostItems[h]) > 0 != used || !b.free[h].Fits(*need) || b.unavailable[h] != "" || ok != nil && !ok[h] {
+	for h := range m.free {
+		if len(m.hostItems[h]) > 0 != used || !m.free[h].Fits(*need) || m.unavailable[h] != "" || ok != nil && !ok[h] {
 			continue
 		}
-		c := scoredHost{h, b.score(h, need, policy)}
+		c := scoredHost{h, m.score(h, need, policy)}
 		if affinity {
-			c.score += b.affinityScore(it.Rules, h)
+			c.score += m.affinityScore(it.Rules, h)
 		}
-		if b.better(c, best) && b.groupAllows(it.Rules, h) && (skip == nil || !skip(h)) {
+		if m.better(c, best) && m.groupAllows(it.Rules, h) && (skip == nil || !skip(h)) {
 			best = c
 		}
 	}
@@ -96,13 +96,13 @@ func (b *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
 }
 
 // score rates a host on which the container fits, from -1 to 1. Higher is better.
-func (b *Model) score(h int, need *cluster.Resources, policy cluster.Placement) float64 {
-	free := &b.free[h]
+func (m *Model) score(h int, need *cluster.Resources, policy cluster.Placement) float64 {
+	free := &m.free[h]
 	if policy == cluster.Pack {
 		left := free.Sub(*need)
-		return b.waste[h] - b.wasteTable.waste(&left)
+		return m.waste[h] - m.wasteTable.waste(&left)
 	}
-	p := &b.invCapacity[h]
+	p := &m.invCapacity[h]
 	cpu, ram, disk := 1.0, 1.0, 1.0
 	if p.cpu > 0 {
 		cpu = float64(free.MilliCPU-need.MilliCPU) * p.cpu
@@ -117,7 +117,7 @@ func (b *Model) score(h int, need *cluster.Resources, policy cluster.Placement) 
 	if policy == cluster.Balanced {
 		return least*freeShareWeight - math.Abs(cpu-ram)
 	}
-	return float64(int(least*1000+0.5))/1000 - containerPenalty*float64(len(b.hostItems[h]))
+	return float64(int(least*1000+0.5))/1000 - containerPenalty*float64(len(m.hostItems[h]))
 }
 
 // containerPenalty breaks ties in favor of the host with fewer containers.
@@ -127,21 +127,42 @@ const containerPenalty = 1e-9
 const freeShareWeight = 0.25
 
 // affinityScore sums the weights of the affinities that a host satisfies.
-func (b *Model) affinityScore(r *cluster.Rules, h int) float64 {
+func (m *Model) affinityScore(r *cluster.Rules, h int) float64 {
 	sum := 0
 	for _, a := range r.Affinities {
 		holds := false
 		if a.Key == cluster.GroupKey {
 			for _, name := range a.Values {
-				g := b.groups[name]
+				g := m.groups[name]
 				holds = holds || g != nil && g.onHost[h].Count > 0
 			}
 		} else {
-			holds = a.Holds(b.hosts[h])
+			holds = a.Holds(m.hosts[h])
 		}
 		if holds {
 			sum += a.Weight
 		}
 	}
 	return float64(sum) * 2 / cluster.MaxWeight
+}
+
+// bestFit returns the host with the least free CPU and memory that fits the item, other than except, or -1.
+func (m *Model) bestFit(it *Item, except int) int {
+	return m.bestFitAmong(it, m.everyHost, except, false)
+}
+
+// bestFitAmong is bestFit for the given hosts. With usedOnly it ignores empty hosts.
+func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) int {
+	best, least := -1, 0.0
+	ok := m.eligibleHosts(it.Rules)
+	for _, h := range hosts {
+		if h == except || usedOnly && len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || !m.free[h].Fits(it.Need) || ok != nil && !ok[h] {
+			continue
+		}
+		left := float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells + float64(m.free[h].RAM)*m.wasteTable.ram/ramCells
+		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) {
+			best, least = h, left
+		}
+	}
+	return best
 }

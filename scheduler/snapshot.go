@@ -86,31 +86,31 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State}
 	}
-	b := NewBoard(hosts, s.Policy, s.Seed)
+	m := NewBoard(hosts, s.Policy, s.Seed)
 	for i, v := range views {
-		b.setCapacity(i, v.Capacity)
-		b.unavailable[i] = v.unavailable()
+		m.setCapacity(i, v.Capacity)
+		m.unavailable[i] = v.unavailable()
 	}
-	b.wasteTable = newWasteTable(b.capacity)
+	m.wasteTable = newWasteTable(m.capacity)
 	cs := slices.SortedFunc(slices.Values(s.Containers), func(x, y cluster.Container) int { return cmp.Compare(x.ID, y.ID) })
 	for i := range cs {
 		need := cs[i].Need()
 		if cores, raised := s.cores[cs[i].ID]; raised {
 			need.Cores = cores
 		}
-		b.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean})
-		if h := b.Find(cs[i].Host); h >= 0 {
-			b.Put(i, h)
+		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean})
+		if h := m.Find(cs[i].Host); h >= 0 {
+			m.Put(i, h)
 		}
 	}
 	for i, v := range views {
-		b.free[i] = v.Free() // includes the reservations of incoming migrations
-		b.use[i] = v.Use
+		m.free[i] = v.Free() // includes the reservations of incoming migrations
+		m.use[i] = v.Use
 	}
 	if s.usesPack() {
-		b.LearnAll()
+		m.LearnAll()
 	}
-	return b, cs
+	return m, cs
 }
 
 // sortedHosts returns the hosts sorted by name.

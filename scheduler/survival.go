@@ -19,11 +19,11 @@ type survival struct {
 
 // newSurvival computes targets for every available host. Containers on an unavailable host are about to leave it, and
 // get their targets then.
-func newSurvival(b *Model) *survival {
-	n := len(b.hosts)
-	s := &survival{model: b, targets: make([]map[int32]int32, n), load: make([]map[int32]cluster.Resources, n), lost: make([]int, n)}
-	for h := range b.hosts {
-		if b.unavailable[h] == "" {
+func newSurvival(m *Model) *survival {
+	n := len(m.hosts)
+	s := &survival{model: m, targets: make([]map[int32]int32, n), load: make([]map[int32]cluster.Resources, n), lost: make([]int, n)}
+	for h := range m.hosts {
+		if m.unavailable[h] == "" {
 			targets, lost := s.findTargets(h)
 			s.set(h, targets, lost)
 		}
@@ -54,14 +54,14 @@ func (s *survival) findTargets(host int) (targets map[int32]int32, lost int) {
 
 // search finds targets by bounded backtracking, or returns nil.
 func (s *survival) search(host int) (targets map[int32]int32) {
-	b := s.model
-	b.withoutHost(host, func(protected []int) {
-		if !b.pack(protected, func(int) bool { return true }) {
+	m := s.model
+	m.withoutHost(host, func(protected []int) {
+		if !pack(m, protected, func(int) bool { return true }) {
 			return
 		}
 		targets = make(map[int32]int32, len(protected))
 		for _, i := range protected {
-			targets[int32(i)] = int32(b.Host(i))
+			targets[int32(i)] = int32(m.Host(i))
 		}
 	})
 	return targets
@@ -70,19 +70,19 @@ func (s *survival) search(host int) (targets map[int32]int32) {
 // nextFit gives each item the first host that fits, starting at the previous item's target. It returns nil if an item
 // fits nowhere, and leaves the model unchanged.
 func (s *survival) nextFit(host int) (targets map[int32]int32) {
-	b, n := s.model, len(s.model.hosts)
-	b.withoutHost(host, func(protected []int) {
+	m, n := s.model, len(s.model.hosts)
+	m.withoutHost(host, func(protected []int) {
 		found, at := make(map[int32]int32, len(protected)), host
 		for _, i := range protected {
 			k := 0
-			for k < n && (!b.free[(at+k)%n].Fits(b.items[i].Need) || b.Check(i, (at+k)%n) != "") {
+			for k < n && (!m.free[(at+k)%n].Fits(m.items[i].Need) || m.Check(i, (at+k)%n) != "") {
 				k++
 			}
 			if k == n {
 				return
 			}
 			at = (at + k) % n
-			b.Put(i, at)
+			m.Put(i, at)
 			found[int32(i)] = int32(at)
 		}
 		targets = found
@@ -122,21 +122,21 @@ type failover struct {
 // admit checks that placing item made no host loss harder to survive. It returns updated targets, which the caller
 // applies if the item stays, and -1. Otherwise it returns the lowest-indexed host whose loss became worse.
 func (s *survival) admit(item int) (found []failover, worse int) {
-	b, host := s.model, s.model.Host(item)
+	m, host := s.model, s.model.Host(item)
 	ask := map[int32]bool{}
 	for h, load := range s.load[host] {
-		if !b.free[host].Fits(load) {
+		if !m.free[host].Fits(load) {
 			ask[h] = true
 		}
 	}
-	if g := b.groups[b.items[item].Rules.Group]; g != nil {
+	if g := m.groups[m.items[item].Rules.Group]; g != nil {
 		for h := range g.onHost {
 			ask[int32(h)] = true // group limits also apply to failover targets
 		}
 	}
 	delete(ask, int32(host))
 	for _, h := range slices.Sorted(maps.Keys(ask)) { // sorted, because floating-point sums in the model depend on the order
-		if b.unavailable[h] != "" {
+		if m.unavailable[h] != "" {
 			continue
 		}
 		targets, lost := s.findTargets(int(h))
@@ -145,7 +145,7 @@ func (s *survival) admit(item int) (found []failover, worse int) {
 		}
 		found = append(found, failover{int(h), targets, lost})
 	}
-	if b.unavailable[host] == "" && b.items[item].Rules.Protected() {
+	if m.unavailable[host] == "" && m.items[item].Rules.Protected() {
 		f := s.extend(host, item)
 		if f.lost > s.lost[host] {
 			return nil, host
@@ -157,18 +157,18 @@ func (s *survival) admit(item int) (found []failover, worse int) {
 
 // extend finds a target for one more item of a host, and keeps the other targets if possible.
 func (s *survival) extend(host, item int) failover {
-	b := s.model
-	if b.items[item].Rules.Group == "" && s.lost[host] == 0 {
+	m := s.model
+	if m.items[item].Rules.Group == "" && s.lost[host] == 0 {
 		gone := map[int32]cluster.Resources{}
 		for _, x := range s.targets[host] {
 			gone[x] = s.load[x][int32(host)]
 		}
 		for x, load := range gone {
-			b.free[x] = b.free[x].Sub(load)
+			m.free[x] = m.free[x].Sub(load)
 		}
-		to := b.bestFit(&b.items[item], host)
+		to := m.bestFit(&m.items[item], host)
 		for x, load := range gone {
-			b.free[x] = b.free[x].Add(load)
+			m.free[x] = m.free[x].Add(load)
 		}
 		if to >= 0 {
 			targets := maps.Clone(s.targets[host])
@@ -202,48 +202,48 @@ func (s *survival) remove(item, host int) {
 }
 
 // survivalBlocker returns a reason if placing the item on the host makes a host loss unsurvivable, or "".
-func (b *Model) survivalBlocker(item, host int) string {
-	if b.survival == nil {
+func (m *Model) survivalBlocker(item, host int) string {
+	if m.survival == nil {
 		return ""
 	}
-	b.Put(item, host)
-	_, worse := b.survival.admit(item)
-	b.Take(item)
-	return b.riskOf(worse)
+	m.Put(item, host)
+	_, worse := m.survival.admit(item)
+	m.Take(item)
+	return m.riskOf(worse)
 }
 
-func (b *Model) riskOf(worse int) string {
+func (m *Model) riskOf(worse int) string {
 	if worse < 0 {
 		return ""
 	}
-	return fmt.Sprintf("the cluster could then not survive the loss of %s", b.Name(worse))
+	return fmt.Sprintf("the cluster could not survive the loss of %s with this container", m.Name(worse))
 }
 
 // assign is Put that also updates the failover targets.
-func (b *Model) assign(item, host int) {
-	b.Put(item, host)
-	if b.survival == nil {
+func (m *Model) assign(item, host int) {
+	m.Put(item, host)
+	if m.survival == nil {
 		return
 	}
-	if found, worse := b.survival.admit(item); worse < 0 {
-		b.survival.apply(found)
+	if found, worse := m.survival.admit(item); worse < 0 {
+		m.survival.apply(found)
 		return
 	}
-	b.survival = newSurvival(b)
+	m.survival = newSurvival(m)
 }
 
 // unassign is Take that also updates the failover targets.
-func (b *Model) unassign(item int) {
-	host := b.Host(item)
-	b.Take(item)
-	if b.survival != nil {
-		b.survival.remove(item, host)
+func (m *Model) unassign(item int) {
+	host := m.Host(item)
+	m.Take(item)
+	if m.survival != nil {
+		m.survival.remove(item, host)
 	}
 }
 
 // trackSurvival computes failover targets if the policy requires surviving a host loss.
-func (b *Model) trackSurvival() {
-	if b.policy.Survive {
-		b.survival = newSurvival(b)
+func (m *Model) trackSurvival() {
+	if m.policy.Survive {
+		m.survival = newSurvival(m)
 	}
 }

@@ -28,22 +28,22 @@ const busyWeight = 2
 const maxPeakShare = 0.8
 
 // busy returns the weighted CPU use of a host above idleShare, comparable to its reserved share.
-func (b *Model) busy(h int) float64 { return b.busyWith(h, 0) }
+func (m *Model) busy(h int) float64 { return m.busyWith(h, 0) }
 
 // busyWith returns what busy would return with more millicores in use.
-func (b *Model) busyWith(h int, more int64) float64 {
-	if b.capacity[h].Cores <= 0 {
+func (m *Model) busyWith(h int, more int64) float64 {
+	if m.capacity[h].Cores <= 0 {
 		return 0
 	}
-	return busyWeight * max(float64(b.use[h]+more)/float64(b.capacity[h].Cores)-idleShare, 0)
+	return busyWeight * max(float64(m.use[h]+more)/float64(m.capacity[h].Cores)-idleShare, 0)
 }
 
 // describeBusy describes the measured CPU use of a host, or returns "" if it is idle.
-func (b *Model) describeBusy(h int) string {
-	if b.busy(h) == 0 {
+func (m *Model) describeBusy(h int) string {
+	if m.busy(h) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%.0f%% of its cores are busy", float64(b.use[h])/float64(b.capacity[h].Cores)*100)
+	return fmt.Sprintf("%.0f%% of its cores are busy", float64(m.use[h])/float64(m.capacity[h].Cores)*100)
 }
 
 // Steady returns the snapshot without CPU bursts. Automatic plans use it, so that bursts cause no migrations.

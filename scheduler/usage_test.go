@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/scheduler/load"
 )
 
-// measured is a snapshot whose containers use so many thousandths of a core, at peak times too.
+// measured returns the snapshot with the given mean and peak use in millicores.
 func measured(s Snapshot, uses map[int]int64) Snapshot {
 	s.Uses = map[int]Use{}
 	for i := range s.Hosts {
@@ -23,7 +23,7 @@ func measured(s Snapshot, uses map[int]int64) Snapshot {
 	return s
 }
 
-// Among hosts with the same room the idle one is preferred; but room is room.
+// An idle host is preferred among equals, but reservations still decide what fits.
 func TestPlaceConsidersMeasuredUse(t *testing.T) {
 	small, big := res(1, 1, 1), res(3.5, 1, 1)
 	two := []string{"host1", "host2"}
@@ -34,7 +34,7 @@ func TestPlaceConsidersMeasuredUse(t *testing.T) {
 	}{
 		"busy":                   {small, 2400, "host2"},
 		"hardly busy":            {small, 300, "host1"},
-		"busy, but it has room":  {big, 4000, "host1"},
+		"busy, but it fits":  {big, 4000, "host1"},
 		"busy, but much emptier": {res(3, 1, 1), 1200, "host1"},
 	} {
 		s := measured(snapshot(two, ct(101, "a", "host1", small), ct(102, "b", "host2", c.other)), map[int]int64{101: c.use})
@@ -65,7 +65,7 @@ func TestRebalanceEvensMeasuredUse(t *testing.T) {
 	if len(p.Moves) == 0 || now.Hosts[0].Use != 2000 || now.Hosts[1].Use != 2000 {
 		t.Errorf("hosts use %d and %d after %s (%s)", now.Hosts[0].Use, now.Hosts[1].Use, targetsOf(p), p.Why)
 	}
-	if why := p.Moves[0].Why; !strings.Contains(why, "100% of its cores are busy") && !strings.Contains(why, "has less to do") {
+	if why := p.Moves[0].Why; !strings.Contains(why, "100% of its cores are busy") && !strings.Contains(why, "swap hosts") {
 		t.Errorf("the reason says nothing of the use: %s", why)
 	}
 	if again := Rebalance(now, 10); len(again.Moves) > 0 {
@@ -76,8 +76,7 @@ func TestRebalanceEvensMeasuredUse(t *testing.T) {
 	}
 }
 
-// A day in which each container has a burst now and then: plans that nobody asked for leave them where they are. They move what
-// is busy for long.
+// Automatic plans ignore occasional bursts over a day, but migrate containers that stay busy.
 func TestBurstsMoveNothing(t *testing.T) {
 	var cs []cluster.Container
 	tracks := map[int]*load.Track{}

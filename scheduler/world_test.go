@@ -12,14 +12,14 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// world checks plans by what the words of the rules say: it counts for itself and calls nothing of the planner.
+// world checks plans against the rules independently of the planner.
 type world struct {
 	snap       Snapshot
 	hosts      map[string]*HostView
 	containers map[int]*cluster.Container
 	at         map[int]string // where each container is
-	lost       map[int]string // the host that has died under it
-	coming     map[int]string // where it is on its way to: it has its room there too
+	lost       map[int]string // its failed host
+	coming     map[int]string // migration target, where it also reserves capacity
 	foreign    map[string]cluster.Resources
 }
 
@@ -48,7 +48,7 @@ func (w *world) ids() []int {
 	return ids
 }
 
-// excess is by how much each thing that must not be is so: overcommitted resources, limits of groups, constraints.
+// excess returns the size of each violation: overcommitted resources, group limits and constraints.
 func (w *world) excess() map[string]int64 {
 	out := map[string]int64{}
 	over := func(what string, by int64) {
@@ -101,7 +101,7 @@ func (w *world) excess() map[string]int64 {
 	return out
 }
 
-// heading is the host that a container's rules are asked of.
+// heading returns the host that a container's rules are checked against.
 func (w *world) heading(id int) string {
 	if to := w.coming[id]; to != "" {
 		return to
@@ -109,7 +109,7 @@ func (w *world) heading(id int) string {
 	return w.at[id]
 }
 
-// holds is what a constraint means, of the kinds that are drawn.
+// holds evaluates the kinds of constraint that the test draws.
 func holds(k cluster.Constraint, h *HostView) bool {
 	value, ok := h.Labels[k.Key]
 	switch k.Op {
@@ -172,7 +172,7 @@ func (w *world) rehome(protected []int, takes func(HostView) bool) bool {
 	return false
 }
 
-// keeps reports whether nothing that a container is part of is more than it may be.
+// keeps reports whether a container is involved in no violation.
 func (w *world) keeps(id int) bool {
 	c, host := w.containers[id], w.at[id]
 	zone, group := w.hosts[host].Labels["zone"], c.Rules.Group
@@ -185,7 +185,7 @@ func (w *world) keeps(id int) bool {
 	return true
 }
 
-// worse names something that is more so than before.
+// worse names a violation that has grown.
 func worse(before, now map[string]int64) string {
 	var names []string
 	for what, by := range now {
@@ -211,7 +211,7 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 		host := cluster.Host{Name: name, Capacity: cluster.Resources{MilliCPU: rapid.Int64Range(4, 10).Draw(t, "cpu"), RAM: 100 * rapid.Int64Range(4, 16).Draw(t, "ram"), Disk: 20}}
 		host.MaxContainers = rapid.Int64Range(0, 6).Draw(t, "most")
 		h := HostView{Name: name, State: cluster.HostActive, Alive: !some("dead", 9), Labels: map[string]string{}, Capacity: s.Policy.Offer(&host)}
-		h.Capacity.Cores = rapid.Int64Range(1, 3).Draw(t, "cores") // each is promised several times
+		h.Capacity.Cores = rapid.Int64Range(1, 3).Draw(t, "cores") // cores are overcommitted
 		if zone := rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "zone"); zone != "" {
 			h.Labels["zone"] = zone
 		}
@@ -235,7 +235,7 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 				h.Use += mean
 			}
 			if some("moved", 2) {
-				s.Moves[c.ID] = &cluster.MoveResult{DowntimeMS: float64(rapid.IntRange(50, 500).Draw(t, "blackout")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
+				s.Moves[c.ID] = &cluster.MoveResult{BlackoutMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
 			}
 		}
 		s.Hosts = append(s.Hosts, h)

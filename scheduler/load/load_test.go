@@ -43,7 +43,7 @@ func TestHistogram(t *testing.T) {
 	}
 }
 
-// drive has a container use so much of a core for a time, sampled as an agent does.
+// drive simulates a constant CPU use, sampled like an agent does.
 func drive(t *Track, c *Counters, at *time.Time, milli int64, lasts time.Duration) {
 	const every = 15 * time.Second
 	for end := at.Add(lasts); at.Before(end); {
@@ -145,7 +145,7 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// What has used no CPU time is noted as it was, and need not be measured.
+// An idle container repeats its last counters and need not be measured.
 func TestRecordIfIdle(t *testing.T) {
 	track := NewTrack()
 	at := time.Unix(1e9, 0)

@@ -32,11 +32,10 @@ func newLowerBound(hosts []*cluster.Host) *lowerBound {
 func (b *lowerBound) hosts(demand cluster.Resources) int {
 	most := 0
 	for k, need := range parts(demand) {
-		n, exact := slices.BinarySearch(b.sums[k], need)
+		n, _ := slices.BinarySearch(b.sums[k], need)
 		if need <= 0 {
 			continue
 		}
-		_ = exact
 		most = max(most, n+1)
 	}
 	return most

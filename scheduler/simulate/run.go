@@ -259,8 +259,8 @@ const backoffDivisor = 100
 
 // emptyOne empties one of the least loaded hosts.
 func (r *run) emptyOne(budget int) []scheduler.Step {
-	for _, h := range r.model.Lightest(emptyCandidates) {
-		if steps := r.model.Empty(h, budget); steps != nil {
+	for _, h := range scheduler.Lightest(r.model, emptyCandidates) {
+		if steps := scheduler.Empty(r.model, h, budget); steps != nil {
 			return steps
 		}
 	}
@@ -296,8 +296,8 @@ func (r *run) consolidate() error {
 		return cluster.Refuse(cluster.ErrInvalid, "no container is on a host; use --placement or add a host column")
 	}
 	r.model.LearnAll()
-	steps := r.model.Compact(scheduler.Compaction{MaxMoves: r.options.MaxMoves})
-	for k, at := range r.model.Waves(steps, movesPerHost) {
+	steps := scheduler.Compact(r.model, scheduler.Compaction{MaxMoves: r.options.MaxMoves})
+	for k, at := range scheduler.Waves(r.model, steps, movesPerHost) {
 		s := steps[k]
 		r.result.Plan = append(r.result.Plan, Move{at + 1, r.containers[s.Item].Name, r.model.Name(s.From), r.model.Name(s.To), 0})
 		r.where[s.Item] = s.To

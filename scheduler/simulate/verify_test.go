@@ -42,7 +42,7 @@ func generate(t *testing.T, seed uint64) (hosts, containers string) {
 	return hosts, containers
 }
 
-// fromFiles has a result say what the files say that are written of it.
+// fromFiles rebuilds a result from the files that it writes.
 func fromFiles(t *testing.T, r *Result) *Result {
 	t.Helper()
 	read := func(write func(*strings.Builder) error) [][]string {
@@ -123,7 +123,7 @@ func TestEveryStepIsFeasible(t *testing.T) {
 	}
 }
 
-// The checker itself: each fault planted in a result that is right must be found.
+// Verify must find each fault planted in a valid result.
 func TestVerifyFindsFaults(t *testing.T) {
 	const hosts = "name,cpu_milli,memory_mib\nh1,4000,8192\nh2,4000,8192\nh3,4000,8192\n"
 	const still = "name,cpu_milli,memory_mib,group,max_per_host,host\na,3000,64,,,h1\nb,1000,64,g,1,h1\nc,1000,64,g,1,h2\nd,3000,64,,,h3\n"
@@ -158,7 +158,7 @@ func TestVerifyFindsFaults(t *testing.T) {
 		"no budget":      {moving, Options{Plan: Replay}, Result{HostsUsed: 2, HostSeconds: 40, Plan: rest, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "1 moves after"},
 		"too early":      {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 2}}, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "b does not fit on h1"},
 		"has left":       {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "a", "h1", "h3", 4}}, Placement: []Placed{{"a", "h3"}, {"b", "h2"}, {"c", "h2"}, {"d", "h2"}}}, "a leaves from h1"},
-		"after all":      {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 99}}, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "comes after nothing"},
+		"after all":      {moving, Options{Plan: Replay, MovesPerArrival: 1}, Result{HostsUsed: 2, Plan: []Move{{1, "b", "h2", "h1", 99}}, Placement: []Placed{{"a", "h1"}, {"b", "h1"}, {"c", "h2"}, {"d", "h1"}}}, "follows no event"},
 	} {
 		hs, all := load(t, hosts, c.files)
 		c.r.Placed, c.r.Moves = 4, len(c.r.Plan)
@@ -169,15 +169,15 @@ func TestVerifyFindsFaults(t *testing.T) {
 	}
 }
 
-// traceFiles reads a public trace, if the variable VZCLUSTER_TRACES names their folder.
+// traceFiles reads a public trace from the directory in VZCLUSTER_TRACES, if set.
 func traceFiles(t *testing.T, name string) ([]*cluster.Host, []Container) {
 	t.Helper()
-	folder := os.Getenv("VZCLUSTER_TRACES")
-	if folder == "" {
-		t.Skip("VZCLUSTER_TRACES names no folder with public traces")
+	dir := os.Getenv("VZCLUSTER_TRACES")
+	if dir == "" {
+		t.Skip("VZCLUSTER_TRACES does not name a directory of public traces")
 	}
 	read := func(part string) string {
-		text, err := os.ReadFile(filepath.Join(folder, name+"-"+part+".csv"))
+		text, err := os.ReadFile(filepath.Join(dir, name+"-"+part+".csv"))
 		if err != nil {
 			t.Skip(err)
 		}

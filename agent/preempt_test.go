@@ -68,7 +68,7 @@ func TestPreempt(t *testing.T) {
 
 	p, err := h.Place(ctx, vip("vip", 700<<20))
 	must(t, err)
-	if p.Host != "" || p.CapacityOn != "host1" && p.CapacityOn != "host2" || len(p.Moves) != 1 || !strings.Contains(p.Why, "makes room") && !strings.Contains(p.Why, "make room") {
+	if p.Host != "" || p.CapacityOn != "host1" && p.CapacityOn != "host2" || len(p.Moves) != 1 || !strings.Contains(p.Why, "to free capacity") {
 		t.Errorf("place says %+v", p)
 	}
 	c, err := h.Create(ctx, vip("vip", 700<<20))

@@ -92,7 +92,7 @@ func (w *world) runConcurrently(t *rapid.T, moves []cluster.Move) {
 func movable(s Snapshot, c *cluster.Container) (drain, others bool) {
 	downtime := 1000.0
 	if m := s.Moves[c.ID]; m != nil {
-		downtime = m.BlackoutMS
+		downtime = m.DowntimeMS
 	}
 	live := c.State == cluster.Running
 	drain = c.Operation == "" && !(live && c.Verdict != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && downtime > float64(c.Rules.MaxDowntimeMS))

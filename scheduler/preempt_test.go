@@ -67,12 +67,12 @@ func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
 	}
 	s.Containers[2].Rules.Priority = 10
 	req := important(res(1, 8, 1), 10)
-	if p := Preempt(s, req); p.Host != "" || !strings.Contains(p.Why, "cannot be moved live") {
+	if p := Preempt(s, req); p.Host != "" || !strings.Contains(p.Why, "cannot be migrated live") {
 		t.Errorf("it was not allowed, and yet: %s: %s", targetsOf(p.Plan), p.Why)
 	}
 	req.Rules.Preempt = cluster.PreemptOffline
 	p := Preempt(s, req)
-	if len(p.Moves) != 1 || p.Moves[0].Mode != cluster.ModeNearLive || !strings.Contains(p.Moves[0].Why, "stopped for that") {
+	if len(p.Moves) != 1 || p.Moves[0].Mode != cluster.ModeNearLive || !strings.Contains(p.Moves[0].Why, "stopped for the migration") {
 		t.Errorf("it was allowed, and yet: %+v", p)
 	}
 	s.Containers[1].Verdict = nil

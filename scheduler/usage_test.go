@@ -34,7 +34,7 @@ func TestPlaceConsidersMeasuredUse(t *testing.T) {
 	}{
 		"busy":                   {small, 2400, "host2"},
 		"hardly busy":            {small, 300, "host1"},
-		"busy, but it fits":  {big, 4000, "host1"},
+		"busy, but it fits":      {big, 4000, "host1"},
 		"busy, but much emptier": {res(3, 1, 1), 1200, "host1"},
 	} {
 		s := measured(snapshot(two, ct(101, "a", "host1", small), ct(102, "b", "host2", c.other)), map[int]int64{101: c.use})

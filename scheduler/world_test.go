@@ -235,7 +235,7 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 				h.Use += mean
 			}
 			if some("moved", 2) {
-				s.Moves[c.ID] = &cluster.MoveResult{BlackoutMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
+				s.Moves[c.ID] = &cluster.MoveResult{DowntimeMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
 			}
 		}
 		s.Hosts = append(s.Hosts, h)

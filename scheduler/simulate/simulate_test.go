@@ -111,7 +111,7 @@ func TestBadFiles(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                "C.csv: the file is empty",
 		"name,cpu_milli\n":                "C.csv:1: the column memory_mib is missing",
-		head + ",colour\n":                `C.csv:1: column 4: "colour" is not known`,
+		head + ",colour\n":                `C.csv:1: column 4: unknown name "colour"`,
 		head + ",name\n":                  "C.csv:1: column 4: duplicate column name",
 		head + "\na,1,2\na,1,2\n":         `C.csv:3: column name: "a" is already defined on line 2`,
 		head + "\na,x,2\n":                `C.csv:2: column cpu_milli: "x" is not an integer`,

@@ -7,10 +7,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// pageSize is what memory is counted in by user beancounters.
+// pageSize is the unit in which OpenVZ user beancounters count memory.
 const pageSize = 4096
 
-// Beans implements runtime.Cgroups. What a kernel does not count is left out.
+// Beans implements runtime.Cgroups. It omits counters that the kernel does not provide.
 func (m *Manager) Beans(id int) ([]runtime.Bean, error) {
 	path := m.Path(id)
 	if !m.tree.Exists(path) {
@@ -25,8 +25,9 @@ func (m *Manager) Beans(id int) ([]runtime.Bean, error) {
 	return out, nil
 }
 
-// tally reads a number, divided by a unit; absent is what stands for one that is not there, -1 for one without bounds.
-func tally(dir, file string, unit, absent int64) int64 {
+// readCounter reads a number and divides it by unit. It returns absent if the file cannot be read, and -1 for
+// unlimited.
+func readCounter(dir, file string, unit, absent int64) int64 {
 	n, err := readNumber(filepath.Join(dir, file))
 	switch {
 	case err != nil:
@@ -37,7 +38,7 @@ func tally(dir, file string, unit, absent int64) int64 {
 	return n / unit
 }
 
-func keyed(dir, file, key string) int64 {
+func keyOrZero(dir, file, key string) int64 {
 	n, err := readKey(filepath.Join(dir, file), key)
 	if err != nil {
 		return 0
@@ -45,24 +46,24 @@ func keyed(dir, file, key string) int64 {
 	return n
 }
 
-// bean makes one with what v1 and v2 call its parts. The barrier is the limit where there is no softer one.
+// bean builds a beancounter from the named cgroup files. The barrier equals the limit.
 func bean(name, dir, held, most, limit string, unit, failures int64) runtime.Bean {
-	b := runtime.Bean{Name: name, Held: tally(dir, held, unit, -1), Limit: tally(dir, limit, unit, -1), Failures: failures}
-	b.MaxHeld, b.Barrier = max(tally(dir, most, unit, b.Held), b.Held), b.Limit
+	b := runtime.Bean{Name: name, Held: readCounter(dir, held, unit, -1), Limit: readCounter(dir, limit, unit, -1), Failures: failures}
+	b.MaxHeld, b.Barrier = max(readCounter(dir, most, unit, b.Held), b.Held), b.Limit
 	return b
 }
 
 func processes(dir string) runtime.Bean {
-	return bean("numproc", dir, "pids.current", "pids.peak", "pids.max", 1, keyed(dir, "pids.events", "max"))
+	return bean("numproc", dir, "pids.current", "pids.peak", "pids.max", 1, keyOrZero(dir, "pids.events", "max"))
 }
 
-// throttled counts the periods in which there was work, and those in which the CPU limit ended it.
+// throttled counts the periods in which the cgroup was runnable and, as failures, those in which it hit its CPU limit.
 func throttled(dir string) runtime.Bean {
-	n := keyed(dir, "cpu.stat", "nr_periods")
-	return runtime.Bean{Name: runtime.BeanCPU, Held: n, MaxHeld: n, Barrier: -1, Limit: -1, Failures: keyed(dir, "cpu.stat", "nr_throttled")}
+	n := keyOrZero(dir, "cpu.stat", "nr_periods")
+	return runtime.Bean{Name: runtime.BeanCPU, Held: n, MaxHeld: n, Barrier: -1, Limit: -1, Failures: keyOrZero(dir, "cpu.stat", "nr_throttled")}
 }
 
-// guaranteed is memory with its guarantee as barrier; it fails when a process is killed for want of memory.
+// guaranteed returns the memory counter with the guarantee as its barrier and OOM kills as its failures.
 func guaranteed(memory runtime.Bean, barrier, kills int64) runtime.Bean {
 	memory.Name, memory.Barrier, memory.Limit, memory.Failures = runtime.BeanOOM, barrier, -1, kills
 	return memory
@@ -70,13 +71,13 @@ func guaranteed(memory runtime.Bean, barrier, kills int64) runtime.Bean {
 
 func (c v1) beans(path string) []runtime.Bean {
 	mem := filepath.Join(c.root, "memory", path)
-	count := func(file string) int64 { return tally(mem, file, 1, 0) }
+	count := func(file string) int64 { return readCounter(mem, file, 1, 0) }
 	phys := bean("physpages", mem, "memory.usage_in_bytes", "memory.max_usage_in_bytes", "memory.limit_in_bytes", pageSize, count("memory.failcnt"))
 	return []runtime.Bean{
 		bean("kmemsize", mem, "memory.kmem.usage_in_bytes", "memory.kmem.max_usage_in_bytes", "memory.kmem.limit_in_bytes", 1, count("memory.kmem.failcnt")),
 		bean("privvmpages", mem, "memory.memsw.usage_in_bytes", "memory.memsw.max_usage_in_bytes", "memory.memsw.limit_in_bytes", pageSize, count("memory.memsw.failcnt")),
 		phys,
-		guaranteed(phys, tally(mem, "memory.soft_limit_in_bytes", pageSize, -1), keyed(mem, "memory.oom_control", "oom_kill")),
+		guaranteed(phys, readCounter(mem, "memory.soft_limit_in_bytes", pageSize, -1), keyOrZero(mem, "memory.oom_control", "oom_kill")),
 		processes(filepath.Join(c.root, "pids", path)),
 		throttled(filepath.Join(c.root, "cpu", path)),
 	}
@@ -84,18 +85,18 @@ func (c v1) beans(path string) []runtime.Bean {
 
 func (c v2) beans(path string) []runtime.Bean {
 	dir := filepath.Join(c.root, path)
-	phys := bean("physpages", dir, "memory.current", "memory.peak", "memory.max", pageSize, keyed(dir, "memory.events", "max"))
-	kernel := keyed(dir, "memory.stat", "kernel")
-	soft := bean(runtime.BeanSoft, dir, "memory.current", "memory.peak", "memory.high", pageSize, keyed(dir, "memory.events", "high"))
+	phys := bean("physpages", dir, "memory.current", "memory.peak", "memory.max", pageSize, keyOrZero(dir, "memory.events", "max"))
+	kernel := keyOrZero(dir, "memory.stat", "kernel")
+	soft := bean(runtime.BeanSoft, dir, "memory.current", "memory.peak", "memory.high", pageSize, keyOrZero(dir, "memory.events", "high"))
 	if soft.Limit < 0 {
-		soft.Held = -1 // there is none
+		soft.Held = -1 // no soft limit is set
 	}
 	return []runtime.Bean{
 		soft,
 		{Name: "kmemsize", Held: kernel, MaxHeld: kernel, Barrier: -1, Limit: -1},
-		bean("swappages", dir, "memory.swap.current", "memory.swap.peak", "memory.swap.max", pageSize, keyed(dir, "memory.swap.events", "fail")),
+		bean("swappages", dir, "memory.swap.current", "memory.swap.peak", "memory.swap.max", pageSize, keyOrZero(dir, "memory.swap.events", "fail")),
 		phys,
-		guaranteed(phys, tally(dir, "memory.min", pageSize, -1), keyed(dir, "memory.events", "oom_kill")),
+		guaranteed(phys, readCounter(dir, "memory.min", pageSize, -1), keyOrZero(dir, "memory.events", "oom_kill")),
 		processes(dir),
 		throttled(dir),
 	}

@@ -1,10 +1,10 @@
-// Package cgroup owns the cgroups of the containers of one host: their limits, their freezer and what they use. The
-// controllers are driven through containerd/cgroups; it serves hosts with v1, hybrid and v2 hierarchies and gives
-// every operation the same meaning on all of them. It starts no processes and knows no container runtime.
+// Package cgroup owns the cgroups of a host's containers: limits, freezer and usage. It supports v1, hybrid and v2
+// hierarchies, and every operation has the same meaning on all of them. It starts no processes and does not depend on a
+// container runtime.
 //
-// The one rule for callers: paths are those of the mounted hierarchies ("/vz/101" below /sys/fs/cgroup/<controller>),
-// never prefixes from /proc/self/cgroup, so that a container has the same path on every host, also where the host
-// itself lives in a cgroup namespace.
+// The one rule for callers: paths are relative to the mounted hierarchies ("/vz/101" below
+// /sys/fs/cgroup/<controller>), never taken from /proc/self/cgroup. A container therefore has the same path on every
+// host, even if the host itself runs in a cgroup namespace.
 package cgroup
 
 import (
@@ -21,11 +21,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Config says where the containers' cgroups live.
+// Config says where the cgroups of containers are created.
 type Config struct {
 	Parent string // name of the cgroup above all containers; empty: "vz"
 	Root   string // where the hierarchies are mounted; empty: /sys/fs/cgroup
-	Disk   string // folder of the private layers: I/O is limited on the disk below it; empty: it cannot be limited
+	Disk   string // directory of the private layers, whose disk gets the I/O limits; empty: I/O cannot be limited
 	// Mounts returns the mount points of a container's own disks, whose I/O is limited too. May be nil.
 	Mounts func(id int) []string
 }
@@ -36,35 +36,35 @@ type Manager struct {
 	parent string
 	disk   string
 	mounts func(id int) []string
-	times  kept // files of CPU times
+	times  fdCache // open CPU time files
 	control
 
-	expected sync.Map // CTID to what ends its Expect
+	expected sync.Map // CTID to the context.CancelFunc of its Expect
 }
 
 var _ runtime.Cgroups = (*Manager)(nil)
 
-// control is what differs between v1 and v2. Paths are cgroup paths.
+// control is implemented once for cgroup v1 and once for v2. Paths are cgroup paths.
 type control interface {
-	// prepare makes the limit files of a cgroup appear.
+	// prepare makes the limit files of a cgroup available.
 	prepare(path string) error
-	// settings translates limits, in the order in which they must be set.
-	settings(path string, l runtime.Limits, on machine) ([]setting, error)
-	// settled is called when the limits of a cgroup were changed.
-	settled(path string) error
+	// settings translates limits into file writes, in the order in which they must be done.
+	settings(path string, l runtime.Limits, on hardware) ([]setting, error)
+	// afterUpdate is called after the limits of a cgroup have changed.
+	afterUpdate(path string) error
 	usage(path string) runtime.Usage
 	figures(path string) runtime.Figures
-	// cpuFile counts the CPU time of a cgroup; cpuTime understands what stands there.
+	// cpuFile returns the file with a cgroup's CPU time; cpuTime parses its contents.
 	cpuFile(path string) string
 	cpuTime(text string) (usec int64, err error)
 	beans(path string) []runtime.Bean
-	// setFrozen asks for the state.
+	// setFrozen requests a freeze or a thaw without waiting for it.
 	setFrozen(path string, on bool) error
-	// frozen says what was asked for, and whether everything stands still.
-	frozen(path string) (asked, still bool, err error)
+	// frozen reports whether a freeze was requested and whether it has completed.
+	frozen(path string) (requested, still bool, err error)
 }
 
-// New looks at the mounted hierarchies and returns the manager for them.
+// New returns a Manager for the mounted hierarchies.
 func New(c Config) (*Manager, error) {
 	if c.Parent == "" {
 		c.Parent = "vz"
@@ -85,11 +85,11 @@ func New(c Config) (*Manager, error) {
 	return m, nil
 }
 
-// Path is the cgroup path of a container.
+// Path returns the cgroup path of a container.
 func (m *Manager) Path(id int) string { return "/" + m.parent + "/" + strconv.Itoa(id) }
 
-// Create makes the cgroup in every hierarchy, sets the limits and hands the delegated part to uid:uid. Making one that
-// exists sets its limits. After an error nothing of a new cgroup is left.
+// Create creates the cgroup in every hierarchy, sets its limits and delegates it to uid:uid. If the cgroup exists,
+// Create updates it. On error, a newly created cgroup is removed.
 func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 	path := m.Path(id)
 	isNew := !m.tree.Exists(path)
@@ -101,49 +101,49 @@ func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 	if err := m.tree.Make(path); err != nil {
 		return err
 	}
-	if err := m.limit(id, l); err != nil {
+	if err := m.setLimits(id, l); err != nil {
 		return fmt.Errorf("cannot set the limits of cgroup %s: %w", path, err)
 	}
 	return m.Delegate(id, uid)
 }
 
-// Update changes the limits, all or nothing.
+// Update changes the limits. On error, no limit is changed.
 func (m *Manager) Update(id int, l runtime.Limits) error {
-	m.arrived(id)
+	m.cancelExpect(id)
 	path := m.Path(id)
 	if !m.tree.Exists(path) {
 		return fmt.Errorf("cgroup %s: %w", path, runtime.ErrNotFound)
 	}
-	if err := m.limit(id, l); err != nil {
+	if err := m.setLimits(id, l); err != nil {
 		return fmt.Errorf("cannot change the limits of cgroup %s: %w", path, err)
 	}
 	return nil
 }
 
-func (m *Manager) limit(id int, l runtime.Limits) error {
+func (m *Manager) setLimits(id int, l runtime.Limits) error {
 	path := m.Path(id)
-	if err := check(l); err != nil {
+	if err := validate(l); err != nil {
 		return err
 	}
-	on, err := m.machine(id, l)
+	on, err := m.hardware(id, l)
 	if err != nil {
 		return err
 	}
 	if err := m.prepare(path); err != nil {
 		return err
 	}
-	ss, err := m.settings(path, bounded(l), on)
+	ss, err := m.settings(path, clamp(l), on)
 	if err != nil {
 		return err
 	}
-	if err := change(ss); err != nil {
+	if err := applySettings(ss); err != nil {
 		return err
 	}
-	return m.settled(path)
+	return m.afterUpdate(path)
 }
 
-// check refuses what the kernel would read as something else.
-func check(l runtime.Limits) error {
+// validate rejects negative limits, which the kernel would misinterpret.
+func validate(l runtime.Limits) error {
 	for _, n := range []int64{
 		l.RAM, l.Swap, l.Guarantee, l.SoftRAM, l.MilliCPU, l.CPUUnits, l.CPUCount, l.PIDs,
 		l.IOWeight, l.ReadRate, l.WriteRate, l.ReadIOPS, l.WriteIOPS,
@@ -155,34 +155,34 @@ func check(l runtime.Limits) error {
 	return nil
 }
 
-// maxPIDs is the most processes that a kernel can have.
+// maxPIDs is the kernel's upper bound for the number of processes.
 const maxPIDs = 1 << 22
 
-// bounded lowers what is more than the kernel can count. It refuses so many processes, and v1 reads only the last 32 bits of the
-// operations per second.
-func bounded(l runtime.Limits) runtime.Limits {
+// clamp lowers limits to the kernel's range. The kernel rejects a pids.max above maxPIDs, and v1 truncates IOPS limits
+// to 32 bits.
+func clamp(l runtime.Limits) runtime.Limits {
 	l.PIDs = min(l.PIDs, maxPIDs)
 	l.ReadIOPS = min(l.ReadIOPS, math.MaxUint32)
 	l.WriteIOPS = min(l.WriteIOPS, math.MaxUint32)
 	return l
 }
 
-// delegated are the files of a cgroup that its manager inside may write. Those that set limits are not among them.
+// delegated returns the cgroup files that the container may write. They include no limit files.
 func delegated() []string {
 	return []string{"cgroup.procs", "tasks", "cgroup.threads", "cgroup.subtree_control"}
 }
 
-// Delegate lets uid:uid create cgroups below the container's own and move processes. Existing cgroups below it keep their
-// owners: a restore has set them.
+// Delegate lets uid:uid create child cgroups and move processes between them. Existing child cgroups keep their owners,
+// which a restore has set.
 func (m *Manager) Delegate(id int, uid uint32) error {
 	for _, dir := range m.tree.delegable() {
 		top := filepath.Join(dir, m.Path(id))
 		if err := os.Chown(top, int(uid), int(uid)); err != nil {
-			return fmt.Errorf("cannot hand over cgroup %s: %w", top, err)
+			return fmt.Errorf("cannot delegate cgroup %s: %w", top, err)
 		}
 		for _, f := range delegated() {
 			if err := os.Chown(filepath.Join(top, f), int(uid), int(uid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("cannot hand over cgroup %s: %w", top, err)
+				return fmt.Errorf("cannot delegate cgroup %s: %w", top, err)
 			}
 		}
 	}
@@ -192,12 +192,12 @@ func (m *Manager) Delegate(id int, uid uint32) error {
 // Add moves a process into the container's cgroup in every hierarchy.
 func (m *Manager) Add(id, pid int) error { return m.tree.Add(m.Path(id), pid) }
 
-// PIDs lists the processes of the container; one without a cgroup has none.
+// PIDs lists the processes of the container. The list is empty if it has no cgroup.
 func (m *Manager) PIDs(id int) ([]int, error) { return m.tree.Procs(m.Path(id)) }
 
 // Remove deletes the cgroup, and those below it, in every hierarchy.
 func (m *Manager) Remove(id int) error {
-	m.arrived(id)
-	defer m.times.forget(id)
+	m.cancelExpect(id)
+	defer m.times.remove(id)
 	return m.tree.Remove(context.Background(), m.Path(id))
 }

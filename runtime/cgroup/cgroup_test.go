@@ -167,7 +167,7 @@ func TestFrozenProcessesDie(t *testing.T) {
 			t.Fatal(err)
 		}
 		var cats []*cat
-		for range mostAwaited + 20 {
+		for range maxAwaited + 20 {
 			c := startCat(t)
 			if err := m.Add(ct, c.cmd.Process.Pid); err != nil {
 				t.Fatal(err)
@@ -205,7 +205,7 @@ func TestFrozenProcessesDie(t *testing.T) {
 	})
 }
 
-func TestEndTakesFrozenSubCgroups(t *testing.T) {
+func TestDestroyKillsFrozenSubCgroups(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -250,7 +250,7 @@ func TestAbsentCgroup(t *testing.T) {
 	})
 }
 
-func TestFreezeGivesUpAndThaws(t *testing.T) {
+func TestFreezeTimeoutThaws(t *testing.T) {
 	m := fakeV2(t) // whose freezer never gets there
 	dir := filepath.Join(m.tree.root, m.Path(ct))
 	if err := os.WriteFile(filepath.Join(dir, "cgroup.events"), []byte("populated 1\nfrozen 0\n"), 0o644); err != nil {
@@ -299,13 +299,13 @@ func TestDelegate(t *testing.T) {
 // limitsOf reads the limit files by base name.
 func limitsOf(t *testing.T, m *Manager) map[string]string {
 	t.Helper()
-	ss, err := m.settings(m.Path(ct), runtime.Limits{}, machine{disks: []string{"8:0"}})
+	ss, err := m.settings(m.Path(ct), runtime.Limits{}, hardware{disks: []string{"8:0"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := map[string]string{}
 	for _, s := range ss {
-		if v, err := s.now(); err == nil {
+		if v, err := s.current(); err == nil {
 			got[filepath.Base(s.file)] = v
 		}
 	}
@@ -369,8 +369,8 @@ func TestUsage(t *testing.T) {
 	})
 }
 
-// TestCPUTimeIsThatOfTheCgroupThatIs: one that somebody has removed and made again counts from zero.
-func TestCPUTimeIsThatOfTheCgroupThatIs(t *testing.T) {
+// TestCPUTimeAfterCgroupIsRecreated: one that somebody has removed and made again counts from zero.
+func TestCPUTimeAfterCgroupIsRecreated(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
 		must := func(err error) {
 			t.Helper()
@@ -492,23 +492,23 @@ type slowFreezer struct {
 	looks int
 }
 
-func (s *slowFreezer) frozen(string) (asked, still bool, err error) {
+func (s *slowFreezer) frozen(string) (requested, still bool, err error) {
 	s.looks--
 	return s.asked, s.looks < 0, nil
 }
 
 // What CRIU has just let go of is about to stand still: that is not mistaken for a container that was thawed.
-func TestFrozenWaitsForRest(t *testing.T) {
-	for _, asked := range []bool{true, false} {
-		m := &Manager{parent: "vz", control: &slowFreezer{asked: asked, looks: 3}}
-		if is, err := m.Frozen(ct); err != nil || is != asked {
-			t.Errorf("a freeze asked for: %v; frozen: %v, %v", asked, is, err)
+func TestFrozenWaitsForFreezeToComplete(t *testing.T) {
+	for _, requested := range []bool{true, false} {
+		m := &Manager{parent: "vz", control: &slowFreezer{asked: requested, looks: 3}}
+		if is, err := m.Frozen(ct); err != nil || is != requested {
+			t.Errorf("a freeze asked for: %v; frozen: %v, %v", requested, is, err)
 		}
 	}
 }
 
 // The kernel need not rewrite its code for the first container that is frozen.
-func TestSomethingIsAlwaysFrozen(t *testing.T) {
+func TestOneCgroupStaysFrozen(t *testing.T) {
 	m := open(t, "")
 	if m.tree.v2 {
 		t.Skip("only the freezer of cgroup v1 has this cost")
@@ -536,7 +536,7 @@ func (f *frozenAgain) setFrozen(path string, on bool) error {
 	return f.control.setFrozen(path, on)
 }
 
-func TestKilledProcessesDieThoughFrozenAgain(t *testing.T) {
+func TestKillAllThawsRefrozenCgroup(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()

@@ -10,31 +10,31 @@ import (
 	"time"
 )
 
-// A process that changes its cgroup waits for a grace period of the kernel, 10 ms and more, unless another one has done so within the last
-// one (rcu_sync_enter). So while processes are expected, this one is moved again and again to where it is. The mount option
-// favordynmods does the same for good, but is the host's to choose.
+// Moving a process to another cgroup waits for an RCU grace period, 10 ms or more, unless another process was moved
+// during the last one (rcu_sync_enter). While a restore is expected, the agent therefore moves itself to its own cgroup
+// repeatedly. The mount option favordynmods has the same effect permanently, but that is the administrator's choice.
 const (
 	expectEvery = 3 * time.Millisecond
-	expectFor   = 5 * time.Second // who takes longer has so much memory that 10 ms do not count
+	expectFor   = 5 * time.Second // a slower restore has so much memory that 10 ms do not matter
 )
 
 // Expect implements runtime.Cgroups.
 func (m *Manager) Expect(id int) {
-	m.arrived(id)
+	m.cancelExpect(id)
 	ctx, cancel := context.WithTimeout(context.Background(), expectFor)
 	m.expected.Store(id, cancel)
-	go func() { _ = m.tree.stay(ctx) }() // without it only slower
+	go func() { _ = m.tree.rejoinLoop(ctx) }() // a failure only slows the restore
 }
 
-// arrived ends what Expect has begun.
-func (m *Manager) arrived(id int) {
+// cancelExpect stops the work that Expect started.
+func (m *Manager) cancelExpect(id int) {
 	if cancel, ok := m.expected.LoadAndDelete(id); ok {
 		cancel.(context.CancelFunc)()
 	}
 }
 
-// stay moves this process into its own cgroup until the context ends.
-func (t Tree) stay(ctx context.Context) error {
+// rejoinLoop repeatedly moves this process into its own cgroup until ctx is done.
+func (t Tree) rejoinLoop(ctx context.Context) error {
 	procs, err := t.ownProcs()
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (t Tree) stay(ctx context.Context) error {
 	}
 }
 
-// ownProcs opens the list of processes of the main hierarchy that this one is in.
+// ownProcs opens the cgroup.procs file of this process's cgroup in the main hierarchy.
 func (t Tree) ownProcs() (*os.File, error) {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {

@@ -13,8 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Freeze freezes and returns when every process stands still. When the context ends before that, what was frozen is
-// thawed again.
+// Freeze freezes a container and waits until every process is frozen. If ctx is done first, it thaws the container.
 func (m *Manager) Freeze(ctx context.Context, id int) error {
 	var still []int
 	if pids, err := m.PIDs(id); err == nil && !m.tree.v2 {
@@ -33,15 +32,15 @@ func (m *Manager) Freeze(ctx context.Context, id int) error {
 // firstAttempt is how long the first attempt of a freeze on cgroup v1 may take. Each further one may take a quarter longer.
 const firstAttempt = 100 * time.Millisecond
 
-// freeze starts again if a freeze on cgroup v1 does not complete. That freezer can stay in the state FREEZING until it is
+// freeze thaws and retries if a freeze on cgroup v1 does not complete. The v1 freezer can stay in FREEZING until it is
 // thawed (seen on Linux 7.3), because a task that is not frozen yet may wait for one that is.
 func (m *Manager) freeze(ctx context.Context, id int) error {
 	if held, _, _ := m.frozen(m.Path(id)); m.tree.v2 || held { // an earlier freeze must not be undone
-		return m.reach(ctx, id, true)
+		return m.setFrozenAndWait(ctx, id, true)
 	}
 	for limit := firstAttempt; ; limit += limit / 4 {
 		attempt, cancel := context.WithTimeout(ctx, limit)
-		err := m.reach(attempt, id, true)
+		err := m.setFrozenAndWait(attempt, id, true)
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return err
@@ -53,20 +52,20 @@ func (m *Manager) freeze(ctx context.Context, id int) error {
 	}
 }
 
-// Hold asks for a freeze without waiting for it.
+// Hold requests a freeze without waiting for it.
 func (m *Manager) Hold(id int) error {
 	if err := m.setFrozen(m.Path(id), true); err != nil {
-		return fmt.Errorf("cannot hold container %d: %w", id, notFound(err))
+		return fmt.Errorf("cannot freeze container %d: %w", id, notFound(err))
 	}
 	return nil
 }
 
-// Thaw lets the processes run again and returns when they do.
-func (m *Manager) Thaw(ctx context.Context, id int) error { return m.reach(ctx, id, false) }
+// Thaw thaws a container and waits until its processes can run.
+func (m *Manager) Thaw(ctx context.Context, id int) error { return m.setFrozenAndWait(ctx, id, false) }
 
-// reach writes the state again at every poll: on v1 a fork at the wrong moment can undo a freeze that has begun.
-func (m *Manager) reach(ctx context.Context, id int, on bool) error {
-	var p pacer
+// setFrozenAndWait writes the state again on every poll, because on v1 a concurrent fork can undo a freeze in progress.
+func (m *Manager) setFrozenAndWait(ctx context.Context, id int, on bool) error {
+	var p backoff
 	verb := map[bool]string{true: "freeze", false: "thaw"}[on]
 	for {
 		err := m.setFrozen(m.Path(id), on)
@@ -75,12 +74,12 @@ func (m *Manager) reach(ctx context.Context, id int, on bool) error {
 		}
 		_, still, err := m.frozen(m.Path(id))
 		if err != nil {
-			return unreadable(id, err)
+			return freezerReadError(id, err)
 		}
 		if still == on {
 			return nil
 		}
-		if err := p.pause(ctx); err != nil {
+		if err := p.wait(ctx); err != nil {
 			return fmt.Errorf("container %d did not %s in time: %w", id, verb, err)
 		}
 	}
@@ -89,27 +88,27 @@ func (m *Manager) reach(ctx context.Context, id int, on bool) error {
 // Freezer implements runtime.Cgroups.
 func (m *Manager) Freezer(id int) string { return filepath.Join(m.tree.main(), m.Path(id)) }
 
-// settling is how long processes that were told to freeze may take to stand still.
-const settling = time.Second
+// freezeSettleTimeout is how long Frozen waits for a requested freeze to complete.
+const freezeSettleTimeout = time.Second
 
-// Frozen reads the state back; CRIU may have thawed behind our back. Processes that it has just let go of come to rest
-// one after the other, without having run in between: that is waited for.
+// Frozen reads the freezer state from the kernel, because CRIU may have thawed the container. Processes that CRIU has
+// just detached from freeze one by one without running in between; Frozen waits for that.
 func (m *Manager) Frozen(id int) (bool, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), settling)
+	ctx, cancel := context.WithTimeout(context.Background(), freezeSettleTimeout)
 	defer cancel()
-	var p pacer
+	var p backoff
 	for {
-		asked, still, err := m.frozen(m.Path(id))
+		requested, still, err := m.frozen(m.Path(id))
 		if err != nil {
-			return false, unreadable(id, err)
+			return false, freezerReadError(id, err)
 		}
-		if !asked || still || p.pause(ctx) != nil {
-			return asked && still, nil
+		if !requested || still || p.wait(ctx) != nil {
+			return requested && still, nil
 		}
 	}
 }
 
-func unreadable(id int, err error) error {
+func freezerReadError(id int, err error) error {
 	return fmt.Errorf("cannot read the freezer of container %d: %w", id, notFound(err))
 }
 
@@ -120,8 +119,8 @@ func notFound(err error) error {
 	return err
 }
 
-// KillAll kills every process of the container with SIGKILL and returns when they are gone, their memory, files and
-// namespaces released. Frozen containers are thawed by it.
+// KillAll sends SIGKILL to every process of the container and waits until they have exited and released their memory,
+// files and namespaces. It thaws a frozen container.
 func (m *Manager) KillAll(ctx context.Context, id int) error {
 	if !m.tree.Exists(m.Path(id)) {
 		return nil
@@ -140,10 +139,10 @@ func (m *Manager) KillAll(ctx context.Context, id int) error {
 	}
 }
 
-// killV2 lets the kernel kill the whole subtree at once and waits until it has become empty.
+// killV2 kills the whole subtree through cgroup.kill and waits until it is empty.
 func (m *Manager) killV2(ctx context.Context, id int) error {
 	dir := filepath.Join(m.tree.root, m.Path(id))
-	var p pacer
+	var p backoff
 	for {
 		if err := os.WriteFile(filepath.Join(dir, "cgroup.kill"), []byte("1"), 0); err != nil && !gone(err) {
 			return fmt.Errorf("cannot kill the processes of container %d: %w", id, err)
@@ -158,23 +157,24 @@ func (m *Manager) killV2(ctx context.Context, id int) error {
 			}
 			return fmt.Errorf("cannot wait for the processes of container %d: %w", id, err)
 		}
-		if err := p.pause(ctx); err != nil {
-			return fmt.Errorf("the processes of container %d did not end in time: %w", id, err)
+		if err := p.wait(ctx); err != nil {
+			return fmt.Errorf("the processes of container %d did not exit in time: %w", id, err)
 		}
 	}
 }
 
-// mostAwaited is for how many processes a round waits, with an open file each. It kills all: none of a copy that was given up may run again.
-const mostAwaited = 512
+// maxAwaited limits how many processes one round waits for, because each needs a pidfd. A round still kills all of
+// them: no process of an aborted copy may run again.
+const maxAwaited = 512
 
-// killRound kills the processes that v1 lists now and waits for their ends; it returns how many there were. While they
-// are frozen nobody can fork away and no pid can be reused; a killed process dies when it is thawed.
+// killRound kills the processes of a v1 cgroup, waits for them to exit and returns their number. It freezes them first,
+// so that none can fork and no PID is reused. A killed process exits when it is thawed.
 func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 	if pids, err := m.PIDs(id); err == nil && len(pids) == 0 {
-		return 0, nil // a freeze has the kernel patch its own code, even one of nobody
+		return 0, nil // skip the freeze: even for an empty cgroup the kernel patches its own code
 	}
 	freezing, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-	_ = m.reach(freezing, id, true) // unfrozen it takes more rounds at worst
+	_ = m.setFrozenAndWait(freezing, id, true) // a failed freeze only costs more rounds
 	cancel()
 	pids, err := m.PIDs(id)
 	if err != nil {
@@ -186,7 +186,7 @@ func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 		if err != nil {
 			continue // gone
 		}
-		if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) != nil || len(fds) == mostAwaited {
+		if unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) != nil || len(fds) == maxAwaited {
 			unix.Close(fd)
 			continue
 		}
@@ -197,19 +197,20 @@ func (m *Manager) killRound(ctx context.Context, id int) (int, error) {
 		return 0, err
 	}
 	for _, fd := range fds {
-		if err := m.waitEnd(ctx, id, fd); err != nil {
+		if err := m.waitExit(ctx, id, fd); err != nil {
 			return 0, err
 		}
 	}
-	if len(fds) == 0 && len(pids) > 0 { // nothing to wait for: listed, but already ending
-		var p pacer
-		return len(pids), p.pause(ctx)
+	if len(fds) == 0 && len(pids) > 0 { // the listed processes are already exiting
+		var p backoff
+		return len(pids), p.wait(ctx)
 	}
 	return len(pids), nil
 }
 
-// waitEnd waits until a killed process has ended, reaped or not. A restore that comes to its end meanwhile freezes it once more.
-func (m *Manager) waitEnd(ctx context.Context, id, pidfd int) error {
+// waitExit waits until a killed process has exited, reaped or not. It keeps thawing the cgroup, because a restore that
+// finishes concurrently freezes it again.
+func (m *Manager) waitExit(ctx context.Context, id, pidfd int) error {
 	p := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}
 	for {
 		n, err := unix.Poll(p, 20)
@@ -220,7 +221,7 @@ func (m *Manager) waitEnd(ctx context.Context, id, pidfd int) error {
 			return fmt.Errorf("cannot wait for a process: %w", err)
 		}
 		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("a process did not end in time: %w", err)
+			return fmt.Errorf("a process did not exit in time: %w", err)
 		}
 		if err := m.setFrozen(m.Path(id), false); err != nil && !gone(err) {
 			return err

@@ -17,7 +17,7 @@ func (f *stuckFreezer) setFrozen(_ string, on bool) error {
 	return nil
 }
 
-func (f *stuckFreezer) frozen(string) (asked, still bool, err error) {
+func (f *stuckFreezer) frozen(string) (requested, still bool, err error) {
 	return f.asked, f.asked && f.thawed, nil
 }
 

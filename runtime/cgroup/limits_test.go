@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// plant makes files below root.
-func plant(t *testing.T, root string, files map[string]string) {
+// writeFiles makes files below root.
+func writeFiles(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, content := range files {
 		name = filepath.Join(root, name)
@@ -49,7 +49,7 @@ func fakeHybrid(t *testing.T, hybrid bool) *Manager {
 	if hybrid {
 		files["unified/cgroup.procs"], files["unified/vz/101/cgroup.procs"] = "", ""
 	}
-	plant(t, root, files)
+	writeFiles(t, root, files)
 	m, err := New(Config{Root: root, Disk: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func fakeHybrid(t *testing.T, hybrid bool) *Manager {
 func fullV2(t *testing.T) *Manager {
 	t.Helper()
 	m := fakeV2(t)
-	plant(t, m.tree.root, map[string]string{
+	writeFiles(t, m.tree.root, map[string]string{
 		"vz/memory.min": "0", "vz/101/memory.min": "0", "vz/102/memory.min": "1000", "vz/101/memory.high": "max",
 		"vz/101/pids.max": "max", "vz/101/io.weight": "default 100", "vz/101/io.max": "", "vz/101/cpuset.cpus": "\n", "vz/101/cpuset.mems": "\n",
 		"vz/cpuset.cpus.effective": "0-7", "vz/cpuset.mems.effective": "0-1",
@@ -79,7 +79,7 @@ func everything() runtime.Limits {
 
 // The same limits on v1, hybrid and v2, file by file; docs/resources.md has the table.
 func TestEveryLimit(t *testing.T) {
-	disk, err := diskBelow(t.TempDir())
+	disk, err := backingDisk(t.TempDir())
 	if err != nil {
 		t.Skip(err)
 	}
@@ -158,8 +158,8 @@ func TestHugeSwap(t *testing.T) {
 }
 
 // The kernel reads neither fewer operations nor an error where more are allowed than it can count.
-func TestMoreThanTheKernelCounts(t *testing.T) {
-	if _, err := diskBelow(t.TempDir()); err != nil {
+func TestLimitsAreClamped(t *testing.T) {
+	if _, err := backingDisk(t.TempDir()); err != nil {
 		t.Skip(err)
 	}
 	l := runtime.Limits{PIDs: 5_000_000, ReadIOPS: 1<<32 + 1, WriteIOPS: 1 << 32}
@@ -193,7 +193,7 @@ func TestLimitsAreAllOrNothing(t *testing.T) {
 			for i := range 40 {
 				m := open(t)
 				before := files(t, m)
-				on, err := m.machine(ct, everything())
+				on, err := m.hardware(ct, everything())
 				if err != nil {
 					t.Skip(err)
 				}
@@ -254,8 +254,8 @@ func TestCPUsAreChosen(t *testing.T) {
 func TestLists(t *testing.T) {
 	for in, want := range map[string]string{"0": "0", "3,1,2": "1-3", "0-3,8": "0-3,8", "1,1": "1"} {
 		ns, err := parseList(in)
-		if err != nil || list(ns) != want {
-			t.Errorf("%q is %v (%s), %v; want %s", in, ns, list(ns), err, want)
+		if err != nil || formatList(ns) != want {
+			t.Errorf("%q is %v (%s), %v; want %s", in, ns, formatList(ns), err, want)
 		}
 	}
 	for _, in := range []string{"", "-1", "2-1", "a", "0-99999999", "1,", "0x1"} {
@@ -266,9 +266,9 @@ func TestLists(t *testing.T) {
 }
 
 // A limit below what is in use is refused on v2 as on v1: the kernel itself would kill.
-func TestMemoryInUseIsNotTaken(t *testing.T) {
+func TestLimitBelowUsageIsRejected(t *testing.T) {
 	m := fullV2(t)
-	plant(t, m.tree.root, map[string]string{"vz/101/memory.current": fmt.Sprint(80 << 20)})
+	writeFiles(t, m.tree.root, map[string]string{"vz/101/memory.current": fmt.Sprint(80 << 20)})
 	before := maps.Clone(files(t, m))
 	if err := m.Update(ct, runtime.Limits{RAM: 64 << 20}); !errors.Is(err, syscall.EBUSY) {
 		t.Fatalf("Update = %v, want EBUSY", err)
@@ -307,14 +307,14 @@ func TestEveryLimitOnThisMachine(t *testing.T) {
 
 func TestBeans(t *testing.T) {
 	one := fakeHybrid(t, true)
-	plant(t, one.tree.root, map[string]string{
+	writeFiles(t, one.tree.root, map[string]string{
 		"memory/vz/101/memory.usage_in_bytes": "40960", "memory/vz/101/memory.max_usage_in_bytes": "81920", "memory/vz/101/memory.failcnt": "3",
 		"memory/vz/101/memory.limit_in_bytes": "409600", "memory/vz/101/memory.oom_control": "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n",
 		"pids/vz/101/pids.current": "5", "pids/vz/101/pids.max": "40", "pids/vz/101/pids.events": "max 7\n",
 		"cpu/vz/101/cpu.stat": "nr_periods 100\nnr_throttled 60\n",
 	})
 	two := fullV2(t)
-	plant(t, two.tree.root, map[string]string{
+	writeFiles(t, two.tree.root, map[string]string{
 		"vz/101/memory.current": "40960", "vz/101/memory.peak": "81920", "vz/101/memory.max": "409600",
 		"vz/101/memory.high": "204800", "vz/101/memory.events": "low 0\nhigh 9\nmax 3\noom 2\noom_kill 2\n", "vz/101/pids.current": "5", "vz/101/pids.max": "40",
 		"vz/101/pids.events": "max 7\n", "vz/101/cpu.stat": "nr_periods 100\nnr_throttled 60\n",

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// read returns a small file of the kernel. It is asked for thousands of them again and again, and os.ReadFile costs three
-// times as much: it would have the runtime wait for such a file as for a socket.
+// read returns the contents of a small kernel file. It is called for thousands of files on every poll, and os.ReadFile
+// costs three times as much because it registers the file with the runtime's poller.
 func read(name string) (string, error) {
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -34,7 +34,7 @@ func read(name string) (string, error) {
 	}
 }
 
-// readNumber reads a file that has one number, or "max" for no limit.
+// readNumber reads a file that contains one number, or "max" for no limit.
 func readNumber(name string) (int64, error) {
 	text, err := read(name)
 	if err != nil {
@@ -69,10 +69,10 @@ func keyIn(text, key string) (int64, error) {
 			return strconv.ParseInt(strings.TrimSpace(v), 10, 64)
 		}
 	}
-	return 0, fmt.Errorf("there is no %q", key)
+	return 0, fmt.Errorf("key %q not found", key)
 }
 
-// fieldsOf reads a file's lines, in words; none if it cannot be read.
+// fieldsOf returns the fields of each line of a file, or nil if the file cannot be read.
 func fieldsOf(name string) (lines [][]string) {
 	text, _ := read(name)
 	for line := range strings.Lines(text) {
@@ -83,15 +83,14 @@ func fieldsOf(name string) (lines [][]string) {
 	return lines
 }
 
-// kept are files that stay open, by CTID, since they are read again and again: to open one takes three times as long as to
-// read it.
-type kept struct {
+// fdCache keeps one frequently read file open per CTID. Opening such a file takes three times as long as reading it.
+type fdCache struct {
 	mu  sync.Mutex
 	fds map[int]int
 }
 
-// read returns the beginning of a small file, which is that of the container's cgroup as it is now.
-func (k *kept) read(id int, name string) (string, error) {
+// read returns up to 4096 bytes of a file in the container's current cgroup.
+func (k *fdCache) read(id int, name string) (string, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	var buf [4096]byte
@@ -99,7 +98,7 @@ func (k *kept) read(id int, name string) (string, error) {
 		if n, err := unix.Pread(fd, buf[:], 0); err == nil {
 			return string(buf[:n]), nil
 		}
-		k.close(id) // that cgroup was removed; there may be another one
+		k.close(id) // the cgroup was removed and may have been created again
 	}
 	fd, err := unix.Open(name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -117,15 +116,15 @@ func (k *kept) read(id int, name string) (string, error) {
 	return string(buf[:n]), nil
 }
 
-func (k *kept) close(id int) {
+func (k *fdCache) close(id int) {
 	if fd, is := k.fds[id]; is {
 		_ = unix.Close(fd)
 		delete(k.fds, id)
 	}
 }
 
-// forget closes the file of a container that is removed.
-func (k *kept) forget(id int) {
+// remove closes the file of a removed container.
+func (k *fdCache) remove(id int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.close(id)

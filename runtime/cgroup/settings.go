@@ -14,26 +14,26 @@ import (
 
 // setting is one value of a limit file.
 type setting struct {
-	file  string
-	key   string // of a file with several values: the device, or "default"
-	value string
-	none  string // the value that limits nothing: it need not be set where the file is missing
-	what  string // is limited, for people
+	file     string
+	key      string // for a file with several values: the device, or "default"
+	value    string
+	none     string // the value for no limit; it is skipped if the file is missing
+	resource string // the limited resource, for error messages
 }
 
-// text is what is written to set a value.
+// text returns what must be written to the file to set value.
 func (s setting) text(value string) string {
 	switch {
 	case s.key != "":
 		return s.key + " " + value
-	case value == "": // an empty write is none
+	case value == "": // the kernel ignores an empty write
 		return "\n"
 	}
 	return value
 }
 
-// now reads the value that is set.
-func (s setting) now() (string, error) {
+// current reads the current value.
+func (s setting) current() (string, error) {
 	b, err := os.ReadFile(s.file)
 	if err != nil {
 		return "", err
@@ -50,11 +50,11 @@ func (s setting) now() (string, error) {
 	return s.none, nil
 }
 
-// change makes all the settings or none of them.
-func change(ss []setting) error {
+// applySettings writes all settings. If one fails, it rolls back the others.
+func applySettings(ss []setting) error {
 	var undo []func() error
 	for _, s := range ss {
-		old, err := s.now()
+		old, err := s.current()
 		if errors.Is(err, fs.ErrNotExist) && s.none == s.value {
 			continue
 		}
@@ -65,25 +65,25 @@ func change(ss []setting) error {
 			err = os.WriteFile(s.file, []byte(s.text(s.value)), 0)
 		}
 		if err != nil {
-			return errors.Join(s.refusal(err), undone(undo))
+			return errors.Join(s.wrapError(err), rollBack(undo))
 		}
 		undo = append(undo, func() error { return os.WriteFile(s.file, []byte(s.text(old)), 0) })
 	}
 	return nil
 }
 
-func (s setting) refusal(err error) error {
-	if errors.Is(err, fs.ErrNotExist) && s.what != "" {
-		return runtime.Unable(fmt.Sprintf("%s cannot be limited on this host: its kernel has no %s", s.what, s.file))
+func (s setting) wrapError(err error) error {
+	if errors.Is(err, fs.ErrNotExist) && s.resource != "" {
+		return runtime.Unable(fmt.Sprintf("cannot limit %s on this host: its kernel has no %s", s.resource, s.file))
 	}
 	return err
 }
 
-func undone(undo []func() error) error {
+func rollBack(undo []func() error) error {
 	var errs []error
 	for _, u := range slices.Backward(undo) {
 		if err := u(); err != nil {
-			errs = append(errs, fmt.Errorf("cannot put a limit back: %w", err))
+			errs = append(errs, fmt.Errorf("cannot roll back a limit: %w", err))
 		}
 	}
 	return errors.Join(errs...)
@@ -91,7 +91,7 @@ func undone(undo []func() error) error {
 
 func number(n int64) string { return strconv.FormatInt(n, 10) }
 
-// orMax is a number as v2 writes it: zero is no limit.
+// orMax formats a limit for cgroup v2, with "max" for zero.
 func orMax(n int64) string {
 	if n == 0 {
 		return "max"
@@ -99,7 +99,7 @@ func orMax(n int64) string {
 	return number(n)
 }
 
-// ioWeight is the weight of I/O, 100 being normal.
+// ioWeight returns the I/O weight. The default is 100.
 func ioWeight(l runtime.Limits) int64 {
 	if l.IOWeight == 0 {
 		return 100

@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process that is stopped (SIGSTOP, ^Z) and lies in a frozen cgroup of v1 cannot be attached to: the kernel waits for it
-// to take part, which it cannot before the thaw, and CRIU hangs. One that lies there with the signal that stops it still
-// before it is attached to like any other, and CRIU knows that case. It stops at the thaw, without having run.
+// ptrace cannot attach to a stopped process (SIGSTOP, ^Z) in a frozen v1 cgroup: the kernel waits for the process to
+// react, which it cannot do before the thaw, and CRIU hangs. Attaching works if the stop signal is still pending, and
+// CRIU handles that case. Such a process stops at the thaw without running.
 
-// stopped returns those of the processes that are stopped now.
+// stopped returns the processes in pids that are stopped.
 func stopped(pids []int) (out []int) {
 	for _, pid := range pids {
 		if state(pid) == 'T' {
@@ -22,21 +22,20 @@ func stopped(pids []int) (out []int) {
 	return out
 }
 
-// stopAgain has frozen processes that were stopped before the freeze stop again at the thaw. Their parents are told, as by
-// any other stop.
+// stopAgain turns the stop of each frozen process into a pending SIGSTOP. Its parent is notified as for any other stop.
 func stopAgain(pids []int) {
 	for _, pid := range pids {
 		at, err := os.ReadFile(fmt.Sprintf("/proc/%d/wchan", pid))
 		if err == nil && len(at) > 1 && !bytes.HasPrefix(at, []byte("do_signal_stop")) {
-			continue // it was told to go on before it was frozen; a kernel that does not say where it waits says 0
+			continue // it was continued before the freeze; a kernel without wchan reports "0"
 		}
 		if unix.Kill(pid, unix.SIGCONT) == nil {
-			_ = unix.Kill(pid, unix.SIGSTOP) // it has ended
+			_ = unix.Kill(pid, unix.SIGSTOP) // it may have exited
 		}
 	}
 }
 
-// state is the letter that the kernel gives a process.
+// state returns the state letter of a process from /proc/PID/stat.
 func state(pid int) byte {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if i := bytes.LastIndex(b, []byte(") ")); i >= 0 && len(b) > i+2 {

@@ -39,7 +39,7 @@ func OpenTree(root string) (Tree, error) {
 	if err != nil {
 		return Tree{}, fmt.Errorf("cannot find the cgroup hierarchies: %w", err)
 	}
-	for _, e := range entries { // links (cpu -> cpu,cpuacct) name a hierarchy twice and are left out
+	for _, e := range entries { // skip symlinks (cpu -> cpu,cpuacct), which would list a hierarchy twice
 		if dir := filepath.Join(root, e.Name()); e.IsDir() && exists(filepath.Join(dir, "cgroup.procs")) {
 			t.dirs = append(t.dirs, dir)
 		}
@@ -56,8 +56,8 @@ func (t Tree) V2() bool { return t.v2 }
 // Dirs returns where each hierarchy is mounted.
 func (t Tree) Dirs() []string { return slices.Clone(t.dirs) }
 
-// main is the hierarchy that is asked which processes a cgroup has: on v1 the freezer's, where nobody makes cgroups
-// inside a container's.
+// main returns the hierarchy that is used to list a cgroup's processes. On v1 it is the freezer, in which containers
+// create no child cgroups.
 func (t Tree) main() string {
 	if t.v2 {
 		return t.root
@@ -65,7 +65,7 @@ func (t Tree) main() string {
 	return filepath.Join(t.root, "freezer")
 }
 
-// delegable are the hierarchies that systemd inside a container manages a part of.
+// delegable returns the hierarchies in which systemd inside a container manages a subtree.
 func (t Tree) delegable() []string {
 	if t.v2 {
 		return t.dirs
@@ -82,36 +82,36 @@ func (t Tree) delegable() []string {
 // Exists reports whether there is a cgroup of this path in the main hierarchy.
 func (t Tree) Exists(path string) bool { return exists(filepath.Join(t.main(), path)) }
 
-// Make makes the cgroup in every hierarchy, parents included (idempotent).
+// Create creates the cgroup and its parents in every hierarchy. It is idempotent.
 func (t Tree) Make(path string) error {
 	for _, dir := range t.dirs {
 		at := dir
 		for _, part := range strings.Split(strings.Trim(path, "/"), "/") {
-			above := at
+			parent := at
 			at = filepath.Join(at, part)
 			if err := os.Mkdir(at, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-				return fmt.Errorf("cannot make cgroup %s: %w", at, err)
+				return fmt.Errorf("cannot create cgroup %s: %w", at, err)
 			}
-			if err := fillCpuset(above, at); err != nil {
-				return fmt.Errorf("cannot make cgroup %s: %w", at, err)
+			if err := fillCpuset(parent, at); err != nil {
+				return fmt.Errorf("cannot create cgroup %s: %w", at, err)
 			}
 		}
 	}
 	return nil
 }
 
-// fillCpuset gives a new cgroup of the v1 cpuset hierarchy its parent's CPUs and memory nodes: it starts with none and
-// takes no process then.
-func fillCpuset(above, at string) error {
+// fillCpuset copies the parent's CPUs and memory nodes to a new v1 cpuset cgroup. It starts with none and would accept
+// no process.
+func fillCpuset(parent, at string) error {
 	if exists(filepath.Join(at, "cgroup.controllers")) { // on v2 empty means the parent's
 		return nil
 	}
 	for _, name := range []string{"cpuset.cpus", "cpuset.mems"} {
 		have, err := os.ReadFile(filepath.Join(at, name))
 		if err != nil || len(bytes.TrimSpace(have)) > 0 {
-			continue // another hierarchy, or filled
+			continue // another hierarchy, or already set
 		}
-		b, err := os.ReadFile(filepath.Join(above, name))
+		b, err := os.ReadFile(filepath.Join(parent, name))
 		if err == nil {
 			err = os.WriteFile(filepath.Join(at, name), b, 0)
 		}
@@ -146,7 +146,7 @@ func procsBelow(top string) ([]int, error) {
 			return nil, fmt.Errorf("cannot list processes: %w", err)
 		}
 		for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
-			if pid, err := strconv.Atoi(s.Text()); err == nil && pid > 0 { // 0: not of this pid namespace
+			if pid, err := strconv.Atoi(s.Text()); err == nil && pid > 0 { // 0 is a process of another PID namespace
 				pids = append(pids, pid)
 			}
 		}
@@ -154,8 +154,8 @@ func procsBelow(top string) ([]int, error) {
 	return pids, nil
 }
 
-// Remove deletes the cgroup and those below it in every hierarchy (idempotent). Processes that are just ending keep a
-// cgroup busy for a moment, hence a few retries.
+// Remove deletes the cgroup and its descendants from every hierarchy. It is idempotent. It retries for a short time,
+// because exiting processes keep a cgroup busy.
 func (t Tree) Remove(ctx context.Context, path string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -174,19 +174,19 @@ func (t Tree) Remove(ctx context.Context, path string) error {
 }
 
 func removeDir(ctx context.Context, dir string) error {
-	var p pacer
+	var p backoff
 	for {
 		err := syscall.Rmdir(dir)
 		if err == nil || gone(err) {
 			return nil
 		}
-		if !errors.Is(err, syscall.EBUSY) || p.pause(ctx) != nil {
+		if !errors.Is(err, syscall.EBUSY) || p.wait(ctx) != nil {
 			return err
 		}
 	}
 }
 
-// subtree lists a directory and those below it, parents first; none if it does not exist.
+// subtree lists a directory and its descendants, parents first. It returns nil if the directory does not exist.
 func subtree(top string) []string {
 	var dirs []string
 	_ = filepath.WalkDir(top, func(p string, d fs.DirEntry, err error) error {
@@ -201,7 +201,7 @@ func subtree(top string) []string {
 	return dirs
 }
 
-// gone reports whether the error says that a cgroup was removed.
+// gone reports whether err means that a cgroup was removed.
 func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENODEV) }
 
 func exists(name string) bool {
@@ -209,10 +209,10 @@ func exists(name string) bool {
 	return err == nil
 }
 
-// pacer spaces the polls of something that the kernel does not report: 200 microseconds at first, then 1 ms.
-type pacer struct{ n int }
+// backoff sets the interval for polling state that has no kernel notification: 200 microseconds at first, then 1 ms.
+type backoff struct{ n int }
 
-func (p *pacer) pause(ctx context.Context) error {
+func (p *backoff) wait(ctx context.Context) error {
 	d := time.Millisecond
 	if p.n++; p.n <= 10 {
 		d = 200 * time.Microsecond

@@ -10,15 +10,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Usage says what the container uses now. RAM leaves out page cache that was not used recently. It is asked of every
-// container again and again, so it reads no file that it does not need.
+// Usage returns the container's current usage. RAM excludes inactive page cache. Usage is polled for every container,
+// so it reads as few files as possible.
 func (m *Manager) Usage(id int) (runtime.Usage, error) {
 	path := m.Path(id)
 	if !m.tree.Exists(path) {
 		return runtime.Usage{}, fmt.Errorf("cgroup %s: %w", path, runtime.ErrNotFound)
 	}
 	u := m.usage(path)
-	u.CPUUsec, _ = m.CPUTime(id) // 0: it has just ended
+	u.CPUUsec, _ = m.CPUTime(id) // 0 if the container has just exited
 	return u, nil
 }
 
@@ -31,7 +31,7 @@ func (m *Manager) CPUTime(id int) (usec int64, err error) {
 	return m.cpuTime(text)
 }
 
-// Pressure says how long processes of the whole host have waited; nil: the kernel does not measure it.
+// Pressure returns the host's total stall times (PSI), or nil if the kernel does not measure them.
 func (m *Manager) Pressure() *runtime.Pressure { return pressure("/proc/pressure/", "") }
 
 func (c v1) cpuFile(path string) string {
@@ -48,39 +48,40 @@ func (v2) cpuTime(text string) (int64, error) { return keyIn(text, "usage_usec")
 
 func (c v1) usage(path string) (u runtime.Usage) {
 	mem := filepath.Join(c.root, "memory", path)
-	u.RAM, u.Own = inUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
-	u.Limit = max(0, tally(mem, "memory.limit_in_bytes", 1, 0))
-	u.OOMKills = keyed(mem, "memory.oom_control", "oom_kill")
-	u.PIDs = tally(filepath.Join(c.root, "pids", path), "pids.current", 1, 0)
-	count(&u, c.disks(path))
-	// Only a hierarchy of version 2 knows of pressure. One without controllers is mounted beside the others as a rule.
+	u.RAM, u.Own = memoryInUse(mem, "memory.usage_in_bytes", "total_inactive_file", "total_rss", "total_shmem")
+	u.Limit = max(0, readCounter(mem, "memory.limit_in_bytes", 1, 0))
+	u.OOMKills = keyOrZero(mem, "memory.oom_control", "oom_kill")
+	u.PIDs = readCounter(filepath.Join(c.root, "pids", path), "pids.current", 1, 0)
+	addDiskIO(&u, c.disks(path))
+	// Only cgroup v2 reports pressure. Hybrid hosts mount a v2 hierarchy without controllers.
 	u.Pressure = pressure(filepath.Join(c.root, "unified", path)+"/", ".pressure")
 	return u
 }
 
-// inUse reads how much memory is in use without cache that was not used recently, and the parts of it that are none at all.
-func inUse(dir, all, unused string, own ...string) (ram, held int64) {
+// memoryInUse returns the memory usage without inactive page cache, and the part of it that is not cache at all.
+func memoryInUse(dir, all, unused string, own ...string) (ram, held int64) {
 	stat, _ := read(filepath.Join(dir, "memory.stat"))
-	value := func(key string) int64 { n, _ := keyIn(stat, key); return n } // 0: it has just ended
+	value := func(key string) int64 { n, _ := keyIn(stat, key); return n } // 0 if the container has just exited
 	for _, key := range own {
 		held += value(key)
 	}
-	return max(tally(dir, all, 1, 0)-value(unused), 0), held
+	return max(readCounter(dir, all, 1, 0)-value(unused), 0), held
 }
 
-// count adds up what was done with each disk.
-func count(u *runtime.Usage, disks []runtime.DiskUse) {
+// addDiskIO adds the I/O counters of all disks to u.
+func addDiskIO(u *runtime.Usage, disks []runtime.DiskUse) {
 	for _, d := range disks {
 		u.Read, u.Written, u.Reads, u.Writes = u.Read+d.Read, u.Written+d.Written, u.Reads+d.Reads, u.Writes+d.Writes
 	}
 }
 
-// disks reads no second file when the first is empty, as it is for most containers.
+// disks returns the I/O counters per disk. It skips the second file if the first is empty, as it is for most
+// containers.
 func (c v1) disks(path string) (all []runtime.DiskUse) {
 	for _, what := range []string{"service_bytes", "serviced"} {
 		for _, f := range fieldsOf(filepath.Join(c.root, "blkio", path, "blkio.throttle.io_"+what+"_recursive")) {
 			n, _ := strconv.ParseInt(f[len(f)-1], 10, 64)
-			if len(f) != 3 || n == 0 { // the total, or nothing
+			if len(f) != 3 || n == 0 { // the total line, or no I/O
 				continue
 			}
 			i := slices.IndexFunc(all, func(d runtime.DiskUse) bool { return d.Device == f[0] })
@@ -107,11 +108,11 @@ func (c v1) disks(path string) (all []runtime.DiskUse) {
 
 func (c v2) usage(path string) (u runtime.Usage) {
 	dir := filepath.Join(c.root, path)
-	u.RAM, u.Own = inUse(dir, "memory.current", "inactive_file", "anon", "shmem")
-	u.Limit = max(0, tally(dir, "memory.max", 1, 0))
-	u.OOMKills = keyed(dir, "memory.events", "oom_kill")
-	u.PIDs = tally(dir, "pids.current", 1, 0)
-	count(&u, c.disks(path))
+	u.RAM, u.Own = memoryInUse(dir, "memory.current", "inactive_file", "anon", "shmem")
+	u.Limit = max(0, readCounter(dir, "memory.max", 1, 0))
+	u.OOMKills = keyOrZero(dir, "memory.events", "oom_kill")
+	u.PIDs = readCounter(dir, "pids.current", 1, 0)
+	addDiskIO(&u, c.disks(path))
 	u.Pressure = pressure(dir+"/", ".pressure")
 	return u
 }
@@ -138,7 +139,7 @@ func (c v2) disks(path string) (all []runtime.DiskUse) {
 	return all
 }
 
-// pressure reads how long some process has waited for each resource, nil if the kernel does not say.
+// pressure reads the "some" stall time of each resource. It returns nil if the kernel does not report them.
 func pressure(before, after string) *runtime.Pressure {
 	var p runtime.Pressure
 	for name, to := range map[string]*int64{"cpu": &p.CPU, "memory": &p.RAM, "io": &p.IO} {

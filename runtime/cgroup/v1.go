@@ -13,14 +13,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// period is the CPU quota's, in microseconds.
+// period is the CPU quota period in microseconds.
 const period = 100000
 
-// unlimited is what both versions read as no limit at all.
+// unlimited means no limit in both cgroup versions.
 const unlimited = math.MaxInt64
 
-// v1 controls the hierarchies that are mounted one by one. Of those only the ones with a limit or a counter matter
-// here; the others get their cgroup by Tree.Make.
+// v1 controls the separately mounted v1 hierarchies that have a limit or a counter. Tree.Create creates the cgroup in
+// the others.
 type v1 struct {
 	root string
 	swap bool // the kernel accounts swap
@@ -35,11 +35,11 @@ func newV1(root string) (v1, error) {
 	return v1{root, exists(filepath.Join(root, "memory", "memory.memsw.limit_in_bytes"))}, nil
 }
 
-// prepare leaves an empty frozen cgroup beside the container's, for good. The kernel rewrites its own code whenever the first cgroup is
-// frozen or the last one thawed, which can take 5 ms, and a container that moves would stand still for it.
+// prepare creates a permanently frozen, empty sibling cgroup. The kernel patches its own code when the first cgroup is
+// frozen or the last one is thawed. That can take 5 ms, which would add to the downtime of a migration.
 func (c v1) prepare(path string) error {
 	still := filepath.Join(filepath.Dir(path), "frozen")
-	if asked, _, err := c.frozen(still); err == nil && asked {
+	if requested, _, err := c.frozen(still); err == nil && requested {
 		return nil
 	}
 	err := os.Mkdir(filepath.Dir(c.freezer(still)), 0o755)
@@ -49,9 +49,9 @@ func (c v1) prepare(path string) error {
 	return err
 }
 
-func (c v1) settled(string) error { return nil }
+func (c v1) afterUpdate(string) error { return nil }
 
-func (c v1) settings(path string, l runtime.Limits, on machine) ([]setting, error) {
+func (c v1) settings(path string, l runtime.Limits, on hardware) ([]setting, error) {
 	at := func(controller, file string) string { return filepath.Join(c.root, controller, path, file) }
 	quota := int64(-1)
 	if l.MilliCPU > 0 {
@@ -63,7 +63,7 @@ func (c v1) settings(path string, l runtime.Limits, on machine) ([]setting, erro
 		setting{file: at("cpu", "cpu.cfs_quota_us"), value: number(quota)},
 		setting{file: at("pids", "pids.max"), value: orMax(l.PIDs), none: "max"},
 	)
-	cpus, nodes := on.all(c.root, path)
+	cpus, nodes := on.parentCpuset(c.root, path)
 	if on.cpus != "" {
 		cpus = on.cpus
 	}
@@ -72,14 +72,15 @@ func (c v1) settings(path string, l runtime.Limits, on machine) ([]setting, erro
 		ss = append(ss, setting{file: at("cpuset", "cpuset.memory_migrate"), value: "1"})
 	}
 	ss = append(ss,
-		setting{file: at("cpuset", "cpuset.cpus"), value: cpus, none: on.optional(cpus), what: "which CPUs it may use"},
-		setting{file: at("cpuset", "cpuset.mems"), value: nodes, none: nodes, what: "which memory nodes it may use"},
+		setting{file: at("cpuset", "cpuset.cpus"), value: cpus, none: on.optional(cpus), resource: "the set of CPUs"},
+		setting{file: at("cpuset", "cpuset.mems"), value: nodes, none: nodes, resource: "the set of memory nodes"},
 	)
 	return append(ss, c.io(path, l, on)...), nil
 }
 
-// memory are the limits of memory. Memory may never exceed memory+swap, so the order of the two depends on the
-// direction. The soft limit is what the kernel leaves to a cgroup when memory is short: the guarantee, if there is one.
+// memory returns the memory settings. The memory limit must never exceed memory+swap, so their order depends on whether
+// the limit grows. The kernel leaves a cgroup its soft limit when memory is short, so a guarantee is set as the soft
+// limit.
 func (c v1) memory(path string, l runtime.Limits) []setting {
 	at := func(file string) string { return filepath.Join(c.root, "memory", path, file) }
 	ram, both, soft := int64(unlimited), int64(unlimited), int64(unlimited)
@@ -99,13 +100,13 @@ func (c v1) memory(path string, l runtime.Limits) []setting {
 	if now, err := readNumber(ss[0].file); err == nil && ram > now {
 		slices.Reverse(ss)
 	}
-	return append(ss, setting{file: at("memory.soft_limit_in_bytes"), value: number(soft), none: number(unlimited), what: "memory that is guaranteed"})
+	return append(ss, setting{file: at("memory.soft_limit_in_bytes"), value: number(soft), none: number(unlimited), resource: "guaranteed memory"})
 }
 
-// io are the limits of the disk. What a file's own cache writes later counts for nobody on v1.
-func (c v1) io(path string, l runtime.Limits, on machine) []setting {
+// io returns the I/O settings. On v1, writeback from the page cache is not charged to any cgroup.
+func (c v1) io(path string, l runtime.Limits, on hardware) []setting {
 	at := func(file string) string { return filepath.Join(c.root, "blkio", path, file) }
-	ss := []setting{{file: at("blkio.bfq.weight"), value: number(ioWeight(l)), none: "100", what: "the weight of its I/O"}}
+	ss := []setting{{file: at("blkio.bfq.weight"), value: number(ioWeight(l)), none: "100", resource: "the I/O weight"}}
 	if exists(at("blkio.weight")) {
 		ss[0].file, ss[0].value = at("blkio.weight"), number(max(ioWeight(l), 10))
 	}
@@ -115,14 +116,14 @@ func (c v1) io(path string, l runtime.Limits, on machine) []setting {
 	}{{"read_bps", l.ReadRate}, {"write_bps", l.WriteRate}, {"read_iops", l.ReadIOPS}, {"write_iops", l.WriteIOPS}} {
 		for _, disk := range on.disks {
 			ss = append(ss, setting{
-				file: at("blkio.throttle." + t.of + "_device"), key: disk, value: number(t.n), none: "0", what: "its I/O",
+				file: at("blkio.throttle." + t.of + "_device"), key: disk, value: number(t.n), none: "0", resource: "I/O",
 			})
 		}
 	}
 	return ss
 }
 
-// weight is the CPU weight, 1024 being normal.
+// weight returns the CPU weight. The default is 1024.
 func weight(l runtime.Limits) int64 {
 	if l.CPUUnits == 0 {
 		return 1024
@@ -130,7 +131,7 @@ func weight(l runtime.Limits) int64 {
 	return l.CPUUnits
 }
 
-// microQuota is the CPU time per period in microseconds; the kernel refuses less than 1 ms.
+// microQuota returns the CPU time per period in microseconds. The kernel rejects less than 1 ms.
 func microQuota(l runtime.Limits) int64 { return max(l.MilliCPU*period/1000, 1000) }
 
 func (c v1) freezer(path string) string {
@@ -145,11 +146,11 @@ func (c v1) setFrozen(path string, on bool) error {
 	return os.WriteFile(c.freezer(path), []byte(state), 0)
 }
 
-func (c v1) frozen(path string) (asked, still bool, err error) {
+func (c v1) frozen(path string) (requested, still bool, err error) {
 	b, err := os.ReadFile(c.freezer(path))
 	if err != nil {
 		return false, false, err
 	}
 	state := strings.TrimSpace(string(b))
-	return state != "THAWED", state == "FROZEN", nil // FREEZING is in between; a thaw is done at once
+	return state != "THAWED", state == "FROZEN", nil // FREEZING is in between; a thaw completes immediately
 }

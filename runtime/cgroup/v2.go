@@ -33,7 +33,7 @@ func newV2(root string) (v2, error) {
 
 func (c v2) has(controller string) bool { return slices.Contains(c.controllers, controller) }
 
-// prepare switches the controllers on, also for what the container's own systemd may want to use.
+// prepare enables the controllers, including those that only the container's systemd may use.
 func (c v2) prepare(path string) error {
 	m, err := cgroup2.Load(path, cgroup2.WithMountpoint(c.root))
 	if err != nil {
@@ -51,7 +51,7 @@ func (c v2) prepare(path string) error {
 	return m.ToggleControllers(enable, cgroup2.Enable)
 }
 
-func (c v2) settings(path string, l runtime.Limits, on machine) ([]setting, error) {
+func (c v2) settings(path string, l runtime.Limits, on hardware) ([]setting, error) {
 	at := func(file string) string { return filepath.Join(c.root, path, file) }
 	swap, quota := "max", "max"
 	if l.RAM > 0 {
@@ -60,43 +60,44 @@ func (c v2) settings(path string, l runtime.Limits, on machine) ([]setting, erro
 	if l.MilliCPU > 0 {
 		quota = number(microQuota(l))
 	}
-	if err := c.makeRoom(path, l.RAM); err != nil {
+	if err := c.reclaim(path, l.RAM); err != nil {
 		return nil, err
 	}
 	shares := number(int64(cgroup2.ConvertCPUSharesToCgroupV2Value(uint64(weight(l)))))
 	ss := []setting{
-		{file: at("memory.max"), value: orMax(l.RAM), none: "max", what: "memory"},
+		{file: at("memory.max"), value: orMax(l.RAM), none: "max", resource: "memory"},
 		{file: at("memory.swap.max"), value: swap, none: swap},
-		{file: at("memory.min"), value: number(l.Guarantee), none: "0", what: "memory that is guaranteed"},
-		{file: at("memory.high"), value: orMax(l.SoftRAM), none: "max", what: "memory"},
+		{file: at("memory.min"), value: number(l.Guarantee), none: "0", resource: "guaranteed memory"},
+		{file: at("memory.high"), value: orMax(l.SoftRAM), none: "max", resource: "memory"},
 		{file: at("cpu.weight"), value: shares, none: shares},
-		{file: at("cpu.max"), value: quota + " " + number(period), none: "max " + number(period), what: "CPU time"},
-		{file: at("cpuset.cpus"), value: on.cpus, none: on.optional(on.cpus), what: "which CPUs it may use"},
-		{file: at("cpuset.mems"), value: on.nodes, none: "", what: "which memory nodes it may use"},
-		{file: at("pids.max"), value: orMax(l.PIDs), none: "max", what: "the number of processes"},
+		{file: at("cpu.max"), value: quota + " " + number(period), none: "max " + number(period), resource: "CPU time"},
+		{file: at("cpuset.cpus"), value: on.cpus, none: on.optional(on.cpus), resource: "the set of CPUs"},
+		{file: at("cpuset.mems"), value: on.nodes, none: "", resource: "the set of memory nodes"},
+		{file: at("pids.max"), value: orMax(l.PIDs), none: "max", resource: "the number of processes"},
 	}
-	weight := setting{file: at("io.weight"), key: "default", value: number(ioWeight(l)), none: "100", what: "the weight of its I/O"}
+	weight := setting{file: at("io.weight"), key: "default", value: number(ioWeight(l)), none: "100", resource: "the I/O weight"}
 	if bfq := at("io.bfq.weight"); exists(bfq) && !exists(weight.file) {
 		weight.file = bfq
 	}
 	ss = append(ss, weight)
 	for _, disk := range on.disks {
 		ss = append(ss, setting{
-			file: at("io.max"), key: disk, none: "rbps=max wbps=max riops=max wiops=max", what: "its I/O",
+			file: at("io.max"), key: disk, none: "rbps=max wbps=max riops=max wiops=max", resource: "I/O",
 			value: fmt.Sprintf("rbps=%s wbps=%s riops=%s wiops=%s", orMax(l.ReadRate), orMax(l.WriteRate), orMax(l.ReadIOPS), orMax(l.WriteIOPS)),
 		})
 	}
 	return ss, nil
 }
 
-// makeRoom refuses a limit below what cannot be taken back, as v1 does: v2 would kill processes.
-func (c v2) makeRoom(path string, ram int64) error {
+// reclaim reduces memory usage to a new limit. Like v1, it fails if that is impossible; v2 would kill processes
+// instead.
+func (c v2) reclaim(path string, ram int64) error {
 	usage := filepath.Join(c.root, path, "memory.current")
 	now, err := readNumber(usage)
 	if err != nil || ram == 0 || now <= ram {
 		return nil
 	}
-	// It takes back what it can and fails if that is less.
+	// The write fails if the kernel reclaims less than requested; the check below covers that.
 	_ = os.WriteFile(filepath.Join(c.root, path, "memory.reclaim"), []byte(number(now-ram)), 0)
 	if now, err = readNumber(usage); err == nil && now > ram {
 		return fmt.Errorf("%d bytes of memory are in use: %w", now, syscall.EBUSY)
@@ -104,20 +105,21 @@ func (c v2) makeRoom(path string, ram int64) error {
 	return nil
 }
 
-// settled makes the cgroup above guarantee what those below it do together: less would be shared out among them.
-func (c v2) settled(path string) error {
-	above := filepath.Dir(filepath.Join(c.root, path))
-	total := filepath.Join(above, "memory.min")
+// afterUpdate sets the parent's memory.min to the sum of its children's. The kernel would share a smaller value among
+// them.
+func (c v2) afterUpdate(path string) error {
+	parent := filepath.Dir(filepath.Join(c.root, path))
+	total := filepath.Join(parent, "memory.min")
 	if !exists(total) {
 		return nil
 	}
-	entries, err := os.ReadDir(above)
+	entries, err := os.ReadDir(parent)
 	if err != nil {
 		return err
 	}
 	var sum int64
 	for _, e := range entries {
-		if n, err := readNumber(filepath.Join(above, e.Name(), "memory.min")); err == nil {
+		if n, err := readNumber(filepath.Join(parent, e.Name(), "memory.min")); err == nil {
 			sum += n
 		}
 	}
@@ -132,7 +134,7 @@ func (c v2) setFrozen(path string, on bool) error {
 	return os.WriteFile(filepath.Join(c.root, path, "cgroup.freeze"), []byte(state), 0)
 }
 
-func (c v2) frozen(path string) (asked, still bool, err error) {
+func (c v2) frozen(path string) (requested, still bool, err error) {
 	b, err := os.ReadFile(filepath.Join(c.root, path, "cgroup.freeze"))
 	if err != nil {
 		return false, false, err

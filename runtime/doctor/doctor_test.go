@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// sound is a host that lacks nothing.
-func sound() (Config, Facts) {
+// healthyHost is a host that lacks nothing.
+func healthyHost() (Config, Facts) {
 	f := Facts{
 		Root: true, Caps: ^uint64(0), Release: "6.12.48+deb13-amd64", Features: map[Feature]string{},
 		CRIU: Program{Path: "/bin/criu", Version: "4.2.1"}, Runc: Program{Path: "/bin/runc", Version: "1.5.2"},
@@ -19,13 +19,13 @@ func sound() (Config, Facts) {
 		f.Features[x] = ""
 	}
 	for _, l := range limits() {
-		f.Sysctls[l.key] = l.least
+		f.Sysctls[l.key] = l.min
 	}
 	return Config{File: "/etc/agent.yaml", DataDir: "/var/lib/vzcluster", Bridge: "vzbr0", Uplink: "eth0", Group: "vzcluster"}, f
 }
 
-func TestSoundHost(t *testing.T) {
-	all := Evaluate(sound())
+func TestHealthyHost(t *testing.T) {
+	all := Evaluate(healthyHost())
 	for _, f := range all {
 		if !f.OK || f.Costs != "" || f.Remedy != "" || f.Found == "" || f.Name == "" {
 			t.Errorf("%+v", f)
@@ -56,9 +56,9 @@ func TestFindings(t *testing.T) {
 		{"no mkfs", func(c *Config, f *Facts) {
 			c.Storage.Programs, f.Missing = []string{"mkfs.ext4"}, []string{"mkfs.ext4"}
 		}, "storage", false, "mkfs.ext4 is not", "vzcluster setup"},
-		{"no BTF", func(_ *Config, f *Facts) { f.Uninspected = "no BTF" }, "process inspection", false, "no BTF", "CONFIG_DEBUG_INFO_BTF"},
+		{"no BTF", func(_ *Config, f *Facts) { f.InspectError = "no BTF" }, "process inspection", false, "no BTF", "CONFIG_DEBUG_INFO_BTF"},
 		{"no loop devices", func(_ *Config, f *Facts) { f.NoLoop = true }, "storage", false, "loop-control", "modprobe loop"},
-		{"no tracepoints", func(_ *Config, f *Facts) { f.Untraced = "no tracefs" }, "write tracing", true, "no tracefs", "CONFIG_EVENT_TRACING"},
+		{"no tracepoints", func(_ *Config, f *Facts) { f.TraceError = "no tracefs" }, "write tracing", true, "no tracefs", "CONFIG_EVENT_TRACING"},
 		{"lost reservations", func(_ *Config, f *Facts) { f.Shortfall = 3 << 30 }, "storage", true, "3072 MiB", "free that much"},
 		{"no uffd", func(_ *Config, f *Facts) { f.Features[Userfault] = "no" }, "userfaultfd", true, "no", ""},
 		{"no criu", func(_ *Config, f *Facts) { f.CRIU = Program{} }, "criu", false, "not found", "vzcluster setup"},
@@ -78,9 +78,9 @@ func TestFindings(t *testing.T) {
 		{"no mmdebstrap", func(_ *Config, f *Facts) { f.Missing = []string{"mmdebstrap"} }, "mmdebstrap", true, "not found", "vzcluster setup"},
 		{"no soft limits", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{Mode: "v1", NoSoft: true} }, "cgroups", true, "soft limits", "cgroup v2"},
 		{"no cgroups", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{} }, "cgroups", false, "none", "mount -t cgroup2"},
-		{"cgroups without freezer", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{Mode: "v1", Lacking: []string{"freezer"}} }, "cgroups", false, "v1 without freezer", "cgroup v2"},
+		{"cgroups without freezer", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{Mode: "v1", Missing: []string{"freezer"}} }, "cgroups", false, "v1 without freezer", "cgroup v2"},
 		{"/run on disk", func(_ *Config, f *Facts) { f.RunFS = "on disk" }, "/run", true, "on disk", "mount -t tmpfs"},
-		{"closed directory", func(_ *Config, f *Facts) { f.Closed = "/var/lib" }, "data_dir", false, "/var/lib", "chmod o+x /var/lib"},
+		{"closed directory", func(_ *Config, f *Facts) { f.UnsearchableDir = "/var/lib" }, "data_dir", false, "/var/lib", "chmod o+x /var/lib"},
 		{"no group", func(_ *Config, f *Facts) { f.Group = false }, "group", true, "no group", "groupadd"},
 		{"few inotify instances", func(_ *Config, f *Facts) { f.Sysctls["fs.inotify.max_user_instances"] = 128 }, "fs.inotify.max_user_instances", true, "128, 8192", "vzcluster setup"},
 		{"no post-copy", func(_ *Config, f *Facts) { f.Sysctls["vm.unprivileged_userfaultfd"] = 0 }, "vm.unprivileged_userfaultfd", true, "0, 1", "vzcluster setup --post-copy"},
@@ -88,11 +88,11 @@ func TestFindings(t *testing.T) {
 		{"bridge's name taken", func(_ *Config, f *Facts) { f.Bridge = Link{Kind: "vlan"} }, "network.bridge", false, "a vlan", "/etc/agent.yaml"},
 		{"no uplink configured", func(c *Config, f *Facts) { c.Uplink, f.LAN = "", "eth1" }, "network.uplink", true, "none", "to eth1"},
 		{"uplink absent", func(_ *Config, f *Facts) { f.Uplink = Link{} }, "network.uplink", false, "no interface eth0", "network.uplink"},
-		{"a firewall like Docker's", func(_ *Config, f *Facts) { f.Dropping = []string{"ip filter FORWARD"} }, "firewall", true, "ip filter FORWARD", `ip filter FORWARD iifname '"vz*"' accept`},
+		{"a firewall like Docker's", func(_ *Config, f *Facts) { f.DroppingChains = []string{"ip filter FORWARD"} }, "firewall", true, "ip filter FORWARD", `ip filter FORWARD iifname '"vz*"' accept`},
 		{"uplink elsewhere", func(_ *Config, f *Facts) { f.Uplink.Master = "bond0" }, "network.uplink", false, "belongs to bond0", "network.bridge"},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			conf, facts := sound()
+			conf, facts := healthyHost()
 			c.change(&conf, &facts)
 			var changed []Finding
 			for _, f := range Evaluate(conf, facts) {
@@ -117,7 +117,7 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-func TestStillSound(t *testing.T) {
+func TestHarmlessVariations(t *testing.T) {
 	for what, change := range map[string]func(*Config, *Facts){
 		"bridge not made yet":                func(_ *Config, f *Facts) { f.Bridge = Link{} },
 		"a bridge that an admin made":        func(c *Config, f *Facts) { c.Uplink, f.Bridge.Ports = "", 1 },
@@ -129,7 +129,7 @@ func TestStillSound(t *testing.T) {
 		"forwarding with nat":                func(c *Config, f *Facts) { c.NAT = true; f.Sysctls[forwarding] = 0 },
 		"kernel 5.19":                        func(_ *Config, f *Facts) { f.Release = "5.19.0" },
 	} {
-		c, f := sound()
+		c, f := healthyHost()
 		change(&c, &f)
 		for _, x := range Evaluate(c, f) {
 			if !x.OK {
@@ -140,7 +140,7 @@ func TestStillSound(t *testing.T) {
 }
 
 func TestForwardingOnlyWithNAT(t *testing.T) {
-	c, f := sound()
+	c, f := healthyHost()
 	has := func() bool {
 		return slices.ContainsFunc(Evaluate(c, f), func(x Finding) bool { return x.Name == forwarding })
 	}
@@ -154,7 +154,7 @@ func TestForwardingOnlyWithNAT(t *testing.T) {
 }
 
 func TestWithoutRoot(t *testing.T) {
-	c, f := sound()
+	c, f := healthyHost()
 	f.Root = false
 	delete(f.Features, IDMap)
 	all := Evaluate(c, f)
@@ -166,8 +166,8 @@ func TestWithoutRoot(t *testing.T) {
 	}
 }
 
-// TestLimitsAreThoseOfSetup compares with the script that raises them.
-func TestLimitsAreThoseOfSetup(t *testing.T) {
+// TestLimitsMatchSetupScript compares with the script that raises them.
+func TestLimitsMatchSetupScript(t *testing.T) {
 	script, err := os.ReadFile("../../cmd/vzcluster/setup.sh")
 	if err != nil {
 		t.Fatal(err)
@@ -176,7 +176,7 @@ func TestLimitsAreThoseOfSetup(t *testing.T) {
 	list, _, _ = strings.Cut(list, "'")
 	got := map[string]int64{}
 	for _, l := range limits() {
-		got[l.key] = l.least
+		got[l.key] = l.min
 	}
 	lines := strings.Split(strings.TrimSpace(list), "\n")
 	for _, line := range lines {

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// features tries what the agent will do. What only root can try is left out for others.
+// features tests the kernel features that the agent uses. Without root it skips the tests that need root.
 func features(c Config) map[Feature]string {
 	fs := map[Feature]string{
 		CgroupNamespace: namespace("cgroup"), TimeNamespace: namespace("time"), UserNamespace: namespace("user"),
@@ -29,13 +29,13 @@ func features(c Config) map[Feature]string {
 	ids, err := userNamespace()
 	fs[UserNamespace] = reason(err)
 	fs[FUSE] = reason(fuse())
-	dir := existing(c.DataDir)
+	dir := existingAncestor(c.DataDir)
 	if err == nil {
 		defer ids.Close()
 		fs[IDMap] = reason(idmapped(dir, ids))
 	}
 	fs[Overlay] = reason(overlay(dir))
-	for feature, err := range inNetwork(c.NAT) {
+	for feature, err := range networkFeatures(c.NAT) {
 		fs[feature] = reason(err)
 	}
 	return fs
@@ -43,7 +43,7 @@ func features(c Config) map[Feature]string {
 
 func namespace(kind string) string {
 	if _, err := os.Stat("/proc/self/ns/" + kind); err != nil {
-		return "not in this kernel"
+		return "not supported by this kernel"
 	}
 	return ""
 }
@@ -72,7 +72,7 @@ func userfaultfd() error {
 	return unix.Close(int(fd))
 }
 
-// softDirty looks at the bit of a page that was just written; a kernel without the feature never sets it.
+// softDirty checks the soft-dirty bit of a page that it has just written. A kernel without the feature never sets it.
 func softDirty() error {
 	page, err := unix.Mmap(-1, 0, os.Getpagesize(), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
@@ -91,12 +91,12 @@ func softDirty() error {
 		return err
 	}
 	if binary.NativeEndian.Uint64(entry[:])&(1<<55) == 0 {
-		return errors.New("not in this kernel")
+		return errors.New("not supported by this kernel")
 	}
 	return nil
 }
 
-// userNamespace makes one with ids far from any container's.
+// userNamespace creates a user namespace with IDs outside the range of any container.
 func userNamespace() (*os.File, error) {
 	wait, hold, err := os.Pipe()
 	if err != nil {
@@ -104,12 +104,12 @@ func userNamespace() (*os.File, error) {
 	}
 	defer wait.Close()
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: 1 << 30, Size: 65536}}
-	child := exec.Command("cat") // it ends when hold is closed
+	child := exec.Command("cat") // exits when hold is closed
 	child.Stdin = wait
 	child.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids}
 	if err := child.Start(); err != nil {
 		hold.Close()
-		return nil, fmt.Errorf("cannot make one: %w", err)
+		return nil, fmt.Errorf("cannot create one: %w", err)
 	}
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", child.Process.Pid))
 	hold.Close()
@@ -117,7 +117,7 @@ func userNamespace() (*os.File, error) {
 	return ns, err
 }
 
-// idmapped clones a directory's mount and maps its ids; the clone is never attached anywhere.
+// idmapped clones a directory's mount and maps its IDs. The clone is never attached.
 func idmapped(dir string, ids *os.File) error {
 	tree, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
@@ -126,12 +126,12 @@ func idmapped(dir string, ids *os.File) error {
 	defer unix.Close(tree)
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(ids.Fd())}
 	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &attr); err != nil {
-		return fmt.Errorf("not on the file system of %s (%w)", dir, err)
+		return fmt.Errorf("not supported on the file system of %s (%w)", dir, err)
 	}
 	return nil
 }
 
-// overlay makes an overlay of empty directories with the agent's options, attached nowhere.
+// overlay creates a detached overlay mount of empty directories with the agent's options.
 func overlay(dir string) (err error) {
 	top, err := os.MkdirTemp(dir, ".vzcluster-doctor-")
 	if err != nil {
@@ -157,7 +157,7 @@ func overlay(dir string) (err error) {
 		}
 	}
 	if err := unix.FsconfigCreate(fs); err != nil {
-		return fmt.Errorf("not on the file system of %s (%w)", dir, err)
+		return fmt.Errorf("not supported on the file system of %s (%w)", dir, err)
 	}
 	mount, err := unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC, 0)
 	if err != nil {
@@ -166,8 +166,8 @@ func overlay(dir string) (err error) {
 	return unix.Close(mount)
 }
 
-// existing is the nearest directory above that exists.
-func existing(dir string) string {
+// existingAncestor returns dir or its nearest ancestor that exists.
+func existingAncestor(dir string) string {
 	for ; dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {
 			break
@@ -176,26 +176,27 @@ func existing(dir string) string {
 	return dir
 }
 
-// inNetwork tries links and firewall rules in a network namespace that vanishes with its thread.
-func inNetwork(nat bool) map[Feature]error {
+// networkFeatures tests links and firewall rules in a temporary network namespace.
+func networkFeatures(nat bool) map[Feature]error {
 	done := make(chan map[Feature]error)
 	go tryNetwork(nat, done)
 	return <-done
 }
 
-// tryNetwork ends its thread, which must not be the main one: Go keeps that, and /proc/self would show its namespace.
+// tryNetwork leaves its thread locked, so that the thread and the namespace exit with the goroutine. It must not use
+// the main thread: Go never terminates that one, and /proc/self would show its namespace.
 func tryNetwork(nat bool, done chan<- map[Feature]error) {
 	runtime.LockOSThread()
 	if unix.Gettid() == unix.Getpid() {
 		another := make(chan map[Feature]error)
-		go tryNetwork(nat, another) // cannot get the main thread, as it is held here
+		go tryNetwork(nat, another) // runs on another thread, because this goroutine holds the main one
 		found := <-another
 		runtime.UnlockOSThread()
 		done <- found
 		return
 	}
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		err = fmt.Errorf("no network namespace: %w", err)
+		err = fmt.Errorf("cannot create a network namespace: %w", err)
 		done <- map[Feature]error{Bridge: err, Veth: err, NFTables: err}
 		return
 	}
@@ -214,7 +215,7 @@ func tryVeth() error {
 	return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "vzdoctor1"}, PeerName: "vzdoctor2"})
 }
 
-// tryGuard lays down a rule like the guard's: a map of ports to verdicts in the bridge family.
+// tryGuard adds a rule like those of the anti-spoofing filter: a map from ports to verdicts in the bridge family.
 func tryGuard() error {
 	c, err := nftables.New()
 	if err != nil {

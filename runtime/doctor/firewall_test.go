@@ -25,7 +25,7 @@ func TestDroppingFirewall(t *testing.T) {
 	}
 	find := func(bridge string, want ...string) {
 		t.Helper()
-		if got, err := dropping(bridge); err != nil || !slices.Equal(got, want) {
+		if got, err := droppingChains(bridge); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%v, %v", got, err)
 		}
 	}
@@ -34,7 +34,7 @@ func TestDroppingFirewall(t *testing.T) {
 		table inet open { chain forward { type filter hook forward priority 0; policy accept; }; }
 		table bridge other { chain forward { type filter hook forward priority 0; policy drop; }; }'`)
 	find("br0", "ip filter FORWARD")
-	for _, f := range firewalls(Config{Bridge: "br0"}, Facts{Dropping: []string{"ip filter FORWARD"}}) {
+	for _, f := range firewalls(Config{Bridge: "br0"}, Facts{DroppingChains: []string{"ip filter FORWARD"}}) {
 		nft(f.Remedy)
 	}
 	find("br0")

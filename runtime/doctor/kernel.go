@@ -5,47 +5,47 @@ import (
 	"strings"
 )
 
-const newKernel = "apt-get install linux-image-$(dpkg --print-architecture), and boot it"
+const newKernel = "apt-get install linux-image-$(dpkg --print-architecture), then reboot"
 
-// minKernel is the first that overlays idmapped layers.
+// minKernel returns the first kernel version whose overlayfs supports idmapped layers.
 func minKernel() version { return version{5, 19, 0, 0} }
 
-func rights(f Facts) []Finding {
+func privileges(f Facts) []Finding {
 	if !f.Root {
-		return []Finding{bad("root", "not root: what only root can try was left out", "the agent itself", "sudo vzcluster doctor")}
+		return []Finding{bad("root", "not running as root; checks that need root were skipped", "running the agent", "sudo vzcluster doctor")}
 	}
 	if f.Caps&(1<<capSysResource) == 0 {
-		return []Finding{good("root", "yes"), warn("CAP_SYS_RESOURCE", "this process is without it",
-			"moving processes whose resource limits are above the agent's", "start the agent, and the machine if it is a container itself, with CAP_SYS_RESOURCE")}
+		return []Finding{good("root", "yes"), warn("CAP_SYS_RESOURCE", "this process does not have it",
+			"migrating processes whose resource limits are higher than the agent's", "give CAP_SYS_RESOURCE to the agent, and to the host if it is itself a container")}
 	}
 	return []Finding{good("root", "yes"), good("CAP_SYS_RESOURCE", "yes")}
 }
 
-// kernel judges version and features. A feature that was not tried is not mentioned.
+// kernel checks the kernel version and features. It omits features that were not tested.
 func kernel(f Facts) []Finding {
 	v, ok := parseVersion(f.Release)
 	all := []Finding{good("kernel", f.Release)}
 	if !ok || v.less(minKernel()) {
-		all[0] = bad("kernel", f.Release+", 5.19 or newer is needed", "containers: their layers are overlaid on idmapped mounts", newKernel)
+		all[0] = bad("kernel", f.Release+", 5.19 or newer is needed", "containers: their root file systems are overlays of idmapped mounts", newKernel)
 	}
 	for _, w := range []struct {
 		feature       Feature
 		optional      bool
 		costs, remedy string
 	}{
-		{UserNamespace, false, "containers: each has a user namespace of its own", "sysctl -w user.max_user_namespaces=100000"},
+		{UserNamespace, false, "containers: each has its own user namespace", "sysctl -w user.max_user_namespaces=100000"},
 		{CgroupNamespace, false, "containers", newKernel},
-		{TimeNamespace, false, "containers: their clocks begin with them", newKernel},
-		{Overlay, false, "containers: their roots are overlays with index=on and nfs_export=on", "put data_dir on ext4, xfs or btrfs; if the module is missing: modprobe overlay"},
-		{IDMap, false, "containers: templates and layers are mounted with the container's ids", "put data_dir on ext4, xfs or btrfs"},
-		{Bridge, false, "the containers' network", "modprobe bridge"},
-		{Veth, false, "the containers' network", "modprobe veth"},
-		{NFTables, false, "the containers' network: the guard against spoofing is a table of the bridge family", "modprobe nf_tables"},
+		{TimeNamespace, false, "containers: each has its own boot and monotonic clocks", newKernel},
+		{Overlay, false, "containers: their root file systems are overlays with index=on and nfs_export=on", "put data_dir on ext4, xfs or btrfs; if the module is missing: modprobe overlay"},
+		{IDMap, false, "containers: templates and layers are mounted with the container's IDs", "put data_dir on ext4, xfs or btrfs"},
+		{Bridge, false, "container networking", "modprobe bridge"},
+		{Veth, false, "container networking", "modprobe veth"},
+		{NFTables, false, "container networking: the anti-spoofing filter is a table of the bridge family", "modprobe nf_tables"},
 		{NAT, false, "network.nat", "modprobe nft_masq"},
-		{FUSE, true, "true figures inside of containers: free, top and nproc show the host's", "modprobe fuse"},
+		{FUSE, true, "per-container values in /proc: free, top and nproc show those of the host", "modprobe fuse"},
 		{PidFD, false, "live migration", newKernel},
 		{Userfault, true, "post-copy migration to this host", newKernel},
-		{SoftDirty, true, "short pauses of large containers: all of their memory is read while they stand still, not only what was written", "boot a kernel with CONFIG_MEM_SOFT_DIRTY=y; Debian's have it"},
+		{SoftDirty, true, "short downtime for large containers: all memory is read while they are frozen, not only the changed pages", "boot a kernel with CONFIG_MEM_SOFT_DIRTY=y, such as Debian's"},
 	} {
 		why, tried := f.Features[w.feature]
 		switch {
@@ -64,11 +64,11 @@ func cgroups(f Facts) Finding {
 	switch {
 	case f.Cgroup.Mode == "":
 		return bad(name, "none mounted below /sys/fs/cgroup", "containers", "mount -t cgroup2 cgroup2 /sys/fs/cgroup")
-	case len(f.Cgroup.Lacking) > 0:
-		return bad(name, fmt.Sprintf("%s without %s", f.Cgroup.Mode, strings.Join(f.Cgroup.Lacking, ", ")), "containers: limits and the freezer of a migration",
-			"boot with cgroup v2 (systemd.unified_cgroup_hierarchy=1), or mount what is missing")
+	case len(f.Cgroup.Missing) > 0:
+		return bad(name, fmt.Sprintf("%s without %s", f.Cgroup.Mode, strings.Join(f.Cgroup.Missing, ", ")), "containers: resource limits, and freezing for migration",
+			"boot with cgroup v2 (systemd.unified_cgroup_hierarchy=1), or mount the missing controllers")
 	case f.Cgroup.NoSoft:
-		return warn(name, f.Cgroup.Mode+", and this kernel ignores its soft limits", "--ram-soft does nothing, and a guarantee of memory counts only in placement",
+		return warn(name, f.Cgroup.Mode+", and this kernel ignores its soft limits", "--ram-soft has no effect, and memory guarantees affect only placement",
 			"boot with cgroup v2 (systemd.unified_cgroup_hierarchy=1)")
 	}
 	return good(name, f.Cgroup.Mode)
@@ -78,30 +78,30 @@ func runDir(f Facts) Finding {
 	if f.RunFS == "tmpfs" {
 		return good("/run", f.RunFS)
 	}
-	return warn("/run", f.RunFS+", not tmpfs", "30 to 45 ms of each migration: CRIU probes the kernel anew at each start",
+	return warn("/run", f.RunFS+", not tmpfs", "each migration takes 30 to 45 ms longer: CRIU probes the kernel again on every run",
 		"before the agent starts: mount -t tmpfs -o mode=755,nosuid,nodev tmpfs /run")
 }
 
-// limit is a global sysctl that set-up raises.
+// limit is a global sysctl that `vzcluster setup` raises.
 type limit struct {
-	key   string
-	least int64 // 0: it must be exactly 0
-	costs string
+	key    string
+	min    int64 // 0 means that the value must be exactly 0
+	impact string
 }
 
-// limits are those of setup.sh; a test compares them.
+// limits returns the same limits as setup.sh; a test compares them.
 func limits() []limit {
 	return []limit{
-		{"fs.inotify.max_user_instances", 8192, "systemd containers beyond about 20 on this host: each takes 6 instances of 128"},
+		{"fs.inotify.max_user_instances", 8192, "more than about 20 systemd containers on this host: each uses 6 of the default 128 instances"},
 		{"fs.inotify.max_user_watches", 1048576, "services that watch many files"},
 		{"kernel.keys.maxkeys", 20000, "many containers: each service has a session keyring"},
 		{"kernel.keys.maxbytes", 2000000, "many containers: each service has a session keyring"},
-		{"fs.pipe-max-size", 4194304, "post-copy migration away from this host"},
-		{"fs.pipe-user-pages-soft", 0, "post-copy migration away from this host"},
+		{"fs.pipe-max-size", 4194304, "post-copy migration from this host"},
+		{"fs.pipe-user-pages-soft", 0, "post-copy migration from this host"},
 	}
 }
 
-// postCopy is what set-up changes only when it is asked to.
+// postCopy is the sysctl that `vzcluster setup` changes only with --post-copy.
 const postCopy = "vm.unprivileged_userfaultfd"
 
 func sysctls(f Facts) []Finding {
@@ -115,12 +115,12 @@ func sysctls(f Facts) []Finding {
 		have, ok := f.Sysctls[l.key]
 		switch {
 		case !ok: // this kernel has no such limit
-		case have >= l.least && l.least > 0, have == 0 && l.least == 0:
+		case have >= l.min && l.min > 0, have == 0 && l.min == 0:
 			all = append(all, good(l.key, fmt.Sprint(have)))
-		case l.least == 0:
-			all = append(all, warn(l.key, fmt.Sprintf("%d, 0 is needed", have), l.costs, setup))
+		case l.min == 0:
+			all = append(all, warn(l.key, fmt.Sprintf("%d, 0 is needed", have), l.impact, setup))
 		default:
-			all = append(all, warn(l.key, fmt.Sprintf("%d, %d is needed", have, l.least), l.costs, setup))
+			all = append(all, warn(l.key, fmt.Sprintf("%d, %d is needed", have, l.min), l.impact, setup))
 		}
 	}
 	return all
@@ -128,8 +128,8 @@ func sysctls(f Facts) []Finding {
 
 func inspection(f Facts) Finding {
 	const name = "process inspection"
-	if f.Uninspected != "" {
-		return bad(name, f.Uninspected, "live migration, suspend and memory snapshots", "use Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF")
+	if f.InspectError != "" {
+		return bad(name, f.InspectError, "live migration, suspend and memory snapshots", "use Linux 6.1 or later with CONFIG_DEBUG_INFO_BTF")
 	}
 	return good(name, "BPF task iterators show Landlock domains and SEM_UNDO")
 }

@@ -16,16 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// programTimeout bounds each program that is asked.
+// programTimeout limits how long each probed program may run.
 const programTimeout = 10 * time.Second
 
-// Probe looks at this host. It needs root for half of it and leaves the rest out without.
+// Probe inspects this host. Without root it skips the checks that need root.
 func Probe(ctx context.Context, c Config) Facts {
 	f := Facts{
 		Root: os.Geteuid() == 0, Caps: effectiveCaps(), Release: kernelRelease(), Features: features(c),
-		CRIU: ask(ctx, c.CRIU, "--version"), Runc: ask(ctx, c.Runc, "--version"),
+		CRIU: probeProgram(ctx, c.CRIU, "--version"), Runc: probeProgram(ctx, c.Runc, "--version"),
 		Cgroup: cgroupMode("/sys/fs/cgroup"), RunFS: fileSystem("/run"), Sysctls: map[string]int64{},
-		Closed: closed(filepath.Join(c.DataDir, "containers")), Bridge: link(c.Bridge), Uplink: link(c.Uplink), LAN: defaultRoute(),
+		UnsearchableDir: unsearchableDir(filepath.Join(c.DataDir, "containers")), Bridge: link(c.Bridge), Uplink: link(c.Uplink), LAN: defaultRoute(),
 	}
 	if f.Root && f.CRIU.Path != "" && f.CRIU.Error == "" {
 		f.Check = criuCheck(ctx, f.CRIU.Path)
@@ -46,12 +46,12 @@ func Probe(ctx context.Context, c Config) Facts {
 		}
 	}
 	if f.Root {
-		f.Dropping, _ = dropping(c.Bridge) // without nftables there are none, and features says so
+		f.DroppingChains, _ = droppingChains(c.Bridge) // features reports it if nftables is missing
 	}
 	c.Storage.probe(&f)
 	if c.Inspect != nil && f.Root {
 		if err := c.Inspect(); err != nil {
-			f.Uninspected = err.Error()
+			f.InspectError = err.Error()
 		}
 	}
 	_, err := user.LookupGroup(c.Group)
@@ -78,8 +78,8 @@ func effectiveCaps() uint64 {
 	return 0
 }
 
-// ask finds a program and what it says of its version, the first line with a digit.
-func ask(ctx context.Context, program, flag string) Program {
+// probeProgram finds a program in PATH and reads its version from the first line of output that contains one.
+func probeProgram(ctx context.Context, program, flag string) Program {
 	path, err := exec.LookPath(program)
 	if err != nil {
 		return Program{}
@@ -99,7 +99,7 @@ func ask(ctx context.Context, program, flag string) Program {
 			return Program{Path: path, Version: strings.Trim(v, ": \n")}
 		}
 	}
-	return Program{Path: path, Version: "of unknown version"}
+	return Program{Path: path, Version: "(unknown version)"}
 }
 
 func firstLine(out string, err error) string {
@@ -111,7 +111,7 @@ func firstLine(out string, err error) string {
 	return err.Error()
 }
 
-// criuCheck returns the errors of `criu check`, empty when it looks good.
+// criuCheck returns the errors of `criu check`, or "" if it passes.
 func criuCheck(ctx context.Context, path string) string {
 	ctx, cancel := context.WithTimeout(ctx, programTimeout)
 	defer cancel()
@@ -119,23 +119,24 @@ func criuCheck(ctx context.Context, path string) string {
 	if err == nil {
 		return ""
 	}
-	var said []string
+	var messages []string
 	for line := range strings.Lines(string(out)) {
 		if text, ok := strings.CutPrefix(line, "Error "); ok {
 			if _, after, found := strings.Cut(text, "): "); found {
 				text = after
 			}
-			said = append(said, strings.TrimSpace(text))
+			messages = append(messages, strings.TrimSpace(text))
 		}
 	}
-	if len(said) == 0 {
+	if len(messages) == 0 {
 		return firstLine(string(out), err)
 	}
-	return strings.Join(said, "; ")
+	return strings.Join(messages, "; ")
 }
 
-// forgetsSoftLimit tries it with an empty cgroup of v1's hierarchy of memory: new kernels have kept only the file.
-func forgetsSoftLimit(hierarchy string) bool {
+// ignoresSoftLimit sets a soft limit on an empty v1 memory cgroup and reads it back. Recent kernels still have the file
+// but ignore the value.
+func ignoresSoftLimit(hierarchy string) bool {
 	dir, err := os.MkdirTemp(hierarchy, "vzdoctor-")
 	if err != nil {
 		return false
@@ -148,7 +149,7 @@ func forgetsSoftLimit(hierarchy string) bool {
 	return err == nil && string(kept) != limit
 }
 
-// cgroupMode finds how cgroups are mounted below top, and which controllers are missing that the agent needs.
+// cgroupMode reports how cgroups are mounted below top and which required controllers are missing.
 func cgroupMode(top string) Cgroup {
 	has := func(name ...string) bool {
 		_, err := os.Stat(filepath.Join(append([]string{top}, name...)...))
@@ -159,17 +160,17 @@ func cgroupMode(top string) Cgroup {
 		c := Cgroup{Mode: "v2"}
 		for _, need := range []string{"cpu", "memory", "pids"} {
 			if !slices.Contains(have, need) {
-				c.Lacking = append(c.Lacking, need)
+				c.Missing = append(c.Missing, need)
 			}
 		}
 		return c
 	}
-	c := Cgroup{NoSoft: forgetsSoftLimit(filepath.Join(top, "memory"))}
+	c := Cgroup{NoSoft: ignoresSoftLimit(filepath.Join(top, "memory"))}
 	for _, need := range []string{"freezer", "memory", "cpu", "cpuacct", "pids", "systemd"} {
 		if has(need, "cgroup.procs") {
 			c.Mode = "v1"
 		} else {
-			c.Lacking = append(c.Lacking, need)
+			c.Missing = append(c.Missing, need)
 		}
 	}
 	if c.Mode == "v1" && has("unified", "cgroup.procs") {
@@ -198,9 +199,9 @@ func fileSystem(dir string) string {
 	return "on disk"
 }
 
-// closed finds the first directory above and including dir that lets others not pass; those that do not exist yet are
-// made by the agent.
-func closed(dir string) string {
+// unsearchableDir returns the outermost of dir and its ancestors that other users cannot search, or "". It skips
+// directories that do not exist, because the agent creates them.
+func unsearchableDir(dir string) string {
 	found := ""
 	for ; dir != "/" && dir != "."; dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.Mode().Perm()&0o001 == 0 {
@@ -210,7 +211,7 @@ func closed(dir string) string {
 	return found
 }
 
-// link describes an interface; the zero Link when there is none.
+// link describes an interface. It returns the zero Link if the interface does not exist.
 func link(name string) Link {
 	dir := filepath.Join("/sys/class/net", name)
 	if _, err := os.Stat(dir); name == "" || err != nil {
@@ -228,15 +229,15 @@ func link(name string) Link {
 	}
 	ports, _ := os.ReadDir(filepath.Join(dir, "brif"))
 	for _, p := range ports {
-		if !ours(p.Name()) {
+		if !isContainerPort(p.Name()) {
 			l.Ports++
 		}
 	}
 	return l
 }
 
-// ours reports whether a port is that of a container, vz101.
-func ours(port string) bool {
+// isContainerPort reports whether a bridge port belongs to a container, like vz101.
+func isContainerPort(port string) bool {
 	digits, ok := strings.CutPrefix(port, "vz")
 	_, err := strconv.Atoi(digits)
 	return ok && err == nil
@@ -256,13 +257,13 @@ func defaultRoute() string {
 	return ""
 }
 
-// reason is why something does not work, empty when it does.
+// reason describes why a feature test failed. It returns "" for a nil error.
 func reason(err error) string {
 	switch {
 	case err == nil:
 		return ""
 	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENODEV), errors.Is(err, unix.EAFNOSUPPORT):
-		return "not in this kernel (" + err.Error() + ")"
+		return "not supported by this kernel (" + err.Error() + ")"
 	}
 	return err.Error()
 }

@@ -34,7 +34,7 @@ func program(t *testing.T, script string) string {
 	return path
 }
 
-func TestAsk(t *testing.T) {
+func TestProbeProgram(t *testing.T) {
 	for script, want := range map[string]Program{
 		"echo Version: 4.2.1; echo GitID: v4.2.1": {Version: "4.2.1"},
 		"echo runc version 1.5.2; echo spec: 1.3": {Version: "1.5.2"},
@@ -44,11 +44,11 @@ func TestAsk(t *testing.T) {
 	} {
 		path := program(t, script)
 		want.Path = path
-		if got := ask(t.Context(), path, "--version"); got != want {
+		if got := probeProgram(t.Context(), path, "--version"); got != want {
 			t.Errorf("%s: %+v", script, got)
 		}
 	}
-	if got := ask(t.Context(), "/does/not/exist", "--version"); got != (Program{}) {
+	if got := probeProgram(t.Context(), "/does/not/exist", "--version"); got != (Program{}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -88,15 +88,15 @@ func TestCgroupMode(t *testing.T) {
 			t.Errorf("%+v, want %q", got, want)
 		}
 	}
-	if l := cgroupMode(v2).Lacking; len(l) != 1 || l[0] != "pids" {
+	if l := cgroupMode(v2).Missing; len(l) != 1 || l[0] != "pids" {
 		t.Errorf("v2 lacks %v", l)
 	}
-	if l := cgroupMode(hybrid).Lacking; len(l) != 0 {
+	if l := cgroupMode(hybrid).Missing; len(l) != 0 {
 		t.Errorf("hybrid lacks %v", l)
 	}
 }
 
-func TestClosed(t *testing.T) {
+func TestUnsearchableDir(t *testing.T) {
 	top := t.TempDir()
 	shut := filepath.Join(top, "shut")
 	inner := filepath.Join(shut, "inner")
@@ -107,13 +107,13 @@ func TestClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	missing := filepath.Join(inner, "not-made-yet")
-	if got := closed(missing); got != "" {
+	if got := unsearchableDir(missing); got != "" {
 		t.Skipf("%s is closed on this machine", got)
 	}
 	if err := os.Chmod(shut, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if got := closed(missing); got != shut {
+	if got := unsearchableDir(missing); got != shut {
 		t.Errorf("closed is %q, want %q", got, shut)
 	}
 }

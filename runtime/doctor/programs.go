@@ -8,7 +8,7 @@ import (
 	"strconv"
 )
 
-// version is major, minor, patch and release candidate (release when it is none).
+// version holds major, minor, patch and release candidate. The last is release for a final version.
 type version [4]int
 
 const release = math.MaxInt
@@ -35,43 +35,44 @@ func parseVersion(s string) (version, bool) {
 	return v, true
 }
 
-// broken is the finding for a program that does not run, if it does not.
-func broken(name string, p Program, costs string) (Finding, bool) {
+// broken returns a finding and true if a program is missing or does not run.
+func broken(name string, p Program, impact string) (Finding, bool) {
 	switch {
 	case p.Path == "":
-		return bad(name, "not found", costs, setup), true
+		return bad(name, "not found", impact, setup), true
 	case p.Error != "":
-		return bad(name, p.Path+" does not run: "+p.Error, costs, setup), true
+		return bad(name, p.Path+" does not run: "+p.Error, impact, setup), true
 	}
 	return Finding{}, false
 }
 
-// criu wants what migrations ask for. Older ones stop at TCP sockets from kernel 6.16 on, which refuses SO_PASSCRED on them.
+// criu checks the CRIU version. Versions before 4.2 fail on TCP sockets since Linux 6.16, which rejects SO_PASSCRED on
+// them.
 func criu(f Facts) Finding {
-	const name, costs = "criu", "live migration"
-	if b, is := broken(name, f.CRIU, costs); is {
+	const name, impact = "criu", "live migration"
+	if b, is := broken(name, f.CRIU, impact); is {
 		return b
 	}
 	found := fmt.Sprintf("%s %s", f.CRIU.Path, f.CRIU.Version)
 	if v, ok := parseVersion(f.CRIU.Version); !ok || v.less(version{4, 2, 0, release}) {
-		return bad(name, found+", 4.2 or newer is needed", costs, setup)
+		return bad(name, found+", 4.2 or newer is needed", impact, setup)
 	}
 	return good(name, found)
 }
 
-func check(f Facts) Finding {
+func criuCheckFinding(f Facts) Finding {
 	const name = "criu check"
 	switch {
 	case f.CRIU.Path == "" || f.CRIU.Error != "" || !f.Root:
-		return warn(name, "not tried", "the certainty that this kernel has what live migration needs", "mend what is above, then: vzcluster doctor")
+		return warn(name, "skipped", "it is unknown whether this kernel supports live migration", "fix the problems above, then run: vzcluster doctor")
 	case f.Check != "":
-		return bad(name, f.Check, "live migration", f.CRIU.Path+" check --all, and boot a kernel that has what it names")
+		return bad(name, f.Check, "live migration", f.CRIU.Path+" check --all, then boot a kernel with the features that it lists")
 	}
 	return good(name, "good")
 }
 
-// runc wants the fixes of November 2025 against escapes from containers. What is older than 1.4 but has them was never
-// tried here; a restored container's record is written in runc's own format.
+// runc checks that runc has the container escape fixes of November 2025. Fixed versions before 1.4 get a warning: they
+// are untested, and we write the state of a restored container in runc's own format.
 func runc(f Facts) Finding {
 	const name = "runc"
 	if b, is := broken(name, f.Runc, "containers"); is {
@@ -80,16 +81,16 @@ func runc(f Facts) Finding {
 	found := fmt.Sprintf("%s %s", f.Runc.Path, f.Runc.Version)
 	v, ok := parseVersion(f.Runc.Version)
 	switch {
-	case !ok || !fixed(v):
+	case !ok || !hasEscapeFixes(v):
 		return bad(name, found+" lacks the fixes for CVE-2025-31133, CVE-2025-52565 and CVE-2025-52881",
 			"isolation: a hostile template can write to the host's /proc", setup)
 	case v.less(version{1, 4, 0, release}):
-		return warn(name, found+", 1.4 or newer is what is tested", "certainty: a container that moved may be unknown to an older runc", setup)
+		return warn(name, found+", only 1.4 and newer are tested", "an older runc may not recognize a migrated container", setup)
 	}
 	return good(name, found)
 }
 
-func fixed(v version) bool {
+func hasEscapeFixes(v version) bool {
 	switch {
 	case v[0] == 1 && v[1] == 2:
 		return !v.less(version{1, 2, 8, release})
@@ -99,15 +100,15 @@ func fixed(v version) bool {
 	return !v.less(version{1, 4, 0, 3})
 }
 
-// optional is a program that some commands use.
-type optional struct{ name, costs, remedy string }
+// optionalProgram is a program that some commands use.
+type optionalProgram struct{ name, impact, remedy string }
 
-func optionalPrograms() []optional {
-	return []optional{
-		{"mmdebstrap", "`template build` of Debian; import works without", setup},
+func optionalPrograms() []optionalProgram {
+	return []optionalProgram{
+		{"mmdebstrap", "`template build` for Debian; `template import` still works", setup},
 		{"busybox", "`template build busybox`", setup},
-		{"ip", "the lab, and a look at a container's network by hand", setup},
-		{"nft", "a look at the firewall's rules by hand; the agent does without", setup},
+		{"ip", "the lab, and inspecting a container's network by hand", setup},
+		{"nft", "inspecting firewall rules by hand; the agent does not need it", setup},
 	}
 }
 
@@ -115,7 +116,7 @@ func programs(f Facts) []Finding {
 	var all []Finding
 	for _, p := range optionalPrograms() {
 		if slices.Contains(f.Missing, p.name) {
-			all = append(all, warn(p.name, "not found", p.costs, p.remedy))
+			all = append(all, warn(p.name, "not found", p.impact, p.remedy))
 		} else {
 			all = append(all, good(p.name, "yes"))
 		}

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Storage describes how the agent keeps the disk images of containers.
+// Storage describes how the agent stores the disk images of containers.
 type Storage struct {
-	Programs     []string // that it runs
+	Programs     []string // programs that the storage driver runs
 	Thin         bool
-	SharedKernel bool         // it reserves no device numbers
+	SharedKernel bool         // device numbers are not reserved
 	Shortfall    func() int64 // as in Facts; may be nil
 	Tracing      func() error // returns why writes cannot be traced; may be nil
 }
@@ -24,7 +24,7 @@ func (s Storage) probe(f *Facts) {
 	}
 	if s.Tracing != nil && f.Root {
 		if err := s.Tracing(); err != nil {
-			f.Untraced = err.Error()
+			f.TraceError = err.Error()
 		}
 	}
 }
@@ -39,7 +39,7 @@ func storage(c Config, f Facts) Finding {
 		return bad(name, "/dev/loop-control is missing", "containers and templates: they are disk images", "modprobe loop")
 	case f.Shortfall > 0:
 		return warn(name, fmt.Sprintf("%d MiB that containers may write are not reserved for them", f.Shortfall>>20),
-			"their writes fail if the host's disk fills up", "free that much space; the agent reserves it within ten minutes")
+			"their writes fail if the host's disk fills up", "free that much disk space; the agent reserves it within ten minutes")
 	}
 	found := "ext4 images; --disk is enforced and reserved"
 	if c.Storage.Thin {
@@ -62,8 +62,8 @@ func fileIdentity(c Config) Finding {
 
 func writeTracing(f Facts) Finding {
 	const name = "write tracing"
-	if f.Untraced != "" {
-		return warn(name, f.Untraced, "short downtime: migrations and snapshots read the whole disk while the container is frozen",
+	if f.TraceError != "" {
+		return warn(name, f.TraceError, "short downtime: migrations and snapshots read the whole disk while the container is frozen",
 			"use a kernel with CONFIG_EVENT_TRACING and CONFIG_PERF_EVENTS, and without lockdown=confidentiality")
 	}
 	return good(name, "migrations and snapshots read only the blocks that were written")

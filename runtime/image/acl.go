@@ -28,7 +28,7 @@ type pendingACLs struct {
 	bytes    int
 }
 
-// record notes the ACLs of the entry that now has the name.
+// record stores the ACLs of an entry, replacing those of an earlier entry with the same name.
 func (p *pendingACLs) record(name string, h *tar.Header) error {
 	delete(p.byName, name)
 	acls, err := tarfile.HeaderACLs(h)
@@ -47,7 +47,7 @@ func (p *pendingACLs) record(name string, h *tar.Header) error {
 	}
 	if p.distinct[acls] == nil {
 		if p.bytes += acls.Size(); p.bytes > maxACLBytes {
-			return fmt.Errorf("the archive's ACLs are larger than %d bytes together", maxACLBytes)
+			return fmt.Errorf("the archive's ACLs are larger than %d bytes in total", maxACLBytes)
 		}
 		p.distinct[acls] = &acls
 	}
@@ -81,7 +81,7 @@ func (p *pendingACLs) apply(tree *os.File) error {
 
 func templateID(id uint32) (uint32, error) {
 	if id >= runtime.UIDs {
-		return 0, fmt.Errorf("its ACL names the id %d: a template's ids are 0 to %d", id, runtime.UIDs-1)
+		return 0, fmt.Errorf("its ACL contains ID %d; IDs in a template must be 0 to %d", id, runtime.UIDs-1)
 	}
 	return id, nil
 }

@@ -64,7 +64,7 @@ func TestEverySourceKeepsACLsAndHoles(t *testing.T) {
 	t.Run("image", func(t *testing.T) { tartest.Compare(t, source, importImage(t, archive)) })
 	t.Run("another host", func(t *testing.T) {
 		first, second := open(t), open(t)
-		info, _ := take(t, first, archive)
+		info, _ := mustImport(t, first, archive)
 		stream, _, err := first.Archive(info.Digest)
 		must(t, err)
 		defer stream.Close()
@@ -97,7 +97,7 @@ func namedEntries(t *testing.T, tree, name string) string {
 	return strings.Join(strings.Fields(string(out)), " ")
 }
 
-func TestACLNamesAreThoseOfTheArchive(t *testing.T) {
+func TestACLNamesResolveInTheArchive(t *testing.T) {
 	needRoot(t)
 	tree, err := unpacked(t, imagetest.Tiny(
 		withACL(imagetest.File("./a", ""), "access", "user:daemon:r--,group:adm:rw-"), // other ids on the host

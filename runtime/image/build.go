@@ -26,20 +26,20 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// DefaultCacheDir is where Build keeps what it built.
+// DefaultCacheDir is where Build caches archives.
 const DefaultCacheDir = "/var/cache/vzcluster/templates"
 
-// base is what a system container needs beyond a minimal Debian.
-var base = []string{"systemd-sysv", "dbus", "iproute2", "procps", "openssh-server"}
+// basePackages lists what a system container needs beyond a minimal Debian.
+var basePackages = []string{"systemd-sysv", "dbus", "iproute2", "procps", "openssh-server"}
 
-// distribution is what can be built from packages.
+// distribution describes a template that is built from packages.
 type distribution struct {
 	title, suite string
-	sources      []string // as in sources.list; none: those that mmdebstrap knows for Debian
-	keys         []byte   // that have signed them; nil: Debian's
+	sources      []string // sources.list lines; empty: mmdebstrap's defaults for Debian
+	keys         []byte   // keys that sign the sources; nil: Debian's
 }
 
-// ubuntuKeys is the key with which Ubuntu has signed its archive since 2018, F6ECB3762474EDA9D21B7022871920D1991BC93C. Debian 12
+// ubuntuKeys is Ubuntu's archive signing key since 2018, F6ECB3762474EDA9D21B7022871920D1991BC93C. Debian 12
 // has no package of it.
 //
 //go:embed ubuntu-archive.gpg
@@ -59,25 +59,24 @@ func distributions() map[string]distribution {
 	}
 }
 
-// Recipes are the names that Build knows.
+// Recipes returns the names that Build accepts.
 func Recipes() []string {
 	return append(slices.Sorted(maps.Keys(distributions())), "busybox")
 }
 
-// recipe changes when the same packages are to give another archive; it is part of the cache's key.
-const recipe = "2"
+// recipeVersion is part of the cache key. Change it when the same packages must produce a different archive.
+const recipeVersion = "2"
 
-// BuildOptions steer Build. The zero value is right for most.
+// BuildOptions configures Build. The zero value is ready to use.
 type BuildOptions struct {
-	Include  []string  // more packages
+	Include  []string  // additional packages
 	Fresh    bool      // build even if the cache has it
 	CacheDir string    // "": DefaultCacheDir
-	Log      io.Writer // gets lines for people; nil: nobody does
+	Log      io.Writer // receives progress messages; may be nil
 }
 
-// Build makes the archive of a known template on this machine and returns its path: Debian and Ubuntu with
-// mmdebstrap from the network, "busybox" from this machine's static busybox. A result that is cached is used again,
-// and the log says how old it is.
+// Build builds the archive of a known template and returns its path. Debian and Ubuntu are downloaded with mmdebstrap;
+// "busybox" is made from this machine's static busybox. Build reuses a cached archive and logs its age.
 func Build(ctx context.Context, name string, o BuildOptions) (string, error) {
 	o.CacheDir = cmp.Or(o.CacheDir, DefaultCacheDir)
 	if o.Log == nil {
@@ -87,7 +86,7 @@ func Build(ctx context.Context, name string, o BuildOptions) (string, error) {
 		return "", err
 	}
 	if err := os.MkdirAll(o.CacheDir, 0o755); err != nil {
-		return "", fmt.Errorf("build %s: %w", name, err)
+		return "", fmt.Errorf("failed to build %s: %w", name, err)
 	}
 	var path string
 	var err error
@@ -97,24 +96,24 @@ func Build(ctx context.Context, name string, o BuildOptions) (string, error) {
 		path, err = bootstrap(ctx, name, distributions()[name], o)
 	}
 	if err != nil {
-		return "", fmt.Errorf("build %s: %w", name, err)
+		return "", fmt.Errorf("failed to build %s: %w", name, err)
 	}
 	return path, nil
 }
 
-// CheckBuild says what is wrong with a recipe's name and the packages to include, as far as that is known beforehand.
+// CheckBuild validates a recipe name and the names of additional packages without building anything.
 func CheckBuild(name string, include []string) error {
 	_, known := distributions()[name]
 	switch {
 	case known:
 	case name != "busybox":
-		return fmt.Errorf("there is no recipe named %q: %s can be built, anything else can be imported from a file or an OCI image", name, strings.Join(Recipes(), ", "))
+		return fmt.Errorf("unknown recipe %q: build one of %s, or import a file or an OCI image", name, strings.Join(Recipes(), ", "))
 	case len(include) > 0:
-		return errors.New("busybox has no packages, so nothing can be included")
+		return errors.New("cannot include packages in the busybox template")
 	}
 	for _, p := range include {
 		if !regexp.MustCompile(`^[a-z0-9][a-z0-9+.-]+$`).MatchString(p) {
-			return fmt.Errorf("%q is no package name", p)
+			return fmt.Errorf("%q is not a valid package name", p)
 		}
 	}
 	return nil
@@ -122,17 +121,17 @@ func CheckBuild(name string, include []string) error {
 
 // bootstrap builds a distribution with its packages.
 func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions) (string, error) {
-	packages := append(slices.Clone(base), o.Include...)
+	packages := append(slices.Clone(basePackages), o.Include...)
 	slices.Sort(packages)
 	packages = slices.Compact(packages)
-	path := cached(o.CacheDir, name, append(packages, d.suite, recipe)...)
+	path := cachePath(o.CacheDir, name, append(packages, d.suite, recipeVersion)...)
 	unlock, err := lockBuild(ctx, path, o.Log)
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
 	if info, err := os.Stat(path); err == nil && !o.Fresh {
-		fmt.Fprintf(o.Log, "%s: using %s, built %s ago (--fresh builds it anew)\n", name, path, age(time.Since(info.ModTime())))
+		fmt.Fprintf(o.Log, "%s: using %s, built %s ago (--fresh rebuilds it)\n", name, path, age(time.Since(info.ModTime())))
 		return path, nil
 	}
 	if _, err := exec.LookPath("mmdebstrap"); err != nil {
@@ -146,24 +145,24 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 		}
 		defer os.Remove(keyring.Name())
 		_, err = keyring.Write(d.keys)
-		if err := errors.Join(err, keyring.Chmod(0o644), keyring.Close()); err != nil { // apt reads it as nobody
+		if err := errors.Join(err, keyring.Chmod(0o644), keyring.Close()); err != nil { // apt reads it as an unprivileged user
 			return "", err
 		}
 		args = append([]string{"--keyring=" + keyring.Name()}, args...)
 	}
 	fmt.Fprintf(o.Log, "%s: building %s with mmdebstrap from %s\n", name, d.suite, strings.Join(packages, ", "))
 	return path, save(path, func(w io.Writer) error {
-		var said bytes.Buffer
+		var output bytes.Buffer
 		cmd := exec.CommandContext(ctx, "mmdebstrap", args...)
-		cmd.Stdout, cmd.Stderr = w, &said
+		cmd.Stdout, cmd.Stderr = w, &output
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it cleans up after itself
 		cmd.WaitDelay = 10 * time.Second
-		defer patience(o.Log, 10*time.Second)()
+		defer reportProgress(o.Log, 10*time.Second)()
 		if err := cmd.Run(); err != nil {
-			if missing := unknownPackages(said.String()); len(missing) > 0 {
+			if missing := unknownPackages(output.String()); len(missing) > 0 {
 				return fmt.Errorf("%s has no package %s", d.title, strings.Join(missing, ", "))
 			}
-			return fmt.Errorf("mmdebstrap failed (%w): %s", err, complaint(said.String()))
+			return fmt.Errorf("mmdebstrap failed (%w): %s", err, failureCause(output.String()))
 		}
 		return nil
 	})
@@ -187,7 +186,7 @@ func lockBuild(ctx context.Context, path string, log io.Writer) (unlock func(), 
 			return nil, errors.Join(fmt.Errorf("lock %s: %w", f.Name(), err), f.Close())
 		}
 		if !waited {
-			fmt.Fprintln(log, "waiting for another process that builds the same template")
+			fmt.Fprintln(log, "waiting for another process that is building the same template")
 		}
 		select {
 		case <-ctx.Done():
@@ -197,24 +196,24 @@ func lockBuild(ctx context.Context, path string, log io.Writer) (unlock func(), 
 	}
 }
 
-// mmdebstrap is its command line for a distribution.
+// mmdebstrap returns the mmdebstrap arguments for a distribution.
 func mmdebstrap(d distribution, packages []string) []string {
 	args := []string{"--mode=root", "--variant=minbase", "--include=" + strings.Join(packages, ",")}
-	for _, o := range leftOut {
+	for _, o := range dpkgFilters {
 		args = append(args, "--dpkgopt="+o)
 	}
 	return append(append(args, d.suite, "-"), d.sources...)
 }
 
-// leftOut has dpkg, also that of the container later on, leave out what nobody reads there; licences stay. So do the folders of
-// manuals: Java's installation fails if it cannot put links there.
-var leftOut = []string{
+// dpkgFilters makes dpkg skip documentation and translations, also later inside the container. Licences are kept. So
+// are the directories for manual pages, because installing Java fails if it cannot create links there.
+var dpkgFilters = []string{
 	"path-exclude=/usr/share/man/*.gz", "path-exclude=/usr/share/info/*", "path-exclude=/usr/share/locale/*", "path-exclude=/usr/share/doc/*",
 	"path-include=/usr/share/doc/*/copyright", "path-include=/usr/share/locale/locale.alias",
 }
 
-// patience says again and again that the work goes on, until the returned function is called.
-func patience(w io.Writer, every time.Duration) (stop func()) {
+// reportProgress prints a progress line at every interval until stop is called.
+func reportProgress(w io.Writer, every time.Duration) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -235,10 +234,10 @@ func patience(w io.Writer, every time.Duration) (stop func()) {
 	}
 }
 
-// unknownPackages are those that apt said it could not find.
-func unknownPackages(said string) []string {
+// unknownPackages returns the packages that apt could not find, according to its output.
+func unknownPackages(output string) []string {
 	var names []string
-	for _, found := range regexp.MustCompile(`(?m)^E: (?:Unable to locate package (\S+)|Package '([^']+)' has no installation candidate)`).FindAllStringSubmatch(said, -1) {
+	for _, found := range regexp.MustCompile(`(?m)^E: (?:Unable to locate package (\S+)|Package '([^']+)' has no installation candidate)`).FindAllStringSubmatch(output, -1) {
 		if name := found[1] + found[2]; !slices.Contains(names, name) {
 			names = append(names, name)
 		}
@@ -246,42 +245,42 @@ func unknownPackages(said string) []string {
 	return names
 }
 
-// complaint picks what matters out of mmdebstrap's and apt's output: what dpkg says of a package, or apt of packages that do not go
-// together, is the cause of all that follows.
-func complaint(said string) string {
-	if _, unmet, found := strings.Cut(said, "have unmet dependencies:\n"); found {
+// failureCause extracts the cause of a failure from the output of mmdebstrap. It prefers unmet dependencies and dpkg
+// errors, because later errors only follow from them.
+func failureCause(output string) string {
+	if _, unmet, found := strings.Cut(output, "have unmet dependencies:\n"); found {
 		unmet, _, _ = strings.Cut(unmet, "\nE: ")
 		return "these packages cannot be installed together: " + strings.Join(strings.Fields(strings.ReplaceAll(unmet, "\n", ";")), " ")
 	}
 	var lines []string
-	for _, found := range regexp.MustCompile(`(?m)^dpkg: error processing (?:package|archive) (\S+).*\n\s*(.+)$`).FindAllStringSubmatch(said, 3) {
+	for _, found := range regexp.MustCompile(`(?m)^dpkg: error processing (?:package|archive) (\S+).*\n\s*(.+)$`).FindAllStringSubmatch(output, 3) {
 		lines = append(lines, found[1]+": "+found[2])
 	}
 	if len(lines) > 0 {
 		return strings.Join(lines, "; ")
 	}
-	for line := range strings.Lines(said) {
+	for line := range strings.Lines(output) {
 		if line = strings.TrimSpace(line); strings.HasPrefix(line, "E: ") {
 			line = strings.TrimPrefix(line, "E: ")
-			if len(line) > 200 { // a command with all its packages
+			if len(line) > 200 { // a command line with all its packages
 				line = line[:200] + "…"
 			}
 			lines = append(lines, line)
 		}
 	}
 	if len(lines) == 0 {
-		return "it gave no reason"
+		return "no error message"
 	}
 	return strings.Join(lines[max(0, len(lines)-3):], "; ")
 }
 
-// cached is the path of an archive that was built from some ingredients.
-func cached(dir, name string, ingredients ...string) string {
+// cachePath returns the path of the cached archive for a name and its build inputs.
+func cachePath(dir, name string, ingredients ...string) string {
 	sum := sha256.Sum256([]byte(strings.Join(ingredients, "\n")))
 	return filepath.Join(dir, name+"-"+hex.EncodeToString(sum[:6])+".tar.zst")
 }
 
-// save writes a compressed archive under its name, all of it or nothing.
+// save atomically writes a compressed archive.
 func save(path string, write func(io.Writer) error) error {
 	return atomicfile.Write(path, 0o644, func(w io.Writer) error {
 		z, err := zstd.NewWriter(w)
@@ -292,7 +291,7 @@ func save(path string, write func(io.Writer) error) error {
 	})
 }
 
-// age rounds a duration to what people say.
+// age formats a duration in the largest suitable unit.
 func age(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:

@@ -38,8 +38,8 @@ func TestBootstrapCommand(t *testing.T) {
 	}
 }
 
-// TestLeftOut has dpkg unpack a package: its manual is left out, and the folder of it is there, since Java's installation needs it.
-func TestLeftOut(t *testing.T) {
+// TestDpkgFilters has dpkg unpack a package: its manual is left out, and the folder of it is there, since Java's installation needs it.
+func TestDpkgFilters(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.NeedPrograms(t, "dpkg-deb")
 	dir, root := t.TempDir(), t.TempDir()
@@ -53,7 +53,7 @@ func TestLeftOut(t *testing.T) {
 		}
 	}
 	install := []string{"--root=" + root}
-	for _, o := range leftOut {
+	for _, o := range dpkgFilters {
 		install = append(install, "--"+o)
 	}
 	for _, cmd := range []*exec.Cmd{exec.Command("dpkg-deb", "--build", dir), exec.Command("dpkg", append(install, "--unpack", dir+".deb")...)} {
@@ -68,7 +68,7 @@ func TestLeftOut(t *testing.T) {
 	}
 }
 
-func TestBuildsOfOneArchiveTakeTurns(t *testing.T) {
+func TestConcurrentBuildsAreSerialized(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "archive")
 	unlock, err := lockBuild(t.Context(), path, io.Discard)
 	must(t, err)

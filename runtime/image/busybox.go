@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// The files of the busybox template. Its init runs rc once and then only reaps: a container that does nothing.
+// busyboxFiles are the configuration files of the busybox template. Its init runs rc once and then only reaps children.
 var busyboxFiles = []struct {
 	name, content string
 	mode          int64
@@ -39,10 +39,10 @@ func busybox(ctx context.Context, o BuildOptions) (string, error) {
 	}
 	list, err := exec.CommandContext(ctx, binary, "--list-full").Output()
 	if err != nil {
-		return "", fmt.Errorf("list the applets of %s: %w", binary, err)
+		return "", fmt.Errorf("failed to list the applets of %s: %w", binary, err)
 	}
 	sum := sha256.Sum256(content)
-	file := cached(o.CacheDir, "busybox", string(sum[:]), fmt.Sprint(busyboxFiles), recipe)
+	file := cachePath(o.CacheDir, "busybox", string(sum[:]), fmt.Sprint(busyboxFiles), recipeVersion)
 	if _, err := os.Stat(file); err == nil && !o.Fresh {
 		fmt.Fprintf(o.Log, "busybox: using %s\n", file)
 		return file, nil
@@ -51,7 +51,7 @@ func busybox(ctx context.Context, o BuildOptions) (string, error) {
 	return file, save(file, func(w io.Writer) error { return packBusybox(w, content, strings.Fields(string(list))) })
 }
 
-// staticBusybox finds a busybox that needs no library.
+// staticBusybox finds a statically linked busybox.
 func staticBusybox() (string, error) {
 	for _, p := range []string{"/bin/busybox", "/usr/bin/busybox", "/bin/busybox-static"} {
 		f, err := elf.Open(p)

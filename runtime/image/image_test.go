@@ -45,7 +45,7 @@ func open(t *testing.T) *Store {
 	return s
 }
 
-func take(t *testing.T, s *Store, archive []byte) (Info, string) {
+func mustImport(t *testing.T, s *Store, archive []byte) (Info, string) {
 	t.Helper()
 	info, err := s.Import(context.Background(), bytes.NewReader(archive), ImportOptions{})
 	must(t, err)
@@ -73,12 +73,12 @@ func entries(t *testing.T, dir string) []string {
 	return names
 }
 
-func TestImportKeepsWhatMatters(t *testing.T) {
+func TestImportPreservesMetadata(t *testing.T) {
 	needRoot(t)
 	when := time.Unix(1_500_000_000, 123_000_000)
 	caps := "\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 	s := open(t)
-	info, tree := take(t, s, imagetest.Tiny(
+	info, tree := mustImport(t, s, imagetest.Tiny(
 		imagetest.Entry{Header: tar.Header{Typeflag: tar.TypeReg, Name: "./bin/su", Mode: 0o4755, Uid: 0, Gid: 42, ModTime: when, Format: tar.FormatPAX, PAXRecords: map[string]string{
 			"SCHILY.xattr.security.capability": caps, "SCHILY.xattr.user.note": "x", "SCHILY.xattr.trusted.overlay.opaque": "y",
 		}}, Content: "binary"},
@@ -122,7 +122,7 @@ func TestDev(t *testing.T) {
 	needRoot(t)
 	old := unix.Umask(0o077) // nothing may depend on it
 	defer unix.Umask(old)
-	_, tree := take(t, open(t), imagetest.Tiny(imagetest.Dir("./dev/"), imagetest.File("./dev/junk", "x")))
+	_, tree := mustImport(t, open(t), imagetest.Tiny(imagetest.Dir("./dev/"), imagetest.File("./dev/junk", "x")))
 	want := []string{"fd", "full", "mqueue", "null", "ptmx", "pts", "random", "shm", "stderr", "stdin", "stdout", "tty", "urandom", "zero"}
 	if got := entries(t, filepath.Join(tree, "dev")); !slices.Equal(got, want) {
 		t.Errorf("/dev holds %v", got)
@@ -137,10 +137,10 @@ func TestDev(t *testing.T) {
 	}
 }
 
-// TestDevicesAreLeftOut takes the archive of a system that ran on a machine, such as a cached template of OpenVZ.
-func TestDevicesAreLeftOut(t *testing.T) {
+// TestDevicesAreSkipped takes the archive of a system that ran on a machine, such as a cached template of OpenVZ.
+func TestDevicesAreSkipped(t *testing.T) {
 	needRoot(t)
-	_, tree := take(t, open(t), imagetest.Tiny(
+	_, tree := mustImport(t, open(t), imagetest.Tiny(
 		imagetest.Dir("./dev/"), imagetest.Device("./dev/ttyp0", tar.TypeChar, 3, 0), imagetest.Device("./dev/null", tar.TypeBlock, 8, 0),
 		imagetest.Dir("./etc/udev/"), imagetest.Device("./etc/udev/null", tar.TypeChar, 1, 3), imagetest.Device("./disk", tar.TypeBlock, 8, 0),
 	))
@@ -220,12 +220,12 @@ func TestCompressionsAndFetch(t *testing.T) {
 		must(t, errors.Join(err, w.Close()))
 	}
 	s := open(t)
-	first, _ := take(t, s, plain)
+	first, _ := mustImport(t, s, plain)
 	if first.Size != int64(len(plain)) {
 		t.Errorf("size %d, want %d", first.Size, len(plain))
 	}
 	for name, b := range map[string][]byte{"gzip": gz.Bytes(), "zstd": zs.Bytes(), "xz": x.Bytes()} {
-		other, _ := take(t, open(t), b)
+		other, _ := mustImport(t, open(t), b)
 		if other.Digest != first.Digest {
 			t.Errorf("%s: digest %s, want %s", name, other.Digest, first.Digest)
 		}
@@ -259,15 +259,15 @@ func TestCompressionsAndFetch(t *testing.T) {
 	}
 }
 
-func TestStoreLife(t *testing.T) {
+func TestStoreLifecycle(t *testing.T) {
 	needRoot(t)
 	s := open(t)
-	info, tree := take(t, s, imagetest.Tiny())
-	again, _ := take(t, s, imagetest.Tiny())
+	info, tree := mustImport(t, s, imagetest.Tiny())
+	again, _ := mustImport(t, s, imagetest.Tiny())
 	if again.Digest != info.Digest {
 		t.Error("the same archive got two digests")
 	}
-	must(t, os.MkdirAll(filepath.Join(s.dir, temporary+"crash", treeDir), 0o700))
+	must(t, os.MkdirAll(filepath.Join(s.dir, tempPrefix+"crash", treeDir), 0o700))
 	s, err := Open(s.dir)
 	must(t, err)
 	if got := entries(t, s.dir); len(got) != 1 {
@@ -329,26 +329,26 @@ func TestCheckBuild(t *testing.T) {
 }
 
 func TestUnknownPackages(t *testing.T) {
-	said := "I: installing\nE: Unable to locate package nosuchpkg\nE: Unable to locate package nosuchpkg\nE: Package 'gone' has no installation candidate\nE: setup failed\n"
-	if got := strings.Join(unknownPackages(said), " "); got != "nosuchpkg gone" {
+	output := "I: installing\nE: Unable to locate package nosuchpkg\nE: Unable to locate package nosuchpkg\nE: Package 'gone' has no installation candidate\nE: setup failed\n"
+	if got := strings.Join(unknownPackages(output), " "); got != "nosuchpkg gone" {
 		t.Errorf("found %q", got)
 	}
 	dpkg := "dpkg: error processing package dovecot-core (--configure):\n installed dovecot-core package post-installation script subprocess returned error exit status 1\n"
-	if got := complaint(dpkg + "E: Sub-process returned an error code"); got != "dovecot-core: installed dovecot-core package post-installation script subprocess returned error exit status 1" {
+	if got := failureCause(dpkg + "E: Sub-process returned an error code"); got != "dovecot-core: installed dovecot-core package post-installation script subprocess returned error exit status 1" {
 		t.Error(got)
 	}
 	const apt = "The following packages have unmet dependencies:\n proftpd-core : Conflicts: ftp-server\n vsftpd : Conflicts: ftp-server\nE: Unable to correct problems\n"
-	if got := complaint(apt); got != "these packages cannot be installed together: proftpd-core : Conflicts: ftp-server; vsftpd : Conflicts: ftp-server" {
+	if got := failureCause(apt); got != "these packages cannot be installed together: proftpd-core : Conflicts: ftp-server; vsftpd : Conflicts: ftp-server" {
 		t.Error(got)
 	}
-	if got := complaint("E: a\nE: b\nx\nE: c\nE: d\n"); got != "b; c; d" {
+	if got := failureCause("E: a\nE: b\nx\nE: c\nE: d\n"); got != "b; c; d" {
 		t.Errorf("complaint is %q", got)
 	}
 }
 
-func TestPatience(t *testing.T) {
+func TestReportProgress(t *testing.T) {
 	lines, w := io.Pipe()
-	stop := patience(w, time.Millisecond)
+	stop := reportProgress(w, time.Millisecond)
 	line, err := bufio.NewReader(lines).ReadString('\n')
 	if err != nil || line != "still building, 0 s\n" {
 		t.Errorf("it says %q, %v", line, err)
@@ -361,7 +361,7 @@ func TestPatience(t *testing.T) {
 func TestTouch(t *testing.T) {
 	needRoot(t)
 	s := open(t)
-	info, _ := take(t, s, imagetest.Tiny())
+	info, _ := mustImport(t, s, imagetest.Tiny())
 	kept := filepath.Join(s.dir, strings.TrimPrefix(info.Digest, "sha256:"), infoFile)
 	long := time.Now().Add(-time.Hour)
 	must(t, os.Chtimes(kept, long, long))

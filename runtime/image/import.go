@@ -17,35 +17,34 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-// Bounds of an archive that are taken when ImportOptions has none.
+// Default limits for ImportOptions.
 const (
 	DefaultMaxBytes   = 64 << 30
 	DefaultMaxEntries = 4_000_000
 )
 
-// ErrDigest says that an archive is not the one that was asked for.
-var ErrDigest = errors.New("the archive has another digest")
+// ErrDigest means that an archive does not have the expected digest.
+var ErrDigest = errors.New("archive digest mismatch")
 
-// ImportOptions bound and steer an import. The zero value is right for most.
+// ImportOptions configures an import. The zero value is ready to use.
 type ImportOptions struct {
-	Init       []string // PID 1; empty: found by looking into the tree
+	Init       []string // command for PID 1; empty: detected from the tree
 	MaxBytes   int64    // of the uncompressed archive, and of its files without their holes; 0: DefaultMaxBytes
 	MaxEntries int      // 0: DefaultMaxEntries
 }
 
-// Import reads an archive (tar, or a tar compressed with gzip, xz or zstd, told apart by looking), unpacks and
-// prepares it, and keeps it under its digest. An error is one sentence about what is wrong with the archive, and
-// leaves nothing behind. Importing what is there already changes nothing.
+// Import unpacks and prepares a tar archive and stores it under its digest. It detects gzip, xz and zstd compression.
+// On error it leaves nothing behind. Importing an existing template changes nothing.
 func (s *Store) Import(ctx context.Context, r io.Reader, o ImportOptions) (Info, error) {
-	info, err := s.take(ctx, r, "", o)
+	info, err := s.importArchive(ctx, r, "", o)
 	if err != nil {
-		return Info{}, fmt.Errorf("import template: %w", err)
+		return Info{}, fmt.Errorf("failed to import template: %w", err)
 	}
 	return info, nil
 }
 
-// Fetch is Import of an archive that must have a digest, usually another host's Archive; any other is refused with
-// ErrDigest and leaves nothing behind. What is here already is not read again.
+// Fetch imports an archive that must have the given digest, usually from another host's Archive. It returns ErrDigest
+// for any other archive and leaves nothing behind. It does not read r if the template already exists.
 func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, error) {
 	if _, err := parseDigest(digest); err != nil {
 		return Info{}, err
@@ -53,50 +52,50 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 	if info, err := s.Info(digest); err == nil && s.Has(digest) {
 		return info, nil
 	}
-	info, err := s.take(ctx, r, digest, ImportOptions{})
+	info, err := s.importArchive(ctx, r, digest, ImportOptions{})
 	if err != nil {
-		return Info{}, fmt.Errorf("fetch template %s: %w", digest, err)
+		return Info{}, fmt.Errorf("failed to fetch template %s: %w", digest, err)
 	}
 	return info, nil
 }
 
-// take unpacks into a directory aside and publishes it when everything is right. An empty want takes any digest.
-func (s *Store) take(ctx context.Context, r io.Reader, want string, o ImportOptions) (info Info, err error) {
+// importArchive unpacks into a temporary directory and publishes it on success. An empty want accepts any digest.
+func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o ImportOptions) (info Info, err error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = DefaultMaxBytes
 	}
 	if o.MaxEntries == 0 {
 		o.MaxEntries = DefaultMaxEntries
 	}
-	made, err := os.MkdirTemp(s.dir, temporary)
+	tmp, err := os.MkdirTemp(s.dir, tempPrefix)
 	if err != nil {
 		return info, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(made)) }()
-	info.Digest, info.Size, err = copyArchive(ctx, r, made, o)
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	info.Digest, info.Size, err = copyArchive(ctx, r, tmp, o)
 	if err != nil {
 		return info, err
 	}
 	if want != "" && info.Digest != want {
 		return info, fmt.Errorf("%w: %s", ErrDigest, info.Digest)
 	}
-	if err := prepare(filepath.Join(made, treeDir), &info, o.Init); err != nil {
+	if err := prepare(filepath.Join(tmp, treeDir), &info, o.Init); err != nil {
 		return info, err
 	}
-	if err := pack(ctx, made); err != nil {
+	if err := pack(ctx, tmp); err != nil {
 		return info, err
 	}
-	return info, s.publish(made, info)
+	return info, s.publish(tmp, info)
 }
 
-// copyArchive unpacks the archive into made and keeps a compressed copy beside it, reading it once.
-func copyArchive(ctx context.Context, r io.Reader, made string, o ImportOptions) (digest string, size int64, err error) {
-	plain, closePlain, err := decompress(cancellable{ctx, r})
+// copyArchive unpacks the archive into a directory and stores a compressed copy there, in one pass.
+func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions) (digest string, size int64, err error) {
+	plain, closePlain, err := decompress(contextReader{ctx, r})
 	if err != nil {
 		return "", 0, err
 	}
 	defer closePlain()
-	kept, err := os.OpenFile(filepath.Join(made, archiveFile), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	kept, err := os.OpenFile(filepath.Join(tmp, archiveFile), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return "", 0, err
 	}
@@ -107,25 +106,25 @@ func copyArchive(ctx context.Context, r io.Reader, made string, o ImportOptions)
 	}
 	defer func() { err = errors.Join(err, packed.Close()) }()
 	sum, tail := sha256.New(), &tail{}
-	seen := &bounded{r: plain, left: o.MaxBytes}
+	seen := &limitReader{r: plain, left: o.MaxBytes}
 	all := bufio.NewReaderSize(io.TeeReader(seen, io.MultiWriter(sum, packed, tail)), 256<<10)
 
-	err = unpack(all, filepath.Join(made, treeDir), o)
+	err = unpack(all, filepath.Join(tmp, treeDir), o)
 	if err == nil {
-		_, err = io.Copy(io.Discard, all) // what pads the archive is part of the digest
+		_, err = io.Copy(io.Discard, all) // the padding is part of the digest
 	}
 	switch {
 	case ctx.Err() != nil:
 		return "", 0, ctx.Err()
 	case errors.Is(err, io.ErrUnexpectedEOF), err == nil && !tail.zero():
-		return "", 0, fmt.Errorf("the archive is truncated after %d bytes: get it again", seen.n)
+		return "", 0, fmt.Errorf("the archive is truncated after %d bytes; download or copy it again", seen.n)
 	case err != nil:
 		return "", 0, err
 	}
 	return "sha256:" + hex.EncodeToString(sum.Sum(nil)), seen.n, nil
 }
 
-// decompress looks at the first bytes and undoes the compression that they speak of.
+// decompress detects the compression from the first bytes and returns the uncompressed stream.
 func decompress(r io.Reader) (io.Reader, func(), error) {
 	in := bufio.NewReaderSize(r, 256<<10)
 	nothing := func() {}
@@ -151,29 +150,29 @@ func decompress(r io.Reader) (io.Reader, func(), error) {
 	case len(magic) >= 262 && string(magic[257:262]) == "ustar":
 		return in, nothing, nil
 	}
-	return nil, nothing, errors.New("this is no tar archive, neither a plain one nor one compressed with gzip, xz or zstd")
+	return nil, nothing, errors.New("not a tar archive (plain, or compressed with gzip, xz or zstd)")
 }
 
-// cancellable ends a read loop when the context ends.
-type cancellable struct {
+// contextReader is a reader that fails once its context is done.
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
-func (c cancellable) Read(p []byte) (int, error) {
+func (c contextReader) Read(p []byte) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}
 	return c.r.Read(p)
 }
 
-// bounded counts what is read, and refuses more than a limit.
-type bounded struct {
+// limitReader counts the bytes read and fails when they exceed a limit.
+type limitReader struct {
 	r       io.Reader
 	n, left int64
 }
 
-func (b *bounded) Read(p []byte) (int, error) {
+func (b *limitReader) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p)
 	b.n += int64(n)
 	if b.n > b.left {
@@ -182,8 +181,8 @@ func (b *bounded) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// tail remembers whether a stream ends with a block of zeros, as every complete tar archive does. Without it an
-// archive that was cut between two files would look complete.
+// tail tracks whether a stream ends with a block of zeros, as every complete tar archive does. Otherwise an archive
+// that was truncated between two files would look complete.
 type tail struct{ zeros int }
 
 func (t *tail) Write(p []byte) (int, error) {

@@ -18,15 +18,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// layering unpacks one layer of an image over the other. Layers are as hostile as any archive: entries are written by
-// the unpacker, and what they take away is taken from inside the tree only.
-type layering struct {
+// layerUnpacker unpacks the layers of an OCI image on top of each other. Layers are untrusted like any archive: the
+// unpacker writes their entries, and whiteouts remove files only inside the tree.
+type layerUnpacker struct {
 	*unpacker
 	tree *os.Root
-	own  map[string]bool // names of the layer under way, their parents included
+	own  map[string]bool // names in the current layer, including their parents
 }
 
-func newLayering(tree string, limits ImportOptions) (*layering, error) {
+func newLayerUnpacker(tree string, limits ImportOptions) (*layerUnpacker, error) {
 	f, err := makeTree(tree)
 	if err != nil {
 		return nil, err
@@ -37,20 +37,20 @@ func newLayering(tree string, limits ImportOptions) (*layering, error) {
 		return nil, err
 	}
 	u := &unpacker{root: f, dirs: map[string]time.Time{}, limits: limits}
-	return &layering{unpacker: u, tree: root, own: map[string]bool{}}, nil
+	return &layerUnpacker{unpacker: u, tree: root, own: map[string]bool{}}, nil
 }
 
-func (l *layering) close() {
-	l.forget()
+func (l *layerUnpacker) close() {
+	l.closeParent()
 	l.root.Close()
 	l.tree.Close()
 }
 
-// apply unpacks one layer, whose uncompressed archive must have a digest.
-func (l *layering) apply(r io.Reader, digest string) error {
+// apply unpacks one layer and verifies the digest of its uncompressed archive.
+func (l *layerUnpacker) apply(r io.Reader, digest string) error {
 	l.own = map[string]bool{}
 	sum := sha256.New()
-	all := bufio.NewReaderSize(io.TeeReader(&bounded{r: r, left: l.limits.MaxBytes}, sum), 256<<10)
+	all := bufio.NewReaderSize(io.TeeReader(&limitReader{r: r, left: l.limits.MaxBytes}, sum), 256<<10)
 	for in := newReader(all); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -72,16 +72,16 @@ func (l *layering) apply(r io.Reader, digest string) error {
 	return nil
 }
 
-func (l *layering) layerEntry(h *tar.Header, r *tarfile.Reader) error {
+func (l *layerUnpacker) layerEntry(h *tar.Header, r *tarfile.Reader) error {
 	name, err := l.check(h, r.DataSize())
 	if err != nil {
 		return err
 	}
 	if strings.HasPrefix(path.Base(name), whiteout) {
-		return l.hide(name)
+		return l.applyWhiteout(name)
 	}
 	if name != "." && !strings.HasPrefix(name, "dev/") {
-		if err := l.makeWay(name, h.Typeflag == tar.TypeDir); err != nil {
+		if err := l.removeReplaced(name, h.Typeflag == tar.TypeDir); err != nil {
 			return err
 		}
 	}
@@ -91,12 +91,12 @@ func (l *layering) layerEntry(h *tar.Header, r *tarfile.Reader) error {
 	return l.write(name, h, r)
 }
 
-// makeWay removes what a layer below has under the name of an entry, unless both are directories.
-func (l *layering) makeWay(name string, dir bool) error {
+// removeReplaced removes a directory of a lower layer that an entry of another type replaces.
+func (l *layerUnpacker) removeReplaced(name string, dir bool) error {
 	if l.own[name] {
-		return nil // of the same layer: what holds for every archive holds here
+		return nil // same layer: the rules for plain archives apply
 	}
-	st, err := l.at(name)
+	st, err := l.lstat(name)
 	if errors.Is(err, unix.ENOENT) {
 		return nil
 	}
@@ -109,8 +109,8 @@ func (l *layering) makeWay(name string, dir bool) error {
 	return nil
 }
 
-// at looks at a name without following any link.
-func (l *layering) at(name string) (st unix.Stat_t, err error) {
+// lstat stats a name without following any symlink.
+func (l *layerUnpacker) lstat(name string) (st unix.Stat_t, err error) {
 	dir, err := openBeneath(l.root, path.Dir(name))
 	if err != nil {
 		return st, err
@@ -119,21 +119,21 @@ func (l *layering) at(name string) (st unix.Stat_t, err error) {
 	return st, unix.Fstatat(int(dir.Fd()), path.Base(name), &st, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// hide does what a whiteout says. What is not there is hidden already.
-func (l *layering) hide(entry string) error {
-	dir, name, all := hidden(entry)
+// applyWhiteout removes the files that a whiteout entry hides. Missing files are not an error.
+func (l *layerUnpacker) applyWhiteout(entry string) error {
+	dir, name, all := parseWhiteout(entry)
 	if name != "" {
 		return l.remove(path.Join(dir, name))
 	}
 	if !all {
-		return nil // a mark of some builder's, for itself
+		return nil // a private marker of an image builder
 	}
 	f, err := openBeneath(l.root, dir)
 	if errors.Is(err, unix.ENOENT) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("whiteout %q leads through a link or a file", entry)
+		return fmt.Errorf("the path of whiteout %q goes through a link or a file", entry)
 	}
 	names, err := f.Readdirnames(-1)
 	if err := errors.Join(err, f.Close()); err != nil {
@@ -149,15 +149,15 @@ func (l *layering) hide(entry string) error {
 	return nil
 }
 
-// remove deletes a name and all below it, inside the tree and through no link.
-func (l *layering) remove(name string) error {
-	_, err := l.at(name)
+// remove deletes a name recursively. It stays inside the tree and follows no symlink.
+func (l *layerUnpacker) remove(name string) error {
+	_, err := l.lstat(name)
 	if errors.Is(err, unix.ENOENT) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("whiteout of %q leads through a link or a file", name)
+		return fmt.Errorf("the path of the whiteout of %q goes through a link or a file", name)
 	}
-	l.forget()
+	l.closeParent()
 	return l.tree.RemoveAll(name)
 }

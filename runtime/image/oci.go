@@ -27,19 +27,19 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// registryPrefix begins the name of an image in a registry.
+// registryPrefix marks a source as an image in a registry.
 const registryPrefix = "docker://"
 
-// OpenOptions steer OpenSource. The zero value is right for most.
+// OpenOptions configures OpenSource. The zero value is ready to use.
 type OpenOptions struct {
-	TempDir   string            // for images while their layers are put together; empty: the system's
-	Transport http.RoundTripper // to registries; nil: the usual one
+	TempDir   string            // where image layers are merged; empty: the system default
+	Transport http.RoundTripper // for registries; nil: the default transport
 	MaxBytes  int64             // of an image's files; 0: DefaultMaxBytes
 }
 
-// OpenSource opens whatever a template can be made of as an archive for Import: an archive (tar, maybe compressed), the
-// directory of a root file system, or an OCI image: the directory or archive of a layout, what `docker save` wrote, or
-// docker://NAME of a registry. An image's layers are put together here, which needs root.
+// OpenSource opens a template source as an archive for Import. The source is a tar archive (possibly compressed), a
+// root file system directory, or an OCI image: a layout directory or archive, the output of `docker save`, or
+// docker://NAME in a registry. Merging the layers of an image needs root.
 func OpenSource(ctx context.Context, source string, o OpenOptions) (io.ReadCloser, error) {
 	o.MaxBytes = cmp.Or(o.MaxBytes, DefaultMaxBytes)
 	if ref, is := strings.CutPrefix(source, registryPrefix); is {
@@ -65,7 +65,7 @@ func OpenSource(ctx context.Context, source string, o OpenOptions) (io.ReadClose
 		go func() { w.CloseWithError(TarDir(ctx, source, w)) }()
 		return r, nil
 	case !st.Mode().IsRegular():
-		return nil, errors.New("it is neither a file nor a directory")
+		return nil, errors.New("not a regular file or directory")
 	}
 	return openFile(ctx, source, o)
 }
@@ -74,7 +74,7 @@ func (o OpenOptions) limits() ImportOptions {
 	return ImportOptions{MaxBytes: o.MaxBytes, MaxEntries: DefaultMaxEntries}
 }
 
-// openFile looks what an archive is of.
+// openFile opens an archive that holds a root file system or an image.
 func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, error) {
 	kind, err := kindOf(file)
 	if err != nil {
@@ -84,7 +84,7 @@ func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, e
 	case dockerSave:
 		img, err := tarball.Image(func() (io.ReadCloser, error) { return openPlain(file) }, nil)
 		if err != nil {
-			return nil, fmt.Errorf("read what docker saved: %w", err)
+			return nil, fmt.Errorf("failed to read the output of docker save: %w", err)
 		}
 		return flatten(ctx, img, o)
 	case ociLayout:
@@ -99,7 +99,7 @@ func openFile(ctx context.Context, file string, o OpenOptions) (io.ReadCloser, e
 		}
 		return flatten(ctx, img, o)
 	}
-	return openSteady(file)
+	return openStable(file)
 }
 
 // archiveKind is what an archive holds.
@@ -111,7 +111,7 @@ const (
 	ociLayout
 )
 
-// kindOf reads an archive's names until it is clear what it is. What is no archive at all is Import's to refuse.
+// kindOf detects the kind of an archive from the names of its entries. It leaves invalid archives for Import to reject.
 func kindOf(file string) (archiveKind, error) {
 	f, err := openPlain(file)
 	if err != nil {
@@ -132,12 +132,12 @@ func kindOf(file string) (archiveKind, error) {
 		case entry == "manifest.json":
 			return dockerSave, nil
 		case entry == "oci-layout":
-			kind = ociLayout // docker writes that too, beside its own manifest
+			kind = ociLayout // docker save writes this file too, so keep looking for manifest.json
 		}
 	}
 }
 
-// openPlain opens an archive and undoes its compression.
+// openPlain opens and decompresses an archive.
 func openPlain(file string) (io.ReadCloser, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -167,7 +167,8 @@ func isLayout(dir string) bool {
 	return err == nil
 }
 
-// fromLayoutArchive unpacks a layout, and reads it only if all in it are plain files: a link would lead out, a pipe never end.
+// fromLayoutArchive unpacks and reads an OCI layout. It accepts only regular files: a symlink could point outside, and
+// a FIFO would block forever.
 func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error) {
 	f, err := openPlain(file)
 	if err != nil {
@@ -175,7 +176,7 @@ func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error)
 	}
 	defer f.Close()
 	if err := unpack(f, dir, limits); err != nil {
-		return nil, fmt.Errorf("read the OCI layout: %w", err)
+		return nil, fmt.Errorf("failed to read the OCI layout: %w", err)
 	}
 	left := limits.MaxBytes // holes count here, because the files are read in full
 	if err := filepath.Walk(dir, func(name string, info fs.FileInfo, err error) error {
@@ -183,7 +184,7 @@ func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error)
 		case err != nil || info.IsDir():
 			return err
 		case !info.Mode().IsRegular():
-			return fmt.Errorf("the OCI layout holds %q, which is no plain file", strings.TrimPrefix(name, dir+"/"))
+			return fmt.Errorf("the OCI layout contains %q, which is not a regular file", strings.TrimPrefix(name, dir+"/"))
 		case info.Size() > left:
 			return fmt.Errorf("the OCI layout is larger than %d bytes", limits.MaxBytes)
 		}
@@ -195,20 +196,20 @@ func fromLayoutArchive(file, dir string, limits ImportOptions) (v1.Image, error)
 	return fromLayout(dir)
 }
 
-// fromLayout takes the image for this machine of a layout's directory.
+// fromLayout returns the image for this platform from a layout directory.
 func fromLayout(dir string) (v1.Image, error) {
 	index, err := layout.ImageIndexFromPath(dir)
 	if err != nil {
-		return nil, fmt.Errorf("read the OCI layout: %w", err)
+		return nil, fmt.Errorf("failed to read the OCI layout: %w", err)
 	}
-	return pick(index, 0)
+	return selectImage(index, 0)
 }
 
-// pick takes the image for this machine; an index may hold others.
-func pick(index v1.ImageIndex, depth int) (v1.Image, error) {
+// selectImage returns the image for this platform from an index, which may contain other indexes.
+func selectImage(index v1.ImageIndex, depth int) (v1.Image, error) {
 	m, err := index.IndexManifest()
 	if err != nil {
-		return nil, fmt.Errorf("read the image's index: %w", err)
+		return nil, fmt.Errorf("failed to read the image index: %w", err)
 	}
 	if depth > 3 {
 		return nil, errors.New("the image's indexes are nested too deeply")
@@ -218,23 +219,23 @@ func pick(index v1.ImageIndex, depth int) (v1.Image, error) {
 		case d.MediaType.IsIndex():
 			inner, err := index.ImageIndex(d.Digest)
 			if err != nil {
-				return nil, fmt.Errorf("read the image's index: %w", err)
+				return nil, fmt.Errorf("failed to read the image index: %w", err)
 			}
-			if img, err := pick(inner, depth+1); err == nil {
+			if img, err := selectImage(inner, depth+1); err == nil {
 				return img, nil
 			}
 		case d.MediaType.IsImage() && (d.Platform == nil || d.Platform.OS == "linux" && d.Platform.Architecture == goruntime.GOARCH):
 			return index.Image(d.Digest)
 		}
 	}
-	return nil, fmt.Errorf("it holds no image for linux on %s", goruntime.GOARCH)
+	return nil, fmt.Errorf("no image for linux on %s", goruntime.GOARCH)
 }
 
-// pull reads an image's manifest from a registry. Its layers come later, and are checked against their digests.
+// pull reads an image's manifest from a registry. The layers are downloaded later and checked against their digests.
 func pull(ctx context.Context, ref string, o OpenOptions) (v1.Image, error) {
 	r, err := name.ParseReference(ref)
 	if err != nil {
-		return nil, fmt.Errorf("%q names no image: %w", ref, err)
+		return nil, fmt.Errorf("%q is not a valid image name: %w", ref, err)
 	}
 	options := []remote.Option{
 		remote.WithContext(ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain),
@@ -245,22 +246,22 @@ func pull(ctx context.Context, ref string, o OpenOptions) (v1.Image, error) {
 	}
 	img, err := remote.Image(r, options...)
 	if err != nil {
-		return nil, fmt.Errorf("get the image %s: %w", r, err)
+		return nil, fmt.Errorf("failed to pull image %s: %w", r, err)
 	}
 	return img, nil
 }
 
-// flatten puts an image's layers together and returns the tree as an archive.
+// flatten merges the layers of an image and returns the tree as an archive.
 func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, error) {
 	if os.Geteuid() != 0 {
-		return nil, errors.New("an image's layers can only be put together by root, because of their owners")
+		return nil, errors.New("only root can merge the layers of an image, because file owners must be preserved")
 	}
 	dir, err := os.MkdirTemp(o.TempDir, "vzcluster-image-")
 	if err != nil {
 		return nil, err
 	}
 	if err := unpackLayers(ctx, img, filepath.Join(dir, "tree"), o.limits()); err != nil {
-		return nil, errors.Join(fmt.Errorf("read the image: %w", err), os.RemoveAll(dir))
+		return nil, errors.Join(fmt.Errorf("failed to read the image: %w", err), os.RemoveAll(dir))
 	}
 	r, w := io.Pipe()
 	go func() {
@@ -281,9 +282,9 @@ func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportO
 	}
 	want := config.RootFS.DiffIDs
 	if len(layers) == 0 || len(layers) != len(want) || len(layers) > maxLayers {
-		return fmt.Errorf("it has %d layers, and digests of %d", len(layers), len(want))
+		return fmt.Errorf("the image has %d layers and %d layer digests", len(layers), len(want))
 	}
-	l, err := newLayering(tree, limits)
+	l, err := newLayerUnpacker(tree, limits)
 	if err != nil {
 		return err
 	}
@@ -291,7 +292,7 @@ func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportO
 	for i, layer := range layers {
 		r, err := layer.Uncompressed()
 		if err == nil {
-			err = l.apply(cancellable{ctx, r}, want[i].String())
+			err = l.apply(contextReader{ctx, r}, want[i].String())
 			err = errors.Join(err, r.Close())
 		}
 		if err != nil {
@@ -301,17 +302,17 @@ func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportO
 	return l.finish()
 }
 
-// RegistrySource says whether a source is in a registry, not on this machine.
+// RegistrySource reports whether a source names an image in a registry.
 func RegistrySource(source string) bool { return strings.HasPrefix(source, registryPrefix) }
 
-// maxLayers is more than any image has.
+// maxLayers is far above the layer count of real images.
 const maxLayers = 256
 
-// whiteouts begin with this.
+// Name prefix of a whiteout, and name of an opaque whiteout.
 const whiteout, opaque = ".wh.", ".wh..wh..opq"
 
-// hidden says what an entry of a layer takes away from the layers below: a name, or all that is in a directory.
-func hidden(entry string) (dir, name string, all bool) {
+// parseWhiteout returns what a layer entry removes from the lower layers: one name in dir, or all of dir.
+func parseWhiteout(entry string) (dir, name string, all bool) {
 	dir, base := path.Split(path.Clean(entry))
 	dir = path.Clean(dir)
 	if base == opaque {

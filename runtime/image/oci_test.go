@@ -172,7 +172,7 @@ func TestHostileLayers(t *testing.T) {
 // A layer that is not the one of the image's configuration is refused.
 func TestLayerDigest(t *testing.T) {
 	needRoot(t)
-	l, err := newLayering(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
+	l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
 	must(t, err)
 	defer l.close()
 	if err := l.apply(bytes.NewReader(imagetest.Tiny()), "sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrDigest) {

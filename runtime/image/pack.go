@@ -32,21 +32,21 @@ const (
 )
 
 // pack replaces the unpacked tree in a template's directory with an image.
-func pack(ctx context.Context, home string) error {
+func pack(ctx context.Context, templateDir string) error {
 	// The tree becomes a directory of the image, so that containers do not see lost+found.
-	source, image := filepath.Join(home, "source"), filepath.Join(home, imageFile)
+	source, image := filepath.Join(templateDir, "source"), filepath.Join(templateDir, imageFile)
 	if err := os.Mkdir(source, 0o700); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(home, treeDir), filepath.Join(source, treeDir)); err != nil {
+	if err := os.Rename(filepath.Join(templateDir, treeDir), filepath.Join(source, treeDir)); err != nil {
 		return err
 	}
 	if err := format(ctx, source, image); err != nil {
-		return fmt.Errorf("build the image: %w", err)
+		return fmt.Errorf("failed to build the image: %w", err)
 	}
 	uuid, err := verify(source, image)
 	if err != nil {
-		return fmt.Errorf("verify the image: %w", err)
+		return fmt.Errorf("failed to verify the image: %w", err)
 	}
 	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
@@ -55,7 +55,7 @@ func pack(ctx context.Context, home string) error {
 	if err = loop.Lock(f); err == nil {
 		_, err = f.WriteAt(uuid, uuidOffset)
 	}
-	return errors.Join(err, f.Close(), os.RemoveAll(source), os.Mkdir(filepath.Join(home, mountDir), 0o700))
+	return errors.Join(err, f.Close(), os.RemoveAll(source), os.Mkdir(filepath.Join(templateDir, mountDir), 0o700))
 }
 
 // format creates a sparse image with the contents of a directory. Its size is generous and costs no space.
@@ -130,14 +130,14 @@ func verify(source, image string) ([]byte, error) {
 }
 
 // mountImage mounts a template's image on its mount point.
-func mountImage(home string) error {
-	dev, err := loop.Attach(filepath.Join(home, imageFile), loop.Options{ReadOnly: true})
+func mountImage(templateDir string) error {
+	dev, err := loop.Attach(filepath.Join(templateDir, imageFile), loop.Options{ReadOnly: true})
 	if err != nil {
 		return err
 	}
 	defer dev.Close()
-	if err := unix.Mount(dev.Name(), filepath.Join(home, mountDir), "ext4", unix.MS_RDONLY, ""); err != nil {
-		return fmt.Errorf("mount %s: %w", filepath.Join(home, imageFile), err)
+	if err := unix.Mount(dev.Name(), filepath.Join(templateDir, mountDir), "ext4", unix.MS_RDONLY, ""); err != nil {
+		return fmt.Errorf("mount %s: %w", filepath.Join(templateDir, imageFile), err)
 	}
 	return nil
 }

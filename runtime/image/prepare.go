@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sandbox is a drop-in for all services. Each of these options gives a service a namespace or mounts of its own,
-// which CRIU cannot dump, or whose inotify watches it cannot restore.
-const sandbox = `# Written by vzcluster: what cannot be migrated is switched off. The container itself is the sandbox.
+// sandbox is a systemd drop-in for all services. Each of these options gives a service its own namespace or mounts,
+// which CRIU cannot dump or whose inotify watches it cannot restore.
+const sandbox = `# Written by vzcluster: disables options that prevent live migration. The container itself is the sandbox.
 [Service]
 PrivateTmp=no
 PrivateDevices=no
@@ -39,19 +39,19 @@ ReadOnlyPaths=
 InaccessiblePaths=
 ExecPaths=
 NoExecPaths=
-Environment=PHP_INI_SCAN_DIR=/` + phpFolder + `:
+Environment=PHP_INI_SCAN_DIR=/` + phpDir + `:
 `
 
-// PHP since 8.4 has memory for its JIT also when that is off, which is the default, and CRIU cannot dump a process that begins with it.
-// PHP reads this folder before its own.
+// Since 8.4, PHP maps a JIT buffer even when the JIT is off, which is the default, and CRIU cannot dump a process that
+// starts with one. PHP reads phpDir before its own configuration directory.
 const (
-	phpFolder = "etc/vzcluster/php"
-	php       = `; Written by vzcluster: a PHP with memory for its JIT cannot be moved live.
+	phpDir = "etc/vzcluster/php"
+	php    = `; Written by vzcluster: PHP processes with a JIT buffer cannot be migrated live.
 opcache.jit_buffer_size=0
 `
 )
 
-const journald = `# Written by vzcluster: a container's journal lives in memory and moves with it.
+const journald = `# Written by vzcluster: the journal is kept in memory and migrates with the container.
 [Journal]
 Storage=volatile
 RuntimeMaxUse=16M
@@ -59,35 +59,35 @@ ReadKMsg=no
 Audit=no
 `
 
-const accounting = `# Written by vzcluster: with it systemd watches memory.events of every unit, and on cgroup v2 CRIU restores watches
-# before it switches controllers on: the file is not there yet.
+const accounting = `# Written by vzcluster: with memory accounting, systemd watches memory.events of every unit. On cgroup v2, CRIU restores
+# watches before it enables controllers, when that file does not exist yet.
 [Manager]
 DefaultMemoryAccounting=no
 `
 
-// idle is PID 1 of a template that has no init: it reaps nothing and waits.
+// idle is the shell script that runs as PID 1 in a template without an init. It only waits.
 const idle = "trap 'exit 0' TERM; while :; do sleep 3600 & wait $!; done"
 
-// mended are the lines of old configurations that would have the boot wait for what a container does not have.
-var mended = []struct {
-	files string // a pattern
+// bootFixes disables lines in old configuration files that make the boot wait for devices that a container lacks.
+var bootFixes = []struct {
+	files string // glob pattern
 	line  *regexp.Regexp
 	by    string
 	why   string
 }{
 	{"etc/inittab", regexp.MustCompile(`(?m)^[^#:\n]*:[^:\n]*:respawn:.*getty\b.*$`), "#$0", "a container has no terminals of its own"},
 	{"etc/network/interfaces", regexp.MustCompile(`(?m)^[ \t]*(auto|allow-hotplug)[ \t]+[ev].*$`), "#$0", "network cards are configured from outside"},
-	{"etc/sysconfig/network-scripts/ifcfg-[ev]*", regexp.MustCompile(`(\nONBOOT=no)?\s*\z`), "\nONBOOT=no\n", "network cards are configured from outside"},
+	{"etc/sysconfig/network-scripts/ifcfg-[ev]*", regexp.MustCompile(`(\nONBOOT=no)?\s*\z`), "\nONBOOT=no\n", "network interfaces are configured by the host"},
 }
 
-// masked lists the units that are switched off, with the reason. The first group is masked in any case, since
-// systemd makes some of them up by itself; the second only where it is installed.
+// masked lists the units to mask, with the reason. Groups with always are masked even if they are not installed,
+// because systemd generates some of them.
 var masked = []struct {
 	why    string
 	always bool
 	units  []string
 }{
-	{"their mounts cannot be dumped or are not the container's to make", true, []string{
+	{"their mounts cannot be dumped or are not allowed in a container", true, []string{
 		"dev-hugepages.mount", "dev-mqueue.mount", "sys-kernel-debug.mount", "sys-kernel-tracing.mount",
 		"sys-kernel-config.mount", "sys-fs-fuse-connections.mount", "proc-sys-fs-binfmt_misc.automount",
 		"proc-sys-fs-binfmt_misc.mount", "tmp.mount", "run-lock.mount",
@@ -96,7 +96,7 @@ var masked = []struct {
 		"console-getty.service", "container-getty@.service", "getty@.service", "getty@tty1.service",
 		"serial-getty@.service", "autovt@.service", "getty-static.service",
 	}},
-	{"devices, modules, disks and clocks are the host's", false, []string{
+	{"the host manages devices, modules, disks and clocks", false, []string{
 		"systemd-udevd.service", "systemd-udevd-control.socket", "systemd-udevd-kernel.socket",
 		"systemd-udevd-varlink.socket", "systemd-udev-trigger.service", "systemd-udev-settle.service",
 		"systemd-udev-load-credentials.service", "systemd-modules-load.service", "kmod-static-nodes.service", "modprobe@.service",
@@ -107,14 +107,14 @@ var masked = []struct {
 	}},
 }
 
-// preparer changes a fresh tree. It works inside the tree only, and says what it did.
+// preparer modifies a freshly unpacked tree and records each change. It cannot write outside the tree.
 type preparer struct {
 	*os.Root
 	info *Info
 }
 
-// prepare makes a tree fit for containers that migrate, and finds out what to start in it. It depends on nothing but
-// the tree, so that every host that unpacks the same archive has the same template.
+// prepare adapts a tree for containers that migrate, and chooses its init. The result depends only on the tree, so
+// every host gets the same template from the same archive.
 func prepare(tree string, info *Info, init []string) error {
 	root, err := os.OpenRoot(tree)
 	if err != nil {
@@ -125,64 +125,64 @@ func prepare(tree string, info *Info, init []string) error {
 	if err := p.init(init); err != nil {
 		return err
 	}
-	steps := []func() error{p.places, p.devices, p.identity, p.lines}
+	steps := []func() error{p.mountPoints, p.devices, p.identity, p.fixBootFiles}
 	if info.Systemd {
 		steps = append(steps, p.services, p.units, p.localtime, p.journal, p.accounting)
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
-			return fmt.Errorf("prepare the tree: %w", err)
+			return fmt.Errorf("failed to prepare the root file system: %w", err)
 		}
 	}
 	return nil
 }
 
-func (p preparer) did(format string, a ...any) {
+func (p preparer) record(format string, a ...any) {
 	p.info.Prepared = append(p.info.Prepared, fmt.Sprintf(format, a...))
 }
 
-// there reports whether something has the name, a link that leads anywhere included.
-func (p preparer) there(name string) bool {
+// exists reports whether name exists. It does not follow a symlink.
+func (p preparer) exists(name string) bool {
 	_, err := p.Lstat(name)
 	return err == nil
 }
 
 // init chooses PID 1.
 func (p preparer) init(given []string) error {
-	leads, _ := p.Readlink("sbin/init") // systemd may be installed beside another init
-	p.info.Systemd = path.Base(leads) == "systemd"
+	target, _ := p.Readlink("sbin/init") // systemd may be installed alongside another init
+	p.info.Systemd = path.Base(target) == "systemd"
 	switch {
 	case len(given) > 0:
 		p.info.Init = given
 		p.info.Systemd = p.info.Systemd && given[0] == "/sbin/init" || path.Base(given[0]) == "systemd"
-	case p.there("sbin/init"):
+	case p.exists("sbin/init"):
 		p.info.Init = []string{"/sbin/init"}
-	case p.there("bin/sh"):
+	case p.exists("bin/sh"):
 		p.info.Init = []string{"/bin/sh", "-c", idle}
-		p.did("The tree has no /sbin/init: a shell that waits is PID 1.")
+		p.record("There is no /sbin/init, so PID 1 is an idle shell.")
 	default:
-		return errors.New("the tree has neither /sbin/init nor /bin/sh, so nothing could run in it: is it a root file system?")
+		return errors.New("the archive has neither /sbin/init nor /bin/sh; check that it is a root file system")
 	}
 	return nil
 }
 
-// oldInit reports whether PID 1 is sysvinit or Upstart: those of systemd and busybox are links.
+// oldInit reports whether PID 1 is sysvinit or Upstart. With systemd and busybox, /sbin/init is a symlink.
 func (p preparer) oldInit() bool {
 	file, err := p.Lstat("sbin/init")
 	return err == nil && file.Mode().IsRegular() && p.info.Init[0] == "/sbin/init"
 }
 
-// lines mends those that the boot would wait for.
-func (p preparer) lines() error {
-	for _, m := range mended {
+// fixBootFiles applies bootFixes.
+func (p preparer) fixBootFiles() error {
+	for _, m := range bootFixes {
 		names, err := fs.Glob(p.FS(), m.files)
 		if err != nil {
 			return err
 		}
 		for _, name := range names {
-			old, err := p.text(name)
+			old, err := p.readText(name)
 			if err != nil {
-				continue // a link that leads nowhere, or no text
+				continue // a dangling symlink, or not a small regular file
 			}
 			content := m.line.ReplaceAll(old, []byte(m.by))
 			if bytes.Equal(content, old) {
@@ -191,43 +191,43 @@ func (p preparer) lines() error {
 			if err := p.put(name, string(content)); err != nil {
 				return err
 			}
-			p.did("/%s starts less at boot: %s.", name, m.why)
+			p.record("Entries in /%s were disabled: %s.", name, m.why)
 		}
 	}
 	return nil
 }
 
-// text reads a small regular file.
-func (p preparer) text(name string) ([]byte, error) { return readRegular(p.Root, name, 1<<20) }
+// readText reads a small regular file.
+func (p preparer) readText(name string) ([]byte, error) { return readRegular(p.Root, name, 1<<20) }
 
-// readRegular reads a regular file of at most limit bytes. An archive can have a pipe in its place, which would block.
+// readRegular reads a regular file of at most limit bytes. It checks the type first, because a FIFO would block.
 func readRegular(root *os.Root, name string, limit int64) ([]byte, error) {
 	st, err := root.Stat(name)
 	if err != nil {
 		return nil, err
 	}
 	if !st.Mode().IsRegular() || st.Size() > limit {
-		return nil, fmt.Errorf("/%s is no text: %w", name, fs.ErrInvalid)
+		return nil, fmt.Errorf("/%s is not a regular file or is too large: %w", name, fs.ErrInvalid)
 	}
 	return root.ReadFile(name)
 }
 
-// places makes the directories that something is mounted on.
-func (p preparer) places() error {
+// mountPoints creates the directories that are used as mount points.
+func (p preparer) mountPoints() error {
 	for _, dir := range []struct {
 		name string
 		mode os.FileMode
 	}{{"dev", 0o755}, {"etc", 0o755}, {"proc", 0o555}, {"run", 0o755}, {"sys", 0o555}, {"tmp", 0o777 | os.ModeSticky}} {
 		if info, err := p.Lstat(dir.name); err == nil {
 			if !info.IsDir() {
-				return fmt.Errorf("/%s is no directory", dir.name)
+				return fmt.Errorf("/%s is not a directory", dir.name)
 			}
 			continue
 		}
 		if err := p.mkdir(dir.name, dir.mode); err != nil {
 			return err
 		}
-		p.did("/%s was made.", dir.name)
+		p.record("/%s was created.", dir.name)
 	}
 	return nil
 }
@@ -238,8 +238,9 @@ type device struct {
 	major, minor uint32
 }
 
-// devices makes a static /dev: a container may not make device nodes by itself. Old inits mount /dev/pts once more, so that its
-// own ptmx is root's alone, and Upstart starts no job without a console, which is a /dev/null here.
+// devices creates a static /dev, because a container cannot create device nodes. Old inits get two more nodes: ptmx,
+// because they mount /dev/pts again with a ptmx that only root can open, and console (as /dev/null), because Upstart
+// starts no job without it.
 func (p preparer) devices() error {
 	dev, err := p.Open("dev")
 	if err != nil {
@@ -260,7 +261,7 @@ func (p preparer) devices() error {
 			err = unix.Fchmodat(at, d.name, 0o666, 0)
 		}
 		if err != nil {
-			return fmt.Errorf("make /dev/%s: %w", d.name, err)
+			return fmt.Errorf("failed to create /dev/%s: %w", d.name, err)
 		}
 	}
 	for _, l := range links {
@@ -276,32 +277,32 @@ func (p preparer) devices() error {
 			return err
 		}
 	}
-	p.did("/dev holds the standard devices and nothing else.")
+	p.record("/dev contains only the standard devices.")
 	return nil
 }
 
-// identity takes away what no two containers may share. Each container gets its own at its first start.
+// identity removes the IDs and keys that containers must not share. Each container gets its own at its first start.
 func (p preparer) identity() error {
-	if p.there("etc/machine-id") || p.info.Systemd {
+	if p.exists("etc/machine-id") || p.info.Systemd {
 		if err := p.put("etc/machine-id", ""); err != nil {
 			return err
 		}
-		p.did("/etc/machine-id was emptied: each container gets its own at its first start.")
+		p.record("/etc/machine-id was emptied: each container gets its own at its first start.")
 	}
 	if info, err := p.Lstat("var/lib/dbus/machine-id"); err == nil && info.Mode().IsRegular() {
 		if err := p.link("/etc/machine-id", "var/lib/dbus/machine-id"); err != nil {
 			return err
 		}
-		p.did("/var/lib/dbus/machine-id became a link to /etc/machine-id.")
+		p.record("/var/lib/dbus/machine-id became a link to /etc/machine-id.")
 	}
 	for _, name := range []string{"var/lib/systemd/random-seed", "var/lib/systemd/credential.secret"} {
-		if !p.there(name) {
+		if !p.exists(name) {
 			continue
 		}
 		if err := p.Remove(name); err != nil {
 			return err
 		}
-		p.did("/%s was removed.", name)
+		p.record("/%s was removed.", name)
 	}
 	entries, err := fs.ReadDir(p.FS(), "etc/ssh")
 	if err != nil {
@@ -317,31 +318,31 @@ func (p preparer) identity() error {
 		}
 	}
 	if gone > 0 {
-		p.did("The ssh host keys were removed: each container gets its own at its first start.")
+		p.record("The ssh host keys were removed: each container gets its own at its first start.")
 	}
 	return nil
 }
 
-// services switches the sandboxes of services off.
+// services disables the sandboxing of systemd services.
 func (p preparer) services() error {
 	const name = "etc/systemd/system/service.d/zz-vzcluster.conf"
 	if err := p.put(name, sandbox); err != nil {
 		return err
 	}
-	p.did("/%s switches off the namespaces of single services (PrivateTmp, ProtectSystem and the like): CRIU cannot dump them.", name)
-	if err := p.put(phpFolder+"/jit.ini", php); err != nil {
+	p.record("/%s disables per-service namespaces (PrivateTmp, ProtectSystem and others): CRIU cannot dump them.", name)
+	if err := p.put(phpDir+"/jit.ini", php); err != nil {
 		return err
 	}
-	p.did("/%s/jit.ini has PHP keep no memory for its JIT: CRIU cannot dump it.", phpFolder)
+	p.record("/%s/jit.ini disables PHP's JIT buffer: CRIU cannot dump it.", phpDir)
 	return nil
 }
 
-// units masks what cannot work in a container or cannot be migrated.
+// units masks the units that cannot work in a container or cannot be migrated.
 func (p preparer) units() error {
 	for _, group := range masked {
 		var done []string
 		for _, unit := range group.units {
-			if !group.always && !p.there("usr/lib/systemd/system/"+unit) && !p.there("lib/systemd/system/"+unit) && !p.there("etc/systemd/system/"+unit) {
+			if !group.always && !p.exists("usr/lib/systemd/system/"+unit) && !p.exists("lib/systemd/system/"+unit) && !p.exists("etc/systemd/system/"+unit) {
 				continue
 			}
 			if err := p.link("/dev/null", "etc/systemd/system/"+unit); err != nil {
@@ -350,34 +351,35 @@ func (p preparer) units() error {
 			done = append(done, unit)
 		}
 		if len(done) > 0 {
-			p.did("Masked, because %s: %s.", group.why, strings.Join(done, ", "))
+			p.record("Masked, because %s: %s.", group.why, strings.Join(done, ", "))
 		}
 	}
 	return nil
 }
 
-// localtime makes /etc/localtime a file: systemd watches the link itself, and such a watch is not always restorable.
+// localtime replaces the /etc/localtime symlink with a file. systemd watches the link itself, and such a watch cannot
+// always be restored.
 func (p preparer) localtime() error {
 	target, err := p.Readlink("etc/localtime")
 	if err != nil {
-		return nil // a file, or nothing
+		return nil // a regular file, or missing
 	}
 	if !path.IsAbs(target) {
 		target = path.Join("/etc", target)
 	}
 	// A zone may be a link to another zone: os.Root follows it as long as it stays inside.
-	zone, err := p.text(strings.TrimPrefix(path.Clean(target), "/"))
+	zone, err := p.readText(strings.TrimPrefix(path.Clean(target), "/"))
 	if err != nil {
 		if err := p.Remove("etc/localtime"); err != nil {
 			return err
 		}
-		p.did("/etc/localtime, a link to nothing, was removed: the time zone is UTC.")
+		p.record("/etc/localtime was a dangling link and was removed: the time zone is UTC.")
 		return nil
 	}
 	if err := p.put("etc/localtime", string(zone)); err != nil {
 		return err
 	}
-	p.did("/etc/localtime became a file (it was a link to %s): a watch on the link cannot be restored.", target)
+	p.record("/etc/localtime became a file (it was a link to %s): a watch on the link cannot be restored.", target)
 	return nil
 }
 
@@ -387,22 +389,22 @@ func (p preparer) journal() error {
 	if err := p.put(name, journald); err != nil {
 		return err
 	}
-	p.did("/%s keeps the journal in memory, 16 MiB at most.", name)
+	p.record("/%s keeps the journal in memory, 16 MiB at most.", name)
 	return nil
 }
 
-// accounting keeps systemd, the system's and the users', from watching what cannot be restored.
+// accounting stops the system and user instances of systemd from creating watches that cannot be restored.
 func (p preparer) accounting() error {
 	for _, manager := range []string{"system", "user"} {
 		if err := p.put("etc/systemd/"+manager+".conf.d/vzcluster.conf", accounting); err != nil {
 			return err
 		}
 	}
-	p.did("DefaultMemoryAccounting is off: on cgroup v2 systemd's watches of memory.events cannot be restored.")
+	p.record("DefaultMemoryAccounting is off: on cgroup v2 systemd's watches of memory.events cannot be restored.")
 	return nil
 }
 
-// put replaces whatever has the name by a file of root's.
+// put replaces name with a file owned by root.
 func (p preparer) put(name, content string) error {
 	if err := p.clear(name); err != nil {
 		return err
@@ -416,7 +418,7 @@ func (p preparer) put(name, content string) error {
 	return p.Chtimes(name, epoch(), epoch())
 }
 
-// link replaces whatever has the name by a symbolic link.
+// link replaces name with a symlink.
 func (p preparer) link(target, name string) error {
 	if err := p.clear(name); err != nil {
 		return err
@@ -425,24 +427,24 @@ func (p preparer) link(target, name string) error {
 }
 
 func (p preparer) clear(name string) error {
-	if err := p.directory(path.Dir(name)); err != nil {
+	if err := p.mkdirAll(path.Dir(name)); err != nil {
 		return err
 	}
 	return p.RemoveAll(name)
 }
 
-// directory makes the missing directories of a path.
-func (p preparer) directory(name string) error {
+// mkdirAll creates a directory and its missing parents.
+func (p preparer) mkdirAll(name string) error {
 	if _, err := p.Stat(name); err == nil {
 		return nil
 	}
-	if err := p.directory(path.Dir(name)); err != nil {
+	if err := p.mkdirAll(path.Dir(name)); err != nil {
 		return err
 	}
 	return p.mkdir(name, 0o755)
 }
 
-// mkdir makes a directory of exactly this mode, whatever the umask is.
+// mkdir creates a directory with exactly this mode, regardless of the umask.
 func (p preparer) mkdir(name string, mode os.FileMode) error {
 	if err := p.Mkdir(name, 0o755); err != nil {
 		return err
@@ -450,5 +452,5 @@ func (p preparer) mkdir(name string, mode os.FileMode) error {
 	return p.Chmod(name, mode)
 }
 
-// epoch is the time of every file that we write: preparing is deterministic.
+// epoch returns the timestamp of every file that we write, which keeps the result deterministic.
 func epoch() time.Time { return time.Unix(0, 0) }

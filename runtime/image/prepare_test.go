@@ -33,7 +33,7 @@ func debianLike() []byte {
 
 func TestPrepareSystemd(t *testing.T) {
 	needRoot(t)
-	info, tree := take(t, open(t), debianLike())
+	info, tree := mustImport(t, open(t), debianLike())
 	if !info.Systemd || !slices.Equal(info.Init, []string{"/sbin/init"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
@@ -74,7 +74,7 @@ func TestPrepareSystemd(t *testing.T) {
 			t.Errorf("%q is no sentence", s)
 		}
 	}
-	other, _ := take(t, open(t), debianLike())
+	other, _ := mustImport(t, open(t), debianLike())
 	if !slices.Equal(other.Prepared, info.Prepared) {
 		t.Error("the same archive was prepared in two ways")
 	}
@@ -98,7 +98,7 @@ func TestGivenInit(t *testing.T) {
 // A system of old times may have systemd installed, and another init.
 func TestPrepareSysvinit(t *testing.T) {
 	needRoot(t)
-	info, tree := take(t, open(t), imagetest.Tar(
+	info, tree := mustImport(t, open(t), imagetest.Tar(
 		imagetest.Dir("./"), imagetest.File("./sbin/init", "elf"), imagetest.File("./lib/systemd/systemd", "elf"),
 		imagetest.File("./etc/inittab", "id:2:initdefault:\n#2:23:respawn:/sbin/getty tty2\n1:2345:respawn:/sbin/mingetty tty1\nsv:2:respawn:/usr/bin/svscanboot\n"),
 		imagetest.File("./etc/network/interfaces", "auto lo\niface lo inet loopback\nauto venet0:0\niface venet0:0 inet static\n"),
@@ -130,7 +130,7 @@ func TestPrepareSysvinit(t *testing.T) {
 
 func TestDanglingLocaltime(t *testing.T) {
 	needRoot(t)
-	_, tree := take(t, open(t), imagetest.Tar(
+	_, tree := mustImport(t, open(t), imagetest.Tar(
 		imagetest.Dir("./"), imagetest.Symlink("./sbin/init", "/lib/systemd/systemd"), imagetest.File("./lib/systemd/systemd", "elf"),
 		imagetest.Symlink("./etc/localtime", "../../../../etc/hostname"),
 	))
@@ -154,7 +154,7 @@ func TestBuildBusybox(t *testing.T) {
 	}
 	archive, err := os.ReadFile(path)
 	must(t, err)
-	info, tree := take(t, open(t), archive)
+	info, tree := mustImport(t, open(t), archive)
 	if info.Systemd || !slices.Equal(info.Init, []string{"/sbin/init"}) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
@@ -166,7 +166,7 @@ func TestBuildBusybox(t *testing.T) {
 	}
 }
 
-func TestBuildRefusesNonsense(t *testing.T) {
+func TestBuildRejectsInvalidInput(t *testing.T) {
 	o := BuildOptions{CacheDir: t.TempDir(), Include: []string{"nginx", "--hook=rm"}}
 	for _, name := range []string{"debian-12", "debian-99", ""} {
 		if _, err := Build(context.Background(), name, o); err == nil {
@@ -179,9 +179,9 @@ func TestBuildRefusesNonsense(t *testing.T) {
 func TestBuildUsesTheCache(t *testing.T) {
 	var log bytes.Buffer
 	o := BuildOptions{CacheDir: t.TempDir(), Include: []string{"nginx", "redis-server"}, Log: &log}
-	packages := append(slices.Clone(base), "nginx", "redis-server")
+	packages := append(slices.Clone(basePackages), "nginx", "redis-server")
 	slices.Sort(packages)
-	want := cached(o.CacheDir, "debian-12", append(packages, "bookworm", recipe)...)
+	want := cachePath(o.CacheDir, "debian-12", append(packages, "bookworm", recipeVersion)...)
 	must(t, os.WriteFile(want, []byte("archive"), 0o600))
 	o.Include = []string{"redis-server", "nginx", "dbus"}
 	got, err := Build(context.Background(), "debian-12", o)
@@ -210,7 +210,7 @@ func TestTarDir(t *testing.T) {
 	if !bytes.Equal(first.Bytes(), second.Bytes()) {
 		t.Error("two archives of the same tree differ")
 	}
-	_, tree := take(t, open(t), first.Bytes())
+	_, tree := mustImport(t, open(t), first.Bytes())
 	sh := stat(t, filepath.Join(tree, "bin/sh"))
 	if sh.Uid != 12 || sh.Gid != 34 || sh.Mode&0o7777 != 0o4755 || sh.Nlink != 2 {
 		t.Errorf("bin/sh: %d:%d %o, %d links", sh.Uid, sh.Gid, sh.Mode, sh.Nlink)

@@ -1,12 +1,12 @@
-// Package image keeps templates: root file systems that containers start from, each known by the digest of its
-// archive. It unpacks archives from anywhere, prepares the tree for a container that will be migrated, keeps the
-// archive for other hosts to fetch, and builds new archives.
+// Package image stores templates: the root file systems that containers start from, each identified by the digest of
+// its archive. It unpacks archives, prepares the tree for live migration, keeps the archive for other hosts to fetch,
+// and builds new archives.
 //
-// It owns everything under the store's directory and nothing of containers. The one rule for callers: trees are
-// shared by all containers of a template and never written to.
+// Archives are untrusted input: their size is limited, and they cannot write outside their own tree. Trees contain
+// set-uid files owned by the host's root, so only root can enter the store's directory.
 //
-// Archives are hostile input: they are bounded, and nothing of them is written outside their own tree. The trees hold
-// set-uid files of the host's root as they are, therefore only root can enter the store's directory.
+// The package owns everything below that directory and nothing that belongs to a container. The one rule for callers:
+// all containers of a template share its tree, so never write to it.
 package image
 
 import (
@@ -34,59 +34,59 @@ import (
 const (
 	treeDir     = "rootfs" // while it is unpacked; later a directory of the image
 	imageFile   = "rootfs.img"
-	mountDir    = "mnt" // where the image is mounted, from its first use on
+	mountDir    = "mnt" // where the image is mounted after its first use
 	archiveFile = "archive.tar.zst"
 	infoFile    = "info.json"
-	temporary   = ".new-" // prefix of directories that are not complete, or on their way out
+	tempPrefix  = ".new-" // prefix of directories that are incomplete or being removed
 )
 
 // Info describes a template.
 type Info struct {
 	Digest   string   `json:"digest"`             // "sha256:" and hex, of the uncompressed archive
 	Size     int64    `json:"size"`               // bytes of the uncompressed archive
-	Init     []string `json:"init"`               // what runs as PID 1
+	Init     []string `json:"init"`               // command for PID 1
 	Systemd  bool     `json:"systemd"`            // PID 1 is systemd
 	Prepared []string `json:"prepared,omitempty"` // what was changed in the tree, one sentence each
 
-	Used time.Time `json:"-"` // when it came, or Touch was called last
+	Used time.Time `json:"-"` // time of the import or of the last Touch
 }
 
 // Store implements runtime.Images. It is safe for concurrent use; one process at a time may have a directory open.
 type Store struct {
 	dir string
-	mu  sync.Mutex // orders mounts, and the renames that make a template appear or disappear
+	mu  sync.Mutex // guards mounts and the renames that add or remove a template
 }
 
 var _ runtime.Images = (*Store)(nil)
 
-// Open opens the store in a directory, makes it when it is missing, and deletes what interrupted imports left.
+// Open opens the store in dir, creating it if necessary, and deletes the leftovers of interrupted imports.
 func Open(dir string) (*Store, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
-		return nil, fmt.Errorf("open the template store: %w", err)
+		return nil, fmt.Errorf("failed to open the template store: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the template store: %w", err)
+		return nil, fmt.Errorf("failed to create the template store: %w", err)
 	}
 	if err := os.Chmod(dir, 0o700); err != nil { // a directory needs its x bit
-		return nil, fmt.Errorf("close the template store to others: %w", err)
+		return nil, fmt.Errorf("failed to restrict access to the template store: %w", err)
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("open the template store: %w", err)
+		return nil, fmt.Errorf("failed to open the template store: %w", err)
 	}
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), temporary) {
+		if strings.HasPrefix(e.Name(), tempPrefix) {
 			if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
-				return nil, fmt.Errorf("delete what an interrupted import left: %w", err)
+				return nil, fmt.Errorf("failed to clean up after an interrupted import: %w", err)
 			}
 		}
 	}
 	return &Store{dir: dir}, nil
 }
 
-// home is a template's directory, or ErrNoTemplate when the digest is none.
-func (s *Store) home(digest string) (string, error) {
+// templateDir returns a template's directory, or ErrNoTemplate if the digest is malformed.
+func (s *Store) templateDir(digest string) (string, error) {
 	hex, err := parseDigest(digest)
 	if err != nil {
 		return "", err
@@ -97,23 +97,23 @@ func (s *Store) home(digest string) (string, error) {
 func parseDigest(digest string) (string, error) {
 	hex, ok := strings.CutPrefix(digest, "sha256:")
 	if !ok || len(hex) != 64 || strings.Trim(hex, "0123456789abcdef") != "" {
-		return "", fmt.Errorf("%q is no template digest (sha256: and 64 hex digits): %w", digest, runtime.ErrNoTemplate)
+		return "", fmt.Errorf("%q is not a template digest (sha256: and 64 hex digits): %w", digest, runtime.ErrNoTemplate)
 	}
 	return hex, nil
 }
 
-// Has reports whether the template is here.
+// Has reports whether the store contains the template.
 func (s *Store) Has(digest string) bool {
-	home, err := s.home(digest)
+	templateDir, err := s.templateDir(digest)
 	if err == nil {
-		_, err = os.Lstat(filepath.Join(home, imageFile))
+		_, err = os.Lstat(filepath.Join(templateDir, imageFile))
 	}
 	return err == nil
 }
 
 // Path returns the read-only tree of a template, or ErrNoTemplate. The tree stays mounted until Remove or Close.
 func (s *Store) Path(digest string) (string, error) {
-	home, err := s.home(digest)
+	templateDir, err := s.templateDir(digest)
 	if err != nil {
 		return "", err
 	}
@@ -122,14 +122,14 @@ func (s *Store) Path(digest string) (string, error) {
 	if !s.Has(digest) {
 		return "", fmt.Errorf("template %s: %w", digest, runtime.ErrNoTemplate)
 	}
-	mounted, err := mountinfo.Mounted(filepath.Join(home, mountDir))
+	mounted, err := mountinfo.Mounted(filepath.Join(templateDir, mountDir))
 	if err == nil && !mounted {
-		err = mountImage(home)
+		err = mountImage(templateDir)
 	}
 	if err != nil {
 		return "", fmt.Errorf("template %s: %w", digest, err)
 	}
-	return filepath.Join(home, mountDir, treeDir), nil
+	return filepath.Join(templateDir, mountDir, treeDir), nil
 }
 
 // Close unmounts all templates. Running containers keep theirs.
@@ -143,13 +143,13 @@ func (s *Store) Close() error {
 	return err
 }
 
-// Archive opens a template's compressed archive (zstd), for another host to Fetch, and says how many bytes it has.
+// Archive opens a template's zstd-compressed archive, for another host to Fetch, and returns its size.
 func (s *Store) Archive(digest string) (io.ReadCloser, int64, error) {
-	home, err := s.home(digest)
+	templateDir, err := s.templateDir(digest)
 	if err != nil {
 		return nil, 0, err
 	}
-	f, err := os.Open(filepath.Join(home, archiveFile))
+	f, err := os.Open(filepath.Join(templateDir, archiveFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, fmt.Errorf("template %s: %w", digest, runtime.ErrNoTemplate)
 	} else if err != nil {
@@ -164,19 +164,19 @@ func (s *Store) Archive(digest string) (io.ReadCloser, int64, error) {
 
 // Info describes a template, or returns ErrNoTemplate.
 func (s *Store) Info(digest string) (Info, error) {
-	home, err := s.home(digest)
+	templateDir, err := s.templateDir(digest)
 	if err != nil {
 		return Info{}, err
 	}
 	var info Info
-	data, err := os.ReadFile(filepath.Join(home, infoFile))
+	data, err := os.ReadFile(filepath.Join(templateDir, infoFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return info, fmt.Errorf("template %s: %w", digest, runtime.ErrNoTemplate)
 	}
 	if err == nil {
 		err = json.Unmarshal(data, &info)
 	}
-	if st, serr := os.Stat(filepath.Join(home, infoFile)); serr == nil {
+	if st, serr := os.Stat(filepath.Join(templateDir, infoFile)); serr == nil {
 		info.Used = st.ModTime()
 	}
 	if err != nil {
@@ -185,23 +185,23 @@ func (s *Store) Info(digest string) (Info, error) {
 	return info, nil
 }
 
-// Touch notes that a template is used now.
+// Touch records that a template was used now.
 func (s *Store) Touch(digest string) error {
-	home, err := s.home(digest)
+	templateDir, err := s.templateDir(digest)
 	if err != nil {
 		return err
 	}
-	if err := os.Chtimes(filepath.Join(home, infoFile), time.Time{}, time.Now()); err != nil {
+	if err := os.Chtimes(filepath.Join(templateDir, infoFile), time.Time{}, time.Now()); err != nil {
 		return fmt.Errorf("template %s: %w", digest, err)
 	}
 	return nil
 }
 
-// List describes every template here, ordered by digest.
+// List describes all templates, ordered by digest.
 func (s *Store) List() ([]Info, error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
-		return nil, fmt.Errorf("list templates: %w", err)
+		return nil, fmt.Errorf("failed to list templates: %w", err)
 	}
 	var all []Info
 	for _, e := range entries {
@@ -217,34 +217,34 @@ func (s *Store) List() ([]Info, error) {
 	return all, nil
 }
 
-// Remove deletes a template (idempotent). The caller makes sure that no container uses it.
+// Remove deletes a template. It is idempotent. The caller must ensure that no container uses the template.
 func (s *Store) Remove(digest string) error {
-	home, err := s.home(digest)
+	templateDir, err := s.templateDir(digest)
 	if err != nil {
 		return err
 	}
-	gone, err := os.MkdirTemp(s.dir, temporary)
+	gone, err := os.MkdirTemp(s.dir, tempPrefix)
 	if err != nil {
-		return fmt.Errorf("remove template %s: %w", digest, err)
+		return fmt.Errorf("failed to remove template %s: %w", digest, err)
 	}
 	s.mu.Lock()
-	if err = loop.Unmount(filepath.Join(home, mountDir)); err == nil {
-		err = os.Rename(home, filepath.Join(gone, "gone"))
+	if err = loop.Unmount(filepath.Join(templateDir, mountDir)); err == nil {
+		err = os.Rename(templateDir, filepath.Join(gone, "gone"))
 	}
 	s.mu.Unlock()
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
 	if err := errors.Join(err, os.RemoveAll(gone)); err != nil {
-		return fmt.Errorf("remove template %s: %w", digest, err)
+		return fmt.Errorf("failed to remove template %s: %w", digest, err)
 	}
 	return nil
 }
 
-// publish makes a complete template appear under its digest, all of it or nothing, also after a power cut. One that
-// is there already is left as it is.
-func (s *Store) publish(made string, info Info) error {
-	home, err := s.home(info.Digest)
+// publish atomically renames a complete template to its digest, safely against power failure. It keeps an existing
+// template.
+func (s *Store) publish(tmp string, info Info) error {
+	templateDir, err := s.templateDir(info.Digest)
 	if err != nil {
 		return err
 	}
@@ -252,10 +252,10 @@ func (s *Store) publish(made string, info Info) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(made, infoFile), data, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(tmp, infoFile), data, 0o600); err != nil {
 		return err
 	}
-	if err := syncAll(made); err != nil {
+	if err := syncAll(tmp); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -264,13 +264,13 @@ func (s *Store) publish(made string, info Info) error {
 		return nil
 	}
 	// A template that has lost its image is replaced.
-	if err := errors.Join(loop.Unmount(filepath.Join(home, mountDir)), os.RemoveAll(home)); err != nil {
+	if err := errors.Join(loop.Unmount(filepath.Join(templateDir, mountDir)), os.RemoveAll(templateDir)); err != nil {
 		return err
 	}
-	return os.Rename(made, home)
+	return os.Rename(tmp, templateDir)
 }
 
-// syncAll writes the whole file system of a directory to disk: cheaper than each of ten thousand files by itself.
+// syncAll syncs the file system of dir. That is cheaper than an fsync for each of ten thousand files.
 func syncAll(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

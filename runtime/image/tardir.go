@@ -19,12 +19,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// TarDir writes a directory of this machine as a tar archive that Import takes: numeric owners, extended attributes,
-// ACLs, holes, hard links; no devices and no sockets. Two calls on the same tree write the same bytes. A tree that
-// changes meanwhile is refused: then the archive has no end.
+// TarDir writes a local directory as a tar archive for Import. It keeps numeric owners, extended attributes, ACLs,
+// holes and hard links, and skips devices and sockets. The output is deterministic. If the tree changes meanwhile,
+// TarDir fails and does not write the end-of-archive marker.
 func TarDir(ctx context.Context, dir string, w io.Writer) error {
 	out := tarfile.NewWriter(w)
-	first := map[[2]uint64]string{} // device and inode of files with several names
+	first := map[[2]uint64]string{} // first name of each hard-linked file, by device and inode
 	read := stamps{}
 	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err != nil {
@@ -32,24 +32,24 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error {
 		}
 		name, err := filepath.Rel(dir, p)
 		if err == nil {
-			err = read.note(p, d)
+			err = read.record(p, d)
 		}
 		if err == nil {
 			err = tarEntry(out, p, "./"+strings.TrimPrefix(name, "."), first)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
-			return changed(p)
+			return errChanged(p)
 		}
 		return err
 	})
 	if err == nil {
-		err = read.same(ctx, dir)
+		err = read.verify(ctx, dir)
 	}
 	if err == nil {
 		err = out.Close()
 	}
 	if err != nil {
-		return fmt.Errorf("pack %s: %w", dir, err)
+		return fmt.Errorf("failed to pack %s: %w", dir, err)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string) e
 	}
 	st := info.Sys().(*syscall.Stat_t)
 	h.Name, h.Format, h.Uname, h.Gname = name, tar.FormatPAX, "", ""
-	h.AccessTime, h.ChangeTime = time.Time{}, time.Time{} // they say nothing about the tree
+	h.AccessTime, h.ChangeTime = time.Time{}, time.Time{} // they would make the output differ between runs
 	if info.IsDir() {
 		h.Name = strings.TrimSuffix(name, "/") + "/"
 	}
@@ -100,14 +100,14 @@ func tarEntry(out *tarfile.Writer, p, name string, first map[[2]uint64]string) e
 	}
 	defer f.Close()
 	if err := out.WriteFile(h, f); errors.Is(err, tarfile.ErrShrunk) {
-		return changed(p)
+		return errChanged(p)
 	} else if err != nil {
-		return fmt.Errorf("read %s: %w", p, err)
+		return fmt.Errorf("failed to read %s: %w", p, err)
 	}
 	return nil
 }
 
-// tarXattrs adds the extended attributes that unpack takes.
+// tarXattrs adds the extended attributes that unpack accepts.
 func tarXattrs(h *tar.Header, p string) error {
 	n, err := unix.Llistxattr(p, nil)
 	if err != nil || n == 0 {
@@ -115,7 +115,7 @@ func tarXattrs(h *tar.Header, p string) error {
 	}
 	list := make([]byte, n)
 	if n, err = unix.Llistxattr(p, list); err != nil {
-		return fmt.Errorf("attributes of %s: %w", p, err)
+		return fmt.Errorf("failed to list the attributes of %s: %w", p, err)
 	}
 	for _, raw := range bytes.Split(list[:n], []byte{0}) {
 		name := string(raw)
@@ -125,7 +125,7 @@ func tarXattrs(h *tar.Header, p string) error {
 		value := make([]byte, maxXattr)
 		n, err := unix.Lgetxattr(p, name, value)
 		if err != nil {
-			return fmt.Errorf("attribute %s of %s: %w", name, p, err)
+			return fmt.Errorf("failed to read attribute %s of %s: %w", name, p, err)
 		}
 		if h.PAXRecords == nil {
 			h.PAXRecords = map[string]string{}

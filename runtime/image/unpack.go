@@ -18,17 +18,17 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// Bounds of what one entry may carry beside its data.
+// Limits for the extended attributes of one entry.
 const (
-	maxXattr  = 64 << 10 // bytes of one value, as much as the kernel takes
+	maxXattr  = 64 << 10 // bytes of one value; the kernel's limit
 	maxXattrs = 64
 )
 
-// unpacker writes the entries of an archive into a tree. Parents are opened without following any link, and the last
-// part of a name is never followed either: nothing can be written outside.
+// unpacker writes the entries of an archive into a tree. It follows no symlink, neither in the parents nor in the last
+// element of a name, so it cannot write outside the tree.
 type unpacker struct {
 	root    *os.File
-	dirs    map[string]time.Time // modification times, to be set when nothing is written into them any more
+	dirs    map[string]time.Time // modification times, set after the last entry
 	parent  *os.File             // the last parent that was opened; entries come sorted by directory
 	name    string               // of parent
 	acls    pendingACLs
@@ -45,7 +45,7 @@ func unpack(r io.Reader, tree string, o ImportOptions) error {
 	}
 	defer root.Close()
 	u := &unpacker{root: root, dirs: map[string]time.Time{}, limits: o}
-	defer u.forget()
+	defer u.closeParent()
 	in := newReader(r)
 	for {
 		h, err := in.Next()
@@ -63,7 +63,7 @@ func unpack(r io.Reader, tree string, o ImportOptions) error {
 		}
 	}
 	if u.entries == 0 {
-		return errors.New("the archive holds no files")
+		return errors.New("the archive contains no files")
 	}
 	return u.finish()
 }
@@ -96,7 +96,7 @@ func (u *unpacker) finish() error {
 	if err := u.acls.apply(u.root); err != nil {
 		return err
 	}
-	return u.times()
+	return u.setDirTimes()
 }
 
 // entry writes one entry.
@@ -111,9 +111,9 @@ func (u *unpacker) entry(h *tar.Header, r *tarfile.Reader) error {
 // write writes an entry that has passed check.
 func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	switch {
-	case h.Typeflag == tar.TypeXGlobalHeader, strings.HasPrefix(name, "dev/"): // every template gets a /dev of ours
+	case h.Typeflag == tar.TypeXGlobalHeader, strings.HasPrefix(name, "dev/"): // prepare creates /dev
 		return nil
-	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock: // what ran on a machine has some; they are not a container's to have
+	case h.Typeflag == tar.TypeChar, h.Typeflag == tar.TypeBlock: // archives of real machines contain devices, which a container must not have
 		return nil
 	}
 	if err := u.acls.record(name, h); err != nil {
@@ -121,7 +121,7 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	}
 	if name == "." {
 		if h.Typeflag != tar.TypeDir {
-			return errors.New("the archive's root is no directory")
+			return errors.New("the archive's root is not a directory")
 		}
 		u.dirs["."] = h.ModTime
 		return attributes(u.root, h)
@@ -130,7 +130,7 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	if err != nil {
 		return err
 	}
-	if err := u.make(dir, base, h, r); errors.Is(err, unix.ENOSPC) {
+	if err := u.create(dir, base, h, r); errors.Is(err, unix.ENOSPC) {
 		return fmt.Errorf("the disk is full: %w", err)
 	} else if err != nil {
 		return fmt.Errorf("entry %q: %w", h.Name, err)
@@ -138,29 +138,29 @@ func (u *unpacker) write(name string, h *tar.Header, r *tarfile.Reader) error {
 	return nil
 }
 
-// check refuses what no template may hold, and returns the clean name. The entry needs size bytes on disk.
+// check validates an entry that needs size bytes on disk and returns its cleaned name.
 func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 	u.entries++
 	name := path.Clean(h.Name)
 	switch {
 	case u.entries > u.limits.MaxEntries:
-		return "", fmt.Errorf("the archive holds more than %d entries", u.limits.MaxEntries)
+		return "", fmt.Errorf("the archive contains more than %d entries", u.limits.MaxEntries)
 	case size > u.limits.MaxBytes-u.bytes:
-		return "", fmt.Errorf("the archive's files are larger than %d bytes together", u.limits.MaxBytes)
+		return "", fmt.Errorf("the archive's files are larger than %d bytes in total", u.limits.MaxBytes)
 	case path.IsAbs(h.Name):
-		return "", fmt.Errorf("the archive holds the absolute path %q: pack it relative to its root", h.Name)
+		return "", fmt.Errorf("the archive contains the absolute path %q; create it with paths relative to its root", h.Name)
 	case slices.Contains(strings.Split(h.Name, "/"), ".."):
-		return "", fmt.Errorf("the archive holds the path %q, which leads out of it", h.Name)
+		return "", fmt.Errorf("the archive contains the path %q, which points outside of it", h.Name)
 	case strings.ContainsRune(h.Name, 0) || len(h.Name) > 4096:
-		return "", fmt.Errorf("the archive holds a path that no file can have: %.100q", h.Name)
+		return "", fmt.Errorf("the archive contains an invalid path: %.100q", h.Name)
 	case h.Uid < 0 || h.Uid >= runtime.UIDs || h.Gid < 0 || h.Gid >= runtime.UIDs:
-		return "", fmt.Errorf("%q has the owner %d:%d: a template's owners are 0 to %d", h.Name, h.Uid, h.Gid, runtime.UIDs-1)
+		return "", fmt.Errorf("%q has the owner %d:%d; IDs in a template must be 0 to %d", h.Name, h.Uid, h.Gid, runtime.UIDs-1)
 	}
 	u.bytes += size
 	return name, nil
 }
 
-// open returns the directory that an entry lies in, and makes it when the archive did not.
+// open returns the parent directory of an entry and creates it if the archive did not.
 func (u *unpacker) open(name string) (*os.File, string, error) {
 	dir, base := path.Dir(name), path.Base(name)
 	if dir == u.name && u.parent != nil {
@@ -173,7 +173,7 @@ func (u *unpacker) open(name string) (*os.File, string, error) {
 			return nil, "", err2
 		}
 		if err := unix.Mkdirat(int(above.Fd()), last, 0o755); err != nil {
-			return nil, "", fmt.Errorf("entry %q: make its directory: %w", name, err)
+			return nil, "", fmt.Errorf("entry %q: failed to create its directory: %w", name, err)
 		}
 		delete(u.acls.byName, dir) // of a directory that a whiteout removed
 		if f, err = openBeneath(u.root, dir); err == nil {
@@ -184,21 +184,21 @@ func (u *unpacker) open(name string) (*os.File, string, error) {
 		return nil, "", fmt.Errorf("the archive writes %q through a link or a file", name)
 	}
 	if err != nil {
-		return nil, "", fmt.Errorf("entry %q: open its directory: %w", name, err)
+		return nil, "", fmt.Errorf("entry %q: failed to open its directory: %w", name, err)
 	}
-	u.forget()
+	u.closeParent()
 	u.parent, u.name = f, dir
 	return f, base, nil
 }
 
-func (u *unpacker) forget() {
+func (u *unpacker) closeParent() {
 	if u.parent != nil {
 		u.parent.Close()
 		u.parent = nil
 	}
 }
 
-// openBeneath opens a directory of a tree, following no link at all.
+// openBeneath opens a directory in a tree without following any symlink.
 func openBeneath(root *os.File, name string) (*os.File, error) {
 	return openNoLinks(root, name, unix.O_RDONLY|unix.O_DIRECTORY)
 }
@@ -215,8 +215,8 @@ func openNoLinks(root *os.File, name string, flags uint64) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// make makes the file, directory or link itself.
-func (u *unpacker) make(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error {
+// create creates the file, directory, link or FIFO of an entry.
+func (u *unpacker) create(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error {
 	at := int(dir.Fd())
 	if h.Typeflag == tar.TypeDir {
 		return u.directory(dir, base, h)
@@ -288,11 +288,11 @@ func regular(dir *os.File, base string, h *tar.Header, r *tarfile.Reader) error 
 	return setTime(int(dir.Fd()), base, h.ModTime)
 }
 
-// hardlink links to a file that is already there, inside.
+// hardlink creates a hard link to an existing file in the tree.
 func (u *unpacker) hardlink(dir *os.File, base, target string) error {
 	clean := path.Clean(target)
 	if path.IsAbs(target) || slices.Contains(strings.Split(target, "/"), "..") {
-		return fmt.Errorf("it is a link to %q, which leads out of the archive", target)
+		return fmt.Errorf("it is a link to %q, which points outside of the archive", target)
 	}
 	from, err := openBeneath(u.root, path.Dir(clean))
 	if err != nil {
@@ -301,12 +301,12 @@ func (u *unpacker) hardlink(dir *os.File, base, target string) error {
 	defer from.Close()
 	var st unix.Stat_t
 	if err := unix.Fstatat(int(from.Fd()), path.Base(clean), &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || st.Mode&unix.S_IFMT == unix.S_IFDIR {
-		return fmt.Errorf("it is a link to %q, which is no file of the archive", target)
+		return fmt.Errorf("it is a link to %q, which is not a file in the archive", target)
 	}
 	return unix.Linkat(int(from.Fd()), path.Base(clean), int(dir.Fd()), base, 0)
 }
 
-// attributes sets owner, mode and extended attributes, in the order in which the kernel keeps all of them.
+// attributes sets owner, mode and extended attributes. The order matters: chown clears set-uid bits and capabilities.
 func attributes(f *os.File, h *tar.Header) error {
 	if err := unix.Fchown(int(f.Fd()), h.Uid, h.Gid); err != nil {
 		return err
@@ -325,15 +325,15 @@ func attributes(f *os.File, h *tar.Header) error {
 			return errors.New("it has too many or too large extended attributes")
 		}
 		if err := unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0); err != nil {
-			return fmt.Errorf("set its attribute %s: %w", name, err)
+			return fmt.Errorf("failed to set attribute %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// times sets the directories' times, when nothing changes them any more.
-func (u *unpacker) times() error {
-	u.forget()
+// setDirTimes sets the modification times of directories. It runs last, because creating entries changes them.
+func (u *unpacker) setDirTimes() error {
+	u.closeParent()
 	for name, t := range u.dirs {
 		f, err := openBeneath(u.root, name)
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
@@ -349,11 +349,11 @@ func (u *unpacker) times() error {
 	return nil
 }
 
-// setTime sets the modification time of base in the directory at; of the directory itself when base is empty.
+// setTime sets the modification time of base in the directory at, or of that directory if base is empty.
 func setTime(at int, base string, t time.Time) error {
 	ts, err := unix.TimeToTimespec(t)
 	if err != nil {
-		return nil // a time that the kernel cannot hold is not worth refusing the archive
+		return nil // an out-of-range time is no reason to reject the archive
 	}
 	if ts.Sec < 0 {
 		ts = unix.Timespec{}

@@ -11,22 +11,22 @@ import (
 	"strings"
 )
 
-// ErrUnsigned marks an archive whose signature is not a good one of a key that is trusted.
+// ErrUnsigned means that an archive has no valid signature from a trusted key.
 var ErrUnsigned = errors.New("its signature is not accepted")
 
-// Verify reads an archive to its end and has gpgv check a detached OpenPGP signature of it, as OpenVZ and most distributions
-// publish them, against the keys in a file that `gpg --export` wrote. It returns the fingerprint of the key that has signed. One that
-// has expired or was revoked is refused, which gpgv by itself does not do.
+// Verify checks a detached OpenPGP signature of an archive with gpgv and returns the fingerprint of the signing key.
+// OpenVZ and most distributions publish such signatures. The keyring is a file written by `gpg --export`. Unlike gpgv,
+// Verify rejects expired and revoked keys.
 func Verify(ctx context.Context, archive io.Reader, signature, keyring string) (fingerprint string, err error) {
-	if keyring, err = filepath.Abs(keyring); err != nil { // gpgv would look in its own folder
+	if keyring, err = filepath.Abs(keyring); err != nil { // gpgv resolves a bare name in its own directory
 		return "", err
 	}
-	var said bytes.Buffer
+	var output bytes.Buffer
 	gpgv := exec.CommandContext(ctx, "gpgv", "--status-fd", "1", "--keyring", keyring, "--", signature, "-")
-	gpgv.Stdin, gpgv.Stderr = archive, &said
+	gpgv.Stdin, gpgv.Stderr = archive, &output
 	status, err := gpgv.Output()
 	if exit := new(exec.ExitError); err != nil && !errors.As(err, &exit) {
-		return "", fmt.Errorf("have gpgv check a signature: %w", err)
+		return "", fmt.Errorf("failed to run gpgv: %w", err)
 	}
 	good := false
 	for line := range strings.Lines(string(status)) {
@@ -36,11 +36,11 @@ func Verify(ctx context.Context, archive io.Reader, signature, keyring string) (
 		case "VALIDSIG":
 			fingerprint = f[2]
 		case "EXPSIG", "EXPKEYSIG", "REVKEYSIG":
-			return "", fmt.Errorf("%w: it or its key %s has expired or was revoked", ErrUnsigned, f[2])
+			return "", fmt.Errorf("%w: the signature or its key %s has expired or was revoked", ErrUnsigned, f[2])
 		}
 	}
 	if err != nil || !good {
-		lines := strings.Split(strings.TrimSpace(said.String()), "\n")
+		lines := strings.Split(strings.TrimSpace(output.String()), "\n")
 		return "", fmt.Errorf("%w: %s", ErrUnsigned, lines[len(lines)-1])
 	}
 	return fingerprint, nil

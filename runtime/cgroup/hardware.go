@@ -15,24 +15,24 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// machine is what limits become on this host: which CPUs and memory nodes (lists, empty for all), and the disks
-// ("8:0", none if its I/O is neither limited nor could be).
-type machine struct {
+// hardware holds the CPUs, memory nodes and disks that a container's limits apply to on this host. CPUs and nodes are
+// kernel lists, empty for all. Disks are device numbers ("8:0"), empty if I/O has no old or new limit.
+type hardware struct {
 	cpus, nodes string
 	disks       []string
-	asked       bool // the user named the CPUs or nodes: a host that cannot have them is wrong
+	explicit    bool // the user named CPUs or nodes, so a host without cpusets is an error
 }
 
-// optional is the value of cpuset.cpus that a host without that file does well enough.
-func (on machine) optional(cpus string) string {
-	if on.asked {
+// optional returns the value of cpuset.cpus that may be skipped on a host without that file.
+func (on hardware) optional(cpus string) string {
+	if on.explicit {
 		return ""
 	}
 	return cpus
 }
 
-// machine chooses CPUs and finds the disks.
-func (m *Manager) machine(id int, l runtime.Limits) (on machine, err error) {
+// hardware chooses the CPUs and finds the disks for a container's limits.
+func (m *Manager) hardware(id int, l runtime.Limits) (on hardware, err error) {
 	if l.CPUMask != "" || l.NUMANodes != "" || l.CPUCount > 0 {
 		if on, err = m.place(id, l); err != nil {
 			return on, err
@@ -46,23 +46,23 @@ func (m *Manager) machine(id int, l runtime.Limits) (on machine, err error) {
 		dirs = append(dirs, m.mounts(id)...)
 	}
 	for _, dir := range dirs {
-		disk, err := diskBelow(dir)
+		disk, err := backingDisk(dir)
 		if err != nil {
-			return on, runtime.Unable("its I/O cannot be limited on this host: " + err.Error())
+			return on, runtime.Unable("cannot limit I/O on this host: " + err.Error())
 		}
 		on.disks = slices.Compact(append(on.disks, disk))
 	}
 	return on, nil
 }
 
-// limitedDisks are those on which a container has a limit now.
+// limitedDisks returns the disks on which a container currently has an I/O limit.
 func (m *Manager) limitedDisks(id int) (disks []string) {
 	files := []string{filepath.Join(m.tree.root, m.Path(id), "io.max")}
 	if !m.tree.v2 {
 		files, _ = filepath.Glob(filepath.Join(m.tree.root, "blkio", m.Path(id), "blkio.throttle.*_device"))
 	}
 	for _, file := range files {
-		b, _ := os.ReadFile(file) // without it there is none
+		b, _ := os.ReadFile(file) // no file means no limit
 		for line := range strings.Lines(string(b)) {
 			if disk, _, ok := strings.Cut(line, " "); ok && !slices.Contains(disks, disk) {
 				disks = append(disks, disk)
@@ -73,25 +73,25 @@ func (m *Manager) limitedDisks(id int) (disks []string) {
 }
 
 // place chooses the CPUs and memory nodes of a container.
-func (m *Manager) place(id int, l runtime.Limits) (on machine, err error) {
-	all, nodes := m.here()
+func (m *Manager) place(id int, l runtime.Limits) (on hardware, err error) {
+	all, nodes := m.available()
 	cpus := all
-	on.asked = l.CPUMask != "" || l.NUMANodes != ""
+	on.explicit = l.CPUMask != "" || l.NUMANodes != ""
 	if l.NUMANodes != "" {
 		if on.nodes = l.NUMANodes; !within(l.NUMANodes, nodes) {
-			return on, runtime.Unable(fmt.Sprintf("this host has the memory nodes %s, not %s", list(nodes), l.NUMANodes))
+			return on, runtime.Unable(fmt.Sprintf("this host has memory nodes %s, not %s", formatList(nodes), l.NUMANodes))
 		}
 		cpus = slices.DeleteFunc(slices.Clone(all), func(c int) bool { return !slices.Contains(cpusOf(l.NUMANodes), c) })
 	}
 	switch {
 	case l.CPUMask != "":
 		if on.cpus = l.CPUMask; !within(l.CPUMask, all) {
-			return on, runtime.Unable(fmt.Sprintf("this host has the CPUs %s, not %s", list(all), l.CPUMask))
+			return on, runtime.Unable(fmt.Sprintf("this host has CPUs %s, not %s", formatList(all), l.CPUMask))
 		}
 	case l.CPUCount > 0 && int(l.CPUCount) < len(cpus):
-		on.cpus = list(choose(id, int(l.CPUCount), cpus))
+		on.cpus = formatList(chooseCPUs(id, int(l.CPUCount), cpus))
 	case l.NUMANodes != "":
-		on.cpus = list(cpus)
+		on.cpus = formatList(cpus)
 	}
 	return on, nil
 }
@@ -102,15 +102,15 @@ func (m *Manager) CPUs(id int) ([]int, error) {
 	if m.tree.v2 {
 		file = filepath.Join(m.tree.root, m.Path(id), "cpuset.cpus.effective")
 	}
-	_, cpus := allowed(file)
+	_, cpus := allowedCPUs(file)
 	if len(cpus) == 0 {
 		return nil, fmt.Errorf("cannot read the CPUs of cgroup %s from %s", m.Path(id), file)
 	}
 	return cpus, nil
 }
 
-// choose takes n of the CPUs for a container, others than its neighbours by number have.
-func choose(id, n int, cpus []int) []int {
+// chooseCPUs picks n CPUs for a container. Containers with consecutive IDs get different CPUs where possible.
+func chooseCPUs(id, n int, cpus []int) []int {
 	var out []int
 	for i := range n {
 		out = append(out, cpus[(id*n+i)%len(cpus)])
@@ -119,8 +119,8 @@ func choose(id, n int, cpus []int) []int {
 	return out
 }
 
-// here lists the CPUs and memory nodes that containers may have on this host.
-func (m *Manager) here() (cpus, nodes []int) {
+// available returns the CPUs and memory nodes that containers may use on this host.
+func (m *Manager) available() (cpus, nodes []int) {
 	top := filepath.Join(m.tree.root, "cpuset", m.parent)
 	if m.tree.v2 {
 		top = filepath.Join(m.tree.root, m.parent)
@@ -138,11 +138,11 @@ func (m *Manager) here() (cpus, nodes []int) {
 	return cpus, read(filepath.Join(top, "cpuset.mems.effective"), filepath.Join(top, "cpuset.mems"), "/sys/devices/system/node/online")
 }
 
-// all are the CPUs and memory nodes of the cgroup above, as v1 wants them written.
-func (machine) all(root, path string) (cpus, nodes string) {
-	above := filepath.Join(root, "cpuset", filepath.Dir(path))
-	c, _ := os.ReadFile(filepath.Join(above, "cpuset.cpus"))
-	n, _ := os.ReadFile(filepath.Join(above, "cpuset.mems"))
+// parentCpuset returns the CPUs and memory nodes of the parent cgroup. Cgroup v1 needs them written explicitly.
+func (hardware) parentCpuset(root, path string) (cpus, nodes string) {
+	parent := filepath.Join(root, "cpuset", filepath.Dir(path))
+	c, _ := os.ReadFile(filepath.Join(parent, "cpuset.cpus"))
+	n, _ := os.ReadFile(filepath.Join(parent, "cpuset.mems"))
 	return strings.TrimSpace(string(c)), strings.TrimSpace(string(n))
 }
 
@@ -161,10 +161,10 @@ func within(text string, has []int) bool {
 	return err == nil && !slices.ContainsFunc(ns, func(n int) bool { return !slices.Contains(has, n) })
 }
 
-// maxList bounds the numbers of a list.
+// maxList is the upper bound for the numbers in a list.
 const maxList = 8192
 
-// parseList reads a list as the kernel writes it: "0-3,8".
+// parseList parses the kernel's list format, such as "0-3,8".
 func parseList(text string) (ns []int, err error) {
 	for part := range strings.SplitSeq(text, ",") {
 		from, to, isRange := strings.Cut(part, "-")
@@ -174,7 +174,7 @@ func parseList(text string) (ns []int, err error) {
 		a, err := strconv.Atoi(from)
 		b, err2 := strconv.Atoi(to)
 		if errors.Join(err, err2) != nil || a < 0 || b < a || b >= maxList {
-			return nil, fmt.Errorf("%q is no list of numbers", text)
+			return nil, fmt.Errorf("%q is not a list of numbers", text)
 		}
 		for n := a; n <= b; n++ {
 			ns = append(ns, n)
@@ -184,8 +184,8 @@ func parseList(text string) (ns []int, err error) {
 	return slices.Compact(ns), nil
 }
 
-// list writes numbers as the kernel does.
-func list(ns []int) string {
+// formatList formats numbers in the kernel's list format.
+func formatList(ns []int) string {
 	var parts []string
 	for i := 0; i < len(ns); {
 		j := i
@@ -201,35 +201,35 @@ func list(ns []int) string {
 	return strings.Join(parts, ",")
 }
 
-// diskBelow finds the block device that a folder is on, as a whole: the kernel limits no partitions.
-func diskBelow(dir string) (string, error) {
+// backingDisk returns the number of the whole disk that holds dir. The kernel cannot limit I/O per partition.
+func backingDisk(dir string) (string, error) {
 	if dir == "" {
-		return "", errors.New("it is not known which disk the containers are on")
+		return "", errors.New("the disk that holds the containers is unknown")
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
-		return "", fmt.Errorf("look at %s: %w", dir, err)
+		return "", fmt.Errorf("failed to stat %s: %w", dir, err)
 	}
 	dev := st.Dev
-	if unix.Major(dev) == 0 { // btrfs and others have numbers of their own: the device is what is mounted
+	if unix.Major(dev) == 0 { // btrfs and others report an anonymous device; use the mount source
 		source, err := mountSource(dir)
 		if err != nil {
 			return "", err
 		}
 		if err := unix.Stat(source, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK {
-			return "", fmt.Errorf("%s is on %s, which is no disk", dir, source)
+			return "", fmt.Errorf("%s is on %s, which is not a disk", dir, source)
 		}
 		dev = st.Rdev
 	}
 	name := fmt.Sprintf("%d:%d", unix.Major(dev), unix.Minor(dev))
 	at, err := filepath.EvalSymlinks("/sys/dev/block/" + name)
 	if err != nil {
-		return "", fmt.Errorf("%s is on the device %s, which is no disk: %w", dir, name, err)
+		return "", fmt.Errorf("%s is on device %s, which is not a disk: %w", dir, name, err)
 	}
 	if exists(filepath.Join(at, "partition")) {
 		b, err := os.ReadFile(filepath.Join(filepath.Dir(at), "dev"))
 		if err != nil {
-			return "", fmt.Errorf("find the disk of %s: %w", name, err)
+			return "", fmt.Errorf("failed to find the disk of %s: %w", name, err)
 		}
 		name = strings.TrimSpace(string(b))
 	}
@@ -239,7 +239,7 @@ func diskBelow(dir string) (string, error) {
 func mountSource(dir string) (string, error) {
 	ms, err := mountinfo.GetMounts(mountinfo.ParentsFilter(dir))
 	if err != nil {
-		return "", fmt.Errorf("find what %s is mounted from: %w", dir, err)
+		return "", fmt.Errorf("failed to find the mount source of %s: %w", dir, err)
 	}
 	source, longest := "", -1
 	for _, m := range ms {

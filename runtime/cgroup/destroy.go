@@ -9,10 +9,11 @@ import (
 	"syscall"
 )
 
-// End kills every process in the cgroup and below it, frozen or not, and removes it in every hierarchy (idempotent).
-// It is for a whole subtree with freezers of its own inside; containers are ended by Manager.KillAll.
+// Destroy kills every process in the cgroup and its descendants, frozen or not, and removes the cgroup from every
+// hierarchy. It is idempotent. Use it for a subtree that contains freezers of its own; use Manager.KillAll for a
+// container.
 func (t Tree) End(ctx context.Context, path string) error {
-	var p pacer
+	var p backoff
 	for {
 		pids, err := t.allProcs(path)
 		if err != nil {
@@ -23,31 +24,31 @@ func (t Tree) End(ctx context.Context, path string) error {
 		}
 		for _, pid := range pids {
 			if pid == os.Getpid() {
-				return fmt.Errorf("cgroup %s cannot be ended: this process itself is in it", path)
+				return fmt.Errorf("cannot destroy cgroup %s: it contains this process", path)
 			}
 			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 				return fmt.Errorf("cannot kill process %d of cgroup %s: %w", pid, path, err)
 			}
 		}
-		t.thawAll(path) // not earlier: what is frozen must not run again before it dies
-		if err := p.pause(ctx); err != nil {
-			return fmt.Errorf("the processes of cgroup %s did not end in time: %w", path, err)
+		t.thawAll(path) // only after the kill, so that frozen processes never run again
+		if err := p.wait(ctx); err != nil {
+			return fmt.Errorf("the processes of cgroup %s did not exit in time: %w", path, err)
 		}
 	}
 }
 
-// thawAll lets frozen processes die: on v1 a frozen one does not even take SIGKILL.
+// thawAll thaws the subtree. On v1, a frozen process does not react even to SIGKILL.
 func (t Tree) thawAll(path string) {
 	name, state := "freezer.state", "THAWED"
 	if t.v2 {
 		name, state = "cgroup.freeze", "0"
 	}
 	for _, dir := range subtree(filepath.Join(t.main(), path)) {
-		_ = os.WriteFile(filepath.Join(dir, name), []byte(state), 0) // gone meanwhile is as good
+		_ = os.WriteFile(filepath.Join(dir, name), []byte(state), 0) // the cgroup may be gone
 	}
 }
 
-// allProcs asks every hierarchy: a half-made group has its processes in some of them only.
+// allProcs lists the processes of every hierarchy, because a partly created cgroup has them in only some.
 func (t Tree) allProcs(path string) ([]int, error) {
 	seen := map[int]bool{}
 	var pids []int

@@ -13,7 +13,7 @@ import (
 
 func TestFiguresAreReadFromTheRightFiles(t *testing.T) {
 	one := fakeHybrid(t, true)
-	plant(t, one.tree.root, map[string]string{
+	writeFiles(t, one.tree.root, map[string]string{
 		"memory/vz/101/memory.limit_in_bytes": "1000", "memory/vz/101/memory.memsw.limit_in_bytes": "1500", "memory/vz/101/memory.usage_in_bytes": "300",
 		"memory/vz/101/memory.stat":           "cache 1\ntotal_cache 100\ntotal_rss 50\ntotal_swap 7\ntotal_inactive_file 20\n",
 		"cpuset/vz/101/cpuset.effective_cpus": "1-2\n", "cpuacct/vz/101/cpuacct.usage_all": "cpu user system\n0 9 9\n1 4000 6000\n2 8000 0\n",
@@ -21,7 +21,7 @@ func TestFiguresAreReadFromTheRightFiles(t *testing.T) {
 		"blkio/vz/101/blkio.throttle.io_serviced_recursive":      "8:0 Read 9\n8:0 Write 8\n8:0 Total 17\nTotal 17\n",
 	})
 	two := fullV2(t)
-	plant(t, two.tree.root, map[string]string{
+	writeFiles(t, two.tree.root, map[string]string{
 		"vz/101/memory.max": "1000", "vz/101/memory.swap.max": "500", "vz/101/memory.current": "300", "vz/101/memory.swap.current": "7",
 		"vz/101/memory.stat": "anon 50\nfile 100\ninactive_file 20\n", "vz/101/cpuset.cpus.effective": "1-2\n",
 		"vz/101/cpu.stat": "usage_usec 18\nuser_usec 12\nsystem_usec 6\n", "vz/101/io.stat": "8:0 rbytes=100 wbytes=200 rios=9 wios=8 dbytes=0 dios=0\n",
@@ -45,7 +45,7 @@ func TestFiguresAreReadFromTheRightFiles(t *testing.T) {
 	}
 }
 
-func TestProcessesOfNoContainer(t *testing.T) {
+func TestFindOutsideContainers(t *testing.T) {
 	m := fullV2(t)
 	for _, pid := range []int{os.Getpid(), 1 << 22} {
 		if id, err := m.Find(pid); !errors.Is(err, runtime.ErrNotFound) {

@@ -14,11 +14,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// maxLook bounds a file that LookInto reads.
-const maxLook = 1 << 20
+// maxLookup is the maximum size of a file that LookInto reads.
+const maxLookup = 1 << 20
 
-// LookInto reads the first of some files that a root file system has, in a directory or an archive of this machine, without
-// unpacking it; fs.ErrNotExist when there is none. Names are relative, as etc/hostname. No link leads out of it.
+// LookInto reads the first of the named files that exists in a local root file system, which is a directory or an
+// archive. It returns fs.ErrNotExist if none exists. Names are relative, like etc/hostname. It follows no symlink out
+// of the root.
 func LookInto(source string, names ...string) ([]byte, error) {
 	st, err := os.Stat(source)
 	if err != nil {
@@ -29,7 +30,7 @@ func LookInto(source string, names ...string) ([]byte, error) {
 	}
 	archive, err := openPlain(source)
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", source, err)
+		return nil, fmt.Errorf("failed to read %s: %w", source, err)
 	}
 	defer archive.Close()
 	for in := tarfile.NewReader(archive); ; {
@@ -38,10 +39,10 @@ func LookInto(source string, names ...string) ([]byte, error) {
 			return nil, fs.ErrNotExist
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", source, err)
+			return nil, fmt.Errorf("failed to read %s: %w", source, err)
 		}
 		if h.Typeflag == tar.TypeReg && slices.Contains(names, path.Clean(h.Name)) {
-			return in.Bytes(maxLook)
+			return in.Bytes(maxLookup)
 		}
 	}
 }
@@ -61,7 +62,7 @@ func lookIntoDir(dir string, names []string) ([]byte, error) {
 			return nil, err
 		}
 		defer f.Close()
-		return io.ReadAll(io.LimitReader(f, maxLook))
+		return io.ReadAll(io.LimitReader(f, maxLookup))
 	}
 	return nil, fs.ErrNotExist
 }

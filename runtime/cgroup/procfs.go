@@ -10,11 +10,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Find says which container a process belongs to, by its host's pid.
+// Find returns the container that a host PID belongs to.
 func (m *Manager) Find(pid int) (id int, err error) {
 	text, err := read(fmt.Sprintf("/proc/%d/cgroup", pid))
 	if err != nil {
-		return 0, fmt.Errorf("find the container of process %d: %w", pid, notFound(err))
+		return 0, fmt.Errorf("failed to find the container of process %d: %w", pid, notFound(err))
 	}
 	for line := range strings.Lines(text) {
 		_, path, _ := strings.Cut(line, ":/"+m.parent+"/")
@@ -23,20 +23,20 @@ func (m *Manager) Find(pid int) (id int, err error) {
 			return id, nil
 		}
 	}
-	return 0, fmt.Errorf("process %d is in no container: %w", pid, runtime.ErrNotFound)
+	return 0, fmt.Errorf("process %d does not belong to a container: %w", pid, runtime.ErrNotFound)
 }
 
-// Figures reads what a container has and uses. What a kernel does not count is 0.
+// Figures reads the limits and usage that a container sees in /proc. Values that the kernel does not provide are 0.
 func (m *Manager) Figures(id int) runtime.Figures { return m.figures(m.Path(id)) }
 
-// Tasks looks at every thread, for the kernel counts by container only how many there are.
+// Tasks counts a container's threads by state. It reads every thread, because cgroups provide only the total.
 func (m *Manager) Tasks(id int) (n runtime.Tasks, err error) {
 	pids, err := m.PIDs(id)
 	if err != nil {
 		return n, err
 	}
 	for _, pid := range pids {
-		threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // none: it has ended
+		threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid)) // empty if the process has exited
 		for _, t := range threads {
 			tid, _ := strconv.Atoi(t.Name())
 			n.All++
@@ -51,8 +51,9 @@ func (m *Manager) Tasks(id int) (n runtime.Tasks, err error) {
 	return n, nil
 }
 
-// allowed are the CPUs that a cgroup may use, as a list and one by one. Without the controller it may use all.
-func allowed(file string) (list string, cpus []int) {
+// allowedCPUs returns the CPUs that a cgroup may use, as text and as numbers. Without the cpuset controller it returns
+// all online CPUs.
+func allowedCPUs(file string) (list string, cpus []int) {
 	for _, name := range []string{file, "/sys/devices/system/cpu/online"} {
 		text, _ := read(name)
 		list = strings.TrimSpace(text)
@@ -63,8 +64,8 @@ func allowed(file string) (list string, cpus []int) {
 	return list, nil
 }
 
-// parts translates what a memory.stat counts to the names of /proc/meminfo.
-func parts(file, prefix string, names map[string]string) map[string]int64 {
+// meminfoFields translates the counters of a memory.stat file to the field names of /proc/meminfo.
+func meminfoFields(file, prefix string, names map[string]string) map[string]int64 {
 	all := map[string]int64{}
 	for _, f := range fieldsOf(file) {
 		if name, known := names[strings.TrimPrefix(f[0], prefix)]; known && len(f) == 2 && strings.HasPrefix(f[0], prefix) {
@@ -74,12 +75,12 @@ func parts(file, prefix string, names map[string]string) map[string]int64 {
 	return all
 }
 
-// memoryOf is a limit with what is used of it.
+// memoryOf reads a memory limit and its usage.
 func memoryOf(dir, size, used string) runtime.Memory {
-	return runtime.Memory{Size: tally(dir, size, 1, -1), Used: tally(dir, used, 1, 0)}
+	return runtime.Memory{Size: readCounter(dir, size, 1, -1), Used: readCounter(dir, used, 1, 0)}
 }
 
-// v1Memory and v2Memory are the parts that each counts, beside those in common.
+// v1Memory and v2Memory map memory.stat keys to /proc/meminfo fields.
 var (
 	v1Memory = withCommon(map[string]string{
 		"cache": "Cached", "rss": "AnonPages", "rss_huge": "AnonHugePages", "mapped_file": "Mapped", "dirty": "Dirty", "writeback": "Writeback",
@@ -104,13 +105,13 @@ func withCommon(names map[string]string) map[string]string {
 func (c v1) figures(path string) (f runtime.Figures) {
 	mem := filepath.Join(c.root, "memory", path)
 	f.RAM = memoryOf(mem, "memory.limit_in_bytes", "memory.usage_in_bytes")
-	f.Swap = runtime.Memory{Size: -1, Used: keyed(mem, "memory.stat", "total_swap")}
-	if both := tally(mem, "memory.memsw.limit_in_bytes", 1, -1); both >= 0 && f.RAM.Size >= 0 {
+	f.Swap = runtime.Memory{Size: -1, Used: keyOrZero(mem, "memory.stat", "total_swap")}
+	if both := readCounter(mem, "memory.memsw.limit_in_bytes", 1, -1); both >= 0 && f.RAM.Size >= 0 {
 		f.Swap.Size = both - f.RAM.Size
 	}
-	f.Parts = parts(filepath.Join(mem, "memory.stat"), "total_", v1Memory)
+	f.Parts = meminfoFields(filepath.Join(mem, "memory.stat"), "total_", v1Memory)
 	var cpus []int
-	f.CPUs, cpus = allowed(filepath.Join(c.root, "cpuset", path, "cpuset.effective_cpus"))
+	f.CPUs, cpus = allowedCPUs(filepath.Join(c.root, "cpuset", path, "cpuset.effective_cpus"))
 	used := map[string][]string{}
 	for _, line := range fieldsOf(filepath.Join(c.root, "cpuacct", path, "cpuacct.usage_all")) { // cpu user system, nanoseconds
 		used[line[0]] = line[1:]
@@ -131,12 +132,12 @@ func (c v1) figures(path string) (f runtime.Figures) {
 func (c v2) figures(path string) (f runtime.Figures) {
 	dir := filepath.Join(c.root, path)
 	f.RAM, f.Swap = memoryOf(dir, "memory.max", "memory.current"), memoryOf(dir, "memory.swap.max", "memory.swap.current")
-	f.Parts = parts(filepath.Join(dir, "memory.stat"), "", v2Memory)
+	f.Parts = meminfoFields(filepath.Join(dir, "memory.stat"), "", v2Memory)
 	var cpus []int
-	f.CPUs, cpus = allowed(filepath.Join(dir, "cpuset.cpus.effective"))
-	n := int64(max(len(cpus), 1)) // v2 does not say which CPU it was
+	f.CPUs, cpus = allowedCPUs(filepath.Join(dir, "cpuset.cpus.effective"))
+	n := int64(max(len(cpus), 1)) // v2 has no per-CPU times, so spread the total evenly
 	for _, cpu := range cpus {
-		f.CPUTimes = append(f.CPUTimes, runtime.CPUTime{CPU: cpu, User: keyed(dir, "cpu.stat", "user_usec") / n, System: keyed(dir, "cpu.stat", "system_usec") / n})
+		f.CPUTimes = append(f.CPUTimes, runtime.CPUTime{CPU: cpu, User: keyOrZero(dir, "cpu.stat", "user_usec") / n, System: keyOrZero(dir, "cpu.stat", "system_usec") / n})
 	}
 	f.Disks = c.disks(path)
 	return f

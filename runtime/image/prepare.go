@@ -76,7 +76,7 @@ var bootFixes = []struct {
 	why   string
 }{
 	{"etc/inittab", regexp.MustCompile(`(?m)^[^#:\n]*:[^:\n]*:respawn:.*getty\b.*$`), "#$0", "a container has no terminals of its own"},
-	{"etc/network/interfaces", regexp.MustCompile(`(?m)^[ \t]*(auto|allow-hotplug)[ \t]+[ev].*$`), "#$0", "network cards are configured from outside"},
+	{"etc/network/interfaces", regexp.MustCompile(`(?m)^[ \t]*(auto|allow-hotplug)[ \t]+[ev].*$`), "#$0", "network interfaces are configured by the host"},
 	{"etc/sysconfig/network-scripts/ifcfg-[ev]*", regexp.MustCompile(`(\nONBOOT=no)?\s*\z`), "\nONBOOT=no\n", "network interfaces are configured by the host"},
 }
 

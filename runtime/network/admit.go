@@ -14,26 +14,28 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// An overlay's packets are not signed, so their sender is all that says whether they are of this cluster. A container cannot
-// send in a host's name: the guard keeps it to its own addresses, and masquerade keeps what is for overlays from the ways out.
+// VXLAN packets are not signed, so only the source address shows whether they come from this cluster. A container
+// cannot forge a host's address: the anti-spoofing guard restricts it to its own addresses, and masquerade drops VXLAN
+// packets before NAT would give them the host's.
 
-// admit has the overlays take frames from hosts of the cluster only. Other users of VXLAN on this host are left alone.
+// admit makes the overlays accept packets only from hosts of the cluster. It does not affect other users of VXLAN on
+// this host.
 func (n *Network) admit(r runtime.Reach) error {
-	n.reaching.Lock()
-	defer n.reaching.Unlock()
+	n.routesMu.Lock()
+	defer n.routesMu.Unlock()
 	overlays := slices.Sorted(maps.Keys(r.Overlays))
-	told := fmt.Sprint(overlays, r.Hosts)
-	if there, err := hasTable(nftables.TableFamilyINet, tableName); err != nil || told == n.admitted && there == (len(overlays) > 0) {
+	key := fmt.Sprint(overlays, r.Hosts)
+	if exists, err := hasTable(nftables.TableFamilyINet, tableName); err != nil || key == n.admitted && exists == (len(overlays) > 0) {
 		return err
 	}
-	if err := layAdmission(overlays, r.Hosts); err != nil {
-		return fmt.Errorf("cannot keep others than hosts out of the overlays: %w", err)
+	if err := installAdmission(overlays, r.Hosts); err != nil {
+		return fmt.Errorf("cannot restrict the overlays to cluster hosts: %w", err)
 	}
-	n.admitted = told
+	n.admitted = key
 	return nil
 }
 
-func layAdmission(overlays []int, hosts []netip.Addr) error {
+func installAdmission(overlays []int, hosts []netip.Addr) error {
 	c, err := nftables.New()
 	if err != nil {
 		return err
@@ -52,7 +54,7 @@ func layAdmission(overlays []int, hosts []netip.Addr) error {
 		}
 		in := c.AddChain(&nftables.Chain{Name: "input", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookInput, Priority: nftables.ChainPriorityFilter})
 		chain := c.AddChain(&nftables.Chain{Name: "hosts", Table: t})
-		c.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: join(vxlan(), ofOverlay(ours), goTo(chain.Name))})
+		c.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: join(vxlan(), vniIn(ours), goTo(chain.Name))})
 		for _, h := range hosts {
 			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: join(sentBy(h), verdict(expr.VerdictAccept))})
 		}
@@ -61,13 +63,13 @@ func layAdmission(overlays []int, hosts []netip.Addr) error {
 	return c.Flush()
 }
 
-// vxlan matches the packets of overlays.
+// vxlan matches VXLAN packets.
 func vxlan() []expr.Any {
 	return join(protocol(unix.IPPROTO_UDP), transport(2, binaryutil.BigEndian.PutUint16(vxlanPort)))
 }
 
-// ofOverlay matches a packet of VXLAN whose number, the last word of its header but one byte, is in a set.
-func ofOverlay(numbers *nftables.Set) []expr.Any {
+// vniIn matches a VXLAN packet whose VNI is in a set. The VNI is the first three bytes of the header's last word.
+func vniIn(numbers *nftables.Set) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 8 + 4, Len: 4},
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: []byte{0xff, 0xff, 0xff, 0}, Xor: make([]byte, 4)},
@@ -75,7 +77,7 @@ func ofOverlay(numbers *nftables.Set) []expr.Any {
 	}
 }
 
-// sentBy matches what has an address for its source, in a table of both families.
+// sentBy matches packets with source address a, in a table of the inet family.
 func sentBy(a netip.Addr) []expr.Any {
 	if a.Is4() {
 		return join(family(unix.NFPROTO_IPV4), header(ip4Source, a.AsSlice()))

@@ -14,7 +14,7 @@ import (
 )
 
 // tunnel has m send what is for a network to another machine by VXLAN, as hosts do.
-func (m member) tunnel(t *testing.T, vni int, to, cidr string) {
+func (m testContainer) tunnel(t *testing.T, vni int, to, cidr string) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
 		attrs := netlink.NewLinkAttrs()
@@ -36,7 +36,7 @@ func (m member) tunnel(t *testing.T, vni int, to, cidr string) {
 }
 
 // knows tells m the MAC of another member, as nobody answers for it.
-func (m member) knows(t *testing.T, o member) {
+func (m testContainer) knows(t *testing.T, o testContainer) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
 		l, err := netlink.LinkByName("tunnel")
@@ -54,10 +54,10 @@ func (m member) knows(t *testing.T, o member) {
 }
 
 // A container on the hosts' LAN can send to the port of the overlays, but does not get into one.
-func TestOverlaysTakeFramesFromHostsOnly(t *testing.T) {
+func TestOverlaysAcceptOnlyClusterHosts(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	inner, lan, other := newInner(t, 10, 2), newMember(t, 2), newMember(t, 3)
-	for id, m := range map[int]member{101: inner, 102: lan, 103: other} {
+	inner, lan, other := newInner(t, 10, 2), newContainer(t, 2), newContainer(t, 3)
+	for id, m := range map[int]testContainer{101: inner, 102: lan, 103: other} {
 		plug(t, n, id, m, false)
 	}
 	lan.tunnel(t, 10, "10.77.0.1", "10.10.0.9/24")
@@ -78,7 +78,7 @@ func TestOverlaysTakeFramesFromHostsOnly(t *testing.T) {
 	}
 
 	other.tunnel(t, 99, "10.77.0.1", "10.99.0.2/24")
-	host := member{pid: os.Getpid()}
+	host := testContainer{pid: os.Getpid()}
 	host.tunnel(t, 99, "10.77.1.3", "10.99.0.1/24")
 	if !answered(t, other, "10.99.0.2:5000", host, "10.99.0.1:5000", long) {
 		t.Error("a VXLAN that is no overlay of this cluster is cut")

@@ -12,10 +12,12 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// announce sends gratuitous ARP, as request and as reply since neighbours differ in what they heed, and unsolicited
-// neighbour advertisements. They go out through the bridge device, to all its ports, with the container's MAC as source:
-// from that every bridge and switch on the way learns the new place. The reply goes to the LAN only, if it is known where
-// that is: containers heed the request, and a frame to a thousand of them takes milliseconds.
+// announce sends gratuitous ARP and unsolicited neighbour advertisements, so that bridges and switches learn the
+// container's new location. The frames have the container's MAC as source and go to all ports of the bridge.
+//
+// ARP is sent as both request and reply, because neighbours differ in which they accept. The reply goes only to the
+// uplink, if that is known: containers accept the request, and flooding a frame to a thousand of them takes
+// milliseconds.
 func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix) error {
 	lan := bridge
 	if uplink := n.uplink(s); uplink != "" {
@@ -27,7 +29,7 @@ func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.Hardw
 	if err != nil {
 		return fmt.Errorf("cannot announce the addresses: %w", err)
 	}
-	defer closeBeside(fd)
+	defer closeAsync(fd)
 	for _, frame := range announcements(mac, addrs) {
 		to := bridge
 		if isReply(frame) {
@@ -41,10 +43,10 @@ func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.Hardw
 	return nil
 }
 
-// closeBeside closes a packet socket without waiting: that takes a grace period of the kernel, 10 ms and more.
-func closeBeside(fd int) { go unix.Close(fd) }
+// closeAsync closes a packet socket in the background, because closing waits 10 ms or more for an RCU grace period.
+func closeAsync(fd int) { go unix.Close(fd) }
 
-// isReply says whether a frame is a reply of ARP.
+// isReply reports whether a frame is an ARP reply.
 func isReply(frame []byte) bool {
 	return binary.BigEndian.Uint16(frame[12:]) == unix.ETH_P_ARP && frame[21] == 2
 }
@@ -61,7 +63,7 @@ func announcements(mac net.HardwareAddr, addrs []netip.Prefix) [][]byte {
 	return frames
 }
 
-// arpFrame says that the address is at the MAC; operation 1 is a request, 2 a reply.
+// arpFrame builds a gratuitous ARP frame. Operation 1 is a request and 2 is a reply.
 func arpFrame(operation byte, mac net.HardwareAddr, a netip.Addr) []byte {
 	f := make([]byte, 0, 42)
 	f = append(f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff)
@@ -78,8 +80,9 @@ func arpFrame(operation byte, mac net.HardwareAddr, a netip.Addr) []byte {
 	return append(f, a.AsSlice()...)
 }
 
-// question is sent to a MAC in a neighbour's name: where is that address? Whoever is asked knows the neighbour from then on.
-func question(from, to net.HardwareAddr, neighbour, a netip.Addr) []byte {
+// neighbourQuery builds an ARP request or neighbour solicitation for a, on behalf of a neighbour. The receiver learns
+// the neighbour's MAC from it.
+func neighbourQuery(from, to net.HardwareAddr, neighbour, a netip.Addr) []byte {
 	if a.Is4() {
 		f := arpFrame(1, from, neighbour)
 		copy(f, to)
@@ -90,13 +93,13 @@ func question(from, to net.HardwareAddr, neighbour, a netip.Addr) []byte {
 	return icmpFrame(from, to, neighbour, a, append(append(solicitation, 1, 1), from...))
 }
 
-// advertisement is an unsolicited ICMPv6 neighbour advertisement to all nodes, with the override flag.
+// advertisement builds an unsolicited ICMPv6 neighbour advertisement to all nodes, with the override flag.
 func advertisement(mac net.HardwareAddr, a netip.Addr) []byte {
 	icmp := append([]byte{136, 0, 0, 0, 0x20, 0, 0, 0}, a.AsSlice()...)
 	return icmpFrame(mac, net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, a, netip.MustParseAddr("ff02::1"), append(append(icmp, 2, 1), mac...))
 }
 
-// icmpFrame puts a message of ICMPv6 that says nothing of its checksum into a frame.
+// icmpFrame fills in the checksum of an ICMPv6 message and wraps it in an Ethernet frame.
 func icmpFrame(from, to net.HardwareAddr, source, destination netip.Addr, icmp []byte) []byte {
 	pseudo := append(source.AsSlice(), destination.AsSlice()...)
 	pseudo = append(pseudo, 0, 0, 0, byte(len(icmp)), 0, 0, 0, unix.IPPROTO_ICMPV6)
@@ -110,7 +113,7 @@ func icmpFrame(from, to net.HardwareAddr, source, destination netip.Addr, icmp [
 	return append(f, icmp...)
 }
 
-// checksum is the Internet checksum of an even number of bytes.
+// checksum returns the Internet checksum of an even number of bytes.
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for i := 0; i+1 < len(b); i += 2 {

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Setup makes the bridge, moves the uplink into it and lays down the firewall's tables. Repeating it mends what is
-// missing, after a crash half way too.
+// Setup creates the bridge, moves the uplink into it and installs the nftables tables. It is idempotent and completes a
+// setup that a crash interrupted.
 func (n *Network) Setup(context.Context) error {
 	bridge, err := n.ensureBridge()
 	if err != nil {
@@ -24,7 +24,7 @@ func (n *Network) Setup(context.Context) error {
 	}
 	if n.conf.Uplink != "" {
 		if err := n.enslave(bridge); err != nil {
-			return fmt.Errorf("cannot put uplink %s into bridge %s: %w", n.conf.Uplink, n.conf.Bridge, err)
+			return fmt.Errorf("cannot add uplink %s to bridge %s: %w", n.conf.Uplink, n.conf.Bridge, err)
 		}
 	}
 	if n.conf.Address != "" {
@@ -36,33 +36,33 @@ func (n *Network) Setup(context.Context) error {
 			return fmt.Errorf("cannot give bridge %s the address %s: %w", n.conf.Bridge, n.conf.Address, err)
 		}
 	}
-	if there, err := hasTable(nftables.TableFamilyBridge, tableName); err == nil && !there {
+	if exists, err := hasTable(nftables.TableFamilyBridge, tableName); err == nil && !exists {
 		n.flushed.Store(true)
 	}
 	if err := setupGuard(); err != nil {
-		return fmt.Errorf("cannot set up the rules against spoofing (does the kernel have nftables for bridges?): %w", err)
+		return fmt.Errorf("cannot set up the anti-spoofing rules (does the kernel have nftables for bridges?): %w", err)
 	}
 	if err := setupFilter(); err != nil {
 		return fmt.Errorf("cannot set up the containers' firewalls: %w", err)
 	}
 	if err := setupTraffic(n.conf.Near); err != nil {
-		return fmt.Errorf("cannot set up the rules that count traffic: %w", err)
+		return fmt.Errorf("cannot set up the traffic accounting rules: %w", err)
 	}
 	return nil
 }
 
 // Flushed implements runtime.Network.
 func (n *Network) Flushed(ctx context.Context) (bool, error) {
-	there, err := hasTable(nftables.TableFamilyBridge, tableName)
+	exists, err := hasTable(nftables.TableFamilyBridge, tableName)
 	if err != nil {
 		return false, err
 	}
-	if !there || n.halfway.Load() {
-		n.halfway.Store(true)
+	if !exists || n.incomplete.Load() {
+		n.incomplete.Store(true)
 		if err := n.Setup(ctx); err != nil {
 			return false, err
 		}
-		n.halfway.Store(false)
+		n.incomplete.Store(false)
 	}
 	return n.flushed.Swap(false), nil
 }
@@ -73,7 +73,7 @@ func (n *Network) ensureBridge() (netlink.Link, error) {
 		return nil, err
 	}
 	if have == nil {
-		if err := n.makeBridge(); err != nil {
+		if err := n.createBridge(); err != nil {
 			return nil, err
 		}
 		if have, err = netlink.LinkByName(n.conf.Bridge); err != nil {
@@ -81,14 +81,14 @@ func (n *Network) ensureBridge() (netlink.Link, error) {
 		}
 	}
 	if have.Type() != "bridge" {
-		return nil, fmt.Errorf("there is an interface of that name, a %s; remove it or choose another name", have.Type())
+		return nil, fmt.Errorf("an interface of that name exists and is a %s; remove it or choose another name", have.Type())
 	}
 	return have, netlink.LinkSetUp(have)
 }
 
-// makeBridge makes a bridge that forwards at once: no spanning tree, no listening delay. Multicast is flooded, as
-// nobody on a LAN of hosts need be a querier. The MAC is pinned, otherwise it would change with the ports.
-func (n *Network) makeBridge() error {
+// createBridge creates a bridge that forwards immediately, without spanning tree or forward delay. It floods multicast,
+// because the LAN may have no querier. Its MAC is fixed, because it would otherwise change with the ports.
+func (n *Network) createBridge() error {
 	off := false
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = n.conf.Bridge
@@ -108,8 +108,8 @@ func (n *Network) makeBridge() error {
 	return setForwardDelay(l.Attrs().Index, 0)
 }
 
-// bridgeIdentity is the uplink's MAC and MTU, so that neighbours who know the host notice nothing; without an uplink
-// a local MAC by chance.
+// bridgeIdentity returns the uplink's MAC and MTU, so that the host's neighbours see no change. Without an uplink it
+// returns a random local MAC.
 func (n *Network) bridgeIdentity() (net.HardwareAddr, int, error) {
 	if n.conf.Uplink == "" {
 		mac := net.HardwareAddr{2, 0, 0, 0, 0, 0}
@@ -123,7 +123,7 @@ func (n *Network) bridgeIdentity() (net.HardwareAddr, int, error) {
 	return up.Attrs().HardwareAddr, up.Attrs().MTU, nil
 }
 
-// setForwardDelay sends the attribute that the netlink library does not know.
+// setForwardDelay sets IFLA_BR_FORWARD_DELAY, which the netlink library does not support.
 func setForwardDelay(index int, centiseconds uint32) error {
 	req := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_ACK)
 	msg := nl.NewIfInfomsg(unix.AF_UNSPEC)
@@ -137,15 +137,15 @@ func setForwardDelay(index int, centiseconds uint32) error {
 	return err
 }
 
-// enslave moves the uplink's addresses and routes to the bridge. The bridge gets each before the uplink loses it:
-// a crash at any point leaves the host reachable or the rest to be done by the next Setup.
+// enslave moves the uplink's addresses and routes to the bridge. It adds each to the bridge before removing it from the
+// uplink, so after a crash the host is still reachable or the next Setup completes the work.
 func (n *Network) enslave(bridge netlink.Link) error {
 	up, err := netlink.LinkByName(n.conf.Uplink)
 	if err != nil {
 		return err
 	}
 	if up.Attrs().MasterIndex != 0 && up.Attrs().MasterIndex != bridge.Attrs().Index {
-		return errors.New("it belongs to another bridge or bond; name that as network.bridge, or take it out")
+		return errors.New("it belongs to another bridge or bond; set network.bridge to that, or remove the uplink from it")
 	}
 	addrs, err := netlink.AddrList(up, netlink.FAMILY_ALL)
 	if err != nil {
@@ -172,7 +172,7 @@ func (n *Network) enslave(bridge netlink.Link) error {
 	}
 	for _, r := range routes {
 		if r.Protocol == unix.RTPROT_KERNEL {
-			continue // comes and goes with the address
+			continue // the kernel creates it with the address
 		}
 		r.LinkIndex = bridge.Attrs().Index
 		if err := netlink.RouteReplace(&r); err != nil {
@@ -184,24 +184,24 @@ func (n *Network) enslave(bridge netlink.Link) error {
 			continue
 		}
 		if err := netlink.AddrDel(up, &a); err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
-			return fmt.Errorf("cannot take address %s from it: %w", a.IPNet, err)
+			return fmt.Errorf("cannot remove address %s from it: %w", a.IPNet, err)
 		}
 	}
 	return nil
 }
 
-// learn tells the bridge behind which port an address is.
+// learn adds a MAC to the bridge's forwarding database.
 func learn(port netlink.Link, mac net.HardwareAddr) error {
 	err := netlink.NeighSet(&netlink.Neigh{
 		LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_REACHABLE, Flags: netlink.NTF_MASTER, HardwareAddr: mac,
 	})
 	if err != nil {
-		return fmt.Errorf("cannot tell the bridge about %s: %w", mac, err)
+		return fmt.Errorf("cannot add %s to the bridge's forwarding database: %w", mac, err)
 	}
 	return nil
 }
 
-// absent reports whether the error says that there is no such interface.
+// absent reports whether err means that an interface does not exist.
 func absent(err error) bool {
 	var notFound netlink.LinkNotFoundError
 	return errors.As(err, &notFound) || errors.Is(err, syscall.ENODEV)

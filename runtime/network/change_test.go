@@ -18,12 +18,12 @@ import (
 )
 
 // with returns a member that is known by one more address.
-func (m member) with(cidr string) member {
+func (m testContainer) with(cidr string) testContainer {
 	m.nic.Addresses = append([]netip.Prefix{netip.MustParsePrefix(cidr)}, m.nic.Addresses...)
 	return m
 }
 
-func change(t *testing.T, n *Network, id int, m member, nics ...runtime.NIC) {
+func change(t *testing.T, n *Network, id int, m testContainer, nics ...runtime.NIC) {
 	t.Helper()
 	if err := n.Change(id, m.pid, nics); err != nil {
 		t.Fatal(err)
@@ -31,7 +31,7 @@ func change(t *testing.T, n *Network, id int, m member, nics ...runtime.NIC) {
 }
 
 // addresses are those of a NIC inside that are not the link's own.
-func (m member) addresses(t *testing.T, nic string) []string {
+func (m testContainer) addresses(t *testing.T, nic string) []string {
 	t.Helper()
 	var out []string
 	if err := InNamespace(m.pid, func() error {
@@ -55,7 +55,7 @@ func (m member) addresses(t *testing.T, nic string) []string {
 
 func TestAddressesChangeLive(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	a = a.with("fd00::1/64")
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
@@ -97,7 +97,7 @@ func TestAddressesChangeLive(t *testing.T) {
 }
 
 // frame6 sends a raw IPv6 packet of ICMPv6 from a member's NIC.
-func (m member) frame6(t *testing.T, from netip.Addr, icmp []byte) {
+func (m testContainer) frame6(t *testing.T, from netip.Addr, icmp []byte) {
 	t.Helper()
 	mac, _ := net.ParseMAC(m.nic.MAC)
 	f := advertisement(mac, from)[:14+40]
@@ -123,7 +123,7 @@ func send(link int, frame []byte) error {
 }
 
 // sniff returns what a member hears of frames that hold a text, until nothing comes for a while.
-func (m member) sniff(t *testing.T) (heard func(text string) bool) {
+func (m testContainer) sniff(t *testing.T) (received func(text string) bool) {
 	t.Helper()
 	var s int
 	if err := InNamespace(m.pid, func() error {
@@ -158,31 +158,31 @@ func (m member) sniff(t *testing.T) (heard func(text string) bool) {
 // Nobody may take another's IPv6 address, say that it is at his place, or act as a router; his own he may announce.
 func TestSpoofingIPv6(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1).with("fd00::1/64"), newMember(t, 2).with("fd00::2/64")
+	a, b := newContainer(t, 1).with("fd00::1/64"), newContainer(t, 2).with("fd00::2/64")
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	own, stolen := netip.MustParseAddr("fd00::2"), netip.MustParseAddr("fd00::66")
-	says := func(message byte, target netip.Addr, mark string) []byte {
+	icmpType := func(message byte, target netip.Addr, mark string) []byte {
 		return append(append([]byte{message, 0, 0, 0, 0x20, 0, 0, 0}, target.AsSlice()...), mark...)
 	}
-	heard := a.sniff(t)
+	received := a.sniff(t)
 	for _, f := range []struct {
 		name string
 		from netip.Addr
 		icmp []byte
 		pass bool
 	}{
-		{"another's address as source", stolen, says(128, own, "first mark"), false},
-		{"another's link address", netip.MustParseAddr("fe80::66"), says(128, own, "second mark"), false},
-		{"an advertisement for another", own, says(136, stolen, "third mark"), false},
-		{"a router's advertisement", own, says(134, own, "fourth mark"), false},
-		{"a redirection", own, says(137, own, "fifth mark"), false},
-		{"an advertisement for itself", own, says(136, own, "sixth mark"), true},
-		{"a packet of its own", own, says(128, own, "seventh mark"), true},
+		{"another's address as source", stolen, icmpType(128, own, "first mark"), false},
+		{"another's link address", netip.MustParseAddr("fe80::66"), icmpType(128, own, "second mark"), false},
+		{"an advertisement for another", own, icmpType(136, stolen, "third mark"), false},
+		{"a router's advertisement", own, icmpType(134, own, "fourth mark"), false},
+		{"a redirection", own, icmpType(137, own, "fifth mark"), false},
+		{"an advertisement for itself", own, icmpType(136, own, "sixth mark"), true},
+		{"a packet of its own", own, icmpType(128, own, "seventh mark"), true},
 	} {
 		b.frame6(t, f.from, f.icmp)
 		mark := string(f.icmp[24:])
-		if got := heard(mark); got != f.pass {
+		if got := received(mark); got != f.pass {
 			t.Errorf("%s: got through: %v, want %v", f.name, got, f.pass)
 		}
 	}
@@ -193,7 +193,7 @@ func TestSpoofingIPv6(t *testing.T) {
 
 func TestSeveralNICs(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)
 	second := runtime.NIC{Index: 2, Name: "lan1", MAC: "02:00:0a:4d:02:02", Addresses: []netip.Prefix{netip.MustParsePrefix("10.77.2.2/32")}}
 	if err := n.Plug(102, b.pid, []runtime.NIC{b.nic, second}, true); err != nil {
@@ -233,9 +233,9 @@ func TestSeveralNICs(t *testing.T) {
 }
 
 // Whoever restarts the host's firewall takes the containers' rules with it.
-func TestFlushedRulesComeBack(t *testing.T) {
+func TestFlushedRulesAreReinstalled(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a := newMember(t, 1)
+	a := newContainer(t, 1)
 	plug(t, n, 101, a, false)
 	flushed := func(want bool) {
 		t.Helper()

@@ -15,19 +15,19 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// DNS answers for container names, plain or below the domain, and passes everything else on.
+// DNS resolves container names, with or without the domain, and forwards all other queries.
 type DNS struct {
 	Addr     string                         // host:port to listen on, UDP and TCP
 	Domain   string                         // empty: "vz"
-	Lookup   func(name string) []netip.Addr // addresses of a container; none: there is no such name
-	Reverse  func(a netip.Addr) string      // name of the container with an address, "" for none; nil: not known here
-	Upstream []string                       // servers for all other names, host or host:port, asked in this order
+	Lookup   func(name string) []netip.Addr // addresses of a container; empty if the name is unknown
+	Reverse  func(a netip.Addr) string      // name of the container with an address, or ""; may be nil
+	Upstream []string                       // servers for all other names, as host or host:port, tried in order
 }
 
-// ttl is how long an answer may be kept, in seconds; short, as names come and go.
+// ttl is the lifetime of an answer in seconds. It is short because containers are created and removed often.
 const ttl = 5
 
-// ServeDNS answers until the context ends; then it returns nil.
+// ServeDNS serves queries until ctx is done and then returns nil.
 func ServeDNS(ctx context.Context, d DNS) error {
 	if d.Domain == "" {
 		d.Domain = "vz"
@@ -47,18 +47,18 @@ func ServeDNS(ctx context.Context, d DNS) error {
 	defer cancel()
 	for _, s := range servers {
 		g.Go(func() error {
-			defer cancel() // one alone is half a service
+			defer cancel() // if one server fails, stop the other
 			return s.ActivateAndServe()
 		})
 	}
 	<-ctx.Done()
-	udp.Close() // Shutdown does not know a server that has not quite started; a closed socket ends it in any case
+	udp.Close() // Shutdown misses a server that is still starting; closing the socket always stops it
 	tcp.Close()
 	for _, s := range servers {
 		_ = s.Shutdown()
 	}
 	if err := g.Wait(); err != nil && !errors.Is(err, net.ErrClosed) {
-		return fmt.Errorf("serving DNS failed: %w", err)
+		return fmt.Errorf("failed to serve DNS: %w", err)
 	}
 	return nil
 }
@@ -76,14 +76,14 @@ func (d DNS) answer(w dns.ResponseWriter, q *dns.Msg) {
 	_ = w.WriteMsg(d.forward(q, stream))
 }
 
-// local answers what is ours to answer.
+// local answers queries for container names and addresses. It returns false for other queries.
 func (d DNS) local(q *dns.Msg) (*dns.Msg, bool) {
 	m := new(dns.Msg).SetReply(q)
 	m.Authoritative, m.RecursionAvailable = true, true
-	question := q.Question[0]
-	head := dns.RR_Header{Name: question.Name, Rrtype: question.Qtype, Class: dns.ClassINET, Ttl: ttl}
-	if question.Qtype == dns.TypePTR {
-		a, ok := reverseAddr(question.Name)
+	request := q.Question[0]
+	head := dns.RR_Header{Name: request.Name, Rrtype: request.Qtype, Class: dns.ClassINET, Ttl: ttl}
+	if request.Qtype == dns.TypePTR {
+		a, ok := reverseAddr(request.Name)
 		if !ok || d.Reverse == nil {
 			return nil, false
 		}
@@ -94,7 +94,7 @@ func (d DNS) local(q *dns.Msg) (*dns.Msg, bool) {
 		m.Answer = append(m.Answer, &dns.PTR{Hdr: head, Ptr: dns.Fqdn(name + "." + d.Domain)})
 		return m, true
 	}
-	name := strings.TrimSuffix(strings.ToLower(question.Name), ".")
+	name := strings.TrimSuffix(strings.ToLower(request.Name), ".")
 	short, inDomain := strings.CutSuffix(name, "."+d.Domain)
 	if !inDomain && strings.Contains(name, ".") || name == "" {
 		return nil, false
@@ -106,16 +106,16 @@ func (d DNS) local(q *dns.Msg) (*dns.Msg, bool) {
 	}
 	for _, a := range addrs {
 		switch {
-		case a.Is4() && question.Qtype == dns.TypeA:
+		case a.Is4() && request.Qtype == dns.TypeA:
 			m.Answer = append(m.Answer, &dns.A{Hdr: head, A: a.AsSlice()})
-		case a.Is6() && question.Qtype == dns.TypeAAAA:
+		case a.Is6() && request.Qtype == dns.TypeAAAA:
 			m.Answer = append(m.Answer, &dns.AAAA{Hdr: head, AAAA: a.AsSlice()})
 		}
 	}
 	return m, true
 }
 
-// forward asks the upstream servers in turn; the first that answers is taken at its word.
+// forward tries the upstream servers in order and returns the first response.
 func (d DNS) forward(q *dns.Msg, stream bool) *dns.Msg {
 	c := &dns.Client{Timeout: 2 * time.Second}
 	if stream {
@@ -133,7 +133,7 @@ func (d DNS) forward(q *dns.Msg, stream bool) *dns.Msg {
 	return new(dns.Msg).SetRcode(q, dns.RcodeServerFailure)
 }
 
-// reverseAddr reads the address out of a name below in-addr.arpa or ip6.arpa.
+// reverseAddr parses the address in an in-addr.arpa or ip6.arpa name.
 func reverseAddr(name string) (netip.Addr, bool) {
 	name = strings.ToLower(name)
 	if s, ok := strings.CutSuffix(name, ".in-addr.arpa."); ok {

@@ -11,28 +11,27 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A container's firewall is two chains of its port, for what it gets and for what it sends. It keeps no connections: a
-// container that has moved goes on with those that it has, on a host that has never seen them. Of TCP only the segment
-// that begins a connection is asked for; of UDP, an exchange that was let through once goes on in both directions until
-// it rests for a while.
+// A container's firewall consists of two chains per port, one for each direction. It does not use conntrack, because a
+// migrated container continues its connections on a host that has never seen them. For TCP, the rules apply only to the
+// initial SYN. An accepted UDP flow is allowed in both directions until it is idle for flowTimeout.
 
-// flowTime is how long an exchange of UDP may rest.
-const flowTime = 3 * time.Minute
+// flowTimeout is how long a UDP flow may be idle.
+const flowTimeout = 3 * time.Minute
 
-// way is one of the two directions of a firewall.
-type way struct {
-	out            bool
-	suffix         string
-	ip4, ip6       uint32 // offsets of the other side's address
-	remote, local  uint32 // offsets of the ports
-	always4, more6 []byte // messages of ICMP that are let through: answers, errors and what finds neighbours
+// filterDirection is the inbound or the outbound half of a firewall.
+type filterDirection struct {
+	out           bool
+	suffix        string
+	ip4, ip6      uint32 // offsets of the peer's address
+	remote, local uint32 // offsets of the ports
+	icmp4, icmp6  []byte // ICMP types that are always accepted: replies, errors and neighbour discovery
 }
 
-func ways() []way {
+func filterDirections() []filterDirection {
 	neighbours := []byte{1, 2, 3, 4, 129, 130, 131, 132, 133, 134, 135, 136, 143}
-	return []way{
-		{suffix: "-in", ip4: ip4Source, ip6: ip6Source, remote: 0, local: 2, always4: []byte{0, 3, 11, 12}, more6: neighbours},
-		{out: true, suffix: "-out", ip4: 16, ip6: 24, remote: 2, local: 0, always4: []byte{0, 3, 11, 12}, more6: neighbours},
+	return []filterDirection{
+		{suffix: "-in", ip4: ip4Source, ip6: ip6Source, remote: 0, local: 2, icmp4: []byte{0, 3, 11, 12}, icmp6: neighbours},
+		{out: true, suffix: "-out", ip4: 16, ip6: 24, remote: 2, local: 0, icmp4: []byte{0, 3, 11, 12}, icmp6: neighbours},
 	}
 }
 
@@ -40,7 +39,7 @@ func filterMap(t *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: t, Name: "firewalls", IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
 }
 
-// setupFilter makes the chain that sends what goes to a port to the port's own chain.
+// setupFilter creates the chain that dispatches frames for a port to that port's inbound chain.
 func setupFilter() error {
 	c, err := nftables.New()
 	if err != nil {
@@ -62,9 +61,9 @@ func setupFilter() error {
 	return c.Flush()
 }
 
-// flows are the exchanges of UDP of a port; the key is the other side's address and both ports.
+// flows returns the set of a port's UDP flows. The key is the peer's address and both port numbers.
 func flows(t *nftables.Table, port string, v6 bool) *nftables.Set {
-	set := &nftables.Set{Table: t, Name: port + "-flows4", Dynamic: true, HasTimeout: true, Timeout: flowTime, Concatenation: true, Size: 1 << 16}
+	set := &nftables.Set{Table: t, Name: port + "-flows4", Dynamic: true, HasTimeout: true, Timeout: flowTimeout, Concatenation: true, Size: 1 << 16}
 	set.KeyType = nftables.MustConcatSetType(nftables.TypeIPAddr, nftables.TypeInetService, nftables.TypeInetService)
 	if v6 {
 		set.Name = port + "-flows6"
@@ -73,15 +72,15 @@ func flows(t *nftables.Table, port string, v6 bool) *nftables.Set {
 	return set
 }
 
-// filter lays down a port's firewall; without one its chains are empty and let everything through.
-func filter(c *nftables.Conn, port string, f *runtime.Firewall) error {
+// addFilter installs a port's firewall. If f is nil, the chains are empty and accept everything.
+func addFilter(c *nftables.Conn, port string, f *runtime.Firewall) error {
 	t := guardTable()
 	for _, v6 := range []bool{false, true} {
 		if err := c.AddSet(flows(t, port, v6), nil); err != nil {
 			return err
 		}
 	}
-	for _, w := range ways() {
+	for _, w := range filterDirections() {
 		ch := c.AddChain(&nftables.Chain{Name: port + w.suffix, Table: t})
 		c.FlushChain(ch)
 		for _, r := range w.rules(port, f) {
@@ -89,16 +88,16 @@ func filter(c *nftables.Conn, port string, f *runtime.Firewall) error {
 		}
 	}
 	return c.SetAddElements(filterMap(t), []nftables.SetElement{{
-		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: port + ways()[0].suffix},
+		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: port + filterDirections()[0].suffix},
 	}})
 }
 
-func unfilter(c *nftables.Conn, port string) error {
+func removeFilter(c *nftables.Conn, port string) error {
 	t := guardTable()
 	if err := c.SetDeleteElements(filterMap(t), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
 		return err
 	}
-	for _, w := range ways() {
+	for _, w := range filterDirections() {
 		ch := &nftables.Chain{Name: port + w.suffix, Table: t}
 		c.FlushChain(ch)
 		c.DelChain(ch)
@@ -109,8 +108,8 @@ func unfilter(c *nftables.Conn, port string) error {
 	return nil
 }
 
-// rules are those of one direction, in their order.
-func (w way) rules(port string, f *runtime.Firewall) [][]expr.Any {
+// rules returns the nftables rules for this direction, in order.
+func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 	if f == nil {
 		return nil
 	}
@@ -120,10 +119,10 @@ func (w way) rules(port string, f *runtime.Firewall) [][]expr.Any {
 		join(ether(unix.ETH_P_IP), laterFragment(), accept),
 		join(protocol(unix.IPPROTO_TCP), notSYN(), accept),
 	}
-	for _, m := range w.always4 {
+	for _, m := range w.icmp4 {
 		rules = append(rules, join(ether(unix.ETH_P_IP), protocol(unix.IPPROTO_ICMP), transport(0, []byte{m}), accept))
 	}
-	for _, m := range w.more6 {
+	for _, m := range w.icmp6 {
 		rules = append(rules, join(ether(unix.ETH_P_IPV6), protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{m}), accept))
 	}
 	for _, v6 := range []bool{false, true} {
@@ -142,8 +141,8 @@ func (w way) rules(port string, f *runtime.Firewall) [][]expr.Any {
 	return append(rules, w.rule(port, last)...)
 }
 
-// rule is what becomes of one rule: of each protocol and kind of address that it is about.
-func (w way) rule(port string, r runtime.FirewallRule) [][]expr.Any {
+// rule translates one firewall rule into an nftables rule per protocol and address family.
+func (w filterDirection) rule(port string, r runtime.FirewallRule) [][]expr.Any {
 	var match []expr.Any
 	switch {
 	case !r.Peer.IsValid():
@@ -160,7 +159,7 @@ func (w way) rule(port string, r runtime.FirewallRule) [][]expr.Any {
 		r := r
 		r.Proto = unix.IPPROTO_UDP
 		for _, v6 := range []bool{false, true} {
-			keep := &expr.Dynset{SrcRegKey: 1, SetName: flows(guardTable(), port, v6).Name, Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTime}
+			keep := &expr.Dynset{SrcRegKey: 1, SetName: flows(guardTable(), port, v6).Name, Operation: uint32(unix.NFT_DYNSET_OP_UPDATE), Timeout: flowTimeout}
 			rules = append(rules, eachProtocol(r, func(about []expr.Any) []expr.Any {
 				return join(about, match, w.flow(v6), []expr.Any{keep}, verdict(expr.VerdictAccept))
 			})...)
@@ -169,7 +168,7 @@ func (w way) rule(port string, r runtime.FirewallRule) [][]expr.Any {
 	return append(rules, eachProtocol(r, func(about []expr.Any) []expr.Any { return join(about, match, verdict(expr.VerdictAccept)) })...)
 }
 
-// eachProtocol makes a rule for every protocol that a rule means. Its ports are those of the side that is called.
+// eachProtocol builds a rule for every protocol that r covers. The port range of r applies to the destination port.
 func eachProtocol(r runtime.FirewallRule, rule func(about []expr.Any) []expr.Any) [][]expr.Any {
 	switch r.Proto {
 	case 0:
@@ -187,8 +186,8 @@ func eachProtocol(r runtime.FirewallRule, rule func(about []expr.Any) []expr.Any
 	return [][]expr.Any{rule(about)}
 }
 
-// flow loads the key of an exchange of UDP into the registers from the first on.
-func (w way) flow(v6 bool) []expr.Any {
+// flow loads the key of a UDP flow into the registers, starting at the first.
+func (w filterDirection) flow(v6 bool) []expr.Any {
 	kind, offset, size, second := uint16(unix.ETH_P_IP), w.ip4, uint32(4), uint32(unix.NFT_REG32_01)
 	if v6 {
 		kind, offset, size, second = unix.ETH_P_IPV6, w.ip6, 16, unix.NFT_REG32_04
@@ -200,12 +199,12 @@ func (w way) flow(v6 bool) []expr.Any {
 	})
 }
 
-// ether matches what a frame carries.
+// ether matches a frame's protocol.
 func ether(kind uint16) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(kind)}}
 }
 
-// within matches an address of a network.
+// within matches an address in a prefix.
 func within(offset uint32, addr []byte, bits int) []expr.Any {
 	mask := make([]byte, len(addr))
 	for i := range bits {
@@ -214,13 +213,13 @@ func within(offset uint32, addr []byte, bits int) []expr.Any {
 	return masked(expr.PayloadBaseNetworkHeader, offset, mask, addr, expr.CmpOpEq)
 }
 
-// laterFragment matches all fragments of a packet of IPv4 but its first: they have no ports, and without the first they
-// are nothing.
+// laterFragment matches all fragments of an IPv4 packet except the first. They have no ports and are useless without
+// the first.
 func laterFragment() []expr.Any {
 	return masked(expr.PayloadBaseNetworkHeader, 6, []byte{0x1f, 0xff}, []byte{0, 0}, expr.CmpOpNeq)
 }
 
-// notSYN matches what does not begin a connection of TCP.
+// notSYN matches TCP segments that do not open a connection.
 func notSYN() []expr.Any {
 	const syn, ack = 0x02, 0x10
 	return masked(expr.PayloadBaseTransportHeader, 13, []byte{syn | ack}, []byte{syn}, expr.CmpOpNeq)

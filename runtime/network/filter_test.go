@@ -16,7 +16,7 @@ import (
 )
 
 // listen takes connections inside a member and echoes what they bring.
-func (m member) listen(t *testing.T, addr string) {
+func (m testContainer) listen(t *testing.T, addr string) {
 	t.Helper()
 	var ln net.Listener
 	if err := InNamespace(m.pid, func() (err error) { ln, err = net.Listen("tcp", addr); return err }); err != nil {
@@ -35,7 +35,7 @@ func (m member) listen(t *testing.T, addr string) {
 }
 
 // connect makes a connection from inside a member; nil when nothing answers within the time.
-func (m member) connect(t *testing.T, addr string, within time.Duration) net.Conn {
+func (m testContainer) connect(t *testing.T, addr string, within time.Duration) net.Conn {
 	t.Helper()
 	c, err := m.dial(addr, within)
 	var slow net.Error
@@ -49,7 +49,7 @@ func (m member) connect(t *testing.T, addr string, within time.Duration) net.Con
 	return c
 }
 
-func (m member) dial(addr string, within time.Duration) (c net.Conn, err error) {
+func (m testContainer) dial(addr string, within time.Duration) (c net.Conn, err error) {
 	err = InNamespace(m.pid, func() (err error) { c, err = net.DialTimeout("tcp", addr, within); return err })
 	return c, err
 }
@@ -65,7 +65,7 @@ func echoes(c net.Conn) bool {
 }
 
 // udpPair asks from a for an answer of b over UDP.
-func answered(t *testing.T, a member, from string, b member, at string, within time.Duration) bool {
+func answered(t *testing.T, a testContainer, from string, b testContainer, at string, within time.Duration) bool {
 	t.Helper()
 	var server, client net.PacketConn
 	if err := errors.Join(
@@ -99,7 +99,7 @@ const short, long = 300 * time.Millisecond, 5 * time.Second
 
 func TestFirewall(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1).with("fd00::1/64"), newMember(t, 2).with("fd00::2/64")
+	a, b := newContainer(t, 1).with("fd00::1/64"), newContainer(t, 2).with("fd00::2/64")
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	for _, addr := range []string{"10.77.1.2:80", "10.77.1.2:22", "[fd00::2]:80", "[fd00::2]:22"} {
@@ -161,8 +161,8 @@ func TestFirewall(t *testing.T) {
 }
 
 // A held frame that begins a connection would pass by the firewall.
-func TestHeldFramesAndFirewall(t *testing.T) {
-	nic := newMember(t, 2).nic
+func TestBufferedPacketsAndFirewall(t *testing.T) {
+	nic := newContainer(t, 2).nic
 	mac, _ := net.ParseMAC(nic.MAC)
 	frame := func(flags byte) []byte {
 		f := make([]byte, vnetHeader+14+40)

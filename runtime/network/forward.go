@@ -19,15 +19,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// forwardTable is that of published ports, made anew at every change.
+// forwardTable is the table for published ports. Every change rebuilds it.
 const forwardTable = "vzcluster-ports"
 
-// forward has ports of this host lead to containers, here or elsewhere. What is led on is sent in this host's name: its
-// answers must come back through it.
+// forward forwards ports of this host to containers on any host. Forwarded packets are masqueraded, because the replies
+// must return through this host.
 func (n *Network) forward(all []runtime.Forward) error {
-	n.reaching.Lock()
-	defer n.reaching.Unlock()
-	if len(all) == 0 && !n.forwards {
+	n.routesMu.Lock()
+	defer n.routesMu.Unlock()
+	if len(all) == 0 && !n.mayHaveForwards {
 		return nil
 	}
 	for _, v6 := range []bool{false, true} {
@@ -37,41 +37,41 @@ func (n *Network) forward(all []runtime.Forward) error {
 				some = append(some, f)
 			}
 		}
-		if len(some) == 0 && !n.forwards {
+		if len(some) == 0 && !n.mayHaveForwards {
 			continue
 		}
-		if err := n.layForwards(some, v6); err != nil {
-			return fmt.Errorf("cannot lead published ports to containers: %w", err)
+		if err := n.installForwards(some, v6); err != nil {
+			return fmt.Errorf("cannot forward published ports to containers: %w", err)
 		}
 	}
-	gone := slices.DeleteFunc(n.led, func(f runtime.Forward) bool { return slices.Contains(all, f) })
-	n.forwards, n.led = len(all) > 0, slices.Clone(all)
-	return endLed(gone)
+	gone := slices.DeleteFunc(n.forwards, func(f runtime.Forward) bool { return slices.Contains(all, f) })
+	n.mayHaveForwards, n.forwards = len(all) > 0, slices.Clone(all)
+	return flushConntrack(gone)
 }
 
-// endLed ends what the kernel still has on its way where ports lead no more: who goes on asking is led anew.
-func endLed(gone []runtime.Forward) error {
+// flushConntrack deletes the conntrack entries of removed forwards, so that further packets match the new rules.
+func flushConntrack(gone []runtime.Forward) error {
 	if len(gone) == 0 {
 		return nil
 	}
 	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
-		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, ledTo(gone)); err != nil {
-			return fmt.Errorf("cannot end connections of published ports that lead elsewhere now: %w", err)
+		if _, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, forwardFilter(gone)); err != nil {
+			return fmt.Errorf("cannot delete the connections of changed published ports: %w", err)
 		}
 	}
 	return nil
 }
 
-// ledTo matches connections that these have led on.
-type ledTo []runtime.Forward
+// forwardFilter matches the connections that these forwards have translated.
+type forwardFilter []runtime.Forward
 
-func (l ledTo) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+func (l forwardFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	to, _ := netip.AddrFromSlice(flow.Reverse.SrcIP)
 	f := runtime.Forward{Proto: flow.Forward.Protocol, Port: flow.Forward.DstPort, To: netip.AddrPortFrom(to.Unmap(), flow.Reverse.SrcPort)}
 	return slices.Contains(l, f)
 }
 
-func (n *Network) layForwards(all []runtime.Forward, v6 bool) error {
+func (n *Network) installForwards(all []runtime.Forward, v6 bool) error {
 	family, bridged := nftables.TableFamilyIPv4, "/proc/sys/net/bridge/bridge-nf-call-iptables"
 	if v6 {
 		family, bridged = nftables.TableFamilyIPv6, "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
@@ -85,12 +85,13 @@ func (n *Network) layForwards(all []runtime.Forward, v6 bool) error {
 	if len(all) == 0 {
 		return c.Flush()
 	}
-	if err := n.route(v6); err != nil {
+	if err := n.enableForwarding(v6); err != nil {
 		return err
 	}
-	// With it a frame would get its new destination while it is still in the bridge, which sends none back where it came from.
+	// With br_netfilter, DNAT would happen inside the bridge, which never sends a frame back out of the port that it
+	// came from.
 	if err := os.WriteFile(bridged, []byte("0"), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cannot keep the rules of routed packets from the bridge's: %w", err)
+		return fmt.Errorf("cannot disable netfilter for bridged packets: %w", err)
 	}
 	t = c.AddTable(&nftables.Table{Family: family, Name: forwardTable})
 	chain := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority) *nftables.Chain {
@@ -101,11 +102,11 @@ func (n *Network) layForwards(all []runtime.Forward, v6 bool) error {
 	back := chain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	for _, f := range all {
 		for _, ch := range []*nftables.Chain{in, own} {
-			c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(toThisHost(), service(f.Proto, f.Port), leadTo(f, uint32(family)))})
+			c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(toThisHost(), service(f.Proto, f.Port), dnat(f, uint32(family)))})
 		}
-		c.AddRule(&nftables.Rule{Table: t, Chain: back, Exprs: join(wasLed(), service(f.Proto, f.To.Port()), []expr.Any{&expr.Masq{}})})
+		c.AddRule(&nftables.Rule{Table: t, Chain: back, Exprs: join(wasDNATed(), service(f.Proto, f.To.Port()), []expr.Any{&expr.Masq{}})})
 	}
-	if !v6 { // containers are often on the same link as who asks, who must go on asking this host
+	if !v6 { // no ICMP redirects: a client on the container's link must keep sending to this host
 		quiet := chain("redirects", nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityFilter)
 		const redirect = 5
 		c.AddRule(&nftables.Rule{Table: t, Chain: quiet, Exprs: join(protocol(unix.IPPROTO_ICMP), transport(0, []byte{redirect}), verdict(expr.VerdictDrop))})
@@ -113,12 +114,12 @@ func (n *Network) layForwards(all []runtime.Forward, v6 bool) error {
 	return c.Flush()
 }
 
-// ipv6Conf has a folder for each interface.
+// ipv6Conf has a directory for each interface.
 const ipv6Conf = "/proc/sys/net/ipv6/conf"
 
-// hearRouters has the host's interfaces go on listening to routers: one that begins to forward IPv6 forgets the default routes that
-// it has from them, and hears no more. Containers' ports are not asked.
-func hearRouters(conf, lan string) error {
+// keepAcceptingRA makes the host's interfaces accept router advertisements even with IPv6 forwarding on. Otherwise,
+// enabling forwarding would remove the default routes learned from them. It skips the ports of containers.
+func keepAcceptingRA(conf, lan string) error {
 	interfaces, err := os.ReadDir(conf)
 	if errors.Is(err, fs.ErrNotExist) { // a host without IPv6
 		return nil
@@ -132,12 +133,12 @@ func hearRouters(conf, lan string) error {
 			b, err := os.ReadFile(filepath.Join(conf, name, key))
 			return err == nil && strings.TrimSpace(string(b)) == value
 		}
-		if !is("accept_ra", "1") || name != lan && is("forwarding", "1") { // it was a router before, and heard none
+		if !is("accept_ra", "1") || name != lan && is("forwarding", "1") { // it already ignored advertisements
 			continue
 		}
 		file := filepath.Join(conf, name, "accept_ra")
 		if writeErr := os.WriteFile(file, []byte("2"), 0); writeErr != nil && !errors.Is(writeErr, fs.ErrNotExist) {
-			err = errors.Join(err, fmt.Errorf("cannot keep the IPv6 routers of %s: %w", name, writeErr))
+			err = errors.Join(err, fmt.Errorf("cannot set accept_ra on %s: %w", name, writeErr))
 		}
 	}
 	return err
@@ -150,12 +151,12 @@ func toThisHost() []expr.Any {
 	}
 }
 
-// service matches what goes to a port.
+// service matches a protocol and destination port.
 func service(proto byte, port uint16) []expr.Any {
 	return join(protocol(proto), transport(2, binaryutil.BigEndian.PutUint16(port)))
 }
 
-func leadTo(f runtime.Forward, family uint32) []expr.Any {
+func dnat(f runtime.Forward, family uint32) []expr.Any {
 	return []expr.Any{
 		&expr.Immediate{Register: 1, Data: f.To.Addr().AsSlice()},
 		&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(f.To.Port())},
@@ -163,8 +164,8 @@ func leadTo(f runtime.Forward, family uint32) []expr.Any {
 	}
 }
 
-// wasLed matches what a rule has given another destination.
-func wasLed() []expr.Any {
+// wasDNATed matches connections whose destination was translated.
+func wasDNATed() []expr.Any {
 	const destinationNAT = 1 << 5 // IPS_DST_NAT
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},

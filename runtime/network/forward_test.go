@@ -14,7 +14,7 @@ import (
 
 func TestPublishedPorts(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	b.listen(t, "10.77.1.2:80")
@@ -42,18 +42,18 @@ func TestPublishedPorts(t *testing.T) {
 }
 
 // A port leads into an overlay whose gateway the host is, or to another host, and who has asked before follows it.
-func TestPublishedPortsLeadIntoOverlays(t *testing.T) {
+func TestPublishedPortsForwardToOverlays(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	inner, neighbour := newInner(t, 10, 2), newMember(t, 3)
+	inner, neighbour := newInner(t, 10, 2), newContainer(t, 3)
 	plug(t, n, 101, inner, false)
 	plug(t, n, 102, neighbour, false)
 	inner.listen(t, "10.10.0.2:80")
 	neighbour.listen(t, "10.77.1.3:8080")
-	asks := newMember(t, 4)
+	asks := newContainer(t, 4)
 	plug(t, n, 103, asks, false)
 	lead := func(to string) runtime.Reach {
 		return runtime.Reach{
-			Exits:    []runtime.Exit{exitOf(10, "10.10.0.0/24", "10.10.0.1")},
+			Exits:    []runtime.Exit{egressOf(10, "10.10.0.0/24", "10.10.0.1")},
 			Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort(to)}},
 		}
 	}
@@ -80,7 +80,7 @@ func TestPublishedPortsLeadIntoOverlays(t *testing.T) {
 }
 
 // A host that forwards IPv6 keeps its own routers, on whatever interface they are.
-func TestHostHearsItsRouters(t *testing.T) {
+func TestHostKeepsAcceptingRouterAdvertisements(t *testing.T) {
 	conf := t.TempDir()
 	want := map[string]string{"all": "1", "default": "1", "eth0": "2", "eth1": "0", "router": "1", "vzbr0": "2", "vz101": "1"}
 	for name := range want {
@@ -97,7 +97,7 @@ func TestHostHearsItsRouters(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(hearRouters(conf, "vzbr0"), hearRouters(filepath.Join(conf, "none"), "vzbr0")); err != nil {
+	if err := errors.Join(keepAcceptingRA(conf, "vzbr0"), keepAcceptingRA(filepath.Join(conf, "none"), "vzbr0")); err != nil {
 		t.Fatal(err)
 	}
 	for name, value := range want {

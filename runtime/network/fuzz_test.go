@@ -14,8 +14,8 @@ import (
 func FuzzFrames(f *testing.F) {
 	mac := net.HardwareAddr{2, 0x76, 0x7a, 0, 0, 101}
 	own := []netip.Prefix{netip.MustParsePrefix("10.77.1.1/16"), netip.MustParsePrefix("fd77::1/64")}
-	f.Add(question(net.HardwareAddr{2, 0, 0, 0, 0, 9}, mac, netip.MustParseAddr("10.77.0.9"), own[0].Addr()))
-	f.Add(question(net.HardwareAddr{2, 0, 0, 0, 0, 9}, mac, netip.MustParseAddr("fd77::9"), own[1].Addr()))
+	f.Add(neighbourQuery(net.HardwareAddr{2, 0, 0, 0, 0, 9}, mac, netip.MustParseAddr("10.77.0.9"), own[0].Addr()))
+	f.Add(neighbourQuery(net.HardwareAddr{2, 0, 0, 0, 0, 9}, mac, netip.MustParseAddr("fd77::9"), own[1].Addr()))
 	for _, kind := range []uint16{unix.ETH_P_IP, unix.ETH_P_IPV6, unix.ETH_P_ARP} {
 		for _, size := range []int{14, 34, 48, 54, 68} {
 			frame := append(append([]byte{}, mac...), make([]byte, size-6)...)

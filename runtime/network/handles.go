@@ -9,14 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Firewalld remembers its rules by their handles, and would delete others if these changed. The kernel takes no wish for one: it counts
-// what is made in a table. So everything is made in the order in which it once was, and for what has been deleted since a rule in a chain
-// that is deleted at the end.
+// Firewalld remembers its rules by handle and would delete the wrong ones if handles changed. The kernel assigns
+// handles from a counter per table and does not accept a requested one. A table is therefore recreated in the original
+// order of creation. Each gap left by a deleted object is filled with a rule in a temporary chain.
 
-// maxGaps is how many of those a container waits for.
+// maxGaps limits how many gaps are filled, because that adds to the downtime.
 const maxGaps = 20_000
 
-// handleOf is 0 for what has none in a table.
+// handleOf returns the handle in a message, or 0 if the object has none.
 func handleOf(kind uint16, message []byte) uint64 {
 	const ofSet, ofObject, ofFlowtable = 16, 6, 5
 	at, has := map[uint16]uint16{chains.add: unix.NFTA_CHAIN_HANDLE, rules.add: unix.NFTA_RULE_HANDLE, sets.add: ofSet, objects.add: ofObject, flowtables.add: ofFlowtable}[kind]
@@ -28,8 +28,8 @@ func handleOf(kind uint16, message []byte) uint64 {
 
 func (s statement) get(kind uint16) []byte { return attribute(s.Body[min(genLen, len(s.Body)):], kind) }
 
-// withHandles says a table so that all in it gets the handle that it had; nil if that takes too long. The kernel refuses it if a rule
-// was replaced by one that speaks of something younger.
+// withHandles returns statements that recreate a table with its original handles, or nil if that would take too long.
+// The kernel rejects them if a rule was replaced by one that refers to a newer object.
 func withHandles(table []statement) []statement {
 	var counted, last []statement
 	members := map[string][]statement{}
@@ -45,7 +45,7 @@ func withHandles(table []statement) []statement {
 	if len(counted) == 0 || counted[0].Handle == 0 || counted[len(counted)-1].Handle > uint64(len(counted))+maxGaps {
 		return nil
 	}
-	in, err := pick(table[0].Body, unix.NFTA_TABLE_NAME)
+	in, err := keepAttributes(table[0].Body, unix.NFTA_TABLE_NAME)
 	if err != nil {
 		return nil
 	}
@@ -62,16 +62,17 @@ func withHandles(table []statement) []statement {
 		if out, next = append(out, s), next+1; s.Type != sets.add {
 			continue
 		}
-		to := &last // members may speak of younger chains
+		to := &last // elements may refer to newer chains
 		if flags := s.get(unix.NFTA_SET_FLAGS); len(flags) == 4 && flags[3]&(unix.NFT_SET_ANONYMOUS|unix.NFT_SET_CONSTANT) != 0 {
-			to = &out // it takes none once a rule uses it
+			to = &out // the set accepts no elements once a rule uses it
 		}
 		*to = append(*to, members[string(s.get(unix.NFTA_SET_NAME))]...)
 	}
 	return append(out, last...)
 }
 
-// positioned tells each rule that was put before an older one where it goes: after the nearest older one before it, or first.
+// positioned sets the position of each rule that was inserted before an older one: after the nearest preceding older
+// rule, or first in its chain.
 func positioned(table []statement) []statement {
 	table = slices.Clone(table)
 	byChain := map[string][]*statement{}
@@ -82,7 +83,7 @@ func positioned(table []statement) []statement {
 		}
 	}
 	for _, chain := range byChain {
-		var rising []*statement // of the rules so far those that no older one follows
+		var rising []*statement // the rules so far that no older rule follows
 		for _, s := range chain {
 			for n := len(rising) - 1; n >= 0 && rising[n].Handle > s.Handle; n-- {
 				if rising[n].first = n == 0; n > 0 {

@@ -12,7 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// legacyTable is one of the iptables that systems before Debian 10 and Red Hat 8 have. The kernel gives and takes it in one piece.
+// legacyTable is a table of iptables-legacy, the default before Debian 10 and Red Hat 8. The kernel reads and replaces
+// it as a whole.
 type legacyTable struct {
 	V6      bool
 	Info    legacyInfo
@@ -23,27 +24,27 @@ type legacyTable struct {
 type legacyInfo struct {
 	Name          [32]byte
 	Hooks         uint32
-	Chains        [10]uint32 // where those of the hooks begin and end
+	Chains        [10]uint32 // start and end offsets of the built-in chains
 	Entries, Size uint32
 }
 
-// Options of a socket, and the length of struct ipt_get_entries: see linux/netfilter_ipv4/ip_tables.h.
+// Socket options and the size of struct ipt_get_entries, from linux/netfilter_ipv4/ip_tables.h.
 const legacyGetInfo, legacyGetEntries, legacyReplace, legacyEntriesHead = 64, 65, 64, 40
 
-// legacyNames lists the tables of a kind ("ip", "ip6", "arp") that were used in the network namespace that it runs in.
+// legacyNames lists the tables of a kind ("ip", "ip6", "arp") that are in use in the current network namespace.
 func legacyNames(kind string) []string {
-	b, _ := os.ReadFile("/proc/thread-self/net/" + kind + "_tables_names") // a kernel without has none
+	b, _ := os.ReadFile("/proc/thread-self/net/" + kind + "_tables_names") // missing if the kernel has no legacy tables
 	return strings.Fields(string(b))
 }
 
-// readLegacy reads the tables of the network namespace that it runs in.
+// readLegacy reads the legacy tables of the current network namespace.
 func readLegacy() (all []legacyTable, err error) {
 	for _, kind := range []string{"ip", "ip6"} {
 		for _, name := range legacyNames(kind) {
 			t := legacyTable{V6: kind == "ip6"}
 			copy(t.Info.Name[:], name)
 			if err := t.read(); err != nil {
-				return nil, fmt.Errorf("read the table %s of %stables: %w", name, kind, err)
+				return nil, fmt.Errorf("failed to read table %s of %stables: %w", name, kind, err)
 			}
 			all = append(all, t)
 		}
@@ -56,7 +57,7 @@ func (t *legacyTable) read() (err error) {
 		return err
 	}
 	if t.Info.Size > maxRuleset {
-		return errTooMuch
+		return errTooLarge
 	}
 	b := make([]byte, legacyEntriesHead+t.Info.Size)
 	binary.NativeEndian.PutUint32(b[copy(b, t.Info.Name[:]):], t.Info.Size)
@@ -64,20 +65,20 @@ func (t *legacyTable) read() (err error) {
 	return t.get(legacyGetEntries, unsafe.Pointer(&b[0]), len(b))
 }
 
-// current describes the table of this name that is here.
+// current describes the table of the same name in the current network namespace.
 func (t legacyTable) current() (legacyInfo, error) {
 	info := legacyInfo{Name: t.Info.Name}
 	err := t.get(legacyGetInfo, unsafe.Pointer(&info), int(unsafe.Sizeof(info)))
 	return info, err
 }
 
-// write puts it in the place of that one.
+// write replaces the table of the same name with t.
 func (t legacyTable) write() error {
 	old, err := t.current()
 	if err != nil {
 		return err
 	}
-	counters := make([]byte, 16*(old.Entries+1)) // the kernel insists on telling the old ones
+	counters := make([]byte, 16*(old.Entries+1)) // the kernel requires a buffer for the old counters
 	var pin goruntime.Pinner
 	pin.Pin(&counters[0])
 	defer pin.Unpin()
@@ -106,7 +107,8 @@ func (t legacyTable) get(option uintptr, to unsafe.Pointer, size int) error {
 	})
 }
 
-// socket lends one of the table's family. One of UDP that is not bound is in none of the lists that CRIU reads meanwhile.
+// socket calls use with a socket of the table's family. It is an unbound UDP socket, so a concurrent CRIU dump does not
+// list it.
 func (t legacyTable) socket(use func(fd, level int) error) error {
 	family, level := unix.AF_INET, unix.SOL_IP
 	if t.V6 {
@@ -120,7 +122,7 @@ func (t legacyTable) socket(use func(fd, level int) error) error {
 	return use(fd, level)
 }
 
-// asksForOwner says whether a rule has the match of that name, which has 56 bytes.
-func (t legacyTable) asksForOwner() bool {
+// usesOwnerMatch reports whether a rule uses the "owner" match, which is 56 bytes long.
+func (t legacyTable) usesOwnerMatch() bool {
 	return bytes.Contains(t.Entries, append(binary.NativeEndian.AppendUint16(nil, 56), "owner\x00"...))
 }

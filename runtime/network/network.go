@@ -1,10 +1,10 @@
-// Package network plugs containers into a bridge of their host: a veth pair with an address of its own for each, kept
-// from speaking for others, held back during a migration and announced to the LAN afterwards. It also answers DNS for
-// container names. It allocates no addresses and touches no interface, route or firewall table that is not its own,
-// except the uplink that it was told to put into the bridge.
+// Package network connects containers to a bridge on their host. Each NIC is a veth pair with anti-spoofing rules.
+// During a migration its port stays closed, and afterwards its addresses are announced to the LAN. The package also
+// serves DNS for container names. It allocates no addresses. It changes only its own interfaces, routes and firewall
+// tables, and the uplink that it is configured to add to the bridge.
 //
-// The one rule for callers: a port that was plugged with hold stays silent until Open; open it only when the hand-over
-// is committed.
+// The one rule for callers: a port that was plugged with hold passes no traffic until Open; open it only after the
+// migration has committed.
 package network
 
 import (
@@ -35,9 +35,9 @@ type Config struct {
 	Bridge  string         // empty: "vzbr0"
 	Uplink  string         // interface that becomes a port of the bridge, which takes over its addresses and routes; empty: none
 	Address string         // CIDR address of the bridge; empty: leave as it is
-	Local   netip.Addr     // of this host, to which others send what goes through an overlay; not valid: the kernel chooses
-	Near    []netip.Prefix // traffic with these is counted as local
-	NAT     bool           // let containers of the hosts' LAN out by this host, in its name
+	Local   netip.Addr     // this host's VXLAN endpoint; zero: the kernel chooses
+	Near    []netip.Prefix // traffic with these networks counts as local
+	NAT     bool           // masquerade outbound traffic of containers on the hosts' LAN
 	Log     *slog.Logger   // nil: discarded
 }
 
@@ -47,24 +47,24 @@ type Network struct {
 	conf Config
 	log  *slog.Logger
 
-	idle     chan *nftables.Conn // that nobody uses now; never closed
-	prepared sync.Map            // CTID to the NICs whose rules wait for Plug
+	idle     chan *nftables.Conn // pool of unused connections; never closed
+	prepared sync.Map            // CTID to the NICs whose rules Prepare has installed
 
-	reaching sync.Mutex                     // held by what Reach lays down
-	forwards bool                           // some may be laid down
-	led      []runtime.Forward              // those that are
-	exitless [2]bool                        // there are no rules of exits, for IPv4 and IPv6
-	admitted string                         // the overlays and hosts that admit has laid down
-	exits    atomic.Pointer[[]runtime.Exit] // what Reach was told; nil: nothing yet
+	routesMu        sync.Mutex                     // guards the next four fields and the rules that they describe
+	mayHaveForwards bool                           // forwarding rules may exist
+	forwards        []runtime.Forward              // the installed forwards
+	noEgress        [2]bool                        // no egress rules exist, for IPv4 and IPv6
+	admitted        string                         // the overlays and hosts that admit has installed
+	egress          atomic.Pointer[[]runtime.Exit] // the last requested egress; nil before the first request
 
-	flushed  atomic.Bool    // the rules were not there, and nobody was told yet
-	halfway  atomic.Bool    // they could not be made again completely
-	switched [2]atomic.Bool // we have this host forward, IPv4 and IPv6
+	flushed           atomic.Bool    // the rules were missing, and Flushed has not reported it yet
+	incomplete        atomic.Bool    // reinstalling the rules failed part way
+	forwardingEnabled [2]atomic.Bool // we have enabled forwarding, for IPv4 and IPv6
 }
 
 var _ runtime.Network = (*Network)(nil)
 
-// New checks the configuration; nothing is changed before Setup.
+// New validates the configuration. It changes nothing on the host; Setup does.
 func New(c Config) (*Network, error) {
 	if c.Bridge == "" {
 		c.Bridge = "vzbr0"
@@ -74,16 +74,16 @@ func New(c Config) (*Network, error) {
 	}
 	if c.Address != "" {
 		if _, err := netip.ParsePrefix(c.Address); err != nil {
-			return nil, fmt.Errorf("address of the bridge: %w", err)
+			return nil, fmt.Errorf("invalid bridge address: %w", err)
 		}
 	}
-	return &Network{conf: c, log: c.Log, forwards: true, idle: make(chan *nftables.Conn, 4)}, nil
+	return &Network{conf: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4)}, nil
 }
 
-// PortName is the host end of a container's first NIC.
+// PortName returns the name of the host end of a container's first NIC.
 func PortName(id int) string { return portName(id, 0) }
 
-// portName is the host end of the NIC with an index.
+// portName returns the name of the host end of a NIC.
 func portName(id, index int) string {
 	if index == 0 {
 		return "vz" + strconv.Itoa(id)
@@ -91,7 +91,7 @@ func portName(id, index int) string {
 	return fmt.Sprintf("vz%d.%d", id, index)
 }
 
-// ports are the names that a container's ports can have.
+// ports returns all possible port names of a container.
 func ports(id int) []string {
 	names := make([]string, runtime.MaxNICs)
 	for i := range names {
@@ -106,7 +106,7 @@ func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 		return err
 	}
 	for _, nic := range nics {
-		if err := n.lay(portName(id, nic.Index), nic); err != nil {
+		if err := n.installRules(portName(id, nic.Index), nic); err != nil {
 			return err
 		}
 	}
@@ -114,7 +114,7 @@ func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 	return nil
 }
 
-// takePrepared says whether Prepare was called for these NICs, and nobody has flushed their rules since.
+// takePrepared reports whether Prepare was called for these NICs and their rules still exist.
 func (n *Network) takePrepared(id int, nics []runtime.NIC) bool {
 	was, _ := n.prepared.LoadAndDelete(id)
 	return reflect.DeepEqual(was, nics) && n.withRules(func(c *nftables.Conn) error {
@@ -127,12 +127,12 @@ func (n *Network) takePrepared(id int, nics []runtime.NIC) bool {
 	}) == nil
 }
 
-// Plug makes the container's NICs inside the network namespace of process pid, replacing what an earlier attempt left
-// there. The links may not have carrier yet: only Open needs that.
+// Plug creates the container's NICs in the network namespace of process pid, replacing those of an earlier attempt. It
+// does not wait for carrier; Open does.
 func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("cannot plug container %d: %w", id, err)
+			err = fmt.Errorf("cannot set up the network of container %d: %w", id, err)
 			_ = n.Unplug(id)
 		}
 	}()
@@ -147,7 +147,7 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 			return err
 		}
 	}
-	if err := give(id, pid, nics); err != nil {
+	if err := configureIfChanged(id, pid, nics); err != nil {
 		return err
 	}
 	if hold {
@@ -156,10 +156,11 @@ func (n *Network) Plug(id, pid int, nics []runtime.NIC, hold bool) (err error) {
 	return n.Open(id, nics)
 }
 
-// give configures the NICs inside, unless they were given just that: what the container has made of it since is its own.
-// The ports' aliases say what they were given, since they outlive the agent.
-func give(id, pid int, nics []runtime.NIC) error {
-	now := given(nics)
+// configureIfChanged configures the NICs inside the container unless they already got this configuration, which
+// preserves changes that the container has made since. The hash of the configuration is stored in the alias of each
+// port, so it survives an agent restart.
+func configureIfChanged(id, pid int, nics []runtime.NIC) error {
+	now := configHash(nics)
 	var stale []netlink.Link
 	for _, nic := range nics {
 		port, err := netlink.LinkByName(portName(id, nic.Index))
@@ -175,7 +176,7 @@ func give(id, pid int, nics []runtime.NIC) error {
 	}
 	err := InNamespace(pid, func() error { return configure(nics) })
 	if err != nil {
-		now = "unknown" // they have a part of it
+		now = "unknown" // partly configured
 	}
 	for _, port := range stale {
 		err = errors.Join(err, netlink.LinkSetAlias(port, now))
@@ -183,7 +184,7 @@ func give(id, pid int, nics []runtime.NIC) error {
 	return err
 }
 
-// plug makes one NIC, whose rules are there.
+// plug creates one NIC. Its rules must already be installed.
 func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
@@ -201,25 +202,25 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 		PeerNamespace: netlink.NsPid(pid), PeerMTU: uint32(attrs.MTU),
 	}
 	if err := netlink.LinkAdd(veth); err != nil {
-		return fmt.Errorf("cannot make NIC %s: %w", insideName(nic), err)
+		return fmt.Errorf("cannot create NIC %s: %w", insideName(nic), err)
 	}
 	if nic.Rates.In > 0 {
 		if err := limitIn(veth, nic.Rates.In); err != nil {
-			return fmt.Errorf("cannot limit what it receives: %w", err)
+			return fmt.Errorf("cannot limit the inbound rate: %w", err)
 		}
 	}
 	return nil
 }
 
-// Open puts the ports into their bridges and announces the addresses, so that the bridges and switches of the LAN send
-// the container's frames here from now on.
+// Open adds the ports to their bridges and announces the addresses, so that the LAN sends the container's frames to
+// this host.
 func (n *Network) Open(id int, nics []runtime.NIC) error {
 	for _, nic := range nics {
 		if err := n.open(portName(id, nic.Index), nic); err != nil {
 			return fmt.Errorf("cannot open NIC %s of container %d: %w", insideName(nic), id, err)
 		}
 	}
-	return n.lead(id, nics)
+	return n.addRoutes(id, nics)
 }
 
 func (n *Network) open(name string, nic runtime.NIC) error {
@@ -247,16 +248,16 @@ func (n *Network) open(name string, nic runtime.NIC) error {
 		return err
 	}
 	if nic.Segment.Routed {
-		return settle(port, mac)
+		return isolatePort(port, mac)
 	}
-	// This bridge has learned the address at its uplink while the container was elsewhere.
+	// The bridge learned the MAC on its uplink while the container was on another host.
 	if err := learn(port, mac); err != nil {
 		return err
 	}
 	return n.announce(nic.Segment, bridge, mac, nic.Addresses)
 }
 
-// Close takes the ports out of their bridges; the kernel drops what a bridge had learned behind them.
+// Close removes the ports from their bridges. The kernel drops their forwarding entries.
 func (n *Network) Close(id int) error {
 	for _, name := range ports(id) {
 		port, err := find(name)
@@ -266,16 +267,17 @@ func (n *Network) Close(id int) error {
 		if port == nil || port.Attrs().MasterIndex == 0 {
 			continue
 		}
-		// A container that ends takes its NICs with it, at any moment.
+		// The NICs disappear when the container exits, which can happen at any time.
 		if err := netlink.LinkSetNoMaster(port); err != nil && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("cannot close port %s of container %d: %w", name, id, err)
 		}
 	}
-	// Whoever opens it next answers for its addresses: this host must not, even if its agent does not live to take it down.
-	led, err := routesIn()
-	for _, r := range led {
+	// Stop proxying the addresses now. The next host to open the ports answers for them, and this agent may crash
+	// before it cleans up.
+	routes, err := containerRoutes()
+	for _, r := range routes {
 		if r.Priority == id {
-			err = errors.Join(err, n.hush(r.to))
+			err = errors.Join(err, n.removeProxy(r.to))
 		}
 	}
 	return err
@@ -300,19 +302,19 @@ func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	if err := give(id, pid, nics); err != nil {
+	if err := configureIfChanged(id, pid, nics); err != nil {
 		return fmt.Errorf("cannot change the network of container %d: %w", id, err)
 	}
 	return n.Open(id, nics)
 }
 
-// changePort makes the host's side of a NIC as it is wanted.
+// changePort updates the rules of a NIC and creates the NIC if it is missing.
 func (n *Network) changePort(id, pid int, name string, nic runtime.NIC) error {
 	port, err := find(name)
 	if err != nil {
 		return err
 	}
-	if err := n.lay(name, nic); err != nil || port != nil {
+	if err := n.installRules(name, nic); err != nil || port != nil {
 		return err
 	}
 	return n.plug(id, pid, nic)
@@ -324,10 +326,10 @@ func (n *Network) Unplug(id int) error {
 	if err := n.forPorts(id, unplug); err != nil {
 		return err
 	}
-	return n.leave(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id })
+	return n.removeRoutes(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id })
 }
 
-// unplug removes one port (idempotent). The rules of a port outlive it when its container ends by itself.
+// unplug removes one port and its rules. It is idempotent. If a container exits by itself, the rules outlive the port.
 func unplug(c *nftables.Conn, name string) error {
 	port, err := find(name)
 	if err != nil {
@@ -338,10 +340,10 @@ func unplug(c *nftables.Conn, name string) error {
 			return fmt.Errorf("cannot unplug %s: %w", name, err)
 		}
 	}
-	return lift(c, name)
+	return removeRules(c, name)
 }
 
-// insideName is the NIC's name in the container.
+// insideName returns the NIC's name in the container.
 func insideName(nic runtime.NIC) string {
 	if nic.Name == "" {
 		return "eth0"
@@ -349,10 +351,10 @@ func insideName(nic runtime.NIC) string {
 	return nic.Name
 }
 
-// find returns nil for an absent link.
+// find returns the named link, or nil if it does not exist.
 func find(name string) (netlink.Link, error) {
 	if _, err := os.Lstat("/sys/class/net/" + name); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // so are most names that are asked for, and netlink takes long to say so
+		return nil, nil // most names do not exist, and netlink is slow to report that
 	}
 	l, err := netlink.LinkByName(name)
 	if absent(err) {
@@ -364,7 +366,7 @@ func find(name string) (netlink.Link, error) {
 	return l, nil
 }
 
-// waitUp waits until the kernel has noticed the carrier. A port that joins the bridge before that starts blocked.
+// waitUp waits until the interface has carrier. A port that joins the bridge earlier starts in the blocked state.
 func waitUp(name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -374,18 +376,18 @@ func waitUp(name string) error {
 	})
 }
 
-// waitForwarding returns at once after waitUp, as the bridge has no spanning tree.
+// waitForwarding waits until a bridge port forwards. That is immediate after waitUp, because spanning tree is off.
 func waitForwarding(name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	const forwarding = "3"
-	return poll(ctx, fmt.Sprintf("bridge port %s does not forward", name), func() bool {
+	return poll(ctx, fmt.Sprintf("bridge port %s is not forwarding", name), func() bool {
 		b, err := os.ReadFile("/sys/class/net/" + name + "/brport/state")
 		return err == nil && strings.TrimSpace(string(b)) == forwarding
 	})
 }
 
-// poll asks every 200 microseconds.
+// poll calls done every 200 microseconds until it returns true.
 func poll(ctx context.Context, what string, done func() bool) error {
 	for !done() {
 		select {

@@ -48,18 +48,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// member is a process in a network namespace of its own, as a container's init is.
-type member struct {
+// testContainer is a process in a network namespace of its own, as a container's init is.
+type testContainer struct {
 	pid int
 	nic runtime.NIC
 }
 
-func newMember(t *testing.T, last byte) member {
+func newContainer(t *testing.T, last byte) testContainer {
 	t.Helper()
-	return startMember(t, last, syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET})
+	return startContainer(t, last, syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET})
 }
 
-func startMember(t *testing.T, last byte, as syscall.SysProcAttr) member {
+func startContainer(t *testing.T, last byte, as syscall.SysProcAttr) testContainer {
 	t.Helper()
 	cmd := exec.Command("cat") // ends when the test does, as its input ends then
 	cmd.SysProcAttr = &as
@@ -75,17 +75,17 @@ func startMember(t *testing.T, last byte, as syscall.SysProcAttr) member {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
-	return member{cmd.Process.Pid, runtime.NIC{
+	return testContainer{cmd.Process.Pid, runtime.NIC{
 		Name: "eth0", MAC: fmt.Sprintf("02:00:0a:4d:01:%02x", last),
 		Addresses: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 77, 1, last}), 16)},
 		Gateways:  []netip.Addr{netip.MustParseAddr("10.77.0.1")},
 	}}
 }
 
-func (m member) addr() string { return m.nic.Addresses[0].Addr().String() }
+func (m testContainer) addr() string { return m.nic.Addresses[0].Addr().String() }
 
 // reaches reports whether a datagram gets from m to o within the time.
-func (m member) reaches(t *testing.T, o member, within time.Duration) bool {
+func (m testContainer) reaches(t *testing.T, o testContainer, within time.Duration) bool {
 	t.Helper()
 	var pc net.PacketConn
 	if err := InNamespace(o.pid, func() (err error) {
@@ -142,16 +142,16 @@ func newNetwork(t *testing.T, c Config) *Network {
 	return n
 }
 
-func plug(t *testing.T, n *Network, id int, m member, hold bool) {
+func plug(t *testing.T, n *Network, id int, m testContainer, hold bool) {
 	t.Helper()
 	if err := n.Plug(id, m.pid, []runtime.NIC{m.nic}, hold); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestPortsTalk(t *testing.T) {
+func TestContainersReachEachOther(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	if !a.reaches(t, b, 2*time.Second) {
@@ -180,7 +180,7 @@ func TestPortsTalk(t *testing.T) {
 
 func TestHeldPortIsSilentUntilOpen(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, true)
 	if a.reaches(t, b, 50*time.Millisecond) || b.reaches(t, a, 50*time.Millisecond) {
@@ -210,7 +210,7 @@ func TestHeldPortIsSilentUntilOpen(t *testing.T) {
 
 func TestOpenMovesTheAddress(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	client, source, target := newMember(t, 1), newMember(t, 2), newMember(t, 2)
+	client, source, target := newContainer(t, 1), newContainer(t, 2), newContainer(t, 2)
 	plug(t, n, 101, client, false)
 	plug(t, n, 102, source, false)
 	if !source.reaches(t, client, 2*time.Second) || !client.reaches(t, source, 2*time.Second) {
@@ -225,22 +225,22 @@ func TestOpenMovesTheAddress(t *testing.T) {
 	}
 }
 
-// TestOpenIsHeard listens at another port of the bridge, as the LAN does behind the uplink.
-func TestOpenIsHeard(t *testing.T) {
+// TestOpenAnnouncesAddresses listens at another port of the bridge, as the LAN does behind the uplink.
+func TestOpenAnnouncesAddresses(t *testing.T) {
 	n := newNetwork(t, Config{})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	b.nic.Addresses = append(b.nic.Addresses, netip.MustParsePrefix("fd00::2/64"))
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, true)
-	heard := a.hear(t)
+	received := a.listenForAnnouncements(t)
 	if err := n.Open(102, []runtime.NIC{b.nic}); err != nil {
 		t.Fatal(err)
 	}
-	heard(b)
+	received(b)
 }
 
-// hear returns what waits until the announcements of another member were heard.
-func (m member) hear(t *testing.T) (heard func(of member)) {
+// listenForAnnouncements returns what waits until the announcements of another member were heard.
+func (m testContainer) listenForAnnouncements(t *testing.T) (received func(of testContainer)) {
 	t.Helper()
 	var s int
 	if err := InNamespace(m.pid, func() error {
@@ -259,7 +259,7 @@ func (m member) hear(t *testing.T) (heard func(of member)) {
 	if err := unix.SetsockoptTimeval(s, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 2}); err != nil {
 		t.Fatal(err)
 	}
-	return func(of member) {
+	return func(of testContainer) {
 		t.Helper()
 		mac, _ := net.ParseMAC(of.nic.MAC)
 		want := map[string]bool{}
@@ -278,7 +278,7 @@ func (m member) hear(t *testing.T) (heard func(of member)) {
 
 func TestSpoofedFramesAreDropped(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	stolen := netip.MustParsePrefix("10.77.1.66/16")
@@ -315,7 +315,7 @@ func TestSpoofedFramesAreDropped(t *testing.T) {
 }
 
 func TestSetupMovesTheUplink(t *testing.T) {
-	lan := newMember(t, 9)
+	lan := newContainer(t, 9)
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = "eth0"
 	mac, _ := net.ParseMAC(lan.nic.MAC)
@@ -360,18 +360,18 @@ func TestSetupMovesTheUplink(t *testing.T) {
 	if err != nil || rs[0].LinkIndex != br.Attrs().Index || rs[0].Gw.String() != "10.77.0.1" {
 		t.Errorf("the default route is %v, %v", rs, err)
 	}
-	ct, heard := newMember(t, 3), lan.hear(t)
+	ct, received := newContainer(t, 3), lan.listenForAnnouncements(t)
 	plug(t, n, 103, ct, false)
-	heard(ct)
+	received(ct)
 	if !ct.reaches(t, lan, 2*time.Second) {
 		t.Error("a container does not reach the LAN through the uplink")
 	}
 }
 
 // newBehind is a machine behind an interface of the host.
-func newBehind(t *testing.T, name, address, host string, gateways ...netip.Addr) member {
+func newBehind(t *testing.T, name, address, host string, gateways ...netip.Addr) testContainer {
 	t.Helper()
-	m := newMember(t, 0)
+	m := newContainer(t, 0)
 	m.nic.Addresses, m.nic.Gateways = []netip.Prefix{netip.MustParsePrefix(address)}, gateways
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = name
@@ -410,7 +410,7 @@ func TestOnThreadSparesTheMainThread(t *testing.T) {
 
 func TestPlugIsFast(t *testing.T) {
 	n := newNetwork(t, Config{})
-	m := newMember(t, 1)
+	m := newContainer(t, 1)
 	for range 3 {
 		start := time.Now()
 		plug(t, n, 101, m, true)
@@ -428,7 +428,7 @@ func TestBadInput(t *testing.T) {
 		t.Error("an address without its network was taken")
 	}
 	n := newNetwork(t, Config{})
-	m := newMember(t, 1)
+	m := newContainer(t, 1)
 	m.nic.MAC = "nonsense"
 	if err := n.Plug(101, m.pid, []runtime.NIC{m.nic}, false); err == nil {
 		t.Error("a bad MAC was taken")

@@ -15,14 +15,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// answerTime is how long whoever has an address may take to say so.
-const answerTime = 300 * time.Millisecond
+// probeTimeout is how long to wait for a reply to an address probe.
+const probeTimeout = 300 * time.Millisecond
 
-// Ready implements runtime.Network. The container itself may answer for its address: it is still elsewhere on this LAN.
+// Ready implements runtime.Network. A reply from the container's own MAC is no conflict, because it still runs on the
+// source.
 func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error) {
 	own, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil {
-		return "", fmt.Errorf("read this host's addresses: %w", err)
+		return "", fmt.Errorf("failed to list this host's addresses: %w", err)
 	}
 	for _, nic := range nics {
 		bridge, err := n.segment(nic.Segment)
@@ -39,15 +40,15 @@ func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error)
 				}
 			}
 			if mac := neighbour(ctx, bridge, a.Addr()); mac != "" && !strings.EqualFold(mac, nic.MAC) {
-				return fmt.Sprintf("somebody else on its network has the container's address %s (%s)", a.Addr(), mac), nil
+				return fmt.Sprintf("another machine on its network has the container's address %s (%s)", a.Addr(), mac), nil
 			}
 		}
 	}
 	return "", nil
 }
 
-// neighbour asks who has an address behind the bridge, and returns the MAC; "" when nobody answers, or when this host
-// has no address of its own there to ask from.
+// neighbour resolves an address on the bridge and returns its MAC. It returns "" if there is no reply or if this host
+// has no address in that subnet.
 func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) string {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	if err != nil || len(routes) == 0 || routes[0].LinkIndex != bridge.Attrs().Index || routes[0].Gw != nil {
@@ -58,8 +59,8 @@ func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) string {
 		return ""
 	}
 	defer conn.Close()
-	_, _ = conn.Write([]byte{0}) // to the port that discards: the kernel asks for the MAC first
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	_, _ = conn.Write([]byte{0}) // a packet to the discard port makes the kernel resolve the MAC
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	for {
 		list, err := netlink.NeighList(bridge.Attrs().Index, netlink.FAMILY_ALL)

@@ -16,24 +16,24 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Routed NICs share a bridge in which the host is the only neighbour and the router, under the same MAC on every host. The
-// host has a route to each of their addresses, and answers for them on the LAN in its own name. A route tells by its
-// metric whose it is; that of the whole pool, over the LAN, is asked for addresses that are elsewhere.
+// Routed NICs share a bridge on which the host is the router and the only neighbour, with the same MAC on every host.
+// The host has a route to each of their addresses and proxies ARP and NDP for them on the LAN. The metric of such a
+// route is the CTID. A route for the whole pool sends the addresses of other hosts' containers to the LAN.
 const (
-	routerBridge = "vzr0"
-	routerKeeper = "vzrk0" // a port that is always up: without one a bridge has no carrier, and drops what it should hold
-	poolMetric   = 1 << 30 // above all CTIDs
+	routerBridge    = "vzr0"
+	routerDummyPort = "vzrk0" // a port that is always up; without one, the bridge has no carrier and drops the frames to buffer
+	poolMetric      = 1 << 30 // above all CTIDs
 )
 
 func routerMAC() net.HardwareAddr { return net.HardwareAddr{2, 0x76, 0x79, 0, 0, 1} }
 
-// router returns the bridge of the routed NICs, and makes what is missing of it.
+// router returns the bridge for routed NICs, creating it if necessary.
 func (n *Network) router() (netlink.Link, error) {
 	bridge, err := find(routerBridge)
 	if err != nil {
 		return nil, err
 	}
-	if keeper, err := find(routerKeeper); err != nil || bridge != nil && keeper != nil && keeper.Attrs().MasterIndex == bridge.Attrs().Index {
+	if dummy, err := find(routerDummyPort); err != nil || bridge != nil && dummy != nil && dummy.Attrs().MasterIndex == bridge.Attrs().Index {
 		return bridge, err
 	}
 	lan, err := netlink.LinkByName(n.conf.Bridge)
@@ -44,16 +44,16 @@ func (n *Network) router() (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr = routerBridge, lan.Attrs().MTU, routerMAC()
 	if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("cannot make bridge %s: %w", routerBridge, err)
+		return nil, fmt.Errorf("cannot create bridge %s: %w", routerBridge, err)
 	}
 	if bridge, err = netlink.LinkByName(routerBridge); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge), n.routeAndAnswer()); err != nil {
+	if err := errors.Join(setForwardDelay(bridge.Attrs().Index, 0), netlink.LinkSetUp(bridge), n.enableRouting()); err != nil {
 		return nil, fmt.Errorf("cannot route to containers: %w", err)
 	}
 	attrs = netlink.NewLinkAttrs()
-	attrs.Name, attrs.Flags = routerKeeper, net.FlagUp
+	attrs.Name, attrs.Flags = routerDummyPort, net.FlagUp
 	if err := attach(bridge, &netlink.Veth{LinkAttrs: attrs, PeerName: "vzrk1"}); err != nil {
 		return nil, err
 	}
@@ -67,10 +67,10 @@ func (n *Network) router() (netlink.Link, error) {
 	return bridge, waitUp(routerBridge)
 }
 
-// routeAndAnswer has the host forward, and answer at once for others where it is told to.
-func (n *Network) routeAndAnswer() error {
+// enableRouting enables forwarding, and proxy ARP and NDP without delay.
+func (n *Network) enableRouting() error {
 	lan := n.conf.Bridge
-	if err := errors.Join(n.route(false), n.route(true)); err != nil {
+	if err := errors.Join(n.enableForwarding(false), n.enableForwarding(true)); err != nil {
 		return err
 	}
 	for _, s := range []struct{ key, value string }{
@@ -85,9 +85,10 @@ func (n *Network) routeAndAnswer() error {
 	return nil
 }
 
-// settle keeps a port of the routers' bridge to itself: it gets what is for its MAC, and nothing of its neighbours.
-func settle(port netlink.Link, mac net.HardwareAddr) error {
-	err := errors.Join(quiet(port), netlink.LinkSetIsolated(port, true), netlink.NeighSet(&netlink.Neigh{
+// isolatePort isolates a port of the router bridge, so that it receives only frames for its MAC and none from other
+// containers.
+func isolatePort(port netlink.Link, mac net.HardwareAddr) error {
+	err := errors.Join(disableFlooding(port), netlink.LinkSetIsolated(port, true), netlink.NeighSet(&netlink.Neigh{
 		LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, State: netlink.NUD_NOARP, Flags: netlink.NTF_MASTER, HardwareAddr: mac,
 	}))
 	if err != nil {
@@ -96,24 +97,24 @@ func settle(port netlink.Link, mac net.HardwareAddr) error {
 	return nil
 }
 
-// lead has what comes for the addresses of a container's routed NICs go to it, and tells the LAN that they are here.
-func (n *Network) lead(id int, nics []runtime.NIC) error {
+// addRoutes routes the addresses of a container's routed NICs to it and announces them on the LAN.
+func (n *Network) addRoutes(id int, nics []runtime.NIC) error {
 	here := map[netip.Addr]bool{}
 	for _, nic := range nics {
 		if !nic.Segment.Routed {
 			continue
 		}
-		if err := n.leadTo(id, nic); err != nil {
+		if err := n.addNICRoutes(id, nic); err != nil {
 			return fmt.Errorf("cannot route to container %d: %w", id, err)
 		}
 		for _, a := range nic.Addresses {
 			here[a.Addr()] = true
 		}
 	}
-	return n.leave(func(r netlink.Route, a netip.Addr) bool { return r.Priority == id && !here[a] })
+	return n.removeRoutes(func(r netlink.Route, a netip.Addr) bool { return r.Priority == id && !here[a] })
 }
 
-func (n *Network) leadTo(id int, nic runtime.NIC) error {
+func (n *Network) addNICRoutes(id int, nic runtime.NIC) error {
 	bridge, err := n.router()
 	if err != nil {
 		return err
@@ -141,7 +142,7 @@ func (n *Network) leadTo(id int, nic runtime.NIC) error {
 	return n.announce(runtime.Segment{}, lan, lan.Attrs().HardwareAddr, nic.Addresses)
 }
 
-// proxied is an address that the host answers for on the LAN, while its route leads elsewhere.
+// proxied returns the proxy ARP or NDP entry for an address on the LAN.
 func proxied(lan netlink.Link, a netip.Addr) *netlink.Neigh {
 	family := unix.AF_INET
 	if a.Is6() {
@@ -150,25 +151,26 @@ func proxied(lan netlink.Link, a netip.Addr) *netlink.Neigh {
 	return &netlink.Neigh{LinkIndex: lan.Attrs().Index, Family: family, Flags: netlink.NTF_PROXY, IP: a.AsSlice()}
 }
 
-// leave takes routes to containers away (idempotent). Their addresses are looked for on the LAN from then on.
-func (n *Network) leave(which func(r netlink.Route, a netip.Addr) bool) error {
-	led, err := routesIn()
+// removeRoutes removes the selected routes to containers, so that their addresses are resolved on the LAN. It is
+// idempotent.
+func (n *Network) removeRoutes(which func(r netlink.Route, a netip.Addr) bool) error {
+	routes, err := containerRoutes()
 	var failed []error
-	for _, r := range led {
+	for _, r := range routes {
 		if !which(r.Route, r.to) {
 			continue
 		}
 		failed = append(failed, ignoreAbsent(netlink.RouteDel(&r.Route)))
-		if slices.ContainsFunc(led, func(o ledRoute) bool { return o.to == r.to && !which(o.Route, o.to) }) {
-			continue // it is another container's by now
+		if slices.ContainsFunc(routes, func(o containerRoute) bool { return o.to == r.to && !which(o.Route, o.to) }) {
+			continue // another container has the address now
 		}
-		failed = append(failed, ignoreAbsent(netlink.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.to.AsSlice()})), n.hush(r.to))
+		failed = append(failed, ignoreAbsent(netlink.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.to.AsSlice()})), n.removeProxy(r.to))
 	}
 	return errors.Join(append(failed, err)...)
 }
 
-// hush has the host not answer for an address on the LAN any more (idempotent). What comes for it goes where it went.
-func (n *Network) hush(a netip.Addr) error {
+// removeProxy stops answering for an address on the LAN but keeps its route. It is idempotent.
+func (n *Network) removeProxy(a netip.Addr) error {
 	lan, err := find(n.conf.Bridge)
 	if lan == nil || err != nil {
 		return err
@@ -176,14 +178,14 @@ func (n *Network) hush(a netip.Addr) error {
 	return ignoreAbsent(netlink.NeighDel(proxied(lan, a)))
 }
 
-// ledRoute leads from the host to an address of a container; its metric is the CTID.
-type ledRoute struct {
+// containerRoute is a host route to a container's address. Its metric is the CTID.
+type containerRoute struct {
 	netlink.Route
 	to netip.Addr
 }
 
-// routesIn are those to all containers.
-func routesIn() ([]ledRoute, error) {
+// containerRoutes lists the routes to all containers on this host.
+func containerRoutes() ([]containerRoute, error) {
 	bridge, err := find(routerBridge)
 	if bridge == nil || err != nil {
 		return nil, err
@@ -192,16 +194,16 @@ func routesIn() ([]ledRoute, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the routes to containers: %w", err)
 	}
-	var led []ledRoute
+	var found []containerRoute
 	for _, r := range routes {
 		if r.Dst == nil {
 			continue
 		}
 		if a, ok := netip.AddrFromSlice(r.Dst.IP); ok {
-			led = append(led, ledRoute{r, a.Unmap()})
+			found = append(found, containerRoute{r, a.Unmap()})
 		}
 	}
-	return led, nil
+	return found, nil
 }
 
 func ignoreAbsent(err error) error {
@@ -211,8 +213,8 @@ func ignoreAbsent(err error) error {
 	return err
 }
 
-// lookOnLAN has the addresses of routed networks that are not here looked for on the LAN, where their hosts answer.
-func (n *Network) lookOnLAN(pools []netip.Prefix) error {
+// routePoolsToLAN routes the pools of routed networks to the LAN, where other hosts answer for their containers.
+func (n *Network) routePoolsToLAN(pools []netip.Prefix) error {
 	lan, err := netlink.LinkByName(n.conf.Bridge)
 	if err != nil {
 		return err
@@ -240,17 +242,18 @@ func (n *Network) lookOnLAN(pools []netip.Prefix) error {
 	return errors.Join(failed...)
 }
 
-// routeOut has what a routed NIC sends go to its host, whatever the default route is. It runs in the container's namespace.
+// routeOut routes everything that a routed NIC sends to its host, regardless of the default route. It runs in the
+// container's namespace.
 func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 	table := 100 + nic.Index
 	rules, err := h.RuleList(netlink.FAMILY_ALL)
 	if err != nil {
-		return fmt.Errorf("cannot read the rules of routing: %w", err)
+		return fmt.Errorf("cannot list the routing rules: %w", err)
 	}
 	for _, r := range rules {
 		if r.Table == table {
 			if err := h.RuleDel(&r); err != nil {
-				return fmt.Errorf("cannot take away a rule of routing: %w", err)
+				return fmt.Errorf("cannot remove a routing rule: %w", err)
 			}
 		}
 	}
@@ -269,18 +272,18 @@ func routeOut(h *netlink.Handle, link netlink.Link, nic runtime.NIC) error {
 			h.RuleAdd(rule),
 		)
 		if err != nil {
-			return fmt.Errorf("cannot route what %s sends: %w", a, err)
+			return fmt.Errorf("cannot route traffic from %s: %w", a, err)
 		}
 	}
 	return nil
 }
 
-// goElsewhere has the addresses of a routed NIC looked for on the LAN: it has left, though its port may still be here.
-func (n *Network) goElsewhere(nic runtime.NIC) {
-	err := n.leave(func(_ netlink.Route, a netip.Addr) bool {
+// releaseRoutes removes the routes to a routed NIC that has migrated away, although its port may still exist.
+func (n *Network) releaseRoutes(nic runtime.NIC) {
+	err := n.removeRoutes(func(_ netlink.Route, a netip.Addr) bool {
 		return slices.ContainsFunc(nic.Addresses, func(p netip.Prefix) bool { return p.Addr() == a })
 	})
 	if err != nil {
-		n.log.Warn("what this host sends to a container that has left may not find it at once", "error", err)
+		n.log.Warn("failed to remove the routes to a migrated container", "error", err)
 	}
 }

@@ -14,9 +14,9 @@ import (
 )
 
 // newRouted is a container with addresses that are not of the LAN.
-func newRouted(t *testing.T, last byte) member {
+func newRouted(t *testing.T, last byte) testContainer {
 	t.Helper()
-	m := newMember(t, last)
+	m := newContainer(t, last)
 	m.nic.Segment.Routed = true
 	m.nic.Addresses = []netip.Prefix{
 		netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, last}), 32),
@@ -27,7 +27,7 @@ func newRouted(t *testing.T, last byte) member {
 }
 
 // seesRouted has a machine of the LAN look there for the addresses of routed containers, as its router would.
-func (m member) seesRouted(t *testing.T) {
+func (m testContainer) seesRouted(t *testing.T) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
 		l, err := netlink.LinkByName("eth0")
@@ -46,7 +46,7 @@ func (m member) seesRouted(t *testing.T) {
 // dropRouter removes what routed containers share.
 func dropRouter(t *testing.T) {
 	t.Helper()
-	for _, name := range []string{routerBridge, routerKeeper} {
+	for _, name := range []string{routerBridge, routerDummyPort} {
 		if l, _ := find(name); l != nil {
 			if err := netlink.LinkDel(l); err != nil {
 				t.Error(err)
@@ -55,7 +55,7 @@ func dropRouter(t *testing.T) {
 	}
 }
 
-func (m member) addr6() member {
+func (m testContainer) addr6() testContainer {
 	m.nic.Addresses = m.nic.Addresses[1:]
 	return m
 }
@@ -63,7 +63,7 @@ func (m member) addr6() member {
 func TestRouted(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	t.Cleanup(func() { dropRouter(t) })
-	lan, a, b := newMember(t, 1), newRouted(t, 2), newRouted(t, 3)
+	lan, a, b := newContainer(t, 1), newRouted(t, 2), newRouted(t, 3)
 	lan.nic.Addresses = append(lan.nic.Addresses, netip.MustParsePrefix("fd77::1/64"))
 	plug(t, n, 101, lan, false)
 	plug(t, n, 102, a, false)
@@ -72,7 +72,7 @@ func TestRouted(t *testing.T) {
 	if err := n.Reach(runtime.Reach{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
 		t.Fatal(err)
 	}
-	for what, pair := range map[string][2]member{
+	for what, pair := range map[string][2]testContainer{
 		"the LAN a container": {lan, a}, "a container the LAN": {a, lan}, "a container another one": {a, b},
 		"the LAN a container over IPv6": {lan, a.addr6()}, "a container another one over IPv6": {a, b.addr6()},
 	} {
@@ -148,7 +148,7 @@ func TestRouted(t *testing.T) {
 }
 
 // sendsAs says whether a datagram from the first address of m arrives.
-func (m member) sendsAs(t *testing.T, o member) bool {
+func (m testContainer) sendsAs(t *testing.T, o testContainer) bool {
 	t.Helper()
 	var pc net.PacketConn
 	if err := InNamespace(o.pid, func() (err error) { pc, err = net.ListenPacket("udp", o.addr()+":9"); return err }); err != nil {

@@ -15,54 +15,55 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Addresses, routes, rules and fixed neighbours are moved alike: what the new network has too much is deleted, what it lacks is added. So
-// it need not be known which of them the cluster gave.
+// Addresses, routes, rules and permanent neighbours are all migrated by comparison: extra entries in the new namespace
+// are deleted and missing ones are added. It therefore does not matter which of them the cluster configured.
 
-// listing is one kind of these.
+// listing describes one of these kinds of entries.
 type listing struct {
 	name          string
-	get, add, del int    // messages
-	head          int    // bytes before their attributes
-	question      []byte // nil: a head of zeros
+	get, add, del int    // netlink message types
+	head          int    // header length in bytes
+	request       []byte // header of the dump request; nil: all zeros
 	keep          func(attribute uint16) bool
-	// steady makes of what the kernel says what it may be told; false: it makes that by itself.
-	steady func(head []byte, a *attributes) bool
-	// indexes are the places that name interfaces.
+	// normalize turns a dumped entry into one that can be added. It returns false if the kernel creates the entry
+	// itself.
+	normalize func(head []byte, a *attributes) bool
+	// indexes returns the fields that hold interface indexes.
 	indexes func(head []byte, a attributes) [][]byte
 }
 
-// Attributes that the library has no names for.
+// Attributes that the libraries do not define.
 const addressProtocol, routeNexthop = 11, 30
 
-// listings are in the order in which each finds what it needs.
+// listings returns the kinds in dependency order.
 func listings() []listing {
 	inHead := func(head []byte, _ attributes) [][]byte { return [][]byte{head[4:]} }
 	return []listing{{
 		name: "address", get: unix.RTM_GETADDR, add: unix.RTM_NEWADDR, del: unix.RTM_DELADDR, head: unix.SizeofIfAddrmsg,
-		keep:   oneOf(unix.IFA_ADDRESS, unix.IFA_LOCAL, unix.IFA_LABEL, unix.IFA_BROADCAST, unix.IFA_CACHEINFO, unix.IFA_FLAGS, unix.IFA_RT_PRIORITY),
-		steady: steadyAddress, indexes: inHead,
+		keep:      oneOf(unix.IFA_ADDRESS, unix.IFA_LOCAL, unix.IFA_LABEL, unix.IFA_BROADCAST, unix.IFA_CACHEINFO, unix.IFA_FLAGS, unix.IFA_RT_PRIORITY),
+		normalize: normalizeAddress, indexes: inHead,
 	}, {
 		name: "neighbour", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH, head: unix.SizeofNdMsg,
 		keep: oneOf(unix.NDA_DST, unix.NDA_LLADDR),
-		steady: func(head []byte, _ *attributes) bool {
+		normalize: func(head []byte, _ *attributes) bool {
 			return binary.NativeEndian.Uint16(head[8:]) == unix.NUD_PERMANENT
 		}, indexes: inHead,
 	}, {
 		name: "neighbour show proxy", get: unix.RTM_GETNEIGH, add: unix.RTM_NEWNEIGH, del: unix.RTM_DELNEIGH, head: unix.SizeofNdMsg,
-		question: []byte{10: unix.NTF_PROXY, 11: 0}, keep: oneOf(unix.NDA_DST),
-		steady: func([]byte, *attributes) bool { return true }, indexes: inHead,
+		request: []byte{10: unix.NTF_PROXY, 11: 0}, keep: oneOf(unix.NDA_DST),
+		normalize: func([]byte, *attributes) bool { return true }, indexes: inHead,
 	}, {
 		name: "route", get: unix.RTM_GETROUTE, add: unix.RTM_NEWROUTE, del: unix.RTM_DELROUTE, head: unix.SizeofRtMsg,
 		keep: oneOf(unix.RTA_DST, unix.RTA_SRC, unix.RTA_OIF, unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_PRIORITY, unix.RTA_PREFSRC, unix.RTA_METRICS,
 			unix.RTA_MULTIPATH, unix.RTA_FLOW, unix.RTA_TABLE, unix.RTA_PREF, unix.RTA_EXPIRES),
-		steady: steadyRoute, indexes: routeIndexes,
+		normalize: normalizeRoute, indexes: routeIndexes,
 	}, {
 		name: "rule", get: unix.RTM_GETRULE, add: unix.RTM_NEWRULE, del: unix.RTM_DELRULE, head: unix.SizeofRtMsg,
-		keep: noneOf(), steady: steadyRule, indexes: func([]byte, attributes) [][]byte { return nil },
+		keep: noneOf(), normalize: normalizeRule, indexes: func([]byte, attributes) [][]byte { return nil },
 	}}
 }
 
-func steadyAddress(head []byte, a *attributes) bool {
+func normalizeAddress(head []byte, a *attributes) bool {
 	const loopback, linkLocal = 1, 3
 	if by := a.get(addressProtocol); len(by) == 1 && (by[0] == loopback || by[0] == linkLocal) {
 		return false
@@ -71,19 +72,19 @@ func steadyAddress(head []byte, a *attributes) bool {
 	if b := a.get(unix.IFA_FLAGS); len(b) == 4 {
 		flags := native(b) & (unix.IFA_F_NOPREFIXROUTE | unix.IFA_F_MANAGETEMPADDR | unix.IFA_F_HOMEADDRESS)
 		if head[0] == unix.AF_INET6 {
-			flags |= unix.IFA_F_NODAD // sockets are bound to it at once
+			flags |= unix.IFA_F_NODAD // sockets bind to it immediately
 		}
 		binary.NativeEndian.PutUint32(b, flags)
 	}
 	if b := a.get(unix.IFA_CACHEINFO); len(b) == 16 {
-		clear(b[8:])             // when it was made
-		return native(b[4:]) > 0 // the seconds that it has left
+		clear(b[8:])             // timestamps
+		return native(b[4:]) > 0 // remaining lifetime in seconds
 	}
 	return true
 }
 
-func steadyRoute(head []byte, a *attributes) bool {
-	if kernels(head, *a) || native(head[8:])&unix.RTM_F_CLONED != 0 {
+func normalizeRoute(head []byte, a *attributes) bool {
+	if isKernelRoute(head, *a) || native(head[8:])&unix.RTM_F_CLONED != 0 {
 		return false
 	}
 	binary.NativeEndian.PutUint32(head[8:], native(head[8:])&unix.RTNH_F_ONLINK)
@@ -98,30 +99,31 @@ func steadyRoute(head []byte, a *attributes) bool {
 	return true
 }
 
-// kernels says whether a route is one that the kernel makes when it is time, and must know as its own. Programs call theirs so, too.
-func kernels(head []byte, a attributes) bool {
-	const ofPrefix = 256 // the metric that IPv6 gives them
+// isKernelRoute reports whether the kernel creates a route itself and must own it. The protocol field is not enough,
+// because programs use the same values.
+func isKernelRoute(head []byte, a attributes) bool {
+	const ofPrefix = 256 // metric of IPv6 prefix routes
 	switch head[5] {
 	case unix.RTPROT_KERNEL:
 		return head[7] != unix.RTN_UNICAST || head[0] == unix.AF_INET6 && native(a.get(unix.RTA_PRIORITY)) == ofPrefix
 	case unix.RTPROT_RA:
-		if card, err := net.InterfaceByIndex(int(native(a.get(unix.RTA_OIF)))); err == nil {
-			listens, _ := os.ReadFile("/proc/sys/net/ipv6/conf/" + card.Name + "/accept_ra")
+		if nic, err := net.InterfaceByIndex(int(native(a.get(unix.RTA_OIF)))); err == nil {
+			listens, _ := os.ReadFile("/proc/sys/net/ipv6/conf/" + nic.Name + "/accept_ra")
 			return string(listens) != "0\n"
 		}
 	}
 	return false
 }
 
-func steadyRule(head []byte, a *attributes) bool {
+func normalizeRule(head []byte, a *attributes) bool {
 	binary.NativeEndian.PutUint32(head[8:], native(head[8:])&unix.FIB_RULE_INVERT)
-	if a.get(unix.FRA_PRIORITY) == nil { // the kernel says nothing of 0, and would choose another one
+	if a.get(unix.FRA_PRIORITY) == nil { // a dump omits priority 0, and the kernel would choose another one
 		*a = append(*a, attributes{{Type: unix.FRA_PRIORITY, Data: make([]byte, 4)}}...)
 	}
 	return true
 }
 
-// hops are the ways of a route that has several: each is a struct rtnexthop and its attributes.
+// hops returns the next hops of a multipath route. Each is a struct rtnexthop with its attributes.
 func hops(a attributes) (all [][]byte) {
 	for b := a.get(unix.RTA_MULTIPATH); len(b) >= unix.SizeofRtNexthop; {
 		n := min(len(b), max(unix.SizeofRtNexthop, int(binary.NativeEndian.Uint16(b))))
@@ -137,28 +139,29 @@ func routeIndexes(_ []byte, a attributes) (at [][]byte) {
 	return append(at, a.get(unix.RTA_OIF))
 }
 
-// read lists those of the network namespace that it runs in, in the order in which they are to be added. Routes over a gateway come last, since
-// another one may lead to that, but stay before their rivals. Addresses of IPv6 are told the newest first.
+// read lists the entries of the current network namespace in the order in which they must be added. Routes through a
+// gateway come last, because they may depend on another route, but they stay ahead of routes with the same destination
+// and metric. IPv6 addresses are reversed, because the kernel lists the newest first.
 func (l listing) read() (all [][]byte, err error) {
 	var last [][]byte
-	late, question := map[string]bool{}, make([]byte, l.head)
-	copy(question, l.question)
-	err = dump(unix.NETLINK_ROUTE, l.get, question, func(m []byte) error {
+	late, request := map[string]bool{}, make([]byte, l.head)
+	copy(request, l.request)
+	err = dump(unix.NETLINK_ROUTE, l.get, request, func(m []byte) error {
 		a, err := parse(m, l.head)
-		if err != nil || m[0] != unix.AF_INET && m[0] != unix.AF_INET6 || !l.steady(m, &a) {
+		if err != nil || m[0] != unix.AF_INET && m[0] != unix.AF_INET6 || !l.normalize(m, &a) {
 			return err
 		}
-		to, rivals := &all, string(m[:2])+string(a.such(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
+		to, rivals := &all, string(m[:2])+string(a.encode(oneOf(unix.RTA_TABLE, unix.RTA_DST, unix.RTA_PRIORITY)))
 		switch {
-		case l.get == unix.RTM_GETROUTE && (late[rivals] || a.such(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
+		case l.get == unix.RTM_GETROUTE && (late[rivals] || a.encode(oneOf(unix.RTA_GATEWAY, unix.RTA_VIA, unix.RTA_MULTIPATH)) != nil):
 			to, late[rivals] = &last, true
 		case l.get == unix.RTM_GETADDR && m[0] == unix.AF_INET6:
 			to = &last
 		}
-		*to = append(*to, slices.Concat(m[:l.head], a.such(l.keep)))
+		*to = append(*to, slices.Concat(m[:l.head], a.encode(l.keep)))
 		return nil
 	})
-	if unknown(err) {
+	if unsupported(err) {
 		return nil, nil
 	}
 	if l.get == unix.RTM_GETADDR {
@@ -167,8 +170,8 @@ func (l listing) read() (all [][]byte, err error) {
 	return append(all, last...), err
 }
 
-// renumber makes what was read elsewhere speak of the interfaces here.
-func (l listing) renumber(m []byte, here numbering) ([]byte, error) {
+// renumber replaces the source's interface indexes in an entry with the target's.
+func (l listing) renumber(m []byte, here indexMap) ([]byte, error) {
 	a, err := parse(m, l.head)
 	if err != nil {
 		return nil, err
@@ -179,11 +182,11 @@ func (l listing) renumber(m []byte, here numbering) ([]byte, error) {
 			binary.NativeEndian.PutUint32(at, cmp.Or(here[index], math.MaxInt32)) // 0 would leave the choice to the kernel
 		}
 	}
-	return append(head, a.such(l.keep)...), nil
+	return append(head, a.encode(l.keep)...), nil
 }
 
-// write has the network namespace that it runs in have these and no others. It goes on after what is refused.
-func (l listing) write(all [][]byte, here numbering) (failed error) {
+// write gives the current network namespace exactly these entries. It continues after errors.
+func (l listing) write(all [][]byte, here indexMap) (failed error) {
 	want := make([][]byte, len(all))
 	for i, m := range all {
 		if want[i], failed = l.renumber(m, here); failed != nil {
@@ -199,9 +202,9 @@ func (l listing) write(all [][]byte, here numbering) (failed error) {
 	}
 	if extra := slices.DeleteFunc(slices.Clone(have), func(m []byte) bool { return among(want, m) }); len(extra) > 0 {
 		for _, m := range slices.Backward(extra) {
-			failed = cmp.Or(failed, tell(unix.NETLINK_ROUTE, l.del, 0, m))
+			failed = cmp.Or(failed, execute(unix.NETLINK_ROUTE, l.del, 0, m))
 		}
-		if have, err = l.read(); err != nil { // an address takes others along
+		if have, err = l.read(); err != nil { // deleting an address can delete others
 			return err
 		}
 	}
@@ -209,12 +212,12 @@ func (l listing) write(all [][]byte, here numbering) (failed error) {
 		if among(have, m) {
 			continue
 		}
-		if err := tell(unix.NETLINK_ROUTE, l.add, unix.NLM_F_CREATE|unix.NLM_F_APPEND, m); !errors.Is(err, unix.EEXIST) {
+		if err := execute(unix.NETLINK_ROUTE, l.add, unix.NLM_F_CREATE|unix.NLM_F_APPEND, m); !errors.Is(err, unix.EEXIST) {
 			failed = cmp.Or(failed, err)
 		}
 	}
 	if failed != nil {
-		return fmt.Errorf("the kernel refuses something of what `ip %s` lists inside: %w", l.name, failed)
+		return fmt.Errorf("the kernel rejected an entry that `ip %s` lists in the container: %w", l.name, failed)
 	}
 	return nil
 }

@@ -17,16 +17,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A container's own firewall is moved as the messages in which the kernel describes it, said back in an order in which each finds
-// what it speaks of. So nothing need be known of what its rules do, and no program of firewalls be here.
+// A container's own nftables ruleset is migrated as the raw netlink messages of a dump, replayed in dependency order.
+// This needs no knowledge of what the rules do and no firewall tools on the host.
 
-// object is one kind of what nftables has. Of its attributes those are kept that may be given to a new one.
+// object describes a kind of nftables object. keep lists the attributes that are valid when creating one.
 type object struct {
-	get, add uint16 // messages
+	get, add uint16 // netlink message types
 	keep     []uint16
 }
 
-// Attributes and messages, as linux/netfilter/nf_tables.h numbers them.
+// Message types and attributes from linux/netfilter/nf_tables.h.
 var (
 	tables = object{unix.NFT_MSG_GETTABLE, unix.NFT_MSG_NEWTABLE, []uint16{unix.NFTA_TABLE_NAME, unix.NFTA_TABLE_FLAGS, tableUserdata}}
 	chains = object{unix.NFT_MSG_GETCHAIN, unix.NFT_MSG_NEWCHAIN, []uint16{
@@ -49,35 +49,35 @@ var (
 	}}
 )
 
-// Those of them that the library has no names for.
+// Attributes that the libraries do not define.
 const tableUserdata, chainUserdata, setExpression, setExpressions, objectUserdata = 6, 12, 17, 18, 8
 
 const (
-	genLen   = 4 // of a message's head: family, version, and two bytes that only a batch uses
+	genLen   = 4 // size of struct nfgenmsg: family, version, and two bytes that only a batch uses
 	typeMask = 0x3fff
 	subsys   = unix.NFNL_SUBSYS_NFTABLES
 )
 
-// statement is a message that makes something.
+// statement is a netlink message that creates an object.
 type statement struct {
 	Type   uint16
 	Body   []byte
-	Handle uint64 `json:",omitempty"` // that the kernel had given it
+	Handle uint64 `json:",omitempty"` // on the source
 
-	first bool // a rule that goes to the beginning of its chain
+	first bool // a rule to insert at the start of its chain
 }
 
-// maxRuleset is how many bytes of a firewall are taken along: hundreds of thousands of addresses.
+// maxRuleset is the maximum size of a migrated firewall in bytes, enough for hundreds of thousands of addresses.
 const maxRuleset = 32 << 20
 
-// reading is a firewall that is being read.
-type reading struct {
+// rulesetReader enforces maxRuleset across several dumps.
+type rulesetReader struct {
 	size int // in bytes, so far
 }
 
-// readRuleset describes the firewall of the network namespace that it runs in.
+// readRuleset reads the nftables ruleset of the current network namespace.
 func readRuleset() (all []statement, err error) {
-	var r reading
+	var r rulesetReader
 	for _, kind := range []object{tables, chains, sets, objects, flowtables} {
 		found, err := r.list(kind, []byte{unix.AF_UNSPEC, 0, 0, 0})
 		if err != nil {
@@ -92,7 +92,7 @@ func readRuleset() (all []statement, err error) {
 		if s.Type != sets.add {
 			continue
 		}
-		name, err := pick(s.Body, unix.NFTA_SET_TABLE, unix.NFTA_SET_NAME) // as a question for elements has them
+		name, err := keepAttributes(s.Body, unix.NFTA_SET_TABLE, unix.NFTA_SET_NAME) // a request for elements uses the same attribute numbers
 		if err != nil {
 			return nil, err
 		}
@@ -106,48 +106,48 @@ func readRuleset() (all []statement, err error) {
 	return append(all, found...), err
 }
 
-// list asks for all objects of a kind.
-func (r *reading) list(kind object, question []byte) (found []statement, err error) {
-	err = dump(unix.NETLINK_NETFILTER, subsys<<8|int(kind.get), question, func(message []byte) error {
+// list dumps all objects of a kind.
+func (r *rulesetReader) list(kind object, request []byte) (found []statement, err error) {
+	err = dump(unix.NETLINK_NETFILTER, subsys<<8|int(kind.get), request, func(message []byte) error {
 		if r.size += len(message); r.size > maxRuleset {
-			return errTooMuch
+			return errTooLarge
 		}
-		body, err := pick(message, kind.keep...)
+		body, err := keepAttributes(message, kind.keep...)
 		found = append(found, statement{Type: kind.add, Body: body, Handle: handleOf(kind.add, message)})
 		return err
 	})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EOPNOTSUPP) {
-		return nil, nil // a kernel without
+		return nil, nil // the kernel has no nftables
 	}
 	return found, err
 }
 
-// pick leaves the head of a message and these of its attributes.
-func pick(body []byte, keep ...uint16) ([]byte, error) {
+// keepAttributes returns the header of a message with only the given attributes.
+func keepAttributes(body []byte, keep ...uint16) ([]byte, error) {
 	if len(body) < genLen {
-		return nil, errors.New("a message of nftables is too short")
+		return nil, errors.New("nftables message is too short")
 	}
 	attrs, err := netlink.UnmarshalAttributes(body[genLen:])
 	if err != nil {
 		return nil, err
 	}
-	return with(body, slices.DeleteFunc(attrs, func(a netlink.Attribute) bool { return !slices.Contains(keep, a.Type&typeMask) }))
+	return withAttributes(body, slices.DeleteFunc(attrs, func(a netlink.Attribute) bool { return !slices.Contains(keep, a.Type&typeMask) }))
 }
 
-func with(body []byte, attrs []netlink.Attribute) ([]byte, error) {
+func withAttributes(body []byte, attrs []netlink.Attribute) ([]byte, error) {
 	b, err := netlink.MarshalAttributes(attrs)
 	return append([]byte{body[0], 0, 0, 0}, b...), err
 }
 
-// table says which table a statement is about.
+// table returns the name of the statement's table.
 func (s statement) table() string {
 	if len(s.Body) < genLen {
 		return ""
 	}
-	return strings.TrimRight(string(attribute(s.Body[genLen:], unix.NFTA_TABLE_NAME)), "\x00") // all kinds have it there
+	return strings.TrimRight(string(attribute(s.Body[genLen:], unix.NFTA_TABLE_NAME)), "\x00") // the attribute has this number in all kinds
 }
 
-// byTable divides a firewall: what is wrong with one table does no harm to the others.
+// byTable groups statements by table, so that an error in one table does not affect the others.
 func byTable(all []statement) (tables [][]statement) {
 	at := map[string]int{}
 	for _, s := range all {
@@ -165,7 +165,8 @@ func byTable(all []statement) (tables [][]statement) {
 	return tables
 }
 
-// writeRuleset makes a table, or more, in the network namespace of process pid, in which it runs and which has none of them: all or nothing.
+// writeRuleset creates one or more new tables in a single transaction. It must run in the network namespace of process
+// pid.
 func writeRuleset(all []statement, pid int) error {
 	if len(all) == 0 {
 		return nil
@@ -196,7 +197,7 @@ func writeRuleset(all []statement, pid int) error {
 	if err := c.SetWriteBuffer(1<<20 + 2*size); err != nil { // a batch is one message to the kernel
 		return err
 	}
-	if batch = append(batch, edge(unix.NFNL_MSG_BATCH_END)); slices.ContainsFunc(all, statement.asksForOwner) {
+	if batch = append(batch, edge(unix.NFNL_MSG_BATCH_END)); slices.ContainsFunc(all, statement.usesOwnerMatch) {
 		err = sendFromInside(c, batch, pid)
 	} else {
 		_, err = c.SendMessages(batch)
@@ -204,17 +205,17 @@ func writeRuleset(all []statement, pid int) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.Receive() // the first error, or that the last one is done
+	_, err = c.Receive() // the first error, or the acknowledgement of the last message
 	return err
 }
 
-// asksForOwner says whether it is a rule with the match of iptables of that name.
-func (s statement) asksForOwner() bool {
+// usesOwnerMatch reports whether s is a rule with the iptables "owner" match.
+func (s statement) usesOwnerMatch() bool {
 	return s.Type == rules.add && bytes.Contains(s.Body, attr(unix.NFTA_MATCH_NAME, []byte("owner\x00")))
 }
 
-// sendFromInside has a batch sent from the user namespace of a process: only from there does the kernel take rules that name users. A
-// program with threads cannot enter one.
+// sendFromInside sends a batch from the user namespace of a process, because the kernel accepts rules with user IDs
+// only from there. It uses nsenter, because a multithreaded program cannot enter a user namespace.
 func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {
 	var all []byte
 	for _, m := range batch {
@@ -235,26 +236,26 @@ func sendFromInside(c *netlink.Conn, batch []netlink.Message, pid int) error {
 	}
 	socket := os.NewFile(uintptr(fd), "nftables")
 	defer socket.Close()
-	var said bytes.Buffer
+	var stderr bytes.Buffer
 	dd := exec.Command("nsenter", "--user", "--target", strconv.Itoa(pid), "dd", "iflag=fullblock", "status=none", "bs="+strconv.Itoa(len(all)))
-	dd.Stdin, dd.Stdout, dd.Stderr = bytes.NewReader(all), socket, &said
+	dd.Stdin, dd.Stdout, dd.Stderr = bytes.NewReader(all), socket, &stderr
 	if err := dd.Run(); err != nil {
-		return fmt.Errorf("nsenter: %w: %s", err, bytes.TrimSpace(said.Bytes()))
+		return fmt.Errorf("nsenter: %w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return nil
 }
 
-// complete adds what the kernel wants to be told and does not tell.
+// complete adds the attributes that the kernel requires but omits from dumps.
 func (s statement) complete(i int) ([]byte, error) {
 	if len(s.Body) < genLen {
-		return nil, errors.New("a message of nftables is too short")
+		return nil, errors.New("nftables message is too short")
 	}
 	attrs, err := netlink.UnmarshalAttributes(s.Body[genLen:])
 	if err != nil {
 		return nil, err
 	}
 	switch s.Type {
-	case tables.add: // switched off or not; whose it is belongs to a process
+	case tables.add: // keep only the dormant flag; ownership belongs to a process
 		for _, a := range attrs {
 			if a.Type&typeMask == unix.NFTA_TABLE_FLAGS && len(a.Data) == 4 {
 				binary.BigEndian.PutUint32(a.Data, binary.BigEndian.Uint32(a.Data)&unix.NFT_TABLE_F_DORMANT)
@@ -268,7 +269,7 @@ func (s statement) complete(i int) ([]byte, error) {
 				continue
 			}
 			attrs[i] = netlink.Attribute{Type: a.Type}
-			if attrs[i].Data, err = timeless(a.Data); err != nil {
+			if attrs[i].Data, err = dropZeroTimeouts(a.Data); err != nil {
 				return nil, err
 			}
 			compat, err := compatibility(a.Data)
@@ -278,19 +279,20 @@ func (s statement) complete(i int) ([]byte, error) {
 			attrs = append(attrs, compat...)
 		}
 	}
-	return with(s.Body, attrs)
+	return withAttributes(s.Body, attrs)
 }
 
-// timeless takes the time of 0 from expressions that add to a set: the kernel says so where the set has none, and refuses to be told.
-func timeless(expressions []byte) ([]byte, error) {
+// dropZeroTimeouts removes zero timeouts from dynset expressions. The kernel reports them for sets without a timeout
+// but rejects them.
+func dropZeroTimeouts(expressions []byte) ([]byte, error) {
 	none := func(a netlink.Attribute) bool {
 		return a.Type&typeMask == unix.NFTA_DYNSET_TIMEOUT && !slices.ContainsFunc(a.Data, func(b byte) bool { return b != 0 })
 	}
-	return each(expressions, func(expression []byte) ([]byte, error) {
+	return mapAttributes(expressions, func(expression []byte) ([]byte, error) {
 		if string(attribute(expression, unix.NFTA_EXPR_NAME)) != "dynset\x00" {
 			return expression, nil
 		}
-		return each(expression, func(data []byte) ([]byte, error) {
+		return mapAttributes(expression, func(data []byte) ([]byte, error) {
 			attrs, err := netlink.UnmarshalAttributes(data)
 			if err != nil {
 				return nil, err
@@ -300,8 +302,8 @@ func timeless(expressions []byte) ([]byte, error) {
 	})
 }
 
-// each changes the attributes in b, or those of some types.
-func each(b []byte, change func([]byte) ([]byte, error), types ...uint16) ([]byte, error) {
+// mapAttributes applies change to the attributes in b, or only to those of the given types.
+func mapAttributes(b []byte, change func([]byte) ([]byte, error), types ...uint16) ([]byte, error) {
 	attrs, err := netlink.UnmarshalAttributes(b)
 	for i, a := range attrs {
 		if err == nil && (len(types) == 0 || slices.Contains(types, a.Type&typeMask)) {
@@ -315,7 +317,7 @@ func each(b []byte, change func([]byte) ([]byte, error), types ...uint16) ([]byt
 	return netlink.MarshalAttributes(attrs)
 }
 
-// compatibility is what extensions of iptables in a rule want to know: the protocol that it is about.
+// compatibility returns NFTA_RULE_COMPAT for a rule with iptables extensions, which need to know the rule's protocol.
 func compatibility(expressions []byte) ([]netlink.Attribute, error) {
 	list, err := netlink.UnmarshalAttributes(expressions)
 	if err != nil {
@@ -357,7 +359,7 @@ func compatibility(expressions []byte) ([]netlink.Attribute, error) {
 	return []netlink.Attribute{{Type: unix.NFTA_RULE_COMPAT | netlink.Nested, Data: b}}, err
 }
 
-// compared is the value that a comparison wants to be equal.
+// compared returns the value of an equality comparison, or nil for other operators.
 func compared(data []byte) []byte {
 	if number(data, unix.NFTA_CMP_OP) != unix.NFT_CMP_EQ {
 		return nil

@@ -19,16 +19,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// overlayBridge begins the names of the overlays' bridges; the VXLAN's number follows.
+// overlayBridge is the name prefix of overlay bridges. The VNI follows it.
 const overlayBridge = "vzo"
 
-// vxlanPort is the one that IANA has given to VXLAN; vxlanRoom what it takes of a packet, over IPv6.
+// vxlanPort is the IANA port of VXLAN. vxlanOverhead is its size per packet over IPv6.
 const (
-	vxlanPort = 4789
-	vxlanRoom = 70
+	vxlanPort     = 4789
+	vxlanOverhead = 70
 )
 
-// segment returns the bridge that a NIC belongs into, and makes what is missing of it.
+// segment returns the bridge of a segment, creating it if necessary.
 func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
 	switch {
 	case s.Routed:
@@ -47,12 +47,12 @@ func (n *Network) segment(s runtime.Segment) (netlink.Link, error) {
 		return nil, fmt.Errorf("bridge %s: %w", name, err)
 	}
 	if bridge.Type() != "bridge" {
-		return nil, fmt.Errorf("interface %s is no bridge but a %s", name, bridge.Type())
+		return nil, fmt.Errorf("interface %s is a %s, not a bridge", name, bridge.Type())
 	}
 	return bridge, nil
 }
 
-// uplink is the interface on which frames of a segment come from other hosts; "" when that is not known.
+// uplink returns the interface on which a segment's frames arrive from other hosts, or "" if it is unknown.
 func (n *Network) uplink(s runtime.Segment) string {
 	switch {
 	case s.Routed:
@@ -67,7 +67,7 @@ func (n *Network) uplink(s runtime.Segment) string {
 	return n.conf.Uplink
 }
 
-// vlan has a bridge of its own on every host, with the VLAN's interface at the uplink as a port.
+// vlan returns the bridge of a VLAN, creating it if necessary. A VLAN interface on the uplink is one of its ports.
 func (n *Network) vlan(id int) (netlink.Link, error) {
 	bridge, fresh, err := privateBridge("vzv"+strconv.Itoa(id), 0)
 	if err != nil || !fresh {
@@ -79,26 +79,26 @@ func (n *Network) vlan(id int) (netlink.Link, error) {
 	}
 	parent, err := netlink.LinkByName(name)
 	if err != nil {
-		return nil, fmt.Errorf("VLAN %d at %s: %w", id, name, err)
+		return nil, fmt.Errorf("VLAN %d on %s: %w", id, name, err)
 	}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.ParentIndex = n.uplink(runtime.Segment{VLAN: id}), parent.Attrs().Index
 	return bridge, attach(bridge, &netlink.Vlan{LinkAttrs: attrs, VlanId: id})
 }
 
-// overlay has a bridge of its own on every host, with the VXLAN as a port. Nothing is flooded into it and nothing is
-// learned from it: Reach tells it where the others are.
+// overlay returns the bridge of an overlay, creating it if necessary. A VXLAN interface is one of its ports. That port
+// neither floods nor learns; syncOverlay adds its entries.
 func (n *Network) overlay(vni int) (netlink.Link, error) {
 	under := 1500
 	if l, err := netlink.LinkByName(n.conf.Bridge); err == nil {
 		under = l.Attrs().MTU
 	}
-	bridge, fresh, err := privateBridge(overlayBridge+strconv.Itoa(vni), under-vxlanRoom)
+	bridge, fresh, err := privateBridge(overlayBridge+strconv.Itoa(vni), under-vxlanOverhead)
 	if err != nil || !fresh {
 		return bridge, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = n.uplink(runtime.Segment{VNI: vni}), under-vxlanRoom
+	attrs.Name, attrs.MTU = n.uplink(runtime.Segment{VNI: vni}), under-vxlanOverhead
 	vxlan := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: vxlanPort, Learning: false}
 	if n.conf.Local.IsValid() {
 		vxlan.SrcAddr = n.conf.Local.AsSlice()
@@ -106,11 +106,11 @@ func (n *Network) overlay(vni int) (netlink.Link, error) {
 	if err := attach(bridge, vxlan); err != nil {
 		return nil, err
 	}
-	return bridge, quiet(vxlan)
+	return bridge, disableFlooding(vxlan)
 }
 
-// quiet has a port learn nothing, flood nothing, and questions for neighbours answered in its place.
-func quiet(port netlink.Link) error {
+// disableFlooding turns off learning and flooding on a port and turns on neighbour suppression.
+func disableFlooding(port netlink.Link) error {
 	l, err := netlink.LinkByName(port.Attrs().Name)
 	if err != nil {
 		return err
@@ -128,12 +128,12 @@ func quiet(port netlink.Link) error {
 	}
 	req.AddData(info)
 	if _, err := req.Execute(unix.NETLINK_ROUTE, 0); err != nil {
-		return fmt.Errorf("cannot keep %s from flooding: %w", port.Attrs().Name, err)
+		return fmt.Errorf("cannot disable flooding on %s: %w", port.Attrs().Name, err)
 	}
 	return nil
 }
 
-// privateBridge makes a bridge in which the host itself has no address. Fresh says that it has no port yet.
+// privateBridge creates a bridge on which the host has no address. fresh reports that it has no uplink port yet.
 func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err error) {
 	if bridge, err = find(name); err != nil {
 		return nil, false, err
@@ -144,7 +144,7 @@ func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err e
 		attrs.Name, attrs.MTU, attrs.HardwareAddr = name, mtu, net.HardwareAddr{2, 0, 0, 0, 0, 0}
 		_, _ = rand.Read(attrs.HardwareAddr[1:])
 		if err := netlink.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &off}); err != nil && !errors.Is(err, fs.ErrExist) {
-			return nil, false, fmt.Errorf("cannot make bridge %s: %w", name, err)
+			return nil, false, fmt.Errorf("cannot create bridge %s: %w", name, err)
 		}
 		if bridge, err = netlink.LinkByName(name); err != nil {
 			return nil, false, err
@@ -161,36 +161,36 @@ func privateBridge(name string, mtu int) (bridge netlink.Link, fresh bool, err e
 	return bridge, err == nil && (port == nil || port.Attrs().MasterIndex != bridge.Attrs().Index), err
 }
 
-// attach makes a link, unless it is there, and puts it into a bridge.
+// attach creates a link, unless it exists, and adds it to a bridge.
 func attach(bridge netlink.Link, l netlink.Link) error {
 	name := l.Attrs().Name
 	if err := netlink.LinkAdd(l); err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("cannot make %s: %w", name, err)
+		return fmt.Errorf("cannot create %s: %w", name, err)
 	}
 	l, err := netlink.LinkByName(name)
 	if err != nil {
 		return err
 	}
 	if err := errors.Join(netlink.LinkSetMaster(l, bridge), netlink.LinkSetUp(l)); err != nil {
-		return fmt.Errorf("cannot put %s into bridge %s: %w", name, bridge.Attrs().Name, err)
+		return fmt.Errorf("cannot add %s to bridge %s: %w", name, bridge.Attrs().Name, err)
 	}
 	return nil
 }
 
 // Reach implements runtime.Network.
 func (n *Network) Reach(r runtime.Reach) error {
-	// First the ways out: a bridge that becomes a gateway gets another MAC, and forgets its neighbours.
-	failed := []error{n.lookOnLAN(r.Routed), n.forward(r.Forwards), n.letOut(r.Exits), n.admit(r)}
-	for vni, far := range r.Overlays {
-		if err := n.reach(vni, far); err != nil {
+	// Egress comes first: a bridge that becomes a gateway changes its MAC, which flushes its neighbours.
+	failed := []error{n.routePoolsToLAN(r.Routed), n.forward(r.Forwards), n.applyEgress(r.Exits), n.admit(r)}
+	for vni, remote := range r.Overlays {
+		if err := n.syncOverlay(vni, remote); err != nil {
 			failed = append(failed, fmt.Errorf("overlay %d: %w", vni, err))
 		}
 	}
 	return errors.Join(failed...)
 }
 
-// reach tells an overlay where its NICs on other hosts are.
-func (n *Network) reach(vni int, far []runtime.Far) error {
+// syncOverlay updates an overlay's entries for NICs on other hosts.
+func (n *Network) syncOverlay(vni int, remote []runtime.Far) error {
 	bridge, err := n.overlay(vni)
 	if err != nil {
 		return err
@@ -200,24 +200,24 @@ func (n *Network) reach(vni int, far []runtime.Far) error {
 		return err
 	}
 	wanted := map[string]bool{}
-	for _, f := range far {
+	for _, f := range remote {
 		if port, err := find(portName(f.ID, f.Index)); err != nil || port != nil && port.Attrs().MasterIndex == bridge.Attrs().Index {
-			continue // it has just come here, and what the caller knows is older
+			continue // it has just migrated here, and the caller's state is stale
 		}
 		mac, err := net.ParseMAC(f.MAC)
 		if err != nil {
 			return err
 		}
 		wanted[mac.String()] = true
-		if err := point(bridge, vxlan, mac, f); err != nil {
+		if err := addRemoteNIC(bridge, vxlan, mac, f); err != nil {
 			return err
 		}
 	}
-	return forget(bridge, vxlan, wanted, far)
+	return pruneRemoteNICs(bridge, vxlan, wanted, remote)
 }
 
-// point has frames for a NIC sent to its host, and questions for its addresses answered here.
-func point(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.Far) error {
+// addRemoteNIC sends a NIC's frames to its host and answers address resolution for it locally.
+func addRemoteNIC(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.Far) error {
 	index := vxlan.Attrs().Index
 	err := errors.Join(
 		netlink.NeighSet(&netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF, HardwareAddr: mac, IP: f.Host.AsSlice()}),
@@ -227,13 +227,13 @@ func point(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.Far) erro
 		err = errors.Join(err, netlink.NeighSet(&netlink.Neigh{LinkIndex: bridge.Attrs().Index, State: netlink.NUD_PERMANENT, HardwareAddr: mac, IP: a.AsSlice()}))
 	}
 	if err != nil {
-		return fmt.Errorf("cannot point to %s on %s: %w", mac, f.Host, err)
+		return fmt.Errorf("cannot add an entry for %s on %s: %w", mac, f.Host, err)
 	}
 	return nil
 }
 
-// forget removes what points to NICs that are not far away any more, and addresses that nobody far away has.
-func forget(bridge, vxlan netlink.Link, wanted map[string]bool, far []runtime.Far) error {
+// pruneRemoteNICs removes the forwarding and neighbour entries that belong to no remote NIC.
+func pruneRemoteNICs(bridge, vxlan netlink.Link, wanted map[string]bool, remote []runtime.Far) error {
 	entries, err := netlink.NeighList(vxlan.Attrs().Index, unix.AF_BRIDGE)
 	if err != nil {
 		return err
@@ -248,7 +248,7 @@ func forget(bridge, vxlan netlink.Link, wanted map[string]bool, far []runtime.Fa
 		}
 	}
 	known := map[netip.Addr]bool{}
-	for _, f := range far {
+	for _, f := range remote {
 		for _, a := range f.Addresses {
 			known[a] = true
 		}

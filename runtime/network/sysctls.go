@@ -19,35 +19,37 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// openSysctls returns the folder, by its name, where the kernel shows the settings of the network namespace of who looks. It is in a
-// /proc of its own: in the host's each namespace leaves entries of the same names, and the kernel looks through all of them for
-// every new one, which takes milliseconds with a thousand containers.
+// openSysctls returns a file whose name is the path of sys/net in a private procfs mount. That directory shows the
+// network namespace of the calling thread.
+//
+// In the host's /proc, every namespace leaves dentries with the same names, and each lookup scans them all. That takes
+// milliseconds with a thousand containers.
 func openSysctls() (*os.File, error) {
 	fs, err := unix.Fsopen("proc", unix.FSOPEN_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("cannot open a /proc: %w", err)
+		return nil, fmt.Errorf("cannot open procfs: %w", err)
 	}
 	defer unix.Close(fs)
 	if err := unix.FsconfigCreate(fs); err != nil {
-		return nil, fmt.Errorf("cannot make a /proc: %w", err)
+		return nil, fmt.Errorf("cannot create a procfs instance: %w", err)
 	}
 	proc, err := unix.Fsmount(fs, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("cannot mount a /proc: %w", err)
+		return nil, fmt.Errorf("cannot mount procfs: %w", err)
 	}
 	return os.NewFile(uintptr(proc), fmt.Sprintf("/proc/self/fd/%d/sys/net", proc)), nil
 }
 
-// usual are the settings of a network that a container with one card of IPv4 has set nothing in. There are hundreds: so they are
-// looked up by name, and only those that differ are kept.
-var usual = sync.OnceValue(func() map[string]string {
+// defaultSysctls returns the sysctls of an unchanged namespace with one IPv4 NIC. There are hundreds, so readSysctls
+// opens them by name and keeps only those that differ.
+var defaultSysctls = sync.OnceValue(func() map[string]string {
 	all := map[string]string{}
 	_ = runtime.OnThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
 		}
-		card := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: insideName(runtime.NIC{})}, PeerName: "peer"}
-		if err := errors.Join(netlink.LinkAdd(card), tune(card.Name, nil)); err != nil {
+		nic := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: insideName(runtime.NIC{})}, PeerName: "peer"}
+		if err := errors.Join(netlink.LinkAdd(nic), tune(nic.Name, nil)); err != nil {
 			return err
 		}
 		sysctls, err := openSysctls()
@@ -56,7 +58,7 @@ var usual = sync.OnceValue(func() map[string]string {
 		}
 		defer sysctls.Close()
 		return fs.WalkDir(os.DirFS(sysctls.Name()), ".", func(name string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == card.PeerName) { // the neighbours' are ours
+			if err != nil || d.IsDir() && (d.Name() == "neigh" || d.Name() == nic.PeerName) { // tune owns the neighbour settings
 				return fs.SkipDir
 			}
 			if info, err := d.Info(); err != nil || d.IsDir() || info.Mode()&0o600 != 0o600 {
@@ -64,7 +66,7 @@ var usual = sync.OnceValue(func() map[string]string {
 			}
 			b, err := os.ReadFile(filepath.Join(sysctls.Name(), name))
 			if path.Base(name) == "forwarding" {
-				b = nil // what is set for all cards changes it: it is always kept
+				b = nil // setting it for "all" changes it, so always save it
 			}
 			if err == nil {
 				all[name] = string(b)
@@ -75,7 +77,8 @@ var usual = sync.OnceValue(func() map[string]string {
 	return all
 })
 
-// readSysctls returns what was set for the network that it runs in and for these cards, and all settings of interfaces that were made inside.
+// readSysctls returns the changed sysctls of the current network namespace and its NICs, and all sysctls of interfaces
+// that the container created.
 func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
 	set := map[string]string{}
 	sysctls, err := openSysctls()
@@ -89,39 +92,40 @@ func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
 	}
 	defer unix.Close(dir)
 	buf := make([]byte, 4096)
-	look := func(name, usual string) {
+	check := func(name, defaultValue string) {
 		fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return
 		}
 		defer unix.Close(fd)
-		if n, err := unix.Read(fd, buf); err == nil && string(buf[:n]) != usual {
+		if n, err := unix.Read(fd, buf); err == nil && string(buf[:n]) != defaultValue {
 			set[name] = string(bytes.Clone(buf[:n]))
 		}
 	}
-	card := "/" + insideName(runtime.NIC{}) + "/"
-	for name, usual := range usual() {
-		before, after, ofCard := strings.Cut(name, card)
-		if !ofCard {
-			look(name, usual)
+	nic := "/" + insideName(runtime.NIC{}) + "/"
+	for name, defaultValue := range defaultSysctls() {
+		before, after, perInterface := strings.Cut(name, nic)
+		if !perInterface {
+			check(name, defaultValue)
 			continue
 		}
 		for _, i := range all {
-			if i.made() {
-				look(before+"/"+i.Name+"/"+after, "")
+			if i.createdInside() {
+				check(before+"/"+i.Name+"/"+after, "")
 			}
 		}
 		for _, nic := range nics {
 			if after == "disable_ipv6" && hasV6(nic.Addresses) {
-				usual = "0\n"
+				defaultValue = "0\n"
 			}
-			look(before+"/"+insideName(nic)+"/"+after, usual)
+			check(before+"/"+insideName(nic)+"/"+after, defaultValue)
 		}
 	}
 	return set
 }
 
-// writeSysctls sets what was set elsewhere, for these cards, which have been configured. Some are the host's: the kernel refuses them.
+// writeSysctls restores sysctls after the NICs have been configured. It ignores rejected writes, because some sysctls
+// belong to the host.
 func writeSysctls(set map[string]string, nics []runtime.NIC) error {
 	if len(set) == 0 {
 		return nil
@@ -136,17 +140,17 @@ func writeSysctls(set map[string]string, nics []runtime.NIC) error {
 		return err
 	}
 	defer root.Close()
-	ofCard := func(name string) bool {
+	perInterface := func(name string) bool {
 		return strings.Contains(name, "/conf/") && !strings.Contains(name, "/conf/all/") && !strings.Contains(name, "/conf/default/")
 	}
-	// What is for all cards changes that of each, and with IPv6 its addresses: it comes first.
-	for _, cards := range []bool{false, true} {
+	// Global settings come first, because they change those of each interface and, for IPv6, its addresses.
+	for _, pass := range []bool{false, true} {
 		for _, name := range slices.Sorted(maps.Keys(set)) {
-			if ofCard(name) == cards {
+			if perInterface(name) == pass {
 				_ = root.WriteFile(name, []byte(set[name]), 0)
 			}
 		}
-		if _, all := set["ipv6/conf/all/disable_ipv6"]; all && !cards {
+		if _, all := set["ipv6/conf/all/disable_ipv6"]; all && !pass {
 			if err := configure(nics); err != nil {
 				return err
 			}

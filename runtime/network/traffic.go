@@ -18,16 +18,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// What containers send and get is counted by class, and what they send is limited, in two more chains of the table
-// against spoofing: each sends the frames of a port to the port's own chain. What they get is limited by a queue at the
-// port, which delays; what they send can only be dropped.
+// Two more chains in the guard table count traffic by class and limit the outbound rate. Each dispatches frames to a
+// chain per port. Inbound traffic is limited by a queue on the port, which delays packets; outbound traffic can only be
+// dropped.
 
-// direction is one of the two.
+// direction is sent or received traffic, as seen by the container.
 type direction struct {
 	name     string // of chain and map
 	hook     *nftables.ChainHook
 	iface    expr.MetaKey
-	ip4, ip6 uint32 // offsets of the other side's address
+	ip4, ip6 uint32 // offsets of the peer's address
 }
 
 func directions() []direction {
@@ -37,7 +37,7 @@ func directions() []direction {
 	}
 }
 
-// Classes of traffic: with near networks and what has no address, and with all others.
+// Traffic classes. Local traffic is with the networks in Config.Near, or is not IP.
 const (
 	classLocal   = "local"
 	classOutside = "outside"
@@ -53,7 +53,7 @@ func (d direction) counter(port, class string) *nftables.CounterObj {
 	return &nftables.CounterObj{Table: guardTable(), Name: d.chain(port) + "-" + class}
 }
 
-// near is the set of the networks that count as local.
+// near returns the set of networks that count as local.
 func near(t *nftables.Table, v6 bool) *nftables.Set {
 	if v6 {
 		return &nftables.Set{Table: t, Name: "near6", KeyType: nftables.TypeIP6Addr, Interval: true}
@@ -61,7 +61,8 @@ func near(t *nftables.Table, v6 bool) *nftables.Set {
 	return &nftables.Set{Table: t, Name: "near4", KeyType: nftables.TypeIPAddr, Interval: true}
 }
 
-// setupTraffic makes what all ports share. What changes in the networks holds for every port at once.
+// setupTraffic creates the sets and chains that all ports share. A change of the local networks applies to every port
+// immediately.
 func setupTraffic(local []netip.Prefix) error {
 	c, err := nftables.New()
 	if err != nil {
@@ -94,7 +95,8 @@ func setupTraffic(local []netip.Prefix) error {
 	return c.Flush()
 }
 
-// intervals are the networks of one kind as the kernel wants them: none in another one, each with the address after it.
+// intervals converts the prefixes of one family to an interval set. The kernel requires disjoint intervals, each ended
+// by the address after it.
 func intervals(all []netip.Prefix, v6 bool) []nftables.SetElement {
 	all = slices.Clone(all)
 	slices.SortFunc(all, func(a, b netip.Prefix) int {
@@ -119,8 +121,8 @@ func intervals(all []netip.Prefix, v6 bool) []nftables.SetElement {
 	return out
 }
 
-// count begins to count a port's traffic, or goes on, and limits what it sends.
-func count(c *nftables.Conn, port string, out int64) error {
+// addCounters starts or continues counting a port's traffic and limits its outbound rate.
+func addCounters(c *nftables.Conn, port string, out int64) error {
 	for _, d := range directions() {
 		for _, class := range []string{classLocal, classOutside} {
 			c.AddObj(d.counter(port, class))
@@ -132,37 +134,38 @@ func count(c *nftables.Conn, port string, out int64) error {
 	return nil
 }
 
-// most is a rate in bytes per second, above that of any card, with which the kernel can still count in nanoseconds.
-const most = 16 << 30
+// maxRate is a rate in bytes per second that exceeds any interface but does not overflow the kernel's nanosecond
+// arithmetic.
+const maxRate = 16 << 30
 
-// rules makes a port's chain anew.
+// rules rebuilds a port's chain.
 func (d direction) rules(c *nftables.Conn, port string, out int64) error {
 	t := guardTable()
 	ch := c.AddChain(&nftables.Chain{Name: d.chain(port), Table: t})
 	c.FlushChain(ch)
 	rule := func(e ...[]expr.Any) { c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(e...)}) }
 	if out > 0 && d.hook == nftables.ChainHookPrerouting {
-		rule([]expr.Any{&expr.Limit{Type: expr.LimitTypePktBytes, Rate: uint64(min(out, most)), Unit: expr.LimitTimeSecond, Over: true, Burst: largest}}, verdict(expr.VerdictDrop))
+		rule([]expr.Any{&expr.Limit{Type: expr.LimitTypePktBytes, Rate: uint64(min(out, maxRate)), Unit: expr.LimitTimeSecond, Over: true, Burst: minBurst}}, verdict(expr.VerdictDrop))
 	}
 	counted := func(class string) []expr.Any {
 		return []expr.Any{&expr.Objref{Type: 1, Name: d.counter(port, class).Name}, &expr.Verdict{Kind: expr.VerdictReturn}}
 	}
-	far := func(v6 bool, offset, size uint32) []expr.Any {
+	remote := func(v6 bool, offset, size uint32) []expr.Any {
 		return []expr.Any{
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
 			&expr.Lookup{SourceRegister: 1, SetName: near(t, v6).Name, Invert: true},
 		}
 	}
-	rule(frameType(unix.ETH_P_IP), far(false, d.ip4, 4), counted(classOutside))
-	rule(frameType(unix.ETH_P_IPV6), far(true, d.ip6, 16), counted(classOutside))
+	rule(frameType(unix.ETH_P_IP), remote(false, d.ip4, 4), counted(classOutside))
+	rule(frameType(unix.ETH_P_IPV6), remote(true, d.ip6, 16), counted(classOutside))
 	rule(counted(classLocal))
 	return c.SetAddElements(d.ports(t), []nftables.SetElement{{
 		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: d.chain(port)},
 	}})
 }
 
-// uncount ends the counting of a port's traffic; what was counted stays.
-func uncount(c *nftables.Conn, port string) error {
+// removeCounting stops counting a port's traffic but keeps the counters.
+func removeCounting(c *nftables.Conn, port string) error {
 	t := guardTable()
 	for _, d := range directions() {
 		ch := &nftables.Chain{Name: d.chain(port), Table: t}
@@ -178,7 +181,7 @@ func uncount(c *nftables.Conn, port string) error {
 // Forget implements runtime.Network.
 func (n *Network) Forget(id int) error {
 	return n.forPorts(id, func(c *nftables.Conn, port string) error {
-		if there, err := traffic(c, port, new(runtime.Traffic)); err != nil || !there {
+		if exists, err := traffic(c, port, new(runtime.Traffic)); err != nil || !exists {
 			return err
 		}
 		for _, d := range directions() {
@@ -187,7 +190,7 @@ func (n *Network) Forget(id int) error {
 			}
 		}
 		if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
-			return fmt.Errorf("cannot forget the traffic of %s: %w", port, err)
+			return fmt.Errorf("cannot delete the traffic counters of %s: %w", port, err)
 		}
 		return nil
 	})
@@ -202,8 +205,8 @@ func (n *Network) Traffic(id int) (tr runtime.Traffic, err error) {
 	return tr, err
 }
 
-// traffic adds what went through a port.
-func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (there bool, err error) {
+// traffic adds a port's counters to tr and reports whether they exist.
+func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (exists bool, err error) {
 	sent, received := directions()[0], directions()[1]
 	for _, part := range []struct {
 		from           *nftables.CounterObj
@@ -216,7 +219,7 @@ func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (there bool, er
 	} {
 		o, err := c.GetObject(part.from)
 		if isAbsent(err) {
-			return false, nil // they are made together
+			return false, nil // all counters are created together
 		}
 		if err != nil {
 			return false, fmt.Errorf("cannot read the traffic of %s: %w", port, err)
@@ -229,7 +232,7 @@ func traffic(c *nftables.Conn, port string, tr *runtime.Traffic) (there bool, er
 	return true, nil
 }
 
-// Shape implements runtime.Network. All NICs of a container have the same rates, each for itself.
+// Shape implements runtime.Network. The same rates apply to each NIC of a container separately.
 func (n *Network) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) {
 	for i, name := range ports(id) {
 		port, err := find(name)
@@ -252,11 +255,11 @@ func (n *Network) Shape(id int, r runtime.Rates) (old runtime.Rates, err error) 
 
 func (n *Network) shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, err error) {
 	name := port.Attrs().Name
-	if old, err = shaped(port); err != nil || old == r {
+	if old, err = currentRates(port); err != nil || old == r {
 		return old, err
 	}
 	if err := limitIn(port, r.In); err != nil {
-		return old, fmt.Errorf("cannot limit what %s receives: %w", name, err)
+		return old, fmt.Errorf("cannot limit the inbound rate of %s: %w", name, err)
 	}
 	c, err := nftables.New()
 	if err != nil {
@@ -266,13 +269,13 @@ func (n *Network) shape(port netlink.Link, r runtime.Rates) (old runtime.Rates, 
 		return old, err
 	}
 	if err := c.Flush(); err != nil {
-		return old, errors.Join(fmt.Errorf("cannot limit what %s sends: %w", name, err), limitIn(port, old.In))
+		return old, errors.Join(fmt.Errorf("cannot limit the outbound rate of %s: %w", name, err), limitIn(port, old.In))
 	}
 	return old, nil
 }
 
-// shaped reads which rates a port has.
-func shaped(port netlink.Link) (r runtime.Rates, err error) {
+// currentRates reads the rate limits of a port.
+func currentRates(port netlink.Link) (r runtime.Rates, err error) {
 	name := port.Attrs().Name
 	queues, err := netlink.QdiscList(port)
 	if err != nil {
@@ -301,18 +304,18 @@ func shaped(port netlink.Link) (r runtime.Rates, err error) {
 	return r, nil
 }
 
-// largest is room for two of the largest packets. The kernel lets a second's worth go at once besides, of what is sent.
-const largest = 128 << 10
+// minBurst fits two packets of the maximum size. For outbound traffic, the kernel also allows a burst of one second.
+const minBurst = 128 << 10
 
-// burst is how much may be received at once at a rate.
-func burst(rate int64) int64 { return min(max(rate/4, largest), 1<<20) }
+// burst returns the inbound burst size for a rate.
+func burst(rate int64) int64 { return min(max(rate/4, minBurst), 1<<20) }
 
-// limitIn limits what a port's container gets; zero is no limit.
+// limitIn limits the rate at which a container receives on a port. Zero means no limit.
 func limitIn(port netlink.Link, rate int64) error {
 	attrs := netlink.QdiscAttrs{LinkIndex: port.Attrs().Index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT}
 	if rate == 0 {
 		err := netlink.QdiscDel(&netlink.Tbf{QdiscAttrs: attrs})
-		if errors.Is(err, unix.ENOENT) || err != nil && strings.Contains(err.Error(), "invalid argument") { // there was none
+		if errors.Is(err, unix.ENOENT) || err != nil && strings.Contains(err.Error(), "invalid argument") { // there was no limit
 			return nil
 		}
 		return err

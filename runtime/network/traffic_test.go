@@ -16,7 +16,7 @@ import (
 )
 
 // carries sends so many bytes over TCP from m to o and says how long it took.
-func (m member) carries(t *testing.T, o member, size int) time.Duration {
+func (m testContainer) carries(t *testing.T, o testContainer, size int) time.Duration {
 	t.Helper()
 	var l net.Listener
 	if err := InNamespace(o.pid, func() (err error) {
@@ -66,7 +66,7 @@ func (m member) carries(t *testing.T, o member, size int) time.Duration {
 
 func TestRates(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-	a, b := newMember(t, 1), newMember(t, 2)
+	a, b := newContainer(t, 1), newContainer(t, 2)
 	const size, rate = 4 << 20, 2 << 20 // of which a second's may go at once
 	a.nic.Rates = runtime.Rates{In: rate, Out: rate}
 	plug(t, n, 101, a, false)
@@ -97,7 +97,7 @@ func TestRates(t *testing.T) {
 
 func TestTraffic(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16", Near: []netip.Prefix{netip.MustParsePrefix("10.77.1.1/32"), netip.MustParsePrefix("::/0")}})
-	a, b := newMember(t, 1), newMember(t, 2) // b is not near
+	a, b := newContainer(t, 1), newContainer(t, 2) // b is not near
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	const size = 1 << 20

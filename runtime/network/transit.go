@@ -15,16 +15,16 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// transitTable drops what this host would forward from one network to another for its neighbours. It is only there where we have
-// switched forwarding on: so it says too that we did, and a host that forwarded before, as a router, is left as it is.
+// transitTable stops this host from routing between the networks of its neighbours. It exists only if we enabled
+// forwarding, so it also records that fact. A host that already was a router is left unchanged.
 const transitTable = "vzcluster-transit"
 
-// route has this host forward the packets of containers (idempotent).
-func (n *Network) route(v6 bool) error {
-	family, sysctl, switched := nftables.TableFamilyIPv4, "/proc/sys/net/ipv4/ip_forward", &n.switched[0]
+// enableForwarding makes this host forward the packets of containers. It is idempotent.
+func (n *Network) enableForwarding(v6 bool) error {
+	family, sysctl, switched := nftables.TableFamilyIPv4, "/proc/sys/net/ipv4/ip_forward", &n.forwardingEnabled[0]
 	if v6 {
-		family, sysctl, switched = nftables.TableFamilyIPv6, "/proc/sys/net/ipv6/conf/all/forwarding", &n.switched[1]
-		if err := hearRouters(ipv6Conf, n.conf.Bridge); err != nil {
+		family, sysctl, switched = nftables.TableFamilyIPv6, "/proc/sys/net/ipv6/conf/all/forwarding", &n.forwardingEnabled[1]
+		if err := keepAcceptingRA(ipv6Conf, n.conf.Bridge); err != nil {
 			return err
 		}
 	}
@@ -33,7 +33,7 @@ func (n *Network) route(v6 bool) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("cannot see whether this host forwards: %w", err)
+		return fmt.Errorf("cannot read whether IP forwarding is enabled: %w", err)
 	}
 	ours, err := hasTable(family, transitTable)
 	if err != nil {
@@ -45,7 +45,7 @@ func (n *Network) route(v6 bool) error {
 	if strings.TrimSpace(string(was)) != "0" && !switched.Load() {
 		return nil
 	}
-	if ours && n.exits.Load() == nil { // a former agent was told who is let out; Reach comes here again
+	if ours && n.egress.Load() == nil { // keep the previous agent's rules until applyEgress calls this again
 		return nil
 	}
 	rules, err := n.transitRules(v6)
@@ -63,29 +63,29 @@ func (n *Network) route(v6 bool) error {
 		c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: r})
 	}
 	if err := c.Flush(); err != nil {
-		return fmt.Errorf("cannot keep this host from forwarding for everybody: %w", err)
+		return fmt.Errorf("cannot restrict IP forwarding to containers: %w", err)
 	}
 	if err := os.WriteFile(sysctl, []byte("1"), 0); err != nil {
-		return fmt.Errorf("cannot switch forwarding on: %w", err)
+		return fmt.Errorf("cannot enable IP forwarding: %w", err)
 	}
 	switched.Store(true)
 	return nil
 }
 
-// transitRules let through what goes to routed containers or comes from them, what was led to a published port, what has its address
-// translated, and the answers. Else nobody gets from a network of others, or of containers, to another one. What comes from elsewhere
-// is from this host's own guests, as those of Docker, which may begin at any time.
+// transitRules accepts traffic of routed containers, published ports and NAT, and its replies. It drops other traffic
+// that leaves an external or container network. Traffic from other interfaces passes: it belongs to the host's own
+// guests, such as Docker containers, which can appear at any time.
 func (n *Network) transitRules(v6 bool) ([][]expr.Any, error) {
 	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
 	rules := [][]expr.Any{
 		join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, ifname(routerBridge)), accept),
 		join(through(expr.MetaKeyOIFNAME, expr.CmpOpEq, ifname(routerBridge)), accept),
-		join(wasLed(), accept),
-		join(answers(), accept),
+		join(wasDNATed(), accept),
+		join(established(), accept),
 	}
-	if exits := n.exits.Load(); exits != nil {
-		for _, e := range only(*exits, v6) {
-			rules = append(rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, ifname(n.inner(e))), from(e), accept))
+	if egress := n.egress.Load(); egress != nil {
+		for _, e := range egressOfFamily(*egress, v6) {
+			rules = append(rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, ifname(n.egressBridge(e))), fromContainers(e), accept))
 		}
 	}
 	links, err := netlink.LinkList()
@@ -93,38 +93,39 @@ func (n *Network) transitRules(v6 bool) ([][]expr.Any, error) {
 		return nil, fmt.Errorf("cannot list the interfaces: %w", err)
 	}
 	ways := [][]byte{[]byte(overlayBridge), []byte("vzv")} // all overlays and VLANs
-	for _, name := range n.outer(links) {
+	for _, name := range n.externalInterfaces(links) {
 		ways = append(ways, ifname(name))
 	}
-	for _, way := range ways { // where the kernel has br_netfilter, this is asked too about frames that only pass a bridge
+	for _, way := range ways { // with br_netfilter, bridged frames reach this chain too
 		rules = append(rules, join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, way), through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, way), drop))
 	}
 	return rules, nil
 }
 
-// outer are the interfaces behind which there are other machines: network cards, what is made of them, tunnels, and bridges that have one.
-func (n *Network) outer(links []netlink.Link) (names []string) {
-	cards := map[int]bool{}
+// externalInterfaces returns the interfaces that lead to other machines: physical ones, bonds, VLANs, tunnels, and the
+// bridges that contain one.
+func (n *Network) externalInterfaces(links []netlink.Link) (names []string) {
+	external := map[int]bool{}
 	for _, l := range links {
 		if a := l.Attrs(); slices.Contains([]string{"device", "bond", "team", "vlan", "wireguard"}, l.Type()) && a.Flags&net.FlagLoopback == 0 {
-			cards[a.Index], cards[a.MasterIndex] = true, true
+			external[a.Index], external[a.MasterIndex] = true, true
 		}
 	}
 	for _, l := range links {
-		if a := l.Attrs(); a.Name == n.conf.Bridge || cards[a.Index] {
+		if a := l.Attrs(); a.Name == n.conf.Bridge || external[a.Index] {
 			names = append(names, a.Name)
 		}
 	}
 	return names
 }
 
-// through compares the interface that a packet comes in or goes out by with a name, or with how it begins.
+// through compares a packet's input or output interface with a name or a name prefix.
 func through(way expr.MetaKey, op expr.CmpOp, name []byte) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: way, Register: 1}, &expr.Cmp{Op: op, Register: 1, Data: name}}
 }
 
-// answers matches what belongs to a connection that was let through.
-func answers() []expr.Any {
+// established matches packets of connections that were already accepted.
+func established() []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(expr.CtStateBitESTABLISHED | expr.CtStateBitRELATED), Xor: make([]byte, 4)},

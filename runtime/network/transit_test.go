@@ -21,7 +21,7 @@ func TestTransit(t *testing.T) {
 			}
 			t.Cleanup(func() { dropTransit(t) })
 			n := newNetwork(t, Config{Address: "10.77.0.1/16"})
-			neighbour, other, routed, outside := newMember(t, 1), newMember(t, 3), newRouted(t, 2), newOutside(t)
+			neighbour, other, routed, outside := newContainer(t, 1), newContainer(t, 3), newRouted(t, 2), newOutside(t)
 			plug(t, n, 101, neighbour, false)
 			plug(t, n, 103, other, false)
 			for range 2 { // another agent finds forwarding on, and it was this one's doing

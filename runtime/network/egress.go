@@ -18,48 +18,49 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Containers of some networks get out by their host, in its name. In an overlay every host is the gateway, under the same
-// address and MAC, and only for the containers that it has: one that moves finds its gateway where it arrives.
+// Containers in some networks reach the outside through NAT on their host. In an overlay, every host is the gateway for
+// its own containers, with the same address and MAC. A migrated container therefore finds its gateway on the target.
 
-// letOut makes the ways out, and ends those that are not told any more.
-func (n *Network) letOut(all []runtime.Exit) error {
-	n.reaching.Lock()
-	defer n.reaching.Unlock()
-	exits := slices.DeleteFunc(slices.Clone(all), func(e runtime.Exit) bool { return e.VNI == 0 && !n.conf.NAT })
-	n.exits.Store(&exits)
-	failed := []error{n.beGateway(exits)}
+// applyEgress sets up NAT for the given networks and removes it for all others.
+func (n *Network) applyEgress(all []runtime.Exit) error {
+	n.routesMu.Lock()
+	defer n.routesMu.Unlock()
+	egress := slices.DeleteFunc(slices.Clone(all), func(e runtime.Exit) bool { return e.VNI == 0 && !n.conf.NAT })
+	n.egress.Store(&egress)
+	failed := []error{n.applyGateways(egress)}
 	for i, v6 := range []bool{false, true} {
-		some := only(exits, v6)
-		if len(some) > 0 || !n.exitless[i] {
+		some := egressOfFamily(egress, v6)
+		if len(some) > 0 || !n.noEgress[i] {
 			err := n.masquerade(some, v6)
-			n.exitless[i] = err == nil && len(some) == 0
+			n.noEgress[i] = err == nil && len(some) == 0
 			failed = append(failed, err)
 		}
-		if len(some) > 0 || n.switched[i].Load() {
-			failed = append(failed, n.route(v6))
+		if len(some) > 0 || n.forwardingEnabled[i].Load() {
+			failed = append(failed, n.enableForwarding(v6))
 		}
 	}
 	return errors.Join(failed...)
 }
 
-// only are the exits for IPv4, or for IPv6.
-func only(exits []runtime.Exit, v6 bool) []runtime.Exit {
-	return slices.DeleteFunc(slices.Clone(exits), func(e runtime.Exit) bool { return e.Pool.Addr().Is6() != v6 })
+// egressOfFamily returns the IPv4 or the IPv6 entries.
+func egressOfFamily(egress []runtime.Exit, v6 bool) []runtime.Exit {
+	return slices.DeleteFunc(slices.Clone(egress), func(e runtime.Exit) bool { return e.Pool.Addr().Is6() != v6 })
 }
 
-// inner is the bridge that the containers are behind.
-func (n *Network) inner(e runtime.Exit) string {
+// egressBridge returns the bridge of the containers that use e.
+func (n *Network) egressBridge(e runtime.Exit) string {
 	if e.VNI == 0 {
 		return n.conf.Bridge
 	}
 	return overlayBridge + strconv.Itoa(e.VNI)
 }
 
-// beGateway gives this host the gateways' addresses in overlays that have one, and takes it out of the others.
-func (n *Network) beGateway(exits []runtime.Exit) error {
+// applyGateways gives this host the gateway address in each overlay with egress, and removes it from the other
+// overlays.
+func (n *Network) applyGateways(egress []runtime.Exit) error {
 	var failed []error
 	wanted := map[string][]netip.Prefix{}
-	for _, e := range exits {
+	for _, e := range egress {
 		if e.VNI == 0 {
 			continue
 		}
@@ -67,21 +68,22 @@ func (n *Network) beGateway(exits []runtime.Exit) error {
 			failed = append(failed, err)
 			continue
 		}
-		wanted[n.inner(e)] = append(wanted[n.inner(e)], netip.PrefixFrom(e.Gateway, e.Pool.Bits()))
+		wanted[n.egressBridge(e)] = append(wanted[n.egressBridge(e)], netip.PrefixFrom(e.Gateway, e.Pool.Bits()))
 	}
-	there, err := filepath.Glob("/sys/class/net/" + overlayBridge + "*")
+	exists, err := filepath.Glob("/sys/class/net/" + overlayBridge + "*")
 	failed = append(failed, err)
-	for _, path := range there {
+	for _, path := range exists {
 		name := filepath.Base(path)
-		if err := takePart(name, wanted[name]); err != nil {
-			failed = append(failed, fmt.Errorf("cannot be the gateway in %s: %w", name, err))
+		if err := setGatewayAddresses(name, wanted[name]); err != nil {
+			failed = append(failed, fmt.Errorf("cannot set the gateway address on %s: %w", name, err))
 		}
 	}
 	return errors.Join(failed...)
 }
 
-// takePart gives the host these addresses in a bridge, and no others; without any it says nothing there.
-func takePart(name string, addrs []netip.Prefix) error {
+// setGatewayAddresses gives the host exactly these addresses on a bridge. Without addresses, the host sends nothing on
+// it.
+func setGatewayAddresses(name string, addrs []netip.Prefix) error {
 	bridge, err := netlink.LinkByName(name)
 	if absent(err) {
 		return nil
@@ -101,11 +103,11 @@ func takePart(name string, addrs []netip.Prefix) error {
 	if err := os.WriteFile(filepath.Join(ipv6Conf, name, "disable_ipv6"), []byte(silent), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return giveAddresses(&netlink.Handle{}, bridge, addrs)
+	return setAddresses(&netlink.Handle{}, bridge, addrs)
 }
 
-// masquerade lays down the rules that let containers out, and nobody in to those of an overlay but by published ports.
-func (n *Network) masquerade(exits []runtime.Exit, v6 bool) error {
+// masquerade installs the NAT rules. They also block connections into an overlay, except through published ports.
+func (n *Network) masquerade(egress []runtime.Exit, v6 bool) error {
 	c, err := nftables.New()
 	if err != nil {
 		return err
@@ -116,19 +118,19 @@ func (n *Network) masquerade(exits []runtime.Exit, v6 bool) error {
 	}
 	t := c.AddTable(&nftables.Table{Family: family, Name: tableName})
 	c.DelTable(t)
-	if len(exits) > 0 {
+	if len(egress) > 0 {
 		t = c.AddTable(t)
 		out := c.AddChain(&nftables.Chain{Name: "postrouting", Table: t, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource})
 		in := c.AddChain(&nftables.Chain{Name: "forward", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter})
-		for _, e := range exits { // in this host's name it would be taken for what a host sends
-			bridge := ifname(n.inner(e))
-			c.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, bridge), through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, bridge), from(e), vxlan(), verdict(expr.VerdictDrop))})
+		for _, e := range egress { // drop VXLAN from containers: after NAT it would seem to come from this host
+			bridge := ifname(n.egressBridge(e))
+			c.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: join(through(expr.MetaKeyIIFNAME, expr.CmpOpEq, bridge), through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, bridge), fromContainers(e), vxlan(), verdict(expr.VerdictDrop))})
 		}
-		for _, asked := range [][]expr.Any{answers(), wasLed()} {
+		for _, asked := range [][]expr.Any{established(), wasDNATed()} {
 			c.AddRule(&nftables.Rule{Table: t, Chain: in, Exprs: join(asked, verdict(expr.VerdictAccept))})
 		}
-		for _, e := range exits {
-			bridge := ifname(n.inner(e))
+		for _, e := range egress {
+			bridge := ifname(n.egressBridge(e))
 			beyond := through(expr.MetaKeyOIFNAME, expr.CmpOpNeq, bridge)
 			c.AddRule(&nftables.Rule{Table: t, Chain: out, Exprs: join(inPool(e.Pool, true, expr.CmpOpEq), inPool(e.Pool, false, expr.CmpOpNeq), beyond, []expr.Any{&expr.Masq{}})})
 			if e.VNI != 0 {
@@ -137,13 +139,13 @@ func (n *Network) masquerade(exits []runtime.Exit, v6 bool) error {
 		}
 	}
 	if err := c.Flush(); err != nil {
-		return fmt.Errorf("cannot translate the addresses of containers: %w", err)
+		return fmt.Errorf("cannot set up NAT for containers: %w", err)
 	}
 	return nil
 }
 
-// from matches what comes from the addresses that only containers have.
-func from(e runtime.Exit) []expr.Any {
+// fromContainers matches packets whose source is in the address range of containers.
+func fromContainers(e runtime.Exit) []expr.Any {
 	offset, first := uint32(ip4Source), e.First.AsSlice()
 	if e.First.Is6() {
 		offset = ip6Source

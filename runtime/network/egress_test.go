@@ -17,17 +17,17 @@ import (
 
 // newOutside is a machine behind an interface of the host that is not in the bridge. It has no way back to the pools: only a
 // masqueraded sender can be answered.
-func newOutside(t *testing.T) member {
+func newOutside(t *testing.T) testContainer {
 	t.Helper()
 	m := newBehind(t, "wan", "192.0.2.2/24", "192.0.2.1/24")
 	m.alsoHas(t, "eth0", "2001:db8:2::2/64")
-	host := member{pid: os.Getpid()}
+	host := testContainer{pid: os.Getpid()}
 	host.alsoHas(t, "wan", "2001:db8:2::1/64")
 	return m
 }
 
 // alsoHas gives an interface one more address.
-func (m member) alsoHas(t *testing.T, name, cidr string) {
+func (m testContainer) alsoHas(t *testing.T, name, cidr string) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
 		l, err := netlink.LinkByName(name)
@@ -44,7 +44,7 @@ func (m member) alsoHas(t *testing.T, name, cidr string) {
 }
 
 // seenAs is the address that a server sees when m asks it; "" when it is not reached.
-func (m member) seenAs(t *testing.T, server member, at string) string {
+func (m testContainer) seenAs(t *testing.T, server testContainer, at string) string {
 	t.Helper()
 	var ln net.Listener
 	if err := InNamespace(server.pid, func() (err error) { ln, err = net.Listen("tcp", at); return err }); err != nil {
@@ -73,8 +73,8 @@ func (m member) seenAs(t *testing.T, server member, at string) string {
 	return host
 }
 
-// exitOf is the way out of a network whose containers have the first half of the last byte.
-func exitOf(vni int, pool, gateway string) runtime.Exit {
+// egressOf is the way out of a network whose containers have the first half of the last byte.
+func egressOf(vni int, pool, gateway string) runtime.Exit {
 	p := netip.MustParsePrefix(pool)
 	first, last := p.Addr().AsSlice(), p.Addr().AsSlice()
 	first[len(first)-1], last[len(last)-1] = 2, 127
@@ -85,9 +85,9 @@ func exitOf(vni int, pool, gateway string) runtime.Exit {
 }
 
 // newInner is a container in an overlay whose gateway is the host.
-func newInner(t *testing.T, vni int, last byte) member {
+func newInner(t *testing.T, vni int, last byte) testContainer {
 	t.Helper()
-	m := newMember(t, last)
+	m := newContainer(t, last)
 	m.nic.MAC = fmt.Sprintf("02:00:0a:%02x:01:%02x", vni, last)
 	m.nic.Segment.VNI = vni
 	m.nic.Addresses = []netip.Prefix{
@@ -97,7 +97,7 @@ func newInner(t *testing.T, vni int, last byte) member {
 	return m
 }
 
-func TestContainersGetOut(t *testing.T) {
+func TestEgress(t *testing.T) {
 	for _, before := range []string{"0", "1"} {
 		t.Run("forwarding was "+before, func(t *testing.T) {
 			dropTransit(t)
@@ -108,31 +108,31 @@ func TestContainersGetOut(t *testing.T) {
 				}
 			}
 			n := newNetwork(t, Config{Address: "10.77.0.1/16", NAT: true})
-			host := member{pid: os.Getpid()}
+			host := testContainer{pid: os.Getpid()}
 			host.alsoHas(t, "vzbr0", "fd77::1/64")
-			lan := newMember(t, 2)
+			lan := newContainer(t, 2)
 			lan.nic.Addresses = append(lan.nic.Addresses, netip.MustParsePrefix("fd77::2/64"))
 			lan.nic.Gateways = append(lan.nic.Gateways, netip.MustParseAddr("fd77::1"))
-			neighbour, inner, other, outside := newMember(t, 200), newInner(t, 10, 2), newInner(t, 11, 3), newOutside(t)
-			for id, m := range map[int]member{101: lan, 102: neighbour, 103: inner, 104: other} {
+			neighbour, inner, other, outside := newContainer(t, 200), newInner(t, 10, 2), newInner(t, 11, 3), newOutside(t)
+			for id, m := range map[int]testContainer{101: lan, 102: neighbour, 103: inner, 104: other} {
 				plug(t, n, id, m, false)
 			}
-			exits := []runtime.Exit{
-				exitOf(0, "10.77.1.0/16", "10.77.0.1"), exitOf(0, "fd77::/64", "fd77::1"),
-				exitOf(10, "10.10.0.0/24", "10.10.0.1"), exitOf(10, "fd10::/64", "fd10::1"),
-				exitOf(11, "10.11.0.0/24", "10.11.0.1"), exitOf(11, "fd11::/64", "fd11::1"),
+			egress := []runtime.Exit{
+				egressOf(0, "10.77.1.0/16", "10.77.0.1"), egressOf(0, "fd77::/64", "fd77::1"),
+				egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1"),
+				egressOf(11, "10.11.0.0/24", "10.11.0.1"), egressOf(11, "fd11::/64", "fd11::1"),
 			}
 			for range 2 { // idempotent
-				if err := n.Reach(runtime.Reach{Exits: exits}); err != nil {
+				if err := n.Reach(runtime.Reach{Exits: egress}); err != nil {
 					t.Fatal(err)
 				}
 			}
-			for who, m := range map[string]member{"the LAN": lan, "an overlay": inner, "another overlay": other} {
+			for who, m := range map[string]testContainer{"the LAN": lan, "an overlay": inner, "another overlay": other} {
 				if v4, v6 := m.seenAs(t, outside, "192.0.2.2:80"), m.seenAs(t, outside, "[2001:db8:2::2]:80"); v4 != "192.0.2.1" || v6 != "2001:db8:2::1" {
 					t.Errorf("a container in %s is seen as %q and %q, want the host's addresses", who, v4, v6)
 				}
 			}
-			for m, from := range map[*member]string{&inner: "10.10.0.2", &lan: "10.77.1.2"} {
+			for m, from := range map[*testContainer]string{&inner: "10.10.0.2", &lan: "10.77.1.2"} {
 				if !answered(t, *m, from+":5000", outside, "192.0.2.2:4790", long) || answered(t, *m, from+":5001", outside, "192.0.2.2:4789", short) {
 					t.Errorf("%s should reach every port, but that of the overlays", from)
 				}
@@ -140,7 +140,7 @@ func TestContainersGetOut(t *testing.T) {
 			if before == "0" && neighbour.reaches(t, outside, 200*time.Millisecond) {
 				t.Error("a neighbour with an address of the pool that is no container's gets through this host")
 			}
-			for who, m := range map[string]member{"a neighbour": neighbour, "a container of the LAN": lan, "one of another overlay": other} {
+			for who, m := range map[string]testContainer{"a neighbour": neighbour, "a container of the LAN": lan, "one of another overlay": other} {
 				if m.reaches(t, inner, 200*time.Millisecond) {
 					t.Errorf("%s gets into an overlay", who)
 				}

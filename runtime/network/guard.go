@@ -17,10 +17,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// tableName is that of our tables; nobody else's is ever touched.
+// tableName is the name of our nftables tables. Other tables are never changed.
 const tableName = "vzcluster"
 
-// Offsets of what the rules look at, in bytes from the start of the named header.
+// Offsets of the fields that rules match, in bytes from the start of the named header.
 const (
 	etherSource   = 6
 	etherType     = 12
@@ -30,8 +30,8 @@ const (
 	ip6Source     = 8
 )
 
-// The guard against spoofing is a table of the bridge family: a map sends the frames of each port to the port's own
-// chain, which takes what has the container's MAC and one of its addresses as source, and drops the rest.
+// guardTable returns the bridge table of the anti-spoofing guard. A map dispatches the frames of each port to that
+// port's chain, which drops them unless their source is the container's MAC and one of its addresses.
 
 func guardTable() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: tableName}
@@ -41,7 +41,7 @@ func guardMap(t *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: t, Name: "ports", IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
 }
 
-// hasTable says whether a table is there; what others flush, they flush with it.
+// hasTable reports whether a table exists. It is missing after another program has flushed the ruleset.
 func hasTable(family nftables.TableFamily, name string) (bool, error) {
 	c, err := nftables.New()
 	if err != nil {
@@ -49,7 +49,7 @@ func hasTable(family nftables.TableFamily, name string) (bool, error) {
 	}
 	tables, err := c.ListTablesOfFamily(family)
 	if err != nil {
-		return false, fmt.Errorf("cannot list the firewall's tables: %w", err)
+		return false, fmt.Errorf("cannot list the nftables tables: %w", err)
 	}
 	return slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == name }), nil
 }
@@ -76,8 +76,8 @@ func setupGuard() error {
 	return c.Flush()
 }
 
-// lay makes the rules of a port, all at once: what its container may say, what goes through it, and how much is counted.
-func (n *Network) lay(port string, nic runtime.NIC) error {
+// installRules installs a port's anti-spoofing, firewall and accounting rules in one transaction.
+func (n *Network) installRules(port string, nic runtime.NIC) error {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return err
@@ -86,23 +86,23 @@ func (n *Network) lay(port string, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(filter(c, port, nic.Firewall), guard(c, port, mac, nic.Addresses), count(c, port, nic.Rates.Out))
+	err = errors.Join(addFilter(c, port, nic.Firewall), addGuard(c, port, mac, nic.Addresses), addCounters(c, port, nic.Rates.Out))
 	if err != nil {
 		return err
 	}
 	if err := c.Flush(); err != nil {
-		return fmt.Errorf("cannot lay down the rules of %s: %w", port, err)
+		return fmt.Errorf("cannot install the rules of %s: %w", port, err)
 	}
 	return nil
 }
 
-// lift removes the rules of a port (idempotent). It looks before: a transaction that fails waits until every processor has
-// seen the old rules once more, for each of the names that a container's ports could have.
-func lift(c *nftables.Conn, port string) error {
+// removeRules removes the rules of a port. It is idempotent. It first checks that they exist, because a failed
+// transaction waits for an RCU grace period, and it is called for every possible port name of a container.
+func removeRules(c *nftables.Conn, port string) error {
 	if _, err := c.ListChain(guardTable(), port); isAbsent(err) {
 		return nil
 	}
-	if err := errors.Join(unguard(c, port), unfilter(c, port), uncount(c, port)); err != nil {
+	if err := errors.Join(removeGuard(c, port), removeFilter(c, port), removeCounting(c, port)); err != nil {
 		return err
 	}
 	if err := c.Flush(); err != nil && !errors.Is(err, syscall.ENOENT) {
@@ -111,7 +111,7 @@ func lift(c *nftables.Conn, port string) error {
 	return nil
 }
 
-// forPorts does something for each name that a container's ports could have.
+// forPorts calls do for every possible port name of a container.
 func (n *Network) forPorts(id int, do func(c *nftables.Conn, port string) error) error {
 	return n.withRules(func(c *nftables.Conn) error {
 		for _, port := range ports(id) {
@@ -123,8 +123,8 @@ func (n *Network) forPorts(id int, do func(c *nftables.Conn, port string) error)
 	})
 }
 
-// withRules lends a connection to nftables. They are kept: who closes one after something was deleted waits a grace period of the kernel, and
-// so does everybody else who changes rules meanwhile.
+// withRules calls do with a pooled nftables connection. Closing a connection after a deletion waits for an RCU grace
+// period, and so does every other rule change during that time.
 func (n *Network) withRules(do func(c *nftables.Conn) error) (err error) {
 	var c *nftables.Conn
 	select {
@@ -135,7 +135,7 @@ func (n *Network) withRules(do func(c *nftables.Conn) error) (err error) {
 		}
 	}
 	if err := do(c); err != nil {
-		return errors.Join(err, c.CloseLasting()) // answers may be left in it
+		return errors.Join(err, c.CloseLasting()) // it may hold unread replies
 	}
 	select {
 	case n.idle <- c:
@@ -145,17 +145,18 @@ func (n *Network) withRules(do func(c *nftables.Conn) error) (err error) {
 	}
 }
 
-// isAbsent says that an object of nftables is not there; the library hides the kind of its errors.
+// isAbsent reports whether an nftables object does not exist. It compares text because the library does not wrap its
+// errors.
 func isAbsent(err error) bool {
 	return err != nil && strings.Contains(err.Error(), syscall.ENOENT.Error())
 }
 
-// guard lets a port speak only for its MAC and addresses.
-func guard(c *nftables.Conn, port string, mac net.HardwareAddr, addrs []netip.Prefix) error {
+// addGuard restricts a port to its own MAC and addresses as source.
+func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, addrs []netip.Prefix) error {
 	t := guardTable()
 	ch := c.AddChain(&nftables.Chain{Name: port, Table: t})
 	c.FlushChain(ch)
-	for _, r := range guardRules(mac, addrs, goTo(port+ways()[1].suffix)) {
+	for _, r := range guardRules(mac, addrs, goTo(port+filterDirections()[1].suffix)) {
 		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: r})
 	}
 	return c.SetAddElements(guardMap(t), []nftables.SetElement{{
@@ -163,7 +164,7 @@ func guard(c *nftables.Conn, port string, mac net.HardwareAddr, addrs []netip.Pr
 	}})
 }
 
-func unguard(c *nftables.Conn, port string) error {
+func removeGuard(c *nftables.Conn, port string) error {
 	t := guardTable()
 	ch := &nftables.Chain{Name: port, Table: t}
 	if err := c.SetDeleteElements(guardMap(t), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
@@ -174,8 +175,8 @@ func unguard(c *nftables.Conn, port string) error {
 	return nil
 }
 
-// guardRules lets through what a container says for itself: its MAC, its addresses and, with IPv6, the link's own
-// address that the MAC makes; next decides about it. Nobody inside may say that another's address is here, or that here is a router.
+// guardRules passes frames to next if their source is the container's MAC and one of its addresses, including the IPv6
+// link-local address of that MAC. A container cannot claim another address or advertise itself as a router.
 func guardRules(mac net.HardwareAddr, addrs []netip.Prefix, next []expr.Any) [][]expr.Any {
 	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
 	rules := [][]expr.Any{join(link(etherSource, mac, expr.CmpOpNeq), drop)}
@@ -192,11 +193,11 @@ func guardRules(mac net.HardwareAddr, addrs []netip.Prefix, next []expr.Any) [][
 	if len(own6) > 0 {
 		rules = append(rules, guardRules6(append(own6, linkLocal(mac)), next)...)
 	}
-	probe := join(arp, header(arpSenderAddr, make([]byte, 4)), accept) // asks whether an address is free, claims none
+	probe := join(arp, header(arpSenderAddr, make([]byte, 4)), accept) // an ARP probe claims no address
 	return append(rules, probe, drop)
 }
 
-// Messages of ICMPv6 that tell others where something is.
+// ICMPv6 types that change the routes or neighbour tables of others.
 const (
 	routerAdvertisement    = 134
 	neighbourAdvertisement = 136
@@ -206,23 +207,23 @@ const (
 func guardRules6(own [][]byte, next []expr.Any) [][]expr.Any {
 	accept, drop := verdict(expr.VerdictAccept), verdict(expr.VerdictDrop)
 	v6 := frameType(unix.ETH_P_IPV6)
-	says := func(message byte) []expr.Any {
+	icmpType := func(message byte) []expr.Any {
 		return join(v6, protocol(unix.IPPROTO_ICMPV6), transport(0, []byte{message}))
 	}
-	rules := [][]expr.Any{join(says(routerAdvertisement), drop), join(says(redirect6), drop)}
+	rules := [][]expr.Any{join(icmpType(routerAdvertisement), drop), join(icmpType(redirect6), drop)}
 	for _, a := range own {
 		for _, from := range own {
-			rules = append(rules, join(says(neighbourAdvertisement), transport(8, a), header(ip6Source, from), accept))
+			rules = append(rules, join(icmpType(neighbourAdvertisement), transport(8, a), header(ip6Source, from), accept))
 		}
 	}
-	rules = append(rules, join(says(neighbourAdvertisement), drop))
-	for _, a := range append(own, make([]byte, 16)) { // no address: whether one is free is asked that way
+	rules = append(rules, join(icmpType(neighbourAdvertisement), drop))
+	for _, a := range append(own, make([]byte, 16)) { // duplicate address detection uses the unspecified address
 		rules = append(rules, join(v6, header(ip6Source, a), next))
 	}
 	return rules
 }
 
-// linkLocal is the address that the kernel makes of a MAC.
+// linkLocal returns the link-local address that the kernel derives from a MAC.
 func linkLocal(mac net.HardwareAddr) []byte {
 	return []byte{0xfe, 0x80, 0, 0, 0, 0, 0, 0, mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]}
 }
@@ -264,14 +265,14 @@ func frameType(t uint16) []expr.Any {
 	return link(etherType, binaryutil.BigEndian.PutUint16(t), expr.CmpOpEq)
 }
 
-// goTo hands over to a chain for good.
+// goTo continues in a chain without returning.
 func goTo(chain string) []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: expr.VerdictGoto, Chain: chain}}
 }
 
 func verdict(k expr.VerdictKind) []expr.Any { return []expr.Any{&expr.Verdict{Kind: k}} }
 
-// ifname is an interface name as the kernel compares it.
+// ifname pads an interface name to the length that the kernel compares.
 func ifname(name string) []byte {
 	b := make([]byte, unix.IFNAMSIZ)
 	copy(b, name)

@@ -19,32 +19,33 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// What is kept for a container that is nowhere is bounded; what comes beyond that is lost, and its sender repeats it.
+// Limits of the packet buffer of one NIC. Further frames are dropped, and their senders retransmit them.
 const (
-	maxHeld      = 4096
-	maxHeldBytes = 8 << 20
+	maxBuffered      = 4096
+	maxBufferedBytes = 8 << 20
 )
 
-// vnetHeader is the length of what the kernel puts before a frame: checksums and segments that are still to be made.
+// vnetHeader is the length of the virtio_net_hdr before each frame, which describes pending checksum and segmentation
+// offloads.
 const vnetHeader = 10
 
-// holding collects frames from a packet socket until its end.
-type holding struct {
-	f    *os.File
-	mac  net.HardwareAddr
-	nic  runtime.NIC
-	done chan struct{} // closed when nothing more is collected
-	left func()        // is called when it is at its new place
+// nicBuffer buffers the frames for one NIC from a packet socket.
+type nicBuffer struct {
+	f          *os.File
+	mac        net.HardwareAddr
+	nic        runtime.NIC
+	done       chan struct{} // closed when collect returns
+	onMigrated func()        // called once the container is on the target
 
 	mu     sync.Mutex
 	frames [][]byte
 	bytes  int
 }
 
-// Hold implements runtime.Network. The frames are seen on the uplink: those from the LAN as they come in, those of this
-// host's own containers as the bridge floods them. Collecting ends by itself when the new place announces itself.
+// Hold implements runtime.Network. It captures frames on the uplink: those from the LAN as they arrive, and those from
+// this host's containers as the bridge floods them. Capturing stops when the container announces itself on the target.
 func (n *Network) Hold(nics []runtime.NIC) (runtime.Held, error) {
-	var all holdings
+	var all packetBuffer
 	for _, nic := range nics {
 		uplink := n.uplink(nic.Segment)
 		if uplink == "" {
@@ -53,7 +54,7 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.Held, error) {
 		if uplink == "" {
 			continue
 		}
-		h, err := n.hold(nic, uplink)
+		h, err := n.bufferNIC(nic, uplink)
 		if err != nil {
 			all.Close()
 			return nil, err
@@ -63,8 +64,8 @@ func (n *Network) Hold(nics []runtime.NIC) (runtime.Held, error) {
 	return all, nil
 }
 
-// outerPort finds the uplink of a bridge that the host's system has made: a port that is a card or lies on one, else any that is no
-// container's; "" if there is none.
+// outerPort guesses the uplink of a bridge that the agent did not create. It prefers a physical interface or one
+// stacked on it, then any port that is not a container's. It returns "" if there is none.
 func outerPort(bridge string) (name string) {
 	ports, _ := os.ReadDir(filepath.Join("/sys/class/net", bridge, "brif"))
 	for _, p := range ports {
@@ -80,32 +81,32 @@ func outerPort(bridge string) (name string) {
 	return name
 }
 
-func (n *Network) hold(nic runtime.NIC, uplink string) (*holding, error) {
+func (n *Network) bufferNIC(nic runtime.NIC, uplink string) (*nicBuffer, error) {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
-		return nil, fmt.Errorf("hold frames: %w", err)
+		return nil, fmt.Errorf("failed to buffer packets: %w", err)
 	}
 	link, err := netlink.LinkByName(uplink)
 	if err != nil {
-		return nil, fmt.Errorf("hold frames at uplink %s: %w", uplink, err)
+		return nil, fmt.Errorf("failed to buffer packets on uplink %s: %w", uplink, err)
 	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // hears nothing yet
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // protocol 0 receives nothing until it is bound
 	if err != nil {
-		return nil, fmt.Errorf("hold frames: %w", err)
+		return nil, fmt.Errorf("failed to buffer packets: %w", err)
 	}
-	h := &holding{f: os.NewFile(uintptr(fd), "frames"), mac: mac, nic: nic, done: make(chan struct{}), left: func() {}}
+	h := &nicBuffer{f: os.NewFile(uintptr(fd), "frames"), mac: mac, nic: nic, done: make(chan struct{}), onMigrated: func() {}}
 	if nic.Segment.Routed {
-		h.left = func() { n.goElsewhere(nic) }
+		h.onMigrated = func() { n.releaseRoutes(nic) }
 	}
 	if err := listenFor(fd, mac, link.Attrs().Index); err != nil {
 		h.f.Close()
-		return nil, fmt.Errorf("hold frames: %w", err)
+		return nil, fmt.Errorf("failed to buffer packets: %w", err)
 	}
 	go h.collect()
 	return h, nil
 }
 
-// listenFor lets the socket hear what Hold is interested in. A busy host's other frames do not leave the kernel.
+// listenFor binds the socket with a BPF filter, so that the other frames of a busy host stay in the kernel.
 func listenFor(fd int, mac net.HardwareAddr, index int) error {
 	high, low := uint32(binary.BigEndian.Uint16(mac)), binary.BigEndian.Uint32(mac[2:])
 	const (
@@ -117,15 +118,15 @@ func listenFor(fd int, mac net.HardwareAddr, index int) error {
 		{Code: word, K: 2},
 		{Code: is, K: low, Jf: 2},
 		{Code: half, K: 0},
-		{Code: is, K: high, Jt: 9}, // to it
+		{Code: is, K: high, Jt: 9}, // to the MAC
 		{Code: word, K: 8},
 		{Code: is, K: low, Jf: 2},
 		{Code: half, K: 6},
-		{Code: is, K: high, Jt: 5}, // from it
+		{Code: is, K: high, Jt: 5}, // from the MAC
 		{Code: half, K: 12},
 		{Code: is, K: unix.ETH_P_ARP, Jt: 3},
 		{Code: word, K: 0},
-		{Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: 0xffffff00}, // who asks for an IPv6 neighbour
+		{Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: 0xffffff00}, // IPv6 neighbour solicitation
 		{Code: is, K: 0x3333ff00, Jf: 1},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 1 << 18},
 		{Code: unix.BPF_RET | unix.BPF_K, K: 0},
@@ -141,7 +142,7 @@ func listenFor(fd int, mac net.HardwareAddr, index int) error {
 
 func htons(v uint16) uint16 { return v<<8 | v>>8 }
 
-func (h *holding) collect() {
+func (h *nicBuffer) collect() {
 	defer close(h.done)
 	b := make([]byte, vnetHeader+(64<<10)+128)
 	for {
@@ -153,21 +154,21 @@ func (h *holding) collect() {
 			continue
 		}
 		frame := b[vnetHeader:k]
-		if bytes.Equal(frame[6:12], h.mac) { // it speaks from its new place
+		if bytes.Equal(frame[6:12], h.mac) { // the container is sending from the target
 			return
 		}
 		if !bytes.Equal(frame[:6], h.mac) && !asksFor(frame, h.nic.Addresses) {
 			continue
 		}
 		h.mu.Lock()
-		if len(h.frames) < maxHeld && h.bytes+k <= maxHeldBytes {
+		if len(h.frames) < maxBuffered && h.bytes+k <= maxBufferedBytes {
 			h.frames, h.bytes = append(h.frames, bytes.Clone(b[:k])), h.bytes+k
 		}
 		h.mu.Unlock()
 	}
 }
 
-// asksFor says whether a frame asks where one of these addresses is.
+// asksFor reports whether a frame is an ARP request or neighbour solicitation for one of addrs.
 func asksFor(frame []byte, addrs []netip.Prefix) bool {
 	for _, p := range addrs {
 		a := p.Addr().AsSlice()
@@ -186,11 +187,11 @@ func isARP(frame []byte) bool {
 	return len(frame) >= 42 && binary.BigEndian.Uint16(frame[12:]) == unix.ETH_P_ARP
 }
 
-// holdings are those of all NICs of a container.
-type holdings []*holding
+// packetBuffer holds the buffers of all NICs of a container.
+type packetBuffer []*nicBuffer
 
-// Take implements runtime.Held.
-func (all holdings) Take() [][]byte {
+// Take implements runtime.BufferedPackets.
+func (all packetBuffer) Take() [][]byte {
 	var frames [][]byte
 	for _, h := range all {
 		frames = append(frames, h.take()...)
@@ -198,16 +199,16 @@ func (all holdings) Take() [][]byte {
 	return frames
 }
 
-// Close implements runtime.Held.
-func (all holdings) Close() {
+// Close implements runtime.BufferedPackets.
+func (all packetBuffer) Close() {
 	for _, h := range all {
 		h.close()
 	}
 }
 
-// take returns what came since the last call.
-func (h *holding) take() [][]byte {
-	h.left()
+// take returns the frames that arrived since the last call.
+func (h *nicBuffer) take() [][]byte {
+	h.onMigrated()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	frames := h.frames
@@ -215,27 +216,27 @@ func (h *holding) take() [][]byte {
 	return frames
 }
 
-func (h *holding) close() {
+func (h *nicBuffer) close() {
 	h.f.Close()
 	<-h.done
 }
 
-// Replay implements runtime.Network. A restored container knows no neighbours: whoever sent a held frame introduces
-// itself first, or the answer would wait until the container has asked for it.
+// Replay implements runtime.Network. A restored container has an empty neighbour table, so Replay first introduces the
+// sender of each frame. Otherwise the container's replies would wait for address resolution.
 func (n *Network) Replay(id int, nics []runtime.NIC, frames [][]byte) error {
 	if len(frames) == 0 {
 		return nil
 	}
 	var lost error
-	for _, nic := range nics { // the frames of others may get through
+	for _, nic := range nics { // continue with the other NICs after an error
 		if err := replay(portName(id, nic.Index), nic, framesFor(nic, frames)); err != nil {
-			lost = fmt.Errorf("replay frames to container %d: %w", id, err)
+			lost = fmt.Errorf("failed to replay packets to container %d: %w", id, err)
 		}
 	}
 	return lost
 }
 
-// framesFor picks those that go to a NIC or ask for it.
+// framesFor returns the frames that are addressed to a NIC or resolve one of its addresses.
 func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
@@ -250,8 +251,8 @@ func framesFor(nic runtime.NIC, frames [][]byte) [][]byte {
 	return mine
 }
 
-// harmless says whether a frame may pass by a firewall: it asks for a neighbour, or belongs to a connection of TCP that
-// there is already. Other frames are not handed over; their senders repeat them if they must.
+// harmless reports whether a frame may bypass the firewall: it is an address resolution request or belongs to an
+// established TCP connection. Other frames are not replayed; their senders retransmit them if necessary.
 func harmless(frame []byte) bool {
 	if isARP(frame) {
 		return true
@@ -281,7 +282,7 @@ func replay(name string, nic runtime.NIC, frames [][]byte) error {
 	if err != nil {
 		return err
 	}
-	defer closeBeside(s)
+	defer closeAsync(s)
 	if err := unix.SetsockoptInt(s, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1); err != nil {
 		return err
 	}
@@ -289,13 +290,13 @@ func replay(name string, nic runtime.NIC, frames [][]byte) error {
 	var lost error
 	for _, frame := range append(introductions(mac, nic.Addresses, frames), frames...) {
 		if err := unix.Sendto(s, frame, 0, to); err != nil {
-			lost = err // the others may get through
+			lost = err // still try the other frames
 		}
 	}
 	return lost
 }
 
-// introductions ask the container where it is, in the name of those senders of frames who are on its own network.
+// introductions builds a neighbour query on behalf of each sender that is in the container's subnet.
 func introductions(mac net.HardwareAddr, addrs []netip.Prefix, frames [][]byte) [][]byte {
 	var all [][]byte
 	known := map[netip.Addr]bool{}
@@ -307,13 +308,13 @@ func introductions(mac net.HardwareAddr, addrs []netip.Prefix, frames [][]byte) 
 				continue
 			}
 			known[peer] = true
-			all = append(all, append(make([]byte, vnetHeader), question(frame[6:12], mac, peer, p.Addr())...))
+			all = append(all, append(make([]byte, vnetHeader), neighbourQuery(frame[6:12], mac, peer, p.Addr())...))
 		}
 	}
 	return all
 }
 
-// sender is who has sent an IP packet; otherwise it is not valid.
+// sender returns the source address of an IP packet, or the zero Addr for other frames.
 func sender(frame []byte) netip.Addr {
 	switch kind := binary.BigEndian.Uint16(frame[12:]); {
 	case kind == unix.ETH_P_IP && len(frame) >= 34:

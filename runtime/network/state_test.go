@@ -43,7 +43,7 @@ table ip nat { chain out { type nat hook postrouting priority srcnat; ip saddr 1
 `
 
 // inside runs a program in a member's network.
-func (m member) inside(t *testing.T, input string, args ...string) string {
+func (m testContainer) inside(t *testing.T, input string, args ...string) string {
 	t.Helper()
 	var out []byte
 	if err := InNamespace(m.pid, func() (err error) {
@@ -58,24 +58,24 @@ func (m member) inside(t *testing.T, input string, args ...string) string {
 }
 
 // sh runs a script as the root of a member that has a user namespace.
-func (m member) sh(t *testing.T, script string) string {
+func (m testContainer) sh(t *testing.T, script string) string {
 	t.Helper()
 	return m.inside(t, "", "nsenter", "--user", "--target", strconv.Itoa(m.pid), "env", "XTABLES_LOCKFILE=/dev/null", "sh", "-ec", script)
 }
 
-// moving is a network, a member of it that has run a script, and one that is to take its place.
-func moving(t *testing.T, script string) (n *Network, a, b member) {
+// migrationPair is a network, a member of it that has run a script, and one that is to take its place.
+func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer) {
 	t.Helper()
 	n = newNetwork(t, Config{Address: "10.77.0.1/16"})
 	ids := []syscall.SysProcIDMap{{HostID: 1 << 20, Size: runtime.UIDs}}
 	as := syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET | unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true}
-	a, b = startMember(t, 1, as), startMember(t, 1, as)
+	a, b = startContainer(t, 1, as), startContainer(t, 1, as)
 	plug(t, n, 101, a, false)
 	a.sh(t, script)
 	return n, a, b
 }
 
-func (m member) own(t *testing.T, n *Network) runtime.Own {
+func (m testContainer) networkState(t *testing.T, n *Network) runtime.Own {
 	t.Helper()
 	own, err := n.Own(m.pid, []runtime.NIC{m.nic})
 	if err == nil {
@@ -87,7 +87,7 @@ func (m member) own(t *testing.T, n *Network) runtime.Own {
 	return own
 }
 
-func (m member) take(n *Network, own runtime.Own, whole bool) error {
+func (m testContainer) restoreState(n *Network, own runtime.Own, whole bool) error {
 	nics := []runtime.NIC{m.nic}
 	return errors.Join(n.Plug(101, m.pid, nics, true), n.SetOwn(101, m.pid, nics, own, whole), n.Change(101, m.pid, nics))
 }
@@ -100,8 +100,8 @@ const (
 	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay [0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
 
-// TestWhatAContainerHasSetItself is the same in its next network.
-func TestWhatAContainerHasSetItself(t *testing.T) {
+// TestNetworkStateIsRestored is the same in its next network.
+func TestNetworkStateIsRestored(t *testing.T) {
 	for name, c := range map[string]struct{ needs, set, look string }{
 		"nothing":  {look: interfaces + routing},
 		"nftables": {set: withRuleset, look: "nft -s list ruleset"},
@@ -144,12 +144,12 @@ func TestWhatAContainerHasSetItself(t *testing.T) {
 			if out, err := exec.Command("unshare", "--net", "sh", "-c", c.needs).CombinedOutput(); err != nil {
 				t.Skipf("%s: %s", c.needs, out)
 			}
-			n, a, b := moving(t, c.set)
+			n, a, b := migrationPair(t, c.set)
 			if found, err := n.Immovable(101, a.pid); err != nil || len(found) > 0 {
 				t.Errorf("in the way: %q, %v", found, err)
 			}
 			was := a.sh(t, c.look)
-			if err := b.take(n, a.own(t, n), true); err != nil {
+			if err := b.restoreState(n, a.networkState(t, n), true); err != nil {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(was, b.sh(t, c.look)); diff != "" {
@@ -161,10 +161,10 @@ func TestWhatAContainerHasSetItself(t *testing.T) {
 
 // A card that was plugged in later has another index in the next network, and may take that of an interface from inside.
 func TestInterfacesWithOtherIndexes(t *testing.T) {
-	n, a, b := moving(t, "ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
+	n, a, b := migrationPair(t, "ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
 	plug(t, n, 101, a, false)
 	was := a.sh(t, routing)
-	if err := b.take(n, a.own(t, n), true); err != nil {
+	if err := b.restoreState(n, a.networkState(t, n), true); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(was, b.sh(t, routing)); diff != "" {
@@ -172,7 +172,7 @@ func TestInterfacesWithOtherIndexes(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeMovedIsNamed(t *testing.T) {
+func TestUnmigratableStateIsReported(t *testing.T) {
 	for want, script := range map[string]string{
 		"vx (vxlan)": "ip link add vx type vxlan id 5 dstport 4789",
 		"tc":         "tc qdisc add dev eth0 root tbf rate 1mbit burst 10k latency 1s",
@@ -182,7 +182,7 @@ func TestWhatCannotBeMovedIsNamed(t *testing.T) {
 		"-m owner":   "iptables-legacy -A OUTPUT -m owner --uid-owner 33 -j DROP",
 	} {
 		t.Run(want, func(t *testing.T) {
-			n, a, _ := moving(t, script)
+			n, a, _ := migrationPair(t, script)
 			if found, err := n.Immovable(101, a.pid); err != nil || len(found) != 1 || !strings.Contains(found[0], want) {
 				t.Errorf("in the way: %q, %v", found, err)
 			}
@@ -190,13 +190,13 @@ func TestWhatCannotBeMovedIsNamed(t *testing.T) {
 	}
 }
 
-// TestATableThatCannotBeMade ends a move. When a container is resumed it does no harm to the others, and what the container had set none to
+// TestRejectedTable ends a move. When a container is resumed it does no harm to the others, and what the container had set none to
 // addresses that it was given since.
-func TestATableThatCannotBeMade(t *testing.T) {
+func TestRejectedTable(t *testing.T) {
 	for _, whole := range []bool{true, false} {
 		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
-			n, a, b := moving(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")
-			own := a.own(t, n)
+			n, a, b := migrationPair(t, withRuleset+"sysctl -w net.ipv6.conf.all.disable_ipv6=1")
+			own := a.networkState(t, n)
 			var all []statement
 			if err := json.Unmarshal(own.Firewall, &all); err != nil {
 				t.Fatal(err)
@@ -204,7 +204,7 @@ func TestATableThatCannotBeMade(t *testing.T) {
 			all = slices.DeleteFunc(all, func(s statement) bool { return s.Type == sets.add }) // which rules of the first table speak of
 			own.Firewall, _ = json.Marshal(all)
 			b.nic.Addresses = []netip.Prefix{netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64")}
-			if err := b.take(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {
+			if err := b.restoreState(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {
 				t.Fatalf("got %v", err)
 			} else if whole {
 				return
@@ -220,9 +220,9 @@ func TestATableThatCannotBeMade(t *testing.T) {
 }
 
 // Rules that were laid beforehand may have been flushed since: no card is ever without its guard.
-func TestPreparedRulesAreLookedFor(t *testing.T) {
-	n, a := newNetwork(t, Config{Address: "10.77.0.1/16"}), newMember(t, 1)
-	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.forPorts(101, lift)); err != nil {
+func TestPlugChecksPreparedRules(t *testing.T) {
+	n, a := newNetwork(t, Config{Address: "10.77.0.1/16"}), newContainer(t, 1)
+	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.forPorts(101, removeRules)); err != nil {
 		t.Fatal(err)
 	}
 	plug(t, n, 101, a, false)

@@ -16,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// InNamespace runs f on a thread of its own inside the network namespace of a process.
+// InNamespace runs f on a dedicated thread in the network namespace of a process.
 func InNamespace(pid int, f func() error) error {
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
@@ -31,8 +31,8 @@ func InNamespace(pid int, f func() error) error {
 	})
 }
 
-// configure brings up loopback and the NICs of the namespace it runs in. NICs that have been configured before get the
-// addresses that they lack and lose those that they should not have.
+// configure brings up loopback and the NICs in the current network namespace. A NIC that is already configured ends up
+// with exactly the requested addresses.
 func configure(nics []runtime.NIC) error {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
@@ -63,7 +63,7 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	if err != nil {
 		return fmt.Errorf("NIC %s: %w", name, err)
 	}
-	if err := giveAddresses(h, link, nic.Addresses); err != nil {
+	if err := setAddresses(h, link, nic.Addresses); err != nil {
 		return err
 	}
 	if err := h.LinkSetUp(link); err != nil {
@@ -82,8 +82,8 @@ func configureNIC(h *netlink.Handle, nic runtime.NIC) error {
 	return nil
 }
 
-// giveAddresses has an interface have these addresses and no others, but those of the link itself.
-func giveAddresses(h *netlink.Handle, link netlink.Link, wanted []netip.Prefix) error {
+// setAddresses gives an interface exactly these addresses, apart from link-scoped ones.
+func setAddresses(h *netlink.Handle, link netlink.Link, wanted []netip.Prefix) error {
 	have, err := h.AddrList(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("cannot read the addresses of %s: %w", link.Attrs().Name, err)
@@ -92,14 +92,14 @@ func giveAddresses(h *netlink.Handle, link netlink.Link, wanted []netip.Prefix) 
 		if a.Scope == int(netlink.SCOPE_LINK) || slices.ContainsFunc(wanted, func(p netip.Prefix) bool { return ipNet(p).String() == a.IPNet.String() }) {
 			continue
 		}
-		if err := h.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // its primary one has taken it along
-			return fmt.Errorf("cannot take address %s from %s: %w", a.IPNet, link.Attrs().Name, err)
+		if err := h.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) { // removing the primary address may have removed it
+			return fmt.Errorf("cannot remove address %s from %s: %w", a.IPNet, link.Attrs().Name, err)
 		}
 	}
 	for _, p := range wanted {
 		a := &netlink.Addr{IPNet: ipNet(p)}
 		if p.Addr().Is6() {
-			a.Flags = unix.IFA_F_NODAD // it is ours; detection would silence it for a second
+			a.Flags = unix.IFA_F_NODAD // the address is ours, and detection would block it for a second
 		}
 		if err := h.AddrReplace(link, a); err != nil {
 			return fmt.Errorf("cannot add address %s: %w", p, err)
@@ -118,11 +118,13 @@ func defaultRoute(h *netlink.Handle, link netlink.Link, addrs []netip.Prefix, ga
 	return h.RouteReplace(r)
 }
 
-// tune sets the namespace's own sysctls.
-// Go's servers listen on MPTCP when they can, which CRIU cannot dump.
-// The sockets of a restored copy probe their peers while its port is closed, so its kernel asks for the peers' MACs in
-// vain; asked again after the usual second, they would be silent for most of it after the port has opened. Asking every
-// 50 ms, as long as usual in all, mends that.
+// tune sets the sysctls of the current network namespace.
+//
+// MPTCP is disabled because Go servers use it when they can and CRIU cannot dump it.
+//
+// Neighbour resolution retries every 50 ms, with the default total duration. Restored sockets probe their peers while
+// the port is still closed, so the first request is lost. With the default interval they would stall for most of a
+// second after the port opens.
 func tune(name string, addrs []netip.Prefix) error {
 	v6 := "1"
 	if hasV6(addrs) {
@@ -137,7 +139,7 @@ func tune(name string, addrs []netip.Prefix) error {
 		{"mptcp/enabled", "0"},
 		{"ipv6/conf/" + name + "/disable_ipv6", v6},
 		{"ipv6/conf/" + name + "/accept_dad", "0"},
-		{"ipv4/conf/all/accept_redirects", "0"}, // they may lead to where nobody is after a move
+		{"ipv4/conf/all/accept_redirects", "0"}, // a redirect may be wrong after a migration
 		{"ipv4/conf/" + name + "/accept_redirects", "0"},
 		{"ipv6/conf/" + name + "/accept_redirects", "0"},
 		{"ipv4/neigh/" + name + "/retrans_time_ms", "50"},
@@ -148,7 +150,7 @@ func tune(name string, addrs []netip.Prefix) error {
 		{"ipv6/neigh/" + name + "/ucast_solicit", "20"},
 	} {
 		err := os.WriteFile(filepath.Join(sysctls.Name(), s.key), []byte(s.value), 0)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel without it needs no switching off
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the kernel may lack the feature
 			return fmt.Errorf("cannot set net/%s: %w", s.key, err)
 		}
 	}

@@ -15,19 +15,19 @@ import (
 // A connection's data that comes while its container is nowhere is held, and is answered as soon as it is replayed: not
 // after a retransmission, and not after the container has asked where its peer is. Segments larger than a frame and
 // checksums that the kernel has left for later are among it.
-func TestHeldFramesAreReplayed(t *testing.T) {
+func TestBufferedPacketsAreReplayed(t *testing.T) {
 	for peer, addr := range map[string]string{"10.77.0.9/16": "10.77.1.1/16", "fd77::9/64": "fd77::1:1/64"} {
 		t.Run(addr, func(t *testing.T) {
-			heldFramesAreReplayed(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "vzup0")
+			testReplay(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "vzup0")
 		})
 		t.Run(addr+" in a bridge of the system", func(t *testing.T) {
-			heldFramesAreReplayed(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "")
+			testReplay(t, netip.MustParsePrefix(peer), netip.MustParsePrefix(addr), "")
 		})
 	}
 }
 
-func heldFramesAreReplayed(t *testing.T, peer, addr netip.Prefix, uplink string) {
-	lan := newMember(t, 0)
+func testReplay(t *testing.T, peer, addr netip.Prefix, uplink string) {
+	lan := newContainer(t, 0)
 	peers := netlink.NewLinkAttrs()
 	peers.Name = "vzup0"
 	mac := net.HardwareAddr{2, 0, 10, 77, 0, 9}
@@ -43,7 +43,7 @@ func heldFramesAreReplayed(t *testing.T, peer, addr netip.Prefix, uplink string)
 	}
 	n := newNetwork(t, Config{Uplink: "vzup0"})
 	n.conf.Uplink = uplink // as far as it is known
-	ct := newMember(t, 1)
+	ct := newContainer(t, 1)
 	ct.nic.Addresses, ct.nic.Gateways = []netip.Prefix{addr}, nil
 	plug(t, n, 101, ct, false)
 	var ln net.Listener
@@ -119,7 +119,7 @@ func heldFramesAreReplayed(t *testing.T, peer, addr netip.Prefix, uplink string)
 		t.Fatal(err)
 	}
 	select {
-	case <-held.(holdings)[0].done:
+	case <-held.(packetBuffer)[0].done:
 	case <-time.After(10 * time.Second):
 		t.Error("frames are held after the container has announced itself")
 	}

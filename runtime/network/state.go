@@ -14,20 +14,20 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// What a container has set in its network by itself is in no checkpoint, since the restored container is plugged into a new
-// network. It is read and made again here.
+// A checkpoint does not contain the network configuration that a container has made itself, because a restored
+// container gets a new network namespace. This file reads and recreates that configuration.
 
-// layout is all of it but sysctls and nftables.
+// layout is a container's network state except for sysctls and nftables.
 type layout struct {
-	Given      string // what the cluster had given it
+	ConfigHash string // configHash of the NICs that the cluster had configured
 	Interfaces []iface
-	Listed     map[string][][]byte // by the name of a listing
+	Listed     map[string][][]byte // by listing name
 	IPSets     []ipset
 	Legacy     []legacyTable
 }
 
-// given tells NICs apart that look different from inside.
-func given(nics []runtime.NIC) string {
+// configHash hashes the NIC settings that are visible inside the container.
+func configHash(nics []runtime.NIC) string {
 	h := sha256.New()
 	for _, nic := range nics {
 		fmt.Fprintln(h, insideName(nic), nic.MAC, nic.Addresses, nic.Gateways, nic.Segment.Routed)
@@ -45,14 +45,14 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("read the settings of the network of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to read the network sysctls of process %d: %w", pid, err)
 	}
 	return b, nil
 }
 
 // Own implements runtime.Network.
 func (*Network) Own(pid int, nics []runtime.NIC) (own runtime.Own, err error) {
-	l := layout{Given: given(nics), Listed: map[string][][]byte{}}
+	l := layout{ConfigHash: configHash(nics), Listed: map[string][][]byte{}}
 	var rules []statement
 	err = InNamespace(pid, func() (err error) {
 		if rules, err = readRuleset(); err != nil {
@@ -61,7 +61,7 @@ func (*Network) Own(pid int, nics []runtime.NIC) (own runtime.Own, err error) {
 		return l.read()
 	})
 	if err != nil {
-		return own, fmt.Errorf("read the network of process %d: %w", pid, err)
+		return own, fmt.Errorf("failed to read the network state of process %d: %w", pid, err)
 	}
 	if own.Layout, err = json.Marshal(l); err == nil {
 		own.Firewall, err = json.Marshal(rules)
@@ -92,32 +92,32 @@ func (n *Network) SetOwn(id, pid int, nics []runtime.NIC, own runtime.Own, whole
 	var rules []statement
 	for b, to := range map[*[]byte]any{&own.Settings: &set, &own.Layout: &l, &own.Firewall: &rules} {
 		if err := json.Unmarshal(*b, to); err != nil && *b != nil {
-			return fmt.Errorf("read what container %d had set in its network: %w", id, err)
+			return fmt.Errorf("failed to decode the network state of container %d: %w", id, err)
 		}
 	}
 	return InNamespace(pid, func() error {
 		lost := errors.Join(l.write(set, nics), l.writeFirewall(rules, pid))
 		if lost != nil && whole {
-			return fmt.Errorf("container %d cannot have here what it has set in its network; take that away, or move it with --offline: %w", id, lost)
+			return fmt.Errorf("cannot restore the network configuration that container %d made itself; remove it, or migrate with --offline: %w", id, lost)
 		}
 		if lost != nil {
-			n.log.Warn("a container goes on without something that it had set in its network", "container", id, "error", lost)
+			n.log.Warn("failed to restore part of a container's own network configuration", "container", id, "error", lost)
 		}
-		if l.Given != "" && l.Given != given(nics) { // they were changed while it was suspended
+		if l.ConfigHash != "" && l.ConfigHash != configHash(nics) { // the NICs changed while it was suspended
 			return configure(nics)
 		}
 		return nil
 	})
 }
 
-// write makes interfaces, sysctls and routing in a network that has its cards. It goes on after what is refused.
+// write recreates interfaces, sysctls and routing in a namespace that already has its NICs. It continues after errors.
 func (l layout) write(sysctls map[string]string, nics []runtime.NIC) error {
 	have, err := readInterfaces()
 	if err != nil {
 		return err
 	}
-	here, err := makeInterfaces(l.Interfaces, have)
-	err = errors.Join(err, writeSysctls(sysctls, nics), raiseInterfaces(l.Interfaces, have, here))
+	here, err := createInterfaces(l.Interfaces, have)
+	err = errors.Join(err, writeSysctls(sysctls, nics), configureInterfaces(l.Interfaces, have, here))
 	for _, kind := range listings() {
 		if all, known := l.Listed[kind.name]; known {
 			err = errors.Join(err, kind.write(all, here))
@@ -126,12 +126,12 @@ func (l layout) write(sysctls map[string]string, nics []runtime.NIC) error {
 	return err
 }
 
-// writeFirewall makes each table that can be made, in the network of process pid, in which it runs.
+// writeFirewall recreates as many tables as it can. It must run in the network namespace of process pid.
 func (l layout) writeFirewall(rules []statement, pid int) error {
 	failed := writeIPSets(l.IPSets)
 	for _, t := range l.Legacy {
 		if err := t.write(); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("make its table %s of iptables: %w", text(t.Info.Name[:]), err))
+			failed = errors.Join(failed, fmt.Errorf("failed to create iptables table %s: %w", text(t.Info.Name[:]), err))
 		}
 	}
 	for _, table := range byTable(rules) {
@@ -139,13 +139,13 @@ func (l layout) writeFirewall(rules []statement, pid int) error {
 			continue
 		}
 		if err := writeRuleset(table, pid); err != nil {
-			failed = errors.Join(failed, fmt.Errorf("make its table %s of nftables: %w", table[0].table(), err))
+			failed = errors.Join(failed, fmt.Errorf("failed to create nftables table %s: %w", table[0].table(), err))
 		}
 	}
 	return failed
 }
 
-// Immovable implements runtime.Network. The container runs, so that the kernel may break off a list: then it is asked again.
+// Immovable implements runtime.Network. It retries interrupted netlink dumps, because the container is running.
 func (*Network) Immovable(id, pid int) (found []string, err error) {
 	var ends []uint32
 	for _, name := range ports(id) {
@@ -155,36 +155,37 @@ func (*Network) Immovable(id, pid int) (found []string, err error) {
 	}
 	err = InNamespace(pid, func() (err error) {
 		for range 5 {
-			if found, err = immovable(ends); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
+			if found, err = findUnmigratable(ends); !errors.Is(err, nl.ErrDumpInterrupted) && !errors.Is(err, unix.EAGAIN) {
 				break
 			}
 		}
 		return err
 	})
-	if errors.Is(err, errTooMuch) {
+	if errors.Is(err, errTooLarge) {
 		return []string{fmt.Sprintf("more than %d MiB of routes, rules or ipsets", maxRuleset>>20)}, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look at the network of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to inspect the network of process %d: %w", pid, err)
 	}
 	return slices.Compact(found), nil
 }
 
-// immovable is told the indexes of the cards' other ends.
-func immovable(ends []uint32) (found []string, err error) {
-	note := func(is bool, what string) {
+// findUnmigratable describes what cannot be recreated in the current network namespace. ends holds the indexes of the
+// NICs' host ends.
+func findUnmigratable(ends []uint32) (found []string, err error) {
+	record := func(is bool, what string) {
 		if is {
 			found = append(found, what)
 		}
 	}
 	all, err := readInterfaces()
 	for _, i := range all {
-		note(i.made() && !i.movable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
-		note(i.Card && !slices.Contains(ends, i.Link), "the interface "+i.Name+" into another namespace")
+		record(i.createdInside() && !i.migratable(), fmt.Sprintf("the interface %s (%s)", i.Name, i.Kind))
+		record(i.IsNIC && !slices.Contains(ends, i.Link), "the interface "+i.Name+" with a peer in another namespace")
 	}
 	legacy, failed := readLegacy()
-	note(slices.ContainsFunc(legacy, legacyTable.asksForOwner), "a rule of iptables-legacy with -m owner")
-	note(len(legacyNames("arp")) > 0, "a table of arptables-legacy")
+	record(slices.ContainsFunc(legacy, legacyTable.usesOwnerMatch), "an iptables-legacy rule with -m owner")
+	record(len(legacyNames("arp")) > 0, "an arptables-legacy table")
 	_, large := readIPSets(false)
 	err = errors.Join(err, failed, large)
 	for _, q := range []struct {
@@ -192,15 +193,15 @@ func immovable(ends []uint32) (found []string, err error) {
 		what                 string
 		is                   func(message []byte) bool
 	}{
-		{unix.NETLINK_ROUTE, unix.RTM_GETQDISC, nl.SizeofTcMsg, "a queue made by tc", func(m []byte) bool { return native(m[8:]) != netlink.HANDLE_NONE }},
+		{unix.NETLINK_ROUTE, unix.RTM_GETQDISC, nl.SizeofTcMsg, "a tc queueing discipline", func(m []byte) bool { return native(m[8:]) != netlink.HANDLE_NONE }},
 		{unix.NETLINK_ROUTE, unix.RTM_GETROUTE, unix.SizeofRtMsg, "a route with nhid or encap", func(m []byte) bool {
 			a, _ := parse(m, unix.SizeofRtMsg)
-			return a.such(oneOf(routeNexthop, unix.RTA_ENCAP)) != nil
+			return a.encode(oneOf(routeNexthop, unix.RTA_ENCAP)) != nil
 		}},
-		{unix.NETLINK_XFRM, nl.XFRM_MSG_GETPOLICY, 0, "a policy of IPsec", func([]byte) bool { return true }},
+		{unix.NETLINK_XFRM, nl.XFRM_MSG_GETPOLICY, 0, "an IPsec policy", func([]byte) bool { return true }},
 	} {
-		failed := dump(q.protocol, q.kind, make([]byte, q.head), func(m []byte) error { note(q.is(m), q.what); return nil })
-		if !unknown(failed) {
+		failed := dump(q.protocol, q.kind, make([]byte, q.head), func(m []byte) error { record(q.is(m), q.what); return nil })
+		if !unsupported(failed) {
 			err = errors.Join(err, failed)
 		}
 	}

@@ -1,0 +1,106 @@
+package network
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/mdlayher/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// Netlink libraries decode messages into structs and drop unknown attributes. These helpers keep raw messages, so that
+// a container's own settings can be replayed unchanged.
+
+// dump sends a netlink dump request in the current network namespace and calls each for every reply.
+func dump(protocol, kind int, request []byte, each func(message []byte) error) error {
+	req := nl.NewNetlinkRequest(kind, unix.NLM_F_DUMP)
+	req.AddRawData(request)
+	var failed error
+	size := 0
+	err := req.ExecuteIter(protocol, 0, func(message []byte) bool {
+		if size += len(message); size > maxRuleset {
+			failed = errTooLarge
+		} else {
+			failed = each(message)
+		}
+		return failed == nil
+	})
+	return errors.Join(err, failed)
+}
+
+var errTooLarge = fmt.Errorf("the container's own network configuration is larger than %d MiB and cannot be migrated; reduce it", maxRuleset>>20)
+
+// unsupported reports whether err means that the kernel lacks the requested feature.
+func unsupported(err error) bool {
+	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT)
+}
+
+// execute sends a netlink request and waits for the acknowledgement.
+func execute(protocol, kind, flags int, message []byte) error {
+	req := nl.NewNetlinkRequest(kind, flags|unix.NLM_F_ACK)
+	req.AddRawData(message)
+	_, err := req.Execute(protocol, 0)
+	return err
+}
+
+// attributes are the attributes of a netlink message.
+type attributes []netlink.Attribute
+
+// parse returns the attributes that follow a header of head bytes.
+func parse(message []byte, head int) (attributes, error) {
+	if len(message) < head {
+		return nil, errors.New("netlink message is too short")
+	}
+	return netlink.UnmarshalAttributes(message[head:])
+}
+
+// get returns the data of an attribute, or nil if it is missing.
+func (all attributes) get(kind uint16) []byte {
+	for _, a := range all {
+		if a.Type&typeMask == kind {
+			return a.Data
+		}
+	}
+	return nil
+}
+
+// encode serializes the attributes whose kind is selected.
+func (all attributes) encode(wanted func(kind uint16) bool) (b []byte) {
+	for _, a := range all {
+		if wanted(a.Type & typeMask) {
+			b = append(b, attr(a.Type, a.Data)...)
+		}
+	}
+	return b
+}
+
+func oneOf(kinds ...uint16) func(uint16) bool {
+	return func(k uint16) bool { return slices.Contains(kinds, k) }
+}
+
+func noneOf(kinds ...uint16) func(uint16) bool {
+	return func(k uint16) bool { return !slices.Contains(kinds, k) }
+}
+
+// maxAttribute is a size in bytes well below the limit of an attribute's length field.
+const maxAttribute = 32 << 10
+
+func attr(kind uint16, data []byte) []byte { return nl.NewRtAttr(int(kind), data).Serialize() }
+
+func attribute(b []byte, kind uint16) []byte {
+	all, _ := parse(b, 0)
+	return all.get(kind)
+}
+
+// native decodes a native-endian uint32, or returns 0 if b is too short.
+func native(b []byte) uint32 {
+	if len(b) < 4 {
+		return 0
+	}
+	return binary.NativeEndian.Uint32(b)
+}
+
+func text(b []byte) string { return unix.ByteSliceToString(b) }

@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// cgroupRoots tells CRIU where the container's cgroups are on this host: at the same path in every hierarchy.
-// CRIU itself stays out of them, or it would freeze with what it restores.
+// cgroupRoots tells CRIU the container's cgroup path, which is the same in every hierarchy. CRIU itself stays outside
+// of that cgroup, or it would be frozen with the restored processes.
 func cgroupRoots(path string) ([]*rpc.CgroupRoot, error) {
 	names, err := controllers()
 	var roots []*rpc.CgroupRoot
@@ -24,11 +24,12 @@ func cgroupRoots(path string) ([]*rpc.CgroupRoot, error) {
 	return roots, err
 }
 
-// controllers are the names of the cgroup hierarchies: "memory", "cpu,cpuacct", "name=systemd", "" for cgroup v2.
+// controllers returns the names of the cgroup hierarchies: "memory", "cpu,cpuacct", "name=systemd", or "" for cgroup
+// v2.
 func controllers() ([]string, error) {
 	b, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
-		return nil, fmt.Errorf("read the names of the cgroup hierarchies: %w", err)
+		return nil, fmt.Errorf("failed to list the cgroup hierarchies: %w", err)
 	}
 	var names []string
 	for line := range strings.Lines(string(b)) {
@@ -39,8 +40,9 @@ func controllers() ([]string, error) {
 	return names, nil
 }
 
-// mountedHierarchies is the folder in which a host with cgroup v1 has them, if all have the names there that CRIU looks for; else nil.
-// Without it a dump mounts each of them anew for every group of processes, while the container stands still.
+// mountedHierarchies returns the directory of a host's cgroup v1 hierarchies, or nil unless all have the names that
+// CRIU expects. Without it, a dump mounts every hierarchy again for each group of processes, which adds to the
+// downtime.
 func mountedHierarchies(ct runtime.Checkpoint) (*string, error) {
 	dir := filepath.Dir(strings.TrimSuffix(ct.Freezer, ct.Cgroup))
 	names, err := controllers()
@@ -55,9 +57,9 @@ func mountedHierarchies(ct runtime.Checkpoint) (*string, error) {
 	return &dir, nil
 }
 
-// bindCgroups shows CRIU the cgroup v2 hierarchy where it looks for it, and returns the folder. Left to itself CRIU
-// mounts the hierarchy once more, without options, which takes nsdelegate and memory_recursiveprot from the whole host.
-// Empty on hosts with cgroup v1, whose hierarchies keep their options.
+// bindCgroups bind-mounts the cgroup v2 hierarchy into a cgroup yard for CRIU and returns the yard. Otherwise CRIU
+// mounts the hierarchy again without options, which turns off nsdelegate and memory_recursiveprot for the whole host.
+// It returns "" on cgroup v1, whose hierarchies keep their options.
 func bindCgroups(ct runtime.Checkpoint, images string) (string, error) {
 	if !isUnified(ct) {
 		return "", nil
@@ -65,15 +67,15 @@ func bindCgroups(ct runtime.Checkpoint, images string) (string, error) {
 	top := strings.TrimSuffix(ct.Freezer, ct.Cgroup)
 	at := cgroupsOf(images)
 	if err := os.MkdirAll(at, 0o700); err != nil {
-		return "", fmt.Errorf("make the mount point of the cgroups: %w", err)
+		return "", fmt.Errorf("failed to create the cgroup mount point: %w", err)
 	}
 	if err := unix.Mount(top, at, "", unix.MS_BIND, ""); err != nil {
-		return "", fmt.Errorf("bind the cgroups: %w", err)
+		return "", fmt.Errorf("failed to bind-mount the cgroups: %w", err)
 	}
 	return yardOf(images), nil
 }
 
-// yardOf is CRIU's folder of hierarchies, one folder each.
+// yardOf returns CRIU's cgroup yard, a directory with one subdirectory per hierarchy.
 func yardOf(images string) string { return images + ".cgroups" }
 
 func cgroupsOf(images string) string { return filepath.Join(yardOf(images), "unified") }

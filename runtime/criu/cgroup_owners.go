@@ -79,7 +79,7 @@ func (a cgroupAccess) apply(root *os.Root, name string, base uint32) error {
 			return fmt.Errorf("the attribute %q is not allowed", name)
 		}
 		if err := unix.Fsetxattr(int(dir.Fd()), name, value, 0); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
-			return fmt.Errorf("set the attribute %s: %w", name, err)
+			return fmt.Errorf("failed to set attribute %s: %w", name, err)
 		}
 	}
 	return eachCgroupFile(dir, func(fd int, name string) error {

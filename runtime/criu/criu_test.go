@@ -18,7 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-func TestDecisive(t *testing.T) {
+func TestWithLogCause(t *testing.T) {
 	for _, tt := range []struct{ name, log, want string }{
 		{"the first error is the cause", "(00.01) Error (criu/sk-inet.c:191): inet: unsupported proto 262\n(00.02) Error (criu/cr-dump.c:1975): Dumping FAILED.\n", "criu: inet: unsupported proto 262 (refused)"},
 		{"a limit is no cause", "Error (criu/util.c:1534): rlimit: Can't setup RLIMIT_NOFILE for self: Operation not permitted\nError (criu/x.c:1): real\n", "criu: real (refused)"},
@@ -30,18 +30,18 @@ func TestDecisive(t *testing.T) {
 				t.Fatal(err)
 			}
 			cause := errors.New("refused")
-			err := decisive(cause, log)
+			err := withLogCause(cause, log)
 			if err.Error() != tt.want || !errors.Is(err, cause) {
 				t.Errorf("got %q, want %q", err, tt.want)
 			}
 		})
 	}
-	if err := decisive(errors.New("refused"), "/nowhere"); err.Error() != "refused" {
+	if err := withLogCause(errors.New("refused"), "/nowhere"); err.Error() != "refused" {
 		t.Errorf("without a log: %v", err)
 	}
 }
 
-func TestSettle(t *testing.T) {
+func TestWaitForCRIU(t *testing.T) {
 	dir := t.TempDir()
 	c := Criu{}
 	if err := c.Settle(t.Context(), dir); err != nil {
@@ -154,7 +154,7 @@ func TestCgroupRoots(t *testing.T) {
 }
 
 // A criu that was killed leaves mounts, cgroups among them, where the checkpoint will be deleted.
-func TestSettleUnmounts(t *testing.T) {
+func TestWaitForCRIUUnmounts(t *testing.T) {
 	testenv.NeedRoot(t)
 	images := t.TempDir()
 	yard := filepath.Join(images, ".criu.cgyard")
@@ -181,7 +181,7 @@ func TestSettleUnmounts(t *testing.T) {
 }
 
 // What the container has put into its root leads nowhere else.
-func TestInside(t *testing.T) {
+func TestCheckNoSymlinks(t *testing.T) {
 	root := t.TempDir()
 	must := func(err error) {
 		t.Helper()
@@ -194,14 +194,14 @@ func TestInside(t *testing.T) {
 	for path, ok := range map[string]bool{
 		root + "/run/lock": true, "/sys/fs/cgroup": true, root + "/dev": false, root + "/dev/lock": false, root + "/absent": false,
 	} {
-		if err := inside(root, path); (err == nil) != ok {
+		if err := checkNoSymlinks(root, path); (err == nil) != ok {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
 }
 
 // A process that has begun since the container's were listed is one of them, and what has just begun is told from what has not.
-func TestProcessesThatBegin(t *testing.T) {
+func TestNewProcesses(t *testing.T) {
 	s := scanner{pids: []int{os.Getpid()}}
 	child := exec.Command("sleep", "60")
 	if err := child.Start(); err != nil {
@@ -222,17 +222,17 @@ func TestProcessesThatBegin(t *testing.T) {
 }
 
 // A process that is seen to wait in the kernel once, and not the next time, is not stuck.
-func TestWaitsThatPassAreNoBlockers(t *testing.T) {
+func TestTransientWaitsAreNotBlockers(t *testing.T) {
 	s := scanner{}
 	s.scan.Processes = []runtime.Process{{PID: os.Getpid(), Stuck: true, Headless: true}, {PID: 1 << 30, Stuck: true, Headless: true}}
 	began := time.Now()
-	s.lookAgain()
+	s.waitForTransient()
 	for _, p := range s.scan.Processes {
 		if p.Stuck || p.Headless {
 			t.Errorf("%+v", p)
 		}
 	}
-	if took := time.Since(began); took >= passing {
+	if took := time.Since(began); took >= transientTimeout {
 		t.Errorf("it is looked at for %s", took)
 	}
 }

@@ -187,7 +187,7 @@ func (d *deletedDump) save(images string) error {
 			continue
 		}
 		if err := saveContents(d.sources[i], contentsImage(images, i)); err != nil {
-			return fmt.Errorf("save the deleted file %s: %w", path.Join(f.Store, string(f.Path)), err)
+			return fmt.Errorf("failed to save deleted file %s: %w", path.Join(f.Store, string(f.Path)), err)
 		}
 	}
 	b, err := json.Marshal(d.files)
@@ -195,7 +195,7 @@ func (d *deletedDump) save(images string) error {
 		err = os.WriteFile(filepath.Join(images, deletedImage), b, 0o644)
 	}
 	if err != nil {
-		return fmt.Errorf("save the list of deleted files: %w", err)
+		return fmt.Errorf("failed to save the list of deleted files: %w", err)
 	}
 	return nil
 }

@@ -49,8 +49,8 @@ type pathState struct {
 // interrupted restore has left. Unless it fails, the caller must call finish.
 func createDeleted(ct runtime.Checkpoint, images string) (*deletedRestore, error) {
 	r := &deletedRestore{images: images, uid: ct.UID, stores: map[string]tree{}, dirTimes: map[[2]string]unix.Timespec{}}
-	if _, err := readNote(filepath.Join(images, deletedImage), maxDeletedSize, &r.files); err != nil {
-		return nil, fmt.Errorf("read the list of deleted files: %w", err)
+	if _, err := readJSONImage(filepath.Join(images, deletedImage), maxDeletedSize, &r.files); err != nil {
+		return nil, fmt.Errorf("failed to read the list of deleted files: %w", err)
 	}
 	if len(r.files) == 0 {
 		return r, nil
@@ -82,7 +82,7 @@ func (r *deletedRestore) recover(ct runtime.Checkpoint) error {
 		}
 		r.stores[f.Store] = t
 	}
-	found, err := readNote(filepath.Join(r.images, undoLog), maxDeletedSize, &r.records)
+	found, err := readJSONImage(filepath.Join(r.images, undoLog), maxDeletedSize, &r.records)
 	if err != nil || found && len(r.records) != len(r.files) {
 		return errors.Join(fmt.Errorf("the log %s of an interrupted restore is damaged", undoLog), err)
 	}
@@ -122,12 +122,12 @@ func (r *deletedRestore) createAll() error {
 			records[i].Before = append(records[i].Before, stateOf(t, p))
 		}
 		if err := r.create(t, f, contentsImage(r.images, i)); err != nil {
-			return fmt.Errorf("recreate the deleted file %s: %w", f, err)
+			return fmt.Errorf("failed to recreate deleted file %s: %w", f, err)
 		}
 		records[i].Inode = stateOf(t, string(f.Temp)).Inode
 	}
 	if err := writeDurably(filepath.Join(r.images, undoLog), records); err != nil {
-		return fmt.Errorf("write the undo log of the restore: %w", err)
+		return fmt.Errorf("failed to write the undo log of the restore: %w", err)
 	}
 	r.records = records
 	return nil

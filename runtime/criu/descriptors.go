@@ -17,14 +17,14 @@ const parasiteDescriptors = 4
 func atFileLimit(pid int) bool {
 	var limit unix.Rlimit
 	if unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
-		return false // it has ended
+		return false // it has exited
 	}
 	dir := fmt.Sprintf("/proc/%d", pid)
 	// Since Linux 6.2 the size is the number of descriptors. That saves listing them while the container is frozen.
 	if info, err := os.Stat(dir + "/fd"); err == nil && info.Size() > 0 && uint64(info.Size())+parasiteDescriptors <= limit.Cur {
 		return false
 	}
-	fds, _ := os.ReadDir(dir + "/fd") // an error means that it has ended, which the status shows
+	fds, _ := os.ReadDir(dir + "/fd") // an error means that it has exited, which the status shows
 	free := limit.Cur
 	for _, fd := range fds {
 		if n, err := strconv.ParseUint(fd.Name(), 10, 64); err == nil && n < limit.Cur {

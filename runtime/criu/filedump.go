@@ -24,10 +24,10 @@ func (d *fileDump) inspect(ct runtime.Checkpoint, init int, pids []int) error {
 		refs.add(pid)
 	}
 	if err := d.pins.pin(ct, init, refs.watchers); err != nil {
-		return fmt.Errorf("find the container's watched files: %w", err)
+		return fmt.Errorf("failed to find the container's watched files: %w", err)
 	}
 	if err := d.deleted.plan(ct, init, pids, refs.deleted); err != nil {
-		return fmt.Errorf("find the container's deleted files: %w", err)
+		return fmt.Errorf("failed to find the container's deleted files: %w", err)
 	}
 	return nil
 }
@@ -43,7 +43,7 @@ func (d *fileDump) editImages(images string) error {
 		return err
 	}
 	if err := errors.Join(d.deleted.editFiles(files, remaps), separateExecutables(images, files, remaps)); err != nil {
-		return fmt.Errorf("edit the open files of the checkpoint: %w", err)
+		return fmt.Errorf("failed to edit the open files of the checkpoint: %w", err)
 	}
 	return errors.Join(files.write(), remaps.write())
 }

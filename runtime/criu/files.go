@@ -11,21 +11,21 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// filesImage is CRIU's file of open files: two magic numbers, then messages, each behind its length.
+// filesImage is CRIU's image of open files: two magic numbers followed by length-prefixed messages.
 const (
 	filesImage  = "files.img"
 	filesHead   = 8
 	filesMagic  = 0x56303138
-	filesTimer  = 12 // the field of a message that is a timer
+	filesTimer  = 12 // field number of a timerfd in file_entry
 	maxFilesImg = 256 << 20
 )
 
-// dumpedFiles is where filesImage is kept as it came, once it was changed: a restore may be tried twice.
-const dumpedFiles = "vz-files.img"
+// originalFilesImage keeps the unmodified filesImage, because a restore may be retried.
+const originalFilesImage = "vz-files.img"
 
-// mendFiles changes in filesImage what CRIU would restore as something else than it was.
-func mendFiles(images string) error {
-	file, kept := filepath.Join(images, filesImage), filepath.Join(images, dumpedFiles)
+// fixFilesImage corrects the entries of filesImage that CRIU would restore incorrectly.
+func fixFilesImage(images string) error {
+	file, kept := filepath.Join(images, filesImage), filepath.Join(images, originalFilesImage)
 	from := kept
 	st, err := os.Stat(kept)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -37,9 +37,9 @@ func mendFiles(images string) error {
 	}
 	b, err := os.ReadFile(from)
 	if err != nil {
-		return fmt.Errorf("read the checkpoint's open files: %w", err)
+		return fmt.Errorf("failed to read the checkpoint's open files: %w", err)
 	}
-	b, changed, err := withTimers(b)
+	b, changed, err := fixTimers(b)
 	if err != nil {
 		return err
 	}
@@ -48,18 +48,18 @@ func mendFiles(images string) error {
 	}
 	if from == file {
 		if err := os.Rename(file, kept); err != nil {
-			return fmt.Errorf("change the checkpoint's open files: %w", err)
+			return fmt.Errorf("failed to edit the checkpoint's open files: %w", err)
 		}
 	}
 	if err := os.WriteFile(file, b, 0o644); err != nil {
-		return fmt.Errorf("change the checkpoint's open files: %w", err)
+		return fmt.Errorf("failed to edit the checkpoint's open files: %w", err)
 	}
 	return nil
 }
 
-// withTimers mends the timers of an image.
-func withTimers(image []byte) (out []byte, changed bool, err error) {
-	broken := fmt.Errorf("%s is none of CRIU's", filesImage)
+// fixTimers corrects the timers in an image.
+func fixTimers(image []byte) (out []byte, changed bool, err error) {
+	broken := fmt.Errorf("%s is not a valid CRIU image", filesImage)
 	if len(image) < filesHead || binary.LittleEndian.Uint32(image) != commonMagic || binary.LittleEndian.Uint32(image[4:]) != filesMagic {
 		return nil, false, broken
 	}
@@ -72,35 +72,35 @@ func withTimers(image []byte) (out []byte, changed bool, err error) {
 		n := binary.LittleEndian.Uint32(rest)
 		message := rest[4 : 4+n]
 		rest = rest[4+n:]
-		message, mended, ok := mendEntry(message)
+		message, fixed, ok := fixFileEntry(message)
 		if !ok {
 			return nil, false, broken
 		}
-		changed = changed || mended
+		changed = changed || fixed
 		out = binary.LittleEndian.AppendUint32(out, uint32(len(message)))
 		out = append(out, message...)
 	}
 	return out, changed, nil
 }
 
-// mendEntry mends an open file, if that is a timer.
-func mendEntry(message []byte) (out []byte, mended, ok bool) {
+// fixFileEntry corrects an open file if it is a timer.
+func fixFileEntry(message []byte) (out []byte, fixed, ok bool) {
 	ok = eachField(message, func(number protowire.Number, kind protowire.Type, whole, value []byte) bool {
 		if number != filesTimer || kind != protowire.BytesType {
 			out = append(out, whole...)
 			return true
 		}
 		body, _ := protowire.ConsumeBytes(value)
-		body, changed, ok := mendTimer(body)
-		mended = mended || changed
+		body, changed, ok := fixTimer(body)
+		fixed = fixed || changed
 		out = protowire.AppendBytes(protowire.AppendTag(out, number, kind), body)
 		return ok
 	})
-	return out, mended, ok
+	return out, fixed, ok
 }
 
-// mendTimer mends a timer's message.
-func mendTimer(body []byte) (out []byte, mended, ok bool) {
+// fixTimer corrects a timer's message.
+func fixTimer(body []byte) (out []byte, fixed, ok bool) {
 	var t timer
 	fields := map[protowire.Number]*uint64{5: &t.ticks, 6: &t.flags, 7: &t.vsec, 8: &t.vnsec, 9: &t.isec, 10: &t.insec}
 	ok = eachField(body, func(number protowire.Number, kind protowire.Type, whole, value []byte) bool {
@@ -111,7 +111,7 @@ func mendTimer(body []byte) (out []byte, mended, ok bool) {
 		}
 		return true
 	})
-	if !ok || !t.mend() {
+	if !ok || !t.fix() {
 		return body, false, ok
 	}
 	for number := range protowire.Number(11) {
@@ -122,7 +122,8 @@ func mendTimer(body []byte) (out []byte, mended, ok bool) {
 	return out, true, true
 }
 
-// eachField visits the fields of a message: each as a whole, and what is behind its tag. It says whether it is a message.
+// eachField calls visit for each field of a message, with the whole field and with the part after its tag. It reports
+// whether the message is well-formed.
 func eachField(b []byte, visit func(number protowire.Number, kind protowire.Type, whole, value []byte) bool) bool {
 	for len(b) > 0 {
 		number, kind, tag := protowire.ConsumeTag(b)

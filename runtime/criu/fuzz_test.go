@@ -12,11 +12,11 @@ func FuzzFiles(f *testing.F) {
 	f.Add(append(head, 4, 0, 0, 0, 8, 17, 16, 1))
 	f.Add([]byte("no image"))
 	f.Fuzz(func(t *testing.T, image []byte) {
-		out, _, err := withTimers(image)
+		out, _, err := fixTimers(image)
 		if err != nil {
 			return
 		}
-		if _, changed, err := withTimers(out); err != nil || changed {
+		if _, changed, err := fixTimers(out); err != nil || changed {
 			t.Errorf("mended twice: %v, %v", changed, err)
 		}
 	})

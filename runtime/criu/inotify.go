@@ -11,43 +11,44 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inotifyLink is what the descriptor of a queue of inotify's events points to. CRIU keeps its watches, and drops the events.
+// inotifyLink is the target of the link to an inotify descriptor in /proc. CRIU keeps the watches but drops queued
+// events.
 const inotifyLink = "anon_inode:inotify"
 
 // fanotifyLink is the target of the link to a fanotify descriptor in /proc.
 const fanotifyLink = "anon_inode:[fanotify]"
 
-// A queue that is not empty at any of so many looks, a millisecond apart, is not being read.
-const queueLooks = 10
+// A queue counts as unread if it is non-empty at queuePolls polls, a millisecond apart.
+const queuePolls = 10
 
 // Watching implements runtime.Checkpointer.
 func (*Criu) Watching(pids []int) (unread func() bool) {
-	var all []queue
+	var all []inotifyQueue
 	for _, pid := range pids {
 		dir := fmt.Sprintf("/proc/%d/fd", pid)
-		fds, _ := os.ReadDir(dir) // it has ended
+		fds, _ := os.ReadDir(dir) // it may have exited
 		for _, f := range fds {
 			if target, _ := os.Readlink(filepath.Join(dir, f.Name())); target == inotifyLink {
 				fd, _ := strconv.Atoi(f.Name())
-				all = append(all, queue{pid, fd})
+				all = append(all, inotifyQueue{pid, fd})
 			}
 		}
 	}
-	left := slices.DeleteFunc(slices.Clone(all), queue.empty)
-	for look := 1; look < queueLooks && len(left) > 0; look++ {
+	left := slices.DeleteFunc(slices.Clone(all), inotifyQueue.empty)
+	for poll := 1; poll < queuePolls && len(left) > 0; poll++ {
 		time.Sleep(time.Millisecond)
-		left = slices.DeleteFunc(left, queue.empty)
+		left = slices.DeleteFunc(left, inotifyQueue.empty)
 	}
-	read := slices.DeleteFunc(all, func(q queue) bool { return slices.Contains(left, q) })
-	return func() bool { return slices.ContainsFunc(read, func(q queue) bool { return !q.empty() }) }
+	read := slices.DeleteFunc(all, func(q inotifyQueue) bool { return slices.Contains(left, q) })
+	return func() bool { return slices.ContainsFunc(read, func(q inotifyQueue) bool { return !q.empty() }) }
 }
 
-// queue is a process's descriptor of inotify.
-type queue struct{ pid, fd int }
+// inotifyQueue is an inotify descriptor of a process.
+type inotifyQueue struct{ pid, fd int }
 
-// empty is true of one that is gone, too.
-func (q queue) empty() bool {
-	fd, err := borrow(q.pid, q.fd)
+// empty reports whether the queue is empty or gone.
+func (q inotifyQueue) empty() bool {
+	fd, err := dupFD(q.pid, q.fd)
 	if err != nil {
 		return true
 	}

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestEventsThatWaitAreSeen(t *testing.T) {
+func TestQueuedInotifyEventsAreDetected(t *testing.T) {
 	dir, me := t.TempDir(), []int{os.Getpid()}
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC)
 	if err != nil {

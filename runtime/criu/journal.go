@@ -9,25 +9,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The journal gets the output of each service over a socket, and keeps what it knows of it in a file that is named like the socket.
-// When it is started anew it reads on where the names agree. Restored sockets have other names: without their files nobody would
-// read what services say, until those stand still because nothing more fits.
+// journald receives the output of each service on a socket and keeps that stream's state in a file named after the
+// socket's device and inode. After a restart it resumes only the streams whose names match. Restored sockets have new
+// inodes, so the files must be renamed. Otherwise nothing would read the output, and services would block once their
+// socket is full.
 
-// stream is such a socket.
-type stream struct {
-	PID, FD int // inside; as of trigger
+// journalStream is one of these sockets.
+type journalStream struct {
+	PID, FD int // PID in the container's namespace
 	Name    string
 }
 
-// streams is the folder of the files, in the container's root.
-const streams = "run/systemd/journal/streams"
+// journalStreamsDir holds the state files, relative to the container's root.
+const journalStreamsDir = "run/systemd/journal/streams"
 
 func isJournal(pid int) bool {
 	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 	return err == nil && bytes.Equal(name, []byte("systemd-journal\n"))
 }
 
-// streamName is what the journal calls the socket behind a descriptor, "" if it is gone.
+// streamName returns journald's name for the socket of a descriptor, or "" if it is closed.
 func streamName(pid, fd int) string {
 	var st unix.Stat_t
 	if unix.Stat(fmt.Sprintf("/proc/%d/fd/%d", pid, fd), &st) != nil {
@@ -36,11 +37,11 @@ func streamName(pid, fd int) string {
 	return fmt.Sprintf("%d:%d", st.Dev, st.Ino)
 }
 
-// rename gives the files of a restored journal's streams the names that these have now.
-func rename(pid int, all []stream) {
+// renameStreams renames the state files of a restored journald to match its new sockets.
+func renameStreams(pid int, all []journalStream) {
 	root, err := os.OpenRoot(fmt.Sprintf("/proc/%d/root", pid))
 	if err != nil {
-		return // it has ended
+		return // it has exited
 	}
 	defer root.Close()
 	var moved []string
@@ -49,12 +50,12 @@ func rename(pid int, all []stream) {
 		if name == "" {
 			continue
 		}
-		// A new name may be the old one of another file.
-		if root.Rename(filepath.Join(streams, s.Name), filepath.Join(streams, name+".new")) == nil { // else it is no stream
+		// Rename in two steps, because a new name may be the old name of another file.
+		if root.Rename(filepath.Join(journalStreamsDir, s.Name), filepath.Join(journalStreamsDir, name+".new")) == nil { // other sockets have no file
 			moved = append(moved, name)
 		}
 	}
 	for _, name := range moved {
-		_ = root.Rename(filepath.Join(streams, name+".new"), filepath.Join(streams, name))
+		_ = root.Rename(filepath.Join(journalStreamsDir, name+".new"), filepath.Join(journalStreamsDir, name))
 	}
 }

@@ -11,15 +11,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestStreamsOfTheJournal: what the journal has noted of a service's output is found again under the name of the restored socket.
-func TestStreamsOfTheJournal(t *testing.T) {
+// TestJournalStreamsAreRenamed: what the journal has noted of a service's output is found again under the name of the restored socket.
+func TestJournalStreamsAreRenamed(t *testing.T) {
 	testenv.NeedRoot(t)
 	busybox, err := exec.LookPath("busybox")
 	if err != nil {
 		testenv.Missing(t, err)
 	}
 	root, images := t.TempDir(), t.TempDir()
-	folder := filepath.Join(root, streams)
+	folder := filepath.Join(root, journalStreamsDir)
 	program, err := os.ReadFile(busybox)
 	if err != nil {
 		t.Fatal(err)
@@ -52,17 +52,17 @@ func TestStreamsOfTheJournal(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(folder, name), []byte("of a service"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := noteOpened([]int{old}, images); err != nil {
+	if err := saveFDState([]int{old}, images); err != nil {
 		t.Fatal(err)
 	}
 	end()
 	restored, end := journal()
 	defer end()
-	var noted opened
-	if _, err := readNote(filepath.Join(images, openedImage), maxOpenedSize, &noted); err != nil || len(noted.Streams) != 1 {
-		t.Fatalf("%+v was noted, %v", noted, err)
+	var recorded fdState
+	if _, err := readJSONImage(filepath.Join(images, fdStateImage), maxFDStateSize, &recorded); err != nil || len(recorded.Streams) != 1 {
+		t.Fatalf("%+v was noted, %v", recorded, err)
 	}
-	rename(restored, noted.Streams)
+	renameStreams(restored, recorded.Streams)
 	if got, err := os.ReadFile(filepath.Join(folder, streamName(restored, 0))); err != nil || string(got) != "of a service" || name == streamName(restored, 0) {
 		t.Errorf("the file is lost: %q, %v", got, err)
 	}

@@ -73,12 +73,12 @@ func readMountTable(ct runtime.Checkpoint, init int, others []int) (*mountTable,
 func readMountInfo(pid int) ([]mount, error) {
 	f, err := os.Open(fmt.Sprintf("/proc/%d/mountinfo", pid))
 	if err != nil {
-		return nil, fmt.Errorf("read the mounts of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
 	}
 	defer f.Close()
 	infos, err := mountinfo.GetMountsFromReader(f, nil)
 	if err != nil {
-		return nil, fmt.Errorf("read the mounts of process %d: %w", pid, err)
+		return nil, fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
 	}
 	mounts := make([]mount, len(infos))
 	for i, info := range infos {
@@ -115,7 +115,7 @@ func (m mount) open() (tree, error) {
 	defer root.close()
 	fd, err := root.openat2(m.Mountpoint, unix.O_PATH|unix.O_DIRECTORY, unix.RESOLVE_IN_ROOT)
 	if err != nil {
-		return -1, fmt.Errorf("open the mount %s of process %d: %w", m.Mountpoint, m.pid, err)
+		return -1, fmt.Errorf("failed to open mount %s of process %d: %w", m.Mountpoint, m.pid, err)
 	}
 	return tree(fd), nil
 }

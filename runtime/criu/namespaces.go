@@ -16,33 +16,33 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A dumping CRIU forks for every namespace that it is not in itself, and looks through all connections that the host tracks, while the
-// container stands still. So it works inside the container's, if those hold nothing but settings. It takes them for its own then and
-// leaves them out of the checkpoint, into which we write them.
-const entered = unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC
+// During a dump, CRIU forks for every namespace that it is not in and scans all of the host's conntrack entries. Both
+// add to the downtime. CRIU therefore runs inside the container's namespaces if those hold only settings. It then
+// treats them as its own and omits them from the checkpoint, so we write their images.
+const enteredNamespaces = unix.CLONE_NEWNET | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC
 
 // enter runs f on a thread in these namespaces of a process.
 func enter(pid int, f func() error) error {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return fmt.Errorf("enter the namespaces of process %d: %w", pid, err)
+		return fmt.Errorf("failed to enter the namespaces of process %d: %w", pid, err)
 	}
 	defer unix.Close(process)
 	return runtime.OnThread(func() error {
-		if err := unix.Setns(process, entered); err != nil {
-			return fmt.Errorf("enter the namespaces of process %d: %w", pid, err)
+		if err := unix.Setns(process, enteredNamespaces); err != nil {
+			return fmt.Errorf("failed to enter the namespaces of process %d: %w", pid, err)
 		}
 		return f()
 	})
 }
 
-// settings are those of a container's UTS and IPC namespaces, as messages of CRIU's images.
-type settings struct{ uts, ipc []byte }
+// nsSettings holds the settings of a container's UTS and IPC namespaces, encoded as CRIU's messages.
+type nsSettings struct{ uts, ipc []byte }
 
-// readSettings returns nil if the namespaces hold more than that, or cannot be read.
-func readSettings(pid int) (s *settings) {
+// readNSSettings returns nil if the namespaces hold more than settings or cannot be read.
+func readNSSettings(pid int) (s *nsSettings) {
 	err := enter(pid, func() error {
-		if !bare() {
+		if !onlySettings() {
 			return nil
 		}
 		uts, err := readNames()
@@ -50,7 +50,7 @@ func readSettings(pid int) (s *settings) {
 			return err
 		}
 		ipc, err := readIPC()
-		s = &settings{uts, ipc}
+		s = &nsSettings{uts, ipc}
 		return err
 	})
 	if err != nil {
@@ -59,16 +59,16 @@ func readSettings(pid int) (s *settings) {
 	return s
 }
 
-// bare says whether the thread's namespaces have no objects of System V, and no firewall that follows connections.
-func bare() bool {
+// onlySettings reports whether the thread's namespaces have no System V IPC objects and no conntrack entries.
+func onlySettings() bool {
 	for _, kind := range []string{"shm", "msg", "sem"} {
 		list, err := os.ReadFile("/proc/sysvipc/" + kind)
-		if err != nil || bytes.Count(list, []byte("\n")) > 1 { // the first line is the head
+		if err != nil || bytes.Count(list, []byte("\n")) > 1 { // the first line is a header
 			return false
 		}
 	}
-	followed, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
-	return errors.Is(err, os.ErrNotExist) || string(followed) == "0\n"
+	tracked, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
+	return errors.Is(err, os.ErrNotExist) || string(tracked) == "0\n"
 }
 
 func readNames() ([]byte, error) {
@@ -79,7 +79,8 @@ func readNames() ([]byte, error) {
 	return append(field(1, []byte(unix.ByteSliceToString(u.Nodename[:]))), field(2, []byte(unix.ByteSliceToString(u.Domainname[:])))...), nil
 }
 
-// ipcSettings are the files below /proc/sys in the order of the fields of CRIU's ipc_var_entry, which begin with number 1.
+// ipcSettings returns the files below /proc/sys in the order of the fields of CRIU's ipc_var_entry, starting at field
+// 1.
 func ipcSettings() []string {
 	return []string{
 		"kernel/sem", "kernel/msgmax", "kernel/msgmnb", "kernel/msgmni", "kernel/auto_msgmni", "kernel/shmmax", "kernel/shmall", "kernel/shmmni",
@@ -104,7 +105,7 @@ func readIPC() (message []byte, err error) {
 	return message, nil
 }
 
-// Images that tell of namespaces, and the fields of task_kobj_ids_entry in which namespaces have their numbers.
+// Magic numbers of the namespace images, and the fields of task_kobj_ids_entry that hold namespace IDs.
 const (
 	utsMagic, ipcMagic, idsMagic, inventoryMagic = 0x54473203, 0x53115007, 0x54432030, 0x58313116
 
@@ -112,18 +113,18 @@ const (
 	inventoryIDs        = 3
 	inventoryName       = "inventory.img"
 	inventoryHead       = 8       // one magic number and a length
-	other               = 1 << 20 // more than there are namespaces
+	namespaceIDShift    = 1 << 20 // larger than any real namespace ID
 )
 
-// write puts them into a complete checkpoint. A restore makes those namespaces anew that CRIU was not in itself: the inventory is
-// changed to say so.
-func (s *settings) write(images string) error {
+// write adds the settings to a finished checkpoint. A restore creates only the namespaces that the dumping CRIU was not
+// in, so write also changes CRIU's own namespace IDs in the inventory.
+func (s *nsSettings) write(images string) error {
 	b, err := os.ReadFile(filepath.Join(images, "ids-1.img"))
 	if err != nil {
-		return fmt.Errorf("read the numbers of the namespaces: %w", err)
+		return fmt.Errorf("failed to read the namespace IDs: %w", err)
 	}
 	if len(b) < imageHead || binary.LittleEndian.Uint32(b[4:]) != idsMagic {
-		return errors.New("ids-1.img is none of CRIU's")
+		return errors.New("ids-1.img is not a valid CRIU image")
 	}
 	number := map[protowire.Number]uint64{}
 	eachField(b[imageHead:], func(n protowire.Number, _ protowire.Type, _, value []byte) bool {
@@ -132,29 +133,29 @@ func (s *settings) write(images string) error {
 	})
 	file := filepath.Join(images, inventoryName)
 	if b, err = os.ReadFile(file); err != nil {
-		return fmt.Errorf("read the checkpoint's inventory: %w", err)
+		return fmt.Errorf("failed to read the checkpoint's inventory: %w", err)
 	}
 	if len(b) < inventoryHead || binary.LittleEndian.Uint32(b) != inventoryMagic {
-		return fmt.Errorf("%s is none of CRIU's", inventoryName)
+		return fmt.Errorf("%s is not a valid CRIU image", inventoryName)
 	}
-	message := within(b[inventoryHead:], inventoryIDs, outside)
+	message := within(b[inventoryHead:], inventoryIDs, shiftNamespaceIDs)
 	err = errors.Join(
 		os.WriteFile(file, append(binary.LittleEndian.AppendUint32(b[:4:4], uint32(len(message))), message...), 0o644),
 		writeImage(images, fmt.Sprintf("utsns-%d.img", number[utsID]), utsMagic, s.uts),
 		writeImage(images, fmt.Sprintf("ipcns-var-%d.img", number[ipcID]), ipcMagic, s.ipc),
 	)
 	if err != nil {
-		return fmt.Errorf("write the settings of namespaces: %w", err)
+		return fmt.Errorf("failed to write the namespace settings: %w", err)
 	}
 	return nil
 }
 
-// outside changes the numbers of the namespaces that CRIU was in.
-func outside(ids []byte) (out []byte) {
+// shiftNamespaceIDs changes the IDs of the namespaces that CRIU had entered.
+func shiftNamespaceIDs(ids []byte) (out []byte) {
 	eachField(ids, func(n protowire.Number, kind protowire.Type, whole, value []byte) bool {
 		if n == netID || n == ipcID || n == utsID {
 			v, _ := protowire.ConsumeVarint(value)
-			whole = protowire.AppendVarint(protowire.AppendTag(nil, n, kind), v+other)
+			whole = protowire.AppendVarint(protowire.AppendTag(nil, n, kind), v+namespaceIDShift)
 		}
 		out = append(out, whole...)
 		return true

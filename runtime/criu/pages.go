@@ -14,35 +14,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pageSocket is the connection over which a dumping CRIU sends pages, if somebody serves them. Every criu gets one at its
-// start, because it may be started before that is known.
+// pageSocket is the connection over which a dumping CRIU sends pages to a page server. Every CRIU gets one, because it
+// may start before it is known whether there will be a server.
 type pageSocket struct {
 	ours   net.Conn
-	theirs *os.File   // CRIU's end, until it has it
-	served chan error // nil: nobody serves
+	theirs *os.File   // CRIU's end, until CRIU has started
+	served chan error // nil without a server
 	broken bool       // set by end: serving failed, and not because CRIU had exited
 }
 
-// pagesAhead is how many bytes CRIU may be ahead of whoever takes its pages.
-const pagesAhead = 4 << 20
+// pageSocketBuffer is how many bytes CRIU may be ahead of the page server.
+const pageSocketBuffer = 4 << 20
 
 func newPageSocket() (*pageSocket, error) {
 	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("make a socket for pages: %w", err)
+		return nil, fmt.Errorf("failed to create the page socket: %w", err)
 	}
-	_ = unix.SetsockoptInt(fds[1], unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pagesAhead) // without the right to it only slower
+	_ = unix.SetsockoptInt(fds[1], unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, pageSocketBuffer) // a failure only slows the dump
 	ours, theirs := os.NewFile(uintptr(fds[0]), "pages"), os.NewFile(uintptr(fds[1]), "pages")
 	defer ours.Close()
 	conn, err := net.FileConn(ours)
 	if err != nil {
 		theirs.Close()
-		return nil, fmt.Errorf("make a socket for pages: %w", err)
+		return nil, fmt.Errorf("failed to create the page socket: %w", err)
 	}
 	return &pageSocket{ours: conn, theirs: theirs}, nil
 }
 
-// serve begins to serve pages; nil: nobody does.
+// serve runs the page server in the background, unless it is nil.
 func (p *pageSocket) serve(serve func(io.ReadWriter) error) {
 	if serve == nil {
 		return
@@ -51,15 +51,15 @@ func (p *pageSocket) serve(serve func(io.ReadWriter) error) {
 	go func() { p.served <- serve(p.ours) }()
 }
 
-// option tells CRIU of its end.
+// option returns the CRIU option that names its end of the socket.
 func (p *pageSocket) option() *rpc.CriuPageServerInfo {
 	return &rpc.CriuPageServerInfo{Fd: ptr(int32(pagesFD))}
 }
 
-// marked lets CRIU leave out pages that are not marked as written. For that it wants to see an earlier dump, of which it reads
-// only when it was made, to notice process numbers that were given anew since. Whoever serves the pages does that better, and
-// says of which processes pages may be left out; so that dump was made at the end of time.
-func marked(o *rpc.CriuOpts, images string) error {
+// trackDirtyPages lets CRIU skip pages that are not soft-dirty. CRIU requires a parent dump for that, but reads only
+// its time, to detect reused PIDs. The page server already decides more precisely which processes may skip pages, so
+// the fake parent dump has the latest possible time.
+func trackDirtyPages(o *rpc.CriuOpts, images string) error {
 	const before = "before"
 	const version, uptime = 1, 8 // fields of inventory_entry
 	message := binary.AppendUvarint([]byte{version << 3, 2, uptime << 3}, math.MaxInt64)
@@ -70,7 +70,7 @@ func marked(o *rpc.CriuOpts, images string) error {
 		err = os.WriteFile(filepath.Join(dir, inventoryName), append(image, message...), 0o644)
 	}
 	if err != nil {
-		return fmt.Errorf("make an earlier dump for criu: %w", err)
+		return fmt.Errorf("failed to create a parent dump for criu: %w", err)
 	}
 	o.TrackMem, o.ParentImg = ptr(true), ptr(before)
 	return nil
@@ -85,14 +85,14 @@ func configure(o *rpc.CriuOpts, images string, lazy bool) error {
 		o.LazyPages, text = ptr(true), text+fmt.Sprintf("ps-socket %d\n", pagesFD)
 	}
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		return fmt.Errorf("configure criu: %w", err)
+		return fmt.Errorf("failed to write the criu configuration: %w", err)
 	}
 	o.ConfigFile = ptr(file)
 	return nil
 }
 
-// end adds what became of serving to the result of a dump, once CRIU has ended: it came to an end by itself, or finds its
-// connection closed, which tells nothing new.
+// end adds the page server's result to the result of a dump. Call it after CRIU has exited. An EOF after a failed dump
+// is omitted, because it is only a consequence.
 func (p *pageSocket) end(dumped error) error {
 	defer p.ours.Close()
 	if p.served == nil {

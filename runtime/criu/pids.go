@@ -11,10 +11,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// countOn has the pid namespace of restored processes number new ones after those that are there. CRIU asks for each number, and by
-// itself the kernel would begin anew at 1: CRIU cannot restore a socket pair, as Postfix has them, whose one end a process shares
-// with a child of a lower number, so that such a container would move once and never again.
-func countOn(pids []int) error {
+// restoreLastPID makes the restored PID namespace allocate new PIDs above the existing ones. CRIU requests each PID
+// explicitly, so the kernel would otherwise start again at 1. CRIU cannot restore a socket pair, as Postfix uses, if a
+// process shares one end with a child that has a lower PID. Such a container could be migrated only once.
+func restoreLastPID(pids []int) error {
 	last, of := 0, 0
 	for _, pid := range pids {
 		if n := insidePID(pid); n > last {
@@ -22,20 +22,21 @@ func countOn(pids []int) error {
 		}
 	}
 	if last == 1 {
-		return nil // that is where the kernel begins
+		return nil // the kernel starts there anyway
 	}
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/pid", of))
 	if err != nil {
-		return fmt.Errorf("have the container's process numbers go on: %w", err)
+		return fmt.Errorf("failed to set the container's last PID: %w", err)
 	}
 	defer ns.Close()
 	if err := runtime.OnThread(func() error { return setLastPID(int(ns.Fd()), last) }); err != nil {
-		return fmt.Errorf("have the container's process numbers go on: %w", err)
+		return fmt.Errorf("failed to set the container's last PID: %w", err)
 	}
 	return nil
 }
 
-// setLastPID leaves it to a child: the kernel takes the number for the namespace of who writes it, and a thread cannot enter one.
+// setLastPID writes ns_last_pid from a child process. The file applies to the writer's PID namespace, which a thread
+// cannot enter.
 func setLastPID(ns, last int) error {
 	if err := unix.Setns(ns, unix.CLONE_NEWPID); err != nil {
 		return err

@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestNumbersOfProcessesGoOn: CRIU asked for number 5000 and left the namespace counting from 10 on; the next process is 5001.
-func TestNumbersOfProcessesGoOn(t *testing.T) {
+// TestRestoreLastPID: CRIU asked for number 5000 and left the namespace counting from 10 on; the next process is 5001.
+func TestRestoreLastPID(t *testing.T) {
 	testenv.NeedRoot(t)
 	const last = "/proc/sys/kernel/ns_last_pid"
 	init := exec.Command("sh", "-c", "echo 4999 >"+last+"; sleep 60 & echo 9 >"+last+"; echo $!; read go; sh -c 'echo $$'; exit")
@@ -45,7 +45,7 @@ func TestNumbersOfProcessesGoOn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := countOn([]int{pid, child}); err != nil {
+	if err := restoreLastPID([]int{pid, child}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.WriteString(in, "\n"); err != nil {

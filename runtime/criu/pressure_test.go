@@ -40,10 +40,10 @@ func TestPressureIsWatchedAgain(t *testing.T) {
 	defer own.Close()
 	images := t.TempDir()
 	pids := []int{os.Getpid()}
-	if err := noteOpened(pids, images); err != nil {
+	if err := saveFDState(pids, images); err != nil {
 		t.Fatal(err)
 	}
-	if err := mendOpened(pids, images); err != nil {
+	if err := restoreFDState(pids, images); err != nil {
 		t.Fatal(err)
 	}
 	if woken() != 0 {

@@ -16,16 +16,16 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// namespaceKinds are the namespaces that a scan tells apart.
+// namespaceKinds are the namespaces that a scan compares.
 var namespaceKinds = []string{"cgroup", "ipc", "net", "pid", "time", "user", "uts"}
 
-// passing is how long what may pass by itself is given to do so: a wait in the kernel, a message that is not read yet, a process whose
-// first thread has ended and whose others are about to.
-// A database that writes is in such a wait most of the time, but not all the time.
-const passing = time.Second
+// transientTimeout is how long a scan waits for a transient condition to clear: an uninterruptible sleep, an unread
+// message, or an exiting process whose main thread is already gone. A busy database is in uninterruptible sleep most of
+// the time, but not always.
+const transientTimeout = time.Second
 
-// Scan implements runtime.Checkpointer. Processes that end meanwhile are left out. It asks no file system that the
-// container may serve itself: such a question might never be answered.
+// Scan implements runtime.Checkpointer. It skips processes that exit meanwhile. It never accesses a file system that
+// the container may serve itself, because that could block forever.
 func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 	s := scanner{pids: pids, mounts: map[int]string{}, seen: map[string]bool{}, masters: map[int]int{}}
 	s.scan.Init, s.databases = init, newDatabaseFinder(init)
@@ -34,23 +34,23 @@ func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 	}
 	for _, pid := range pids {
 		if id, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid)); err == nil && !s.seen[id] {
-			_ = s.readMounts(pid) // it has ended
+			_ = s.readMounts(pid) // it may have exited
 		}
 	}
 	s.scan.Queues = messageQueues(init)
 	for _, pid := range pids {
-		if p, err := s.process(pid); err == nil { // else it has ended
+		if p, err := s.process(pid); err == nil { // otherwise it has exited
 			s.scan.Processes = append(s.scan.Processes, p)
 		}
 	}
 	s.terminals()
 	s.connections(init)
-	s.lookAgain()
+	s.waitForTransient()
 	err := s.obstacles()
 	return s.scan, err
 }
 
-// Outsiders implements runtime.Checkpointer.
+// ExecProcesses implements runtime.Checkpointer.
 func (*Criu) Outsiders(init int, pids []int) []runtime.Process {
 	var out []runtime.Process
 	for _, pid := range pids {
@@ -67,10 +67,10 @@ func (*Criu) Outsiders(init int, pids []int) []runtime.Process {
 type scanner struct {
 	scan   runtime.Scan
 	pids   []int
-	mounts map[int]string  // mount id -> type of file system, in all the container's mount namespaces
+	mounts map[int]string  // file system type by mount ID, for all of the container's mount namespaces
 	seen   map[string]bool // mount namespaces that were read
 
-	masters map[int]int // number of a pseudo-terminal -> a process that holds its master
+	masters map[int]int // by pseudo-terminal number, a process that holds the master
 
 	databases *databaseFinder
 }
@@ -105,7 +105,7 @@ func (s *scanner) process(pid int) (runtime.Process, error) {
 	return p, err
 }
 
-// status is what /proc/PID/status says.
+// status holds fields of /proc/PID/status.
 type status struct {
 	name            string
 	state           byte
@@ -135,35 +135,35 @@ func readStatus(dir string) (st status, err error) {
 		}
 	}
 	if st.state == 0 || err != nil {
-		return st, errors.Join(fmt.Errorf("%s/status cannot be understood", dir), err)
+		return st, errors.Join(fmt.Errorf("cannot parse %s/status", dir), err)
 	}
 	return st, nil
 }
 
-// stat are the fields of /proc/PID/stat from the third one on, the state.
+// stat returns the fields of /proc/PID/stat, starting with the third one, the state.
 func stat(pid int) []string {
-	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // it has ended
+	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // it may have exited
 	_, after, _ := strings.Cut(string(b[max(0, bytes.LastIndexByte(b, ')')):]), " ")
 	return strings.Fields(after)
 }
 
-// beginning is how long a service may take to become what it is going to be: until then its processes may have namespaces, mounts
-// and descriptors that are only a part of the way there.
-const beginning = 5 * time.Second
+// startupTime is how long a service may take to start. Until then, its processes may have temporary namespaces, mounts
+// and descriptors.
+const startupTime = 5 * time.Second
 
-// isNew says whether a process has just begun.
+// isNew reports whether a process started less than startupTime ago.
 func isNew(pid int) bool {
 	const startTime, perSecond = 19, 100 // USER_HZ
 	f := stat(pid)
 	var now unix.Timespec
 	if len(f) <= startTime || unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) != nil {
-		return true // it has ended
+		return true // it has exited
 	}
 	began, err := strconv.ParseInt(f[startTime], 10, 64)
-	return err == nil && time.Duration(now.Nano())-time.Duration(began)*time.Second/perSecond < beginning
+	return err == nil && time.Duration(now.Nano())-time.Duration(began)*time.Second/perSecond < startupTime
 }
 
-// partlyStopped says whether some threads of a process are stopped and others are not.
+// partlyStopped reports whether some threads of a process are stopped and others are not.
 func partlyStopped(dir string) bool {
 	threads, _ := filepath.Glob(dir + "/task/*")
 	stopped := 0
@@ -175,7 +175,7 @@ func partlyStopped(dir string) bool {
 	return stopped > 0 && stopped < len(threads)
 }
 
-// mapped lists what memory is mapped from, as far as it may be something that no checkpoint knows.
+// mapped lists the special files that a process has mapped, which a checkpoint may not support.
 func mapped(maps []byte) (out []string) {
 	for line := range bytes.Lines(maps) {
 		i := bytes.IndexAny(line, "/[")
@@ -188,7 +188,7 @@ func mapped(maps []byte) (out []string) {
 		from := line[i : len(line)-1]
 		odd := bytes.HasPrefix(from, []byte("anon_inode:")) || string(from) == "[uprobes]" || bytes.HasPrefix(from, []byte("/secretmem")) ||
 			bytes.HasPrefix(from, []byte("/dev/")) && !bytes.HasPrefix(from, []byte("/dev/zero")) && !bytes.HasPrefix(from, []byte("/dev/shm/")) &&
-				!bytes.HasPrefix(from, []byte("/dev/.")) // no device, but what holds sessions of exec
+				!bytes.HasPrefix(from, []byte("/dev/.")) // not a device: the helper that holds exec sessions
 		if odd && !slices.Contains(out, string(from)) {
 			out = append(out, string(from))
 		}
@@ -196,7 +196,7 @@ func mapped(maps []byte) (out []string) {
 	return out
 }
 
-// sealed says whether the first code in a process's memory is shared and cannot be written to.
+// sealed reports whether the first executable mapping of a process is shared and read-only.
 func sealed(maps []byte) bool {
 	for line := range bytes.Lines(maps) {
 		if f := bytes.Fields(line); len(f) > 1 && len(f[1]) == 4 && f[1][2] == 'x' {
@@ -206,10 +206,10 @@ func sealed(maps []byte) bool {
 	return false
 }
 
-// lookAgain gives what may pass by itself the time to do so.
-func (s *scanner) lookAgain() {
-	for end := time.Now().Add(passing); s.waits() && time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		unread := s.unread()
+// waitForTransient checks transient conditions again until they clear or transientTimeout expires.
+func (s *scanner) waitForTransient() {
+	for end := time.Now().Add(transientTimeout); s.hasTransient() && time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		unread := s.unreadNetlink()
 		found, _ := unreadSockets(s.scan.Init)
 		for _, u := range found {
 			unread[u.target()] = true
@@ -229,15 +229,15 @@ func (s *scanner) lookAgain() {
 	}
 }
 
-// waits says whether something is in the way that may pass by itself.
-func (s *scanner) waits() bool {
+// hasTransient reports whether a transient condition still blocks a checkpoint.
+func (s *scanner) hasTransient() bool {
 	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
 		return p.Stuck || p.Headless || p.AtLimit ||
 			slices.ContainsFunc(p.Files, func(f runtime.File) bool { return f.Unread })
 	})
 }
 
-// unit is the systemd unit that a process belongs to: the last part of its cgroup path that looks like one.
+// unit returns the systemd unit of a process: the last service or scope in its cgroup path.
 func unit(dir string) string {
 	b, err := os.ReadFile(dir + "/cgroup")
 	if err != nil {

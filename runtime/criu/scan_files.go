@@ -22,12 +22,12 @@ func (s *scanner) readMounts(pid int) error {
 	}
 	f, err := os.Open(fmt.Sprintf("/proc/%d/mountinfo", pid))
 	if err != nil {
-		return fmt.Errorf("read the mounts of process %d: %w", pid, err)
+		return fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
 	}
 	defer f.Close()
 	mounts, err := mountinfo.GetMountsFromReader(f, nil)
 	if err != nil {
-		return fmt.Errorf("read the mounts of process %d: %w", pid, err)
+		return fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
 	}
 	fresh := pid != s.scan.Init && isNew(pid)
 	for _, m := range mounts {
@@ -42,7 +42,7 @@ func (s *scanner) readMounts(pid int) error {
 	return nil
 }
 
-// files reads a process's descriptors. Those that point to the same are listed once.
+// files reads a process's descriptors. Descriptors of the same file are listed once.
 func (s *scanner) files(dir string) ([]runtime.File, error) {
 	fds, err := os.ReadDir(dir + "/fd")
 	if err != nil {
@@ -62,21 +62,21 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 		case strings.HasPrefix(target, "socket:"):
 			f.Protocol = protocol(at)
 		case strings.HasPrefix(target, "/"):
-			s.named(&f, at, filepath.Join(dir, "fdinfo", fd.Name()))
+			s.inspectNamed(&f, at, filepath.Join(dir, "fdinfo", fd.Name()))
 			if f.Device == ptmx {
-				s.masters[number(filepath.Join(dir, "fdinfo", fd.Name()), "tty-index:")] = pid
+				s.masters[fdinfoInt(filepath.Join(dir, "fdinfo", fd.Name()), "tty-index:")] = pid
 			}
-			seen[target] = !strings.HasSuffix(target, deleted) && f.Device != ptmx // else two may have the same name
+			seen[target] = !strings.HasSuffix(target, deleted) && f.Device != ptmx // these names are not unique
 		case target == "anon_inode:[eventfd]":
-			f.Counting = number(filepath.Join(dir, "fdinfo", fd.Name()), "eventfd-semaphore:") == 1
+			f.Counting = fdinfoInt(filepath.Join(dir, "fdinfo", fd.Name()), "eventfd-semaphore:") == 1
 		case target == "anon_inode:[pidfd]" || strings.HasPrefix(target, "pidfd:"):
-			f.Outside = s.outside(filepath.Join(dir, "fdinfo", fd.Name()))
+			f.Outside = s.unrestorablePidfd(filepath.Join(dir, "fdinfo", fd.Name()))
 		case target == inotifyLink || target == fanotifyLink:
-			// To name a watched directory, as CRIU asks it to, overlay may have to copy it into the private layer. It shall do so
-			// now: in the dump, the last pass over the layer could miss it.
+			// Reading fdinfo encodes file handles, which can make overlayfs copy a watched directory up. Trigger that
+			// now: during the dump, the final sync of the private layer could miss it.
 			_, _ = os.ReadFile(filepath.Join(dir, "fdinfo", fd.Name()))
 			n, _ := strconv.Atoi(fd.Name())
-			f.Events = !queue{pid, n}.empty()
+			f.Events = !inotifyQueue{pid, n}.empty()
 		case strings.HasPrefix(target, "pipe:"): // only the write end shows the mode
 			f.Packets = openFlags(filepath.Join(dir, "fdinfo", fd.Name()))&unix.O_DIRECT != 0
 		default:
@@ -87,10 +87,10 @@ func (s *scanner) files(dir string) ([]runtime.File, error) {
 	return out, nil
 }
 
-// deleted ends the path of a file that was deleted.
+// deleted is the suffix that /proc adds to the path of a deleted file.
 const deleted = " (deleted)"
 
-// protocol is the name that the kernel gives a socket.
+// protocol returns the kernel's protocol name of a socket.
 func protocol(at string) string {
 	var name [64]byte
 	n, err := unix.Getxattr(at, "system.sockprotoname", name[:])
@@ -100,9 +100,9 @@ func protocol(at string) string {
 	return strings.TrimRight(string(name[:n]), "\x00")
 }
 
-// named looks at a file that has or had a path.
-func (s *scanner) named(f *runtime.File, at, info string) {
-	mount := number(info, "mnt_id:")
+// inspectNamed inspects a file that has or had a path.
+func (s *scanner) inspectNamed(f *runtime.File, at, info string) {
+	mount := fdinfoInt(info, "mnt_id:")
 	if mount < 0 {
 		return // it was closed
 	}
@@ -124,16 +124,16 @@ func (s *scanner) named(f *runtime.File, at, info string) {
 		if strings.HasPrefix(f.Target, "/memfd:") || strings.HasPrefix(f.Target, "/SYSV") || kind == "hugetlbfs" {
 			return
 		}
-		// mq_open uses a mount of the kernel's own. The queue itself is reported.
+		// mq_open uses an internal mount. The queue itself is reported.
 		f.Detached = !mounted && !slices.Contains(s.scan.Queues, f.Target)
 	case unix.S_IFDIR:
 		f.Detached = !mounted
 	}
 }
 
-// outside says whether a pidfd is one that no restore can make: of a process of somebody else, or of a thread.
-func (s *scanner) outside(info string) bool {
-	pid := number(info, "Pid:")
+// unrestorablePidfd reports whether a pidfd refers to a thread or to a process outside of the container.
+func (s *scanner) unrestorablePidfd(info string) bool {
+	pid := fdinfoInt(info, "Pid:")
 	return pid >= 0 && !s.has(pid) || openFlags(info)&unix.O_EXCL != 0 // O_EXCL is PIDFD_THREAD
 }
 
@@ -182,18 +182,18 @@ func messageQueues(init int) (names []string) {
 	return names
 }
 
-// has says whether a process is the container's. One that has ended and that its parent has not asked for is, though its cgroup
-// does not list it, and so is one that has begun since the list was made.
+// has reports whether a process belongs to the container. That includes zombies, which the cgroup does not list, and
+// processes that started after the list was read.
 func (s *scanner) has(pid int) bool {
 	if slices.Contains(s.pids, pid) {
 		return true
 	}
 	st, err := readStatus(fmt.Sprintf("/proc/%d", pid))
-	return err != nil || slices.Contains(s.pids, st.parent) // in the first case nobody asks for it any more
+	return err != nil || slices.Contains(s.pids, st.parent) // on error it has been reaped
 }
 
-// number reads a value of an fdinfo file; -1 when there is none.
-func number(info, key string) int {
+// fdinfoInt reads a number from an fdinfo file. It returns -1 if the key is missing.
+func fdinfoInt(info, key string) int {
 	b, err := os.ReadFile(info)
 	if err != nil {
 		return -1
@@ -208,8 +208,8 @@ func number(info, key string) int {
 	return -1
 }
 
-// waiting is runtime.Scan's Waiting for the network of a process.
-func waiting(pid int) (unaccepted, halfOpen int) {
+// pendingConnections implements runtime.Scan.Waiting for the network namespace of a process.
+func pendingConnections(pid int) (unaccepted, halfOpen int) {
 	for _, table := range []string{"tcp", "tcp6"} {
 		for f := range rows(fmt.Sprintf("/proc/%d/net/%s", pid, table)) {
 			if len(f) < 5 {
@@ -228,18 +228,18 @@ func waiting(pid int) (unaccepted, halfOpen int) {
 	return unaccepted, halfOpen
 }
 
-// connections reads the network of the container's init, as far as a process has such sockets.
+// connections inspects the sockets in init's network namespace, for the protocols that are in use.
 func (s *scanner) connections(init int) {
 	if s.holds("TCP") {
-		s.scan.Waiting = func() (int, int) { return waiting(init) }
+		s.scan.Waiting = func() (int, int) { return pendingConnections(init) }
 	}
 	if s.holds("UNIX") {
-		s.left()
+		s.markUnreadUnix()
 	}
 	if !s.holds("NETLINK") {
 		return
 	}
-	unread := s.unread()
+	unread := s.unreadNetlink()
 	for _, p := range s.scan.Processes {
 		for i, f := range p.Files {
 			p.Files[i].Unread = f.Unread || f.Protocol == "NETLINK" && unread[f.Target]
@@ -247,15 +247,15 @@ func (s *scanner) connections(init int) {
 	}
 }
 
-// holds says whether a process has a socket of a protocol with this in its name.
+// holds reports whether any process has a socket whose protocol name contains protocol.
 func (s *scanner) holds(protocol string) bool {
 	return slices.ContainsFunc(s.scan.Processes, func(p runtime.Process) bool {
 		return slices.ContainsFunc(p.Files, func(f runtime.File) bool { return strings.Contains(f.Protocol, protocol) })
 	})
 }
 
-// unread finds the netlink sockets that have messages waiting, by what their descriptors point to.
-func (s *scanner) unread() map[string]bool {
+// unreadNetlink returns the link targets of the netlink sockets that have pending messages.
+func (s *scanner) unreadNetlink() map[string]bool {
 	out := map[string]bool{}
 	for f := range rows(fmt.Sprintf("/proc/%d/net/netlink", s.scan.Init)) {
 		if len(f) >= 10 && f[4] != "0" && f[4] != "Rmem" {
@@ -268,7 +268,7 @@ func (s *scanner) unread() map[string]bool {
 // rows yields the fields of each line of a table in /proc.
 func rows(path string) func(yield func([]string) bool) {
 	return func(yield func([]string) bool) {
-		b, _ := os.ReadFile(path) // without it there is nothing to be seen
+		b, _ := os.ReadFile(path) // a missing file has no rows
 		for line := range strings.Lines(string(b)) {
 			if !yield(strings.Fields(line)) {
 				return

@@ -19,7 +19,7 @@ func containerOf(init int, pids []int) (procstate.Container, error) {
 		_, err = fmt.Sscan(string(b), new(uint32), &c.UIDBase)
 	}
 	if err != nil {
-		return c, fmt.Errorf("read the user ids of process %d: %w", init, err)
+		return c, fmt.Errorf("failed to read the user IDs of process %d: %w", init, err)
 	}
 	return c, nil
 }
@@ -54,7 +54,7 @@ func withOwnKeyring(start func() error) error {
 	return runtime.OnThread(func() error {
 		_, err := unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0)
 		if err != nil && err != unix.ENOSYS && err != unix.EPERM { // then the processes cannot use keyrings either
-			return fmt.Errorf("create a session keyring: %w", err)
+			return fmt.Errorf("failed to create a session keyring: %w", err)
 		}
 		return start()
 	})

@@ -9,11 +9,11 @@ import (
 
 // Devices of terminals.
 const (
-	ctty = "char 5:0" // /dev/tty, whichever is a process's own
+	ctty = "char 5:0" // /dev/tty, the controlling terminal
 	ptmx = "char 5:2" // masters of pseudo-terminals
 )
 
-// terminal is what /proc/PID/stat says of a process's.
+// terminal holds the terminal fields of /proc/PID/stat.
 type terminal struct{ session, device, foreground int }
 
 func readTerminal(pid int) (t terminal) {
@@ -27,12 +27,12 @@ func readTerminal(pid int) (t terminal) {
 	return t
 }
 
-// number is that of a pseudo-terminal.
+// number returns the number of a pseudo-terminal.
 func (t terminal) number() int { return t.device&0xff | t.device>>12&0xfff00 }
 
-// terminals finds the processes that have /dev/tty open in a way that CRIU refuses. It wants the same process to have the
-// terminal open by its name, to lead its session, and to be in the foreground; what it makes of others that have the terminal too
-// depends on their order.
+// terminals marks the processes whose use of /dev/tty CRIU rejects. CRIU requires such a process to also have the
+// terminal open by name, to lead its session and to be in the foreground. If other processes have the same terminal,
+// the result depends on their order.
 func (s *scanner) terminals() {
 	for i := range s.scan.Processes {
 		p := &s.scan.Processes[i]

@@ -1,9 +1,8 @@
-// Package criu drives CRIU without a command line in between: one `criu swrk` process per checkpoint or restore, spoken
-// to over a socket. It owns the protocol and CRIU's options; freezing, networks, roots and cgroup limits are made by
-// the caller.
+// Package criu drives CRIU through its RPC interface, with one `criu swrk` process per checkpoint or restore. It owns
+// the protocol and CRIU's options. The caller handles freezing, networks, root file systems and cgroup limits.
 //
-// The one rule for callers: a container must already be frozen by its cgroup before Dump, and its frozen state must be
-// read back after Dump, because a CRIU that is killed may thaw it.
+// The one rule for callers: freeze the container's cgroup before Dump and read the freezer state again afterwards,
+// because a killed CRIU may thaw it.
 package criu
 
 import (
@@ -23,78 +22,77 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Criu knows where the program is.
+// Criu implements runtime.Checkpointer with the CRIU program at Binary.
 type Criu struct {
 	Binary string
-	At     func(point string) error // called at every step that CRIU tells of; tests fail them; nil: none
-	// Patience is how long a dump or restore may get nothing done before it is ended; zero: 20 seconds.
-	Patience time.Duration
+	At     func(point string) error // failpoint, called at every notification of CRIU; may be nil
+	// StallTimeout is how long a dump or restore may make no progress before CRIU is killed. Zero means 20 seconds.
+	StallTimeout time.Duration
 
 	mu      sync.Mutex
 	version map[string]int      // by the binary's path, time and size
 	ready   map[string]*session // by images directory: started by Ready and not used yet
 }
 
-// point passes a named step.
-func (c *Criu) point(name string) error {
+// failpoint runs the failpoint of a named step.
+func (c *Criu) failpoint(name string) error {
 	if c.At == nil {
 		return nil
 	}
 	return c.At(name)
 }
 
-// session is one criu process that waits for a request.
+// session is one CRIU process and the connection to it.
 type session struct {
-	criu  *Criu
-	cmd   *exec.Cmd
-	conn  *net.UnixConn
-	pages *pageSocket
-	ended chan struct{} // closed when the process has ended
+	criu   *Criu
+	cmd    *exec.Cmd
+	conn   *net.UnixConn
+	pages  *pageSocket
+	exited chan struct{} // closed when the process has exited
 
-	entered bool         // it works in namespaces of the container
-	asked   *asked       // a request that it has begun with; nil: none
-	waiting atomic.Bool  // for its next message
-	init    atomic.Int32 // the pid of the one that it restores, once it has told
-	stuck   atomic.Bool  // it was ended by guard
+	entered bool            // it runs in the container's namespaces
+	pending *pendingRequest // the request in progress, or nil
+	waiting atomic.Bool     // we are waiting for its next message
+	init    atomic.Int32    // PID of the restored init, once CRIU has reported it
+	stalled atomic.Bool     // the watchdog has killed it
 
-	gaveUp   bool     // criu has reported a failure that no answer of ours has caused
+	failed   bool     // CRIU reported a failure that we did not cause
 	files    fileDump // of a dump
-	external []string // keys of files that CRIU shall not dump, for the answer to its next notification
+	external []string // keys of external files, sent with the reply to the next notification
 }
 
-// urgent is CRIU's nice value.
-const urgent = -15
+// niceValue is the priority of CRIU.
+const niceValue = -15
 
-// pagesFD is the number of CRIU's end of the page socket.
+// pagesFD is the descriptor number of the page socket in CRIU.
 const pagesFD = 4
 
-// job is what a criu is started for.
+// job says what a CRIU process is started for.
 type job struct {
 	restore bool
-	in      int // the process in whose namespaces it dumps; 0: it stays in ours
+	in      int // process whose namespaces it enters for a dump; 0: none
 }
 
-// start runs criu. It is not killed with the context: a criu that is killed in a dump may leave the container's processes broken,
-// so it is let finish.
+// start starts CRIU. It takes no context, because killing CRIU during a dump may damage the container's processes.
 func (c *Criu) start(j job) (*session, error) {
 	cmd := exec.Command(c.Binary, "swrk", "3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	// Symbols are bound at the start, which the container does not wait for: later, each of CRIU's forks would do it anew, and
-	// each of them would take down a gnutls that was set up for nothing.
+	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. Each fork would
+	// also tear down an unused gnutls.
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
 	// CRIU copies each tmpfs with tar, which by default drops ACLs and other extended attributes.
 	cmd.Env = append(cmd.Env, "TAR_OPTIONS=--xattrs --xattrs-include=*")
 	if j.restore {
-		tether, err := openTether()
+		library, err := openExitKill()
 		if err != nil {
 			return nil, err
 		}
-		defer tether.Close()
-		cmd.ExtraFiles, cmd.Env = []*os.File{tether}, append(cmd.Env, tetherEnv)
+		defer library.Close()
+		cmd.ExtraFiles, cmd.Env = []*os.File{library}, append(cmd.Env, exitKillEnv)
 	}
 	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("start criu: %w", err)
+		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}
 	// The list of deleted files is one message, and may exceed the default buffer.
 	_ = unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20)
@@ -103,14 +101,14 @@ func (c *Criu) start(j job) (*session, error) {
 	conn, err := net.FileConn(ours)
 	ours.Close()
 	if err != nil {
-		return nil, fmt.Errorf("start criu: %w", err)
+		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}
 	pages, err := newPageSocket()
 	if err != nil {
 		conn.Close()
 		return nil, err
 	}
-	defer pages.theirs.Close() // so that CRIU's end is seen when its process ends
+	defer pages.theirs.Close() // so that we see EOF when CRIU exits
 	cmd.ExtraFiles = append([]*os.File{theirs, pages.theirs}, cmd.ExtraFiles...)
 	begin := cmd.Start
 	if j.in != 0 {
@@ -122,27 +120,26 @@ func (c *Criu) start(j job) (*session, error) {
 	if err := begin(); err != nil {
 		conn.Close()
 		pages.ours.Close()
-		return nil, fmt.Errorf("start criu: %w", err)
+		return nil, fmt.Errorf("failed to start criu: %w", err)
 	}
-	// The container stands still while CRIU works. What it restores gets its own priority back.
-	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, urgent) // without the right to it only slower
-	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn.(*net.UnixConn), pages: pages, ended: make(chan struct{})}
+	// The container is frozen while CRIU works. Restored processes get their own priority back.
+	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, niceValue) // a failure only slows CRIU
+	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn.(*net.UnixConn), pages: pages, exited: make(chan struct{})}
 	go s.watch()
 	return s, nil
 }
 
-// lastWord is how long a message may still come when criu has ended.
-const lastWord = 100 * time.Millisecond
+// drainTimeout is how long to wait for a last message after CRIU has exited.
+const drainTimeout = 100 * time.Millisecond
 
-// watch waits for the end of criu. One that was killed leaves helpers behind, which hold its end of the socket open
-// and would never go away.
+// watch waits for CRIU to exit. If CRIU was killed, watch kills its helpers, which would keep the socket open forever.
 func (s *session) watch() {
-	defer close(s.ended)
+	defer close(s.exited)
 	pid := s.cmd.Process.Pid
 	var info unix.Siginfo
 	var err error
 	for {
-		// It is not reaped yet, so the number of its process group is still its own.
+		// Do not reap it yet, so that its process group ID cannot be reused.
 		if err = unix.Waitid(unix.P_PID, pid, &info, unix.WEXITED|unix.WNOWAIT, nil); !errors.Is(err, unix.EINTR) {
 			break
 		}
@@ -150,66 +147,66 @@ func (s *session) watch() {
 	if err == nil && info.Code != cldExited {
 		_ = unix.Kill(-pid, unix.SIGKILL)
 	}
-	_ = s.cmd.Wait() // what went wrong is said in the answer
-	_ = s.conn.SetReadDeadline(time.Now().Add(lastWord))
+	_ = s.cmd.Wait() // the response carries the error
+	_ = s.conn.SetReadDeadline(time.Now().Add(drainTimeout))
 }
 
-// cldExited is the code of a process that has ended by itself.
+// cldExited is CLD_EXITED, the si_code of a normal exit.
 const cldExited = 1
 
-// notifyFunc answers a notification of CRIU; an error makes CRIU undo what it is doing.
+// notifyFunc handles a notification from CRIU. An error makes CRIU roll back.
 type notifyFunc func(script string, pid int) error
 
-// asked is a request whose first notification waits for an answer.
-type asked struct {
-	dir   *os.File // of the images
+// pendingRequest is a request whose first notification has not been answered yet.
+type pendingRequest struct {
+	dir   *os.File // the images directory
 	first *rpc.CriuResp
 }
 
-// ask sends a request and returns the first answer to it.
-func (s *session) ask(t rpc.CriuReqType, opts *rpc.CriuOpts) (*rpc.CriuResp, error) {
+// request sends a request and returns the first response.
+func (s *session) request(t rpc.CriuReqType, opts *rpc.CriuOpts) (*rpc.CriuResp, error) {
 	if err := s.send(&rpc.CriuReq{Type: &t, Opts: opts}); err != nil {
 		return nil, err
 	}
-	defer s.guard()()
+	defer s.startWatchdog()()
 	return s.next()
 }
 
-// do sends a request and answers notifications until the result comes.
+// do sends a request and answers notifications until the result arrives.
 func (s *session) do(t rpc.CriuReqType, opts *rpc.CriuOpts, notify notifyFunc) (*rpc.CriuResp, error) {
-	resp, err := s.ask(t, opts)
+	resp, err := s.request(t, opts)
 	if err != nil {
 		return nil, err
 	}
 	return s.follow(t, resp, notify)
 }
 
-// next waits for a message, while guard looks after criu.
+// next waits for a message. The watchdog is armed meanwhile.
 func (s *session) next() (*rpc.CriuResp, error) {
 	s.waiting.Store(true)
 	resp, err := s.receive()
 	s.waiting.Store(false)
-	if err != nil && s.stuck.Load() {
-		err = fmt.Errorf("it got nothing done and was ended: %w", err)
+	if err != nil && s.stalled.Load() {
+		err = fmt.Errorf("criu made no progress and was killed: %w", err)
 	}
 	return resp, err
 }
 
-// follow answers notifications about a request, of which the first has come, until the result does.
+// follow answers notifications, starting with resp, until the result arrives.
 func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFunc) (*rpc.CriuResp, error) {
-	defer s.guard()()
+	defer s.startWatchdog()()
 	var refused error
 	for {
 		if resp.GetType() != rpc.CriuReqType_NOTIFY {
 			if !resp.GetSuccess() {
-				s.gaveUp = refused == nil
-				return resp, errors.Join(refused, refusal(resp))
+				s.failed = refused == nil
+				return resp, errors.Join(refused, responseError(resp))
 			}
 			return resp, nil
 		}
 		n := resp.GetNotify()
 		step := "criu." + strings.ToLower(t.String()) + "." + n.GetScript()
-		if err := errors.Join(s.criu.point(step), notify(n.GetScript(), int(n.GetPid()))); err != nil {
+		if err := errors.Join(s.criu.failpoint(step), notify(n.GetScript(), int(n.GetPid()))); err != nil {
 			refused = err
 		}
 		answer := &rpc.CriuReq{Type: ptr(rpc.CriuReqType_NOTIFY), NotifySuccess: ptr(refused == nil)}
@@ -226,15 +223,17 @@ func (s *session) follow(t rpc.CriuReqType, resp *rpc.CriuResp, notify notifyFun
 	}
 }
 
-func refusal(resp *rpc.CriuResp) error { return fmt.Errorf("refused with errno %d", resp.GetCrErrno()) }
+func responseError(resp *rpc.CriuResp) error {
+	return fmt.Errorf("request failed with errno %d", resp.GetCrErrno())
+}
 
 func (s *session) send(req *rpc.CriuReq) error {
 	b, err := req.MarshalVT()
 	if err != nil {
-		return fmt.Errorf("speak to criu: %w", err)
+		return fmt.Errorf("failed to send a request to criu: %w", err)
 	}
 	if _, err := s.conn.Write(b); err != nil {
-		return fmt.Errorf("speak to criu: %w", err)
+		return fmt.Errorf("failed to send a request to criu: %w", err)
 	}
 	return nil
 }
@@ -243,20 +242,20 @@ func (s *session) receive() (*rpc.CriuResp, error) {
 	buf, oob := make([]byte, 64<<10), make([]byte, 4<<10)
 	n, oobn, _, _, err := s.conn.ReadMsgUnix(buf, oob)
 	if err != nil {
-		return nil, fmt.Errorf("listen to criu: %w", err)
+		return nil, fmt.Errorf("failed to read the response of criu: %w", err)
 	}
 	if n == 0 {
-		return nil, errors.New("criu ended without an answer")
+		return nil, errors.New("criu exited without a response")
 	}
 	closeRights(oob[:oobn])
 	resp := new(rpc.CriuResp)
 	if err := resp.UnmarshalVT(buf[:n]); err != nil {
-		return nil, fmt.Errorf("understand criu: %w", err)
+		return nil, fmt.Errorf("failed to decode the response of criu: %w", err)
 	}
 	return resp, nil
 }
 
-// closeRights closes descriptors that came with a message; none of them is wanted.
+// closeRights closes the descriptors that arrived with a message. We use none.
 func closeRights(oob []byte) {
 	msgs, err := unix.ParseSocketControlMessage(oob)
 	if err != nil {
@@ -271,20 +270,21 @@ func closeRights(oob []byte) {
 	}
 }
 
-// close ends the conversation and waits for the process. Pages that are still being served end by themselves.
+// close closes the connection and waits for CRIU to exit. A running page server stops by itself.
 func (s *session) close() {
 	s.conn.Close()
-	<-s.ended
+	<-s.exited
 	s.files.pins.release()
-	if s.asked != nil {
-		s.asked.dir.Close()
+	if s.pending != nil {
+		s.pending.dir.Close()
 	}
 	if s.pages.served == nil {
 		s.pages.ours.Close()
 	}
 }
 
-// end closes a session whose request has ended. The container does not wait for a criu that has done its work.
+// end closes a session after its request. On success it closes in the background, so that it does not add to the
+// downtime.
 func (s *session) end(failed error) {
 	if failed == nil {
 		go s.close()
@@ -293,7 +293,7 @@ func (s *session) end(failed error) {
 	s.close()
 }
 
-// killed says, after close, whether a signal has ended criu: then it has undone nothing.
+// killed reports whether a signal killed CRIU, which then has rolled nothing back. Call it after close.
 func (s *session) killed() bool {
 	ws, ok := s.cmd.ProcessState.Sys().(syscall.WaitStatus)
 	return ok && ws.Signaled()
@@ -305,11 +305,11 @@ func ptr[T any](v T) *T { return &v }
 func (c *Criu) Version() (int, error) {
 	path, err := exec.LookPath(c.Binary)
 	if err != nil {
-		return 0, fmt.Errorf("start criu: %w", err)
+		return 0, fmt.Errorf("failed to start criu: %w", err)
 	}
 	st, err := os.Stat(path)
 	if err != nil {
-		return 0, fmt.Errorf("start criu: %w", err)
+		return 0, fmt.Errorf("failed to start criu: %w", err)
 	}
 	binary := fmt.Sprintf("%s %d %d", path, st.ModTime().UnixNano(), st.Size())
 	c.mu.Lock()
@@ -318,7 +318,7 @@ func (c *Criu) Version() (int, error) {
 	if known {
 		return v, nil
 	}
-	if v, err = c.askVersion(); err != nil {
+	if v, err = c.queryVersion(); err != nil {
 		return 0, err
 	}
 	c.mu.Lock()
@@ -327,8 +327,8 @@ func (c *Criu) Version() (int, error) {
 	return v, nil
 }
 
-// askVersion has criu say its version.
-func (c *Criu) askVersion() (int, error) {
+// queryVersion asks CRIU for its version.
+func (c *Criu) queryVersion() (int, error) {
 	s, err := c.start(job{restore: true})
 	if err != nil {
 		return 0, err
@@ -342,15 +342,15 @@ func (c *Criu) askVersion() (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := s.tethered(); err != nil {
+	if err := s.checkExitKill(); err != nil {
 		return 0, err
 	}
 	v := resp.GetVersion()
 	return int(v.GetMajorNumber())*10000 + int(v.GetMinorNumber())*100 + int(v.GetSublevel()), nil
 }
 
-// Warm implements runtime.Checkpointer: CRIU probes the kernel at its first start and keeps what it finds in /run, if
-// that is a tmpfs. A host without CRIU can do everything but migrate, so only the doctor complains.
+// Warm implements runtime.Checkpointer. CRIU probes the kernel on its first run and caches the result in /run, if that
+// is a tmpfs. Warm ignores a failure: a host without CRIU can do everything except migrate, and the doctor reports it.
 func (c *Criu) Warm(ctx context.Context) error {
 	if err := exec.CommandContext(ctx, c.Binary, "check").Run(); err != nil && ctx.Err() != nil {
 		return ctx.Err()

@@ -11,26 +11,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CRIU restores a timer as the kernel shows it, in three cases as another one than it was: one that repeats and has
-// fired shows no time left and would never fire again; one that was set to a moment, and has fired, would fire again at
-// once; and one that was set to a moment and has not would fire too early by as much as a second. What the source's kernel
-// knows of them is noted before the dump. Before the restore the image is mended, and those that were set to a moment of
-// the wall clock are set again at its end.
+// CRIU restores a timerfd incorrectly in three cases. An expired periodic timer shows no remaining time and would never
+// fire again. An expired absolute timer would fire again immediately. A pending absolute timer would fire up to a
+// second early.
+//
+// The source therefore records the timers before the dump. The target corrects the image before the restore, and sets
+// the absolute wall-clock timers again after it.
 
-// moment is a timer that was set to a moment of the wall clock.
-type moment struct {
-	PID, FD    int // inside; as of trigger
+// absoluteTimer is a timerfd that is set to a wall-clock time.
+type absoluteTimer struct {
+	PID, FD    int // PID in the container's namespace
 	Flags      int
-	Due, Every int64 // nanoseconds; of the wall clock
+	Due, Every int64 // nanoseconds; Due is Unix time
 	Ticks      uint64
 }
 
-// timerLink is what the descriptor of a timer points to.
+// timerLink is the target of the link to a timerfd in /proc.
 const timerLink = "anon_inode:[timerfd]"
 
-// updated reads a timer, at which the kernel winds it up again if it repeats and has fired. It says whether the timer runs
-// towards a moment of the wall clock.
-func updated(process, n int) (m moment, ok bool) {
+// refreshTimer reads a timerfd, which makes the kernel rearm it if it is periodic and has expired. It reports whether
+// the timer is a pending absolute wall-clock timer.
+func refreshTimer(process, n int) (m absoluteTimer, ok bool) {
 	fd, err := unix.PidfdGetfd(process, n, 0)
 	if err != nil {
 		return m, false
@@ -38,24 +39,26 @@ func updated(process, n int) (m moment, ok bool) {
 	defer unix.Close(fd)
 	info := fmt.Sprintf("/proc/self/fdinfo/%d", fd)
 	var t unix.ItimerSpec
-	for range 10 { // until nothing fires in between and nobody takes our time
+	for range 10 { // retry if the timer fires or we are preempted between the reads
 		before := time.Now().UnixNano()
 		if unix.TimerfdGettime(fd, &t) != nil {
 			return m, false
 		}
 		now := time.Now().UnixNano()
-		m = moment{FD: n, Flags: number(info, "settime flags:"), Due: now + t.Value.Nano(), Every: t.Interval.Nano(), Ticks: uint64(number(info, "ticks:"))}
+		m = absoluteTimer{FD: n, Flags: fdinfoInt(info, "settime flags:"), Due: now + t.Value.Nano(), Every: t.Interval.Nano(), Ticks: uint64(fdinfoInt(info, "ticks:"))}
 		if late := time.Now().UnixNano(); late < m.Due && now-before < int64(time.Millisecond) {
 			break
 		}
 	}
-	return m, t.Value.Nano() > 0 && m.Flags&unix.TFD_TIMER_ABSTIME != 0 && wall(number(info, "clockid:"))
+	return m, t.Value.Nano() > 0 && m.Flags&unix.TFD_TIMER_ABSTIME != 0 && isWallClock(fdinfoInt(info, "clockid:"))
 }
 
-// wall says whether a clock is one that people set.
-func wall(clock int) bool { return clock == unix.CLOCK_REALTIME || clock == unix.CLOCK_REALTIME_ALARM }
+// isWallClock reports whether a clock ID is a real-time clock.
+func isWallClock(clock int) bool {
+	return clock == unix.CLOCK_REALTIME || clock == unix.CLOCK_REALTIME_ALARM
+}
 
-// insidePID is a process's number in its own pid namespace, 0 if it has ended.
+// insidePID returns the PID of a process in its own namespace, or 0 if it has exited.
 func insidePID(pid int) int {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	for line := range strings.Lines(string(b)) {
@@ -68,18 +71,18 @@ func insidePID(pid int) int {
 	return 0
 }
 
-// set sets a process's timer to its moment. What comes from another host is only done to such a timer.
-func (m moment) set(process int) {
+// set arms the restored timer. It verifies the descriptor first, because m comes from another host.
+func (m absoluteTimer) set(process int) {
 	fd, err := unix.PidfdGetfd(process, m.FD, 0)
 	if err != nil {
 		return
 	}
 	defer unix.Close(fd)
 	target, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
-	if err != nil || target != timerLink || !wall(number(fmt.Sprintf("/proc/self/fdinfo/%d", fd), "clockid:")) {
+	if err != nil || target != timerLink || !isWallClock(fdinfoInt(fmt.Sprintf("/proc/self/fdinfo/%d", fd), "clockid:")) {
 		return
 	}
-	if late := time.Now().UnixNano() - m.Due; late >= 0 && m.Every > 0 { // what it has missed
+	if late := time.Now().UnixNano() - m.Due; late >= 0 && m.Every > 0 { // count the missed periods
 		missed := late/m.Every + 1
 		m.Due, m.Ticks = m.Due+missed*m.Every, m.Ticks+uint64(missed)
 	}
@@ -90,15 +93,15 @@ func (m moment) set(process int) {
 	}
 }
 
-// timer is one in CRIU's image, by the names that it has there.
+// timer is a timerfd entry, with the field names of CRIU's image.
 type timer struct{ ticks, flags, vsec, vnsec, isec, insec uint64 }
 
-// mend makes a timer one that CRIU restores as it was. It says whether there was something to do.
-func (t *timer) mend() bool {
+// fix changes a timer so that CRIU restores it correctly. It reports whether it changed anything.
+func (t *timer) fix() bool {
 	before := *t
-	if t.vsec == 0 && t.vnsec == 0 && t.ticks > 0 { // it has fired since it was brought up to date
+	if t.vsec == 0 && t.vnsec == 0 && t.ticks > 0 { // it fired after refreshTimer
 		t.vsec, t.vnsec = t.isec, t.insec
 	}
-	t.flags &^= unix.TFD_TIMER_ABSTIME // what is left of it is right by itself
+	t.flags &^= unix.TFD_TIMER_ABSTIME // the value is the remaining time
 	return *t != before
 }

@@ -74,7 +74,7 @@ func timersOf(t *testing.T, images string) (out []*timerfd.TimerfdEntry) {
 	return out
 }
 
-func TestTimersAreMended(t *testing.T) {
+func TestTimersAreFixed(t *testing.T) {
 	const ms, minute = time.Millisecond, time.Minute
 	for _, tt := range []struct {
 		name     string
@@ -91,7 +91,7 @@ func TestTimersAreMended(t *testing.T) {
 			images := t.TempDir()
 			filesWith(t, images, tt.in)
 			for range 2 { // a restore may be tried twice
-				if err := mendFiles(images); err != nil {
+				if err := fixFilesImage(images); err != nil {
 					t.Fatal(err)
 				}
 				if got := timersOf(t, images)[0]; !proto.Equal(got, tt.want) {
@@ -110,11 +110,11 @@ func TestForeignFilesAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := range good {
-		if _, _, err := withTimers(good[:n]); err == nil && n != filesHead && !boundary(good, n) {
+		if _, _, err := fixTimers(good[:n]); err == nil && n != filesHead && !boundary(good, n) {
 			t.Errorf("%d of %d bytes are taken for an image", n, len(good))
 		}
 	}
-	if _, _, err := withTimers(append([]byte{1}, good...)); err == nil {
+	if _, _, err := fixTimers(append([]byte{1}, good...)); err == nil {
 		t.Error("a foreign head is taken for CRIU's")
 	}
 }
@@ -129,7 +129,7 @@ func boundary(image []byte, n int) bool {
 }
 
 // A timer that has fired and repeats is wound up again, and only those of the wall clock are noted.
-func TestTimersAreNoted(t *testing.T) {
+func TestTimersAreRecorded(t *testing.T) {
 	make := func(clock, flags int, in time.Duration, every time.Duration) int {
 		fd, err := unix.TimerfdCreate(clock, unix.TFD_CLOEXEC)
 		if err != nil {
@@ -153,10 +153,10 @@ func TestTimersAreNoted(t *testing.T) {
 		t.Fatalf("the timer did not fire: %v", err)
 	}
 	images := t.TempDir()
-	if err := noteOpened([]int{os.Getpid()}, images); err != nil {
+	if err := saveFDState([]int{os.Getpid()}, images); err != nil {
 		t.Fatal(err)
 	}
-	b, err := os.ReadFile(filepath.Join(images, openedImage))
+	b, err := os.ReadFile(filepath.Join(images, fdStateImage))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -164,7 +164,7 @@ func TestTimersAreNoted(t *testing.T) {
 		t.Errorf("noted are %s", b)
 	}
 	file := fmt.Sprintf("/proc/self/fdinfo/%d", fired)
-	if info, _ := os.ReadFile(file); number(file, "ticks:") != 1 || strings.Contains(string(info), "it_value: (0, 0)") {
+	if info, _ := os.ReadFile(file); fdinfoInt(file, "ticks:") != 1 || strings.Contains(string(info), "it_value: (0, 0)") {
 		t.Errorf("the timer that fired is now %s", info)
 	}
 	// It is restored with less than was left of it, or more.
@@ -172,14 +172,14 @@ func TestTimersAreNoted(t *testing.T) {
 	if err := unix.TimerfdSettime(hour, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(time.Minute))}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := mendOpened([]int{os.Getpid()}, images); err != nil {
+	if err := restoreFDState([]int{os.Getpid()}, images); err != nil {
 		t.Fatal(err)
 	}
 	var got unix.ItimerSpec
 	if err := unix.TimerfdGettime(hour, &got); err != nil {
 		t.Fatal(err)
 	}
-	if off := time.Until(due) - time.Duration(got.Value.Nano()); off.Abs() > 10*time.Second || number(fmt.Sprintf("/proc/self/fdinfo/%d", hour), "settime flags:") != absolute {
+	if off := time.Until(due) - time.Duration(got.Value.Nano()); off.Abs() > 10*time.Second || fdinfoInt(fmt.Sprintf("/proc/self/fdinfo/%d", hour), "settime flags:") != absolute {
 		t.Errorf("it is off by %s", off)
 	}
 	if err := unix.TimerfdGettime(minute, &got); err != nil || got.Value.Nano() > int64(time.Minute) {

@@ -18,7 +18,7 @@ type tree int
 func openTree(dir string) (tree, error) {
 	fd, err := unix.Open(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return -1, fmt.Errorf("open %s: %w", dir, err)
+		return -1, fmt.Errorf("failed to open %s: %w", dir, err)
 	}
 	return tree(fd), nil
 }

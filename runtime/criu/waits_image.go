@@ -13,13 +13,13 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// coreMagic marks CRIU's files of threads, core-N.img: two magic numbers, a length, and one message.
+// coreMagic marks CRIU's thread images, core-N.img: two magic numbers, a length, and one message.
 const (
 	coreMagic  = 0x55053847
 	maxCoreImg = 1 << 20
 )
 
-// Fields on the way to a thread's registers on x86, and in them.
+// Field numbers of the x86 registers in a thread image.
 const (
 	coreX86, x86Registers    = 2, 2
 	regAX, regSyscall, regIP = 11, 16, 17
@@ -28,28 +28,28 @@ const (
 	syscallLen               = 2    // bytes of the instruction
 )
 
-// waitAgain makes the threads of a checkpoint continue the waits that the dump interrupted.
-// On other processors they are restored as CRIU does it.
-func waitAgain(images string) error {
+// restartWaits makes the threads of a checkpoint continue the waits that the dump interrupted. It changes nothing on
+// other architectures than x86-64.
+func restartWaits(images string) error {
 	files, err := filepath.Glob(filepath.Join(images, "core-*.img"))
 	if err != nil {
 		return err
 	}
-	noted, err := loadWaits(images)
+	recorded, err := loadWaits(images)
 	if err != nil {
 		return err
 	}
 	for _, file := range files {
 		var tid int
-		_, _ = fmt.Sscanf(filepath.Base(file), "core-%d.img", &tid) // no wait is noted for 0
+		_, _ = fmt.Sscanf(filepath.Base(file), "core-%d.img", &tid) // no wait is recorded for 0
 		b, err := os.ReadFile(file)
 		if err != nil {
-			return fmt.Errorf("read a thread of the checkpoint: %w", err)
+			return fmt.Errorf("failed to read a thread image: %w", err)
 		}
-		if mended, ok := withWait(b, noted[tid]); ok {
+		if fixed, ok := withWait(b, recorded[tid]); ok {
 			// The file may be the only copy of a suspended container's memory.
-			if err := atomicfile.WriteFileNoSync(file, mended, 0o644); err != nil {
-				return fmt.Errorf("change a thread of the checkpoint: %w", err)
+			if err := atomicfile.WriteFileNoSync(file, fixed, 0o644); err != nil {
+				return fmt.Errorf("failed to edit a thread image: %w", err)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func waitAgain(images string) error {
 }
 
 // withWait returns the image of a thread that continues its wait, and whether the dump interrupted one.
-func withWait(image []byte, noted notedWait) (out []byte, disturbed bool) {
+func withWait(image []byte, recorded recordedWait) (out []byte, interrupted bool) {
 	if len(image) < imageHead || len(image) > maxCoreImg || binary.LittleEndian.Uint32(image) != commonMagic || binary.LittleEndian.Uint32(image[4:]) != coreMagic {
 		return nil, false
 	}
@@ -66,12 +66,12 @@ func withWait(image []byte, noted notedWait) (out []byte, disturbed bool) {
 	}
 	message := within(image[imageHead:], coreX86, func(thread []byte) []byte {
 		return within(thread, x86Registers, func(registers []byte) []byte {
-			mended := beginAnew(registers, noted)
-			disturbed = mended != nil
-			return mended
+			fixed := rewindSyscall(registers, recorded)
+			interrupted = fixed != nil
+			return fixed
 		})
 	})
-	if !disturbed {
+	if !interrupted {
 		return nil, false
 	}
 	out = binary.LittleEndian.AppendUint32(slices.Clone(image[:8]), uint32(len(message)))
@@ -122,7 +122,7 @@ func varints(message []byte) map[protowire.Number]uint64 {
 	return value
 }
 
-// within changes one message in another.
+// within returns a copy of a message with change applied to each embedded message in a field.
 func within(b []byte, field protowire.Number, change func([]byte) []byte) (out []byte) {
 	eachField(b, func(number protowire.Number, kind protowire.Type, whole, value []byte) bool {
 		if number == field && kind == protowire.BytesType {
@@ -135,8 +135,8 @@ func within(b []byte, field protowire.Number, change func([]byte) []byte) (out [
 	return out
 }
 
-// beginAnew puts a thread before the system call that it was disturbed in; nil if it was in none.
-func beginAnew(registers []byte, noted notedWait) (out []byte) {
+// rewindSyscall returns registers that repeat the interrupted system call, or nil if there was none.
+func rewindSyscall(registers []byte, recorded recordedWait) (out []byte) {
 	value := varints(registers)
 	if value[regCS] != codeSegment64 || int64(value[regAX]) != -int64(unix.EINTR) {
 		return nil
@@ -146,7 +146,7 @@ func beginAnew(registers []byte, noted notedWait) (out []byte) {
 	for i, register := range arguments {
 		s.Args[i] = value[register]
 	}
-	s, ok := noted.reissue(s)
+	s, ok := recorded.reissue(s)
 	if !ok {
 		return nil
 	}

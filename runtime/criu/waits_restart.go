@@ -68,8 +68,8 @@ func (s *syscallState) sleepArgs() (requested, remaining *uint64) {
 	return nil, nil
 }
 
-// notedWait is a wait as it was just before a freeze. The zero value matches no wait.
-type notedWait struct {
+// recordedWait is a wait as it was just before a freeze. The zero value matches no wait.
+type recordedWait struct {
 	syscallState // Call is the original call, also if the thread was in restart_syscall
 
 	Waited time.Duration // at least this much of the timeout had passed
@@ -82,7 +82,7 @@ type notedWait struct {
 }
 
 // reissue returns the call that continues a wait which ended with EINTR. It returns false if there is none.
-func (n notedWait) reissue(s syscallState) (syscallState, bool) {
+func (n recordedWait) reissue(s syscallState) (syscallState, bool) {
 	same := n.Args == s.Args && n.SP == s.SP && n.IP == s.IP && (n.Call == s.Call || s.Call == sysRestartSyscall)
 	if same {
 		s.Call = n.Call

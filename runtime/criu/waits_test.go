@@ -40,28 +40,28 @@ func TestRestoredThreadsContinueTheirWaits(t *testing.T) {
 	before := func(call, timeout int64) []byte {
 		return coreImage(map[protowire.Number]int64{1: 5, regAX: sysPoll, regSyscall: call, regIP: 1000, dx: timeout})
 	}
-	noted := notedWait{Waited: 300 * time.Millisecond, Wrapper: true}
-	noted.syscallState = syscallState{Call: sysPoll, Args: [6]uint64{2: 900}, IP: 1002}
-	inlined, earlier, expired := noted, noted, noted
+	recorded := recordedWait{Waited: 300 * time.Millisecond, Wrapper: true}
+	recorded.syscallState = syscallState{Call: sysPoll, Args: [6]uint64{2: 900}, IP: 1002}
+	inlined, earlier, expired := recorded, recorded, recorded
 	inlined.Wrapper, earlier.IP, expired.Waited = false, 77, time.Hour
 	for name, tt := range map[string]struct {
 		image []byte
-		noted notedWait
+		noted recordedWait
 		want  []byte
 	}{
-		"not noted":                 {in(sysPoll), notedWait{}, before(sysPoll, 900)},
-		"noted":                     {in(sysPoll), noted, before(sysPoll, 600)},
+		"not noted":                 {in(sysPoll), recordedWait{}, before(sysPoll, 900)},
+		"noted":                     {in(sysPoll), recorded, before(sysPoll, 600)},
 		"expired":                   {in(sysPoll), expired, before(sysPoll, 0)},
 		"an inlined call":           {in(sysPoll), inlined, before(sysPoll, 900)},
 		"another wait was noted":    {in(sysPoll), earlier, before(sysPoll, 900)},
-		"frozen before":             {in(sysRestartSyscall), noted, before(sysRestartSyscall, 600)},
-		"frozen before, not noted":  {in(sysRestartSyscall), notedWait{}, nil},
-		"a call that had an effect": {in(closeCall), notedWait{}, nil},
-		"a pending signal":          {withSignal(in(sysPoll), 0), noted, nil},
-		"a blocked signal":          {withSignal(in(sysPoll), 1<<9), noted, withSignal(before(sysPoll, 600), 1<<9)},
-		"running":                   {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), noted, nil},
-		"nonsense":                  {[]byte("nonsense that is long enough"), noted, nil},
-		"empty":                     {nil, noted, nil},
+		"frozen before":             {in(sysRestartSyscall), recorded, before(sysRestartSyscall, 600)},
+		"frozen before, not noted":  {in(sysRestartSyscall), recordedWait{}, nil},
+		"a call that had an effect": {in(closeCall), recordedWait{}, nil},
+		"a pending signal":          {withSignal(in(sysPoll), 0), recorded, nil},
+		"a blocked signal":          {withSignal(in(sysPoll), 1<<9), recorded, withSignal(before(sysPoll, 600), 1<<9)},
+		"running":                   {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), recorded, nil},
+		"nonsense":                  {[]byte("nonsense that is long enough"), recorded, nil},
+		"empty":                     {nil, recorded, nil},
 	} {
 		if got, ok := withWait(tt.image, tt.noted); ok != (tt.want != nil) || string(got) != string(tt.want) {
 			t.Errorf("%s: got %t\n%x, want\n%x", name, ok, got, tt.want)

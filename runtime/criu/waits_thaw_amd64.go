@@ -106,7 +106,7 @@ func (w *waits) repair(t thread, r *unix.PtraceRegs) bool {
 		r.Rax = 1<<64 - errRestartRestartBlock
 		return true
 	}
-	n := w.noted[t.tid]
+	n := w.recorded[t.tid]
 	if n.Waited > 0 {
 		n.Waited += time.Since(w.at)
 	}

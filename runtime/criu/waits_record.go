@@ -20,17 +20,17 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// waitsImage holds the noted waits of a checkpoint as JSON, by thread number inside the container.
+// waitsImage holds the recorded waits of a checkpoint as JSON, by thread ID inside the container.
 const waitsImage = "vz-waits.img"
 
 // waits implements runtime.Waits.
 type waits struct {
-	noted map[int]notedWait // by thread number on this host
-	at    time.Time         // of the last Note
+	recorded map[int]recordedWait // by thread number on this host
+	at       time.Time            // of the last Note
 }
 
 // Waits implements runtime.Checkpointer.
-func (*Criu) Waits() runtime.Waits { return &waits{noted: map[int]notedWait{}} }
+func (*Criu) Waits() runtime.Waits { return &waits{recorded: map[int]recordedWait{}} }
 
 // thread is a thread of a process, as this host numbers them.
 type thread struct{ pid, tid int }
@@ -100,12 +100,12 @@ func (w *waits) Note(pids []int) {
 		if s.Call == sysRestartSyscall || !restarted && !timed {
 			continue
 		}
-		n := notedWait{syscallState: s, Wrapper: timed && inWrapper(t.pid, s.IP)}
+		n := recordedWait{syscallState: s, Wrapper: timed && inWrapper(t.pid, s.IP)}
 		n.inner, n.switches = t.status()
 		if n.Wrapper && s.timeoutMS() != nil {
 			n.Waited = clocks.asleep(t)
 		}
-		w.noted[t.tid] = n
+		w.recorded[t.tid] = n
 	}
 	w.at = time.Now()
 }
@@ -197,21 +197,21 @@ func schedulerClock(cpu int) (now time.Duration) {
 
 // Frozen implements runtime.Waits. The freeze is one context switch. A thread with more may be in a later wait.
 func (w *waits) Frozen() {
-	for tid, n := range w.noted {
+	for tid, n := range w.recorded {
 		if n.Waited == 0 {
 			continue
 		}
 		if _, switches := (thread{tid, tid}).status(); switches > n.switches+1 {
 			n.Waited = 0
-			w.noted[tid] = n
+			w.recorded[tid] = n
 		}
 	}
 }
 
 // Save implements runtime.Waits.
 func (w *waits) Save(images string) error {
-	inside := map[int]notedWait{}
-	for _, n := range w.noted {
+	inside := map[int]recordedWait{}
+	for _, n := range w.recorded {
 		inside[n.inner] = n
 	}
 	b, err := json.Marshal(inside)
@@ -219,18 +219,18 @@ func (w *waits) Save(images string) error {
 		err = os.WriteFile(filepath.Join(images, waitsImage), b, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("record the waits of a checkpoint: %w", err)
+		return fmt.Errorf("failed to record the waits of a checkpoint: %w", err)
 	}
 	return nil
 }
 
-func loadWaits(images string) (noted map[int]notedWait, err error) {
+func loadWaits(images string) (recorded map[int]recordedWait, err error) {
 	b, err := os.ReadFile(filepath.Join(images, waitsImage))
 	if err == nil {
-		err = json.Unmarshal(b, &noted)
+		err = json.Unmarshal(b, &recorded)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read the waits of a checkpoint: %w", err)
+		return nil, fmt.Errorf("failed to read the waits of a checkpoint: %w", err)
 	}
-	return noted, nil
+	return recorded, nil
 }

@@ -29,23 +29,23 @@ func host(t *testing.T) runtime.Checkpoint {
 
 // restored makes and limits the cgroups, as a restore does in two steps.
 func restored(ct runtime.Checkpoint, images string) error {
-	limit, err := restoreFolders(ct, images)
+	limit, err := restoreSubCgroups(ct, images)
 	if err != nil {
 		return err
 	}
 	return limit()
 }
 
-// TestInitPassesBeforeLimits: as long as the container's own cgroup hands controllers down, it takes no process.
-func TestInitPassesBeforeLimits(t *testing.T) {
+// TestLimitsAreSetAfterInitHasMoved: as long as the container's own cgroup hands controllers down, it takes no process.
+func TestLimitsAreSetAfterInitHasMoved(t *testing.T) {
 	from, to, images := host(t), host(t), t.TempDir()
 	if err := os.WriteFile(filepath.Join(from.Freezer, controllersFile), []byte("pids"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := dumpFolders(from, images); err != nil {
+	if err := dumpSubCgroups(from, images); err != nil {
 		t.Fatal(err)
 	}
-	limit, err := restoreFolders(to, images)
+	limit, err := restoreSubCgroups(to, images)
 	if got, _ := readSetting(to.Freezer, controllersFile); err != nil || got != "" {
 		t.Errorf("it hands %q down at once, %v", got, err)
 	}
@@ -57,7 +57,7 @@ func TestInitPassesBeforeLimits(t *testing.T) {
 	}
 }
 
-func TestEmptyCgroupsMove(t *testing.T) {
+func TestEmptyCgroupsAreRestored(t *testing.T) {
 	from, to, images := host(t), host(t), t.TempDir()
 	want := []string{"init.scope", "system.slice/a.service/sub", "user.slice"}
 	for _, name := range want {
@@ -73,7 +73,7 @@ func TestEmptyCgroupsMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	to.UID = 1 << 20
-	if err := dumpFolders(from, images); err != nil {
+	if err := dumpSubCgroups(from, images); err != nil {
 		t.Fatal(err)
 	}
 	if err := restored(to, images); err != nil {
@@ -90,7 +90,7 @@ func TestEmptyCgroupsMove(t *testing.T) {
 	}
 }
 
-func TestLimitsInsideMove(t *testing.T) {
+func TestSubCgroupLimitsAreRestored(t *testing.T) {
 	from, to, images := host(t), host(t), t.TempDir()
 	unit := filepath.Join(from.Freezer, "system.slice/a.service")
 	if err := os.MkdirAll(unit, 0o755); err != nil {
@@ -101,7 +101,7 @@ func TestLimitsInsideMove(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := dumpFolders(from, images); err != nil {
+	if err := dumpSubCgroups(from, images); err != nil {
 		t.Fatal(err)
 	}
 	if err := restored(to, images); err != nil {
@@ -118,16 +118,16 @@ func TestLimitsInsideMove(t *testing.T) {
 }
 
 func TestForeignCgroupsAreRefused(t *testing.T) {
-	many := make([]folder, maxFolders+2)
+	many := make([]subCgroup, maxSubCgroups+2)
 	for i := range many {
 		many[i].Name = fmt.Sprint(i)
 	}
 	for name, list := range map[string]any{
-		"above": []folder{{Name: "../102"}}, "absolute": []folder{{Name: "/tmp/x"}}, "hidden": []folder{{Name: "a/../../b"}},
-		"through a link": []folder{{Name: "link/x"}}, "many": many, "no list": "text",
-		"no limit":   []folder{{Name: "a", Limits: map[string]string{"cgroup.freeze": "0"}}},
-		"elsewhere":  []folder{{Name: "a", Limits: map[string]string{"../../x": "0"}}},
-		"of the top": []folder{{Name: ".", Limits: map[string]string{"memory.max": "max"}}},
+		"above": []subCgroup{{Name: "../102"}}, "absolute": []subCgroup{{Name: "/tmp/x"}}, "hidden": []subCgroup{{Name: "a/../../b"}},
+		"through a link": []subCgroup{{Name: "link/x"}}, "many": many, "no list": "text",
+		"no limit":   []subCgroup{{Name: "a", Limits: map[string]string{"cgroup.freeze": "0"}}},
+		"elsewhere":  []subCgroup{{Name: "a", Limits: map[string]string{"../../x": "0"}}},
+		"of the top": []subCgroup{{Name: ".", Limits: map[string]string{"memory.max": "max"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ct, images, elsewhere := host(t), t.TempDir(), t.TempDir()
@@ -138,7 +138,7 @@ func TestForeignCgroupsAreRefused(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(filepath.Join(images, foldersImage), b, 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(images, subCgroupsImage), b, 0o600); err != nil {
 				t.Fatal(err)
 			}
 			if restored(ct, images) == nil {
@@ -177,7 +177,7 @@ func TestDelegatedCgroupsKeepTheirOwners(t *testing.T) {
 		}
 		must(t, os.Chmod(source, 0o750))
 		hasXattrs := unix.Setxattr(source, "user.delegate", []byte("1"), 0) == nil
-		must(t, dumpFolders(from, images))
+		must(t, dumpSubCgroups(from, images))
 		must(t, restored(to, images))
 		before["foreign"] = base
 		for name, id := range before {

@@ -1,6 +1,6 @@
-// tether is loaded into a restoring CRIU, and has the kernel kill the threads that CRIU traces if CRIU dies.
+// exitkill is preloaded into a restoring CRIU. It makes the kernel kill the threads that CRIU traces if CRIU dies.
 //
-// CRIU sets its options for every restored thread before it lets any of them leave its own code, so one more option is all it takes.
+// CRIU calls PTRACE_SETOPTIONS on every restored thread before any of them leaves the restorer, so adding one option is enough.
 
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -14,7 +14,7 @@ static long (*next)(int request, pid_t pid, void *address, long data);
 
 __attribute__((constructor)) static void begin(void) {
 	next = dlsym(RTLD_NEXT, "ptrace");
-	unsetenv("LD_PRELOAD"); // it is not for the programs that CRIU runs
+	unsetenv("LD_PRELOAD"); // the programs that CRIU runs must not inherit it
 	close(SELF);
 }
 

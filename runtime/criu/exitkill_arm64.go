@@ -2,5 +2,5 @@ package criu
 
 import _ "embed" // the library that is loaded into a restoring CRIU
 
-//go:embed tether/tether-amd64
-var tetherLibrary string
+//go:embed exitkill/exitkill-arm64
+var exitKillLibrary string

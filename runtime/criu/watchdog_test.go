@@ -11,7 +11,7 @@ import (
 )
 
 // A criu that gets nothing done is ended; one that works is waited for, also if others do its work.
-func TestAStuckCriuIsEnded(t *testing.T) {
+func TestStalledCRIUIsKilled(t *testing.T) {
 	scripts := map[string]string{
 		"stuck": "exec sleep 60",
 		"works": `(end=$(($(date +%s) + 4)); while [ $(date +%s) -lt $end ]; do :; done)`,
@@ -26,7 +26,7 @@ func TestAStuckCriuIsEnded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			binary := filepath.Join(dir, name)
-			s, err := (&Criu{Binary: binary, Patience: time.Second}).start(job{})
+			s, err := (&Criu{Binary: binary, StallTimeout: time.Second}).start(job{})
 			if err != nil {
 				t.Fatal(err)
 			}

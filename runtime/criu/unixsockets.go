@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// listening is a socket's state when connections to it wait to be accepted.
+// listening is the state of a listening socket.
 const listening = 10 // TCP_LISTEN, which unix sockets use too
 
 // Connecting implements runtime.Checkpointer.
@@ -24,7 +24,7 @@ func (*Criu) Connecting(init int, pids []int) (bool, error) {
 	}
 	found, err := unreadSockets(init)
 	if err != nil {
-		return false, fmt.Errorf("list the sockets of process %d: %w", init, err)
+		return false, fmt.Errorf("failed to list the sockets of process %d: %w", init, err)
 	}
 	unread := map[string]bool{}
 	for _, s := range found {
@@ -36,16 +36,16 @@ func (*Criu) Connecting(init int, pids []int) (bool, error) {
 	if len(unread) == 0 {
 		return false, nil
 	}
-	if slices.ContainsFunc(pids, func(pid int) bool { return len(asksForSender(pid, unread)) > 0 }) {
+	if slices.ContainsFunc(pids, func(pid int) bool { return len(socketsWithSenderInfo(pid, unread)) > 0 }) {
 		return true, nil
 	}
 	return unsettled(init, pids)
 }
 
-// left marks the unix sockets in which messages wait that cannot be dumped. Systemd keeps those that it has made for a service: who has
-// begun last of all that have one is to read it.
-func (s *scanner) left() {
-	found, _ := unreadSockets(s.scan.Init) // without it the dump will say so
+// markUnreadUnix marks the unix sockets with pending messages that cannot be dumped. systemd also holds the sockets
+// that it created for a service, so a socket is attributed to the newest process that has it.
+func (s *scanner) markUnreadUnix() {
+	found, _ := unreadSockets(s.scan.Init) // on error, the dump reports the problem
 	unread := map[string]bool{}
 	for _, u := range found {
 		unread[u.target()] = !u.connections()
@@ -54,7 +54,7 @@ func (s *scanner) left() {
 		return
 	}
 	for _, p := range slices.Backward(s.scan.Processes) {
-		for _, target := range asksForSender(p.PID, unread) {
+		for _, target := range socketsWithSenderInfo(p.PID, unread) {
 			i := slices.IndexFunc(p.Files, func(f runtime.File) bool { return f.Target == target })
 			if i >= 0 {
 				p.Files[i].Unread = true
@@ -64,27 +64,27 @@ func (s *scanner) left() {
 	}
 }
 
-// unixSocket is one in which something waits.
+// unixSocket is a unix socket with a non-empty receive queue.
 type unixSocket struct {
 	kind, state uint8
 	inode       uint32
 }
 
-// connections says whether it is such that wait, and no messages.
+// connections reports whether the queue holds connections rather than messages.
 func (s unixSocket) connections() bool { return s.state == listening && s.kind != unix.SOCK_DGRAM }
 
-// target is what a descriptor of it points to.
+// target returns the link target of the socket's descriptors in /proc.
 func (s unixSocket) target() string { return fmt.Sprintf("socket:[%d]", s.inode) }
 
-// What is asked of the kernel, and told by it: see sock_diag(7).
+// Constants from sock_diag(7).
 const (
-	diagnose     = 20 // SOCK_DIAG_BY_FAMILY
-	showQueues   = 1 << queueLengths
-	queueLengths = 4  // UNIX_DIAG_RQLEN: of what is received, and of what is sent
-	socketHeader = 16 // struct unix_diag_msg
+	sockDiagByFamily = 20 // SOCK_DIAG_BY_FAMILY
+	showQueues       = 1 << queueLengths
+	queueLengths     = 4  // UNIX_DIAG_RQLEN: lengths of the receive and send queues
+	socketHeader     = 16 // struct unix_diag_msg
 )
 
-// unreadSockets lists those in the network namespace of a process.
+// unreadSockets lists the unix sockets with a non-empty receive queue in the network namespace of a process.
 func unreadSockets(pid int) (out []unixSocket, err error) {
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", pid))
 	if err != nil {
@@ -96,11 +96,11 @@ func unreadSockets(pid int) (out []unixSocket, err error) {
 		return nil, err
 	}
 	defer conn.Close()
-	ask := make([]byte, 24) // struct unix_diag_req
-	ask[0] = unix.AF_UNIX
-	binary.NativeEndian.PutUint32(ask[4:], ^uint32(0)) // in any state
-	binary.NativeEndian.PutUint32(ask[12:], showQueues)
-	answers, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: diagnose, Flags: netlink.Request | netlink.Dump}, Data: ask})
+	req := make([]byte, 24) // struct unix_diag_req
+	req[0] = unix.AF_UNIX
+	binary.NativeEndian.PutUint32(req[4:], ^uint32(0)) // in any state
+	binary.NativeEndian.PutUint32(req[12:], showQueues)
+	answers, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: sockDiagByFamily, Flags: netlink.Request | netlink.Dump}, Data: req})
 	if err != nil {
 		return nil, err
 	}
@@ -124,25 +124,25 @@ func unreadSockets(pid int) (out []unixSocket, err error) {
 	return out, nil
 }
 
-// asksForSender returns those of these sockets with whose messages a process is told who has sent them or when, as systemd, the journal
-// and syslog are.
-func asksForSender(pid int, sockets map[string]bool) (out []string) {
+// socketsWithSenderInfo returns those of the sockets on which a process receives the credentials or timestamp of each
+// message, as systemd, journald and syslog do.
+func socketsWithSenderInfo(pid int, sockets map[string]bool) (out []string) {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
-	fds, _ := os.ReadDir(dir) // it has ended
+	fds, _ := os.ReadDir(dir) // it may have exited
 	for _, f := range fds {
 		target, err := os.Readlink(filepath.Join(dir, f.Name()))
 		if err != nil || !sockets[target] {
 			continue
 		}
-		if n, _ := strconv.Atoi(f.Name()); isTold(pid, n) {
+		if n, _ := strconv.Atoi(f.Name()); wantsSenderInfo(pid, n) {
 			out = append(out, target)
 		}
 	}
 	return out
 }
 
-// borrow returns a copy of a process's descriptor, which is to be closed.
-func borrow(pid, n int) (fd int, err error) {
+// dupFD duplicates a descriptor of another process. The caller must close the copy.
+func dupFD(pid, n int) (fd int, err error) {
 	process, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return -1, err
@@ -151,8 +151,8 @@ func borrow(pid, n int) (fd int, err error) {
 	return unix.PidfdGetfd(process, n, 0)
 }
 
-func isTold(pid, n int) bool {
-	fd, err := borrow(pid, n)
+func wantsSenderInfo(pid, n int) bool {
+	fd, err := dupFD(pid, n)
 	if err != nil {
 		return false
 	}

@@ -14,17 +14,18 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// Whatever happens to us, CRIU lets no copy run that is not frozen: the last thing it does before it lets the processes
-// go is to restore the state of their v1 freezer. On v1 that is in the images, since the source was frozen. On v2 it
-// knows no freezer, so it is given one: a "hierarchy" in its cgroup yard whose only file is a link to the container's
-// cgroup.freeze, and an entry in the image that says what is to be written there.
+// A restored copy must not run, even if the agent dies. The last thing that CRIU does before it detaches is to restore
+// the state of the v1 freezer. On v1 the images say FROZEN, because the source was frozen.
+//
+// CRIU does not support the v2 freezer, so it gets a fake v1 one: a hierarchy in its cgroup yard whose only file is a
+// symlink to the container's cgroup.freeze, and an entry in the image with the value to write.
 const (
-	freezerName  = "freezer" // as CRIU calls that hierarchy
+	freezerName  = "freezer" // CRIU's name for that hierarchy
 	freezerGroup = "hold"
 	freezerFile  = "freezer.state"
 )
 
-// cgroupImage is CRIU's file of cgroups: two magic numbers, a length, and one message.
+// cgroupImage is CRIU's image of cgroups: two magic numbers, a length, and one message.
 const (
 	cgroupImage  = "cgroup.img"
 	imageHead    = 12
@@ -33,9 +34,10 @@ const (
 	maxCgroupImg = 16 << 20
 )
 
-// holdAtEnd sees to that. Images that were changed before stay as they are: a restore may be tried twice.
-func holdAtEnd(ct runtime.Checkpoint, images string) error {
-	change := onlyFreezing
+// freezeAfterRestore makes CRIU freeze the restored processes before it detaches. It is idempotent, because a restore
+// may be retried.
+func freezeAfterRestore(ct runtime.Checkpoint, images string) error {
+	change := stripFreezerOwner
 	if isUnified(ct) {
 		change = withFreezer
 		dir := filepath.Join(yardOf(images), freezerName, freezerGroup)
@@ -44,7 +46,7 @@ func holdAtEnd(ct runtime.Checkpoint, images string) error {
 			err = os.Symlink(filepath.Join(ct.Freezer, "cgroup.freeze"), filepath.Join(dir, freezerFile))
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("make the freezer for a restore: %w", err)
+			return fmt.Errorf("failed to create the freezer for a restore: %w", err)
 		}
 	}
 	file := filepath.Join(images, cgroupImage)
@@ -53,30 +55,30 @@ func holdAtEnd(ct runtime.Checkpoint, images string) error {
 	}
 	b, err := os.ReadFile(file)
 	if err != nil {
-		return fmt.Errorf("read the checkpoint's cgroups: %w", err)
+		return fmt.Errorf("failed to read the checkpoint's cgroups: %w", err)
 	}
 	if b, err = changeCgroups(b, change); err != nil {
 		return err
 	}
 	if err := atomicfile.WriteFileNoSync(file, b, 0o644); err != nil {
-		return fmt.Errorf("change the checkpoint's cgroups: %w", err)
+		return fmt.Errorf("failed to edit the checkpoint's cgroups: %w", err)
 	}
 	return nil
 }
 
-// changeCgroups changes the message of an image.
+// changeCgroups applies change to the message in a cgroup image.
 func changeCgroups(image []byte, change func(message []byte) []byte) ([]byte, error) {
 	if len(image) < imageHead || binary.LittleEndian.Uint32(image) != commonMagic || binary.LittleEndian.Uint32(image[4:]) != cgroupMagic ||
 		uint64(binary.LittleEndian.Uint32(image[8:])) != uint64(len(image)-imageHead) {
-		return nil, fmt.Errorf("%s is none of CRIU's", cgroupImage)
+		return nil, fmt.Errorf("%s is not a valid CRIU image", cgroupImage)
 	}
 	message := change(image[imageHead:])
 	return append(binary.LittleEndian.AppendUint32(slices.Clone(image[:8]), uint32(len(message))), message...), nil
 }
 
-// onlyFreezing leaves of what is said about a v1 freezer that it is frozen. CRIU 4.2 adds an owner and a mode from memory that it
-// has never set, and where it cannot give them to the file, it does not freeze and lets the processes go.
-func onlyFreezing(message []byte) []byte {
+// stripFreezerOwner reduces the entry of a v1 freezer to the state FROZEN. CRIU 4.2 adds an owner and a mode from
+// uninitialized memory. If it cannot apply them, it skips the freeze and lets the processes run.
+func stripFreezerOwner(message []byte) []byte {
 	const controllers, dirs, properties = 2, 2, 3
 	name := field(1, []byte(freezerFile))
 	return within(message, controllers, func(controller []byte) []byte {
@@ -91,7 +93,7 @@ func onlyFreezing(message []byte) []byte {
 	})
 }
 
-// withFreezer adds the freezer for v2. A message may be extended by what is written behind it.
+// withFreezer adds the fake freezer for v2. Appending a field to a protobuf message extends it.
 func withFreezer(message []byte) []byte {
 	// cgroup_entry{controllers: {cnames: "freezer", dirs: {dir_name: "hold", properties: {name: "freezer.state", value: "1"}}}}
 	property := append(field(1, []byte(freezerFile)), field(2, []byte("1"))...)
@@ -101,7 +103,7 @@ func withFreezer(message []byte) []byte {
 	return slices.Concat(bytes.TrimSuffix(message, more), more)
 }
 
-// field is one length-delimited field of a protobuf message.
+// field encodes one length-delimited protobuf field.
 func field(number byte, body []byte) []byte {
 	return append(binary.AppendUvarint([]byte{number<<3 | 2}, uint64(len(body))), body...)
 }

@@ -40,7 +40,7 @@ func TestCriuIsGivenAFreezer(t *testing.T) {
 		}
 	}
 	for range 2 { // a restore may be tried twice
-		if err := holdAtEnd(ct, images); err != nil {
+		if err := freezeAfterRestore(ct, images); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -77,7 +77,7 @@ func TestCriuIsGivenAFreezer(t *testing.T) {
 	}
 }
 
-func TestAFreezerHasNoOwnerByChance(t *testing.T) {
+func TestFreezerOwnerIsStripped(t *testing.T) {
 	perms := &cgroup.CgroupPerms{Mode: new(uint32(0)), Uid: new(^uint32(0)), Gid: new(uint32(0))}
 	entry := func(state string, its *cgroup.CgroupPerms) []byte {
 		freezer := &cgroup.CgroupPropEntry{Name: new(freezerFile), Value: &state, Perms: its}
@@ -92,7 +92,7 @@ func TestAFreezerHasNoOwnerByChance(t *testing.T) {
 	}
 	images := t.TempDir()
 	file := filepath.Join(images, cgroupImage)
-	if err := errors.Join(os.WriteFile(file, entry("THAWED", perms), 0o600), holdAtEnd(runtime.Checkpoint{Freezer: t.TempDir()}, images)); err != nil {
+	if err := errors.Join(os.WriteFile(file, entry("THAWED", perms), 0o600), freezeAfterRestore(runtime.Checkpoint{Freezer: t.TempDir()}, images)); err != nil {
 		t.Fatal(err)
 	}
 	if got, _ := os.ReadFile(file); !bytes.Equal(got, entry("FROZEN", nil)) {

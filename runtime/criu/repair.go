@@ -10,27 +10,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mend lets connections go on that a dump which was cut off has left in repair mode, in which nothing is sent and
-// reading fails. A process that has read in the meantime has lost its connection all the same.
-func mend(pids []int) {
+// repairSockets takes TCP sockets out of the TCP_REPAIR mode in which an interrupted dump left them. In that mode
+// nothing is sent and reads fail. A process that has already tried to read has still lost its connection.
+func repairSockets(pids []int) {
 	for _, pid := range pids {
 		process, err := unix.PidfdOpen(pid, 0)
 		if err != nil {
-			continue // it has ended
+			continue // it has exited
 		}
 		dir := fmt.Sprintf("/proc/%d/fd", pid)
 		files, _ := os.ReadDir(dir)
 		for _, f := range files {
 			target, err := os.Readlink(filepath.Join(dir, f.Name()))
 			if n, e := strconv.Atoi(f.Name()); err == nil && e == nil && strings.HasPrefix(target, "socket:") {
-				mendSocket(process, n)
+				repairSocket(process, n)
 			}
 		}
 		unix.Close(process)
 	}
 }
 
-func mendSocket(process, n int) {
+func repairSocket(process, n int) {
 	fd, err := unix.PidfdGetfd(process, n, 0)
 	if err != nil {
 		return // it has been closed

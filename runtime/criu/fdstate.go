@@ -1,0 +1,121 @@
+package criu
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// fdStateImage is our image of descriptor state.
+const fdStateImage = "vz-fdstate.img"
+
+// Upper bounds per kind of descriptor. Further ones are restored without our corrections.
+const (
+	maxFDStates    = 1 << 16
+	maxFDStateSize = 16 << 20 // bytes of the image
+)
+
+// fdState is the state of open files that CRIU's images omit or get wrong.
+type fdState struct {
+	Timers   []absoluteTimer
+	Triggers []psiTrigger
+	Streams  []journalStream
+}
+
+// saveFDState writes fdStateImage. It also makes the kernel update expired timers, so that CRIU sees their tick count
+// and next expiry. The processes must be frozen.
+func saveFDState(pids []int, images string) error {
+	var all fdState
+	for _, pid := range pids {
+		all.add(pid)
+	}
+	if len(all.Timers)+len(all.Triggers)+len(all.Streams) == 0 {
+		return nil
+	}
+	all.Timers, all.Triggers = all.Timers[:min(len(all.Timers), maxFDStates)], all.Triggers[:min(len(all.Triggers), maxFDStates)]
+	all.Streams = all.Streams[:min(len(all.Streams), maxFDStates)]
+	b, err := json.Marshal(all)
+	if err == nil {
+		err = os.WriteFile(filepath.Join(images, fdStateImage), b, 0o644)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to record the container's timers: %w", err)
+	}
+	return nil
+}
+
+// add adds the descriptors of a process.
+func (o *fdState) add(pid int) {
+	dir := fmt.Sprintf("/proc/%d/fd", pid)
+	fds, _ := os.ReadDir(dir)
+	process, journal := -1, isJournal(pid)
+	for _, f := range fds {
+		target, err := os.Readlink(filepath.Join(dir, f.Name()))
+		fd, _ := strconv.Atoi(f.Name())
+		if err == nil && journal && strings.HasPrefix(target, "socket:") {
+			o.Streams = append(o.Streams, journalStream{insidePID(pid), fd, streamName(pid, fd)})
+		}
+		if err != nil || target != timerLink && !isPressure(target) {
+			continue
+		}
+		if target != timerLink {
+			o.Triggers = append(o.Triggers, psiTrigger{PID: insidePID(pid), FD: fd})
+			continue
+		}
+		if process < 0 {
+			if process, err = unix.PidfdOpen(pid, 0); err != nil {
+				return // it has exited
+			}
+			defer unix.Close(process)
+		}
+		if m, ok := refreshTimer(process, fd); ok {
+			m.PID = insidePID(pid)
+			o.Timers = append(o.Timers, m)
+		}
+	}
+}
+
+// restoreFDState applies fdStateImage to restored processes that do not run yet. It skips descriptors that are not of
+// the recorded kind.
+func restoreFDState(pids []int, images string) error {
+	var all fdState
+	found, err := readJSONImage(filepath.Join(images, fdStateImage), maxFDStateSize, &all)
+	if err != nil {
+		return fmt.Errorf("failed to read the container's timers: %w", err)
+	}
+	if !found {
+		return nil
+	}
+	of := map[int][]func(process int){}
+	for _, m := range all.Timers {
+		of[m.PID] = append(of[m.PID], m.set)
+	}
+	for _, t := range all.Triggers {
+		of[t.PID] = append(of[t.PID], t.set)
+	}
+	for _, pid := range pids {
+		inside := insidePID(pid)
+		if its := slices.DeleteFunc(slices.Clone(all.Streams), func(s journalStream) bool { return s.PID != inside }); len(its) > 0 {
+			renameStreams(pid, its)
+		}
+		some := of[inside]
+		if len(some) == 0 {
+			continue
+		}
+		process, err := unix.PidfdOpen(pid, 0)
+		if err != nil {
+			return fmt.Errorf("failed to set the timers of process %d: %w", pid, err)
+		}
+		for _, set := range some {
+			set(process)
+		}
+		unix.Close(process)
+	}
+	return nil
+}

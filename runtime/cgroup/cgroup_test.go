@@ -466,7 +466,7 @@ func TestLimitsNeedControllers(t *testing.T) {
 	m := &Manager{tree: Tree{root: root, v2: true, dirs: []string{root}}, parent: "vz", disk: t.TempDir(), control: v2{root: root}}
 	for what, l := range map[string]runtime.Limits{
 		"memory": {RAM: 1 << 20}, "CPU time": {MilliCPU: 100}, "the number of processes": {PIDs: 10},
-		"which CPUs": {CPUMask: "0"}, "guaranteed": {Guarantee: 1 << 20}, "weight": {IOWeight: 10},
+		"set of CPUs": {CPUMask: "0"}, "guaranteed": {Guarantee: 1 << 20}, "weight": {IOWeight: 10},
 	} {
 		if err := m.Update(ct, l); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("%+v without controllers: %v", l, err)

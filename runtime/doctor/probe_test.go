@@ -38,7 +38,7 @@ func TestProbeProgram(t *testing.T) {
 	for script, want := range map[string]Program{
 		"echo Version: 4.2.1; echo GitID: v4.2.1": {Version: "4.2.1"},
 		"echo runc version 1.5.2; echo spec: 1.3": {Version: "1.5.2"},
-		"echo hello":           {Version: "of unknown version"},
+		"echo hello":           {Version: "(unknown version)"},
 		"echo no vdso; exit 1": {Error: "no vdso"},
 		"exit 3":               {Error: "exit status 3"},
 	} {

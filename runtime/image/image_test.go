@@ -317,9 +317,9 @@ func TestCheckBuild(t *testing.T) {
 	}{
 		{"debian-12", "nginx", ""},
 		{"busybox", "", ""},
-		{"busybox", "nginx", "busybox has no packages"},
-		{"nosuch", "", `no recipe named "nosuch"`},
-		{"debian-13", "--x", `"--x" is no package name`},
+		{"busybox", "nginx", "cannot include packages in the busybox template"},
+		{"nosuch", "", `unknown recipe "nosuch"`},
+		{"debian-13", "--x", `"--x" is not a valid package name`},
 	} {
 		err := CheckBuild(c.name, strings.Fields(c.include))
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

@@ -110,7 +110,7 @@ func TestOpenImages(t *testing.T) {
 			}
 		})
 	}
-	if _, err := imported(t, registryPrefix+ref+"-none", OpenOptions{}); err == nil || !strings.Contains(err.Error(), "get the image") {
+	if _, err := imported(t, registryPrefix+ref+"-none", OpenOptions{}); err == nil || !strings.Contains(err.Error(), "failed to pull image") {
 		t.Errorf("an image that is not there: %v", err)
 	}
 }

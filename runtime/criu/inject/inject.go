@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Thread is a stopped thread. The kernel kills it if the caller's OS thread ends before Detach.
+// Thread is a stopped thread. The kernel kills it if the caller's OS thread exits before Detach.
 type Thread struct {
 	tid     int
 	saved   registers // at the entry of the system call that Detach repeats
@@ -50,7 +50,7 @@ func Attach(tid int) (*Thread, error) {
 		err = t.step()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("attach to thread %d: %w", tid, err)
+		return nil, fmt.Errorf("failed to attach to thread %d: %w", tid, err)
 	}
 	t.scratch = (t.saved.stack() - redZone - ScratchSize) &^ 15
 	return t, nil
@@ -64,7 +64,7 @@ func (t *Thread) Detach() error {
 		err = unix.PtraceDetach(t.tid)
 	}
 	if err != nil {
-		return fmt.Errorf("detach from thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to detach from thread %d: %w", t.tid, err)
 	}
 	return nil
 }
@@ -83,7 +83,7 @@ func (t *Thread) Call(number uintptr, args ...uintptr) (uintptr, error) {
 		err = t.registers(unix.PTRACE_GETREGSET, &r)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("make system call %d in thread %d: %v", number, t.tid, err)
+		return 0, fmt.Errorf("failed to make system call %d in thread %d: %v", number, t.tid, err)
 	}
 	const maxErrno = 4095
 	if result := r.result(); -result <= maxErrno && result != 0 {
@@ -123,13 +123,13 @@ func (t *Thread) transfer(
 		err = unix.EFAULT
 	}
 	if err != nil {
-		return fmt.Errorf("access the memory of thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to access the memory of thread %d: %w", t.tid, err)
 	}
 	return nil
 }
 
 // Fork creates a stopped child with the given pid in the thread's pid namespace. The error is unix.EEXIST if that pid
-// is taken. The child shares the thread's memory and descriptors, and must be ended with Reap.
+// is taken. The child shares the thread's memory and descriptors, and must be killed with Reap.
 func (t *Thread) Fork(pid int) (*Thread, error) {
 	request := struct {
 		flags, pidfd, childTID, parentTID, exitSignal, stack, stackSize, tls, setTID, setTIDSize uint64
@@ -142,7 +142,7 @@ func (t *Thread) Fork(pid int) (*Thread, error) {
 	}
 	const options = unix.PTRACE_O_EXITKILL | unix.PTRACE_O_TRACESYSGOOD | unix.PTRACE_O_TRACECLONE
 	if err := unix.PtraceSetOptions(t.tid, options); err != nil {
-		return nil, fmt.Errorf("trace the children of thread %d: %w", t.tid, err)
+		return nil, fmt.Errorf("failed to trace the children of thread %d: %w", t.tid, err)
 	}
 	t.child = 0
 	if _, err := t.Call(unix.SYS_CLONE3, t.scratch, size); err != nil {
@@ -153,21 +153,21 @@ func (t *Thread) Fork(pid int) (*Thread, error) {
 	}
 	child := &Thread{tid: t.child, saved: t.saved, scratch: t.scratch}
 	if _, err := child.wait(); err != nil {
-		return nil, fmt.Errorf("wait for the child of thread %d: %w", t.tid, err)
+		return nil, fmt.Errorf("failed to wait for the child of thread %d: %w", t.tid, err)
 	}
 	return child, nil
 }
 
-// Reap ends a child that Fork has created with this pid, and removes its zombie.
+// Reap kills a child that Fork has created with this pid, and removes its zombie.
 func (t *Thread) Reap(child *Thread, pid int) error {
 	if err := unix.Kill(child.tid, unix.SIGKILL); err != nil {
-		return fmt.Errorf("end the child of thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to kill the child of thread %d: %w", t.tid, err)
 	}
-	if _, err := child.wait(); !errors.Is(err, errEnded) {
-		return errors.Join(fmt.Errorf("the child of thread %d has not ended", t.tid), err)
+	if _, err := child.wait(); !errors.Is(err, errExited) {
+		return errors.Join(fmt.Errorf("the child of thread %d has not exited", t.tid), err)
 	}
 	if _, err := t.Call(unix.SYS_WAIT4, uintptr(pid), 0, unix.WALL); err != nil {
-		return fmt.Errorf("reap the child of thread %d: %w", t.tid, err)
+		return fmt.Errorf("failed to reap the child of thread %d: %w", t.tid, err)
 	}
 	return nil
 }
@@ -175,7 +175,7 @@ func (t *Thread) Reap(child *Thread, pid int) error {
 // Bytes returns the memory of a value that holds no Go pointers.
 func Bytes[T any](v *T) []byte { return unsafe.Slice((*byte)(unsafe.Pointer(v)), unsafe.Sizeof(*v)) }
 
-var errEnded = errors.New("the thread has ended")
+var errExited = errors.New("the thread has exited")
 
 // step runs the thread to the next entry or exit of a system call.
 func (t *Thread) step() error {
@@ -208,7 +208,7 @@ func (t *Thread) wait() (status unix.WaitStatus, err error) {
 		}
 	}
 	if err == nil && !status.Stopped() {
-		err = errEnded
+		err = errExited
 	}
 	return status, err
 }

@@ -16,7 +16,7 @@ type Saved struct{ state *state }
 func Load(images string) (Saved, error) {
 	s, err := load(images)
 	if err != nil {
-		return Saved{}, fmt.Errorf("read the state of the processes: %w", err)
+		return Saved{}, fmt.Errorf("failed to read the state of the processes: %w", err)
 	}
 	return Saved{s}, nil
 }
@@ -25,12 +25,12 @@ func Load(images string) (Saved, error) {
 // in CRIU's code and still have all capabilities. After an error they lack some of the state and must not run.
 func (s Saved) Apply(c Container) error {
 	err := runtime.OnThread(func() error {
-		const urgent = -15 // the container is down meanwhile; without the right to this priority it only takes longer
-		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), urgent)
+		const niceValue = -15 // the container is down meanwhile; without the right to this priority it only takes longer
+		_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), niceValue)
 		return apply(c, s.state)
 	})
 	if err != nil {
-		return fmt.Errorf("restore the state of the processes: %w", err)
+		return fmt.Errorf("failed to restore the state of the processes: %w", err)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (w *writer) applyProcess(t *task, p process) error {
 			err = o.disarm(r)
 		}
 		if err != nil {
-			return fmt.Errorf("disarm the EPOLLONESHOT entries of descriptor %d: %w", o.Epoll, err)
+			return fmt.Errorf("failed to disarm the EPOLLONESHOT entries of descriptor %d: %w", o.Epoll, err)
 		}
 	}
 	if err := p.hidden.apply(w.remotes, t); err != nil {
@@ -137,7 +137,7 @@ func (w *writer) applyFile(fd int, f file) error {
 			return errors.New("it is neither a socket nor a pipe")
 		}
 		if err := unix.Fchown(fd, int(w.UIDBase+f.UID), int(w.UIDBase+f.GID)); err != nil {
-			return fmt.Errorf("set the owner: %w", err)
+			return fmt.Errorf("failed to set the owner: %w", err)
 		}
 	}
 	if err := applyOptions(fd, f); err != nil {
@@ -145,7 +145,7 @@ func (w *writer) applyFile(fd int, f file) error {
 	}
 	for _, m := range f.Groups {
 		if err := m.join(fd); err != nil {
-			return fmt.Errorf("join the multicast group %s: %w", m.Group, err)
+			return fmt.Errorf("failed to join the multicast group %s: %w", m.Group, err)
 		}
 	}
 	return nil

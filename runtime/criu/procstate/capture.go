@@ -14,18 +14,18 @@ type Capture struct {
 	ready, done func() error
 }
 
-// StartCapture begins to read the state of a container for the checkpoint in the directory images.
+// StartCapture starts reading the state of a container for the checkpoint in the directory images.
 func StartCapture(c Container, images string) *Capture {
 	seized, ready, done := make(chan struct{}), make(chan error, 1), make(chan error, 1)
 	go func() {
 		r := &reader{}
 		err := r.begin(c)
 		<-seized
-		// A process that was killed just before the freeze ends when CRIU attaches to it, and is not restored.
-		if slices.ContainsFunc(c.PIDs, hasEnded) {
+		// A process that was killed just before the freeze exits when CRIU attaches to it, and is not restored.
+		if slices.ContainsFunc(c.PIDs, hasExited) {
 			r.close()
 			r = &reader{}
-			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasEnded)
+			c.PIDs = slices.DeleteFunc(slices.Clone(c.PIDs), hasExited)
 			err = r.begin(c)
 		}
 		ready <- err
@@ -38,7 +38,7 @@ func StartCapture(c Container, images string) *Capture {
 	wait := func(result chan error) func() error {
 		return sync.OnceValue(func() error {
 			if err := <-result; err != nil {
-				return fmt.Errorf("save the state of the processes: %w", err)
+				return fmt.Errorf("failed to save the state of the processes: %w", err)
 			}
 			return nil
 		})

@@ -18,18 +18,18 @@ type Obstacle struct {
 
 func (o Obstacle) Error() string { return fmt.Sprintf("process %d: %s; %s", o.PID, o.What, o.Remedy) }
 
-// patience is how long a transient obstacle must last until Check reports it.
-const patience = time.Second
+// transientTimeout is how long a transient obstacle must last until Check reports it.
+const transientTimeout = time.Second
 
 // Check returns the obstacles in a running container, and does not disturb it. It takes a second if it finds one that
 // may end by itself. Capture repeats the checks when the container is frozen.
 func Check(c Container) ([]Obstacle, error) {
 	found, err := checkOnce(c)
-	// An error can come from a process that has ended meanwhile.
+	// An error can come from a process that has exited meanwhile.
 	unsettled := func() bool {
 		return err != nil || slices.ContainsFunc(found, func(o Obstacle) bool { return o.transient })
 	}
-	for end := time.Now().Add(patience); unsettled() && time.Now().Before(end); {
+	for end := time.Now().Add(transientTimeout); unsettled() && time.Now().Before(end); {
 		time.Sleep(20 * time.Millisecond)
 		again, failed := checkOnce(c)
 		switch {
@@ -40,7 +40,7 @@ func Check(c Container) ([]Obstacle, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("check the state of the processes: %w", err)
+		return nil, fmt.Errorf("failed to check the state of the processes: %w", err)
 	}
 	return found, nil
 }
@@ -98,7 +98,7 @@ func (c *checker) transient(t *task, what string) {
 	c.add(Obstacle{PID: t.pid, Obstacle: runtime.Obstacle{What: what, Remedy: "try again, " + offline}, transient: true})
 }
 
-// run makes checks until one cannot be made. In a frozen container the first obstacle is an error too.
+// run runs checks until one returns an error. In a frozen container the first obstacle is an error too.
 func (c *checker) run(checks ...func() error) error {
 	for _, check := range checks {
 		if err := check(); err != nil {
@@ -111,7 +111,7 @@ func (c *checker) run(checks ...func() error) error {
 	return nil
 }
 
-// checkRest makes the checks that a dump does not disturb.
+// checkRest runs the checks that a dump does not disturb.
 func (c *checker) checkRest() error { return c.run(c.checkIPSockets, c.checkMappedLocks, c.checkKeys) }
 
 // checkProcesses finds Landlock domains, System V IPC objects whose creator matters, and unreadable SEM_UNDO state.
@@ -143,7 +143,7 @@ func (c *checker) checkProcesses() error {
 			continue
 		}
 		if c.adjustments[t], err = c.info.Adjustments(t.pid, sets); err != nil {
-			c.lasting(t, "vzcluster cannot "+err.Error(), offline)
+			c.lasting(t, "vzcluster "+err.Error(), offline)
 		}
 	}
 	return nil

@@ -41,7 +41,7 @@ func readIPCObjects(t *task) (out []ipcObject, err error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("list the System V IPC objects: %w", err)
+		return nil, fmt.Errorf("failed to list the System V IPC objects: %w", err)
 	}
 	return out, nil
 }
@@ -96,7 +96,7 @@ func (c *checker) checkKeys() error {
 	for line := range strings.Lines(string(users)) {
 		var host, references, keys uint32
 		if _, err := fmt.Sscanf(line, "%d: %d %d/", &host, &references, &keys); err != nil {
-			return fmt.Errorf("parse /proc/key-users: %w", err)
+			return fmt.Errorf("failed to parse /proc/key-users: %w", err)
 		}
 		uid, ours := c.innerID(host)
 		if !ours || keys == 0 || uid == 0 && keys == 1 { // runc creates one session keyring

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// gone reports whether an error only says that a running process has closed the descriptor or has ended.
+// gone reports whether an error only says that a running process has closed the descriptor or has exited.
 func (c *checker) gone(err error) bool {
 	return !c.frozen && (errors.Is(err, unix.EBADF) || errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOTSOCK))
 }
@@ -73,7 +73,7 @@ func (c *checker) ownedByRoot(fd int) bool {
 	return uid == 0 && gid == 0
 }
 
-// checkQueue looks at the unread messages of a unix socket. CRIU sends all of them again from one socket of its choice,
+// checkQueue inspects the unread messages of a unix socket. CRIU sends all of them again from one socket of its choice,
 // which matters if anyone may send. Files in transit have no descriptor through which their state could be kept.
 func (c *checker) checkQueue(h holder, fd int, anyoneMaySend, namedSender bool) error {
 	info, err := readFields("/proc/self/fdinfo/" + strconv.Itoa(fd))
@@ -197,7 +197,7 @@ func signedSockets(t *task) (links []string, err error) {
 		binary.NativeEndian.PutUint32(request[4:], ^uint32(0)) // all states
 		answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
 		if err != nil {
-			return nil, fmt.Errorf("list the TCP sockets: %w", err)
+			return nil, fmt.Errorf("failed to list the TCP sockets: %w", err)
 		}
 		for _, m := range answers {
 			for attribute := range attributes(m.Data, header) {

@@ -129,7 +129,7 @@ func (o oneShots) disarm(r *remote) error {
 	}
 	after, err := r.task.watches(o.Epoll)
 	if err != nil || len(after) != len(before) {
-		return fmt.Errorf("read the epoll set again: %w", cmp.Or(err, error(unix.EAGAIN)))
+		return fmt.Errorf("failed to read the epoll set again: %w", cmp.Or(err, error(unix.EAGAIN)))
 	}
 	for i, w := range before {
 		switch {

@@ -67,12 +67,12 @@ func (h hidden) apply(rs *remotes, t *task) error {
 	}
 	for _, a := range h.Adjustments {
 		if err := adjust(r, a); err != nil {
-			return fmt.Errorf("restore SEM_UNDO for semaphore %d of set %d: %w", a.Semaphore, a.Set, err)
+			return fmt.Errorf("failed to restore SEM_UNDO for semaphore %d of set %d: %w", a.Semaphore, a.Set, err)
 		}
 	}
 	for _, s := range h.Sealed {
 		if _, err := r.Call(unix.SYS_MSEAL, uintptr(s.Start), uintptr(s.End-s.Start), 0); err != nil {
-			return fmt.Errorf("seal its memory with mseal, which needs Linux 6.10: %w", err)
+			return fmt.Errorf("failed to seal its memory with mseal, which needs Linux 6.10: %w", err)
 		}
 	}
 	if h.LockFuture != 0 {
@@ -82,7 +82,7 @@ func (h hidden) apply(rs *remotes, t *task) error {
 	}
 	if h.MDWE != 0 {
 		if _, err := r.Call(unix.SYS_PRCTL, unix.PR_SET_MDWE, uintptr(h.MDWE)); err != nil {
-			return fmt.Errorf("set PR_SET_MDWE, which needs Linux 6.3: %w", err)
+			return fmt.Errorf("failed to set PR_SET_MDWE, which needs Linux 6.3: %w", err)
 		}
 	}
 	return nil
@@ -151,14 +151,14 @@ func (w *writer) callInThread(in *inject.Thread, th thread) error {
 		// ENXIO and EPERM: this CPU needs no mitigation, or this host decides on it for all threads.
 		_, err := in.Call(unix.SYS_PRCTL, unix.PR_SET_SPECULATION_CTRL, feature, uintptr(value))
 		if err != nil && err != unix.ENXIO && err != unix.EPERM {
-			return fmt.Errorf("restrict speculative execution: %w", err)
+			return fmt.Errorf("failed to restrict speculative execution: %w", err)
 		}
 	}
 	if th.Keyring == 0 {
 		return nil
 	}
 	if err := w.joinKeyring(in, th.Keyring); err != nil {
-		return fmt.Errorf("join a session keyring: %w", err)
+		return fmt.Errorf("failed to join a session keyring: %w", err)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 
 // identity holds the peer credentials of a unix socket: those of the process that called connect, listen or socketpair.
 type identity struct {
-	PID    int      `json:"pid,omitempty"` // 0 if that process has ended
+	PID    int      `json:"pid,omitempty"` // 0 if that process has exited
 	UID    uint32   `json:"uid,omitempty"`
 	GID    uint32   `json:"gid,omitempty"`
 	Groups []uint32 `json:"groups,omitempty"`
@@ -39,7 +39,7 @@ func (id identity) validate() error {
 func (in *inventory) peerOf(fd int) (*identity, error) {
 	cred, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
 	if err != nil {
-		return nil, fmt.Errorf("read SO_PEERCRED: %w", err)
+		return nil, fmt.Errorf("failed to read SO_PEERCRED: %w", err)
 	}
 	if cred.Uid == ^uint32(0) {
 		return nil, nil
@@ -59,7 +59,7 @@ func (in *inventory) peerOf(fd int) (*identity, error) {
 		groups, err = getOption(fd, unix.SOL_SOCKET, unix.SO_PEERGROUPS, make([]byte, 4*maxGroups))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read SO_PEERGROUPS: %w", err)
+		return nil, fmt.Errorf("failed to read SO_PEERGROUPS: %w", err)
 	}
 	for group := range slices.Chunk(groups, 4) {
 		id.Groups = append(id.Groups, inner(binary.NativeEndian.Uint32(group)))

@@ -25,12 +25,12 @@ type holder struct {
 
 func (h holder) with(use func(fd int) error) error { return h.withFile(h.fd, use) }
 
-// takeInventory leaves out processes that have ended. The result must be closed.
+// takeInventory skips processes that have exited. The result must be closed.
 func takeInventory(c Container) (*inventory, error) {
 	in := &inventory{Container: c, byPID: map[int]*task{}, holders: map[string][]holder{}}
 	for _, pid := range c.PIDs {
 		t, err := openTask(pid)
-		if err != nil && hasEnded(pid) {
+		if err != nil && hasExited(pid) {
 			continue
 		}
 		if err != nil {
@@ -77,7 +77,7 @@ func (in *inventory) isFirstHolder(t *task, d descriptor) bool {
 	return len(all) > 0 && all[0] == holder{t, d.n}
 }
 
-// unixSocketOf returns nil if the descriptor is no unix socket.
+// unixSocketOf returns nil if the descriptor is not a unix socket.
 func (in *inventory) unixSocketOf(d descriptor) *unixSocket {
 	number, _ := strings.CutPrefix(d.link, "socket:[")
 	inode, _ := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32)

@@ -101,7 +101,7 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 			request.Type = unix.F_WRLCK
 		}
 		if err := r.callWith(inject.Bytes(&request), unix.SYS_FCNTL, uintptr(l.FD), unix.F_SETLK, r.Scratch()); err != nil {
-			return fmt.Errorf("take the lock on descriptor %d: %w", l.FD, err)
+			return fmt.Errorf("failed to take the lock on descriptor %d: %w", l.FD, err)
 		}
 	}
 	return nil
@@ -110,7 +110,7 @@ func restoreLocks(rs *remotes, t *task, locks []lock) error {
 // mappedFiles returns the path of each mapped file that is not on the given device, by major:minor:inode.
 func (t *task) mappedFiles(except uint64) map[string]string {
 	out, skipped := map[string]string{}, fmt.Sprintf("%02x:%02x", unix.Major(except), unix.Minor(except))
-	maps, _ := os.ReadFile(t.path("maps")) // it has ended
+	maps, _ := os.ReadFile(t.path("maps")) // it has exited
 	for line := range strings.Lines(string(maps)) {
 		head, path, named := strings.Cut(line, " /")
 		if !named || strings.Contains(head, " "+skipped+" ") {
@@ -177,7 +177,7 @@ func (c *checker) checkMappedLocks() error {
 	var suspects []lockLine
 	for line := range strings.Lines(string(table)) {
 		l, ok := parseLock(strings.Fields(line))
-		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !hasEnded(l.pid)
+		outsider := l.pid > 0 && c.byPID[l.pid] == nil && !hasExited(l.pid)
 		if ok && l.Kind != "POSIX" && mapped[l.file].task != nil && !outsider {
 			suspects = append(suspects, l)
 		}

@@ -134,7 +134,7 @@ func readMemberships(fd int, k kind, groups []group) (out []membership, err erro
 		}
 		b := g.filter(0)
 		_, err := getOption(fd, g.level(), unix.MCAST_MSFILTER, b)
-		if err == unix.EADDRNOTAVAIL || err == unix.ENOPROTOOPT { // it is no member, or cannot be one
+		if err == unix.EADDRNOTAVAIL || err == unix.ENOPROTOOPT { // it is not a member, or cannot be one
 			continue
 		}
 		count := int(binary.NativeEndian.Uint32(b[filterCount:]))
@@ -150,7 +150,7 @@ func readMemberships(fd int, k kind, groups []group) (out []membership, err erro
 			m.Interface, err = interfaceName(fd, g.index)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read the membership in %s: %w", g.address, err)
+			return nil, fmt.Errorf("failed to read the membership in %s: %w", g.address, err)
 		}
 		for i := range count {
 			m.Sources = append(m.Sources, getAddress(b[filterSources+i*storageSize:]))

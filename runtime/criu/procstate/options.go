@@ -80,7 +80,7 @@ type optionReader struct {
 func inNetwork(pidfd int, f func() error) error {
 	return runtime.OnThread(func() error {
 		if err := unix.Setns(pidfd, unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("enter the network namespace: %w", err)
+			return fmt.Errorf("failed to enter the network namespace: %w", err)
 		}
 		return f()
 	})
@@ -99,7 +99,7 @@ func (r *optionReader) defaultsOf(k kind) ([]defaultValue, error) {
 		}
 		fd, err := unix.Socket(k.family, k.socketType|unix.SOCK_CLOEXEC, protocol)
 		if err != nil {
-			return fmt.Errorf("create a socket of family %d to read its default options: %w", k.family, err)
+			return fmt.Errorf("failed to create a socket of family %d to read its default options: %w", k.family, err)
 		}
 		defer unix.Close(fd)
 		for _, o := range options {
@@ -132,7 +132,7 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 	if k.isTCP() {
 		info, err := getOption(fd, unix.SOL_TCP, unix.TCP_INFO, r.buf[:1])
 		if err != nil {
-			return nil, fmt.Errorf("read TCP_INFO: %w", err)
+			return nil, fmt.Errorf("failed to read TCP_INFO: %w", err)
 		}
 		connected = info[0] != unix.BPF_TCP_LISTEN && info[0] != unix.BPF_TCP_CLOSE
 	}
@@ -146,7 +146,7 @@ func (r *optionReader) read(fd int, k kind) (map[string][]byte, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", d.name, err)
+			return nil, fmt.Errorf("failed to read %s: %w", d.name, err)
 		}
 		if d.scope == tcpConnection || !bytes.Equal(value, d.value) {
 			out[d.name] = slices.Clone(value)
@@ -175,7 +175,7 @@ func readInterfaceOptions(fd int) (map[string]string, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read %s: %w", o.name, err)
+			return nil, fmt.Errorf("failed to read %s: %w", o.name, err)
 		}
 		out[o.name] = name
 	}
@@ -197,7 +197,7 @@ func interfaceIndex(fd int, name string) (uint32, error) {
 		err = unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, request)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("find the interface %s: %w", name, err)
+		return 0, fmt.Errorf("failed to find the interface %s: %w", name, err)
 	}
 	return request.Uint32(), nil
 }
@@ -233,7 +233,7 @@ func applyOptions(fd int, f file) error {
 			return fmt.Errorf("this kernel has no TCP congestion control %q; load its module", value)
 		}
 		if err != nil {
-			return fmt.Errorf("set %s: %w", o.name, err)
+			return fmt.Errorf("failed to set %s: %w", o.name, err)
 		}
 	}
 	for _, o := range interfaceOptions {
@@ -248,7 +248,7 @@ func applyOptions(fd int, f file) error {
 			err = setOption(fd, o.level, o.number, value)
 		}
 		if err != nil {
-			return fmt.Errorf("set %s: %w", o.name, err)
+			return fmt.Errorf("failed to set %s: %w", o.name, err)
 		}
 	}
 	return nil

@@ -45,7 +45,7 @@ func restorePeers(in *inventory, rs *remotes, s *state) error {
 			}
 			socket := in.unixSocketOf(rs.byInner[p.PID].descriptor(f.FD))
 			if socket == nil {
-				return fmt.Errorf("process %d: descriptor %d is no unix socket", p.PID, f.FD)
+				return fmt.Errorf("process %d: descriptor %d is not a unix socket", p.PID, f.FD)
 			}
 			w.want[socket.inode], sockets = *f.Peer, append(sockets, socket)
 		}
@@ -239,7 +239,7 @@ func (w *peerWriter) swap(ends []*unixSocket, fresh []int) error {
 		old = append(old, fd)
 		// All data moves before SO_PASSCRED is set: with it, the kernel would attach our credentials.
 		if err := moveQueue(fd, fresh[1-i]); err != nil {
-			return fmt.Errorf("move the unread data: %w", err)
+			return fmt.Errorf("failed to move the unread data: %w", err)
 		}
 	}
 	for i, end := range ends {
@@ -294,7 +294,7 @@ func (w *peerWriter) install(s *unixSocket, old, fresh int) error {
 		}
 		// EEXIST: processes share the epoll set.
 		if err := watch.control(r, unix.EPOLL_CTL_ADD, watch.events); err != nil && err != unix.EEXIST {
-			return fmt.Errorf("add it to an epoll set: %w", err)
+			return fmt.Errorf("failed to add it to an epoll set: %w", err)
 		}
 	}
 	return signals()

@@ -34,8 +34,8 @@ func openTask(pid int) (t *task, err error) {
 	return t, nil
 }
 
-// hasEnded reports whether a process is gone or a zombie.
-func hasEnded(pid int) bool {
+// hasExited reports whether a process is gone or a zombie.
+func hasExited(pid int) bool {
 	pidfd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return err == unix.ESRCH
@@ -101,7 +101,7 @@ func (t *task) listDescriptors() (out []descriptor, err error) {
 			out = append(out, descriptor{n, "/"})
 		case unix.ENOENT: // a running process has closed it
 		default:
-			return nil, fmt.Errorf("read descriptor %d: %w", n, err)
+			return nil, fmt.Errorf("failed to read descriptor %d: %w", n, err)
 		}
 	}
 	return out, nil

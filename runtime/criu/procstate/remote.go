@@ -43,8 +43,8 @@ type channel struct {
 type remotes struct {
 	byInner  map[int]*task
 	attached map[int]*remote // by the pid in the container
-	stranger *remote         // a temporary process that acts for those that have ended
-	pid      int             // of the stranger, in the container
+	standIn  *remote         // a temporary process that acts for those that have exited
+	pid      int             // of standIn, in the container
 }
 
 func (rs *remotes) of(t *task) (*remote, error) {
@@ -71,7 +71,7 @@ func (rs *remotes) as(id identity) (r *remote, err error) {
 	if t := rs.byInner[id.PID]; t != nil {
 		r, err = rs.of(t)
 	} else {
-		r, err = rs.ended()
+		r, err = rs.exited()
 	}
 	if err != nil {
 		return nil, err
@@ -79,10 +79,10 @@ func (rs *remotes) as(id identity) (r *remote, err error) {
 	return r, r.become(credentials{uid: id.UID, gid: id.GID, groups: id.Groups})
 }
 
-// ended returns a process that will have ended before the container runs.
-func (rs *remotes) ended() (*remote, error) {
-	if rs.stranger != nil {
-		return rs.stranger, nil
+// exited returns a process that will have exited before the container runs.
+func (rs *remotes) exited() (*remote, error) {
+	if rs.standIn != nil {
+		return rs.standIn, nil
 	}
 	parent, err := rs.of(rs.byInner[1])
 	if err == nil {
@@ -106,17 +106,17 @@ func (rs *remotes) ended() (*remote, error) {
 			continue
 		}
 		if err != nil {
-			return nil, fmt.Errorf("create a temporary process: %w", err)
+			return nil, fmt.Errorf("failed to create a temporary process: %w", err)
 		}
 		parent.switched = true // they share the flag "dumpable"
-		rs.stranger, rs.pid = &remote{Thread: child, task: parent.task}, pid
-		return rs.stranger, nil
+		rs.standIn, rs.pid = &remote{Thread: child, task: parent.task}, pid
+		return rs.standIn, nil
 	}
 }
 
 // release undoes what was done for the calls, and lets the processes return to CRIU's code.
 func (rs *remotes) release() error {
-	if s := rs.stranger; s != nil {
+	if s := rs.standIn; s != nil {
 		if err := errors.Join(s.closeChannel(), rs.attached[1].Reap(s.Thread, rs.pid)); err != nil {
 			return err
 		}
@@ -140,7 +140,7 @@ func (r *remote) release() error {
 	}
 	if r.limit.Cur < r.limit.Max {
 		if err := unix.Prlimit(r.task.pid, unix.RLIMIT_NOFILE, &r.limit, nil); err != nil {
-			return fmt.Errorf("restore the limit of open files: %w", err)
+			return fmt.Errorf("failed to restore the limit of open files: %w", err)
 		}
 	}
 	return r.Detach()
@@ -165,7 +165,7 @@ func (r *remote) become(c credentials) error {
 	call(r.current.gid != c.gid, unix.SYS_SETRESGID, unchanged, uintptr(c.gid), unchanged)
 	call(c.uid != 0 || c.realUID != 0, unix.SYS_SETRESUID, uintptr(c.realUID), uintptr(c.uid), unchanged)
 	if err != nil {
-		return fmt.Errorf("change the credentials of process %d: %w", r.task.inner, err)
+		return fmt.Errorf("failed to change the credentials of process %d: %w", r.task.inner, err)
 	}
 	r.current, r.switched = c, true
 	return nil
@@ -272,7 +272,7 @@ func (r *remote) closeChannel() error {
 
 // abandon closes our descriptors after an error. The processes die with the OS thread that is attached to them.
 func (rs *remotes) abandon() {
-	for _, r := range append(slices.Collect(maps.Values(rs.attached)), rs.stranger) {
+	for _, r := range append(slices.Collect(maps.Values(rs.attached)), rs.standIn) {
 		if r != nil && r.channel != nil {
 			unix.Close(r.channel.ours)
 		}

@@ -73,7 +73,7 @@ func copySettings(old, fresh int, shutdown uint8) error {
 			err = unix.SetsockoptInt(fresh, unix.SOL_SOCKET, set, size/2) // the kernel doubles it
 		}
 		if err != nil {
-			return fmt.Errorf("copy a buffer size: %w", err)
+			return fmt.Errorf("failed to copy a buffer size: %w", err)
 		}
 	}
 	var want, have [16]byte
@@ -90,11 +90,11 @@ func copySettings(old, fresh int, shutdown uint8) error {
 			continue
 		}
 		if err := setOption(fresh, unix.SOL_SOCKET, number, value); err != nil {
-			return fmt.Errorf("copy socket option %d: %w", number, err)
+			return fmt.Errorf("failed to copy socket option %d: %w", number, err)
 		}
 	}
 	if err := copyFilter(old, fresh); err != nil {
-		return fmt.Errorf("copy the socket filter: %w", err)
+		return fmt.Errorf("failed to copy the socket filter: %w", err)
 	}
 	for get, set := range map[int]int{unix.F_GETFL: unix.F_SETFL, unix.F_GETSIG: unix.F_SETSIG} {
 		value, err := unix.FcntlInt(uintptr(old), get, 0)
@@ -102,7 +102,7 @@ func copySettings(old, fresh int, shutdown uint8) error {
 			_, err = unix.FcntlInt(uintptr(fresh), set, value&^unix.O_ASYNC) // takeSignals sets that flag
 		}
 		if err != nil {
-			return fmt.Errorf("copy the file status: %w", err)
+			return fmt.Errorf("failed to copy the file status: %w", err)
 		}
 	}
 	if shutdown == 0 {

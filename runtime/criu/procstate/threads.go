@@ -59,14 +59,14 @@ func captureThread(tid int, allowed []int) (t thread, err error) {
 	t.IndirectBranch = speculation(status.get("SpeculationIndirectBranch"))
 	cpus, err := getAffinity(tid)
 	if err != nil {
-		return t, fmt.Errorf("read the CPU affinity: %w", err)
+		return t, fmt.Errorf("failed to read the CPU affinity: %w", err)
 	}
 	if !subset(allowed, cpus) {
 		t.CPUs = cpus
 	}
 	priority, _, errno := unix.RawSyscall(unix.SYS_IOPRIO_GET, ioprioWhoProcess, uintptr(tid), 0)
 	if errno != 0 {
-		return t, fmt.Errorf("read the I/O priority: %w", errno)
+		return t, fmt.Errorf("failed to read the I/O priority: %w", errno)
 	}
 	if priority>>ioprioClassShift != ioprioRealTime { // only the host can grant that class, so it is not the container's
 		t.IOPriority = int(priority)
@@ -79,12 +79,12 @@ func (t thread) apply(tid int, cpus cpuMap) error {
 	if len(t.CPUs) > 0 {
 		// EINVAL: a cpuset that was made inside the container has none of these CPUs. That cpuset takes precedence.
 		if err := setAffinity(tid, cpus.translate(t.CPUs)); err != nil && err != unix.EINVAL {
-			return fmt.Errorf("set the CPU affinity: %w", err)
+			return fmt.Errorf("failed to set the CPU affinity: %w", err)
 		}
 	}
 	_, _, errno := unix.RawSyscall(unix.SYS_IOPRIO_SET, ioprioWhoProcess, uintptr(tid), uintptr(t.IOPriority))
 	if errno != 0 {
-		return fmt.Errorf("set the I/O priority: %w", errno)
+		return fmt.Errorf("failed to set the I/O priority: %w", errno)
 	}
 	return keepNumber(slackFile(tid), 10, t.TimerSlack)
 }

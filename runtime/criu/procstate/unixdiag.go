@@ -80,7 +80,7 @@ func listUnixSockets(t *task) (unixSockets, error) {
 	binary.NativeEndian.PutUint32(request[12:], 1<<nameAttr|1<<peerAttr|1<<queueAttr)
 	answers, err := dump(t, unix.NETLINK_SOCK_DIAG, unix.SOCK_DIAG_BY_FAMILY, request)
 	if err != nil {
-		return nil, fmt.Errorf("list the unix sockets: %w", err)
+		return nil, fmt.Errorf("failed to list the unix sockets: %w", err)
 	}
 	all := unixSockets{}
 	for _, m := range answers {

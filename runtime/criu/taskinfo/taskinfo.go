@@ -35,7 +35,7 @@ var Open = sync.OnceValues(func() (*Reader, error) {
 	defer btf.FlushKernelSpec() // it takes tens of MiB
 	r, err := open()
 	if err != nil {
-		return nil, fmt.Errorf("load the BPF task iterators: %w", err)
+		return nil, fmt.Errorf("failed to load the BPF task iterators: %w", err)
 	}
 	return r, nil
 })
@@ -81,7 +81,7 @@ const (
 	vmLockOnFault    = 0x80000
 )
 
-// Threads returns the threads of a process; none if it has ended.
+// Threads returns the threads of a process; none if it has exited.
 func (r *Reader) Threads(pid int) (out []Thread, err error) {
 	records, err := iterate[threadRecord](r.threads, target{pid: uint32(pid)})
 	for _, rec := range records {
@@ -131,7 +131,7 @@ func seesLandlock(program *ebpf.Program) (found bool, err error) {
 			return err
 		}
 		if err := restrictThread(); err != nil {
-			return fmt.Errorf("restrict a thread with Landlock: %w", err)
+			return fmt.Errorf("failed to restrict a thread with Landlock: %w", err)
 		}
 		after, err := iterate[threadRecord](program, self)
 		found = len(before) == 1 && len(after) == 1 && before[0].Landlock == 0 && after[0].Landlock != 0
@@ -154,7 +154,7 @@ func restrictThread() error {
 	return nil
 }
 
-// Adjustment is what the kernel adds to a System V semaphore when a process ends, because it has used SEM_UNDO.
+// Adjustment is what the kernel adds to a System V semaphore when a process exits, because it has used SEM_UNDO.
 type Adjustment struct {
 	Set       int `json:"set"` // semid
 	Semaphore int `json:"semaphore"`
@@ -169,7 +169,7 @@ func (r *Reader) Adjustments(pid int, sets map[int]int) (out []Adjustment, err e
 	for id, count := range sets {
 		defer func() { _ = r.sizes.Delete(int32(id)) }()
 		if err := r.sizes.Put(int32(id), uint32(2*count)); err != nil {
-			return nil, fmt.Errorf("read the SEM_UNDO adjustments of process %d: %w", pid, err)
+			return nil, fmt.Errorf("cannot read the SEM_UNDO adjustments of process %d: %w", pid, err)
 		}
 	}
 	b, err := run(r.undo, target{tid: uint32(pid)})
@@ -188,7 +188,7 @@ func (r *Reader) Adjustments(pid int, sets map[int]int) (out []Adjustment, err e
 		b = b[2*count:]
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the SEM_UNDO adjustments of process %d: %w", pid, err)
+		return nil, fmt.Errorf("cannot read the SEM_UNDO adjustments of process %d: %w", pid, err)
 	}
 	return out, nil
 }
@@ -213,7 +213,7 @@ type target struct{ tid, pid, _, _ uint32 }
 func iterate[T any](program *ebpf.Program, t target) ([]T, error) {
 	b, err := run(program, t)
 	if err != nil {
-		return nil, fmt.Errorf("run a BPF iterator on process %d: %w", max(t.tid, t.pid), err)
+		return nil, fmt.Errorf("failed to run a BPF iterator on process %d: %w", max(t.tid, t.pid), err)
 	}
 	var one T
 	out := make([]T, len(b)/binary.Size(one))

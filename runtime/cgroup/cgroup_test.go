@@ -19,7 +19,7 @@ import (
 
 const ct = 101
 
-// open returns a manager whose cgroups go away with the test, processes included.
+// open returns a manager whose cgroups and processes are removed when the test ends.
 func open(t *testing.T, root string) *Manager {
 	t.Helper()
 	testenv.NeedRoot(t)
@@ -52,7 +52,7 @@ func hierarchies(t *testing.T, f func(t *testing.T, m *Manager)) {
 	}
 }
 
-// cat is a process that answers what it is sent.
+// cat is a process that echoes its input.
 type cat struct {
 	cmd *exec.Cmd
 	in  *os.File
@@ -183,7 +183,7 @@ func TestFrozenProcessesDie(t *testing.T) {
 		if err := m.KillAll(ctx, ct); err != nil {
 			t.Fatal(err)
 		}
-		for _, c := range cats { // they hold their pipes no longer: they are gone, not just marked
+		for _, c := range cats { // closed pipes show that they have exited
 			if n, _ := c.out.Read(make([]byte, 1)); n > 0 {
 				t.Fatal("a frozen process has run before it was killed")
 			}
@@ -251,7 +251,7 @@ func TestAbsentCgroup(t *testing.T) {
 }
 
 func TestFreezeTimeoutThaws(t *testing.T) {
-	m := fakeV2(t) // whose freezer never gets there
+	m := fakeV2(t) // its freeze never completes
 	dir := filepath.Join(m.tree.root, m.Path(ct))
 	if err := os.WriteFile(filepath.Join(dir, "cgroup.events"), []byte("populated 1\nfrozen 0\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -343,7 +343,7 @@ func TestLimitsV1(t *testing.T) {
 		}
 	}
 	wantLimits(t, m, first)
-	// Memory is set before the CPU quota is refused, and must go back.
+	// The memory limit is set before the CPU quota is rejected, so it must be rolled back.
 	if err := m.Update(ct, runtime.Limits{RAM: 128 << 20, MilliCPU: 1 << 50}); err == nil {
 		t.Fatal("an impossible quota was taken")
 	}
@@ -369,7 +369,7 @@ func TestUsage(t *testing.T) {
 	})
 }
 
-// TestCPUTimeAfterCgroupIsRecreated: one that somebody has removed and made again counts from zero.
+// A cgroup that was removed and created again counts from zero.
 func TestCPUTimeAfterCgroupIsRecreated(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
 		must := func(err error) {
@@ -472,7 +472,7 @@ func TestLimitsNeedControllers(t *testing.T) {
 			t.Errorf("%+v without controllers: %v", l, err)
 		}
 	}
-	for _, l := range []runtime.Limits{{}, {CPUCount: 1}} { // how many CPUs it sees is a courtesy
+	for _, l := range []runtime.Limits{{}, {CPUCount: 1}} { // CPUCount is best effort
 		if err := m.Update(ct, l); err != nil {
 			t.Error(err)
 		}
@@ -485,35 +485,35 @@ func TestNegativeLimits(t *testing.T) {
 	}
 }
 
-// slowFreezer comes to rest after some looks at it.
+// slowFreezer completes its freeze after a number of polls.
 type slowFreezer struct {
 	control
 	asked bool
-	looks int
+	polls int
 }
 
 func (s *slowFreezer) frozen(string) (requested, still bool, err error) {
-	s.looks--
-	return s.asked, s.looks < 0, nil
+	s.polls--
+	return s.asked, s.polls < 0, nil
 }
 
-// What CRIU has just let go of is about to stand still: that is not mistaken for a container that was thawed.
+// Processes that CRIU has just detached from are about to freeze. They must not be reported as thawed.
 func TestFrozenWaitsForFreezeToComplete(t *testing.T) {
 	for _, requested := range []bool{true, false} {
-		m := &Manager{parent: "vz", control: &slowFreezer{asked: requested, looks: 3}}
+		m := &Manager{parent: "vz", control: &slowFreezer{asked: requested, polls: 3}}
 		if is, err := m.Frozen(ct); err != nil || is != requested {
 			t.Errorf("a freeze asked for: %v; frozen: %v, %v", requested, is, err)
 		}
 	}
 }
 
-// The kernel need not rewrite its code for the first container that is frozen.
+// One cgroup stays frozen, so that the kernel need not patch its code when the first container is frozen.
 func TestOneCgroupStaysFrozen(t *testing.T) {
 	m := open(t, "")
 	if m.tree.v2 {
 		t.Skip("only the freezer of cgroup v1 has this cost")
 	}
-	for range 2 { // the second time it is there
+	for range 2 { // the second time it already exists
 		if err := m.Create(ct, runtime.Limits{}, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -523,7 +523,7 @@ func TestOneCgroupStaysFrozen(t *testing.T) {
 	}
 }
 
-// frozenAgain is a freezer whose first thaw is undone at once, as by a restore that comes to its end.
+// frozenAgain is a freezer whose first thaw is undone immediately, as by a restore that is finishing.
 type frozenAgain struct {
 	control
 	undone bool

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// writeFiles makes files below root.
+// writeFiles creates files below root.
 func writeFiles(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, content := range files {
@@ -146,7 +146,8 @@ func files(t *testing.T, m *Manager) map[string]string {
 	return got
 }
 
-// More swap than can be added to the memory is no limit. The cluster's state takes it: a log that has it must be read as ever.
+// A swap limit that overflows when added to the memory limit means no limit. The cluster state accepts such values, and
+// its log must stay replayable.
 func TestHugeSwap(t *testing.T) {
 	m := fakeHybrid(t, false)
 	if err := m.Update(ct, runtime.Limits{RAM: 64 << 20, Swap: 1<<63 - 1}); err != nil {
@@ -157,7 +158,7 @@ func TestHugeSwap(t *testing.T) {
 	}
 }
 
-// The kernel reads neither fewer operations nor an error where more are allowed than it can count.
+// Limits above the kernel's range are clamped instead of being truncated or rejected.
 func TestLimitsAreClamped(t *testing.T) {
 	if _, err := backingDisk(t.TempDir()); err != nil {
 		t.Skip(err)
@@ -184,7 +185,7 @@ func TestLimitsAreClamped(t *testing.T) {
 	}
 }
 
-// Whichever setting is refused, all those before it are put back.
+// If any setting is rejected, all earlier ones are rolled back.
 func TestLimitsAreAllOrNothing(t *testing.T) {
 	for name, open := range map[string]func(*testing.T) *Manager{
 		"v1": func(t *testing.T) *Manager { return fakeHybrid(t, true) }, "v2": fullV2,
@@ -265,7 +266,7 @@ func TestLists(t *testing.T) {
 	}
 }
 
-// A limit below what is in use is refused on v2 as on v1: the kernel itself would kill.
+// A limit below the current usage is rejected on v2 as on v1. The v2 kernel would kill processes instead.
 func TestLimitBelowUsageIsRejected(t *testing.T) {
 	m := fullV2(t)
 	writeFiles(t, m.tree.root, map[string]string{"vz/101/memory.current": fmt.Sprint(80 << 20)})
@@ -342,7 +343,7 @@ func TestBeans(t *testing.T) {
 			}
 			seen++
 			if b.Name == runtime.BeanOOM {
-				b.Barrier = 0 // v1 and v2 say no guarantee each in its way
+				b.Barrier = 0 // v1 and v2 report "no guarantee" differently
 			}
 			if b != w {
 				t.Errorf("%s: %+v, want %+v", name, b, w)

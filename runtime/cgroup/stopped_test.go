@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// attach does to a frozen process what CRIU does, thaws it on the way, and leaves it stopped if it was.
+// attach attaches to a frozen process as CRIU does, thaws it, and leaves it stopped if it was stopped.
 func attach(pid int, attached func(), thaw func() error) (stops []unix.Signal, err error) {
 	goruntime.LockOSThread()
 	defer goruntime.UnlockOSThread()
@@ -38,7 +38,7 @@ func attach(pid int, attached func(), thaw func() error) (stops []unix.Signal, e
 	return stops, nil
 }
 
-// A stopped process can be attached to while it is frozen, is seen as stopped, stays so and goes on when it is told to.
+// ptrace can attach to a stopped process while it is frozen. The process stays stopped and resumes on SIGCONT.
 func TestStoppedProcessesCanBeAttachedTo(t *testing.T) {
 	hierarchies(t, func(t *testing.T, m *Manager) {
 		if err := m.Create(ct, runtime.Limits{}, 4000000); err != nil {
@@ -91,7 +91,7 @@ func TestStoppedProcessesCanBeAttachedTo(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !c.answers(t, 5*time.Second) {
-			t.Error("it does not go on")
+			t.Error("it does not resume")
 		}
 	})
 }

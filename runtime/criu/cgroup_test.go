@@ -9,7 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A folder of hierarchies is of use to CRIU only if it finds all of them there.
+// CRIU can use the directory of hierarchies only if it contains all of them.
 func TestMountedHierarchies(t *testing.T) {
 	dir := t.TempDir()
 	ct := runtime.Checkpoint{Cgroup: "/vz/101", Freezer: filepath.Join(dir, "freezer/vz/101")}

@@ -47,7 +47,7 @@ func TestWaitForCRIU(t *testing.T) {
 	if err := c.Settle(t.Context(), dir); err != nil {
 		t.Fatalf("with nothing left: %v", err)
 	}
-	// A process that carries criu's name stands for one that a former agent has left.
+	// A process named criu stands in for one that a previous agent left behind.
 	fake := filepath.Join(dir, "criu")
 	sleep, err := exec.LookPath("sleep")
 	if err != nil {
@@ -60,9 +60,9 @@ func TestWaitForCRIU(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan struct{})
-	go func() { defer close(ended); _ = cmd.Wait() }()
-	t.Cleanup(func() { _ = cmd.Process.Kill(); <-ended })
+	exited := make(chan struct{})
+	go func() { defer close(exited); _ = cmd.Wait() }()
+	t.Cleanup(func() { _ = cmd.Process.Kill(); <-exited })
 	if err := os.WriteFile(filepath.Join(dir, pidFile), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 	}
 }
 
-// A connection that nobody has accepted is that of who listens; for others the table is not even read.
+// Unaccepted connections are counted for a container with a listener. For others, the table is not read.
 func TestScanSeesWaitingConnections(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -180,7 +180,7 @@ func TestWaitForCRIUUnmounts(t *testing.T) {
 	}
 }
 
-// What the container has put into its root leads nowhere else.
+// Symlinks that the container has put into its root are rejected.
 func TestCheckNoSymlinks(t *testing.T) {
 	root := t.TempDir()
 	must := func(err error) {
@@ -200,7 +200,7 @@ func TestCheckNoSymlinks(t *testing.T) {
 	}
 }
 
-// A process that has begun since the container's were listed is one of them, and what has just begun is told from what has not.
+// A process that started after the listing belongs to the container, and new processes are marked as new.
 func TestNewProcesses(t *testing.T) {
 	s := scanner{pids: []int{os.Getpid()}}
 	child := exec.Command("sleep", "60")
@@ -217,11 +217,11 @@ func TestNewProcesses(t *testing.T) {
 	_ = child.Process.Kill()
 	_ = child.Wait()
 	if !s.has(pid) {
-		t.Error("one that is gone is taken for somebody else's")
+		t.Error("an exited process is reported as foreign")
 	}
 }
 
-// A process that is seen to wait in the kernel once, and not the next time, is not stuck.
+// A process that is in uninterruptible sleep at only one poll is not stuck.
 func TestTransientWaitsAreNotBlockers(t *testing.T) {
 	s := scanner{}
 	s.scan.Processes = []runtime.Process{{PID: os.Getpid(), Stuck: true, Headless: true}, {PID: 1 << 30, Stuck: true, Headless: true}}
@@ -233,6 +233,6 @@ func TestTransientWaitsAreNotBlockers(t *testing.T) {
 		}
 	}
 	if took := time.Since(began); took >= transientTimeout {
-		t.Errorf("it is looked at for %s", took)
+		t.Errorf("the scan took %s", took)
 	}
 }

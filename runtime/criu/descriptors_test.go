@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Connecting has the freeze wait for a better moment while a process has too few free descriptors.
+// Connecting postpones the freeze while a process has too few free descriptors.
 func TestAProcessAtItsFileLimit(t *testing.T) {
 	const standardStreams = 3
 	for free, want := range map[int]bool{0: true, parasiteDescriptors - 1: true, parasiteDescriptors: false} {

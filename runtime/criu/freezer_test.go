@@ -60,7 +60,7 @@ func TestCriuIsGivenAFreezer(t *testing.T) {
 	c := entry.GetControllers()[1]
 	group := c.GetDirs()[0]
 	property := group.GetProperties()[0]
-	// What CRIU makes of it.
+	// Decode the image as CRIU would.
 	path := filepath.Join(yardOf(images), c.GetCnames()[0], group.GetDirName(), property.GetName())
 	if err := os.WriteFile(path, []byte(property.GetValue()), 0); err != nil {
 		t.Fatal(err)

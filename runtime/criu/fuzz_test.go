@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// FuzzFiles reads anything as CRIU's image of open files; what was mended once is left as it is.
+// FuzzFiles parses arbitrary input as CRIU's image of open files and checks that fixTimers is idempotent.
 func FuzzFiles(f *testing.F) {
 	head := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, commonMagic), filesMagic)
 	f.Add(head)
@@ -17,7 +17,7 @@ func FuzzFiles(f *testing.F) {
 			return
 		}
 		if _, changed, err := fixTimers(out); err != nil || changed {
-			t.Errorf("mended twice: %v, %v", changed, err)
+			t.Errorf("fixed twice: %v, %v", changed, err)
 		}
 	})
 }

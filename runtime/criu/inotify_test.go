@@ -23,7 +23,7 @@ func TestQueuedInotifyEventsAreDetected(t *testing.T) {
 		t.Errorf("an event is not seen: %v", err)
 	}
 	if (&Criu{}).Watching(me)() {
-		t.Error("a queue that nobody reads is waited for")
+		t.Error("an unread queue delays the freeze")
 	}
 	if _, err := unix.Read(fd, make([]byte, 4096)); err != nil || unread() {
 		t.Errorf("an event that was read is seen: %v", err)

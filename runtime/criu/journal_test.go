@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestJournalStreamsAreRenamed: what the journal has noted of a service's output is found again under the name of the restored socket.
+// journald's state file for a stream gets the name of the restored socket.
 func TestJournalStreamsAreRenamed(t *testing.T) {
 	testenv.NeedRoot(t)
 	busybox, err := exec.LookPath("busybox")
@@ -19,7 +19,7 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 		testenv.Missing(t, err)
 	}
 	root, images := t.TempDir(), t.TempDir()
-	folder := filepath.Join(root, journalStreamsDir)
+	directory := filepath.Join(root, journalStreamsDir)
 	program, err := os.ReadFile(busybox)
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(root, "systemd-journald"), program, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(directory, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	journal := func() (pid int, end func()) {
@@ -49,7 +49,7 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	}
 	old, end := journal()
 	name := streamName(old, 0)
-	if err := os.WriteFile(filepath.Join(folder, name), []byte("of a service"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(directory, name), []byte("of a service"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := saveFDState([]int{old}, images); err != nil {
@@ -60,10 +60,10 @@ func TestJournalStreamsAreRenamed(t *testing.T) {
 	defer end()
 	var recorded fdState
 	if _, err := readJSONImage(filepath.Join(images, fdStateImage), maxFDStateSize, &recorded); err != nil || len(recorded.Streams) != 1 {
-		t.Fatalf("%+v was noted, %v", recorded, err)
+		t.Fatalf("%+v was recorded, %v", recorded, err)
 	}
 	renameStreams(restored, recorded.Streams)
-	if got, err := os.ReadFile(filepath.Join(folder, streamName(restored, 0))); err != nil || string(got) != "of a service" || name == streamName(restored, 0) {
+	if got, err := os.ReadFile(filepath.Join(directory, streamName(restored, 0))); err != nil || string(got) != "of a service" || name == streamName(restored, 0) {
 		t.Errorf("the file is lost: %q, %v", got, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestRestoreLastPID: CRIU asked for number 5000 and left the namespace counting from 10 on; the next process is 5001.
+// CRIU requested PID 5000 and left the namespace's counter at 10. The next process must get 5001.
 func TestRestoreLastPID(t *testing.T) {
 	testenv.NeedRoot(t)
 	const last = "/proc/sys/kernel/ns_last_pid"
@@ -39,7 +39,7 @@ func TestRestoreLastPID(t *testing.T) {
 	pid := init.Process.Pid
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 	if err != nil {
-		t.Skip(err) // a kernel without
+		t.Skip(err) // the kernel lacks the feature
 	}
 	child, err := strconv.Atoi(strings.TrimSpace(string(children)))
 	if err != nil {

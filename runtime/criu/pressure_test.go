@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process that waits for pressure is not woken by an error for ever.
+// A process that polls a restored pressure file does not spin on an error.
 func TestPressureIsWatchedAgain(t *testing.T) {
 	f, err := os.OpenFile("/proc/pressure/memory", os.O_RDWR, 0) // as CRIU restores it
 	if err != nil {
-		t.Skip(err) // a kernel without
+		t.Skip(err) // the kernel lacks PSI
 	}
 	defer f.Close()
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
@@ -47,7 +47,7 @@ func TestPressureIsWatchedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if woken() != 0 {
-		t.Error("who waits for it is woken although nothing stands still")
+		t.Error("poll returns although there is no pressure")
 	}
 	if info, err := own.Stat(); err != nil || info.Size() > 0 {
 		t.Errorf("a file of the container's own was written to: %v", err)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// What waits is used once, and ended when nobody uses it.
+// A prestarted session is used once, and is closed if it is not used.
 func TestReady(t *testing.T) {
 	binary := filepath.Join(t.TempDir(), "criu")
 	if err := os.WriteFile(binary, []byte("#!/bin/sh\ncat <&3 >/dev/null\n"), 0o700); err != nil {
@@ -46,6 +46,6 @@ func TestReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	if running(second) {
-		t.Error("a process that nobody used was not ended")
+		t.Error("the unused process is still running")
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// host is a folder that looks like a hierarchy of cgroup v2, with one container's cgroup in it.
+// host creates a directory that imitates a cgroup v2 hierarchy with one container.
 func host(t *testing.T) runtime.Checkpoint {
 	t.Helper()
 	top := t.TempDir()
@@ -27,7 +27,7 @@ func host(t *testing.T) runtime.Checkpoint {
 	return ct
 }
 
-// restored makes and limits the cgroups, as a restore does in two steps.
+// restored creates the cgroups and sets their limits, in the same two steps as a restore.
 func restored(ct runtime.Checkpoint, images string) error {
 	limit, err := restoreSubCgroups(ct, images)
 	if err != nil {
@@ -36,7 +36,7 @@ func restored(ct runtime.Checkpoint, images string) error {
 	return limit()
 }
 
-// TestLimitsAreSetAfterInitHasMoved: as long as the container's own cgroup hands controllers down, it takes no process.
+// The container's own cgroup accepts no process once it enables controllers for its children.
 func TestLimitsAreSetAfterInitHasMoved(t *testing.T) {
 	from, to, images := host(t), host(t), t.TempDir()
 	if err := os.WriteFile(filepath.Join(from.Freezer, controllersFile), []byte("pids"), 0o644); err != nil {
@@ -107,7 +107,7 @@ func TestSubCgroupLimitsAreRestored(t *testing.T) {
 	if err := restored(to, images); err != nil {
 		t.Fatal(err)
 	}
-	// Here files are made when they are written to; those of a real cgroup are there, and the defaults in them.
+	// These fake files exist only after a write. A real cgroup has all of them, with default values.
 	for file, want := range map[string]string{
 		"a.service/memory.max": "33554432", "a.service/pids.max": "20", "a.service/cpu.max": "", "cgroup.subtree_control": "+memory +pids",
 	} {

@@ -81,7 +81,7 @@ func TestTimersAreFixed(t *testing.T) {
 		in, want *timerfd.TimerfdEntry
 	}{
 		{"what needs nothing stays", entry(unix.CLOCK_MONOTONIC, 0, 2, 3*time.Second, minute), entry(unix.CLOCK_MONOTONIC, 0, 2, 3*time.Second, minute)},
-		{"one that repeats and has fired goes on", entry(unix.CLOCK_MONOTONIC, 0, 4, 0, 50*ms), entry(unix.CLOCK_MONOTONIC, 0, 4, 50*ms, 50*ms)},
+		{"an expired periodic timer continues", entry(unix.CLOCK_MONOTONIC, 0, 4, 0, 50*ms), entry(unix.CLOCK_MONOTONIC, 0, 4, 50*ms, 50*ms)},
 		{"one that was switched off stays off", entry(unix.CLOCK_MONOTONIC, 0, 0, 0, 50*ms), entry(unix.CLOCK_MONOTONIC, 0, 0, 0, 50*ms)},
 		{"one for a moment that has fired does not again", entry(unix.CLOCK_REALTIME, absolute, 0, 0, 0), entry(unix.CLOCK_REALTIME, 0, 0, 0, 0)},
 		{"the same, not read", entry(unix.CLOCK_BOOTTIME, absolute, 1, 0, 0), entry(unix.CLOCK_BOOTTIME, 0, 1, 0, 0)},
@@ -119,7 +119,7 @@ func TestForeignFilesAreRefused(t *testing.T) {
 	}
 }
 
-// boundary says whether a message ends there.
+// boundary reports whether a message ends at offset n.
 func boundary(image []byte, n int) bool {
 	at := filesHead
 	for at < n {
@@ -128,7 +128,7 @@ func boundary(image []byte, n int) bool {
 	return at == n
 }
 
-// A timer that has fired and repeats is wound up again, and only those of the wall clock are noted.
+// An expired periodic timer is rearmed, and only wall-clock timers are recorded.
 func TestTimersAreRecorded(t *testing.T) {
 	make := func(clock, flags int, in time.Duration, every time.Duration) int {
 		fd, err := unix.TimerfdCreate(clock, unix.TFD_CLOEXEC)
@@ -161,13 +161,13 @@ func TestTimersAreRecorded(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(b), fmt.Sprintf(`"FD":%d,`, hour)) || strings.Count(string(b), `"FD":`) != 1 {
-		t.Errorf("noted are %s", b)
+		t.Errorf("recorded: %s", b)
 	}
 	file := fmt.Sprintf("/proc/self/fdinfo/%d", fired)
 	if info, _ := os.ReadFile(file); fdinfoInt(file, "ticks:") != 1 || strings.Contains(string(info), "it_value: (0, 0)") {
 		t.Errorf("the timer that fired is now %s", info)
 	}
-	// It is restored with less than was left of it, or more.
+	// CRIU may restore it with too little or too much time left.
 	due := time.Now().Add(time.Hour)
 	if err := unix.TimerfdSettime(hour, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(time.Minute))}, nil); err != nil {
 		t.Fatal(err)

@@ -54,7 +54,7 @@ func connecting(t *testing.T, thread int) {
 		return
 	}
 	defer l.Close()
-	expect(false, "when nobody has called")
+	expect(false, "before any connection")
 	client, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: path})
 	if err != nil {
 		t.Error(err)

@@ -45,25 +45,25 @@ func TestRestoredThreadsContinueTheirWaits(t *testing.T) {
 	inlined, earlier, expired := recorded, recorded, recorded
 	inlined.Wrapper, earlier.IP, expired.Waited = false, 77, time.Hour
 	for name, tt := range map[string]struct {
-		image []byte
-		noted recordedWait
-		want  []byte
+		image    []byte
+		recorded recordedWait
+		want     []byte
 	}{
-		"not noted":                 {in(sysPoll), recordedWait{}, before(sysPoll, 900)},
-		"noted":                     {in(sysPoll), recorded, before(sysPoll, 600)},
-		"expired":                   {in(sysPoll), expired, before(sysPoll, 0)},
-		"an inlined call":           {in(sysPoll), inlined, before(sysPoll, 900)},
-		"another wait was noted":    {in(sysPoll), earlier, before(sysPoll, 900)},
-		"frozen before":             {in(sysRestartSyscall), recorded, before(sysRestartSyscall, 600)},
-		"frozen before, not noted":  {in(sysRestartSyscall), recordedWait{}, nil},
-		"a call that had an effect": {in(closeCall), recordedWait{}, nil},
-		"a pending signal":          {withSignal(in(sysPoll), 0), recorded, nil},
-		"a blocked signal":          {withSignal(in(sysPoll), 1<<9), recorded, withSignal(before(sysPoll, 600), 1<<9)},
-		"running":                   {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), recorded, nil},
-		"nonsense":                  {[]byte("nonsense that is long enough"), recorded, nil},
-		"empty":                     {nil, recorded, nil},
+		"not recorded":                {in(sysPoll), recordedWait{}, before(sysPoll, 900)},
+		"recorded":                    {in(sysPoll), recorded, before(sysPoll, 600)},
+		"expired":                     {in(sysPoll), expired, before(sysPoll, 0)},
+		"an inlined call":             {in(sysPoll), inlined, before(sysPoll, 900)},
+		"another wait was recorded":   {in(sysPoll), earlier, before(sysPoll, 900)},
+		"frozen before":               {in(sysRestartSyscall), recorded, before(sysRestartSyscall, 600)},
+		"frozen before, not recorded": {in(sysRestartSyscall), recordedWait{}, nil},
+		"a call that had an effect":   {in(closeCall), recordedWait{}, nil},
+		"a pending signal":            {withSignal(in(sysPoll), 0), recorded, nil},
+		"a blocked signal":            {withSignal(in(sysPoll), 1<<9), recorded, withSignal(before(sysPoll, 600), 1<<9)},
+		"running":                     {coreImage(map[protowire.Number]int64{regAX: 3, regSyscall: -1}), recorded, nil},
+		"nonsense":                    {[]byte("nonsense that is long enough"), recorded, nil},
+		"empty":                       {nil, recorded, nil},
 	} {
-		if got, ok := withWait(tt.image, tt.noted); ok != (tt.want != nil) || string(got) != string(tt.want) {
+		if got, ok := withWait(tt.image, tt.recorded); ok != (tt.want != nil) || string(got) != string(tt.want) {
 			t.Errorf("%s: got %t\n%x, want\n%x", name, ok, got, tt.want)
 		}
 	}

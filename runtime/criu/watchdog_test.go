@@ -10,14 +10,14 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/rpc"
 )
 
-// A criu that gets nothing done is ended; one that works is waited for, also if others do its work.
+// A CRIU that makes no progress is killed. One that works is not, even if its children do the work.
 func TestStalledCRIUIsKilled(t *testing.T) {
 	scripts := map[string]string{
 		"stuck": "exec sleep 60",
 		"works": `(end=$(($(date +%s) + 4)); while [ $(date +%s) -lt $end ]; do :; done)`,
 	}
 	dir := t.TempDir()
-	for name, script := range scripts { // all of them before any runs: a file that is open for writing anywhere cannot be run
+	for name, script := range scripts { // write all first: a file that is open for writing cannot be executed
 		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -33,9 +33,9 @@ func TestStalledCRIUIsKilled(t *testing.T) {
 			began := time.Now()
 			_, err = s.do(rpc.CriuReqType_DUMP, &rpc.CriuOpts{ImagesDirFd: ptr(int32(0))}, nil)
 			s.close()
-			ended := s.killed()
-			if err == nil || strings.Contains(err.Error(), "nothing done") != (name == "stuck") || ended != (name == "stuck") {
-				t.Errorf("after %s: killed %v, %v", time.Since(began), ended, err)
+			exited := s.killed()
+			if err == nil || strings.Contains(err.Error(), "no progress") != (name == "stuck") || exited != (name == "stuck") {
+				t.Errorf("after %s: killed %v, %v", time.Since(began), exited, err)
 			}
 		})
 	}

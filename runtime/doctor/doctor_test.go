@@ -36,7 +36,7 @@ func TestHealthyHost(t *testing.T) {
 	}
 }
 
-// TestFindings changes one fact of a sound host and wants exactly one finding to change.
+// TestFindings changes one fact of a healthy host and expects exactly one finding to change.
 func TestFindings(t *testing.T) {
 	for _, c := range []struct {
 		what    string
@@ -48,7 +48,7 @@ func TestFindings(t *testing.T) {
 	}{
 		{"kernel", func(_ *Config, f *Facts) { f.Release = "5.15.0-91" }, "kernel", false, "5.19 or newer is needed", "apt-get install linux-image"},
 		{"kernel without a number", func(_ *Config, f *Facts) { f.Release = "unknown" }, "kernel", false, "unknown", "linux-image"},
-		{"no SYS_RESOURCE", func(_ *Config, f *Facts) { f.Caps &^= 1 << 24 }, "CAP_SYS_RESOURCE", true, "without it", "with CAP_SYS_RESOURCE"},
+		{"no SYS_RESOURCE", func(_ *Config, f *Facts) { f.Caps &^= 1 << 24 }, "CAP_SYS_RESOURCE", true, "does not have it", "give CAP_SYS_RESOURCE"},
 		{"no overlayfs", func(_ *Config, f *Facts) { f.Features[Overlay] = "not supported by this kernel" }, "overlayfs", false, "not supported", "modprobe overlay"},
 		{"no idmap", func(_ *Config, f *Facts) { f.Features[IDMap] = "not on nfs" }, "idmapped mounts", false, "not on nfs", "data_dir"},
 		{"no userns", func(_ *Config, f *Facts) { f.Features[UserNamespace] = "no" }, "user namespaces", false, "no", "max_user_namespaces"},
@@ -70,9 +70,9 @@ func TestFindings(t *testing.T) {
 		{"no FUSE", func(_ *Config, f *Facts) { f.Features[FUSE] = "no such device" }, "fuse", true, "no such device", "modprobe fuse"},
 		{"runc 1.1", func(_ *Config, f *Facts) { f.Runc.Version = "1.1.5+ds1" }, "runc", false, "CVE-2025-31133", "vzcluster setup"},
 		{"runc 1.2.7", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.7" }, "runc", false, "CVE", "vzcluster setup"},
-		{"runc 1.2.8", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.8" }, "runc", true, "1.4 or newer", "vzcluster setup"},
+		{"runc 1.2.8", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.8" }, "runc", true, "1.4 and newer", "vzcluster setup"},
 		{"runc 1.3.2", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.2" }, "runc", false, "CVE", "vzcluster setup"},
-		{"runc 1.3.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.3" }, "runc", true, "1.4 or newer", "vzcluster setup"},
+		{"runc 1.3.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.3" }, "runc", true, "1.4 and newer", "vzcluster setup"},
 		{"runc 1.4 rc.2", func(_ *Config, f *Facts) { f.Runc.Version = "1.4.0-rc.2" }, "runc", false, "CVE", "vzcluster setup"},
 		{"runc 1.4 rc.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.4.0-rc.3" }, "runc", true, "tested", "vzcluster setup"},
 		{"no mmdebstrap", func(_ *Config, f *Facts) { f.Missing = []string{"mmdebstrap"} }, "mmdebstrap", true, "not found", "vzcluster setup"},
@@ -81,13 +81,13 @@ func TestFindings(t *testing.T) {
 		{"cgroups without freezer", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{Mode: "v1", Missing: []string{"freezer"}} }, "cgroups", false, "v1 without freezer", "cgroup v2"},
 		{"/run on disk", func(_ *Config, f *Facts) { f.RunFS = "on disk" }, "/run", true, "on disk", "mount -t tmpfs"},
 		{"closed directory", func(_ *Config, f *Facts) { f.UnsearchableDir = "/var/lib" }, "data_dir", false, "/var/lib", "chmod o+x /var/lib"},
-		{"no group", func(_ *Config, f *Facts) { f.Group = false }, "group", true, "no group", "groupadd"},
+		{"no group", func(_ *Config, f *Facts) { f.Group = false }, "group", true, "does not exist", "groupadd"},
 		{"few inotify instances", func(_ *Config, f *Facts) { f.Sysctls["fs.inotify.max_user_instances"] = 128 }, "fs.inotify.max_user_instances", true, "128, 8192", "vzcluster setup"},
 		{"no post-copy", func(_ *Config, f *Facts) { f.Sysctls["vm.unprivileged_userfaultfd"] = 0 }, "vm.unprivileged_userfaultfd", true, "0, 1", "vzcluster setup --post-copy"},
 		{"pipe soft limit", func(_ *Config, f *Facts) { f.Sysctls["fs.pipe-user-pages-soft"] = 16384 }, "fs.pipe-user-pages-soft", true, "16384, 0", "vzcluster setup"},
 		{"bridge's name taken", func(_ *Config, f *Facts) { f.Bridge = Link{Kind: "vlan"} }, "network.bridge", false, "a vlan", "/etc/agent.yaml"},
 		{"no uplink configured", func(c *Config, f *Facts) { c.Uplink, f.LAN = "", "eth1" }, "network.uplink", true, "none", "to eth1"},
-		{"uplink absent", func(_ *Config, f *Facts) { f.Uplink = Link{} }, "network.uplink", false, "no interface eth0", "network.uplink"},
+		{"uplink absent", func(_ *Config, f *Facts) { f.Uplink = Link{} }, "network.uplink", false, "eth0 does not exist", "network.uplink"},
 		{"a firewall like Docker's", func(_ *Config, f *Facts) { f.DroppingChains = []string{"ip filter FORWARD"} }, "firewall", true, "ip filter FORWARD", `ip filter FORWARD iifname '"vz*"' accept`},
 		{"uplink elsewhere", func(_ *Config, f *Facts) { f.Uplink.Master = "bond0" }, "network.uplink", false, "belongs to bond0", "network.bridge"},
 	} {

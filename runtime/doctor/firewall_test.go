@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The remedy is tried too: after it there is nothing to say.
+// The test also applies the remedy and checks that the warning disappears.
 func TestDroppingFirewall(t *testing.T) {
 	runtime.LockOSThread() // and never unlocked: the thread ends with its network
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {

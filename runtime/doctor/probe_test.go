@@ -103,7 +103,7 @@ func TestUnsearchableDir(t *testing.T) {
 	if err := os.MkdirAll(inner, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(filepath.Dir(top), 0o711); err != nil { // the testing package keeps it closed
+	if err := os.Chmod(filepath.Dir(top), 0o711); err != nil { // the testing package creates it with mode 0700
 		t.Fatal(err)
 	}
 	missing := filepath.Join(inner, "not-made-yet")
@@ -118,7 +118,7 @@ func TestUnsearchableDir(t *testing.T) {
 	}
 }
 
-// TestProbeLeavesNothing runs the real probes, as far as the user may, and looks for traces.
+// TestProbeLeavesNothing runs the real probes that the user is allowed to run and checks for leftovers.
 func TestProbeLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	f := Probe(t.Context(), Config{DataDir: filepath.Join(dir, "data"), Runc: "/does/not/exist", CRIU: "/does/not/exist", Bridge: "vzprobe", NAT: true})

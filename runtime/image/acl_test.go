@@ -114,7 +114,7 @@ func TestACLsThatCannotBeKeptAreRefused(t *testing.T) {
 	file := imagetest.File("./a", "")
 	for want, entry := range map[string]imagetest.Entry{
 		`"daemon", which is not in /etc/passwd`: withACL(file, "access", "user:daemon:r--"),
-		"the id 65536":                          withACL(file, "access", "group:65536:r--"),
+		"ID 65536":                              withACL(file, "access", "group:65536:r--"),
 		"NFSv4":                                 withACL(file, "ace", ""),
 		"damaged": {Header: tar.Header{
 			Typeflag: tar.TypeReg, Name: "./a", PAXRecords: map[string]string{"SCHILY.xattr.system.posix_acl_access": "x"},

@@ -214,9 +214,9 @@ var dpkgFilters = []string{
 
 // reportProgress prints a progress line at every interval until stop is called.
 func reportProgress(w io.Writer, every time.Duration) (stop func()) {
-	done, ended := make(chan struct{}), make(chan struct{})
+	done, exited := make(chan struct{}), make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(exited)
 		start, tick := time.Now(), time.NewTicker(every)
 		defer tick.Stop()
 		for {
@@ -230,7 +230,7 @@ func reportProgress(w io.Writer, every time.Duration) (stop func()) {
 	}()
 	return func() {
 		close(done)
-		<-ended
+		<-exited
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestBootstrapCommand shows what mmdebstrap is asked for: updates that mend security come from the start.
+// TestBootstrapCommand checks the arguments of mmdebstrap. Security updates must be included from the start.
 func TestBootstrapCommand(t *testing.T) {
 	line := func(name string) string {
 		return strings.Join(mmdebstrap(distributions()[name], []string{"openssh-server", "systemd-sysv"}), " ")
@@ -38,7 +38,8 @@ func TestBootstrapCommand(t *testing.T) {
 	}
 }
 
-// TestDpkgFilters has dpkg unpack a package: its manual is left out, and the folder of it is there, since Java's installation needs it.
+// TestDpkgFilters unpacks a package with dpkg. Its manual page is skipped, but the directory exists, because installing
+// Java needs it.
 func TestDpkgFilters(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.NeedPrograms(t, "dpkg-deb")

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/image/imagetest"
 )
 
-// FuzzImport has no archive panic, or leave anything outside of its tree.
+// FuzzImport checks that no archive causes a panic or writes outside of its tree.
 func FuzzImport(f *testing.F) {
 	f.Add(imagetest.Tiny())
 	for _, a := range imagetest.Hostile() {
@@ -28,7 +28,7 @@ func FuzzImport(f *testing.F) {
 		must(t, err)
 		_, err = s.Import(t.Context(), bytes.NewReader(archive), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})
 		if got := entries(t, top); !slices.Equal(got, []string{"store"}) {
-			t.Fatalf("beside the store there are %v", got)
+			t.Fatalf("files next to the store: %v", got)
 		}
 		if got := entries(t, filepath.Join(top, "store")); err != nil && len(got) != 0 {
 			t.Fatalf("a refused archive leaves %v", got)
@@ -36,7 +36,7 @@ func FuzzImport(f *testing.F) {
 	})
 }
 
-// FuzzLayers has no second layer panic or get out.
+// FuzzLayers checks that no second layer causes a panic or writes outside of the tree.
 func FuzzLayers(f *testing.F) {
 	f.Add(imagetest.Tar(imagetest.File("./etc/.wh.x", ""), imagetest.File("./.wh..wh..opq", "")))
 	f.Add(imagetest.Tar(imagetest.Symlink("./bin", "../.."), imagetest.File("./bin/.wh.x", "")))
@@ -60,14 +60,14 @@ func FuzzLayers(f *testing.F) {
 		l.own = map[string]bool{}
 		_ = l.apply(bytes.NewReader(layer), "")
 		if got := entries(t, top); !slices.Equal(got, []string{"tree"}) {
-			t.Fatalf("beside the tree there are %v", got)
+			t.Fatalf("files next to the tree: %v", got)
 		}
 	})
 }
 
 func digestOf(b string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(b))) }
 
-// openHostile opens an archive that may be an image: nothing is left of it, and nothing is changed beside it.
+// openHostile opens an archive that may be an image. It checks that nothing is left behind or changed outside.
 func openHostile(t *testing.T, archive []byte) {
 	t.Helper()
 	needRoot(t)
@@ -80,10 +80,10 @@ func openHostile(t *testing.T, archive []byte) {
 		r.Close()
 	}
 	if got := entries(t, top); !slices.Equal(got, []string{"image.tar", "temp"}) {
-		t.Fatalf("beside the archive there are %v", got)
+		t.Fatalf("files next to the archive: %v", got)
 	}
 	if got := entries(t, temp); len(got) != 0 {
-		t.Fatalf("the temporary folder holds %v", got)
+		t.Fatalf("the temporary directory holds %v", got)
 	}
 }
 

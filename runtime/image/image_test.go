@@ -61,7 +61,7 @@ func stat(t *testing.T, p string) unix.Stat_t {
 	return st
 }
 
-// entries lists what a directory holds, hidden things too.
+// entries lists a directory, including hidden files.
 func entries(t *testing.T, dir string) []string {
 	t.Helper()
 	list, err := os.ReadDir(dir)
@@ -105,7 +105,7 @@ func TestImportPreservesMetadata(t *testing.T) {
 		}
 	}
 	if to, _ := os.Readlink(filepath.Join(tree, "etc/out")); to != "../../../outside" {
-		t.Errorf("etc/out leads to %q", to)
+		t.Errorf("etc/out points to %q", to)
 	}
 	if d := stat(t, filepath.Join(tree, "deep/er")); d.Mode != unix.S_IFDIR|0o1777 || d.Uid != 7 || d.Mtim.Nano() != when.UnixNano() {
 		t.Errorf("deep/er: %o %d %v", d.Mode, d.Uid, d.Mtim)
@@ -174,13 +174,13 @@ func TestHostileArchives(t *testing.T) {
 				t.Errorf("the store holds %v", left)
 			}
 			if got := entries(t, dir); !slices.Equal(got, []string{"outside", "store"}) {
-				t.Errorf("beside the store: %v", got)
+				t.Errorf("files next to the store: %v", got)
 			}
 			if got := entries(t, filepath.Join(dir, "outside")); !slices.Equal(got, []string{"secret"}) {
 				t.Errorf("outside: %v", got)
 			}
 			if st := stat(t, filepath.Join(dir, "outside/secret")); st.Nlink != 1 {
-				t.Error("somebody linked to the secret")
+				t.Error("the secret got a hard link")
 			}
 			for _, evil := range []string{"/tmp/vzcluster-evil", "/etc/vzcluster-evil", "/outside", "/tmp/outside"} {
 				if _, err := os.Lstat(evil); err == nil {
@@ -205,7 +205,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// The same archive is the same template, however it is compressed, and travels between stores.
+// An archive has the same digest with any compression, and can be fetched by another store.
 func TestCompressionsAndFetch(t *testing.T) {
 	needRoot(t)
 	plain := imagetest.Tiny(imagetest.File("./etc/data", strings.Repeat("data", 10_000)))

@@ -29,7 +29,7 @@ func TestLookInto(t *testing.T) {
 			t.Errorf("%s: what is not there gives %v", source, err)
 		}
 		if got, err := LookInto(source, "out"); err == nil {
-			t.Errorf("%s: a link led out, to %d bytes", source, len(got))
+			t.Errorf("%s: followed a link outside and read %d bytes", source, len(got))
 		}
 	}
 }

@@ -66,7 +66,7 @@ func imported(t *testing.T, source string, o OpenOptions) (string, error) {
 		return "", err
 	}
 	if left := entries(t, o.TempDir); len(left) != 0 {
-		t.Errorf("the temporary folder holds %v", left)
+		t.Errorf("the temporary directory holds %v", left)
 	}
 	return s.Path(info.Digest)
 }
@@ -115,7 +115,7 @@ func TestOpenImages(t *testing.T) {
 	}
 }
 
-// TestOpenOther has what is no image go on as it was.
+// TestOpenOther checks that sources which are not images pass through unchanged.
 func TestOpenOther(t *testing.T) {
 	dir := t.TempDir()
 	plain := filepath.Join(dir, "rootfs.tar")
@@ -134,7 +134,7 @@ func TestOpenOther(t *testing.T) {
 	}
 }
 
-// TestHostileLayers has the second layer of an image try to get out.
+// TestHostileLayers checks that the second layer of an image cannot escape the tree.
 func TestHostileLayers(t *testing.T) {
 	needRoot(t)
 	top := t.TempDir()
@@ -143,11 +143,11 @@ func TestHostileLayers(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(outside, "secret"), []byte("good"), 0o600))
 	layers := imagetest.Hostile()
 	for _, harmless := range []string{"no root file system", "no files", "nothing", "dev is a link", "etc is a link", "no archive", "gzip of nothing", "zstd of nothing", "xz of nothing"} {
-		delete(layers, harmless) // as a layer above a good one they are none, or no layer at all
+		delete(layers, harmless) // harmless as an upper layer, or not a layer at all
 	}
-	delete(layers, "tree becomes a file") // in one layer only it is odd
+	delete(layers, "tree becomes a file") // invalid only within a single layer
 	for _, truncated := range []string{"truncated between files"} {
-		delete(layers, truncated) // its digest is of what it is
+		delete(layers, truncated) // its digest matches the truncated data
 	}
 	link := imagetest.Symlink("./out", "../../../outside")
 	for what, entry := range map[string]imagetest.Entry{
@@ -169,7 +169,7 @@ func TestHostileLayers(t *testing.T) {
 	}
 }
 
-// A layer that is not the one of the image's configuration is refused.
+// A layer that does not match the digest in the image's configuration is rejected.
 func TestLayerDigest(t *testing.T) {
 	needRoot(t)
 	l, err := newLayerUnpacker(filepath.Join(t.TempDir(), "tree"), ImportOptions{MaxBytes: 1 << 20, MaxEntries: 100})

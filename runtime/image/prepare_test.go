@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// debianLike has what preparing looks at in a Debian tree.
+// debianLike returns an archive with the parts of a Debian tree that prepare examines.
 func debianLike() []byte {
 	return imagetest.Tar(
 		imagetest.Dir("./"), imagetest.Symlink("./sbin", "usr/sbin"), imagetest.Symlink("./lib", "usr/lib"), imagetest.Symlink("./bin", "usr/bin"),
@@ -39,7 +39,7 @@ func TestPrepareSystemd(t *testing.T) {
 	}
 	for _, unit := range []string{"dev-hugepages.mount", "tmp.mount", "systemd-udevd.service", "console-getty.service"} {
 		if to, _ := os.Readlink(filepath.Join(tree, "etc/systemd/system", unit)); to != "/dev/null" {
-			t.Errorf("%s leads to %q, it is not masked", unit, to)
+			t.Errorf("%s points to %q, it is not masked", unit, to)
 		}
 	}
 	if _, err := os.Lstat(filepath.Join(tree, "etc/systemd/system/systemd-modules-load.service")); err == nil {
@@ -95,7 +95,7 @@ func TestGivenInit(t *testing.T) {
 	}
 }
 
-// A system of old times may have systemd installed, and another init.
+// An old system may have systemd installed but use another init.
 func TestPrepareSysvinit(t *testing.T) {
 	needRoot(t)
 	info, tree := mustImport(t, open(t), imagetest.Tar(
@@ -135,7 +135,7 @@ func TestDanglingLocaltime(t *testing.T) {
 		imagetest.Symlink("./etc/localtime", "../../../../etc/hostname"),
 	))
 	if _, err := os.Lstat(filepath.Join(tree, "etc/localtime")); err == nil {
-		t.Error("a link that leads out is still there")
+		t.Error("a link that points outside still exists")
 	}
 }
 
@@ -159,7 +159,7 @@ func TestBuildBusybox(t *testing.T) {
 		t.Errorf("systemd %v, init %q", info.Systemd, info.Init)
 	}
 	if to, _ := os.Readlink(filepath.Join(tree, "sbin/init")); to != "/bin/busybox" {
-		t.Errorf("/sbin/init leads to %q", to)
+		t.Errorf("/sbin/init points to %q", to)
 	}
 	if _, err := os.Lstat(filepath.Join(tree, "bin/sh")); err != nil {
 		t.Error(err)
@@ -175,7 +175,7 @@ func TestBuildRejectsInvalidInput(t *testing.T) {
 	}
 }
 
-// What mmdebstrap made before is used again: the key is the suite and the packages, in any order.
+// A cached archive is reused. The key is the suite and the packages, in any order.
 func TestBuildUsesTheCache(t *testing.T) {
 	var log bytes.Buffer
 	o := BuildOptions{CacheDir: t.TempDir(), Include: []string{"nginx", "redis-server"}, Log: &log}
@@ -220,7 +220,7 @@ func TestTarDir(t *testing.T) {
 		t.Error("the attribute is lost")
 	}
 	if to, _ := os.Readlink(filepath.Join(tree, "bin/ash")); to != "/bin/sh" {
-		t.Errorf("bin/ash leads to %q", to)
+		t.Errorf("bin/ash points to %q", to)
 	}
 	for _, name := range []string{"socket", "disk"} {
 		if _, err := os.Lstat(filepath.Join(tree, name)); err == nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// during does something when so many bytes have come.
+// during runs a function after a number of bytes has been read.
 type during struct {
 	io.Reader
 	after int
@@ -27,7 +27,7 @@ func (d *during) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// nextTick returns when the kernel gives files another time than now.
+// nextTick waits until the kernel's file timestamp clock advances.
 func nextTick(t *testing.T) {
 	t.Helper()
 	probe := filepath.Join(t.TempDir(), "probe")
@@ -41,12 +41,12 @@ func nextTick(t *testing.T) {
 	}
 }
 
-// A source that changes while it is read makes no template; what takes its place by a new name disturbs nothing.
+// An import fails if its source is modified while it is read. Replacing the source by a rename is harmless.
 func TestSourceChangesWhileItIsRead(t *testing.T) {
 	needRoot(t)
 	large := bytes.Repeat([]byte("0123456789abcdef"), 64<<10)
 	for name, c := range map[string]struct {
-		change func(dir string) error // of a root file system, or of its archive beside it
+		change func(dir string) error // modifies the root file system or its archive
 		file   bool
 		good   bool
 	}{
@@ -84,7 +84,7 @@ func TestSourceChangesWhileItIsRead(t *testing.T) {
 			s := open(t)
 			nextTick(t)
 			_, err = s.Import(t.Context(), &during{r, 512 << 10, func() { must(t, c.change(dir)) }}, ImportOptions{})
-			if (err == nil) != c.good || err != nil && !strings.Contains(err.Error(), "was changed while it was read; import it again") {
+			if (err == nil) != c.good || err != nil && !strings.Contains(err.Error(), "was changed while it was read") {
 				t.Errorf("imported: %v", err)
 			}
 			if all, err := s.List(); err != nil || (len(all) == 1) != c.good {

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// tunnel has m send what is for a network to another machine by VXLAN, as hosts do.
+// tunnel makes m send traffic for a network to another machine over VXLAN, as hosts do.
 func (m testContainer) tunnel(t *testing.T, vni int, to, cidr string) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
@@ -35,7 +35,7 @@ func (m testContainer) tunnel(t *testing.T, vni int, to, cidr string) {
 	})
 }
 
-// knows tells m the MAC of another member, as nobody answers for it.
+// knows adds the MAC of another container to m's neighbour table, because nothing answers for it.
 func (m testContainer) knows(t *testing.T, o testContainer) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
@@ -53,7 +53,7 @@ func (m testContainer) knows(t *testing.T, o testContainer) {
 	}
 }
 
-// A container on the hosts' LAN can send to the port of the overlays, but does not get into one.
+// A container on the hosts' LAN can send to the VXLAN port but cannot reach an overlay.
 func TestOverlaysAcceptOnlyClusterHosts(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	inner, lan, other := newInner(t, 10, 2), newContainer(t, 2), newContainer(t, 3)

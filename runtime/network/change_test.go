@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// with returns a member that is known by one more address.
+// with returns a copy of the container with one more address.
 func (m testContainer) with(cidr string) testContainer {
 	m.nic.Addresses = append([]netip.Prefix{netip.MustParsePrefix(cidr)}, m.nic.Addresses...)
 	return m
@@ -30,7 +30,7 @@ func change(t *testing.T, n *Network, id int, m testContainer, nics ...runtime.N
 	}
 }
 
-// addresses are those of a NIC inside that are not the link's own.
+// addresses returns the addresses of a NIC, except for link-local ones.
 func (m testContainer) addresses(t *testing.T, nic string) []string {
 	t.Helper()
 	var out []string
@@ -96,7 +96,7 @@ func TestAddressesChangeLive(t *testing.T) {
 	}
 }
 
-// frame6 sends a raw IPv6 packet of ICMPv6 from a member's NIC.
+// frame6 sends a raw ICMPv6 packet from a container's NIC.
 func (m testContainer) frame6(t *testing.T, from netip.Addr, icmp []byte) {
 	t.Helper()
 	mac, _ := net.ParseMAC(m.nic.MAC)
@@ -122,7 +122,7 @@ func send(link int, frame []byte) error {
 	return unix.Sendto(s, frame, 0, &unix.SockaddrLinklayer{Ifindex: link})
 }
 
-// sniff returns what a member hears of frames that hold a text, until nothing comes for a while.
+// sniff returns a function that reports whether the container receives a frame with a text before the link goes idle.
 func (m testContainer) sniff(t *testing.T) (received func(text string) bool) {
 	t.Helper()
 	var s int
@@ -155,7 +155,7 @@ func (m testContainer) sniff(t *testing.T) (received func(text string) bool) {
 	}
 }
 
-// Nobody may take another's IPv6 address, say that it is at his place, or act as a router; his own he may announce.
+// A container may announce its own IPv6 address. It may not use or announce another one, or act as a router.
 func TestSpoofingIPv6(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	a, b := newContainer(t, 1).with("fd00::1/64"), newContainer(t, 2).with("fd00::2/64")
@@ -232,7 +232,7 @@ func TestSeveralNICs(t *testing.T) {
 	}
 }
 
-// Whoever restarts the host's firewall takes the containers' rules with it.
+// A restart of the host's firewall flushes the containers' rules.
 func TestFlushedRulesAreReinstalled(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	a := newContainer(t, 1)

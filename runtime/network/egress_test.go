@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// newOutside is a machine behind an interface of the host that is not in the bridge. It has no way back to the pools: only a
-// masqueraded sender can be answered.
+// newOutside creates a machine behind a host interface that is not in the bridge. It has no route to the pools, so it
+// can reply only to masqueraded senders.
 func newOutside(t *testing.T) testContainer {
 	t.Helper()
 	m := newBehind(t, "wan", "192.0.2.2/24", "192.0.2.1/24")
@@ -43,7 +43,7 @@ func (m testContainer) alsoHas(t *testing.T, name, cidr string) {
 	}
 }
 
-// seenAs is the address that a server sees when m asks it; "" when it is not reached.
+// seenAs returns the source address that a server sees for m, or "" if it is unreachable.
 func (m testContainer) seenAs(t *testing.T, server testContainer, at string) string {
 	t.Helper()
 	var ln net.Listener
@@ -73,7 +73,7 @@ func (m testContainer) seenAs(t *testing.T, server testContainer, at string) str
 	return host
 }
 
-// egressOf is the way out of a network whose containers have the first half of the last byte.
+// egressOf returns the egress of a network whose containers use the lower half of the last address byte.
 func egressOf(vni int, pool, gateway string) runtime.Exit {
 	p := netip.MustParsePrefix(pool)
 	first, last := p.Addr().AsSlice(), p.Addr().AsSlice()

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// listen takes connections inside a member and echoes what they bring.
+// listen runs a TCP echo server in a container.
 func (m testContainer) listen(t *testing.T, addr string) {
 	t.Helper()
 	var ln net.Listener
@@ -34,7 +34,7 @@ func (m testContainer) listen(t *testing.T, addr string) {
 	}()
 }
 
-// connect makes a connection from inside a member; nil when nothing answers within the time.
+// connect opens a connection from a container. It returns nil on timeout.
 func (m testContainer) connect(t *testing.T, addr string, within time.Duration) net.Conn {
 	t.Helper()
 	c, err := m.dial(addr, within)
@@ -64,7 +64,7 @@ func echoes(c net.Conn) bool {
 	return err == nil && bytes.Equal(buf, []byte("hi"))
 }
 
-// udpPair asks from a for an answer of b over UDP.
+// answered reports whether a UDP datagram from a to b gets a reply.
 func answered(t *testing.T, a testContainer, from string, b testContainer, at string, within time.Duration) bool {
 	t.Helper()
 	var server, client net.PacketConn
@@ -115,7 +115,7 @@ func TestFirewall(t *testing.T) {
 	change(t, n, 102, b, b.nic)
 
 	if before == nil || !echoes(before) {
-		t.Error("a connection that was there before the rules has ended")
+		t.Error("a connection from before the rules was cut")
 	}
 	for addr, want := range map[string]bool{"10.77.1.2:80": true, "[fd00::2]:80": true, "10.77.1.2:22": false, "[fd00::2]:22": false} {
 		within := short
@@ -160,7 +160,7 @@ func TestFirewall(t *testing.T) {
 	}
 }
 
-// A held frame that begins a connection would pass by the firewall.
+// A replayed frame that opens a connection would bypass the firewall.
 func TestBufferedPacketsAndFirewall(t *testing.T) {
 	nic := newContainer(t, 2).nic
 	mac, _ := net.ParseMAC(nic.MAC)

@@ -27,7 +27,7 @@ func TestPublishedPorts(t *testing.T) {
 	t.Cleanup(func() { _ = n.Reach(runtime.Reach{}) })
 	c := a.connect(t, "10.77.0.1:8080", long)
 	if c == nil || !echoes(c) {
-		t.Fatal("the published port does not lead to the container")
+		t.Fatal("the published port does not forward to the container")
 	}
 	if c := a.connect(t, "10.77.1.2:80", long); c == nil || !echoes(c) {
 		t.Error("the container's own port does not answer any more")
@@ -37,11 +37,11 @@ func TestPublishedPorts(t *testing.T) {
 	}
 	if c, err := a.dial("10.77.0.1:8080", short); err == nil {
 		c.Close()
-		t.Error("a port that was taken back still leads to the container")
+		t.Error("a removed port still forwards to the container")
 	}
 }
 
-// A port leads into an overlay whose gateway the host is, or to another host, and who has asked before follows it.
+// A port can forward to an overlay whose gateway is this host, or to another host. Existing clients follow a change.
 func TestPublishedPortsForwardToOverlays(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	inner, neighbour := newInner(t, 10, 2), newContainer(t, 3)
@@ -51,41 +51,41 @@ func TestPublishedPortsForwardToOverlays(t *testing.T) {
 	neighbour.listen(t, "10.77.1.3:8080")
 	asks := newContainer(t, 4)
 	plug(t, n, 103, asks, false)
-	lead := func(to string) runtime.Reach {
+	forwardTo := func(to string) runtime.Reach {
 		return runtime.Reach{
 			Exits:    []runtime.Exit{egressOf(10, "10.10.0.0/24", "10.10.0.1")},
 			Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort(to)}},
 		}
 	}
 	t.Cleanup(func() { _ = n.Reach(runtime.Reach{}) })
-	if err := n.Reach(lead("10.10.0.2:80")); err != nil {
+	if err := n.Reach(forwardTo("10.10.0.2:80")); err != nil {
 		t.Fatal(err)
 	}
 	c := asks.connect(t, "10.77.0.1:8080", long)
 	if c == nil || !echoes(c) {
-		t.Fatal("the published port does not lead into the overlay")
+		t.Fatal("the published port does not forward to the overlay")
 	}
 	if asks.reaches(t, inner, short) {
 		t.Error("there is another way into the overlay")
 	}
-	if err := n.Reach(lead("10.77.1.3:8080")); err != nil {
+	if err := n.Reach(forwardTo("10.77.1.3:8080")); err != nil {
 		t.Fatal(err)
 	}
 	if echoes(c) {
-		t.Error("a connection goes on to where the port leads no more")
+		t.Error("a connection still reaches the old destination")
 	}
 	if c := asks.connect(t, "10.77.0.1:8080", long); c == nil || !echoes(c) {
-		t.Error("the published port does not lead to another host")
+		t.Error("the published port does not forward to another host")
 	}
 }
 
-// A host that forwards IPv6 keeps its own routers, on whatever interface they are.
+// A host that forwards IPv6 keeps accepting router advertisements on every interface that did before.
 func TestHostKeepsAcceptingRouterAdvertisements(t *testing.T) {
 	conf := t.TempDir()
 	want := map[string]string{"all": "1", "default": "1", "eth0": "2", "eth1": "0", "router": "1", "vzbr0": "2", "vz101": "1"}
 	for name := range want {
 		was := "1"
-		if name == "eth1" { // somebody does not want it
+		if name == "eth1" { // disabled by the administrator
 			was = "0"
 		}
 		if err := errors.Join(os.Mkdir(filepath.Join(conf, name), 0o700), os.WriteFile(filepath.Join(conf, name, "accept_ra"), []byte(was), 0o600)); err != nil {

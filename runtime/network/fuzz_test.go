@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// FuzzFrames has a frame from the LAN held and replayed: what a firewall would ask about does not get past it.
+// FuzzFrames buffers and replays a frame from the LAN. Frames that a firewall must check are not replayed.
 func FuzzFrames(f *testing.F) {
 	mac := net.HardwareAddr{2, 0x76, 0x7a, 0, 0, 101}
 	own := []netip.Prefix{netip.MustParsePrefix("10.77.1.1/16"), netip.MustParsePrefix("fd77::1/64")}

@@ -239,7 +239,7 @@ func TestOpenAnnouncesAddresses(t *testing.T) {
 	received(b)
 }
 
-// listenForAnnouncements returns what waits until the announcements of another member were heard.
+// listenForAnnouncements returns a function that waits for the announcements of another container.
 func (m testContainer) listenForAnnouncements(t *testing.T) (received func(of testContainer)) {
 	t.Helper()
 	var s int

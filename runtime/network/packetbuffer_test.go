@@ -12,9 +12,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A connection's data that comes while its container is nowhere is held, and is answered as soon as it is replayed: not
-// after a retransmission, and not after the container has asked where its peer is. Segments larger than a frame and
-// checksums that the kernel has left for later are among it.
+// Data that arrives during the downtime is buffered and is answered as soon as it is replayed, without a retransmission
+// or address resolution. That includes segments with pending segmentation and checksum offloads.
 func TestBufferedPacketsAreReplayed(t *testing.T) {
 	for peer, addr := range map[string]string{"10.77.0.9/16": "10.77.1.1/16", "fd77::9/64": "fd77::1:1/64"} {
 		t.Run(addr, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// newRouted is a container with addresses that are not of the LAN.
+// newRouted creates a container with addresses outside of the LAN's subnet.
 func newRouted(t *testing.T, last byte) testContainer {
 	t.Helper()
 	m := newContainer(t, last)
@@ -26,7 +26,7 @@ func newRouted(t *testing.T, last byte) testContainer {
 	return m
 }
 
-// seesRouted has a machine of the LAN look there for the addresses of routed containers, as its router would.
+// seesRouted makes a machine resolve the addresses of routed containers on the LAN, as the LAN's router would.
 func (m testContainer) seesRouted(t *testing.T) {
 	t.Helper()
 	if err := InNamespace(m.pid, func() error {
@@ -113,7 +113,7 @@ func TestRouted(t *testing.T) {
 	if lan.reaches(t, a, 50*time.Millisecond) {
 		t.Fatal("a closed port lets packets through")
 	}
-	// It arrives at the next host, which is this one again.
+	// Simulate a migration whose target is this host again.
 	again := newRouted(t, 2)
 	plug(t, n, 104, again, false)
 	if !n.answersFor(t, again.nic.Addresses[0].Addr()) {
@@ -141,13 +141,13 @@ func TestRouted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if routes, err := netlink.RouteGet(a.nic.Addresses[0].Addr().AsSlice()); err != nil || routes[0].LinkIndex == 0 {
-		t.Errorf("the address is looked for at %v, %v", routes, err)
+		t.Errorf("the address is routed to %v, %v", routes, err)
 	} else if l, err := netlink.LinkByName("vzbr0"); err != nil || routes[0].LinkIndex != l.Attrs().Index {
-		t.Errorf("an address that has left is not looked for on the LAN: %v, %v", routes, err)
+		t.Errorf("a migrated address is not routed to the LAN: %v, %v", routes, err)
 	}
 }
 
-// sendsAs says whether a datagram from the first address of m arrives.
+// sendsAs reports whether a datagram from the first address of m arrives.
 func (m testContainer) sendsAs(t *testing.T, o testContainer) bool {
 	t.Helper()
 	var pc net.PacketConn
@@ -173,7 +173,7 @@ func (m testContainer) sendsAs(t *testing.T, o testContainer) bool {
 	return err == nil
 }
 
-// answersFor says whether the host answers on the LAN for an address.
+// answersFor reports whether the host proxies an address on the LAN.
 func (n *Network) answersFor(t *testing.T, a netip.Addr) bool {
 	t.Helper()
 	lan, err := netlink.LinkByName(n.conf.Bridge)

@@ -18,7 +18,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// ruleset has something of all that firewalls of containers have: bans for a time as of fail2ban, connections, jumps, NAT, limits.
+// ruleset uses the features of typical container firewalls: timed bans as by fail2ban, conntrack, jumps, NAT and
+// limits.
 const ruleset = `
 table inet filter {
 	counter seen { }
@@ -42,7 +43,7 @@ table ip off { flags dormant; chain in { type filter hook input priority filter;
 table ip nat { chain out { type nat hook postrouting priority srcnat; ip saddr 10.9.0.0/16 oifname "eth0" masquerade; }; }
 `
 
-// inside runs a program in a member's network.
+// inside runs a program in a container's network namespace.
 func (m testContainer) inside(t *testing.T, input string, args ...string) string {
 	t.Helper()
 	var out []byte
@@ -57,13 +58,13 @@ func (m testContainer) inside(t *testing.T, input string, args ...string) string
 	return string(out)
 }
 
-// sh runs a script as the root of a member that has a user namespace.
+// sh runs a script as root in a container that has a user namespace.
 func (m testContainer) sh(t *testing.T, script string) string {
 	t.Helper()
 	return m.inside(t, "", "nsenter", "--user", "--target", strconv.Itoa(m.pid), "env", "XTABLES_LOCKFILE=/dev/null", "sh", "-ec", script)
 }
 
-// migrationPair is a network, a member of it that has run a script, and one that is to take its place.
+// migrationPair returns a network, a source container that has run a script, and a target container.
 func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer) {
 	t.Helper()
 	n = newNetwork(t, Config{Address: "10.77.0.1/16"})
@@ -100,39 +101,39 @@ const (
 	interfaces = `ip -d -o link | grep -oE '^[0-9]+: [a-z0-9.]+|,UP|mtu [0-9]+|master \w+|ether \S+|forward_delay [0-9]+|isolated \w+|macvlan mode \w+|Q id [0-9]+';`
 )
 
-// TestNetworkStateIsRestored is the same in its next network.
+// The network state that a container has set is the same in its next namespace.
 func TestNetworkStateIsRestored(t *testing.T) {
-	for name, c := range map[string]struct{ needs, set, look string }{
-		"nothing":  {look: interfaces + routing},
-		"nftables": {set: withRuleset, look: "nft -s list ruleset"},
-		"handles": {look: "nft -a -s list ruleset", set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
+	for name, c := range map[string]struct{ needs, set, show string }{
+		"nothing":  {show: interfaces + routing},
+		"nftables": {set: withRuleset, show: "nft -s list ruleset"},
+		"handles": {show: "nft -a -s list ruleset", set: withRuleset + `nft add chain inet filter gone; nft add rule inet filter gone drop; nft delete chain inet filter gone
 			for i in 1 2 3; do nft insert rule inet filter input tcp dport { $i, 9 } drop; nft add rule inet filter input index $((7 - i)) udp dport $i drop; done
 			nft add chain inet filter young; nft add element inet filter verdicts { 7 : jump young }; nft add rule inet filter input accept`},
-		"replaced": {look: "nft list ruleset", set: "nft add table t; nft add chain t a; nft add rule t a drop; nft add chain t b; nft replace rule t a handle 2 jump b"},
+		"replaced": {show: "nft list ruleset", set: "nft add table t; nft add chain t a; nft add rule t a drop; nft add chain t b; nft replace rule t a handle 2 jump b"},
 		"sysctls": {
 			set:  "sysctl -w net.ipv4.ip_unprivileged_port_start=80 net.ipv4.ip_forward=1 net.ipv4.conf.eth0.forwarding=0 net.ipv6.conf.eth0.disable_ipv6=0",
-			look: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 net.ipv4.conf.eth0.forwarding",
+			show: "sysctl net.ipv4.ip_unprivileged_port_start net.ipv6.conf.eth0.disable_ipv6 net.ipv4.conf.eth0.forwarding",
 		},
-		"routing": {look: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0
+		"routing": {show: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0
 			ip address add 192.0.2.1/32 dev lo; ip address add 10.77.3.3/16 dev eth0 label eth0:1; ip address add fd01::2/64 dev eth0 nodad
 			ip route add 203.0.113.1 dev eth0; ip route replace default via 203.0.113.1 mtu 1400; ip route add blackhole 198.51.100.0/24
 			ip route add 172.16.0.0/12 table 7000 nexthop via 10.77.0.8 weight 2 nexthop via 10.77.0.9
 			ip route add fd02::/64 via fd01::1 expires 600; ip route add unreachable fd03::/64
 			ip rule add not fwmark 5 table 7000; ip -6 rule add iif absent table 8; ip rule add pref 100 table local; ip rule del pref 0
 			ip neighbour add 10.77.0.8 lladdr 02:00:00:00:00:08 dev eth0`},
-		"as NetworkManager": {look: "ip route", set: `ip address flush eth0; ip address add 10.77.1.1/16 dev eth0 noprefixroute
+		"as NetworkManager": {show: "ip route", set: `ip address flush eth0; ip address add 10.77.1.1/16 dev eth0 noprefixroute
 			ip route add 10.77.0.0/16 dev eth0 proto kernel src 10.77.1.1 metric 100; ip route add default via 10.77.0.1 metric 100`},
-		"order": {look: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0; for a in 10 11 12; do ip address add fd01::$a/64 dev eth0 nodad; done
+		"order": {show: routing, set: `sysctl -w net.ipv6.conf.eth0.disable_ipv6=0; for a in 10 11 12; do ip address add fd01::$a/64 dev eth0 nodad; done
 			ip route add 192.0.2.0/24 via 10.77.0.8; ip route append 192.0.2.0/24 dev eth0; ip neighbour add proxy fd01::99 dev eth0`},
-		"renamed": {look: routing, set: "ip link set eth0 down; ip link set eth0 name wan0 up"},
-		"interfaces": {look: interfaces + routing + "; sysctl net.ipv4.conf.br0.proxy_arp", set: `ip link set eth0 mtu 1400
+		"renamed": {show: routing, set: "ip link set eth0 down; ip link set eth0 name wan0 up"},
+		"interfaces": {show: interfaces + routing + "; sysctl net.ipv4.conf.br0.proxy_arp", set: `ip link set eth0 mtu 1400
 			ip link add left type veth peer right; ip link add br0 index 40 type bridge forward_delay 300; ip link add more link eth0 type macvlan mode bridge
 			ip link set left master br0 up; bridge link set dev left isolated on; ip link set br0 up; sysctl -w net.ipv4.conf.br0.proxy_arp=1
 			ip address add 172.17.0.1/16 dev br0; ip route add 172.18.0.0/16 via 172.17.0.2`},
-		"modules": {needs: "ip link add type dummy", look: interfaces + routing + "; nft -s list ruleset", set: `ip link add vip up type dummy
+		"modules": {needs: "ip link add type dummy", show: interfaces + routing + "; nft -s list ruleset", set: `ip link add vip up type dummy
 			ip address add 192.0.2.1/32 dev vip; ip link add eth0.5 link eth0 up type vlan id 5
 			nft 'table inet f { flowtable fast { hook ingress priority 0; devices = { eth0, vip }; }; chain c { type filter hook forward priority 0; flow add @fast; }; }'`},
-		"iptables": {needs: "ipset list", look: "ipset save | sed 's/timeout [0-9]*/timeout/' | sort; iptables-nft -S; iptables-legacy -S; iptables-legacy -t nat -S; ip6tables-legacy -S", set: `
+		"iptables": {needs: "ipset list", show: "ipset save | sed 's/timeout [0-9]*/timeout/' | sort; iptables-nft -S; iptables-legacy -S; iptables-legacy -t nat -S; ip6tables-legacy -S", set: `
 			ipset create gone hash:ip; ipset create all list:set; ipset create banned hash:ip timeout 600 comment counters; ipset create many hash:net hashsize 8192
 			ipset create ports bitmap:port range 1-1024; ipset add ports 22; ipset destroy gone; ipset add all banned; ipset add banned 192.0.2.9 comment ssh
 			for i in $(seq 20); do seq -f "add many 10.$i.%g.0/24" 250; done | ipset restore
@@ -146,20 +147,20 @@ func TestNetworkStateIsRestored(t *testing.T) {
 			}
 			n, a, b := migrationPair(t, c.set)
 			if found, err := n.Immovable(101, a.pid); err != nil || len(found) > 0 {
-				t.Errorf("in the way: %q, %v", found, err)
+				t.Errorf("blockers: %q, %v", found, err)
 			}
-			was := a.sh(t, c.look)
+			was := a.sh(t, c.show)
 			if err := b.restoreState(n, a.networkState(t, n), true); err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(was, b.sh(t, c.look)); diff != "" {
+			if diff := cmp.Diff(was, b.sh(t, c.show)); diff != "" {
 				t.Error(diff)
 			}
 		})
 	}
 }
 
-// A card that was plugged in later has another index in the next network, and may take that of an interface from inside.
+// A NIC that was added later has another index in the next namespace, possibly that of an interface created inside.
 func TestInterfacesWithOtherIndexes(t *testing.T) {
 	n, a, b := migrationPair(t, "ip link del eth0; ip link add br0 index 2 up type bridge; ip address add 172.17.0.1/16 dev br0")
 	plug(t, n, 101, a, false)
@@ -184,14 +185,14 @@ func TestUnmigratableStateIsReported(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			n, a, _ := migrationPair(t, script)
 			if found, err := n.Immovable(101, a.pid); err != nil || len(found) != 1 || !strings.Contains(found[0], want) {
-				t.Errorf("in the way: %q, %v", found, err)
+				t.Errorf("blockers: %q, %v", found, err)
 			}
 		})
 	}
 }
 
-// TestRejectedTable ends a move. When a container is resumed it does no harm to the others, and what the container had set none to
-// addresses that it was given since.
+// A rejected table fails a migration. On a resume it does not affect the other tables, and the saved state does not
+// replace addresses that were assigned since.
 func TestRejectedTable(t *testing.T) {
 	for _, whole := range []bool{true, false} {
 		t.Run(fmt.Sprint("whole ", whole), func(t *testing.T) {
@@ -201,7 +202,7 @@ func TestRejectedTable(t *testing.T) {
 			if err := json.Unmarshal(own.Firewall, &all); err != nil {
 				t.Fatal(err)
 			}
-			all = slices.DeleteFunc(all, func(s statement) bool { return s.Type == sets.add }) // which rules of the first table speak of
+			all = slices.DeleteFunc(all, func(s statement) bool { return s.Type == sets.add }) // rules of the first table refer to them
 			own.Firewall, _ = json.Marshal(all)
 			b.nic.Addresses = []netip.Prefix{netip.MustParsePrefix("10.77.1.9/16"), netip.MustParsePrefix("fd00:77::5/64")}
 			if err := b.restoreState(n, own, whole); whole != (err != nil) || whole && !strings.Contains(err.Error(), "table filter") {
@@ -219,7 +220,7 @@ func TestRejectedTable(t *testing.T) {
 	}
 }
 
-// Rules that were laid beforehand may have been flushed since: no card is ever without its guard.
+// Prepared rules may have been flushed since. A NIC must never exist without its anti-spoofing rules.
 func TestPlugChecksPreparedRules(t *testing.T) {
 	n, a := newNetwork(t, Config{Address: "10.77.0.1/16"}), newContainer(t, 1)
 	if err := errors.Join(n.Prepare(101, []runtime.NIC{a.nic}), n.forPorts(101, removeRules)); err != nil {

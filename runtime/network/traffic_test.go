@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// carries sends so many bytes over TCP from m to o and says how long it took.
+// carries sends size bytes over TCP from m to o and returns the duration.
 func (m testContainer) carries(t *testing.T, o testContainer, size int) time.Duration {
 	t.Helper()
 	var l net.Listener
@@ -67,7 +67,7 @@ func (m testContainer) carries(t *testing.T, o testContainer, size int) time.Dur
 func TestRates(t *testing.T) {
 	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
 	a, b := newContainer(t, 1), newContainer(t, 2)
-	const size, rate = 4 << 20, 2 << 20 // of which a second's may go at once
+	const size, rate = 4 << 20, 2 << 20 // the burst is one second's worth
 	a.nic.Rates = runtime.Rates{In: rate, Out: rate}
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)

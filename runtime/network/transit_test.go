@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A host that forwards for containers forwards for nobody else, unless it did so before.
+// A host that forwards for containers forwards no other traffic, unless it already did.
 func TestTransit(t *testing.T) {
 	for _, before := range []string{"0", "1"} {
 		t.Run("forwarding was "+before, func(t *testing.T) {
@@ -24,7 +24,7 @@ func TestTransit(t *testing.T) {
 			neighbour, other, routed, outside := newContainer(t, 1), newContainer(t, 3), newRouted(t, 2), newOutside(t)
 			plug(t, n, 101, neighbour, false)
 			plug(t, n, 103, other, false)
-			for range 2 { // another agent finds forwarding on, and it was this one's doing
+			for range 2 { // a restarted agent must recognize that we enabled forwarding
 				plug(t, n, 102, routed, false)
 				if err := n.Reach(runtime.Reach{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
 					t.Fatal(err)
@@ -42,7 +42,7 @@ func TestTransit(t *testing.T) {
 			}
 			guest := newBehind(t, "docker0", "198.51.100.2/24", "198.51.100.1/24", netip.MustParseAddr("198.51.100.1"))
 			if !guest.reaches(t, outside, 2*time.Second) {
-				t.Error("Docker has begun later, and its containers reach nobody")
+				t.Error("containers of a Docker that started later have no connectivity")
 			}
 			if before == "0" && neighbour.reaches(t, guest, 200*time.Millisecond) {
 				t.Error("a neighbour gets to them")

@@ -1,6 +1,6 @@
-// Package imagetest makes archives for tests: small good ones, and hostile ones that no import may take. It owns no
-// files. The one rule for callers: an import of any Hostile archive must fail, leave nothing in the store and change
-// nothing outside it.
+// Package imagetest builds archives for tests: small valid ones, and hostile ones that every import must reject. It
+// owns no files. The one rule for callers: an import of any Hostile archive must fail, leave nothing in the store and
+// change nothing outside it.
 package imagetest
 
 import (
@@ -59,13 +59,13 @@ func Tar(entries ...Entry) []byte {
 	return b.Bytes()
 }
 
-// Tiny is the smallest good root file system, with more entries if given.
+// Tiny returns the smallest valid root file system, plus the given entries.
 func Tiny(more ...Entry) []byte {
 	return Tar(append([]Entry{Dir("./"), Dir("./bin/"), File("./bin/sh", "no real shell"), Dir("./etc/")}, more...)...)
 }
 
-// Hostile returns archives that must be refused, by what is wrong with them. Those that try to get out aim at a
-// directory named "outside" beside the store or above it.
+// Hostile returns archives that must be rejected, keyed by their defect. Those that try to escape aim at a directory
+// named "outside" next to the store or above it.
 func Hostile() map[string][]byte {
 	good := Tiny()
 	return map[string][]byte{

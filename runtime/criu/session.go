@@ -187,7 +187,7 @@ func (s *session) next() (*rpc.CriuResp, error) {
 	resp, err := s.receive()
 	s.waiting.Store(false)
 	if err != nil && s.stalled.Load() {
-		err = fmt.Errorf("criu made no progress and was killed: %w", err)
+		err = fmt.Errorf("criu got nothing done and was killed: %w", err) // runtime.Explain matches this text
 	}
 	return resp, err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -23,8 +24,8 @@ func (m *outgoing) copyDisks(ctx context.Context) error {
 	pause := firstDelay
 	for {
 		err := m.tryCopy(ctx)
-		var lost *lostError
-		var remote *remoteError
+		var lost *wire.ConnError
+		var remote *wire.RemoteError
 		// After a redial, the target may refuse only because it still holds the old connection.
 		again := errors.As(err, &lost) || m.dials > 1 && errors.As(err, &remote)
 		if err == nil || !again || m.dials >= maxDials {
@@ -74,11 +75,11 @@ func (m *outgoing) dial(ctx context.Context) error {
 	m.dials++
 	conn, err := m.Dial(ctx, m.op.To)
 	if err != nil {
-		return &lostError{"failed to reach host " + m.op.To, err}
+		return &wire.ConnError{What: "failed to reach host " + m.op.To, Err: err}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.conn, m.s = conn, newStream(conn)
+	m.conn, m.s = conn, wire.New(conn)
 	m.s.Bytes, m.s.OnSend = m.sent, m.progress.sent
 	m.unthrottle()
 	if ctx.Err() != nil {
@@ -132,7 +133,7 @@ func (m *outgoing) hello() (err error) {
 		return err
 	}
 	m.sameDevices = ready.KeepsIdentity
-	in := &bulkReader{s: m.s}
+	in := m.s.BulkReader()
 	count := &countingReader{r: in}
 	if err := m.disks.Learn(count); err != nil {
 		return err
@@ -174,7 +175,7 @@ func (m *outgoing) pass(ctx context.Context, last bool) (int64, error) {
 	if err := m.s.Send(msgPass, passMsg{last}); err != nil {
 		return 0, err
 	}
-	w := bulkWriter{m.s}
+	w := m.s.BulkWriter()
 	n, err := m.disks.Send(ctx, w, last)
 	if err != nil {
 		return 0, fmt.Errorf("failed to copy the disks of container %d: %w", m.spec.ID, err)
@@ -246,7 +247,7 @@ func (a *incoming) sendReady(ctx context.Context) error {
 	if err := a.s.Send(msgReady, readyMsg{KeepsIdentity: a.spec.Identity != nil}); err != nil {
 		return err
 	}
-	w := bulkWriter{a.s}
+	w := a.s.BulkWriter()
 	if err := a.disks.Checksums(ctx, w); err != nil {
 		return fmt.Errorf("failed to read the disks of container %d: %w", a.spec.ID, err)
 	}
@@ -280,7 +281,7 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 	if err := a.Hook.at(point, a.op.ID); err != nil {
 		return err
 	}
-	in := &bulkReader{s: a.s}
+	in := a.s.BulkReader()
 	n, err := a.disks.Receive(ctx, in)
 	if err == nil {
 		err = in.Drain()

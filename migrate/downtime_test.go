@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 )
 
 // runWithLimit runs a migration with a downtime limit and pauses it at a failpoint. It returns the source's error.
@@ -110,7 +111,7 @@ func TestPredictionIgnoresRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		replies := bytes.Repeat([]byte{byte(msgPassDone), 0, 0, 0, 0}, maxMemoryRounds)
 		conn, host := &throttledConn{ReadCloser: io.NopCloser(bytes.NewReader(replies))}, r.agents["a"]
-		m := &outgoing{Source: r.source(host), op: r.op(), progress: &progress{}, conn: conn, s: newStream(conn), precopy: &precopy{Memory: host, send: memory.NewSender()}}
+		m := &outgoing{Source: r.source(host), op: r.op(), progress: &progress{}, conn: conn, s: wire.New(conn), precopy: &precopy{Memory: host, send: memory.NewSender()}}
 		if err := m.copyMemory(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -72,7 +73,7 @@ func (b *budget) charge(bytes int64) error {
 }
 
 // sendImages sends every image of a checkpoint.
-func sendImages(s *stream, disk Disk, dir string) error {
+func sendImages(s *wire.Stream, disk Disk, dir string) error {
 	d, err := disk.Open(dir, os.O_RDONLY, 0)
 	if err != nil {
 		return fmt.Errorf("failed to send the checkpoint: %w", err)
@@ -93,7 +94,7 @@ func sendImages(s *stream, disk Disk, dir string) error {
 	return nil
 }
 
-func sendImage(s *stream, disk Disk, file string) error {
+func sendImage(s *wire.Stream, disk Disk, file string) error {
 	f, err := disk.Open(file, os.O_RDONLY, 0)
 	if err != nil {
 		return err
@@ -110,17 +111,17 @@ func sendImage(s *stream, disk Disk, file string) error {
 	if err := s.WriteFrame(msgImage, head); err != nil {
 		return err
 	}
-	w := bulkWriter{s}
-	if n, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{f}, s.copyBuffer); err != nil {
+	w := s.BulkWriter()
+	if n, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{f}, s.CopyBuffer); err != nil {
 		return err
 	} else if n != st.Size() {
 		return fmt.Errorf("%s changed size while it was being sent", file)
 	}
-	return s.WriteFrame(msgChunk, nil)
+	return w.End()
 }
 
 // receiveImage writes one image into dir, which must be new and private. It does not trust the peer's names and sizes.
-func receiveImage(s *stream, disk Disk, dir string, body []byte, limit *budget) error {
+func receiveImage(s *wire.Stream, disk Disk, dir string, body []byte, limit *budget) error {
 	var head imageMsg
 	if err := json.Unmarshal(body, &head); err != nil {
 		return fmt.Errorf("failed to receive the checkpoint: %w", err)
@@ -136,8 +137,8 @@ func receiveImage(s *stream, disk Disk, dir string, body []byte, limit *budget) 
 		return fmt.Errorf("failed to receive the checkpoint: %w", err)
 	}
 	defer f.Close()
-	in := &bulkReader{s: s}
-	n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(in, head.Size+1), s.copyBuffer)
+	in := s.BulkReader()
+	n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(in, head.Size+1), s.CopyBuffer)
 	if err != nil {
 		return fmt.Errorf("failed to receive the checkpoint: %w", err)
 	}

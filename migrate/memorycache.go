@@ -43,7 +43,7 @@ func dropCached(k KeptMemory) {
 
 // receiveHashes reads the hashes of the memory that the target has cached.
 func (m *outgoing) receiveHashes() error {
-	in := &bulkReader{s: m.s}
+	in := m.s.BulkReader()
 	count := &countingReader{r: in}
 	if err := m.precopy.send.LoadHashes(bufio.NewReader(count)); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (a *incoming) sendPrepared() error {
 	if err := a.s.Send(msgPrepared, preparedMsg{Cached: a.cached != nil}); err != nil || a.cached == nil {
 		return err
 	}
-	w := bulkWriter{a.s}
+	w := a.s.BulkWriter()
 	if err := a.cached.Hashes(w); err != nil {
 		return err
 	}

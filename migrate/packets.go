@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -45,13 +46,13 @@ func (m *outgoing) sendBuffered() error {
 }
 
 // sendPackets sends packets, followed by an empty message.
-func sendPackets(s *stream, packets [][]byte) error {
+func sendPackets(s *wire.Stream, packets [][]byte) error {
 	var body []byte
 	for _, f := range packets {
-		if len(f) > maxFrame/4 {
+		if len(f) > wire.MaxFrame/4 {
 			continue // larger than any MTU
 		}
-		if len(body)+4+len(f) > maxFrame {
+		if len(body)+4+len(f) > wire.MaxFrame {
 			if err := s.WriteFrame(msgPackets, body); err != nil {
 				return err
 			}

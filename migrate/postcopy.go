@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 )
 
 // PageSource replies to page requests from the memory of the source's frozen copy. memory.PageSource implements it.
@@ -67,7 +68,7 @@ func (m *outgoing) startPostCopy() error {
 	return nil
 }
 
-func replyToRequest(s *stream, pages Answerer, request []byte) error {
+func replyToRequest(s *wire.Stream, pages Answerer, request []byte) error {
 	reply, err := pages.Reply(request)
 	if err != nil {
 		return err
@@ -85,8 +86,7 @@ func (m *outgoing) waitPostCopy(ctx context.Context) error {
 	if err != nil {
 		m.Log.Warn("post-copy connection failed, reconnecting", "container", m.spec.ID, "error", err)
 		m.disconnect()
-		for range m.s.queue { // until the old connection has stopped serving pages
-		}
+		m.s.WaitDiverted() // until the old connection has stopped serving pages
 		m.servePages(ctx, m.op, m.pageSource)
 	}
 	m.clock.lap("post-copy")

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -50,7 +51,7 @@ func TestLateFailureKillsNothing(t *testing.T) {
 	host, fetcher := &killCounter{}, &failingFetcher{}
 	conn, other := net.Pipe()
 	t.Cleanup(func() { conn.Close(); other.Close() })
-	a := &incoming{s: newStream(conn), op: &cluster.Operation{}, fetcher: fetcher, Target: &Target{Host: host, Log: slog.New(slog.DiscardHandler)}}
+	a := &incoming{s: wire.New(conn), op: &cluster.Operation{}, fetcher: fetcher, Target: &Target{Host: host, Log: slog.New(slog.DiscardHandler)}}
 	if err := a.restoreLazily(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +69,7 @@ func TestLateFailureKillsNothing(t *testing.T) {
 func TestFailedPostCopySavesLog(t *testing.T) {
 	conn, _ := connect(t)
 	tg := &Target{Host: failingHost{}, Disk: LocalDisk{}, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
-	a := &incoming{s: newStream(conn), op: &cluster.Operation{ID: operation, Mode: cluster.ModePostCopy}, images: tg.imagesOf(operation), fetcher: &failingFetcher{}, Target: tg}
+	a := &incoming{s: wire.New(conn), op: &cluster.Operation{ID: operation, Mode: cluster.ModePostCopy}, images: tg.imagesOf(operation), fetcher: &failingFetcher{}, Target: tg}
 	if err := a.restore(t.Context()); err == nil {
 		t.Fatal("it was restored")
 	}

@@ -105,7 +105,7 @@ func (m *outgoing) memoryRound(ctx context.Context) error {
 	if err := m.s.Send(msgMemory, passMsg{}); err != nil {
 		return err
 	}
-	w := bulkWriter{m.s}
+	w := m.s.BulkWriter()
 	m.precopy.send.Begin(w, false)
 	err = m.precopy.Round(ctx, pids, func(space memory.Space, first uint64, data []byte) error {
 		if m.postCopy && space.Shared() {
@@ -153,7 +153,7 @@ func (l *lastPassWriter) Write(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	return bulkWriter{l.m.s}.Write(p)
+	return l.m.s.BulkWriter().Write(p)
 }
 
 // close ends the pass. It leaves a failed pass unterminated, so that the target cannot take it for complete.
@@ -165,7 +165,7 @@ func (l *lastPassWriter) close(failed error) error {
 	if failed != nil {
 		return nil
 	}
-	return bulkWriter{l.m.s}.Close()
+	return l.m.s.BulkWriter().Close()
 }
 
 func (a *incoming) closePages() {
@@ -191,7 +191,7 @@ func (a *incoming) receiveMemory(body []byte, limit *budget) error {
 			return err
 		}
 	}
-	in := &bulkReader{s: a.s}
+	in := a.s.BulkReader()
 	if err := a.pages.Receive(in, msg.Last); err != nil {
 		return fmt.Errorf("failed to receive the memory of container %d: %w", a.spec.ID, err)
 	}

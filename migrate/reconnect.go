@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 )
 
 // A connection that breaks during post-copy only costs time. The source's copy stays frozen, the source reconnects, and
@@ -36,7 +37,7 @@ func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages 
 	}
 	for end := time.Now().Add(reconnectTimeout); time.Now().Before(end); {
 		reached, err := src.servePagesOnce(ctx, op, pages)
-		var lost *lostError
+		var lost *wire.ConnError
 		if err == nil {
 			return
 		}
@@ -61,7 +62,7 @@ func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages 
 func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pages Answerer) (reached bool, err error) {
 	conn, err := src.Dial(ctx, op.To)
 	if err != nil {
-		return false, &lostError{"failed to reach host " + op.To, err}
+		return false, &wire.ConnError{What: "failed to reach host " + op.To, Err: err}
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
@@ -69,11 +70,11 @@ func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pa
 	if c, ok := conn.(Hurrier); ok {
 		c.Hurry()
 	}
-	s := newStream(conn)
+	s := wire.New(conn)
 	if err := s.Send(msgReconnect, reconnectMsg{Version, op.ID}); err != nil {
 		return false, err
 	}
-	k, body, err := s.read()
+	k, body, err := s.Receive()
 	if err == nil && k == msgComplete {
 		return false, nil
 	}
@@ -84,7 +85,7 @@ func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pa
 		return false, err
 	}
 	for {
-		k, request, err := s.read()
+		k, request, err := s.Receive()
 		if err == nil {
 			err = s.Decode(k, request, msgPageRequest, nil, op.To)
 		}
@@ -92,7 +93,7 @@ func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pa
 			return true, err
 		}
 		if err := replyToRequest(s, pages, request); err != nil {
-			_ = s.Send(msgError, errorMsg{err.Error()}) // fails if err is a connection error
+			_ = s.SendError(err.Error()) // fails if err is a connection error
 			return true, err
 		}
 	}
@@ -132,20 +133,20 @@ func (a *incoming) requestPages(request []byte) { _ = a.source.Load().SendRaw(ms
 // disconnected handles the end of a post-copy connection. Once the commit is requested, a broken connection is not
 // fatal.
 func (a *incoming) disconnected(err error) {
-	var lost *lostError
+	var lost *wire.ConnError
 	if !a.committing.Load() || !errors.As(err, &lost) {
 		a.lazy.Lose(err)
 	}
 }
 
 // reconnect serves a new post-copy connection until it closes.
-func (t *Target) reconnect(conn io.Closer, s *stream, body []byte, peer string) error {
+func (t *Target) reconnect(conn io.Closer, s *wire.Stream, body []byte, peer string) error {
 	var msg reconnectMsg
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("failed to decode a message from %s: %w", peer, err)
 	}
 	if msg.Version != Version {
-		return s.Send(msgError, errorMsg{fmt.Sprintf("%s uses version %d of the migration protocol", t.Name, Version)})
+		return s.SendError(fmt.Sprintf("%s uses version %d of the migration protocol", t.Name, Version))
 	}
 	t.lazyCopies.mu.Lock()
 	a := t.lazyCopies.copies[msg.Operation]
@@ -166,7 +167,7 @@ func (t *Target) reconnect(conn io.Closer, s *stream, body []byte, peer string) 
 	a.source.Store(s)
 	a.lazy.Resend()
 	for {
-		k, body, err := s.read()
+		k, body, err := s.Receive()
 		if err == nil {
 			err = s.Decode(k, body, msgPages, nil, peer)
 		}

@@ -34,7 +34,7 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	if err := m.s.Send(msgSnapshots, struct{}{}); err != nil {
 		return err
 	}
-	w := bulkWriter{m.s}
+	w := m.s.BulkWriter()
 	if err := blockcopy.SendTree(ctx, w, dir); err != nil {
 		return fmt.Errorf("failed to send the snapshots and memory of container %d: %w", m.spec.ID, err)
 	}
@@ -55,7 +55,7 @@ func (a *incoming) receiveSnapshots(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	in := &bulkReader{s: a.s}
+	in := a.s.BulkReader()
 	if err = blockcopy.ReceiveTree(ctx, in, dir); err == nil {
 		err = in.Drain()
 	}

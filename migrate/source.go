@@ -12,6 +12,8 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate/memory"
+	"github.com/vzcluster/vzcluster/migrate/preflight"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -62,7 +64,7 @@ type outgoing struct {
 	postCopy   bool       // most of the memory is sent after the commit
 	mu         sync.Mutex // guards conn
 	conn       io.Closer
-	s          *stream
+	s          *wire.Stream
 	disks      DiskSender // nil if not open
 	dials      int
 	sent       int64 // bytes sent over earlier connections
@@ -213,7 +215,7 @@ func (m *outgoing) checkLive(ctx context.Context) error {
 			return err
 		}
 	}
-	blockers, _, err := Look(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, m.keepsIdentity())
+	blockers, _, err := preflight.Run(ctx, func() (runtime.Scan, error) { return m.Host.Scan(m.spec.ID) }, m.spec, m.keepsIdentity())
 	if err != nil {
 		return err
 	}
@@ -234,7 +236,7 @@ func (m *outgoing) checkExecProcesses() error {
 	}
 	found, err := m.Host.Outsiders(m.spec.ID)
 	if err == nil && len(found) > 0 {
-		err = fmt.Errorf("%w: %s", ErrRefused, outsider(found[0]))
+		err = fmt.Errorf("%w: %s", ErrRefused, preflight.ForeignProcess(found[0]))
 	}
 	return err
 }
@@ -264,8 +266,8 @@ func (m *outgoing) recheck() error {
 	if err != nil {
 		return err
 	}
-	blockers := Preflight(runtime.Scan{Processes: keeps.Filter(found, m.spec.Folders)})
-	if blockers = append(blockers, memoryBlockers(footprint, m.postCopy)...); len(blockers) > 0 {
+	blockers := preflight.Check(runtime.Scan{Processes: keeps.Filter(found, m.spec.Folders)})
+	if blockers = append(blockers, preflight.CheckMemory(footprint, m.postCopy)...); len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
 	return nil

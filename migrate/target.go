@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -47,18 +48,18 @@ type Target struct {
 type incoming struct {
 	*Target
 	peer        string
-	s           *stream
+	s           *wire.Stream
 	op          *cluster.Operation
 	spec        runtime.Spec
 	images      string
-	disks       DiskReceiver           // nil if not open
-	copied      bool                   // the last pass has arrived
-	pages       PageStore              // nil until memory arrives
-	fetcher     Bringer                // post-copy only
-	lazy        Lacking                // post-copy only; set by the restore
-	source      atomic.Pointer[stream] // the stream for page requests
-	reconnected io.Closer              // the latest reconnection, or nil; guarded by lazyCopies.mu
-	committing  atomic.Bool            // set just before the commit is requested
+	disks       DiskReceiver                // nil if not open
+	copied      bool                        // the last pass has arrived
+	pages       PageStore                   // nil until memory arrives
+	fetcher     Bringer                     // post-copy only
+	lazy        Lacking                     // post-copy only; set by the restore
+	source      atomic.Pointer[wire.Stream] // the stream for page requests
+	reconnected io.Closer                   // the latest reconnection, or nil; guarded by lazyCopies.mu
+	committing  atomic.Bool                 // set just before the commit is requested
 	// Post-copy ends with all memory fetched (complete) or with the copy killed (dead).
 	complete, dead  bool
 	killLock        chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
@@ -82,14 +83,17 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	a := &incoming{Target: t, peer: peer, s: newStream(conn), clock: newStopwatch()}
+	a := &incoming{Target: t, peer: peer, s: wire.New(conn), clock: newStopwatch()}
 	late := time.AfterFunc(helloTimeout, func() { conn.Close() })
 	k, body, err := a.s.Receive()
 	if late.Stop(); err == nil && k == msgReconnect {
 		return t.reconnect(conn, a.s, body, peer)
 	}
 	defer a.closeDisks()
-	if err := a.hello(ctx, message{k, body, err}, claim); err != nil {
+	if err == nil {
+		err = a.hello(ctx, k, body, claim)
+	}
+	if err != nil {
 		if a.sendError(conn, err); a.spec.ID != 0 { // setUp has started
 			dropCached(a.cached)
 			return errors.Join(err, a.discard(ctx))
@@ -125,18 +129,15 @@ const errorTimeout = 3 * time.Second
 func (a *incoming) sendError(conn io.ReadWriteCloser, reason error) {
 	timer := time.AfterFunc(errorTimeout, func() { conn.Close() })
 	defer timer.Stop()
-	if err := a.s.Send(msgError, errorMsg{runtime.Explain(reason, a.Name)}); err == nil {
+	if err := a.s.SendError(runtime.Explain(reason, a.Name)); err == nil {
 		_, _ = io.Copy(io.Discard, conn) // until the source disconnects
 	}
 }
 
 // hello validates the source's first message, claims the operation and sets up the target.
-func (a *incoming) hello(ctx context.Context, first message, claim func(string) error) error {
+func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim func(string) error) error {
 	var hello helloMsg
-	if first.err != nil {
-		return first.err
-	}
-	if err := a.s.Decode(first.kind, first.body, msgHello, &hello, a.peer); err != nil {
+	if err := a.s.Decode(k, body, msgHello, &hello, a.peer); err != nil {
 		return err
 	}
 	if hello.Version != Version {

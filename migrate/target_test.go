@@ -2,23 +2,23 @@ package migrate
 
 import (
 	"bytes"
-	"encoding/json"
 	"net"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/wire"
 )
 
 // A stream changes nothing unless it belongs to a running migration from its sender to this host.
 func TestForeignStreamsAreRefused(t *testing.T) {
-	hello := func(m helloMsg) func(*stream) {
-		return func(s *stream) { _ = s.Send(msgHello, m) }
+	hello := func(m helloMsg) func(*wire.Stream) {
+		return func(s *wire.Stream) { _ = s.Send(msgHello, m) }
 	}
 	for name, tt := range map[string]struct {
 		peer, here string
-		say        func(*stream)
+		say        func(*wire.Stream)
 		want       string
 	}{
 		"unknown operation": {"a", "b", hello(helloMsg{Version: Version, Operation: "op9"}), "record"},
@@ -26,17 +26,17 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 		"another target":    {"a", "c", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
 		"its own target":    {"b", "b", hello(helloMsg{Version: Version, Operation: operation}), "not a running migration"},
 		"version":           {"a", "b", hello(helloMsg{Version: 99, Operation: operation}), "version 99"},
-		"no hello":          {"a", "b", func(s *stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
-		"allow at once": {"a", "b", func(s *stream) {
+		"no hello":          {"a", "b", func(s *wire.Stream) { _ = s.Send(msgAllow, struct{}{}) }, "message"},
+		"allow at once": {"a", "b", func(s *wire.Stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.Send(msgAllow, struct{}{})
 		}, "unexpected message"},
-		"prepare twice": {"a", "b", func(s *stream) {
+		"prepare twice": {"a", "b", func(s *wire.Stream) {
 			hello(helloMsg{Version: Version, Operation: operation, Disks: []int64{1}})(s)
 			_ = s.Send(msgPrepare, struct{}{})
 			_ = s.Send(msgPrepare, struct{}{})
 		}, "unexpected message"},
-		"nothing at all": {"a", "b", func(*stream) {}, "closed the connection"},
+		"nothing at all": {"a", "b", func(*wire.Stream) {}, "closed the connection"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRun(t, cluster.ModeLive)
@@ -45,7 +45,7 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 			ours, theirs := connect(t)
 			done := make(chan error, 1)
 			go func() { done <- target.Serve(testContext(t), theirs, tt.peer, func(string) error { return nil }) }()
-			tt.say(newStream(ours))
+			tt.say(wire.New(ours))
 			_ = ours.(*net.TCPConn).CloseWrite() // keep reading, so that the target can reply
 			if err := <-done; err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("served: %v", err)
@@ -61,15 +61,14 @@ func TestForeignStreamsAreRefused(t *testing.T) {
 func FuzzImages(f *testing.F) {
 	for _, name := range []string{"pages-1.img", "../evil.img", "a/b.img", "x.sh", "core-1.img\x00", strings.Repeat("n", 200) + ".img"} {
 		var b bytes.Buffer
-		w := newStream(&b)
+		w := wire.New(&b)
 		sendOne(w, name, 4, "body")
-		_ = w.w.Flush()
 		f.Add(b.Bytes())
 		f.Add(b.Bytes()[:b.Len()/2])
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
-		s := newStream(bytes.NewBuffer(in))
+		s := wire.New(bytes.NewBuffer(in))
 		limit := budget{files: 3, bytes: 1000}
 		for {
 			k, body, err := s.Receive()
@@ -89,21 +88,5 @@ func FuzzImages(f *testing.F) {
 				t.Errorf("%q was written: %v", e.Name(), err)
 			}
 		}
-	})
-}
-
-// FuzzMessages decodes arbitrary frames.
-func FuzzMessages(f *testing.F) {
-	good, _ := json.Marshal(readyMsg{KeepsIdentity: true})
-	f.Add(byte(msgReady), good)
-	f.Add(byte(msgError), []byte(`{"text":"no"}`))
-	f.Add(byte(0), []byte{})
-	f.Fuzz(func(t *testing.T, k byte, body []byte) {
-		var b bytes.Buffer
-		w := newStream(&b)
-		_ = w.WriteFrame(kind(k), body)
-		_ = w.w.Flush()
-		var ready readyMsg
-		_ = newStream(&b).Expect(msgReady, &ready, "host2")
 	})
 }

@@ -6,11 +6,15 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/preflight"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // Version is the version of the migration protocol.
 const Version = 3
+
+// Blocker describes something that blocks a migration, and its remedy.
+type Blocker = cluster.Blocker
 
 // SourceInfo describes the source host and the container that it wants to send.
 type Offer struct {
@@ -88,8 +92,8 @@ func Unfit(o Offer, p Place) []Blocker {
 	if ram := o.Need.RAM + o.Need.Memory.Restored(o.PostCopy) - o.Need.Memory.Used; p.Room.RAM < ram {
 		add("free memory there, or choose another host", "the container needs %s of memory and %s has %s free", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Room.RAM))
 	}
-	if o.PostCopy && len(memoryBlockers(o.Need.Memory, false)) == 0 { // otherwise the preflight reports it
-		out = append(out, memoryBlockers(o.Need.Memory, true)...)
+	if o.PostCopy && len(preflight.CheckMemory(o.Need.Memory, false)) == 0 { // otherwise the preflight reports it
+		out = append(out, preflight.CheckMemory(o.Need.Memory, true)...)
 	}
 	if o.PostCopy && !p.Facts.Userfault {
 		add("run 'vzcluster setup --post-copy' there, or leave out --mode post-copy", "on %s the processes of a container may not use userfaultfd (vm.unprivileged_userfaultfd is 0)", p.Host)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/migrate/preflight"
 	"github.com/vzcluster/vzcluster/runtime/criu"
 )
 
@@ -136,7 +136,7 @@ func TestThePreflightAgreesWithCRIU(t *testing.T) {
 				t.Fatal(err)
 			}
 			scan.Mounts, scan.Queues = nil, nil // these belong to this machine
-			blockers, notes := migrate.Preflight(scan), migrate.Notes(scan)
+			blockers, notes := preflight.Check(scan), preflight.Notes(scan)
 			refusal := h.dump(t)
 			t.Logf("criu: %q, preflight: %v", refusal, blockers)
 			if silentlyWrong := kind == "semaphore"; silentlyWrong && refusal == "" {

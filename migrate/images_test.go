@@ -3,69 +3,26 @@ package migrate
 import (
 	"bytes"
 	"encoding/json"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/vzcluster/vzcluster/migrate/wire"
 )
 
 // pair returns a stream that reads what the other one writes.
-func pair() (w, r *stream) {
+func pair() (w, r *wire.Stream) {
 	var b bytes.Buffer
-	return newStream(&b), newStream(&b)
-}
-
-func TestBulk(t *testing.T) {
-	w, r := pair()
-	data := bytes.Repeat([]byte("0123456789abcdef"), 200_000) // 3.2 MB: several frames
-	if _, err := (bulkWriter{w}).Write(data); err != nil {
-		t.Fatal(err)
-	}
-	if err := (bulkWriter{w}).Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := w.Send(msgRestore, struct{}{}); err != nil {
-		t.Fatal(err)
-	}
-	got, err := io.ReadAll(&bulkReader{s: r})
-	if err != nil || !bytes.Equal(got, data) {
-		t.Fatalf("%d bytes arrived of %d, %v", len(got), len(data), err)
-	}
-	if err := r.Expect(msgRestore, nil, "b"); err != nil {
-		t.Fatalf("what follows the transfer: %v", err)
-	}
-}
-
-func TestBrokenStreams(t *testing.T) {
-	w, r := pair()
-	_, _ = (bulkWriter{w}).Write([]byte("half"))
-	_ = w.w.Flush()
-	if _, err := io.ReadAll(&bulkReader{s: r}); err == nil {
-		t.Error("a truncated transfer was accepted")
-	}
-	w, r = pair()
-	_ = w.Send(msgAllow, struct{}{})
-	if _, err := io.ReadAll(&bulkReader{s: r}); err == nil {
-		t.Error("a message inside a transfer was accepted as data")
-	}
-	huge := newStream(bytes.NewBuffer([]byte{byte(msgHello), 0xff, 0xff, 0xff, 0xff}))
-	if _, _, err := huge.Receive(); err == nil || !strings.Contains(err.Error(), "the limit is") {
-		t.Errorf("a frame of 4 GiB: %v", err)
-	}
-	w, r = pair()
-	_ = w.Send(msgError, errorMsg{"disk full"})
-	if err := r.Expect(msgReady, nil, "host2"); err == nil || err.Error() != "host2: disk full" {
-		t.Errorf("the other host's reason came out as %v", err)
-	}
+	return wire.New(&b), wire.New(&b)
 }
 
 // sendOne sends one image under a name and with an announced size of the sender's choice.
-func sendOne(w *stream, name string, size int64, body string) {
+func sendOne(w *wire.Stream, name string, size int64, body string) {
 	head, _ := json.Marshal(imageMsg{Name: name, Size: size})
 	_ = w.WriteFrame(msgImage, head)
-	_, _ = (bulkWriter{w}).Write([]byte(body))
-	_ = (bulkWriter{w}).Close()
+	_, _ = w.BulkWriter().Write([]byte(body))
+	_ = w.BulkWriter().Close()
 }
 
 func TestInvalidImagesAreRejected(t *testing.T) {
@@ -139,28 +96,5 @@ func TestSendImages(t *testing.T) {
 		if strings.HasSuffix(name, ".img") != (err == nil) || err == nil && string(got) != body {
 			t.Errorf("%s: %d bytes, %v", name, len(got), err)
 		}
-	}
-}
-
-func TestJournal(t *testing.T) {
-	dir := t.TempDir()
-	if _, ok, err := loadJournal(LocalDisk{}, dir, "op"); ok || err != nil {
-		t.Fatal("found a journal before one was saved", err)
-	}
-	want := journal{Operation: "op", Container: 101, Stage: stagePrepared}
-	if err := want.save(LocalDisk{}, dir); err != nil {
-		t.Fatal(err)
-	}
-	if got, ok, err := loadJournal(LocalDisk{}, dir, "op"); !ok || err != nil || got != want {
-		t.Fatalf("got %+v, %v, %v", got, ok, err)
-	}
-	if err := os.WriteFile(journalFile(dir, "op"), []byte("{"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := loadJournal(LocalDisk{}, dir, "op"); err == nil {
-		t.Fatal("a truncated journal was accepted")
-	}
-	if !(&Target{Disk: LocalDisk{}, Dir: dir}).HasJournal("op") {
-		t.Error("a corrupt journal was reported as absent")
 	}
 }

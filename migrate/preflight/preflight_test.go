@@ -1,14 +1,12 @@
-package migrate
+package preflight
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -39,7 +37,7 @@ func TestRunRescansNewBlockers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				found, _, err := Look(t.Context(), func() (runtime.Scan, error) {
+				found, _, err := Run(t.Context(), func() (runtime.Scan, error) {
 					if time.Since(start) < 250*time.Millisecond {
 						return tt.before, nil
 					}
@@ -54,30 +52,28 @@ func TestRunRescansNewBlockers(t *testing.T) {
 			})
 		})
 	}
-	if _, _, err := Look(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
+	if _, _, err := Run(t.Context(), func() (runtime.Scan, error) { return runtime.Scan{}, runtime.ErrNotRunning }, runtime.Spec{}, nil); !errors.Is(err, runtime.ErrNotRunning) {
 		t.Errorf("a container that does not run: %v", err)
 	}
 }
 
-// busyHost has a service that is still starting during the first scans.
-type busyHost struct {
-	*agent
-	scans int
-}
-
-func (h *busyHost) Scan(int) (runtime.Scan, error) {
-	h.scans++
-	return runtime.Scan{Init: 1, Processes: []runtime.Process{{PID: 7, Name: "(journald)", Traced: h.scans < 3, New: true}}}, nil
-}
-
-func TestPreflightWaitsForStartingService(t *testing.T) {
-	r := newRun(t, cluster.ModeLive)
-	src := r.source(r.agents["a"])
-	src.Host = &busyHost{agent: r.agents["a"]}
-	synctest.Test(t, func(t *testing.T) {
-		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Board.begin(operation)}
-		if err := m.preflight(context.Background()); err != nil {
-			t.Errorf("the migration was refused: %v", err)
+func TestOnlyDatabasesThatLoseTheirIdentityBlock(t *testing.T) {
+	want := runtime.Spec{Folders: []runtime.Folder{{Source: "v1", Path: "/data"}, {Source: "/nfs", Path: "/mnt", Shared: true}}}
+	scan := func() (runtime.Scan, error) {
+		mounts := []runtime.Mount{{Path: "/data"}, {Path: "/mnt"}}
+		return runtime.Scan{Mounts: mounts, Processes: []runtime.Process{{PID: 7, Databases: []runtime.Database{
+			{Path: "/srv/a", Mount: "/"},
+			{Path: "/data/a", Mount: "/data"},
+			{Path: "/mnt/a", Mount: "/mnt"},
+			{Path: "/dev/shm/a", Mount: "/dev/shm"},
+		}}}}, nil
+	}
+	for lost, path := range map[runtime.Location]string{
+		runtime.InRoot: "/srv/a", runtime.InVolume: "/data/a", runtime.InBindMount: "/mnt/a", runtime.InOtherMount: "/dev/shm/a",
+	} {
+		found, _, err := Run(t.Context(), scan, want, func(l runtime.Location) bool { return l != lost })
+		if err != nil || len(found) != 1 || !strings.Contains(found[0].What, path) {
+			t.Errorf("found %v, %v; want only %s", found, err, path)
 		}
-	})
+	}
 }

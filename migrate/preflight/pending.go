@@ -1,9 +1,10 @@
-package migrate
+package preflight
 
 import (
 	"fmt"
 	"slices"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -12,9 +13,9 @@ var diskFS = []string{"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "bc
 
 // pendingChanges returns the settings that take effect only at the container's next start. They block a live migration,
 // because the target would build the copy from the new settings.
-func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []Blocker) {
+func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []cluster.Blocker) {
 	add := func(what string) {
-		out = append(out, Blocker{What: what, Remedy: "restart it first"})
+		out = append(out, cluster.Blocker{What: what, Remedy: "restart it first"})
 	}
 	has := func(path string) bool {
 		return slices.ContainsFunc(scan.Mounts, func(m runtime.Mount) bool { return m.Path == path })

@@ -1,10 +1,17 @@
-package migrate
+// Package preflight finds what blocks the checkpoint of a running container, and names a remedy for each blocker.
+//
+// It owns the knowledge of what CRIU cannot dump. It only evaluates a runtime.Scan, and never freezes or changes a
+// container.
+//
+// The one rule for callers: the container runs during the scan, so a clean result does not guarantee a successful dump.
+package preflight
 
 import (
 	"context"
 	"slices"
 	"time"
 
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -18,9 +25,9 @@ const (
 // Run scans a container and returns what blocks its live migration, together with the last scan. Want is the
 // container's configured specification. An open SQLite database is a blocker unless keeps reports that the operation
 // keeps its identity.
-func Look(
+func Run(
 	ctx context.Context, scan func() (runtime.Scan, error), want runtime.Spec, keeps runtime.KeepsIdentity,
-) ([]Blocker, runtime.Scan, error) {
+) ([]cluster.Blocker, runtime.Scan, error) {
 	for started := time.Now(); ; {
 		s, err := scan()
 		if err != nil {
@@ -39,8 +46,8 @@ func Look(
 	}
 }
 
-func allBlockers(s runtime.Scan, want runtime.Spec) []Blocker {
-	return append(Preflight(s, want.Folders...), pendingChanges(s, want)...)
+func allBlockers(s runtime.Scan, want runtime.Spec) []cluster.Blocker {
+	return append(Check(s, want.Folders...), pendingChanges(s, want)...)
 }
 
 // withoutNew returns s without the processes and mounts that have just appeared.

@@ -1,4 +1,4 @@
-package migrate
+package preflight
 
 import (
 	"fmt"
@@ -9,9 +9,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
-
-// Blocker describes something that blocks a migration, and its remedy.
-type Blocker = cluster.Blocker
 
 // namespaceRemedies has the remedy for each kind of nested namespace.
 var namespaceRemedies = map[string]string{
@@ -56,11 +53,11 @@ var protocols = []string{
 
 // Check returns everything in scan that would make a live migration fail. Dirs are the host directories that are
 // mounted in the container.
-func Preflight(scan runtime.Scan, dirs ...runtime.Folder) []Blocker {
-	var out []Blocker
+func Check(scan runtime.Scan, dirs ...runtime.Folder) []cluster.Blocker {
+	var out []cluster.Blocker
 	for _, f := range dirs {
 		if !f.Shared && !f.Moves() {
-			out = append(out, Blocker{
+			out = append(out, cluster.Blocker{
 				What:   fmt.Sprintf("the host directory %s is mounted on %s", f.Source, f.Path),
 				Remedy: "put it on storage that all hosts share and create the container with --bind " + f.Source + ":" + f.Path + ":shared",
 			})
@@ -74,19 +71,19 @@ func Preflight(scan runtime.Scan, dirs ...runtime.Folder) []Blocker {
 	}
 	for _, p := range scan.Processes {
 		if p.Foreign {
-			out = append(out, outsider(p))
+			out = append(out, ForeignProcess(p))
 			continue
 		}
 		for what, remedy := range processBlockers(p, own) {
-			out = append(out, Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == sharedTTY})
+			out = append(out, cluster.Blocker{Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, What: what, Remedy: remedy, Session: what == sharedTTY})
 		}
 	}
-	out = append(out, memoryBlockers(scan.Memory, false)...)
+	out = append(out, CheckMemory(scan.Memory, false)...)
 	for _, what := range scan.Network {
-		out = append(out, Blocker{What: "its network has " + what + ", which would be lost", Remedy: "remove it before the migration, or migrate the container with --offline"})
+		out = append(out, cluster.Blocker{What: "its network has " + what + ", which would be lost", Remedy: "remove it before the migration, or migrate the container with --offline"})
 	}
 	for _, name := range scan.Queues {
-		out = append(out, Blocker{
+		out = append(out, cluster.Blocker{
 			What:   "it has the POSIX message queue " + name,
 			Remedy: "stop its users and remove /dev/mqueue" + name + ", or migrate the container with --offline",
 		})
@@ -98,20 +95,20 @@ func Preflight(scan runtime.Scan, dirs ...runtime.Folder) []Blocker {
 }
 
 // CheckMemory returns a blocker if the restored processes would exceed the memory limit.
-func memoryBlockers(f runtime.Footprint, postCopy bool) []Blocker {
+func CheckMemory(f runtime.Footprint, postCopy bool) []cluster.Blocker {
 	what, remedy := f.Problem(postCopy)
 	if what == "" || f.Restored(postCopy) == f.Used { // without extra copies, what fits now still fits
 		return nil
 	}
 	if live, _ := f.Problem(false); live == "" {
-		return []Blocker{{What: what, Remedy: remedy + ", or use --mode live, which keeps more pages shared"}}
+		return []cluster.Blocker{{What: what, Remedy: remedy + ", or use --mode live, which keeps more pages shared"}}
 	}
-	return []Blocker{{What: what, Remedy: remedy + ", or migrate the container with --offline"}}
+	return []cluster.Blocker{{What: what, Remedy: remedy + ", or migrate the container with --offline"}}
 }
 
 // ForeignProcess returns the blocker for a process that was started from outside. A checkpoint would silently lose it.
-func outsider(p runtime.Process) Blocker {
-	return Blocker{
+func ForeignProcess(p runtime.Process) cluster.Blocker {
+	return cluster.Blocker{
 		Process: fmt.Sprintf("%d %s", p.PID, p.Name), Unit: p.Unit, Session: true,
 		What: "it was started from outside, not by vzcluster, and would be lost", Remedy: "end it first, or migrate with --force, which ends it",
 	}
@@ -236,14 +233,14 @@ func isProcFS(m runtime.Mount) bool {
 	return m.Type == runtime.FiguresFS && (strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
 }
 
-func mountBlockers(mounts []runtime.Mount) []Blocker {
-	var out []Blocker
+func mountBlockers(mounts []runtime.Mount) []cluster.Blocker {
+	var out []cluster.Blocker
 	for _, m := range mounts {
 		if isProcFS(m) {
 			continue
 		}
 		if slices.Contains(undumpableFS, m.Type) || strings.HasPrefix(m.Type, "fuse.") {
-			out = append(out, Blocker{
+			out = append(out, cluster.Blocker{
 				What:   fmt.Sprintf("a %s file system is mounted on %s", m.Type, m.Path),
 				Remedy: "unmount it, or migrate the container with --offline",
 			})

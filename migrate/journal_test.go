@@ -1,0 +1,29 @@
+package migrate
+
+import (
+	"os"
+	"testing"
+)
+
+func TestJournal(t *testing.T) {
+	dir := t.TempDir()
+	if _, ok, err := loadJournal(LocalDisk{}, dir, "op"); ok || err != nil {
+		t.Fatal("found a journal before one was saved", err)
+	}
+	want := journal{Operation: "op", Container: 101, Stage: stagePrepared}
+	if err := want.save(LocalDisk{}, dir); err != nil {
+		t.Fatal(err)
+	}
+	if got, ok, err := loadJournal(LocalDisk{}, dir, "op"); !ok || err != nil || got != want {
+		t.Fatalf("got %+v, %v, %v", got, ok, err)
+	}
+	if err := os.WriteFile(journalFile(dir, "op"), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := loadJournal(LocalDisk{}, dir, "op"); err == nil {
+		t.Fatal("a truncated journal was accepted")
+	}
+	if !(&Target{Disk: LocalDisk{}, Dir: dir}).HasJournal("op") {
+		t.Error("a corrupt journal was reported as absent")
+	}
+}

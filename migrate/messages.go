@@ -1,0 +1,85 @@
+package migrate
+
+import "github.com/vzcluster/vzcluster/migrate/wire"
+
+// Message kinds. Each comment names the sender and the body.
+const (
+	msgHello       = wire.FirstKind + iota // source: helloMsg
+	msgReady                               // target: readyMsg; the operation is valid and nothing blocks it
+	msgClock                               // source: clock probe; target: clockMsg
+	msgPass                                // source: passMsg, then the chunks of one disk pass
+	msgPassDone                            // target: doneMsg
+	msgPrepare                             // source
+	msgPrepared                            // target: preparedMsg
+	msgImage                               // source: imageMsg, then the chunks of the file
+	msgRestore                             // source: all images were sent
+	msgAllow                               // source: the container is still frozen; the target may commit
+	msgResumed                             // target: resumedMsg
+	msgDone                                // target: finishedMsg; the source's copy is no longer needed
+	msgPackets                             // source: packets buffered during the downtime; an empty frame ends them
+	msgMemory                              // source: passMsg, then the chunks of one memory pass
+	msgFetch                               // target: fetchMsg; the template must be fetched first
+	msgSnapshots                           // source: chunks of snapshots and suspended memory follow
+	msgPageRequest                         // target: memory.PageRequest, in post-copy
+	msgPages                               // source: the requested pages
+	msgComplete                            // target: post-copy has fetched all memory
+	msgReconnect                           // source: reconnectMsg; a new connection for post-copy
+)
+
+type helloMsg struct {
+	Version   int     `json:"version"`
+	Operation string  `json:"operation"`
+	Source    *Offer  `json:"source,omitempty"`
+	Disks     []int64 `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
+}
+
+// readyMsg is followed by chunks with the checksums of the disk blocks that the target already has.
+type readyMsg struct {
+	KeepsIdentity bool `json:"keeps_identity"` // the files will have the source's device numbers
+}
+
+// fetchMsg announces that the target must fetch the container's template first.
+type fetchMsg struct {
+	Size int64 `json:"size"` // bytes
+}
+
+type clockMsg struct {
+	Clock int64 `json:"clock"` // the target's, in Unix nanoseconds
+}
+
+type preparedMsg struct {
+	Cached bool `json:"cached,omitempty"` // hashes of the target's cached memory follow
+}
+
+type passMsg struct {
+	Last bool `json:"last"` // the container is frozen; the target does not reply
+}
+
+type doneMsg struct {
+	Bytes int64 `json:"bytes"`
+}
+
+type finishedMsg struct {
+	OOMKills int64 `json:"oom_kills,omitempty"` // in the container since it arrived
+}
+
+type imageMsg struct {
+	Name string `json:"name"`
+	Size int64  `json:"size"`
+}
+
+type resumedMsg struct {
+	Clock  int64   `json:"clock"`  // end of the downtime, in the target's Unix nanoseconds
+	Phases []phase `json:"phases"` // of the target
+}
+
+type phase struct {
+	Name string  `json:"name"`
+	MS   float64 `json:"ms"`
+}
+
+// reconnectMsg opens a connection that replaces one that broke during post-copy.
+type reconnectMsg struct {
+	Version   int    `json:"version"`
+	Operation string `json:"operation"`
+}

@@ -7,73 +7,75 @@ type Point string
 
 // Failpoints of the source, the target and the disk.
 const (
-	PointSourcePreflight Point = "source.preflight"
-	PointSourceHello     Point = "source.hello"
-	PointSourceCopy      Point = "source.copy"
-	PointSourcePrepare   Point = "source.prepare"
-	PointSourceMemory    Point = "source.memory"
-	PointSourcePredict   Point = "source.predict"
-	PointSourceFreeze    Point = "source.freeze"
-	PointSourceFrozen    Point = "source.frozen"
-	PointSourceDump      Point = "source.dump"
-	PointSourceDelta     Point = "source.delta"
-	PointSourceImages    Point = "source.images"
-	PointSourceAssert    Point = "source.assert"
-	PointSourceAllow     Point = "source.allow"
-	PointSourceResumed   Point = "source.resumed"
-	PointSourceEnd       Point = "source.end"
-	PointSourceFinish    Point = "source.finish"
-	PointSourceFinished  Point = "source.finished"
-	PointSourceBack      Point = "source.back"    // the abort is recorded
-	PointSourceForward   Point = "source.forward" // the commit came before the abort
-	PointSourceWent      Point = "source.went"    // the container has resumed on the source
-	PointSourceLost      Point = "source.lost"    // the container is about to be started from disk
-	PointSourceRestarted Point = "source.restarted"
-	PointSourceMarked    Point = "source.marked"  // the source marker is on disk
-	PointSourceRecover   Point = "source.recover" // recovery starts
-	PointSourceSettled   Point = "source.settled" // the previous agent's CRIU has exited
-	PointTargetHello     Point = "target.hello"
-	PointTargetCopy      Point = "target.copy"
-	PointTargetPrepare   Point = "target.prepare"
-	PointTargetMemory    Point = "target.memory"
-	PointTargetDelta     Point = "target.delta"
-	PointTargetImages    Point = "target.images"
-	PointTargetRestore   Point = "target.restore"
-	PointTargetFill      Point = "target.fill"    // restored except for part of the memory
-	PointTargetFilling   Point = "target.filling" // little enough memory is left to request the commit
-	PointTargetHeld      Point = "target.held"
-	PointTargetLacking   Point = "target.lacking" // post-copy: the copy runs without most of its memory
-	PointTargetWhole     Point = "target.whole"   // post-copy: the memory is complete; the source does not know yet
-	PointTargetSynced    Point = "target.synced"  // the layer is on disk
-	PointTargetCommit    Point = "target.commit"
-	PointTargetCommitted Point = "target.committed"
-	PointTargetResuming  Point = "target.resuming" // recorded in the journal
-	PointTargetResumed   Point = "target.resumed"
-	PointTargetCleared   Point = "target.cleared"  // leftovers of an earlier attempt are gone
-	PointTargetPrepared  Point = "target.prepared" // recorded in the journal
-	PointTargetTold      Point = "target.told"     // the source was told that the copy has resumed
-	PointTargetFinished  Point = "target.finished"
-	PointTargetDiscard   Point = "target.discard" // the copy is about to be removed
-	PointTargetDiscarded Point = "target.discarded"
-	PointTargetRecover   Point = "target.recover" // recovery starts
-	PointTargetSettled   Point = "target.settled" // recovery knows the outcome
-	PointTargetRecovered Point = "target.recovered"
-	PointTargetAgain     Point = "target.again" // the checkpoint is restored again
-	PointDiskWritten     Point = "disk.written" // a file's content is durable, its name may not be
-	PointDiskRenamed     Point = "disk.renamed"
-	PointDiskNamed       Point = "disk.named" // the names in a directory are durable
-	PointDiskSynced      Point = "disk.synced"
-	PointDiskRemoved     Point = "disk.removed"
+	PointSourcePreflight   Point = "source.preflight"
+	PointSourceHello       Point = "source.hello"
+	PointSourceCopy        Point = "source.copy"
+	PointSourcePrepare     Point = "source.prepare"
+	PointSourceMemory      Point = "source.memory"
+	PointSourcePredict     Point = "source.predict"
+	PointSourceFreeze      Point = "source.freeze"
+	PointSourceFrozen      Point = "source.frozen"
+	PointSourceDump        Point = "source.dump"
+	PointSourceDelta       Point = "source.delta"
+	PointSourceImages      Point = "source.images"
+	PointSourceAssert      Point = "source.assert"
+	PointSourceAllow       Point = "source.allow"
+	PointSourceResumed     Point = "source.resumed"
+	PointSourceEnd         Point = "source.end"
+	PointSourceFinish      Point = "source.finish"
+	PointSourceFinished    Point = "source.finished"
+	PointSourceRollback    Point = "source.rollback"    // the abort is recorded
+	PointSourceRollForward Point = "source.rollforward" // the commit came before the abort
+	PointSourceRolledBack  Point = "source.rolledback"  // the container has resumed on the source
+	PointSourceLost        Point = "source.lost"        // the container is about to be started from disk
+	PointSourceRestarted   Point = "source.restarted"
+	PointSourceMarked      Point = "source.marked"  // the source marker is on disk
+	PointSourceRecover     Point = "source.recover" // recovery starts
+	PointSourceSettled     Point = "source.settled" // the previous agent's CRIU has exited
+	PointTargetHello       Point = "target.hello"
+	PointTargetCopy        Point = "target.copy"
+	PointTargetPrepare     Point = "target.prepare"
+	PointTargetMemory      Point = "target.memory"
+	PointTargetDelta       Point = "target.delta"
+	PointTargetImages      Point = "target.images"
+	PointTargetRestore     Point = "target.restore"
+	PointTargetFill        Point = "target.fill"    // restored except for part of the memory
+	PointTargetFilling     Point = "target.filling" // little enough memory is left to request the commit
+	PointTargetHeld        Point = "target.held"
+	PointTargetPostCopy    Point = "target.postcopy" // post-copy: the copy runs without most of its memory
+	PointTargetComplete    Point = "target.complete" // post-copy: the memory is complete; the source does not know yet
+	PointTargetSynced      Point = "target.synced"   // the layer is on disk
+	PointTargetCommit      Point = "target.commit"
+	PointTargetCommitted   Point = "target.committed"
+	PointTargetResuming    Point = "target.resuming" // recorded in the journal
+	PointTargetResumed     Point = "target.resumed"
+	PointTargetCleared     Point = "target.cleared"  // leftovers of an earlier attempt are gone
+	PointTargetPrepared    Point = "target.prepared" // recorded in the journal
+	PointTargetReported    Point = "target.reported" // the source was told that the copy has resumed
+	PointTargetFinished    Point = "target.finished"
+	PointTargetDiscard     Point = "target.discard" // the copy is about to be removed
+	PointTargetDiscarded   Point = "target.discarded"
+	PointTargetRecover     Point = "target.recover" // recovery starts
+	PointTargetSettled     Point = "target.settled" // recovery knows the outcome
+	PointTargetRecovered   Point = "target.recovered"
+	PointTargetRetry       Point = "target.retry" // the checkpoint is restored again
+	PointDiskWritten       Point = "disk.written" // a file's content is durable, its name may not be
+	PointDiskRenamed       Point = "disk.renamed"
+	PointDiskNamed         Point = "disk.named" // the names in a directory are durable
+	PointDiskSynced        Point = "disk.synced"
+	PointDiskRemoved       Point = "disk.removed"
 )
 
 // Failpoints returns the failpoints that every successful live migration passes.
 func Points() []Point {
 	return []Point{
-		PointSourcePreflight, PointSourceHello, PointSourceCopy, PointSourcePrepare, PointSourceMemory, PointSourcePredict, PointSourceFreeze, PointSourceFrozen, PointSourceDump,
-		PointSourceDelta, PointSourceImages, PointSourceAssert, PointSourceAllow, PointSourceResumed, PointSourceEnd,
-		PointSourceFinish, PointSourceFinished, PointTargetHello, PointTargetCleared, PointTargetCopy, PointTargetPrepare,
-		PointTargetPrepared, PointTargetMemory, PointTargetDelta, PointTargetImages, PointTargetRestore, PointTargetFill, PointTargetHeld, PointTargetSynced, PointTargetCommit,
-		PointTargetCommitted, PointTargetResuming, PointTargetResumed, PointTargetTold,
+		PointSourcePreflight, PointSourceHello, PointSourceCopy, PointSourcePrepare, PointSourceMemory,
+		PointSourcePredict, PointSourceFreeze, PointSourceFrozen, PointSourceDump, PointSourceDelta,
+		PointSourceImages, PointSourceAssert, PointSourceAllow, PointSourceResumed, PointSourceEnd,
+		PointSourceFinish, PointSourceFinished, PointTargetHello, PointTargetCleared, PointTargetCopy,
+		PointTargetPrepare, PointTargetPrepared, PointTargetMemory, PointTargetDelta, PointTargetImages,
+		PointTargetRestore, PointTargetFill, PointTargetHeld, PointTargetSynced, PointTargetCommit,
+		PointTargetCommitted, PointTargetResuming, PointTargetResumed, PointTargetReported,
 	}
 }
 

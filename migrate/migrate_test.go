@@ -329,7 +329,7 @@ func TestKillAfterAbort(t *testing.T) {
 		switch {
 		case at == PointSourceImages:
 			return errors.New("fault")
-		case at == PointSourceBack && !r.isKilled(killed):
+		case at == PointSourceRollback && !r.isKilled(killed):
 			r.mu.Lock()
 			r.agents["a"].kill()
 			r.mu.Unlock()
@@ -429,7 +429,7 @@ func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
 	r := committedCheckpoint(t)
 	restores := 0
 	r.hook = func(at Point, _ string) error {
-		if at != PointTargetAgain {
+		if at != PointTargetRetry {
 			return nil
 		}
 		restores++
@@ -653,7 +653,7 @@ func TestFailedDumpCancelsDiskPass(t *testing.T) {
 	src.Copy = slowLast{Copier: src.Copy}
 	mgr, early := NewMover(nil, src, r.target(r.agents["b"])), 0
 	src.Hook = func(at Point, _ string) error {
-		if at == PointSourceBack { // the dump has failed, and the log is not saved yet
+		if at == PointSourceRollback { // the dump has failed, and the log is not saved yet
 			early = logsOf(t, mgr)
 		}
 		return nil

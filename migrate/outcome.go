@@ -71,18 +71,18 @@ func (src *Source) Resolve(ctx context.Context, op *cluster.Operation, spec runt
 	}
 	if outcome == Committed {
 		src.Log.Info("migration was committed before it failed", "container", op.Container, "error", cause)
-		if err := src.Hook.at(PointSourceForward, op.ID); err != nil {
+		if err := src.Hook.at(PointSourceRollForward, op.ID); err != nil {
 			return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 		}
 		return src.rollForward(ctx, op)
 	}
-	if err := src.Hook.at(PointSourceBack, op.ID); err != nil {
+	if err := src.Hook.at(PointSourceRollback, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
 	if err := src.rollBack(ctx, op, spec, errors.Is(cause, runtime.ErrBroken)); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
-	if err := src.Hook.at(PointSourceWent, op.ID); err != nil {
+	if err := src.Hook.at(PointSourceRolledBack, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
 	return cause

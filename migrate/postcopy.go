@@ -120,13 +120,13 @@ func (a *incoming) finishPostCopy(ctx context.Context) error {
 	if a.lazy == nil {
 		return nil
 	}
-	if err := a.Hook.at(PointTargetLacking, a.op.ID); err != nil {
+	if err := a.Hook.at(PointTargetPostCopy, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.fetchAll(ctx); err != nil {
 		return err
 	}
-	if err := a.Hook.at(PointTargetWhole, a.op.ID); err != nil {
+	if err := a.Hook.at(PointTargetComplete, a.op.ID); err != nil {
 		return err
 	}
 	_ = a.s.Send(msgComplete, struct{}{}) // a source that misses this reconnects and asks

@@ -133,7 +133,7 @@ func (a *incoming) restoreCommitted(ctx context.Context) (held bool, err error) 
 
 // restoreAgain kills any earlier copy, and restores and holds a new one.
 func (a *incoming) restoreAgain(ctx context.Context) error {
-	if err := a.Hook.at(PointTargetAgain, a.op.ID); err != nil {
+	if err := a.Hook.at(PointTargetRetry, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.Host.Kill(ctx, a.spec.ID); err != nil {

@@ -417,7 +417,7 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 	if sendErr == nil && a.journal.Stage == stageResuming {
 		a.replay()
 	}
-	if err := a.Hook.at(PointTargetTold, a.op.ID); err != nil {
+	if err := a.Hook.at(PointTargetReported, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.finishPostCopy(ctx); err != nil {

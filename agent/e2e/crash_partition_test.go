@@ -39,7 +39,7 @@ func stages() []injection {
 	for _, role := range []string{"source", "target"} {
 		for _, p := range []string{
 			"source.hello", "source.prepare", "source.frozen", "source.images", "source.assert", "source.resumed", "source.finish",
-			"target.copy", "target.restore", "target.held", "target.commit", "target.committed", "target.resuming", "target.told",
+			"target.copy", "target.restore", "target.held", "target.commit", "target.committed", "target.resuming", "target.reported",
 		} {
 			if strings.HasPrefix(p, role) {
 				all = append(all, injection{role, p, 1, fault.Hold})

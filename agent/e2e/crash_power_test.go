@@ -93,7 +93,7 @@ func systemdCases() (all []crashCase) {
 // container must keep its memory and its connection.
 func TestRestoredAgainAfterTheCommit(t *testing.T) {
 	c := newCrashLabOf(t, "again", 3, debian)
-	again := crashCase{scenario: restoreAgainScenario(), injection: injection{"target", "target.again", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
+	again := crashCase{scenario: restoreAgainScenario(), injection: injection{"target", "target.retry", 1, fault.Slow}} // the action has no effect; the failpoint only has to be reached
 	for range 2 {
 		if outcome := c.runCase(again, stableTime); outcome != "continued" {
 			t.Errorf("the outcome is %s", outcome)

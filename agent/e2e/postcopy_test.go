@@ -48,16 +48,16 @@ func TestPostCopy(t *testing.T) {
 	}
 	mode := scenario{name: "post-copy", mode: cluster.ModePostCopy}
 	for _, h := range []injection{
-		{role: "target", point: "target.lacking", action: fault.Kill},
+		{role: "target", point: "target.postcopy", action: fault.Kill},
 		{role: "source", point: "source.resumed", action: fault.Kill},
-		{role: "target", point: "target.lacking", action: fault.Fail},
+		{role: "target", point: "target.postcopy", action: fault.Fail},
 		{role: "target", point: "target.resuming", action: fault.Fail}, // the memory arrives while the copy is still held
-		{role: "target", point: "target.whole", action: fault.Kill},
+		{role: "target", point: "target.complete", action: fault.Kill},
 	} {
 		c.subtest(func() {
 			outcome := c.runCase(crashCase{scenario: mode, injection: h}, longStableTime)
 			c.t.Logf("%s: %s", h, outcome)
-			if want := map[bool]string{true: "restarted", false: "continued"}[h.point == "target.lacking" && h.action == fault.Kill]; outcome != want {
+			if want := map[bool]string{true: "restarted", false: "continued"}[h.point == "target.postcopy" && h.action == fault.Kill]; outcome != want {
 				c.t.Errorf("%s: the outcome is %s", h, outcome)
 			}
 			c.checkMemory()
@@ -67,7 +67,7 @@ func TestPostCopy(t *testing.T) {
 	c.subtest(c.breakConnection)
 	c.subtest(func() {
 		apart := partitions()[0] // partition source and target for a while
-		c.t.Log(apart.name, ": ", c.runPartitionCase("post-copy", cluster.ModePostCopy, injection{"target", "target.lacking", 1, fault.Hold}, apart))
+		c.t.Log(apart.name, ": ", c.runPartitionCase("post-copy", cluster.ModePostCopy, injection{"target", "target.postcopy", 1, fault.Hold}, apart))
 		c.checkMemory()
 	})
 }
@@ -75,7 +75,7 @@ func TestPostCopy(t *testing.T) {
 // holdWithoutMemory starts a post-copy migration. It holds the target while the copy runs without most of its memory,
 // until release.
 func (c *crashLab) holdWithoutMemory() (roles, injection) {
-	hostOf, h := c.assignRoles(), injection{role: "target", point: "target.lacking", action: fault.Hold}
+	hostOf, h := c.assignRoles(), injection{role: "target", point: "target.postcopy", action: fault.Hold}
 	c.detector.reset()
 	c.arm(hostOf, h)
 	op := make(chan string, 1)

@@ -81,7 +81,7 @@ func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.
 		moved <- err
 	}()
 	k.waitFor("it runs and lacks memory", func() error {
-		if out := k.on(target.Name, "ls /run/faults"); out != "target.lacking.reached" {
+		if out := k.on(target.Name, "ls /run/faults"); out != "target.postcopy.reached" {
 			return errors.New(out)
 		}
 		return nil

@@ -7,34 +7,34 @@ import (
 	"strings"
 )
 
-// Numbers that containers get. A container keeps its uid range wherever it runs, so ranges are cluster-wide.
+// ID ranges. A container keeps its UID range on every host, so ranges are cluster-wide.
 const (
-	maxCTID      = 1<<24 - 1 // what the last three bytes of a MAC can hold
+	maxCTID      = 1<<24 - 1 // fits in the last three bytes of a MAC
 	firstUID     = 1 << 20
 	uidsPerRange = 1 << 16
 	lastUID      = 1<<32 - 2*uidsPerRange // the very last range holds uid -1
 )
 
-// AddressPool is what containers get addresses from: those from First to Last of a network.
+// AddressPool is the range of a network, from First to Last, that containers get addresses from.
 type AddressPool struct {
 	Prefix  string `json:"prefix"` // CIDR
 	First   string `json:"first"`
 	Last    string `json:"last"`
-	Gateway string `json:"gateway,omitempty"` // default route of those who have an address of it
+	Gateway string `json:"gateway,omitempty"` // default route for containers in the pool
 }
 
 // addressPool is a parsed AddressPool.
 type addressPool struct {
 	prefix      netip.Prefix
-	first, last netip.Addr // of those that containers can have
+	first, last netip.Addr // of the allocatable range
 	gateway     netip.Addr // may be zero
-	single      bool       // addresses stand alone: none of them is special, and their prefixes hold nothing else
+	single      bool       // host routes (/32 or /128), so there is no network or broadcast address
 }
 
 func (a AddressPool) parse() (*addressPool, error) {
 	prefix, err := netip.ParsePrefix(a.Prefix)
 	if err != nil {
-		return nil, Refuse(ErrInvalid, "the address pool %q is no network in CIDR notation, such as 10.77.0.0/16", a.Prefix)
+		return nil, Refuse(ErrInvalid, "the address pool %q is not a network in CIDR notation, such as 10.77.0.0/16", a.Prefix)
 	}
 	p := &addressPool{prefix: prefix.Masked()}
 	parts := []struct {
@@ -52,11 +52,11 @@ func (a AddressPool) parse() (*addressPool, error) {
 		}
 		*part.to, err = netip.ParseAddr(part.text)
 		if err != nil || !p.prefix.Contains(*part.to) {
-			return nil, Refuse(ErrInvalid, "the %s %q of the address pool is no address in %s", part.what, part.text, p.prefix)
+			return nil, Refuse(ErrInvalid, "the %s %q of the address pool is not an address in %s", part.what, part.text, p.prefix)
 		}
 	}
 	if p.last.Less(p.first) {
-		return nil, Refuse(ErrInvalid, "the address pool ends at %s before it begins at %s", p.last, p.first)
+		return nil, Refuse(ErrInvalid, "the address pool ends at %s, before its first address %s", p.last, p.first)
 	}
 	return p, nil
 }
@@ -74,7 +74,7 @@ func (n *Network) parsePools() ([]*addressPool, error) {
 	return all, nil
 }
 
-// bits is the length of the prefix that a container has with an address.
+// bits returns the prefix length of a container's address.
 func (p *addressPool) bits() int {
 	if p.single {
 		return p.prefix.Addr().BitLen()
@@ -82,7 +82,7 @@ func (p *addressPool) bits() int {
 	return p.prefix.Bits()
 }
 
-// reserved names why an address of the pool's network can belong to nobody, "" when it can.
+// reserved returns why an address of the pool cannot be allocated, or "".
 func (p *addressPool) reserved(a netip.Addr) string {
 	small := !p.single && p.prefix.Bits() < a.BitLen()-1 // a /31 or /32 has neither network nor broadcast address
 	switch {
@@ -96,15 +96,15 @@ func (p *addressPool) reserved(a netip.Addr) string {
 	return ""
 }
 
-// taken says who has an address, hosts included; "" when it is free.
-func (s *State) taken(a netip.Addr) string {
+// addressOwner describes the host or container that has an address, or returns "".
+func (s *State) addressOwner(a netip.Addr) string {
 	if who := s.hostAddresses()[a]; who != "" {
 		return who
 	}
-	return s.containers.holder(a)
+	return s.containers.addressOwner(a)
 }
 
-// addressesOf maps the hosts' addresses to who has them.
+// addressesOf maps each host address to a description of its host.
 func addressesOf(hosts map[string]*Host) map[netip.Addr]string {
 	m := map[netip.Addr]string{}
 	for _, h := range hosts {
@@ -124,13 +124,13 @@ func (s *State) checkHostAddress(h *Host) error {
 		if err != nil {
 			continue
 		}
-		if who := s.containers.holder(ap.Addr().Unmap()); who != "" {
-			return Refuse(ErrConflict, "the address %s of host %q is that of %s; give the host another address", ap.Addr(), h.Name, who)
+		if who := s.containers.addressOwner(ap.Addr().Unmap()); who != "" {
+			return Refuse(ErrConflict, "the address %s of host %q is used by %s; give the host another address", ap.Addr(), h.Name, who)
 		}
 	}
 	for _, o := range s.hosts {
 		if o.Name != h.Name && o.Address == h.Address && h.Address != "" {
-			return Refuse(ErrConflict, "the address %s is that of host %q already; give host %q another address", h.Address, o.Name, h.Name)
+			return Refuse(ErrConflict, "the address %s is already used by host %q; give host %q another address", h.Address, o.Name, h.Name)
 		}
 	}
 	return nil
@@ -158,7 +158,7 @@ func (s *State) allocate(ct *Container, ip string) (err error) {
 	return SetContainer{Publish: publish}.setPorts(s, ct)
 }
 
-// macOf is the MAC of a container's NIC.
+// macOf returns the MAC of a container's NIC.
 func macOf(id, nic int) string {
 	return fmt.Sprintf("02:76:%02x:%02x:%02x:%02x", 0x7a+nic, byte(id>>16), byte(id>>8), byte(id))
 }
@@ -169,7 +169,7 @@ func (c *Container) DeviceIndex() int { return int(max(c.UIDBase, firstUID)-firs
 
 func (s *State) freeUIDs() (uint32, error) {
 	for base := uint64(max(firstUID, s.containers.lowUID)); base <= lastUID; base += uidsPerRange {
-		if _, used := s.containers.uids.get(number(uint32(base))); !used {
+		if _, used := s.containers.uids.get(uint32Key(uint32(base))); !used {
 			s.containers.lowUID = uint32(base)
 			return uint32(base), nil
 		}
@@ -177,25 +177,25 @@ func (s *State) freeUIDs() (uint32, error) {
 	return 0, Refuse(ErrConflict, "all user id ranges are taken; destroy a container first")
 }
 
-// Words that stand for addresses.
+// Keywords in address requests.
 const (
-	autoAddress  = "auto"  // a free one of every pool of the network
-	autoAddress4 = "auto4" // of the pool of IPv4
+	autoAddress  = "auto"  // one free address from each pool
+	autoAddress4 = "auto4" // one from the IPv4 pool
 	autoAddress6 = "auto6"
 	noAddress    = "none"
 )
 
-// chooser gathers the addresses of one NIC.
-type chooser struct {
+// addressChooser collects the addresses of one NIC.
+type addressChooser struct {
 	s      *State
 	pools  []*addressPool
-	keep   []string // what the NIC has; wanted again, they are no conflict
+	keep   []string // current addresses of the NIC, which may be requested again
 	chosen []netip.Prefix
-	others []netip.Addr // of the same container: not recorded yet
+	others []netip.Addr // of the container's other NICs, not yet recorded
 }
 
-// chooseAddresses turns what the user asked for, words and addresses between commas, into addresses in CIDR notation.
-// What the NIC has now is kept where it is asked for again.
+// chooseAddresses resolves a comma-separated request to addresses in CIDR notation. It keeps current addresses that the
+// request covers.
 func (s *State) chooseAddresses(ct *Container, network, ip string, have []string) ([]string, error) {
 	n, err := s.mustNetwork(network)
 	if err != nil {
@@ -208,11 +208,11 @@ func (s *State) chooseAddresses(ct *Container, network, ip string, have []string
 	case ip == noAddress, ip == "" && len(pools) == 0:
 		return []string{}, nil
 	case len(pools) == 0:
-		return nil, Refuse(ErrInvalid, "%s has no address pool; use --ip none, or give it a pool with 'vzcluster network add-pool'", n.say())
+		return nil, Refuse(ErrInvalid, "%s has no address pool; use --ip none, or give it a pool with 'vzcluster network add-pool'", n.describe())
 	case ip == "":
 		ip = autoAddress
 	}
-	c := &chooser{s: s, pools: pools, keep: have, others: ct.bareAddresses()}
+	c := &addressChooser{s: s, pools: pools, keep: have, others: ct.bareAddresses()}
 	for word := range strings.SplitSeq(ip, ",") {
 		if err := c.choose(strings.TrimSpace(word)); err != nil {
 			return nil, err
@@ -221,7 +221,7 @@ func (s *State) chooseAddresses(ct *Container, network, ip string, have []string
 	return c.texts(), nil
 }
 
-// addAddresses chooses further addresses beside those that the NIC has.
+// addAddresses returns the NIC's current addresses plus the requested ones.
 func (s *State) addAddresses(network string, have, words []string) ([]string, error) {
 	n, err := s.mustNetwork(network)
 	if err != nil {
@@ -231,7 +231,7 @@ func (s *State) addAddresses(network string, have, words []string) ([]string, er
 	if err != nil {
 		return nil, err
 	}
-	c := &chooser{s: s, pools: pools}
+	c := &addressChooser{s: s, pools: pools}
 	for _, text := range have {
 		if p, err := netip.ParsePrefix(text); err == nil {
 			c.chosen = append(c.chosen, p)
@@ -239,7 +239,7 @@ func (s *State) addAddresses(network string, have, words []string) ([]string, er
 	}
 	for _, word := range words {
 		if word == noAddress {
-			return nil, Refuse(ErrInvalid, "none is nothing to add; --ip none takes all addresses away")
+			return nil, Refuse(ErrInvalid, "cannot add the address none; use --ip none to remove all addresses")
 		}
 		if err := c.choose(word); err != nil {
 			return nil, err
@@ -248,20 +248,20 @@ func (s *State) addAddresses(network string, have, words []string) ([]string, er
 	return c.texts(), nil
 }
 
-// dropAddresses takes addresses away.
+// dropAddresses returns the NIC's addresses without the given ones.
 func dropAddresses(ct *Container, have, words []string) ([]string, error) {
 	left := slices.Clone(have)
 	for _, word := range words {
 		i := slices.IndexFunc(left, func(text string) bool { return text == word || strings.HasPrefix(text, word+"/") })
 		if i < 0 {
-			return nil, Refuse(ErrInvalid, "%s does not have the address %s; 'vzcluster show %s' lists what it has", ct.Ref(), word, ct.Name)
+			return nil, Refuse(ErrInvalid, "%s does not have the address %s; 'vzcluster show %s' lists its addresses", ct.Ref(), word, ct.Name)
 		}
 		left = slices.Delete(left, i, i+1)
 	}
 	return left, nil
 }
 
-func (c *chooser) texts() []string {
+func (c *addressChooser) texts() []string {
 	out := make([]string, len(c.chosen))
 	for i, p := range c.chosen {
 		out[i] = p.String()
@@ -269,16 +269,16 @@ func (c *chooser) texts() []string {
 	return out
 }
 
-// choose adds the address or addresses that a word stands for.
-func (c *chooser) choose(word string) error {
+// choose adds the addresses for one keyword or literal address.
+func (c *addressChooser) choose(word string) error {
 	switch word {
 	case autoAddress, autoAddress4, autoAddress6:
 		return c.auto(word)
 	case noAddress:
-		return Refuse(ErrInvalid, "none stands alone; give addresses or none, not both")
+		return Refuse(ErrInvalid, "cannot combine none with addresses")
 	}
 	if len(c.chosen) >= maxAddresses {
-		return Refuse(ErrInvalid, "a network card can have %d addresses at most", maxAddresses)
+		return Refuse(ErrInvalid, "a network interface can have at most %d addresses", maxAddresses)
 	}
 	pool := c.pools[0]
 	if a, err := parseAddress(word); err == nil {
@@ -288,49 +288,49 @@ func (c *chooser) choose(word string) error {
 			}
 		}
 	}
-	addr, err := pool.check(word, c.taken)
+	addr, err := pool.check(word, c.owner)
 	if err != nil {
 		return err
 	}
 	return c.add(pool, addr)
 }
 
-// maxAddresses of one NIC; each is several firewall rules.
+// maxAddresses limits the addresses of a NIC, because each needs several firewall rules.
 const maxAddresses = 32
 
-func (c *chooser) add(p *addressPool, a netip.Addr) error {
+func (c *addressChooser) add(p *addressPool, a netip.Addr) error {
 	prefix := netip.PrefixFrom(a, p.bits())
 	if slices.Contains(c.chosen, prefix) {
-		return Refuse(ErrInvalid, "the address %s is there already, or was given twice", a)
+		return Refuse(ErrInvalid, "the address %s is already assigned, or was given twice", a)
 	}
 	c.chosen = append(c.chosen, prefix)
 	return nil
 }
 
-// taken says who has an address that is not the NIC's own.
-func (c *chooser) taken(a netip.Addr) string {
+// owner describes who else has an address, or returns "".
+func (c *addressChooser) owner(a netip.Addr) string {
 	for _, text := range c.keep {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr() == a {
 			return ""
 		}
 	}
-	if who := c.s.taken(a); who != "" {
+	if who := c.s.addressOwner(a); who != "" {
 		return who
 	}
 	if slices.Contains(c.others, a) {
-		return "another of its network cards"
+		return "another of its network interfaces"
 	}
 	return ""
 }
 
-func (c *chooser) auto(word string) error {
+func (c *addressChooser) auto(word string) error {
 	found := false
 	for _, p := range c.pools {
 		if v4 := p.prefix.Addr().Is4(); word == autoAddress4 && !v4 || word == autoAddress6 && v4 {
 			continue
 		}
 		found = true
-		a, ok := c.kept(p)
+		a, ok := c.existing(p)
 		if !ok {
 			var err error
 			if a, err = c.s.lowestFree(p, c.chosen, c.others); err != nil {
@@ -347,8 +347,8 @@ func (c *chooser) auto(word string) error {
 	return nil
 }
 
-// kept is an address of the pool that the NIC has and that is not among the chosen ones yet.
-func (c *chooser) kept(pool *addressPool) (netip.Addr, bool) {
+// existing returns a current address of the NIC in the pool that is not chosen yet.
+func (c *addressChooser) existing(pool *addressPool) (netip.Addr, bool) {
 	for _, text := range c.keep {
 		if p, err := netip.ParsePrefix(text); err == nil && pool.prefix.Contains(p.Addr()) && !slices.Contains(c.chosen, p) {
 			return p.Addr(), true
@@ -357,15 +357,15 @@ func (c *chooser) kept(pool *addressPool) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// lowestFree is the lowest address of a pool that nobody has and that is not about to be given out.
+// lowestFree returns the lowest address of a pool that is neither used nor already chosen.
 func (s *State) lowestFree(p *addressPool, chosen []netip.Prefix, others []netip.Addr) (netip.Addr, error) {
 	from := p.first
 	if low, ok := s.containers.low[p.prefix]; ok && from.Less(low) {
 		from = low
 	}
 	for a := from; a.IsValid() && !p.last.Less(a); a = a.Next() {
-		if p.reserved(a) == "" && s.taken(a) == "" && !slices.Contains(others, a) && !slices.Contains(chosen, netip.PrefixFrom(a, p.bits())) {
-			s.containers.noneBelow(p.prefix, a)
+		if p.reserved(a) == "" && s.addressOwner(a) == "" && !slices.Contains(others, a) && !slices.Contains(chosen, netip.PrefixFrom(a, p.bits())) {
+			s.containers.setLowestFree(p.prefix, a)
 			return a, nil
 		}
 	}
@@ -385,7 +385,7 @@ func (p *addressPool) check(text string, taken func(netip.Addr) string) (netip.A
 	if err != nil {
 		prefix, perr := netip.ParsePrefix(text)
 		if perr != nil {
-			return addr, Refuse(ErrInvalid, "%q is no IP address; use auto, none or an address in %s", text, p.prefix)
+			return addr, Refuse(ErrInvalid, "invalid IP address %q; use auto, none or an address in %s", text, p.prefix)
 		}
 		if prefix.Bits() != p.bits() {
 			return addr, Refuse(ErrInvalid, "%s has the wrong prefix length; the pool's network is %s", text, p.prefix)
@@ -398,7 +398,7 @@ func (p *addressPool) check(text string, taken func(netip.Addr) string) (netip.A
 	case p.reserved(addr) != "":
 		return addr, Refuse(ErrInvalid, "%s is %s of the pool; choose another address, or auto", addr, p.reserved(addr))
 	case addr.Less(p.first) || p.last.Less(addr):
-		return addr, Refuse(ErrInvalid, "%s is not among the containers' addresses, %s to %s; choose one of those, or auto", addr, p.first, p.last)
+		return addr, Refuse(ErrInvalid, "%s is outside the container address range %s to %s; choose an address in it, or auto", addr, p.first, p.last)
 	case taken(addr) != "":
 		return addr, Refuse(ErrConflict, "the address %s is taken by %s; choose another address, or auto", addr, taken(addr))
 	}

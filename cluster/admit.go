@@ -2,10 +2,10 @@ package cluster
 
 import "fmt"
 
-// Tally is how many containers of a group a host or a zone has, and the tightest limit among them.
+// Tally is the number of a group's containers on a host or in a zone, and the lowest limit among them.
 type Tally struct {
 	Count int
-	Max   int // 0: none of them has a limit
+	Max   int // 0: no limit
 }
 
 // Add counts one more container, with its own limit.
@@ -17,27 +17,27 @@ func (t Tally) Add(limit int) Tally {
 	return t
 }
 
-// Takes reports whether one more may come: neither its limit nor that of one which is there may be broken.
+// Allows reports whether one more container fits both its own limit and the limits of the others.
 func (t Tally) Takes(limit int) bool {
 	n := t.Count + 1
 	return (limit == 0 || n <= limit) && (t.Max == 0 || n <= t.Max)
 }
 
-// Site is a host as one container sees it that might come there.
+// Candidate is a possible host for one container.
 type Site struct {
 	Host   *Host
-	Free   Resources // of what the host offers
+	Free   Resources // unreserved capacity
 	OnHost Tally     // of the container's group, without the container itself
 	InZone Tally
 }
 
-// Admit says why a container cannot be on a host, or "". It is the one predicate that the scheduler asks on a snapshot
-// and that the state asks again at commit. Whether the host is alive and takes anything at all is not part of it.
+// Admit returns why a container cannot run on a host, or "". The scheduler calls it on a snapshot, and the state calls
+// it again at commit. It does not check that the host is alive or active.
 func Admit(site Site, r *Rules, need Resources) string {
 	if why := r.Bars(site.Host); why != "" {
 		return why
 	}
-	if why := r.Crowded(site.OnHost, site.InZone); why != "" {
+	if why := r.GroupViolation(site.OnHost, site.InZone); why != "" {
 		return why
 	}
 	if site.Free.Fits(need) {
@@ -46,7 +46,7 @@ func Admit(site Site, r *Rules, need Resources) string {
 	return site.Free.Lacks(need)
 }
 
-// Bars says which rule keeps a container off a host whatever else is there, or "".
+// HostViolation returns the pin or constraint that a host violates, or "".
 func (r *Rules) Bars(h *Host) string {
 	if r.Pinned != "" && r.Pinned != h.Name {
 		return "it is pinned to " + r.Pinned
@@ -59,15 +59,15 @@ func (r *Rules) Bars(h *Host) string {
 	return ""
 }
 
-// Crowded says why one more container of the group is too many, or "".
-func (r *Rules) Crowded(onHost, inZone Tally) string {
+// GroupViolation returns the group limit that one more container would exceed, or "".
+func (r *Rules) GroupViolation(onHost, inZone Tally) string {
 	switch {
 	case r.Group == "":
 		return ""
 	case !onHost.Takes(r.MaxPerHost):
-		return fmt.Sprintf("group %s has %d on one host already", r.Group, onHost.Count)
+		return fmt.Sprintf("group %s already has %d on the host", r.Group, onHost.Count)
 	case !inZone.Takes(r.MaxPerZone):
-		return fmt.Sprintf("group %s has %d in one zone already", r.Group, inZone.Count)
+		return fmt.Sprintf("group %s already has %d in the zone", r.Group, inZone.Count)
 	}
 	return ""
 }

@@ -1,25 +1,25 @@
 package cluster
 
-// keptChanges bounds how far back it is known which containers have changed.
-const keptChanges = 1 << 14
+// maxChanges limits the length of the change list.
+const maxChanges = 1 << 14
 
-// change is one container that was recorded or removed. A State has the last one, which leads to those before it.
+// change records that one container was written or removed. It is a node in a list that runs backwards in time.
 type change struct {
 	id     int
 	count  int
 	before *change
 }
 
-func (s *State) noteChange(id int) {
+func (s *State) recordChange(id int) {
 	last := &change{id: id, count: s.last.count + 1}
-	if last.count%keptChanges != 0 {
+	if last.count%maxChanges != 0 {
 		last.before = s.last
 	}
 	s.last = last
 }
 
-// ChangedSince returns the containers that were recorded or removed since an earlier State, some maybe twice. It does not
-// know when that was too long ago, or when s does not come from it; then all may have changed.
+// ChangedSince returns the containers written or removed since an earlier State, possibly with duplicates. known is
+// false if earlier is too old or not an ancestor of s; then any container may have changed.
 func (s *State) ChangedSince(earlier *State) (ids []int, known bool) {
 	for c := s.last; c != earlier.last; c = c.before {
 		if c == nil {

@@ -2,32 +2,32 @@ package cluster
 
 import "time"
 
-// Command is one change of the replicated State. The set is closed: every command is in this file, what it does is in its
-// apply, and how it is written into the log is in entry.go.
+// Command is one change to the replicated State. All commands are declared in this file, and entry.go defines their
+// encoding in the log.
 type Command interface {
 	// Kind is the command's number in the log.
 	Kind() Kind
-	// apply changes s, which nobody else sees yet; after an error s is thrown away.
+	// apply modifies s, which is not yet shared. The caller discards s after an error.
 	apply(s *State) (result any, err error)
 }
 
-// InitCluster lays down the settings and the first host. Result: *Host. Repeating it with the same cluster ID changes
-// nothing; another ID is ErrConflict.
+// InitCluster stores the settings and the first host, and returns the *Host. It is idempotent for the same cluster ID,
+// and fails with ErrConflict for another.
 type InitCluster struct {
 	Settings Settings
 	Host     Host
 }
 
-// AddHost admits a host and uses up its token. Result: *Host. The same host may repeat it with the same token and
-// certificate serial; a name or address that is taken is ErrConflict, a bad token ErrToken.
+// AddHost adds a host, consumes its token, and returns the *Host. It is idempotent for the same token and certificate
+// serial. It fails with ErrConflict if the name or address is taken, and with ErrToken for a bad token.
 type AddHost struct {
 	Host    Host
 	TokenID string
 	At      time.Time
 }
 
-// UpdateHost changes what a host says about itself. Result: *Host. Empty fields stay as they are; Labels that are not
-// nil replace the old ones. Less capacity than is reserved is accepted: it is a fact, and nothing new will fit.
+// UpdateHost stores what a host reports about itself, and returns the *Host. Empty fields are unchanged; non-nil Labels
+// replace the old ones. Capacity may drop below what is reserved; then nothing new fits.
 type UpdateHost struct {
 	Name     string
 	Address  string
@@ -35,80 +35,81 @@ type UpdateHost struct {
 	Version  string
 	Capacity Resources
 	Labels   map[string]string
-	Boot     string `json:",omitempty"` // a word of its agent's for the boot of the machine
-	Orphans  *int   `json:",omitempty"` // how many it has
+	Boot     string `json:",omitempty"` // the agent's ID for this boot of the machine
+	Orphans  *int   `json:",omitempty"` // number of orphans
 }
 
-// SetHostState cordons, activates, parks or wakes a host. Result: *Host. ErrConflict when it is to be parked and still
-// has containers.
+// SetHostState cordons, activates, parks or wakes a host, and returns the *Host. Parking a host that has containers
+// fails with ErrConflict.
 type SetHostState struct {
 	Name   string
 	State  HostState
-	Detail string    `json:",omitempty"` // why, for people
+	Detail string    `json:",omitempty"` // reason, for display
 	At     time.Time `json:",omitzero"`
-	// Settled refuses it with ErrConflict while a migration from or to the host has not ended.
+	// Settled makes the command fail with ErrConflict during a migration from or to the host.
 	Settled bool `json:",omitempty"`
 }
 
-// SetVoter records whether a host votes in raft. Result: *Host.
+// SetVoter records whether a host is a raft voter, and returns the *Host.
 type SetVoter struct {
 	Name  string
 	Voter bool
 }
 
-// RemoveHost forgets a host; ErrConflict while it owns containers (unless forced) or is part of a migration
-// (unless forced, and it is committed).
+// RemoveHost removes a host. It fails with ErrConflict if the host has containers or a migration. Force overrides that,
+// except for an uncommitted migration.
 type RemoveHost struct {
 	Name  string
-	Force bool      `json:",omitempty"` // its containers are lost: they are forgotten with it
+	Force bool      `json:",omitempty"` // also remove its containers
 	At    time.Time `json:",omitzero"`
-	// Lost says that nobody knows whether its containers still run: they keep the volumes that they write to, until
-	// ReleaseVolumes. Result: []*Volume, those that are kept.
+	// Lost means that the containers may still be running. The volumes that they write to stay blocked until
+	// ReleaseVolumes. The result lists those volumes as []*Volume.
 	Lost bool `json:",omitempty"`
 }
 
-// AddToken keeps a join token and drops those that expired more than a day before it. Result: *Token.
+// AddToken stores a join token and returns the *Token. It drops tokens that expired more than a day earlier.
 type AddToken struct{ Token Token }
 
-// RevokeToken forgets a token.
+// RevokeToken removes a token.
 type RevokeToken struct{ ID string }
 
-// PutTemplate makes a template known; its Hosts say who has it. Result: *Template. A new digest under an old name
-// replaces it; the old record stays reachable by digest while a container uses it.
+// PutTemplate registers a template and returns the *Template. A new digest replaces the old one of that name; the old
+// record stays available by digest while a container uses it.
 type PutTemplate struct{ Template Template }
 
-// TemplateOn records that one more host has a template. Result: *Template. Idempotent.
+// AddTemplateCopy records that a host has a template, and returns the *Template. It is idempotent.
 type TemplateOn struct {
 	Digest string
 	Host   string
 }
 
-// TemplateOff says that a host is about to delete its copy of a template. Idempotent, also for one that is not known.
-// ErrConflict while the host needs it, or when it is the last copy of one that has a name or is used elsewhere.
+// RemoveTemplateCopy records that a host is about to delete its copy of a template. It is idempotent, also for unknown
+// templates. It fails with ErrConflict if the host needs the copy, or if it is the last copy of a registered template.
 type TemplateOff struct {
 	Digest string
 	Host   string
 }
 
-// DropTemplate forgets a template by name; ErrConflict while containers use it.
+// DropTemplate removes a template by name. It fails with ErrConflict while containers use it.
 type DropTemplate struct{ Name string }
 
-// CreateContainer makes a container owned by Container.Host. Result: *Container. ID 0 takes the next free CTID, an
-// empty Name becomes ct<ID>. IP is "none", or, between commas, "auto" (one of every pool of the network, also for empty),
-// "auto4", "auto6", and addresses of the pools with or without their length.
-// The state fills in addresses, MAC, uid range, generation and epoch.
+// CreateContainer creates a container on Container.Host and returns the *Container. ID 0 selects the next free CTID,
+// and an empty Name becomes ct<ID>. The state assigns the addresses, MAC, UID range, generation and epoch.
+//
+// IP is "none" or a comma-separated list of "auto" (the default: one address from each pool), "auto4", "auto6", and
+// pool addresses with an optional prefix length.
 type CreateContainer struct {
 	Container Container
 	IP        string
 }
 
-// CreateContainers makes many containers in one entry. Result: []Created, one for each item. What is wrong with one of
-// them is no business of those of other parts, but of its own part none is made. Names and CTIDs are as in
-// CreateContainer. A container that is wanted stopped is so from the start; there is nothing that its owner has to do.
+// CreateContainers creates many containers in one log entry and returns one Created per item. Each part succeeds or
+// fails as a whole, independently of the others. Names and CTIDs work as in CreateContainer. A container that is
+// requested stopped is recorded as stopped, so its host has nothing to do.
 type CreateContainers struct {
-	Specs []Container // what items have in common
+	Specs []Container // settings shared by items
 	Items []NewContainer
-	Parts []int `json:",omitempty"` // how many items each part has; none: each item is a part
+	Parts []int `json:",omitempty"` // number of items in each part; empty: one part per item
 	At    time.Time
 }
 
@@ -117,21 +118,21 @@ type NewContainer struct {
 	Spec     int    // index into Specs
 	ID       int    `json:",omitempty"`
 	Name     string `json:",omitempty"`
-	Hostname string `json:",omitempty"` // empty: that of the specification, or the name
+	Hostname string `json:",omitempty"` // empty: the spec's hostname, or the name
 	IP       string `json:",omitempty"`
 	Host     string `json:",omitempty"`
 	Why      string `json:",omitempty"`
-	Waits    bool   `json:",omitempty"` // no host has room: it waits for one
+	Waits    bool   `json:",omitempty"` // no host has capacity; record it as waiting
 }
 
-// Created is what became of one container of a batch.
+// Created is the outcome for one container of a batch.
 type Created struct {
 	Container *Container
 	Err       error
 }
 
-// PlaceContainer gives a container that waits a host, or without one says why it still waits. Result: *Container.
-// ErrStale when it waits no more, ErrNoFit when it does not fit.
+// PlaceContainer assigns a host to a waiting container and returns the *Container. Without Host, it only updates the
+// reason for waiting. It fails with ErrStale if the container is not waiting, and with ErrNoFit if it does not fit.
 type PlaceContainer struct {
 	ID   int
 	Host string
@@ -139,17 +140,18 @@ type PlaceContainer struct {
 	At   time.Time
 }
 
-// SetDesired says what the user wants of a container. Result: *Container. Restart (only with WantRunning) or a change
-// increases the epoch. ErrConflict when it is being destroyed, ErrLocked while it migrates, unless nothing changes.
+// SetDesired sets a container's desired state and returns the *Container. A change or a Restart (only with WantRunning)
+// increments the epoch. A change fails with ErrConflict if the container is being destroyed, and with ErrLocked during
+// an operation.
 type SetDesired struct {
 	ID      int
 	Desired Desired
 	Restart bool
-	GraceMS int64 `json:",omitempty"` // how long it may take to end before it is killed, 0: the default
+	GraceMS int64 `json:",omitempty"` // stop timeout before it is killed; 0: the default
 }
 
-// SetContainer changes what is not nil, all or nothing. Result: *Container. Labels are merged, an empty value removes
-// one. Growth that does not fit on the owner is ErrNoFit, as are rules that do not allow the container where it is.
+// SetContainer atomically changes the non-nil settings and returns the *Container. Labels are merged, and an empty
+// value removes one. It fails with ErrNoFit if the new limits or rules do not allow the container on its host.
 type SetContainer struct {
 	ID        int
 	Limits    *Limits
@@ -158,84 +160,85 @@ type SetContainer struct {
 	Text      *string
 	OnBoot    *OnBoot `json:",omitempty"`
 	BootOrder *int    `json:",omitempty"`
-	Disabled  *bool   `json:",omitempty"` // ErrConflict unless it is wanted stopped
+	Disabled  *bool   `json:",omitempty"` // ErrConflict unless the desired state is stopped
 	Labels    map[string]string
 	Rules     *Rules `json:",omitempty"`
 
-	IP    *string  `json:",omitempty"` // as for CreateContainer: all of the first NIC's addresses, those it has are kept for auto
-	IPAdd []string `json:",omitempty"` // beside those that it has
-	IPDel []string `json:",omitempty"` // taken away before others are added
+	IP    *string  `json:",omitempty"` // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
+	IPAdd []string `json:",omitempty"` // additional addresses
+	IPDel []string `json:",omitempty"` // applied before IPAdd
 
-	Firewall *Firewall `json:",omitempty"` // replaces all of it
+	Firewall *Firewall `json:",omitempty"` // replaces the whole firewall
 
-	NameServers   []string `json:",omitempty"` // replace all that it has; DefaultDNS alone: it has none of its own
-	SearchDomains []string `json:",omitempty"` // the same
+	NameServers   []string `json:",omitempty"` // replaces the list; DefaultDNS alone selects the cluster's
+	SearchDomains []string `json:",omitempty"` // like NameServers
 
-	NICDel    []string        `json:",omitempty"` // names; taken away before others are added
-	NICAdd    []NIC           `json:",omitempty"` // name, network and, as addresses, words as in IP; index 0: a free one
+	NICDel    []string        `json:",omitempty"` // names; applied before NICAdd
+	NICAdd    []NIC           `json:",omitempty"` // Addresses holds values as in IP; index 0 selects a free one
 	Unpublish []PublishedPort `json:",omitempty"`
 	Publish   []PublishedPort `json:",omitempty"`
 
-	Features map[string]bool `json:",omitempty"` // merged; false switches one off
-	MountDel []string        `json:",omitempty"` // paths inside; taken away before others are added
+	Features map[string]bool `json:",omitempty"` // merged; false disables one
+	MountDel []string        `json:",omitempty"` // container paths; applied before MountAdd
 	MountAdd []Mount         `json:",omitempty"`
-	Scripts  Scripts         `json:",omitempty"` // merged; one without a text is taken away
+	Scripts  Scripts         `json:",omitempty"` // merged; an empty text removes one
 }
 
-// ReportContainer is the owner's observation. Result: *Container. ErrStale when Host and Generation are not the owner's.
+// ReportContainer stores the state that the owner observed, and returns the *Container. It fails with ErrStale if Host
+// or Generation is not the owner's.
 type ReportContainer struct {
 	ID         int
 	Host       string
 	Generation uint64
 	State      ContainerState
 	Detail     string
-	Restarted  bool   // it has to be started from disk after a fault
-	Resumed    bool   // it could not be suspended, and is wanted running again
-	Halted     bool   `json:",omitempty"` // it ended by its own will, or is not to be started at boot: it is wanted stopped
-	Booted     bool   `json:",omitempty"` // its host has booted, and it is to be started then
-	Operation  string // the migration that met the fault: its restart is counted once, however often it is reported; empty: its host went down
+	Restarted  bool   // it must be restarted from disk after a fault
+	Resumed    bool   // suspending failed; the desired state returns to running
+	Halted     bool   `json:",omitempty"` // it exited by itself or must not start at boot; the desired state becomes stopped
+	Booted     bool   `json:",omitempty"` // its host booted and must start it
+	Operation  string // the migration that hit the fault, so that the restart counts once; empty: the host failed
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string `json:",omitempty"`
 }
 
-// RemoveContainer says that the owner has deleted a container that was to be destroyed.
+// RemoveContainer records that the owner deleted a container that was being destroyed.
 type RemoveContainer struct {
 	ID         int
 	Host       string
 	Generation uint64
 }
 
-// BeginMigration locks a container and reserves its room on the target. Result: *Operation. From and Generation must
-// be the owner's (ErrStale).
+// BeginMigration locks a container, reserves capacity on the target, and returns the *Operation. It fails with ErrStale
+// if From or Generation is not the owner's.
 type BeginMigration struct{ Operation Operation }
 
-// CommitMigration hands the container over: To owns it with the next generation. Result: *Container. Idempotent;
-// ErrStale after an abort.
+// CommitMigration makes the target the owner, increments the generation, and returns the *Container. It is idempotent,
+// and fails with ErrStale after an abort.
 type CommitMigration struct{ Operation string }
 
-// AbortMigration gives up a migration that is not committed. Result: *Operation. Idempotent; ErrStale after a commit.
+// AbortMigration aborts an uncommitted migration and returns the *Operation. It is idempotent, and fails with ErrStale
+// after a commit.
 type AbortMigration struct {
 	Operation string
 	Reason    string
 	At        time.Time
-	Refused   bool // nothing had been frozen, or the wanted longest downtime was over
+	Refused   bool // nothing was frozen yet, or the downtime limit was exceeded
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string `json:",omitempty"`
 }
 
-// FinishMigration ends a committed migration and unlocks the container. Result: *Operation. Idempotent.
+// FinishMigration finishes a committed migration, unlocks the container, and returns the *Operation. It is idempotent.
 type FinishMigration struct {
 	Operation string
 	Result    MoveResult
 	At        time.Time
 }
 
-// BeginPlan records a plan: a drain, a consolidation, a rebalancing or a maintenance. Result: *Operation. It is carried
-// out at once unless its status is OpProposed. ErrConflict while another plan is under way, except that different hosts
-// can be drained at the same time.
+// BeginPlan records a plan and returns the *Operation. The plan starts at once unless its status is OpProposed. It
+// fails with ErrConflict while another plan is active, except that different hosts can be drained concurrently.
 type BeginPlan struct{ Operation Operation }
 
-// StepPlan records what became of one step of a plan. Result: *Operation. An empty Migration keeps the one recorded.
+// StepPlan updates one step of a plan and returns the *Operation. An empty Migration keeps the recorded one.
 type StepPlan struct {
 	Operation string
 	Step      int // index into Steps
@@ -244,15 +247,15 @@ type StepPlan struct {
 	Reason    string `json:",omitempty"`
 }
 
-// SetPlan has a proposed plan carried out, pauses one, or has it go on. Result: *Operation. ErrConflict as in BeginPlan.
+// SetPlan approves, pauses or resumes a plan, and returns the *Operation. It fails with ErrConflict like BeginPlan.
 type SetPlan struct {
 	Operation string
 	Status    OperationStatus // OpRunning or OpPaused
-	Why       string          `json:",omitempty"` // it is paused; empty: somebody wanted it
+	Why       string          `json:",omitempty"` // reason for pausing; empty: a user's request
 }
 
-// ExtendPlan adds steps to a plan that is carried out, and says how far its round is. Result: *Operation. ErrStale unless
-// the plan has Known steps: a former leader may have added them.
+// ExtendPlan appends steps to an active plan, updates its maintenance progress, and returns the *Operation. It fails
+// with ErrStale unless the plan has Known steps, because a previous leader may have added them.
 type ExtendPlan struct {
 	Operation string
 	Known     int
@@ -260,11 +263,10 @@ type ExtendPlan struct {
 	Round     *Round `json:",omitempty"`
 }
 
-// SetAutomation says what the cluster does by itself. Result: *Automation.
+// SetAutomation replaces the automation settings and returns the *Automation.
 type SetAutomation struct{ Automation Automation }
 
-// EndPlan ends a plan with a final status; steps that have not begun are withdrawn. Result: *Operation. Repeating the same
-// end changes nothing.
+// EndPlan gives a plan a final status, withdraws its unstarted steps, and returns the *Operation. It is idempotent.
 type EndPlan struct {
 	Operation string
 	Status    OperationStatus
@@ -272,8 +274,8 @@ type EndPlan struct {
 	At        time.Time
 }
 
-// ReportVerdict is what the owner's preflight found of a running container. Result: *Container. ErrStale when Host and
-// Generation are not the owner's; a container that does not run keeps none.
+// ReportPreflight stores the owner's preflight result for a running container, and returns the *Container. It fails
+// with ErrStale if Host or Generation is not the owner's, and is ignored if the container is not running.
 type ReportVerdict struct {
 	ID         int
 	Host       string
@@ -281,30 +283,29 @@ type ReportVerdict struct {
 	Verdict    Verdict
 }
 
-// SetPolicy changes how the cluster places containers. Result: *Policy. What is there already stays where it is, even if
-// it is more than the new policy offers.
+// SetPolicy replaces the placement policy and returns the *Policy. Existing containers stay, even if they exceed it.
 type SetPolicy struct{ Policy Policy }
 
-// SetHost changes what is kept back on a host. Result: *Host. Nil leaves a part as it is. Less room than is reserved
-// is accepted: nothing new will fit.
+// SetHost changes the non-nil settings of a host and returns the *Host. Capacity may drop below what is reserved; then
+// nothing new fits.
 type SetHost struct {
 	Name          string
 	Reserve       *Resources
 	MaxContainers *int64
-	Labels        map[string]string `json:",omitempty"` // merged; an empty value gives the label of the host's configuration back
+	Labels        map[string]string `json:",omitempty"` // merged; an empty value reverts to the label from agent.yaml
 	Power         *Power            `json:",omitempty"`
 }
 
-// BeginTask locks a container for a local operation, which its owner carries out. Result: *Operation. From and Generation
-// must be the owner's (ErrStale). A clone makes the new container, on the same host, and locks it too.
+// BeginTask locks a container for a local operation and returns the *Operation. It fails with ErrStale if From or
+// Generation is not the owner's. A clone also creates and locks the new container on the same host.
 type BeginTask struct {
 	Operation Operation
-	Clone     Container // the new one, as in CreateContainer; host and template are the old one's
+	Clone     Container // as in CreateContainer; host and template come from the source
 	IP        string
 }
 
-// EndTask ends a local operation and unlocks. Result: *Operation. Idempotent. After an error, what a clone has made is
-// destroyed.
+// EndTask finishes a local operation, unlocks the container, and returns the *Operation. It is idempotent. A failed
+// clone is destroyed.
 type EndTask struct {
 	Operation string
 	Error     string
@@ -314,48 +315,48 @@ type EndTask struct {
 	CheckpointFailure string `json:",omitempty"`
 }
 
-// TrashContainer stops a container and hides it; its name is free again. Result: *Container. Idempotent.
+// TrashContainer stops and hides a container, frees its name, and returns the *Container. It is idempotent.
 type TrashContainer struct {
 	ID int
 	At time.Time
 }
 
-// RestoreContainer takes a container out of the trash. Result: *Container. Idempotent. Name, if not empty, is a new one:
-// ErrConflict when the old one was given to another container meanwhile; ErrNoFit when its host has no room any more.
+// RestoreContainer takes a container out of the trash, renames it if Name is set, and returns the *Container. It is
+// idempotent. It fails with ErrConflict if the name is taken, and with ErrNoFit if the host lacks capacity.
 type RestoreContainer struct {
 	ID   int
 	Name string
 }
 
-// AddNetwork makes a network known. Result: *Network. The same one again changes nothing.
+// AddNetwork registers a network and returns the *Network. It is idempotent.
 type AddNetwork struct{ Network Network }
 
-// DropNetwork forgets a network; ErrConflict while containers are in it.
+// DropNetwork removes a network. It fails with ErrConflict while containers use it.
 type DropNetwork struct{ Name string }
 
-// AddVolume gives a folder a name. Result: *Volume. The same one again changes nothing.
+// AddVolume registers a volume and returns the *Volume. It is idempotent.
 type AddVolume struct{ Volume Volume }
 
-// ResizeVolume sets the size in bytes of a volume that moves, and the reservation of the containers that have it. It
-// returns the *Volume. ErrNoFit: their host has no capacity for the increase. ErrConflict: one of them is locked.
+// ResizeVolume sets the size in bytes of a managed volume, updates the reservations of its containers, and returns the
+// *Volume. It fails with ErrNoFit if the host lacks capacity, and with ErrLocked if a container is locked.
 type ResizeVolume struct {
 	Name string `json:"name"`
 	Size int64  `json:"size"`
 }
 
-// DropVolume removes a volume; ErrConflict while containers have it. Hosts delete the data of one that moves, unless it
-// was lost. The files in a user's directory stay.
+// DropVolume removes a volume. It fails with ErrConflict while containers mount it. Hosts delete the data of a managed
+// volume unless it was lost. Files in a user's directory stay.
 type DropVolume struct{ Name string }
 
-// ReleaseVolumes says that what a forgotten host ran has ended: others may write to the volumes that were kept for it.
+// ReleaseVolumes records that a removed host's containers have stopped, so that others may write to their volumes.
 type ReleaseVolumes struct {
-	Name   string `json:",omitempty"` // of one volume; ErrNotFound when there is none
-	Serial string `json:",omitempty"` // or of the host's certificate: all that are kept for it
+	Name   string `json:",omitempty"` // one volume; ErrNotFound if it does not exist
+	Serial string `json:",omitempty"` // or all volumes blocked by the host with this certificate
 }
 
-// AddPool gives a network addresses of a kind that it has none of. Result: *Network.
+// AddPool adds a pool for an address family that the network lacks, and returns the *Network.
 type AddPool struct {
-	Network string // empty: the default one
+	Network string // empty: the default network
 	Pool    AddressPool
 }
 
@@ -368,10 +369,10 @@ type ReportData struct {
 	Volumes []string  `json:"volumes,omitempty"` // by Source
 }
 
-// AdoptOrphan makes a container or volume from an orphan, on the orphan's host. Result: *Adoption. A container is
-// stopped, or suspended if the orphan was. It keeps its CTID, user ids, addresses and ports where they are available.
-// ErrConflict when a name is taken or saved memory could not be restored, ErrNotFound when a template, network or
-// volume is missing, ErrNoFit when the host lacks capacity.
+// AdoptOrphan creates a container or volume from an orphan, on the orphan's host, and returns the *Adoption. A
+// container is stopped, or suspended if the orphan was. It keeps its CTID, user IDs, addresses and ports where they are
+// available. The command fails with ErrConflict if a name is taken or saved memory could not be restored, ErrNotFound
+// if a template, network or volume is missing, and ErrNoFit if the host lacks capacity.
 type AdoptOrphan struct {
 	Orphan  Orphan    `json:"orphan"`
 	Volumes []Orphan  `json:"volumes,omitempty"` // orphaned volumes of the same host that the container mounts

@@ -5,29 +5,28 @@ import (
 	"slices"
 )
 
-// crowd is what a group has on one host: how many containers, and how many of them have which limit. It is a value:
-// a change returns another one.
-type crowd struct {
+// groupCount counts the members of a group on one host, in total and by their limits. It is immutable.
+type groupCount struct {
 	count            int
-	perHost, perZone []limited // by limit
+	perHost, perZone []limitCount // by limit
 }
 
-// limited counts the containers that have one limit.
-type limited struct{ limit, containers int }
+// limitCount counts the containers that have one limit.
+type limitCount struct{ limit, containers int }
 
-// with adds a container, or takes it away again.
-func (c crowd) with(r *Rules, by int) crowd {
-	return crowd{c.count + by, adjust(c.perHost, r.MaxPerHost, by), adjust(c.perZone, r.MaxPerZone, by)}
+// with returns the count with a container added (by 1) or removed (by -1).
+func (c groupCount) with(r *Rules, by int) groupCount {
+	return groupCount{c.count + by, adjust(c.perHost, r.MaxPerHost, by), adjust(c.perZone, r.MaxPerZone, by)}
 }
 
-func adjust(counts []limited, limit, by int) []limited {
+func adjust(counts []limitCount, limit, by int) []limitCount {
 	if limit <= 0 {
 		return counts
 	}
 	out := slices.Clone(counts)
-	i, found := slices.BinarySearchFunc(out, limit, func(l limited, limit int) int { return cmp.Compare(l.limit, limit) })
+	i, found := slices.BinarySearchFunc(out, limit, func(l limitCount, limit int) int { return cmp.Compare(l.limit, limit) })
 	if !found {
-		out = slices.Insert(out, i, limited{limit: limit})
+		out = slices.Insert(out, i, limitCount{limit: limit})
 	}
 	if out[i].containers += by; out[i].containers == 0 {
 		out = slices.Delete(out, i, i+1)
@@ -38,7 +37,7 @@ func adjust(counts []limited, limit, by int) []limited {
 	return out
 }
 
-func tally(count int, limits []limited) Tally {
+func tally(count int, limits []limitCount) Tally {
 	t := Tally{Count: count}
 	if len(limits) > 0 {
 		t.Max = limits[0].limit
@@ -46,7 +45,7 @@ func tally(count int, limits []limited) Tally {
 	return t
 }
 
-// merge adds another host's part of a zone.
+// merge adds the tally of another host in the zone.
 func (t Tally) merge(o Tally) Tally {
 	t.Count += o.Count
 	if o.Max > 0 && (t.Max == 0 || o.Max < t.Max) {
@@ -55,14 +54,14 @@ func (t Tally) merge(o Tally) Tally {
 	return t
 }
 
-func groupOn(group, host string) []byte { return append(append([]byte(group), 0), host...) }
+func groupKey(group, host string) []byte { return append(append([]byte(group), 0), host...) }
 
-// crowded adds a container to what its group has on a host, or takes it away.
-func (t *table) crowded(c *Container, host string, by int) {
+// countGroupMember adds a container to its group's count on a host, or removes it.
+func (t *table) countGroupMember(c *Container, host string, by int) {
 	if c.Rules.Group == "" {
 		return
 	}
-	key := groupOn(c.Rules.Group, host)
+	key := groupKey(c.Rules.Group, host)
 	was, _ := t.groups.get(key)
 	if now := was.with(&c.Rules, by); now.count > 0 {
 		t.groups.put(key, now)
@@ -71,15 +70,15 @@ func (t *table) crowded(c *Container, host string, by int) {
 	t.groups.drop(key)
 }
 
-// others counts what a container's group has on a host and in its zone, the container itself left out.
-func (s *State) others(c *Container, h *Host) (onHost, inZone Tally) {
+// groupTallies counts the other members of a container's group on a host and in its zone.
+func (s *State) groupTallies(c *Container, h *Host) (onHost, inZone Tally) {
 	group := c.Rules.Group
 	if group == "" {
 		return Tally{}, Tally{}
 	}
 	self := s.containers.get(c.ID)
 	it := s.containers.groups.root().Iterator()
-	prefix := groupOn(group, "")
+	prefix := groupKey(group, "")
 	it.SeekPrefix(prefix)
 	for key, there, ok := it.Next(); ok; key, there, ok = it.Next() {
 		host := string(key[len(prefix):])
@@ -103,13 +102,13 @@ func (s *State) zone(host string) string {
 	return ""
 }
 
-// site is a host as a container sees it that is not there: its own place does not count against it.
-func (s *State) site(h *Host, c *Container) Site {
-	onHost, inZone := s.others(c, h)
+// candidate describes a host for Admit, without counting the container against itself.
+func (s *State) candidate(h *Host, c *Container) Site {
+	onHost, inZone := s.groupTallies(c, h)
 	return Site{Host: h, Free: s.Free(h.Name), OnHost: onHost, InZone: inZone}
 }
 
-// Forbids says which of a container's rules keep it off a host that it is not on, or "". Room is not part of it.
+// Forbids returns the rule that keeps a container off another host, or "". It does not check capacity.
 func (s *State) Forbids(c *Container, host string) string {
 	h := s.hosts[host]
 	if h == nil {
@@ -118,6 +117,6 @@ func (s *State) Forbids(c *Container, host string) string {
 	if why := c.Rules.Bars(h); why != "" {
 		return why
 	}
-	onHost, inZone := s.others(c, h)
-	return c.Rules.Crowded(onHost, inZone)
+	onHost, inZone := s.groupTallies(c, h)
+	return c.Rules.GroupViolation(onHost, inZone)
 }

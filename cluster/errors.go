@@ -5,19 +5,19 @@ import (
 	"fmt"
 )
 
-// What an error of this package is about; test with errors.Is. The text of the error itself is a whole sentence.
+// The kinds of error, for errors.Is. The message of a returned error is complete without them.
 var (
 	ErrNotFound = errors.New("not found")
-	ErrConflict = errors.New("conflict")          // a name, CTID, address or digest is taken
-	ErrNoFit    = errors.New("does not fit")      // the host lacks the capacity, or takes nothing new
-	ErrInvalid  = errors.New("invalid")           // the request makes no sense, whatever the state
-	ErrStale    = errors.New("stale")             // not the owner, generation or operation any more
-	ErrLocked   = errors.New("locked")            // an operation is under way
-	ErrToken    = errors.New("token not valid")   // unknown, used or expired
-	ErrNewer    = errors.New("newer than we are") // a command or snapshot of a later version
+	ErrConflict = errors.New("conflict")                   // a name, CTID, address or digest is taken
+	ErrNoFit    = errors.New("does not fit")               // the host lacks capacity or accepts no containers
+	ErrInvalid  = errors.New("invalid")                    // the request is invalid in any state
+	ErrStale    = errors.New("stale")                      // the owner, generation or operation has changed
+	ErrLocked   = errors.New("locked")                     // an operation is in progress
+	ErrToken    = errors.New("token not valid")            // unknown, used or expired
+	ErrNewer    = errors.New("written by a newer version") // a command or snapshot of a later version
 )
 
-// refusal is a sentence for the user that errors.Is recognises as its kind.
+// refusal is an error message for the user that wraps its kind.
 type refusal struct {
 	kind error
 	text string
@@ -26,7 +26,7 @@ type refusal struct {
 func (r *refusal) Error() string { return r.text }
 func (r *refusal) Unwrap() error { return r.kind }
 
-// Refuse makes an error whose text is the given sentence and that errors.Is recognises as kind.
+// Refuse returns an error with the formatted message that matches kind in errors.Is.
 func Refuse(kind error, format string, args ...any) error {
 	return &refusal{kind, fmt.Sprintf(format, args...)}
 }

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// keptEvents is how many events a container remembers.
-const keptEvents = 8
+// maxEvents limits the events in a container's history.
+const maxEvents = 8
 
-// What an event says.
+// The kinds of event.
 const (
-	EventPlaced = "placed" // it had waited for room
+	EventPlaced = "placed" // after waiting for capacity
 	EventMoved  = "moved"
-	EventStayed = "stayed" // a move was given up
+	EventStayed = "stayed" // a migration was aborted
 )
 
-// Event is a decision about where a container is, with its reason. Where it was created and why says Placement.
+// Event is a placement decision after creation, with its reason. See also Container.Placement.
 type Event struct {
 	At        time.Time `json:"at"`
 	What      string    `json:"what"`
@@ -25,11 +25,11 @@ type Event struct {
 	Operation string    `json:"operation,omitempty"`
 }
 
-// note remembers an event and forgets the oldest beyond keptEvents.
-func (c *Container) note(e Event) {
+// recordEvent appends an event and drops the oldest beyond maxEvents.
+func (c *Container) recordEvent(e Event) {
 	history := append(slices.Clone(c.History), e)
-	c.History = history[max(0, len(history)-keptEvents):]
+	c.History = history[max(0, len(history)-maxEvents):]
 }
 
-// Waits reports whether the container has no host yet because none has room for it.
+// Waiting reports whether the container has no host yet because none has capacity.
 func (c *Container) Waits() bool { return c.Host == "" }

@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-// The features that a container can have beside the path of a device of its host, as /dev/ttyUSB0. All are off by default.
+// The named features. A feature can also be the path of a host device, such as /dev/ttyUSB0. All are off by default.
 const (
-	FeatureNesting = "nesting" // containers inside
+	FeatureNesting = "nesting" // nested containers
 	FeatureTUN     = "tun"     // /dev/net/tun
 	FeatureFUSE    = "fuse"    // /dev/fuse
 )
 
-// maxFeatures is how many a container can have.
+// maxFeatures limits the features of one container.
 const maxFeatures = 16
 
-// Features are switched on: which ones, sorted.
+// Features is a sorted list of enabled features.
 type Features []string
 
-// With returns the features with a change; what is false is switched off.
+// With returns the features after a change. A false value disables a feature.
 func (f Features) With(change map[string]bool) Features {
 	out := map[string]bool{}
 	for _, name := range f {
@@ -49,29 +49,29 @@ func (f Features) Devices() (out []string) {
 	return out
 }
 
-// Costs says what a feature costs, in one sentence.
+// FeatureWarning describes the drawbacks of a feature in one sentence.
 func Costs(feature string) string {
 	switch feature {
 	case FeatureNesting:
-		return "more of the kernel is within reach (keyrings), /proc shows the host's figures, and no live migration while a container runs inside"
+		return "it exposes more of the kernel (keyrings), /proc shows the host's values, and a running nested container blocks live migration"
 	case FeatureTUN, FeatureFUSE:
 		return "no live migration while a process has it open"
 	}
-	return "the container can do with the device what the host can, and there is no live migration while a process has it open"
+	return "the container gets the same access to the device as the host, and no live migration is possible while a process has it open"
 }
 
 func (f Features) check() error {
 	if len(f) > maxFeatures {
-		return Refuse(ErrInvalid, "a container can have %d features and devices, not %d", maxFeatures, len(f))
+		return Refuse(ErrInvalid, "a container can have at most %d features and devices, not %d", maxFeatures, len(f))
 	}
 	for _, name := range f {
 		switch {
 		case name == FeatureNesting, name == FeatureTUN, name == FeatureFUSE:
 		case name == "nfs", name == "nfsd":
-			return Refuse(ErrInvalid, "%s cannot be switched on: no Linux kernel lets a user namespace mount or serve NFS; mount it on the hosts and give it to the container with --bind FOLDER:PATH:shared", name)
+			return Refuse(ErrInvalid, "cannot enable %s: Linux does not let a user namespace mount or serve NFS; mount it on the hosts and use --bind DIR:PATH:shared", name)
 		case strings.HasPrefix(name, "/dev/") && path.Clean(name) == name && len(name) <= 256 && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' }):
 		default:
-			return Refuse(ErrInvalid, "there is no feature %q; there are %s, %s, %s, and devices as /dev/ttyUSB0", name, FeatureNesting, FeatureTUN, FeatureFUSE)
+			return Refuse(ErrInvalid, "there is no feature %q; use %s, %s, %s, or a device such as /dev/ttyUSB0", name, FeatureNesting, FeatureTUN, FeatureFUSE)
 		}
 	}
 	return nil

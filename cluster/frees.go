@@ -1,8 +1,8 @@
 package cluster
 
-// FreesRoom says whether a command frees room on a disk, or reports or ends something that has begun. No others are taken
-// while the disk under the only log is full.
-func FreesRoom(c Command) bool {
+// FreesSpace reports whether a command frees disk space, or reports on or finishes work in progress. Only such commands
+// are accepted while the only voter's disk is full.
+func FreesSpace(c Command) bool {
 	switch c := c.(type) {
 	case TrashContainer, RemoveContainer, DropTemplate, TemplateOff, DropVolume, ReportContainer, ReportVerdict, TemplateOn, UpdateHost,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,

@@ -14,7 +14,7 @@ func TestFreesRoom(t *testing.T) {
 		UpdateHost{Boot: "1"}, // or nothing is done on a host that was booted
 		TemplateOn{},          // or nothing can be moved to a host that had to fetch it
 	} {
-		if !FreesRoom(c) {
+		if !FreesSpace(c) {
 			t.Errorf("%+v is refused on a full disk", c)
 		}
 	}
@@ -26,7 +26,7 @@ func TestFreesRoom(t *testing.T) {
 		PutTemplate{},
 		BeginTask{Operation: Operation{Kind: OpSnapshot}},
 	} {
-		if FreesRoom(c) {
+		if FreesSpace(c) {
 			t.Errorf("%+v is taken on a full disk", c)
 		}
 	}

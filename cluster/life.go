@@ -2,21 +2,21 @@ package cluster
 
 import "time"
 
-// The kinds of operation that the owner of a container carries out by itself, while it has the container locked.
+// The kinds of task. A task is an operation that a container's host runs alone while the container is locked.
 const (
-	OpSnapshot     OperationKind = "snapshot"      // keep the layer, and with Memory what runs
-	OpSwitch       OperationKind = "switch"        // make a container what it was at a snapshot
-	OpDropSnapshot OperationKind = "drop-snapshot" // delete one
-	OpClone        OperationKind = "clone"         // copy the layer into another container of the same host
-	OpReinstall    OperationKind = "reinstall"     // begin again from the template
-	OpReplicate    OperationKind = "replicate"     // make the layer of a replica what that of its original is now
+	OpSnapshot     OperationKind = "snapshot"      // save the layer, and optionally the memory
+	OpSwitch       OperationKind = "switch"        // restore a snapshot
+	OpDropSnapshot OperationKind = "drop-snapshot" // delete a snapshot
+	OpClone        OperationKind = "clone"         // copy the layer to a new container on the same host
+	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
+	OpReplicate    OperationKind = "replicate"     // update a replica's layer from its original
 )
 
 func localKinds() []OperationKind {
 	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpReplicate}
 }
 
-// Local says whether the owner of the container carries the operation out by itself.
+// Local reports whether the operation is a task, which the container's host runs alone.
 func (k OperationKind) Local() bool {
 	for _, l := range localKinds() {
 		if k == l {
@@ -26,33 +26,33 @@ func (k OperationKind) Local() bool {
 	return false
 }
 
-// Task is what a local operation is to do.
+// Task holds the parameters of a local operation.
 type Task struct {
-	Snapshot string   `json:"snapshot,omitempty"` // the name of one; clone: copy that, not what is now
-	Text     string   `json:"text,omitempty"`     // snapshot: what it is good for
-	Memory   bool     `json:"memory,omitempty"`   // snapshot: what runs is kept too
+	Snapshot string   `json:"snapshot,omitempty"` // snapshot name; clone: copy it instead of the current layer
+	Text     string   `json:"text,omitempty"`     // snapshot: description
+	Memory   bool     `json:"memory,omitempty"`   // snapshot: include the memory
 	Clone    int      `json:"clone,omitempty"`    // CTID of the new container
-	Digest   string   `json:"digest,omitempty"`   // reinstall: of the template to begin from
-	Template string   `json:"template,omitempty"` // reinstall: its name
-	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths of files and folders that stay
+	Digest   string   `json:"digest,omitempty"`   // reinstall: digest of the template
+	Template string   `json:"template,omitempty"` // reinstall: name of the template
+	Keep     []string `json:"keep,omitempty"`     // reinstall: absolute paths to keep
 
 	DiscardMemory bool `json:"discard_memory,omitempty"` // switch: use only the snapshot's disk
 }
 
-// Snapshot is what a container was at one moment; it lies beside its layer and moves with it.
+// Snapshot is a saved state of a container. It is stored next to the private layer and migrates with it.
 type Snapshot struct {
 	Name    string    `json:"name"`
 	Text    string    `json:"text,omitempty"`
-	Memory  bool      `json:"memory,omitempty"` // with what ran
+	Memory  bool      `json:"memory,omitempty"` // includes the memory
 	Bytes   int64     `json:"bytes"`
-	Digest  string    `json:"digest"` // of the template that the layer lies on
+	Digest  string    `json:"digest"` // of the layer's template
 	Created time.Time `json:"created"`
 }
 
-// MaxSnapshots is how many a container may have.
+// MaxSnapshots limits the snapshots of one container.
 const MaxSnapshots = 64
 
-// Snapshot returns the container's snapshot of a name, nil when there is none.
+// Snapshot returns the named snapshot, or nil.
 func (c *Container) Snapshot(name string) *Snapshot {
 	for i := range c.Snapshots {
 		if c.Snapshots[i].Name == name {
@@ -62,28 +62,28 @@ func (c *Container) Snapshot(name string) *Snapshot {
 	return nil
 }
 
-// InTrash says whether the container was destroyed and can still be brought back.
+// InTrash reports whether the container was destroyed and can still be restored.
 func (c *Container) InTrash() bool { return !c.Trashed.IsZero() }
 
-// OnBoot says what becomes of a container when its host boots.
+// OnBoot selects what happens to a container when its host boots.
 type OnBoot string
 
-// What can become of it.
+// The values of OnBoot.
 const (
-	BootAsBefore OnBoot = ""    // what ran runs again
-	BootYes      OnBoot = "yes" // it is started
-	BootNo       OnBoot = "no"  // it stays stopped
+	BootAsBefore OnBoot = ""    // start it if it was running
+	BootYes      OnBoot = "yes" // always start it
+	BootNo       OnBoot = "no"  // never start it
 )
 
-// MaxBootOrder bounds the order in which containers are started.
+// MaxBootOrder limits the absolute value of Container.BootOrder.
 const MaxBootOrder = 1000
 
 func checkBoot(c *Container) error {
 	if c.OnBoot != BootAsBefore && c.OnBoot != BootYes && c.OnBoot != BootNo {
-		return Refuse(ErrInvalid, "%q is nothing that can be done at boot; use yes, no or as-before", c.OnBoot)
+		return Refuse(ErrInvalid, "invalid onboot value %q; use yes, no or as-before", c.OnBoot)
 	}
 	if c.BootOrder < -MaxBootOrder || c.BootOrder > MaxBootOrder {
-		return Refuse(ErrInvalid, "the boot order must lie between -%d and %d, 0 is normal", MaxBootOrder, MaxBootOrder)
+		return Refuse(ErrInvalid, "the boot order must be between -%d and %d, 0 is normal", MaxBootOrder, MaxBootOrder)
 	}
 	return nil
 }

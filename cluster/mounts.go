@@ -7,23 +7,23 @@ import (
 	"strings"
 )
 
-// MaxMounts is how many folders of hosts one container can have.
+// MaxMounts limits the mounts of one container.
 const MaxMounts = 16
 
-// Mount is a folder of the hosts that a container sees besides its root.
+// Mount is a host directory or volume that is mounted in a container.
 type Mount struct {
-	Volume   string `json:"volume,omitempty"` // that it is; then Source and Shared are the volume's
+	Volume   string `json:"volume,omitempty"` // volume name; the state then fills in Source and Shared
 	Source   string `json:"source"`           // on the host
-	Path     string `json:"path"`             // inside
+	Path     string `json:"path"`             // inside the container
 	ReadOnly bool   `json:"read_only,omitempty"`
-	// Shared says that it is the same storage on every host: the container moves without it. Any other keeps the container on
-	// its host.
+	// Shared means that every host has the same storage, so a migration does not copy it. An unshared directory pins
+	// the container to its host.
 	Shared bool  `json:"shared,omitempty"`
 	Size   int64 `json:"size,omitempty"`   // the volume's
 	Device int   `json:"device,omitempty"` // the volume's
 }
 
-// String is the mount as a user writes it.
+// String formats the mount as a user writes it.
 func (m Mount) String() string {
 	s := cmp.Or(m.Volume, m.Source) + ":" + m.Path
 	if m.ReadOnly {
@@ -35,15 +35,15 @@ func (m Mount) String() string {
 	return s
 }
 
-// Check says what is wrong with a mount by itself.
+// Check returns ErrInvalid if the mount's paths are invalid.
 func (m Mount) Check() error {
-	folders := []string{m.Source, m.Path}
-	if m.moves() {
-		folders = folders[1:]
+	dirs := []string{m.Source, m.Path}
+	if m.managed() {
+		dirs = dirs[1:]
 	}
-	for _, p := range folders {
+	for _, p := range dirs {
 		if !path.IsAbs(p) || path.Clean(p) != p || p == "/" || len(p) > 1024 || strings.ContainsAny(p, ":\n\x00") {
-			return Refuse(ErrInvalid, "%q cannot be mounted: write both folders as plain absolute paths below /, without a colon", p)
+			return Refuse(ErrInvalid, "cannot mount %q: both directories must be clean absolute paths other than /, without a colon", p)
 		}
 		for _, own := range []string{"/proc", "/sys", "/dev"} {
 			if p == own || strings.HasPrefix(p, own+"/") {
@@ -59,37 +59,37 @@ func (m Mount) Check() error {
 	return nil
 }
 
-// moves says whether it is a volume whose files move with the container.
-func (m Mount) moves() bool { return m.Volume != "" && !path.IsAbs(m.Source) }
+// managed reports whether the mount is a managed volume.
+func (m Mount) managed() bool { return m.Volume != "" && !path.IsAbs(m.Source) }
 
-// localMount is a folder that only the container's host has, or nil.
+// localMount returns a mount of a directory that only the container's host has, or nil.
 func (c *Container) localMount() *Mount {
-	if i := slices.IndexFunc(c.Mounts, func(m Mount) bool { return !m.Shared && !m.moves() }); i >= 0 {
+	if i := slices.IndexFunc(c.Mounts, func(m Mount) bool { return !m.Shared && !m.managed() }); i >= 0 {
 		return &c.Mounts[i]
 	}
 	return nil
 }
 
-// checkMounts says what is wrong with a container's mounts: a folder of one host keeps it there.
+// checkMounts validates a container's mounts. A host-local directory requires a pin to that host.
 func (c *Container) checkMounts() error {
 	if len(c.Mounts) > MaxMounts {
-		return Refuse(ErrInvalid, "a container can have %d mounts, not %d", MaxMounts, len(c.Mounts))
+		return Refuse(ErrInvalid, "a container can have at most %d mounts, not %d", MaxMounts, len(c.Mounts))
 	}
 	for i, m := range c.Mounts {
 		if err := m.Check(); err != nil {
 			return err
 		}
 		if slices.ContainsFunc(c.Mounts[:i], func(o Mount) bool { return o.Path == m.Path }) {
-			return Refuse(ErrInvalid, "two folders cannot be mounted on %s", m.Path)
+			return Refuse(ErrInvalid, "cannot mount two directories on %s", m.Path)
 		}
 	}
 	m := c.localMount()
 	switch {
 	case m == nil:
 	case c.Rules.Pinned == "":
-		return Refuse(ErrInvalid, "%s is a folder of one host: say of which (--host), or that it is the same storage on all of them (%s)", m.Source, m.String()+":shared")
+		return Refuse(ErrInvalid, "%s is a directory on one host; choose the host with --host, or mark it as shared storage (%s)", m.Source, m.String()+":shared")
 	case c.Host != "" && c.Rules.Pinned != c.Host:
-		return Refuse(ErrInvalid, "it has the folder %s of %s mounted and must stay pinned there", m.Source, c.Host)
+		return Refuse(ErrInvalid, "the container mounts the directory %s of %s and must stay pinned there", m.Source, c.Host)
 	}
 	return nil
 }

@@ -9,60 +9,60 @@ import (
 	"strings"
 )
 
-// DefaultNetwork is the name of the network that init lays down: the bridge of every host, on one LAN.
+// DefaultNetwork is the name of the network that init creates: each host's bridge, on one LAN.
 const DefaultNetwork = "default"
 
-// NIC is a network card of a container beside its first one.
+// NIC is a network interface of a container.
 type NIC struct {
 	Index     int      `json:"index"`   // from 1
-	Name      string   `json:"name"`    // inside
-	Network   string   `json:"network"` // empty: the default one
+	Name      string   `json:"name"`    // inside the container
+	Network   string   `json:"network"` // empty: the default network
 	MAC       string   `json:"mac"`
 	Addresses []string `json:"addresses"` // CIDR notation
 }
 
-// AllNICs returns a container's NICs, the first one included.
+// AllNICs returns a container's NICs, including eth0.
 func (c *Container) AllNICs() []NIC {
 	return append([]NIC{{Name: "eth0", Network: c.Network, MAC: c.MAC, Addresses: c.Addresses}}, c.NICs...)
 }
 
-// NetworkKind says what joins the hosts' parts of a network.
+// NetworkKind says how a network spans the hosts.
 type NetworkKind string
 
 // The kinds of network.
 const (
 	NetworkLAN     NetworkKind = "lan"     // the LAN of the hosts' uplinks: the default network
 	NetworkVLAN    NetworkKind = "vlan"    // a VLAN of that LAN
-	NetworkBridge  NetworkKind = "bridge"  // a bridge that every host has; what joins them is not ours
-	NetworkOverlay NetworkKind = "overlay" // VXLAN between the hosts, which need no LAN in common
-	NetworkRouted  NetworkKind = "routed"  // single addresses, to which the container's host routes from the LAN
+	NetworkBridge  NetworkKind = "bridge"  // an existing bridge on every host; the administrator connects them
+	NetworkOverlay NetworkKind = "overlay" // VXLAN between the hosts, which need not share a LAN
+	NetworkRouted  NetworkKind = "routed"  // single addresses that the container's host routes from the LAN
 )
 
-// Network is what containers' NICs are in. Addresses are the cluster's to give: no two networks share any.
+// Network is a network that NICs attach to. The cluster allocates its addresses, and networks never overlap.
 type Network struct {
 	Name   string        `json:"name"`
 	Kind   NetworkKind   `json:"kind"`
 	VLAN   int           `json:"vlan,omitempty"`   // vlan
 	Bridge string        `json:"bridge,omitempty"` // bridge
-	VNI    int           `json:"vni,omitempty"`    // overlay; of the VXLAN
-	NAT    bool          `json:"nat,omitempty"`    // overlay; the pools' gateways are each container's host, which lets it out in its own name
-	Pools  []AddressPool `json:"pools"`            // at most one of IPv4 and one of IPv6
+	VNI    int           `json:"vni,omitempty"`    // overlay
+	NAT    bool          `json:"nat,omitempty"`    // overlay; each container's host is its gateway and masquerades its traffic
+	Pools  []AddressPool `json:"pools"`            // at most one IPv4 and one IPv6 pool
 }
 
-// Entered says whether ports of the hosts can lead into the network: they are part of it, or the gateway of their containers.
+// AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.
 func (n *Network) Entered() bool {
 	return n != nil && (n.Kind == NetworkLAN || n.Kind == NetworkRouted || n.Kind == NetworkOverlay && n.NAT)
 }
 
-// say names the network in sentences.
-func (n *Network) say() string {
+// describe names the network in messages.
+func (n *Network) describe() string {
 	if n.Name == DefaultNetwork {
 		return "the cluster"
 	}
 	return "network " + n.Name
 }
 
-// pools are those of the default network.
+// pools returns the pools of the default network.
 func (s *Settings) pools() []AddressPool {
 	var all []AddressPool
 	if s == nil {
@@ -77,7 +77,7 @@ func (s *Settings) pools() []AddressPool {
 	return all
 }
 
-// Network returns a network by name, nil when there is none; the empty name is the default one's.
+// Network returns the named network, or nil. The empty name selects the default network.
 func (s *State) Network(name string) *Network {
 	if name == "" || name == DefaultNetwork {
 		return &Network{Name: DefaultNetwork, Kind: NetworkLAN, Pools: s.settings.pools()}
@@ -108,14 +108,14 @@ func (c AddNetwork) apply(s *State) (any, error) {
 		n.VNI = s.freeVNI()
 	}
 	if old := s.networks[n.Name]; old != nil {
-		if old.same(&n) || c.Network.VNI == 0 && old.sameBut(&n) {
+		if old.same(&n) || c.Network.VNI == 0 && old.sameExceptVNI(&n) {
 			return old, nil
 		}
-		return nil, Refuse(ErrConflict, "there is a network %q already; choose another name", n.Name)
+		return nil, Refuse(ErrConflict, "network %q already exists; choose another name", n.Name)
 	}
 	for _, o := range s.networks {
 		if o.Kind == n.Kind && n.Kind != NetworkRouted && o.VLAN == n.VLAN && o.VNI == n.VNI && o.Bridge == n.Bridge {
-			return nil, Refuse(ErrConflict, "network %s is the same %s already; use that", o.Name, n.where())
+			return nil, Refuse(ErrConflict, "network %s already uses %s; use that network", o.Name, n.describeLink())
 		}
 	}
 	pools := n.Pools
@@ -130,7 +130,7 @@ func (c AddNetwork) apply(s *State) (any, error) {
 	return &n, nil
 }
 
-// Bounds of what a network is told apart by.
+// Limits of network identifiers.
 const (
 	maxVLAN     = 4094
 	firstVNI    = 1000
@@ -143,36 +143,36 @@ func (n *Network) check() error {
 		return err
 	}
 	if n.Name == DefaultNetwork {
-		return Refuse(ErrConflict, "the network %q is there from the beginning; choose another name", n.Name)
+		return Refuse(ErrConflict, "the network %q is built in; choose another name", n.Name)
 	}
 	switch n.Kind {
 	case NetworkVLAN:
 		if n.VLAN < 1 || n.VLAN > maxVLAN {
-			return Refuse(ErrInvalid, "%d is no VLAN; choose one from 1 to %d", n.VLAN, maxVLAN)
+			return Refuse(ErrInvalid, "invalid VLAN ID %d; choose one from 1 to %d", n.VLAN, maxVLAN)
 		}
 	case NetworkBridge:
 		if n.Bridge == "" || len(n.Bridge) > maxLinkName || strings.ContainsAny(n.Bridge, "/ :") {
-			return Refuse(ErrInvalid, "%q is no name of a bridge", n.Bridge)
+			return Refuse(ErrInvalid, "invalid bridge name %q", n.Bridge)
 		}
 	case NetworkOverlay:
 		if n.VNI < 0 || n.VNI > maxVNI {
-			return Refuse(ErrInvalid, "%d is no number of a VXLAN; choose one up to %d, or none to get a free one", n.VNI, maxVNI)
+			return Refuse(ErrInvalid, "invalid VXLAN ID %d; choose one up to %d, or omit it to get a free one", n.VNI, maxVNI)
 		}
 	case NetworkRouted:
 	default:
-		return Refuse(ErrInvalid, "%q is no kind of network; use vlan, bridge, overlay or routed", n.Kind)
+		return Refuse(ErrInvalid, "invalid network kind %q; use vlan, bridge, overlay or routed", n.Kind)
 	}
 	if n.VLAN != 0 && n.Kind != NetworkVLAN || n.Bridge != "" && n.Kind != NetworkBridge || n.VNI != 0 && n.Kind != NetworkOverlay {
-		return Refuse(ErrInvalid, "a network is one of a VLAN, a bridge and an overlay; give the number or the name of one")
+		return Refuse(ErrInvalid, "the VLAN ID, bridge name or VXLAN ID does not match the network kind; give only one of them")
 	}
 	if n.NAT && n.Kind != NetworkOverlay {
-		return Refuse(ErrInvalid, "only an overlay can have address translation of its own; that of the hosts' LAN is 'nat' in each host's agent.yaml")
+		return Refuse(ErrInvalid, "only an overlay network can use NAT; for the hosts' LAN, set 'nat' in each host's agent.yaml")
 	}
 	return nil
 }
 
-// where says what joins the network's parts.
-func (n *Network) where() string {
+// describeLink names the VLAN, bridge or VXLAN that carries the network.
+func (n *Network) describeLink() string {
 	switch n.Kind {
 	case NetworkVLAN:
 		return fmt.Sprintf("VLAN %d", n.VLAN)
@@ -184,10 +184,10 @@ func (n *Network) where() string {
 	return "LAN"
 }
 
-func (n *Network) same(o *Network) bool { return n.VNI == o.VNI && n.sameBut(o) }
+func (n *Network) same(o *Network) bool { return n.VNI == o.VNI && n.sameExceptVNI(o) }
 
-// sameBut compares all but the number that the state may have chosen.
-func (n *Network) sameBut(o *Network) bool {
+// sameExceptVNI compares networks without the VNI, which the state may have chosen.
+func (n *Network) sameExceptVNI(o *Network) bool {
 	return n.Kind == o.Kind && n.NAT == o.NAT && n.VLAN == o.VLAN && n.Bridge == o.Bridge && slices.Equal(n.Pools, o.Pools)
 }
 
@@ -213,7 +213,7 @@ func (c DropNetwork) apply(s *State) (any, error) {
 	for _, ct := range s.list() {
 		for _, nic := range ct.AllNICs() {
 			if nic.Network == c.Name {
-				return nil, Refuse(ErrConflict, "%s is in network %s; take it out or destroy it first", ct.Ref(), c.Name)
+				return nil, Refuse(ErrConflict, "%s is in network %s; detach or destroy it first", ct.Ref(), c.Name)
 			}
 		}
 	}
@@ -253,7 +253,7 @@ func (c AddPool) apply(s *State) (any, error) {
 	return s.Network(""), nil
 }
 
-// checkPool says whether a network may have one more pool.
+// checkPool checks that a pool can be added to a network.
 func (s *State) checkPool(n *Network, a AddressPool) (*addressPool, error) {
 	pool, err := a.parse()
 	if err != nil {
@@ -263,16 +263,16 @@ func (s *State) checkPool(n *Network, a AddressPool) (*addressPool, error) {
 		return nil, Refuse(ErrInvalid, "in a routed network each container's gateway is its host; leave the gateway out")
 	}
 	if n.NAT && a.Gateway == "" {
-		return nil, Refuse(ErrInvalid, "the pool %s needs a gateway: the address that hosts have in the overlay, to let its containers out", a.Prefix)
+		return nil, Refuse(ErrInvalid, "the pool %s needs a gateway: the hosts use that address in the overlay for NAT", a.Prefix)
 	}
 	for a := range s.hostAddresses() {
 		if n.NAT && pool.prefix.Contains(a) {
-			return nil, Refuse(ErrConflict, "hosts have addresses in %s and would not reach each other any more; choose a range that nobody else uses", pool.prefix)
+			return nil, Refuse(ErrConflict, "hosts have addresses in %s and could no longer reach each other; choose an unused range", pool.prefix)
 		}
 	}
 	for _, old := range n.Pools {
 		if p, err := netip.ParsePrefix(old.Prefix); err == nil && p.Addr().Is4() == pool.prefix.Addr().Is4() {
-			return nil, Refuse(ErrConflict, "network %s has the pool %s already, and one pool of a kind is enough", n.Name, old.Prefix)
+			return nil, Refuse(ErrConflict, "network %s already has the pool %s; a network can have one pool per address family", n.Name, old.Prefix)
 		}
 	}
 	for _, o := range s.Networks() {
@@ -285,7 +285,7 @@ func (s *State) checkPool(n *Network, a AddressPool) (*addressPool, error) {
 	return pool, nil
 }
 
-// setNetwork changes a container's network cards, firewall and published ports as the command says.
+// setNetwork applies the command's changes to interfaces, DNS, firewall and published ports.
 func (c SetContainer) setNetwork(s *State, ct *Container) (err error) {
 	if c.Firewall != nil {
 		if err := c.Firewall.Check(); err != nil {
@@ -322,7 +322,7 @@ func (c SetContainer) setNICs(s *State, ct *Container) error {
 	for _, name := range c.NICDel {
 		i := slices.IndexFunc(ct.NICs, func(n NIC) bool { return n.Name == name })
 		if i < 0 {
-			return Refuse(ErrInvalid, "%s has no network card %q beside eth0 that could be taken away; 'vzcluster show %s' lists them", ct.Ref(), name, ct.Name)
+			return Refuse(ErrInvalid, "%s has no additional network interface %q, and eth0 cannot be removed; 'vzcluster show %s' lists its interfaces", ct.Ref(), name, ct.Name)
 		}
 		ct.NICs = slices.Delete(ct.NICs, i, i+1)
 	}
@@ -334,19 +334,19 @@ func (c SetContainer) setNICs(s *State, ct *Container) error {
 	return nil
 }
 
-// maxNICs is how many network cards a container can have, the first one included.
+// maxNICs limits the interfaces of a container, including eth0.
 const maxNICs = 8
 
-// addNIC gives a container one more card; its addresses are words as in SetContainer.IP.
+// addNIC adds an interface to a container. n.Addresses holds requests as in SetContainer.IP.
 func (s *State) addNIC(ct *Container, n NIC) (err error) {
 	if n.Name == "" || len(n.Name) > maxLinkName || strings.ContainsAny(n.Name, "/ :.") || n.Name == "lo" {
-		return Refuse(ErrInvalid, "%q is no name of a network card; use up to %d letters and digits, such as eth1", n.Name, maxLinkName)
+		return Refuse(ErrInvalid, "invalid network interface name %q; use up to %d letters and digits, such as eth1", n.Name, maxLinkName)
 	}
 	used := map[int]bool{}
 	for _, o := range ct.AllNICs() {
 		used[o.Index] = true
 		if o.Name == n.Name {
-			return Refuse(ErrConflict, "%s has a network card %s already; choose another name", ct.Ref(), n.Name)
+			return Refuse(ErrConflict, "%s already has a network interface %s; choose another name", ct.Ref(), n.Name)
 		}
 	}
 	if n.Index == 0 || used[n.Index] {
@@ -354,7 +354,7 @@ func (s *State) addNIC(ct *Container, n NIC) (err error) {
 		}
 	}
 	if n.Index < 1 || n.Index >= maxNICs {
-		return Refuse(ErrInvalid, "a container can have %d network cards at most", maxNICs)
+		return Refuse(ErrInvalid, "a container can have at most %d network interfaces", maxNICs)
 	}
 	n.MAC = macOf(ct.ID, n.Index)
 	if n.Addresses, err = s.chooseAddresses(ct, n.Network, strings.Join(n.Addresses, ","), nil); err != nil {

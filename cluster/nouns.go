@@ -1,9 +1,9 @@
-// Package cluster holds the nouns of the cluster (hosts, containers, templates, operations), the commands that
-// change them, and the pure replicated State that those commands are applied to.
+// Package cluster defines the cluster's records (hosts, containers, templates, operations), the commands that change
+// them, and the replicated State that the commands apply to.
 //
-// It owns what is true for the whole cluster and nothing of one host's kernel. It has no clock, goroutine, file or
-// socket: time and ids travel inside commands. The one rule for callers: what State hands out is shared and must not
-// be changed.
+// It owns cluster-wide facts and knows nothing about a host's kernel. It uses no clock, goroutine, file or socket:
+// commands carry their own times and IDs. The one rule for callers: values returned by State are shared and must not be
+// modified.
 package cluster
 
 import (
@@ -12,17 +12,17 @@ import (
 	"time"
 )
 
-// HostState says whether a host takes new containers. Whether it is alive is an observation, not part of it.
+// HostState says whether a host accepts new containers. Liveness is observed separately.
 type HostState string
 
 // The states of a host.
 const (
-	HostActive   HostState = "active"   // takes containers
-	HostCordoned HostState = "cordoned" // keeps what it has, takes nothing new
-	HostParking  HostState = "parking"  // empty, about to be switched off
-	HostParked   HostState = "parked"   // switched off on purpose: it is no loss that it is silent
-	HostWaking   HostState = "waking"   // switched on again, not back yet
-	HostLeaving  HostState = "leaving"  // empty, about to be forgotten
+	HostActive   HostState = "active"   // accepts containers
+	HostCordoned HostState = "cordoned" // keeps its containers, accepts no new ones
+	HostParking  HostState = "parking"  // empty, about to be powered off
+	HostParked   HostState = "parked"   // powered off on purpose; not a failure
+	HostWaking   HostState = "waking"   // powered on, not yet reachable
+	HostLeaving  HostState = "leaving"  // empty, about to be removed
 )
 
 // Host is a member of the cluster. Its name is its identity in raft, in gossip and in its certificate.
@@ -33,22 +33,22 @@ type Host struct {
 	State    HostState `json:"state"`
 	Voter    bool      `json:"voter"`
 	Capacity Resources `json:"capacity"`
-	// What the host is not asked to give: kept for itself, and how many containers it takes at most (0: any number).
+	// Reserve is capacity kept for the host itself. MaxContainers is 0 for no limit.
 	Reserve       Resources         `json:"reserve,omitzero"`
 	MaxContainers int64             `json:"max_containers,omitempty"`
 	Labels        map[string]string `json:"labels,omitempty"`
-	Given         map[string]string `json:"given,omitempty"` // of the labels, those that a user gave it; the others are of its configuration
-	Power         Power             `json:"power,omitzero"`  // how it is switched off and on
-	Since         time.Time         `json:"since,omitzero"`  // of its state
+	Given         map[string]string `json:"given,omitempty"` // labels set by a user; the other labels come from agent.yaml
+	Power         Power             `json:"power,omitzero"`  // how to power it off and on
+	Since         time.Time         `json:"since,omitzero"`  // time of the last state change
 	Detail        string            `json:"detail,omitempty"`
-	Serial        string            `json:"serial"` // of the certificate that the cluster issued to it
+	Serial        string            `json:"serial"` // of its certificate
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
-	Boot          string            `json:"boot,omitempty"`    // changes when the host boots: who reads it knows all that came before
-	Orphans       int               `json:"orphans,omitempty"` // how many it reported last
+	Boot          string            `json:"boot,omitempty"`    // changes at every boot; a replica that has this value has applied all earlier entries
+	Orphans       int               `json:"orphans,omitempty"` // last reported count
 }
 
-// ContainerState is the last state that the owner reported.
+// ContainerState is the state that the container's host last reported.
 type ContainerState string
 
 // The states of a container.
@@ -60,23 +60,24 @@ const (
 	Migrating  ContainerState = "migrating"
 	Stopping   ContainerState = "stopping"
 	Failed     ContainerState = "failed"
-	Suspended  ContainerState = "suspended" // its memory lies on its host's disk
+	Suspended  ContainerState = "suspended" // its memory is saved on its host's disk
 	Destroying ContainerState = "destroying"
-	Unknown    ContainerState = "unknown" // its host is lost; never stored, only shown
+	Unknown    ContainerState = "unknown" // its host is unreachable; displayed but never stored
 )
 
-// Desired is what the user wants of a container.
+// Desired is the state that the user requested for a container.
 type Desired string
 
-// What can be wanted.
+// The desired states.
 const (
 	WantRunning   Desired = "running"
 	WantStopped   Desired = "stopped"
 	WantDestroyed Desired = "destroyed"
-	WantSuspended Desired = "suspended" // not running, its memory kept on disk
+	WantSuspended Desired = "suspended" // not running, with its memory saved on disk
 )
 
-// Need is what the container needs of a host, its volumes included; in the trash it reserves only the disk of its private layer.
+// Need returns the resources that the container reserves, including its volumes. In the trash it reserves only the disk
+// space of its private layer.
 func (c *Container) Need() Resources {
 	need := c.Limits.Resources()
 	if c.InTrash() {
@@ -91,99 +92,99 @@ func (c *Container) Need() Resources {
 	return need
 }
 
-// NeedBeside is what the container needs of another host than the one that it is on, which has so many cores.
+// NeedFrom returns what the container needs on a migration target, given the millicores of its current host.
 func (c *Container) NeedBeside(cores int64) Resources {
 	need := c.Need()
 	need.Cores = CoresBeside(need.Cores, cores)
 	return need
 }
 
-// CoresBeside is how many cores another host must have for a container that may use some and is on a host that has some (0:
-// not known): if that has fewer than the container may use, as many are enough, so that it stays movable.
-func CoresBeside(may, has int64) int64 {
-	if has == 0 {
-		return may
+// RequiredCores returns the millicores that a migration target must have: the container's limit, capped at the cores of
+// its current host (0: unknown). The cap keeps a container migratable if its limit exceeds its host.
+func CoresBeside(limit, hostCores int64) int64 {
+	if hostCores == 0 {
+		return limit
 	}
-	return min(may, has)
+	return min(limit, hostCores)
 }
 
-// Container is one system container: what the user asked for, who owns it, and what the owner reported last.
+// Container is one system container: its settings, its owner, and the owner's last report.
 type Container struct {
 	ID         int             `json:"id"` // CTID, from 101 up
 	Name       string          `json:"name"`
-	Host       string          `json:"host"`       // the owner; empty: it waits for room
-	Generation uint64          `json:"generation"` // grows by one at every hand-over
+	Host       string          `json:"host"`       // the owner; empty: waiting for capacity
+	Generation uint64          `json:"generation"` // incremented by every migration commit
 	Desired    Desired         `json:"desired"`
-	Epoch      uint64          `json:"epoch"` // grows at every start, stop and restart that a user asks for
+	Epoch      uint64          `json:"epoch"` // incremented by every requested start, stop and restart
 	State      ContainerState  `json:"state"`
-	Detail     string          `json:"detail,omitempty"` // why it is failed, or was restarted
+	Detail     string          `json:"detail,omitempty"` // why it failed or was restarted
 	Template   string          `json:"template"`
 	Digest     string          `json:"digest"` // of the template
 	Limits     Limits          `json:"limits"`
 	Rules      Rules           `json:"rules,omitzero"`
-	Mounts     []Mount         `json:"mounts,omitempty"` // folders of hosts that it has
+	Mounts     []Mount         `json:"mounts,omitempty"` // host directories and volumes
 	Features   Features        `json:"features,omitempty"`
 	Scripts    Scripts         `json:"scripts,omitempty"`
 	Hostname   string          `json:"hostname"`
 	Addresses  []string        `json:"addresses"` // CIDR notation
 	MAC        string          `json:"mac"`
-	Network    string          `json:"network,omitempty"`  // that its first NIC, eth0, is in; empty: the default one
-	NICs       []NIC           `json:"nics,omitempty"`     // beside eth0
-	Firewall   *Firewall       `json:"firewall,omitempty"` // nil: everything is let through
-	Ports      []PublishedPort `json:"ports,omitempty"`    // of every host, that lead to it
+	Network    string          `json:"network,omitempty"`  // network of eth0; empty: the default network
+	NICs       []NIC           `json:"nics,omitempty"`     // interfaces other than eth0
+	Firewall   *Firewall       `json:"firewall,omitempty"` // nil: allow everything
+	Ports      []PublishedPort `json:"ports,omitempty"`    // forwarded to it by every host
 
-	NameServers   []string `json:"name_servers,omitempty"`   // that it asks; empty: those of the cluster
-	SearchDomains []string `json:"search_domains,omitempty"` // empty: that of the cluster
+	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
+	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
 
-	UIDBase   uint32            `json:"uid_base"` // first host uid and gid of its user namespace, 65536 follow
+	UIDBase   uint32            `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
 	Labels    map[string]string `json:"labels,omitempty"`
-	Operation string            `json:"operation,omitempty"` // that has it locked: a migration or a local one
+	Operation string            `json:"operation,omitempty"` // the migration or task that locks it
 	Created   time.Time         `json:"created"`
-	Restarted int               `json:"restarted,omitempty"`  // times it had to be started from disk after a fault
-	Lost      string            `json:"lost,omitempty"`       // the migration that counted the last of them, until the start is reported
-	Placement string            `json:"placement,omitempty"`  // why it was put where it was created
-	History   []Event           `json:"history,omitempty"`    // what was decided since, the latest last
-	Verdict   *Verdict          `json:"verdict,omitempty"`    // the owner's last preflight; nil: not running, or not looked at yet
-	GraceMS   int64             `json:"grace_ms,omitempty"`   // how long it may take to end before it is killed; 0: the default
-	OnBoot    OnBoot            `json:"onboot,omitempty"`     // what becomes of it when its host boots
-	BootOrder int               `json:"boot_order,omitempty"` // the higher, the earlier
-	Disabled  bool              `json:"disabled,omitempty"`   // it is stopped, and cannot be started
-	Text      string            `json:"text,omitempty"`       // what it is good for, in the user's words
-	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // by their age
-	Replica   Replica           `json:"replica,omitzero"`     // zero: it is none
-	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was destroyed; zero: it was not
-	Traffic   Traffic           `json:"traffic,omitzero"`     // on the hosts that it has left
+	Restarted int               `json:"restarted,omitempty"`  // number of restarts from disk after a fault
+	Lost      string            `json:"lost,omitempty"`       // the migration that counted the last such restart, until the start is reported
+	Placement string            `json:"placement,omitempty"`  // why its first host was chosen
+	History   []Event           `json:"history,omitempty"`    // later placement events, oldest first
+	Verdict   *Verdict          `json:"verdict,omitempty"`    // latest preflight; nil: not running, or not checked yet
+	GraceMS   int64             `json:"grace_ms,omitempty"`   // stop timeout before it is killed; 0: the default
+	OnBoot    OnBoot            `json:"onboot,omitempty"`     // what to do when its host boots
+	BootOrder int               `json:"boot_order,omitempty"` // higher values start first
+	Disabled  bool              `json:"disabled,omitempty"`   // stopped and cannot be started
+	Text      string            `json:"text,omitempty"`       // the user's description
+	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // oldest first
+	Replica   Replica           `json:"replica,omitzero"`     // zero: not a replica
+	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was moved to the trash; zero: not in the trash
+	Traffic   Traffic           `json:"traffic,omitzero"`     // total on its previous hosts
 
 	HasLayer    bool   `json:"has_layer,omitempty"`    // its layer was created, so a missing one is an error
-	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was made from
+	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
 	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
 }
 
-// Ref names the container in sentences: name (CTID).
+// Ref returns "name (CTID)" for use in messages.
 func (c *Container) Ref() string { return fmt.Sprintf("%s (%d)", c.Name, c.ID) }
 
-// holding names the container as one that has what another one wants.
-func (c *Container) holding() string {
+// describeAsOwner names the container in an error about a CTID or address that it uses.
+func (c *Container) describeAsOwner() string {
 	text := fmt.Sprintf("container %d", c.ID)
 	if c.InTrash() {
-		text += fmt.Sprintf(" in the trash, which 'vzcluster trash empty %d' ends", c.ID)
+		text += fmt.Sprintf(" in the trash (delete it with 'vzcluster trash empty %d')", c.ID)
 	}
 	return text
 }
 
-// Template is a root file system that containers start from, known by the digest of its archive.
+// Template is a root file system for containers, identified by the digest of its archive.
 type Template struct {
 	Name     string    `json:"name"`
 	Digest   string    `json:"digest"` // sha256:hex of the uncompressed archive
 	Size     int64     `json:"size"`   // bytes of the uncompressed archive
-	Init     []string  `json:"init"`   // what runs as PID 1
+	Init     []string  `json:"init"`   // command of PID 1
 	Systemd  bool      `json:"systemd"`
-	Prepared []string  `json:"prepared,omitempty"` // what was changed to make it migratable, one sentence each
-	Hosts    []string  `json:"hosts"`              // that have a copy
+	Prepared []string  `json:"prepared,omitempty"` // changes made to allow live migration, one sentence each
+	Hosts    []string  `json:"hosts"`              // hosts that have a copy
 	Created  time.Time `json:"created"`
 }
 
-// OperationKind names what a multi-step operation does.
+// OperationKind identifies what a multi-step operation does.
 type OperationKind string
 
 // The kinds of operation.
@@ -192,63 +193,62 @@ const (
 	OpDrain       OperationKind = "drain"
 	OpConsolidate OperationKind = "consolidate"
 	OpRebalance   OperationKind = "rebalance"
-	OpPreempt     OperationKind = "preempt"  // makes room for a container of a higher priority that waits
-	OpMaintain    OperationKind = "maintain" // one host after the other: drained, its hook run, filled again
+	OpPreempt     OperationKind = "preempt"  // frees capacity for a waiting container of higher priority
+	OpMaintain    OperationKind = "maintain" // for each host in turn: drain, run a hook, migrate back
 )
 
-// OperationStatus says how far an operation is.
+// OperationStatus is the progress of an operation.
 type OperationStatus string
 
 // The statuses of an operation. The last three are final.
 const (
-	OpProposed  OperationStatus = "proposed" // a plan that waits for somebody to approve it
+	OpProposed  OperationStatus = "proposed" // a plan that awaits approval
 	OpRunning   OperationStatus = "running"
-	OpPaused    OperationStatus = "paused"    // a plan that begins no further move for now
-	OpCommitted OperationStatus = "committed" // a migration whose hand-over is decided, not yet finished
+	OpPaused    OperationStatus = "paused"    // a plan that starts no new moves
+	OpCommitted OperationStatus = "committed" // a migration that is committed but not finished
 	OpDone      OperationStatus = "done"
 	OpFailed    OperationStatus = "failed"
 	OpAborted   OperationStatus = "aborted"
 )
 
-// Operation is the record of something with several steps, kept so that a restarted agent or a new leader can finish
-// or undo it.
+// Operation records a multi-step change, so that a restarted agent or a new leader can finish it or roll it back.
 type Operation struct {
 	ID         string          `json:"id"`
 	Kind       OperationKind   `json:"kind"`
 	Status     OperationStatus `json:"status"`
-	Container  int             `json:"container,omitempty"`  // migrate; preempt: the one that waits for room
-	Generation uint64          `json:"generation,omitempty"` // migrate: the generation that is handed over
+	Container  int             `json:"container,omitempty"`  // migrate; preempt: the waiting container
+	Generation uint64          `json:"generation,omitempty"` // migrate: the generation on the source
 	From       string          `json:"from,omitempty"`
 	To         string          `json:"to,omitempty"`
 	Mode       string          `json:"mode,omitempty"` // migrate: one of Modes
-	// MaxDowntimeMS is the longest blackout that is wanted, zero for any: refused when more is predicted, aborted when it is
-	// over before the commit.
+	// MaxDowntimeMS limits the downtime; 0 means no limit. The migration is refused if the prediction is higher, and
+	// aborted if the limit is exceeded before the commit.
 	MaxDowntimeMS int64       `json:"max_downtime_ms,omitempty"`
-	Force         bool        `json:"force,omitempty"`   // migrate: sessions of exec are ended for it
-	Volumes       []string    `json:"volumes,omitempty"` // migrate: those that move with the container, by Source
+	Force         bool        `json:"force,omitempty"`   // migrate: terminate exec sessions
+	Volumes       []string    `json:"volumes,omitempty"` // migrate: sources of the volumes that migrate too
 	Parent        string      `json:"parent,omitempty"`
 	Why           string      `json:"why,omitempty"`
-	Host          string      `json:"host,omitempty"`      // drain; preempt: where room is made
-	Steps         []Move      `json:"steps,omitempty"`     // drain, consolidate: the plan
-	Width         int         `json:"width,omitempty"`     // of a plan: moves at once; 0 is taken as 1
-	Partial       bool        `json:"partial,omitempty"`   // of a plan: what cannot be moved stays, and the rest is moved
-	Automatic     bool        `json:"automatic,omitempty"` // of a plan: the cluster made it, nobody asked
-	Freed         []string    `json:"freed,omitempty"`     // of a plan: hosts that are empty after it
-	Kept          []string    `json:"kept,omitempty"`      // of a plan: what it leaves alone, and why
-	Park          bool        `json:"park,omitempty"`      // of a plan: the hosts that it frees are switched off
-	Leave         bool        `json:"leave,omitempty"`     // of a drain: its host is no member any more afterwards
+	Host          string      `json:"host,omitempty"`      // drain; preempt: where capacity is freed
+	Steps         []Move      `json:"steps,omitempty"`     // plan: its moves
+	Width         int         `json:"width,omitempty"`     // plan: concurrent moves; 0 means 1
+	Partial       bool        `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
+	Automatic     bool        `json:"automatic,omitempty"` // plan: created by the cluster, not by a user
+	Freed         []string    `json:"freed,omitempty"`     // plan: hosts that it empties
+	Kept          []string    `json:"kept,omitempty"`      // plan: what it skips, and why
+	Park          bool        `json:"park,omitempty"`      // plan: power off the freed hosts
+	Leave         bool        `json:"leave,omitempty"`     // drain: remove the host afterwards
 	Round         *Round      `json:"round,omitempty"`     // maintain
 	Error         string      `json:"error,omitempty"`
 	Refused       bool        `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
 	Started       time.Time   `json:"started"`
 	Ended         time.Time   `json:"ended,omitzero"`
 	Result        *MoveResult `json:"result,omitempty"`
-	Restarted     bool        `json:"restarted,omitempty"` // migrate: a fault cost the memory, and the container counts it
-	Task          *Task       `json:"task,omitempty"`      // of a local operation
+	Restarted     bool        `json:"restarted,omitempty"` // migrate: a fault lost the memory, and the restart was counted
+	Task          *Task       `json:"task,omitempty"`      // task: its parameters
 
-	// CheckpointFailed says that a migration was aborted because its dump or restore failed.
+	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`
-	// Offline lets a plan restart the containers that cannot be moved live.
+	// Offline lets a plan restart containers that cannot be migrated live.
 	Offline bool `json:"offline,omitempty"`
 }
 
@@ -264,54 +264,54 @@ type Move struct {
 	From      string `json:"from"`
 	To        string `json:"to"`
 	Why       string `json:"why"`
-	Mode      string `json:"mode,omitempty"`      // offline where it cannot be moved live; empty: live if it runs
-	Operation string `json:"operation,omitempty"` // the migration that carries it out
-	Status    string `json:"status,omitempty"`    // one of the steps'; empty: it has not begun
+	Mode      string `json:"mode,omitempty"`      // empty: live if the container is running
+	Operation string `json:"operation,omitempty"` // the migration that executes it
+	Status    string `json:"status,omitempty"`    // a Step constant; empty: not started
 	Reason    string `json:"reason,omitempty"`    // why it failed or was withdrawn
-	// What it is expected to gain, in points of a hundred of a host, and to cost.
+	// Expected gain, in percentage points of a host, and expected cost.
 	Gain float64  `json:"gain,omitempty"`
 	Cost MoveCost `json:"cost,omitzero"`
 }
 
-// MoveCost is what a move is expected to cost.
+// MoveCost is the predicted cost of a migration.
 type MoveCost struct {
 	Bytes      int64   `json:"bytes"`
 	Seconds    float64 `json:"seconds"`
 	DowntimeMS float64 `json:"downtime_ms,omitempty"`
-	Assumed    bool    `json:"assumed,omitempty"` // the container has never moved: nothing was measured
+	Assumed    bool    `json:"assumed,omitempty"` // defaults were used because the container has never been migrated
 }
 
-// What became of a step of a plan.
+// The statuses of a plan step.
 const (
 	StepRunning   = "running"
 	StepDone      = "done"
 	StepFailed    = "failed"
-	StepWithdrawn = "withdrawn" // never begun: the plan ended before, or the step made no sense any more
+	StepWithdrawn = "withdrawn" // never started: the plan ended first, or the step became obsolete
 )
 
-// Round is how far the maintenance of several hosts is.
+// Maintenance is the progress of a rolling maintenance.
 type Round struct {
-	Hosts []string   `json:"hosts"`
-	Turn  int        `json:"turn"` // index into Hosts
-	Stage RoundStage `json:"stage"`
-	Hook  string     `json:"hook,omitempty"` // what is run on the host while it is empty
-	Boot  string     `json:"boot,omitempty"` // the kernel that ran on it before the hook
-	First int        `json:"first"`          // index into the plan's steps of the first that empties it
-	State HostState  `json:"state"`          // of the host before its turn
+	Hosts []string         `json:"hosts"`
+	Turn  int              `json:"turn"` // index into Hosts
+	Stage MaintenanceStage `json:"stage"`
+	Hook  string           `json:"hook,omitempty"` // runs on the host while it is empty
+	Boot  string           `json:"boot,omitempty"` // the host's boot ID before the hook
+	First int              `json:"first"`          // index of the first plan step that drains the host
+	State HostState        `json:"state"`          // the host's state before its maintenance
 }
 
-// RoundStage is what is done to the host whose turn it is.
-type RoundStage string
+// MaintenanceStage is the current stage of one host's maintenance.
+type MaintenanceStage string
 
-// The stages, in their order.
+// The stages, in order.
 const (
-	RoundDrain RoundStage = "drain"
-	RoundHook  RoundStage = "hook"
-	RoundWait  RoundStage = "return" // the hook has begun, the host shall answer
-	RoundFill  RoundStage = "fill"
+	RoundDrain MaintenanceStage = "drain"
+	RoundHook  MaintenanceStage = "hook"
+	RoundWait  MaintenanceStage = "return" // the hook has started; wait for the host to respond
+	RoundFill  MaintenanceStage = "fill"
 )
 
-// MoveResult is what a migration measured.
+// MoveResult holds the measurements of a migration.
 type MoveResult struct {
 	From       string  `json:"from"`
 	To         string  `json:"to"`
@@ -320,20 +320,20 @@ type MoveResult struct {
 	TotalMS    float64 `json:"total_ms"`
 	Bytes      int64   `json:"bytes"`
 	Phases     []Phase `json:"phases"`
-	Restarted  bool    `json:"restarted,omitempty"` // a fault cost the memory: started again from disk
-	OOMKills   int64   `json:"oom_kills,omitempty"` // processes of the container that the OOM killer ended during the migration
+	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
+	OOMKills   int64   `json:"oom_kills,omitempty"` // container processes that the OOM killer killed during the migration
 
-	PredictedMS   float64 `json:"predicted_ms,omitempty"`    // blackout, just before the freeze
-	FixedMS       float64 `json:"fixed_ms,omitempty"`        // the part of the blackout that does not depend on the memory's size
-	MemoryMS      float64 `json:"memory_ms,omitempty"`       // what the memory adds to the blackout unless it is left for later: its size, and what is written meanwhile
-	MaxDowntimeMS int64   `json:"max_downtime_ms,omitempty"` // that was wanted
+	PredictedMS   float64 `json:"predicted_ms,omitempty"`    // downtime predicted just before the freeze
+	FixedMS       float64 `json:"fixed_ms,omitempty"`        // part of the downtime that is independent of memory size
+	MemoryMS      float64 `json:"memory_ms,omitempty"`       // downtime due to memory size and dirty pages, which post-copy avoids
+	MaxDowntimeMS int64   `json:"max_downtime_ms,omitempty"` // the requested limit
 
-	// What the next move is judged by.
-	Memory    int64   `json:"memory,omitempty"`     // bytes of memory that it had
-	Layer     int64   `json:"layer,omitempty"`      // bytes of its files that were sent
-	DirtyRate float64 `json:"dirty_rate,omitempty"` // bytes of memory written per second, while it was copied
+	// Inputs for predicting the next migration.
+	Memory    int64   `json:"memory,omitempty"`     // bytes of memory in use
+	Layer     int64   `json:"layer,omitempty"`      // bytes of files sent
+	DirtyRate float64 `json:"dirty_rate,omitempty"` // bytes of memory dirtied per second during the copy
 
-	Traffic Traffic `json:"traffic,omitzero"` // of the container on the host that it left
+	Traffic Traffic `json:"traffic,omitzero"` // the container's traffic on the source
 }
 
 // Phase is one timed part of a migration.
@@ -342,17 +342,17 @@ type Phase struct {
 	MS   float64 `json:"ms"`
 }
 
-// Progress is how far a migration is: the stages that it has begun, the one under way last. Its source knows; it is not
-// part of the replicated state.
+// Progress lists the stages that a migration has started; the last one is current. The source keeps it outside the
+// replicated state.
 type Progress struct {
 	Stages []Stage `json:"stages"`
 }
 
-// Stage is one part of a migration while it goes on.
+// Stage is one part of a running migration.
 type Stage struct {
-	Name  string `json:"name"`            // for people
-	Bytes int64  `json:"bytes,omitempty"` // that it has sent
-	Of    int64  `json:"of,omitempty"`    // that it will have sent, about; 0: nobody knows
+	Name  string `json:"name"`            // for display
+	Bytes int64  `json:"bytes,omitempty"` // sent so far
+	Of    int64  `json:"of,omitempty"`    // estimated total; 0: unknown
 }
 
 // Token lets one host join once.
@@ -364,21 +364,21 @@ type Token struct {
 	UsedBy  string    `json:"used_by,omitempty"`
 }
 
-// Settings are the cluster-wide facts laid down by init.
+// Settings holds the cluster-wide values chosen by init.
 type Settings struct {
 	ID        string `json:"id"`
 	CACert    []byte `json:"ca_cert"` // PEM
 	CAKey     []byte `json:"ca_key"`  // PEM
 	GossipKey []byte `json:"gossip_key"`
 	Pool      string `json:"pool"`       // CIDR of container addresses
-	PoolFirst string `json:"pool_first"` // first address that may be given out automatically
+	PoolFirst string `json:"pool_first"` // first address that may be allocated
 	PoolLast  string `json:"pool_last"`
 	Gateway   string `json:"gateway"` // default route of containers, empty: none
-	// Pool6 is the pool of IPv6 addresses beside it; nil: there is none.
+	// Pool6 is the IPv6 pool, or nil.
 	Pool6 *AddressPool `json:"pool6,omitempty"`
 }
 
-// VotersFor is how many raft voters a cluster of n hosts has: 1, 3 from three hosts, 5 from seven.
+// VotersFor returns the number of raft voters for n hosts: 1, 3 from three hosts, and 5 from seven.
 func VotersFor(n int) int {
 	switch {
 	case n >= 7:

@@ -31,7 +31,7 @@ type Adoption struct {
 	Notes     []string   `json:"notes,omitempty"`     // settings that could not be kept
 }
 
-// Adopter names the container or volume that was made from an orphan. It returns "" if there is none.
+// Adopter names the container or volume that was adopted from an orphan, or returns "".
 func (s *State) Adopter(o *Orphan) string {
 	for _, c := range s.On(o.Host) {
 		if c.AdoptedFrom == o.ID {
@@ -76,7 +76,7 @@ func (c AdoptOrphan) apply(s *State) (any, error) {
 	return &a.result, nil
 }
 
-func (a *adopter) note(format string, args ...any) {
+func (a *adopter) addNote(format string, args ...any) {
 	a.result.Notes = append(a.result.Notes, fmt.Sprintf(format, args...))
 }
 
@@ -90,7 +90,7 @@ func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 		return nil, Refuse(ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
 			"copy what you need from it, then delete it and its files with 'vzcluster volume rm %s'", o.ID, same.Name, same.Name)
 	} else if same != nil && !o.Record.Incoming && o.Record.Generation < same.Generation {
-		a.note("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
+		a.addNote("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
 	}
 	if other := s.volumes[name]; other != nil && other.Source != source {
 		return nil, Refuse(ErrConflict, "another volume is named %q; "+
@@ -102,7 +102,7 @@ func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 		v.Many, v.Size = o.Record.Volumes[0].Many, o.Record.Volumes[0].Size
 	}
 	if o.Record.Incoming {
-		a.note("volume %s was being copied by a migration and may be incomplete", name)
+		a.addNote("volume %s was being copied by a migration and may be incomplete", name)
 	}
 	put(s, &s.volumes, name, v)
 	a.result.Volumes = append(a.result.Volumes, v)
@@ -118,13 +118,13 @@ func (a *adopter) container() error {
 	case old != nil && a.Template != "":
 		return Refuse(ErrInvalid, "orphan %s needs its own template %s; omit --template", o.ID, old.Template)
 	case old == nil && a.Template == "":
-		return Refuse(ErrInvalid, "orphan %s has no settings; name the template that it was made from with --template", o.ID)
+		return Refuse(ErrInvalid, "orphan %s has no settings; name the template that it was created from with --template", o.ID)
 	case old == nil:
 		old = &Container{ID: o.Record.Container, Template: a.Template, Limits: Limits{RAM: unrecordedRAM}}
-		a.note("it had no settings and got the defaults; change them with 'vzcluster set'")
+		a.addNote("it had no settings and got the defaults; change them with 'vzcluster set'")
 	}
 	if o.Record.Incoming {
-		a.note("it was being copied by a migration and may be incomplete")
+		a.addNote("it was being copied by a migration and may be incomplete")
 	}
 	ct := *old
 	ct.Name, ct.Host, ct.Desired, ct.State = cmp.Or(a.Name, o.Name), o.Host, WantStopped, Stopped
@@ -155,18 +155,18 @@ func (a *adopter) container() error {
 func (a *adopter) finish(old *Container, ct Container) error {
 	s := a.s
 	ct.HasLayer, ct.AdoptedFrom, ct.Snapshots = true, a.Orphan.ID, slices.Clone(old.Snapshots)
-	if _, used := s.containers.uids.get(number(old.UIDBase)); !used && old.UIDBase >= firstUID {
+	if _, used := s.containers.uids.get(uint32Key(old.UIDBase)); !used && old.UIDBase >= firstUID {
 		ct.UIDBase = old.UIDBase
 	}
 	if ct.ID != old.ID && a.ID == 0 {
-		a.note("CTID %d is taken; its CTID is now %d", old.ID, ct.ID)
+		a.addNote("CTID %d is taken; its CTID is now %d", old.ID, ct.ID)
 	}
 	if was, is := old.bareAddresses(), ct.bareAddresses(); len(was) > 0 && !slices.Equal(was, is) {
-		a.note("not all of its addresses %v are available; its addresses are now %v", was, is)
+		a.addNote("not all of its addresses %v are available; its addresses are now %v", was, is)
 	}
 	for _, p := range old.Ports {
 		if err := (SetContainer{Publish: []PublishedPort{p}}).setPorts(s, &ct); err != nil {
-			a.note("port %d of %s is not published: %v", p.Host, p.Proto, err)
+			a.addNote("port %d/%s is not published: %v", p.Host, p.Proto, err)
 		}
 	}
 	if err := a.memory(old, &ct); err != nil {
@@ -208,7 +208,7 @@ func (a *adopter) templates(ct *Container) error {
 				return Refuse(ErrNotFound, "no host has the template %s (%s) of orphan %s; "+
 					"import the same archive with 'vzcluster template import'", t.Name, t.Digest, a.Orphan.ID)
 			}
-			a.note("no host has the template %s (%s), which a snapshot needs", t.Name, t.Digest)
+			a.addNote("no host has the template %s (%s), which a snapshot needs", t.Name, t.Digest)
 		}
 		switch {
 		case known != nil:
@@ -249,7 +249,7 @@ func (a *adopter) mounts(ct *Container) error {
 
 func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 	s, recorded := a.s, a.Orphan.Record.Volumes
-	old := Volume{Name: m.Volume, Source: m.Source, HasData: m.moves()}
+	old := Volume{Name: m.Volume, Source: m.Source, HasData: m.managed()}
 	if i := slices.IndexFunc(recorded, func(v Volume) bool { return v.Name == m.Volume }); i >= 0 {
 		old = recorded[i]
 	}
@@ -294,8 +294,8 @@ func (a *adopter) orphanedVolume(source string) (newest *Orphan) {
 	return newest
 }
 
-// addresses rewrites the further NICs of a container to ask for their former addresses, and returns the same request
-// for the first NIC. An address that is not available is replaced by a free one.
+// addresses rewrites the additional NICs of a container to request their former addresses, and returns the same request
+// for eth0. An unavailable address is replaced by a free one.
 func (a *adopter) addresses(ct *Container) string {
 	available := func(network, word string) bool {
 		_, err := a.s.chooseAddresses(&Container{}, network, word, nil)

@@ -85,7 +85,7 @@ const (
 	OrphanData Disposition = "orphan" // neither is proven
 )
 
-// Ruling is a disposition with its reason, for people.
+// Ruling is a disposition with its reason, for display.
 type Ruling struct {
 	Disposition Disposition `json:"disposition"`
 	Reason      string      `json:"reason,omitempty"`

@@ -1,34 +1,34 @@
 package cluster
 
-// Policy is how the whole cluster places containers.
+// Policy holds the cluster-wide placement settings.
 type Policy struct {
 	Placement Placement `json:"placement,omitempty"` // empty: spread
-	// How much is promised of what a host has, in percent; 0 is 100. Guaranteed memory is never promised twice.
+	// Overcommit ratios in percent; 0 means 100. Guaranteed memory is never overcommitted.
 	CPUPercent  int64 `json:"cpu_percent,omitempty"`
 	RAMPercent  int64 `json:"ram_percent,omitempty"`
 	DiskPercent int64 `json:"disk_percent,omitempty"`
-	// Survive keeps so much room that after the loss of any one host all protected containers fit on the others.
+	// Survive keeps enough spare capacity for all protected containers to fit after any one host fails.
 	Survive bool `json:"survive,omitempty"`
-	// What plans may do at once: moves that a host may be part of, and bits per second from or to one host, and in all. What
-	// a move takes is what the container's last one took. 0: as many as the plan is wide.
+	// Limits for plans: concurrent migrations per host, and bits per second per host and in total. A migration's rate
+	// is estimated from the container's last one. 0 means no limit beyond the plan's own.
 	MovesPerHost int     `json:"moves_per_host,omitempty"`
 	HostMoveRate BitRate `json:"host_move_rate,omitempty"`
 	MoveRate     BitRate `json:"move_rate,omitempty"`
 }
 
-// NewPolicy is that of a new cluster. Few containers compute at the same time, and the kernel shares cores out among those
-// that do, so each core is promised ten times: where a host has 5 GiB for each core or less, and a container the usual 512
-// MiB, memory runs out first. Memory and disk cannot be shared like that.
+// NewPolicy returns the policy of a new cluster. It overcommits CPU tenfold, because few containers are busy at once
+// and the kernel shares cores fairly. With up to 5 GiB per core and 512 MiB per container, memory then runs out first.
+// Memory and disk cannot be shared that way.
 func NewPolicy() Policy { return Policy{CPUPercent: 1000} }
 
-// maxPercent bounds overcommitment: more is a slip of the hand.
+// maxPercent limits overcommit; higher values are probably typos.
 const maxPercent = 10_000
 
-// unlimited stands for what a host does not count. Sums over ten thousand hosts do not overflow.
+// unlimited is the capacity of a resource that a host does not declare. Sums over 10,000 hosts do not overflow.
 const unlimited = 1 << 45
 
-// Offer is what a host offers to containers under the policy: its capacity without what is kept for the host itself,
-// times what is promised of it. What the host does not declare is unlimited.
+// Offer returns the capacity that a host offers to containers: its capacity minus its reserve, times the overcommit
+// ratio. Undeclared network capacity and container counts are unlimited.
 func (p Policy) Offer(h *Host) Resources {
 	have := h.Capacity.Sub(h.Reserve)
 	return Resources{
@@ -46,7 +46,7 @@ func percent(n, p int64) int64 {
 	if p == 0 || p == 100 {
 		return n
 	}
-	return n / 100 * p // in this order it cannot overflow; what is lost is less than a hundredth of a unit
+	return n / 100 * p // divide first to avoid overflow; the rounding error is negligible
 }
 
 func declared[T ~int64](capacity, offer T) T {
@@ -56,18 +56,18 @@ func declared[T ~int64](capacity, offer T) T {
 	return offer
 }
 
-// Check says whether the policy makes sense; what it returns is ErrInvalid.
+// Check returns ErrInvalid if the policy is invalid.
 func (p Policy) Check() error {
 	if err := checkPlacement(p.Placement); err != nil {
 		return err
 	}
 	for name, v := range map[string]int64{"cpu": p.CPUPercent, "memory": p.RAMPercent, "disk": p.DiskPercent} {
 		if v != 0 && (v < 1 || v > maxPercent) {
-			return Refuse(ErrInvalid, "%d%% of the %s cannot be promised; use 1 to %d, 100 is all there is", v, name, maxPercent)
+			return Refuse(ErrInvalid, "invalid overcommit of %d%% for %s; use 1 to %d, where 100 means no overcommit", v, name, maxPercent)
 		}
 	}
 	if p.MovesPerHost < 0 || p.HostMoveRate < 0 || p.MoveRate < 0 {
-		return Refuse(ErrInvalid, "moves of plans cannot be limited to less than nothing; 0 is no limit")
+		return Refuse(ErrInvalid, "migration limits cannot be negative; use 0 for no limit")
 	}
 	return nil
 }

@@ -106,7 +106,7 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 			if c.InTrash() {
 				continue
 			}
-			other := s.holder(v.Name, c.ID, false)
+			other := s.volumeUser(v.Name, c.ID, false)
 			stays := v.Moves() && other != nil && !other.InTrash() || !v.Moves() && v.Host != ""
 			if m.Shared != (!v.Moves() && v.Host == "") || stays && c.Rules.Pinned != cmp.Or(v.Host, c.Rules.Pinned, "none") || v.Moves() && c.Host != "" && c.Host != v.Host {
 				t.Errorf("container %d on %s is pinned to %q and has %+v of the volume %+v", c.ID, c.Host, c.Rules.Pinned, m, v)

@@ -30,8 +30,8 @@ func TestReplayOfAnOldLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		next, result, err := s.Apply(c)
-		if made, ok := result.([]Created); ok {
-			err = errors.Join(err, made[0].Err)
+		if created, ok := result.([]Created); ok {
+			err = errors.Join(err, created[0].Err)
 		}
 		if (err == nil) != (verdict == "accepted") {
 			t.Errorf("it was %s, now: %v\n%s", verdict, err, line)

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// DefaultDNS stands for the name servers, or the search domain, that every container has which has none of its own.
+// DefaultDNS selects the cluster's name servers or search domain.
 const DefaultDNS = "default"
 
-// What a resolver looks at, see resolv.conf(5).
+// Limits from resolv.conf(5).
 const (
 	maxNameServers   = 3
 	maxSearchDomains = 6
@@ -17,7 +17,7 @@ const (
 	maxDomainLength  = 253
 )
 
-// setDNS changes what a container's resolver asks, where something is said of it.
+// setDNS replaces the name servers and search domains that are not nil.
 func (c *Container) setDNS(servers, domains []string) error {
 	if servers != nil {
 		c.NameServers = ownDNS(servers)
@@ -28,7 +28,7 @@ func (c *Container) setDNS(servers, domains []string) error {
 	return c.checkDNS()
 }
 
-// ownDNS is what a container has of its own.
+// ownDNS returns a copy of words, or nil if they select the default.
 func ownDNS(words []string) []string {
 	if len(words) == 0 || len(words) == 1 && words[0] == DefaultDNS {
 		return nil
@@ -38,26 +38,26 @@ func ownDNS(words []string) []string {
 
 func (c *Container) checkDNS() error {
 	if len(c.NameServers) > maxNameServers {
-		return Refuse(ErrInvalid, "a container can have %d name servers at most, for its resolver asks no more", maxNameServers)
+		return Refuse(ErrInvalid, "a container can have at most %d name servers, the limit of resolv.conf", maxNameServers)
 	}
 	for _, a := range c.NameServers {
 		ip, err := netip.ParseAddr(a)
 		if err != nil || ip.Zone() != "" || ip.IsMulticast() || ip.IsUnspecified() {
-			return Refuse(ErrInvalid, "%q is no address of a name server; write for example 10.0.0.1, or %s alone", a, DefaultDNS)
+			return Refuse(ErrInvalid, "invalid name server %q; use an address such as 10.0.0.1, or %s alone", a, DefaultDNS)
 		}
 	}
 	if len(c.SearchDomains) > maxSearchDomains || len(strings.Join(c.SearchDomains, " ")) > maxSearchLength {
-		return Refuse(ErrInvalid, "a container can have %d search domains of %d characters together at most", maxSearchDomains, maxSearchLength)
+		return Refuse(ErrInvalid, "a container can have at most %d search domains with %d characters in total", maxSearchDomains, maxSearchLength)
 	}
 	for _, d := range c.SearchDomains {
 		if !isDomain(d) {
-			return Refuse(ErrInvalid, "%q is no domain; write for example example.org, or %s alone", d, DefaultDNS)
+			return Refuse(ErrInvalid, "invalid search domain %q; use a name such as example.org, or %s alone", d, DefaultDNS)
 		}
 	}
 	return nil
 }
 
-// isDomain also takes the root, which is how resolv.conf says that nothing is to be searched.
+// isDomain reports whether name is a valid domain. It accepts ".", which disables searching in resolv.conf.
 func isDomain(name string) bool {
 	const charset = "abcdefghijklmnopqrstuvwxyz0123456789-_."
 	if name == "." {

@@ -7,20 +7,20 @@ import (
 	"strings"
 )
 
-// BitRate is an amount of network, in bits per second.
+// BitRate is a network bandwidth in bits per second.
 type BitRate int64
 
-// Resources is an amount of what containers consume and hosts offer.
-// CPU is counted in thousandths of a core, memory and disk in bytes.
+// Resources is an amount of capacity that containers reserve and hosts offer. CPU is in millicores, memory and disk in
+// bytes.
 type Resources struct {
 	MilliCPU   int64   `json:"milli_cpu"`
 	RAM        int64   `json:"ram"`
 	Disk       int64   `json:"disk"`
 	Network    BitRate `json:"network,omitempty"`
-	Containers int64   `json:"containers,omitempty"` // how many
-	Guaranteed int64   `json:"guaranteed,omitempty"` // bytes of memory that are never promised twice
-	// Cores, in thousandths, are what a host has and one container may use at once, however often each is promised. Containers
-	// share them: nothing is taken off, and Add and Sub leave them as they are. 0 of a host: not known, and not asked.
+	Containers int64   `json:"containers,omitempty"` // count
+	Guaranteed int64   `json:"guaranteed,omitempty"` // bytes of memory that are never overcommitted
+	// Cores is a host's physical CPU, or one container's CPU limit, in millicores and without overcommit. Containers
+	// share cores, so Add and Sub leave it unchanged. A host with 0 is not checked.
 	Cores int64 `json:"-"`
 }
 
@@ -40,20 +40,20 @@ func (r Resources) Sub(o Resources) Resources {
 	}
 }
 
-// Fits reports whether need can be taken out of the free amount r. Admit asks it, with the rules.
+// Fits reports whether need fits in the free capacity r.
 func (r Resources) Fits(need Resources) bool {
 	return need.MilliCPU <= r.MilliCPU && need.RAM <= r.RAM && need.Disk <= r.Disk &&
 		need.Network <= r.Network && need.Containers <= r.Containers && need.Guaranteed <= r.Guaranteed &&
 		(need.Cores <= r.Cores || r.Cores == 0)
 }
 
-// Lacks names the first resource of need that the free amount r cannot give, or "" when all of it fits.
+// Lacks describes the first resource of need that exceeds the free capacity r, or returns "".
 func (r Resources) Lacks(need Resources) string {
 	switch {
 	case need.RAM > r.RAM:
 		return fmt.Sprintf("memory: needs %s, %s free", Bytes(need.RAM), Bytes(r.RAM))
 	case need.Cores > r.Cores && r.Cores != 0:
-		return fmt.Sprintf("cores: needs %s, there are %s", Cores(need.Cores), Cores(r.Cores))
+		return fmt.Sprintf("cores: needs %s, the host has %s", Cores(need.Cores), Cores(r.Cores))
 	case need.MilliCPU > r.MilliCPU:
 		return fmt.Sprintf("cpu: needs %s, %s free", Cores(need.MilliCPU), Cores(r.MilliCPU))
 	case need.Disk > r.Disk:
@@ -61,14 +61,14 @@ func (r Resources) Lacks(need Resources) string {
 	case need.Network > r.Network:
 		return fmt.Sprintf("network: needs %s, %s free", need.Network, max(r.Network, 0))
 	case need.Containers > r.Containers:
-		return fmt.Sprintf("containers: there may be %d more", max(r.Containers, 0))
+		return fmt.Sprintf("containers: the limit allows %d more", max(r.Containers, 0))
 	case need.Guaranteed > r.Guaranteed:
 		return fmt.Sprintf("guaranteed memory: needs %s, %s free", Bytes(need.Guaranteed), Bytes(r.Guaranteed))
 	}
 	return ""
 }
 
-// String prints a rate in the powers of 1000 that networks are sold by.
+// String formats the rate in powers of 1000.
 func (b BitRate) String() string {
 	units := []string{"bit/s", "kbit/s", "Mbit/s", "Gbit/s"}
 	f, i := float64(b), 0
@@ -103,11 +103,11 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 	return int64(f), nil
 }
 
-// Bytes prints a size in the powers of 1024 that the CLI reads (K, M, G, T).
+// Bytes formats a size in powers of 1024 (K, M, G, T).
 func Bytes(n int64) string {
-	sign := ""
+	ellipsis := ""
 	if n < 0 {
-		sign, n = "-", -n
+		ellipsis, n = "-", -n
 	}
 	units := []string{"", "K", "M", "G", "T", "P"}
 	f, i := float64(n), 0
@@ -116,12 +116,12 @@ func Bytes(n int64) string {
 		i++
 	}
 	if f == float64(int64(f)) {
-		return fmt.Sprintf("%s%d%s", sign, int64(f), units[i])
+		return fmt.Sprintf("%s%d%s", ellipsis, int64(f), units[i])
 	}
-	return fmt.Sprintf("%s%.1f%s", sign, f, units[i])
+	return fmt.Sprintf("%s%.1f%s", ellipsis, f, units[i])
 }
 
-// Cores prints thousandths of a core as cores.
+// Cores formats millicores as cores.
 func Cores(milli int64) string {
 	if milli%1000 == 0 {
 		return fmt.Sprintf("%d", milli/1000)

@@ -9,73 +9,73 @@ import (
 	"time"
 )
 
-// Placement is how hosts that can all take a container are chosen between.
+// Placement is a policy for choosing among the hosts on which a container fits.
 type Placement string
 
-// The placements. The empty one is the cluster's, and that of a cluster that says nothing is Spread.
+// The placement policies. A container's default is the cluster's policy, whose default is Spread.
 const (
-	Spread   Placement = "spread"   // the host with the most room left: even load
-	Pack     Placement = "pack"     // the host where least is wasted: few hosts in use
+	Spread   Placement = "spread"   // the host with the most free capacity, for even load
+	Pack     Placement = "pack"     // the host with the least waste, to use few hosts
 	Balanced Placement = "balanced" // the host whose resources are used most evenly
 )
 
-// Placements lists them.
+// Placements lists the placement policies.
 func Placements() []Placement { return []Placement{Spread, Pack, Balanced} }
 
-// Preempt is what may be done to containers of a lower priority when one of a higher priority has no room.
+// Preempt selects what may happen to lower-priority containers when a container does not fit.
 type Preempt string
 
-// What may be done. The empty one: they are moved, live if they run.
+// The preemption modes. The default migrates lower-priority containers, live if they are running.
 const (
-	PreemptOffline Preempt = "offline" // those that cannot be moved live are stopped, moved and started again
-	PreemptNever   Preempt = "never"   // nothing: the container waits until there is room
+	PreemptOffline Preempt = "offline" // also restart containers that cannot be migrated live
+	PreemptNever   Preempt = "never"   // wait for capacity instead
 )
 
 // Op is how a constraint compares a host's label with its values.
 type Op string
 
-// The ways to compare.
+// The comparison operators.
 const (
 	OpIn     Op = "in"     // the label has one of the values
-	OpNotIn  Op = "notin"  // it has none of them, or there is no label
-	OpExists Op = "exists" // there is a label
-	OpAbsent Op = "absent" // there is none
-	OpMin    Op = "min"    // the label is at least the value; numbers in it count as numbers: 6.12 is more than 6.9
+	OpNotIn  Op = "notin"  // the label is missing or has none of the values
+	OpExists Op = "exists" // the label exists
+	OpAbsent Op = "absent" // the label does not exist
+	OpMin    Op = "min"    // the label is at least the value, in version order: 6.12 > 6.9
 )
 
-// Constraint is one thing that a container demands of its host. Key is a label, or "name".
+// Constraint is a requirement on a container's host. Key is a label or "name".
 type Constraint struct {
 	Key    string   `json:"key"`
 	Op     Op       `json:"op"`
 	Values []string `json:"values,omitempty"`
 }
 
-// Affinity is a wish: a host that fulfils it gets Weight more, one that does not is no worse off. A negative weight is a
-// dislike. The key "group" asks whether a host has a container of one of the groups.
+// Affinity is a preference: a matching host gains Weight, which may be negative. The key "group" matches hosts that
+// have a container of one of the groups.
 type Affinity struct {
 	Constraint
-	Weight int `json:"weight"` // from -100 to 100; 100 outweighs everything that a policy prefers
+	Weight int `json:"weight"` // from -100 to 100; 100 outweighs any policy score
 }
 
-// Rules are what a user says about where a container may be, and when it may be moved.
+// Rules restrict where a container may run and when it may be migrated.
 type Rules struct {
 	Constraints []Constraint `json:"constraints,omitempty"`
 	Affinities  []Affinity   `json:"affinities,omitempty"`
-	Group       string       `json:"group,omitempty"`        // what the two limits count
-	MaxPerHost  int          `json:"max_per_host,omitempty"` // containers of the group on its host, itself included; 0: any number
-	MaxPerZone  int          `json:"max_per_zone,omitempty"` // the same for the label "zone"; hosts without one are one zone
-	Priority    int          `json:"priority,omitempty"`     // a higher one may have lower ones moved away; below 0: not protected against the loss of a host
-	Preempt     Preempt      `json:"preempt,omitempty"`      // what is done to lower ones for it; empty: moved live
+	Group       string       `json:"group,omitempty"`        // counted by the next two limits
+	MaxPerHost  int          `json:"max_per_host,omitempty"` // group members per host, including this one; 0: no limit
+	MaxPerZone  int          `json:"max_per_zone,omitempty"` // the same per "zone" label; unlabeled hosts form one zone
+	Priority    int          `json:"priority,omitempty"`     // higher may preempt lower; below 0: not protected against host loss
+	Preempt     Preempt      `json:"preempt,omitempty"`      // how it may preempt others; empty: by live migration
 	Policy      Placement    `json:"policy,omitempty"`
-	Pinned      string       `json:"pinned,omitempty"`    // the only host that it may be on
-	Guarantee   int64        `json:"guarantee,omitempty"` // bytes of memory that its host keeps for it, however much is overcommitted
-	Stay        bool         `json:"stay,omitempty"`      // no plan of the cluster's own moves it; a drain may
-	Window      Window       `json:"window,omitzero"`     // when plans may move it
-	// MaxDowntimeMS is the longest that it may stand still in a move that a plan makes; 0: any time.
+	Pinned      string       `json:"pinned,omitempty"`    // the only allowed host
+	Guarantee   int64        `json:"guarantee,omitempty"` // bytes of memory reserved regardless of overcommit
+	Stay        bool         `json:"stay,omitempty"`      // only a drain may migrate it
+	Window      Window       `json:"window,omitzero"`     // when plans may migrate it
+	// MaxDowntimeMS limits the downtime of migrations in plans; 0 means no limit.
 	MaxDowntimeMS int64 `json:"max_downtime_ms,omitempty"`
 }
 
-// Bounds of rules.
+// Limits of rules.
 const (
 	MaxPriority  = 1000
 	MaxWeight    = 100
@@ -84,10 +84,10 @@ const (
 	minutesOfDay = 24 * 60
 )
 
-// ZoneLabel is the label that says which zone a host is in.
+// ZoneLabel is the label that holds a host's zone.
 const ZoneLabel = "zone"
 
-// NameKey stands for a host's name in constraints, GroupKey for the groups on it in affinities.
+// NameKey matches a host's name in constraints. GroupKey matches the groups on a host in affinities.
 const (
 	NameKey  = "name"
 	GroupKey = "group"
@@ -99,13 +99,13 @@ func (r Rules) IsZero() bool { return r.Equal(Rules{}) }
 // Equal reports whether two containers have the same rules.
 func (r Rules) Equal(o Rules) bool { return reflect.DeepEqual(r, o) }
 
-// Protected reports whether the container counts when the cluster asks if it survives the loss of a host.
+// Protected reports whether the container must fit elsewhere after a host failure.
 func (r Rules) Protected() bool { return r.Priority >= 0 }
 
-// Zone is the zone that a host is in.
+// Zone returns the host's zone.
 func (h *Host) Zone() string { return h.Labels[ZoneLabel] }
 
-// attribute returns what a constraint compares.
+// attribute returns the host's value for a constraint key.
 func (h *Host) attribute(key string) (value string, ok bool) {
 	if key == NameKey {
 		return h.Name, true
@@ -114,7 +114,7 @@ func (h *Host) attribute(key string) (value string, ok bool) {
 	return value, ok
 }
 
-// Holds reports whether a host fulfils the constraint.
+// Holds reports whether a host satisfies the constraint.
 func (c Constraint) Holds(h *Host) bool {
 	value, ok := h.attribute(c.Key)
 	switch c.Op {
@@ -127,12 +127,12 @@ func (c Constraint) Holds(h *Host) bool {
 	case OpAbsent:
 		return !ok
 	case OpMin:
-		return ok && len(c.Values) == 1 && natural(value, c.Values[0]) >= 0
+		return ok && len(c.Values) == 1 && compareNatural(value, c.Values[0]) >= 0
 	}
 	return false
 }
 
-// String writes a constraint as ParseConstraint reads it.
+// String formats the constraint for ParseConstraint.
 func (c Constraint) String() string {
 	switch c.Op {
 	case OpIn:
@@ -147,7 +147,7 @@ func (c Constraint) String() string {
 	return c.Key
 }
 
-// ParseConstraint reads key=a,b  key!=a,b  key>=a  key  !key. What it returns is ErrInvalid.
+// ParseConstraint parses key=a,b, key!=a,b, key>=a, key or !key. Errors match ErrInvalid.
 func ParseConstraint(s string) (Constraint, error) {
 	c := Constraint{Key: s, Op: OpExists}
 	if key, absent := strings.CutPrefix(s, "!"); absent && !strings.Contains(s, "=") {
@@ -163,14 +163,14 @@ func ParseConstraint(s string) (Constraint, error) {
 	return c, c.check()
 }
 
-// ParseAffinity reads a constraint with a weight behind a colon: zone=a:50. Without one it is 50.
+// ParseAffinity parses a constraint with an optional weight, such as zone=a:50. The default weight is 50.
 func ParseAffinity(s string) (Affinity, error) {
 	a := Affinity{Weight: MaxWeight / 2}
 	text := s
 	if i := strings.LastIndexByte(s, ':'); i >= 0 {
 		n, err := strconv.Atoi(s[i+1:])
 		if err != nil {
-			return a, Refuse(ErrInvalid, "%q is no weight of an affinity; use a number from -%d to %d", s[i+1:], MaxWeight, MaxWeight)
+			return a, Refuse(ErrInvalid, "invalid affinity weight %q; use a number from -%d to %d", s[i+1:], MaxWeight, MaxWeight)
 		}
 		a.Weight, text = n, s[:i]
 	}
@@ -181,8 +181,8 @@ func ParseAffinity(s string) (Affinity, error) {
 	return a, a.check()
 }
 
-// natural compares two texts, runs of digits in them as numbers.
-func natural(a, b string) int {
+// compareNatural compares two strings, treating runs of digits as numbers.
+func compareNatural(a, b string) int {
 	for a != "" && b != "" {
 		x, y := digits(a), digits(b)
 		if x > 0 && y > 0 {
@@ -211,11 +211,11 @@ func digits(s string) (n int) {
 	return n
 }
 
-// Window is a time of day, in UTC, on some days of the week. The zero one is always open.
+// Window is a daily time range in UTC on some days of the week. The zero Window is always open.
 type Window struct {
 	Days []string `json:"days,omitempty"` // mon, tue, wed, thu, fri, sat, sun; none: every day
 	From int      `json:"from"`           // minutes after midnight
-	To   int      `json:"to"`             // not more than From: on the next day
+	To   int      `json:"to"`             // if not after From, on the next day
 }
 
 func weekdays() []string { return []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"} }
@@ -223,7 +223,7 @@ func weekdays() []string { return []string{"sun", "mon", "tue", "wed", "thu", "f
 // IsZero reports whether the window is always open.
 func (w Window) IsZero() bool { return len(w.Days) == 0 && w.From == 0 && w.To == 0 }
 
-// Open reports whether a moment lies in the window. One that goes on past midnight belongs to the day it begins on.
+// Open reports whether a time is in the window. A window that crosses midnight belongs to its first day.
 func (w Window) Open(at time.Time) bool {
 	if w.IsZero() {
 		return true
@@ -237,7 +237,7 @@ func (w Window) Open(at time.Time) bool {
 	return on(at) && minute >= w.From || on(at.AddDate(0, 0, -1)) && minute < w.To
 }
 
-// String writes a window as ParseWindow reads it.
+// String formats the window for ParseWindow.
 func (w Window) String() string {
 	if w.IsZero() {
 		return "always"
@@ -249,12 +249,12 @@ func (w Window) String() string {
 	return s
 }
 
-// ParseWindow reads "22:00-04:00", "sat,sun 22:00-04:00" or "always". What it returns is ErrInvalid.
+// ParseWindow parses "22:00-04:00", "sat,sun 22:00-04:00" or "always". Errors match ErrInvalid.
 func ParseWindow(s string) (w Window, err error) {
 	if s == "" || s == "always" {
 		return w, nil
 	}
-	wrong := Refuse(ErrInvalid, "%q is no window; write it as 22:00-04:00 (UTC), with days as sat,sun 22:00-04:00", s)
+	wrong := Refuse(ErrInvalid, "invalid window %q; use 22:00-04:00 (UTC), or with days 'sat,sun 22:00-04:00'", s)
 	times := s
 	if days, rest, ok := strings.Cut(s, " "); ok {
 		w.Days, times = strings.Split(days, ","), rest

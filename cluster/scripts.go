@@ -7,48 +7,48 @@ import (
 	"time"
 )
 
-// When an action script runs. The names are those of OpenVZ, and two more.
+// The events that run an action script. All but the last two have their OpenVZ names.
 const (
-	ScriptPremount    = "premount"    // on the host, before a start; a failure ends that
-	ScriptMount       = "mount"       // on the host, when the root is mounted and nothing runs yet; the same
-	ScriptStart       = "start"       // inside, when its init runs
-	ScriptStop        = "stop"        // inside, before its init is asked to end
-	ScriptUmount      = "umount"      // on the host, when nothing runs any more and the root is still mounted
-	ScriptPostumount  = "postumount"  // on the host, after that
-	ScriptPremigrate  = "premigrate"  // on the host that it is about to leave; a failure ends the move
-	ScriptPostmigrate = "postmigrate" // on the host that it runs on after a move
+	ScriptPremount    = "premount"    // on the host, before a start; a failure aborts it
+	ScriptMount       = "mount"       // on the host, after the root is mounted; a failure aborts the start
+	ScriptStart       = "start"       // inside, after init starts
+	ScriptStop        = "stop"        // inside, before init is asked to exit
+	ScriptUmount      = "umount"      // on the host, after the stop, while the root is still mounted
+	ScriptPostumount  = "postumount"  // on the host, after the root is unmounted
+	ScriptPremigrate  = "premigrate"  // on the source; a failure aborts the migration
+	ScriptPostmigrate = "postmigrate" // on the target, after the migration
 )
 
-// ScriptTimes lists them in their order.
+// ScriptEvents lists the events in order.
 func ScriptTimes() []string {
 	return []string{ScriptPremount, ScriptMount, ScriptStart, ScriptStop, ScriptUmount, ScriptPostumount, ScriptPremigrate, ScriptPostmigrate}
 }
 
-// What a script may be at most.
+// Limits of scripts.
 const (
-	MaxScript       = 8 << 10 // bytes: every host keeps it in memory
-	MaxScriptTime   = 10 * time.Minute
-	UsualScriptTime = time.Minute
+	MaxScript         = 8 << 10 // bytes: every host keeps it in memory
+	MaxScriptTime     = 10 * time.Minute
+	DefaultScriptTime = time.Minute
 )
 
-// Script is something that is run when a container is started, ended or moved.
+// Script is an action script, which runs when a container starts, stops or migrates.
 type Script struct {
-	Text   string `json:"text"`                 // for a shell, or what its first line names
-	TimeMS int64  `json:"timeout_ms,omitempty"` // after which it is killed; 0: a minute
+	Text   string `json:"text"`                 // run by a shell, or by the interpreter in its first line
+	TimeMS int64  `json:"timeout_ms,omitempty"` // timeout; 0: one minute
 }
 
-// Timeout is how long it may take.
+// Timeout returns the time after which the script is killed.
 func (s Script) Timeout() time.Duration {
 	if s.TimeMS == 0 {
-		return UsualScriptTime
+		return DefaultScriptTime
 	}
 	return time.Duration(s.TimeMS) * time.Millisecond
 }
 
-// Scripts are a container's, by when they run.
+// Scripts maps events to a container's scripts.
 type Scripts map[string]Script
 
-// with returns the scripts with some replaced; one without a text is taken away.
+// with returns the scripts after a change. An empty text removes a script.
 func (s Scripts) with(change Scripts) Scripts {
 	if len(change) == 0 {
 		return s
@@ -79,11 +79,11 @@ func (s Scripts) check() error {
 	for _, when := range slices.Sorted(maps.Keys(s)) {
 		switch one := s[when]; {
 		case !slices.Contains(ScriptTimes(), when):
-			return Refuse(ErrInvalid, "there is no action script %q; there are %s", when, strings.Join(ScriptTimes(), ", "))
+			return Refuse(ErrInvalid, "there is no action script %q; use one of %s", when, strings.Join(ScriptTimes(), ", "))
 		case len(one.Text) > MaxScript || strings.Contains(one.Text, "\x00"):
-			return Refuse(ErrInvalid, "the %s script is no text of at most %s; put what is long into a file of the hosts or of the container and call that", when, Bytes(MaxScript))
+			return Refuse(ErrInvalid, "the %s script must be text of at most %s; put a longer script in a file and call that", when, Bytes(MaxScript))
 		case one.TimeMS < 0 || one.Timeout() > MaxScriptTime:
-			return Refuse(ErrInvalid, "the %s script may take %s at most", when, MaxScriptTime)
+			return Refuse(ErrInvalid, "the timeout of the %s script must be between 0 and %s", when, MaxScriptTime)
 		}
 	}
 	return nil

@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// snapshotVersion grows when an older version could not read a snapshot rightly. Since 2 there are volumes, features and scripts,
-// since 3 volumes that are kept for a lost writer, since 4 volumes that move.
+// snapshotVersion must be incremented when an older version could no longer read a snapshot correctly.
 const snapshotVersion = 4
 
 // snapshot is the State as JSON; lists are sorted, so equal States write equal bytes.
@@ -35,7 +34,7 @@ type snapshot struct {
 	TrashClock int64               `json:"trash_clock,omitempty"`
 }
 
-// Snapshot writes the whole state; equal states write equal bytes. ReadState is its opposite.
+// Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
 func (s *State) Snapshot(w io.Writer) error {
 	err := json.NewEncoder(w).Encode(snapshot{
 		Version:    snapshotVersion,
@@ -60,23 +59,23 @@ func (s *State) Snapshot(w io.Writer) error {
 		TrashClock: s.trashClock,
 	})
 	if err != nil {
-		return fmt.Errorf("write the snapshot: %w", err)
+		return fmt.Errorf("failed to write the snapshot: %w", err)
 	}
 	return nil
 }
 
-// ReadState reads what Snapshot wrote. A snapshot of a later version is ErrNewer.
+// ReadState reads the output of Snapshot. It returns ErrNewer for a snapshot from a later version.
 func ReadState(r io.Reader) (*State, error) {
 	var snap snapshot
 	if err := json.NewDecoder(r).Decode(&snap); err != nil {
-		return nil, fmt.Errorf("read the snapshot: %w", err)
+		return nil, fmt.Errorf("failed to read the snapshot: %w", err)
 	}
 	switch {
 	case snap.Version > snapshotVersion:
 		return nil, Refuse(ErrNewer, "the snapshot has version %d, this agent reads up to %d; upgrade this host's agent",
 			snap.Version, snapshotVersion)
 	case snap.Version < 1:
-		return nil, Refuse(ErrInvalid, "the snapshot has no version; it is not one of vzcluster")
+		return nil, Refuse(ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()
 	s.settings = snap.Settings

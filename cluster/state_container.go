@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// chooseID checks the wanted CTID, or takes the next free one from the counter.
+// chooseID validates the requested CTID, or assigns the next free one.
 func (s *State) chooseID(ct *Container) error {
 	if ct.ID != 0 {
 		if ct.ID < FirstCTID || ct.ID > maxCTID {
-			return Refuse(ErrInvalid, "%d is no CTID; choose one from %d to %d, or none to get the next free one", ct.ID, FirstCTID, maxCTID)
+			return Refuse(ErrInvalid, "invalid CTID %d; choose one from %d to %d, or omit it to get the next free one", ct.ID, FirstCTID, maxCTID)
 		}
 		if o := s.containers.get(ct.ID); o != nil {
-			return Refuse(ErrConflict, "there is a %s already; choose another CTID, or none to get the next free one", o.holding())
+			return Refuse(ErrConflict, "the CTID is taken by %s; choose another CTID, or omit it to get the next free one", o.describeAsOwner())
 		}
 		return nil
 	}
@@ -46,7 +46,7 @@ func (s *State) nameContainer(ct *Container) error {
 	return checkHostname(ct.Hostname)
 }
 
-// checkContainerName says whether a container may have a name; its own is no conflict.
+// checkContainerName checks that a name is valid and not used by another container.
 func (s *State) checkContainerName(id int, name string) error {
 	if err := CheckName("container", name); err != nil {
 		return err
@@ -74,39 +74,39 @@ func (s *State) resolveTemplate(ct *Container) error {
 	return nil
 }
 
-// checkRoom says whether a host takes a container that is not there.
-func (s *State) checkRoom(host string, c *Container) error {
+// checkFits checks that a host can accept a container from elsewhere.
+func (s *State) checkFits(host string, c *Container) error {
 	h, err := s.mustHost(host)
 	if err != nil {
 		return err
 	}
 	if h.State != HostActive {
-		return Refuse(ErrNoFit, "host %q is %s and takes nothing new; 'vzcluster host activate %s' opens it", host, h.State, host)
+		return Refuse(ErrNoFit, "host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host, h.State, host)
 	}
-	if why := Admit(s.site(h, c), &c.Rules, c.Need()); why != "" {
-		return Refuse(ErrNoFit, "container %d does not fit on host %q: %s; choose another host, or smaller limits or other rules", c.ID, host, why)
+	if why := Admit(s.candidate(h, c), &c.Rules, c.Need()); why != "" {
+		return Refuse(ErrNoFit, "container %d does not fit on host %q: %s; choose another host, lower limits or other rules", c.ID, host, why)
 	}
 	return nil
 }
 
-// unlocked returns a container that no migration has locked.
+// unlocked returns a container, or an error if an operation locks it.
 func (s *State) unlocked(id int) (*Container, error) {
 	ct, err := s.mustContainer(id)
 	if err != nil {
 		return nil, err
 	}
-	return ct, s.locked(ct)
+	return ct, s.checkUnlocked(ct)
 }
 
-// locked says which operation has a container.
-func (s *State) locked(c *Container) error {
+// checkUnlocked returns ErrLocked if an operation locks the container.
+func (s *State) checkUnlocked(c *Container) error {
 	if c.Operation == "" {
 		return nil
 	}
 	if op := s.operations[c.Operation]; op != nil && op.Kind.Local() {
-		return Refuse(ErrLocked, "a %s of %s is under way (operation %s); try again when that has ended", op.Kind, c.Ref(), c.Operation)
+		return Refuse(ErrLocked, "a %s of %s is in progress (operation %s); try again when it has finished", op.Kind, c.Ref(), c.Operation)
 	}
-	return Refuse(ErrLocked, "%s is being migrated (operation %s); try again when that has ended", c.Ref(), c.Operation)
+	return Refuse(ErrLocked, "%s is being migrated (operation %s); try again when it has finished", c.Ref(), c.Operation)
 }
 
 func (c SetDesired) apply(s *State) (any, error) {
@@ -116,28 +116,28 @@ func (c SetDesired) apply(s *State) (any, error) {
 	}
 	switch {
 	case !slices.Contains([]Desired{WantRunning, WantStopped, WantSuspended, WantDestroyed}, c.Desired):
-		return nil, Refuse(ErrInvalid, "a container can be wanted %s, %s, %s or %s, not %q", WantRunning, WantStopped, WantSuspended, WantDestroyed, c.Desired)
+		return nil, Refuse(ErrInvalid, "the desired state must be %s, %s, %s or %s, not %q", WantRunning, WantStopped, WantSuspended, WantDestroyed, c.Desired)
 	case c.Restart && c.Desired != WantRunning:
-		return nil, Refuse(ErrInvalid, "a restart leaves a container running, it cannot be wanted %s", c.Desired)
+		return nil, Refuse(ErrInvalid, "cannot combine a restart with the desired state %s", c.Desired)
 	case c.GraceMS < 0:
-		return nil, Refuse(ErrInvalid, "a container cannot be given a negative time to end")
+		return nil, Refuse(ErrInvalid, "the stop timeout cannot be negative")
 	case c.Desired == old.Desired && !c.Restart:
 		return old, nil
 	case old.Desired == WantDestroyed:
-		return nil, Refuse(ErrConflict, "%s is being destroyed; that cannot be taken back", old.Ref())
+		return nil, Refuse(ErrConflict, "%s is being destroyed; this cannot be undone", old.Ref())
 	case old.InTrash() && c.Desired != WantDestroyed:
-		return nil, inTrash(old)
+		return nil, errInTrash(old)
 	case c.Desired == WantRunning && old.Disabled:
-		return nil, disabled(old)
+		return nil, errDisabled(old)
 	case c.Desired == WantSuspended && old.Desired != WantRunning:
-		return nil, Refuse(ErrConflict, "%s does not run, so there is nothing to suspend", old.Ref())
+		return nil, Refuse(ErrConflict, "cannot suspend %s: it is not running", old.Ref())
 	}
-	if err := s.locked(old); err != nil {
+	if err := s.checkUnlocked(old); err != nil {
 		return nil, err
 	}
 	ct := *old
 	ct.Desired, ct.GraceMS = c.Desired, c.GraceMS
-	if c.Desired == WantDestroyed && old.Waits() { // there is nothing of it anywhere, and nobody to say so
+	if c.Desired == WantDestroyed && old.Waits() { // it has no data and no host to report the removal
 		s.remove(old)
 		return &ct, nil
 	}
@@ -152,10 +152,10 @@ func (c SetContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if old.Desired == WantDestroyed {
-		return nil, Refuse(ErrConflict, "%s is being destroyed; it cannot be changed any more", old.Ref())
+		return nil, Refuse(ErrConflict, "%s is being destroyed; it can no longer be changed", old.Ref())
 	}
 	if old.InTrash() {
-		return nil, inTrash(old)
+		return nil, errInTrash(old)
 	}
 	ct := *old
 	if c.Text != nil {
@@ -172,7 +172,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 	}
 	if c.Disabled != nil {
 		if *c.Disabled && old.Desired != WantStopped {
-			return nil, Refuse(ErrConflict, "%s is wanted %s, and can be disabled only when it is stopped; 'vzcluster stop %s' does that", old.Ref(), old.Desired, old.Name)
+			return nil, Refuse(ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Name)
 		}
 		if ct.Disabled = *c.Disabled; !ct.Disabled {
 			ct.Replica = Replica{}
@@ -219,8 +219,8 @@ func (c SetContainer) apply(s *State) (any, error) {
 	return &ct, nil
 }
 
-// checkChange says whether a container may have new limits and rules where it is: the owner has room for what they
-// add, and new rules allow it there. Shrinking is always possible, also on a host that has less than it promised.
+// checkChange checks that the host has capacity for increased limits and satisfies new rules. Shrinking always
+// succeeds, even on an overcommitted host.
 func (s *State) checkChange(old, ct *Container) error {
 	if err := ct.Limits.Check(); err != nil {
 		return err
@@ -232,18 +232,18 @@ func (s *State) checkChange(old, ct *Container) error {
 		return err
 	}
 	pinned := ct.Rules.Pinned
-	if err := s.MountVolumes(ct); err != nil { // one that waits could be pinned to a host without its volume
+	if err := s.MountVolumes(ct); err != nil { // a waiting container could be pinned to a host without its volume
 		return err
 	}
 	if ct.Rules.Pinned != pinned {
-		return Refuse(ErrConflict, "%s must stay on %s, because it has a volume that others have too; unbind it there first", ct.Ref(), ct.Rules.Pinned)
+		return Refuse(ErrConflict, "%s must stay on %s, because it shares a volume with other containers; unbind the volume first", ct.Ref(), ct.Rules.Pinned)
 	}
 	if old.Waits() {
-		return nil // whether a host has room is asked when it gets one
+		return nil // capacity is checked when it is placed
 	}
 	more := ct.Need().Sub(old.Need()).Positive()
 	if free := s.Free(ct.Host).Positive(); !free.Fits(more) {
-		return Refuse(ErrNoFit, "host %q cannot give %s that much more: %s; choose smaller limits or move it first",
+		return Refuse(ErrNoFit, "host %q lacks capacity to raise the limits of %s: %s; choose lower limits or migrate it first",
 			ct.Host, ct.Ref(), free.Lacks(more))
 	}
 	h := s.hosts[ct.Host]
@@ -252,15 +252,15 @@ func (s *State) checkChange(old, ct *Container) error {
 	}
 	why := ct.Rules.Bars(h)
 	if why == "" {
-		why = ct.Rules.Crowded(s.others(ct, h))
+		why = ct.Rules.GroupViolation(s.groupTallies(ct, h))
 	}
 	if why != "" {
-		return Refuse(ErrNoFit, "%s is on host %q, where its new rules do not allow it: %s; move it first or choose other rules", ct.Ref(), ct.Host, why)
+		return Refuse(ErrNoFit, "%s is on host %q, which its new rules do not allow: %s; migrate it first or choose other rules", ct.Ref(), ct.Host, why)
 	}
 	return nil
 }
 
-// Positive returns r without its negative parts.
+// Positive returns r with negative values set to zero.
 func (r Resources) Positive() Resources {
 	return Resources{
 		max(r.MilliCPU, 0), max(r.RAM, 0), max(r.Disk, 0), max(r.Network, 0), max(r.Containers, 0), max(r.Guaranteed, 0), r.Cores,
@@ -292,8 +292,8 @@ func (s *State) owned(id int, host string, generation uint64) (*Container, error
 	return ct, nil
 }
 
-// wants is what is wanted of a container after the report.
-func (c ReportContainer) wants(old *Container) Desired {
+// desiredAfter returns the container's desired state after the report.
+func (c ReportContainer) desiredAfter(old *Container) Desired {
 	switch {
 	case c.Resumed && old.Desired == WantSuspended, c.Booted && (old.Desired == WantStopped || old.Desired == WantSuspended) && !old.InTrash() && !old.Disabled:
 		return WantRunning
@@ -312,11 +312,11 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	}
 	reportable := []ContainerState{Pending, Stopped, Starting, Running, Migrating, Stopping, Failed, Destroying, Suspended}
 	if !slices.Contains(reportable, c.State) {
-		return nil, Refuse(ErrInvalid, "%q is no state that an owner can report of a container", c.State)
+		return nil, Refuse(ErrInvalid, "a host cannot report the container state %q", c.State)
 	}
-	count := c.Restarted && old.Lost == "" // else a migration has counted the same loss, and its start is still to come
+	count := c.Restarted && old.Lost == "" // otherwise a migration already counted this restart
 	if c.Operation == "" && c.State == Starting {
-		count = count && old.State == Running // once, however often it is reported
+		count = count && old.State == Running // count repeated reports once
 	}
 	if op := s.operations[c.Operation]; c.Restarted && op != nil {
 		count = count && !op.Restarted
@@ -326,13 +326,13 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	}
 	lost := old.Lost
 	switch {
-	case count && c.State == Starting: // empty when its host went down: it is the host that starts it then
+	case count && c.State == Starting: // Operation is empty after a host failure; the host then starts it
 		lost = c.Operation
 	case c.Restarted && c.State == Running, c.Operation == "" && (c.State == Starting || c.State == Stopped):
-		lost = "" // any other report may be of what the fault has left
+		lost = "" // other reports may describe the aftermath of the fault
 	}
-	want := c.wants(old)
-	same := old.Detail == c.Detail || c.State == Running && c.Detail == "" // why it was restarted stays until its next start
+	want := c.desiredAfter(old)
+	same := old.Detail == c.Detail || c.State == Running && c.Detail == "" // keep the restart reason until the next start
 	if old.State == c.State && same && old.Lost == lost && !count && want == old.Desired {
 		return old, nil
 	}
@@ -341,10 +341,10 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	if c.State != Running {
 		ct.Verdict = nil
 	}
-	ct.noteFailure(c.CheckpointFailure)
+	ct.recordFailure(c.CheckpointFailure)
 	if want != old.Desired {
 		ct.Desired = want
-		if !c.Resumed { // it runs on, so that is no other start
+		if !c.Resumed { // a failed suspend is not a new start
 			ct.Epoch++
 		}
 	}
@@ -361,9 +361,9 @@ func (c RemoveContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if ct.Desired != WantDestroyed {
-		return nil, Refuse(ErrConflict, "container %d is wanted %s; only one that is to be destroyed can be removed", c.ID, ct.Desired)
+		return nil, Refuse(ErrConflict, "cannot remove container %d: its desired state is %s, not destroyed", c.ID, ct.Desired)
 	}
-	if err := s.locked(ct); err != nil {
+	if err := s.checkUnlocked(ct); err != nil {
 		return nil, err
 	}
 	if ct.HasLayer {
@@ -373,7 +373,7 @@ func (c RemoveContainer) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// remove forgets a container and what only it used.
+// remove deletes a container and the records that only it used.
 func (s *State) remove(ct *Container) {
 	s.generation = max(s.generation, ct.Generation)
 	s.dropContainer(ct)

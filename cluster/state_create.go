@@ -25,7 +25,7 @@ func (c CreateContainers) apply(s *State) (any, error) {
 	out, from := make([]Created, len(c.Items)), 0
 	for _, n := range parts {
 		if n < 1 || n > len(c.Items)-from {
-			return nil, Refuse(ErrInvalid, "the parts of the batch are not those of its %d containers", len(c.Items))
+			return nil, Refuse(ErrInvalid, "the part sizes do not match the batch of %d containers", len(c.Items))
 		}
 		if err := c.create(s, from, out[from:from+n]); err != nil {
 			return nil, err
@@ -33,12 +33,13 @@ func (c CreateContainers) apply(s *State) (any, error) {
 		from += n
 	}
 	if from < len(c.Items) {
-		return nil, Refuse(ErrInvalid, "%d of the %d containers of the batch belong to no part of it", len(c.Items)-from, len(c.Items))
+		return nil, Refuse(ErrInvalid, "%d of the %d containers of the batch belong to no part", len(c.Items)-from, len(c.Items))
 	}
 	return out, nil
 }
 
-// create makes the containers of one part, or none of them. The error is of the command, not of a container.
+// create creates all containers of one part, or none. Errors of containers go to out; the returned error rejects the
+// whole command.
 func (c CreateContainers) create(s *State, from int, out []Created) error {
 	before := *s
 	if len(out) > 1 {
@@ -47,7 +48,7 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 	for i := range out {
 		item := &c.Items[from+i]
 		if item.Spec < 0 || item.Spec >= len(c.Specs) {
-			return Refuse(ErrInvalid, "container %d of the batch is like specification %d, there are %d", from+i+1, item.Spec, len(c.Specs))
+			return Refuse(ErrInvalid, "container %d of the batch refers to specification %d, but there are only %d", from+i+1, item.Spec, len(c.Specs))
 		}
 		ct := c.Specs[item.Spec]
 		ct.ID, ct.Name, ct.Host, ct.Placement, ct.Created = item.ID, item.Name, item.Host, item.Why, c.At
@@ -74,7 +75,7 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 	return nil
 }
 
-// create records a new container in the state that it has. One that waits has no host yet.
+// create validates and records a new container. If waits is set, it gets no host.
 func (s *State) create(ct *Container, ip string, waits bool) error {
 	if ct.Limits.CPUUnits == 0 {
 		ct.Limits.CPUUnits = 1024
@@ -112,14 +113,14 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 		ct.Desired = WantStopped
 	case WantRunning, WantStopped:
 	default:
-		return Refuse(ErrInvalid, "a new container can be wanted %s or %s, not %q", WantRunning, WantStopped, ct.Desired)
+		return Refuse(ErrInvalid, "the desired state of a new container must be %s or %s, not %q", WantRunning, WantStopped, ct.Desired)
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
 	ct.Snapshots, ct.Trashed = nil, time.Time{}
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick = false, "", 0
 	if waits {
 		ct.Host, ct.Detail, ct.Placement = "", ct.Placement, ""
-	} else if err := s.checkRoom(ct.Host, ct); err != nil {
+	} else if err := s.checkFits(ct.Host, ct); err != nil {
 		return err
 	}
 	if err := s.allocate(ct, ip); err != nil {
@@ -127,13 +128,13 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	}
 	ct.Generation, ct.Epoch = 1, 1
 	if ct.ID <= s.highID {
-		// The CTID may have been used before; a forgotten copy must not look newer than the new container.
+		// The CTID may have been used before; a leftover copy must not look newer than the new container.
 		ct.Generation = s.generation + 1
 	}
 	ct.Labels = maps.Clone(ct.Labels)
 	maps.DeleteFunc(ct.Labels, func(_, v string) bool { return v == "" })
 	s.highID = max(s.highID, ct.ID)
-	s.beginVolumes(ct)
+	s.assignVolumes(ct)
 	s.putContainer(ct)
 	return nil
 }
@@ -144,7 +145,7 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if !old.Waits() {
-		return nil, Refuse(ErrStale, "%s does not wait for room any more, it is on %s", old.Ref(), old.Host)
+		return nil, Refuse(ErrStale, "%s is no longer waiting for capacity; it is on %s", old.Ref(), old.Host)
 	}
 	ct := *old
 	if c.Host == "" {
@@ -154,16 +155,16 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 		s.putContainer(&ct)
 		return &ct, nil
 	}
-	if err := s.checkRoom(c.Host, old); err != nil {
+	if err := s.checkFits(c.Host, old); err != nil {
 		return nil, err
 	}
 	ct.Host, ct.Detail, ct.Placement = c.Host, "", c.Why
 	if err := s.MountVolumes(&ct); err != nil {
 		return nil, err
 	}
-	s.beginVolumes(&ct)
+	s.assignVolumes(&ct)
 	ct.Generation++
-	ct.note(Event{At: c.At, What: EventPlaced, To: c.Host, Why: fmt.Sprintf("it waited: %s", old.Detail)})
+	ct.recordEvent(Event{At: c.At, What: EventPlaced, To: c.Host, Why: fmt.Sprintf("it waited: %s", old.Detail)})
 	s.putContainer(&ct)
 	return &ct, nil
 }

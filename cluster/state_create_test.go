@@ -14,16 +14,16 @@ func batch(items ...NewContainer) CreateContainers {
 
 func TestBatch(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	s, made := apply[[]Created](t, s, batch(
+	s, created := apply[[]Created](t, s, batch(
 		NewContainer{Name: "web-1", Host: "h1"}, NewContainer{Name: "web-2", Host: "h2", Why: "room"},
 		NewContainer{Name: "web-1", Host: "h2"}, NewContainer{Name: "web-3", Host: "h9"}, NewContainer{Host: "h3"},
 	))
 	for i, kind := range []error{nil, nil, ErrConflict, ErrNotFound, nil} {
-		if !errors.Is(made[i].Err, kind) || (made[i].Container == nil) != (kind != nil) {
-			t.Errorf("container %d: %+v", i, made[i])
+		if !errors.Is(created[i].Err, kind) || (created[i].Container == nil) != (kind != nil) {
+			t.Errorf("container %d: %+v", i, created[i])
 		}
 	}
-	last := made[4].Container
+	last := created[4].Container
 	if last.ID != 103 || last.Name != "ct103" || last.State != Stopped || last.UIDBase != firstUID+2*uidsPerRange {
 		t.Errorf("the last one is %+v; what was refused must leave no gap", last)
 	}
@@ -36,12 +36,12 @@ func TestBatch(t *testing.T) {
 func TestNewContainersPublishPorts(t *testing.T) {
 	c := batch(NewContainer{Name: "a", Host: "h1"}, NewContainer{Name: "b", Host: "h1"})
 	c.Specs[0].Ports = []PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}
-	s, made := apply[[]Created](t, must(t, NewState(), threeHosts()...), c)
-	if made[0].Err != nil || !slices.Equal(s.Find("a").Ports, c.Specs[0].Ports) {
-		t.Errorf("the first is %+v", made[0])
+	s, created := apply[[]Created](t, must(t, NewState(), threeHosts()...), c)
+	if created[0].Err != nil || !slices.Equal(s.Find("a").Ports, c.Specs[0].Ports) {
+		t.Errorf("the first is %+v", created[0])
 	}
-	if !errors.Is(made[1].Err, ErrConflict) || s.Find("b") != nil {
-		t.Errorf("the second one, with the same port: %+v", made[1])
+	if !errors.Is(created[1].Err, ErrConflict) || s.Find("b") != nil {
+		t.Errorf("the second one, with the same port: %+v", created[1])
 	}
 }
 
@@ -52,8 +52,8 @@ func TestBatchDoesNotOvercommit(t *testing.T) {
 	for range 6 {
 		items = append(items, NewContainer{Host: "h1"})
 	}
-	s, made := apply[[]Created](t, s, batch(items...))
-	for i, c := range made {
+	s, created := apply[[]Created](t, s, batch(items...))
+	for i, c := range created {
 		if (i < 4) != (c.Err == nil) || i >= 4 && !errors.Is(c.Err, ErrNoFit) {
 			t.Errorf("container %d of four that fit: %v", i, c.Err)
 		}
@@ -73,8 +73,8 @@ func TestPartsOfABatch(t *testing.T) {
 	)
 	c.Parts = []int{2, 3, 2}
 	without := batch(append(c.Items[:2:2], c.Items[5:]...)...)
-	next, made := apply[[]Created](t, s, c)
-	for i, m := range made {
+	next, created := apply[[]Created](t, s, c)
+	for i, m := range created {
 		refused := i >= 2 && i < 5
 		if errors.Is(m.Err, ErrConflict) != refused || (m.Container == nil) != refused {
 			t.Errorf("container %d: %+v", i, m)
@@ -103,8 +103,8 @@ func TestPartsOfABatch(t *testing.T) {
 
 func TestWaitingContainer(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	s, made := apply[[]Created](t, s, batch(NewContainer{Name: "late", Waits: true, Why: "no memory anywhere"}))
-	c := made[0].Container
+	s, created := apply[[]Created](t, s, batch(NewContainer{Name: "late", Waits: true, Why: "no memory anywhere"}))
+	c := created[0].Container
 	if !c.Waits() || c.State != Pending || c.Detail != "no memory anywhere" || len(s.Waiting()) != 1 {
 		t.Fatalf("it is %+v", c)
 	}
@@ -139,7 +139,7 @@ func TestWaitingContainer(t *testing.T) {
 
 func TestHistoryIsBounded(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	for i := range keptEvents + 3 {
+	for i := range maxEvents + 3 {
 		c := s.Container(101)
 		to := map[string]string{"h1": "h2", "h2": "h1"}[c.Host]
 		op := begin(fmt.Sprint("m", i), 101, c.Host, to, c.Generation)
@@ -147,7 +147,7 @@ func TestHistoryIsBounded(t *testing.T) {
 		s = must(t, s, op, CommitMigration{op.Operation.ID}, FinishMigration{Operation: op.Operation.ID, At: at(i)})
 	}
 	h := s.Container(101).History
-	if len(h) != keptEvents || h[len(h)-1].Why != fmt.Sprint("reason ", keptEvents+2) || h[len(h)-1].What != EventMoved {
+	if len(h) != maxEvents || h[len(h)-1].Why != fmt.Sprint("reason ", maxEvents+2) || h[len(h)-1].What != EventMoved {
 		t.Errorf("it remembers %+v", h)
 	}
 }

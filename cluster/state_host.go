@@ -21,7 +21,7 @@ func (c InitCluster) apply(s *State) (any, error) {
 	}
 	settings := c.Settings
 	s.settings = &settings
-	return s.admit(c.Host)
+	return s.addHost(c.Host)
 }
 
 func (c AddHost) apply(s *State) (any, error) {
@@ -30,22 +30,22 @@ func (c AddHost) apply(s *State) (any, error) {
 	}
 	t := s.tokens[c.TokenID]
 	if t == nil {
-		return nil, Refuse(ErrToken, "the cluster does not know this token; make one with 'vzcluster token create'")
+		return nil, Refuse(ErrToken, "the cluster does not know this token; create one with 'vzcluster token create'")
 	}
 	if t.UsedBy != "" {
 		h := s.hosts[c.Host.Name]
 		if t.UsedBy == c.Host.Name && h != nil && h.Serial == c.Host.Serial {
 			return h, nil
 		}
-		return nil, Refuse(ErrToken, "the token was used by host %q already; make another with 'vzcluster token create'", t.UsedBy)
+		return nil, Refuse(ErrToken, "the token was already used by host %q; create another with 'vzcluster token create'", t.UsedBy)
 	}
 	if !c.At.Before(t.Expires) {
-		return nil, Refuse(ErrToken, "the token expired at %s; make another with 'vzcluster token create'",
+		return nil, Refuse(ErrToken, "the token expired at %s; create another with 'vzcluster token create'",
 			t.Expires.UTC().Format("2006-01-02 15:04:05 UTC"))
 	}
 	host := c.Host
 	host.Joined = c.At
-	h, err := s.admit(host)
+	h, err := s.addHost(host)
 	if err != nil {
 		return nil, err
 	}
@@ -55,13 +55,13 @@ func (c AddHost) apply(s *State) (any, error) {
 	return h, nil
 }
 
-// admit adds a checked host.
-func (s *State) admit(h Host) (*Host, error) {
+// addHost validates and records a new host.
+func (s *State) addHost(h Host) (*Host, error) {
 	if err := CheckName("host", h.Name); err != nil {
 		return nil, err
 	}
 	if s.hosts[h.Name] != nil {
-		return nil, Refuse(ErrConflict, "there is a host %q already; join under another name, or remove that host first", h.Name)
+		return nil, Refuse(ErrConflict, "host %q already exists; join under another name, or remove that host first", h.Name)
 	}
 	if h.State == "" {
 		h.State = HostActive
@@ -79,16 +79,16 @@ func (s *State) admit(h Host) (*Host, error) {
 
 func checkHost(h *Host) error {
 	if !slices.Contains([]HostState{HostActive, HostCordoned, HostParking, HostParked, HostWaking, HostLeaving}, h.State) {
-		return Refuse(ErrInvalid, "%q is no state of a host; use %s or %s", h.State, HostActive, HostCordoned)
+		return Refuse(ErrInvalid, "invalid host state %q; use %s or %s", h.State, HostActive, HostCordoned)
 	}
 	if err := h.Power.Check(); err != nil {
 		return err
 	}
 	if h.Capacity.negative() || h.Capacity.Containers != 0 || h.Capacity.Guaranteed != 0 {
-		return Refuse(ErrInvalid, "the capacity of host %q cannot be negative, and counts cpu, memory, disk and network only", h.Name)
+		return Refuse(ErrInvalid, "the capacity of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
 	if h.Reserve.negative() || h.Reserve.Containers != 0 || h.Reserve.Guaranteed != 0 || h.MaxContainers < 0 {
-		return Refuse(ErrInvalid, "what is kept for host %q cannot be negative, and counts cpu, memory, disk and network only", h.Name)
+		return Refuse(ErrInvalid, "the reserve of host %q cannot be negative, and may only include CPU, memory, disk and network", h.Name)
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (c SetHost) apply(s *State) (any, error) {
 		h.Power = *c.Power
 	}
 	if len(c.Labels) > 0 {
-		h.giveLabels(c.Labels)
+		h.setUserLabels(c.Labels)
 	}
 	if err := checkHost(&h); err != nil {
 		return nil, err
@@ -122,9 +122,9 @@ func (c SetHost) apply(s *State) (any, error) {
 	return s.hosts[c.Name], nil
 }
 
-// giveLabels sets labels that a user gives a host. An empty value takes one away; if it hid one of the host's
-// configuration, that one is back when the host's agent says so next.
-func (h *Host) giveLabels(labels map[string]string) {
+// setUserLabels merges labels set by a user. An empty value removes one. A configured label that it hid returns with
+// the agent's next report.
+func (h *Host) setUserLabels(labels map[string]string) {
 	h.Given = mergeLabels(h.Given, labels)
 	h.Labels = mergeLabels(h.Labels, labels)
 	if len(h.Given) == 0 {
@@ -132,7 +132,7 @@ func (h *Host) giveLabels(labels map[string]string) {
 	}
 }
 
-// LabelsWith are the labels of a host whose configuration names these.
+// LabelsWith returns the configured labels overridden by the user's.
 func (h *Host) LabelsWith(configured map[string]string) map[string]string {
 	return mergeLabels(maps.Clone(configured), h.Given)
 }
@@ -143,11 +143,11 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		return nil, err
 	}
 	h := *old
-	set(&h.Address, c.Address)
-	set(&h.Gossip, c.Gossip)
-	set(&h.Version, c.Version)
-	set(&h.Capacity, c.Capacity)
-	set(&h.Boot, c.Boot)
+	setNonZero(&h.Address, c.Address)
+	setNonZero(&h.Gossip, c.Gossip)
+	setNonZero(&h.Version, c.Version)
+	setNonZero(&h.Capacity, c.Capacity)
+	setNonZero(&h.Boot, c.Boot)
 	if c.Orphans != nil {
 		h.Orphans = *c.Orphans
 	}
@@ -169,8 +169,8 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	return &h, nil
 }
 
-// set takes a value over unless it is the zero one.
-func set[T comparable](to *T, v T) {
+// setNonZero assigns v to *to unless v is zero.
+func setNonZero[T comparable](to *T, v T) {
 	var zero T
 	if v != zero {
 		*to = v
@@ -193,7 +193,7 @@ func (c SetHostState) apply(s *State) (any, error) {
 		}
 	}
 	if op := s.MigrationOf(old.Name); c.Settled && op != nil {
-		return nil, busy(old.Name, op)
+		return nil, errHostMigrating(old.Name, op)
 	}
 	if c.State == HostLeaving {
 		if err := s.checkLeaving(old); err != nil {
@@ -208,11 +208,10 @@ func (c SetHostState) apply(s *State) (any, error) {
 	return &h, nil
 }
 
-// checkParking says whether a host can be switched off without a loss: nothing is on it, and enough hosts stay for a
-// quorum that survives one of them.
+// checkParking checks that a host is empty, and that the remaining hosts keep a quorum if one more fails.
 func (s *State) checkParking(h *Host) error {
 	if s.Reserved(h.Name) != (Resources{}) {
-		return Refuse(ErrConflict, "host %q is not empty, it cannot be parked; drain it first with 'vzcluster host drain %s'", h.Name, h.Name)
+		return Refuse(ErrConflict, "host %q cannot be parked because it is not empty; drain it first with 'vzcluster host drain %s'", h.Name, h.Name)
 	}
 	awake := 0
 	for _, o := range s.hosts {
@@ -221,24 +220,24 @@ func (s *State) checkParking(h *Host) error {
 		}
 	}
 	if least := min(VotersFor(len(s.hosts)), 3); awake < least {
-		return Refuse(ErrConflict, "host %q cannot be parked: a cluster of %d hosts keeps at least %d on, or it would not survive the loss of one", h.Name, len(s.hosts), least)
+		return Refuse(ErrConflict, "host %q cannot be parked: a cluster of %d hosts needs at least %d powered on to survive the loss of one", h.Name, len(s.hosts), least)
 	}
 	return nil
 }
 
-// checkLeaving says whether nothing would be lost with a host that leaves.
+// checkLeaving checks that removing a host loses nothing.
 func (s *State) checkLeaving(h *Host) error {
 	if len(s.hosts) == 1 {
-		return Refuse(ErrConflict, "host %q is the last one of the cluster", h.Name)
+		return Refuse(ErrConflict, "host %q is the last host of the cluster", h.Name)
 	}
 	if owned := s.CountOn(h.Name); owned > 0 {
-		return Refuse(ErrConflict, "host %q still has %d containers; move them away with 'vzcluster host drain %s'", h.Name, owned, h.Name)
+		return Refuse(ErrConflict, "host %q still has %d containers; migrate them with 'vzcluster host drain %s'", h.Name, owned, h.Name)
 	}
 	return s.LeavesBehind(h.Name)
 }
 
-// MigrationOf returns a migration from or to a host that has not ended, nil when there is none. The source of a committed one
-// may still have memory that the container needs.
+// MigrationOf returns an unfinished migration from or to a host, or nil. The source of a committed migration may still
+// hold memory that the container needs.
 func (s *State) MigrationOf(host string) *Operation {
 	for _, op := range s.Operations() {
 		if op.Kind == OpMigrate && !op.Final() && (op.From == host || op.To == host) {
@@ -248,11 +247,11 @@ func (s *State) MigrationOf(host string) *Operation {
 	return nil
 }
 
-func busy(host string, op *Operation) error {
-	return Refuse(ErrConflict, "host %q is part of the migration of container %d; wait until it has ended", host, op.Container)
+func errHostMigrating(host string, op *Operation) error {
+	return Refuse(ErrConflict, "host %q is part of the migration of container %d; wait until it has finished", host, op.Container)
 }
 
-// Awake reports whether a host in this state is on and stays, or should be.
+// Awake reports whether a host in this state is expected to be on and to stay on.
 func (s HostState) Awake() bool {
 	return s != HostParking && s != HostParked && s != HostWaking && s != HostLeaving
 }
@@ -276,19 +275,19 @@ func (c RemoveHost) apply(s *State) (any, error) {
 		return nil, err
 	}
 	for op := s.MigrationOf(c.Name); op != nil; op = s.MigrationOf(c.Name) {
-		if !c.Force || c.At.IsZero() || op.Status != OpCommitted { // without a time it is of a version that ended none
-			return nil, busy(c.Name, op)
+		if !c.Force || c.At.IsZero() || op.Status != OpCommitted {
+			return nil, errHostMigrating(c.Name, op)
 		}
-		done := *op // the host cannot clean up any more; whose container it is was decided
-		done.Status, done.Ended, done.Error = OpDone, c.At, "host "+c.Name+" was forgotten before it had cleaned up"
+		done := *op // the host cannot clean up, but ownership is decided
+		done.Status, done.Ended, done.Error = OpDone, c.At, "host "+c.Name+" was removed before it cleaned up"
 		s.unlock(&done, func(*Container) {})
-		s.end(&done)
+		s.finishOperation(&done)
 	}
 	var kept []*Volume
 	if c.Force && len(s.hosts) > 1 {
 		for _, ct := range s.On(c.Name) {
 			if c.Lost {
-				kept = append(kept, s.keepVolumes(ct, h)...)
+				kept = append(kept, s.markStaleWriter(ct, h)...)
 			}
 			s.remove(ct)
 		}
@@ -299,7 +298,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	}
 	drop(s, &s.hosts, c.Name)
 	s.hostsChanged()
-	s.forgetCopies(c.Name)
+	s.removeTemplateCopies(c.Name)
 	return kept, nil
 }
 
@@ -309,9 +308,9 @@ func (c AddToken) apply(s *State) (any, error) {
 	case t.ID == "" || t.Hash == "":
 		return nil, Refuse(ErrInvalid, "a token needs an id and the hash of its secret")
 	case !t.Expires.After(t.Created):
-		return nil, Refuse(ErrInvalid, "a token must live longer than nothing; choose a longer time")
+		return nil, Refuse(ErrInvalid, "the lifetime of a token must be positive")
 	case s.tokens[t.ID] != nil:
-		return nil, Refuse(ErrConflict, "there is a token %q already; make another", t.ID)
+		return nil, Refuse(ErrConflict, "token %q already exists; create another", t.ID)
 	}
 	limit := t.Created.AddDate(0, 0, -1)
 	var old []string
@@ -333,8 +332,8 @@ func (c RevokeToken) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// forgetCopies takes a removed host out of the templates' lists of copies.
-func (s *State) forgetCopies(host string) {
+// removeTemplateCopies removes a host from the templates' lists of copies.
+func (s *State) removeTemplateCopies(host string) {
 	for _, m := range []*map[string]*Template{&s.templates, &s.replaced} {
 		for key, t := range *m {
 			if !slices.Contains(t.Hosts, host) {

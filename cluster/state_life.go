@@ -9,7 +9,7 @@ import (
 func (c BeginTask) apply(s *State) (any, error) {
 	op := c.Operation
 	if op.Task == nil {
-		return nil, Refuse(ErrInvalid, "an operation of kind %q needs to know what to do", op.Kind)
+		return nil, Refuse(ErrInvalid, "an operation of kind %q needs task parameters", op.Kind)
 	}
 	if err := s.checkNewOperation(&op, localKinds()...); err != nil {
 		return nil, err
@@ -22,9 +22,9 @@ func (c BeginTask) apply(s *State) (any, error) {
 	case old.Desired == WantDestroyed:
 		return nil, Refuse(ErrConflict, "%s is being destroyed", old.Ref())
 	case old.InTrash():
-		return nil, inTrash(old)
+		return nil, errInTrash(old)
 	}
-	if err := s.locked(old); err != nil {
+	if err := s.checkUnlocked(old); err != nil {
 		return nil, err
 	}
 	task := *op.Task
@@ -44,7 +44,7 @@ func (c BeginTask) apply(s *State) (any, error) {
 	return &op, nil
 }
 
-// checkTask says whether a task can be begun, and fills in what follows from the state.
+// checkTask validates a task and fills in the fields that follow from the state.
 func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 	switch kind {
 	case OpSnapshot:
@@ -52,13 +52,13 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 			return err
 		}
 		if ct.Snapshot(t.Snapshot) != nil {
-			return Refuse(ErrConflict, "%s has a snapshot %q already; choose another name", ct.Ref(), t.Snapshot)
+			return Refuse(ErrConflict, "%s already has a snapshot %q; choose another name", ct.Ref(), t.Snapshot)
 		}
 		if len(ct.Snapshots) >= MaxSnapshots {
-			return Refuse(ErrConflict, "%s has %d snapshots, no more can be kept; delete one", ct.Ref(), MaxSnapshots)
+			return Refuse(ErrConflict, "%s has the maximum of %d snapshots; delete one first", ct.Ref(), MaxSnapshots)
 		}
 		if t.Memory && ct.Desired == WantStopped {
-			return Refuse(ErrConflict, "%s does not run, so there is no memory to keep", ct.Ref())
+			return Refuse(ErrConflict, "cannot save the memory of %s: it is not running", ct.Ref())
 		}
 	case OpSwitch, OpDropSnapshot, OpClone:
 		if kind == OpClone && t.Snapshot == "" {
@@ -66,17 +66,17 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		}
 		snap := ct.Snapshot(t.Snapshot)
 		if snap == nil {
-			return Refuse(ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' shows what there is", ct.Ref(), t.Snapshot, ct.Name)
+			return Refuse(ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Name)
 		}
-		if kind == OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // it would go on from there
-			return disabled(ct)
+		if kind == OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // restoring the memory would run it
+			return errDisabled(ct)
 		}
 	case OpReplicate:
 		return s.checkReplicate(ct)
 	case OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
-				return Refuse(ErrInvalid, "%q cannot be kept; name files and folders by their whole path inside, as /var/www", p)
+				return Refuse(ErrInvalid, "cannot keep %q; use an absolute path inside the container, such as /var/www", p)
 			}
 		}
 		from := Container{Template: t.Template, Digest: t.Digest}
@@ -91,17 +91,17 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 	return nil
 }
 
-// beginClone makes the container that a layer is going to be copied into; until that is done it is locked too.
+// beginClone creates the target container of a clone, and locks it until the copy is complete.
 func (s *State) beginClone(from *Container, op *Operation, as Container, ip string) error {
 	as.Host, as.Template, as.Digest = from.Host, from.Template, from.Digest
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		as.Digest = snap.Digest
 	}
-	made, err := CreateContainer{Container: as, IP: ip}.apply(s)
+	created, err := CreateContainer{Container: as, IP: ip}.apply(s)
 	if err != nil {
 		return err
 	}
-	ct := *made.(*Container)
+	ct := *created.(*Container)
 	ct.Operation = op.ID
 	op.Task.Clone = ct.ID
 	s.putContainer(&ct)
@@ -121,10 +121,10 @@ func (c EndTask) apply(s *State) (any, error) {
 	if c.Error != "" {
 		op.Status = OpFailed
 	}
-	var digests []string // that may be needed no more
+	var digests []string // templates that may now be unused
 	s.unlock(&op, func(ct *Container) {
 		if c.Error != "" {
-			ct.noteFailure(c.CheckpointFailure)
+			ct.recordFailure(c.CheckpointFailure)
 			return
 		}
 		digests = append(digests, ct.Digest)
@@ -136,20 +136,20 @@ func (c EndTask) apply(s *State) (any, error) {
 	for _, d := range digests {
 		s.dropUnused(d)
 	}
-	if made := s.containers.get(op.Task.Clone); op.Kind == OpClone && made != nil && made.Operation == op.ID {
-		ct := *made
+	if created := s.containers.get(op.Task.Clone); op.Kind == OpClone && created != nil && created.Operation == op.ID {
+		ct := *created
 		ct.Operation = ""
 		if c.Error != "" {
-			ct.Desired = WantDestroyed // what was made of it goes
+			ct.Desired = WantDestroyed // discard the partial copy
 			ct.Epoch++
 		}
 		s.putContainer(&ct)
 	}
-	s.end(&op)
+	s.finishOperation(&op)
 	return &op, nil
 }
 
-// endTask makes a container what a local operation that went well has made of it.
+// endTask applies the result of a successful task to the container.
 func (c *Container) endTask(op *Operation, end EndTask) {
 	t := op.Task
 	switch op.Kind {
@@ -162,18 +162,19 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 	case OpSwitch:
 		snap := c.Snapshot(t.Snapshot)
 		c.Digest = snap.Digest
-		c.begin(snap.Memory && !t.DiscardMemory)
+		c.resetAfterLayerChange(snap.Memory && !t.DiscardMemory)
 	case OpReplicate:
 		c.Replica.At, c.Replica.Bytes = op.Started, end.Bytes
-		c.begin(false)
+		c.resetAfterLayerChange(false)
 	case OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest
-		c.begin(false)
+		c.resetAfterLayerChange(false)
 	}
 }
 
-// begin has a container whose layer was exchanged go on: from memory that lies beside it, or as it was wanted.
-func (c *Container) begin(memory bool) {
+// resetAfterLayerChange prepares a container whose layer was replaced. With memory, it resumes from the saved memory;
+// otherwise it starts if it was requested to run.
+func (c *Container) resetAfterLayerChange(memory bool) {
 	c.Epoch++
 	c.Detail, c.Verdict, c.State = "", nil, Stopped
 	switch {
@@ -190,19 +191,19 @@ func (c TrashContainer) apply(s *State) (any, error) {
 	case err != nil:
 		return nil, err
 	case old.Desired == WantDestroyed:
-		return nil, Refuse(ErrConflict, "%s is being destroyed; that cannot be taken back", old.Ref())
+		return nil, Refuse(ErrConflict, "%s is being destroyed; this cannot be undone", old.Ref())
 	case old.InTrash():
 		return old, nil
 	case c.At.IsZero():
-		return nil, Refuse(ErrInvalid, "what goes to the trash needs a time")
-	case old.Waits(): // there is nothing of it that could be kept
+		return nil, Refuse(ErrInvalid, "cannot move a container to the trash without a timestamp")
+	case old.Waits(): // it has no data to keep
 		s.remove(old)
 		return old, nil
 	}
 	ct := *old
 	ct.Trashed, ct.TrashedTick = c.At, s.trashClock
 	if ct.Desired == WantRunning {
-		ct.Desired = WantStopped // one that is suspended keeps its memory
+		ct.Desired = WantStopped // a suspended container keeps its memory
 		ct.Epoch++
 	}
 	s.putContainer(&ct)
@@ -219,7 +220,7 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	case !old.InTrash():
 		return nil, Refuse(ErrConflict, "%s is not in the trash", old.Ref())
 	case old.Desired == WantDestroyed:
-		return nil, Refuse(ErrConflict, "%s is being deleted; that cannot be taken back", old.Ref())
+		return nil, Refuse(ErrConflict, "%s is being deleted; this cannot be undone", old.Ref())
 	}
 	ct := *old
 	if c.Name != "" {
@@ -232,19 +233,19 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	ct.Trashed, ct.TrashedTick = time.Time{}, 0
-	if why := Admit(s.site(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
-		return nil, Refuse(ErrNoFit, "host %q has no room for %s any more: %s; free some there", ct.Host, ct.Ref(), why)
+	if why := Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
+		return nil, Refuse(ErrNoFit, "host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)
 	}
-	ct.Ports = slices.DeleteFunc(slices.Clone(old.Ports), func(p PublishedPort) bool { return s.leadsTo(p, old) != nil })
-	s.beginVolumes(&ct)
+	ct.Ports = slices.DeleteFunc(slices.Clone(old.Ports), func(p PublishedPort) bool { return s.portOwner(p, old) != nil })
+	s.assignVolumes(&ct)
 	s.putContainer(&ct)
 	return &ct, nil
 }
 
-func disabled(c *Container) error {
-	return Refuse(ErrConflict, "%s is disabled; 'vzcluster set %s --disabled=false' lets it be started again", c.Ref(), c.Name)
+func errDisabled(c *Container) error {
+	return Refuse(ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'", c.Ref(), c.Name)
 }
 
-func inTrash(c *Container) error {
-	return Refuse(ErrConflict, "%s is in the trash; 'vzcluster trash restore %d' brings it back", c.Ref(), c.ID)
+func errInTrash(c *Container) error {
+	return Refuse(ErrConflict, "%s is in the trash; restore it with 'vzcluster trash restore %d'", c.Ref(), c.ID)
 }

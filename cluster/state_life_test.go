@@ -22,7 +22,7 @@ func TestTaskRefusals(t *testing.T) {
 	trash := append(lifeCommands(), TrashContainer{101, at(5)})
 	testRefusals(t, []refused{
 		{"no task", lifeCommands(), BeginTask{Operation: Operation{ID: "x", Kind: OpSnapshot, Container: 101, From: "h1", Generation: 1}}, ErrInvalid, "what to do"},
-		{"a migration", lifeCommands(), task("x", OpMigrate, Task{}), ErrInvalid, "cannot begin this way"},
+		{"a migration", lifeCommands(), task("x", OpMigrate, Task{}), ErrInvalid, "cannot be started by this command"},
 		{"not the owner", lifeCommands(), BeginTask{Operation: Operation{ID: "x", Kind: OpSnapshot, Container: 101, From: "h2", Generation: 1, Task: &Task{Snapshot: "a"}}}, ErrStale, "belongs to host"},
 		{"a bad name", lifeCommands(), task("x", OpSnapshot, Task{Snapshot: "../x"}), ErrInvalid, "no name for a snapshot"},
 		{"the name is taken", kept, task("x", OpSnapshot, Task{Snapshot: "one"}), ErrConflict, "already"},

@@ -6,24 +6,24 @@ import (
 	"strings"
 )
 
-// keptOperations is how many ended operations are remembered.
-const keptOperations = 200
+// maxFinishedOperations limits the finished operations that the state keeps.
+const maxFinishedOperations = 200
 
-// Modes of a migration. Near-live and offline end the processes and start the container on the target from its disk:
-// near-live while most of the layer is there already, offline before anything is copied.
+// Migration modes. Near-live and offline stop the processes and start the container on the target from disk. Near-live
+// copies most of the layer before it stops them; offline stops them first.
 const (
 	ModeLive     = "live"
 	ModeNearLive = "near-live"
 	ModeOffline  = "offline"
-	// ModePostCopy is live, and most of the memory follows when the container runs on the target already. Until all is there, the
-	// loss of either host loses the memory.
+	// ModePostCopy is live, but copies most memory after the container resumes on the target. Until that is complete, a
+	// failure of either host loses the memory.
 	ModePostCopy = "post-copy"
 )
 
-// Alive says whether the container's processes go on in this mode.
+// IsLiveMode reports whether the container's processes survive a migration in this mode.
 func Alive(mode string) bool { return mode == ModeLive || mode == ModePostCopy }
 
-// Modes lists them.
+// Modes lists the migration modes.
 func Modes() []string { return []string{ModeLive, ModePostCopy, ModeNearLive, ModeOffline} }
 
 func (c BeginMigration) apply(s *State) (any, error) {
@@ -35,10 +35,10 @@ func (c BeginMigration) apply(s *State) (any, error) {
 		op.Mode = ModeLive
 	}
 	if !slices.Contains(Modes(), op.Mode) {
-		return nil, Refuse(ErrInvalid, "%q is no mode of migration; use %s", op.Mode, strings.Join(Modes(), ", "))
+		return nil, Refuse(ErrInvalid, "invalid migration mode %q; use %s", op.Mode, strings.Join(Modes(), ", "))
 	}
 	if op.MaxDowntimeMS < 0 || op.MaxDowntimeMS > 0 && !Alive(op.Mode) {
-		return nil, Refuse(ErrInvalid, "a longest downtime can only be kept by a %s migration", ModeLive)
+		return nil, Refuse(ErrInvalid, "a downtime limit must be positive and requires a %s migration", ModeLive)
 	}
 	old, err := s.owned(op.Container, op.From, op.Generation)
 	if err != nil {
@@ -47,13 +47,13 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if old.Desired == WantDestroyed {
 		return nil, Refuse(ErrConflict, "%s is being destroyed; it cannot be migrated", old.Ref())
 	}
-	if err := s.locked(old); err != nil {
+	if err := s.checkUnlocked(old); err != nil {
 		return nil, err
 	}
 	if op.To == op.From {
-		return nil, Refuse(ErrInvalid, "%s is on %s already; choose another host", old.Ref(), op.To)
+		return nil, Refuse(ErrInvalid, "%s is already on %s; choose another host", old.Ref(), op.To)
 	}
-	if err := s.checkRoom(op.To, old); err != nil {
+	if err := s.checkFits(op.To, old); err != nil {
 		return nil, err
 	}
 	op.Volumes = s.Travelling(old)
@@ -64,13 +64,13 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	return &op, nil
 }
 
-// checkNewOperation checks what all operations need, and puts the record at its beginning.
+// checkNewOperation validates the common fields of a new operation and resets its status.
 func (s *State) checkNewOperation(op *Operation, kinds ...OperationKind) error {
 	if op.ID == "" {
 		return Refuse(ErrInvalid, "an operation needs an id")
 	}
 	if s.operations[op.ID] != nil {
-		return Refuse(ErrConflict, "there is an operation %q already; choose another id", op.ID)
+		return Refuse(ErrConflict, "operation %q already exists; choose another id", op.ID)
 	}
 	if op.Kind == "" && len(kinds) == 1 {
 		op.Kind = kinds[0]
@@ -81,7 +81,7 @@ func (s *State) checkNewOperation(op *Operation, kinds ...OperationKind) error {
 			return nil
 		}
 	}
-	return Refuse(ErrInvalid, "an operation of kind %q cannot begin this way", op.Kind)
+	return Refuse(ErrInvalid, "an operation of kind %q cannot be started by this command", op.Kind)
 }
 
 func (c CommitMigration) apply(s *State) (any, error) {
@@ -94,19 +94,19 @@ func (c CommitMigration) apply(s *State) (any, error) {
 		return s.containers.get(old.Container), nil
 	case OpRunning:
 	default:
-		return nil, Refuse(ErrStale, "the migration %s of container %d is %s; it cannot be committed any more", old.ID, old.Container, old.Status)
+		return nil, Refuse(ErrStale, "the migration %s of container %d is %s; it can no longer be committed", old.ID, old.Container, old.Status)
 	}
 	was, err := s.owned(old.Container, old.From, old.Generation)
 	if err != nil {
 		return nil, err
 	}
 	if was.Operation != old.ID {
-		return nil, Refuse(ErrStale, "container %d is not locked by the migration %s any more", was.ID, old.ID)
+		return nil, Refuse(ErrStale, "container %d is no longer locked by migration %s", was.ID, old.ID)
 	}
 	ct, op := *was, *old
 	ct.Host = op.To
 	ct.Generation++
-	ct.Lost = "" // it runs there, by its memory or from disk
+	ct.Lost = "" // it runs on the target, from its memory or from disk
 	ct.Verdict = ct.Verdict.withFailure("")
 	op.Status = OpCommitted
 	for _, v := range s.Volumes() {
@@ -131,16 +131,16 @@ func (c AbortMigration) apply(s *State) (any, error) {
 		return old, nil
 	case OpRunning:
 	default:
-		return nil, Refuse(ErrStale, "the migration %s of container %d is %s; it cannot be aborted any more", old.ID, old.Container, old.Status)
+		return nil, Refuse(ErrStale, "the migration %s of container %d is %s; it can no longer be aborted", old.ID, old.Container, old.Status)
 	}
 	op := *old
 	op.Status, op.Error, op.Ended, op.Refused = OpAborted, c.Reason, c.At, c.Refused
 	op.CheckpointFailed = c.CheckpointFailure != ""
 	s.unlock(&op, func(ct *Container) {
-		ct.noteFailure(c.CheckpointFailure)
-		ct.note(Event{At: c.At, What: EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID})
+		ct.recordFailure(c.CheckpointFailure)
+		ct.recordEvent(Event{At: c.At, What: EventStayed, From: op.From, To: op.To, Why: c.Reason, Operation: op.ID})
 	})
-	s.end(&op)
+	s.finishOperation(&op)
 	return &op, nil
 }
 
@@ -161,20 +161,20 @@ func (c FinishMigration) apply(s *State) (any, error) {
 	op.Status, op.Ended, op.Result, op.Restarted = OpDone, c.At, &result, result.Restarted
 	s.unlock(&op, func(ct *Container) {
 		ct.Lost, ct.Traffic = "", ct.Traffic.Plus(result.Traffic)
-		ct.note(Event{At: c.At, What: EventMoved, From: op.From, To: op.To, Why: op.Why, Operation: op.ID})
+		ct.recordEvent(Event{At: c.At, What: EventMoved, From: op.From, To: op.To, Why: op.Why, Operation: op.ID})
 		if result.Restarted && !old.Restarted {
 			ct.Restarted++
 		}
 		if result.Restarted {
-			ct.Detail = fmt.Sprintf("restarted from disk after a fault on the move from %s to %s", op.From, op.To)
+			ct.Detail = fmt.Sprintf("restarted from disk after a fault during the migration from %s to %s", op.From, op.To)
 		}
 	})
 	put(s, &s.moves, op.Container, &result)
-	s.end(&op)
+	s.finishOperation(&op)
 	return &op, nil
 }
 
-// unlock releases the container of a migration.
+// unlock releases the container of an operation and applies change to it.
 func (s *State) unlock(op *Operation, change func(*Container)) {
 	old := s.containers.get(op.Container)
 	if old == nil || old.Operation != op.ID {
@@ -186,8 +186,8 @@ func (s *State) unlock(op *Operation, change func(*Container)) {
 	s.putContainer(&ct)
 }
 
-// end keeps an ended operation and forgets the oldest ended ones beyond keptOperations.
-func (s *State) end(op *Operation) {
+// finishOperation stores a finished operation and drops the oldest beyond maxFinishedOperations.
+func (s *State) finishOperation(op *Operation) {
 	put(s, &s.operations, op.ID, op)
 	var final []string
 	for _, o := range s.Operations() {
@@ -195,5 +195,5 @@ func (s *State) end(op *Operation) {
 			final = append(final, o.ID)
 		}
 	}
-	drop(s, &s.operations, final[:max(0, len(final)-keptOperations)]...)
+	drop(s, &s.operations, final[:max(0, len(final)-maxFinishedOperations)]...)
 }

@@ -150,13 +150,13 @@ func TestOldOperationsAreDropped(t *testing.T) {
 	s = must(t, s, begin("kept", 101, "h1", "h2", 1), CommitMigration{"kept"},
 		FinishMigration{Operation: "kept", Result: MoveResult{To: "h2"}, At: at(5)})
 	s = must(t, s, BeginPlan{Operation{ID: "active", Kind: OpDrain, Host: "h3", Started: at(0)}})
-	for i := range keptOperations {
+	for i := range maxFinishedOperations {
 		id := fmt.Sprintf("m%d", i)
 		b := begin(id, 101, "h2", "h1", 2)
 		b.Operation.Started = at(10 + i)
 		s = must(t, s, b, AbortMigration{Operation: id, At: at(10 + i)})
 	}
-	if s.Operation("kept") != nil || s.Operation("m0") == nil || len(s.Operations()) != keptOperations+1 {
+	if s.Operation("kept") != nil || s.Operation("m0") == nil || len(s.Operations()) != maxFinishedOperations+1 {
 		t.Errorf("%d operations are kept, the oldest ended one: %v", len(s.Operations()), s.Operation("kept"))
 	}
 	if s.Operation("active") == nil {

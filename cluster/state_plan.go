@@ -5,21 +5,21 @@ import (
 	"strings"
 )
 
-// plans are the kinds of operation that have steps.
-func plans() []OperationKind {
+// planKinds lists the kinds of operation that have steps.
+func planKinds() []OperationKind {
 	return []OperationKind{OpDrain, OpConsolidate, OpRebalance, OpMaintain, OpPreempt}
 }
 
-// IsPlan reports whether the operation has steps that are migrations of their own.
-func (o *Operation) IsPlan() bool { return slices.Contains(plans(), o.Kind) }
+// IsPlan reports whether the operation consists of migrations.
+func (o *Operation) IsPlan() bool { return slices.Contains(planKinds(), o.Kind) }
 
-// Active reports whether a plan may have moves under way.
+// Active reports whether a plan may have moves in progress.
 func (o *Operation) Active() bool { return o.Status == OpRunning || o.Status == OpPaused }
 
 func (c BeginPlan) apply(s *State) (any, error) {
 	op := c.Operation
 	proposed := op.Status == OpProposed
-	if err := s.checkNewOperation(&op, plans()...); err != nil {
+	if err := s.checkNewOperation(&op, planKinds()...); err != nil {
 		return nil, err
 	}
 	if op.Kind == OpDrain {
@@ -34,16 +34,16 @@ func (c BeginPlan) apply(s *State) (any, error) {
 	}
 	if proposed {
 		op.Status = OpProposed
-	} else if err := s.checkAlone(&op); err != nil {
+	} else if err := s.checkNoOtherPlan(&op); err != nil {
 		return nil, err
 	}
 	op.Steps = slices.Clone(op.Steps)
 	put(s, &s.operations, op.ID, &op)
-	s.forgetProposals()
+	s.pruneProposals()
 	return &op, nil
 }
 
-// checkPreempt refuses to make room for what does not wait for any, and to move what is as important.
+// checkPreempt checks that the container is waiting and that all victims have a lower priority.
 func (s *State) checkPreempt(op *Operation) error {
 	if _, err := s.mustHost(op.Host); err != nil {
 		return err
@@ -53,17 +53,17 @@ func (s *State) checkPreempt(op *Operation) error {
 		return err
 	}
 	if !c.Waits() {
-		return Refuse(ErrStale, "%s does not wait for room any more, it is on %s", c.Ref(), c.Host)
+		return Refuse(ErrStale, "%s is no longer waiting for capacity; it is on %s", c.Ref(), c.Host)
 	}
 	for _, step := range op.Steps {
 		if o := s.containers.get(step.Container); o != nil && o.Rules.Priority >= c.Rules.Priority {
-			return Refuse(ErrConflict, "%s has a priority of %d, it does not make room for %s with %d", o.Ref(), o.Rules.Priority, c.Ref(), c.Rules.Priority)
+			return Refuse(ErrConflict, "cannot preempt %s with priority %d for %s with priority %d", o.Ref(), o.Rules.Priority, c.Ref(), c.Rules.Priority)
 		}
 	}
 	return nil
 }
 
-// Preemptions returns the plans under way that make room for a container which waits.
+// Preemptions returns the active preemption plans.
 func (s *State) Preemptions() (plans []*Operation) {
 	for _, o := range s.operations {
 		if o.Kind == OpPreempt && o.Active() {
@@ -74,7 +74,7 @@ func (s *State) Preemptions() (plans []*Operation) {
 	return plans
 }
 
-// PreemptionFor returns the plan under way that makes room for a container, nil when there is none.
+// PreemptionFor returns the active preemption plan for a container, or nil.
 func (s *State) PreemptionFor(id int) *Operation {
 	for _, o := range s.Preemptions() {
 		if o.Container == id {
@@ -84,22 +84,22 @@ func (s *State) PreemptionFor(id int) *Operation {
 	return nil
 }
 
-// keptProposals is how many plans may wait for approval; the oldest goes when there is one more.
-const keptProposals = 50
+// maxProposals limits the plans that await approval. The oldest is dropped first.
+const maxProposals = 50
 
-func (s *State) forgetProposals() {
+func (s *State) pruneProposals() {
 	var ids []string
 	for _, o := range s.Operations() {
 		if o.Status == OpProposed {
 			ids = append(ids, o.ID)
 		}
 	}
-	drop(s, &s.operations, ids[:max(0, len(ids)-keptProposals)]...)
+	drop(s, &s.operations, ids[:max(0, len(ids)-maxProposals)]...)
 }
 
-// checkAlone refuses a plan beside which another one is under way. Different hosts may be drained at the same time: what
-// each move needs is checked when it begins.
-func (s *State) checkAlone(op *Operation) error {
+// checkNoOtherPlan fails if another plan is active. Different hosts may be drained concurrently, because each move is
+// checked when it starts.
+func (s *State) checkNoOtherPlan(op *Operation) error {
 	for _, o := range s.Operations() {
 		if !o.IsPlan() || !o.Active() || o.ID == op.ID {
 			continue
@@ -112,15 +112,15 @@ func (s *State) checkAlone(op *Operation) error {
 		case OpDrain:
 			what = "the drain of host " + o.Host
 		case OpPreempt:
-			what = "a plan that makes room on host " + o.Host
+			what = "a preemption plan for host " + o.Host
 		}
-		return Refuse(ErrConflict, "%s is under way (operation %s, %s); wait until it has ended, or end it with 'vzcluster plan stop %s'", what, o.ID, o.Status, o.ID)
+		return Refuse(ErrConflict, "%s is in progress (operation %s, %s); wait until it has finished, or stop it with 'vzcluster plan stop %s'", what, o.ID, o.Status, o.ID)
 	}
 	return nil
 }
 
 func (c SetPlan) apply(s *State) (any, error) {
-	old, err := s.mustOperation(c.Operation, plans()...)
+	old, err := s.mustOperation(c.Operation, planKinds()...)
 	if err != nil {
 		return nil, err
 	}
@@ -130,14 +130,14 @@ func (c SetPlan) apply(s *State) (any, error) {
 	case old.Status == c.Status:
 		return old, nil
 	case old.Final():
-		return nil, Refuse(ErrStale, "the %s %s is %s; make a new plan", old.Kind, old.ID, old.Status)
+		return nil, Refuse(ErrStale, "the %s %s is %s; create a new plan", old.Kind, old.ID, old.Status)
 	case c.Status == OpRunning:
-		if err := s.checkAlone(&op); err != nil {
+		if err := s.checkNoOtherPlan(&op); err != nil {
 			return nil, err
 		}
 	case c.Status == OpPaused && old.Status == OpRunning:
 	default:
-		return nil, Refuse(ErrConflict, "the %s %s is %s, it cannot be made %s", old.Kind, old.ID, old.Status, c.Status)
+		return nil, Refuse(ErrConflict, "the %s %s is %s and cannot become %s", old.Kind, old.ID, old.Status, c.Status)
 	}
 	put(s, &s.operations, op.ID, &op)
 	return &op, nil
@@ -145,7 +145,7 @@ func (c SetPlan) apply(s *State) (any, error) {
 
 // activePlan returns a plan whose steps may change.
 func (s *State) activePlan(id string) (*Operation, error) {
-	op, err := s.mustOperation(id, plans()...)
+	op, err := s.mustOperation(id, planKinds()...)
 	if err != nil {
 		return nil, err
 	}
@@ -161,14 +161,14 @@ func (c StepPlan) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if c.Step < 0 || c.Step >= len(old.Steps) {
-		return nil, Refuse(ErrInvalid, "the %s %s has %d steps, there is no step %d", old.Kind, old.ID, len(old.Steps), c.Step)
+		return nil, Refuse(ErrInvalid, "the %s %s has %d steps; there is no step %d", old.Kind, old.ID, len(old.Steps), c.Step)
 	}
 	op := *old
 	op.Steps = slices.Clone(old.Steps)
 	step := &op.Steps[c.Step]
-	set(&step.Operation, c.Migration)
-	set(&step.Status, c.Status)
-	set(&step.Reason, c.Reason)
+	setNonZero(&step.Operation, c.Migration)
+	setNonZero(&step.Status, c.Status)
+	setNonZero(&step.Reason, c.Reason)
 	if *step == old.Steps[c.Step] {
 		return old, nil
 	}
@@ -195,7 +195,7 @@ func (c ExtendPlan) apply(s *State) (any, error) {
 }
 
 func (c EndPlan) apply(s *State) (any, error) {
-	old, err := s.mustOperation(c.Operation, plans()...)
+	old, err := s.mustOperation(c.Operation, planKinds()...)
 	if err != nil {
 		return nil, err
 	}
@@ -208,14 +208,14 @@ func (c EndPlan) apply(s *State) (any, error) {
 		if old.Status == c.Status {
 			return old, nil
 		}
-		return nil, Refuse(ErrStale, "the %s %s has ended as %s already", old.Kind, old.ID, old.Status)
+		return nil, Refuse(ErrStale, "the %s %s has already finished as %s", old.Kind, old.ID, old.Status)
 	}
 	op.Steps = slices.Clone(old.Steps)
 	for i := range op.Steps {
 		if step := &op.Steps[i]; step.Status == "" {
-			step.Status, step.Reason = StepWithdrawn, "the plan had ended before"
+			step.Status, step.Reason = StepWithdrawn, "the plan finished before this step started"
 		}
 	}
-	s.end(&op)
+	s.finishOperation(&op)
 	return &op, nil
 }

@@ -68,10 +68,10 @@ func TestExtendPlan(t *testing.T) {
 
 func TestProposalsAreBounded(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	for i := range keptProposals + 5 {
+	for i := range maxProposals + 5 {
 		s = must(t, s, BeginPlan{Operation{ID: string(rune('A' + i)), Kind: OpRebalance, Status: OpProposed, Started: at(i)}})
 	}
-	if n := len(s.Operations()); n != keptProposals || s.Operation("A") != nil {
+	if n := len(s.Operations()); n != maxProposals || s.Operation("A") != nil {
 		t.Errorf("%d proposals are kept", n)
 	}
 }

@@ -41,14 +41,14 @@ func (c PutTemplate) apply(s *State) (any, error) {
 	return s.templates[t.Name], nil
 }
 
-// keepReplaced keeps a template that lost its name while containers use it and no other name has its digest.
+// keepReplaced keeps a replaced template if containers use it and no other name has its digest.
 func (s *State) keepReplaced(t *Template) {
 	if s.TemplateByDigest(t.Digest) == nil && s.usersOf(t.Digest) > 0 {
 		put(s, &s.replaced, t.Digest, t)
 	}
 }
 
-// setCopies makes every record of a digest tell the same hosts.
+// setCopies sets the hosts in every record with this digest.
 func (s *State) setCopies(digest string, hosts []string) {
 	for _, m := range []*map[string]*Template{&s.templates, &s.replaced} {
 		for key, t := range *m {
@@ -85,8 +85,8 @@ func (c TemplateOff) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// MayRemoveCopy says in a sentence why a host's copy of a template must stay, nil when it may go: nothing on the host, in
-// its trash, in snapshots or on the way to it lies on it, and another host has it too or nobody knows it.
+// MayRemoveCopy returns nil if a host may delete its copy of a template, or an error with the reason. No container,
+// snapshot or migration on the host may need it, and it must not be the last copy of a registered template.
 func (s *State) MayRemoveCopy(digest, host string) error {
 	for _, ct := range s.On(host) {
 		if slices.Contains(ct.digests(), digest) {
@@ -99,10 +99,10 @@ func (s *State) MayRemoveCopy(digest, host string) error {
 		}
 		ct := s.containers.get(op.Container)
 		if op.Kind == OpMigrate && (op.To == host || op.From == host) && ct != nil && slices.Contains(ct.digests(), digest) {
-			return Refuse(ErrConflict, "%s moves between %s and %s", ct.Ref(), op.From, op.To)
+			return Refuse(ErrConflict, "%s is migrating from %s to %s", ct.Ref(), op.From, op.To)
 		}
 		if op.Task != nil && op.Task.Digest == digest && op.From == host {
-			return Refuse(ErrConflict, "an operation needs it: %s", op.ID)
+			return Refuse(ErrConflict, "needed by operation %s", op.ID)
 		}
 	}
 	if t := s.TemplateByDigest(digest); t != nil && !slices.ContainsFunc(t.Hosts, func(h string) bool { return h != host }) {
@@ -118,18 +118,18 @@ func (c DropTemplate) apply(s *State) (any, error) {
 	}
 	drop(s, &s.templates, c.Name)
 	if n := s.usersOf(t.Digest); n > 0 && s.TemplateByDigest(t.Digest) == nil {
-		return nil, Refuse(ErrConflict, "template %q is used by %d containers, their snapshots and those in the trash counted; destroy them first", c.Name, n)
+		return nil, Refuse(ErrConflict, "template %q is used by %d containers, including snapshots and the trash; destroy them first", c.Name, n)
 	}
 	return nil, nil
 }
 
-// usersOf counts the containers that were made from a digest, or have a snapshot that was.
+// usersOf counts the containers whose layer or snapshots use a template.
 func (s *State) usersOf(digest string) (n int) {
 	n, _ = s.containers.digests.get([]byte(digest))
 	return n
 }
 
-// dropUnused forgets a digest whose name has moved on when nothing uses it any more.
+// dropUnused removes a replaced template that is no longer used.
 func (s *State) dropUnused(digest string) {
 	if s.replaced[digest] != nil && s.usersOf(digest) == 0 {
 		drop(s, &s.replaced, digest)

@@ -9,42 +9,42 @@ import (
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
 )
 
-// table holds the containers and what is derived from them, so that a command costs the same however many there are.
-// It is persistent: a change returns another table that shares what did not change.
+// table holds the containers and their indexes, so that the cost of a command does not grow with their number. It is
+// persistent, like tree.
 type table struct {
 	byID      tree[*Container]
 	byName    tree[*Container]
 	byHost    tree[*Container] // host, 0, CTID
 	use       tree[hostUse]    // by host
-	addresses tree[int]        // who has an address
-	uids      tree[int]        // how many have a range
-	digests   tree[int]        // how many containers use a template, or have a snapshot that does
-	groups    tree[crowd]      // group, 0, host
+	addresses tree[int]        // address to CTID
+	uids      tree[int]        // containers per UID range
+	digests   tree[int]        // containers per template, counting snapshots
+	groups    tree[groupCount] // group, 0, host
 	n         int              // containers
 
-	// Nothing below is free. They only save time: the lowest free one is the same without them.
+	// Search hints: nothing below these values is free. They do not affect results.
 	lowUID uint32
 	low    map[netip.Prefix]netip.Addr // by pool
 }
 
-// hostUse is what containers, and migrations on their way, take of a host.
+// hostUse is what containers and incoming migrations reserve on a host.
 type hostUse struct {
 	reserved   Resources
-	containers int // owned, without those on their way
+	containers int // excludes incoming migrations
 }
 
 func newTable() table {
 	return table{
 		byID: newTree[*Container](), byName: newTree[*Container](), byHost: newTree[*Container](),
 		use: newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
-		groups: newTree[crowd](),
+		groups: newTree[groupCount](),
 	}
 }
 
-// number is a key that sorts as numbers do.
-func number(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
+// uint32Key returns a key that sorts numerically.
+func uint32Key(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
 
-func onHost(host string, id int) []byte {
+func hostKey(host string, id int) []byte {
 	return binary.BigEndian.AppendUint32(append([]byte(host), 0), uint32(id))
 }
 
@@ -52,7 +52,7 @@ func (t *table) get(id int) *Container {
 	if id < 0 || id > maxCTID {
 		return nil
 	}
-	c, _ := t.byID.get(number(uint32(id)))
+	c, _ := t.byID.get(uint32Key(uint32(id)))
 	return c
 }
 
@@ -63,7 +63,7 @@ func (t *table) named(name string) *Container {
 
 func (t *table) len() int { return t.n }
 
-// all returns the containers by CTID, on those of one host.
+// all returns the containers, sorted by CTID.
 func (t *table) all() []*Container { return list(t.byID.root(), t.len()) }
 
 func (t *table) on(host string) []*Container {
@@ -90,13 +90,13 @@ func (t *table) usage(host string) hostUse {
 	return u
 }
 
-// claim is the part of a container in what is derived: on its host, and on the one that it is on its way to.
+// claim is a container's reservation on its host and, during a migration, on the target.
 type claim struct {
 	c  *Container
-	to string // empty: it stays
+	to string // migration target, or empty
 }
 
-// begin makes the changes up to end in place. A table that is a copy of what it was before begin is as it was then.
+// begin makes changes in place until end. Copies of the table from before begin are unaffected.
 func (t *table) begin() {
 	t.byID.begin()
 	t.byName.begin()
@@ -119,7 +119,7 @@ func (t *table) end() {
 	t.groups.end()
 }
 
-// replace takes one container's claim out and puts another one in; either may be of nil.
+// replace exchanges one claim for another. Either may have a nil container.
 func (t *table) replace(old, now claim) {
 	if old.c != nil {
 		t.release(old)
@@ -132,16 +132,16 @@ func (t *table) replace(old, now claim) {
 func (t *table) take(k claim) {
 	c := k.c
 	t.n++
-	t.byID.put(number(uint32(c.ID)), c)
+	t.byID.put(uint32Key(uint32(c.ID)), c)
 	if !c.InTrash() {
 		t.byName.put([]byte(c.Name), c)
 	}
-	t.byHost.put(onHost(c.Host, c.ID), c)
+	t.byHost.put(hostKey(c.Host, c.ID), c)
 	for _, d := range c.digests() {
 		t.count(&t.digests, []byte(d), 1)
 	}
 	t.reserve(k, 1)
-	t.count(&t.uids, number(c.UIDBase), 1)
+	t.count(&t.uids, uint32Key(c.UIDBase), 1)
 	for _, a := range c.bareAddresses() {
 		t.addresses.put(a.AsSlice(), c.ID)
 	}
@@ -150,16 +150,16 @@ func (t *table) take(k claim) {
 func (t *table) release(k claim) {
 	c := k.c
 	t.n--
-	t.byID.drop(number(uint32(c.ID)))
+	t.byID.drop(uint32Key(uint32(c.ID)))
 	if !c.InTrash() {
 		t.byName.drop([]byte(c.Name))
 	}
-	t.byHost.drop(onHost(c.Host, c.ID))
+	t.byHost.drop(hostKey(c.Host, c.ID))
 	for _, d := range c.digests() {
 		t.count(&t.digests, []byte(d), -1)
 	}
 	t.reserve(k, -1)
-	t.count(&t.uids, number(c.UIDBase), -1)
+	t.count(&t.uids, uint32Key(c.UIDBase), -1)
 	t.lowUID = min(t.lowUID, c.UIDBase)
 	for _, a := range c.bareAddresses() {
 		t.addresses.drop(a.AsSlice())
@@ -176,18 +176,18 @@ func (t *table) count(in *tree[int], key []byte, by int) {
 	in.put(key, n)
 }
 
-// reserve adds a claim to what its hosts have reserved, or takes it away.
-func (t *table) reserve(k claim, sign int) {
+// reserve adds a claim to its hosts' reservations, or subtracts it if sign is negative.
+func (t *table) reserve(k claim, ellipsis int) {
 	change := func(host string, containers int) {
 		u, need := t.usage(host), k.c.Need()
-		if sign < 0 {
+		if ellipsis < 0 {
 			u.reserved = u.reserved.Sub(need)
 		} else {
 			u.reserved = u.reserved.Add(need)
 		}
-		u.containers += sign * containers
+		u.containers += ellipsis * containers
 		if !k.c.InTrash() {
-			t.crowded(k.c, host, sign)
+			t.countGroupMember(k.c, host, ellipsis)
 		}
 		if u == (hostUse{}) {
 			t.use.drop([]byte(host))
@@ -196,7 +196,7 @@ func (t *table) reserve(k claim, sign int) {
 		t.use.put([]byte(host), u)
 	}
 	if k.c.Waits() {
-		return // what waits takes no room
+		return // a waiting container reserves nothing
 	}
 	change(k.c.Host, 1)
 	if k.to != "" {
@@ -204,7 +204,7 @@ func (t *table) reserve(k claim, sign int) {
 	}
 }
 
-// digests are those of the templates that the container and its snapshots lie on.
+// digests returns the templates that the container and its snapshots use.
 func (c *Container) digests() []string {
 	out := []string{c.Digest}
 	for _, s := range c.Snapshots {
@@ -227,8 +227,8 @@ func (c *Container) bareAddresses() []netip.Addr {
 	return out
 }
 
-// noneBelow notes that no address of a pool below this one is free.
-func (t *table) noneBelow(pool netip.Prefix, a netip.Addr) {
+// setLowestFree records that no address of a pool below a is free.
+func (t *table) setLowestFree(pool netip.Prefix, a netip.Addr) {
 	if t.low[pool] == a {
 		return
 	}
@@ -240,32 +240,32 @@ func (t *table) noneBelow(pool netip.Prefix, a netip.Addr) {
 	t.low = low
 }
 
-// maybeFree notes that an address may be free now.
+// maybeFree lowers the search hint to an address that may now be free.
 func (t *table) maybeFree(a netip.Addr) {
 	for pool, low := range t.low {
 		if pool.Contains(a) && a.Less(low) {
-			t.noneBelow(pool, a)
+			t.setLowestFree(pool, a)
 			return // pools do not overlap
 		}
 	}
 }
 
-// holder says which container has an address, "" when none has.
-func (t *table) holder(a netip.Addr) string {
+// addressOwner describes the container that has an address, or returns "".
+func (t *table) addressOwner(a netip.Addr) string {
 	if id, ok := t.addresses.get(a.AsSlice()); ok {
-		return t.get(id).holding()
+		return t.get(id).describeAsOwner()
 	}
 	return ""
 }
 
-// putContainer records a container as it is now.
+// putContainer stores a new or changed container.
 func (s *State) putContainer(c *Container) {
 	s.containers.replace(s.claim(s.containers.get(c.ID)), s.claim(c))
-	s.noteChange(c.ID)
+	s.recordChange(c.ID)
 	s.touch()
 }
 
-// claim is made from the operation that has the container locked: it must be recorded before the container is.
+// claim returns a container's claim. It reads the locking operation, so that must be stored before the container.
 func (s *State) claim(c *Container) claim {
 	if c == nil {
 		return claim{}
@@ -278,6 +278,6 @@ func (s *State) claim(c *Container) claim {
 
 func (s *State) dropContainer(c *Container) {
 	s.containers.replace(s.claim(c), claim{})
-	s.noteChange(c.ID)
+	s.recordChange(c.ID)
 	s.touch()
 }

@@ -107,7 +107,7 @@ func TestChangedSince(t *testing.T) {
 	if _, known := old.ChangedSince(now); known {
 		t.Error("an older state comes from a newer one")
 	}
-	for range keptChanges {
+	for range maxChanges {
 		now = must(t, now, SetDesired{ID: 102, Desired: WantRunning, Restart: true})
 	}
 	if ids, known := now.ChangedSince(old); known {

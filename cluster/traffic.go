@@ -1,6 +1,6 @@
 package cluster
 
-// Traffic is what a container got and sent, in bytes and packets: with networks that count as near, and with all others.
+// Traffic counts the bytes and packets that a container received and sent, for local networks and for all others.
 type Traffic struct {
 	LocalIn           int64 `json:"local_in"`
 	LocalInPackets    int64 `json:"local_in_packets"`

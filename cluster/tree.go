@@ -2,11 +2,11 @@ package cluster
 
 import iradix "github.com/hashicorp/go-immutable-radix/v2"
 
-// tree is a persistent map that sorts by its keys: a change leaves every copy that was made before as it is. Between
-// begin and end changes are made in place, on nodes that no other tree has; copies that are made meanwhile are of no use.
+// tree is a persistent sorted map: a change does not affect earlier copies. Between begin and end, changes modify
+// unshared nodes in place, and copies taken meanwhile are invalid.
 type tree[V any] struct {
 	*iradix.Tree[V]
-	txn *iradix.Txn[V] // nil: every change stands for itself
+	txn *iradix.Txn[V] // nil outside begin and end
 }
 
 func newTree[V any]() tree[V] { return tree[V]{Tree: iradix.New[V]()} }

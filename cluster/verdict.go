@@ -7,34 +7,34 @@ import (
 	"unicode/utf8"
 )
 
-// Verdict is what an owner found in the way of moving a running container live.
+// PreflightResult lists what blocks the live migration of a running container.
 type Verdict struct {
 	Blockers []Blocker `json:"blockers"`       // the first MaxBlockers, followed by the record of a failure
-	More     int       `json:"more,omitempty"` // so many more
+	More     int       `json:"more,omitempty"` // number of omitted blockers
 }
 
-// Blocker is one thing that is in the way of a live migration, with its owner and the way out.
+// Blocker is one obstacle to a live migration, with its process and a remedy.
 type Blocker struct {
-	Process string `json:"process,omitempty"` // "1234 dockerd", or "" when it is the container's
+	Process string `json:"process,omitempty"` // "1234 dockerd", or "" for the whole container
 	Unit    string `json:"unit,omitempty"`    // systemd unit inside
 	What    string `json:"what"`
 	Remedy  string `json:"remedy"`
-	Session bool   `json:"session,omitempty"` // a process that exec has started: it can be ended for the migration
-	// Failed marks the record of a dump or restore that failed although the preflight had passed. It stays until the container
-	// is restarted or migrated. It keeps plans and mode auto from a live migration, but a user may try one again.
+	Session bool   `json:"session,omitempty"` // an exec process, which can be terminated for the migration
+	// Failed marks a dump or restore that failed after the preflight passed. It stays until the container is restarted
+	// or migrated. Plans and auto mode then avoid live migration, but a user may retry it.
 	Failed bool `json:"failed,omitempty"`
 }
 
-// Bounds of a verdict in the replicated state.
+// Size limits of a PreflightResult in the replicated state.
 const (
 	MaxBlockers    = 8
 	maxBlockerText = 200 // bytes of one field
 )
 
-// String is the blocker in one sentence.
+// String describes the blocker in one sentence.
 func (b Blocker) String() string { return b.Who() + b.What + "; " + b.Remedy }
 
-// Who is the process and its unit, followed by a colon; "" when it is the container's.
+// Who returns the process and its unit, followed by a colon, or "".
 func (b Blocker) Who() string {
 	who := b.Process
 	if b.Unit != "" {
@@ -46,42 +46,42 @@ func (b Blocker) Who() string {
 	return who
 }
 
-// key is the blocker without the number of its process, which a restart changes.
+// key identifies the blocker without its PID, which changes on restart.
 func (b Blocker) key() string {
 	_, name, _ := strings.Cut(b.Process, " ")
 	return name + "|" + b.Unit + "|" + b.What
 }
 
-// NewVerdict cuts what was found to what the replicated state keeps.
+// NewPreflightResult truncates blockers to the size that the replicated state keeps.
 func NewVerdict(found []Blocker) Verdict {
 	v := Verdict{Blockers: []Blocker{}, More: max(0, len(found)-MaxBlockers)}
 	for _, b := range found[:min(len(found), MaxBlockers)] {
 		for _, text := range []*string{&b.Process, &b.Unit, &b.What, &b.Remedy} {
-			*text = cut(*text)
+			*text = truncate(*text)
 		}
 		v.Blockers = append(v.Blockers, b)
 	}
 	return v
 }
 
-func cut(text string) string {
-	const sign = "..."
+func truncate(text string) string {
+	const ellipsis = "..."
 	if len(text) <= maxBlockerText {
 		return text
 	}
-	n := maxBlockerText - len(sign)
+	n := maxBlockerText - len(ellipsis)
 	for n > 0 && !utf8.RuneStart(text[n]) {
 		n--
 	}
-	return text[:n] + sign
+	return text[:n] + ellipsis
 }
 
-// Same reports whether two verdicts name the same things, whatever the numbers of the processes.
+// Same reports whether two results have the same blockers, ignoring PIDs.
 func (v Verdict) Same(o Verdict) bool {
 	return v.More == o.More && reflect.DeepEqual(v.keys(), o.keys())
 }
 
-// Within reports whether everything that v names is named by o too.
+// SubsetOf reports whether o has all blockers of v.
 func (v Verdict) Within(o Verdict) bool {
 	there := o.keys()
 	for key := range v.keys() {
@@ -95,14 +95,14 @@ func (v Verdict) Within(o Verdict) bool {
 func (v Verdict) keys() map[string]bool {
 	keys := map[string]bool{}
 	for _, b := range v.Blockers {
-		if !b.Failed { // no preflight finds it
+		if !b.Failed { // a preflight never reports these
 			keys[b.key()] = true
 		}
 	}
 	return keys
 }
 
-// Immovable says why a running container cannot be moved live, in one sentence; "" when nothing is known to be in the way.
+// Immovable returns why a running container cannot be migrated live, or "" if no blocker is known.
 func (c *Container) Immovable() string {
 	if c.State != Running || c.Verdict == nil || len(c.Verdict.Blockers) == 0 {
 		return ""
@@ -110,7 +110,7 @@ func (c *Container) Immovable() string {
 	return c.Verdict.Blockers[0].String()
 }
 
-// Failures returns the record of a failed dump or restore, if there is one. V may be nil.
+// Failures returns the record of a failed dump or restore, if any. v may be nil.
 func (v *Verdict) Failures() []Blocker {
 	if v == nil {
 		return nil
@@ -129,15 +129,15 @@ func (v *Verdict) withFailure(failure string) *Verdict {
 	}
 	if failure != "" {
 		out.Blockers = append(out.Blockers, Blocker{
-			What: cut("at the last try " + failure), Failed: true,
-			Remedy: "restart the container, move it with --mode auto, or remove the cause and migrate it live",
+			What: truncate("on the last attempt, " + failure), Failed: true,
+			Remedy: "restart the container, migrate it with --mode auto, or remove the cause and migrate it live",
 		})
 	}
 	return &out
 }
 
-// noteFailure records a failed dump or restore of a running container. It ignores an empty failure.
-func (c *Container) noteFailure(failure string) {
+// recordFailure records a failed dump or restore of a running container. It ignores an empty failure.
+func (c *Container) recordFailure(failure string) {
 	if failure != "" && c.State == Running {
 		c.Verdict = c.Verdict.withFailure(failure)
 	}
@@ -149,11 +149,11 @@ func (c ReportVerdict) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if len(c.Verdict.Blockers) > MaxBlockers {
-		return nil, Refuse(ErrInvalid, "a verdict names %d blockers at most, not %d", MaxBlockers, len(c.Verdict.Blockers))
+		return nil, Refuse(ErrInvalid, "a preflight result can have at most %d blockers, not %d", MaxBlockers, len(c.Verdict.Blockers))
 	}
 	for _, b := range c.Verdict.Blockers {
 		if max(len(b.Process), len(b.Unit), len(b.What), len(b.Remedy)) > maxBlockerText {
-			return nil, Refuse(ErrInvalid, "a blocker of container %d is described at too great length", c.ID)
+			return nil, Refuse(ErrInvalid, "the description of a blocker of container %d is too long", c.ID)
 		}
 	}
 	ct, v := *old, c.Verdict

@@ -9,46 +9,46 @@ import (
 	"time"
 )
 
-// Volume is a folder with a name. It outlives the containers that have it, and one of them at a time may write there.
+// Volume is a named directory that outlives its containers. By default, one container at a time may write to it.
 type Volume struct {
 	Name string `json:"name"`
-	// Source is the folder, on its host or on every one; without a slash it is a name that no other volume ever has, and hosts keep
-	// the files themselves, which move with their container.
+	// Source is an absolute path on one host or on all. For a managed volume it is instead a unique name without a
+	// slash: the hosts store the data, and it migrates with its container.
 	Source string `json:"source"`
-	Host   string `json:"host,omitempty"` // that has it; empty: it is the same storage on all, or of one that moves: it has no files yet
-	Many   bool   `json:"many,omitempty"` // several containers may write there
-	// Size limits a volume that moves, in bytes; 0: no limit. The container that writes there reserves it on its host.
+	Host   string `json:"host,omitempty"` // empty: shared storage, or a managed volume without data yet
+	Many   bool   `json:"many,omitempty"` // allow several writers
+	// Size limits a managed volume, in bytes; 0 means no limit. The writing container reserves it on its host.
 	Size int64  `json:"size,omitempty"`
-	Kept Keeper `json:"kept,omitzero"` // it may still be written to; empty: only containers that the state has do
+	Kept Keeper `json:"kept,omitzero"` // a removed container that may still write to it
 
-	// The rest is set only for a volume that moves.
+	// The remaining fields apply only to managed volumes.
 	Device      int       `json:"device,omitempty"` // unique, from 1 up; it selects the device number of the files
 	Created     time.Time `json:"created,omitzero"`
-	Generation  uint64    `json:"generation,omitempty"`   // grows by one at every migration
+	Generation  uint64    `json:"generation,omitempty"`   // incremented by every migration
 	HasData     bool      `json:"has_data,omitempty"`     // its data was created, so missing data is an error
 	LostWith    string    `json:"lost_with,omitempty"`    // the removed host that had its data
-	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was made from
+	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
 }
 
-// Keeper is a container that was forgotten with its host, though it may still run there.
+// StaleWriter is a container that was removed with its host but may still be running there.
 type Keeper struct {
-	Container string `json:"container,omitempty"` // as in sentences
+	Container string `json:"container,omitempty"` // as returned by Container.Ref
 	Host      string `json:"host,omitempty"`
-	Serial    string `json:"serial,omitempty"` // of the host's certificate: another host may get the name
+	Serial    string `json:"serial,omitempty"` // of the host's certificate, because the name may be reused
 }
 
-// Moves says whether the files move with the container that has the volume.
+// Managed reports whether the hosts store the volume's data and migrate it with its container.
 func (v *Volume) Moves() bool { return !path.IsAbs(v.Source) }
 
-// Volumes returns all volumes by name.
+// Volumes returns all volumes, sorted by name.
 func (s *State) Volumes() []*Volume {
 	return slices.SortedFunc(maps.Values(s.volumes), func(a, b *Volume) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// Volume returns a volume by name, nil when there is none.
+// Volume returns the named volume, or nil.
 func (s *State) Volume(name string) *Volume { return s.volumes[name] }
 
-// VolumeBySource returns the moving volume that has a source, or nil.
+// VolumeBySource returns the managed volume with this source, or nil.
 func (s *State) VolumeBySource(source string) *Volume {
 	for _, v := range s.volumes {
 		if v.Source == source && v.Moves() {
@@ -69,13 +69,13 @@ func (c AddVolume) apply(s *State) (any, error) {
 		return nil, err
 	}
 	if v.Moves() && (!strings.HasPrefix(v.Source, v.Name+".") || strings.Contains(v.Source, "/")) {
-		return nil, Refuse(ErrInvalid, "%q is no folder: write its whole path, as /srv/data, or none to have the cluster keep the files", v.Source)
+		return nil, Refuse(ErrInvalid, "invalid volume directory %q; use an absolute path such as /srv/data, or omit it to let the cluster manage the data", v.Source)
 	}
 	if err := (Mount{Volume: v.Name, Source: v.Source, Path: "/mnt"}).Check(); err != nil {
 		return nil, err
 	}
 	if v.Size < 0 || v.Size > 0 && !v.Moves() {
-		return nil, Refuse(ErrInvalid, "no room can be reserved for %s: it is a folder that is not copied", v.Source)
+		return nil, Refuse(ErrInvalid, "cannot set a size for %s: the size must be positive, and only a volume without a directory has one", v.Source)
 	}
 	if v.Host != "" {
 		if _, err := s.mustHost(v.Host); err != nil {
@@ -87,9 +87,9 @@ func (c AddVolume) apply(s *State) (any, error) {
 		case o.settings() == v:
 			return o, nil
 		case o.Name == v.Name:
-			return nil, Refuse(ErrConflict, "there is a volume %q already; choose another name", v.Name)
+			return nil, Refuse(ErrConflict, "volume %q already exists; choose another name", v.Name)
 		case o.Source == v.Source && (o.Host == v.Host || o.Host == "" || v.Host == ""):
-			return nil, Refuse(ErrConflict, "%s is volume %s already; use that", v.Source, o.Name)
+			return nil, Refuse(ErrConflict, "%s is already volume %s; use that volume", v.Source, o.Name)
 		}
 	}
 	if v.Moves() {
@@ -113,7 +113,7 @@ func (s *State) freeVolumeDevice() int {
 
 func (c ResizeVolume) apply(s *State) (any, error) {
 	if s.volumes[c.Name] == nil {
-		return nil, noVolume(c.Name)
+		return nil, errNoVolume(c.Name)
 	}
 	v := *s.volumes[c.Name]
 	if v.Size = c.Size; !v.Moves() || v.Size < 0 {
@@ -126,7 +126,7 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 			continue
 		}
 		ct := *old
-		if err := cmp.Or(s.locked(old), s.checkChange(old, &ct)); err != nil {
+		if err := cmp.Or(s.checkUnlocked(old), s.checkChange(old, &ct)); err != nil {
 			return nil, err
 		}
 		s.putContainer(&ct)
@@ -137,9 +137,9 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 func (c DropVolume) apply(s *State) (any, error) {
 	v := s.volumes[c.Name]
 	if v == nil {
-		return nil, noVolume(c.Name)
+		return nil, errNoVolume(c.Name)
 	}
-	if err := v.kept(); err != nil { // under another name somebody else could write
+	if err := v.checkNoStaleWriter(); err != nil { // otherwise it could be added and written under another name
 		return nil, err
 	}
 	for _, ct := range s.list() {
@@ -154,10 +154,10 @@ func (c DropVolume) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// keepVolumes notes which volumes a container may go on writing to that is about to be forgotten. A folder of its own host is
-// out of everybody's reach anyway.
-func (s *State) keepVolumes(ct *Container, host *Host) (kept []*Volume) {
-	if ct.atRest() {
+// markStaleWriter blocks the shared volumes that a container on a removed host may still write to, and returns them.
+// Volumes local to that host are unreachable anyway.
+func (s *State) markStaleWriter(ct *Container, host *Host) (kept []*Volume) {
+	if ct.isQuiescent() {
 		return nil
 	}
 	for _, m := range ct.Mounts {
@@ -175,7 +175,7 @@ func (s *State) keepVolumes(ct *Container, host *Host) (kept []*Volume) {
 
 func (c ReleaseVolumes) apply(s *State) (any, error) {
 	if c.Name != "" && s.volumes[c.Name] == nil {
-		return nil, noVolume(c.Name)
+		return nil, errNoVolume(c.Name)
 	}
 	for _, v := range s.Volumes() {
 		if v.Kept != (Keeper{}) && (v.Name == c.Name || c.Serial != "" && v.Kept.Serial == c.Serial) {
@@ -187,16 +187,16 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 	return nil, nil
 }
 
-// kept refuses what needs a volume that may still be written to.
-func (v *Volume) kept() error {
+// checkNoStaleWriter fails if a removed container may still write to the volume.
+func (v *Volume) checkNoStaleWriter() error {
 	if v.Kept == (Keeper{}) {
 		return nil
 	}
-	return Refuse(ErrConflict, "%s may still write to volume %s on host %s, which was forgotten; when that is off for sure, 'vzcluster volume release %s' lets others write",
+	return Refuse(ErrConflict, "%s may still write to volume %s on host %s, which was removed; make sure that the host is off, then run 'vzcluster volume release %s'",
 		v.Kept.Container, v.Name, v.Kept.Host, v.Name)
 }
 
-func noVolume(name string) error {
+func errNoVolume(name string) error {
 	return Refuse(ErrNotFound, "there is no volume %q; 'vzcluster volume ls' shows the volumes", name)
 }
 
@@ -212,8 +212,8 @@ func (s *State) LostVolume(ct *Container) error {
 	return nil
 }
 
-// MountVolumes fills in what a container's volumes are. A volume of one host keeps the container there, and so does one that
-// moves, as long as others have it too.
+// MountVolumes validates a container's volume mounts and fills in their details. It pins the container to the host of a
+// host-local volume, or of a managed volume that other containers also mount.
 func (s *State) MountVolumes(ct *Container) error {
 	if err := s.LostVolume(ct); err != nil {
 		return err
@@ -226,40 +226,40 @@ func (s *State) MountVolumes(ct *Container) error {
 		}
 		v := s.volumes[m.Volume]
 		if v == nil {
-			return noVolume(m.Volume)
+			return errNoVolume(m.Volume)
 		}
 		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Moves(), v.Size, v.Device
-		if err := s.stayWith(v, ct); err != nil {
+		if err := s.pinToVolume(v, ct); err != nil {
 			return err
 		}
 		if m.ReadOnly || v.Many {
 			continue
 		}
-		if err := v.kept(); err != nil {
+		if err := v.checkNoStaleWriter(); err != nil {
 			return err
 		}
-		if o := s.holder(v.Name, ct.ID, true); o != nil && o.InTrash() {
-			return Refuse(ErrConflict, "%s is in the trash, but has not stopped yet and may write to volume %s; try again when it has", o.Ref(), v.Name)
+		if o := s.volumeUser(v.Name, ct.ID, true); o != nil && o.InTrash() {
+			return Refuse(ErrConflict, "%s is in the trash, but has not stopped yet and may write to volume %s; try again when it has stopped", o.Ref(), v.Name)
 		} else if o != nil {
-			return Refuse(ErrConflict, "%s writes to volume %s, and one container at a time may; destroy it, or mount the volume read-only (:ro)", o.Ref(), v.Name)
+			return Refuse(ErrConflict, "%s writes to volume %s, which allows only one writer; destroy it, or mount the volume read-only (:ro)", o.Ref(), v.Name)
 		}
 	}
 	return nil
 }
 
-// stayWith keeps a container on the host of a volume, if it must stay there, and refuses what is elsewhere.
-func (s *State) stayWith(v *Volume, ct *Container) error {
+// pinToVolume pins a container to a volume's host if necessary, and fails if the container is elsewhere.
+func (s *State) pinToVolume(v *Volume, ct *Container) error {
 	if v.Host == "" && !v.Moves() {
 		return nil
 	}
 	stays := v.Host
 	if v.Moves() {
-		o := s.holder(v.Name, ct.ID, false)
+		o := s.volumeUser(v.Name, ct.ID, false)
 		switch {
 		case o == nil:
 			stays = ""
 		case o.Rules.Pinned == "":
-			return Refuse(ErrConflict, "volume %s moves with %s; others can have it too when that stays: 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Name, cmp.Or(o.Host, "HOST"))
+			return Refuse(ErrConflict, "volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Name, cmp.Or(o.Host, "HOST"))
 		default:
 			stays = o.Rules.Pinned
 		}
@@ -269,40 +269,40 @@ func (s *State) stayWith(v *Volume, ct *Container) error {
 	}
 	at := cmp.Or(ct.Host, ct.Rules.Pinned)
 	if is := cmp.Or(v.Host, stays); is != "" && at != "" && at != is {
-		return Refuse(ErrConflict, "volume %s is on host %s, and the container is to be on %s", v.Name, is, at)
+		return Refuse(ErrConflict, "volume %s is on host %s, but the container is assigned to %s", v.Name, is, at)
 	}
 	return nil
 }
 
-// holder is a container, other than one, that has a volume mounted, or has it to write; one in the trash only if no living one has it.
-// There they count until they have ended, which a host that is away does not say, while they are suspended (their memory relies on the
-// files), and while the volume moves with them.
-func (s *State) holder(volume string, but int, writes bool) (trashed *Container) {
-	has := func(m Mount) bool { return m.Volume == volume && !(writes && m.ReadOnly) }
-	for _, ct := range s.containers.all() { // s.list has none of the batch that is being made
+// volumeUser returns a container other than except that mounts a volume (for writing, if writes is set). It prefers
+// containers outside the trash. A trashed container counts until its host reports it stopped, while it is suspended
+// (its memory depends on the files), and while the volume migrates with it.
+func (s *State) volumeUser(volume string, except int, writes bool) (trashed *Container) {
+	hostCores := func(m Mount) bool { return m.Volume == volume && !(writes && m.ReadOnly) }
+	for _, ct := range s.containers.all() { // s.list lacks the containers of the current batch
 		switch {
-		case ct.ID == but || !slices.ContainsFunc(ct.Mounts, has):
+		case ct.ID == except || !slices.ContainsFunc(ct.Mounts, hostCores):
 		case !ct.InTrash():
 			return ct
-		case !ct.atRest() || s.carries(ct, volume):
+		case !ct.isQuiescent() || s.migratesVolume(ct, volume):
 			trashed = ct
 		}
 	}
 	return trashed
 }
 
-// atRest says whether nothing of a container runs, is to run, or goes on later from memory.
-func (c *Container) atRest() bool {
+// isQuiescent reports whether the container is not running, not requested to run, and not suspended.
+func (c *Container) isQuiescent() bool {
 	return c.Desired != WantRunning && (c.State == Stopped || c.State == Pending)
 }
 
-// carries says whether a volume moves with a container just now.
-func (s *State) carries(ct *Container, volume string) bool {
+// migratesVolume reports whether a volume is currently migrating with a container.
+func (s *State) migratesVolume(ct *Container, volume string) bool {
 	op := s.operations[ct.Operation]
 	return op != nil && slices.Contains(op.Volumes, s.volumes[volume].Source)
 }
 
-// VolumesAt is the host where a new container must be, because volumes are there that would move with it; empty: any.
+// VolumesAt returns the host that has a new container's managed volumes, or "" if any host will do.
 func (s *State) VolumesAt(ct *Container) string {
 	for _, m := range ct.Mounts {
 		if v := s.volumes[m.Volume]; v != nil && v.Moves() && v.Host != "" {
@@ -312,8 +312,8 @@ func (s *State) VolumesAt(ct *Container) string {
 	return ""
 }
 
-// beginVolumes notes that volumes without files begin where their container is.
-func (s *State) beginVolumes(ct *Container) {
+// assignVolumes assigns managed volumes without a host to their container's host.
+func (s *State) assignVolumes(ct *Container) {
 	for _, m := range ct.Mounts {
 		if v := s.volumes[m.Volume]; v != nil && v.Moves() && v.Host == "" {
 			s.moveVolume(v, ct.Host)
@@ -322,7 +322,7 @@ func (s *State) beginVolumes(ct *Container) {
 }
 
 // loseVolumes marks the volumes whose data is on a host as lost. A volume that never had data stays usable under a new
-// source; containers that wait or are in the trash learn of it when they get the volume.
+// source. Waiting and trashed containers pick that up when they mount it.
 func (s *State) loseVolumes(host string) {
 	for _, v := range s.Volumes() {
 		if v.Moves() && v.Host == host {
@@ -343,36 +343,36 @@ func (s *State) moveVolume(v *Volume, to string) {
 	put(s, &s.volumes, v.Name, &now)
 }
 
-// Travelling are the volumes, by Source, that move with a container: no other living one has them. Who is in the trash had ended before
-// a living one got the volume, whatever is done with it now.
+// MigratingVolumes returns the sources of the volumes that migrate with a container: those that no other container
+// outside the trash mounts. A trashed container had stopped before a later one got the volume, so it does not count.
 func (s *State) Travelling(ct *Container) (out []string) {
 	for _, m := range ct.Mounts {
 		v := s.volumes[m.Volume]
 		if v == nil || !v.Moves() || v.Host != ct.Host || slices.Contains(out, v.Source) {
 			continue
 		}
-		if o := s.holder(v.Name, ct.ID, false); o == nil || o.InTrash() && !ct.InTrash() {
+		if o := s.volumeUser(v.Name, ct.ID, false); o == nil || o.InTrash() && !ct.InTrash() {
 			out = append(out, v.Source)
 		}
 	}
 	return out
 }
 
-// LeavesBehind refuses to empty a host that has a volume which none of its containers would take along.
+// CheckNoUnusedVolumes fails if a host has a managed volume that none of its containers would take along.
 func (s *State) LeavesBehind(host string) error {
 	for _, v := range s.Volumes() {
-		has := func(ct *Container) bool {
+		hostCores := func(ct *Container) bool {
 			return slices.ContainsFunc(ct.Mounts, func(m Mount) bool { return m.Volume == v.Name })
 		}
-		if v.Moves() && v.Host == host && !slices.ContainsFunc(s.On(host), has) {
-			return Refuse(ErrConflict, "host %q still has volume %s, which no container there would take along; delete it with 'vzcluster volume rm %s', or give it to a container and move that", host, v.Name, v.Name)
+		if v.Moves() && v.Host == host && !slices.ContainsFunc(s.On(host), hostCores) {
+			return Refuse(ErrConflict, "host %q still has volume %s, which no container there mounts; delete it with 'vzcluster volume rm %s', or mount it in a container and migrate that", host, v.Name, v.Name)
 		}
 	}
 	return nil
 }
 
-// StrayVolumes are those of some folders for volumes that a host need not have: they are another one's, or nobody's, and no
-// migration from or to the host has them.
+// StrayVolumes returns the sources that a host does not need: it does not own the volume, and no migration from or to
+// it includes the volume.
 func (s *State) StrayVolumes(host string, sources []string) []string {
 	return slices.DeleteFunc(slices.Clone(sources), func(source string) bool {
 		for _, v := range s.volumes {

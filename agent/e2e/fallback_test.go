@@ -35,7 +35,7 @@ func TestAFailedCheckpointIsRemembered(t *testing.T) {
 	k.startProgram(c, testProgram(t, "holder"), "nothing", "/tmp/other")
 	hasFailed := func(what string) {
 		t.Helper()
-		if list := k.vz("ls", "-o", "wide"); !strings.Contains(list, "no: at the last try the "+what+" failed") {
+		if list := k.vz("ls", "-o", "wide"); !strings.Contains(list, "no: on the last attempt, the "+what+" failed") {
 			t.Errorf("MOVABLE does not report the failed %s:\n%s", what, list)
 		}
 		if r := k.try("migrate", c.Name, "--check-only"); r.code != 7 || !strings.Contains(r.stdout, what+" failed") {

@@ -1,7 +1,7 @@
-// Package gossip knows which agents seem to be alive, with hashicorp/memberlist.
+// Package gossip tracks which agents appear to be alive, using hashicorp/memberlist.
 //
-// It owns hints and nothing else: ownership, placement and membership are decided by the replicated state alone. The
-// one rule for callers: act on what gossip says only where being wrong costs time, never data.
+// It owns only hints; the replicated state decides ownership, placement and membership. The one rule for callers: rely
+// on gossip only where a wrong answer costs time, never data.
 package gossip
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Timing, chosen so that a dead host on a LAN is known in about three seconds.
+// Timing, chosen to detect a dead host on a LAN in about three seconds.
 const (
 	probeInterval = 500 * time.Millisecond
 	probeTimeout  = 300 * time.Millisecond
@@ -30,35 +30,35 @@ const (
 	rejoinFast    = time.Second
 	rejoinSlow    = 10 * time.Second
 	reclaimAfter  = 10 * time.Second      // until a dead host may come back under another address
-	refuteTime    = 50 * time.Millisecond // for a host that was told of its death
+	refuteTime    = 50 * time.Millisecond // time for a host to refute its death
 	leaveTimeout  = time.Second
 	updateTimeout = 2 * time.Second
 )
 
-// Meta is what a host says about itself.
+// Meta is the metadata that a host announces.
 type Meta struct {
 	API     string            `json:"a,omitempty"` // host:port of API, raft and migration
 	Version string            `json:"v,omitempty"`
-	Free    cluster.Resources `json:"f,omitzero"`  // measured, a hint beside what is reserved
-	Kernel  string            `json:"k,omitempty"` // boot id; the hosts of a lab have the same one
+	Free    cluster.Resources `json:"f,omitzero"`  // measured; only a hint, unlike reservations
+	Kernel  string            `json:"k,omitempty"` // boot ID; equal for all hosts of a lab
 }
 
 func (m Meta) encode() ([]byte, error) {
 	b, err := json.Marshal(m)
 	if err != nil {
-		return nil, fmt.Errorf("encode the gossip of this host: %w", err)
+		return nil, fmt.Errorf("failed to encode the gossip metadata: %w", err)
 	}
 	if len(b) > memberlist.MetaMaxSize {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the gossip of this host takes %d bytes, at most %d are possible; use shorter addresses",
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the gossip metadata has %d bytes, but the limit is %d; use shorter addresses",
 			len(b), memberlist.MetaMaxSize)
 	}
 	return b, nil
 }
 
-// Config says who this host is and where it finds others.
+// Config configures this host's gossip.
 type Config struct {
 	Name      string
-	Bind      string // IP:port to listen on, UDP and TCP; port 0 takes a free one
+	Bind      string // IP:port to listen on, UDP and TCP; port 0 selects a free one
 	Advertise string // IP:port that the others see, empty: Bind
 	Key       []byte // 16, 24 or 32 bytes that all hosts share
 	Seeds     func() []string
@@ -66,7 +66,7 @@ type Config struct {
 	Log       *slog.Logger
 }
 
-// Member is a host that gossip has heard of.
+// Member is a host known to gossip.
 type Member struct {
 	Name    string
 	Address string // host:port of gossip
@@ -74,25 +74,25 @@ type Member struct {
 	Meta    Meta
 }
 
-// Gossip is this host's part in the gossip. Its methods may be called by any number of goroutines.
+// Gossip is this host's gossip node. It is safe for concurrent use.
 type Gossip struct {
-	cfg     Config
-	list    *memberlist.Memberlist
-	cancel  context.CancelFunc
-	joiner  sync.WaitGroup
-	listens chan struct{} // closed when list is set
+	cfg       Config
+	list      *memberlist.Memberlist
+	cancel    context.CancelFunc
+	joiner    sync.WaitGroup
+	listening chan struct{} // closed when list is set
 
 	stopOnce sync.Once
 	stopErr  error
 
-	mu      sync.Mutex
-	meta    []byte
-	members map[string]Member
-	news    map[string]int // how often memberlist has spoken of each host
-	changed chan struct{}  // closed and replaced at every change
+	mu       sync.Mutex
+	meta     []byte
+	members  map[string]Member
+	versions map[string]int // number of memberlist events per host
+	changed  chan struct{}  // closed and replaced at every change
 }
 
-// Start listens, and keeps joining the hosts that Seeds names for as long as they are missing. Close it.
+// Start listens for gossip and keeps joining the seeds that are missing. The caller must Close the result.
 func Start(cfg Config) (*Gossip, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).With("part", "gossip")
 	meta, err := cfg.Meta.encode()
@@ -100,17 +100,17 @@ func Start(cfg Config) (*Gossip, error) {
 		return nil, err
 	}
 	g := &Gossip{
-		cfg: cfg, meta: meta, members: map[string]Member{}, news: map[string]int{},
-		changed: make(chan struct{}), listens: make(chan struct{}),
+		cfg: cfg, meta: meta, members: map[string]Member{}, versions: map[string]int{},
+		changed: make(chan struct{}), listening: make(chan struct{}),
 	}
 	mc, err := g.config()
 	if err != nil {
 		return nil, err
 	}
 	if g.list, err = memberlist.Create(mc); err != nil {
-		return nil, fmt.Errorf("listen for gossip on %s: %w", cfg.Bind, err)
+		return nil, fmt.Errorf("failed to listen for gossip on %s: %w", cfg.Bind, err)
 	}
-	close(g.listens)
+	close(g.listening)
 	ctx, cancel := context.WithCancel(context.Background())
 	g.cancel = cancel
 	g.joiner.Go(func() { g.keepJoining(ctx) })
@@ -151,18 +151,18 @@ func splitAddress(address string) (host string, port int, err error) {
 		port, err = strconv.Atoi(text)
 	}
 	if err != nil || (host != "" && net.ParseIP(host) == nil) || port < 0 || port > 65535 {
-		return "", 0, cluster.Refuse(cluster.ErrInvalid, "%q is no address for gossip; write IP:port", address)
+		return "", 0, cluster.Refuse(cluster.ErrInvalid, "invalid gossip address %q; use IP:port", address)
 	}
 	return cmp.Or(host, "0.0.0.0"), port, nil
 }
 
-// keepJoining joins the seeds that are not alive here, often until the first other host is found, then now and then:
-// otherwise a network that was split for long would stay split.
+// keepJoining joins missing seeds, often until it finds another host and then occasionally. Otherwise a long network
+// partition would never heal.
 func (g *Gossip) keepJoining(ctx context.Context) {
 	for {
 		if missing := g.missing(); len(missing) > 0 {
 			if _, err := g.list.Join(missing); err != nil {
-				g.cfg.Log.Debug("some hosts could not be joined", "hosts", missing, "err", err)
+				g.cfg.Log.Debug("failed to join some hosts", "hosts", missing, "err", err)
 			}
 		}
 		wait := rejoinSlow
@@ -177,7 +177,7 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 	}
 }
 
-// missing returns the seeds that no living member has as its address.
+// missing returns the seeds that are not the address of a live member.
 func (g *Gossip) missing() []string {
 	if g.cfg.Seeds == nil {
 		return nil
@@ -191,10 +191,10 @@ func (g *Gossip) missing() []string {
 	return slices.DeleteFunc(seeds, func(s string) bool { return s == "" || s == g.cfg.Advertise })
 }
 
-// Address is the host:port that the others see.
+// Address returns the advertised host:port.
 func (g *Gossip) Address() string { return g.list.LocalNode().Address() }
 
-// Members returns all hosts that gossip has heard of since Start, this one included, by name.
+// Members returns all hosts seen since Start, including this one, sorted by name.
 func (g *Gossip) Members() []Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -213,7 +213,7 @@ func (g *Gossip) Alive(name string) bool {
 	return g.members[name].Alive
 }
 
-// MetaOf returns what a host says about itself, nothing of one that was never heard of.
+// MetaOf returns a host's metadata, or the zero Meta for an unknown host.
 func (g *Gossip) MetaOf(name string) Meta {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -227,8 +227,8 @@ func (g *Gossip) Changed() <-chan struct{} {
 	return g.changed
 }
 
-// SetMeta changes what this host says about itself. It returns when that is on its way, or after two seconds with an
-// error: then it spreads later.
+// SetMeta updates this host's metadata and waits until it is broadcast. After two seconds it returns an error, and the
+// update spreads later.
 func (g *Gossip) SetMeta(meta Meta) error {
 	b, err := meta.encode()
 	if err != nil {
@@ -242,12 +242,12 @@ func (g *Gossip) SetMeta(meta Meta) error {
 		return nil
 	}
 	if err := g.list.UpdateNode(updateTimeout); err != nil {
-		return fmt.Errorf("spread the gossip of this host: %w", err)
+		return fmt.Errorf("failed to broadcast the gossip metadata: %w", err)
 	}
 	return nil
 }
 
-// Close says good-bye to the others, so that they need not find out, and stops. It may be called again.
+// Close announces that this host is leaving and stops gossip. It is idempotent.
 func (g *Gossip) Close() error { return g.stop(true) }
 
 func (g *Gossip) stop(leave bool) error {
@@ -256,7 +256,7 @@ func (g *Gossip) stop(leave bool) error {
 		g.joiner.Wait()
 		if leave && g.list.NumMembers() > 1 {
 			if err := g.list.Leave(leaveTimeout); err != nil {
-				g.cfg.Log.Debug("the others may not have heard that this host leaves", "err", err)
+				g.cfg.Log.Debug("failed to announce that this host is leaving", "err", err)
 			}
 		}
 		g.stopErr = g.list.Shutdown()
@@ -264,41 +264,41 @@ func (g *Gossip) stop(leave bool) error {
 	return g.stopErr
 }
 
-// note records what memberlist says about a host. That it is dead is believed after it was asked: the suspicion against an
-// agent that was restarted can run out when it is back already, and a plan made in that moment would leave the host out.
-func (g *Gossip) note(n *memberlist.Node, alive bool) {
+// record stores a memberlist event. It verifies a reported death first: the suspicion against a restarted agent can
+// expire after the agent is back, and a plan made at that moment would omit the host.
+func (g *Gossip) record(n *memberlist.Node, alive bool) {
 	m := Member{Name: n.Name, Address: n.Address(), Alive: alive}
 	if err := json.Unmarshal(n.Meta, &m.Meta); err != nil && len(n.Meta) > 0 {
-		g.cfg.Log.Warn("a host's gossip cannot be read", "host", n.Name, "err", err)
+		g.cfg.Log.Warn("failed to decode a host's gossip metadata", "host", n.Name, "err", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.news[m.Name]++
+	g.versions[m.Name]++
 	if alive || m.Name == g.cfg.Name {
 		g.set(m)
 		return
 	}
-	news := g.news[m.Name]
+	version := g.versions[m.Name]
 	go func() {
 		select {
-		case <-g.confront(m.Address):
+		case <-g.verifyDead(m.Address):
 		case <-time.After(probeInterval):
 		}
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.news[m.Name] == news {
+		if g.versions[m.Name] == version {
 			g.set(m)
 		}
 	}()
 }
 
-// confront exchanges states with a host that is said to be dead: the first time it learns of that, the next ones bring its
-// refutation. A ping would not do, since it takes along, and so uses up, what waits to be gossiped to the living.
-func (g *Gossip) confront(address string) <-chan struct{} {
+// verifyDead exchanges state with a host that was declared dead. The first exchange informs it, and later ones fetch
+// its refutation. A ping is unsuitable because it piggybacks, and so uses up, broadcasts queued for live hosts.
+func (g *Gossip) verifyDead(address string) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		<-g.listens
+		<-g.listening
 		for i := range 3 {
 			time.Sleep(time.Duration(i) * refuteTime)
 			if _, err := g.list.Join([]string{address}); err != nil {
@@ -309,7 +309,7 @@ func (g *Gossip) confront(address string) <-chan struct{} {
 	return done
 }
 
-// set needs mu.
+// set stores a member and signals the change. The caller must hold mu.
 func (g *Gossip) set(m Member) {
 	if g.members[m.Name] == m {
 		return

@@ -8,17 +8,17 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// events and delegate are how memberlist calls us; they are no part of Gossip's own methods.
+// events and delegate implement memberlist's callbacks, keeping them out of Gossip's method set.
 type (
 	events   struct{ g *Gossip }
 	delegate struct{ g *Gossip }
 )
 
-func (e *events) NotifyJoin(n *memberlist.Node)   { e.g.note(n, true) }
-func (e *events) NotifyUpdate(n *memberlist.Node) { e.g.note(n, true) }
-func (e *events) NotifyLeave(n *memberlist.Node)  { e.g.note(n, false) }
+func (e *events) NotifyJoin(n *memberlist.Node)   { e.g.record(n, true) }
+func (e *events) NotifyUpdate(n *memberlist.Node) { e.g.record(n, true) }
+func (e *events) NotifyLeave(n *memberlist.Node)  { e.g.record(n, false) }
 
-// NodeMeta returns what SetMeta was given; memberlist panics when it is longer than limit, which encode has checked.
+// NodeMeta returns the encoded Meta. Meta.encode checked its size, because memberlist panics if it is too long.
 func (d *delegate) NodeMeta(int) []byte {
 	d.g.mu.Lock()
 	defer d.g.mu.Unlock()
@@ -30,8 +30,8 @@ func (*delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (*delegate) LocalState(bool) []byte          { return nil }
 func (*delegate) MergeRemoteState([]byte, bool)   {}
 
-// logWriter turns memberlist's lines, "date time [LEVEL] memberlist: text", into records. Unreachable hosts are
-// everyday life, so nothing is more than a warning.
+// logWriter converts memberlist's lines ("date time [LEVEL] memberlist: text") to log records. Unreachable hosts are
+// routine, so the highest level is a warning.
 type logWriter struct{ log *slog.Logger }
 
 func (w *logWriter) Write(line []byte) (int, error) {

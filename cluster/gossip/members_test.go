@@ -69,8 +69,8 @@ func TestHostThatIsBackIsNotDeadForAMoment(t *testing.T) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.news["b"] < 3 {
-		t.Errorf("a has had news of b %d times: not that it came, died and is back", a.news["b"])
+	if a.versions["b"] < 3 {
+		t.Errorf("a has had news of b %d times: not that it came, died and is back", a.versions["b"])
 	}
 }
 

@@ -14,33 +14,33 @@ import (
 
 // fsm feeds committed log entries to the State. Raft calls it from one goroutine.
 type fsm struct {
-	state  atomic.Pointer[cluster.State]
-	failed chan struct{} // closed by fail
-	at     func(point string) error
-	index  atomic.Uint64 // of the last command that is in the state
+	state     atomic.Pointer[cluster.State]
+	failed    chan struct{} // closed by fail
+	failpoint func(point string) error
+	index     atomic.Uint64 // of the last applied command
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at every change
 	failure error
 }
 
-// applied is what raft hands back to the caller of Apply.
+// applied is the response that raft returns to Store.Apply.
 type applied struct {
 	result any
 	err    error
 }
 
-func newFSM(at func(string) error) *fsm {
-	if at == nil {
-		at = func(string) error { return nil }
+func newFSM(failpoint func(string) error) *fsm {
+	if failpoint == nil {
+		failpoint = func(string) error { return nil }
 	}
-	f := &fsm{at: at, failed: make(chan struct{}), changed: make(chan struct{})}
+	f := &fsm{failpoint: failpoint, failed: make(chan struct{}), changed: make(chan struct{})}
 	f.state.Store(cluster.NewState())
 	return f
 }
 
-// Apply applies one committed entry. An entry that cannot be read would make this replica differ from the others, so
-// the replica fails and applies nothing any more.
+// Apply applies one committed entry. Skipping an undecodable entry would make this replica diverge, so the replica
+// fails permanently instead.
 func (f *fsm) Apply(entry *raft.Log) any {
 	if err := f.err(); err != nil {
 		return applied{err: err}
@@ -49,23 +49,23 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if err != nil {
 		return applied{err: f.fail(fmt.Errorf("log entry %d: %w", entry.Index, err))}
 	}
-	f.point("raft.committed", command)
+	f.hitFailpoint("raft.committed", command)
 	state := f.state.Load()
 	next, result, err := state.Apply(command)
 	if next != state {
 		f.set(next)
 	}
 	f.index.Store(entry.Index)
-	f.point("raft.applied", command)
+	f.hitFailpoint("raft.applied", command)
 	return applied{result, err}
 }
 
-// point passes a point of a command. What is committed cannot fail any more, so an error has no consequence.
-func (f *fsm) point(step string, command cluster.Command) {
-	_ = f.at(fmt.Sprintf("%s.%s", step, commandName(command)))
+// hitFailpoint calls the failpoint hook. It ignores errors, because a committed command cannot fail.
+func (f *fsm) hitFailpoint(step string, command cluster.Command) {
+	_ = f.failpoint(fmt.Sprintf("%s.%s", step, commandName(command)))
 }
 
-// commandName is CommitMigration for a cluster.CommitMigration.
+// commandName returns the type name without the package, such as "CommitMigration".
 func commandName(command cluster.Command) string {
 	_, name, _ := strings.Cut(fmt.Sprintf("%T", command), ".")
 	return name
@@ -101,7 +101,7 @@ func (f *fsm) fail(err error) error {
 	return f.failure
 }
 
-// Snapshot only takes the pointer: a State never changes.
+// Snapshot only copies the pointer, because a State is immutable.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.err(); err != nil {
 		return nil, err
@@ -109,12 +109,12 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot{f.state.Load()}, nil
 }
 
-// Restore replaces the state by a snapshot's.
+// Restore replaces the state with a snapshot.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	defer func() { _ = r.Close() }()
 	state, err := cluster.ReadState(r)
 	if err != nil {
-		return f.fail(fmt.Errorf("restore a snapshot: %w", err))
+		return f.fail(fmt.Errorf("failed to restore a snapshot: %w", err))
 	}
 	f.set(state)
 	return nil

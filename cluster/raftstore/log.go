@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// hclogTo makes the logger that raft wants write to ours.
+// hclogTo returns an hclog logger for raft that writes to log.
 func hclogTo(log *slog.Logger) hclog.Logger {
 	l := hclog.NewInterceptLogger(&hclog.LoggerOptions{Level: hclog.Off, Output: io.Discard})
 	l.RegisterSink(sink{log.With("part", "raft")})
@@ -17,7 +17,7 @@ func hclogTo(log *slog.Logger) hclog.Logger {
 
 type sink struct{ log *slog.Logger }
 
-// Accept takes one record. Raft calls an unreachable peer an error; for a cluster that is a warning.
+// Accept logs one record. Raft's errors become warnings, because an unreachable peer is routine.
 func (s sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
 	switch level {

@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Member is a replica as raft's configuration knows it.
+// Member is a replica in the raft configuration.
 type Member struct {
 	Name    string
 	Address string
 	Voter   bool
 }
 
-// Bootstrap makes this empty replica the first and only voter of a new cluster. Repeating it changes nothing; a
-// replica that already belongs to another cluster is refused.
+// Bootstrap makes this empty replica the only voter of a new cluster. It is idempotent, and fails if the replica
+// belongs to another cluster.
 func (s *Store) Bootstrap(name, address string) error {
 	err := s.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{
 		{ID: raft.ServerID(name), Address: raft.ServerAddress(address), Suffrage: raft.Voter},
@@ -26,10 +26,10 @@ func (s *Store) Bootstrap(name, address string) error {
 		if _, member := s.member(name); member {
 			return nil
 		}
-		return fmt.Errorf("the state in %s belongs to another cluster already: %w", s.cfg.Dir, err)
+		return fmt.Errorf("the state in %s already belongs to another cluster: %w", s.cfg.Dir, err)
 	}
 	if err != nil {
-		return fmt.Errorf("bootstrap the replicated state: %w", err)
+		return fmt.Errorf("failed to bootstrap the replicated state: %w", err)
 	}
 	return nil
 }
@@ -56,8 +56,8 @@ func (s *Store) member(name string) (Member, bool) {
 	return Member{}, false
 }
 
-// SetMember makes a host a replica, with or without a vote, or changes its address or vote. Leader only; repeating it
-// changes nothing. Errors are those of Apply.
+// SetMember adds a replica, or changes its address or vote. It works only on the leader, is idempotent, and returns the
+// same errors as Apply.
 func (s *Store) SetMember(name, address string, voter bool) error {
 	id, addr := raft.ServerID(name), raft.ServerAddress(address)
 	m, member := s.member(name)
@@ -75,7 +75,7 @@ func (s *Store) SetMember(name, address string, voter bool) error {
 	return s.configure(func(t time.Duration) raft.IndexFuture { return s.raft.AddNonvoter(id, addr, 0, t) })
 }
 
-// Remove takes a host out of the configuration. Leader only; repeating it changes nothing. Errors are those of Apply.
+// Remove removes a replica. It works only on the leader, is idempotent, and returns the same errors as Apply.
 func (s *Store) Remove(name string) error {
 	if _, member := s.member(name); !member {
 		return nil
@@ -86,7 +86,7 @@ func (s *Store) Remove(name string) error {
 func (s *Store) configure(request func(time.Duration) raft.IndexFuture) error {
 	_, err := await(context.Background(), s, request)
 	if err != nil {
-		return fmt.Errorf("change the replicas: %w", err)
+		return fmt.Errorf("failed to change the raft members: %w", err)
 	}
 	return nil
 }

@@ -7,20 +7,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Replayed returns a channel that is closed once State is no older than any that this replica had before it was opened. Until then it
-// goes through its past again, from the last snapshot on, as soon as a leader says what is committed: nothing may be done to the host
-// because of such a state.
+// Replayed returns a channel that is closed once State is at least as recent as before Open. Until then the replica
+// replays its log from the last snapshot, and callers must not act on those outdated states.
 func (s *Store) Replayed() <-chan struct{} { return s.replayed }
 
-// replayEvery is how often that is looked at beside changes: an entry that is refused or overwritten changes no state.
-const replayEvery = 50 * time.Millisecond
+// replayPollInterval is needed because a rejected or overwritten entry signals no state change.
+const replayPollInterval = 50 * time.Millisecond
 
-// watchReplay waits for the entries up to end, with which the log was found.
+// watchReplay closes s.replayed once the entries up to end, the last index at Open, are applied.
 func (s *Store) watchReplay(log raft.LogStore, end uint64) {
 	for changed := s.Changed(); s.unapplied(log, end); changed = s.Changed() {
 		select {
 		case <-changed:
-		case <-time.After(replayEvery):
+		case <-time.After(replayPollInterval):
 		case <-s.stop:
 			return
 		}
@@ -28,12 +27,12 @@ func (s *Store) watchReplay(log raft.LogStore, end uint64) {
 	close(s.replayed)
 }
 
-// unapplied says whether the log has a command up to end that the state lacks. Raft's own applied index does not tell: it counts
-// what is on its way to the state.
+// unapplied reports whether the log has an unapplied command up to end. Raft's own applied index is unsuitable, because
+// it counts entries that are only queued.
 func (s *Store) unapplied(log raft.LogStore, end uint64) bool {
 	snapshot, _ := strconv.ParseUint(s.raft.Stats()["last_snapshot_index"], 10, 64)
 	applied := max(snapshot, s.fsm.index.Load())
-	for i := min(end, s.raft.LastIndex()); i > applied; i-- { // a new leader cuts off what was never committed
+	for i := min(end, s.raft.LastIndex()); i > applied; i-- { // a new leader truncates uncommitted entries
 		var entry raft.Log
 		if log.GetLog(i, &entry) != nil || entry.Type == raft.LogCommand {
 			return true

@@ -12,58 +12,58 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What a leader without room says; nothing happened.
+// Errors of a leader whose disk is full. Nothing was changed.
 var (
-	ErrFull = errors.New("the disk under the replicated state is full")
-	// ErrFreeFirst is an ErrFull of the only voter, which still takes what frees room.
-	ErrFreeFirst = fmt.Errorf("only what frees room can be done: %w", ErrFull)
+	ErrFull = errors.New("the disk that holds the cluster state is full")
+	// ErrFreeFirst is the ErrFull of a sole voter, which still accepts commands that free space.
+	ErrFreeFirst = fmt.Errorf("only commands that free disk space are accepted: %w", ErrFull)
 )
 
-// The log has room behind its end that nobody else can take, so that what frees room can be agreed on when the disk is full.
-// More is taken when less than least is left of it.
+// The log preallocates space past its end, so that commands that free space can be committed on a full disk. It
+// allocates more when less than minReserve remains.
 const (
-	reserve = 4 * maxCommand
-	least   = reserve / 2
+	reserve    = 4 * maxCommand
+	minReserve = reserve / 2
 )
 
-// Full says whether the log of this replica needs room that its disk does not have. It leads then only if nobody else has a
-// vote, and takes only what frees room.
+// Full reports whether this replica's log cannot grow. The replica then leads only if it is the sole voter, and accepts
+// only commands that free space.
 func (s *Store) Full() bool { return !s.cfg.HasRoom() }
 
-// hasRoom says whether a file can grow by least bytes, and sees to it that it can. No answer is no reason to stop.
-func hasRoom(path string) bool {
+// ensureSpace preallocates space for a file, and reports whether it can grow by minReserve bytes. If that cannot be
+// determined, it returns true.
+func ensureSpace(path string) bool {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return true
 	}
 	defer f.Close()
 	fd := int(f.Fd())
-	if elsewhere(fd) {
-		return free(fd)
+	if isCopyOnWrite(fd) {
+		return hasFreeBlocks(fd)
 	}
 	var st unix.Stat_t
-	reserved := func() bool { return unix.Fstat(fd, &st) != nil || st.Blocks*512-st.Size >= least }
+	reserved := func() bool { return unix.Fstat(fd, &st) != nil || st.Blocks*512-st.Size >= minReserve }
 	if reserved() {
 		return true
 	}
 	err = unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, st.Size+reserve)
-	return !noRoom(err) && (reserved() || free(fd)) // some file systems reserve nothing
+	return !isDiskFull(err) && (reserved() || hasFreeBlocks(fd)) // some file systems reserve nothing
 }
 
-// free says whether a file system has room. One that does not count its blocks has enough.
-func free(fd int) bool {
+// hasFreeBlocks reports whether a file system has minReserve bytes free, or does not count blocks.
+func hasFreeBlocks(fd int) bool {
 	var st unix.Statfs_t
-	return unix.Fstatfs(fd, &st) != nil || st.Blocks == 0 || int64(st.Bfree)*st.Bsize >= least
+	return unix.Fstatfs(fd, &st) != nil || st.Blocks == 0 || int64(st.Bfree)*st.Bsize >= minReserve
 }
 
-// noRoom says whether a write failed because of a full disk.
-func noRoom(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+// isDiskFull reports whether a write failed for lack of disk space.
+func isDiskFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 const noCOW = 0x00800000 // FS_NOCOW_FL
 
-// elsewhere says whether changes of a file are written to other blocks than the old bytes, so that what is reserved is of no use:
-// by btrfs, if the file is older than inPlace.
-func elsewhere(fd int) bool {
+// isCopyOnWrite reports whether the file is on btrfs without the NOCOW flag, which makes preallocation useless.
+func isCopyOnWrite(fd int) bool {
 	var st unix.Statfs_t
 	if unix.Fstatfs(fd, &st) != nil || st.Type != unix.BTRFS_SUPER_MAGIC {
 		return false
@@ -72,8 +72,8 @@ func elsewhere(fd int) bool {
 	return err == nil && flags&noCOW == 0
 }
 
-// inPlace has btrfs write changes of new files in a directory where the old bytes are, as other file systems do.
-func inPlace(dir string) {
+// disableCopyOnWrite makes btrfs overwrite new files in dir in place, like other file systems.
+func disableCopyOnWrite(dir string) {
 	f, err := os.Open(dir)
 	if err != nil {
 		return
@@ -84,57 +84,57 @@ func inPlace(dir string) {
 	}
 }
 
-// logs is the log on disk.
-type logs struct {
+// guardedLog is a log store that rejects writes when refuses returns true.
+type guardedLog struct {
 	raft.LogStore
 	refuses func() bool
 }
 
 // StoreLog implements raft.LogStore.
-func (l logs) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+func (l guardedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs implements raft.LogStore. A leader that gets an error leads no more.
-func (l logs) StoreLogs(entries []*raft.Log) error {
+// StoreLogs implements raft.LogStore. An error makes a leader step down.
+func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 	if l.refuses() {
 		return ErrFull
 	}
 	return l.LogStore.StoreLogs(entries)
 }
 
-// candidate asks nobody for a vote as long as it has no room. It must still find out that a leader is lost, or it would keep
-// others from being elected.
-type candidate struct {
+// guardedTransport requests no votes while the disk is full. The replica must still detect a lost leader, or it would
+// block the election of others.
+type guardedTransport struct {
 	*raft.NetworkTransport
 	full func() bool
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (c candidate) RequestPreVote(id raft.ServerID, to raft.ServerAddress, ask *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
+func (c guardedTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	if c.full() {
 		return ErrFull
 	}
-	return c.NetworkTransport.RequestPreVote(id, to, ask, answer)
+	return c.NetworkTransport.RequestPreVote(id, to, req, resp)
 }
 
-// others are the members with a vote, without this one.
-func (s *Store) others() []Member {
+// otherVoters returns the voters except this replica.
+func (s *Store) otherVoters() []Member {
 	return slices.DeleteFunc(s.Members(), func(m Member) bool { return !m.Voter || m.Name == s.cfg.Name })
 }
 
-func (s *Store) alone() bool { return len(s.others()) == 0 }
+func (s *Store) soleVoter() bool { return len(s.otherVoters()) == 0 }
 
-// watchRoom keeps room for the log, and hands leadership on when there is none.
-func (s *Store) watchRoom() {
-	tick := time.NewTicker(s.cfg.HeartbeatTimeout / 2) // before it could be elected again
+// watchSpace keeps space reserved for the log, and transfers leadership when the disk is full.
+func (s *Store) watchSpace() {
+	tick := time.NewTicker(s.cfg.HeartbeatTimeout / 2) // faster than it could be re-elected
 	defer tick.Stop()
 	for was := false; ; {
 		full := s.Full()
 		if full && !was {
-			s.cfg.Log.Error("the disk under the replicated state is full: until there is room this host leads only if nobody else can", "dir", s.cfg.Dir)
+			s.cfg.Log.Error("the disk that holds the cluster state is full; this host leads only if it is the sole voter", "dir", s.cfg.Dir)
 		}
 		was = full
-		if others := s.others(); full && s.IsLeader() && len(others) > 0 {
-			// Any of them, as raft would choose the same one each time, which may have no room either. It is tried again.
+		if others := s.otherVoters(); full && s.IsLeader() && len(others) > 0 {
+			// Pick at random: raft would always choose the same voter, which may also be full. The next tick retries.
 			next := others[rand.IntN(len(others))]
 			_ = s.raft.LeadershipTransferToServer(raft.ServerID(next.Name), raft.ServerAddress(next.Address)).Error()
 		}

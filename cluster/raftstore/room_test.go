@@ -87,14 +87,14 @@ func TestRoomOfTheLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		var st unix.Stat_t
-		if !hasRoom(path) || unix.Stat(path, &st) != nil || st.Size != size || st.Blocks*512 < size+least {
+		if !ensureSpace(path) || unix.Stat(path, &st) != nil || st.Size != size || st.Blocks*512 < size+minReserve {
 			t.Errorf("a log of %d bytes has %d of %d on disk", size, st.Blocks*512, st.Size)
 		}
 	}
 }
 
 func TestRoomWithoutAnAnswer(t *testing.T) {
-	if !hasRoom("/proc/self/comm") || !hasRoom("/none") {
+	if !ensureSpace("/proc/self/comm") || !ensureSpace("/none") {
 		t.Error("a file system that counts no blocks is called full")
 	}
 }

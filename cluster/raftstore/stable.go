@@ -8,26 +8,26 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// stable keeps terms and votes in the file of the log. raft answers heartbeats on the goroutines of the connections, which its
-// Shutdown does not wait for, and panics when a term cannot be written. So what comes after Close ends with its goroutine,
-// unanswered, as if the host were gone already.
-type stable struct {
+// stableStore keeps terms and votes in the log's file. Raft answers heartbeats on connection goroutines that Shutdown
+// does not wait for, and panics if it cannot write a term. A write after Close therefore exits its goroutine without a
+// reply, as if the host were already down.
+type stableStore struct {
 	*raftboltdb.BoltStore
 	stop   <-chan struct{} // closed before Close
 	mu     sync.RWMutex
 	closed bool
 }
 
-// SetUint64 writes a term. It does not return after Close, and waits for room on a full disk.
-func (s *stable) SetUint64(key []byte, value uint64) error {
-	return untilRoom(s.stop, func() error { return s.write(key, value) })
+// SetUint64 writes a term. It waits while the disk is full, and never returns after Close.
+func (s *stableStore) SetUint64(key []byte, value uint64) error {
+	return retryWhileFull(s.stop, func() error { return s.write(key, value) })
 }
 
-// untilRoom tries to write until that does not fail for want of room. It does not return after stop.
-func untilRoom(stop <-chan struct{}, write func() error) error {
+// retryWhileFull retries write while the disk is full. It exits the goroutine once stop is closed.
+func retryWhileFull(stop <-chan struct{}, write func() error) error {
 	for {
 		err := write()
-		if !noRoom(err) {
+		if !isDiskFull(err) {
 			return err
 		}
 		select {
@@ -38,7 +38,7 @@ func untilRoom(stop <-chan struct{}, write func() error) error {
 	}
 }
 
-func (s *stable) write(key []byte, value uint64) error {
+func (s *stableStore) write(key []byte, value uint64) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.closed {
@@ -47,8 +47,8 @@ func (s *stable) write(key []byte, value uint64) error {
 	return s.BoltStore.SetUint64(key, value)
 }
 
-// Close waits for what is being written.
-func (s *stable) Close() error {
+// Close waits for writes in progress and closes the file.
+func (s *stableStore) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

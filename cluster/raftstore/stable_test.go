@@ -15,7 +15,7 @@ func TestTermsAfterTheEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &stable{BoltStore: db}
+	s := &stableStore{BoltStore: db}
 	if err := s.SetUint64([]byte("term"), 7); err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func TestTermsAfterTheEnd(t *testing.T) {
 func TestTermsWaitForCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, returned := 0, false
-		if err := untilRoom(nil, func() error {
+		if err := retryWhileFull(nil, func() error {
 			if tries++; tries < 4 {
 				return unix.ENOSPC
 			}
@@ -47,7 +47,7 @@ func TestTermsWaitForCapacity(t *testing.T) {
 		}
 		stop := make(chan struct{})
 		go func() {
-			_ = untilRoom(stop, func() error { return unix.ENOSPC })
+			_ = retryWhileFull(stop, func() error { return unix.ENOSPC })
 			returned = true
 		}()
 		synctest.Wait()

@@ -1,8 +1,9 @@
-// Package raftstore keeps the replicated State with hashicorp/raft: the log and votes in bbolt, snapshots in files.
+// Package raftstore replicates the cluster State with hashicorp/raft. It stores the log and votes in bbolt, and
+// snapshots in files.
 //
-// It owns agreement and durability, and decides nothing about the cluster: what a command does is package cluster's,
-// who may send one is the agent's. The one rule for callers: after ErrUnknownOutcome a command may or may not have
-// happened; read the state behind a Barrier before doing anything that assumes either.
+// It owns consensus and durability. Package cluster defines what commands do, and the agent decides who may send them.
+// The one rule for callers: after ErrUnknownOutcome a command may or may not be committed; call Barrier and read the
+// state before assuming either.
 package raftstore
 
 import (
@@ -22,37 +23,37 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// What became of a request that raft did not carry out.
+// Errors for requests that raft did not complete.
 var (
-	// ErrNotLeader: nothing happened; ask the leader.
+	// ErrNotLeader means that nothing changed; send the request to the leader.
 	ErrNotLeader = errors.New("this host is not the leader")
-	// ErrUnknownOutcome: it may have happened or may still happen.
+	// ErrUnknownOutcome means that the command may be committed, now or later.
 	ErrUnknownOutcome = errors.New("it is not known whether the change was committed")
-	// ErrStopped: this replica has stopped, see Store.Err.
+	// ErrStopped means that this replica has stopped; see Store.Err.
 	ErrStopped = errors.New("the replica of this host has stopped")
 )
 
-// maxCommand bounds a log entry, in bytes: a request with the most containers that one may have fits.
+// maxCommand limits a log entry, in bytes. The largest allowed batch of containers fits.
 const maxCommand = 4 << 20
 
-// Config says who this replica is. Zero durations and counts mean their defaults.
+// Config configures a replica. Zero durations and counts select the defaults.
 type Config struct {
-	Dir     string // made when it is missing
+	Dir     string // created if missing
 	Name    string // of this host, its identity in raft
 	Address string // of this host, as the others dial it
 	Layer   raft.StreamLayer
 	Log     *slog.Logger
 
-	HeartbeatTimeout time.Duration // a follower without contact for so long stands for election; 800 ms
+	HeartbeatTimeout time.Duration // a follower without contact for this long starts an election; 800 ms
 	ElectionTimeout  time.Duration // 800 ms
-	LeaderLease      time.Duration // a leader without a quorum for so long steps down; 600 ms
+	LeaderLease      time.Duration // a leader without a quorum for this long steps down; 600 ms
 	CallTimeout      time.Duration // of calls to other replicas, and of calls to Store without a deadline; 10 s
 
-	HasRoom func() bool              // whether the log can grow; nil: the file system is asked
-	At      func(point string) error // called around every command; tests stop a replica there; nil: none
+	HasRoom func() bool              // reports whether the log can grow; nil: ask the file system
+	At      func(point string) error // called around every command, so that tests can stop a replica; may be nil
 
-	SnapshotInterval  time.Duration // how often to look whether a snapshot is due; 1 min
-	SnapshotThreshold uint64        // entries after which it is due; 4096
+	SnapshotInterval  time.Duration // how often to check whether a snapshot is due; 1 min
+	SnapshotThreshold uint64        // entries between snapshots; 4096
 	TrailingLogs      uint64        // entries kept behind a snapshot; 4096
 }
 
@@ -66,7 +67,7 @@ func (c Config) withDefaults() Config {
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 4096)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, 4096)
 	if c.HasRoom == nil {
-		c.HasRoom = func() bool { return hasRoom(c.logPath()) }
+		c.HasRoom = func() bool { return ensureSpace(c.logPath()) }
 	}
 	return c
 }
@@ -83,29 +84,29 @@ func (c Config) raft(notify chan<- bool) *raft.Config {
 	r.SnapshotThreshold = c.SnapshotThreshold
 	r.TrailingLogs = c.TrailingLogs
 	r.NotifyCh = notify
-	r.ShutdownOnRemove = false // a host that was voted out by mistake must be able to come back
+	r.ShutdownOnRemove = false // a host removed by mistake must be able to return
 	r.NoLegacyTelemetry = true
 	r.Logger = hclogTo(c.Log)
 	return r
 }
 
-// Store is one host's replica. Its methods may be called by any number of goroutines.
+// Store is one host's replica. It is safe for concurrent use.
 type Store struct {
 	cfg       Config
 	raft      *raft.Raft
 	fsm       *fsm
 	leader    chan bool     // closed by relay
-	leads     atomic.Bool   // as relay heard last: before the first entry of its own
+	leads     atomic.Bool   // as last seen by relay; set before the leader's first entry
 	stop      chan struct{} // closed by Close
 	replayed  chan struct{} // closed by watchReplay
-	relayed   sync.WaitGroup
+	workers   sync.WaitGroup
 	closers   []io.Closer
 	closeOnce sync.Once
 	closeErr  error
 }
 
-// Open starts the replica from what its directory holds; an empty one waits until it is bootstrapped or until a
-// leader makes it a member. Close it.
+// Open starts a replica from its directory. An empty replica waits until it is bootstrapped or added by a leader. The
+// caller must Close it.
 func Open(cfg Config) (_ *Store, err error) {
 	cfg = cfg.withDefaults()
 	s := &Store{cfg: cfg, fsm: newFSM(cfg.At), leader: make(chan bool), stop: make(chan struct{}), replayed: make(chan struct{})}
@@ -120,13 +121,13 @@ func Open(cfg Config) (_ *Store, err error) {
 	})
 	s.closers = append(s.closers, transport)
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the directory of the replicated state: %w", err)
+		return nil, fmt.Errorf("failed to create the raft directory: %w", err)
 	}
 	snapshots, err := raft.NewFileSnapshotStoreWithLogger(cfg.Dir, 2, logger)
 	if err != nil {
-		return nil, fmt.Errorf("open the snapshots in %s: %w", cfg.Dir, err)
+		return nil, fmt.Errorf("failed to open the raft snapshots in %s: %w", cfg.Dir, err)
 	}
-	inPlace(cfg.Dir)
+	disableCopyOnWrite(cfg.Dir)
 	path := cfg.logPath()
 	db, err := raftboltdb.New(raftboltdb.Options{
 		Path:                    path,
@@ -134,30 +135,30 @@ func Open(cfg Config) (_ *Store, err error) {
 		MsgpackUseNewTimeFormat: true,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open the log %s (does another agent use it?): %w", path, err)
+		return nil, fmt.Errorf("failed to open the raft log %s (is another agent using it?): %w", path, err)
 	}
-	terms := &stable{BoltStore: db, stop: s.stop}
+	terms := &stableStore{BoltStore: db, stop: s.stop}
 	s.closers = append(s.closers, terms)
 	cache, err := raft.NewLogCache(512, db)
 	if err != nil {
-		return nil, fmt.Errorf("make the cache of the log: %w", err)
+		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}
 	notify := make(chan bool)
-	log := logs{cache, func() bool { return s.leads.Load() && s.Full() && !s.alone() }}
-	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, log, terms, snapshots, candidate{transport, s.Full})
+	log := guardedLog{cache, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
+	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, log, terms, snapshots, guardedTransport{transport, s.Full})
 	if err != nil {
-		return nil, fmt.Errorf("start the replica in %s: %w", cfg.Dir, err)
+		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
 	}
-	s.relayed.Go(func() { s.relay(notify) })
-	s.relayed.Go(s.watchRoom)
+	s.workers.Go(func() { s.relay(notify) })
+	s.workers.Go(s.watchSpace)
 	end := s.raft.LastIndex()
-	s.relayed.Go(func() { s.watchReplay(log, end) })
+	s.workers.Go(func() { s.watchReplay(log, end) })
 	return s, nil
 }
 
-// relay hands leadership on to LeaderCh so that raft never waits for its reader, and ends raft when the replica is
-// closed or has failed: then it must not vote, lead or apply any more. Gains that were lost again before anybody
-// looked are left out, so at most a loss and a gain are kept.
+// relay forwards leadership changes to LeaderCh, so that raft never blocks on the reader. It drops a gain that is lost
+// before it is read, so it queues at most one loss and one gain. It shuts raft down when the replica is closed or
+// fails, because the replica must then stop voting, leading and applying.
 func (s *Store) relay(notify <-chan bool) {
 	defer close(s.leader)
 	defer func() { _ = s.raft.Shutdown().Error() }()
@@ -179,7 +180,7 @@ func (s *Store) relay(notify <-chan bool) {
 		case out <- next:
 			queue = queue[1:]
 		case <-s.fsm.failed:
-			s.cfg.Log.Error("the replica stops", "err", s.fsm.err())
+			s.cfg.Log.Error("stopping the failed raft replica", "err", s.fsm.err())
 			return
 		case <-s.stop:
 			return

@@ -1,8 +1,8 @@
-// Package trust is the cluster's own public key infrastructure: its certificate authority, the certificates of hosts,
-// join tokens, a host's identity on disk, and the TLS configurations that make use of them.
+// Package trust is the cluster's public key infrastructure: the certificate authority, host certificates, join tokens,
+// the identity file and TLS configurations.
 //
-// It owns no connection and no decision about membership: that a certificate verifies says who the peer is, not that
-// it is still a member. The one rule for callers: compare the serial that PeerOf returns with the replicated state.
+// It owns no connections and does not decide membership. A valid certificate proves who the peer is, not that it is
+// still a member. The one rule for callers: compare the serial that PeerOf returns with the replicated state.
 package trust
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// How long certificates live, and how far the clocks of hosts may lie apart.
+// Certificate lifetimes, and the tolerated clock skew between hosts.
 const (
 	caLife    = 20 * 365 * 24 * time.Hour
 	hostLife  = 10 * 365 * 24 * time.Hour
@@ -32,10 +32,10 @@ const (
 
 const scheme = "vzcluster" // of the URI names in certificates
 
-// NewCA makes a cluster's certificate authority (ECDSA P-256) and returns certificate and key as PEM.
+// NewCA creates a cluster's certificate authority (ECDSA P-256) and returns its certificate and key as PEM.
 func NewCA(clusterID string) (certPEM, keyPEM []byte, err error) {
 	if clusterID == "" || strings.Trim(clusterID, "0123456789abcdefghijklmnopqrstuvwxyz-") != "" {
-		return nil, nil, cluster.Refuse(cluster.ErrInvalid, "%q is no cluster id; use lower-case letters, digits and '-'", clusterID)
+		return nil, nil, cluster.Refuse(cluster.ErrInvalid, "invalid cluster ID %q; use lower-case letters, digits and '-'", clusterID)
 	}
 	key, keyPEM, err := newKey()
 	if err != nil {
@@ -55,12 +55,12 @@ func NewCA(clusterID string) (certPEM, keyPEM []byte, err error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make the cluster's CA: %w", err)
+		return nil, nil, fmt.Errorf("failed to create the cluster's CA: %w", err)
 	}
 	return encode(blockCert, der), keyPEM, nil
 }
 
-// NewKeyAndCSR makes a host's key and the request for its certificate. The key never leaves the host.
+// NewKeyAndCSR creates a host's key and certificate request. The key never leaves the host.
 func NewKeyAndCSR(name string) (keyPEM, csrPEM []byte, err error) {
 	if err := cluster.CheckName("host", name); err != nil {
 		return nil, nil, err
@@ -72,24 +72,25 @@ func NewKeyAndCSR(name string) (keyPEM, csrPEM []byte, err error) {
 	request := &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}
 	der, err := x509.CreateCertificateRequest(rand.Reader, request, key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make the certificate request of host %q: %w", name, err)
+		return nil, nil, fmt.Errorf("failed to create the certificate request of host %q: %w", name, err)
 	}
 	return keyPEM, encode(blockCSR, der), nil
 }
 
-// Issue signs a host's request. Only the public key is taken from the request: names come from the caller, who has
-// checked the token. Addrs are the host's addresses (IPs or DNS names, with or without a port). The serial is hex.
+// Issue signs a host's certificate request and returns the certificate and its hex serial. It takes only the public key
+// from the request; the names come from the caller, which has checked the token. addrs are IPs or DNS names, with
+// optional ports.
 func Issue(caCertPEM, caKeyPEM, csrPEM []byte, name string, addrs []string) (certPEM []byte, serial string, err error) {
 	if err := cluster.CheckName("host", name); err != nil {
 		return nil, "", err
 	}
 	ca, err := parseCert(caCertPEM)
 	if err != nil {
-		return nil, "", fmt.Errorf("read the CA's certificate: %w", err)
+		return nil, "", fmt.Errorf("failed to read the CA certificate: %w", err)
 	}
 	caKey, err := parseKey(caKeyPEM)
 	if err != nil {
-		return nil, "", fmt.Errorf("read the CA's key: %w", err)
+		return nil, "", fmt.Errorf("failed to read the CA key: %w", err)
 	}
 	csr, err := parseCSR(csrPEM, name)
 	if err != nil {
@@ -109,7 +110,7 @@ func Issue(caCertPEM, caKeyPEM, csrPEM []byte, name string, addrs []string) (cer
 	addNames(template, addrs)
 	der, err := x509.CreateCertificate(rand.Reader, template, ca, csr.PublicKey, caKey)
 	if err != nil {
-		return nil, "", fmt.Errorf("issue the certificate of host %q: %w", name, err)
+		return nil, "", fmt.Errorf("failed to issue the certificate of host %q: %w", name, err)
 	}
 	return encode(blockCert, der), serialText(template.SerialNumber), nil
 }
@@ -138,7 +139,7 @@ func parseCSR(csrPEM []byte, name string) (*x509.CertificateRequest, error) {
 		err = csr.CheckSignature()
 	}
 	if err != nil {
-		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request of host %q is broken: %v", name, err)
+		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request of host %q is invalid: %v", name, err)
 	}
 	if csr.Subject.CommonName != name {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the certificate request is for %q, not for host %q", csr.Subject.CommonName, name)
@@ -162,11 +163,11 @@ func clusterOf(ca *x509.Certificate) string {
 func newKey() (*ecdsa.PrivateKey, []byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make a key: %w", err)
+		return nil, nil, fmt.Errorf("failed to generate a key: %w", err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("encode a key: %w", err)
+		return nil, nil, fmt.Errorf("failed to encode a key: %w", err)
 	}
 	return key, encode(blockKey, der), nil
 }

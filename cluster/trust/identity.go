@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// Identity is what makes a host a member: who it is, and whom it trusts.
+// Identity holds the credentials of a cluster host.
 type Identity struct {
 	Name      string // as in its certificate
 	CertPEM   []byte
@@ -25,11 +25,11 @@ const (
 	blockGossipKey = "VZCLUSTER GOSSIP KEY"
 )
 
-// SaveIdentity writes the identity into dir (made when it is missing) as one PEM file that only its owner can read.
-// The file is there as a whole or not at all, also after a crash.
+// SaveIdentity atomically writes the identity to dir as one PEM file that only its owner can read. It creates dir if
+// needed.
 func SaveIdentity(dir string, id *Identity) error {
 	if err := id.check(); err != nil {
-		return fmt.Errorf("save the host's identity: %w", err)
+		return fmt.Errorf("failed to save the host's identity: %w", err)
 	}
 	var text bytes.Buffer
 	for _, part := range [][]byte{id.CertPEM, id.KeyPEM, id.CACertPEM, encode(blockGossipKey, id.GossipKey)} {
@@ -37,23 +37,23 @@ func SaveIdentity(dir string, id *Identity) error {
 		text.WriteByte('\n')
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("save the host's identity: %w", err)
+		return fmt.Errorf("failed to save the host's identity: %w", err)
 	}
 	if err := atomicfile.WriteFile(filepath.Join(dir, identityFile), text.Bytes(), 0o600); err != nil {
-		return fmt.Errorf("save the host's identity: %w", err)
+		return fmt.Errorf("failed to save the host's identity: %w", err)
 	}
 	return nil
 }
 
-// LoadIdentity reads what SaveIdentity wrote; errors.Is(err, fs.ErrNotExist) when the host has no identity yet.
+// LoadIdentity reads the file written by SaveIdentity. The error matches fs.ErrNotExist if the host has no identity.
 func LoadIdentity(dir string) (*Identity, error) {
 	text, err := os.ReadFile(filepath.Join(dir, identityFile))
 	if err != nil {
-		return nil, fmt.Errorf("load the host's identity: %w", err)
+		return nil, fmt.Errorf("failed to load the host's identity: %w", err)
 	}
 	id, err := parseIdentity(text)
 	if err != nil {
-		return nil, fmt.Errorf("load the host's identity from %s: %w", filepath.Join(dir, identityFile), err)
+		return nil, fmt.Errorf("failed to load the host's identity from %s: %w", filepath.Join(dir, identityFile), err)
 	}
 	return id, nil
 }
@@ -74,13 +74,13 @@ func parseIdentity(text []byte) (*Identity, error) {
 	}
 	cert, err := parseCert(id.CertPEM)
 	if err != nil {
-		return nil, fmt.Errorf("read the certificate: %w", err)
+		return nil, fmt.Errorf("failed to read the certificate: %w", err)
 	}
 	_, id.Name, _ = hostOf(cert)
 	return id, id.check()
 }
 
-// check says whether the parts are there and belong together.
+// check verifies that the certificate, key and CA belong together.
 func (id *Identity) check() error {
 	k, err := id.keys()
 	if err != nil {
@@ -89,7 +89,7 @@ func (id *Identity) check() error {
 	clusterID, name, ok := hostOf(k.cert)
 	switch {
 	case !ok:
-		return errors.New("its certificate is not that of a host")
+		return errors.New("its certificate is not a host certificate")
 	case name != id.Name:
 		return fmt.Errorf("its certificate is for host %q, not for %q", name, id.Name)
 	case clusterID != clusterOf(k.ca):

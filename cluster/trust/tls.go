@@ -9,12 +9,12 @@ import (
 	"strings"
 )
 
-// ServerTLS is what a host listens with: TLS 1.3, its own certificate and the CA's behind it. A client may come
-// without a certificate (a joining host does), but one that it shows must be a member's. Ask PeerOf who it is.
+// ServerTLS returns a host's TLS 1.3 server configuration. A client certificate is optional, because joining hosts have
+// none, but must be a cluster host's if present. PeerOf identifies the client.
 func ServerTLS(id *Identity, alpn ...string) (*tls.Config, error) {
 	k, err := id.keys()
 	if err != nil {
-		return nil, fmt.Errorf("use the host's identity: %w", err)
+		return nil, fmt.Errorf("invalid host identity: %w", err)
 	}
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -22,7 +22,7 @@ func ServerTLS(id *Identity, alpn ...string) (*tls.Config, error) {
 		ClientAuth:             tls.VerifyClientCertIfGiven,
 		ClientCAs:              k.pool(),
 		NextProtos:             alpn,
-		SessionTicketsDisabled: true, // every connection proves itself anew
+		SessionTicketsDisabled: true, // authenticate every connection in full
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if len(cs.PeerCertificates) == 0 {
 				return nil
@@ -32,20 +32,20 @@ func ServerTLS(id *Identity, alpn ...string) (*tls.Config, error) {
 	}, nil
 }
 
-// ClientTLS is what a host calls another one with. The peer's certificate must come from the same CA and its URI name
-// must be that of serverName; empty means any member. The address does not matter: hosts may change theirs.
+// ClientTLS returns the configuration for calling another host. The peer's certificate must be from the same CA and
+// name serverName, or any host if that is empty. Addresses are not checked, because they may change.
 func ClientTLS(id *Identity, serverName, alpn string) (*tls.Config, error) {
 	k, err := id.keys()
 	if err != nil {
-		return nil, fmt.Errorf("use the host's identity: %w", err)
+		return nil, fmt.Errorf("invalid host identity: %w", err)
 	}
 	c := clientConfig(alpn, func(certs []*x509.Certificate) error { return verify(certs, k.ca, serverName) })
 	c.Certificates = []tls.Certificate{k.chain()}
 	return c, nil
 }
 
-// PinnedTLS is what a joining host, which has no identity yet, calls a member with: the peer must show the CA whose
-// hash the token carries, and a host's certificate of it.
+// PinnedTLS returns the configuration for a joining host, which has no identity yet. The peer must present the CA with
+// the token's hash, and a host certificate issued by it.
 func PinnedTLS(caHash, alpn string) *tls.Config {
 	return clientConfig(alpn, func(certs []*x509.Certificate) error {
 		for _, c := range certs {
@@ -53,19 +53,18 @@ func PinnedTLS(caHash, alpn string) *tls.Config {
 				return verify(certs, c, "")
 			}
 		}
-		return errors.New("the host that answered does not belong to the cluster that made the token; check address and token")
+		return errors.New("the remote host does not belong to the cluster that issued the token; check the address and the token")
 	})
 }
 
-// clientConfig verifies by the given function only: Go's own verification would look for the address in the
-// certificate, whereas a host is known by its URI name.
+// clientConfig replaces Go's verification with verify, because hosts are identified by URI name and not by address.
 func clientConfig(alpn string, verify func([]*x509.Certificate) error) *tls.Config {
 	c := &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != alpn {
-				return fmt.Errorf("the host that answered does not speak %q", alpn)
+				return fmt.Errorf("the remote host does not support protocol %q", alpn)
 			}
 			return verify(cs.PeerCertificates)
 		},
@@ -79,31 +78,31 @@ func clientConfig(alpn string, verify func([]*x509.Certificate) error) *tls.Conf
 // verify checks chain and name of a server.
 func verify(certs []*x509.Certificate, ca *x509.Certificate, name string) error {
 	if len(certs) == 0 {
-		return errors.New("the host that answered shows no certificate")
+		return errors.New("the remote host presented no certificate")
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
 	_, err := certs[0].Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
 	if err != nil {
-		return fmt.Errorf("the host that answered is no member of this cluster: %w", err)
+		return fmt.Errorf("the remote host is not a member of this cluster: %w", err)
 	}
 	return checkHost(certs[0], ca, name)
 }
 
-// checkHost checks that a verified certificate is that of a host, and of the named one unless the name is empty.
+// checkHost checks that a verified certificate belongs to the named host, or to any host if name is empty.
 func checkHost(cert, ca *x509.Certificate, name string) error {
 	clusterID, got, ok := hostOf(cert)
 	switch {
 	case !ok || clusterID != clusterOf(ca):
-		return errors.New("the peer's certificate is not that of a host of this cluster")
+		return errors.New("the peer's certificate does not belong to a host of this cluster")
 	case name != "" && got != name:
 		return fmt.Errorf("host %q answered where host %q was expected; check the addresses of both", got, name)
 	}
 	return nil
 }
 
-// PeerOf returns who is at the other end of a connection made with this package's configurations, and the serial of
-// its certificate; ok is false for a client without a certificate.
+// PeerOf returns the name and certificate serial of the peer on a connection that uses this package's configurations.
+// ok is false for a client without a certificate.
 func PeerOf(cs tls.ConnectionState) (name, serial string, ok bool) {
 	if !cs.HandshakeComplete || len(cs.PeerCertificates) == 0 {
 		return "", "", false
@@ -119,7 +118,7 @@ func PeerOf(cs tls.ConnectionState) (name, serial string, ok bool) {
 func Serial(certPEM []byte) (string, error) {
 	cert, err := parseCert(certPEM)
 	if err != nil {
-		return "", fmt.Errorf("read a certificate: %w", err)
+		return "", fmt.Errorf("failed to read a certificate: %w", err)
 	}
 	return serialText(cert.SerialNumber), nil
 }
@@ -141,18 +140,18 @@ type keyring struct {
 
 func (id *Identity) keys() (k keyring, err error) {
 	if k.cert, err = parseCert(id.CertPEM); err != nil {
-		return k, fmt.Errorf("read the certificate: %w", err)
+		return k, fmt.Errorf("failed to read the certificate: %w", err)
 	}
 	if k.key, err = parseKey(id.KeyPEM); err != nil {
-		return k, fmt.Errorf("read the key: %w", err)
+		return k, fmt.Errorf("failed to read the key: %w", err)
 	}
 	if k.ca, err = parseCert(id.CACertPEM); err != nil {
-		return k, fmt.Errorf("read the CA's certificate: %w", err)
+		return k, fmt.Errorf("failed to read the CA certificate: %w", err)
 	}
 	return k, nil
 }
 
-// chain is the host's certificate with the CA's behind it, so that a joining host can recognise the CA.
+// chain returns the host's certificate followed by the CA's, so that a joining host can recognize the CA.
 func (k keyring) chain() tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{k.cert.Raw, k.ca.Raw}, PrivateKey: k.key, Leaf: k.cert}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// tokenPrefix names the form of a token's text: vz1.<id>.<secret>.<sha256 of the CA's certificate>.
+// tokenPrefix is the version of the token format: vz1.<id>.<secret>.<sha256 of the CA certificate>.
 const tokenPrefix = "vz1"
 
 // Lengths of the parts of a token, in characters.
@@ -22,17 +22,17 @@ const (
 	tokenSecretLen = 32
 )
 
-// Token is what the text of a join token says: enough for a host to know the cluster and for the cluster to know it.
+// Token is a parsed join token. It lets a new host and the cluster authenticate each other.
 type Token struct {
 	ID     string
 	Secret string
 	CAHash string // sha256 of the CA's certificate (DER), hex
 }
 
-// NewToken makes a join token. The text is shown once and kept nowhere; the record goes into the replicated state.
+// NewToken creates a join token. The text is shown once and never stored; the record goes into the replicated state.
 func NewToken(caCertPEM []byte, ttl time.Duration, now time.Time) (text string, rec cluster.Token, err error) {
 	if ttl <= 0 {
-		return "", rec, cluster.Refuse(cluster.ErrInvalid, "a token cannot live for %s; choose a longer time", ttl)
+		return "", rec, cluster.Refuse(cluster.ErrInvalid, "invalid token lifetime %s; use a positive duration", ttl)
 	}
 	hash, err := CAHash(caCertPEM)
 	if err != nil {
@@ -43,19 +43,19 @@ func NewToken(caCertPEM []byte, ttl time.Duration, now time.Time) (text string, 
 	return strings.Join([]string{tokenPrefix, id, secret, hash}, "."), rec, nil
 }
 
-// CAHash is what a joining host recognises the cluster by: the sha256 of the CA's certificate (DER), hex.
+// CAHash returns the hex SHA-256 of the CA certificate (DER), by which a joining host recognizes the cluster.
 func CAHash(caCertPEM []byte) (string, error) {
 	ca, err := parseCert(caCertPEM)
 	if err != nil {
-		return "", fmt.Errorf("read the CA's certificate: %w", err)
+		return "", fmt.Errorf("failed to read the CA certificate: %w", err)
 	}
 	return hashCert(ca.Raw), nil
 }
 
-// ParseToken reads a token's text; a text that is none is cluster.ErrToken.
+// ParseToken parses a join token. Errors match cluster.ErrToken.
 func ParseToken(text string) (Token, error) {
 	parts := strings.Split(strings.TrimSpace(text), ".")
-	bad := cluster.Refuse(cluster.ErrToken, "this is no join token; copy all of what 'vzcluster token create' printed")
+	bad := cluster.Refuse(cluster.ErrToken, "invalid join token; copy the whole token that 'vzcluster token create' printed")
 	if len(parts) != 4 || parts[0] != tokenPrefix {
 		return Token{}, bad
 	}
@@ -69,15 +69,15 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-// Check says whether a secret matches a token's record and may be used now; rec is nil when the cluster does not know
-// the id. Each reason has its own sentence, all are cluster.ErrToken. A wrong secret looks like an unknown token.
+// Check verifies a secret against a token's record, which is nil for an unknown ID. Errors match cluster.ErrToken. A
+// wrong secret is indistinguishable from an unknown token.
 func Check(rec *cluster.Token, secret string, now time.Time) error {
-	const again = "make another with 'vzcluster token create'"
+	const again = "create another with 'vzcluster token create'"
 	switch {
 	case rec == nil || subtle.ConstantTimeCompare([]byte(rec.Hash), []byte(hashSecret(secret))) != 1:
 		return cluster.Refuse(cluster.ErrToken, "the cluster does not know this token; %s", again)
 	case rec.UsedBy != "":
-		return cluster.Refuse(cluster.ErrToken, "the token was used by host %q already; %s", rec.UsedBy, again)
+		return cluster.Refuse(cluster.ErrToken, "the token was already used by host %q; %s", rec.UsedBy, again)
 	case !now.Before(rec.Expires):
 		return cluster.Refuse(cluster.ErrToken, "the token expired at %s; %s", rec.Expires.UTC().Format("2006-01-02 15:04:05 UTC"), again)
 	}

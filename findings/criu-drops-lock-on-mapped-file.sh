@@ -1,14 +1,14 @@
 #!/bin/sh
-# CRIU 4.2.1 (Debian 4.2.1-1): a restore with --file-locks succeeds, but a POSIX lock on a file that the process
-# also maps is gone. The lock on a file that is not mapped is kept. SQLite's -shm file is both locked and mapped.
+# CRIU 4.2.1 (Debian 4.2.1-1): a restore with --file-locks succeeds, but loses a POSIX lock on a file that the
+# process has also mapped. A lock on an unmapped file is preserved. SQLite's -shm file is both locked and mapped.
 #
-# Output seen:
+# Observed output:
 #   before: mapped=locked plain=locked
 #   after: mapped=free plain=locked
 #
 # Needs root, x86-64, mmdebstrap and python3.
 set -eu
-# A pid namespace of its own ends every process with the script.
+# Run in a new PID namespace, so that all processes are killed when the script exits.
 [ $$ = 1 ] || exec unshare --pid --fork --mount-proc --ipc --kill-child sh "$0"
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT

@@ -1,14 +1,14 @@
 #!/bin/sh
-# CRIU 4.2.1 (Debian 4.2.1-1): dump and restore succeed, but the SEM_UNDO adjustment of a System V semaphore is gone.
+# CRIU 4.2.1 (Debian 4.2.1-1): dump and restore succeed, but lose the SEM_UNDO adjustment of a System V semaphore.
 # A process that holds the semaphore no longer releases it when it exits.
 #
-# Output seen (the semaphore's value after the holder has exited):
+# Observed output (the semaphore's value after the holder has exited):
 #   without checkpoint: 1
 #   with checkpoint: 0
 #
 # Needs root, x86-64, mmdebstrap and python3.
 set -eu
-# A pid namespace of its own ends every process with the script.
+# Run in a new PID namespace, so that all processes are killed when the script exits.
 [ $$ = 1 ] || exec unshare --pid --fork --mount-proc --ipc --kill-child sh "$0"
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT

@@ -1,13 +1,13 @@
 #!/bin/sh
-# CRIU 4.2.1 (Debian 4.2.1-1): the dump of a process with an open POSIX message queue fails, also if the queue is empty
+# CRIU 4.2.1 (Debian 4.2.1-1): the dump of a process with an open POSIX message queue fails, even if the queue is empty
 # and the mqueue file system is mounted.
 #
-# Output seen (the mount id varies):
+# Observed output (the mount id varies):
 #   Error (criu/files-reg.c:1790): Can't lookup mount=312 for fd=3 path=/queue
 #
 # Needs root, x86-64, mmdebstrap and python3.
 set -eu
-# A pid namespace of its own ends every process with the script.
+# Run in a new PID namespace, so that all processes are killed when the script exits.
 [ $$ = 1 ] || exec unshare --pid --fork --mount-proc --ipc --kill-child sh "$0"
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
@@ -31,5 +31,5 @@ PY
 setsid python3 holder.py </dev/null >/dev/null 2>&1 &
 pid=$!
 wait_for ready
-if criu dump --tree $pid --images-dir images --log-file dump.log 2>/dev/null; then echo "the dump succeeded"; exit 1; fi
+if criu dump --tree $pid --images-dir images --log-file dump.log 2>/dev/null; then echo "the dump succeeded unexpectedly"; exit 1; fi
 grep "Can't lookup mount=.* path=/queue" images/dump.log

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// harmless maps the first column of the table "Harmless differences" in docs/migration.md to the properties of
+// harmless maps the first column of the table "Harmless differences" in docs/migration-compatibility.md to the properties of
 // testdata/selfstate.py that the row covers.
 var harmless = map[string]string{
 	"Start times and CPU clocks": `/(start time|CPU time goes on)$`,
@@ -60,13 +60,13 @@ func (k *kit) askSelfState(c api.Container, order string) (properties map[string
 // TestProcessStateIsKept compares everything that processes can read about themselves before and after each kind of
 // checkpoint. Only the documented differences are allowed. sshd, cron, nginx and PostgreSQL run in the same container.
 func TestProcessStateIsKept(t *testing.T) {
-	document, err := os.ReadFile("../../docs/migration.md")
+	document, err := os.ReadFile("../../docs/migration-compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for row := range harmless {
 		if !strings.Contains(string(document), "\n| "+row+" |") {
-			t.Errorf("docs/migration.md has no row %q", row)
+			t.Errorf("docs/migration-compatibility.md has no row %q", row)
 		}
 	}
 	allowed := regexp.MustCompile(strings.Join(slices.Collect(maps.Values(harmless)), "|"))

@@ -166,11 +166,11 @@ func TestExport(t *testing.T) {
 }
 
 func TestExampleOfTheDocs(t *testing.T) {
-	text, err := os.ReadFile("../../docs/containers.md")
+	text, err := os.ReadFile("../../docs/manifests.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(text), "## From a file")
+	_, section, _ := strings.Cut(string(text), "## Write the file")
 	_, file, _ := strings.Cut(section, "```yaml\n")
 	file, _, _ = strings.Cut(file, "```")
 	f := newFake(t, map[api.Route]any{api.RouteContainers: []api.Container{}})

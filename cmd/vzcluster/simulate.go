@@ -27,7 +27,7 @@ func simulateCommand(e *env) *cli.Command {
   consolidate  free hosts, starting from the host column or from the --placement file
 
 The command writes only the files that --moves and --placement name. The file formats are
-described in docs/scheduler.md.
+described in docs/simulate.md.
 
 Example:
   vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,

@@ -77,7 +77,7 @@ func everything() runtime.Limits {
 	}
 }
 
-// The same limits on v1, hybrid and v2, file by file; docs/resources.md has the table.
+// The same limits on v1, hybrid and v2, file by file; docs/internals/resources.md has the table.
 func TestEveryLimit(t *testing.T) {
 	disk, err := backingDisk(t.TempDir())
 	if err != nil {

@@ -74,7 +74,7 @@ func TestSystemContainersNeedFewMoreCalls(t *testing.T) {
 		}
 	}
 	slices.Sort(more)
-	// docs/security.md says what for.
+	// docs/internals/security.md says what for.
 	want := strings.Fields(`clone3 setns unshare
 		fsconfig fsmount fsopen fspick mount mount_setattr move_mount open_tree umount umount2
 		reboot setdomainname sethostname vhangup

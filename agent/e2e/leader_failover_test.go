@@ -239,7 +239,7 @@ func (f *fleet) runPlanAndKillLeader(role string, args ...string) api.Operation 
 		}
 		return err
 	})
-	f.t.Logf("%s: %d moves; %s led and was killed, %s leads %.1f s later", what, len(op.Steps), leader, f.leader(), time.Since(killed).Seconds())
+	f.t.Logf("%s: %d migrations; %s led and was killed, %s leads %.1f s later", what, len(op.Steps), leader, f.leader(), time.Since(killed).Seconds())
 	if op.Status != cluster.OpDone || op.Error != "" {
 		f.t.Errorf("%s is %s: %s, %+v", what, op.Status, op.Error, op.Steps)
 	}
@@ -340,7 +340,7 @@ func (f *fleet) serveHook(line string) {
 func TestPlansOutliveTheirLeaders(t *testing.T) {
 	f := newFleet(t, 10, "host1")
 	if op := f.runPlanAndKillLeader(source, "host", "drain", "host1"); len(op.Steps) < 10 || f.containersPerHost()["host1"] != 0 {
-		t.Errorf("the drain has made %d moves, and left %v", len(op.Steps), f.containersPerHost())
+		t.Errorf("the drain has made %d migrations, and left %v", len(op.Steps), f.containersPerHost())
 	}
 	f.vz("host", "activate", "host1")
 	f.join("host4")
@@ -423,7 +423,7 @@ func (f *fleet) maintain(role string) {
 		f.t.Errorf("after the maintenance %s is %s", host, h.State)
 	}
 	if len(op.Steps) < 2*before[host] { // there are more if the kill aborted a migration
-		f.t.Errorf("%d moves were made to empty and to fill %s with its %d containers", len(op.Steps), host, before[host])
+		f.t.Errorf("%d migrations drained and refilled %s with its %d containers", len(op.Steps), host, before[host])
 	}
 }
 

@@ -214,8 +214,16 @@ func TestBadArchivesAreRefused(t *testing.T) {
 	}
 	bad["truncated gzip"] = gz.Bytes()[:gz.Len()/2]
 	templates, store := k.vz("template", "ls", "-o", "json"), map[string][]string{}
+	// The archives aim at these paths. A host may have some of them already, because it shares this machine's root.
+	existingTargets := func(host string) []string {
+		return slices.DeleteFunc([]string{
+			"/tmp/vzcluster-evil", "/etc/vzcluster-evil", "/tmp/outside", "/outside",
+			"/var/lib/vzcluster/outside", "/var/lib/vzcluster/templates/outside",
+		}, func(path string) bool { _, err := os.Lstat(k.hostPath(host, path)); return err != nil })
+	}
+	targets := map[string][]string{}
 	for _, h := range k.lab.Hosts() {
-		store[h] = k.templateFiles(h)
+		store[h], targets[h] = k.templateFiles(h), existingTargets(h)
 	}
 	for what, archive := range bad {
 		t.Run(what, func(t *testing.T) {
@@ -232,10 +240,8 @@ func TestBadArchivesAreRefused(t *testing.T) {
 		if got := k.templateFiles(h); !slices.Equal(got, store[h]) {
 			t.Errorf("%s had %v and has %v", h, store[h], got)
 		}
-		for _, evil := range []string{"/tmp/vzcluster-evil", "/etc/vzcluster-evil", "/tmp/outside", "/outside", "/var/lib/vzcluster/outside", "/var/lib/vzcluster/templates/outside"} {
-			if _, err := os.Lstat(k.hostPath(h, evil)); err == nil {
-				t.Errorf("an archive has written %s on %s", evil, h)
-			}
+		if got := existingTargets(h); !slices.Equal(got, targets[h]) {
+			t.Errorf("the archives wrote outside of the store on %s: it had %v and has %v", h, targets[h], got)
 		}
 	}
 }

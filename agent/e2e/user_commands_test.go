@@ -57,7 +57,7 @@ func TestEverydayCommands(t *testing.T) {
 		t.Errorf("the container was migrated %+v", r)
 	}
 	if now := k.show("year"); now.State != cluster.Suspended || now.Host == c.Host {
-		t.Fatalf("moved it is %s on %s", now.State, now.Host)
+		t.Fatalf("after the migration it is %s on %s", now.State, now.Host)
 	}
 	k.vz("resume", "year")
 	k.checkCounterContinues("after a suspension", read, earlier)

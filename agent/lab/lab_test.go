@@ -146,12 +146,13 @@ func TestCgroupsAreTheMachinesOwn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	name := "vz/" + rand.Text() // the machine may run containers of its own
 	for _, dir := range tree.Dirs() {
-		l.sh(t, "host1", "mkdir -p "+dir+"/vz/101")
-		if _, err := os.Stat(filepath.Join(dir, l.group("host1"), "vz/101")); err != nil {
+		l.sh(t, "host1", "mkdir -p "+dir+"/"+name)
+		if _, err := os.Stat(filepath.Join(dir, l.group("host1"), name)); err != nil {
 			t.Errorf("what host1 makes in %s is not in its own subtree: %v", dir, err)
 		}
-		if _, err := os.Stat(filepath.Join(dir, "vz/101")); err == nil {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			t.Errorf("host1 made a cgroup in the machine's root of %s", dir)
 		}
 	}

@@ -94,7 +94,7 @@ func TestRoomOfTheLog(t *testing.T) {
 }
 
 func TestRoomWithoutAnAnswer(t *testing.T) {
-	if !ensureSpace("/proc/self/comm") || !ensureSpace("/none") {
+	if !ensureSpace("/proc/self/comm") || !ensureSpace(t.TempDir()+"/missing") {
 		t.Error("a file system that counts no blocks is called full")
 	}
 }

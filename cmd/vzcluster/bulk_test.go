@@ -60,7 +60,7 @@ func TestRunScript(t *testing.T) {
 	if r.code != 5 || r.stdout != "echo hello\n" || strings.Join(got.Args, " ") != "/bin/sh -s -- --quick -x" {
 		t.Errorf("%+v, %v", r, got)
 	}
-	if r := f.run("runscript", "web", "/no/such/file"); r.code != 2 {
+	if r := f.run("runscript", "web", t.TempDir()+"/missing"); r.code != 2 {
 		t.Errorf("%+v", r)
 	}
 	if r := f.run("enter", "-u", "www", "web"); r.code != 5 || got.User != "www" || got.TTY {

@@ -36,7 +36,7 @@ func TestWithLogCause(t *testing.T) {
 			}
 		})
 	}
-	if err := withLogCause(errors.New("refused"), "/nowhere"); err.Error() != "refused" {
+	if err := withLogCause(errors.New("refused"), t.TempDir()+"/missing"); err.Error() != "refused" {
 		t.Errorf("without a log: %v", err)
 	}
 }
@@ -78,6 +78,7 @@ func TestWaitForCRIU(t *testing.T) {
 }
 
 func TestScanSeesForeignProcesses(t *testing.T) {
+	testenv.NeedRoot(t)
 	cmd := exec.Command("sleep", "60")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -111,6 +112,7 @@ func TestScanSeesForeignProcesses(t *testing.T) {
 
 // Unaccepted connections are counted for a container with a listener. For others, the table is not read.
 func TestScanSeesWaitingConnections(t *testing.T) {
+	testenv.NeedRoot(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

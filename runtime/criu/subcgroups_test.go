@@ -38,6 +38,7 @@ func restored(ct runtime.Checkpoint, images string) error {
 
 // The container's own cgroup accepts no process once it enables controllers for its children.
 func TestLimitsAreSetAfterInitHasMoved(t *testing.T) {
+	testenv.NeedRoot(t)
 	from, to, images := host(t), host(t), t.TempDir()
 	if err := os.WriteFile(filepath.Join(from.Freezer, controllersFile), []byte("pids"), 0o644); err != nil {
 		t.Fatal(err)
@@ -58,6 +59,7 @@ func TestLimitsAreSetAfterInitHasMoved(t *testing.T) {
 }
 
 func TestEmptyCgroupsAreRestored(t *testing.T) {
+	testenv.NeedRoot(t)
 	from, to, images := host(t), host(t), t.TempDir()
 	want := []string{"init.scope", "system.slice/a.service/sub", "user.slice"}
 	for _, name := range want {
@@ -91,6 +93,7 @@ func TestEmptyCgroupsAreRestored(t *testing.T) {
 }
 
 func TestSubCgroupLimitsAreRestored(t *testing.T) {
+	testenv.NeedRoot(t)
 	from, to, images := host(t), host(t), t.TempDir()
 	unit := filepath.Join(from.Freezer, "system.slice/a.service")
 	if err := os.MkdirAll(unit, 0o755); err != nil {

@@ -8,10 +8,13 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // The test also applies the remedy and checks that the warning disappears.
 func TestDroppingFirewall(t *testing.T) {
+	testenv.NeedRoot(t)
 	runtime.LockOSThread() // and never unlocked: the thread ends with its network
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)

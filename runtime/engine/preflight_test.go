@@ -54,7 +54,7 @@ func TestDrivers(t *testing.T) {
 	if !slices.Equal(systems, []string{"ext4", "fuseblk", "proc"}) {
 		t.Errorf("the file systems are %v", systems)
 	}
-	if devices, systems := drivers("/nowhere", "/nowhere"); len(devices)+len(systems) > 0 {
+	if devices, systems := drivers(t.TempDir()+"/missing", t.TempDir()+"/missing"); len(devices)+len(systems) > 0 {
 		t.Errorf("nothing is known, but %v and %v", devices, systems)
 	}
 }

@@ -156,6 +156,9 @@ func TestDevicesAreSkipped(t *testing.T) {
 
 func TestHostileArchives(t *testing.T) {
 	needRoot(t)
+	// The archives aim at these paths. One that this machine already has proves nothing.
+	absent := slices.DeleteFunc([]string{"/tmp/vzcluster-evil", "/etc/vzcluster-evil", "/outside", "/tmp/outside"},
+		func(path string) bool { _, err := os.Lstat(path); return err == nil })
 	for name, archive := range imagetest.Hostile() {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -182,7 +185,7 @@ func TestHostileArchives(t *testing.T) {
 			if st := stat(t, filepath.Join(dir, "outside/secret")); st.Nlink != 1 {
 				t.Error("the secret got a hard link")
 			}
-			for _, evil := range []string{"/tmp/vzcluster-evil", "/etc/vzcluster-evil", "/outside", "/tmp/outside"} {
+			for _, evil := range absent {
 				if _, err := os.Lstat(evil); err == nil {
 					t.Errorf("%s was made", evil)
 				}

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Containers of a VLAN reach each other over the hosts' uplinks, also after a move.
+// Containers of a VLAN reach each other over the hosts' uplinks, also after a migration.
 func TestVLANJoinsHosts(t *testing.T) {
 	longOnly(t)
 	k := sharedLab(t)

@@ -41,7 +41,7 @@ func main() {
 	}
 }
 
-// socket makes a kind that is one socket.
+// socket returns a kind that holds one socket.
 func socket(family, kind, protocol int) func(string) error {
 	return func(string) error {
 		_, err := unix.Socket(family, kind, protocol)
@@ -49,7 +49,7 @@ func socket(family, kind, protocol int) func(string) error {
 	}
 }
 
-// call makes a kind that is what a system call returns.
+// call returns a kind that holds the result of a system call.
 func call(number uintptr, args ...uintptr) func(string) error {
 	return func(string) error {
 		args = append(args, 0, 0, 0, 0, 0, 0)
@@ -67,14 +67,14 @@ func open(path string) func(string) error {
 	}
 }
 
-// address is where something lies that the kernel reads; on the heap, where it stays.
+// address returns the address of a value for the kernel to read. The value stays on the heap.
 func address[T any](v *T) uintptr {
 	heap := make(chan *T, 1)
 	heap <- v
 	return uintptr(unsafe.Pointer(v))
 }
 
-// kinds are the things that can be held.
+// kinds returns the kinds of objects that can be held.
 func kinds() map[string]func(dir string) error {
 	uring := &[120]byte{}
 	return map[string]func(string) error{
@@ -148,7 +148,7 @@ func kinds() map[string]func(dir string) error {
 	}
 }
 
-// terminal has a terminal and /dev/tty open, by itself or in a child that is in the foreground, as a pager in a shell.
+// terminal opens a terminal and /dev/tty, in this process or in a foreground child, like a pager in a shell.
 func terminal(inChild bool) error {
 	master, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -161,7 +161,7 @@ func terminal(inChild bool) error {
 	if err != nil {
 		return err
 	}
-	if _, err := unix.Open(fmt.Sprintf("/dev/pts/%d", n), unix.O_RDWR, 0); err != nil { // we lead a session, and it becomes ours
+	if _, err := unix.Open(fmt.Sprintf("/dev/pts/%d", n), unix.O_RDWR, 0); err != nil { // this process leads a session, so this becomes its controlling terminal
 		return err
 	}
 	if !inChild {
@@ -225,7 +225,7 @@ func packetRing(string) error {
 	return err
 }
 
-// logLine is a message that says who has sent it, and that nobody reads.
+// logLine holds an unread message with the sender's credentials.
 func logLine(string) error {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM, 0)
 	if err != nil {
@@ -238,7 +238,7 @@ func logLine(string) error {
 	return err
 }
 
-// unanswered is a connection over a unix socket that nobody accepts.
+// unanswered holds a unix socket connection that is never accepted.
 func unanswered(dir string) error {
 	at := &unix.SockaddrUnix{Name: dir + "/socket"}
 	l, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM, 0)
@@ -299,7 +299,8 @@ func waiting(string) error {
 	return unix.Connect(client, at)
 }
 
-// passed has a descriptor on its way through a socket, where nobody sees it, of a kind that CRIU does not know.
+// passed holds a descriptor that is in flight on a socket, where the preflight cannot see it. CRIU does not support its
+// type.
 func passed(string) error {
 	fd, err := unix.PidfdOpen(os.Getpid(), unix.O_EXCL) // of one thread
 	if err != nil {
@@ -397,7 +398,7 @@ func landlock(string) error {
 	return call(unix.SYS_LANDLOCK_CREATE_RULESET, address(&attr), 8, 0)("")
 }
 
-// stop stops a child and returns when each of its threads stands still.
+// stop stops a child and waits until all its threads are stopped.
 func stop(pid int) error {
 	if err := unix.Kill(pid, unix.SIGSTOP); err != nil {
 		return err
@@ -406,7 +407,7 @@ func stop(pid int) error {
 	return err
 }
 
-// child starts a process and does something to it.
+// child starts a process and calls do with its pid.
 func child(do func(pid int) error) error {
 	cmd := exec.Command(os.Args[0], "nothing", os.Args[2]+".child")
 	if err := cmd.Start(); err != nil {
@@ -423,7 +424,7 @@ func child(do func(pid int) error) error {
 // noDescriptors lets a process open no more files.
 func noDescriptors(pid int) error { return unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil) }
 
-// zombie ends a child and returns when all of its threads have ended; nobody asks for its exit code.
+// zombie kills a child and waits until all its threads have exited. It does not reap the child.
 func zombie(pid int) error {
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil {
 		return err

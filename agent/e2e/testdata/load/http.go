@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// once is a client that has one connection and never another. Go's own closes one by itself if it does not come to note
-// within 50 ms that a request was sent, as on a loaded machine.
+// once is an HTTP client with exactly one connection. Go's own client closes a connection if it does not see within 50
+// ms that the request was sent, which happens on a busy machine.
 type once struct {
 	conn net.Conn
 	in   *bufio.Reader
@@ -37,13 +37,13 @@ func dial(address string) (*once, error) {
 	return &once{conn, bufio.NewReader(conn)}, nil
 }
 
-// get asks and returns when the answer begins.
+// get sends a request and returns when the response starts.
 func (o *once) get(url string) (*http.Response, error) {
 	req, err := http.NewRequest(http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := o.conn.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return nil, err
 	}
 	if err := req.Write(o.conn); err != nil {
@@ -59,14 +59,14 @@ func (o *once) get(url string) (*http.Response, error) {
 	return resp, err
 }
 
-// get asks again and again. Numbers count up, anything else stays as it is.
+// get requests a URL repeatedly. With count, the bodies must be consecutive numbers; otherwise they must be equal.
 func get(url string, count bool, p *progress) error {
 	client, err := dial(url)
 	if err != nil {
 		return err
 	}
 	first := ""
-	for ; p.goesOn(); time.Sleep(pause) {
+	for ; p.running(); time.Sleep(requestInterval) {
 		body, err := fetch(client, url)
 		if err != nil {
 			return fmt.Errorf("after %d answers: %w", p.done(), err)
@@ -81,7 +81,7 @@ func get(url string, count bool, p *progress) error {
 		if body != want || body == "" {
 			return fmt.Errorf("answer %d was %q, not %q", p.done()+1, body, want)
 		}
-		if err := p.did(1); err != nil {
+		if err := p.record(1); err != nil {
 			return err
 		}
 	}
@@ -97,7 +97,7 @@ func fetch(client *once, url string) (string, error) {
 	return string(b), err
 }
 
-// download has read a part of the body when it is told to end: the server was sending all the time.
+// download reads the body slowly until the input is closed, so the server is sending all the time.
 func download(url, sum string, p *progress) error {
 	client, err := dial(url)
 	if err != nil {
@@ -107,17 +107,17 @@ func download(url, sum string, p *progress) error {
 	if err != nil {
 		return err
 	}
-	if err := client.conn.SetDeadline(time.Time{}); err != nil { // it takes as long as it is wanted to
+	if err := client.conn.SetDeadline(time.Time{}); err != nil { // the download lasts as long as the test
 		return err
 	}
 	const piece = 16 << 10
 	hash := sha256.New()
-	for ; p.goesOn(); time.Sleep(50 * time.Millisecond) {
+	for ; p.running(); time.Sleep(50 * time.Millisecond) {
 		n, err := io.CopyN(hash, resp.Body, piece)
 		if err != nil {
 			return fmt.Errorf("after %d of %d bytes: %w", p.done()+n, resp.ContentLength, err)
 		}
-		if err := p.did(n); err != nil {
+		if err := p.record(n); err != nil {
 			return err
 		}
 	}
@@ -131,5 +131,5 @@ func download(url, sum string, p *progress) error {
 	if got := hex.EncodeToString(hash.Sum(nil)); got != sum {
 		return fmt.Errorf("the checksum of what came is %s, not %s", got, sum)
 	}
-	return p.did(rest)
+	return p.record(rest)
 }

@@ -1,6 +1,6 @@
-// Command load puts load on a server from the outside and finds out whether it notices a move: every connection is made
-// once and must last, every answer must be right, and no request may fail. It reports on stdout as traffic does, until
-// its input ends; then it checks what must be there now.
+// Command load puts load on a server from outside, to detect whether a migration disturbs it. Every connection is opened
+// once and must last, every reply must be right, and no request may fail. It reports on stdout in the format of traffic
+// until its input is closed. Then it checks the server's final state.
 //
 //	load postgres ADDR N        transactions over N connections, and one transaction open all the time
 //	load count URL              GET over one kept connection: every number is the last one plus one
@@ -20,11 +20,11 @@ import (
 	"time"
 )
 
-// patience is how long one answer may take; a fault may cost 30 s.
-const patience = 60 * time.Second
+// replyTimeout limits the wait for one reply. Recovery from a fault may take 30 s.
+const replyTimeout = 60 * time.Second
 
-// pause is between two requests of one connection, lest the client be what loads the machine.
-const pause = 5 * time.Millisecond
+// requestInterval is the time between two requests on one connection, so that the client does not overload the machine.
+const requestInterval = 5 * time.Millisecond
 
 func main() {
 	err := errors.New("usage: load postgres ADDR N | count URL | get URL | download URL SHA256 | udp ADDR")
@@ -64,7 +64,7 @@ type progress struct {
 	now  report
 }
 
-// report is one line of output, as traffic's.
+// report is one line of output, in the format of traffic.
 type report struct {
 	First  int64 `json:"first"`
 	Last   int64 `json:"last"`
@@ -81,8 +81,8 @@ func newProgress(in io.Reader, out io.Writer) *progress {
 	return p
 }
 
-// goesOn reports whether there is more to do.
-func (p *progress) goesOn() bool {
+// running reports whether the input is still open.
+func (p *progress) running() bool {
 	select {
 	case <-p.ended:
 		return false
@@ -91,8 +91,8 @@ func (p *progress) goesOn() bool {
 	}
 }
 
-// did notes n things that were done and acknowledged.
-func (p *progress) did(n int64) error {
+// record counts n acknowledged operations.
+func (p *progress) record(n int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.now.Last += n

@@ -16,8 +16,8 @@ create table account (id int primary key, total bigint not null);
 insert into account select generate_series(0, 1), 0;
 create table ledger (worker int, n bigint, primary key (worker, n));`
 
-// postgres runs transactions until it is told to end. Then every commit that was acknowledged is there once, and the
-// transaction that was open all the time still has its cursor and its temporary table.
+// postgres runs transactions until the input is closed. Every acknowledged commit must then be stored once, and the
+// long-running transaction must still have its cursor and its temporary table.
 func postgres(addr string, workers int, p *progress) error {
 	ctx := context.Background()
 	db, err := sql.Open("postgres", "postgres://postgres@"+addr+"/postgres?sslmode=disable&connect_timeout=10")
@@ -52,18 +52,18 @@ func postgres(addr string, workers int, p *progress) error {
 
 // work commits one transaction after the other over one connection.
 func work(ctx context.Context, db *sql.DB, worker int, p *progress) error {
-	conn, err := db.Conn(ctx) // never another one
+	conn, err := db.Conn(ctx) // never reconnect
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	n := int64(0)
-	for ; p.goesOn(); time.Sleep(pause) {
+	for ; p.running(); time.Sleep(requestInterval) {
 		if err := transact(ctx, conn, worker, n+1); err != nil {
 			return fmt.Errorf("after %d commits: %w", n, err)
 		}
 		n++
-		if err := p.did(1); err != nil {
+		if err := p.record(1); err != nil {
 			return err
 		}
 	}
@@ -73,7 +73,7 @@ func work(ctx context.Context, db *sql.DB, worker int, p *progress) error {
 	return expect(ctx, conn, n, `select max(n) from ledger where worker = $1`, worker)
 }
 
-// transact has a row of its own and one that others wait for.
+// transact writes one private row and one contended row.
 func transact(ctx context.Context, conn *sql.Conn, worker int, n int64) error {
 	tx, err := conn.BeginTx(ctx, nil)
 	if err != nil {
@@ -88,7 +88,7 @@ func transact(ctx context.Context, conn *sql.Conn, worker int, n int64) error {
 	return tx.Commit()
 }
 
-// openTransaction begins one with a cursor, a temporary table and a lock.
+// openTransaction starts a transaction with a cursor, a temporary table and a lock.
 func openTransaction(ctx context.Context, db *sql.DB) (end func() error, err error) {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
@@ -116,7 +116,7 @@ func openTransaction(ctx context.Context, db *sql.DB) (end func() error, err err
 	}, nil
 }
 
-// expect asks for one number.
+// expect runs a query and checks the one number that it returns.
 func expect(ctx context.Context, db interface {
 	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
 }, want int64, query string, args ...any,

@@ -15,21 +15,21 @@ func udp(addr string, p *progress) error {
 		return err
 	}
 	defer conn.Close()
-	for n := 1; p.goesOn(); n++ {
+	for n := 1; p.running(); n++ {
 		if err := request(conn, fmt.Sprint("datagram ", n), fmt.Sprintf("%d datagram %d", n, n)); err != nil {
 			return err
 		}
-		if err := p.did(1); err != nil {
+		if err := p.record(1); err != nil {
 			return err
 		}
-		time.Sleep(pause)
+		time.Sleep(requestInterval)
 	}
 	return nil
 }
 
 func request(conn net.Conn, text, want string) error {
 	buf := make([]byte, 2048)
-	for give := time.Now().Add(patience); time.Now().Before(give); {
+	for give := time.Now().Add(replyTimeout); time.Now().Before(give); {
 		if _, err := conn.Write([]byte(text)); err != nil {
 			return err
 		}

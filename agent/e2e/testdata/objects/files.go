@@ -94,14 +94,14 @@ func openFileLock() func() {
 	return func() { isHeld(f, "open") }
 }
 
-// isHeld asks by another process, because one that holds a record lock never waits for itself.
+// isHeld checks from another process, because a record lock never blocks its own holder.
 func isHeld(f *os.File, kind string) {
 	if out, err := exec.Command("/proc/self/exe", "held", f.Name(), kind).CombinedOutput(); err != nil {
 		panic(fmt.Sprintf("%v: %s", err, out))
 	}
 }
 
-// held succeeds when a lock cannot be had, but one beside it can.
+// held succeeds if the lock is taken and an adjacent one is free.
 func held(file, kind string) error {
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {

@@ -1,13 +1,13 @@
 // Command objects holds one of every kind of kernel object that programs keep across years of uptime, and checks on
 // demand that each is still what it was. It is a plain net/http server besides.
 //
-//	objects serve ADDR [NAME...]   makes the objects (all, or these) and serves HTTP and UDP on ADDR
+//	objects serve ADDR [NAME...]   creates the objects (all, or these) and serves HTTP and UDP on ADDR
 //	  GET /check                   a line "OK name" or "FAIL name: why" for each
 //	  GET /count                   counts in memory and says how far
 //	  a datagram                   is answered by the number of different datagrams so far, and its text
 //	objects held FILE KIND         succeeds if another process holds a lock of this kind on the file
 //
-// A check leaves behind what the next check must find: data under way, a signal pending, a timer running.
+// Each check leaves state that the next check must find: data in flight, a pending signal, a running timer.
 package main
 
 import (
@@ -24,7 +24,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// object makes one in the current directory, and returns what checks it. Both panic when something is wrong.
+// object creates a kernel object in the current directory and returns its check. Both panic on an error.
 type object struct {
 	name string
 	make func() (check func())
@@ -46,7 +46,7 @@ var objects = []object{
 	{"unix seqpacket", unixPair("seqpacket")},
 	{"unix listener", unixListener("objects.sock")},
 	{"unix listener, abstract", unixListener("@objects")},
-	{"descriptor under way", descriptorUnderWay},
+	{"descriptor under way", descriptorInFlight},
 	{"tcp 127.0.0.1", loopbackTCP("127.0.0.1:0")},
 	{"tcp ::1", loopbackTCP("[::1]:0")},
 	{"udp 127.0.0.1", loopbackUDP("127.0.0.1:0")},
@@ -144,7 +144,7 @@ func answer(conn net.PacketConn) {
 		}
 		text := string(buf[:n])
 		seen[text] = true
-		_, _ = conn.WriteTo(fmt.Appendf(nil, "%d %s", len(seen), text), from) // who got no answer asks again
+		_, _ = conn.WriteTo(fmt.Appendf(nil, "%d %s", len(seen), text), from) // the client retries if the reply is lost
 	}
 }
 

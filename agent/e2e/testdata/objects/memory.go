@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const shared = 16 << 12 // pages enough that not all are written at once
+const shared = 16 << 12 // enough pages that not all are written at once
 
-// mappedFile is a file that is written through memory only, all the time: nobody tells the file system.
+// mappedFile is a file that is continuously written through a mapping only, so the file system sees no write.
 func mappedFile() func() {
 	f := must(os.OpenFile("mapped", os.O_CREATE|os.O_RDWR|os.O_TRUNC, 0o600))
 	ok(f.Truncate(shared))
@@ -55,7 +55,7 @@ func sharedAnonymous() func() {
 	return counts(must(unix.Mmap(-1, 0, shared, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS)))
 }
 
-// hidden is memory that nobody may read between its uses, as libsodium keeps keys.
+// hidden is memory that is unreadable between its uses, as libsodium keeps keys.
 func hidden() func() {
 	mem := must(unix.Mmap(-1, 0, shared, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON))
 	check := counts(mem)
@@ -83,7 +83,7 @@ func memfd() func() {
 	}
 }
 
-// posixShm is what shm_open makes, and is unlinked after that, as most do.
+// posixShm is shared memory from shm_open that is then unlinked, as most programs do.
 func posixShm() func() {
 	f := must(os.OpenFile("/dev/shm/objects", os.O_CREATE|os.O_RDWR|os.O_TRUNC, 0o600))
 	ok(f.Truncate(shared))

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pseudoTerminal has a shell at its other end, as its session's leader; the shell remembers.
+// pseudoTerminal has a shell as the session leader at its other end. The shell keeps state between checks.
 func pseudoTerminal() func() {
 	master := must(os.OpenFile("/dev/ptmx", os.O_RDWR, 0))
 	fd := int(master.Fd())
@@ -42,10 +42,10 @@ func childWithPipes() func() {
 	cat := exec.Command("cat")
 	in, out := must(cat.StdinPipe()), must(cat.StdoutPipe())
 	ok(cat.Start())
-	return underWay(in, out)
+	return inFlight(in, out)
 }
 
-// stoppedChild is stopped between checks, and goes on when it is told to.
+// stoppedChild is stopped between checks, and continues on SIGCONT.
 func stoppedChild(command ...string) func() func() {
 	return func() func() {
 		child := exec.Command(command[0], command[1:]...)
@@ -67,7 +67,7 @@ func stoppedChild(command ...string) func() func() {
 	}
 }
 
-// zombieChild has ended with a code that nobody has asked for; the last check's is asked for.
+// zombieChild has exited and is not reaped. Each check reaps the child of the previous check.
 func zombieChild() func() {
 	n := 0
 	start := func() *exec.Cmd {

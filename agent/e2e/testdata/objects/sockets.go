@@ -10,17 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// patience bounds every wait for what should be there already.
-const patience = 5 * time.Second
+// readTimeout limits every wait for data that should already be there.
+const readTimeout = 5 * time.Second
 
-// underWay returns a check that text which was written before the check can be read, and writes more for the next.
-func underWay(w io.Writer, r io.Reader) func() {
+// inFlight returns a check that reads the text that was written before it, and writes more for the next check.
+func inFlight(w io.Writer, r io.Reader) func() {
 	n, buf := 0, make([]byte, 64)
 	send := func() { must(fmt.Fprintf(w, "text %07d", n)) }
 	send()
 	return func() {
 		if d, ok := r.(interface{ SetReadDeadline(time.Time) error }); ok {
-			_ = d.SetReadDeadline(time.Now().Add(patience)) // a file that cannot be waited for needs none
+			_ = d.SetReadDeadline(time.Now().Add(readTimeout)) // a file that cannot be waited for needs none
 		}
 		expect("text", string(buf[:must(r.Read(buf))]), fmt.Sprintf("text %07d", n))
 		n++
@@ -28,26 +28,26 @@ func underWay(w io.Writer, r io.Reader) func() {
 	}
 }
 
-// bothWays is underWay in both directions.
+// bothWays is inFlight in both directions.
 func bothWays(a, b io.ReadWriter) func() {
-	one, other := underWay(a, b), underWay(b, a)
+	one, other := inFlight(a, b), inFlight(b, a)
 	return func() { one(); other() }
 }
 
 func pipe() func() {
 	r, w, err := os.Pipe()
 	ok(err)
-	return underWay(w, r)
+	return inFlight(w, r)
 }
 
 func fifo() func() {
 	_ = os.Remove("fifo")
 	ok(unix.Mkfifo("fifo", 0o600))
 	f := must(os.OpenFile("fifo", os.O_RDWR, 0))
-	return underWay(f, f)
+	return inFlight(f, f)
 }
 
-// unixPair is a socket pair with a message under way in both directions.
+// unixPair is a socket pair with a message in flight in each direction.
 func unixPair(kind string) func() func() {
 	types := map[string]int{"stream": unix.SOCK_STREAM, "datagram": unix.SOCK_DGRAM, "seqpacket": unix.SOCK_SEQPACKET}
 	return func() func() {
@@ -61,7 +61,7 @@ func socketPair(kind int) (a, b *os.File) {
 	return os.NewFile(uintptr(fds[0]), "a"), os.NewFile(uintptr(fds[1]), "b")
 }
 
-// unixListener has a client that stays, and takes a new one at every check.
+// unixListener has one permanent client, and accepts a new one at every check.
 func unixListener(name string) func() func() {
 	return func() func() {
 		if name[0] != '@' {
@@ -83,8 +83,8 @@ func unixListener(name string) func() func() {
 	}
 }
 
-// descriptorUnderWay is a pipe's end that was sent over a socket and has not arrived.
-func descriptorUnderWay() func() {
+// descriptorInFlight is a pipe's end that was sent over a socket and not yet received.
+func descriptorInFlight() func() {
 	a, b := socketPair(unix.SOCK_STREAM)
 	n := 0
 	send := func() {
@@ -109,7 +109,7 @@ func descriptorUnderWay() func() {
 	}
 }
 
-// loopbackTCP is a connection with both ends here and bytes under way in both directions.
+// loopbackTCP is a local connection with bytes in flight in both directions.
 func loopbackTCP(addr string) func() func() {
 	return func() func() {
 		ln := must(net.Listen("tcp", addr))
@@ -128,7 +128,7 @@ func loopbackTCP(addr string) func() func() {
 	}
 }
 
-// loopbackUDP has nothing under way between checks: datagrams may be lost.
+// loopbackUDP has nothing in flight between checks, because datagrams may be lost.
 func loopbackUDP(addr string) func() func() {
 	return func() func() {
 		server := must(net.ListenPacket("udp", addr))
@@ -136,13 +136,13 @@ func loopbackUDP(addr string) func() func() {
 		buf := make([]byte, 16)
 		return func() {
 			must(client.Write([]byte("there")))
-			ok(server.SetReadDeadline(time.Now().Add(patience)))
+			ok(server.SetReadDeadline(time.Now().Add(readTimeout)))
 			n, from, err := server.ReadFrom(buf)
 			ok(err)
 			expect("request", string(buf[:n]), "there")
 			expect("sender", from.String(), client.LocalAddr().String())
 			must(server.WriteTo([]byte("back"), from))
-			ok(client.SetReadDeadline(time.Now().Add(patience)))
+			ok(client.SetReadDeadline(time.Now().Add(readTimeout)))
 			expect("answer", string(buf[:must(client.Read(buf))]), "back")
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Timers stand still while the container does, as does the clock that programs measure time with; those that are set by the
-// wall clock do not. None may be lost, fire twice or fire early.
+// Timers and the monotonic clock stop while the container is frozen; wall-clock timers do not. No timer may be lost,
+// fire twice or fire early.
 
 const (
-	period = 50 * time.Millisecond // of timers that repeat
-	moment = 3 * time.Second       // of those that do not: some are moved while they run
+	period = 50 * time.Millisecond // of periodic timers
+	moment = 3 * time.Second       // of one-shot timers; some migrate while they are pending
 )
 
 func timerfd(clock, flags int, value, interval time.Duration) (fd int, set func()) {
@@ -33,7 +33,7 @@ func timerfd(clock, flags int, value, interval time.Duration) (fd int, set func(
 	return fd, set
 }
 
-// now is the time by which a timer goes: without the monotonic clock it is the wall clock's.
+// now returns the current time by a timer's clock.
 func now(clock int) time.Time {
 	if clock == unix.CLOCK_REALTIME {
 		return time.Now().Round(0)
@@ -44,7 +44,7 @@ func now(clock int) time.Time {
 // fires waits for a timerfd and returns how often it has fired.
 func fires(fd int) int {
 	p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-	for end := time.Now().Add(patience); time.Now().Before(end); {
+	for end := time.Now().Add(readTimeout); time.Now().Before(end); {
 		if n, err := unix.Poll(p, 100); n == 1 && err == nil {
 			break
 		}
@@ -56,7 +56,7 @@ func fires(fd int) int {
 	return int(n)
 }
 
-// timerfdPeriodic goes on, and never fires more often than there was time for.
+// timerfdPeriodic keeps firing, but never more often than the elapsed time allows.
 func timerfdPeriodic(clock, flags int) func() func() {
 	return func() func() {
 		start := now(clock)
@@ -64,7 +64,7 @@ func timerfdPeriodic(clock, flags int) func() func() {
 		fired := 0
 		return func() {
 			fired += fires(fd)
-			fired += fires(fd) // what it had fired when it was moved is not all
+			fired += fires(fd) // the first read may return only expirations from before the migration
 			if most := int(time.Since(start) / period); fired > most {
 				panic(fmt.Sprintf("it has fired %d times when there was time for %d", fired, most))
 			}
@@ -108,7 +108,7 @@ func timerfdYear() func() {
 	}
 }
 
-// signals counts what arrives of a signal, which is not one that Go uses.
+// signals counts the deliveries of a signal that Go does not use itself.
 func signals(s unix.Signal) *atomic.Int64 {
 	n, c := new(atomic.Int64), make(chan os.Signal, 64)
 	signal.Notify(c, s)
@@ -120,9 +120,9 @@ func signals(s unix.Signal) *atomic.Int64 {
 	return n
 }
 
-// reaches waits until a signal has come so often.
+// reaches waits until a signal has arrived want times.
 func reaches(n *atomic.Int64, want int64) {
-	for end := time.Now().Add(patience); n.Load() < want && time.Now().Before(end); {
+	for end := time.Now().Add(readTimeout); n.Load() < want && time.Now().Before(end); {
 		time.Sleep(5 * time.Millisecond)
 	}
 	if got := n.Load(); got < want {

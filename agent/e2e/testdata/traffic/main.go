@@ -1,11 +1,11 @@
-// Command traffic is both ends of a counter that is incremented over one TCP connection, to find out whether a
-// connection and the memory behind it live on. It speaks as much of the redis protocol as INCR takes, so that its
-// client counts in redis too.
+// Command traffic is the server and the client of a counter that is incremented over one TCP connection. It detects
+// whether a connection and the server's memory survive. It speaks the INCR command of the Redis protocol, so the client
+// also works with Redis.
 //
 //	traffic serve ADDR FILE   counts in memory and writes every value into FILE, which it holds open
 //	traffic hold ADDR MIB     holds so much random memory and answers every line with its checksum
-//	traffic witness ADDR DIR  counts in DIR/counter, goes on there after a restart, and beats: see beat
-//	traffic count ADDR [REST [N]]  increments over N connections in turn (1) with a rest before each (0s) until its
+//	traffic witness ADDR DIR  counts in DIR/counter, continues there after a restart, and writes heartbeats
+//	traffic count ADDR [REST [N]]  increments over N connections in turn (1) with a sleep before each (0s) until its
 //	                          input ends, reports on stdout, and fails if a value is not the last one plus one
 package main
 
@@ -27,8 +27,8 @@ import (
 	"time"
 )
 
-// patience is how long one answer may take; a fault may cost 30 s.
-const patience = 60 * time.Second
+// replyTimeout limits the wait for one reply. Recovery from a fault may take 30 s.
+const replyTimeout = 60 * time.Second
 
 func main() {
 	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | count ADDR [REST [N]]")
@@ -65,7 +65,7 @@ func serve(addr, file string) error {
 	})
 }
 
-// witness answers with a counter that outlives it: what was answered is in the file.
+// witness serves a counter that survives a restart: every value is in the file before it is sent.
 func witness(addr, dir string) error {
 	f, err := os.OpenFile(filepath.Join(dir, "counter"), os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
@@ -97,7 +97,7 @@ func witness(addr, dir string) error {
 // counterDigits is how long the number in the counter's file is.
 const counterDigits = 20
 
-// signature is which copy of its container this process is in, as a host and a generation; see fault.Mark.
+// signature identifies the copy of the container by its host and generation; see fault.Mark.
 func signature() string {
 	b, err := os.ReadFile("/run/copy")
 	if err != nil {
@@ -106,8 +106,9 @@ func signature() string {
 	return strings.TrimSpace(string(b))
 }
 
-// beat writes a line every few milliseconds as long as it runs: when this process began, a number in memory, the time,
-// which copy this is, and a checksum, since who reads along may meet the file while it is being moved. Two copies of the same memory that both run write the same number at different times.
+// beat writes a heartbeat every few milliseconds: the start time of this process, a counter in memory, the time, the
+// signature, and a checksum, because a reader may see the file while it is being migrated. Two running copies of the
+// same memory write the same counter value at different times.
 func beat(file string) error {
 	const most = 64 << 10
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
@@ -180,7 +181,7 @@ type report struct {
 	Closed bool    `json:"closed"` // the last report of an orderly end
 }
 
-// connection is one of the client's.
+// connection is one connection of the client.
 type connection struct {
 	net.Conn
 	answers *bufio.Reader
@@ -248,7 +249,7 @@ func count(addr, restBefore, connections string) error {
 }
 
 func (c connection) increment() (int64, error) {
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(replyTimeout)); err != nil {
 		return 0, err
 	}
 	if _, err := io.WriteString(c, "INCR counter\r\n"); err != nil {

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// seen is what it tells. Times are in seconds of CLOCK_MONOTONIC.
+// seen is the report. Times are in seconds of CLOCK_MONOTONIC.
 type seen struct {
 	Start    float64            `json:"start"`
 	Now      float64            `json:"now"`
@@ -109,7 +109,7 @@ func (w *watcher) fired(name string, n uint64) {
 	w.seen.FiredAt[name] = read(unix.CLOCK_MONOTONIC)
 }
 
-// timer makes a timerfd and calls expired, with the lock held, whenever it has expired.
+// timer creates a timerfd and calls expired, with the lock held, at each expiration.
 func (w *watcher) timer(clock, flags int, spec unix.ItimerSpec, expired func(n uint64)) error {
 	fd, err := unix.TimerfdCreate(clock, unix.TFD_CLOEXEC)
 	if err != nil {

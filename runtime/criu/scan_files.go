@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -20,14 +19,9 @@ func (s *scanner) readMounts(pid int) error {
 	if id, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid)); err == nil {
 		s.seen[id] = true
 	}
-	f, err := os.Open(fmt.Sprintf("/proc/%d/mountinfo", pid))
+	mounts, err := readMountInfo(pid)
 	if err != nil {
-		return fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
-	}
-	defer f.Close()
-	mounts, err := mountinfo.GetMountsFromReader(f, nil)
-	if err != nil {
-		return fmt.Errorf("failed to read the mounts of process %d: %w", pid, err)
+		return err
 	}
 	fresh := pid != s.scan.Init && isNew(pid)
 	for _, m := range mounts {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 	"unsafe"
 
@@ -61,14 +60,8 @@ func isWallClock(clock int) bool {
 // insidePID returns the PID of a process in its own namespace, or 0 if it has exited.
 func insidePID(pid int) int {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	for line := range strings.Lines(string(b)) {
-		if v, ok := strings.CutPrefix(line, "NSpid:"); ok {
-			f := strings.Fields(v)
-			n, _ := strconv.Atoi(f[len(f)-1])
-			return n
-		}
-	}
-	return 0
+	n, _ := strconv.Atoi(lastField(string(b), "NSpid:"))
+	return n
 }
 
 // set arms the restored timer. It verifies the descriptor first, because m comes from another host.

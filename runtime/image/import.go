@@ -3,6 +3,7 @@ package image
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -61,12 +62,7 @@ func (s *Store) Fetch(ctx context.Context, digest string, r io.Reader) (Info, er
 
 // importArchive unpacks into a temporary directory and publishes it on success. An empty want accepts any digest.
 func (s *Store) importArchive(ctx context.Context, r io.Reader, want string, o ImportOptions) (info Info, err error) {
-	if o.MaxBytes == 0 {
-		o.MaxBytes = DefaultMaxBytes
-	}
-	if o.MaxEntries == 0 {
-		o.MaxEntries = DefaultMaxEntries
-	}
+	o.MaxBytes, o.MaxEntries = cmp.Or(o.MaxBytes, DefaultMaxBytes), cmp.Or(o.MaxEntries, DefaultMaxEntries)
 	tmp, err := os.MkdirTemp(s.dir, tempPrefix)
 	if err != nil {
 		return info, err

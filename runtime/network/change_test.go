@@ -258,7 +258,7 @@ func TestFlushedRulesAreReinstalled(t *testing.T) {
 	if err := n.Change(101, a.pid, []runtime.NIC{a.nic}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.ListChain(guardTable(), PortName(101)); err != nil {
+	if _, err := c.ListChain(guardTable(), portName(101, 0)); err != nil {
 		t.Errorf("the rules of the container are not there: %v", err)
 	}
 }

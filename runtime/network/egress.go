@@ -97,7 +97,7 @@ func setGatewayAddresses(name string, addrs []netip.Prefix) error {
 		}
 	}
 	silent := "1"
-	if slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+	if hasV6(addrs) {
 		silent = "0"
 	}
 	if err := os.WriteFile(filepath.Join(ipv6Conf, name, "disable_ipv6"), []byte(silent), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -165,9 +165,5 @@ func inPool(pool netip.Prefix, source bool, op expr.CmpOp) []expr.Any {
 	if !source {
 		offset += size
 	}
-	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: size, Mask: net.CIDRMask(pool.Bits(), int(size)*8), Xor: make([]byte, size)},
-		&expr.Cmp{Op: op, Register: 1, Data: pool.Masked().Addr().AsSlice()},
-	}
+	return masked(expr.PayloadBaseNetworkHeader, offset, net.CIDRMask(pool.Bits(), int(size)*8), pool.Masked().Addr().AsSlice(), op)
 }

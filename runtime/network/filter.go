@@ -1,6 +1,7 @@
 package network
 
 import (
+	"net"
 	"time"
 
 	"github.com/google/nftables"
@@ -35,29 +36,16 @@ func filterDirections() []filterDirection {
 	}
 }
 
-func filterMap(t *nftables.Table) *nftables.Set {
-	return &nftables.Set{Table: t, Name: "firewalls", IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
-}
-
 // setupFilter creates the chain that dispatches frames for a port to that port's inbound chain.
 func setupFilter() error {
 	c, err := nftables.New()
 	if err != nil {
 		return err
 	}
-	t := c.AddTable(guardTable())
-	ports := filterMap(t)
-	if err := c.AddSet(ports, nil); err != nil {
+	c.AddTable(guardTable())
+	if err := addDispatcher(c, filterMap, "postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityFilter, expr.MetaKeyOIFNAME); err != nil {
 		return err
 	}
-	ch := c.AddChain(&nftables.Chain{
-		Name: "postrouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityFilter,
-	})
-	c.FlushChain(ch)
-	c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-		&expr.Lookup{SourceRegister: 1, DestRegister: 0, IsDestRegSet: true, SetName: ports.Name},
-	}})
 	return c.Flush()
 }
 
@@ -87,14 +75,14 @@ func addFilter(c *nftables.Conn, port string, f *runtime.Firewall) error {
 			c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: r})
 		}
 	}
-	return c.SetAddElements(filterMap(t), []nftables.SetElement{{
+	return c.SetAddElements(portMap(filterMap), []nftables.SetElement{{
 		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: port + filterDirections()[0].suffix},
 	}})
 }
 
 func removeFilter(c *nftables.Conn, port string) error {
 	t := guardTable()
-	if err := c.SetDeleteElements(filterMap(t), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
+	if err := c.SetDeleteElements(portMap(filterMap), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
 		return err
 	}
 	for _, w := range filterDirections() {
@@ -206,11 +194,7 @@ func ether(kind uint16) []expr.Any {
 
 // within matches an address in a prefix.
 func within(offset uint32, addr []byte, bits int) []expr.Any {
-	mask := make([]byte, len(addr))
-	for i := range bits {
-		mask[i/8] |= 0x80 >> (i % 8)
-	}
-	return masked(expr.PayloadBaseNetworkHeader, offset, mask, addr, expr.CmpOpEq)
+	return masked(expr.PayloadBaseNetworkHeader, offset, net.CIDRMask(bits, 8*len(addr)), addr, expr.CmpOpEq)
 }
 
 // laterFragment matches all fragments of an IPv4 packet except the first. They have no ports and are useless without

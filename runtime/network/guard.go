@@ -37,8 +37,27 @@ func guardTable() *nftables.Table {
 	return &nftables.Table{Family: nftables.TableFamilyBridge, Name: tableName}
 }
 
-func guardMap(t *nftables.Table) *nftables.Set {
-	return &nftables.Set{Table: t, Name: "ports", IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
+// portMap returns a map from port names to verdicts in the guard table.
+func portMap(name string) *nftables.Set {
+	return &nftables.Set{Table: guardTable(), Name: name, IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
+}
+
+// Names of the port maps of the guard and of the firewalls.
+const guardMap, filterMap = "ports", "firewalls"
+
+// addDispatcher adds a port map and a base chain that looks up each frame's interface in it.
+func addDispatcher(c *nftables.Conn, ports, chain string, hook *nftables.ChainHook, priority nftables.ChainPriority, key expr.MetaKey) error {
+	t := guardTable()
+	if err := c.AddSet(portMap(ports), nil); err != nil {
+		return err
+	}
+	ch := c.AddChain(&nftables.Chain{Name: chain, Table: t, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority})
+	c.FlushChain(ch)
+	c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
+		&expr.Meta{Key: key, Register: 1},
+		&expr.Lookup{SourceRegister: 1, DestRegister: 0, IsDestRegSet: true, SetName: ports},
+	}})
+	return nil
 }
 
 // hasTable reports whether a table exists. It is missing after another program has flushed the ruleset.
@@ -59,20 +78,10 @@ func setupGuard() error {
 	if err != nil {
 		return err
 	}
-	t := c.AddTable(guardTable())
-	ports := guardMap(t)
-	if err := c.AddSet(ports, nil); err != nil {
+	c.AddTable(guardTable())
+	if err := addDispatcher(c, guardMap, "prerouting", nftables.ChainHookPrerouting, -300, expr.MetaKeyIIFNAME); err != nil {
 		return err
 	}
-	first := nftables.ChainPriority(-300)
-	ch := c.AddChain(&nftables.Chain{
-		Name: "prerouting", Table: t, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: &first,
-	})
-	c.FlushChain(ch)
-	c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
-		&expr.Lookup{SourceRegister: 1, DestRegister: 0, IsDestRegSet: true, SetName: ports.Name},
-	}})
 	return c.Flush()
 }
 
@@ -159,7 +168,7 @@ func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, addrs []netip
 	for _, r := range guardRules(mac, addrs, goTo(port+filterDirections()[1].suffix)) {
 		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: r})
 	}
-	return c.SetAddElements(guardMap(t), []nftables.SetElement{{
+	return c.SetAddElements(portMap(guardMap), []nftables.SetElement{{
 		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: port},
 	}})
 }
@@ -167,7 +176,7 @@ func addGuard(c *nftables.Conn, port string, mac net.HardwareAddr, addrs []netip
 func removeGuard(c *nftables.Conn, port string) error {
 	t := guardTable()
 	ch := &nftables.Chain{Name: port, Table: t}
-	if err := c.SetDeleteElements(guardMap(t), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
+	if err := c.SetDeleteElements(portMap(guardMap), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
 		return err
 	}
 	c.FlushChain(ch)
@@ -232,33 +241,26 @@ func protocol(p byte) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{p}}}
 }
 
-func transport(offset uint32, data []byte) []expr.Any {
+// payload compares the bytes at an offset from a header with data.
+func payload(base expr.PayloadBase, offset uint32, data []byte, op expr.CmpOp) []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: uint32(len(data))},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data},
-	}
-}
-
-func join(parts ...[]expr.Any) []expr.Any {
-	var all []expr.Any
-	for _, p := range parts {
-		all = append(all, p...)
-	}
-	return all
-}
-
-func link(offset uint32, data []byte, op expr.CmpOp) []expr.Any {
-	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: offset, Len: uint32(len(data))},
+		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(data))},
 		&expr.Cmp{Op: op, Register: 1, Data: data},
 	}
 }
 
+func transport(offset uint32, data []byte) []expr.Any {
+	return payload(expr.PayloadBaseTransportHeader, offset, data, expr.CmpOpEq)
+}
+
+func join(parts ...[]expr.Any) []expr.Any { return slices.Concat(parts...) }
+
+func link(offset uint32, data []byte, op expr.CmpOp) []expr.Any {
+	return payload(expr.PayloadBaseLLHeader, offset, data, op)
+}
+
 func header(offset uint32, data []byte) []expr.Any {
-	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: uint32(len(data))},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: data},
-	}
+	return payload(expr.PayloadBaseNetworkHeader, offset, data, expr.CmpOpEq)
 }
 
 func frameType(t uint16) []expr.Any {

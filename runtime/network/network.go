@@ -80,9 +80,6 @@ func New(c Config) (*Network, error) {
 	return &Network{conf: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4)}, nil
 }
 
-// PortName returns the name of the host end of a container's first NIC.
-func PortName(id int) string { return portName(id, 0) }
-
 // portName returns the name of the host end of a NIC.
 func portName(id, index int) string {
 	if index == 0 {

@@ -227,7 +227,7 @@ func TestPlugChecksPreparedRules(t *testing.T) {
 		t.Fatal(err)
 	}
 	plug(t, n, 101, a, false)
-	if out, err := exec.Command("nft", "list", "chain", "bridge", tableName, PortName(101)).CombinedOutput(); err != nil {
+	if out, err := exec.Command("nft", "list", "chain", "bridge", tableName, portName(101, 0)).CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -102,9 +102,9 @@ func readSysctls(nics []runtime.NIC, all []iface) map[string]string {
 			set[name] = string(bytes.Clone(buf[:n]))
 		}
 	}
-	nic := "/" + insideName(runtime.NIC{}) + "/"
+	nicDir := "/" + insideName(runtime.NIC{}) + "/"
 	for name, defaultValue := range defaultSysctls() {
-		before, after, perInterface := strings.Cut(name, nic)
+		before, after, perInterface := strings.Cut(name, nicDir)
 		if !perInterface {
 			check(name, defaultValue)
 			continue
@@ -144,13 +144,13 @@ func writeSysctls(set map[string]string, nics []runtime.NIC) error {
 		return strings.Contains(name, "/conf/") && !strings.Contains(name, "/conf/all/") && !strings.Contains(name, "/conf/default/")
 	}
 	// Global settings come first, because they change those of each interface and, for IPv6, its addresses.
-	for _, pass := range []bool{false, true} {
+	for _, interfacePass := range []bool{false, true} {
 		for _, name := range slices.Sorted(maps.Keys(set)) {
-			if perInterface(name) == pass {
+			if perInterface(name) == interfacePass {
 				_ = root.WriteFile(name, []byte(set[name]), 0)
 			}
 		}
-		if _, all := set["ipv6/conf/all/disable_ipv6"]; all && !pass {
+		if _, all := set["ipv6/conf/all/disable_ipv6"]; all && !interfacePass {
 			if err := configure(nics); err != nil {
 				return err
 			}

@@ -43,10 +43,6 @@ const (
 	classOutside = "outside"
 )
 
-func (d direction) ports(t *nftables.Table) *nftables.Set {
-	return &nftables.Set{Table: t, Name: d.name, IsMap: true, KeyType: nftables.TypeIFName, DataType: nftables.TypeVerdict}
-}
-
 func (d direction) chain(port string) string { return port + "-" + d.name }
 
 func (d direction) counter(port, class string) *nftables.CounterObj {
@@ -79,18 +75,10 @@ func setupTraffic(local []netip.Prefix) error {
 			return err
 		}
 	}
-	before := nftables.ChainPriority(-350)
 	for _, d := range directions() {
-		ports := d.ports(t)
-		if err := c.AddSet(ports, nil); err != nil {
+		if err := addDispatcher(c, d.name, "all-"+d.name, d.hook, -350, d.iface); err != nil {
 			return err
 		}
-		ch := c.AddChain(&nftables.Chain{Name: "all-" + d.name, Table: t, Type: nftables.ChainTypeFilter, Hooknum: d.hook, Priority: &before})
-		c.FlushChain(ch)
-		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: []expr.Any{
-			&expr.Meta{Key: d.iface, Register: 1},
-			&expr.Lookup{SourceRegister: 1, DestRegister: 0, IsDestRegSet: true, SetName: ports.Name},
-		}})
 	}
 	return c.Flush()
 }
@@ -159,7 +147,7 @@ func (d direction) rules(c *nftables.Conn, port string, out int64) error {
 	rule(frameType(unix.ETH_P_IP), remote(false, d.ip4, 4), counted(classOutside))
 	rule(frameType(unix.ETH_P_IPV6), remote(true, d.ip6, 16), counted(classOutside))
 	rule(counted(classLocal))
-	return c.SetAddElements(d.ports(t), []nftables.SetElement{{
+	return c.SetAddElements(portMap(d.name), []nftables.SetElement{{
 		Key: ifname(port), VerdictData: &expr.Verdict{Kind: expr.VerdictJump, Chain: d.chain(port)},
 	}})
 }
@@ -169,7 +157,7 @@ func removeCounting(c *nftables.Conn, port string) error {
 	t := guardTable()
 	for _, d := range directions() {
 		ch := &nftables.Chain{Name: d.chain(port), Table: t}
-		if err := c.SetDeleteElements(d.ports(t), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
+		if err := c.SetDeleteElements(portMap(d.name), []nftables.SetElement{{Key: ifname(port)}}); err != nil {
 			return err
 		}
 		c.FlushChain(ch)

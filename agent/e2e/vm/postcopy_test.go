@@ -74,7 +74,7 @@ func TestSourceIsLostInPostCopy(t *testing.T) {
 func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.Context) error) {
 	k.t.Helper()
 	c := k.runWithBallast("torn", "--host", source.Name)
-	k.on(target.Name, "echo hold > /run/faults/target.lacking")
+	k.on(target.Name, "echo hold > /run/faults/target.postcopy")
 	moved := make(chan error, 1)
 	go func() {
 		_, err := k.try(nil, "migrate", "torn", target.Name, "--mode", cluster.ModePostCopy)
@@ -91,7 +91,7 @@ func (k *kit) loseSource(source, target *vm.Machine, happens, ends func(context.
 	if err := happens(k.t.Context()); err != nil {
 		k.t.Fatal(err)
 	}
-	k.on(target.Name, "rm /run/faults/target.lacking.reached")
+	k.on(target.Name, "rm /run/faults/target.postcopy.reached")
 	k.waitFor("it is started from disk", func() error {
 		c := vzJSON[api.Container](k, "show", "torn")
 		if c.Host != target.Name || c.State != cluster.Running || c.Restarted != 1 || c.Operation != "" {

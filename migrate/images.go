@@ -33,7 +33,7 @@ type budget struct {
 	disk  int64 // further bytes for the contents of deleted files
 }
 
-// newBudget returns the budget for a checkpoint of a container. SharedPages is the size in bytes of the copies of shared pages.
+// newBudget returns the budget for a container's checkpoint. SharedPages is the size of duplicated pages in bytes.
 func newBudget(s runtime.Spec, sharedPages int64) budget {
 	memory := s.Limits.RAM + s.Limits.Swap + sharedPages
 	b := budget{files: maxImages, bytes: memory + imageSlack, disk: s.Limits.Disk.Bytes}

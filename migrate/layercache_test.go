@@ -380,7 +380,7 @@ func TestEvictFor(t *testing.T) {
 		}
 		found := s.GiveWay(102, func(free []Kept) []Blocker {
 			if len(free)+tt.frees*(3-len(s.Kept())) < tt.needs {
-				return []Blocker{{What: "no room"}}
+				return []Blocker{{What: "disk full"}}
 			}
 			return nil
 		})

@@ -21,7 +21,7 @@ import (
 // reconnectTimeout is how long the source tries to reach the target. The target gives up sooner.
 const reconnectTimeout = 30 * time.Second
 
-// startPostCopy serves the frozen copy's memory over new connections until the target needs no more. Pages is nil after an
+// servePages serves the frozen copy's memory over new connections until the target needs no more. Pages is nil after an
 // agent restart.
 func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages Answerer) {
 	if op.Mode != cluster.ModePostCopy || op.Final() {

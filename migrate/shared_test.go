@@ -40,12 +40,12 @@ func TestSharedDirectoriesAreSynced(t *testing.T) {
 	defer cancel()
 	r := newRun(t, cluster.ModeNearLive)
 	dir := t.TempDir()
-	var stood []bool
+	var frozen []bool
 	src := r.source(r.agents["a"])
 	src.Disk = syncSpy{src.Disk, dir, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		stood = append(stood, !r.copies["a"].running)
+		frozen = append(frozen, !r.copies["a"].running)
 		if b := r.copies["b"]; b != nil && b.running {
 			t.Error("the target's copy is already running")
 		}
@@ -63,7 +63,7 @@ func TestSharedDirectoriesAreSynced(t *testing.T) {
 	if err := <-r.targetDone; err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(stood, []bool{false, true}) {
-		t.Errorf("frozen at each sync: %v, want one sync before the freeze and one after", stood)
+	if !slices.Equal(frozen, []bool{false, true}) {
+		t.Errorf("frozen at each sync: %v, want one sync before the freeze and one after", frozen)
 	}
 }

@@ -21,53 +21,53 @@ import (
 	"github.com/vzcluster/vzcluster/agent"
 )
 
-// Where things are inside a host.
+// Paths inside a lab host.
 const (
-	dataDir   = "/var/lib/vzcluster"
-	configDir = "/etc/vzcluster"
-	runDir    = "/run/vzcluster"
-	homeDir   = "/run/lab" // the machine's own directory of the lab
-	faultsDir = "faults"   // below homeDir
-	binDir    = "/run/bin"
-	stayFile  = "stay"      // while it exists init does not start the agent
-	pidFile   = "agent.pid" // in the machine's pid namespace
+	dataDir      = "/var/lib/vzcluster"
+	configDir    = "/etc/vzcluster"
+	runDir       = "/run/vzcluster"
+	homeDir      = "/run/lab" // the machine's directory in the lab
+	faultsDir    = "faults"   // below homeDir
+	binDir       = "/run/bin"
+	stayDownFile = "stay"      // init does not start the agent while this file exists
+	pidFile      = "agent.pid" // in the machine's pid namespace
 )
 
-// searchPath finds what set-up fetched before what the machine has.
+// searchPath prefers the programs installed by `vzcluster setup` to the system's.
 const searchPath = binDir + ":/var/cache/vzcluster/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// leastCPUs is what each host has at least, though a small machine has less: CPU time is shared out by weight.
-const leastCPUs = 4
+// minCPUs is the least that a host offers, even on a smaller machine. CPU time is shared by weight, so this is safe.
+const minCPUs = 4
 
-// share fills in what each host offers: its part of nine tenths of the machine, and leastCPUs at least.
-func (s *state) share(hosts int) error {
+// defaultCapacity fills in the unset capacity of each host with an equal share of 90% of the real machine.
+func (s *state) defaultCapacity(hosts int) error {
 	const tenths = 0.9
 	if s.CPUs == 0 {
 		var set unix.CPUSet
 		if err := unix.SchedGetaffinity(0, &set); err != nil {
-			return fmt.Errorf("cannot count the CPUs: %w", err)
+			return fmt.Errorf("failed to count the CPUs: %w", err)
 		}
-		s.CPUs = max(leastCPUs, float64(int(float64(set.Count())*tenths/float64(hosts)*100))/100)
+		s.CPUs = max(minCPUs, float64(int(float64(set.Count())*tenths/float64(hosts)*100))/100)
 	}
 	if s.RAM == 0 {
 		var info unix.Sysinfo_t
 		if err := unix.Sysinfo(&info); err != nil {
-			return fmt.Errorf("cannot read the memory's size: %w", err)
+			return fmt.Errorf("failed to read the memory size: %w", err)
 		}
 		s.RAM = int64(float64(info.Totalram)*float64(info.Unit)*tenths) / int64(hosts)
 	}
 	if s.Disk == 0 {
 		var st unix.Statfs_t
 		if err := unix.Statfs(s.dir, &st); err != nil {
-			return fmt.Errorf("cannot read the disk's free space: %w", err)
+			return fmt.Errorf("failed to read the free disk space: %w", err)
 		}
 		s.Disk = int64(float64(st.Bavail)*float64(st.Bsize)*tenths) / int64(hosts)
 	}
 	return nil
 }
 
-// prepare writes a machine's disk: an empty data directory and its configuration.
-func prepare(dir string, m *machine, s *state) error {
+// prepareMachine creates a machine's empty data directory and its configuration.
+func prepareMachine(dir string, m *machine, s *state) error {
 	home := filepath.Join(dir, m.Name)
 	for _, d := range []string{"data", "etc"} {
 		if err := os.MkdirAll(filepath.Join(home, d), 0o711); err != nil {
@@ -80,9 +80,9 @@ func prepare(dir string, m *machine, s *state) error {
 	}
 	files := map[string]string{"hosts": hosts, "hostname": m.Name + "\n"}
 	if m.Name != Outside {
-		conf, err := yaml.Marshal(config(m, s))
+		conf, err := yaml.Marshal(agentConfig(m, s))
 		if err != nil {
-			return fmt.Errorf("cannot write the configuration of %s: %w", m.Name, err)
+			return fmt.Errorf("failed to encode the configuration of %s: %w", m.Name, err)
 		}
 		files["etc/agent.yaml"] = string(conf)
 	}
@@ -94,42 +94,42 @@ func prepare(dir string, m *machine, s *state) error {
 	return nil
 }
 
-// config is agent.yaml of a host.
-func config(m *machine, s *state) agent.Config {
+// agentConfig returns a host's agent.yaml.
+func agentConfig(m *machine, s *state) agent.Config {
 	c := agent.DefaultConfig()
 	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
 	c.Gossip = agent.GossipConfig{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
 	c.DataDir, c.RunDir = dataDir, runDir
 	c.Capacity = agent.CapacityConfig{CPUs: s.CPUs, RAM: agent.Size(s.RAM), Disk: agent.Size(s.Disk)}
-	// The hosts share a kernel, and a lab must not take the disk of its machine.
+	// The hosts share a kernel, and a lab must not fill the real machine's disk.
 	c.Storage = agent.StorageConfig{Thin: !s.Reserve, DeviceNumbers: 0}
 	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, gateway
 	c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
 	return c
 }
 
-// startLAN starts the process that holds the LAN's network namespace, and wires it.
+// startLAN starts the process that holds the LAN's network namespace, and configures the LAN.
 func (l *Lab) startLAN() error {
 	c, err := l.spawn(initConfig{Role: roleLAN}, unix.CLONE_NEWNET, l.dir)
 	if err != nil {
-		return fmt.Errorf("cannot start the LAN: %w", err)
+		return fmt.Errorf("failed to start the LAN: %w", err)
 	}
 	defer c.close()
-	if err := l.state.set(&l.state.LAN, c.proc); err != nil {
+	if err := l.state.setProc(&l.state.LAN, c.proc); err != nil {
 		return err
 	}
 	if err := l.enterGroup("lan", c.proc.PID); err != nil {
 		return err
 	}
-	if err := wireLAN(c.proc.PID); err != nil {
-		return fmt.Errorf("cannot wire the LAN: %w", err)
+	if err := configureLAN(c.proc.PID); err != nil {
+		return fmt.Errorf("failed to configure the LAN: %w", err)
 	}
 	return c.release()
 }
 
-// boot switches a machine on.
+// boot powers a machine on.
 func (l *Lab) boot(ctx context.Context, m *machine) error {
-	if err := l.tree.End(ctx, l.group(m.Name)); err != nil { // of an earlier life
+	if err := l.tree.End(ctx, l.group(m.Name)); err != nil { // left from the previous boot
 		return err
 	}
 	home := filepath.Join(l.dir, m.Name)
@@ -143,22 +143,22 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 			}
 		}
 	}
-	const spaces = unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC
-	c, err := l.spawn(conf, spaces, home)
+	const namespaces = unix.CLONE_NEWNET | unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC
+	c, err := l.spawn(conf, namespaces, home)
 	if err != nil {
-		return fmt.Errorf("cannot start %s: %w", m.Name, err)
+		return fmt.Errorf("failed to start %s: %w", m.Name, err)
 	}
 	defer c.close()
-	if err := l.state.set(&m.Proc, c.proc); err != nil {
+	if err := l.state.setProc(&m.Proc, c.proc); err != nil {
 		return err
 	}
 	if err := l.enterGroup(m.Name, c.proc.PID); err != nil {
 		return err
 	}
 	if err := l.plug(m); err != nil {
-		return fmt.Errorf("cannot plug %s into the LAN: %w", m.Name, err)
+		return fmt.Errorf("failed to connect %s to the LAN: %w", m.Name, err)
 	}
-	// The socket is on the machine's own /run; a link through /proc reaches it from outside.
+	// The socket is in the machine's private /run. A link through /proc makes it reachable from outside.
 	link := l.Socket(m.Name)
 	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -167,12 +167,12 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 		return err
 	}
 	if err := c.release(); err != nil {
-		return fmt.Errorf("cannot start %s: %w", m.Name, err)
+		return fmt.Errorf("failed to start %s: %w", m.Name, err)
 	}
 	return nil
 }
 
-// enterGroup makes a cgroup of the lab and moves a process there.
+// enterGroup creates a cgroup of the lab and moves a process into it.
 func (l *Lab) enterGroup(name string, pid int) error {
 	path := l.group(name)
 	if err := l.tree.Make(path); err != nil {
@@ -186,12 +186,12 @@ func (l *Lab) enterGroup(name string, pid int) error {
 	return l.tree.Add(path, pid)
 }
 
-// delegateControllers switches on, from the root down to the machine, what containers use and the root offers; the
-// others stay as they are, because nobody switches them off again.
+// delegateControllers enables the controllers that containers use, from the root cgroup down to path. It leaves the
+// other controllers alone, because nothing would disable them again.
 func delegateControllers(root, path string) error {
 	b, err := os.ReadFile(filepath.Join(root, "cgroup.controllers"))
 	if err != nil {
-		return fmt.Errorf("cannot list the cgroup controllers: %w", err)
+		return fmt.Errorf("failed to list the cgroup controllers: %w", err)
 	}
 	for at := root; ; {
 		for _, c := range strings.Fields(string(b)) {
@@ -199,8 +199,8 @@ func delegateControllers(root, path string) error {
 				continue
 			}
 			err := os.WriteFile(filepath.Join(at, "cgroup.subtree_control"), []byte("+"+c), 0)
-			if err != nil && c != "cpuset" && c != "io" { // those may be tied to the root
-				return fmt.Errorf("cannot hand down the cgroup controller %s: %w", c, err)
+			if err != nil && c != "cpuset" && c != "io" { // these may be unavailable below the root
+				return fmt.Errorf("failed to enable cgroup controller %s: %w", c, err)
 			}
 		}
 		rest, _ := strings.CutPrefix(filepath.Join(root, path), at+"/")
@@ -212,16 +212,15 @@ func delegateControllers(root, path string) error {
 	}
 }
 
-// child is a started init that waits until it is released.
+// child is a lab-init process that waits until it is released.
 type child struct {
-	proc    proc
-	conf    initConfig
-	tell    *os.File // its configuration; end of file without one tells it to give up
-	outcome *os.File // what went wrong, or end of file when it is ready
+	proc     proc
+	conf     initConfig
+	confPipe *os.File // receives conf; EOF without it makes the child exit
+	errPipe  *os.File // yields an error message, or only EOF once the child is ready
 }
 
-// spawn starts lab-init in new namespaces. It does nothing until release, and ends by itself when this process dies
-// before that.
+// spawn starts lab-init in new namespaces. The child waits for release, and exits if this process dies first.
 func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string) (*child, error) {
 	logFile, err := os.OpenFile(filepath.Join(logDir, "init.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
@@ -244,12 +243,12 @@ func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string) (*child,
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = []*os.File{toR, fromW} // 3 and 4
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: namespaces, Setsid: true}
-	c := &child{conf: conf, tell: toW, outcome: fromR}
+	c := &child{conf: conf, confPipe: toW, errPipe: fromR}
 	if err := cmd.Start(); err != nil {
 		c.close()
 		return nil, err
 	}
-	go func() { _ = cmd.Wait() }() // leave no zombie when this process lives longer
+	go func() { _ = cmd.Wait() }() // reap the child if this process outlives it
 	if c.proc, err = procOf(cmd.Process.Pid); err != nil {
 		c.close()
 		return nil, err
@@ -257,37 +256,37 @@ func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string) (*child,
 	return c, nil
 }
 
-// release lets the child go on and waits until it is what it should become.
+// release sends the child its configuration and waits until it is ready.
 func (c *child) release() error {
 	b, err := json.Marshal(c.conf)
 	if err != nil {
 		return err
 	}
-	if _, err := c.tell.Write(b); err != nil {
+	if _, err := c.confPipe.Write(b); err != nil {
 		return err
 	}
-	if err := c.tell.Close(); err != nil {
+	if err := c.confPipe.Close(); err != nil {
 		return err
 	}
-	if msg, err := io.ReadAll(c.outcome); err != nil || len(msg) > 0 {
+	if msg, err := io.ReadAll(c.errPipe); err != nil || len(msg) > 0 {
 		return errors.Join(err, errors.New(string(msg)))
 	}
 	if !c.proc.alive() {
-		return errors.New("its init ended at once")
+		return errors.New("its init process exited immediately")
 	}
 	return nil
 }
 
 func (c *child) close() {
-	c.tell.Close()
-	c.outcome.Close()
+	c.confPipe.Close()
+	c.errPipe.Close()
 }
 
-// end cuts a machine's power and removes its cgroups. Its cable goes first: a machine without power says no goodbye,
-// but a kernel whose processes are killed closes their connections.
-func (l *Lab) end(ctx context.Context, m *machine) error {
+// powerOff kills a machine and removes its cgroups. It disconnects the machine first: the kernel would otherwise close
+// the connections of the killed processes, which does not happen in a real power failure.
+func (l *Lab) powerOff(ctx context.Context, m *machine) error {
 	l.unplug(m)
-	m.Proc.kill() // and with PID 1 its whole pid namespace
+	m.Proc.kill() // killing PID 1 kills its whole PID namespace
 	if err := l.tree.End(ctx, l.group(m.Name)); err != nil {
 		return err
 	}
@@ -297,7 +296,7 @@ func (l *Lab) end(ctx context.Context, m *machine) error {
 	return nil
 }
 
-// agentPID translates the pid that init wrote down to the outside's.
+// agentPID returns the agent's PID in the caller's PID namespace, or 0 if no agent is running.
 func (l *Lab) agentPID(m *machine) int {
 	inside, err := os.ReadFile(filepath.Join(l.dir, m.Name, pidFile))
 	if err != nil {
@@ -316,7 +315,7 @@ func (l *Lab) agentPID(m *machine) int {
 	return 0
 }
 
-// innerPID is a process's pid in its own pid namespace.
+// innerPID returns a process's PID in its own PID namespace.
 func innerPID(pid int) string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	for _, line := range strings.Split(string(b), "\n") {

@@ -16,21 +16,21 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Exec runs a command on a machine, as its root, and returns its exit code; 128 and the signal when one ended it.
-// Files are handed over as they are, so a terminal works. When the context ends the command is killed.
+// Exec runs a command as root on a machine and returns its exit code, or 128 plus the signal that killed it. Streams
+// that are files are passed directly, so terminals work. The command is killed when ctx is done.
 func (l *Lab) Exec(ctx context.Context, host string, args []string, stdin io.Reader, stdout, stderr io.Writer) (int, error) {
 	_, m, err := l.find(host)
 	if err != nil {
 		return 0, err
 	}
 	if !m.Proc.alive() {
-		return 0, l.errOff(host)
+		return 0, l.errPoweredOff(host)
 	}
 	if len(args) == 0 {
-		return 0, errors.New("no command was given")
+		return 0, errors.New("no command given")
 	}
-	spaces, err := openSpaces(m.Proc.PID)
-	defer closeAll(spaces)
+	namespaces, err := openNamespaces(m.Proc.PID)
+	defer closeAll(namespaces)
 	if err != nil {
 		return 0, err
 	}
@@ -41,7 +41,7 @@ func (l *Lab) Exec(ctx context.Context, host string, args []string, stdin io.Rea
 	}
 	var cmd *exec.Cmd
 	err = runtime.OnThread(func() error {
-		if err := enter(spaces); err != nil {
+		if err := enter(namespaces); err != nil {
 			return err
 		}
 		cmd = command(ctx, args)
@@ -54,7 +54,8 @@ func (l *Lab) Exec(ctx context.Context, host string, args []string, stdin io.Rea
 	return exitCode(cmd.Wait())
 }
 
-// startIn starts a command and moves it into cgroups before its first instruction: a traced process stops at exec.
+// startIn starts a command and moves it into cgroups before its first instruction. It relies on a traced process
+// stopping at exec.
 func startIn(groups []*os.File, cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Ptrace: true}
 	if err := cmd.Start(); err != nil {
@@ -82,7 +83,7 @@ func startIn(groups []*os.File, cmd *exec.Cmd) error {
 	return err
 }
 
-// command finds its program in the file system of the thread that it runs on.
+// command looks up the program in the calling thread's mount namespace.
 func command(ctx context.Context, args []string) *exec.Cmd {
 	path := args[0]
 	if filepath.Base(path) == path {
@@ -102,44 +103,44 @@ func command(ctx context.Context, args []string) *exec.Cmd {
 	return cmd
 }
 
-// openSpaces opens a machine's namespaces, the mounts last: behind them the outside's /proc is out of sight.
-func openSpaces(pid int) ([]*os.File, error) {
+// openNamespaces opens a machine's namespaces. The mount namespace is last, because entering it hides the outer /proc.
+func openNamespaces(pid int) ([]*os.File, error) {
 	var files []*os.File
 	for _, name := range []string{"cgroup", "net", "uts", "ipc", "pid", "mnt"} {
 		f, err := os.Open(fmt.Sprintf("/proc/%d/ns/%s", pid, name))
 		if err != nil {
-			return files, fmt.Errorf("cannot enter the machine: %w", err)
+			return files, fmt.Errorf("failed to enter the machine: %w", err)
 		}
 		files = append(files, f)
 	}
 	return files, nil
 }
 
-// openGroups opens the list of processes of a machine's cgroup in every hierarchy, for a process to be added.
+// openGroups opens cgroup.procs of a machine's cgroup in every hierarchy, for writing.
 func (l *Lab) openGroups(host string) ([]*os.File, error) {
 	group := l.group(host)
 	if l.tree.V2() {
-		group = filepath.Join(group, "init") // the root has none
+		group = filepath.Join(group, "init") // the machine's root cgroup cannot have processes
 	}
 	var files []*os.File
 	for _, dir := range l.tree.Dirs() {
 		f, err := os.OpenFile(filepath.Join(dir, group, "cgroup.procs"), os.O_WRONLY, 0)
 		if err != nil {
-			return files, fmt.Errorf("cannot enter the machine: %w", err)
+			return files, fmt.Errorf("failed to enter the machine: %w", err)
 		}
 		files = append(files, f)
 	}
 	return files, nil
 }
 
-// enter moves this thread into namespaces, for the process that it starts next.
-func enter(spaces []*os.File) error {
+// enter moves the calling thread into namespaces, so that the next process that it starts inherits them.
+func enter(namespaces []*os.File) error {
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return err
 	}
-	for _, f := range spaces {
+	for _, f := range namespaces {
 		if err := unix.Setns(int(f.Fd()), 0); err != nil {
-			return fmt.Errorf("cannot enter the machine: %w", err)
+			return fmt.Errorf("failed to enter the machine: %w", err)
 		}
 	}
 	return nil
@@ -162,8 +163,8 @@ func exitCode(err error) (int, error) {
 	return exit.ExitCode(), nil
 }
 
-// waitEnd waits until the process of a pidfd has ended.
-func waitEnd(ctx context.Context, pidfd int) error {
+// waitExit waits until the process of a pidfd has exited.
+func waitExit(ctx context.Context, pidfd int) error {
 	p := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}
 	for {
 		n, err := unix.Poll(p, 50)

@@ -19,26 +19,26 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 )
 
-// What a lab-init is to become.
+// Roles of a lab-init process.
 const (
 	roleLAN  = "lan"  // a process that holds a network namespace
 	roleHost = "host" // PID 1 of a machine
 )
 
-// initConfig is what a lab-init is told.
+// initConfig configures a lab-init process.
 type initConfig struct {
 	Role  string   `json:"role"`
 	Name  string   `json:"name"`
-	Home  string   `json:"home"` // the machine's directory, on the outside
-	Labs  string   `json:"labs"` // the directory of all labs, hidden inside
+	Home  string   `json:"home"` // the machine's directory on the real machine
+	Labs  string   `json:"labs"` // the directory of all labs, which is hidden inside the machine
 	Agent []string `json:"agent"`
 }
 
-// Init is the hidden command lab-init. It must run on the program's main goroutine, as a fresh process that Up started;
-// args are those behind the command's name. It returns only when it fails.
+// Init implements the hidden lab-init command. It must run on the main goroutine of a new process started by Up. args
+// are the arguments after the command name. It returns only on failure.
 //
-// It runs twice. The first time it is told its configuration, builds the machine's mounts and executes itself anew, so
-// that all its threads are in the new cgroup namespace; the second time it is the machine's PID 1.
+// Init runs twice. The first run reads its configuration, sets up the machine's mounts and re-executes itself, so that
+// all of its threads are in the new cgroup namespace. The second run is the machine's PID 1.
 func Init(args []string) error {
 	if len(args) > 0 && args[0] == "--" {
 		args = args[1:]
@@ -47,22 +47,22 @@ func Init(args []string) error {
 		return runPID1(args[1:])
 	}
 	goruntime.LockOSThread()
-	tell, outcome := os.NewFile(3, "configuration"), os.NewFile(4, "outcome")
-	if tell == nil || outcome == nil {
-		return errors.New("lab-init is started by `vzcluster lab up` only")
+	confPipe, errPipe := os.NewFile(3, "configuration"), os.NewFile(4, "outcome")
+	if confPipe == nil || errPipe == nil {
+		return errors.New("lab-init is an internal command; use `vzcluster lab up`")
 	}
 	unix.CloseOnExec(3)
-	unix.CloseOnExec(4) // closed by the last step: everything before it went well
-	b, err := io.ReadAll(tell)
+	unix.CloseOnExec(4) // the final exec closes it, which signals success
+	b, err := io.ReadAll(confPipe)
 	if err != nil || len(b) == 0 {
-		return errors.New("the lab was given up before it was made")
+		return errors.New("the lab was aborted during startup")
 	}
-	err = become(b)
-	fmt.Fprint(outcome, err)
+	err = execRole(b)
+	fmt.Fprint(errPipe, err)
 	return err
 }
 
-func become(conf []byte) error {
+func execRole(conf []byte) error {
 	var c initConfig
 	if err := json.Unmarshal(conf, &c); err != nil {
 		return err
@@ -76,14 +76,14 @@ func become(conf []byte) error {
 	return syscall.Exec(binDir+"/vzcluster", append([]string{"vzcluster", "lab-init", "--", "run"}, c.Agent...), os.Environ())
 }
 
-// isolate turns a process in fresh namespaces into a machine of its own: its own /proc, /sys, /run and /tmp, its own
-// cgroup root under the usual path, its own disk, and nothing of other labs and machines.
+// isolate gives a process in new namespaces its own /proc, /sys, /run, /tmp, cgroup root and data directory. It hides
+// other labs and machines.
 func isolate(c initConfig) error {
 	self, err := unix.Open("/proc/self/exe", unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	home, err := unix.Open(c.Home, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0) // it may be hidden by what follows
+	home, err := unix.Open(c.Home, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0) // the mounts below may hide the path
 	if err != nil {
 		return err
 	}
@@ -92,10 +92,10 @@ func isolate(c initConfig) error {
 		return err
 	}
 	if err := unix.Unshare(unix.CLONE_NEWCGROUP); err != nil {
-		return fmt.Errorf("cannot make a cgroup namespace: %w", err)
+		return fmt.Errorf("failed to create a cgroup namespace: %w", err)
 	}
 	if err := unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {
-		return fmt.Errorf("cannot make the mounts private: %w", err)
+		return fmt.Errorf("failed to make the mounts private: %w", err)
 	}
 	steps := []mount{
 		{"proc", "/proc", "proc", unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC, ""},
@@ -116,20 +116,20 @@ func isolate(c initConfig) error {
 		bind(homeDir+"/hostname", "/etc/hostname"),
 	)
 	for _, m := range steps {
-		if err := m.do(); err != nil {
+		if err := m.apply(); err != nil {
 			return err
 		}
 	}
 	if err := os.MkdirAll("/run/lock", 0o1777); err != nil {
 		return err
 	}
-	if err := leaveRoot(); err != nil {
+	if err := leaveRootCgroup(); err != nil {
 		return err
 	}
 	return unix.Sethostname([]byte(c.Name))
 }
 
-// mount is one call of mount(2).
+// mount holds the arguments of mount(2).
 type mount struct {
 	source, target, fstype string
 	flags                  uintptr
@@ -138,13 +138,14 @@ type mount struct {
 
 func bind(source, target string) mount { return mount{source, target, "", unix.MS_BIND, ""} }
 
-// do makes mount points below the machine's own tmpfs; elsewhere what does not exist need not be covered.
-func (m mount) do() error {
+// apply performs the mount. It creates missing mount points only on the machine's own tmpfs. Other missing targets are
+// skipped, because there is nothing to hide.
+func (m mount) apply() error {
 	if m.fstype == "link" {
 		return os.Symlink(m.source, m.target)
 	}
 	if strings.HasPrefix(m.target, "/run/") || strings.HasPrefix(m.target, cgroup.DefaultRoot+"/") {
-		if err := makeTarget(m.source, m.target); err != nil {
+		if err := createTarget(m.source, m.target); err != nil {
 			return err
 		}
 	}
@@ -153,12 +154,12 @@ func (m mount) do() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("cannot mount %s: %w", m.target, err)
+		return fmt.Errorf("failed to mount %s: %w", m.target, err)
 	}
 	return nil
 }
 
-func makeTarget(source, target string) error {
+func createTarget(source, target string) error {
 	fi, err := os.Stat(source)
 	if err == nil && fi.Mode().IsRegular() {
 		if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil {
@@ -169,8 +170,7 @@ func makeTarget(source, target string) error {
 	return os.MkdirAll(target, 0o755)
 }
 
-// cgroupMounts lists the mounts that show a new cgroup namespace its own subtree at the places where the machine has
-// the hierarchies.
+// cgroupMounts returns the mounts that reproduce the real machine's cgroup hierarchies in a new cgroup namespace.
 func cgroupMounts() ([]mount, error) {
 	f, err := os.Open("/proc/self/mountinfo")
 	if err != nil {
@@ -189,7 +189,8 @@ func cgroupMounts() ([]mount, error) {
 		case r[0] == "cgroup2" && target == cgroup.DefaultRoot:
 			return []mount{{"cgroup2", target, "cgroup2", flags, ""}}, nil
 		case r[0] == "cgroup2":
-			// Before the others, as systemd does: runc looks at the newest only, and through all mounts if that is not of v1.
+			// Mount it first, as systemd does. runc checks the newest mount, and scans all mounts if that is not cgroup
+			// v1.
 			ms = slices.Insert(ms, 1, mount{"cgroup2", target, "cgroup2", flags, ""})
 		case r[0] == "cgroup":
 			ms = append(ms, mount{"cgroup", target, "cgroup", flags, v1Options(r[2])})
@@ -198,7 +199,7 @@ func cgroupMounts() ([]mount, error) {
 	return append(ms, cgroupLinks()...), nil
 }
 
-// v1Options keeps of a hierarchy's mount options those that name it.
+// v1Options returns only the mount options that identify a cgroup v1 hierarchy.
 func v1Options(super string) string {
 	other := []string{"rw", "ro", "xattr", "clone_children", "noprefix", "none"}
 	var keep []string
@@ -214,7 +215,7 @@ func v1Options(super string) string {
 	return strings.Join(keep, ",")
 }
 
-// cgroupLinks repeats links like cpu -> cpu,cpuacct.
+// cgroupLinks reproduces symbolic links such as cpu -> cpu,cpuacct.
 func cgroupLinks() []mount {
 	var ms []mount
 	entries, _ := os.ReadDir(cgroup.DefaultRoot)
@@ -227,9 +228,9 @@ func cgroupLinks() []mount {
 	return ms
 }
 
-// leaveRoot moves PID 1 of a machine with cgroup v2 into a cgroup below the root: one that has processes cannot hand
-// controllers down to the containers.
-func leaveRoot() error {
+// leaveRootCgroup moves PID 1 into a child cgroup on cgroup v2. A cgroup that has processes cannot delegate controllers
+// to the containers.
+func leaveRootCgroup() error {
 	tree, err := cgroup.OpenTree("")
 	if err != nil || !tree.V2() {
 		return err

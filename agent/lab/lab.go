@@ -1,9 +1,9 @@
-// Package lab makes virtual hosts on one machine: each with namespaces, a state directory and a cgroup subtree of its
-// own, joined by a LAN in a network namespace of its own. It owns their processes, wiring and removal and the power
-// switches that tests and demos need; what a host does is the agent's business.
+// Package lab runs several simulated hosts on one machine, for tests and demos. Each host has its own namespaces, state
+// directory and cgroup subtree, and a LAN in a separate network namespace connects them. The package owns their
+// processes and network, and can power them off or partition them.
 //
-// The one rule for callers: everything a lab makes outside its namespaces is below its directory and below its cgroup
-// (/vzlab-NAME), and Down removes both, whatever has crashed before; nothing else of the machine is changed.
+// The one rule for callers: call Down to clean up, even after a crash. Outside its namespaces, a lab changes only its
+// directory and its cgroup (/vzlab-NAME), and Down removes both.
 package lab
 
 import (
@@ -22,36 +22,36 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 )
 
-// Defaults of a lab.
+// Default names.
 const (
 	DefaultDir  = "/var/lib/vzcluster-lab"
 	DefaultName = "lab"
-	Outside     = "outside" // the machine on the LAN that belongs to no cluster
+	Outside     = "outside" // a machine on the LAN that is not a cluster member
 )
 
-// Errors that callers tell apart.
+// Errors for use with errors.Is.
 var (
-	ErrNotUp     = errors.New("no such lab is up")
+	ErrNotUp     = errors.New("lab is not running")
 	ErrNoMachine = errors.New("no such machine in the lab")
-	ErrNoAgent   = errors.New("no agent runs on that machine")
+	ErrNoAgent   = errors.New("that machine has no agent")
 )
 
-// Options describe a lab. The zero value is three hosts that share nine tenths of the machine.
+// Options configures a lab. The zero value means three hosts that share 90% of the machine.
 type Options struct {
-	Name     string   // one of a kind on the machine, whatever the directory; empty: DefaultName
-	Dir      string   // of all labs; empty: DefaultDir
+	Name     string   // unique on the machine, regardless of Dir; empty: DefaultName
+	Dir      string   // parent directory of all labs; empty: DefaultDir
 	Hosts    int      // 0: three
 	CPUs     float64  // cores that each host offers; 0: its share of the machine
 	RAM      int64    // bytes that each host offers; 0: its share
 	Disk     int64    // bytes that each host offers; 0: its share
 	Reserve  bool     // hosts reserve the disk space of their containers, as real hosts do
-	Binary   string   // vzcluster itself, whose lab-init the hosts run; empty: the running program
-	Faults   bool     // the agents do the harm that the files in FaultDir ask for
-	Agent    []string // what each host runs; empty: the agent, and Up forms the cluster
+	Binary   string   // the vzcluster binary that the hosts run; empty: the running program
+	Faults   bool     // enable fault injection through the files in FaultDir
+	Agent    []string // command that each host runs; empty: the real agent, and Up forms a cluster
 	Progress func(string)
 }
 
-func (o *Options) fill() error {
+func (o *Options) setDefaults() error {
 	if o.Name == "" {
 		o.Name = DefaultName
 	}
@@ -65,10 +65,10 @@ func (o *Options) fill() error {
 		o.Hosts = 3
 	}
 	if o.Hosts < 1 || o.Hosts > MaxHosts {
-		return fmt.Errorf("a lab has between 1 and %d hosts, not %d", MaxHosts, o.Hosts)
+		return fmt.Errorf("a lab must have between 1 and %d hosts, not %d", MaxHosts, o.Hosts)
 	}
 	if o.CPUs < 0 || o.RAM < 0 || o.Disk < 0 {
-		return errors.New("what a host offers cannot be negative")
+		return errors.New("the CPUs, RAM and disk of a host must not be negative")
 	}
 	if o.Binary == "" {
 		exe, err := os.Executable()
@@ -83,18 +83,17 @@ func (o *Options) fill() error {
 	return nil
 }
 
-// Lab is a set of virtual hosts. Its methods may be called by several processes at once; those that change something
-// take turns.
+// Lab is a set of simulated hosts. Several processes may use a lab at once; a file lock serializes changes.
 type Lab struct {
 	dir   string // of this lab
 	name  string
 	tree  cgroup.Tree
-	state *state // as of Up or Open; methods that look at processes work on a fresh copy
+	state *state // as of Up or Open; methods that inspect processes reload it
 }
 
-// Up makes a lab and, with real agents, forms the cluster. When it fails nothing of the lab is left.
+// Up creates a lab and, if it runs real agents, forms the cluster. On failure it removes everything that it created.
 func Up(ctx context.Context, o Options) (_ *Lab, err error) {
-	if err := o.fill(); err != nil {
+	if err := o.setDefaults(); err != nil {
 		return nil, err
 	}
 	if os.Geteuid() != 0 {
@@ -111,9 +110,9 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	}
 	defer unlock()
 	if old, err := loadState(l.dir); err == nil && old.anyAlive() {
-		return nil, fmt.Errorf("the lab %s is up already; `vzcluster lab down%s` takes it away", o.Name, l.flag())
+		return nil, fmt.Errorf("lab %s is already running; remove it with `vzcluster lab down%s`", o.Name, l.nameFlag())
 	}
-	if err := l.remove(ctx); err != nil { // what a crash or a reboot left
+	if err := l.remove(ctx); err != nil { // leftovers of a crash or reboot
 		return nil, err
 	}
 	defer func() {
@@ -134,7 +133,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	return l, nil
 }
 
-// build makes LAN and machines.
+// build creates the LAN and the machines.
 func (l *Lab) build(ctx context.Context, o Options) error {
 	s, err := newState(l.dir, o)
 	if err != nil {
@@ -144,7 +143,7 @@ func (l *Lab) build(ctx context.Context, o Options) error {
 	if err := l.tree.Make(l.group("")); err != nil {
 		return err
 	}
-	if err := makeMountPoints(); err != nil {
+	if err := createMountPoints(); err != nil {
 		return err
 	}
 	o.Progress("LAN")
@@ -159,7 +158,7 @@ func (l *Lab) build(ctx context.Context, o Options) error {
 	var g errgroup.Group
 	for _, m := range s.Machines {
 		g.Go(func() error {
-			if err := prepare(l.dir, m, s); err != nil {
+			if err := prepareMachine(l.dir, m, s); err != nil {
 				return err
 			}
 			return l.boot(ctx, m)
@@ -168,10 +167,10 @@ func (l *Lab) build(ctx context.Context, o Options) error {
 	return g.Wait()
 }
 
-// Open finds a lab of the default directory that was made before.
+// Open opens an existing lab in DefaultDir.
 func Open(name string) (*Lab, error) { return OpenAt(DefaultDir, name) }
 
-// OpenAt finds a lab below a directory.
+// OpenAt opens an existing lab in dir. The error wraps ErrNotUp if there is none.
 func OpenAt(dir, name string) (*Lab, error) {
 	if name == "" {
 		name = DefaultName
@@ -183,7 +182,7 @@ func OpenAt(dir, name string) (*Lab, error) {
 	}
 	if l.state, err = loadState(l.dir); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, l.notUp()
+			return nil, l.errNotUp()
 		}
 		return nil, err
 	}
@@ -215,34 +214,34 @@ func (l *Lab) Address(host string) string {
 // Socket returns the path of a host's agent socket as seen from outside the lab.
 func (l *Lab) Socket(host string) string { return filepath.Join(l.dir, host, "agent.sock") }
 
-// Endpoint is Socket in the form that the CLI and the client read.
+// Endpoint returns Socket as a URL for the CLI and the client.
 func (l *Lab) Endpoint(host string) string { return "unix://" + l.Socket(host) }
 
 // Log returns the path of a host's agent log.
 func (l *Lab) Log(host string) string { return filepath.Join(l.dir, host, "agent.log") }
 
-// FaultDir returns the folder that tells a host's agent which harm to do, see package runtime/fault.
+// FaultDir returns the directory that controls fault injection in a host's agent; see package runtime/fault.
 func (l *Lab) FaultDir(host string) string { return filepath.Join(l.dir, host, faultsDir) }
 
-// MachineStatus says how a machine of the lab is.
+// MachineStatus is the status of one machine of a lab.
 type MachineStatus struct {
 	Name        string `json:"name"`
 	Address     string `json:"address"`
 	On          bool   `json:"on"`
-	Init        int    `json:"init,omitempty"`  // pid of its PID 1, on the outside
-	Agent       int    `json:"agent,omitempty"` // pid of its agent, on the outside; 0: none runs
+	Init        int    `json:"init,omitempty"`  // PID of its init, as seen from outside
+	Agent       int    `json:"agent,omitempty"` // PID of its agent, as seen from outside; 0 if not running
 	Partitioned bool   `json:"partitioned"`     // cut off by Partition
 }
 
-// Status looks at every machine.
+// Status returns the status of every machine.
 func (l *Lab) Status() ([]MachineStatus, error) {
-	now, err := l.fresh()
+	current, err := l.reload()
 	if err != nil {
 		return nil, err
 	}
 	var all []MachineStatus
-	for _, m := range now.state.Machines {
-		st := MachineStatus{Name: m.Name, Address: m.Address, On: m.Proc.alive(), Partitioned: slices.Contains(now.state.Partition, m.Name)}
+	for _, m := range current.state.Machines {
+		st := MachineStatus{Name: m.Name, Address: m.Address, On: m.Proc.alive(), Partitioned: slices.Contains(current.state.Partition, m.Name)}
 		if st.On {
 			st.Init, st.Agent = m.Proc.PID, l.agentPID(m)
 		}
@@ -251,7 +250,7 @@ func (l *Lab) Status() ([]MachineStatus, error) {
 	return all, nil
 }
 
-// InitPID returns the pid of a host's PID 1 on the outside, 0 when it is switched off.
+// InitPID returns the PID of a host's init as seen from outside, or 0 if the host is powered off.
 func (l *Lab) InitPID(host string) (int, error) {
 	_, m, err := l.find(host)
 	if err != nil || !m.Proc.alive() {
@@ -260,7 +259,7 @@ func (l *Lab) InitPID(host string) (int, error) {
 	return m.Proc.PID, nil
 }
 
-// AgentPID returns the pid of a host's agent on the outside, 0 when none runs.
+// AgentPID returns the PID of a host's agent as seen from outside, or 0 if it is not running.
 func (l *Lab) AgentPID(host string) (int, error) {
 	_, m, err := l.find(host)
 	if err != nil {
@@ -269,57 +268,56 @@ func (l *Lab) AgentPID(host string) (int, error) {
 	return l.agentPID(m), nil
 }
 
-// Kill ends a host's agent with SIGKILL and returns when it is gone. The host's init starts it again within a second,
-// unless stay is set: then Start does.
-func (l *Lab) Kill(ctx context.Context, host string, stay bool) error {
+// Kill sends SIGKILL to a host's agent and waits for it to exit. The host's init restarts the agent within a second. If
+// stayDown is set, the agent stays down until Start is called.
+func (l *Lab) Kill(ctx context.Context, host string, stayDown bool) error {
 	if host == Outside {
 		return fmt.Errorf("%s: %w", host, ErrNoAgent)
 	}
-	unlock, _, m, err := l.on(host)
+	unlock, _, m, err := l.lockRunning(host)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	pid := l.agentPID(m)
-	if stay {
-		if err := os.WriteFile(filepath.Join(l.dir, host, stayFile), nil, 0o644); err != nil {
+	if stayDown {
+		if err := os.WriteFile(filepath.Join(l.dir, host, stayDownFile), nil, 0o644); err != nil {
 			return err
 		}
 	}
 	if pid == 0 {
-		return nil // or about to be started again, which stay has prevented
+		return nil // not running; the stay-down file prevents a pending restart
 	}
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
-		return nil // gone
+		return nil // already exited
 	}
 	defer unix.Close(fd)
 	if err := unix.Kill(m.Proc.PID, unix.SIGUSR1); err != nil {
-		return fmt.Errorf("cannot signal %s: %w", host, err)
+		return fmt.Errorf("failed to signal %s: %w", host, err)
 	}
-	return waitEnd(ctx, fd)
+	return waitExit(ctx, fd)
 }
 
-// Start switches a machine on after PowerOff, or starts its agent after Kill with stay; it returns when the agent
-// answers.
+// Start powers a machine on after PowerOff, or starts an agent that Kill left down. It waits until the agent responds.
 func (l *Lab) Start(ctx context.Context, host string) error {
 	unlock, err := l.lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	now, m, err := l.find(host)
+	current, m, err := l.find(host)
 	if err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(l.dir, host, stayFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(l.dir, host, stayDownFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if m.Proc.alive() {
 		if err := unix.Kill(m.Proc.PID, unix.SIGUSR2); err != nil {
-			return fmt.Errorf("cannot signal %s: %w", host, err)
+			return fmt.Errorf("failed to signal %s: %w", host, err)
 		}
-	} else if err := now.boot(ctx, m); err != nil {
+	} else if err := current.boot(ctx, m); err != nil {
 		return err
 	}
 	if len(l.state.Agent) > 0 || host == Outside {
@@ -328,38 +326,38 @@ func (l *Lab) Start(ctx context.Context, host string) error {
 	return l.WaitReady(ctx, host)
 }
 
-// PowerOff cuts a machine's power: all its processes and mounts are gone at once, its disk stays.
+// PowerOff simulates a power failure. The machine loses all processes and mounts, and keeps its disk.
 func (l *Lab) PowerOff(ctx context.Context, host string) error {
-	unlock, now, m, err := l.on(host)
+	unlock, current, m, err := l.lockRunning(host)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	return now.end(ctx, m)
+	return current.powerOff(ctx, m)
 }
 
-// Partition cuts the machines off from the rest of the LAN; they still see each other. What was cut off before and is
-// not named is back.
+// Partition isolates the given machines from the rest of the LAN. They can still reach each other. It replaces any
+// previous partition.
 func (l *Lab) Partition(hosts ...string) error {
 	unlock, err := l.lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	now, err := l.fresh()
+	current, err := l.reload()
 	if err != nil {
 		return err
 	}
 	for _, h := range hosts {
-		if now.state.machine(h) == nil {
-			return l.noMachine(h)
+		if current.state.machine(h) == nil {
+			return l.errNoMachine(h)
 		}
 	}
-	now.state.Partition = hosts
-	if err := now.state.save(); err != nil {
+	current.state.Partition = hosts
+	if err := current.state.save(); err != nil {
 		return err
 	}
-	return now.rewire()
+	return current.rewire()
 }
 
 // Heal undoes Partition.
@@ -368,7 +366,8 @@ func (l *Lab) Heal() error { return l.Partition() }
 // Down removes the lab and everything in it.
 func (l *Lab) Down(ctx context.Context) error { return Down(ctx, filepath.Dir(l.dir), l.name) }
 
-// Down removes a lab, also one that is broken or half made. An absent one is no error. An empty dir means DefaultDir.
+// Down removes a lab, even a broken or partly created one. A missing lab is not an error. An empty dir means
+// DefaultDir.
 func Down(ctx context.Context, dir, name string) error {
 	if dir == "" {
 		dir = DefaultDir
@@ -386,39 +385,39 @@ func Down(ctx context.Context, dir, name string) error {
 	return l.remove(ctx)
 }
 
-// fresh returns the lab with its state as it is now.
-func (l *Lab) fresh() (*Lab, error) {
+// reload returns a copy of the lab with its current state.
+func (l *Lab) reload() (*Lab, error) {
 	s, err := loadState(l.dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, l.notUp()
+		return nil, l.errNotUp()
 	}
 	return &Lab{dir: l.dir, name: l.name, tree: l.tree, state: s}, err
 }
 
-// find returns the fresh lab and a machine of it.
+// find reloads the lab and looks up a machine.
 func (l *Lab) find(host string) (*Lab, *machine, error) {
-	now, err := l.fresh()
+	current, err := l.reload()
 	if err != nil {
 		return nil, nil, err
 	}
-	if m := now.state.machine(host); m != nil {
-		return now, m, nil
+	if m := current.state.machine(host); m != nil {
+		return current, m, nil
 	}
-	return nil, nil, l.noMachine(host)
+	return nil, nil, l.errNoMachine(host)
 }
 
-// on locks the lab and finds a machine that must be switched on.
-func (l *Lab) on(host string) (unlock func(), now *Lab, m *machine, err error) {
+// lockRunning locks the lab and looks up a machine, which must be powered on.
+func (l *Lab) lockRunning(host string) (unlock func(), current *Lab, m *machine, err error) {
 	unlock, err = l.lock()
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	if now, m, err = l.find(host); err == nil && !m.Proc.alive() {
-		err = l.errOff(host)
+	if current, m, err = l.find(host); err == nil && !m.Proc.alive() {
+		err = l.errPoweredOff(host)
 	}
 	if err != nil {
 		unlock()
 		return nil, nil, nil, err
 	}
-	return unlock, now, m, nil
+	return unlock, current, m, nil
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// TestMain also is the lab-init of the labs that the tests make: they run without the product's binary.
+// TestMain also acts as lab-init, so that the tests do not need the vzcluster binary.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "lab-init" {
 		if err := Init(os.Args[2:]); err != nil {
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// up makes a lab whose agents are stand-ins that do nothing.
+// up creates a lab with dummy agents.
 func up(t *testing.T, hosts int) *Lab {
 	t.Helper()
 	testenv.NeedRoot(t)
@@ -47,7 +47,7 @@ func up(t *testing.T, hosts int) *Lab {
 	return l
 }
 
-// down removes the lab and looks for what it should have taken along.
+// down removes the lab and checks that nothing is left.
 func down(t *testing.T, o Options) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -113,7 +113,7 @@ func pings(l *Lab, t *testing.T, from, to string) bool {
 	return code == 0
 }
 
-func TestMachinesAreApart(t *testing.T) {
+func TestMachinesAreIsolated(t *testing.T) {
 	l := up(t, 2)
 	if got := l.sh(t, "host1", "hostname; cat /etc/hostname"); got != "host1\nhost1" {
 		t.Errorf("host name is %q", got)
@@ -140,7 +140,7 @@ func TestMachinesAreApart(t *testing.T) {
 	}
 }
 
-func TestCgroupsAreTheMachinesOwn(t *testing.T) {
+func TestCgroupsAreIsolated(t *testing.T) {
 	l := up(t, 1)
 	tree, err := cgroup.OpenTree("")
 	if err != nil {
@@ -150,10 +150,10 @@ func TestCgroupsAreTheMachinesOwn(t *testing.T) {
 	for _, dir := range tree.Dirs() {
 		l.sh(t, "host1", "mkdir -p "+dir+"/"+name)
 		if _, err := os.Stat(filepath.Join(dir, l.group("host1"), name)); err != nil {
-			t.Errorf("what host1 makes in %s is not in its own subtree: %v", dir, err)
+			t.Errorf("host1's cgroup in %s is outside its subtree: %v", dir, err)
 		}
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			t.Errorf("host1 made a cgroup in the machine's root of %s", dir)
+			t.Errorf("host1 created a cgroup in the real root of %s", dir)
 		}
 	}
 	want := "/"
@@ -190,7 +190,7 @@ func TestExec(t *testing.T) {
 	}
 }
 
-func TestAgentComesBack(t *testing.T) {
+func TestAgentRestarts(t *testing.T) {
 	l := up(t, 1)
 	pid := func() int {
 		p, err := l.AgentPID("host1")
@@ -212,11 +212,11 @@ func TestAgentComesBack(t *testing.T) {
 	if err := l.Kill(t.Context(), "host1", true); err != nil {
 		t.Fatal(err)
 	}
-	// Its init has taken notice when the pid file is gone; the pause before a restart is over with the next Exec and more.
+	// The pid file disappears when init has reaped the agent. The sleep then outlasts restartDelay.
 	eventually(t, "the pid file stays", func() bool { _, err := os.Stat(filepath.Join(l.dir, "host1", pidFile)); return err != nil })
 	l.sh(t, "host1", "sleep 0.5")
 	if p := pid(); p != 0 {
-		t.Errorf("an agent that shall stay down runs as %d", p)
+		t.Errorf("the agent should stay down, but runs as PID %d", p)
 	}
 	if err := l.Start(t.Context(), "host1"); err != nil {
 		t.Fatal(err)
@@ -241,7 +241,7 @@ func TestPowerOff(t *testing.T) {
 	freezer := ""
 	if tree, _ := cgroup.OpenTree(""); !tree.V2() {
 		freezer = cgroup.DefaultRoot + "/freezer/vz/101"
-		// Frozen before it has let go of our pipe, it would keep us waiting for its end.
+		// Wait for the exec: a shell that is frozen while it still holds our pipe would block the command forever.
 		l.sh(t, "host1", "mkdir -p "+freezer+"; sleep 1000 >/dev/null 2>&1 & p=$!; until grep -q sleep /proc/$p/comm; do :; done; "+
 			"echo $p > "+freezer+"/cgroup.procs && echo FROZEN > "+freezer+"/freezer.state")
 	}
@@ -255,7 +255,7 @@ func TestPowerOff(t *testing.T) {
 		t.Error("a machine that is off answers")
 	}
 	if err := l.PowerOff(t.Context(), "host1"); err == nil {
-		t.Error("switched off what was off")
+		t.Error("PowerOff succeeded on a machine that was already off")
 	}
 	if err := l.Start(t.Context(), "host1"); err != nil {
 		t.Fatal(err)
@@ -275,7 +275,7 @@ func TestPartition(t *testing.T) {
 	l := up(t, 3)
 	reach := func(from, to string, want bool) {
 		t.Helper()
-		if want { // who asked for a neighbour in vain asks again a second later
+		if want { // after a failed ARP lookup, the kernel retries only a second later
 			eventually(t, from+" reaches "+to, func() bool { return pings(l, t, from, l.Address(to)) })
 		} else if pings(l, t, from, l.Address(to)) {
 			t.Errorf("%s reaches %s", from, to)
@@ -300,7 +300,7 @@ func TestPartition(t *testing.T) {
 	}
 	reach("host1", "host3", true)
 	if !pings(l, t, "host1", "192.0.2.1") {
-		t.Error("the gateway does not lead beyond the LAN")
+		t.Error("cannot reach an address outside the LAN through the gateway")
 	}
 	if err := l.Partition("nosuch"); !errors.Is(err, ErrNoMachine) {
 		t.Errorf("partitioned an absent machine: %v", err)
@@ -339,19 +339,19 @@ func TestUpTwice(t *testing.T) {
 	l := up(t, 1)
 	o := Options{Name: l.name, Dir: filepath.Dir(l.dir), Hosts: 1, Agent: []string{"/bin/sleep", "1000"}}
 	if _, err := Up(t.Context(), o); err == nil {
-		t.Fatal("a lab was made over a living one")
+		t.Fatal("Up replaced a running lab")
 	}
 	l.sh(t, "host1", "true")
-	again, err := OpenAt(o.Dir, o.Name)
-	if err != nil || len(again.Hosts()) != 1 {
-		t.Fatalf("OpenAt = %v, %v", again, err)
+	retry, err := OpenAt(o.Dir, o.Name)
+	if err != nil || len(retry.Hosts()) != 1 {
+		t.Fatalf("OpenAt = %v, %v", retry, err)
 	}
 	if _, err := OpenAt(o.Dir, "nosuch"); !errors.Is(err, ErrNotUp) {
 		t.Errorf("OpenAt of an absent lab = %v", err)
 	}
 }
 
-func TestGivenUpInitEnds(t *testing.T) {
+func TestUnreleasedInitExits(t *testing.T) {
 	testenv.NeedRoot(t)
 	exe, err := os.Executable()
 	if err != nil {
@@ -362,14 +362,14 @@ func TestGivenUpInitEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.close() // as when the maker dies
-	eventually(t, "an init without a maker stays", func() bool { return !c.proc.alive() })
+	c.close() // as if the parent had died
+	eventually(t, "lab-init keeps running without its parent", func() bool { return !c.proc.alive() })
 }
 
 func TestBadOptions(t *testing.T) {
 	for _, o := range []Options{{Name: "../x"}, {Hosts: -1}, {Hosts: 1000}, {RAM: -1}} {
-		if err := o.fill(); err == nil {
-			t.Errorf("%+v was taken", o)
+		if err := o.setDefaults(); err == nil {
+			t.Errorf("%+v was accepted", o)
 		}
 	}
 }

@@ -13,26 +13,26 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/network"
 )
 
-// The LAN's addresses. Hosts, containers and outside share one network, as on an office LAN.
+// The LAN's addresses. Hosts, containers and Outside share one subnet.
 const (
 	pool           = "10.77.0.0/16"
 	gateway        = "10.77.0.1"
 	poolFirst      = "10.77.1.1"
 	poolLast       = "10.77.250.254"
 	outsideAddress = "10.77.0.5"
-	MaxHosts       = 200 // of one lab
+	MaxHosts       = 200 // per lab
 
-	lanBridge  = "lan0"
-	lostBridge = "lan1"         // of those that are cut off
-	beyond     = "192.0.2.1/32" // an address of the gateway that is not of the LAN
+	lanBridge       = "lan0"
+	partitionBridge = "lan1"         // connects the partitioned machines
+	externalAddress = "192.0.2.1/32" // an address of the gateway outside the LAN's subnet
 )
 
 func hostAddress(n int) string { return fmt.Sprintf("10.77.0.%d", 10+n) }
 
-// wireLAN makes the switches and the gateway in the namespace of the process that holds it.
-func wireLAN(pid int) error {
+// configureLAN creates the bridges and the gateway in the network namespace of a process.
+func configureLAN(pid int) error {
 	return network.InNamespace(pid, func() error {
-		for _, name := range []string{lanBridge, lostBridge} {
+		for _, name := range []string{lanBridge, partitionBridge} {
 			off := false
 			attrs := netlink.NewLinkAttrs()
 			attrs.Name, attrs.Flags = name, net.FlagUp
@@ -43,12 +43,12 @@ func wireLAN(pid int) error {
 		if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
 			return err
 		}
-		return errors.Join(address("lo", beyond), address(lanBridge, gateway+"/16"))
+		return errors.Join(linkUp("lo", externalAddress), linkUp(lanBridge, gateway+"/16"))
 	})
 }
 
-// address brings an interface up with an address, if one is given.
-func address(name, cidr string) error {
+// linkUp brings an interface up, and adds an address to it unless cidr is empty.
+func linkUp(name, cidr string) error {
 	l, err := netlink.LinkByName(name)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", name, err)
@@ -65,12 +65,13 @@ func address(name, cidr string) error {
 	return netlink.LinkSetUp(l)
 }
 
-// plug connects a machine to the LAN: its eth0 is one end, a port of the switch with the machine's name the other.
+// plug connects a machine to the LAN with a veth pair. One end is its eth0, and the other is a bridge port named after
+// it.
 func (l *Lab) plug(m *machine) error {
 	mac := net.HardwareAddr{2, 0x77, 0, 0, 0, 0}
-	copy(mac[2:], net.ParseIP(m.Address).To4()) // the same after a power cut
+	copy(mac[2:], net.ParseIP(m.Address).To4()) // stable across reboots
 	if err := network.InNamespace(l.state.LAN.PID, func() error {
-		if old, err := netlink.LinkByName(m.Name); err == nil { // the kernel takes a dead machine's away in its own time
+		if old, err := netlink.LinkByName(m.Name); err == nil { // the kernel removes a dead machine's port asynchronously
 			if err := netlink.LinkDel(old); err != nil {
 				return err
 			}
@@ -88,7 +89,7 @@ func (l *Lab) plug(m *machine) error {
 		return err
 	}
 	return network.InNamespace(m.Proc.PID, func() error {
-		if err := errors.Join(address("lo", ""), address("eth0", m.Address+"/16")); err != nil {
+		if err := errors.Join(linkUp("lo", ""), linkUp("eth0", m.Address+"/16")); err != nil {
 			return err
 		}
 		eth0, err := netlink.LinkByName("eth0")
@@ -99,9 +100,9 @@ func (l *Lab) plug(m *machine) error {
 	})
 }
 
-// unplug takes a machine's port away.
+// unplug deletes a machine's bridge port.
 func (l *Lab) unplug(m *machine) {
-	_ = network.InNamespace(l.state.LAN.PID, func() error { // gone already, or with the LAN, is as good
+	_ = network.InNamespace(l.state.LAN.PID, func() error { // the port or the whole LAN may be gone already
 		port, err := netlink.LinkByName(m.Name)
 		if err != nil {
 			return err
@@ -112,12 +113,12 @@ func (l *Lab) unplug(m *machine) {
 
 func (l *Lab) bridgeOf(m *machine) string {
 	if slices.Contains(l.state.Partition, m.Name) {
-		return lostBridge
+		return partitionBridge
 	}
 	return lanBridge
 }
 
-// rewire puts every machine's port into the switch that the state names.
+// rewire attaches each machine's port to the bridge that the current partition requires.
 func (l *Lab) rewire() error {
 	var missing []string
 	err := network.InNamespace(l.state.LAN.PID, func() error {
@@ -127,7 +128,7 @@ func (l *Lab) rewire() error {
 				if m.Proc.alive() {
 					missing = append(missing, m.Name)
 				}
-				continue // switched off; it finds its place when it is started
+				continue // powered off; plug picks the bridge when it starts
 			}
 			bridge, err := netlink.LinkByName(l.bridgeOf(m))
 			if err != nil {
@@ -137,7 +138,7 @@ func (l *Lab) rewire() error {
 				continue
 			}
 			if err := netlink.LinkSetMaster(port, bridge); err != nil {
-				return fmt.Errorf("cannot rewire %s: %w", m.Name, err)
+				return fmt.Errorf("failed to move %s to another bridge: %w", m.Name, err)
 			}
 		}
 		return nil

@@ -10,16 +10,15 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 )
 
-// CheckName says what is wrong with the name of a lab.
+// CheckName returns an error if name is not a valid lab name.
 func CheckName(name string) error {
 	if !regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,30}$`).MatchString(name) {
-		return fmt.Errorf("%q cannot name a lab: use small letters, digits and hyphens", name)
+		return fmt.Errorf("invalid lab name %q: use lowercase letters, digits and hyphens", name)
 	}
 	return nil
 }
 
-// Exists reports whether anything is left of a lab, also of one that is broken or half made. An empty dir means
-// DefaultDir.
+// Exists reports whether any part of a lab exists, even of a broken one. An empty dir means DefaultDir.
 func Exists(dir, name string) (bool, error) {
 	if dir == "" {
 		dir = DefaultDir
@@ -39,12 +38,12 @@ func Exists(dir, name string) (bool, error) {
 	}), nil
 }
 
-// List returns the names of the labs that are up, as far as the caller may know. An empty dir means DefaultDir.
+// List returns the names of the running labs that the caller can see. An empty dir means DefaultDir.
 func List(dir string) []string {
 	if dir == "" {
 		dir = DefaultDir
 	}
-	names := []string{DefaultName} // can be looked for also by those who may not list the directory
+	names := []string{DefaultName} // for callers who may not list the directory
 	if entries, err := os.ReadDir(dir); err == nil {
 		names = nil
 		for _, e := range entries {
@@ -57,20 +56,20 @@ func List(dir string) []string {
 	})
 }
 
-func (l *Lab) errOff(host string) error {
-	return fmt.Errorf("%s is switched off; `vzcluster lab start%s %s` switches it on", host, l.flag(), host)
+func (l *Lab) errPoweredOff(host string) error {
+	return fmt.Errorf("%s is powered off; start it with `vzcluster lab start%s %s`", host, l.nameFlag(), host)
 }
 
-func (l *Lab) notUp() error {
-	return fmt.Errorf("%s: %w; `vzcluster lab up%s` makes it", l.name, ErrNotUp, l.flag())
+func (l *Lab) errNotUp() error {
+	return fmt.Errorf("%s: %w; start it with `vzcluster lab up%s`", l.name, ErrNotUp, l.nameFlag())
 }
 
-func (l *Lab) noMachine(host string) error {
-	return fmt.Errorf("%s: %w; `vzcluster lab status%s` lists them", host, ErrNoMachine, l.flag())
+func (l *Lab) errNoMachine(host string) error {
+	return fmt.Errorf("%s: %w; list the machines with `vzcluster lab status%s`", host, ErrNoMachine, l.nameFlag())
 }
 
-// flag is what a command line needs to mean this lab.
-func (l *Lab) flag() string {
+// nameFlag returns the command-line flag that selects this lab, for use in hints.
+func (l *Lab) nameFlag() string {
 	if l.name == DefaultName {
 		return ""
 	}

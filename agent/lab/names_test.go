@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-func TestWhichLabsThereAre(t *testing.T) {
+func TestExistsAndList(t *testing.T) {
 	dir, name := t.TempDir(), "names-test"
 	if there, err := Exists(dir, name); there || err != nil {
-		t.Errorf("an absent lab is there: %v, %v", there, err)
+		t.Errorf("Exists of a missing lab = %v, %v", there, err)
 	}
 	self, err := procOf(os.Getpid())
 	if err != nil {
@@ -27,10 +27,10 @@ func TestWhichLabsThereAre(t *testing.T) {
 		}
 	}
 	if there, err := Exists(dir, "crashed"); !there || err != nil {
-		t.Errorf("a broken lab is not there: %v, %v", there, err)
+		t.Errorf("Exists of a broken lab = %v, %v", there, err)
 	}
 	if up := List(dir); !slices.Equal(up, []string{name}) {
-		t.Errorf("up are %v, want %s alone", up, name)
+		t.Errorf("List = %v, want only %s", up, name)
 	}
 }
 

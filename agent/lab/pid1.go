@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// restartDelay is the pause before an agent that ended is started again.
+// restartDelay is how long init waits before it restarts the agent.
 const restartDelay = 300 * time.Millisecond
 
-// pid1 is the init of a machine: it starts the agent again whenever it ends, and waits for orphans, which is what
-// containers become when the agent that started them dies.
+// pid1 is a machine's init process. It restarts the agent whenever it exits. It also reaps orphaned processes, such as
+// containers whose agent has died.
 type pid1 struct {
 	argv  []string // empty: no agent
 	agent int      // pid, 0 while none runs
@@ -25,12 +25,12 @@ type pid1 struct {
 // runPID1 runs until SIGTERM. SIGUSR1 kills the agent, SIGUSR2 starts it at once.
 func runPID1(argv []string) error {
 	if os.Getpid() != 1 {
-		return errors.New("lab-init run is for PID 1 of a lab's host only")
+		return errors.New("lab-init run must be PID 1 of a lab host")
 	}
 	signals := make(chan os.Signal, 64)
 	signal.Notify(signals, syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2)
 	p := &pid1{argv: argv}
-	p.reap() // what ended before signals were listened to
+	p.reap() // children that exited before Notify
 	restart := time.NewTimer(0)
 	for {
 		select {
@@ -54,15 +54,15 @@ func runPID1(argv []string) error {
 	}
 }
 
-// start starts the agent unless it runs, there is none, or it shall stay down.
-func (p *pid1) start(again *time.Timer) {
-	if _, err := os.Stat(filepath.Join(homeDir, stayFile)); err == nil || len(p.argv) == 0 || p.agent != 0 {
+// start starts the agent, unless it is running, the machine has none, or it must stay down.
+func (p *pid1) start(retry *time.Timer) {
+	if _, err := os.Stat(filepath.Join(homeDir, stayDownFile)); err == nil || len(p.argv) == 0 || p.agent != 0 {
 		return
 	}
 	pid, err := p.exec()
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "the agent cannot be started: %v\n", err)
-		again.Reset(time.Second)
+		fmt.Fprintf(os.Stderr, "failed to start the agent: %v\n", err)
+		retry.Reset(time.Second)
 		return
 	}
 	p.agent = pid
@@ -87,7 +87,7 @@ func (p *pid1) exec() (int, error) {
 	})
 }
 
-// reap waits for everything that has ended and reports whether the agent was among it.
+// reap reaps all exited children and reports whether the agent was one of them.
 func (p *pid1) reap() (agent bool) {
 	for {
 		pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
@@ -108,21 +108,21 @@ func (p *pid1) reap() (agent bool) {
 
 func (p *pid1) signal(s syscall.Signal) {
 	if p.agent != 0 {
-		_ = syscall.Kill(p.agent, s) // an unreaped child: the pid is still its own
+		_ = syscall.Kill(p.agent, s) // the child is not reaped yet, so its PID cannot have been reused
 	}
 }
 
-// shutdown lets the agent end, then ends everything else.
+// shutdown gives the agent time to exit, then kills all other processes.
 func (p *pid1) shutdown(signals <-chan os.Signal) {
 	p.signal(syscall.SIGTERM)
-	patience := time.After(3 * time.Second)
+	timeout := time.After(3 * time.Second)
 	for p.agent != 0 {
 		select {
 		case s := <-signals:
 			if s == syscall.SIGCHLD {
 				p.reap()
 			}
-		case <-patience:
+		case <-timeout:
 			p.agent = 0
 		}
 	}

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,7 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// state is what lab.json holds. It is written before what it names can outlive its maker.
+// state is the content of lab.json. Each process is saved here before it can outlive its creator.
 type state struct {
 	Name      string     `json:"name"`
 	Root      string     `json:"root"` // the directory of all labs
@@ -37,14 +38,14 @@ type state struct {
 	mu  sync.Mutex
 }
 
-// machine is one virtual machine.
+// machine is one simulated machine.
 type machine struct {
 	Name    string `json:"name"`
 	Address string `json:"address"`
 	Proc    proc   `json:"proc"` // its PID 1
 }
 
-// proc names a process for good: pids are used again, pids with a start time are not.
+// proc identifies a process. The start time guards against PID reuse.
 type proc struct {
 	PID   int    `json:"pid"`
 	Start uint64 `json:"start"` // clock ticks after boot
@@ -55,7 +56,7 @@ func procOf(pid int) (proc, error) {
 	return proc{pid, start}, err
 }
 
-// alive reports whether the process still runs; a dead one that nobody has waited for does not.
+// alive reports whether the process is running. A zombie is not.
 func (p proc) alive() bool {
 	if p.PID == 0 {
 		return false
@@ -64,29 +65,26 @@ func (p proc) alive() bool {
 	return err == nil && start == p.Start && status != "Z" && status != "X"
 }
 
-// kill ends the process with SIGKILL if it is still the one that was named.
+// kill sends SIGKILL to the process, unless its PID has been reused.
 func (p proc) kill() {
 	if fd, err := unix.PidfdOpen(p.PID, 0); p.PID > 0 && err == nil {
-		if p.alive() { // looked at through the open pidfd, so the pid is not used again meanwhile
+		if p.alive() { // checked after opening the pidfd, so the signal cannot reach another process
 			_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
 		}
 		_ = unix.Close(fd)
 	}
 }
 
-// procStat returns start time and state of a process.
+// procStat returns the start time and state of a process.
 func procStat(pid int) (start uint64, status string, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, "", err
 	}
-	_, rest, _ := strings.Cut(string(b), ") ") // fields from the third one on; a name may hold anything but ends last
-	if i := strings.LastIndex(string(b), ") "); i >= 0 {
-		rest = string(b)[i+2:]
-	}
-	f := strings.Fields(rest)
+	// The command name in the second field may itself contain ")".
+	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 	if len(f) < 20 {
-		return 0, "", fmt.Errorf("cannot read the state of process %d", pid)
+		return 0, "", fmt.Errorf("failed to parse the state of process %d", pid)
 	}
 	start, err = strconv.ParseUint(f[19], 10, 64)
 	return start, f[0], err
@@ -99,7 +97,7 @@ func newState(dir string, o Options) (*state, error) {
 	if err := os.MkdirAll(dir, 0o711); err != nil {
 		return nil, err
 	}
-	if err := s.share(o.Hosts); err != nil {
+	if err := s.defaultCapacity(o.Hosts); err != nil {
 		return nil, err
 	}
 	for i := range o.Hosts {
@@ -112,11 +110,11 @@ func newState(dir string, o Options) (*state, error) {
 func loadState(dir string) (*state, error) {
 	b, err := os.ReadFile(filepath.Join(dir, "lab.json"))
 	if err != nil {
-		return nil, fmt.Errorf("cannot read the lab's state: %w", err)
+		return nil, fmt.Errorf("failed to read the lab's state: %w", err)
 	}
 	s := &state{dir: dir}
 	if err := json.Unmarshal(b, s); err != nil {
-		return nil, fmt.Errorf("cannot read %s/lab.json: %w", dir, err)
+		return nil, fmt.Errorf("failed to parse %s/lab.json: %w", dir, err)
 	}
 	return s, nil
 }
@@ -131,8 +129,8 @@ func (s *state) save() error {
 	return atomicfile.WriteFileNoSync(filepath.Join(s.dir, "lab.json"), b, 0o644)
 }
 
-// set changes a process in the state and saves it.
-func (s *state) set(at *proc, p proc) error {
+// setProc updates a process in the state and saves the state.
+func (s *state) setProc(at *proc, p proc) error {
 	s.mu.Lock()
 	*at = p
 	s.mu.Unlock()
@@ -157,11 +155,10 @@ func (s *state) anyAlive() bool {
 	return s.LAN.alive()
 }
 
-// lock lets one caller at a time, of any process, change a lab. The file goes away with the lab, so a lock on a file that is no longer
-// there is none.
+// lock takes the lab's file lock. The file is deleted with the lab, so lock retries if it locked a deleted file.
 func (l *Lab) lock() (unlock func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(l.dir), 0o711); err != nil {
-		return nil, fmt.Errorf("cannot lock the lab %s: %w", l.name, err)
+		return nil, fmt.Errorf("failed to lock lab %s: %w", l.name, err)
 	}
 	for {
 		f, err := os.OpenFile(l.lockFile(), os.O_CREATE|os.O_RDWR, 0o600)
@@ -169,7 +166,7 @@ func (l *Lab) lock() (unlock func(), err error) {
 			err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("cannot lock the lab %s: %w", l.name, err)
+			return nil, fmt.Errorf("failed to lock lab %s: %w", l.name, err)
 		}
 		mine, err1 := f.Stat()
 		there, err2 := os.Stat(l.lockFile())
@@ -182,17 +179,18 @@ func (l *Lab) lock() (unlock func(), err error) {
 
 func (l *Lab) lockFile() string { return l.dir + ".lock" }
 
-// unlock removes the last traces when the lab is gone.
+// unlock releases the lock. If the lab was removed, it also deletes the lock file and the mount points.
 func (l *Lab) unlock(f *os.File) {
 	if _, err := os.Stat(l.dir); errors.Is(err, fs.ErrNotExist) {
 		_ = os.Remove(l.lockFile())
-		_ = os.Remove(filepath.Dir(l.dir)) // unless it holds other labs
+		_ = os.Remove(filepath.Dir(l.dir)) // fails if it holds other labs
 		removeMountPoints(l.tree)
 	}
 	f.Close()
 }
 
-// remove ends every process and deletes every trace of the lab, needing no state: what is in its cgroup is its own.
+// remove kills all processes of the lab and deletes its files. It works without lab.json, because the lab's cgroup
+// contains all of its processes.
 func (l *Lab) remove(ctx context.Context) error {
 	if s, err := loadState(l.dir); err == nil {
 		for _, m := range s.Machines {
@@ -201,15 +199,16 @@ func (l *Lab) remove(ctx context.Context) error {
 		s.LAN.kill()
 	}
 	if err := l.tree.End(ctx, l.group("")); err != nil {
-		return fmt.Errorf("cannot end the lab %s: %w", l.name, err)
+		return fmt.Errorf("failed to kill the processes of lab %s: %w", l.name, err)
 	}
 	if err := removeTree(l.dir); err != nil {
-		return fmt.Errorf("cannot remove the lab %s: %w", l.name, err)
+		return fmt.Errorf("failed to remove lab %s: %w", l.name, err)
 	}
 	return nil
 }
 
-// removeTree removes a folder, what is in it side by side: each host has templates of thousands of files.
+// removeTree removes a directory. It removes the entries concurrently, because each host has templates with thousands
+// of files.
 func removeTree(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -222,10 +221,10 @@ func removeTree(dir string) error {
 	return errors.Join(all.Wait(), os.RemoveAll(dir))
 }
 
-// groupPrefix begins the names of the cgroups of labs.
+// groupPrefix is the prefix of every lab's cgroup name.
 const groupPrefix = "vzlab-"
 
-// group is the cgroup of a machine, or of the whole lab.
+// group returns the cgroup of a machine, or of the whole lab if machine is empty.
 func (l *Lab) group(machine string) string {
 	return filepath.Join("/"+groupPrefix+l.name, machine)
 }

@@ -24,7 +24,7 @@ type Engine interface {
 	MoveVolumeOut(source, to string) error
 	// Destroy removes everything of a container, running or not (idempotent).
 	Destroy(ctx context.Context, id int) error
-	// DropVolume takes a volume away at once; rest deletes its files.
+	// DeleteVolume detaches a volume's directory immediately. rest then deletes its files.
 	DropVolume(source string) (rest func() error, err error)
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string
@@ -36,7 +36,8 @@ type Cluster interface {
 	State() *cluster.State
 	// Apply commits an idempotent command.
 	Apply(ctx context.Context, c cluster.Command) (any, error)
-	// Judge has the leader rule on directories of this host, after a barrier. It returns one ruling per stamp.
+	// Judge asks the leader, after a barrier, what to do with directories of this host. It returns one ruling per
+	// stamp.
 	Judge(ctx context.Context, stamps []cluster.Stamp) ([]cluster.Ruling, error)
 }
 
@@ -64,7 +65,7 @@ func (g *Guard) lock(id int) (unlock func()) {
 	return mu.Unlock
 }
 
-// MissingError reports that data which a container once had is not on its host.
+// MissingError reports that data that a container once had is missing from its host.
 type MissingError struct {
 	What string // "the layer of web (101)"
 	Host string
@@ -79,10 +80,10 @@ func (e *MissingError) Error() string {
 // Need says which data of a container an operation requires.
 type Need int
 
-// The needs.
+// Values of Need.
 const (
 	Everything Need = iota // the layer and all volumes
-	Travelling             // the layer and the volumes that a migration takes along
+	Travelling             // the layer and the volumes that migrate with the container
 	Layer                  // the layer only
 	Directory              // the container's directory with its snapshots, but not the layer
 	Nothing                // the operation replaces the layer without reading anything
@@ -116,7 +117,7 @@ func (g *Guard) Check(c *cluster.Container, need Need) error {
 // one, it may be an empty directory that was created while the real one was absent.
 func (g *Guard) require(what string, want cluster.Stamp, missing string, err error) error {
 	if err != nil {
-		return fmt.Errorf("check %s: %w", what, err)
+		return fmt.Errorf("failed to check %s: %w", what, err)
 	}
 	if missing != "" {
 		return &MissingError{What: what, Host: g.Host, Path: missing}
@@ -132,7 +133,7 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 	return &MissingError{What: "the ownership record for " + what, Host: g.Host, Path: path}
 }
 
-// volumesOf returns the volumes of a container whose data the hosts keep.
+// volumesOf returns the volumes that migrate with a container.
 func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
 	for _, m := range c.Mounts {
 		if v := s.Volume(m.Volume); v != nil && v.Moves() {
@@ -154,7 +155,7 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 	case r.Cluster == "" && need == Nothing:
 		err = g.orphanContainer(ctx, r, "it has no ownership record, and its container was given a new layer")
 	default:
-		err = g.settle(ctx, c.ID)
+		err = g.dispose(ctx, c.ID)
 	}
 	if err == nil {
 		err = g.finishAdoption(s, c)
@@ -200,7 +201,7 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 			report.Volumes = append(report.Volumes, v.Source)
 		}
 		if err != nil {
-			return fmt.Errorf("sync volume %s: %w", v.Name, err)
+			return fmt.Errorf("failed to sync volume %s: %w", v.Name, err)
 		}
 	}
 	if c.HasLayer && len(report.Volumes) == 0 {
@@ -210,10 +211,10 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	if err := g.Store.syncLayer(c.ID); err != nil {
-		return fmt.Errorf("sync the layer of %s: %w", c.Ref(), err)
+		return fmt.Errorf("failed to sync the layer of %s: %w", c.Ref(), err)
 	}
 	if _, err := g.Cluster.Apply(ctx, report); err != nil {
-		return fmt.Errorf("record that %s has data on %s: %w", c.Ref(), g.Host, err)
+		return fmt.Errorf("failed to record that %s has data on %s: %w", c.Ref(), g.Host, err)
 	}
 	return nil
 }
@@ -260,11 +261,11 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	return g.Store.rewrite(now)
 }
 
-// MakeRoom is called on the target of a migration before it overwrites anything. Data under the container's CTID or
-// its volumes' sources becomes an orphan unless it is an older copy. The volumes get their records.
+// PrepareTarget must be called on the target of a migration before it overwrites anything. Data under the container's
+// CTID or its volumes' sources becomes an orphan unless it is an older copy. It also writes the volumes' records.
 func (g *Guard) MakeRoom(ctx context.Context, c *cluster.Container, volumes []string) error {
 	defer g.lock(c.ID)()
-	const reason = "a migration needed its place, and it is no older copy of what arrived"
+	const reason = "an incoming migration needed its directory, and it is not an older copy of the migrated data"
 	s := g.Cluster.State()
 	r, present, err := g.readContainer(c.ID)
 	if err == nil && present && !r.SupersededBy(s.ContainerStamp(c)) &&
@@ -297,7 +298,7 @@ func (g *Guard) MakeRoom(ctx context.Context, c *cluster.Container, volumes []st
 	return nil
 }
 
-// Receive writes the record for the layer that a migration is about to copy to this host. MakeRoom comes first.
+// Receive writes the record for the layer that a migration is about to copy to this host. Call PrepareTarget first.
 func (g *Guard) Receive(c *cluster.Container) error {
 	defer g.lock(c.ID)()
 	r := g.Cluster.State().ContainerRecord(c)

@@ -63,7 +63,7 @@ func (s Store) read(of cluster.Stamp) (cluster.OwnerRecord, error) {
 		return none, nil
 	}
 	if err != nil {
-		return none, fmt.Errorf("read an ownership record: %w", err)
+		return none, fmt.Errorf("failed to read an ownership record: %w", err)
 	}
 	var r cluster.OwnerRecord
 	if json.Unmarshal(raw, &r) != nil || r.Volume != of.Volume || r.Volume == "" && r.Settings == nil {
@@ -78,7 +78,7 @@ func (s Store) read(of cluster.Stamp) (cluster.OwnerRecord, error) {
 // Write stores a record durably, unless the same one is stored. It creates the directory that holds the record.
 func (s Store) Write(r cluster.OwnerRecord) error {
 	if err := makeDir(filepath.Dir(s.recordPath(r.Stamp))); err != nil {
-		return fmt.Errorf("write an ownership record: %w", err)
+		return fmt.Errorf("failed to write an ownership record: %w", err)
 	}
 	return s.rewrite(r)
 }
@@ -86,7 +86,7 @@ func (s Store) Write(r cluster.OwnerRecord) error {
 // rewrite is Write for a directory that must exist.
 func (s Store) rewrite(r cluster.OwnerRecord) error {
 	if err := writeJSON(s.recordPath(r.Stamp), r); err != nil {
-		return fmt.Errorf("write an ownership record: %w", err)
+		return fmt.Errorf("failed to write an ownership record: %w", err)
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func (s Store) Orphans() ([]cluster.Orphan, error) {
 	return all, nil
 }
 
-// addOrphan describes an orphan and has move rename its data into place. It returns the orphan's ID.
+// addOrphan writes an orphan's description and calls move to rename its data into place. It returns the orphan's ID.
 func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, error) {
 	suffix := make([]byte, 4)
 	_, _ = rand.Read(suffix) // never fails
@@ -174,7 +174,7 @@ func (s Store) addOrphan(o cluster.Orphan, move func(to string) error) (string, 
 		err = move(s.OrphanDir(o.ID))
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("keep %s as an orphan: %w", o.Name, err), s.removeDescription(o.ID))
+		return "", errors.Join(fmt.Errorf("failed to keep %s as an orphan: %w", o.Name, err), s.removeDescription(o.ID))
 	}
 	return o.ID, syncPath(s.orphanPath(o.ID))
 }

@@ -1,7 +1,6 @@
-// Package vm is the second kind of lab: every host is a QEMU machine with its own kernel, root disk, clocks and systemd,
-// and nothing but cgroup v2. It owns the machines' disks, their LAN and their processes; what the agents on them do is
-// asked through their sockets, which it forwards.
+// Package vm runs a lab of QEMU virtual machines. Each host has its own kernel, root disk, clocks and systemd, and uses
+// only cgroup v2. The package owns the machines' disks, LAN and processes, and forwards their agents' sockets.
 //
-// The one rule for callers: a lab lives as long as the process that made it. Everything of it ends with that process,
-// however it ends; only the disk image, in the cache, stays for the next one.
+// The one rule for callers: a lab lasts only as long as the process that created it, however that process exits. Only
+// the cached disk image remains.
 package vm

@@ -15,43 +15,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// recipe makes the disk that all machines boot from.
+// recipe is the script that builds the root disk of all machines.
 //
 //go:embed image.sh
 var recipe string
 
-// DefaultCache is where the image is kept; `vzcluster setup remove` deletes what is above it.
+// DefaultCache is the directory of the cached image. `vzcluster setup remove` deletes its parent.
 const DefaultCache = "/var/cache/vzcluster/vm"
 
-// Image is what a machine boots. Its files are never written to.
+// Image holds the paths of the files that a machine boots from. They are never modified.
 type Image struct {
 	Kernel, Initrd, Root string
 
-	used *os.File // locked until Close
+	lock *os.File // holds a shared lock until Close
 }
 
-// Close lets others remove the image.
-func (i Image) Close() error { return i.used.Close() }
+// Close releases the image, so that other processes may remove it.
+func (i Image) Close() error { return i.lock.Close() }
 
-// programs are what making and running machines needs, and their Debian packages.
-func programs() map[string]string {
+// requiredPrograms maps the programs needed to build and run machines to their Debian packages.
+func requiredPrograms() map[string]string {
 	return map[string]string{
 		"qemu-system-x86_64": "qemu-system-x86", "mmdebstrap": "mmdebstrap", "mke2fs": "e2fsprogs", "busybox": "busybox-static",
 		"ssh": "openssh-client", "ssh-keygen": "openssh-client",
 	}
 }
 
-// ErrUnable says that this host cannot run such machines, and why.
-var ErrUnable = errors.New("this host cannot run machines")
+// ErrUnsupported is wrapped by errors that explain why this host cannot run virtual machines.
+var ErrUnable = errors.New("this host cannot run virtual machines")
 
-// Able says what is missing here, as an ErrUnable.
+// CheckHost returns an error that wraps ErrUnsupported if this host lacks a requirement.
 func Able() error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("%w: it needs root", ErrUnable)
+		return fmt.Errorf("%w: root is required", ErrUnable)
 	}
-	for program, pkg := range programs() {
+	for program, pkg := range requiredPrograms() {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("%w: %s is missing: vzcluster setup --machines, or apt-get install %s", ErrUnable, program, pkg)
+			return fmt.Errorf("%w: %s is missing; run `vzcluster setup --machines` or `apt-get install %s`", ErrUnable, program, pkg)
 		}
 	}
 	if _, err := os.Stat("/dev/net/tun"); err != nil {
@@ -60,14 +60,14 @@ func Able() error {
 	return nil
 }
 
-// Ensure returns the image, and makes it first if the cache has none of this recipe: that takes some minutes and
-// downloads about 100 MB of packages. Images of other recipes are removed then, unless a lab uses them. The caller closes the
-// image when its machines have ended.
+// Ensure returns the cached image, and builds it first if the cache has none for the current recipe. A build takes some
+// minutes, downloads about 100 MB and removes unused images of other recipes. The caller must close the image after its
+// machines have exited.
 func Ensure(ctx context.Context, cache string) (image Image, err error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
-		return image, fmt.Errorf("make the cache of machine images: %w", err)
+		return image, fmt.Errorf("failed to create the image cache: %w", err)
 	}
-	lock, err := lockDir(cache, unix.LOCK_EX) // of two that need it one makes it
+	lock, err := lockDir(cache, unix.LOCK_EX) // only one process builds the image
 	if err != nil {
 		return image, err
 	}
@@ -89,7 +89,7 @@ func Ensure(ctx context.Context, cache string) (image Image, err error) {
 	return Image{filepath.Join(dir, "vmlinuz"), filepath.Join(dir, "initrd"), filepath.Join(dir, "root.img"), used}, err
 }
 
-// lockDir locks a folder until it is closed.
+// lockDir locks a directory until the returned file is closed.
 func lockDir(dir string, how int) (*os.File, error) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -97,12 +97,12 @@ func lockDir(dir string, how int) (*os.File, error) {
 	}
 	if err := unix.Flock(int(f.Fd()), how); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("lock %s: %w", dir, err)
+		return nil, fmt.Errorf("failed to lock %s: %w", dir, err)
 	}
 	return f, nil
 }
 
-// removeUnused removes those folders that nobody has locked.
+// removeUnused removes the unlocked directories that match pattern.
 func removeUnused(pattern string) error {
 	dirs, err := filepath.Glob(pattern)
 	if err != nil {
@@ -111,12 +111,12 @@ func removeUnused(pattern string) error {
 	for _, dir := range dirs {
 		lock, err := lockDir(dir, unix.LOCK_EX|unix.LOCK_NB)
 		if err != nil {
-			continue // in use, or just removed by somebody else
+			continue // in use, or just removed by another process
 		}
 		err = os.RemoveAll(dir)
 		lock.Close()
 		if err != nil {
-			return fmt.Errorf("remove what a former lab left: %w", err)
+			return fmt.Errorf("failed to remove the files of an earlier lab: %w", err)
 		}
 	}
 	return nil
@@ -128,10 +128,10 @@ func build(ctx context.Context, dir string) error {
 	}
 	out, err := exec.CommandContext(ctx, "sh", "-c", recipe, "image.sh", dir).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("make the image of the machines: %w: %s", err, tail(out))
+		return fmt.Errorf("failed to build the machine image: %w: %s", err, tail(out))
 	}
 	return nil
 }
 
-// tail is the end of a program's output.
+// tail returns the end of a program's output.
 func tail(out []byte) []byte { return out[max(0, len(out)-2000):] }

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Makes the disk that every machine of the lab boots: `sh image.sh DIR` writes DIR/vmlinuz, DIR/initrd and DIR/root.img.
-# Debian 13 with its cloud kernel, systemd, sshd and what an agent needs of a host. What belongs to one machine, and what
-# changes with every build of ours, is on a second disk (payload.go) that the image mounts and starts.
+# Builds the disk that every lab machine boots: `sh image.sh DIR` writes DIR/vmlinuz, DIR/initrd and DIR/root.img.
+# It holds Debian 13 with the cloud kernel, systemd, sshd and the agent's dependencies. Files that differ between machines
+# or between builds of vzcluster are on a second disk (payload.go), which the image mounts at boot.
 set -eu
 umask 022
 export LC_ALL=C
@@ -11,7 +11,7 @@ root=$dir/root
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 2>/dev/null | grep -E '/debian/?$' | head -n 1) || :
 
-# The kernel is unpacked, not installed: its package wants initramfs-tools, and our initrd is two modules and a shell.
+# The kernel is unpacked, not installed: its package depends on initramfs-tools, and our initrd is only modules and a shell.
 cat >"$dir/kernel.sh" <<-'HOOK'
 	set -eu
 	export APT_CONFIG="$MMDEBSTRAP_APT_CONFIG"
@@ -36,14 +36,14 @@ mv "$root/boot/vmlinuz-$version" "$dir/vmlinuz"
 rm -rf "$root/boot"/* "$root/var/cache/apt"/*.bin "$root/etc/ssh"/ssh_host_*
 : >"$root/etc/machine-id"
 
-# No udev: what the machine has is known.
+# No udev: the hardware is fixed.
 printf '%s\n' virtio_net overlay loop tun veth bridge br_netfilter nf_tables tcp_diag udp_diag unix_diag inet_diag netlink_diag af_packet_diag \
 	>"$root/etc/modules-load.d/lab.conf"
 echo '/dev/vda / ext4 rw,noatime 0 1' >"$root/etc/fstab"
 mkdir "$root/opt/lab"
 cat >"$root/etc/systemd/system/lab.service" <<-'UNIT'
 	[Unit]
-	Description=What this machine of the lab is
+	Description=Configure this lab machine
 	After=local-fs.target systemd-modules-load.service systemd-sysctl.service
 	Before=ssh.service
 	[Service]
@@ -70,7 +70,7 @@ cat >"$root/etc/systemd/system/vzcluster.service" <<-'UNIT'
 printf '%s\n' 'HostKey /opt/lab/host_key' 'AuthorizedKeysFile /opt/lab/authorized_keys' 'PermitRootLogin prohibit-password' \
 	'UsePAM no' 'PrintMotd no' 'UseDNS no' 'MaxSessions 100' 'StrictModes no' >"$root/etc/ssh/sshd_config.d/lab.conf"
 ln -s /etc/systemd/system/lab.service "$root/etc/systemd/system/multi-user.target.wants/lab.service"
-# A console without a login, and nothing that a throw-away machine has no use for.
+# Mask the console login and the units that a disposable machine does not need.
 for unit in serial-getty@ttyS0.service getty@tty1.service getty-static.service apt-daily.timer apt-daily-upgrade.timer \
 	dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer systemd-timesyncd.service ldconfig.service \
 	systemd-journal-catalog-update.service systemd-update-done.service systemd-sysusers.service sys-kernel-debug.mount \
@@ -80,7 +80,7 @@ done
 mkdir -p "$root/etc/systemd/journald.conf.d"
 printf '%s\n' '[Journal]' 'Storage=volatile' >"$root/etc/systemd/journald.conf.d/lab.conf"
 
-# The initrd: the modules of the root disk, in the order of their dependencies.
+# The initrd: the modules of the root disk, in dependency order.
 mkdir -p "$dir/initrd.d/bin" "$dir/initrd.d/dev" "$dir/initrd.d/proc" "$dir/initrd.d/root"
 cp "$root/usr/bin/busybox" "$dir/initrd.d/bin/busybox"
 for module in virtio_pci virtio_blk ext4; do

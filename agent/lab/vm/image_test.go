@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Two checkouts of the source may want different images at a time: neither removes what the other's machines run from.
-func TestImageInUseStays(t *testing.T) {
+// Two checkouts may need different images at the same time. Neither may remove the image that the other is using.
+func TestImageInUseIsKept(t *testing.T) {
 	cache := t.TempDir()
 	sum := sha256.Sum256([]byte(recipe))
 	ours, old := filepath.Join(cache, hex.EncodeToString(sum[:6])), filepath.Join(cache, "old")
@@ -28,7 +28,7 @@ func TestImageInUseStays(t *testing.T) {
 			t.Fatal(err)
 		}
 		if there(ours) != want || there(old) {
-			t.Errorf("the image in use is there: %t, not %t; the other one: %t", there(ours), want, there(old))
+			t.Errorf("image in use exists = %t, want %t; unused image exists = %t", there(ours), want, there(old))
 		}
 		if want {
 			if err := image.Close(); err != nil {

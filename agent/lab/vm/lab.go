@@ -18,28 +18,27 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Options says which lab to make.
+// Options configures a lab.
 type Options struct {
 	Hosts  int
-	Binary string // vzcluster, to be taken along
-	Memory int64  // of each machine
+	Binary string // the vzcluster binary to copy into the machines
+	Memory int64  // bytes per machine
 
 	Cache string            // of the image; empty: DefaultCache
 	Ahead []time.Duration   // how far each host's wall clock is ahead of this machine's
-	Tell  func(step string) // progress; may be nil
+	Tell  func(step string) // called before each step; may be nil
 }
 
 // Lab is a cluster of machines.
 type Lab struct {
 	dir      string
-	lock     *os.File // of the folder, as long as the lab is in use
+	lock     *os.File // holds the lock on dir while the lab is in use
 	image    Image
 	lan      *lan
 	machines []*Machine
 }
 
-// Up boots the machines and makes one cluster of them. The first host is switched on first, and alone until it answers,
-// so that the kernels' clocks differ.
+// Up boots the machines and joins them into one cluster.
 func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if err := Able(); err != nil {
 		return nil, err
@@ -76,7 +75,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		l.machines = append(l.machines, m)
 	}
 	o.Tell("programs")
-	if err := l.makePayload(ctx, o); err != nil {
+	if err := l.buildPayload(ctx, o); err != nil {
 		return nil, err
 	}
 	if l.lan, err = newLAN(); err != nil {
@@ -90,7 +89,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	return l, l.form(ctx)
 }
 
-// newDir makes a lab's folder, and removes those that labs have left whose process was killed.
+// newDir creates and locks a lab's directory. It first removes the directories of labs whose process was killed.
 func newDir() (string, *os.File, error) {
 	const pattern = "/var/tmp/vzvm-*"
 	if err := removeUnused(pattern); err != nil {
@@ -104,8 +103,8 @@ func newDir() (string, *os.File, error) {
 	return dir, lock, err
 }
 
-// bootAll switches the first machine on, and the others when it can be reached: so its clocks are far ahead of theirs,
-// and a host of few cores emulates not all at once.
+// bootAll boots the first machine, and the others once it is reachable. This puts its clocks far ahead of theirs, and
+// reduces the load on a host with few cores.
 func (l *Lab) bootAll(ctx context.Context, memory int64) error {
 	for n, m := range l.machines {
 		if err := m.boot(l.image, l.payload(), memory, l.lan); err != nil {
@@ -124,18 +123,18 @@ func (l *Lab) bootAll(ctx context.Context, memory int64) error {
 	return g.Wait()
 }
 
-// Machines are the hosts, host1 first.
+// Machines returns the hosts, host1 first.
 func (l *Lab) Machines() []*Machine { return l.machines }
 
-// Dial opens a TCP connection from a third place: neither host, on their LAN.
+// Dial opens a TCP connection from the LAN's gateway.
 func (l *Lab) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return l.lan.dial(ctx, address)
 }
 
-// Client returns a client of a machine's agent.
+// Client returns a client for the machine's agent.
 func (m *Machine) Client() (*client.Client, error) { return client.New("unix://"+m.Socket(), nil) }
 
-// form makes one cluster of all hosts and waits until it has its voters.
+// form joins all hosts into one cluster and waits until it has its voters.
 func (l *Lab) form(ctx context.Context) error {
 	first, err := l.machines[0].Client()
 	if err != nil {
@@ -143,19 +142,19 @@ func (l *Lab) form(ctx context.Context) error {
 	}
 	defer first.Close()
 	for _, m := range l.machines {
-		if err := m.ready(ctx); err != nil {
+		if err := m.waitReady(ctx); err != nil {
 			return err
 		}
 	}
 	if _, err := first.Init(ctx, api.InitRequest{}); err != nil {
-		return fmt.Errorf("make the cluster: %w", err)
+		return fmt.Errorf("failed to create the cluster: %w", err)
 	}
 	for _, m := range l.machines[1:] {
 		if err := l.join(ctx, first, m); err != nil {
 			return err
 		}
 	}
-	return l.machines[0].until(ctx, func(st api.Status) bool {
+	return l.machines[0].waitStatus(ctx, func(st api.Status) bool {
 		voters := 0
 		for _, h := range st.Hosts {
 			if h.Voter && h.Alive {
@@ -166,7 +165,7 @@ func (l *Lab) form(ctx context.Context) error {
 	})
 }
 
-// join tries again: on a busy machine an emulated host may be too slow for what an agent waits for.
+// join retries until it succeeds, because an emulated host on a busy machine can exceed the agent's timeouts.
 func (l *Lab) join(ctx context.Context, first *client.Client, m *Machine) error {
 	c, err := m.Client()
 	if err != nil {
@@ -182,20 +181,20 @@ func (l *Lab) join(ctx context.Context, first *client.Client, m *Machine) error 
 			return nil
 		}
 		if st, serr := c.Status(ctx); serr == nil && st.Leader != "" {
-			return nil // it had only taken longer
+			return nil // the join succeeded after the request had timed out
 		}
-		if perr := m.pause(ctx, time.Second); perr != nil {
-			return errors.Join(fmt.Errorf("%s cannot join: %w", m.Name, err), perr)
+		if perr := m.sleep(ctx, time.Second); perr != nil {
+			return errors.Join(fmt.Errorf("failed to join %s to the cluster: %w", m.Name, err), perr)
 		}
 	}
 }
 
-// ready waits until the agent answers.
-func (m *Machine) ready(ctx context.Context) error {
-	return m.until(ctx, func(api.Status) bool { return true })
+// waitReady waits until the agent responds.
+func (m *Machine) waitReady(ctx context.Context) error {
+	return m.waitStatus(ctx, func(api.Status) bool { return true })
 }
 
-func (m *Machine) until(ctx context.Context, ok func(api.Status) bool) error {
+func (m *Machine) waitStatus(ctx context.Context, ok func(api.Status) bool) error {
 	c, err := m.Client()
 	if err != nil {
 		return err
@@ -206,17 +205,17 @@ func (m *Machine) until(ctx context.Context, ok func(api.Status) bool) error {
 		if err == nil && ok(st) {
 			return nil
 		}
-		if perr := m.pause(ctx, 100*time.Millisecond); perr != nil {
+		if perr := m.sleep(ctx, 100*time.Millisecond); perr != nil {
 			return errors.Join(perr, err)
 		}
 	}
 }
 
-// Down ends the machines and removes everything of the lab but the image.
+// Down kills the machines and removes everything except the cached image.
 func (l *Lab) Down() error {
 	var errs []error
 	for _, m := range l.machines {
-		errs = append(errs, m.end())
+		errs = append(errs, m.kill())
 	}
 	if l.lan != nil {
 		errs = append(errs, l.lan.close())

@@ -14,24 +14,24 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// The LAN's addresses. The process that made the lab is on it as the gateway.
+// The LAN's addresses. The process that created the lab is the gateway.
 const (
 	pool      = "10.78.0.0/16"
 	Gateway   = "10.78.0.1"
 	poolFirst = "10.78.1.1"
 	poolLast  = "10.78.250.254"
-	MaxHosts  = 9 // of one lab: each is a whole machine
+	MaxHosts  = 9 // per lab; each is a full virtual machine
 
 	bridge = "lan0"
 )
 
 func hostAddress(n int) string { return fmt.Sprintf("10.78.0.%d", 10+n) }
 
-// lan is a thread in a network namespace of its own, with a bridge whose ports are the machines' cards. The namespace
-// ends with the thread, and so does every process that it has started.
+// lan is a thread in its own network namespace, with a bridge that connects the machines. When the thread exits, the
+// namespace and every process that the thread started go with it.
 type lan struct {
 	work chan func() // closed by close
-	done chan error  // gets the thread's end
+	done chan error  // receives the thread's result
 }
 
 func newLAN() (*lan, error) {
@@ -39,7 +39,7 @@ func newLAN() (*lan, error) {
 	wired := make(chan error, 1)
 	go func() {
 		l.done <- runtime.OnThread(func() error {
-			err := wire()
+			err := configureLAN()
 			if wired <- err; err != nil {
 				return err
 			}
@@ -50,12 +50,12 @@ func newLAN() (*lan, error) {
 		})
 	}()
 	if err := <-wired; err != nil {
-		return nil, fmt.Errorf("make the machines' network: %w", err)
+		return nil, fmt.Errorf("failed to create the machines' network: %w", err)
 	}
 	return l, nil
 }
 
-func wire() error {
+func configureLAN() error {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (l *lan) do(f func() error) error {
 	return <-done
 }
 
-// tap makes a card for a machine, a port of the bridge.
+// tap creates a machine's tap interface and attaches it to the bridge.
 func (l *lan) tap(name string) error {
 	return l.do(func() error {
 		br, err := netlink.LinkByName(bridge)
@@ -96,15 +96,15 @@ func (l *lan) tap(name string) error {
 		}
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = name
-		card := &netlink.Tuntap{LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR}
-		if err := netlink.LinkAdd(card); err != nil {
+		link := &netlink.Tuntap{LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR}
+		if err := netlink.LinkAdd(link); err != nil {
 			return err
 		}
-		return errors.Join(netlink.LinkSetMaster(card, br), netlink.LinkSetUp(card))
+		return errors.Join(netlink.LinkSetMaster(link, br), netlink.LinkSetUp(link))
 	})
 }
 
-// start starts a process on the LAN that is killed when this process ends.
+// start starts cmd in the LAN's namespace. It is killed when this process exits.
 func (l *lan) start(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	return l.do(cmd.Start)

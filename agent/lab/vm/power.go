@@ -10,49 +10,49 @@ import (
 	"path/filepath"
 )
 
-// front is where QEMU takes what the buttons of a machine's front are for.
-func (m *Machine) front() string { return filepath.Join(m.dir, "front.sock") }
+// qmpSocket returns the path of the QEMU Machine Protocol (QMP) socket.
+func (m *Machine) qmpSocket() string { return filepath.Join(m.dir, "qmp.sock") }
 
-// CutPower switches the machine off and on again. Its kernel is not told, and what was not on its disk is gone.
+// CutPower resets the machine without warning its kernel. Data that was not on disk is lost.
 func (m *Machine) CutPower(ctx context.Context) error {
-	if err := m.press(ctx, "system_reset"); err != nil {
+	if err := m.qmp(ctx, "system_reset"); err != nil {
 		return err
 	}
-	if err := m.ssh.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) { // nobody is left to end the connection
+	if err := m.ssh.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) { // the server cannot close the connection any more
 		return err
 	}
-	<-m.cut
+	<-m.disconnected
 	return nil
 }
 
-// Pause has the machine stand still, as one that hangs; Unpause lets it go on as if nothing had been.
-func (m *Machine) Pause(ctx context.Context) error { return m.press(ctx, "stop") }
+// Pause freezes the machine, which simulates a hang.
+func (m *Machine) Pause(ctx context.Context) error { return m.qmp(ctx, "stop") }
 
-// Unpause ends a pause.
-func (m *Machine) Unpause(ctx context.Context) error { return m.press(ctx, "cont") }
+// Unpause resumes the machine after Pause.
+func (m *Machine) Unpause(ctx context.Context) error { return m.qmp(ctx, "cont") }
 
-// press has QEMU carry out a command of its machine protocol (QMP).
-func (m *Machine) press(ctx context.Context, button string) error {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", m.front())
+// qmp runs a QMP command.
+func (m *Machine) qmp(ctx context.Context, command string) error {
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", m.qmpSocket())
 	if err != nil {
-		return fmt.Errorf("%s of %s: %w", button, m.Name, err)
+		return fmt.Errorf("failed to send %s to %s: %w", command, m.Name, err)
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 	in, out := json.NewDecoder(conn), json.NewEncoder(conn)
-	for _, command := range []string{"qmp_capabilities", button} {
-		err := out.Encode(map[string]string{"execute": command})
+	for _, name := range []string{"qmp_capabilities", command} {
+		err := out.Encode(map[string]string{"execute": name})
 		for answered := false; err == nil && !answered; {
-			var said struct{ Return, Error json.RawMessage } // neither: a greeting or an event
-			err = in.Decode(&said)
-			if said.Error != nil {
-				err = errors.New(string(said.Error))
+			var reply struct{ Return, Error json.RawMessage } // a greeting or an event has neither
+			err = in.Decode(&reply)
+			if reply.Error != nil {
+				err = errors.New(string(reply.Error))
 			}
-			answered = said.Return != nil
+			answered = reply.Return != nil
 		}
 		if err != nil {
-			return fmt.Errorf("%s of %s: %w", button, m.Name, err)
+			return fmt.Errorf("failed to send %s to %s: %w", command, m.Name, err)
 		}
 	}
 	return nil

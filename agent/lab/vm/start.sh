@@ -1,5 +1,5 @@
-# Run by a machine of the lab at boot, from the disk that payload.go makes: makes it the host that its kernel command
-# line names, and starts the agent.
+# Runs at boot, from the payload disk (payload.go). It configures the host named on the kernel command line and starts
+# the agent.
 set -eu
 for word in $(cat /proc/cmdline); do
 	case $word in
@@ -19,7 +19,7 @@ mkdir -p /etc/vzcluster
 cp "/opt/lab/hosts/$name.yaml" /etc/vzcluster/agent.yaml
 ln -sfn /opt/lab/cache /var/cache/vzcluster
 ln -sfn /opt/lab/vzcluster /usr/local/bin/vzcluster
-# As `vzcluster setup --post-copy` sets them.
+# The same values as `vzcluster setup --post-copy`.
 while read -r key value; do
 	echo "$value" >"/proc/sys/$key"
 done <<-END

@@ -20,21 +20,22 @@ func (g *Guard) Unclaimed(s *cluster.State, id int) (bool, error) {
 	return present && s.Judge(g.Host, r.Stamp).Disposition != cluster.KeepData, err
 }
 
-// Settle asks the leader about what this host has under a CTID, and keeps it, deletes it or makes it an orphan. In the
-// last two cases its processes are killed: their addresses may belong to another container.
+// Dispose asks the leader about the data that this host has under a CTID, and keeps it, deletes it or makes it an
+// orphan. In the last two cases it kills the container's processes, because their addresses may now belong to another
+// container.
 func (g *Guard) Settle(ctx context.Context, id int) error {
 	defer g.lock(id)()
-	return g.settle(ctx, id)
+	return g.dispose(ctx, id)
 }
 
-func (g *Guard) settle(ctx context.Context, id int) error {
+func (g *Guard) dispose(ctx context.Context, id int) error {
 	r, present, err := g.readContainer(id)
 	if err != nil {
 		return err
 	}
 	rulings, err := g.Cluster.Judge(ctx, []cluster.Stamp{r.Stamp})
 	if err != nil {
-		return fmt.Errorf("ask the leader who owns the data of container %d: %w", id, err)
+		return fmt.Errorf("failed to ask the leader who owns the data of container %d: %w", id, err)
 	}
 	switch ruling := rulings[0]; {
 	case ruling.Disposition == cluster.KeepData:
@@ -61,9 +62,9 @@ func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, reas
 	return g.Removed(r.Container)
 }
 
-// SettleVolumes asks the leader about volumes that this host seems not to need, and keeps each one, deletes it or makes
-// it an orphan. ifIdle calls its argument only if no migration has used a volume here in the meantime, and reports
-// whether it did.
+// DisposeVolumes asks the leader about volumes that this host seems not to need, and keeps each one, deletes it or
+// makes it an orphan. ifIdle calls its argument only if no migration has used a volume here in the meantime, and
+// reports whether it did.
 func (g *Guard) SettleVolumes(ctx context.Context, sources []string, ifIdle func(do func()) bool) error {
 	records, stamps := make([]cluster.OwnerRecord, len(sources)), make([]cluster.Stamp, len(sources))
 	for i, source := range sources {
@@ -75,7 +76,7 @@ func (g *Guard) SettleVolumes(ctx context.Context, sources []string, ifIdle func
 	}
 	rulings, err := g.Cluster.Judge(ctx, stamps)
 	if err != nil {
-		return fmt.Errorf("ask the leader who owns the volumes of this host: %w", err)
+		return fmt.Errorf("failed to ask the leader who owns the volumes of this host: %w", err)
 	}
 	for i, r := range records {
 		var failed error
@@ -90,7 +91,7 @@ func (g *Guard) SettleVolumes(ctx context.Context, sources []string, ifIdle func
 	return err
 }
 
-// disposeVolume carries out a ruling. It sets rest to the slow part of a deletion.
+// disposeVolume applies a ruling. It sets rest to the slow part of a deletion.
 func (g *Guard) disposeVolume(r cluster.OwnerRecord, ruling cluster.Ruling, rest *func() error) error {
 	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || !exists(g.Store.volumeDir(r.Volume)) {
 		return err // an adoption replaced it after the leader was asked
@@ -146,7 +147,8 @@ func (g *Guard) FinishAdoptions(ctx context.Context, s *cluster.State) error {
 	return err
 }
 
-// finishAdoption does so for one container, which is locked, and its volumes. It waits for the CTID to be free.
+// finishAdoption completes the adoption of a locked container and its volumes. It leaves the container's data where it
+// is while the CTID's directory is occupied.
 func (g *Guard) finishAdoption(s *cluster.State, c *cluster.Container) error {
 	for _, v := range volumesOf(s, c) {
 		if err := g.finishVolumeAdoption(s, v); err != nil {
@@ -169,7 +171,7 @@ func (g *Guard) finishAdoption(s *cluster.State, c *cluster.Container) error {
 		err = os.RemoveAll(to) // at most an unfinished record
 	}
 	if err != nil {
-		return fmt.Errorf("adopt orphan %s: %w", c.AdoptedFrom, err)
+		return fmt.Errorf("failed to adopt orphan %s: %w", c.AdoptedFrom, err)
 	}
 	return g.moveIn(c.AdoptedFrom, to)
 }
@@ -192,7 +194,7 @@ func (g *Guard) finishVolumeAdoption(s *cluster.State, v *cluster.Volume) error 
 		err = errors.Join(makeDir(filepath.Dir(to)), g.Store.Write(record))
 	}
 	if err != nil {
-		return fmt.Errorf("adopt orphan %s: %w", v.AdoptedFrom, err)
+		return fmt.Errorf("failed to adopt orphan %s: %w", v.AdoptedFrom, err)
 	}
 	return g.moveIn(v.AdoptedFrom, to)
 }
@@ -204,7 +206,7 @@ func (g *Guard) moveIn(orphan, to string) error {
 		err = syncPath(filepath.Dir(to))
 	}
 	if err != nil {
-		return fmt.Errorf("adopt orphan %s: %w", orphan, err)
+		return fmt.Errorf("failed to adopt orphan %s: %w", orphan, err)
 	}
 	g.Log.Info("adopted an orphan", "orphan", orphan, "directory", to)
 	return g.Store.removeDescription(orphan)
@@ -221,9 +223,9 @@ func (g *Guard) RemoveOrphan(id string) error {
 		return cluster.Refuse(cluster.ErrNotFound, "host %s has no orphan %q", g.Host, id)
 	}
 	defer g.OrphansChanged()
-	// The rename comes first, so that half of an orphan is never listed or adopted.
+	// Rename first, so that a partly deleted orphan is never listed or adopted.
 	if err := os.Rename(g.Store.OrphanDir(id), g.Store.orphanPath(id, orphanRemoved)); err != nil {
-		return fmt.Errorf("delete orphan %s: %w", id, err)
+		return fmt.Errorf("failed to delete orphan %s: %w", id, err)
 	}
 	g.Log.Info("deleting an orphan", "orphan", id)
 	return g.finishRemoval(id)
@@ -242,7 +244,7 @@ func (g *Guard) FinishRemovals() error {
 
 func (g *Guard) finishRemoval(id string) error {
 	if err := os.RemoveAll(g.Store.orphanPath(id, orphanRemoved)); err != nil {
-		return fmt.Errorf("delete orphan %s: %w", id, err)
+		return fmt.Errorf("failed to delete orphan %s: %w", id, err)
 	}
 	return g.Store.removeDescription(id)
 }

@@ -18,16 +18,16 @@ import (
 // formTimeout bounds how long a cluster may take to form.
 const formTimeout = 60 * time.Second
 
-// Client returns a client of a host's agent.
+// Client returns a client for a host's agent.
 func (l *Lab) Client(host string) (*client.Client, error) { return client.New(l.Endpoint(host), nil) }
 
-// form makes one cluster of all hosts and waits until it has its voters.
+// form joins all hosts into one cluster and waits until it has its voters.
 func (l *Lab) form(ctx context.Context, progress func(string)) error {
 	ctx, cancel := context.WithTimeout(ctx, formTimeout)
 	defer cancel()
 	hosts := l.Hosts()
 	progress("agents")
-	if err := l.each(hosts, func(h string) error { return l.WaitReady(ctx, h) }); err != nil {
+	if err := l.forEach(hosts, func(h string) error { return l.WaitReady(ctx, h) }); err != nil {
 		return err
 	}
 	progress("cluster")
@@ -37,12 +37,12 @@ func (l *Lab) form(ctx context.Context, progress func(string)) error {
 	}
 	defer first.Close()
 	if _, err := first.Init(ctx, api.InitRequest{}); err != nil {
-		return fmt.Errorf("cannot make the cluster on %s: %w", hosts[0], err)
+		return fmt.Errorf("failed to create the cluster on %s: %w", hosts[0], err)
 	}
-	if err := l.each(hosts[1:], func(h string) error { return l.join(ctx, first, h) }); err != nil {
+	if err := l.forEach(hosts[1:], func(h string) error { return l.join(ctx, first, h) }); err != nil {
 		return err
 	}
-	return pollFor(ctx, "the cluster did not get its voters", func() error {
+	return pollFor(ctx, "timed out waiting for the cluster's voters", func() error {
 		st, err := first.Status(ctx)
 		if err != nil {
 			return err
@@ -63,7 +63,7 @@ func (l *Lab) form(ctx context.Context, progress func(string)) error {
 func (l *Lab) join(ctx context.Context, first *client.Client, host string) error {
 	token, err := first.CreateToken(ctx, 10*time.Minute)
 	if err != nil {
-		return fmt.Errorf("cannot make a token for %s: %w", host, err)
+		return fmt.Errorf("failed to create a join token for %s: %w", host, err)
 	}
 	c, err := l.Client(host)
 	if err != nil {
@@ -71,13 +71,13 @@ func (l *Lab) join(ctx context.Context, first *client.Client, host string) error
 	}
 	defer c.Close()
 	if _, err := c.Join(ctx, api.JoinRequest{Address: l.Address(l.Hosts()[0]) + ":7443", Token: token.Token}); err != nil {
-		return fmt.Errorf("%s cannot join: %w", host, err)
+		return fmt.Errorf("failed to join %s to the cluster: %w", host, err)
 	}
 	return nil
 }
 
-// each does something for all hosts at once.
-func (l *Lab) each(hosts []string, f func(host string) error) error {
+// forEach calls f for all hosts concurrently.
+func (l *Lab) forEach(hosts []string, f func(host string) error) error {
 	var g errgroup.Group
 	for _, h := range hosts {
 		g.Go(func() error { return f(h) })
@@ -94,16 +94,16 @@ func (l *Lab) WaitReady(ctx context.Context, host string) error {
 		return err
 	}
 	defer c.Close()
-	return pollFor(ctx, fmt.Sprintf("the agent of %s does not answer", host), func() error {
+	return pollFor(ctx, fmt.Sprintf("the agent of %s is not responding", host), func() error {
 		_, err := c.Status(ctx)
 		return err
 	})
 }
 
-// pollFor asks every 20 ms until there is no error.
-func pollFor(ctx context.Context, what string, ask func() error) error {
+// pollFor calls check every 20 ms until it succeeds or ctx is done.
+func pollFor(ctx context.Context, what string, check func() error) error {
 	for {
-		err := ask()
+		err := check()
 		if err == nil {
 			return nil
 		}
@@ -115,7 +115,7 @@ func pollFor(ctx context.Context, what string, ask func() error) error {
 	}
 }
 
-// withLogs adds the last words of every agent to an error, as the logs are removed with the lab.
+// withLogs appends the last lines of every agent's log to err, because the logs are removed with the lab.
 func (l *Lab) withLogs(err error) error {
 	for _, h := range l.Hosts() {
 		b, _ := os.ReadFile(l.Log(h))

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Who is root in a container can write a configuration into its private area; what the host says goes before it.
-func TestHostsConfigurationGoesFirst(t *testing.T) {
+// Root in a container can write a configuration into its private area, so the host's file must take precedence.
+func TestHostConfigTakesPrecedence(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "101.conf"), []byte("host"), 0o600); err != nil {
 		t.Fatal(err)
@@ -26,7 +26,7 @@ func TestHostsConfigurationGoesFirst(t *testing.T) {
 	}
 }
 
-// FuzzConfig feeds readConfig what is no configuration: it refuses it or takes it, and no limit becomes negative.
+// FuzzConfig checks that readConfig either returns an error or produces no negative limit.
 func FuzzConfig(f *testing.F) {
 	for _, s := range []string{
 		"PHYSPAGES=\"0:1G\"\nIP_ADDRESS=\"10.0.0.1 10.0.0.2\"\n", "# nothing\n\nONBOOT=yes", "RAM=", "=", "CPULIMIT=\"-1%\"", "DISKSPACE=\":\"",
@@ -38,11 +38,11 @@ func FuzzConfig(f *testing.F) {
 		p, err := readConfig(content)
 		if err != nil {
 			if err.Error() == "" {
-				t.Error("it was refused without a word")
+				t.Error("the error has no message")
 			}
 			return
 		}
-		for _, n := range []*int64{p.set.RAM, p.set.Swap, p.set.Disk, p.set.Files, p.set.PIDs, p.set.MilliCPU, p.set.CPUUnits, p.set.ReadRate, &p.private} {
+		for _, n := range []*int64{p.set.RAM, p.set.Swap, p.set.Disk, p.set.Files, p.set.PIDs, p.set.MilliCPU, p.set.CPUUnits, p.set.ReadRate, &p.privVMBytes} {
 			if n != nil && *n < 0 {
 				t.Errorf("a limit is %d", *n)
 			}

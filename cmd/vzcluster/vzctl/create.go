@@ -10,13 +10,13 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// defaultSample is the configuration of a container that is created without --config.
+// defaultSample is the sample configuration that applies without --config.
 const defaultSample = "vswap-256m"
 
 func (t *tool) create(ctx context.Context, ct string, args []string) error {
-	var said params
+	var given params
 	var sample string
-	if err := noMore(parse(args, append(said.options(), text("config", &sample)))); err != nil {
+	if err := noArgs(parse(args, append(given.options(), stringOption("config", &sample)))); err != nil {
 		return err
 	}
 	p, err := readSample(defaultSample)
@@ -30,40 +30,40 @@ func (t *tool) create(ctx context.Context, ct string, args []string) error {
 		}
 		p.overlay(from)
 	}
-	p.overlay(said)
+	p.overlay(given)
 	if len(p.ipDel)+len(p.set.NICDel) > 0 {
-		p.notes = append(p.notes, "Warning: --ipdel and --netif_del are ignored: a new container has nothing to take away")
+		p.warnings = append(p.warnings, "Warning: --ipdel and --netif_del are ignored: a new container has nothing to delete")
 	}
 	cl, err := t.client()
 	if err != nil {
 		return err
 	}
-	r, err := t.request(ctx, ct, p, true)
+	r, err := t.createRequest(ctx, ct, p, true)
 	if err != nil {
 		return err
 	}
-	t.warnAll(p.notes)
-	t.say("Creating container private area (%s)", r.Template)
+	t.warnAll(p.warnings)
+	t.printf("Creating container private area (%s)", r.Template)
 	c, err := cl.Create(ctx, r)
 	if err != nil {
-		return refused(err, p.ipAdd)
+		return classifyIPError(err, p.ipAdd)
 	}
-	t.say("Performing postcreate actions")
-	if r, any := p.later(); any {
+	t.printf("Performing postcreate actions")
+	if r, ok := p.postCreateRequest(); ok {
 		if _, err := cl.Set(ctx, id(c), r); err != nil {
-			return fail(exitOf(classify(err, codeSystem), codeSystem), "The container was created, but not all of it was set: %v", err)
+			return fail(exitCode(classify(err, codeSystem), codeSystem), "The container was created, but some settings failed: %v", err)
 		}
 	}
-	t.say("CT configuration saved to the cluster")
-	t.say("Container private area was created")
+	t.printf("CT configuration saved to the cluster")
+	t.printf("Container private area was created")
 	if t.verbose > 0 {
-		t.say("It is on %s: %s", c.Host, c.Placement)
+		t.printf("Placed on %s: %s", c.Host, c.Placement)
 	}
 	return nil
 }
 
-// request makes what the cluster is asked for. Cached says that the template is one that the cluster has.
-func (t *tool) request(ctx context.Context, ct string, p params, cached bool) (api.CreateRequest, error) {
+// createRequest builds the request that creates a container. If cached is set, the template must exist in the cluster.
+func (t *tool) createRequest(ctx context.Context, ct string, p params, cached bool) (api.CreateRequest, error) {
 	r := api.CreateRequest{IP: "none", Limits: p.set.LimitsOver(cluster.Limits{}), NameServers: p.set.NameServers, SearchDomains: p.set.SearchDomains, Features: cluster.Features{}.With(p.set.Features)}
 	if n, err := strconv.Atoi(ct); err == nil {
 		r.ID = n
@@ -83,17 +83,17 @@ func (t *tool) request(ctx context.Context, ct string, p params, cached bool) (a
 	if err != nil {
 		return r, classify(err, codeSystem)
 	}
-	if err := taken(cs, r); err != nil {
+	if err := checkConflicts(cs, r); err != nil {
 		return r, err
 	}
 	if r.Template = p.template; cached {
-		r.Template, err = t.template(ctx, p.template)
+		r.Template, err = t.resolveTemplate(ctx, p.template)
 	}
 	return r, err
 }
 
-// taken gives the conflicts that have an exit code of their own.
-func taken(cs []api.Container, r api.CreateRequest) error {
+// checkConflicts detects the conflicts that have their own exit code.
+func checkConflicts(cs []api.Container, r api.CreateRequest) error {
 	for _, c := range cs {
 		switch {
 		case c.ID == r.ID:
@@ -101,15 +101,15 @@ func taken(cs []api.Container, r api.CreateRequest) error {
 		case r.Name != "" && c.Name == r.Name:
 			return fail(codeName, "Conflict: name %s already used by container %d", r.Name, c.ID)
 		}
-		if ip := taking(c, strings.Split(r.IP, ",")); ip != "" {
+		if ip := firstUsedIP(c, strings.Split(r.IP, ",")); ip != "" {
 			return fail(codeIPInUse, "IP address %s is already in use by container %d", ip, c.ID)
 		}
 	}
 	return nil
 }
 
-// taking returns that of some addresses which a container has, or "".
-func taking(c api.Container, ips []string) string {
+// firstUsedIP returns the first of ips that the container has, or "".
+func firstUsedIP(c api.Container, ips []string) string {
 	for _, ip := range ips {
 		if ip, _, _ = strings.Cut(ip, "/"); slices.Contains(addressesOf(c), ip) {
 			return ip
@@ -118,8 +118,8 @@ func taking(c api.Container, ips []string) string {
 	return ""
 }
 
-// template finds the template that a name of OpenVZ means: it may carry the architecture behind it.
-func (t *tool) template(ctx context.Context, name string) (string, error) {
+// resolveTemplate maps an OpenVZ template name, which may end in an architecture, to a template of the cluster.
+func (t *tool) resolveTemplate(ctx context.Context, name string) (string, error) {
 	ts, err := t.cl.Templates(ctx)
 	if err != nil {
 		return "", classify(err, codeSystem)
@@ -132,7 +132,7 @@ func (t *tool) template(ctx context.Context, name string) (string, error) {
 		names = append(names, x.Name)
 	}
 	if name == "" {
-		return "", fail(codeNoTemplate, "OS template is not specified; write --ostemplate with one of: %s", strings.Join(names, ", "))
+		return "", fail(codeNoTemplate, "OS template is not specified; use --ostemplate with one of: %s", strings.Join(names, ", "))
 	}
 	short := name
 	for _, suffix := range []string{"-minimal", "-x86_64", "-amd64", "-minimal"} {
@@ -143,18 +143,18 @@ func (t *tool) template(ctx context.Context, name string) (string, error) {
 			return candidate, nil
 		}
 	}
-	return "", fail(codeBadTemplate, "Cached OS template %s not found; `vzcluster template ls` lists what there is", name)
+	return "", fail(codeBadTemplate, "Cached OS template %s not found; list the templates with `vzcluster template ls`", name)
 }
 
-// refused gives what the cluster answered to a command with these addresses its exit code.
-func refused(err error, ips []string) error {
+// classifyIPError is like classify, but gives errors that mention one of ips their own exit codes.
+func classifyIPError(err error, ips []string) error {
 	for _, ip := range ips {
 		ip, _, _ = strings.Cut(ip, "/")
 		switch about := strings.Contains(err.Error(), ip); {
 		case about && api.CodeOf(err) == api.CodeConflict:
 			return fail(codeIPInUse, "%v", err)
 		case about && api.CodeOf(err) == api.CodeUsage:
-			return fail(codeIPNotOurs, "IP address not available: %v", err)
+			return fail(codeIPNotAvailable, "IP address not available: %v", err)
 		}
 	}
 	return classify(err, codeSystem)

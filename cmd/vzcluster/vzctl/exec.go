@@ -12,37 +12,37 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 )
 
-// shell runs bash where there is one, or else sh, with what follows as its arguments.
+// shell runs bash with the given arguments, or sh if bash is missing.
 const shell = `if [ -x /bin/bash ]; then exec /bin/bash "$@"; fi; exec /bin/sh "$@"`
 
 func inShell(args ...string) []string {
 	return append([]string{"/bin/sh", "-c", shell, "vzctl"}, args...)
 }
 
-// exec runs a command in a shell; any code of it but 0 becomes vzctl's own.
+// exec runs a command in a shell. If the command fails, vzctl exits with codeCommand.
 func (t *tool) exec(ctx context.Context, ct string, args []string) error {
-	code, err := t.runIn(ctx, ct, args)
+	code, err := t.runCommand(ctx, ct, args)
 	if err == nil && code != 0 {
 		err = &failure{code: codeCommand}
 	}
 	return err
 }
 
-// exec2 is exec that passes the code on.
+// exec2 is like exec, but exits with the command's own code.
 func (t *tool) exec2(ctx context.Context, ct string, args []string) error {
-	code, err := t.runIn(ctx, ct, args)
+	code, err := t.runCommand(ctx, ct, args)
 	if err == nil && code != 0 {
 		err = &failure{code: code}
 	}
 	return err
 }
 
-func (t *tool) runIn(ctx context.Context, ct string, args []string) (int, error) {
+func (t *tool) runCommand(ctx context.Context, ct string, args []string) (int, error) {
 	if len(args) > 0 && args[0] == "--" {
 		args = args[1:]
 	}
 	line := inShell()
-	if len(args) > 0 && args[0] != "-" { // - : the commands come from stdin
+	if len(args) > 0 && args[0] != "-" { // "-" reads the commands from stdin
 		for i, a := range args {
 			if a == "" {
 				args[i] = "''"
@@ -53,7 +53,7 @@ func (t *tool) runIn(ctx context.Context, ct string, args []string) (int, error)
 	return t.session(ctx, ct, api.Exec{Args: line})
 }
 
-// session runs something in a container that runs.
+// session runs a command in a running container.
 func (t *tool) session(ctx context.Context, ct string, x api.Exec) (int, error) {
 	c, err := t.find(ctx, ct)
 	if err != nil {
@@ -70,7 +70,7 @@ func (t *tool) enter(ctx context.Context, ct string, args []string) error {
 	line := inShell("-l")
 	if len(args) > 0 {
 		if args[0] != "--exec" || len(args) < 2 {
-			return fail(codeSyntax, "Invalid syntax: write vzctl enter %s [--exec command [arg ...]]", ct)
+			return fail(codeSyntax, "Invalid syntax; usage: vzctl enter %s [--exec command [arg ...]]", ct)
 		}
 		line = inShell("-c", strings.Join(args[1:], " "))
 	}
@@ -81,26 +81,26 @@ func (t *tool) enter(ctx context.Context, ct string, args []string) error {
 	if !running(c) {
 		return fail(codeNotRunning, "Container is not running")
 	}
-	t.say("entered into CT %d", c.ID)
+	t.printf("entered into CT %d", c.ID)
 	code, err := t.Session(ctx, t.cl, id(c), api.Exec{Args: line, TTY: true})
 	if err != nil {
 		return classify(err, codeSystem)
 	}
-	t.say("exited from CT %d", c.ID)
+	t.printf("exited from CT %d", c.ID)
 	if code != 0 {
 		return &failure{code: code}
 	}
 	return nil
 }
 
-// console shows what a container has written while it booted, and lets the user log in.
+// console prints a container's boot log and attaches to its console.
 func (t *tool) console(ctx context.Context, ct string, args []string) error {
 	rest, err := parse(args, nil)
 	if err != nil {
 		return err
 	}
 	if len(rest) > 0 {
-		return fail(codeValue, "A container has one console here, no tty number %s", rest[0])
+		return fail(codeValue, "There is no tty %s: a container has only one console", rest[0])
 	}
 	c, err := t.find(ctx, ct)
 	if err != nil {
@@ -114,14 +114,14 @@ func (t *tool) console(ctx context.Context, ct string, args []string) error {
 	return nil
 }
 
-// runscript runs a script of this machine in a container; one that is stopped is started for it.
+// runscript runs a local script in a container. A stopped container is started first, and stopped afterwards.
 func (t *tool) runscript(ctx context.Context, ct string, args []string) error {
 	rest, err := parse(args, nil)
 	if err != nil {
 		return err
 	}
 	if len(rest) != 1 {
-		return fail(codeSyntax, "Invalid syntax: write vzctl runscript %s <script>", ct)
+		return fail(codeSyntax, "Invalid syntax; usage: vzctl runscript %s <script>", ct)
 	}
 	script, err := os.Open(rest[0])
 	if errors.Is(err, fs.ErrNotExist) {
@@ -136,12 +136,11 @@ func (t *tool) runscript(ctx context.Context, ct string, args []string) error {
 		return err
 	}
 	if !running(c) {
-		if err := t.startIt(ctx, c, true); err != nil {
+		if err := t.startContainer(ctx, c, true); err != nil {
 			return err
 		}
-		defer func() { _ = t.stopIt(context.WithoutCancel(ctx), c, false) }()
+		defer func() { _ = t.stopContainer(context.WithoutCancel(ctx), c, false) }()
 	}
-	t.Stdin = script
 	code, err := t.cl.Exec(ctx, id(c), api.Exec{Args: inShell("-s")}, client.Streams{Stdin: script, Stdout: t.Stdout, Stderr: t.Stderr})
 	if err != nil {
 		return classify(err, codeSystem)

@@ -9,7 +9,7 @@ import (
 // mount mounts the root of a stopped container on its host.
 func (t *tool) mount(ctx context.Context, ct string, args []string) error {
 	var skip bool
-	if err := noMore(parse(args, []option{flag("skip-fsck", &skip)})); err != nil {
+	if err := noArgs(parse(args, []option{flag("skip-fsck", &skip)})); err != nil {
 		return err
 	}
 	c, err := t.find(ctx, ct)
@@ -17,19 +17,19 @@ func (t *tool) mount(ctx context.Context, ct string, args []string) error {
 		return err
 	}
 	if up(c) {
-		return fail(codeMounted, "Container is already mounted: it runs")
+		return fail(codeMounted, "Container is already mounted: it is running")
 	}
 	r, err := t.cl.Mount(ctx, id(c), "")
 	if err != nil {
 		return classify(err, codeMount)
 	}
-	t.say("Container is mounted")
-	t.say("VE_ROOT=%s on %s", r.Path, r.Host)
+	t.printf("Container is mounted")
+	t.printf("VE_ROOT=%s on %s", r.Path, r.Host)
 	return nil
 }
 
 func (t *tool) umount(ctx context.Context, ct string, args []string) error {
-	if err := noMore(parse(args, nil)); err != nil {
+	if err := noArgs(parse(args, nil)); err != nil {
 		return err
 	}
 	c, err := t.find(ctx, ct)
@@ -42,38 +42,38 @@ func (t *tool) umount(ctx context.Context, ct string, args []string) error {
 	if err := t.cl.Umount(ctx, id(c), ""); err != nil {
 		return classify(err, codeUmount)
 	}
-	t.say("Container is unmounted")
+	t.printf("Container is unmounted")
 	return nil
 }
 
-// snapshotMount mounts a snapshot where the cluster has it mounted, whatever the target.
+// snapshotMount mounts a snapshot at the path that the agent chooses. It ignores --target.
 func (t *tool) snapshotMount(ctx context.Context, ct string, args []string) error {
-	return t.withSnapshot(ctx, ct, args, codeSnapMount, func(c api.Container, s snapshotting) error {
+	return t.withSnapshot(ctx, ct, args, codeSnapMount, func(c api.Container, s snapshotArgs) error {
 		r, err := t.cl.Mount(ctx, id(c), s.id)
 		if err != nil {
 			return err
 		}
 		if s.target != "" && s.target != r.Path {
-			t.warn("Warning: --target is ignored: snapshots are mounted beside their containers")
+			t.warn("Warning: --target is ignored: a snapshot is mounted in its container's directory")
 		}
-		t.say("Snapshot {%s} is mounted at %s on %s", s.id, r.Path, r.Host)
+		t.printf("Snapshot {%s} is mounted at %s on %s", s.id, r.Path, r.Host)
 		return nil
 	})
 }
 
 func (t *tool) snapshotUmount(ctx context.Context, ct string, args []string) error {
-	return t.withSnapshot(ctx, ct, args, codeSnapUmount, func(c api.Container, s snapshotting) error {
+	return t.withSnapshot(ctx, ct, args, codeSnapUmount, func(c api.Container, s snapshotArgs) error {
 		if err := t.cl.Umount(ctx, id(c), s.id); err != nil {
 			return err
 		}
-		t.say("Snapshot {%s} is unmounted", s.id)
+		t.printf("Snapshot {%s} is unmounted", s.id)
 		return nil
 	})
 }
 
-// withSnapshot does something with a snapshot that exists.
-func (t *tool) withSnapshot(ctx context.Context, ct string, args []string, code int, do func(api.Container, snapshotting) error) error {
-	s, err := t.readSnapshot(args, true)
+// withSnapshot looks up the snapshot that args name and calls do. Failures get the given exit code.
+func (t *tool) withSnapshot(ctx context.Context, ct string, args []string, code int, do func(api.Container, snapshotArgs) error) error {
+	s, err := t.parseSnapshotArgs(args, true)
 	if err != nil {
 		return err
 	}

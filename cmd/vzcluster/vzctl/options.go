@@ -4,16 +4,16 @@ import (
 	"strings"
 )
 
-// option is one option of a command.
+// option is a command-line option.
 type option struct {
-	name  string // without dashes; one letter: a short one
-	short byte   // another name, 0: none
-	value bool   // it takes a value
+	name  string // without dashes; a single letter is a short option
+	short byte   // short alias; 0 for none
+	value bool   // whether it takes a value
 	set   func(v string) error
 }
 
-// parse reads options and arguments in any order, as getopt_long does: --name value, --name=value, -n value, -nvalue.
-// An option may be shortened as long as it stays clear which is meant. It returns the arguments.
+// parse parses options and arguments in any order, like getopt_long: --name value, --name=value, -n value, -nvalue. A
+// long option may be abbreviated to a unique prefix. It returns the positional arguments.
 func parse(args []string, options []option) (rest []string, err error) {
 	for len(args) > 0 {
 		word := args[0]
@@ -25,15 +25,15 @@ func parse(args []string, options []option) (rest []string, err error) {
 			rest = append(rest, word)
 		case word[1] == '-':
 			name, value, has := strings.Cut(word[2:], "=")
-			o, err := long(options, name)
+			o, err := findLong(options, name)
 			if err != nil {
 				return nil, err
 			}
-			if args, err = take(o, "--"+o.name, value, has, args); err != nil {
+			if args, err = setOption(o, "--"+o.name, value, has, args); err != nil {
 				return nil, err
 			}
 		default:
-			if args, err = shorts(options, word[1:], args); err != nil {
+			if args, err = parseShort(options, word[1:], args); err != nil {
 				return nil, err
 			}
 		}
@@ -41,10 +41,10 @@ func parse(args []string, options []option) (rest []string, err error) {
 	return rest, nil
 }
 
-// shorts reads the letters behind one dash: -aH, -o field, -ofield.
-func shorts(options []option, letters string, args []string) ([]string, error) {
+// parseShort parses the letters after a single dash: -aH, -o field, -ofield.
+func parseShort(options []option, letters string, args []string) ([]string, error) {
 	for i := range len(letters) {
-		o := short(options, letters[i])
+		o := findShort(options, letters[i])
 		if o == nil {
 			return nil, fail(codeSyntax, "Invalid option -%c", letters[i])
 		}
@@ -53,14 +53,14 @@ func shorts(options []option, letters string, args []string) ([]string, error) {
 			return args, o.set(strings.TrimPrefix(rest, "="))
 		}
 		var err error
-		if args, err = take(o, "-"+letters[i:i+1], "", false, args); err != nil || o.value {
+		if args, err = setOption(o, "-"+letters[i:i+1], "", false, args); err != nil || o.value {
 			return args, err
 		}
 	}
 	return args, nil
 }
 
-func short(options []option, letter byte) *option {
+func findShort(options []option, letter byte) *option {
 	for i := range options {
 		if o := &options[i]; o.short == letter || o.name == string(letter) {
 			return o
@@ -69,7 +69,7 @@ func short(options []option, letter byte) *option {
 	return nil
 }
 
-func long(options []option, name string) (*option, error) {
+func findLong(options []option, name string) (*option, error) {
 	var found *option
 	for i := range options {
 		o := &options[i]
@@ -89,8 +89,8 @@ func long(options []option, name string) (*option, error) {
 	return found, nil
 }
 
-// take gives an option its value and returns the arguments that are left.
-func take(o *option, word, value string, has bool, args []string) ([]string, error) {
+// setOption sets an option, taking its value from args if necessary. It returns the remaining arguments.
+func setOption(o *option, word, value string, has bool, args []string) ([]string, error) {
 	switch {
 	case !o.value && has:
 		return args, fail(codeSyntax, "Option %s takes no value", word)
@@ -100,17 +100,33 @@ func take(o *option, word, value string, has bool, args []string) ([]string, err
 		value, args = args[0], args[1:]
 	}
 	if err := o.set(value); err != nil {
-		return args, fail(exitOf(err, codeValue), "Bad parameter for %s: %v", word, err)
+		return args, fail(exitCode(err, codeValue), "Bad parameter for %s: %v", word, err)
 	}
 	return args, nil
 }
 
-// flag is an option without a value.
+// flag returns an option without a value.
 func flag(name string, to *bool) option {
 	return option{name: name, set: func(string) error { *to = true; return nil }}
 }
 
-// text is an option with a value that is taken as it is.
-func text(name string, to *string) option {
+// stringOption returns an option that stores its value unchanged.
+func stringOption(name string, to *string) option {
 	return option{name: name, value: true, set: func(v string) error { *to = v; return nil }}
+}
+
+// ignored returns an option that only prints why it is ignored.
+func (t *tool) ignored(name, why string, value bool) option {
+	return option{name: name, value: value, set: func(string) error {
+		t.warn("Warning: --%s is ignored: %s", name, why)
+		return nil
+	}}
+}
+
+// noArgs takes the results of parse and rejects any positional argument.
+func noArgs(rest []string, err error) error {
+	if err == nil && len(rest) > 0 {
+		err = fail(codeSyntax, "Invalid syntax: unexpected argument `%s`", rest[0])
+	}
+	return err
 }

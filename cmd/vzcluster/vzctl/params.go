@@ -15,20 +15,20 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// params are what a configuration file, `create` and `set` can say of a container.
+// params holds the container settings from a configuration file, `create` or `set`.
 type params struct {
 	set          api.SetRequest
 	template     string
 	ipAdd, ipDel []string
-	passwords    map[string]string // by user, of `set` only; they are kept nowhere
-	private      int64             // bytes that PRIVVMPAGES limits, which means nothing but to an import
-	notes        []string          // options without a counterpart here, one sentence each
+	passwords    map[string]string // by user; only for `set`, and never stored
+	privVMBytes  int64             // PRIVVMPAGES in bytes; only import uses it
+	warnings     []string          // warnings about unsupported options
 }
 
-// said reports whether anything of the container is to be changed.
-func (p *params) said() bool { return !reflect.DeepEqual(p.set, api.SetRequest{}) }
+// hasChanges reports whether p changes any stored setting.
+func (p *params) hasChanges() bool { return !reflect.DeepEqual(p.set, api.SetRequest{}) }
 
-// overlay takes over what is said in over.
+// overlay copies the settings that are set in over.
 func (p *params) overlay(over params) {
 	to, from := reflect.ValueOf(&p.set).Elem(), reflect.ValueOf(over.set)
 	for i := range from.NumField() {
@@ -46,26 +46,26 @@ func (p *params) overlay(over params) {
 		}
 		p.passwords[user] = password
 	}
-	p.notes = append(p.notes, over.notes...)
+	p.warnings = append(p.warnings, over.warnings...)
 }
 
-// parameter is one thing that can be said, as an option and as a key of a configuration file.
+// parameter is a setting that is available both as an option and as a configuration key.
 type parameter struct {
 	name string // of the option
-	key  string // in the file; empty: the option's name in capital letters
+	key  string // in the file; empty: name in upper case
 	set  func(p *params, v string) error
 }
 
-// parameters lists what has a meaning here, and what has none, with the reason.
+// parameters returns all OpenVZ parameters, including the ignored ones.
 func parameters() []parameter {
 	return slices.Concat([]parameter{
-		{"ram", "", func(p *params, v string) error { return size(v, 1, &p.set.RAM) }},
-		{"swap", "", func(p *params, v string) error { return size(v, 1, &p.set.Swap) }},
-		{"physpages", "", func(p *params, v string) error { return size(upper(v), page, &p.set.RAM) }},
-		{"swappages", "", func(p *params, v string) error { return size(upper(v), page, &p.set.Swap) }},
+		{"ram", "", func(p *params, v string) error { return parseSize(v, 1, &p.set.RAM) }},
+		{"swap", "", func(p *params, v string) error { return parseSize(v, 1, &p.set.Swap) }},
+		{"physpages", "", func(p *params, v string) error { return parseSize(hardLimit(v), page, &p.set.RAM) }},
+		{"swappages", "", func(p *params, v string) error { return parseSize(hardLimit(v), page, &p.set.Swap) }},
 		{"diskspace", "", diskSpace},
 		{"privvmpages", "", privatePages},
-		{"cpuunits", "", func(p *params, v string) error { return number(v, 8, 500000, &p.set.CPUUnits) }},
+		{"cpuunits", "", func(p *params, v string) error { return parseNumber(v, 8, 500000, &p.set.CPUUnits) }},
 		{"cpulimit", "", cpuLimit},
 		{"cpus", "", cpuCount},
 		{"cpumask", "", cpuMask},
@@ -82,45 +82,45 @@ func parameters() []parameter {
 		{"numfile", "", numfile},
 		{"description", "", func(p *params, v string) error { p.set.Text = &v; return nil }},
 		{"ostemplate", "", func(p *params, v string) error { p.template = v; return nil }},
-		{"ipadd", "IP_ADDRESS", func(p *params, v string) error { return addresses(v, &p.ipAdd) }},
-		{"ipdel", "IPDEL", func(p *params, v string) error { return removal(v, &p.ipDel) }},
+		{"ipadd", "IP_ADDRESS", func(p *params, v string) error { return parseAddresses(v, &p.ipAdd) }},
+		{"ipdel", "IPDEL", func(p *params, v string) error { return parseIPDel(v, &p.ipDel) }},
 		{"netif_add", "NETIF_ADD", addNIC},
 		{"netif_del", "NETIF_DEL", removeNIC},
-		{"nameserver", "", func(p *params, v string) error { return resolver(v, &p.set.NameServers) }},
-		{"searchdomain", "", func(p *params, v string) error { return resolver(v, &p.set.SearchDomains) }},
+		{"nameserver", "", func(p *params, v string) error { return parseResolver(v, &p.set.NameServers) }},
+		{"searchdomain", "", func(p *params, v string) error { return parseResolver(v, &p.set.SearchDomains) }},
 		{"disabled", "", disabled},
 		{"features", "", features},
 		{"devnodes", "", devnodes},
-	}, without())
+	}, ignoredParameters())
 }
 
-// without are the parameters of OpenVZ that nothing here corresponds to. They are accepted, so that old scripts and
-// configurations go on working, and each says why nothing came of it.
-func without() []parameter {
+// ignoredParameters returns the OpenVZ parameters that have no equivalent. They are accepted so that old scripts and
+// configurations keep working, and each one prints why it is ignored.
+func ignoredParameters() []parameter {
 	var all []parameter
 	for _, group := range []struct{ why, names string }{
 		{
-			"memory is limited as a whole: use --ram and --swap",
+			"only total memory is limited; use --ram and --swap",
 			"kmemsize lockedpages shmpages totvmpages vmguarpages oomguarpages dcachesize vm_overcommit",
 		},
 		{
-			"only memory and processes are limited here, not other objects of the kernel",
+			"only memory and processes are limited, not other kernel objects",
 			"avnumproc numtcpsock numothersock tcpsndbuf tcprcvbuf othersockbuf dgramrcvbuf numflock numpty numsiginfo numiptent",
 		},
-		{"a container is stored in a layer of its own above its template, wherever the host keeps its data", "root private layout ve_layout velayout mount_opts"},
+		{"a container is always a private layer on top of its template, in the host's data directory", "root private layout ve_layout velayout mount_opts"},
 		{"there is no quota inside a container", "diskquota quotatime quotaugidlimit"},
-		{"times of access are kept as the host's file system keeps them", "noatime"},
-		{"every container has a user namespace with a range of its own", "local_uid local_gid"},
+		{"access times follow the host's file system", "noatime"},
+		{"every container gets its own range of UIDs and GIDs", "local_uid local_gid"},
 		{"the capabilities of a container are fixed", "capability"},
-		{"devices are given by their names: use --devnodes", "devices pci_add pci_del netdev_add netdev_del"},
-		{"network cards are added and taken away with --netif_add and --netif_del, and not changed", "ifname mac host_ifname host_mac bridge mac_filter"},
-		{"how long a container may take to stop is said when it is stopped: `vzcluster stop --grace`", "stop-timeout"},
-		{"a container may use netfilter in its own network as it likes", "iptables netfilter"},
+		{"add devices by name with --devnodes", "devices pci_add pci_del netdev_add netdev_del"},
+		{"a network interface cannot be changed; use --netif_del and --netif_add", "ifname mac host_ifname host_mac bridge mac_filter"},
+		{"give the timeout when you stop the container, with `vzcluster stop --grace`", "stop-timeout"},
+		{"netfilter is unrestricted in a container's own network namespace", "iptables netfilter"},
 		{"/proc/meminfo follows --ram", "meminfo"},
 	} {
 		for _, name := range strings.Fields(group.names) {
 			all = append(all, parameter{name, "", func(p *params, _ string) error {
-				p.notes = append(p.notes, fmt.Sprintf("Warning: --%s is ignored: %s", name, group.why))
+				p.warnings = append(p.warnings, fmt.Sprintf("Warning: --%s is ignored: %s", name, group.why))
 				return nil
 			}})
 		}
@@ -142,16 +142,16 @@ const (
 	maxNumber = math.MaxInt64
 )
 
-// upper is the second of "barrier:limit", or the only one: what cannot be exceeded.
-func upper(v string) string {
+// hardLimit returns the limit of "barrier:limit", or v if it is a single value.
+func hardLimit(v string) string {
 	if _, limit, ok := strings.Cut(v, ":"); ok {
 		return limit
 	}
 	return v
 }
 
-// barrier is the first of "barrier:limit" if they differ, else 0: a soft limit.
-func barrier(v string) string {
+// softLimit returns the barrier of "barrier:limit", or "0" if there is no separate barrier.
+func softLimit(v string) string {
 	if soft, limit, ok := strings.Cut(v, ":"); ok && soft != limit && !unlimited(soft) {
 		return soft
 	}
@@ -159,30 +159,31 @@ func barrier(v string) string {
 }
 
 func diskSpace(p *params, v string) error {
-	return cmp.Or(size(upper(v), 1<<10, &p.set.Disk), size(barrier(v), 1<<10, &p.set.SoftDisk))
+	return cmp.Or(parseSize(hardLimit(v), 1<<10, &p.set.Disk), parseSize(softLimit(v), 1<<10, &p.set.SoftDisk))
 }
 
 func diskInodes(p *params, v string) error {
-	return cmp.Or(number(upper(v), 0, maxNumber, &p.set.Files), number(barrier(v), 0, maxNumber, &p.set.SoftFiles))
+	return cmp.Or(parseNumber(hardLimit(v), 0, maxNumber, &p.set.Files), parseNumber(softLimit(v), 0, maxNumber, &p.set.SoftFiles))
 }
 
 func numfile(p *params, v string) error {
-	if v = upper(v); unlimited(v) {
+	if v = hardLimit(v); unlimited(v) {
 		v = "0"
 	}
-	p.notes = append(p.notes, "Warning: --numfile is a soft limit here: `vzcluster events` tells when there are more")
-	return number(v, 0, maxNumber, &p.set.SoftOpenFiles)
+	p.warnings = append(p.warnings, "Warning: --numfile is only a soft limit; `vzcluster events` shows when it is exceeded")
+	return parseNumber(v, 0, maxNumber, &p.set.SoftOpenFiles)
 }
 
-// unlimited is how OpenVZ writes that there is no limit: the word, or the largest number.
+// unlimited reports whether v is one of OpenVZ's two spellings of "no limit".
 func unlimited(v string) bool {
 	return v == "unlimited" || v == strconv.FormatInt(math.MaxInt64, 10)
 }
 
-// size reads an amount with a unit: B, K, M, G, T in powers of 1024, P for pages; without one it counts in unit bytes.
-func size(v string, unit int64, to **int64) error {
+// parseSize parses a size with a suffix: B, K, M, G or T in powers of 1024, or P for pages. A number without a suffix
+// is multiplied by unit.
+func parseSize(v string, unit int64, to **int64) error {
 	if unlimited(v) {
-		return errors.New("it must be limited here, since what is reserved decides where a container goes")
+		return errors.New("a limit is required, because it decides where the container is placed")
 	}
 	if pages, ok := strings.CutSuffix(strings.ToUpper(v), "P"); ok && pages != "" && strings.Trim(pages, "0123456789.") == "" {
 		v, unit = pages, page
@@ -195,21 +196,21 @@ func size(v string, unit int64, to **int64) error {
 	return nil
 }
 
-// number reads a whole number within bounds.
-func number(v string, least, most int64, to **int64) error {
+// parseNumber parses an integer between least and most, inclusive.
+func parseNumber(v string, least, most int64, to **int64) error {
 	n, err := strconv.ParseInt(v, 10, 64)
 	if err != nil {
 		return fmt.Errorf("%s is not a number", v)
 	}
 	if n < least || n > most {
-		return fmt.Errorf("%d is not from %d to %d", n, least, most)
+		return fmt.Errorf("%d is not between %d and %d", n, least, most)
 	}
 	*to = &n
 	return nil
 }
 
-// addresses adds addresses, several in one word as in a configuration file.
-func addresses(v string, to *[]string) error {
+// parseAddresses appends the space-separated addresses in v.
+func parseAddresses(v string, to *[]string) error {
 	for _, word := range strings.Fields(v) {
 		if _, err := netip.ParseAddr(word); err != nil {
 			if _, err := netip.ParsePrefix(word); err != nil {
@@ -221,44 +222,44 @@ func addresses(v string, to *[]string) error {
 	return nil
 }
 
-func removal(v string, to *[]string) error {
+func parseIPDel(v string, to *[]string) error {
 	if v == "all" {
 		*to = append(*to, v)
 		return nil
 	}
-	return addresses(v, to)
+	return parseAddresses(v, to)
 }
 
 func privatePages(p *params, v string) error {
-	p.notes = append(p.notes, "Warning: --privvmpages is ignored: memory is limited as a whole: use --ram and --swap")
+	p.warnings = append(p.warnings, "Warning: --privvmpages is ignored: only total memory is limited; use --ram and --swap")
 	var n *int64
-	if size(upper(v), page, &n) == nil {
-		p.private = *n
+	if parseSize(hardLimit(v), page, &n) == nil {
+		p.privVMBytes = *n
 	}
 	return nil
 }
 
-// cpuLimit reads per cent of one core.
+// cpuLimit parses a percentage of one core.
 func cpuLimit(p *params, v string) error {
 	var percent *int64
-	if err := number(strings.TrimSuffix(v, "%"), 0, 100<<10, &percent); err != nil {
+	if err := parseNumber(strings.TrimSuffix(v, "%"), 0, 100<<10, &percent); err != nil {
 		return err
 	}
 	p.set.MilliCPU = new(*percent * 10)
 	return nil
 }
 
-// cpuCount reads how many CPUs are seen; a mask is in its place.
+// cpuCount parses the number of visible CPUs, which replaces any CPU mask.
 func cpuCount(p *params, v string) error {
 	if p.set.CPUMask == nil {
 		p.set.CPUMask = new("")
 	}
-	return number(v, 0, 1<<10, &p.set.CPUCount)
+	return parseNumber(v, 0, 1<<10, &p.set.CPUCount)
 }
 
 func cpuMask(p *params, v string) error {
 	if v == "auto" {
-		v = "" // what the nodes have
+		v = "" // all CPUs of the NUMA nodes
 	}
 	p.set.CPUMask, p.set.CPUCount = &v, new(int64(0))
 	return nil
@@ -272,22 +273,22 @@ func nodeMask(p *params, v string) error {
 	return nil
 }
 
-// ioPriority reads a priority from 0 to 7, 4 is normal.
+// ioPriority parses a priority from 0 to 7. The default is 4.
 func ioPriority(p *params, v string) error {
 	var n *int64
-	if err := number(v, 0, 7, &n); err != nil {
+	if err := parseNumber(v, 0, 7, &n); err != nil {
 		return err
 	}
 	p.set.IOWeight = new((*n + 1) * 20)
 	return nil
 }
 
-// ioLimit reads a rate, in megabytes per second without a unit; zero and unlimited mean none.
+// ioLimit parses a rate, by default in megabytes per second. Zero and "unlimited" mean no limit.
 func ioLimit(p *params, v string) error {
 	if unlimited(v) {
 		v = "0"
 	}
-	if err := size(v, 1<<20, &p.set.ReadRate); err != nil {
+	if err := parseSize(v, 1<<20, &p.set.ReadRate); err != nil {
 		return err
 	}
 	p.set.WriteRate = p.set.ReadRate
@@ -298,7 +299,7 @@ func iopsLimit(p *params, v string) error {
 	if unlimited(v) {
 		v = "0"
 	}
-	err := number(v, 0, math.MaxInt32, &p.set.ReadIOPS)
+	err := parseNumber(v, 0, math.MaxInt32, &p.set.ReadIOPS)
 	p.set.WriteIOPS = p.set.ReadIOPS
 	return err
 }
@@ -306,7 +307,7 @@ func iopsLimit(p *params, v string) error {
 func onBoot(p *params, v string) error {
 	boot := cluster.OnBoot(v)
 	if boot != cluster.BootYes && boot != cluster.BootNo {
-		return fmt.Errorf("%s is neither yes nor no", v)
+		return fmt.Errorf("expected yes or no, not %s", v)
 	}
 	p.set.OnBoot = &boot
 	return nil
@@ -314,7 +315,7 @@ func onBoot(p *params, v string) error {
 
 func bootOrder(p *params, v string) error {
 	var n *int64
-	if err := number(v, -cluster.MaxBootOrder, cluster.MaxBootOrder, &n); err != nil {
+	if err := parseNumber(v, -cluster.MaxBootOrder, cluster.MaxBootOrder, &n); err != nil {
 		return err
 	}
 	p.set.BootOrder = new(int(*n))

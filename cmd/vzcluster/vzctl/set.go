@@ -9,23 +9,23 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// set changes a container. What is set is always saved, since a container's settings are the cluster's.
+// set changes a container. It always saves the changes, because settings exist only in the cluster's state.
 func (t *tool) set(ctx context.Context, ct string, args []string) error {
 	var p params
-	var save, force bool // force is about saving, which is always done
+	var save, force bool // --force only affects saving, which always happens
 	var sample, mode string
 	setmode := option{name: "setmode", value: true, set: func(v string) error {
 		if v != "restart" && v != "ignore" {
-			return fmt.Errorf("%s is neither restart nor ignore", v)
+			return fmt.Errorf("expected restart or ignore, not %s", v)
 		}
 		mode = v
 		return nil
 	}}
-	options := append(p.options(), p.password(), setmode, text("applyconfig", &sample), flag("save", &save), flag("force", &force),
-		t.ignored("applyconfig_map", "a container has the name that --name gave it", true),
-		t.ignored("reset_ub", "the limits of a container are always those of its settings", false),
-		t.ignored("offline-resize", "whether a container must be stopped for --diskspace depends on its host's storage, which says so", false))
-	if err := noMore(parse(args, options)); err != nil {
+	options := append(p.options(), p.passwordOption(), setmode, stringOption("applyconfig", &sample), flag("save", &save), flag("force", &force),
+		t.ignored("applyconfig_map", "set the name with --name", true),
+		t.ignored("reset_ub", "a container's limits always match its saved settings", false),
+		t.ignored("offline-resize", "the host's storage decides whether --diskspace needs a stopped container", false))
+	if err := noArgs(parse(args, options)); err != nil {
 		return err
 	}
 	if sample != "" {
@@ -33,7 +33,7 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 		if err != nil {
 			return err
 		}
-		from.template, from.set.Hostname, from.ipAdd = "", nil, nil // these are not a sample's to change
+		from.template, from.set.Hostname, from.ipAdd = "", nil, nil // a sample must not change these
 		from.overlay(p)
 		p = from
 	}
@@ -41,7 +41,7 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 	if err != nil {
 		return err
 	}
-	t.warnAll(p.notes)
+	t.warnAll(p.warnings)
 	now, err := t.apply(ctx, c, p, save)
 	if err != nil {
 		return err
@@ -49,13 +49,13 @@ func (t *tool) set(ctx context.Context, ct string, args []string) error {
 	if mode != "ignore" {
 		t.warnAll(now.Notes)
 	}
-	if mode == "restart" && running(now) && !slices.Equal(now.Features, c.Features) { // nothing else needs it
-		return t.restartIt(ctx, now, false, false)
+	if mode == "restart" && running(now) && !slices.Equal(now.Features, c.Features) { // only features need a restart
+		return t.restartContainer(ctx, now, false, false)
 	}
 	return nil
 }
 
-// apply makes the changes and returns what the container is then.
+// apply makes the changes and returns the updated container.
 func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) (api.Container, error) {
 	p.set.IPAdd, p.set.IPDel = p.ipAdd, p.ipDel
 	if slices.Contains(p.ipDel, "all") {
@@ -69,20 +69,20 @@ func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) 
 	}
 	switch {
 	case p.template != "":
-		return c, fail(codeValue, "A container keeps the template that it was created from; nothing was changed")
-	case !p.said() && len(p.passwords) == 0:
-		t.say("No changes in CT configuration, not saving")
+		return c, fail(codeValue, "The template of a container cannot be changed; nothing was changed")
+	case !p.hasChanges() && len(p.passwords) == 0:
+		t.printf("No changes in CT configuration, not saving")
 		return c, nil
 	}
-	inside, err := t.hashed(p)
+	inside, err := t.hashPasswords(p)
 	if err != nil {
 		return c, err
 	}
-	if !p.said() {
+	if !p.hasChanges() {
 		return c, t.setPasswords(ctx, c, inside)
 	}
 	first := inside
-	first.Check = true // all or nothing: the rest may be refused too
+	first.Check = true // check first, so that a refusal changes nothing
 	if err := t.setPasswords(ctx, c, first); err != nil {
 		return c, err
 	}
@@ -91,60 +91,60 @@ func (t *tool) apply(ctx context.Context, c api.Container, p params, save bool) 
 		if api.CodeOf(err) == api.CodeConflict && p.set.Name != nil {
 			return c, fail(codeName, "Conflict: %v", err)
 		}
-		return c, refused(err, p.ipAdd)
+		return c, classifyIPError(err, p.ipAdd)
 	}
 	if err := t.setPasswords(ctx, c, inside); err != nil {
 		return now, err
 	}
-	t.told(p)
+	t.reportChanges(p)
 	if !save {
-		t.say("WARNING: The settings were saved, though --save is missing: there are no others here")
+		t.printf("WARNING: The settings were saved without --save: temporary settings are not supported")
 		return now, nil
 	}
-	t.say("CT configuration saved to the cluster")
+	t.printf("CT configuration saved to the cluster")
 	return now, nil
 }
 
-// told says what was set, as vzctl does.
-func (t *tool) told(p params) {
+// reportChanges prints the changes in vzctl's wording.
+func (t *tool) reportChanges(p params) {
 	s := p.set
 	if len(s.IPDel) > 0 {
-		t.say("Deleting IP address(es): %s", strings.Join(s.IPDel, " "))
+		t.printf("Deleting IP address(es): %s", strings.Join(s.IPDel, " "))
 	}
 	if len(s.IPAdd) > 0 {
-		t.say("Adding IP address(es): %s", strings.Join(s.IPAdd, " "))
+		t.printf("Adding IP address(es): %s", strings.Join(s.IPAdd, " "))
 	}
 	if s.RAM != nil || s.Swap != nil || s.PIDs != nil {
-		t.say("UB limits were set successfully")
+		t.printf("UB limits were set successfully")
 	}
 	if s.CPUUnits != nil {
-		t.say("Setting CPU units: %d", *s.CPUUnits)
+		t.printf("Setting CPU units: %d", *s.CPUUnits)
 	}
 	if s.MilliCPU != nil {
-		t.say("Setting CPU limit: %d", *s.MilliCPU/10)
+		t.printf("Setting CPU limit: %d", *s.MilliCPU/10)
 	}
 	if s.CPUCount != nil && *s.CPUCount > 0 {
-		t.say("Setting CPUs: %d", *s.CPUCount)
+		t.printf("Setting CPUs: %d", *s.CPUCount)
 	}
 	if s.CPUMask != nil && *s.CPUMask != "" {
-		t.say("Setting CPU mask: %s", *s.CPUMask)
+		t.printf("Setting CPU mask: %s", *s.CPUMask)
 	}
 	if s.NUMANodes != nil {
-		t.say("Setting NUMA node mask: %s", *s.NUMANodes)
+		t.printf("Setting NUMA node mask: %s", *s.NUMANodes)
 	}
 	for _, n := range s.NICAdd {
-		t.say("Configure veth devices: %s", n.Name)
+		t.printf("Configure veth devices: %s", n.Name)
 	}
 	for _, name := range s.NICDel {
-		t.say("Deleting network interface: %s", name)
+		t.printf("Deleting network interface: %s", name)
 	}
 	if len(s.NameServers)+len(s.SearchDomains) > 0 {
-		t.say("File resolv.conf was modified")
+		t.printf("File resolv.conf was modified")
 	}
 	if s.Hostname != nil {
-		t.say("Set hostname: %s", *s.Hostname)
+		t.printf("Set hostname: %s", *s.Hostname)
 	}
 	if s.Name != nil {
-		t.say("Name %s assigned", *s.Name)
+		t.printf("Name %s assigned", *s.Name)
 	}
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// password reads USER:PASSWORD for `set`. Neither is repeated in what is said when it is wrong.
-func (p *params) password() option {
+// passwordOption returns --userpasswd USER:PASSWORD. Its error repeats neither value.
+func (p *params) passwordOption() option {
 	return option{name: "userpasswd", value: true, set: func(v string) error {
 		user, password, ok := strings.Cut(v, ":")
 		if !ok || user == "" || password == "" {
-			return errors.New("write USER:PASSWORD")
+			return errors.New("expected USER:PASSWORD")
 		}
 		if p.passwords == nil {
 			p.passwords = map[string]string{}
@@ -27,8 +27,8 @@ func (p *params) password() option {
 	}}
 }
 
-// hashed are the passwords that are to be set. Only hashes leave this machine.
-func (t *tool) hashed(p params) (r api.InsideRequest, err error) {
+// hashPasswords builds the request that sets the passwords. Only hashes leave this machine.
+func (t *tool) hashPasswords(p params) (r api.InsideRequest, err error) {
 	r.Passwords = map[string]string{}
 	for _, user := range slices.Sorted(maps.Keys(p.passwords)) {
 		if r.Passwords[user], err = t.Hash(p.passwords[user]); err != nil {
@@ -38,7 +38,7 @@ func (t *tool) hashed(p params) (r api.InsideRequest, err error) {
 	return r, nil
 }
 
-// setPasswords changes passwords inside a container, running or not, or only finds out whether that can be done.
+// setPasswords changes passwords in a running or stopped container. With r.Check it changes nothing.
 func (t *tool) setPasswords(ctx context.Context, c api.Container, r api.InsideRequest) error {
 	if len(r.Passwords) == 0 {
 		return nil
@@ -51,21 +51,21 @@ func (t *tool) setPasswords(ctx context.Context, c api.Container, r api.InsideRe
 	}
 	for _, user := range slices.Sorted(maps.Keys(r.Passwords)) {
 		if !r.Check {
-			t.say("Changing password for user %s", user)
+			t.printf("Changing password for user %s", user)
 		}
 	}
 	return nil
 }
 
-// numproc reads how many processes there may be.
+// numproc parses the process limit.
 func numproc(p *params, v string) error {
-	if v = upper(v); unlimited(v) {
+	if v = hardLimit(v); unlimited(v) {
 		v = "0"
 	}
-	return number(v, 0, maxNumber, &p.set.PIDs)
+	return parseNumber(v, 0, maxNumber, &p.set.PIDs)
 }
 
-// addNIC reads ifname[,mac[,host_ifname[,host_mac[,bridge]]]]: the bridge is the name of a network of the cluster here.
+// addNIC parses ifname[,mac[,host_ifname[,host_mac[,bridge]]]]. The bridge is taken as the name of a cluster network.
 func addNIC(p *params, v string) error {
 	const parts = 5
 	f := strings.Split(v, ",")
@@ -74,7 +74,7 @@ func addNIC(p *params, v string) error {
 	}
 	f = append(f, make([]string, parts-len(f))...)
 	if f[1]+f[2]+f[3] != "" {
-		p.notes = append(p.notes, "Warning: MAC addresses and the names of interfaces of the host are ignored in --netif_add: the cluster chooses them")
+		p.warnings = append(p.warnings, "Warning: --netif_add ignores MAC addresses and host interface names: the cluster chooses them")
 	}
 	p.set.NICAdd = append(p.set.NICAdd, cluster.NIC{Name: f[0], Network: f[parts-1]})
 	return nil
@@ -82,34 +82,33 @@ func addNIC(p *params, v string) error {
 
 func removeNIC(p *params, v string) error {
 	if v == "" {
-		return errors.New("write the name of a network card, as eth1")
+		return errors.New("expected the name of a network interface, such as eth1")
 	}
 	p.set.NICDel = append(p.set.NICDel, v)
 	return nil
 }
 
-// disabled reads whether a container may be started at all.
 func disabled(p *params, v string) error {
 	if v != "yes" && v != "no" {
-		return fmt.Errorf("%s is neither yes nor no", v)
+		return fmt.Errorf("expected yes or no, not %s", v)
 	}
 	off := v == "yes"
 	p.set.Disabled = &off
 	return nil
 }
 
-// later are the settings that `create` makes once the container is there.
-func (p *params) later() (r api.SetRequest, any bool) {
+// postCreateRequest returns the settings that `create` must apply after the creation, and whether there are any.
+func (p *params) postCreateRequest() (r api.SetRequest, ok bool) {
 	s := p.set
 	r = api.SetRequest{OnBoot: s.OnBoot, BootOrder: s.BootOrder, Disabled: s.Disabled, Text: s.Text, NICAdd: s.NICAdd}
 	return r, s.OnBoot != nil || s.BootOrder != nil || s.Disabled != nil || s.Text != nil || len(s.NICAdd) > 0
 }
 
-// resolver adds name servers or search domains; inherit means those that all have here.
-func resolver(v string, to *[]string) error {
+// parseResolver appends name servers or search domains. The value inherit selects the cluster's.
+func parseResolver(v string, to *[]string) error {
 	words := strings.Fields(v)
 	if len(words) == 0 {
-		return errors.New("write an address or a domain, or inherit")
+		return errors.New("expected an address, a domain or inherit")
 	}
 	if words[0] == "inherit" {
 		words[0] = cluster.DefaultDNS

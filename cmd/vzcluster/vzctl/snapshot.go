@@ -12,16 +12,16 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// snapshotting is what the commands about snapshots can be told. Id is the name of a snapshot here.
-type snapshotting struct {
+// snapshotArgs holds the options of the snapshot commands. OpenVZ's snapshot ID is the snapshot's name in the cluster.
+type snapshotArgs struct {
 	id, name, text, output, target string
 	skipSuspend                    bool
 	mustResume, skipResume         bool
-	headless                       bool
+	noHeader                       bool
 }
 
-func (t *tool) readSnapshot(args []string, needID bool) (snapshotting, error) {
-	var s snapshotting
+func (t *tool) parseSnapshotArgs(args []string, needID bool) (snapshotArgs, error) {
+	var s snapshotArgs
 	id := option{name: "id", value: true, set: func(v string) error {
 		s.id = strings.ToLower(strings.Trim(v, "{}"))
 		if s.id == "" {
@@ -29,22 +29,22 @@ func (t *tool) readSnapshot(args []string, needID bool) (snapshotting, error) {
 		}
 		return nil
 	}}
-	head := flag("no-header", &s.headless)
+	head := flag("no-header", &s.noHeader)
 	head.short = 'H'
-	output := text("output", &s.output)
+	output := stringOption("output", &s.output)
 	output.short = 'o'
-	err := noMore(parse(args, []option{
-		id, text("uuid", &s.id), text("name", &s.name), text("description", &s.text), flag("skip-suspend", &s.skipSuspend), t.ignored("skip-config", "a snapshot never holds the settings", false),
-		flag("skip-resume", &s.skipResume), flag("must-resume", &s.mustResume), text("target", &s.target), head, output,
+	err := noArgs(parse(args, []option{
+		id, stringOption("uuid", &s.id), stringOption("name", &s.name), stringOption("description", &s.text), flag("skip-suspend", &s.skipSuspend), t.ignored("skip-config", "a snapshot never includes the settings", false),
+		flag("skip-resume", &s.skipResume), flag("must-resume", &s.mustResume), stringOption("target", &s.target), head, output,
 	}))
 	if err == nil && needID && s.id == "" {
-		err = fail(codeSyntax, "Error: no snapshot id specified, write --id")
+		err = fail(codeSyntax, "Error: no snapshot id specified; use --id")
 	}
 	return s, err
 }
 
 func (t *tool) snapshot(ctx context.Context, ct string, args []string) error {
-	s, err := t.readSnapshot(args, false)
+	s, err := t.parseSnapshotArgs(args, false)
 	if err != nil {
 		return err
 	}
@@ -53,19 +53,19 @@ func (t *tool) snapshot(ctx context.Context, ct string, args []string) error {
 		return err
 	}
 	if s.id == "" {
-		s.id = newID()
+		s.id = newUUID()
 	}
 	r := api.SnapshotRequest{Name: s.id, Text: strings.TrimSpace(s.name + " " + s.text), Memory: running(c) && !s.skipSuspend}
-	t.say("Creating snapshot {%s}", s.id)
+	t.printf("Creating snapshot {%s}", s.id)
 	if _, err := t.cl.Snapshot(ctx, id(c), r); err != nil {
 		return classify(err, codeSnapCreate)
 	}
-	t.say("Snapshot {%s} has been successfully created", s.id)
+	t.printf("Snapshot {%s} has been successfully created", s.id)
 	return nil
 }
 
-// newID makes an id as snapshots of OpenVZ have (RFC 9562, version 4).
-func newID() string {
+// newUUID returns a random UUID (RFC 9562, version 4), which OpenVZ uses as a snapshot ID.
+func newUUID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
@@ -73,7 +73,7 @@ func newID() string {
 }
 
 func (t *tool) snapshotSwitch(ctx context.Context, ct string, args []string) error {
-	s, err := t.readSnapshot(args, true)
+	s, err := t.parseSnapshotArgs(args, true)
 	if err != nil {
 		return err
 	}
@@ -89,28 +89,28 @@ func (t *tool) snapshotSwitch(ctx context.Context, ct string, args []string) err
 		return fail(codeSnapSwitch, "Snapshot {%s} has no memory to resume from", s.id)
 	}
 	if s.skipResume && known.Memory {
-		return fail(codeSnapSwitch, "Snapshot {%s} holds what ran and goes on with it, which --skip-resume does not prevent here", s.id)
+		return fail(codeSnapSwitch, "Snapshot {%s} includes memory and is always resumed; --skip-resume is not supported", s.id)
 	}
-	t.say("Switching to snapshot {%s}", s.id)
+	t.printf("Switching to snapshot {%s}", s.id)
 	if _, err := t.cl.Switch(ctx, id(c), s.id, api.SwitchRequest{}); err != nil {
 		return classify(err, codeSnapSwitch)
 	}
-	t.say("Container has been successfully switched to another snapshot")
+	t.printf("Container has been successfully switched to another snapshot")
 	return nil
 }
 
 func (t *tool) snapshotDelete(ctx context.Context, ct string, args []string) error {
-	return t.withSnapshot(ctx, ct, args, codeSnapDelete, func(c api.Container, s snapshotting) error {
-		t.say("Deleting CT snapshot {%s}", s.id)
+	return t.withSnapshot(ctx, ct, args, codeSnapDelete, func(c api.Container, s snapshotArgs) error {
+		t.printf("Deleting CT snapshot {%s}", s.id)
 		if _, err := t.cl.DropSnapshot(ctx, id(c), s.id); err != nil {
 			return err
 		}
-		t.say("Snapshot {%s} has been successfully deleted", s.id)
+		t.printf("Snapshot {%s} has been successfully deleted", s.id)
 		return nil
 	})
 }
 
-// snapshotFields are the columns of snapshot-list.
+// snapshotFields returns the columns of snapshot-list.
 func snapshotFields() []column[cluster.Snapshot] {
 	braced := func(s cluster.Snapshot) string { return "{" + s.Name + "}" }
 	return []column[cluster.Snapshot]{
@@ -124,7 +124,7 @@ func snapshotFields() []column[cluster.Snapshot] {
 	}
 }
 
-// column is a column of things of a kind.
+// column describes a table column for values of type T.
 type column[T any] struct {
 	name, head string
 	width      int
@@ -132,7 +132,7 @@ type column[T any] struct {
 }
 
 func (t *tool) snapshotList(ctx context.Context, ct string, args []string) error {
-	s, err := t.readSnapshot(args, false)
+	s, err := t.parseSnapshotArgs(args, false)
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (t *tool) snapshotList(ctx context.Context, ct string, args []string) error
 		}
 		fmt.Fprintln(t.Stdout, strings.TrimRight(strings.Join(words, " "), " "))
 	}
-	if !s.headless {
+	if !s.noHeader {
 		line(func(f column[cluster.Snapshot]) string { return f.head })
 	}
 	for _, snap := range c.Snapshots {

@@ -8,22 +8,23 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// cpt are the options of suspend and resume, most of them for steps that vzctl let one do by itself.
-func (t *tool) cpt(args []string) error {
+// rejectStepOptions parses the options of suspend and resume. It rejects OpenVZ's options that run single checkpoint
+// steps or name a dump file.
+func (t *tool) rejectStepOptions(args []string) error {
 	step := func(name string, value bool) option {
 		return option{name: name, value: value, set: func(string) error {
-			return errors.New("a memory is written and taken up as a whole, and kept by the container's host")
+			return errors.New("not supported: suspend and resume run as one step, and the container's host stores the memory")
 		}}
 	}
-	return noMore(parse(args, []option{
+	return noArgs(parse(args, []option{
 		step("dumpfile", true), step("suspend", false), step("dump", false), step("undump", false), step("kill", false), step("resume", false),
 		step("context", true), step("flags", true), step("cpu", true), step("keep_pages", false), step("unfreeze", false),
 	}))
 }
 
-// suspend writes what runs in a container to its host's disk.
+// suspend saves a container's memory to its host's disk.
 func (t *tool) suspend(ctx context.Context, ct string, args []string) error {
-	if err := t.cpt(args); err != nil {
+	if err := t.rejectStepOptions(args); err != nil {
 		return err
 	}
 	c, err := t.find(ctx, ct)
@@ -33,18 +34,18 @@ func (t *tool) suspend(ctx context.Context, ct string, args []string) error {
 	if !running(c) {
 		return fail(codeNotRunning, "Container is not running")
 	}
-	t.say("Setting up checkpoint...")
-	if _, err := t.cl.Action(ctx, id(c), "suspend", api.ActionRequest{Wait: patience}); err != nil {
+	t.printf("Setting up checkpoint...")
+	if _, err := t.cl.Action(ctx, id(c), "suspend", api.ActionRequest{Wait: actionTimeout}); err != nil {
 		return classify(err, codeSuspend)
 	}
-	t.say("Checkpointing completed successfully")
-	t.say("Container is unmounted")
+	t.printf("Checkpointing completed successfully")
+	t.printf("Container is unmounted")
 	return nil
 }
 
-// resume lets a suspended container go on.
+// resume resumes a suspended container.
 func (t *tool) resume(ctx context.Context, ct string, args []string) error {
-	if err := t.cpt(args); err != nil {
+	if err := t.rejectStepOptions(args); err != nil {
 		return err
 	}
 	c, err := t.find(ctx, ct)
@@ -56,19 +57,19 @@ func (t *tool) resume(ctx context.Context, ct string, args []string) error {
 	case c.State != cluster.Suspended:
 		return fail(codeResume, "Container is not suspended")
 	}
-	return t.resumeIt(ctx, c)
+	return t.resumeContainer(ctx, c)
 }
 
-func (t *tool) resumeIt(ctx context.Context, c api.Container) error {
-	t.say("Restoring container ...")
-	after, err := t.cl.Action(ctx, id(c), "resume", api.ActionRequest{Wait: patience})
+func (t *tool) resumeContainer(ctx context.Context, c api.Container) error {
+	t.printf("Restoring container ...")
+	after, err := t.cl.Action(ctx, id(c), "resume", api.ActionRequest{Wait: actionTimeout})
 	if err != nil {
 		return classify(err, codeResume)
 	}
-	t.say("Container is mounted")
+	t.printf("Container is mounted")
 	if after.Restarted > c.Restarted {
-		t.warn("Warning: its memory was lost to a fault, it was started from its disk")
+		t.warn("Warning: the saved memory was lost, so the container was started from its disk")
 	}
-	t.say("Restoring completed successfully")
+	t.printf("Restoring completed successfully")
 	return nil
 }

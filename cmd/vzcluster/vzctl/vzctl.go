@@ -1,8 +1,9 @@
-// Package vzctl answers as the tools of OpenVZ: vzctl, vzlist, vzmigrate and some small ones, with their verbs, options, words and exit
-// codes, for people and scripts that know them. The program is one of these tools when it is called by its name.
+// Package vzctl emulates the OpenVZ tools vzctl, vzlist, vzmigrate and some smaller ones, with their commands, options,
+// messages and exit codes. vzcluster acts as one of them when it is run under that name. The package only translates
+// commands into API requests.
 //
-// It owns the translation only, and nothing of a container: what it does it asks an agent for. The one rule for
-// callers: what a tool of OpenVZ can say and this cluster cannot do gets a sentence, never silence.
+// The one rule for callers: an OpenVZ option that the cluster cannot honor produces a warning or an error, and is never
+// silently ignored.
 package vzctl
 
 import (
@@ -18,23 +19,23 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 )
 
-// Env is what a tool may touch of the outside.
+// Env holds a tool's streams and external dependencies.
 type Env struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 	Version        string
 	Connect        func() (*client.Client, error)
-	// Open reads a root file system, a directory or an archive, as an archive; Look reads one file of it, fs.ErrNotExist when
-	// it has none of these names.
+	// Open returns a root file system, given as a directory or an archive, as an archive. ReadFile reads the first of
+	// the named files in it, and returns fs.ErrNotExist if there is none.
 	Open func(ctx context.Context, source string) (io.ReadCloser, error)
 	Look func(source string, names ...string) ([]byte, error)
-	// Hash makes of a password what crypt(5) describes.
+	// Hash hashes a password in the format of crypt(5).
 	Hash func(password string) (string, error)
-	// Session runs a command in a container with the caller's streams, and its terminal if wanted; it returns the exit code.
+	// Session runs a command in a container with the caller's streams or terminal, and returns its exit code.
 	Session func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error)
-	// Booted returns when the boot of a container that runs has ended.
+	// WaitBooted waits until a running container has finished booting.
 	Booted func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error
-	// Console shows how a container has booted and is at its console until the caller leaves it.
+	// Console prints a container's boot log and attaches to its console until the user detaches.
 	Console func(ctx context.Context, cl *client.Client, ct string) error
 }
 
@@ -45,7 +46,7 @@ func tools() map[string]func(*tool, context.Context, []string) error {
 	}
 }
 
-// Tool returns which of the tools a program name stands for, or "".
+// Tool returns the name of the tool that a program path refers to, or "".
 func Tool(program string) string {
 	name := filepath.Base(program)
 	if tools()[name] != nil {
@@ -56,7 +57,7 @@ func Tool(program string) string {
 
 // Run runs one of the tools and returns its exit code.
 func Run(ctx context.Context, name string, args []string, env Env) int {
-	t := &tool{Env: env, name: name}
+	t := &tool{Env: env}
 	err := tools()[name](t, ctx, args)
 	if t.cl != nil {
 		t.cl.Close()
@@ -67,26 +68,25 @@ func Run(ctx context.Context, name string, args []string, env Env) int {
 	if err.Error() != "" && !t.quiet {
 		fmt.Fprintln(t.Stderr, err)
 	}
-	return exitOf(err, codeSystem)
+	return exitCode(err, codeSystem)
 }
 
-// tool is one run of a tool.
+// tool holds the state of one invocation.
 type tool struct {
 	Env
-	name    string
 	quiet   bool
 	verbose int
 	cl      *client.Client
 }
 
-// say prints a line of what goes on, as vzctl does, to stdout.
-func (t *tool) say(format string, args ...any) {
+// printf prints a progress line to stdout, as vzctl does, unless --quiet is set.
+func (t *tool) printf(format string, args ...any) {
 	if !t.quiet {
 		fmt.Fprintf(t.Stdout, format+"\n", args...)
 	}
 }
 
-// warn prints a line to stderr.
+// warn prints a line to stderr, unless --quiet is set.
 func (t *tool) warn(format string, args ...any) {
 	if !t.quiet {
 		fmt.Fprintf(t.Stderr, format+"\n", args...)
@@ -99,7 +99,7 @@ func (t *tool) warnAll(lines []string) {
 	}
 }
 
-// client connects to the agent, once.
+// client returns the API client, and creates it on first use.
 func (t *tool) client() (*client.Client, error) {
 	if t.cl == nil {
 		cl, err := t.Connect()
@@ -111,7 +111,7 @@ func (t *tool) client() (*client.Client, error) {
 	return t.cl, nil
 }
 
-// verb is a command of vzctl that is about one container, given as the user wrote it.
+// verb is a vzctl command. ct is the CTID or name as the user typed it.
 type verb func(ctx context.Context, ct string, args []string) error
 
 func (t *tool) verb(name string) verb {
@@ -134,9 +134,9 @@ func (t *tool) vzctl(ctx context.Context, args []string) error {
 		case "--quiet":
 			t.quiet = true
 		case "--skiplock":
-			t.warn("Warning: --skiplock is ignored: a lock is an operation under way, which nothing skips")
+			t.warn("Warning: --skiplock is ignored: a container stays locked while an operation is in progress")
 		case "--version":
-			t.say("vzctl version %s (vzcluster)", t.Version)
+			t.printf("vzctl version %s (vzcluster)", t.Version)
 			return nil
 		case "--help":
 			fmt.Fprint(t.Stdout, usage)
@@ -157,7 +157,7 @@ func (t *tool) vzctl(ctx context.Context, args []string) error {
 	case len(args) < 2:
 		return fail(codeValue, "CT ID missing")
 	case args[1] == "0":
-		return fail(codeValue, "Only containers have settings here, the host (CT0) has none")
+		return fail(codeValue, "The host (CT0) has no settings; specify a container")
 	}
 	if n, err := strconv.Atoi(args[1]); err == nil && n < 0 {
 		return fail(codeValue, "Bad CT ID %s", args[1])
@@ -184,14 +184,26 @@ func (t *tool) find(ctx context.Context, ct string) (api.Container, error) {
 	return c, classify(err, codeSystem)
 }
 
-const usage = `vzctl of vzcluster: the commands of OpenVZ, answered by a cluster.
+func id(c api.Container) string { return strconv.Itoa(c.ID) }
+
+// addressesOf returns a container's addresses without their prefix lengths.
+func addressesOf(c api.Container) []string {
+	var ips []string
+	for _, a := range c.Addresses {
+		ip, _, _ := strings.Cut(a, "/")
+		ips = append(ips, ip)
+	}
+	return ips
+}
+
+const usage = `vzctl runs OpenVZ commands on a vzcluster cluster.
 
 vzctl [--quiet | --verbose] <command> <ctid | name> [options]
 
 vzctl create <ctid> [--ostemplate <name>] [--config <name>] [--hostname <name>]
    [--name <name>] [--ipadd <addr>] [--ram <size>] [--swap <size>] ...
-vzctl import <ctid> <private area | archive of one | archive of vzdump>
-   [--config <file>] [options of create]
+vzctl import <ctid> <private area | tar archive | vzdump archive>
+   [--config <file>] [create options]
 vzctl start <ctid> [--wait]
 vzctl stop <ctid> [--fast]
 vzctl restart <ctid> [--wait] [--fast]
@@ -218,6 +230,6 @@ vzctl set <ctid> [--save] [--ram <size>] [--swap <size>] [--cpuunits <N>]
    [--features nesting|tun|fuse:on|off] [--devnodes <device>:rw|none]
    [--applyconfig <name>]
 
-Sizes have a suffix: B K M G T, or P for pages of 4 KiB. Options of OpenVZ that
-mean nothing here are accepted with a warning that says why.
+Sizes take a suffix: B K M G T, or P for pages of 4 KiB. Unsupported OpenVZ
+options are ignored with a warning.
 `

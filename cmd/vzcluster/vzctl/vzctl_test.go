@@ -23,8 +23,8 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// TestTranscripts plays the conversations in testdata against an agent whose containers live in a map: output and exit
-// code of every line are what a user of OpenVZ is used to.
+// TestTranscripts runs the scripts in testdata against a fake agent. They check that output and exit codes match what
+// OpenVZ users expect.
 func TestTranscripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata",
@@ -41,9 +41,9 @@ func TestTranscripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"vzctl": called("vzctl"), "vzlist": called("vzlist"), "vzmigrate": called("vzmigrate"), "vznetstat": called("vznetstat"), "code": code,
-			"vzsplit": called("vzsplit"), "vzcfgscale": called("vzcfgscale"), "vzcfgvalidate": called("vzcfgvalidate"),
-			// refuses CODE has the agent change nothing any more; ! refuses ends that.
+			"vzctl": toolCommand("vzctl"), "vzlist": toolCommand("vzlist"), "vzmigrate": toolCommand("vzmigrate"), "vznetstat": toolCommand("vznetstat"), "code": code,
+			"vzsplit": toolCommand("vzsplit"), "vzcfgscale": toolCommand("vzcfgscale"), "vzcfgvalidate": toolCommand("vzcfgvalidate"),
+			// refuses CODE makes the agent reject all changes with that code. Without a code, it accepts them again.
 			"refuses": func(ts *testscript.TestScript, _ bool, args []string) {
 				agentOf(ts).refuses = api.Code(strings.Join(args, ""))
 			},
@@ -53,8 +53,8 @@ func TestTranscripts(t *testing.T) {
 
 func agentOf(ts *testscript.TestScript) *fakeAgent { return ts.Value("agent").(*fakeAgent) }
 
-// called returns the command of a transcript that runs a tool.
-func called(name string) func(*testscript.TestScript, bool, []string) {
+// toolCommand returns the script command that runs a tool.
+func toolCommand(name string) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, neg bool, args []string) {
 		a := agentOf(ts)
 		env := Env{
@@ -151,28 +151,28 @@ func (a *fakeAgent) routes() http.Handler {
 		return cs
 	})
 	handle(api.RouteCreate, a.create)
-	handle(api.RouteContainer, a.one(func(c *api.Container, _ *http.Request) any { return c }))
-	handle(api.RouteSet, a.one(a.set))
-	handle(api.RouteAction, a.one(a.act))
-	handle(api.RouteCustomize, a.one(a.inside))
-	handle(api.RouteSnapshotCreate, a.one(func(c *api.Container, r *http.Request) any {
+	handle(api.RouteContainer, a.withContainer(func(c *api.Container, _ *http.Request) any { return c }))
+	handle(api.RouteSet, a.withContainer(a.set))
+	handle(api.RouteAction, a.withContainer(a.act))
+	handle(api.RouteCustomize, a.withContainer(a.customize))
+	handle(api.RouteSnapshotCreate, a.withContainer(func(c *api.Container, r *http.Request) any {
 		var q api.SnapshotRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		c.Snapshots = append(c.Snapshots, cluster.Snapshot{Name: q.Name, Text: q.Text, Memory: q.Memory, Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local)})
 		return c
 	}))
-	handle(api.RouteSnapshotSwitch, a.one(func(c *api.Container, _ *http.Request) any { return c }))
-	handle(api.RouteSnapshotDelete, a.one(func(c *api.Container, r *http.Request) any {
+	handle(api.RouteSnapshotSwitch, a.withContainer(func(c *api.Container, _ *http.Request) any { return c }))
+	handle(api.RouteSnapshotDelete, a.withContainer(func(c *api.Container, r *http.Request) any {
 		c.Snapshots = slices.DeleteFunc(c.Snapshots, func(s cluster.Snapshot) bool { return s.Name == r.PathValue("name") })
 		return c
 	}))
-	handle(api.RouteMigrate, a.one(a.migrate))
-	handle(api.RouteMount, a.one(func(c *api.Container, r *http.Request) any {
+	handle(api.RouteMigrate, a.withContainer(a.migrate))
+	handle(api.RouteMount, a.withContainer(func(c *api.Container, r *http.Request) any {
 		var q api.MountRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		return api.MountReply{Host: c.Host, Path: "/vz/root" + q.Snapshot}
 	}))
-	handle(api.RouteUnmount, a.one(func(c *api.Container, _ *http.Request) any {
+	handle(api.RouteUnmount, a.withContainer(func(c *api.Container, _ *http.Request) any {
 		if c.Name == "stubborn" {
 			return api.Errorf(api.CodeFailed, "", "it is in use")
 		}
@@ -181,7 +181,7 @@ func (a *fakeAgent) routes() http.Handler {
 	return mux
 }
 
-func (a *fakeAgent) one(do func(c *api.Container, r *http.Request) any) func(r *http.Request) any {
+func (a *fakeAgent) withContainer(do func(c *api.Container, r *http.Request) any) func(r *http.Request) any {
 	return func(r *http.Request) any {
 		word := r.PathValue("ct")
 		for _, c := range a.containers {
@@ -212,7 +212,7 @@ func (a *fakeAgent) create(r *http.Request) any {
 		q.Hostname = q.Name
 	}
 	c := &api.Container{
-		ID: q.ID, Name: q.Name, Hostname: q.Hostname, Host: "host1", Template: q.Template, Limits: q.Limits, State: cluster.Stopped, Placement: "host1 has the most room",
+		ID: q.ID, Name: q.Name, Hostname: q.Hostname, Host: "host1", Template: q.Template, Limits: q.Limits, State: cluster.Stopped, Placement: "host1 has the most capacity",
 	}
 	if q.IP != "none" {
 		c.Addresses = []string{q.IP + "/24"}
@@ -276,8 +276,8 @@ func (a *fakeAgent) set(c *api.Container, r *http.Request) any {
 	return now
 }
 
-// inside knows the user root only, and takes hashes only.
-func (a *fakeAgent) inside(_ *api.Container, r *http.Request) any {
+// customize accepts only hashed passwords for root.
+func (a *fakeAgent) customize(_ *api.Container, r *http.Request) any {
 	var q api.InsideRequest
 	_ = json.NewDecoder(r.Body).Decode(&q)
 	for user, hash := range q.Passwords {
@@ -322,7 +322,7 @@ func (a *fakeAgent) migrate(c *api.Container, r *http.Request) any {
 	return op
 }
 
-// session is a command in a container: it prints what it was given, and `exit N` at its end is its code.
+// session fakes a command. It prints the last argument, and returns N if that ends in `exit N`.
 func (a *fakeAgent) session(stdout io.Writer, ct string, x api.Exec) (int, error) {
 	last := x.Args[len(x.Args)-1]
 	fmt.Fprintf(stdout, "%s> %s\n", ct, last)

@@ -17,12 +17,12 @@ import (
 
 // field is a column of vzlist.
 type field struct {
-	name, head string
-	width      int                       // negative: to the left; longer values are cut unless they come last
-	value      func(c api.Container) any // nil: nobody knows it
+	name, header string
+	width        int                       // negative: left-aligned; longer values are truncated, except in the last column
+	value        func(c api.Container) any // nil: the value is unavailable
 }
 
-func (f field) of(c api.Container) any {
+func (f field) get(c api.Container) any {
 	if f.value == nil {
 		return nil
 	}
@@ -69,8 +69,9 @@ func fields() []field {
 	}
 }
 
-// uncounted says whether OpenVZ has a field that nothing here has a value for. Scripts that ask for it go on.
-func uncounted(name string) bool {
+// unsupportedField reports whether name is an OpenVZ field without a value here. vzlist prints a dash for it, so that
+// scripts keep working.
+func unsupportedField(name string) bool {
 	name, part, _ := strings.Cut(name, ".")
 	counted := []string{
 		"kmemsize", "lockedpages", "privvmpages", "shmpages", "numproc", "physpages", "vmguarpages", "oomguarpages", "numtcpsock", "numflock", "numpty", "numsiginfo",
@@ -82,7 +83,7 @@ func uncounted(name string) bool {
 	return part == "" && slices.Contains([]string{"laverage", "uptime", "root", "mount_opts", "origin_sample", "ioprio"}, name)
 }
 
-// status is the state in the words of vzlist.
+// status returns a container's state in vzlist's terms.
 func status(c api.Container) string {
 	switch {
 	case up(c):
@@ -95,19 +96,19 @@ func status(c api.Container) string {
 	return "stopped"
 }
 
-// listing is what vzlist was asked for.
-type listing struct {
-	all, stopped, names, headless, whole, json, list, one bool
-	output, sort                                          string
-	hostname, name, description                           string // patterns
+// listArgs holds the options of vzlist.
+type listArgs struct {
+	all, stopped, names, noHeader, noTrim, json, list, one bool
+	output, sort                                           string
+	hostname, name, description                            string // patterns
 }
 
-func (l *listing) options() []option {
+func (l *listArgs) options() []option {
 	var help bool
 	options := []option{
-		flag("all", &l.all), flag("stopped", &l.stopped), flag("name", &l.names), flag("no-header", &l.headless), flag("no-trim", &l.whole),
-		flag("json", &l.json), flag("list", &l.list), flag("1", &l.one), text("output", &l.output), text("sort", &l.sort),
-		text("hostname", &l.hostname), text("name_filter", &l.name), text("description", &l.description), flag("help", &help),
+		flag("all", &l.all), flag("stopped", &l.stopped), flag("name", &l.names), flag("no-header", &l.noHeader), flag("no-trim", &l.noTrim),
+		flag("json", &l.json), flag("list", &l.list), flag("1", &l.one), stringOption("output", &l.output), stringOption("sort", &l.sort),
+		stringOption("hostname", &l.hostname), stringOption("name_filter", &l.name), stringOption("description", &l.description), flag("help", &help),
 	}
 	for i, letter := range []byte("aSnHtjL\x00oshNd\x00") {
 		options[i].short = letter
@@ -116,14 +117,14 @@ func (l *listing) options() []option {
 }
 
 func (t *tool) vzlist(ctx context.Context, args []string) error {
-	var l listing
+	var l listArgs
 	ids, err := parse(args, l.options())
 	if err != nil {
 		return fail(1, "%v", err)
 	}
 	if l.list {
 		for _, f := range fields() {
-			t.say("%-15s %s", f.name, f.head)
+			t.printf("%-15s %s", f.name, f.header)
 		}
 		return nil
 	}
@@ -133,7 +134,7 @@ func (t *tool) vzlist(ctx context.Context, args []string) error {
 	}
 	for _, f := range columns {
 		if f.value == nil {
-			t.warn("Warning: %s is not counted here, so it is a dash", f.name)
+			t.warn("Warning: %s is not measured, and is shown as a dash", f.name)
 		}
 	}
 	by, backwards := strings.CutPrefix(l.sort, "-")
@@ -158,8 +159,8 @@ func (t *tool) vzlist(ctx context.Context, args []string) error {
 	if l.json && l.output == "" {
 		columns = fields()
 	}
-	measure(ctx, cl, columns, sorted)
-	slices.SortStableFunc(cs, func(a, b api.Container) int { return compare(sorted[0].of(a), sorted[0].of(b)) })
+	bindStats(ctx, cl, columns, sorted)
+	slices.SortStableFunc(cs, func(a, b api.Container) int { return compare(sorted[0].get(a), sorted[0].get(b)) })
 	if backwards {
 		slices.Reverse(cs)
 	}
@@ -170,12 +171,12 @@ func (t *tool) vzlist(ctx context.Context, args []string) error {
 	return nil
 }
 
-// measure has the fields that only the hosts of containers know ask them; of those that do not answer they stay unknown.
-func measure(ctx context.Context, cl *client.Client, columns ...[]field) {
+// bindStats makes the usage fields return the hosts' statistics. Containers on hosts that do not answer have no value.
+func bindStats(ctx context.Context, cl *client.Client, columns ...[]field) {
 	measured := map[string]func(api.Stats) int64{
 		"numproc": func(s api.Stats) int64 { return s.PIDs }, "physpages": func(s api.Stats) int64 { return s.RAM / page },
 	}
-	var use map[int]api.Stats // nil: nobody was asked yet
+	var use map[int]api.Stats // fetched on first use
 	for _, fs := range columns {
 		for i := range fs {
 			of := measured[fs[i].name]
@@ -199,10 +200,10 @@ func measure(ctx context.Context, cl *client.Client, columns ...[]field) {
 	}
 }
 
-// columns are the fields that are shown.
-func (l *listing) columns() ([]field, error) {
+// columns returns the fields to print.
+func (l *listArgs) columns() ([]field, error) {
 	if l.one {
-		l.headless = true
+		l.noHeader = true
 		return pickFields("ctid", "")
 	}
 	standard := "ctid,numproc,status,ip,hostname"
@@ -212,7 +213,7 @@ func (l *listing) columns() ([]field, error) {
 	return pickFields(l.output, standard)
 }
 
-// pickFields returns fields by their names, with commas between them; without names the standard ones.
+// pickFields looks up a comma-separated list of fields. It uses standard if names is empty.
 func pickFields(names, standard string) ([]field, error) {
 	if names == "" {
 		names = standard
@@ -220,20 +221,20 @@ func pickFields(names, standard string) ([]field, error) {
 	var picked []field
 	for _, n := range strings.Split(names, ",") {
 		i := slices.IndexFunc(fields(), func(f field) bool { return f.name == n })
-		if i < 0 && uncounted(n) {
+		if i < 0 && unsupportedField(n) {
 			picked = append(picked, field{n, strings.ToUpper(n), 10, nil})
 			continue
 		}
 		if i < 0 {
-			return nil, fail(1, "Unknown field: %s; `vzlist -L` lists what there is", n)
+			return nil, fail(1, "Unknown field: %s; list the fields with `vzlist -L`", n)
 		}
 		picked = append(picked, fields()[i])
 	}
 	return picked, nil
 }
 
-// filter keeps what was asked for: those that are named, or by state; and of them what matches the patterns.
-func (l *listing) filter(cs []api.Container, ids []string) ([]api.Container, error) {
+// filter selects containers by ids, or by state if ids is empty, and then by the patterns.
+func (l *listArgs) filter(cs []api.Container, ids []string) ([]api.Container, error) {
 	var kept []api.Container
 	for _, c := range cs {
 		wanted := l.all || up(c) != l.stopped
@@ -246,7 +247,7 @@ func (l *listing) filter(cs []api.Container, ids []string) ([]api.Container, err
 			}
 			ok, err := path.Match(m.pattern, m.value)
 			if err != nil {
-				return nil, fail(1, "%s is not a pattern", m.pattern)
+				return nil, fail(1, "Invalid pattern %s", m.pattern)
 			}
 			wanted = wanted && ok
 		}
@@ -265,17 +266,17 @@ func compare(a, b any) int {
 		if b, ok := b.(int64); ok {
 			return int(min(max(a-b, -1), 1))
 		}
-		return 1 // the other one is not known
+		return 1 // b is unknown
 	case nil:
 		if _, ok := b.(int64); ok {
 			return -1
 		}
 	}
-	return strings.Compare(word(a), word(b))
+	return strings.Compare(formatValue(a), formatValue(b))
 }
 
-// word prints a value; what is not known is a dash.
-func word(v any) string {
+// formatValue formats a value. An unknown or empty value is a dash.
+func formatValue(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return "-"
@@ -298,13 +299,13 @@ func word(v any) string {
 	return fmt.Sprint(v)
 }
 
-func (t *tool) list(cs []api.Container, columns []field, l listing) {
+func (t *tool) list(cs []api.Container, columns []field, l listArgs) {
 	line := func(value func(f field) string) {
 		var b strings.Builder
 		for i, f := range columns {
 			v := value(f)
 			last := i == len(columns)-1
-			if width := max(f.width, -f.width); !last && !l.whole && len(v) > width {
+			if width := max(f.width, -f.width); !last && !l.noTrim && len(v) > width {
 				v = v[:width]
 			}
 			if i > 0 {
@@ -314,11 +315,11 @@ func (t *tool) list(cs []api.Container, columns []field, l listing) {
 		}
 		fmt.Fprintln(t.Stdout, strings.TrimRight(b.String(), " "))
 	}
-	if !l.headless {
-		line(func(f field) string { return f.head })
+	if !l.noHeader {
+		line(func(f field) string { return f.header })
 	}
 	for _, c := range cs {
-		line(func(f field) string { return word(f.of(c)) })
+		line(func(f field) string { return formatValue(f.get(c)) })
 	}
 }
 
@@ -328,7 +329,7 @@ func (t *tool) listJSON(cs []api.Container, columns []field) error {
 		row := map[string]any{}
 		for _, f := range columns {
 			if name := f.name; name != "veid" && name != "vpsid" {
-				row[name] = f.of(c)
+				row[name] = f.get(c)
 			}
 		}
 		rows = append(rows, row)

@@ -10,37 +10,36 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Exit codes of vzmigrate, with the numbers that its manual gives them.
+// Exit codes of vzmigrate, as numbered in its manual.
 const (
 	migrateUsage    = 1
-	migrateStopped  = 2 // a stopped container cannot be moved live
-	migrateConnect  = 4 // there is no such destination
+	migrateStopped  = 2 // a stopped container cannot be migrated live
+	migrateConnect  = 4 // unknown destination
 	migrateCopy     = 6
-	migrateStop     = 8 // it cannot be checkpointed
-	migrateExists   = 9 // it is there already
+	migrateStop     = 8 // the container cannot be checkpointed
+	migrateExists   = 9 // the container is already on the destination
 	migrateNotExist = 10
 	migrateLocked   = 20
 )
 
-// moving is what vzmigrate was asked for.
-type moving struct {
+// migrateArgs holds the arguments of vzmigrate.
+type migrateArgs struct {
 	live, check, times, verbose bool
 	to, ct                      string
 }
 
-// readMoving reads the arguments: options, the destination, the container.
-func (t *tool) readMoving(args []string) (moving, error) {
-	var m moving
-	const ours = "hosts of a cluster have a connection of their own, neither ssh nor rsync"
+func (t *tool) parseMigrateArgs(args []string) (migrateArgs, error) {
+	var m migrateArgs
+	const ownConnection = "hosts use their own connection, not ssh or rsync"
 	remove := option{name: "remove-area", short: 'r', value: true, set: func(v string) error {
 		if v != "yes" {
-			return fail(migrateUsage, "a container is moved, no copy of it stays behind: only yes can be said")
+			return fail(migrateUsage, "only yes is supported: a migration leaves no copy on the source")
 		}
 		return nil
 	}}
 	compact := t.ignored("compact", "there are no images to compact", false)
 	compact.short = 'c'
-	snapshot := t.ignored("snapshot", "what cannot be moved stays where it is and runs", false)
+	snapshot := t.ignored("snapshot", "if a migration fails, the container keeps running on the source", false)
 	snapshot.short = 's'
 	times, verbose := flag("times", &m.times), flag("v", &m.verbose)
 	times.short = 't'
@@ -48,14 +47,14 @@ func (t *tool) readMoving(args []string) (moving, error) {
 	var words []string
 	for _, a := range args {
 		if a == "-f" || a == "--nodeps" || strings.HasPrefix(a, "--nodeps=") {
-			t.warn("Warning: --nodeps is ignored: what is in the way of a move is never skipped")
+			t.warn("Warning: --nodeps is ignored: the migration checks cannot be skipped")
 			continue
 		}
 		words = append(words, a)
 	}
 	rest, err := parse(words, []option{
 		remove, compact, snapshot, times, verbose, flag("live", &m.live), flag("online", &m.live), flag("check-only", &m.check), flag("dry-run", &m.check),
-		t.ignored("ssh", ours, true), t.ignored("ssh-mux", ours, false), t.ignored("rsync", ours, true), t.ignored("keep-dst", "what a failed move has copied is kept and used by the next one anyway", false),
+		t.ignored("ssh", ownConnection, true), t.ignored("ssh-mux", ownConnection, false), t.ignored("rsync", ownConnection, true), t.ignored("keep-dst", "the target always keeps the files of a failed migration for the next attempt", false),
 	})
 	if err != nil {
 		return m, fail(migrateUsage, "%v", err)
@@ -68,7 +67,7 @@ func (t *tool) readMoving(args []string) (moving, error) {
 }
 
 func (t *tool) vzmigrate(ctx context.Context, args []string) error {
-	m, err := t.readMoving(args)
+	m, err := t.parseMigrateArgs(args)
 	if err != nil {
 		return err
 	}
@@ -99,12 +98,12 @@ func (t *tool) vzmigrate(ctx context.Context, args []string) error {
 		r.Mode = cluster.ModeOffline
 	}
 	if m.check {
-		return t.checkMove(ctx, c, r)
+		return t.checkMigration(ctx, c, r)
 	}
-	return t.move(ctx, c, r, m)
+	return t.migrate(ctx, c, r, m)
 }
 
-// destination finds the host that a name or an address means.
+// destination resolves a name or an address to a host name.
 func (t *tool) destination(ctx context.Context, to string) (string, error) {
 	hosts, err := t.cl.Hosts(ctx)
 	if err != nil {
@@ -121,16 +120,16 @@ func (t *tool) destination(ctx context.Context, to string) (string, error) {
 		}
 		names = append(names, h.Name)
 	}
-	return "", fail(migrateConnect, "%s is not a host of this cluster; there are %s", to, strings.Join(names, ", "))
+	return "", fail(migrateConnect, "%s is not a host of this cluster; the hosts are %s", to, strings.Join(names, ", "))
 }
 
-func (t *tool) checkMove(ctx context.Context, c api.Container, r api.MigrateRequest) error {
+func (t *tool) checkMigration(ctx context.Context, c api.Container, r api.MigrateRequest) error {
 	v, err := t.cl.Check(ctx, id(c), r)
 	if err != nil {
-		return migrateRefused(err)
+		return classifyMigrateError(err)
 	}
 	if v.OK {
-		t.say("CT %d can be moved to %s", c.ID, r.To)
+		t.printf("CT %d can be migrated to %s", c.ID, r.To)
 		return nil
 	}
 	for _, b := range v.Blockers {
@@ -139,19 +138,19 @@ func (t *tool) checkMove(ctx context.Context, c api.Container, r api.MigrateRequ
 	return fail(migrateStop, "Can't continue live migration")
 }
 
-func (t *tool) move(ctx context.Context, c api.Container, r api.MigrateRequest, m moving) error {
+func (t *tool) migrate(ctx context.Context, c api.Container, r api.MigrateRequest, m migrateArgs) error {
 	kind := "migration"
 	if m.live {
 		kind = "live migration"
 	}
-	t.say("Starting %s of CT %d to %s", kind, c.ID, r.To)
+	t.printf("Starting %s of CT %d to %s", kind, c.ID, r.To)
 	op, err := t.cl.Migrate(ctx, id(c), r)
 	for err == nil && !op.Final() {
 		op, err = t.cl.Operation(ctx, op.ID, time.Minute)
 	}
 	switch {
 	case err != nil:
-		return migrateRefused(err)
+		return classifyMigrateError(err)
 	case op.Status != cluster.OpDone && op.Refused:
 		return fail(migrateStop, "Can't migrate CT %d, it stays on %s: %s", c.ID, op.From, op.Error)
 	case op.Status != cluster.OpDone:
@@ -159,18 +158,18 @@ func (t *tool) move(ctx context.Context, c api.Container, r api.MigrateRequest, 
 	}
 	if op.Result != nil && (m.times || m.verbose) {
 		for _, p := range op.Result.Phases {
-			t.say("%25s %7.2f", p.Name+" time:", p.MS/1000)
+			t.printf("%25s %7.2f", p.Name+" time:", p.MS/1000)
 		}
-		t.say("%25s %7.2f", "Total suspended time:", op.Result.DowntimeMS/1000)
+		t.printf("%25s %7.2f", "Total suspended time:", op.Result.DowntimeMS/1000)
 	}
 	if op.Restarted {
-		t.warn("Warning: CT %d lost its memory to a fault and was started again from its disk", c.ID)
+		t.warn("Warning: the memory of CT %d was lost, so it was restarted from its disk", c.ID)
 	}
-	t.say("Successfully completed")
+	t.printf("Successfully completed")
 	return nil
 }
 
-func migrateRefused(err error) error {
+func classifyMigrateError(err error) error {
 	code := migrateCopy
 	switch api.CodeOf(err) {
 	case api.CodeLocked:

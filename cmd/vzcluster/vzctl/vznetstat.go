@@ -8,33 +8,28 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// Classes of traffic, as vznetstat numbers them: 1 is what belongs to no other class.
+// Traffic classes, as numbered by vznetstat. Class 1 is all traffic that is in no other class.
 const (
 	classOutside = 1
 	classLocal   = 2
 )
 
-// vznetstat prints what went through the network cards of the running containers, by class.
+// vznetstat prints the network traffic of the running containers, by class.
 func (t *tool) vznetstat(ctx context.Context, args []string) error {
-	var ct, class, help, v4, v6 string
-	options := []option{text("veid", &ct), text("class", &class)}
+	var ct, class string
+	var help, v4, v6 bool
+	options := []option{stringOption("veid", &ct), stringOption("class", &class), flag("help", &help), flag("4", &v4), flag("6", &v6)}
 	options[0].short, options[1].short = 'v', 'c'
-	for _, o := range []struct {
-		name string
-		to   *string
-	}{{"help", &help}, {"4", &v4}, {"6", &v6}} {
-		options = append(options, option{name: o.name, set: func(string) error { *o.to = "yes"; return nil }})
-	}
 	rest, err := parse(args, options)
 	switch {
 	case err != nil:
 		return fail(1, "%v", err)
-	case help != "" || len(rest) > 0:
-		return fail(1, "Usage: vznetstat [-v <ctid | name>] [-c <class>]\nClass %d is traffic with the outside, class %d with near networks.", classOutside, classLocal)
-	case v4 != "" || v6 != "":
-		return fail(1, "IPv4 and IPv6 are counted together here; leave -4 and -6 out")
+	case help || len(rest) > 0:
+		return fail(1, "Usage: vznetstat [-v <ctid | name>] [-c <class>]\nClass %d is external traffic, and class %d is local traffic.", classOutside, classLocal)
+	case v4 || v6:
+		return fail(1, "-4 and -6 are not supported: IPv4 and IPv6 are counted together")
 	case class != "" && class != strconv.Itoa(classOutside) && class != strconv.Itoa(classLocal):
-		return fail(1, "There is no class %s; %d is traffic with the outside, %d with near networks", class, classOutside, classLocal)
+		return fail(1, "There is no class %s; use %d for external traffic or %d for local traffic", class, classOutside, classLocal)
 	}
 	cl, err := t.client()
 	if err != nil {
@@ -50,7 +45,7 @@ func (t *tool) vznetstat(ctx context.Context, args []string) error {
 			return fail(codeNotRunning, "Container %s is not running", ct)
 		}
 	}
-	t.say("%-10s %-9s %15s %15s %15s %15s", "CTID", "Net.Class", "Input(bytes)", "Input(pkts)", "Output(bytes)", "Output(pkts)")
+	t.printf("%-10s %-9s %15s %15s %15s %15s", "CTID", "Net.Class", "Input(bytes)", "Input(pkts)", "Output(bytes)", "Output(pkts)")
 	for _, s := range all {
 		for _, r := range []struct {
 			class                int
@@ -60,7 +55,7 @@ func (t *tool) vznetstat(ctx context.Context, args []string) error {
 			{classLocal, s.Traffic.LocalIn, s.Traffic.LocalInPackets, s.Traffic.LocalOut, s.Traffic.LocalOutPackets},
 		} {
 			if class == "" || class == strconv.Itoa(r.class) {
-				t.say("%-10d %-9d %15d %15d %15d %15d", s.ID, r.class, r.in, r.inP, r.out, r.outPkt)
+				t.printf("%-10d %-9d %15d %15d %15d %15d", s.ID, r.class, r.in, r.inP, r.out, r.outPkt)
 			}
 		}
 	}

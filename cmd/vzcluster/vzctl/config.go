@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// samples are the configurations that `create --config` and `set --applyconfig` know without a file of the machine.
+// samples holds the built-in configurations for `create --config` and `set --applyconfig`.
 //
 //go:embed samples/*.conf-sample
 var samples embed.FS
 
-// sampleDir is where OpenVZ keeps configurations; one there goes before ours.
+// sampleDir is OpenVZ's configuration directory. A sample there overrides a built-in one.
 const sampleDir = "/etc/vz/conf"
 
-// readSample reads a sample configuration by name, as vswap-512m.
+// readSample reads a sample configuration by name, such as vswap-512m.
 func readSample(name string) (params, error) {
 	file := "ve-" + name + ".conf-sample"
 	if !filepath.IsLocal(file) || strings.ContainsRune(name, '/') {
@@ -28,7 +28,7 @@ func readSample(name string) (params, error) {
 		data, err = samples.ReadFile("samples/" + file)
 	}
 	if err != nil {
-		return params{}, fail(codeApplyConfig, "Sample config file not found: %s; there are %s", file, strings.Join(sampleNames(), ", "))
+		return params{}, fail(codeApplyConfig, "Sample config file not found: %s; available samples: %s", file, strings.Join(sampleNames(), ", "))
 	}
 	p, err := readConfig(string(data))
 	if err != nil {
@@ -46,8 +46,8 @@ func sampleNames() []string {
 	return names
 }
 
-// readConfig reads a configuration of a container, KEY="value" lines. Keys that mean nothing here are noted, unknown
-// ones too.
+// readConfig parses a container configuration, which consists of KEY="value" lines. Unsupported and unknown keys
+// produce warnings.
 func readConfig(content string) (params, error) {
 	var p params
 	known := map[string]parameter{}
@@ -66,18 +66,18 @@ func readConfig(content string) (params, error) {
 		}
 		key, value, ok := strings.Cut(line, "=")
 		if !ok {
-			return p, fail(codeValue, "line %d is no KEY=\"value\": %s", n, line)
+			return p, fail(codeValue, "line %d: expected KEY=\"value\": %s", n, line)
 		}
 		q, ok := known[key]
 		if !ok {
-			p.notes = append(p.notes, "Warning: "+key+" is ignored: it is unknown here")
+			p.warnings = append(p.warnings, "Warning: "+key+" is ignored: unknown key")
 			continue
 		}
-		if value = strings.Trim(value, `"'`); unlimited(upper(value)) {
-			continue // as if it were not said
+		if value = strings.Trim(value, `"'`); unlimited(hardLimit(value)) {
+			continue // same as not set
 		}
 		if err := q.set(&p, value); err != nil {
-			return p, fail(exitOf(err, codeValue), "line %d, %s: %v", n, key, err)
+			return p, fail(exitCode(err, codeValue), "line %d, %s: %v", n, key, err)
 		}
 	}
 	return p, lines.Err()

@@ -16,39 +16,39 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Exit codes of the tools for configurations.
+// Exit codes of vzsplit, vzcfgscale and vzcfgvalidate.
 const (
 	codeToolFailed = 1
-	codeInvalid    = 2 // the configuration is none that a container can have
+	codeInvalid    = 2 // the configuration is invalid
 )
 
-// vzsplit writes the configuration of which so many containers fill a host.
+// vzsplit writes a configuration that divides a host among a number of containers.
 func (t *tool) vzsplit(ctx context.Context, args []string) error {
 	var count *int64
 	var name, host string
 	swap := new(int64(0))
 	rest, err := parse(args, []option{
-		{name: "n", value: true, set: func(v string) error { return number(v, 1, 1<<20, &count) }},
-		{name: "s", value: true, set: func(v string) error { return size(v, 1<<10, &swap) }},
-		text("f", &name), text("host", &host),
+		{name: "n", value: true, set: func(v string) error { return parseNumber(v, 1, 1<<20, &count) }},
+		{name: "s", value: true, set: func(v string) error { return parseSize(v, 1<<10, &swap) }},
+		stringOption("f", &name), stringOption("host", &host),
 	})
 	if err != nil || count == nil || len(rest) > 0 || strings.Contains(name, "/") {
-		return misused(err, "vzsplit -n <containers> [-f <name of the sample>] [-s <swap of all, KiB>] [--host <name>]")
+		return usageError(err, "vzsplit -n <containers> [-f <sample name>] [-s <total swap, KiB>] [--host <name>]")
 	}
 	h, err := t.smallestHost(ctx, host)
 	if err != nil {
 		return err
 	}
-	room := h.Capacity.Sub(h.Reserve)
+	free := h.Capacity.Sub(h.Reserve)
 	conf := fmt.Sprintf("# One of %d containers that fill %s.\nPHYSPAGES=\"0:%d\"\nSWAPPAGES=\"0:%d\"\nDISKSPACE=\"%d\"\nCPUUNITS=\"1000\"\n",
-		*count, h.Name, room.RAM / *count / page, *swap / *count / page, room.Disk / *count >> 10)
+		*count, h.Name, free.RAM / *count / page, *swap / *count / page, free.Disk / *count >> 10)
 	if name != "" {
 		name = filepath.Join(sampleDir, "ve-"+name+".conf-sample")
 	}
 	return t.writeConfig(conf, name)
 }
 
-// smallestHost is the one with the least memory, of all or of those with a name.
+// smallestHost returns the named host, or the host with the least memory if name is empty.
 func (t *tool) smallestHost(ctx context.Context, name string) (api.Host, error) {
 	cl, err := t.client()
 	if err != nil {
@@ -59,28 +59,28 @@ func (t *tool) smallestHost(ctx context.Context, name string) (api.Host, error) 
 		return api.Host{}, fail(codeToolFailed, "%v", err)
 	}
 	if hosts = slices.DeleteFunc(hosts, func(h api.Host) bool { return name != "" && h.Name != name }); len(hosts) == 0 {
-		return api.Host{}, fail(codeToolFailed, "There is no host %s; `vzcluster host ls` lists them", name)
+		return api.Host{}, fail(codeToolFailed, "There is no host %s; list the hosts with `vzcluster host ls`", name)
 	}
 	return slices.MinFunc(hosts, func(a, b api.Host) int {
 		return cmp.Compare(a.Capacity.RAM-a.Reserve.RAM, b.Capacity.RAM-b.Reserve.RAM)
 	}), nil
 }
 
-// vzcfgscale writes a configuration with its amounts multiplied; all else in it stays.
+// vzcfgscale writes a configuration with its limits multiplied. Other lines are unchanged.
 func (t *tool) vzcfgscale(_ context.Context, args []string) error {
 	var to string
-	by, options := map[string]float64{}, []option{text("o", &to)}
+	by, options := map[string]float64{}, []option{stringOption("o", &to)}
 	for _, group := range []string{"a", "c", "d", "u"} {
 		options = append(options, option{name: group, value: true, set: func(v string) (err error) {
 			if by[group], err = strconv.ParseFloat(v, 64); err != nil || !(by[group] > 0 && by[group] <= 1000) {
-				return fmt.Errorf("%s is no factor above 0 and up to 1000", v)
+				return fmt.Errorf("the factor must be above 0 and at most 1000, not %s", v)
 			}
 			return nil
 		}})
 	}
 	rest, err := parse(args, options)
 	if err != nil || len(rest) != 1 || len(by) == 0 {
-		return misused(err, "vzcfgscale [-a <factor of all>] [-c <of CPU>] [-d <of disk>] [-u <of memory and processes>] [-o <new file>] <file>")
+		return usageError(err, "vzcfgscale [-a <factor for all>] [-c <CPU factor>] [-d <disk factor>] [-u <memory and process factor>] [-o <new file>] <file>")
 	}
 	conf, err := os.ReadFile(rest[0])
 	if err != nil {
@@ -88,13 +88,13 @@ func (t *tool) vzcfgscale(_ context.Context, args []string) error {
 	}
 	var out strings.Builder
 	for line := range strings.Lines(string(conf)) {
-		out.WriteString(scaled(line, by))
+		out.WriteString(scaleLine(line, by))
 	}
 	return t.writeConfig(out.String(), to)
 }
 
-// scaled is a line of a configuration, multiplied by the factor of its group.
-func scaled(line string, by map[string]float64) string {
+// scaleLine multiplies the value in a configuration line by the factor of its group.
+func scaleLine(line string, by map[string]float64) string {
 	key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 	amount, known := map[string]struct {
 		group string
@@ -110,18 +110,18 @@ func scaled(line string, by map[string]float64) string {
 	parts := strings.Split(strings.Trim(value, `"'%`), ":")
 	for i, part := range parts {
 		var n *int64
-		if size(part, amount.unit, &n) == nil && *n > 0 { // else it is unlimited, or refused afterwards
+		if parseSize(part, amount.unit, &n) == nil && *n > 0 { // otherwise it is unlimited, or validate rejects it
 			parts[i] = fmt.Sprintf("%.0f", max(1, float64(*n)*factor/float64(amount.unit)))
 		}
 	}
 	return fmt.Sprintf("%s=%q\n", key, strings.Join(parts, ":"))
 }
 
-// vzcfgvalidate says whether a container can have a configuration, and what of it means nothing here.
+// vzcfgvalidate checks a configuration and warns about ignored keys.
 func (t *tool) vzcfgvalidate(_ context.Context, args []string) error {
 	rest, err := parse(args, nil)
 	if err != nil || len(rest) != 1 {
-		return misused(err, "vzcfgvalidate <file>")
+		return usageError(err, "vzcfgvalidate <file>")
 	}
 	conf, err := os.ReadFile(rest[0])
 	if err != nil {
@@ -130,13 +130,13 @@ func (t *tool) vzcfgvalidate(_ context.Context, args []string) error {
 	if err := t.validate(string(conf)); err != nil {
 		return err
 	}
-	t.say("Validation completed: success")
+	t.printf("Validation completed: success")
 	return nil
 }
 
 func (t *tool) validate(conf string) error {
 	p, err := readConfig(conf)
-	t.warnAll(p.notes)
+	t.warnAll(p.warnings)
 	if err == nil {
 		err = p.set.LimitsOver(cluster.Limits{RAM: cluster.MinRAM, CPUUnits: cluster.MinCPUUnits}).Check()
 	}
@@ -146,7 +146,7 @@ func (t *tool) validate(conf string) error {
 	return nil
 }
 
-// writeConfig prints one that is valid, or puts it into a new file.
+// writeConfig validates a configuration and writes it to a new file, or to stdout if file is empty.
 func (t *tool) writeConfig(conf, file string) error {
 	if err := t.validate(conf); err != nil {
 		return err
@@ -155,7 +155,7 @@ func (t *tool) writeConfig(conf, file string) error {
 		_, err := io.WriteString(t.Stdout, conf)
 		return err
 	}
-	_ = os.MkdirAll(filepath.Dir(file), 0o755) // the next one says what is wrong
+	_ = os.MkdirAll(filepath.Dir(file), 0o755) // OpenFile reports any problem
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
 		return fail(codeToolFailed, "%v; choose another name", err)
@@ -164,10 +164,10 @@ func (t *tool) writeConfig(conf, file string) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fail(codeToolFailed, "%v", errors.Join(err, os.Remove(file)))
 	}
-	t.say("Config %s was created", file)
+	t.printf("Config %s was created", file)
 	return nil
 }
 
-func misused(why error, usage string) error {
+func usageError(why error, usage string) error {
 	return fail(codeToolFailed, "%v", errors.Join(why, errors.New("Usage: "+usage)))
 }

@@ -144,7 +144,7 @@ func (l *Lab) rewire() error {
 		return nil
 	})
 	if err == nil && len(missing) > 0 {
-		err = fmt.Errorf("%s: no port on the LAN; power off and start again", strings.Join(missing, ", "))
+		err = fmt.Errorf("%s: not connected to the LAN; power off and start again", strings.Join(missing, ", "))
 	}
 	return err
 }

@@ -60,9 +60,9 @@ func TestUsageErrors(t *testing.T) {
 		"join host1:7443 --token vz1.a.b.c":  "--token: invalid join token; copy the complete output",
 		"lab up --hosts 500":                 "--hosts must be between 1 and 200",
 		"lab up --hosts 0":                   "--hosts must be between 1 and 200",
-		"lab up --name=":                     `name: "" cannot name a lab`,
-		"lab status --name A_B":              `name: "A_B" cannot name a lab`,
-		"lab down --name ../x":               `name: "../x" cannot name a lab`,
+		"lab up --name=":                     `name: invalid lab name ""`,
+		"lab status --name A_B":              `name: invalid lab name "A_B"`,
+		"lab down --name ../x":               `name: invalid lab name "../x"`,
 		"lab exec outside":                   "usage: vzcluster lab exec HOST [--] CMD...",
 		"template build nosuch":              `unknown recipe "nosuch"`,
 		"template build busybox --include a": "cannot include packages in the busybox template",
@@ -169,7 +169,7 @@ func TestAbsentLab(t *testing.T) {
 	if r := f.run("lab", "down", "--name", "no-such-lab-here"); r.code != 3 || !strings.Contains(r.stderr, "lab no-such-lab-here not found; ") {
 		t.Errorf("down: %+v", r)
 	}
-	if r := f.run("lab", "status", "--name", "no-such-lab-here"); r.code != 3 || r.stderr != "vzcluster: no-such-lab-here: no such lab is up; `vzcluster lab up --name no-such-lab-here` makes it\n" {
+	if r := f.run("lab", "status", "--name", "no-such-lab-here"); r.code != 3 || r.stderr != "vzcluster: no-such-lab-here: lab is not running; start it with `vzcluster lab up --name no-such-lab-here`\n" {
 		t.Errorf("status: %+v", r)
 	}
 }

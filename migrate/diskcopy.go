@@ -282,7 +282,7 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 		return err
 	}
 	in := a.s.BulkReader()
-	n, err := a.disks.Receive(ctx, in)
+	_, err := a.disks.Receive(ctx, in)
 	if err == nil {
 		err = in.Drain()
 	}
@@ -293,7 +293,7 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 		return fmt.Errorf("failed to receive the disks of container %d: %w", a.spec.ID, err)
 	}
 	if !msg.Last {
-		return a.s.Send(msgPassDone, doneMsg{n})
+		return a.s.Send(msgPassDone, struct{}{})
 	}
 	a.copied = true
 	if err := a.disks.Release(); err != nil {

@@ -1,6 +1,9 @@
 package migrate
 
-import "github.com/vzcluster/vzcluster/migrate/wire"
+import (
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate/wire"
+)
 
 // Message kinds. Each comment names the sender and the body.
 const (
@@ -8,7 +11,7 @@ const (
 	msgReady                               // target: readyMsg; the operation is valid and nothing blocks it
 	msgClock                               // source: clock probe; target: clockMsg
 	msgPass                                // source: passMsg, then the chunks of one disk pass
-	msgPassDone                            // target: doneMsg
+	msgPassDone                            // target: the pass or transfer is stored
 	msgPrepare                             // source
 	msgPrepared                            // target: preparedMsg
 	msgImage                               // source: imageMsg, then the chunks of the file
@@ -55,10 +58,6 @@ type passMsg struct {
 	Last bool `json:"last"` // the container is frozen; the target does not reply
 }
 
-type doneMsg struct {
-	Bytes int64 `json:"bytes"`
-}
-
 type finishedMsg struct {
 	OOMKills int64 `json:"oom_kills,omitempty"` // in the container since it arrived
 }
@@ -69,13 +68,8 @@ type imageMsg struct {
 }
 
 type resumedMsg struct {
-	Clock  int64   `json:"clock"`  // end of the downtime, in the target's Unix nanoseconds
-	Phases []phase `json:"phases"` // of the target
-}
-
-type phase struct {
-	Name string  `json:"name"`
-	MS   float64 `json:"ms"`
+	Clock  int64           `json:"clock"`  // end of the downtime, in the target's Unix nanoseconds
+	Phases []cluster.Phase `json:"phases"` // of the target
 }
 
 // reconnectMsg opens a connection that replaces one that broke during post-copy.

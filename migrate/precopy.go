@@ -202,7 +202,7 @@ func (a *incoming) receiveMemory(body []byte, limit *budget) error {
 		a.clock.lap("memory")
 		return nil
 	}
-	return a.s.Send(msgPassDone, doneMsg{})
+	return a.s.Send(msgPassDone, struct{}{})
 }
 
 // lastPass sends the last disk pass, concurrently with the dump.

@@ -41,8 +41,7 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 	if err := w.Close(); err != nil {
 		return err
 	}
-	var done doneMsg
-	return m.s.Expect(msgPassDone, &done, m.op.To)
+	return m.s.Expect(msgPassDone, nil, m.op.To)
 }
 
 // receiveSnapshots receives what sendSnapshots sends.
@@ -62,5 +61,5 @@ func (a *incoming) receiveSnapshots(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("failed to receive the snapshots and memory of container %d: %w", a.spec.ID, err)
 	}
-	return a.s.Send(msgPassDone, doneMsg{})
+	return a.s.Send(msgPassDone, struct{}{})
 }

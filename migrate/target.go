@@ -409,11 +409,7 @@ func (a *incoming) recordResuming() error {
 
 // finish tells the source that the copy has resumed, and later that the source's copy is no longer needed.
 func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
-	msg := resumedMsg{Clock: resumed.UnixNano()}
-	for _, p := range a.clock.phases() {
-		msg.Phases = append(msg.Phases, phase(p))
-	}
-	sendErr := a.s.Send(msgResumed, msg)
+	sendErr := a.s.Send(msgResumed, resumedMsg{Clock: resumed.UnixNano(), Phases: a.clock.phases()})
 	if sendErr == nil && a.journal.Stage == stageResuming {
 		a.replay()
 	}

@@ -41,7 +41,6 @@ func (p *pass) apply(r record) error {
 		return fmt.Errorf("%w: pages of space %#x do not ascend", ErrProtocol, uint64(r.space))
 	}
 	p.next = r.page + uint64(r.n)
-	p.stats.Pages += int(r.n)
 	data, err := p.content(r)
 	if err != nil {
 		return err
@@ -66,8 +65,6 @@ func (p *pass) content(r record) ([]byte, error) {
 		if _, err := io.ReadFull(p.in, data); err != nil {
 			return nil, fmt.Errorf("failed to receive memory: %w", err)
 		}
-		p.stats.Sent += int(r.n)
-		p.stats.Bytes += int64(len(data))
 		return data, nil
 	case recCopy:
 		return data, p.copy(r, data)
@@ -91,10 +88,8 @@ func (p *pass) patch(r record, data []byte) error {
 			if _, err := io.ReadFull(p.in, part); err != nil {
 				return fmt.Errorf("failed to receive memory: %w", err)
 			}
-			p.stats.Bytes += int64(len(part))
 		}
 	}
-	p.stats.Sent += int(r.n)
 	return nil
 }
 

@@ -16,7 +16,6 @@ type Store struct {
 	files  map[Space]*pagesFile
 	buf    *runBuffer // nil after the last pass
 	zeros  [PageSize]byte
-	stats  Stats
 }
 
 // pagesFile holds the pages of one space in ascending order.
@@ -45,16 +44,12 @@ func Open(images string, charge func(bytes int64) error) (*Store, error) {
 	return &Store{dir: dir, charge: charge, files: map[Space]*pagesFile{}, buf: getBuffer()}, nil
 }
 
-// Stats describes the most recent pass.
-func (s *Store) Stats() Stats { return s.stats }
-
 // Receive receives one pass. It does not trust the input.
 func (s *Store) Receive(in io.Reader, last bool) (err error) {
 	if s.buf == nil {
 		return fmt.Errorf("%w: a pass after the last one", ErrProtocol)
 	}
 	p := &pass{Store: s, in: in, last: last, done: map[Space]bool{}}
-	s.stats = Stats{}
 	defer func() { err = errors.Join(err, p.close()) }()
 	for {
 		r, err := readRecord(in)

@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 )
 
 func TestCompletion(t *testing.T) {
-	f := newFake(t, map[api.Route]any{
-		api.RouteContainers: []api.Container{web(), db()}, api.RouteTemplates: []api.Template{{Name: "busybox"}},
+	f := newAgent(t, map[api.Route]any{
+		api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}, api.RouteTemplates: []api.Template{{Name: "busybox"}},
 		api.RouteHosts: []api.Host{{Name: "host1"}, {Name: "host2"}},
 	})
 	for line, want := range map[string]string{
@@ -29,16 +30,16 @@ func TestCompletion(t *testing.T) {
 		"nonsense ":              "",
 		"host drain ":            "host1 host2",
 	} {
-		r := f.run(append([]string{"complete", "--"}, strings.Split(line, " ")...)...)
-		if got := strings.Join(strings.Fields(r.stdout), " "); r.code != 0 || got != want {
-			t.Errorf("%q: %q %s, want %q", line, got, r.stderr, want)
+		r := f.Run(append([]string{"complete", "--"}, strings.Split(line, " ")...)...)
+		if got := strings.Join(strings.Fields(r.Stdout), " "); r.Code != 0 || got != want {
+			t.Errorf("%q: %q %s, want %q", line, got, r.Stderr, want)
 		}
 	}
 }
 
 func TestCompletionIsBash(t *testing.T) {
-	f := newFake(t, nil)
-	script := f.run("completion", "bash").stdout
+	f := newAgent(t, nil)
+	script := f.Run("completion", "bash").Stdout
 	// The program's place is taken by a function that shows what it is asked.
 	out, err := exec.Command("bash", "-c", script+`
 vzcluster() { printf '<%s>' "$@"; echo; echo two; }
@@ -48,7 +49,7 @@ printf '%s|' "${COMPREPLY[@]}"`).CombinedOutput()
 	if err != nil || string(out) != "<complete><--><show><>|two|" {
 		t.Errorf("%v: %s", err, out)
 	}
-	if r := f.run("completion", "fish"); r.code != 2 {
+	if r := f.Run("completion", "fish"); r.Code != 2 {
 		t.Errorf("for another shell: %+v", r)
 	}
 }

@@ -95,14 +95,12 @@ type rule struct {
 	skip []string // files that are free, as patterns
 }
 
-// wiring are the files of cmd/vzcluster that put adapters together; all others are a client's.
-func wiring() []string {
-	return []string{"agent.go", "engine.go", "lab.go", "labvm.go", "demo*.go", "doctor.go", "simulate.go", "clienttls.go", "template.go", "memory_guard.go", "figures.go"}
-}
-
 // rules: the first that names a folder counts.
 func rules() []rule {
 	const library = "a library for adapters knows no adapter"
+	const cliDir = "cmd/vzcluster/internal"
+	client := []string{"agent/api", "agent/client", "cluster"}
+	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
 		{"cluster", nil, "the replicated state must run anywhere, so it knows nothing of a host", nil},
 		{"cluster/...", []string{"cluster"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
@@ -130,7 +128,16 @@ func rules() []rule {
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
 		{"agent", []string{"agent/api", "agent/ownership", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image", "runtime/blockcopy", "runtime/anondev"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
-		{"cmd/vzcluster", []string{"agent/api", "agent/client", "cluster", "cmd/vzcluster/vzctl", "runtime/tarfile"}, "client commands talk to an agent; what they cannot do over the API they cannot do", wiring()},
+		{cliDir + "/view", []string{"agent/api", "cluster"}, "views only format API objects", nil},
+		{cliDir + "/command", append(client, "cluster/trust", cliDir+"/view"), "the framework knows no command", nil},
+		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command", nil},
+		{cliDir + "/daemon", []string{"..."}, "it wires the agent to the host's adapters", nil},
+		{cliDir + "/lab", append(commands, "agent/lab/..."), "labs run on the local machine", nil},
+		{cliDir + "/demo", append(commands, "agent/lab", "runtime/image"), "the demo builds a template and runs a lab", nil},
+		{cliDir + "/simulator", append(commands, "scheduler/simulate"), "simulations run without an agent", nil},
+		{cliDir + "/storage", append(commands, "runtime/image"), "templates are built and verified locally", nil},
+		{cliDir + "/...", append(commands, "runtime/tarfile"), "client commands use only the API", nil},
+		{"cmd/vzcluster", append(commands, "cmd/vzcluster/vzctl"), "main only lists commands", nil},
 		{"runtime/testenv", nil, "the tests of every package may import it, so it imports nothing of ours", nil},
 		{"runtime/atomicfile", nil, "every package may import it, so it imports nothing of ours", nil},
 		{"cmd/...", []string{"..."}, "programs wire", nil},
@@ -314,8 +321,8 @@ func TestArchitectureCanFail(t *testing.T) {
 		"migrate knows an adapter":        {"migrate/x.go", fine + ours("runtime/engine"), "imports runtime/engine"},
 		"agent knows an adapter":          {"agent/x.go", fine + ours("runtime/runc"), "imports runtime/runc"},
 		"api knows trust":                 {"agent/api/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
-		"a client command wires":          {"cmd/vzcluster/ls.go", fine + ours("agent"), "cmd/vzcluster/ls.go imports agent"},
-		"the agent command wires":         {"cmd/vzcluster/agent.go", fine + ours("agent"), ""},
+		"a client command wires":          {"cmd/vzcluster/internal/container/list.go", fine + ours("agent"), "cmd/vzcluster/internal/container/list.go imports agent"},
+		"the agent command wires":         {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent"), ""},
 		"a package without a rule":        {"extra/x.go", fine, "extra has no rule"},
 		"cli outside of cmd":              {"agent/x.go", fine + "\nimport _ \"github.com/urfave/cli/v2\"\n", "only cmd/... may"},
 		"raft in the scheduler":           {"scheduler/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only cluster/raftstore"},

@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func initCommand() *cli.Command {
+	return &cli.Command{
+		Name: "init", Usage: "create a new cluster with this host as its first member",
+		Description: `Containers get their addresses from a pool. Flags that you omit default to the values in the
+agent's configuration.`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "pool", Usage: "assign container addresses from `CIDR`"},
+			&cli.StringFlag{Name: "pool-first", Usage: "first `ADDR` of the pool that containers may use"},
+			&cli.StringFlag{Name: "pool-last", Usage: "last `ADDR` of the pool that is assigned automatically"},
+			&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
+		},
+		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			st, err := cl.Init(ctx, api.InitRequest{
+				Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"), Gateway: c.String("gateway"),
+			})
+			if err != nil {
+				return err
+			}
+			e.Progressf("created a cluster on %s; to add a host, get a join token with 'vzcluster token create'", st.Host)
+			return showStatus(e, c, st)
+		}),
+	}
+}
+
+func joinCommand() *cli.Command {
+	return &cli.Command{
+		Name: "join", Usage: "add this host to an existing cluster", ArgsUsage: "ADDR",
+		Description: `ADDR is the host:port of any cluster host. Run 'vzcluster token create' there to get a
+token.`,
+		Flags: []cli.Flag{&cli.StringFlag{Name: "token", Usage: "single-use join `TOKEN`"}},
+		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			if c.String("token") == "" {
+				return command.Usagef(c, "missing flag --token; run 'vzcluster token create' on a cluster host to get one")
+			}
+			if err := command.CheckToken(c.String("token")); err != nil {
+				return command.Usagef(c, "--token: %v", err)
+			}
+			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token")})
+			if err != nil {
+				return err
+			}
+			e.Progressf("%s joined the cluster, which now has %s", st.Host, view.Count(len(st.Hosts), "host"))
+			return showStatus(e, c, st)
+		}),
+	}
+}
+
+func tokenCommand() *cli.Command {
+	return &cli.Command{
+		Name: "token", Usage: "manage join tokens",
+		Subcommands: []*cli.Command{
+			{
+				Name: "create", Usage: "create a single-use token that lets one host join",
+				Flags:  []cli.Flag{&cli.StringFlag{Name: "ttl", Value: "1h", Usage: "expire the token after `DURATION`"}},
+				Action: command.WithClient(0, 0, createToken),
+			},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list tokens (secrets are not shown)",
+				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					ts, err := cl.Tokens(ctx)
+					if err != nil {
+						return err
+					}
+					return e.Show(c, ts, tokenView(ts))
+				}),
+			},
+			{
+				Name: "revoke", Aliases: []string{"rm"}, Usage: "revoke a token", ArgsUsage: "ID",
+				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					id := c.Args().First()
+					if err := cl.RevokeToken(ctx, id); err != nil {
+						return err
+					}
+					return e.Show(c, map[string]string{"revoked": id}, view.View{Names: []string{id}, Text: "revoked " + id + "\n"})
+				}),
+			},
+		},
+	}
+}
+
+func createToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ttl, err := flags.Value(c, "ttl", flags.ParseDuration)
+	if err != nil {
+		return err
+	}
+	if ttl == 0 {
+		return command.Usagef(c, "--ttl must be greater than 0")
+	}
+	t, err := cl.CreateToken(ctx, ttl)
+	if err != nil {
+		return err
+	}
+	e.Progressf("the token is valid for one host until %s; on that host, run: vzcluster join ADDR --token TOKEN", view.Time(t.Expires))
+	return e.Show(c, t, view.View{Names: []string{t.Token}, Text: t.Token + "\n"})
+}
+
+func tokenView(ts []api.Token) view.View {
+	v := view.View{Header: []string{"ID", "CREATED", "EXPIRES", "USED BY"}}
+	for _, t := range ts {
+		v.Names = append(v.Names, t.ID)
+		v.Rows = append(v.Rows, []string{t.ID, view.Time(t.Created), view.Time(t.Expires), view.Dash(t.UsedBy)})
+	}
+	return v
+}

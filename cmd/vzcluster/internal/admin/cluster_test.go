@@ -1,0 +1,73 @@
+package admin
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+)
+
+func TestInitJoinTokens(t *testing.T) {
+	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts()}
+	f := newAgent(t, map[api.Route]any{
+		api.RouteInit: st, api.RouteJoin: st, api.RouteTokenCreate: api.TokenReply{Token: "vz1.a.b.c", ID: "a", Expires: clitest.At(9)},
+		api.RouteTokenRevoke: struct{}{}, api.RouteTokens: []api.Token{{ID: "a", Created: clitest.At(1), Expires: clitest.At(9), UsedBy: "host2"}},
+	})
+	if r := f.Run("init", "--pool", "10.1.0.0/16", "--gateway", "10.1.0.1"); r.Code != 0 || f.LastBody() != `{"pool":"10.1.0.0/16","pool_first":"","pool_last":"","gateway":"10.1.0.1"}` {
+		t.Errorf("init: %+v, sent %s", r, f.LastBody())
+	}
+	token := "vz1." + strings.Repeat("a", 8) + "." + strings.Repeat("b", 32) + "." + strings.Repeat("c", 64)
+	if r := f.Run("join", "host1:7443", "--token", token); r.Code != 0 || f.LastBody() != `{"address":"host1:7443","token":"`+token+`"}` || !strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") {
+		t.Errorf("join: %+v, sent %s", r, f.LastBody())
+	}
+	// Only the token goes to stdout, so that TOKEN=$(vzcluster token create) works.
+	if r := f.Run("token", "create", "--ttl", "90"); r.Stdout != "vz1.a.b.c\n" || f.LastBody() != `{"ttl":90000000000}` {
+		t.Errorf("token create: %+v, sent %s", r, f.LastBody())
+	}
+	if r := f.Run("token", "list"); r.Stdout != "ID  CREATED               EXPIRES               USED BY\na   2026-03-01T12:00:01Z  2026-03-01T12:00:09Z  host2\n" {
+		t.Errorf("token list: %+v", r)
+	}
+	if r := f.Run("token", "revoke", "a"); r.Stdout != "revoked a\n" {
+		t.Errorf("token revoke: %+v", r)
+	}
+}
+
+func TestStatus(t *testing.T) {
+	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts(), Containers: []api.Container{clitest.Web(), clitest.DB()}}
+	st.Operations = []api.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: clitest.At(0)}}
+	f := newAgent(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
+	want := `leader host1, quorum, 2 hosts (1 down), 2 containers (1 running), reported by host1
+
+HOST   STATE          ROLE    RAM                    CPUS                 DISK                   CONTAINERS
+host1  active         leader  [##........]  2G/8G    [..........]  0/4    [..........]  0/100G   1
+host2  down,cordoned  voter   [#.........]  512M/8G  [#.........]  1.5/4  [#.........]  2G/100G  1
+
+ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE
+101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
+102  db    host1  stopped  -             2G    -     busybox
+
+ID   KIND     STATUS   TARGET              STARTED               DURATION  ERROR
+op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -         -
+`
+	if r := f.Run("status"); r.Stdout != want {
+		t.Errorf("status:\n%s\nwant\n%s", r.Stdout, want)
+	}
+	st.Quorum, st.Leader = false, ""
+	if r := f.Run("status"); !strings.HasPrefix(r.Stdout, "no leader, NO QUORUM: the cluster is read-only until more hosts are up, ") {
+		t.Errorf("without quorum: %s", r.Stdout)
+	}
+	st.Full = []string{"host1"}
+	if r := f.Run("status"); !strings.Contains(r.Stdout, "until there is disk space on host1, ") {
+		t.Errorf("with a full disk: %s", r.Stdout)
+	}
+	st.Quorum, st.Leader = true, "host1"
+	if r := f.Run("status"); !strings.HasPrefix(r.Stdout, "leader host1, DISK FULL: only changes that free space are accepted until there is disk space on host1, ") {
+		t.Errorf("with a full disk under the only vote: %s", r.Stdout)
+	}
+	st = api.Status{Host: "host9"}
+	if r := f.Run("status"); r.Stdout != "host9 is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n" {
+		t.Errorf("not joined: %s", r.Stdout)
+	}
+}

@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func hostCommand() *cli.Command {
+	return &cli.Command{
+		Name: "host", Usage: "manage the hosts of the cluster",
+		Subcommands: append([]*cli.Command{
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list hosts and their reserved resources",
+				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					hs, err := cl.Hosts(ctx)
+					if err != nil {
+						return err
+					}
+					return e.Show(c, hs, view.Hosts(hs))
+				}),
+			},
+			{
+				Name: "cordon", Usage: "stop placing new containers on a host", ArgsUsage: "HOST",
+				Action: command.WithClient(1, 1, setHostState(cluster.HostCordoned)),
+			},
+			{
+				Name: "activate", Usage: "allow new containers on a host again", ArgsUsage: "HOST",
+				Action: command.WithClient(1, 1, setHostState(cluster.HostActive)),
+			},
+			{
+				Name: "drain", Usage: "migrate all containers off a host", ArgsUsage: "HOST",
+				Description: `The command shows the plan before it starts. The host stays cordoned until you run
+'vzcluster host activate'.`,
+				Flags:  planFlags(),
+				Action: command.WithClient(1, 1, drain),
+			},
+		}, hostSettingCommands()...),
+	}
+}
+
+func setHostState(state cluster.HostState) command.Action {
+	return func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+		h, err := cl.SetHostState(ctx, c.Args().First(), state)
+		if err != nil {
+			return err
+		}
+		return e.Show(c, h, view.Hosts([]api.Host{h}))
+	}
+}
+
+func drain(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	host := c.Args().First()
+	return runPlan(ctx, e, c, planRun{
+		cl: cl, name: "drain of " + host, emptyText: host + " has no containers to migrate",
+		start: func(dry bool) (api.Operation, error) {
+			return cl.Drain(ctx, host, planRequest(c, dry))
+		},
+		check: func(plan api.Operation) error {
+			if c.Bool("partial") {
+				return nil
+			}
+			return checkDrainable(ctx, cl, host, plan)
+		},
+	})
+}
+
+// checkDrainable refuses a plan that leaves containers on the host, and lists all of them.
+func checkDrainable(ctx context.Context, cl *client.Client, host string, plan api.Operation) error {
+	cs, err := cl.Containers(ctx)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for _, c := range cs {
+		moves := slices.ContainsFunc(plan.Steps, func(m cluster.Move) bool { return m.Container == c.ID })
+		if c.Host == host && !moves {
+			names = append(names, c.Name)
+		}
+	}
+	switch len(names) {
+	case 0:
+		return nil
+	}
+	return api.Errorf(api.CodeNoFit, "", "%s",
+		cmp.Or(plan.Error, "cannot drain "+host+": cannot migrate "+strings.Join(names, ", ")))
+}

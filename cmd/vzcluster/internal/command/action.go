@@ -1,0 +1,65 @@
+package command
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/client"
+)
+
+const DefaultEndpoint = "unix:///run/vzcluster/agent.sock"
+
+// Client returns a client of the agent that the user chose.
+func (e *Env) Client(c *cli.Context) (*client.Client, error) {
+	return e.Connect(c.String("H")) // not "host", which may be a flag of the command
+}
+
+// Connect returns a client of the agent at endpoint.
+func (e *Env) Connect(endpoint string) (*client.Client, error) {
+	conf, err := e.tlsFor(endpoint)
+	if err != nil {
+		return nil, err
+	}
+	return client.New(endpoint, conf)
+}
+
+// Action is a command's action that talks to an agent.
+type Action func(ctx context.Context, e *Env, c *cli.Context, cl *client.Client) error
+
+// WithClient checks the number of arguments (most < 0: any number), connects, and acts.
+func WithClient(least, most int, do Action) cli.ActionFunc {
+	return WithEnv(least, most, func(e *Env, c *cli.Context) error {
+		cl, err := e.Client(c)
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		return do(c.Context, e, c, cl)
+	})
+}
+
+// envKey is the key of the Env in the application's metadata.
+const envKey = "env"
+
+// WithEnv is like WithClient for commands that need no agent.
+func WithEnv(least, most int, do func(e *Env, c *cli.Context) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := CheckArgs(c, least, most); err != nil {
+			return err
+		}
+		return do(c.App.Metadata[envKey].(*Env), c)
+	}
+}
+
+// CheckArgs refuses too few and too many arguments.
+func CheckArgs(c *cli.Context, least, most int) error {
+	n := c.Args().Len()
+	switch {
+	case n < least:
+		return Usagef(c, "missing argument; usage: %s", synopsis(c))
+	case most >= 0 && n > most:
+		return Usagef(c, "unexpected argument %q; usage: %s", c.Args().Get(most), synopsis(c))
+	}
+	return nil
+}

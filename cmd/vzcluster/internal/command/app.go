@@ -1,0 +1,103 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+)
+
+// shortenFlagHelp removes two distractions from the flag help of urfave/cli: the second copy of a repeatable flag's
+// names, which makes the first column very wide, and "(default: 0)".
+var shortenFlagHelp = sync.OnceFunc(func() {
+	standard, noise := cli.FlagStringer, regexp.MustCompile(` \[ -[^\t]* \]| \(default: 0\)$`)
+	cli.FlagStringer = func(f cli.Flag) string { return noise.ReplaceAllString(standard(f), "") }
+})
+
+// Builtins returns the commands that describe the program itself.
+func Builtins() []*cli.Command {
+	return []*cli.Command{completionCommand(), completeCommand(), versionCommand()}
+}
+
+// Category joins lists of commands and puts them under one heading of the help.
+func Category(name string, lists ...[]*cli.Command) []*cli.Command {
+	all := slices.Concat(lists...)
+	for _, c := range all {
+		c.Category = name
+	}
+	return all
+}
+
+// App returns the application that runs commands in e.
+func (e *Env) App(commands []*cli.Command) *cli.App {
+	shortenFlagHelp()
+	app := &cli.App{
+		Name:  "vzcluster",
+		Usage: "run and live-migrate system containers on a cluster of hosts",
+		Description: `In the help of a command, CT is a container's name or its numeric ID (CTID).
+Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'.`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, Value: DefaultEndpoint, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, wide, json, yaml or name"},
+		},
+		Commands:                  commands,
+		Metadata:                  map[string]any{envKey: e},
+		Reader:                    e.Stdin,
+		Writer:                    e.Stdout,
+		ErrWriter:                 e.Stderr,
+		HideVersion:               true,
+		DisableSliceFlagSeparator: true,
+		ExitErrHandler:            func(*cli.Context, error) {}, // run decides
+		OnUsageError:              OnUsageError,
+		Before:                    checkFormat,
+	}
+	walk(app.Commands, func(c *cli.Command) {
+		c.OnUsageError, c.HideHelpCommand = OnUsageError, true // permute knows `help` itself
+		for _, f := range c.Flags {
+			if b, ok := f.(*cli.BoolFlag); ok {
+				b.DisableDefaultText = !b.Value // nobody has to be told that what is not said is not so
+			}
+		}
+	})
+	return app
+}
+
+func walk(cs []*cli.Command, f func(*cli.Command)) {
+	for _, c := range cs {
+		f(c)
+		walk(c.Subcommands, f)
+	}
+}
+
+// Run executes the command line args, which starts with the program name. It prints any error and returns the exit code.
+func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) int {
+	app := e.App(commands)
+	args, err := Permute(app, args)
+	if err == nil {
+		err = app.RunContext(ctx, args)
+	}
+	var exit cli.ExitCoder
+	code := api.CodeOf(err).Exit()
+	switch {
+	case err == nil:
+		return 0
+	case errors.As(err, &exit):
+		code = exit.ExitCode()
+	case errors.Is(err, context.Canceled):
+		return 128 + int(syscall.SIGINT)
+	}
+	if e.Hint != nil {
+		err = e.Hint(err)
+	}
+	if text := err.Error(); text != "" {
+		fmt.Fprintf(e.Stderr, "vzcluster: %s\n", text)
+	}
+	return code
+}

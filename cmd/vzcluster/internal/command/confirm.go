@@ -1,0 +1,36 @@
+package command
+
+import (
+	"bufio"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+)
+
+// Ask puts a question that is answered by y or yes on the terminal; anything else is an error that ends the command.
+func (e *Env) Ask(format string, args ...any) error {
+	fmt.Fprintf(e.Stderr, format+" [y/N] ", args...)
+	answer, err := bufio.NewReader(e.Stdin).ReadString('\n')
+	if err != nil {
+		e.Progressf("")
+	}
+	switch strings.ToLower(strings.TrimSpace(answer)) {
+	case "y", "yes":
+		return nil
+	}
+	return api.Errorf(api.CodeFailed, "", "canceled; nothing was changed")
+}
+
+// Confirm asks before something is lost, unless --yes was said.
+func (e *Env) Confirm(c *cli.Context, format string, args ...any) error {
+	if c.Bool("yes") {
+		return nil
+	}
+	if !e.IsTerminal(e.Stdin) {
+		return Usagef(c, "cannot ask for confirmation without a terminal; use -y to confirm")
+	}
+	return e.Ask(format, args...)
+}

@@ -1,0 +1,52 @@
+// Package command is the framework that all vzcluster commands share. It parses the command line, connects to the
+// agent, prints results and maps errors to exit codes.
+//
+// The one rule for callers: do all input and output through the Env, with data on Stdout and progress and errors on
+// Stderr.
+package command
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/term"
+)
+
+// Env is what a command may touch of the outside; tests put their own in.
+type Env struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Getenv         func(string) string
+	IsTerminal     func(stream any) bool
+	Sleep          func(ctx context.Context, d time.Duration) error
+	Hint           func(error) error // adds advice to an error before it is printed; may be nil
+}
+
+// NewEnv returns an Env with the given streams and the real environment, terminal and clock.
+func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
+	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Sleep: sleep}
+}
+
+// Progressf prints a line for people to stderr.
+func (e *Env) Progressf(format string, args ...any) {
+	fmt.Fprintf(e.Stderr, format+"\n", args...)
+}
+
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-t.C:
+		return nil
+	}
+}

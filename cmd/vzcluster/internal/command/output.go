@@ -1,0 +1,85 @@
+package command
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml"
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func formats() []string { return []string{"table", "wide", "json", "yaml", "name"} }
+
+// HumanOutput says whether the output is read by people.
+func HumanOutput(c *cli.Context) bool {
+	f := c.String("output")
+	return f == "table" || f == "wide"
+}
+
+func checkFormat(c *cli.Context) error {
+	if f := c.String("output"); !slices.Contains(formats(), f) {
+		return Usagef(c, "invalid output format %q; use one of: %s", f, strings.Join(formats(), ", "))
+	}
+	return nil
+}
+
+// Show prints a value to stdout in the format that the user chose.
+func (e *Env) Show(c *cli.Context, value any, v view.View) error {
+	switch format := c.String("output"); format {
+	case "json", "yaml":
+		return printValue(e.Stdout, format, value)
+	case "name":
+		for _, n := range v.Names {
+			if _, err := fmt.Fprintln(e.Stdout, n); err != nil {
+				return err
+			}
+		}
+		return nil
+	case "wide":
+		v.WideColumns, v.MaxLast = 0, 0
+	}
+	if v.Text != "" {
+		_, err := io.WriteString(e.Stdout, v.Text)
+		return err
+	}
+	_, err := io.WriteString(e.Stdout, v.Table())
+	return err
+}
+
+// ShowContainer shows one container and what the user should know of what was just done with it.
+func (e *Env) ShowContainer(c *cli.Context, ct api.Container) error {
+	e.PrintNotes(ct)
+	return e.Show(c, ct, view.Containers([]api.Container{ct}))
+}
+
+// PrintNotes prints what containers' answers say beside the point.
+func (e *Env) PrintNotes(cs ...api.Container) {
+	for _, ct := range cs {
+		for _, note := range ct.Notes {
+			e.Progressf("%s: %s", ct.Name, note)
+		}
+	}
+}
+
+// printValue writes JSON, or the same as YAML: both have the fields and the order of the API.
+func printValue(w io.Writer, format string, value any) error {
+	if rv := reflect.ValueOf(value); rv.Kind() == reflect.Slice && rv.IsNil() {
+		value = []struct{}{} // an empty list, not null
+	}
+	b, err := json.MarshalIndent(value, "", "  ")
+	if err == nil && format == "yaml" {
+		b, err = yaml.JSONToYAML(b)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to encode the output as %s: %w", format, err)
+	}
+	_, err = fmt.Fprintf(w, "%s\n", strings.TrimRight(string(b), "\n"))
+	return err
+}

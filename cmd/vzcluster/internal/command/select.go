@@ -1,0 +1,85 @@
+package command
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+)
+
+// SelectorFlags choose the containers of a command that takes several.
+func SelectorFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select containers by label, as `KEY[=VALUE]`; if repeated, all must match"},
+		&cli.BoolFlag{Name: "all", Usage: "select all containers"},
+	}
+}
+
+func HasSelector(c *cli.Context) bool { return c.IsSet("selector") || c.Bool("all") }
+
+// SelectArgs returns the names of the containers that a command is to act on: its arguments, or those that are selected.
+func SelectArgs(ctx context.Context, c *cli.Context, cl *client.Client) ([]string, error) {
+	return Select(ctx, c, cl, c.Args().Slice())
+}
+
+func Select(ctx context.Context, c *cli.Context, cl *client.Client, names []string) ([]string, error) {
+	labels := c.StringSlice("selector")
+	switch {
+	case len(names) > 0 && (len(labels) > 0 || c.Bool("all")):
+		return nil, Usagef(c, "container names cannot be combined with --selector or --all")
+	case len(names) == 0 && len(labels) == 0 && !c.Bool("all"):
+		return nil, Usagef(c, "no container given; name one or use --selector or --all")
+	case len(names) == 1:
+		return names, nil
+	}
+	cs, err := cl.Containers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(names) > 0 {
+		_, err = Pick(cs, names)
+		return names, err
+	}
+	for _, ct := range cs {
+		if MatchLabels(ct, labels) {
+			names = append(names, ct.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "no containers match the selection")
+	}
+	return names, nil
+}
+
+func MatchLabels(ct api.Container, labels []string) bool {
+	for _, l := range labels {
+		k, v, valued := strings.Cut(l, "=")
+		if got, ok := ct.Labels[k]; !ok || valued && got != v {
+			return false
+		}
+	}
+	return true
+}
+
+// Pick returns the containers with some names or CTIDs, in the order of the list.
+func Pick(cs []api.Container, names []string) ([]api.Container, error) {
+	known := map[string]bool{}
+	var picked []api.Container
+	for _, c := range cs {
+		id := strconv.Itoa(c.ID)
+		known[id], known[c.Name] = true, true
+		if slices.Contains(names, id) || slices.Contains(names, c.Name) {
+			picked = append(picked, c)
+		}
+	}
+	missing := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return known[n] })
+	if len(missing) > 0 {
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s not found", strings.Join(missing, ", "))
+	}
+	return picked, nil
+}

@@ -1,0 +1,52 @@
+package command
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// VersionInfo is what `version -o json` prints.
+type VersionInfo struct {
+	Version  string `json:"version"`
+	Revision string `json:"revision,omitempty"`
+	Modified bool   `json:"modified,omitempty"` // built from a tree with changes
+	Go       string `json:"go"`
+	Platform string `json:"platform"`
+}
+
+// Version reads what the linker recorded.
+func Version() VersionInfo {
+	v := VersionInfo{Version: "devel", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return v
+	}
+	if info.Main.Version != "" && info.Main.Version != "(devel)" {
+		v.Version = info.Main.Version
+	}
+	for _, s := range info.Settings {
+		switch s.Key {
+		case "vcs.revision":
+			v.Revision = s.Value
+		case "vcs.modified":
+			v.Modified = s.Value == "true"
+		}
+	}
+	return v
+}
+
+func versionCommand() *cli.Command {
+	return &cli.Command{
+		Name: "version", Usage: "show the vzcluster version",
+		Action: WithEnv(0, 0, func(e *Env, c *cli.Context) error {
+			v := Version()
+			text := fmt.Sprintf("vzcluster %s %s %s\n", v.Version, v.Go, v.Platform)
+			return e.Show(c, v, view.View{Text: text, Names: []string{v.Version}})
+		}),
+	}
+}

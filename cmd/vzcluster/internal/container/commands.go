@@ -1,0 +1,17 @@
+// Package container implements the commands that create, change, migrate and destroy containers.
+//
+// The one rule for callers: these commands change the cluster only through the API client.
+package container
+
+import "github.com/urfave/cli/v2"
+
+// Commands returns the commands of this package in the order of the help.
+func Commands() []*cli.Command {
+	return []*cli.Command{
+		createCommand(), runCommand(), placeCommand(), startCommand(), stopCommand(), restartCommand(),
+		destroyCommand(), lsCommand(), showCommand(), setCommand(), renameCommand(), describeCommand(),
+		labelCommand(), migrateCommand(), suspendCommand(), resumeCommand(), snapshotCommand(), cloneCommand(),
+		replicateCommand(), reinstallCommand(), trashCommand(), undeleteCommand(), mountCommand(), umountCommand(),
+		scriptCommand(),
+	}
+}

@@ -1,0 +1,14 @@
+package container
+
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/operation"
+)
+
+func newAgent(t *testing.T, answers map[api.Route]any) *clitest.Agent {
+	t.Helper()
+	return clitest.NewAgent(t, answers, Commands, operation.Commands)
+}

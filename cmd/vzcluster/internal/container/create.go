@@ -1,0 +1,227 @@
+package container
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func createCommand() *cli.Command {
+	return &cli.Command{
+		Name: "create", Usage: "create a container", ArgsUsage: "[CTID|NAME]", Flags: append(flags.Create(), flags.Provision()...),
+		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			r, err := flags.CreateRequest(ctx, c, cl)
+			if err != nil {
+				return err
+			}
+			if r.Count > 1 {
+				return createMany(ctx, e, c, cl, r)
+			}
+			ct, err := create(ctx, e, c, cl, r)
+			if err != nil {
+				return err
+			}
+			return e.ShowContainer(c, ct)
+		}),
+	}
+}
+
+func runCommand() *cli.Command {
+	timeout := &cli.StringFlag{Name: "timeout", Value: "2m", Usage: "wait at most `DURATION` for the container to start"}
+	return &cli.Command{
+		Name: "run", Usage: "create and start a container", ArgsUsage: "[CTID|NAME]", Flags: append(append(flags.Create(), flags.Provision()...), waitFlag(), timeout),
+		Description: `Every setting has a default. Most can be changed later with 'set', even while the container
+is running.
+
+Examples:
+  vzcluster run web
+  vzcluster run web --template debian-12 --ram 1G --publish 8080:80
+  vzcluster run --name node --count 3`,
+		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+			if err != nil {
+				return err
+			}
+			r, err := flags.CreateRequest(ctx, c, cl)
+			if err != nil {
+				return err
+			}
+			r.Start = true
+			if r.Count > 1 {
+				return createMany(ctx, e, c, cl, r)
+			}
+			ct, err := create(ctx, e, c, cl, r)
+			if err != nil {
+				return err
+			}
+			if ct.Waits() {
+				return e.ShowContainer(c, ct)
+			}
+			if ct, err = WaitRunning(ctx, e, cl, ct, wait); err != nil {
+				return err
+			}
+			if c.Bool("wait") {
+				if err := WaitBooted(ctx, e, cl, ct.Name, wait); err != nil {
+					return err
+				}
+			}
+			return e.ShowContainer(c, ct)
+		}),
+	}
+}
+
+func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.CreateRequest) (ct api.Container, err error) {
+	err = createAndProvision(ctx, e, c, cl, &r, func() ([]int, error) {
+		ct, err = cl.Create(ctx, r)
+		return []int{ct.ID}, err
+	})
+	if err != nil {
+		return ct, err
+	}
+	why := ct.Placement
+	switch {
+	case ct.Waits():
+		why = "waiting for capacity: " + ct.Detail
+	case why == "":
+		why = "placed on " + ct.Host
+	}
+	e.Progressf("%s (%d): %s", ct.Name, ct.ID, why)
+	return ct, nil
+}
+
+// WaitRunning asks until the container runs or has failed.
+func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.Container, wait time.Duration) (api.Container, error) {
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for ct.State != cluster.Running {
+		if ct.State == cluster.Failed {
+			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Name+"'",
+				"%s (%d) failed to start on %s: %s", ct.Name, ct.ID, ct.Host, view.Dash(ct.Detail))
+		}
+		err := e.Sleep(waiting, 100*time.Millisecond)
+		if err == nil {
+			var next api.Container
+			if next, err = cl.Container(waiting, strconv.Itoa(ct.ID)); err == nil {
+				ct = next
+			}
+		}
+		if waiting.Err() != nil && ctx.Err() == nil {
+			return ct, api.Errorf(api.CodeTimeout, "the start continues; check it with 'vzcluster show "+ct.Name+"'",
+				"%s (%d) is still %s after %s", ct.Name, ct.ID, ct.State, wait)
+		}
+		if err != nil {
+			return ct, err
+		}
+	}
+	return ct, nil
+}
+
+func placeCommand() *cli.Command {
+	why := &cli.BoolFlag{Name: "why", Usage: "list every host with its score and the reason"}
+	return &cli.Command{
+		Name: "place", Usage: "show where a container would be placed, without creating it", ArgsUsage: "[CTID|NAME]", Flags: append(flags.Create(), why),
+		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			r, err := flags.CreateRequest(ctx, c, cl)
+			if err != nil {
+				return err
+			}
+			p, err := cl.Place(ctx, r)
+			if err != nil {
+				return err
+			}
+			if err := e.Show(c, p, placeView(p, c.Bool("why"))); err != nil {
+				return err
+			}
+			if p.CapacityOn != "" {
+				return showPreemption(e, p)
+			}
+			if p.Host == "" {
+				return api.Errorf(api.CodeNoFit, "", "%s", p.Why)
+			}
+			e.Progressf("%s", p.Why)
+			return nil
+		}),
+	}
+}
+
+// showPreemption prints what would be moved so that the container has room.
+func showPreemption(e *command.Env, p api.PlaceReply) error {
+	e.Progressf("%s", p.Why)
+	for i, m := range p.Moves {
+		e.Progressf("[%d/%d] %s: %s -> %s, %s", i+1, len(p.Moves), m.Name, m.From, m.To, m.Why)
+	}
+	e.Progressf("the container would then be placed on %s", p.CapacityOn)
+	return nil
+}
+
+func placeView(p api.PlaceReply, why bool) view.View {
+	v := view.View{Header: []string{"HOST", "FITS", "SCORE", "FREE RAM", "FREE CPUS", "FREE DISK", "REASON"}, MaxLast: view.MaxText}
+	if p.Host != "" {
+		v.Names = []string{p.Host}
+	}
+	if !why && p.Host != "" {
+		v.Text = p.Host + "\n"
+	}
+	for _, h := range p.Hosts {
+		name := h.Host
+		if name == p.Host {
+			name += " *"
+		}
+		v.Rows = append(v.Rows, []string{
+			name, view.YesNo(h.Fits), strconv.FormatFloat(h.Score, 'f', 3, 64), cluster.Bytes(h.Free.RAM), cluster.Cores(h.Free.MilliCPU), cluster.Bytes(h.Free.Disk), h.Reason,
+		})
+	}
+	return v
+}
+
+// createAndProvision has containers created, and the files inside changed that the command line names; what is to be started begins after that.
+// If a file cannot be changed, nothing is left of them.
+func createAndProvision(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r *api.CreateRequest, create func() ([]int, error)) error {
+	inside, files, err := flags.ProvisionRequest(e, c)
+	if err != nil {
+		return err
+	}
+	start := r.Start
+	r.Start = start && !files
+	made, err := create()
+	r.Start = start
+	if err != nil || !files {
+		return err
+	}
+	for _, id := range made {
+		if err := cl.Inside(ctx, strconv.Itoa(id), inside); err != nil {
+			return errors.Join(err, destroyAll(ctx, cl, made))
+		}
+	}
+	for _, id := range made {
+		if !start {
+			break
+		}
+		if _, err := cl.Action(ctx, strconv.Itoa(id), "start", api.ActionRequest{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// destroyAll deletes containers that were made for nothing, also when nobody waits any more.
+func destroyAll(ctx context.Context, cl *client.Client, made []int) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
+	defer cancel()
+	var failed []error
+	for _, id := range made {
+		_, err := cl.Action(ctx, strconv.Itoa(id), "destroy", api.ActionRequest{Force: true, Now: true})
+		failed = append(failed, err)
+	}
+	return errors.Join(failed...)
+}

@@ -1,0 +1,85 @@
+package container
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// createMany creates --count containers as one plan: all of them, or none.
+func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.CreateRequest) error {
+	var made []api.Created
+	err := createAndProvision(ctx, e, c, cl, &r, func() (ids []int, err error) {
+		made, err = cl.CreateMany(ctx, api.CreateManyRequest{Containers: []api.CreateRequest{r}, WaitForCapacity: r.WaitForCapacity})
+		for _, m := range made {
+			ids = append(ids, m.ID)
+		}
+		return ids, err
+	})
+	if err != nil {
+		return err
+	}
+	on, waiting := map[string]bool{}, 0
+	for _, m := range made {
+		if m.Host == "" {
+			waiting++
+			continue
+		}
+		on[m.Host] = true
+	}
+	e.Progressf("%s on %s", view.Count(len(made)-waiting, "placed %s on %s"), view.Count(len(on), "host"))
+	if waiting > 0 {
+		e.Progressf("%d waiting for capacity; 'vzcluster show CT' gives the reason", waiting)
+	}
+	if r.Start {
+		if err := waitAllRunning(ctx, e, c, cl, made); err != nil {
+			return err
+		}
+	}
+	return e.Show(c, made, createdView(made))
+}
+
+// waitAllRunning waits until all of several containers run, those that wait for room aside.
+func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, made []api.Created) error {
+	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	if err != nil {
+		return err
+	}
+	for i, m := range made {
+		if m.Host == "" {
+			continue
+		}
+		ct := api.Container{ID: m.ID, Name: m.Name, Host: m.Host, State: m.State}
+		now, err := WaitRunning(ctx, e, cl, ct, wait)
+		if err != nil {
+			return err
+		}
+		made[i].State = now.State
+		if c.Bool("wait") {
+			if err := WaitBooted(ctx, e, cl, m.Name, wait); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func createdView(made []api.Created) view.View {
+	v := view.View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "REASON"}, MaxLast: view.MaxText}
+	for _, m := range made {
+		address := ""
+		if len(m.Addresses) > 0 {
+			address = m.Addresses[0]
+		}
+		v.Names = append(v.Names, m.Name)
+		v.Rows = append(v.Rows, []string{strconv.Itoa(m.ID), m.Name, view.Dash(m.Host), string(m.State), view.Dash(address), m.Why})
+	}
+	return v
+}

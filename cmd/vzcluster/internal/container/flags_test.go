@@ -1,0 +1,43 @@
+package container
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+)
+
+func TestFirewallFlag(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{api.RouteSet: clitest.Web()})
+	for _, bad := range []string{"", "tcp/80", "permit tcp/80", "allow", "allow tcp/0", "allow tcp/80 nobody", "deny else 10.0.0.0/8", "allow out"} {
+		if r := f.Run("set", "web", "--firewall", bad); r.Code != 2 || len(f.Requests) > 0 {
+			t.Errorf("%q: %+v after %v", bad, r, f.Requests)
+		}
+	}
+	if r := f.Run("set", "web", "--firewall", "allow tcp/80", "--firewall", "none"); r.Code != 2 {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestResolverFlags(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
+	for args, want := range map[string]string{
+		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"name_servers":["10.0.0.1","10.0.0.2"]}`,
+		"set web --searchdomain a.org --searchdomain b.org":    `{"search_domains":["a.org","b.org"]}`,
+		"create web --template t --nameserver default":         `"name_servers":["default"]`,
+		"create web --template t --searchdomain a.org --ip no": ``,
+	} {
+		n := len(f.Requests)
+		r := f.Run(strings.Fields(args)...)
+		if want == "" {
+			if r.Code != 2 || len(f.Requests) != n {
+				t.Errorf("%s: %+v, asked %q", args, r, f.Requests[n:])
+			}
+			continue
+		}
+		if r.Code != 0 || !strings.Contains(strings.Join(f.Requests[n:], "\n"), want) {
+			t.Errorf("%s: %+v, asked %q", args, r, f.Requests[n:])
+		}
+	}
+}

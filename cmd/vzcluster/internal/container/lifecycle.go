@@ -1,0 +1,275 @@
+package container
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func forceFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "kill the container instead of shutting it down"}
+}
+
+func graceFlag() cli.Flag {
+	return &cli.StringFlag{Name: "grace", Value: "30s", Usage: "kill the container if it has not shut down after `DURATION`"}
+}
+
+// forSelected is for commands of the form CT [WORD] whose CT was left out for a selector. It lists what the containers have become.
+func forSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, do func(name string) (api.Container, error)) error {
+	names, err := command.Select(ctx, c, cl, c.Args().Tail())
+	if err != nil {
+		return err
+	}
+	done, failed := forEach(ctx, e, names, do)
+	if len(done) == 0 {
+		return failed
+	}
+	return cmp.Or(e.Show(c, done, view.Containers(done)), failed)
+}
+
+func startCommand() *cli.Command {
+	return &cli.Command{
+		Name: "start", Usage: "start stopped or suspended containers", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), waitFlag(), flags.Timeout()),
+		Description: `With --wait, the command returns when the boot has finished: systemd reports running or
+degraded, or sysvinit, OpenRC or Upstart has completed its runlevel.
+
+Example:
+  vzcluster start -l tier=web --wait`,
+		Action: command.WithClient(0, -1, start),
+	}
+}
+
+func waitFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "wait", Aliases: []string{"w"}, Usage: "wait until the container has finished booting"}
+}
+
+func start(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	if err := runAction(ctx, e, c, cl, "start"); err != nil || !c.Bool("wait") {
+		return err
+	}
+	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	if err != nil {
+		return err
+	}
+	names, err := command.SelectArgs(ctx, c, cl)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := WaitBooted(ctx, e, cl, name, wait); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// bootStateScript says "starting" as long as OpenRC, sysvinit or Upstart start services: before the last runlevel, or with the script
+// that goes through it still at work.
+const bootStateScript = `starting() { echo starting; exit; }
+if [ -x /sbin/openrc ]; then
+	case $(cat /run/openrc/softlevel) in ''|sysinit|boot) starting;; esac
+	[ -e /run/openrc/rc.starting ] && starting
+elif [ -x /etc/init.d/rc ] || [ -x /etc/rc.d/rc ]; then
+	case $(runlevel) in *[2-5]) ;; *) starting;; esac
+	for comm in /proc/[0-9]*/comm; do
+		read -r name <$comm && [ "$name" = rc ] && starting
+	done
+fi`
+
+// WaitBooted returns when the boot of a container that runs has ended.
+func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name string, wait time.Duration) error {
+	ct, err := cl.Container(ctx, name)
+	if err != nil {
+		return err
+	}
+	t, err := cl.Template(ctx, ct.Template)
+	if err != nil {
+		return err
+	}
+	ask := []string{"systemctl", "is-system-running"}
+	if !t.Systemd {
+		ask = []string{"/bin/sh", "-c", bootStateScript}
+	}
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	for {
+		var said strings.Builder
+		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &said, Stderr: io.Discard})
+		switch state := strings.TrimSpace(said.String()); {
+		case err == nil && (state == "running" || !t.Systemd && state != "starting"):
+			return nil
+		case err == nil && state == "degraded":
+			e.Progressf("%s has booted, but some services failed; list them with 'vzcluster exec %s systemctl --failed'", name, name)
+			return nil
+		case waiting.Err() != nil && ctx.Err() == nil:
+			return api.Errorf(api.CodeTimeout, "see 'vzcluster logs "+name+"'", "%s is still %s after %s", name, view.Dash(state), wait)
+		}
+		if err := e.Sleep(waiting, 200*time.Millisecond); err != nil && ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+func stopCommand() *cli.Command {
+	return &cli.Command{
+		Name: "stop", Usage: "shut down containers", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), forceFlag(), graceFlag(), flags.Timeout()),
+		Description: `The container's init process is asked to shut down, and is killed after the grace period.
+Stopping a suspended container requires --force and discards its saved memory.
+
+Example:
+  vzcluster stop web db --grace 2m`,
+		Action: command.WithClient(0, -1, lifecycleAction("stop")),
+	}
+}
+
+func restartCommand() *cli.Command {
+	return &cli.Command{
+		Name: "restart", Usage: "restart containers", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), graceFlag(), flags.Timeout()),
+		Action: command.WithClient(0, -1, lifecycleAction("restart")),
+	}
+}
+
+func suspendCommand() *cli.Command {
+	force := &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "terminate exec sessions that block the checkpoint"}
+	return &cli.Command{
+		Name: "suspend", Aliases: []string{"chkpnt"}, Usage: "save the memory of containers to disk and stop them", ArgsUsage: "CT...",
+		Flags: append(command.SelectorFlags(), force, flags.Timeout()),
+		Description: `'resume' or 'start' continues the container where it stopped, even after the host reboots. A
+container that cannot be suspended keeps running, and the command reports why.
+
+Example:
+  vzcluster suspend web`,
+		Action: command.WithClient(0, -1, lifecycleAction("suspend")),
+	}
+}
+
+func resumeCommand() *cli.Command {
+	return &cli.Command{
+		Name: "resume", Usage: "resume suspended containers (same as start)", ArgsUsage: "CT...", Flags: append(command.SelectorFlags(), flags.Timeout()),
+		Action: command.WithClient(0, -1, lifecycleAction("resume")),
+	}
+}
+
+func destroyCommand() *cli.Command {
+	yes := &cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}
+	return &cli.Command{
+		Name: "destroy", Aliases: []string{"rm"}, Usage: "destroy containers and their data", ArgsUsage: "CT...",
+		Flags: append(command.SelectorFlags(), yes, forceFlag(), flags.Timeout(), &cli.BoolFlag{Name: "now", Usage: "delete permanently instead of moving to the trash"}),
+		Description: `Destroyed containers stay in the trash for one day (trash.hours in agent.yaml). Use
+'vzcluster trash ls' and 'vzcluster trash restore' to recover them.
+
+Example:
+  vzcluster destroy -y --now web`,
+		Action: command.WithClient(0, -1, destroy),
+	}
+}
+
+// lifecycleAction does one thing to every container that is named and prints what they have become.
+func lifecycleAction(what string) command.Action {
+	return func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+		return runAction(ctx, e, c, cl, what)
+	}
+}
+
+func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	if !c.Bool("yes") {
+		if !e.IsTerminal(e.Stdin) {
+			return command.Usagef(c, "cannot ask for confirmation without a terminal; use -y to confirm")
+		}
+		names, err := command.SelectArgs(ctx, c, cl)
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			ct, err := cl.Container(ctx, name)
+			if err != nil {
+				return err
+			}
+			if err := e.Ask("destroy %s (%d, %s on %s) and all its data?", ct.Name, ct.ID, ct.State, ct.Host); err != nil {
+				return err
+			}
+		}
+	}
+	return runAction(ctx, e, c, cl, "destroy")
+}
+
+// runAction acts on one container after the other, also when it fails for some: those are reported as they come, and the
+// first failure decides the exit code. A name that does not exist ends it before anything is done.
+func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string) error {
+	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	if err != nil {
+		return err
+	}
+	wait = max(wait, time.Nanosecond) // 0 would be the agent's default
+	r := api.ActionRequest{Wait: wait, Force: c.Bool("force"), Now: c.Bool("now")}
+	if c.IsSet("grace") {
+		if r.Grace, err = flags.Value(c, "grace", flags.ParseDuration); err != nil {
+			return err
+		}
+		r.Grace = max(r.Grace, time.Millisecond) // 0 would be the default
+	}
+	names, err := command.SelectArgs(ctx, c, cl)
+	if err != nil {
+		return err
+	}
+	done, failed := forEach(ctx, e, names, func(name string) (api.Container, error) { return cl.Action(ctx, name, what, r) })
+	if len(done) == 0 {
+		return failed
+	}
+	e.PrintNotes(done...)
+	v := view.Containers(done)
+	if what == "destroy" {
+		v.Text = destroyedText(done)
+	}
+	var value any = done
+	if c.Args().Len() == 1 { // several that were selected are a list, even if they are one
+		value = done[0]
+	}
+	if err := e.Show(c, value, v); err != nil {
+		return err
+	}
+	return failed
+}
+
+// forEach does something to one container after the other and returns what they have become. Of several, the failures are
+// reported as they come, and the first decides the exit code.
+func forEach(ctx context.Context, e *command.Env, names []string, do func(name string) (api.Container, error)) (done []api.Container, failed error) {
+	for _, name := range names {
+		ct, err := do(name)
+		switch {
+		case err == nil:
+			done = append(done, ct)
+		case len(names) == 1 || ctx.Err() != nil:
+			return nil, err
+		default:
+			e.Progressf("vzcluster: %s: %v", name, err)
+			if failed == nil {
+				failed = command.ExitCode(api.CodeOf(err).Exit())
+			}
+		}
+	}
+	return done, failed
+}
+
+func destroyedText(cs []api.Container) string {
+	text := ""
+	for _, c := range cs {
+		text += "destroyed " + c.Name
+		if c.InTrash() {
+			text += fmt.Sprintf(" (%d); moved to the trash", c.ID)
+		}
+		text += "\n"
+	}
+	return text
+}

@@ -1,0 +1,247 @@
+package container
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/operation"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func migrateCommand() *cli.Command {
+	return &cli.Command{
+		Name: "migrate", Usage: "migrate a container to another host", ArgsUsage: "CT [HOST]",
+		Description: `Without HOST, the cluster chooses the target. With --selector or --all, omit CT; the
+containers are migrated one at a time.
+
+If a migration fails before the commit, the container stays on the source host. It keeps
+running, or is restarted from its disk if the failure damaged it.
+
+Modes:
+  live       copy memory and files while the container runs, then freeze it briefly
+  post-copy  like live, but fetch most memory after the container resumes on the target;
+             until that finishes, a failure of either host loses the container's memory
+  near-live  copy files while the container runs, then restart it on the target
+  offline    stop the container, copy it and start it on the target
+  auto       like the default, but use near-live if a live migration is blocked or fails
+
+The default is live. Post-copy is used instead if --max-downtime requires it and 'vzcluster
+settings set --post-copy' allows it.
+
+Example:
+  vzcluster migrate web host2 --max-downtime 300ms`,
+		Flags: append(command.SelectorFlags(),
+			&cli.StringFlag{Name: "mode", DefaultText: "live", Usage: "migration `MODE`: live, post-copy, near-live, offline or auto"},
+			&cli.BoolFlag{Name: "offline", Usage: "same as --mode offline"},
+			&cli.StringFlag{Name: "max-downtime", Usage: "do not migrate if the predicted downtime exceeds `DURATION`, such as 300ms; abort if it is exceeded before the commit"},
+			&cli.BoolFlag{Name: "force", Usage: "terminate exec sessions that block the migration; they exit with code 129 (137 if killed)"},
+			&cli.BoolFlag{Name: "check-only", Usage: "only check whether a live migration is possible, and list what blocks it"},
+		),
+		Action: command.WithClient(0, 2, migrate),
+	}
+}
+
+func migrate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	r, err := migrateRequest(c)
+	if err != nil {
+		return err
+	}
+	if command.HasSelector(c) {
+		return migrateSelected(ctx, e, c, cl, r)
+	}
+	ct := c.Args().First()
+	if ct == "" {
+		return command.CheckArgs(c, 1, 2)
+	}
+	if c.Bool("check-only") {
+		v, err := cl.Check(ctx, ct, r)
+		if err != nil {
+			return err
+		}
+		return showPreflight(e, c, ct, v)
+	}
+	op, err := runMigration(ctx, e, c, cl, ct, r)
+	if err != nil {
+		return err
+	}
+	return showMigration(e, c, ct, op)
+}
+
+// runMigration carries a migration out. If the mode is free and the rounds have shown that a live one cannot keep the downtime, post-copy is
+// tried where the cluster's settings allow it; the target has kept the layer for that. In mode auto a failed dump or restore is
+// followed by a near-live migration.
+func runMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest) (api.Operation, error) {
+	op, err := cl.Migrate(ctx, ct, r)
+	if err == nil {
+		op, err = operation.FollowMigration(ctx, e, c, cl, ct, op)
+	}
+	if err == nil && op.CheckpointFailed && r.Mode == api.ModeAuto && r.MaxDowntimeMS == 0 {
+		e.Progressf("live migration of %s failed; restarting it on %s instead: %s", ct, op.To, op.Error)
+		r.Mode, r.To = cluster.ModeNearLive, op.To
+		return runMigration(ctx, e, c, cl, ct, r)
+	}
+	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.Chooses() || r.MaxDowntimeMS == 0 {
+		return op, err
+	}
+	if s, err := cl.Settings(ctx); err != nil || !s.Automation.PostCopy {
+		return op, nil
+	}
+	e.Progressf("%s; retrying with post-copy", op.Error)
+	r.Mode, r.To = cluster.ModePostCopy, op.To
+	return runMigration(ctx, e, c, cl, ct, r)
+}
+
+// migrateSelected leaves those alone that are where they should be, so that a repeat does the rest.
+func migrateSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.MigrateRequest) error {
+	if c.Bool("check-only") {
+		return command.Usagef(c, "--check-only takes a single container; 'vzcluster ls -o wide' shows the result for all")
+	}
+	r.To = c.Args().First()
+	return forSelected(ctx, e, c, cl, func(name string) (api.Container, error) {
+		if ct, err := cl.Container(ctx, name); err != nil || ct.Host == r.To {
+			return ct, err
+		}
+		op, err := runMigration(ctx, e, c, cl, name, r)
+		if err == nil {
+			err = migrationError(name, op)
+		}
+		if err != nil {
+			return api.Container{}, err
+		}
+		return cl.Container(ctx, name)
+	})
+}
+
+// migrateRequest reads the flags; what the agent would refuse is not asked for.
+func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
+	r := api.MigrateRequest{To: c.Args().Get(1), Mode: c.String("mode"), Force: c.Bool("force")}
+	if c.IsSet("mode") && !slices.Contains(api.Modes(), r.Mode) {
+		return r, command.Usagef(c, "--mode: invalid mode %q; use one of: %s", r.Mode, strings.Join(api.Modes(), ", "))
+	}
+	if c.Bool("offline") {
+		if c.IsSet("mode") && r.Mode != cluster.ModeOffline {
+			return r, command.Usagef(c, "--offline cannot be used with --mode %s", r.Mode)
+		}
+		r.Mode = cluster.ModeOffline
+	}
+	if c.IsSet("max-downtime") {
+		d, err := flags.Value(c, "max-downtime", flags.ParseDowntime)
+		if err != nil {
+			return r, err
+		}
+		r.MaxDowntimeMS = d.Milliseconds()
+	}
+	return r, nil
+}
+
+// migrationError says why a migration has not moved its container.
+func migrationError(ct string, op api.Operation) error {
+	if op.Status == cluster.OpAborted && op.Refused {
+		return api.Errorf(api.CodeRefused, "", "%s is still running on %s: %s", ct, op.From, view.Dash(op.Error))
+	}
+	if op.Status == cluster.OpAborted {
+		hint := ""
+		if strings.Contains(op.Error, "criu: ") {
+			hint = "see the CRIU log with 'vzcluster operation log " + op.ID + "'"
+		}
+		return api.Errorf(api.CodeFailed, hint, "migration of %s was rolled back; it is still on %s: %s", ct, op.From, view.Dash(op.Error))
+	}
+	return operation.Err(op, "migration of "+ct)
+}
+
+// showMigration prints what a migration measured, or fails with its reason.
+func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) error {
+	if err := migrationError(ct, op); err != nil {
+		return err
+	}
+	if op.Result == nil {
+		return api.Errorf(api.CodeFailed, "", "%s was migrated to %s, but the operation has no result", ct, op.To)
+	}
+	r := *op.Result
+	if r.Phases == nil {
+		r.Phases = []cluster.Phase{} // [] in JSON, not null
+	}
+	if r.Restarted {
+		e.Progressf("%s lost its memory in a failure and was restarted from its disk on %s", ct, r.To)
+	}
+	if r.OOMKills > 0 {
+		e.Progressf("warning: the OOM killer killed %d of the processes in %s during the migration; check its services", r.OOMKills, ct)
+	}
+	v := view.MigrationResult(r)
+	if c.String("output") == "wide" {
+		v.Text = v.Table() + "\n" + view.Phases(r).Table()
+	} else {
+		v.Text = migrationSummary(ct, r)
+	}
+	return e.Show(c, r, v)
+}
+
+// migrationSummary is a migration in one line.
+func migrationSummary(ct string, r cluster.MoveResult) string {
+	if !view.HadDowntime(r) {
+		return fmt.Sprintf("%s was migrated to %s (not running)\n", ct, r.To)
+	}
+	over := ""
+	if r.MaxDowntimeMS > 0 && r.DowntimeMS > float64(r.MaxDowntimeMS) {
+		over = fmt.Sprintf(" (the limit of %s was exceeded after the commit)", view.Millis(float64(r.MaxDowntimeMS)))
+	}
+	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Millis(r.DowntimeMS), over, view.Duration(r.TotalMS), cluster.Bytes(r.Bytes))
+}
+
+// showPreflight prints a preflight; a container that can't be moved is a refusal.
+func showPreflight(e *command.Env, c *cli.Context, ct string, v api.Verdict) error {
+	out := view.View{Header: []string{"PROCESS", "UNIT", "BLOCKER", "FIX"}, Names: []string{v.To}}
+	for _, b := range v.Blockers {
+		out.Rows = append(out.Rows, []string{view.Dash(b.Process), view.Dash(b.Unit), b.What, view.Dash(b.Remedy)})
+		if c.String("output") != "wide" {
+			out.Text += blockerText(b)
+		}
+	}
+	if v.OK {
+		to := ""
+		if v.To != "" {
+			to = " to " + v.To
+		}
+		out.Text = fmt.Sprintf("%s can be live-migrated%s\n", ct, to)
+	}
+	for _, n := range v.Notes {
+		if c.String("output") != "wide" {
+			out.Text += "note: " + n + "\n"
+		}
+	}
+	if v.Blockers == nil {
+		v.Blockers = []api.Blocker{}
+	}
+	if err := e.Show(c, v, out); err != nil {
+		return err
+	}
+	if !v.OK {
+		return api.Errorf(api.CodeRefused, "", "%s cannot be live-migrated: %s", ct, view.Count(len(v.Blockers), "blocker"))
+	}
+	return nil
+}
+
+// blockerText is a blocker and its remedy in one line.
+func blockerText(b api.Blocker) string {
+	text := b.What
+	if b.Process != "" {
+		who := "process " + b.Process
+		if b.Unit != "" {
+			who += " (" + b.Unit + ")"
+		}
+		text = who + ": " + strings.TrimPrefix(strings.TrimPrefix(text, "it "), "was ")
+	}
+	if b.Remedy != "" {
+		text += "; " + b.Remedy
+	}
+	return text + "\n"
+}

@@ -1,0 +1,105 @@
+package container
+
+import (
+	"context"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func setCommand() *cli.Command {
+	return &cli.Command{
+		Name: "set", Usage: "change the settings of containers", ArgsUsage: "CT...",
+		Flags: append(flags.Set(), command.SelectorFlags()...),
+		Description: `Most changes apply immediately, even to a running container. For each container, either all
+changes are applied or none.
+
+Example:
+  vzcluster set -l tier=front --ram 2G`,
+		Action: command.WithClient(0, -1, set),
+	}
+}
+
+// set changes one container, or several in the same way.
+func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	if !hasFlagsExcept(c, command.SelectorFlags()) {
+		return command.Usagef(c, "nothing to change; give at least one flag, for example --ram 2G")
+	}
+	names, err := command.SelectArgs(ctx, c, cl)
+	if err != nil {
+		return err
+	}
+	if len(names) > 1 && c.IsSet("name") {
+		return command.Usagef(c, "--name cannot be used with several containers")
+	}
+	r, err := flags.SetRequest(c)
+	if err != nil {
+		return err
+	}
+	inside, files, err := flags.ProvisionRequest(e, c)
+	if err != nil {
+		return err
+	}
+	done, failed := forEach(ctx, e, names, func(name string) (api.Container, error) {
+		if !files {
+			return Update(ctx, c, cl, name, r)
+		}
+		first := inside
+		first.Check = true // all or nothing: the rest may be refused too
+		if err := cl.Inside(ctx, name, first); err != nil {
+			return api.Container{}, err
+		}
+		ct, err := Update(ctx, c, cl, name, r)
+		if err != nil {
+			return ct, err
+		}
+		return ct, cl.Inside(ctx, name, inside)
+	})
+	if c.Args().Len() == 1 && failed == nil {
+		return e.ShowContainer(c, done[0])
+	}
+	if len(names) > 1 {
+		e.Progressf("changed %d of %d containers", len(done), len(names))
+	}
+	if len(done) == 0 {
+		return failed
+	}
+	e.PrintNotes(done...)
+	if err := e.Show(c, done, view.Containers(done)); err != nil {
+		return err
+	}
+	return failed
+}
+
+// Update changes what the cluster keeps of a container.
+func Update(ctx context.Context, c *cli.Context, cl *client.Client, name string, r api.SetRequest) (api.Container, error) {
+	if !hasFlagsExcept(c, command.SelectorFlags(), flags.Provision()) {
+		return cl.Container(ctx, name)
+	}
+	if flags.HasRules(c) {
+		now, err := cl.Container(ctx, name)
+		if err != nil {
+			return now, err
+		}
+		rules, err := flags.ReadRules(c, now.Rules)
+		if err != nil {
+			return now, err
+		}
+		r.Rules = &rules
+	}
+	return cl.Set(ctx, name, r)
+}
+
+// hasFlagsExcept says whether something is said beside some flags.
+func hasFlagsExcept(c *cli.Context, but ...[]cli.Flag) bool {
+	beside := slices.Concat(but...)
+	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool {
+		return !slices.ContainsFunc(beside, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+	})
+}

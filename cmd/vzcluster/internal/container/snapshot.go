@@ -1,0 +1,124 @@
+package container
+
+import (
+	"context"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// taskTimeoutFlag is how long what copies a disk is waited for.
+func taskTimeoutFlag() cli.Flag {
+	return &cli.StringFlag{Name: "timeout", Value: "10m", Usage: "wait at most `DURATION`; the operation continues after a timeout"}
+}
+
+func taskRequest(c *cli.Context) (api.TaskRequest, error) {
+	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	return api.TaskRequest{Wait: wait}, err
+}
+
+func snapshotCommand() *cli.Command {
+	return &cli.Command{
+		Name: "snapshot", Aliases: []string{"snap"}, Usage: "create and restore snapshots",
+		Subcommands: append(snapshotMountCommands(), []*cli.Command{
+			{
+				Name: "create", Usage: "create a snapshot of a container", ArgsUsage: "CT [NAME]",
+				Flags: append(command.SelectorFlags(),
+					&cli.BoolFlag{Name: "memory", Usage: "include memory, so that a restore resumes the running processes"},
+					&cli.StringFlag{Name: "description", Usage: "describe the snapshot with `TEXT`"}, taskTimeoutFlag(),
+				),
+				Description: `The private layer is copied while the container runs. The container is frozen only for the
+final changes and, with --memory, while its memory is written. NAME defaults to the current
+time.
+
+Example:
+  vzcluster snapshot create web before-upgrade --memory`,
+				Action: command.WithClient(0, 2, createSnapshot),
+			},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list the snapshots of a container", ArgsUsage: "CT",
+				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					ct, err := cl.Container(ctx, c.Args().First())
+					if err != nil {
+						return err
+					}
+					return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
+				}),
+			},
+			{
+				Name: "switch", Aliases: []string{"restore"}, Usage: "restore a container to a snapshot", ArgsUsage: "CT NAME",
+				Flags: []cli.Flag{
+					&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+					&cli.BoolFlag{Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory"}, taskTimeoutFlag(),
+				},
+				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
+where they were. Otherwise the container boots if it was running.
+
+Example:
+  vzcluster snapshot switch -y web before-upgrade`,
+				Action: command.WithClient(2, 2, switchSnapshot),
+			},
+			{
+				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
+				Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					ct, err := cl.DropSnapshot(ctx, c.Args().First(), c.Args().Get(1))
+					if err != nil {
+						return err
+					}
+					return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
+				}),
+			},
+		}...),
+	}
+}
+
+func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	task, err := taskRequest(c)
+	if err != nil {
+		return err
+	}
+	r := api.SnapshotRequest{TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description")}
+	if command.HasSelector(c) {
+		r.Name = c.Args().First()
+		return forSelected(ctx, e, c, cl, func(name string) (api.Container, error) { return cl.Snapshot(ctx, name, r) })
+	}
+	if c.NArg() == 0 {
+		return command.CheckArgs(c, 1, 2)
+	}
+	ct, err := cl.Snapshot(ctx, c.Args().First(), r)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, ct.Snapshots, snapshotView(ct.Snapshots))
+}
+
+func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	task, err := taskRequest(c)
+	if err != nil {
+		return err
+	}
+	name, snapshot := c.Args().First(), c.Args().Get(1)
+	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state?", name, snapshot); err != nil {
+		return err
+	}
+	ct, err := cl.Switch(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
+	if err != nil {
+		return err
+	}
+	return e.ShowContainer(c, ct)
+}
+
+func snapshotView(ss []cluster.Snapshot) view.View {
+	v := view.View{Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}}
+	for _, s := range ss {
+		v.Names = append(v.Names, s.Name)
+		v.Rows = append(v.Rows, []string{s.Name, view.Time(s.Created), cluster.Bytes(s.Bytes), view.YesNo(s.Memory), view.Dash(s.Text)})
+	}
+	return v
+}

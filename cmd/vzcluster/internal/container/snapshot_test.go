@@ -1,0 +1,46 @@
+package container
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+)
+
+func TestSnapshotCommands(t *testing.T) {
+	c := clitest.Web()
+	c.Snapshots = []cluster.Snapshot{{Name: "before", Created: clitest.At(1), Bytes: 3 << 20, Memory: true}}
+	f := newAgent(t, map[api.Route]any{
+		api.RouteSnapshotCreate: c, api.RouteSnapshotSwitch: c, api.RouteSnapshotDelete: c, api.RouteClone: clitest.DB(), api.RouteReinstall: c, api.RouteContainer: c,
+	})
+	for args, want := range map[string]string{
+		"snapshot create web before --memory":            `POST /v1/containers/web/snapshots {"wait":600000000000,"name":"before","memory":true}`,
+		"snapshot create web --description x":            `POST /v1/containers/web/snapshots {"wait":600000000000,"text":"x"}`,
+		"snapshot switch -y web before --timeout 1m":     `POST /v1/containers/web/snapshots/before/switch {"wait":60000000000}`,
+		"snapshot rm web before":                         `DELETE /v1/containers/web/snapshots/before`,
+		"clone web web2 --start --ip none":               `POST /v1/containers/web/clone {"wait":600000000000,"name":"web2","ip":"none","start":true}`,
+		"clone db db2 --volume data:/srv:ro --unbind /x": `POST /v1/containers/db/clone {"wait":600000000000,"name":"db2","ip":"auto","mount_add":[{"volume":"data","source":"","path":"/srv","read_only":true}],"mount_del":["/x"]}`,
+		"clone web 105 --snapshot before":                `POST /v1/containers/web/clone {"wait":600000000000,"id":105,"ip":"auto","snapshot":"before"}`,
+		"reinstall -y web --keep /srv --keep /etc/x":     `POST /v1/containers/web/reinstall {"wait":600000000000,"keep":["/srv","/etc/x"]}`,
+	} {
+		r := f.Run(strings.Fields(args)...)
+		if sent := f.Requests[len(f.Requests)-1]; r.Code != 0 || sent != want {
+			t.Errorf("%s sends %s, want %s (%+v)", args, sent, want, r)
+		}
+	}
+	want := "NAME    CREATED               SIZE  MEMORY  DESCRIPTION\nbefore  2026-03-01T12:00:01Z  3M    yes     -\n"
+	if r := f.Run("snapshot", "ls", "web"); r.Stdout != want {
+		t.Errorf("%+v, want\n%s", r, want)
+	}
+	f.Requests = nil
+	for _, args := range []string{"snapshot switch web before", "reinstall web"} {
+		if r := f.Run(strings.Fields(args)...); r.Code != 2 || len(f.Requests) != 0 {
+			t.Errorf("%s without a terminal: %+v after %v", args, r, f.Requests)
+		}
+		if r := f.RunWith(clitest.OnTerminal, "n\n", strings.Fields(args)...); r.Code != 1 || len(f.Requests) != 0 {
+			t.Errorf("%s, answered with no: %+v after %v", args, r, f.Requests)
+		}
+	}
+}

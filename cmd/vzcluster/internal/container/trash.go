@@ -1,0 +1,100 @@
+package container
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func trashCommand() *cli.Command {
+	return &cli.Command{
+		Name: "trash", Usage: "list, restore and delete destroyed containers",
+		Subcommands: []*cli.Command{
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "list destroyed containers",
+				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					cs, err := cl.Trash(ctx)
+					if err != nil {
+						return err
+					}
+					return e.Show(c, cs, trashView(cs))
+				}),
+			},
+			restoreSubcommand("restore"),
+			{
+				Name: "empty", Usage: "permanently delete all or some containers in the trash", ArgsUsage: "[CTID...]",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}, flags.Timeout()},
+				Description: `Example:
+  vzcluster trash empty -y 105`,
+				Action: command.WithClient(0, -1, emptyTrash),
+			},
+		},
+	}
+}
+
+func undeleteCommand() *cli.Command { return restoreSubcommand("undelete") }
+
+func restoreSubcommand(name string) *cli.Command {
+	return &cli.Command{
+		Name: name, Usage: "restore a destroyed container from the trash", ArgsUsage: "CT",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "name", Usage: "restore it as `NAME` if its name is now in use"}},
+		Description: `The container is restored as stopped, or as suspended if it was suspended before.
+
+Example:
+  vzcluster trash restore web`,
+		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			ct, err := cl.Restore(ctx, c.Args().First(), api.RestoreRequest{Name: c.String("name")})
+			if err != nil {
+				return err
+			}
+			return e.ShowContainer(c, ct)
+		}),
+	}
+}
+
+func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	if err != nil {
+		return err
+	}
+	cs, err := cl.Trash(ctx)
+	if err != nil {
+		return err
+	}
+	if c.Args().Present() {
+		if cs, err = command.Pick(cs, c.Args().Slice()); err != nil {
+			return err
+		}
+	}
+	if len(cs) == 0 {
+		e.Progressf("the trash is empty")
+		return e.Show(c, cs, trashView(cs))
+	}
+	if err := e.Confirm(c, "permanently delete %s?", view.Count(len(cs), "container")); err != nil {
+		return err
+	}
+	text := ""
+	for _, ct := range cs {
+		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy", api.ActionRequest{Wait: wait, Now: true}); err != nil {
+			return err
+		}
+		text += "deleted " + ct.Name + "\n"
+	}
+	return e.Show(c, cs, view.View{Text: text, Names: trashView(cs).Names})
+}
+
+func trashView(cs []api.Container) view.View {
+	v := view.View{Header: []string{"ID", "NAME", "HOST", "DESTROYED", "STATE", "DISK", "TEMPLATE"}}
+	for _, c := range cs {
+		v.Names = append(v.Names, c.Name)
+		v.Rows = append(v.Rows, []string{strconv.Itoa(c.ID), c.Name, c.Host, view.Time(c.Trashed), string(c.State), view.Size(c.Limits.Disk), c.Template})
+	}
+	return v
+}

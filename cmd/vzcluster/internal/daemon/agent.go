@@ -1,0 +1,288 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/anondev"
+	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/criu"
+	"github.com/vzcluster/vzcluster/runtime/engine"
+	"github.com/vzcluster/vzcluster/runtime/fault"
+	"github.com/vzcluster/vzcluster/runtime/image"
+	"github.com/vzcluster/vzcluster/runtime/inside"
+	"github.com/vzcluster/vzcluster/runtime/network"
+	"github.com/vzcluster/vzcluster/runtime/procfs"
+	"github.com/vzcluster/vzcluster/runtime/reaper"
+	"github.com/vzcluster/vzcluster/runtime/rootfs"
+	"github.com/vzcluster/vzcluster/runtime/runc"
+	"github.com/vzcluster/vzcluster/runtime/storage"
+)
+
+const defaultConfig = "/etc/vzcluster/agent.yaml"
+
+// The agent holds little that lives long, but a migration allocates much within a second. To collect it and to give it back to
+// the kernel at once took nearly a fifth of the agents' time, also while a container stood still.
+const (
+	gcPercent   = 200
+	memoryLimit = 256 << 20 // bytes, soft
+)
+
+func agentCommand() *cli.Command {
+	return &cli.Command{
+		Name: "agent", Usage: "run the agent on this host",
+		Description: "The agent runs until it receives SIGTERM or SIGINT. Containers keep running when it exits.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "read the configuration from `FILE` (the default file is optional)"},
+			&cli.StringFlag{Name: "fault-dir", Hidden: true, Usage: "for tests: inject the faults that the files in `DIR` describe"},
+			&cli.BoolFlag{Name: "print-config", Usage: "print a commented configuration with all defaults and exit"},
+		},
+		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
+			if c.Bool("print-config") {
+				fmt.Fprint(e.Stdout, agent.ExampleConfig())
+				return nil
+			}
+			cfg, err := agentConfig(c)
+			if err != nil {
+				return err
+			}
+			for {
+				err := runAgent(c.Context, cfg, c.String("config"), c.String("fault-dir"))
+				if !errors.Is(err, agent.ErrLeft) || c.Context.Err() != nil {
+					return err
+				}
+			}
+		}),
+	}
+}
+
+// agentConfig reads the file and fills in what it leaves to the machine.
+func agentConfig(c *cli.Context) (agent.Config, error) {
+	cfg, err := agent.LoadConfig(c.String("config"))
+	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("config") {
+		cfg, err = agent.DefaultConfig(), nil
+	}
+	if err == nil && cfg.Capacity.Disk == 0 {
+		disk, _ := storage.Capacity(containersDir(cfg)) // what is wrong there the agent and the doctor say
+		cfg.Capacity.Disk = agent.Size(disk / 10 * 9)
+	}
+	if err == nil {
+		cfg, err = cfg.Resolve()
+	}
+	if err != nil {
+		return cfg, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	return cfg, nil
+}
+
+// runAgent runs the agent of this host with a configuration; file is where that came from. Faults is the folder of a
+// fault.Injector, empty outside of tests.
+func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error {
+	debug.SetGCPercent(gcPercent)
+	debug.SetMemoryLimit(memoryLimit)
+	if os.Geteuid() != 0 {
+		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
+	}
+	log := cfg.Log.Logger()
+	var harm *fault.Injector
+	if faults != "" {
+		var err error
+		if harm, err = fault.New(faults); err != nil {
+			return err
+		}
+		harm.Host = cfg.Name
+	}
+	devices, err := anondev.New(cfg.Storage.DeviceNumbers)
+	if err != nil {
+		return fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
+	}
+	defer devices.Close()
+	deps, err := agentDeps(cfg, devices, log, harm)
+	if err != nil {
+		return err
+	}
+	deps.Doctor = hostDoctor(cfg, file)
+	a, err := agent.New(cfg, deps)
+	if err != nil {
+		return err
+	}
+	go func() {
+		<-a.Ready()
+		_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // without systemd nobody wants to know
+	}()
+	if err := reaper.Adopt(); err != nil {
+		return err
+	}
+	go new(reaper.Reaper).Run(ctx)
+	go renewReservations(ctx, containersDir(cfg), log)
+	log.Info("agent started", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
+	return a.Run(ctx)
+}
+
+// agentDeps is where an agent gets the real host under it; harm is nil outside of tests.
+func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (agent.Deps, error) {
+	// Containers' users must be able to pass through it to their roots.
+	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
+		return agent.Deps{}, fmt.Errorf("failed to create the data directory: %w", err)
+	}
+	images, err := image.Open(filepath.Join(cfg.DataDir, "templates"))
+	if err != nil {
+		return agent.Deps{}, err
+	}
+	e, err := newHostRuntime(cfg, images, devices, log, harm)
+	if err != nil {
+		return agent.Deps{}, err
+	}
+	deps := agent.Deps{
+		Engine: composeEngine(e), Templates: images, Resolver: resolver(cfg), Log: log, Version: command.Version().Version,
+	}
+	var hook migrate.Hook
+	if harm != nil {
+		hook = func(p migrate.Point, _ string) error { return harm.At(string(p)) }
+		deps.Raft.At = harm.At
+		deps.Templates = faultyTemplates{images, harm}
+	}
+	deps.Migrator = agent.NewMigrator(composeMigrationEngine(e), hook)
+	deps.Figures = newFigures(cfg, e.Roles.Inspector, log)
+	return deps, nil
+}
+
+// faultyTemplates passes template.* points.
+type faultyTemplates struct {
+	*image.Store
+	harm *fault.Injector
+}
+
+func (t faultyTemplates) Import(ctx context.Context, r io.Reader, o image.ImportOptions) (image.Info, error) {
+	info, err := t.Store.Import(ctx, t.harm.Reader("template.read", r), o)
+	return info, errors.Join(err, t.harm.At("template.imported"))
+}
+
+func (t faultyTemplates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {
+	info, err := t.Store.Fetch(ctx, digest, t.harm.Reader("template.read", r))
+	return info, errors.Join(err, t.harm.At("template.fetched"))
+}
+
+// hostRuntime holds the engine's roles and the adapters that the agent calls directly.
+type hostRuntime struct {
+	Roles     engine.Engine
+	Layers    runtime.Layers
+	DiskStats *rootfs.Layers
+	Volumes   *rootfs.Volumes
+	Network   runtime.HostNetwork
+}
+
+// newHostRuntime connects the adapters of this host.
+func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (*hostRuntime, error) {
+	containers := containersDir(cfg)
+	roots, err := rootfs.New(rootfs.Config{
+		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	nics, err := network.New(network.Config{
+		Bridge: cfg.Network.Bridge, Uplink: cfg.Network.Uplink, Address: cfg.Network.Address,
+		Local: localAddress(cfg), Near: cfg.Network.NearNetworks(), NAT: cfg.Network.NAT, Log: log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	cgroups, err := cgroup.New(cgroup.Config{Parent: cfg.Runtime.CgroupParent, Disk: containers, Mounts: roots.DiskMounts})
+	if err != nil {
+		return nil, err
+	}
+	tree, err := cgroup.OpenTree("")
+	if err != nil {
+		return nil, err
+	}
+	oci := runc.New(runc.Config{
+		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
+		Figures: runc.Figures{Dir: figuresDir(cfg), Files: procfs.Files()},
+	})
+	layers := rootfs.NewLayers(roots, oci.Volatile())
+	c := engine.Config{
+		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
+		Network: nics, Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
+		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
+	}
+	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes()}
+	if harm != nil {
+		c.Roots, c.Network, c.Cgroups, c.OCI = harm.Roots(c.Roots), harm.Network(c.Network), harm.Cgroups(c.Cgroups), harm.OCI(c.OCI)
+		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: harm.At}
+		h.Layers = harm.Layers(layers)
+	}
+	h.Roles, h.Network = engine.New(c), c.Network
+	return h, nil
+}
+
+func containersDir(cfg agent.Config) string { return filepath.Join(cfg.DataDir, "containers") }
+
+// renewReservations reserves again, until ctx ends, the space that disk images have lost to fstrim or to a copy.
+func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
+	tick := time.NewTicker(10 * time.Minute)
+	defer tick.Stop()
+	var err, previous error
+	for {
+		if err, previous = storage.RenewReservations(dir), err; err != nil && previous == nil {
+			log.Warn("failed to reserve space for disk images; writes will fail if the host's disk fills up", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// localAddress is where other hosts send what goes through an overlay.
+func localAddress(cfg agent.Config) netip.Addr {
+	host, _, err := net.SplitHostPort(cfg.Advertise)
+	if err != nil {
+		return netip.Addr{}
+	}
+	a, err := netip.ParseAddr(host)
+	if err != nil {
+		return netip.Addr{} // a name: the kernel chooses
+	}
+	return a.Unmap()
+}
+
+// resolver serves the containers' names on the bridge's address.
+func resolver(cfg agent.Config) agent.Resolver {
+	host, _, _ := net.SplitHostPort(cfg.Advertise)
+	if p, err := netip.ParsePrefix(cfg.Network.Address); err == nil {
+		host = p.Addr().String()
+	}
+	return func(ctx context.Context, lookup func(string) []string) error {
+		return network.ServeDNS(ctx, network.DNS{
+			Addr: net.JoinHostPort(host, "53"), Domain: agent.DNSDomain, Upstream: cfg.Network.DNS,
+			Lookup: func(name string) (found []netip.Addr) {
+				for _, text := range lookup(name) {
+					if a, err := netip.ParseAddr(text); err == nil {
+						found = append(found, a)
+					}
+				}
+				return found
+			},
+		})
+	}
+}

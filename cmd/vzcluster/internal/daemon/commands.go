@@ -1,0 +1,14 @@
+// Package daemon implements the commands that run on a host: the agent and its helper processes, setup, doctor and
+// shutdown. It connects the agent to the real adapters of package runtime.
+//
+// The one rule for callers: wire host adapters here and nowhere else.
+package daemon
+
+import "github.com/urfave/cli/v2"
+
+// Commands returns the commands of this package in the order of the help. The setup command runs setupScript.
+func Commands(setupScript string) []*cli.Command {
+	return []*cli.Command{
+		setupCommand(setupScript), agentCommand(), shutdownCommand(), doctorCommand(), memoryGuardCommand(), figuresCommand(),
+	}
+}

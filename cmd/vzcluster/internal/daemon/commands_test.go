@@ -1,0 +1,15 @@
+package daemon
+
+import (
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+)
+
+func newAgent(t *testing.T, answers map[api.Route]any) *clitest.Agent {
+	t.Helper()
+	return clitest.NewAgent(t, answers, func() []*cli.Command { return Commands("") })
+}

@@ -1,0 +1,131 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/criu/taskinfo"
+	"github.com/vzcluster/vzcluster/runtime/doctor"
+	"github.com/vzcluster/vzcluster/runtime/storage"
+)
+
+func doctorCommand() *cli.Command {
+	return &cli.Command{
+		Name: "doctor", Usage: "check this host for missing requirements and suggest fixes",
+		Description: `The command checks the local machine and needs no agent. With -H or VZCLUSTER_HOST, the
+selected agent checks its own host instead.
+
+The exit code is 1 if a requirement for containers or live migration is missing. Warnings do
+not affect the exit code.`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "check against the configuration in `FILE` (the default file is optional)"},
+		},
+		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
+			found, err := diagnose(e, c)
+			if err != nil {
+				return err
+			}
+			if err := e.Show(c, found, doctorView(found)); err != nil {
+				return err
+			}
+			for _, f := range found {
+				if !f.OK && !f.Warning {
+					return command.ExitCode(api.CodeFailed.Exit())
+				}
+			}
+			return nil
+		}),
+	}
+}
+
+// diagnose asks the agent that the user named, or else this machine.
+func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
+	if c.IsSet("host") {
+		cl, err := e.Client(c)
+		if err != nil {
+			return nil, err
+		}
+		defer cl.Close()
+		return cl.Doctor(c.Context)
+	}
+	cfg, err := agentConfig(c)
+	if err != nil {
+		file := api.Finding{
+			Name: "configuration", Found: err.Error(), Costs: "the agent cannot start; the checks below assume the default configuration",
+			Remedy: "correct " + c.String("config"),
+		}
+		cfg, _ = agent.DefaultConfig().Resolve()
+		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"))(c.Context)...), nil
+	}
+	return hostDoctor(cfg, c.String("config"))(c.Context), nil
+}
+
+// hostDoctor returns what looks at this host for an agent with a (resolved) configuration: agent.Deps.Doctor.
+func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Finding {
+	c := doctor.Config{
+		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
+		Storage: doctor.Storage{
+			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
+			Shortfall: func() int64 { return storage.Shortfall(containersDir(cfg)) }, Tracing: blocktrace.Supported,
+		},
+		Inspect: func() error { _, err := taskinfo.Open(); return err },
+		Bridge:  cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
+	}
+	return func(ctx context.Context) []api.Finding {
+		found := []api.Finding{}
+		for _, f := range doctor.Evaluate(c, doctor.Probe(ctx, c)) {
+			found = append(found, api.Finding(f))
+		}
+		return append(found, orphanFinding(cfg.OwnershipStore().OrphanIDs())...)
+	}
+}
+
+// doctorView shows a line for each finding, and below what is not right what it costs and how to mend it.
+func doctorView(found []api.Finding) view.View {
+	v := view.View{}
+	width, missing, warnings := 0, 0, 0
+	for _, f := range found {
+		width = max(width, len(f.Name))
+	}
+	var b strings.Builder
+	for _, f := range found {
+		v.Names = append(v.Names, f.Name)
+		state := "ok"
+		switch {
+		case f.OK:
+		case f.Warning:
+			state = "warning"
+			warnings++
+		default:
+			state = "MISSING"
+			missing++
+		}
+		fmt.Fprintf(&b, "%-7s  %-*s  %s\n", state, width, f.Name, f.Found)
+		if !f.OK {
+			fmt.Fprintf(&b, "%*s  impact: %s\n%*s  fix:    %s\n", width+9, "", f.Costs, width+9, "", f.Remedy)
+		}
+	}
+	fmt.Fprintf(&b, "\n%d missing, %d warnings, %d checks\n", missing, warnings, len(found))
+	v.Text = b.String()
+	return v
+}
+
+// orphanFinding returns the doctor's warning about a host's orphans. A user who may not list them gets none.
+func orphanFinding(ids []string, err error) []api.Finding {
+	if err != nil || len(ids) == 0 {
+		return nil
+	}
+	return []api.Finding{{
+		Name: "orphans", Warning: true, Found: fmt.Sprintf("%d: %s", len(ids), strings.Join(ids, ", ")),
+		Costs:  "disk space for data that no container or volume uses",
+		Remedy: "list them with 'vzcluster orphan ls', then use 'orphan adopt' or 'orphan rm'",
+	}}
+}

@@ -1,0 +1,46 @@
+package daemon
+
+import (
+	"errors"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/engine"
+	"github.com/vzcluster/vzcluster/runtime/procfs"
+)
+
+// figuresCommand is what an agent starts to show containers their own limits.
+func figuresCommand() *cli.Command {
+	return &cli.Command{Name: "figures", Hidden: true, ArgsUsage: "CGROUP DIR", Action: func(c *cli.Context) error {
+		if c.NArg() != 2 { // without a folder it would cover the one that it is called in
+			return errors.New("this command is internal to the agent and takes CGROUP and DIR")
+		}
+		groups, err := cgroup.New(cgroup.Config{Parent: c.Args().First()})
+		if err != nil {
+			return err
+		}
+		return procfs.Serve(c.Args().Get(1), groups)
+	}}
+}
+
+// newFigures has that command run beside the agent.
+func newFigures(cfg agent.Config, e *engine.Inspector, log *slog.Logger) *procfs.Process {
+	return &procfs.Process{
+		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: figuresDir(cfg), Log: log,
+		Adopt: func(pid int) error {
+			tree, err := cgroup.OpenTree("")
+			if err != nil {
+				return err
+			}
+			path := "/" + cfg.Runtime.CgroupParent + "/figures" // not the agent's: systemd ends that with it
+			return errors.Join(tree.Make(path), tree.Add(path, pid))
+		},
+		Processes: e.AllPIDs,
+	}
+}
+
+func figuresDir(cfg agent.Config) string { return filepath.Join(cfg.RunDir, "figures") }

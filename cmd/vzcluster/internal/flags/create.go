@@ -1,0 +1,122 @@
+package flags
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func Create() []cli.Flag {
+	return append(slices.Concat(Limits(true), Rules(), bootFlags()),
+		&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (required if the cluster has more than one)"},
+		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the container's name)"},
+		nameServerFlag(), searchDomainFlag(),
+		&cli.StringFlag{Name: "ip", Value: "auto", Usage: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6 or none"},
+		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the hosts' LAN)"},
+		&cli.StringFlag{Name: "host", Usage: "create the container on `HOST` (default: chosen automatically); use -H to select the agent"},
+		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same directory (repeatable)"},
+		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, as `NAME:PATH[:ro]` (repeatable)"},
+		nicFlag(), publishFlag(), firewallFlag(), featureFlag(),
+		&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE` (repeatable)"},
+		&cli.StringFlag{Name: "name", Usage: "container `NAME`, unique in the cluster (default: ct<CTID>)"},
+		&cli.IntFlag{Name: "count", Value: 1, Usage: "create `N` containers named NAME-1 to NAME-N; either all or none are created"},
+		&cli.BoolFlag{Name: "wait-for-capacity", Usage: "if no host has enough capacity, queue the container instead of failing"},
+	)
+}
+
+// IDOrName reads the argument, a CTID or a name, or else the flag for the name.
+func IDOrName(c *cli.Context, word string) (id int, name string, err error) {
+	name = c.String("name")
+	if word == "" {
+		return 0, name, nil
+	}
+	if id, err = strconv.Atoi(word); err == nil {
+		if id <= 0 {
+			return 0, "", command.Usagef(c, "invalid CTID %s; CTIDs start at 101", word)
+		}
+		return id, name, nil
+	}
+	if name != "" && name != word {
+		return 0, "", command.Usagef(c, "conflicting names %q and %q", word, name)
+	}
+	return 0, word, nil
+}
+
+// CreateRequest reads the flags and the argument, a CTID or a name.
+func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.CreateRequest, error) {
+	r := api.CreateRequest{Name: c.String("name"), Hostname: c.String("hostname"), Host: c.String("host"), Template: c.String("template"), Network: c.String("network")}
+	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
+	var err error
+	if r.ID, r.Name, err = IDOrName(c, c.Args().First()); err != nil {
+		return r, err
+	}
+	r.OnBoot, r.BootOrder, r.Text = readOnBoot(c), c.Int("bootorder"), c.String("description")
+	r.WaitForCapacity = c.Bool("wait-for-capacity")
+	if r.Count = c.Int("count"); r.Count < 1 || r.Count > api.MaxCreate {
+		return r, command.Usagef(c, "--count must be between 1 and %d", api.MaxCreate)
+	} else if r.Count == 1 {
+		r.Count = 0
+	}
+	if r.Rules, err = ReadRules(c, cluster.Rules{}); err != nil {
+		return r, err
+	}
+	if r.Limits, err = ReadLimits(c); err != nil {
+		return r, err
+	}
+	if r.IP, err = Value(c, "ip", ParseIP); err != nil {
+		return r, err
+	}
+	if r.Mounts, err = parseBinds(c.StringSlice("bind")); err != nil {
+		return r, command.Usagef(c, "--bind: %v", err)
+	}
+	volumes, err := ParseVolumes(c.StringSlice("volume"))
+	if err != nil {
+		return r, command.Usagef(c, "--volume: %v", err)
+	}
+	r.Mounts = append(r.Mounts, volumes...)
+	change, err := parseFeatures(c.StringSlice("feature"))
+	if err != nil {
+		return r, command.Usagef(c, "--feature: %v", err)
+	}
+	r.Features = cluster.Features{}.With(change)
+	if r.NICs, err = readNICs(c); err != nil {
+		return r, err
+	}
+	if r.Publish, err = readPorts(c, "publish"); err != nil {
+		return r, err
+	}
+	if r.Firewall, err = readFirewall(c); err != nil {
+		return r, err
+	}
+	if r.Labels, err = ParseLabels(c.StringSlice("label")); err != nil {
+		return r, command.Usagef(c, "--label: %v", err)
+	}
+	if r.Template == "" {
+		r.Template, err = onlyTemplate(ctx, c, cl)
+	}
+	return r, err
+}
+
+// onlyTemplate returns the cluster's template when there is exactly one.
+func onlyTemplate(ctx context.Context, c *cli.Context, cl *client.Client) (string, error) {
+	ts, err := cl.Templates(ctx)
+	if err != nil {
+		return "", err
+	}
+	switch len(ts) {
+	case 1:
+		return ts[0].Name, nil
+	case 0:
+		return "", command.Usagef(c, "the cluster has no templates; create one with 'vzcluster template build debian-12'")
+	}
+	return "", command.Usagef(c, "missing flag --template; choose one of: %s", strings.Join(view.Templates(ts).Names, ", "))
+}

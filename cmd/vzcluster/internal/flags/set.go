@@ -1,0 +1,95 @@
+package flags
+
+import (
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+)
+
+func Set() []cli.Flag {
+	return append(slices.Concat(Limits(false), Rules(), networkFlags(), Provision(), bootFlags()),
+		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME`"},
+		featureFlag(),
+		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)"},
+		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume at the next start, as `NAME:PATH[:ro]` (repeatable)"},
+		&cli.StringSliceFlag{Name: "unbind", Usage: "remove the directory or volume mounted at `PATH` (repeatable)"},
+		nameServerFlag(), searchDomainFlag(), firewallFlag(),
+		&cli.BoolFlag{Name: "disabled", Usage: "prevent a stopped container from starting; undo with --disabled=false"},
+		&cli.StringFlag{Name: "name", Usage: "rename the container to `NAME`"},
+		&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE`, or remove it with KEY= (repeatable)"},
+	)
+}
+
+// bootFlags are about a container's life on its host.
+func bootFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "onboot", Usage: "start the container when its host boots; `MODE` is yes, no or as-before"},
+		&cli.IntFlag{Name: "bootorder", Usage: "boot priority `N`; higher values start earlier and stop later"},
+		&cli.StringFlag{Name: "description", Usage: "describe the container with `TEXT`"},
+	}
+}
+
+// readOnBoot reads the first of them.
+func readOnBoot(c *cli.Context) cluster.OnBoot {
+	switch boot := cluster.OnBoot(c.String("onboot")); {
+	case !c.IsSet("onboot"), boot == "as-before", boot == "auto":
+		return cluster.BootAsBefore
+	case boot == cluster.BootAsBefore:
+		return "nothing"
+	default:
+		return boot
+	}
+}
+
+func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
+	if err := readLimitChanges(c, &r); err != nil {
+		return r, err
+	}
+	if err := readNetwork(c, &r); err != nil {
+		return r, err
+	}
+	for name, to := range map[string]**string{"hostname": &r.Hostname, "name": &r.Name} {
+		if s := c.String(name); s != "" {
+			*to = &s
+		} else if c.IsSet(name) {
+			return r, command.Usagef(c, "--%s must not be empty", name)
+		}
+	}
+	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
+	if r.Features, err = parseFeatures(c.StringSlice("feature")); err != nil {
+		return r, command.Usagef(c, "--feature: %v", err)
+	}
+	if r.MountAdd, err = parseBinds(c.StringSlice("bind")); err != nil {
+		return r, command.Usagef(c, "--bind: %v", err)
+	}
+	volumes, err := ParseVolumes(c.StringSlice("volume"))
+	if err != nil {
+		return r, command.Usagef(c, "--volume: %v", err)
+	}
+	r.MountAdd = append(r.MountAdd, volumes...)
+	r.MountDel = c.StringSlice("unbind")
+	if r.Firewall, err = readFirewall(c); err != nil {
+		return r, err
+	}
+	if c.IsSet("onboot") {
+		r.OnBoot = new(readOnBoot(c))
+	}
+	if c.IsSet("bootorder") {
+		r.BootOrder = new(c.Int("bootorder"))
+	}
+	if c.IsSet("description") {
+		r.Text = new(c.String("description"))
+	}
+	if c.IsSet("disabled") {
+		off := c.Bool("disabled")
+		r.Disabled = &off
+	}
+	if r.Labels, err = ParseLabels(c.StringSlice("label")); err != nil {
+		return r, command.Usagef(c, "--label: %v", err)
+	}
+	return r, nil
+}

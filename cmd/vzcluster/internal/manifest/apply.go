@@ -1,0 +1,236 @@
+package manifest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// change is one thing that makes the cluster what a file says.
+type change struct {
+	Container string `json:"container"`
+	What      string `json:"what"`
+	run       func(ctx context.Context, cl *client.Client) (api.Container, error)
+}
+
+const applyHelp = `The file is YAML, with one container per document:
+
+  name: web
+  template: debian-12
+  state: running        # or stopped; omit it to keep the current state
+  ram: 1G
+  labels: {tier: front}
+  publish: [8080:80]
+
+The keys are the flags of 'create' and 'set' and take the same values. The key for --label
+is 'labels', and the key for --nic-add is 'nic'. A repeatable flag takes a list, which
+replaces the container's current list. Omitted keys and containers that the file does not
+name are left unchanged.
+
+Example:
+  vzcluster `
+
+func applyCommand() *cli.Command {
+	return &cli.Command{
+		Name: "apply", Usage: "create and update containers from a YAML file", Flags: []cli.Flag{fileFlag(), flags.Timeout()},
+		Description: applyHelp + "apply -f web.yaml",
+		Action:      command.WithClient(0, 0, apply),
+	}
+}
+
+func diffCommand() *cli.Command {
+	return &cli.Command{
+		Name: "diff", Usage: "show what apply would change (exit code 1 if there are changes)", Flags: []cli.Flag{fileFlag(), flags.Timeout()},
+		Description: applyHelp + "diff -f web.yaml",
+		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			cs, err := planChanges(ctx, e, c, cl)
+			if err != nil {
+				return err
+			}
+			if err := e.Show(c, cs, changeView(cs)); err != nil || len(cs) == 0 {
+				return err
+			}
+			return command.ExitCode(1)
+		}),
+	}
+}
+
+func fileFlag() cli.Flag {
+	return &cli.StringFlag{Name: "file", Aliases: []string{"f"}, Required: true, Usage: "read `FILE` (- for standard input)"}
+}
+
+func changeView(cs []change) view.View {
+	v := view.View{Header: []string{"CONTAINER", "CHANGE"}}
+	for _, c := range cs {
+		v.Names = append(v.Names, c.Container)
+		v.Rows = append(v.Rows, []string{c.Container, c.What})
+	}
+	return v
+}
+
+// apply carries the changes out, one after the other, and stops at the first that fails.
+func apply(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	cs, err := planChanges(ctx, e, c, cl)
+	if err != nil {
+		return err
+	}
+	for _, ch := range cs {
+		ct, err := ch.run(ctx, cl)
+		if err != nil {
+			return err
+		}
+		e.Progressf("%s: %s", ch.Container, ch.What)
+		e.PrintNotes(ct)
+	}
+	return e.Show(c, cs, changeView(cs))
+}
+
+// planChanges compares a file with what there is.
+func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) ([]change, error) {
+	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
+	if err != nil {
+		return nil, err
+	}
+	documents, err := readDocuments(e, c)
+	if err != nil {
+		return nil, err
+	}
+	now, err := cl.Containers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var out []change
+	for _, d := range documents {
+		var old *api.Container
+		for i := range now {
+			if now[i].Name == d.name {
+				old = &now[i]
+			}
+		}
+		some, err := d.changes(old, api.ActionRequest{Wait: wait})
+		if err != nil {
+			var said *api.Error
+			if errors.As(err, &said) {
+				err = errors.New(strings.TrimPrefix(said.Message, "--")) // name the key, not the flag; usagef adds the hint
+			}
+			return nil, command.Usagef(c, "%s: %v", d.name, err)
+		}
+		out = append(out, some...)
+	}
+	return out, nil
+}
+
+// changes of one container, in the order in which they are made.
+func (d document) changes(old *api.Container, r api.ActionRequest) (out []change, err error) {
+	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
+		out = append(out, change{d.name, what, do})
+	}
+	left := maps.Clone(d.settings)
+	if old == nil {
+		made, err := d.create(left)
+		if err != nil {
+			return nil, err
+		}
+		add("create from "+made.Template, func(ctx context.Context, cl *client.Client) (api.Container, error) {
+			return cl.Create(ctx, made)
+		})
+		old = &api.Container{Name: d.name, Desired: cluster.WantStopped}
+	}
+	options, said, err := diffSettings(settingsOf(*old), left)
+	if err != nil {
+		return nil, err
+	}
+	verb := d.stateAction(old)
+	act := func() {
+		add(verb, func(ctx context.Context, cl *client.Client) (api.Container, error) {
+			return cl.Action(ctx, d.name, verb, r)
+		})
+	}
+	if verb == "stop" { // before the rest: a volume is taken away from a stopped container only
+		act()
+	}
+	if len(options) > 0 {
+		add(strings.Join(said, "; "), func(ctx context.Context, cl *client.Client) (api.Container, error) {
+			return parseFlags(flags.Set(), options, func(c *cli.Context) (api.Container, error) {
+				r, err := flags.SetRequest(c)
+				if err != nil {
+					return api.Container{}, err
+				}
+				return container.Update(ctx, c, cl, d.name, r)
+			})
+		})
+	}
+	if verb == "start" {
+		act()
+	}
+	return out, nil
+}
+
+// create is the request for a container that is not there. The keys that create has an option for are taken out.
+func (d document) create(left map[string][]string) (api.CreateRequest, error) {
+	if strings.Join(d.settings["template"], "") == "" {
+		return api.CreateRequest{}, errors.New("template is required to create a container")
+	}
+	options := []string{"--name=" + d.name, "--host=" + d.host}
+	for _, key := range slices.Sorted(maps.Keys(left)) {
+		if slices.ContainsFunc(flags.Create(), func(f cli.Flag) bool { return f.Names()[0] == flagName(key) }) {
+			options = append(options, toFlags(key, left[key])...)
+			delete(left, key)
+		}
+	}
+	return parseFlags(flags.Create(), options, func(c *cli.Context) (api.CreateRequest, error) {
+		return flags.CreateRequest(c.Context, c, nil) // asks nobody, as there is a template
+	})
+}
+
+// diffSettings are the options of set that make of what a container has what is wanted, and what they change.
+func diffSettings(has, wanted map[string][]string) (options, said []string, err error) {
+	for _, key := range slices.Sorted(maps.Keys(wanted)) {
+		if slices.Equal(has[key], wanted[key]) {
+			continue
+		}
+		was, want := strings.Join(has[key], ", "), strings.Join(wanted[key], ", ")
+		switch key {
+		case "template":
+			return nil, nil, fmt.Errorf("template: cannot change the template %s with apply; use 'vzcluster reinstall'", was)
+		case "network":
+			return nil, nil, fmt.Errorf("network: cannot move eth0 out of network %s; use the key nic to add an interface in another network", was)
+		}
+		some, err := diffKey(key, has[key], wanted[key])
+		if err != nil {
+			return nil, nil, err
+		}
+		if len(some) > 0 {
+			options = append(options, some...)
+			if was != "" {
+				want = was + " to " + orNone(want)
+			}
+			said = append(said, key+": "+want)
+		}
+	}
+	return options, said, nil
+}
+
+// stateAction brings it into the state that is wished; "" if it is.
+func (d document) stateAction(old *api.Container) string {
+	switch {
+	case d.state == "running" && (old.Desired != cluster.WantRunning || old.State == cluster.Failed):
+		return "start"
+	case d.state == "stopped" && old.Desired != cluster.WantStopped:
+		return "stop"
+	}
+	return ""
+}

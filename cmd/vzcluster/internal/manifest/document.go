@@ -1,0 +1,154 @@
+package manifest
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml"
+	"github.com/goccy/go-yaml/ast"
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+)
+
+// document is a container as a file describes it. What is left out is not touched.
+type document struct {
+	name, state, host string
+	settings          map[string][]string // by key
+}
+
+func readDocuments(e *command.Env, c *cli.Context) ([]document, error) {
+	file, in := c.String("file"), e.Stdin
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, command.Usagef(c, "cannot read the file: %v", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	var out []document
+	d := yaml.NewDecoder(in)
+	for {
+		var all yamlDocument
+		err := d.Decode(&all)
+		if errors.Is(err, io.EOF) {
+			return out, nil
+		}
+		if err != nil {
+			said, _, _ := strings.Cut(err.Error(), "\n")
+			return nil, command.Usagef(c, "%s: %s", file, said)
+		}
+		for _, says := range all {
+			next, err := newDocument(says)
+			if err != nil {
+				return nil, command.Usagef(c, "%s: document %d: %v", file, len(out)+1, err)
+			}
+			if slices.ContainsFunc(out, func(o document) bool { return o.name == next.name }) {
+				return nil, command.Usagef(c, "%s: document %d: duplicate name %q", file, len(out)+1, next.name)
+			}
+			out = append(out, next)
+		}
+	}
+}
+
+// yamlDocument is what one document says: of a container, or of a list of them, as in JSON.
+type yamlDocument []map[string]yamlValues
+
+// UnmarshalYAML reads both.
+func (d *yamlDocument) UnmarshalYAML(n ast.Node) error {
+	all := []ast.Node{n}
+	if list, ok := n.(*ast.SequenceNode); ok {
+		all = list.Values
+	}
+	for _, one := range all {
+		var says map[string]yamlValues
+		if err := yaml.NodeToValue(one, &says); err != nil {
+			return err
+		}
+		*d = append(*d, says)
+	}
+	return nil
+}
+
+// yamlValues are the value of a key: one, a list, or a map, which is a list of K=V.
+type yamlValues []string
+
+// UnmarshalYAML reads them as they are written, so that 1.10 and 8080:80 are no numbers.
+func (w *yamlValues) UnmarshalYAML(n ast.Node) error {
+	*w = yamlValues{}
+	switch n := n.(type) {
+	case *ast.SequenceNode:
+		for _, v := range n.Values {
+			one, err := scalarText(v)
+			if err != nil {
+				return err
+			}
+			*w = append(*w, one)
+		}
+	case *ast.MappingNode:
+		for _, v := range n.Values {
+			one, err := scalarText(v.Value)
+			if err != nil {
+				return err
+			}
+			*w = append(*w, v.Key.GetToken().Value+"="+one)
+		}
+		slices.Sort(*w)
+	default:
+		one, err := scalarText(n)
+		if err != nil {
+			return err
+		}
+		*w = yamlValues{one}
+	}
+	return nil
+}
+
+// scalarText is a single value as it stands in the file.
+func scalarText(n ast.Node) (string, error) {
+	switch n := n.(type) {
+	case *ast.StringNode:
+		return n.Value, nil
+	case *ast.LiteralNode:
+		return n.Value.Value, nil
+	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode:
+		return n.GetToken().Value, nil
+	}
+	return "", errors.New("expected a scalar, a list of scalars or a map of scalars")
+}
+
+func newDocument(says map[string]yamlValues) (document, error) {
+	d := document{settings: map[string][]string{}}
+	own := map[string]*string{"name": &d.name, "state": &d.state, "host": &d.host}
+	known := slices.Sorted(maps.Keys(settingsOf(api.Container{})))
+	for _, key := range slices.Sorted(maps.Keys(says)) {
+		if to := own[key]; to != nil {
+			*to = strings.Join(says[key], ",")
+			continue
+		}
+		if !slices.Contains(known, key) {
+			if near := command.Suggest(key, slices.Concat(known, slices.Sorted(maps.Keys(own)))); near != "" {
+				return d, fmt.Errorf("unknown key %q (did you mean %q?)", key, near)
+			}
+			return d, fmt.Errorf("unknown key %q", key)
+		}
+		if says[key] == nil && isList(key) {
+			return d, fmt.Errorf("%s: missing value; use [] for an empty list", key)
+		}
+		d.settings[key] = says[key]
+	}
+	switch {
+	case d.name == "":
+		return d, errors.New("name is required")
+	case d.state != "" && d.state != "running" && d.state != "stopped":
+		return d, fmt.Errorf("invalid state %q; use running or stopped", d.state)
+	}
+	return d, nil
+}

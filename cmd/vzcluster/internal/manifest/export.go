@@ -1,0 +1,109 @@
+package manifest
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/goccy/go-yaml"
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func exportCommand() *cli.Command {
+	return &cli.Command{
+		Name: "export", Usage: "print container settings as YAML for apply", ArgsUsage: "CT...", Flags: command.SelectorFlags(),
+		Description: `Settings that have their default value are omitted. Files, action scripts and snapshots are
+not exported.
+
+Example:
+  vzcluster export --all > site.yaml`,
+		Action: command.WithClient(0, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			names, err := command.SelectArgs(ctx, c, cl)
+			if err != nil {
+				return err
+			}
+			usual, err := parseFlags(flags.Create(), nil, flags.ReadLimits)
+			if err != nil {
+				return err
+			}
+			v, all := view.View{}, []json.RawMessage{}
+			var documents []string
+			for _, name := range names {
+				ct, err := cl.Container(ctx, name)
+				if err != nil {
+					return err
+				}
+				text, err := yaml.Marshal(exportDocument(ct, usual))
+				var same []byte
+				if err == nil {
+					same, err = yaml.YAMLToJSON(text)
+				}
+				if err != nil {
+					return fmt.Errorf("failed to encode %s as YAML: %w", ct.Name, err)
+				}
+				documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, ct.Name)
+			}
+			if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
+				_, err = io.WriteString(e.Stdout, v.Text)
+				return err
+			}
+			return e.Show(c, all, v)
+		}),
+	}
+}
+
+// exportDocument is a container as a document, without what it has like every new one.
+func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
+	d := yaml.MapSlice{{Key: "name", Value: ct.Name}}
+	switch ct.Desired {
+	case cluster.WantRunning, cluster.WantStopped:
+		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})
+	}
+	fresh := settingsOf(api.Container{Hostname: ct.Name, Limits: usual})
+	fresh["ip"] = []string{"auto"}
+	has := settingsOf(ct)
+	for _, key := range slices.Sorted(maps.Keys(has)) {
+		if !slices.Equal(has[key], fresh[key]) {
+			d = append(d, yaml.MapItem{Key: key, Value: yamlValue(key, has[key])})
+		}
+	}
+	return d
+}
+
+// yamlValue is a value as people write it: numbers without quotes, labels as a map.
+func yamlValue(key string, words []string) any {
+	if key == "labels" {
+		pairs := map[string]string{}
+		for _, w := range words {
+			name, value, _ := strings.Cut(w, "=")
+			pairs[name] = value
+		}
+		return pairs
+	}
+	if isList(key) {
+		return words
+	}
+	word := strings.Join(words, ",")
+	if n, err := strconv.Atoi(word); err == nil && strconv.Itoa(n) == word {
+		return n
+	}
+	if f, err := strconv.ParseFloat(word, 64); err == nil && strconv.FormatFloat(f, 'f', -1, 64) == word {
+		return f
+	}
+	if word == "true" || word == "false" {
+		return word == "true"
+	}
+	return word
+}

@@ -1,0 +1,182 @@
+package manifest
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+)
+
+// Whoever gives create or set an option gives files a key for it, in settingsOf, or says here why there is none.
+func TestEveryFlagHasAKey(t *testing.T) {
+	reasons := map[string]string{
+		"name": "says which container a document is about", "host": "only says where it is created",
+		"count": "each has a document of its own", "wait-for-capacity": "is about the command, not the container",
+		"ip-add": "the list is the key ip", "ip-del": "the list is the key ip", "nic-del": "the list is the key nic",
+		"unpublish": "the list is the key publish", "unbind": "the lists are the keys bind and volume",
+		"password": "is inside, where the cluster does not look", "ssh-key": "is inside", "timezone": "is inside",
+	}
+	options := map[string]bool{}
+	for _, f := range slices.Concat(flags.Create(), flags.Set()) {
+		options[f.Names()[0]] = true
+	}
+	keyed := map[string]bool{}
+	for key := range settingsOf(api.Container{}) {
+		keyed[flagName(key)] = true
+		if !options[flagName(key)] {
+			t.Errorf("key %s has no option --%s", key, flagName(key))
+		}
+	}
+	for option := range options {
+		if keyed[option] == (reasons[option] != "") {
+			t.Errorf("--%s needs a key in settingsOf, or a reason why it has none", option)
+		}
+	}
+}
+
+// fill gives every field of a struct a value of its own.
+func fill(v reflect.Value, but ...string) {
+	for i := range v.NumField() {
+		f := v.Field(i)
+		switch {
+		case slices.Contains(but, v.Type().Field(i).Name):
+		case f.Kind() == reflect.Int64 || f.Kind() == reflect.Int:
+			f.SetInt(int64(i+1)<<20 + 1024)
+		case f.Kind() == reflect.Bool:
+			f.SetBool(true)
+		case f.Kind() == reflect.String:
+			f.SetString("0-" + string(rune('1'+i%9)))
+		}
+	}
+}
+
+// fullContainer is a container that has something of all that there is.
+func fullContainer() api.Container {
+	ct := clitest.Web()
+	fill(reflect.ValueOf(&ct.Limits).Elem(), "Network") // no option reserves any
+	fill(reflect.ValueOf(&ct.Rules).Elem())
+	ct.Limits.NetIn, ct.Limits.NetOut, ct.Limits.MilliCPU = 8*12345678, 1_001_003, 1250
+	ct.Rules.Constraints = []cluster.Constraint{{Key: "zone", Op: cluster.OpIn, Values: []string{"a", "b"}}, {Key: "ssd", Op: cluster.OpAbsent}}
+	ct.Rules.Affinities = []cluster.Affinity{{Constraint: cluster.Constraint{Key: "group", Op: cluster.OpIn, Values: []string{"web"}}, Weight: -50}}
+	ct.Rules.Window = cluster.Window{Days: []string{"sat"}, From: 60, To: 120}
+	ct.Hostname, ct.Text, ct.OnBoot, ct.BootOrder, ct.Disabled = "www.example.org", "# it's: \"the\" site\nand more", cluster.OnBoot("no"), -3, true
+	ct.Addresses, ct.Network = []string{"10.9.0.5/24", "fd00::5/64"}, "inner"
+	ct.NICs = []cluster.NIC{{Index: 1, Name: "eth1", Addresses: []string{"10.77.0.6/16"}}, {Index: 2, Name: "eth2", Network: "outer"}}
+	ct.Ports = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 53, Container: 53, Proto: "udp"}}
+	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Out: cluster.Allow, Rules: []cluster.FirewallRule{
+		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
+	}}
+	ct.NameServers, ct.SearchDomains = []string{"10.0.0.53"}, []string{"example.org"}
+	ct.Mounts = []cluster.Mount{{Source: "/srv/site", Path: "/srv", ReadOnly: true, Shared: true}, {Volume: "data", Source: "/x", Path: "/data", Size: 5}}
+	ct.Features, ct.Labels = cluster.Features{"/dev/ttyUSB0", "tun"}, map[string]string{"tier": "front", "zone": "1"}
+	return ct
+}
+
+// What a container has is said in words from which the options make the same again.
+func TestSettingsRoundTrip(t *testing.T) {
+	ct := fullContainer()
+	var options []string
+	for key, words := range settingsOf(ct) {
+		if fresh := settingsOf(api.Container{}); slices.Equal(words, fresh[key]) {
+			t.Errorf("%s of a container that has something of all is %v", key, words)
+		}
+		if key != "template" && key != "network" {
+			options = append(options, toFlags(key, words)...)
+		}
+	}
+	r, err := parseFlags(flags.Set(), options, func(c *cli.Context) (api.SetRequest, error) {
+		r, err := flags.SetRequest(c)
+		if err != nil {
+			return r, err
+		}
+		rules, err := flags.ReadRules(c, cluster.Rules{})
+		r.Rules = &rules
+		return r, err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if l := r.LimitsOver(cluster.Limits{}); l != ct.Limits {
+		t.Errorf("limits\n%+v are read back as\n%+v", ct.Limits, l)
+	}
+	features := map[string]bool{}
+	for _, f := range ct.Features {
+		features[f] = true
+	}
+	for what, pair := range map[string][2]any{
+		"firewall": {r.Firewall, &cluster.Firewall{In: ct.Firewall.In, Rules: ct.Firewall.Rules}}, "ports": {r.Publish, ct.Ports}, "labels": {r.Labels, ct.Labels}, "features": {r.Features, features},
+		"name servers": {append(r.NameServers, r.SearchDomains...), append(ct.NameServers, ct.SearchDomains...)}, "texts": {*r.Text + *r.Hostname, ct.Text + ct.Hostname},
+		"mounts": {r.MountAdd, ct.Mounts},
+	} {
+		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
+			t.Errorf("%s: %+v are read back as %+v", what, pair[1], pair[0])
+		}
+	}
+	if !r.Rules.Equal(ct.Rules) {
+		t.Errorf("rules\n%+v are read back as\n%+v", ct.Rules, *r.Rules)
+	}
+}
+
+func TestExport(t *testing.T) {
+	full := fullContainer()
+	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{full}, api.RouteContainer: full, api.RouteSet: full})
+	file := f.Run("export", "web")
+	if file.Code != 0 {
+		t.Fatalf("%+v", file)
+	}
+	same := f.Run("export", "web", "-o", "json")
+	var all []map[string]any
+	if err := json.Unmarshal([]byte(same.Stdout), &all); err != nil || len(all) != 1 || all[0]["name"] != full.Name {
+		t.Errorf("as JSON: %v in %+v", err, same)
+	}
+	for _, text := range []string{file.Stdout, same.Stdout} {
+		if r := f.RunWith(nil, text, "diff", "-f", "-"); r.Code != 0 {
+			t.Errorf("a container differs from itself: %+v", r)
+		}
+	}
+	for change, want := range map[string]string{
+		"ram: 1G": `{"ram":1073741824}`, "io-weight: 50": `{"io_weight":50}`, "net-out: 100mbit": `{"net_out":100000000}`,
+		"publish: [8080:80/tcp, 443]": `{"publish":[{"host":443,"container":443,"proto":"tcp"}],"unpublish":[{"host":53,"container":53,"proto":"udp"}]}`,
+		"labels: {tier: back}":        `{"labels":{"tier":"back","zone":""}}`, "labels: {tier: 1.10, zone: 0123}": `{"labels":{"tier":"1.10","zone":"0123"}}`, "labels: {}": `{"labels":{"tier":"","zone":""}}`, "feature: [tun, fuse=off]": `{"features":{"/dev/ttyUSB0":false}}`,
+		"bind: [/srv/site:/srv:shared]": `{"mount_add":[{"source":"/srv/site","path":"/srv","shared":true}],"mount_del":["/srv"]}`,
+		"volume: []":                    `{"mount_del":["/data"]}`, "nameserver: []": `{"name_servers":["default"]}`,
+		"nic: [eth1, \"eth2,network=outer,ip=auto\"]": `{"nic_add":[{"index":0,"name":"eth2","network":"outer","mac":"","addresses":["auto"]}],"nic_del":["eth2"]}`,
+		"firewall: []": `{"firewall":{}}`, "firewall: [allow tcp/80, deny out udp/1-9 10.77.0.0/16, deny else, allow out else]": "",
+		"firewall: [deny out else]": `{"firewall":{"out":"deny"}}`,
+		"ip: auto":                  "", "ip: [fd00::5, 10.9.0.5]": "", "ip: 10.9.0.5": `{"ip":"10.9.0.5"}`, "stay: false": `"max_downtime_ms"`, "constraint: []": `"rules":{"affinities"`,
+		"onboot: yes": `{"onboot":"yes"}`, "bootorder: 7": `{"boot_order":7}`, "description:": `{"text":""}`, "cpu-mask: [0, 2-3]": `{"cpu_mask":"0,2-3"}`,
+	} {
+		f.Requests = nil
+		r := f.RunWith(nil, "name: web\n"+change+"\n", "apply", "-f", "-")
+		if strings.HasPrefix(change, "stay") && strings.Contains(f.LastBody(), `"stay"`) {
+			t.Errorf("%s: it is asked for %s", change, f.LastBody())
+		}
+		if r.Code != 0 || want == "" && len(f.Requests) != 1 || want != "" && !strings.Contains(f.LastBody(), want) {
+			t.Errorf("%s: %+v after %v, want %s", change, r, f.Requests, want)
+		}
+	}
+}
+
+func TestDocumentedExample(t *testing.T) {
+	text, err := os.ReadFile("../../../../docs/manifests.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(text), "## Write the file")
+	_, file, _ := strings.Cut(section, "```yaml\n")
+	file, _, _ = strings.Cut(file, "```")
+	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{}})
+	if r := f.RunWith(nil, file, "diff", "-f", "-"); r.Code != 1 || !strings.Contains(r.Stdout, "web        create from debian-12\n") {
+		t.Errorf("%+v", r)
+	}
+}

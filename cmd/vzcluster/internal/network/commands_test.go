@@ -1,0 +1,14 @@
+package network
+
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
+)
+
+func newAgent(t *testing.T, answers map[api.Route]any) *clitest.Agent {
+	t.Helper()
+	return clitest.NewAgent(t, answers, Commands, container.Commands)
+}

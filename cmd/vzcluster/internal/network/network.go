@@ -1,0 +1,135 @@
+package network
+
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func networkCommand() *cli.Command {
+	poolFlags := []cli.Flag{
+		&cli.StringFlag{Name: "first", Usage: "first `ADDR` that containers may use (default: the middle of the pool, or its start in a routed network)"},
+		&cli.StringFlag{Name: "last", Usage: "last `ADDR` that containers may use (default: the end of the pool)"},
+		&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
+	}
+	return &cli.Command{
+		Name: "network", Usage: "manage container networks and address pools",
+		Subcommands: []*cli.Command{
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list networks", Action: command.WithClient(0, 0, listNetworks)},
+			{
+				Name: "create", Usage: "create a network", ArgsUsage: "NAME",
+				Flags: append([]cli.Flag{
+					&cli.BoolFlag{Name: "overlay", Usage: "create a VXLAN overlay; the hosts do not need a shared LAN"},
+					&cli.BoolFlag{Name: "nat", Usage: "give an overlay outbound access: each host is the gateway for its containers and masquerades them"},
+					&cli.IntFlag{Name: "vni", Usage: "VXLAN network identifier `NUMBER` (default: a free one)"},
+					&cli.IntFlag{Name: "vlan", Usage: "use VLAN `NUMBER` on the hosts' uplinks"},
+					&cli.StringFlag{Name: "bridge", Usage: "use the bridge `NAME`, which must exist on every host"},
+					&cli.BoolFlag{Name: "routed", Usage: "route individual addresses through each container's host, like OpenVZ venet"},
+					&cli.StringFlag{Name: "pool", Usage: "assign addresses from `CIDR` (default: no pool; see add-pool)"},
+				}, poolFlags...),
+				Description: `Give exactly one of --overlay, --vlan, --bridge and --routed.
+
+Example:
+  vzcluster network create inner --overlay --nat --pool 10.9.0.0/24`,
+				Action: command.WithClient(1, 1, createNetwork),
+			},
+			{Name: "rm", Usage: "remove an unused network", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeNetwork)},
+			{
+				Name: "add-pool", Usage: "add an IPv4 or IPv6 address pool to a network", ArgsUsage: "NAME CIDR", Flags: poolFlags,
+				Description: `A network can have one pool per address family. The hosts' LAN is the network 'default'.
+
+Example:
+  vzcluster network add-pool default fd00:77::/64`,
+				Action: command.WithClient(2, 2, addPool),
+			},
+		},
+	}
+}
+
+func listNetworks(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ns, err := cl.Networks(ctx)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, ns, networkView(ns))
+}
+
+func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	n := api.Network{Name: c.Args().First(), VLAN: c.Int("vlan"), VNI: c.Int("vni"), Bridge: c.String("bridge"), NAT: c.Bool("nat")}
+	kinds := 0
+	for kind, given := range map[cluster.NetworkKind]bool{
+		cluster.NetworkOverlay: c.Bool("overlay") || c.IsSet("vni"), cluster.NetworkVLAN: c.IsSet("vlan"), cluster.NetworkBridge: c.IsSet("bridge"),
+		cluster.NetworkRouted: c.Bool("routed"),
+	} {
+		if given {
+			n.Kind = kind
+			kinds++
+		}
+	}
+	if kinds != 1 {
+		return command.Usagef(c, "give exactly one of --overlay, --vlan, --bridge and --routed, for example --overlay --pool 10.9.0.0/24")
+	}
+	if c.IsSet("pool") {
+		n.Pools = []cluster.AddressPool{{Prefix: c.String("pool"), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway")}}
+	}
+	made, err := cl.AddNetwork(ctx, n)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, made, networkView([]api.Network{made}))
+}
+
+func removeNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if err := cl.DropNetwork(ctx, name); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+func addPool(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	n, err := cl.AddPool(ctx, c.Args().First(), cluster.AddressPool{
+		Prefix: c.Args().Get(1), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway"),
+	})
+	if err != nil {
+		return err
+	}
+	return e.Show(c, n, networkView([]api.Network{n}))
+}
+
+func networkView(ns []api.Network) view.View {
+	v := view.View{Header: []string{"NAME", "KIND", "ID", "POOLS", "ADDRESSES", "GATEWAYS", "NAT"}, MaxLast: view.MaxText}
+	for _, n := range ns {
+		var pools, ranges, gateways []string
+		for _, p := range n.Pools {
+			pools, ranges = append(pools, p.Prefix), append(ranges, p.First+"-"+p.Last)
+			if p.Gateway != "" {
+				gateways = append(gateways, p.Gateway)
+			}
+		}
+		v.Names = append(v.Names, n.Name)
+		v.Rows = append(v.Rows, []string{
+			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")), view.Dash(strings.Join(ranges, ",")), view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
+		})
+	}
+	return v
+}
+
+// networkID is what tells a network apart from others of its kind.
+func networkID(n api.Network) string {
+	switch {
+	case n.VLAN != 0:
+		return strconv.Itoa(n.VLAN)
+	case n.VNI != 0:
+		return strconv.Itoa(n.VNI)
+	}
+	return view.Dash(n.Bridge)
+}

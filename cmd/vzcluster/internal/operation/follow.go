@@ -1,0 +1,163 @@
+package operation
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+// pollInterval is how often a migration is looked at, for a line that moves.
+const pollInterval = 250 * time.Millisecond
+
+// Follow waits until an operation has ended and calls back for every state of it that it sees, the last one included.
+func Follow(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation, saw func(api.Operation)) (api.Operation, error) {
+	ask := func() (api.Operation, error) { return cl.Operation(ctx, op.ID, time.Second) }
+	return poll(ctx, e, op, ask, saw)
+}
+
+func poll(ctx context.Context, e *command.Env, op api.Operation, ask func() (api.Operation, error), saw func(api.Operation)) (api.Operation, error) {
+	now := op
+	for {
+		saw(now)
+		now.Progress = nil              // the result does not include it
+		if now.Final() || op.ID == "" { // an operation with nothing to do may have no record
+			return now, nil
+		}
+		asked := time.Now()
+		next, err := ask()
+		if err == nil && !next.Final() && time.Since(asked) < 100*time.Millisecond {
+			err = e.Sleep(ctx, 200*time.Millisecond) // an agent that answers at once shall not be asked without end
+		}
+		if err != nil {
+			e.Progressf("the operation continues in the background; see 'vzcluster operation show %s'", op.ID)
+			return now, err
+		}
+		now = next
+	}
+}
+
+// FollowMigration follows a migration and shows how far it is: on a terminal in one line that changes, else in a line per stage.
+// Formats for programs show nothing.
+func FollowMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, op api.Operation) (api.Operation, error) {
+	m := &progressLine{e: e, label: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.IsTerminal(e.Stderr)}
+	saw := m.show
+	if !command.HumanOutput(c) {
+		saw = func(api.Operation) {}
+	}
+	op, err := poll(ctx, e, op, func() (api.Operation, error) {
+		next, err := cl.Watch(ctx, op.ID, pollInterval)
+		if err != nil {
+			m.clear()
+		}
+		return next, err
+	}, saw)
+	m.clear()
+	return op, err
+}
+
+// progressLine shows a migration's progress on stderr.
+type progressLine struct {
+	e       *command.Env
+	label   string
+	live    bool   // rewrite one line
+	printed int    // stages
+	last    string // line
+}
+
+func (m *progressLine) show(op api.Operation) {
+	if op.Progress == nil {
+		return
+	}
+	stages := op.Progress.Stages
+	if m.live {
+		if n := len(stages); n > 0 && !op.Final() {
+			m.rewrite(m.label + ", " + view.Stage(stages[n-1]))
+		}
+		return
+	}
+	m.printed = min(m.printed, len(stages)) // another agent has taken over
+	for _, s := range stages[m.printed:] {
+		m.e.Progressf("%s, %s", m.label, s.Name)
+	}
+	m.printed = len(stages)
+}
+
+// lineWidth is how much of the line is used: a longer one would not be rewritten but scroll.
+const lineWidth = 79
+
+func (m *progressLine) rewrite(line string) {
+	if text := []rune(line); len(text) > lineWidth {
+		line = string(text[:lineWidth-1]) + "…"
+	}
+	if line != m.last {
+		m.last = line
+		fmt.Fprintf(m.e.Stderr, "\r%s\x1b[K", line)
+	}
+}
+
+// clear takes the line away, for what comes next.
+func (m *progressLine) clear() {
+	if m.last != "" {
+		fmt.Fprint(m.e.Stderr, "\r\x1b[K")
+		m.last = ""
+	}
+}
+
+// Watch follows an operation that somebody has begun.
+func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	op, err := cl.Operation(ctx, c.Args().First(), 0)
+	if err != nil {
+		return err
+	}
+	if op.Kind == cluster.OpMigrate {
+		op, err = FollowMigration(ctx, e, c, cl, fmt.Sprint(op.Container), op)
+	} else {
+		op, err = FollowPlan(ctx, e, cl, op)
+	}
+	if err != nil {
+		return err
+	}
+	if err := e.Show(c, op, view.Operation(op)); err != nil {
+		return err
+	}
+	return Err(op, "operation "+op.ID)
+}
+
+// FollowPlan prints every step as it changes, with its blackout.
+func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation) (api.Operation, error) {
+	seen := map[int]string{}
+	return Follow(ctx, e, cl, op, func(op api.Operation) {
+		for i, s := range op.Steps {
+			if s.Status == "" || seen[i] == s.Status {
+				continue
+			}
+			seen[i] = s.Status
+			result := ""
+			if s.Status == string(cluster.OpDone) && s.Operation != "" {
+				if m, err := cl.Operation(ctx, s.Operation, 0); err == nil && m.Result != nil && view.HadDowntime(*m.Result) {
+					result = ", downtime " + view.Millis(m.Result.DowntimeMS)
+				}
+			}
+			if s.Reason != "" {
+				result += ", " + s.Reason
+			}
+			e.Progressf("[%d/%d] %s: %s -> %s: %s%s", i+1, len(op.Steps), s.Name, s.From, s.To, s.Status, result)
+		}
+	})
+}
+
+// Err is the error that an ended operation means for the command, or nil.
+func Err(op api.Operation, what string) error {
+	if op.Status != cluster.OpFailed && op.Status != cluster.OpAborted {
+		return nil
+	}
+	return api.Errorf(api.CodeFailed, "", "%s %s: %s", what, op.Status, view.Dash(op.Error))
+}

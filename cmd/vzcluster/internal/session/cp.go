@@ -1,0 +1,103 @@
+package session
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+)
+
+func cpCommand() *cli.Command {
+	return &cli.Command{
+		Name: "cp", Usage: "copy files and directories to or from a container", ArgsUsage: "CT:SOURCE DEST | SOURCE CT:DEST",
+		Description: `The container may be running or stopped. If DEST is an existing directory, SOURCE is copied
+into it. Otherwise DEST is the name of the copy. Use - to read a tar archive from standard
+input or to write one to standard output.
+
+Files copied into a container belong to root, and files copied out belong to you. Symbolic
+links are copied as links and never resolve to a path outside the container. POSIX ACLs
+(with numeric IDs) and holes in sparse files are preserved.
+
+Example:
+  vzcluster cp ./site web:/var/www`,
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "archive", Aliases: []string{"a"}, Usage: "preserve numeric owners (always on for an archive from standard input)"}},
+		Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			from, to := c.Args().Get(0), c.Args().Get(1)
+			ct, path, out := splitContainerPath(from)
+			ct2, path2, in := splitContainerPath(to)
+			switch {
+			case out && !in:
+				return copyOut(ctx, e, c, cl, ct, path, to)
+			case in && !out:
+				return copyIn(ctx, e, c, cl, from, ct2, path2)
+			case in:
+				return command.Usagef(c, "cannot copy directly from %s to %s; use a pipe: vzcluster cp %s - | vzcluster cp - %s", from, to, from, to)
+			}
+			return command.Usagef(c, "neither %s nor %s is a container path; use CT:PATH, for example web:/etc/hosts", from, to)
+		}),
+	}
+}
+
+// splitContainerPath takes "web:/etc/hosts" apart. A path of this machine with a colon is written with a slash before it: ./a:b.
+func splitContainerPath(arg string) (ct, path string, is bool) {
+	ct, path, is = strings.Cut(arg, ":")
+	if !is || ct == "" || strings.Contains(ct, "/") {
+		return "", "", false
+	}
+	if !strings.HasPrefix(path, "/") {
+		path = "/" + path
+	}
+	return ct, path, true
+}
+
+func copyOut(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, ct, path, to string) error {
+	if to == "-" {
+		return cl.Files(ctx, ct, path, func(archive io.Reader) error {
+			_, err := io.Copy(e.Stdout, archive)
+			return err
+		})
+	}
+	dir, name := to, ""
+	if st, err := os.Stat(to); err != nil || !st.IsDir() {
+		if strings.HasSuffix(to, "/") {
+			return command.Usagef(c, "directory %s does not exist", to)
+		}
+		dir, name = filepath.Dir(to), filepath.Base(to)
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return command.Usagef(c, "cannot open the destination directory: %v", err)
+	}
+	defer root.Close()
+	return cl.Files(ctx, ct, path, func(archive io.Reader) error { return unpackTree(root, name, archive, c.Bool("archive")) })
+}
+
+func copyIn(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, from, ct, path string) error {
+	if from == "-" {
+		return cl.PutFiles(ctx, ct, path, e.Stdin, false, false)
+	}
+	if _, err := os.Lstat(from); err != nil {
+		return command.Usagef(c, "cannot read the source: %v", err)
+	}
+	archive, w := io.Pipe()
+	packed := make(chan error, 1)
+	go func() {
+		err := packTree(from, w)
+		w.CloseWithError(err)
+		packed <- err
+	}()
+	err := cl.PutFiles(ctx, ct, path, archive, true, !c.Bool("archive"))
+	archive.CloseWithError(io.ErrClosedPipe) // the agent may have refused before it has read all
+	if why := <-packed; why != nil && !errors.Is(why, io.ErrClosedPipe) {
+		return api.Errorf(api.CodeFailed, "", "the copy is incomplete: %v", why)
+	}
+	return err
+}

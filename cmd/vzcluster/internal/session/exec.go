@@ -1,0 +1,185 @@
+package session
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+)
+
+func execCommand() *cli.Command {
+	return &cli.Command{
+		Name: "exec", Usage: "run a command in one or more containers", ArgsUsage: "CT[,CT...] [--] CMD...",
+		Description: `The exit code is that of CMD. Put flags before CT. Standard input is forwarded if it is not
+a terminal, or with -i or -t. Without -t, the signals INT, TERM, HUP, QUIT, USR1 and USR2
+are forwarded too.
+
+In several containers, CMD runs concurrently and without input, and each output line starts
+with the container's name. The exit code is the first non-zero one in the list, or 0.
+
+Examples:
+  vzcluster exec -u www-data -w /srv web -- make
+  vzcluster exec web,db -- uptime
+  vzcluster exec -l tier=front -- uptime`,
+		Flags: append(command.SelectorFlags(),
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a pseudo-terminal"},
+			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "forward standard input even if it is a terminal"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `KEY=VALUE` (repeatable)"},
+			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: root)"},
+			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in the directory `DIR` (default: the user's home directory)"},
+		),
+		Action: command.WithClient(1, -1, runExec),
+	}
+}
+
+func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	selects := c.IsSet("selector") || c.Bool("all")
+	if !selects && c.Args().Len() < 2 {
+		return command.CheckArgs(c, 2, -1)
+	}
+	x := api.Exec{Args: c.Args().Tail(), Env: c.StringSlice("env"), TTY: c.Bool("tty"), User: c.String("user"), Dir: c.String("workdir")}
+	for _, kv := range x.Env {
+		if k, _, ok := strings.Cut(kv, "="); !ok || k == "" {
+			return command.Usagef(c, "--env: invalid variable %q; use KEY=VALUE, for example LANG=C", kv)
+		}
+	}
+	if first := c.Args().First(); selects || strings.Contains(first, ",") {
+		if x.TTY || c.Bool("interactive") {
+			return command.Usagef(c, "--tty and --interactive cannot be used with several containers")
+		}
+		names := strings.Split(first, ",")
+		if selects {
+			names, x.Args = nil, c.Args().Slice()
+		}
+		names, err := command.Select(ctx, c, cl, names)
+		if err != nil {
+			return err
+		}
+		return execMany(ctx, e, cl, names, x)
+	}
+	code, err := Run(ctx, e, cl, c.Args().First(), x, c.Bool("interactive"))
+	if err == nil && code != 0 {
+		err = command.ExitCode(code)
+	}
+	return err
+}
+
+// Run runs a command in a container with the user's streams, and the user's terminal if it is to have one.
+func Run(ctx context.Context, e *command.Env, cl *client.Client, ct string, x api.Exec, interactive bool) (int, error) {
+	s := client.Streams{Stdout: e.Stdout, Stderr: e.Stderr}
+	terminal := e.IsTerminal(e.Stdin)
+	if x.TTY || interactive || !terminal {
+		s.Stdin = e.Stdin
+	}
+	if x.Session == api.Console {
+		s.Stdin = detachReader{e.Stdin}
+	}
+	if x.TTY {
+		if name := e.Getenv("TERM"); name != "" {
+			x.Env = append([]string{"TERM=" + name}, x.Env...)
+		}
+		if terminal {
+			t, err := rawTerminal(e.Stdin)
+			if err != nil {
+				return 0, api.Errorf(api.CodeFailed, "", "failed to switch the terminal to raw mode: %v", err)
+			}
+			defer t.close()
+			x.Rows, x.Cols, s.Resize = t.size.Rows, t.size.Cols, t.resized
+		}
+	}
+	if !x.TTY { // else the keys that mean signals go through the terminal
+		passed, signals, stop := forwardSignals(ctx)
+		defer stop()
+		ctx, s.Signals = passed, signals
+	}
+	return cl.Exec(ctx, ct, x, s)
+}
+
+// maxInterrupts is how many signals that mean the end are passed on before the session is ended.
+const maxInterrupts = 3
+
+// forwardSignals has signals go to a command instead of ending this program.
+func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
+	in, out := make(chan os.Signal, 8), make(chan os.Signal, 8)
+	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
+	go func() {
+		for ends := 0; ends < maxInterrupts; {
+			select {
+			case s := <-in:
+				if s == syscall.SIGINT || s == syscall.SIGTERM {
+					ends++
+				}
+				select {
+				case out <- s:
+				default: // nobody takes them any more
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+		cancel()
+	}()
+	return ctx, out, func() { signal.Stop(in); cancel() }
+}
+
+// loginShell is bash, or else sh without job control: with it, it would keep /dev/tty open, which no checkpoint can carry.
+const loginShell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l +m)`
+
+func enterCommand() *cli.Command {
+	return &cli.Command{
+		Name: "enter", Aliases: []string{"shell"}, Usage: "open a shell in a container", ArgsUsage: "CT",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the shell as `USER` (default: root)"}},
+		Description: `The shell is bash if the container has it, and sh otherwise.
+
+Example:
+  vzcluster enter web`,
+		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			code, err := Run(ctx, e, cl, c.Args().First(), api.Exec{Args: []string{"/bin/sh", "-c", "exec " + loginShell}, TTY: e.IsTerminal(e.Stdin), User: c.String("user")}, true)
+			if err == nil && code != 0 {
+				err = command.ExitCode(code)
+			}
+			return err
+		}),
+	}
+}
+
+func runScriptCommand() *cli.Command {
+	return &cli.Command{
+		Name: "runscript", Usage: "run a local shell script in a container", ArgsUsage: "CT FILE [ARG...]",
+		Flags: []cli.Flag{&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run the script as `USER` (default: root)"}},
+		Description: `FILE is read on this machine (- for standard input) and run by /bin/sh in the container.
+
+Example:
+  vzcluster runscript web ./upgrade.sh --quick`,
+		Action: command.WithClient(2, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			var script io.Reader = e.Stdin
+			if name := c.Args().Get(1); name != "-" {
+				f, err := os.Open(name)
+				if err != nil {
+					return api.Errorf(api.CodeUsage, "", "cannot read the script: %v", err)
+				}
+				defer f.Close()
+				script = f
+			}
+			args := append([]string{"/bin/sh", "-s", "--"}, c.Args().Slice()[2:]...)
+			ctx, signals, stop := forwardSignals(ctx)
+			defer stop()
+			code, err := cl.Exec(ctx, c.Args().First(), api.Exec{Args: args, User: c.String("user")}, client.Streams{
+				Stdin: script, Stdout: e.Stdout, Stderr: e.Stderr, Signals: signals,
+			})
+			if err == nil && code != 0 {
+				err = command.ExitCode(code)
+			}
+			return err
+		}),
+	}
+}

@@ -1,0 +1,107 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+)
+
+// maxConcurrentExecs is in how many containers a command runs at the same time.
+const maxConcurrentExecs = 16
+
+// execMany runs a command in several containers, whose output is told apart by their names. What it ends with is the code of
+// the first that has another one than 0.
+func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []string, x api.Exec) error {
+	codes := make([]int, len(names))
+	var all errgroup.Group
+	all.SetLimit(maxConcurrentExecs)
+	var writing sync.Mutex
+	for i, name := range names {
+		all.Go(func() error {
+			out, errs := &prefixWriter{w: e.Stdout, name: name, mu: &writing}, &prefixWriter{w: e.Stderr, name: name, mu: &writing}
+			code, err := cl.Exec(ctx, name, x, client.Streams{Stdout: out, Stderr: errs})
+			out.flush()
+			errs.flush()
+			if codes[i] = code; err != nil {
+				codes[i] = api.CodeOf(err).Exit()
+				writing.Lock()
+				defer writing.Unlock()
+				e.Progressf("vzcluster: %s: %v", name, err)
+			}
+			return nil
+		})
+	}
+	_ = all.Wait() // none of them returns an error
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	first, failed := 0, []string{}
+	for i, code := range codes {
+		if code == 0 {
+			continue
+		}
+		if first == 0 {
+			first = code
+		}
+		failed = append(failed, fmt.Sprintf("%s (%d)", names[i], code))
+	}
+	if first == 0 {
+		return nil
+	}
+	e.Progressf("vzcluster: the command failed in %d of %d containers: %s", len(failed), len(names), strings.Join(failed, ", "))
+	return command.ExitCode(first)
+}
+
+// maxLine bounds how much of a line is kept back until its end comes.
+const maxLine = 64 << 10
+
+// prefixWriter writes whole lines, each behind a name.
+type prefixWriter struct {
+	w       io.Writer
+	name    string
+	mu      *sync.Mutex // of all that write there
+	partial []byte      // of a line that has not ended
+}
+
+func (p *prefixWriter) Write(b []byte) (int, error) {
+	p.partial = append(p.partial, b...)
+	n := bytes.LastIndexByte(p.partial, '\n') + 1
+	if n == 0 && len(p.partial) < maxLine {
+		return len(b), nil
+	}
+	if n == 0 {
+		n = len(p.partial)
+	}
+	lines := p.partial[:n]
+	p.partial = bytes.Clone(p.partial[n:])
+	return len(b), p.write(lines)
+}
+
+// flush writes a last line that has no end of its own.
+func (p *prefixWriter) flush() {
+	if len(p.partial) > 0 {
+		_ = p.write(p.partial) // whoever read it has gone
+	}
+}
+
+func (p *prefixWriter) write(lines []byte) error {
+	var out bytes.Buffer
+	for line := range bytes.Lines(lines) {
+		out.WriteString(p.name + ": ")
+		out.Write(bytes.TrimSuffix(line, []byte("\n")))
+		out.WriteByte('\n')
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, err := p.w.Write(out.Bytes())
+	return err
+}

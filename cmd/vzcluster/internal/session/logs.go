@@ -1,0 +1,82 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"regexp"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+)
+
+func logsCommand() *cli.Command {
+	return &cli.Command{
+		Name: "logs", Usage: "show a container's boot log", ArgsUsage: "CT",
+		Description: "The log of a busybox container is empty because its init prints nothing.",
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new log lines"},
+			&cli.BoolFlag{Name: "raw", Usage: "keep the syslog priority prefixes, such as <30>"},
+		},
+		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			if c.Bool("raw") {
+				return cl.Logs(ctx, c.Args().First(), c.Bool("follow"), e.Stdout)
+			}
+			return plainLogs(ctx, e, cl, c.Args().First(), c.Bool("follow"))
+		}),
+	}
+}
+
+func plainLogs(ctx context.Context, e *command.Env, cl *client.Client, ct string, follow bool) error {
+	w := &priorityFilter{w: e.Stdout, lineStart: true}
+	err := cl.Logs(ctx, ct, follow, w)
+	if flushed := w.flush(); err == nil {
+		err = flushed
+	}
+	return err
+}
+
+// priorityFilter passes a log on without the kernel's priorities at the beginnings of lines.
+type priorityFilter struct {
+	w         io.Writer
+	lineStart bool   // the next byte is a line's first
+	pending   []byte // the beginning of a line that may be a priority
+}
+
+// Write passes on all but the beginning of a priority, which a later call may complete.
+func (l *priorityFilter) Write(p []byte) (int, error) {
+	var out bytes.Buffer
+	for _, b := range p {
+		if l.lineStart {
+			l.pending = append(l.pending, b)
+			switch {
+			case isPriority(l.pending):
+				l.pending, l.lineStart = nil, false
+				continue
+			case isPriorityPrefix(l.pending):
+				continue
+			}
+			out.Write(l.pending)
+			l.pending = nil
+		} else {
+			out.WriteByte(b)
+		}
+		l.lineStart = b == '\n'
+	}
+	if _, err := l.w.Write(out.Bytes()); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+func (l *priorityFilter) flush() error {
+	_, err := l.w.Write(l.pending)
+	l.pending = nil
+	return err
+}
+
+func isPriority(b []byte) bool { return regexp.MustCompile(`^<[0-9]{1,3}>$`).Match(b) }
+
+func isPriorityPrefix(b []byte) bool { return regexp.MustCompile(`^<[0-9]{0,3}$`).Match(b) }

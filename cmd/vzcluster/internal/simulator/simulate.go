@@ -1,0 +1,143 @@
+package simulator
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+	"github.com/vzcluster/vzcluster/scheduler/simulate"
+)
+
+func simulateCommand() *cli.Command {
+	return &cli.Command{
+		Name: "simulate", Usage: "run the scheduler offline on CSV files of hosts and containers", ArgsUsage: " ",
+		Description: `--plan selects the simulation:
+  place        place the containers in file order
+  replay       replay the containers' arrivals and departures
+  consolidate  free hosts, starting from the host column or from the --placement file
+
+The command writes only the files that --moves and --placement name. The file formats are
+described in docs/simulate.md.
+
+Example:
+  vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone]", Required: true},
+			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,group][,max_per_host][,host][,arrive_s][,depart_s]", Required: true},
+			&cli.StringFlag{Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
+			&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack)},
+			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},
+			&cli.IntFlag{Name: "max-moves", Usage: "allow at most `N` migrations (0: unlimited)"},
+			&cli.Float64Flag{Name: "moves-per-arrival", Usage: "with replay: allow `FRACTION` migrations per arrival"},
+			&cli.StringFlag{Name: "moves", Usage: "write the migrations to `FILE`: step,container,from,to"},
+			&cli.StringFlag{Name: "placement", Usage: "write container,host to `FILE`; consolidate reads the file instead"},
+		},
+		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
+			r, err := run(e, c)
+			if err != nil {
+				return err
+			}
+			if err := e.Show(c, r, resultView(r)); err != nil {
+				return err
+			}
+			if r.Unplaced > 0 {
+				return command.ExitCode(api.CodeNoFit.Exit())
+			}
+			return nil
+		}),
+	}
+}
+
+// run reads the files, runs, and writes what was asked for: nothing before everything has succeeded.
+func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
+	o := simulate.Options{
+		Plan: c.String("plan"), Policy: cluster.Placement(c.String("policy")), Seed: c.Uint64("seed"),
+		MaxMoves: c.Int("max-moves"), MovesPerArrival: c.Float64("moves-per-arrival"),
+	}
+	switch {
+	case !slices.Contains(simulate.Plans(), o.Plan):
+		return nil, command.Usagef(c, "--plan: invalid plan %q; use one of: %s", o.Plan, strings.Join(simulate.Plans(), ", "))
+	case !slices.Contains(cluster.Placements(), o.Policy):
+		return nil, command.Usagef(c, "--policy: invalid policy %q; use spread, pack or balanced", o.Policy)
+	case o.MaxMoves < 0 || o.MovesPerArrival < 0 || math.IsNaN(o.MovesPerArrival) || math.IsInf(o.MovesPerArrival, 0):
+		return nil, command.Usagef(c, "--max-moves and --moves-per-arrival must be finite and not negative")
+	}
+	hosts, err := readFile(c.String("hosts"), simulate.ReadHosts)
+	if err != nil {
+		return nil, err
+	}
+	containers, err := readFile(c.String("containers"), simulate.ReadContainers)
+	if err != nil {
+		return nil, err
+	}
+	start := o.Plan == simulate.Consolidate && c.IsSet("placement")
+	if start {
+		_, err := readFile(c.String("placement"), func(name string, r io.Reader) (struct{}, error) {
+			return struct{}{}, simulate.ReadPlacement(name, r, hosts, containers)
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	r, err := simulate.Run(hosts, containers, o)
+	if err != nil {
+		return nil, asUsageError(err)
+	}
+	if err := writeFile(c.String("moves"), r.WriteMoves); err != nil || start {
+		return r, err
+	}
+	return r, writeFile(c.String("placement"), r.WritePlacement)
+}
+
+// asUsageError makes what is wrong with the files an error of usage.
+func asUsageError(err error) error {
+	if errors.Is(err, cluster.ErrInvalid) {
+		return api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	return err
+}
+
+func readFile[T any](name string, read func(string, io.Reader) (T, error)) (T, error) {
+	var none T
+	f, err := os.Open(name)
+	if err != nil {
+		return none, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	defer f.Close()
+	v, err := read(name, f)
+	return v, asUsageError(err)
+}
+
+// writeFile writes a whole file or none; no name writes nothing.
+func writeFile(name string, write func(io.Writer) error) error {
+	if name == "" {
+		return nil
+	}
+	if err := atomicfile.Write(name, 0o644, write); err != nil {
+		return fmt.Errorf("failed to write %s: %w", name, err)
+	}
+	return nil
+}
+
+// resultView shows the figures to people.
+func resultView(r *simulate.Result) view.View {
+	row := func(name, value string) []string { return []string{name, value} }
+	return view.View{Header: []string{"METRIC", "VALUE"}, Names: []string{strconv.Itoa(r.HostsUsed)}, Rows: [][]string{
+		row("hosts used", strconv.Itoa(r.HostsUsed)), row("placed", strconv.Itoa(r.Placed)), row("unplaced", strconv.Itoa(r.Unplaced)),
+		row("moves", strconv.Itoa(r.Moves)), row("host seconds", strconv.FormatInt(r.HostSeconds, 10)),
+		row("lower bound", strconv.FormatInt(r.LowerBound, 10)), row("seconds", fmt.Sprintf("%.3f", r.Seconds)),
+		row("placements/s", fmt.Sprintf("%.0f", r.PerSecond)),
+	}}
+}

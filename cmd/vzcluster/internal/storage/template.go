@@ -1,0 +1,190 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+	"github.com/vzcluster/vzcluster/runtime/image"
+)
+
+func templateCommand() *cli.Command {
+	return &cli.Command{
+		Name: "template", Usage: "manage templates, the root file systems that containers are created from",
+		Subcommands: []*cli.Command{
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list templates", Action: command.WithClient(0, 0, listTemplates)},
+			{
+				Name: "show", Usage: "show a template and the changes that prepared it for migration", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					t, err := cl.Template(ctx, c.Args().First())
+					if err != nil {
+						return err
+					}
+					return e.Show(c, t, view.Template(t))
+				}),
+			},
+			{
+				Name: "import", Usage: "import a template from an archive, a directory or an OCI image", ArgsUsage: "NAME FILE|DIR|docker://IMAGE|-",
+				Description: `The source can be:
+  - a tar archive of a root file system (plain, gz, xz or zst), such as an OpenVZ template
+  - a directory that contains a root file system
+  - an OCI image: the output of 'docker save', an image layout, or docker://IMAGE
+  - '-' to read an archive from standard input
+
+Example:
+  vzcluster template import alpine docker://docker.io/library/alpine:3.22`,
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "keyring", Usage: "require a signature by a key in `FILE` (from gpg --export)"},
+					&cli.StringFlag{Name: "signature", Usage: "read the detached signature from `FILE` (default: the archive's name plus .asc)"},
+				},
+				Action: command.WithClient(2, 2, importTemplate),
+			},
+			{
+				Name: "build", Usage: "build a template from distribution packages and upload it", ArgsUsage: "NAME",
+				Description: "NAME is one of " + strings.Join(image.Recipes(), ", ") + ".\n" +
+					"With --suite, NAME can be any name. The build runs on this machine.",
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "include", Usage: "install these comma-separated `PACKAGES` too"},
+					&cli.StringFlag{Name: "suite", Usage: "build `RECIPE` and store it as NAME"},
+					&cli.BoolFlag{Name: "fresh", Usage: "rebuild the template even if it is cached"},
+				},
+				Action: command.WithClient(1, 1, buildTemplate),
+			},
+			{
+				Name: "rm", Aliases: []string{"remove"}, Usage: "remove a template that no container uses", ArgsUsage: "NAME",
+				Description: "A template is also in use while a snapshot or a container in the trash depends on it.",
+				Action:      command.WithClient(1, 1, removeTemplate),
+			},
+			templateGCCommand(),
+		},
+	}
+}
+
+func listTemplates(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ts, err := cl.Templates(ctx)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, ts, view.Templates(ts))
+}
+
+func removeTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if err := cl.DropTemplate(ctx, name); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name, recipe := c.Args().First(), c.String("suite")
+	if recipe == "" {
+		recipe = name
+	}
+	include := strings.FieldsFunc(c.String("include"), func(r rune) bool { return r == ',' || r == ' ' })
+	if err := image.CheckBuild(recipe, include); err != nil {
+		return command.Usagef(c, "%v", err)
+	}
+	if _, err := cl.Status(ctx); err != nil {
+		return err // better now than after minutes of building
+	}
+	file, err := image.Build(ctx, recipe, image.BuildOptions{Include: include, Fresh: c.Bool("fresh"), Log: e.Stderr})
+	if err != nil {
+		return err
+	}
+	return uploadTemplate(ctx, e, c, cl, templateSource{name: name, path: file, origin: "built from " + recipe})
+}
+
+func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	path := c.Args().Get(1)
+	s := templateSource{name: c.Args().First(), path: path, origin: "imported from " + path}
+	if c.IsSet("keyring") || c.IsSet("signature") {
+		return uploadSigned(ctx, e, c, cl, s)
+	}
+	return uploadTemplate(ctx, e, c, cl, s)
+}
+
+// uploadSigned sends a copy of the very bytes whose signature was checked.
+func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
+	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
+	for _, file := range []string{s.path, signature, keyring} {
+		if st, err := os.Stat(file); err != nil || !st.Mode().IsRegular() {
+			return command.Usagef(c, "%q is not a regular file; a signed import needs the archive, --signature and --keyring as files", file)
+		}
+	}
+	archive, err := os.Open(s.path)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	checked, err := os.CreateTemp("", "vzcluster-signed-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(checked.Name())
+	defer checked.Close()
+	size, err := io.Copy(checked, archive)
+	if err != nil {
+		return fmt.Errorf("failed to copy %s for verification (set TMPDIR to use another directory): %w", s.path, err)
+	}
+	key, err := image.Verify(ctx, io.NewSectionReader(checked, 0, size), signature, keyring)
+	if errors.Is(err, image.ErrUnsigned) {
+		return api.Errorf(api.CodeRefused, "download the archive and the key from their publisher again",
+			"cannot import %s: %v", s.path, err)
+	} else if err != nil {
+		return err
+	}
+	s.path, s.origin = checked.Name(), s.origin+", signed by "+key
+	return uploadTemplate(ctx, e, c, cl, s)
+}
+
+// templateSource is where a template's archive comes from.
+type templateSource struct {
+	name   string
+	path   string // a file, a directory, or - for stdin
+	origin string // kept with the template
+}
+
+func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
+	archive, err := OpenSource(ctx, e, s.path)
+	if err != nil {
+		return api.Errorf(api.CodeUsage, "", "cannot read %s: %v", s.path, err)
+	}
+	defer archive.Close()
+	e.Progressf("uploading %s", s.name)
+	t, err := cl.PutTemplate(ctx, s.name, url.Values{"systemd": {"auto"}, "source": {s.origin}}, archive)
+	if err != nil {
+		return err
+	}
+	for _, p := range t.Prepared {
+		e.Progressf("prepared: %s", p)
+	}
+	return e.Show(c, t, view.Templates([]api.Template{t}))
+}
+
+// OpenSource opens what a template is made of; - is stdin.
+func OpenSource(ctx context.Context, e *command.Env, from string) (io.ReadCloser, error) {
+	if from == "-" {
+		return io.NopCloser(e.Stdin), nil
+	}
+	if image.RegistrySource(from) {
+		e.Progressf("downloading %s", from)
+	}
+	return image.OpenSource(ctx, from, image.OpenOptions{})
+}
+
+// ReadSourceFile reads one file of a root file system; see image.LookInto.
+func ReadSourceFile(source string, names ...string) ([]byte, error) {
+	return image.LookInto(source, names...)
+}

@@ -1,0 +1,149 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func volumeCommand() *cli.Command {
+	return &cli.Command{
+		Name: "volume", Usage: "manage volumes: directories that outlive containers",
+		Subcommands: []*cli.Command{
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list volumes and the containers that use them", Action: command.WithClient(0, 0, listVolumes)},
+			{
+				Name: "create", Usage: "create a volume", ArgsUsage: "NAME [DIR]",
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "on", Usage: "DIR exists only on `HOST`; containers that use the volume stay there"},
+					&cli.BoolFlag{Name: "shared", Usage: "DIR is shared storage that all hosts mount; migrations do not copy it"},
+					&cli.StringFlag{Name: "size", Usage: "limit a volume without DIR to `SIZE` and reserve that space (default: up to 1T, not reserved)"},
+					&cli.BoolFlag{Name: "many", Usage: "allow several containers to write (default: only one)"},
+				},
+				Description: `Without DIR, vzcluster stores the files and migrates them with the container. With DIR, the
+volume refers to an existing directory, which is never copied.
+
+Examples:
+  vzcluster volume create data
+  vzcluster volume create data /srv/data --on host1
+  vzcluster run db --volume data:/var/lib/postgresql`,
+				Action: command.WithClient(1, 2, createVolume),
+			},
+			{
+				Name: "resize", Usage: "resize a volume that was created without DIR", ArgsUsage: "NAME SIZE",
+				Description: `The new size applies when the volume's container next starts.
+
+Example:
+  vzcluster volume resize data 40G`,
+				Action: command.WithClient(2, 2, resizeVolume),
+			},
+			{
+				Name: "release", Usage: "unlock a volume that a container on a removed host may still write to", ArgsUsage: "NAME",
+				Description: `After 'host leave HOST --force', the host's containers may still be running. Release their
+volumes only when you are sure that the host is powered off, because two writers can corrupt
+the files. If the host comes back, it stops its containers and releases the volumes
+automatically.`,
+				Action: command.WithClient(1, 1, releaseVolume),
+			},
+			{Name: "rm", Usage: "delete an unused volume (the files in a DIR that you gave are kept)", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeVolume)},
+		},
+	}
+}
+
+func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	v := api.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), Many: c.Bool("many")}
+	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
+		return command.Usagef(c, "--on and --shared require DIR; a volume without DIR is stored on its container's host")
+	}
+	if v.Source != "" && (v.Host != "") == c.Bool("shared") {
+		return command.Usagef(c, "with DIR, give exactly one of --on HOST and --shared")
+	}
+	if c.IsSet("size") {
+		size, err := flags.Value(c, "size", cluster.ParseBytes)
+		if err != nil {
+			return err
+		}
+		v.Size = size
+	}
+	made, err := cl.AddVolume(ctx, v)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, made, volumeView([]api.Volume{made}, nil))
+}
+
+func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	size, err := cluster.ParseBytes(c.Args().Get(1))
+	if err != nil {
+		return command.Usagef(c, "%v", err)
+	}
+	v, err := cl.ResizeVolume(ctx, c.Args().First(), size)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("resized volume %s to %s; the change applies when its container next starts\n", v.Name, cluster.Bytes(v.Size))
+	return e.Show(c, v, view.View{Names: []string{v.Name}, Text: text})
+}
+
+func listVolumes(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	vs, err := cl.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	cs, err := cl.Containers(ctx)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, vs, volumeView(vs, cs))
+}
+
+func releaseVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if err := cl.ReleaseVolume(ctx, name); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"released": name}, view.View{Names: []string{name}, Text: "released " + name + "\n"})
+}
+
+func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if err := cl.DropVolume(ctx, name); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+func volumeView(vs []api.Volume, cs []api.Container) view.View {
+	v := view.View{Header: []string{"NAME", "DIRECTORY", "HOST", "CONTAINERS"}}
+	for _, vol := range vs {
+		folder, host := vol.Source, cmp.Or(vol.Host, "all")
+		if vol.Moves() {
+			folder, host = "migrates with its container", view.Dash(vol.Host)
+		}
+		if vol.LostWith != "" {
+			host = "LOST with " + vol.LostWith
+		}
+		var users []string
+		for _, ct := range cs {
+			if slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Volume == vol.Name }) {
+				users = append(users, ct.Name)
+			}
+		}
+		if vol.Kept != (cluster.Keeper{}) {
+			users = append(users, vol.Kept.Container+" on removed host "+vol.Kept.Host)
+		}
+		v.Names = append(v.Names, vol.Name)
+		v.Rows = append(v.Rows, []string{vol.Name, folder, host, view.Dash(strings.Join(users, ","))})
+	}
+	return v
+}

@@ -1,0 +1,253 @@
+package view
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func Containers(cs []api.Container) View {
+	list := make([]api.Listed, len(cs))
+	for i, c := range cs {
+		list[i] = c.Listed()
+	}
+	v := List(list)
+	v.Header = append(v.Header, "GENERATION", "MAC", "UIDBASE", "RESTARTS", "FEATURES", "MIGRATABLE", "DETAIL")
+	v.WideColumns = 7
+	for i, c := range cs {
+		v.Rows[i] = append(v.Rows[i],
+			strconv.FormatUint(c.Generation, 10), Dash(c.MAC), strconv.FormatUint(uint64(c.UIDBase), 10), strconv.Itoa(c.Restarted), Dash(strings.Join(c.Features, ",")), migratable(c), Dash(c.Detail),
+		)
+	}
+	return v
+}
+
+// List is what everybody wants to see of containers.
+func List(list []api.Listed) View {
+	v := View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "RAM", "CPUS", "TEMPLATE"}}
+	for _, c := range list {
+		v.Names = append(v.Names, c.Name)
+		v.Rows = append(v.Rows, []string{
+			strconv.Itoa(c.ID), c.Name, Dash(c.Host), containerState(c), Dash(strings.Join(c.Addresses, ",")), Size(c.RAM), Cores(c.MilliCPU), c.Template,
+		})
+	}
+	return v
+}
+
+// containerState is the state, and of one that is on its way how far it is.
+func containerState(c api.Listed) string {
+	if stage := lastStage(c.Progress); stage != "" {
+		return fmt.Sprintf("%s (%s)", c.State, stage)
+	}
+	return string(c.State)
+}
+
+// migratable says whether a container can be moved live, and if not, why.
+func migratable(c api.Container) string {
+	switch {
+	case c.State != cluster.Running || c.Verdict == nil:
+		return "-"
+	case c.Immovable() == "":
+		return "yes"
+	}
+	return "no: " + c.Immovable()
+}
+
+// blockers lists everything that is in the way of moving a container live.
+func blockers(c api.Container) string {
+	switch migratable(c) {
+	case "-":
+		return ""
+	case "yes":
+		return "yes"
+	}
+	lines := []string{"no"}
+	for _, b := range c.Verdict.Blockers {
+		lines = append(lines, b.String())
+	}
+	if c.Verdict.More > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Verdict.More, c.Name))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func Container(c api.Container) View {
+	last := ""
+	if m := c.LastMove; m != nil {
+		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, Millis(m.DowntimeMS), Millis(m.TotalMS), cluster.Bytes(m.Bytes))
+		if !HadDowntime(*m) {
+			last = fmt.Sprintf("%s -> %s, %s, while stopped, total %s, %s", m.From, m.To, m.Mode, Millis(m.TotalMS), cluster.Bytes(m.Bytes))
+		}
+	}
+	restarted := ""
+	if c.Restarted > 0 {
+		restarted = strconv.Itoa(c.Restarted)
+	}
+	return View{Names: []string{c.Name}, Text: Record(slices.Concat([]string{
+		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Listed()), "desired state", string(c.Desired), "detail", c.Detail,
+		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "replica", Replica(c.Replica), "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
+		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
+	}, limitPairs(c.Limits), []string{
+		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last,
+	})...)}
+}
+
+// mounts are the folders of hosts that a container has, as create takes them.
+func mounts(c api.Container) string {
+	var parts []string
+	for _, m := range c.Mounts {
+		parts = append(parts, m.String())
+	}
+	return strings.Join(parts, ", ")
+}
+
+// features are those that a container has, and what each costs.
+func features(c api.Container) string {
+	var lines []string
+	for _, f := range c.Features {
+		lines = append(lines, f+": "+cluster.Costs(f))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// extraNICs are the network cards beside eth0.
+func extraNICs(c api.Container) string {
+	var parts []string
+	for _, n := range c.NICs {
+		network := n.Network
+		if network == "" {
+			network = cluster.DefaultNetwork
+		}
+		parts = append(parts, strings.TrimSpace(n.Name+" in "+network+" "+strings.Join(n.Addresses, " ")))
+	}
+	return strings.Join(parts, ", ")
+}
+
+func publishedPorts(c api.Container) string {
+	var parts []string
+	for _, p := range c.Ports {
+		parts = append(parts, p.String())
+	}
+	return strings.Join(parts, ", ")
+}
+
+func labels(m map[string]string) string {
+	var parts []string
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		parts = append(parts, k+"="+m[k])
+	}
+	return strings.Join(parts, ",")
+}
+
+// history tells what was decided about a container, a line each.
+func history(events []cluster.Event) string {
+	var lines []string
+	for _, ev := range events {
+		line := Time(ev.At) + " " + ev.What
+		switch {
+		case ev.From != "" && ev.To != "":
+			line += fmt.Sprintf(" %s -> %s", ev.From, ev.To)
+		case ev.To != "":
+			line += " on " + ev.To
+		}
+		lines = append(lines, line+": "+Dash(ev.Why))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// limitPairs says which limits a container has, for its record; those that it does not have are empty.
+func limitPairs(l cluster.Limits) []string {
+	per := func(n int64) string {
+		if n == 0 {
+			return ""
+		}
+		return cluster.Bytes(n) + "/s"
+	}
+	some := func(n int64) string {
+		if n == 0 {
+			return ""
+		}
+		return strconv.FormatInt(n, 10)
+	}
+	net := func(b cluster.BitRate) string {
+		if b == 0 {
+			return ""
+		}
+		return b.String()
+	}
+	soft := func(n int64) string { return strings.TrimSuffix(per(n), "/s") }
+	return []string{
+		"ram", Size(l.RAM), "swap", cluster.Bytes(l.Swap), "ram soft", soft(l.SoftRAM), "cpus", Cores(l.MilliCPU), "cpu units", strconv.FormatInt(l.CPUUnits, 10),
+		"cpu count", some(l.CPUCount), "cpu mask", l.CPUMask, "numa nodes", l.NUMANodes, "pids", some(l.PIDs), "disk", Size(l.Disk), "inodes", some(l.Files),
+		"disk soft", soft(l.SoftDisk), "inodes soft", some(l.SoftFiles), "open files soft", some(l.SoftOpenFiles), "sockets soft", some(l.SoftSockets),
+		"io weight", some(l.IOWeight), "read rate", per(l.ReadRate), "write rate", per(l.WriteRate), "read iops", some(l.ReadIOPS), "write iops", some(l.WriteIOPS),
+		"net in", net(l.NetIn), "net out", net(l.NetOut),
+	}
+}
+
+// Replica is empty for a container that is none.
+func Replica(r cluster.Replica) string {
+	switch {
+	case r.Of == 0:
+		return ""
+	case r.At.IsZero():
+		return fmt.Sprintf("of %d, not yet synchronized", r.Of)
+	}
+	return fmt.Sprintf("of %d as of %s (%s sent)", r.Of, Time(r.At), cluster.Bytes(r.Bytes))
+}
+
+// rulesText is what `show` says about a container's rules.
+func rulesText(r cluster.Rules) string {
+	var lines []string
+	say := func(when bool, text string) {
+		if when {
+			lines = append(lines, text)
+		}
+	}
+	for _, k := range r.Constraints {
+		say(true, "requires "+k.String())
+	}
+	for _, a := range r.Affinities {
+		say(true, fmt.Sprintf("prefers %s, weight %d", a.Constraint, a.Weight))
+	}
+	say(r.Group != "", "group "+r.Group)
+	say(r.MaxPerHost > 0, "at most "+Count(r.MaxPerHost, "container")+" of its group per host")
+	say(r.MaxPerZone > 0, "at most "+Count(r.MaxPerZone, "container")+" of its group per zone")
+	say(r.Priority != 0, fmt.Sprintf("priority %d", r.Priority))
+	say(r.Preempt == cluster.PreemptOffline, "preempts lower priorities, offline if needed")
+	say(r.Preempt == cluster.PreemptNever, "never preempts")
+	say(r.Policy != "", "placement policy "+string(r.Policy))
+	say(r.Pinned != "", "pinned to "+r.Pinned)
+	say(r.Guarantee > 0, cluster.Bytes(r.Guarantee)+" of memory guaranteed")
+	say(r.Stay, "excluded from automatic plans")
+	say(r.MaxDowntimeMS > 0, "maximum downtime in plans "+Millis(float64(r.MaxDowntimeMS)))
+	say(!r.Window.IsZero(), "migration window "+r.Window.String())
+	return strings.Join(lines, "\n")
+}
+
+func snapshotNames(c api.Container) string {
+	text := ""
+	for i, s := range c.Snapshots {
+		if i > 0 {
+			text += ", "
+		}
+		text += s.Name
+		if s.Memory {
+			text += " (with memory)"
+		}
+	}
+	return text
+}
+
+// trashedAt is when a container was destroyed, nothing if it was not.
+func trashedAt(c api.Container) string {
+	if !c.InTrash() {
+		return ""
+	}
+	return Time(c.Trashed)
+}

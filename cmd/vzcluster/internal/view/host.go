@@ -1,0 +1,43 @@
+package view
+
+import (
+	"strconv"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func Hosts(hs []api.Host) View {
+	v := View{Header: []string{"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP", "VERSION", "LABELS"}, WideColumns: 5}
+	for _, h := range hs {
+		r, c := h.Reserved, h.Capacity
+		v.Names = append(v.Names, h.Name)
+		v.Rows = append(v.Rows, []string{
+			h.Name, hostState(h), role(h), strconv.Itoa(h.Containers), cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU),
+			cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), h.Address,
+			cluster.Cores(h.UsedCPU), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version), Dash(labels(h.Labels)),
+		})
+	}
+	return v
+}
+
+// hostState joins what is wanted of a host with what is seen of it.
+func hostState(h api.Host) string {
+	switch {
+	case h.Alive, !h.State.Awake():
+		return string(h.State)
+	case h.State == cluster.HostCordoned:
+		return "down,cordoned"
+	}
+	return "down"
+}
+
+func role(h api.Host) string {
+	switch {
+	case h.Leader:
+		return "leader"
+	case h.Voter:
+		return "voter"
+	}
+	return "-"
+}

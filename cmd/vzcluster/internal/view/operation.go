@@ -1,0 +1,169 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func Operation(o api.Operation) View {
+	text := Record("id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", operationTarget(o), "mode", o.Mode, "part of", o.Parent,
+		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why, "current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
+	if len(o.Steps) > 0 {
+		text += "\n" + ExplainedPlan(o).Table() + Skipped(o)
+	}
+	if r := o.Result; r != nil {
+		text += fmt.Sprintf("\n%s\n%s", MigrationResult(*r).Table(), Phases(*r).Table())
+	}
+	return View{Names: []string{o.ID}, Text: text}
+}
+
+// currentStage is how far a migration is while it is under way.
+func currentStage(op api.Operation) string {
+	if op.Final() {
+		return ""
+	}
+	return lastStage(op.Progress)
+}
+
+func Phases(r cluster.MoveResult) View {
+	v := View{Header: []string{"PHASE", "TIME"}}
+	for _, p := range r.Phases {
+		v.Rows = append(v.Rows, []string{p.Name, Millis(p.MS)})
+	}
+	return v
+}
+
+// Skipped lists what a plan leaves alone.
+func Skipped(op api.Operation) string {
+	if len(op.Kept) == 0 {
+		return ""
+	}
+	return "\nnot migrated:\n  " + strings.Join(op.Kept, "\n  ") + "\n"
+}
+
+// maintenanceProgress says how far a maintenance is.
+func maintenanceProgress(o api.Operation) string {
+	if o.Round == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s, %d of %s: %s", o.Round.Hosts[o.Round.Turn], o.Round.Turn+1, Count(len(o.Round.Hosts), "host"), o.Round.Stage)
+}
+
+func Operations(ops []api.Operation) View {
+	v := View{Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "DURATION", "ERROR"}, MaxLast: MaxText}
+	for _, o := range ops {
+		v.Names = append(v.Names, o.ID)
+		v.Rows = append(v.Rows, []string{o.ID, string(o.Kind), string(o.Status), operationTarget(o), Time(o.Started), operationDuration(o), Dash(o.Error)})
+	}
+	return v
+}
+
+// operationTarget says what an operation is about.
+func operationTarget(o api.Operation) string {
+	switch o.Kind {
+	case cluster.OpMigrate:
+		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, o.To)
+	case cluster.OpClone:
+		return fmt.Sprintf("%d to %d", o.Container, o.Task.Clone)
+	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall, cluster.OpReplicate:
+		return strings.TrimSpace(fmt.Sprintf("%d %s", o.Container, o.Task.Snapshot))
+	case cluster.OpDrain:
+		return fmt.Sprintf("%s, %s", o.Host, Migrations(len(o.Steps)))
+	}
+	return Migrations(len(o.Steps))
+}
+
+func Migrations(n int) string { return Count(n, "migration") }
+
+func operationDuration(o api.Operation) string {
+	if o.Ended.IsZero() {
+		return "-"
+	}
+	return o.Ended.Sub(o.Started).Round(time.Millisecond).String()
+}
+
+func Plan(o api.Operation) View {
+	v := View{Header: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "REASON"}, MaxLast: MaxText}
+	for i, m := range o.Steps {
+		v.Names = append(v.Names, m.Name)
+		why := m.Why
+		if m.Reason != "" {
+			why = m.Reason
+		}
+		v.Rows = append(v.Rows, []string{strconv.Itoa(i + 1), m.Name, m.From, m.To, Dash(m.Status), why})
+	}
+	return v
+}
+
+// ExplainedPlan is a plan with what each move gains and costs, and its reasons in full.
+func ExplainedPlan(o api.Operation) View {
+	v := Plan(o).Truncated(false)
+	if !slices.ContainsFunc(o.Steps, func(m cluster.Move) bool { return m.Cost != (cluster.MoveCost{}) }) {
+		return v
+	}
+	v.Header = slices.Insert(slices.Clone(v.Header), 4, "GAIN", "COST")
+	for i, m := range o.Steps {
+		gain := "-"
+		if m.Gain > 0 {
+			gain = fmt.Sprintf("%.0f points", m.Gain)
+		}
+		v.Rows[i] = slices.Insert(v.Rows[i], 4, gain, costText(m.Cost))
+	}
+	return v
+}
+
+// costText says what a move is expected to cost.
+func costText(c cluster.MoveCost) string {
+	if c == (cluster.MoveCost{}) {
+		return "-"
+	}
+	text := fmt.Sprintf("%s in %s", cluster.Bytes(c.Bytes), Duration(c.Seconds*1000))
+	if c.DowntimeMS > 0 {
+		text += ", downtime " + Millis(c.DowntimeMS)
+	}
+	if c.Assumed {
+		text += " (assumed)"
+	}
+	return text
+}
+
+func MigrationResult(r cluster.MoveResult) View {
+	v := View{Header: []string{"FROM", "TO", "MODE", "DOWNTIME", "TOTAL", "BYTES"}, Names: []string{r.To}}
+	blackout := "-"
+	if HadDowntime(r) {
+		blackout = Millis(r.DowntimeMS)
+	}
+	v.Rows = [][]string{{r.From, r.To, r.Mode, blackout, Millis(r.TotalMS), cluster.Bytes(r.Bytes)}}
+	return v
+}
+
+// HadDowntime reports whether there was something to fall silent; a container that was stopped has no blackout.
+func HadDowntime(r cluster.MoveResult) bool { return r.DowntimeMS > 0 }
+
+// Stage is a stage with how much it has sent.
+func Stage(s cluster.Stage) string {
+	switch {
+	case s.Of > 0:
+		return fmt.Sprintf("%s, %s of %s", s.Name, mebibytes(min(s.Bytes, s.Of)), mebibytes(s.Of))
+	case s.Bytes > 0:
+		return fmt.Sprintf("%s, %s", s.Name, mebibytes(s.Bytes))
+	}
+	return s.Name
+}
+
+// mebibytes prints bytes that change while one looks.
+func mebibytes(n int64) string { return fmt.Sprintf("%d MiB", (n+1<<20-1)>>20) }
+
+// lastStage is the stage of a migration, "" if none is known.
+func lastStage(p *cluster.Progress) string {
+	if p == nil || len(p.Stages) == 0 {
+		return ""
+	}
+	return Stage(p.Stages[len(p.Stages)-1])
+}

@@ -1,0 +1,89 @@
+// Package view formats API objects as tables and text for humans. It does no input or output.
+//
+// The one rule for callers: scripts rely on -o json, not on these views, so put no data here that the JSON lacks.
+package view
+
+import (
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// View is how a value looks to people: a table, or a text of its own.
+type View struct {
+	Header      []string
+	WideColumns int // so many of the columns, the last ones, are shown by -o wide only
+	Rows        [][]string
+	Names       []string // for -o name
+	Text        string   // instead of the table
+	MaxLast     int      // the last column is cut after so many characters, but not by -o wide; 0: never
+}
+
+// MaxText is how many characters of a sentence a line shows.
+const MaxText = 100
+
+// Truncated returns the view with its last column cut or in full.
+func (v View) Truncated(on bool) View {
+	if !on {
+		v.MaxLast = 0
+	}
+	return v
+}
+
+// Table lays the columns out with two spaces between them.
+func (v View) Table() string {
+	columns := len(v.Header) - v.WideColumns
+	widths := make([]int, columns)
+	lines := append([][]string{v.Header}, v.Rows...)
+	for i, l := range lines {
+		if text := []rune(l[columns-1]); v.MaxLast > 0 && len(text) > v.MaxLast {
+			lines[i] = append(slices.Clone(l[:columns-1]), string(text[:v.MaxLast-1])+"…")
+		}
+	}
+	for _, l := range lines {
+		for i := range columns {
+			widths[i] = max(widths[i], utf8.RuneCountInString(l[i]))
+		}
+	}
+	var b strings.Builder
+	for _, l := range lines {
+		var line strings.Builder
+		for i := range columns {
+			line.WriteString(l[i])
+			line.WriteString(strings.Repeat(" ", widths[i]-utf8.RuneCountInString(l[i])+2))
+		}
+		b.WriteString(strings.TrimRight(line.String(), " "))
+		b.WriteByte('\n')
+	}
+	return b.String()
+}
+
+// Record lays out one object, a name and a value on each line; empty values are left out.
+func Record(pairs ...string) string {
+	v := View{Header: []string{"", ""}}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		for j, line := range strings.Split(pairs[i+1], "\n") {
+			name := pairs[i]
+			if j > 0 {
+				name = ""
+			}
+			if line != "" {
+				v.Rows = append(v.Rows, []string{name, line})
+			}
+		}
+	}
+	return strings.TrimPrefix(v.Table(), "\n")
+}
+
+// wrap breaks a sentence into lines of at most so many characters, between words.
+func wrap(text string, most int) []string {
+	var lines []string
+	line := ""
+	for _, word := range strings.Fields(text) {
+		if line != "" && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > most {
+			lines, line = append(lines, line), ""
+		}
+		line = strings.TrimSpace(line + " " + word)
+	}
+	return append(lines, line)
+}

@@ -1,0 +1,47 @@
+package view
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestTruncation(t *testing.T) {
+	op := api.Operation{Steps: []cluster.Move{{Name: "web", Why: strings.Repeat("word ", 40)}}}
+	table := Plan(op).Table()
+	if !strings.Contains(table, "…") || strings.Contains(Plan(op).Truncated(false).Table(), "…") {
+		t.Errorf("not cut:\n%s", table)
+	}
+	lines := wrap(strings.TrimSpace(op.Steps[0].Why), 50)
+	if len(lines) != 4 || len(lines[0]) != 49 || strings.Join(lines, " ") != strings.TrimSpace(op.Steps[0].Why) {
+		t.Errorf("wrapped into %q", lines)
+	}
+	text := Template(api.Template{Name: "x", Prepared: []string{op.Steps[0].Why, "short"}}).Text
+	for line := range strings.Lines(text) {
+		if len(line) > MaxText+1 {
+			t.Errorf("too long: %s", line)
+		}
+	}
+	if !strings.Contains(text, "\n            word") || !strings.Contains(text, "\n          short\n") {
+		t.Errorf("the sentences are not told apart:\n%s", text)
+	}
+}
+
+// Whether a container can be moved live is said before anyone tries.
+func TestMigratable(t *testing.T) {
+	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
+	for want, c := range map[string]api.Container{
+		"-":   {State: cluster.Stopped, Verdict: &verdict},
+		"yes": {State: cluster.Running, Verdict: &cluster.Verdict{}},
+		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {State: cluster.Running, Verdict: &verdict},
+	} {
+		if got := migratable(c); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	if got := blockers(api.Container{State: cluster.Running, Verdict: &verdict}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
+		t.Errorf("show says %q", got)
+	}
+}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/session"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
+)
+
+// openVZTool returns the tool of OpenVZ that a command line is for, and its arguments: the program is called by the tool's
+// name, or with it as its first word.
+func openVZTool(args []string) (tool string, rest []string) {
+	if tool = vzctl.Tool(args[0]); tool != "" {
+		return tool, args[1:]
+	}
+	if len(args) > 1 && vzctl.Tool(args[1]) == args[1] {
+		return args[1], args[2:]
+	}
+	return "", nil
+}
+
+func vzctlEnv(e *command.Env) vzctl.Env {
+	return vzctl.Env{
+		Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Version: command.Version().Version,
+		Hash: flags.HashPassword, Look: storage.ReadSourceFile,
+		Open: func(ctx context.Context, source string) (io.ReadCloser, error) {
+			return storage.OpenSource(ctx, e, source)
+		},
+		Connect: func() (*client.Client, error) {
+			return e.Connect(cmp.Or(e.Getenv("VZCLUSTER_HOST"), command.DefaultEndpoint))
+		},
+		Session: func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error) {
+			return session.Run(ctx, e, cl, ct, x, false)
+		},
+		Booted: func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error {
+			return container.WaitBooted(ctx, e, cl, ct, wait)
+		},
+		Console: func(ctx context.Context, cl *client.Client, ct string) error { return session.Console(ctx, e, cl, ct) },
+	}
+}

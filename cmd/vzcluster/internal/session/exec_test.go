@@ -69,9 +69,13 @@ func TestRunScript(t *testing.T) {
 }
 
 func TestExecInSeveral(t *testing.T) {
+	// The client returns before the handler does, so the test must wait for the handlers to record their requests.
+	var handlers sync.WaitGroup
 	var got api.Exec
 	var lock sync.Mutex
 	answer := func(w http.ResponseWriter, r *http.Request) {
+		handlers.Add(1)
+		defer handlers.Done()
 		code, mine := 0, api.Exec{}
 		if r.PathValue("ct") == "db" {
 			code = 5
@@ -88,6 +92,7 @@ func TestExecInSeveral(t *testing.T) {
 		"exec -l tier=front -- ls -l": {Stderr: "web: bye\n"},
 	} {
 		r := f.Run(strings.Fields(args)...)
+		handlers.Wait()
 		lines := strings.SplitAfter(r.Stderr, "\n")
 		slices.Sort(lines)
 		r.Stderr = strings.Join(lines, "")

@@ -64,7 +64,7 @@ func TestHTTPSWithAnIdentity(t *testing.T) {
 	if err := trust.SaveIdentity(foreign, hostIdentity(t, otherCA, otherKey, "host2")); err != nil {
 		t.Fatal(err)
 	}
-	if r := f.RunWith(with(foreign), "", "ls", "-H", s.URL); r.Code != 1 || !strings.Contains(r.Stderr, "no member of this cluster") {
+	if r := f.RunWith(with(foreign), "", "ls", "-H", s.URL); r.Code != 1 || !strings.Contains(r.Stderr, "not a member of this cluster") {
 		t.Errorf("a foreign identity: %+v", r)
 	}
 	if err := os.WriteFile(filepath.Join(foreign, "identity.pem"), []byte("rubbish"), 0o600); err != nil {

@@ -16,8 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
 )
 
-// openVZTool returns the tool of OpenVZ that a command line is for, and its arguments: the program is called by the tool's
-// name, or with it as its first word.
+// openVZTool returns the OpenVZ tool that the program name or the first argument selects, and the tool's arguments.
 func openVZTool(args []string) (tool string, rest []string) {
 	if tool = vzctl.Tool(args[0]); tool != "" {
 		return tool, args[1:]

@@ -33,16 +33,16 @@ Example:
 			if r.Limits, err = flags.ReadLimits(c); err != nil {
 				return err
 			}
-			room, err := cl.Capacity(ctx, r)
+			capacity, err := cl.Capacity(ctx, r)
 			if err != nil {
 				return err
 			}
 			v := view.View{
 				Header: []string{"FIT NOW", "AFTER A HOST FAILURE", "WORST HOST TO LOSE"},
-				Rows:   [][]string{{strconv.Itoa(room.Now), strconv.Itoa(room.AfterLoss), view.Dash(room.Worst)}},
-				Names:  []string{strconv.Itoa(room.Now)},
+				Rows:   [][]string{{strconv.Itoa(capacity.Now), strconv.Itoa(capacity.AfterLoss), view.Dash(capacity.Worst)}},
+				Names:  []string{strconv.Itoa(capacity.Now)},
 			}
-			return e.Show(c, room, v)
+			return e.Show(c, capacity, v)
 		}),
 	}
 }

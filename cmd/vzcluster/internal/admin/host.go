@@ -74,7 +74,7 @@ func drain(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	})
 }
 
-// checkDrainable refuses a plan that leaves containers on the host, and lists all of them.
+// checkDrainable returns an error that names the containers that plan leaves on host, if any.
 func checkDrainable(ctx context.Context, cl *client.Client, host string, plan api.Operation) error {
 	cs, err := cl.Containers(ctx)
 	if err != nil {

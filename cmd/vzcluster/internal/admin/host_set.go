@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// hostSettingCommands are those that change what a host is for, or whether it is on.
+// hostSettingCommands returns the subcommands that configure, power and remove a host.
 func hostSettingCommands() []*cli.Command {
 	power := func(on bool) cli.ActionFunc {
 		return command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -194,7 +194,7 @@ func hostRequest(ctx context.Context, c *cli.Context, cl *client.Client) (r api.
 	return r, nil
 }
 
-// readReserve is what a host keeps for itself, with the changes.
+// readReserve returns the host's reserved resources with the flags applied.
 func readReserve(ctx context.Context, c *cli.Context, cl *client.Client) (*cluster.Resources, error) {
 	hs, err := cl.Hosts(ctx)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// readPlan reads the moves of a plan that was printed as JSON; no file means no moves.
+// readPlan reads the steps of a plan that was saved as JSON. It returns nil if file is empty.
 func readPlan(file string) ([]cluster.Move, error) {
 	if file == "" {
 		return nil, nil
@@ -48,16 +48,16 @@ func planFlags() []cli.Flag {
 	}
 }
 
-// planRun is a drain or a consolidation.
+// planRun describes how to create and report one kind of plan.
 type planRun struct {
 	cl              *client.Client
 	name, emptyText string
-	question        string // asked even when nothing is moved; empty: whether the moves are to be made
+	question        string // asked even if the plan is empty; "" selects the default question
 	start           func(dry bool) (api.Operation, error)
-	check           func(plan api.Operation) error // why a plan would be refused; may be nil
+	check           func(plan api.Operation) error // returns why the plan must be refused; may be nil
 }
 
-// runPlan shows the plan, asks on a terminal, starts it, and follows it to its end.
+// runPlan shows the plan, asks for confirmation on a terminal, starts the plan and waits for it.
 func runPlan(ctx context.Context, e *command.Env, c *cli.Context, p planRun) error {
 	if n := c.Int("parallel"); n < 1 || n > api.MaxParallel {
 		return command.Usagef(c, "--parallel must be between 1 and %d", api.MaxParallel)
@@ -106,7 +106,7 @@ func runPlan(ctx context.Context, e *command.Env, c *cli.Context, p planRun) err
 	return operation.Err(op, p.name)
 }
 
-// confirmPlan asks on a terminal whether a plan is to be carried out.
+// confirmPlan asks for confirmation if standard input is a terminal.
 func confirmPlan(e *command.Env, c *cli.Context, plan api.Operation, p planRun) error {
 	switch {
 	case c.Bool("yes"), !e.IsTerminal(e.Stdin):
@@ -119,7 +119,7 @@ func confirmPlan(e *command.Env, c *cli.Context, plan api.Operation, p planRun) 
 	return nil
 }
 
-// showPlan prints a plan; one without moves is a sentence, unless it is refused: then the refusal is said instead.
+// showPlan prints a plan. For an empty plan it prints one sentence, or nothing if the caller reports refused.
 func showPlan(e *command.Env, c *cli.Context, op api.Operation, p planRun, refused error) error {
 	v := view.Plan(op)
 	if c.Bool("explain") {
@@ -144,7 +144,7 @@ func planRequest(c *cli.Context, dry bool) api.PlanRequest {
 	return api.PlanRequest{DryRun: dry, Save: c.Bool("save"), Partial: c.Bool("partial"), Offline: c.Bool("offline"), Parallel: c.Int("parallel")}
 }
 
-// showSavedPlan tells what to do with a plan that waits for approval.
+// showSavedPlan prints a saved plan and how to approve it.
 func showSavedPlan(e *command.Env, c *cli.Context, op api.Operation) error {
 	e.Progressf("saved plan %[1]s; review it with 'vzcluster plan show %[1]s' and run it with 'vzcluster plan approve %[1]s'", op.ID)
 	v := view.Plan(op)

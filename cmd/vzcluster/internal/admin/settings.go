@@ -142,7 +142,7 @@ func settingsView(s api.Settings) view.View {
 		"migration rate", orUnlimited(int(p.MoveRate), p.MoveRate.String()))}
 }
 
-// orUnlimited says so of a limit that is none.
+// orUnlimited returns text, or "unlimited" if n is 0.
 func orUnlimited(n int, text string) string {
 	if n == 0 {
 		return "unlimited"

@@ -25,7 +25,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// Agent is an agent that answers from a map of routes and remembers what it was asked.
+// Agent is a fake agent that serves canned answers and records the requests.
 type Agent struct {
 	t        *testing.T
 	commands []func() []*cli.Command
@@ -44,7 +44,7 @@ func NewAgent(t *testing.T, answers map[api.Route]any, commands ...func() []*cli
 		t.Fatal(err)
 	}
 	mux := http.NewServeMux()
-	if containers, ok := answers[api.RouteContainers]; ok { // an agent's list is made of them too
+	if containers, ok := answers[api.RouteContainers]; ok { // the agent derives the short list from the containers
 		mux.HandleFunc(string(api.RouteList), func(w http.ResponseWriter, r *http.Request) { f.answer(w, r, listed(containers)) })
 	}
 	for route, answer := range answers {
@@ -97,7 +97,7 @@ func (f *Agent) LastBody() string {
 	return "{" + body
 }
 
-// Result is what a command line did.
+// Result is the exit code and output of a command line.
 type Result struct {
 	Code           int
 	Stdout, Stderr string
@@ -109,7 +109,7 @@ func (f *Agent) Run(args ...string) Result {
 	return f.RunWith(nil, "", args...)
 }
 
-// RunWith changes the environment first and gives the command an input.
+// RunWith is like Run, with standard input and an optional function that modifies the Env.
 func (f *Agent) RunWith(change func(*command.Env), stdin string, args ...string) Result {
 	f.t.Helper()
 	var stdout, stderr bytes.Buffer
@@ -138,7 +138,7 @@ func NewEnv(stdout, stderr io.Writer) *command.Env {
 
 func OnTerminal(e *command.Env) { e.IsTerminal = func(any) bool { return true } }
 
-// Sequence answers with one value after the other, then always with the last.
+// Sequence returns an answer that yields values in order and then repeats the last one.
 func Sequence(values ...any) func() any {
 	return func() any {
 		v := values[0]
@@ -149,7 +149,7 @@ func Sequence(values ...any) func() any {
 	}
 }
 
-// ExecServer runs a session that echoes its input and ends with a code.
+// ExecServer returns an exec handler that stores the request in got, echoes its input and exits with code.
 func ExecServer(t *testing.T, code int, got *api.Exec) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, nil)

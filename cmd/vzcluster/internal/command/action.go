@@ -24,10 +24,11 @@ func (e *Env) Connect(endpoint string) (*client.Client, error) {
 	return client.New(endpoint, conf)
 }
 
-// Action is a command's action that talks to an agent.
+// Action implements a command that needs an agent.
 type Action func(ctx context.Context, e *Env, c *cli.Context, cl *client.Client) error
 
-// WithClient checks the number of arguments (most < 0: any number), connects, and acts.
+// WithClient returns an action that checks the argument count, connects to the agent and calls do. A negative most
+// means no maximum.
 func WithClient(least, most int, do Action) cli.ActionFunc {
 	return WithEnv(least, most, func(e *Env, c *cli.Context) error {
 		cl, err := e.Client(c)
@@ -52,7 +53,7 @@ func WithEnv(least, most int, do func(e *Env, c *cli.Context) error) cli.ActionF
 	}
 }
 
-// CheckArgs refuses too few and too many arguments.
+// CheckArgs returns a usage error unless the command has between least and most arguments.
 func CheckArgs(c *cli.Context, least, most int) error {
 	n := c.Args().Len()
 	switch {

@@ -54,15 +54,15 @@ Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'
 		ErrWriter:                 e.Stderr,
 		HideVersion:               true,
 		DisableSliceFlagSeparator: true,
-		ExitErrHandler:            func(*cli.Context, error) {}, // run decides
+		ExitErrHandler:            func(*cli.Context, error) {}, // Run handles errors
 		OnUsageError:              OnUsageError,
 		Before:                    checkFormat,
 	}
 	walk(app.Commands, func(c *cli.Command) {
-		c.OnUsageError, c.HideHelpCommand = OnUsageError, true // permute knows `help` itself
+		c.OnUsageError, c.HideHelpCommand = OnUsageError, true // Permute handles "help"
 		for _, f := range c.Flags {
 			if b, ok := f.(*cli.BoolFlag); ok {
-				b.DisableDefaultText = !b.Value // nobody has to be told that what is not said is not so
+				b.DisableDefaultText = !b.Value // omit "(default: false)"
 			}
 		}
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// bashCompletion asks the program itself; where it knows nothing, bash offers files.
+// bashCompletion calls the hidden complete command. If that prints nothing, bash completes file names.
 const bashCompletion = `_vzcluster() {
     local IFS=$'\n'
     COMPREPLY=($("${COMP_WORDS[0]}" complete -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null))
@@ -40,13 +40,13 @@ Enable it for all users:
 	}
 }
 
-// completeCommand is what the shell asks: its arguments are the words so far, the last one unfinished.
+// completeCommand prints completions. Its arguments are the words typed so far; the last one is incomplete.
 func completeCommand() *cli.Command {
 	return &cli.Command{Name: "complete", Hidden: true, Action: WithClient(1, -1, func(ctx context.Context, e *Env, c *cli.Context, cl *client.Client) error {
 		words := c.Args().Slice()
 		last := words[len(words)-1]
 		fixed, kind := nextWords(c.App, words[:len(words)-1], strings.HasPrefix(last, "-"))
-		ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // nobody waits longer for a key
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // do not block the shell
 		defer cancel()
 		for _, word := range append(fixed, listNames(ctx, cl, kind)...) {
 			if strings.HasPrefix(word, last) {
@@ -57,8 +57,8 @@ func completeCommand() *cli.Command {
 	})}
 }
 
-// nextWords says what can follow the words of a command line: some fixed words, or what an argument or option stands for, as
-// its help has it: CT, HOST or TEMPLATE.
+// nextWords returns what can follow words: either fixed words, or the kind of name that the help expects there (CT,
+// HOST or TEMPLATE).
 func nextWords(app *cli.App, words []string, option bool) (fixed []string, kind string) {
 	p := &permuter{app: app, path: "vzcluster", commands: app.Commands, rest: words}
 	for len(p.rest) > 0 {
@@ -101,7 +101,7 @@ func flagValueKind(f cli.Flag) string {
 	return ""
 }
 
-// listNames asks the cluster; without an answer there is nothing to offer.
+// listNames returns the sorted names of a kind of object, or nothing if the agent does not respond.
 func listNames(ctx context.Context, cl *client.Client, kind string) (names []string) {
 	switch kind {
 	case "CT":

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// Ask puts a question that is answered by y or yes on the terminal; anything else is an error that ends the command.
+// Ask prints a question and returns an error unless the user answers y or yes.
 func (e *Env) Ask(format string, args ...any) error {
 	fmt.Fprintf(e.Stderr, format+" [y/N] ", args...)
 	answer, err := bufio.NewReader(e.Stdin).ReadString('\n')
@@ -24,7 +24,7 @@ func (e *Env) Ask(format string, args ...any) error {
 	return api.Errorf(api.CodeFailed, "", "canceled; nothing was changed")
 }
 
-// Confirm asks before something is lost, unless --yes was said.
+// Confirm asks before a destructive action unless --yes is set. Without a terminal it returns a usage error.
 func (e *Env) Confirm(c *cli.Context, format string, args ...any) error {
 	if c.Bool("yes") {
 		return nil

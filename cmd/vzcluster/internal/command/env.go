@@ -15,7 +15,7 @@ import (
 	"golang.org/x/term"
 )
 
-// Env is what a command may touch of the outside; tests put their own in.
+// Env is a command's access to the outside world. Tests replace its fields.
 type Env struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
@@ -30,7 +30,7 @@ func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
 	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Sleep: sleep}
 }
 
-// Progressf prints a line for people to stderr.
+// Progressf prints a line to standard error.
 func (e *Env) Progressf(format string, args ...any) {
 	fmt.Fprintf(e.Stderr, format+"\n", args...)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// OnUsageError gets what the flag parser of cli finds wrong: values that are no numbers and required flags.
+// OnUsageError converts a flag parsing error of urfave/cli to a usage error.
 func OnUsageError(c *cli.Context, err error, _ bool) error {
 	bad := regexp.MustCompile(`^invalid (boolean )?value "(.*)" for (?:flag )?-([^:]*):`).FindStringSubmatch(err.Error())
 	switch {
@@ -22,19 +22,19 @@ func OnUsageError(c *cli.Context, err error, _ bool) error {
 	return Usagef(c, "--%s: invalid number %q", bad[3], bad[2])
 }
 
-// ExitCode ends a command with a code of its own and without a word; it is a cli.ExitCoder.
+// ExitCode is an error that sets the exit code and prints nothing. It implements cli.ExitCoder.
 type ExitCode int
 
 func (c ExitCode) Error() string { return "" }
 
 func (c ExitCode) ExitCode() int { return int(c) }
 
-// Usagef makes a usage error that points to the command's help.
+// Usagef returns a usage error that refers to the command's help.
 func Usagef(c *cli.Context, format string, args ...any) error {
 	return api.Errorf(api.CodeUsage, fmt.Sprintf("see '%s --help'", commandPath(c)), format, args...)
 }
 
-// commandPath is the command as the user typed it, "vzcluster host drain".
+// commandPath returns the full name of the command, such as "vzcluster host drain".
 func commandPath(c *cli.Context) string {
 	if c.Command == nil || c.Command.HelpName == "" {
 		return "vzcluster"

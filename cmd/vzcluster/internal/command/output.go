@@ -17,7 +17,7 @@ import (
 
 func formats() []string { return []string{"table", "wide", "json", "yaml", "name"} }
 
-// HumanOutput says whether the output is read by people.
+// HumanOutput reports whether the output format is table or wide.
 func HumanOutput(c *cli.Context) bool {
 	f := c.String("output")
 	return f == "table" || f == "wide"
@@ -53,13 +53,13 @@ func (e *Env) Show(c *cli.Context, value any, v view.View) error {
 	return err
 }
 
-// ShowContainer shows one container and what the user should know of what was just done with it.
+// ShowContainer prints a container and the notes that the agent returned with it.
 func (e *Env) ShowContainer(c *cli.Context, ct api.Container) error {
 	e.PrintNotes(ct)
 	return e.Show(c, ct, view.Containers([]api.Container{ct}))
 }
 
-// PrintNotes prints what containers' answers say beside the point.
+// PrintNotes prints the notes that the agent returned with each container.
 func (e *Env) PrintNotes(cs ...api.Container) {
 	for _, ct := range cs {
 		for _, note := range ct.Notes {
@@ -68,7 +68,7 @@ func (e *Env) PrintNotes(cs ...api.Container) {
 	}
 }
 
-// printValue writes JSON, or the same as YAML: both have the fields and the order of the API.
+// printValue writes value as JSON or YAML. Both use the API's field names and order.
 func printValue(w io.Writer, format string, value any) error {
 	if rv := reflect.ValueOf(value); rv.Kind() == reflect.Slice && rv.IsNil() {
 		value = []struct{}{} // an empty list, not null

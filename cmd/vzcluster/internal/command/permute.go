@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// passThroughAfter says after how many arguments a command's line belongs to a program that it runs.
+// passThroughAfter returns the number of arguments after which the rest of the line belongs to another program, or -1.
 func passThroughAfter(command string) int {
 	switch command {
 	case "vzcluster exec", "vzcluster lab exec":
@@ -22,9 +22,9 @@ func passThroughAfter(command string) int {
 	return -1
 }
 
-// Permute brings a command line into the order that cli parses: global flags, command, its flags, "--", arguments.
-// cli itself stops at the first argument, so that `create 105 --ram 1G` would silently set nothing. It also refuses
-// what it does not know. What follows "--", or the container of exec, is left alone.
+// Permute reorders a command line for urfave/cli: global flags, command, command flags, "--", arguments. The library
+// stops parsing flags at the first argument, so "create 105 --ram 1G" would silently ignore --ram. Permute also rejects
+// unknown commands and flags. It does not touch what follows "--" or the container argument of exec.
 func Permute(app *cli.App, args []string) ([]string, error) {
 	p := &permuter{app: app, path: "vzcluster", commands: app.Commands, rest: args[1:]}
 	for len(p.rest) > 0 {
@@ -50,10 +50,10 @@ func Permute(app *cli.App, args []string) ([]string, error) {
 
 type permuter struct {
 	app      *cli.App
-	path     string // "vzcluster host drain", as far as it is known
+	path     string // the command so far, such as "vzcluster host drain"
 	commands []*cli.Command
 	command  *cli.Command
-	rest     []string // not looked at yet
+	rest     []string // not yet parsed
 	help     bool
 
 	global, words, flags, args []string
@@ -63,7 +63,7 @@ func (p *permuter) usagef(format string, args ...any) error {
 	return api.Errorf(api.CodeUsage, fmt.Sprintf("see '%s --help'", p.path), format, args...)
 }
 
-// missingFlag is the first flag that the command cannot do without and was not given; cli would print all of the help.
+// missingFlag returns the first required flag that is missing. Left to itself, urfave/cli would print the whole help.
 func (p *permuter) missingFlag() string {
 	if p.command == nil {
 		return ""
@@ -106,7 +106,7 @@ func (p *permuter) next() error {
 	return nil
 }
 
-// enter takes a word as the name of a command.
+// enter descends into the subcommand named word.
 func (p *permuter) enter(word string) error {
 	i := slices.IndexFunc(p.commands, func(c *cli.Command) bool { return slices.Contains(c.Names(), word) })
 	if i < 0 {
@@ -133,7 +133,7 @@ func (p *permuter) names() []string {
 	return names
 }
 
-// findNested finds a command that is only part of another one, as `drain` is of `host`.
+// findNested returns the path of a nested command named word, such as "host drain" for "drain".
 func (p *permuter) findNested(word string) string {
 	for _, c := range p.commands {
 		if !c.Hidden && c.Command(word) != nil {
@@ -143,7 +143,7 @@ func (p *permuter) findNested(word string) string {
 	return ""
 }
 
-// flag takes a word that starts with a dash: --name, --name=value, -n value, -nvalue, or several short ones in one.
+// flag parses --name, --name=value, -n value, -nvalue or combined short flags.
 func (p *permuter) flag(word string) error {
 	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	if name == "h" || name == "help" {
@@ -168,7 +168,7 @@ func (p *permuter) flag(word string) error {
 	return p.usagef("unknown flag %s%s", strings.SplitN(word, "=", 2)[0], hint)
 }
 
-// shortFlags takes -itx as -i -t -x; one that wants a value takes the rest of the word.
+// shortFlags parses -itx as -i -t -x. A flag that needs a value consumes the rest of the word.
 func (p *permuter) shortFlags(letters string) error {
 	for i := range letters {
 		f, global := p.find(letters[i : i+1])

@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 )
 
-// SelectorFlags choose the containers of a command that takes several.
+// SelectorFlags returns the flags that select containers instead of naming them.
 func SelectorFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "select containers by label, as `KEY[=VALUE]`; if repeated, all must match"},
@@ -22,7 +22,7 @@ func SelectorFlags() []cli.Flag {
 
 func HasSelector(c *cli.Context) bool { return c.IsSet("selector") || c.Bool("all") }
 
-// SelectArgs returns the names of the containers that a command is to act on: its arguments, or those that are selected.
+// SelectArgs returns the containers that the arguments name or the selector flags match.
 func SelectArgs(ctx context.Context, c *cli.Context, cl *client.Client) ([]string, error) {
 	return Select(ctx, c, cl, c.Args().Slice())
 }
@@ -66,7 +66,7 @@ func MatchLabels(ct api.Container, labels []string) bool {
 	return true
 }
 
-// Pick returns the containers with some names or CTIDs, in the order of the list.
+// Pick returns the containers in cs with the given names or CTIDs. It fails if one is missing.
 func Pick(cs []api.Container, names []string) ([]api.Container, error) {
 	known := map[string]bool{}
 	var picked []api.Container

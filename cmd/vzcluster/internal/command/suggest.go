@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// synonym are words of docker, kubectl, Incus and Proxmox for what has another name here.
+// synonym maps a command or flag of Docker, kubectl, Incus or Proxmox to its name here.
 func synonym(word string) string {
 	return map[string]string{
 		"delete": "destroy", "show": "list", "inspect": "show", "info": "show", "config": "set", "move": "migrate", "mv": "migrate", "launch": "run", "kill": "stop", "pause": "suspend", "node": "host", "nodes": "host", "image": "template", "images": "template",
@@ -18,7 +18,7 @@ func Suggest(word string, names []string) string {
 	if other := synonym(word); slices.Contains(names, other) {
 		return other
 	}
-	best, at := "", 3 // at most two slips
+	best, at := "", 3 // at most two edits
 	for _, n := range names {
 		d := editDistance(word, n)
 		if len(word) > 2 && strings.HasPrefix(n, word) {
@@ -31,7 +31,7 @@ func Suggest(word string, names []string) string {
 	return best
 }
 
-// editDistance counts the letters to insert, remove or replace to make b of a.
+// editDistance returns the Levenshtein distance between a and b.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

@@ -21,7 +21,7 @@ func (e *Env) tlsFor(endpoint string) (*tls.Config, error) {
 	return clientTLS(cmp.Or(e.Getenv("VZCLUSTER_IDENTITY"), defaultIdentity), endpoint)
 }
 
-// CheckToken says what is wrong with the text of a join token; the cluster knows whether it is valid.
+// CheckToken checks the syntax of a join token. Only the cluster can tell whether it is valid.
 func CheckToken(text string) error {
 	if _, err := trust.ParseToken(text); err != nil {
 		return errors.New("invalid join token; copy the complete output of 'vzcluster token create'")
@@ -29,7 +29,7 @@ func CheckToken(text string) error {
 	return nil
 }
 
-// clientTLS proves that the caller is a member of the cluster, with the identity in dir; any member may answer.
+// clientTLS authenticates with the host identity in dir and accepts any host of the same cluster as the server.
 func clientTLS(dir, endpoint string) (*tls.Config, error) {
 	const hint = "run this as root on a cluster host, set VZCLUSTER_IDENTITY, or use the agent's socket"
 	id, err := trust.LoadIdentity(dir)

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// VersionInfo is what `version -o json` prints.
+// VersionInfo is the output of 'version -o json'.
 type VersionInfo struct {
 	Version  string `json:"version"`
 	Revision string `json:"revision,omitempty"`
@@ -19,7 +19,7 @@ type VersionInfo struct {
 	Platform string `json:"platform"`
 }
 
-// Version reads what the linker recorded.
+// Version returns the build information of this binary.
 func Version() VersionInfo {
 	v := VersionInfo{Version: "devel", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()

@@ -99,7 +99,7 @@ func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 	return ct, nil
 }
 
-// WaitRunning asks until the container runs or has failed.
+// WaitRunning polls until the container is running or has failed, for at most wait.
 func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.Container, wait time.Duration) (api.Container, error) {
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -154,7 +154,7 @@ func placeCommand() *cli.Command {
 	}
 }
 
-// showPreemption prints what would be moved so that the container has room.
+// showPreemption prints the migrations that would free capacity for the container.
 func showPreemption(e *command.Env, p api.PlaceReply) error {
 	e.Progressf("%s", p.Why)
 	for i, m := range p.Moves {
@@ -184,8 +184,8 @@ func placeView(p api.PlaceReply, why bool) view.View {
 	return v
 }
 
-// createAndProvision has containers created, and the files inside changed that the command line names; what is to be started begins after that.
-// If a file cannot be changed, nothing is left of them.
+// createAndProvision calls create and then sets the requested passwords, SSH keys and time zone. The containers start
+// only after that. If provisioning fails, they are destroyed.
 func createAndProvision(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r *api.CreateRequest, create func() ([]int, error)) error {
 	inside, files, err := flags.ProvisionRequest(e, c)
 	if err != nil {
@@ -214,7 +214,7 @@ func createAndProvision(ctx context.Context, e *command.Env, c *cli.Context, cl 
 	return nil
 }
 
-// destroyAll deletes containers that were made for nothing, also when nobody waits any more.
+// destroyAll permanently deletes containers, even if ctx is canceled.
 func destroyAll(ctx context.Context, cl *client.Client, made []int) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()

@@ -46,7 +46,7 @@ func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	return e.Show(c, made, createdView(made))
 }
 
-// waitAllRunning waits until all of several containers run, those that wait for room aside.
+// waitAllRunning waits until all placed containers are running. It skips those that wait for capacity.
 func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, made []api.Created) error {
 	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
 	if err != nil {

@@ -25,7 +25,8 @@ func graceFlag() cli.Flag {
 	return &cli.StringFlag{Name: "grace", Value: "30s", Usage: "kill the container if it has not shut down after `DURATION`"}
 }
 
-// forSelected is for commands of the form CT [WORD] whose CT was left out for a selector. It lists what the containers have become.
+// forSelected calls do for each selected container and prints the results. It serves commands of the form CT [ARG],
+// where a selector replaces CT.
 func forSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, do func(name string) (api.Container, error)) error {
 	names, err := command.Select(ctx, c, cl, c.Args().Tail())
 	if err != nil {
@@ -74,8 +75,7 @@ func start(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	return nil
 }
 
-// bootStateScript says "starting" as long as OpenRC, sysvinit or Upstart start services: before the last runlevel, or with the script
-// that goes through it still at work.
+// bootStateScript prints "starting" while OpenRC, sysvinit or Upstart has not reached or finished its final runlevel.
 const bootStateScript = `starting() { echo starting; exit; }
 if [ -x /sbin/openrc ]; then
 	case $(cat /run/openrc/softlevel) in ''|sysinit|boot) starting;; esac
@@ -87,7 +87,7 @@ elif [ -x /etc/init.d/rc ] || [ -x /etc/rc.d/rc ]; then
 	done
 fi`
 
-// WaitBooted returns when the boot of a container that runs has ended.
+// WaitBooted waits at most wait for a running container to finish booting.
 func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name string, wait time.Duration) error {
 	ct, err := cl.Container(ctx, name)
 	if err != nil {
@@ -104,9 +104,9 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	for {
-		var said strings.Builder
-		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &said, Stderr: io.Discard})
-		switch state := strings.TrimSpace(said.String()); {
+		var output strings.Builder
+		_, err := cl.Exec(waiting, name, api.Exec{Args: ask}, client.Streams{Stdout: &output, Stderr: io.Discard})
+		switch state := strings.TrimSpace(output.String()); {
 		case err == nil && (state == "running" || !t.Systemd && state != "starting"):
 			return nil
 		case err == nil && state == "degraded":
@@ -175,7 +175,7 @@ Example:
 	}
 }
 
-// lifecycleAction does one thing to every container that is named and prints what they have become.
+// lifecycleAction returns a command action that calls runAction.
 func lifecycleAction(what string) command.Action {
 	return func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 		return runAction(ctx, e, c, cl, what)
@@ -204,8 +204,8 @@ func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	return runAction(ctx, e, c, cl, "destroy")
 }
 
-// runAction acts on one container after the other, also when it fails for some: those are reported as they come, and the
-// first failure decides the exit code. A name that does not exist ends it before anything is done.
+// runAction applies an action such as "stop" to each selected container and prints the results. An unknown name fails
+// the command before anything is changed.
 func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string) error {
 	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
 	if err != nil {
@@ -233,7 +233,7 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 		v.Text = destroyedText(done)
 	}
 	var value any = done
-	if c.Args().Len() == 1 { // several that were selected are a list, even if they are one
+	if c.Args().Len() == 1 { // a selector always yields a list, even of one
 		value = done[0]
 	}
 	if err := e.Show(c, value, v); err != nil {
@@ -242,8 +242,8 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	return failed
 }
 
-// forEach does something to one container after the other and returns what they have become. Of several, the failures are
-// reported as they come, and the first decides the exit code.
+// forEach calls do for each name in order. With several names it prints each failure and continues; the first failure
+// determines the exit code.
 func forEach(ctx context.Context, e *command.Env, names []string, do func(name string) (api.Container, error)) (done []api.Container, failed error) {
 	for _, name := range names {
 		ct, err := do(name)

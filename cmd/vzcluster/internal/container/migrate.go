@@ -76,9 +76,9 @@ func migrate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	return showMigration(e, c, ct, op)
 }
 
-// runMigration carries a migration out. If the mode is free and the rounds have shown that a live one cannot keep the downtime, post-copy is
-// tried where the cluster's settings allow it; the target has kept the layer for that. In mode auto a failed dump or restore is
-// followed by a near-live migration.
+// runMigration migrates a container and waits for the result. If the user left the mode open and pre-copy cannot meet
+// the downtime limit, it retries with post-copy where the settings allow that; the target has cached the layer. In mode
+// auto it retries a failed dump or restore as a near-live migration.
 func runMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, ct string, r api.MigrateRequest) (api.Operation, error) {
 	op, err := cl.Migrate(ctx, ct, r)
 	if err == nil {
@@ -100,7 +100,7 @@ func runMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 	return runMigration(ctx, e, c, cl, ct, r)
 }
 
-// migrateSelected leaves those alone that are where they should be, so that a repeat does the rest.
+// migrateSelected skips containers that are already on the target, so that repeating the command migrates the rest.
 func migrateSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, r api.MigrateRequest) error {
 	if c.Bool("check-only") {
 		return command.Usagef(c, "--check-only takes a single container; 'vzcluster ls -o wide' shows the result for all")
@@ -121,7 +121,7 @@ func migrateSelected(ctx context.Context, e *command.Env, c *cli.Context, cl *cl
 	})
 }
 
-// migrateRequest reads the flags; what the agent would refuse is not asked for.
+// migrateRequest builds and validates the request from the flags.
 func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 	r := api.MigrateRequest{To: c.Args().Get(1), Mode: c.String("mode"), Force: c.Bool("force")}
 	if c.IsSet("mode") && !slices.Contains(api.Modes(), r.Mode) {
@@ -143,7 +143,7 @@ func migrateRequest(c *cli.Context) (api.MigrateRequest, error) {
 	return r, nil
 }
 
-// migrationError says why a migration has not moved its container.
+// migrationError returns the error of a finished migration, or nil if it succeeded.
 func migrationError(ct string, op api.Operation) error {
 	if op.Status == cluster.OpAborted && op.Refused {
 		return api.Errorf(api.CodeRefused, "", "%s is still running on %s: %s", ct, op.From, view.Dash(op.Error))
@@ -158,7 +158,7 @@ func migrationError(ct string, op api.Operation) error {
 	return operation.Err(op, "migration of "+ct)
 }
 
-// showMigration prints what a migration measured, or fails with its reason.
+// showMigration prints the result of a finished migration or returns its error.
 func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) error {
 	if err := migrationError(ct, op); err != nil {
 		return err
@@ -185,7 +185,7 @@ func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) 
 	return e.Show(c, r, v)
 }
 
-// migrationSummary is a migration in one line.
+// migrationSummary formats a migration's result as one line.
 func migrationSummary(ct string, r cluster.MoveResult) string {
 	if !view.HadDowntime(r) {
 		return fmt.Sprintf("%s was migrated to %s (not running)\n", ct, r.To)
@@ -197,7 +197,7 @@ func migrationSummary(ct string, r cluster.MoveResult) string {
 	return fmt.Sprintf("%s: %s -> %s, downtime %s%s, %s total, %s sent\n", ct, r.From, r.To, view.Millis(r.DowntimeMS), over, view.Duration(r.TotalMS), cluster.Bytes(r.Bytes))
 }
 
-// showPreflight prints a preflight; a container that can't be moved is a refusal.
+// showPreflight prints a preflight result. It returns a refusal if the container cannot be live-migrated.
 func showPreflight(e *command.Env, c *cli.Context, ct string, v api.Verdict) error {
 	out := view.View{Header: []string{"PROCESS", "UNIT", "BLOCKER", "FIX"}, Names: []string{v.To}}
 	for _, b := range v.Blockers {
@@ -230,7 +230,7 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.Verdict) err
 	return nil
 }
 
-// blockerText is a blocker and its remedy in one line.
+// blockerText formats a blocker and its fix as one line.
 func blockerText(b api.Blocker) string {
 	text := b.What
 	if b.Process != "" {

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
-// updateAction makes the action of a command that changes one container.
+// updateAction returns an action that sends the given request for one container.
 func updateAction(least, most int, request func(c *cli.Context) (api.SetRequest, error)) cli.ActionFunc {
 	return command.WithClient(least, most, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 		r, err := request(c)

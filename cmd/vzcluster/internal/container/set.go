@@ -51,7 +51,7 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 			return Update(ctx, c, cl, name, r)
 		}
 		first := inside
-		first.Check = true // all or nothing: the rest may be refused too
+		first.Check = true // check first, because Update may still fail
 		if err := cl.Inside(ctx, name, first); err != nil {
 			return api.Container{}, err
 		}
@@ -77,7 +77,7 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 	return failed
 }
 
-// Update changes what the cluster keeps of a container.
+// Update sends r, together with the placement rules that the flags change, for one container.
 func Update(ctx context.Context, c *cli.Context, cl *client.Client, name string, r api.SetRequest) (api.Container, error) {
 	if !hasFlagsExcept(c, command.SelectorFlags(), flags.Provision()) {
 		return cl.Container(ctx, name)
@@ -96,7 +96,7 @@ func Update(ctx context.Context, c *cli.Context, cl *client.Client, name string,
 	return cl.Set(ctx, name, r)
 }
 
-// hasFlagsExcept says whether something is said beside some flags.
+// hasFlagsExcept reports whether any flag is set other than those in but.
 func hasFlagsExcept(c *cli.Context, but ...[]cli.Flag) bool {
 	beside := slices.Concat(but...)
 	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool {

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// taskTimeoutFlag is how long what copies a disk is waited for.
+// taskTimeoutFlag returns the --timeout flag of commands that copy a disk.
 func taskTimeoutFlag() cli.Flag {
 	return &cli.StringFlag{Name: "timeout", Value: "10m", Usage: "wait at most `DURATION`; the operation continues after a timeout"}
 }

@@ -39,8 +39,8 @@ import (
 
 const defaultConfig = "/etc/vzcluster/agent.yaml"
 
-// The agent holds little that lives long, but a migration allocates much within a second. To collect it and to give it back to
-// the kernel at once took nearly a fifth of the agents' time, also while a container stood still.
+// The agent has little long-lived memory, but a migration allocates a lot within a second. With the default settings,
+// collecting and returning that memory took nearly a fifth of the agent's time, including during the downtime.
 const (
 	gcPercent   = 200
 	memoryLimit = 256 << 20 // bytes, soft
@@ -74,14 +74,14 @@ func agentCommand() *cli.Command {
 	}
 }
 
-// agentConfig reads the file and fills in what it leaves to the machine.
+// agentConfig loads the configuration and detects the values that it omits.
 func agentConfig(c *cli.Context) (agent.Config, error) {
 	cfg, err := agent.LoadConfig(c.String("config"))
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("config") {
 		cfg, err = agent.DefaultConfig(), nil
 	}
 	if err == nil && cfg.Capacity.Disk == 0 {
-		disk, _ := storage.Capacity(containersDir(cfg)) // what is wrong there the agent and the doctor say
+		disk, _ := storage.Capacity(containersDir(cfg)) // the agent and doctor report errors
 		cfg.Capacity.Disk = agent.Size(disk / 10 * 9)
 	}
 	if err == nil {
@@ -93,8 +93,8 @@ func agentConfig(c *cli.Context) (agent.Config, error) {
 	return cfg, nil
 }
 
-// runAgent runs the agent of this host with a configuration; file is where that came from. Faults is the folder of a
-// fault.Injector, empty outside of tests.
+// runAgent runs the agent with cfg, which was read from file. faults is the directory of a fault.Injector, or empty
+// outside tests.
 func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error {
 	debug.SetGCPercent(gcPercent)
 	debug.SetMemoryLimit(memoryLimit)
@@ -102,20 +102,20 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
 	}
 	log := cfg.Log.Logger()
-	var harm *fault.Injector
+	var injector *fault.Injector
 	if faults != "" {
 		var err error
-		if harm, err = fault.New(faults); err != nil {
+		if injector, err = fault.New(faults); err != nil {
 			return err
 		}
-		harm.Host = cfg.Name
+		injector.Host = cfg.Name
 	}
 	devices, err := anondev.New(cfg.Storage.DeviceNumbers)
 	if err != nil {
 		return fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
 	}
 	defer devices.Close()
-	deps, err := agentDeps(cfg, devices, log, harm)
+	deps, err := agentDeps(cfg, devices, log, injector)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 	}
 	go func() {
 		<-a.Ready()
-		_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // without systemd nobody wants to know
+		_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // fails harmlessly without systemd
 	}()
 	if err := reaper.Adopt(); err != nil {
 		return err
@@ -137,9 +137,9 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 	return a.Run(ctx)
 }
 
-// agentDeps is where an agent gets the real host under it; harm is nil outside of tests.
-func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (agent.Deps, error) {
-	// Containers' users must be able to pass through it to their roots.
+// agentDeps returns the agent's real dependencies. The fault injector is nil outside tests.
+func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (agent.Deps, error) {
+	// Container users must be able to traverse the directory to reach their root file systems.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
 		return agent.Deps{}, fmt.Errorf("failed to create the data directory: %w", err)
 	}
@@ -147,7 +147,7 @@ func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *
 	if err != nil {
 		return agent.Deps{}, err
 	}
-	e, err := newHostRuntime(cfg, images, devices, log, harm)
+	e, err := newHostRuntime(cfg, images, devices, log, injector)
 	if err != nil {
 		return agent.Deps{}, err
 	}
@@ -155,30 +155,30 @@ func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, harm *
 		Engine: composeEngine(e), Templates: images, Resolver: resolver(cfg), Log: log, Version: command.Version().Version,
 	}
 	var hook migrate.Hook
-	if harm != nil {
-		hook = func(p migrate.Point, _ string) error { return harm.At(string(p)) }
-		deps.Raft.At = harm.At
-		deps.Templates = faultyTemplates{images, harm}
+	if injector != nil {
+		hook = func(p migrate.Point, _ string) error { return injector.At(string(p)) }
+		deps.Raft.At = injector.At
+		deps.Templates = faultyTemplates{images, injector}
 	}
 	deps.Migrator = agent.NewMigrator(composeMigrationEngine(e), hook)
 	deps.Figures = newFigures(cfg, e.Roles.Inspector, log)
 	return deps, nil
 }
 
-// faultyTemplates passes template.* points.
+// faultyTemplates adds the template.* failpoints to a store.
 type faultyTemplates struct {
 	*image.Store
-	harm *fault.Injector
+	injector *fault.Injector
 }
 
 func (t faultyTemplates) Import(ctx context.Context, r io.Reader, o image.ImportOptions) (image.Info, error) {
-	info, err := t.Store.Import(ctx, t.harm.Reader("template.read", r), o)
-	return info, errors.Join(err, t.harm.At("template.imported"))
+	info, err := t.Store.Import(ctx, t.injector.Reader("template.read", r), o)
+	return info, errors.Join(err, t.injector.At("template.imported"))
 }
 
 func (t faultyTemplates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {
-	info, err := t.Store.Fetch(ctx, digest, t.harm.Reader("template.read", r))
-	return info, errors.Join(err, t.harm.At("template.fetched"))
+	info, err := t.Store.Fetch(ctx, digest, t.injector.Reader("template.read", r))
+	return info, errors.Join(err, t.injector.At("template.fetched"))
 }
 
 // hostRuntime holds the engine's roles and the adapters that the agent calls directly.
@@ -191,7 +191,7 @@ type hostRuntime struct {
 }
 
 // newHostRuntime connects the adapters of this host.
-func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, harm *fault.Injector) (*hostRuntime, error) {
+func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (*hostRuntime, error) {
 	containers := containersDir(cfg)
 	roots, err := rootfs.New(rootfs.Config{
 		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
@@ -225,10 +225,10 @@ func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool
 		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 	}
 	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes()}
-	if harm != nil {
-		c.Roots, c.Network, c.Cgroups, c.OCI = harm.Roots(c.Roots), harm.Network(c.Network), harm.Cgroups(c.Cgroups), harm.OCI(c.OCI)
-		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: harm.At}
-		h.Layers = harm.Layers(layers)
+	if injector != nil {
+		c.Roots, c.Network, c.Cgroups, c.OCI = injector.Roots(c.Roots), injector.Network(c.Network), injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
+		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}
+		h.Layers = injector.Layers(layers)
 	}
 	h.Roles, h.Network = engine.New(c), c.Network
 	return h, nil
@@ -253,7 +253,7 @@ func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 	}
 }
 
-// localAddress is where other hosts send what goes through an overlay.
+// localAddress returns the address on which this host receives overlay traffic.
 func localAddress(cfg agent.Config) netip.Addr {
 	host, _, err := net.SplitHostPort(cfg.Advertise)
 	if err != nil {

@@ -46,7 +46,7 @@ not affect the exit code.`,
 	}
 }
 
-// diagnose asks the agent that the user named, or else this machine.
+// diagnose runs the checks on the selected agent, or locally if none is selected.
 func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 	if c.IsSet("host") {
 		cl, err := e.Client(c)
@@ -68,7 +68,7 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 	return hostDoctor(cfg, c.String("config"))(c.Context), nil
 }
 
-// hostDoctor returns what looks at this host for an agent with a (resolved) configuration: agent.Deps.Doctor.
+// hostDoctor returns a function that checks this host against a resolved configuration.
 func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Finding {
 	c := doctor.Config{
 		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
@@ -88,7 +88,7 @@ func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Findi
 	}
 }
 
-// doctorView shows a line for each finding, and below what is not right what it costs and how to mend it.
+// doctorView prints one line per finding, followed by the impact and fix of each problem.
 func doctorView(found []api.Finding) view.View {
 	v := view.View{}
 	width, missing, warnings := 0, 0, 0

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 )
 
-// memoryGuardCommand is what an agent starts for a container whose memory is not complete yet (post-copy).
+// memoryGuardCommand is started by the agent while a container's memory is incomplete after a post-copy migration.
 func memoryGuardCommand() *cli.Command {
 	return &cli.Command{Name: "memory-guard", Hidden: true, ArgsUsage: "CGROUP CTID", Action: func(c *cli.Context) error {
 		id, err := strconv.Atoi(c.Args().Get(1))
@@ -29,7 +29,7 @@ func memoryGuardCommand() *cli.Command {
 	}}
 }
 
-// killAttempts is how often it is tried to end a container. Its processes wait for memory meanwhile.
+// killAttempts limits the attempts to kill a container. Its processes block on missing pages meanwhile.
 const killAttempts = 100
 
 func killContainer(groups *cgroup.Manager, id int) error {

@@ -13,10 +13,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/procfs"
 )
 
-// figuresCommand is what an agent starts to show containers their own limits.
+// figuresCommand is started by the agent to serve /proc files that reflect each container's limits.
 func figuresCommand() *cli.Command {
 	return &cli.Command{Name: "figures", Hidden: true, ArgsUsage: "CGROUP DIR", Action: func(c *cli.Context) error {
-		if c.NArg() != 2 { // without a folder it would cover the one that it is called in
+		if c.NArg() != 2 { // without DIR it would mount over the working directory
 			return errors.New("this command is internal to the agent and takes CGROUP and DIR")
 		}
 		groups, err := cgroup.New(cgroup.Config{Parent: c.Args().First()})
@@ -27,7 +27,7 @@ func figuresCommand() *cli.Command {
 	}}
 }
 
-// newFigures has that command run beside the agent.
+// newFigures returns the supervisor of that process.
 func newFigures(cfg agent.Config, e *engine.Inspector, log *slog.Logger) *procfs.Process {
 	return &procfs.Process{
 		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: figuresDir(cfg), Log: log,
@@ -36,7 +36,7 @@ func newFigures(cfg agent.Config, e *engine.Inspector, log *slog.Logger) *procfs
 			if err != nil {
 				return err
 			}
-			path := "/" + cfg.Runtime.CgroupParent + "/figures" // not the agent's: systemd ends that with it
+			path := "/" + cfg.Runtime.CgroupParent + "/figures" // outside the agent's cgroup, which systemd kills with the agent
 			return errors.Join(tree.Make(path), tree.Add(path, pid))
 		},
 		Processes: e.AllPIDs,

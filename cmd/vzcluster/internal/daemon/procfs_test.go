@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Called by hand and without a folder it would cover the one that it is called in.
+// Called by hand and without a directory it would cover the one that it is called in.
 func TestProcFSNeedsADirectory(t *testing.T) {
 	f := newAgent(t, nil)
 	if r := f.Run("figures", "vz"); r.Code == 0 || !strings.Contains(r.Stderr, "internal to the agent") {

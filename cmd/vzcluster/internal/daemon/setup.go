@@ -39,7 +39,7 @@ func setupCommand(setupScript string) *cli.Command {
 			cmd.Stdin, cmd.Stdout, cmd.Stderr = e.Stdin, e.Stdout, e.Stderr
 			err := cmd.Run()
 			if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-				return command.ExitCode(max(exit.ExitCode(), 1)) // it has said why
+				return command.ExitCode(max(exit.ExitCode(), 1)) // the script has printed the error
 			} else if err != nil {
 				return api.Errorf(api.CodeFailed, "", "failed to run the setup script: %v", err)
 			}

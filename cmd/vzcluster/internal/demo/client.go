@@ -21,7 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// demoClientCommand is what the demo runs on the machine outside.
+// demoClientCommand is run by the demo on the external machine.
 func demoClientCommand() *cli.Command {
 	return &cli.Command{
 		Name: "demo-client", Hidden: true, Usage: "run the demo's external clients",
@@ -34,10 +34,10 @@ func demoClientCommand() *cli.Command {
 
 const (
 	counterKey   = "demo:counter"
-	replyTimeout = 30 * time.Second // longer than any move
+	replyTimeout = 30 * time.Second // longer than any migration
 )
 
-// countReport is what the counting client says after every line of its input and at the end.
+// countReport is printed by the counting client for each input line and on exit.
 type countReport struct {
 	Sent       int64   `json:"sent"`
 	Acked      int64   `json:"acknowledged"`
@@ -58,7 +58,7 @@ type counter struct {
 	out    *json.Encoder
 	done   atomic.Bool
 
-	mu    sync.Mutex // what follows, and out
+	mu    sync.Mutex // guards tally and out
 	tally tally
 }
 
@@ -79,7 +79,7 @@ func (k *counter) listen(stdin io.Reader) {
 	defer k.done.Store(true)
 	for lines := bufio.NewScanner(stdin); lines.Scan(); {
 		k.mu.Lock()
-		_ = k.out.Encode(k.report()) // nobody listens: the input ends too
+		_ = k.out.Encode(k.report()) // if the reader is gone, the input closes too
 		k.mu.Unlock()
 	}
 }
@@ -110,7 +110,7 @@ func (k *counter) run() error {
 	return nil
 }
 
-// finish compares the books with what a fresh connection reads.
+// finish compares the tally with the value that a new connection reads.
 func (k *counter) finish(failed error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -30,13 +30,13 @@ const (
 	hostCount   = 3
 	hostCPUs    = 4                // cores that each host offers: shares, more of them than most machines have
 	hostRAM     = 1536 << 20       // bytes that each host offers
-	waitTimeout = 60 * time.Second // for anything that should happen
+	waitTimeout = 60 * time.Second // for each expected event
 )
 
 // packages are what the demo's containers run beyond the base of the template.
 func packages() []string { return []string{"redis-server", "nginx"} }
 
-// demo is one run of the story. Its steps are in demo_steps.go and demo_moves.go, in the order in which they are told.
+// demo holds the state of one run. The steps are in steps.go and migrations.go.
 type demo struct {
 	e          *command.Env
 	log        *narrator
@@ -65,7 +65,7 @@ step is verified and measured. The demo needs root.`,
 }
 
 func runDemo(e *command.Env, c *cli.Context) error {
-	ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP) // the lab goes with the terminal
+	ctx, stop := signal.NotifyContext(c.Context, syscall.SIGHUP) // remove the lab when the terminal closes
 	defer stop()
 	d := &demo{e: e, fresh: c.Bool("fresh"), keep: c.Bool("keep"), log: newNarrator(e.Stderr, e.IsTerminal(e.Stderr))}
 	if err := d.run(ctx); err != nil {
@@ -75,7 +75,7 @@ func runDemo(e *command.Env, c *cli.Context) error {
 	return e.Show(c, d.result, d.result.view())
 }
 
-// step is a chapter of the story. Its function fails with one sentence when what it shows did not happen.
+// step is one stage of the demo. do returns an error if the expected result did not occur.
 type step struct {
 	title string
 	do    func(context.Context) error
@@ -97,7 +97,7 @@ func (d *demo) steps() []step {
 	}
 }
 
-// run tells the story and takes the lab away whatever happens.
+// run executes the steps and always calls labDown.
 func (d *demo) run(ctx context.Context) (err error) {
 	if os.Geteuid() != 0 {
 		return api.Errorf(api.CodeDenied, "run it with sudo", "the demo needs root")
@@ -105,14 +105,14 @@ func (d *demo) run(ctx context.Context) (err error) {
 	if missing := missingPrograms("criu", "runc", "nft", "ip", "ssh", "ssh-keygen"); len(missing) > 0 {
 		return api.Errorf(api.CodeFailed, "run 'vzcluster setup' first", "missing programs: %s", strings.Join(missing, ", "))
 	}
-	one, err := net.Listen("unix", "@vzcluster-demo") // gone with this process
+	one, err := net.Listen("unix", "@vzcluster-demo") // a lock that is released on exit
 	if err != nil {
 		return api.Errorf(api.CodeConflict, "wait for it to finish", "another demo is running on this machine")
 	}
 	defer one.Close()
 	defer func() {
 		if ctx.Err() != nil {
-			err = ctx.Err() // whatever it broke
+			err = ctx.Err() // hides the errors that the interruption caused
 			d.log.line("interrupted")
 		}
 		err = errors.Join(err, d.labDown(ctx, err))
@@ -128,7 +128,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// missingPrograms names the programs that neither set-up nor the machine has.
+// missingPrograms returns the programs that are neither installed by setup nor in PATH.
 func missingPrograms(names ...string) (missing []string) {
 	for _, n := range names {
 		_, err := os.Stat(filepath.Join("/var/cache/vzcluster/bin", n))
@@ -140,7 +140,7 @@ func missingPrograms(names ...string) (missing []string) {
 }
 
 func (d *demo) labUp(ctx context.Context) error {
-	if err := lab.Down(ctx, "", labName); err != nil { // what a killed demo left
+	if err := lab.Down(ctx, "", labName); err != nil { // left over from a killed demo
 		return err
 	}
 	start := time.Now()
@@ -161,7 +161,7 @@ func (d *demo) labUp(ctx context.Context) error {
 	return nil
 }
 
-// labDown ends the client sessions and the lab, also after an interruption.
+// labDown stops the client sessions and removes the lab unless --keep is set, even after an interruption.
 func (d *demo) labDown(ctx context.Context, failed error) error {
 	if d.stop != nil {
 		d.stop()
@@ -187,7 +187,7 @@ func (d *demo) labDown(ctx context.Context, failed error) error {
 	return nil
 }
 
-// buildTree makes the template's archive, or takes the cached one; age is zero for a new one.
+// buildTree builds the template archive or reuses the cached one. age is zero for a new archive.
 func (d *demo) buildTree(ctx context.Context) (path string, age time.Duration, err error) {
 	start := time.Now()
 	log := &lineWriter{emit: func(s string) { d.log.line("%s", s) }}
@@ -204,28 +204,28 @@ func (d *demo) buildTree(ctx context.Context) (path string, age time.Duration, e
 
 // runOutside runs a command on the machine outside and returns what it printed.
 func (d *demo) runOutside(ctx context.Context, args ...string) (string, error) {
-	var out, said bytes.Buffer
-	code, err := d.lab.Exec(ctx, lab.Outside, args, nil, &out, &said)
+	var out, output bytes.Buffer
+	code, err := d.lab.Exec(ctx, lab.Outside, args, nil, &out, &output)
 	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()
 	case err != nil:
 		return "", err
 	case code != 0:
-		return "", fmt.Errorf("%s on %s failed: %s", args[0], lab.Outside, lastLine(said.String()))
+		return "", fmt.Errorf("%s on %s failed: %s", args[0], lab.Outside, lastLine(output.String()))
 	}
 	return out.String(), nil
 }
 
-// startOutside runs a command on the machine outside in the background; ended gets its fate, and is closed.
+// startOutside starts a command on the external machine. ended receives its result and is then closed.
 func (d *demo) startOutside(ctx context.Context, stdin io.Reader, stdout io.Writer, args ...string) (ended <-chan error) {
 	done := make(chan error, 1)
 	go func() {
 		defer close(done)
-		var said bytes.Buffer
-		code, err := d.lab.Exec(ctx, lab.Outside, args, stdin, stdout, &said)
+		var output bytes.Buffer
+		code, err := d.lab.Exec(ctx, lab.Outside, args, stdin, stdout, &output)
 		if err == nil && code != 0 {
-			err = fmt.Errorf("exit code %d: %s", code, lastLine(said.String()))
+			err = fmt.Errorf("exit code %d: %s", code, lastLine(output.String()))
 		}
 		done <- err
 	}()

@@ -36,7 +36,7 @@ func (d *demo) counterHost(ctx context.Context) (on, leader string, others []str
 	return on, st.Leader, others, nil
 }
 
-// firstMigration goes to a host that does not lead, so that its agent can be killed apart from the leader.
+// firstMigration targets a follower, so that its agent can be killed independently of the leader.
 func (d *demo) firstMigration(ctx context.Context) error {
 	_, _, others, err := d.counterHost(ctx)
 	if err != nil {
@@ -88,7 +88,7 @@ func (d *demo) migrateCounter(ctx context.Context, to string) error {
 	return nil
 }
 
-// migrate moves a container live and returns the finished operation, which must have lost nothing.
+// migrate live-migrates a container and returns the finished operation. A restart counts as a failure.
 func (d *demo) migrate(ctx context.Context, ct, to string) (op api.Operation, err error) {
 	err = d.withClient(d.lab.Hosts()[0], func(cl *client.Client) error {
 		if op, err = cl.Migrate(ctx, ct, api.MigrateRequest{To: to, Mode: "live"}); err != nil {
@@ -202,8 +202,8 @@ func (d *demo) killLeader(ctx context.Context) error {
 	return d.restartLeader(ctx, leader, born)
 }
 
-// createWithRetry repeats a create until the cluster can decide again. It does not start the container: what is measured
-// is the decision.
+// createWithRetry retries a create until the cluster has a leader again. It does not start the container, because only
+// the time to the decision is measured.
 func (d *demo) createWithRetry(ctx context.Context, host, name string) (ct api.Container, err error) {
 	r := createRequest(name)
 	r.Start = false
@@ -272,7 +272,7 @@ func (d *demo) destroyHalf(ctx context.Context) error {
 	})
 }
 
-// pickHalf chooses half of the containers, always from the host that has most of them left, but never keep.
+// pickHalf picks half of the containers, always from the fullest host, and never keep.
 func pickHalf(cts []api.Container, keep string) []string {
 	on := map[string][]string{}
 	for _, ct := range cts {
@@ -340,7 +340,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 	return nil
 }
 
-// recordPlanMigrations notes what the moves of a plan have measured.
+// recordPlanMigrations records the results of a plan's migrations.
 func (d *demo) recordPlanMigrations(ctx context.Context, cl *client.Client, op api.Operation) error {
 	for _, s := range op.Steps {
 		m, err := cl.Operation(ctx, s.Operation, 0)

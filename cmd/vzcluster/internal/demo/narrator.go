@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// narrator prints the story line by line, each with the time since its beginning.
+// narrator prints the demo's progress with the elapsed time.
 type narrator struct {
 	mu    sync.Mutex
 	w     io.Writer
@@ -24,7 +24,7 @@ func newNarrator(w io.Writer, terminal bool) *narrator {
 
 func (n *narrator) elapsed() time.Duration { return time.Since(n.start) }
 
-// step begins a chapter.
+// step prints the heading of a step.
 func (n *narrator) step(i, of int, title string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -35,7 +35,7 @@ func (n *narrator) step(i, of int, title string) {
 	fmt.Fprintf(n.w, "\n%s\n", text)
 }
 
-// line says that something has happened now.
+// line prints an event.
 func (n *narrator) line(format string, args ...any) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -51,7 +51,7 @@ func (n *narrator) block(text string) {
 	}
 }
 
-// lineWriter says every whole line that is written to it.
+// lineWriter calls emit for each complete, non-empty line.
 type lineWriter struct {
 	rest string
 	emit func(string)
@@ -79,13 +79,13 @@ func joinNames(names []string) string {
 	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// lastLine is what a program says at its end, mostly why it failed.
+// lastLine returns the last line of a program's output, which usually holds its error.
 func lastLine(text string) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	return view.Dash(strings.TrimSpace(lines[len(lines)-1]))
 }
 
-// ago rounds an age to what people say.
+// ago formats an age, such as "3 hours ago".
 func ago(d time.Duration) string {
 	switch {
 	case d < 2*time.Minute:

@@ -91,12 +91,12 @@ func (r result) view() view.View {
 	add("agent of "+r.Agent.Host+" killed", "restarted in %.1f s, %s kept running", r.Agent.Seconds, view.Count(r.Agent.Containers, "container"))
 	add("leader "+r.Leader.Host+" killed", "%s took over, container created after %.1f s, %s kept running",
 		r.Leader.Successor, r.Leader.Seconds, view.Count(r.Leader.Containers, "container"))
-	var blackouts []string
+	var downtimes []string
 	for _, m := range r.Consolidated {
-		blackouts = append(blackouts, view.Millis(m.Downtime))
+		downtimes = append(downtimes, view.Millis(m.Downtime))
 	}
 	add("consolidation after destroying "+view.Count(r.Destroyed, "container"), "%s freed by %s, downtime %s",
-		joinNames(r.Freed), view.Migrations(len(r.Consolidated)), strings.Join(blackouts, ", "))
+		joinNames(r.Freed), view.Migrations(len(r.Consolidated)), strings.Join(downtimes, ", "))
 	add("total, including lab removal", "%.1f s", r.TotalSeconds)
 	return v
 }

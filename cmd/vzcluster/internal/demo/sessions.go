@@ -14,7 +14,7 @@ import (
 
 // counterSession is the client outside that increments the counter. Its methods are for one goroutine.
 type counterSession struct {
-	in    *os.File // a line asks for a report, the end ends it
+	in    *os.File // each line requests a report; closing it stops the client
 	out   *json.Decoder
 	ended <-chan error
 }
@@ -27,11 +27,11 @@ func (d *demo) startCounter(ctx context.Context, addr string) (*counterSession, 
 	out, theirOut := io.Pipe()
 	s := &counterSession{in: in, out: json.NewDecoder(out)}
 	ended := d.startOutside(ctx, theirIn, theirOut, "vzcluster", "demo-client", "count", addr+":6379")
-	fate := make(chan error, 1)
-	s.ended = fate
+	outcome := make(chan error, 1)
+	s.ended = outcome
 	go func() {
-		fate <- <-ended
-		close(fate)
+		outcome <- <-ended
+		close(outcome)
 		theirIn.Close()
 		theirOut.Close() // the decoder sees the end
 	}()
@@ -55,8 +55,8 @@ func (s *counterSession) read(err error) (r countReport, _ error) {
 	}
 	switch {
 	case err != nil:
-		if fate := <-s.ended; fate != nil {
-			err = fate
+		if outcome := <-s.ended; outcome != nil {
+			err = outcome
 		}
 		return r, fmt.Errorf("the counting client exited: %w", err)
 	case r.Error != "":
@@ -65,8 +65,7 @@ func (s *counterSession) read(err error) (r countReport, _ error) {
 	return r, nil
 }
 
-// waitFor waits until so many more increments are acknowledged, and returns the last report with the longest gap of
-// all that it asked for.
+// waitFor waits for more increments after from. It returns the last report, with the longest gap of all reports.
 func (s *counterSession) waitFor(ctx context.Context, e *command.Env, from, more int64) (countReport, error) {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -106,8 +105,8 @@ func (d *demo) startShell(ctx context.Context, key, addr string) *shellSession {
 func (s *shellSession) check() (int, error) {
 	lines, _, err := s.lines.state()
 	select {
-	case fate := <-s.ended:
-		return lines, fmt.Errorf("the ssh session closed after %d lines: %v", lines, fate)
+	case outcome := <-s.ended:
+		return lines, fmt.Errorf("the ssh session closed after %d lines: %v", lines, outcome)
 	default:
 	}
 	if err != nil {

@@ -40,7 +40,7 @@ func (d *demo) status(ctx context.Context, host string) (st api.Status, err erro
 	return st, err
 }
 
-// waitUntil asks every 50 ms until the answer is yes; what completes "the demo waited in vain: ".
+// waitUntil polls ask every 50 ms until it returns true. what names the awaited event in the timeout error.
 func (d *demo) waitUntil(ctx context.Context, what string, ask func(context.Context) (bool, error)) error {
 	waiting, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
@@ -61,13 +61,13 @@ func (d *demo) waitUntil(ctx context.Context, what string, ask func(context.Cont
 
 // runIn runs a shell script in a container and returns its output without the last newline.
 func (d *demo) runIn(ctx context.Context, ct, script string, stdin string) (string, error) {
-	var out, said bytes.Buffer
+	var out, output bytes.Buffer
 	err := d.withClient(d.lab.Hosts()[0], func(cl *client.Client) error {
 		code, err := cl.Exec(ctx, ct, api.Exec{Args: []string{"sh", "-ec", script}}, client.Streams{
-			Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &said,
+			Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &output,
 		})
 		if err == nil && code != 0 {
-			err = fmt.Errorf("exit code %d: %s", code, lastLine(said.String()))
+			err = fmt.Errorf("exit code %d: %s", code, lastLine(output.String()))
 		}
 		if err != nil {
 			return fmt.Errorf("exec in %s failed: %w", ct, err)
@@ -118,7 +118,7 @@ func containerNames() []string {
 	return names
 }
 
-// createRequest asks for a small container, started, wherever the leader wants.
+// createRequest returns the request to create and start a small container on any host.
 func createRequest(name string) api.CreateRequest {
 	return api.CreateRequest{
 		Name: name, Template: recipe, Start: true,
@@ -226,7 +226,7 @@ func (d *demo) connect(ctx context.Context) error {
 	return nil
 }
 
-// verifySessions ends both sessions and looks whether anything was lost or doubled.
+// verifySessions stops both sessions and checks that nothing was lost or duplicated.
 func (d *demo) verifySessions(ctx context.Context) error {
 	r, err := d.count.stop()
 	if err != nil {

@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// tally keeps the books of a client that alone increments a counter from 0: the n-th reply must be n.
+// tally tracks the only client that increments a counter from 0, so the nth reply must be n.
 type tally struct {
 	sent, acked int64
 	last        time.Time // of the last reply, at first of the start
 	gap         time.Duration
 }
 
-// request notes that an increment is about to be sent.
+// request records that an increment is about to be sent.
 func (t *tally) request() { t.sent++ }
 
-// reply notes a reply; any other than the one before plus 1 is an error, which says what it means.
+// reply records a reply. It returns an error if an increment was lost or duplicated.
 func (t *tally) reply(value int64, at time.Time) error {
 	t.gap = max(t.gap, at.Sub(t.last))
 	t.last = at
@@ -32,7 +32,7 @@ func (t *tally) reply(value int64, at time.Time) error {
 	return nil
 }
 
-// lap returns the longest wait for a reply since the last lap, the one under way included.
+// lap returns the longest wait for a reply since the last call, including the current wait.
 func (t *tally) lap(now time.Time) time.Duration {
 	gap := max(t.gap, now.Sub(t.last))
 	t.gap = 0
@@ -44,8 +44,8 @@ func (t *tally) compare(counter int64) (lost, doubled int64) {
 	return max(0, t.acked-counter), max(0, counter-t.sent)
 }
 
-// lineChecker reads numbered lines, 1, 2, 3 and so on, then "end", and notes the first one that is not what it should be.
-// It is safe for concurrent use.
+// lineChecker expects the lines 1, 2, 3 and so on, followed by "end", and records the first deviation. It is safe for
+// concurrent use.
 type lineChecker struct {
 	mu    sync.Mutex
 	rest  []byte

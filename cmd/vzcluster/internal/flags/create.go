@@ -33,7 +33,7 @@ func Create() []cli.Flag {
 	)
 }
 
-// IDOrName reads the argument, a CTID or a name, or else the flag for the name.
+// IDOrName parses word as a CTID or a name and combines it with --name.
 func IDOrName(c *cli.Context, word string) (id int, name string, err error) {
 	name = c.String("name")
 	if word == "" {

@@ -14,7 +14,7 @@ func featureFlag() cli.Flag {
 	}
 }
 
-// parseFeatures reads words like tun, tun=on and tun=off; the cluster knows which ones there are.
+// parseFeatures parses values such as tun, tun=on and tun=off. The cluster validates the names.
 func parseFeatures(words []string) (map[string]bool, error) {
 	var out map[string]bool
 	for _, word := range words {

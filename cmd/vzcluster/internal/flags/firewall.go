@@ -18,7 +18,7 @@ func firewallFlag() cli.Flag {
 	}
 }
 
-// readFirewall reads the flag; nil when it is not there.
+// readFirewall parses --firewall. It returns nil if the flag is not set.
 func readFirewall(c *cli.Context) (*cluster.Firewall, error) {
 	if !c.IsSet("firewall") {
 		return nil, nil
@@ -30,7 +30,7 @@ func readFirewall(c *cli.Context) (*cluster.Firewall, error) {
 	return f, nil
 }
 
-// unmatched stands for what no rule is about.
+// unmatched is the keyword for traffic that matches no rule.
 const unmatched = "else"
 
 // parseFirewall reads ACTION [out] WHAT [CIDR], for each rule; none alone is no rule.
@@ -53,7 +53,7 @@ func parseFirewall(rules []string) (*cluster.Firewall, error) {
 			if out {
 				policy = &f.Out
 			}
-			*policy = strings.TrimPrefix(words[0], cluster.Allow) // which is what an empty one means
+			*policy = strings.TrimPrefix(words[0], cluster.Allow) // an empty policy means allow
 			continue
 		}
 		r, err := cluster.ParseFirewallRule(words[1])
@@ -66,7 +66,7 @@ func parseFirewall(rules []string) (*cluster.Firewall, error) {
 	return f, f.Check()
 }
 
-// FormatFirewall are what parseFirewall reads.
+// FormatFirewall returns the --firewall values that describe f.
 func FormatFirewall(f *cluster.Firewall) (words []string) {
 	if f.Empty() {
 		return nil

@@ -41,7 +41,7 @@ func limitFlags() []limitFlag {
 	}
 }
 
-// into reads a flag into a field of the request.
+// into returns a function that parses a flag into a field of the request.
 func into[T any](parse func(string) (T, error), field func(*api.SetRequest) **T) func(*cli.Context, string, *api.SetRequest) error {
 	return func(c *cli.Context, name string, r *api.SetRequest) error {
 		v, err := Value(c, name, parse)
@@ -52,7 +52,7 @@ func into[T any](parse func(string) (T, error), field func(*api.SetRequest) **T)
 	}
 }
 
-// Limits are the flags, with the values of a new container or without any.
+// Limits returns the limit flags, optionally with the defaults of a new container.
 func Limits(usual bool) (flags []cli.Flag) {
 	for _, f := range limitFlags() {
 		flag := &cli.StringFlag{Name: f.name, Usage: f.usage}
@@ -64,7 +64,7 @@ func Limits(usual bool) (flags []cli.Flag) {
 	return flags
 }
 
-// readLimitChanges reads those limits that the command line names, or of which a new container has a usual value.
+// readLimitChanges parses the limit flags that are set or have a default into r.
 func readLimitChanges(c *cli.Context, r *api.SetRequest) error {
 	for _, f := range limitFlags() {
 		if c.IsSet(f.name) || c.String(f.name) != "" {
@@ -76,7 +76,7 @@ func readLimitChanges(c *cli.Context, r *api.SetRequest) error {
 	return nil
 }
 
-// ReadLimits are those of a new container.
+// ReadLimits returns the limits of a new container.
 func ReadLimits(c *cli.Context) (cluster.Limits, error) {
 	var r api.SetRequest
 	err := readLimitChanges(c, &r)

@@ -28,7 +28,7 @@ func nicFlag() cli.Flag {
 	return &cli.StringSliceFlag{Name: "nic-add", Usage: "add a network interface, as `NAME[,network=NETWORK][,ip=ADDR]...` (repeatable)"}
 }
 
-// readNICs reads it.
+// readNICs parses --nic-add.
 func readNICs(c *cli.Context) (nics []cluster.NIC, err error) {
 	for _, text := range c.StringSlice("nic-add") {
 		n, err := parseNIC(text)

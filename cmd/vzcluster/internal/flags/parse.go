@@ -18,8 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// ParseSize is cluster.ParseBytes for what a container or a host gets. A bare number is bytes, which nobody means when it is
-// small.
+// ParseSize is like cluster.ParseBytes, but rejects a bare number below 1 MiB, where the unit was probably forgotten.
 func ParseSize(s string) (int64, error) {
 	n, err := cluster.ParseBytes(s)
 	if _, bare := strconv.ParseInt(s, 10, 64); err == nil && bare == nil && n > 0 && n < 1<<20 {
@@ -37,7 +36,7 @@ func ParseCPUs(s string) (int64, error) {
 	return int64(math.Round(f * 1000)), nil
 }
 
-// parseDecimal reads digits with at most one point, and nothing that Go takes beyond that (1e3, 0x10, inf, 1_0).
+// parseDecimal parses a plain decimal number. It rejects other Go syntax such as 1e3, 0x10, inf and 1_0.
 func parseDecimal(s string) (float64, error) {
 	if strings.Trim(s, "0123456789.") != "" {
 		return 0, strconv.ErrSyntax
@@ -45,7 +44,7 @@ func parseDecimal(s string) (float64, error) {
 	return strconv.ParseFloat(s, 64)
 }
 
-// ParseIP reads what --ip takes; the state checks whether the address is free and in the pool.
+// ParseIP checks the syntax of --ip. The cluster checks that the addresses are free and in a pool.
 func ParseIP(s string) (string, error) {
 	for word := range strings.SplitSeq(s, ",") {
 		switch word {
@@ -78,7 +77,7 @@ func ParseLabels(pairs []string) (map[string]string, error) {
 	return labels, nil
 }
 
-// parseBinds reads folders of hosts as create takes them.
+// parseBinds parses DIR:PATH[:ro][:shared] values.
 func parseBinds(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
 		parts := strings.Split(w, ":")
@@ -116,8 +115,7 @@ func ParseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// ParseDowntime reads how long a container may stand still. A number without a unit is refused: it would be milliseconds
-// to some and seconds to others.
+// ParseDowntime parses a downtime. It requires a unit, because a bare number could mean seconds or milliseconds.
 func ParseDowntime(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < time.Millisecond {
@@ -126,7 +124,7 @@ func ParseDowntime(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// Value parses a flag with one of the functions above; a bad value is a usage error that names the flag.
+// Value parses the named flag. An invalid value is a usage error that names the flag.
 func Value[T any](c *cli.Context, name string, parse func(string) (T, error)) (T, error) {
 	v, err := parse(c.String(name))
 	if err != nil {
@@ -135,7 +133,7 @@ func Value[T any](c *cli.Context, name string, parse func(string) (T, error)) (T
 	return v, nil
 }
 
-// parseCount reads a number of things.
+// parseCount parses a non-negative integer.
 func parseCount(s string) (int64, error) {
 	n, err := strconv.ParseUint(s, 10, 62)
 	if err != nil {
@@ -156,7 +154,7 @@ func parseWeight(s string) (int64, error) {
 	return n, nil
 }
 
-// parseList reads a list of numbers, or none; what is no list the cluster refuses.
+// parseList maps "none" to an empty list. The cluster validates other values.
 func parseList(s string) (string, error) {
 	if s == "none" {
 		return "", nil
@@ -167,7 +165,7 @@ func parseList(s string) (string, error) {
 	return s, nil
 }
 
-// ParseRate reads bits per second as 100mbit, or bytes per second as cluster.ParseBytes does.
+// ParseRate parses bits per second, such as 100mbit, or bytes per second in the syntax of ParseSize.
 func ParseRate(s string) (cluster.BitRate, error) {
 	text := strings.TrimSuffix(strings.ToLower(s), "/s")
 	for unit, factor := range map[string]float64{"kbit": 1e3, "mbit": 1e6, "gbit": 1e9} {
@@ -186,7 +184,7 @@ func ParseRate(s string) (cluster.BitRate, error) {
 	return cluster.BitRate(8 * n), nil
 }
 
-// ParseVolumes reads NAME:PATH[:ro]; what a volume is the cluster knows.
+// ParseVolumes parses NAME:PATH[:ro] values. The cluster resolves the names.
 func ParseVolumes(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
 		name, rest, _ := strings.Cut(w, ":")

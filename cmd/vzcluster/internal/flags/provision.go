@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// Provision are about files inside, which only the container keeps.
+// Provision returns the flags that edit files in the container. The cluster does not store their values.
 func Provision() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "password", Usage: "set a password, as `USER:PASSWORD`, or - to read such lines from standard input; only the hash is sent (repeatable)"},
@@ -21,7 +21,7 @@ func Provision() []cli.Flag {
 	}
 }
 
-// ProvisionRequest reads them. Passwords are hashed here; any is false when there is nothing to do.
+// ProvisionRequest parses the Provision flags and hashes the passwords. any is false if nothing is requested.
 func ProvisionRequest(e *command.Env, c *cli.Context) (r api.InsideRequest, any bool, err error) {
 	r.TimeZone = c.String("timezone")
 	if c.IsSet("timezone") && r.TimeZone == "" {
@@ -42,7 +42,7 @@ func ProvisionRequest(e *command.Env, c *cli.Context) (r api.InsideRequest, any 
 	for _, line := range lines {
 		user, password, ok := strings.Cut(line, ":")
 		if !ok || user == "" || password == "" {
-			return r, false, command.Usagef(c, "--password: invalid value; use USER:PASSWORD") // what was written is not repeated
+			return r, false, command.Usagef(c, "--password: invalid value; use USER:PASSWORD") // never echo the password
 		}
 		hash, err := HashPassword(password)
 		if err != nil {
@@ -70,7 +70,7 @@ func ProvisionRequest(e *command.Env, c *cli.Context) (r api.InsideRequest, any 
 	return r, len(r.Passwords)+len(r.Keys) > 0 || r.TimeZone != "", nil
 }
 
-// HashPassword makes of a password what /etc/shadow has.
+// HashPassword returns a SHA-512 crypt hash for /etc/shadow.
 func HashPassword(password string) (string, error) {
 	return sha512_crypt.New().Generate([]byte(password), nil)
 }

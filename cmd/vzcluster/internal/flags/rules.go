@@ -7,7 +7,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// Rules are the flags of create, run, place and set that say where a container may be and when it may be moved.
+// Rules returns the flags that control where a container is placed and when it may be migrated.
 func Rules() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "constraint", Usage: "require hosts that match `EXPR`, such as zone=a,b, zone!=a, kernel>=6.8, ssd or !ssd; none clears the list (repeatable)"},
@@ -26,7 +26,7 @@ func Rules() []cli.Flag {
 	}
 }
 
-// ReadRules returns the rules with what the flags change of them.
+// ReadRules returns r with the Rules flags applied.
 func ReadRules(c *cli.Context, r cluster.Rules) (cluster.Rules, error) {
 	var err error
 	if c.IsSet("constraint") {

@@ -24,7 +24,7 @@ func Set() []cli.Flag {
 	)
 }
 
-// bootFlags are about a container's life on its host.
+// bootFlags returns the flags for the boot behavior and the description.
 func bootFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "onboot", Usage: "start the container when its host boots; `MODE` is yes, no or as-before"},
@@ -33,7 +33,7 @@ func bootFlags() []cli.Flag {
 	}
 }
 
-// readOnBoot reads the first of them.
+// readOnBoot parses --onboot. An empty value becomes one that the cluster rejects.
 func readOnBoot(c *cli.Context) cluster.OnBoot {
 	switch boot := cluster.OnBoot(c.String("onboot")); {
 	case !c.IsSet("onboot"), boot == "as-before", boot == "auto":

@@ -63,7 +63,7 @@ the containers, but runs no agent.`,
 	}
 }
 
-// labInitCommand is what the lab's machines run; it must stay on the main goroutine.
+// labInitCommand is the init process of a lab machine. It must run on the main goroutine.
 func labInitCommand() *cli.Command {
 	return &cli.Command{Name: "lab-init", Hidden: true, Action: func(c *cli.Context) error { return lab.Init(c.Args().Slice()) }}
 }
@@ -175,7 +175,7 @@ func list(e *command.Env, c *cli.Context) error {
 // Running returns the names of the labs that are running on this machine.
 func Running() []string { return lab.List(lab.DefaultDir) }
 
-// AddHint adds to an error that no agent answers that a lab is up, which the user may have meant.
+// AddHint extends an error about an unreachable agent with the command that selects a running lab.
 func AddHint(err error, running func() []string) error {
 	var a *api.Error
 	if !errors.As(err, &a) || !strings.HasPrefix(a.Message, "no agent answers at ") || strings.Contains(a.Message, lab.DefaultDir) {

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
-// vmCommand is the second kind of lab. It stays in the foreground, since its machines end with the process.
+// vmCommand runs a lab of virtual machines. It stays in the foreground because the machines exit with it.
 func vmCommand() *cli.Command {
 	return &cli.Command{
 		Name: "vm", Usage: "run a lab of QEMU virtual machines, each with its own kernel, until Ctrl-C",

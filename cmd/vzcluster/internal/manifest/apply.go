@@ -19,7 +19,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// change is one thing that makes the cluster what a file says.
+// change is one step that brings a container in line with the manifest.
 type change struct {
 	Container string `json:"container"`
 	What      string `json:"what"`
@@ -81,7 +81,7 @@ func changeView(cs []change) view.View {
 	return v
 }
 
-// apply carries the changes out, one after the other, and stops at the first that fails.
+// apply runs the changes in order and stops at the first failure.
 func apply(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	cs, err := planChanges(ctx, e, c, cl)
 	if err != nil {
@@ -98,7 +98,7 @@ func apply(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	return e.Show(c, cs, changeView(cs))
 }
 
-// planChanges compares a file with what there is.
+// planChanges compares the manifest with the cluster.
 func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) ([]change, error) {
 	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
 	if err != nil {
@@ -133,7 +133,7 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	return out, nil
 }
 
-// changes of one container, in the order in which they are made.
+// changes returns the changes for one container in execution order. old is nil for a new container.
 func (d document) changes(old *api.Container, r api.ActionRequest) (out []change, err error) {
 	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
 		out = append(out, change{d.name, what, do})
@@ -159,7 +159,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 			return cl.Action(ctx, d.name, verb, r)
 		})
 	}
-	if verb == "stop" { // before the rest: a volume is taken away from a stopped container only
+	if verb == "stop" { // first, because volumes can only be removed from a stopped container
 		act()
 	}
 	if len(options) > 0 {
@@ -179,7 +179,7 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 	return out, nil
 }
 
-// create is the request for a container that is not there. The keys that create has an option for are taken out.
+// create returns the request for a new container, and deletes the keys that it uses from left.
 func (d document) create(left map[string][]string) (api.CreateRequest, error) {
 	if strings.Join(d.settings["template"], "") == "" {
 		return api.CreateRequest{}, errors.New("template is required to create a container")
@@ -192,11 +192,11 @@ func (d document) create(left map[string][]string) (api.CreateRequest, error) {
 		}
 	}
 	return parseFlags(flags.Create(), options, func(c *cli.Context) (api.CreateRequest, error) {
-		return flags.CreateRequest(c.Context, c, nil) // asks nobody, as there is a template
+		return flags.CreateRequest(c.Context, c, nil) // needs no client when the template is set
 	})
 }
 
-// diffSettings are the options of set that make of what a container has what is wanted, and what they change.
+// diffSettings returns the set flags that turn the current settings into the requested ones, and describes them.
 func diffSettings(has, wanted map[string][]string) (options, said []string, err error) {
 	for _, key := range slices.Sorted(maps.Keys(wanted)) {
 		if slices.Equal(has[key], wanted[key]) {
@@ -224,7 +224,7 @@ func diffSettings(has, wanted map[string][]string) (options, said []string, err 
 	return options, said, nil
 }
 
-// stateAction brings it into the state that is wished; "" if it is.
+// stateAction returns the action that reaches the requested state, or "" if none is needed.
 func (d document) stateAction(old *api.Container) string {
 	switch {
 	case d.state == "running" && (old.Desired != cluster.WantRunning || old.State == cluster.Failed):

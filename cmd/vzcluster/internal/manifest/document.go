@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// document is a container as a file describes it. What is left out is not touched.
+// document describes one container. Omitted settings are left unchanged.
 type document struct {
 	name, state, host string
 	settings          map[string][]string // by key
@@ -58,10 +58,10 @@ func readDocuments(e *command.Env, c *cli.Context) ([]document, error) {
 	}
 }
 
-// yamlDocument is what one document says: of a container, or of a list of them, as in JSON.
+// yamlDocument holds one container, or a list of them as in the JSON output of export.
 type yamlDocument []map[string]yamlValues
 
-// UnmarshalYAML reads both.
+// UnmarshalYAML accepts a mapping or a sequence of mappings.
 func (d *yamlDocument) UnmarshalYAML(n ast.Node) error {
 	all := []ast.Node{n}
 	if list, ok := n.(*ast.SequenceNode); ok {
@@ -77,10 +77,10 @@ func (d *yamlDocument) UnmarshalYAML(n ast.Node) error {
 	return nil
 }
 
-// yamlValues are the value of a key: one, a list, or a map, which is a list of K=V.
+// yamlValues is the value of a key: a scalar, a list, or a map flattened to KEY=VALUE.
 type yamlValues []string
 
-// UnmarshalYAML reads them as they are written, so that 1.10 and 8080:80 are no numbers.
+// UnmarshalYAML keeps the source text, so that 1.10 and 8080:80 are not parsed as numbers.
 func (w *yamlValues) UnmarshalYAML(n ast.Node) error {
 	*w = yamlValues{}
 	switch n := n.(type) {
@@ -111,7 +111,7 @@ func (w *yamlValues) UnmarshalYAML(n ast.Node) error {
 	return nil
 }
 
-// scalarText is a single value as it stands in the file.
+// scalarText returns the source text of a scalar.
 func scalarText(n ast.Node) (string, error) {
 	switch n := n.(type) {
 	case *ast.StringNode:

@@ -64,7 +64,7 @@ Example:
 	}
 }
 
-// exportDocument is a container as a document, without what it has like every new one.
+// exportDocument returns the settings of a container that differ from the defaults.
 func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 	d := yaml.MapSlice{{Key: "name", Value: ct.Name}}
 	switch ct.Desired {
@@ -82,7 +82,7 @@ func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 	return d
 }
 
-// yamlValue is a value as people write it: numbers without quotes, labels as a map.
+// yamlValue returns the natural YAML form of a value: unquoted numbers, and labels as a map.
 func yamlValue(key string, words []string) any {
 	if key == "labels" {
 		pairs := map[string]string{}

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// parseFlags reads options as the command line that has these flags does.
+// parseFlags parses options as a command line with the given flags and calls read.
 func parseFlags[T any](flags []cli.Flag, options []string, read func(c *cli.Context) (T, error)) (out T, err error) {
 	app := &cli.App{
 		Name: "vzcluster apply", Flags: flags, HideHelp: true, HideVersion: true, DisableSliceFlagSeparator: true, Writer: io.Discard, ErrWriter: io.Discard,
@@ -31,7 +31,7 @@ func parseFlags[T any](flags []cli.Flag, options []string, read func(c *cli.Cont
 	return out, err
 }
 
-// toFlags writes a key as options. Several words for an option that is not repeated are one with commas.
+// toFlags converts a key to flags. The values of a non-repeatable flag are joined with commas.
 func toFlags(key string, words []string) (options []string) {
 	option := "--" + flagName(key) + "="
 	if !isList(key) {
@@ -43,7 +43,7 @@ func toFlags(key string, words []string) (options []string) {
 	return view.Strings(words, func(w string) string { return option + w })
 }
 
-// isList says whether a key takes a list.
+// isList reports whether a key takes a list.
 func isList(key string) bool {
 	return slices.ContainsFunc(slices.Concat(flags.Create(), flags.Set()), func(f cli.Flag) bool {
 		_, many := f.(*cli.StringSliceFlag)
@@ -51,7 +51,7 @@ func isList(key string) bool {
 	})
 }
 
-// diffKey are the options of set that make of what a container has of a key what is wanted; none: it is that.
+// diffKey returns the set flags that change a key from its current to its requested values.
 func diffKey(key string, has, wanted []string) ([]string, error) {
 	if removalFlag(key, "") == "" {
 		b, err := parseKey(key, wanted)
@@ -70,7 +70,7 @@ func diffKey(key string, has, wanted []string) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if !slices.Equal(toFlags(key, []string{word}), []string{removalFlag(key, word)}) { // tun=off is nothing that it could have
+		if !slices.Equal(toFlags(key, []string{word}), []string{removalFlag(key, word)}) { // a removal such as tun=off adds nothing
 			missing, meant = append(missing, word), append(meant, m)
 		}
 	}
@@ -86,9 +86,9 @@ func diffKey(key string, has, wanted []string) ([]string, error) {
 	return append(options, toFlags(key, missing)...), nil
 }
 
-// parseKey is what set understands by a key.
+// parseKey returns the set request for a single key.
 func parseKey(key string, words []string) (api.SetRequest, error) {
-	one := slices.DeleteFunc(flags.Set(), func(f cli.Flag) bool { return f.Names()[0] != flagName(key) }) // all of them take milliseconds
+	one := slices.DeleteFunc(flags.Set(), func(f cli.Flag) bool { return f.Names()[0] != flagName(key) }) // parsing all flags takes milliseconds
 	return parseFlags(one, toFlags(key, words), func(c *cli.Context) (api.SetRequest, error) {
 		r, err := flags.SetRequest(c)
 		if err != nil || !flags.HasRules(c) {
@@ -100,7 +100,7 @@ func parseKey(key string, words []string) (api.SetRequest, error) {
 	})
 }
 
-// satisfies says whether what a container has is what is wanted.
+// satisfies reports whether the current value meets the requested one.
 func satisfies(has, wanted api.SetRequest) bool {
 	if has.IP != nil && wanted.IP != nil {
 		return addressesMatch(strings.Split(*has.IP, ","), strings.Split(*wanted.IP, ","))
@@ -112,7 +112,7 @@ func satisfies(has, wanted api.SetRequest) bool {
 	return reflect.DeepEqual(has, wanted)
 }
 
-// addressesMatch says whether addresses are those that are wanted; the word auto is content with what there is.
+// addressesMatch reports whether the current addresses meet the request. "auto" accepts existing addresses.
 func addressesMatch(has, wanted []string) bool {
 	have, named := parseAddresses(has), parseAddresses(wanted)
 	chosen := len(named) < len(wanted) && !slices.Contains(wanted, "none")
@@ -124,7 +124,7 @@ func addressesMatch(has, wanted []string) bool {
 	return !slices.ContainsFunc(named, func(a netip.Addr) bool { return !slices.Contains(have, a) }) && (chosen || len(have) == len(named))
 }
 
-// parseAddresses are those words that are any.
+// parseAddresses returns the values that are addresses and skips keywords.
 func parseAddresses(words []string) (out []netip.Addr) {
 	for _, w := range stripPrefixes(words) {
 		if a, err := netip.ParseAddr(w); err == nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// settingsOf says what a container has, by the keys of a file, in the words that the options of create and set take. What is
-// a key is decided here alone.
+// settingsOf returns a container's settings by manifest key, in the syntax of the create and set flags. It is the only
+// definition of the valid keys.
 func settingsOf(ct api.Container) map[string][]string {
 	l, r := ct.Limits, ct.Rules
 	has := map[string][]string{
@@ -60,7 +60,7 @@ func settingsOf(ct api.Container) map[string][]string {
 	return has
 }
 
-// flagName is the option that reads a key.
+// flagName returns the flag that parses a key.
 func flagName(key string) string {
 	switch key {
 	case "labels":
@@ -71,7 +71,7 @@ func flagName(key string) string {
 	return key
 }
 
-// removalFlag is the option of set that takes one word of a list away; "" where the option of the key replaces all of them.
+// removalFlag returns the set flag that removes one list element, or "" if the key's flag replaces the whole list.
 func removalFlag(key, word string) string {
 	switch key {
 	case "labels":
@@ -93,7 +93,7 @@ func removalFlag(key, word string) string {
 	return ""
 }
 
-// emptyValue is what an option that replaces a whole list takes for an empty one.
+// emptyValue returns the flag value that clears a list.
 func emptyValue(key string) string {
 	if key == "nameserver" || key == "searchdomain" {
 		return cluster.DefaultDNS
@@ -105,7 +105,7 @@ func nicText(n cluster.NIC) string {
 	return n.Name + ",network=" + cmp.Or(n.Network, cluster.DefaultNetwork) + ",ip=" + strings.Join(stripPrefixes(n.Addresses), ",ip=")
 }
 
-// stripPrefixes are addresses without the width of their network, or none.
+// stripPrefixes returns addresses without their prefix lengths, or "none".
 func stripPrefixes(addresses []string) []string {
 	if len(addresses) == 0 {
 		return []string{"none"}
@@ -115,12 +115,12 @@ func stripPrefixes(addresses []string) []string {
 
 func orNone(s string) string { return cmp.Or(s, "none") }
 
-// decimal writes parts of a whole without rounding.
+// decimal formats n/parts without rounding.
 func decimal(n, parts int64) string {
 	return strconv.FormatFloat(float64(n)/float64(parts), 'f', -1, 64)
 }
 
-// exactSize writes a size that parseAmount reads as the same; cluster.Bytes rounds.
+// exactSize formats a size that flags.ParseSize parses back exactly, unlike cluster.Bytes, which rounds.
 func exactSize(n int64) string {
 	switch {
 	case n == 0:
@@ -133,7 +133,7 @@ func exactSize(n int64) string {
 	return decimal(n, 1<<10) + "K"
 }
 
-// exactRate does the same for parseRate.
+// exactRate is like exactSize for flags.ParseRate.
 func exactRate(b cluster.BitRate) string {
 	if b == 0 {
 		return "0"

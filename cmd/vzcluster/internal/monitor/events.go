@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// eventsInterval is how often followed events are asked for.
+// eventsInterval is the polling interval of --follow.
 const eventsInterval = time.Second
 
 func eventsCommand() *cli.Command {
@@ -39,7 +39,7 @@ Example:
 	}
 }
 
-// followEvents prints what there is, and then what comes or is counted on, until the user has enough.
+// followEvents prints the given events, then new and repeated ones until ctx is canceled.
 func followEvents(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, events []api.LimitEvent) error {
 	told := map[string]time.Time{}
 	for {

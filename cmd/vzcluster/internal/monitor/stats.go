@@ -76,7 +76,7 @@ Example:
 	}
 }
 
-// fetchStats measures the containers that are named, or all. One that does not run is an error.
+// fetchStats returns the usage of the named containers, or of all. It fails if a named one is not running.
 func fetchStats(ctx context.Context, cl *client.Client, names []string) ([]api.Stats, error) {
 	all, err := cl.Stats(ctx)
 	if err != nil || len(names) == 0 {
@@ -120,7 +120,7 @@ func trafficView(now []api.Stats) view.View {
 	return v
 }
 
-// wideColumns is what a container does per second, what it waits for, and what it does as a rule.
+// wideColumns returns the I/O rates, pressure and long-term usage for -o wide.
 func wideColumns(before []api.Stats, now api.Stats) []string {
 	out := []string{"-", "-", "-", "-", "-", percent(now.UsualCPU), percent(now.PeakCPU), view.Size(now.PeakRAM)}
 	if was, took := previousSample(before, now); took > 0 {
@@ -134,8 +134,8 @@ func wideColumns(before []api.Stats, now api.Stats) []string {
 
 func percent(milli int64) string { return fmt.Sprintf("%.1f", float64(milli)/10) }
 
-// previousSample finds what a container had used when it was measured before, and how long ago that was; 0 when it was not, or
-// moved meanwhile.
+// previousSample returns a container's previous sample and its age. The age is 0 if there is none or the container has
+// migrated.
 func previousSample(before []api.Stats, now api.Stats) (was api.Stats, took time.Duration) {
 	for _, b := range before {
 		if b.ID == now.ID && b.Host == now.Host && now.CPUUsec >= b.CPUUsec {
@@ -145,7 +145,7 @@ func previousSample(before []api.Stats, now api.Stats) (was api.Stats, took time
 	return was, 0
 }
 
-// cpuPercent is a container's CPU time since it was measured before, of one core; "-" when it was not, or moved meanwhile.
+// cpuPercent formats the CPU usage since the previous sample in percent of one core, or "-".
 func cpuPercent(before []api.Stats, now api.Stats) string {
 	was, took := previousSample(before, now)
 	if took <= 0 {
@@ -166,7 +166,7 @@ func showHistory(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	return e.Show(c, h, historyView(h))
 }
 
-// historyView has the day before the last hour by quarters, and that by minutes.
+// historyView shows the last hour per minute and the day before it per quarter hour.
 func historyView(h api.UsageHistory) view.View {
 	v := view.View{Header: []string{"UNTIL", "PERIOD", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE"}}
 	points := h.Minutes

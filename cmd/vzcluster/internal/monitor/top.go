@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// clearScreen begins a new page on a terminal.
+// clearScreen is the ANSI sequence that clears a terminal.
 const clearScreen = "\x1b[H\x1b[2J"
 
 func topCommand() *cli.Command {
@@ -70,7 +70,7 @@ Example:
 	}
 }
 
-// topContainers shows the containers of all hosts, those first that have used most CPU time since the last look.
+// topContainers lists the containers of all hosts by CPU usage since the last refresh.
 func topContainers(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, delay time.Duration) error {
 	live := command.HumanOutput(c) && e.IsTerminal(e.Stdout) && !c.Bool("once")
 	before, err := cl.Stats(ctx)
@@ -103,7 +103,7 @@ func topContainers(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	}
 }
 
-// topView has who has used most since the last look first.
+// topView lists processes by CPU usage since the last refresh.
 func topView(now, before []api.Running, took time.Duration) view.View {
 	used := map[int]time.Duration{}
 	for _, p := range before {

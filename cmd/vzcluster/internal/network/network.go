@@ -123,7 +123,7 @@ func networkView(ns []api.Network) view.View {
 	return v
 }
 
-// networkID is what tells a network apart from others of its kind.
+// networkID returns the VLAN ID, VNI or bridge name.
 func networkID(n api.Network) string {
 	switch {
 	case n.VLAN != 0:

@@ -14,10 +14,10 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// pollInterval is how often a migration is looked at, for a line that moves.
+// pollInterval is the refresh interval of the progress line.
 const pollInterval = 250 * time.Millisecond
 
-// Follow waits until an operation has ended and calls back for every state of it that it sees, the last one included.
+// Follow waits for an operation to finish and calls saw for every state it observes, including the last.
 func Follow(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation, saw func(api.Operation)) (api.Operation, error) {
 	ask := func() (api.Operation, error) { return cl.Operation(ctx, op.ID, time.Second) }
 	return poll(ctx, e, op, ask, saw)
@@ -34,7 +34,7 @@ func poll(ctx context.Context, e *command.Env, op api.Operation, ask func() (api
 		asked := time.Now()
 		next, err := ask()
 		if err == nil && !next.Final() && time.Since(asked) < 100*time.Millisecond {
-			err = e.Sleep(ctx, 200*time.Millisecond) // an agent that answers at once shall not be asked without end
+			err = e.Sleep(ctx, 200*time.Millisecond) // avoid a busy loop if the agent replies immediately
 		}
 		if err != nil {
 			e.Progressf("the operation continues in the background; see 'vzcluster operation show %s'", op.ID)
@@ -44,8 +44,8 @@ func poll(ctx context.Context, e *command.Env, op api.Operation, ask func() (api
 	}
 }
 
-// FollowMigration follows a migration and shows how far it is: on a terminal in one line that changes, else in a line per stage.
-// Formats for programs show nothing.
+// FollowMigration waits for a migration and prints its progress: as one updating line on a terminal, otherwise as one
+// line per stage. It prints nothing for machine-readable formats.
 func FollowMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, what string, op api.Operation) (api.Operation, error) {
 	m := &progressLine{e: e, label: fmt.Sprintf("%s: %s -> %s", what, op.From, op.To), live: e.IsTerminal(e.Stderr)}
 	saw := m.show
@@ -90,7 +90,7 @@ func (m *progressLine) show(op api.Operation) {
 	m.printed = len(stages)
 }
 
-// lineWidth is how much of the line is used: a longer one would not be rewritten but scroll.
+// lineWidth limits the line, because a wrapped line cannot be overwritten.
 const lineWidth = 79
 
 func (m *progressLine) rewrite(line string) {
@@ -103,7 +103,7 @@ func (m *progressLine) rewrite(line string) {
 	}
 }
 
-// clear takes the line away, for what comes next.
+// clear erases the line.
 func (m *progressLine) clear() {
 	if m.last != "" {
 		fmt.Fprint(m.e.Stderr, "\r\x1b[K")
@@ -111,7 +111,7 @@ func (m *progressLine) clear() {
 	}
 }
 
-// Watch follows an operation that somebody has begun.
+// Watch implements the watch subcommands: it follows the operation that the first argument names.
 func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	op, err := cl.Operation(ctx, c.Args().First(), 0)
 	if err != nil {
@@ -131,7 +131,7 @@ func Watch(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	return Err(op, "operation "+op.ID)
 }
 
-// FollowPlan prints every step as it changes, with its blackout.
+// FollowPlan waits for a plan and prints each change of a step, with its downtime.
 func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.Operation) (api.Operation, error) {
 	seen := map[int]string{}
 	return Follow(ctx, e, cl, op, func(op api.Operation) {
@@ -154,7 +154,7 @@ func FollowPlan(ctx context.Context, e *command.Env, cl *client.Client, op api.O
 	})
 }
 
-// Err is the error that an ended operation means for the command, or nil.
+// Err returns the error of a failed or aborted operation, or nil. what names the operation.
 func Err(op api.Operation, what string) error {
 	if op.Status != cluster.OpFailed && op.Status != cluster.OpAborted {
 		return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// packTree writes a file or folder of this machine as a tar archive, whose names begin with its own.
+// packTree writes a local file or directory as a tar archive. Entry names start with its base name.
 func packTree(from string, w io.Writer) error {
 	from, err := filepath.Abs(from)
 	if err != nil {
@@ -29,12 +29,12 @@ func packTree(from string, w io.Writer) error {
 		return packEntry(tw, filepath.Dir(from), p, d)
 	})
 	if err != nil {
-		return err // without its end, the archive cannot pass for complete
+		return err // no trailer, so the archive is recognizably incomplete
 	}
 	return tw.Close()
 }
 
-// packEntry leaves sockets and devices out.
+// packEntry writes one entry. It skips sockets and devices.
 func packEntry(tw *tarfile.Writer, top, p string, d fs.DirEntry) error {
 	info, err := d.Info()
 	if err != nil {
@@ -74,8 +74,8 @@ func packEntry(tw *tarfile.Writer, top, p string, d fs.DirEntry) error {
 	return nil
 }
 
-// unpackTree makes what is in an archive that a container has sent: nothing outside of root is touched, whatever it says.
-// With a name, that takes the place of the archive's first one.
+// unpackTree extracts an untrusted archive without writing outside root. A non-empty name replaces the first path
+// element.
 func unpackTree(root *os.Root, name string, archive io.Reader, owners bool) error {
 	tr := tarfile.NewReader(archive)
 	for {
@@ -115,7 +115,7 @@ func unpackEntry(root *os.Root, entry string, h *tar.Header, content *tarfile.Re
 			return err
 		}
 		defer dir.Close()
-		return setPermissions(dir, h, 0o700) // so that what is in it can be written
+		return setPermissions(dir, h, 0o700) // keep it writable for its entries
 	}
 	if dir := slash.Dir(entry); dir != "." {
 		if err := root.MkdirAll(dir, 0o755); err != nil {
@@ -123,16 +123,16 @@ func unpackEntry(root *os.Root, entry string, h *tar.Header, content *tarfile.Re
 		}
 	}
 	if h.Typeflag != tar.TypeReg && h.Typeflag != tar.TypeSymlink {
-		return nil // a pipe is of no use here
+		return nil // skip FIFOs and other special files
 	}
-	// What has the name now is replaced by something whole, or not at all.
+	// Replace an existing file atomically.
 	half := slash.Join(slash.Dir(entry), ".vzcluster-"+rand.Text())
 	err := createEntry(root, half, h, content)
 	if err == nil {
 		err = root.Rename(half, entry)
 	}
 	if err != nil {
-		_ = root.Remove(half) // it may not have been made
+		_ = root.Remove(half) // it may not exist
 	}
 	return err
 }

@@ -19,8 +19,7 @@ import (
 // detachKey is ctrl-].
 const detachKey = 0x1d
 
-// consoleScript asks who is there, again and again, as getty does on a machine's console. Where nobody has a password yet
-// nobody could log in: there it is a shell.
+// consoleScript runs login in a loop, like getty. If no user has a password, it runs a shell instead.
 const consoleScript = `trap : INT QUIT
 while :; do
 	if grep -q '^[^:]*:[^:!*x]' /etc/shadow 2>/dev/null; then login; else ` + loginShell + `; fi
@@ -39,7 +38,7 @@ For a shell without a password, use 'enter'.`,
 	}
 }
 
-// Console shows the boot log and then the container's console until the user leaves it.
+// Console prints the boot log and attaches to the container's console until the user detaches.
 func Console(ctx context.Context, e *command.Env, cl *client.Client, ct string) error {
 	if err := waitForStart(ctx, e, cl, ct); err != nil {
 		return err
@@ -74,7 +73,7 @@ func waitForStart(ctx context.Context, e *command.Env, cl *client.Client, ct str
 	}
 }
 
-// detachReader is an input that ends where a key says so.
+// detachReader returns ErrDetached when it reads detachKey.
 type detachReader struct{ r io.Reader }
 
 func (l detachReader) Read(p []byte) (int, error) {

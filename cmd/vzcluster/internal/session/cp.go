@@ -46,7 +46,7 @@ Example:
 	}
 }
 
-// splitContainerPath takes "web:/etc/hosts" apart. A path of this machine with a colon is written with a slash before it: ./a:b.
+// splitContainerPath splits "web:/etc/hosts". A local path that contains a colon needs a slash before it, as in ./a:b.
 func splitContainerPath(arg string) (ct, path string, is bool) {
 	ct, path, is = strings.Cut(arg, ":")
 	if !is || ct == "" || strings.Contains(ct, "/") {

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 )
 
-// archiveOf makes a tar archive: a name that ends in / is a folder, content that begins with -> a link.
+// archiveOf makes a tar archive: a name that ends in / is a directory, content that begins with -> a link.
 func archiveOf(t *testing.T, entries ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -98,7 +98,7 @@ func TestCopyOut(t *testing.T) {
 	}
 	archive = archiveOf(t, "etc/", "", "etc/hosts", "one")
 	if r := f.Run("cp", "web:/etc", dir); r.Code != 0 || read("etc/hosts") != "one" {
-		t.Errorf("into a folder: %+v, %s", r, read("etc/hosts"))
+		t.Errorf("into a directory: %+v, %s", r, read("etc/hosts"))
 	}
 	if r := f.Run("cp", "web:/etc", filepath.Join(dir, "copy")); r.Code != 0 || read("copy/hosts") != "one" {
 		t.Errorf("with a name: %+v, %s", r, read("copy/hosts"))
@@ -106,7 +106,7 @@ func TestCopyOut(t *testing.T) {
 	if r := f.Run("cp", "web:/etc", "-"); r.Code != 0 || r.Stdout != string(archive) {
 		t.Errorf("as an archive: %+v", r)
 	}
-	// What a container sends does not get out of the folder.
+	// What a container sends does not get out of the directory.
 	clitest.WriteFile(t, filepath.Join(dir, "victim"), "whole")
 	for _, evil := range [][]string{{"../victim", "broken"}, {"/victim", "broken"}, {"d", "->..", "d/victim", "broken"}, {"d", "->" + dir, "d/victim", "broken"}} {
 		archive = archiveOf(t, evil...)

@@ -72,7 +72,7 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	return err
 }
 
-// Run runs a command in a container with the user's streams, and the user's terminal if it is to have one.
+// Run runs a command in a container with the streams of e and returns its exit code.
 func Run(ctx context.Context, e *command.Env, cl *client.Client, ct string, x api.Exec, interactive bool) (int, error) {
 	s := client.Streams{Stdout: e.Stdout, Stderr: e.Stderr}
 	terminal := e.IsTerminal(e.Stdin)
@@ -95,7 +95,7 @@ func Run(ctx context.Context, e *command.Env, cl *client.Client, ct string, x ap
 			x.Rows, x.Cols, s.Resize = t.size.Rows, t.size.Cols, t.resized
 		}
 	}
-	if !x.TTY { // else the keys that mean signals go through the terminal
+	if !x.TTY { // with a TTY, control keys generate the signals
 		passed, signals, stop := forwardSignals(ctx)
 		defer stop()
 		ctx, s.Signals = passed, signals
@@ -103,10 +103,10 @@ func Run(ctx context.Context, e *command.Env, cl *client.Client, ct string, x ap
 	return cl.Exec(ctx, ct, x, s)
 }
 
-// maxInterrupts is how many signals that mean the end are passed on before the session is ended.
+// maxInterrupts is the number of SIGINT and SIGTERM signals after which the session is canceled.
 const maxInterrupts = 3
 
-// forwardSignals has signals go to a command instead of ending this program.
+// forwardSignals delivers signals to the returned channel instead of terminating this process.
 func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
 	in, out := make(chan os.Signal, 8), make(chan os.Signal, 8)
@@ -120,7 +120,7 @@ func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, 
 				}
 				select {
 				case out <- s:
-				default: // nobody takes them any more
+				default: // the receiver is gone
 				}
 			case <-ctx.Done():
 				return
@@ -131,7 +131,7 @@ func forwardSignals(parent context.Context) (context.Context, <-chan os.Signal, 
 	return ctx, out, func() { signal.Stop(in); cancel() }
 }
 
-// loginShell is bash, or else sh without job control: with it, it would keep /dev/tty open, which no checkpoint can carry.
+// loginShell is bash, or sh without job control. With job control, sh keeps /dev/tty open, which blocks checkpoints.
 const loginShell = `$([ -x /bin/bash ] && echo /bin/bash -l || echo /bin/sh -l +m)`
 
 func enterCommand() *cli.Command {

@@ -15,11 +15,10 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// maxConcurrentExecs is in how many containers a command runs at the same time.
 const maxConcurrentExecs = 16
 
-// execMany runs a command in several containers, whose output is told apart by their names. What it ends with is the code of
-// the first that has another one than 0.
+// execMany runs a command in several containers and prefixes the output with their names. It returns the first non-zero
+// exit code.
 func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []string, x api.Exec) error {
 	codes := make([]int, len(names))
 	var all errgroup.Group
@@ -61,15 +60,15 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 	return command.ExitCode(first)
 }
 
-// maxLine bounds how much of a line is kept back until its end comes.
+// maxLine limits how much of an unterminated line is buffered.
 const maxLine = 64 << 10
 
-// prefixWriter writes whole lines, each behind a name.
+// prefixWriter writes complete lines, each prefixed with a name.
 type prefixWriter struct {
 	w       io.Writer
 	name    string
-	mu      *sync.Mutex // of all that write there
-	partial []byte      // of a line that has not ended
+	mu      *sync.Mutex // shared by all writers
+	partial []byte      // the unterminated last line
 }
 
 func (p *prefixWriter) Write(b []byte) (int, error) {
@@ -86,10 +85,10 @@ func (p *prefixWriter) Write(b []byte) (int, error) {
 	return len(b), p.write(lines)
 }
 
-// flush writes a last line that has no end of its own.
+// flush writes the unterminated last line.
 func (p *prefixWriter) flush() {
 	if len(p.partial) > 0 {
-		_ = p.write(p.partial) // whoever read it has gone
+		_ = p.write(p.partial) // fails only if the reader is gone
 	}
 }
 

@@ -38,14 +38,14 @@ func plainLogs(ctx context.Context, e *command.Env, cl *client.Client, ct string
 	return err
 }
 
-// priorityFilter passes a log on without the kernel's priorities at the beginnings of lines.
+// priorityFilter removes syslog priorities such as <30> from the start of lines.
 type priorityFilter struct {
 	w         io.Writer
 	lineStart bool   // the next byte is a line's first
 	pending   []byte // the beginning of a line that may be a priority
 }
 
-// Write passes on all but the beginning of a priority, which a later call may complete.
+// Write buffers a possible priority prefix until a later call completes it.
 func (l *priorityFilter) Write(p []byte) (int, error) {
 	var out bytes.Buffer
 	for _, b := range p {

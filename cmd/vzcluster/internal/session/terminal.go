@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// terminal is the user's terminal while every key goes to the container.
+// terminal is the user's terminal in raw mode.
 type terminal struct {
 	fd      int
 	saved   *term.State
@@ -47,7 +47,7 @@ func (t *terminal) currentSize() api.Resize {
 	return api.Resize{Rows: uint16(rows), Cols: uint16(cols)}
 }
 
-// watch tells every new size, the newest one if nobody listens.
+// watch sends size changes to resized and keeps only the latest unread one.
 func (t *terminal) watch() {
 	defer close(t.resized)
 	for range t.signals {

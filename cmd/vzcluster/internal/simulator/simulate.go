@@ -60,7 +60,7 @@ Example:
 	}
 }
 
-// run reads the files, runs, and writes what was asked for: nothing before everything has succeeded.
+// run reads the input files and simulates. It writes the output files only after success.
 func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 	o := simulate.Options{
 		Plan: c.String("plan"), Policy: cluster.Placement(c.String("policy")), Seed: c.Uint64("seed"),
@@ -101,7 +101,7 @@ func run(e *command.Env, c *cli.Context) (*simulate.Result, error) {
 	return r, writeFile(c.String("placement"), r.WritePlacement)
 }
 
-// asUsageError makes what is wrong with the files an error of usage.
+// asUsageError converts invalid input to a usage error.
 func asUsageError(err error) error {
 	if errors.Is(err, cluster.ErrInvalid) {
 		return api.Errorf(api.CodeUsage, "", "%v", err)
@@ -120,7 +120,7 @@ func readFile[T any](name string, read func(string, io.Reader) (T, error)) (T, e
 	return v, asUsageError(err)
 }
 
-// writeFile writes a whole file or none; no name writes nothing.
+// writeFile writes a file atomically. It does nothing if name is empty.
 func writeFile(name string, write func(io.Writer) error) error {
 	if name == "" {
 		return nil
@@ -131,7 +131,6 @@ func writeFile(name string, write func(io.Writer) error) error {
 	return nil
 }
 
-// resultView shows the figures to people.
 func resultView(r *simulate.Result) view.View {
 	row := func(name, value string) []string { return []string{name, value} }
 	return view.View{Header: []string{"METRIC", "VALUE"}, Names: []string{strconv.Itoa(r.HostsUsed)}, Rows: [][]string{

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// writeFiles writes what simulate reads into a folder of its own.
+// writeFiles writes what simulate reads into a directory of its own.
 func writeFiles(t *testing.T, texts map[string]string) func(name string) string {
 	t.Helper()
 	dir := t.TempDir()

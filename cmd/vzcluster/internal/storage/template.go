@@ -97,7 +97,7 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		return command.Usagef(c, "%v", err)
 	}
 	if _, err := cl.Status(ctx); err != nil {
-		return err // better now than after minutes of building
+		return err // fail now, not after minutes of building
 	}
 	file, err := image.Build(ctx, recipe, image.BuildOptions{Include: include, Fresh: c.Bool("fresh"), Log: e.Stderr})
 	if err != nil {
@@ -115,7 +115,7 @@ func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	return uploadTemplate(ctx, e, c, cl, s)
 }
 
-// uploadSigned sends a copy of the very bytes whose signature was checked.
+// uploadSigned verifies and uploads a private copy, so that the archive cannot change in between.
 func uploadSigned(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
 	signature, keyring := cmp.Or(c.String("signature"), s.path+".asc"), c.String("keyring")
 	for _, file := range []string{s.path, signature, keyring} {
@@ -173,7 +173,7 @@ func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	return e.Show(c, t, view.Templates([]api.Template{t}))
 }
 
-// OpenSource opens what a template is made of; - is stdin.
+// OpenSource opens a template source as an archive. "-" is standard input.
 func OpenSource(ctx context.Context, e *command.Env, from string) (io.ReadCloser, error) {
 	if from == "-" {
 		return io.NopCloser(e.Stdin), nil

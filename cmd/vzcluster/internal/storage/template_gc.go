@@ -51,7 +51,7 @@ func collectTemplates(ctx context.Context, e *command.Env, c *cli.Context, cl *c
 	return api.Errorf(api.CodeFailed, "retry when these hosts are up", "cleanup failed on %s", strings.Join(failed, "; "))
 }
 
-// collectView shows the copies that are gone, or would be; on demand those that stay too.
+// collectView lists the deleted copies, and also the kept ones if all is set.
 func collectView(res api.CollectResult, dry, all bool) view.View {
 	v := view.View{Header: []string{"HOST", "TEMPLATE", "SIZE", "LAST USED", "RESULT"}}
 	word := "deleted"

@@ -126,9 +126,9 @@ func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 func volumeView(vs []api.Volume, cs []api.Container) view.View {
 	v := view.View{Header: []string{"NAME", "DIRECTORY", "HOST", "CONTAINERS"}}
 	for _, vol := range vs {
-		folder, host := vol.Source, cmp.Or(vol.Host, "all")
+		dir, host := vol.Source, cmp.Or(vol.Host, "all")
 		if vol.Moves() {
-			folder, host = "migrates with its container", view.Dash(vol.Host)
+			dir, host = "migrates with its container", view.Dash(vol.Host)
 		}
 		if vol.LostWith != "" {
 			host = "LOST with " + vol.LostWith
@@ -143,7 +143,7 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 			users = append(users, vol.Kept.Container+" on removed host "+vol.Kept.Host)
 		}
 		v.Names = append(v.Names, vol.Name)
-		v.Rows = append(v.Rows, []string{vol.Name, folder, host, view.Dash(strings.Join(users, ","))})
+		v.Rows = append(v.Rows, []string{vol.Name, dir, host, view.Dash(strings.Join(users, ","))})
 	}
 	return v
 }

@@ -31,7 +31,7 @@ site  /mnt/site                    all    -
 		t.Errorf("%s asks for %s", r.Stderr, f.LastBody())
 	}
 	if r := f.Run("volume", "create", "x", "--on", "host1"); r.Code != 2 {
-		t.Errorf("on a host without a folder: %+v", r)
+		t.Errorf("on a host without a directory: %+v", r)
 	}
 	for word, good := range map[string]bool{"data:/srv": true, "data:/srv:ro": true, "data": false, "/a:/b": false, "data:/srv:rw": false, ":/srv": false, "data::ro": false} {
 		if _, err := flags.ParseVolumes([]string{word}); (err == nil) != good {

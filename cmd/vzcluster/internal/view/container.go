@@ -27,7 +27,7 @@ func Containers(cs []api.Container) View {
 	return v
 }
 
-// List is what everybody wants to see of containers.
+// List returns the default table of containers.
 func List(list []api.Listed) View {
 	v := View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "RAM", "CPUS", "TEMPLATE"}}
 	for _, c := range list {
@@ -39,7 +39,7 @@ func List(list []api.Listed) View {
 	return v
 }
 
-// containerState is the state, and of one that is on its way how far it is.
+// containerState returns the state and, during a migration, its stage.
 func containerState(c api.Listed) string {
 	if stage := lastStage(c.Progress); stage != "" {
 		return fmt.Sprintf("%s (%s)", c.State, stage)
@@ -47,7 +47,7 @@ func containerState(c api.Listed) string {
 	return string(c.State)
 }
 
-// migratable says whether a container can be moved live, and if not, why.
+// migratable returns "yes", "no: " with the reason, or "-" if unknown.
 func migratable(c api.Container) string {
 	switch {
 	case c.State != cluster.Running || c.Verdict == nil:
@@ -58,7 +58,7 @@ func migratable(c api.Container) string {
 	return "no: " + c.Immovable()
 }
 
-// blockers lists everything that is in the way of moving a container live.
+// blockers lists everything that blocks a live migration.
 func blockers(c api.Container) string {
 	switch migratable(c) {
 	case "-":
@@ -97,7 +97,7 @@ func Container(c api.Container) View {
 	})...)}
 }
 
-// mounts are the folders of hosts that a container has, as create takes them.
+// mounts formats a container's mounts in flag syntax.
 func mounts(c api.Container) string {
 	var parts []string
 	for _, m := range c.Mounts {
@@ -106,7 +106,7 @@ func mounts(c api.Container) string {
 	return strings.Join(parts, ", ")
 }
 
-// features are those that a container has, and what each costs.
+// features lists a container's features with their drawbacks.
 func features(c api.Container) string {
 	var lines []string
 	for _, f := range c.Features {
@@ -115,7 +115,7 @@ func features(c api.Container) string {
 	return strings.Join(lines, "\n")
 }
 
-// extraNICs are the network cards beside eth0.
+// extraNICs lists the network interfaces other than eth0.
 func extraNICs(c api.Container) string {
 	var parts []string
 	for _, n := range c.NICs {
@@ -144,7 +144,7 @@ func labels(m map[string]string) string {
 	return strings.Join(parts, ",")
 }
 
-// history tells what was decided about a container, a line each.
+// history lists the placement decisions, one per line.
 func history(events []cluster.Event) string {
 	var lines []string
 	for _, ev := range events {
@@ -160,7 +160,7 @@ func history(events []cluster.Event) string {
 	return strings.Join(lines, "\n")
 }
 
-// limitPairs says which limits a container has, for its record; those that it does not have are empty.
+// limitPairs returns the limits as name-value pairs for Record. Unset limits are empty.
 func limitPairs(l cluster.Limits) []string {
 	per := func(n int64) string {
 		if n == 0 {
@@ -190,7 +190,7 @@ func limitPairs(l cluster.Limits) []string {
 	}
 }
 
-// Replica is empty for a container that is none.
+// Replica describes a replica. It returns "" for other containers.
 func Replica(r cluster.Replica) string {
 	switch {
 	case r.Of == 0:
@@ -201,7 +201,7 @@ func Replica(r cluster.Replica) string {
 	return fmt.Sprintf("of %d as of %s (%s sent)", r.Of, Time(r.At), cluster.Bytes(r.Bytes))
 }
 
-// rulesText is what `show` says about a container's rules.
+// rulesText lists a container's placement rules, one per line.
 func rulesText(r cluster.Rules) string {
 	var lines []string
 	say := func(when bool, text string) {
@@ -244,7 +244,7 @@ func snapshotNames(c api.Container) string {
 	return text
 }
 
-// trashedAt is when a container was destroyed, nothing if it was not.
+// trashedAt returns when a container was destroyed, or "".
 func trashedAt(c api.Container) string {
 	if !c.InTrash() {
 		return ""

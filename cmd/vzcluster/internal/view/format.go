@@ -23,7 +23,7 @@ func Strings[T any](all []T, text func(T) string) (out []string) {
 	return out
 }
 
-// Pressure says for which part of the time something waited, "-" where that is not measured.
+// Pressure formats pressure stall percentages, or "-" if they are not measured.
 func Pressure(p *api.Pressure) string {
 	if p == nil {
 		return "-"
@@ -67,7 +67,7 @@ func Time(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// Millis prints milliseconds, with a decimal only where it says something.
+// Millis formats milliseconds, with one decimal below 10.
 func Millis(f float64) string {
 	if f < 10 {
 		return fmt.Sprintf("%.1f ms", f)
@@ -75,7 +75,7 @@ func Millis(f float64) string {
 	return fmt.Sprintf("%.0f ms", f)
 }
 
-// Duration prints milliseconds, as seconds when there are many.
+// Duration formats milliseconds, as seconds from 1000 on.
 func Duration(f float64) string {
 	if f < 1000 {
 		return Millis(f)

@@ -21,7 +21,7 @@ func Hosts(hs []api.Host) View {
 	return v
 }
 
-// hostState joins what is wanted of a host with what is seen of it.
+// hostState combines a host's desired state with its liveness.
 func hostState(h api.Host) string {
 	switch {
 	case h.Alive, !h.State.Awake():

@@ -23,7 +23,7 @@ func Operation(o api.Operation) View {
 	return View{Names: []string{o.ID}, Text: text}
 }
 
-// currentStage is how far a migration is while it is under way.
+// currentStage returns the stage of an unfinished migration.
 func currentStage(op api.Operation) string {
 	if op.Final() {
 		return ""
@@ -39,7 +39,7 @@ func Phases(r cluster.MoveResult) View {
 	return v
 }
 
-// Skipped lists what a plan leaves alone.
+// Skipped lists the containers that a plan does not migrate.
 func Skipped(op api.Operation) string {
 	if len(op.Kept) == 0 {
 		return ""
@@ -47,7 +47,7 @@ func Skipped(op api.Operation) string {
 	return "\nnot migrated:\n  " + strings.Join(op.Kept, "\n  ") + "\n"
 }
 
-// maintenanceProgress says how far a maintenance is.
+// maintenanceProgress returns the current host and stage of a rolling maintenance.
 func maintenanceProgress(o api.Operation) string {
 	if o.Round == nil {
 		return ""
@@ -64,7 +64,7 @@ func Operations(ops []api.Operation) View {
 	return v
 }
 
-// operationTarget says what an operation is about.
+// operationTarget describes what an operation acts on.
 func operationTarget(o api.Operation) string {
 	switch o.Kind {
 	case cluster.OpMigrate:
@@ -101,7 +101,7 @@ func Plan(o api.Operation) View {
 	return v
 }
 
-// ExplainedPlan is a plan with what each move gains and costs, and its reasons in full.
+// ExplainedPlan is like Plan, with each migration's gain, cost and full reason.
 func ExplainedPlan(o api.Operation) View {
 	v := Plan(o).Truncated(false)
 	if !slices.ContainsFunc(o.Steps, func(m cluster.Move) bool { return m.Cost != (cluster.MoveCost{}) }) {
@@ -118,7 +118,7 @@ func ExplainedPlan(o api.Operation) View {
 	return v
 }
 
-// costText says what a move is expected to cost.
+// costText formats the predicted cost of a migration.
 func costText(c cluster.MoveCost) string {
 	if c == (cluster.MoveCost{}) {
 		return "-"
@@ -135,18 +135,18 @@ func costText(c cluster.MoveCost) string {
 
 func MigrationResult(r cluster.MoveResult) View {
 	v := View{Header: []string{"FROM", "TO", "MODE", "DOWNTIME", "TOTAL", "BYTES"}, Names: []string{r.To}}
-	blackout := "-"
+	downtime := "-"
 	if HadDowntime(r) {
-		blackout = Millis(r.DowntimeMS)
+		downtime = Millis(r.DowntimeMS)
 	}
-	v.Rows = [][]string{{r.From, r.To, r.Mode, blackout, Millis(r.TotalMS), cluster.Bytes(r.Bytes)}}
+	v.Rows = [][]string{{r.From, r.To, r.Mode, downtime, Millis(r.TotalMS), cluster.Bytes(r.Bytes)}}
 	return v
 }
 
-// HadDowntime reports whether there was something to fall silent; a container that was stopped has no blackout.
+// HadDowntime reports whether a migration had any downtime. A stopped container has none.
 func HadDowntime(r cluster.MoveResult) bool { return r.DowntimeMS > 0 }
 
-// Stage is a stage with how much it has sent.
+// Stage formats a migration stage with the amount sent.
 func Stage(s cluster.Stage) string {
 	switch {
 	case s.Of > 0:
@@ -157,10 +157,10 @@ func Stage(s cluster.Stage) string {
 	return s.Name
 }
 
-// mebibytes prints bytes that change while one looks.
+// mebibytes formats bytes in a fixed unit, which suits a changing counter.
 func mebibytes(n int64) string { return fmt.Sprintf("%d MiB", (n+1<<20-1)>>20) }
 
-// lastStage is the stage of a migration, "" if none is known.
+// lastStage formats the latest stage, or returns "".
 func lastStage(p *cluster.Progress) string {
 	if p == nil || len(p.Stages) == 0 {
 		return ""

@@ -44,7 +44,7 @@ func Status(st api.Status, wide bool) string {
 	return strings.Join(parts, "\n")
 }
 
-// headline is the state of the cluster in one line.
+// headline summarizes the cluster in one line.
 func headline(st api.Status) string {
 	running, down := 0, 0
 	for _, c := range st.Containers {
@@ -77,8 +77,8 @@ func headline(st api.Status) string {
 	return fmt.Sprintf("%s, %s, %s, %s (%d running), reported by %s\n", leader, quorum, hosts, Count(len(st.Containers), "container"), running, st.Host)
 }
 
-// hostBars shows how much of every host is reserved: a bar is full when nothing more fits, though more cores may be promised
-// than there are.
+// hostBars shows the reserved resources of each host. A full bar means that nothing more fits, so the CPU bar includes
+// overcommitment.
 func hostBars(hs []api.Host) View {
 	v := View{Header: []string{"HOST", "STATE", "ROLE", "RAM", "", "CPUS", "", "DISK", "", "CONTAINERS"}}
 	for _, h := range hs {
@@ -91,7 +91,7 @@ func hostBars(hs []api.Host) View {
 	return v
 }
 
-// bar draws a part of a whole in ten steps; something is never drawn as nothing.
+// bar draws part/whole in ten steps. A non-zero part fills at least one.
 func bar(part, whole int64) string {
 	const width = 10
 	filled := 0

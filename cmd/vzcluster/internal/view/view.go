@@ -9,20 +9,20 @@ import (
 	"unicode/utf8"
 )
 
-// View is how a value looks to people: a table, or a text of its own.
+// View is the human-readable form of a value: a table or a text.
 type View struct {
 	Header      []string
-	WideColumns int // so many of the columns, the last ones, are shown by -o wide only
+	WideColumns int // number of trailing columns that only -o wide shows
 	Rows        [][]string
 	Names       []string // for -o name
 	Text        string   // instead of the table
-	MaxLast     int      // the last column is cut after so many characters, but not by -o wide; 0: never
+	MaxLast     int      // truncates the last column, except with -o wide; 0 means no limit
 }
 
-// MaxText is how many characters of a sentence a line shows.
+// MaxText is the usual value of View.MaxLast.
 const MaxText = 100
 
-// Truncated returns the view with its last column cut or in full.
+// Truncated returns v with truncation of the last column kept or disabled.
 func (v View) Truncated(on bool) View {
 	if !on {
 		v.MaxLast = 0

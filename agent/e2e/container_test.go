@@ -364,7 +364,7 @@ func (k *kit) setManyLimits(c api.Container) {
 	k.checkManyLimits(c)
 	before := k.show(c.Name).Limits
 	k.mustFail(7, []string{"has CPUs", "nothing was changed"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4000")
-	k.mustFail(2, []string{"no cpu mask"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4-")
+	k.mustFail(2, []string{"invalid CPU mask"}, "set", c.Name, "--pids", "50", "--cpu-count", "0", "--cpu-mask", "4-")
 	if got := k.show(c.Name).Limits; got != before {
 		k.t.Errorf("refused limits have changed %+v into %+v", before, got)
 	}

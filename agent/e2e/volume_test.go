@@ -26,7 +26,7 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 	client.waitForProgress()
 
 	there := k.otherHost(c.Host)
-	k.mustFail(1, []string{"moves with", "--pin"}, "create", "reader", "--template", "busybox", "--volume", "travels:/srv:ro")
+	k.mustFail(1, []string{"migrates with", "--pin"}, "create", "reader", "--template", "busybox", "--volume", "travels:/srv:ro")
 	first := k.migrate("writer", there)
 	client.waitForProgress()
 	back := k.migrate("writer", c.Host)

@@ -30,7 +30,7 @@ func TestVLANJoinsHosts(t *testing.T) {
 // The machines' kernel has VLANs, dummy interfaces and flowtables, which a container may create itself.
 func TestContainerNetworkSetupOnMachines(t *testing.T) {
 	longOnly(t)
-	if out := sharedLab(t).runTestBinary(shared.network, "HasSetItself/modules"); !strings.Contains(out, "--- PASS: TestWhatAContainerHasSetItself/modules") {
+	if out := sharedLab(t).runTestBinary(shared.network, "NetworkStateIsRestored/modules"); !strings.Contains(out, "--- PASS: TestNetworkStateIsRestored/modules") {
 		t.Fatal(out)
 	}
 }

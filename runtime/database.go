@@ -17,15 +17,15 @@ func (d Database) Problem() string {
 // Location is the kind of mount that holds a container's file.
 type Location int
 
-// The locations.
+// The values of Location.
 const (
-	InOtherMount Location = iota // tmpfs, or another file system that is neither the root nor one of the Folders
+	InOtherMount Location = iota // tmpfs, or another file system that is neither the root nor a DirMount
 	InRoot
-	InVolume    // a named volume that moves with the container
+	InVolume    // a local volume that migrates with the container
 	InBindMount // a host directory or shared storage
 )
 
-// Location returns the kind of mount that holds the database in a container with these folders.
+// Location returns the kind of mount that holds the database in a container with these mounts.
 func (d Database) Location(folders []Folder) Location {
 	i := slices.IndexFunc(folders, func(f Folder) bool { return f.Path == d.Mount })
 	switch {

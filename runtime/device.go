@@ -6,13 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Node is what a file of one of the host's devices stands for.
+// DeviceNode identifies a device of the host.
 type Node struct {
 	Block        bool
 	Major, Minor uint32
 }
 
-// FindDevice looks a device up on this host.
+// FindDevice returns the device that a device file of this host refers to.
 func FindDevice(file string) (Node, error) {
 	var st unix.Stat_t
 	err := unix.Stat(file, &st)

@@ -47,10 +47,10 @@ func (f Footprint) Problem(postCopy bool) (what, remedy string) {
 	if f.Limit == 0 || required <= f.Limit {
 		return "", ""
 	}
-	// The numbers are in the remedy, because a verdict is published only if its "what" is the same in two scans.
+	// The numbers are in the remedy, because a preflight result is published only if "what" is the same in two scans.
 	what = "its processes would exceed the memory limit after a restore"
 	if f.Used <= f.Limit {
-		what += ", because pages that they share since a fork come back as copies"
+		what += ", because pages that they share after a fork are restored as copies"
 	}
 	const step = 64 // MiB; the suggestion lets the container grow a little until the next try
 	mib := required>>20 + 1
@@ -67,7 +67,7 @@ func (f Footprint) Save(images string) error {
 		err = os.WriteFile(filepath.Join(images, footprintFile), b, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("record the memory use of a checkpoint: %w", err)
+		return fmt.Errorf("failed to record the memory use of a checkpoint: %w", err)
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func LoadFootprint(images string, limit int64) (f Footprint, err error) {
 		err = json.Unmarshal(b, &f)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return f, fmt.Errorf("read the memory use of a checkpoint: %w", err)
+		return f, fmt.Errorf("failed to read the memory use of a checkpoint: %w", err)
 	}
 	f.Limit = limit
 	return f, nil

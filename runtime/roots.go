@@ -12,20 +12,21 @@ type Roots interface {
 	Create(id int) error
 	// Prepare does in advance the work of Mount that needs no layer.
 	Prepare(spec Spec) error
-	// Mount mounts the root and the folders, and returns the root's path (idempotent). It creates a layer or a volume
-	// that does not exist. It fails if it cannot provide a Spec.Identity that is required.
+	// Mount mounts the root, volumes and host directories, and returns the root's path (idempotent). It creates a layer
+	// or a volume that does not exist. It fails if it cannot provide a required Spec.Identity.
 	Mount(ctx context.Context, spec Spec, template string) (string, error)
 	// Personalize writes hostname, hosts and resolv.conf to a mounted root, and at the first start the machine-id and
 	// the ssh host keys. It never follows a link out of the root.
 	Personalize(spec Spec, root string) error
-	// Unmount unmounts the root and the layer, also a root that is shown (idempotent).
+	// Unmount unmounts the root and the layer, even if MountOnHost mounted them (idempotent).
 	Unmount(id int) error
 	// Mounted reports whether the root is mounted.
 	Mounted(id int) bool
-	// Show mounts the root of a container that does not run for users of its host, and returns the path (idempotent).
-	// With the name and the image of a snapshot, it mounts that snapshot read-only. Mount fails until Hide is called.
+	// MountOnHost mounts the root of a stopped container for users of the host, and returns the path (idempotent).
+	// Given the name and image of a snapshot, it mounts that snapshot read-only. Mount fails until UnmountOnHost is
+	// called.
 	Show(spec Spec, template, snapshot, image string) (string, error)
-	// Hide ends a Show (idempotent). It refuses a mount that is in use.
+	// UnmountOnHost undoes MountOnHost (idempotent). It refuses a mount that is in use.
 	Hide(id int, snapshot string) error
 	// Remove unmounts and deletes the container's directory with its layer and snapshots (idempotent).
 	Remove(id int) error

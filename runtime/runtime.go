@@ -1,6 +1,6 @@
-// Package runtime holds the contracts of what one host does for its containers: images, roots, network, cgroups, the
-// OCI runtime and checkpoints. It is a leaf: it knows nothing of the cluster, and its adapters (subpackages) know
-// only it, never each other; runtime/engine puts them together.
+// Package runtime defines the interfaces and types through which a host runs containers: templates, roots, network,
+// cgroups, the OCI runtime and checkpoints. It knows nothing of the cluster. Its subpackages are adapters that do not
+// import each other; runtime/engine combines them.
 //
 // The one rule for callers: a Spec comes from the replicated state, never from an image, a stream or a checkpoint.
 package runtime
@@ -16,39 +16,39 @@ import (
 	"time"
 )
 
-// Errors that callers tell apart.
+// Errors that callers distinguish.
 var (
 	ErrNotFound   = errors.New("not found")
 	ErrNotRunning = errors.New("not running")
 	ErrNoTemplate = errors.New("the template is not on this host")
-	ErrMoved      = errors.New("the container goes on elsewhere, and the command with it")
-	ErrLeft       = errors.New("the container has left before the command began")
-	ErrInUse      = errors.New("somebody else uses it")
-	ErrAway       = errors.New("the command's user may come back to it") // the cause of an Exec's context that ends without ending the command
-	ErrNoSession  = errors.New("the command has ended, and its end was read")
-	ErrBroken     = errors.New("a checkpoint that was cut off has ended or broken a process of the container")
-	ErrCutOff     = errors.New("criu was killed, and a connection that was used at that moment may be lost")
+	ErrMoved      = errors.New("the container has migrated, and the command continues on its new host")
+	ErrLeft       = errors.New("the container migrated before the command started")
+	ErrInUse      = errors.New("another client is using it")
+	ErrAway       = errors.New("the client detached and may reattach") // as the cause of an Exec's context, it leaves the command running
+	ErrNoSession  = errors.New("the command has exited and its exit code was already read")
+	ErrBroken     = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
+	ErrCutOff     = errors.New("criu was killed; a connection that was active at that moment may be lost")
 )
 
-// Unable says in a sentence what this host cannot do that another one might.
+// UnsupportedError is a message for the user about something that this host cannot do, although another host might.
 type Unable string
 
 func (u Unable) Error() string { return string(u) }
 
-// UIDs is how many host uids and gids each container's user namespace spans.
+// UIDs is the number of host uids and gids that each container's user namespace spans.
 const UIDs = 65536
 
-// Limits bound one container. Zero means no limit, except CPUUnits (zero is taken as 1024).
+// Limits holds the resource limits of a container. Zero means no limit, except for CPUUnits, where it means 1024.
 type Limits struct {
 	RAM       int64  // bytes
 	Swap      int64  // bytes beyond RAM
-	Guarantee int64  // bytes of RAM that are not taken back for others
-	SoftRAM   int64  // bytes of RAM above which memory is taken back
+	Guarantee int64  // bytes of RAM that are never reclaimed for other containers
+	SoftRAM   int64  // bytes of RAM above which memory is reclaimed
 	MilliCPU  int64  // thousandths of a core
 	CPUUnits  int64  // weight, 1024 is normal
-	CPUCount  int64  // so many of the CPUs, chosen by the host; only without CPUMask
-	CPUMask   string // only these CPUs, a list as "0-3,8"
-	NUMANodes string // memory, and without CPUMask CPUs, of these nodes only; a list
+	CPUCount  int64  // number of CPUs, chosen by the host; only without CPUMask
+	CPUMask   string // allowed CPUs, such as "0-3,8"
+	NUMANodes string // allowed nodes for memory and, without CPUMask, for CPUs
 	PIDs      int64  // processes and threads
 	IOWeight  int64  // 1 to 1000, 100 is normal
 	ReadRate  int64  // bytes per second from the disk of the private layer
@@ -59,10 +59,10 @@ type Limits struct {
 	Disk      Space // of the private layer
 }
 
-// Spec is everything a host must know to make one container real.
+// Spec holds everything that a host needs to run a container.
 type Spec struct {
 	ID         int    // CTID
-	Generation uint64 // of the hand-over that makes this copy the container
+	Generation uint64 // of the commit that makes this copy the container
 	Name       string
 	Hostname   string
 	Template   string   // digest of the template
@@ -75,16 +75,17 @@ type Spec struct {
 	Identity *Identity
 	Limits   Limits
 	NICs     []NIC
-	Folders  []Folder // of the host, that it has besides its root
-	Devices  []string // files of the host's devices that it may use, by the same names
-	Nesting  bool     // it may have containers inside
-	// Mounted is called at a start from disk, when the root is mounted and nothing runs yet; its error ends the start. May be nil.
+	Folders  []Folder // volumes and host directories
+	Devices  []string // paths of the allowed host devices, the same inside and outside
+	Nesting  bool     // it may run containers itself
+	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
+	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`
 	DNS     []string                                     // name servers
 	Search  []string                                     // DNS search domains
 }
 
-// ResolvConf is what a container's /etc/resolv.conf says.
+// ResolvConf returns the content of the container's /etc/resolv.conf.
 func (s Spec) ResolvConf() string {
 	out := "# Written by vzcluster at each start.\n"
 	if len(s.Search) > 0 {
@@ -96,7 +97,7 @@ func (s Spec) ResolvConf() string {
 	return out
 }
 
-// Hosts is what a container's /etc/hosts says.
+// Hosts returns the content of the container's /etc/hosts.
 func (s Spec) Hosts() string {
 	out := "# Written by vzcluster at each start.\n127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
 	for _, nic := range s.NICs {
@@ -107,79 +108,78 @@ func (s Spec) Hosts() string {
 	return out
 }
 
-// Folder is one of the host that a container sees as its own.
+// DirMount is a volume or a host directory that is mounted in a container.
 type Folder struct {
-	Source   string // on the host, or what a volume is called there that the host keeps
-	Path     string // inside
+	Source   string // absolute path on the host, or the name of a local volume
+	Path     string // in the container
 	ReadOnly bool
-	Shared   bool // it is the same storage on every host
-	// Of a volume that moves: its limit in bytes (0: none), and an index that is unique in the cluster and selects
-	// its device number.
+	Shared   bool // every host sees the same storage
+	// Local volumes have a limit in bytes (0: none) and a cluster-wide unique index that selects the device number.
 	Size        int64
 	DeviceIndex int
 }
 
-// Moves says whether it is a volume that the host keeps, and whose files move with the container.
+// IsLocalVolume reports whether the source is a volume that the host stores and that migrates with the container.
 func (f Folder) Moves() bool { return !filepath.IsAbs(f.Source) }
 
-// Volumes is the folder of the volumes that a host keeps, beside those of its containers.
+// Volumes is the directory of a host's volumes, next to the directories of its containers.
 const Volumes = "volumes"
 
-// FolderMount is where Roots mounts a container's folders, beside the given root.
+// MountPoint returns where Roots mounts the DirMount with the given index, next to the root.
 func FolderMount(root string, index int) string {
 	return filepath.Join(filepath.Dir(root), "folders", strconv.Itoa(index))
 }
 
-// Status is what the kernel says about a container.
+// Status is the state of a container according to the kernel.
 type Status struct {
 	Running bool
 	Frozen  bool
 	PID     int  // of the container's init in the host's pid namespace, 0 when not running
-	Left    bool // it does not run, but was not taken down: whoever ended it did not live to do so
+	Left    bool // it does not run, but its resources were not released
 }
 
-// Suspension says whether the memory of a container lies on its host's disk; empty: it does not.
+// Suspension tells whether the memory of a container is on its host's disk. Empty means that it is not.
 type Suspension string
 
-// The suspensions.
+// The values of Suspension.
 const (
-	Suspended Suspension = "suspended" // it does, and nothing has run since
-	Resuming  Suspension = "resuming"  // it is being used up
+	Suspended Suspension = "suspended" // the memory is on disk, and nothing has run since
+	Resuming  Suspension = "resuming"  // the container may have run since it was restored
 )
 
-// End is how a container ended by itself; empty: nobody knows.
+// ExitReason tells why a container exited by itself. Empty means unknown.
 type End string
 
-// The ends.
+// The values of ExitReason.
 const (
-	Rebooted End = "rebooted" // it wants to be started again
-	Halted   End = "halted"   // it was switched off from inside
+	Rebooted End = "rebooted" // it asked to be started again
+	Halted   End = "halted"   // it was powered off from inside
 )
 
-// Images keeps templates by digest as unpacked, read-only trees (uids unshifted).
+// Images stores templates by digest as read-only trees with unshifted uids.
 type Images interface {
 	// Path returns the unpacked tree of a template, or ErrNoTemplate.
 	Path(digest string) (string, error)
 }
 
-// Cgroups owns the containers' cgroups; v1, hybrid and v2 have the same meaning.
+// Cgroups manages the cgroups of containers. It behaves the same on v1, hybrid and v2 hosts.
 type Cgroups interface {
 	Freezer
 	CgroupStats
-	// Path is the cgroup path of a container, the same on every host ("/vz/101").
+	// Path returns the cgroup path of a container, which is the same on every host ("/vz/101").
 	Path(id int) string
-	// Create makes the cgroup in every hierarchy, sets the limits and hands the delegated part to uid:uid.
+	// Create creates the cgroup in every hierarchy, sets the limits and gives the delegated part to uid:uid.
 	Create(id int, l Limits, uid uint32) error
-	// Expect says that processes are about to enter the cgroup, which takes them less time then. It holds until the next Update or
-	// Remove, and some seconds at most.
+	// Expect announces that processes are about to enter the cgroup, which makes that faster. The effect lasts until
+	// the next Update or Remove, and a few seconds at most.
 	Expect(id int)
 	// Update changes limits, all or nothing.
 	Update(id int, l Limits) error
-	// Delegate hands the subtree that systemd inside manages to uid:uid.
+	// Delegate gives the subtree that the container's systemd manages to uid:uid.
 	Delegate(id int, uid uint32) error
 	// CPUs lists the CPUs that the container may use now, sorted.
 	CPUs(id int) ([]int, error)
-	// KillAll kills every process of the container with SIGKILL and returns when they are gone; frozen or not.
+	// KillAll sends SIGKILL to every process of the container, frozen or not, and waits until they have exited.
 	KillAll(ctx context.Context, id int) error
 	// Remove deletes the cgroup (idempotent).
 	Remove(id int) error
@@ -187,14 +187,14 @@ type Cgroups interface {
 
 // Freezer freezes and thaws the cgroups of containers.
 type Freezer interface {
-	// Hold asks for a freeze without waiting for it: what enters the cgroup from now on does not run.
+	// Hold requests a freeze without waiting for it. Processes that enter the cgroup afterwards do not run.
 	Hold(id int) error
-	// Freeze freezes and returns when every process stands still; Thaw is its opposite.
+	// Freeze returns when every process is frozen. Thaw undoes it.
 	Freeze(ctx context.Context, id int) error
 	Thaw(ctx context.Context, id int) error
-	// Frozen reads the state back. Processes that were told to freeze and are about to stand still are waited for.
+	// Frozen reads the state from the kernel. It waits for a freeze that is in progress.
 	Frozen(id int) (bool, error)
-	// Freezer is the directory of the cgroup that freezes the container.
+	// Freezer returns the directory of the cgroup that freezes the container.
 	Freezer(id int) string
 }
 
@@ -202,42 +202,43 @@ type Freezer interface {
 type CgroupStats interface {
 	// PIDs lists the processes of the container, sub-cgroups included, in the host's pid namespace.
 	PIDs(id int) ([]int, error)
-	// Usage says what the container uses now.
+	// Usage returns the current resource usage of the container.
 	Usage(id int) (Usage, error)
-	// CPUTime is that part of it which is cheap to ask for, microseconds.
+	// CPUTime returns the CPU time in microseconds. It is much cheaper than Usage.
 	CPUTime(id int) (int64, error)
-	// Pressure says how long processes of the whole host have waited; nil: its kernel does not measure it.
+	// Pressure returns the stall times of the whole host, or nil if the kernel does not measure them.
 	Pressure() *Pressure
-	// Beans counts what the container uses, and how often it met a limit.
+	// Beans returns the usage of each resource and how often the container hit its limit.
 	Beans(id int) ([]Bean, error)
 }
 
-// Usage is what a container consumes.
+// Usage is the resource usage of a container.
 type Usage struct {
 	RAM      int64 `json:"ram"`       // bytes
-	Own      int64 `json:"own"`       // of it what is no page cache: the memory of processes, bytes
-	Limit    int64 `json:"-"`         // of RAM as the kernel enforces it, bytes; 0: none
+	Own      int64 `json:"own"`       // bytes of RAM that are not page cache
+	Limit    int64 `json:"-"`         // bytes of RAM that the kernel allows; 0: no limit
 	CPUUsec  int64 `json:"cpu_usec"`  // CPU time so far, microseconds
 	PIDs     int64 `json:"pids"`      // processes and threads
 	OOMKills int64 `json:"oom_kills"` // since the start
-	// Since it came to this host, bytes.
+	// Bytes since the container arrived on this host.
 	Read     int64     `json:"read"`
 	Written  int64     `json:"written"`
 	Reads    int64     `json:"reads"` // operations
 	Writes   int64     `json:"writes"`
 	Received int64     `json:"received"`
 	Sent     int64     `json:"sent"`
-	Pressure *Pressure `json:"pressure,omitempty"` // nil: the kernel does not measure it by container
+	Pressure *Pressure `json:"pressure,omitempty"` // nil if the kernel does not measure it per cgroup
 }
 
-// Pressure is how long some process has waited so far for a resource, microseconds.
+// Pressure is the total time, in microseconds, during which at least one process waited for a resource.
 type Pressure struct {
 	CPU int64 `json:"cpu"`
 	RAM int64 `json:"ram"`
 	IO  int64 `json:"io"`
 }
 
-// Bean is one resource of a container, named and counted as user beancounters do. Without bounds Barrier and Limit are -1.
+// Bean describes one resource of a container in the format of OpenVZ user beancounters. Barrier and Limit are -1 if
+// there is no limit.
 type Bean struct {
 	Name     string `json:"name"`
 	Held     int64  `json:"held"`
@@ -247,64 +248,64 @@ type Bean struct {
 	Failures int64  `json:"failcnt"` // since the container was started here
 }
 
-// Beans whose failures mean something else than that no more was given.
+// Beans whose failures do not mean a refused allocation.
 const (
-	BeanOOM  = "oomguarpages" // a process was killed for want of memory
-	BeanCPU  = "cpuperiods"   // the CPU limit ended a period before its work
-	BeanSoft = "softpages"    // it was slowed down above the soft limit of memory; only with such a limit, on v2
+	BeanOOM  = "oomguarpages" // the OOM killer killed a process
+	BeanCPU  = "cpuperiods"   // the CPU limit throttled a period
+	BeanSoft = "softpages"    // throttled above the soft memory limit; only on v2, with such a limit
 )
 
-// ExecOptions say how to run a command inside.
+// ExecOptions describes a command to run in a container.
 type ExecOptions struct {
 	Args    []string
 	Env     []string
 	User    string // "name", "uid", or either with ":group"; empty: root
-	Dir     string // to begin in; empty: the user's home
-	Session string // letters and digits that name the session, in the whole cluster; empty: any
-	Attach  bool   // go on with the session, which runs already; ErrNoSession if it does not
-	Keep    bool   // the command outlives its users, and goes on with the next one who names the session
+	Dir     string // working directory; empty: the user's home
+	Session string // cluster-wide unique name of letters and digits; empty: a random one
+	Attach  bool   // attach to the running session; ErrNoSession if there is none
+	Keep    bool   // the command outlives its clients, and the next one reattaches by name
 
-	Signal <-chan os.Signal // are passed on to the command; nil: none
-	TTY    bool             // it has a terminal; its output is all in Stdout
+	Signal <-chan os.Signal // forwarded to the command; may be nil
+	TTY    bool             // allocate a terminal; all output goes to Stdout
 	Size   Size             // of the terminal
-	Resize <-chan Size      // nil: it stays as it is
-	Stdin  io.Reader        // nil: none
-	Taken  func(n int)      // that many bytes more of Stdin are inside; 0: its end is known there. May be nil
+	Resize <-chan Size      // may be nil
+	Stdin  io.Reader        // may be nil
+	Taken  func(n int)      // reports n more bytes of Stdin as delivered, or EOF with 0; may be nil
 	Stdout io.Writer
 	Stderr io.Writer
 }
 
-// Console is the session of a container that needs no user.
+// Console names the session that keeps running without a client.
 const Console = "console"
 
-// Size is that of a terminal; zero: unknown.
+// Size is the size of a terminal. Zero means unknown.
 type Size struct{ Rows, Cols uint16 }
 
-// Inside is the root of a container, whose files are read and written from outside. Paths mean what they mean inside: links
-// never lead out of the root. Owners are those that the container sees.
+// Inside reads and writes the files of a container from the host. Paths and owners are those that the container sees.
+// Symbolic links never resolve to anything outside of its root.
 type Inside interface {
-	// Pack writes a file or folder as a tar archive, whose names begin with the path's last part.
+	// Pack writes a file or directory as a tar archive whose names start with the last element of path.
 	Pack(path string, w io.Writer) error
-	// Unpack puts what is in a tar archive below a folder.
+	// Unpack extracts a tar archive into a directory.
 	Unpack(path string, archive io.Reader, o UnpackOptions) error
-	// Edit changes accounts, the time zone and the resolver; if something is not there nothing is changed.
+	// Edit changes accounts, the time zone and the resolver. It changes nothing if a user or time zone is unknown.
 	Edit(e Edits) error
-	// Find returns an error if nothing has the path, fs.ErrNotExist.
+	// Find returns fs.ErrNotExist if path does not exist.
 	Find(path string) error
 	Close() error
 }
 
-// Edits are changes of files that all distributions have alike.
+// Edits describes changes to files that all distributions have in common.
 type Edits struct {
-	Passwords map[string]string // hashes, as crypt(5) has them, by user
-	Keys      map[string]string // lines of authorized_keys that are added, by user
-	TimeZone  string            // "Europe/Berlin"; empty: stays
-	// ResolvConf, Hostname and Hosts are the content of these files in /etc; empty: it stays.
+	Passwords map[string]string // crypt(5) hashes by user
+	Keys      map[string]string // lines to add to authorized_keys, by user
+	TimeZone  string            // such as "Europe/Berlin"; empty: unchanged
+	// ResolvConf, Hostname and Hosts replace these files in /etc unless they are empty.
 	ResolvConf, Hostname, Hosts string
-	Check                       bool // only whether it could be done
+	Check                       bool // only check that the edits are possible
 }
 
-// Running is a process of a container, as its host sees it.
+// ProcessInfo describes a process of a container as its host sees it.
 type Running struct {
 	PID     int // on the host
 	Inside  int // in the container
@@ -315,31 +316,31 @@ type Running struct {
 	Command string
 }
 
-// UnpackOptions say how an archive becomes files of a container.
+// UnpackOptions controls how an archive is extracted.
 type UnpackOptions struct {
-	Rename bool // a path that is no folder is the new name of what the archive begins with
-	AsRoot bool // everything belongs to root, whoever it belonged to
+	Rename bool // if path is not a directory, it is the new name of the archive's top entry
+	AsRoot bool // root owns all extracted files
 }
 
-// OCI starts, enters and ends containers.
+// OCI creates containers and starts processes in them.
 type OCI interface {
-	// Create makes the container's namespaces and returns the pid of its waiting init.
+	// Create creates the container's namespaces and returns the pid of its init, which waits for Start.
 	Create(ctx context.Context, spec Spec, root, cgroup string) (pid int, err error)
-	// Start lets the waiting init go.
+	// Start lets the waiting init run.
 	Start(ctx context.Context, id int) error
-	// Status reports what is known of the container; an unknown one is simply not running.
+	// Status returns the state of a container. An unknown container is reported as not running.
 	Status(id int) (Status, error)
-	// Spawn starts a program inside, with a standard input and without output, as Args, Env, User and Dir say, and returns
-	// its pid. It does not wait for its end.
+	// Spawn starts a program in the container with the Args, Env, User and Dir of o, and returns its pid without
+	// waiting. The program's output is discarded.
 	Spawn(ctx context.Context, id int, o ExecOptions, stdin *os.File) (pid int, err error)
-	// Forget drops the runtime's own record of a container whose processes are gone (idempotent).
+	// Forget deletes the runtime's record of a container whose processes have exited (idempotent).
 	Forget(id int) error
-	// Volatile lists the folders of a root that must be there and empty when a container boots, outer ones first.
+	// Volatile lists the directories of a root that must exist and be empty at boot, parents first.
 	Volatile() []Dir
-	// Checkpoint describes a container with the given root to a checkpointer.
+	// Checkpoint returns the bind mounts and masked files that a checkpoint of the container must know.
 	Checkpoint(spec Spec, root, cgroup string) (binds []Bind, masked []string)
-	// Prepare leaves what Create does for a container that is going to be restored, without a process.
+	// Prepare creates the state that Create would, but no process, for a container that is about to be restored.
 	Prepare(spec Spec, root, cgroup string) error
-	// Adopt makes a prepared record name the init that was restored.
+	// Adopt stores the pid of the restored init in a prepared record.
 	Adopt(id, pid int) error
 }

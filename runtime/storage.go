@@ -49,8 +49,8 @@ type Storage interface {
 	Device(image string) uint32
 	// DeviceFree reports whether the loop device with this minor number is unused.
 	DeviceFree(minor uint32) bool
-	// Resize changes the limit. Live says that a container uses the image. A limit that cannot be applied is refused
-	// with Unable and changes nothing.
+	// Resize changes the limit. Live means that a container uses the image. A limit that cannot be applied is refused
+	// with an UnsupportedError and changes nothing.
 	Resize(image string, limit Space, live bool) error
 	// Unreserve returns to the host the space that an image has reserved and not written.
 	Unreserve(image string) error
@@ -113,7 +113,7 @@ type Identity struct {
 	Kernel   string            `json:"kernel"`            // boot id of the kernel that the container runs on
 	Template string            `json:"template"`          // identifies the numbering of the template's inodes
 	Root     uint32            `json:"root"`              // minor device number of the root; the major number is 0
-	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor numbers of the loop devices, by Folder.Source
+	Volumes  map[string]uint32 `json:"volumes,omitempty"` // minor numbers of the loop devices, by DirMount.Source
 	// Required makes a mount fail if it cannot have these numbers. Otherwise the mount takes other numbers.
 	Required bool `json:"required,omitempty"`
 }

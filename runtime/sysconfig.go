@@ -2,13 +2,13 @@ package runtime
 
 import "strings"
 
-// Files of Red Hat's distributions before systemd, whose boot has its host name and time zone from them.
+// Red Hat distributions before systemd read the hostname and the time zone from these files.
 const (
 	SysconfigNetwork = "/etc/sysconfig/network"
 	SysconfigClock   = "/etc/sysconfig/clock"
 )
 
-// Assign is the content of such a file, which is a list of a shell's assignments, with another value for a name.
+// SetSysconfig sets a variable in the content of a sysconfig file, which is a list of shell assignments.
 func Assign(content []byte, name, value string) []byte {
 	var out strings.Builder
 	for line := range strings.Lines(string(content)) {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OnThread runs f on a thread that ends with it, so that f may enter namespaces. It is never the main thread: Go cannot
-// end that one, and it is what /proc/self shows of the process.
+// OnThread runs f on a thread that exits afterwards, so that f may enter namespaces. It never uses the main thread: Go
+// cannot terminate that one, and /proc/self refers to it.
 func OnThread(f func() error) error {
 	done := make(chan error, 1)
 	go onThread(f, done)
@@ -19,7 +19,7 @@ func onThread(f func() error, done chan<- error) {
 	goruntime.LockOSThread()
 	if unix.Gettid() != unix.Getpid() {
 		done <- f()
-		return // locked: the thread ends here
+		return // still locked, so the thread exits
 	}
 	other := make(chan error, 1) // while the main thread is held here, the next goroutine cannot get it
 	go onThread(f, other)
@@ -28,7 +28,8 @@ func onThread(f func() error, done chan<- error) {
 	done <- err
 }
 
-// Beside begins a step that goes on beside others. Wait returns its error when it has ended, to everybody who asks.
+// Async runs step in a goroutine. The returned function waits for it and returns its error; it may be called
+// repeatedly.
 func Beside(step func() error) (wait func() error) {
 	done := make(chan error, 1)
 	go func() { done <- step() }()

@@ -121,7 +121,7 @@ func (p *Pool) tryMount(id int, want uint32, required bool, dir string, mount fu
 		return nil
 	}
 	if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("unmount %s, which got the wrong device number: %w", dir, err)
+		return fmt.Errorf("failed to unmount %s, which got the wrong device number: %w", dir, err)
 	}
 	return errors.Join(runtime.ErrDeviceTaken, p.fill(want))
 }
@@ -273,7 +273,7 @@ func (p *Pool) release(minor uint32) {
 func (p *Pool) take() (minor uint32, err error) {
 	context, err := unix.Fsopen("ramfs", unix.FSOPEN_CLOEXEC)
 	if err != nil {
-		return 0, fmt.Errorf("reserve a device number: %w", err)
+		return 0, fmt.Errorf("failed to reserve a device number: %w", err)
 	}
 	var st unix.Stat_t
 	if err = unix.FsconfigCreate(context); err == nil {
@@ -284,7 +284,7 @@ func (p *Pool) take() (minor uint32, err error) {
 	}
 	if err != nil {
 		unix.Close(context)
-		return 0, fmt.Errorf("reserve a device number: %w", err)
+		return 0, fmt.Errorf("failed to reserve a device number: %w", err)
 	}
 	p.held[unix.Minor(st.Dev)] = context
 	return unix.Minor(st.Dev), nil

@@ -115,7 +115,7 @@ func (s *Sender) round(ctx context.Context, w io.Writer) (idle, read bool, err e
 		idle, read = idle && changes.None(), read || changes.All || len(changes.Extents) > 0
 		err = batches(changes.Extents, d.Size(), func(offset int64, length int) error {
 			if _, err := d.ReadAt(s.buffer[:length], offset); err != nil {
-				return fmt.Errorf("read a disk image: %w", err)
+				return fmt.Errorf("failed to read a disk image: %w", err)
 			}
 			return errors.Join(s.sendChanged(w, i, offset, s.buffer[:length]), ctx.Err())
 		})

@@ -92,7 +92,7 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 			return err
 		}
 		if err := json.Unmarshal(b, &e); err != nil {
-			return fmt.Errorf("read an entry of the stream: %w", err)
+			return fmt.Errorf("failed to read an entry of the stream: %w", err)
 		}
 		if !e.Dir {
 			err = receiveFile(ctx, r, root, e, buffer)

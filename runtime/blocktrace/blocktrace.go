@@ -57,7 +57,7 @@ func NewCounting(device uint64) (t *Tracker, err error) {
 	t.reason = errors.New("tracing is switched off")
 	if on, err := os.ReadFile(t.sysfs + "queue/iostats"); err != nil || strings.TrimSpace(string(on)) != "1" {
 		if err := os.WriteFile(t.sysfs+"queue/iostats", []byte("1"), 0); err != nil {
-			return nil, fmt.Errorf("switch on the I/O counters of a block device: %w", err)
+			return nil, fmt.Errorf("failed to switch on the I/O counters of a block device: %w", err)
 		}
 	}
 	t.counted, err = t.sectorsWritten()
@@ -125,7 +125,7 @@ func (t *Tracker) sectorsWritten() (int64, error) { return t.field("stat", 6) }
 func (t *Tracker) field(file string, index int) (int64, error) {
 	b, err := os.ReadFile(t.sysfs + file)
 	if err != nil {
-		return 0, fmt.Errorf("read the I/O counters of a block device: %w", err)
+		return 0, fmt.Errorf("failed to read the I/O counters of a block device: %w", err)
 	}
 	fields := strings.Fields(string(b))
 	if len(fields) <= index {

@@ -41,7 +41,7 @@ func Supported() error {
 func readTracepoint() (tp tracepoint, err error) {
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("find the tracepoint block_rq_complete: %w", err)
+			err = fmt.Errorf("failed to find the tracepoint block_rq_complete: %w", err)
 		}
 	}()
 	context, err := unix.Fsopen("tracefs", unix.FSOPEN_CLOEXEC)
@@ -202,7 +202,7 @@ func openRing(tp tracepoint, cpu int, filter string) (*ring, error) {
 	}
 	if err != nil {
 		r.close()
-		return nil, fmt.Errorf("enable the tracepoint block_rq_complete: %w", err)
+		return nil, fmt.Errorf("failed to enable the tracepoint block_rq_complete: %w", err)
 	}
 	return r, nil
 }

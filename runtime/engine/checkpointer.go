@@ -35,15 +35,15 @@ type Checkpointer struct {
 	watched sync.Map // CTID -> result of criu.Watching, from BeginCheckpoint to Freeze
 }
 
-// SaveMemory writes the memory of a frozen container into a new folder and has it on disk when it returns. The container
-// stays frozen, and nothing of it has moved meanwhile.
+// SaveMemory writes the memory of a frozen container to a new directory and syncs it. The container stays frozen
+// throughout.
 func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
 	found, err := c.scanner.Outsiders(s.ID)
 	if err != nil {
 		return err
 	}
 	if len(found) > 0 {
-		return fmt.Errorf("process %d %s was started by exec and would be lost; end it first", found[0].PID, found[0].Name)
+		return fmt.Errorf("process %d %s was started by exec and would be lost; stop it first", found[0].PID, found[0].Name)
 	}
 	if found, err = c.scanner.Databases(s.ID); err != nil {
 		return err
@@ -61,9 +61,9 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err != nil {
 		return err
 	}
-	// CRIU reads images as the container's root, who can reach this folder only through CRIU's descriptor.
+	// CRIU reads the images as the container's root user, who can reach this directory only through CRIU's descriptor.
 	if err := os.Mkdir(images, 0o755); err != nil {
-		return fmt.Errorf("make the folder for the memory: %w", err)
+		return fmt.Errorf("failed to create the checkpoint directory: %w", err)
 	}
 	if err := footprint.Save(images); err != nil {
 		return err
@@ -83,7 +83,8 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	return syncAll(images)
 }
 
-// MemoryDir is where the memory of a suspended container lies: who puts a complete folder there makes it one.
+// MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks
+// the container as suspended.
 func (c *Checkpointer) MemoryDir(id int) string { return filepath.Join(c.dir.saved(id), memory) }
 
 // ClearImages deletes a checkpoint directory once CRIU no longer uses it (idempotent).
@@ -95,25 +96,25 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 		return err
 	}
 	if err := os.RemoveAll(images); err != nil {
-		return fmt.Errorf("delete a checkpoint: %w", err)
+		return fmt.Errorf("failed to delete a checkpoint: %w", err)
 	}
 	return nil
 }
 
-// A connection over a unix socket that nobody has accepted yet cannot be dumped, nor can a line that the journal has not read yet.
-// Busy servers have such moments all the time, most of them short, and a journal that is restarted has a longer one: a container that was
-// met in one goes on a little and is frozen again.
+// CRIU cannot dump a unix connection that is not accepted yet, or a line that the journal has not read. Busy servers
+// are often in such a state for a moment, and for longer while the journal restarts. Freeze then thaws the container
+// briefly and tries again.
 const (
 	freezeTries = 60                   // 3.5 s
-	eventTries  = 8                    // 56 ms: for events of inotify, without which the dump succeeds
-	acceptTime  = 2 * time.Millisecond // after the first try; the n-th gives n times as much
+	eventTries  = 8                    // 56 ms, for pending inotify events, which do not fail the dump
+	acceptTime  = 2 * time.Millisecond // multiplied by the number of the attempt
 )
 
-// Freeze closes the container's port and stops its processes; nothing of it moves or gets out any more. Sessions of exec
-// wait for Thaw, and are the container's own from then on.
+// Freeze freezes the processes of a container and closes its ports. Exec sessions are reparented to the container's
+// init and pause until Thaw.
 func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	if err := c.sessions.Pause(ctx, id); err != nil {
-		return fmt.Errorf("freeze container %d: %w", id, err)
+		return fmt.Errorf("failed to freeze container %d: %w", id, err)
 	}
 	defer c.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
 	watched, _ := c.watched.LoadAndDelete(id)
@@ -123,28 +124,28 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 		pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
 		waits.Note(pids)
 		if err := c.cgroups.Freeze(ctx, id); err != nil {
-			return fmt.Errorf("freeze container %d: %w", id, err)
+			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
 		waits.Frozen()
 		if busy := c.connecting(id) || begun && try < eventTries && unread(); !busy || try == freezeTries {
-			break // what is still in the way then, the dump will name
+			break // the dump reports whatever still blocks it
 		}
 		if err := c.thaw(ctx, id); err != nil {
-			return fmt.Errorf("freeze container %d at a better moment: %w", id, err)
+			return fmt.Errorf("failed to retry the freeze of container %d: %w", id, err)
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("freeze container %d at a better moment: %w", id, ctx.Err())
+			return fmt.Errorf("failed to retry the freeze of container %d: %w", id, ctx.Err())
 		case <-time.After(time.Duration(try) * acceptTime):
 		}
 	}
 	if err := c.network.Close(id); err != nil {
-		return fmt.Errorf("close the port of container %d: %w", id, err)
+		return fmt.Errorf("failed to close the port of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// connecting says whether the container was met while a connection inside was being made, or such a message was under way.
+// connecting reports whether the container was frozen in a transient state that cannot be dumped.
 func (c *Checkpointer) connecting(id int) bool {
 	pids, err := c.cgroups.PIDs(id)
 	if err != nil || len(pids) == 0 {
@@ -154,8 +155,8 @@ func (c *Checkpointer) connecting(id int) bool {
 	return err == nil && waits
 }
 
-// AssertFrozen freezes again, which a CRIU that was killed may have undone, and reads the state back. Moved says that
-// the processes had been thawed in between: what was checkpointed may then be out of date.
+// AssertFrozen freezes the container again if a killed CRIU has thawed it. It reports whether that had happened, in
+// which case the checkpoint may be out of date.
 func (c *Checkpointer) AssertFrozen(ctx context.Context, id int) (moved bool, err error) {
 	frozen, err := c.cgroups.Frozen(id)
 	if err != nil {
@@ -163,13 +164,13 @@ func (c *Checkpointer) AssertFrozen(ctx context.Context, id int) (moved bool, er
 	}
 	if !frozen {
 		if err := c.cgroups.Freeze(ctx, id); err != nil {
-			return true, fmt.Errorf("freeze container %d again: %w", id, err)
+			return true, fmt.Errorf("failed to freeze container %d again: %w", id, err)
 		}
 	}
 	return !frozen, nil
 }
 
-// Thaw lets a frozen container go on, with its port open again.
+// Thaw reopens the ports of a frozen container and resumes it.
 func (c *Checkpointer) Thaw(ctx context.Context, s runtime.Spec) error {
 	defer c.sessions.Resume(s.ID)
 	defer c.waits.Delete(s.ID)
@@ -190,7 +191,7 @@ func (c *Checkpointer) waitsOf(id int) runtime.Waits {
 	return waits.(runtime.Waits)
 }
 
-// BeginCheckpoint has a Checkpoint, or a lazy one, come as far as it does while the container runs.
+// BeginCheckpoint does the part of a checkpoint that is possible while the container runs.
 func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error {
 	ct, pid, err := c.running(s, root, pages, lazy)
 	if err != nil {
@@ -223,7 +224,7 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 	return errors.Join(err, noted())
 }
 
-// running describes a container to a checkpointer, with the pid of its init.
+// describeRunning returns the description of a running container for CRIU, and the pid of its init.
 func (c *Checkpointer) running(s runtime.Spec, root string, pages *runtime.Pages, lazy bool) (ct runtime.Checkpoint, pid int, err error) {
 	st, err := c.oci.Status(s.ID)
 	if err == nil && !st.Running {
@@ -237,15 +238,15 @@ func (c *Checkpointer) running(s runtime.Spec, root string, pages *runtime.Pages
 	return ct, st.PID, nil
 }
 
-// syncAll puts the file system of a folder on disk.
+// syncFS syncs the file system that contains dir.
 func syncAll(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
-		return fmt.Errorf("put a checkpoint on disk: %w", err)
+		return fmt.Errorf("failed to sync a checkpoint: %w", err)
 	}
 	defer d.Close()
 	if err := unix.Syncfs(int(d.Fd())); err != nil {
-		return fmt.Errorf("put a checkpoint on disk: %w", err)
+		return fmt.Errorf("failed to sync a checkpoint: %w", err)
 	}
 	return nil
 }

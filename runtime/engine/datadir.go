@@ -17,7 +17,7 @@ func (d dataDir) saved(id int) string     { return filepath.Join(d.container(id)
 func (d dataDir) list() ([]int, error) {
 	entries, err := os.ReadDir(string(d))
 	if err != nil {
-		return nil, fmt.Errorf("list the containers of this host: %w", err)
+		return nil, fmt.Errorf("failed to list the containers of this host: %w", err)
 	}
 	var ids []int
 	for _, entry := range entries {
@@ -28,13 +28,13 @@ func (d dataDir) list() ([]int, error) {
 	return ids, nil
 }
 
-// What is kept beside a container's layer lies in one folder, which moves with it: the memory of a suspended one, and
-// its snapshots, which are the caller's.
+// The saved directory holds the snapshots and the suspended memory of a container, and migrates with it. The caller
+// manages the snapshots.
 const (
 	savedDir  = "saved"
 	memory    = "memory"     // complete, on disk, and nothing has run since
 	memoryNew = "memory.new" // being written
-	memoryOld = "memory.old" // what was made of it may have run: it is of no use any more
+	memoryOld = "memory.old" // restored, and may have run since: never restore it again
 )
 
 func exists(path string) bool {

@@ -29,18 +29,18 @@ func (d *Directories) Destroy(ctx context.Context, id int) error {
 	return d.forget(id)
 }
 
-// forget deletes what is left of a container that was taken down.
+// remove deletes the data of a container whose resources were released.
 func (d *Directories) forget(id int) error {
 	if err := errors.Join(d.network.Forget(id), d.roots.Remove(id)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(d.dir.container(id)); err != nil {
-		return fmt.Errorf("remove container %d: %w", id, err)
+		return fmt.Errorf("failed to remove container %d: %w", id, err)
 	}
 	return nil
 }
 
-// Park kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
+// Stash kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
 // the named volumes take.
 func (d *Directories) Park(ctx context.Context, id int, volumes []string) (int64, error) {
 	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id)); err != nil {
@@ -53,18 +53,18 @@ func (d *Directories) Park(ctx context.Context, id int, volumes []string) (int64
 	return bytes, d.forget(id)
 }
 
-// Unpark makes the kept layer the layer of a container that is not on this host.
+// Unstash makes the stashed layer the layer of a container that is not on this host.
 func (d *Directories) Unpark(id int) error { return d.layers.Unpark(id) }
 
-// DropParked deletes the layer that is aside (idempotent).
+// DropStashed deletes a stashed layer (idempotent).
 func (d *Directories) DropParked(id int) error { return d.layers.DropParked(id) }
 
-// DropVolume takes one away at once; rest deletes its files.
+// DropVolume removes a volume at once. The returned function deletes its data.
 func (d *Directories) DropVolume(name string) (rest func() error, err error) {
 	return d.volumes.DropVolume(name)
 }
 
-// settleSaved waits for every CRIU that a caller who died has left at work in what a container keeps.
+// waitForCRIU waits for any CRIU that a dead agent has left running in the container's saved directory.
 func (d *Directories) settleSaved(ctx context.Context, id int) error {
 	var err error
 	for _, name := range []string{memoryNew, memory, memoryOld} {
@@ -91,7 +91,7 @@ func (d *Directories) MoveOut(ctx context.Context, id int, to string) error {
 	return d.roots.MoveOut(id, to)
 }
 
-// MoveVolumeOut unmounts a volume and renames its directory.
+// MoveVolumeOut renames the directory of a volume.
 func (d *Directories) MoveVolumeOut(name, to string) error { return d.volumes.MoveVolumeOut(name, to) }
 
 // MemoryDir returns the directory that holds the memory of a suspended container.

@@ -19,7 +19,7 @@ func deviceName(block bool, rdev uint64) string {
 	return fmt.Sprintf("%s %d:%d", kind, unix.Major(rdev), unix.Minor(rdev))
 }
 
-// driversOf returns those of a kernel's devices that a device file may stand for, given as "char 10:229".
+// driversOf returns the entries of devices that match a device number such as "char 10:229".
 func driversOf(devices []string, device string) []string {
 	major, _, _ := strings.Cut(device, ":")
 	match := func(prefix string) (out []string) {
@@ -39,8 +39,8 @@ func driversOf(devices []string, device string) []string {
 // miscDevices share a major number without sharing a driver.
 const miscDevices = "char 10"
 
-// drivers reads which devices and file systems a kernel has, and which it would load a module for. A file that is missing
-// says nothing.
+// drivers lists the devices and file systems that the kernel supports or would load a module for. It ignores missing
+// files.
 func drivers(proc, modules string) (devices, systems []string) {
 	kind := "char"
 	for f := range fields(filepath.Join(proc, "devices")) {
@@ -78,7 +78,7 @@ func drivers(proc, modules string) (devices, systems []string) {
 	return slices.Compact(devices), slices.Compact(systems)
 }
 
-// modulesDir is where the running kernel's modules are.
+// modulesDir returns the module directory of the running kernel.
 func modulesDir() string {
 	var u unix.Utsname
 	if unix.Uname(&u) != nil {
@@ -87,7 +87,7 @@ func modulesDir() string {
 	return filepath.Join("/lib/modules", unix.ByteSliceToString(u.Release[:]))
 }
 
-// fields yields the fields of each line that has any.
+// fields yields the fields of each non-empty line of a file.
 func fields(file string) func(yield func([]string) bool) {
 	return func(yield func([]string) bool) {
 		b, _ := os.ReadFile(file)

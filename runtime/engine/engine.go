@@ -37,7 +37,7 @@ type Disks interface {
 	OpenLayer(id int) (*os.File, error)
 	// DiskUsage measures the layer.
 	DiskUsage(id int) (runtime.DiskUsage, error)
-	// Blame marks a disk-full error if the container has hit its own limit. Call it before cleaning up.
+	// ClassifyDiskFull marks a disk-full error if the container has hit its own limit. Call it before cleaning up.
 	Blame(id int, err error) error
 	// SetLimit changes the limit of a running container's layer.
 	SetLimit(id int, limit runtime.Space) error
@@ -49,12 +49,12 @@ type Disks interface {
 type LayerStash interface {
 	// MissingLayer returns the path that the private layer lacks, or "" if the layer exists.
 	MissingLayer(id int) (path string, err error)
-	// Park removes a container's directory but keeps the layer's image for a later Unpark by this process. It returns
+	// Stash removes a container's directory but keeps the layer's image for a later Unstash by this process. It returns
 	// the bytes that the layer and the named volumes take on the host.
 	Park(id int, volumes []string) (int64, error)
-	// Unpark makes the stashed image the layer of a container that has none.
+	// Unstash makes the stashed image the layer of a container that has none.
 	Unpark(id int) error
-	// DropParked deletes the stashed image (idempotent).
+	// DropStashed deletes the stashed image (idempotent).
 	DropParked(id int) error
 }
 
@@ -148,10 +148,10 @@ type Host struct {
 	checkpointer *Checkpointer
 }
 
-// Setup makes what all containers share (idempotent).
+// Setup creates what all containers share and recovers from a previous agent's crash (idempotent).
 func (h *Host) Setup(ctx context.Context) error {
 	if err := os.MkdirAll(string(h.dir), 0o711); err != nil {
-		return fmt.Errorf("make the containers' folder: %w", err)
+		return fmt.Errorf("failed to create the container directory: %w", err)
 	}
 	if err := errors.Join(h.identities.reserveIdentities(), h.checkpointer.endPauses(ctx)); err != nil {
 		return err

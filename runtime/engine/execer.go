@@ -32,16 +32,16 @@ func (e *Execer) EndAbandoned(ctx context.Context, id int) error {
 	return e.sessions.EndAbandoned(ctx, id)
 }
 
-// Log opens a container's boot log; fs.ErrNotExist when there is none.
+// Log opens a container's boot log. It returns fs.ErrNotExist if there is none.
 func (e *Execer) Log(id int) (*os.File, error) {
 	f, err := openLayerFile(e.disks, id, bootLog)
 	if err != nil {
-		return nil, fmt.Errorf("open the boot log of container %d: %w", id, err)
+		return nil, fmt.Errorf("failed to open the boot log of container %d: %w", id, err)
 	}
 	return f, nil
 }
 
-// ticks is how many of the kernel's units of processor time are a second.
+// clockTicks is USER_HZ, the number of CPU time units per second in /proc.
 const ticks = 100
 
 // Processes lists the processes of a running container.
@@ -66,7 +66,7 @@ func (e *Execer) Processes(id int) ([]runtime.Running, error) {
 	return out, nil
 }
 
-// Which finds the container of this host that a process belongs to; 0: none.
+// FindProcess returns the container of this host that a process belongs to. The id is 0 if there is none.
 func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
 	ids, err := e.dir.list()
 	if err != nil {
@@ -90,7 +90,7 @@ func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
 	return 0, p, nil
 }
 
-// running reads what the kernel shows of a process; false: it has just ended.
+// readProcess reads a process from /proc. It returns false if the process has exited.
 func running(pid int) (p runtime.Running, ok bool) {
 	stat, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	status, err2 := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -134,7 +134,7 @@ func parseRunning(stat, status string) (p runtime.Running) {
 	return p
 }
 
-// printable keeps what a container calls its processes from controlling a terminal.
+// printable replaces control characters, so that a process name cannot control the user's terminal.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f || r >= 0x80 && r < 0xa0 {

@@ -52,7 +52,7 @@ func readIdentity(images string) (*runtime.Identity, error) {
 		err = json.Unmarshal(b, &identity)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the device numbers of a checkpoint: %w", err)
+		return nil, fmt.Errorf("failed to read the device numbers of a checkpoint: %w", err)
 	}
 	return &identity, nil
 }

@@ -24,11 +24,11 @@ type Inspector struct {
 	disks   Disks
 }
 
-// Status says what the kernel knows of a container.
+// Status returns the state of a container according to the kernel.
 func (i *Inspector) Status(id int) (runtime.Status, error) {
 	st, err := i.oci.Status(id)
 	if err != nil || !st.Running {
-		st.Left = err == nil && i.roots.Mounted(id) // that is what goes last
+		st.Left = err == nil && i.roots.Mounted(id) // the root is released last
 		return st, err
 	}
 	st.Frozen, err = i.cgroups.Frozen(id)
@@ -38,17 +38,17 @@ func (i *Inspector) Status(id int) (runtime.Status, error) {
 // List returns the CTIDs that have any data on this host.
 func (i *Inspector) List() ([]int, error) { return i.dir.list() }
 
-// AllPIDs are those of all processes in containers.
+// AllPIDs returns the pids of all processes in containers.
 func (i *Inspector) AllPIDs() (all []int, err error) {
 	ids, err := i.dir.list()
 	for _, id := range ids {
-		pids, _ := i.cgroups.PIDs(id) // none: it does not run
+		pids, _ := i.cgroups.PIDs(id) // a stopped container has no cgroup
 		all = append(all, pids...)
 	}
 	return all, err
 }
 
-// Wait returns when the container's init has ended, or with the context's error.
+// Wait blocks until the container's init exits or ctx is done.
 func (i *Inspector) Wait(ctx context.Context, id int) error {
 	st, err := i.oci.Status(id)
 	if err != nil || !st.Running {
@@ -57,9 +57,9 @@ func (i *Inspector) Wait(ctx context.Context, id int) error {
 	return procwait.Wait(ctx, st.PID)
 }
 
-// WaitEnd is Wait, and says how it ended: init is ended by the kernel with a signal of its own when it reboots or halts.
-// The kernel tells the parent only, which is this process, if it was made one (package reaper), for what it has started
-// or restored itself.
+// WaitExit is like Wait but also returns the exit reason. The kernel kills init with SIGHUP on a reboot and with SIGINT
+// on a halt. It reports that to the parent, which is this process if it is a subreaper (package reaper) and has started
+// or restored the container.
 func (i *Inspector) WaitEnd(ctx context.Context, id int) (runtime.End, error) {
 	st, err := i.oci.Status(id)
 	if err != nil || !st.Running {
@@ -78,11 +78,11 @@ func (i *Inspector) WaitEnd(ctx context.Context, id int) (runtime.End, error) {
 	return "", nil
 }
 
-// lastWordsSize is how much of the end of a file is looked at.
+// tailSize is the number of bytes that tail reads.
 const lastWordsSize = 4 << 10
 
-// LastWords says how a container that does not run has ended by what its init wrote last, into the boot log or, as sysvinit and
-// Upstart do, into wtmp. It is for those whose end nobody here was told of.
+// ExitReasonFromLog infers why a stopped container exited from its boot log or, for sysvinit and Upstart, from wtmp.
+// Use it when WaitExit did not see the exit.
 func (i *Inspector) LastWords(id int) (runtime.End, error) {
 	for _, in := range []struct {
 		path string
@@ -90,7 +90,7 @@ func (i *Inspector) LastWords(id int) (runtime.End, error) {
 	}{{bootLog, endIn}, {"var/log/wtmp", lastRunlevel}} {
 		b, err := i.tail(id, in.path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("read how container %d has ended: %w", id, err)
+			return "", fmt.Errorf("failed to read the exit reason of container %d: %w", id, err)
 		}
 		if end := in.says(b); end != "" {
 			return end, nil
@@ -113,14 +113,14 @@ func (i *Inspector) tail(id int, path string) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, max(0, st.Size()-lastWordsSize), lastWordsSize))
 }
 
-// Of a record of wtmp, see utmp(5).
+// Size and types of wtmp records; see utmp(5).
 const (
 	wtmpSize     = 384
 	wtmpRunlevel = 1
 	wtmpBoot     = 2
 )
 
-// lastRunlevel finds in the records of wtmp what the last change of the runlevel since the boot was to.
+// lastRunlevel returns the exit reason that the last runlevel change since the boot implies.
 func lastRunlevel(wtmp []byte) runtime.End {
 	for ; len(wtmp) >= wtmpSize; wtmp = wtmp[:len(wtmp)-wtmpSize] {
 		switch record := wtmp[len(wtmp)-wtmpSize:]; record[0] {
@@ -133,7 +133,7 @@ func lastRunlevel(wtmp []byte) runtime.End {
 	return ""
 }
 
-// endIn finds the last of the words with which systemd and busybox announce what they are about to ask the kernel for.
+// parseExitReason finds the last shutdown message of systemd or busybox in a boot log.
 func endIn(log []byte) (end runtime.End) {
 	at := -1
 	for words, means := range map[string]runtime.End{
@@ -151,8 +151,8 @@ func endIn(log []byte) (end runtime.End) {
 	return end
 }
 
-// openLayerFile opens a file that a container has written. It may have put anything in its place: no link is followed, and what is no
-// plain file is refused.
+// openLayerFile opens a file in a container's private layer. The container controls the path, so it follows no links
+// and accepts only a regular file.
 func openLayerFile(disks Disks, id int, path string) (*os.File, error) {
 	layer, err := disks.OpenLayer(id)
 	if err != nil {
@@ -168,7 +168,7 @@ func openLayerFile(disks Disks, id int, path string) (*os.File, error) {
 	f := os.NewFile(uintptr(fd), path)
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 		f.Close()
-		return nil, fmt.Errorf("/%s is no plain file any more", path)
+		return nil, fmt.Errorf("/%s is not a regular file", path)
 	}
 	return f, nil
 }

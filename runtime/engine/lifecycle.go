@@ -32,8 +32,8 @@ func (l *Lifecycle) Root(ctx context.Context, s runtime.Spec) (string, error) {
 	return l.rootFS.mount(ctx, s)
 }
 
-// Start makes a container run: a suspended one goes on, any other boots. A running one is left alone; what a failed start
-// has built is taken down again.
+// Start resumes a suspended container and boots a stopped one. It does nothing if the container runs. After a failure
+// it releases what it has created.
 func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 	st, err := l.oci.Status(s.ID)
 	if err != nil {
@@ -45,15 +45,15 @@ func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 		return err
 	case st.Running && kept == "":
 		return nil
-	case st.Running && kept == runtime.Resuming: // a caller died before it let it go on
+	case st.Running && kept == runtime.Resuming: // the previous agent died before thawing it
 		return l.suspender.goOn(ctx, s)
 	}
-	if err := l.resources.release(ctx, s.ID); err != nil { // what a crash has left
+	if err := l.resources.release(ctx, s.ID); err != nil { // leftovers of a crash
 		return err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(fmt.Errorf("start container %d: %w", s.ID, l.disks.Blame(s.ID, err)), l.resources.release(context.WithoutCancel(ctx), s.ID))
+			err = errors.Join(fmt.Errorf("failed to start container %d: %w", s.ID, l.disks.Blame(s.ID, err)), l.resources.release(context.WithoutCancel(ctx), s.ID))
 		}
 	}()
 	if kept == runtime.Suspended {
@@ -107,34 +107,34 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	return l.oci.Start(ctx, s.ID)
 }
 
-// clean empties what a reboot empties and begins a new boot log. Nothing of the container runs yet, and no link in its
-// root is followed out of it.
+// resetVolatile empties the volatile directories and creates a new boot log. It runs before the container does, and
+// follows no link out of the root.
 func (l *Lifecycle) clean(s runtime.Spec, path string) error {
 	root, err := os.OpenRoot(path)
 	if err != nil {
-		return fmt.Errorf("clean the root: %w", err)
+		return fmt.Errorf("failed to open the container's root: %w", err)
 	}
 	defer root.Close()
 	owner := int(s.UIDBase)
 	for _, d := range l.oci.Volatile() {
 		err := errors.Join(l.empty(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
 		if err != nil {
-			return fmt.Errorf("empty /%s: %w", d.Path, err)
+			return fmt.Errorf("failed to empty /%s: %w", d.Path, err)
 		}
 	}
 	if err := root.RemoveAll(bootLog); err != nil {
-		return fmt.Errorf("begin the boot log: %w", err)
+		return fmt.Errorf("failed to create the boot log: %w", err)
 	}
-	_ = session.InstallHelper(path) // so that exec needs no room on a full disk; it tries again
+	_ = session.InstallHelper(path) // so that exec works on a full disk; Exec retries it
 	f, err := root.OpenFile(bootLog, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o640)
 	if err != nil {
-		return fmt.Errorf("begin the boot log: %w", err)
+		return fmt.Errorf("failed to create the boot log: %w", err)
 	}
 	defer f.Close()
 	return f.Chown(owner, owner)
 }
 
-// empty leaves a folder with nothing in it but volatile ones. They stay if they are there: on a full disk they could not be made again.
+// emptyDir deletes everything in dir except volatile directories, which could not be recreated on a full disk.
 func (l *Lifecycle) empty(root *os.Root, dir string) error {
 	if st, err := root.Lstat(dir); err != nil || !st.IsDir() {
 		return errors.Join(root.RemoveAll(dir), root.Mkdir(dir, 0o700))
@@ -149,7 +149,7 @@ func (l *Lifecycle) empty(root *os.Root, dir string) error {
 	return err
 }
 
-// Stop asks init to shut down, kills what is left after the time-out, and takes everything down but the layer.
+// Stop asks init to shut down, kills what remains after the timeout, and releases everything but the layer.
 func (l *Lifecycle) Stop(ctx context.Context, id int, timeout time.Duration) error {
 	if err := l.ask(ctx, id, timeout); err != nil {
 		return err
@@ -157,19 +157,19 @@ func (l *Lifecycle) Stop(ctx context.Context, id int, timeout time.Duration) err
 	return l.resources.release(ctx, id)
 }
 
-// End is the first half of a Stop: nothing runs any more, and the root is still mounted.
+// StopProcesses is the first half of Stop: the processes exit, but the root stays mounted.
 func (l *Lifecycle) End(ctx context.Context, id int, timeout time.Duration) error {
 	if err := l.ask(ctx, id, timeout); err != nil {
 		return err
 	}
 	if err := errors.Join(l.network.Close(id), l.cgroups.KillAll(ctx, id)); err != nil {
-		return fmt.Errorf("end container %d: %w", id, err)
+		return fmt.Errorf("failed to kill container %d: %w", id, err)
 	}
 	return nil
 }
 
-// Kill ends a container at once and takes everything down but the layer.
+// Kill kills a container at once and releases everything but the layer.
 func (l *Lifecycle) Kill(ctx context.Context, id int) error { return l.resources.release(ctx, id) }
 
-// bootLog is where PID 1 of a container leaves its log, below the private layer.
+// bootLog is the path of init's log in the private layer.
 const bootLog = "dev/kmsg"

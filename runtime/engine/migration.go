@@ -30,21 +30,21 @@ type Migration struct {
 	restorer     *restorer
 }
 
-// Hold keeps the frames that come for a frozen container from now on.
+// Hold starts buffering the frames that arrive for a frozen container.
 func (m *Migration) Hold(s runtime.Spec) (runtime.Held, error) { return m.network.Hold(s.NICs) }
 
-// Replay hands frames that were held elsewhere to a container that goes on here.
+// Replay delivers frames that the source has buffered to the resumed container.
 func (m *Migration) Replay(s runtime.Spec, frames [][]byte) error {
 	return m.network.Replay(s.ID, s.NICs, frames)
 }
 
-// Checkpoint writes the memory and kernel state of a frozen container into the images folder; it stays frozen.
-// Ready is called when the images are complete. Pages takes the memory in place of files, as runtime.Checkpoint says.
+// Checkpoint writes the memory and kernel state of a frozen container to the images directory. The container stays
+// frozen. It calls ready when the images are complete. If pages is not nil, it receives the memory.
 func (m *Migration) Checkpoint(s runtime.Spec, root, images string, pages *runtime.Pages, ready func()) error {
 	return m.checkpointer.dump(s, root, images, pages, false, ready)
 }
 
-// CheckpointLazily is a Checkpoint that leaves out memory, for RestoreLazily.
+// CheckpointLazily is like Checkpoint but omits most memory, for RestoreLazily.
 func (m *Migration) CheckpointLazily(s runtime.Spec, root, images string, ready func()) error {
 	return m.checkpointer.dump(s, root, images, nil, true, ready)
 }
@@ -52,7 +52,7 @@ func (m *Migration) CheckpointLazily(s runtime.Spec, root, images string, ready 
 // PIDs lists the container's processes.
 func (m *Migration) PIDs(id int) ([]int, error) { return m.cgroups.PIDs(id) }
 
-// PrepareCheckpoint makes ready what a Checkpoint into this folder needs, while the container runs.
+// PrepareCheckpoint starts CRIU for a Checkpoint to this directory while the container runs.
 func (m *Migration) PrepareCheckpoint(id int, images string) error {
 	st, err := m.oci.Status(id)
 	if err != nil {
@@ -76,26 +76,27 @@ func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images s
 	return m.criu.Ready(images, 0)
 }
 
-// Restore makes a copy of a checkpointed container here and holds it: it is frozen, its port is closed, and nothing of
-// it has run when Restore returns. It stays so even if the agent dies. Resume lets it go on. Split and fill may be nil. Split changes the
-// images of memory, which CRIU reads when there are namespaces and mounts. Fill is called as soon as the memory of the processes may be
-// written, and goes on beside the rest.
+// Restore recreates a checkpointed container with its processes frozen and its ports closed. Nothing runs before
+// Resume, even if the agent dies.
+//
+// Split and fill may be nil. Split rewrites the memory images while CRIU creates namespaces and mounts. Fill is called
+// once the processes' memory can be written, and runs concurrently with the rest.
 func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string, split, fill func() error) error {
 	return m.restorer.restore(ctx, s, images, restoring{split: split, fill: fill})
 }
 
-// RestoreLazily is a Restore after which processes lack memory. Whoever listens in the images folder brings it.
+// RestoreLazily is like Restore, but the listener in the images directory supplies the memory on demand.
 func (m *Migration) RestoreLazily(ctx context.Context, s runtime.Spec, images string) error {
 	return m.restorer.restore(ctx, s, images, restoring{lazy: true})
 }
 
-// Settle returns when no checkpoint or restore with these images, begun by an agent that died, is under way any more.
+// WaitForCRIU waits until no checkpoint or restore uses these images, including one that a dead agent started.
 func (m *Migration) Settle(ctx context.Context, images string) error {
 	return m.criu.Settle(ctx, images)
 }
 
-// Broken says whether a checkpoint that did not come to its end has left code of its own inside a process of the
-// container: such a process cannot go on.
+// Broken reports whether an interrupted checkpoint has left CRIU's parasite code in a process of the container. Such a
+// process cannot resume.
 func (m *Migration) Broken(id int) (bool, error) {
 	pids, err := m.cgroups.PIDs(id)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Files of ours among CRIU's: what the container has set in its network by itself.
+// These files in a checkpoint hold the container's runtime.NetworkState.
 const (
 	settingsImage = "vz-sysctls.img"
 	firewallImage = "vz-firewall.img"
@@ -18,7 +18,7 @@ const (
 	maxOwn        = 64 << 20 // bytes
 )
 
-// noteSettings writes down the container's own settings of its network, if that was not done before it stood still.
+// saveSysctls adds the container's network sysctls to a checkpoint, unless that was done before the freeze.
 func (c *Checkpointer) noteSettings(s runtime.Spec, pid int, images string) error {
 	file := filepath.Join(images, settingsImage)
 	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
@@ -45,14 +45,15 @@ func (c *Checkpointer) noteOwn(s runtime.Spec, pid int, images string) error {
 	)
 }
 
-// plugAgain plugs a restored container in, before it has processes, and sets what it had set itself: the whole, or what can be.
+// restoreNetwork plugs in a container before its processes are restored and applies its saved network state. Unless
+// whole is set, it skips what the kernel refuses.
 func (r *restorer) plugAgain(s runtime.Spec, pid int, images string, whole bool) (err error) {
 	if err := r.network.Plug(s.ID, pid, s.NICs, true); err != nil {
 		return err
 	}
 	var own runtime.Own
 	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout, firewallImage: &own.Firewall} {
-		if *to, err = readOwn(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // an older agent wrote fewer
+		if *to, err = readOwn(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // missing means unknown
 			return err
 		}
 	}

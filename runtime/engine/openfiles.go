@@ -29,7 +29,7 @@ func (c *Checkpointer) writeOpenFiles(s runtime.Spec, root, images string) error
 	}
 	versions, err := openfiles.Record(pids, mountsOf(s, root))
 	if err != nil {
-		return fmt.Errorf("record the open files in volumes: %w", err)
+		return fmt.Errorf("failed to record the open files in volumes: %w", err)
 	}
 	b, err := json.Marshal(versions)
 	if err != nil {
@@ -47,7 +47,7 @@ func (c *Checkpointer) ChangedFiles(ctx context.Context, s runtime.Spec, images 
 		err = json.Unmarshal(b, &versions)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the open files of a checkpoint: %w", err)
+		return nil, fmt.Errorf("failed to read the open files of a checkpoint: %w", err)
 	}
 	if len(versions) == 0 {
 		return nil, nil

@@ -32,7 +32,7 @@ func (c *Checkpointer) WhileFrozen(ctx context.Context, id int, do func() error)
 	case !st.Running:
 		return do()
 	case st.Frozen:
-		return fmt.Errorf("container %d is frozen by another operation; try again when that has ended", id)
+		return fmt.Errorf("container %d is frozen by another operation; try again when that has finished", id)
 	}
 	if err := os.WriteFile(c.pauseMarker(id), nil, 0o600); err != nil {
 		return err

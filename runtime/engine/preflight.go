@@ -30,8 +30,8 @@ type Preflight struct {
 	identities *identities
 }
 
-// Need is what a container takes with it: its private layer with the device files in it, volumes, and of a running one its
-// memory, open devices and mounted file systems.
+// Requirements returns what a container needs on a target: space for its layer and the given volumes, and drivers for
+// its device files. For a running container it adds memory, open devices and mounted file systems.
 func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err error) {
 	id := s.ID
 	devices, systems := drivers("/proc", modulesDir())
@@ -45,11 +45,11 @@ func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err
 	if err == nil {
 		err = p.deviceFiles(id, uses)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // then it has never been started
-		return n, fmt.Errorf("measure the private layer of container %d: %w", id, err)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a container that never started has no layer
+		return n, fmt.Errorf("failed to measure the private layer of container %d: %w", id, err)
 	}
 	if n.Saved, err = diskUse(p.dir.saved(id)); err != nil {
-		return n, fmt.Errorf("measure what container %d keeps: %w", id, err)
+		return n, fmt.Errorf("failed to measure the snapshots and saved memory of container %d: %w", id, err)
 	}
 	n.Disk = layer.Bytes + n.Saved
 	for _, v := range volumes {
@@ -75,7 +75,7 @@ func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err
 	}
 	for _, m := range scan.Mounts {
 		if m.Type == runtime.FiguresFS {
-			continue // a host without it has /proc in its place
+			continue // a host without it binds the real /proc files
 		}
 		kind, _, _ := strings.Cut(m.Type, ".") // "fuse.sshfs" is fuse for the kernel
 		if slices.Contains(systems, kind) && !slices.Contains(n.FileSystems, kind) {
@@ -87,7 +87,7 @@ func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err
 		return n, err
 	}
 	n.Identity = &identity
-	if u, err := p.cgroups.Usage(id); err == nil { // else it has just ended
+	if u, err := p.cgroups.Usage(id); err == nil { // otherwise it has just exited
 		n.RAM = u.RAM
 		n.Memory, _ = p.scanner.footprint(id, true)
 	}
@@ -123,7 +123,7 @@ func (p *Preflight) CheckIdentity(want runtime.Identity, digest string) error {
 	return p.roots.CheckIdentity(want, template)
 }
 
-// diskUse is how many bytes a folder takes; none if it does not exist.
+// diskUsage returns the bytes that a directory takes, or 0 if it does not exist.
 func diskUse(dir string) (n int64, err error) {
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		var st unix.Stat_t
@@ -139,16 +139,16 @@ func diskUse(dir string) (n int64, err error) {
 	return n, err
 }
 
-// Facts says what this host is like, for a container that comes from or goes to another one.
+// Facts returns the properties of this host that a migration compares.
 func (p *Preflight) Facts() (runtime.Facts, error) {
 	f := runtime.Facts{Kernel: runtime.KernelID()}
 	cpu, err := os.ReadFile("/proc/cpuinfo")
 	if err != nil {
-		return f, fmt.Errorf("read what the CPU can do: %w", err)
+		return f, fmt.Errorf("failed to read the CPU flags: %w", err)
 	}
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
-		return f, fmt.Errorf("read the cgroup hierarchies: %w", err)
+		return f, fmt.Errorf("failed to read the cgroup hierarchies: %w", err)
 	}
 	f.CPU, f.Cgroups = cpuFlags(string(cpu)), hierarchies(string(groups))
 	_, err = os.Stat("/proc/self/ns/time")
@@ -162,7 +162,7 @@ func (p *Preflight) Facts() (runtime.Facts, error) {
 	return f, nil
 }
 
-// cpuFlags are those of the first processor: "flags" on x86, "Features" on ARM.
+// cpuFlags returns the flags of the first processor: "flags" on x86, "Features" on ARM.
 func cpuFlags(cpuinfo string) []string {
 	for line := range strings.Lines(cpuinfo) {
 		key, value, _ := strings.Cut(line, ":")
@@ -173,7 +173,7 @@ func cpuFlags(cpuinfo string) []string {
 	return nil
 }
 
-// hierarchies are the cgroup hierarchies that a process is in, by their controllers.
+// hierarchies parses /proc/PID/cgroup and names each hierarchy by its controllers.
 func hierarchies(groups string) []string {
 	var out []string
 	for line := range strings.Lines(groups) {
@@ -187,16 +187,16 @@ func hierarchies(groups string) []string {
 	return out
 }
 
-// Room is what this host has left for a container that comes.
+// FreeCapacity returns the free disk space and memory of this host.
 func (p *Preflight) Room() (r runtime.Room, err error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(string(p.dir), &st); err != nil {
-		return r, fmt.Errorf("read the room on the disk: %w", err)
+		return r, fmt.Errorf("failed to read the free disk space: %w", err)
 	}
 	r.Disk = int64(st.Bavail) * st.Bsize
 	b, err := os.ReadFile("/proc/meminfo")
 	if err != nil {
-		return r, fmt.Errorf("read the free memory: %w", err)
+		return r, fmt.Errorf("failed to read the free memory: %w", err)
 	}
 	for line := range strings.Lines(string(b)) {
 		if f := strings.Fields(line); len(f) >= 2 && f[0] == "MemAvailable:" {
@@ -205,10 +205,10 @@ func (p *Preflight) Room() (r runtime.Room, err error) {
 			return r, err
 		}
 	}
-	return r, errors.New("the kernel does not say how much memory is free")
+	return r, errors.New("/proc/meminfo has no MemAvailable line")
 }
 
-// Ready says what of this host's network is in the way of a container that comes; "" when nothing is.
+// Ready explains why this host's network cannot take the NICs, or returns "" if it can.
 func (p *Preflight) Ready(ctx context.Context, nics []runtime.NIC) (string, error) {
 	return p.network.Ready(ctx, nics)
 }

@@ -30,7 +30,7 @@ func (r *resources) describe(s runtime.Spec, root string) runtime.Checkpoint {
 	}
 }
 
-// makeReady makes cgroup, record and the host's side of the network for a restore.
+// prepareRestore creates the cgroup, runc's record and the host side of the network for a restore.
 func (r *resources) makeReady(ctx context.Context, s runtime.Spec, root string) error {
 	if err := r.makeCgroup(s); err != nil { // Resume sets the rest
 		return err
@@ -42,26 +42,26 @@ func (r *resources) makeReady(ctx context.Context, s runtime.Spec, root string) 
 	return r.network.Prepare(s.ID, s.NICs)
 }
 
-// makeCgroup makes the container's cgroup with all limits but that of CPU time. What runc and CRIU do in there before the container
-// runs must not wait for time of its own, which may be a hundredth of a core; an Update sets it.
+// createCgroup creates the container's cgroup with all limits except CPU time, which a later Update sets. Otherwise
+// runc and CRIU would be throttled to the container's share, which may be a hundredth of a core.
 func (r *resources) makeCgroup(s runtime.Spec) error {
 	limits := s.Limits
 	limits.MilliCPU, limits.CPUCount = 0, 0
 	return r.cgroups.Create(s.ID, limits, s.UIDBase)
 }
 
-// release takes down what a running container consists of: its port first, so that nothing of a dying copy gets out,
-// then processes, records, cgroup and mounts. All of it is idempotent; every step is tried.
+// release kills a container and frees its resources (idempotent). It closes the ports first, so that a dying copy sends
+// nothing. Once the processes have exited, it attempts every step even if one fails.
 func (r *resources) release(ctx context.Context, id int) error {
 	r.sessions.Release(id)
 	r.waits.Delete(id)
 	if err := errors.Join(r.network.Close(id), r.cgroups.KillAll(ctx, id)); err != nil {
-		return fmt.Errorf("end container %d: %w", id, err)
+		return fmt.Errorf("failed to kill container %d: %w", id, err)
 	}
 	unplugged := runtime.Beside(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
 	err := errors.Join(r.oci.Forget(id), r.cgroups.Remove(id), unplugged(), r.roots.Unmount(id))
 	if err != nil {
-		return fmt.Errorf("take down container %d: %w", id, err)
+		return fmt.Errorf("failed to release the resources of container %d: %w", id, err)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, h
 	var plug, splitting, filling background
 	kills := r.oomKills(s.ID)
 	defer func() {
-		_ = splitting.wait() // CRIU was told of its error
+		_ = splitting.wait() // the Connected hook has reported its error
 		err = errors.Join(err, filling.wait())
 		if r.oomKills(s.ID) > kills { // CRIU may not notice: it sets the limits of inner cgroups last
 			err = errors.Join(errRestoreOOM, err)
@@ -73,7 +73,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, h
 		return err
 	}
 	if !frozen {
-		return errors.Join(fmt.Errorf("the restored copy of container %d was not held: %w", s.ID, runtime.ErrLetGo), r.cgroups.KillAll(ctx, s.ID))
+		return errors.Join(fmt.Errorf("the restored copy of container %d was not frozen: %w", s.ID, runtime.ErrLetGo), r.cgroups.KillAll(ctx, s.ID))
 	}
 	if err := r.cgroups.Delegate(s.ID, s.UIDBase); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, h
 	return r.oci.Adopt(s.ID, pid)
 }
 
-// Resume opens the network of a held copy and lets it go on. Opened is called when its first instruction is next.
+// Resume opens the ports of a restored container and thaws it. It calls opened just before the thaw.
 func (r *restorer) Resume(ctx context.Context, s runtime.Spec, opened func()) error {
 	if err := r.network.Open(s.ID, s.NICs); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (r *restorer) oomKills(id int) int64 {
 	return u.OOMKills
 }
 
-// background is a step that goes on while CRIU works.
+// background runs a step concurrently with CRIU.
 type background struct{ done chan error }
 
 func (b *background) begin(step func() error) {
@@ -107,20 +107,20 @@ func (b *background) begin(step func() error) {
 	go func() { b.done <- step() }()
 }
 
-// wait returns when the step has ended, if it was begun.
+// wait returns the error of the step, or nil if it was never started.
 func (b *background) wait() error {
 	if b.done == nil {
 		return nil
 	}
 	err := <-b.done
-	b.done <- err // whoever asks next learns the same
+	b.done <- err // for the next caller
 	return err
 }
 
-// restoring is how one restore differs from others.
+// restoreOptions selects the kind of restore.
 type restoring struct {
 	lazy        bool
-	resumed     bool // no copy stands still that could go on instead
+	resumed     bool // from disk: there is no frozen source to fall back on
 	split, fill func() error
 }
 

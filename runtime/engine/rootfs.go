@@ -17,7 +17,7 @@ type RootFS struct {
 	openRoot func(root string, uidBase uint32) (runtime.Inside, error)
 }
 
-// mount makes the container's root and returns its path.
+// mount mounts the container's root and returns its path.
 func (r *RootFS) mount(ctx context.Context, s runtime.Spec) (string, error) {
 	template, err := r.images.Path(s.Template)
 	if err != nil {
@@ -26,8 +26,8 @@ func (r *RootFS) mount(ctx context.Context, s runtime.Spec) (string, error) {
 	return r.roots.Mount(ctx, s, template)
 }
 
-// Show mounts the root of a container that does not run for people on its host, and returns where. With the name of a
-// snapshot it is, read-only, the image that the snapshot has saved; the container may run then.
+// MountOnHost mounts the root of a stopped container for users of the host, and returns the path. Given the name and
+// image of a snapshot, it mounts that snapshot read-only, and the container may be running.
 func (r *RootFS) Show(s runtime.Spec, snapshot, saved string) (string, error) {
 	template, err := r.images.Path(s.Template)
 	if err != nil {
@@ -39,16 +39,16 @@ func (r *RootFS) Show(s runtime.Spec, snapshot, saved string) (string, error) {
 			return "", err
 		}
 		if st.Running {
-			return "", fmt.Errorf("container %d runs", s.ID)
+			return "", fmt.Errorf("container %d is running", s.ID)
 		}
 	}
 	return r.roots.Show(s, template, snapshot, saved)
 }
 
-// Hide unmounts what Show has mounted (idempotent). What is in use stays, and is named.
+// UnmountOnHost undoes MountOnHost (idempotent). It refuses a mount that is in use.
 func (r *RootFS) Hide(id int, snapshot string) error { return r.roots.Hide(id, snapshot) }
 
-// Unmount lets go of the root and the layer of a container, unless that runs.
+// Unmount unmounts the root and the layer of a container, unless it is running.
 func (r *RootFS) Unmount(id int) error {
 	if st, err := r.oci.Status(id); err != nil || st.Running {
 		return err
@@ -56,7 +56,8 @@ func (r *RootFS) Unmount(id int) error {
 	return r.roots.Unmount(id)
 }
 
-// Within hands the root of a container to do: as the container sees it while it runs, else mounted for as long as do takes.
+// WithRootFS calls do with the root of a container. For a running container that is the container's own view. Otherwise
+// the root is mounted for the duration of the call.
 func (r *RootFS) Within(ctx context.Context, s runtime.Spec, do func(runtime.Inside) error) (err error) {
 	st, err := r.oci.Status(s.ID)
 	if err != nil {
@@ -74,7 +75,7 @@ func (r *RootFS) Within(ctx context.Context, s runtime.Spec, do func(runtime.Ins
 		return err
 	}
 	defer root.Close()
-	if st.Running { // the number may have become another process's before it was opened
+	if st.Running { // the pid may have been reused before the root was opened
 		now, err := r.oci.Status(s.ID)
 		if err != nil || now.PID != st.PID {
 			return errors.Join(err, fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning))

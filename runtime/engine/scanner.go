@@ -16,7 +16,7 @@ type scanner struct {
 	criu    runtime.ProcessScanner
 }
 
-// Scan reads what a checkpoint of a running container will meet.
+// Scan reads the state of a running container that a checkpoint has to save.
 func (s *scanner) Scan(id int) (runtime.Scan, error) {
 	st, err := s.oci.Status(id)
 	if err != nil {
@@ -40,7 +40,7 @@ func (s *scanner) Scan(id int) (runtime.Scan, error) {
 	return scan, err
 }
 
-// Outsiders returns the processes of a container that exec has started; it may be frozen.
+// ExecProcesses returns the processes that were started from outside. The container may be frozen.
 func (s *scanner) Outsiders(id int) ([]runtime.Process, error) {
 	st, err := s.oci.Status(id)
 	if err != nil {
@@ -66,7 +66,7 @@ func (s *scanner) Databases(id int) ([]runtime.Process, error) {
 	return s.criu.Databases(st.PID, pids), nil
 }
 
-// smallSharing is how many bytes of shared pages are not worth an exact count, where the number itself is used.
+// smallSharing is the number of shared bytes below which an upper bound serves as the exact count.
 const smallSharing = 16 << 20
 
 // Footprint predicts the memory that a running or frozen container needs after a restore. Its sizes are upper bounds

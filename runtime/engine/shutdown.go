@@ -14,14 +14,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
 )
 
-// request is how an init is asked to shut down: by a signal, or by a command that is run inside.
+// shutdownRequest tells an init to shut down, by a signal or by a command that runs in the container.
 type request struct {
 	signal  unix.Signal
 	command []string
 }
 
-// requestFor knows what means a shutdown to a PID 1, by its executable and the name that it runs under. Whatever is no
-// init, and OpenRC's, ends at SIGTERM, as with Docker.
+// requestFor chooses the shutdown request from the executable and the process name of PID 1. OpenRC and programs that
+// are not an init get SIGTERM, as in Docker.
 func requestFor(executable, name string) request {
 	program := path.Base(strings.TrimSuffix(executable, " (deleted)")) // it was upgraded
 	switch {
@@ -35,13 +35,13 @@ func requestFor(executable, name string) request {
 	return request{signal: unix.SIGTERM}
 }
 
-// ask has PID 1 shut down, and returns when it has or the time is over.
+// shutDown asks PID 1 to shut down and waits until it has exited or the timeout expires.
 func (l *Lifecycle) ask(ctx context.Context, id int, timeout time.Duration) error {
 	st, err := l.oci.Status(id)
 	if err != nil || !st.Running || timeout <= 0 {
 		return err
 	}
-	// The container chooses both names, and with them only how it is asked.
+	// The container controls both names, but they only select the request.
 	executable, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", st.PID))
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", st.PID))
 	r := requestFor(executable, strings.TrimSpace(string(name)))
@@ -57,15 +57,15 @@ func (l *Lifecycle) ask(ctx context.Context, id int, timeout time.Duration) erro
 		err = procwait.Wait(asked, st.PID)
 	}
 	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("stop container %d: %w", id, err)
+		return fmt.Errorf("failed to stop container %d: %w", id, err)
 	}
 	return nil
 }
 
-// askAll is for an init that cannot be told by a command, because there is no room for one more process or it has none: all others
-// are asked to end before they are killed, and it may be busybox under another name.
+// terminateAll is the fallback if the shutdown command fails, for example because it is missing or the container has
+// hit its process limit. It sends SIGTERM to all other processes, and SIGUSR2 to init, which may be a renamed busybox.
 func (l *Lifecycle) askAll(id, init int) {
-	pids, _ := l.cgroups.PIDs(id) // without them nobody is asked
+	pids, _ := l.cgroups.PIDs(id) // the caller kills them anyway
 	for _, pid := range pids {
 		if pid != init {
 			_ = unix.Kill(pid, unix.SIGTERM)

@@ -15,19 +15,19 @@ type Snapshots struct {
 	roots runtime.Roots
 }
 
-// Saved is the folder of what is kept beside a container's layer; it may not exist.
+// SavedDir returns the directory for a container's snapshots and suspended memory. It may not exist.
 func (s *Snapshots) Saved(id int) string {
 	return s.dir.saved(id)
 }
 
-// MakeSaved makes that folder.
+// CreateSavedDir creates that directory (idempotent) and returns it.
 func (s *Snapshots) MakeSaved(id int) (string, error) {
 	if err := s.roots.Create(id); err != nil {
 		return "", err
 	}
 	dir := s.dir.saved(id)
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return "", fmt.Errorf("make the folder for what container %d keeps: %w", id, err)
+		return "", fmt.Errorf("failed to create the snapshot directory of container %d: %w", id, err)
 	}
 	return dir, nil
 }

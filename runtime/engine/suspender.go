@@ -25,7 +25,7 @@ type Suspender struct {
 	sessions     *session.Manager
 }
 
-// Suspension says whether the memory of a container lies on disk.
+// Suspension reports whether the memory of a container is on disk.
 func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
 	for name, is := range map[string]runtime.Suspension{memory: runtime.Suspended, memoryOld: runtime.Resuming} {
 		_, err := os.Stat(filepath.Join(su.dir.saved(id), name))
@@ -33,20 +33,20 @@ func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
 			return is, nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("look for the memory of container %d: %w", id, err)
+			return "", fmt.Errorf("failed to check for saved memory of container %d: %w", id, err)
 		}
 	}
 	return "", nil
 }
 
-// Suspend writes the memory of a running container to disk and ends its processes. After an error it runs on as before;
-// runtime.ErrBroken means that it cannot. It is idempotent.
+// Suspend writes the memory of a running container to disk and kills its processes (idempotent). After an error the
+// container keeps running, unless the error is runtime.ErrBroken.
 func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 	kept, err := su.Suspension(s.ID)
 	if err != nil {
 		return err
 	}
-	if kept == runtime.Suspended { // by a caller who died before the next step: nothing has run since
+	if kept == runtime.Suspended { // the previous agent died before releasing it; nothing has run since
 		return su.resources.release(ctx, s.ID)
 	}
 	dir, err := su.snapshots.MakeSaved(s.ID)
@@ -69,7 +69,7 @@ func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 	return su.resources.release(ctx, s.ID)
 }
 
-// resume lets a suspended container go on. If that fails, its memory is still there.
+// resume restores a suspended container and lets it run. After a failure the saved memory is kept.
 func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	images, old := filepath.Join(su.dir.saved(s.ID), memory), filepath.Join(su.dir.saved(s.ID), memoryOld)
 	if err := su.checkpointer.ClearImages(ctx, old); err != nil {
@@ -77,7 +77,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	}
 	footprint, err := runtime.LoadFootprint(images, s.Limits.RAM)
 	if err := errors.Join(err, memoryError(footprint)); err != nil {
-		return fmt.Errorf("resume it from its memory, which is kept: %w", err)
+		return fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err)
 	}
 	err = su.restoreHere(ctx, s, images)
 	// CRIU loses a rare race with systemd's inotify watches.
@@ -87,7 +87,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 		}
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("resume it from its memory, which is kept: %w", err), su.criu.Settle(ctx, images))
+		return errors.Join(fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err), su.criu.Settle(ctx, images))
 	}
 	if err := su.criu.Settle(ctx, images); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	return su.goOn(ctx, s)
 }
 
-// restoreHere makes the processes of a checkpoint and holds them.
+// restoreFrozen recreates the processes of a checkpoint and leaves them frozen.
 func (su *Suspender) restoreHere(ctx context.Context, s runtime.Spec, images string) (err error) {
 	if s.Identity, err = readIdentity(images); err != nil {
 		return err
@@ -114,7 +114,7 @@ func (su *Suspender) restoreHere(ctx context.Context, s runtime.Spec, images str
 	return su.restorer.restore(ctx, s, images, restoring{resumed: true})
 }
 
-// goOn lets a restored copy run, and deletes the memory that it was made of.
+// finishResume thaws a restored container and deletes its saved memory.
 func (su *Suspender) goOn(ctx context.Context, s runtime.Spec) error {
 	if err := su.restorer.Resume(ctx, s, func() {}); err != nil {
 		return err
@@ -133,18 +133,18 @@ func (su *Suspender) DropMemory(ctx context.Context, id int) error {
 	return err
 }
 
-// replace renames a folder and has the new name on disk when it returns.
+// renameSynced renames a directory and makes the new name durable.
 func replace(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
-		return fmt.Errorf("put a checkpoint in its place: %w", err)
+		return fmt.Errorf("failed to rename a checkpoint: %w", err)
 	}
 	d, err := os.Open(filepath.Dir(to))
 	if err != nil {
-		return fmt.Errorf("put a checkpoint in its place: %w", err)
+		return fmt.Errorf("failed to rename a checkpoint: %w", err)
 	}
 	defer d.Close()
 	if err := d.Sync(); err != nil {
-		return fmt.Errorf("put a checkpoint in its place: %w", err)
+		return fmt.Errorf("failed to rename a checkpoint: %w", err)
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ type Updater struct {
 	rootFS  *RootFS
 }
 
-// Update changes limits, all or nothing. A container that does not run gets them at its next start.
+// Update changes the limits, all or nothing. A stopped container gets them at its next start.
 func (u *Updater) Update(id int, l runtime.Limits) error {
 	if st, err := u.oci.Status(id); err != nil || !st.Running {
 		return err
@@ -28,7 +28,7 @@ func (u *Updater) Update(id int, l runtime.Limits) error {
 	if err != nil {
 		return err
 	}
-	err = u.disks.SetLimit(id, l.Disk) // a larger one stays until the next start if the rest fails
+	err = u.disks.SetLimit(id, l.Disk) // if the rest fails, a larger disk remains until the next start
 	if err == nil {
 		err = u.cgroups.Update(id, l)
 	}
@@ -39,7 +39,7 @@ func (u *Updater) Update(id int, l runtime.Limits) error {
 	return nil
 }
 
-// Connect makes the NICs of a running container these. One that does not run gets them at its next start.
+// Connect changes the NICs of a running container to match nics. A stopped container gets them at its next start.
 func (u *Updater) Connect(id int, nics []runtime.NIC) error {
 	st, err := u.oci.Status(id)
 	if err != nil || !st.Running {
@@ -48,7 +48,7 @@ func (u *Updater) Connect(id int, nics []runtime.NIC) error {
 	return u.network.Change(id, st.PID, nics)
 }
 
-// SetHostname has a running container call itself by the name in its specification from now on, in its files too.
+// SetHostname changes the hostname of a running container, in the kernel and in /etc.
 func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
 	st, err := u.oci.Status(s.ID)
 	if err != nil {
@@ -58,7 +58,7 @@ func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
 		return fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)
 	}
 	if err := runtime.OnThread(func() error { return setHostname(st.PID, s.Hostname) }); err != nil {
-		return fmt.Errorf("set the host name of container %d: %w", s.ID, err)
+		return fmt.Errorf("failed to set the hostname of container %d: %w", s.ID, err)
 	}
 	return u.rootFS.Within(ctx, s, func(root runtime.Inside) error {
 		return root.Edit(runtime.Edits{Hostname: s.Hostname, Hosts: s.Hosts()})
@@ -75,7 +75,7 @@ func setHostname(pid int, name string) error {
 	if err := errors.Join(unix.Stat("/proc/thread-self/ns/uts", &own), unix.Fstat(ns, &its)); err != nil {
 		return err
 	}
-	if own.Ino == its.Ino { // the container has ended, and its number is that of a process of this host
+	if own.Ino == its.Ino { // the container has exited, and a host process has reused its pid
 		return runtime.ErrNotRunning
 	}
 	if err := unix.Setns(ns, unix.CLONE_NEWUTS); err != nil {

@@ -8,25 +8,25 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// The adapters below pass a point after every call that has changed something: state on the host differs from then on.
-// Where a program of its own is at work they pass one before it, so that tests can kill it there.
+// The wrappers below pass a failpoint after each call that changes the host. Calls that run an external program also
+// pass one before, so that tests can kill the program.
 
-// Roots passes roots.* points.
+// Roots adds the roots.* failpoints of mounts.
 func (in *Injector) Roots(r runtime.Roots) runtime.Roots { return roots{r, in} }
 
-// Layers passes roots.* points.
+// Layers adds the roots.* failpoints of layers.
 func (in *Injector) Layers(l runtime.Layers) runtime.Layers { return layers{l, in} }
 
-// Network passes network.* points.
+// Network adds the network.* failpoints.
 func (in *Injector) Network(n runtime.Network) runtime.Network { return network{n, in} }
 
-// Cgroups passes cgroup.* points.
+// Cgroups adds the cgroup.* failpoints.
 func (in *Injector) Cgroups(c runtime.Cgroups) runtime.Cgroups { return cgroups{c, in} }
 
-// OCI passes runc.* points.
+// OCI adds the runc.* failpoints.
 func (in *Injector) OCI(o runtime.OCI) runtime.OCI { return oci{o, in, &mark{host: in.Host}} }
 
-// done passes a point if a call went well.
+// done passes a failpoint if a call succeeded.
 func (in *Injector) done(point string, err error) error {
 	if err != nil {
 		return err
@@ -34,7 +34,7 @@ func (in *Injector) done(point string, err error) error {
 	return in.At(point)
 }
 
-// Reader passes a point before every read.
+// Reader passes a failpoint before every read.
 func (in *Injector) Reader(point string, r io.Reader) io.Reader { return reader{r, point, in} }
 
 type reader struct {

@@ -1,7 +1,7 @@
-// Package fault does harm to a host at named points, so that tests can prove what its agent survives. It owns what is
-// done at a point and how it is asked for; which points there are is said by who passes them.
+// Package fault injects faults at named failpoints, so that tests can prove what an agent survives. It defines the
+// actions and how a test requests them. The code that passes a failpoint defines its name.
 //
-// The one rule for callers: without a folder there is no Injector and nothing is wrapped, so production pays nothing.
+// The one rule for callers: create an Injector only in tests, so that production code is not wrapped.
 package fault
 
 import (
@@ -19,49 +19,50 @@ import (
 	"time"
 )
 
-// Action is what is done at a point.
+// Action is the fault to inject at a failpoint.
 type Action string
 
-// The actions.
+// The values of Action.
 const (
 	Fail  Action = "fail"  // the step fails
-	Kill  Action = "kill"  // the agent ends with SIGKILL
-	Child Action = "child" // the criu and runc that the agent runs end with SIGKILL
-	Stall Action = "stall" // the agent stands still for StallTime, as a machine that swaps
-	Slow  Action = "slow"  // the criu and runc that it runs do
-	Hold  Action = "hold"  // the step waits until the test removes the file that says it was reached
+	Kill  Action = "kill"  // the agent gets SIGKILL
+	Child Action = "child" // the agent's criu and runc processes get SIGKILL
+	Stall Action = "stall" // the agent stops for StallTime, as on a swapping machine
+	Slow  Action = "slow"  // its criu and runc processes stop for StallTime
+	Hold  Action = "hold"  // the step waits until the test removes the Reached file
 )
 
-// StallTime is how long a stalled agent stands still.
+// StallTime is the duration of Stall and Slow.
 const StallTime = 5 * time.Second
 
-// Files of the folder beside those named like a point.
+// Names of the other files in the Injector's directory.
 const (
-	Reached = ".reached" // ends the name of the file that says that a point was reached
-	Trace   = "trace"    // if it exists, the name of every point that is passed is added to it
+	Reached = ".reached" // suffix of the file that shows that a failpoint was reached
+	Trace   = "trace"    // if it exists, the name of every failpoint passed is appended to it
 )
 
-// ErrInjected is why a step failed on purpose.
-var ErrInjected = errors.New("it failed on purpose")
+// ErrInjected is the error of the action Fail.
+var ErrInjected = errors.New("injected failure")
 
-// Injector does what the files of a folder say. A file named like a point holds an action and, if it is not the first
-// passage that counts, its number: "kill 3". It is used once: before anything is done it gets the ending Reached.
+// Injector reads its instructions from a directory. A file named after a failpoint holds an action and optionally the
+// number of the pass that triggers it: "kill 3". The file triggers once: it gets the suffix Reached before the action
+// runs.
 type Injector struct {
-	Host string // its name, for Mark
+	Host string // name of the host, for Mark
 
 	dir string
 	mu  sync.Mutex
 }
 
-// New makes the folder if need be.
+// New returns an Injector for dir, which it creates if needed.
 func New(dir string) (*Injector, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder for faults: %w", err)
+		return nil, fmt.Errorf("failed to create the failpoint directory: %w", err)
 	}
 	return &Injector{dir: dir}, nil
 }
 
-// At is called when a point is passed; an error fails the step.
+// At passes a failpoint. An error must fail the step.
 func (in *Injector) At(point string) error {
 	action, err := in.take(point)
 	if err != nil || action == "" {
@@ -82,10 +83,10 @@ func (in *Injector) At(point string) error {
 	case Hold:
 		return in.hold(point)
 	}
-	return fmt.Errorf("%s: %q is no action", point, action)
+	return fmt.Errorf("%s: unknown action %q", point, action)
 }
 
-// take notes the passage and says what is to be done at it.
+// take records a pass of a failpoint and returns the action that is due.
 func (in *Injector) take(point string) (Action, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -98,11 +99,11 @@ func (in *Injector) take(point string) (Action, error) {
 		return "", nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("read what to do at %s: %w", point, err)
+		return "", fmt.Errorf("failed to read the action for %s: %w", point, err)
 	}
 	action, passage, more := strings.Cut(string(bytes.TrimSpace(b)), " ")
 	if n, err := strconv.Atoi(passage); err != nil && more {
-		return "", fmt.Errorf("read what to do at %s: %w", point, err)
+		return "", fmt.Errorf("failed to read the action for %s: %w", point, err)
 	} else if n > 1 {
 		return "", os.WriteFile(file, fmt.Appendf(nil, "%s %d", action, n-1), 0o600)
 	}
@@ -115,7 +116,7 @@ func (in *Injector) trace(point string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("note that %s is passed: %w", point, err)
+		return fmt.Errorf("failed to trace failpoint %s: %w", point, err)
 	}
 	defer f.Close()
 	_, err = fmt.Fprintln(f, point)
@@ -135,14 +136,14 @@ func endSelf() error {
 	if err := syscall.Kill(os.Getpid(), syscall.SIGKILL); err != nil {
 		return err
 	}
-	select {} // nothing happens after the point
+	select {} // nothing may run after the failpoint
 }
 
-// stall stops every thread of the agent. A process that does not stand still lets it go on.
+// stall stops every thread of the agent. A helper process continues it.
 func stall() error {
 	again := exec.Command("sh", "-c", fmt.Sprintf("sleep %g; kill -CONT %d", StallTime.Seconds(), os.Getpid()))
 	if err := again.Start(); err != nil {
-		return fmt.Errorf("see to it that the agent goes on: %w", err)
+		return fmt.Errorf("failed to start the process that continues the agent: %w", err)
 	}
 	begun := time.Now()
 	if err := syscall.Kill(os.Getpid(), syscall.SIGSTOP); err != nil {
@@ -154,14 +155,14 @@ func stall() error {
 	return again.Wait()
 }
 
-// signalChildren signals the processes of these names that this process has started.
+// signalChildren signals the children of this process that have one of the given names.
 func signalChildren(signal syscall.Signal, names ...string) error {
 	lists, err := filepath.Glob("/proc/self/task/*/children")
 	if err != nil {
 		return err
 	}
 	for _, list := range lists {
-		b, _ := os.ReadFile(list) // of a thread that has ended: it has no children
+		b, _ := os.ReadFile(list) // a thread that has exited has no children
 		for _, text := range strings.Fields(string(b)) {
 			name, _ := os.ReadFile("/proc/" + text + "/comm")
 			pid, err := strconv.Atoi(text)

@@ -9,8 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Mark is a file in the root of a container that says which copy of it a process is in: host and generation. It is
-// written before anything of the copy runs, so that a witness inside can sign with it.
+// Mark is a file in a container's root that identifies the copy by host and generation. It is written before the copy
+// runs, so that a test process inside can label its output with it.
 const Mark = "run/copy"
 
 // mark writes the marks of one host.
@@ -20,7 +20,7 @@ type mark struct {
 	due  map[int]runtime.Spec // of copies that are going to be restored
 }
 
-// expect notes what a container that is going to be restored is.
+// expect records the specification of a container that is about to be restored.
 func (m *mark) expect(s runtime.Spec) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -30,7 +30,7 @@ func (m *mark) expect(s runtime.Spec) {
 	m.due[s.ID] = s
 }
 
-// restored marks a copy that was restored and is held.
+// restored marks a restored copy that is still frozen.
 func (m *mark) restored(id, pid int) error {
 	m.mu.Lock()
 	s, ok := m.due[id]
@@ -42,11 +42,11 @@ func (m *mark) restored(id, pid int) error {
 	return m.put(fmt.Sprintf("/proc/%d/root", pid), s)
 }
 
-// put replaces the mark below a root; no link of the container's is followed out of it.
+// put replaces the mark in a root. It follows no link out of the root.
 func (m *mark) put(path string, s runtime.Spec) error {
 	root, err := os.OpenRoot(path)
 	if err != nil {
-		return fmt.Errorf("mark the copy of container %d: %w", s.ID, err)
+		return fmt.Errorf("failed to mark the copy of container %d: %w", s.ID, err)
 	}
 	defer root.Close()
 	err = root.RemoveAll(Mark)
@@ -57,7 +57,7 @@ func (m *mark) put(path string, s runtime.Spec) error {
 		err = errors.Join(root.Chmod(Mark, 0o644), root.Lchown(Mark, int(s.UIDBase), int(s.UIDBase)))
 	}
 	if err != nil {
-		return fmt.Errorf("mark the copy of container %d: %w", s.ID, err)
+		return fmt.Errorf("failed to mark the copy of container %d: %w", s.ID, err)
 	}
 	return nil
 }

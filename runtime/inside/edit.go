@@ -19,14 +19,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// account is a user as the container's /etc/passwd has it.
+// account is an entry of the container's /etc/passwd.
 type account struct {
 	name, home string
 	uid, gid   int
 }
 
-// Edit implements runtime.Inside. The files are the same in Debian, Ubuntu, Alpine and Red Hat, which had others besides before
-// systemd. Everything is looked up before anything is written.
+// Edit implements runtime.Inside. The files are the same in Debian, Ubuntu, Alpine and Red Hat, which had additional
+// ones before systemd. Edit looks everything up before it writes anything.
 func (r *Root) Edit(e runtime.Edits) error {
 	var users []account
 	for _, name := range slices.Sorted(maps.Keys(e.Passwords)) {
@@ -79,7 +79,7 @@ func (r *Root) Edit(e runtime.Edits) error {
 	if zone == nil {
 		return nil
 	}
-	// A copy, no link: a checkpoint of systemd's watch of the link may not be restorable.
+	// Write a copy, not a link: CRIU may fail to restore systemd's watch on the link.
 	return errors.Join(
 		r.replace("/etc/localtime", zone, 0o644, 0, 0),
 		r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0),
@@ -113,7 +113,7 @@ func (r *Root) overwrite(name, content string) error {
 	return errors.Join(err, f.Close())
 }
 
-// assign changes a file of old distributions, if there is one; SUSE has a folder of that name.
+// setSysconfig changes a sysconfig file if it exists. On SUSE the name is a directory.
 func (r *Root) assign(file, name, value string) error {
 	b, _, err := r.read(file)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotPlain) {
@@ -133,7 +133,7 @@ func (r *Root) account(name string) (account, error) {
 	return findAccount(b, name)
 }
 
-// findAccount looks a user up in the content of a passwd file.
+// findAccount looks up a user in the content of a passwd file.
 func findAccount(passwd []byte, name string) (account, error) {
 	for line := range strings.Lines(string(passwd)) {
 		f := strings.Split(strings.TrimSpace(line), ":")
@@ -149,7 +149,7 @@ func findAccount(passwd []byte, name string) (account, error) {
 	return account{}, fmt.Errorf("there is no user %q in the container", name)
 }
 
-// setPassword writes the hash of a password into shadow, or into passwd where there is no shadow.
+// setPassword writes a password hash to /etc/shadow, or to /etc/passwd if there is no shadow file.
 func (r *Root) setPassword(name, hash string, now time.Time) error {
 	file := "/etc/shadow"
 	b, st, err := r.read(file)
@@ -164,8 +164,8 @@ func (r *Root) setPassword(name, hash string, now time.Time) error {
 	return r.replace(file, b, os.FileMode(st.Mode&0o777), r.inner(st.Uid), r.inner(st.Gid))
 }
 
-// withPassword is the content of a shadow or passwd file with another password for a user; shadow also says on which day
-// that was set.
+// withPassword replaces a user's hash in the content of a shadow or passwd file. In shadow it also sets the date of the
+// change.
 func withPassword(content []byte, name, hash string, now time.Time) []byte {
 	const shadowFields = 9
 	day := strconv.FormatInt(now.Unix()/(24*60*60), 10)
@@ -188,12 +188,12 @@ func withPassword(content []byte, name, hash string, now time.Time) []byte {
 	return []byte(out.String())
 }
 
-// addKeys lets the holders of ssh keys in. The user owns the folder, so no link in it is followed: it might lead to another
-// user's.
+// addKeys adds ssh keys to a user's authorized_keys. It follows no link in the home directory, because the user could
+// point it at another user's files.
 func (r *Root) addKeys(u account, keys string) error {
 	home, err := r.folder(clean(u.home), false)
 	if err != nil {
-		return fmt.Errorf("the home of %s: %w", u.name, err)
+		return fmt.Errorf("failed to open the home directory of %s: %w", u.name, err)
 	}
 	defer home.Close()
 	uid, gid := r.outer(u.uid), r.outer(u.gid)
@@ -208,7 +208,7 @@ func (r *Root) addKeys(u account, keys string) error {
 	}
 	fd, err := unix.Openat(int(home.Fd()), ".ssh", unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return fmt.Errorf("%s/.ssh is no folder: %w", u.home, err)
+		return fmt.Errorf("%s/.ssh is not a directory: %w", u.home, err)
 	}
 	dir := os.NewFile(uintptr(fd), ".ssh")
 	defer dir.Close()
@@ -224,7 +224,7 @@ func (r *Root) addKeys(u account, keys string) error {
 	return r.replaceIn(dir, "authorized_keys", withKeys(old, keys), 0o600, u.uid, u.gid)
 }
 
-// withKeys adds those lines that are not there yet.
+// withKeys appends the lines of keys that old lacks.
 func withKeys(old []byte, keys string) []byte {
 	out := bytes.TrimRight(old, "\n")
 	if len(out) > 0 {
@@ -243,23 +243,23 @@ func withKeys(old []byte, keys string) []byte {
 	return out
 }
 
-// zones is where time zones are, inside and on this host.
+// zoneDir holds the time zones, in the container and on the host.
 const zones = "/usr/share/zoneinfo/"
 
-// zone reads a time zone of the container, or of this host: small images come without any.
+// zone reads a time zone from the container, or from the host, because small templates have none.
 func (r *Root) zone(name string) ([]byte, error) {
 	if path.IsAbs(name) || slices.Contains(strings.Split(name, "/"), "..") || strings.ContainsAny(name, "\n\x00") {
-		return nil, fmt.Errorf("%q is no time zone, write for example Europe/Berlin", name)
+		return nil, fmt.Errorf("%q is not a time zone; use a name such as Europe/Berlin", name)
 	}
 	f, err := r.at(clean(zones+name), unix.O_PATH, 0) // zones are often links to others
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = os.OpenFile(zones+name, unix.O_PATH, 0)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("there is no time zone %q, neither in the container nor on its host (the package tzdata has them): %w", name, err)
+		return nil, fmt.Errorf("there is no time zone %q in the container or on its host; check the name, or install tzdata: %w", name, err)
 	}
 	defer f.Close()
-	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() { // a pipe would be read for ever
+	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() { // reading a pipe could block forever
 		return nil, fmt.Errorf("the time zone %q is not a file", name)
 	}
 	z, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
@@ -269,7 +269,7 @@ func (r *Root) zone(name string) ([]byte, error) {
 	defer z.Close()
 	b, err := io.ReadAll(io.LimitReader(z, maxFile))
 	if err == nil && !bytes.HasPrefix(b, []byte("TZif")) {
-		err = fmt.Errorf("%q is no time zone, write for example Europe/Berlin", name)
+		err = fmt.Errorf("%q is not a time zone; use a name such as Europe/Berlin", name)
 	}
 	return b, err
 }

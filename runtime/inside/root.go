@@ -1,7 +1,7 @@
-// Package inside reads and writes files of a container from outside. It owns the rules for that: every path means what it
-// means inside, links in it never lead out of the container's root, and owners are those that the container sees.
+// Package inside reads and writes the files of a container from the host. Paths and owners are those that the container
+// sees, and symbolic links never resolve to anything outside of its root.
 //
-// The one rule for callers: the container may change anything meanwhile, so nothing is trusted from one call to the next.
+// The one rule for callers: the container may change anything at any time, so trust nothing from an earlier call.
 package inside
 
 import (
@@ -21,22 +21,22 @@ import (
 // Root is the root of a container.
 type Root struct {
 	dir  *os.File
-	base uint32 // what the container's uid 0 is outside
+	base uint32 // host uid of the container's uid 0
 }
 
-// Open opens the root that is mounted at dir, or that a process has (/proc/PID/root), of a container whose ids begin at base.
+// Open opens the root at dir, which is a mount point or /proc/PID/root. The container's ids start at base.
 func Open(dir string, base uint32) (*Root, error) {
 	f, err := os.OpenFile(dir, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open the container's root: %w", err)
+		return nil, fmt.Errorf("failed to open the container's root: %w", err)
 	}
 	return &Root{f, base}, nil
 }
 
-// Close closes it.
+// Close closes the root.
 func (r *Root) Close() error { return r.dir.Close() }
 
-// clean makes a path relative to the root; "" and "/" are the root itself. What follows a link is still resolved by the kernel.
+// clean makes a path relative to the root; "" and "/" become ".". The kernel still resolves links.
 func clean(name string) string {
 	if name = path.Clean("/" + name)[1:]; name == "" {
 		return "."
@@ -44,12 +44,12 @@ func clean(name string) string {
 	return name
 }
 
-// at opens a path inside the root, wherever links lead within it. With O_NOFOLLOW its last part may be a link itself.
+// open opens a path, resolving links within the root. With O_NOFOLLOW the last element may itself be a link.
 func (r *Root) at(name string, flags int, mode uint32) (*os.File, error) {
 	how := &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Mode: uint64(mode), Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
 	for {
 		fd, err := unix.Openat2(int(r.dir.Fd()), name, how)
-		if err == unix.EAGAIN || err == unix.EINTR { // something was renamed meanwhile
+		if err == unix.EAGAIN || err == unix.EINTR { // a concurrent rename
 			continue
 		}
 		if err != nil {
@@ -59,7 +59,7 @@ func (r *Root) at(name string, flags int, mode uint32) (*os.File, error) {
 	}
 }
 
-// folder opens a folder to work in; missing ones are made if make is set.
+// openDir opens a directory with O_PATH. With create, it creates missing directories.
 func (r *Root) folder(name string, create bool) (*os.File, error) {
 	f, err := r.at(name, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if !create || !errors.Is(err, fs.ErrNotExist) || name == "." {
@@ -81,7 +81,7 @@ func (r *Root) folder(name string, create bool) (*os.File, error) {
 	return r.at(name, unix.O_PATH|unix.O_DIRECTORY, 0)
 }
 
-// regular opens a plain file of a folder for reading; whatever else has the name is not opened.
+// openRegular opens a regular file in a directory for reading. It never opens another type of file.
 func regular(folder *os.File, name string) (*os.File, unix.Stat_t, error) {
 	var st unix.Stat_t
 	fd, err := unix.Openat(int(folder.Fd()), name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
@@ -99,12 +99,12 @@ func regular(folder *os.File, name string) (*os.File, unix.Stat_t, error) {
 	return f, st, err
 }
 
-var errNotPlain = errors.New("it is no plain file")
+var errNotPlain = errors.New("not a regular file")
 
-// maxFile bounds what is read of a file that is going to be edited.
+// maxFile bounds the size of a file to edit, in bytes.
 const maxFile = 4 << 20
 
-// read returns a plain file of the root, with its mode and owner; fs.ErrNotExist when there is none.
+// read returns the content and status of a regular file, or fs.ErrNotExist.
 func (r *Root) read(name string) ([]byte, unix.Stat_t, error) {
 	parent, err := r.folder(path.Dir(clean(name)), false)
 	if err != nil {
@@ -123,7 +123,7 @@ func (r *Root) read(name string) ([]byte, unix.Stat_t, error) {
 	return b, st, err
 }
 
-// replace writes a file as a whole, in one step, in place of whatever has the name now; ids are those inside.
+// replace atomically replaces name with a new file. The ids are those of the container.
 func (r *Root) replace(name string, content []byte, mode os.FileMode, uid, gid int) error {
 	name = clean(name)
 	parent, err := r.folder(path.Dir(name), true)
@@ -134,7 +134,7 @@ func (r *Root) replace(name string, content []byte, mode os.FileMode, uid, gid i
 	return r.replaceIn(parent, path.Base(name), content, mode, uid, gid)
 }
 
-// replaceIn is replace in an open folder.
+// replaceIn is like replace, in an open directory.
 func (r *Root) replaceIn(parent *os.File, name string, content []byte, mode os.FileMode, uid, gid int) error {
 	err := swap(parent, name, func(half string) error {
 		f, err := create(parent, half)
@@ -146,13 +146,13 @@ func (r *Root) replaceIn(parent *os.File, name string, content []byte, mode os.F
 			f.Sync(), f.Close())
 	})
 	if err != nil {
-		return fmt.Errorf("write %s: %w", name, err)
+		return fmt.Errorf("failed to write %s: %w", name, err)
 	}
 	return nil
 }
 
-// swap has something built under another name in a folder, and puts it in one step in place of whatever has the name, unless that is
-// a folder. After an error that is there as before.
+// swap calls build with a temporary name and renames the result to name, which must not be a directory. After an error,
+// name is unchanged.
 func swap(parent *os.File, name string, build func(half string) error) error {
 	const mark = ".vzcluster-new"
 	fd, half := int(parent.Fd()), name[:min(len(name), unix.NAME_MAX-len(mark))]+mark
@@ -162,17 +162,17 @@ func swap(parent *os.File, name string, build func(half string) error) error {
 		}
 		return nil
 	}
-	err := remove() // of an agent that died
+	err := remove() // left by a crash
 	if err == nil {
 		err = build(half)
 	}
 	if err == nil {
 		err = unix.Renameat(fd, half, fd, name)
 	}
-	return errors.Join(err, remove()) // also of two names of the same file, which are left as they are
+	return errors.Join(err, remove()) // rename keeps both names if they are links to the same file
 }
 
-// create makes a new file in a folder.
+// create creates a new file in a directory.
 func create(parent *os.File, name string) (*os.File, error) {
 	fd, err := unix.Openat(int(parent.Fd()), name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -181,7 +181,7 @@ func create(parent *os.File, name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// inner turns an id of this host into the container's; what is outside of its range is nobody.
+// containerID maps a host id to the container's. Ids outside of its range become nobody.
 func (r *Root) inner(id uint32) int {
 	const nobody = 65534
 	if id < r.base || id-r.base >= runtime.UIDs {
@@ -190,7 +190,7 @@ func (r *Root) inner(id uint32) int {
 	return int(id - r.base)
 }
 
-// outer is the opposite of inner.
+// hostID maps a container's id to the host's.
 func (r *Root) outer(id int) int {
 	if id < 0 || id >= runtime.UIDs {
 		return int(r.base)

@@ -16,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
 )
 
-// Find implements runtime.Inside; the last part of the path is not followed when that is a link.
+// Find implements runtime.Inside. It does not follow a link in the last element.
 func (r *Root) Find(name string) error {
 	f, err := r.at(clean(name), unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -25,9 +25,8 @@ func (r *Root) Find(name string) error {
 	return f.Close()
 }
 
-// Pack writes a file or folder of the container as a tar archive, whose names begin with the path's last part. Owners and
-// the ids in ACLs are those that the container sees. Holes are kept. Sockets and devices are left out. A link is packed
-// as one; with a slash at the end of the name, what it leads to is.
+// Pack implements runtime.Inside. Owners and the ids in ACLs are those that the container sees. It keeps holes and
+// omits sockets and devices. It packs a link as a link, unless name ends in a slash.
 func (r *Root) Pack(name string, w io.Writer) error {
 	tw := tarfile.NewWriter(w)
 	top := clean(name)
@@ -53,7 +52,7 @@ func (r *Root) Pack(name string, w io.Writer) error {
 	return tw.Close()
 }
 
-// pack writes one entry of a folder, and what is below it.
+// pack writes one directory entry recursively.
 func (r *Root) pack(tw *tarfile.Writer, parent *os.File, name, as string) error {
 	var st unix.Stat_t
 	if err := unix.Fstatat(int(parent.Fd()), name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
@@ -94,7 +93,7 @@ func (r *Root) pack(tw *tarfile.Writer, parent *os.File, name, as string) error 
 	return nil
 }
 
-// packFile writes a plain file. One that shrinks meanwhile is an error: an archive says beforehand how much comes.
+// packFile writes a regular file. It fails if the file shrinks, because the header already has the size.
 func (r *Root) packFile(tw *tarfile.Writer, parent *os.File, name, as string) error {
 	f, st, err := regular(parent, name)
 	if err != nil {
@@ -112,7 +111,7 @@ func (r *Root) packFile(tw *tarfile.Writer, parent *os.File, name, as string) er
 	return nil
 }
 
-// packFolder writes an open folder, whose name may be empty for the root itself, and what is in it.
+// packDir writes an open directory and its contents. The name is empty for the root itself.
 func (r *Root) packFolder(tw *tarfile.Writer, folder *os.File, as string) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(int(folder.Fd()), &st); err != nil {
@@ -152,9 +151,9 @@ func (r *Root) header(name string, st unix.Stat_t) *tar.Header {
 	}
 }
 
-// Unpack puts what is in a tar archive below a folder of the container. The folder must be there, unless o.Rename is set: then
-// the archive's first name becomes the path's last part. Owners are those of the archive, or root's. What has the same name
-// is replaced, but a folder by nothing but a folder. Every entry gets exactly the ACLs that it has in the archive.
+// Unpack implements runtime.Inside. The directory must exist, unless o.Rename is set: then the archive's top entry gets
+// the last element of name. Existing files are replaced, but a directory only by a directory. Every entry gets exactly
+// the ACLs that it has in the archive.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
 	top, first := clean(name), ""
 	if st, err := r.at(top, unix.O_PATH|unix.O_DIRECTORY, 0); err == nil {
@@ -182,7 +181,7 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("read the archive: %w", err)
+			return fmt.Errorf("failed to read the archive: %w", err)
 		}
 		if clean(h.Name) == "." {
 			continue
@@ -192,12 +191,12 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 		}
 		h.Linkname = linkPlace(h, place)
 		if err := r.unpack(place(h.Name), h, tr, ids); err != nil {
-			return fmt.Errorf("write /%s: %w", place(h.Name), err)
+			return fmt.Errorf("failed to write /%s: %w", place(h.Name), err)
 		}
 	}
 }
 
-// linkPlace is what a link leads to: a hard link names an entry of the archive.
+// linkTarget returns the target of a link. A hard link names an entry of the archive, so it is mapped with place.
 func linkPlace(h *tar.Header, place func(string) string) string {
 	if h.Typeflag == tar.TypeLink {
 		return place(h.Linkname)
@@ -205,7 +204,7 @@ func linkPlace(h *tar.Header, place func(string) string) string {
 	return h.Linkname
 }
 
-// unpack makes one entry of an archive.
+// unpack extracts one entry of an archive.
 func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids tarfile.IDs) error {
 	acls, err := tarfile.HeaderACLs(h)
 	if err != nil {
@@ -229,7 +228,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 		return acls.Apply(f, ids) // chmod changed the mask: bsdtar stores the owning group's permissions in the mode
 	}
 	if h.Typeflag == tar.TypeDir {
-		f, err := r.folder(name, true) // through a link, if that is what leads there
+		f, err := r.folder(name, true) // follows a link to a directory
 		if err != nil {
 			return err
 		}
@@ -264,7 +263,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 			defer old.Close()
 			return unix.Linkat(int(old.Fd()), path.Base(h.Linkname), fd, half, 0)
 		default:
-			return errors.New("it is a device or something else that is not copied into a container")
+			return errors.New("devices and other special files cannot be copied into a container")
 		}
 		if err != nil {
 			return err

@@ -56,7 +56,7 @@ func Attach(image string, o Options) (*os.File, error) {
 		// Another process may take the same free device, or remove it.
 		race := errors.Is(err, ErrInUse) || errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENXIO)
 		if !race || time.Now().After(deadline) {
-			return nil, fmt.Errorf("attach %s to a loop device: %w", image, err)
+			return nil, fmt.Errorf("failed to attach %s to a loop device: %w", image, err)
 		}
 	}
 }
@@ -147,7 +147,7 @@ func Lock(image *os.File) error {
 			return nil
 		}
 		if !errors.Is(err, ErrInUse) || time.Now().After(deadline) {
-			return fmt.Errorf("lock %s: %w", image.Name(), err)
+			return fmt.Errorf("failed to lock %s: %w", image.Name(), err)
 		}
 	}
 }

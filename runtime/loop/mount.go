@@ -15,7 +15,7 @@ import (
 func OpenRoot(dev *os.File, options string) (*os.File, error) {
 	context, err := unix.Fsopen("ext4", unix.FSOPEN_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("mount %s: %w", dev.Name(), err)
+		return nil, fmt.Errorf("failed to mount %s: %w", dev.Name(), err)
 	}
 	defer unix.Close(context)
 	err = unix.FsconfigSetString(context, "source", dev.Name())
@@ -27,16 +27,16 @@ func OpenRoot(dev *os.File, options string) (*os.File, error) {
 		}
 	}
 	if err := errors.Join(err, unix.FsconfigCreate(context)); err != nil {
-		return nil, fmt.Errorf("mount %s: %w", dev.Name(), err)
+		return nil, fmt.Errorf("failed to mount %s: %w", dev.Name(), err)
 	}
 	mount, err := unix.Fsmount(context, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOATIME)
 	if err != nil {
-		return nil, fmt.Errorf("mount %s: %w", dev.Name(), err)
+		return nil, fmt.Errorf("failed to mount %s: %w", dev.Name(), err)
 	}
 	defer unix.Close(mount)
 	root, err := unix.Openat(mount, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open the root directory of %s: %w", dev.Name(), err)
+		return nil, fmt.Errorf("failed to open the root directory of %s: %w", dev.Name(), err)
 	}
 	return os.NewFile(uintptr(root), dev.Name()), nil
 }

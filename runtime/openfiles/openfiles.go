@@ -119,7 +119,7 @@ func (m Mounts) version(path string) (v Version, found bool, err error) {
 		err = writeBack(root, name)
 	}
 	if err != nil {
-		return v, false, fmt.Errorf("examine %s: %w", path, err)
+		return v, false, fmt.Errorf("failed to examine %s: %w", path, err)
 	}
 	return Version{info.Size(), info.ModTime().UnixNano()}, true, nil
 }

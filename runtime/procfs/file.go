@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// plant makes the folders and files.
+// buildTree creates the directories and files.
 func plant(ctx context.Context, root *fs.Inode, kept *kept, text func(path string, pid int) string) {
 	for path := range files {
 		in := root
@@ -28,14 +28,15 @@ func plant(ctx context.Context, root *fs.Inode, kept *kept, text func(path strin
 	}
 }
 
-// size is that of every file. It must not change, or CRIU restores nobody who has one open; nobody sends an empty one; and some
-// programs read no further: each CPU takes 1.5 KiB of /proc/cpuinfo. Who begins at the end, as `tail` does, finds the text there as well.
+// fileSize is the reported size of every file. It must be constant, or CRIU cannot restore a process that has the file
+// open. It must not be zero, or sendfile sends nothing. It must be large, because some programs read no further and
+// each CPU takes 1.5 KiB of /proc/cpuinfo. The text is repeated in the last tailSize bytes for programs such as tail.
 const (
 	size = 1 << 20
 	end  = 8 << 10
 )
 
-// file is one for all containers.
+// file is a file that all containers share.
 type file struct {
 	fs.Inode
 	kept *kept
@@ -43,7 +44,7 @@ type file struct {
 }
 
 func (f *file) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
-	out.Mode, out.Size, out.Nlink = 0o444, size, 1 // without a link it would have been deleted
+	out.Mode, out.Size, out.Nlink = 0o444, size, 1 // with no links it would count as deleted
 	return 0
 }
 
@@ -55,13 +56,13 @@ func (f *file) Open(ctx context.Context, _ uint32) (fs.FileHandle, uint32, sysca
 	return o, fuse.FOPEN_DIRECT_IO, 0
 }
 
-// opened is a file that somebody reads. It is written anew whenever it is read from its beginning.
+// handle is an open file. Its text is regenerated on each read at offset 0.
 type opened struct {
 	*file
 	container int
 
 	mu  sync.Mutex
-	now string // empty: it is not kept
+	now string // empty: not cached
 }
 
 func (o *opened) Read(ctx context.Context, dest []byte, off int64) (fuse.ReadResult, syscall.Errno) {
@@ -75,8 +76,8 @@ func (o *opened) Read(ctx context.Context, dest []byte, off int64) (fuse.ReadRes
 	return fuse.ReadResultData([]byte(part(text, off, len(dest)))), 0
 }
 
-// part is what is read of a text. Its last part stands where the end of the file begins too, which nobody reaches who stops where
-// the text ends.
+// textAt returns the part of text at an offset. The end of the text also appears tailSize bytes before the end of the
+// file, which a sequential reader never reaches.
 func part(text string, off int64, length int) string {
 	if off >= size-end && int64(len(text)) < off {
 		off += max(int64(len(text))-end, 0) - (size - end)
@@ -100,7 +101,7 @@ func (o *opened) keep(text string) {
 	o.now = text
 }
 
-// kept counts the texts that are kept for those who read them in parts. A container can open any number of files.
+// cacheQuota limits the text that is cached for partial reads, because a container can open any number of files.
 type kept struct {
 	owner func(pid int) (container int, err error)
 
@@ -110,7 +111,7 @@ type kept struct {
 
 const maxKept = 4 << 20
 
-// change says whether a container may have so many bytes more.
+// change adjusts a container's cached bytes and reports whether the quota allows it.
 func (k *kept) change(container, by int) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -11,21 +11,21 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// The load of a container is counted as the kernel counts the host's: every five seconds, how many threads run or wait for a
-// disk. This looks at each of them, so only containers where somebody reads it are counted, until nobody did for a while.
+// A container's load is computed like the host's: every five seconds, from the threads that run or wait for a disk.
+// That reads every thread, so a container is sampled only while its load has been read recently.
 const (
 	countEvery = 5 * time.Second
 	readSince  = 20 * time.Minute
 )
 
-// load is that of one container: its averages of 1, 5 and 15 minutes.
+// load holds the 1, 5 and 15 minute load averages of a container.
 type load struct {
 	averages [3]float64
 	now      runtime.Tasks
 	read     time.Time
 }
 
-// count goes on by one period, as described in kernel/sched/loadavg.c.
+// sample advances the averages by one period, as described in kernel/sched/loadavg.c.
 func (l *load) count(n runtime.Tasks) {
 	l.now = n
 	for i, minutes := range []float64{1, 5, 15} {
@@ -34,7 +34,7 @@ func (l *load) count(n runtime.Tasks) {
 	}
 }
 
-// loads are those of a host's containers, by CTID.
+// loads holds the load of each sampled container, by CTID.
 type loads struct {
 	tasks func(id int) (runtime.Tasks, error)
 
@@ -42,7 +42,7 @@ type loads struct {
 	of map[int]*load
 }
 
-// read returns the load of a container, which is counted from now on.
+// read returns the load of a container and starts sampling it.
 func (ls *loads) read(id int) load {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -75,7 +75,7 @@ func (ls *loads) count() {
 	ids := slices.Collect(maps.Keys(ls.of))
 	ls.mu.Unlock()
 	for _, id := range ids {
-		n, err := ls.tasks(id) // without the lock: somebody may wait for an answer
+		n, err := ls.tasks(id) // without the lock, so that readers do not wait
 		ls.mu.Lock()
 		if l := ls.of[id]; err != nil || time.Since(l.read) > readSince {
 			delete(ls.of, id)

@@ -11,10 +11,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// The functions below write what a file says inside of a container. They get what the host's says, since lines that concern
-// the machine stay, and kernels differ in which there are.
+// The functions below generate a container's version of a file. They start from the host's text, because lines about
+// the machine are kept and kernels differ in which lines they have.
 
-// meminfo has the parts that are not counted by container as 0.
+// meminfo reports 0 for the fields that are not counted per container.
 func meminfo(host string, f runtime.Figures) string {
 	if f.RAM.Size < 0 {
 		return host
@@ -43,22 +43,22 @@ func meminfo(host string, f runtime.Figures) string {
 	return out.String()
 }
 
-// bytesOf finds a line of /proc/meminfo.
+// bytesOf returns a field of /proc/meminfo in bytes.
 func bytesOf(text, name string) (kib int64) {
 	_, after, _ := strings.Cut(text, "\n"+name+":")
-	_, _ = fmt.Sscan(after, &kib) // 0: there is none
+	_, _ = fmt.Sscan(after, &kib) // 0 if it is missing
 	return kib * 1024
 }
 
-// ofMachine says whether a line of /proc/meminfo is about the machine.
+// isHostField reports whether a field of /proc/meminfo describes the machine.
 func ofMachine(name string) bool {
 	return slices.ContainsFunc([]string{"Vmalloc", "HugePages_", "Hugepagesize", "DirectMap"}, func(p string) bool { return strings.HasPrefix(name, p) })
 }
 
-// ticks are hundredths of a second, which /proc/stat counts in on every machine.
+// ticks converts to hundredths of a second, the unit of /proc/stat on every architecture.
 func ticks(usec int64) int64 { return usec / 10_000 }
 
-// stat counts as idle what the container did not use since it began. Interrupts and switches are the host's.
+// stat counts the CPU time that the container has not used as idle. Interrupts and context switches are the host's.
 func stat(host string, f runtime.Figures, now clock, n runtime.Tasks) string {
 	var out strings.Builder
 	var all [3]int64
@@ -76,13 +76,13 @@ func stat(host string, f runtime.Figures, now clock, n runtime.Tasks) string {
 		switch {
 		case strings.HasPrefix(name, "cpu"):
 			continue
-		case name == "intr": // the rest of it, by interrupt, is long
+		case name == "intr": // drop the long list by interrupt
 			value, _, _ = strings.Cut(value, " ")
-		case name == "btime": // `ps` adds to this when a process was started
+		case name == "btime": // ps adds the start time of a process to this
 			booted, _ := strconv.ParseInt(value, 10, 64)
 			value = strconv.FormatInt(booted-int64(now.ahead.Seconds()), 10)
 		case name == "procs_running":
-			value = strconv.Itoa(max(n.Running, 1)) // who reads this
+			value = strconv.Itoa(max(n.Running, 1)) // the reader is running
 		case name == "procs_blocked":
 			value = strconv.Itoa(n.Blocked)
 		}
@@ -97,11 +97,11 @@ func cpuLine(name string, user, system, idle int64) string {
 
 // clock is the time of a container.
 type clock struct {
-	up    time.Duration // since it began, without the times when it was moved
-	ahead time.Duration // of the host's
+	up    time.Duration // uptime, without the downtime of migrations
+	ahead time.Duration // offset from the host's boot time clock
 }
 
-// cpuinfo has the paragraphs of the CPUs that the container may use.
+// cpuinfo keeps the entries of the CPUs that the container may use.
 func cpuinfo(host string, f runtime.Figures) string {
 	var out strings.Builder
 	for paragraph := range strings.SplitSeq(host, "\n\n") {
@@ -116,10 +116,10 @@ func cpuinfo(host string, f runtime.Figures) string {
 	return out.String()
 }
 
-// sector is what /proc/diskstats counts in.
+// sector is the unit of /proc/diskstats, in bytes.
 const sector = 512
 
-// diskstats has the disks that the container has used. How long it took is not counted by container.
+// diskstats lists the disks that the container has used. Times are not counted per container.
 func diskstats(host string, f runtime.Figures) string {
 	var out strings.Builder
 	for line := range strings.Lines(host) {
@@ -138,7 +138,7 @@ func diskstats(host string, f runtime.Figures) string {
 	return out.String()
 }
 
-// swaps has all swap that the container may use as one device, which has no name.
+// swaps shows the swap space that the container may use as one unnamed device.
 func swaps(host string, f runtime.Figures) string {
 	heading, devices, _ := strings.Cut(host, "\n")
 	var kib int64
@@ -157,7 +157,7 @@ func swaps(host string, f runtime.Figures) string {
 	return heading + "\n"
 }
 
-// loadavg ends with the newest process, as that of the host does: who reads it is one.
+// loadavg reports the reader's pid as the most recent one.
 func loadavg(l load, newest string) string {
 	return fmt.Sprintf("%.2f %.2f %.2f %d/%d %s\n", l.averages[0], l.averages[1], l.averages[2], max(l.now.Running, 1), l.now.All, newest)
 }

@@ -1,8 +1,8 @@
-// Package procfs has one process per host that shows containers their own limits: a file system whose files say of a container
-// what the host's /proc says of the host. They are bound over a container's own, so that free, top and nproc are right there. It
-// owns that process and its mount point; what a container has and uses it is told by a Source.
+// Package procfs shows containers their own limits in /proc, so that free, top and nproc report them. One FUSE server
+// per host generates the files, which are bind-mounted over the container's. The package owns that process and its
+// mount point. A Source supplies the numbers.
 //
-// The one rule for callers: containers run without it too; a failure here is a warning.
+// The one rule for callers: containers also run without the server, so treat a failure as a warning.
 package procfs
 
 import (
@@ -23,26 +23,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Files are what a container has of it, below the mount point and in the container alike.
+// Files returns the paths of the served files, which are the same below the mount point and in a container.
 func Files() []string { return slices.Sorted(maps.Keys(files)) }
 
-// Process is that of one host. It outlives the agent.
+// Process supervises the server of one host. The server outlives the agent.
 type Process struct {
-	Command []string            // has Serve called with the mount point, which is added to it
+	Command []string            // calls Serve; the mount point is appended
 	Dir     string              // mount point
-	Adopt   func(pid int) error // called with the new process, before it serves: it goes to a cgroup of its own
-	// Processes are those of all containers, to be served by a process that replaces a dead one.
+	Adopt   func(pid int) error // moves the new process to its own cgroup
+	// Processes lists the processes of all containers, so that a new server can replace the mounts of a dead one.
 	Processes func() ([]int, error)
 	Log       *slog.Logger
 }
 
-// How often it is looked whether the process serves, and how long it may take to begin.
 const (
 	lookEvery = time.Second
 	startTime = 10 * time.Second
 )
 
-// Ensure returns when it serves; one that serves already is left alone.
+// Ensure starts the server unless it is running, and waits until it serves.
 func (p *Process) Ensure(ctx context.Context) error {
 	if p.Serves() {
 		return nil
@@ -58,14 +57,14 @@ func (p *Process) Ensure(ctx context.Context) error {
 	for !p.Serves() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("nobody serves %s; see %s", p.Dir, p.log())
+			return fmt.Errorf("the procfs server did not mount %s; see %s", p.Dir, p.log())
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
 	return p.serveAgain()
 }
 
-// Run keeps it serving until ctx ends; it goes on after that.
+// Run restarts the server whenever it dies, until ctx is done. The server keeps running afterwards.
 func (p *Process) Run(ctx context.Context) error {
 	said, pause := "", lookEvery
 	for {
@@ -79,17 +78,17 @@ func (p *Process) Run(ctx context.Context) error {
 		switch {
 		case err != nil && ctx.Err() == nil:
 			if pause = min(2*pause, time.Minute); err.Error() != said {
-				p.Log.Warn("containers see the host's figures in /proc", "error", err)
+				p.Log.Warn("failed to start the procfs server; containers see the host's values in /proc", "error", err)
 			}
 			said = err.Error()
 		case dead && err == nil:
-			p.Log.Info("the figures of containers had ended and are served again")
+			p.Log.Info("restarted the procfs server")
 			said, pause = "", lookEvery
 		}
 	}
 }
 
-// Serves reports whether the files are there.
+// Serves reports whether the server is mounted and responds.
 func (p *Process) Serves() bool {
 	var st unix.Statfs_t
 	if err := unix.Statfs(p.Dir, &st); err != nil || st.Type != unix.FUSE_SUPER_MAGIC {
@@ -102,7 +101,7 @@ func (p *Process) Serves() bool {
 func (p *Process) log() string { return p.Dir + ".log" }
 func (p *Process) pid() string { return p.Dir + ".pid" }
 
-// clear takes away what a process that has ended, or serves no more, has left.
+// clear kills a server that no longer serves and removes its mounts.
 func (p *Process) clear() error {
 	if b, err := os.ReadFile(p.pid()); err == nil {
 		if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && p.is(pid) {
@@ -115,40 +114,40 @@ func (p *Process) clear() error {
 			return nil // nothing is mounted any more
 		}
 		if err != nil {
-			return fmt.Errorf("unmount the old figures of containers: %w", err)
+			return fmt.Errorf("failed to unmount the old procfs server: %w", err)
 		}
 	}
 }
 
-// is reports whether a process serves our directory: pids are used again.
+// isServer reports whether a process serves our directory. The recorded pid may have been reused.
 func (p *Process) is(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return err == nil && strings.Contains(string(b), "\x00"+p.Dir+"\x00")
 }
 
-// start runs it in a session of its own, for it is not to end with the agent.
+// start runs the server in its own session, so that it outlives the agent.
 func (p *Process) start() error {
 	if err := os.MkdirAll(p.Dir, 0o755); err != nil {
-		return fmt.Errorf("make the mount point of the containers' figures: %w", err)
+		return fmt.Errorf("failed to create the mount point of the procfs server: %w", err)
 	}
 	out, err := os.OpenFile(p.log(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("make the log of the containers' figures: %w", err)
+		return fmt.Errorf("failed to create the log of the procfs server: %w", err)
 	}
 	defer out.Close()
 	cmd := exec.Command(p.Command[0], slices.Concat(p.Command[1:], []string{p.Dir})...)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start what serves the containers' figures: %w", err)
+		return fmt.Errorf("failed to start the procfs server: %w", err)
 	}
 	if err := os.WriteFile(p.pid(), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600); err != nil {
-		return errors.Join(fmt.Errorf("note what serves the containers' figures: %w", err), cmd.Process.Kill())
+		return errors.Join(fmt.Errorf("failed to record the pid of the procfs server: %w", err), cmd.Process.Kill())
 	}
-	go func() { _ = cmd.Wait() }() // nobody else takes it away when it has ended
+	go func() { _ = cmd.Wait() }() // reaps it
 	if p.Adopt != nil {
 		if err := p.Adopt(cmd.Process.Pid); err != nil {
-			return errors.Join(fmt.Errorf("put it into its cgroup: %w", err), cmd.Process.Kill())
+			return errors.Join(fmt.Errorf("failed to move the procfs server to its cgroup: %w", err), cmd.Process.Kill())
 		}
 	}
 	return nil

@@ -14,22 +14,22 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Source knows the containers of this host.
+// Source supplies the statistics of this host's containers.
 type Source interface {
-	// Find says which container a process belongs to; an error if to none.
+	// Find returns the container that a process belongs to, or an error if there is none.
 	Find(pid int) (int, error)
 	Figures(id int) runtime.Figures
 	Tasks(id int) (runtime.Tasks, error)
 }
 
-// reader is a process that reads a file, with its container.
+// reader is a process that reads a file, with the statistics of its container.
 type reader struct {
 	runtime.Figures
 	pid  int
 	load func() load
 }
 
-// files are what containers have in place of their own, with what each says to a reader instead of the host's text.
+// files maps each served path to the function that generates its text from the host's.
 var files = map[string]func(host string, r reader) string{
 	"/proc/cpuinfo":   func(host string, r reader) string { return cpuinfo(host, r.Figures) },
 	"/proc/diskstats": func(host string, r reader) string { return diskstats(host, r.Figures) },
@@ -41,7 +41,7 @@ var files = map[string]func(host string, r reader) string{
 	"/sys/devices/system/cpu/online": func(_ string, r reader) string { return r.CPUs + "\n" },
 }
 
-// clock is the time of its namespace. Where it cannot be read the process has ended, and nobody reads the answer.
+// clock reads the reader's time namespace. That fails only if the reader has exited, so errors are ignored.
 func (r reader) clock() clock {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now)
@@ -53,7 +53,7 @@ func (r reader) clock() clock {
 	return clock{up: time.Duration(now.Nano()) + ahead, ahead: ahead}
 }
 
-// inside is its own pid.
+// innerPID returns the reader's pid in its own namespace.
 func (r reader) inside() string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.pid))
 	_, pids, _ := strings.Cut(string(b), "\nNSpid:")
@@ -61,11 +61,11 @@ func (r reader) inside() string {
 	return pids[strings.LastIndexByte(pids, '\t')+1:]
 }
 
-// Serve mounts the files on a folder and answers until they are unmounted.
+// Serve mounts the files on dir and serves them until they are unmounted.
 func Serve(dir string, source Source) error {
 	all := &loads{tasks: source.Tasks, of: map[int]*load{}}
 	text := func(path string, pid int) string {
-		b, _ := os.ReadFile(path) // a kernel without it has an empty one
+		b, _ := os.ReadFile(path) // empty if the kernel lacks the file
 		id, err := source.Find(pid)
 		if err != nil {
 			return string(b)
@@ -73,9 +73,9 @@ func Serve(dir string, source Source) error {
 		return files[path](string(b), reader{Figures: source.Figures(id), pid: pid, load: func() load { return all.read(id) }})
 	}
 	root := &fs.Inode{}
-	unchanged := time.Hour // what the kernel may remember of names and modes
+	unchanged := time.Hour // how long the kernel may cache names and modes
 	nodes := fs.NewNodeFS(root, &fs.Options{
-		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2, // programs of 32 bits know no large ones
+		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2, // 32-bit programs cannot handle large inode numbers
 		OnAdd: func(ctx context.Context) { plant(ctx, root, &kept{owner: source.Find, bytes: map[int]int{}}, text) },
 	})
 	name := strings.TrimPrefix(runtime.FiguresFS, "fuse.")
@@ -84,23 +84,23 @@ func Serve(dir string, source Source) error {
 		DirectMountStrict: true, DirectMountFlags: unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC,
 	})
 	if err != nil {
-		return fmt.Errorf("mount the figures of containers on %s: %w", dir, err)
+		return fmt.Errorf("failed to mount procfs on %s: %w", dir, err)
 	}
 	go all.run(context.Background())
 	server.Serve()
 	return nil
 }
 
-// uncached refuses a container what the kernel would keep in its page cache, and then show to others as well: it does so for
-// sendfile, splice and mmap, whatever was said when the file was opened. Programs read it after that. CRIU, which looks into each
-// open file for the number of a build, is killed when it is refused that, so it gets nothing but zeros.
+// uncached refuses a container's reads through the page cache, which other containers would see. The kernel uses the
+// cache for sendfile, splice and mmap even with direct I/O; programs then fall back to read. CRIU maps each open file
+// to find a build id and would be killed by a refusal, so it gets zeros.
 type uncached struct {
 	fuse.RawFileSystem
 	source Source
 }
 
 func (u uncached) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
-	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // only a process that reads has one
+	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // set only for a direct read
 		return u.RawFileSystem.Read(cancel, in, buf)
 	}
 	if _, err := u.source.Find(int(in.Pid)); err == nil {

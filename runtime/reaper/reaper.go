@@ -1,9 +1,8 @@
-// Package reaper makes this process the parent of what its commands leave behind: inits of containers first of all. Only
-// a parent is told for sure how a process has ended, and only as long as it has not taken note of that end. It owns the
-// taking note of those that nobody here has started; how an init has ended is read by whoever waits for it.
+// Package reaper makes this process a child subreaper, so that it becomes the parent of each container's init. Only the
+// parent reliably learns an exit status, and only until it reaps the process. The package reaps the adopted processes
+// that nothing else waits for.
 //
-// The one rule for callers: a command is waited for as soon as it has ended. One that has been dead through two looks is
-// nobody's.
+// The one rule for callers: wait for a child as soon as it exits. A zombie that is seen in two scans is reaped.
 package reaper
 
 import (
@@ -18,24 +17,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lookEvery is how often dead children are looked for.
+// scanInterval is the time between two scans for zombies.
 const lookEvery = 10 * time.Second
 
-// Adopt makes this process the parent of every process below it whose own parent ends. What it has adopted goes to PID 1
-// when it ends itself.
+// Adopt makes this process the parent of its orphaned descendants. They pass to PID 1 when this process exits.
 func Adopt() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("become the parent of containers: %w", err)
+		return fmt.Errorf("failed to become a child subreaper: %w", err)
 	}
 	return nil
 }
 
-// Reaper takes note of the end of adopted processes.
+// Reaper reaps adopted processes.
 type Reaper struct {
-	dead map[int]string // by pid: when those began that were dead at the last look
+	dead map[int]string // start times of the zombies of the last scan, by pid
 }
 
-// Run looks again and again until ctx ends.
+// Run calls Scan periodically until ctx is done.
 func (r *Reaper) Run(ctx context.Context) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -49,13 +47,13 @@ func (r *Reaper) Run(ctx context.Context) {
 	}
 }
 
-// Look takes note of the end of those children that were dead at the last look too.
+// Scan reaps the children that were already zombies in the previous scan.
 func (r *Reaper) Look() {
 	dead := map[int]string{}
 	defer func() { r.dead = dead }()
 	var one unix.Siginfo
 	if err := unix.Waitid(unix.P_ALL, 0, &one, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil); err != nil || one.Signo == 0 {
-		return // none is dead: a thousand need not be asked one by one
+		return // no zombies; this avoids checking a thousand children one by one
 	}
 	for _, pid := range children() {
 		began, is := isDead(pid)
@@ -64,16 +62,16 @@ func (r *Reaper) Look() {
 		case r.dead[pid] != began:
 			dead[pid] = began
 		default:
-			_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) // somebody else may just have done so
+			_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) // another waiter may have just reaped it
 		}
 	}
 }
 
-// children lists the children of this process, dead ones too.
+// children lists the children of this process, including zombies.
 func children() (pids []int) {
 	files, _ := filepath.Glob("/proc/self/task/*/children")
 	for _, f := range files {
-		b, _ := os.ReadFile(f) // a thread may have ended
+		b, _ := os.ReadFile(f) // a thread may have exited
 		for _, word := range strings.Fields(string(b)) {
 			if pid, err := strconv.Atoi(word); err == nil {
 				pids = append(pids, pid)
@@ -83,7 +81,7 @@ func children() (pids []int) {
 	return pids
 }
 
-// isDead says whether the end of a process has not been taken note of, and when it began.
+// isZombie returns the start time of a process and reports whether it is a zombie.
 func isDead(pid int) (began string, is bool) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

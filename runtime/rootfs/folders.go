@@ -16,13 +16,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
-// mountFolders mounts folders of the host beside the root, with the container's ids, so that what its root writes is
-// root's on the host's disk (idempotent). A file system that takes no idmapped mount, as NFS, is mounted as it is.
+// mountDirs mounts the volumes and host directories next to the root (idempotent). They are idmapped, so that the
+// container's root writes as root on the host's disk. A file system without idmapped mounts, such as NFS, is mounted
+// unmapped.
 func (r *Roots) mountFolders(spec runtime.Spec) error {
 	for i, f := range spec.Folders {
 		to := runtime.FolderMount(r.path(spec.ID, "root"), i)
 		if err := r.mountFolder(spec, f, to); err != nil {
-			return fmt.Errorf("mount %s for container %d: %w", f.Source, spec.ID, err)
+			return fmt.Errorf("failed to mount %s for container %d: %w", f.Source, spec.ID, err)
 		}
 	}
 	return nil
@@ -34,13 +35,13 @@ func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) erro
 	}
 	st, err := os.Stat(f.Source)
 	if errors.Is(err, fs.ErrNotExist) {
-		return runtime.Unable("this host has no folder " + f.Source)
+		return runtime.Unable("this host has no directory " + f.Source)
 	}
 	if err != nil {
 		return err
 	}
 	if !st.IsDir() {
-		return runtime.Unable(f.Source + " is no folder")
+		return runtime.Unable(f.Source + " is not a directory")
 	}
 	if mounted, err := r.folderMounted(spec.ID, to); err != nil || mounted {
 		return errors.Join(err, stillThat(to, f, st))
@@ -48,7 +49,7 @@ func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) erro
 	return r.bindFolder(spec, f, to)
 }
 
-// folderMounted creates the mount point of a folder and reports whether something is mounted on it.
+// ensureMountPoint creates a mount point and reports whether something is mounted on it.
 func (r *Roots) folderMounted(id int, at string) (bool, error) {
 	if err := makeDirs(r.path(id), dir{"folders", 0o711}, dir{filepath.Join("folders", filepath.Base(at)), 0o711}); err != nil {
 		return false, err
@@ -56,7 +57,7 @@ func (r *Roots) folderMounted(id int, at string) (bool, error) {
 	return mountinfo.Mounted(at)
 }
 
-// bindFolder mounts the host directory f.Source with the container's ids.
+// bindDir mounts the host directory f.Source with the container's ids.
 func (r *Roots) bindFolder(spec runtime.Spec, f runtime.Folder, to string) error {
 	ids, err := r.mapOf(spec)
 	if err != nil {
@@ -68,14 +69,14 @@ func (r *Roots) bindFolder(spec runtime.Spec, f runtime.Folder, to string) error
 	}
 	err = bindMapped(f.Source, to, ids, attributes)
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EOPNOTSUPP) {
-		r.log.Info("a folder's file system takes no idmapped mount: files keep the ids of the host", "container", spec.ID, "folder", f.Source)
+		r.log.Info("the file system of a host directory does not support idmapped mounts; its files keep the host's ids", "container", spec.ID, "dir", f.Source)
 		err = bindPlain(f.Source, to, attributes)
 	}
 	return err
 }
 
-// stillThat refuses a folder that is to take the place of another one when the container is started next: until then its memory
-// relies on the other one, and must not go on, here or elsewhere, with this.
+// checkSameDir refuses a directory that replaces another one at the container's next start. Until then its processes
+// rely on the old one, and must not be restored with the new one on any host.
 func stillThat(at string, f runtime.Folder, wanted fs.FileInfo) error {
 	is, err := os.Stat(at)
 	if err == nil && !os.SameFile(is, wanted) {
@@ -85,11 +86,11 @@ func stillThat(at string, f runtime.Folder, wanted fs.FileInfo) error {
 }
 
 func mountsChanged(f runtime.Folder) error {
-	return runtime.Unable(fmt.Sprintf("its mounts were changed while it ran: %s takes the place of another folder at its next start; restart it first", f.Source))
+	return runtime.Unable(fmt.Sprintf("its mounts were changed while it was running: %s replaces another directory at its next start; restart it first", f.Source))
 }
 
-// unmountFolders takes them away. What is still mounted must never be deleted with the container: an empty folder is all
-// that is removed here.
+// unmountDirs undoes mountDirs. It removes only empty mount points, so that mounted data is never deleted with the
+// container.
 func (r *Roots) unmountFolders(id int) error {
 	top := r.path(id, "folders")
 	entries, err := os.ReadDir(top)
@@ -102,7 +103,7 @@ func (r *Roots) unmountFolders(id int) error {
 	for _, e := range entries {
 		at := filepath.Join(top, e.Name())
 		if err := errors.Join(r.storage.Unmount(at), unix.Rmdir(at)); err != nil {
-			return fmt.Errorf("unmount a folder of the host from %s: %w", at, err)
+			return fmt.Errorf("failed to unmount %s: %w", at, err)
 		}
 	}
 	return unix.Rmdir(top)
@@ -119,7 +120,7 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.Folder, to string) erro
 	if err := r.volumes.create(f.Source, volumeLimit(spec, f.Source)); err != nil {
 		return err
 	}
-	// The whole image is mounted among the folders for a moment, where unmountFolders finds it after a crash.
+	// The whole image is mounted next to the other mount points for a moment, where unmountDirs finds it after a crash.
 	whole := to + ".image"
 	if err := errors.Join(r.storage.Unmount(whole), os.MkdirAll(whole, 0o700)); err != nil {
 		return err

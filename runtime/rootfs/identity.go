@@ -78,7 +78,7 @@ func (r *Roots) ReserveIdentity(id int, identity runtime.Identity) {
 func checkTemplate(want runtime.Identity, template string) error {
 	have, err := numbering(template)
 	if err == nil && have != want.Template {
-		return runtime.Unable("the files of its template have other inode numbers on this host than its processes rely on")
+		return runtime.Unable("its processes rely on the inode numbers of its template, which differ on this host")
 	}
 	return err
 }

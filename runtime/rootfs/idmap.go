@@ -11,19 +11,19 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// mounterID stands on disk for the host's root. Overlayfs does its own housekeeping as the one who mounted it, which
-// is uid 0 of the host and no member of the container's range; without an id on disk it could write nothing. Nothing
-// of the container ever has this owner.
+// mounterID is the on-disk id of the host's root. Overlayfs writes its own files as the user who mounted it. That is
+// host uid 0, which is outside of the container's range and could write nothing without an on-disk id. No file of the
+// container has this owner.
 const mounterID = 4_000_000
 
-// mapping is what a container's root is mounted with. It is kept: to make it takes a process, and a root that moves here
-// is mounted once more while its container stands still.
+// mapping is the user namespace for a container's idmapped mounts. It is cached because creating it takes a process,
+// and an incoming root is mounted again during the downtime.
 type mapping struct {
 	base uint32
 	ns   *os.File
 }
 
-// mapOf returns the user namespace whose ids a container's layers are mounted with.
+// userNamespace returns the user namespace for a container's idmapped mounts.
 func (r *Roots) mapOf(spec runtime.Spec) (*os.File, error) {
 	r.mu.Lock()
 	m, ok := r.maps[spec.ID]
@@ -42,7 +42,7 @@ func (r *Roots) mapOf(spec runtime.Spec) (*os.File, error) {
 	return ns, nil
 }
 
-// forgetMap closes what mapOf keeps of a container.
+// closeUserNamespace closes the cached user namespace of a container.
 func (r *Roots) forgetMap(id int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -52,8 +52,8 @@ func (r *Roots) forgetMap(id int) {
 	}
 }
 
-// idmap opens a user namespace that maps ids on disk to ids seen: 0..65535 to the range from base, mounterID to 0.
-// The namespace needs a process to be made, which is gone when idmap returns.
+// idmap opens a user namespace that maps the on-disk ids 0..65535 to the range from base, and mounterID to 0. It starts
+// a process for that, which has exited when idmap returns.
 func idmap(base uint32) (*os.File, error) {
 	wait, hold, err := os.Pipe()
 	if err != nil {
@@ -61,28 +61,28 @@ func idmap(base uint32) (*os.File, error) {
 	}
 	defer wait.Close()
 	maps := []syscall.SysProcIDMap{{ContainerID: 0, HostID: int(base), Size: runtime.UIDs}, {ContainerID: mounterID, HostID: 0, Size: 1}}
-	child := exec.Command("cat") // it ends when hold is closed, also by our own death
+	child := exec.Command("cat") // exits when hold is closed, also if this process dies
 	child.Stdin = wait
 	child.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER, UidMappings: maps, GidMappings: maps}
 	if err := child.Start(); err != nil {
 		hold.Close()
-		return nil, fmt.Errorf("make a user namespace for ids from %d: %w", base, err)
+		return nil, fmt.Errorf("failed to create a user namespace for ids from %d: %w", base, err)
 	}
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", child.Process.Pid))
-	hold.Close() // cat reads its end of file and ends
-	child.Wait() // how it ends does not matter, the namespace is open
+	hold.Close() // cat reads EOF and exits
+	child.Wait() // its status does not matter
 	if err != nil {
-		return nil, fmt.Errorf("open the user namespace for ids from %d: %w", base, err)
+		return nil, fmt.Errorf("failed to open the user namespace for ids from %d: %w", base, err)
 	}
 	return ns, nil
 }
 
-// bindMapped mounts the directory from at to, with the ids of a user namespace and more mount attributes.
+// bindMapped creates an idmapped bind mount with additional mount attributes.
 func bindMapped(from, to string, ids *os.File, attributes uint64) error {
 	return bind(from, to, unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP | attributes, Propagation: unix.MS_PRIVATE, Userns_fd: uint64(ids.Fd())})
 }
 
-// bindPlain mounts it with the ids that it has.
+// bindPlain creates a bind mount without an id mapping.
 func bindPlain(from, to string, attributes uint64) error {
 	return bind(from, to, unix.MountAttr{Attr_set: attributes, Propagation: unix.MS_PRIVATE})
 }
@@ -94,7 +94,7 @@ func bind(from, to string, attr unix.MountAttr) error {
 	}
 	defer unix.Close(tree)
 	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &attr); err != nil {
-		return fmt.Errorf("the file system of %s takes no idmapped mount (kernel 5.12 and ext4, btrfs or xfs are needed): %w", from, err)
+		return fmt.Errorf("the file system of %s does not support idmapped mounts, which need Linux 5.12 and ext4, btrfs or xfs: %w", from, err)
 	}
 	if err := unix.MoveMount(tree, "", unix.AT_FDCWD, to, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return &os.PathError{Op: "move_mount", Path: to, Err: err}

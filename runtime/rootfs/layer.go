@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// The private layer is the image runtime.LayerImage, mounted on layerDir. The next layer is built beside it.
+// The private layer is the image runtime.LayerImage, mounted on layerDir. The next layer is built next to it.
 const (
 	layerDir  = "layer"
 	nextImage = "next.img"
@@ -47,21 +47,21 @@ func NewLayers(r *Roots, volatile []runtime.Dir) *Layers {
 // Layer implements runtime.Layers.
 func (l *Layers) Layer(id int) (string, error) {
 	if err := l.roots.mountImage(l.roots.path(id, runtime.LayerImage), l.roots.path(id, layerDir), runtime.Space{}); err != nil {
-		return "", fmt.Errorf("mount the layer of container %d: %w", id, err)
+		return "", fmt.Errorf("failed to mount the layer of container %d: %w", id, err)
 	}
 	return l.roots.path(id, layerDir, upperDir), nil
 }
 
-// OpenLayer implements runtime.Layers.
+// OpenLayer opens the upper directory for reading. It leaves nothing mounted.
 func (l *Layers) OpenLayer(id int) (*os.File, error) {
 	root, err := l.storage.Open(l.roots.path(id, runtime.LayerImage))
 	if err != nil {
-		return nil, fmt.Errorf("open the layer of container %d: %w", id, err)
+		return nil, fmt.Errorf("failed to open the layer of container %d: %w", id, err)
 	}
 	defer root.Close()
 	upper, err := openDir(root, upperDir)
 	if err != nil {
-		return nil, fmt.Errorf("open the layer of container %d: %w", id, err)
+		return nil, fmt.Errorf("failed to open the layer of container %d: %w", id, err)
 	}
 	return upper, nil
 }
@@ -77,11 +77,11 @@ func openDir(parent *os.File, name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// DiskUsage implements runtime.Layers.
+// DiskUsage measures the layer. It returns fs.ErrNotExist for a container without one.
 func (l *Layers) DiskUsage(id int) (runtime.DiskUsage, error) {
 	u, err := l.storage.Usage(l.roots.path(id, runtime.LayerImage))
 	if err != nil {
-		return u, fmt.Errorf("measure the disk of container %d: %w", id, err)
+		return u, fmt.Errorf("failed to measure the disk of container %d: %w", id, err)
 	}
 	return u, nil
 }
@@ -89,7 +89,8 @@ func (l *Layers) DiskUsage(id int) (runtime.DiskUsage, error) {
 // nearlyFull is the free space, in bytes, below which most writes that fail do so because of the limit.
 const nearlyFull = 2 << 20
 
-// DiskFull implements runtime.Layers.
+// DiskFull returns runtime.ErrContainerDiskFull or ErrContainerInodes if the mounted layer, or the next one, has hit
+// its limit.
 func (l *Layers) DiskFull(id int) error {
 	for _, at := range []string{l.roots.path(id, layerDir), l.roots.path(id, nextDir)} {
 		var st unix.Statfs_t
@@ -104,7 +105,7 @@ func (l *Layers) DiskFull(id int) error {
 	return nil
 }
 
-// Blame wraps a disk-full error in runtime.ErrOwnDisk or ErrOwnFiles if the container has hit its own limit. Call it
+// ClassifyDiskFull wraps a disk-full error in the result of DiskFull if the container has hit its own limit. Call it
 // before deleting what was written.
 func (l *Layers) Blame(id int, err error) error {
 	if !runtime.Full(err) {
@@ -116,22 +117,23 @@ func (l *Layers) Blame(id int, err error) error {
 	return err
 }
 
-// SetLimit implements runtime.Layers.
+// SetLimit changes the limit of a running container's layer.
 func (l *Layers) SetLimit(id int, limit runtime.Space) error {
 	if err := l.storage.Resize(l.roots.path(id, runtime.LayerImage), limit, true); err != nil {
-		return fmt.Errorf("limit the disk of container %d: %w", id, err)
+		return fmt.Errorf("failed to limit the disk of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// Resize implements runtime.Layers. It leaves out images that do not exist yet.
+// Resize applies the limits of the layer and the volumes before a boot. It skips images that do not exist yet, and may
+// change inode numbers.
 func (l *Layers) Resize(spec runtime.Spec) error {
 	if err := l.roots.refuseShown(spec.ID); err != nil {
 		return err
 	}
 	err := l.storage.Resize(l.roots.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("resize the disk of container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to resize the disk of container %d: %w", spec.ID, err)
 	}
 	return l.volumes.resize(spec.Folders)
 }
@@ -154,7 +156,7 @@ func (l *Layers) NextLayer(ctx context.Context, spec runtime.Spec, from string) 
 		err = l.roots.mountImage(image, l.roots.path(id, nextDir), runtime.Space{})
 	}
 	if err != nil {
-		return "", fmt.Errorf("create the next layer of container %d: %w", id, errors.Join(err, l.DropNextLayer(id)))
+		return "", fmt.Errorf("failed to create the next layer of container %d: %w", id, errors.Join(err, l.DropNextLayer(id)))
 	}
 	return l.roots.path(id, nextDir, upperDir), nil
 }
@@ -167,7 +169,7 @@ func (l *Layers) DropNextLayer(id int) error {
 // ExchangeLayer implements runtime.Layers.
 func (l *Layers) ExchangeLayer(spec runtime.Spec) error {
 	if err := l.exchange(spec); err != nil {
-		return fmt.Errorf("exchange the layer of container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to exchange the layer of container %d: %w", spec.ID, err)
 	}
 	return nil
 }
@@ -216,7 +218,7 @@ func syncDir(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// MissingLayer implements runtime.Directories.
+// MissingLayer returns the path that the private layer lacks, or "" if the layer exists.
 func (l *Layers) MissingLayer(id int) (string, error) {
 	return missing(l.roots.path(id, runtime.LayerImage))
 }

@@ -25,24 +25,23 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// maxRead bounds what is read of a file that the container may have written.
+// maxRead bounds the bytes read from a file that the container controls.
 const maxRead = 1 << 20
 
-// Personalize gives a mounted root what must be its own: hostname, hosts and resolv.conf at each start, machine-id and
-// ssh host keys when it has none (templates come without, and a container that moved keeps the ones it has). The
-// container may have written anything into its root: no link is followed out of it.
+// Personalize implements runtime.Roots. It creates the machine-id and the ssh host keys only if they are missing:
+// templates have none, and a migrated container keeps its own.
 func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 	if strings.ContainsFunc(spec.Hostname+strings.Join(spec.Search, "")+strings.Join(spec.DNS, ""), func(c rune) bool { return c <= ' ' || c == 0x7f }) {
-		return fmt.Errorf("container %d: hostname, name servers or search domain hold a blank or control character", spec.ID)
+		return fmt.Errorf("container %d: the hostname, a name server or a search domain contains a space or a control character", spec.ID)
 	}
 	dir, err := os.OpenRoot(root)
 	if err != nil {
-		return fmt.Errorf("personalize container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	defer dir.Close()
 	p := personal{dir, spec}
 	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
-		return fmt.Errorf("personalize container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	return nil
 }
@@ -52,9 +51,9 @@ type personal struct {
 	spec runtime.Spec
 }
 
-// network writes the files that say who the container is on its network.
+// network writes the hostname and resolver files.
 func (p personal) network() error {
-	var old error // Red Hat 6 and its like
+	var old error // Red Hat 6 and similar
 	if b, err := p.get(runtime.SysconfigNetwork[1:]); err == nil {
 		old = p.put(runtime.SysconfigNetwork[1:], runtime.Assign(b, "HOSTNAME", p.spec.Hostname), 0o644)
 	}
@@ -65,10 +64,10 @@ func (p personal) network() error {
 		p.put("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644))
 }
 
-// devices makes the files of those devices of the host that the container may use, and removes those that it may use no more.
+// devices creates the device files that the container may use and removes the others.
 func (p personal) devices() error {
 	if err := fs.WalkDir(p.FS(), "dev", p.withdraw); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look for old devices: %w", err)
+		return fmt.Errorf("failed to scan for old device files: %w", err)
 	}
 	for _, file := range p.spec.Devices {
 		d, err := runtime.FindDevice(file)
@@ -82,12 +81,13 @@ func (p personal) devices() error {
 	return nil
 }
 
-// withdraw removes the file of a device that is not the container's. The standard ones are those of memory and terminals. The
-// container cannot make devices, but folders of any name and depth, which must not keep it from being started.
+// removeStaleDevice removes a device file that is neither granted nor a standard memory or terminal device. The
+// container cannot create devices, but it can create directories of any name and depth, which must not prevent its
+// start.
 func (p personal) withdraw(name string, e fs.DirEntry, err error) error {
 	const memory, terminals, deepest = 1, 5, 8
 	switch {
-	case errors.Is(err, fs.ErrInvalid): // package fs reads none whose name is no UTF-8
+	case errors.Is(err, fs.ErrInvalid): // package fs rejects names that are not UTF-8
 		return fs.SkipDir
 	case err != nil:
 		return err
@@ -128,10 +128,10 @@ func (p personal) device(name string, d runtime.Node) error {
 		err = unix.Fchownat(at, base, owner, owner, unix.AT_SYMLINK_NOFOLLOW)
 	}
 	if err == nil {
-		err = unix.Fchmodat(at, base, 0o666, 0) // it was just made: no link
+		err = unix.Fchmodat(at, base, 0o666, 0) // just created, so not a link
 	}
 	if err != nil {
-		return fmt.Errorf("make /%s: %w", name, err)
+		return fmt.Errorf("failed to create /%s: %w", name, err)
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func (p personal) machineID() error {
 	return p.put("etc/machine-id", []byte(hex.EncodeToString(id[:])+"\n"), 0o444)
 }
 
-// hostKeys makes the ssh host keys that are missing, if there is an ssh server.
+// hostKeys creates the missing ssh host keys if an ssh server is installed.
 func (p personal) hostKeys() error {
 	if _, err := p.Stat("usr/sbin/sshd"); err != nil {
 		return nil
@@ -181,11 +181,11 @@ func (p personal) hostKey(name string, private, public any) error {
 		return fmt.Errorf("ssh host key: %w", err)
 	}
 	line := append(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key)), " "+comment+"\n"...)
-	// The public half first: the private one is what says that the pair is there.
+	// Write the public key first, because the private key marks the pair as complete.
 	return errors.Join(p.put(name+".pub", line, 0o644), p.put(name, pem.EncodeToMemory(block), 0o600))
 }
 
-// get reads a regular file, at most maxRead of it.
+// read returns at most maxRead bytes of a regular file.
 func (p personal) get(name string) ([]byte, error) {
 	info, err := p.Lstat(name)
 	if err != nil {
@@ -202,8 +202,8 @@ func (p personal) get(name string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, maxRead))
 }
 
-// put replaces whatever has the name by a regular file of the container's root. A file that is already right is left
-// alone, so that a start changes nothing in the layer.
+// write replaces name with a regular file owned by the container's root. It skips a file that is already correct, so
+// that a start does not change the layer.
 func (p personal) put(name string, content []byte, mode os.FileMode) error {
 	if info, err := p.Lstat(name); err == nil && info.Mode() == mode && info.Sys().(*syscall.Stat_t).Uid == p.spec.UIDBase {
 		if old, err := p.get(name); err == nil && bytes.Equal(old, content) {
@@ -222,7 +222,7 @@ func (p personal) put(name string, content []byte, mode os.FileMode) error {
 	return atomicfile.WriteInRootNoSync(p.Root, name, content, mode, owner, owner)
 }
 
-// directory makes a missing directory, owned by the container's root.
+// directory creates a missing directory, owned by the container's root.
 func (p personal) directory(name string) error {
 	if _, err := p.Stat(name); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -1,13 +1,12 @@
-// Package rootfs makes the roots of one host's containers: a read-only template below, the container's private layer
-// above, joined by overlayfs. Both stay unshifted on disk; the container's uid range is put on by idmapped mounts, so
-// one template serves containers of any range.
+// Package rootfs manages the root file systems, private layers and volumes of one host's containers. A root is an
+// overlay of a read-only template and the container's private layer. Both have unshifted ids on disk. Idmapped mounts
+// apply the container's uid range, so one template serves all containers.
 //
-// It owns everything under Config.Dir and nothing of templates (runtime/image) or of a running container. The one rule
-// for callers: the blocks of a layer may be written only while it is not mounted.
+// The package owns everything below Config.Dir. Layers contain files of any owner and mode, including setuid root, so
+// only root can enter their directory. The directories above Config.Dir must have mode o+x, or the container's root
+// user cannot reach its root directory.
 //
-// The layers hold files of any owner and mode, set-uid root ones too, as they are. They are kept in a directory that
-// only root can enter; the directories above Config.Dir must let any uid pass (mode o+x), or the container's root
-// cannot reach its own root directory.
+// The one rule for callers: the blocks of a layer may be written only while it is not mounted.
 package rootfs
 
 import (
@@ -31,22 +30,21 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
-// busyWait bounds how long Mount waits for the kernel to let go of a layer that was mounted a moment ago: the mount
-// namespace of a dead container is taken down after its last process is gone.
+// busyWait bounds how long Mount waits for the kernel to release a layer. The mount namespace of a dead container is
+// destroyed some time after its last process exits.
 const busyWait = 5 * time.Second
 
-// removed marks directories on their way out, parked those of layers that were put aside; New deletes what a former
-// process left of both.
+// Name prefixes of directories that are being deleted and of stashed layers. New deletes leftovers of both.
 const (
 	removed = ".removed-"
 	parked  = ".parked-"
 )
 
-// Config says where the roots are.
+// Config configures Roots.
 type Config struct {
 	Dir     string          // holds one directory per container, named by its CTID
 	Storage runtime.Storage // manages the disk images below Dir
-	Devices *anondev.Pool   // of the roots; nil: one that shares its kernel
+	Devices *anondev.Pool   // provides the roots' device numbers; nil: a pool for a shared kernel
 	Log     *slog.Logger
 }
 
@@ -64,14 +62,14 @@ type Roots struct {
 
 var _ runtime.Roots = (*Roots)(nil)
 
-// New opens the directory of roots, makes it when it is missing, and deletes what an interrupted Remove left behind.
+// New opens or creates the directory of roots and deletes what an interrupted Remove left behind.
 func New(c Config) (*Roots, error) {
 	dir, err := filepath.Abs(c.Dir)
 	if err != nil {
-		return nil, fmt.Errorf("roots: %w", err)
+		return nil, fmt.Errorf("failed to resolve the directory for container roots: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o711); err != nil {
-		return nil, fmt.Errorf("make the directory for container roots: %w", err)
+		return nil, fmt.Errorf("failed to create the directory for container roots: %w", err)
 	}
 	log := c.Log
 	if log == nil {
@@ -86,7 +84,7 @@ func New(c Config) (*Roots, error) {
 	r.volumes = &Volumes{dir: dir, storage: c.Storage}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("list container roots: %w", err)
+		return nil, fmt.Errorf("failed to list container roots: %w", err)
 	}
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), removed) && !strings.HasPrefix(e.Name(), parked) {
@@ -102,7 +100,7 @@ func New(c Config) (*Roots, error) {
 // Volumes returns the volumes that are stored next to the roots.
 func (r *Roots) Volumes() *Volumes { return r.volumes }
 
-// path of a part of a container's directory.
+// path joins path elements to a container's directory.
 func (r *Roots) path(id int, part ...string) string {
 	return filepath.Join(append([]string{r.dir, strconv.Itoa(id)}, part...)...)
 }
@@ -111,7 +109,7 @@ func (r *Roots) path(id int, part ...string) string {
 func (r *Roots) Create(id int) error {
 	err := makeDirs(r.path(id), dir{"", 0o700}, dir{"root", 0o755}, dir{"lower", 0o755}, dir{"up", 0o755}, dir{layerDir, 0o700})
 	if err != nil {
-		return fmt.Errorf("create the directory of container %d: %w", id, err)
+		return fmt.Errorf("failed to create the directory of container %d: %w", id, err)
 	}
 	return nil
 }
@@ -128,7 +126,7 @@ type dir struct {
 	mode os.FileMode
 }
 
-// makeDirs makes those that are missing, with their mode whatever the umask is.
+// makeDirs creates missing directories with exactly their mode, regardless of the umask.
 func makeDirs(at string, dirs ...dir) error {
 	for _, d := range dirs {
 		err := os.Mkdir(filepath.Join(at, d.name), d.mode)
@@ -179,7 +177,7 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 		return err
 	}
 	if err := r.bind(spec, template); err != nil {
-		return fmt.Errorf("map the layers of container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to map the layers of container %d: %w", spec.ID, err)
 	}
 	// Overlayfs creates a directory at each mount. If it cannot, it mounts read-only and reports no error.
 	err := r.storage.WithHeadroom(r.path(spec.ID, layerDir), func() error { return r.overlay(ctx, spec) })
@@ -193,20 +191,20 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 	return r.mountFolders(spec)
 }
 
-// guard lets only the container's root (and the host's) reach the container's directory: set-uid files in the mounted
-// root are nothing for other users of the host.
+// restrictAccess lets only the root users of the container and the host enter the container's directory, so that other
+// users of the host cannot run its setuid files.
 func (r *Roots) guard(spec runtime.Spec) error {
 	dir := r.path(spec.ID)
 	if err := os.Chown(dir, int(spec.UIDBase), int(spec.UIDBase)); err != nil {
-		return fmt.Errorf("guard the root of container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to restrict access to the root of container %d: %w", spec.ID, err)
 	}
 	if err := os.Chmod(dir, 0o700); err != nil {
-		return fmt.Errorf("guard the root of container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to restrict access to the root of container %d: %w", spec.ID, err)
 	}
 	return nil
 }
 
-// bind mounts template and layer with the container's ids.
+// bind mounts the template and the layer with the container's ids.
 func (r *Roots) bind(spec runtime.Spec, template string) error {
 	if err := r.unbind(spec.ID); err != nil { // left by a crash
 		return err
@@ -221,7 +219,7 @@ func (r *Roots) bind(spec runtime.Spec, template string) error {
 	return bindMapped(r.path(spec.ID, layerDir), r.path(spec.ID, "up"), ids, 0)
 }
 
-// unbind takes both away again (idempotent).
+// unbind undoes bind (idempotent).
 func (r *Roots) unbind(id int) error {
 	return errors.Join(loop.Unmount(r.path(id, "lower")), loop.Unmount(r.path(id, "up")))
 }
@@ -257,21 +255,21 @@ func (r *Roots) overlay(ctx context.Context, spec runtime.Spec) error {
 			r.log.Info("the template's inode numbers have changed; rebuilding the overlay index", "container", id)
 			reindexed = true
 			if err := dropIndex(r.path(id, layerDir)); err != nil {
-				return fmt.Errorf("rebuild the overlay index of container %d: %w", id, err)
+				return fmt.Errorf("failed to rebuild the overlay index of container %d: %w", id, err)
 			}
 		case errors.Is(err, unix.EBUSY) && time.Now().Before(deadline):
 			select {
 			case <-ctx.Done():
-				return fmt.Errorf("mount the root of container %d: the layer is still in use: %w", id, ctx.Err())
+				return fmt.Errorf("failed to mount the root of container %d: the layer is still in use: %w", id, ctx.Err())
 			case <-time.After(20 * time.Millisecond):
 			}
 		default:
-			return fmt.Errorf("mount the root of container %d with overlayfs: %w", id, err)
+			return fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err)
 		}
 	}
 }
 
-// Unmount implements runtime.Roots. A root that is busy is detached, and ends with its last user.
+// Unmount implements runtime.Roots. A busy root is detached and disappears with its last user.
 func (r *Roots) Unmount(id int) error {
 	var minor uint32
 	if r.Mounted(id) {
@@ -280,18 +278,18 @@ func (r *Roots) Unmount(id int) error {
 	err := errors.Join(r.unbind(id), r.hideAll(id, false), r.unmountFolders(id), loop.Unmount(r.path(id, "root")))
 	r.devices.Reclaim(id, minor)
 	if err := errors.Join(err, r.storage.Unmount(r.path(id, layerDir)), r.storage.Unmount(r.path(id, nextDir))); err != nil {
-		return fmt.Errorf("unmount the root of container %d: %w", id, err)
+		return fmt.Errorf("failed to unmount the root of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// Mounted says whether the root is mounted.
+// Mounted implements runtime.Roots.
 func (r *Roots) Mounted(id int) bool {
 	mounted, err := mountinfo.Mounted(r.path(id, "root"))
 	return err == nil && mounted
 }
 
-// Remove unmounts and deletes the root with its layer (idempotent). What a crash leaves of it is deleted by New.
+// Remove implements runtime.Roots. New deletes what a crash leaves behind.
 func (r *Roots) Remove(id int) error {
 	if err := errors.Join(r.Unmount(id), r.hideAll(id, true)); err != nil {
 		return err
@@ -307,12 +305,12 @@ func (r *Roots) Remove(id int) error {
 		err = errors.Join(r.storage.Remove(filepath.Join(gone, runtime.LayerImage)), os.RemoveAll(gone))
 	}
 	if err != nil {
-		return fmt.Errorf("delete the root of container %d: %w", id, err)
+		return fmt.Errorf("failed to delete the root of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// MoveOut implements runtime.Directories.
+// MoveOut implements runtime.Roots.
 func (r *Roots) MoveOut(id int, to string) error {
 	if err := errors.Join(r.Unmount(id), r.hideAll(id, true)); err != nil {
 		return err
@@ -320,7 +318,7 @@ func (r *Roots) MoveOut(id int, to string) error {
 	r.forgetMap(id)
 	r.devices.Forget(id)
 	if err := os.Rename(r.path(id), to); err != nil {
-		return fmt.Errorf("move the directory of container %d: %w", id, err)
+		return fmt.Errorf("failed to move the directory of container %d: %w", id, err)
 	}
 	return nil
 }
@@ -331,7 +329,7 @@ func (r *Roots) createLayer(spec runtime.Spec) error {
 		return err
 	}
 	if err := r.storage.Create(r.path(spec.ID, runtime.LayerImage), spec.Limits.Disk); err != nil {
-		return fmt.Errorf("create the private layer of container %d: %w", spec.ID, err)
+		return fmt.Errorf("failed to create the private layer of container %d: %w", spec.ID, err)
 	}
 	return nil
 }

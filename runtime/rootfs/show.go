@@ -13,18 +13,18 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// shown is the folder of what people on the host look at: "root", and snapshots by their names.
+// hostMountsDir contains the mount points of MountOnHost: one for the root and one per snapshot.
 const shown = "shown"
 
-// ownRoot is the name that the root has there.
 const ownRoot = "root"
 
-// Show implements runtime.Roots. Files have the ids that the container sees: what root writes belongs to the container's root.
+// MountOnHost implements runtime.Roots. Files have the ids that the container sees, so the host's root writes as the
+// container's root.
 func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (string, error) {
 	id, name := spec.ID, shownName(snapshot)
 	to := r.path(id, shown, name)
 	if err := errors.Join(r.Create(id), makeDirs(r.path(id), dir{shown, 0o700}, dir{filepath.Join(shown, name), 0o755})); err != nil {
-		return "", fmt.Errorf("mount the root of container %d: %w", id, err)
+		return "", fmt.Errorf("failed to mount the root of container %d: %w", id, err)
 	}
 	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
 		return to, err
@@ -36,7 +36,7 @@ func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (strin
 		err = r.showSnapshot(id, template, image, to)
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("mount the root of container %d with overlayfs: %w", id, err), r.Hide(id, snapshot))
+		return "", errors.Join(fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err), r.Hide(id, snapshot))
 	}
 	return to, nil
 }
@@ -78,14 +78,14 @@ func (r *Roots) showSnapshot(id int, template, image, to string) error {
 	return errors.Join(err, r.storage.Unmount(at), r.clearShown(id, name))
 }
 
-// Hide implements runtime.Roots.
+// UnmountOnHost implements runtime.Roots.
 func (r *Roots) Hide(id int, snapshot string) error {
 	name := shownName(snapshot)
 	at := r.path(id, shown, name)
 	err := unix.Unmount(at, unix.UMOUNT_NOFOLLOW)
 	switch {
 	case errors.Is(err, unix.EBUSY):
-		return runtime.Unable(fmt.Sprintf("%s is still in use on its host: leave it (`fuser -vm %s` names who uses it)", at, at))
+		return runtime.Unable(fmt.Sprintf("%s is still in use on the container's host; `fuser -vm %s` lists the processes that use it", at, at))
 	case err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT):
 		return &os.PathError{Op: "unmount", Path: at, Err: err}
 	case err == nil && snapshot == "":
@@ -96,7 +96,7 @@ func (r *Roots) Hide(id int, snapshot string) error {
 	return errors.Join(err, r.clearShown(id, name))
 }
 
-// hideAll takes away what is shown of a container, also from those who use it.
+// detachHostMounts unmounts what MountOnHost has mounted, even if it is in use.
 func (r *Roots) hideAll(id int, snapshots bool) error {
 	entries, err := os.ReadDir(r.path(id, shown))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -110,7 +110,7 @@ func (r *Roots) hideAll(id int, snapshots bool) error {
 	return err
 }
 
-// clearShown removes the empty folders.
+// removeHostMountPoint removes a mount point, and its parent if that is empty.
 func (r *Roots) clearShown(id int, name string) error {
 	for _, d := range []string{r.path(id, shown, name), r.path(id, shown)} {
 		err := unix.Rmdir(d)
@@ -121,7 +121,7 @@ func (r *Roots) clearShown(id int, name string) error {
 	return nil
 }
 
-// refuseShown says that the private layer is in use by people, if so: two roots above one layer would harm it.
+// refuseHostMount returns an error if the root is mounted on the host. Two overlays on one layer would damage it.
 func (r *Roots) refuseShown(id int) error {
 	at := r.path(id, shown, ownRoot)
 	if mounted, err := mountinfo.Mounted(at); err != nil || !mounted {
@@ -130,5 +130,5 @@ func (r *Roots) refuseShown(id int) error {
 		}
 		return err
 	}
-	return runtime.Unable(fmt.Sprintf("its root is mounted at %s on its host; work with it there, or unmount it first: `vzcluster umount %d`", at, id))
+	return runtime.Unable(fmt.Sprintf("its root is mounted at %s on its host; use it there, or unmount it first with `vzcluster umount %d`", at, id))
 }

@@ -28,7 +28,7 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 	}
 	layer, err := l.storage.Read(l.roots.path(spec.ID, runtime.LayerImage), l.excluded(withMemory)...)
 	if err != nil {
-		return nil, fmt.Errorf("read the layer of container %d: %w", spec.ID, err)
+		return nil, fmt.Errorf("failed to read the layer of container %d: %w", spec.ID, err)
 	}
 	disks := []runtime.Disk{layer}
 	for _, name := range volumes {
@@ -37,7 +37,7 @@ func (l *Layers) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool)
 			volume, err = l.storage.Read(l.volumes.image(name))
 		}
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("read the volume %s: %w", name, err), blockcopy.NewSender(disks...).Close())
+			return nil, errors.Join(fmt.Errorf("failed to read the volume %s: %w", name, err), blockcopy.NewSender(disks...).Close())
 		}
 		disks = append(disks, volume)
 	}
@@ -54,7 +54,7 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	}
 	layer, err := l.storage.Write(l.roots.path(spec.ID, runtime.LayerImage), sizes[0], spec.Limits.Disk)
 	if err != nil {
-		return nil, fmt.Errorf("write the layer of container %d: %w", spec.ID, err)
+		return nil, fmt.Errorf("failed to write the layer of container %d: %w", spec.ID, err)
 	}
 	images := []runtime.RawImage{layer}
 	for i, name := range volumes {
@@ -63,7 +63,7 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 			volume, err = l.storage.Write(l.volumes.image(name), sizes[1+i], volumeLimit(spec, name))
 		}
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("write the volume %s: %w", name, err), blockcopy.NewReceiver(sizes, images...).Close())
+			return nil, errors.Join(fmt.Errorf("failed to write the volume %s: %w", name, err), blockcopy.NewReceiver(sizes, images...).Close())
 		}
 		images = append(images, volume)
 	}
@@ -77,12 +77,12 @@ func (l *Layers) WriteNextLayer(ctx context.Context, id int, size int64) (runtim
 		err = l.copyIdle(ctx, l.roots.path(id, runtime.LayerImage), next)
 	}
 	if err != nil {
-		return runtime.RawImage{}, fmt.Errorf("create the next layer of container %d: %w", id, err)
+		return runtime.RawImage{}, fmt.Errorf("failed to create the next layer of container %d: %w", id, err)
 	}
 	return l.storage.Write(next, size, runtime.Space{})
 }
 
-// copyIdle copies an image that nobody writes to, without mounting it.
+// copyIdle copies an image that is not being written, without mounting it.
 func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 	disk, err := blockcopy.OpenFile(from)
 	if err != nil {
@@ -98,7 +98,7 @@ func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 	return errors.Join(err, c.Close())
 }
 
-// beginCopy takes over the disk, also when it fails.
+// beginCopy takes ownership of the disk, even if it fails.
 func (l *Layers) beginCopy(from runtime.Disk, to string) (blockcopy.Local, error) {
 	image, err := l.storage.Write(to, from.Size(), runtime.Space{})
 	if err != nil {
@@ -123,7 +123,7 @@ func (l *Layers) CopyLayer(spec runtime.Spec, to string, withMemory bool) (runti
 	}
 	c, err := l.beginCopy(disks[0], to)
 	if err != nil {
-		return nil, fmt.Errorf("copy the layer of container %d: %w", spec.ID, err)
+		return nil, fmt.Errorf("failed to copy the layer of container %d: %w", spec.ID, err)
 	}
 	return layerCopy{c, l.storage, to, l.excluded(withMemory)}, nil
 }
@@ -144,7 +144,7 @@ func (c layerCopy) Finish() error {
 	}
 	for _, name := range c.exclude {
 		if err := removeFiles(root, name); err != nil {
-			return fmt.Errorf("remove /%s from the copy: %w", name, err)
+			return fmt.Errorf("failed to remove /%s from the copy: %w", name, err)
 		}
 	}
 	return root.Sync()
@@ -169,13 +169,14 @@ func (l *Layers) stashPath(id int) string {
 	return filepath.Join(l.roots.dir, parked+strconv.Itoa(id)+".img")
 }
 
-// Park implements runtime.Layers.
+// Stash is like Roots.Remove but keeps the layer's image for a later Unstash by this process. It returns the bytes that
+// the layer and the named volumes take on the host.
 func (l *Layers) Park(id int, volumes []string) (bytes int64, err error) {
 	if err := errors.Join(l.roots.Unmount(id), l.DropParked(id)); err != nil {
 		return 0, err
 	}
 	if err := os.Rename(l.roots.path(id, runtime.LayerImage), l.stashPath(id)); err != nil {
-		return 0, fmt.Errorf("keep the layer of container %d: %w", id, err)
+		return 0, fmt.Errorf("failed to stash the layer of container %d: %w", id, err)
 	}
 	images := []string{l.stashPath(id)}
 	for _, name := range volumes {
@@ -183,7 +184,7 @@ func (l *Layers) Park(id int, volumes []string) (bytes int64, err error) {
 	}
 	for _, image := range images {
 		if err := l.storage.Unreserve(image); err != nil {
-			l.log.Warn("failed to release the reserved space of a kept image", "image", image, "error", err)
+			l.log.Warn("failed to release the reserved space of a stashed image", "image", image, "error", err)
 		}
 		u, _ := l.storage.Usage(image) // Own is right even if the image was received only in part
 		bytes += u.Own
@@ -191,21 +192,21 @@ func (l *Layers) Park(id int, volumes []string) (bytes int64, err error) {
 	return bytes, l.roots.Remove(id)
 }
 
-// Unpark implements runtime.Layers.
+// Unstash makes the stashed image the layer of a container that has none.
 func (l *Layers) Unpark(id int) error {
 	if err := l.roots.Create(id); err != nil {
 		return err
 	}
 	if err := os.Rename(l.stashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
-		return fmt.Errorf("take back the kept layer of container %d: %w", id, err)
+		return fmt.Errorf("failed to restore the stashed layer of container %d: %w", id, err)
 	}
 	return nil
 }
 
-// DropParked implements runtime.Layers.
+// DropStashed deletes the stashed image (idempotent).
 func (l *Layers) DropParked(id int) error {
 	if err := l.storage.Remove(l.stashPath(id)); err != nil {
-		return fmt.Errorf("delete the kept layer of container %d: %w", id, err)
+		return fmt.Errorf("failed to delete the stashed layer of container %d: %w", id, err)
 	}
 	return nil
 }

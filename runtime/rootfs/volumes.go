@@ -48,7 +48,7 @@ func (v *Volumes) create(name string, limit runtime.Space) error {
 		err = v.storage.Create(v.image(name), limit)
 	}
 	if err != nil {
-		return fmt.Errorf("create the volume %s: %w", name, err)
+		return fmt.Errorf("failed to create the volume %s: %w", name, err)
 	}
 	return nil
 }
@@ -60,11 +60,11 @@ func volumeLimit(spec runtime.Spec, name string) runtime.Space {
 	return runtime.Space{}
 }
 
-// Volumes lists them.
+// Volumes returns the names of the volumes.
 func (v *Volumes) Volumes() (names []string, err error) {
 	entries, err := os.ReadDir(filepath.Join(v.dir, runtime.Volumes))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("list the volumes of this host: %w", err)
+		return nil, fmt.Errorf("failed to list the volumes of this host: %w", err)
 	}
 	for _, e := range entries {
 		names = append(names, e.Name())
@@ -72,24 +72,25 @@ func (v *Volumes) Volumes() (names []string, err error) {
 	return names, nil
 }
 
-// DropVolume takes a volume away, at once; rest deletes its files, which may take long. New does what a crash has left of that.
+// DropVolume removes a volume at once. The returned function deletes its data, which may take long. New finishes that
+// after a crash.
 func (v *Volumes) DropVolume(name string) (rest func() error, err error) {
 	gone := filepath.Join(v.dir, fmt.Sprintf("%s%s-%d", removed, name, time.Now().UnixNano()))
 	if err := os.Rename(filepath.Join(v.dir, runtime.Volumes, name), gone); err != nil {
-		return nil, fmt.Errorf("delete the volume %s: %w", name, err)
+		return nil, fmt.Errorf("failed to delete the volume %s: %w", name, err)
 	}
 	return func() error { return os.RemoveAll(gone) }, nil
 }
 
-// MissingVolume implements runtime.Directories.
+// MissingVolume returns the path that a volume lacks, or "" if its data exists.
 func (v *Volumes) MissingVolume(name string) (string, error) {
 	return missing(v.image(name))
 }
 
-// MoveVolumeOut implements runtime.Directories.
+// MoveVolumeOut renames the directory of a volume.
 func (v *Volumes) MoveVolumeOut(name, to string) error {
 	if err := os.Rename(filepath.Join(v.dir, runtime.Volumes, name), to); err != nil {
-		return fmt.Errorf("move the directory of volume %s: %w", name, err)
+		return fmt.Errorf("failed to move the directory of volume %s: %w", name, err)
 	}
 	return nil
 }
@@ -105,7 +106,7 @@ func (v *Volumes) resize(mounts []runtime.Folder) error {
 		image := v.image(f.Source)
 		err := v.storage.Resize(image, runtime.Space{Bytes: f.Size}, v.storage.Device(image) != 0) // another container may use it
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("resize the volume %s: %w", f.Source, err)
+			return fmt.Errorf("failed to resize the volume %s: %w", f.Source, err)
 		}
 	}
 	return nil
@@ -115,7 +116,7 @@ func (v *Volumes) resize(mounts []runtime.Folder) error {
 func (v *Volumes) VolumeSize(name string) (int64, error) {
 	u, err := v.storage.Usage(v.image(name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return 0, fmt.Errorf("measure the volume %s: %w", name, err)
+		return 0, fmt.Errorf("failed to measure the volume %s: %w", name, err)
 	}
 	return u.Bytes, nil
 }

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	_ "github.com/opencontainers/cgroups/devices" // without it a manager knows no rules for them
+	_ "github.com/opencontainers/cgroups/devices" // registers the device rules with the manager
 	"github.com/opencontainers/cgroups/manager"
 	"golang.org/x/sys/unix"
 
@@ -17,8 +17,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// Prepare implements runtime.OCI. It makes what `runc create` leaves, by runc's own libraries: the rules of the cgroup, and
-// runc's record. A process is not made for it: that takes a quarter of a second, and CRIU restores one.
+// Prepare implements runtime.OCI. It uses runc's libraries to create the cgroup's device rules and runc's record. `runc
+// create` would take a quarter of a second and start a process, which CRIU restores anyway.
 func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 	if err := r.Forget(s.ID); err != nil {
 		return err
@@ -29,15 +29,15 @@ func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 	}
 	config, err := r.configOf(spec, dir)
 	if err != nil {
-		return fmt.Errorf("prepare the record of container %d: %w", s.ID, err)
+		return fmt.Errorf("failed to prepare the record of container %d: %w", s.ID, err)
 	}
-	defer unix.Setrlimit(unix.RLIMIT_MEMLOCK, &r.locked) // runc's library lifts it, and all that the agent starts would inherit that
+	defer unix.Setrlimit(unix.RLIMIT_MEMLOCK, &r.locked) // runc's library raises it, and the agent's children would inherit that
 	m, err := manager.New(config.Cgroups)
 	if err == nil {
 		err = errors.Join(m.Apply(noProcess), m.Set(config.Cgroups.Resources))
 	}
 	if err != nil {
-		return fmt.Errorf("prepare the cgroup of container %d: %w", s.ID, err)
+		return fmt.Errorf("failed to prepare the cgroup of container %d: %w", s.ID, err)
 	}
 	record := fields{}
 	err = errors.Join(
@@ -48,16 +48,16 @@ func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 		err = r.write(s.ID, record)
 	}
 	if err != nil {
-		return fmt.Errorf("prepare the record of container %d: %w", s.ID, err)
+		return fmt.Errorf("failed to prepare the record of container %d: %w", s.ID, err)
 	}
 	return nil
 }
 
-// noProcess stands for the pid of a container that has none yet.
+// noProcess is the pid of a container that has no process yet.
 const noProcess = -1
 
-// fields are those of runc's record, its libcontainer.State; the values stay as they are, because a container that stands still
-// waits for a change.
+// fields is runc's record, a libcontainer.State. The values stay encoded, because the record is changed during the
+// downtime.
 type fields map[string]json.RawMessage
 
 func (f fields) set(name string, v any) (err error) {
@@ -69,7 +69,7 @@ func (r *Runc) recordFile(id int) string {
 	return filepath.Join(r.cfg.State, strconv.Itoa(id), "state.json")
 }
 
-// change makes runc's record of a container another one.
+// change modifies runc's record of a container.
 func (r *Runc) change(id int, change func(record fields) error) error {
 	file := r.recordFile(id)
 	b, err := os.ReadFile(file)
@@ -78,7 +78,7 @@ func (r *Runc) change(id int, change func(record fields) error) error {
 	}
 	var record fields
 	if err := json.Unmarshal(b, &record); err != nil {
-		return fmt.Errorf("read %s: %w", file, err)
+		return fmt.Errorf("failed to read %s: %w", file, err)
 	}
 	if err := change(record); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (r *Runc) change(id int, change func(record fields) error) error {
 	return r.write(id, record)
 }
 
-// write puts a record into its place, as a whole or not at all.
+// write replaces a record atomically.
 func (r *Runc) write(id int, record fields) error {
 	b, err := json.Marshal(record)
 	if err != nil {
@@ -99,17 +99,17 @@ func (r *Runc) write(id int, record fields) error {
 	return atomicfile.WriteFileNoSync(file, b, 0o600)
 }
 
-// nsNames are runc's names of the namespaces, with the kernel's.
+// nsNames maps runc's namespace names to the kernel's.
 var nsNames = map[string]string{
 	"NEWCGROUP": "cgroup", "NEWIPC": "ipc", "NEWNET": "net", "NEWNS": "mnt",
 	"NEWPID": "pid", "NEWTIME": "time", "NEWUSER": "user", "NEWUTS": "uts",
 }
 
-// Adopt implements runtime.OCI: the record that Prepare left is made to name the restored init.
+// Adopt implements runtime.OCI.
 func (r *Runc) Adopt(id, pid int) error {
 	start, alive := startTime(pid)
 	if !alive {
-		return fmt.Errorf("adopt container %d: its init (pid %d) is gone", id, pid)
+		return fmt.Errorf("cannot adopt container %d: its init (pid %d) has exited", id, pid)
 	}
 	paths := map[string]string{}
 	for name, ns := range nsNames {
@@ -122,7 +122,7 @@ func (r *Runc) Adopt(id, pid int) error {
 		)
 	})
 	if err != nil {
-		return fmt.Errorf("adopt container %d: %w", id, err)
+		return fmt.Errorf("failed to adopt container %d: %w", id, err)
 	}
 	return nil
 }

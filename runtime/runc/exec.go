@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// initScope is the cgroup that systemd lives in. On v2 commands join it, and so it is there from the start: while a process is in the
-// container's top one, the kernel lets systemd switch on no controller, and its units would be without their limits.
+// initScope is systemd's own cgroup. On v2 it is created in advance and exec'd commands join it: a process in the
+// container's top cgroup would keep systemd from enabling controllers, and its units would have no limits.
 const initScope = "init.scope"
 
 // Spawn implements runtime.OCI.
@@ -31,7 +31,7 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	if err != nil {
 		return 0, err
 	}
-	dir, err := os.MkdirTemp(filepath.Join(r.cfg.State, strconv.Itoa(id)), "exec-") // not on a disk, which may be full
+	dir, err := os.MkdirTemp(filepath.Join(r.cfg.State, strconv.Itoa(id)), "exec-") // not on disk, which may be full
 	if err != nil {
 		return 0, err
 	}
@@ -55,16 +55,16 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	return readPID(pidFile)
 }
 
-// buryTime is how long what a runc that was killed has left may take to end.
+// reapTimeout is how long the orphans of a killed runc may take to exit.
 const buryTime = time.Second
 
-// bury takes note of the end of what a runc that was killed has left to this process. While nobody does, PID 1 of the container
-// cannot end.
+// reapOrphans reaps the processes that a killed runc has left to this process. Until then the container's PID 1 cannot
+// exit.
 func bury() {
 	for end := time.Now().Add(buryTime); time.Now().Before(end); time.Sleep(buryTime / 20) {
 		lists, _ := filepath.Glob("/proc/self/task/*/children")
 		for _, list := range lists {
-			b, _ := os.ReadFile(list) // the thread may have ended
+			b, _ := os.ReadFile(list) // the thread may have exited
 			for _, child := range strings.Fields(string(b)) {
 				name, _ := os.ReadFile("/proc/" + child + "/comm")
 				if pid, err := strconv.Atoi(child); err == nil && strings.HasPrefix(string(name), "runc:[") {
@@ -78,16 +78,16 @@ func bury() {
 func readPID(file string) (int, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
-		return 0, fmt.Errorf("read which process runc has started: %w", err)
+		return 0, fmt.Errorf("failed to read runc's pid file: %w", err)
 	}
 	pid, err := strconv.Atoi(string(b))
 	if err != nil {
-		return 0, fmt.Errorf("read which process runc has started: %w", err)
+		return 0, fmt.Errorf("failed to read runc's pid file: %w", err)
 	}
 	return pid, nil
 }
 
-// whoRuns are the options for the user that a command runs as, and for where.
+// userArgs returns runc's flags for the user and the working directory of a command.
 func whoRuns(init int, o runtime.ExecOptions) ([]string, error) {
 	u := user{home: "/root"}
 	if o.User != "" {

@@ -10,8 +10,8 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 )
 
-// configOf is what runc keeps of a specification, as far as it needs it once the container runs; runc's own translation cannot
-// be built without a C compiler. TestPreparedAsRuncDoes compares the two.
+// configOf translates a specification to the parts of runc's configuration that a running container needs. runc's own
+// translation needs cgo. TestPreparedAsRuncDoes compares the two.
 func (r *Runc) configOf(spec *specs.Spec, bundle string) (*configs.Config, error) {
 	ids := make([]configs.IDMap, len(spec.Linux.UIDMappings))
 	for i, m := range spec.Linux.UIDMappings {
@@ -33,19 +33,19 @@ func (r *Runc) configOf(spec *specs.Spec, bundle string) (*configs.Config, error
 	}
 	var err error
 	if c.Seccomp, err = filterOf(spec.Linux.Seccomp); err != nil {
-		return nil, fmt.Errorf("translate the seccomp profile: %w", err)
+		return nil, fmt.Errorf("failed to translate the seccomp profile: %w", err)
 	}
 	return c, nil
 }
 
-// namespaces are runc's names of them.
+// namespaces maps OCI namespace types to runc's.
 var namespaces = map[specs.LinuxNamespaceType]configs.NamespaceType{
 	specs.CgroupNamespace: configs.NEWCGROUP, specs.IPCNamespace: configs.NEWIPC, specs.MountNamespace: configs.NEWNS,
 	specs.NetworkNamespace: configs.NEWNET, specs.PIDNamespace: configs.NEWPID, specs.TimeNamespace: configs.NEWTIME,
 	specs.UserNamespace: configs.NEWUSER, specs.UTSNamespace: configs.NEWUTS,
 }
 
-// rules say which devices the processes of a container may use: those that were given to it, and those that runc lets each have.
+// deviceRules returns the rules for the granted devices and for those that runc allows by default.
 func rules(given *specs.LinuxResources) (all []*devices.Rule) {
 	allow := func(kind devices.Type, major, minor int64, access string) {
 		all = append(all, &devices.Rule{Type: kind, Major: major, Minor: minor, Permissions: devices.Permissions(access), Allow: true})
@@ -55,7 +55,7 @@ func rules(given *specs.LinuxResources) (all []*devices.Rule) {
 			allow(devices.Type(d.Type[0]), *d.Major, *d.Minor, d.Access)
 		}
 	}
-	allow(devices.CharDevice, devices.Wildcard, devices.Wildcard, "m") // to make a node is no right to use it
+	allow(devices.CharDevice, devices.Wildcard, devices.Wildcard, "m") // mknod does not grant access
 	allow(devices.BlockDevice, devices.Wildcard, devices.Wildcard, "m")
 	for _, memory := range []int64{3, 8, 7} { // null, random, full
 		allow(devices.CharDevice, 1, memory, "rwm")
@@ -69,7 +69,7 @@ func rules(given *specs.LinuxResources) (all []*devices.Rule) {
 	return all
 }
 
-// filterOf translates a seccomp profile, which has no arguments of its own but numbers.
+// seccompConfig translates a seccomp profile that has only numeric arguments.
 func filterOf(p *specs.LinuxSeccomp) (*configs.Seccomp, error) {
 	action, err := seccomp.ConvertStringToAction(string(p.DefaultAction))
 	if err != nil {

@@ -1,8 +1,7 @@
-// Package runc runs containers with the runc command: create, start, exec, and the adoption of a container that CRIU
-// restored without it. It owns the OCI specification and runc's state directory; roots, cgroups' limits and the
-// network are made by others before and between its calls.
+// Package runc runs containers with the runc command, and adopts containers that CRIU has restored without it. It owns
+// the OCI specification and runc's state directory. Other adapters create the root, the cgroup limits and the network.
 //
-// The one rule for callers: Forget is called only when the container's processes are gone.
+// The one rule for callers: call Forget only after the container's processes have exited.
 package runc
 
 import (
@@ -26,34 +25,34 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Config says where runc is and where it may write.
+// Config holds the paths that runc uses.
 type Config struct {
 	Binary  string // path of runc
 	State   string // runc's own state, on a file system that a reboot empties
-	Bundles string // one folder per container: Bundles/<id>/bundle
+	Bundles string // one directory per container: Bundles/<id>/bundle
 	Unified bool   // the host has cgroup v2 only
 	Figures Figures
 }
 
-// Figures are files that a container has in place of its own, to see its own limits.
+// ProcFS describes the files of package procfs, which are bind-mounted over the container's.
 type Figures struct {
-	Dir   string   // where they are mounted on this host; empty: there are none
-	Files []string // below it, and inside
+	Dir   string   // mount point on this host; empty: none
+	Files []string // paths below Dir and in the container
 }
 
 // Runc implements runtime.OCI.
 type Runc struct {
 	cfg    Config
-	locked unix.Rlimit // how much memory this process may lock
+	locked unix.Rlimit // the original RLIMIT_MEMLOCK
 
 	mu    sync.Mutex    // also held while cgroupTop is mounted
-	known map[int]known // records that were read
+	known map[int]known // cache of runc's records
 }
 
-// New returns a driver; nothing is touched before the first call.
+// New returns a Runc. It does not change the host.
 func New(cfg Config) *Runc {
 	r := &Runc{cfg: cfg, known: map[int]known{}}
-	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &r.locked) // it has one
+	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &r.locked) // cannot fail
 	return r
 }
 
@@ -63,21 +62,21 @@ func (r *Runc) bundle(id int) string {
 
 func (r *Runc) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, r.cfg.Binary, append([]string{"--root", r.cfg.State}, args...)...)
-	// Where systemd runs the agent, runc would take its socket for the container's, and wait for the container's word.
+	// Under systemd, runc would pass the agent's notify socket to the container and wait for its notification.
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "NOTIFY_SOCKET=") })
 	return cmd
 }
 
-// run executes runc for a container. Its standard streams are no pipes: the container's init inherits them.
+// run executes runc for a container. It uses no pipes, because the container's init inherits the standard streams.
 func (r *Runc) run(ctx context.Context, id int, verb string, args ...string) error {
 	log := filepath.Join(r.bundle(id), "runc.log")
 	if err := os.Remove(log); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the old log of runc: %w", err)
+		return fmt.Errorf("failed to remove the old log of runc: %w", err)
 	}
 	cmd := r.command(ctx, append([]string{"--log", log, verb}, args...)...)
 	err := cmd.Run()
-	if cmd.Process == nil && err != nil { // it is missing, or no program
-		return fmt.Errorf("runc cannot be run, see 'vzcluster doctor': %w", err)
+	if cmd.Process == nil && err != nil { // runc is missing or not executable
+		return fmt.Errorf("cannot run runc; see 'vzcluster doctor': %w", err)
 	}
 	if err != nil {
 		return fmt.Errorf("runc %s of container %d: %w: %s", verb, id, err, lastError(log))
@@ -102,7 +101,7 @@ func lastError(log string) string {
 	return last
 }
 
-// writeBundle writes what runc reads about a container, and returns the folder and the specification.
+// writeBundle writes the OCI bundle of a container, and returns its directory and specification.
 func (r *Runc) writeBundle(s runtime.Spec, root, cgroup string) (string, *specs.Spec, error) {
 	spec, err := r.spec(s, root, cgroup)
 	if err != nil {
@@ -113,14 +112,14 @@ func (r *Runc) writeBundle(s runtime.Spec, root, cgroup string) (string, *specs.
 	}
 	dir := r.bundle(s.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", nil, fmt.Errorf("make the bundle of container %d: %w", s.ID, err)
+		return "", nil, fmt.Errorf("failed to create the bundle of container %d: %w", s.ID, err)
 	}
 	b, err := json.Marshal(spec)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "config.json"), b, 0o600)
 	}
 	if err != nil {
-		return "", nil, fmt.Errorf("write the specification of container %d: %w", s.ID, err)
+		return "", nil, fmt.Errorf("failed to write the specification of container %d: %w", s.ID, err)
 	}
 	return dir, spec, nil
 }
@@ -131,13 +130,13 @@ func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) 
 	if err != nil {
 		return 0, err
 	}
-	// No --pid-file: a runc that is killed while it writes one leaves it half made, and every later create fails over it.
+	// No --pid-file: if runc is killed while writing it, the leftover file makes every later create fail.
 	if err := r.run(ctx, s.ID, "create", "--bundle", dir, strconv.Itoa(s.ID)); err != nil {
 		return 0, err
 	}
 	if r.cfg.Unified && s.Systemd {
 		if err := os.MkdirAll(filepath.Join("/sys/fs/cgroup", cgroup, initScope), 0o755); err != nil {
-			return 0, fmt.Errorf("make the cgroup of the init of container %d: %w", s.ID, err)
+			return 0, fmt.Errorf("failed to create the cgroup of the init of container %d: %w", s.ID, err)
 		}
 	}
 	created, err := r.record(s.ID)
@@ -156,13 +155,13 @@ type state struct {
 	Cgroups map[string]string `json:"cgroup_paths"` // by controller; "" on v2
 }
 
-// known is a record as it was in a file. Each change puts a new file in its place.
+// cachedState is a parsed record with the identity of its file. Every change replaces the file.
 type known struct {
 	state
 	file os.FileInfo
 }
 
-// record reads what runc has written about a container; without one the error is a fs.ErrNotExist.
+// record reads runc's record of a container. It returns fs.ErrNotExist if there is none.
 func (r *Runc) record(id int) (s state, err error) {
 	name := r.recordFile(id)
 	file, err := os.Stat(name)
@@ -181,7 +180,7 @@ func (r *Runc) record(id int) (s state, err error) {
 		err = json.Unmarshal(b, &s)
 	}
 	if err != nil {
-		return state{}, fmt.Errorf("read runc's record of container %d: %w", id, err)
+		return state{}, fmt.Errorf("failed to read runc's record of container %d: %w", id, err)
 	}
 	r.known[id] = known{s, file}
 	return s, nil
@@ -201,17 +200,17 @@ func (r *Runc) Status(id int) (runtime.Status, error) {
 		return runtime.Status{}, nil
 	}
 	if _, err := os.Lstat(r.fifo(id)); err == nil {
-		return runtime.Status{}, nil // its init waits for a start that did not come
+		return runtime.Status{}, nil // created but never started
 	}
 	return runtime.Status{Running: true, PID: s.PID}, nil
 }
 
-// fifo is where a created container waits to be started; runc removes it then.
+// fifo returns the FIFO on which a created container waits. runc removes it at the start.
 func (r *Runc) fifo(id int) string {
 	return filepath.Join(r.cfg.State, strconv.Itoa(id), "exec.fifo")
 }
 
-// startTime returns when a process started, in clock ticks since boot, and whether it lives (a zombie does not).
+// startTime returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
 func startTime(pid int) (uint64, bool) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -229,7 +228,7 @@ func startTime(pid int) (uint64, bool) {
 // Forget implements runtime.OCI.
 func (r *Runc) Forget(id int) error {
 	if err := os.RemoveAll(filepath.Join(r.cfg.State, strconv.Itoa(id))); err != nil {
-		return fmt.Errorf("remove runc's record of container %d: %w", id, err)
+		return fmt.Errorf("failed to remove runc's record of container %d: %w", id, err)
 	}
 	return nil
 }

@@ -129,7 +129,7 @@ func TestFigures(t *testing.T) {
 	if len(ms) != 1 || ms[0].Destination != "/proc/meminfo" || !slices.Contains(ms[0].Options, "ro") {
 		t.Errorf("it has %+v", ms)
 	}
-	want := []runtime.Bind{{Path: "/proc/meminfo", Source: filepath.Join(dir, "proc/meminfo")}, {Path: "/proc/stat", Source: "/proc/stat"}, {Path: "/proc/uptime", Source: "/proc/uptime"}}
+	want := []runtime.Bind{{Path: "/proc/meminfo", Source: filepath.Join(dir, "proc/meminfo")}, {Path: "/proc/stat", Source: "/proc/stat"}}
 	if got := r.figureBinds(runtime.Spec{}); !slices.Equal(got, want) {
 		t.Errorf("a checkpoint knows %+v, want %+v", got, want)
 	}

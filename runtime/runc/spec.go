@@ -14,8 +14,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// capabilities are what a container's root may do inside its own user namespace; none of them reaches the host.
-// SYS_ADMIN is what systemd needs to mount, SYS_BOOT to reboot, SYS_PTRACE to look at its services' processes.
+// capabilities are those of a container's root in its own user namespace; none applies to the host. systemd needs
+// SYS_ADMIN to mount, SYS_BOOT to reboot and SYS_PTRACE to inspect the processes of its services.
 var capabilities = []string{
 	"CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_DAC_READ_SEARCH", "CAP_FOWNER", "CAP_FSETID",
 	"CAP_IPC_LOCK", "CAP_IPC_OWNER", "CAP_KILL", "CAP_LEASE", "CAP_MKNOD", "CAP_NET_ADMIN", "CAP_NET_BIND_SERVICE",
@@ -23,11 +23,11 @@ var capabilities = []string{
 	"CAP_SYS_BOOT", "CAP_SYS_CHROOT", "CAP_SYS_NICE", "CAP_SYS_PTRACE", "CAP_SYS_TTY_CONFIG",
 }
 
-// maskedFiles are hidden behind /dev/null. Folders are not masked: each costs a tmpfs mount at every checkpoint, and
-// what they hold belongs to the host's root, whom nobody inside the user namespace can be.
+// maskedFiles are hidden behind /dev/null. Directories are not masked: each would cost a tmpfs mount at every
+// checkpoint, and their contents belong to the host's root, which is not mapped into the container.
 var maskedFiles = []string{"/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/timer_list"}
 
-// spec makes the OCI specification of a container; pure but for what the host can mask.
+// spec builds the OCI specification of a container.
 func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	ids := []specs.LinuxIDMapping{{ContainerID: 0, HostID: s.UIDBase, Size: runtime.UIDs}}
 	spec := &specs.Spec{
@@ -63,7 +63,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	}
 	profile, err := seccomp.GetDefaultProfile(spec)
 	if err != nil {
-		return nil, fmt.Errorf("make the seccomp profile of container %d: %w", s.ID, err)
+		return nil, fmt.Errorf("failed to create the seccomp profile of container %d: %w", s.ID, err)
 	}
 	for i := range profile.Syscalls {
 		rule := &profile.Syscalls[i]
@@ -87,28 +87,29 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	return spec, nil
 }
 
-// fromNow has the clocks of a container begin within their first second when it starts, as a machine's do when it boots. `uptime`
-// and `ps` count from there, and go on when it moves.
+// bootOffsets makes the clocks of a container start within their first second, as on a machine that boots. uptime and
+// ps count from there, also across migrations.
 func fromNow() map[string]specs.LinuxTimeOffset {
 	offsets := map[string]specs.LinuxTimeOffset{}
 	for name, clock := range map[string]int32{"monotonic": unix.CLOCK_MONOTONIC, "boottime": unix.CLOCK_BOOTTIME} {
 		var now unix.Timespec
-		_ = unix.ClockGettime(clock, &now) // every kernel has both
+		_ = unix.ClockGettime(clock, &now) // every kernel has both clocks
 		offsets[name] = specs.LinuxTimeOffset{Secs: -now.Sec}
 	}
 	return offsets
 }
 
-// needless are system calls that come with CAP_SYS_ADMIN and CAP_DAC_READ_SEARCH in the profile and that systemd can do without. The
-// kernel refuses most of their uses in a user namespace anyway; `syslog` would show the host's log where it is not restricted.
+// deniedSyscalls are allowed by the default profile with CAP_SYS_ADMIN or CAP_DAC_READ_SEARCH, but systemd does not
+// need them. The kernel refuses most of their uses in a user namespace anyway. syslog would show the host's log unless
+// that is restricted.
 var needless = []string{
 	"bpf", "fanotify_init", "lookup_dcookie", "open_by_handle_at", "perf_event_open", "quotactl", "quotactl_fd", "syslog",
 }
 
-// nesting are the system calls that a container runtime needs inside and that Docker's list denies.
+// nestingSyscalls are needed by a nested container runtime and denied by Docker's default profile.
 var nesting = []string{"add_key", "keyctl", "request_key"}
 
-// allow has the cgroup let a container use a device.
+// allow returns the cgroup rule that grants access to a device.
 func allow(d runtime.Node) specs.LinuxDeviceCgroup {
 	kind := "c"
 	if d.Block {
@@ -118,10 +119,10 @@ func allow(d runtime.Node) specs.LinuxDeviceCgroup {
 	return specs.LinuxDeviceCgroup{Allow: true, Type: kind, Major: &major, Minor: &minor, Access: "rw"}
 }
 
-// initArgs is PID 1 with its arguments. A shell opens its standard streams inside the container, because a checkpoint
-// cannot hold files of the host: /dev/kmsg, a plain file of the private layer, is the boot log, which needs no process
-// of ours to be kept. On hosts with cgroup v1 systemd must use its v1 hierarchy: it watches cgroup.events on v2, and
-// such a watch cannot be restored there.
+// initArgs returns the command line of PID 1. A shell opens its standard streams inside the container, because a
+// checkpoint cannot include files of the host. The boot log /dev/kmsg is a regular file in the private layer, so it
+// needs no logging process. On cgroup v1 hosts systemd must use its v1 hierarchy: on v2 it watches cgroup.events, and
+// that watch cannot be restored there.
 func initArgs(s runtime.Spec, unified bool) []string {
 	args := append([]string{"/bin/sh", "-c", `exec "$0" "$@" </dev/null >>/dev/kmsg 2>&1`}, s.Init...)
 	if !s.Systemd {
@@ -134,9 +135,9 @@ func initArgs(s runtime.Spec, unified bool) []string {
 	return args
 }
 
-// mounts has no tmpfs: each costs 6 to 20 ms at a checkpoint and again at a restore. What must be a mount point for
-// systemd is a folder of the root, bound over itself. On hosts with cgroup v1 the container sees its own part of
-// systemd's hierarchy and no other, on a tmpfs that all containers share read-only, because systemd insists on one.
+// mounts avoids tmpfs, which costs 6 to 20 ms per mount at a checkpoint and again at a restore. Where systemd needs a
+// mount point, a directory of the root is bound over itself. On cgroup v1 hosts the container sees only its part of
+// systemd's hierarchy. systemd insists on a tmpfs there, so all containers share a read-only one.
 func (r *Runc) mounts(root, cgroup string) []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
 	bind := func(dest, source string, options ...string) specs.Mount {
@@ -161,8 +162,8 @@ func (r *Runc) mounts(root, cgroup string) []specs.Mount {
 	)
 }
 
-// figures are the files that show the container its own limits, as far as this host has them now. One with containers inside
-// has none: the kernel lets a user namespace mount /proc only where nothing of it is covered.
+// procMounts returns the mounts of the procfs files that this host currently serves. A container with nesting gets
+// none: the kernel lets a user namespace mount /proc only if no part of it is covered.
 func (r *Runc) figures(s runtime.Spec) (ms []specs.Mount) {
 	if s.Nesting {
 		return nil
@@ -177,7 +178,7 @@ func (r *Runc) figures(s runtime.Spec) (ms []specs.Mount) {
 	return ms
 }
 
-// folders are those of the host, which are mounted with the container's ids beside its root.
+// dirMounts binds the volumes and host directories, which are mounted next to the root with the container's ids.
 func folders(s runtime.Spec, root string) (ms []specs.Mount) {
 	for i, f := range s.Folders {
 		options := []string{"bind", "nosuid", "nodev"}
@@ -189,8 +190,8 @@ func folders(s runtime.Spec, root string) (ms []specs.Mount) {
 	return ms
 }
 
-// figureBinds are the same as a checkpoint knows them. A container that comes from a host that has them sees the host's
-// own figures where this one has not.
+// procBinds describes procMounts for a checkpoint. If this host does not serve a file, a restored container sees the
+// host's own.
 func (r *Runc) figureBinds(s runtime.Spec) (bs []runtime.Bind) {
 	if s.Nesting {
 		return nil
@@ -202,39 +203,38 @@ func (r *Runc) figureBinds(s runtime.Spec) (bs []runtime.Bind) {
 		}
 		bs = append(bs, runtime.Bind{Path: f, Source: source})
 	}
-	// Memory that was written before containers had clocks of their own has this too.
-	return append(bs, runtime.Bind{Path: "/proc/uptime", Source: "/proc/uptime"})
+	return bs
 }
 
-// cgroupTop is what containers have at /sys/fs/cgroup on hosts with cgroup v1.
+// cgroupTop returns the directory that containers see as /sys/fs/cgroup on cgroup v1 hosts.
 func (r *Runc) cgroupTop() string { return filepath.Join(r.cfg.Bundles, ".cgroup") }
 
-// mountCgroupTop mounts it, once per host and boot.
+// mountCgroupTop mounts cgroupTop once per boot of the host.
 func (r *Runc) mountCgroupTop() error {
 	if r.cfg.Unified {
 		return nil
 	}
-	r.mu.Lock() // the first containers may start at once
+	r.mu.Lock() // the first containers may start concurrently
 	defer r.mu.Unlock()
 	dir := r.cgroupTop()
 	if mounted, err := mountinfo.Mounted(dir); err != nil || !mounted {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("make the containers' /sys/fs/cgroup: %w", err)
+			return fmt.Errorf("failed to create the containers' /sys/fs/cgroup: %w", err)
 		}
 		if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=755,size=64k"); err != nil {
-			return fmt.Errorf("mount the containers' /sys/fs/cgroup: %w", err)
+			return fmt.Errorf("failed to mount the containers' /sys/fs/cgroup: %w", err)
 		}
 	}
-	return os.MkdirAll(filepath.Join(dir, "systemd"), 0o755) // also after an agent that died between the two
+	return os.MkdirAll(filepath.Join(dir, "systemd"), 0o755) // also if an agent died right after the mount
 }
 
-// Volatile implements runtime.OCI: folders that stand in for tmpfs mounts.
+// Volatile implements runtime.OCI. These directories replace the usual tmpfs mounts.
 func (r *Runc) Volatile() []runtime.Dir {
 	return []runtime.Dir{{Path: "run", Mode: 0o755}, {Path: "run/lock", Mode: 0o755}, {Path: "dev/shm", Mode: 0o777 | os.ModeSticky}}
 }
 
 func masked(s runtime.Spec) []string {
-	if s.Nesting { // as for figures
+	if s.Nesting { // see procMounts
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(maskedFiles), func(p string) bool {

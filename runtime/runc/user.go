@@ -12,18 +12,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxUsers bounds what is read of a container's lists of users and groups, in bytes.
+// maxUserFile bounds the bytes read from a container's passwd and group files.
 const maxUsers = 4 << 20
 
-// user is somebody inside a container.
+// user is a user of a container.
 type user struct {
 	uid, gid int
 	home     string
-	groups   []string // ids of others that he is in
+	groups   []string // supplementary group ids
 }
 
-// lookUp finds a user, "name", "uid", "name:group" or "uid:gid", in the lists that a container has below root. A number
-// need not be in them.
+// lookupUser resolves "name", "uid", "name:group" or "uid:gid" in the container at root. A numeric id need not be
+// listed there.
 func lookUp(root, who string) (user, error) {
 	name, group, grouped := strings.Cut(who, ":")
 	u := user{home: "/"}
@@ -47,7 +47,7 @@ func lookUp(root, who string) (user, error) {
 	if found == "" {
 		return u, nil
 	}
-	_ = eachLine(root, "etc/group", 4, func(f []string) bool { // who has none is in no other group
+	_ = eachLine(root, "etc/group", 4, func(f []string) bool { // a missing file means no supplementary groups
 		for _, member := range strings.Split(f[3], ",") {
 			if member == found && atoi(f[2]) >= 0 {
 				u.groups = append(u.groups, f[2])
@@ -58,7 +58,7 @@ func lookUp(root, who string) (user, error) {
 	return u, nil
 }
 
-// join puts the user into one group.
+// setGroup sets the user's primary group.
 func (u *user) join(root, group string) error {
 	if n := atoi(group); n >= 0 {
 		u.gid = n
@@ -85,8 +85,7 @@ func atoi(s string) int {
 	return int(n)
 }
 
-// eachLine yields the fields of each line that has at least so many. The file is the container's: links in it mean what
-// they mean inside.
+// eachLine yields the fields of each line that has at least the given number. It resolves links within root.
 func eachLine(root, file string, least int, yield func([]string) bool) error {
 	dir, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -61,7 +61,7 @@ func (d *disk) Size() int64 { return d.size }
 
 func (d *disk) Flush() error {
 	if err := unix.Syncfs(int(d.root.Fd())); err != nil {
-		return fmt.Errorf("write the cached data of %s: %w", d.Name(), err)
+		return fmt.Errorf("failed to write the cached data of %s: %w", d.Name(), err)
 	}
 	return nil
 }

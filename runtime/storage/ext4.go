@@ -44,7 +44,7 @@ func capacity(limit runtime.Space) int64 {
 // journalSize is small because the target of a migration replays the journal during the downtime.
 func journalSize(limit runtime.Space) int64 { return min(max(capacity(limit)/128/mib, 4), 32) * mib }
 
-// imageSize returns the size of the image whose file system has room for the limit, besides its own structures.
+// imageSize returns the size of an image that holds the limit plus the file system's own structures.
 func imageSize(limit runtime.Space) int64 {
 	size := capacity(limit) + journalSize(limit)
 	inodeTables := size / (bytesPerInode/inodeSize - 1)
@@ -99,7 +99,7 @@ func enforce(mounted string, limit int64) error {
 		err = os.WriteFile(setting, strconv.AppendInt(nil, withheld, 10), 0)
 	}
 	if err != nil {
-		return fmt.Errorf("enforce the disk limit: %w", err)
+		return fmt.Errorf("failed to enforce the disk limit: %w", err)
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ func available(dir string) (int64, error) {
 func needSpace(image string, bytes int64) error {
 	free, err := available(filepath.Dir(image))
 	if err == nil && bytes > free {
-		return noSpace{runtime.Unable(fmt.Sprintf("no room is left on the disk of this host: the container's disk needs %s more and %s is available; "+
+		return noSpace{runtime.Unable(fmt.Sprintf("no space is left on the disk of this host: the container's disk needs %s more and %s is available; "+
 			"free some space, or give the container a smaller --disk", amount(bytes), amount(free)))}
 	}
 	return err
@@ -90,7 +90,7 @@ func (s Images) allocate(f *os.File, size int64, limit runtime.Space) error {
 		}
 		for at := int64(0); at < size; at += allocateStep {
 			if err := fallocate(f, 0, at, min(allocateStep, size-at)); err != nil { // another writer took the space
-				return errors.Join(fmt.Errorf("reserve space for %s: %w", f.Name(), err), f.Truncate(st.Size))
+				return errors.Join(fmt.Errorf("failed to reserve space for %s: %w", f.Name(), err), f.Truncate(st.Size))
 			}
 		}
 	}
@@ -146,7 +146,7 @@ func (s Images) Unreserve(image string) error {
 	}
 	for _, e := range (runtime.Extents{{End: info.Size()}}).Without(data) {
 		if err := fallocate(f, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, e.Start, e.End-e.Start); err != nil {
-			return fmt.Errorf("release the unused space of %s: %w", image, err)
+			return fmt.Errorf("failed to release the unused space of %s: %w", image, err)
 		}
 	}
 	return nil
@@ -207,7 +207,7 @@ func RenewReservations(dir string) (err error) {
 
 func renew(image string, missing int64) error {
 	if err := needSpace(image, missing); err != nil {
-		return fmt.Errorf("reserve space for %s: %w", image, err)
+		return fmt.Errorf("failed to reserve space for %s: %w", image, err)
 	}
 	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {

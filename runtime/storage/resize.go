@@ -109,7 +109,7 @@ func (s Images) growMounted(image string, dev, root *os.File, oldSize int64, lim
 	}
 	setCapacity := func() error { return unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0) }
 	if err := errors.Join(f.Sync(), setCapacity()); err != nil {
-		return fmt.Errorf("grow %s: %w", image, err)
+		return fmt.Errorf("failed to grow %s: %w", image, err)
 	}
 	blocks := uint64(size / blockSize)
 	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
@@ -117,7 +117,7 @@ func (s Images) growMounted(image string, dev, root *os.File, oldSize int64, lim
 		return errors.Join(runtime.Unable("the disk of a running container can grow only if the agent has CAP_SYS_RESOURCE, "+
 			"which it lacks on this host; stop the container first"), f.Truncate(oldSize), setCapacity())
 	case err != nil:
-		return fmt.Errorf("grow the file system of %s: %w", image, err)
+		return fmt.Errorf("failed to grow the file system of %s: %w", image, err)
 	}
 	return nil
 }

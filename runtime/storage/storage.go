@@ -124,7 +124,7 @@ func explainMount(image string, err error) error {
 	if free, _ := available(filepath.Dir(image)); free == 0 && !isReserved(image) { // the kernel reports an I/O error
 		err = errors.Join(err, unix.ENOSPC)
 	}
-	return fmt.Errorf("mount %s: %w", image, err)
+	return fmt.Errorf("failed to mount %s: %w", image, err)
 }
 
 // Unmount implements runtime.Storage.
@@ -165,7 +165,7 @@ func (s Images) Open(image string) (*os.File, error) {
 	return root, nil
 }
 
-// Usage implements runtime.Storage. After a crash, the figures of an image are out of date until it is mounted again.
+// Usage implements runtime.Storage. After a crash, the counts of an image are out of date until it is mounted again.
 func (Images) Usage(image string) (u runtime.DiskUsage, err error) {
 	var file unix.Stat_t
 	if err := unix.Stat(image, &file); err != nil {
@@ -184,7 +184,7 @@ func (Images) Usage(image string) (u runtime.DiskUsage, err error) {
 	defer dev.Close()
 	root, err := loop.OpenRoot(dev, mountOptions(image))
 	if err != nil {
-		return u, fmt.Errorf("measure %s: %w", image, err)
+		return u, fmt.Errorf("failed to measure %s: %w", image, err)
 	}
 	defer root.Close()
 	var st unix.Statfs_t

@@ -63,7 +63,7 @@ func FileACLs(f *os.File) (ACLs, error) {
 		value := make([]byte, maxXattr)
 		n, err := unix.Getxattr(fdPath(f), kind.xattr, value)
 		if err != nil {
-			return a, fmt.Errorf("read the ACL: %w", err)
+			return a, fmt.Errorf("failed to read the ACL: %w", err)
 		}
 		a.encoded[i].binary = string(value[:n])
 	}
@@ -116,7 +116,7 @@ func (a ACLs) Apply(f *os.File, ids IDs) error {
 			return errors.New("it has an ACL, and the destination's file system does not support ACLs")
 		}
 		if err != nil {
-			return fmt.Errorf("set the ACL: %w", err)
+			return fmt.Errorf("failed to set the ACL: %w", err)
 		}
 	}
 	return nil

@@ -17,21 +17,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Signal signals a process and returns when it has ended.
+// Signal sends a signal to a process and waits until it exits.
 func Signal(ctx context.Context, pid int, sig unix.Signal) error {
 	if err := unix.Kill(pid, sig); err != nil && err != unix.ESRCH {
-		return fmt.Errorf("signal process %d: %w", pid, err)
+		return fmt.Errorf("failed to signal process %d: %w", pid, err)
 	}
 	return Wait(ctx, pid)
 }
 
-// Wait returns when a process, which need not be a child, has ended. It costs a descriptor and a parked goroutine.
+// Wait blocks until a process exits or ctx is done. It costs one file descriptor and no thread.
 func Wait(ctx context.Context, pid int) error {
 	return awaitEnd(ctx, pid, func(syscall.RawConn) {})
 }
 
-// Status also returns how it ended; zero: that is not known, because its parent, who is another one, was quicker, and the
-// kernel is older than 6.15.
+// Status is like Wait but also returns the exit status. The status is zero if another parent has reaped the process
+// first and the kernel is older than 6.15.
 func Status(ctx context.Context, pid int) (status unix.WaitStatus, err error) {
 	err = awaitEnd(ctx, pid, func(conn syscall.RawConn) {
 		var own bool
@@ -48,14 +48,14 @@ func Status(ctx context.Context, pid int) (status unix.WaitStatus, err error) {
 	return status, err
 }
 
-// awaitEnd waits for the end of a process and then hands over its pidfd.
+// awaitExit waits until a process exits and then calls exited with its pidfd.
 func awaitEnd(ctx context.Context, pid int, ended func(pidfd syscall.RawConn)) error {
 	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
 	if err == unix.ESRCH {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("watch process %d: %w", pid, err)
+		return fmt.Errorf("failed to watch process %d: %w", pid, err)
 	}
 	f := os.NewFile(uintptr(fd), "pidfd")
 	defer f.Close()
@@ -63,7 +63,7 @@ func awaitEnd(ctx context.Context, pid int, ended func(pidfd syscall.RawConn)) e
 	defer stop()
 	conn, err := f.SyscallConn()
 	if err != nil {
-		return fmt.Errorf("watch process %d: %w", pid, err)
+		return fmt.Errorf("failed to watch process %d: %w", pid, err)
 	}
 	err = conn.Read(func(fd uintptr) bool { // the runtime's poller wakes us when the pidfd becomes readable
 		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
@@ -73,19 +73,19 @@ func awaitEnd(ctx context.Context, pid int, ended func(pidfd syscall.RawConn)) e
 		return ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("watch process %d: %w", pid, err)
+		return fmt.Errorf("failed to watch process %d: %w", pid, err)
 	}
 	ended(conn)
 	return nil
 }
 
-// Of struct siginfo.
+// Constants of struct siginfo.
 const (
 	cldExited    = 1
 	statusOffset = 24
 )
 
-// ownStatus reads how a child has ended, and takes note of that; own: it is one.
+// childStatus reaps a child and returns its status. It returns false if the process is not a child.
 func ownStatus(pidfd int) (status unix.WaitStatus, own bool) {
 	var info unix.Siginfo
 	for {
@@ -103,7 +103,7 @@ func ownStatus(pidfd int) (status unix.WaitStatus, own bool) {
 	}
 }
 
-// pastStatus reads how a process has ended of which its parent has taken note; zero: the kernel does not tell.
+// reapedStatus returns the status of a process that its parent has reaped, or zero if the kernel does not report it.
 func pastStatus(pidfd int) unix.WaitStatus {
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
 	if err := unix.IoctlPidfdInfo(pidfd, &info); err != nil || info.Mask&unix.PIDFD_INFO_EXIT == 0 {
@@ -112,7 +112,7 @@ func pastStatus(pidfd int) unix.WaitStatus {
 	return unix.WaitStatus(info.Exit_code)
 }
 
-// ZombieStatus reads how a process has ended of which nobody has taken note yet.
+// ZombieStatus returns the status of a process that has exited and is not reaped yet.
 func ZombieStatus(pid int) (unix.WaitStatus, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// gateTime is how long what exec is doing right now may take when a container is about to be frozen.
+// gateTimeout bounds how long a freeze waits for session operations in progress.
 const gateTime = 5 * time.Second
 
-// gates are those of this host's containers, by CTID.
+// gates holds the gate of each container, by CTID.
 type gates struct {
 	mu sync.Mutex
 	by map[int]*gate
@@ -32,8 +32,8 @@ func (g *gates) of(id int) *gate {
 	return g.by[id]
 }
 
-// leave ends the gate of a container that has ended here. If it was shut the container may go on elsewhere, from what was
-// written down: its sessions are told so.
+// leave is called when a container no longer runs here. If its gate was closed, the container may resume elsewhere from
+// a checkpoint, so its sessions get runtime.ErrMoved.
 func (g *gates) leave(id int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -42,21 +42,22 @@ func (g *gates) leave(id int) {
 	}
 }
 
-// gate keeps the sessions of a container from doing anything while it is written down: what is read from a pipe or
-// written to it then would happen twice, or not at all.
+// gate pauses the sessions of a container during a checkpoint. Otherwise data that is read from or written to a pipe at
+// that time would be duplicated or lost.
 type gate struct {
 	mu       sync.Mutex
 	shut     bool
 	left     bool
 	inside   int
 	changed  chan struct{}     // closed at every change
-	files    map[*os.File]bool // whose reads and writes are cut short when it shuts
-	attached map[string]bool   // sessions that somebody here takes care of
+	files    map[*os.File]bool // their reads and writes are interrupted when the gate closes
+	attached map[string]bool   // sessions that have a client on this host
 	userless map[string]time.Time
-	alone    int64 // CPU time at which the container had no sessions; it has none until it computes again
+	alone    int64 // CPU time at which there were no sessions; none can appear until it changes
 }
 
-// enter returns when something may be done, until exit; runtime.ErrMoved when it must be done elsewhere.
+// enter waits until the gate is open. The caller must call exit when done. It returns runtime.ErrMoved if the container
+// has left.
 func (g *gate) enter(ctx context.Context) error {
 	for {
 		g.mu.Lock()
@@ -81,7 +82,7 @@ func (g *gate) enter(ctx context.Context) error {
 
 func (g *gate) exit() { g.change(func() { g.inside-- }) }
 
-// change does something and tells those who wait.
+// change calls do under the lock and wakes all waiters.
 func (g *gate) change(do func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -90,14 +91,14 @@ func (g *gate) change(do func()) {
 	g.changed = make(chan struct{})
 }
 
-// close lets nobody in any more and returns when nobody is inside.
+// close blocks new operations and waits for those in progress.
 func (g *gate) close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, gateTime)
 	defer cancel()
 	g.change(func() {
 		g.shut = true
 		for f := range g.files {
-			_ = f.SetDeadline(time.Unix(1, 0)) // a file that was just closed
+			_ = f.SetDeadline(time.Unix(1, 0)) // the file may have just been closed
 		}
 	})
 	for {
@@ -110,7 +111,7 @@ func (g *gate) close(ctx context.Context) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("a command that exec begins or ends does not get on: %w", ctx.Err())
+			return fmt.Errorf("an exec session that is starting or exiting made no progress: %w", ctx.Err())
 		}
 	}
 }
@@ -135,7 +136,7 @@ func (g *gate) leave() (was bool) {
 	return g.left
 }
 
-// claim notes that somebody here takes care of a session; false: another one does.
+// claim marks a session as attached. It returns false if the session already has a client.
 func (g *gate) claim(session string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -146,7 +147,7 @@ func (g *gate) claim(session string) bool {
 	return true
 }
 
-// guard has reads and writes of files cut short when the gate shuts.
+// guard registers files whose reads and writes are interrupted when the gate closes.
 func (g *gate) guard(files []*os.File) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -155,7 +156,7 @@ func (g *gate) guard(files []*os.File) {
 	}
 }
 
-// yield is the end of claim and guard.
+// yield undoes claim and guard.
 func (g *gate) yield(session string, files ...*os.File) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

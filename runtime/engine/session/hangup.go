@@ -15,22 +15,22 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// EndSessions ends what a checkpoint cannot take along: what others than this package have started in a container from
-// outside, and those sessions of Exec in which a process has /dev/tty open. They are hung up, as on a terminal that is lost,
-// and killed if they do not end within two seconds. Their exit code is 129, or 137 if they had to be killed.
+// EndSessions terminates what a checkpoint cannot include: processes that other programs have started in the container
+// from outside, and sessions in which a process has /dev/tty open. They get SIGHUP, and SIGKILL after two seconds, so
+// their exit code is 129 or 137.
 func (m *Manager) EndSessions(ctx context.Context, id int) error {
 	pids, err := m.cgroups.PIDs(id)
 	if err != nil {
 		return err
 	}
-	borrowed := map[int]bool{} // by the leader of the session
+	borrowed := map[int]bool{} // by session leader
 	for _, pid := range pids {
 		if leader := sessionOf(pid); !borrowed[leader] && hasTTY(pid) {
 			borrowed[leader] = true
 		}
 	}
 	found := slices.DeleteFunc(holders(pids), func(h holder) bool { return !borrowed[h.command] })
-	if err := m.endSessions(ctx, id, found, false); err != nil { // who takes care of one sees its end
+	if err := m.endSessions(ctx, id, found, false); err != nil { // an attached client sees the exit
 		return err
 	}
 	if err := m.signalOutsiders(ctx, id, unix.SIGHUP); err != nil {
@@ -39,7 +39,8 @@ func (m *Manager) EndSessions(ctx context.Context, id int) error {
 	return m.signalOutsiders(ctx, id, unix.SIGKILL)
 }
 
-// signalOutsiders signals what exec has started, also what comes to light when that ends, and waits a moment for its end.
+// signalExternal signals the processes started from outside, including those that appear as others exit, and waits
+// briefly for them.
 func (m *Manager) signalOutsiders(ctx context.Context, id int, sig unix.Signal) error {
 	ctx, cancel := context.WithTimeout(ctx, hangUpTime)
 	defer cancel()
@@ -55,13 +56,13 @@ func (m *Manager) signalOutsiders(ctx context.Context, id int, sig unix.Signal) 
 			}
 			told[p.PID] = true
 			if err := unix.Kill(p.PID, sig); err != nil && err != unix.ESRCH {
-				return fmt.Errorf("end the session %d of container %d: %w", p.PID, id, err)
+				return fmt.Errorf("failed to terminate session %d of container %d: %w", p.PID, id, err)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			if sig == unix.SIGKILL {
-				return fmt.Errorf("the session %d %s of container %d does not end", found[0].PID, found[0].Name, id)
+				return fmt.Errorf("session %d %s of container %d does not exit", found[0].PID, found[0].Name, id)
 			}
 			return nil
 		case <-time.After(10 * time.Millisecond):
@@ -69,13 +70,13 @@ func (m *Manager) signalOutsiders(ctx context.Context, id int, sig unix.Signal) 
 	}
 }
 
-// abandonedAfter is how long a session may have no user before it is hung up.
+// abandonedAfter is how long a session may have no client before it is hung up.
 const abandonedAfter = time.Minute
 
-// EndAbandoned hangs up those sessions of exec in a container whose users have not come back to them, after a move or after
-// an agent has ended. It must be called now and then.
+// EndAbandoned hangs up the sessions whose clients have not reattached after a migration or an agent restart. Call it
+// periodically.
 func (m *Manager) EndAbandoned(ctx context.Context, id int) error {
-	cpu, err := m.cgroups.CPUTime(id) // first: what begins meanwhile makes it more
+	cpu, err := m.cgroups.CPUTime(id) // read first: a session that starts afterwards increases it
 	g := m.gates.of(id)
 	if err == nil && g.without(cpu) {
 		return nil
@@ -87,7 +88,7 @@ func (m *Manager) EndAbandoned(ctx context.Context, id int) error {
 	return m.endSessions(ctx, id, g.abandoned(holders(pids), cpu, time.Now()), true)
 }
 
-// endSessions ends all at the same time: a container can make any number that end slowly.
+// endSessions terminates sessions concurrently, because a container can create any number that exit slowly.
 func (m *Manager) endSessions(ctx context.Context, id int, found []holder, nobodys bool) error {
 	var all errgroup.Group
 	for _, h := range found {
@@ -110,29 +111,29 @@ func (m *Manager) endSession(ctx context.Context, id int, h holder, nobodys bool
 		err = errors.Join(err, s.close())
 	}
 	if err != nil {
-		return fmt.Errorf("end the session %s of container %d: %w", h.session, id, err)
+		return fmt.Errorf("failed to terminate session %s of container %d: %w", h.session, id, err)
 	}
 	return nil
 }
 
-// hasTTY says whether a process has /dev/tty open.
+// hasTTY reports whether a process has /dev/tty open.
 func hasTTY(pid int) bool {
 	dir := fmt.Sprintf("/proc/%d/fd", pid)
-	entries, _ := os.ReadDir(dir) // it may have ended
+	entries, _ := os.ReadDir(dir) // the process may have exited
 	return slices.ContainsFunc(entries, func(f os.DirEntry) bool {
 		to, err := os.Readlink(filepath.Join(dir, f.Name()))
 		return err == nil && to == "/dev/tty"
 	})
 }
 
-// without says whether there were no sessions when the container had computed for as long as now.
+// stillEmpty reports whether the container had no sessions when its CPU time last had this value.
 func (g *gate) without(cpu int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.alone == cpu
 }
 
-// abandoned returns those that have had no user for long, of all that were found at a CPU time.
+// abandoned returns those of the sessions, found at the given CPU time, that have had no client for abandonedAfter.
 func (g *gate) abandoned(found []holder, cpu int64, now time.Time) (long []holder) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

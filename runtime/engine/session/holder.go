@@ -16,20 +16,21 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-// sessionName is what the processes of helper/helper.c are called.
+// helperName is the process name of helper/helper.c.
 const sessionName = "vz-session"
 
-// programPath is where that program is inside. Another version has another name: the old one may be running.
+// helperPath returns the path of the helper in a container. Each version has its own name, because an older one may
+// still be running.
 func programPath() string {
 	return fmt.Sprintf("dev/.%s-%08x", sessionName, crc32.ChecksumIEEE([]byte(sessionProgram)))
 }
 
-// InstallHelper puts it into a root, unless it is there. It lies in the private layer, because a program from elsewhere, or
-// one without a name, is more than a checkpoint can carry for nothing.
+// InstallHelper writes the helper program into a root unless it is already there. It must be in the private layer,
+// because a checkpoint of a program from outside, or of an unnamed one, would be expensive.
 func InstallHelper(path string) error {
 	root, err := os.OpenRoot(path)
 	if err != nil {
-		return fmt.Errorf("open the container's root: %w", err)
+		return fmt.Errorf("failed to open the container's root: %w", err)
 	}
 	defer root.Close()
 	name := programPath()
@@ -42,23 +43,23 @@ func InstallHelper(path string) error {
 		err = atomicfile.WriteInRootNoSync(root, name, []byte(sessionProgram), 0o755, int(owner.Uid), int(owner.Gid))
 	}
 	if err != nil {
-		return fmt.Errorf("put the program that holds sessions into the container: %w", err)
+		return fmt.Errorf("failed to install the exec helper in the container: %w", err)
 	}
 	return nil
 }
 
-// holder is a process that holds the ends of a command.
+// holder is the helper process that holds the terminal or pipes of a command.
 type holder struct {
 	session      string
 	pid, command int
 }
 
-// holders finds them among a container's processes by their arguments.
+// holders identifies the holders among a container's processes by their arguments.
 func holders(pids []int) (found []holder) {
 	for _, pid := range pids {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 		if err != nil || !bytes.HasPrefix(b, []byte("/dev/."+sessionName+"-")) {
-			continue // it has ended, or is another one
+			continue // exited, or not a helper
 		}
 		words := strings.Split(strings.TrimRight(string(b), "\x00"), "\x00")
 		if len(words) == 2 {
@@ -68,20 +69,21 @@ func holders(pids []int) (found []holder) {
 	return found
 }
 
-// neverBegan says whether a command has ended before it became its program, as one does whose agent dies while it begins.
+// neverStarted reports whether a command exited before it executed its program. That happens if the agent dies while
+// starting it.
 func neverBegan(command int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", command))
 	return err == nil && bytes.Contains(b, []byte(" ("+sessionName+") Z "))
 }
 
-// isRoot says whether a process is run by the container's root, whom a set-uid program does not make of others.
+// isRoot reports whether the real uid of a process is the container's root. A setuid program does not change that uid.
 func isRoot(init, pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/uid_map", init))
 	ids := strings.Fields(string(b))
 	if err != nil || len(ids) < 3 || ids[0] != "0" {
 		return false
 	}
-	b, _ = os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // it may have ended
+	b, _ = os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // the process may have exited
 	_, uids, _ := strings.Cut(string(b), "\nUid:\t")
 	real, _, _ := strings.Cut(uids, "\t")
 	return real == ids[1]
@@ -97,11 +99,11 @@ func firstChild(pid int) int {
 	return child
 }
 
-// parentOf returns a process's parent, 0 when it has ended; sessionOf the leader of its session.
+// parentOf and sessionOf return the parent and the session leader of a process, or 0 if it has exited.
 func parentOf(pid int) int  { return statField(pid, 1) }
 func sessionOf(pid int) int { return statField(pid, 3) }
 
-// statField is a number that /proc/PID/stat has behind the name.
+// statField returns the nth numeric field after the name in /proc/PID/stat.
 func statField(pid, n int) int {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -115,25 +117,25 @@ func statField(pid, n int) int {
 	return v
 }
 
-// process is one that does not become another when it ends and its number is given away.
+// process refers to a process by pidfd, so that it is safe against pid reuse.
 type process struct {
 	pid int
 	fd  *os.File
 }
 
-// openProcess returns runtime.ErrNoSession for one that has ended.
+// openProcess returns runtime.ErrNoSession if the process has exited.
 func openProcess(pid int) (process, error) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err == unix.ESRCH || pid == 0 {
 		return process{}, runtime.ErrNoSession
 	}
 	if err != nil {
-		return process{}, fmt.Errorf("watch process %d: %w", pid, err)
+		return process{}, fmt.Errorf("failed to watch process %d: %w", pid, err)
 	}
 	return process{pid, os.NewFile(uintptr(fd), "pidfd")}, nil
 }
 
-// with runs f on the descriptor, as long as it is open.
+// with calls f with the pidfd, unless it has been closed.
 func (p process) with(f func(pidfd int) error) error {
 	conn, err := p.fd.SyscallConn()
 	if err != nil {
@@ -145,35 +147,35 @@ func (p process) with(f func(pidfd int) error) error {
 	return err
 }
 
-// signal does nothing to a process that has ended.
+// signal ignores a process that has exited.
 func (p process) signal(sig unix.Signal) error {
 	err := p.with(func(pidfd int) error { return unix.PidfdSendSignal(pidfd, sig, nil, 0) })
 	if err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("signal process %d: %w", p.pid, err)
+		return fmt.Errorf("failed to signal process %d: %w", p.pid, err)
 	}
 	return nil
 }
 
-// take gets a descriptor, which must be of the given type: it may be anything that a container has made.
+// take copies a file descriptor from the process. It checks the type, because the container controls the descriptor.
 func (p process) take(fd int, is func(unix.Stat_t) bool) (*os.File, error) {
 	got := -1
 	err := p.with(func(pidfd int) (err error) { got, err = unix.PidfdGetfd(pidfd, fd, 0); return err })
 	if err != nil {
-		return nil, fmt.Errorf("take an end of the command: %w", err)
+		return nil, fmt.Errorf("failed to get a file descriptor from the exec helper: %w", err)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(got, &st); err != nil || !is(st) {
-		return nil, errors.Join(errors.New("what holds the command's ends has something else there"), err, unix.Close(got))
+		return nil, errors.Join(errors.New("the exec helper holds a file descriptor of an unexpected type"), err, unix.Close(got))
 	}
 	if err := unix.SetNonblock(got, true); err != nil {
-		return nil, fmt.Errorf("take an end of the command: %w", errors.Join(err, unix.Close(got)))
+		return nil, fmt.Errorf("failed to get a file descriptor from the exec helper: %w", errors.Join(err, unix.Close(got)))
 	}
 	return os.NewFile(uintptr(got), "session"), nil
 }
 
 func isPipe(st unix.Stat_t) bool { return st.Mode&unix.S_IFMT == unix.S_IFIFO }
 
-// isMaster says whether it is /dev/ptmx.
+// isMaster reports whether a file is /dev/ptmx.
 func isMaster(st unix.Stat_t) bool {
 	return st.Mode&unix.S_IFMT == unix.S_IFCHR && unix.Major(st.Rdev) == 5 && unix.Minor(st.Rdev) == 2
 }

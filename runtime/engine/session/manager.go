@@ -59,9 +59,9 @@ func (m *Manager) Resume(id int) { m.gates.of(id).open() }
 // Release reports that a container no longer runs here. Its paused sessions return runtime.ErrMoved.
 func (m *Manager) Release(id int) { m.gates.leave(id) }
 
-// Exec runs a command inside and returns its exit code, or goes on with one that runs already. A command does not outlive
-// its session: when ctx ends it is hung up, as on a terminal that is lost, unless the cause is runtime.ErrAway. It does outlive this process, and it moves with
-// the container: runtime.ErrMoved says that it goes on elsewhere, from where this call has left it.
+// Exec runs a command in a container, or attaches to a running one, and returns its exit code. When ctx is done the
+// command is hung up, unless the cause is runtime.ErrDetached. The command survives this process and migrates with the
+// container. After runtime.ErrMoved, attach on the new host to continue where this call stopped.
 func (m *Manager) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error) {
 	st, err := m.oci.Status(id)
 	if err != nil {
@@ -82,17 +82,18 @@ func (m *Manager) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int,
 	s, err := m.open(ctx, gate, id, st.PID, o)
 	gate.exit()
 	if err != nil {
-		return 0, fmt.Errorf("run a command in container %d: %w", id, err)
+		return 0, fmt.Errorf("failed to run a command in container %d: %w", id, err)
 	}
 	defer gate.yield(s.id, s.files...)
 	defer s.close()
 	return s.run(ctx, o)
 }
 
-// beginTime is how long a command may take to begin. What is to say so is the container's, and may never do it.
+// startTimeout bounds the wait for the helper's ready message. The container controls the helper, which may never send
+// it.
 const beginTime = 30 * time.Second
 
-// open finds or begins a session.
+// open attaches to a session or starts it.
 func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.ExecOptions) (s *session, err error) {
 	if !gate.claim(o.Session) {
 		return nil, runtime.ErrInUse
@@ -116,7 +117,7 @@ func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.
 	return s, err
 }
 
-// begin starts a command, which waits for a word on its socket before it becomes the program.
+// start starts a command, which waits for a byte on its socket before it executes the program.
 func (m *Manager) begin(ctx context.Context, id, init int, o runtime.ExecOptions) (_ *session, err error) {
 	if err := InstallHelper(fmt.Sprintf("/proc/%d/root", init)); err != nil {
 		return nil, err
@@ -143,12 +144,12 @@ func (m *Manager) begin(ctx context.Context, id, init int, o runtime.ExecOptions
 		defer end.Close()
 		pid, err := m.oci.Spawn(ctx, id, inside, end)
 		if err == nil {
-			go func() { _, _ = procwait.Status(context.Background(), pid) }() // no PID 1 can end before our own dead child is taken note of
+			go func() { _, _ = procwait.Status(context.Background(), pid) }() // PID 1 cannot exit until our child is reaped
 		}
 		started <- err
 	}()
 	command, err := hello(ctx, conn)
-	if failed := <-started; failed != nil && err != nil { // without the second, runc was killed when it had done its work
+	if failed := <-started; failed != nil && err != nil { // if only failed is set, runc was killed after it had done its work
 		return nil, failed
 	}
 	if err != nil {
@@ -160,13 +161,13 @@ func (m *Manager) begin(ctx context.Context, id, init int, o runtime.ExecOptions
 	}
 	s.conn = conn
 	if _, err = conn.Write([]byte{1}); err != nil {
-		return nil, fmt.Errorf("let the command go: %w", errors.Join(err, s.close()))
+		return nil, fmt.Errorf("failed to start the command: %w", errors.Join(err, s.close()))
 	}
 	return s, nil
 }
 
-// attach finds a session that is under way. Everybody inside can look like what holds one, and would be told what is typed
-// there, but only root runs as root.
+// attach finds a running session. Any process in the container can imitate a holder and would then receive the input,
+// so the holder of a root session must run as root.
 func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) {
 	pids, err := m.cgroups.PIDs(id)
 	if err != nil {
@@ -180,25 +181,25 @@ func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) 
 	return nil, runtime.ErrNoSession
 }
 
-// socketPair returns a socket that learns who speaks to it, and the other end for a child.
+// socketPair returns a socket that receives its peer's credentials, and the other end for a child process.
 func socketPair() (*net.UnixConn, *os.File, error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make a socket for the command: %w", err)
+		return nil, nil, fmt.Errorf("failed to create a socket for the command: %w", err)
 	}
 	own, end := os.NewFile(uintptr(fds[0]), "session"), os.NewFile(uintptr(fds[1]), "session")
 	defer own.Close()
 	if err := unix.SetsockoptInt(fds[0], unix.SOL_SOCKET, unix.SO_PASSCRED, 1); err != nil {
-		return nil, nil, fmt.Errorf("make a socket for the command: %w", errors.Join(err, end.Close()))
+		return nil, nil, fmt.Errorf("failed to create a socket for the command: %w", errors.Join(err, end.Close()))
 	}
 	conn, err := net.FileConn(own)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make a socket for the command: %w", errors.Join(err, end.Close()))
+		return nil, nil, fmt.Errorf("failed to create a socket for the command: %w", errors.Join(err, end.Close()))
 	}
 	return conn.(*net.UnixConn), end, nil
 }
 
-// hello waits for the command's word that it is there, and returns its pid as this host numbers it.
+// awaitReady waits for the command's ready message and returns its host pid.
 func hello(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
@@ -206,42 +207,42 @@ func hello(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 	n, m, _, _, err := conn.ReadMsgUnix(said, control)
 	switch {
 	case ctx.Err() != nil:
-		return 0, fmt.Errorf("wait for the command to begin: %w", ctx.Err())
+		return 0, fmt.Errorf("failed to wait for the command to start: %w", ctx.Err())
 	case err != nil && !errors.Is(err, io.EOF):
-		return 0, fmt.Errorf("wait for the command: %w", err)
+		return 0, fmt.Errorf("failed to wait for the command: %w", err)
 	case n == 0:
-		return 0, errors.New("it ended before it began")
+		return 0, errors.New("the command exited before it started")
 	case said[0] != 'r':
-		return 0, fmt.Errorf("no terminal or pipe can be had inside: %w", syscall.Errno(said[0]))
+		return 0, fmt.Errorf("failed to create a terminal or pipe in the container: %w", syscall.Errno(said[0]))
 	}
 	messages, err := unix.ParseSocketControlMessage(control[:m])
 	if err != nil || len(messages) == 0 {
-		return 0, fmt.Errorf("nobody knows which process the command is: %w", err)
+		return 0, fmt.Errorf("failed to read the pid of the command: %w", err)
 	}
 	from, err := unix.ParseUnixCredentials(&messages[0])
 	if err != nil {
-		return 0, fmt.Errorf("nobody knows which process the command is: %w", err)
+		return 0, fmt.Errorf("failed to read the pid of the command: %w", err)
 	}
 	return int(from.Pid), nil
 }
 
-// whyNot says why a program could not be begun, with the exit code that shells use for it.
+// execFailure returns the shell's exit code and a message for a program that could not be executed.
 func whyNot(program string, errno syscall.Errno) (code int, said string) {
 	switch errno {
 	case unix.ENOENT, unix.ENOTDIR:
 		return 127, "there is no program " + program + " in the container"
 	case unix.ELIBACC:
-		return 127, program + " cannot be run: what is to interpret it is not in the container"
+		return 127, program + " cannot be run: its interpreter is not in the container"
 	case unix.EACCES, unix.EISDIR, unix.EPERM:
-		return 126, program + " cannot be run: it is no program, or may not be executed"
+		return 126, program + " cannot be run: it is not an executable file"
 	case unix.ENOEXEC:
-		return 126, program + " cannot be run: it is for another machine, or no program"
+		return 126, program + " cannot be run: it is built for another architecture, or is not a program"
 	}
 	return 126, fmt.Sprintf("%s cannot be run: %v", program, errno)
 }
 
-// detach makes the sessions of a container processes of its own that a checkpoint takes along: those whose parents are
-// outside are children of PID 1 when their parents have ended.
+// detach kills the helpers whose parent is outside of the container. Their sessions become children of PID 1, so that a
+// checkpoint includes them.
 func (m *Manager) detach(id int) error {
 	found, err := m.external(id)
 	if err != nil {
@@ -252,13 +253,13 @@ func (m *Manager) detach(id int) error {
 			continue
 		}
 		if err := endNow(p.PID); err != nil {
-			return fmt.Errorf("leave the session %d of container %d to itself: %w", p.PID, id, err)
+			return fmt.Errorf("failed to detach session %d of container %d: %w", p.PID, id, err)
 		}
 	}
 	return nil
 }
 
-// endNow kills a process and takes note of its end, if that is for us to do.
+// killAndReap kills a process and reaps it if it is our child.
 func endNow(pid int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), gateTime)
 	defer cancel()
@@ -269,7 +270,7 @@ func endNow(pid int) error {
 	return err
 }
 
-// WithoutHelpers leaves out those processes from outside that detach will deal with.
+// WithoutHelpers removes from ps the helper processes that Pause will kill.
 func WithoutHelpers(ps []runtime.Process) []runtime.Process {
 	return slices.DeleteFunc(ps, func(p runtime.Process) bool { return p.Foreign && p.Name == sessionName })
 }

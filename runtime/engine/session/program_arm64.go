@@ -1,6 +1,6 @@
 package session
 
-import _ "embed" // the program that holds a session
+import _ "embed" // for the helper program
 
 //go:embed helper/helper-arm64
 var sessionProgram string

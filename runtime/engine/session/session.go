@@ -20,34 +20,33 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/engine/procwait"
 )
 
-// Of a command that has ended, or is to.
 const (
-	hangUpTime    = 2 * time.Second        // to end when it is hung up
-	pipePatience  = 2 * time.Second        // for what its children still write
-	ttyPatience   = 200 * time.Millisecond // for the same on a terminal
+	hangUpTime    = 2 * time.Second        // for a command to exit after SIGHUP
+	pipePatience  = 2 * time.Second        // for output of its children after it has exited
+	ttyPatience   = 200 * time.Millisecond // the same on a terminal
 	sessionChunk  = 32 << 10
-	unread        = 2 << 20 // more than pipes hold, bytes: what comes after it was not said by the command
-	endOfTransmit = 4       // the key that ends the input of a terminal
+	unread        = 2 << 20 // bytes, more than the pipes hold: later output is not the command's
+	endOfTransmit = 4       // Ctrl-D
 )
 
-// session is a command inside, with the far ends of its terminal or pipes, which its holder has too.
+// session is a command in a container, with copies of the terminal or pipes that its holder keeps.
 type session struct {
 	id      string
 	command process
 	holder  process
 	tty     bool
 	gate    *gate
-	conn    *net.UnixConn // on which it says why it could not begin; nil: it has begun
-	in      *os.File      // nil: its input has ended
-	out     [2]*os.File   // standard output and error; of a terminal only the first
+	conn    *net.UnixConn // reports why the exec failed; nil for a reattached session
+	in      *os.File      // nil after the end of input
+	out     [2]*os.File   // stdout and stderr; a terminal has only the first
 	files   []*os.File
 
-	writing atomic.Int32 // how many outputs wait for the user now
-	passed  atomic.Int64 // bytes that the user has
+	writing atomic.Int32 // number of writes to the client in progress
+	passed  atomic.Int64 // bytes delivered to the client
 }
 
-// openSession finds the holder of a command. Which process that is was said by the container: one that is not inside, as the
-// parent of its init, is nobody to signal or to take descriptors from.
+// openSession finds the holder of a command. The container supplies the command's pid, so the holder must be checked:
+// the parent of init is outside, and we must not signal it or take its descriptors.
 func (m *Manager) openSession(id, command int, o runtime.ExecOptions) (s *session, err error) {
 	s = &session{id: o.Session, tty: o.TTY}
 	if s.command, err = openProcess(command); err != nil {
@@ -56,7 +55,7 @@ func (m *Manager) openSession(id, command int, o runtime.ExecOptions) (s *sessio
 	if s.holder, err = openProcess(parentOf(command)); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
-	pids, err := m.cgroups.PIDs(id) // only now: both numbers belong to what was opened
+	pids, err := m.cgroups.PIDs(id) // after the opens, so that neither pid can have been reused
 	if err == nil && (!slices.Contains(pids, s.holder.pid) || parentOf(command) != s.holder.pid) {
 		err = runtime.ErrNoSession
 	}
@@ -66,7 +65,7 @@ func (m *Manager) openSession(id, command int, o runtime.ExecOptions) (s *sessio
 	return s, nil
 }
 
-// newSession takes the ends of a command from its holder.
+// newSession takes the terminal or pipes of a command from its holder.
 func (m *Manager) newSession(id, command int, o runtime.ExecOptions) (_ *session, err error) {
 	s, err := m.openSession(id, command, o)
 	if err != nil {
@@ -103,10 +102,10 @@ func (m *Manager) newSession(id, command int, o runtime.ExecOptions) (_ *session
 	return s, err
 }
 
-// letGo closes the command's ends, which stops those who read there.
+// closeFiles closes the terminal or pipes, which interrupts their readers.
 func (s *session) letGo() {
 	for _, f := range s.files {
-		go f.Close() // a container that makes an end a blocking one holds up who reads there, and who closes it then
+		go f.Close() // Close blocks during a read if the container has made the file blocking
 	}
 }
 
@@ -121,7 +120,7 @@ func (s *session) close() (err error) {
 	return err
 }
 
-// run copies what goes in and out until the command has ended.
+// run copies input and output until the command exits.
 func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 	out := s.copyOut(ctx, o)
 	go s.copyIn(ctx, o)
@@ -156,8 +155,8 @@ func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 	return code, s.finish(ctx)
 }
 
-// drain returns when what a command has said was passed on, however slow its user reads, or long its container is frozen. What
-// others inside still hold open is given up after a while.
+// drain waits until the command's output is delivered, however slow the client is or however long the container is
+// frozen. If other processes keep the output open, it gives up after the timeout.
 func (s *session) drain(out *sync.WaitGroup, patience time.Duration) {
 	done := make(chan struct{})
 	go func() { out.Wait(); close(done) }()
@@ -180,8 +179,8 @@ func (s *session) drain(out *sync.WaitGroup, patience time.Duration) {
 	}
 }
 
-// exitCode is that of a process whose end nobody has taken note of, as its holder takes care. If the container has ended,
-// it was killed.
+// exitCode returns the exit code of a command, which its holder leaves unreaped. If the command is gone, it was killed
+// with the container.
 func exitCode(pid int) int {
 	status, err := procwait.ZombieStatus(pid)
 	switch {
@@ -193,28 +192,28 @@ func exitCode(pid int) int {
 	return status.ExitStatus()
 }
 
-// notBegun is the exit code of a command that could not become the program.
+// execFailed is the exit code of a command that could not execute its program.
 const notBegun = 127
 
-// explain says why a program could not be run, if it could not, and returns its exit code.
+// explain prints why the program could not be executed, if that was the case, and returns the exit code.
 func (s *session) explain(o runtime.ExecOptions) int {
 	why := make([]byte, 1)
-	_ = s.conn.SetReadDeadline(time.Now().Add(ttyPatience)) // it was said before the end, if it was
+	_ = s.conn.SetReadDeadline(time.Now().Add(ttyPatience)) // any reason was sent before the exit
 	if n, _ := s.conn.Read(why); n == 0 {
-		return notBegun // it has begun, and returned that itself
+		return notBegun // the program itself returned 127
 	}
 	code, said := whyNot(o.Args[0], syscall.Errno(why[0]))
 	to, end := o.Stderr, "\n"
 	if s.tty {
-		to, end = o.Stdout, "\r\n" // the terminal outside is raw
+		to, end = o.Stdout, "\r\n" // the client's terminal is raw
 	}
 	if to != nil {
-		_, _ = io.WriteString(to, said+end) // who asked may be gone
+		_, _ = io.WriteString(to, said+end) // the client may be gone
 	}
 	return code
 }
 
-// finish has the holder end, which nobody needs any more.
+// finish terminates the holder.
 func (s *session) finish(ctx context.Context) error {
 	if err := s.gate.enter(ctx); err != nil {
 		return err
@@ -233,7 +232,7 @@ func (s *session) finish(ctx context.Context) error {
 	return err
 }
 
-// hangUp ends a command, by force if need be.
+// hangUp sends SIGHUP to a command, and SIGKILL if it does not exit.
 func (s *session) hangUp(ctx context.Context) error {
 	for _, sig := range []unix.Signal{unix.SIGHUP, unix.SIGKILL} {
 		if err := s.signal(ctx, sig); err != nil {
@@ -257,13 +256,13 @@ func (s *session) signal(ctx context.Context, sig unix.Signal) error {
 	return s.command.signal(sig)
 }
 
-// control passes signals and sizes on until the command has ended.
+// control forwards signals and terminal sizes until the command exits.
 func (s *session) control(o runtime.ExecOptions, ended <-chan struct{}) {
 	for {
 		select {
 		case sig, ok := <-o.Signal:
 			if n, known := sig.(syscall.Signal); ok && known {
-				_ = s.command.signal(n) // the kernel refuses what is no signal
+				_ = s.command.signal(n) // the kernel rejects invalid signals
 			}
 		case size, ok := <-o.Resize:
 			if ok && s.tty {
@@ -280,16 +279,16 @@ func (s *session) resize(size runtime.Size) {
 	if err != nil {
 		return
 	}
-	_ = conn.Control(func(fd uintptr) { // it only looks worse without
+	_ = conn.Control(func(fd uintptr) { // a failure is only cosmetic
 		_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: size.Rows, Col: size.Cols})
 	})
 }
 
-// copyOut copies what the command says until nobody inside has the other end any more.
+// copyOut copies the output until no process in the container has it open.
 func (s *session) copyOut(ctx context.Context, o runtime.ExecOptions) *sync.WaitGroup {
 	to := [2]io.Writer{o.Stdout, o.Stderr}
 	if same(o.Stdout, o.Stderr) {
-		one := &locked{w: o.Stdout} // who gave one writer for both is not to get two at once
+		one := &locked{w: o.Stdout} // a shared writer must not get concurrent writes
 		to = [2]io.Writer{one, one}
 	}
 	var all sync.WaitGroup
@@ -306,12 +305,12 @@ func (s *session) copyOut(ctx context.Context, o runtime.ExecOptions) *sync.Wait
 					_, err := to[i].Write(buf[:n])
 					s.writing.Add(-1)
 					if err != nil {
-						return // nobody listens any more
+						return // the client is gone
 					}
 				}
 				s.passed.Add(int64(n))
 				if err != nil {
-					return // EIO is a terminal's end
+					return // a terminal reports EOF as EIO
 				}
 			}
 		})
@@ -319,7 +318,7 @@ func (s *session) copyOut(ctx context.Context, o runtime.ExecOptions) *sync.Wait
 	return &all
 }
 
-// copyIn copies what the command is told, and ends its input.
+// copyIn copies the input to the command and then signals EOF.
 func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
 	taken := func(n int) {
 		if o.Taken != nil {
@@ -336,7 +335,7 @@ func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
 			}
 			switch {
 			case errors.Is(err, runtime.ErrMoved), ctx.Err() != nil:
-				if done > 0 { // 0 would be the end
+				if done > 0 { // 0 would mean EOF
 					taken(done)
 				}
 				return
@@ -353,7 +352,7 @@ func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
 			return
 		}
 	}
-	if s.in == nil || s.tty && o.Stdin == nil || ctx.Err() != nil { // who only leaves has not ended the input
+	if s.in == nil || s.tty && o.Stdin == nil || ctx.Err() != nil { // detaching is not EOF
 		return
 	}
 	if s.tty {
@@ -370,7 +369,7 @@ func (s *session) copyIn(ctx context.Context, o runtime.ExecOptions) {
 	taken(0)
 }
 
-// gated reads or writes when the gate is open. A write may be cut short with what was written and runtime.ErrMoved.
+// gated reads or writes once the gate is open. A write may return a partial count with runtime.ErrMoved.
 func (s *session) gated(ctx context.Context, do func([]byte) (int, error), b []byte) (done int, err error) {
 	for {
 		if err := s.gate.enter(ctx); err != nil {

@@ -1,5 +1,5 @@
-# The programs are kept beside their source, so that nobody needs a C compiler. They were built by gcc 12.2.0 of Debian 12;
-# a test builds the one of its machine again and compares.
+# The programs are committed, so that a build needs no C compiler. They were built by gcc 12.2.0 of Debian 12;
+# a test rebuilds the one for its architecture and compares it.
 OUT = .
 CFLAGS = -Os -Wall -Wno-parentheses -static -nostdlib -ffreestanding -fno-pic -no-pie -fno-stack-protector \
 	-fno-asynchronous-unwind-tables -fno-ident -s -Wl,--build-id=none,-z,noseparate-code,-z,noexecstack,-n

@@ -1,17 +1,17 @@
-// vz-session holds the far ends of a command that exec runs in a container, so that a checkpoint takes them along:
+// vz-session holds the terminal or pipes of a command that exec runs in a container, so that a checkpoint includes them:
 //
 //	vz-session ID tty|pipes PROGRAM [ARG...]
 //
-// Its standard input is a socket of the agent. Three processes come of it:
+// Its standard input is a socket to the agent. It forks into three processes:
 //
-//	parent   waits for the holder, because PID 1 of a container need not. It is the only one whose own parent is
-//	         outside; the agent kills it before a checkpoint, and the holder becomes a child of PID 1.
-//	holder   keeps the terminal's master as descriptor 0, or the far ends of three pipes as 0, 1 and 2. The agent takes
-//	         them from it (pidfd_getfd), here or where the container has moved to. SIGUSR1: close the input. SIGTERM:
-//	         the command's end was read, or is of no interest.
-//	command  says "r" on the socket, waits for a byte, and becomes the program. If that fails it says why: errno.
+//	parent   reaps the holder, because the container's PID 1 might not. Only its parent is outside of the container.
+//	         The agent kills it before a checkpoint, and the holder becomes a child of PID 1.
+//	holder   keeps the terminal's master as descriptor 0, or the outer ends of three pipes as 0, 1 and 2. The agent copies
+//	         them with pidfd_getfd, also after a migration. SIGUSR1 closes the input. SIGTERM means that the command's
+//	         exit status was read or is not needed.
+//	command  writes "r" to the socket, waits for a byte, and executes the program. If that fails it writes errno.
 //
-// It uses no library and no memory but its stack: that is dumped in no time.
+// It uses no library and no memory but its stack, so it adds almost nothing to a dump.
 
 #include <errno.h>
 #include <fcntl.h>
@@ -45,21 +45,21 @@ static _Noreturn void fail(long error) {
 	quit(127);
 }
 
-// forget blanks the arguments from one on, so that nobody who looks for the program finds this.
+// forget blanks the arguments from an index on, so that a search for the program does not find the helper.
 static void forget(char **argv, int from) {
 	for (char **a = argv + from; *a; a++)
 		for (volatile char *p = *a; *p; p++) *p = 0;
 	sys(SYS_chdir, (long)"/", 0, 0, 0, 0);
 }
 
-// run becomes the program at a path. A file that is there and yet is not found lacks its interpreter.
+// run executes the program at a path. ENOENT for an existing file means that it lacks its interpreter.
 static long run(const char *path, char **argv, char **envp) {
 	long e = sys(SYS_execve, (long)path, (long)argv, (long)envp, 0, 0);
 	if (e == -ENOENT && sys(SYS_faccessat, AT_FDCWD, (long)path, 0, 0, 0) == 0) e = -ELIBACC;
 	return e;
 }
 
-// search becomes the program of a name, as execvp does.
+// search executes a program by name, as execvp does.
 static long search(char **argv, char **envp) {
 	const char *path = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", *name = argv[0];
 	for (const char *p = name; *p; p++)

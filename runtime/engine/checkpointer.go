@@ -68,19 +68,19 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if err := footprint.Save(images); err != nil {
 		return err
 	}
-	if err := c.identities.writeIdentity(s, images, len(found) > 0); err != nil {
+	if err := c.identities.save(s, images, len(found) > 0); err != nil {
 		return err
 	}
-	if err := errors.Join(c.identities.reserveIdentity(s.ID, images), c.writeOpenFiles(s, root, images)); err != nil {
+	if err := errors.Join(c.identities.reserve(s.ID, images), c.writeOpenFiles(s, root, images)); err != nil {
 		return err
 	}
 	if err := c.dump(s, root, images, nil, false, nil); err != nil {
 		return err
 	}
-	if moved, err := c.AssertFrozen(ctx, s.ID); err != nil || moved {
+	if thawed, err := c.AssertFrozen(ctx, s.ID); err != nil || thawed {
 		return errors.Join(err, fmt.Errorf("container %d was thawed while its memory was written", s.ID))
 	}
-	return syncAll(images)
+	return syncFS(images)
 }
 
 // MemoryDir returns the directory for the memory of a suspended container. Renaming a complete checkpoint to it marks
@@ -107,7 +107,7 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 const (
 	freezeTries = 60                   // 3.5 s
 	eventTries  = 8                    // 56 ms, for pending inotify events, which do not fail the dump
-	acceptTime  = 2 * time.Millisecond // multiplied by the number of the attempt
+	retryDelay  = 2 * time.Millisecond // multiplied by the number of the attempt
 )
 
 // Freeze freezes the processes of a container and closes its ports. Exec sessions are reparented to the container's
@@ -118,7 +118,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	}
 	defer c.pauses.lock(id)() // WhileFrozen must not thaw what is frozen here
 	watched, _ := c.watched.LoadAndDelete(id)
-	unread, begun := watched.(func() bool)
+	unread, watching := watched.(func() bool)
 	waits := c.waitsOf(id)
 	for try := 1; ; try++ {
 		pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
@@ -127,7 +127,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
 		waits.Frozen()
-		if busy := c.connecting(id) || begun && try < eventTries && unread(); !busy || try == freezeTries {
+		if busy := c.connecting(id) || watching && try < eventTries && unread(); !busy || try == freezeTries {
 			break // the dump reports whatever still blocks it
 		}
 		if err := c.thaw(ctx, id); err != nil {
@@ -136,7 +136,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("failed to retry the freeze of container %d: %w", id, ctx.Err())
-		case <-time.After(time.Duration(try) * acceptTime):
+		case <-time.After(time.Duration(try) * retryDelay):
 		}
 	}
 	if err := c.network.Close(id); err != nil {
@@ -157,7 +157,7 @@ func (c *Checkpointer) connecting(id int) bool {
 
 // AssertFrozen freezes the container again if a killed CRIU has thawed it. It reports whether that had happened, in
 // which case the checkpoint may be out of date.
-func (c *Checkpointer) AssertFrozen(ctx context.Context, id int) (moved bool, err error) {
+func (c *Checkpointer) AssertFrozen(ctx context.Context, id int) (thawed bool, err error) {
 	frozen, err := c.cgroups.Frozen(id)
 	if err != nil {
 		return false, err
@@ -193,11 +193,11 @@ func (c *Checkpointer) waitsOf(id int) runtime.Waits {
 
 // BeginCheckpoint does the part of a checkpoint that is possible while the container runs.
 func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool) error {
-	ct, pid, err := c.running(s, root, pages, lazy)
+	ct, pid, err := c.describeRunning(s, root, pages, lazy)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(c.noteSettings(s, pid, images), c.identities.writeIdentity(s, images, false)); err != nil {
+	if err := errors.Join(c.saveSysctls(s, pid, images), c.identities.save(s, images, false)); err != nil {
 		return err
 	}
 	pids, err := ct.PIDs()
@@ -209,23 +209,23 @@ func (c *Checkpointer) BeginCheckpoint(s runtime.Spec, root, images string, page
 }
 
 func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.Pages, lazy bool, ready func()) error {
-	ct, pid, err := c.running(s, root, pages, lazy)
+	ct, pid, err := c.describeRunning(s, root, pages, lazy)
 	if err != nil {
 		return err
 	}
-	noted := runtime.Beside(func() error {
-		return errors.Join(c.noteOwn(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.writeIdentity(s, images, false))
+	saved := runtime.Beside(func() error {
+		return errors.Join(c.saveNetworkState(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.save(s, images, false))
 	})
 	err = c.criu.Dump(ct, pid, images, func() {
-		if noted() == nil && ready != nil {
+		if saved() == nil && ready != nil {
 			ready()
 		}
 	})
-	return errors.Join(err, noted())
+	return errors.Join(err, saved())
 }
 
 // describeRunning returns the description of a running container for CRIU, and the pid of its init.
-func (c *Checkpointer) running(s runtime.Spec, root string, pages *runtime.Pages, lazy bool) (ct runtime.Checkpoint, pid int, err error) {
+func (c *Checkpointer) describeRunning(s runtime.Spec, root string, pages *runtime.Pages, lazy bool) (ct runtime.Checkpoint, pid int, err error) {
 	st, err := c.oci.Status(s.ID)
 	if err == nil && !st.Running {
 		err = fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning)
@@ -239,7 +239,7 @@ func (c *Checkpointer) running(s runtime.Spec, root string, pages *runtime.Pages
 }
 
 // syncFS syncs the file system that contains dir.
-func syncAll(dir string) error {
+func syncFS(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return fmt.Errorf("failed to sync a checkpoint: %w", err)

@@ -23,14 +23,14 @@ type Directories struct {
 
 // Destroy removes everything of a container from this host (idempotent).
 func (d *Directories) Destroy(ctx context.Context, id int) error {
-	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id)); err != nil {
+	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id)); err != nil {
 		return err
 	}
-	return d.forget(id)
+	return d.remove(id)
 }
 
 // remove deletes the data of a container whose resources were released.
-func (d *Directories) forget(id int) error {
+func (d *Directories) remove(id int) error {
 	if err := errors.Join(d.network.Forget(id), d.roots.Remove(id)); err != nil {
 		return err
 	}
@@ -43,14 +43,14 @@ func (d *Directories) forget(id int) error {
 // Stash kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
 // the named volumes take.
 func (d *Directories) Park(ctx context.Context, id int, volumes []string) (int64, error) {
-	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id)); err != nil {
+	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id)); err != nil {
 		return 0, err
 	}
 	bytes, err := d.layers.Park(id, volumes)
 	if err != nil {
 		return 0, err
 	}
-	return bytes, d.forget(id)
+	return bytes, d.remove(id)
 }
 
 // Unstash makes the stashed layer the layer of a container that is not on this host.
@@ -60,12 +60,12 @@ func (d *Directories) Unpark(id int) error { return d.layers.Unpark(id) }
 func (d *Directories) DropParked(id int) error { return d.layers.DropParked(id) }
 
 // DropVolume removes a volume at once. The returned function deletes its data.
-func (d *Directories) DropVolume(name string) (rest func() error, err error) {
+func (d *Directories) DropVolume(name string) (purge func() error, err error) {
 	return d.volumes.DropVolume(name)
 }
 
 // waitForCRIU waits for any CRIU that a dead agent has left running in the container's saved directory.
-func (d *Directories) settleSaved(ctx context.Context, id int) error {
+func (d *Directories) waitForCRIU(ctx context.Context, id int) error {
 	var err error
 	for _, name := range []string{memoryNew, memory, memoryOld} {
 		if images := filepath.Join(d.dir.saved(id), name); exists(images) {
@@ -85,7 +85,7 @@ func (d *Directories) MissingVolume(name string) (string, error) {
 
 // MoveOut kills a container and removes it from this host like Destroy, but renames its directory and deletes no data.
 func (d *Directories) MoveOut(ctx context.Context, id int, to string) error {
-	if err := errors.Join(d.resources.release(ctx, id), d.settleSaved(ctx, id), d.network.Forget(id)); err != nil {
+	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id), d.network.Forget(id)); err != nil {
 		return err
 	}
 	return d.roots.MoveOut(id, to)

@@ -153,7 +153,7 @@ func (h *Host) Setup(ctx context.Context) error {
 	if err := os.MkdirAll(string(h.dir), 0o711); err != nil {
 		return fmt.Errorf("failed to create the container directory: %w", err)
 	}
-	if err := errors.Join(h.identities.reserveIdentities(), h.checkpointer.endPauses(ctx)); err != nil {
+	if err := errors.Join(h.identities.reserveAll(), h.checkpointer.endPauses(ctx)); err != nil {
 		return err
 	}
 	if err := h.network.Setup(ctx); err != nil {

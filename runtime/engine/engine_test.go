@@ -251,23 +251,23 @@ func TestCheckpoint(t *testing.T) {
 		from := count()
 		h.eventually("counting "+when, func() bool { return count() > from+5 })
 	}
-	for round, begun := range []string{"", "goes on", "is killed", "meets a semaphore"} {
+	for round, watching := range []string{"", "goes on", "is killed", "meets a semaphore"} {
 		goesOn("before the checkpoint")
 		images := filepath.Join(h.dir, fmt.Sprintf("images%d", round))
 		must(t, os.Mkdir(images, 0o755))
 		root, err := h.Lifecycle.Root(ctx, s)
 		must(t, err)
 		must(t, h.Migration.PrepareCheckpoint(s.ID, images))
-		if begun != "" {
+		if watching != "" {
 			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
 			must(t, h.Migration.Settle(ctx, images))
 			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
 			goesOn("while the checkpoint has begun")
 		}
-		if begun == "is killed" {
+		if watching == "is killed" {
 			h.killCriu(images)
 		}
-		if begun == "meets a semaphore" {
+		if watching == "meets a semaphore" {
 			h.makeSemaphore()
 		}
 		must(t, h.Checkpointer.Freeze(ctx, 101))
@@ -501,8 +501,8 @@ func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 			stat = string(b)
 		}
 	}
-	_, rest, found := strings.Cut(stat, "nr_throttled ")
-	n, err := strconv.Atoi(strings.Fields(rest + " ?")[0])
+	_, purge, found := strings.Cut(stat, "nr_throttled ")
+	n, err := strconv.Atoi(strings.Fields(purge + " ?")[0])
 	if !found || err != nil || n > 30 { // what runc does takes 60 periods of a tenth of a second at least
 		t.Errorf("it had to wait %d times: %v, %s", n, err, stat)
 	}

@@ -119,9 +119,9 @@ func TestProgramIsItsSource(t *testing.T) {
 		}
 		built, err := os.ReadFile(dir + "/" + name)
 		must(t, err)
-		kept, err := os.ReadFile(source + "/" + name)
+		suspension, err := os.ReadFile(source + "/" + name)
 		must(t, err)
-		if !bytes.Equal(built, kept) {
+		if !bytes.Equal(built, suspension) {
 			t.Errorf("%s/%s is not what its source becomes; run make in that folder", source, name)
 		}
 	}

@@ -42,7 +42,7 @@ func (e *Execer) Log(id int) (*os.File, error) {
 }
 
 // clockTicks is USER_HZ, the number of CPU time units per second in /proc.
-const ticks = 100
+const clockTicks = 100
 
 // Processes lists the processes of a running container.
 func (e *Execer) Processes(id int) ([]runtime.Running, error) {
@@ -59,7 +59,7 @@ func (e *Execer) Processes(id int) ([]runtime.Running, error) {
 	}
 	var out []runtime.Running
 	for _, pid := range pids {
-		if p, ok := running(pid); ok {
+		if p, ok := readProcess(pid); ok {
 			out = append(out, p)
 		}
 	}
@@ -80,9 +80,9 @@ func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
 		if err != nil {
 			return 0, p, err
 		}
-		for _, its := range pids {
-			if its == pid {
-				p, _ = running(pid)
+		for _, other := range pids {
+			if other == pid {
+				p, _ = readProcess(pid)
 				return id, p, nil
 			}
 		}
@@ -91,13 +91,13 @@ func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
 }
 
 // readProcess reads a process from /proc. It returns false if the process has exited.
-func running(pid int) (p runtime.Running, ok bool) {
+func readProcess(pid int) (p runtime.Running, ok bool) {
 	stat, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	status, err2 := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err1 != nil || err2 != nil {
 		return p, false
 	}
-	p = parseRunning(string(stat), string(status))
+	p = parseProcess(string(stat), string(status))
 	p.PID = pid
 	if command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && len(command) > 0 {
 		p.Command = printable(string(bytes.TrimRight(bytes.ReplaceAll(command, []byte{0}, []byte{' '}), " ")))
@@ -105,7 +105,7 @@ func running(pid int) (p runtime.Running, ok bool) {
 	return p, true
 }
 
-func parseRunning(stat, status string) (p runtime.Running) {
+func parseProcess(stat, status string) (p runtime.Running) {
 	open, end := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
 	if open < 0 || end < open {
 		return p
@@ -115,7 +115,7 @@ func parseRunning(stat, status string) (p runtime.Running) {
 		user, _ := strconv.ParseInt(f[11], 10, 64)
 		system, _ := strconv.ParseInt(f[12], 10, 64)
 		p.State = f[0]
-		p.CPU = time.Duration(user+system) * time.Second / ticks
+		p.CPU = time.Duration(user+system) * time.Second / clockTicks
 		p.Threads, _ = strconv.Atoi(f[17])
 	}
 	for line := range strings.Lines(status) {

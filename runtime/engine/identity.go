@@ -20,7 +20,7 @@ type identities struct {
 // identityImage is the file of a checkpoint that holds the runtime.Identity which its processes rely on.
 const identityImage = "vz-identity.img"
 
-func (i *identities) identity(s runtime.Spec) (runtime.Identity, error) {
+func (i *identities) read(s runtime.Spec) (runtime.Identity, error) {
 	template, err := i.images.Path(s.Template)
 	if err != nil {
 		return runtime.Identity{}, err
@@ -28,12 +28,12 @@ func (i *identities) identity(s runtime.Spec) (runtime.Identity, error) {
 	return i.roots.Identity(s, template)
 }
 
-// writeIdentity adds the identity to a checkpoint that has none. Required forbids a restore with other numbers.
-func (i *identities) writeIdentity(s runtime.Spec, images string, required bool) error {
+// save adds the identity to a checkpoint that has none. Required forbids a restore with other numbers.
+func (i *identities) save(s runtime.Spec, images string, required bool) error {
 	if exists(filepath.Join(images, identityImage)) {
 		return nil
 	}
-	identity, err := i.identity(s)
+	identity, err := i.read(s)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (i *identities) writeIdentity(s runtime.Spec, images string, required bool)
 }
 
 func readIdentity(images string) (*runtime.Identity, error) {
-	b, err := readOwn(images, identityImage)
+	b, err := readImageFile(images, identityImage)
 	var identity runtime.Identity
 	if err == nil {
 		err = json.Unmarshal(b, &identity)
@@ -57,7 +57,7 @@ func readIdentity(images string) (*runtime.Identity, error) {
 	return &identity, nil
 }
 
-func (i *identities) reserveIdentity(id int, images string) error {
+func (i *identities) reserve(id int, images string) error {
 	identity, err := readIdentity(images)
 	if err == nil {
 		i.roots.ReserveIdentity(id, *identity)
@@ -65,13 +65,13 @@ func (i *identities) reserveIdentity(id int, images string) error {
 	return err
 }
 
-// reserveIdentities reserves the device numbers of all checkpoints on this host's disk.
-func (i *identities) reserveIdentities() error {
+// reserveAll reserves the device numbers of all checkpoints on this host's disk.
+func (i *identities) reserveAll() error {
 	ids, err := i.dir.list()
 	for _, id := range ids {
 		snapshots, _ := fs.Glob(os.DirFS(i.dir.saved(id)), runtime.SnapshotsDir+"/*/"+memory) // the pattern is valid
 		for _, images := range append(snapshots, memory) {
-			_ = i.reserveIdentity(id, filepath.Join(i.dir.saved(id), images)) // a restore reports a damaged checkpoint
+			_ = i.reserve(id, filepath.Join(i.dir.saved(id), images)) // a restore reports a damaged checkpoint
 		}
 	}
 	return err

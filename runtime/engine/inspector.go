@@ -79,7 +79,7 @@ func (i *Inspector) WaitEnd(ctx context.Context, id int) (runtime.End, error) {
 }
 
 // tailSize is the number of bytes that tail reads.
-const lastWordsSize = 4 << 10
+const tailSize = 4 << 10
 
 // ExitReasonFromLog infers why a stopped container exited from its boot log or, for sysvinit and Upstart, from wtmp.
 // Use it when WaitExit did not see the exit.
@@ -87,7 +87,7 @@ func (i *Inspector) LastWords(id int) (runtime.End, error) {
 	for _, in := range []struct {
 		path string
 		says func([]byte) runtime.End
-	}{{bootLog, endIn}, {"var/log/wtmp", lastRunlevel}} {
+	}{{bootLog, parseExitReason}, {"var/log/wtmp", lastRunlevel}} {
 		b, err := i.tail(id, in.path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return "", fmt.Errorf("failed to read the exit reason of container %d: %w", id, err)
@@ -110,7 +110,7 @@ func (i *Inspector) tail(id int, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.NewSectionReader(f, max(0, st.Size()-lastWordsSize), lastWordsSize))
+	return io.ReadAll(io.NewSectionReader(f, max(0, st.Size()-tailSize), tailSize))
 }
 
 // Size and types of wtmp records; see utmp(5).
@@ -134,7 +134,7 @@ func lastRunlevel(wtmp []byte) runtime.End {
 }
 
 // parseExitReason finds the last shutdown message of systemd or busybox in a boot log.
-func endIn(log []byte) (end runtime.End) {
+func parseExitReason(log []byte) (end runtime.End) {
 	at := -1
 	for words, means := range map[string]runtime.End{
 		"systemd-shutdown[1]: Rebooting":      runtime.Rebooted,

@@ -39,14 +39,14 @@ func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 	if err != nil {
 		return err
 	}
-	kept, err := l.suspender.Suspension(s.ID)
+	suspension, err := l.suspender.Suspension(s.ID)
 	switch {
 	case err != nil:
 		return err
-	case st.Running && kept == "":
+	case st.Running && suspension == "":
 		return nil
-	case st.Running && kept == runtime.Resuming: // the previous agent died before thawing it
-		return l.suspender.goOn(ctx, s)
+	case st.Running && suspension == runtime.Resuming: // the previous agent died before thawing it
+		return l.suspender.finishResume(ctx, s)
 	}
 	if err := l.resources.release(ctx, s.ID); err != nil { // leftovers of a crash
 		return err
@@ -56,7 +56,7 @@ func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 			err = errors.Join(fmt.Errorf("failed to start container %d: %w", s.ID, l.disks.Blame(s.ID, err)), l.resources.release(context.WithoutCancel(ctx), s.ID))
 		}
 	}()
-	if kept == runtime.Suspended {
+	if suspension == runtime.Suspended {
 		return l.suspender.resume(ctx, s)
 	}
 	if err := l.suspender.DropMemory(ctx, s.ID); err != nil {
@@ -78,7 +78,7 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 	if err := l.roots.Personalize(s, root); err != nil {
 		return err
 	}
-	if err := l.clean(s, root); err != nil {
+	if err := l.resetVolatile(s, root); err != nil {
 		return err
 	}
 	if s.Mounted != nil {
@@ -86,7 +86,7 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 			return err
 		}
 	}
-	if err := l.resources.makeCgroup(s); err != nil {
+	if err := l.resources.createCgroup(s); err != nil {
 		return err
 	}
 	l.cgroups.Expect(s.ID)
@@ -109,7 +109,7 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 
 // resetVolatile empties the volatile directories and creates a new boot log. It runs before the container does, and
 // follows no link out of the root.
-func (l *Lifecycle) clean(s runtime.Spec, path string) error {
+func (l *Lifecycle) resetVolatile(s runtime.Spec, path string) error {
 	root, err := os.OpenRoot(path)
 	if err != nil {
 		return fmt.Errorf("failed to open the container's root: %w", err)
@@ -117,7 +117,7 @@ func (l *Lifecycle) clean(s runtime.Spec, path string) error {
 	defer root.Close()
 	owner := int(s.UIDBase)
 	for _, d := range l.oci.Volatile() {
-		err := errors.Join(l.empty(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
+		err := errors.Join(l.emptyDir(root, d.Path), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
 		if err != nil {
 			return fmt.Errorf("failed to empty /%s: %w", d.Path, err)
 		}
@@ -135,7 +135,7 @@ func (l *Lifecycle) clean(s runtime.Spec, path string) error {
 }
 
 // emptyDir deletes everything in dir except volatile directories, which could not be recreated on a full disk.
-func (l *Lifecycle) empty(root *os.Root, dir string) error {
+func (l *Lifecycle) emptyDir(root *os.Root, dir string) error {
 	if st, err := root.Lstat(dir); err != nil || !st.IsDir() {
 		return errors.Join(root.RemoveAll(dir), root.Mkdir(dir, 0o700))
 	}
@@ -151,7 +151,7 @@ func (l *Lifecycle) empty(root *os.Root, dir string) error {
 
 // Stop asks init to shut down, kills what remains after the timeout, and releases everything but the layer.
 func (l *Lifecycle) Stop(ctx context.Context, id int, timeout time.Duration) error {
-	if err := l.ask(ctx, id, timeout); err != nil {
+	if err := l.shutDown(ctx, id, timeout); err != nil {
 		return err
 	}
 	return l.resources.release(ctx, id)
@@ -159,7 +159,7 @@ func (l *Lifecycle) Stop(ctx context.Context, id int, timeout time.Duration) err
 
 // StopProcesses is the first half of Stop: the processes exit, but the root stays mounted.
 func (l *Lifecycle) End(ctx context.Context, id int, timeout time.Duration) error {
-	if err := l.ask(ctx, id, timeout); err != nil {
+	if err := l.shutDown(ctx, id, timeout); err != nil {
 		return err
 	}
 	if err := errors.Join(l.network.Close(id), l.cgroups.KillAll(ctx, id)); err != nil {

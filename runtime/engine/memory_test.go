@@ -70,8 +70,8 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, dump.CloseWithError(err))
 	must(t, err)
 	must(t, <-received)
-	if rest := send.Stats().Bytes; first < 16e6 || rest > first/8 {
-		t.Errorf("%d bytes in the first round, %d in the dump", first, rest)
+	if purge := send.Stats().Bytes; first < 16e6 || purge > first/8 {
+		t.Errorf("%d bytes in the first round, %d in the dump", first, purge)
 	}
 
 	must(t, h.Lifecycle.Kill(ctx, 101))

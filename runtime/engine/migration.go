@@ -70,7 +70,7 @@ func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images s
 	if err := m.roots.Prepare(s); err != nil {
 		return err
 	}
-	if err := m.resources.makeReady(ctx, s, filepath.Join(m.dir.container(s.ID), "root")); err != nil {
+	if err := m.resources.prepareRestore(ctx, s, filepath.Join(m.dir.container(s.ID), "root")); err != nil {
 		return err
 	}
 	return m.criu.Ready(images, 0)
@@ -82,12 +82,12 @@ func (m *Migration) PrepareRestore(ctx context.Context, s runtime.Spec, images s
 // Split and fill may be nil. Split rewrites the memory images while CRIU creates namespaces and mounts. Fill is called
 // once the processes' memory can be written, and runs concurrently with the rest.
 func (m *Migration) Restore(ctx context.Context, s runtime.Spec, images string, split, fill func() error) error {
-	return m.restorer.restore(ctx, s, images, restoring{split: split, fill: fill})
+	return m.restorer.restore(ctx, s, images, restoreOptions{split: split, fill: fill})
 }
 
 // RestoreLazily is like Restore, but the listener in the images directory supplies the memory on demand.
 func (m *Migration) RestoreLazily(ctx context.Context, s runtime.Spec, images string) error {
-	return m.restorer.restore(ctx, s, images, restoring{lazy: true})
+	return m.restorer.restore(ctx, s, images, restoreOptions{lazy: true})
 }
 
 // WaitForCRIU waits until no checkpoint or restore uses these images, including one that a dead agent started.

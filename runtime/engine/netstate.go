@@ -15,11 +15,11 @@ const (
 	settingsImage = "vz-sysctls.img"
 	firewallImage = "vz-firewall.img"
 	layoutImage   = "vz-network.img"
-	maxOwn        = 64 << 20 // bytes
+	maxImageFile  = 64 << 20 // bytes
 )
 
 // saveSysctls adds the container's network sysctls to a checkpoint, unless that was done before the freeze.
-func (c *Checkpointer) noteSettings(s runtime.Spec, pid int, images string) error {
+func (c *Checkpointer) saveSysctls(s runtime.Spec, pid int, images string) error {
 	file := filepath.Join(images, settingsImage)
 	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -31,8 +31,8 @@ func (c *Checkpointer) noteSettings(s runtime.Spec, pid int, images string) erro
 	return os.WriteFile(file, own, 0o600)
 }
 
-func (c *Checkpointer) noteOwn(s runtime.Spec, pid int, images string) error {
-	if err := c.noteSettings(s, pid, images); err != nil {
+func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) error {
+	if err := c.saveSysctls(s, pid, images); err != nil {
 		return err
 	}
 	own, err := c.network.Own(pid, s.NICs)
@@ -47,25 +47,25 @@ func (c *Checkpointer) noteOwn(s runtime.Spec, pid int, images string) error {
 
 // restoreNetwork plugs in a container before its processes are restored and applies its saved network state. Unless
 // whole is set, it skips what the kernel refuses.
-func (r *restorer) plugAgain(s runtime.Spec, pid int, images string, whole bool) (err error) {
+func (r *restorer) restoreNetwork(s runtime.Spec, pid int, images string, whole bool) (err error) {
 	if err := r.network.Plug(s.ID, pid, s.NICs, true); err != nil {
 		return err
 	}
 	var own runtime.Own
 	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout, firewallImage: &own.Firewall} {
-		if *to, err = readOwn(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // missing means unknown
+		if *to, err = readImageFile(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // missing means unknown
 			return err
 		}
 	}
 	return r.network.SetOwn(s.ID, pid, s.NICs, own, whole)
 }
 
-func readOwn(images, name string) ([]byte, error) {
+func readImageFile(images, name string) ([]byte, error) {
 	st, err := os.Stat(filepath.Join(images, name))
 	if err != nil {
 		return nil, err
 	}
-	if st.Size() > maxOwn {
+	if st.Size() > maxImageFile {
 		return nil, fmt.Errorf("%s is too large", name)
 	}
 	return os.ReadFile(filepath.Join(images, name))

@@ -48,7 +48,7 @@ func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a container that never started has no layer
 		return n, fmt.Errorf("failed to measure the private layer of container %d: %w", id, err)
 	}
-	if n.Saved, err = diskUse(p.dir.saved(id)); err != nil {
+	if n.Saved, err = diskUsage(p.dir.saved(id)); err != nil {
 		return n, fmt.Errorf("failed to measure the snapshots and saved memory of container %d: %w", id, err)
 	}
 	n.Disk = layer.Bytes + n.Saved
@@ -82,7 +82,7 @@ func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err
 			n.FileSystems = append(n.FileSystems, kind)
 		}
 	}
-	identity, err := p.identities.identity(s)
+	identity, err := p.identities.read(s)
 	if err != nil {
 		return n, err
 	}
@@ -124,7 +124,7 @@ func (p *Preflight) CheckIdentity(want runtime.Identity, digest string) error {
 }
 
 // diskUsage returns the bytes that a directory takes, or 0 if it does not exist.
-func diskUse(dir string) (n int64, err error) {
+func diskUsage(dir string) (n int64, err error) {
 	err = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		var st unix.Stat_t
 		if err == nil {

@@ -31,8 +31,8 @@ func (r *resources) describe(s runtime.Spec, root string) runtime.Checkpoint {
 }
 
 // prepareRestore creates the cgroup, runc's record and the host side of the network for a restore.
-func (r *resources) makeReady(ctx context.Context, s runtime.Spec, root string) error {
-	if err := r.makeCgroup(s); err != nil { // Resume sets the rest
+func (r *resources) prepareRestore(ctx context.Context, s runtime.Spec, root string) error {
+	if err := r.createCgroup(s); err != nil { // Resume sets the rest
 		return err
 	}
 	if err := r.oci.Prepare(s, root, r.cgroups.Path(s.ID)); err != nil {
@@ -44,7 +44,7 @@ func (r *resources) makeReady(ctx context.Context, s runtime.Spec, root string) 
 
 // createCgroup creates the container's cgroup with all limits except CPU time, which a later Update sets. Otherwise
 // runc and CRIU would be throttled to the container's share, which may be a hundredth of a core.
-func (r *resources) makeCgroup(s runtime.Spec) error {
+func (r *resources) createCgroup(s runtime.Spec) error {
 	limits := s.Limits
 	limits.MilliCPU, limits.CPUCount = 0, 0
 	return r.cgroups.Create(s.ID, limits, s.UIDBase)

@@ -18,7 +18,7 @@ type restorer struct {
 	resources *resources
 }
 
-func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, how restoring) (err error) {
+func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, opts restoreOptions) (err error) {
 	var plug, splitting, filling background
 	kills := r.oomKills(s.ID)
 	defer func() {
@@ -28,13 +28,13 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, h
 			err = errors.Join(errRestoreOOM, err)
 		}
 	}()
-	if how.split != nil {
-		splitting.begin(how.split)
+	if opts.split != nil {
+		splitting.start(opts.split)
 	}
 	if s.Identity, err = readIdentity(images); err != nil {
 		return err
 	}
-	if !how.resumed {
+	if !opts.resumed {
 		s.Identity = s.Identity.ForMigration(runtime.KernelID())
 	}
 	root, err := r.rootFS.mount(ctx, s)
@@ -42,7 +42,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, h
 		return err
 	}
 	ct := r.resources.describe(s, root)
-	ct.Lazy = how.lazy
+	ct.Lazy = opts.lazy
 	ct.CPUs = func() ([]int, error) {
 		// Pinned threads need the final cpuset now: before Linux 6.2, a later change of the cpuset resets their affinity.
 		limits := s.Limits
@@ -54,13 +54,13 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, h
 	}
 	pid, err := r.criu.Restore(ct, images, runtime.RestoreHooks{
 		Namespaces: func(pid int) error {
-			plug.begin(func() error { return r.plugAgain(s, pid, images, !how.resumed) })
+			plug.start(func() error { return r.restoreNetwork(s, pid, images, !opts.resumed) })
 			return nil
 		},
 		Connected: func() error { return errors.Join(plug.wait(), splitting.wait()) },
 		Mapped: func() {
-			if how.fill != nil {
-				filling.begin(how.fill)
+			if opts.fill != nil {
+				filling.start(opts.fill)
 			}
 		},
 		Restored: func(int) error { return r.cgroups.Hold(s.ID) },
@@ -102,7 +102,7 @@ func (r *restorer) oomKills(id int) int64 {
 // background runs a step concurrently with CRIU.
 type background struct{ done chan error }
 
-func (b *background) begin(step func() error) {
+func (b *background) start(step func() error) {
 	b.done = make(chan error, 1)
 	go func() { b.done <- step() }()
 }
@@ -118,7 +118,7 @@ func (b *background) wait() error {
 }
 
 // restoreOptions selects the kind of restore.
-type restoring struct {
+type restoreOptions struct {
 	lazy        bool
 	resumed     bool // from disk: there is no frozen source to fall back on
 	split, fill func() error

@@ -15,28 +15,28 @@ import (
 )
 
 // shutdownRequest tells an init to shut down, by a signal or by a command that runs in the container.
-type request struct {
+type shutdownRequest struct {
 	signal  unix.Signal
 	command []string
 }
 
 // requestFor chooses the shutdown request from the executable and the process name of PID 1. OpenRC and programs that
 // are not an init get SIGTERM, as in Docker.
-func requestFor(executable, name string) request {
+func requestFor(executable, name string) shutdownRequest {
 	program := path.Base(strings.TrimSuffix(executable, " (deleted)")) // it was upgraded
 	switch {
 	case program == "systemd":
-		return request{signal: unix.Signal(34 + 3)} // SIGRTMIN+3
+		return shutdownRequest{signal: unix.Signal(34 + 3)} // SIGRTMIN+3
 	case strings.HasPrefix(program, "busybox") && name == "init":
-		return request{signal: unix.SIGUSR2}
+		return shutdownRequest{signal: unix.SIGUSR2}
 	case program == "init", program == "runit", program == "runit-init": // sysvinit and Upstart are called init
-		return request{command: []string{"init", "0"}}
+		return shutdownRequest{command: []string{"init", "0"}}
 	}
-	return request{signal: unix.SIGTERM}
+	return shutdownRequest{signal: unix.SIGTERM}
 }
 
 // shutDown asks PID 1 to shut down and waits until it has exited or the timeout expires.
-func (l *Lifecycle) ask(ctx context.Context, id int, timeout time.Duration) error {
+func (l *Lifecycle) shutDown(ctx context.Context, id int, timeout time.Duration) error {
 	st, err := l.oci.Status(id)
 	if err != nil || !st.Running || timeout <= 0 {
 		return err
@@ -52,7 +52,7 @@ func (l *Lifecycle) ask(ctx context.Context, id int, timeout time.Duration) erro
 		err = procwait.Signal(asked, st.PID, r.signal)
 	} else {
 		if code, failed := l.sessions.Exec(asked, id, runtime.ExecOptions{Args: r.command}); failed != nil || code != 0 {
-			l.askAll(id, st.PID)
+			l.terminateAll(id, st.PID)
 		}
 		err = procwait.Wait(asked, st.PID)
 	}
@@ -64,7 +64,7 @@ func (l *Lifecycle) ask(ctx context.Context, id int, timeout time.Duration) erro
 
 // terminateAll is the fallback if the shutdown command fails, for example because it is missing or the container has
 // hit its process limit. It sends SIGTERM to all other processes, and SIGUSR2 to init, which may be a renamed busybox.
-func (l *Lifecycle) askAll(id, init int) {
+func (l *Lifecycle) terminateAll(id, init int) {
 	pids, _ := l.cgroups.PIDs(id) // the caller kills them anyway
 	for _, pid := range pids {
 		if pid != init {

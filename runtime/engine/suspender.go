@@ -42,11 +42,11 @@ func (su *Suspender) Suspension(id int) (runtime.Suspension, error) {
 // Suspend writes the memory of a running container to disk and kills its processes (idempotent). After an error the
 // container keeps running, unless the error is runtime.ErrBroken.
 func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
-	kept, err := su.Suspension(s.ID)
+	suspension, err := su.Suspension(s.ID)
 	if err != nil {
 		return err
 	}
-	if kept == runtime.Suspended { // the previous agent died before releasing it; nothing has run since
+	if suspension == runtime.Suspended { // the previous agent died before releasing it; nothing has run since
 		return su.resources.release(ctx, s.ID)
 	}
 	dir, err := su.snapshots.MakeSaved(s.ID)
@@ -63,7 +63,7 @@ func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 	if err := su.checkpointer.SaveMemory(ctx, s, images); err != nil {
 		return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
 	}
-	if err := replace(images, filepath.Join(dir, memory)); err != nil {
+	if err := renameSynced(images, filepath.Join(dir, memory)); err != nil {
 		return errors.Join(err, su.checkpointer.Thaw(ctx, s), su.checkpointer.ClearImages(ctx, images))
 	}
 	return su.resources.release(ctx, s.ID)
@@ -79,11 +79,11 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	if err := errors.Join(err, memoryError(footprint)); err != nil {
 		return fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err)
 	}
-	err = su.restoreHere(ctx, s, images)
+	err = su.restoreFrozen(ctx, s, images)
 	// CRIU loses a rare race with systemd's inotify watches.
 	if err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrFilesChanged) {
 		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.Settle(ctx, images)); err == nil {
-			err = su.restoreHere(ctx, s, images)
+			err = su.restoreFrozen(ctx, s, images)
 		}
 	}
 	if err != nil {
@@ -93,14 +93,14 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	// From now on it may have run, and must never be restored from the same memory again.
-	if err := replace(images, old); err != nil {
+	if err := renameSynced(images, old); err != nil {
 		return err
 	}
-	return su.goOn(ctx, s)
+	return su.finishResume(ctx, s)
 }
 
 // restoreFrozen recreates the processes of a checkpoint and leaves them frozen.
-func (su *Suspender) restoreHere(ctx context.Context, s runtime.Spec, images string) (err error) {
+func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images string) (err error) {
 	if s.Identity, err = readIdentity(images); err != nil {
 		return err
 	}
@@ -108,14 +108,14 @@ func (su *Suspender) restoreHere(ctx context.Context, s runtime.Spec, images str
 	if err != nil {
 		return err
 	}
-	if err := su.resources.makeReady(ctx, s, root); err != nil {
+	if err := su.resources.prepareRestore(ctx, s, root); err != nil {
 		return err
 	}
-	return su.restorer.restore(ctx, s, images, restoring{resumed: true})
+	return su.restorer.restore(ctx, s, images, restoreOptions{resumed: true})
 }
 
 // finishResume thaws a restored container and deletes its saved memory.
-func (su *Suspender) goOn(ctx context.Context, s runtime.Spec) error {
+func (su *Suspender) finishResume(ctx context.Context, s runtime.Spec) error {
 	if err := su.restorer.Resume(ctx, s, func() {}); err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (su *Suspender) DropMemory(ctx context.Context, id int) error {
 }
 
 // renameSynced renames a directory and makes the new name durable.
-func replace(from, to string) error {
+func renameSynced(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return fmt.Errorf("failed to rename a checkpoint: %w", err)
 	}

@@ -71,11 +71,11 @@ func setHostname(pid int, name string) error {
 		return err
 	}
 	defer unix.Close(ns)
-	var own, its unix.Stat_t
-	if err := errors.Join(unix.Stat("/proc/thread-self/ns/uts", &own), unix.Fstat(ns, &its)); err != nil {
+	var own, other unix.Stat_t
+	if err := errors.Join(unix.Stat("/proc/thread-self/ns/uts", &own), unix.Fstat(ns, &other)); err != nil {
 		return err
 	}
-	if own.Ino == its.Ino { // the container has exited, and a host process has reused its pid
+	if own.Ino == other.Ino { // the container has exited, and a host process has reused its pid
 		return runtime.ErrNotRunning
 	}
 	if err := unix.Setns(ns, unix.CLONE_NEWUTS); err != nil {

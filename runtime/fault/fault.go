@@ -72,7 +72,7 @@ func (in *Injector) At(point string) error {
 	case Fail:
 		return fmt.Errorf("%s: %w", point, ErrInjected)
 	case Kill:
-		return endSelf()
+		return killSelf()
 	case Child:
 		return signalChildren(syscall.SIGKILL, "criu", "runc")
 	case Slow:
@@ -132,7 +132,7 @@ func (in *Injector) hold(point string) error {
 	}
 }
 
-func endSelf() error {
+func killSelf() error {
 	if err := syscall.Kill(os.Getpid(), syscall.SIGKILL); err != nil {
 		return err
 	}
@@ -145,11 +145,11 @@ func stall() error {
 	if err := again.Start(); err != nil {
 		return fmt.Errorf("failed to start the process that continues the agent: %w", err)
 	}
-	begun := time.Now()
+	start := time.Now()
 	if err := syscall.Kill(os.Getpid(), syscall.SIGSTOP); err != nil {
 		return err
 	}
-	for time.Since(begun) < StallTime { // the signal may reach this thread a little later
+	for time.Since(start) < StallTime { // the signal may reach this thread a little later
 		time.Sleep(time.Millisecond)
 	}
 	return again.Wait()

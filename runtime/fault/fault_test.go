@@ -108,12 +108,12 @@ func run(t *testing.T, what Action) (time.Duration, error) {
 	arm(t, dir, "p", string(what))
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), victim+"="+dir)
-	begun := time.Now()
+	start := time.Now()
 	err := cmd.Run()
 	if _, stat := os.Stat(filepath.Join(dir, "p"+Reached)); stat != nil {
 		t.Error(stat)
 	}
-	return time.Since(begun), err
+	return time.Since(start), err
 }
 
 func TestKill(t *testing.T) {

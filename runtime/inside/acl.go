@@ -49,8 +49,8 @@ func (r *Root) hostIDs() tarfile.IDs {
 // keepACL gives f the ACL of the regular file that it is going to replace. Without the ACL, the permissions of its mask
 // would pass to the owning group.
 func keepACL(f, parent *os.File, name string) error {
-	old, _, err := regular(parent, name)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotPlain) {
+	old, _, err := openRegular(parent, name)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotRegular) {
 		return nil
 	}
 	if err != nil {

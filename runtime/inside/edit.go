@@ -62,7 +62,7 @@ func (r *Root) Edit(e runtime.Edits) error {
 		}
 	}
 	if e.Hostname != "" {
-		if err := r.assign(runtime.SysconfigNetwork, "HOSTNAME", e.Hostname); err != nil {
+		if err := r.setSysconfig(runtime.SysconfigNetwork, "HOSTNAME", e.Hostname); err != nil {
 			return err
 		}
 		e.Hostname += "\n"
@@ -83,25 +83,25 @@ func (r *Root) Edit(e runtime.Edits) error {
 	return errors.Join(
 		r.replace("/etc/localtime", zone, 0o644, 0, 0),
 		r.replace("/etc/timezone", []byte(e.TimeZone+"\n"), 0o644, 0, 0),
-		r.assign(runtime.SysconfigClock, "ZONE", e.TimeZone))
+		r.setSysconfig(runtime.SysconfigClock, "ZONE", e.TimeZone))
 }
 
 // overwrite changes a file in place. It accepts only a regular file that has one name, is on the root's own file
 // system and belongs to the container's root, so that it writes nothing that the container could not write itself.
 func (r *Root) overwrite(name, content string) error {
-	parent, err := r.folder(path.Dir(clean(name)), false)
+	parent, err := r.openDir(path.Dir(clean(name)), false)
 	if err != nil {
 		return err
 	}
 	defer parent.Close()
-	old, st, err := regular(parent, path.Base(name))
+	old, st, err := openRegular(parent, path.Base(name))
 	if err != nil {
 		return err
 	}
 	defer old.Close()
 	var root unix.Stat_t
 	if err := unix.Fstat(int(r.dir.Fd()), &root); err != nil || st.Dev != root.Dev || st.Nlink != 1 || st.Uid != r.base {
-		return errors.Join(err, errNotPlain)
+		return errors.Join(err, errNotRegular)
 	}
 	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", old.Fd()), os.O_WRONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -114,9 +114,9 @@ func (r *Root) overwrite(name, content string) error {
 }
 
 // setSysconfig changes a sysconfig file if it exists. On SUSE the name is a directory.
-func (r *Root) assign(file, name, value string) error {
+func (r *Root) setSysconfig(file, name, value string) error {
 	b, _, err := r.read(file)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotPlain) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotRegular) {
 		return nil
 	}
 	if err != nil {
@@ -161,7 +161,7 @@ func (r *Root) setPassword(name, hash string, now time.Time) error {
 		return err
 	}
 	b = withPassword(b, name, hash, now)
-	return r.replace(file, b, os.FileMode(st.Mode&0o777), r.inner(st.Uid), r.inner(st.Gid))
+	return r.replace(file, b, os.FileMode(st.Mode&0o777), r.containerID(st.Uid), r.containerID(st.Gid))
 }
 
 // withPassword replaces a user's hash in the content of a shadow or passwd file. In shadow it also sets the date of the
@@ -191,12 +191,12 @@ func withPassword(content []byte, name, hash string, now time.Time) []byte {
 // addKeys adds ssh keys to a user's authorized_keys. It follows no link in the home directory, because the user could
 // point it at another user's files.
 func (r *Root) addKeys(u account, keys string) error {
-	home, err := r.folder(clean(u.home), false)
+	home, err := r.openDir(clean(u.home), false)
 	if err != nil {
 		return fmt.Errorf("failed to open the home directory of %s: %w", u.name, err)
 	}
 	defer home.Close()
-	uid, gid := r.outer(u.uid), r.outer(u.gid)
+	uid, gid := r.hostID(u.uid), r.hostID(u.gid)
 	switch err := unix.Mkdirat(int(home.Fd()), ".ssh", 0o700); err {
 	case nil:
 		if err := unix.Fchownat(int(home.Fd()), ".ssh", uid, gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
@@ -213,7 +213,7 @@ func (r *Root) addKeys(u account, keys string) error {
 	dir := os.NewFile(uintptr(fd), ".ssh")
 	defer dir.Close()
 	var old []byte
-	f, _, err := regular(dir, "authorized_keys")
+	f, _, err := openRegular(dir, "authorized_keys")
 	if err == nil {
 		old, err = io.ReadAll(io.LimitReader(f, maxFile))
 		f.Close()
@@ -244,16 +244,16 @@ func withKeys(old []byte, keys string) []byte {
 }
 
 // zoneDir holds the time zones, in the container and on the host.
-const zones = "/usr/share/zoneinfo/"
+const zoneDir = "/usr/share/zoneinfo/"
 
 // zone reads a time zone from the container, or from the host, because small templates have none.
 func (r *Root) zone(name string) ([]byte, error) {
 	if path.IsAbs(name) || slices.Contains(strings.Split(name, "/"), "..") || strings.ContainsAny(name, "\n\x00") {
 		return nil, fmt.Errorf("%q is not a time zone; use a name such as Europe/Berlin", name)
 	}
-	f, err := r.at(clean(zones+name), unix.O_PATH, 0) // zones are often links to others
+	f, err := r.open(clean(zoneDir+name), unix.O_PATH, 0) // zones are often links to others
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = os.OpenFile(zones+name, unix.O_PATH, 0)
+		f, err = os.OpenFile(zoneDir+name, unix.O_PATH, 0)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("there is no time zone %q in the container or on its host; check the name, or install tzdata: %w", name, err)

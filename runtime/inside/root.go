@@ -45,7 +45,7 @@ func clean(name string) string {
 }
 
 // open opens a path, resolving links within the root. With O_NOFOLLOW the last element may itself be a link.
-func (r *Root) at(name string, flags int, mode uint32) (*os.File, error) {
+func (r *Root) open(name string, flags int, mode uint32) (*os.File, error) {
 	how := &unix.OpenHow{Flags: uint64(flags | unix.O_CLOEXEC), Mode: uint64(mode), Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
 	for {
 		fd, err := unix.Openat2(int(r.dir.Fd()), name, how)
@@ -60,12 +60,12 @@ func (r *Root) at(name string, flags int, mode uint32) (*os.File, error) {
 }
 
 // openDir opens a directory with O_PATH. With create, it creates missing directories.
-func (r *Root) folder(name string, create bool) (*os.File, error) {
-	f, err := r.at(name, unix.O_PATH|unix.O_DIRECTORY, 0)
+func (r *Root) openDir(name string, create bool) (*os.File, error) {
+	f, err := r.open(name, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if !create || !errors.Is(err, fs.ErrNotExist) || name == "." {
 		return f, err
 	}
-	parent, err := r.folder(path.Dir(name), true)
+	parent, err := r.openDir(path.Dir(name), true)
 	if err != nil {
 		return nil, err
 	}
@@ -78,13 +78,13 @@ func (r *Root) folder(name string, create bool) (*os.File, error) {
 	} else if err != unix.EEXIST {
 		return nil, &os.PathError{Op: "mkdir", Path: "/" + name, Err: err}
 	}
-	return r.at(name, unix.O_PATH|unix.O_DIRECTORY, 0)
+	return r.open(name, unix.O_PATH|unix.O_DIRECTORY, 0)
 }
 
 // openRegular opens a regular file in a directory for reading. It never opens another type of file.
-func regular(folder *os.File, name string) (*os.File, unix.Stat_t, error) {
+func openRegular(dir *os.File, name string) (*os.File, unix.Stat_t, error) {
 	var st unix.Stat_t
-	fd, err := unix.Openat(int(folder.Fd()), name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	fd, err := unix.Openat(int(dir.Fd()), name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, st, &os.PathError{Op: "open", Path: name, Err: err}
 	}
@@ -93,25 +93,25 @@ func regular(folder *os.File, name string) (*os.File, unix.Stat_t, error) {
 		return nil, st, &os.PathError{Op: "stat", Path: name, Err: err}
 	}
 	if st.Mode&unix.S_IFMT != unix.S_IFREG {
-		return nil, st, &os.PathError{Op: "open", Path: name, Err: errNotPlain}
+		return nil, st, &os.PathError{Op: "open", Path: name, Err: errNotRegular}
 	}
 	f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_NONBLOCK, 0)
 	return f, st, err
 }
 
-var errNotPlain = errors.New("not a regular file")
+var errNotRegular = errors.New("not a regular file")
 
 // maxFile bounds the size of a file to edit, in bytes.
 const maxFile = 4 << 20
 
 // read returns the content and status of a regular file, or fs.ErrNotExist.
 func (r *Root) read(name string) ([]byte, unix.Stat_t, error) {
-	parent, err := r.folder(path.Dir(clean(name)), false)
+	parent, err := r.openDir(path.Dir(clean(name)), false)
 	if err != nil {
 		return nil, unix.Stat_t{}, err
 	}
 	defer parent.Close()
-	f, st, err := regular(parent, path.Base(name))
+	f, st, err := openRegular(parent, path.Base(name))
 	if err != nil {
 		return nil, st, err
 	}
@@ -126,7 +126,7 @@ func (r *Root) read(name string) ([]byte, unix.Stat_t, error) {
 // replace atomically replaces name with a new file. The ids are those of the container.
 func (r *Root) replace(name string, content []byte, mode os.FileMode, uid, gid int) error {
 	name = clean(name)
-	parent, err := r.folder(path.Dir(name), true)
+	parent, err := r.openDir(path.Dir(name), true)
 	if err != nil {
 		return err
 	}
@@ -136,13 +136,13 @@ func (r *Root) replace(name string, content []byte, mode os.FileMode, uid, gid i
 
 // replaceIn is like replace, in an open directory.
 func (r *Root) replaceIn(parent *os.File, name string, content []byte, mode os.FileMode, uid, gid int) error {
-	err := swap(parent, name, func(half string) error {
-		f, err := create(parent, half)
+	err := swap(parent, name, func(tmp string) error {
+		f, err := create(parent, tmp)
 		if err != nil {
 			return err
 		}
 		_, err = f.Write(content)
-		return errors.Join(err, keepACL(f, parent, name), f.Chown(r.outer(uid), r.outer(gid)), f.Chmod(mode),
+		return errors.Join(err, keepACL(f, parent, name), f.Chown(r.hostID(uid), r.hostID(gid)), f.Chmod(mode),
 			f.Sync(), f.Close())
 	})
 	if err != nil {
@@ -153,21 +153,21 @@ func (r *Root) replaceIn(parent *os.File, name string, content []byte, mode os.F
 
 // swap calls build with a temporary name and renames the result to name, which must not be a directory. After an error,
 // name is unchanged.
-func swap(parent *os.File, name string, build func(half string) error) error {
+func swap(parent *os.File, name string, build func(tmp string) error) error {
 	const mark = ".vzcluster-new"
-	fd, half := int(parent.Fd()), name[:min(len(name), unix.NAME_MAX-len(mark))]+mark
+	fd, tmp := int(parent.Fd()), name[:min(len(name), unix.NAME_MAX-len(mark))]+mark
 	remove := func() error {
-		if err := unix.Unlinkat(fd, half, 0); err != nil && err != unix.ENOENT {
-			return &os.PathError{Op: "replace", Path: half, Err: err}
+		if err := unix.Unlinkat(fd, tmp, 0); err != nil && err != unix.ENOENT {
+			return &os.PathError{Op: "replace", Path: tmp, Err: err}
 		}
 		return nil
 	}
 	err := remove() // left by a crash
 	if err == nil {
-		err = build(half)
+		err = build(tmp)
 	}
 	if err == nil {
-		err = unix.Renameat(fd, half, fd, name)
+		err = unix.Renameat(fd, tmp, fd, name)
 	}
 	return errors.Join(err, remove()) // rename keeps both names if they are links to the same file
 }
@@ -182,7 +182,7 @@ func create(parent *os.File, name string) (*os.File, error) {
 }
 
 // containerID maps a host id to the container's. Ids outside of its range become nobody.
-func (r *Root) inner(id uint32) int {
+func (r *Root) containerID(id uint32) int {
 	const nobody = 65534
 	if id < r.base || id-r.base >= runtime.UIDs {
 		return nobody
@@ -191,7 +191,7 @@ func (r *Root) inner(id uint32) int {
 }
 
 // hostID maps a container's id to the host's.
-func (r *Root) outer(id int) int {
+func (r *Root) hostID(id int) int {
 	if id < 0 || id >= runtime.UIDs {
 		return int(r.base)
 	}

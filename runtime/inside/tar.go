@@ -18,7 +18,7 @@ import (
 
 // Find implements runtime.Inside. It does not follow a link in the last element.
 func (r *Root) Find(name string) error {
-	f, err := r.at(clean(name), unix.O_PATH|unix.O_NOFOLLOW, 0)
+	f, err := r.open(clean(name), unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
@@ -31,17 +31,17 @@ func (r *Root) Pack(name string, w io.Writer) error {
 	tw := tarfile.NewWriter(w)
 	top := clean(name)
 	if strings.HasSuffix(name, "/") || top == "." {
-		f, err := r.at(top, unix.O_PATH|unix.O_DIRECTORY, 0)
+		f, err := r.open(top, unix.O_PATH|unix.O_DIRECTORY, 0)
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		if err := r.packFolder(tw, f, strings.TrimPrefix(path.Base(top), ".")); err != nil {
+		if err := r.packDir(tw, f, strings.TrimPrefix(path.Base(top), ".")); err != nil {
 			return err
 		}
 		return tw.Close()
 	}
-	parent, err := r.folder(path.Dir(top), false)
+	parent, err := r.openDir(path.Dir(top), false)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (r *Root) pack(tw *tarfile.Writer, parent *os.File, name, as string) error 
 		}
 		f := os.NewFile(uintptr(fd), name)
 		defer f.Close()
-		return r.packFolder(tw, f, as)
+		return r.packDir(tw, f, as)
 	case unix.S_IFLNK:
 		buf := make([]byte, unix.PathMax)
 		n, err := unix.Readlinkat(int(parent.Fd()), name, buf)
@@ -95,7 +95,7 @@ func (r *Root) pack(tw *tarfile.Writer, parent *os.File, name, as string) error 
 
 // packFile writes a regular file. It fails if the file shrinks, because the header already has the size.
 func (r *Root) packFile(tw *tarfile.Writer, parent *os.File, name, as string) error {
-	f, st, err := regular(parent, name)
+	f, st, err := openRegular(parent, name)
 	if err != nil {
 		return err
 	}
@@ -112,22 +112,22 @@ func (r *Root) packFile(tw *tarfile.Writer, parent *os.File, name, as string) er
 }
 
 // packDir writes an open directory and its contents. The name is empty for the root itself.
-func (r *Root) packFolder(tw *tarfile.Writer, folder *os.File, as string) error {
+func (r *Root) packDir(tw *tarfile.Writer, dir *os.File, as string) error {
 	var st unix.Stat_t
-	if err := unix.Fstat(int(folder.Fd()), &st); err != nil {
+	if err := unix.Fstat(int(dir.Fd()), &st); err != nil {
 		return &os.PathError{Op: "stat", Path: as, Err: err}
 	}
 	if as != "" {
 		h := r.header(as+"/", st)
 		h.Typeflag = tar.TypeDir
-		if err := r.addACLs(h, folder); err != nil {
+		if err := r.addACLs(h, dir); err != nil {
 			return err
 		}
 		if err := tw.WriteHeader(h); err != nil {
 			return err
 		}
 	}
-	list, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", folder.Fd()))
+	list, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", dir.Fd()))
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (r *Root) packFolder(tw *tarfile.Writer, folder *os.File, as string) error 
 		return &os.PathError{Op: "list", Path: as, Err: err}
 	}
 	for _, name := range names {
-		if err := r.pack(tw, folder, name, path.Join(as, name)); err != nil && !errors.Is(err, os.ErrNotExist) { // deleted meanwhile
+		if err := r.pack(tw, dir, name, path.Join(as, name)); err != nil && !errors.Is(err, os.ErrNotExist) { // deleted meanwhile
 			return err
 		}
 	}
@@ -146,7 +146,7 @@ func (r *Root) packFolder(tw *tarfile.Writer, folder *os.File, as string) error 
 
 func (r *Root) header(name string, st unix.Stat_t) *tar.Header {
 	return &tar.Header{
-		Name: name, Mode: int64(st.Mode & 0o7777), Uid: r.inner(st.Uid), Gid: r.inner(st.Gid),
+		Name: name, Mode: int64(st.Mode & 0o7777), Uid: r.containerID(st.Uid), Gid: r.containerID(st.Gid),
 		ModTime: time.Unix(st.Mtim.Unix()), Format: tar.FormatPAX,
 	}
 }
@@ -156,12 +156,12 @@ func (r *Root) header(name string, st unix.Stat_t) *tar.Header {
 // the ACLs that it has in the archive.
 func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) error {
 	top, first := clean(name), ""
-	if st, err := r.at(top, unix.O_PATH|unix.O_DIRECTORY, 0); err == nil {
+	if st, err := r.open(top, unix.O_PATH|unix.O_DIRECTORY, 0); err == nil {
 		st.Close()
 	} else if o.Rename && !strings.HasSuffix(name, "/") {
 		top, first = path.Dir(top), path.Base(top)
 	}
-	into, err := r.folder(top, false)
+	into, err := r.openDir(top, false)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 		if o.AsRoot {
 			h.Uid, h.Gid = 0, 0
 		}
-		h.Linkname = linkPlace(h, place)
+		h.Linkname = linkTarget(h, place)
 		if err := r.unpack(place(h.Name), h, tr, ids); err != nil {
 			return fmt.Errorf("failed to write /%s: %w", place(h.Name), err)
 		}
@@ -197,7 +197,7 @@ func (r *Root) Unpack(name string, archive io.Reader, o runtime.UnpackOptions) e
 }
 
 // linkTarget returns the target of a link. A hard link names an entry of the archive, so it is mapped with place.
-func linkPlace(h *tar.Header, place func(string) string) string {
+func linkTarget(h *tar.Header, place func(string) string) string {
 	if h.Typeflag == tar.TypeLink {
 		return place(h.Linkname)
 	}
@@ -210,7 +210,7 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 	if err != nil {
 		return err
 	}
-	parent, err := r.folder(path.Dir(name), true)
+	parent, err := r.openDir(path.Dir(name), true)
 	if err != nil {
 		return err
 	}
@@ -221,54 +221,54 @@ func (r *Root) unpack(name string, h *tar.Header, content *tarfile.Reader, ids t
 			return err
 		}
 		own := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
-		err := errors.Join(os.Chown(own, r.outer(h.Uid), r.outer(h.Gid)), unix.Chmod(own, uint32(h.Mode)&0o7777))
+		err := errors.Join(os.Chown(own, r.hostID(h.Uid), r.hostID(h.Gid)), unix.Chmod(own, uint32(h.Mode)&0o7777))
 		if err != nil || acls.Size() == 0 {
 			return err
 		}
 		return acls.Apply(f, ids) // chmod changed the mask: bsdtar stores the owning group's permissions in the mode
 	}
 	if h.Typeflag == tar.TypeDir {
-		f, err := r.folder(name, true) // follows a link to a directory
+		f, err := r.openDir(name, true) // follows a link to a directory
 		if err != nil {
 			return err
 		}
 		defer f.Close()
 		return setPermissions(f)
 	}
-	return swap(parent, path.Base(name), func(half string) error {
+	return swap(parent, path.Base(name), func(tmp string) error {
 		fd := int(parent.Fd())
 		switch h.Typeflag {
 		case tar.TypeReg:
-			f, err := create(parent, half)
+			f, err := create(parent, tmp)
 			if err != nil {
 				return err
 			}
 			return errors.Join(content.Extract(f), setPermissions(f), touch(f, h.ModTime), f.Close())
 		case tar.TypeSymlink:
-			err = unix.Symlinkat(h.Linkname, fd, half)
+			err = unix.Symlinkat(h.Linkname, fd, tmp)
 		case tar.TypeFifo:
-			if err := unix.Mkfifoat(fd, half, 0o600); err != nil {
+			if err := unix.Mkfifoat(fd, tmp, 0o600); err != nil {
 				return err
 			}
-			f, err := openEntry(parent, half)
+			f, err := openEntry(parent, tmp)
 			if err != nil {
 				return err
 			}
 			return errors.Join(setPermissions(f), f.Close())
 		case tar.TypeLink:
-			old, err := r.folder(path.Dir(h.Linkname), false)
+			old, err := r.openDir(path.Dir(h.Linkname), false)
 			if err != nil {
 				return err
 			}
 			defer old.Close()
-			return unix.Linkat(int(old.Fd()), path.Base(h.Linkname), fd, half, 0)
+			return unix.Linkat(int(old.Fd()), path.Base(h.Linkname), fd, tmp, 0)
 		default:
 			return errors.New("devices and other special files cannot be copied into a container")
 		}
 		if err != nil {
 			return err
 		}
-		return unix.Fchownat(fd, half, r.outer(h.Uid), r.outer(h.Gid), unix.AT_SYMLINK_NOFOLLOW)
+		return unix.Fchownat(fd, tmp, r.hostID(h.Uid), r.hostID(h.Gid), unix.AT_SYMLINK_NOFOLLOW)
 	})
 }
 

@@ -14,8 +14,8 @@ import (
 // A container's load is computed like the host's: every five seconds, from the threads that run or wait for a disk.
 // That reads every thread, so a container is sampled only while its load has been read recently.
 const (
-	countEvery = 5 * time.Second
-	readSince  = 20 * time.Minute
+	sampleInterval = 5 * time.Second
+	idleTimeout    = 20 * time.Minute
 )
 
 // load holds the 1, 5 and 15 minute load averages of a container.
@@ -26,10 +26,10 @@ type load struct {
 }
 
 // sample advances the averages by one period, as described in kernel/sched/loadavg.c.
-func (l *load) count(n runtime.Tasks) {
+func (l *load) sample(n runtime.Tasks) {
 	l.now = n
 	for i, minutes := range []float64{1, 5, 15} {
-		keep := math.Exp(-countEvery.Minutes() / minutes)
+		keep := math.Exp(-sampleInterval.Minutes() / minutes)
 		l.averages[i] = l.averages[i]*keep + float64(n.Running+n.Blocked)*(1-keep)
 	}
 }
@@ -58,29 +58,29 @@ func (ls *loads) read(id int) load {
 }
 
 func (ls *loads) run(ctx context.Context) {
-	tick := time.NewTicker(countEvery)
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			ls.count()
+			ls.sampleAll()
 		}
 	}
 }
 
-func (ls *loads) count() {
+func (ls *loads) sampleAll() {
 	ls.mu.Lock()
 	ids := slices.Collect(maps.Keys(ls.of))
 	ls.mu.Unlock()
 	for _, id := range ids {
 		n, err := ls.tasks(id) // without the lock, so that readers do not wait
 		ls.mu.Lock()
-		if l := ls.of[id]; err != nil || time.Since(l.read) > readSince {
+		if l := ls.of[id]; err != nil || time.Since(l.read) > idleTimeout {
 			delete(ls.of, id)
 		} else {
-			l.count(n)
+			l.sample(n)
 		}
 		ls.mu.Unlock()
 	}

@@ -34,7 +34,7 @@ func meminfo(host string, f runtime.Figures) string {
 	maps.Copy(mine, parts)
 	var out strings.Builder
 	for line := range strings.Lines(host) {
-		if name, _, _ := strings.Cut(line, ":"); ofMachine(name) {
+		if name, _, _ := strings.Cut(line, ":"); isHostField(name) {
 			out.WriteString(line)
 		} else {
 			fmt.Fprintf(&out, "%-16s%8d kB\n", name+":", mine[name]/1024)
@@ -51,7 +51,7 @@ func bytesOf(text, name string) (kib int64) {
 }
 
 // isHostField reports whether a field of /proc/meminfo describes the machine.
-func ofMachine(name string) bool {
+func isHostField(name string) bool {
 	return slices.ContainsFunc([]string{"Vmalloc", "HugePages_", "Hugepagesize", "DirectMap"}, func(p string) bool { return strings.HasPrefix(name, p) })
 }
 

@@ -102,18 +102,18 @@ func TestLoads(t *testing.T) {
 	tasks, gone := runtime.Tasks{Running: 1, Blocked: 1, All: 5}, error(nil)
 	ls := &loads{of: map[int]*load{}, tasks: func(int) (runtime.Tasks, error) { return tasks, gone }}
 	same(t, loadavg(ls.read(101), "33"), "0.00 0.00 0.00 1/5 33\n")
-	for range int(time.Minute / countEvery) {
-		ls.count()
+	for range int(time.Minute / sampleInterval) {
+		ls.sampleAll()
 	}
 	same(t, loadavg(ls.read(101), "33"), "1.26 0.36 0.13 1/5 33\n")
-	ls.of[101].read = time.Now().Add(-readSince)
-	ls.count()
+	ls.of[101].read = time.Now().Add(-idleTimeout)
+	ls.sampleAll()
 	if len(ls.of) != 0 {
 		t.Error("it is counted though nobody reads it")
 	}
 	ls.read(101)
 	gone = errors.New("no such container")
-	ls.count()
+	ls.sampleAll()
 	if len(ls.of) != 0 {
 		t.Error("it is counted though it is gone")
 	}
@@ -121,7 +121,7 @@ func TestLoads(t *testing.T) {
 
 // Who reads in order gets the text once; who begins at the end of the file, its last part.
 func TestPartsOfAFile(t *testing.T) {
-	text, long := "first\nsecond\nlast\n", strings.Repeat("x", end)+"last\n"
+	text, long := "first\nsecond\nlast\n", strings.Repeat("x", tailSize)+"last\n"
 	for _, c := range []struct {
 		text   string
 		off    int64
@@ -131,28 +131,28 @@ func TestPartsOfAFile(t *testing.T) {
 		{text, 0, 6, "first\n"},
 		{text, 6, 100, "second\nlast\n"},
 		{text, int64(len(text)), 100, ""},
-		{text, size / 2, 100, ""},
-		{text, size - end, end, text},
-		{text, size - end + int64(len(text)), end, ""},
-		{long, size - end, end, long[5:]},
-		{long, size - 5, 5, "last\n"},
+		{text, fileSize / 2, 100, ""},
+		{text, fileSize - tailSize, tailSize, text},
+		{text, fileSize - tailSize + int64(len(text)), tailSize, ""},
+		{long, fileSize - tailSize, tailSize, long[5:]},
+		{long, fileSize - 5, 5, "last\n"},
 	} {
-		same(t, part(c.text, c.off, c.length), c.want)
+		same(t, textAt(c.text, c.off, c.length), c.want)
 	}
 }
 
 func TestTextsTakeBoundedMemory(t *testing.T) {
-	k := &kept{bytes: map[int]int{}}
-	f := &file{kept: k}
-	greedy, other := []*opened{}, &opened{file: f, container: 102}
-	for range 2 * maxKept / mib {
-		o := &opened{file: f, container: 101}
-		o.keep(strings.Repeat("x", mib))
+	k := &cacheQuota{bytes: map[int]int{}}
+	f := &file{quota: k}
+	greedy, other := []*handle{}, &handle{file: f, container: 102}
+	for range 2 * maxCached / mib {
+		o := &handle{file: f, container: 101}
+		o.cache(strings.Repeat("x", mib))
 		greedy = append(greedy, o)
 	}
-	other.keep("text")
-	if k.bytes[101] != maxKept || other.now == "" {
-		t.Errorf("%v bytes are kept, for another one %q", k.bytes, other.now)
+	other.cache("text")
+	if k.bytes[101] != maxCached || other.cached == "" {
+		t.Errorf("%v bytes are kept, for another one %q", k.bytes, other.cached)
 	}
 	for _, o := range append(greedy, other) {
 		o.Release(t.Context())

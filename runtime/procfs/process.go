@@ -37,8 +37,8 @@ type Process struct {
 }
 
 const (
-	lookEvery = time.Second
-	startTime = 10 * time.Second
+	checkInterval = time.Second
+	startTimeout  = 10 * time.Second
 )
 
 // Ensure starts the server unless it is running, and waits until it serves.
@@ -52,21 +52,21 @@ func (p *Process) Ensure(ctx context.Context) error {
 	if err := p.start(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTime)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for !p.Serves() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the procfs server did not mount %s; see %s", p.Dir, p.log())
+			return fmt.Errorf("the procfs server did not mount %s; see %s", p.Dir, p.logFile())
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
-	return p.serveAgain()
+	return p.rebindAll()
 }
 
 // Run restarts the server whenever it dies, until ctx is done. The server keeps running afterwards.
 func (p *Process) Run(ctx context.Context) error {
-	said, pause := "", lookEvery
+	lastErr, pause := "", checkInterval
 	for {
 		select {
 		case <-ctx.Done():
@@ -77,13 +77,13 @@ func (p *Process) Run(ctx context.Context) error {
 		err := p.Ensure(ctx)
 		switch {
 		case err != nil && ctx.Err() == nil:
-			if pause = min(2*pause, time.Minute); err.Error() != said {
+			if pause = min(2*pause, time.Minute); err.Error() != lastErr {
 				p.Log.Warn("failed to start the procfs server; containers see the host's values in /proc", "error", err)
 			}
-			said = err.Error()
+			lastErr = err.Error()
 		case dead && err == nil:
 			p.Log.Info("restarted the procfs server")
-			said, pause = "", lookEvery
+			lastErr, pause = "", checkInterval
 		}
 	}
 }
@@ -98,13 +98,13 @@ func (p *Process) Serves() bool {
 	return err == nil
 }
 
-func (p *Process) log() string { return p.Dir + ".log" }
-func (p *Process) pid() string { return p.Dir + ".pid" }
+func (p *Process) logFile() string { return p.Dir + ".log" }
+func (p *Process) pidFile() string { return p.Dir + ".pid" }
 
 // clear kills a server that no longer serves and removes its mounts.
 func (p *Process) clear() error {
-	if b, err := os.ReadFile(p.pid()); err == nil {
-		if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && p.is(pid) {
+	if b, err := os.ReadFile(p.pidFile()); err == nil {
+		if pid, err := strconv.Atoi(strings.TrimSpace(string(b))); err == nil && p.isServer(pid) {
 			_ = unix.Kill(pid, unix.SIGKILL)
 		}
 	}
@@ -120,7 +120,7 @@ func (p *Process) clear() error {
 }
 
 // isServer reports whether a process serves our directory. The recorded pid may have been reused.
-func (p *Process) is(pid int) bool {
+func (p *Process) isServer(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return err == nil && strings.Contains(string(b), "\x00"+p.Dir+"\x00")
 }
@@ -130,7 +130,7 @@ func (p *Process) start() error {
 	if err := os.MkdirAll(p.Dir, 0o755); err != nil {
 		return fmt.Errorf("failed to create the mount point of the procfs server: %w", err)
 	}
-	out, err := os.OpenFile(p.log(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	out, err := os.OpenFile(p.logFile(), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("failed to create the log of the procfs server: %w", err)
 	}
@@ -141,7 +141,7 @@ func (p *Process) start() error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("failed to start the procfs server: %w", err)
 	}
-	if err := os.WriteFile(p.pid(), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600); err != nil {
+	if err := os.WriteFile(p.pidFile(), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600); err != nil {
 		return errors.Join(fmt.Errorf("failed to record the pid of the procfs server: %w", err), cmd.Process.Kill())
 	}
 	go func() { _ = cmd.Wait() }() // reaps it

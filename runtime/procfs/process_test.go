@@ -71,7 +71,7 @@ func newProcess(t *testing.T) *Process {
 func (p *Process) running(t *testing.T) int {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(time.Millisecond) {
-		b, err := os.ReadFile(p.pid())
+		b, err := os.ReadFile(p.pidFile())
 		if pid, none := strconv.Atoi(strings.TrimSpace(string(b))); none == nil {
 			return pid
 		}

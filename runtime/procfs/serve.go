@@ -33,7 +33,7 @@ type reader struct {
 var files = map[string]func(host string, r reader) string{
 	"/proc/cpuinfo":   func(host string, r reader) string { return cpuinfo(host, r.Figures) },
 	"/proc/diskstats": func(host string, r reader) string { return diskstats(host, r.Figures) },
-	"/proc/loadavg":   func(_ string, r reader) string { return loadavg(r.load(), r.inside()) },
+	"/proc/loadavg":   func(_ string, r reader) string { return loadavg(r.load(), r.innerPID()) },
 	"/proc/meminfo":   func(host string, r reader) string { return meminfo(host, r.Figures) },
 	"/proc/stat":      func(host string, r reader) string { return stat(host, r.Figures, r.clock(), r.load().now) },
 	"/proc/swaps":     func(host string, r reader) string { return swaps(host, r.Figures) },
@@ -54,7 +54,7 @@ func (r reader) clock() clock {
 }
 
 // innerPID returns the reader's pid in its own namespace.
-func (r reader) inside() string {
+func (r reader) innerPID() string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", r.pid))
 	_, pids, _ := strings.Cut(string(b), "\nNSpid:")
 	pids, _, _ = strings.Cut(pids, "\n")
@@ -76,7 +76,9 @@ func Serve(dir string, source Source) error {
 	unchanged := time.Hour // how long the kernel may cache names and modes
 	nodes := fs.NewNodeFS(root, &fs.Options{
 		EntryTimeout: &unchanged, AttrTimeout: &unchanged, FirstAutomaticIno: 2, // 32-bit programs cannot handle large inode numbers
-		OnAdd: func(ctx context.Context) { plant(ctx, root, &kept{owner: source.Find, bytes: map[int]int{}}, text) },
+		OnAdd: func(ctx context.Context) {
+			buildTree(ctx, root, &cacheQuota{owner: source.Find, bytes: map[int]int{}}, text)
+		},
 	})
 	name := strings.TrimPrefix(runtime.FiguresFS, "fuse.")
 	server, err := fuse.NewServer(uncached{nodes, source}, dir, &fuse.MountOptions{

@@ -18,7 +18,7 @@ import (
 )
 
 // scanInterval is the time between two scans for zombies.
-const lookEvery = 10 * time.Second
+const scanInterval = 10 * time.Second
 
 // Adopt makes this process the parent of its orphaned descendants. They pass to PID 1 when this process exits.
 func Adopt() error {
@@ -35,20 +35,20 @@ type Reaper struct {
 
 // Run calls Scan periodically until ctx is done.
 func (r *Reaper) Run(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(scanInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			r.Look()
+			r.Scan()
 		}
 	}
 }
 
 // Scan reaps the children that were already zombies in the previous scan.
-func (r *Reaper) Look() {
+func (r *Reaper) Scan() {
 	dead := map[int]string{}
 	defer func() { r.dead = dead }()
 	var one unix.Siginfo
@@ -56,11 +56,11 @@ func (r *Reaper) Look() {
 		return // no zombies; this avoids checking a thousand children one by one
 	}
 	for _, pid := range children() {
-		began, is := isDead(pid)
+		started, is := isZombie(pid)
 		switch {
 		case !is:
-		case r.dead[pid] != began:
-			dead[pid] = began
+		case r.dead[pid] != started:
+			dead[pid] = started
 		default:
 			_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) // another waiter may have just reaped it
 		}
@@ -82,7 +82,7 @@ func children() (pids []int) {
 }
 
 // isZombie returns the start time of a process and reports whether it is a zombie.
-func isDead(pid int) (began string, is bool) {
+func isZombie(pid int) (started string, is bool) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return "", false

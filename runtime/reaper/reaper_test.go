@@ -38,7 +38,7 @@ func TestOrphans(t *testing.T) {
 		t.Fatal(err)
 	}
 	var r reaper.Reaper
-	r.Look()
+	r.Scan()
 	if err := unix.Kill(orphan, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -46,11 +46,11 @@ func TestOrphans(t *testing.T) {
 		t.Errorf("our own command ended with %v", err)
 	}
 	until(t, "it is dead", func() bool { return state(orphan) == "Z" })
-	r.Look()
+	r.Scan()
 	if state(orphan) != "Z" {
 		t.Error("its end was taken note of at the first look")
 	}
-	r.Look()
+	r.Scan()
 	if s := state(orphan); s != "" {
 		t.Errorf("after the second look it is %q", s)
 	}

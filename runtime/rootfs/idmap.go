@@ -24,7 +24,7 @@ type mapping struct {
 }
 
 // userNamespace returns the user namespace for a container's idmapped mounts.
-func (r *Roots) mapOf(spec runtime.Spec) (*os.File, error) {
+func (r *Roots) userNamespace(spec runtime.Spec) (*os.File, error) {
 	r.mu.Lock()
 	m, ok := r.maps[spec.ID]
 	r.mu.Unlock()
@@ -35,7 +35,7 @@ func (r *Roots) mapOf(spec runtime.Spec) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.forgetMap(spec.ID)
+	r.closeUserNamespace(spec.ID)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.maps[spec.ID] = mapping{spec.UIDBase, ns}
@@ -43,7 +43,7 @@ func (r *Roots) mapOf(spec runtime.Spec) (*os.File, error) {
 }
 
 // closeUserNamespace closes the cached user namespace of a container.
-func (r *Roots) forgetMap(id int) {
+func (r *Roots) closeUserNamespace(id int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m, ok := r.maps[id]; ok {

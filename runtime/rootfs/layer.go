@@ -128,7 +128,7 @@ func (l *Layers) SetLimit(id int, limit runtime.Space) error {
 // Resize applies the limits of the layer and the volumes before a boot. It skips images that do not exist yet, and may
 // change inode numbers.
 func (l *Layers) Resize(spec runtime.Spec) error {
-	if err := l.roots.refuseShown(spec.ID); err != nil {
+	if err := l.roots.refuseHostMount(spec.ID); err != nil {
 		return err
 	}
 	err := l.storage.Resize(l.roots.path(spec.ID, runtime.LayerImage), spec.Limits.Disk, false)

@@ -92,9 +92,9 @@ func TestVolumes(t *testing.T) {
 	if names, err := open(t, r.dir).Volumes().Volumes(); err != nil || !slices.Equal(names, []string{"data.1"}) {
 		t.Errorf("the volumes are %v: %v", names, err)
 	}
-	rest, err := r.Volumes().DropVolume("data.1")
+	purge, err := r.Volumes().DropVolume("data.1")
 	must(t, err)
-	must(t, rest())
+	must(t, purge())
 	if path, _ := r.Volumes().MissingVolume("data.1"); path == "" {
 		t.Error("a deleted volume is still there")
 	}

@@ -39,34 +39,34 @@ func (r *Roots) Personalize(spec runtime.Spec, root string) error {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	defer dir.Close()
-	p := personal{dir, spec}
+	p := personalizer{dir, spec}
 	if err := errors.Join(p.network(), p.machineID(), p.hostKeys(), p.devices()); err != nil {
 		return fmt.Errorf("failed to personalize container %d: %w", spec.ID, err)
 	}
 	return nil
 }
 
-type personal struct {
+type personalizer struct {
 	*os.Root
 	spec runtime.Spec
 }
 
 // network writes the hostname and resolver files.
-func (p personal) network() error {
+func (p personalizer) network() error {
 	var old error // Red Hat 6 and similar
-	if b, err := p.get(runtime.SysconfigNetwork[1:]); err == nil {
-		old = p.put(runtime.SysconfigNetwork[1:], runtime.Assign(b, "HOSTNAME", p.spec.Hostname), 0o644)
+	if b, err := p.read(runtime.SysconfigNetwork[1:]); err == nil {
+		old = p.write(runtime.SysconfigNetwork[1:], runtime.Assign(b, "HOSTNAME", p.spec.Hostname), 0o644)
 	}
 	return errors.Join(
 		old,
-		p.put("etc/hostname", []byte(p.spec.Hostname+"\n"), 0o644),
-		p.put("etc/hosts", []byte(p.spec.Hosts()), 0o644),
-		p.put("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644))
+		p.write("etc/hostname", []byte(p.spec.Hostname+"\n"), 0o644),
+		p.write("etc/hosts", []byte(p.spec.Hosts()), 0o644),
+		p.write("etc/resolv.conf", []byte(p.spec.ResolvConf()), 0o644))
 }
 
 // devices creates the device files that the container may use and removes the others.
-func (p personal) devices() error {
-	if err := fs.WalkDir(p.FS(), "dev", p.withdraw); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (p personalizer) devices() error {
+	if err := fs.WalkDir(p.FS(), "dev", p.removeStaleDevice); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("failed to scan for old device files: %w", err)
 	}
 	for _, file := range p.spec.Devices {
@@ -84,7 +84,7 @@ func (p personal) devices() error {
 // removeStaleDevice removes a device file that is neither granted nor a standard memory or terminal device. The
 // container cannot create devices, but it can create directories of any name and depth, which must not prevent its
 // start.
-func (p personal) withdraw(name string, e fs.DirEntry, err error) error {
+func (p personalizer) removeStaleDevice(name string, e fs.DirEntry, err error) error {
 	const memory, terminals, deepest = 1, 5, 8
 	switch {
 	case errors.Is(err, fs.ErrInvalid): // package fs rejects names that are not UTF-8
@@ -106,7 +106,7 @@ func (p personal) withdraw(name string, e fs.DirEntry, err error) error {
 	return p.Remove(name)
 }
 
-func (p personal) device(name string, d runtime.Node) error {
+func (p personalizer) device(name string, d runtime.Node) error {
 	if err := p.directory(path.Dir(name)); err != nil {
 		return err
 	}
@@ -137,17 +137,17 @@ func (p personal) device(name string, d runtime.Node) error {
 }
 
 // machineID writes a random machine-id when there is none yet.
-func (p personal) machineID() error {
-	if old, err := p.get("etc/machine-id"); err == nil && len(bytes.TrimSpace(old)) == 32 {
+func (p personalizer) machineID() error {
+	if old, err := p.read("etc/machine-id"); err == nil && len(bytes.TrimSpace(old)) == 32 {
 		return nil
 	}
 	var id [16]byte
 	rand.Read(id[:]) // never fails
-	return p.put("etc/machine-id", []byte(hex.EncodeToString(id[:])+"\n"), 0o444)
+	return p.write("etc/machine-id", []byte(hex.EncodeToString(id[:])+"\n"), 0o444)
 }
 
 // hostKeys creates the missing ssh host keys if an ssh server is installed.
-func (p personal) hostKeys() error {
+func (p personalizer) hostKeys() error {
 	if _, err := p.Stat("usr/sbin/sshd"); err != nil {
 		return nil
 	}
@@ -167,8 +167,8 @@ func (p personal) hostKeys() error {
 		p.hostKey("etc/ssh/ssh_host_ecdsa_key", ec, ec.Public()))
 }
 
-func (p personal) hostKey(name string, private, public any) error {
-	if old, err := p.get(name); err == nil && len(old) > 0 {
+func (p personalizer) hostKey(name string, private, public any) error {
+	if old, err := p.read(name); err == nil && len(old) > 0 {
 		return nil
 	}
 	comment := "root@" + p.spec.Hostname
@@ -182,11 +182,11 @@ func (p personal) hostKey(name string, private, public any) error {
 	}
 	line := append(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key)), " "+comment+"\n"...)
 	// Write the public key first, because the private key marks the pair as complete.
-	return errors.Join(p.put(name+".pub", line, 0o644), p.put(name, pem.EncodeToMemory(block), 0o600))
+	return errors.Join(p.write(name+".pub", line, 0o644), p.write(name, pem.EncodeToMemory(block), 0o600))
 }
 
 // read returns at most maxRead bytes of a regular file.
-func (p personal) get(name string) ([]byte, error) {
+func (p personalizer) read(name string) ([]byte, error) {
 	info, err := p.Lstat(name)
 	if err != nil {
 		return nil, err
@@ -204,9 +204,9 @@ func (p personal) get(name string) ([]byte, error) {
 
 // write replaces name with a regular file owned by the container's root. It skips a file that is already correct, so
 // that a start does not change the layer.
-func (p personal) put(name string, content []byte, mode os.FileMode) error {
+func (p personalizer) write(name string, content []byte, mode os.FileMode) error {
 	if info, err := p.Lstat(name); err == nil && info.Mode() == mode && info.Sys().(*syscall.Stat_t).Uid == p.spec.UIDBase {
-		if old, err := p.get(name); err == nil && bytes.Equal(old, content) {
+		if old, err := p.read(name); err == nil && bytes.Equal(old, content) {
 			return nil
 		}
 	}
@@ -223,7 +223,7 @@ func (p personal) put(name string, content []byte, mode os.FileMode) error {
 }
 
 // directory creates a missing directory, owned by the container's root.
-func (p personal) directory(name string) error {
+func (p personalizer) directory(name string) error {
 	if _, err := p.Stat(name); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

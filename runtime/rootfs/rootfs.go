@@ -36,8 +36,8 @@ const busyWait = 5 * time.Second
 
 // Name prefixes of directories that are being deleted and of stashed layers. New deletes leftovers of both.
 const (
-	removed = ".removed-"
-	parked  = ".parked-"
+	removedPrefix = ".removed-"
+	stashedPrefix = ".parked-"
 )
 
 // Config configures Roots.
@@ -87,7 +87,7 @@ func New(c Config) (*Roots, error) {
 		return nil, fmt.Errorf("failed to list container roots: %w", err)
 	}
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), removed) && !strings.HasPrefix(e.Name(), parked) {
+		if !strings.HasPrefix(e.Name(), removedPrefix) && !strings.HasPrefix(e.Name(), stashedPrefix) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
@@ -117,7 +117,7 @@ func (r *Roots) Create(id int) error {
 // Prepare implements runtime.Roots.
 func (r *Roots) Prepare(spec runtime.Spec) error {
 	r.devices.Expect(spec.ID)
-	_, err := r.mapOf(spec)
+	_, err := r.userNamespace(spec)
 	return errors.Join(err, r.Create(spec.ID))
 }
 
@@ -147,12 +147,12 @@ func makeDirs(at string, dirs ...dir) error {
 func (r *Roots) Mount(ctx context.Context, spec runtime.Spec, template string) (string, error) {
 	root := r.path(spec.ID, "root")
 	if r.Mounted(spec.ID) {
-		if err := r.mountFolders(spec); err != nil {
+		if err := r.mountDirs(spec); err != nil {
 			return "", err
 		}
 		return root, r.verifyIdentity(spec, template)
 	}
-	if err := r.refuseShown(spec.ID); err != nil {
+	if err := r.refuseHostMount(spec.ID); err != nil {
 		return "", err
 	}
 	if spec.UIDBase < runtime.UIDs {
@@ -173,7 +173,7 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 	if err := r.openLayer(spec); err != nil {
 		return err
 	}
-	if err := r.guard(spec); err != nil {
+	if err := r.restrictAccess(spec); err != nil {
 		return err
 	}
 	if err := r.bind(spec, template); err != nil {
@@ -188,12 +188,12 @@ func (r *Roots) mountRoot(ctx context.Context, spec runtime.Spec, template strin
 	if st := new(unix.Statfs_t); unix.Statfs(r.path(spec.ID, "root"), st) == nil && st.Flags&unix.ST_RDONLY != 0 {
 		return fmt.Errorf("the root of container %d could only be mounted read-only: %w", spec.ID, unix.ENOSPC)
 	}
-	return r.mountFolders(spec)
+	return r.mountDirs(spec)
 }
 
 // restrictAccess lets only the root users of the container and the host enter the container's directory, so that other
 // users of the host cannot run its setuid files.
-func (r *Roots) guard(spec runtime.Spec) error {
+func (r *Roots) restrictAccess(spec runtime.Spec) error {
 	dir := r.path(spec.ID)
 	if err := os.Chown(dir, int(spec.UIDBase), int(spec.UIDBase)); err != nil {
 		return fmt.Errorf("failed to restrict access to the root of container %d: %w", spec.ID, err)
@@ -209,7 +209,7 @@ func (r *Roots) bind(spec runtime.Spec, template string) error {
 	if err := r.unbind(spec.ID); err != nil { // left by a crash
 		return err
 	}
-	ids, err := r.mapOf(spec)
+	ids, err := r.userNamespace(spec)
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (r *Roots) Unmount(id int) error {
 	if r.Mounted(id) {
 		minor, _ = minorOf(r.path(id, "root")) // 0 reclaims nothing
 	}
-	err := errors.Join(r.unbind(id), r.hideAll(id, false), r.unmountFolders(id), loop.Unmount(r.path(id, "root")))
+	err := errors.Join(r.unbind(id), r.detachHostMounts(id, false), r.unmountDirs(id), loop.Unmount(r.path(id, "root")))
 	r.devices.Reclaim(id, minor)
 	if err := errors.Join(err, r.storage.Unmount(r.path(id, layerDir)), r.storage.Unmount(r.path(id, nextDir))); err != nil {
 		return fmt.Errorf("failed to unmount the root of container %d: %w", id, err)
@@ -291,12 +291,12 @@ func (r *Roots) Mounted(id int) bool {
 
 // Remove implements runtime.Roots. New deletes what a crash leaves behind.
 func (r *Roots) Remove(id int) error {
-	if err := errors.Join(r.Unmount(id), r.hideAll(id, true)); err != nil {
+	if err := errors.Join(r.Unmount(id), r.detachHostMounts(id, true)); err != nil {
 		return err
 	}
-	r.forgetMap(id)
+	r.closeUserNamespace(id)
 	r.devices.Forget(id)
-	gone := filepath.Join(r.dir, fmt.Sprintf("%s%d-%d", removed, id, time.Now().UnixNano()))
+	gone := filepath.Join(r.dir, fmt.Sprintf("%s%d-%d", removedPrefix, id, time.Now().UnixNano()))
 	err := os.Rename(r.path(id), gone)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -312,10 +312,10 @@ func (r *Roots) Remove(id int) error {
 
 // MoveOut implements runtime.Roots.
 func (r *Roots) MoveOut(id int, to string) error {
-	if err := errors.Join(r.Unmount(id), r.hideAll(id, true)); err != nil {
+	if err := errors.Join(r.Unmount(id), r.detachHostMounts(id, true)); err != nil {
 		return err
 	}
-	r.forgetMap(id)
+	r.closeUserNamespace(id)
 	r.devices.Forget(id)
 	if err := os.Rename(r.path(id), to); err != nil {
 		return fmt.Errorf("failed to move the directory of container %d: %w", id, err)
@@ -359,9 +359,9 @@ func (r *Roots) mountImage(image, at string, limit runtime.Space) error {
 
 // DiskMounts returns the mount points of a container's layer and volumes, as far as they are mounted.
 func (r *Roots) DiskMounts(id int) []string {
-	folders, _ := filepath.Glob(r.path(id, "folders", "*")) // the pattern is valid
+	dirs, _ := filepath.Glob(r.path(id, "folders", "*")) // the pattern is valid
 	var mounts []string
-	for _, at := range append([]string{r.path(id, layerDir)}, folders...) {
+	for _, at := range append([]string{r.path(id, layerDir)}, dirs...) {
 		var st unix.Stat_t
 		if mounted, _ := mountinfo.Mounted(at); mounted && unix.Stat(at, &st) == nil && unix.Major(st.Dev) == 7 {
 			mounts = append(mounts, at)

@@ -158,9 +158,9 @@ func TestRemoveAfterACrash(t *testing.T) {
 	if read(t, filepath.Join(template, "bin/sh")) != "template" {
 		t.Error("the template was deleted through its mount")
 	}
-	must(t, os.MkdirAll(filepath.Join(r.dir, removed+"101-1/layer"), 0o755))
+	must(t, os.MkdirAll(filepath.Join(r.dir, removedPrefix+"101-1/layer"), 0o755))
 	open(t, r.dir)
-	if _, err := os.Lstat(filepath.Join(r.dir, removed+"101-1")); err == nil {
+	if _, err := os.Lstat(filepath.Join(r.dir, removedPrefix+"101-1")); err == nil {
 		t.Error("what an interrupted Remove left is still there")
 	}
 }
@@ -345,7 +345,7 @@ func TestStrangeFoldersAmongDevices(t *testing.T) {
 	seen := 0
 	must(t, fs.WalkDir(root.FS(), "dev", func(name string, e fs.DirEntry, err error) error {
 		seen++
-		return personal{root, spec(101)}.withdraw(name, e, err)
+		return personalizer{root, spec(101)}.removeStaleDevice(name, e, err)
 	}))
 	if seen > 20 {
 		t.Errorf("%d folders were looked at", seen)

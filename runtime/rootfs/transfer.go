@@ -166,7 +166,7 @@ func removeFiles(parent *os.File, name string) error {
 }
 
 func (l *Layers) stashPath(id int) string {
-	return filepath.Join(l.roots.dir, parked+strconv.Itoa(id)+".img")
+	return filepath.Join(l.roots.dir, stashedPrefix+strconv.Itoa(id)+".img")
 }
 
 // Stash is like Roots.Remove but keeps the layer's image for a later Unstash by this process. It returns the bytes that

@@ -74,8 +74,8 @@ func (v *Volumes) Volumes() (names []string, err error) {
 
 // DropVolume removes a volume at once. The returned function deletes its data, which may take long. New finishes that
 // after a crash.
-func (v *Volumes) DropVolume(name string) (rest func() error, err error) {
-	gone := filepath.Join(v.dir, fmt.Sprintf("%s%s-%d", removed, name, time.Now().UnixNano()))
+func (v *Volumes) DropVolume(name string) (purge func() error, err error) {
+	gone := filepath.Join(v.dir, fmt.Sprintf("%s%s-%d", removedPrefix, name, time.Now().UnixNano()))
 	if err := os.Rename(filepath.Join(v.dir, runtime.Volumes, name), gone); err != nil {
 		return nil, fmt.Errorf("failed to delete the volume %s: %w", name, err)
 	}

@@ -27,7 +27,7 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	if !st.Running {
 		return 0, fmt.Errorf("container %d: %w", id, runtime.ErrNotRunning)
 	}
-	who, err := whoRuns(st.PID, o)
+	who, err := userArgs(st.PID, o)
 	if err != nil {
 		return 0, err
 	}
@@ -49,19 +49,19 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	cmd := r.command(ctx, append(append(args, strconv.Itoa(id)), o.Args...)...)
 	cmd.Stdin = stdin
 	if err := cmd.Run(); err != nil {
-		go bury()
+		go reapOrphans()
 		return 0, fmt.Errorf("runc exec: %w: %s", err, lastError(log))
 	}
 	return readPID(pidFile)
 }
 
 // reapTimeout is how long the orphans of a killed runc may take to exit.
-const buryTime = time.Second
+const reapTimeout = time.Second
 
 // reapOrphans reaps the processes that a killed runc has left to this process. Until then the container's PID 1 cannot
 // exit.
-func bury() {
-	for end := time.Now().Add(buryTime); time.Now().Before(end); time.Sleep(buryTime / 20) {
+func reapOrphans() {
+	for end := time.Now().Add(reapTimeout); time.Now().Before(end); time.Sleep(reapTimeout / 20) {
 		lists, _ := filepath.Glob("/proc/self/task/*/children")
 		for _, list := range lists {
 			b, _ := os.ReadFile(list) // the thread may have exited
@@ -88,11 +88,11 @@ func readPID(file string) (int, error) {
 }
 
 // userArgs returns runc's flags for the user and the working directory of a command.
-func whoRuns(init int, o runtime.ExecOptions) ([]string, error) {
+func userArgs(init int, o runtime.ExecOptions) ([]string, error) {
 	u := user{home: "/root"}
 	if o.User != "" {
 		var err error
-		if u, err = lookUp(fmt.Sprintf("/proc/%d/root", init), o.User); err != nil {
+		if u, err = lookupUser(fmt.Sprintf("/proc/%d/root", init), o.User); err != nil {
 			return nil, err
 		}
 	}

@@ -22,7 +22,7 @@ func (r *Runc) configOf(spec *specs.Spec, bundle string) (*configs.Config, error
 		Version: spec.Version, Rootfs: spec.Root.Path, Hostname: spec.Hostname, Labels: []string{"bundle=" + bundle},
 		UIDMappings: ids, GIDMappings: ids, MaskPaths: spec.Linux.MaskedPaths,
 		Capabilities: &configs.Capabilities{Bounding: caps.Bounding, Effective: caps.Effective, Permitted: caps.Permitted},
-		Cgroups:      &cgroups.Cgroup{Path: spec.Linux.CgroupsPath, Resources: &cgroups.Resources{Devices: rules(spec.Linux.Resources)}},
+		Cgroups:      &cgroups.Cgroup{Path: spec.Linux.CgroupsPath, Resources: &cgroups.Resources{Devices: deviceRules(spec.Linux.Resources)}},
 	}
 	if r.cfg.Unified { // the container manages its own part
 		owner := int(ids[0].HostID)
@@ -32,7 +32,7 @@ func (r *Runc) configOf(spec *specs.Spec, bundle string) (*configs.Config, error
 		c.Namespaces = append(c.Namespaces, configs.Namespace{Type: namespaces[n.Type]})
 	}
 	var err error
-	if c.Seccomp, err = filterOf(spec.Linux.Seccomp); err != nil {
+	if c.Seccomp, err = seccompConfig(spec.Linux.Seccomp); err != nil {
 		return nil, fmt.Errorf("failed to translate the seccomp profile: %w", err)
 	}
 	return c, nil
@@ -46,7 +46,7 @@ var namespaces = map[specs.LinuxNamespaceType]configs.NamespaceType{
 }
 
 // deviceRules returns the rules for the granted devices and for those that runc allows by default.
-func rules(given *specs.LinuxResources) (all []*devices.Rule) {
+func deviceRules(given *specs.LinuxResources) (all []*devices.Rule) {
 	allow := func(kind devices.Type, major, minor int64, access string) {
 		all = append(all, &devices.Rule{Type: kind, Major: major, Minor: minor, Permissions: devices.Permissions(access), Allow: true})
 	}
@@ -70,7 +70,7 @@ func rules(given *specs.LinuxResources) (all []*devices.Rule) {
 }
 
 // seccompConfig translates a seccomp profile that has only numeric arguments.
-func filterOf(p *specs.LinuxSeccomp) (*configs.Seccomp, error) {
+func seccompConfig(p *specs.LinuxSeccomp) (*configs.Seccomp, error) {
 	action, err := seccomp.ConvertStringToAction(string(p.DefaultAction))
 	if err != nil {
 		return nil, err

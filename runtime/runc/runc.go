@@ -42,17 +42,17 @@ type Figures struct {
 
 // Runc implements runtime.OCI.
 type Runc struct {
-	cfg    Config
-	locked unix.Rlimit // the original RLIMIT_MEMLOCK
+	cfg     Config
+	memlock unix.Rlimit // the original RLIMIT_MEMLOCK
 
-	mu    sync.Mutex    // also held while cgroupTop is mounted
-	known map[int]known // cache of runc's records
+	mu    sync.Mutex          // also held while cgroupTop is mounted
+	cache map[int]cachedState // cache of runc's records
 }
 
 // New returns a Runc. It does not change the host.
 func New(cfg Config) *Runc {
-	r := &Runc{cfg: cfg, known: map[int]known{}}
-	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &r.locked) // cannot fail
+	r := &Runc{cfg: cfg, cache: map[int]cachedState{}}
+	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &r.memlock) // cannot fail
 	return r
 }
 
@@ -156,7 +156,7 @@ type state struct {
 }
 
 // cachedState is a parsed record with the identity of its file. Every change replaces the file.
-type known struct {
+type cachedState struct {
 	state
 	file os.FileInfo
 }
@@ -167,11 +167,11 @@ func (r *Runc) record(id int) (s state, err error) {
 	file, err := os.Stat(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	old, is := r.known[id]
+	old, is := r.cache[id]
 	if is && err == nil && os.SameFile(old.file, file) && old.file.ModTime().Equal(file.ModTime()) && old.file.Size() == file.Size() {
 		return old.state, nil
 	}
-	delete(r.known, id)
+	delete(r.cache, id)
 	var b []byte
 	if err == nil {
 		b, err = os.ReadFile(name)
@@ -182,7 +182,7 @@ func (r *Runc) record(id int) (s state, err error) {
 	if err != nil {
 		return state{}, fmt.Errorf("failed to read runc's record of container %d: %w", id, err)
 	}
-	r.known[id] = known{s, file}
+	r.cache[id] = cachedState{s, file}
 	return s, nil
 }
 
@@ -210,7 +210,7 @@ func (r *Runc) fifo(id int) string {
 	return filepath.Join(r.cfg.State, strconv.Itoa(id), "exec.fifo")
 }
 
-// startTime returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
+// startTimeout returns the start time of a process in clock ticks since boot, and false if it is gone or a zombie.
 func startTime(pid int) (uint64, bool) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

@@ -125,12 +125,12 @@ func TestFigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := New(Config{Bundles: "/ct", Figures: Figures{Dir: dir, Files: []string{"/proc/meminfo", "/proc/stat"}}})
-	ms := r.figures(runtime.Spec{})
+	ms := r.procMounts(runtime.Spec{})
 	if len(ms) != 1 || ms[0].Destination != "/proc/meminfo" || !slices.Contains(ms[0].Options, "ro") {
 		t.Errorf("it has %+v", ms)
 	}
 	want := []runtime.Bind{{Path: "/proc/meminfo", Source: filepath.Join(dir, "proc/meminfo")}, {Path: "/proc/stat", Source: "/proc/stat"}}
-	if got := r.figureBinds(runtime.Spec{}); !slices.Equal(got, want) {
+	if got := r.procBinds(runtime.Spec{}); !slices.Equal(got, want) {
 		t.Errorf("a checkpoint knows %+v, want %+v", got, want)
 	}
 }

@@ -42,7 +42,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 				Bounding: capabilities, Effective: capabilities, Permitted: capabilities,
 			},
 		},
-		Mounts: slices.Concat(r.mounts(root, cgroup), r.figures(s), folders(s, root)),
+		Mounts: slices.Concat(r.mounts(root, cgroup), r.procMounts(s), dirMounts(s, root)),
 		Linux: &specs.Linux{
 			CgroupsPath: cgroup,
 			UIDMappings: ids,
@@ -57,7 +57,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 				{Type: specs.UserNamespace},
 				{Type: specs.TimeNamespace},
 			},
-			TimeOffsets: fromNow(),
+			TimeOffsets: bootOffsets(),
 			MaskedPaths: masked(s),
 		},
 	}
@@ -67,11 +67,11 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 	}
 	for i := range profile.Syscalls {
 		rule := &profile.Syscalls[i]
-		rule.Names = slices.DeleteFunc(rule.Names, func(name string) bool { return slices.Contains(needless, name) })
+		rule.Names = slices.DeleteFunc(rule.Names, func(name string) bool { return slices.Contains(deniedSyscalls, name) })
 	}
 	profile.Syscalls = slices.DeleteFunc(profile.Syscalls, func(rule specs.LinuxSyscall) bool { return len(rule.Names) == 0 })
 	if s.Nesting {
-		profile.Syscalls = append(profile.Syscalls, specs.LinuxSyscall{Names: nesting, Action: specs.ActAllow})
+		profile.Syscalls = append(profile.Syscalls, specs.LinuxSyscall{Names: nestingSyscalls, Action: specs.ActAllow})
 	}
 	spec.Linux.Seccomp = profile
 	for _, file := range s.Devices {
@@ -89,7 +89,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 
 // bootOffsets makes the clocks of a container start within their first second, as on a machine that boots. uptime and
 // ps count from there, also across migrations.
-func fromNow() map[string]specs.LinuxTimeOffset {
+func bootOffsets() map[string]specs.LinuxTimeOffset {
 	offsets := map[string]specs.LinuxTimeOffset{}
 	for name, clock := range map[string]int32{"monotonic": unix.CLOCK_MONOTONIC, "boottime": unix.CLOCK_BOOTTIME} {
 		var now unix.Timespec
@@ -102,12 +102,12 @@ func fromNow() map[string]specs.LinuxTimeOffset {
 // deniedSyscalls are allowed by the default profile with CAP_SYS_ADMIN or CAP_DAC_READ_SEARCH, but systemd does not
 // need them. The kernel refuses most of their uses in a user namespace anyway. syslog would show the host's log unless
 // that is restricted.
-var needless = []string{
+var deniedSyscalls = []string{
 	"bpf", "fanotify_init", "lookup_dcookie", "open_by_handle_at", "perf_event_open", "quotactl", "quotactl_fd", "syslog",
 }
 
 // nestingSyscalls are needed by a nested container runtime and denied by Docker's default profile.
-var nesting = []string{"add_key", "keyctl", "request_key"}
+var nestingSyscalls = []string{"add_key", "keyctl", "request_key"}
 
 // allow returns the cgroup rule that grants access to a device.
 func allow(d runtime.Node) specs.LinuxDeviceCgroup {
@@ -164,7 +164,7 @@ func (r *Runc) mounts(root, cgroup string) []specs.Mount {
 
 // procMounts returns the mounts of the procfs files that this host currently serves. A container with nesting gets
 // none: the kernel lets a user namespace mount /proc only if no part of it is covered.
-func (r *Runc) figures(s runtime.Spec) (ms []specs.Mount) {
+func (r *Runc) procMounts(s runtime.Spec) (ms []specs.Mount) {
 	if s.Nesting {
 		return nil
 	}
@@ -179,7 +179,7 @@ func (r *Runc) figures(s runtime.Spec) (ms []specs.Mount) {
 }
 
 // dirMounts binds the volumes and host directories, which are mounted next to the root with the container's ids.
-func folders(s runtime.Spec, root string) (ms []specs.Mount) {
+func dirMounts(s runtime.Spec, root string) (ms []specs.Mount) {
 	for i, f := range s.Folders {
 		options := []string{"bind", "nosuid", "nodev"}
 		if f.ReadOnly {
@@ -192,7 +192,7 @@ func folders(s runtime.Spec, root string) (ms []specs.Mount) {
 
 // procBinds describes procMounts for a checkpoint. If this host does not serve a file, a restored container sees the
 // host's own.
-func (r *Runc) figureBinds(s runtime.Spec) (bs []runtime.Bind) {
+func (r *Runc) procBinds(s runtime.Spec) (bs []runtime.Bind) {
 	if s.Nesting {
 		return nil
 	}
@@ -254,5 +254,5 @@ func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, 
 	for i, f := range s.Folders {
 		binds = append(binds, runtime.Bind{Path: f.Path, Source: runtime.FolderMount(root, i)})
 	}
-	return append(binds, r.figureBinds(s)...), masked(s)
+	return append(binds, r.procBinds(s)...), masked(s)
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // maxUserFile bounds the bytes read from a container's passwd and group files.
-const maxUsers = 4 << 20
+const maxUserFile = 4 << 20
 
 // user is a user of a container.
 type user struct {
@@ -24,7 +24,7 @@ type user struct {
 
 // lookupUser resolves "name", "uid", "name:group" or "uid:gid" in the container at root. A numeric id need not be
 // listed there.
-func lookUp(root, who string) (user, error) {
+func lookupUser(root, who string) (user, error) {
 	name, group, grouped := strings.Cut(who, ":")
 	u := user{home: "/"}
 	uid, err := strconv.ParseUint(name, 10, 31)
@@ -42,7 +42,7 @@ func lookUp(root, who string) (user, error) {
 		return u, fmt.Errorf("there is no user %q in the container", name)
 	}
 	if grouped {
-		return u, u.join(root, group)
+		return u, u.setGroup(root, group)
 	}
 	if found == "" {
 		return u, nil
@@ -59,7 +59,7 @@ func lookUp(root, who string) (user, error) {
 }
 
 // setGroup sets the user's primary group.
-func (u *user) join(root, group string) error {
+func (u *user) setGroup(root, group string) error {
 	if n := atoi(group); n >= 0 {
 		u.gid = n
 		return nil
@@ -98,7 +98,7 @@ func eachLine(root, file string, least int, yield func([]string) bool) error {
 	}
 	f := os.NewFile(uintptr(fd), file)
 	defer f.Close()
-	s := bufio.NewScanner(io.LimitReader(f, maxUsers))
+	s := bufio.NewScanner(io.LimitReader(f, maxUserFile))
 	for s.Scan() {
 		if fields := strings.Split(s.Text(), ":"); len(fields) >= least && !yield(fields) {
 			return nil

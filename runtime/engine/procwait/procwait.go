@@ -27,21 +27,21 @@ func Signal(ctx context.Context, pid int, sig unix.Signal) error {
 
 // Wait blocks until a process exits or ctx is done. It costs one file descriptor and no thread.
 func Wait(ctx context.Context, pid int) error {
-	return awaitEnd(ctx, pid, func(syscall.RawConn) {})
+	return awaitExit(ctx, pid, func(syscall.RawConn) {})
 }
 
 // Status is like Wait but also returns the exit status. The status is zero if another parent has reaped the process
 // first and the kernel is older than 6.15.
 func Status(ctx context.Context, pid int) (status unix.WaitStatus, err error) {
-	err = awaitEnd(ctx, pid, func(conn syscall.RawConn) {
-		var own bool
+	err = awaitExit(ctx, pid, func(conn syscall.RawConn) {
+		var isChild bool
 		_ = conn.Control(func(fd uintptr) {
-			if status, own = ownStatus(int(fd)); own {
+			if status, isChild = childStatus(int(fd)); isChild {
 				return
 			}
 			var err error
 			if status, err = ZombieStatus(pid); err != nil {
-				status = pastStatus(int(fd))
+				status = reapedStatus(int(fd))
 			}
 		})
 	})
@@ -49,7 +49,7 @@ func Status(ctx context.Context, pid int) (status unix.WaitStatus, err error) {
 }
 
 // awaitExit waits until a process exits and then calls exited with its pidfd.
-func awaitEnd(ctx context.Context, pid int, ended func(pidfd syscall.RawConn)) error {
+func awaitExit(ctx context.Context, pid int, exited func(pidfd syscall.RawConn)) error {
 	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
 	if err == unix.ESRCH {
 		return nil
@@ -75,7 +75,7 @@ func awaitEnd(ctx context.Context, pid int, ended func(pidfd syscall.RawConn)) e
 	if err != nil {
 		return fmt.Errorf("failed to watch process %d: %w", pid, err)
 	}
-	ended(conn)
+	exited(conn)
 	return nil
 }
 
@@ -86,7 +86,7 @@ const (
 )
 
 // childStatus reaps a child and returns its status. It returns false if the process is not a child.
-func ownStatus(pidfd int) (status unix.WaitStatus, own bool) {
+func childStatus(pidfd int) (status unix.WaitStatus, isChild bool) {
 	var info unix.Siginfo
 	for {
 		switch err := unix.Waitid(unix.P_PIDFD, pidfd, &info, unix.WEXITED, nil); err {
@@ -104,7 +104,7 @@ func ownStatus(pidfd int) (status unix.WaitStatus, own bool) {
 }
 
 // reapedStatus returns the status of a process that its parent has reaped, or zero if the kernel does not report it.
-func pastStatus(pidfd int) unix.WaitStatus {
+func reapedStatus(pidfd int) unix.WaitStatus {
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
 	if err := unix.IoctlPidfdInfo(pidfd, &info); err != nil || info.Mask&unix.PIDFD_INFO_EXIT == 0 {
 		return 0

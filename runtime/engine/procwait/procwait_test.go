@@ -9,19 +9,19 @@ import (
 )
 
 // How a process has ended is known too when its parent, who is another one, has taken note first.
-func TestPastStatus(t *testing.T) {
-	ended := func(script string) unix.WaitStatus {
+func TestReapedStatus(t *testing.T) {
+	exited := func(script string) unix.WaitStatus {
 		fd := -1
 		cmd := exec.Command("sh", "-c", script)
 		cmd.SysProcAttr = &syscall.SysProcAttr{PidFD: &fd}
 		_ = cmd.Run()
 		defer unix.Close(fd)
-		return pastStatus(fd)
+		return reapedStatus(fd)
 	}
-	if ended("exit 3") == 0 {
+	if exited("exit 3") == 0 {
 		t.Skip("the kernel tells only the parent")
 	}
-	if got := ended("kill -HUP $$"); !got.Signaled() || got.Signal() != unix.SIGHUP {
+	if got := exited("kill -HUP $$"); !got.Signaled() || got.Signal() != unix.SIGHUP {
 		t.Errorf("a process that a hangup has ended has the status %x", got)
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // gateTimeout bounds how long a freeze waits for session operations in progress.
-const gateTime = 5 * time.Second
+const gateTimeout = 5 * time.Second
 
 // gates holds the gate of each container, by CTID.
 type gates struct {
@@ -27,7 +27,7 @@ func (g *gates) of(id int) *gate {
 		g.by = map[int]*gate{}
 	}
 	if g.by[id] == nil {
-		g.by[id] = &gate{changed: make(chan struct{}), files: map[*os.File]bool{}, attached: map[string]bool{}, userless: map[string]time.Time{}}
+		g.by[id] = &gate{changed: make(chan struct{}), files: map[*os.File]bool{}, attached: map[string]bool{}, detachedSince: map[string]time.Time{}}
 	}
 	return g.by[id]
 }
@@ -45,15 +45,15 @@ func (g *gates) leave(id int) {
 // gate pauses the sessions of a container during a checkpoint. Otherwise data that is read from or written to a pipe at
 // that time would be duplicated or lost.
 type gate struct {
-	mu       sync.Mutex
-	shut     bool
-	left     bool
-	inside   int
-	changed  chan struct{}     // closed at every change
-	files    map[*os.File]bool // their reads and writes are interrupted when the gate closes
-	attached map[string]bool   // sessions that have a client on this host
-	userless map[string]time.Time
-	alone    int64 // CPU time at which there were no sessions; none can appear until it changes
+	mu            sync.Mutex
+	closed        bool
+	left          bool
+	active        int
+	changed       chan struct{}     // closed at every change
+	files         map[*os.File]bool // their reads and writes are interrupted when the gate closes
+	attached      map[string]bool   // sessions that have a client on this host
+	detachedSince map[string]time.Time
+	emptyAt       int64 // CPU time at which there were no sessions; none can appear until it changes
 }
 
 // enter waits until the gate is open. The caller must call exit when done. It returns runtime.ErrMoved if the container
@@ -65,8 +65,8 @@ func (g *gate) enter(ctx context.Context) error {
 			g.mu.Unlock()
 			return runtime.ErrMoved
 		}
-		if !g.shut {
-			g.inside++
+		if !g.closed {
+			g.active++
 			g.mu.Unlock()
 			return nil
 		}
@@ -80,7 +80,7 @@ func (g *gate) enter(ctx context.Context) error {
 	}
 }
 
-func (g *gate) exit() { g.change(func() { g.inside-- }) }
+func (g *gate) exit() { g.change(func() { g.active-- }) }
 
 // change calls do under the lock and wakes all waiters.
 func (g *gate) change(do func()) {
@@ -93,17 +93,17 @@ func (g *gate) change(do func()) {
 
 // close blocks new operations and waits for those in progress.
 func (g *gate) close(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, gateTime)
+	ctx, cancel := context.WithTimeout(ctx, gateTimeout)
 	defer cancel()
 	g.change(func() {
-		g.shut = true
+		g.closed = true
 		for f := range g.files {
 			_ = f.SetDeadline(time.Unix(1, 0)) // the file may have just been closed
 		}
 	})
 	for {
 		g.mu.Lock()
-		inside, changed := g.inside, g.changed
+		inside, changed := g.active, g.changed
 		g.mu.Unlock()
 		if inside == 0 {
 			return nil
@@ -118,21 +118,21 @@ func (g *gate) close(ctx context.Context) error {
 
 func (g *gate) open() {
 	g.change(func() {
-		g.shut = false
+		g.closed = false
 		for f := range g.files {
 			_ = f.SetDeadline(time.Time{})
 		}
 	})
 }
 
-func (g *gate) isShut() bool {
+func (g *gate) isClosed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.shut
+	return g.closed
 }
 
 func (g *gate) leave() (was bool) {
-	g.change(func() { g.left = g.shut })
+	g.change(func() { g.left = g.closed })
 	return g.left
 }
 

@@ -23,38 +23,38 @@ func (m *Manager) EndSessions(ctx context.Context, id int) error {
 	if err != nil {
 		return err
 	}
-	borrowed := map[int]bool{} // by session leader
+	usesTTY := map[int]bool{} // by session leader
 	for _, pid := range pids {
-		if leader := sessionOf(pid); !borrowed[leader] && hasTTY(pid) {
-			borrowed[leader] = true
+		if leader := sessionOf(pid); !usesTTY[leader] && hasTTY(pid) {
+			usesTTY[leader] = true
 		}
 	}
-	found := slices.DeleteFunc(holders(pids), func(h holder) bool { return !borrowed[h.command] })
+	found := slices.DeleteFunc(holders(pids), func(h holder) bool { return !usesTTY[h.command] })
 	if err := m.endSessions(ctx, id, found, false); err != nil { // an attached client sees the exit
 		return err
 	}
-	if err := m.signalOutsiders(ctx, id, unix.SIGHUP); err != nil {
+	if err := m.signalExternal(ctx, id, unix.SIGHUP); err != nil {
 		return err
 	}
-	return m.signalOutsiders(ctx, id, unix.SIGKILL)
+	return m.signalExternal(ctx, id, unix.SIGKILL)
 }
 
 // signalExternal signals the processes started from outside, including those that appear as others exit, and waits
 // briefly for them.
-func (m *Manager) signalOutsiders(ctx context.Context, id int, sig unix.Signal) error {
-	ctx, cancel := context.WithTimeout(ctx, hangUpTime)
+func (m *Manager) signalExternal(ctx context.Context, id int, sig unix.Signal) error {
+	ctx, cancel := context.WithTimeout(ctx, hangUpTimeout)
 	defer cancel()
-	told := map[int]bool{}
+	signaled := map[int]bool{}
 	for {
 		found, err := m.external(id)
 		if found = WithoutHelpers(found); err != nil || len(found) == 0 {
 			return err
 		}
 		for _, p := range found {
-			if told[p.PID] {
+			if signaled[p.PID] {
 				continue
 			}
-			told[p.PID] = true
+			signaled[p.PID] = true
 			if err := unix.Kill(p.PID, sig); err != nil && err != unix.ESRCH {
 				return fmt.Errorf("failed to terminate session %d of container %d: %w", p.PID, id, err)
 			}
@@ -78,7 +78,7 @@ const abandonedAfter = time.Minute
 func (m *Manager) EndAbandoned(ctx context.Context, id int) error {
 	cpu, err := m.cgroups.CPUTime(id) // read first: a session that starts afterwards increases it
 	g := m.gates.of(id)
-	if err == nil && g.without(cpu) {
+	if err == nil && g.stillEmpty(cpu) {
 		return nil
 	}
 	pids, err := m.cgroups.PIDs(id)
@@ -89,15 +89,15 @@ func (m *Manager) EndAbandoned(ctx context.Context, id int) error {
 }
 
 // endSessions terminates sessions concurrently, because a container can create any number that exit slowly.
-func (m *Manager) endSessions(ctx context.Context, id int, found []holder, nobodys bool) error {
+func (m *Manager) endSessions(ctx context.Context, id int, found []holder, finish bool) error {
 	var all errgroup.Group
 	for _, h := range found {
-		all.Go(func() error { return m.endSession(ctx, id, h, nobodys) })
+		all.Go(func() error { return m.endSession(ctx, id, h, finish) })
 	}
 	return all.Wait()
 }
 
-func (m *Manager) endSession(ctx context.Context, id int, h holder, nobodys bool) error {
+func (m *Manager) endSession(ctx context.Context, id int, h holder, finish bool) error {
 	s, err := m.openSession(id, h.command, runtime.ExecOptions{Session: h.session})
 	if errors.Is(err, runtime.ErrNoSession) {
 		return nil
@@ -105,7 +105,7 @@ func (m *Manager) endSession(ctx context.Context, id int, h holder, nobodys bool
 	if err == nil {
 		s.gate = m.gates.of(id)
 		err = s.hangUp(ctx)
-		if err == nil && nobodys {
+		if err == nil && finish {
 			err = s.finish(ctx)
 		}
 		err = errors.Join(err, s.close())
@@ -127,18 +127,18 @@ func hasTTY(pid int) bool {
 }
 
 // stillEmpty reports whether the container had no sessions when its CPU time last had this value.
-func (g *gate) without(cpu int64) bool {
+func (g *gate) stillEmpty(cpu int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.alone == cpu
+	return g.emptyAt == cpu
 }
 
 // abandoned returns those of the sessions, found at the given CPU time, that have had no client for abandonedAfter.
 func (g *gate) abandoned(found []holder, cpu int64, now time.Time) (long []holder) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.alone = cpu; len(found) > 0 {
-		g.alone = 0
+	if g.emptyAt = cpu; len(found) > 0 {
+		g.emptyAt = 0
 	}
 	since := map[string]time.Time{}
 	for _, h := range found {
@@ -146,13 +146,13 @@ func (g *gate) abandoned(found []holder, cpu int64, now time.Time) (long []holde
 			continue
 		}
 		since[h.session] = now
-		if first, seen := g.userless[h.session]; seen {
+		if first, seen := g.detachedSince[h.session]; seen {
 			since[h.session] = first
 			if now.Sub(first) >= abandonedAfter {
 				long = append(long, h)
 			}
 		}
 	}
-	g.userless = since
+	g.detachedSince = since
 	return long
 }

@@ -17,12 +17,12 @@ import (
 )
 
 // helperName is the process name of helper/helper.c.
-const sessionName = "vz-session"
+const helperName = "vz-session"
 
 // helperPath returns the path of the helper in a container. Each version has its own name, because an older one may
 // still be running.
-func programPath() string {
-	return fmt.Sprintf("dev/.%s-%08x", sessionName, crc32.ChecksumIEEE([]byte(sessionProgram)))
+func helperPath() string {
+	return fmt.Sprintf("dev/.%s-%08x", helperName, crc32.ChecksumIEEE([]byte(helperProgram)))
 }
 
 // InstallHelper writes the helper program into a root unless it is already there. It must be in the private layer,
@@ -33,14 +33,14 @@ func InstallHelper(path string) error {
 		return fmt.Errorf("failed to open the container's root: %w", err)
 	}
 	defer root.Close()
-	name := programPath()
-	if st, err := root.Lstat(name); err == nil && st.Mode().IsRegular() && st.Size() == int64(len(sessionProgram)) {
+	name := helperPath()
+	if st, err := root.Lstat(name); err == nil && st.Mode().IsRegular() && st.Size() == int64(len(helperProgram)) {
 		return nil
 	}
 	dev, err := root.Stat("dev")
 	if err == nil {
 		owner := dev.Sys().(*syscall.Stat_t)
-		err = atomicfile.WriteInRootNoSync(root, name, []byte(sessionProgram), 0o755, int(owner.Uid), int(owner.Gid))
+		err = atomicfile.WriteInRootNoSync(root, name, []byte(helperProgram), 0o755, int(owner.Uid), int(owner.Gid))
 	}
 	if err != nil {
 		return fmt.Errorf("failed to install the exec helper in the container: %w", err)
@@ -58,7 +58,7 @@ type holder struct {
 func holders(pids []int) (found []holder) {
 	for _, pid := range pids {
 		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		if err != nil || !bytes.HasPrefix(b, []byte("/dev/."+sessionName+"-")) {
+		if err != nil || !bytes.HasPrefix(b, []byte("/dev/."+helperName+"-")) {
 			continue // exited, or not a helper
 		}
 		words := strings.Split(strings.TrimRight(string(b), "\x00"), "\x00")
@@ -71,9 +71,9 @@ func holders(pids []int) (found []holder) {
 
 // neverStarted reports whether a command exited before it executed its program. That happens if the agent dies while
 // starting it.
-func neverBegan(command int) bool {
+func neverStarted(command int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", command))
-	return err == nil && bytes.Contains(b, []byte(" ("+sessionName+") Z "))
+	return err == nil && bytes.Contains(b, []byte(" ("+helperName+") Z "))
 }
 
 // isRoot reports whether the real uid of a process is the container's root. A setuid program does not change that uid.

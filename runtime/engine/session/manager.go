@@ -91,7 +91,7 @@ func (m *Manager) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int,
 
 // startTimeout bounds the wait for the helper's ready message. The container controls the helper, which may never send
 // it.
-const beginTime = 30 * time.Second
+const startTimeout = 30 * time.Second
 
 // open attaches to a session or starts it.
 func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.ExecOptions) (s *session, err error) {
@@ -108,7 +108,7 @@ func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.
 		s, err = m.attach(id, init, o)
 	}
 	if errors.Is(err, runtime.ErrNoSession) && !o.Attach {
-		s, err = m.begin(ctx, id, init, o)
+		s, err = m.start(ctx, id, init, o)
 	}
 	if err == nil {
 		s.gate = gate
@@ -118,7 +118,7 @@ func (m *Manager) open(ctx context.Context, gate *gate, id, init int, o runtime.
 }
 
 // start starts a command, which waits for a byte on its socket before it executes the program.
-func (m *Manager) begin(ctx context.Context, id, init int, o runtime.ExecOptions) (_ *session, err error) {
+func (m *Manager) start(ctx context.Context, id, init int, o runtime.ExecOptions) (_ *session, err error) {
 	if err := InstallHelper(fmt.Sprintf("/proc/%d/root", init)); err != nil {
 		return nil, err
 	}
@@ -135,11 +135,11 @@ func (m *Manager) begin(ctx context.Context, id, init int, o runtime.ExecOptions
 	if o.TTY {
 		kind = "tty"
 	}
-	ctx, cancel := context.WithTimeout(ctx, beginTime)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	started := make(chan error, 1)
 	inside := o
-	inside.Args = append([]string{"/" + programPath(), o.Session, kind}, o.Args...)
+	inside.Args = append([]string{"/" + helperPath(), o.Session, kind}, o.Args...)
 	go func() {
 		defer end.Close()
 		pid, err := m.oci.Spawn(ctx, id, inside, end)
@@ -148,7 +148,7 @@ func (m *Manager) begin(ctx context.Context, id, init int, o runtime.ExecOptions
 		}
 		started <- err
 	}()
-	command, err := hello(ctx, conn)
+	command, err := awaitReady(ctx, conn)
 	if failed := <-started; failed != nil && err != nil { // if only failed is set, runc was killed after it had done its work
 		return nil, failed
 	}
@@ -174,7 +174,7 @@ func (m *Manager) attach(id, init int, o runtime.ExecOptions) (*session, error) 
 		return nil, err
 	}
 	for _, h := range holders(pids) {
-		if h.session == o.Session && h.command != 0 && !neverBegan(h.command) && (o.User != "" || isRoot(init, h.pid)) {
+		if h.session == o.Session && h.command != 0 && !neverStarted(h.command) && (o.User != "" || isRoot(init, h.pid)) {
 			return m.newSession(id, h.command, o)
 		}
 	}
@@ -200,11 +200,11 @@ func socketPair() (*net.UnixConn, *os.File, error) {
 }
 
 // awaitReady waits for the command's ready message and returns its host pid.
-func hello(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
+func awaitReady(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	said, control := make([]byte, 1), make([]byte, unix.CmsgSpace(unix.SizeofUcred))
-	n, m, _, _, err := conn.ReadMsgUnix(said, control)
+	msg, control := make([]byte, 1), make([]byte, unix.CmsgSpace(unix.SizeofUcred))
+	n, m, _, _, err := conn.ReadMsgUnix(msg, control)
 	switch {
 	case ctx.Err() != nil:
 		return 0, fmt.Errorf("failed to wait for the command to start: %w", ctx.Err())
@@ -212,8 +212,8 @@ func hello(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 		return 0, fmt.Errorf("failed to wait for the command: %w", err)
 	case n == 0:
 		return 0, errors.New("the command exited before it started")
-	case said[0] != 'r':
-		return 0, fmt.Errorf("failed to create a terminal or pipe in the container: %w", syscall.Errno(said[0]))
+	case msg[0] != 'r':
+		return 0, fmt.Errorf("failed to create a terminal or pipe in the container: %w", syscall.Errno(msg[0]))
 	}
 	messages, err := unix.ParseSocketControlMessage(control[:m])
 	if err != nil || len(messages) == 0 {
@@ -227,7 +227,7 @@ func hello(ctx context.Context, conn *net.UnixConn) (pid int, err error) {
 }
 
 // execFailure returns the shell's exit code and a message for a program that could not be executed.
-func whyNot(program string, errno syscall.Errno) (code int, said string) {
+func execFailure(program string, errno syscall.Errno) (code int, msg string) {
 	switch errno {
 	case unix.ENOENT, unix.ENOTDIR:
 		return 127, "there is no program " + program + " in the container"
@@ -249,10 +249,10 @@ func (m *Manager) detach(id int) error {
 		return err
 	}
 	for _, p := range found {
-		if p.Name != sessionName {
+		if p.Name != helperName {
 			continue
 		}
-		if err := endNow(p.PID); err != nil {
+		if err := killAndReap(p.PID); err != nil {
 			return fmt.Errorf("failed to detach session %d of container %d: %w", p.PID, id, err)
 		}
 	}
@@ -260,8 +260,8 @@ func (m *Manager) detach(id int) error {
 }
 
 // killAndReap kills a process and reaps it if it is our child.
-func endNow(pid int) error {
-	ctx, cancel := context.WithTimeout(context.Background(), gateTime)
+func killAndReap(pid int) error {
+	ctx, cancel := context.WithTimeout(context.Background(), gateTimeout)
 	defer cancel()
 	if err := unix.Kill(pid, unix.SIGKILL); err != nil && err != unix.ESRCH {
 		return err
@@ -272,5 +272,5 @@ func endNow(pid int) error {
 
 // WithoutHelpers removes from ps the helper processes that Pause will kill.
 func WithoutHelpers(ps []runtime.Process) []runtime.Process {
-	return slices.DeleteFunc(ps, func(p runtime.Process) bool { return p.Foreign && p.Name == sessionName })
+	return slices.DeleteFunc(ps, func(p runtime.Process) bool { return p.Foreign && p.Name == helperName })
 }

@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	hangUpTime    = 2 * time.Second        // for a command to exit after SIGHUP
-	pipePatience  = 2 * time.Second        // for output of its children after it has exited
-	ttyPatience   = 200 * time.Millisecond // the same on a terminal
-	sessionChunk  = 32 << 10
-	unread        = 2 << 20 // bytes, more than the pipes hold: later output is not the command's
-	endOfTransmit = 4       // Ctrl-D
+	hangUpTimeout    = 2 * time.Second        // for a command to exit after SIGHUP
+	pipeDrainTimeout = 2 * time.Second        // for output of its children after it has exited
+	ttyDrainTimeout  = 200 * time.Millisecond // the same on a terminal
+	sessionChunk     = 32 << 10
+	maxDrain         = 2 << 20 // bytes, more than the pipes hold: later output is not the command's
+	endOfTransmit    = 4       // Ctrl-D
 )
 
 // session is a command in a container, with copies of the terminal or pipes that its holder keeps.
@@ -41,8 +41,8 @@ type session struct {
 	out     [2]*os.File   // stdout and stderr; a terminal has only the first
 	files   []*os.File
 
-	writing atomic.Int32 // number of writes to the client in progress
-	passed  atomic.Int64 // bytes delivered to the client
+	writing   atomic.Int32 // number of writes to the client in progress
+	delivered atomic.Int64 // bytes delivered to the client
 }
 
 // openSession finds the holder of a command. The container supplies the command's pid, so the holder must be checked:
@@ -103,14 +103,14 @@ func (m *Manager) newSession(id, command int, o runtime.ExecOptions) (_ *session
 }
 
 // closeFiles closes the terminal or pipes, which interrupts their readers.
-func (s *session) letGo() {
+func (s *session) closeFiles() {
 	for _, f := range s.files {
 		go f.Close() // Close blocks during a read if the container has made the file blocking
 	}
 }
 
 func (s *session) close() (err error) {
-	s.letGo()
+	s.closeFiles()
 	for _, f := range []*os.File{s.command.fd, s.holder.fd} {
 		_ = f.Close() // it may be closed, or was never opened
 	}
@@ -138,9 +138,9 @@ func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	patience := pipePatience
+	timeout := pipeDrainTimeout
 	if s.tty {
-		patience = ttyPatience
+		timeout = ttyDrainTimeout
 	}
 	if err := s.gate.enter(ctx); err != nil {
 		out.Wait()
@@ -148,8 +148,8 @@ func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 	}
 	code := exitCode(s.command.pid)
 	s.gate.exit()
-	s.drain(out, patience)
-	if s.conn != nil && code == notBegun {
+	s.drain(out, timeout)
+	if s.conn != nil && code == execFailed {
 		code = s.explain(o)
 	}
 	return code, s.finish(ctx)
@@ -157,25 +157,25 @@ func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 
 // drain waits until the command's output is delivered, however slow the client is or however long the container is
 // frozen. If other processes keep the output open, it gives up after the timeout.
-func (s *session) drain(out *sync.WaitGroup, patience time.Duration) {
+func (s *session) drain(out *sync.WaitGroup, timeout time.Duration) {
 	done := make(chan struct{})
 	go func() { out.Wait(); close(done) }()
 	const steps = 10
-	before := s.passed.Load()
+	before := s.delivered.Load()
 	for left := steps; left > 0; {
 		select {
 		case <-done:
 			return
-		case <-time.After(patience / steps):
+		case <-time.After(timeout / steps):
 		}
-		if !s.gate.isShut() && (s.writing.Load() == 0 || s.passed.Load()-before > unread) {
+		if !s.gate.isClosed() && (s.writing.Load() == 0 || s.delivered.Load()-before > maxDrain) {
 			left--
 		}
 	}
-	s.letGo()
+	s.closeFiles()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(timeout):
 	}
 }
 
@@ -193,22 +193,22 @@ func exitCode(pid int) int {
 }
 
 // execFailed is the exit code of a command that could not execute its program.
-const notBegun = 127
+const execFailed = 127
 
 // explain prints why the program could not be executed, if that was the case, and returns the exit code.
 func (s *session) explain(o runtime.ExecOptions) int {
 	why := make([]byte, 1)
-	_ = s.conn.SetReadDeadline(time.Now().Add(ttyPatience)) // any reason was sent before the exit
+	_ = s.conn.SetReadDeadline(time.Now().Add(ttyDrainTimeout)) // any reason was sent before the exit
 	if n, _ := s.conn.Read(why); n == 0 {
-		return notBegun // the program itself returned 127
+		return execFailed // the program itself returned 127
 	}
-	code, said := whyNot(o.Args[0], syscall.Errno(why[0]))
+	code, msg := execFailure(o.Args[0], syscall.Errno(why[0]))
 	to, end := o.Stderr, "\n"
 	if s.tty {
 		to, end = o.Stdout, "\r\n" // the client's terminal is raw
 	}
 	if to != nil {
-		_, _ = io.WriteString(to, said+end) // the client may be gone
+		_, _ = io.WriteString(to, msg+end) // the client may be gone
 	}
 	return code
 }
@@ -220,10 +220,10 @@ func (s *session) finish(ctx context.Context) error {
 	}
 	defer s.gate.exit()
 	last, parent := s.holder.pid, parentOf(s.holder.pid)
-	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", parent)); string(name) == sessionName+"\n" {
+	if name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", parent)); string(name) == helperName+"\n" {
 		last = parent
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hangUpTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hangUpTimeout)
 	defer cancel()
 	if err := s.holder.signal(unix.SIGTERM); err != nil {
 		return err
@@ -238,7 +238,7 @@ func (s *session) hangUp(ctx context.Context) error {
 		if err := s.signal(ctx, sig); err != nil {
 			return err
 		}
-		waiting, cancel := context.WithTimeout(ctx, hangUpTime)
+		waiting, cancel := context.WithTimeout(ctx, hangUpTimeout)
 		err := procwait.Wait(waiting, s.command.pid)
 		cancel()
 		if err == nil {
@@ -287,8 +287,8 @@ func (s *session) resize(size runtime.Size) {
 // copyOut copies the output until no process in the container has it open.
 func (s *session) copyOut(ctx context.Context, o runtime.ExecOptions) *sync.WaitGroup {
 	to := [2]io.Writer{o.Stdout, o.Stderr}
-	if same(o.Stdout, o.Stderr) {
-		one := &locked{w: o.Stdout} // a shared writer must not get concurrent writes
+	if sameWriter(o.Stdout, o.Stderr) {
+		one := &lockedWriter{w: o.Stdout} // a shared writer must not get concurrent writes
 		to = [2]io.Writer{one, one}
 	}
 	var all sync.WaitGroup
@@ -308,7 +308,7 @@ func (s *session) copyOut(ctx context.Context, o runtime.ExecOptions) *sync.Wait
 						return // the client is gone
 					}
 				}
-				s.passed.Add(int64(n))
+				s.delivered.Add(int64(n))
 				if err != nil {
 					return // a terminal reports EOF as EIO
 				}
@@ -384,17 +384,17 @@ func (s *session) gated(ctx context.Context, do func([]byte) (int, error), b []b
 	}
 }
 
-// same compares two writers; those that cannot be compared differ.
-func same(a, b io.Writer) bool {
+// sameWriter compares two writers; those that cannot be compared differ.
+func sameWriter(a, b io.Writer) bool {
 	return a != nil && reflect.TypeOf(a).Comparable() && a == b
 }
 
-type locked struct {
+type lockedWriter struct {
 	mu sync.Mutex
 	w  io.Writer
 }
 
-func (l *locked) Write(p []byte) (int, error) {
+func (l *lockedWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.w.Write(p)

@@ -32,29 +32,29 @@ func (s *slow) Write(b []byte) (int, error) {
 // TestASlowUserGetsAll: what a command has said before it ended is passed on, however long that takes; what others keep open
 // after it is not waited for.
 func TestASlowUserGetsAll(t *testing.T) {
-	const patience = 20 * time.Millisecond
+	const timeout = 20 * time.Millisecond
 	for _, open := range []bool{false, true} {
 		from, to, err := os.Pipe()
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer to.Close()
-		said := bytes.Repeat([]byte("x"), 2*sessionChunk)
-		if _, err := to.Write(said); err != nil {
+		msg := bytes.Repeat([]byte("x"), 2*sessionChunk)
+		if _, err := to.Write(msg); err != nil {
 			t.Fatal(err)
 		}
 		if !open {
 			to.Close()
 		}
 		var gates gates
-		s, user := &session{gate: gates.of(101), out: [2]*os.File{from}, files: []*os.File{from}}, &slow{takes: 5 * patience}
+		s, user := &session{gate: gates.of(101), out: [2]*os.File{from}, files: []*os.File{from}}, &slow{takes: 5 * timeout}
 		if err := s.gate.close(t.Context()); err != nil { // as for a snapshot
 			t.Fatal(err)
 		}
-		time.AfterFunc(5*patience, s.gate.open)
-		s.drain(s.copyOut(t.Context(), runtime.ExecOptions{Stdout: user}), patience)
-		if user.Len() != len(said) {
-			t.Errorf("kept open: %v: of %d bytes %d came", open, len(said), user.Len())
+		time.AfterFunc(5*timeout, s.gate.open)
+		s.drain(s.copyOut(t.Context(), runtime.ExecOptions{Stdout: user}), timeout)
+		if user.Len() != len(msg) {
+			t.Errorf("kept open: %v: of %d bytes %d came", open, len(msg), user.Len())
 		}
 	}
 }
@@ -133,7 +133,7 @@ func TestSilentCommand(t *testing.T) {
 	defer end.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(10*time.Millisecond, cancel)
-	if _, err := hello(ctx, conn); !errors.Is(err, context.Canceled) {
+	if _, err := awaitReady(ctx, conn); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
 }
@@ -164,7 +164,7 @@ func (i idling) PIDs(id int) ([]int, error) { *i.looks++; return i.inside.PIDs(i
 // looked at each time, since their users may have gone.
 func TestSessionsAreLookedForAfterWork(t *testing.T) {
 	held := exec.Command("sleep", "60")
-	held.Args = []string{"/dev/." + sessionName + "-test", "60"}
+	held.Args = []string{"/dev/." + helperName + "-test", "60"}
 	if err := held.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +209,7 @@ touch $$.begun; while :; do sleep 0.01; done`)
 	for _, name := range names {
 		write(name, "trap '' TERM; sh command & wait $!; echo $? >$0.code")
 		holder := exec.Command("/bin/sh")
-		holder.Args, holder.Dir = []string{"/dev/." + sessionName + "-test", name}, dir
+		holder.Args, holder.Dir = []string{"/dev/." + helperName + "-test", name}, dir
 		if err := holder.Start(); err != nil {
 			t.Fatal(err)
 		}

@@ -19,17 +19,17 @@ import (
 // mountDirs mounts the volumes and host directories next to the root (idempotent). They are idmapped, so that the
 // container's root writes as root on the host's disk. A file system without idmapped mounts, such as NFS, is mounted
 // unmapped.
-func (r *Roots) mountFolders(spec runtime.Spec) error {
+func (r *Roots) mountDirs(spec runtime.Spec) error {
 	for i, f := range spec.Folders {
 		to := runtime.FolderMount(r.path(spec.ID, "root"), i)
-		if err := r.mountFolder(spec, f, to); err != nil {
+		if err := r.mountDir(spec, f, to); err != nil {
 			return fmt.Errorf("failed to mount %s for container %d: %w", f.Source, spec.ID, err)
 		}
 	}
 	return nil
 }
 
-func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) error {
+func (r *Roots) mountDir(spec runtime.Spec, f runtime.Folder, to string) error {
 	if f.Moves() {
 		return r.mountVolume(spec, f, to)
 	}
@@ -43,14 +43,14 @@ func (r *Roots) mountFolder(spec runtime.Spec, f runtime.Folder, to string) erro
 	if !st.IsDir() {
 		return runtime.Unable(f.Source + " is not a directory")
 	}
-	if mounted, err := r.folderMounted(spec.ID, to); err != nil || mounted {
-		return errors.Join(err, stillThat(to, f, st))
+	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
+		return errors.Join(err, checkSameDir(to, f, st))
 	}
-	return r.bindFolder(spec, f, to)
+	return r.bindDir(spec, f, to)
 }
 
 // ensureMountPoint creates a mount point and reports whether something is mounted on it.
-func (r *Roots) folderMounted(id int, at string) (bool, error) {
+func (r *Roots) ensureMountPoint(id int, at string) (bool, error) {
 	if err := makeDirs(r.path(id), dir{"folders", 0o711}, dir{filepath.Join("folders", filepath.Base(at)), 0o711}); err != nil {
 		return false, err
 	}
@@ -58,8 +58,8 @@ func (r *Roots) folderMounted(id int, at string) (bool, error) {
 }
 
 // bindDir mounts the host directory f.Source with the container's ids.
-func (r *Roots) bindFolder(spec runtime.Spec, f runtime.Folder, to string) error {
-	ids, err := r.mapOf(spec)
+func (r *Roots) bindDir(spec runtime.Spec, f runtime.Folder, to string) error {
+	ids, err := r.userNamespace(spec)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (r *Roots) bindFolder(spec runtime.Spec, f runtime.Folder, to string) error
 
 // checkSameDir refuses a directory that replaces another one at the container's next start. Until then its processes
 // rely on the old one, and must not be restored with the new one on any host.
-func stillThat(at string, f runtime.Folder, wanted fs.FileInfo) error {
+func checkSameDir(at string, f runtime.Folder, wanted fs.FileInfo) error {
 	is, err := os.Stat(at)
 	if err == nil && !os.SameFile(is, wanted) {
 		return mountsChanged(f)
@@ -91,7 +91,7 @@ func mountsChanged(f runtime.Folder) error {
 
 // unmountDirs undoes mountDirs. It removes only empty mount points, so that mounted data is never deleted with the
 // container.
-func (r *Roots) unmountFolders(id int) error {
+func (r *Roots) unmountDirs(id int) error {
 	top := r.path(id, "folders")
 	entries, err := os.ReadDir(top)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -111,7 +111,7 @@ func (r *Roots) unmountFolders(id int) error {
 
 // mountVolume mounts a volume for a container (idempotent).
 func (r *Roots) mountVolume(spec runtime.Spec, f runtime.Folder, to string) error {
-	if mounted, err := r.folderMounted(spec.ID, to); err != nil || mounted {
+	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
 		if minor, _ := minorOf(to); err == nil && minor != r.storage.Device(r.volumes.image(f.Source)) {
 			return mountsChanged(f)
 		}
@@ -132,7 +132,7 @@ func (r *Roots) mountVolume(spec runtime.Spec, f runtime.Folder, to string) erro
 	f.Source = filepath.Join(whole, volumeData)
 	err := errors.Join(os.Chmod(whole, 0o700), makeDirs(whole, dir{volumeData, 0o755}))
 	if err == nil {
-		err = r.bindFolder(spec, f, to)
+		err = r.bindDir(spec, f, to)
 	}
 	return errors.Join(err, loop.Unmount(whole))
 }

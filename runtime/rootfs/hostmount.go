@@ -14,16 +14,16 @@ import (
 )
 
 // hostMountsDir contains the mount points of MountOnHost: one for the root and one per snapshot.
-const shown = "shown"
+const hostMountsDir = "shown"
 
-const ownRoot = "root"
+const rootMountName = "root"
 
 // MountOnHost implements runtime.Roots. Files have the ids that the container sees, so the host's root writes as the
 // container's root.
 func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (string, error) {
-	id, name := spec.ID, shownName(snapshot)
-	to := r.path(id, shown, name)
-	if err := errors.Join(r.Create(id), makeDirs(r.path(id), dir{shown, 0o700}, dir{filepath.Join(shown, name), 0o755})); err != nil {
+	id, name := spec.ID, hostMountName(snapshot)
+	to := r.path(id, hostMountsDir, name)
+	if err := errors.Join(r.Create(id), makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})); err != nil {
 		return "", fmt.Errorf("failed to mount the root of container %d: %w", id, err)
 	}
 	if mounted, err := mountinfo.Mounted(to); err != nil || mounted {
@@ -31,9 +31,9 @@ func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (strin
 	}
 	var err error
 	if snapshot == "" {
-		err = r.showLayer(spec, template, to)
+		err = r.mountLayerOnHost(spec, template, to)
 	} else {
-		err = r.showSnapshot(id, template, image, to)
+		err = r.mountSnapshotOnHost(id, template, image, to)
 	}
 	if err != nil {
 		return "", errors.Join(fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err), r.Hide(id, snapshot))
@@ -41,14 +41,14 @@ func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (strin
 	return to, nil
 }
 
-func shownName(snapshot string) string {
+func hostMountName(snapshot string) string {
 	if snapshot == "" {
-		return ownRoot
+		return rootMountName
 	}
 	return "snapshot-" + snapshot
 }
 
-func (r *Roots) showLayer(spec runtime.Spec, template, to string) error {
+func (r *Roots) mountLayerOnHost(spec runtime.Spec, template, to string) error {
 	if err := r.openLayer(spec); err != nil {
 		return err
 	}
@@ -64,10 +64,10 @@ func (r *Roots) showLayer(spec runtime.Spec, template, to string) error {
 	return err
 }
 
-func (r *Roots) showSnapshot(id int, template, image, to string) error {
+func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 	name := "image-" + filepath.Base(to) // the overlay keeps the image mounted without this mount point
-	at := r.path(id, shown, name)
-	if err := errors.Join(r.storage.Unmount(at), makeDirs(r.path(id, shown), dir{name, 0o700})); err != nil {
+	at := r.path(id, hostMountsDir, name)
+	if err := errors.Join(r.storage.Unmount(at), makeDirs(r.path(id, hostMountsDir), dir{name, 0o700})); err != nil {
 		return err
 	}
 	err := r.storage.Mount(image, at, 0, runtime.Space{})
@@ -75,13 +75,13 @@ func (r *Roots) showSnapshot(id int, template, image, to string) error {
 		options := "lowerdir=" + escape(filepath.Join(at, upperDir)) + ":" + escape(template)
 		err = unix.Mount("overlay", to, "overlay", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_RDONLY, options)
 	}
-	return errors.Join(err, r.storage.Unmount(at), r.clearShown(id, name))
+	return errors.Join(err, r.storage.Unmount(at), r.removeHostMountPoint(id, name))
 }
 
 // UnmountOnHost implements runtime.Roots.
 func (r *Roots) Hide(id int, snapshot string) error {
-	name := shownName(snapshot)
-	at := r.path(id, shown, name)
+	name := hostMountName(snapshot)
+	at := r.path(id, hostMountsDir, name)
 	err := unix.Unmount(at, unix.UMOUNT_NOFOLLOW)
 	switch {
 	case errors.Is(err, unix.EBUSY):
@@ -93,26 +93,26 @@ func (r *Roots) Hide(id int, snapshot string) error {
 	default:
 		err = nil
 	}
-	return errors.Join(err, r.clearShown(id, name))
+	return errors.Join(err, r.removeHostMountPoint(id, name))
 }
 
 // detachHostMounts unmounts what MountOnHost has mounted, even if it is in use.
-func (r *Roots) hideAll(id int, snapshots bool) error {
-	entries, err := os.ReadDir(r.path(id, shown))
+func (r *Roots) detachHostMounts(id int, snapshots bool) error {
+	entries, err := os.ReadDir(r.path(id, hostMountsDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, e := range entries {
-		if e.Name() == ownRoot || snapshots {
-			err = errors.Join(err, r.storage.Unmount(r.path(id, shown, e.Name())), r.clearShown(id, e.Name()))
+		if e.Name() == rootMountName || snapshots {
+			err = errors.Join(err, r.storage.Unmount(r.path(id, hostMountsDir, e.Name())), r.removeHostMountPoint(id, e.Name()))
 		}
 	}
 	return err
 }
 
 // removeHostMountPoint removes a mount point, and its parent if that is empty.
-func (r *Roots) clearShown(id int, name string) error {
-	for _, d := range []string{r.path(id, shown, name), r.path(id, shown)} {
+func (r *Roots) removeHostMountPoint(id int, name string) error {
+	for _, d := range []string{r.path(id, hostMountsDir, name), r.path(id, hostMountsDir)} {
 		err := unix.Rmdir(d)
 		if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENOTEMPTY) {
 			return &os.PathError{Op: "rmdir", Path: d, Err: err}
@@ -122,8 +122,8 @@ func (r *Roots) clearShown(id int, name string) error {
 }
 
 // refuseHostMount returns an error if the root is mounted on the host. Two overlays on one layer would damage it.
-func (r *Roots) refuseShown(id int) error {
-	at := r.path(id, shown, ownRoot)
+func (r *Roots) refuseHostMount(id int) error {
+	at := r.path(id, hostMountsDir, rootMountName)
 	if mounted, err := mountinfo.Mounted(at); err != nil || !mounted {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil

@@ -3,4 +3,4 @@ package session
 import _ "embed" // for the helper program
 
 //go:embed helper/helper-amd64
-var sessionProgram string
+var helperProgram string

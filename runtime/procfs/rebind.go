@@ -15,7 +15,7 @@ import (
 
 // rebindAll replaces the mounts of a dead server in every container that has them. It skips containers that exit
 // meanwhile.
-func (p *Process) serveAgain() error {
+func (p *Process) rebindAll() error {
 	if p.Processes == nil {
 		return nil
 	}

@@ -97,7 +97,7 @@ func TestSnapshotThatFails(t *testing.T) {
 	h.put(c.ID, "etc/motd", "one")
 	h.engine.set(func(e *fakeEngine) { e.refuse = errors.New("no space left on device") })
 	_, err := h.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "all", Memory: true})
-	wantSays(t, err, api.CodeFailed, "snapshot of web (101) failed", "no room is left on the disk", "nothing was changed")
+	wantSays(t, err, api.CodeFailed, "snapshot of web (101) failed", "no space is left on the disk", "nothing was changed")
 	if entries, _ := os.ReadDir(filepath.Join(h.engine.Saved(c.ID), snapshotsDir)); len(entries) != 0 {
 		t.Errorf("half of it is left: %v", entries)
 	}

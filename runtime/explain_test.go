@@ -32,14 +32,14 @@ func TestExplain(t *testing.T) {
 	full := fmt.Errorf("start it: %w", unix.ENOSPC)
 	own := fmt.Errorf("%w: %w", ErrOwnDisk, full)
 	for err, want := range map[error]string{
-		full:                                     "no room is left on the disk of host1; free some and try again",
+		full:                                     "no space is left on the disk of host1; free some and try again",
 		fmt.Errorf("%w: %w", ErrOwnFiles, full):  ErrOwnFiles.Error(),
 		own:                                      ErrOwnDisk.Error(),
 		errors.New("host2 says: " + own.Error()): ErrOwnDisk.Error(),
 		unix.EIO:                                 unix.EIO.Error(),
 		fmt.Errorf("start container 101: %w", Unable("this host has the CPUs 0-1, not 7")): "host1 has the CPUs 0-1, not 7",
 		fmt.Errorf("%w: listen to criu: connection reset by peer", ErrCutOff):              ErrCutOff.Error(),
-		errors.New("runc create: signal: killed: no log was written"):                      "a program that does it was killed on host1, perhaps because its memory is used up; try again",
+		errors.New("runc create: signal: killed: no log was written"):                      "a helper program was killed on host1, perhaps because the host ran out of memory; try again",
 	} {
 		if got := Explain(err, "host1"); got != want || Explain(errors.New(got), "host2") != want {
 			t.Errorf("%v is explained as %q", err, got)

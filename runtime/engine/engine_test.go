@@ -231,9 +231,9 @@ func (h *host) pid() int {
 	return st.PID
 }
 
-// TestCheckpoint moves a container's memory through a checkpoint. What it counts goes on where it stood, and the copy
+// TestCheckpoint moves a container's memory through a checkpoint. What it counts resumes where it stood, and the copy
 // does not run, nor is its port open, before it is told to go on. A checkpoint that has begun while it runs does not disturb
-// it, whether it is dropped, or goes on, or has lost its CRIU until then, or the container has made what that CRIU would leave out.
+// it, whether it is dropped, or resumes, or has lost its CRIU until then, or the container has made what that CRIU would leave out.
 func TestCheckpoint(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()

@@ -27,8 +27,8 @@ func TestExecOfNothing(t *testing.T) {
 	}{
 		"nope":       {127, "there is no program nope in the container\n"},
 		"/bin/nope":  {127, "there is no program /bin/nope in the container\n"},
-		"/etc/hosts": {126, "/etc/hosts cannot be run: it is no program, or may not be executed\n"},
-		"/etc":       {126, "/etc cannot be run: it is no program, or may not be executed\n"},
+		"/etc/hosts": {126, "/etc/hosts cannot be run: it is not an executable file\n"},
+		"/etc":       {126, "/etc cannot be run: it is not an executable file\n"},
 	} {
 		var out bytes.Buffer
 		code, err := h.Execer.Exec(t.Context(), 101, runtime.ExecOptions{Args: []string{program}, Stdout: &out, Stderr: &out})
@@ -122,7 +122,7 @@ func TestProgramIsItsSource(t *testing.T) {
 		suspension, err := os.ReadFile(source + "/" + name)
 		must(t, err)
 		if !bytes.Equal(built, suspension) {
-			t.Errorf("%s/%s is not what its source becomes; run make in that folder", source, name)
+			t.Errorf("%s/%s is not what its source becomes; run make in that directory", source, name)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// TestFolders has a container with folders of its host: ids inside are those on disk, a checkpoint keeps them, and what is
+// TestFolders has a container with directories of its host: ids inside are those on disk, a checkpoint keeps them, and what is
 // in them survives the container.
 func TestFolders(t *testing.T) {
 	h, s := newHost(t)
@@ -38,14 +38,14 @@ func TestFolders(t *testing.T) {
 	}
 	must(t, h.Directories.Destroy(ctx, 101))
 	if b, err := os.ReadFile(filepath.Join(data, "f")); err != nil || string(b) != "inside\n" {
-		t.Errorf("when the container is gone its folder has %q: %v", b, err)
+		t.Errorf("when the container is gone its directory has %q: %v", b, err)
 	}
 	if _, err := os.Lstat(filepath.Join(h.dir, "containers", "101")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the container is still there: %v", err)
 	}
 	s.Folders[0].Source = filepath.Join(h.dir, "nowhere")
-	if err := h.Lifecycle.Start(ctx, s); err == nil || !strings.Contains(err.Error(), "this host has no folder") {
-		t.Errorf("started without its folder: %v", err)
+	if err := h.Lifecycle.Start(ctx, s); err == nil || !strings.Contains(err.Error(), "this host has no directory") {
+		t.Errorf("started without its directory: %v", err)
 	}
 	must(t, h.Directories.Destroy(ctx, 101))
 }

@@ -77,7 +77,7 @@ func TestSuspendCutOff(t *testing.T) {
 	count := h.counting()
 	saved, memory := h.Snapshots.Saved(101), h.Checkpointer.MemoryDir(101)
 
-	// While the memory was written: what there is of it is nothing, and it goes on.
+	// While the memory was written: what there is of it is nothing, and it resumes.
 	must(t, os.MkdirAll(filepath.Join(saved, "memory.new/half"), 0o755))
 	if h.suspension() != "" {
 		t.Fatal("half a memory counts")
@@ -97,7 +97,7 @@ func TestSuspendCutOff(t *testing.T) {
 	must(t, h.Migration.Restore(ctx, s, memory, nil, nil))
 	must(t, h.Lifecycle.Start(ctx, s))
 	h.eventually("it goes on", func() bool { return count() > stood })
-	// When the memory was marked as used up: what is held goes on.
+	// When the memory was marked as used up: what is held resumes.
 	must(t, h.Suspender.Suspend(ctx, s))
 	stood = count()
 	must(t, h.Migration.PrepareRestore(ctx, s, memory))

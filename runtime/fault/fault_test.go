@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// victim is the folder that tells a second run of this test which harm to do to itself.
+// victim is the directory that tells a second run of this test which harm to do to itself.
 const victim = "VZCLUSTER_FAULT_VICTIM"
 
 func TestMain(m *testing.M) {

@@ -115,7 +115,7 @@ func TestUnpackAndPack(t *testing.T) {
 	if got := strings.Join(names, " "); got != "lib/ lib/a lib/hard lib/link" {
 		t.Errorf("packed are %q", got)
 	}
-	// A name that is not there yet, and one whose folder is not.
+	// A name that is not there yet, and one whose directory is not.
 	must(t, r.Unpack("/etc/new", pack(t, entry{"old", "x", 0, 0o600, 1000}), runtime.UnpackOptions{Rename: true, AsRoot: true}))
 	must(t, unix.Lstat(filepath.Join(dir, "etc/new"), &us))
 	if us.Uid != base || content(t, filepath.Join(dir, "etc/new")) != "x" {

@@ -103,7 +103,7 @@ func TestOneProcessServes(t *testing.T) {
 	}
 }
 
-// A container goes on with the process that replaces a dead one.
+// A container resumes with the process that replaces a dead one.
 func TestDeadOneIsReplaced(t *testing.T) {
 	p := newProcess(t)
 	if err := p.Ensure(t.Context()); err != nil {

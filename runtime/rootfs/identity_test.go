@@ -16,7 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
-// identities returns st_dev and st_ino of every file in a root and its first folder.
+// identities returns st_dev and st_ino of every file in a root and its first directory.
 func identities(t *testing.T, root string) map[string]string {
 	all := map[string]string{}
 	for _, top := range []string{root, runtime.FolderMount(root, 0)} {

@@ -328,7 +328,7 @@ func TestFoldersAreNotExchanged(t *testing.T) {
 	s.Folders[0].Source = other
 	var unable runtime.Unable
 	if _, err := r.Mount(t.Context(), s, template); !errors.As(err, &unable) || !strings.Contains(err.Error(), "restart it first") {
-		t.Errorf("another folder in its place: %v", err)
+		t.Errorf("another directory in its place: %v", err)
 	}
 	must(t, r.Unmount(101))
 	mount(t, r, s, template)
@@ -348,7 +348,7 @@ func TestStrangeFoldersAmongDevices(t *testing.T) {
 		return personalizer{root, spec(101)}.removeStaleDevice(name, e, err)
 	}))
 	if seen > 20 {
-		t.Errorf("%d folders were looked at", seen)
+		t.Errorf("%d directories were looked at", seen)
 	}
 }
 

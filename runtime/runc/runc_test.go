@@ -11,8 +11,8 @@ import (
 func TestRuncThatDoesNotWork(t *testing.T) {
 	dir := t.TempDir()
 	for name, tt := range map[string]struct{ script, words string }{
-		"missing": {"", "runc cannot be run, see 'vzcluster doctor': fork/exec " + filepath.Join(dir, "missing")},
-		"broken":  {"\x00no program", "runc cannot be run, see 'vzcluster doctor'"},
+		"missing": {"", "cannot run runc; see 'vzcluster doctor': fork/exec " + filepath.Join(dir, "missing")},
+		"broken":  {"\x00no program", "cannot run runc; see 'vzcluster doctor'"},
 		"killed":  {"#!/bin/sh\nkill -9 $$\n", "runc start of container 101: signal: killed"},
 	} {
 		binary := filepath.Join(dir, name)

@@ -89,7 +89,7 @@ func TestMountsCheckpointFast(t *testing.T) {
 		dirs := r.Volatile()
 		for i, d := range dirs {
 			if parent := filepath.Dir(d.Path); slices.ContainsFunc(dirs[i:], func(o runtime.Dir) bool { return o.Path == parent }) {
-				t.Errorf("%s is emptied before the folder around it", d.Path)
+				t.Errorf("%s is emptied before the directory around it", d.Path)
 			}
 		}
 	}
@@ -153,7 +153,7 @@ func TestStatusOfWhatIsGone(t *testing.T) {
 	}
 }
 
-// Many containers that are the first ones of a host, and start at once, find one folder of hierarchies.
+// Many containers that are the first ones of a host, and start at once, find one directory of hierarchies.
 func TestFirstContainersAtOnce(t *testing.T) {
 	testenv.NeedRoot(t)
 	r := New(Config{Bundles: t.TempDir()})

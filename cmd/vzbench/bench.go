@@ -20,36 +20,36 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
-// labName is the name of the benchmarks' lab; it is theirs alone.
+// labName is the name of the lab that vzbench owns.
 const labName = "bench"
 
-// Where things are inside a lab host.
+// Paths inside a lab host.
 const (
 	hostData = "/var/lib/vzcluster"
 	hostSelf = "/run/vzbench" // this program
 )
 
-// bench is what cases share: the lab, made when the first case needs it, with templates and programs in it.
+// bench is the state that all cases share. The lab is created when the first case needs it.
 type bench struct {
-	options options
-	dir     string // for programs built for the run
-	lab     *lab.Lab
-	clients map[string]*client.Client
-	roles   roles
-	ready   map[string]prepared // by host and template
-	nextID  int
-	moves   map[int][]*cluster.MoveResult // of the case under way, by container
+	options    options
+	dir        string // holds the helper programs built for this run
+	lab        *lab.Lab
+	clients    map[string]*client.Client
+	roles      roles
+	templates  map[string]preparedTemplate // by host and template
+	nextID     int
+	migrations map[int][]*cluster.MoveResult // results of the current case, by CTID
 }
 
-// roles are what the hosts of the lab are used for.
+// roles assigns a role to each host of the lab.
 type roles struct {
-	leader string // of the cluster
-	owner  string // gets the containers that are measured
-	asked  string // gets the requests
+	leader   string // of the cluster
+	owner    string // runs the measured containers
+	endpoint string // receives the API requests
 }
 
-// prepared is a template that is on a host, with the OCI specification that our agent writes for it there.
-type prepared struct {
+// preparedTemplate is a template on a host, with the OCI spec that the agent generates for it.
+type preparedTemplate struct {
 	tree   string // the unpacked template, inside the host
 	uid    uint32
 	config []byte
@@ -66,39 +66,39 @@ func newBench(o options) (*bench, error) {
 	o.binary = binary
 	dir, err := os.MkdirTemp("", "vzbench-")
 	if err != nil {
-		return nil, fmt.Errorf("make a folder for the programs of the run: %w", err)
+		return nil, fmt.Errorf("failed to create a temporary directory: %w", err)
 	}
-	return &bench{options: o, dir: dir, clients: map[string]*client.Client{}, ready: map[string]prepared{}, nextID: 5000}, nil
+	return &bench{options: o, dir: dir, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{}, nextID: 5000}, nil
 }
 
-// say tells people what goes on.
-func (b *bench) say(format string, args ...any) { fmt.Fprintf(os.Stderr, "# "+format+"\n", args...) }
+// logf prints a progress message to stderr.
+func (b *bench) logf(format string, args ...any) { fmt.Fprintf(os.Stderr, "# "+format+"\n", args...) }
 
-// close takes the lab down, also after an interrupt.
+// close removes the lab, even after an interrupt.
 func (b *bench) close() error {
 	for _, c := range b.clients {
 		c.Close()
 	}
 	err := os.RemoveAll(b.dir)
 	if b.lab != nil {
-		b.say("taking the lab down")
-		err = errors.Join(err, down(labName))
+		b.logf("removing the lab")
+		err = errors.Join(err, removeLab(labName))
 	}
 	return err
 }
 
-func down(name string) error {
+func removeLab(name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	return lab.Down(ctx, "", name)
 }
 
-// up makes the lab and the cluster, once. What an earlier run that was killed has left is taken away first.
+// up creates the lab on its first call. It first removes any lab that a killed run left behind.
 func (b *bench) up(ctx context.Context) error {
 	if b.lab != nil {
 		return nil
 	}
-	if err := down(labName); err != nil {
+	if err := removeLab(labName); err != nil {
 		return err
 	}
 	l, err := lab.Up(ctx, lab.Options{Name: labName, Hosts: 3, Binary: b.options.binary})
@@ -125,37 +125,37 @@ func (b *bench) up(ctx context.Context) error {
 		case b.roles.owner == "":
 			b.roles.owner = h
 		default:
-			b.roles.asked = h
+			b.roles.endpoint = h
 		}
 	}
-	b.say("the lab is up: %s leads, %s has the containers, %s is asked", b.roles.leader, b.roles.owner, b.roles.asked)
+	b.logf("the lab is up: %s is the leader, %s runs the containers, %s receives the requests", b.roles.leader, b.roles.owner, b.roles.endpoint)
 	return nil
 }
 
-// client is that of the host that is asked.
-func (b *bench) client() *client.Client { return b.clients[b.roles.asked] }
+// client returns the client of the host that receives the requests.
+func (b *bench) client() *client.Client { return b.clients[b.roles.endpoint] }
 
-// install puts this program into a host, to carry out the floors there.
+// install copies this program to a host, where it runs the baseline steps.
 func (b *bench) install(ctx context.Context, host string) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("failed to find this program: %w", err)
 	}
-	return b.put(ctx, host, self, hostSelf)
+	return b.copyProgram(ctx, host, self, hostSelf)
 }
 
-// put copies a program into a machine of the lab.
-func (b *bench) put(ctx context.Context, host, from, to string) error {
+// copyProgram copies a program to a lab machine.
+func (b *bench) copyProgram(ctx context.Context, host, from, to string) error {
 	f, err := os.Open(from)
 	if err != nil {
-		return fmt.Errorf("copy a program to %s: %w", host, err)
+		return fmt.Errorf("failed to copy a program to %s: %w", host, err)
 	}
 	defer f.Close()
 	_, err = b.exec(ctx, host, f, "sh", "-c", `cat >"$0.new" && chmod 755 "$0.new" && mv "$0.new" "$0"`, to)
 	return err
 }
 
-// exec runs a command on a machine of the lab and returns what it printed.
+// exec runs a command on a lab machine and returns its standard output.
 func (b *bench) exec(ctx context.Context, host string, stdin io.Reader, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
 	code, err := b.lab.Exec(ctx, host, args, stdin, &out, &errs)
@@ -168,7 +168,7 @@ func (b *bench) exec(ctx context.Context, host string, stdin io.Reader, args ...
 	return out.Bytes(), nil
 }
 
-// template makes sure that the cluster has a template.
+// template returns a template, and builds and uploads it first if necessary.
 func (b *bench) template(ctx context.Context, name string) (api.Template, error) {
 	if t, err := b.client().Template(ctx, name); err == nil {
 		return t, nil
@@ -179,37 +179,37 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return api.Template{}, fmt.Errorf("read the template %s: %w", name, err)
+		return api.Template{}, fmt.Errorf("failed to read template %s: %w", name, err)
 	}
 	defer f.Close()
 	return b.client().PutTemplate(ctx, name, url.Values{"systemd": {"auto"}, "source": {"vzbench"}}, f)
 }
 
-// prepare brings a template to a host by running a container of it once, which is not measured.
-func (b *bench) prepare(ctx context.Context, host, template string) (prepared, error) {
+// prepare copies a template to a host by running one unmeasured container there.
+func (b *bench) prepare(ctx context.Context, host, template string) (preparedTemplate, error) {
 	key := host + " " + template
-	if p, ok := b.ready[key]; ok {
+	if p, ok := b.templates[key]; ok {
 		return p, nil
 	}
 	t, err := b.template(ctx, template)
 	if err != nil {
-		return prepared{}, err
+		return preparedTemplate{}, err
 	}
 	c, err := b.create(ctx, host, template)
 	if err != nil {
-		return prepared{}, err
+		return preparedTemplate{}, err
 	}
 	config, err := b.exec(ctx, host, nil, "cat", fmt.Sprintf("%s/containers/%d/bundle/config.json", hostData, c.ID))
 	if err != nil {
-		return prepared{}, err
+		return preparedTemplate{}, err
 	}
 	hex, _ := strings.CutPrefix(t.Digest, "sha256:")
-	p := prepared{tree: hostData + "/templates/" + hex + "/mnt/rootfs", uid: c.UIDBase, config: config}
-	b.ready[key] = p
+	p := preparedTemplate{tree: hostData + "/templates/" + hex + "/mnt/rootfs", uid: c.UIDBase, config: config}
+	b.templates[key] = p
 	return p, b.destroy(ctx, c)
 }
 
-// buildProgram builds the program of a folder beside this one, without the C library of the machine.
+// buildProgram builds a static binary from a subdirectory of this package.
 func (b *bench) buildProgram(ctx context.Context, name string) (string, error) {
 	out := filepath.Join(b.dir, name)
 	if _, err := os.Stat(out); err == nil {
@@ -217,13 +217,13 @@ func (b *bench) buildProgram(ctx context.Context, name string) (string, error) {
 	}
 	goTool, err := exec.LookPath("go")
 	if err != nil {
-		goTool = "/usr/local/go/bin/go" // where sudo's PATH does not look
+		goTool = "/usr/local/go/bin/go" // not in sudo's PATH
 	}
 	cmd := exec.CommandContext(ctx, goTool, "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", "-o", out,
 		"github.com/vzcluster/vzcluster/cmd/vzbench/"+name)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if text, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the program %s: %w: %s", name, err, text)
+		return "", fmt.Errorf("failed to build %s: %w: %s", name, err, text)
 	}
 	return out, nil
 }

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Hook of the floor's containers, at start and again at restore: plugs a veth pair into the bridge and the container.
-# PORT, BRIDGE, MAC and ADDRESS come with the environment, the container's state on stdin. As few processes as it takes:
-# their time counts as the floor's.
+# OCI hook of the baseline containers, run at start and at restore. It connects the container to the bridge with a veth
+# pair. PORT, BRIDGE, MAC and ADDRESS are in the environment, and the container's state is on stdin. It starts as few
+# processes as possible, because their time counts toward the baseline.
 set -e
 read -r state || :
 pid=${state#*\"pid\":}

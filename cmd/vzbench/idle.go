@@ -14,37 +14,38 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Goals of many containers on one host.
+// Sizes and goals of the cases with many containers on one host.
 const (
 	idleContainers    = 1000
 	idleSystemd       = 100
-	goalThousandth    = 1.2   // start of the last ones over that of the first ones
-	goalIdleMemory    = 256.0 // KiB of ours each
+	goalThousandth    = 1.2   // start time of the last containers over that of the first
+	goalIdleMemory    = 256.0 // KiB of agent memory per container
 	goalLs            = 50.0  // ms
 	goalIdleCPU       = 2.0   // percent of one CPU
-	idleSample        = 20    // so many first and last starts are compared
+	idleSample        = 20    // number of first and last starts to compare
 	idleWatch         = 20 * time.Second
 	idleRAM           = 16 << 20
-	idleOffered       = 4 << 40 // what the lab's host offers: nobody uses it
+	idleOffered       = 4 << 40 // capacity that the host offers; it is never used
 	lsRuns            = 20
-	userClockTicks    = 100 // per second, what /proc counts in
+	userClockTicks    = 100 // per second; the unit of CPU time in /proc
 	idleSystemdMemory = 256 << 20
 )
 
-// idle: a thousand containers that do nothing, on one host. `runc run` before and after says what of the growth is not ours.
+// idle runs 1,000 idle containers on one host. It also times `runc run` before and after, to show how much of the
+// slowdown is not caused by vzcluster.
 func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{RAM: idleOffered, Disk: idleOffered})
+	one, cleanup, err := b.singleHost(ctx, lab.Options{RAM: idleOffered, Disk: idleOffered})
 	if err != nil {
 		return nil, err
 	}
-	defer away(&err)
+	defer cleanup(&err)
 	host := one.roles.owner
-	f, err := one.newFloor(ctx, host, "busybox", ownMounts)
+	f, err := one.newBaseline(ctx, host, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
 	defer f.stopAfter(ctx, &err)
-	alone, err := f.starts(ctx, idleSample)
+	alone, err := f.timeStarts(ctx, idleSample)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +57,7 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 	if err != nil {
 		return nil, err
 	}
-	starts, err := one.many(ctx, "busybox", idleContainers, idleRAM)
+	starts, err := one.startMany(ctx, "busybox", idleContainers, idleRAM)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +65,7 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 	if err != nil {
 		return nil, err
 	}
-	crowded, err := f.starts(ctx, idleSample)
+	crowded, err := f.timeStarts(ctx, idleSample)
 	if err != nil {
 		return nil, err
 	}
@@ -78,13 +79,12 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 		}
 		lists = append(lists, ms(time.Since(begin)))
 	}
-	busy, err := cpuOf(ctx, pid, idleWatch)
+	busy, err := cpuPercent(ctx, pid, idleWatch)
 	if err != nil {
 		return nil, err
 	}
-	goal := goalThousandth
 	return []result{
-		compare("thousandth-start", starts[len(starts)-idleSample:], starts[:idleSample], &goal),
+		compare("thousandth-start", starts[len(starts)-idleSample:], starts[:idleSample], new(goalThousandth)),
 		compare("thousandth-runc-run", crowded, alone, nil),
 		absolute("idle-memory-each", "KiB", []float64{(after - before) * 1024 / idleContainers}, goalIdleMemory),
 		absolute("idle-ls", "ms", lists, goalLs),
@@ -92,8 +92,8 @@ func idle(ctx context.Context, b *bench, _ int) (_ []result, err error) {
 	}, nil
 }
 
-// starts is how long each of n starts took, in ms; each container is taken away before the next one.
-func (f *floor) starts(ctx context.Context, n int) ([]float64, error) {
+// timeStarts starts and removes the container n times, and returns each start time in ms.
+func (f *baseline) timeStarts(ctx context.Context, n int) ([]float64, error) {
 	var took []float64
 	for range n {
 		d, err := f.start(ctx)
@@ -105,8 +105,8 @@ func (f *floor) starts(ctx context.Context, n int) ([]float64, error) {
 	return took, nil
 }
 
-// many starts containers one after the other and returns how long each took, in ms.
-func (b *bench) many(ctx context.Context, template string, n int, ram int64) ([]float64, error) {
+// startMany starts n containers in sequence and returns each start time in ms.
+func (b *bench) startMany(ctx context.Context, template string, n int, ram int64) ([]float64, error) {
 	var took []float64
 	for i := range n {
 		r := b.request(b.roles.owner, template)
@@ -117,18 +117,18 @@ func (b *bench) many(ctx context.Context, template string, n int, ram int64) ([]
 			err = fmt.Errorf("container %d is %s: %s", c.ID, c.State, c.Detail)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the start of container %d of %d: %w", i+1, n, err)
+			return nil, fmt.Errorf("failed to start container %d of %d: %w", i+1, n, err)
 		}
 		if took = append(took, ms(time.Since(begin))); i%100 == 99 {
-			b.say("%d containers, the last took %.0f ms", i+1, last(took))
+			b.logf("%d containers, the last took %.0f ms", i+1, last(took))
 		}
 	}
 	return took, nil
 }
 
-// cpuOf is how much of one CPU a process uses, in percent.
-func cpuOf(ctx context.Context, pid int, during time.Duration) (float64, error) {
-	before, err := ticksOf(pid)
+// cpuPercent measures a process's CPU usage, in percent of one CPU.
+func cpuPercent(ctx context.Context, pid int, during time.Duration) (float64, error) {
+	before, err := cpuTicks(pid)
 	if err != nil {
 		return 0, err
 	}
@@ -138,44 +138,44 @@ func cpuOf(ctx context.Context, pid int, during time.Duration) (float64, error) 
 		return 0, ctx.Err()
 	case <-time.After(during):
 	}
-	after, err := ticksOf(pid)
+	after, err := cpuTicks(pid)
 	return (after - before) / userClockTicks / time.Since(begin).Seconds() * 100, err
 }
 
-// ticksOf is the CPU time of a process.
-func ticksOf(pid int) (float64, error) {
+// cpuTicks returns the CPU time of a process in clock ticks.
+func cpuTicks(pid int) (float64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
-		return 0, fmt.Errorf("read what a process uses: %w", err)
+		return 0, fmt.Errorf("failed to read the CPU time: %w", err)
 	}
 	_, rest, _ := strings.Cut(string(b), ") ")
 	f := strings.Fields(rest)
 	if len(f) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat is cut off", pid)
+		return 0, fmt.Errorf("/proc/%d/stat is truncated", pid)
 	}
 	user, err1 := strconv.ParseFloat(f[11], 64)
 	system, err2 := strconv.ParseFloat(f[12], 64)
 	return user + system, errors.Join(err1, err2)
 }
 
-// hundredSystemd: a hundred containers with systemd boot on one host, all of them until systemd has started everything.
+// hundredSystemd starts 100 systemd containers on one host and counts those that do not finish booting.
 func hundredSystemd(ctx context.Context, b *bench, _ int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{RAM: idleOffered, Disk: idleOffered})
+	one, cleanup, err := b.singleHost(ctx, lab.Options{RAM: idleOffered, Disk: idleOffered})
 	if err != nil {
 		return nil, err
 	}
-	defer away(&err)
+	defer cleanup(&err)
 	if _, err := one.prepare(ctx, one.roles.owner, "debian-12"); err != nil {
 		return nil, err
 	}
 	first := one.nextID + 1
-	if _, err := one.many(ctx, "debian-12", idleSystemd, idleSystemdMemory); err != nil {
+	if _, err := one.startMany(ctx, "debian-12", idleSystemd, idleSystemdMemory); err != nil {
 		return nil, err
 	}
 	missing := 0
 	for id := first; id <= one.nextID; id++ {
-		if err := settled(ctx, one.runner(id)); err != nil {
-			b.say("container %d: %v", id, err)
+		if err := waitForSystemd(ctx, one.runner(id)); err != nil {
+			b.logf("container %d: %v", id, err)
 			missing++
 		}
 	}

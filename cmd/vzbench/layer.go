@@ -16,23 +16,23 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/storage"
 )
 
-// A private layer of 1 GiB.
+// Sizes and goals of the layer case.
 const (
-	layerFiles   = 20_000
-	layerFile    = 1 << 30 / layerFiles // bytes
-	goalLayer    = 1.0                  // time over that of tar to tar
-	goalSecond   = 1000.0               // ms for a pass in which nothing has changed
-	goalFlat     = 1.5                  // frozen pass of a layer with more files in as many folders over that of this one
-	manyFiles    = 10 * layerFiles
-	layerFolders = 100
+	layerFiles = 20_000
+	layerFile  = 1 << 30 / layerFiles // bytes
+	goalLayer  = 1.0                  // ratio to a tar pipe
+	goalSecond = 1000.0               // ms for a pass without changes
+	goalFlat   = 1.5                  // slowdown of the frozen pass with manyFiles in the same number of directories
+	manyFiles  = 10 * layerFiles
+	layerDirs  = 100
 )
 
-// layer: a layer of 1 GiB in 20,000 files between two folders, by our passes and by tar to tar, in turns. Both write to
-// the same disk, whose caches are empty of what is written before each.
+// layer copies a 1 GiB layer of 20,000 files, alternately with migration passes and with a tar pipe. Both write to the
+// same disk, which is synced before each copy.
 func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	dir, err := os.MkdirTemp("/var/tmp", "vzbench-layer-")
 	if err != nil {
-		return nil, fmt.Errorf("make a folder for the layer: %w", err)
+		return nil, fmt.Errorf("failed to create a directory for the layer: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	thin := storage.Images{Thin: true}
@@ -44,17 +44,17 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		}
 		defer thin.Unmount(at)
 	}
-	if err := errors.Join(makeLayer(large, layerFiles, layerFile), makeLayer(many, manyFiles, 0)); err != nil {
+	if err := errors.Join(createLayer(large, layerFiles, layerFile), createLayer(many, manyFiles, 0)); err != nil {
 		return nil, err
 	}
-	var ours, floor, second, frozen, more []float64
+	var ours, baseline, second, frozen, more []float64
 	for range runs {
 		to := filepath.Join(dir, "to")
-		p, err := passes(ctx, large, to)
+		p, err := timePasses(ctx, large, to)
 		if err != nil {
 			return nil, err
 		}
-		s, err := passes(ctx, many, to)
+		s, err := timePasses(ctx, many, to)
 		if err != nil {
 			return nil, err
 		}
@@ -62,27 +62,26 @@ func layer(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 		if err != nil {
 			return nil, err
 		}
-		ours, floor = append(ours, p.first), append(floor, took)
+		ours, baseline = append(ours, p.first), append(baseline, took)
 		second, frozen, more = append(second, p.second), append(frozen, p.last), append(more, s.last)
-		b.say("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, of ten times the files %.0f ms", p.first, took, p.second, p.last, s.last)
+		b.logf("layer: first pass %.0f ms, tar %.0f ms, second pass %.0f ms, frozen pass %.0f ms, with ten times the files %.0f ms", p.first, took, p.second, p.last, s.last)
 	}
-	goal, flat := goalLayer, goalFlat
 	return []result{
-		compare("layer", ours, floor, &goal),
+		compare("layer", ours, baseline, new(goalLayer)),
 		absolute("layer-second-pass", "ms", second, goalSecond),
-		compare("layer-frozen-pass", more, frozen, &flat),
+		compare("layer-frozen-pass", more, frozen, new(goalFlat)),
 	}, nil
 }
 
-func makeLayer(dir string, files, size int) error {
+func createLayer(dir string, files, size int) error {
 	content := make([]byte, size)
 	for n := range files {
-		folder := filepath.Join(dir, strconv.Itoa(n*layerFolders/files))
-		if err := os.MkdirAll(folder, 0o755); err != nil {
+		subdir := filepath.Join(dir, strconv.Itoa(n*layerDirs/files))
+		if err := os.MkdirAll(subdir, 0o755); err != nil {
 			return err
 		}
 		_, _ = rand.Read(content) // never fails
-		if err := os.WriteFile(filepath.Join(folder, strconv.Itoa(n)), content, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(subdir, strconv.Itoa(n)), content, 0o644); err != nil {
 			return err
 		}
 	}
@@ -92,9 +91,8 @@ func makeLayer(dir string, files, size int) error {
 // passTimes are in milliseconds.
 type passTimes struct{ first, second, last float64 }
 
-// passes copies the image of a layer as a migration does: everything, then the changes, then the last pass. Nothing
-// changes here.
-func passes(ctx context.Context, from, to string) (t passTimes, err error) {
+// timePasses copies an unchanging layer image as a migration does: a full pass, an incremental pass and the final pass.
+func timePasses(ctx context.Context, from, to string) (t passTimes, err error) {
 	if err := errors.Join(os.RemoveAll(to), flush()); err != nil {
 		return t, err
 	}
@@ -131,7 +129,7 @@ func tarToTar(ctx context.Context, from, to string) (float64, error) {
 	return ms(time.Since(begin)), nil
 }
 
-// flush puts what was written before on disk, so that nobody pays for another one's writes.
+// flush syncs all file systems, so that a measurement does not include earlier writes.
 func flush() error {
 	if out, err := exec.Command("sync").CombinedOutput(); err != nil {
 		return fmt.Errorf("sync: %w: %s", err, out)

@@ -20,14 +20,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
-// The load program: as PID 1 of a container, on the hosts, and outside.
+// Paths and port of the load program.
 const (
 	loadPath    = "/bin/load"
 	outsideLoad = "/run/vzbench-load"
 	loadPort    = "7000"
 )
 
-// loadTemplate makes a template of busybox and the load program as its only process, which holds so much memory.
+// loadTemplate creates a busybox template whose init is the load program, holding mib MiB of memory.
 func (b *bench) loadTemplate(ctx context.Context, mib int) (string, error) {
 	name := fmt.Sprintf("load-%d", mib)
 	if _, err := b.client().Template(ctx, name); err == nil {
@@ -37,7 +37,7 @@ func (b *bench) loadTemplate(ctx context.Context, mib int) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := b.put(ctx, lab.Outside, program, outsideLoad); err != nil {
+	if err := b.copyProgram(ctx, lab.Outside, program, outsideLoad); err != nil {
 		return "", err
 	}
 	base, err := image.Build(ctx, "busybox", image.BuildOptions{Log: os.Stderr})
@@ -49,11 +49,11 @@ func (b *bench) loadTemplate(ctx context.Context, mib int) (string, error) {
 	defer r.Close()
 	init := strings.Join([]string{loadPath, "serve", loadPort, strconv.Itoa(mib)}, " ")
 	_, err = b.client().PutTemplate(ctx, name, url.Values{"init": {init}, "source": {"vzbench"}}, r)
-	memory[name] = int64(mib)<<20*5/4 + 64<<20
+	templateRAM[name] = int64(mib)<<20*5/4 + 64<<20
 	return name, err
 }
 
-// withProgram copies a template's archive and adds the program.
+// withProgram copies a template archive to w and adds the program.
 func withProgram(w io.Writer, archive, program string) error {
 	f, err := os.Open(archive)
 	if err != nil {
@@ -94,39 +94,39 @@ func withProgram(w io.Writer, archive, program string) error {
 	return out.Close()
 }
 
-// ask has the load program in the container with an address carry out a command.
-func (b *bench) ask(ctx context.Context, address string, words ...string) error {
-	return b.askAt(ctx, address+":"+loadPort, words...)
+// command sends a command to the load program in the container at address.
+func (b *bench) command(ctx context.Context, address string, words ...string) error {
+	return b.commandAt(ctx, address+":"+loadPort, words...)
 }
 
-func (b *bench) askAt(ctx context.Context, at string, words ...string) error {
+func (b *bench) commandAt(ctx context.Context, at string, words ...string) error {
 	_, err := b.exec(ctx, lab.Outside, nil, append([]string{outsideLoad, "ask", at}, words...)...)
 	return err
 }
 
-// answers waits until the load program at ADDRESS:PORT does.
-func (b *bench) answers(ctx context.Context, at string) error {
+// waitForLoad waits until the load program at ADDRESS:PORT responds.
+func (b *bench) waitForLoad(ctx context.Context, at string) error {
 	return waitUntil(ctx, "the load program to answer", 20*time.Millisecond, func() (bool, error) {
-		return b.askAt(ctx, at, "dirty", "0") == nil, ctx.Err()
+		return b.commandAt(ctx, at, "dirty", "0") == nil, ctx.Err()
 	})
 }
 
-// loaded is a container of the load program, ours.
-type loaded struct {
+// loadContainer is a vzcluster container that runs the load program.
+type loadContainer struct {
 	api.Container
-	address     string
-	here, there string
-	mode        string // of its moves
-	results     []*cluster.MoveResult
+	address        string
+	source, target string
+	mode           string // migration mode
+	results        []*cluster.MoveResult
 }
 
-// createLoaded creates a container that holds so much memory, and waits until its program answers.
-func (b *bench) createLoaded(ctx context.Context, mib int) (*loaded, error) {
+// createLoad creates a container that holds mib MiB of memory, and waits until its program responds.
+func (b *bench) createLoad(ctx context.Context, mib int) (*loadContainer, error) {
 	name, err := b.loadTemplate(ctx, mib)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := b.prepare(ctx, b.roles.asked, name); err != nil {
+	if _, err := b.prepare(ctx, b.roles.endpoint, name); err != nil {
 		return nil, err
 	}
 	c, err := b.create(ctx, b.roles.owner, name)
@@ -134,24 +134,24 @@ func (b *bench) createLoaded(ctx context.Context, mib int) (*loaded, error) {
 		return nil, err
 	}
 	address, _, _ := strings.Cut(c.Addresses[0], "/")
-	l := &loaded{Container: c, address: address, here: b.roles.owner, there: b.roles.asked, mode: cluster.ModeLive}
-	return l, b.answers(ctx, address+":"+loadPort)
+	l := &loadContainer{Container: c, address: address, source: b.roles.owner, target: b.roles.endpoint, mode: cluster.ModeLive}
+	return l, b.waitForLoad(ctx, address+":"+loadPort)
 }
 
-// move moves it to the other one of two hosts.
-func (l *loaded) move(ctx context.Context, b *bench) error {
-	r, err := b.migrate(ctx, l.ID, l.there, l.mode)
+// migrate migrates the container to the other of its two hosts.
+func (l *loadContainer) migrate(ctx context.Context, b *bench) error {
+	r, err := b.migrate(ctx, l.ID, l.target, l.mode)
 	if err != nil {
 		return err
 	}
-	l.here, l.there = l.there, l.here
+	l.source, l.target = l.target, l.source
 	l.results = append(l.results, r)
-	b.say("the migration itself says: blackout %.0f ms, %.0f ms in all, %.1f MiB;%s", r.DowntimeMS, r.TotalMS, float64(r.Bytes)/(1<<20), phases(r.Phases))
+	b.logf("the agent reports: downtime %.0f ms, total %.0f ms, %.1f MiB;%s", r.DowntimeMS, r.TotalMS, float64(r.Bytes)/(1<<20), formatPhases(r.Phases))
 	return nil
 }
 
-// bytes is what each of its moves sent, in MiB.
-func (l *loaded) bytes() []float64 {
+// sentMiB returns how many MiB each migration sent.
+func (l *loadContainer) sentMiB() []float64 {
 	var all []float64
 	for _, r := range l.results {
 		all = append(all, float64(r.Bytes)/(1<<20))
@@ -159,45 +159,45 @@ func (l *loaded) bytes() []float64 {
 	return all
 }
 
-// watched lets the load program at an address send stamps, and opens an echo to it.
-func (b *bench) watched(ctx context.Context, m moved, address, port string) (*moved, error) {
+// observeLoad makes the load program at address send stamps, and opens an echo connection to it.
+func (b *bench) observeLoad(ctx context.Context, m subject, address, port string) (*subject, error) {
 	stamp, err := b.buildProgram(ctx, "stamp")
 	if err != nil {
 		return nil, err
 	}
-	if err := b.put(ctx, lab.Outside, stamp, outsideStamp); err != nil {
+	if err := b.copyProgram(ctx, lab.Outside, stamp, outsideStamp); err != nil {
 		return nil, err
 	}
 	m.stamps = b.receive(ctx, port)
-	if err := b.ask(ctx, address, "stamp", b.lab.Address(lab.Outside)+":"+port); err != nil {
+	if err := b.command(ctx, address, "stamp", b.lab.Address(lab.Outside)+":"+port); err != nil {
 		return nil, err
 	}
-	m.open = func() *series { return b.records(ctx, outsideLoad, "echo", address+":"+loadPort) }
-	m.echo = m.open()
+	m.openEcho = func() *series { return b.records(ctx, outsideLoad, "echo", address+":"+loadPort) }
+	m.echo = m.openEcho()
 	now := time.Now().UnixNano()
 	return &m, errors.Join(m.stamps.waitFor(ctx, "stamps of "+m.name, now), m.echo.waitFor(ctx, "the echo of "+m.name, now))
 }
 
-// loadedFloor starts the same load by hand on the leader's host, and watches it.
-func (b *bench) loadedFloor(ctx context.Context, what string, mib int, copies bool) (*floor, *moved, error) {
+// observedBaseline starts the load program with plain runc on the leader's host, and observes it.
+func (b *bench) observedBaseline(ctx context.Context, what string, mib int, copies bool) (*baseline, *subject, error) {
 	name, err := b.loadTemplate(ctx, mib)
 	if err != nil {
 		return nil, nil, err
 	}
-	f, err := b.newFloor(ctx, b.roles.leader, name, plain)
+	f, err := b.newBaseline(ctx, b.roles.leader, name, plainStyle)
 	if err != nil {
 		return nil, nil, err
 	}
-	f.order.Copy = copies
+	f.step.Copy = copies
 	if _, err := f.start(ctx); err != nil {
 		return f, nil, err
 	}
-	if err := b.answers(ctx, floorAddress+":"+loadPort); err != nil {
+	if err := b.waitForLoad(ctx, baselineAddress+":"+loadPort); err != nil {
 		return f, nil, err
 	}
-	m, err := b.watched(ctx, moved{what: what, name: "floor", drop: f.stop, move: func(ctx context.Context) error {
-		_, err := f.do(ctx, "again")
+	m, err := b.observeLoad(ctx, subject{caseName: what, name: "baseline", remove: f.stop, migrate: func(ctx context.Context) error {
+		_, err := f.do(ctx, "restore-in-place")
 		return err
-	}}, floorAddress, floorPort)
+	}}, baselineAddress, baselinePort)
 	return f, m, err
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
-// Goals of what one host does by itself: ratios over plain runc, or milliseconds.
+// Goals of the single-host cases: ratios to plain runc, unless marked as ms.
 const (
 	goalLocalStart = 1.5
 	goalDelete     = 1.5
@@ -27,11 +27,11 @@ const (
 	goalWork       = 1.02
 )
 
-// alone is a bench with a lab of one host, which is everything: it leads, is asked, and has the containers. What it returns
-// takes the lab away again, and joins its error with the caller's.
-func (b *bench) alone(ctx context.Context, o lab.Options) (*bench, func(*error), error) {
+// singleHost returns a bench with its own lab of one host, which has every role. The returned function removes that lab
+// and joins any error with the caller's.
+func (b *bench) singleHost(ctx context.Context, o lab.Options) (*bench, func(*error), error) {
 	name := labName + "-one"
-	if err := down(name); err != nil {
+	if err := removeLab(name); err != nil {
 		return nil, nil, err
 	}
 	o.Name, o.Hosts, o.Binary = name, 1, b.options.binary
@@ -39,39 +39,39 @@ func (b *bench) alone(ctx context.Context, o lab.Options) (*bench, func(*error),
 	if err != nil {
 		return nil, nil, err
 	}
-	one := &bench{options: b.options, dir: b.dir, lab: l, clients: map[string]*client.Client{}, ready: map[string]prepared{}, nextID: 5000}
+	one := &bench{options: b.options, dir: b.dir, lab: l, clients: map[string]*client.Client{}, templates: map[string]preparedTemplate{}, nextID: 5000}
 	h := l.Hosts()[0]
-	one.roles = roles{leader: h, owner: h, asked: h}
-	away := func(err *error) {
+	one.roles = roles{leader: h, owner: h, endpoint: h}
+	cleanup := func(err *error) {
 		for _, c := range one.clients {
 			c.Close()
 		}
-		*err = errors.Join(*err, down(name))
+		*err = errors.Join(*err, removeLab(name))
 	}
 	if one.clients[h], err = l.Client(h); err == nil {
 		err = one.install(ctx, h)
 	}
 	if err != nil {
-		away(&err)
+		cleanup(&err)
 		return nil, nil, err
 	}
-	return one, away, nil
+	return one, cleanup, nil
 }
 
-// localStart: create and start of a container on the host that is asked, as `vzcluster run` does it, and `runc run` of the
-// same specification with its root prepared before; then the end of both: destroy, and `runc delete --force`.
+// localStart compares `vzcluster run` on the local host with `runc run` of the same spec on a prepared root. It then
+// compares destroy with `runc delete --force`.
 func localStart(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{})
+	one, cleanup, err := b.singleHost(ctx, lab.Options{})
 	if err != nil {
 		return nil, err
 	}
-	defer away(&err)
-	f, err := one.newFloor(ctx, one.roles.owner, "busybox", ownMounts)
+	defer cleanup(&err)
+	f, err := one.newBaseline(ctx, one.roles.owner, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
 	defer f.stopAfter(ctx, &err)
-	var starts, runs0, ends, deletes []float64
+	var starts, runcStarts, ends, deletes []float64
 	for range runs {
 		r := one.request(one.roles.owner, "busybox")
 		r.Start = true
@@ -93,39 +93,38 @@ func localStart(ctx context.Context, b *bench, runs int) (_ []result, err error)
 		if err := errors.Join(err, f.stop(ctx)); err != nil {
 			return nil, err
 		}
-		runs0, deletes = append(runs0, d.ms()), append(deletes, gone.ms())
-		b.say("local-start: ours %.0f and %.0f ms, floor %.0f and %.0f ms", last(starts), last(ends), last(runs0), last(deletes))
+		runcStarts, deletes = append(runcStarts, d.ms()), append(deletes, gone.ms())
+		b.logf("local-start: ours %.0f and %.0f ms, baseline %.0f and %.0f ms", last(starts), last(ends), last(runcStarts), last(deletes))
 	}
-	start, end := goalLocalStart, goalDelete
-	return []result{compare("local-start", starts, runs0, &start), compare("local-destroy", ends, deletes, &end)}, nil
+	return []result{compare("local-start", starts, runcStarts, new(goalLocalStart)), compare("local-destroy", ends, deletes, new(goalDelete))}, nil
 }
 
-// ms is how long an order took.
-func (d done) ms() float64 { return float64(d.Ended-d.Began) / 1e6 }
+// ms returns the duration of the step in milliseconds.
+func (d stepResult) ms() float64 { return float64(d.End-d.Start) / 1e6 }
 
 func last(s []float64) float64 { return s[len(s)-1] }
 
-// localBoot: from the request until systemd has started everything, and the same root under plain runc.
+// localBoot measures the time from the request until systemd has finished booting, against plain runc.
 func localBoot(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{})
+	one, cleanup, err := b.singleHost(ctx, lab.Options{})
 	if err != nil {
 		return nil, err
 	}
-	defer away(&err)
-	ours, floors, err := boots(ctx, one, runs)
+	defer cleanup(&err)
+	ours, baselines, err := timeBoots(ctx, one, runs)
 	if err != nil {
 		return nil, err
 	}
-	return []result{compare("local-boot", ours, floors, nil), absolute("local-boot-time", "ms", ours, goalLocalBoot)}, nil
+	return []result{compare("local-boot", ours, baselines, nil), absolute("local-boot-time", "ms", ours, goalLocalBoot)}, nil
 }
 
-// set: a new limit of a running container, until the kernel has it.
-func set(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{})
+// setLimit measures how long a new limit of a running container takes to reach the kernel.
+func setLimit(ctx context.Context, b *bench, runs int) (_ []result, err error) {
+	one, cleanup, err := b.singleHost(ctx, lab.Options{})
 	if err != nil {
 		return nil, err
 	}
-	defer away(&err)
+	defer cleanup(&err)
 	if _, err := one.prepare(ctx, one.roles.owner, "busybox"); err != nil {
 		return nil, err
 	}
@@ -145,18 +144,18 @@ func set(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	return []result{absolute("set", "ms", took, goalSet)}, nil
 }
 
-// insideSpin is this program inside a container.
-const insideSpin = "/vzbench"
+// containerSelf is the path of this program inside a container.
+const containerSelf = "/vzbench"
 
-// work: the same work inside a container of ours and outside of it, and system calls in a container of ours and in one of
-// plain runc with the same filter.
-func work(ctx context.Context, b *bench, runs int) (_ []result, err error) {
-	one, away, err := b.alone(ctx, lab.Options{})
+// overhead compares CPU-bound work in a vzcluster container with the same work on the host. It also compares system
+// calls with those in a plain runc container that has the same seccomp filter.
+func overhead(ctx context.Context, b *bench, runs int) (_ []result, err error) {
+	one, cleanup, err := b.singleHost(ctx, lab.Options{})
 	if err != nil {
 		return nil, err
 	}
-	defer away(&err)
-	f, err := one.newFloor(ctx, one.roles.owner, "busybox", ownMounts)
+	defer cleanup(&err)
+	f, err := one.newBaseline(ctx, one.roles.owner, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
@@ -169,43 +168,42 @@ func work(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	if _, err := f.start(ctx); err != nil {
 		return nil, err
 	}
-	for _, run := range []insideRunner{one.runner(c.ID), f.run} {
-		if err := copyIn(ctx, run); err != nil {
+	for _, run := range []containerRunner{one.runner(c.ID), f.run} {
+		if err := copySelf(ctx, run); err != nil {
 			return nil, err
 		}
 	}
-	outside := func(ctx context.Context, o order) (done, error) { return one.inside(ctx, one.roles.owner, o) }
-	cpu, floor, err := alternate(ctx, runs, order{Do: "hash", Count: hashes}, spinner(one.runner(c.ID)), outside)
+	outside := func(ctx context.Context, o step) (stepResult, error) { return one.runStep(ctx, one.roles.owner, o) }
+	cpu, baseline, err := alternate(ctx, runs, step{Verb: "hash", Count: hashes}, stepRunner(one.runner(c.ID)), outside)
 	if err != nil {
 		return nil, err
 	}
-	calls, plainCalls, err := alternate(ctx, runs, order{Do: "calls", Count: systemCalls}, spinner(one.runner(c.ID)), spinner(f.run))
+	calls, plainCalls, err := alternate(ctx, runs, step{Verb: "syscalls", Count: systemCalls}, stepRunner(one.runner(c.ID)), stepRunner(f.run))
 	if err != nil {
 		return nil, err
 	}
-	goal := goalWork
-	return []result{compare("cpu-bound", cpu, floor, &goal), compare("syscall-bound", calls, plainCalls, &goal)}, nil
+	return []result{compare("cpu-bound", cpu, baseline, new(goalWork)), compare("syscall-bound", calls, plainCalls, new(goalWork))}, nil
 }
 
-// copyIn brings this program into a container.
-func copyIn(ctx context.Context, run insideRunner) error {
+// copySelf copies this program into a container.
+func copySelf(ctx context.Context, run containerRunner) error {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("failed to find this program: %w", err)
 	}
 	defer self.Close()
-	_, err = run(ctx, self, "sh", "-c", `cat >"$0" && chmod 755 "$0"`, insideSpin)
+	_, err = run(ctx, self, "sh", "-c", `cat >"$0" && chmod 755 "$0"`, containerSelf)
 	return err
 }
 
-// spinner has this program carry out orders inside a container.
-func spinner(run insideRunner) func(context.Context, order) (done, error) {
-	return func(ctx context.Context, o order) (d done, err error) {
+// stepRunner returns a function that runs steps inside a container.
+func stepRunner(run containerRunner) func(context.Context, step) (stepResult, error) {
+	return func(ctx context.Context, o step) (d stepResult, err error) {
 		in, err := json.Marshal(o)
 		if err != nil {
-			return d, fmt.Errorf("write an order: %w", err)
+			return d, fmt.Errorf("failed to encode a step: %w", err)
 		}
-		out, err := run(ctx, bytes.NewReader(in), insideSpin, insideArg)
+		out, err := run(ctx, bytes.NewReader(in), containerSelf, stepArg)
 		if err == nil {
 			err = json.Unmarshal(out, &d)
 		}
@@ -216,14 +214,14 @@ func spinner(run insideRunner) func(context.Context, order) (done, error) {
 	}
 }
 
-// alternate does the same in both places, in turns.
-func alternate(ctx context.Context, runs int, o order, ours, floor func(context.Context, order) (done, error)) (a, b []float64, err error) {
+// alternate runs a step in both places alternately, and returns the times in ms.
+func alternate(ctx context.Context, runs int, o step, ours, baseline func(context.Context, step) (stepResult, error)) (a, b []float64, err error) {
 	for range runs {
 		d, err := ours(ctx, o)
 		if err != nil {
 			return nil, nil, err
 		}
-		e, err := floor(ctx, o)
+		e, err := baseline(ctx, o)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -232,14 +230,14 @@ func alternate(ctx context.Context, runs int, o order, ours, floor func(context.
 	return a, b, nil
 }
 
-// How much work is done at a time: a quarter of a second or so of each.
+// Iterations per step, about a quarter of a second each.
 const (
 	hashes      = 1 << 10
 	systemCalls = 1 << 20
 )
 
-// hash is work for a CPU alone.
-func hash(_ context.Context, o order) error {
+// hash is a CPU-bound workload.
+func hash(_ context.Context, o step) error {
 	block := make([]byte, 64<<10)
 	for range o.Count {
 		sum := sha256.Sum256(block)
@@ -248,15 +246,15 @@ func hash(_ context.Context, o order) error {
 	return nil
 }
 
-// calls is work for the kernel's entry alone.
-func calls(_ context.Context, o order) error {
+// syscalls is a workload that only enters and leaves the kernel.
+func syscalls(_ context.Context, o step) error {
 	for range o.Count {
 		unix.Getppid()
 	}
 	return nil
 }
 
-// deleteFloor is the timed end of a floor's container.
-func deleteFloor(ctx context.Context, o order) error {
-	return plainRunc(ctx, o.Place, "delete", "--force", floorName)
+// deleteBaseline deletes the baseline container. This step is timed.
+func deleteBaseline(ctx context.Context, o step) error {
+	return plainRunc(ctx, o.Slot, "delete", "--force", baselineName)
 }

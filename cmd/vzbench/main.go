@@ -1,9 +1,8 @@
-// Command vzbench measures vzcluster against floors: the same thing done by hand with plain runc, in the same lab, in
-// turns with ours. It owns the benchmarks' lab and everything in it, takes it down whatever happens, and leaves only
-// its results.
+// Command vzbench measures vzcluster against baselines: the same task done with plain runc or CRIU in the same lab. It
+// creates its own lab, always removes it, and leaves only its results.
 //
-// The one rule for who adds a case: ours and the floor alternate, with the same specification, and nothing is timed
-// that the other side does not do as well.
+// The one rule for new cases: vzcluster and the baseline run alternately with the same spec, and the timed part of each
+// does the same work.
 package main
 
 import (
@@ -23,54 +22,54 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// benchmark is one case of the command line; its name is that of its file of results.
+// benchmark is one case. Its name is also the name of its result file.
 type benchmark struct {
 	name string
 	set  string
-	runs int // or pairs of runs, when -n does not say
+	runs int // default number of runs, or of pairs of runs
 	slow bool
 	run  func(ctx context.Context, b *bench, runs int) ([]result, error)
 }
 
 // The sets of cases.
 const (
-	general = "general"
-	migrate = "migrate"
-	planned = "scheduler"
-	local   = "runtime"
+	generalSet   = "general"
+	migrateSet   = "migrate"
+	schedulerSet = "scheduler"
+	runtimeSet   = "runtime"
 )
 
-func sets() []string { return []string{general, migrate, planned, local} }
+func sets() []string { return []string{generalSet, migrateSet, schedulerSet, runtimeSet} }
 
 func benchmarks() []benchmark {
 	return []benchmark{
-		{name: "lab-up", set: general, runs: 3, run: labUp},
-		{name: "create-start", set: general, runs: 10, run: createStart},
-		{name: "systemd-boot", set: general, runs: 5, run: systemdBoot},
-		{name: "blackout-systemd", set: migrate, runs: 30, run: blackoutSystemd},
-		{name: "agent-memory", set: general, runs: 1, run: agentMemory},
-		{name: "demo", set: general, runs: 1, slow: true, run: demo},
-		{name: "one-process", set: migrate, runs: 30, run: oneProcess},
-		{name: "gigabyte", set: migrate, runs: 30, run: gigabyte},
-		{name: "post-copy", set: migrate, runs: 30, run: postCopy},
-		{name: "quick-return", set: migrate, runs: 30, run: quickReturn},
-		{name: "connections", set: migrate, runs: 30, run: thousand},
-		{name: "layer", set: migrate, runs: 30, run: layer},
-		{name: "drain", set: migrate, runs: 30, run: drain},
-		{name: "placements", set: planned, runs: 3, run: pinned(placements)},
-		{name: "million", set: planned, runs: 1, run: pinned(million)},
-		{name: "drain-plan", set: planned, runs: 20, run: pinned(drainPlan)},
-		{name: "compact", set: planned, runs: 3, run: pinned(compact)},
-		{name: "openb", set: planned, runs: 3, run: pinned(openb)},
-		{name: "dlrm", set: planned, runs: 1, run: pinned(dlrm)},
-		{name: "durable", set: planned, runs: 3, run: durable},
-		{name: "local-start", set: local, runs: 20, run: localStart},
-		{name: "local-boot", set: local, runs: 5, run: localBoot},
-		{name: "set", set: local, runs: 100, run: set},
-		{name: "work", set: local, runs: 20, run: work},
-		{name: "idle", set: local, runs: 1, slow: true, run: idle},
-		{name: "hundred-systemd", set: local, runs: 1, slow: true, run: hundredSystemd},
-		{name: "hundred", set: migrate, runs: 100, run: hundredMoves},
+		{name: "lab-up", set: generalSet, runs: 3, run: labUp},
+		{name: "create-start", set: generalSet, runs: 10, run: createStart},
+		{name: "systemd-boot", set: generalSet, runs: 5, run: systemdBoot},
+		{name: "downtime-systemd", set: migrateSet, runs: 30, run: downtimeSystemd},
+		{name: "agent-memory", set: generalSet, runs: 1, run: agentMemory},
+		{name: "demo", set: generalSet, runs: 1, slow: true, run: demo},
+		{name: "one-process", set: migrateSet, runs: 30, run: oneProcess},
+		{name: "gigabyte", set: migrateSet, runs: 30, run: gigabyte},
+		{name: "post-copy", set: migrateSet, runs: 30, run: postCopy},
+		{name: "quick-return", set: migrateSet, runs: 30, run: quickReturn},
+		{name: "connections", set: migrateSet, runs: 30, run: manyConnections},
+		{name: "layer", set: migrateSet, runs: 30, run: layer},
+		{name: "drain", set: migrateSet, runs: 30, run: drain},
+		{name: "placements", set: schedulerSet, runs: 3, run: pinned(placements)},
+		{name: "million", set: schedulerSet, runs: 1, run: pinned(million)},
+		{name: "drain-plan", set: schedulerSet, runs: 20, run: pinned(drainPlan)},
+		{name: "compact", set: schedulerSet, runs: 3, run: pinned(compact)},
+		{name: "openb", set: schedulerSet, runs: 3, run: pinned(openb)},
+		{name: "dlrm", set: schedulerSet, runs: 1, run: pinned(dlrm)},
+		{name: "durable", set: schedulerSet, runs: 3, run: durable},
+		{name: "local-start", set: runtimeSet, runs: 20, run: localStart},
+		{name: "local-boot", set: runtimeSet, runs: 5, run: localBoot},
+		{name: "set", set: runtimeSet, runs: 100, run: setLimit},
+		{name: "work", set: runtimeSet, runs: 20, run: overhead},
+		{name: "idle", set: runtimeSet, runs: 1, slow: true, run: idle},
+		{name: "hundred-systemd", set: runtimeSet, runs: 1, slow: true, run: hundredSystemd},
+		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
 	}
 }
 
@@ -86,18 +85,18 @@ type options struct {
 }
 
 func main() {
-	if len(os.Args) == 2 && os.Args[1] == insideArg {
-		exit(inside(context.Background(), os.Stdin, os.Stdout))
+	if len(os.Args) == 2 && os.Args[1] == stepArg {
+		exit(serveStep(context.Background(), os.Stdin, os.Stdout))
 	}
 	var o options
-	flag.IntVar(&o.runs, "n", 0, "runs, or pairs of runs, of each case (0: each case's own default)")
-	flag.StringVar(&o.cases, "case", "", "only these cases, separated by commas: "+strings.Join(names(), ", "))
-	flag.StringVar(&o.set, "set", general, "the set of cases when -case names none: "+strings.Join(sets(), ", "))
-	flag.DurationVar(&o.limit, "limit", 15*time.Minute, "what a whole run may take")
-	flag.BoolVar(&o.quick, "quick", false, "leave out what takes minutes: the demo, a thousand and a hundred containers")
-	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "folder for results")
-	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"), "folder of the public traces openb and dlrm, as CSV files of vzcluster simulate")
-	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "the vzcluster that is measured")
+	flag.IntVar(&o.runs, "n", 0, "number of runs, or pairs of runs, per case (0: the default of the case)")
+	flag.StringVar(&o.cases, "case", "", "run only these comma-separated cases: "+strings.Join(names(), ", "))
+	flag.StringVar(&o.set, "set", generalSet, "run this set of cases, unless -case is given: "+strings.Join(sets(), ", "))
+	flag.DurationVar(&o.limit, "limit", 15*time.Minute, "time limit for all cases together")
+	flag.BoolVar(&o.quick, "quick", false, "skip the slow cases: demo, idle and hundred-systemd")
+	flag.StringVar(&o.out, "out", filepath.Join("out", "bench"), "write the results to this directory")
+	flag.StringVar(&o.traces, "traces", os.Getenv("VZCLUSTER_TRACES"), "directory with the openb and dlrm traces, as CSV files for vzcluster simulate")
+	flag.StringVar(&o.binary, "binary", filepath.Join("bin", "vzcluster"), "vzcluster binary to measure")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
@@ -122,7 +121,7 @@ func names() []string {
 	return all
 }
 
-// choose returns the cases that the options ask for, in their own order.
+// choose returns the selected cases, in the order of the benchmarks list.
 func choose(o options) ([]benchmark, error) {
 	if !slices.Contains(sets(), o.set) {
 		return nil, fmt.Errorf("there is no set %q; the sets are %s", o.set, strings.Join(sets(), ", "))
@@ -146,7 +145,7 @@ func choose(o options) ([]benchmark, error) {
 	return chosen, nil
 }
 
-// run carries out the cases; one that fails does not keep the others from running.
+// run runs the selected cases. It continues after a case fails.
 func run(o options) (err error) {
 	chosen, err := choose(o)
 	if err != nil {
@@ -169,7 +168,7 @@ func run(o options) (err error) {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := b.one(ctx, c); err != nil {
+		if err := b.runCase(ctx, c); err != nil {
 			fmt.Fprintf(os.Stderr, "%s failed: %v\n", c.name, err)
 			failed = append(failed, fmt.Errorf("%s: %w", c.name, err))
 		}
@@ -180,29 +179,29 @@ func run(o options) (err error) {
 	return context.Cause(ctx)
 }
 
-// one carries out a case, prints its table and writes its results.
-func (b *bench) one(ctx context.Context, c benchmark) error {
-	b.say("%s: %d runs", c.name, c.runs)
+// runCase runs a case, prints its table and saves its results.
+func (b *bench) runCase(ctx context.Context, c benchmark) error {
+	b.logf("%s: %d runs", c.name, c.runs)
 	begin := time.Now()
-	b.moves = map[int][]*cluster.MoveResult{}
+	b.migrations = map[int][]*cluster.MoveResult{}
 	rs, err := c.run(ctx, b, c.runs)
 	if err != nil {
 		return err
 	}
-	b.say("%s took %.1f s", c.name, time.Since(begin).Seconds())
+	b.logf("%s took %.1f s", c.name, time.Since(begin).Seconds())
 	if err := writeTable(os.Stdout, rs); err != nil {
 		return err
 	}
-	var as []anatomy
-	for _, id := range slices.Sorted(maps.Keys(b.moves)) {
-		as = append(as, dissect(fmt.Sprint("container ", id), b.moves[id]))
+	var summaries []phaseSummary
+	for _, id := range slices.Sorted(maps.Keys(b.migrations)) {
+		summaries = append(summaries, summarizePhases(fmt.Sprint("container ", id), b.migrations[id]))
 	}
-	if err := writePhases(os.Stdout, as); err != nil {
+	if err := writePhases(os.Stdout, summaries); err != nil {
 		return err
 	}
 	fmt.Println()
-	if len(as) > 0 {
-		if err := save(b.options.out, c.name+"-phases", as); err != nil {
+	if len(summaries) > 0 {
+		if err := save(b.options.out, c.name+"-phases", summaries); err != nil {
 			return err
 		}
 	}

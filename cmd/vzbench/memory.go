@@ -13,17 +13,17 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// The host that is measured, and what its agent may take.
+// Sizes and goals of the agent-memory case.
 const (
 	memoryContainers = 50
 	memorySystemd    = 20
 	memorySamples    = 20
 	goalMemory       = 64.0 // MiB
-	goalProcesses    = 0.0  // of ours, for each container
+	goalProcesses    = 0.0  // helper processes per container
 )
 
-// agentMemory: what the agent of one host takes with many containers there, and how many processes of ours there are
-// for them. The host is the leader, whose agent has the most to do.
+// agentMemory measures the agent's memory and the number of helper processes on a host with many containers. It uses
+// the leader, whose agent has the most work.
 func agentMemory(ctx context.Context, b *bench, _ int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ func agentMemory(ctx context.Context, b *bench, _ int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.say("agent-memory: %.1f MiB with %d containers, %.1f MiB at its peak so far", median(samples), memoryContainers, peak)
+	b.logf("agent-memory: %.1f MiB with %d containers, peak %.1f MiB", median(samples), memoryContainers, peak)
 	each := float64(after-before) / memoryContainers
 	return []result{
 		absolute("agent-memory", "MiB", samples, goalMemory),
@@ -76,7 +76,7 @@ func agentMemory(ctx context.Context, b *bench, _ int) ([]result, error) {
 	}, nil
 }
 
-// fill creates the containers and returns when all of them run.
+// fill creates the containers and waits until all of them are running.
 func (b *bench) fill(ctx context.Context, host string) error {
 	first := b.nextID + 1
 	for i := range memoryContainers {
@@ -94,7 +94,7 @@ func (b *bench) fill(ctx context.Context, host string) error {
 		}
 	}
 	running := func(c api.Container) bool { return c.ID >= first && c.State == cluster.Running }
-	for range 3 { // each wait has its own patience, and twenty systemd boots take theirs
+	for range 3 { // twenty systemd boots can take longer than one waitTimeout
 		err := waitUntil(ctx, "the containers to run", time.Second, func() (bool, error) {
 			cs, err := b.client().Containers(ctx)
 			n := 0
@@ -109,14 +109,14 @@ func (b *bench) fill(ctx context.Context, host string) error {
 			return err
 		}
 	}
-	return fmt.Errorf("not all of %d containers run on %s", memoryContainers, host)
+	return fmt.Errorf("not all %d containers are running on %s", memoryContainers, host)
 }
 
-// memoryOf is what the kernel says of a process's resident memory, now (VmRSS) or at most so far (VmHWM), in MiB.
+// memoryOf returns a field of /proc/PID/status, such as VmRSS or VmHWM, in MiB.
 func memoryOf(pid int, what string) (float64, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
-		return 0, fmt.Errorf("read what the agent takes: %w", err)
+		return 0, fmt.Errorf("failed to read the agent's memory usage: %w", err)
 	}
 	return parseMemory(string(b), what)
 }
@@ -129,14 +129,14 @@ func parseMemory(status, what string) (float64, error) {
 			return kib / 1024, err
 		}
 	}
-	return 0, fmt.Errorf("the kernel does not tell what the agent takes")
+	return 0, fmt.Errorf("the agent's memory usage is missing from /proc")
 }
 
-// processesOf counts the processes that see a host's mounts as its agent does: everything on it but its containers.
+// processesOf counts the processes in the agent's mount namespace, which is all of the host's except the containers'.
 func processesOf(agent int) (int, error) {
 	mounts, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", agent))
 	if err != nil {
-		return 0, fmt.Errorf("find the agent's host: %w", err)
+		return 0, fmt.Errorf("failed to find the agent's mount namespace: %w", err)
 	}
 	all, err := filepath.Glob("/proc/[0-9]*/ns/mnt")
 	if err != nil {

@@ -14,15 +14,16 @@ import (
 	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
-// echoPeriod is the pause between two lines sent over the ssh session.
+// echoPeriod is the delay between lines sent over the SSH session.
 const echoPeriod = 5 * time.Millisecond
 
-// receive notes when stamps arrive outside, until the context ends.
+// receive records when stamps arrive at the outside machine, until ctx is done.
 func (b *bench) receive(ctx context.Context, port string) *series {
 	return b.records(ctx, outsideStamp, "receive", port)
 }
 
-// records notes what a program outside reports: records of a number and nanoseconds since 1970.
+// records runs a command on the outside machine and collects the times that it prints. Each record is a sequence number
+// and a time in Unix nanoseconds.
 func (b *bench) records(ctx context.Context, command ...string) *series {
 	s := &series{}
 	r, w, err := os.Pipe()
@@ -44,14 +45,14 @@ func (b *bench) records(ctx context.Context, command ...string) *series {
 		defer w.Close()
 		code, err := b.lab.Exec(ctx, lab.Outside, command, nil, w, os.Stderr)
 		if err == nil {
-			err = fmt.Errorf("%s ended with code %d", strings.Join(command, " "), code)
+			err = fmt.Errorf("%s exited with code %d", strings.Join(command, " "), code)
 		}
 		s.end(err)
 	}()
 	return s
 }
 
-// ssh opens a session from outside that sends every line back, and notes when the answers come.
+// ssh opens an echoing SSH session from the outside machine, and records when each reply arrives.
 func (b *bench) ssh(ctx context.Context, address string) *series {
 	s := &series{}
 	ctx, cancel := context.WithCancel(ctx)
@@ -71,7 +72,7 @@ func (b *bench) ssh(ctx context.Context, address string) *series {
 		defer outW.Close()
 		code, err := b.lab.Exec(ctx, lab.Outside, command, inR, outW, nil)
 		if err == nil {
-			err = fmt.Errorf("the ssh session ended with code %d", code)
+			err = fmt.Errorf("the ssh session exited with code %d", code)
 		}
 		s.end(err)
 	}()
@@ -94,7 +95,7 @@ func pingPong(ctx context.Context, w io.Writer, r io.Reader, s *series) error {
 		}
 		got, err := lines.ReadString('\n')
 		if err != nil {
-			return fmt.Errorf("the echo broke off: %w", err)
+			return fmt.Errorf("the echo connection broke: %w", err)
 		}
 		if got != sent {
 			return fmt.Errorf("the echo of %q is %q", sent, got)

@@ -23,11 +23,11 @@ func TestPingPong(t *testing.T) {
 		t.Errorf("it ended with %v", err)
 	}
 	if at, _ := s.last(); at == 0 {
-		t.Error("nothing was noted")
+		t.Error("no reply was recorded")
 	}
 }
 
-func TestPingPongNoticesWhatIsWrong(t *testing.T) {
+func TestPingPongRejectsWrongReplies(t *testing.T) {
 	for _, answer := range []string{"", "7\n"} {
 		if err := pingPong(t.Context(), io.Discard, strings.NewReader(answer), &series{}); err == nil {
 			t.Errorf("the answer %q was taken for an echo", answer)

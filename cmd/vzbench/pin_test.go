@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestPinnedRunsOnOneCoreAndPutsBack(t *testing.T) {
+func TestPinnedUsesOneCoreAndRestores(t *testing.T) {
 	cores := func() (n int) {
 		var set unix.CPUSet
 		if err := unix.SchedGetaffinity(0, &set); err != nil {

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// rawDir is where bare processes of the raw floor leave their pids and images: in memory, the best case for CRIU.
+// rawDir holds the PID files and images of the bare processes. It is in memory, which is the best case for CRIU.
 const rawDir = "/dev/shm/vzbench-raw"
 
-// startRaw starts bare processes, without any container. "%d" in an argument becomes the number of the process, counted from 0.
-func startRaw(_ context.Context, o order) error {
-	for fd := 3; fd < 256; fd++ { // what this program was given is of another mount namespace, and CRIU would refuse it
+// startRaw starts bare processes outside any container. "%d" in an argument is replaced by the process's index.
+func startRaw(_ context.Context, o step) error {
+	for fd := 3; fd < 256; fd++ { // CRIU refuses inherited descriptors from another mount namespace
 		unix.CloseOnExec(fd)
 	}
 	for i := range o.Count {
@@ -35,7 +35,7 @@ func startRaw(_ context.Context, o order) error {
 		cmd := exec.Command(args[0], args[1:]...) // it outlives this program
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		if err := cmd.Start(); err != nil {
-			return fmt.Errorf("start a bare process: %w", err)
+			return fmt.Errorf("failed to start a bare process: %w", err)
 		}
 		if err := os.WriteFile(dir+".pid", []byte(strconv.Itoa(cmd.Process.Pid)), 0o600); err != nil {
 			return errors.Join(err, cmd.Process.Kill())
@@ -44,8 +44,8 @@ func startRaw(_ context.Context, o order) error {
 	return nil
 }
 
-// moveRaw dumps each bare process and restores it at once, so many of them at the same time: what CRIU alone takes.
-func moveRaw(ctx context.Context, o order) error {
+// dumpRestoreRaw dumps and immediately restores each bare process with plain CRIU, Width at a time.
+func dumpRestoreRaw(ctx context.Context, o step) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(o.Width)
 	for i := range o.Count {
@@ -60,11 +60,11 @@ func moveRaw(ctx context.Context, o order) error {
 			}
 			dump := []string{"dump", "-t", string(pid), "-D", dir, "-o", "dump.log", "--tcp-established", "--network-lock", "skip"}
 			if out, err := exec.CommandContext(ctx, "criu", dump...).CombinedOutput(); err != nil {
-				return criuError(fmt.Errorf("dump a bare process: %w: %s", err, out), filepath.Join(dir, "dump.log"))
+				return criuError(fmt.Errorf("failed to dump a bare process: %w: %s", err, out), filepath.Join(dir, "dump.log"))
 			}
 			restore := []string{"restore", "-d", "-D", dir, "-o", "restore.log", "--tcp-established", "--network-lock", "skip"}
 			if out, err := exec.CommandContext(ctx, "criu", restore...).CombinedOutput(); err != nil {
-				return criuError(fmt.Errorf("restore a bare process: %w: %s", err, out), filepath.Join(dir, "restore.log"))
+				return criuError(fmt.Errorf("failed to restore a bare process: %w: %s", err, out), filepath.Join(dir, "restore.log"))
 			}
 			return nil
 		})
@@ -72,8 +72,8 @@ func moveRaw(ctx context.Context, o order) error {
 	return g.Wait()
 }
 
-// stopRaw ends the bare processes and removes what they left. A pid that is somebody else's by now is left alone.
-func stopRaw(context.Context, order) error {
+// stopRaw kills the bare processes and removes their files. It skips PIDs that have been reused.
+func stopRaw(context.Context, step) error {
 	pids, err := filepath.Glob(filepath.Join(rawDir, "*.pid"))
 	if err != nil {
 		return err
@@ -94,50 +94,50 @@ func stopRaw(context.Context, order) error {
 	return os.RemoveAll(rawDir)
 }
 
-// hostLoad is the load program on a host, outside of all containers.
+// hostLoad is the path of the load program on a host.
 const hostLoad = "/run/vzbench-load"
 
-// rawFloor are bare processes on a host.
-type rawFloor struct {
-	b     *bench
-	host  string
-	order order
+// rawBaseline is a set of bare processes on a host.
+type rawBaseline struct {
+	b    *bench
+	host string
+	step step
 }
 
-// rawFloor starts bare processes on a host; width is how many are dumped and restored at once.
-func (b *bench) rawFloor(ctx context.Context, host string, args []string, count, width int) (*rawFloor, error) {
-	r := &rawFloor{b, host, order{Args: args, Count: count, Width: width}}
+// rawBaseline starts count bare processes on a host. width of them are dumped and restored concurrently.
+func (b *bench) rawBaseline(ctx context.Context, host string, args []string, count, width int) (*rawBaseline, error) {
+	r := &rawBaseline{b, host, step{Args: args, Count: count, Width: width}}
 	program, err := b.buildProgram(ctx, "load")
 	if err != nil {
 		return r, err
 	}
-	if err := b.put(ctx, host, program, hostLoad); err != nil {
+	if err := b.copyProgram(ctx, host, program, hostLoad); err != nil {
 		return r, err
 	}
 	if _, err := r.do(ctx, "raw-start"); err != nil {
 		return r, err
 	}
 	for i := range count {
-		if err := b.answers(ctx, b.lab.Address(host)+":"+strings.ReplaceAll(args[2], "%d", strconv.Itoa(i))); err != nil {
+		if err := b.waitForLoad(ctx, b.lab.Address(host)+":"+strings.ReplaceAll(args[2], "%d", strconv.Itoa(i))); err != nil {
 			return r, err
 		}
 	}
 	return r, nil
 }
 
-func (r *rawFloor) do(ctx context.Context, verb string) (done, error) {
-	o := r.order
-	o.Do = verb
-	return r.b.inside(ctx, r.host, o)
+func (r *rawBaseline) do(ctx context.Context, verb string) (stepResult, error) {
+	o := r.step
+	o.Verb = verb
+	return r.b.runStep(ctx, r.host, o)
 }
 
-// move dumps and restores all of them and returns how many milliseconds it took.
-func (r *rawFloor) move(ctx context.Context) (float64, error) {
+// dumpRestore dumps and restores all processes, and returns the time in ms.
+func (r *rawBaseline) dumpRestore(ctx context.Context) (float64, error) {
 	d, err := r.do(ctx, "raw")
-	return float64(d.Ended-d.Began) / 1e6, err
+	return d.ms(), err
 }
 
-func (r *rawFloor) stop(ctx context.Context) error {
+func (r *rawBaseline) stop(ctx context.Context) error {
 	_, err := r.do(context.WithoutCancel(ctx), "raw-stop")
 	return err
 }

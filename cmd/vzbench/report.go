@@ -12,52 +12,52 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// result is one line of a benchmark's report. Less is better in all of them.
+// result is one line of a report. Lower values are always better.
 type result struct {
-	Case    string   `json:"case"`
-	Unit    string   `json:"unit"`
-	Ours    float64  `json:"ours"` // median
-	OursP99 float64  `json:"ours_p99"`
-	Floor   *float64 `json:"floor"` // median; null: there is nothing to compare with
-	// FloorP99 is null when there is no floor.
-	FloorP99 *float64 `json:"floor_p99"`
-	Ratio    *float64 `json:"ratio"` // of the medians
-	Goal     *float64 `json:"goal"`  // for the ratio, or for ours when there is none; null: shown for information
-	Met      *bool    `json:"met"`
-	Runs     int      `json:"runs"`
+	Case     string   `json:"case"`
+	Unit     string   `json:"unit"`
+	Ours     float64  `json:"ours"` // median
+	OursP99  float64  `json:"ours_p99"`
+	Baseline *float64 `json:"baseline"` // median; null if the case has no baseline
+	// BaselineP99 is null when there is no baseline.
+	BaselineP99 *float64 `json:"baseline_p99"`
+	Ratio       *float64 `json:"ratio"` // of the medians
+	Goal        *float64 `json:"goal"`  // upper bound for Ratio, or for Ours without one; null if informational
+	Met         *bool    `json:"met"`
+	Runs        int      `json:"runs"`
 }
 
-// compare reports ours against a floor measured in the same run; the goal is for the ratio of the medians.
-func compare(name string, ours, floor []float64, goal *float64) result {
+// compare reports ours against a baseline from the same run. The goal applies to the ratio of the medians.
+func compare(name string, ours, baseline []float64, goal *float64) result {
 	r := result{Case: name, Unit: "ms", Ours: median(ours), OursP99: percentile(ours, 99), Goal: goal, Runs: len(ours)}
-	if f := median(floor); len(floor) > 0 && f > 0 {
+	if f := median(baseline); len(baseline) > 0 && f > 0 {
 		ratio := r.Ours / f
-		p99 := percentile(floor, 99)
-		r.Floor, r.FloorP99, r.Ratio = &f, &p99, &ratio
+		p99 := percentile(baseline, 99)
+		r.Baseline, r.BaselineP99, r.Ratio = &f, &p99, &ratio
 	}
-	return r.judge()
+	return r.checkGoal()
 }
 
-// in is the result in another unit.
-func (r result) in(unit string) result {
+// withUnit returns r labeled with another unit.
+func (r result) withUnit(unit string) result {
 	r.Unit = unit
 	return r
 }
 
-// absolute reports figures that have no floor; the goal is for the median.
+// absolute reports samples that have no baseline. The goal applies to the median.
 func absolute(name, unit string, ours []float64, goal float64) result {
-	return result{Case: name, Unit: unit, Ours: median(ours), OursP99: percentile(ours, 99), Goal: &goal, Runs: len(ours)}.judge()
+	return result{Case: name, Unit: unit, Ours: median(ours), OursP99: percentile(ours, 99), Goal: &goal, Runs: len(ours)}.checkGoal()
 }
 
-// beside shows a floor that was measured in the same run; the goal stays one for ours.
-func (r result) beside(floor []float64) result {
-	f := median(floor)
-	r.Floor = &f
+// withBaseline adds a baseline for information. The goal still applies to Ours.
+func (r result) withBaseline(baseline []float64) result {
+	f := median(baseline)
+	r.Baseline = &f
 	return r
 }
 
-// judge compares with the goal.
-func (r result) judge() result {
+// checkGoal sets Met.
+func (r result) checkGoal() result {
 	if r.Goal == nil || r.Runs == 0 {
 		return r
 	}
@@ -70,10 +70,10 @@ func (r result) judge() result {
 	return r
 }
 
-// writeTable prints results for people.
+// writeTable prints results as a table.
 func writeTable(w io.Writer, rs []result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "CASE\tUNIT\tOURS\tP99\tFLOOR\tP99\tRATIO\tGOAL\tMET\tRUNS")
+	fmt.Fprintln(t, "CASE\tUNIT\tOURS\tP99\tBASELINE\tP99\tRATIO\tGOAL\tMET\tRUNS")
 	for _, r := range rs {
 		goal, met := "-", "-"
 		if r.Goal != nil {
@@ -86,13 +86,13 @@ func writeTable(w io.Writer, rs []result) error {
 			met = map[bool]string{true: "yes", false: "NO"}[*r.Met]
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\n", r.Case, r.Unit,
-			figure(&r.Ours), figure(&r.OursP99), figure(r.Floor), figure(r.FloorP99), figure(r.Ratio), goal, met, r.Runs)
+			formatNumber(&r.Ours), formatNumber(&r.OursP99), formatNumber(r.Baseline), formatNumber(r.BaselineP99), formatNumber(r.Ratio), goal, met, r.Runs)
 	}
 	return t.Flush()
 }
 
-// figure shows three digits where they matter.
-func figure(f *float64) string {
+// formatNumber formats a number with about three significant digits.
+func formatNumber(f *float64) string {
 	switch {
 	case f == nil:
 		return "-"
@@ -104,21 +104,21 @@ func figure(f *float64) string {
 	return strconv.FormatFloat(*f, 'f', 2, 64)
 }
 
-// anatomy is where the time of a container's moves goes.
-type anatomy struct {
-	Container string          `json:"container"`
-	Moves     int             `json:"moves"`
-	Blackout  float64         `json:"downtime_ms"` // median, as all of these
-	Phases    []cluster.Phase `json:"phases"`
+// phaseSummary holds the median times of a container's migrations.
+type phaseSummary struct {
+	Container  string          `json:"container"`
+	Migrations int             `json:"migrations"`
+	Downtime   float64         `json:"downtime_ms"`
+	Phases     []cluster.Phase `json:"phases"`
 }
 
-// dissect takes the medians of the phases of moves, in the order in which they first came.
-func dissect(container string, moves []*cluster.MoveResult) anatomy {
-	a := anatomy{Container: container, Moves: len(moves)}
-	var blackouts []float64
+// summarizePhases computes the median of each phase. Phases keep the order of their first appearance.
+func summarizePhases(container string, moves []*cluster.MoveResult) phaseSummary {
+	a := phaseSummary{Container: container, Migrations: len(moves)}
+	var downtimes []float64
 	times := map[string][]float64{}
 	for _, m := range moves {
-		blackouts = append(blackouts, m.DowntimeMS)
+		downtimes = append(downtimes, m.DowntimeMS)
 		for _, p := range m.Phases {
 			if times[p.Name] == nil {
 				a.Phases = append(a.Phases, cluster.Phase{Name: p.Name})
@@ -126,20 +126,20 @@ func dissect(container string, moves []*cluster.MoveResult) anatomy {
 			times[p.Name] = append(times[p.Name], p.MS)
 		}
 	}
-	a.Blackout = median(blackouts)
+	a.Downtime = median(downtimes)
 	for i, p := range a.Phases {
 		a.Phases[i].MS = median(times[p.Name])
 	}
 	return a
 }
 
-// writePhases prints where the time goes for people.
-func writePhases(w io.Writer, as []anatomy) error {
+// writePhases prints phase summaries as a table.
+func writePhases(w io.Writer, summaries []phaseSummary) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, a := range as {
-		fmt.Fprintf(t, "%s, %d moves\tMS\nblackout\t%s\n", a.Container, a.Moves, figure(&a.Blackout))
+	for _, a := range summaries {
+		fmt.Fprintf(t, "%s, %d migrations\tMS\ndowntime\t%s\n", a.Container, a.Migrations, formatNumber(&a.Downtime))
 		for _, p := range a.Phases {
-			fmt.Fprintf(t, "  %s\t%s\n", p.Name, figure(&p.MS))
+			fmt.Fprintf(t, "  %s\t%s\n", p.Name, formatNumber(&p.MS))
 		}
 	}
 	return t.Flush()
@@ -148,14 +148,14 @@ func writePhases(w io.Writer, as []anatomy) error {
 // save writes results to DIR/NAME.json.
 func save(dir, name string, rs any) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("make the folder for results: %w", err)
+		return fmt.Errorf("failed to create the results directory: %w", err)
 	}
 	b, err := json.MarshalIndent(rs, "", "  ")
 	if err != nil {
-		return fmt.Errorf("write the results of %s: %w", name, err)
+		return fmt.Errorf("failed to encode the results of %s: %w", name, err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, name+".json"), append(b, '\n'), 0o644); err != nil {
-		return fmt.Errorf("write the results of %s: %w", name, err)
+		return fmt.Errorf("failed to write the results of %s: %w", name, err)
 	}
 	return nil
 }

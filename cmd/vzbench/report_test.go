@@ -21,7 +21,7 @@ func results() []result {
 	}
 }
 
-func TestJudge(t *testing.T) {
+func TestCheckGoal(t *testing.T) {
 	rs := results()
 	if m := rs[0].Met; m == nil || *m {
 		t.Errorf("a ratio of 1.4 meets 1.3")
@@ -37,7 +37,7 @@ func TestJudge(t *testing.T) {
 		t.Errorf("a case without runs was judged: %+v", r)
 	}
 	if r := absolute("exact", "processes", []float64{0}, 0); !*r.Met {
-		t.Errorf("none does not meet none")
+		t.Errorf("0 does not meet a goal of 0")
 	}
 }
 
@@ -55,9 +55,9 @@ func TestSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []map[string]any{
-		{"case": "boot", "unit": "ms", "ours": 140.0, "ours_p99": 150.0, "floor": 100.0, "floor_p99": 300.0, "ratio": 1.4, "goal": 1.3, "met": false, "runs": 3.0},
-		{"case": "echo", "unit": "ms", "ours": 5.0, "ours_p99": 5.0, "floor": 4.0, "floor_p99": 4.0, "ratio": 1.25, "goal": nil, "met": nil, "runs": 1.0},
-		{"case": "memory", "unit": "MiB", "ours": 30.0, "ours_p99": 30.0, "floor": nil, "floor_p99": nil, "ratio": nil, "goal": 64.0, "met": true, "runs": 1.0},
+		{"case": "boot", "unit": "ms", "ours": 140.0, "ours_p99": 150.0, "baseline": 100.0, "baseline_p99": 300.0, "ratio": 1.4, "goal": 1.3, "met": false, "runs": 3.0},
+		{"case": "echo", "unit": "ms", "ours": 5.0, "ours_p99": 5.0, "baseline": 4.0, "baseline_p99": 4.0, "ratio": 1.25, "goal": nil, "met": nil, "runs": 1.0},
+		{"case": "memory", "unit": "MiB", "ours": 30.0, "ours_p99": 30.0, "baseline": nil, "baseline_p99": nil, "ratio": nil, "goal": 64.0, "met": true, "runs": 1.0},
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Error(d)
@@ -70,10 +70,10 @@ func TestPhases(t *testing.T) {
 		{DowntimeMS: 300, Phases: []cluster.Phase{{Name: "freeze", MS: 3}, {Name: "dump", MS: 120}}},
 	}
 	var b strings.Builder
-	if err := writePhases(&b, []anatomy{dissect("web", moves)}); err != nil {
+	if err := writePhases(&b, []phaseSummary{summarizePhases("web", moves)}); err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff("web, 2 moves  MS\nblackout      250\n  freeze      2.00\n  dump        110\n", b.String()); d != "" {
+	if d := cmp.Diff("web, 2 migrations  MS\ndowntime           250\n  freeze           2.00\n  dump             110\n", b.String()); d != "" {
 		t.Error(d)
 	}
 }
@@ -83,10 +83,10 @@ func TestTable(t *testing.T) {
 	if err := writeTable(&b, results()); err != nil {
 		t.Fatal(err)
 	}
-	want := `CASE    UNIT  OURS  P99   FLOOR  P99   RATIO  GOAL     MET  RUNS
-boot    ms    140   150   100    300   1.40   <= 1.3x  NO   3
-echo    ms    5.00  5.00  4.00   4.00  1.25   -        -    1
-memory  MiB   30.0  30.0  -      -     -      <= 64    yes  1
+	want := `CASE    UNIT  OURS  P99   BASELINE  P99   RATIO  GOAL     MET  RUNS
+boot    ms    140   150   100       300   1.40   <= 1.3x  NO   3
+echo    ms    5.00  5.00  4.00      4.00  1.25   -        -    1
+memory  MiB   30.0  30.0  -         -     -      <= 64    yes  1
 `
 	if d := cmp.Diff(want, b.String()); d != "" {
 		t.Error(d)
@@ -104,7 +104,7 @@ func TestChoose(t *testing.T) {
 		}
 		return list
 	}
-	all := chosen(options{set: general})
+	all := chosen(options{set: generalSet})
 	n := 0
 	for _, set := range sets() {
 		n += len(chosen(options{set: set}))
@@ -112,19 +112,19 @@ func TestChoose(t *testing.T) {
 	if n != len(names()) {
 		t.Errorf("the sets have %d cases together, not %d", n, len(names()))
 	}
-	if l := chosen(options{set: general, quick: true}); strings.Contains(strings.Join(l, " "), "demo") || len(l) != len(all)-1 {
+	if l := chosen(options{set: generalSet, quick: true}); strings.Contains(strings.Join(l, " "), "demo") || len(l) != len(all)-1 {
 		t.Error("quick:", l)
 	}
 	if _, err := choose(options{set: "all"}); err == nil {
-		t.Error("a set that is not there is run")
+		t.Error("an unknown set was accepted")
 	}
-	if l := chosen(options{set: migrate, quick: true, cases: "demo, lab-up"}); strings.Join(l, " ") != "lab-up demo" {
-		t.Error("what is named is run:", l)
+	if l := chosen(options{set: migrateSet, quick: true, cases: "demo, lab-up"}); strings.Join(l, " ") != "lab-up demo" {
+		t.Error("wrong cases for -case:", l)
 	}
-	if _, err := choose(options{set: general, cases: "lab-down"}); err == nil || !strings.Contains(err.Error(), "create-start") {
+	if _, err := choose(options{set: generalSet, cases: "lab-down"}); err == nil || !strings.Contains(err.Error(), "create-start") {
 		t.Error("an unknown case:", err)
 	}
-	if cs, _ := choose(options{set: general, runs: 2}); cs[1].runs != 2 {
+	if cs, _ := choose(options{set: generalSet, runs: 2}); cs[1].runs != 2 {
 		t.Error("runs:", cs[1].runs)
 	}
 }

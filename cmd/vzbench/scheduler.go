@@ -19,7 +19,7 @@ import (
 // Goals of the scheduler. Rates are reported as the time of one placement.
 const (
 	goalPlace    = 123.0  // us: 8,100 a second
-	goalEven     = 1.25   // time of the last tenth over the first: flat is at least 0.8 of the rate, with room for the noise of a shared core
+	goalEven     = 1.25   // time of the last tenth over the first; allows a 20% lower rate for noise
 	goalMillion  = 250.0  // us: 4,000 a second
 	goalRecords  = 4096.0 // MiB
 	goalDurable  = 266.0  // us: 3,750 a second
@@ -30,13 +30,13 @@ const (
 	goalReplay   = 1.025  // over the lower bound
 	goalMigrated = 1.01
 	goalCompact  = 1.02
-	goalMoves    = 1.05 // over the containers that stood on freed hosts
+	goalMoves    = 1.05 // over the number of containers on the freed hosts
 )
 
 const gib = 1 << 30
 
-// zoned makes hosts of three sizes in ten zones.
-func zoned(n int) []*cluster.Host {
+// zonedHosts returns n hosts of three sizes in ten zones.
+func zonedHosts(n int) []*cluster.Host {
 	sizes := []cluster.Resources{
 		{MilliCPU: 32_000, RAM: 128 * gib, Disk: 2000 * gib}, {MilliCPU: 64_000, RAM: 256 * gib, Disk: 4000 * gib}, {MilliCPU: 96_000, RAM: 384 * gib, Disk: 4000 * gib},
 	}
@@ -49,9 +49,9 @@ func zoned(n int) []*cluster.Host {
 	return hosts
 }
 
-// shape makes a container of a size that services have; a third has a rule: a zone, or at most one of its group on a
-// host.
-func shape(r *rand.Rand, i int) scheduler.Item {
+// randomItem returns a container of a typical service size. One in three has a rule: a zone, or at most one of its
+// group per host.
+func randomItem(r *rand.Rand, i int) scheduler.Item {
 	cores := []int64{1, 1, 2, 2, 4, 4, 8}[r.IntN(7)]
 	it := scheduler.Item{Need: cluster.Resources{MilliCPU: cores * 1000, RAM: cores * int64(2+r.IntN(3)) * gib, Disk: 10 * gib, Containers: 1}}
 	switch i % 6 {
@@ -63,7 +63,7 @@ func shape(r *rand.Rand, i int) scheduler.Item {
 	return it
 }
 
-// fill places containers until there are n or no more fit, and returns what a placement took in each tenth, in us.
+// fill tries to place n containers. It returns the mean time of a placement in each tenth of them, in us.
 func fill(hosts []*cluster.Host, n int, item func(*rand.Rand, int) scheduler.Item, seed uint64) (tenths []float64, unplaced int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	b := scheduler.NewBoard(hosts, cluster.Policy{Placement: cluster.Spread}, seed)
@@ -82,41 +82,42 @@ func fill(hosts []*cluster.Host, n int, item func(*rand.Rand, int) scheduler.Ite
 	return tenths, unplaced
 }
 
-// placements: 5,000 hosts, 50,000 containers, a third with a rule.
+// placements places 50,000 containers on 5,000 hosts.
 func placements(_ context.Context, b *bench, runs int) ([]result, error) {
 	var each, flat []float64
 	for run := range runs {
 		count := 0
-		tenths, unplaced := fill(zoned(5000), 50_000, func(r *rand.Rand, _ int) scheduler.Item { count++; return shape(r, count) }, uint64(run))
+		tenths, unplaced := fill(zonedHosts(5000), 50_000, func(r *rand.Rand, _ int) scheduler.Item { count++; return randomItem(r, count) }, uint64(run))
 		if unplaced > 0 {
-			return nil, fmt.Errorf("%d of 50,000 containers had no room", unplaced)
+			return nil, fmt.Errorf("%d of 50,000 containers did not fit", unplaced)
 		}
 		each, flat = append(each, mean(tenths)), append(flat, tenths[9]/tenths[0])
-		b.say("placements: %.1f us each, the last tenth %.2f of the first", each[run], flat[run])
+		b.logf("placements: %.1f us each, the last tenth %.2f of the first", each[run], flat[run])
 	}
 	return []result{absolute("placement, 5,000 hosts", "us", each, goalPlace), absolute("last tenth over first", "x", flat, goalEven)}, nil
 }
 
-// million: 10,000 hosts and 1,000,000 small containers.
+// million places 1,000,000 small containers on 10,000 hosts.
 func million(_ context.Context, b *bench, runs int) ([]result, error) {
 	var each, memory []float64
 	for run := range runs {
 		small := func(*rand.Rand, int) scheduler.Item {
 			return scheduler.Item{Need: cluster.Resources{MilliCPU: 250, RAM: gib / 2, Disk: gib, Containers: 1}}
 		}
-		tenths, unplaced := fill(zoned(10_000), 1_000_000, small, uint64(run))
+		tenths, unplaced := fill(zonedHosts(10_000), 1_000_000, small, uint64(run))
 		if unplaced > 0 {
-			return nil, fmt.Errorf("%d of 1,000,000 containers had no room", unplaced)
+			return nil, fmt.Errorf("%d of 1,000,000 containers did not fit", unplaced)
 		}
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		each, memory = append(each, mean(tenths)), append(memory, float64(m.Sys)/(1<<20))
-		b.say("million: %.1f us each, %.0f MiB", each[run], memory[run])
+		b.logf("million: %.1f us each, %.0f MiB", each[run], memory[run])
 	}
-	return []result{absolute("placement, 1,000,000 containers", "us", each, goalMillion), absolute("their memory", "MiB", memory, goalRecords)}, nil
+	return []result{absolute("placement, 1,000,000 containers", "us", each, goalMillion), absolute("scheduler memory", "MiB", memory, goalRecords)}, nil
 }
 
-// drainPlan: one host of a hundred with fifty containers, every loss of a host survived before and after.
+// drainPlan plans the drain of one of 100 hosts with 50 containers each. The cluster must be able to survive the loss
+// of any host, before and after.
 func drainPlan(_ context.Context, b *bench, runs int) ([]result, error) {
 	var snap scheduler.Snapshot
 	snap.Policy.Survive = true
@@ -140,14 +141,14 @@ func drainPlan(_ context.Context, b *bench, runs int) ([]result, error) {
 		plan := scheduler.Drain(snap, fmt.Sprintf("host%02d", run%100))
 		took = append(took, ms(time.Since(begin)))
 		if len(plan.Moves) != 50 || len(plan.Unplaced) > 0 {
-			return nil, fmt.Errorf("the drain is %d moves: %s", len(plan.Moves), plan.Why)
+			return nil, fmt.Errorf("the drain plan has %d migrations: %s", len(plan.Moves), plan.Why)
 		}
 	}
-	b.say("drain-plan: %.1f ms", median(took))
+	b.logf("drain-plan: %.1f ms", median(took))
 	return []result{absolute("plan of a drain, 100 hosts", "ms", took, goalPlan)}, nil
 }
 
-// compact: a thousand hosts that are 40 % full at random.
+// compact consolidates 1,000 hosts that are 40% full of random containers.
 func compact(_ context.Context, b *bench, runs int) ([]result, error) {
 	var over, took, moved []float64
 	for run := range runs {
@@ -163,19 +164,19 @@ func compact(_ context.Context, b *bench, runs int) ([]result, error) {
 				all = append(all, simulate.Container{Name: fmt.Sprintf("ct%d", len(all)), Need: need, Host: hosts[i].Name})
 			}
 		}
-		res, err := checked(hosts, all, simulate.Options{Plan: simulate.Consolidate, Policy: cluster.Pack, Seed: uint64(run)})
+		res, err := simulateAndVerify(hosts, all, simulate.Options{Plan: simulate.Consolidate, Policy: cluster.Pack, Seed: uint64(run)})
 		if err != nil {
 			return nil, err
 		}
-		moved = append(moved, overFreed(all, res))
+		moved = append(moved, migrationRatio(all, res))
 		over, took = append(over, float64(res.HostsUsed)/float64(res.LowerBound)), append(took, res.Seconds)
-		b.say("compact: %d hosts of at least %d, %d moves, %.2f s", res.HostsUsed, res.LowerBound, res.Moves, res.Seconds)
+		b.logf("compact: %d hosts, lower bound %d, %d migrations, %.2f s", res.HostsUsed, res.LowerBound, res.Moves, res.Seconds)
 	}
-	return []result{absolute("hosts over the bound", "x", over, goalCompact), absolute("its plan", "s", took, 10), absolute("its moves over those on freed hosts", "x", moved, goalMoves)}, nil
+	return []result{absolute("hosts over the bound", "x", over, goalCompact), absolute("planning time", "s", took, 10), absolute("migrations per container on freed hosts", "x", moved, goalMoves)}, nil
 }
 
-// checked simulates, and has every step of the result checked.
-func checked(hosts []*cluster.Host, all []simulate.Container, o simulate.Options) (*simulate.Result, error) {
+// simulateAndVerify runs a simulation and verifies every step of its result.
+func simulateAndVerify(hosts []*cluster.Host, all []simulate.Container, o simulate.Options) (*simulate.Result, error) {
 	res, err := simulate.Run(hosts, all, o)
 	if err == nil {
 		err = simulate.Verify(hosts, all, o, res)
@@ -183,25 +184,25 @@ func checked(hosts []*cluster.Host, all []simulate.Container, o simulate.Options
 	return res, err
 }
 
-// overFreed is the number of moves over that of the containers that stood on hosts which are empty now.
-func overFreed(all []simulate.Container, res *simulate.Result) float64 {
-	used, stood := map[string]bool{}, 0
+// migrationRatio returns the number of migrations divided by the number of containers on the hosts that were freed.
+func migrationRatio(all []simulate.Container, res *simulate.Result) float64 {
+	used, onFreed := map[string]bool{}, 0
 	for _, p := range res.Placement {
 		used[p.Host] = true
 	}
 	for _, c := range all {
 		if c.Host != "" && !used[c.Host] {
-			stood++
+			onFreed++
 		}
 	}
-	return float64(res.Moves) / float64(max(stood, 1))
+	return float64(res.Moves) / float64(max(onFreed, 1))
 }
 
-// traced runs the simulator on the files of a public trace, each time from where the time before ended; without the
-// folder the case says so. It returns the moves of the last one, over the containers that stood on freed hosts, too.
-func (b *bench) traced(name string, o simulate.Options, then ...simulate.Options) (rs []*simulate.Result, over float64, err error) {
+// simulateTrace runs simulations on a public trace, each starting from the placement of the previous one. It also
+// returns the migrationRatio of the last one.
+func (b *bench) simulateTrace(name string, o simulate.Options, then ...simulate.Options) (rs []*simulate.Result, over float64, err error) {
 	if b.options.traces == "" {
-		return nil, 0, errors.New("it needs -traces with a folder of openb-hosts.csv, openb-containers.csv, dlrm-hosts.csv and dlrm-containers.csv")
+		return nil, 0, errors.New("this case needs -traces: a directory with openb-hosts.csv, openb-containers.csv, dlrm-hosts.csv and dlrm-containers.csv")
 	}
 	hostsFile, err := os.Open(filepath.Join(b.options.traces, name+"-hosts.csv"))
 	if err != nil {
@@ -222,11 +223,11 @@ func (b *bench) traced(name string, o simulate.Options, then ...simulate.Options
 		return nil, 0, err
 	}
 	for _, o := range append([]simulate.Options{o}, then...) {
-		res, err := checked(hosts, all, o)
+		res, err := simulateAndVerify(hosts, all, o)
 		if err != nil {
 			return nil, 0, err
 		}
-		rs, over = append(rs, res), overFreed(all, res)
+		rs, over = append(rs, res), migrationRatio(all, res)
 		for i, p := range res.Placement {
 			all[i].Host = p.Host
 		}
@@ -234,28 +235,28 @@ func (b *bench) traced(name string, o simulate.Options, then ...simulate.Options
 	return rs, over, nil
 }
 
-// openb: hosts that are used when the trace is placed in its order, and after a consolidation from there.
+// openb counts the hosts in use after placing the trace in order, and again after consolidating.
 func openb(_ context.Context, b *bench, runs int) ([]result, error) {
 	var placed, fewer, moved []float64
 	for seed := range runs {
 		o := simulate.Options{Plan: simulate.Place, Policy: cluster.Pack, Seed: uint64(seed)}
 		again := o
 		again.Plan = simulate.Consolidate
-		rs, over, err := b.traced("openb", o, again)
+		rs, over, err := b.simulateTrace("openb", o, again)
 		if err != nil {
 			return nil, err
 		}
 		res, after := rs[0], rs[1]
 		placed, fewer, moved = append(placed, float64(res.HostsUsed+res.Unplaced)), append(fewer, float64(after.HostsUsed)), append(moved, over)
-		b.say("openb, seed %d: %d hosts, %d after %d moves (bound %d)", seed, res.HostsUsed, after.HostsUsed, after.Moves, res.LowerBound)
+		b.logf("openb, seed %d: %d hosts, %d after %d migrations (lower bound %d)", seed, res.HostsUsed, after.HostsUsed, after.Moves, res.LowerBound)
 	}
 	return []result{
 		absolute("openb, placed", "hosts", placed, goalOpenb), absolute("openb, consolidated", "hosts", fewer, goalFewer),
-		absolute("its moves over those on freed hosts", "x", moved, goalMoves),
+		absolute("migrations per container on freed hosts", "x", moved, goalMoves),
 	}, nil
 }
 
-// dlrm: host-seconds over the lower bound, without and with migrations.
+// dlrm replays the trace without and with migrations, and reports host-seconds over the lower bound.
 func dlrm(_ context.Context, b *bench, runs int) ([]result, error) {
 	var without, with []float64
 	for seed := range runs {
@@ -263,18 +264,18 @@ func dlrm(_ context.Context, b *bench, runs int) ([]result, error) {
 			moves float64
 			to    *[]float64
 		}{{0, &without}, {1.0 / 3, &with}} {
-			rs, _, err := b.traced("dlrm", simulate.Options{Plan: simulate.Replay, Policy: cluster.Pack, Seed: uint64(seed), MovesPerArrival: c.moves})
+			rs, _, err := b.simulateTrace("dlrm", simulate.Options{Plan: simulate.Replay, Policy: cluster.Pack, Seed: uint64(seed), MovesPerArrival: c.moves})
 			if err != nil {
 				return nil, err
 			}
 			*c.to = append(*c.to, float64(rs[0].HostSeconds)/float64(rs[0].LowerBound))
-			b.say("dlrm, seed %d, %.2f moves per arrival: %.4f", seed, c.moves, (*c.to)[seed])
+			b.logf("dlrm, seed %d, %.2f migrations per arrival: %.4f", seed, c.moves, (*c.to)[seed])
 		}
 	}
 	return []result{absolute("dlrm, without migrations", "x", without, goalReplay), absolute("dlrm, a migration per three arrivals", "x", with, goalMigrated)}, nil
 }
 
-// durable: records of stopped containers, committed through three voters with fsync, in batches and one by one.
+// durable commits stopped containers through three voters with fsync, in batches and one at a time.
 func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
@@ -285,7 +286,7 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 	ask := func(name string) api.CreateRequest {
 		return api.CreateRequest{Name: name, Template: "busybox", IP: "none", Limits: cluster.Limits{RAM: cluster.MinRAM, CPUUnits: 1024}}
 	}
-	const batch, batchBytes = 1000, 180 // of an item in the log
+	const batch, batchBytes = 1000, 180 // bytes per container in the raft log
 	var each, single []float64
 	for run := range runs {
 		var r api.CreateManyRequest
@@ -304,9 +305,9 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 			}
 			single = append(single, ms(time.Since(begin)))
 		}
-		b.say("durable: %.0f us each of %d, one by itself %.1f ms (p99 %.1f)", each[run], batch, median(single), percentile(single, 99))
+		b.logf("durable: %.0f us each in a batch of %d, %.1f ms for a single one (p99 %.1f)", each[run], batch, median(single), percentile(single, 99))
 	}
-	floor, err := bareVoters(b.dir, batch*batchBytes, 20)
+	baseline, err := bareVoters(b.dir, batch*batchBytes, 20)
 	if err != nil {
 		return nil, err
 	}
@@ -314,13 +315,13 @@ func durable(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i := range floor {
-		floor[i] *= 1000.0 / batch
+	for i := range baseline {
+		baseline[i] *= 1000.0 / batch
 	}
-	b.say("durable: three bare voters take %.0f us each of %d, %.1f ms for one", median(floor), batch, median(one))
+	b.logf("durable: three bare voters take %.0f us each in a batch of %d, %.1f ms for a single one", median(baseline), batch, median(one))
 	return []result{
-		absolute("durable placement, batches of 1,000", "us", each, goalDurable).beside(floor),
-		absolute("p99 of one by itself", "ms", []float64{percentile(single, 99)}, goalSingle).beside([]float64{percentile(one, 99)}),
+		absolute("durable placement, batches of 1,000", "us", each, goalDurable).withBaseline(baseline),
+		absolute("single placement, p99", "ms", []float64{percentile(single, 99)}, goalSingle).withBaseline([]float64{percentile(one, 99)}),
 	}, nil
 }
 

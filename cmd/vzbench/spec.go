@@ -9,32 +9,31 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 )
 
-// nic is the network card of a floor's container.
+// nic is the network interface of a baseline container.
 type nic struct {
-	Port    string `json:"port"` // the host's end
+	Port    string `json:"port"` // the host's end of the veth pair
 	Bridge  string `json:"bridge"`
 	MAC     string `json:"mac"`
 	Address string `json:"address"` // CIDR notation
 }
 
-// place is where a floor's container lives on its host.
-type place struct {
-	root   string // mounted
+// bundlePaths holds the host paths that a baseline container's spec refers to.
+type bundlePaths struct {
+	root   string // the mounted root file system
 	cgroup string // path in every hierarchy
-	hook   string // script that plugs the NIC
-	criu   string // configuration of CRIU, empty for its defaults
+	hook   string // script that attaches the NIC
+	criu   string // CRIU configuration file; empty for the defaults
 }
 
-// adapt turns the specification that our agent wrote for a container into that of a floor's: the same processes,
-// namespaces, capabilities, system call filter and ids, with another root and cgroup, and with a hook for the NIC. The
-// style says whose mounts it has.
-func adapt(ours []byte, at place, n nic, mounts style) ([]byte, error) {
+// adaptSpec turns the agent's OCI spec into the baseline's. It keeps the process, namespaces, capabilities, seccomp
+// filter and ID mappings. It replaces the root and the cgroup, adds a hook for the NIC, and selects the mounts.
+func adaptSpec(ours []byte, at bundlePaths, n nic, mounts mountStyle) ([]byte, error) {
 	var s specs.Spec
 	if err := json.Unmarshal(ours, &s); err != nil {
-		return nil, fmt.Errorf("read the specification that the agent wrote: %w", err)
+		return nil, fmt.Errorf("failed to parse the agent's OCI spec: %w", err)
 	}
 	if s.Root == nil || s.Linux == nil {
-		return nil, fmt.Errorf("the specification that the agent wrote has no root")
+		return nil, fmt.Errorf("the agent's OCI spec has no root")
 	}
 	oldRoot, oldCgroup := s.Root.Path, s.Linux.CgroupsPath
 	for i, m := range s.Mounts {
@@ -47,9 +46,9 @@ func adapt(ours []byte, at place, n nic, mounts style) ([]byte, error) {
 	}
 	s.Root.Path, s.Linux.CgroupsPath = at.root, at.cgroup
 	switch mounts {
-	case byHand:
-		s.Mounts = handMounts()
-	case plain:
+	case systemdStyle:
+		s.Mounts = systemdMounts()
+	case plainStyle:
 		s.Mounts = plainMounts()
 	}
 	env := []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "PORT=" + n.Port, "BRIDGE=" + n.Bridge, "MAC=" + n.MAC, "ADDRESS=" + n.Address}
@@ -61,23 +60,23 @@ func adapt(ours []byte, at place, n nic, mounts style) ([]byte, error) {
 	return json.Marshal(s)
 }
 
-// style is whose mounts a floor's container has.
-type style string
+// mountStyle selects the mounts of a baseline container.
+type mountStyle string
 
 const (
-	ownMounts style = ""        // those of our agent
-	byHand    style = "by hand" // what `runc spec` proposes and systemd needs, which is what one writes by hand
-	plain     style = "plain"   // what `runc spec` proposes, and nothing else
+	agentStyle   mountStyle = ""        // the agent's
+	systemdStyle mountStyle = "systemd" // those of `runc spec`, plus the tmpfs that systemd needs
+	plainStyle   mountStyle = "plain"   // only those of `runc spec`
 )
 
-// plainMounts are what `runc spec` writes for a container with a user namespace.
+// plainMounts returns the mounts of `runc spec` for a container with a user namespace.
 func plainMounts() []specs.Mount {
-	all := handMounts()
+	all := systemdMounts()
 	return all[:len(all)-2]
 }
 
-// handMounts are what `runc spec` writes, with /sys and cgroups as a user namespace wants them and systemd's tmpfs.
-func handMounts() []specs.Mount {
+// systemdMounts returns the mounts of `runc spec`, adapted to a user namespace, plus the tmpfs that systemd needs.
+func systemdMounts() []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
 	with := func(more ...string) []string { return append(append([]string{}, safe...), more...) }
 	return []specs.Mount{

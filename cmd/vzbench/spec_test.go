@@ -8,7 +8,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 )
 
-// agentSpec is what an agent writes, in small.
+// agentSpec returns a minimal version of the agent's OCI spec.
 func agentSpec(t *testing.T) []byte {
 	t.Helper()
 	b, err := json.Marshal(specs.Spec{
@@ -32,10 +32,10 @@ func agentSpec(t *testing.T) []byte {
 	return b
 }
 
-func adapted(t *testing.T, mounts style) (ours, floor specs.Spec) {
+func adapted(t *testing.T, mounts mountStyle) (ours, baseline specs.Spec) {
 	t.Helper()
 	raw := agentSpec(t)
-	b, err := adapt(raw, place{root: "/floor/root", cgroup: "/bench/1", hook: "/floor/hook.sh", criu: "/floor/criu.conf"},
+	b, err := adaptSpec(raw, bundlePaths{root: "/baseline/root", cgroup: "/bench/1", hook: "/baseline/hook.sh", criu: "/baseline/criu.conf"},
 		nic{Port: "p0", Bridge: "br0", MAC: "02:00:00:00:00:01", Address: "10.0.0.2/16"}, mounts)
 	if err != nil {
 		t.Fatal(err)
@@ -43,20 +43,20 @@ func adapted(t *testing.T, mounts style) (ours, floor specs.Spec) {
 	if err := json.Unmarshal(raw, &ours); err != nil {
 		t.Fatal(err)
 	}
-	if err := json.Unmarshal(b, &floor); err != nil {
+	if err := json.Unmarshal(b, &baseline); err != nil {
 		t.Fatal(err)
 	}
-	return ours, floor
+	return ours, baseline
 }
 
-func TestAdaptKeepsWhatMattersForSpeed(t *testing.T) {
-	ours, floor := adapted(t, ownMounts)
-	if d := cmp.Diff(ours.Process, floor.Process); d != "" {
+func TestAdaptKeepsPerformanceSettings(t *testing.T) {
+	ours, baseline := adapted(t, agentStyle)
+	if d := cmp.Diff(ours.Process, baseline.Process); d != "" {
 		t.Error(d)
 	}
 	for what, pair := range map[string][2]any{
-		"seccomp": {ours.Linux.Seccomp, floor.Linux.Seccomp}, "ids": {ours.Linux.UIDMappings, floor.Linux.UIDMappings},
-		"namespaces": {ours.Linux.Namespaces, floor.Linux.Namespaces},
+		"seccomp": {ours.Linux.Seccomp, baseline.Linux.Seccomp}, "ids": {ours.Linux.UIDMappings, baseline.Linux.UIDMappings},
+		"namespaces": {ours.Linux.Namespaces, baseline.Linux.Namespaces},
 	} {
 		if d := cmp.Diff(pair[0], pair[1]); d != "" {
 			t.Errorf("%s: %s", what, d)
@@ -64,32 +64,32 @@ func TestAdaptKeepsWhatMattersForSpeed(t *testing.T) {
 	}
 }
 
-func TestAdaptMovesRootAndCgroup(t *testing.T) {
-	_, floor := adapted(t, ownMounts)
-	if floor.Root.Path != "/floor/root" || floor.Linux.CgroupsPath != "/bench/1" {
-		t.Errorf("root %s, cgroup %s", floor.Root.Path, floor.Linux.CgroupsPath)
+func TestAdaptReplacesRootAndCgroup(t *testing.T) {
+	_, baseline := adapted(t, agentStyle)
+	if baseline.Root.Path != "/baseline/root" || baseline.Linux.CgroupsPath != "/bench/1" {
+		t.Errorf("root %s, cgroup %s", baseline.Root.Path, baseline.Linux.CgroupsPath)
 	}
 	var sources []string
-	for _, m := range floor.Mounts {
+	for _, m := range baseline.Mounts {
 		sources = append(sources, m.Source)
 	}
-	want := []string{"proc", "/floor/root/run", "/data/101/root2", "/sys/fs/cgroup/systemd/bench/1"}
+	want := []string{"proc", "/baseline/root/run", "/data/101/root2", "/sys/fs/cgroup/systemd/bench/1"}
 	if d := cmp.Diff(want, sources); d != "" {
 		t.Error(d)
 	}
-	h := floor.Hooks.CreateRuntime
-	if len(h) != 1 || h[0].Path != "/floor/hook.sh" || h[0].Env[1] != "PORT=p0" {
+	h := baseline.Hooks.CreateRuntime
+	if len(h) != 1 || h[0].Path != "/baseline/hook.sh" || h[0].Env[1] != "PORT=p0" {
 		t.Errorf("hooks: %+v", h)
 	}
-	if floor.Annotations["org.criu.config"] != "/floor/criu.conf" {
-		t.Errorf("annotations: %v", floor.Annotations)
+	if baseline.Annotations["org.criu.config"] != "/baseline/criu.conf" {
+		t.Errorf("annotations: %v", baseline.Annotations)
 	}
 }
 
-func TestAdaptByHand(t *testing.T) {
-	_, floor := adapted(t, byHand)
+func TestAdaptSystemdMounts(t *testing.T) {
+	_, baseline := adapted(t, systemdStyle)
 	tmpfs := 0
-	for _, m := range floor.Mounts {
+	for _, m := range baseline.Mounts {
 		if m.Type == "bind" {
 			t.Errorf("%s is one of our binds", m.Destination)
 		}
@@ -97,14 +97,14 @@ func TestAdaptByHand(t *testing.T) {
 			tmpfs++
 		}
 	}
-	if tmpfs != 4 || floor.Linux.Seccomp == nil {
-		t.Errorf("%d tmpfs, seccomp %v", tmpfs, floor.Linux.Seccomp)
+	if tmpfs != 4 || baseline.Linux.Seccomp == nil {
+		t.Errorf("%d tmpfs, seccomp %v", tmpfs, baseline.Linux.Seccomp)
 	}
 }
 
 func TestAdaptRefuses(t *testing.T) {
 	for _, raw := range []string{"", "{}", `{"root":{"path":"/x"}}`} {
-		if _, err := adapt([]byte(raw), place{}, nic{}, ownMounts); err == nil {
+		if _, err := adaptSpec([]byte(raw), bundlePaths{}, nic{}, agentStyle); err == nil {
 			t.Errorf("%q was taken for a specification", raw)
 		}
 	}

@@ -7,25 +7,25 @@ import (
 	"time"
 )
 
-// Goals of the starts.
+// Goals of the start cases.
 const (
-	goalCreate   = 3.0    // times plain runc
-	goalBoot     = 1.3    // times plain runc
+	goalCreate   = 3.0    // ratio to plain runc
+	goalBoot     = 1.3    // ratio to plain runc
 	goalBootTime = 2500.0 // ms
 )
 
-// createStart: create and start of a container through API, raft and placement on another host, until it runs, and
-// `runc run` of the same specification with its root prepared before.
+// createStart measures creating and starting a container on another host, through the API, raft and placement. The
+// baseline is `runc run` of the same spec on a prepared root.
 func createStart(ctx context.Context, b *bench, runs int) (_ []result, err error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
 	}
-	f, err := b.newFloor(ctx, b.roles.owner, "busybox", ownMounts)
+	f, err := b.newBaseline(ctx, b.roles.owner, "busybox", agentStyle)
 	if err != nil {
 		return nil, err
 	}
 	defer f.stopAfter(ctx, &err)
-	var ours, floors []float64
+	var ours, baselines []float64
 	for range runs {
 		begin := time.Now()
 		c, err := b.create(ctx, b.roles.owner, "busybox")
@@ -40,35 +40,33 @@ func createStart(ctx context.Context, b *bench, runs int) (_ []result, err error
 		if err := errors.Join(err, f.stop(ctx)); err != nil {
 			return nil, err
 		}
-		ours, floors = append(ours, ms(took)), append(floors, ms(time.Duration(d.Ended-d.Began)))
-		b.say("create-start: ours %.0f ms, floor %.0f ms", ours[len(ours)-1], floors[len(floors)-1])
+		ours, baselines = append(ours, ms(took)), append(baselines, d.ms())
+		b.logf("create-start: ours %.0f ms, baseline %.0f ms", ours[len(ours)-1], baselines[len(baselines)-1])
 	}
-	goal := goalCreate
-	return []result{compare("create-start", ours, floors, &goal)}, nil
+	return []result{compare("create-start", ours, baselines, new(goalCreate))}, nil
 }
 
-// booted is what systemd writes into the boot log when every unit of the boot has been started.
-const booted = "Startup finished"
+// bootedMarker appears in the boot log when systemd has started all units.
+const bootedMarker = "Startup finished"
 
-// systemdBoot: from the request until systemd has started everything, and the same root started by plain runc.
+// systemdBoot measures the time from the request until systemd has finished booting, against plain runc.
 func systemdBoot(ctx context.Context, b *bench, runs int) ([]result, error) {
 	if err := b.up(ctx); err != nil {
 		return nil, err
 	}
-	ours, floors, err := boots(ctx, b, runs)
+	ours, baselines, err := timeBoots(ctx, b, runs)
 	if err != nil {
 		return nil, err
 	}
-	goal := goalBoot
 	return []result{
-		compare("systemd-boot", ours, floors, &goal),
+		compare("systemd-boot", ours, baselines, new(goalBoot)),
 		absolute("systemd-boot-time", "ms", ours, goalBootTime),
 	}, nil
 }
 
-// boots boots ours and the floor in turns.
-func boots(ctx context.Context, b *bench, runs int) (ours, floors []float64, err error) {
-	f, err := b.newFloor(ctx, b.roles.owner, "debian-12", ownMounts)
+// timeBoots boots a vzcluster container and the baseline alternately.
+func timeBoots(ctx context.Context, b *bench, runs int) (ours, baselines []float64, err error) {
+	f, err := b.newBaseline(ctx, b.roles.owner, "debian-12", agentStyle)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -78,20 +76,20 @@ func boots(ctx context.Context, b *bench, runs int) (ours, floors []float64, err
 		if err != nil {
 			return nil, nil, err
 		}
-		byHand, err := f.boot(ctx)
+		baselineTook, err := f.boot(ctx)
 		if err != nil {
 			return nil, nil, err
 		}
-		ours, floors = append(ours, ms(took)), append(floors, ms(byHand))
-		b.say("boot: ours %.0f ms, floor %.0f ms", ms(took), ms(byHand))
+		ours, baselines = append(ours, ms(took)), append(baselines, ms(baselineTook))
+		b.logf("boot: ours %.0f ms, baseline %.0f ms", ms(took), ms(baselineTook))
 	}
-	return ours, floors, nil
+	return ours, baselines, nil
 }
 
 // bootOurs creates a container, times its boot and destroys it.
 func (b *bench) bootOurs(ctx context.Context) (time.Duration, error) {
 	r := b.request(b.roles.owner, "debian-12")
-	wait := b.watch(ctx, b.roles.owner, fmt.Sprintf("%s/containers/%d/layer/upper/dev/kmsg", hostData, r.ID))
+	wait := b.watchBoot(ctx, b.roles.owner, fmt.Sprintf("%s/containers/%d/layer/upper/dev/kmsg", hostData, r.ID))
 	begin := time.Now()
 	c, err := b.createAs(ctx, r)
 	if err != nil {
@@ -99,7 +97,7 @@ func (b *bench) bootOurs(ctx context.Context) (time.Duration, error) {
 	}
 	at, err := wait()
 	if err == nil {
-		err = settled(ctx, b.runner(c.ID))
+		err = waitForSystemd(ctx, b.runner(c.ID))
 	}
 	if err := errors.Join(err, b.destroy(ctx, c)); err != nil {
 		return 0, err
@@ -107,37 +105,37 @@ func (b *bench) bootOurs(ctx context.Context) (time.Duration, error) {
 	return time.Duration(at - begin.UnixNano()), nil
 }
 
-// boot does the same by hand.
-func (f *floor) boot(ctx context.Context) (time.Duration, error) {
+// boot starts the baseline container, times its boot and removes it.
+func (f *baseline) boot(ctx context.Context) (time.Duration, error) {
 	if _, err := f.do(ctx, "prepare"); err != nil {
 		return 0, err
 	}
-	wait := f.b.watch(ctx, f.host, floorLog(f.order.Place))
+	wait := f.b.watchBoot(ctx, f.host, baselineLog(f.step.Slot))
 	d, err := f.do(ctx, "start")
 	if err != nil {
 		return 0, err
 	}
 	at, err := wait()
 	if err == nil {
-		err = settled(ctx, f.run)
+		err = waitForSystemd(ctx, f.run)
 	}
 	if err := errors.Join(err, f.stop(ctx)); err != nil {
 		return 0, err
 	}
-	return time.Duration(at - d.Began), nil
+	return time.Duration(at - d.Start), nil
 }
 
-// watch begins to look for the end of the boot in a log on a host; what it returns waits for it and tells when it came.
-// It ends by itself when nothing comes.
-func (b *bench) watch(ctx context.Context, host, log string) func() (int64, error) {
+// watchBoot starts to watch a boot log on a host. The returned function waits for the end of the boot and returns its
+// time. The watch times out by itself.
+func (b *bench) watchBoot(ctx context.Context, host, log string) func() (int64, error) {
 	type outcome struct {
 		at  int64
 		err error
 	}
 	found := make(chan outcome, 1)
 	go func() {
-		d, err := b.inside(ctx, host, order{Do: "watch", Log: log, Text: booted})
-		found <- outcome{d.Ended, err}
+		d, err := b.runStep(ctx, host, step{Verb: "watch", Log: log, Text: bootedMarker})
+		found <- outcome{d.End, err}
 	}()
 	return func() (int64, error) {
 		o := <-found

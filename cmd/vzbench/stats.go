@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// percentile is the smallest sample that p percent of the samples do not exceed; 0 of no samples.
+// percentile returns the nearest-rank percentile p of the samples, or 0 if there are none.
 func percentile(samples []float64, p float64) float64 {
 	if len(samples) == 0 {
 		return 0
@@ -20,7 +20,7 @@ func percentile(samples []float64, p float64) float64 {
 	return s[min(max(rank, 1), len(s))-1]
 }
 
-// median is the middle sample, or the mean of the two in the middle.
+// median returns the median of the samples, or 0 if there are none.
 func median(samples []float64) float64 {
 	if len(samples) == 0 {
 		return 0
@@ -32,15 +32,14 @@ func median(samples []float64) float64 {
 	return s[len(s)/2]
 }
 
-// longestGap returns the longest pause between two neighbours of an ascending series that was at least partly between
-// from and to. All are nanoseconds since 1970. It is an error when nothing came before from or after to: the pause's
-// length is not known then.
+// longestGap returns the longest interval between consecutive times in at that overlaps from..to. All times are Unix
+// nanoseconds. It fails if no time precedes from or follows to, because the gap is then unknown.
 func longestGap(at []int64, from, to int64) (time.Duration, error) {
 	if len(at) == 0 || at[0] > from {
-		return 0, errors.New("nothing was received before the move")
+		return 0, errors.New("nothing was received before the migration")
 	}
 	if at[len(at)-1] < to {
-		return 0, errors.New("nothing was received after the move")
+		return 0, errors.New("nothing was received after the migration")
 	}
 	var longest int64
 	for i := 1; i < len(at); i++ {
@@ -51,11 +50,11 @@ func longestGap(at []int64, from, to int64) (time.Duration, error) {
 	return time.Duration(longest), nil
 }
 
-// series is when something came, written by one goroutine and read by others.
+// series is a list of arrival times. It is safe for concurrent use.
 type series struct {
 	mu  sync.Mutex
-	at  []int64 // nanoseconds since 1970, ascending
-	err error   // why nothing more comes
+	at  []int64 // Unix nanoseconds, ascending
+	err error   // why the series ended
 }
 
 func (s *series) add(ns int64) {
@@ -72,7 +71,7 @@ func (s *series) end(err error) {
 	s.mu.Unlock()
 }
 
-// last returns when the last one came (0: none did), and why no more will, if so.
+// last returns the latest time, or 0, and the error that ended the series, if any.
 func (s *series) last() (int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +81,7 @@ func (s *series) last() (int64, error) {
 	return s.at[len(s.at)-1], s.err
 }
 
-// waitFor returns when something came after the given time.
+// waitFor waits for an arrival after the given time.
 func (s *series) waitFor(ctx context.Context, what string, after int64) error {
 	return waitUntil(ctx, what, 5*time.Millisecond, func() (bool, error) {
 		last, err := s.last()
@@ -90,19 +89,19 @@ func (s *series) waitFor(ctx context.Context, what string, after int64) error {
 	})
 }
 
-// gap is longestGap over what came so far.
+// gap calls longestGap on the times received so far.
 func (s *series) gap(from, to int64) (time.Duration, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return longestGap(s.at, from, to)
 }
 
-// patience bounds every wait for something that takes a few seconds at most.
-const patience = 60 * time.Second
+// waitTimeout limits waits that normally take a few seconds at most.
+const waitTimeout = 60 * time.Second
 
-// waitUntil asks again and again until the answer is yes or an error.
+// waitUntil polls until the function returns true or an error.
 func waitUntil(ctx context.Context, what string, every time.Duration, ask func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -118,5 +117,5 @@ func waitUntil(ctx context.Context, what string, every time.Duration, ask func()
 	}
 }
 
-// ms is a duration in milliseconds.
+// ms converts a duration to milliseconds.
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

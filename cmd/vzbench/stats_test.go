@@ -41,7 +41,7 @@ func TestLongestGap(t *testing.T) {
 		want     time.Duration
 		fails    bool
 	}{
-		{name: "inside", at: at, from: 51, to: 93, want: 38},
+		{name: "step", at: at, from: 51, to: 93, want: 38},
 		{name: "begun before", at: at, from: 20, to: 51, want: 46},
 		{name: "ends behind", at: at, from: 91, to: 100, want: 106},
 		{name: "those before and behind do not count", at: at, from: 91, to: 93, want: 2},

@@ -13,20 +13,20 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// nothing is a state machine that does nothing with what it is given.
-type nothing struct{}
+// nopFSM is a raft state machine that ignores all entries.
+type nopFSM struct{}
 
-func (nothing) Apply(*raft.Log) any { return nil }
-func (nothing) Snapshot() (raft.FSMSnapshot, error) {
-	return nil, errors.New("there is nothing to keep")
+func (nopFSM) Apply(*raft.Log) any { return nil }
+func (nopFSM) Snapshot() (raft.FSMSnapshot, error) {
+	return nil, errors.New("snapshots are not supported")
 }
-func (nothing) Restore(r io.ReadCloser) error { return r.Close() }
+func (nopFSM) Restore(r io.ReadCloser) error { return r.Close() }
 
-// bareVoters is the floor of what is committed durably: three voters on this machine with logs like ours and a network that
-// costs nothing. It returns how long entries of a size took, in ms.
+// bareVoters is the baseline of a durable commit: three local raft voters with the same log store as vzcluster and an
+// in-memory network. It returns the commit time of each entry in ms.
 func bareVoters(dir string, size, entries int) (took []float64, err error) {
 	if dir, err = os.MkdirTemp(dir, "voters-"); err != nil {
-		return nil, fmt.Errorf("make a folder for bare voters: %w", err)
+		return nil, fmt.Errorf("failed to create a directory for the bare voters: %w", err)
 	}
 	var voters []*raft.Raft
 	var conf raft.Configuration
@@ -38,7 +38,7 @@ func bareVoters(dir string, size, entries int) (took []float64, err error) {
 			Path: filepath.Join(dir, name), BoltOptions: &bbolt.Options{NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
 		})
 		if err != nil {
-			return nil, fmt.Errorf("make the log of a bare voter: %w", err)
+			return nil, fmt.Errorf("failed to create the log of a bare voter: %w", err)
 		}
 		defer log.Close()
 		for _, other := range networks {
@@ -49,38 +49,38 @@ func bareVoters(dir string, size, entries int) (took []float64, err error) {
 		conf.Servers = append(conf.Servers, raft.Server{ID: raft.ServerID(name), Address: network.LocalAddr()})
 		c := raft.DefaultConfig()
 		c.LocalID, c.LogOutput = raft.ServerID(name), io.Discard
-		voter, err := raft.NewRaft(c, nothing{}, log, log, raft.NewDiscardSnapshotStore(), network)
+		voter, err := raft.NewRaft(c, nopFSM{}, log, log, raft.NewDiscardSnapshotStore(), network)
 		if err != nil {
-			return nil, fmt.Errorf("start a bare voter: %w", err)
+			return nil, fmt.Errorf("failed to start a bare voter: %w", err)
 		}
 		defer func() { _ = voter.Shutdown().Error() }()
 		voters = append(voters, voter)
 	}
 	if err := voters[0].BootstrapCluster(conf).Error(); err != nil {
-		return nil, fmt.Errorf("bootstrap the bare voters: %w", err)
+		return nil, fmt.Errorf("failed to bootstrap the bare voters: %w", err)
 	}
-	leader, err := leads(voters)
+	leader, err := waitForLeader(voters)
 	if err != nil {
 		return nil, err
 	}
 	for range entries {
 		begin := time.Now()
-		if err := leader.Apply(make([]byte, size), patience).Error(); err != nil {
-			return nil, fmt.Errorf("commit through bare voters: %w", err)
+		if err := leader.Apply(make([]byte, size), waitTimeout).Error(); err != nil {
+			return nil, fmt.Errorf("failed to commit through the bare voters: %w", err)
 		}
 		took = append(took, ms(time.Since(begin)))
 	}
 	return took, nil
 }
 
-// leads waits until one of the voters leads.
-func leads(voters []*raft.Raft) (*raft.Raft, error) {
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+// waitForLeader waits until one of the voters is the leader.
+func waitForLeader(voters []*raft.Raft) (*raft.Raft, error) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		for _, v := range voters {
 			if v.State() == raft.Leader {
 				return v, nil
 			}
 		}
 	}
-	return nil, errors.New("none of the bare voters leads")
+	return nil, errors.New("the bare voters elected no leader")
 }

@@ -1,14 +1,14 @@
-// Command load is the process that benchmarks move, and its clients. As PID 1 of a container it holds memory, dirties a
-// stated share of it, sends stamps and answers on TCP; outside, its clients notice silence and broken connections.
+// Command load is the workload that the benchmarks migrate, and its clients. As PID 1 of a container it holds memory,
+// dirties part of it, sends stamps and serves TCP. Its clients detect downtime and broken connections from outside.
 //
-//	load serve PORT MIB          answers commands and echoes on PORT, with so much memory
-//	load echo ADDR:PORT          a message every two milliseconds; one record per answer on stdout, as stamp receive writes
-//	load ask ADDR:PORT WORDS...  sends one command, and fails if the answer is not ok
-//	load hold ADDR:PORT N        N connections; each line on stdin is answered by how many of them still echo
+//	load serve PORT MIB          hold MIB MiB of memory and serve PORT
+//	load echo ADDR:PORT          send a message every 2 ms; print one record per reply, like stamp receive
+//	load ask ADDR:PORT WORDS...  send one command; fail unless the reply is ok
+//	load hold ADDR:PORT N        open N connections; for each line on stdin, print how many still echo
 //
-// A connection to serve begins with a line. "echo" sends everything back; every other one is a command: "stamp ADDR:PORT",
-// "dirty PERMILLE" (of the memory, each second), "once PERMILLE", "write FILES KIB" (into /data), "touch FILES" (the first
-// so many of them). A command is answered with "ok" or an error once it has been carried out.
+// The first line of a connection is "echo", which echoes everything after it, or a command: "stamp ADDR:PORT",
+// "dirty PERMILLE" (of the memory per second), "once PERMILLE", "write FILES KIB" (into /data) or "touch FILES" (rewrite
+// the first FILES files). The server replies "ok" or an error when the command is done.
 package main
 
 import (
@@ -38,7 +38,7 @@ const (
 )
 
 func main() {
-	err := errors.New("use: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., or load hold ADDR:PORT N")
+	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., or load hold ADDR:PORT N")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -55,10 +55,10 @@ func main() {
 	os.Exit(1)
 }
 
-// server is the process in the container.
+// server is the process inside the container.
 type server struct {
 	memory []byte
-	dirty  atomic.Int64 // thousandths of the memory each second
+	dirty  atomic.Int64 // thousandths of the memory per second
 }
 
 func serve(port, mib string) error {
@@ -68,15 +68,15 @@ func serve(port, mib string) error {
 	}
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 	s := &server{}
-	// Not the heap: the garbage collector has nothing to do with it.
+	// Use mmap to keep the memory away from the garbage collector.
 	s.memory, err = unix.Mmap(-1, 0, n<<20, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
-		return fmt.Errorf("take %d MiB of memory: %w", n, err)
+		return fmt.Errorf("failed to allocate %d MiB: %w", n, err)
 	}
 	_, _ = rand.Read(s.memory) // never fails
 	go s.keepDirty()
 	var config net.ListenConfig
-	config.SetMultipathTCP(false) // CRIU does not know it; a bare process has no namespace in which it is off
+	config.SetMultipathTCP(false) // CRIU cannot dump MPTCP, and a bare process has no namespace that disables it
 	l, err := config.Listen(context.Background(), "tcp4", ":"+port)
 	if err != nil {
 		return err
@@ -86,12 +86,12 @@ func serve(port, mib string) error {
 		if err != nil {
 			return err
 		}
-		go s.talk(c)
+		go s.serveConn(c)
 	}
 }
 
-// talk serves one connection.
-func (s *server) talk(c net.Conn) {
+// serveConn serves one connection.
+func (s *server) serveConn(c net.Conn) {
 	defer c.Close()
 	r := bufio.NewReaderSize(c, 4<<10)
 	line, err := r.ReadString('\n')
@@ -139,7 +139,7 @@ func (s *server) command(words []string) error {
 	return fmt.Errorf("there is no command %q", strings.Join(words, " "))
 }
 
-// stamp goes on whatever happens to the datagrams.
+// stamp sends numbered datagrams forever, ignoring errors.
 func stamp(conn net.Conn) {
 	var b [8]byte
 	for n := uint64(1); ; n++ {
@@ -149,7 +149,7 @@ func stamp(conn net.Conn) {
 	}
 }
 
-// keepDirty writes to pages all over the memory, at an even pace.
+// keepDirty writes to random pages at a steady rate.
 func (s *server) keepDirty() {
 	const step = 20 * time.Millisecond
 	owed := 0.0
@@ -160,7 +160,7 @@ func (s *server) keepDirty() {
 	}
 }
 
-// write changes so many pages, chosen by chance.
+// write modifies the given number of random pages.
 func (s *server) write(pages int) {
 	var b [16]byte
 	size := unix.Getpagesize()
@@ -204,7 +204,7 @@ func touchFiles(files int) error {
 	return nil
 }
 
-// ask has a command carried out.
+// ask sends a command and checks the reply.
 func ask(addr string, words []string) error {
 	c, err := net.DialTimeout("tcp4", addr, 10*time.Second)
 	if err != nil {
@@ -221,7 +221,7 @@ func ask(addr string, words []string) error {
 	return err
 }
 
-// dial opens an echo.
+// dial opens an echo connection.
 func dial(addr string) (net.Conn, error) {
 	c, err := net.DialTimeout("tcp4", addr, 10*time.Second)
 	if err != nil {
@@ -231,7 +231,8 @@ func dial(addr string) (net.Conn, error) {
 	return c, err
 }
 
-// echo sends on, whether answers come or not, and ends when the connection does.
+// echo sends messages without waiting for replies, and writes a record per reply. It returns when the connection
+// closes.
 func echo(addr string, out io.Writer) error {
 	c, err := dial(addr)
 	if err != nil {
@@ -251,10 +252,10 @@ func echo(addr string, out io.Writer) error {
 	var b [8]byte
 	for want := uint64(1); ; want++ {
 		if _, err := io.ReadFull(c, b[:]); err != nil {
-			return fmt.Errorf("the echo broke off: %w", err)
+			return fmt.Errorf("the echo connection broke: %w", err)
 		}
 		if got := binary.LittleEndian.Uint64(b[:]); got != want {
-			return fmt.Errorf("answer %d came where %d was due", got, want)
+			return fmt.Errorf("got reply %d, want %d", got, want)
 		}
 		record := binary.LittleEndian.AppendUint64(b[:], uint64(time.Now().UnixNano()))
 		if _, err := out.Write(record); err != nil {
@@ -263,7 +264,7 @@ func echo(addr string, out io.Writer) error {
 	}
 }
 
-// hold keeps connections open and says how many are whole.
+// hold keeps connections open. For each line on stdin, it prints how many still echo.
 func hold(addr, count string) error {
 	n, err := strconv.Atoi(count)
 	if err != nil {
@@ -277,15 +278,15 @@ func hold(addr, count string) error {
 	}
 	in := bufio.NewScanner(os.Stdin)
 	for in.Scan() {
-		whole := 0
+		alive := 0
 		for i, c := range conns {
 			if echoes(c, byte(i)) {
-				whole++
+				alive++
 			}
 		}
-		fmt.Println(whole)
+		fmt.Println(alive)
 	}
-	return errors.New("the input has ended")
+	return errors.New("stdin was closed")
 }
 
 func echoes(c net.Conn, b byte) bool {

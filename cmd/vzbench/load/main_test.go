@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// talkTo returns a connection to a server with a little memory.
-func talkTo(t *testing.T, s *server) net.Conn {
+// connectTo returns a connection to a server with a little memory.
+func connectTo(t *testing.T, s *server) net.Conn {
 	t.Helper()
 	ours, theirs := net.Pipe()
-	go s.talk(theirs)
+	go s.serveConn(theirs)
 	t.Cleanup(func() { ours.Close() })
 	_ = ours.SetDeadline(time.Now().Add(10 * time.Second))
 	return ours
@@ -24,7 +24,7 @@ func TestCommands(t *testing.T) {
 	for line, want := range map[string]string{
 		"dirty 10": "ok\n", "once 500": "ok\n", "nonsense": "there is no command \"nonsense\"\n", "dirty": "there is no command \"dirty\"\n",
 	} {
-		c := talkTo(t, s)
+		c := connectTo(t, s)
 		fmt.Fprintln(c, line)
 		got, err := io.ReadAll(c)
 		if err != nil || string(got) != want {
@@ -40,7 +40,7 @@ func TestCommands(t *testing.T) {
 }
 
 func TestEcho(t *testing.T) {
-	c := talkTo(t, &server{})
+	c := connectTo(t, &server{})
 	fmt.Fprint(c, "echo\nhello")
 	var got [5]byte
 	if _, err := io.ReadFull(c, got[:]); err != nil || string(got[:]) != "hello" {

@@ -1,9 +1,8 @@
-// Command stamp measures silence: inside a container it sends a numbered datagram every two milliseconds, on another
-// machine it writes down when the kernel received each. It is a program of its own, small, because it is checkpointed
-// with the container that it runs in.
+// Command stamp measures downtime. In a container it sends a numbered datagram every 2 ms, and on another machine it
+// records when the kernel received each one. It is a separate, small program because it is checkpointed with the container.
 //
-//	stamp send ADDR:PORT       until it is killed
-//	stamp receive PORT         one record per datagram on stdout: number and nanoseconds since 1970, little endian
+//	stamp send ADDR:PORT       send until killed
+//	stamp receive PORT         print one record per datagram: its number and Unix nanoseconds, little-endian
 package main
 
 import (
@@ -21,7 +20,7 @@ import (
 const period = 2 * time.Millisecond
 
 func main() {
-	err := errors.New("use: stamp send ADDR:PORT, or: stamp receive PORT")
+	err := errors.New("usage: stamp send ADDR:PORT, or stamp receive PORT")
 	if len(os.Args) == 3 {
 		switch os.Args[1] {
 		case "send":
@@ -34,7 +33,7 @@ func main() {
 	os.Exit(1)
 }
 
-// send goes on whatever happens to the datagrams.
+// send sends numbered datagrams forever, ignoring errors.
 func send(address string) error {
 	conn, err := net.Dial("udp4", address)
 	if err != nil {
@@ -48,7 +47,7 @@ func send(address string) error {
 	}
 }
 
-// receive takes the kernel's time stamps: on a busy machine this process runs some time after a datagram came.
+// receive uses the kernel's timestamps, because on a busy machine this process may run long after a datagram arrived.
 func receive(port string) error {
 	n, err := strconv.Atoi(port)
 	if err != nil {
@@ -85,7 +84,7 @@ func receive(port string) error {
 	}
 }
 
-// arrival is the kernel's time stamp, or now without one.
+// arrival returns the kernel's timestamp, or the current time if there is none.
 func arrival(control []byte) int64 {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err == nil {

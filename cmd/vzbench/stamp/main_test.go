@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A datagram over loopback carries the kernel's time stamp, and it is right.
-func TestArrivalIsTheKernels(t *testing.T) {
+// A loopback datagram carries a correct kernel timestamp.
+func TestArrivalUsesKernelTimestamp(t *testing.T) {
 	r, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)

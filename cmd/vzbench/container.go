@@ -15,20 +15,20 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// memory is what containers get, in bytes.
-var memory = map[string]int64{"busybox": 64 << 20, "debian-12": 512 << 20}
+// templateRAM maps a template to the RAM limit of its containers, in bytes.
+var templateRAM = map[string]int64{"busybox": 64 << 20, "debian-12": 512 << 20}
 
-// id returns a CTID that no container of this run has had.
-func (b *bench) id() int {
+// newID returns a CTID that this run has not used yet.
+func (b *bench) newID() int {
 	b.nextID++
 	return b.nextID
 }
 
 func (b *bench) request(host, template string) api.CreateRequest {
-	return api.CreateRequest{ID: b.id(), Template: template, Host: host, Limits: cluster.Limits{RAM: memory[template]}}
+	return api.CreateRequest{ID: b.newID(), Template: template, Host: host, Limits: cluster.Limits{RAM: templateRAM[template]}}
 }
 
-// create creates and starts a container on a host and returns when it runs.
+// create creates and starts a container on a host, and waits until it is running.
 func (b *bench) create(ctx context.Context, host, template string) (api.Container, error) {
 	return b.createAs(ctx, b.request(host, template))
 }
@@ -37,7 +37,7 @@ func (b *bench) createAs(ctx context.Context, r api.CreateRequest) (api.Containe
 	if _, err := b.client().Create(ctx, r); err != nil {
 		return api.Container{}, err
 	}
-	c, err := b.client().Action(ctx, strconv.Itoa(r.ID), "start", api.ActionRequest{Wait: patience})
+	c, err := b.client().Action(ctx, strconv.Itoa(r.ID), "start", api.ActionRequest{Wait: waitTimeout})
 	if err == nil && c.State != cluster.Running {
 		err = fmt.Errorf("container %d is %s after its start: %s", c.ID, c.State, c.Detail)
 	}
@@ -49,15 +49,15 @@ func (b *bench) destroy(ctx context.Context, c api.Container) error {
 	return err
 }
 
-// runIn runs a command in one of our containers and returns what it printed.
+// runIn runs a command in a vzcluster container and returns its standard output.
 func (b *bench) runIn(ctx context.Context, id int, stdin io.Reader, args ...string) ([]byte, error) {
 	var out, errs bytes.Buffer
 	code, err := b.client().Exec(ctx, strconv.Itoa(id), api.Exec{Args: args}, client.Streams{Stdin: stdin, Stdout: &out, Stderr: &errs})
-	return out.Bytes(), outcome(args, code, err, errs.String())
+	return out.Bytes(), commandError(args, code, err, errs.String())
 }
 
-// outcome makes an error of a command's exit code.
-func outcome(args []string, code int, err error, stderr string) error {
+// commandError returns an error if a command could not run or had a nonzero exit code.
+func commandError(args []string, code int, err error, stderr string) error {
 	if err == nil && code != 0 {
 		err = fmt.Errorf("exit code %d: %s", code, strings.TrimSpace(stderr))
 	}
@@ -67,9 +67,9 @@ func outcome(args []string, code int, err error, stderr string) error {
 	return nil
 }
 
-// migrate moves a container of ours and returns when the operation is final.
+// migrate migrates a vzcluster container and waits for the result.
 func (b *bench) migrate(ctx context.Context, id int, to, mode string) (*cluster.MoveResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	op, err := b.client().Migrate(ctx, strconv.Itoa(id), api.MigrateRequest{To: to, Mode: mode})
 	for err == nil && !op.Final() {
@@ -81,27 +81,27 @@ func (b *bench) migrate(ctx context.Context, id int, to, mode string) (*cluster.
 	case op.Status != cluster.OpDone:
 		return nil, fmt.Errorf("the migration of %d to %s is %s: %s", id, to, op.Status, op.Error)
 	case op.Result == nil:
-		return nil, errors.New("the migration tells nothing of what it measured")
+		return nil, errors.New("the migration has no result")
 	case op.Result.Restarted:
-		return nil, fmt.Errorf("container %d was started again instead of moved", id)
+		return nil, fmt.Errorf("container %d was restarted instead of migrated live", id)
 	}
-	b.moves[id] = append(b.moves[id], op.Result)
+	b.migrations[id] = append(b.migrations[id], op.Result)
 	return op.Result, nil
 }
 
-// insideRunner runs commands in a container, ours or the floor's.
-type insideRunner func(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error)
+// containerRunner runs a command in a vzcluster or baseline container.
+type containerRunner func(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error)
 
-// settled waits until systemd inside has started everything.
-func settled(ctx context.Context, run insideRunner) error {
+// waitForSystemd waits until systemd in a container has finished booting.
+func waitForSystemd(ctx context.Context, run containerRunner) error {
 	state := ""
-	err := waitUntil(ctx, "systemd inside", 100*time.Millisecond, func() (bool, error) {
+	err := waitUntil(ctx, "systemd to finish booting", 100*time.Millisecond, func() (bool, error) {
 		out, err := run(ctx, nil, "systemctl", "is-system-running")
 		state = strings.TrimSpace(string(out))
 		return err == nil && state == "running", ctx.Err()
 	})
 	if err != nil {
-		return fmt.Errorf("%w (it says %q)", err, state)
+		return fmt.Errorf("%w (its state is %q)", err, state)
 	}
 	return nil
 }

@@ -1,0 +1,338 @@
+package main
+
+import (
+	"context"
+	_ "embed"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/rootfs"
+	"github.com/vzcluster/vzcluster/runtime/runc"
+	"github.com/vzcluster/vzcluster/runtime/storage"
+)
+
+// stepArg is the argument that makes this program run one step, with JSON on stdin and stdout.
+const stepArg = "step"
+
+// Paths and names of the baseline container inside a lab host.
+const (
+	baselineDir    = hostData + "/vzbench" // on the host's own disk
+	baselineState  = "/run/vzbench-runc"
+	baselineImages = "/dev/shm/vzbench-images"
+	baselineParent = "vzbench" // cgroup
+	baselineID     = 1         // its CTID in package rootfs
+	baselineName   = "ct"      // its name in runc
+)
+
+//go:embed hook.sh
+var hookScript string
+
+// criuConfig selects the cheapest network lock that can be configured through runc.
+const criuConfig = "network-lock nftables\n"
+
+// step is a request to do something inside a host. The two slots, A and B, stand in for two hosts.
+type step struct {
+	Verb   string     `json:"verb"` // a key of the map in serveStep
+	Slot   string     `json:"slot"` // for migrate, the source
+	Tree   string     `json:"tree,omitempty"`
+	UID    uint32     `json:"uid,omitempty"`
+	Config []byte     `json:"config,omitempty"` // the agent's OCI spec
+	NIC    nic        `json:"nic,omitzero"`
+	Mounts mountStyle `json:"mounts,omitempty"`
+	Copy   bool       `json:"copy,omitempty"`  // restore-in-place: copy the images, as if to another host
+	Width  int        `json:"width,omitempty"` // raw: concurrency
+	Args   []string   `json:"args,omitempty"`  // raw: the command
+	Count  int        `json:"count,omitempty"` // raw: number of processes; hash, syscalls: iterations
+	Log    string     `json:"log,omitempty"`   // watch: the file
+	Text   string     `json:"text,omitempty"`  // watch: the text to wait for
+}
+
+// stepResult is the result of a step. The times are Unix nanoseconds.
+type stepResult struct {
+	Start int64  `json:"start"`
+	End   int64  `json:"end"`
+	Error string `json:"error,omitempty"`
+}
+
+// serveStep reads a step from in, runs it and writes its result to out.
+func serveStep(ctx context.Context, in io.Reader, out io.Writer) error {
+	var o step
+	if err := json.NewDecoder(in).Decode(&o); err != nil {
+		return fmt.Errorf("failed to decode the step: %w", err)
+	}
+	verbs := map[string]func(context.Context, step) error{
+		"prepare": prepareBaseline, "start": startBaseline, "migrate": migrateBaseline, "restore-in-place": restoreInPlace, "stop": stopBaseline, "watch": watch,
+		"raw-start": startRaw, "raw": dumpRestoreRaw, "raw-stop": stopRaw,
+		"delete": deleteBaseline, "hash": hash, "syscalls": syscalls,
+	}
+	do, ok := verbs[o.Verb]
+	if !ok {
+		return fmt.Errorf("unknown step %q", o.Verb)
+	}
+	d := stepResult{Start: time.Now().UnixNano()}
+	err := do(ctx, o)
+	d.End = time.Now().UnixNano()
+	if err != nil {
+		d.Error = err.Error()
+	}
+	return json.NewEncoder(out).Encode(d)
+}
+
+func otherSlot(slot string) string { return map[string]string{"A": "B", "B": "A"}[slot] }
+
+func bundleOf(at string) string { return filepath.Join(baselineDir, at, "bundle") }
+
+func rootsOf(at string) (*rootfs.Roots, error) {
+	dir := filepath.Join(baselineDir, at, "roots")
+	return rootfs.New(rootfs.Config{Dir: dir, Storage: directories{}})
+}
+
+// directories stores the baseline's layers as plain directories, as a runc user would.
+type directories struct{ storage.Images }
+
+func (directories) Create(image string, _ runtime.Space) error { return os.MkdirAll(image, 0o700) }
+func (directories) Remove(image string) error                  { return os.RemoveAll(image) }
+
+func (directories) WithHeadroom(_ string, do func() error) error { return do() }
+
+func (directories) Mount(image, dir string, _ uint32, _ runtime.Space) error {
+	return unix.Mount(image, dir, "", unix.MS_BIND, "")
+}
+
+func baselineImage(at string) string {
+	return filepath.Join(filepath.Dir(rootPath(at)), runtime.LayerImage)
+}
+
+func rootPath(at string) string {
+	return filepath.Join(baselineDir, at, "roots", fmt.Sprint(baselineID), "root")
+}
+
+// baselineLog returns the boot log of a baseline container that has the agent's mounts.
+func baselineLog(at string) string {
+	return filepath.Join(baselineDir, at, "roots", fmt.Sprint(baselineID), "layer", "upper", "dev", "kmsg")
+}
+
+func specOf(o step) runtime.Spec {
+	return runtime.Spec{ID: baselineID, Name: baselineName, Hostname: baselineName, UIDBase: o.UID}
+}
+
+// prepareBaseline writes both bundles, and prepares the step's slot so that only runc remains to be called.
+func prepareBaseline(ctx context.Context, o step) error {
+	for _, at := range []string{"A", "B"} {
+		if err := writeBundle(o, at); err != nil {
+			return err
+		}
+	}
+	roots, err := rootsOf(o.Slot)
+	if err != nil {
+		return err
+	}
+	root, err := roots.Mount(ctx, specOf(o), o.Tree)
+	if err != nil {
+		return err
+	}
+	if err := roots.Personalize(specOf(o), root); err != nil {
+		return err
+	}
+	if err := resetVolatile(root, int(o.UID)); err != nil {
+		return err
+	}
+	groups, err := cgroup.New(cgroup.Config{Parent: baselineParent})
+	if err != nil {
+		return err
+	}
+	return groups.Create(baselineID, runtime.Limits{}, o.UID)
+}
+
+func writeBundle(o step, at string) error {
+	dir := bundleOf(at)
+	if err := os.MkdirAll(dir, 0o711); err != nil { // the container's root user must be able to traverse it
+		return err
+	}
+	p := bundlePaths{
+		root: rootPath(at), cgroup: fmt.Sprintf("/%s/%d", baselineParent, baselineID),
+		hook: filepath.Join(dir, "hook.sh"), criu: filepath.Join(dir, "criu.conf"),
+	}
+	if _, err := exec.LookPath("iptables-restore"); err == nil && o.Mounts == plainStyle {
+		p.criu = "" // use CRIU's defaults, which need iptables
+	}
+	config, err := adaptSpec(o.Config, p, o.NIC, o.Mounts)
+	if err != nil {
+		return err
+	}
+	if p.criu != "" {
+		if err := os.WriteFile(p.criu, []byte(criuConfig), 0o600); err != nil {
+			return err
+		}
+	}
+	return errors.Join(
+		os.WriteFile(filepath.Join(dir, "config.json"), config, 0o600),
+		os.WriteFile(p.hook, []byte(hookScript), 0o700))
+}
+
+// resetVolatile empties the directories that a reboot would, and creates the boot log, as the agent does before a
+// start.
+func resetVolatile(path string, owner int) error {
+	root, err := os.OpenRoot(path)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	for _, d := range runc.New(runc.Config{}).Volatile() {
+		err := errors.Join(root.RemoveAll(d.Path), root.Mkdir(d.Path, 0o700), root.Chmod(d.Path, d.Mode), root.Lchown(d.Path, owner, owner))
+		if err != nil {
+			return err
+		}
+	}
+	if err := root.RemoveAll("dev/kmsg"); err != nil {
+		return err
+	}
+	if err := root.WriteFile("dev/kmsg", nil, 0o640); err != nil {
+		return err
+	}
+	return root.Lchown("dev/kmsg", owner, owner)
+}
+
+// plainRunc runs runc without standard streams, because the container would inherit them.
+func plainRunc(ctx context.Context, at string, args ...string) error {
+	log := filepath.Join(bundleOf(at), "runc.log")
+	if err := os.Remove(log); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	all := append([]string{"--root", filepath.Join(baselineState, at), "--log", log}, args...)
+	if err := exec.CommandContext(ctx, "runc", all...).Run(); err != nil {
+		text, _ := os.ReadFile(log)
+		lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+		return fmt.Errorf("runc %s: %w: %s", args[0], err, lines[len(lines)-1])
+	}
+	return nil
+}
+
+// startBaseline starts the prepared container. This step is timed.
+func startBaseline(ctx context.Context, o step) error {
+	return plainRunc(ctx, o.Slot, "run", "-d", "--bundle", bundleOf(o.Slot), baselineName)
+}
+
+// migrateBaseline migrates the container to the other slot: checkpoint, copy the layer, restore.
+func migrateBaseline(ctx context.Context, o step) error {
+	src, dst := o.Slot, otherSlot(o.Slot)
+	if err := errors.Join(os.RemoveAll(baselineImages), os.MkdirAll(baselineImages, 0o755)); err != nil {
+		return err
+	}
+	from, err := rootsOf(src)
+	if err != nil {
+		return err
+	}
+	to, err := rootsOf(dst)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(to.Remove(baselineID), to.Prepare(specOf(o)), os.Mkdir(baselineImage(dst), 0o700)); err != nil {
+		return err
+	}
+	fromLayer, fromErr := rootfs.NewLayers(from, nil).Layer(baselineID)
+	toLayer, err := rootfs.NewLayers(to, nil).Layer(baselineID)
+	if err := errors.Join(fromErr, err); err != nil {
+		return err
+	}
+	flags := []string{"--file-locks", "--tcp-established", "--ext-unix-sk", "--manage-cgroups-mode", "full", "--image-path", baselineImages}
+	err = plainRunc(ctx, src, append(append([]string{"checkpoint"}, flags...), "--work-path", bundleOf(src), baselineName)...)
+	if err != nil {
+		return criuError(err, filepath.Join(bundleOf(src), "dump.log"))
+	}
+	const copyLayer = `tar -C "$0" --xattrs --xattrs-include='*' --xattrs-exclude=trusted.overlay.origin --numeric-owner -cf - . |
+		tar -C "$1" --xattrs --xattrs-include='*' --numeric-owner -xf -`
+	if text, err := exec.CommandContext(ctx, "sh", "-c", copyLayer, fromLayer, toLayer).CombinedOutput(); err != nil {
+		return fmt.Errorf("failed to copy the layer: %w: %s", err, text)
+	}
+	if _, err := to.Mount(ctx, specOf(o), o.Tree); err != nil {
+		return err
+	}
+	restore := append(append([]string{"restore", "-d"}, flags...), "--bundle", bundleOf(dst), "--work-path", bundleOf(dst), baselineName)
+	if err := plainRunc(ctx, dst, restore...); err != nil {
+		return criuError(err, filepath.Join(bundleOf(dst), "restore.log"))
+	}
+	return nil
+}
+
+// restoreInPlace checkpoints the container and restores it in the same slot, with only the options that TCP connections
+// need. With Copy, it copies the images in between, as a migration to another host must.
+func restoreInPlace(ctx context.Context, o step) error {
+	images := filepath.Join(baselineDir, "images")
+	use := images
+	if err := errors.Join(os.RemoveAll(images), os.RemoveAll(images+".copy"), os.MkdirAll(images, 0o755)); err != nil {
+		return err
+	}
+	at := bundleOf(o.Slot)
+	err := plainRunc(ctx, o.Slot, "checkpoint", "--tcp-established", "--image-path", images, "--work-path", at, baselineName)
+	if err != nil {
+		return criuError(err, filepath.Join(at, "dump.log"))
+	}
+	if o.Copy {
+		use = images + ".copy"
+		if text, err := exec.CommandContext(ctx, "cp", "-a", images, use).CombinedOutput(); err != nil {
+			return fmt.Errorf("failed to copy the images: %w: %s", err, text)
+		}
+	}
+	err = plainRunc(ctx, o.Slot, "restore", "-d", "--tcp-established", "--image-path", use, "--work-path", at, "--bundle", at, baselineName)
+	if err != nil {
+		return criuError(err, filepath.Join(at, "restore.log"))
+	}
+	return errors.Join(os.RemoveAll(images), os.RemoveAll(images+".copy"))
+}
+
+// criuError appends the first error in CRIU's log to err.
+func criuError(err error, log string) error {
+	text, _ := os.ReadFile(log)
+	for line := range strings.Lines(string(text)) {
+		if strings.Contains(line, "Error (") && !strings.Contains(line, "rlimit: ") {
+			return fmt.Errorf("%w: %s", err, strings.TrimSpace(line))
+		}
+	}
+	return err
+}
+
+// stopBaseline removes the baseline container from both slots.
+func stopBaseline(ctx context.Context, _ step) error {
+	var errs []error
+	for _, at := range []string{"A", "B"} {
+		if _, err := os.Stat(filepath.Join(baselineState, at, baselineName)); err == nil {
+			errs = append(errs, plainRunc(ctx, at, "delete", "--force", baselineName))
+		}
+		if _, err := os.Stat(filepath.Join(baselineDir, at)); err == nil {
+			roots, err := rootsOf(at)
+			if err == nil {
+				err = roots.Remove(baselineID)
+			}
+			errs = append(errs, err)
+		}
+	}
+	groups, err := cgroup.New(cgroup.Config{Parent: baselineParent})
+	if err == nil {
+		err = errors.Join(groups.KillAll(ctx, baselineID), groups.Remove(baselineID))
+	}
+	return errors.Join(append(errs, err, os.RemoveAll(baselineImages))...)
+}
+
+// watch waits until a file contains a text. The file need not exist yet.
+func watch(ctx context.Context, o step) error {
+	return waitUntil(ctx, fmt.Sprintf("%q in %s", o.Text, o.Log), 2*time.Millisecond, func() (bool, error) {
+		text, err := os.ReadFile(o.Log)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return false, err
+		}
+		return strings.Contains(string(text), o.Text), nil
+	})
+}

@@ -100,3 +100,68 @@ func (c *Container) Need() cluster.Resources {
 func (c *Container) Snapshot(name string) *cluster.Snapshot {
 	return (&cluster.Container{Snapshots: c.Snapshots}).Snapshot(name)
 }
+
+// ContainerSummary holds the fields that a container list shows. A thousand full containers are slow to encode and
+// decode.
+type Listed struct {
+	ID        int                    `json:"id"`
+	Name      string                 `json:"name"`
+	Host      string                 `json:"host,omitempty"`
+	State     cluster.ContainerState `json:"state"`
+	Addresses []string               `json:"addresses,omitempty"`
+	RAM       int64                  `json:"ram,omitempty"`       // bytes
+	MilliCPU  int64                  `json:"milli_cpu,omitempty"` // millicores
+	Template  string                 `json:"template,omitempty"`
+	Progress  *cluster.Progress      `json:"progress,omitempty"`
+}
+
+// Summary returns the fields that a container list shows.
+func (c Container) Listed() Listed {
+	return Listed{c.ID, c.Name, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
+}
+
+// CreateRequest creates a container.
+type CreateRequest struct {
+	ID       int               `json:"id,omitempty"`   // 0: the next free one
+	Name     string            `json:"name,omitempty"` // empty: ct<ID>
+	Template string            `json:"template"`
+	Limits   cluster.Limits    `json:"limits"`
+	Hostname string            `json:"hostname,omitempty"`
+	IP       string            `json:"ip,omitempty"`      // "none", or a comma-separated list of "auto" (default), "auto4", "auto6" and pool addresses
+	Network  string            `json:"network,omitempty"` // of eth0; empty: the default network
+	Host     string            `json:"host,omitempty"`    // empty: the scheduler chooses
+	Labels   map[string]string `json:"labels,omitempty"`
+	Rules    cluster.Rules     `json:"rules,omitzero"`
+	Mounts   []cluster.Mount   `json:"mounts,omitempty"` // a mount that is not on shared storage requires Host
+
+	Features cluster.Features `json:"features,omitempty"`
+
+	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
+	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
+
+	NICs     []cluster.NIC           `json:"nics,omitempty"` // interfaces other than eth0, as in SetRequest.NICAdd
+	Publish  []cluster.PublishedPort `json:"publish,omitempty"`
+	Firewall *cluster.Firewall       `json:"firewall,omitempty"`
+
+	OnBoot    cluster.OnBoot `json:"onboot,omitempty"`
+	BootOrder int            `json:"boot_order,omitempty"`
+	Text      string         `json:"text,omitempty"`
+
+	Start bool `json:"start"`
+	// WaitForCapacity queues the container if it fits on no host. Otherwise the request fails.
+	WaitForCapacity bool `json:"wait_for_capacity,omitempty"`
+	Count           int  `json:"count,omitempty"` // only in a CreateManyRequest: number of containers, named NAME-1 and so on; 0: one
+}
+
+// ActionRequest holds the options of start, stop, restart, suspend, resume and destroy.
+type ActionRequest struct {
+	Wait  time.Duration `json:"wait"`            // how long to wait for the result; 0: 60 s
+	Force bool          `json:"force"`           // stop, destroy: kill immediately; stop: discard suspended memory; suspend: kill exec sessions
+	Now   bool          `json:"now,omitempty"`   // destroy: bypass the trash
+	Grace time.Duration `json:"grace,omitempty"` // stop, restart: time to exit before the container is killed; 0: 30 s
+}
+
+// RestoreRequest restores a container from the trash.
+type RestoreRequest struct {
+	Name string `json:"name,omitempty"` // empty: keep the old name
+}

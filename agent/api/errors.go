@@ -6,32 +6,32 @@ import (
 	"net/http"
 )
 
-// Code classifies an error across processes; the CLI turns it into its exit code.
+// Code classifies an error across processes. The CLI maps it to an exit code.
 type Code string
 
-// The codes. What has none is CodeFailed.
+// Error codes. An error without a code counts as CodeFailed.
 const (
 	CodeFailed   Code = "failed"
 	CodeUsage    Code = "usage"
 	CodeNotFound Code = "not_found"
-	CodeConflict Code = "conflict" // a name, CTID or address is taken; something else is under way
+	CodeConflict Code = "conflict" // a name, CTID or address is taken, or another operation is in progress
 	CodeNoFit    Code = "cannot_be_placed"
 	CodeNoQuorum Code = "no_quorum"
 	CodeTimeout  Code = "timed_out"
 	CodeRefused  Code = "refused" // by preflight or policy
 	CodeDenied   Code = "denied"
-	CodeStale    Code = "stale"  // not the owner, generation or operation any more
-	CodeLocked   Code = "locked" // an operation on the container is under way
+	CodeStale    Code = "stale"  // the owner, generation or operation has changed
+	CodeLocked   Code = "locked" // an operation on the container is in progress
 )
 
-// Error is one clear sentence with its code; Hint says what to do next.
+// Error is an API error. Message says what failed, and Hint says what to do next.
 type Error struct {
 	Code    Code   `json:"code"`
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
 }
 
-// Error returns the sentence, and what to do next behind it.
+// Error returns the message, followed by the hint.
 func (e *Error) Error() string {
 	if e.Hint == "" {
 		return e.Message
@@ -39,12 +39,12 @@ func (e *Error) Error() string {
 	return e.Message + "; " + e.Hint
 }
 
-// Errorf makes an Error; the hint may be empty.
+// Errorf returns an Error with a formatted message. The hint may be empty.
 func Errorf(code Code, hint, format string, args ...any) *Error {
 	return &Error{code, fmt.Sprintf(format, args...), hint}
 }
 
-// CodeOf returns the code that an error carries.
+// CodeOf returns the code of the Error in err's chain, or CodeFailed.
 func CodeOf(err error) Code {
 	var e *Error
 	if errors.As(err, &e) {
@@ -72,7 +72,7 @@ func (c Code) Exit() int {
 	return 1
 }
 
-// HTTP returns the status code that carries the error.
+// HTTP returns the HTTP status code.
 func (c Code) HTTP() int {
 	switch c {
 	case CodeUsage:

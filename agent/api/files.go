@@ -2,10 +2,10 @@ package api
 
 import "strings"
 
-// TrailerError says, behind an archive, what went wrong after it had begun.
+// TrailerError is the HTTP trailer that reports an error that occurred while an archive was being sent.
 const TrailerError = "X-Vz-Error"
 
-// OneLine makes a text fit for a header.
+// OneLine replaces everything but printable ASCII with spaces, so that s is valid in an HTTP header.
 func OneLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
@@ -15,10 +15,10 @@ func OneLine(s string) string {
 	}, s)
 }
 
-// InsideRequest changes files inside a container, which are kept nowhere else.
+// CustomizeRequest changes files in a container. The values are not stored in the cluster.
 type InsideRequest struct {
-	Passwords map[string]string `json:"passwords,omitempty"` // hashes, as crypt(5) has them, by user
-	Keys      map[string]string `json:"keys,omitempty"`      // lines that are added to authorized_keys, by user
+	Passwords map[string]string `json:"passwords,omitempty"` // crypt(5) hashes by user
+	Keys      map[string]string `json:"keys,omitempty"`      // lines to add to authorized_keys, by user
 	TimeZone  string            `json:"time_zone,omitempty"`
-	Check     bool              `json:"check,omitempty"` // change nothing, but say whether it could be done
+	Check     bool              `json:"check,omitempty"` // only check that the request would succeed
 }

@@ -45,3 +45,28 @@ func NewHost(h *cluster.Host) Host {
 		Orphans: h.Orphans,
 	}
 }
+
+// HostStateRequest cordons or activates a host.
+type HostStateRequest struct {
+	State cluster.HostState `json:"state"`
+}
+
+// ShutdownRequest suspends or stops the containers of a host that is shutting down.
+type ShutdownRequest struct {
+	How string `json:"how,omitempty"` // suspend or stop; empty: from agent.yaml
+}
+
+// ShutdownReply holds the number of affected containers.
+type ShutdownReply struct {
+	Containers int `json:"containers"`
+}
+
+// Finding is the result of one doctor check.
+type Finding struct {
+	Name    string `json:"name"`
+	OK      bool   `json:"ok"`
+	Found   string `json:"found"`
+	Costs   string `json:"costs,omitempty"`  // the feature that is unavailable if the check fails
+	Remedy  string `json:"remedy,omitempty"` // the command that fixes it
+	Warning bool   `json:"warning,omitempty"`
+}

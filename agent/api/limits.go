@@ -4,19 +4,19 @@ import (
 	"time"
 )
 
-// LimitEvent tells that a container has met one of its limits.
+// LimitEvent reports that a container hit a limit.
 type LimitEvent struct {
 	First     time.Time `json:"first"`
 	Last      time.Time `json:"last"`
-	Host      string    `json:"host"` // that noted it
+	Host      string    `json:"host"` // the host that recorded it
 	Container int       `json:"container"`
 	Name      string    `json:"name"`
-	Resource  string    `json:"resource"` // as user beancounters call it
+	Resource  string    `json:"resource"` // the user beancounter's name
 	What      string    `json:"what"`
 	Times     int64     `json:"times"`
 }
 
-// Bean is one resource of a container, named and counted as user beancounters do. Without bounds Barrier and Limit are -1.
+// Beancounter is an OpenVZ user beancounter. Barrier and Limit are -1 if there is no limit.
 type Bean struct {
 	Name     string    `json:"name"`
 	Held     int64     `json:"held"`
@@ -24,5 +24,5 @@ type Bean struct {
 	Barrier  int64     `json:"barrier"`
 	Limit    int64     `json:"limit"`
 	Failures int64     `json:"failcnt"`
-	Last     time.Time `json:"last,omitzero"` // of the events about it on this host
+	Last     time.Time `json:"last,omitzero"` // time of its last event on this host
 }

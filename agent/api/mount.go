@@ -1,26 +1,26 @@
 package api
 
-// MountRequest says what is mounted or unmounted.
+// MountRequest selects what to mount or unmount.
 type MountRequest struct {
-	Snapshot string `json:"snapshot,omitempty"` // empty: the root itself
+	Snapshot string `json:"snapshot,omitempty"` // empty: the root file system
 }
 
-// MountReply says where it is.
+// MountReply holds the mount point.
 type MountReply struct {
 	Host string `json:"host"`
 	Path string `json:"path"`
 }
 
-// Disk is what a container takes of its host's disk, in bytes. What it shares with its template does not count.
+// Disk is a container's disk usage in bytes, excluding what it shares with its template.
 type Disk struct {
 	ID        int    `json:"id"`
 	Name      string `json:"name"`
 	Host      string `json:"host"`
 	Limit     int64  `json:"limit"`     // of the layer; 0: none
 	Layer     int64  `json:"layer"`     // the private layer, as its limit counts it
-	Files     int64  `json:"files"`     // in it; 0: not counted
-	Snapshots int64  `json:"snapshots"` // beyond what they share with the layer
-	Memory    int64  `json:"memory"`    // of a suspended one
-	Volumes   int64  `json:"volumes"`   // that move with it
+	Files     int64  `json:"files"`     // number of files in the layer; 0: not counted
+	Snapshots int64  `json:"snapshots"` // excluding what they share with the layer
+	Memory    int64  `json:"memory"`    // saved memory of a suspended container
+	Volumes   int64  `json:"volumes"`   // volumes that migrate with the container
 	Total     int64  `json:"total"`
 }

@@ -4,7 +4,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Settings are how the cluster places containers, and what it does by itself.
+// Settings holds the cluster's placement policy and automation settings.
 type Settings struct {
 	Policy     cluster.Policy     `json:"policy"`
 	Automation cluster.Automation `json:"automation"`
@@ -14,18 +14,44 @@ type Settings struct {
 type HostSetRequest struct {
 	Reserve       *cluster.Resources `json:"reserve,omitempty"`
 	MaxContainers *int64             `json:"max_containers,omitempty"`
-	Labels        map[string]string  `json:"labels,omitempty"` // an empty value takes a label away
+	Labels        map[string]string  `json:"labels,omitempty"` // an empty value removes the label
 	Power         *cluster.Power     `json:"power,omitempty"`
 }
 
 // RemovedHost lists what the cluster loses with a host that is removed by force.
 type RemovedHost struct {
-	Containers []Container `json:"containers"` // those in the trash included
+	Containers []Container `json:"containers"` // including those in the trash
 	Volumes    []Volume    `json:"volumes"`    // whose data is on the host
-	Kept       []Volume    `json:"kept"`       // nobody else may write to them: its containers may still do so
+	Kept       []Volume    `json:"kept"`       // locked, because the host's containers may still write to them
 }
 
-// PowerRequest switches a host off or on.
+// PowerRequest powers a host off or on.
 type PowerRequest struct {
 	On bool `json:"on"`
 }
+
+// PlanRequest starts a drain, consolidation, rebalance or rolling maintenance.
+type PlanRequest struct {
+	DryRun bool `json:"dry_run"`
+	// Offline stops, migrates and restarts containers that cannot be migrated live. Otherwise they stay.
+	Offline bool `json:"offline,omitempty"`
+	Max     int  `json:"max,omitempty"` // consolidate: maximum number of hosts to free; 0: no limit
+	// Parallel is the number of independent migrations that run concurrently; 0: DefaultParallel.
+	Parallel int `json:"parallel,omitempty"`
+	// Save stores the plan for approval instead of running it.
+	Save bool `json:"save,omitempty"`
+	// Partial skips containers that cannot be migrated. Otherwise one such container blocks the whole plan.
+	Partial   bool     `json:"partial,omitempty"`
+	Park      bool     `json:"park,omitempty"`      // consolidate: power off the freed hosts
+	Imbalance int      `json:"imbalance,omitempty"` // rebalance: allowed difference in load, in percentage points; 0: 10
+	Hosts     []string `json:"hosts,omitempty"`     // maintain: the hosts, in order; empty: all
+	Hook      string   `json:"hook,omitempty"`      // maintain: the hook to run on each host while it is empty
+	// Steps is a saved plan to run unchanged; empty: compute a new plan.
+	Steps []cluster.Move `json:"steps,omitempty"`
+}
+
+// Default and maximum of PlanRequest.Parallel.
+const (
+	DefaultParallel = 2
+	MaxParallel     = 16
+)

@@ -4,18 +4,18 @@ import (
 	"time"
 )
 
-// Running is a process of a container.
+// Process is a process in a container.
 type Running struct {
 	PID     int           `json:"pid"`    // on its host
 	Inside  int           `json:"inside"` // pid in the container
 	State   string        `json:"state"`  // as in ps: R, S, D, T, Z
-	CPU     time.Duration `json:"cpu"`    // processor time so far, nanoseconds
+	CPU     time.Duration `json:"cpu"`    // CPU time, nanoseconds
 	RAM     int64         `json:"ram"`    // resident, bytes
 	Threads int           `json:"threads"`
 	Command string        `json:"command"`
 }
 
-// Which is a process with the container that it belongs to.
+// ProcessOwner is a process and the container that it belongs to.
 type Which struct {
 	Container int     `json:"container"`
 	Name      string  `json:"name,omitempty"`

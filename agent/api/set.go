@@ -26,8 +26,8 @@ type SetRequest struct {
 	Name      *string           `json:"name,omitempty"`
 	OnBoot    *cluster.OnBoot   `json:"onboot,omitempty"`
 	BootOrder *int              `json:"boot_order,omitempty"`
-	Disabled  *bool             `json:"disabled,omitempty"` // whether it can not be started
-	Text      *string           `json:"text,omitempty"`     // what it is good for
+	Disabled  *bool             `json:"disabled,omitempty"` // a disabled container cannot be started
+	Text      *string           `json:"text,omitempty"`     // the description
 	Labels    map[string]string `json:"labels,omitempty"`   // set; an empty value removes the label
 	Rules     *cluster.Rules    `json:"rules,omitempty"`    // replaces all of them
 	IP        *string           `json:"ip,omitempty"`       // as for CreateRequest: all addresses of the first NIC
@@ -40,21 +40,21 @@ type SetRequest struct {
 	SoftOpenFiles *int64 `json:"open_files_soft,omitempty"`
 	SoftSockets   *int64 `json:"sockets_soft,omitempty"`
 
-	NameServers   []string `json:"name_servers,omitempty"`   // replace all that it has; cluster.DefaultDNS alone: none of its own
-	SearchDomains []string `json:"search_domains,omitempty"` // the same
+	NameServers   []string `json:"name_servers,omitempty"`   // replaces the list; only cluster.DefaultDNS: use the cluster's
+	SearchDomains []string `json:"search_domains,omitempty"` // like NameServers
 
-	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"` // name, network and, as addresses, words as in IP
+	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"` // name, network, and addresses in the syntax of IP
 	NICDel    []string                `json:"nic_del,omitempty"` // names
 	Publish   []cluster.PublishedPort `json:"publish,omitempty"`
 	Unpublish []cluster.PublishedPort `json:"unpublish,omitempty"`
 
-	MountAdd []cluster.Mount `json:"mount_add,omitempty"` // folders that it has from its next start on
-	MountDel []string        `json:"mount_del,omitempty"` // where inside they are mounted
+	MountAdd []cluster.Mount `json:"mount_add,omitempty"` // takes effect at the next start
+	MountDel []string        `json:"mount_del,omitempty"` // paths in the container
 
-	Features map[string]bool `json:"features,omitempty"` // true switches one on, false off; what runs has them after its next start
+	Features map[string]bool `json:"features,omitempty"` // true enables a feature, false disables it; takes effect at the next start
 }
 
-// LimitsOver returns the old limits with the changes.
+// LimitsOver returns old with the request's changes applied.
 func (r SetRequest) LimitsOver(old cluster.Limits) cluster.Limits {
 	l := old
 	over(&l.RAM, r.RAM)

@@ -21,3 +21,15 @@ func NewToken(t *cluster.Token) Token {
 		ID: t.ID, Hash: t.Hash, Created: t.Created, Expires: t.Expires, UsedBy: t.UsedBy,
 	}
 }
+
+// TokenRequest creates a join token.
+type TokenRequest struct {
+	TTL time.Duration `json:"ttl"` // nanoseconds; 0: one hour
+}
+
+// TokenReply holds a new token. Its secret cannot be retrieved later.
+type TokenReply struct {
+	Token   string    `json:"token"`
+	ID      string    `json:"id"`
+	Expires time.Time `json:"expires"`
+}

@@ -25,21 +25,21 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Client talks to one agent. It is safe for concurrent use and sets no time limits: the caller's context does.
-// Every error that it returns is an *Error, except the context's own when the caller cancelled it.
+// Client calls one agent. It is safe for concurrent use. It returns an *api.Error for every failure, except that it
+// returns the context's error if the caller canceled it.
 type Client struct {
-	endpoint string // as the user gave it, for sentences
+	endpoint string // as given to New, for messages
 	base     string // http://... or https://...
 	http     *http.Client
 }
 
-// New returns a client of the agent at endpoint, unix:///path/to/socket or https://host:port; the TLS
-// configuration is that of the latter. It does not connect yet.
+// New returns a client for the agent at endpoint, which is unix:///path/to/socket or https://host:port. Only the latter
+// uses tlsConfig. New does not connect.
 func New(endpoint string, tlsConfig *tls.Config) (*Client, error) {
-	const hint = "write unix:///path/to/agent.sock or https://host:port"
+	const hint = "use unix:///path/to/agent.sock or https://host:port"
 	u, err := url.Parse(endpoint)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, hint, "%q is not the address of an agent", endpoint)
+		return nil, api.Errorf(api.CodeUsage, hint, "invalid agent address %q", endpoint)
 	}
 	t := &http.Transport{IdleConnTimeout: time.Minute, MaxIdleConnsPerHost: 8}
 	c := &Client{endpoint: endpoint, http: &http.Client{Transport: t}}
@@ -55,12 +55,12 @@ func New(endpoint string, tlsConfig *tls.Config) (*Client, error) {
 		t.DialContext = (&net.Dialer{Timeout: 5 * time.Second}).DialContext
 		t.TLSHandshakeTimeout = 10 * time.Second
 	default:
-		return nil, api.Errorf(api.CodeUsage, hint, "%q is not the address of an agent", endpoint)
+		return nil, api.Errorf(api.CodeUsage, hint, "invalid agent address %q", endpoint)
 	}
 	return c, nil
 }
 
-// Endpoint is the address that the client was made with.
+// Endpoint returns the address that was passed to New.
 func (c *Client) Endpoint() string { return c.endpoint }
 
 // Close closes idle connections.
@@ -73,7 +73,7 @@ func (c *Client) Call(ctx context.Context, route api.Route, in, out any) error {
 	if in != nil {
 		b, err := json.Marshal(in)
 		if err != nil {
-			return api.Errorf(api.CodeFailed, "", "the request cannot be written as JSON: %v", err)
+			return api.Errorf(api.CodeFailed, "", "failed to encode the request: %v", err)
 		}
 		body = bytes.NewReader(b)
 	}
@@ -87,16 +87,16 @@ func (c *Client) send(ctx context.Context, route api.Route, media api.MediaType,
 	}
 	defer resp.Body.Close()
 	if out == nil {
-		_, _ = io.Copy(io.Discard, resp.Body) // so that the connection is used again
+		_, _ = io.Copy(io.Discard, resp.Body) // drain the body so that the connection is reused
 		return nil
 	}
 	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
-		return c.failure(ctx, fmt.Errorf("its answer cannot be read: %w", err))
+		return c.transportError(ctx, fmt.Errorf("failed to decode the response: %w", err))
 	}
 	return nil
 }
 
-// do returns a response with a good status; the caller closes its body.
+// do sends a request and returns a 2xx response. The caller must close its body.
 func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, body io.Reader) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, route.Method(), c.base+route.Path(), body)
 	if err != nil {
@@ -107,17 +107,17 @@ func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, b
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.failure(ctx, err)
+		return nil, c.transportError(ctx, err)
 	}
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()
-		return nil, c.refusal(resp)
+		return nil, c.responseError(resp)
 	}
 	return resp, nil
 }
 
-// refusal reads the Error of a bad status.
-func (c *Client) refusal(resp *http.Response) error {
+// responseError returns the error in a non-2xx response.
+func (c *Client) responseError(resp *http.Response) error {
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	e := &api.Error{}
 	if json.Unmarshal(text, e) == nil && e.Message != "" {
@@ -126,19 +126,19 @@ func (c *Client) refusal(resp *http.Response) error {
 		}
 		return e
 	}
-	said := strings.TrimSpace(string(text))
-	if said == "" {
-		said = "nothing more"
+	message := strings.TrimSpace(string(text))
+	if message == "" {
+		message = "(empty body)"
 	}
 	hint := ""
 	if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-		hint = "it may be of another version"
+		hint = "check that the client and the agent have the same version"
 	}
-	return api.Errorf(api.CodeFailed, hint, "the agent at %s answered %s: %s", c.endpoint, resp.Status, said)
+	return api.Errorf(api.CodeFailed, hint, "the agent at %s answered %s: %s", c.endpoint, resp.Status, message)
 }
 
-// failure turns an error of the connection into one sentence.
-func (c *Client) failure(ctx context.Context, err error) error {
+// transportError converts a connection error to an *api.Error.
+func (c *Client) transportError(ctx context.Context, err error) error {
 	var unknownCA *tls.CertificateVerificationError
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
@@ -148,11 +148,11 @@ func (c *Client) failure(ctx context.Context, err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
 		return api.Errorf(api.CodeFailed, "start it with `vzcluster agent` or set VZCLUSTER_HOST", "no agent answers at %s", c.endpoint)
 	case errors.Is(err, fs.ErrPermission):
-		return api.Errorf(api.CodeDenied, "be root or a member of the group vzcluster", "the socket at %s may not be opened", c.endpoint)
+		return api.Errorf(api.CodeDenied, "run as root or as a member of the vzcluster group", "no permission to open the socket at %s", c.endpoint)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE), errors.Is(err, net.ErrClosed):
-		return api.Errorf(api.CodeFailed, "look what has become of it, or give the command again", "the agent at %s ended before it answered", c.endpoint)
+		return api.Errorf(api.CodeFailed, "check whether the command took effect, and retry if it did not", "the agent at %s closed the connection before it answered", c.endpoint)
 	case errors.As(err, &unknownCA):
-		return api.Errorf(api.CodeDenied, "use the identity of a member of its cluster", "the agent at %s is not trusted: %v", c.endpoint, unknownCA.Err)
+		return api.Errorf(api.CodeDenied, "use the certificate of a host in its cluster", "the agent at %s is not trusted: %v", c.endpoint, unknownCA.Err)
 	}
 	if ue := (*url.Error)(nil); errors.As(err, &ue) {
 		err = ue.Err
@@ -160,171 +160,173 @@ func (c *Client) failure(ctx context.Context, err error) error {
 	return api.Errorf(api.CodeFailed, "", "the agent at %s: %v", c.endpoint, err)
 }
 
-// get is Call for the many routes that answer with one value.
-func get[T any](ctx context.Context, c *Client, route api.Route, in any) (T, error) {
+// call is like Call, but returns the response.
+func call[T any](ctx context.Context, c *Client, route api.Route, in any) (T, error) {
 	var out T
 	err := c.Call(ctx, route, in, &out)
 	return out, err
 }
 
-// Status returns the cluster as the asked agent sees it.
+// Status returns an overview of the cluster.
 func (c *Client) Status(ctx context.Context) (api.Status, error) {
-	return get[api.Status](ctx, c, api.RouteStatus, nil)
+	return call[api.Status](ctx, c, api.RouteStatus, nil)
 }
 
-// Init makes the asked host the first of a new cluster.
+// Init creates a cluster with the agent's host as its first member.
 func (c *Client) Init(ctx context.Context, r api.InitRequest) (api.Status, error) {
-	return get[api.Status](ctx, c, api.RouteInit, r)
+	return call[api.Status](ctx, c, api.RouteInit, r)
 }
 
-// Join makes the asked host join a cluster.
+// Join joins the agent's host to a cluster.
 func (c *Client) Join(ctx context.Context, r api.JoinRequest) (api.Status, error) {
-	return get[api.Status](ctx, c, api.RouteJoin, r)
+	return call[api.Status](ctx, c, api.RouteJoin, r)
 }
 
 // Tokens lists the join tokens, without their secrets.
 func (c *Client) Tokens(ctx context.Context) ([]api.Token, error) {
-	return get[[]api.Token](ctx, c, api.RouteTokens, nil)
+	return call[[]api.Token](ctx, c, api.RouteTokens, nil)
 }
 
-// CreateToken makes a join token; a ttl of 0 means one hour.
+// CreateToken creates a join token. A ttl of 0 means one hour.
 func (c *Client) CreateToken(ctx context.Context, ttl time.Duration) (api.TokenReply, error) {
-	return get[api.TokenReply](ctx, c, api.RouteTokenCreate, api.TokenRequest{TTL: ttl})
+	return call[api.TokenReply](ctx, c, api.RouteTokenCreate, api.TokenRequest{TTL: ttl})
 }
 
-// RevokeToken makes a token worthless.
+// RevokeToken revokes a join token.
 func (c *Client) RevokeToken(ctx context.Context, id string) error {
 	return c.Call(ctx, api.RouteTokenRevoke.With(id), nil, nil)
 }
 
-// Hosts lists the hosts by name.
+// Hosts lists the hosts, sorted by name.
 func (c *Client) Hosts(ctx context.Context) ([]api.Host, error) {
-	return get[[]api.Host](ctx, c, api.RouteHosts, nil)
+	return call[[]api.Host](ctx, c, api.RouteHosts, nil)
 }
 
 // SetHostState cordons or activates a host.
 func (c *Client) SetHostState(ctx context.Context, host string, state cluster.HostState) (api.Host, error) {
-	return get[api.Host](ctx, c, api.RouteHostState.With(host), api.HostStateRequest{State: state})
+	return call[api.Host](ctx, c, api.RouteHostState.With(host), api.HostStateRequest{State: state})
 }
 
-// Drain moves everything off a host; it returns the operation that does so, or with DryRun the plan.
+// Drain starts to migrate all containers off a host and returns the operation. With DryRun it only returns the plan.
 func (c *Client) Drain(ctx context.Context, host string, r api.PlanRequest) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RouteDrain.With(host), r)
+	return call[api.Operation](ctx, c, api.RouteDrain.With(host), r)
 }
 
-// Consolidate frees hosts; it returns the operation that does so, or with DryRun the plan.
+// Consolidate starts to pack containers onto fewer hosts and returns the operation. With DryRun it only returns the
+// plan.
 func (c *Client) Consolidate(ctx context.Context, r api.PlanRequest) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RouteConsolidate, r)
+	return call[api.Operation](ctx, c, api.RouteConsolidate, r)
 }
 
-// Stop ends a drain or a consolidation: the move that is under way is finished, no other one begins.
+// StopOperation stops a plan. Running migrations finish, and no new ones start.
 func (c *Client) Stop(ctx context.Context, id string) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RouteOperationStop.With(id), nil)
+	return call[api.Operation](ctx, c, api.RouteOperationStop.With(id), nil)
 }
 
 // Place explains where a container would be created.
 func (c *Client) Place(ctx context.Context, r api.CreateRequest) (api.PlaceReply, error) {
-	return get[api.PlaceReply](ctx, c, api.RoutePlace, r)
+	return call[api.PlaceReply](ctx, c, api.RoutePlace, r)
 }
 
-// Capacity counts how many more containers of a shape fit.
+// Capacity counts how many more containers like r fit.
 func (c *Client) Capacity(ctx context.Context, r api.CreateRequest) (api.CapacityReply, error) {
-	return get[api.CapacityReply](ctx, c, api.RouteCapacity, r)
+	return call[api.CapacityReply](ctx, c, api.RouteCapacity, r)
 }
 
-// WhatIf says what the loss of a host would mean.
+// WhatIf predicts the effect of losing a host.
 func (c *Client) WhatIf(ctx context.Context, host string) (api.WhatIfReply, error) {
-	return get[api.WhatIfReply](ctx, c, api.RouteWhatIf.With(host), nil)
+	return call[api.WhatIfReply](ctx, c, api.RouteWhatIf.With(host), nil)
 }
 
-// Containers lists the containers by CTID.
+// Containers lists the containers, sorted by CTID.
 func (c *Client) Containers(ctx context.Context) ([]api.Container, error) {
-	return get[[]api.Container](ctx, c, api.RouteContainers, nil)
+	return call[[]api.Container](ctx, c, api.RouteContainers, nil)
 }
 
-// List lists the containers by CTID, with what a table shows of them.
+// List is like Containers, but returns only summaries.
 func (c *Client) List(ctx context.Context) ([]api.Listed, error) {
-	return get[[]api.Listed](ctx, c, api.RouteList, nil)
+	return call[[]api.Listed](ctx, c, api.RouteList, nil)
 }
 
 // Container returns one container, by CTID or name.
 func (c *Client) Container(ctx context.Context, ct string) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteContainer.With(ct), nil)
+	return call[api.Container](ctx, c, api.RouteContainer.With(ct), nil)
 }
 
-// Create creates a container, and starts it if asked to; it returns when that is decided, not when it runs.
+// Create creates a container, and starts it if r.Start is set. It returns after the commit, without waiting for the
+// start.
 func (c *Client) Create(ctx context.Context, r api.CreateRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteCreate, r)
+	return call[api.Container](ctx, c, api.RouteCreate, r)
 }
 
-// CreateMany creates many containers as one plan, all or none; it returns when that is decided.
+// CreateMany creates several containers, all or none. It returns after the commit.
 func (c *Client) CreateMany(ctx context.Context, r api.CreateManyRequest) ([]api.Created, error) {
-	return get[[]api.Created](ctx, c, api.RouteCreateMany, r)
+	return call[[]api.Created](ctx, c, api.RouteCreateMany, r)
 }
 
-// Set changes limits, names and labels of a container.
+// Set changes the settings of a container.
 func (c *Client) Set(ctx context.Context, ct string, r api.SetRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteSet.With(ct), r)
+	return call[api.Container](ctx, c, api.RouteSet.With(ct), r)
 }
 
 // Action starts, stops, restarts, suspends, resumes or destroys a container and waits for the outcome.
 func (c *Client) Action(ctx context.Context, ct, action string, r api.ActionRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteAction.With(ct, action), r)
+	return call[api.Container](ctx, c, api.RouteAction.With(ct, action), r)
 }
 
-// Trash lists the containers that were destroyed and can be brought back.
+// Trash lists the destroyed containers that can still be restored.
 func (c *Client) Trash(ctx context.Context) ([]api.Container, error) {
-	return get[[]api.Container](ctx, c, api.RouteTrash, nil)
+	return call[[]api.Container](ctx, c, api.RouteTrash, nil)
 }
 
-// Restore takes a container out of the trash.
+// Restore restores a container from the trash.
 func (c *Client) Restore(ctx context.Context, ct string, r api.RestoreRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteTrashRestore.With(ct), r)
+	return call[api.Container](ctx, c, api.RouteTrashRestore.With(ct), r)
 }
 
-// Snapshot keeps what a container is now.
+// Snapshot creates a snapshot of a container.
 func (c *Client) Snapshot(ctx context.Context, ct string, r api.SnapshotRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteSnapshotCreate.With(ct), r)
+	return call[api.Container](ctx, c, api.RouteSnapshotCreate.With(ct), r)
 }
 
-// Switch makes a container what it was at a snapshot.
+// SwitchSnapshot restores a container to a snapshot.
 func (c *Client) Switch(ctx context.Context, ct, name string, r api.SwitchRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteSnapshotSwitch.With(ct, name), r)
+	return call[api.Container](ctx, c, api.RouteSnapshotSwitch.With(ct, name), r)
 }
 
-// DropSnapshot deletes a snapshot.
+// DeleteSnapshot deletes a snapshot.
 func (c *Client) DropSnapshot(ctx context.Context, ct, name string) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteSnapshotDelete.With(ct, name), nil)
+	return call[api.Container](ctx, c, api.RouteSnapshotDelete.With(ct, name), nil)
 }
 
-// Clone makes another container with the same content and returns it.
+// Clone copies a container and returns the copy.
 func (c *Client) Clone(ctx context.Context, ct string, r api.CloneRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteClone.With(ct), r)
+	return call[api.Container](ctx, c, api.RouteClone.With(ct), r)
 }
 
-// Replicate makes a replica of a container, or brings one up to date, and returns it.
+// Replicate creates or updates a replica of a container, and returns the replica.
 func (c *Client) Replicate(ctx context.Context, ct string, r api.ReplicateRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteReplicate.With(ct), r)
+	return call[api.Container](ctx, c, api.RouteReplicate.With(ct), r)
 }
 
-// Reinstall has a container begin again from a template.
+// Reinstall resets a container's files to a template.
 func (c *Client) Reinstall(ctx context.Context, ct string, r api.ReinstallRequest) (api.Container, error) {
-	return get[api.Container](ctx, c, api.RouteReinstall.With(ct), r)
+	return call[api.Container](ctx, c, api.RouteReinstall.With(ct), r)
 }
 
-// Migrate starts the migration of a container; follow it with Operation.
+// Migrate starts a migration. Use Operation or Watch to wait for it.
 func (c *Client) Migrate(ctx context.Context, ct string, r api.MigrateRequest) (api.Operation, error) {
 	r.CheckOnly = false
-	return get[api.Operation](ctx, c, api.RouteMigrate.With(ct), r)
+	return call[api.Operation](ctx, c, api.RouteMigrate.With(ct), r)
 }
 
-// Check tells whether a container could be migrated, and what blocks it.
+// Preflight checks whether a container can be migrated, and returns what blocks it.
 func (c *Client) Check(ctx context.Context, ct string, r api.MigrateRequest) (api.Verdict, error) {
 	r.CheckOnly = true
-	return get[api.Verdict](ctx, c, api.RouteMigrate.With(ct), r)
+	return call[api.Verdict](ctx, c, api.RouteMigrate.With(ct), r)
 }
 
-// Logs copies a container's boot log to w; with follow it goes on until the context ends or the container stops.
+// Logs copies a container's boot log to w. With follow, it continues until ctx is done or the container stops.
 func (c *Client) Logs(ctx context.Context, ct string, follow bool, w io.Writer) error {
 	q := url.Values{}
 	if follow {
@@ -340,39 +342,39 @@ func (c *Client) copyLog(ctx context.Context, route api.Route, w io.Writer) erro
 	}
 	defer resp.Body.Close()
 	if _, err := io.Copy(w, resp.Body); err != nil {
-		return c.failure(ctx, fmt.Errorf("the log broke off: %w", err))
+		return c.transportError(ctx, fmt.Errorf("failed to copy the log: %w", err))
 	}
 	return nil
 }
 
-// Templates lists the templates by name.
+// Templates lists the templates, sorted by name.
 func (c *Client) Templates(ctx context.Context) ([]api.Template, error) {
-	return get[[]api.Template](ctx, c, api.RouteTemplates, nil)
+	return call[[]api.Template](ctx, c, api.RouteTemplates, nil)
 }
 
 // Template returns one template.
 func (c *Client) Template(ctx context.Context, name string) (api.Template, error) {
-	return get[api.Template](ctx, c, api.RouteTemplate.With(name), nil)
+	return call[api.Template](ctx, c, api.RouteTemplate.With(name), nil)
 }
 
-// PutTemplate streams an archive (tar, maybe compressed) to the cluster and returns the template that it became.
+// PutTemplate uploads a tar archive, which may be compressed, as a template.
 func (c *Client) PutTemplate(ctx context.Context, name string, params url.Values, archive io.Reader) (api.Template, error) {
 	var out api.Template
-	from := &source{Reader: archive}
+	from := &errorRecorder{Reader: archive}
 	err := c.send(ctx, api.RouteTemplatePut.With(name).Query(params), api.MediaTar, from, &out)
-	if why := from.err.Load(); err != nil && ctx.Err() == nil && why != nil { // what the agent says of half an archive is no help
+	if why := from.err.Load(); err != nil && ctx.Err() == nil && why != nil { // the read error is more useful than the agent's complaint about a truncated archive
 		err = api.Errorf(api.CodeFailed, "", "%v", *why)
 	}
 	return out, err
 }
 
-// source remembers why it could not be read to its end.
-type source struct {
+// errorRecorder is a reader that records its read error.
+type errorRecorder struct {
 	io.Reader
 	err atomic.Pointer[error]
 }
 
-func (s *source) Read(p []byte) (int, error) {
+func (s *errorRecorder) Read(p []byte) (int, error) {
 	n, err := s.Reader.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
 		s.err.Store(&err)
@@ -380,77 +382,77 @@ func (s *source) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// DropTemplate removes a template that no container uses.
+// DeleteTemplate deletes a template that no container uses.
 func (c *Client) DropTemplate(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteTemplateDelete.With(name), nil, nil)
 }
 
 // Networks lists the networks, the default one first.
 func (c *Client) Networks(ctx context.Context) ([]api.Network, error) {
-	return get[[]api.Network](ctx, c, api.RouteNetworks, nil)
+	return call[[]api.Network](ctx, c, api.RouteNetworks, nil)
 }
 
-// AddNetwork makes a network; parts of its pools that are empty are filled in.
+// CreateNetwork creates a network. Empty fields of its pools get defaults.
 func (c *Client) AddNetwork(ctx context.Context, n api.Network) (api.Network, error) {
-	return get[api.Network](ctx, c, api.RouteNetworkCreate, n)
+	return call[api.Network](ctx, c, api.RouteNetworkCreate, n)
 }
 
-// DropNetwork removes a network that no container is in.
+// DeleteNetwork deletes a network that no container uses.
 func (c *Client) DropNetwork(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteNetworkDelete.With(name), nil, nil)
 }
 
-// AddPool gives a network addresses; parts that are empty are filled in.
+// AddPool adds an address pool to a network. Empty fields get defaults.
 func (c *Client) AddPool(ctx context.Context, network string, p cluster.AddressPool) (api.Network, error) {
-	return get[api.Network](ctx, c, api.RouteNetworkAddPool.With(network), p)
+	return call[api.Network](ctx, c, api.RouteNetworkAddPool.With(network), p)
 }
 
-// Operations lists the operations by their start.
+// Operations lists the operations, sorted by start time.
 func (c *Client) Operations(ctx context.Context) ([]api.Operation, error) {
-	return get[[]api.Operation](ctx, c, api.RouteOperations, nil)
+	return call[[]api.Operation](ctx, c, api.RouteOperations, nil)
 }
 
-// Operation returns an operation: at once when it is final, or else after wait (whole seconds, 0: at once).
+// Operation returns an operation. It waits up to wait, rounded down to seconds, for the operation to finish.
 func (c *Client) Operation(ctx context.Context, id string, wait time.Duration) (api.Operation, error) {
 	q := url.Values{}
 	if wait > 0 {
 		q.Set("wait", strconv.Itoa(int(wait.Seconds())))
 	}
-	return get[api.Operation](ctx, c, api.RouteOperation.With(id).Query(q), nil)
+	return call[api.Operation](ctx, c, api.RouteOperation.With(id).Query(q), nil)
 }
 
-// Watch returns an operation with how far it is, when it has ended or after wait.
+// Watch is like Operation, but includes the progress and does not round wait.
 func (c *Client) Watch(ctx context.Context, id string, wait time.Duration) (api.Operation, error) {
 	q := url.Values{"progress": {"1"}}
 	if wait > 0 {
 		q.Set("wait", strconv.FormatFloat(wait.Seconds(), 'f', -1, 64))
 	}
-	return get[api.Operation](ctx, c, api.RouteOperation.With(id).Query(q), nil)
+	return call[api.Operation](ctx, c, api.RouteOperation.With(id).Query(q), nil)
 }
 
-// OperationLog copies what CRIU wrote about a migration that failed, on both hosts, to w.
+// OperationLog copies both hosts' CRIU logs of a failed migration to w.
 func (c *Client) OperationLog(ctx context.Context, id string, w io.Writer) error {
 	return c.copyLog(ctx, api.RouteOperationLog.With(id), w)
 }
 
-// Shutdown suspends or stops what runs on the asked host, which is going down.
+// Shutdown suspends or stops the containers on the agent's host before the host shuts down.
 func (c *Client) Shutdown(ctx context.Context, r api.ShutdownRequest) (api.ShutdownReply, error) {
-	return get[api.ShutdownReply](ctx, c, api.RouteShutdown, r)
+	return call[api.ShutdownReply](ctx, c, api.RouteShutdown, r)
 }
 
-// Doctor returns what the asked host has and lacks.
+// Doctor checks the requirements of the agent's host.
 func (c *Client) Doctor(ctx context.Context) ([]api.Finding, error) {
-	return get[[]api.Finding](ctx, c, api.RouteDoctor, nil)
+	return call[[]api.Finding](ctx, c, api.RouteDoctor, nil)
 }
 
-// Collect deletes the copies of templates that their hosts do not need.
+// TemplateGC deletes the template copies that their hosts do not need.
 func (c *Client) Collect(ctx context.Context, r api.CollectRequest) (api.CollectResult, error) {
 	var out api.CollectResult
 	err := c.Call(ctx, api.RouteTemplateGC, r, &out)
 	return out, err
 }
 
-// LimitEvents returns which limits were met, by all containers or by one, the latest last.
+// LimitEvents lists the limits that a container hit, oldest first. An empty ct means all containers.
 func (c *Client) LimitEvents(ctx context.Context, ct string) ([]api.LimitEvent, error) {
 	var out []api.LimitEvent
 	q := url.Values{}
@@ -461,28 +463,29 @@ func (c *Client) LimitEvents(ctx context.Context, ct string) ([]api.LimitEvent, 
 	return out, err
 }
 
-// Beans counts what a container uses and how often it met a limit.
+// Beancounters returns a container's resource usage and how often it hit each limit.
 func (c *Client) Beans(ctx context.Context, ct string) ([]api.Bean, error) {
-	return get[[]api.Bean](ctx, c, api.RouteBeancounters.With(ct), nil)
+	return call[[]api.Bean](ctx, c, api.RouteBeancounters.With(ct), nil)
 }
 
-// Mount mounts the root of a stopped container on its host, or one of its snapshots, read-only.
+// Mount mounts a stopped container's root file system on its host. If snapshot is set, it mounts that snapshot
+// read-only.
 func (c *Client) Mount(ctx context.Context, ct, snapshot string) (r api.MountReply, err error) {
 	return r, c.Call(ctx, api.RouteMount.With(ct), api.MountRequest{Snapshot: snapshot}, &r)
 }
 
-// Umount takes away what Mount has mounted (idempotent).
+// Unmount undoes Mount. It is idempotent.
 func (c *Client) Umount(ctx context.Context, ct, snapshot string) error {
 	return c.Call(ctx, api.RouteUnmount.With(ct), api.MountRequest{Snapshot: snapshot}, nil)
 }
 
-// SetScript gives a container an action script; one without a text takes it away.
+// SetScript sets an action script of a container. A script without text deletes it.
 func (c *Client) SetScript(ctx context.Context, ct, when string, s cluster.Script) (now api.Container, err error) {
 	return now, c.Call(ctx, api.RouteScript.With(ct, when), s, &now)
 }
 
-// Disk measures what containers take of their hosts' disks, by CTID: the one that is named, or all. Those of hosts that do
-// not answer are missing.
+// Disk returns the disk usage of a container, or of all containers by CTID if ct is empty. It omits containers on hosts
+// that do not answer.
 func (c *Client) Disk(ctx context.Context, ct string) (all []api.Disk, err error) {
 	q := url.Values{}
 	if ct != "" {
@@ -493,12 +496,12 @@ func (c *Client) Disk(ctx context.Context, ct string) (all []api.Disk, err error
 
 // Orphans lists the orphans of all hosts.
 func (c *Client) Orphans(ctx context.Context) (api.OrphanList, error) {
-	return get[api.OrphanList](ctx, c, api.RouteOrphans, nil)
+	return call[api.OrphanList](ctx, c, api.RouteOrphans, nil)
 }
 
-// AdoptOrphan makes a container or volume from an orphan. A refusal changes nothing; see cluster.AdoptOrphan.
+// AdoptOrphan creates a container or volume from an orphan. A refusal changes nothing; see cluster.AdoptOrphan.
 func (c *Client) AdoptOrphan(ctx context.Context, host, id string, o cluster.AdoptOptions) (api.Adoption, error) {
-	return get[api.Adoption](ctx, c, api.RouteOrphanAdopt.With(host, id), o)
+	return call[api.Adoption](ctx, c, api.RouteOrphanAdopt.With(host, id), o)
 }
 
 // RemoveOrphan deletes an orphan permanently.
@@ -506,72 +509,72 @@ func (c *Client) RemoveOrphan(ctx context.Context, host, id string) error {
 	return c.Call(ctx, api.RouteOrphanRemove.With(host, id), nil, nil)
 }
 
-// Rebalance evens out how full hosts are; it returns the operation that does so, or with DryRun the plan.
+// Rebalance starts to even out the hosts' load and returns the operation. With DryRun it only returns the plan.
 func (c *Client) Rebalance(ctx context.Context, r api.PlanRequest) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RouteRebalance, r)
+	return call[api.Operation](ctx, c, api.RouteRebalance, r)
 }
 
-// Maintain drains hosts one after the other, has a hook run on each, and fills it again.
+// Maintain starts a rolling maintenance: it drains each host in turn, runs a hook on it and refills it.
 func (c *Client) Maintain(ctx context.Context, r api.PlanRequest) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RouteMaintain, r)
+	return call[api.Operation](ctx, c, api.RouteMaintain, r)
 }
 
 // ActOnPlan approves, rejects, pauses, resumes or stops a plan.
 func (c *Client) ActOnPlan(ctx context.Context, id, action string) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RoutePlanAction.With(id, action), nil)
+	return call[api.Operation](ctx, c, api.RoutePlanAction.With(id, action), nil)
 }
 
-// SetHost changes what is kept back on a host, its labels, and how it is switched off and on.
+// SetHost changes the reserve, labels and power settings of a host.
 func (c *Client) SetHost(ctx context.Context, host string, r api.HostSetRequest) (api.Host, error) {
-	return get[api.Host](ctx, c, api.RouteHostSet.With(host), r)
+	return call[api.Host](ctx, c, api.RouteHostSet.With(host), r)
 }
 
-// Power parks a host or wakes it.
+// Power powers a host on or off.
 func (c *Client) Power(ctx context.Context, host string, on bool) (api.Host, error) {
-	return get[api.Host](ctx, c, api.RouteHostPower.With(host), api.PowerRequest{On: on})
+	return call[api.Host](ctx, c, api.RouteHostPower.With(host), api.PowerRequest{On: on})
 }
 
-// Leave empties a host and takes it out of the cluster; it returns the operation that does so, or with DryRun the plan.
+// Leave starts to drain a host and remove it, and returns the operation. With DryRun it only returns the plan.
 func (c *Client) Leave(ctx context.Context, host string, r api.PlanRequest) (api.Operation, error) {
-	return get[api.Operation](ctx, c, api.RouteLeave.With(host), r)
+	return call[api.Operation](ctx, c, api.RouteLeave.With(host), r)
 }
 
-// RemoveHost forgets a host that is down, and its containers.
+// RemoveHost removes a dead host and its containers from the cluster.
 func (c *Client) RemoveHost(ctx context.Context, host string) (api.RemovedHost, error) {
-	return get[api.RemovedHost](ctx, c, api.RouteHostRemove.With(host), nil)
+	return call[api.RemovedHost](ctx, c, api.RouteHostRemove.With(host), nil)
 }
 
-// PreviewRemoveHost returns what RemoveHost would drop, and changes nothing.
+// PreviewRemoveHost returns what RemoveHost would delete, and changes nothing.
 func (c *Client) PreviewRemoveHost(ctx context.Context, host string) (api.RemovedHost, error) {
-	return get[api.RemovedHost](ctx, c, api.RouteHostRemovePreview.With(host), nil)
+	return call[api.RemovedHost](ctx, c, api.RouteHostRemovePreview.With(host), nil)
 }
 
-// Settings returns how the cluster places containers and what it does by itself.
+// Settings returns the cluster's placement policy and automation settings.
 func (c *Client) Settings(ctx context.Context) (api.Settings, error) {
-	return get[api.Settings](ctx, c, api.RouteSettings, nil)
+	return call[api.Settings](ctx, c, api.RouteSettings, nil)
 }
 
-// WriteSettings replaces them.
+// UpdateSettings replaces the cluster's settings.
 func (c *Client) WriteSettings(ctx context.Context, s api.Settings) (api.Settings, error) {
-	return get[api.Settings](ctx, c, api.RouteSettingsUpdate, s)
+	return call[api.Settings](ctx, c, api.RouteSettingsUpdate, s)
 }
 
 // Processes lists the processes of a running container.
 func (c *Client) Processes(ctx context.Context, ct string) ([]api.Running, error) {
-	return get[[]api.Running](ctx, c, api.RouteProcesses.With(ct), nil)
+	return call[[]api.Running](ctx, c, api.RouteProcesses.With(ct), nil)
 }
 
-// Which says which container of the asked host a process belongs to.
+// ProcessOwner finds the container that a process on the agent's host belongs to.
 func (c *Client) Which(ctx context.Context, pid int) (api.Which, error) {
-	return get[api.Which](ctx, c, api.RouteProcessOwner.With(pid), nil)
+	return call[api.Which](ctx, c, api.RouteProcessOwner.With(pid), nil)
 }
 
-// Stats returns what the running containers use, by CTID. Those of hosts that do not answer are missing.
+// Stats returns the usage of the running containers, sorted by CTID. It omits containers on hosts that do not answer.
 func (c *Client) Stats(ctx context.Context) ([]api.Stats, error) {
-	return get[[]api.Stats](ctx, c, api.RouteStats, nil)
+	return call[[]api.Stats](ctx, c, api.RouteStats, nil)
 }
 
-// UsageHistory returns what a container used during the last day.
+// UsageHistory returns a container's usage over the last day.
 func (c *Client) UsageHistory(ctx context.Context, ct string) (api.UsageHistory, error) {
-	return get[api.UsageHistory](ctx, c, api.RouteUsageHistory.With(ct), nil)
+	return call[api.UsageHistory](ctx, c, api.RouteUsageHistory.With(ct), nil)
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// serve answers on a unix socket and returns a client of it.
+// serve serves h on a Unix socket and returns a client for it.
 func serve(t *testing.T, h http.Handler) *client.Client {
 	t.Helper()
 	sock := filepath.Join(t.TempDir(), "agent.sock")
@@ -158,10 +158,10 @@ func TestErrorsKeepTheirCode(t *testing.T) {
 	}
 	_, err = c.Hosts(t.Context())
 	if api.CodeOf(err) != api.CodeFailed || !strings.Contains(err.Error(), "answered 404 Not Found: page not found") {
-		t.Errorf("a page that is no Error: %v", err)
+		t.Errorf("a response that is not an Error: %v", err)
 	}
-	if _, err = c.Tokens(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot be read") {
-		t.Errorf("an answer that is no JSON: %v", err)
+	if _, err = c.Tokens(t.Context()); err == nil || !strings.Contains(err.Error(), "failed to decode") {
+		t.Errorf("a response that is not JSON: %v", err)
 	}
 }
 
@@ -230,8 +230,8 @@ func TestHTTPS(t *testing.T) {
 	}
 }
 
-// upper is a session that answers its input in capitals on stdout, tells its arguments and sizes on stderr, and exits
-// with 42 at the end of the input.
+// upper is a fake exec session. It copies stdin to stdout in upper case, prints its arguments and terminal sizes to
+// stderr, and exits with 42 at EOF.
 func upper(t *testing.T) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, nil)
@@ -300,7 +300,7 @@ func TestExecWithoutInputAndWithSizes(t *testing.T) {
 	if code, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"x"}}, client.Streams{Stdout: io.Discard, Stderr: io.Discard}); err != nil || code != 42 {
 		t.Errorf("no input: code %d, %v", code, err)
 	}
-	// The input ends only when the size has come back.
+	// Close stdin only after the size has been echoed.
 	r, w := io.Pipe()
 	sizes := make(chan api.Resize, 1)
 	sizes <- api.Resize{Rows: 24, Cols: 80}
@@ -315,9 +315,8 @@ func TestExecWithoutInputAndWithSizes(t *testing.T) {
 	}
 }
 
-// TestExecFollows: a command whose connection ends goes on with the next one, which gets the input that is not inside yet,
-// and only that.
-func TestExecFollows(t *testing.T) {
+// After a lost connection, the next one must get exactly the unacknowledged input.
+func TestExecReconnects(t *testing.T) {
 	var session string
 	connection := 0
 	c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -333,7 +332,8 @@ func TestExecFollows(t *testing.T) {
 		if err != nil || json.Unmarshal(first, &e) != nil {
 			t.Errorf("%v: %s", err, first)
 		}
-		// The container has left before it began, is left in the middle, its host dies, and there it ends.
+		// The four connections: the container migrates before the command starts, it migrates during the command, its
+		// host dies, and the command exits.
 		if connection == 2 {
 			session = e.Session
 		}
@@ -389,7 +389,7 @@ func TestExecFails(t *testing.T) {
 	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"missing"}}, s); err == nil || err.Error() != "there is no missing" {
 		t.Errorf("an error at the end: %v", err)
 	}
-	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"vanish"}}, s); err == nil || !strings.Contains(err.Error(), "the exec session broke") {
+	if _, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"vanish"}}, s); err == nil || !strings.Contains(err.Error(), "the exec session was lost") {
 		t.Errorf("a session that breaks: %v", err)
 	}
 	refusing := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -401,8 +401,8 @@ func TestExecFails(t *testing.T) {
 	}
 }
 
-// An agent that ends while it is asked leaves it open what has become of the request.
-func TestAgentThatEnds(t *testing.T) {
+// If the agent exits during a request, the error must say that the outcome is unknown.
+func TestAgentExitsDuringRequest(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer s.Close()
 	socket := filepath.Join(t.TempDir(), "s")
@@ -415,19 +415,19 @@ func TestAgentThatEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "the agent at unix://" + socket + " ended before it answered; look what has become of it, or give the command again"
+	want := "the agent at unix://" + socket + " closed the connection before it answered; check whether the command took effect, and retry if it did not"
 	if _, err := c.Create(t.Context(), api.CreateRequest{}); err == nil || err.Error() != want {
-		t.Errorf("it says %v", err)
+		t.Errorf("got %v", err)
 	}
-	for range 20 { // it depends on the moment how the connection breaks
+	for range 20 { // how the connection breaks depends on timing
 		if _, err := c.PutTemplate(t.Context(), "x", nil, rand.Reader); err == nil || err.Error() != want {
-			t.Fatalf("while it is sent something it says %v", err)
+			t.Fatalf("during an upload: got %v", err)
 		}
 	}
 }
 
-// A template whose source cannot be read to its end says why, whatever the agent makes of the half.
-func TestSourceOfATemplateFails(t *testing.T) {
+// A read error during an upload takes precedence over the agent's error.
+func TestPutTemplateReadError(t *testing.T) {
 	c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.WriteHeader(http.StatusBadRequest)
@@ -436,6 +436,6 @@ func TestSourceOfATemplateFails(t *testing.T) {
 	half := io.MultiReader(strings.NewReader("TAR"), iotest.ErrReader(errors.New("/srv/root was changed while it was read")))
 	_, err := c.PutTemplate(t.Context(), "x", nil, half)
 	if err == nil || err.Error() != "/srv/root was changed while it was read" {
-		t.Errorf("it says %v", err)
+		t.Errorf("got %v", err)
 	}
 }

@@ -17,26 +17,26 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// Streams are the ends of an exec session on the caller's side.
+// Streams are the caller's side of an exec session.
 type Streams struct {
-	Stdin          io.Reader // nil: the process sees the end of its input at once
+	Stdin          io.Reader // nil: the process reads EOF immediately
 	Stdout, Stderr io.Writer
-	Resize         <-chan api.Resize // of the terminal; may be nil
-	Signals        <-chan os.Signal  // for the process; may be nil
+	Resize         <-chan api.Resize // new terminal sizes; may be nil
+	Signals        <-chan os.Signal  // forwarded to the process; may be nil
 }
 
-// Of a session whose connection broke.
+// Reconnection of an exec session.
 const (
-	execReturn = 20 * time.Second // for which it is looked for
-	execPause  = 100 * time.Millisecond
+	reconnectTimeout = 20 * time.Second
+	reconnectDelay   = 100 * time.Millisecond
 )
 
-// Exec runs a process in a container and returns its exit code. The error is for sessions that could not start or
-// broke, never for what the process returned. It returns as soon as the process has ended; a Read of Stdin that is
-// under way then is abandoned.
+// Exec runs a process in a container and returns its exit code. An error means that the session could not start or was
+// lost, never that the process failed. Exec returns as soon as the process exits, and abandons any pending Read of
+// Stdin.
 //
-// The session goes on when the container moves, and when its host's agent or the one that is asked here is restarted: then it is found
-// again, and what was on its way inside is sent once more.
+// The session survives a migration of the container and a restart of the agents involved. Exec then reattaches and
+// resends the unacknowledged input.
 func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (int, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -50,10 +50,10 @@ func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (in
 		}
 	}()
 	go out.listen(ctx, s)
-	var lost time.Time // when the session was; zero: it was not
+	var lost time.Time // when the connection was lost; zero if it was not
 	for {
 		begun := time.Now()
-		exit, err := c.attend(ctx, ct, &e, s, out)
+		exit, err := c.execOnce(ctx, ct, &e, s, out)
 		if err == nil && exit.Error != nil {
 			err = exit.Error
 		}
@@ -62,9 +62,9 @@ func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (in
 		case errors.Is(context.Cause(ctx), ErrDetached):
 			return 0, ErrDetached
 		case ctx.Err() != nil:
-			return 0, c.failure(ctx, ctx.Err())
+			return 0, c.transportError(ctx, ctx.Err())
 		case errors.Is(err, errSession):
-			return 0, c.failure(ctx, err)
+			return 0, c.transportError(ctx, err)
 		case exit.Lost:
 			return 0, err
 		case err == nil && !exit.Moved && !exit.Again:
@@ -72,43 +72,44 @@ func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (in
 		case is && lost.IsZero():
 			return 0, refused
 		case is && refused.Code == api.CodeNotFound:
-			return 0, api.Errorf(api.CodeFailed, "", "the exec session broke off, and its command is gone: it has ended meanwhile, or its container was started again")
-		case lost.IsZero(), !is && time.Since(begun) > time.Second: // it had been found again
+			return 0, api.Errorf(api.CodeFailed, "", "the exec session was lost: its command has exited, or its container was restarted")
+		case lost.IsZero(), !is && time.Since(begun) > time.Second: // a reattached connection was lost again
 			lost = time.Now()
-		case time.Since(lost) > execReturn && is:
-			return 0, api.Errorf(refused.Code, refused.Hint, "the exec session broke off: %s", refused.Message)
-		case time.Since(lost) > execReturn:
-			return 0, api.Errorf(api.CodeFailed, "see 'vzcluster status'", "the exec session broke off: the container's host cannot be reached any more")
+		case time.Since(lost) > reconnectTimeout && is:
+			return 0, api.Errorf(refused.Code, refused.Hint, "the exec session was lost: %s", refused.Message)
+		case time.Since(lost) > reconnectTimeout:
+			return 0, api.Errorf(api.CodeFailed, "see 'vzcluster status'", "the exec session was lost: the container's host is unreachable")
 		}
 		e.Attach = e.Attach || !exit.Again
 		select {
 		case <-ctx.Done():
-		case <-time.After(execPause):
+		case <-time.After(reconnectDelay):
 		}
 	}
 }
 
-// ErrDetached is returned by a Read of Stdin to leave the session, and then by Exec.
+// ErrDetached is the error that Stdin returns to detach from a session. Exec then returns it too.
 var ErrDetached = errors.New("detached")
 
-// errSession is for what no other connection makes better.
-var errSession = errors.New("the exec session broke")
+// errSession wraps failures that reconnecting cannot fix.
+var errSession = errors.New("the exec session failed")
 
-// attend is one connection of a session. An Error is from an agent; others say that the connection broke.
-func (c *Client) attend(ctx context.Context, ct string, e *api.Exec, s Streams, out *outbox) (exit api.ExecExit, err error) {
+// execOnce runs one connection of a session. An *api.Error means that the connection was refused or not established.
+// Other errors mean that it broke.
+func (c *Client) execOnce(ctx context.Context, ct string, e *api.Exec, s Streams, out *outbox) (exit api.ExecExit, err error) {
 	ws, resp, err := websocket.Dial(ctx, c.base+api.RouteExec.With(ct).Path(), &websocket.DialOptions{HTTPClient: c.http})
 	if err != nil {
 		if resp != nil && resp.StatusCode/100 != 2 && resp.StatusCode != 101 {
-			return exit, c.refusal(resp)
+			return exit, c.responseError(resp)
 		}
-		return exit, c.failure(ctx, err)
+		return exit, c.transportError(ctx, err)
 	}
 	defer ws.CloseNow()
 	ws.SetReadLimit(api.MaxExecMessage)
-	e.Given = out.inside()
+	e.Given = out.ackedBytes()
 	first, err := json.Marshal(e)
 	if err != nil {
-		return exit, fmt.Errorf("%w: the command cannot be written as JSON: %w", errSession, err)
+		return exit, fmt.Errorf("%w: failed to encode the command: %w", errSession, err)
 	}
 	if err := ws.Write(ctx, websocket.MessageText, first); err != nil {
 		return exit, err
@@ -116,7 +117,7 @@ func (c *Client) attend(ctx context.Context, ct string, e *api.Exec, s Streams, 
 	sending, stop := context.WithCancel(ctx)
 	var sender sync.WaitGroup
 	sender.Go(func() { out.send(sending, ws) })
-	defer sender.Wait() // or it could take input away from the next connection
+	defer sender.Wait() // otherwise it could take input meant for the next connection
 	defer stop()
 	if exit, err = receive(ctx, ws, s, out, &e.Got); err == nil {
 		_ = ws.Close(websocket.StatusNormalClosure, "")
@@ -124,7 +125,7 @@ func (c *Client) attend(ctx context.Context, ct string, e *api.Exec, s Streams, 
 	return exit, err
 }
 
-// receive copies output until the last message, and counts it.
+// receive copies output until the last message, and adds its length to *got.
 func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, got *int64) (exit api.ExecExit, err error) {
 	for {
 		kind, msg, err := ws.Read(ctx)
@@ -132,7 +133,7 @@ func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, go
 			return exit, err
 		}
 		if kind != websocket.MessageBinary || len(msg) == 0 {
-			return exit, fmt.Errorf("%w: the agent sent something that is no message of a session", errSession)
+			return exit, fmt.Errorf("%w: the agent sent an invalid message", errSession)
 		}
 		data := msg[1:]
 		if msg[0] == api.ExecStdout || msg[0] == api.ExecStderr {
@@ -145,15 +146,15 @@ func receive(ctx context.Context, ws *websocket.Conn, s Streams, out *outbox, go
 			_, err = s.Stderr.Write(data)
 		case api.ExecTaken:
 			n, _ := strconv.Atoi(string(data))
-			out.taken(n)
+			out.ack(n)
 		case api.ExecDone:
 			if err := json.Unmarshal(data, &exit); err != nil {
-				return exit, fmt.Errorf("%w: its end cannot be read: %w", errSession, err)
+				return exit, fmt.Errorf("%w: failed to decode the exit status: %w", errSession, err)
 			}
 			return exit, nil
 		}
 		if err != nil {
-			return exit, fmt.Errorf("%w: its output cannot be written: %w", errSession, err)
+			return exit, fmt.Errorf("%w: failed to write the output: %w", errSession, err)
 		}
 	}
 }

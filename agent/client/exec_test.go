@@ -19,7 +19,7 @@ type roundTrip func(*http.Request) (*http.Response, error)
 
 func (r roundTrip) RoundTrip(req *http.Request) (*http.Response, error) { return r(req) }
 
-// TestExecGivesUp: a session whose host is lost, which every question takes seconds to find out, ends with an error.
+// Exec must give up on a dead host, even if each attempt takes seconds to fail.
 func TestExecGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asked := 0
@@ -30,7 +30,7 @@ func TestExecGivesUp(t *testing.T) {
 			}
 			ours, theirs := net.Pipe()
 			go func() {
-				_, _ = theirs.Read(make([]byte, 1<<10)) // what is to be run
+				_, _ = theirs.Read(make([]byte, 1<<10)) // the Exec message
 				theirs.Close()
 			}()
 			key := sha1.Sum([]byte(r.Header.Get("Sec-WebSocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
@@ -42,7 +42,7 @@ func TestExecGivesUp(t *testing.T) {
 		defer cancel()
 		begun := time.Now()
 		_, err := c.Exec(ctx, "web", api.Exec{Args: []string{"cat"}}, Streams{Stdout: io.Discard, Stderr: io.Discard})
-		if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "broke off") || took > 2*execReturn {
+		if took := time.Since(begun); err == nil || !strings.Contains(err.Error(), "was lost") || took > 2*reconnectTimeout {
 			t.Errorf("after %s, asked %d times: %v", took, asked, err)
 		}
 	})

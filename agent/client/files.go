@@ -9,7 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// Files hands a file or folder of a container to read, as a tar archive whose names begin with the path's last part.
+// Files downloads a file or directory from a container and passes it to read as a tar archive. The names in the archive
+// start with the last element of path.
 func (c *Client) Files(ctx context.Context, ct, path string, read func(archive io.Reader) error) error {
 	resp, err := c.do(ctx, api.RouteFiles.With(ct).Query(url.Values{"path": {path}}), "", nil)
 	if err != nil {
@@ -18,21 +19,21 @@ func (c *Client) Files(ctx context.Context, ct, path string, read func(archive i
 	defer resp.Body.Close()
 	err = read(resp.Body)
 	if _, rest := io.Copy(io.Discard, resp.Body); rest != nil && err == nil {
-		err = c.failure(ctx, fmt.Errorf("the copy broke off: %w", rest))
+		err = c.transportError(ctx, fmt.Errorf("the copy was interrupted: %w", rest))
 	}
-	if said := resp.Trailer.Get(api.TrailerError); said != "" {
-		return api.Errorf(api.CodeFailed, "", "the copy is not complete: %s", said)
+	if message := resp.Trailer.Get(api.TrailerError); message != "" {
+		return api.Errorf(api.CodeFailed, "", "the copy is incomplete: %s", message)
 	}
 	return err
 }
 
-// Inside changes files inside a container, running or not.
+// Customize sets passwords, SSH keys or the time zone in a running or stopped container.
 func (c *Client) Inside(ctx context.Context, ct string, r api.InsideRequest) error {
 	return c.Call(ctx, api.RouteCustomize.With(ct), r, nil)
 }
 
-// PutFiles unpacks a tar archive below a folder of a container. Rename: a path that is no folder is the new name of what the
-// archive begins with. AsRoot: all of it belongs to root inside.
+// PutFiles unpacks a tar archive into a directory of a container. With rename, a path that is not a directory becomes
+// the new name of the archive's top entry. With asRoot, the container's root user owns all files.
 func (c *Client) PutFiles(ctx context.Context, ct, path string, archive io.Reader, rename, asRoot bool) error {
 	q := url.Values{"path": {path}}
 	if rename {

@@ -15,24 +15,24 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// execChunk is how much of stdin one message carries.
+// execChunk is the maximum number of stdin bytes in one message.
 const execChunk = 32 << 10
 
-// outbox holds what is to go to a process inside. Input stays in it until it is there: if a connection breaks, the next
-// one begins with what the last has not delivered.
+// outbox queues input, signals and terminal sizes for an exec session. It keeps input until the agent acknowledges it,
+// so that a new connection can resend it.
 type outbox struct {
 	mu      sync.Mutex
-	changed chan struct{} // closed at every change
+	changed chan struct{} // closed and replaced on every change
 
-	kept    []byte // input that is not inside yet
-	sent    int    // how much of it is on its way
-	ended   bool   // there is no more
-	end     bool   // its end is on its way
-	endDone bool   // its end is known inside
-	size    *api.Resize
-	sized   bool
-	signals []syscall.Signal
-	given   int64 // bytes that are inside
+	unacked  []byte // input that is not acknowledged yet
+	sent     int    // bytes of unacked sent on the current connection
+	eof      bool   // stdin has reached EOF
+	eofSent  bool   // EOF was sent on the current connection
+	eofAcked bool   // the agent acknowledged EOF
+	size     *api.Resize
+	sizeSent bool
+	signals  []syscall.Signal
+	acked    int64 // total bytes acknowledged
 }
 
 func newOutbox() *outbox { return &outbox{changed: make(chan struct{})} }
@@ -45,13 +45,12 @@ func (o *outbox) change(do func()) {
 	o.changed = make(chan struct{})
 }
 
-// readStdin reads ahead as far as may be sent, and returns why it ended. A Read that does not return is abandoned with the
-// session.
+// readStdin queues stdin, reading at most api.ExecWindow ahead. It returns ErrDetached if stdin did, and nil otherwise.
 func (o *outbox) readStdin(stdin io.Reader) error {
 	buf := make([]byte, execChunk)
 	for stdin != nil {
 		n, err := stdin.Read(buf)
-		o.change(func() { o.kept = append(o.kept, buf[:n]...) })
+		o.change(func() { o.unacked = append(o.unacked, buf[:n]...) })
 		if errors.Is(err, ErrDetached) {
 			return err
 		}
@@ -60,7 +59,7 @@ func (o *outbox) readStdin(stdin io.Reader) error {
 		}
 		for {
 			o.mu.Lock()
-			full, changed := len(o.kept) > api.ExecWindow-execChunk, o.changed
+			full, changed := len(o.unacked) > api.ExecWindow-execChunk, o.changed
 			o.mu.Unlock()
 			if !full {
 				break
@@ -68,18 +67,18 @@ func (o *outbox) readStdin(stdin io.Reader) error {
 			<-changed
 		}
 	}
-	o.change(func() { o.ended = true })
+	o.change(func() { o.eof = true })
 	return nil
 }
 
-// listen notes signals and sizes.
+// listen queues signals and terminal sizes until ctx is done.
 func (o *outbox) listen(ctx context.Context, s Streams) {
 	for s.Signals != nil || s.Resize != nil {
 		select {
 		case <-ctx.Done():
 			return
 		case sig, ok := <-s.Signals:
-			o.heard(sig)
+			o.queueSignal(sig)
 			if !ok {
 				s.Signals = nil
 			}
@@ -88,39 +87,39 @@ func (o *outbox) listen(ctx context.Context, s Streams) {
 				s.Resize = nil
 				continue
 			}
-			o.change(func() { o.size, o.sized = &size, false })
+			o.change(func() { o.size, o.sizeSent = &size, false })
 		}
 	}
 }
 
-func (o *outbox) heard(sig os.Signal) {
+func (o *outbox) queueSignal(sig os.Signal) {
 	if n, known := sig.(syscall.Signal); known {
 		o.change(func() { o.signals = append(o.signals, n) })
 	}
 }
 
-// taken notes that n bytes more are inside; 0: the end of the input is known there.
-func (o *outbox) taken(n int) {
+// ack records that the agent has delivered n more bytes. 0 acknowledges EOF.
+func (o *outbox) ack(n int) {
 	o.change(func() {
 		if n == 0 {
-			o.endDone = true
+			o.eofAcked = true
 		}
-		o.given += int64(n)
+		o.acked += int64(n)
 		n = max(0, min(n, o.sent))
-		o.kept, o.sent = o.kept[n:], o.sent-n
+		o.unacked, o.sent = o.unacked[n:], o.sent-n
 	})
 }
 
-// inside is how many bytes are known to be inside.
-func (o *outbox) inside() int64 {
+// ackedBytes returns the total number of acknowledged bytes.
+func (o *outbox) ackedBytes() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.given
+	return o.acked
 }
 
-// send sends on a new connection until that breaks or ctx ends.
+// send writes the queue to a new connection until it breaks or ctx is done.
 func (o *outbox) send(ctx context.Context, ws *websocket.Conn) {
-	o.change(func() { o.sent, o.end, o.sized = 0, false, false })
+	o.change(func() { o.sent, o.eofSent, o.sizeSent = 0, false, false })
 	for {
 		msg, changed := o.next()
 		if msg == nil {
@@ -132,27 +131,27 @@ func (o *outbox) send(ctx context.Context, ws *websocket.Conn) {
 			continue
 		}
 		if ws.Write(ctx, websocket.MessageBinary, msg) != nil {
-			return // who receives sees the broken session too
+			return // receive reports the broken connection
 		}
 	}
 }
 
-// next returns the next message; nil: there is none until something changes.
+// next returns the next message, or nil and a channel that is closed on the next change.
 func (o *outbox) next() (msg []byte, changed <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch rest := o.kept[o.sent:]; {
+	switch rest := o.unacked[o.sent:]; {
 	case len(o.signals) > 0:
 		msg = strconv.AppendInt([]byte{api.ExecSignal}, int64(o.signals[0]), 10)
 		o.signals = o.signals[1:]
-	case o.size != nil && !o.sized:
-		b, _ := json.Marshal(o.size) // two numbers
-		msg, o.sized = append([]byte{api.ExecResize}, b...), true
+	case o.size != nil && !o.sizeSent:
+		b, _ := json.Marshal(o.size) // cannot fail
+		msg, o.sizeSent = append([]byte{api.ExecResize}, b...), true
 	case len(rest) > 0:
 		rest = rest[:min(len(rest), execChunk)]
 		msg, o.sent = append([]byte{api.ExecStdin}, rest...), o.sent+len(rest)
-	case o.ended && !o.end && !o.endDone:
-		msg, o.end = []byte{api.ExecStdinEnd}, true
+	case o.eof && !o.eofSent && !o.eofAcked:
+		msg, o.eofSent = []byte{api.ExecStdinEnd}, true
 	}
 	return msg, o.changed
 }

@@ -7,28 +7,28 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Volumes lists the volumes by name.
+// Volumes lists the volumes, sorted by name.
 func (c *Client) Volumes(ctx context.Context) ([]api.Volume, error) {
-	return get[[]api.Volume](ctx, c, api.RouteVolumes, nil)
+	return call[[]api.Volume](ctx, c, api.RouteVolumes, nil)
 }
 
-// AddVolume gives a folder a name.
+// CreateVolume creates a volume.
 func (c *Client) AddVolume(ctx context.Context, v api.Volume) (api.Volume, error) {
-	return get[api.Volume](ctx, c, api.RouteVolumeCreate, v)
+	return call[api.Volume](ctx, c, api.RouteVolumeCreate, v)
 }
 
-// ResizeVolume sets the size in bytes of a volume that moves. It applies at the next start of the volume's container.
+// ResizeVolume sets the size in bytes of a managed volume. It takes effect at the next start of the volume's container.
 func (c *Client) ResizeVolume(ctx context.Context, name string, size int64) (v api.Volume, err error) {
 	err = c.Call(ctx, api.RouteVolumeResize.With(name), cluster.ResizeVolume{Size: size}, &v)
 	return v, err
 }
 
-// ReleaseVolume says that the forgotten container that may have written to a volume has ended for sure.
+// ReleaseVolume confirms that the container of a removed host can no longer write to a volume.
 func (c *Client) ReleaseVolume(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteVolumeRelease.With(name), nil, nil)
 }
 
-// DropVolume forgets a volume that no container has. Its files stay.
+// DeleteVolume deletes a volume that no container uses. The files in a host directory are kept.
 func (c *Client) DropVolume(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteVolumeDelete.With(name), nil, nil)
 }

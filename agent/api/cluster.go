@@ -1,0 +1,53 @@
+package api
+
+import (
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Status is an overview of the cluster.
+type Status struct {
+	Host       string      `json:"host"`   // the host that was asked
+	Joined     bool        `json:"joined"` // whether that host belongs to a cluster
+	Leader     string      `json:"leader"` // empty if no leader is known
+	Quorum     bool        `json:"quorum"`
+	Full       []string    `json:"full,omitempty"` // voters whose full disks block writes; with a quorum, only writes that free space succeed
+	Version    string      `json:"version"`
+	Hosts      []Host      `json:"hosts"`
+	Containers []Container `json:"containers"`
+	Operations []Operation `json:"operations"` // those in progress
+}
+
+// InitRequest creates a cluster.
+type InitRequest struct {
+	Pool      string `json:"pool"` // CIDR of container addresses; empty: from agent.yaml
+	PoolFirst string `json:"pool_first"`
+	PoolLast  string `json:"pool_last"`
+	Gateway   string `json:"gateway"`
+}
+
+// JoinRequest joins the receiving host to a cluster.
+type JoinRequest struct {
+	Address string `json:"address"` // host:port of any member
+	Token   string `json:"token"`
+}
+
+// EnrollRequest is sent by a joining host to a member of the cluster.
+type EnrollRequest struct {
+	Token    string            `json:"token"`
+	Name     string            `json:"name"`
+	Address  string            `json:"address"`
+	Gossip   string            `json:"gossip"`
+	CSR      []byte            `json:"csr"` // PEM
+	Capacity cluster.Resources `json:"capacity"`
+	Labels   map[string]string `json:"labels,omitempty"`
+	Version  string            `json:"version"`
+}
+
+// EnrollReply holds what a joining host needs to become a member.
+type EnrollReply struct {
+	Cert      []byte   `json:"cert"` // the joining host's certificate, in PEM
+	CACert    []byte   `json:"ca_cert"`
+	GossipKey []byte   `json:"gossip_key"`
+	Gossip    []string `json:"gossip"` // gossip addresses of members
+	Hosts     []string `json:"hosts"`  // API addresses of members
+}

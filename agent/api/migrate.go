@@ -1,0 +1,47 @@
+package api
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// CachedLayer is the private layer of a container that has migrated away. The source keeps it for a while in case the
+// container returns.
+type KeptLayer struct {
+	Container int       `json:"container"`
+	Disk      int64     `json:"disk"` // bytes
+	Since     time.Time `json:"since"`
+}
+
+// MigrateRequest migrates a container.
+type MigrateRequest struct {
+	To   string `json:"to,omitempty"`   // empty: the scheduler chooses
+	Mode string `json:"mode,omitempty"` // live (default), near-live, offline, auto
+	// MaxDowntimeMS limits the downtime; 0: no limit. The migration is refused if the predicted downtime is longer, and
+	// aborted if the limit is exceeded before the commit.
+	MaxDowntimeMS int64 `json:"max_downtime_ms,omitempty"`
+	CheckOnly     bool  `json:"check_only,omitempty"`
+	Force         bool  `json:"force,omitempty"` // kill exec sessions that block the migration
+}
+
+// LeaderChoosesMode reports whether the leader picks the mode. If Mode is empty, it only picks a live mode.
+func (r MigrateRequest) Chooses() bool { return r.Mode == "" || r.Mode == ModeAuto }
+
+// ModeAuto migrates live, or near-live if something blocks a live migration.
+const ModeAuto = "auto"
+
+// Modes returns the valid values of MigrateRequest.Mode.
+func Modes() []string { return append(cluster.Modes(), ModeAuto) }
+
+// PreflightResult says whether a container can be migrated live.
+type Verdict struct {
+	OK       bool      `json:"ok"`
+	To       string    `json:"to,omitempty"`
+	Blockers []Blocker `json:"blockers"`
+	Notes    []string  `json:"notes,omitempty"` // what a live migration would lose without failing
+	RAM      int64     `json:"ram,omitempty"`   // bytes of memory in use
+}
+
+// Blocker is a reason why a container cannot be migrated live.
+type Blocker = cluster.Blocker

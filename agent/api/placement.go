@@ -1,0 +1,67 @@
+package api
+
+import (
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// CreateManyRequest creates several containers, which are placed together.
+type CreateManyRequest struct {
+	Containers      []CreateRequest `json:"containers"`
+	WaitForCapacity bool            `json:"wait_for_capacity,omitempty"`
+}
+
+// MaxCreate is the maximum number of containers in a CreateManyRequest.
+const MaxCreate = 10_000
+
+// Created describes one container created by a CreateManyRequest.
+type Created struct {
+	ID        int                    `json:"id"`
+	Name      string                 `json:"name"`
+	Host      string                 `json:"host"` // empty while it waits for capacity
+	State     cluster.ContainerState `json:"state"`
+	Addresses []string               `json:"addresses"`
+	Why       string                 `json:"why"`
+}
+
+// PlaceReply explains a placement.
+type PlaceReply struct {
+	Host  string      `json:"host"` // empty if the container fits nowhere
+	Why   string      `json:"why"`
+	Hosts []PlaceHost `json:"hosts"` // the result for every host
+	// If the container fits only after lower-priority containers are migrated, CapacityOn is the host and Moves are
+	// those migrations.
+	CapacityOn string         `json:"capacity_on,omitempty"`
+	Moves      []cluster.Move `json:"moves,omitempty"`
+}
+
+// PlaceHost says whether a container fits on one host, and why.
+type PlaceHost struct {
+	Host   string            `json:"host"`
+	Fits   bool              `json:"fits"`
+	Score  float64           `json:"score"`
+	Free   cluster.Resources `json:"free"`
+	Reason string            `json:"reason"`
+}
+
+// CapacityReply says how many more containers of a given size fit.
+type CapacityReply struct {
+	Now       int    `json:"now"`
+	AfterLoss int    `json:"after_loss"` // after losing any one host and placing its protected containers elsewhere
+	Worst     string `json:"worst"`      // the host whose loss gives AfterLoss
+}
+
+// WhatIfReply describes the effect of losing a host.
+type WhatIfReply struct {
+	Host      string         `json:"host"`
+	Why       string         `json:"why"`       // one-sentence summary
+	Protected int            `json:"protected"` // number of protected containers on the host
+	Homes     []cluster.Move `json:"homes"`     // where they would be placed
+	Unplaced  []Unplaced     `json:"unplaced"`  // those that would fit nowhere
+}
+
+// Unplaced is a container that would fit on no host.
+type Unplaced struct {
+	Container int    `json:"container"`
+	Name      string `json:"name"`
+	Why       string `json:"why"`
+}

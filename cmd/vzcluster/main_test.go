@@ -91,7 +91,7 @@ func TestUsageErrors(t *testing.T) {
 		"migrate web --max-downtime soon":    `invalid downtime "soon"`,
 		"migrate":                            "missing argument; usage: vzcluster migrate CT [HOST]",
 		"template import x /does/not/exist":  "cannot read /does/not/exist",
-		"ls -H tcp://x":                      `"tcp://x" is not the address of an agent`,
+		"ls -H tcp://x":                      `invalid agent address "tcp://x"`,
 		"host cordon":                        "usage: vzcluster host cordon HOST",
 		"apply site.yaml":                    "missing flag --file",
 		"simulate --hosts x":                 "missing flag --containers",

@@ -24,7 +24,7 @@ type Engine interface {
 	MoveVolumeOut(source, to string) error
 	// Destroy removes everything of a container, running or not (idempotent).
 	Destroy(ctx context.Context, id int) error
-	// DeleteVolume detaches a volume's directory immediately. rest then deletes its files.
+	// DropVolume detaches a volume's directory immediately. rest then deletes its files.
 	DropVolume(source string) (rest func() error, err error)
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string

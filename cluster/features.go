@@ -76,3 +76,15 @@ func (f Features) check() error {
 	}
 	return nil
 }
+
+// setFeatures changes a container's features from its next start on.
+func (c SetContainer) setFeatures(ct *Container) error {
+	old := ct.Features
+	ct.Features = old.With(c.Features)
+	if slices.Contains(old, FeatureNesting) != slices.Contains(ct.Features, FeatureNesting) { // only nesting affects saved memory
+		if err := ct.checkNoSavedMemory("features"); err != nil {
+			return err
+		}
+	}
+	return ct.Features.check()
+}

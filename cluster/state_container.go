@@ -260,13 +260,6 @@ func (s *State) checkChange(old, ct *Container) error {
 	return nil
 }
 
-// Positive returns r with negative values set to zero.
-func (r Resources) Positive() Resources {
-	return Resources{
-		max(r.MilliCPU, 0), max(r.RAM, 0), max(r.Disk, 0), max(r.Network, 0), max(r.Containers, 0), max(r.Guaranteed, 0), r.Cores,
-	}
-}
-
 // mergeLabels returns old with the changes; an empty value removes a label.
 func mergeLabels(old, change map[string]string) map[string]string {
 	if len(change) == 0 {

@@ -93,8 +93,6 @@ func checkHost(h *Host) error {
 	return nil
 }
 
-func (r Resources) negative() bool { return r.MilliCPU < 0 || r.RAM < 0 || r.Disk < 0 || r.Network < 0 }
-
 func (c SetHost) apply(s *State) (any, error) {
 	old, err := s.mustHost(c.Name)
 	if err != nil {
@@ -120,21 +118,6 @@ func (c SetHost) apply(s *State) (any, error) {
 		s.putHost(&h)
 	}
 	return s.hosts[c.Name], nil
-}
-
-// setUserLabels merges labels set by a user. An empty value removes one. A configured label that it hid returns with
-// the agent's next report.
-func (h *Host) setUserLabels(labels map[string]string) {
-	h.Given = mergeLabels(h.Given, labels)
-	h.Labels = mergeLabels(h.Labels, labels)
-	if len(h.Given) == 0 {
-		h.Given = nil
-	}
-}
-
-// LabelsWith returns the configured labels overridden by the user's.
-func (h *Host) LabelsWith(configured map[string]string) map[string]string {
-	return mergeLabels(maps.Clone(configured), h.Given)
 }
 
 func (c UpdateHost) apply(s *State) (any, error) {
@@ -249,11 +232,6 @@ func (s *State) MigrationOf(host string) *Operation {
 
 func errHostMigrating(host string, op *Operation) error {
 	return Refuse(ErrConflict, "host %q is part of the migration of container %d; wait until it has finished", host, op.Container)
-}
-
-// Awake reports whether a host in this state is expected to be on and to stay on.
-func (s HostState) Awake() bool {
-	return s != HostParking && s != HostParked && s != HostWaking && s != HostLeaving
 }
 
 func (c SetVoter) apply(s *State) (any, error) {

@@ -9,23 +9,6 @@ import (
 // maxFinishedOperations limits the finished operations that the state keeps.
 const maxFinishedOperations = 200
 
-// Migration modes. Near-live and offline stop the processes and start the container on the target from disk. Near-live
-// copies most of the layer before it stops them; offline stops them first.
-const (
-	ModeLive     = "live"
-	ModeNearLive = "near-live"
-	ModeOffline  = "offline"
-	// ModePostCopy is live, but copies most memory after the container resumes on the target. Until that is complete, a
-	// failure of either host loses the memory.
-	ModePostCopy = "post-copy"
-)
-
-// IsLiveMode reports whether the container's processes survive a migration in this mode.
-func Alive(mode string) bool { return mode == ModeLive || mode == ModePostCopy }
-
-// Modes lists the migration modes.
-func Modes() []string { return []string{ModeLive, ModePostCopy, ModeNearLive, ModeOffline} }
-
 func (c BeginMigration) apply(s *State) (any, error) {
 	op := c.Operation
 	if err := s.checkNewOperation(&op, OpMigrate); err != nil {

@@ -1,0 +1,130 @@
+package cluster
+
+import (
+	"fmt"
+	"time"
+)
+
+// ContainerState is the state that the container's host last reported.
+type ContainerState string
+
+// The states of a container.
+const (
+	Pending    ContainerState = "pending"
+	Stopped    ContainerState = "stopped"
+	Starting   ContainerState = "starting"
+	Running    ContainerState = "running"
+	Migrating  ContainerState = "migrating"
+	Stopping   ContainerState = "stopping"
+	Failed     ContainerState = "failed"
+	Suspended  ContainerState = "suspended" // its memory is saved on its host's disk
+	Destroying ContainerState = "destroying"
+	Unknown    ContainerState = "unknown" // its host is unreachable; displayed but never stored
+)
+
+// Desired is the state that the user requested for a container.
+type Desired string
+
+// The desired states.
+const (
+	WantRunning   Desired = "running"
+	WantStopped   Desired = "stopped"
+	WantDestroyed Desired = "destroyed"
+	WantSuspended Desired = "suspended" // not running, with its memory saved on disk
+)
+
+// Need returns the resources that the container reserves, including its volumes. In the trash it reserves only the disk
+// space of its private layer.
+func (c *Container) Need() Resources {
+	need := c.Limits.Resources()
+	if c.InTrash() {
+		return Resources{Disk: need.Disk, Cores: need.Cores}
+	}
+	need.Guaranteed = c.Rules.Guarantee
+	for _, m := range c.Mounts {
+		if !m.ReadOnly {
+			need.Disk += m.Size
+		}
+	}
+	return need
+}
+
+// NeedFrom returns what the container needs on a migration target, given the millicores of its current host.
+func (c *Container) NeedBeside(cores int64) Resources {
+	need := c.Need()
+	need.Cores = CoresBeside(need.Cores, cores)
+	return need
+}
+
+// RequiredCores returns the millicores that a migration target must have: the container's limit, capped at the cores of
+// its current host (0: unknown). The cap keeps a container migratable if its limit exceeds its host.
+func CoresBeside(limit, hostCores int64) int64 {
+	if hostCores == 0 {
+		return limit
+	}
+	return min(limit, hostCores)
+}
+
+// Container is one system container: its settings, its owner, and the owner's last report.
+type Container struct {
+	ID         int             `json:"id"` // CTID, from 101 up
+	Name       string          `json:"name"`
+	Host       string          `json:"host"`       // the owner; empty: waiting for capacity
+	Generation uint64          `json:"generation"` // incremented by every migration commit
+	Desired    Desired         `json:"desired"`
+	Epoch      uint64          `json:"epoch"` // incremented by every requested start, stop and restart
+	State      ContainerState  `json:"state"`
+	Detail     string          `json:"detail,omitempty"` // why it failed or was restarted
+	Template   string          `json:"template"`
+	Digest     string          `json:"digest"` // of the template
+	Limits     Limits          `json:"limits"`
+	Rules      Rules           `json:"rules,omitzero"`
+	Mounts     []Mount         `json:"mounts,omitempty"` // host directories and volumes
+	Features   Features        `json:"features,omitempty"`
+	Scripts    Scripts         `json:"scripts,omitempty"`
+	Hostname   string          `json:"hostname"`
+	Addresses  []string        `json:"addresses"` // CIDR notation
+	MAC        string          `json:"mac"`
+	Network    string          `json:"network,omitempty"`  // network of eth0; empty: the default network
+	NICs       []NIC           `json:"nics,omitempty"`     // interfaces other than eth0
+	Firewall   *Firewall       `json:"firewall,omitempty"` // nil: allow everything
+	Ports      []PublishedPort `json:"ports,omitempty"`    // forwarded to it by every host
+
+	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
+	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
+
+	UIDBase   uint32            `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
+	Labels    map[string]string `json:"labels,omitempty"`
+	Operation string            `json:"operation,omitempty"` // the migration or task that locks it
+	Created   time.Time         `json:"created"`
+	Restarted int               `json:"restarted,omitempty"`  // number of restarts from disk after a fault
+	Lost      string            `json:"lost,omitempty"`       // the migration that counted the last such restart, until the start is reported
+	Placement string            `json:"placement,omitempty"`  // why its first host was chosen
+	History   []Event           `json:"history,omitempty"`    // later placement events, oldest first
+	Verdict   *Verdict          `json:"verdict,omitempty"`    // latest preflight; nil: not running, or not checked yet
+	GraceMS   int64             `json:"grace_ms,omitempty"`   // stop timeout before it is killed; 0: the default
+	OnBoot    OnBoot            `json:"onboot,omitempty"`     // what to do when its host boots
+	BootOrder int               `json:"boot_order,omitempty"` // higher values start first
+	Disabled  bool              `json:"disabled,omitempty"`   // stopped and cannot be started
+	Text      string            `json:"text,omitempty"`       // the user's description
+	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // oldest first
+	Replica   Replica           `json:"replica,omitzero"`     // zero: not a replica
+	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was moved to the trash; zero: not in the trash
+	Traffic   Traffic           `json:"traffic,omitzero"`     // total on its previous hosts
+
+	HasLayer    bool   `json:"has_layer,omitempty"`    // its layer was created, so a missing one is an error
+	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from
+	TrashedTick int64  `json:"trashed_tick,omitempty"` // the trash clock when it was destroyed
+}
+
+// Ref returns "name (CTID)" for use in messages.
+func (c *Container) Ref() string { return fmt.Sprintf("%s (%d)", c.Name, c.ID) }
+
+// describeAsOwner names the container in an error about a CTID or address that it uses.
+func (c *Container) describeAsOwner() string {
+	text := fmt.Sprintf("container %d", c.ID)
+	if c.InTrash() {
+		text += fmt.Sprintf(" in the trash (delete it with 'vzcluster trash empty %d')", c.ID)
+	}
+	return text
+}

@@ -1,0 +1,87 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// HostState says whether a host accepts new containers. Liveness is observed separately.
+type HostState string
+
+// The states of a host.
+const (
+	HostActive   HostState = "active"   // accepts containers
+	HostCordoned HostState = "cordoned" // keeps its containers, accepts no new ones
+	HostParking  HostState = "parking"  // empty, about to be powered off
+	HostParked   HostState = "parked"   // powered off on purpose; not a failure
+	HostWaking   HostState = "waking"   // powered on, not yet reachable
+	HostLeaving  HostState = "leaving"  // empty, about to be removed
+)
+
+// Host is a member of the cluster. Its name is its identity in raft, in gossip and in its certificate.
+type Host struct {
+	Name     string    `json:"name"`
+	Address  string    `json:"address"` // host:port of API, raft and migration
+	Gossip   string    `json:"gossip"`  // host:port of gossip
+	State    HostState `json:"state"`
+	Voter    bool      `json:"voter"`
+	Capacity Resources `json:"capacity"`
+	// Reserve is capacity kept for the host itself. MaxContainers is 0 for no limit.
+	Reserve       Resources         `json:"reserve,omitzero"`
+	MaxContainers int64             `json:"max_containers,omitempty"`
+	Labels        map[string]string `json:"labels,omitempty"`
+	Given         map[string]string `json:"given,omitempty"` // labels set by a user; the other labels come from agent.yaml
+	Power         Power             `json:"power,omitzero"`  // how to power it off and on
+	Since         time.Time         `json:"since,omitzero"`  // time of the last state change
+	Detail        string            `json:"detail,omitempty"`
+	Serial        string            `json:"serial"` // of its certificate
+	Joined        time.Time         `json:"joined"`
+	Version       string            `json:"version,omitempty"`
+	Boot          string            `json:"boot,omitempty"`    // changes at every boot; a replica that has this value has applied all earlier entries
+	Orphans       int               `json:"orphans,omitempty"` // last reported count
+}
+
+// VotersFor returns the number of raft voters for n hosts: 1, 3 from three hosts, and 5 from seven.
+func VotersFor(n int) int {
+	switch {
+	case n >= 7:
+		return 5
+	case n >= 3:
+		return 3
+	}
+	return min(n, 1)
+}
+
+// SortHosts orders hosts by name.
+func SortHosts(hs []*Host) {
+	slices.SortFunc(hs, func(a, b *Host) int {
+		if a.Name < b.Name {
+			return -1
+		}
+		if a.Name > b.Name {
+			return 1
+		}
+		return 0
+	})
+}
+
+// setUserLabels merges labels set by a user. An empty value removes one. A configured label that it hid returns with
+// the agent's next report.
+func (h *Host) setUserLabels(labels map[string]string) {
+	h.Given = mergeLabels(h.Given, labels)
+	h.Labels = mergeLabels(h.Labels, labels)
+	if len(h.Given) == 0 {
+		h.Given = nil
+	}
+}
+
+// LabelsWith returns the configured labels overridden by the user's.
+func (h *Host) LabelsWith(configured map[string]string) map[string]string {
+	return mergeLabels(maps.Clone(configured), h.Given)
+}
+
+// Awake reports whether a host in this state is expected to be on and to stay on.
+func (s HostState) Awake() bool {
+	return s != HostParking && s != HostParked && s != HostWaking && s != HostLeaving
+}

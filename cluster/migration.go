@@ -1,0 +1,62 @@
+package cluster
+
+// Migration modes. Near-live and offline stop the processes and start the container on the target from disk. Near-live
+// copies most of the layer before it stops them; offline stops them first.
+const (
+	ModeLive     = "live"
+	ModeNearLive = "near-live"
+	ModeOffline  = "offline"
+	// ModePostCopy is live, but copies most memory after the container resumes on the target. Until that is complete, a
+	// failure of either host loses the memory.
+	ModePostCopy = "post-copy"
+)
+
+// IsLiveMode reports whether the container's processes survive a migration in this mode.
+func Alive(mode string) bool { return mode == ModeLive || mode == ModePostCopy }
+
+// Modes lists the migration modes.
+func Modes() []string { return []string{ModeLive, ModePostCopy, ModeNearLive, ModeOffline} }
+
+// MoveResult holds the measurements of a migration.
+type MoveResult struct {
+	From       string  `json:"from"`
+	To         string  `json:"to"`
+	Mode       string  `json:"mode"`
+	DowntimeMS float64 `json:"downtime_ms"`
+	TotalMS    float64 `json:"total_ms"`
+	Bytes      int64   `json:"bytes"`
+	Phases     []Phase `json:"phases"`
+	Restarted  bool    `json:"restarted,omitempty"` // a fault lost the memory, so it was restarted from disk
+	OOMKills   int64   `json:"oom_kills,omitempty"` // container processes that the OOM killer killed during the migration
+
+	PredictedMS   float64 `json:"predicted_ms,omitempty"`    // downtime predicted just before the freeze
+	FixedMS       float64 `json:"fixed_ms,omitempty"`        // part of the downtime that is independent of memory size
+	MemoryMS      float64 `json:"memory_ms,omitempty"`       // downtime due to memory size and dirty pages, which post-copy avoids
+	MaxDowntimeMS int64   `json:"max_downtime_ms,omitempty"` // the requested limit
+
+	// Inputs for predicting the next migration.
+	Memory    int64   `json:"memory,omitempty"`     // bytes of memory in use
+	Layer     int64   `json:"layer,omitempty"`      // bytes of files sent
+	DirtyRate float64 `json:"dirty_rate,omitempty"` // bytes of memory dirtied per second during the copy
+
+	Traffic Traffic `json:"traffic,omitzero"` // the container's traffic on the source
+}
+
+// Phase is one timed part of a migration.
+type Phase struct {
+	Name string  `json:"name"`
+	MS   float64 `json:"ms"`
+}
+
+// Progress lists the stages that a migration has started; the last one is current. The source keeps it outside the
+// replicated state.
+type Progress struct {
+	Stages []Stage `json:"stages"`
+}
+
+// Stage is one part of a running migration.
+type Stage struct {
+	Name  string `json:"name"`            // for display
+	Bytes int64  `json:"bytes,omitempty"` // sent so far
+	Of    int64  `json:"of,omitempty"`    // estimated total; 0: unknown
+}

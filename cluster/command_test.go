@@ -5,10 +5,13 @@ import (
 	"errors"
 	"math"
 	"reflect"
+	"regexp"
+	"strings"
 	"testing"
+	"time"
 )
 
-// everyCommand holds one of each, with something in it.
+// everyCommand returns non-zero examples of all commands. Their first appearances are in the order of their kinds.
 func everyCommand() []Command {
 	limits, name := Limits{RAM: gib}, "web"
 	op := Operation{ID: "m", Kind: OpMigrate, Container: 101, From: "h1", To: "h2", Started: at(1)}
@@ -65,7 +68,6 @@ func everyCommand() []Command {
 		AddVolume{Volume{Name: "own", Source: "own.1"}},
 		SetContainer{ID: 101, Disabled: new(bool)},
 		AddNetwork{Network{Name: "inner", Kind: NetworkOverlay, NAT: true}},
-		former{CreateContainers{Specs: published, Items: []NewContainer{{Name: "a", Host: "h1"}}, At: at(2)}, kindCreatePublished},
 		SetContainer{ID: 101, Publish: published[0].Ports},
 		CreateContainers{Specs: published, Items: []NewContainer{{Name: "a", Host: "h1"}}, At: at(2)},
 		ReportData{ID: 101, Created: at(3), Host: "h1", Volumes: []string{"own.1"}},
@@ -77,11 +79,11 @@ func everyCommand() []Command {
 
 func TestEncodeDecode(t *testing.T) {
 	seen := map[Kind]bool{}
-	for i, c := range everyCommand() {
-		if want := Kind(i + 1); c.Kind()&^Ignorable != want || seen[c.Kind()] {
-			t.Errorf("%T has number %d, want %d: numbers in the log must never change", c, c.Kind(), want)
+	for _, c := range everyCommand() {
+		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind&^Ignorable != want {
+			t.Errorf("%T has number %d, want %d: numbers in the log must never change", c, kind, want)
 		}
-		seen[c.Kind()] = true
+		seen[kindOf(c)] = true
 		b, err := Encode(c)
 		if err != nil {
 			t.Fatalf("%T: %v", c, err)
@@ -94,11 +96,43 @@ func TestEncodeDecode(t *testing.T) {
 			t.Errorf("%T came back as\n%+v, was\n%+v", c, got, c)
 		}
 	}
-	for k := Kind(1); k < 100; k++ {
-		if (decoder(k) != nil) != seen[k] {
-			t.Errorf("kind %d is in only one of decoder and this test", k)
+	if len(seen) != len(commandTypes) {
+		t.Errorf("everyCommand covers %d of %d commands", len(seen), len(commandTypes))
+	}
+}
+
+// Every stored field needs an explicit JSON name, so that renaming it in Go cannot change a stored format.
+func TestStoredFieldsHaveJSONTags(t *testing.T) {
+	validName := regexp.MustCompile(`^([a-z][a-z0-9_]*|-)$`)
+	seen := map[reflect.Type]bool{reflect.TypeFor[time.Time](): true}
+	var check func(reflect.Type)
+	check = func(typ reflect.Type) {
+		if seen[typ] {
+			return
+		}
+		seen[typ] = true
+		switch typ.Kind() {
+		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+			check(typ.Elem())
+		case reflect.Interface:
+			t.Errorf("%s is an interface and cannot be decoded", typ)
+		case reflect.Struct:
+			for i := range typ.NumField() {
+				field := typ.Field(i)
+				name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+				inlined := field.Anonymous && field.Type.Kind() == reflect.Struct
+				if !inlined && !validName.MatchString(name) {
+					t.Errorf("%s.%s needs a snake_case JSON tag", typ, field.Name)
+				}
+				check(field.Type)
+			}
 		}
 	}
+	for _, typ := range commandTypes {
+		check(typ)
+	}
+	check(reflect.TypeFor[snapshot]())
+	check(reflect.TypeFor[OwnerRecord]())
 }
 
 func TestDecodeBadInput(t *testing.T) {
@@ -112,8 +146,8 @@ func TestDecodeBadInput(t *testing.T) {
 		"empty":    {nil, ErrInvalid},
 		"one byte": {[]byte{1}, ErrInvalid},
 		"newer":    {entry(999, "{}"), ErrNewer},
-		"no JSON":  {entry(kindSetVoter, "what"), nil},
-		"no body":  {entry(kindSetVoter, ""), nil},
+		"no JSON":  {entry(kindOf(SetVoter{}), "what"), nil},
+		"no body":  {entry(kindOf(SetVoter{}), ""), nil},
 	} {
 		c, err := Decode(tc.entry)
 		if err == nil || c != nil || (tc.kind != nil && !errors.Is(err, tc.kind)) {
@@ -121,7 +155,7 @@ func TestDecodeBadInput(t *testing.T) {
 		}
 	}
 	c, err := Decode(entry(999|Ignorable, "whatever"))
-	if err != nil || c.Kind() != 999|Ignorable {
+	if err != nil || kindOf(c) != 999|Ignorable {
 		t.Fatalf("an ignorable command: %v, %v", c, err)
 	}
 	unchanged(t, must(t, NewState(), threeHosts()...), c)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -55,15 +56,7 @@ func VotersFor(n int) int {
 
 // SortHosts orders hosts by name.
 func SortHosts(hs []*Host) {
-	slices.SortFunc(hs, func(a, b *Host) int {
-		if a.Name < b.Name {
-			return -1
-		}
-		if a.Name > b.Name {
-			return 1
-		}
-		return 0
-	})
+	slices.SortFunc(hs, func(a, b *Host) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // setUserLabels merges labels set by a user. An empty value removes one. A configured label that it hid returns with

@@ -384,7 +384,7 @@ func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 	missing := func() (names []string) {
 		for _, c := range everyCommand() {
 			switch c.(type) {
-			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, former: // not drawn
+			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes: // not drawn
 				continue
 			}
 			if name := fmt.Sprintf("%T", c); !reached[name] {

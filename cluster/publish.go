@@ -77,10 +77,7 @@ func (s *State) checkPort(ct *Container, p PublishedPort) error {
 	if err := p.check(); err != nil {
 		return err
 	}
-	reachable := func(n NIC) bool {
-		in := s.Network(n.Network)
-		return len(n.Addresses) > 0 && in.Entered() && (!s.former || in.Name == DefaultNetwork)
-	}
+	reachable := func(n NIC) bool { return len(n.Addresses) > 0 && s.Network(n.Network).Entered() }
 	if !slices.ContainsFunc(ct.AllNICs(), reachable) {
 		return Refuse(ErrInvalid, "%s has no address to forward a port to; give it one in the default network, a routed network, or an overlay with --nat", ct.Ref())
 	}
@@ -105,7 +102,7 @@ func (s *State) checkPort(ct *Container, p PublishedPort) error {
 // the trash own no ports.
 func (s *State) portOwner(p PublishedPort, ct *Container) *Container {
 	for _, o := range append(s.containers.all(), ct) {
-		if o.ID == ct.ID && o != ct || o.InTrash() && !s.former {
+		if o.ID == ct.ID && o != ct || o.InTrash() {
 			continue
 		}
 		if slices.ContainsFunc(o.Ports, func(taken PublishedPort) bool { return taken.Host == p.Host && taken.Proto == p.Proto }) {

@@ -10,16 +10,16 @@ import (
 	"testing"
 )
 
-// Agents that are upgraded replay the log of former versions: each entry must be accepted or refused as it was then, else CTIDs,
-// addresses and owners are others. The log and its state were written by the version before ports led into overlays; never write them anew.
-func TestReplayOfAnOldLog(t *testing.T) {
+// An upgraded agent replays the log that an earlier version wrote. Each entry must be accepted or refused as before, or
+// CTIDs, addresses and owners would change. Never regenerate the log or its state after a release.
+func TestReplayGoldenLog(t *testing.T) {
 	log, err := os.ReadFile("testdata/replay.log")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := NewState()
 	for line := range strings.Lines(string(log)) {
-		verdict, entry, _ := strings.Cut(line, " ")
+		outcome, entry, _ := strings.Cut(line, " ")
 		number, body, _ := strings.Cut(entry, " ")
 		kind, err := strconv.ParseUint(number, 10, 16)
 		if err != nil {
@@ -33,8 +33,8 @@ func TestReplayOfAnOldLog(t *testing.T) {
 		if created, ok := result.([]Created); ok {
 			err = errors.Join(err, created[0].Err)
 		}
-		if (err == nil) != (verdict == "accepted") {
-			t.Errorf("it was %s, now: %v\n%s", verdict, err, line)
+		if (err == nil) != (outcome == "accepted") {
+			t.Errorf("the entry was %s, but now returns %v\n%s", outcome, err, line)
 		}
 		s = next
 	}
@@ -42,11 +42,11 @@ func TestReplayOfAnOldLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := ReadState(bytes.NewReader(old)) // what later versions add to a state is not in the file
+	want, err := ReadState(bytes.NewReader(old)) // the file lacks fields that later versions add
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, want := dump(t, s), dump(t, want); got != want {
-		t.Errorf("the log gives\n%s\nand gave\n%s", got, want)
+		t.Errorf("the log produces\n%s\nwant\n%s", got, want)
 	}
 }

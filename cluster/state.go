@@ -38,7 +38,6 @@ type State struct {
 
 	last    *change // latest container change
 	changed bool    // the command being applied has changed something
-	former  bool    // while one is applied: it is a former
 	// Computed lazily, once per State.
 	hostList      func() []*Host
 	hostAddresses func() map[netip.Addr]string

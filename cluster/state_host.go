@@ -253,7 +253,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 		return nil, err
 	}
 	for op := s.MigrationOf(c.Name); op != nil; op = s.MigrationOf(c.Name) {
-		if !c.Force || c.At.IsZero() || op.Status != OpCommitted {
+		if !c.Force || op.Status != OpCommitted {
 			return nil, errHostMigrating(c.Name, op)
 		}
 		done := *op // the host cannot clean up, but ownership is decided

@@ -10,7 +10,7 @@ import (
 )
 
 // snapshotVersion must be incremented when an older version could no longer read a snapshot correctly.
-const snapshotVersion = 4
+const snapshotVersion = 1
 
 // snapshot is the State as JSON; lists are sorted, so equal States write equal bytes.
 type snapshot struct {

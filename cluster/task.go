@@ -1,5 +1,7 @@
 package cluster
 
+import "slices"
+
 // The kinds of task. A task is an operation that a container's host runs alone while the container is locked.
 const (
 	OpSnapshot     OperationKind = "snapshot"      // save the layer, and optionally the memory
@@ -15,14 +17,7 @@ func localKinds() []OperationKind {
 }
 
 // Local reports whether the operation is a task, which the container's host runs alone.
-func (k OperationKind) Local() bool {
-	for _, l := range localKinds() {
-		if k == l {
-			return true
-		}
-	}
-	return false
-}
+func (k OperationKind) Local() bool { return slices.Contains(localKinds(), k) }
 
 // Task holds the parameters of a local operation.
 type Task struct {

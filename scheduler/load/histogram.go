@@ -10,10 +10,10 @@ import (
 // Autopilot: workload autoscaling at Google, EuroSys 2020, section 3.2.1) and of the Kubernetes Vertical Pod Autoscaler
 // work the same way.
 type Histogram struct {
-	Least    float64 // upper bound of the first bucket
-	HalfLife time.Duration
-	Since    time.Time // reference time, at which a sample weighs its duration
-	Weights  []float32 // seconds, by bucket
+	Least    float64       `json:"least"` // upper bound of the first bucket
+	HalfLife time.Duration `json:"half_life"`
+	Since    time.Time     `json:"since"`   // reference time, at which a sample weighs its duration
+	Weights  []float32     `json:"weights"` // seconds, by bucket
 }
 
 // bucketRatio is the growth factor of the buckets, and thus the error of a percentile.

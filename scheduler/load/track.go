@@ -29,13 +29,13 @@ type Waited struct{ CPU, RAM, IO int64 }
 
 // Track holds the measurements of one container and migrates with it.
 type Track struct {
-	Born time.Time // creation time of the container, because CTIDs are reused
-	Mean Mean      // millicores
-	Long Mean      // millicores, with the long half-life
-	CPU  Histogram // millicores
-	RAM  Histogram // bytes
-	Hour []Point   // one point per minute, oldest first
-	Day  []Point   // one point per 15 minutes
+	Born time.Time `json:"born"` // creation time of the container, because CTIDs are reused
+	Mean Mean      `json:"mean"` // millicores
+	Long Mean      `json:"long"` // millicores, with the long half-life
+	CPU  Histogram `json:"cpu"`  // millicores
+	RAM  Histogram `json:"ram"`  // bytes
+	Hour []Point   `json:"hour"` // one point per minute, oldest first
+	Day  []Point   `json:"day"`  // one point per 15 minutes
 
 	at         time.Time // time and value of the last CPU sample on this host
 	cpu        int64
@@ -76,8 +76,9 @@ func (t *Track) Tick(at time.Time, cpu int64) {
 
 // Mean is an exponentially weighted moving average.
 type Mean struct {
-	Sum, Weight float64
-	At          time.Time
+	Sum    float64   `json:"sum"`
+	Weight float64   `json:"weight"`
+	At     time.Time `json:"at"`
 }
 
 func (m *Mean) add(value float64, elapsed time.Duration, at time.Time, halfLife time.Duration) {

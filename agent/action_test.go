@@ -58,7 +58,7 @@ func TestSuspend(t *testing.T) {
 		t.Errorf("after a stop its memory is %q, it is %s", is, c.State)
 	}
 	h.act("web", "stop", api.ActionRequest{}) // stopping a stopped one succeeds
-	h.refused("web", "suspend", api.ActionRequest{}, api.CodeConflict, "nothing to suspend")
+	h.refused("web", "suspend", api.ActionRequest{}, api.CodeConflict, "cannot suspend")
 }
 
 func TestSuspendThatFails(t *testing.T) {

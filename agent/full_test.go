@@ -17,9 +17,9 @@ func TestFullDiskUnderTheState(t *testing.T) {
 	change := api.SetRequest{Labels: map[string]string{"a": "b"}}
 	for _, h := range hosts {
 		_, err := h.Set(t.Context(), "web", change)
-		wantSays(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only what frees room", "'destroy --now'")
+		wantSays(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space", "'destroy --now'")
 		_, err = h.Create(t.Context(), api.CreateRequest{Name: "new", Template: "tiny"})
-		wantSays(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only what frees room")
+		wantSays(t, err, api.CodeNoQuorum, "the disk of host1 is full", "only commands that free disk space")
 	}
 	s, err := hosts[1].Status(t.Context())
 	must(t, err)

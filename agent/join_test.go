@@ -53,7 +53,7 @@ func TestTokens(t *testing.T) {
 		}
 	}
 	good := first.token(time.Hour)
-	refused("no", "nonsense", "no join token")
+	refused("no", "nonsense", "invalid join token")
 	refused("a foreign", other.token(time.Hour), "does not belong to the cluster")
 	parts := strings.Split(good, ".")
 	parts[2] = strings.Repeat("a", len(parts[2]))

@@ -46,7 +46,7 @@ func TestSetResolver(t *testing.T) {
 		t.Errorf("after a refusal it has %v, %v: %v", now.NameServers, now.SearchDomains, err)
 	}
 	_, err = h.Set(t.Context(), "web", api.SetRequest{NameServers: []string{"ns.example.org"}})
-	wantSays(t, err, api.CodeUsage, "no address of a name server")
+	wantSays(t, err, api.CodeUsage, "invalid name server")
 
 	// A clone has what its origin has; a start writes it.
 	clone, err := h.Clone(t.Context(), "web", api.CloneRequest{Name: "web2"})

@@ -41,7 +41,7 @@ func TestCloneOfOneWithVolumes(t *testing.T) {
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second"})
 	wantSays(t, err, api.CodeConflict, "web (101) writes to volume data", "--volume data:/data:ro", "--unbind /data")
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second", MountDel: []string{"/none"}})
-	wantSays(t, err, api.CodeUsage, "no folder mounted")
+	wantSays(t, err, api.CodeUsage, "no directory mounted")
 	for want, r := range map[string]api.CloneRequest{
 		"[logs:/logs]":               {Name: "without", MountDel: []string{"/data"}},
 		"[logs:/logs data:/data:ro]": {Name: "reader", MountAdd: []cluster.Mount{{Volume: "data", Path: "/data", ReadOnly: true}}},

@@ -2,7 +2,7 @@ package cluster
 
 import "testing"
 
-func TestFreesRoom(t *testing.T) {
+func TestFreesSpace(t *testing.T) {
 	for _, c := range []Command{
 		SetDesired{Desired: WantDestroyed},
 		SetDesired{Desired: WantStopped},

@@ -48,7 +48,7 @@ func everyCommand() []Command {
 		TrashContainer{101, at(3)},
 		RestoreContainer{101, "back"},
 		CreateContainers{Specs: []Container{{Template: "deb", Limits: limits}}, Items: []NewContainer{{Name: "a", Host: "h1"}, {Waits: true, Why: "full"}}, At: at(2)},
-		PlaceContainer{ID: 101, Host: "h1", Why: "room", At: at(2)},
+		PlaceContainer{ID: 101, Host: "h1", Why: "capacity", At: at(2)},
 		SetPlan{Operation: "d", Status: OpPaused},
 		ExtendPlan{Operation: "d", Known: 2, Steps: []Move{{Container: 101}}, Round: &Round{Hosts: []string{"h1"}, Stage: RoundHook}},
 		SetAutomation{Automation{Rebalance: true, Imbalance: 10}},

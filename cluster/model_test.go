@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// The hand-over is small enough to try everything: all sequences of commands about one container, three hosts and two
+// The ownership transfer is small enough to try everything: all sequences of commands about one container, three hosts and two
 // operations, each answer compared with a second, independent description of the rules.
 
-// handover is that description: what the rules need to know, and nothing else.
-type handover struct {
+// ownership is that description: what the rules need to know, and nothing else.
+type ownership struct {
 	exists     bool
 	owner      string
 	generation uint64
@@ -21,8 +21,8 @@ type handover struct {
 	from, to   map[string]string
 }
 
-func describe(s *State, ops []string) handover {
-	h := handover{status: map[string]OperationStatus{}, from: map[string]string{}, to: map[string]string{}}
+func describe(s *State, ops []string) ownership {
+	h := ownership{status: map[string]OperationStatus{}, from: map[string]string{}, to: map[string]string{}}
 	if c := s.Container(101); c != nil {
 		h.exists, h.owner, h.generation, h.desired, h.lock = true, c.Host, c.Generation, c.Desired, c.Operation
 	}
@@ -35,7 +35,7 @@ func describe(s *State, ops []string) handover {
 }
 
 // expect says how a command must be answered, nil for success.
-func (h handover) expect(c Command) error {
+func (h ownership) expect(c Command) error {
 	switch c := c.(type) {
 	case BeginMigration:
 		return h.expectBegin(c.Operation)
@@ -89,7 +89,7 @@ func (h handover) expect(c Command) error {
 	panic(fmt.Sprintf("the model knows no %T", c))
 }
 
-func (h handover) expectBegin(o Operation) error {
+func (h ownership) expectBegin(o Operation) error {
 	switch {
 	case h.status[o.ID] != "":
 		return ErrConflict
@@ -110,7 +110,7 @@ func (h handover) expectBegin(o Operation) error {
 }
 
 // then says what a command that succeeded must have led to.
-func (h handover) then(c Command) handover {
+func (h ownership) then(c Command) ownership {
 	n := h
 	switch c := c.(type) {
 	case BeginMigration:
@@ -131,16 +131,16 @@ func (h handover) then(c Command) handover {
 	case SetDesired:
 		n.desired = c.Desired
 	case RemoveContainer:
-		n = handover{}
+		n = ownership{}
 	}
 	return n
 }
 
-func (h handover) String() string {
+func (h ownership) String() string {
 	return fmt.Sprint(h.exists, h.owner, h.generation, h.desired, h.lock)
 }
 
-func handoverCommands(ops []string) (commands []Command) {
+func ownershipCommands(ops []string) (commands []Command) {
 	hosts := []string{"h1", "h2", "h3"}
 	for _, op := range ops {
 		for _, from := range hosts[:2] {
@@ -163,9 +163,9 @@ func handoverCommands(ops []string) (commands []Command) {
 	return commands
 }
 
-func TestEveryHandoverFollowsTheModel(t *testing.T) {
+func TestEveryOwnershipFollowsTheModel(t *testing.T) {
 	ops := []string{"a", "b"}
-	commands := handoverCommands(ops)
+	commands := ownershipCommands(ops)
 	start := must(t, must(t, NewState(), threeHosts()...), SetHostState{Name: "h3", State: HostCordoned}, create(101, "h1"))
 	identity := func(s *State) string { // epochs grow for ever, they do not matter here
 		h := describe(s, ops)

@@ -31,7 +31,7 @@ func TestMountsAreChecked(t *testing.T) {
 		{Container{Host: "h1", Mounts: []Mount{local}}, false},
 		{Container{Host: "h1", Mounts: []Mount{local}, Rules: Rules{Pinned: "h1"}}, true},
 		{Container{Host: "h1", Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}, false},
-		{Container{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}, true}, // it waits for room there
+		{Container{Mounts: []Mount{local}, Rules: Rules{Pinned: "h2"}}, true}, // it waits for capacity there
 		{Container{Host: "h1", Mounts: []Mount{shared, shared}}, false},
 	} {
 		if err := c.ct.checkMounts(); (err == nil) != c.ok {

@@ -175,7 +175,7 @@ func TestPortsOfTheTrash(t *testing.T) {
 }
 
 // Ports lead into an overlay only where hosts are its gateway.
-func TestPortsLeadIntoOverlays(t *testing.T) {
+func TestPublishPortsInOverlays(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	for i, nat := range []bool{false, true} {
 		pool := AddressPool{Prefix: fmt.Sprintf("10.%d.0.0/24", i), First: fmt.Sprintf("10.%d.0.2", i), Last: fmt.Sprintf("10.%d.0.9", i), Gateway: fmt.Sprintf("10.%d.0.1", i)}

@@ -93,7 +93,7 @@ func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 	}
 }
 
-// checkVolumes checks that one container at a time may write to a volume, and that each has the folder that is the volume.
+// checkVolumes checks that one container at a time may write to a volume, and that each has the directory that is the volume.
 func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 	writers := map[string]int{}
 	for _, c := range s.Containers() {
@@ -211,7 +211,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	if step%4 == 0 {
 		c.Container.Mounts = volumes[step/4%3:][:1]
 	}
-	room := int64(rapid.IntRange(0, 4).Draw(t, "max containers"))
+	capacity := int64(rapid.IntRange(0, 4).Draw(t, "max containers"))
 	c.IP = rapid.SampledFrom([]string{"", "none", "10.77.0.12", "10.77.0.1"}).Draw(t, "ip")
 	desired := rapid.SampledFrom([]Desired{WantRunning, WantStopped, WantDestroyed}).Draw(t, "desired")
 	tok, plan := fmt.Sprintf("x%d", step%5), fmt.Sprintf("d%d", step/20)
@@ -231,7 +231,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		SetContainer{ID: id, Limits: &limits, Labels: map[string]string{name: "x"}},
 		SetContainer{ID: id, Name: &name},
 		SetContainer{ID: id, Rules: &c.Container.Rules},
-		SetHost{Name: host, MaxContainers: &room, Reserve: &Resources{RAM: room * 100 * mib}},
+		SetHost{Name: host, MaxContainers: &capacity, Reserve: &Resources{RAM: capacity * 100 * mib}},
 		AddNetwork{Network{Name: "inner", Kind: NetworkOverlay, Pools: []AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
 		DropNetwork{"inner"},
 		AddVolume{[]Volume{{Name: "data", Source: "/srv/data", Host: host}, {Name: "site", Source: "/mnt/site"}, {Name: "own", Source: "own.1", Size: 100 * mib}}[step%3]},
@@ -245,7 +245,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		SetContainer{ID: id, IP: &c.IP},
 		SetContainer{ID: id, IPAdd: []string{rapid.SampledFrom([]string{autoAddress, autoAddress6, "10.77.0.13", "fd00::2"}).Draw(t, "ip-add")}},
 		SetContainer{ID: id, IPDel: []string{"10.77.0.13"}},
-		SetPolicy{Policy{Placement: Pack, RAMPercent: 100 + room*20}},
+		SetPolicy{Policy{Placement: Pack, RAMPercent: 100 + capacity*20}},
 		ReportContainer{ID: id, Host: owner, Generation: generation, State: Running, Restarted: step%4 == 0},
 		ReportVerdict{ID: id, Host: owner, Generation: generation, Verdict: NewVerdict(make([]Blocker, step%11))},
 		RemoveContainer{id, owner, generation},
@@ -308,7 +308,7 @@ func TestAnySequenceOfCommands(t *testing.T) {
 				t.Fatalf("%T was refused (%v) and yet returned another state", c, err)
 			}
 			checkInvariants(t, next)
-			checkRoomFor(t, s, next)
+			checkCapacity(t, s, next)
 			checkOwners(t, c, s, next)
 			replica = sendTo(t, replica, c)
 			s = next
@@ -344,8 +344,8 @@ func sendTo(t *rapid.T, s *State, c Command) *State {
 	return s
 }
 
-// checkRoomFor: what is reserved may grow up to what a host offers and no further.
-func checkRoomFor(t *rapid.T, old, s *State) {
+// checkCapacity: what is reserved may grow up to what a host offers and no further.
+func checkCapacity(t *rapid.T, old, s *State) {
 	for _, h := range s.Hosts() {
 		more := s.Reserved(h.Name).Sub(old.Reserved(h.Name)).Positive()
 		if free := old.Free(h.Name).Positive(); !free.Fits(more) {

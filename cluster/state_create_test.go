@@ -15,7 +15,7 @@ func batch(items ...NewContainer) CreateContainers {
 func TestBatch(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s, created := apply[[]Created](t, s, batch(
-		NewContainer{Name: "web-1", Host: "h1"}, NewContainer{Name: "web-2", Host: "h2", Why: "room"},
+		NewContainer{Name: "web-1", Host: "h1"}, NewContainer{Name: "web-2", Host: "h2", Why: "capacity"},
 		NewContainer{Name: "web-1", Host: "h2"}, NewContainer{Name: "web-3", Host: "h9"}, NewContainer{Host: "h3"},
 	))
 	for i, kind := range []error{nil, nil, ErrConflict, ErrNotFound, nil} {
@@ -27,7 +27,7 @@ func TestBatch(t *testing.T) {
 	if last.ID != 103 || last.Name != "ct103" || last.State != Stopped || last.UIDBase != firstUID+2*uidsPerRange {
 		t.Errorf("the last one is %+v; what was refused must leave no gap", last)
 	}
-	if c := s.Find("web-2"); c.Host != "h2" || c.Placement != "room" || !c.Created.Equal(at(3)) || c.Addresses[0] == last.Addresses[0] {
+	if c := s.Find("web-2"); c.Host != "h2" || c.Placement != "capacity" || !c.Created.Equal(at(3)) || c.Addresses[0] == last.Addresses[0] {
 		t.Errorf("web-2 is %+v", c)
 	}
 }
@@ -45,7 +45,7 @@ func TestNewContainersPublishPorts(t *testing.T) {
 	}
 }
 
-// Each of a batch sees the room that the ones before it took.
+// Each of a batch sees the capacity that the ones before it took.
 func TestBatchDoesNotOvercommit(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	var items []NewContainer
@@ -128,8 +128,8 @@ func TestWaitingContainer(t *testing.T) {
 	if _, _, err := full.Apply(PlaceContainer{ID: c.ID, Host: "h2"}); !errors.Is(err, ErrNoFit) {
 		t.Errorf("it was placed on a cordoned host: %v", err)
 	}
-	s, placed := apply[*Container](t, s, PlaceContainer{ID: c.ID, Host: "h2", Why: "h2 has room", At: at(5)})
-	if placed.Host != "h2" || placed.Generation != 2 || placed.Placement != "h2 has room" || placed.History[0].What != EventPlaced {
+	s, placed := apply[*Container](t, s, PlaceContainer{ID: c.ID, Host: "h2", Why: "h2 has capacity", At: at(5)})
+	if placed.Host != "h2" || placed.Generation != 2 || placed.Placement != "h2 has capacity" || placed.History[0].What != EventPlaced {
 		t.Errorf("it is %+v", placed)
 	}
 	if _, _, err := s.Apply(PlaceContainer{ID: c.ID, Host: "h3"}); !errors.Is(err, ErrStale) {

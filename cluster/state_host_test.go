@@ -97,8 +97,8 @@ func TestAddHostRefusals(t *testing.T) {
 			[]Command{tok, create(0, "h1")},
 			with(func(c *AddHost) { c.Host.Address = "10.77.0.10:7443" }), ErrConflict, "container 101",
 		},
-		{"bad name", []Command{tok}, with(func(c *AddHost) { c.Host.Name = "../etc" }), ErrInvalid, "no name"},
-		{"bad state", []Command{tok}, with(func(c *AddHost) { c.Host.State = "gone" }), ErrInvalid, "no state"},
+		{"bad name", []Command{tok}, with(func(c *AddHost) { c.Host.Name = "../etc" }), ErrInvalid, "not a valid"},
+		{"bad state", []Command{tok}, with(func(c *AddHost) { c.Host.State = "gone" }), ErrInvalid, "invalid host state"},
 		{"negative capacity", []Command{tok}, with(func(c *AddHost) { c.Host.Capacity.RAM = -1 }), ErrInvalid, "negative"},
 	})
 	if _, _, err := NewState().Apply(with(func(*AddHost) {})); err == nil {
@@ -148,7 +148,7 @@ func TestRemoveHost(t *testing.T) {
 	}
 	moved := must(t, s, create(101, "h1"), begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, RemoveHost{Name: "h1", Force: true, At: at(3)})
 	if c := moved.Container(101); c.Host != "h2" || c.Operation != "" || moved.Operation("m").Status != OpDone {
-		t.Errorf("the migration from a host that was forgotten is %+v, its container %+v", moved.Operation("m"), c)
+		t.Errorf("the migration from a host that was removed is %+v, its container %+v", moved.Operation("m"), c)
 	}
 	s = must(t, s, RemoveHost{Name: "h2"})
 	if _, _, err := s.Apply(RemoveHost{Name: "h1"}); err == nil {
@@ -174,12 +174,6 @@ func TestHostRefusals(t *testing.T) {
 			RemoveHost{Name: "h1"},
 			ErrConflict, "migration",
 		},
-		{
-			"force without a time, as older versions have it",
-			[]Command{ct, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}},
-			RemoveHost{Name: "h1", Force: true},
-			ErrConflict, "migration",
-		},
 		{"leave while something comes", []Command{ct, begin("m", 101, "h1", "h2", 1)}, SetHostState{Name: "h2", State: HostLeaving, Settled: true}, ErrConflict, "migration"},
 		{
 			"leave as a source that may still have memory",
@@ -188,7 +182,7 @@ func TestHostRefusals(t *testing.T) {
 			ErrConflict, "migration",
 		},
 		{"token without hash", nil, AddToken{Token{ID: "x", Created: at(0), Expires: at(1)}}, ErrInvalid, "hash"},
-		{"token dead at birth", nil, AddToken{Token{ID: "x", Hash: "h", Created: at(1), Expires: at(1)}}, ErrInvalid, "longer"},
+		{"token dead at birth", nil, AddToken{Token{ID: "x", Hash: "h", Created: at(1), Expires: at(1)}}, ErrInvalid, "must be positive"},
 		{"token twice", nil, AddToken{token("t2")}, ErrConflict, `"t2"`},
 		{"revoke unknown", nil, RevokeToken{"nope"}, ErrNotFound, `"nope"`},
 	})

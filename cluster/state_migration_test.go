@@ -107,7 +107,7 @@ func TestMigrationRefusals(t *testing.T) {
 	aborted := append(running[:2:2], AbortMigration{Operation: "m"})
 	full := create(102, "h2")
 	full.Container.Limits.RAM = 3*gib + 1
-	promised := create(102, "h3") // a second migration to h2 does not fit beside the first
+	promised := create(102, "h3") // a second migration to h2 does not fit alongside the first
 	promised.Container.Limits.RAM = 3*gib + 1
 	with := func(change func(*Operation)) BeginMigration {
 		c := begin("m", 101, "h1", "h2", 1)
@@ -160,7 +160,7 @@ func TestOldOperationsAreDropped(t *testing.T) {
 		t.Errorf("%d operations are kept, the oldest ended one: %v", len(s.Operations()), s.Operation("kept"))
 	}
 	if s.Operation("active") == nil {
-		t.Error("an operation that is under way was dropped")
+		t.Error("an operation that is in progress was dropped")
 	}
 	if s.LastMove(101) == nil {
 		t.Error("the last move was dropped with its operation")
@@ -186,7 +186,7 @@ func TestPlan(t *testing.T) {
 	unchanged(t, s2, StepPlan{Operation: "d", Step: 1, Migration: "m", Status: "running"})
 	s2, step = apply[*Operation](t, s2, StepPlan{Operation: "d", Step: 1, Migration: "", Status: "done"})
 	if step.Steps[1].Operation != "m" || step.Steps[1].Status != "done" {
-		t.Errorf("the step forgot its migration: %+v", step.Steps[1])
+		t.Errorf("the step lost its migration: %+v", step.Steps[1])
 	}
 
 	end := EndPlan{"d", OpFailed, "h3 went away", at(9)}
@@ -208,8 +208,8 @@ func TestPlanRefusals(t *testing.T) {
 		{"a migration", nil, BeginPlan{Operation{ID: "x", Kind: OpMigrate}}, ErrInvalid, "migrate"},
 		{"unknown host", nil, BeginPlan{Operation{ID: "x", Kind: OpDrain, Host: "h9"}}, ErrNotFound, `"h9"`},
 		{"id taken", running, drain, ErrConflict, `"d"`},
-		{"second drain of a host", running, BeginPlan{Operation{ID: "d2", Kind: OpDrain, Host: "h1"}}, ErrConflict, "drain of host h1 is under way"},
-		{"a consolidation beside a drain", running, BeginPlan{Operation{ID: "c2", Kind: OpConsolidate}}, ErrConflict, "plan stop d"},
+		{"second drain of a host", running, BeginPlan{Operation{ID: "d2", Kind: OpDrain, Host: "h1"}}, ErrConflict, "drain of host h1 is in progress"},
+		{"a consolidation alongside a drain", running, BeginPlan{Operation{ID: "c2", Kind: OpConsolidate}}, ErrConflict, "plan stop d"},
 		{"step of unknown", nil, StepPlan{Operation: "d", Step: 0, Migration: "", Status: "done"}, ErrNotFound, `"d"`},
 		{"step below", running, StepPlan{Operation: "d", Step: -1, Migration: "", Status: "done"}, ErrInvalid, "no step -1"},
 		{"step beyond", running, StepPlan{Operation: "d", Step: 1, Migration: "", Status: "done"}, ErrInvalid, "no step 1"},

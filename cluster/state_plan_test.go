@@ -9,7 +9,7 @@ func plan(id string, kind OperationKind, host string) BeginPlan {
 	return BeginPlan{Operation{ID: id, Kind: kind, Host: host, Steps: []Move{{Container: 101}, {Container: 102}}, Started: at(1)}}
 }
 
-func TestPlansBesideEachOther(t *testing.T) {
+func TestConcurrentPlans(t *testing.T) {
 	drain := must(t, must(t, NewState(), threeHosts()...), plan("a", OpDrain, "h1"))
 	for name, tc := range map[string]struct {
 		c       BeginPlan
@@ -28,7 +28,7 @@ func TestPlansBesideEachOther(t *testing.T) {
 	}
 	proposed := must(t, drain, BeginPlan{Operation{ID: "b", Kind: OpRebalance, Status: OpProposed}})
 	if _, _, err := proposed.Apply(SetPlan{Operation: "b", Status: OpRunning}); !errors.Is(err, ErrConflict) {
-		t.Errorf("a plan was approved beside another one: %v", err)
+		t.Errorf("a plan was approved alongside another one: %v", err)
 	}
 	after := must(t, proposed, EndPlan{Operation: "a", Status: OpDone, At: at(2)}, SetPlan{Operation: "b", Status: OpRunning})
 	if op := after.Operation("b"); op.Status != OpRunning {
@@ -40,7 +40,7 @@ func TestPlanIsPausedAndStopped(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), plan("a", OpDrain, "h1"),
 		StepPlan{Operation: "a", Step: 0, Status: StepDone}, SetPlan{Operation: "a", Status: OpPaused})
 	if _, _, err := s.Apply(plan("b", OpConsolidate, "")); !errors.Is(err, ErrConflict) {
-		t.Errorf("a plan began beside a paused one: %v", err)
+		t.Errorf("a plan began alongside a paused one: %v", err)
 	}
 	s = must(t, s, SetPlan{Operation: "a", Status: OpRunning}, SetPlan{Operation: "a", Status: OpPaused}, EndPlan{Operation: "a", Status: OpAborted, At: at(3)})
 	op := s.Operation("a")
@@ -101,8 +101,8 @@ func TestPreemption(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), create(102, "h1"))
 	waits := CreateContainers{At: at(4), Specs: []Container{{Template: "deb", Limits: Limits{RAM: gib}, Rules: Rules{Priority: 5}}}, Items: []NewContainer{{ID: 110, Waits: true}}}
 	s = must(t, s, waits)
-	room := plan("a", OpPreempt, "h1")
-	room.Operation.Container = 110
+	capacity := plan("a", OpPreempt, "h1")
+	capacity.Operation.Container = 110
 	for name, tc := range map[string]struct {
 		change func(*Operation)
 		before []Command
@@ -113,9 +113,9 @@ func TestPreemption(t *testing.T) {
 		"for what is on a host":   {change: func(o *Operation) { o.Container = 101 }, want: ErrStale},
 		"on no host":              {change: func(o *Operation) { o.Host = "h9" }, want: ErrNotFound},
 		"by what is as important": {before: []Command{SetContainer{ID: 102, Rules: &Rules{Priority: 5}}}, want: ErrConflict},
-		"beside another plan":     {before: []Command{plan("z", OpDrain, "h2")}, want: ErrConflict},
+		"alongside another plan":  {before: []Command{plan("z", OpDrain, "h2")}, want: ErrConflict},
 	} {
-		c := room
+		c := capacity
 		if tc.change != nil {
 			tc.change(&c.Operation)
 		}
@@ -127,7 +127,7 @@ func TestPreemption(t *testing.T) {
 			t.Errorf("%s: no plan is known for the container", name)
 		}
 	}
-	s = must(t, s, room, EndPlan{Operation: "a", Status: OpDone, At: at(6)})
+	s = must(t, s, capacity, EndPlan{Operation: "a", Status: OpDone, At: at(6)})
 	if s.PreemptionFor(110) != nil {
 		t.Error("the plan has ended, and yet the container waits for it")
 	}

@@ -21,26 +21,26 @@ func TestTaskRefusals(t *testing.T) {
 	kept := append(lifeCommands(), task("s", OpSnapshot, Task{Snapshot: "one"}), EndTask{Operation: "s", At: at(5)})
 	trash := append(lifeCommands(), TrashContainer{101, at(5)})
 	testRefusals(t, []refused{
-		{"no task", lifeCommands(), BeginTask{Operation: Operation{ID: "x", Kind: OpSnapshot, Container: 101, From: "h1", Generation: 1}}, ErrInvalid, "what to do"},
+		{"no task", lifeCommands(), BeginTask{Operation: Operation{ID: "x", Kind: OpSnapshot, Container: 101, From: "h1", Generation: 1}}, ErrInvalid, "task parameters"},
 		{"a migration", lifeCommands(), task("x", OpMigrate, Task{}), ErrInvalid, "cannot be started by this command"},
 		{"not the owner", lifeCommands(), BeginTask{Operation: Operation{ID: "x", Kind: OpSnapshot, Container: 101, From: "h2", Generation: 1, Task: &Task{Snapshot: "a"}}}, ErrStale, "belongs to host"},
-		{"a bad name", lifeCommands(), task("x", OpSnapshot, Task{Snapshot: "../x"}), ErrInvalid, "no name for a snapshot"},
+		{"a bad name", lifeCommands(), task("x", OpSnapshot, Task{Snapshot: "../x"}), ErrInvalid, "not a valid snapshot name"},
 		{"the name is taken", kept, task("x", OpSnapshot, Task{Snapshot: "one"}), ErrConflict, "already"},
-		{"memory of a stopped one", []Command{create(101, "h1")}, task("x", OpSnapshot, Task{Snapshot: "m", Memory: true}), ErrConflict, "does not run"},
+		{"memory of a stopped one", []Command{create(101, "h1")}, task("x", OpSnapshot, Task{Snapshot: "m", Memory: true}), ErrConflict, "not running"},
 		{"no such snapshot", kept, task("x", OpSwitch, Task{Snapshot: "two"}), ErrNotFound, "snapshot ls"},
 		{"locked", append(lifeCommands(), task("s", OpSnapshot, Task{Snapshot: "one"})), task("x", OpReinstall, Task{}), ErrLocked, "a snapshot of"},
 		{"stop while locked", append(lifeCommands(), task("s", OpSnapshot, Task{Snapshot: "one"})), SetDesired{ID: 101, Desired: WantStopped}, ErrLocked, "operation s"},
-		{"keep what is no path", lifeCommands(), task("x", OpReinstall, Task{Keep: []string{"/var/../etc"}}), ErrInvalid, "cannot be kept"},
+		{"keep what is no path", lifeCommands(), task("x", OpReinstall, Task{Keep: []string{"/var/../etc"}}), ErrInvalid, "cannot keep"},
 		{"a clone of that name", lifeCommands(), BeginTask{
 			Operation: Operation{ID: "x", Kind: OpClone, Container: 101, From: "h1", Generation: 1, Task: &Task{}},
 			Clone:     Container{Name: "ct101", Limits: Limits{RAM: gib}},
 		}, ErrConflict, "is taken"},
-		{"suspend a stopped one", []Command{create(101, "h1")}, SetDesired{ID: 101, Desired: WantSuspended}, ErrConflict, "nothing to suspend"},
+		{"suspend a stopped one", []Command{create(101, "h1")}, SetDesired{ID: 101, Desired: WantSuspended}, ErrConflict, "cannot suspend"},
 		{"start from the trash", trash, SetDesired{ID: 101, Desired: WantRunning}, ErrConflict, "trash restore 101"},
 		{"set in the trash", trash, SetContainer{ID: 101, Labels: map[string]string{"a": "b"}}, ErrConflict, "in the trash"},
 		{"a task in the trash", trash, task("x", OpSnapshot, Task{Snapshot: "one"}), ErrConflict, "in the trash"},
 		{"the old name is taken", slices.Concat(trash, []Command{CreateContainer{Container: Container{Name: "ct101", Host: "h2", Template: "deb", Limits: Limits{RAM: gib}}}}), RestoreContainer{ID: 101}, ErrConflict, "taken"},
-		{"its room is taken", slices.Concat(trash, []Command{CreateContainer{Container: Container{Host: "h1", Template: "deb", Limits: Limits{RAM: 4 * gib}}}}), RestoreContainer{ID: 101}, ErrNoFit, "no room"},
+		{"its capacity is taken", slices.Concat(trash, []Command{CreateContainer{Container: Container{Host: "h1", Template: "deb", Limits: Limits{RAM: 4 * gib}}}}), RestoreContainer{ID: 101}, ErrNoFit, "no longer has capacity"},
 	})
 }
 
@@ -48,7 +48,7 @@ func TestSnapshotAndSwitch(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), lifeCommands()...)
 	s = must(t, s, task("s", OpSnapshot, Task{Snapshot: "one", Memory: true, Text: "before"}))
 	if op := s.ActiveTask(101); op == nil || op.ID != "s" || s.ActiveMigration(101) != nil {
-		t.Fatalf("under way is %+v", op)
+		t.Fatalf("in progress is %+v", op)
 	}
 	s = must(t, s, EndTask{Operation: "s", Bytes: 7, At: at(5)})
 	unchanged(t, s, EndTask{Operation: "s", Error: "late", At: at(6)})

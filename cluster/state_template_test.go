@@ -19,7 +19,7 @@ func TestPutTemplate(t *testing.T) {
 	}
 	s, tm = apply[*Template](t, s, PutTemplate{Template{Name: "busybox", Digest: digest("b"), Hosts: []string{"h2"}}})
 	if !slices.Equal(tm.Hosts, []string{"h1", "h2", "h3"}) {
-		t.Errorf("the same digest again forgot who has it: %v", tm.Hosts)
+		t.Errorf("the same digest again lost who has it: %v", tm.Hosts)
 	}
 	s, tm = apply[*Template](t, s, PutTemplate{Template{Name: "bb", Digest: digest("b")}})
 	if len(tm.Hosts) != 3 {
@@ -93,8 +93,8 @@ func TestTemplateOff(t *testing.T) {
 	}{
 		"used":       {nil, TemplateOff{digest("a"), "h1"}, "used by"},
 		"in trash":   {[]Command{TrashContainer{101, at(1)}}, TemplateOff{digest("a"), "h1"}, "used by"},
-		"on the way": {[]Command{move}, TemplateOff{digest("a"), "h2"}, "moves between h1 and h2"},
-		"reinstall":  {[]Command{deb2, reinstall}, TemplateOff{digest("b"), "h1"}, "needs it: r"},
+		"on the way": {[]Command{move}, TemplateOff{digest("a"), "h2"}, "is migrating from h1 to h2"},
+		"reinstall":  {[]Command{deb2, reinstall}, TemplateOff{digest("b"), "h1"}, "needed by operation r"},
 		"snapshot": {
 			[]Command{deb2, snapshot, EndTask{Operation: "s", At: at(2)}, afterwards, EndTask{Operation: "r2", At: at(4)}},
 			TemplateOff{digest("a"), "h1"},
@@ -120,7 +120,7 @@ func TestTemplateRefusals(t *testing.T) {
 		return PutTemplate{tm}
 	}
 	testRefusals(t, []refused{
-		{"name", nil, put(func(t *Template) { t.Name = "a/b" }), ErrInvalid, "no name"},
+		{"name", nil, put(func(t *Template) { t.Name = "a/b" }), ErrInvalid, "not a valid"},
 		{"no digest", nil, put(func(t *Template) { t.Digest = "" }), ErrInvalid, "digest"},
 		{"short digest", nil, put(func(t *Template) { t.Digest = "sha256:abcd" }), ErrInvalid, "digest"},
 		{"upper-case digest", nil, put(func(t *Template) { t.Digest = digest("A") }), ErrInvalid, "digest"},

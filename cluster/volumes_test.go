@@ -49,12 +49,12 @@ func TestVolumes(t *testing.T) {
 	// Who is in the trash does not write, and does not come back while another one does.
 	s = must(t, s, TrashContainer{first.ID, at(5)}, withVolume("data", "h1", false))
 	if next, _, err := s.Apply(RestoreContainer{ID: first.ID}); !errors.Is(err, ErrConflict) || next != s {
-		t.Errorf("it came back from the trash beside another writer: %v", err)
+		t.Errorf("it came back from the trash alongside another writer: %v", err)
 	}
 }
 
 // What is reserved for a volume counts where its writer is.
-func TestVolumeReservesRoom(t *testing.T) {
+func TestVolumeReservesDiskSpace(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	free := s.Free("h1").Disk
 	s = must(t, s, AddVolume{Volume{Name: "big", Source: "big.1", Size: free}}, AddVolume{Volume{Name: "small", Source: "small.1", Size: gib}}, withVolume("small", "h1", false))
@@ -64,11 +64,11 @@ func TestVolumeReservesRoom(t *testing.T) {
 	}
 	for _, c := range []Command{withVolume("big", "h1", false), SetContainer{ID: ct.ID, MountAdd: []Mount{{Volume: "big", Path: "/big"}}}} {
 		if next, _, err := s.Apply(c); !errors.Is(err, ErrNoFit) || next != s {
-			t.Errorf("%T takes a volume that has no room: %v", c, err)
+			t.Errorf("%T takes a volume that has no capacity: %v", c, err)
 		}
 	}
-	if _, _, err := s.Apply(AddVolume{Volume{Name: "folder", Source: "/srv", Host: "h1", Size: 1}}); !errors.Is(err, ErrInvalid) {
-		t.Errorf("room is reserved for a folder: %v", err)
+	if _, _, err := s.Apply(AddVolume{Volume{Name: "directory", Source: "/srv", Host: "h1", Size: 1}}); !errors.Is(err, ErrInvalid) {
+		t.Errorf("capacity is reserved for a directory: %v", err)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestVolumeIsKeptUntilItsWriterHasEnded(t *testing.T) {
 	}
 }
 
-// Whether a container still runs on a host that was forgotten nobody knows: its volume is nobody else's until somebody does.
+// Whether a container still runs on a host that was removed nobody knows: its volume is nobody else's until somebody does.
 func TestVolumeIsKeptForALostWriter(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "site", Source: "/mnt/site"}}, AddVolume{Volume{Name: "free", Source: "/mnt/free"}}, AddVolume{Volume{Name: "own", Source: "/srv", Host: "h2"}})
@@ -126,12 +126,12 @@ func TestVolumeIsKeptForALostWriter(t *testing.T) {
 	must(t, s, ReleaseVolumes{Name: "site"}, write)
 }
 
-// One that waits for room cannot be sent to a host where another folder has the volume's name.
+// One that waits for capacity cannot be sent to a host where another directory has the volume's name.
 func TestVolumeKeepsOneThatWaits(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "data", Source: "/srv/data", Host: "h1"}})
 	ct := withVolume("data", "", false).Container
-	s = must(t, s, CreateContainers{Specs: []Container{ct}, Items: []NewContainer{{Name: "db", Waits: true, Why: "no room"}}, At: at(3)})
+	s = must(t, s, CreateContainers{Specs: []Container{ct}, Items: []NewContainer{{Name: "db", Waits: true, Why: "no capacity"}}, At: at(3)})
 	db := s.Containers()[0]
 	if _, _, err := s.Apply(SetContainer{ID: db.ID, Rules: &Rules{Pinned: "h2"}}); !errors.Is(err, ErrConflict) {
 		t.Errorf("it is pinned to another host than its volume: %v", err)

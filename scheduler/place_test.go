@@ -150,11 +150,11 @@ func TestCoresOfOneContainer(t *testing.T) {
 	for i, cores := range []int64{8, 2, 16} {
 		s.Hosts[i].Capacity.MilliCPU, s.Hosts[i].Capacity.Cores = cores*10_000, cores*1000
 	}
-	if d := Place(s, Request{Need: wide.Need(), Exclude: "host1"}); d.Host != "host3" || d.Hosts[1].Reason != "cores: needs 8, there are 2" {
+	if d := Place(s, Request{Need: wide.Need(), Exclude: "host1"}); d.Host != "host3" || d.Hosts[1].Reason != "cores: needs 8, the host has 2" {
 		t.Errorf("placed on %q: %+v", d.Host, d.Hosts)
 	}
 	s.Hosts[2].State = cluster.HostCordoned
-	if p := Drain(s, "host1"); len(p.Moves) > 0 || len(p.Unplaced) != 1 || !strings.Contains(p.Unplaced[0].Why, "cores: needs 8, there are 2") {
+	if p := Drain(s, "host1"); len(p.Moves) > 0 || len(p.Unplaced) != 1 || !strings.Contains(p.Unplaced[0].Why, "cores: needs 8, the host has 2") {
 		t.Errorf("host1 is drained by %+v", p)
 	}
 	if p := Preempt(s, Request{Need: wide.Need(), Rules: cluster.Rules{Priority: 5}, Exclude: "host1"}); p.Host != "" {

@@ -56,7 +56,7 @@ func TestReplica(t *testing.T) {
 	k.run("other", "busybox", "--host", "host3")
 	k.inside("web", someFiles)
 	k.mustFail(2, []string{"--host"}, "replicate", "web", "standby")
-	k.mustFail(1, []string{"no replica"}, "replicate", "web", "other")
+	k.mustFail(1, []string{"not a replica"}, "replicate", "web", "other")
 	for i, most := range []int64{44 << 20, 2 << 20, 2 << 20} {
 		if i == 2 {
 			k.killAgent("host2")
@@ -73,7 +73,7 @@ func TestReplica(t *testing.T) {
 	k.vz("replicate", "web", "trial", "--host", "host3")
 	k.vz("set", "trial", "--disabled=false")
 	k.vz("set", "trial", "--disabled")
-	k.mustFail(1, []string{"no replica"}, "replicate", "web", "trial")
+	k.mustFail(1, []string{"not a replica"}, "replicate", "web", "trial")
 
 	files := k.inside("web", allFiles)
 	k.vz("stop", "web", "--force")

@@ -86,7 +86,7 @@ func (k *kit) checkBindMounts() {
 	k.t.Cleanup(func() { os.RemoveAll(dir) })
 	k.run("local", "busybox", "--bind", dir+":/data:ro", "--host", "host1")
 	k.run("shared", "busybox", "--bind", dir+":/data:shared", "--host", "host1")
-	k.mustFail(2, []string{"of which", "--host"}, "create", "other", "--template", "busybox", "--bind", dir+":/data")
+	k.mustFail(2, []string{"directory on one host", "--host"}, "create", "other", "--template", "busybox", "--bind", dir+":/data")
 	k.mustFail(2, []string{"belongs to the kernel"}, "create", "other", "--template", "busybox", "--bind", "/proc/1:/data", "--host", "host1")
 	k.inside("shared", "echo one > /data/f; tail -f /data/f > /root/log 2>&1 &")
 	k.vz("migrate", "shared", "host2")

@@ -82,7 +82,7 @@ func TestTwoHostsFindEachOther(t *testing.T) {
 	}
 	until(t, a, "b gone", func() bool { return !a.Alive("b") })
 	if m := member(a, "b"); m.Name != "b" || m.Meta.API != "b:7443" {
-		t.Errorf("a forgot b: %+v", m)
+		t.Errorf("a lost b: %+v", m)
 	}
 }
 

@@ -13,38 +13,38 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// smallDisk is a disk whose room a test decides about.
+// smallDisk is a disk whose space a test decides about.
 type smallDisk struct {
 	full  atomic.Bool
 	asked atomic.Int64 // how often
 }
 
-func (d *smallDisk) hasRoom() bool {
+func (d *smallDisk) hasSpace() bool {
 	d.asked.Add(1)
 	return !d.full.Load()
 }
 
-// The only voter goes on without room, and takes what frees some.
+// The only voter goes on without space, and takes what frees some.
 func TestFullDiskOfTheOnlyVoter(t *testing.T) {
 	var disk smallDisk
 	n, dir := newNetwork(), t.TempDir()
-	s := openOn(t, n, dir, "h1", disk.hasRoom)
+	s := openOn(t, n, dir, "h1", disk.hasSpace)
 	if err := s.Bootstrap("h1", "h1"); err != nil {
 		t.Fatal(err)
 	}
 	mustApply(t, leaderOf(t, s), initCommand())
 	disk.full.Store(true)
-	for range 2 { // the second one begins without room
+	for range 2 { // the second one begins without space
 		if _, err := s.Apply(testContext(t), tokenCommand("a")); !errors.Is(err, ErrFreeFirst) || !errors.Is(err, ErrFull) || !s.Full() {
-			t.Errorf("without room it says %v", err)
+			t.Errorf("without space it says %v", err)
 		}
 		if _, err := s.Apply(testContext(t), cluster.DropTemplate{Name: "none"}); !errors.Is(err, cluster.ErrNotFound) {
-			t.Errorf("what frees room: %v", err)
+			t.Errorf("what frees space: %v", err)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		s = openOn(t, n, dir, "h1", disk.hasRoom)
+		s = openOn(t, n, dir, "h1", disk.hasSpace)
 		leaderOf(t, s)
 	}
 	disk.full.Store(false)
@@ -59,18 +59,18 @@ func TestFullDiskOfTheLeader(t *testing.T) {
 	n, dir, disks := newNetwork(), t.TempDir(), make([]smallDisk, 3)
 	var stores []*Store
 	for i, name := range []string{"h1", "h2", "h3"} {
-		stores = append(stores, openOn(t, n, dir, name, disks[i].hasRoom))
+		stores = append(stores, openOn(t, n, dir, name, disks[i].hasSpace))
 	}
 	together(t, stores)
 	leaderOf(t, stores...)
-	for round := range 2 { // the second one was without room before, and leads again
+	for round := range 2 { // the second one was without space before, and leads again
 		disks[0].full.Store(true)
 		disks[1].full.Store(true)
-		eventually(t, "the one with room leads, though the other two cannot follow", func() bool { return stores[2].IsLeader() })
+		eventually(t, "the one with space leads, though the other two cannot follow", func() bool { return stores[2].IsLeader() })
 		disks[1].full.Store(false)
 		mustApply(t, leaderOf(t, stores[2], stores[1]), tokenCommand(string("ab"[round])))
 		if stores[0].IsLeader() {
-			t.Error("the one without room leads")
+			t.Error("the one without space leads")
 		}
 		disks[0].full.Store(false)
 		for _, s := range stores {
@@ -79,8 +79,8 @@ func TestFullDiskOfTheLeader(t *testing.T) {
 	}
 }
 
-// The room of the log is really taken from the disk, and taken again when the file has grown into it.
-func TestRoomOfTheLog(t *testing.T) {
+// The space of the log is really taken from the disk, and taken again when the file has grown into it.
+func TestLogReservesSpace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	for _, size := range []int64{100, reserve} {
 		if err := errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, size)); err != nil {
@@ -93,18 +93,18 @@ func TestRoomOfTheLog(t *testing.T) {
 	}
 }
 
-func TestRoomWithoutAnAnswer(t *testing.T) {
+func TestUnknownSpaceIsEnough(t *testing.T) {
 	if !ensureSpace("/proc/self/comm") || !ensureSpace(t.TempDir()+"/missing") {
 		t.Error("a file system that counts no blocks is called full")
 	}
 }
 
-// One without room does not keep another from being elected in the place of a leader that is lost.
+// One without space does not keep another from being elected in the place of a leader that is lost.
 func TestFullDiskWhenTheLeaderIsLost(t *testing.T) {
 	n, dir, disks := newNetwork(), t.TempDir(), make([]smallDisk, 3)
 	var stores []*Store
 	for i, name := range []string{"h1", "h2", "h3"} {
-		stores = append(stores, openOn(t, n, dir, name, disks[i].hasRoom))
+		stores = append(stores, openOn(t, n, dir, name, disks[i].hasSpace))
 	}
 	together(t, stores)
 	lost := leaderOf(t, stores...)
@@ -116,10 +116,10 @@ func TestFullDiskWhenTheLeaderIsLost(t *testing.T) {
 	}
 	disks[full].full.Store(true)
 	looked := disks[full].asked.Load() + 3
-	eventually(t, "it sees that it has no room", func() bool { return disks[full].asked.Load() > looked })
+	eventually(t, "it sees that it has no space", func() bool { return disks[full].asked.Load() > looked })
 	if err := lost.Close(); err != nil {
 		t.Fatal(err)
 	}
 	mustApply(t, leaderOf(t, other), tokenCommand("b"))
-	eventually(t, "the one without room follows", func() bool { return hasToken(stores[full], "b") })
+	eventually(t, "the one without space follows", func() bool { return hasToken(stores[full], "b") })
 }

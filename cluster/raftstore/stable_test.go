@@ -33,7 +33,7 @@ func TestTermsAfterTheEnd(t *testing.T) {
 	}
 }
 
-// A term that finds no room is written when there is some; raft would end the agent with a panic.
+// A term that finds no space is written when there is some; raft would end the agent with a panic.
 func TestTermsWaitForCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, returned := 0, false

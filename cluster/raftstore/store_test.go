@@ -33,12 +33,12 @@ func open(t *testing.T, n *network, dir, name string) *Store {
 }
 
 // openOn opens a replica on a disk of the test's.
-func openOn(t *testing.T, n *network, dir, name string, hasRoom func() bool) *Store {
+func openOn(t *testing.T, n *network, dir, name string, hasSpace func() bool) *Store {
 	t.Helper()
 	s, err := Open(Config{
 		Dir: filepath.Join(dir, name), Name: name, Address: name, Layer: n.layer(name),
 		HeartbeatTimeout: 200 * time.Millisecond, ElectionTimeout: 200 * time.Millisecond,
-		LeaderLease: 100 * time.Millisecond, CallTimeout: 5 * time.Second, TrailingLogs: 4, HasRoom: hasRoom,
+		LeaderLease: 100 * time.Millisecond, CallTimeout: 5 * time.Second, TrailingLogs: 4, HasRoom: hasSpace,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -118,12 +118,12 @@ func TestTLSRefuses(t *testing.T) {
 		says           string
 	}{
 		"another host answers":           {serverOf(t, h2), clientOf(t, h2, "h1", "raft"), `host "h2" answered where host "h1"`},
-		"server of another CA":           {serverOf(t, foreign), clientOf(t, h1, "h2", "raft"), "no member"},
-		"server of another CA, any name": {serverOf(t, foreign), clientOf(t, h1, "", "raft"), "no member"},
+		"server of another CA":           {serverOf(t, foreign), clientOf(t, h1, "h2", "raft"), "not a member"},
+		"server of another CA, any name": {serverOf(t, foreign), clientOf(t, h1, "", "raft"), "not a member"},
 		"client of another CA":           {serverOf(t, h1), insecure(clientOf(t, foreign, "h1", "raft")), ""},
 		"client with the CA's own":       {serverOf(t, h1), caAsHost, ""},
 		"protocol not served":            {serverOf(t, h1), clientOf(t, h2, "h1", "ssh"), ""},
-		"server without protocols":       {plain(serverOf(t, h1)), clientOf(t, h2, "h1", "raft"), `does not speak "raft"`},
+		"server without protocols":       {plain(serverOf(t, h1)), clientOf(t, h2, "h1", "raft"), `does not support protocol "raft"`},
 		"TLS 1.2":                        {serverOf(t, h1), old, ""},
 	} {
 		_, _, err := talk(t, tc.server, tc.client)

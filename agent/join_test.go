@@ -128,7 +128,7 @@ func TestCoresOfANewClusterAreShared(t *testing.T) {
 	_, err = hosts[0].Create(t.Context(), api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20, MilliCPU: 4100}})
 	wantCode(t, err, api.CodeNoFit)
 	more := int64(5000)
-	if _, err = hosts[0].Set(t.Context(), "101", api.SetRequest{MilliCPU: &more}); err == nil || !strings.Contains(err.Error(), "cores: needs 5, there are 4") {
+	if _, err = hosts[0].Set(t.Context(), "101", api.SetRequest{MilliCPU: &more}); err == nil || !strings.Contains(err.Error(), "cores: needs 5, the host has 4") {
 		t.Errorf("more cores than there are: %v", err)
 	}
 }

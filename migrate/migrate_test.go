@@ -113,10 +113,9 @@ func (r *run) start(ctx context.Context) {
 	ours, theirs := connect(r.t)
 	r.closed = make(chan struct{})
 	r.conn = &notifyConn{Conn: ours, tell: r.closed}
-	go func() {
-		r.targetDone <- r.target(r.agents["b"]).Serve(ctx, theirs, "a", func(string) error { return nil })
-	}()
-	go func() { r.sourceDone <- r.source(r.agents["a"]).Run(ctx, r.op(), spec()) }()
+	source, target := r.source(r.agents["a"]), r.target(r.agents["b"]) // settle may replace the agents
+	go func() { r.targetDone <- target.Serve(ctx, theirs, "a", func(string) error { return nil }) }()
+	go func() { r.sourceDone <- source.Run(ctx, r.op(), spec()) }()
 }
 
 // settle finishes the migration as the agents would. It waits for live agents, lets a new agent recover for a dead one,

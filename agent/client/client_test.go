@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -318,6 +319,7 @@ func TestExecWithoutInputAndWithSizes(t *testing.T) {
 // After a lost connection, the next one must get exactly the unacknowledged input.
 func TestExecReconnects(t *testing.T) {
 	var session string
+	var mu sync.Mutex // orders the handlers of consecutive connections
 	connection := 0
 	c := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ws, err := websocket.Accept(w, r, nil)
@@ -326,6 +328,8 @@ func TestExecReconnects(t *testing.T) {
 			return
 		}
 		defer ws.CloseNow()
+		mu.Lock()
+		defer mu.Unlock()
 		connection++
 		var e api.Exec
 		_, first, err := ws.Read(r.Context())

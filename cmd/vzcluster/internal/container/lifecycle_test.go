@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/coder/websocket"
@@ -181,7 +182,7 @@ func TestStartWaits(t *testing.T) {
 	}{
 		"systemd": {true, []string{"starting", "", "running"}}, "sysvinit": {false, []string{"starting", "starting", ""}}, "one program": {false, []string{""}},
 	} {
-		asked := 0
+		var asked atomic.Int64
 		session := func(w http.ResponseWriter, r *http.Request) {
 			ws, err := websocket.Accept(w, r, nil)
 			if err != nil {
@@ -190,11 +191,12 @@ func TestStartWaits(t *testing.T) {
 			}
 			defer ws.CloseNow()
 			_, _, err = ws.Read(r.Context())
+			n := int(asked.Add(1)) - 1
 			exit, _ := json.Marshal(api.ExecExit{})
-			for _, msg := range [][]byte{append([]byte{api.ExecStdout}, c.says[min(asked, len(c.says)-1)]...), append([]byte{api.ExecDone}, exit...)} {
+			for _, msg := range [][]byte{append([]byte{api.ExecStdout}, c.says[min(n, len(c.says)-1)]...), append([]byte{api.ExecDone}, exit...)} {
 				err = errors.Join(err, ws.Write(r.Context(), websocket.MessageBinary, msg))
 			}
-			if asked++; err != nil {
+			if err != nil {
 				t.Error(err)
 			}
 			_, _, _ = ws.Read(r.Context())
@@ -202,8 +204,8 @@ func TestStartWaits(t *testing.T) {
 		f := newAgent(t, map[api.Route]any{
 			api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web(), api.RouteTemplate: api.Template{Systemd: c.systemd}, api.RouteExec: http.HandlerFunc(session),
 		})
-		if r := f.Run("start", "web", "--wait"); r.Code != 0 || asked != len(c.says) {
-			t.Errorf("%s: it was asked %d times, %+v", name, asked, r)
+		if r := f.Run("start", "web", "--wait"); r.Code != 0 || int(asked.Load()) != len(c.says) {
+			t.Errorf("%s: it was asked %d times, %+v", name, asked.Load(), r)
 		}
 	}
 }

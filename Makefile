@@ -41,7 +41,7 @@ check: need-go ## run vet and staticcheck, and check formatting and import rules
 		echo "setup.sh must say RUNC_VERSION=$$v, as go.mod does"; exit 1; }
 
 test-unit: need-go ## run the unit tests; needs neither root nor setup
-	$(GO) test -short ./...
+	$(GO) test -short -parallel 4 ./...
 
 # The migration simulation is skipped: its fake clock orders the accesses to its own model, which the race detector
 # cannot see.

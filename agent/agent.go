@@ -1,9 +1,7 @@
-// Package agent is one host's daemon: it joins the host to a cluster, answers the API, places containers while it is
-// the leader, and makes the containers that the replicated state gives to this host real.
+// Package agent is the daemon of one host. It creates, joins and leaves a cluster, and wires and runs the packages
+// below it. It makes no decisions about containers: those belong to the packages below leader and worker.
 //
-// It owns every goroutine of the daemon and the wiring of all other packages; it owns no decision about placement
-// (scheduler), no rule of the cluster (cluster) and nothing of the kernel (runtime). The one rule for callers: what
-// reads or writes the cluster goes through Apply, Read and State, never around them.
+// The one rule for callers: containers keep running when the agent exits.
 package agent
 
 import (
@@ -12,59 +10,107 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
+	"net/http"
 	"os"
+	"os/user"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
+// ProcFS is a separate process that shows containers their own limits in /proc. It outlives the agent.
+type ProcFS interface {
+	// Ensure returns once the process runs. It is idempotent. Containers also run without it.
+	Ensure(ctx context.Context) error
+	// Run restarts the process whenever it exits, until ctx is done.
+	Run(ctx context.Context) error
+}
+
+// Resolver serves DNS for containers, in spec.DNSDomain, until ctx is done. Lookup returns the addresses of a
+// container or host, or none.
+type Resolver func(ctx context.Context, lookup func(name string) []string) error
+
+// Deps are an agent's adapters to its host. Runtime, Images and Migrator must be set.
+type Deps struct {
+	Runtime  worker.Runtime
+	Images   templates.Images
+	Migrator func(*migrator.Host) (migrator.Runner, migrator.Preflight)
+	Resolver Resolver // nil: no DNS
+	ProcFS   ProcFS   // nil: containers see the host's /proc values
+	Doctor   func(ctx context.Context) []api.Finding
+	Log      *slog.Logger // nil: discarded
+	Version  string
+	Raft     raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
+	Timing   config.Timing
+}
+
 // Agent is the daemon of one host.
 type Agent struct {
-	cfg  Config
+	cfg  config.Config
 	deps Deps
 	log  *slog.Logger
 
-	ready  chan struct{} // closed by Run when the socket answers
-	done   chan struct{} // closed by Run when everything has ended
+	ready  chan struct{} // closed by Run when the socket is served
+	done   chan struct{} // closed when Run returns
 	cancel context.CancelFunc
 
-	ctx    context.Context // of everything that Run started
-	group  *errgroup.Group
-	member atomic.Pointer[member] // nil: this host belongs to no cluster
-	enter  sync.Mutex             // held while this host makes or joins a cluster
-	left   atomic.Bool            // this host has left its cluster
+	ctx          context.Context // the context of everything that Run started
+	group        *errgroup.Group
+	server       *server.Server
+	node         atomic.Pointer[node] // nil until the host belongs to a cluster
+	membershipMu sync.Mutex           // serializes init and join
+	left         atomic.Bool          // this host has left its cluster
 }
 
-// New makes an agent from a resolved configuration; nothing is started or written yet.
-func New(cfg Config, deps Deps) (*Agent, error) {
+// New returns an agent for a resolved configuration. It starts and writes nothing.
+func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if cfg.Name == "" || cfg.Advertise == "" || cfg.Gossip.Advertise == "" {
-		return nil, errors.New("the configuration lacks name or addresses; call Resolve first")
+		return nil, errors.New("the configuration has no name or addresses; call Resolve first")
 	}
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if deps.Engine == nil || deps.Templates == nil {
-		return nil, errors.New("an agent needs an engine and a template store")
+	if deps.Runtime.Setup == nil || deps.Images == nil || deps.Migrator == nil {
+		return nil, errors.New("an agent needs a runtime, a template store and a migrator")
 	}
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.DiscardHandler)
 	}
-	deps.Timing = deps.Timing.withDefaults()
+	deps.Timing = deps.Timing.WithDefaults()
 	a := &Agent{
 		cfg: cfg, deps: deps, log: deps.Log.With("host", cfg.Name),
 		ready: make(chan struct{}), done: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
+	a.server = server.New(rpc.Handlers{
+		api.RouteInit:     rpc.WithBody(a.handleInit),
+		api.RouteJoin:     rpc.WithBody(a.handleJoin),
+		api.RouteShutdown: rpc.WithBody(a.handleShutdown),
+		api.RouteDoctor:   rpc.JSON(a.handleDoctor),
+		api.RouteStatus:   rpc.JSON(a.handleStatus),
+	})
 	return a, nil
 }
 
-// Run serves until ctx ends, Close is called or something vital fails, and returns when all of the agent has ended.
-// Containers go on running. It may be called once. ErrLeft: the host has left its cluster, and another agent is to run on.
+// Run serves until ctx is done, Close is called or a component fails, and waits for all components to exit. Call it
+// only once. After ErrLeft, the caller should run a new agent.
 func (a *Agent) Run(ctx context.Context) error {
 	defer close(a.done)
 	defer a.cancel()
@@ -72,7 +118,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer stop()
 	for _, dir := range []string{a.cfg.DataDir, a.cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
-			return fmt.Errorf("the agent's directory cannot be made: %w", err)
+			return fmt.Errorf("failed to create the agent's directory: %w", err)
 		}
 	}
 	unlock, err := a.lock()
@@ -80,18 +126,18 @@ func (a *Agent) Run(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
-	if err := a.deps.Engine.Setup(a.ctx); err != nil {
-		return fmt.Errorf("this host cannot be prepared for containers: %w", err)
+	if err := a.deps.Runtime.Setup(a.ctx); err != nil {
+		return fmt.Errorf("failed to prepare this host for containers: %w", err)
 	}
-	if err := a.forgetCluster(a.ctx); err != nil {
+	if err := a.finishLeave(a.ctx); err != nil {
 		return err
 	}
 	a.group, a.ctx = errgroup.WithContext(a.ctx)
-	if f := a.deps.Figures; f != nil {
+	if f := a.deps.ProcFS; f != nil {
 		if err := f.Ensure(a.ctx); err != nil {
-			a.log.Warn("containers will see the host's figures in /proc", "error", err)
+			a.log.Warn("failed to start the procfs server; containers will see the host's values in /proc", "error", err)
 		}
-		a.spawn("figures", f.Run)
+		a.spawn("procfs", f.Run)
 	}
 	socket, err := a.listenSocket()
 	if err != nil {
@@ -102,7 +148,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		a.cancel()
 		return errors.Join(err, ignoreCanceled(a.group.Wait()))
 	}
-	a.serveHTTP(socket) // who asked before waits, and is not told that this host belongs to no cluster
+	a.serveHTTP(socket) // after resume, so that early requests do not get rpc.ErrNoCluster
 	close(a.ready)
 	err = ignoreCanceled(a.group.Wait())
 	if a.left.Load() {
@@ -111,31 +157,19 @@ func (a *Agent) Run(ctx context.Context) error {
 	return err
 }
 
-// Close ends a running agent and waits until it has.
+// Close stops a running agent and waits for Run to return.
 func (a *Agent) Close() {
 	a.cancel()
 	<-a.done
 }
 
-// Ready is closed when the local socket answers and an agent with an identity serves its cluster again.
+// Ready returns a channel that is closed once the socket is served and the host's cluster membership is resumed.
 func (a *Agent) Ready() <-chan struct{} { return a.ready }
 
-// Name returns the host's name.
-func (a *Agent) Name() string { return a.cfg.Name }
-
-// Config returns the agent's configuration.
-func (a *Agent) Config() Config { return a.cfg }
-
-// Engine returns what makes this host's containers real.
-func (a *Agent) Engine() Engine { return a.deps.Engine }
-
-// Log returns the agent's logger.
-func (a *Agent) Log() *slog.Logger { return a.log }
-
-// SocketPath is where the agent answers locally.
+// SocketPath returns the path of the agent's Unix socket.
 func (a *Agent) SocketPath() string { return filepath.Join(a.cfg.RunDir, "agent.sock") }
 
-// spawn runs something of the agent until its context ends; an error ends the agent.
+// spawn runs f in a goroutine with the agent's context. An error from f stops the agent.
 func (a *Agent) spawn(what string, f func(ctx context.Context) error) {
 	a.group.Go(func() error {
 		if err := f(a.ctx); err != nil && a.ctx.Err() == nil {
@@ -145,38 +179,38 @@ func (a *Agent) spawn(what string, f func(ctx context.Context) error) {
 	})
 }
 
-// resume makes an agent that has an identity a member again.
+// resume starts the node if this host has a stored identity.
 func (a *Agent) resume() error {
 	id, err := trust.LoadIdentity(a.identityDir())
 	if errors.Is(err, fs.ErrNotExist) {
-		a.log.Info("this host belongs to no cluster yet", "next", "vzcluster init, or vzcluster join")
+		a.log.Info("this host is not part of a cluster yet", "next", "vzcluster init, or vzcluster join")
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("this host's identity cannot be read: %w", err)
+		return fmt.Errorf("failed to read this host's identity: %w", err)
 	}
 	if id.Name != a.cfg.Name {
 		return fmt.Errorf("this host joined its cluster as %q, not as %q; set name: %s in the configuration", id.Name, a.cfg.Name, id.Name)
 	}
-	m, err := a.startMember(id)
+	n, err := a.startNode(id)
 	if err != nil {
 		return err
 	}
-	return m.resumeInit()
+	return a.resumeInit(n.store)
 }
 
 func (a *Agent) identityDir() string { return filepath.Join(a.cfg.DataDir, "identity") }
 
-// lock keeps a second agent off the same data.
+// lock prevents a second agent from using the same data directory.
 func (a *Agent) lock() (unlock func(), err error) {
 	path := filepath.Join(a.cfg.DataDir, "lock")
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("the agent's lock cannot be made: %w", err)
+		return nil, fmt.Errorf("failed to create the agent's lock file: %w", err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("another agent uses %s already; stop it or choose another data_dir", a.cfg.DataDir)
+		return nil, fmt.Errorf("another agent is already using %s; stop it or choose another data_dir", a.cfg.DataDir)
 	}
 	return func() { f.Close() }, nil
 }
@@ -186,4 +220,46 @@ func ignoreCanceled(err error) error {
 		return nil
 	}
 	return err
+}
+
+// listenSocket opens the local socket for root and the configured group.
+func (a *Agent) listenSocket() (net.Listener, error) {
+	path := a.SocketPath()
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("failed to remove the old socket: %w", err)
+	}
+	ln, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, fmt.Errorf("failed to open the local socket: %w", err)
+	}
+	if g, err := user.LookupGroup(a.cfg.Group); err == nil {
+		if gid, err := strconv.Atoi(g.Gid); err == nil {
+			_ = os.Chown(path, -1, gid) // on failure, only root can use the socket
+		}
+	}
+	if err := os.Chmod(path, 0o660); err != nil {
+		ln.Close()
+		return nil, fmt.Errorf("failed to give group %s access to the local socket: %w", a.cfg.Group, err)
+	}
+	return ln, nil
+}
+
+// serveHTTP serves the API on ln until the agent stops.
+func (a *Agent) serveHTTP(ln net.Listener) {
+	srv := &http.Server{
+		Handler:           a.server,
+		ReadHeaderTimeout: peer.HandshakeTimeout,
+		IdleTimeout:       time.Minute,
+		BaseContext:       func(net.Listener) context.Context { return a.ctx },
+		ConnContext:       server.ConnContext,
+		ErrorLog:          slog.NewLogLogger(a.log.Handler(), slog.LevelDebug),
+	}
+	a.spawn("api", func(ctx context.Context) error {
+		stop := context.AfterFunc(ctx, func() { srv.Close() })
+		defer stop()
+		if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
 }

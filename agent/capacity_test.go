@@ -7,8 +7,9 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// What fits, and what would be left if a host died, is told of the cluster as it is.
+// Capacity reports what fits now and what would fit after the loss of a host.
 func TestCapacityAndLoss(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	h := hosts[0]
@@ -16,14 +17,14 @@ func TestCapacityAndLoss(t *testing.T) {
 	must(t, err)
 	half := all[0].Capacity.RAM / 2
 	shape := api.CreateRequest{Limits: cluster.Limits{RAM: half, CPUUnits: 1024}}
-	room, err := h.Capacity(t.Context(), shape)
+	capacity, err := h.Capacity(t.Context(), shape)
 	must(t, err)
-	if room.Now != 6 || room.AfterLoss != 4 {
-		t.Errorf("of half a host's memory %+v fit on three hosts, want 6 and 4", room)
+	if capacity.Now != 6 || capacity.AfterLoss != 4 {
+		t.Errorf("of half a host's memory %+v fit on three hosts, want 6 and 4", capacity)
 	}
 	c := h.create("big", half)
-	if room, err = h.Capacity(t.Context(), shape); err != nil || room.Now != 5 || room.AfterLoss != 3 {
-		t.Errorf("beside one: %+v, %v", room, err)
+	if capacity, err = h.Capacity(t.Context(), shape); err != nil || capacity.Now != 5 || capacity.AfterLoss != 3 {
+		t.Errorf("with one container: %+v, %v", capacity, err)
 	}
 	loss, err := h.WhatIf(t.Context(), c.Host)
 	must(t, err)

@@ -15,58 +15,61 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/leader/plans"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/migrate"
 )
 
-// patience is how long a test waits for something that must happen.
-const patience = 20 * time.Second
+// waitTimeout limits how long a test waits for a condition.
+const waitTimeout = 20 * time.Second
 
 // testTick is longer than an election takes in a test.
 const testTick = 500 * time.Millisecond
 
-// testHost is one host: its agent may be replaced, its kernel and files stay.
+// testHost is one host. Its fake kernel and its files survive agent restarts.
 type testHost struct {
-	t      *testing.T
-	cfg    Config
-	engine *fakeEngine
-	images *fakeTemplates
-	lab    *testCluster
-	agent  *Agent
-	ended  chan error  // gets Run's error
-	full   atomic.Bool // the disk under the replicated state
+	t        *testing.T
+	cfg      config.Config
+	engine   *fakeEngine
+	images   *fakeTemplates
+	lab      *testCluster
+	agent    *Agent
+	exited   chan error  // receives Run's error
+	diskFull atomic.Bool // whether the disk of the replicated state is full
 	*client.Client
 }
 
 // testCluster is a few hosts on the loopback interface.
 type testCluster struct {
-	t        *testing.T
-	engines  map[string]*fakeEngine
-	hosts    []*testHost
-	fail     func(op *cluster.Operation) string // see fakeMigrator
-	unfit    func(c *cluster.Container, o migrate.Offer) []migrate.Blocker
-	found    func(id int) []api.Blocker
-	survey   time.Duration // of Timing; zero: many times a second
-	calm     bool          // the timing of real clusters: no leader is lost because the machine is slow
-	room     int64         // of each host, zero: 1 GiB
-	at       func(host, point string)
-	hooksDir string
+	t                 *testing.T
+	engines           map[string]*fakeEngine
+	hosts             []*testHost
+	fail              func(op *cluster.Operation) string // see fakeMigrator
+	targetBlockers    func(c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker
+	sourceBlockers    func(id int) []api.Blocker
+	preflightInterval time.Duration // zero means many times a second
+	realTiming        bool          // use production timing, so that a slow machine causes no elections
+	ram               int64         // of each host; zero means 1 GiB
+	failpoint         func(host, point string)
+	hooksDir          string
 }
 
 func (l *testCluster) host(name string) *testHost {
 	t := l.t
 	t.Helper()
 	dir := t.TempDir()
-	cfg := DefaultConfig()
+	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.RunDir = name, filepath.Join(dir, "data"), socketDir(t)
-	cfg.Listen, cfg.Gossip.Bind = ownAddress(), ownAddress()
+	cfg.Listen, cfg.Gossip.Bind = uniqueAddress(), uniqueAddress()
 	cfg.Advertise, cfg.Gossip.Advertise = cfg.Listen, cfg.Gossip.Bind
-	cfg.Capacity = CapacityConfig{CPUs: 4, RAM: Size(cmp.Or(l.room, 1<<30)), Disk: 10 << 30}
+	cfg.Capacity = config.Capacity{CPUs: 4, RAM: config.Size(cmp.Or(l.ram, 1<<30)), Disk: 10 << 30}
 	if l.hooksDir != "" {
 		cfg.HooksDir = l.hooksDir
 	}
-	h := &testHost{t: t, cfg: cfg, engine: newFakeEngine(cfg.OwnershipStore().Dir), images: &fakeTemplates{blobs: map[string][]byte{}}, lab: l}
+	h := &testHost{t: t, cfg: cfg, engine: newFakeEngine(cfg.ContainersDir()), images: &fakeTemplates{blobs: map[string][]byte{}}, lab: l}
 	l.engines[name] = h.engine
 	l.hosts = append(l.hosts, h)
 	t.Cleanup(func() { h.stop() })
@@ -74,7 +77,7 @@ func (l *testCluster) host(name string) *testHost {
 	return h
 }
 
-// socketDir is short: the path of a unix socket is bounded.
+// socketDir returns a short directory, because the length of a Unix socket path is limited.
 func socketDir(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "vz")
 	must(t, err)
@@ -84,8 +87,8 @@ func socketDir(t *testing.T) string {
 
 var addresses atomic.Uint32
 
-// ownAddress is a loopback address that nobody else has: a free port of 127.0.0.1 may be taken until it is used.
-func ownAddress() string {
+// uniqueAddress returns an unused loopback address. A free port on 127.0.0.1 could be taken before it is used.
+func uniqueAddress() string {
 	n := addresses.Add(1)
 	return fmt.Sprintf("127.%d.%d.%d:7443", 1+os.Getpid()%250, n>>8, n&255)
 }
@@ -93,46 +96,58 @@ func ownAddress() string {
 func (h *testHost) start() {
 	h.t.Helper()
 	deps := Deps{
-		Engine: h.engine, Templates: h.images, Version: "test", Log: testLog(h.t),
-		Migrator: func(a *Agent) Migrator { return &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.unfit, h.lab.found} },
+		Runtime: h.engine.runtime(), Images: h.images, Version: "test", Log: testLog(h.t),
+		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
+			f := &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.targetBlockers, h.lab.sourceBlockers}
+			return f, f
+		},
 		Raft: raftstore.Config{
 			HeartbeatTimeout: 400 * time.Millisecond, ElectionTimeout: 400 * time.Millisecond, LeaderLease: 350 * time.Millisecond,
 		},
-		Timing: Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: time.Second, Retry: 20 * time.Millisecond, Survey: cmp.Or(h.lab.survey, 120*time.Millisecond)},
+		Timing: config.Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: time.Second, Retry: 20 * time.Millisecond, Survey: cmp.Or(h.lab.preflightInterval, 120*time.Millisecond)},
 	}
-	if h.lab.calm {
-		deps.Raft, deps.Timing = raftstore.Config{}, Timing{Measure: time.Hour}
+	if h.lab.realTiming {
+		deps.Raft, deps.Timing = raftstore.Config{}, config.Timing{Measure: time.Hour}
 	}
-	deps.Raft.HasRoom = func() bool { return !h.full.Load() }
-	if h.lab.at != nil {
-		deps.Raft.At = func(point string) error {
-			h.lab.at(h.cfg.Name, point)
+	deps.Raft.HasSpace = func() bool { return !h.diskFull.Load() }
+	if h.lab.failpoint != nil {
+		deps.Raft.Failpoint = func(point string) error {
+			h.lab.failpoint(h.cfg.Name, point)
 			return nil
 		}
 	}
 	a, err := New(h.cfg, deps)
 	must(h.t, err)
-	h.agent, h.ended = a, make(chan error, 1)
-	go func() { h.ended <- a.Run(context.Background()) }()
+	h.agent, h.exited = a, make(chan error, 1)
+	go func() { h.exited <- a.Run(context.Background()) }()
 	select {
 	case <-a.Ready():
-	case err := <-h.ended:
+	case err := <-h.exited:
 		h.t.Fatalf("the agent of %s ended: %v", h.cfg.Name, err)
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		h.t.Fatalf("the agent of %s does not become ready", h.cfg.Name)
 	}
 	h.Client, err = client.New("unix://"+a.SocketPath(), nil)
 	must(h.t, err)
 }
 
-// stop ends the agent and leaves the containers running.
+// node returns the components of the running agent, or nil if its host belongs to no cluster.
+func (h *testHost) node() *node { return h.agent.node.Load() }
+
+// automation returns the automation duty as a new term would start it.
+func (h *testHost) automation() *plans.Automation {
+	s := h.node().services
+	return &plans.Automation{Store: s.Store, Peers: s.Peers, Placement: s.Placement, Power: s.Power, Timing: s.Timing}
+}
+
+// stop stops the agent and leaves the containers running.
 func (h *testHost) stop() {
 	if h.agent == nil {
 		return
 	}
 	h.agent.Close()
 	h.agent = nil
-	if err := <-h.ended; err != nil {
+	if err := <-h.exited; err != nil {
 		h.t.Errorf("the agent of %s ended with an error: %v", h.cfg.Name, err)
 	}
 }
@@ -151,11 +166,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// eventually waits until what must become true is, and fails with what it last said.
+// eventually polls check until it succeeds. On timeout it fails the test with the last error.
 func eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
 	var err error
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if err = check(); err == nil {
 			return
 		}
@@ -163,7 +178,7 @@ func eventually(t *testing.T, what string, check func() error) {
 	t.Fatalf("%s: %v", what, err)
 }
 
-// newCluster makes a cluster of n hosts named host1..hostN with a template "tiny" on the first one.
+// newCluster creates a cluster of n hosts named host1..hostN with a template "tiny" on the first one.
 func newCluster(t *testing.T, n int) (*testCluster, []*testHost) {
 	t.Helper()
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
@@ -171,7 +186,7 @@ func newCluster(t *testing.T, n int) (*testCluster, []*testHost) {
 	return l, l.hosts
 }
 
-// grow makes the hosts, the first of them the leader, and the template.
+// grow creates the hosts and the template. The first host is the leader.
 func (l *testCluster) grow(n int) {
 	t := l.t
 	t.Helper()
@@ -213,8 +228,8 @@ func (l *testCluster) leader() *testHost {
 			if h.agent == nil {
 				continue
 			}
-			if m := h.agent.member.Load(); m != nil {
-				if _, mine := m.leader(); mine {
+			if m := h.node(); m != nil {
+				if _, mine := m.store.Leader(); mine {
 					leader = h
 					return nil
 				}
@@ -253,6 +268,7 @@ func threeVoters(h *testHost) error {
 }
 
 func TestThreeHosts(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[2]) })
 
@@ -289,23 +305,23 @@ func TestThreeHosts(t *testing.T) {
 		}
 		c, err = h.Action(t.Context(), "web0", "start", api.ActionRequest{})
 		must(t, err)
-		before := e.count()
+		before := e.startCount()
 		c, err = h.Action(t.Context(), "web0", "restart", api.ActionRequest{})
 		must(t, err)
-		if c.State != cluster.Running || e.count() != before+1 {
-			t.Errorf("after restart it is %s and was started %d times more, want once", c.State, e.count()-before)
+		if c.State != cluster.Running || e.startCount() != before+1 {
+			t.Errorf("after restart it is %s and was started %d times more, want once", c.State, e.startCount()-before)
 		}
 	})
 	t.Run("a stubborn one is killed with force", func(t *testing.T) {
 		c, err := hosts[0].Container(t.Context(), "web1")
 		must(t, err)
 		e := l.engines[c.Host]
-		e.set(func(e *fakeEngine) { e.stubbor = true })
-		defer e.set(func(e *fakeEngine) { e.stubbor = false })
-		_, err = hosts[0].Action(t.Context(), "web1", "stop", api.ActionRequest{Force: true, Wait: patience})
+		e.set(func(e *fakeEngine) { e.ignoreStop = true })
+		defer e.set(func(e *fakeEngine) { e.ignoreStop = false })
+		_, err = hosts[0].Action(t.Context(), "web1", "stop", api.ActionRequest{Force: true, Wait: waitTimeout})
 		must(t, err)
 	})
-	t.Run("limits reach the kernel or are put back", func(t *testing.T) {
+	t.Run("limits reach the kernel or are rolled back", func(t *testing.T) {
 		c, err := hosts[2].Container(t.Context(), "web2")
 		must(t, err)
 		e, ram := l.engines[c.Host], int64(192<<20)
@@ -314,7 +330,7 @@ func TestThreeHosts(t *testing.T) {
 		if c.Limits.RAM != ram || e.limits(c.ID).RAM != ram {
 			t.Errorf("record %d, kernel %d, want %d", c.Limits.RAM, e.limits(c.ID).RAM, ram)
 		}
-		e.set(func(e *fakeEngine) { e.refuse = errors.New("it uses more") })
+		e.set(func(e *fakeEngine) { e.updateErr = errors.New("it uses more") })
 		less, boot := int64(64<<20), cluster.BootYes
 		_, err = hosts[2].Set(t.Context(), "web2", api.SetRequest{
 			RAM: &less, Name: new("other"), Hostname: new("other"), Text: new("other"), OnBoot: &boot, BootOrder: new(7), Labels: map[string]string{"tier": "other", "more": "yes"},
@@ -322,22 +338,22 @@ func TestThreeHosts(t *testing.T) {
 			Firewall: &cluster.Firewall{In: "deny"}, NameServers: []string{"10.0.0.53"}, SearchDomains: []string{"example.org"}, Features: map[string]bool{"tun": true},
 			MountAdd: []cluster.Mount{{Source: "/srv", Path: "/srv"}},
 		})
-		e.set(func(e *fakeEngine) { e.refuse = nil })
+		e.set(func(e *fakeEngine) { e.updateErr = nil })
 		wantCode(t, err, api.CodeRefused)
 		now, err := hosts[2].Container(t.Context(), "web2")
 		must(t, err)
-		now.Verdict, c.Verdict = nil, nil // the owner's
+		now.Preflight, c.Preflight = nil, nil // the owner's
 		if got, want := fmt.Sprintf("%+v", now), fmt.Sprintf("%+v", c); got != want {
 			t.Errorf("after a refusal there is\n%s, want\n%s", got, want)
 		}
 	})
-	t.Run("an init that ends is a failure, start is the way out", func(t *testing.T) {
+	t.Run("an init exit is a failure, and start recovers", func(t *testing.T) {
 		c, err := hosts[0].Container(t.Context(), "web3")
 		must(t, err)
-		l.engines[c.Host].end(c.ID)
+		l.engines[c.Host].exit(c.ID)
 		eventually(t, "failed", func() error {
 			c, err := hosts[0].Container(t.Context(), "web3")
-			if err == nil && (c.State != cluster.Failed || !strings.Contains(c.Detail, "by itself")) {
+			if err == nil && (c.State != cluster.Failed || !strings.Contains(c.Detail, "init process exited")) {
 				err = fmt.Errorf("%s %q", c.State, c.Detail)
 			}
 			return err
@@ -362,6 +378,7 @@ func TestThreeHosts(t *testing.T) {
 }
 
 func TestBadRequests(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 1)
 	h, ctx := hosts[0], t.Context()
 	h.create("taken", 64<<20)
@@ -390,7 +407,7 @@ func TestBadRequests(t *testing.T) {
 	wantCode(t, err, api.CodeNotFound)
 	_, err = h.Action(ctx, "taken", "dance", api.ActionRequest{})
 	wantCode(t, err, api.CodeUsage)
-	wantCode(t, h.DropTemplate(ctx, "tiny"), api.CodeConflict)
+	wantCode(t, h.DeleteTemplate(ctx, "tiny"), api.CodeConflict)
 	all, err := h.Containers(ctx)
 	must(t, err)
 	if len(all) != 1 {
@@ -399,9 +416,10 @@ func TestBadRequests(t *testing.T) {
 }
 
 func TestStartFailure(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	e := l.engines["host1"]
-	e.set(func(e *fakeEngine) { e.fail = errors.New("no such init") })
+	e.set(func(e *fakeEngine) { e.startErr = errors.New("no such init") })
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
 	must(t, err)
 	if c.State != cluster.Failed || !strings.Contains(c.Detail, "no such init") {
@@ -409,13 +427,14 @@ func TestStartFailure(t *testing.T) {
 	}
 	_, err = hosts[0].Action(t.Context(), c.Name, "start", api.ActionRequest{})
 	wantCode(t, err, api.CodeFailed)
-	e.set(func(e *fakeEngine) { e.fail = nil })
+	e.set(func(e *fakeEngine) { e.startErr = nil })
 	_, err = hosts[0].Action(t.Context(), c.Name, "start", api.ActionRequest{})
 	must(t, err)
 }
 
-// A start whose runc is killed is tried once more, and only once.
-func TestStartIsTriedAgain(t *testing.T) {
+// A start whose runc is killed is retried exactly once.
+func TestStartIsRetried(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	for kills, want := range []cluster.ContainerState{cluster.Running, cluster.Running, cluster.Failed} {
 		l.engines["host1"].set(func(e *fakeEngine) { e.kills = kills })

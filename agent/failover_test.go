@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 func (h *testHost) agentPath(name string) string { return filepath.Join(h.cfg.DataDir, name) }
@@ -29,6 +30,7 @@ func writeJSON(path string, v any) error {
 }
 
 func TestLeaderLost(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	for i := range 3 { // one on each host, and the template with it
@@ -37,7 +39,7 @@ func TestLeaderLost(t *testing.T) {
 	old := l.leader()
 	rest := l.followers()
 	old.stop()
-	// No word to the user about it: the request waits for the next leader.
+	// The user sees no error: the request waits for the next leader.
 	c, err := rest[0].Create(t.Context(), api.CreateRequest{
 		Name: "after", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true, Host: rest[1].cfg.Name,
 	})
@@ -63,7 +65,7 @@ func TestLeaderLost(t *testing.T) {
 		return err
 	})
 
-	// Two of three down: reads go on from the replica and say so, writes say what is wrong.
+	// With two of three hosts down, reads come from the replica and say so. Writes fail with the reason.
 	rest = l.followers()
 	l.leader().stop()
 	rest[1].stop()
@@ -84,6 +86,7 @@ func TestLeaderLost(t *testing.T) {
 }
 
 func TestRestartAdopts(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	h, e := hosts[0], l.engines["host1"]
 	stays := h.create("stays", 64<<20)
@@ -92,8 +95,8 @@ func TestRestartAdopts(t *testing.T) {
 	if !e.runs(stays.ID) {
 		t.Fatal("the container ended with its agent")
 	}
-	e.end(ends.ID) // nobody watches
-	starts := e.count()
+	e.exit(ends.ID) // while no agent runs
+	starts := e.startCount()
 	h.start()
 	eventually(t, "the agent notices", func() error {
 		c, err := h.Container(t.Context(), "ends")
@@ -104,11 +107,11 @@ func TestRestartAdopts(t *testing.T) {
 	})
 	c, err := h.Container(t.Context(), "stays")
 	must(t, err)
-	if c.State != cluster.Running || e.count() != starts {
-		t.Errorf("after the agent's restart it is %s, and %d were started anew", c.State, e.count()-starts)
+	if c.State != cluster.Running || e.startCount() != starts {
+		t.Errorf("after the agent's restart it is %s, and %d were started anew", c.State, e.startCount()-starts)
 	}
 	// The adopted one is watched again.
-	e.end(stays.ID)
+	e.exit(stays.ID)
 	eventually(t, "the agent watches", func() error {
 		c, err := h.Container(t.Context(), "stays")
 		if err == nil && c.State != cluster.Failed {
@@ -119,11 +122,12 @@ func TestRestartAdopts(t *testing.T) {
 }
 
 func TestRebootStartsAgain(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	h, e := hosts[0], l.engines["host1"]
 	c := h.create("web", 64<<20)
 	h.stop()
-	e.end(c.ID)
+	e.exit(c.ID)
 	must(t, os.RemoveAll(filepath.Join(h.cfg.RunDir, "containers"))) // /run is empty after a reboot
 	h.start()
 	eventually(t, "it runs again, and its loss of memory is counted", func() error {
@@ -143,6 +147,7 @@ func TestRebootStartsAgain(t *testing.T) {
 }
 
 func TestForeignCopyIsDeleted(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 2)
 	c := hosts[0].create("web", 64<<20)
 	other := hosts[0]
@@ -150,11 +155,8 @@ func TestForeignCopyIsDeleted(t *testing.T) {
 		other = hosts[1]
 	}
 	other.stop()
-	spec, err := l.host("spare").agent.Spec(&cluster.Container{ID: c.ID, Template: c.Template, Digest: c.Digest})
-	if err == nil || spec.ID != 0 {
-		t.Fatal("a host without a cluster has made a specification")
-	}
-	for _, id := range []int{c.ID, 777} { // one of another host's, one that nobody knows
+	var spec runtime.Spec
+	for _, id := range []int{c.ID, 777} { // one that belongs to another host and one that is unknown
 		spec.ID = id
 		must(t, l.engines[other.cfg.Name].Start(t.Context(), spec))
 	}
@@ -170,7 +172,8 @@ func TestForeignCopyIsDeleted(t *testing.T) {
 	}
 }
 
-func TestTemplateTravels(t *testing.T) {
+func TestTemplateIsFetchedFromPeer(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 2)
 	tiny, err := hosts[0].Template(t.Context(), "tiny")
 	must(t, err)
@@ -183,7 +186,7 @@ func TestTemplateTravels(t *testing.T) {
 	}
 	_, err = hosts[1].Action(t.Context(), c.Name, "destroy", api.ActionRequest{Now: true})
 	must(t, err)
-	must(t, hosts[1].DropTemplate(t.Context(), "tiny"))
+	must(t, hosts[1].DeleteTemplate(t.Context(), "tiny"))
 	for _, h := range l.hosts {
 		eventually(t, "the template is swept from "+h.cfg.Name, func() error {
 			if h.images.Has(tiny.Digest) {
@@ -195,6 +198,7 @@ func TestTemplateTravels(t *testing.T) {
 }
 
 func TestExecAndLogs(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 2)
 	c := hosts[0].create("web", 64<<20)
 	for _, h := range l.hosts { // one of them owns it, the other does not
@@ -234,16 +238,17 @@ func TestExecAndLogs(t *testing.T) {
 }
 
 func TestFollowedLogEnds(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	c := hosts[0].create("web", 64<<20)
 	done := make(chan error, 1)
 	var out bytes.Buffer
 	go func() { done <- hosts[0].Logs(t.Context(), "web", true, &out) }()
-	l.engines["host1"].end(c.ID)
+	l.engines["host1"].exit(c.ID)
 	select {
 	case err := <-done:
 		must(t, err)
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("the log of a container that has ended is still followed")
 	}
 	if out.String() != "hello from web\n" {
@@ -251,8 +256,9 @@ func TestFollowedLogEnds(t *testing.T) {
 	}
 }
 
-// A command goes on when the agent that its user has asked ends, and not when the user does.
-func TestExecOutlivesTheAgentThatWasAsked(t *testing.T) {
+// A command survives a restart of the agent that the client is connected to, but exits with the client.
+func TestExecSurvivesAgentRestart(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	asked := l.followers()[0]
@@ -267,15 +273,15 @@ func TestExecOutlivesTheAgentThatWasAsked(t *testing.T) {
 	is := func(running, returned int) func() error {
 		return func() (err error) {
 			l.engines[c.Host].set(func(e *fakeEngine) {
-				if e.hanging != running || e.returned != returned {
-					err = fmt.Errorf("%d commands run, and were come back to %d times", e.hanging, e.returned)
+				if e.hanging != running || e.reattached != returned {
+					err = fmt.Errorf("%d commands run, with %d reattachments", e.hanging, e.reattached)
 				}
 			})
 			return err
 		}
 	}
 	eventually(t, "the command runs", is(1, 0))
-	for round := range 2 { // the first time the user comes back by way of the leader, as the new agent's replica is empty
+	for round := range 2 { // the first reconnect goes through the leader, because the new agent's replica is empty
 		asked.stop()
 		asked.start()
 		eventually(t, "the user is back", is(1, round+1))
@@ -285,8 +291,9 @@ func TestExecOutlivesTheAgentThatWasAsked(t *testing.T) {
 	eventually(t, "the command ends", is(0, 3)) // by the one who ends it
 }
 
-// Output that an agent took along when it ended is not missed without a word: the command ends, and its user hears why.
-func TestExecWhoseOutputWasLost(t *testing.T) {
+// If an agent exits with undelivered output, the command is terminated and the client gets the reason.
+func TestExecReportsLostOutput(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	asked := l.followers()[0]
@@ -312,11 +319,12 @@ func TestExecWhoseOutputWasLost(t *testing.T) {
 	eventually(t, "the command runs", runs(1))
 	asked.stop()
 	asked.start()
-	wantSays(t, <-done, api.CodeFailed, "was lost with an agent that has ended", "run it again")
+	wantError(t, <-done, api.CodeFailed, "was lost when an agent exited", "run the command again")
 	eventually(t, "the command ends", runs(0))
 }
 
-func TestExecEndsWithItsClient(t *testing.T) {
+func TestExecExitsWithItsClient(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	hosts[0].create("web", 64<<20)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -19,57 +19,67 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/image"
 )
 
-// fakeEngine is the kernel of one host in a test. It outlives agents, as containers do.
+// fakeEngine is the kernel of one test host. Like real containers, it outlives agents.
 type fakeEngine struct {
 	dir string
 
-	mu      sync.Mutex
-	cts     map[int]*fakeContainer
-	starts  int
-	resumed bool        // the last start was from memory
-	how     runtime.End // that containers say when they end
-	files   map[int]map[string]string
+	mu         sync.Mutex
+	cts        map[int]*fakeContainer
+	starts     int
+	resumed    bool               // the last start restored saved memory
+	exitReason runtime.ExitReason // returned by WaitExit
+	files      map[int]map[string]string
 
-	processes []runtime.Running // that every container has
-	edits     []runtime.Edits
-	unwritten error       // why no file can be edited
-	words     runtime.End // that they are heard to say when nobody waited
-	order     []string    // of starts
-	shown     string      // what is mounted for people
-	entered   error       // who is in there
-	rootless  error       // why no root can be mounted
-	hanging   int         // commands that do not end by themselves
-	abandoned []string    // sessions of those that nobody takes care of
-	returned  int         // how often somebody has come back to one
-	fail      error       // of Start
-	kills     int         // of the programs that start containers, from now on
-	refuse    error       // of Update
-	frozen    bool        // what was frozen last was not thawed
-	stubbor   bool        // containers do not end when they are asked to
-	beans     []runtime.Bean
-	full      error
-	cpu       map[int]int64 // time that containers have used, microseconds
+	processes        []runtime.ProcessInfo // listed for every container
+	edits            []runtime.Edits
+	editErr          error              // returned by Edit
+	loggedExitReason runtime.ExitReason // returned by ExitReasonFromLog
+	order            []string           // start order
+	hostMount        string             // path mounted by MountOnHost
+	unmountErr       error              // returned by UnmountOnHost
+	rootErr          error              // returned by Root
+	hanging          int                // number of running commands that never exit
+	abandoned        []string           // sessions without a client
+	reattached       int                // number of session reattachments
+	startErr         error              // returned by Start
+	kills            int                // number of future starts whose runc is killed
+	updateErr        error              // returned by Update
+	frozen           bool               // the last Freeze had no Thaw
+	ignoreStop       bool               // containers ignore a graceful stop
+	beans            []runtime.Bean
+	diskFullErr      error
+	cpu              map[int]int64 // CPU time per container, in microseconds
 }
 
 type fakeContainer struct {
 	spec   runtime.Spec
 	limits runtime.Limits
-	ended  chan struct{} // closed when it does not run any more
+	exited chan struct{} // closed when the container exits
 }
 
 func newFakeEngine(dir string) *fakeEngine {
 	return &fakeEngine{dir: dir, cts: map[int]*fakeContainer{}}
 }
 
+// runtime returns e in every role.
+func (e *fakeEngine) runtime() worker.Runtime {
+	return worker.Runtime{
+		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
+		Layers: e, Snapshots: e, Volumes: e, Network: e, Stats: e, DiskStats: e, Data: e,
+	}
+}
+
 func (c *fakeContainer) running() bool {
 	select {
-	case <-c.ended:
+	case <-c.exited:
 		return false
 	default:
 		return true
@@ -81,8 +91,8 @@ func (e *fakeEngine) Setup(context.Context) error { return os.MkdirAll(e.dir, 0o
 func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.fail != nil {
-		return e.fail
+	if e.startErr != nil {
+		return e.startErr
 	}
 	if e.kills > 0 {
 		e.kills--
@@ -105,38 +115,38 @@ func (e *fakeEngine) Start(ctx context.Context, spec runtime.Spec) error {
 	if err := os.RemoveAll(e.MemoryDir(spec.ID)); err != nil {
 		return err
 	}
-	e.cts[spec.ID] = &fakeContainer{spec: spec, limits: spec.Limits, ended: make(chan struct{})}
+	e.cts[spec.ID] = &fakeContainer{spec: spec, limits: spec.Limits, exited: make(chan struct{})}
 	return os.WriteFile(e.log(spec.ID), []byte("hello from "+spec.Hostname+"\n"), 0o600)
 }
 
-func (e *fakeEngine) end(id int) {
+func (e *fakeEngine) exit(id int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if c := e.cts[id]; c != nil && c.running() {
-		close(c.ended)
+		close(c.exited)
 	}
 }
 
 func (e *fakeEngine) Stop(ctx context.Context, id int, timeout time.Duration) error {
 	e.mu.Lock()
-	c, stubborn := e.cts[id], e.stubbor
+	c, stubborn := e.cts[id], e.ignoreStop
 	e.mu.Unlock()
 	if c == nil {
 		return nil
 	}
 	if stubborn && timeout > 0 {
 		select {
-		case <-c.ended:
+		case <-c.exited:
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(timeout):
 		}
 	}
-	e.end(id)
+	e.exit(id)
 	return nil
 }
 
-func (e *fakeEngine) End(ctx context.Context, id int, timeout time.Duration) error {
+func (e *fakeEngine) StopProcesses(ctx context.Context, id int, timeout time.Duration) error {
 	return e.Stop(ctx, id, timeout)
 }
 
@@ -146,23 +156,23 @@ func (e *fakeEngine) SetHostname(_ context.Context, s runtime.Spec) error {
 }
 
 func (e *fakeEngine) Root(_ context.Context, s runtime.Spec) (at string, err error) {
-	e.set(func(e *fakeEngine) { at, err = filepath.Join(e.dir, fmt.Sprint(s.ID), "root"), e.rootless })
+	e.set(func(e *fakeEngine) { at, err = filepath.Join(e.dir, fmt.Sprint(s.ID), "root"), e.rootErr })
 	return at, err
 }
 
-func (e *fakeEngine) Show(s runtime.Spec, snapshot, _ string) (at string, err error) {
+func (e *fakeEngine) MountOnHost(s runtime.Spec, snapshot, _ string) (at string, err error) {
 	at = filepath.Join(e.dir, fmt.Sprint(s.ID), "shown", snapshot)
-	e.set(func(e *fakeEngine) { e.shown = at })
+	e.set(func(e *fakeEngine) { e.hostMount = at })
 	if snapshot == "" {
 		return e.Layer(s.ID)
 	}
 	return at, nil
 }
 
-func (e *fakeEngine) Hide(int, string) (err error) {
+func (e *fakeEngine) UnmountOnHost(int, string) (err error) {
 	e.set(func(e *fakeEngine) {
-		if err = e.entered; err == nil {
-			e.shown = ""
+		if err = e.unmountErr; err == nil {
+			e.hostMount = ""
 		}
 	})
 	return err
@@ -174,19 +184,19 @@ func (e *fakeEngine) DiskUsage(int) (runtime.DiskUsage, error) {
 
 func (e *fakeEngine) OpenFiles(int) (files, sockets int64, err error) { return 30, 10, nil }
 
-func (e *fakeEngine) Blame(_ int, err error) error { return err }
+func (e *fakeEngine) ClassifyDiskFull(_ int, err error) error { return err }
 
 func (e *fakeEngine) Suspend(_ context.Context, spec runtime.Spec) error {
 	e.mu.Lock()
-	err := e.refuse
+	err := e.updateErr
 	e.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	if _, err := e.MakeSaved(spec.ID); err != nil {
+	if _, err := e.CreateSavedDir(spec.ID); err != nil {
 		return err
 	}
-	e.end(spec.ID)
+	e.exit(spec.ID)
 	return os.Mkdir(e.MemoryDir(spec.ID), 0o755)
 }
 
@@ -205,12 +215,12 @@ func (e *fakeEngine) EndSessions(context.Context, int) error  { return nil }
 func (e *fakeEngine) EndAbandoned(context.Context, int) error { return nil }
 
 func (e *fakeEngine) Kill(_ context.Context, id int) error {
-	e.end(id)
+	e.exit(id)
 	return nil
 }
 
 func (e *fakeEngine) Destroy(_ context.Context, id int) error {
-	e.end(id)
+	e.exit(id)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.cts, id)
@@ -220,22 +230,22 @@ func (e *fakeEngine) Destroy(_ context.Context, id int) error {
 func (e *fakeEngine) Update(id int, l runtime.Limits) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.refuse != nil {
-		return e.refuse
+	if e.updateErr != nil {
+		return e.updateErr
 	}
 	e.cts[id].limits = l
 	return nil
 }
 
-func (e *fakeEngine) Reach(runtime.Reach) error { return nil }
+func (e *fakeEngine) SetRoutes(runtime.Routes) error { return nil }
 
 func (e *fakeEngine) Flushed(context.Context) (bool, error) { return false, nil }
 
 func (e *fakeEngine) Connect(id int, nics []runtime.NIC) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.refuse != nil {
-		return e.refuse
+	if e.updateErr != nil {
+		return e.updateErr
 	}
 	e.cts[id].spec.NICs = nics
 	return nil
@@ -260,7 +270,7 @@ func (e *fakeEngine) List() ([]int, error) {
 	return ids, err
 }
 
-func (e *fakeEngine) WaitEnd(ctx context.Context, id int) (is runtime.End, err error) {
+func (e *fakeEngine) WaitExit(ctx context.Context, id int) (is runtime.ExitReason, err error) {
 	e.mu.Lock()
 	c := e.cts[id]
 	e.mu.Unlock()
@@ -268,25 +278,25 @@ func (e *fakeEngine) WaitEnd(ctx context.Context, id int) (is runtime.End, err e
 		return "", nil
 	}
 	select {
-	case <-c.ended:
-		e.set(func(e *fakeEngine) { is = e.how })
+	case <-c.exited:
+		e.set(func(e *fakeEngine) { is = e.exitReason })
 		return is, nil
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
 }
 
-func (e *fakeEngine) LastWords(int) (is runtime.End, err error) {
-	e.set(func(e *fakeEngine) { is = e.words })
+func (e *fakeEngine) ExitReasonFromLog(int) (is runtime.ExitReason, err error) {
+	e.set(func(e *fakeEngine) { is = e.loggedExitReason })
 	return is, nil
 }
 
-// Within hands out a root that lasts as long as the call.
-func (e *fakeEngine) Within(_ context.Context, s runtime.Spec, do func(runtime.Inside) error) error {
+// WithRootFS provides a root that is valid during the call.
+func (e *fakeEngine) WithRootFS(_ context.Context, s runtime.Spec, do func(runtime.Inside) error) error {
 	return do(&fakeRoot{e, s.ID})
 }
 
-// fakeRoot has the files that were put into it; their archives are kept as they are.
+// fakeRoot stores unpacked archives unchanged.
 type fakeRoot struct {
 	e  *fakeEngine
 	id int
@@ -325,23 +335,23 @@ func (r *fakeRoot) Unpack(path string, archive io.Reader, _ runtime.UnpackOption
 
 func (r *fakeRoot) Edit(e runtime.Edits) (err error) {
 	r.e.set(func(f *fakeEngine) {
-		if err = f.unwritten; err == nil {
+		if err = f.editErr; err == nil {
 			f.edits = append(f.edits, e)
 		}
 	})
 	return err
 }
 
-func (e *fakeEngine) Processes(int) (found []runtime.Running, err error) {
+func (e *fakeEngine) Processes(int) (found []runtime.ProcessInfo, err error) {
 	e.set(func(e *fakeEngine) { found = e.processes })
 	return found, nil
 }
 
-// Which finds what any container has in the container that was made first.
-func (e *fakeEngine) Which(pid int) (id int, p runtime.Running, err error) {
+// FindProcess reports every process as belonging to the first container.
+func (e *fakeEngine) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error) {
 	ids, err := e.List()
 	e.set(func(e *fakeEngine) {
-		if i := slices.IndexFunc(e.processes, func(p runtime.Running) bool { return p.PID == pid }); i >= 0 && len(ids) > 0 {
+		if i := slices.IndexFunc(e.processes, func(p runtime.ProcessInfo) bool { return p.PID == pid }); i >= 0 && len(ids) > 0 {
 			id, p = slices.Min(ids), e.processes[i]
 		}
 	})
@@ -350,7 +360,7 @@ func (e *fakeEngine) Which(pid int) (id int, p runtime.Running, err error) {
 
 func (r *fakeRoot) Close() error { return nil }
 
-// Exec knows cat, which copies, tty, which says whether there is one, and exit.
+// Exec implements cat, exit, and tty, which reports whether there is a terminal.
 func (e *fakeEngine) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error) {
 	switch o.Args[0] {
 	case "cat":
@@ -373,7 +383,7 @@ func (e *fakeEngine) Exec(ctx context.Context, id int, o runtime.ExecOptions) (i
 				return
 			}
 			if known = slices.Contains(e.abandoned, o.Session); known {
-				e.returned++
+				e.reattached++
 				e.abandoned = slices.DeleteFunc(e.abandoned, func(s string) bool { return s == o.Session })
 			}
 		})
@@ -381,7 +391,7 @@ func (e *fakeEngine) Exec(ctx context.Context, id int, o runtime.ExecOptions) (i
 			return 0, runtime.ErrNoSession
 		}
 		<-ctx.Done()
-		away := errors.Is(context.Cause(ctx), runtime.ErrAway)
+		away := errors.Is(context.Cause(ctx), runtime.ErrDetached)
 		fmt.Fprint(o.Stdout, strings.Join(o.Args[1:], " ")) // to nobody
 		e.set(func(e *fakeEngine) {
 			if away {
@@ -407,7 +417,7 @@ func (e *fakeEngine) log(id int) string            { return filepath.Join(e.dir,
 func (e *fakeEngine) DiskFull(int) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.full
+	return e.diskFullErr
 }
 
 func (e *fakeEngine) Beans(int) ([]runtime.Bean, error) {
@@ -447,7 +457,7 @@ func (e *fakeEngine) with(id int, see func(*fakeContainer)) {
 	}
 }
 
-func (e *fakeEngine) count() (starts int) {
+func (e *fakeEngine) startCount() (starts int) {
 	e.set(func(e *fakeEngine) { starts = e.starts })
 	return starts
 }
@@ -456,7 +466,7 @@ func (e *fakeEngine) count() (starts int) {
 type fakeTemplates struct {
 	mu    sync.Mutex
 	blobs map[string][]byte
-	used  map[string]time.Time // those that came or were touched
+	used  map[string]time.Time // when each template was last imported or touched
 }
 
 func (t *fakeTemplates) Has(digest string) bool {
@@ -531,7 +541,7 @@ func (t *fakeTemplates) touch(digest string, at time.Time) {
 	t.used[digest] = at
 }
 
-// age makes all of them unused for so long.
+// age backdates the last use of every template.
 func (t *fakeTemplates) age(by time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -540,13 +550,13 @@ func (t *fakeTemplates) age(by time.Duration) {
 	}
 }
 
-// fakeMigrator commits every migration at once: the source carries its copy over to the target's fake kernel.
+// fakeMigrator commits every migration immediately. The source copies the container to the target's fake kernel.
 type fakeMigrator struct {
-	a       *Agent
-	engines map[string]*fakeEngine
-	fail    func(op *cluster.Operation) string                            // why a migration is aborted; may be nil
-	unfit   func(c *cluster.Container, o migrate.Offer) []migrate.Blocker // why a target takes none; may be nil
-	found   func(id int) []api.Blocker                                    // what is in the way of a live move; may be nil
+	a              *migrator.Host
+	engines        map[string]*fakeEngine
+	fail           func(op *cluster.Operation) string                                 // returns the reason to abort; may be nil
+	targetBlockers func(c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker // may be nil
+	sourceBlockers func(id int) []api.Blocker                                         // may be nil
 }
 
 func (f *fakeMigrator) Run(ctx context.Context) error {
@@ -556,9 +566,9 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 	for {
 		changed, s := f.a.Changed(), f.a.State()
 		for _, op := range s.Operations() {
-			if op.Kind == cluster.OpMigrate && op.Status == cluster.OpRunning && op.From == f.a.Name() && !begun[op.ID] {
+			if op.Kind == cluster.OpMigrate && op.Status == cluster.OpRunning && op.From == f.a.Config.Name && !begun[op.ID] {
 				begun[op.ID] = true
-				all.Go(func() { f.move(ctx, op) })
+				all.Go(func() { f.migrate(ctx, op) })
 			}
 		}
 		select {
@@ -569,11 +579,11 @@ func (f *fakeMigrator) Run(ctx context.Context) error {
 	}
 }
 
-func (f *fakeMigrator) move(ctx context.Context, op *cluster.Operation) {
+func (f *fakeMigrator) migrate(ctx context.Context, op *cluster.Operation) {
 	if f.fail != nil {
 		if why := f.fail(op); why != "" {
-			_, _ = f.a.Apply(ctx, cluster.AbortMigration{Operation: op.ID, Reason: why, At: time.Now()})
-			f.a.Poke(op.Container)
+			_, _ = f.a.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: why, At: time.Now()})
+			f.a.Enqueue(op.Container)
 			return
 		}
 	}
@@ -585,54 +595,56 @@ func (f *fakeMigrator) move(ctx context.Context, op *cluster.Operation) {
 		return
 	}
 	spec.Mounted = nil // it belongs to the source's agent
-	if _, err := f.a.Apply(ctx, cluster.CommitMigration{Operation: op.ID}); err != nil {
+	if _, err := f.a.Store.Commit(ctx, cluster.CommitMigration{Operation: op.ID}); err != nil {
 		return
 	}
 	if running {
 		_ = from.Destroy(ctx, op.Container)
 		_ = to.Start(ctx, spec)
 	}
-	_, _ = f.a.Apply(ctx, cluster.FinishMigration{
+	_, _ = f.a.Store.Commit(ctx, cluster.FinishMigration{
 		Operation: op.ID, At: time.Now(), Result: cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, DowntimeMS: 42},
 	})
 }
 
-// Progress is made up, so that a test can see whose it is.
+// Progress returns fake progress that identifies its origin.
 func (f *fakeMigrator) Progress(operation string) cluster.Progress {
-	return cluster.Progress{Stages: []cluster.Stage{{Name: operation + " on " + f.a.Name(), Bytes: 1, Of: 2}}}
+	return cluster.Progress{Stages: []cluster.Stage{{Name: operation + " on " + f.a.Config.Name, Bytes: 1, Of: 2}}}
 }
 
 func (f *fakeMigrator) Busy(int) bool { return false }
 
-func (f *fakeMigrator) Calm() func(func()) bool { return func(do func()) bool { do(); return true } }
+func (f *fakeMigrator) IdleGuard() func(func()) bool {
+	return func(do func()) bool { do(); return true }
+}
 
-func (f *fakeMigrator) Kept() []api.KeptLayer { return nil }
+func (f *fakeMigrator) CachedLayers() []api.CachedLayer { return nil }
 
-func (f *fakeMigrator) Handle(conn net.Conn, peer string) {
+func (f *fakeMigrator) Handle(_ context.Context, conn net.Conn, peer string) {
 	_, _ = io.WriteString(conn, "from "+peer)
 	conn.Close()
 }
 
-func (f *fakeMigrator) Offer(id int, live bool) (migrate.Offer, error) {
-	return migrate.Offer{Version: migrate.Version, Host: f.a.Name(), Live: live, Need: runtime.Need{Room: runtime.Room{RAM: int64(id)}}}, nil
+func (f *fakeMigrator) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
+	return migrate.SourceInfo{Version: migrate.Version, Host: f.a.Config.Name, Live: live, Need: runtime.Requirements{Capacity: runtime.Capacity{RAM: int64(id)}}}, nil
 }
 
-// Unfit takes everything unless the test says otherwise.
-func (f *fakeMigrator) Unfit(_ context.Context, c *cluster.Container, o migrate.Offer) []migrate.Blocker {
-	if f.unfit == nil {
+// CheckTarget accepts every container unless targetBlockers is set.
+func (f *fakeMigrator) CheckTarget(_ context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
+	if f.targetBlockers == nil {
 		return nil
 	}
-	return f.unfit(c, o)
+	return f.targetBlockers(c, o)
 }
 
 func (f *fakeMigrator) Logs(operation string) (map[string][]byte, error) {
-	return map[string][]byte{"dump.log": []byte("Error of " + operation + " on " + f.a.Name())}, nil
+	return map[string][]byte{"dump.log": []byte("Error of " + operation + " on " + f.a.Config.Name)}, nil
 }
 
-func (f *fakeMigrator) Check(_ context.Context, id int, _ runtime.KeepsIdentity) (api.Verdict, error) {
-	v := api.Verdict{OK: id%2 == 1, Blockers: []api.Blocker{}}
-	if f.found != nil {
-		v.Blockers = f.found(id)
+func (f *fakeMigrator) Check(_ context.Context, id int, _ runtime.KeepsIdentity) (api.PreflightResult, error) {
+	v := api.PreflightResult{OK: id%2 == 1, Blockers: []api.Blocker{}}
+	if f.sourceBlockers != nil {
+		v.Blockers = f.sourceBlockers(id)
 		v.OK = len(v.Blockers) == 0
 	}
 	return v, nil

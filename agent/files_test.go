@@ -10,6 +10,7 @@ import (
 )
 
 func TestFiles(t *testing.T) {
+	t.Parallel()
 	h, c := oneHost(t)
 	get := func(path string) (text string, err error) {
 		err = h.Files(t.Context(), "web", path, func(r io.Reader) error {
@@ -29,17 +30,17 @@ func TestFiles(t *testing.T) {
 		}
 	}
 	_, err := get("/etc/none")
-	wantSays(t, err, api.CodeNotFound, "/etc/none")
+	wantError(t, err, api.CodeNotFound, "/etc/none")
 	_, err = get("etc/a")
-	wantSays(t, err, api.CodeUsage, "not the path")
+	wantError(t, err, api.CodeUsage, "not an absolute path")
 	must(t, h.PutFiles(t.Context(), "web", "/broken", strings.NewReader("x"), false, false))
 	_, err = get("/broken")
-	wantSays(t, err, api.CodeFailed, "not complete: the disk is broken")
+	wantError(t, err, api.CodeFailed, "incomplete: the disk is broken")
 	h.act("web", "start", api.ActionRequest{})
 	h.act("web", "suspend", api.ActionRequest{})
-	wantSays(t, h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("y"), false, false), api.CodeConflict, "suspended")
+	wantError(t, h.PutFiles(t.Context(), "web", "/etc/a", strings.NewReader("y"), false, false), api.CodeConflict, "suspended")
 	h.act("web", "resume", api.ActionRequest{})
-	// A copy does not keep the container from being stopped.
+	// A file copy does not block stopping the container.
 	r, w := io.Pipe()
 	put := make(chan error, 1)
 	go func() { put <- h.PutFiles(t.Context(), "web", "/slow", r, false, false) }()
@@ -54,30 +55,32 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-func TestInside(t *testing.T) {
+func TestCustomize(t *testing.T) {
+	t.Parallel()
 	h, _ := oneHost(t)
 	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ2bLQYkPMSd1TnPLEfzD9TNBEH6PK2ni4t2xZq0vBPo me"
-	must(t, h.Inside(t.Context(), "web", api.InsideRequest{Passwords: map[string]string{"root": "$6$salt$hash"}, Keys: map[string]string{"root": key}, TimeZone: "UTC"}))
+	must(t, h.Customize(t.Context(), "web", api.CustomizeRequest{Passwords: map[string]string{"root": "$6$salt$hash"}, Keys: map[string]string{"root": key}, TimeZone: "UTC"}))
 	h.engine.set(func(e *fakeEngine) {
 		if len(e.edits) != 1 || e.edits[0].Passwords["root"] != "$6$salt$hash" || e.edits[0].TimeZone != "UTC" {
 			t.Errorf("edited %+v", e.edits)
 		}
 	})
-	for says, bad := range map[string]api.InsideRequest{
-		"no hash":   {Passwords: map[string]string{"root": "$6$a:b\nevil::0:0::/:/bin/sh"}},
-		"no public": {Keys: map[string]string{"root": "nothing"}},
+	for says, bad := range map[string]api.CustomizeRequest{
+		"password hash": {Passwords: map[string]string{"root": "$6$a:b\nevil::0:0::/:/bin/sh"}},
+		"no valid SSH":  {Keys: map[string]string{"root": "nothing"}},
 	} {
-		wantSays(t, h.Inside(t.Context(), "web", bad), api.CodeUsage, says)
+		wantError(t, h.Customize(t.Context(), "web", bad), api.CodeUsage, says)
 	}
 }
 
-// Who has just created a container changes its files at once, though its host may not know of it yet.
-func TestInsideOfANewContainer(t *testing.T) {
+// Files can be changed right after a create, even if the container's host does not know the container yet.
+func TestCustomizeNewContainer(t *testing.T) {
+	t.Parallel()
 	l, _ := newCluster(t, 3)
 	leader, owner := l.leader(), l.followers()[0].cfg.Name
 	for range 30 {
 		c, err := leader.Create(t.Context(), api.CreateRequest{Template: "tiny", Host: owner, Limits: cluster.Limits{RAM: 16 << 20}})
 		must(t, err)
-		must(t, leader.Inside(t.Context(), c.Name, api.InsideRequest{TimeZone: "UTC"}))
+		must(t, leader.Customize(t.Context(), c.Name, api.CustomizeRequest{TimeZone: "UTC"}))
 	}
 }

@@ -15,23 +15,21 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
-// initFile holds what InitCluster will say until it is committed, so that a crash in between loses nothing.
+// initFile holds the InitCluster command until it is committed, so that a crash in between loses nothing.
 const initFile = "init.json"
 
-// handleInit makes this host the first of a new cluster.
-func (a *Agent) handleInit(_ http.ResponseWriter, r *http.Request) (any, error) {
-	var req api.InitRequest
-	if err := readJSON(r, &req); err != nil {
-		return nil, err
-	}
-	a.enter.Lock()
-	defer a.enter.Unlock()
-	if a.member.Load() != nil {
-		return nil, errMember()
+// handleInit creates a cluster with this host as its first member.
+func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
+	a.membershipMu.Lock()
+	defer a.membershipMu.Unlock()
+	if a.node.Load() != nil {
+		return nil, errAlreadyMember()
 	}
 	first, id, err := a.newCluster(req)
 	if err != nil {
@@ -42,33 +40,33 @@ func (a *Agent) handleInit(_ http.ResponseWriter, r *http.Request) (any, error) 
 		return nil, err
 	}
 	if err := os.WriteFile(a.initPath(), raw, 0o600); err != nil {
-		return nil, fmt.Errorf("the new cluster's settings cannot be kept: %w", err)
+		return nil, fmt.Errorf("failed to save the new cluster's settings: %w", err)
 	}
 	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {
 		return nil, err
 	}
-	m, err := a.startMember(id)
+	n, err := a.startNode(id)
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(a.identityDir()), os.Remove(a.initPath()))
 	}
-	if err := m.finishInit(r.Context(), first); err != nil {
+	if err := a.finishInit(r.Context(), n.store, first); err != nil {
 		return nil, err
 	}
-	m.log.Info("made a cluster", "id", first.Settings.ID)
-	m.data.awaitOrphans(r.Context())
-	return m.status(r), nil
+	a.log.Info("created a cluster", "id", first.Settings.ID)
+	n.orphans.Wait(r.Context())
+	return a.server.Status(r), nil
 }
 
-func errMember() error {
-	return api.Errorf(api.CodeConflict, "'vzcluster status' shows it", "this host belongs to a cluster already")
+func errAlreadyMember() error {
+	return api.Errorf(api.CodeConflict, "see 'vzcluster status'", "this host already belongs to a cluster")
 }
 
 func (a *Agent) initPath() string { return filepath.Join(a.cfg.DataDir, initFile) }
 
-// newCluster makes CA, keys and settings; nothing is written, and what the state would refuse is refused here.
+// newCluster generates the CA, keys and settings, and validates them against an empty state. It writes nothing.
 func (a *Agent) newCluster(req api.InitRequest) (cluster.InitCluster, *trust.Identity, error) {
 	var first cluster.InitCluster
-	pool, err := a.pool(req)
+	pool, err := a.poolSettings(req)
 	if err != nil {
 		return first, nil, err
 	}
@@ -86,7 +84,7 @@ func (a *Agent) newCluster(req api.InitRequest) (cluster.InitCluster, *trust.Ide
 	if err != nil {
 		return first, nil, err
 	}
-	first = cluster.InitCluster{Settings: pool, Host: a.self(serial)}
+	first = cluster.InitCluster{Settings: pool, Host: a.hostRecord(serial)}
 	if _, _, err := cluster.NewState().Apply(first); err != nil {
 		return first, nil, err
 	}
@@ -95,8 +93,8 @@ func (a *Agent) newCluster(req api.InitRequest) (cluster.InitCluster, *trust.Ide
 	}, nil
 }
 
-// self is this host as a record.
-func (a *Agent) self(serial string) cluster.Host {
+// hostRecord returns the record of this host.
+func (a *Agent) hostRecord(serial string) cluster.Host {
 	return cluster.Host{
 		Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, State: cluster.HostActive,
 		Voter: true, Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Serial: serial,
@@ -104,8 +102,8 @@ func (a *Agent) self(serial string) cluster.Host {
 	}
 }
 
-// pool takes the address pool from the request, and what that leaves open from the configuration.
-func (a *Agent) pool(req api.InitRequest) (cluster.Settings, error) {
+// poolSettings returns the address pool of the request, with defaults from the configuration.
+func (a *Agent) poolSettings(req api.InitRequest) (cluster.Settings, error) {
 	n := a.cfg.Network
 	if req.Pool != "" {
 		n.Pool, n.PoolFirst, n.PoolLast, n.Gateway = req.Pool, "", "", ""
@@ -115,60 +113,42 @@ func (a *Agent) pool(req api.InitRequest) (cluster.Settings, error) {
 			*to = v
 		}
 	}
-	if err := checkPool(n); err != nil {
+	if err := config.CheckPool(n); err != nil {
 		return cluster.Settings{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	p := netip.MustParsePrefix(n.Pool).Masked()
 	if n.PoolFirst == "" {
-		n.PoolFirst = middle(p).Next().String()
+		n.PoolFirst = config.UpperHalf(p).Next().String()
 	}
 	if n.PoolLast == "" {
-		n.PoolLast = last(p).String()
+		n.PoolLast = config.LastAddress(p).String()
 	}
 	return cluster.Settings{Pool: p.String(), PoolFirst: n.PoolFirst, PoolLast: n.PoolLast, Gateway: n.Gateway}, nil
 }
 
-// middle returns where a prefix's upper half begins: the lower one is left to hosts and other machines.
-func middle(p netip.Prefix) netip.Addr {
-	raw := p.Addr().AsSlice()
-	if bit := p.Bits(); bit < len(raw)*8 {
-		raw[bit/8] |= 0x80 >> (bit % 8)
-	}
-	a, _ := netip.AddrFromSlice(raw)
-	return a
-}
-
-// last returns the last address of a prefix that a container can have.
-func last(p netip.Prefix) netip.Addr {
-	raw := p.Addr().AsSlice()
-	for bit := p.Bits(); bit < len(raw)*8; bit++ {
-		raw[bit/8] |= 0x80 >> (bit % 8)
-	}
-	a, _ := netip.AddrFromSlice(raw)
-	if p.Bits() < a.BitLen()-1 {
-		a = a.Prev() // the broadcast address
-	}
-	return a
-}
-
 // finishInit bootstraps raft and commits the settings (idempotent).
-func (m *member) finishInit(ctx context.Context, first cluster.InitCluster) error {
-	if err := m.store.Bootstrap(m.name, m.cfg.Advertise); err != nil {
-		return fmt.Errorf("the replicated state cannot be begun: %w", err)
+func (a *Agent) finishInit(ctx context.Context, s *store.Store, first cluster.InitCluster) error {
+	if err := s.Raft.Bootstrap(a.cfg.Name, a.cfg.Advertise); err != nil {
+		return fmt.Errorf("failed to bootstrap the replicated state: %w", err)
 	}
-	_, err := m.apply(ctx, first)
-	if err == nil && m.store.State().Policy() == (cluster.Policy{}) { // else somebody has chosen one since an interrupted init
-		_, err = m.apply(ctx, cluster.SetPolicy{Policy: cluster.NewPolicy()})
+	for _, mine := s.Leader(); !mine; _, mine = s.Leader() {
+		if err := s.WaitForChange(ctx); err != nil {
+			return fmt.Errorf("failed to become the leader of the new cluster: %w", err)
+		}
+	}
+	_, err := s.Commit(ctx, first)
+	if err == nil && s.State().Policy() == (cluster.Policy{}) { // keep a policy that was set after an interrupted init
+		_, err = s.Commit(ctx, cluster.SetPolicy{Policy: cluster.NewPolicy()})
 	}
 	if err != nil {
-		return fmt.Errorf("the cluster's settings cannot be laid down: %w", err)
+		return fmt.Errorf("failed to commit the cluster's settings: %w", err)
 	}
-	return os.Remove(m.initPath())
+	return os.Remove(a.initPath())
 }
 
 // resumeInit finishes an init that a crash interrupted.
-func (m *member) resumeInit() error {
-	raw, err := os.ReadFile(m.initPath())
+func (a *Agent) resumeInit(s *store.Store) error {
+	raw, err := os.ReadFile(a.initPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -177,7 +157,7 @@ func (m *member) resumeInit() error {
 		err = json.Unmarshal(raw, &first)
 	}
 	if err != nil {
-		return fmt.Errorf("the interrupted init cannot be finished; remove %s and run it again: %w", m.cfg.DataDir, err)
+		return fmt.Errorf("failed to resume the interrupted init; remove %s and run it again: %w", a.cfg.DataDir, err)
 	}
-	return m.finishInit(m.ctx, first)
+	return a.finishInit(a.ctx, s, first)
 }

@@ -10,11 +10,15 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 func TestUnjoined(t *testing.T) {
+	t.Parallel()
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
 	h := l.host("host1")
 	s, err := h.Status(t.Context())
@@ -37,6 +41,7 @@ func TestUnjoined(t *testing.T) {
 }
 
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	first, ctx := hosts[0], t.Context()
 	joiner, other := l.host("host2"), l.host("elsewhere")
@@ -72,12 +77,13 @@ func TestTokens(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "used by host") {
 		t.Errorf("a used token: got %v", err)
 	}
-	// The member that is asked need not be the leader.
+	// A join may go through a follower.
 	_, err = third.Join(ctx, api.JoinRequest{Address: joiner.cfg.Advertise, Token: first.token(time.Hour)})
 	must(t, err)
 }
 
 func TestNameTaken(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	twin := l.host("host1x")
 	twin.stop()
@@ -88,12 +94,13 @@ func TestNameTaken(t *testing.T) {
 }
 
 func TestInterruptedInitIsFinished(t *testing.T) {
+	t.Parallel()
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
 	h := l.host("host1")
 	first, id, err := h.agent.newCluster(api.InitRequest{})
 	must(t, err)
 	h.stop()
-	// What a crash leaves right before raft is bootstrapped.
+	// Simulate a crash just before raft is bootstrapped.
 	must(t, writeJSON(h.agentPath("init.json"), first))
 	must(t, trust.SaveIdentity(h.agentPath("identity"), id))
 	h.start()
@@ -105,13 +112,14 @@ func TestInterruptedInitIsFinished(t *testing.T) {
 	if _, err := os.Stat(h.agentPath("init.json")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the init is not over: %v", err)
 	}
-	if got := h.agent.State().Policy(); got != cluster.NewPolicy() {
+	if got := h.node().store.State().Policy(); got != cluster.NewPolicy() {
 		t.Errorf("its policy is %+v", got)
 	}
 }
 
-// A small host takes dozens of containers that nobody has given a limit of their own.
+// A small host accepts dozens of containers with default limits.
 func TestCoresOfANewClusterAreShared(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 1)
 	many := func(n int) error {
 		_, err := hosts[0].CreateMany(t.Context(), api.CreateManyRequest{Containers: []api.CreateRequest{
@@ -145,55 +153,57 @@ func remote(t *testing.T, h *testHost, conf *tls.Config, method, path, body stri
 		return 0, err.Error()
 	}
 	defer res.Body.Close()
-	return res.StatusCode, readError(res).Error()
+	return res.StatusCode, rpc.ReadError(res).Error()
 }
 
-func TestWhoMayAskFromAfar(t *testing.T) {
+func TestRemoteAuthorization(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	first, second := hosts[0], hosts[1]
-	id := second.agent.member.Load().id
+	id := second.node().id
 
 	anonymous := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}
 	if code, said := remote(t, first, anonymous, "GET", "/v1/status", ""); code != http.StatusForbidden {
 		t.Errorf("without a certificate: %d %s", code, said)
 	}
-	member, err := trust.ClientTLS(id, "host1", alpnHTTP)
+	member, err := trust.ClientTLS(id, "host1", peer.ProtoHTTP)
 	must(t, err)
 	if code, said := remote(t, first, member, "POST", "/v1/init", "{}"); code != http.StatusForbidden {
-		t.Errorf("init from afar: %d %s", code, said)
+		t.Errorf("remote init: %d %s", code, said)
 	}
 	if code, said := remote(t, first, member, "GET", "/v1/containers", ""); code != http.StatusOK {
 		t.Errorf("a member's question: %d %s", code, said)
 	}
 
-	// A certificate of the cluster's CA that is not the one on record: of a host that was replaced.
-	set := first.agent.State().Settings()
+	// A replaced host has a certificate from the cluster's CA that differs from the recorded one.
+	set := first.node().store.State().Settings()
 	key, csr, err := trust.NewKeyAndCSR("host2")
 	must(t, err)
 	cert, _, err := trust.Issue(set.CACert, set.CAKey, csr, "host2", nil)
 	must(t, err)
 	old, err := trust.ClientTLS(&trust.Identity{
 		Name: "host2", CertPEM: cert, KeyPEM: key, CACertPEM: set.CACert, GossipKey: set.GossipKey,
-	}, "host1", alpnHTTP)
+	}, "host1", peer.ProtoHTTP)
 	must(t, err)
 	if code, said := remote(t, first, old, "GET", "/v1/containers", ""); code != http.StatusForbidden {
 		t.Errorf("with an old certificate: %d %s", code, said)
 	}
-	// Routes for hosts are not for users on the socket.
+	// Host-only routes are not served on the Unix socket.
 	if err := first.Call(t.Context(), api.RoutePeerRead.With(101), nil, nil); api.CodeOf(err) != api.CodeDenied {
 		t.Errorf("a user asks as a host would: %v", err)
 	}
 }
 
-func TestHostsMaySpeakForThemselvesOnly(t *testing.T) {
+func TestHostsCannotImpersonateOthers(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
-	m := hosts[0].agent.member.Load()
+	m := hosts[0].node()
 	for _, c := range []cluster.Command{
 		cluster.ReportContainer{ID: 101, Host: "host1"},
 		cluster.RemoveContainer{ID: 101, Host: "host1"},
 		cluster.UpdateHost{Name: "host1"},
-		cluster.TemplateOn{Host: "host1"},
-		cluster.TemplateOff{Host: "host1"},
+		cluster.AddTemplateCopy{Host: "host1"},
+		cluster.RemoveTemplateCopy{Host: "host1"},
 		cluster.RemoveHost{Name: "host1"},
 		cluster.CreateContainer{},
 		cluster.SetDesired{},
@@ -201,23 +211,23 @@ func TestHostsMaySpeakForThemselvesOnly(t *testing.T) {
 		cluster.InitCluster{},
 		cluster.PutTemplate{Template: cluster.Template{Hosts: []string{"host1", "host2"}}},
 	} {
-		wantCode(t, m.mayApply("host2", c), api.CodeDenied)
+		wantCode(t, store.CheckSender(m.store.State(), "host2", c), api.CodeDenied)
 	}
 	for _, c := range []cluster.Command{
 		cluster.ReportContainer{ID: 101, Host: "host2"},
 		cluster.UpdateHost{Name: "host2"},
-		cluster.TemplateOn{Host: "host2"},
-		cluster.TemplateOff{Host: "host2"},
+		cluster.AddTemplateCopy{Host: "host2"},
+		cluster.RemoveTemplateCopy{Host: "host2"},
 		cluster.PutTemplate{Template: cluster.Template{Hosts: []string{"host2"}}},
 	} {
-		must(t, m.mayApply("host2", c))
+		must(t, store.CheckSender(m.store.State(), "host2", c))
 	}
-	// The refusal comes back over the wire as what it was.
-	_, err := hosts[1].agent.Apply(t.Context(), cluster.ReportContainer{ID: 999, Host: "host2", State: cluster.Running})
+	// The error keeps its identity across the wire.
+	_, err := hosts[1].node().store.Commit(t.Context(), cluster.ReportContainer{ID: 999, Host: "host2", State: cluster.Running})
 	if !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("a report of an unknown container: %v, want ErrNotFound", err)
 	}
-	if _, err := hosts[1].agent.Read(t.Context(), 999); !errors.Is(err, cluster.ErrNotFound) {
+	if _, err := hosts[1].node().store.Read(t.Context(), 999); !errors.Is(err, cluster.ErrNotFound) {
 		t.Errorf("a read of an unknown container: %v, want ErrNotFound", err)
 	}
 }

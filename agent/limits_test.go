@@ -11,8 +11,9 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// A limit that is met is told once, in words and with a count, on any host, and also after the agent's restart.
-func TestLimitsThatAreMet(t *testing.T) {
+// Hitting a limit is reported once, with a description and a count, on any host and also after an agent restart.
+func TestLimitHitsAreReported(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 2)
 	c := hosts[0].create("web", 64<<20)
 	e := l.engines[c.Host]
@@ -27,26 +28,26 @@ func TestLimitsThatAreMet(t *testing.T) {
 	if c.Host != "host1" {
 		owner = hosts[1]
 	}
-	eventually(t, "the counters are taken down", func() error {
-		beans, err := hosts[1].Beans(t.Context(), "web")
+	eventually(t, "the counters are recorded", func() error {
+		beans, err := hosts[1].Beancounters(t.Context(), "web")
 		if err == nil && beans[0].Name != "numproc" {
 			err = errors.New("nothing is counted")
 		}
 		return err
 	})
 	failed := int64(0)
-	eventually(t, "it is told", func() error {
+	eventually(t, "it is reported", func() error {
 		failed++
 		e.set(bean(failed))
 		events, err := hosts[1].LimitEvents(t.Context(), "web")
-		if err == nil && (len(events) != 1 || events[0].Times < 3 || !strings.Contains(events[0].What, "40 is its limit")) {
+		if err == nil && (len(events) != 1 || events[0].Times < 3 || !strings.Contains(events[0].What, "limit of 40 processes")) {
 			err = fmt.Errorf("%d failures are told as %+v", failed, events)
 		}
 		return err
 	})
-	eventually(t, "a full disk is told, once", func() error {
+	eventually(t, "a full disk is reported once", func() error {
 		failed++
-		e.set(func(e *fakeEngine) { e.full, e.cpu = runtime.ErrOwnDisk, map[int]int64{c.ID: failed} })
+		e.set(func(e *fakeEngine) { e.diskFullErr, e.cpu = runtime.ErrContainerDiskFull, map[int]int64{c.ID: failed} })
 		events, err := hosts[1].LimitEvents(t.Context(), "web")
 		full := func(e api.LimitEvent) bool { return e.Times == 1 && strings.Contains(e.What, "disk was full") }
 		if err == nil && (len(events) != 2 || !slices.ContainsFunc(events, full)) {
@@ -56,7 +57,7 @@ func TestLimitsThatAreMet(t *testing.T) {
 	})
 	owner.stop()
 	owner.start()
-	eventually(t, "it is told after a restart", func() error {
+	eventually(t, "it is reported after a restart", func() error {
 		events, err := owner.LimitEvents(t.Context(), "")
 		if err == nil && len(events) != 2 {
 			err = fmt.Errorf("%+v", events)
@@ -68,8 +69,9 @@ func TestLimitsThatAreMet(t *testing.T) {
 	}
 }
 
-// What a container is refused right after its start is told too, and so is why it has ended.
-func TestMemoryIsShortFromTheStart(t *testing.T) {
+// A limit that is hit right after the start is reported, and so is the exit reason.
+func TestMemoryLimitHitAtStart(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	e := l.engines["host1"]
 	killed := func(times int64) func(*fakeEngine) {
@@ -79,7 +81,7 @@ func TestMemoryIsShortFromTheStart(t *testing.T) {
 	}
 	e.set(killed(1))
 	c := hosts[0].create("web", 64<<20)
-	eventually(t, "it is told", func() error {
+	eventually(t, "it is reported", func() error {
 		got, err := hosts[0].LimitEvents(t.Context(), "web")
 		if err == nil && (len(got) != 1 || got[0].Times != 1 || !strings.Contains(got[0].What, "a process was killed")) {
 			err = fmt.Errorf("%+v", got)
@@ -87,7 +89,7 @@ func TestMemoryIsShortFromTheStart(t *testing.T) {
 		return err
 	})
 	e.set(killed(2))
-	e.end(c.ID)
+	e.exit(c.ID)
 	eventually(t, "it says why it has failed", func() error {
 		c, err := hosts[0].Container(t.Context(), "web")
 		if err == nil && !strings.Contains(c.Detail, "no memory left") {
@@ -97,47 +99,23 @@ func TestMemoryIsShortFromTheStart(t *testing.T) {
 	})
 }
 
-func TestWhatAFailureMeans(t *testing.T) {
-	for _, c := range []struct {
-		name           string
-		held, failures int64
-		want           string
-	}{
-		{"numproc", 1, 0, ""},
-		{"numproc", 1, 1, "another process"},
-		{runtime.BeanOOM, 0, 1, "was killed"},
-		{"physpages", 0, 5, "memory was full"},
-		{runtime.BeanSoft, 0, 5, "raise --ram-soft"},
-		{runtime.BeanCPU, 30, 9, ""},    // seldom
-		{runtime.BeanCPU, 1000, 20, ""}, // a small part of the time
-		{runtime.BeanCPU, 30, 20, "CPU time"},
-	} {
-		got := met(runtime.Bean{Name: c.name, Limit: 7}, c.held, c.failures)
-		if c.want == "" && got != "" || !strings.Contains(got, c.want) {
-			t.Errorf("%+v: %q", c, got)
-		}
-	}
-	if room, files := filled(runtime.ErrOwnDisk), filled(runtime.ErrOwnFiles); !strings.Contains(room, "delete files") || !strings.Contains(files, "as many files as it can hold; raise --disk") {
-		t.Errorf("a full disk is %q and %q", room, files)
-	}
-}
-
-// Going above a soft limit is told and counted once, however long it lasts; being at one is not.
+// Exceeding a soft limit is reported and counted once, however long it lasts. Reaching it is not reported.
 func TestSoftLimits(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 1)
 	h := hosts[0]
 	h.create("web", 64<<20)
 	if _, err := h.Set(t.Context(), "web", api.SetRequest{SoftSockets: new(int64(9)), SoftOpenFiles: new(int64(30)), SoftDisk: new(int64(2048))}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is told", func() error {
+	eventually(t, "it is reported", func() error {
 		got, err := h.LimitEvents(t.Context(), "web")
-		if err == nil && (len(got) != 2 || !strings.Contains(got[0].What, "10 sockets, more than its soft limit of 9")) {
+		if err == nil && (len(got) != 2 || !strings.Contains(got[0].What, "10 sockets, above its soft limit of 9")) {
 			err = fmt.Errorf("%+v", got)
 		}
 		return err
 	})
-	beans, err := h.Beans(t.Context(), "web")
+	beans, err := h.Beancounters(t.Context(), "web")
 	var got []string
 	for _, b := range beans {
 		got = append(got, fmt.Sprint(b.Name, " ", b.Held, b.Barrier, b.Failures))

@@ -13,12 +13,13 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // withData starts a container on a host with a volume of the same name. Both get a file "mark" that holds the name.
 func (h *testHost) withData(name string) api.Container {
 	h.t.Helper()
-	_, err := h.AddVolume(h.t.Context(), api.Volume{Name: name + "-data"})
+	_, err := h.CreateVolume(h.t.Context(), api.Volume{Name: name + "-data"})
 	must(h.t, err)
 	c, err := h.Create(h.t.Context(), api.CreateRequest{
 		Name: name, Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
@@ -71,6 +72,7 @@ func (h *testHost) resetCluster() {
 }
 
 func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	ctx, stays := t.Context(), hosts[0]
 	taken := stays.create("web", 64<<20)
@@ -88,14 +90,14 @@ func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
 		t.Errorf("after the join: %d orphans, container running: %v", status.Hosts[1].Orphans, comes.engine.runs(old.ID))
 	}
 	orphan := stays.wantOrphans("web", "web-data")[0]
-	_, err = stays.Collect(ctx, api.CollectRequest{})
+	_, err = stays.TemplateGC(ctx, api.CollectRequest{})
 	must(t, err)
 	if !comes.images.Has(template.Digest) {
 		t.Fatal("template gc deleted the template of an orphan")
 	}
 
 	_, err = stays.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{})
-	wantSays(t, err, api.CodeConflict, `the name "web" is taken`, "--name")
+	wantError(t, err, api.CodeConflict, `the name "web" is taken`, "--name")
 	adoption, err := stays.AdoptOrphan(ctx, orphan.Host, orphan.ID, cluster.AdoptOptions{Name: "web2"})
 	must(t, err)
 	c := adoption.Container
@@ -111,6 +113,7 @@ func TestJoinKeepsContainersOfAnotherCluster(t *testing.T) {
 
 // A new cluster on the same host reuses the CTID. The new container does not get the old one's files or memory.
 func TestInitKeepsOldContainers(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
 	old := h.withData("web")
@@ -123,9 +126,9 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	must(t, h.Call(ctx, api.RouteTemplateDelete.With("tiny"), nil, nil))
 	_, err = h.PutTemplate(ctx, "tiny", nil, strings.NewReader("a newer root"))
 	must(t, err)
-	starts := h.engine.count()
-	if c := h.create("new", 64<<20); c.ID != old.ID || h.engine.count() != starts+1 {
-		t.Fatalf("the new container has CTID %d and was started %d times", c.ID, h.engine.count()-starts)
+	starts := h.engine.startCount()
+	if c := h.create("new", 64<<20); c.ID != old.ID || h.engine.startCount() != starts+1 {
+		t.Fatalf("the new container has CTID %d and was started %d times", c.ID, h.engine.startCount()-starts)
 	}
 	h.act("new", "destroy", api.ActionRequest{Now: true})
 	orphans := h.wantOrphans("web", "web-data")
@@ -142,10 +145,10 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	}
 	wantCode(t, h.RemoveOrphan(ctx, "host1", orphans[1].ID), api.CodeNotFound)
 	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, cluster.AdoptOptions{})
-	wantSays(t, err, api.CodeNotFound, "the data of volume web-data is not on host host1", "--unbind /srv")
+	wantError(t, err, api.CodeNotFound, "the data of volume web-data is not on host host1", "--unbind /srv")
 	options := cluster.AdoptOptions{Unbind: []string{"/srv"}}
 	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, options)
-	wantSays(t, err, api.CodeConflict, "--discard-memory")
+	wantError(t, err, api.CodeConflict, "--discard-memory")
 	options.DiscardMemory = true
 	_, err = h.AdoptOrphan(ctx, "host1", orphans[0].ID, options)
 	must(t, err)
@@ -154,7 +157,8 @@ func TestInitKeepsOldContainers(t *testing.T) {
 	}
 }
 
-func TestStateThatWentBackDeletesNothing(t *testing.T) {
+func TestRolledBackStateDeletesNothing(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	h, backup := hosts[0], filepath.Join(t.TempDir(), "raft")
 	asleep := h.create("asleep", 64<<20)
@@ -189,6 +193,7 @@ func TestStateThatWentBackDeletesNothing(t *testing.T) {
 }
 
 func TestRemovedHostReturnsWithItsData(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 2)
 	ctx, stays, dead := t.Context(), hosts[0], hosts[1]
 	old := dead.withData("db")
@@ -200,12 +205,12 @@ func TestRemovedHostReturnsWithItsData(t *testing.T) {
 		}
 		return err
 	})
-	l.forget(stays, dead)
+	l.removeDeadHost(stays, dead)
 	_, err := stays.Create(ctx, api.CreateRequest{Name: "db", Template: "tiny", Limits: old.Limits, Mounts: old.Mounts})
-	wantSays(t, err, api.CodeConflict, "the data of volume db-data was lost with host host2")
+	wantError(t, err, api.CodeConflict, "the data of volume db-data was lost with host host2")
 
 	dead.start()
-	dead.hasLeft()
+	dead.waitUntilLeft()
 	_, err = dead.Join(ctx, api.JoinRequest{Address: stays.cfg.Advertise, Token: stays.token(time.Hour)})
 	must(t, err)
 	orphan := stays.wantOrphans("db", "db-data")[0]
@@ -217,6 +222,7 @@ func TestRemovedHostReturnsWithItsData(t *testing.T) {
 
 // The copies that a migration leaves behind are deleted, and so is a volume that a user removes.
 func TestProvenCopiesAreDeleted(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	ctx, from, to := t.Context(), hosts[0], hosts[1]
 	c := from.withData("web")
@@ -238,13 +244,14 @@ func TestProvenCopiesAreDeleted(t *testing.T) {
 	gone(from)
 	from.act("web", "start", api.ActionRequest{})
 	from.act("web", "destroy", api.ActionRequest{Now: true})
-	must(t, from.DropVolume(ctx, "web-data"))
+	must(t, from.DeleteVolume(ctx, "web-data"))
 	gone(to)
 	from.wantOrphans()
 }
 
 func TestMissingDataFailsUntilItIsBack(t *testing.T) {
-	skipUnlessRoot(t)
+	t.Parallel()
+	testenv.NeedRoot(t)
 	_, hosts := newCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
 	c := h.withData("web")
@@ -254,17 +261,17 @@ func TestMissingDataFailsUntilItIsBack(t *testing.T) {
 		h.act("web", "stop", api.ActionRequest{})
 		must(t, os.Rename(path, aside))
 		_, err := h.Action(ctx, "web", "start", api.ActionRequest{})
-		wantSays(t, err, api.CodeFailed, path)
+		wantError(t, err, api.CodeFailed, path)
 		if path != volume {
 			_, err = h.Clone(ctx, "web", api.CloneRequest{MountDel: []string{"/srv"}})
-			wantSays(t, err, api.CodeFailed, path)
+			wantError(t, err, api.CodeFailed, path)
 		}
 		if _, err := os.Stat(path); err == nil {
 			t.Fatalf("%s was created", path)
 		}
 		must(t, os.Rename(aside, path))
 		eventually(t, "it starts without being asked again", func() error {
-			h.agent.member.Load().rec.pokeAll() // as the reconciler does periodically
+			h.node().reconciler.EnqueueAll() // as the reconciler does periodically
 			if !h.engine.runs(c.ID) {
 				return errors.New("it does not run")
 			}
@@ -276,7 +283,7 @@ func TestMissingDataFailsUntilItIsBack(t *testing.T) {
 	h.act("web", "stop", api.ActionRequest{})
 	must(t, os.RemoveAll(filepath.Dir(layer)))
 	_, err := h.Reinstall(ctx, "web", api.ReinstallRequest{Keep: []string{"/etc"}})
-	wantSays(t, err, api.CodeFailed, layer)
+	wantError(t, err, api.CodeFailed, layer)
 	_, err = h.Reinstall(ctx, "web", api.ReinstallRequest{})
 	must(t, err)
 	h.act("web", "start", api.ActionRequest{})
@@ -285,13 +292,14 @@ func TestMissingDataFailsUntilItIsBack(t *testing.T) {
 
 // A directory without a record is never deleted, and can be adopted with a template.
 func TestDirectoryWithoutRecord(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 1)
 	h := hosts[0]
 	must(t, os.MkdirAll(filepath.Join(h.engine.dir, "101", "layer", "old"), 0o755))
 	h.create("web", 64<<20)
 	orphan := h.wantOrphans("ct101")[0]
 	_, err := h.AdoptOrphan(t.Context(), orphan.Host, orphan.ID, cluster.AdoptOptions{})
-	wantSays(t, err, api.CodeUsage, "--template")
+	wantError(t, err, api.CodeUsage, "--template")
 	adoption, err := h.AdoptOrphan(t.Context(), orphan.Host, orphan.ID, cluster.AdoptOptions{Template: "tiny"})
 	must(t, err)
 	h.act("ct101", "start", api.ActionRequest{})

@@ -10,7 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// createOn creates a running container on a host, through an election if one is held just then.
+// createOn creates a running container on a host, retrying during an election.
 func (h *testHost) createOn(host, name string, ram int64) {
 	h.t.Helper()
 	eventually(h.t, name+" runs", func() error {
@@ -22,10 +22,11 @@ func (h *testHost) createOn(host, name string, ram int64) {
 	})
 }
 
-// TestPlanGoneStale: while the first move of a drain is under way, one of its containers is destroyed and another one grows.
-// Both moves are withdrawn with their reasons, a second drain of the host is refused, and what could be moved is.
-func TestPlanGoneStale(t *testing.T) {
-	l, held, release := heldMoves(t, 3)
+// During the first migration of a drain, one container is destroyed and another grows. Both steps are withdrawn with
+// reasons, a second drain of the host is rejected, and the remaining container migrates.
+func TestStalePlanStepsAreWithdrawn(t *testing.T) {
+	t.Parallel()
+	l, held, release := heldMigrations(t, 3)
 	h, ctx := l.hosts[0], t.Context()
 	op, err := h.Drain(ctx, "host1", api.PlanRequest{Parallel: 1})
 	must(t, err)
@@ -50,9 +51,9 @@ func TestPlanGoneStale(t *testing.T) {
 		t.Errorf("the drain is %s: %s", op.Status, op.Error)
 	}
 	for _, s := range op.Steps[:3] {
-		want := map[string]string{first: "", gone: "destroyed gone", grown: "memory"}[s.Name]
+		want := map[string]string{first: "", gone: "destroyed exists", grown: "memory"}[s.Name]
 		if (want == "") != (s.Status == cluster.StepDone) || want != "" && (s.Status != cluster.StepWithdrawn || !anyOf(s.Reason, want)) {
-			t.Errorf("the move of %s is %s: %s", s.Name, s.Status, s.Reason)
+			t.Errorf("the migration of %s is %s: %s", s.Name, s.Status, s.Reason)
 		}
 	}
 	for name, host := range map[string]string{first: "host2", grown: "host1"} {
@@ -71,8 +72,10 @@ func anyOf(text, words string) bool {
 	return false
 }
 
-// TestHostDiesBeforeItsDrain: the moves of a saved plan are withdrawn, the drain says that it is down, and what is on it goes on there.
+// If the host of a saved drain dies, the steps are withdrawn, the drain reports that the host is down, and its
+// containers stay assigned to it.
 func TestHostDiesBeforeItsDrain(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	follower, ctx := l.followers()[0], t.Context()
@@ -103,7 +106,7 @@ func TestHostDiesBeforeItsDrain(t *testing.T) {
 	}
 	for _, s := range op.Steps {
 		if s.Status != cluster.StepWithdrawn || !strings.Contains(s.Reason, dying) {
-			t.Errorf("the move of %s is %s: %s", s.Name, s.Status, s.Reason)
+			t.Errorf("the migration of %s is %s: %s", s.Name, s.Status, s.Reason)
 		}
 	}
 	follower.start()
@@ -118,8 +121,9 @@ func TestHostDiesBeforeItsDrain(t *testing.T) {
 	})
 }
 
-// TestWantedMovesGoByAThirdHost: two containers that have no room beside each other change places.
-func TestWantedMovesGoByAThirdHost(t *testing.T) {
+// Two containers that do not fit on the same host swap hosts through a third one.
+func TestRequestedSwapUsesThirdHost(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 3)
 	h, ctx := hosts[0], t.Context()
 	eventually(t, "three voters", func() error { return threeVoters(h) })
@@ -144,13 +148,14 @@ func TestWantedMovesGoByAThirdHost(t *testing.T) {
 	}
 }
 
-// TestNewContainersKeepTheClusterSafe: with the policy survive one that would leave too little room waits, says for which host's
-// loss, and is placed when that is wanted no more.
+// Under the survive policy, a container that would leave too little spare capacity waits and names the host whose loss
+// could not be absorbed. It is placed when the policy is turned off.
 func TestNewContainersKeepTheClusterSafe(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	h, ctx := hosts[0], t.Context()
 	h.createOn("host1", "a", 500<<20)
-	_, err := h.WriteSettings(ctx, api.Settings{Policy: cluster.Policy{Survive: true}})
+	_, err := h.UpdateSettings(ctx, api.Settings{Policy: cluster.Policy{Survive: true}})
 	must(t, err)
 	ask := api.CreateRequest{Name: "b", Template: "tiny", Limits: cluster.Limits{RAM: 600 << 20}, Start: true}
 	_, err = h.Create(ctx, ask)
@@ -164,7 +169,7 @@ func TestNewContainersKeepTheClusterSafe(t *testing.T) {
 	if c.Host != "" || !strings.Contains(c.Detail, "could not survive the loss of host") {
 		t.Errorf("it waits on %q: %s", c.Host, c.Detail)
 	}
-	_, err = h.WriteSettings(ctx, api.Settings{})
+	_, err = h.UpdateSettings(ctx, api.Settings{})
 	must(t, err)
 	eventually(t, "it runs", func() error {
 		c, err := h.Container(ctx, "b")
@@ -175,8 +180,9 @@ func TestNewContainersKeepTheClusterSafe(t *testing.T) {
 	})
 }
 
-// TestImpossibleConstraint: what no host fulfils is refused and leaves nothing behind, or waits until a host does.
+// A container whose constraint no host satisfies is rejected without leftovers, or waits until a host satisfies it.
 func TestImpossibleConstraint(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	h, ctx := hosts[0], t.Context()
 	ask := api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true}

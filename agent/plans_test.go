@@ -12,7 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/migrate"
 )
 
-// finished waits for an operation's end.
+// finished waits for an operation to finish and returns it.
 func (h *testHost) finished(id string) api.Operation {
 	h.t.Helper()
 	var op api.Operation
@@ -27,6 +27,7 @@ func (h *testHost) finished(id string) api.Operation {
 }
 
 func TestMigrate(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 2)
 	c := hosts[0].create("web", 64<<20)
 	op, err := hosts[1].Migrate(t.Context(), "web", api.MigrateRequest{})
@@ -38,7 +39,7 @@ func TestMigrate(t *testing.T) {
 	now, err := hosts[0].Container(t.Context(), "web")
 	must(t, err)
 	if now.Host != op.To || now.Generation != c.Generation+1 || now.LastMove == nil {
-		t.Errorf("after the move: %+v", now)
+		t.Errorf("after the migration: %+v", now)
 	}
 	if !l.engines[op.To].runs(c.ID) || l.engines[op.From].runs(c.ID) {
 		t.Error("it does not run on the target alone")
@@ -46,11 +47,11 @@ func TestMigrate(t *testing.T) {
 	// The new owner has adopted it, and did not start it again.
 	_, err = hosts[0].Action(t.Context(), "web", "restart", api.ActionRequest{})
 	must(t, err)
-	if got := l.engines[op.To].count(); got != 2 {
-		t.Errorf("the target has started it %d times, want the move and the restart", got)
+	if got := l.engines[op.To].startCount(); got != 2 {
+		t.Errorf("the target has started it %d times, want the migration and the restart", got)
 	}
 
-	v, err := hosts[0].Check(t.Context(), "web", api.MigrateRequest{})
+	v, err := hosts[0].Preflight(t.Context(), "web", api.MigrateRequest{})
 	must(t, err)
 	if !v.OK || v.To != c.Host {
 		t.Errorf("the check says %+v", v)
@@ -62,6 +63,7 @@ func TestMigrate(t *testing.T) {
 }
 
 func TestDrain(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 3)
 	for i := range 6 {
 		hosts[0].create(fmt.Sprintf("web%d", i), 64<<20)
@@ -70,7 +72,7 @@ func TestDrain(t *testing.T) {
 	plan, err := hosts[1].Drain(ctx, "host2", api.PlanRequest{DryRun: true})
 	must(t, err)
 	if len(plan.Steps) != 2 || plan.ID != "" {
-		t.Errorf("the plan has %d steps and id %q, want two moves and no record", len(plan.Steps), plan.ID)
+		t.Errorf("the plan has %d steps and id %q, want two migrations and no record", len(plan.Steps), plan.ID)
 	}
 	op, err := hosts[1].Drain(ctx, "host2", api.PlanRequest{})
 	must(t, err)
@@ -108,7 +110,8 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-func TestFailedMoveStopsThePlan(t *testing.T) {
+func TestFailedMigrationStopsThePlan(t *testing.T) {
+	t.Parallel()
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
 	l.fail = func(*cluster.Operation) string { return "the target has no CRIU" }
 	l.grow(2)
@@ -126,7 +129,8 @@ func TestFailedMoveStopsThePlan(t *testing.T) {
 	}
 }
 
-func TestNewLeaderTakesUpThePlan(t *testing.T) {
+func TestNewLeaderResumesThePlan(t *testing.T) {
+	t.Parallel()
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
 	var hold atomic.Bool
 	hold.Store(true)
@@ -156,7 +160,7 @@ func TestNewLeaderTakesUpThePlan(t *testing.T) {
 	must(t, err)
 	op, err := f[0].Drain(t.Context(), f[0].cfg.Name, api.PlanRequest{})
 	must(t, err)
-	<-held // the first move is under way
+	<-held // the first migration is in progress
 	leader.stop()
 	hold.Store(false)
 	op = f[1].finished(op.ID)
@@ -165,9 +169,9 @@ func TestNewLeaderTakesUpThePlan(t *testing.T) {
 	}
 }
 
-// heldMoves makes two hosts with running containers on the first one. Each move says on held that it is under way, and waits
+// heldMigrations creates two hosts with running containers on the first. Each migration signals on held and then blocks
 // until release is closed.
-func heldMoves(t *testing.T, containers int) (l *testCluster, held, release chan struct{}) {
+func heldMigrations(t *testing.T, containers int) (l *testCluster, held, release chan struct{}) {
 	t.Helper()
 	l = &testCluster{t: t, engines: map[string]*fakeEngine{}}
 	held, release = make(chan struct{}, 10), make(chan struct{})
@@ -186,20 +190,21 @@ func heldMoves(t *testing.T, containers int) (l *testCluster, held, release chan
 	return l, held, release
 }
 
-// TestPlanMovesInParallel: two moves are under way at once, as the plan is two wide, and a width out of bounds is refused.
-func TestPlanMovesInParallel(t *testing.T) {
-	l, held, release := heldMoves(t, 3)
+// A plan with a concurrency of two runs two migrations at once. An out-of-range concurrency is rejected.
+func TestPlanMigratesInParallel(t *testing.T) {
+	t.Parallel()
+	l, held, release := heldMigrations(t, 3)
 	h, ctx := l.hosts[0], t.Context()
 	_, err := h.Drain(ctx, "host1", api.PlanRequest{Parallel: api.MaxParallel + 1})
 	wantCode(t, err, api.CodeUsage)
 	op, err := h.Drain(ctx, "host1", api.PlanRequest{Parallel: 2})
 	must(t, err)
-	for range 2 { // neither has ended
+	for range 2 { // neither has finished
 		select {
 		case <-held:
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			close(release)
-			t.Fatal("the second move waits for the first")
+			t.Fatal("the second migration waits for the first")
 		}
 	}
 	running := 0
@@ -209,7 +214,7 @@ func TestPlanMovesInParallel(t *testing.T) {
 		}
 	}
 	if running != 2 {
-		t.Errorf("%d moves are under way", running)
+		t.Errorf("%d migrations are in progress", running)
 	}
 	close(release)
 	eventually(t, "the plan ends", func() error {
@@ -228,24 +233,25 @@ func operations(t *testing.T, h *testHost) []api.Operation {
 	return all
 }
 
-// TestPlanIsStoppedHalfWay: the move under way is finished, the other one never begins.
+// Stopping a plan lets the current migration finish and never starts the next.
 func TestPlanIsStoppedHalfWay(t *testing.T) {
-	l, held, release := heldMoves(t, 2)
+	t.Parallel()
+	l, held, release := heldMigrations(t, 2)
 	h, ctx := l.hosts[0], t.Context()
 	op, err := h.Drain(ctx, "host1", api.PlanRequest{Parallel: 1})
 	must(t, err)
-	<-held // the first move is under way
+	<-held // the first migration is in progress
 	_, err = h.Consolidate(ctx, api.PlanRequest{})
 	if wantCode(t, err, api.CodeConflict); err != nil && !strings.Contains(err.Error(), op.ID) {
-		t.Errorf("beside a drain, with nothing to move: %v", err)
+		t.Errorf("empty plan during a drain: %v", err)
 	}
-	op, err = l.hosts[1].Stop(ctx, op.ID)
+	op, err = l.hosts[1].StopOperation(ctx, op.ID)
 	must(t, err)
-	if op.Status != cluster.OpAborted || !strings.Contains(op.Error, "of 2 moves were not begun") {
+	if op.Status != cluster.OpAborted || !strings.Contains(op.Error, "of 2 migrations were not started") {
 		t.Errorf("stopped, the drain is %s: %s", op.Status, op.Error)
 	}
 	close(release)
-	moved := func() (n int) {
+	migrated := func() (n int) {
 		for i := range 2 {
 			c, err := h.Container(ctx, fmt.Sprintf("web%d", i))
 			must(t, err)
@@ -255,36 +261,37 @@ func TestPlanIsStoppedHalfWay(t *testing.T) {
 		}
 		return n
 	}
-	eventually(t, "the move under way is finished", func() error {
-		if moved() != 1 {
-			return fmt.Errorf("%d containers have moved", moved())
+	eventually(t, "the current migration finishes", func() error {
+		if migrated() != 1 {
+			return fmt.Errorf("%d containers migrated", migrated())
 		}
 		return nil
 	})
 	migrations, err := h.Operations(ctx)
 	must(t, err)
-	if len(migrations) != 2 { // the drain and one move
+	if len(migrations) != 2 { // the drain and one migration
 		t.Errorf("%d operations were begun", len(migrations))
 	}
-	_, err = h.Stop(ctx, "none")
+	_, err = h.StopOperation(ctx, "none")
 	wantCode(t, err, api.CodeNotFound)
 	for _, m := range migrations {
 		if m.Kind == cluster.OpMigrate {
-			_, err = h.Stop(ctx, m.ID)
+			_, err = h.StopOperation(ctx, m.ID)
 			wantCode(t, err, api.CodeConflict)
 		}
 	}
 }
 
-// TestSavedPlanIsReplayed: a plan is carried out as it was saved, and refused once it is out of date.
+// A saved plan is executed unchanged, and is rejected once it is stale.
 func TestSavedPlanIsReplayed(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	h, ctx := hosts[0], t.Context()
 	h.create("web", 64<<20)
 	plan, err := h.Consolidate(ctx, api.PlanRequest{DryRun: true})
 	must(t, err)
 	if len(plan.Steps) != 0 {
-		t.Fatalf("with one container on one host the plan has %d moves", len(plan.Steps))
+		t.Fatalf("with one container on one host the plan has %d steps", len(plan.Steps))
 	}
 	c, err := h.Container(ctx, "web")
 	must(t, err)
@@ -303,7 +310,8 @@ func TestSavedPlanIsReplayed(t *testing.T) {
 }
 
 func TestForceKeepsAutoAlive(t *testing.T) {
-	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, found: func(int) []api.Blocker {
+	t.Parallel()
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, sourceBlockers: func(int) []api.Blocker {
 		return []api.Blocker{{What: "was started from outside", Session: true}}
 	}}
 	l.grow(2)
@@ -313,16 +321,17 @@ func TestForceKeepsAutoAlive(t *testing.T) {
 		op, err := h.Migrate(t.Context(), "web", api.MigrateRequest{Mode: api.ModeAuto, Force: force})
 		must(t, err)
 		if got := h.finished(op.ID).Mode; got != want {
-			t.Errorf("force %t: it was moved %s", force, got)
+			t.Errorf("force %t: the migration mode was %s", force, got)
 		}
 	}
 }
 
-// TestAutoKeepsADowntime has the leader leave memory for later only where the settings allow it, the target can, and a live move
-// would take too long.
-func TestAutoKeepsADowntime(t *testing.T) {
+// In auto mode the leader picks post-copy only if the settings allow it, the target supports it, and a live migration
+// would exceed the maximum downtime.
+func TestAutoModeRespectsMaxDowntime(t *testing.T) {
+	t.Parallel()
 	var unable atomic.Bool
-	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, unfit: func(_ *cluster.Container, o migrate.Offer) []migrate.Blocker {
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, targetBlockers: func(_ *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
 		if o.PostCopy && unable.Load() {
 			return []migrate.Blocker{{What: "its containers may not use userfaultfd"}}
 		}
@@ -334,34 +343,34 @@ func TestAutoKeepsADowntime(t *testing.T) {
 		hosts[0].create(name, 64<<20)
 	}
 	ctx := t.Context()
-	move := func(name string, within int64) string {
+	migrateWithin := func(name string, within int64) string {
 		op, err := hosts[0].Migrate(ctx, name, api.MigrateRequest{Mode: map[string]string{"web": api.ModeAuto}[name], MaxDowntimeMS: within})
 		must(t, err)
 		return hosts[0].finished(op.ID).Mode
 	}
-	moved := func(within int64) string { return move("web", within) }
-	if got := moved(500); got != cluster.ModeLive {
+	migrated := func(within int64) string { return migrateWithin("web", within) }
+	if got := migrated(500); got != cluster.ModeLive {
 		t.Errorf("not allowed: %s", got)
 	}
 	s, err := hosts[0].Settings(ctx)
 	must(t, err)
 	s.Automation.PostCopy = true
-	_, err = hosts[0].WriteSettings(ctx, s)
+	_, err = hosts[0].UpdateSettings(ctx, s)
 	must(t, err)
-	if got := moved(500); got != cluster.ModeLive { // the last one took 42 ms
+	if got := migrated(500); got != cluster.ModeLive { // the last one took 42 ms
 		t.Errorf("not needed: %s", got)
 	}
-	if got := moved(40); got != cluster.ModePostCopy {
+	if got := migrated(40); got != cluster.ModePostCopy {
 		t.Errorf("needed: %s", got)
 	}
-	if got := move("new", 1200); got != cluster.ModeLive { // a second is assumed, and 128 ms for the 64 MiB that it uses
-		t.Errorf("not needed by one that has never moved: %s", got)
+	if got := migrateWithin("new", 1200); got != cluster.ModeLive { // the prediction is one second plus 128 ms for the 64 MiB in use
+		t.Errorf("not needed by a container that never migrated: %s", got)
 	}
-	if got := move("newer", 1100); got != cluster.ModePostCopy {
-		t.Errorf("needed by one that has never moved: %s", got)
+	if got := migrateWithin("newer", 1100); got != cluster.ModePostCopy {
+		t.Errorf("needed by a container that never migrated: %s", got)
 	}
 	unable.Store(true)
-	if got := moved(40); got != cluster.ModeLive {
+	if got := migrated(40); got != cluster.ModeLive {
 		t.Errorf("not possible: %s", got)
 	}
 }

@@ -13,6 +13,7 @@ import (
 )
 
 func TestSetResolver(t *testing.T) {
+	t.Parallel()
 	h, c := oneHost(t)
 	said := func() (last string) { // of the files that were written while it ran
 		h.engine.set(func(e *fakeEngine) {
@@ -37,18 +38,18 @@ func TestSetResolver(t *testing.T) {
 	if got := said(); !strings.HasSuffix(got, "search example.org example.com\nnameserver 10.0.0.53\n") {
 		t.Errorf("while it runs the file says %q", got)
 	}
-	// What cannot be written leaves everything as it was.
-	h.engine.set(func(e *fakeEngine) { e.unwritten = errors.New("the disk is full") })
+	// A failed write changes nothing.
+	h.engine.set(func(e *fakeEngine) { e.editErr = errors.New("the disk is full") })
 	_, err := h.Set(t.Context(), "web", api.SetRequest{NameServers: []string{"10.0.0.54"}})
-	wantSays(t, err, api.CodeRefused, "the disk is full")
-	h.engine.set(func(e *fakeEngine) { e.unwritten = nil })
+	wantError(t, err, api.CodeRefused, "the disk is full")
+	h.engine.set(func(e *fakeEngine) { e.editErr = nil })
 	if now, err := h.Container(t.Context(), "web"); err != nil || !slices.Equal(now.NameServers, []string{"10.0.0.53"}) || len(now.SearchDomains) != 2 {
 		t.Errorf("after a refusal it has %v, %v: %v", now.NameServers, now.SearchDomains, err)
 	}
 	_, err = h.Set(t.Context(), "web", api.SetRequest{NameServers: []string{"ns.example.org"}})
-	wantSays(t, err, api.CodeUsage, "invalid name server")
+	wantError(t, err, api.CodeUsage, "invalid name server")
 
-	// A clone has what its origin has; a start writes it.
+	// A clone inherits the settings, and its start writes the file.
 	clone, err := h.Clone(t.Context(), "web", api.CloneRequest{Name: "web2"})
 	must(t, err)
 	if !slices.Equal(clone.NameServers, []string{"10.0.0.53"}) {
@@ -60,7 +61,7 @@ func TestSetResolver(t *testing.T) {
 	if s := started(); !slices.Equal(s.DNS, []string{"10.0.0.55", "10.0.0.56"}) || slices.Contains(s.Search, "example.org") {
 		t.Errorf("it was started with %v, %v", s.DNS, s.Search)
 	}
-	// One that was suspended goes on with its old file, which is then replaced.
+	// A suspended container resumes with its old file, which is then replaced.
 	h.act("web", "suspend", api.ActionRequest{})
 	set([]string{cluster.DefaultDNS}, nil)
 	h.act("web", "resume", api.ActionRequest{})

@@ -7,13 +7,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// Any host tells what the containers of all hosts use.
+// Any host reports the usage of containers on all hosts.
 func TestStats(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	for _, name := range []string{"a", "b"} {
 		hosts[0].create(name, 64<<20)
 	}
-	stats := func(n int) (all []api.Stats) { // the host that is asked may be behind
+	stats := func(n int) (all []api.Stats) { // the queried host's replica may lag
 		eventually(t, "the containers are measured", func() (err error) {
 			if all, err = hosts[1].Stats(t.Context()); err == nil && len(all) != n {
 				err = fmt.Errorf("%d are", len(all))

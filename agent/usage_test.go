@@ -7,17 +7,18 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// measure has every host measure its containers for a while, as if time passed; burning are those that use a whole core.
+// measure has every host sample its containers over a simulated period. The containers in burning use a whole core.
 func (l *testCluster) measure(at *time.Time, lasts time.Duration, burning ...int) {
 	l.t.Helper()
 	const every = 15 * time.Second
 	for end := at.Add(lasts); at.Before(end); {
 		*at = at.Add(every)
 		for _, h := range l.hosts {
-			m := h.agent.member.Load()
+			m := h.node()
 			h.engine.set(func(e *fakeEngine) {
 				if e.cpu == nil {
 					e.cpu = map[int]int64{}
@@ -28,15 +29,16 @@ func (l *testCluster) measure(at *time.Time, lasts time.Duration, burning ...int
 					}
 				}
 			})
-			m.usage.pass(l.t.Context(), *at)
-			m.usage.tell(l.t.Context(), *at)
+			m.usage.Sample(l.t.Context(), *at)
+			m.usage.Report(l.t.Context(), *at)
 		}
 	}
 }
 
-// What containers really use reaches the leader, whoever that is, and is what placements and plans prefer by; it and the
-// history go with a container that moves, and outlive the agent.
-func TestMeasuredUse(t *testing.T) {
+// Measured usage reaches the current leader and guides placement and plans. Usage and its history follow a migrated
+// container and survive an agent restart.
+func TestMeasuredUsage(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	var burning []int
@@ -62,7 +64,7 @@ func TestMeasuredUse(t *testing.T) {
 	if len(plan.Steps) == 0 || plan.Steps[0].From != "host1" || !strings.Contains(plan.Steps[0].Why, "busy") {
 		t.Fatalf("the plan is %+v: %s", plan.Steps, plan.Error)
 	}
-	for _, v := range l.leader().agent.member.Load().restful(cluster.Automation{}, at).Hosts {
+	for _, v := range l.leader().automation().SteadySnapshot(cluster.Automation{}, at).Hosts {
 		if v.Name == "host1" && (v.Use <= 0 || v.Use > 400) {
 			t.Errorf("plans that nobody asked for count a burst of some minutes as %d", v.Use)
 		}
@@ -79,8 +81,8 @@ func TestMeasuredUse(t *testing.T) {
 
 	op, err := hosts[0].Rebalance(t.Context(), api.PlanRequest{})
 	must(t, err)
-	moves := op.Steps[0] // either of them, whatever the rehearsal said
-	old := before[moves.Container]
+	step := op.Steps[0] // either container; it may differ from the dry run
+	old := before[step.Container]
 	eventually(t, "it is evened out", func() error {
 		op, err := hosts[0].Operation(t.Context(), op.ID, 0)
 		if err == nil && op.Status != cluster.OpDone {
@@ -93,10 +95,10 @@ func TestMeasuredUse(t *testing.T) {
 	if len(again.Steps) > 0 {
 		t.Errorf("right after it there is to do %+v", again.Steps)
 	}
-	now, err := hosts[2].UsageHistory(t.Context(), moves.Name)
+	now, err := hosts[2].UsageHistory(t.Context(), step.Name)
 	must(t, err)
-	if now.Host != moves.To || len(now.Minutes) < len(old.Minutes) || !now.Minutes[0].End.Equal(old.Minutes[0].End) {
-		t.Errorf("after the move its history is %+v, before it was %+v", now, old)
+	if now.Host != step.To || len(now.Minutes) < len(old.Minutes) || !now.Minutes[0].End.Equal(old.Minutes[0].End) {
+		t.Errorf("after the migration its history is %+v, before it was %+v", now, old)
 	}
 	for _, h := range hosts {
 		if h.cfg.Name == now.Host {
@@ -104,7 +106,7 @@ func TestMeasuredUse(t *testing.T) {
 		}
 	}
 	eventually(t, "its history is there after the agent's restart", func() error {
-		again, err := hosts[2].UsageHistory(t.Context(), moves.Name)
+		again, err := hosts[2].UsageHistory(t.Context(), step.Name)
 		if err == nil && len(again.Minutes) < len(now.Minutes) {
 			err = fmt.Errorf("%+v", again)
 		}
@@ -113,14 +115,14 @@ func TestMeasuredUse(t *testing.T) {
 
 	next := l.followers()[0]
 	l.leader().restart()
-	eventually(t, "a leader is told anew", func() error {
+	eventually(t, "usage is reported to a leader again", func() error {
 		l.measure(&at, 15*time.Second, burning...)
 		all, err := next.Hosts(t.Context())
 		if err != nil {
 			return err
 		}
 		for _, h := range all {
-			if h.Name == moves.To && h.UsedCPU < 900 {
+			if h.Name == step.To && h.UsedCPU < 900 {
 				err = fmt.Errorf("%s uses %d", h.Name, h.UsedCPU)
 			}
 		}
@@ -128,8 +130,9 @@ func TestMeasuredUse(t *testing.T) {
 	})
 }
 
-// What a container has used is not forgotten over a night in which it is stopped.
-func TestUseOutlivesAStop(t *testing.T) {
+// A container's usage history survives a night in which it is stopped.
+func TestUsageSurvivesStop(t *testing.T) {
+	t.Parallel()
 	l, hosts := newCluster(t, 1)
 	ctx, h := t.Context(), hosts[0]
 	c, err := h.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}, Start: true})
@@ -142,7 +145,7 @@ func TestUseOutlivesAStop(t *testing.T) {
 	_, err = h.Action(ctx, "web", "start", api.ActionRequest{})
 	must(t, err)
 	l.measure(&at, 3*time.Minute)
-	if use := useOf(l.leader().agent.member.Load().usage.known(c.ID)); use.Peak < 900 {
+	if use := monitor.ExpectedUse(l.leader().node().usage.Track(c.ID)); use.Peak < 900 {
 		t.Errorf("at peak times it uses %d", use.Peak)
 	}
 }

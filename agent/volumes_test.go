@@ -9,15 +9,17 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// A container goes where its volume is, though nobody has said so.
+// A container is placed on the host of its volume without an explicit constraint.
 func TestVolumeDecidesTheHost(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	hosts[0].create("first", 64<<20)
 	first, err := hosts[0].Container(t.Context(), "first")
 	must(t, err)
-	_, err = hosts[0].AddVolume(t.Context(), api.Volume{Name: "data", Source: "/srv/data", Host: first.Host}) // which has less room now
+	_, err = hosts[0].CreateVolume(t.Context(), api.Volume{Name: "data", Source: "/srv/data", Host: first.Host}) // that host now has less free capacity
 	must(t, err)
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{
 		Name: "db", Template: first.Template, Limits: first.Limits, IP: "none", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
@@ -28,20 +30,21 @@ func TestVolumeDecidesTheHost(t *testing.T) {
 	}
 }
 
-// A clone is no second writer, unless several may write.
-func TestCloneOfOneWithVolumes(t *testing.T) {
-	skipUnlessRoot(t)
+// A clone must not become a second writer unless the volume allows several.
+func TestCloneWithVolumes(t *testing.T) {
+	t.Parallel()
+	testenv.NeedRoot(t)
 	h, c := oneHost(t)
-	for _, v := range []api.Volume{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", Many: true}} {
-		_, err := h.AddVolume(t.Context(), v)
+	for _, v := range []api.Volume{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", MultiWriter: true}} {
+		_, err := h.CreateVolume(t.Context(), v)
 		must(t, err)
 	}
 	_, err := h.Set(t.Context(), c.Name, api.SetRequest{MountAdd: []cluster.Mount{{Volume: "data", Path: "/data"}, {Volume: "logs", Path: "/logs"}}})
 	must(t, err)
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second"})
-	wantSays(t, err, api.CodeConflict, "web (101) writes to volume data", "--volume data:/data:ro", "--unbind /data")
+	wantError(t, err, api.CodeConflict, "web (101) writes to volume data", "--volume data:/data:ro", "--unbind /data")
 	_, err = h.Clone(t.Context(), c.Name, api.CloneRequest{Name: "second", MountDel: []string{"/none"}})
-	wantSays(t, err, api.CodeUsage, "no directory mounted")
+	wantError(t, err, api.CodeUsage, "no directory mounted")
 	for want, r := range map[string]api.CloneRequest{
 		"[logs:/logs]":               {Name: "without", MountDel: []string{"/data"}},
 		"[logs:/logs data:/data:ro]": {Name: "reader", MountAdd: []cluster.Mount{{Volume: "data", Path: "/data", ReadOnly: true}}},
@@ -55,24 +58,25 @@ func TestCloneOfOneWithVolumes(t *testing.T) {
 	}
 }
 
-// The files of a volume stay on the host that has it; what is left of it elsewhere, or of one that was deleted, goes.
+// A volume's files are kept on its host. Leftovers on other hosts and the files of deleted volumes are removed.
 func TestStrayVolumesAreDeleted(t *testing.T) {
+	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	ctx := t.Context()
 	hosts[0].create("first", 64<<20)
 	first, err := hosts[0].Container(ctx, "first")
 	must(t, err)
-	data, err := hosts[0].AddVolume(ctx, api.Volume{Name: "data"})
+	data, err := hosts[0].CreateVolume(ctx, api.Volume{Name: "data"})
 	must(t, err)
-	folder := func(h *testHost) string { return filepath.Join(h.engine.dir, "volumes", data.Source) }
+	volumeDir := func(h *testHost) string { return filepath.Join(h.engine.dir, "volumes", data.Source) }
 	for _, h := range hosts {
-		must(t, os.MkdirAll(filepath.Join(folder(h), "lost"), 0o755))
+		must(t, os.MkdirAll(filepath.Join(volumeDir(h), "lost"), 0o755))
 	}
 	gone := func(h *testHost) {
 		t.Helper()
 		eventually(t, "deleted files on "+h.cfg.Name, func() error {
-			if _, err := os.Stat(folder(h)); !errors.Is(err, os.ErrNotExist) {
-				return fmt.Errorf("%s is there: %v", folder(h), err)
+			if _, err := os.Stat(volumeDir(h)); !errors.Is(err, os.ErrNotExist) {
+				return fmt.Errorf("%s is there: %v", volumeDir(h), err)
 			}
 			return nil
 		})
@@ -83,17 +87,17 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 	db, err := hosts[0].Create(ctx, wants)
 	must(t, err)
 	gone(hosts[0])
-	must(t, os.MkdirAll(folder(hosts[1]), 0o755)) // as its start does
+	must(t, os.MkdirAll(volumeDir(hosts[1]), 0o755)) // as its start does
 	_, err = hosts[0].Action(ctx, "db", "destroy", api.ActionRequest{Now: true})
 	must(t, err)
 	wants.Name, wants.Host = "next", ""
 	next, err := hosts[0].Create(ctx, wants)
 	must(t, err)
-	if _, err := os.Stat(folder(hosts[1])); err != nil || next.Host != db.Host {
+	if _, err := os.Stat(volumeDir(hosts[1])); err != nil || next.Host != db.Host {
 		t.Errorf("the next container with the volume is on %s, and its files: %v", next.Host, err)
 	}
 	_, err = hosts[0].Action(ctx, "next", "destroy", api.ActionRequest{Now: true})
 	must(t, err)
-	must(t, hosts[0].DropVolume(ctx, "data"))
+	must(t, hosts[0].DeleteVolume(ctx, "data"))
 	gone(hosts[1])
 }

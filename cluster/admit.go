@@ -18,13 +18,13 @@ func (t Tally) Add(limit int) Tally {
 }
 
 // Allows reports whether one more container fits both its own limit and the limits of the others.
-func (t Tally) Takes(limit int) bool {
+func (t Tally) Allows(limit int) bool {
 	n := t.Count + 1
 	return (limit == 0 || n <= limit) && (t.Max == 0 || n <= t.Max)
 }
 
 // Candidate is a possible host for one container.
-type Site struct {
+type Candidate struct {
 	Host   *Host
 	Free   Resources // unreserved capacity
 	OnHost Tally     // of the container's group, without the container itself
@@ -33,8 +33,8 @@ type Site struct {
 
 // Admit returns why a container cannot run on a host, or "". The scheduler calls it on a snapshot, and the state calls
 // it again at commit. It does not check that the host is alive or active.
-func Admit(site Site, r *Rules, need Resources) string {
-	if why := r.Bars(site.Host); why != "" {
+func Admit(site Candidate, r *Rules, need Resources) string {
+	if why := r.HostViolation(site.Host); why != "" {
 		return why
 	}
 	if why := r.GroupViolation(site.OnHost, site.InZone); why != "" {
@@ -47,7 +47,7 @@ func Admit(site Site, r *Rules, need Resources) string {
 }
 
 // HostViolation returns the pin or constraint that a host violates, or "".
-func (r *Rules) Bars(h *Host) string {
+func (r *Rules) HostViolation(h *Host) string {
 	if r.Pinned != "" && r.Pinned != h.Name {
 		return "it is pinned to " + r.Pinned
 	}
@@ -64,9 +64,9 @@ func (r *Rules) GroupViolation(onHost, inZone Tally) string {
 	switch {
 	case r.Group == "":
 		return ""
-	case !onHost.Takes(r.MaxPerHost):
+	case !onHost.Allows(r.MaxPerHost):
 		return fmt.Sprintf("group %s already has %d on the host", r.Group, onHost.Count)
-	case !inZone.Takes(r.MaxPerZone):
+	case !inZone.Allows(r.MaxPerZone):
 		return fmt.Sprintf("group %s already has %d in the zone", r.Group, inZone.Count)
 	}
 	return ""

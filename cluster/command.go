@@ -82,19 +82,19 @@ type PutTemplate struct {
 }
 
 // AddTemplateCopy records that a host has a template, and returns the *Template. It is idempotent.
-type TemplateOn struct {
+type AddTemplateCopy struct {
 	Digest string `json:"digest"`
 	Host   string `json:"host"`
 }
 
 // RemoveTemplateCopy records that a host is about to delete its copy of a template. It is idempotent, also for unknown
 // templates. It fails with ErrConflict if the host needs the copy, or if it is the last copy of a registered template.
-type TemplateOff struct {
+type RemoveTemplateCopy struct {
 	Digest string `json:"digest"`
 	Host   string `json:"host"`
 }
 
-// DropTemplate removes a template by name. It fails with ErrConflict while containers use it.
+// DeleteTemplate removes a template by name. It fails with ErrConflict while containers use it.
 type DropTemplate struct {
 	Name string `json:"name"`
 }
@@ -269,10 +269,10 @@ type SetPlan struct {
 // ExtendPlan appends steps to an active plan, updates its maintenance progress, and returns the *Operation. It fails
 // with ErrStale unless the plan has Known steps, because a previous leader may have added them.
 type ExtendPlan struct {
-	Operation string `json:"operation"`
-	Known     int    `json:"known"`
-	Steps     []Move `json:"steps"`
-	Round     *Round `json:"round,omitempty"`
+	Operation   string       `json:"operation"`
+	Known       int          `json:"known"`
+	Steps       []Move       `json:"steps"`
+	Maintenance *Maintenance `json:"round,omitempty"`
 }
 
 // SetAutomation replaces the automation settings and returns the *Automation.
@@ -290,11 +290,11 @@ type EndPlan struct {
 
 // ReportPreflight stores the owner's preflight result for a running container, and returns the *Container. It fails
 // with ErrStale if Host or Generation is not the owner's, and is ignored if the container is not running.
-type ReportVerdict struct {
-	ID         int     `json:"id"`
-	Host       string  `json:"host"`
-	Generation uint64  `json:"generation"`
-	Verdict    Verdict `json:"verdict"`
+type ReportPreflight struct {
+	ID         int             `json:"id"`
+	Host       string          `json:"host"`
+	Generation uint64          `json:"generation"`
+	Result     PreflightResult `json:"verdict"`
 }
 
 // SetPolicy replaces the placement policy and returns the *Policy. Existing containers stay, even if they exceed it.
@@ -344,17 +344,17 @@ type RestoreContainer struct {
 	Name string `json:"name"`
 }
 
-// AddNetwork registers a network and returns the *Network. It is idempotent.
+// CreateNetwork registers a network and returns the *Network. It is idempotent.
 type AddNetwork struct {
 	Network Network `json:"network"`
 }
 
-// DropNetwork removes a network. It fails with ErrConflict while containers use it.
+// DeleteNetwork removes a network. It fails with ErrConflict while containers use it.
 type DropNetwork struct {
 	Name string `json:"name"`
 }
 
-// AddVolume registers a volume and returns the *Volume. It is idempotent.
+// CreateVolume registers a volume and returns the *Volume. It is idempotent.
 type AddVolume struct {
 	Volume Volume `json:"volume"`
 }
@@ -366,7 +366,7 @@ type ResizeVolume struct {
 	Size int64  `json:"size"`
 }
 
-// DropVolume removes a volume. It fails with ErrConflict while containers mount it. Hosts delete the data of a managed
+// DeleteVolume removes a volume. It fails with ErrConflict while containers mount it. Hosts delete the data of a managed
 // volume unless it was lost. Files in a user's directory stay.
 type DropVolume struct {
 	Name string `json:"name"`

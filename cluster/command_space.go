@@ -4,7 +4,7 @@ package cluster
 // are accepted while the only voter's disk is full.
 func FreesSpace(c Command) bool {
 	switch c := c.(type) {
-	case TrashContainer, RemoveContainer, DropTemplate, TemplateOff, DropVolume, ReportContainer, ReportVerdict, TemplateOn, UpdateHost,
+	case TrashContainer, RemoveContainer, DropTemplate, RemoveTemplateCopy, DropVolume, ReportContainer, ReportPreflight, AddTemplateCopy, UpdateHost,
 		BeginMigration, CommitMigration, AbortMigration, FinishMigration, EndTask, StepPlan, EndPlan,
 		ReportData, TickTrash:
 		return true

@@ -12,7 +12,7 @@ func TestFreesSpace(t *testing.T) {
 		BeginTask{Operation: Operation{Kind: OpDropSnapshot}},
 		EndTask{},
 		UpdateHost{Boot: "1"}, // or nothing is done on a host that was booted
-		TemplateOn{},          // or nothing can be moved to a host that had to fetch it
+		AddTemplateCopy{},     // or nothing can migrate to a host that had to fetch it
 	} {
 		if !FreesSpace(c) {
 			t.Errorf("%+v is refused on a full disk", c)

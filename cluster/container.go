@@ -50,15 +50,15 @@ func (c *Container) Need() Resources {
 }
 
 // NeedFrom returns what the container needs on a migration target, given the millicores of its current host.
-func (c *Container) NeedBeside(cores int64) Resources {
+func (c *Container) NeedFrom(cores int64) Resources {
 	need := c.Need()
-	need.Cores = CoresBeside(need.Cores, cores)
+	need.Cores = RequiredCores(need.Cores, cores)
 	return need
 }
 
 // RequiredCores returns the millicores that a migration target must have: the container's limit, capped at the cores of
 // its current host (0: unknown). The cap keeps a container migratable if its limit exceeds its host.
-func CoresBeside(limit, hostCores int64) int64 {
+func RequiredCores(limit, hostCores int64) int64 {
 	if hostCores == 0 {
 		return limit
 	}
@@ -101,7 +101,7 @@ type Container struct {
 	Lost      string            `json:"lost,omitempty"`       // the migration that counted the last such restart, until the start is reported
 	Placement string            `json:"placement,omitempty"`  // why its first host was chosen
 	History   []Event           `json:"history,omitempty"`    // later placement events, oldest first
-	Verdict   *Verdict          `json:"verdict,omitempty"`    // latest preflight; nil: not running, or not checked yet
+	Preflight *PreflightResult  `json:"verdict,omitempty"`    // latest preflight; nil: not running, or not checked yet
 	GraceMS   int64             `json:"grace_ms,omitempty"`   // stop timeout before it is killed; 0: the default
 	OnBoot    OnBoot            `json:"onboot,omitempty"`     // what to do when its host boots
 	BootOrder int               `json:"boot_order,omitempty"` // higher values start first

@@ -32,4 +32,4 @@ func (c *Container) recordEvent(e Event) {
 }
 
 // Waiting reports whether the container has no host yet because none has capacity.
-func (c *Container) Waits() bool { return c.Host == "" }
+func (c *Container) Waiting() bool { return c.Host == "" }

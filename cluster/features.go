@@ -50,7 +50,7 @@ func (f Features) Devices() (out []string) {
 }
 
 // FeatureWarning describes the drawbacks of a feature in one sentence.
-func Costs(feature string) string {
+func FeatureWarning(feature string) string {
 	switch feature {
 	case FeatureNesting:
 		return "it exposes more of the kernel (keyrings), /proc shows the host's values, and a running nested container blocks live migration"

@@ -110,7 +110,7 @@ func ParseFirewallRule(what string) (r FirewallRule, err error) {
 }
 
 // Match formats the protocol and ports for ParseFirewallRule.
-func (r FirewallRule) What() string {
+func (r FirewallRule) Match() string {
 	what := r.Proto
 	if what == "" {
 		what = "all"

@@ -37,8 +37,8 @@ func TestFirewallInState(t *testing.T) {
 func TestParseFirewallRule(t *testing.T) {
 	for _, what := range []string{"tcp/80", "udp/5000-5010", "tcp", "icmp", "all"} {
 		r, err := ParseFirewallRule(what)
-		if err != nil || r.What() != what {
-			t.Errorf("%s is read as %q, %v", what, r.What(), err)
+		if err != nil || r.Match() != what {
+			t.Errorf("%s is read as %q, %v", what, r.Match(), err)
 		}
 	}
 	for _, what := range []string{"", "tcp/", "tcp/0", "tcp/70000", "tcp/9-8", "icmp/8", "all/80", "sctp/1", "80"} {

@@ -103,9 +103,9 @@ func (s *State) zone(host string) string {
 }
 
 // candidate describes a host for Admit, without counting the container against itself.
-func (s *State) candidate(h *Host, c *Container) Site {
+func (s *State) candidate(h *Host, c *Container) Candidate {
 	onHost, inZone := s.groupTallies(c, h)
-	return Site{Host: h, Free: s.Free(h.Name), OnHost: onHost, InZone: inZone}
+	return Candidate{Host: h, Free: s.Free(h.Name), OnHost: onHost, InZone: inZone}
 }
 
 // Forbids returns the rule that keeps a container off another host, or "". It does not check capacity.
@@ -114,7 +114,7 @@ func (s *State) Forbids(c *Container, host string) string {
 	if h == nil {
 		return "there is no such host"
 	}
-	if why := c.Rules.Bars(h); why != "" {
+	if why := c.Rules.HostViolation(h); why != "" {
 		return why
 	}
 	onHost, inZone := s.groupTallies(c, h)

@@ -97,7 +97,7 @@ func dump(t testing.TB, s *State) string {
 	return b.String()
 }
 
-// refusal is one command that a state must refuse, and change nothing.
+// refusal is a command that a state must refuse without changing.
 type refused struct {
 	name    string
 	before  []Command // after threeHosts

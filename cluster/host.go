@@ -32,7 +32,7 @@ type Host struct {
 	Reserve       Resources         `json:"reserve,omitzero"`
 	MaxContainers int64             `json:"max_containers,omitempty"`
 	Labels        map[string]string `json:"labels,omitempty"`
-	Given         map[string]string `json:"given,omitempty"` // labels set by a user; the other labels come from agent.yaml
+	UserLabels    map[string]string `json:"given,omitempty"` // labels set by a user; the other labels come from agent.yaml
 	Power         Power             `json:"power,omitzero"`  // how to power it off and on
 	Since         time.Time         `json:"since,omitzero"`  // time of the last state change
 	Detail        string            `json:"detail,omitempty"`
@@ -62,16 +62,16 @@ func SortHosts(hs []*Host) {
 // setUserLabels merges labels set by a user. An empty value removes one. A configured label that it hid returns with
 // the agent's next report.
 func (h *Host) setUserLabels(labels map[string]string) {
-	h.Given = mergeLabels(h.Given, labels)
+	h.UserLabels = mergeLabels(h.UserLabels, labels)
 	h.Labels = mergeLabels(h.Labels, labels)
-	if len(h.Given) == 0 {
-		h.Given = nil
+	if len(h.UserLabels) == 0 {
+		h.UserLabels = nil
 	}
 }
 
 // LabelsWith returns the configured labels overridden by the user's.
 func (h *Host) LabelsWith(configured map[string]string) map[string]string {
-	return mergeLabels(maps.Clone(configured), h.Given)
+	return mergeLabels(maps.Clone(configured), h.UserLabels)
 }
 
 // Awake reports whether a host in this state is expected to be on and to stay on.

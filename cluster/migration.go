@@ -12,7 +12,7 @@ const (
 )
 
 // IsLiveMode reports whether the container's processes survive a migration in this mode.
-func Alive(mode string) bool { return mode == ModeLive || mode == ModePostCopy }
+func IsLiveMode(mode string) bool { return mode == ModeLive || mode == ModePostCopy }
 
 // Modes lists the migration modes.
 func Modes() []string { return []string{ModeLive, ModePostCopy, ModeNearLive, ModeOffline} }

@@ -10,7 +10,7 @@ import (
 // The ownership transfer is small enough to try everything: all sequences of commands about one container, three hosts and two
 // operations, each answer compared with a second, independent description of the rules.
 
-// ownership is that description: what the rules need to know, and nothing else.
+// ownership is the reference model. It holds only the state that the rules need.
 type ownership struct {
 	exists     bool
 	owner      string
@@ -34,7 +34,7 @@ func describe(s *State, ops []string) ownership {
 	return h
 }
 
-// expect says how a command must be answered, nil for success.
+// expect returns the error that a command must produce, or nil for success.
 func (h ownership) expect(c Command) error {
 	switch c := c.(type) {
 	case BeginMigration:
@@ -109,7 +109,7 @@ func (h ownership) expectBegin(o Operation) error {
 	return nil
 }
 
-// then says what a command that succeeded must have led to.
+// then returns the model's state after a successful command.
 func (h ownership) then(c Command) ownership {
 	n := h
 	switch c := c.(type) {
@@ -201,7 +201,7 @@ func TestEveryOwnershipFollowsTheModel(t *testing.T) {
 	}
 }
 
-// A State may be read while others are derived from it; the race detector and the counts say so.
+// A State may be read while others are derived from it. The race detector and the counts check this.
 func TestReadersNeedNoLock(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(0, "h1"), create(0, "h2"))
 	var wg sync.WaitGroup
@@ -224,7 +224,7 @@ func TestReadersNeedNoLock(t *testing.T) {
 	wg.Wait()
 }
 
-// The address pool against the plainest possible description of it.
+// The address pool behaves like a minimal reference model.
 func TestPoolAgainstModel(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	free := map[string]bool{}
@@ -270,7 +270,7 @@ func TestPoolAgainstModel(t *testing.T) {
 	}
 }
 
-// Every refusal is one sentence for a user: no prefix of ours, no line break, no sentinel's text behind it.
+// Every refusal is one sentence for a user, without an internal prefix, a line break or a sentinel's text.
 func TestRefusalsAreSentences(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	for _, c := range everyCommand() {

@@ -50,7 +50,7 @@ type Network struct {
 }
 
 // AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.
-func (n *Network) Entered() bool {
+func (n *Network) AllowsPublishedPorts() bool {
 	return n != nil && (n.Kind == NetworkLAN || n.Kind == NetworkRouted || n.Kind == NetworkOverlay && n.NAT)
 }
 

@@ -108,7 +108,7 @@ func TestPools(t *testing.T) {
 	}
 }
 
-// In a routed network each address stands alone: all of the pool can be given out, and belongs to one container only.
+// In a routed network every address of the pool can be assigned, each to one container only.
 func TestRoutedAddresses(t *testing.T) {
 	s, c := dual(t)
 	pool := AddressPool{Prefix: "203.0.113.0/31", First: "203.0.113.0", Last: "203.0.113.1"}
@@ -136,7 +136,7 @@ func TestRoutedAddresses(t *testing.T) {
 	}
 }
 
-// Where hosts become the gateway of a pool, it must not be the network in which they reach each other.
+// A pool whose gateway is the hosts must not be the network in which they reach each other.
 func TestNoGatewayInTheHostsNetwork(t *testing.T) {
 	away := testHost(4)
 	away.Address, away.Gossip = "192.168.5.2:7443", "192.168.5.2:7946"
@@ -150,8 +150,8 @@ func TestNoGatewayInTheHostsNetwork(t *testing.T) {
 	must(t, s, add)
 }
 
-// A port of what is in the trash is free for others. What comes back has those that still are.
-func TestPortsOfTheTrash(t *testing.T) {
+// The ports of a trashed container are free for others. A restored container keeps those that are still free.
+func TestPortsOfTrashedContainers(t *testing.T) {
 	port := func(n uint16) PublishedPort { return PublishedPort{Host: n, Container: 80, Proto: "tcp"} }
 	with := func(id int, ports ...PublishedPort) CreateContainer {
 		c := create(id, "h1")
@@ -174,7 +174,7 @@ func TestPortsOfTheTrash(t *testing.T) {
 	}
 }
 
-// Ports lead into an overlay only where hosts are its gateway.
+// Ports forward to an overlay only if the hosts are its gateway.
 func TestPublishPortsInOverlays(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	for i, nat := range []bool{false, true} {

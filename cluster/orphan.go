@@ -99,7 +99,7 @@ func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 	// The new creation time keeps other copies of the volume from being judged as older generations of this one.
 	v := &Volume{Name: name, Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID, Device: s.freeVolumeDevice()}
 	if len(o.Record.Volumes) > 0 {
-		v.Many, v.Size = o.Record.Volumes[0].Many, o.Record.Volumes[0].Size
+		v.MultiWriter, v.Size = o.Record.Volumes[0].MultiWriter, o.Record.Volumes[0].Size
 	}
 	if o.Record.Incoming {
 		a.addNote("volume %s was being copied by a migration and may be incomplete", name)
@@ -218,7 +218,7 @@ func (a *adopter) templates(ct *Container) error {
 			put(s, &s.replaced, t.Digest, &t)
 		}
 		if here {
-			if _, err := (TemplateOn{Digest: t.Digest, Host: host}).apply(s); err != nil {
+			if _, err := (AddTemplateCopy{Digest: t.Digest, Host: host}).apply(s); err != nil {
 				return err
 			}
 		}
@@ -260,7 +260,7 @@ func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 		return a.volume(o, m.Volume)
 	}
 	for _, v := range s.Volumes() {
-		if v.Source == old.Source && (v.Moves() || v.Host == old.Host) {
+		if v.Source == old.Source && (v.Managed() || v.Host == old.Host) {
 			return v, nil
 		}
 	}

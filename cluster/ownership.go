@@ -54,7 +54,7 @@ func (s *State) ContainerRecord(c *Container) OwnerRecord {
 	settings := *c
 	settings.Desired, settings.State, settings.Epoch, settings.GraceMS = "", "", 0, 0
 	settings.Detail, settings.Operation, settings.Lost, settings.Restarted = "", "", "", 0
-	settings.History, settings.Verdict, settings.Traffic, settings.HasLayer = nil, nil, Traffic{}, false
+	settings.History, settings.Preflight, settings.Traffic, settings.HasLayer = nil, nil, Traffic{}, false
 	r := OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
 		if v := s.volumes[m.Volume]; v != nil {

@@ -16,17 +16,17 @@ func withData(t *testing.T) *State {
 		ReportData{ID: 101, Created: at(3), Host: "h1", Volumes: []string{"own.1"}})
 }
 
-func TestJudge(t *testing.T) {
+func TestDataOwnership(t *testing.T) {
 	s := withData(t)
 	migrating := must(t, s, begin("m", 101, "h1", "h2", 1))
 	aborted := must(t, migrating, AbortMigration{Operation: "m", At: at(6)})
-	moved := must(t, migrating, CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	migrated := must(t, migrating, CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
 	remove := func(s *State) *State {
 		c := s.Container(101)
 		return must(t, s, SetDesired{ID: 101, Desired: WantDestroyed},
 			RemoveContainer{101, c.Host, c.Generation}, DropVolume{"own"})
 	}
-	restored, err := ReadState(strings.NewReader(dump(t, remove(moved))))
+	restored, err := ReadState(strings.NewReader(dump(t, remove(migrated))))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,15 +42,15 @@ func TestJudge(t *testing.T) {
 		"the owner without a record":    {s, "h1", func(st *Stamp) { st.Cluster = "" }, KeepData},
 		"the target of a migration":     {migrating, "h2", func(st *Stamp) { st.Incoming = true }, KeepData},
 		"the target of an aborted one":  {aborted, "h2", func(st *Stamp) { st.Incoming = true }, DeleteData},
-		"the source of a finished one":  {moved, "h1", same, DeleteData},
+		"the source of a finished one":  {migrated, "h1", same, DeleteData},
 		"deleted by a user":             {restored, "h1", same, DeleteData},
 		"newer than what was deleted":   {remove(s), "h2", func(st *Stamp) { st.Generation++ }, OrphanData},
 		"as new as the owner's":         {s, "h2", same, OrphanData},
 		"newer than the state":          {s, "h2", func(st *Stamp) { st.Generation++ }, OrphanData},
-		"of another cluster":            {moved, "h1", func(st *Stamp) { st.Cluster = "c2" }, OrphanData},
+		"of another cluster":            {migrated, "h1", func(st *Stamp) { st.Cluster = "c2" }, OrphanData},
 		"of another cluster, the owner": {s, "h1", func(st *Stamp) { st.Cluster = "c2" }, OrphanData},
-		"an earlier one with the id":    {moved, "h1", func(st *Stamp) { st.Created = at(1) }, OrphanData},
-		"without a record":              {moved, "h1", func(st *Stamp) { st.Cluster = "" }, OrphanData},
+		"an earlier one with the id":    {migrated, "h1", func(st *Stamp) { st.Created = at(1) }, OrphanData},
+		"without a record":              {migrated, "h1", func(st *Stamp) { st.Cluster = "" }, OrphanData},
 		"dropped with its host":         {lost, "h1", same, OrphanData},
 		"dropped, then removed":         {must(t, lost, DropVolume{"own"}), "h1", same, OrphanData},
 	} {
@@ -65,9 +65,9 @@ func TestJudge(t *testing.T) {
 
 func TestOutdatedCopyOfLostVolumeIsNamed(t *testing.T) {
 	s := withData(t)
-	moved := must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
-	lost := must(t, moved, RemoveHost{Name: "h2", Force: true, At: at(7), Lost: true})
-	for host, then := range map[string]*State{"h1": s, "h2": moved} {
+	migrated := must(t, s, begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	lost := must(t, migrated, RemoveHost{Name: "h2", Force: true, At: at(7), Lost: true})
+	for host, then := range map[string]*State{"h1": s, "h2": migrated} {
 		got := lost.Judge(host, then.VolumeStamp(then.Volume("own")))
 		if got.Disposition != OrphanData || strings.Contains(got.Reason, "outdated") != (host == "h1") {
 			t.Errorf("the copy on %s gets %+v", host, got)

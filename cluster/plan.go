@@ -33,14 +33,14 @@ const (
 )
 
 // Maintenance is the progress of a rolling maintenance.
-type Round struct {
-	Hosts []string         `json:"hosts"`
-	Turn  int              `json:"turn"` // index into Hosts
-	Stage MaintenanceStage `json:"stage"`
-	Hook  string           `json:"hook,omitempty"` // runs on the host while it is empty
-	Boot  string           `json:"boot,omitempty"` // the host's boot ID before the hook
-	First int              `json:"first"`          // index of the first plan step that drains the host
-	State HostState        `json:"state"`          // the host's state before its maintenance
+type Maintenance struct {
+	Hosts       []string         `json:"hosts"`
+	CurrentHost int              `json:"turn"` // index into Hosts
+	Stage       MaintenanceStage `json:"stage"`
+	Hook        string           `json:"hook,omitempty"` // runs on the host while it is empty
+	Boot        string           `json:"boot,omitempty"` // the host's boot ID before the hook
+	First       int              `json:"first"`          // index of the first plan step that drains the host
+	State       HostState        `json:"state"`          // the host's state before its maintenance
 }
 
 // MaintenanceStage is the current stage of one host's maintenance.
@@ -48,8 +48,8 @@ type MaintenanceStage string
 
 // The stages, in order.
 const (
-	RoundDrain MaintenanceStage = "drain"
-	RoundHook  MaintenanceStage = "hook"
-	RoundWait  MaintenanceStage = "return" // the hook has started; wait for the host to respond
-	RoundFill  MaintenanceStage = "fill"
+	MaintenanceDrain MaintenanceStage = "drain"
+	MaintenanceHook  MaintenanceStage = "hook"
+	MaintenanceWait  MaintenanceStage = "return" // the hook has started; wait for the host to respond
+	MaintenanceFill  MaintenanceStage = "fill"
 )

@@ -8,7 +8,7 @@ import (
 )
 
 // PreflightResult lists what blocks the live migration of a running container.
-type Verdict struct {
+type PreflightResult struct {
 	Blockers []Blocker `json:"blockers"`       // the first MaxBlockers, followed by the record of a failure
 	More     int       `json:"more,omitempty"` // number of omitted blockers
 }
@@ -53,8 +53,8 @@ func (b Blocker) key() string {
 }
 
 // NewPreflightResult truncates blockers to the size that the replicated state keeps.
-func NewVerdict(found []Blocker) Verdict {
-	v := Verdict{Blockers: []Blocker{}, More: max(0, len(found)-MaxBlockers)}
+func NewPreflightResult(found []Blocker) PreflightResult {
+	v := PreflightResult{Blockers: []Blocker{}, More: max(0, len(found)-MaxBlockers)}
 	for _, b := range found[:min(len(found), MaxBlockers)] {
 		for _, text := range []*string{&b.Process, &b.Unit, &b.What, &b.Remedy} {
 			*text = truncate(*text)
@@ -77,12 +77,12 @@ func truncate(text string) string {
 }
 
 // Same reports whether two results have the same blockers, ignoring PIDs.
-func (v Verdict) Same(o Verdict) bool {
+func (v PreflightResult) Same(o PreflightResult) bool {
 	return v.More == o.More && reflect.DeepEqual(v.keys(), o.keys())
 }
 
 // SubsetOf reports whether o has all blockers of v.
-func (v Verdict) Within(o Verdict) bool {
+func (v PreflightResult) SubsetOf(o PreflightResult) bool {
 	there := o.keys()
 	for key := range v.keys() {
 		if !there[key] {
@@ -92,7 +92,7 @@ func (v Verdict) Within(o Verdict) bool {
 	return true
 }
 
-func (v Verdict) keys() map[string]bool {
+func (v PreflightResult) keys() map[string]bool {
 	keys := map[string]bool{}
 	for _, b := range v.Blockers {
 		if !b.Failed { // a preflight never reports these
@@ -104,14 +104,14 @@ func (v Verdict) keys() map[string]bool {
 
 // Immovable returns why a running container cannot be migrated live, or "" if no blocker is known.
 func (c *Container) Immovable() string {
-	if c.State != Running || c.Verdict == nil || len(c.Verdict.Blockers) == 0 {
+	if c.State != Running || c.Preflight == nil || len(c.Preflight.Blockers) == 0 {
 		return ""
 	}
-	return c.Verdict.Blockers[0].String()
+	return c.Preflight.Blockers[0].String()
 }
 
 // Failures returns the record of a failed dump or restore, if any. v may be nil.
-func (v *Verdict) Failures() []Blocker {
+func (v *PreflightResult) Failures() []Blocker {
 	if v == nil {
 		return nil
 	}
@@ -119,11 +119,11 @@ func (v *Verdict) Failures() []Blocker {
 }
 
 // withFailure returns a copy of v that records this failure instead of an earlier one. An empty failure records none.
-func (v *Verdict) withFailure(failure string) *Verdict {
+func (v *PreflightResult) withFailure(failure string) *PreflightResult {
 	if v == nil && failure == "" {
 		return nil
 	}
-	out := Verdict{Blockers: []Blocker{}}
+	out := PreflightResult{Blockers: []Blocker{}}
 	if v != nil {
 		out.More, out.Blockers = v.More, slices.DeleteFunc(slices.Clone(v.Blockers), func(b Blocker) bool { return b.Failed })
 	}
@@ -139,29 +139,29 @@ func (v *Verdict) withFailure(failure string) *Verdict {
 // recordFailure records a failed dump or restore of a running container. It ignores an empty failure.
 func (c *Container) recordFailure(failure string) {
 	if failure != "" && c.State == Running {
-		c.Verdict = c.Verdict.withFailure(failure)
+		c.Preflight = c.Preflight.withFailure(failure)
 	}
 }
 
-func (c ReportVerdict) apply(s *State) (any, error) {
+func (c ReportPreflight) apply(s *State) (any, error) {
 	old, err := s.owned(c.ID, c.Host, c.Generation)
 	if err != nil {
 		return nil, err
 	}
-	if len(c.Verdict.Blockers) > MaxBlockers {
-		return nil, Refuse(ErrInvalid, "a preflight result can have at most %d blockers, not %d", MaxBlockers, len(c.Verdict.Blockers))
+	if len(c.Result.Blockers) > MaxBlockers {
+		return nil, Refuse(ErrInvalid, "a preflight result can have at most %d blockers, not %d", MaxBlockers, len(c.Result.Blockers))
 	}
-	for _, b := range c.Verdict.Blockers {
+	for _, b := range c.Result.Blockers {
 		if max(len(b.Process), len(b.Unit), len(b.What), len(b.Remedy)) > maxBlockerText {
 			return nil, Refuse(ErrInvalid, "the description of a blocker of container %d is too long", c.ID)
 		}
 	}
-	ct, v := *old, c.Verdict
-	v.Blockers = append(slices.Clip(v.Blockers), old.Verdict.Failures()...)
-	if old.State != Running || old.Verdict != nil && reflect.DeepEqual(*old.Verdict, v) {
+	ct, v := *old, c.Result
+	v.Blockers = append(slices.Clip(v.Blockers), old.Preflight.Failures()...)
+	if old.State != Running || old.Preflight != nil && reflect.DeepEqual(*old.Preflight, v) {
 		return old, nil
 	}
-	ct.Verdict = &v
+	ct.Preflight = &v
 	s.putContainer(&ct)
 	return &ct, nil
 }

@@ -9,11 +9,11 @@ func blocker(process, what string) Blocker {
 	return Blocker{Process: process, What: what, Remedy: "stop it"}
 }
 
-func TestReportVerdict(t *testing.T) {
+func TestReportPreflight(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
-	found := NewVerdict([]Blocker{blocker("12 dockerd", "it has a BPF program open")})
-	report := ReportVerdict{ID: 101, Host: "h1", Generation: 1, Verdict: found}
-	if _, ct := apply[*Container](t, s, report); ct.Verdict != nil {
+	found := NewPreflightResult([]Blocker{blocker("12 dockerd", "it has a BPF program open")})
+	report := ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: found}
+	if _, ct := apply[*Container](t, s, report); ct.Preflight != nil {
 		t.Error("a container that does not run has a verdict")
 	}
 	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running})
@@ -22,44 +22,44 @@ func TestReportVerdict(t *testing.T) {
 		t.Errorf("it says %q", ct.Immovable())
 	}
 	unchanged(t, s, report)
-	if _, _, err := s.Apply(ReportVerdict{ID: 101, Host: "h2", Generation: 1}); err == nil {
+	if _, _, err := s.Apply(ReportPreflight{ID: 101, Host: "h2", Generation: 1}); err == nil {
 		t.Error("another host could judge it")
 	}
-	for _, bad := range []Verdict{{Blockers: make([]Blocker, MaxBlockers+1)}, {Blockers: []Blocker{blocker("", strings.Repeat("x", 10_000))}}} {
-		if _, _, err := s.Apply(ReportVerdict{ID: 101, Host: "h1", Generation: 1, Verdict: bad}); err == nil {
+	for _, bad := range []PreflightResult{{Blockers: make([]Blocker, MaxBlockers+1)}, {Blockers: []Blocker{blocker("", strings.Repeat("x", 10_000))}}} {
+		if _, _, err := s.Apply(ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: bad}); err == nil {
 			t.Error("a verdict without bounds was kept")
 		}
 	}
-	if _, ct := apply[*Container](t, s, ReportVerdict{ID: 101, Host: "h1", Generation: 1, Verdict: NewVerdict(nil)}); ct.Verdict == nil || ct.Immovable() != "" {
-		t.Errorf("after all was mended: %+v", ct.Verdict)
+	if _, ct := apply[*Container](t, s, ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: NewPreflightResult(nil)}); ct.Preflight == nil || ct.Immovable() != "" {
+		t.Errorf("after all blockers were fixed: %+v", ct.Preflight)
 	}
-	if _, ct := apply[*Container](t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped}); ct.Verdict != nil {
+	if _, ct := apply[*Container](t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Stopped}); ct.Preflight != nil {
 		t.Error("a stopped container keeps its verdict")
 	}
 }
 
-func TestVerdictsAreBoundedAndCompared(t *testing.T) {
-	many := NewVerdict([]Blocker{blocker("1 a", strings.Repeat("ä", 500)), {}, {}, {}, {}, {}, {}, {}, {}, {}})
+func TestPreflightResultsAreBoundedAndCompared(t *testing.T) {
+	many := NewPreflightResult([]Blocker{blocker("1 a", strings.Repeat("ä", 500)), {}, {}, {}, {}, {}, {}, {}, {}, {}})
 	if len(many.Blockers) != MaxBlockers || many.More != 2 || len(many.Blockers[0].What) > maxBlockerText || !strings.HasSuffix(many.Blockers[0].What, "ä...") {
 		t.Errorf("it was cut to %+v", many)
 	}
-	a := NewVerdict([]Blocker{blocker("1 a", "x"), blocker("2 b", "x")})
-	b := NewVerdict([]Blocker{blocker("7 b", "x"), blocker("9 a", "x")})
-	less := NewVerdict([]Blocker{blocker("9 a", "x")})
-	if !a.Same(b) || a.Same(less) || !less.Within(a) || a.Within(less) {
+	a := NewPreflightResult([]Blocker{blocker("1 a", "x"), blocker("2 b", "x")})
+	b := NewPreflightResult([]Blocker{blocker("7 b", "x"), blocker("9 a", "x")})
+	less := NewPreflightResult([]Blocker{blocker("9 a", "x")})
+	if !a.Same(b) || a.Same(less) || !less.SubsetOf(a) || a.SubsetOf(less) {
 		t.Error("verdicts are told apart by the numbers of processes, or not by their names")
 	}
 }
 
-func TestAFailedDumpOutlastsLaterVerdicts(t *testing.T) {
+func TestFailedDumpOutlastsLaterPreflights(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"))
 	migration := Operation{ID: "m", Container: 101, From: "h1", To: "h2", Generation: 1}
 	s = must(t, s, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running}, BeginMigration{Operation: migration},
 		AbortMigration{Operation: "m", Reason: "why", CheckpointFailure: "the dump failed: why"})
-	clean := ReportVerdict{ID: 101, Host: "h1", Generation: 1, Verdict: NewVerdict(nil)}
+	clean := ReportPreflight{ID: 101, Host: "h1", Generation: 1, Result: NewPreflightResult(nil)}
 	unchanged(t, s, clean)
-	if ct := s.Container(101); !strings.Contains(ct.Immovable(), "the dump failed: why") || !ct.Verdict.Same(clean.Verdict) {
-		t.Errorf("after the failure the verdict is %+v", ct.Verdict)
+	if ct := s.Container(101); !strings.Contains(ct.Immovable(), "the dump failed: why") || !ct.Preflight.Same(clean.Result) {
+		t.Errorf("after the failure the verdict is %+v", ct.Preflight)
 	}
 	migration.ID = "again"
 	s = must(t, s, BeginMigration{Operation: migration}, CommitMigration{Operation: "again"})

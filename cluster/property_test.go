@@ -42,7 +42,7 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 		if c.UIDBase < 1<<20 || c.UIDBase%65536 != 0 {
 			t.Errorf("container %d has uid base %d", id, c.UIDBase)
 		}
-		if s.hosts[c.Host] == nil && !c.Waits() {
+		if s.hosts[c.Host] == nil && !c.Waiting() {
 			t.Errorf("container %d is owned by %q, which does not exist", id, c.Host)
 		}
 		if c.Generation == 0 || c.Epoch == 0 {
@@ -68,7 +68,7 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 	}
 }
 
-// checkGroups checks that no host has more of a group than any of them allows.
+// checkGroups checks that no host has more members of a group than any member allows.
 func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 	on := map[string]map[string]int{}
 	add := func(host string, c *Container) {
@@ -78,7 +78,7 @@ func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 		on[host][c.Rules.Group]++
 	}
 	for _, c := range s.Containers() {
-		if c.InTrash() || c.Waits() {
+		if c.InTrash() || c.Waiting() {
 			continue
 		}
 		add(c.Host, c)
@@ -107,8 +107,8 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 				continue
 			}
 			other := s.volumeUser(v.Name, c.ID, false)
-			stays := v.Moves() && other != nil && !other.InTrash() || !v.Moves() && v.Host != ""
-			if m.Shared != (!v.Moves() && v.Host == "") || stays && c.Rules.Pinned != cmp.Or(v.Host, c.Rules.Pinned, "none") || v.Moves() && c.Host != "" && c.Host != v.Host {
+			stays := v.Managed() && other != nil && !other.InTrash() || !v.Managed() && v.Host != ""
+			if m.Shared != (!v.Managed() && v.Host == "") || stays && c.Rules.Pinned != cmp.Or(v.Host, c.Rules.Pinned, "none") || v.Managed() && c.Host != "" && c.Host != v.Host {
 				t.Errorf("container %d on %s is pinned to %q and has %+v of the volume %+v", c.ID, c.Host, c.Rules.Pinned, m, v)
 			}
 			if m.ReadOnly {
@@ -122,7 +122,7 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 	}
 }
 
-// rebuilt derives everything from the containers once more.
+// rebuilt recomputes all derived state from the containers.
 func rebuilt(s *State) table {
 	n := *s
 	n.containers = newTable()
@@ -181,7 +181,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		owner, generation = c.Host, c.Generation
 		if c.Operation != "" {
 			op = c.Operation
-			if rapid.Bool().Draw(t, "go on") {
+			if rapid.Bool().Draw(t, "continue") {
 				return rapid.SampledFrom([]Command{
 					CommitMigration{op},
 					FinishMigration{Operation: op, Result: MoveResult{Restarted: step%2 == 0}, At: at(step)},
@@ -247,7 +247,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		SetContainer{ID: id, IPDel: []string{"10.77.0.13"}},
 		SetPolicy{Policy{Placement: Pack, RAMPercent: 100 + capacity*20}},
 		ReportContainer{ID: id, Host: owner, Generation: generation, State: Running, Restarted: step%4 == 0},
-		ReportVerdict{ID: id, Host: owner, Generation: generation, Verdict: NewVerdict(make([]Blocker, step%11))},
+		ReportPreflight{ID: id, Host: owner, Generation: generation, Result: NewPreflightResult(make([]Blocker, step%11))},
 		RemoveContainer{id, owner, generation},
 		begin(op, id, owner, host, generation), begin(op, id, owner, host, generation),
 		CommitMigration{op},
@@ -259,8 +259,8 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		AddToken{Token{ID: tok, Hash: "h", Created: at(step), Expires: at(step + 13)}},
 		AddHost{Host: testHost(1 + step%4), TokenID: tok, At: at(step)},
 		PutTemplate{Template{Name: "deb", Digest: digest(string("ab"[step%2])), Hosts: []string{host}}},
-		TemplateOn{digest("a"), host},
-		TemplateOff{digest("a"), host},
+		AddTemplateCopy{digest("a"), host},
+		RemoveTemplateCopy{digest("a"), host},
 		DropTemplate{"deb"},
 		BeginPlan{Operation{ID: plan, Kind: OpDrain, Host: host, Steps: make([]Move, 2)}},
 		StepPlan{Operation: plan, Step: step % 3, Migration: op, Status: "done"},
@@ -278,7 +278,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	}).Draw(t, "command")
 }
 
-// drawTask draws the beginning of a local operation.
+// drawTask draws a command that starts a local operation.
 func drawTask(t *rapid.T, op Operation, clone Container) Command {
 	op.Kind = rapid.SampledFrom(localKinds()).Draw(t, "kind")
 	op.Task = &Task{Snapshot: rapid.SampledFrom([]string{"", "one"}).Draw(t, "snapshot"), Memory: rapid.Bool().Draw(t, "memory")}
@@ -344,7 +344,7 @@ func sendTo(t *rapid.T, s *State, c Command) *State {
 	return s
 }
 
-// checkCapacity: what is reserved may grow up to what a host offers and no further.
+// checkCapacity checks that reservations never grow beyond a host's capacity.
 func checkCapacity(t *rapid.T, old, s *State) {
 	for _, h := range s.Hosts() {
 		more := s.Reserved(h.Name).Sub(old.Reserved(h.Name)).Positive()
@@ -354,7 +354,8 @@ func checkCapacity(t *rapid.T, old, s *State) {
 	}
 }
 
-// checkOwners: only a commit changes an owner, and it raises the generation by one; generations never fall.
+// checkOwners checks that only a commit changes an owner, that it raises the generation by one, and that generations
+// never decrease.
 func checkOwners(t *rapid.T, c Command, old, s *State) {
 	for _, now := range s.Containers() {
 		was := old.Container(now.ID)
@@ -364,8 +365,8 @@ func checkOwners(t *rapid.T, c Command, old, s *State) {
 		_, commit := c.(CommitMigration)
 		_, placed := c.(PlaceContainer)
 		handed := was.Host != now.Host
-		if handed && !commit && !(placed && was.Waits()) {
-			t.Errorf("%T moved container %d from %s to %s", c, now.ID, was.Host, now.Host)
+		if handed && !commit && !(placed && was.Waiting()) {
+			t.Errorf("%T migrated container %d from %s to %s", c, now.ID, was.Host, now.Host)
 		}
 		if (handed && now.Generation != was.Generation+1) || (!handed && now.Generation != was.Generation) {
 			t.Errorf("%T changed the generation of container %d from %d to %d", c, now.ID, was.Generation, now.Generation)
@@ -376,8 +377,8 @@ func checkOwners(t *rapid.T, c Command, old, s *State) {
 	}
 }
 
-// The property test is worth nothing if its commands are all refused. What is drawn is different each time, so it is
-// drawn until every command has been accepted, or until that cannot be chance any more.
+// The property test is useless if all its commands are refused. The draws are random, so this test draws until every
+// command has been accepted or chance can be ruled out.
 func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 	const rounds = 50
 	reached := map[string]bool{}

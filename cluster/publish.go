@@ -77,7 +77,7 @@ func (s *State) checkPort(ct *Container, p PublishedPort) error {
 	if err := p.check(); err != nil {
 		return err
 	}
-	reachable := func(n NIC) bool { return len(n.Addresses) > 0 && s.Network(n.Network).Entered() }
+	reachable := func(n NIC) bool { return len(n.Addresses) > 0 && s.Network(n.Network).AllowsPublishedPorts() }
 	if !slices.ContainsFunc(ct.AllNICs(), reachable) {
 		return Refuse(ErrInvalid, "%s has no address to forward a port to; give it one in the default network, a routed network, or an overlay with --nat", ct.Ref())
 	}

@@ -33,8 +33,8 @@ func TestFitsAndLacksAgree(t *testing.T) {
 	}
 }
 
-// What a container may use at once must be there on other hosts too, unless its own has fewer: it stays movable between hosts that are
-// alike. The state does not ask for it.
+// A target must have as many cores as a container may use at once, unless the container's own host has fewer. The
+// container can therefore migrate between equal hosts. The state does not enforce this.
 func TestCoresOfOneContainer(t *testing.T) {
 	cores := func(n int64) Command {
 		return UpdateHost{Name: "h3", Capacity: Resources{MilliCPU: n * 1000, RAM: 8 * gib, Disk: 100 * gib}}

@@ -79,7 +79,7 @@ func TestWindows(t *testing.T) {
 
 func TestTallies(t *testing.T) {
 	two := Tally{}.Add(0).Add(2)
-	if two.Takes(0) || two.Takes(3) || !(Tally{}).Takes(1) || (Tally{}).Add(0).Takes(1) || !(Tally{}).Add(3).Takes(2) {
+	if two.Allows(0) || two.Allows(3) || !(Tally{}).Allows(1) || (Tally{}).Add(0).Allows(1) || !(Tally{}).Add(3).Allows(2) {
 		t.Errorf("%+v: neither a newcomer's limit nor that of one that is there may be broken", two)
 	}
 }
@@ -115,7 +115,7 @@ func TestRulesAreKept(t *testing.T) {
 			"max per zone", append(zones, with(create(101, "h1"), Rules{Group: "web", MaxPerZone: 1})),
 			with(create(102, "h2"), Rules{Group: "web", MaxPerZone: 1}), ErrNoFit, "group web already has 1 in the zone",
 		},
-		{"a move to another of the group", []Command{grouped(101, "h1", 1), grouped(102, "h2", 1)}, begin("m", 101, "h1", "h2", 1), ErrNoFit, "group web"},
+		{"a migration to a host of the same group", []Command{grouped(101, "h1", 1), grouped(102, "h2", 1)}, begin("m", 101, "h1", "h2", 1), ErrNoFit, "group web"},
 		{"on its way counts", []Command{grouped(101, "h1", 1), begin("m", 101, "h1", "h2", 1)}, grouped(102, "h2", 1), ErrNoFit, "group web"},
 		{"pinned", nil, with(create(101, "h1"), Rules{Pinned: "h2"}), ErrNoFit, "pinned to h2"},
 		{"constraint", nil, with(create(101, "h1"), Rules{Constraints: []Constraint{{"zone", OpIn, []string{"a"}}}}), ErrNoFit, "zone=a not met"},

@@ -20,7 +20,7 @@ const (
 )
 
 // ScriptEvents lists the events in order.
-func ScriptTimes() []string {
+func ScriptEvents() []string {
 	return []string{ScriptPremount, ScriptMount, ScriptStart, ScriptStop, ScriptUmount, ScriptPostumount, ScriptPremigrate, ScriptPostmigrate}
 }
 
@@ -78,8 +78,8 @@ func (s Scripts) Names() Scripts {
 func (s Scripts) check() error {
 	for _, when := range slices.Sorted(maps.Keys(s)) {
 		switch one := s[when]; {
-		case !slices.Contains(ScriptTimes(), when):
-			return Refuse(ErrInvalid, "there is no action script %q; use one of %s", when, strings.Join(ScriptTimes(), ", "))
+		case !slices.Contains(ScriptEvents(), when):
+			return Refuse(ErrInvalid, "there is no action script %q; use one of %s", when, strings.Join(ScriptEvents(), ", "))
 		case len(one.Text) > MaxScript || strings.Contains(one.Text, "\x00"):
 			return Refuse(ErrInvalid, "the %s script must be text of at most %s; put a longer script in a file and call that", when, Bytes(MaxScript))
 		case one.TimeMS < 0 || one.Timeout() > MaxScriptTime:

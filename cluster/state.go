@@ -214,7 +214,7 @@ func (s *State) lockingOperation(ct int) *Operation {
 	return nil
 }
 
-// LastMove returns the measurements of the container's last finished migration, or nil.
+// LastMigration returns the measurements of the container's last finished migration, or nil.
 func (s *State) LastMove(ct int) *MoveResult { return s.moves[ct] }
 
 // Token returns a join token, or nil.
@@ -233,7 +233,7 @@ func (s *State) Reserved(host string) Resources { return s.containers.usage(host
 // NeedElsewhere returns what a container needs on a migration target.
 func (s *State) NeedElsewhere(c *Container) Resources {
 	if h := s.hosts[c.Host]; h != nil {
-		return c.NeedBeside(h.Capacity.MilliCPU)
+		return c.NeedFrom(h.Capacity.MilliCPU)
 	}
 	return c.Need()
 }

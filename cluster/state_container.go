@@ -137,7 +137,7 @@ func (c SetDesired) apply(s *State) (any, error) {
 	}
 	ct := *old
 	ct.Desired, ct.GraceMS = c.Desired, c.GraceMS
-	if c.Desired == WantDestroyed && old.Waits() { // it has no data and no host to report the removal
+	if c.Desired == WantDestroyed && old.Waiting() { // it has no data and no host to report the removal
 		s.remove(old)
 		return &ct, nil
 	}
@@ -238,7 +238,7 @@ func (s *State) checkChange(old, ct *Container) error {
 	if ct.Rules.Pinned != pinned {
 		return Refuse(ErrConflict, "%s must stay on %s, because it shares a volume with other containers; unbind the volume first", ct.Ref(), ct.Rules.Pinned)
 	}
-	if old.Waits() {
+	if old.Waiting() {
 		return nil // capacity is checked when it is placed
 	}
 	more := ct.Need().Sub(old.Need()).Positive()
@@ -250,7 +250,7 @@ func (s *State) checkChange(old, ct *Container) error {
 	if h == nil || ct.Rules.Equal(old.Rules) {
 		return nil
 	}
-	why := ct.Rules.Bars(h)
+	why := ct.Rules.HostViolation(h)
 	if why == "" {
 		why = ct.Rules.GroupViolation(s.groupTallies(ct, h))
 	}
@@ -278,7 +278,7 @@ func (s *State) owned(id int, host string, generation uint64) (*Container, error
 	if err != nil {
 		return nil, err
 	}
-	if ct.Waits() || ct.Host != host || ct.Generation != generation {
+	if ct.Waiting() || ct.Host != host || ct.Generation != generation {
 		return nil, Refuse(ErrStale, "container %d belongs to host %q with generation %d, not to %q with %d",
 			id, ct.Host, ct.Generation, host, generation)
 	}
@@ -332,7 +332,7 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	ct := *old
 	ct.State, ct.Detail, ct.Lost = c.State, c.Detail, lost
 	if c.State != Running {
-		ct.Verdict = nil
+		ct.Preflight = nil
 	}
 	ct.recordFailure(c.CheckpointFailure)
 	if want != old.Desired {

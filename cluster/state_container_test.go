@@ -113,8 +113,8 @@ func TestWithoutPool(t *testing.T) {
 	}
 }
 
-// What a log says was created once is created again: else all that comes after it would get other numbers.
-func TestHugeSwapIsTaken(t *testing.T) {
+// A replay must repeat every logged creation, or later containers would get other IDs.
+func TestHugeSwapIsAccepted(t *testing.T) {
 	c := create(0, "h1")
 	c.Container.Limits.Swap = 1<<63 - 1
 	must(t, must(t, NewState(), threeHosts()...), c)
@@ -306,8 +306,8 @@ func TestReturnOfAHostIsCountedOnce(t *testing.T) {
 func TestContainerRefusals(t *testing.T) {
 	one := []Command{create(101, "h1"), create(102, "h1")}
 	gone := append(one[:2:2], SetDesired{ID: 101, Desired: WantDestroyed})
-	moving := append(one[:2:2], begin("m", 101, "h1", "h2", 1))
-	moved := append(moving[:3:3], CommitMigration{"m"})
+	migrating := append(one[:2:2], begin("m", 101, "h1", "h2", 1))
+	migrated := append(migrating[:3:3], CommitMigration{"m"})
 	str := func(s string) *string { return &s }
 	lim := func(l Limits) *Limits { l.CPUUnits = 1024; return &l }
 	testRefusals(t, []refused{
@@ -315,11 +315,11 @@ func TestContainerRefusals(t *testing.T) {
 		{"desired: nonsense", one, SetDesired{ID: 101, Desired: "flying"}, ErrInvalid, "flying"},
 		{"restart to stopped", one, SetDesired{ID: 101, Desired: WantStopped, Restart: true}, ErrInvalid, "restart"},
 		{"destroy taken back", gone, SetDesired{ID: 101, Desired: WantRunning}, ErrConflict, "destroyed"},
-		{"stop while migrating", moving, SetDesired{ID: 101, Desired: WantRunning}, ErrLocked, "operation m"},
-		{"destroy while migrating", moving, SetDesired{ID: 101, Desired: WantDestroyed}, ErrLocked, "operation m"},
-		{"destroy before the move has ended", moved, SetDesired{ID: 101, Desired: WantDestroyed}, ErrLocked, "operation m"},
+		{"stop while migrating", migrating, SetDesired{ID: 101, Desired: WantRunning}, ErrLocked, "operation m"},
+		{"destroy while migrating", migrating, SetDesired{ID: 101, Desired: WantDestroyed}, ErrLocked, "operation m"},
+		{"destroy before the migration has ended", migrated, SetDesired{ID: 101, Desired: WantDestroyed}, ErrLocked, "operation m"},
 		{"set: unknown", nil, SetContainer{ID: 101}, ErrNotFound, "101"},
-		{"set while migrating", moving, SetContainer{ID: 101, Name: str("x")}, ErrLocked, "operation m"},
+		{"set while migrating", migrating, SetContainer{ID: 101, Name: str("x")}, ErrLocked, "operation m"},
 		{"set destroyed", gone, SetContainer{ID: 101, Name: str("x")}, ErrConflict, "destroyed"},
 		{"set taken name", one, SetContainer{ID: 101, Name: str("ct102")}, ErrConflict, "102"},
 		{"set bad name", one, SetContainer{ID: 101, Name: str("")}, ErrInvalid, "not a valid"},
@@ -333,7 +333,7 @@ func TestContainerRefusals(t *testing.T) {
 		},
 		{"report: unknown", nil, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running}, ErrNotFound, "101"},
 		{"report: not the owner", one, ReportContainer{ID: 101, Host: "h2", Generation: 1, State: Running}, ErrStale, `"h1"`},
-		{"report: old generation", moved, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running}, ErrStale, "generation 2"},
+		{"report: old generation", migrated, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running}, ErrStale, "generation 2"},
 		{"report: unknown state", one, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Unknown}, ErrInvalid, "unknown"},
 		{"remove: unknown", nil, RemoveContainer{101, "h1", 1}, ErrNotFound, "101"},
 		{"remove: wanted", one, RemoveContainer{101, "h1", 1}, ErrConflict, "stopped"},

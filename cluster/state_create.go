@@ -144,7 +144,7 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !old.Waits() {
+	if !old.Waiting() {
 		return nil, Refuse(ErrStale, "%s is no longer waiting for capacity; it is on %s", old.Ref(), old.Host)
 	}
 	ct := *old

@@ -32,7 +32,7 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-// A port that a new container publishes leads to no other one.
+// A port that a new container publishes cannot forward to another container.
 func TestNewContainersPublishPorts(t *testing.T) {
 	c := batch(NewContainer{Name: "a", Host: "h1"}, NewContainer{Name: "b", Host: "h1"})
 	c.Specs[0].Ports = []PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}
@@ -45,7 +45,7 @@ func TestNewContainersPublishPorts(t *testing.T) {
 	}
 }
 
-// Each of a batch sees the capacity that the ones before it took.
+// Each container of a batch sees the capacity that the earlier ones reserved.
 func TestBatchDoesNotOvercommit(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	var items []NewContainer
@@ -63,7 +63,7 @@ func TestBatchDoesNotOvercommit(t *testing.T) {
 	}
 }
 
-// Of a part of a batch all are made or none is, and a part that is refused leaves no trace.
+// Each part of a batch is created atomically. A refused part leaves no trace.
 func TestPartsOfABatch(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	c := batch(
@@ -105,7 +105,7 @@ func TestWaitingContainer(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s, created := apply[[]Created](t, s, batch(NewContainer{Name: "late", Waits: true, Why: "no memory anywhere"}))
 	c := created[0].Container
-	if !c.Waits() || c.State != Pending || c.Detail != "no memory anywhere" || len(s.Waiting()) != 1 {
+	if !c.Waiting() || c.State != Pending || c.Detail != "no memory anywhere" || len(s.Waiting()) != 1 {
 		t.Fatalf("it is %+v", c)
 	}
 	for _, h := range s.Hosts() {
@@ -121,7 +121,7 @@ func TestWaitingContainer(t *testing.T) {
 		t.Error("what was destroyed still waits")
 	}
 	s, again := apply[*Container](t, s, PlaceContainer{ID: c.ID, Why: "no cpu anywhere", At: at(4)})
-	if again.Detail != "no cpu anywhere" || !again.Waits() {
+	if again.Detail != "no cpu anywhere" || !again.Waiting() {
 		t.Errorf("it is %+v", again)
 	}
 	full := must(t, s, SetHostState{Name: "h2", State: HostCordoned})

@@ -216,7 +216,7 @@ func (s *State) checkLeaving(h *Host) error {
 	if owned := s.CountOn(h.Name); owned > 0 {
 		return Refuse(ErrConflict, "host %q still has %d containers; migrate them with 'vzcluster host drain %s'", h.Name, owned, h.Name)
 	}
-	return s.LeavesBehind(h.Name)
+	return s.CheckNoUnusedVolumes(h.Name)
 }
 
 // MigrationOf returns an unfinished migration from or to a host, or nil. The source of a committed migration may still

@@ -139,16 +139,16 @@ func TestHostStateAndVoter(t *testing.T) {
 
 func TestRemoveHost(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
-	s = must(t, s, TemplateOn{digest("a"), "h3"}, RemoveHost{Name: "h3"})
+	s = must(t, s, AddTemplateCopy{digest("a"), "h3"}, RemoveHost{Name: "h3"})
 	if s.Host("h3") != nil || len(s.Hosts()) != 2 {
 		t.Error("the host is still there")
 	}
 	if got := s.Template("deb").Hosts; !slices.Equal(got, []string{"h1"}) {
 		t.Errorf("the template is said to be on %v", got)
 	}
-	moved := must(t, s, create(101, "h1"), begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, RemoveHost{Name: "h1", Force: true, At: at(3)})
-	if c := moved.Container(101); c.Host != "h2" || c.Operation != "" || moved.Operation("m").Status != OpDone {
-		t.Errorf("the migration from a host that was removed is %+v, its container %+v", moved.Operation("m"), c)
+	migrated := must(t, s, create(101, "h1"), begin("m", 101, "h1", "h2", 1), CommitMigration{"m"}, RemoveHost{Name: "h1", Force: true, At: at(3)})
+	if c := migrated.Container(101); c.Host != "h2" || c.Operation != "" || migrated.Operation("m").Status != OpDone {
+		t.Errorf("the migration from a host that was removed is %+v, its container %+v", migrated.Operation("m"), c)
 	}
 	s = must(t, s, RemoveHost{Name: "h2"})
 	if _, _, err := s.Apply(RemoveHost{Name: "h1"}); err == nil {

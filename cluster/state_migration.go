@@ -20,7 +20,7 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if !slices.Contains(Modes(), op.Mode) {
 		return nil, Refuse(ErrInvalid, "invalid migration mode %q; use %s", op.Mode, strings.Join(Modes(), ", "))
 	}
-	if op.MaxDowntimeMS < 0 || op.MaxDowntimeMS > 0 && !Alive(op.Mode) {
+	if op.MaxDowntimeMS < 0 || op.MaxDowntimeMS > 0 && !IsLiveMode(op.Mode) {
 		return nil, Refuse(ErrInvalid, "a downtime limit must be positive and requires a %s migration", ModeLive)
 	}
 	old, err := s.owned(op.Container, op.From, op.Generation)
@@ -39,7 +39,7 @@ func (c BeginMigration) apply(s *State) (any, error) {
 	if err := s.checkFits(op.To, old); err != nil {
 		return nil, err
 	}
-	op.Volumes = s.Travelling(old)
+	op.Volumes = s.MigratingVolumes(old)
 	ct := *old
 	ct.Operation = op.ID
 	put(s, &s.operations, op.ID, &op)
@@ -90,7 +90,7 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	ct.Host = op.To
 	ct.Generation++
 	ct.Lost = "" // it runs on the target, from its memory or from disk
-	ct.Verdict = ct.Verdict.withFailure("")
+	ct.Preflight = ct.Preflight.withFailure("")
 	op.Status = OpCommitted
 	for _, v := range s.Volumes() {
 		if slices.Contains(op.Volumes, v.Source) {

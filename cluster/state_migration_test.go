@@ -65,7 +65,7 @@ func TestAbort(t *testing.T) {
 	must(t, s, begin("again", 101, "h1", "h2", 1))
 }
 
-// TestRestartIsCountedOnce: the owner reports it until it has an answer, and after a commit the result says it again.
+// The owner reports a restart until it gets an answer, and after a commit the result reports it again.
 func TestRestartIsCountedOnce(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), begin("m", 101, "h1", "h2", 1), AbortMigration{Operation: "m"})
 	starting := ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Starting, Detail: "a fault", Restarted: true, Operation: "m"}
@@ -80,7 +80,7 @@ func TestRestartIsCountedOnce(t *testing.T) {
 	}
 }
 
-// TestALossIsCountedOnce: the migration that met the fault ends before the start, and the next one has to do it.
+// The migration that hit the fault ends before the container starts, so the next migration has to start it.
 func TestALossIsCountedOnce(t *testing.T) {
 	report := func(state ContainerState, restarted bool, op string) ReportContainer {
 		return ReportContainer{ID: 101, Host: "h1", Generation: 1, State: state, Restarted: restarted, Operation: op}
@@ -163,7 +163,7 @@ func TestOldOperationsAreDropped(t *testing.T) {
 		t.Error("an operation that is in progress was dropped")
 	}
 	if s.LastMove(101) == nil {
-		t.Error("the last move was dropped with its operation")
+		t.Error("the last migration was dropped with its operation")
 	}
 }
 

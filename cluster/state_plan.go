@@ -52,7 +52,7 @@ func (s *State) checkPreempt(op *Operation) error {
 	if err != nil {
 		return err
 	}
-	if !c.Waits() {
+	if !c.Waiting() {
 		return Refuse(ErrStale, "%s is no longer waiting for capacity; it is on %s", c.Ref(), c.Host)
 	}
 	for _, step := range op.Steps {
@@ -186,9 +186,9 @@ func (c ExtendPlan) apply(s *State) (any, error) {
 	}
 	op := *old
 	op.Steps = append(slices.Clone(old.Steps), c.Steps...)
-	if c.Round != nil {
-		round := *c.Round
-		op.Round = &round
+	if c.Maintenance != nil {
+		round := *c.Maintenance
+		op.Maintenance = &round
 	}
 	put(s, &s.operations, op.ID, &op)
 	return &op, nil

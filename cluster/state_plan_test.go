@@ -56,9 +56,9 @@ func TestPlanIsPausedAndStopped(t *testing.T) {
 
 func TestExtendPlan(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), plan("a", OpMaintain, ""))
-	extend := ExtendPlan{Operation: "a", Known: 2, Steps: []Move{{Container: 103}}, Round: &Round{Stage: RoundHook}}
+	extend := ExtendPlan{Operation: "a", Known: 2, Steps: []Move{{Container: 103}}, Maintenance: &Maintenance{Stage: MaintenanceHook}}
 	s = must(t, s, extend)
-	if op := s.Operation("a"); len(op.Steps) != 3 || op.Round.Stage != RoundHook {
+	if op := s.Operation("a"); len(op.Steps) != 3 || op.Maintenance.Stage != MaintenanceHook {
 		t.Errorf("the plan is %+v", op)
 	}
 	if _, _, err := s.Apply(extend); !errors.Is(err, ErrStale) {
@@ -96,7 +96,7 @@ func TestParking(t *testing.T) {
 	}
 }
 
-// Room is made for what waits only, and only by what is less important.
+// Preemption frees capacity only for waiting containers, and only from containers of lower priority.
 func TestPreemption(t *testing.T) {
 	s := must(t, must(t, NewState(), threeHosts()...), create(101, "h1"), create(102, "h1"))
 	waits := CreateContainers{At: at(4), Specs: []Container{{Template: "deb", Limits: Limits{RAM: gib}, Rules: Rules{Priority: 5}}}, Items: []NewContainer{{ID: 110, Waits: true}}}

@@ -34,8 +34,8 @@ func TestSnapshot(t *testing.T) {
 	}
 }
 
-// What is not in the snapshot's lists must survive too: the restored state goes on exactly as the original.
-func TestRestoredStateGoesOn(t *testing.T) {
+// State outside the snapshot's lists must survive too: the restored state behaves exactly like the original.
+func TestRestoredStateMatchesOriginal(t *testing.T) {
 	s := fullState(t)
 	restored, err := ReadState(strings.NewReader(dump(t, s)))
 	if err != nil {
@@ -44,7 +44,7 @@ func TestRestoredStateGoesOn(t *testing.T) {
 	for _, c := range []Command{
 		create(0, "h3"), create(200, "h3"),
 		CommitMigration{"m2"},
-		TemplateOn{digest("a"), "h2"},
+		AddTemplateCopy{digest("a"), "h2"},
 		RemoveHost{Name: "h1"},
 		create(200, "h3"),
 		FinishMigration{Operation: "m2", At: at(9)},

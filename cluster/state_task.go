@@ -175,7 +175,7 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 // otherwise it starts if it was requested to run.
 func (c *Container) resetAfterLayerChange(memory bool) {
 	c.Epoch++
-	c.Detail, c.Verdict, c.State = "", nil, Stopped
+	c.Detail, c.Preflight, c.State = "", nil, Stopped
 	switch {
 	case memory:
 		c.Desired, c.State = WantRunning, Suspended

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// lifeCommands lead to container 101, running on h1.
+// lifeCommands returns the commands that leave container 101 running on h1.
 func lifeCommands() []Command {
 	return []Command{
 		create(101, "h1"), SetDesired{ID: 101, Desired: WantRunning}, ReportContainer{ID: 101, Host: "h1", Generation: 1, State: Running},
@@ -56,7 +56,7 @@ func TestSnapshotAndSwitch(t *testing.T) {
 	if len(c.Snapshots) != 1 || c.Snapshots[0] != (Snapshot{"one", "before", true, 7, digest("a"), at(5)}) || c.Operation != "" || s.Operation("s").Status != OpDone {
 		t.Fatalf("it is %+v", c)
 	}
-	// The template's name moves on: the snapshot still needs the old tree.
+	// The template's name now refers to a new tree, but the snapshot still needs the old one.
 	s = must(t, s, task("r", OpReinstall, Task{Template: "deb"}), EndTask{Operation: "r", At: at(6)})
 	s = must(t, s, PutTemplate{Template{Name: "deb", Digest: digest("b"), Init: []string{"/sbin/init"}, Hosts: []string{"h1"}}})
 	s = must(t, s, task("r2", OpReinstall, Task{Template: "deb"}), EndTask{Operation: "r2", At: at(6)})

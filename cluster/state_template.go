@@ -61,7 +61,7 @@ func (s *State) setCopies(digest string, hosts []string) {
 	}
 }
 
-func (c TemplateOn) apply(s *State) (any, error) {
+func (c AddTemplateCopy) apply(s *State) (any, error) {
 	t := s.TemplateByDigest(c.Digest)
 	if t == nil {
 		return nil, Refuse(ErrNotFound, "there is no template with digest %q; 'vzcluster template ls' shows the templates", c.Digest)
@@ -75,7 +75,7 @@ func (c TemplateOn) apply(s *State) (any, error) {
 	return s.TemplateByDigest(c.Digest), nil
 }
 
-func (c TemplateOff) apply(s *State) (any, error) {
+func (c RemoveTemplateCopy) apply(s *State) (any, error) {
 	if err := s.MayRemoveCopy(c.Digest, c.Host); err != nil {
 		return nil, err
 	}

@@ -31,11 +31,11 @@ func TestPutTemplate(t *testing.T) {
 func TestTemplateOn(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, PutTemplate{Template{Name: "deb-too", Digest: digest("a")}})
-	s, tm := apply[*Template](t, s, TemplateOn{digest("a"), "h2"})
+	s, tm := apply[*Template](t, s, AddTemplateCopy{digest("a"), "h2"})
 	if !slices.Equal(tm.Hosts, []string{"h1", "h2"}) || !slices.Equal(s.Template("deb-too").Hosts, tm.Hosts) {
 		t.Errorf("copies are on %v and %v", tm.Hosts, s.Template("deb-too").Hosts)
 	}
-	unchanged(t, s, TemplateOn{digest("a"), "h2"})
+	unchanged(t, s, AddTemplateCopy{digest("a"), "h2"})
 }
 
 func TestReplacedTemplateIsKeptWhileUsed(t *testing.T) {
@@ -47,7 +47,7 @@ func TestReplacedTemplateIsKeptWhileUsed(t *testing.T) {
 	if old := s.TemplateByDigest(digest("a")); old == nil || !slices.Equal(old.Hosts, []string{"h1"}) {
 		t.Errorf("the old template is %+v", old)
 	}
-	s = must(t, s, TemplateOn{digest("a"), "h3"})
+	s = must(t, s, AddTemplateCopy{digest("a"), "h3"})
 	if old := s.TemplateByDigest(digest("a")); !slices.Equal(old.Hosts, []string{"h1", "h3"}) {
 		t.Errorf("a copy of the old template was not noted: %v", old.Hosts)
 	}
@@ -66,17 +66,17 @@ func TestReplacedTemplateIsKeptWhileUsed(t *testing.T) {
 	}
 }
 
-// A copy goes when nothing on its host lies on it and another host has it.
+// A copy can be removed if nothing on its host uses it and another host has it.
 func TestTemplateOff(t *testing.T) {
 	base := must(t, NewState(), threeHosts()...)
-	base = must(t, base, TemplateOn{digest("a"), "h2"}, create(101, "h1"))
-	s := must(t, base, TemplateOff{digest("a"), "h2"})
+	base = must(t, base, AddTemplateCopy{digest("a"), "h2"}, create(101, "h1"))
+	s := must(t, base, RemoveTemplateCopy{digest("a"), "h2"})
 	if tm := s.TemplateByDigest(digest("a")); !slices.Equal(tm.Hosts, []string{"h1"}) || len(base.TemplateByDigest(digest("a")).Hosts) != 2 {
 		t.Errorf("copies are on %v", tm.Hosts)
 	}
-	unchanged(t, s, TemplateOff{digest("a"), "h2"})
-	unchanged(t, s, TemplateOff{digest("e"), "h2"}) // not known
-	move := BeginMigration{Operation{ID: "m", Kind: OpMigrate, Container: 101, Generation: 1, From: "h1", To: "h2", Mode: ModeOffline, Started: at(1)}}
+	unchanged(t, s, RemoveTemplateCopy{digest("a"), "h2"})
+	unchanged(t, s, RemoveTemplateCopy{digest("e"), "h2"}) // not known
+	migration := BeginMigration{Operation{ID: "m", Kind: OpMigrate, Container: 101, Generation: 1, From: "h1", To: "h2", Mode: ModeOffline, Started: at(1)}}
 	deb2 := PutTemplate{Template{Name: "deb2", Digest: digest("b"), Hosts: []string{"h1", "h2"}}}
 	reinstall := BeginTask{Operation: Operation{
 		ID: "r", Kind: OpReinstall, Container: 101, Generation: 1, From: "h1", Task: &Task{Template: "deb2"}, Started: at(1),
@@ -88,21 +88,21 @@ func TestTemplateOff(t *testing.T) {
 	afterwards.Operation.ID, afterwards.Operation.Started = "r2", at(3)
 	for name, c := range map[string]struct {
 		before []Command
-		off    TemplateOff
+		off    RemoveTemplateCopy
 		why    string
 	}{
-		"used":       {nil, TemplateOff{digest("a"), "h1"}, "used by"},
-		"in trash":   {[]Command{TrashContainer{101, at(1)}}, TemplateOff{digest("a"), "h1"}, "used by"},
-		"on the way": {[]Command{move}, TemplateOff{digest("a"), "h2"}, "is migrating from h1 to h2"},
-		"reinstall":  {[]Command{deb2, reinstall}, TemplateOff{digest("b"), "h1"}, "needed by operation r"},
+		"used":       {nil, RemoveTemplateCopy{digest("a"), "h1"}, "used by"},
+		"in trash":   {[]Command{TrashContainer{101, at(1)}}, RemoveTemplateCopy{digest("a"), "h1"}, "used by"},
+		"on the way": {[]Command{migration}, RemoveTemplateCopy{digest("a"), "h2"}, "is migrating from h1 to h2"},
+		"reinstall":  {[]Command{deb2, reinstall}, RemoveTemplateCopy{digest("b"), "h1"}, "needed by operation r"},
 		"snapshot": {
 			[]Command{deb2, snapshot, EndTask{Operation: "s", At: at(2)}, afterwards, EndTask{Operation: "r2", At: at(4)}},
-			TemplateOff{digest("a"), "h1"},
+			RemoveTemplateCopy{digest("a"), "h1"},
 			"used by",
 		},
 		"last": {
-			[]Command{SetDesired{ID: 101, Desired: WantDestroyed}, RemoveContainer{101, "h1", 1}, TemplateOff{digest("a"), "h1"}},
-			TemplateOff{digest("a"), "h2"},
+			[]Command{SetDesired{ID: 101, Desired: WantDestroyed}, RemoveContainer{101, "h1", 1}, RemoveTemplateCopy{digest("a"), "h1"}},
+			RemoveTemplateCopy{digest("a"), "h2"},
 			"the last copy of deb",
 		},
 	} {
@@ -127,8 +127,8 @@ func TestTemplateRefusals(t *testing.T) {
 		{"hostile digest", nil, put(func(t *Template) { t.Digest = "sha256:../../etc" }), ErrInvalid, "digest"},
 		{"size", nil, put(func(t *Template) { t.Size = -1 }), ErrInvalid, "size"},
 		{"unknown host", nil, put(func(t *Template) { t.Hosts = []string{"h9"} }), ErrNotFound, `"h9"`},
-		{"on: unknown digest", nil, TemplateOn{digest("c"), "h1"}, ErrNotFound, "template"},
-		{"on: unknown host", nil, TemplateOn{digest("a"), "h9"}, ErrNotFound, `"h9"`},
+		{"on: unknown digest", nil, AddTemplateCopy{digest("c"), "h1"}, ErrNotFound, "template"},
+		{"on: unknown host", nil, AddTemplateCopy{digest("a"), "h9"}, ErrNotFound, `"h9"`},
 		{"drop unknown", nil, DropTemplate{"nope"}, ErrNotFound, `"nope"`},
 		{"drop used", []Command{create(0, "h1")}, DropTemplate{"deb"}, ErrConflict, "1 containers"},
 	})

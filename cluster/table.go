@@ -195,7 +195,7 @@ func (t *table) reserve(k claim, ellipsis int) {
 		}
 		t.use.put([]byte(host), u)
 	}
-	if k.c.Waits() {
+	if k.c.Waiting() {
 		return // a waiting container reserves nothing
 	}
 	change(k.c.Host, 1)

@@ -29,7 +29,7 @@ func bigHosts(tb testing.TB, hosts int) *State {
 	return s
 }
 
-// filled returns a state with so many containers.
+// filled returns a state with the given number of containers.
 func filled(tb testing.TB, s *State, containers, hosts int) *State {
 	tb.Helper()
 	for i := range containers {
@@ -43,8 +43,8 @@ func filled(tb testing.TB, s *State, containers, hosts int) *State {
 	return s
 }
 
-// A creation costs the same with 100 and with 20,000 containers: what it needs is looked up, not searched for.
-func TestCreationIsFlat(t *testing.T) {
+// A creation costs the same with 100 and with 20,000 containers, because it uses indexes instead of scans.
+func TestCreationCostIsConstant(t *testing.T) {
 	empty := bigHosts(t, 3)
 	small := filled(t, empty, 100, 3)
 	large := filled(t, small, 20_000, 3)
@@ -64,8 +64,8 @@ func TestCreationIsFlat(t *testing.T) {
 	}
 }
 
-// What is derived is what one gets by counting, and a released number is the next one to be given out.
-func TestReleasedNumbersComeBack(t *testing.T) {
+// Derived state matches a recount, and a released number is assigned next.
+func TestReleasedNumbersAreReused(t *testing.T) {
 	s := filled(t, bigHosts(t, 3), 10, 3)
 	second := s.Container(102)
 	for _, c := range []Command{

@@ -39,7 +39,7 @@ func (c TrashContainer) apply(s *State) (any, error) {
 		return old, nil
 	case c.At.IsZero():
 		return nil, Refuse(ErrInvalid, "cannot move a container to the trash without a timestamp")
-	case old.Waits(): // it has no data to keep
+	case old.Waiting(): // it has no data to keep
 		s.remove(old)
 		return old, nil
 	}

@@ -14,12 +14,12 @@ type Volume struct {
 	Name string `json:"name"`
 	// Source is an absolute path on one host or on all. For a managed volume it is instead a unique name without a
 	// slash: the hosts store the data, and it migrates with its container.
-	Source string `json:"source"`
-	Host   string `json:"host,omitempty"` // empty: shared storage, or a managed volume without data yet
-	Many   bool   `json:"many,omitempty"` // allow several writers
+	Source      string `json:"source"`
+	Host        string `json:"host,omitempty"` // empty: shared storage, or a managed volume without data yet
+	MultiWriter bool   `json:"many,omitempty"` // allow several writers
 	// Size limits a managed volume, in bytes; 0 means no limit. The writing container reserves it on its host.
-	Size int64  `json:"size,omitempty"`
-	Kept Keeper `json:"kept,omitzero"` // a removed container that may still write to it
+	Size        int64       `json:"size,omitempty"`
+	StaleWriter StaleWriter `json:"kept,omitzero"` // a removed container that may still write to it
 
 	// The remaining fields apply only to managed volumes.
 	Device      int       `json:"device,omitempty"` // unique, from 1 up; it selects the device number of the files
@@ -31,14 +31,14 @@ type Volume struct {
 }
 
 // StaleWriter is a container that was removed with its host but may still be running there.
-type Keeper struct {
+type StaleWriter struct {
 	Container string `json:"container,omitempty"` // as returned by Container.Ref
 	Host      string `json:"host,omitempty"`
 	Serial    string `json:"serial,omitempty"` // of the host's certificate, because the name may be reused
 }
 
 // Managed reports whether the hosts store the volume's data and migrate it with its container.
-func (v *Volume) Moves() bool { return !path.IsAbs(v.Source) }
+func (v *Volume) Managed() bool { return !path.IsAbs(v.Source) }
 
 // Volumes returns all volumes, sorted by name.
 func (s *State) Volumes() []*Volume {
@@ -51,7 +51,7 @@ func (s *State) Volume(name string) *Volume { return s.volumes[name] }
 // VolumeBySource returns the managed volume with this source, or nil.
 func (s *State) VolumeBySource(source string) *Volume {
 	for _, v := range s.volumes {
-		if v.Source == source && v.Moves() {
+		if v.Source == source && v.Managed() {
 			return v
 		}
 	}
@@ -60,7 +60,7 @@ func (s *State) VolumeBySource(source string) *Volume {
 
 // settings returns the volume without the fields that the state maintains.
 func (v *Volume) settings() Volume {
-	return Volume{Name: v.Name, Source: v.Source, Host: v.Host, Many: v.Many, Size: v.Size, Created: v.Created}
+	return Volume{Name: v.Name, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, Created: v.Created}
 }
 
 func (c AddVolume) apply(s *State) (any, error) {
@@ -68,13 +68,13 @@ func (c AddVolume) apply(s *State) (any, error) {
 	if err := CheckName("volume", v.Name); err != nil {
 		return nil, err
 	}
-	if v.Moves() && (!strings.HasPrefix(v.Source, v.Name+".") || strings.Contains(v.Source, "/")) {
+	if v.Managed() && (!strings.HasPrefix(v.Source, v.Name+".") || strings.Contains(v.Source, "/")) {
 		return nil, Refuse(ErrInvalid, "invalid volume directory %q; use an absolute path such as /srv/data, or omit it to let the cluster manage the data", v.Source)
 	}
 	if err := (Mount{Volume: v.Name, Source: v.Source, Path: "/mnt"}).Check(); err != nil {
 		return nil, err
 	}
-	if v.Size < 0 || v.Size > 0 && !v.Moves() {
+	if v.Size < 0 || v.Size > 0 && !v.Managed() {
 		return nil, Refuse(ErrInvalid, "cannot set a size for %s: the size must be positive, and only a volume without a directory has one", v.Source)
 	}
 	if v.Host != "" {
@@ -92,7 +92,7 @@ func (c AddVolume) apply(s *State) (any, error) {
 			return nil, Refuse(ErrConflict, "%s is already volume %s; use that volume", v.Source, o.Name)
 		}
 	}
-	if v.Moves() {
+	if v.Managed() {
 		v.Device = s.freeVolumeDevice()
 	}
 	put(s, &s.volumes, v.Name, &v)
@@ -116,7 +116,7 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	v := *s.volumes[c.Name]
-	if v.Size = c.Size; !v.Moves() || v.Size < 0 {
+	if v.Size = c.Size; !v.Managed() || v.Size < 0 {
 		return nil, Refuse(ErrInvalid, "volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
 	}
 	put(s, &s.volumes, v.Name, &v)
@@ -147,7 +147,7 @@ func (c DropVolume) apply(s *State) (any, error) {
 			return nil, Refuse(ErrConflict, "%s has volume %s mounted; destroy it first, also in the trash", ct.Ref(), c.Name)
 		}
 	}
-	if v.Moves() && v.LostWith == "" { // lost data that turns up again becomes an orphan
+	if v.Managed() && v.LostWith == "" { // lost data that turns up again becomes an orphan
 		s.addTombstone(s.VolumeStamp(v))
 	}
 	drop(s, &s.volumes, c.Name)
@@ -162,11 +162,11 @@ func (s *State) markStaleWriter(ct *Container, host *Host) (kept []*Volume) {
 	}
 	for _, m := range ct.Mounts {
 		v := s.volumes[m.Volume]
-		if v == nil || v.Host != "" || v.Many || m.ReadOnly || v.Kept != (Keeper{}) {
+		if v == nil || v.Host != "" || v.MultiWriter || m.ReadOnly || v.StaleWriter != (StaleWriter{}) {
 			continue
 		}
 		now := *v
-		now.Kept = Keeper{ct.Ref(), host.Name, host.Serial}
+		now.StaleWriter = StaleWriter{ct.Ref(), host.Name, host.Serial}
 		put(s, &s.volumes, v.Name, &now)
 		kept = append(kept, &now)
 	}
@@ -178,9 +178,9 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	for _, v := range s.Volumes() {
-		if v.Kept != (Keeper{}) && (v.Name == c.Name || c.Serial != "" && v.Kept.Serial == c.Serial) {
+		if v.StaleWriter != (StaleWriter{}) && (v.Name == c.Name || c.Serial != "" && v.StaleWriter.Serial == c.Serial) {
 			now := *v
-			now.Kept = Keeper{}
+			now.StaleWriter = StaleWriter{}
 			put(s, &s.volumes, v.Name, &now)
 		}
 	}
@@ -189,11 +189,11 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 
 // checkNoStaleWriter fails if a removed container may still write to the volume.
 func (v *Volume) checkNoStaleWriter() error {
-	if v.Kept == (Keeper{}) {
+	if v.StaleWriter == (StaleWriter{}) {
 		return nil
 	}
 	return Refuse(ErrConflict, "%s may still write to volume %s on host %s, which was removed; make sure that the host is off, then run 'vzcluster volume release %s'",
-		v.Kept.Container, v.Name, v.Kept.Host, v.Name)
+		v.StaleWriter.Container, v.Name, v.StaleWriter.Host, v.Name)
 }
 
 func errNoVolume(name string) error {
@@ -228,11 +228,11 @@ func (s *State) MountVolumes(ct *Container) error {
 		if v == nil {
 			return errNoVolume(m.Volume)
 		}
-		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Moves(), v.Size, v.Device
+		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Managed(), v.Size, v.Device
 		if err := s.pinToVolume(v, ct); err != nil {
 			return err
 		}
-		if m.ReadOnly || v.Many {
+		if m.ReadOnly || v.MultiWriter {
 			continue
 		}
 		if err := v.checkNoStaleWriter(); err != nil {
@@ -249,11 +249,11 @@ func (s *State) MountVolumes(ct *Container) error {
 
 // pinToVolume pins a container to a volume's host if necessary, and fails if the container is elsewhere.
 func (s *State) pinToVolume(v *Volume, ct *Container) error {
-	if v.Host == "" && !v.Moves() {
+	if v.Host == "" && !v.Managed() {
 		return nil
 	}
 	stays := v.Host
-	if v.Moves() {
+	if v.Managed() {
 		o := s.volumeUser(v.Name, ct.ID, false)
 		switch {
 		case o == nil:
@@ -305,7 +305,7 @@ func (s *State) migratesVolume(ct *Container, volume string) bool {
 // VolumesAt returns the host that has a new container's managed volumes, or "" if any host will do.
 func (s *State) VolumesAt(ct *Container) string {
 	for _, m := range ct.Mounts {
-		if v := s.volumes[m.Volume]; v != nil && v.Moves() && v.Host != "" {
+		if v := s.volumes[m.Volume]; v != nil && v.Managed() && v.Host != "" {
 			return v.Host
 		}
 	}
@@ -315,7 +315,7 @@ func (s *State) VolumesAt(ct *Container) string {
 // assignVolumes assigns managed volumes without a host to their container's host.
 func (s *State) assignVolumes(ct *Container) {
 	for _, m := range ct.Mounts {
-		if v := s.volumes[m.Volume]; v != nil && v.Moves() && v.Host == "" {
+		if v := s.volumes[m.Volume]; v != nil && v.Managed() && v.Host == "" {
 			s.moveVolume(v, ct.Host)
 		}
 	}
@@ -325,7 +325,7 @@ func (s *State) assignVolumes(ct *Container) {
 // source. Waiting and trashed containers pick that up when they mount it.
 func (s *State) loseVolumes(host string) {
 	for _, v := range s.Volumes() {
-		if v.Moves() && v.Host == host {
+		if v.Managed() && v.Host == host {
 			now := *v
 			if now.Host = ""; v.HasData {
 				now.LostWith = host
@@ -345,10 +345,10 @@ func (s *State) moveVolume(v *Volume, to string) {
 
 // MigratingVolumes returns the sources of the volumes that migrate with a container: those that no other container
 // outside the trash mounts. A trashed container had stopped before a later one got the volume, so it does not count.
-func (s *State) Travelling(ct *Container) (out []string) {
+func (s *State) MigratingVolumes(ct *Container) (out []string) {
 	for _, m := range ct.Mounts {
 		v := s.volumes[m.Volume]
-		if v == nil || !v.Moves() || v.Host != ct.Host || slices.Contains(out, v.Source) {
+		if v == nil || !v.Managed() || v.Host != ct.Host || slices.Contains(out, v.Source) {
 			continue
 		}
 		if o := s.volumeUser(v.Name, ct.ID, false); o == nil || o.InTrash() && !ct.InTrash() {
@@ -359,12 +359,12 @@ func (s *State) Travelling(ct *Container) (out []string) {
 }
 
 // CheckNoUnusedVolumes fails if a host has a managed volume that none of its containers would take along.
-func (s *State) LeavesBehind(host string) error {
+func (s *State) CheckNoUnusedVolumes(host string) error {
 	for _, v := range s.Volumes() {
 		hostCores := func(ct *Container) bool {
 			return slices.ContainsFunc(ct.Mounts, func(m Mount) bool { return m.Volume == v.Name })
 		}
-		if v.Moves() && v.Host == host && !slices.ContainsFunc(s.On(host), hostCores) {
+		if v.Managed() && v.Host == host && !slices.ContainsFunc(s.On(host), hostCores) {
 			return Refuse(ErrConflict, "host %q still has volume %s, which no container there mounts; delete it with 'vzcluster volume rm %s', or mount it in a container and migrate that", host, v.Name, v.Name)
 		}
 	}

@@ -41,19 +41,19 @@ func TestVolumes(t *testing.T) {
 			t.Errorf("%+v: %v, want %v and nothing changed", r.c, err, r.want)
 		}
 	}
-	// Nor may two of one batch write.
+	// Two containers of one batch may not both write either.
 	twice := CreateContainers{Specs: []Container{withVolume("free", "h1", false).Container}, Items: []NewContainer{{Host: "h1"}, {Host: "h1"}}, Parts: []int{2}}
 	if _, out, err := must(t, s, AddVolume{Volume{Name: "free", Source: "/srv/free"}}).Apply(twice); err != nil || !errors.Is(out.([]Created)[0].Err, ErrConflict) {
 		t.Errorf("two containers that write to one volume: %+v, %v", out, err)
 	}
-	// Who is in the trash does not write, and does not come back while another one does.
+	// A trashed container is not a writer, and cannot be restored while there is another writer.
 	s = must(t, s, TrashContainer{first.ID, at(5)}, withVolume("data", "h1", false))
 	if next, _, err := s.Apply(RestoreContainer{ID: first.ID}); !errors.Is(err, ErrConflict) || next != s {
 		t.Errorf("it came back from the trash alongside another writer: %v", err)
 	}
 }
 
-// What is reserved for a volume counts where its writer is.
+// A volume's reservation counts on the host of its writer.
 func TestVolumeReservesDiskSpace(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	free := s.Free("h1").Disk
@@ -72,8 +72,8 @@ func TestVolumeReservesDiskSpace(t *testing.T) {
 	}
 }
 
-// Nobody else writes before the one who had the volume has ended for sure.
-func TestVolumeIsKeptUntilItsWriterHasEnded(t *testing.T) {
+// No other container may write until the previous writer has certainly exited.
+func TestVolumeIsKeptUntilItsWriterExits(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "site", Source: "/mnt/site"}}, withVolume("site", "h1", false), create(0, "h2"))
 	first, second := s.Containers()[0], s.Containers()[1]
@@ -101,7 +101,7 @@ func TestVolumeIsKeptUntilItsWriterHasEnded(t *testing.T) {
 	}
 }
 
-// Whether a container still runs on a host that was removed nobody knows: its volume is nobody else's until somebody does.
+// A container may still run on a removed host. Its volume stays blocked until the container is known to have stopped.
 func TestVolumeIsKeptForALostWriter(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "site", Source: "/mnt/site"}}, AddVolume{Volume{Name: "free", Source: "/mnt/free"}}, AddVolume{Volume{Name: "own", Source: "/srv", Host: "h2"}})
@@ -109,7 +109,7 @@ func TestVolumeIsKeptForALostWriter(t *testing.T) {
 	on.Container.Desired, own.Container.Desired = WantRunning, WantRunning
 	s = must(t, s, on, own, withVolume("free", "h2", false))
 	s, kept := apply[[]*Volume](t, s, RemoveHost{Name: "h2", Force: true, At: at(5), Lost: true})
-	if len(kept) != 1 || kept[0].Name != "site" || kept[0].Kept != (Keeper{"ct101 (101)", "h2", "serial2"}) {
+	if len(kept) != 1 || kept[0].Name != "site" || kept[0].StaleWriter != (StaleWriter{"ct101 (101)", "h2", "serial2"}) {
 		t.Fatalf("kept are %+v", kept)
 	}
 	write := withVolume("site", "h1", false)
@@ -126,8 +126,8 @@ func TestVolumeIsKeptForALostWriter(t *testing.T) {
 	must(t, s, ReleaseVolumes{Name: "site"}, write)
 }
 
-// One that waits for capacity cannot be sent to a host where another directory has the volume's name.
-func TestVolumeKeepsOneThatWaits(t *testing.T) {
+// A container that waits for capacity cannot be placed on a host where the volume's name refers to another directory.
+func TestVolumeConstrainsWaitingContainer(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "data", Source: "/srv/data", Host: "h1"}})
 	ct := withVolume("data", "", false).Container
@@ -138,8 +138,8 @@ func TestVolumeKeepsOneThatWaits(t *testing.T) {
 	}
 }
 
-// A volume that the cluster keeps is where its container is, and moves with it unless others have it too.
-func TestVolumeMoves(t *testing.T) {
+// A managed volume is on the host of its container, and migrates with it unless it is shared.
+func TestVolumeMigrates(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	files := Volume{Name: "data", Source: "data.1"}
 	s = must(t, s, AddVolume{files}, withVolume("data", "h1", false))
@@ -163,7 +163,7 @@ func TestVolumeMoves(t *testing.T) {
 	if got := s.VolumesAt(db); got != "h1" {
 		t.Errorf("a new container with it would be sent to %q", got)
 	}
-	refused("another reads what moves", withVolume("data", "h1", true), ErrConflict)
+	refused("another container reads a migrating volume", withVolume("data", "h1", true), ErrConflict)
 
 	s = must(t, s, begin("m1", db.ID, "h1", "h2", db.Generation))
 	if op := s.Operation("m1"); len(op.Volumes) != 1 || op.Volumes[0] != "data.1" {
@@ -171,7 +171,7 @@ func TestVolumeMoves(t *testing.T) {
 	}
 	for host, stray := range map[string]int{"h1": 1, "h2": 1, "h3": 2} { // data.0 is nobody's
 		if got := s.StrayVolumes(host, []string{"data.0", "data.1"}); len(got) != stray {
-			t.Errorf("while it moves %s need not have %v", host, got)
+			t.Errorf("during the migration %s need not have %v", host, got)
 		}
 	}
 	isAt("h1")
@@ -183,7 +183,7 @@ func TestVolumeMoves(t *testing.T) {
 	}
 	refused("its host leaves", RemoveHost{Name: "h2"}, ErrConflict)
 
-	// Pinned, it can share it; and then it stays.
+	// A pinned container can share the volume, and then cannot migrate.
 	s = must(t, s, SetContainer{ID: db.ID, Rules: &Rules{Pinned: "h2"}})
 	refused("it is read elsewhere", withVolume("data", "h1", true), ErrConflict)
 	s = must(t, s, withVolume("data", "h2", true))
@@ -192,29 +192,29 @@ func TestVolumeMoves(t *testing.T) {
 		t.Errorf("who reads it is pinned to %q", reader.Rules.Pinned)
 	}
 	db = s.Container(db.ID)
-	refused("it moves away from who reads", begin("m2", db.ID, "h2", "h1", db.Generation), ErrNoFit)
+	refused("it migrates away from a reader", begin("m2", db.ID, "h2", "h1", db.Generation), ErrNoFit)
 	refused("it is let go from who reads", SetContainer{ID: db.ID, Rules: &Rules{}}, ErrConflict)
 	s = must(t, s, SetContainer{ID: reader.ID, MountDel: []string{"/srv"}}, SetContainer{ID: db.ID, Rules: &Rules{}})
 
-	// In the trash it takes the volume along, and nobody gets it meanwhile.
+	// A trashed container migrates with its volume, and no other container gets the volume meanwhile.
 	s = must(t, s, TrashContainer{db.ID, at(5)}, begin("m3", db.ID, "h2", "h3", db.Generation))
-	refused("it is taken while it moves", withVolume("data", "h2", false), ErrConflict)
+	refused("it is taken during the migration", withVolume("data", "h2", false), ErrConflict)
 	s = must(t, s, CommitMigration{Operation: "m3"}, FinishMigration{Operation: "m3", At: at(9)})
 	isAt("h3")
 	s = must(t, s, withVolume("data", "h3", false))
 	refused("two come to write", RestoreContainer{ID: db.ID}, ErrConflict)
 }
 
-// What another one in the trash goes through does not part a container from its volume.
-func TestVolumeMovesWhateverIsInTheTrash(t *testing.T) {
+// Operations on another, trashed container do not separate a container from its volume.
+func TestVolumeMigratesDespiteTrashedUsers(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "data", Source: "data.1"}}, withVolume("data", "h1", false))
 	old := s.Containers()[0]
 	s = must(t, s, TrashContainer{old.ID, at(5)}, withVolume("data", "h1", false))
 	db := s.Containers()[1]
 	for name, c := range map[string][]Command{
-		"moves":        {begin("old", old.ID, "h1", "h3", old.Generation)},
-		"has moved":    {begin("old", old.ID, "h1", "h3", old.Generation), CommitMigration{"old"}},
+		"migrating":    {begin("old", old.ID, "h1", "h3", old.Generation)},
+		"migrated":     {begin("old", old.ID, "h1", "h3", old.Generation), CommitMigration{"old"}},
 		"is destroyed": {SetDesired{ID: old.ID, Desired: WantDestroyed}, ReportContainer{ID: old.ID, Host: "h1", Generation: old.Generation, State: Destroying}},
 	} {
 		s := must(t, must(t, s, c...), begin("m", db.ID, "h1", "h2", db.Generation), CommitMigration{"m"})
@@ -224,8 +224,8 @@ func TestVolumeMovesWhateverIsInTheTrash(t *testing.T) {
 	}
 }
 
-// The files of a volume that was lost with its host are never mixed with what another host has left of an earlier visit.
-func TestLostVolumeBeginsAnew(t *testing.T) {
+// A volume that was lost with its host is never mixed with an outdated copy on another host.
+func TestLostVolumeStartsEmpty(t *testing.T) {
 	s := must(t, NewState(), threeHosts()...)
 	s = must(t, s, AddVolume{Volume{Name: "data", Source: "data.1"}}, withVolume("data", "h1", false))
 	old := s.Containers()[0]

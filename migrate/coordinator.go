@@ -14,8 +14,8 @@ import (
 // Cluster gives a ClusterCoordinator access to the replicated state. Any error other than a refusal of package cluster
 // means that the result is unknown.
 type Cluster interface {
-	// Apply commits a command through the leader and returns its result.
-	Apply(ctx context.Context, c cluster.Command) (any, error)
+	// Commit commits a command through the leader and returns its result.
+	Commit(ctx context.Context, c cluster.Command) (any, error)
 	// Read returns a container as the leader sees it after a barrier.
 	Read(ctx context.Context, container int) (*cluster.Container, error)
 	// State returns this host's replica, which may be stale.
@@ -25,7 +25,7 @@ type Cluster interface {
 }
 
 // ClusterCoordinator implements Coordinator with commands and reads that go to the leader.
-type ClusterLedger struct {
+type ClusterCoordinator struct {
 	Host    string // name of this host
 	Cluster Cluster
 }
@@ -34,10 +34,10 @@ type ClusterLedger struct {
 const requestTimeout = 3 * time.Second
 
 // Commit implements Coordinator.
-func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Outcome, error) {
+func (l *ClusterCoordinator) Commit(ctx context.Context, operation string) (Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err := l.Cluster.Apply(ctx, cluster.CommitMigration{Operation: operation})
+	_, err := l.Cluster.Commit(ctx, cluster.CommitMigration{Operation: operation})
 	if err == nil {
 		return Committed, nil
 	}
@@ -48,11 +48,11 @@ func (l *ClusterLedger) Commit(ctx context.Context, operation string) (Outcome, 
 }
 
 // Abort implements Coordinator.
-func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Outcome, error) {
+func (l *ClusterCoordinator) Abort(ctx context.Context, operation, reason string) (Outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	reason = runtime.Explain(errors.New(reason), l.Host)
-	_, err := l.Cluster.Apply(ctx, cluster.AbortMigration{
+	_, err := l.Cluster.Commit(ctx, cluster.AbortMigration{
 		Operation: operation, Reason: reason, Refused: strings.HasPrefix(reason, ErrRefused.Error()), At: time.Now().UTC(),
 		CheckpointFailure: runtime.CheckpointFailure(reason),
 	})
@@ -67,7 +67,7 @@ func (l *ClusterLedger) Abort(ctx context.Context, operation, reason string) (Ou
 
 // Read implements Coordinator. It derives the operation's status from the container: the operation holds the
 // container's lock until it is final, and a commit increases the generation.
-func (l *ClusterLedger) Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error) {
+func (l *ClusterCoordinator) Read(ctx context.Context, operation string) (*cluster.Operation, *cluster.Container, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	op, err := l.record(ctx, operation)
@@ -94,7 +94,7 @@ func (l *ClusterLedger) Read(ctx context.Context, operation string) (*cluster.Op
 }
 
 // record waits until the replica contains the operation. The status in the result may be stale.
-func (l *ClusterLedger) record(ctx context.Context, operation string) (*cluster.Operation, error) {
+func (l *ClusterCoordinator) record(ctx context.Context, operation string) (*cluster.Operation, error) {
 	for {
 		changed := l.Cluster.Changed()
 		if op := l.Cluster.State().Operation(operation); op != nil {
@@ -109,7 +109,7 @@ func (l *ClusterLedger) record(ctx context.Context, operation string) (*cluster.
 }
 
 // Restarted implements Coordinator.
-func (l *ClusterLedger) Restarted(ctx context.Context, operation string, running bool) error {
+func (l *ClusterCoordinator) Restarted(ctx context.Context, operation string, running bool) error {
 	op, ct, err := l.Read(ctx, operation)
 	if err != nil {
 		return err
@@ -123,12 +123,12 @@ func (l *ClusterLedger) Restarted(ctx context.Context, operation string, running
 	if running {
 		report.State = cluster.Running
 	}
-	_, err = l.Cluster.Apply(ctx, report)
+	_, err = l.Cluster.Commit(ctx, report)
 	return err
 }
 
 // Finish implements Coordinator.
-func (l *ClusterLedger) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
+func (l *ClusterCoordinator) Finish(ctx context.Context, operation string, result cluster.MoveResult) error {
 	for {
 		err := l.finish(ctx, operation, result)
 		if err == nil || ctx.Err() != nil || errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) {
@@ -137,9 +137,9 @@ func (l *ClusterLedger) Finish(ctx context.Context, operation string, result clu
 	}
 }
 
-func (l *ClusterLedger) finish(ctx context.Context, operation string, result cluster.MoveResult) error {
+func (l *ClusterCoordinator) finish(ctx context.Context, operation string, result cluster.MoveResult) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err := l.Cluster.Apply(ctx, cluster.FinishMigration{Operation: operation, Result: result, At: time.Now().UTC()})
+	_, err := l.Cluster.Commit(ctx, cluster.FinishMigration{Operation: operation, Result: result, At: time.Now().UTC()})
 	return err
 }

@@ -39,10 +39,10 @@ type DiskHost interface {
 }
 
 // BlockCopier implements Copier with package blockcopy.
-type Blocks struct{ Host DiskHost }
+type BlockCopier struct{ Host DiskHost }
 
 // Read implements Copier. It includes /run and /dev/shm, which a stopped container needs too if it is suspended.
-func (b Blocks) Read(s runtime.Spec, volumes []string) (DiskSender, error) {
+func (b BlockCopier) Read(s runtime.Spec, volumes []string) (DiskSender, error) {
 	disks, err := b.Host.ReadDisks(s, volumes, true)
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func (b Blocks) Read(s runtime.Spec, volumes []string) (DiskSender, error) {
 }
 
 // Write implements Copier.
-func (b Blocks) Write(s runtime.Spec, volumes []string, sizes []int64) (DiskReceiver, error) {
+func (b BlockCopier) Write(s runtime.Spec, volumes []string, sizes []int64) (DiskReceiver, error) {
 	images, err := b.Host.WriteDisks(s, volumes, sizes)
 	if err != nil {
 		return nil, err

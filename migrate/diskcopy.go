@@ -46,7 +46,7 @@ func (m *outgoing) copyDisks(ctx context.Context) error {
 }
 
 func (m *outgoing) tryCopy(ctx context.Context) error {
-	if err := m.Hook.at(PointSourceHello, m.op.ID); err != nil {
+	if err := m.Hook.at(FailpointSourceHello, m.op.ID); err != nil {
 		return err
 	}
 	if m.s == nil { // the connection broke
@@ -58,7 +58,7 @@ func (m *outgoing) tryCopy(ctx context.Context) error {
 		return err
 	}
 	m.clock.lap("hello")
-	if err := m.Hook.at(PointSourceCopy, m.op.ID); err != nil {
+	if err := m.Hook.at(FailpointSourceCopy, m.op.ID); err != nil {
 		return err
 	}
 	if err := m.sendSnapshots(ctx); err != nil {
@@ -89,12 +89,12 @@ func (m *outgoing) dial(ctx context.Context) error {
 }
 
 // Unthrottler is a rate-limited connection whose limit can be lifted.
-type Hurrier interface{ Hurry() }
+type Unthrottler interface{ Unthrottle() }
 
 // unthrottle lifts the rate limit during the downtime. A container that was not running has no downtime.
 func (m *outgoing) unthrottle() {
-	if c, ok := m.conn.(Hurrier); ok && m.running && !m.frozen.IsZero() {
-		c.Hurry()
+	if c, ok := m.conn.(Unthrottler); ok && m.running && !m.frozen.IsZero() {
+		c.Unthrottle()
 	}
 }
 
@@ -110,8 +110,8 @@ func (m *outgoing) disconnect() {
 // hello announces the operation and receives the checksums of the blocks that the target already has.
 func (m *outgoing) hello() (err error) {
 	msg := helloMsg{Version: Version, Operation: m.op.ID}
-	if m.Offer != nil {
-		offer, err := m.Offer(m.spec.ID, m.live)
+	if m.Describe != nil {
+		offer, err := m.Describe(m.spec.ID, m.live)
 		offer.PostCopy = m.postCopy
 		if err != nil {
 			return err
@@ -221,7 +221,7 @@ func (m *outgoing) leave(ctx context.Context) {
 	m.closeDisks()
 	memory := m.cached
 	m.cached = nil // the cache owns it now
-	kept, err := m.Shelf.put(ctx, m.spec.ID, m.op.Volumes, memory)
+	kept, err := m.Cache.put(ctx, m.spec.ID, m.op.Volumes, memory)
 	if !kept {
 		err = errors.Join(err, m.Host.Destroy(ctx, m.spec.ID))
 	}
@@ -235,7 +235,7 @@ func (a *incoming) loadCached(hello helloMsg) (err error) {
 	if hello.Source != nil && hello.Source.Live {
 		a.spec.Identity = hello.Source.Need.Identity.ForMigration(runtime.KernelID())
 	}
-	if a.cached, err = a.Shelf.take(a.spec.ID); !cluster.Alive(a.op.Mode) { // its space was counted as free
+	if a.cached, err = a.Cache.take(a.spec.ID); !cluster.IsLiveMode(a.op.Mode) { // its space was counted as free
 		dropCached(a.cached)
 		a.cached = nil
 	}
@@ -273,9 +273,9 @@ func (a *incoming) receivePass(ctx context.Context, body []byte) error {
 	if a.copied { // the disks may be mounted
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgPass)
 	}
-	point := PointTargetCopy
+	point := FailpointTargetCopy
 	if msg.Last {
-		point = PointTargetDelta
+		point = FailpointTargetDelta
 		a.clock.lap("copy")
 	}
 	if err := a.Hook.at(point, a.op.ID); err != nil {

@@ -14,7 +14,7 @@ import (
 
 // workFor returns what this host must do for an unclaimed operation, or nil. A source that has started has work even if
 // the operation is final: an abort that it has not acted on leaves the container frozen.
-func (mgr *Mover) workFor(op *cluster.Operation) func(context.Context, *cluster.Operation) {
+func (mgr *Manager) workFor(op *cluster.Operation) func(context.Context, *cluster.Operation) {
 	switch mgr.name {
 	case op.From:
 		if op.Status == cluster.OpCommitted || mgr.hasMarker(op) {
@@ -32,11 +32,11 @@ func (mgr *Mover) workFor(op *cluster.Operation) func(context.Context, *cluster.
 }
 
 // sourceMarker returns the path of the file that exists while this host works on an operation as its source.
-func (mgr *Mover) sourceMarker(op *cluster.Operation) string {
+func (mgr *Manager) sourceMarker(op *cluster.Operation) string {
 	return filepath.Join(mgr.source.Dir, op.ID+".source")
 }
 
-func (mgr *Mover) hasMarker(op *cluster.Operation) bool {
+func (mgr *Manager) hasMarker(op *cluster.Operation) bool {
 	f, err := mgr.source.Disk.Open(mgr.sourceMarker(op), os.O_RDONLY, 0)
 	if err != nil {
 		return false
@@ -45,7 +45,7 @@ func (mgr *Mover) hasMarker(op *cluster.Operation) bool {
 	return true
 }
 
-func (mgr *Mover) writeMarker(op *cluster.Operation) error {
+func (mgr *Manager) writeMarker(op *cluster.Operation) error {
 	f, err := mgr.source.Disk.Open(mgr.sourceMarker(op), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return fmt.Errorf("failed to record the start of the migration: %w", err)
@@ -53,12 +53,12 @@ func (mgr *Mover) writeMarker(op *cluster.Operation) error {
 	return f.Close()
 }
 
-func (mgr *Mover) runSource(ctx context.Context, op *cluster.Operation) {
+func (mgr *Manager) runSource(ctx context.Context, op *cluster.Operation) {
 	mgr.asSource(ctx, op, func(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
 		if err := mgr.writeMarker(op); err != nil {
 			return mgr.source.Resolve(ctx, op, spec, err)
 		}
-		if err := mgr.source.Hook.at(PointSourceMarked, op.ID); err != nil {
+		if err := mgr.source.Hook.at(FailpointSourceMarked, op.ID); err != nil {
 			return mgr.source.Resolve(ctx, op, spec, err)
 		}
 		if mgr.agent.RestartDue(op.Container) {
@@ -68,13 +68,13 @@ func (mgr *Mover) runSource(ctx context.Context, op *cluster.Operation) {
 	})
 }
 
-func (mgr *Mover) recoverSource(ctx context.Context, op *cluster.Operation) {
+func (mgr *Manager) recoverSource(ctx context.Context, op *cluster.Operation) {
 	mgr.log.Info("recovering an outgoing migration", "operation", op.ID, "container", op.Container)
 	mgr.asSource(ctx, op, mgr.source.Recover)
 }
 
 // asSource calls do, and then retries recovery until the outcome is applied on this host.
-func (mgr *Mover) asSource(ctx context.Context, op *cluster.Operation, do func(context.Context, *cluster.Operation, runtime.Spec) error) {
+func (mgr *Manager) asSource(ctx context.Context, op *cluster.Operation, do func(context.Context, *cluster.Operation, runtime.Spec) error) {
 	log := mgr.log.With("operation", op.ID, "container", op.Container, "from", op.From, "to", op.To)
 	for {
 		spec, err := mgr.sourceSpec(op)
@@ -99,7 +99,7 @@ func (mgr *Mover) asSource(ctx context.Context, op *cluster.Operation, do func(c
 	}
 }
 
-func (mgr *Mover) sourceSpec(op *cluster.Operation) (runtime.Spec, error) {
+func (mgr *Manager) sourceSpec(op *cluster.Operation) (runtime.Spec, error) {
 	ct := mgr.agent.State().Container(op.Container)
 	if ct == nil {
 		return runtime.Spec{}, fmt.Errorf("container %d no longer exists", op.Container)
@@ -112,7 +112,7 @@ func (mgr *Mover) sourceSpec(op *cluster.Operation) (runtime.Spec, error) {
 }
 
 // end records that the source has finished an operation.
-func (mgr *Mover) end(op *cluster.Operation) {
+func (mgr *Manager) end(op *cluster.Operation) {
 	mgr.done(op)
 	if err := mgr.source.Disk.RemoveAll(mgr.sourceMarker(op)); err != nil {
 		mgr.log.Warn("failed to remove the marker of a finished migration", "operation", op.ID, "error", err)
@@ -120,7 +120,7 @@ func (mgr *Mover) end(op *cluster.Operation) {
 }
 
 // recoverTarget retries until it succeeds, because after a commit no other host can run the container.
-func (mgr *Mover) recoverTarget(ctx context.Context, op *cluster.Operation) {
+func (mgr *Manager) recoverTarget(ctx context.Context, op *cluster.Operation) {
 	log := mgr.log.With("operation", op.ID, "container", op.Container, "from", op.From, "to", op.To)
 	log.Info("recovering an incoming migration")
 	for ctx.Err() == nil {
@@ -140,8 +140,8 @@ func (mgr *Mover) recoverTarget(ctx context.Context, op *cluster.Operation) {
 // recoverInterval is the delay between recovery attempts.
 const recoverInterval = time.Second
 
-func (mgr *Mover) tryRecoverTarget(ctx context.Context, op *cluster.Operation) error {
-	_, ct, err := mgr.target.Ledger.Read(ctx, op.ID)
+func (mgr *Manager) tryRecoverTarget(ctx context.Context, op *cluster.Operation) error {
+	_, ct, err := mgr.target.Coordinator.Read(ctx, op.ID)
 	if err != nil {
 		return err
 	}

@@ -60,8 +60,8 @@ func (m *outgoing) predict(context.Context) error {
 	if !m.postCopy {
 		m.predicted.memory = m.precopy.memoryTime()
 	}
-	if m.LastMove != nil {
-		if last := m.LastMove(m.op.Container); last != nil && last.FixedMS > 0 {
+	if m.LastMigration != nil {
+		if last := m.LastMigration(m.op.Container); last != nil && last.FixedMS > 0 {
 			m.predicted.fixed = time.Duration(last.FixedMS * float64(time.Millisecond))
 		}
 	}
@@ -100,7 +100,7 @@ func (m *outgoing) startDeadline(ctx context.Context) {
 		allowed := d.allowed
 		d.mu.Unlock()
 		if allowed {
-			if outcome, err := m.Ledger.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil || outcome != Aborted {
+			if outcome, err := m.Coordinator.Abort(ctx, m.op.ID, m.tooLong().Error()); err != nil || outcome != Aborted {
 				return
 			}
 		}

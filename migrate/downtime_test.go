@@ -15,13 +15,13 @@ import (
 )
 
 // runWithLimit runs a migration with a downtime limit and pauses it at a failpoint. It returns the source's error.
-func runWithLimit(t *testing.T, most time.Duration, last *cluster.MoveResult, at Point, until func(*run)) (*run, error) {
+func runWithLimit(t *testing.T, most time.Duration, last *cluster.MoveResult, at Failpoint, until func(*run)) (*run, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	t.Cleanup(cancel)
 	r := newRunWithLimit(t, cluster.ModeLive, most)
 	r.last = last
-	r.hook = func(p Point, _ string) error {
+	r.hook = func(p Failpoint, _ string) error {
 		if p == at {
 			until(r)
 		}
@@ -38,7 +38,7 @@ func runWithLimit(t *testing.T, most time.Duration, last *cluster.MoveResult, at
 func quick() *cluster.MoveResult { return &cluster.MoveResult{FixedMS: 1} }
 
 func TestPredictionAboveLimitIsRefused(t *testing.T) {
-	r, err := runWithLimit(t, 100*time.Millisecond, &cluster.MoveResult{FixedMS: 900}, PointSourceFreeze, func(*run) {
+	r, err := runWithLimit(t, 100*time.Millisecond, &cluster.MoveResult{FixedMS: 900}, FailpointSourceFreeze, func(*run) {
 		t.Error("the container was about to be frozen")
 	})
 	if !errors.Is(err, ErrRefused) || r.container().Host != "a" {
@@ -53,18 +53,18 @@ func TestPredictionAboveLimitIsRefused(t *testing.T) {
 }
 
 func TestDeadlineBeforeCommitRollsBack(t *testing.T) {
-	r, err := runWithLimit(t, 100*time.Millisecond, quick(), PointSourceAssert, func(r *run) { <-r.closed })
+	r, err := runWithLimit(t, 100*time.Millisecond, quick(), FailpointSourceAssert, func(r *run) { <-r.closed })
 	if !errors.Is(err, ErrRefused) || r.container().Host != "a" {
 		t.Errorf("not yet allowed: it is on %s: %v", r.container().Host, err)
 	}
-	r, err = runWithLimit(t, 300*time.Millisecond, quick(), PointTargetCommit, func(r *run) { <-r.closed })
+	r, err = runWithLimit(t, 300*time.Millisecond, quick(), FailpointTargetCommit, func(r *run) { <-r.closed })
 	if !errors.Is(err, ErrRefused) || r.container().Host != "a" || r.op().Status != cluster.OpAborted {
 		t.Errorf("allowed: it is on %s, %s: %v", r.container().Host, r.op().Status, err)
 	}
 }
 
 func TestDeadlineAfterTheCommitIsReported(t *testing.T) {
-	r, err := runWithLimit(t, 300*time.Millisecond, quick(), PointTargetCommitted, func(*run) { <-time.After(400 * time.Millisecond) })
+	r, err := runWithLimit(t, 300*time.Millisecond, quick(), FailpointTargetCommitted, func(*run) { <-time.After(400 * time.Millisecond) })
 	if err != nil || r.container().Host != "b" {
 		t.Fatalf("it is on %s: %v", r.container().Host, err)
 	}

@@ -3,86 +3,86 @@ package migrate
 import "io/fs"
 
 // Failpoint names a step of a migration at which tests can inject a failure.
-type Point string
+type Failpoint string
 
 // Failpoints of the source, the target and the disk.
 const (
-	PointSourcePreflight   Point = "source.preflight"
-	PointSourceHello       Point = "source.hello"
-	PointSourceCopy        Point = "source.copy"
-	PointSourcePrepare     Point = "source.prepare"
-	PointSourceMemory      Point = "source.memory"
-	PointSourcePredict     Point = "source.predict"
-	PointSourceFreeze      Point = "source.freeze"
-	PointSourceFrozen      Point = "source.frozen"
-	PointSourceDump        Point = "source.dump"
-	PointSourceDelta       Point = "source.delta"
-	PointSourceImages      Point = "source.images"
-	PointSourceAssert      Point = "source.assert"
-	PointSourceAllow       Point = "source.allow"
-	PointSourceResumed     Point = "source.resumed"
-	PointSourceEnd         Point = "source.end"
-	PointSourceFinish      Point = "source.finish"
-	PointSourceFinished    Point = "source.finished"
-	PointSourceRollback    Point = "source.rollback"    // the abort is recorded
-	PointSourceRollForward Point = "source.rollforward" // the commit came before the abort
-	PointSourceRolledBack  Point = "source.rolledback"  // the container has resumed on the source
-	PointSourceLost        Point = "source.lost"        // the container is about to be started from disk
-	PointSourceRestarted   Point = "source.restarted"
-	PointSourceMarked      Point = "source.marked"  // the source marker is on disk
-	PointSourceRecover     Point = "source.recover" // recovery starts
-	PointSourceSettled     Point = "source.settled" // the previous agent's CRIU has exited
-	PointTargetHello       Point = "target.hello"
-	PointTargetCopy        Point = "target.copy"
-	PointTargetPrepare     Point = "target.prepare"
-	PointTargetMemory      Point = "target.memory"
-	PointTargetDelta       Point = "target.delta"
-	PointTargetImages      Point = "target.images"
-	PointTargetRestore     Point = "target.restore"
-	PointTargetFill        Point = "target.fill"    // restored except for part of the memory
-	PointTargetFilling     Point = "target.filling" // little enough memory is left to request the commit
-	PointTargetHeld        Point = "target.held"
-	PointTargetPostCopy    Point = "target.postcopy" // post-copy: the copy runs without most of its memory
-	PointTargetComplete    Point = "target.complete" // post-copy: the memory is complete; the source does not know yet
-	PointTargetSynced      Point = "target.synced"   // the layer is on disk
-	PointTargetCommit      Point = "target.commit"
-	PointTargetCommitted   Point = "target.committed"
-	PointTargetResuming    Point = "target.resuming" // recorded in the journal
-	PointTargetResumed     Point = "target.resumed"
-	PointTargetCleared     Point = "target.cleared"  // leftovers of an earlier attempt are gone
-	PointTargetPrepared    Point = "target.prepared" // recorded in the journal
-	PointTargetReported    Point = "target.reported" // the source was told that the copy has resumed
-	PointTargetFinished    Point = "target.finished"
-	PointTargetDiscard     Point = "target.discard" // the copy is about to be removed
-	PointTargetDiscarded   Point = "target.discarded"
-	PointTargetRecover     Point = "target.recover" // recovery starts
-	PointTargetSettled     Point = "target.settled" // recovery knows the outcome
-	PointTargetRecovered   Point = "target.recovered"
-	PointTargetRetry       Point = "target.retry" // the checkpoint is restored again
-	PointDiskWritten       Point = "disk.written" // a file's content is durable, its name may not be
-	PointDiskRenamed       Point = "disk.renamed"
-	PointDiskNamed         Point = "disk.named" // the names in a directory are durable
-	PointDiskSynced        Point = "disk.synced"
-	PointDiskRemoved       Point = "disk.removed"
+	FailpointSourcePreflight   Failpoint = "source.preflight"
+	FailpointSourceHello       Failpoint = "source.hello"
+	FailpointSourceCopy        Failpoint = "source.copy"
+	FailpointSourcePrepare     Failpoint = "source.prepare"
+	FailpointSourceMemory      Failpoint = "source.memory"
+	FailpointSourcePredict     Failpoint = "source.predict"
+	FailpointSourceFreeze      Failpoint = "source.freeze"
+	FailpointSourceFrozen      Failpoint = "source.frozen"
+	FailpointSourceDump        Failpoint = "source.dump"
+	FailpointSourceDelta       Failpoint = "source.delta"
+	FailpointSourceImages      Failpoint = "source.images"
+	FailpointSourceAssert      Failpoint = "source.assert"
+	FailpointSourceAllow       Failpoint = "source.allow"
+	FailpointSourceResumed     Failpoint = "source.resumed"
+	FailpointSourceEnd         Failpoint = "source.end"
+	FailpointSourceFinish      Failpoint = "source.finish"
+	FailpointSourceFinished    Failpoint = "source.finished"
+	FailpointSourceRollback    Failpoint = "source.rollback"    // the abort is recorded
+	FailpointSourceRollForward Failpoint = "source.rollforward" // the commit came before the abort
+	FailpointSourceRolledBack  Failpoint = "source.rolledback"  // the container has resumed on the source
+	FailpointSourceLost        Failpoint = "source.lost"        // the container is about to be started from disk
+	FailpointSourceRestarted   Failpoint = "source.restarted"
+	FailpointSourceMarked      Failpoint = "source.marked"  // the source marker is on disk
+	FailpointSourceRecover     Failpoint = "source.recover" // recovery starts
+	FailpointSourceSettled     Failpoint = "source.settled" // the previous agent's CRIU has exited
+	FailpointTargetHello       Failpoint = "target.hello"
+	FailpointTargetCopy        Failpoint = "target.copy"
+	FailpointTargetPrepare     Failpoint = "target.prepare"
+	FailpointTargetMemory      Failpoint = "target.memory"
+	FailpointTargetDelta       Failpoint = "target.delta"
+	FailpointTargetImages      Failpoint = "target.images"
+	FailpointTargetRestore     Failpoint = "target.restore"
+	FailpointTargetFill        Failpoint = "target.fill"    // restored except for part of the memory
+	FailpointTargetFilling     Failpoint = "target.filling" // little enough memory is left to request the commit
+	FailpointTargetHeld        Failpoint = "target.held"
+	FailpointTargetPostCopy    Failpoint = "target.postcopy" // post-copy: the copy runs without most of its memory
+	FailpointTargetComplete    Failpoint = "target.complete" // post-copy: the memory is complete; the source does not know yet
+	FailpointTargetSynced      Failpoint = "target.synced"   // the layer is on disk
+	FailpointTargetCommit      Failpoint = "target.commit"
+	FailpointTargetCommitted   Failpoint = "target.committed"
+	FailpointTargetResuming    Failpoint = "target.resuming" // recorded in the journal
+	FailpointTargetResumed     Failpoint = "target.resumed"
+	FailpointTargetCleared     Failpoint = "target.cleared"  // leftovers of an earlier attempt are gone
+	FailpointTargetPrepared    Failpoint = "target.prepared" // recorded in the journal
+	FailpointTargetReported    Failpoint = "target.reported" // the source was told that the copy has resumed
+	FailpointTargetFinished    Failpoint = "target.finished"
+	FailpointTargetDiscard     Failpoint = "target.discard" // the copy is about to be removed
+	FailpointTargetDiscarded   Failpoint = "target.discarded"
+	FailpointTargetRecover     Failpoint = "target.recover" // recovery starts
+	FailpointTargetSettled     Failpoint = "target.settled" // recovery knows the outcome
+	FailpointTargetRecovered   Failpoint = "target.recovered"
+	FailpointTargetRetry       Failpoint = "target.retry" // the checkpoint is restored again
+	FailpointDiskWritten       Failpoint = "disk.written" // a file's content is durable, its name may not be
+	FailpointDiskRenamed       Failpoint = "disk.renamed"
+	FailpointDiskNamed         Failpoint = "disk.named" // the names in a directory are durable
+	FailpointDiskSynced        Failpoint = "disk.synced"
+	FailpointDiskRemoved       Failpoint = "disk.removed"
 )
 
 // Failpoints returns the failpoints that every successful live migration passes.
-func Points() []Point {
-	return []Point{
-		PointSourcePreflight, PointSourceHello, PointSourceCopy, PointSourcePrepare, PointSourceMemory,
-		PointSourcePredict, PointSourceFreeze, PointSourceFrozen, PointSourceDump, PointSourceDelta,
-		PointSourceImages, PointSourceAssert, PointSourceAllow, PointSourceResumed, PointSourceEnd,
-		PointSourceFinish, PointSourceFinished, PointTargetHello, PointTargetCleared, PointTargetCopy,
-		PointTargetPrepare, PointTargetPrepared, PointTargetMemory, PointTargetDelta, PointTargetImages,
-		PointTargetRestore, PointTargetFill, PointTargetHeld, PointTargetSynced, PointTargetCommit,
-		PointTargetCommitted, PointTargetResuming, PointTargetResumed, PointTargetReported,
+func Failpoints() []Failpoint {
+	return []Failpoint{
+		FailpointSourcePreflight, FailpointSourceHello, FailpointSourceCopy, FailpointSourcePrepare, FailpointSourceMemory,
+		FailpointSourcePredict, FailpointSourceFreeze, FailpointSourceFrozen, FailpointSourceDump, FailpointSourceDelta,
+		FailpointSourceImages, FailpointSourceAssert, FailpointSourceAllow, FailpointSourceResumed, FailpointSourceEnd,
+		FailpointSourceFinish, FailpointSourceFinished, FailpointTargetHello, FailpointTargetCleared, FailpointTargetCopy,
+		FailpointTargetPrepare, FailpointTargetPrepared, FailpointTargetMemory, FailpointTargetDelta, FailpointTargetImages,
+		FailpointTargetRestore, FailpointTargetFill, FailpointTargetHeld, FailpointTargetSynced, FailpointTargetCommit,
+		FailpointTargetCommitted, FailpointTargetResuming, FailpointTargetResumed, FailpointTargetReported,
 	}
 }
 
 // Hook is called at each failpoint. An error fails the step. A nil Hook does nothing.
-type Hook func(p Point, operation string) error
+type Hook func(p Failpoint, operation string) error
 
-func (h Hook) at(p Point, operation string) error {
+func (h Hook) at(p Failpoint, operation string) error {
 	if h == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ type hookedDisk struct {
 }
 
 // after calls h if err is nil. The operation is empty because a disk does not know it.
-func (h Hook) after(p Point, err error) error {
+func (h Hook) after(p Failpoint, err error) error {
 	if err != nil {
 		return err
 	}
@@ -119,11 +119,11 @@ func (d hookedDisk) Open(name string, flag int, perm fs.FileMode) (File, error) 
 }
 
 func (d hookedDisk) Rename(from, to string) error {
-	return d.hook.after(PointDiskRenamed, d.Disk.Rename(from, to))
+	return d.hook.after(FailpointDiskRenamed, d.Disk.Rename(from, to))
 }
 
 func (d hookedDisk) RemoveAll(name string) error {
-	return d.hook.after(PointDiskRemoved, d.Disk.RemoveAll(name))
+	return d.hook.after(FailpointDiskRemoved, d.Disk.RemoveAll(name))
 }
 
 type hookedFile struct {
@@ -136,11 +136,11 @@ func (f hookedFile) Sync() error {
 	if err != nil {
 		return err
 	}
-	p := PointDiskWritten
+	p := FailpointDiskWritten
 	if st.IsDir() {
-		p = PointDiskNamed
+		p = FailpointDiskNamed
 	}
 	return f.hook.after(p, f.File.Sync())
 }
 
-func (f hookedFile) SyncAll() error { return f.hook.after(PointDiskSynced, f.File.SyncAll()) }
+func (f hookedFile) SyncAll() error { return f.hook.after(FailpointDiskSynced, f.File.SyncAll()) }

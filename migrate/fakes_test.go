@@ -186,7 +186,7 @@ func (a *agent) Scan(int) (runtime.Scan, error) {
 	return runtime.Scan{Init: 1, Processes: a.w.blockers}, nil
 }
 
-func (a *agent) Outsiders(int) (out []runtime.Process, err error) {
+func (a *agent) ExecProcesses(int) (out []runtime.Process, err error) {
 	defer a.enter()()
 	for _, p := range a.w.blockers {
 		if p.Foreign {
@@ -300,7 +300,7 @@ func (a *agent) Checkpoint(_ runtime.Spec, _, images string, pages *runtime.Page
 	return nil
 }
 
-func (a *agent) Settle(context.Context, string) error { defer a.enter()(); return nil }
+func (a *agent) WaitForCRIU(context.Context, string) error { defer a.enter()(); return nil }
 
 func (a *agent) Root(context.Context, runtime.Spec) (string, error) {
 	defer a.enter()()
@@ -339,14 +339,14 @@ func (a *agent) WriteDisks(_ runtime.Spec, volumes []string, sizes []int64) (ima
 	return images, nil
 }
 
-// Saved returns a directory next to the layer.
-func (a *agent) Saved(int) string {
+// SavedDir returns a directory next to the layer.
+func (a *agent) SavedDir(int) string {
 	defer a.enter()()
 	return filepath.Join(filepath.Dir(a.here().layer), "saved")
 }
 
-func (a *agent) MakeSaved(id int) (string, error) {
-	dir := a.Saved(id)
+func (a *agent) CreateSavedDir(id int) (string, error) {
+	dir := a.SavedDir(id)
 	return dir, os.MkdirAll(dir, 0o700)
 }
 
@@ -372,7 +372,7 @@ func (a *agent) Destroy(context.Context, int) error {
 	return nil
 }
 
-func (a *agent) Blame(_ int, err error) error { return err }
+func (a *agent) ClassifyDiskFull(_ int, err error) error { return err }
 
 func (a *agent) PrepareCheckpoint(int, string) error { defer a.enter()(); return nil }
 
@@ -444,7 +444,7 @@ func (a *agent) Fill(_ context.Context, images string, _ []int, ending func() er
 	return errors.Join(err, os.Remove(filepath.Join(images, "unfilled")))
 }
 
-func (a *agent) Whole(images string) (bool, error) {
+func (a *agent) Complete(images string) (bool, error) {
 	defer a.enter()()
 	_, err := os.Stat(filepath.Join(images, "unfilled"))
 	return err != nil, nil

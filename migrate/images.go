@@ -40,7 +40,7 @@ func newBudget(s runtime.Spec, sharedPages int64) budget {
 	if s.Limits.RAM == 0 {
 		b.bytes = math.MaxInt64
 	}
-	if b.disk == 0 || len(s.Folders) > 0 { // the container can write files of any size
+	if b.disk == 0 || len(s.Mounts) > 0 { // the container can write files of any size
 		b.disk = math.MaxInt64
 	}
 	return b

@@ -13,22 +13,22 @@ import (
 // LayerStore stores the layers of containers that are not on this host. runtime/engine implements it. A stashed layer
 // is not a container: nothing starts or lists it.
 type LayerStore interface {
-	// Park removes a container but keeps its layer. It returns the bytes that the layer and the named volumes use.
-	Park(ctx context.Context, id int, volumes []string) (int64, error)
-	// Unpark makes the stashed layer the layer of a container that has none.
-	Unpark(id int) error
-	// DropParked deletes the stashed layer. It is idempotent.
-	DropParked(id int) error
+	// Stash removes a container but keeps its layer. It returns the bytes that the layer and the named volumes use.
+	Stash(ctx context.Context, id int, volumes []string) (int64, error)
+	// Unstash makes the stashed layer the layer of a container that has none.
+	Unstash(id int) error
+	// DropStashed deletes the stashed layer. It is idempotent.
+	DropStashed(id int) error
 }
 
 // LayerCache keeps the layer and memory of a container that has left this host or failed to arrive. A later migration
 // to this host then sends only the differences. That migration compares checksums, so it does not trust the cache. An
 // agent restart empties the cache.
-type Shelf struct {
-	Store LayerStore
-	For   time.Duration // how long an entry is kept
-	Disk  int64         // total size; the oldest entry is evicted first
-	Log   *slog.Logger
+type LayerCache struct {
+	Store    LayerStore
+	TTL      time.Duration // how long an entry is kept
+	MaxBytes int64         // total size; the oldest entry is evicted first
+	Log      *slog.Logger
 
 	mu      sync.Mutex
 	entries map[int]*cacheEntry // by container
@@ -36,8 +36,8 @@ type Shelf struct {
 
 // cacheEntry is the cached data of one container.
 type cacheEntry struct {
-	layer  int64      // bytes, volumes included
-	memory KeptMemory // may be nil
+	layer  int64        // bytes, volumes included
+	memory CachedMemory // may be nil
 	since  time.Time
 }
 
@@ -60,7 +60,7 @@ func (k *cacheEntry) dropMemory() error {
 }
 
 // CachedLayer describes an entry of a LayerCache.
-type Kept struct {
+type CachedLayer struct {
 	Container int
 	Disk      int64 // bytes
 	Memory    int64 // the part of Disk that is cached memory
@@ -68,14 +68,14 @@ type Kept struct {
 }
 
 // List returns all entries.
-func (s *Shelf) Kept() (all []Kept) {
+func (s *LayerCache) List() (all []CachedLayer) {
 	if s == nil {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, k := range s.entries {
-		all = append(all, Kept{id, k.disk(), k.disk() - k.layer, k.since})
+		all = append(all, CachedLayer{id, k.disk(), k.disk() - k.layer, k.since})
 	}
 	return all
 }
@@ -85,18 +85,18 @@ func (s *Shelf) Kept() (all []Kept) {
 //
 // Check must measure the disk on every call, because an eviction frees an unknown amount. It must count the entries in
 // free as free space. The container's own entry is always among them, because its migration uses or deletes it.
-func (s *Shelf) GiveWay(id int, check func(free []Kept) []Blocker) []Blocker {
+func (s *LayerCache) EvictFor(id int, check func(free []CachedLayer) []Blocker) []Blocker {
 	for {
-		kept := s.Kept()
-		found := check(slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container != id }))
-		others := slices.DeleteFunc(slices.Clone(kept), func(k Kept) bool { return k.Container == id })
+		kept := s.List()
+		found := check(slices.DeleteFunc(slices.Clone(kept), func(k CachedLayer) bool { return k.Container != id }))
+		others := slices.DeleteFunc(slices.Clone(kept), func(k CachedLayer) bool { return k.Container == id })
 		if len(found) == 0 || len(others) == 0 {
 			return found
 		}
 		if remaining := check(kept); len(remaining) > 0 {
 			return remaining
 		}
-		oldest := slices.MinFunc(others, func(a, b Kept) int { return a.Since.Compare(b.Since) })
+		oldest := slices.MinFunc(others, func(a, b CachedLayer) int { return a.Since.Compare(b.Since) })
 		s.mu.Lock()
 		err := s.drop(oldest.Container)
 		s.mu.Unlock()
@@ -108,15 +108,15 @@ func (s *Shelf) GiveWay(id int, check func(free []Kept) []Blocker) []Blocker {
 
 // put removes a container from this host and caches its layer and memory as far as they fit. It takes ownership of
 // memory, which may be nil. If removed is false, the container is still here.
-func (s *Shelf) put(ctx context.Context, id int, volumes []string, memory KeptMemory) (removed bool, err error) {
+func (s *LayerCache) put(ctx context.Context, id int, volumes []string, memory CachedMemory) (removed bool, err error) {
 	k := &cacheEntry{memory: memory, since: time.Now()}
-	if s == nil || s.For <= 0 {
+	if s == nil || s.TTL <= 0 {
 		return false, k.dropMemory()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err = s.drop(id); err == nil {
-		k.layer, err = s.Store.Park(ctx, id, volumes)
+		k.layer, err = s.Store.Stash(ctx, id, volumes)
 	}
 	if err != nil {
 		return false, fmt.Errorf("failed to cache the layer of container %d: %w", id, errors.Join(err, k.dropMemory()))
@@ -125,17 +125,17 @@ func (s *Shelf) put(ctx context.Context, id int, volumes []string, memory KeptMe
 		s.entries = map[int]*cacheEntry{}
 	}
 	s.entries[id] = k
-	if k.layer > s.Disk {
+	if k.layer > s.MaxBytes {
 		return true, s.drop(id)
 	}
-	if k.disk() > s.Disk {
+	if k.disk() > s.MaxBytes {
 		err = k.dropMemory()
 	}
 	return true, errors.Join(err, s.evict())
 }
 
 // evict deletes the oldest entries until the rest fits.
-func (s *Shelf) evict() (err error) {
+func (s *LayerCache) evict() (err error) {
 	for {
 		var total int64
 		oldest := 0
@@ -145,24 +145,24 @@ func (s *Shelf) evict() (err error) {
 				oldest = id
 			}
 		}
-		if total <= s.Disk {
+		if total <= s.MaxBytes {
 			return err
 		}
 		err = errors.Join(err, s.drop(oldest))
 	}
 }
 
-func (s *Shelf) drop(id int) error {
+func (s *LayerCache) drop(id int) error {
 	k := s.entries[id]
 	if k == nil {
 		return nil
 	}
 	delete(s.entries, id)
-	return errors.Join(k.dropMemory(), s.Store.DropParked(id))
+	return errors.Join(k.dropMemory(), s.Store.DropStashed(id))
 }
 
 // take makes the cached layer, if there is one, the container's layer again. It returns the cached memory, or nil.
-func (s *Shelf) take(id int) (KeptMemory, error) {
+func (s *LayerCache) take(id int) (CachedMemory, error) {
 	if s == nil {
 		return nil, nil
 	}
@@ -172,7 +172,7 @@ func (s *Shelf) take(id int) (KeptMemory, error) {
 	if k == nil {
 		return nil, nil
 	}
-	if err := s.Store.Unpark(id); err != nil {
+	if err := s.Store.Unstash(id); err != nil {
 		s.Log.Warn("failed to reuse a cached layer, copying it in full", "container", id, "error", err)
 		return nil, s.drop(id)
 	}
@@ -181,8 +181,8 @@ func (s *Shelf) take(id int) (KeptMemory, error) {
 }
 
 // Run deletes expired entries and those of deleted containers, until ctx is done.
-func (s *Shelf) Run(ctx context.Context, exists func(container int) bool) {
-	tick := time.NewTicker(min(max(s.For/20, time.Second), time.Minute))
+func (s *LayerCache) Run(ctx context.Context, exists func(container int) bool) {
+	tick := time.NewTicker(min(max(s.TTL/20, time.Second), time.Minute))
 	defer tick.Stop()
 	for {
 		select {
@@ -196,11 +196,11 @@ func (s *Shelf) Run(ctx context.Context, exists func(container int) bool) {
 	}
 }
 
-func (s *Shelf) prune(now time.Time, exists func(container int) bool) (err error) {
+func (s *LayerCache) prune(now time.Time, exists func(container int) bool) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, k := range s.entries {
-		if now.Sub(k.since) >= s.For || !exists(id) {
+		if now.Sub(k.since) >= s.TTL || !exists(id) {
 			err = errors.Join(err, s.drop(id))
 		}
 	}

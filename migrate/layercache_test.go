@@ -28,7 +28,7 @@ type store struct {
 
 func (s store) stashPath(id int) string { return filepath.Join(s.dir, fmt.Sprint(id)) }
 
-func (s store) Park(ctx context.Context, id int, _ []string) (int64, error) {
+func (s store) Stash(ctx context.Context, id int, _ []string) (int64, error) {
 	layer := s.a.images()[0]
 	info, err := os.Stat(layer)
 	if err := errors.Join(err, os.Rename(layer, s.stashPath(id))); err != nil {
@@ -37,14 +37,14 @@ func (s store) Park(ctx context.Context, id int, _ []string) (int64, error) {
 	return info.Size(), s.a.Destroy(ctx, id)
 }
 
-func (s store) Unpark(id int) error { return os.Rename(s.stashPath(id), s.a.images()[0]) }
+func (s store) Unstash(id int) error { return os.Rename(s.stashPath(id), s.a.images()[0]) }
 
-func (s store) DropParked(id int) error { return os.RemoveAll(s.stashPath(id)) }
+func (s store) DropStashed(id int) error { return os.RemoveAll(s.stashPath(id)) }
 
 // trip is a world whose container migrates back and forth.
 type trip struct {
 	*run
-	caches   map[string]*Shelf
+	caches   map[string]*LayerCache
 	stashes  map[string]string
 	contents []byte // of the layer
 	legs     int
@@ -53,10 +53,10 @@ type trip struct {
 }
 
 func newTrip(t *testing.T) *trip {
-	tr := &trip{run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, caches: map[string]*Shelf{}, stashes: map[string]string{}}
+	tr := &trip{run: newRun(t, cluster.ModeLive), wayBack: cluster.ModeLive, caches: map[string]*LayerCache{}, stashes: map[string]string{}}
 	for host, a := range tr.agents {
 		tr.stashes[host] = t.TempDir()
-		tr.caches[host] = &Shelf{Store: store{a, tr.stashes[host]}, For: time.Hour, Disk: 1 << 30, Log: slog.New(slog.DiscardHandler)}
+		tr.caches[host] = &LayerCache{Store: store{a, tr.stashes[host]}, TTL: time.Hour, MaxBytes: 1 << 30, Log: slog.New(slog.DiscardHandler)}
 	}
 	tr.contents = bytes.Repeat([]byte("x"), 1_000_000)
 	tr.write("a", 0, "")
@@ -73,13 +73,13 @@ func (tr *trip) write(host string, offset int, text string) {
 
 // countingMemory counts how often cached memory is reused.
 type countingMemory struct {
-	*memory.Kept
+	*memory.Cache
 	resumed *int
 }
 
 func (k countingMemory) Resume(images string, charge func(bytes int64) error) (PageStore, error) {
 	*k.resumed++
-	return k.Kept.Resume(images, charge)
+	return k.Cache.Resume(images, charge)
 }
 
 func (tr *trip) layer(host string) string { return tr.agents[host].images()[0] }
@@ -88,11 +88,11 @@ func (tr *trip) layer(host string) string { return tr.agents[host].images()[0] }
 func (tr *trip) migrate(from, to string, wrap func(net.Conn, int) net.Conn) error {
 	ctx := testContext(tr.t)
 	target := tr.target(tr.agents[to])
-	target.Name, target.Dir, target.Shelf = to, tr.dirs[to], tr.caches[to]
+	target.Name, target.Dir, target.Cache = to, tr.dirs[to], tr.caches[to]
 	source := tr.source(tr.agents[from])
-	source.Dir, source.Shelf = tr.dirs[from], tr.caches[from]
-	source.KeepMemory = func(_ int, limit int64, round func(memory.Visit) error) (KeptMemory, error) {
-		k, err := memory.Keep(filepath.Join(tr.stashes[from], "memory"), limit, round)
+	source.Dir, source.Cache = tr.dirs[from], tr.caches[from]
+	source.CacheMemory = func(_ int, limit int64, round func(memory.Visit) error) (CachedMemory, error) {
+		k, err := memory.NewCache(filepath.Join(tr.stashes[from], "memory"), limit, round)
 		return countingMemory{k, &tr.resumed}, err
 	}
 	busy := make(chan struct{}, 1)
@@ -138,8 +138,8 @@ func TestOfflineReturnDropsCachedMemory(t *testing.T) {
 	if _, err := os.Stat(kept); err != nil {
 		t.Fatal(err)
 	}
-	tr.hook = func(at Point, _ string) error {
-		if _, err := os.Stat(kept); err == nil && (at == PointTargetCopy || at == PointTargetDelta) {
+	tr.hook = func(at Failpoint, _ string) error {
+		if _, err := os.Stat(kept); err == nil && (at == FailpointTargetCopy || at == FailpointTargetDelta) {
 			t.Errorf("at %s the memory is still cached", at)
 		}
 		return nil
@@ -158,7 +158,7 @@ func TestQuickReturn(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := tr.bytes()
-	if kept := tr.caches["a"].Kept(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
+	if kept := tr.caches["a"].List(); len(kept) != 1 || kept[0].Container != ctid || kept[0].Disk < 1_000_000 {
 		t.Fatalf("cached on a: %+v", kept)
 	}
 	tr.write("b", 140_000, "changed there")
@@ -169,7 +169,7 @@ func TestQuickReturn(t *testing.T) {
 	if back := tr.bytes(); back > first*15/100 {
 		t.Errorf("coming back took %d bytes, going %d", back, first)
 	}
-	if entries, _ := os.ReadDir(tr.stashes["a"]); len(entries) != 0 || len(tr.caches["a"].Kept()) != 0 {
+	if entries, _ := os.ReadDir(tr.stashes["a"]); len(entries) != 0 || len(tr.caches["a"].List()) != 0 {
 		t.Error("the layer is still cached after the return")
 	}
 	if c := tr.copies["a"]; tr.resumed != 1 || c.memory != "counter=42" {
@@ -230,8 +230,8 @@ func TestVolumeIsMigrated(t *testing.T) {
 	}
 
 	// A migration that fails at the last moment loses nothing, and the next one sends the later writes.
-	tr.hook = func(at Point, _ string) error {
-		if at == PointTargetHeld {
+	tr.hook = func(at Failpoint, _ string) error {
+		if at == FailpointTargetHeld {
 			return errors.New("a fault")
 		}
 		return nil
@@ -315,8 +315,8 @@ func TestDiskCopySurvivesBrokenConnection(t *testing.T) {
 // After a failed migration, the next one reuses the received blocks.
 func TestRetryReusesReceivedBlocks(t *testing.T) {
 	tr := newTrip(t)
-	tr.hook = func(at Point, op string) error {
-		if at == PointSourcePrepare && op == operation {
+	tr.hook = func(at Failpoint, op string) error {
+		if at == FailpointSourcePrepare && op == operation {
 			return errors.New("no")
 		}
 		return nil
@@ -324,7 +324,7 @@ func TestRetryReusesReceivedBlocks(t *testing.T) {
 	if err := tr.migrate("a", "b", nil); err == nil {
 		t.Fatal("the migration did not fail")
 	}
-	if len(tr.caches["b"].Kept()) != 1 {
+	if len(tr.caches["b"].List()) != 1 {
 		t.Fatal("b has cached nothing")
 	}
 	tr.begin("a", "b")
@@ -337,19 +337,19 @@ func TestRetryReusesReceivedBlocks(t *testing.T) {
 	tr.check()
 }
 
-func cachePages(dir string, n int) (KeptMemory, error) {
-	k, err := memory.Keep(dir, 1<<20, func(visit memory.Visit) error {
+func cachePages(dir string, n int) (CachedMemory, error) {
+	k, err := memory.NewCache(dir, 1<<20, func(visit memory.Visit) error {
 		return visit(memory.ProcessSpace(1), 16, make([]byte, n*memory.PageSize))
 	})
 	return countingMemory{k, new(int)}, err
 }
 
 // newCache returns a cache of 100,000 bytes. Park adds a layer, with five pages of memory if the id is odd.
-func newCache(t *testing.T, dir string) (s *Shelf, park func(id, size int) bool) {
+func newCache(t *testing.T, dir string) (s *LayerCache, park func(id, size int) bool) {
 	w := newWorld(t)
-	s = &Shelf{Store: store{w.newAgent("a"), dir}, For: time.Minute, Disk: 100_000, Log: slog.New(slog.DiscardHandler)}
+	s = &LayerCache{Store: store{w.newAgent("a"), dir}, TTL: time.Minute, MaxBytes: 100_000, Log: slog.New(slog.DiscardHandler)}
 	return s, func(id int, size int) bool {
-		var pages KeptMemory
+		var pages CachedMemory
 		err := os.WriteFile(s.Store.(store).a.images()[0], make([]byte, size), 0o600)
 		if id%2 == 1 && err == nil {
 			pages, err = cachePages(filepath.Join(dir, fmt.Sprint("memory", id)), 5)
@@ -378,8 +378,8 @@ func TestEvictFor(t *testing.T) {
 		for _, id := range []int{102, 104, 106} {
 			park(id, 20_000)
 		}
-		found := s.GiveWay(102, func(free []Kept) []Blocker {
-			if len(free)+tt.frees*(3-len(s.Kept())) < tt.needs {
+		found := s.EvictFor(102, func(free []CachedLayer) []Blocker {
+			if len(free)+tt.frees*(3-len(s.List())) < tt.needs {
 				return []Blocker{{What: "disk full"}}
 			}
 			return nil
@@ -399,17 +399,17 @@ func TestLayerCacheLimits(t *testing.T) {
 	if !park(102, 60_000) || !park(103, 60_000) {
 		t.Error("a small layer was not cached")
 	}
-	if kept := s.Kept(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk < 60_000+5*memory.PageSize {
+	if kept := s.List(); len(kept) != 1 || kept[0].Container != 103 || kept[0].Disk < 60_000+5*memory.PageSize {
 		t.Errorf("the cache exceeds its limit, or the newest entry was evicted: %+v", kept)
 	}
-	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil || len(s.Kept()) != 1 {
+	if err := s.prune(time.Now().Add(59*time.Second), func(int) bool { return true }); err != nil || len(s.List()) != 1 {
 		t.Errorf("pruned too early: %v", err)
 	}
-	if err := s.prune(time.Now().Add(61*time.Second), func(int) bool { return true }); err != nil || len(s.Kept()) != 0 {
+	if err := s.prune(time.Now().Add(61*time.Second), func(int) bool { return true }); err != nil || len(s.List()) != 0 {
 		t.Errorf("kept too long: %v", err)
 	}
-	if !park(105, 85_000) || s.Kept()[0].Disk > 100_000 {
-		t.Errorf("memory that does not fit was cached: %+v", s.Kept())
+	if !park(105, 85_000) || s.List()[0].Disk > 100_000 {
+		t.Errorf("memory that does not fit was cached: %+v", s.List())
 	}
 	park(104, 1000)
 	if err := s.prune(time.Now(), func(int) bool { return false }); err != nil {

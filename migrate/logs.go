@@ -50,7 +50,7 @@ func readLog(d Disk, path string) ([]byte, error) {
 
 // Logs returns this host's CRIU logs of a failed operation, by name. It also reads the checkpoint directory, because a
 // client may ask before the log is saved.
-func (mgr *Mover) Logs(operation string) (map[string][]byte, error) {
+func (mgr *Manager) Logs(operation string) (map[string][]byte, error) {
 	out := map[string][]byte{}
 	for _, name := range []string{dumpLog, restoreLog} {
 		text, err := readLog(mgr.source.Disk, filepath.Join(mgr.source.Dir, operation, name))
@@ -72,7 +72,7 @@ func (mgr *Mover) Logs(operation string) (map[string][]byte, error) {
 const minLogAge = time.Hour
 
 // pruneLogs removes the logs of operations that have left the state.
-func (mgr *Mover) pruneLogs(s *cluster.State) {
+func (mgr *Manager) pruneLogs(s *cluster.State) {
 	dir, err := mgr.source.Disk.Open(mgr.source.Dir, os.O_RDONLY, 0)
 	if err != nil {
 		return // there are none

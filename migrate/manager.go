@@ -23,13 +23,13 @@ type Agent interface {
 	Idle(ctx context.Context, container int) error
 	// RestartDue reports whether the container runs here and is about to be restarted.
 	RestartDue(container int) bool
-	// Poke tells the reconciler that the container is no longer busy.
-	Poke(container int)
+	// Enqueue tells the reconciler that the container is no longer busy.
+	Enqueue(container int)
 }
 
 // Manager runs this host's side of all migrations, including those that a previous agent left unfinished. It works on
 // one operation per container at a time.
-type Mover struct {
+type Manager struct {
 	name   string
 	agent  Agent
 	source *Source
@@ -45,21 +45,21 @@ type Mover struct {
 }
 
 // NewManager returns the Manager of the host target.Name. Source and target must have the same Disk and Dir.
-func NewMover(a Agent, source *Source, target *Target) *Mover {
-	return &Mover{
+func NewManager(a Agent, source *Source, target *Target) *Manager {
+	return &Manager{
 		name: target.Name, agent: a, source: source, target: target, log: target.Log,
 		busy: map[int]string{}, swept: map[string]bool{}, finished: map[string]bool{}, wake: make(chan struct{}, 1),
 	}
 }
 
 // Run starts or recovers unclaimed migrations whenever the replica changes, until ctx is done.
-func (mgr *Mover) Run(ctx context.Context) error {
+func (mgr *Manager) Run(ctx context.Context) error {
 	if err := mgr.source.Disk.MkdirAll(mgr.source.Dir, 0o700); err != nil {
 		return fmt.Errorf("failed to create the directory for migrations: %w", err)
 	}
 	var all sync.WaitGroup
 	defer all.Wait()
-	if cache := mgr.source.Shelf; cache != nil {
+	if cache := mgr.source.Cache; cache != nil {
 		all.Go(func() {
 			cache.Run(ctx, func(container int) bool { return mgr.agent.State().Container(container) != nil })
 		})
@@ -69,7 +69,7 @@ func (mgr *Mover) Run(ctx context.Context) error {
 		mgr.mu.Lock() // drop operations that have left the state
 		remembered := len(mgr.swept)
 		maps.DeleteFunc(mgr.swept, func(id string, _ bool) bool { return state.Operation(id) == nil })
-		mgr.source.Board.prune(func(id string) bool { return state.Operation(id) != nil })
+		mgr.source.Progress.prune(func(id string) bool { return state.Operation(id) != nil })
 		forgotten := len(mgr.swept) < remembered
 		mgr.mu.Unlock()
 		if forgotten {
@@ -100,9 +100,9 @@ func (mgr *Mover) Run(ctx context.Context) error {
 
 // confirmAndRun reads the operation from the leader before it works on it. The replica may show a finished operation as
 // active, especially after a restart.
-func (mgr *Mover) confirmAndRun(ctx context.Context, op *cluster.Operation) {
+func (mgr *Manager) confirmAndRun(ctx context.Context, op *cluster.Operation) {
 	if op.To == mgr.name { // first: Idle could block on a copy that a previous agent's CRIU still traces
-		_ = mgr.target.Host.Settle(ctx, mgr.target.imagesOf(op.ID)) // recovery repeats this and handles the error
+		_ = mgr.target.Host.WaitForCRIU(ctx, mgr.target.imagesOf(op.ID)) // recovery repeats this and handles the error
 	}
 	now, err := mgr.source.Confirm(ctx, op)
 	if err != nil || mgr.agent.Idle(ctx, op.Container) != nil {
@@ -120,7 +120,7 @@ func (mgr *Mover) confirmAndRun(ctx context.Context, op *cluster.Operation) {
 }
 
 // Handle serves one migration stream. The caller must have authenticated peer.
-func (mgr *Mover) Handle(ctx context.Context, conn io.ReadWriteCloser, peer string) {
+func (mgr *Manager) Handle(ctx context.Context, conn io.ReadWriteCloser, peer string) {
 	var op *cluster.Operation // set once claimed
 	err := mgr.target.Serve(ctx, conn, peer, func(operation string) error {
 		known := mgr.agent.State().Operation(operation)
@@ -144,7 +144,7 @@ func (mgr *Mover) Handle(ctx context.Context, conn io.ReadWriteCloser, peer stri
 
 // claim reserves an operation and reports whether it succeeded. A container has one claim at a time, so that an earlier
 // operation cannot thaw what a later one froze.
-func (mgr *Mover) claim(op *cluster.Operation) bool {
+func (mgr *Manager) claim(op *cluster.Operation) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	if _, taken := mgr.busy[op.Container]; taken || mgr.finished[op.ID] {
@@ -158,14 +158,14 @@ func (mgr *Mover) claim(op *cluster.Operation) bool {
 }
 
 // release gives up a claim. Run picks up any remaining work.
-func (mgr *Mover) release(op *cluster.Operation) {
+func (mgr *Manager) release(op *cluster.Operation) {
 	mgr.mu.Lock()
 	delete(mgr.busy, op.Container)
 	if len(op.Volumes) > 0 {
 		mgr.volumeClaims.ended++
 	}
 	mgr.mu.Unlock()
-	mgr.agent.Poke(op.Container)
+	mgr.agent.Enqueue(op.Container)
 	select {
 	case mgr.wake <- struct{}{}:
 	default:
@@ -173,7 +173,7 @@ func (mgr *Mover) release(op *cluster.Operation) {
 }
 
 // done records that this process has finished an operation, which the replica may not show yet.
-func (mgr *Mover) done(op *cluster.Operation) {
+func (mgr *Manager) done(op *cluster.Operation) {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	mgr.finished[op.ID] = true
@@ -181,7 +181,7 @@ func (mgr *Mover) done(op *cluster.Operation) {
 
 // removeFiles removes the files of a final operation. If the operation ended while the agent was down, they include a
 // checkpoint as large as the container's memory.
-func (mgr *Mover) removeFiles(ctx context.Context, op *cluster.Operation) {
+func (mgr *Manager) removeFiles(ctx context.Context, op *cluster.Operation) {
 	mgr.mu.Lock()
 	delete(mgr.finished, op.ID)
 	keep := mgr.busy[op.Container] == op.ID || mgr.swept[op.ID]
@@ -193,7 +193,7 @@ func (mgr *Mover) removeFiles(ctx context.Context, op *cluster.Operation) {
 		return
 	}
 	images := mgr.source.imagesOf(op.ID)
-	err := mgr.source.Host.Settle(ctx, images)
+	err := mgr.source.Host.WaitForCRIU(ctx, images)
 	for _, left := range []string{images, images + ".json", images + ".json.new", images + ".source"} {
 		err = errors.Join(err, mgr.source.Disk.RemoveAll(left))
 	}
@@ -207,7 +207,7 @@ type claimCount struct{ started, ended int }
 
 // IdleGuard returns a function that calls do only if no volume migration has run since IdleGuard was called. It reports
 // whether do ran. No migration starts while do runs.
-func (mgr *Mover) Calm() func(do func()) bool {
+func (mgr *Manager) IdleGuard() func(do func()) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	was := mgr.volumeClaims
@@ -223,7 +223,7 @@ func (mgr *Mover) Calm() func(do func()) bool {
 }
 
 // Busy reports whether this host is working on a migration of the container.
-func (mgr *Mover) Busy(container int) bool {
+func (mgr *Manager) Busy(container int) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	_, busy := mgr.busy[container]

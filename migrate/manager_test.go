@@ -8,12 +8,12 @@ import (
 
 type idle struct{ Agent }
 
-func (idle) Poke(int) {}
+func (idle) Enqueue(int) {}
 
 // The guard refuses if a volume migration is running or has run since the guard was created.
 func TestIdleGuard(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	mgr := NewMover(idle{}, r.source(r.agents["a"]), r.target(r.agents["b"]))
+	mgr := NewManager(idle{}, r.source(r.agents["a"]), r.target(r.agents["b"]))
 	withVolume, empty := &cluster.Operation{ID: "1", Container: 101, Volumes: []string{"data.1"}}, &cluster.Operation{ID: "2", Container: 102}
 	does := func(guard func(func()) bool, want bool, when string) {
 		t.Helper()
@@ -22,14 +22,14 @@ func TestIdleGuard(t *testing.T) {
 			t.Errorf("%s: reported %v, ran %v", when, got, done)
 		}
 	}
-	before := mgr.Calm()
+	before := mgr.IdleGuard()
 	mgr.claim(empty)
 	does(before, true, "during a migration without volumes")
 	mgr.claim(withVolume)
 	does(before, false, "during a volume migration")
-	during := mgr.Calm()
+	during := mgr.IdleGuard()
 	mgr.release(withVolume)
 	does(before, false, "after a volume migration")
 	does(during, false, "created during a volume migration")
-	does(mgr.Calm(), true, "afterwards")
+	does(mgr.IdleGuard(), true, "afterwards")
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // CachedMemory is the memory that a container had when it left this host. memory.Cache implements it.
-type KeptMemory interface {
+type CachedMemory interface {
 	Bytes() int64 // on disk
 	Drop() error
 	// Hashes writes the page hashes for the source's memory.Sender.LoadHashes.
@@ -22,12 +22,12 @@ type KeptMemory interface {
 
 // cacheMemory caches the memory of the frozen copy before it is killed. A failure only makes a return slower.
 func (m *outgoing) cacheMemory(ctx context.Context) {
-	if m.KeepMemory == nil || m.precopy == nil || m.Shelf == nil || m.Shelf.For <= 0 {
+	if m.CacheMemory == nil || m.precopy == nil || m.Cache == nil || m.Cache.TTL <= 0 {
 		return
 	}
 	pids, err := m.Host.PIDs(m.spec.ID)
 	if err == nil {
-		m.cached, err = m.KeepMemory(m.spec.ID, m.Shelf.Disk, func(visit memory.Visit) error { return m.Memory().Round(ctx, pids, visit) })
+		m.cached, err = m.CacheMemory(m.spec.ID, m.Cache.MaxBytes, func(visit memory.Visit) error { return m.Memory().Round(ctx, pids, visit) })
 	}
 	if err != nil {
 		m.Log.Info("failed to cache the memory of a migrated container", "container", m.spec.ID, "error", err)
@@ -35,7 +35,7 @@ func (m *outgoing) cacheMemory(ctx context.Context) {
 }
 
 // dropCached deletes cached memory that was not used.
-func dropCached(k KeptMemory) {
+func dropCached(k CachedMemory) {
 	if k != nil {
 		_ = k.Drop() // the next agent deletes any leftovers
 	}

@@ -30,10 +30,10 @@ const (
 )
 
 type helloMsg struct {
-	Version   int     `json:"version"`
-	Operation string  `json:"operation"`
-	Source    *Offer  `json:"source,omitempty"`
-	Disks     []int64 `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
+	Version   int         `json:"version"`
+	Operation string      `json:"operation"`
+	Source    *SourceInfo `json:"source,omitempty"`
+	Disks     []int64     `json:"disks"` // sizes in bytes of the layer's image and of the operation's volumes
 }
 
 // readyMsg is followed by chunks with the checksums of the disk blocks that the target already has.

@@ -50,7 +50,7 @@ type Coordinator interface {
 type SourceHost interface {
 	Status(id int) (runtime.Status, error)
 	Scan(id int) (runtime.Scan, error)
-	Outsiders(id int) ([]runtime.Process, error)
+	ExecProcesses(id int) ([]runtime.Process, error)
 	Databases(id int) ([]runtime.Process, error)
 	Footprint(id int) (runtime.Footprint, error)
 	Broken(id int) (bool, error)
@@ -65,7 +65,7 @@ type SourceHost interface {
 	Checkpoint(s runtime.Spec, root, images string, pages *runtime.Pages, ready func()) error
 	// CheckpointLazily omits most of the memory, which stays readable in the frozen processes.
 	CheckpointLazily(s runtime.Spec, root, images string, ready func()) error
-	Settle(ctx context.Context, images string) error
+	WaitForCRIU(ctx context.Context, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
 	Start(ctx context.Context, s runtime.Spec) error
 	Stop(ctx context.Context, id int, timeout time.Duration) error
@@ -76,8 +76,8 @@ type SourceHost interface {
 // TargetHost is the container runtime as the target uses it. runtime/engine implements it.
 type TargetHost interface {
 	Status(id int) (runtime.Status, error)
-	// Blame marks a disk-full error if the container's own disk is full. Call it before any cleanup.
-	Blame(id int, err error) error
+	// ClassifyDiskFull marks a disk-full error if the container's own disk is full. Call it before any cleanup.
+	ClassifyDiskFull(id int, err error) error
 	PrepareRestore(ctx context.Context, s runtime.Spec, images string) error
 	Root(ctx context.Context, s runtime.Spec) (string, error)
 	// Restore restores a copy and holds it: the copy is frozen and disconnected. Split is called at once and returns
@@ -89,7 +89,7 @@ type TargetHost interface {
 	RestoreLazily(ctx context.Context, s runtime.Spec, images string) error
 	PIDs(id int) ([]int, error)
 	Resume(ctx context.Context, s runtime.Spec, opened func()) error
-	Settle(ctx context.Context, images string) error
+	WaitForCRIU(ctx context.Context, images string) error
 	Start(ctx context.Context, s runtime.Spec) error
 	Kill(ctx context.Context, id int) error
 	Destroy(ctx context.Context, id int) error

@@ -29,7 +29,7 @@ type run struct {
 	sourceDone chan error
 	targetDone chan error
 	hook       Hook
-	progress   Board               // the source's
+	progress   ProgressTracker     // the source's
 	last       *cluster.MoveResult // the container's last migration
 	closed     chan struct{}       // closed when the source closes its connection
 }
@@ -85,8 +85,8 @@ func spec() runtime.Spec { return runtime.Spec{ID: ctid} }
 
 func (r *run) source(a *agent) *Source {
 	return &Source{
-		Host: a, Ledger: a, Copy: Blocks{a}, Memory: func() Memory { return a }, Disk: LocalDisk{}, Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
-		LastMove: func(int) *cluster.MoveResult { return r.last }, Board: &r.progress,
+		Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: func() Memory { return a }, Disk: LocalDisk{}, Dir: r.dirs["a"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		LastMigration: func(int) *cluster.MoveResult { return r.last }, Progress: &r.progress,
 		Dial: func(context.Context, string) (io.ReadWriteCloser, error) {
 			if r.conn == nil {
 				return nil, errors.New("connection refused")
@@ -102,9 +102,9 @@ func openPages(images string, charge func(int64) error) (PageStore, error) {
 
 func (r *run) target(a *agent) *Target {
 	return &Target{
-		Name: "b", Host: a, Ledger: a, Copy: Blocks{a}, Memory: openPages, Fill: a, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
-		Spec:     func(context.Context, *cluster.Container) (runtime.Spec, error) { return spec(), nil },
-		Fetching: func(*cluster.Container) int64 { return 180 << 20 },
+		Name: "b", Host: a, Coordinator: a, Copy: BlockCopier{a}, Memory: openPages, Fill: a, Disk: LocalDisk{}, Dir: r.dirs["b"], Hook: r.hook, Log: slog.New(slog.DiscardHandler),
+		Spec:      func(context.Context, *cluster.Container) (runtime.Spec, error) { return spec(), nil },
+		FetchSize: func(*cluster.Container) int64 { return 180 << 20 },
 	}
 }
 
@@ -217,14 +217,14 @@ func TestMigration(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			ctx := testContext(t)
 			r := newRun(t, mode)
-			seen := map[Point]bool{}
-			r.hook = func(p Point, _ string) error {
+			seen := map[Failpoint]bool{}
+			r.hook = func(p Failpoint, _ string) error {
 				r.mu.Lock()
 				defer r.mu.Unlock()
 				seen[p] = true
 				return nil
 			}
-			kept, err := r.agents["a"].MakeSaved(ctid)
+			kept, err := r.agents["a"].CreateSavedDir(ctid)
 			if err == nil {
 				err = os.WriteFile(filepath.Join(kept, "snapshot"), []byte("of yesterday"), 0o600)
 			}
@@ -233,7 +233,7 @@ func TestMigration(t *testing.T) {
 			}
 			r.start(ctx)
 			r.settle(ctx, "")
-			if b, err := os.ReadFile(filepath.Join(r.agents["b"].Saved(ctid), "snapshot")); string(b) != "of yesterday" {
+			if b, err := os.ReadFile(filepath.Join(r.agents["b"].SavedDir(ctid), "snapshot")); string(b) != "of yesterday" {
 				t.Errorf("the snapshot arrived as %q, %v", b, err)
 			}
 			if mode == cluster.ModeOffline { // the memory is given up on purpose
@@ -243,8 +243,8 @@ func TestMigration(t *testing.T) {
 			if r.container().Host != "b" {
 				t.Fatal("the container was not migrated")
 			}
-			onlyLive := []Point{PointTargetPrepare, PointTargetMemory, PointTargetPrepared, PointTargetImages, PointTargetFill, PointTargetResuming}
-			for _, p := range Points() {
+			onlyLive := []Failpoint{FailpointTargetPrepare, FailpointTargetMemory, FailpointTargetPrepared, FailpointTargetImages, FailpointTargetFill, FailpointTargetResuming}
+			for _, p := range Failpoints() {
 				if !seen[p] && (mode == cluster.ModeLive || !slices.Contains(onlyLive, p)) {
 					t.Errorf("failpoint %s was not reached", p)
 				}
@@ -258,13 +258,13 @@ func TestMigration(t *testing.T) {
 
 // TestFailure returns an error at each failpoint in turn. Both agents stay alive.
 func TestFailure(t *testing.T) {
-	for _, p := range Points() {
+	for _, p := range Failpoints() {
 		t.Run(string(p), func(t *testing.T) {
 			t.Parallel()
 			ctx := testContext(t)
 			r := newRun(t, cluster.ModeLive)
 			failed := false
-			r.hook = func(at Point, _ string) error {
+			r.hook = func(at Failpoint, _ string) error {
 				r.mu.Lock()
 				defer r.mu.Unlock()
 				if at == p && !failed {
@@ -288,14 +288,14 @@ func TestFailure(t *testing.T) {
 
 // TestKill kills an agent at each failpoint in turn. Its connection breaks, and a new agent takes over.
 func TestKill(t *testing.T) {
-	for _, p := range Points() {
+	for _, p := range Failpoints() {
 		t.Run(string(p), func(t *testing.T) {
 			t.Parallel()
 			ctx := testContext(t)
 			r := newRun(t, cluster.ModeLive)
 			side := map[bool]string{true: "a", false: "b"}[strings.HasPrefix(string(p), "source.")]
 			killed := make(chan struct{})
-			r.hook = func(at Point, _ string) error {
+			r.hook = func(at Failpoint, _ string) error {
 				r.mu.Lock()
 				if at != p || r.isKilled(killed) {
 					r.mu.Unlock()
@@ -324,11 +324,11 @@ func TestKillAfterAbort(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
 	killed := make(chan struct{})
-	r.hook = func(at Point, _ string) error {
+	r.hook = func(at Failpoint, _ string) error {
 		switch {
-		case at == PointSourceImages:
+		case at == FailpointSourceImages:
 			return errors.New("fault")
-		case at == PointSourceRollback && !r.isKilled(killed):
+		case at == FailpointSourceRollback && !r.isKilled(killed):
 			r.mu.Lock()
 			r.agents["a"].kill()
 			r.mu.Unlock()
@@ -427,15 +427,15 @@ func TestRecoverNeverRestoresWhatMayHaveRun(t *testing.T) {
 	ctx := testContext(t)
 	r := committedCheckpoint(t)
 	restores := 0
-	r.hook = func(at Point, _ string) error {
-		if at != PointTargetRetry {
+	r.hook = func(at Failpoint, _ string) error {
+		if at != FailpointTargetRetry {
 			return nil
 		}
 		restores++
-		return runtime.ErrLetGo
+		return runtime.ErrCopyRan
 	}
 	tg := r.target(r.agents["b"])
-	tg.Ledger = &noLeader{agent: r.agents["b"]}
+	tg.Coordinator = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {
 		t.Fatal("Recover succeeded although the restart was not reported")
 	}
@@ -453,7 +453,7 @@ func TestRecoverKeepsTheCheckpoint(t *testing.T) {
 	r := committedCheckpoint(t)
 	r.badRestores = committedTries
 	tg := r.target(r.agents["b"])
-	tg.Ledger = &noLeader{agent: r.agents["b"]}
+	tg.Coordinator = &noLeader{agent: r.agents["b"]}
 	if err := tg.Recover(ctx, r.op(), spec()); err == nil {
 		t.Fatal("Recover succeeded although the restart was not reported")
 	}
@@ -476,14 +476,14 @@ func (r *run) isKilled(killed chan struct{}) bool {
 
 func TestLostReplies(t *testing.T) {
 	for _, what := range []string{"commit", "abort"} {
-		for _, p := range append([]Point{""}, PointSourceAllow, PointTargetHeld, PointTargetCommit, PointTargetCommitted) {
+		for _, p := range append([]Failpoint{""}, FailpointSourceAllow, FailpointTargetHeld, FailpointTargetCommit, FailpointTargetCommitted) {
 			t.Run(what+" "+string(p), func(t *testing.T) {
 				t.Parallel()
 				ctx := testContext(t)
 				r := newRun(t, cluster.ModeLive)
 				r.loseReply[what] = 2
 				failed := false
-				r.hook = func(at Point, _ string) error {
+				r.hook = func(at Failpoint, _ string) error {
 					r.mu.Lock()
 					defer r.mu.Unlock()
 					if at == p && !failed {
@@ -549,11 +549,11 @@ func TestDamagedSource(t *testing.T) {
 func TestCommitOverlapsFill(t *testing.T) {
 	for _, outcome := range []error{nil, errors.New("a page cannot be written")} {
 		r, committed, ctx := newRun(t, cluster.ModeLive), make(chan struct{}), testContext(t)
-		r.hook = func(at Point, _ string) error {
+		r.hook = func(at Failpoint, _ string) error {
 			switch at {
-			case PointTargetCommitted:
+			case FailpointTargetCommitted:
 				close(committed)
-			case PointTargetFilling:
+			case FailpointTargetFilling:
 				select {
 				case <-committed:
 				case <-ctx.Done():
@@ -572,9 +572,9 @@ func TestCommitOverlapsFill(t *testing.T) {
 
 func TestResumedCopyIsNotRestoredAgain(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	r.hook = func(at Point, _ string) error {
-		if at == PointTargetFill {
-			return runtime.ErrLetGo
+	r.hook = func(at Failpoint, _ string) error {
+		if at == FailpointTargetFill {
+			return runtime.ErrCopyRan
 		}
 		return nil
 	}
@@ -604,8 +604,8 @@ func TestUnreachableTarget(t *testing.T) {
 // The source aborts just before the target commits. The held copy must never resume.
 func TestAbortWinsTheRace(t *testing.T) {
 	r := newRun(t, cluster.ModeLive)
-	r.hook = func(at Point, _ string) error {
-		if at == PointTargetCommit {
+	r.hook = func(at Failpoint, _ string) error {
+		if at == FailpointTargetCommit {
 			r.conn.Close()
 			for !r.op().Final() {
 				time.Sleep(time.Millisecond)
@@ -650,9 +650,9 @@ func TestFailedDumpCancelsDiskPass(t *testing.T) {
 	}()
 	src := r.source(r.agents["a"])
 	src.Copy = slowLast{Copier: src.Copy}
-	mgr, early := NewMover(nil, src, r.target(r.agents["b"])), 0
-	src.Hook = func(at Point, _ string) error {
-		if at == PointSourceRollback { // the dump has failed, and the log is not saved yet
+	mgr, early := NewManager(nil, src, r.target(r.agents["b"])), 0
+	src.Hook = func(at Failpoint, _ string) error {
+		if at == FailpointSourceRollback { // the dump has failed, and the log is not saved yet
 			early = logsOf(t, mgr)
 		}
 		return nil
@@ -682,7 +682,7 @@ func TestFailedDumpCancelsDiskPass(t *testing.T) {
 	}
 }
 
-func logsOf(t *testing.T, mgr *Mover) int {
+func logsOf(t *testing.T, mgr *Manager) int {
 	t.Helper()
 	logs, err := mgr.Logs(operation)
 	if err != nil {
@@ -710,8 +710,8 @@ func TestLargeLogIsTruncated(t *testing.T) {
 func TestUnsuitableTargetRefuses(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
-	r.hook = func(at Point, _ string) error {
-		if at == PointSourceCopy || at == PointSourceFreeze || at == PointTargetHello {
+	r.hook = func(at Failpoint, _ string) error {
+		if at == FailpointSourceCopy || at == FailpointSourceFreeze || at == FailpointTargetHello {
 			t.Errorf("reached failpoint %s", at)
 		}
 		return nil
@@ -719,11 +719,11 @@ func TestUnsuitableTargetRefuses(t *testing.T) {
 	ours, theirs := connect(t)
 	r.conn = ours
 	target, src := r.target(r.agents["b"]), r.source(r.agents["a"])
-	src.Offer = func(_ int, live bool) (Offer, error) {
-		return Offer{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: []string{"avx2"}}}, nil
+	src.Describe = func(_ int, live bool) (SourceInfo, error) {
+		return SourceInfo{Version: Version, Host: "a", Live: live, Facts: runtime.Facts{CRIU: 40201, CPU: []string{"avx2"}}}, nil
 	}
-	target.Unfit = func(_ context.Context, _ *cluster.Container, o Offer) []Blocker {
-		return Unfit(o, Place{Host: "b", Facts: runtime.Facts{CRIU: 40201}})
+	target.Check = func(_ context.Context, _ *cluster.Container, o SourceInfo) []Blocker {
+		return CheckTarget(o, TargetInfo{Host: "b", Facts: runtime.Facts{CRIU: 40201}})
 	}
 	go func() { r.targetDone <- target.Serve(ctx, theirs, "a", func(string) error { return nil }) }()
 	r.sourceDone <- src.Run(ctx, r.op(), spec())

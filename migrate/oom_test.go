@@ -16,8 +16,8 @@ func (a *agent) Footprint(int) (runtime.Footprint, error) {
 func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
-	r.hook = func(at Point, _ string) error {
-		if at == PointSourceFreeze { // the parent of the workers has exited
+	r.hook = func(at Failpoint, _ string) error {
+		if at == FailpointSourceFreeze { // the parent of the workers has exited
 			r.footprint = runtime.Footprint{Limit: 1 << 30, Used: 1 << 28, Sharing: runtime.Sharing{Shared: 1 << 30, Copies: 1 << 30}}
 		}
 		return nil
@@ -32,15 +32,15 @@ func TestCopiesThatStopFittingAbortTheMigration(t *testing.T) {
 
 func TestCopiesCountAgainstTheTargetsMemoryAndDisk(t *testing.T) {
 	const gib = 1 << 30
-	o := Offer{Version: Version, Live: true, Facts: runtime.Facts{CRIU: oldestCRIU}}
+	o := SourceInfo{Version: Version, Live: true, Facts: runtime.Facts{CRIU: oldestCRIU}}
 	o.Need.RAM = gib
 	o.Need.Memory = runtime.Footprint{Used: gib, Sharing: runtime.Sharing{Shared: 8 * gib, Copies: 2 * gib}}
-	for free, want := range map[runtime.Room]string{
+	for free, want := range map[runtime.Capacity]string{
 		{Disk: 9 * gib, RAM: 3 * gib}: "",
 		{Disk: 8 * gib, RAM: 3 * gib}: "checkpoint",
 		{Disk: 9 * gib, RAM: 2 * gib}: "of memory",
 	} {
-		found := Unfit(o, Place{Facts: o.Facts, Room: free})
+		found := CheckTarget(o, TargetInfo{Facts: o.Facts, Free: free})
 		if (len(found) > 0) != (want != "") || want != "" && !strings.Contains(found[0].What, want) {
 			t.Errorf("with %+v: found %v, want %q", free, found, want)
 		}

@@ -43,7 +43,7 @@ func outcomeOf(op *cluster.Operation) Outcome {
 // longer exists.
 func (src *Source) Confirm(ctx context.Context, op *cluster.Operation) (now *cluster.Operation, err error) {
 	_, err = retryUntilKnown(ctx, func() (Outcome, error) {
-		now, _, err = src.Ledger.Read(ctx, op.ID)
+		now, _, err = src.Coordinator.Read(ctx, op.ID)
 		if errors.Is(err, cluster.ErrNotFound) {
 			now, err = nil, nil
 		}
@@ -54,7 +54,7 @@ func (src *Source) Confirm(ctx context.Context, op *cluster.Operation) (now *clu
 
 func (src *Source) outcome(ctx context.Context, operation string) (Outcome, error) {
 	return retryUntilKnown(ctx, func() (Outcome, error) {
-		op, _, err := src.Ledger.Read(ctx, operation)
+		op, _, err := src.Coordinator.Read(ctx, operation)
 		if err != nil {
 			return Undecided, err
 		}
@@ -65,24 +65,24 @@ func (src *Source) outcome(ctx context.Context, operation string) (Outcome, erro
 // Resolve ends a migration that failed with cause. It requests an abort and rolls back, or rolls forward if the commit
 // came first. It returns cause after a rollback, and nil if the container runs on the target.
 func (src *Source) Resolve(ctx context.Context, op *cluster.Operation, spec runtime.Spec, cause error) error {
-	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return src.Ledger.Abort(ctx, op.ID, cause.Error()) })
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return src.Coordinator.Abort(ctx, op.ID, cause.Error()) })
 	if err != nil {
 		return errors.Join(cause, err) // shutting down: the container stays frozen for the next agent
 	}
 	if outcome == Committed {
 		src.Log.Info("migration was committed before it failed", "container", op.Container, "error", cause)
-		if err := src.Hook.at(PointSourceRollForward, op.ID); err != nil {
+		if err := src.Hook.at(FailpointSourceRollForward, op.ID); err != nil {
 			return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 		}
 		return src.rollForward(ctx, op)
 	}
-	if err := src.Hook.at(PointSourceRollback, op.ID); err != nil {
+	if err := src.Hook.at(FailpointSourceRollback, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
 	if err := src.rollBack(ctx, op, spec, errors.Is(cause, runtime.ErrBroken)); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
-	if err := src.Hook.at(PointSourceRolledBack, op.ID); err != nil {
+	if err := src.Hook.at(FailpointSourceRolledBack, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, errors.Join(cause, err))
 	}
 	return cause
@@ -114,34 +114,34 @@ func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec run
 			return err
 		}
 	}
-	_, ct, err := src.Ledger.Read(ctx, op.ID)
+	_, ct, err := src.Coordinator.Read(ctx, op.ID)
 	switch {
 	case err != nil:
 		return err
 	case alive && ct.Lost != "": // a previous agent started it and died before reporting that
-		return src.Ledger.Restarted(ctx, op.ID, true)
+		return src.Coordinator.Restarted(ctx, op.ID, true)
 	case alive || ct.Desired != cluster.WantRunning:
 		return nil
 	}
-	lost := cluster.Alive(op.Mode) // other modes stop the container anyway
+	lost := cluster.IsLiveMode(op.Mode) // other modes stop the container anyway
 	if lost {
-		if err := src.Ledger.Restarted(ctx, op.ID, false); err != nil {
+		if err := src.Coordinator.Restarted(ctx, op.ID, false); err != nil {
 			return err
 		}
 	}
-	if err := src.Hook.at(PointSourceLost, op.ID); err != nil {
+	if err := src.Hook.at(FailpointSourceLost, op.ID); err != nil {
 		return err
 	}
 	if err := errors.Join(src.Host.Kill(ctx, op.Container), src.Host.Start(ctx, spec)); err != nil {
 		return fmt.Errorf("failed to start container %d from disk: %w", op.Container, err)
 	}
-	if err := src.Hook.at(PointSourceRestarted, op.ID); err != nil {
+	if err := src.Hook.at(FailpointSourceRestarted, op.ID); err != nil {
 		return err
 	}
 	if !lost {
 		return nil
 	}
-	return src.Ledger.Restarted(ctx, op.ID, true)
+	return src.Coordinator.Restarted(ctx, op.ID, true)
 }
 
 // thaw thaws the container and reports whether it is running and undamaged.
@@ -164,17 +164,17 @@ func (src *Source) thaw(ctx context.Context, spec runtime.Spec) (bool, error) {
 // Recover takes over an outgoing migration that a previous agent left in any state. It waits for that agent's CRIU,
 // requests an abort, and rolls back or forward according to the outcome.
 func (src *Source) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
-	if err := src.Hook.at(PointSourceRecover, op.ID); err != nil {
+	if err := src.Hook.at(FailpointSourceRecover, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
-	if err := src.Host.Settle(ctx, src.imagesOf(op.ID)); err != nil {
+	if err := src.Host.WaitForCRIU(ctx, src.imagesOf(op.ID)); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
-	if err := src.Hook.at(PointSourceSettled, op.ID); err != nil {
+	if err := src.Hook.at(FailpointSourceSettled, op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}
 	defer src.Disk.RemoveAll(src.imagesOf(op.ID))
-	_, ct, err := src.Ledger.Read(ctx, op.ID)
+	_, ct, err := src.Coordinator.Read(ctx, op.ID)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err)
 	}

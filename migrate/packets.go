@@ -10,18 +10,18 @@ import (
 
 // PacketBuffer is an optional part of SourceHost. It buffers the packets that arrive for a container during the
 // downtime.
-type Holder interface {
-	Hold(s runtime.Spec) (runtime.Held, error)
+type PacketBuffer interface {
+	Hold(s runtime.Spec) (runtime.BufferedPackets, error)
 }
 
 // PacketReplayer is an optional part of TargetHost. It delivers buffered packets to the resumed container.
-type Replayer interface {
+type PacketReplayer interface {
 	Replay(s runtime.Spec, packets [][]byte) error
 }
 
 // bufferPackets starts to buffer packets. Without it, senders would have to wait for their retransmission timers.
 func (m *outgoing) bufferPackets() {
-	h, ok := m.Host.(Holder)
+	h, ok := m.Host.(PacketBuffer)
 	if !ok {
 		return
 	}
@@ -85,7 +85,7 @@ func (a *incoming) replay() {
 		if err == nil {
 			packets, err = splitPackets(body)
 		}
-		if r, ok := a.Host.(Replayer); ok && err == nil {
+		if r, ok := a.Host.(PacketReplayer); ok && err == nil {
 			err = r.Replay(a.spec, packets)
 		}
 		if err != nil {

@@ -15,7 +15,7 @@ type packets [][]byte
 func (f packets) Take() [][]byte { return f }
 func (f packets) Close()         {}
 
-func (a *agent) Hold(runtime.Spec) (runtime.Held, error) {
+func (a *agent) Hold(runtime.Spec) (runtime.BufferedPackets, error) {
 	defer a.enter()()
 	if !a.here().frozen {
 		a.w.t.Error("packets are buffered for a running container")

@@ -11,32 +11,32 @@ import (
 )
 
 // PageSource replies to page requests from the memory of the source's frozen copy. memory.PageSource implements it.
-type Answerer interface {
+type PageSource interface {
 	Reply(request []byte) ([]byte, error)
 }
 
 // LazyMemory is the memory of a copy that runs before all of its pages have arrived. memory.Lazy implements it.
-type Lacking interface {
+type LazyMemory interface {
 	// Deliver applies a reply of the source. Abort reports that no more replies will come; processes that wait for a
 	// page stay blocked.
-	Take(answer []byte) error
-	Lose(err error)
+	Deliver(answer []byte) error
+	Abort(err error)
 	// Resend repeats all unanswered requests.
 	Resend()
 	// Err returns why the memory cannot be completed, or nil.
 	Err() error
 	// FetchAll fetches the remaining pages. After it returns nil, the copy no longer depends on the source.
-	Rest(ctx context.Context) error
+	FetchAll(ctx context.Context) error
 	// Close releases the processes. They must have exited, unless FetchAll has returned nil.
 	Close() error
 }
 
 // PageFetcher fetches the memory of a post-copy migration.
-type Bringer interface {
+type PageFetcher interface {
 	// Begin listens in the images directory for restored processes and fetches their pages with request. Unchanged
 	// pages come from store. Begin calls fail once if fetching cannot continue; the caller must then kill the processes
 	// before anything else.
-	Begin(images string, store PageStore, ask func(request []byte), fail func(error)) (Lacking, error)
+	Begin(images string, store PageStore, ask func(request []byte), fail func(error)) (LazyMemory, error)
 	// Release frees a PageFetcher whose copy was never restored. It is idempotent.
 	Release() error
 }
@@ -57,7 +57,7 @@ func (m *outgoing) startPostCopy() error {
 	if m.precopy != nil {
 		send = m.precopy.send
 	}
-	pages, err := m.Answers(send, pids)
+	pages, err := m.NewPageSource(send, pids)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (m *outgoing) startPostCopy() error {
 	return nil
 }
 
-func replyToRequest(s *wire.Stream, pages Answerer, request []byte) error {
+func replyToRequest(s *wire.Stream, pages PageSource, request []byte) error {
 	reply, err := pages.Reply(request)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (a *incoming) restoreLazily(ctx context.Context) (err error) {
 		return err
 	}
 	a.source.Store(a.s)
-	a.s.Divert(msgPages, a.lazy.Take, a.disconnected)
+	a.s.Divert(msgPages, a.lazy.Deliver, a.disconnected)
 	a.acceptReconnects()
 	return a.Host.RestoreLazily(ctx, a.spec, a.images)
 }
@@ -120,13 +120,13 @@ func (a *incoming) finishPostCopy(ctx context.Context) error {
 	if a.lazy == nil {
 		return nil
 	}
-	if err := a.Hook.at(PointTargetPostCopy, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetPostCopy, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.fetchAll(ctx); err != nil {
 		return err
 	}
-	if err := a.Hook.at(PointTargetComplete, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetComplete, a.op.ID); err != nil {
 		return err
 	}
 	_ = a.s.Send(msgComplete, struct{}{}) // a source that misses this reconnects and asks
@@ -135,7 +135,7 @@ func (a *incoming) finishPostCopy(ctx context.Context) error {
 
 func (a *incoming) fetchAll(ctx context.Context) error {
 	started := time.Now()
-	err := a.lazy.Rest(ctx)
+	err := a.lazy.FetchAll(ctx)
 	if a.refuseReconnects(); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (a *incoming) abandon(ctx context.Context, why error) error {
 		return nil
 	}
 	a.refuseReconnects()
-	a.lazy.Lose(why)
+	a.lazy.Abort(why)
 	if err := a.kill(ctx, true); err != nil {
 		return fmt.Errorf("failed to kill a container with incomplete memory: %w", err)
 	}

@@ -31,14 +31,14 @@ func (failingHost) RestoreLazily(_ context.Context, _ runtime.Spec, images strin
 }
 
 // lostMemory never becomes complete.
-type lostMemory struct{ Lacking }
+type lostMemory struct{ LazyMemory }
 
-func (lostMemory) Lose(error) {}
+func (lostMemory) Abort(error) {}
 
 // failingFetcher exposes the fail callback of Begin.
 type failingFetcher struct{ fail func(error) }
 
-func (l *failingFetcher) Begin(_ string, _ PageStore, _ func([]byte), fail func(error)) (Lacking, error) {
+func (l *failingFetcher) Begin(_ string, _ PageStore, _ func([]byte), fail func(error)) (LazyMemory, error) {
 	l.fail = fail
 	return lostMemory{}, nil
 }

@@ -180,7 +180,7 @@ func (a *incoming) receiveMemory(body []byte, limit *budget) error {
 	if err := json.Unmarshal(body, &msg); err != nil {
 		return fmt.Errorf("failed to decode a message from %s: %w", a.peer, err)
 	}
-	if err := a.Hook.at(PointTargetMemory, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetMemory, a.op.ID); err != nil {
 		return err
 	}
 	if a.Memory == nil || !a.prepared() {

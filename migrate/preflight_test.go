@@ -18,8 +18,8 @@ func (a *agent) Databases(int) ([]runtime.Process, error) {
 func TestDatabaseOpenedAfterPreflightAborts(t *testing.T) {
 	ctx := testContext(t)
 	r := newRun(t, cluster.ModeLive)
-	r.hook = func(at Point, _ string) error {
-		if at == PointSourceFreeze {
+	r.hook = func(at Failpoint, _ string) error {
+		if at == FailpointSourceFreeze {
 			r.blockers = []runtime.Process{{PID: 7, Name: "app", Databases: []runtime.Database{{Path: "/srv/late"}}}}
 		}
 		return nil
@@ -37,7 +37,7 @@ func TestDatabaseOpenedAfterPreflightAborts(t *testing.T) {
 type rootless struct{ *agent }
 
 func (rootless) Root(context.Context, runtime.Spec) (string, error) {
-	return "", runtime.Unable("its mounts were changed")
+	return "", runtime.UnsupportedError("its mounts were changed")
 }
 
 // Source.Before is not called for a container that cannot be migrated.
@@ -51,7 +51,7 @@ func TestBeforeRunsOnlyAfterPreflight(t *testing.T) {
 		src, announced := r.source(r.agents["a"]), false
 		src.Before = func(context.Context, *cluster.Operation) error { announced = true; return nil }
 		blocked(r, src)
-		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Board.begin(operation)}
+		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Progress.begin(operation)}
 		err := m.preflight(t.Context())
 		if announced != (name == "") || (err == nil) != (name == "") || err != nil && !strings.Contains(err.Error(), name) {
 			t.Errorf("%q: announced: %v, %v", name, announced, err)
@@ -75,7 +75,7 @@ func TestPreflightWaitsForStartingService(t *testing.T) {
 	src := r.source(r.agents["a"])
 	src.Host = &busyHost{agent: r.agents["a"]}
 	synctest.Test(t, func(t *testing.T) {
-		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Board.begin(operation)}
+		m := &outgoing{Source: src, op: r.op(), spec: spec(), live: true, progress: src.Progress.begin(operation)}
 		if err := m.preflight(context.Background()); err != nil {
 			t.Errorf("the migration was refused: %v", err)
 		}

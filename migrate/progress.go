@@ -10,7 +10,7 @@ import (
 
 // ProgressTracker records the progress of this host's outgoing migrations, in memory only. A nil ProgressTracker
 // records nothing.
-type Board struct {
+type ProgressTracker struct {
 	mu  sync.Mutex
 	ops map[string]*progress
 }
@@ -25,7 +25,7 @@ type progress struct {
 const maxStages = 64
 
 // begin starts to track an operation.
-func (b *Board) begin(operation string) *progress {
+func (b *ProgressTracker) begin(operation string) *progress {
 	t := &progress{}
 	if b == nil {
 		return t
@@ -40,7 +40,7 @@ func (b *Board) begin(operation string) *progress {
 }
 
 // Progress returns the progress of an operation. It has no stages unless this host is the source.
-func (b *Board) Progress(operation string) cluster.Progress {
+func (b *ProgressTracker) Progress(operation string) cluster.Progress {
 	p := cluster.Progress{Stages: []cluster.Stage{}}
 	if b == nil {
 		return p
@@ -57,7 +57,7 @@ func (b *Board) Progress(operation string) cluster.Progress {
 }
 
 // prune drops operations that have left the replicated state.
-func (b *Board) prune(known func(operation string) bool) {
+func (b *ProgressTracker) prune(known func(operation string) bool) {
 	if b == nil {
 		return
 	}

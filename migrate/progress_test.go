@@ -45,7 +45,7 @@ func TestProgress(t *testing.T) {
 
 // The number of stages is limited, however often they repeat.
 func TestProgressIsBounded(t *testing.T) {
-	var none *Board
+	var none *ProgressTracker
 	track := none.begin("x")
 	for i := range 1000 {
 		track.stage(0, "stage %d", i)

@@ -23,14 +23,14 @@ const reconnectTimeout = 30 * time.Second
 
 // servePages serves the frozen copy's memory over new connections until the target needs no more. Pages is nil after an
 // agent restart.
-func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages Answerer) {
+func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages PageSource) {
 	if op.Mode != cluster.ModePostCopy || op.Final() {
 		return
 	}
 	if pages == nil {
 		pids, _ := src.Host.PIDs(op.Container) // if they have exited, the first reply tells the target
 		var err error
-		if pages, err = src.Answers(memory.NewSender(), pids); err != nil {
+		if pages, err = src.NewPageSource(memory.NewSender(), pids); err != nil {
 			src.Log.Error("failed to read the memory of the source's copy", "container", op.Container, "error", err)
 			return
 		}
@@ -59,7 +59,7 @@ func (src *Source) servePages(ctx context.Context, op *cluster.Operation, pages 
 
 // servePagesOnce serves pages over one new connection and reports whether the target accepted it. It returns nil if the
 // target needs no more pages.
-func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pages Answerer) (reached bool, err error) {
+func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pages PageSource) (reached bool, err error) {
 	conn, err := src.Dial(ctx, op.To)
 	if err != nil {
 		return false, &wire.ConnError{What: "failed to reach host " + op.To, Err: err}
@@ -67,8 +67,8 @@ func (src *Source) servePagesOnce(ctx context.Context, op *cluster.Operation, pa
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	if c, ok := conn.(Hurrier); ok {
-		c.Hurry()
+	if c, ok := conn.(Unthrottler); ok {
+		c.Unthrottle()
 	}
 	s := wire.New(conn)
 	if err := s.Send(msgReconnect, reconnectMsg{Version, op.ID}); err != nil {
@@ -135,7 +135,7 @@ func (a *incoming) requestPages(request []byte) { _ = a.source.Load().SendRaw(ms
 func (a *incoming) disconnected(err error) {
 	var lost *wire.ConnError
 	if !a.committing.Load() || !errors.As(err, &lost) {
-		a.lazy.Lose(err)
+		a.lazy.Abort(err)
 	}
 }
 
@@ -172,7 +172,7 @@ func (t *Target) reconnect(conn io.Closer, s *wire.Stream, body []byte, peer str
 			err = s.Decode(k, body, msgPages, nil, peer)
 		}
 		if err == nil {
-			err = a.lazy.Take(body)
+			err = a.lazy.Deliver(body)
 		}
 		if err != nil {
 			a.disconnected(err)

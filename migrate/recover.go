@@ -16,25 +16,25 @@ import (
 // If the migration is aborted, Recover removes the copy. If it is committed, Recover resumes a held copy, or else
 // restores a checkpoint that has never run, or else starts the container from disk and reports the restart.
 func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
-	if err := t.Hook.at(PointTargetRecover, op.ID); err != nil {
+	if err := t.Hook.at(FailpointTargetRecover, op.ID); err != nil {
 		return err
 	}
-	if err := t.Host.Settle(ctx, t.imagesOf(op.ID)); err != nil {
+	if err := t.Host.WaitForCRIU(ctx, t.imagesOf(op.ID)); err != nil {
 		return err
 	}
 	spec.Generation = op.Generation + 1
 	a := &incoming{Target: t, op: op, spec: spec, images: t.imagesOf(op.ID), clock: newStopwatch()}
-	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return t.Ledger.Abort(ctx, op.ID, "the migration failed on the target") })
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return t.Coordinator.Abort(ctx, op.ID, "the migration failed on the target") })
 	if err != nil {
 		return err
 	}
-	if err := t.Hook.at(PointTargetSettled, op.ID); err != nil {
+	if err := t.Hook.at(FailpointTargetSettled, op.ID); err != nil {
 		return err
 	}
 	if outcome != Committed {
 		return a.discard(ctx)
 	}
-	now, ct, err := t.Ledger.Read(ctx, op.ID)
+	now, ct, err := t.Coordinator.Read(ctx, op.ID)
 	if err != nil {
 		return err
 	}
@@ -43,12 +43,12 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	if err != nil {
 		return err
 	}
-	if err := t.Hook.at(PointTargetRecovered, op.ID); err != nil {
+	if err := t.Hook.at(FailpointTargetRecovered, op.ID); err != nil {
 		return err
 	}
 	if !now.Final() {
 		result := cluster.MoveResult{From: op.From, To: op.To, Mode: op.Mode, TotalMS: milliseconds(a.clock.total()), Restarted: restarted}
-		if err := t.Ledger.Finish(ctx, op.ID, result); err != nil {
+		if err := t.Coordinator.Finish(ctx, op.ID, result); err != nil {
 			return err
 		}
 	}
@@ -90,9 +90,9 @@ func (a *incoming) ensureRunning(ctx context.Context) (restarted bool, err error
 	if err := a.Host.Kill(ctx, a.spec.ID); err != nil {
 		return false, err
 	}
-	lost := ok && cluster.Alive(a.op.Mode)
+	lost := ok && cluster.IsLiveMode(a.op.Mode)
 	if lost { // report first: if this agent dies, the next one only sees a running container
-		if err := a.Ledger.Restarted(ctx, a.op.ID, false); err != nil {
+		if err := a.Coordinator.Restarted(ctx, a.op.ID, false); err != nil {
 			return false, err
 		}
 	}
@@ -121,7 +121,7 @@ func (a *incoming) restoreCommitted(ctx context.Context) (held bool, err error) 
 			return true, nil
 		}
 		a.Log.Warn("failed to restore a committed checkpoint", "container", a.spec.ID, "error", err)
-		if errors.Is(err, runtime.ErrLetGo) {
+		if errors.Is(err, runtime.ErrCopyRan) {
 			if err := a.recordResuming(); err != nil { // the copy may have run; never restore these images again
 				return false, errors.Join(err, a.Disk.RemoveAll(a.images))
 			}
@@ -133,7 +133,7 @@ func (a *incoming) restoreCommitted(ctx context.Context) (held bool, err error) 
 
 // restoreAgain kills any earlier copy, and restores and holds a new one.
 func (a *incoming) restoreAgain(ctx context.Context) error {
-	if err := a.Hook.at(PointTargetRetry, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetRetry, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.Host.Kill(ctx, a.spec.ID); err != nil {

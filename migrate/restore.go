@@ -17,7 +17,7 @@ type Filler interface {
 	// Fill writes those pages into the processes. It calls ending when only a few MiB are left.
 	Fill(ctx context.Context, images string, pids []int, ending func() error) error
 	// Complete reports whether a copy that was restored from these images has all of its memory.
-	Whole(images string) (bool, error)
+	Complete(images string) (bool, error)
 }
 
 // restore restores and holds the copy. It retries once, because CRIU occasionally loses a race with systemd's inotify
@@ -27,7 +27,7 @@ func (a *incoming) restore(ctx context.Context) error {
 		return err
 	}
 	err := a.restoreOnce(ctx, true)
-	if err == nil || ctx.Err() != nil || a.postCopy() || errors.Is(err, runtime.ErrLetGo) ||
+	if err == nil || ctx.Err() != nil || a.postCopy() || errors.Is(err, runtime.ErrCopyRan) ||
 		errors.Is(err, runtime.ErrFilesChanged) {
 		return err
 	}
@@ -74,7 +74,7 @@ func (a *incoming) fillMost(ctx context.Context) error {
 	filled := startBackground(func() error {
 		return a.fill(ctx, func() error {
 			ending <- struct{}{}
-			return a.Hook.at(PointTargetFilling, a.op.ID)
+			return a.Hook.at(FailpointTargetFilling, a.op.ID)
 		})
 	})
 	select {
@@ -88,7 +88,7 @@ func (a *incoming) fillMost(ctx context.Context) error {
 
 // fill writes memory into the processes while CRIU finishes the restore.
 func (a *incoming) fill(ctx context.Context, ending func() error) error {
-	if err := a.Hook.at(PointTargetFill, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetFill, a.op.ID); err != nil {
 		return err
 	}
 	pids, err := a.Host.PIDs(a.spec.ID)
@@ -106,5 +106,5 @@ func (a *incoming) memoryComplete() (bool, error) {
 	if a.Fill == nil {
 		return true, nil
 	}
-	return a.Fill.Whole(a.images)
+	return a.Fill.Complete(a.images)
 }

@@ -9,7 +9,7 @@ import (
 // syncShared flushes the container's writes to shared storage. The target's copy must see them, and a late write-back
 // must not overwrite what that copy writes.
 func (m *outgoing) syncShared() error {
-	for _, f := range m.spec.Folders {
+	for _, f := range m.spec.Mounts {
 		if !f.Shared || f.ReadOnly {
 			continue
 		}

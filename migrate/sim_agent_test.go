@@ -19,7 +19,7 @@ type simAgent struct {
 	cancel  context.CancelFunc
 	dead    bool
 	stalled time.Time // it is stalled until then
-	mover   *Mover
+	mover   *Manager
 	changed chan struct{}
 	asked   map[string]int
 
@@ -38,20 +38,20 @@ func (h *simHost) start() {
 	a := &simAgent{h: h, changed: make(chan struct{}), poked: make(chan struct{}, 1), asked: map[string]int{}}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	h.agent = a
-	disk, log, coordinator := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterLedger{Host: h.name, Cluster: a}
+	disk, log, coordinator := agentDisk{a}, slog.New(slog.DiscardHandler), &ClusterCoordinator{Host: h.name, Cluster: a}
 	source := &Source{
-		Host: kernel{a, "source: "}, Ledger: coordinator, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir, Log: log, Dial: a.dial,
+		Host: kernel{a, "source: "}, Coordinator: coordinator, Copy: kernel{a, "source: "}, Disk: disk, Dir: simDir, Log: log, Dial: a.dial,
 		Spec: func(*cluster.Container) (runtime.Spec, error) { return spec(), nil },
 	}
 	target := &Target{
-		Name: h.name, Host: kernel{a, "target: "}, Ledger: coordinator, Copy: kernel{a, "target: "}, Fill: kernel{a, "target: "}, Disk: disk, Dir: simDir, Log: log,
+		Name: h.name, Host: kernel{a, "target: "}, Coordinator: coordinator, Copy: kernel{a, "target: "}, Fill: kernel{a, "target: "}, Disk: disk, Dir: simDir, Log: log,
 		Spec: func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
 			return spec(), a.Idle(ctx, ct.ID)
 		},
 	}
-	source.Answers = func(*memory.Sender, []int) (Answerer, error) { return simPageSource{kernel{a, "source: "}}, nil }
-	target.Lazy = kernel{a, "target: "}.lazy
-	a.mover = NewMover(a, source, target)
+	source.NewPageSource = func(*memory.Sender, []int) (PageSource, error) { return simPageSource{kernel{a, "source: "}}, nil }
+	target.NewPageFetcher = kernel{a, "target: "}.lazy
+	a.mover = NewManager(a, source, target)
 	go func() { _ = a.mover.Run(a.ctx) }()
 	go a.reconcile()
 }
@@ -148,7 +148,7 @@ func (a *simAgent) ask(ctx context.Context, what string, f func() (any, error)) 
 	}
 }
 
-func (a *simAgent) Apply(ctx context.Context, c cluster.Command) (any, error) {
+func (a *simAgent) Commit(ctx context.Context, c cluster.Command) (any, error) {
 	return a.ask(ctx, fmt.Sprintf("%T %v", c, commandOf(c)), func() (any, error) {
 		s := a.h.s
 		next, v, err := s.state().Apply(c)
@@ -193,7 +193,7 @@ func (a *simAgent) Changed() <-chan struct{} { return a.changed }
 
 func (a *simAgent) RestartDue(int) bool { return false }
 
-func (a *simAgent) Poke(int) {
+func (a *simAgent) Enqueue(int) {
 	select {
 	case a.poked <- struct{}{}:
 	default:
@@ -308,7 +308,7 @@ func (a *simAgent) recordApplied(ct *cluster.Container) error {
 }
 
 func (a *simAgent) report(ctx context.Context, ct *cluster.Container, state cluster.ContainerState) (*cluster.Container, error) {
-	v, err := a.Apply(ctx, cluster.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: state})
+	v, err := a.Commit(ctx, cluster.ReportContainer{ID: ctid, Host: a.h.name, Generation: ct.Generation, State: state})
 	if errors.Is(err, cluster.ErrStale) {
 		return nil, nil
 	}

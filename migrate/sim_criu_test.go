@@ -219,7 +219,7 @@ func (k kernel) Fill(_ context.Context, images string, _ []int, ending func() er
 	return k.Join(images)
 }
 
-func (k kernel) Whole(images string) (whole bool, err error) {
+func (k kernel) Complete(images string) (whole bool, err error) {
 	err = k.do("whole?", func(h *simHost) error { whole = h.disk.names[unfilled(images)] == nil; return nil })
 	return whole, err
 }
@@ -282,7 +282,7 @@ func (k kernel) wait(c *simCRIU, answer func() error) error {
 	}
 }
 
-func (k kernel) Settle(ctx context.Context, images string) error {
+func (k kernel) WaitForCRIU(ctx context.Context, images string) error {
 	h := k.a.h
 	for {
 		h.s.mu.Lock()

@@ -171,7 +171,7 @@ func (k kernel) Databases(int) ([]runtime.Process, error) { return nil, nil }
 
 func (k kernel) Footprint(int) (runtime.Footprint, error) { return runtime.Footprint{}, nil }
 
-func (k kernel) Outsiders(int) ([]runtime.Process, error) { return nil, nil }
+func (k kernel) ExecProcesses(int) ([]runtime.Process, error) { return nil, nil }
 
 func (k kernel) PIDs(int) ([]int, error) { return []int{1}, nil }
 
@@ -284,7 +284,7 @@ func (k kernel) Destroy(ctx context.Context, id int) error {
 	return k.do("remove the layer", func(h *simHost) error { h.layer = nil; return nil })
 }
 
-func (k kernel) Blame(_ int, err error) error { return err }
+func (k kernel) ClassifyDiskFull(_ int, err error) error { return err }
 
 func (k kernel) PrepareRestore(context.Context, runtime.Spec, string) error {
 	return k.do("prepare restore", func(h *simHost) error {

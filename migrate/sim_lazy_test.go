@@ -43,18 +43,18 @@ const (
 	simTimeout  = time.Minute
 )
 
-func (k kernel) lazy(int) (Bringer, error) { return simPageFetcher{k}, nil }
+func (k kernel) lazy(int) (PageFetcher, error) { return simPageFetcher{k}, nil }
 
 type simPageFetcher struct{ k kernel }
 
-func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (Lacking, error) {
+func (b simPageFetcher) Begin(images string, _ PageStore, ask func([]byte), fail func(error)) (LazyMemory, error) {
 	l := &simLazyMemory{kernel: b.k, images: images, ask: ask, fail: fail, answers: make(chan []byte, 100), lost: make(chan struct{})}
 	return l, b.k.Split(images)
 }
 
 func (simPageFetcher) Release() error { return nil }
 
-func (l *simLazyMemory) Take(answer []byte) error {
+func (l *simLazyMemory) Deliver(answer []byte) error {
 	l.answers <- answer
 	return nil
 }
@@ -68,7 +68,7 @@ func (l *simLazyMemory) Resend() {
 	}
 }
 
-func (l *simLazyMemory) Lose(err error) {
+func (l *simLazyMemory) Abort(err error) {
 	l.mu.Lock()
 	first := l.failed == nil && !l.complete
 	if first {
@@ -93,7 +93,7 @@ func (l *simLazyMemory) waits(open bool) {
 	l.open = open
 }
 
-func (l *simLazyMemory) Rest(ctx context.Context) error {
+func (l *simLazyMemory) FetchAll(ctx context.Context) error {
 	for range simRequests {
 		l.waits(true)
 		l.ask(nil)
@@ -102,7 +102,7 @@ func (l *simLazyMemory) Rest(ctx context.Context) error {
 		case answer = <-l.answers:
 			l.waits(false)
 		case <-time.After(simTimeout):
-			l.Lose(errTimeout)
+			l.Abort(errTimeout)
 			return errTimeout
 		case <-l.lost:
 			return l.Err()

@@ -12,19 +12,19 @@ import (
 
 // SnapshotStore is an optional part of SourceHost and TargetHost. It keeps a container's snapshots and suspended memory
 // in one directory. Nothing else writes there while a migration holds the container's lock.
-type Keeper interface {
-	// Saved returns the path of the directory, which may not exist.
-	Saved(id int) string
-	MakeSaved(id int) (string, error)
+type SnapshotStore interface {
+	// SavedDir returns the path of the directory, which may not exist.
+	SavedDir(id int) string
+	CreateSavedDir(id int) (string, error)
 }
 
 // sendSnapshots sends the container's snapshots and suspended memory, if it has any.
 func (m *outgoing) sendSnapshots(ctx context.Context) error {
-	k, ok := m.Host.(Keeper)
+	k, ok := m.Host.(SnapshotStore)
 	if !ok {
 		return nil
 	}
-	dir := k.Saved(m.spec.ID)
+	dir := k.SavedDir(m.spec.ID)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -46,11 +46,11 @@ func (m *outgoing) sendSnapshots(ctx context.Context) error {
 
 // receiveSnapshots receives what sendSnapshots sends.
 func (a *incoming) receiveSnapshots(ctx context.Context) error {
-	k, ok := a.Host.(Keeper)
+	k, ok := a.Host.(SnapshotStore)
 	if !ok {
 		return errors.New("this host cannot store snapshots")
 	}
-	dir, err := k.MakeSaved(a.spec.ID)
+	dir, err := k.CreateSavedDir(a.spec.ID)
 	if err != nil {
 		return err
 	}

@@ -19,24 +19,24 @@ import (
 
 // Source runs migrations away from this host.
 type Source struct {
-	Host   SourceHost
-	Ledger Coordinator
-	Copy   Copier
-	Disk   Disk
-	Dir    string // on Disk; checkpoints are in Dir/<operation>
-	Hook   Hook
-	Log    *slog.Logger
-	Memory func() Memory // returns a reader for one migration; nil disables pre-copy
+	Host        SourceHost
+	Coordinator Coordinator
+	Copy        Copier
+	Disk        Disk
+	Dir         string // on Disk; checkpoints are in Dir/<operation>
+	Hook        Hook
+	Log         *slog.Logger
+	Memory      func() Memory // returns a reader for one migration; nil disables pre-copy
 	// CacheMemory stores the memory that round reads, up to limit bytes. Nil disables the memory cache.
-	KeepMemory func(container int, limit int64, round func(memory.Visit) error) (KeptMemory, error)
+	CacheMemory func(container int, limit int64, round func(memory.Visit) error) (CachedMemory, error)
 	// NewPageSource serves post-copy pages from the frozen processes pids. Nil disables post-copy.
-	Answers func(send *memory.Sender, pids []int) (Answerer, error)
-	Dial    func(ctx context.Context, host string) (io.ReadWriteCloser, error)
-	Shelf   *Shelf // nil disables caching
+	NewPageSource func(send *memory.Sender, pids []int) (PageSource, error)
+	Dial          func(ctx context.Context, host string) (io.ReadWriteCloser, error)
+	Cache         *LayerCache // nil disables caching
 	// Spec builds the runtime specification of a container.
 	Spec func(ct *cluster.Container) (runtime.Spec, error)
 	// Describe reports this host's properties and the container's requirements. If nil, the target checks nothing.
-	Offer func(id int, live bool) (Offer, error)
+	Describe func(id int, live bool) (SourceInfo, error)
 	// Before is called after the preflight. An error refuses the migration. It may be nil.
 	Before func(ctx context.Context, op *cluster.Operation) error
 	// EndSessions ends the processes that were started from outside, for a forced migration. If nil, they block it.
@@ -44,8 +44,8 @@ type Source struct {
 	// KeepsIdentity returns the predicate for a live migration to a host. Nil: no file keeps its identity.
 	KeepsIdentity func(target string) runtime.KeepsIdentity
 	// LastMigration returns the measurements of a container's last migration, or nil if there was none.
-	LastMove func(container int) *cluster.MoveResult
-	Board    *Board // may be nil
+	LastMigration func(container int) *cluster.MoveResult
+	Progress      *ProgressTracker // may be nil
 }
 
 // Disk passes repeat while the container runs, until one sends less than smallDelta.
@@ -71,17 +71,17 @@ type outgoing struct {
 	images     string
 	root       string // path of the container's root
 	clock      *stopwatch
-	frozen     time.Time     // start of the freeze; zero before it
-	offset     time.Duration // the target's clock minus ours
-	packets    runtime.Held  // packets that arrive during the downtime; may be nil
-	precopy    *precopy      // nil without pre-copy
-	pageSource Answerer      // nil until post-copy starts
-	cached     KeptMemory    // for the layer cache; may be nil
+	frozen     time.Time               // start of the freeze; zero before it
+	offset     time.Duration           // the target's clock minus ours
+	packets    runtime.BufferedPackets // packets that arrive during the downtime; may be nil
+	precopy    *precopy                // nil without pre-copy
+	pageSource PageSource              // nil until post-copy starts
+	cached     CachedMemory            // for the layer cache; may be nil
 
 	sameDevices bool // the target has confirmed that files keep their device numbers
 
 	progress  *progress
-	need      runtime.Need // as sent to the target
+	need      runtime.Requirements // as sent to the target
 	predicted prediction
 	deadline  deadline
 	oom       *oomWatch
@@ -95,7 +95,7 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	if err != nil {
 		return src.Resolve(ctx, op, spec, err)
 	}
-	if cluster.Alive(op.Mode) && !st.Running {
+	if cluster.IsLiveMode(op.Mode) && !st.Running {
 		return src.Resolve(ctx, op, spec, fmt.Errorf("cannot migrate container %d live: it is not running", op.Container))
 	}
 	broken, err := src.Host.Broken(spec.ID)
@@ -107,8 +107,8 @@ func (src *Source) Run(ctx context.Context, op *cluster.Operation, spec runtime.
 	}
 	m := &outgoing{
 		Source: src, op: op, spec: spec, clock: newStopwatch(), images: src.imagesOf(op.ID),
-		running: st.Running, live: st.Running && cluster.Alive(op.Mode), postCopy: st.Running && op.Mode == cluster.ModePostCopy,
-		progress: src.Board.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
+		running: st.Running, live: st.Running && cluster.IsLiveMode(op.Mode), postCopy: st.Running && op.Mode == cluster.ModePostCopy,
+		progress: src.Progress.begin(op.ID), oom: watchOOM(src.Host, spec.ID),
 	}
 	defer m.cleanUp(ctx)
 	stop := context.AfterFunc(ctx, m.disconnect)
@@ -151,7 +151,7 @@ func (m *outgoing) cleanUp(ctx context.Context) {
 	}
 	dropCached(m.cached)
 	m.closeDisks()
-	err := m.Host.Settle(ctx, m.images)
+	err := m.Host.WaitForCRIU(ctx, m.images)
 	if err == nil {
 		err = m.Disk.RemoveAll(m.images)
 	}
@@ -163,20 +163,20 @@ func (m *outgoing) cleanUp(ctx context.Context) {
 // runUntilAllowed runs the stages up to the permission to commit. Any failure in them causes a rollback.
 func (m *outgoing) runUntilAllowed(ctx context.Context) error {
 	steps := []struct {
-		point Point
+		point Failpoint
 		name  string
 		do    func(context.Context) error
 	}{
-		{PointSourcePreflight, "preflight", m.preflight},
+		{FailpointSourcePreflight, "preflight", m.preflight},
 		{"", "", m.copyDisks}, // retries, and has its own failpoints
-		{PointSourcePrepare, "prepare", m.prepare},
-		{PointSourceMemory, "memory", m.copyMemory},
+		{FailpointSourcePrepare, "prepare", m.prepare},
+		{FailpointSourceMemory, "memory", m.copyMemory},
 		{"", "catch-up", m.catchUp},
-		{PointSourcePredict, "", m.predict},
-		{PointSourceFreeze, "freeze", m.freeze},
-		{PointSourceFrozen, "dump", m.checkpoint},
-		{PointSourceAssert, "assert", m.assertFrozen},
-		{PointSourceAllow, "", m.allow},
+		{FailpointSourcePredict, "", m.predict},
+		{FailpointSourceFreeze, "freeze", m.freeze},
+		{FailpointSourceFrozen, "dump", m.checkpoint},
+		{FailpointSourceAssert, "assert", m.assertFrozen},
+		{FailpointSourceAllow, "", m.allow},
 	}
 	for _, step := range steps {
 		if step.point != "" {
@@ -234,7 +234,7 @@ func (m *outgoing) checkExecProcesses() error {
 	if !m.live {
 		return nil
 	}
-	found, err := m.Host.Outsiders(m.spec.ID)
+	found, err := m.Host.ExecProcesses(m.spec.ID)
 	if err == nil && len(found) > 0 {
 		err = fmt.Errorf("%w: %s", ErrRefused, preflight.ForeignProcess(found[0]))
 	}
@@ -266,7 +266,7 @@ func (m *outgoing) recheck() error {
 	if err != nil {
 		return err
 	}
-	blockers := preflight.Check(runtime.Scan{Processes: keeps.Filter(found, m.spec.Folders)})
+	blockers := preflight.Check(runtime.Scan{Processes: keeps.Filter(found, m.spec.Mounts)})
 	if blockers = append(blockers, preflight.CheckMemory(footprint, m.postCopy)...); len(blockers) > 0 {
 		return fmt.Errorf("%w: %s", ErrRefused, blockers[0])
 	}
@@ -362,7 +362,7 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 		}
 	}()
 	rechecked := startBackground(m.recheck) // it reads every descriptor, which must not delay the layer's last pass
-	err := errors.Join(m.checkExecProcesses(), m.Hook.at(PointSourceDelta, m.op.ID))
+	err := errors.Join(m.checkExecProcesses(), m.Hook.at(FailpointSourceDelta, m.op.ID))
 	if err == nil {
 		err = m.lastPass(passCtx)
 	}
@@ -390,7 +390,7 @@ func (m *outgoing) checkpoint(ctx context.Context) error {
 			return errors.Join(err, dumpErr)
 		}
 	}
-	err = m.Hook.at(PointSourceImages, m.op.ID)
+	err = m.Hook.at(FailpointSourceImages, m.op.ID)
 	if err == nil && m.live {
 		err = sendImages(m.s, m.Disk, m.images)
 	}
@@ -418,7 +418,7 @@ func (m *outgoing) lastStage() string {
 
 // dump writes the checkpoint of a live container. It closes complete when the images are written.
 func (m *outgoing) dump(complete chan struct{}) error {
-	if err := m.Hook.at(PointSourceDump, m.op.ID); err != nil {
+	if err := m.Hook.at(FailpointSourceDump, m.op.ID); err != nil {
 		return err
 	}
 	if !m.live {
@@ -463,7 +463,7 @@ func (m *outgoing) allow(context.Context) error {
 func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("restore")
 	m.progress.stage(0, "running on %s, cleaning up", m.op.To)
-	if err := m.Hook.at(PointSourceResumed, m.op.ID); err != nil {
+	if err := m.Hook.at(FailpointSourceResumed, m.op.ID); err != nil {
 		return fmt.Errorf("%w: %w", ErrRecoveryNeeded, err) // the target may still need memory
 	}
 	incomplete := m.waitPostCopy(ctx)
@@ -478,7 +478,7 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 		m.Log.Error("failed to kill the source's copy", "container", id, "error", err)
 	}
 	traffic := m.traffic()
-	if err := m.Hook.at(PointSourceEnd, m.op.ID); err != nil {
+	if err := m.Hook.at(FailpointSourceEnd, m.op.ID); err != nil {
 		return err
 	}
 	var done finishedMsg
@@ -489,23 +489,23 @@ func (m *outgoing) finish(ctx context.Context, resumed resumedMsg) error {
 	m.clock.lap("clean-up")
 	result := m.result(resumed)
 	result.Traffic, result.OOMKills = traffic, kills+done.OOMKills
-	if err := m.Hook.at(PointSourceFinish, m.op.ID); err != nil {
+	if err := m.Hook.at(FailpointSourceFinish, m.op.ID); err != nil {
 		return err
 	}
-	if err := m.Ledger.Finish(ctx, m.op.ID, result); err != nil {
+	if err := m.Coordinator.Finish(ctx, m.op.ID, result); err != nil {
 		return err
 	}
-	return m.Hook.at(PointSourceFinished, m.op.ID)
+	return m.Hook.at(FailpointSourceFinished, m.op.ID)
 }
 
 // TrafficCounter is an optional part of SourceHost. It reports the traffic of a container's network interfaces.
-type Counter interface {
+type TrafficCounter interface {
 	Traffic(id int) (runtime.Traffic, error)
 }
 
 // traffic returns the container's traffic on this host. The target's counters start at zero.
 func (m *outgoing) traffic() cluster.Traffic {
-	h, ok := m.Host.(Counter)
+	h, ok := m.Host.(TrafficCounter)
 	if !ok {
 		return cluster.Traffic{}
 	}

@@ -17,29 +17,29 @@ import (
 
 // Target runs migrations to this host.
 type Target struct {
-	Name   string // of this host
-	Host   TargetHost
-	Ledger Coordinator
-	Copy   Copier
+	Name        string // of this host
+	Host        TargetHost
+	Coordinator Coordinator
+	Copy        Copier
 	// Memory opens the page store in an images directory. The store calls charge before it uses disk space, and stops
 	// if charge fails.
 	Memory func(images string, charge func(bytes int64) error) (PageStore, error)
 	Fill   Filler // if nil, CRIU restores all memory
 	// NewPageFetcher prepares for post-copy while the container still runs on the source. Nil disables post-copy.
-	Lazy  func(container int) (Bringer, error)
-	Disk  Disk
-	Dir   string // on Disk; holds checkpoints and journals
-	Hook  Hook
-	Log   *slog.Logger
-	Shelf *Shelf // nil disables caching
+	NewPageFetcher func(container int) (PageFetcher, error)
+	Disk           Disk
+	Dir            string // on Disk; holds checkpoints and journals
+	Hook           Hook
+	Log            *slog.Logger
+	Cache          *LayerCache // nil disables caching
 	// Spec builds the runtime specification of a container and fetches its template if necessary.
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
 	// Record stores the ownership record of a container before its layer arrives. It may be nil.
 	Record func(ct *cluster.Container) error
 	// Check returns what blocks the migration to this host. It may be nil.
-	Unfit func(ctx context.Context, ct *cluster.Container, o Offer) []Blocker
+	Check func(ctx context.Context, ct *cluster.Container, o SourceInfo) []Blocker
 	// FetchSize returns the size in bytes of the template that Spec must fetch, or 0. It may be nil.
-	Fetching func(ct *cluster.Container) int64
+	FetchSize func(ct *cluster.Container) int64
 
 	lazyCopies lazyCopies
 }
@@ -55,15 +55,15 @@ type incoming struct {
 	disks       DiskReceiver                // nil if not open
 	copied      bool                        // the last pass has arrived
 	pages       PageStore                   // nil until memory arrives
-	fetcher     Bringer                     // post-copy only
-	lazy        Lacking                     // post-copy only; set by the restore
+	fetcher     PageFetcher                 // post-copy only
+	lazy        LazyMemory                  // post-copy only; set by the restore
 	source      atomic.Pointer[wire.Stream] // the stream for page requests
 	reconnected io.Closer                   // the latest reconnection, or nil; guarded by lazyCopies.mu
 	committing  atomic.Bool                 // set just before the commit is requested
 	// Post-copy ends with all memory fetched (complete) or with the copy killed (dead).
 	complete, dead  bool
 	killLock        chan struct{} // serializes kill and guards dead; waiting on a mutex would stall synctest
-	cached          KeptMemory    // from the layer cache; nil once pages has taken it over
+	cached          CachedMemory  // from the layer cache; nil once pages has taken it over
 	journal         journal
 	clock           *stopwatch
 	commitRequested bool // the commit was requested
@@ -104,7 +104,7 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 	defer a.closePages()
 	defer a.closePostCopy()
 	if err := a.receive(ctx); err != nil {
-		err = a.Host.Blame(a.spec.ID, err)
+		err = a.Host.ClassifyDiskFull(a.spec.ID, err)
 		_, _ = a.root.wait(), a.filled.wait() // do not remove what is still being set up
 		err = errors.Join(err, a.salvage(ctx), a.abandon(ctx, err))
 		a.sendError(conn, err)
@@ -154,8 +154,8 @@ func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim fu
 	if err != nil {
 		return err
 	}
-	if a.Unfit != nil && hello.Source != nil {
-		if found := a.Unfit(ctx, ct, *hello.Source); len(found) > 0 {
+	if a.Check != nil && hello.Source != nil {
+		if found := a.Check(ctx, ct, *hello.Source); len(found) > 0 {
 			return fmt.Errorf("%w: %s", ErrRefused, found[0])
 		}
 	}
@@ -167,7 +167,7 @@ func (a *incoming) hello(ctx context.Context, k wire.Kind, body []byte, claim fu
 
 // readOperation reads an operation and checks that it is a running migration from the peer to this host.
 func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Operation, *cluster.Container, error) {
-	op, ct, err := a.Ledger.Read(ctx, id)
+	op, ct, err := a.Coordinator.Read(ctx, id)
 	if err != nil {
 		return nil, nil, fmt.Errorf("failed to read the migration's record: %w", err)
 	}
@@ -179,13 +179,13 @@ func (a *incoming) readOperation(ctx context.Context, id string) (*cluster.Opera
 
 // setUp removes leftovers, takes the container's layer from the cache, and tells the source to start.
 func (a *incoming) setUp(ctx context.Context, hello helloMsg, op *cluster.Operation, ct *cluster.Container) (err error) {
-	if err := a.Hook.at(PointTargetHello, op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetHello, op.ID); err != nil {
 		return err
 	}
 	a.op, a.images = op, a.imagesOf(op.ID)
 	a.running = ct.Desired == cluster.WantRunning
-	if a.Fetching != nil {
-		if size := a.Fetching(ct); size > 0 {
+	if a.FetchSize != nil {
+		if size := a.FetchSize(ct); size > 0 {
 			if err := a.s.Send(msgFetch, fetchMsg{size}); err != nil {
 				return err
 			}
@@ -210,7 +210,7 @@ func (a *incoming) setUp(ctx context.Context, hello helloMsg, op *cluster.Operat
 	if a.disks, err = a.Copy.Write(a.spec, op.Volumes, hello.Disks); err != nil {
 		return err
 	}
-	if err := a.Hook.at(PointTargetCleared, op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetCleared, op.ID); err != nil {
 		return err
 	}
 	// The parent directory is private. CRIU reads the images as the container's root user, which can reach this
@@ -245,7 +245,7 @@ func (a *incoming) receive(ctx context.Context) error {
 		case msgPrepare:
 			err = a.prepare(ctx)
 		case msgImage:
-			if err = a.Hook.at(PointTargetImages, a.op.ID); err == nil {
+			if err = a.Hook.at(FailpointTargetImages, a.op.ID); err == nil {
 				err = receiveImage(a.s, a.Disk, a.images, body, &limit)
 			}
 		case msgRestore:
@@ -266,7 +266,7 @@ func (a *incoming) prepare(ctx context.Context) error {
 	if a.prepared() {
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgPrepare)
 	}
-	if err := a.Hook.at(PointTargetPrepare, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetPrepare, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.Host.PrepareRestore(ctx, a.spec, a.images); err != nil {
@@ -274,7 +274,7 @@ func (a *incoming) prepare(ctx context.Context) error {
 	}
 	if a.postCopy() {
 		var err error
-		if a.fetcher, err = a.Lazy(a.spec.ID); err != nil {
+		if a.fetcher, err = a.NewPageFetcher(a.spec.ID); err != nil {
 			return err
 		}
 	}
@@ -291,7 +291,7 @@ func (a *incoming) prepare(ctx context.Context) error {
 	if err := next.write(a.Disk, a.nextJournal()); err != nil {
 		return err
 	}
-	if err := a.Hook.at(PointTargetPrepared, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetPrepared, a.op.ID); err != nil {
 		return err
 	}
 	return a.sendPrepared()
@@ -308,7 +308,7 @@ func (a *incoming) takeOver(ctx context.Context) error {
 	if !a.copied {
 		return fmt.Errorf("host %s sent unexpected message %d", a.peer, msgRestore)
 	}
-	if err := a.Hook.at(PointTargetRestore, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetRestore, a.op.ID); err != nil {
 		return err
 	}
 	if !a.prepared() {
@@ -319,7 +319,7 @@ func (a *incoming) takeOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("restore")
-	if err := a.Hook.at(PointTargetHeld, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetHeld, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.s.Expect(msgAllow, nil, a.peer); err != nil {
@@ -330,7 +330,7 @@ func (a *incoming) takeOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("sync")
-	if err := a.Hook.at(PointTargetSynced, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetSynced, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.commit(ctx); err != nil {
@@ -346,7 +346,7 @@ func (a *incoming) takeOver(ctx context.Context) error {
 		return err
 	}
 	a.clock.lap("resume")
-	if err := a.Hook.at(PointTargetResumed, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetResumed, a.op.ID); err != nil {
 		return err
 	}
 	return a.finish(ctx, resumed)
@@ -354,7 +354,7 @@ func (a *incoming) takeOver(ctx context.Context) error {
 
 // commit makes this host the container's owner. After the first attempt only the coordinator knows the outcome.
 func (a *incoming) commit(ctx context.Context) error {
-	if err := a.Hook.at(PointTargetCommit, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetCommit, a.op.ID); err != nil {
 		return err
 	}
 	if a.filled.ended() { // a failure can still be rolled back
@@ -367,7 +367,7 @@ func (a *incoming) commit(ctx context.Context) error {
 		return a.lazy.Err()
 	}
 	a.commitRequested = true
-	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return a.Ledger.Commit(ctx, a.op.ID) })
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return a.Coordinator.Commit(ctx, a.op.ID) })
 	if err != nil {
 		return err
 	}
@@ -375,7 +375,7 @@ func (a *incoming) commit(ctx context.Context) error {
 		return errors.New("the migration was aborted before the commit")
 	}
 	a.committed = true
-	return a.Hook.at(PointTargetCommitted, a.op.ID)
+	return a.Hook.at(FailpointTargetCommitted, a.op.ID)
 }
 
 // resume resumes or starts the committed copy. It returns the time at which the downtime ended.
@@ -385,7 +385,7 @@ func (a *incoming) resume(ctx context.Context) (resumed time.Time, err error) {
 		if err := a.recordResuming(); err != nil {
 			return resumed, err
 		}
-		if err := a.Hook.at(PointTargetResuming, a.op.ID); err != nil {
+		if err := a.Hook.at(FailpointTargetResuming, a.op.ID); err != nil {
 			return resumed, err
 		}
 		return resumed, a.Host.Resume(ctx, a.spec, opened)
@@ -413,7 +413,7 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 	if sendErr == nil && a.journal.Stage == stageResuming {
 		a.replay()
 	}
-	if err := a.Hook.at(PointTargetReported, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetReported, a.op.ID); err != nil {
 		return err
 	}
 	if err := a.finishPostCopy(ctx); err != nil {
@@ -424,10 +424,10 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 	}
 	if sendErr != nil || !a.finishedBySource(ctx) {
 		result := cluster.MoveResult{From: a.op.From, To: a.op.To, Mode: a.op.Mode, TotalMS: milliseconds(a.clock.total()), Phases: a.clock.phases()}
-		if err := a.Ledger.Finish(ctx, a.op.ID, result); err != nil {
+		if err := a.Coordinator.Finish(ctx, a.op.ID, result); err != nil {
 			return err
 		}
-		if err := a.Hook.at(PointTargetFinished, a.op.ID); err != nil {
+		if err := a.Hook.at(FailpointTargetFinished, a.op.ID); err != nil {
 			return err
 		}
 	}
@@ -437,7 +437,7 @@ func (a *incoming) finish(ctx context.Context, resumed time.Time) error {
 // finishedBySource waits for the source to disconnect and reports whether it has finished the operation.
 func (a *incoming) finishedBySource(ctx context.Context) bool {
 	_, _, _ = a.s.Receive() // returns when the connection closes
-	op, _, err := a.Ledger.Read(ctx, a.op.ID)
+	op, _, err := a.Coordinator.Read(ctx, a.op.ID)
 	return err == nil && op.Final()
 }
 
@@ -452,7 +452,7 @@ func (a *incoming) sync() error {
 // rollBack removes the copy of a failed migration. It caches the layer if possible, because the source may try again.
 func (a *incoming) rollBack(ctx context.Context) error {
 	return a.tearDown(ctx, func(ctx context.Context) error {
-		kept, err := a.Shelf.put(ctx, a.spec.ID, a.op.Volumes, nil)
+		kept, err := a.Cache.put(ctx, a.spec.ID, a.op.Volumes, nil)
 		if kept {
 			return err
 		}
@@ -468,13 +468,13 @@ func (a *incoming) discard(ctx context.Context) error {
 func (a *incoming) tearDown(ctx context.Context, remove func(context.Context) error) error {
 	ctx = context.WithoutCancel(ctx)
 	a.closeDisks()
-	if err := a.Hook.at(PointTargetDiscard, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetDiscard, a.op.ID); err != nil {
 		return err
 	}
-	if err := errors.Join(a.Host.Settle(ctx, a.images), remove(ctx)); err != nil {
+	if err := errors.Join(a.Host.WaitForCRIU(ctx, a.images), remove(ctx)); err != nil {
 		return fmt.Errorf("failed to remove the copy of an aborted migration: %w", err)
 	}
-	if err := a.Hook.at(PointTargetDiscarded, a.op.ID); err != nil {
+	if err := a.Hook.at(FailpointTargetDiscarded, a.op.ID); err != nil {
 		return err
 	}
 	return a.cleanUp(a.op.ID)

@@ -17,34 +17,34 @@ const Version = 3
 type Blocker = cluster.Blocker
 
 // SourceInfo describes the source host and the container that it wants to send.
-type Offer struct {
-	Version  int           `json:"version"`
-	Host     string        `json:"host"`
-	Live     bool          `json:"live"`
-	PostCopy bool          `json:"post_copy,omitempty"`
-	Facts    runtime.Facts `json:"facts"`
-	Need     runtime.Need  `json:"need"`
+type SourceInfo struct {
+	Version  int                  `json:"version"`
+	Host     string               `json:"host"`
+	Live     bool                 `json:"live"`
+	PostCopy bool                 `json:"post_copy,omitempty"`
+	Facts    runtime.Facts        `json:"facts"`
+	Need     runtime.Requirements `json:"need"`
 }
 
 // TargetInfo describes the target host with respect to one container.
-type Place struct {
-	Host     string
-	Facts    runtime.Facts
-	Room     runtime.Room
-	Claims   int64  // bytes that the layer and the volumes reserve, regardless of their contents
-	Apart    bool   // containers and checkpoints are on different disks
-	Memory   int64  // free bytes for checkpoints, if SeparateDisk is set
-	Network  string // a network problem that blocks the migration, or ""
-	Identity string // why files cannot keep their device and inode numbers, or ""
-	Template string // why the template is unavailable, or ""
+type TargetInfo struct {
+	Host            string
+	Facts           runtime.Facts
+	Free            runtime.Capacity
+	Reserved        int64  // bytes that the layer and the volumes reserve, regardless of their contents
+	SeparateDisk    bool   // containers and checkpoints are on different disks
+	CheckpointSpace int64  // free bytes for checkpoints, if SeparateDisk is set
+	Network         string // a network problem that blocks the migration, or ""
+	Identity        string // why files cannot keep their device and inode numbers, or ""
+	Template        string // why the template is unavailable, or ""
 }
 
 // WithoutCached returns p as it would be after the given layers were evicted. The cache must never block a migration.
-func (p Place) Without(kept ...Kept) Place {
+func (p TargetInfo) WithoutCached(kept ...CachedLayer) TargetInfo {
 	for _, k := range kept {
-		p.Room.Disk += k.Disk
-		if p.Apart {
-			p.Room.Disk, p.Memory = p.Room.Disk-k.Memory, p.Memory+k.Memory
+		p.Free.Disk += k.Disk
+		if p.SeparateDisk {
+			p.Free.Disk, p.CheckpointSpace = p.Free.Disk-k.Memory, p.CheckpointSpace+k.Memory
 		}
 	}
 	return p
@@ -55,7 +55,7 @@ const oldestCRIU = 40200
 
 // CheckTarget returns everything that blocks the migration to a target, with remedies. It runs before anything is
 // copied or frozen.
-func Unfit(o Offer, p Place) []Blocker {
+func CheckTarget(o SourceInfo, p TargetInfo) []Blocker {
 	var out []Blocker
 	add := func(remedy, format string, args ...any) {
 		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy})
@@ -69,9 +69,9 @@ func Unfit(o Offer, p Place) []Blocker {
 	if p.Network != "" {
 		add("run 'vzcluster doctor' there, or choose another host", "on %s, %s", p.Host, p.Network)
 	}
-	o.Need.Disk = max(o.Need.Disk, p.Claims+o.Need.Saved)
-	if p.Room.Disk < o.Need.Disk {
-		add("free disk space there, or choose another host", "the container needs %s of disk space and %s has %s free", cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Room.Disk))
+	o.Need.Disk = max(o.Need.Disk, p.Reserved+o.Need.Saved)
+	if p.Free.Disk < o.Need.Disk {
+		add("free disk space there, or choose another host", "the container needs %s of disk space and %s has %s free", cluster.Bytes(o.Need.Disk), p.Host, cluster.Bytes(p.Free.Disk))
 	}
 	for _, lacks := range kernelLacks(o.Need, p.Facts) {
 		add("load its module there (modprobe), or choose another host", "the container has %s, for which the kernel of %s has no driver", lacks, p.Host)
@@ -83,14 +83,14 @@ func Unfit(o Offer, p Place) []Blocker {
 		add("choose another host, or migrate the container with --offline", "%s", p.Identity)
 	}
 	checkpoint := o.Need.RAM + o.Need.Memory.Shared // it holds a shared page once for each process
-	if p.Apart && p.Memory < checkpoint {
-		add("free disk space there, or choose another host", "the checkpoint needs %s and %s has %s free in its data directory", cluster.Bytes(checkpoint), p.Host, cluster.Bytes(p.Memory))
+	if p.SeparateDisk && p.CheckpointSpace < checkpoint {
+		add("free disk space there, or choose another host", "the checkpoint needs %s and %s has %s free in its data directory", cluster.Bytes(checkpoint), p.Host, cluster.Bytes(p.CheckpointSpace))
 	}
-	if need := o.Need.Disk + checkpoint; !p.Apart && p.Room.Disk >= o.Need.Disk && p.Room.Disk < need {
-		add("free disk space there, or choose another host", "the container and its checkpoint need %s of disk space and %s has %s free", cluster.Bytes(need), p.Host, cluster.Bytes(p.Room.Disk))
+	if need := o.Need.Disk + checkpoint; !p.SeparateDisk && p.Free.Disk >= o.Need.Disk && p.Free.Disk < need {
+		add("free disk space there, or choose another host", "the container and its checkpoint need %s of disk space and %s has %s free", cluster.Bytes(need), p.Host, cluster.Bytes(p.Free.Disk))
 	}
-	if ram := o.Need.RAM + o.Need.Memory.Restored(o.PostCopy) - o.Need.Memory.Used; p.Room.RAM < ram {
-		add("free memory there, or choose another host", "the container needs %s of memory and %s has %s free", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Room.RAM))
+	if ram := o.Need.RAM + o.Need.Memory.Restored(o.PostCopy) - o.Need.Memory.Used; p.Free.RAM < ram {
+		add("free memory there, or choose another host", "the container needs %s of memory and %s has %s free", cluster.Bytes(ram), p.Host, cluster.Bytes(p.Free.RAM))
 	}
 	if o.PostCopy && len(preflight.CheckMemory(o.Need.Memory, false)) == 0 { // otherwise the preflight reports it
 		out = append(out, preflight.CheckMemory(o.Need.Memory, true)...)
@@ -103,7 +103,7 @@ func Unfit(o Offer, p Place) []Blocker {
 
 // kernelLacks returns the container's devices and file systems that a kernel does not support, even with loadable
 // modules.
-func kernelLacks(need runtime.Need, kernel runtime.Facts) []string {
+func kernelLacks(need runtime.Requirements, kernel runtime.Facts) []string {
 	var out []string
 	for _, d := range need.Devices {
 		if len(kernel.Devices) > 0 && len(without(d.Are, kernel.Devices)) == len(d.Are) {
@@ -119,7 +119,7 @@ func kernelLacks(need runtime.Need, kernel runtime.Facts) []string {
 }
 
 // checkCompatible checks what two hosts must have in common for a live migration.
-func checkCompatible(o Offer, p Place) []Blocker {
+func checkCompatible(o SourceInfo, p TargetInfo) []Blocker {
 	var out []Blocker
 	add := func(remedy, format string, args ...any) {
 		out = append(out, cluster.Blocker{What: fmt.Sprintf(format, args...), Remedy: remedy + ", or migrate the container with --offline"})

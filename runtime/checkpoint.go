@@ -78,7 +78,7 @@ type Checkpointer interface {
 	// WaitForCRIU stops it if neither follows.
 	Ready(images string, pid int) error
 	// WaitForCRIU waits until no Dump or Restore uses these images, including one that a dead agent started.
-	Settle(ctx context.Context, images string) error
+	WaitForCRIU(ctx context.Context, images string) error
 	// Warm probes the kernel's features in advance, so that no migration waits for that.
 	Warm(ctx context.Context) error
 	// Version returns CRIU's version as 10000*major + 100*minor + patch, or an error if CRIU is unusable.
@@ -95,7 +95,7 @@ type ProcessScanner interface {
 	Scan(init int, pids []int) (Scan, error)
 	// ExecProcesses returns the processes that were started from outside, which a checkpoint would silently lose. It is
 	// fast, and the processes may be frozen.
-	Outsiders(init int, pids []int) []Process
+	ExecProcesses(init int, pids []int) []Process
 	// Databases returns those of the processes that have an SQLite database open, with only PID, Name, Unit and
 	// Databases set. The processes may be frozen.
 	Databases(init int, pids []int) []Process
@@ -115,7 +115,7 @@ type ProcessScanner interface {
 // and similar calls return EINTR.
 type Waits interface {
 	// Record records the timed waits of running processes. Call it just before each freeze, and Frozen just after it.
-	Note(pids []int)
+	Record(pids []int)
 	Frozen()
 	// Save stores the record with a checkpoint, for Restore.
 	Save(images string) error
@@ -183,7 +183,7 @@ type Mount struct {
 
 // ErrCopyRan marks a restore whose processes were not frozen at its end. They may have changed their files, so the
 // images must not be restored again.
-var ErrLetGo = errors.New("the copy may have run for a moment")
+var ErrCopyRan = errors.New("the copy may have run for a moment")
 
 // ErrFilesChanged is part of the error of a restore after which a path in the container does not refer to the same file as
 // before. The restore must not be repeated on these files.

@@ -26,14 +26,14 @@ const (
 )
 
 // Location returns the kind of mount that holds the database in a container with these mounts.
-func (d Database) Location(folders []Folder) Location {
-	i := slices.IndexFunc(folders, func(f Folder) bool { return f.Path == d.Mount })
+func (d Database) Location(mounts []DirMount) Location {
+	i := slices.IndexFunc(mounts, func(m DirMount) bool { return m.Path == d.Mount })
 	switch {
 	case d.Mount == "/":
 		return InRoot
 	case i < 0:
 		return InOtherMount
-	case folders[i].Moves():
+	case mounts[i].IsLocalVolume():
 		return InVolume
 	}
 	return InBindMount
@@ -47,11 +47,11 @@ type KeepsIdentity func(Location) bool
 func CheckpointKeepsIdentity(l Location) bool { return l == InRoot || l == InVolume }
 
 // Filter returns a copy of the processes without the databases whose identity is kept.
-func (keeps KeepsIdentity) Filter(processes []Process, folders []Folder) []Process {
+func (keeps KeepsIdentity) Filter(processes []Process, mounts []DirMount) []Process {
 	out := slices.Clone(processes)
 	for i, p := range out {
 		out[i].Databases = slices.DeleteFunc(slices.Clone(p.Databases), func(d Database) bool {
-			return keeps != nil && keeps(d.Location(folders))
+			return keeps != nil && keeps(d.Location(mounts))
 		})
 	}
 	return out

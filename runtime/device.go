@@ -7,18 +7,18 @@ import (
 )
 
 // DeviceNode identifies a device of the host.
-type Node struct {
+type DeviceNode struct {
 	Block        bool
 	Major, Minor uint32
 }
 
 // FindDevice returns the device that a device file of this host refers to.
-func FindDevice(file string) (Node, error) {
+func FindDevice(file string) (DeviceNode, error) {
 	var st unix.Stat_t
 	err := unix.Stat(file, &st)
 	kind := st.Mode & unix.S_IFMT
 	if err != nil || kind != unix.S_IFCHR && kind != unix.S_IFBLK {
-		return Node{}, Unable(fmt.Sprintf("this host has no device %s; is the module of its driver loaded?", file))
+		return DeviceNode{}, UnsupportedError(fmt.Sprintf("this host has no device %s; is the module of its driver loaded?", file))
 	}
-	return Node{kind == unix.S_IFBLK, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev))}, nil
+	return DeviceNode{kind == unix.S_IFBLK, unix.Major(uint64(st.Rdev)), unix.Minor(uint64(st.Rdev))}, nil
 }

@@ -12,7 +12,7 @@ import (
 // IsDiskFull reports whether err was caused by a full disk. It also checks the text, because child processes report
 // errors only as text. It excludes the ENOSPC that the kernel returns for inotify watches, namespaces, keys and cgroups
 // without CPUs.
-func Full(err error) bool {
+func IsDiskFull(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -24,31 +24,31 @@ func Full(err error) bool {
 }
 
 // ErrContainerDiskFull marks a failure caused by the container's disk limit rather than by the host's disk.
-var ErrOwnDisk = errors.New("the container's disk is full (the host's is not); enlarge it with 'vzcluster set --disk', or delete files in the container")
+var ErrContainerDiskFull = errors.New("the container's disk is full (the host's is not); enlarge it with 'vzcluster set --disk', or delete files in the container")
 
 // ErrContainerInodes marks a failure caused by the container's limit on the number of files.
-var ErrOwnFiles = errors.New("the container's disk has no free inodes; delete files in the container, or enlarge the disk with 'vzcluster set --disk'")
+var ErrContainerInodes = errors.New("the container's disk has no free inodes; delete files in the container, or enlarge the disk with 'vzcluster set --disk'")
 
 // IsKilled reports whether err was caused by a child process getting SIGKILL, for example from the OOM killer.
-func Killed(err error) bool {
+func IsKilled(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "signal: "+unix.SIGKILL.String()) // errors from other hosts arrive as text
 }
 
 // Explain returns a message for the user about an error on the named host. It reduces the many forms of a full disk or
 // a killed program to one sentence each.
 func Explain(err error, host string) string {
-	if why := Unable(""); errors.As(err, &why) {
+	if why := UnsupportedError(""); errors.As(err, &why) {
 		return strings.Replace(string(why), "this host", host, 1)
 	}
-	for _, says := range []error{ErrOwnDisk, ErrOwnFiles, ErrBroken, ErrCutOff} {
+	for _, says := range []error{ErrContainerDiskFull, ErrContainerInodes, ErrBroken, ErrCutOff} {
 		if strings.Contains(err.Error(), says.Error()) { // errors from other hosts arrive as text
 			return says.Error()
 		}
 	}
 	switch {
-	case Full(err):
+	case IsDiskFull(err):
 		return fmt.Sprintf("no space is left on the disk of %s; free some and try again", host)
-	case Killed(err) && !strings.Contains(err.Error(), "got nothing done"): // the watchdog killed that one
+	case IsKilled(err) && !strings.Contains(err.Error(), "got nothing done"): // the watchdog killed that one
 		return fmt.Sprintf("a helper program was killed on %s, perhaps because the host ran out of memory; try again", host)
 	}
 	return err.Error()

@@ -22,7 +22,7 @@ func TestFull(t *testing.T) {
 		{errors.New("runc: unable to join session keyring: unable to create session key: disk quota exceeded"), false},
 		{unix.EIO, false},
 	} {
-		if got := Full(c.err); got != c.full {
+		if got := IsDiskFull(c.err); got != c.full {
 			t.Errorf("%v: %t", c.err, got)
 		}
 	}
@@ -30,16 +30,16 @@ func TestFull(t *testing.T) {
 
 func TestExplain(t *testing.T) {
 	full := fmt.Errorf("start it: %w", unix.ENOSPC)
-	own := fmt.Errorf("%w: %w", ErrOwnDisk, full)
+	own := fmt.Errorf("%w: %w", ErrContainerDiskFull, full)
 	for err, want := range map[error]string{
-		full:                                     "no space is left on the disk of host1; free some and try again",
-		fmt.Errorf("%w: %w", ErrOwnFiles, full):  ErrOwnFiles.Error(),
-		own:                                      ErrOwnDisk.Error(),
-		errors.New("host2 says: " + own.Error()): ErrOwnDisk.Error(),
+		full: "no space is left on the disk of host1; free some and try again",
+		fmt.Errorf("%w: %w", ErrContainerInodes, full): ErrContainerInodes.Error(),
+		own:                                      ErrContainerDiskFull.Error(),
+		errors.New("host2 says: " + own.Error()): ErrContainerDiskFull.Error(),
 		unix.EIO:                                 unix.EIO.Error(),
-		fmt.Errorf("start container 101: %w", Unable("this host has the CPUs 0-1, not 7")): "host1 has the CPUs 0-1, not 7",
-		fmt.Errorf("%w: listen to criu: connection reset by peer", ErrCutOff):              ErrCutOff.Error(),
-		errors.New("runc create: signal: killed: no log was written"):                      "a helper program was killed on host1, perhaps because the host ran out of memory; try again",
+		fmt.Errorf("start container 101: %w", UnsupportedError("this host has the CPUs 0-1, not 7")): "host1 has the CPUs 0-1, not 7",
+		fmt.Errorf("%w: listen to criu: connection reset by peer", ErrCutOff):                        ErrCutOff.Error(),
+		errors.New("runc create: signal: killed: no log was written"):                                "a helper program was killed on host1, perhaps because the host ran out of memory; try again",
 	} {
 		if got := Explain(err, "host1"); got != want || Explain(errors.New(got), "host2") != want {
 			t.Errorf("%v is explained as %q", err, got)

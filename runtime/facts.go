@@ -17,14 +17,14 @@ type Facts struct {
 }
 
 // Capacity is the disk space and memory that a host has free or that a container needs.
-type Room struct {
+type Capacity struct {
 	Disk int64 `json:"disk"` // bytes
 	RAM  int64 `json:"ram"`  // bytes
 }
 
 // Requirements describes what a container needs on the target of a migration.
-type Need struct {
-	Room
+type Requirements struct {
+	Capacity
 	Memory      Footprint `json:"memory,omitzero"`        // of a running container
 	Saved       int64     `json:"saved,omitempty"`        // bytes of Disk that are snapshots and suspended memory
 	Identity    *Identity `json:"identity,omitempty"`     // of a running container

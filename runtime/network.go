@@ -37,16 +37,16 @@ func Router(v4 bool) netip.Addr {
 }
 
 // Routes tells a host how to reach containers on other hosts.
-type Reach struct {
-	Overlays map[int][]Far // NICs on other hosts, by VNI
-	Hosts    []netip.Addr  // the other hosts, from which overlay frames are accepted
+type Routes struct {
+	Overlays map[int][]RemoteNIC // NICs on other hosts, by VNI
+	Hosts    []netip.Addr        // the other hosts, from which overlay frames are accepted
 	Forwards []Forward
 	Routed   []netip.Prefix // addresses that are resolved on the LAN unless they are local
-	Exits    []Exit
+	Exits    []Egress
 }
 
 // Egress is the source NAT of a network: the host masquerades what containers send to addresses outside of the pool.
-type Exit struct {
+type Egress struct {
 	VNI         int // overlay in which the host has the gateway address; 0: the LAN, if NAT is enabled
 	Pool        netip.Prefix
 	First, Last netip.Addr // the range that only containers use
@@ -54,7 +54,7 @@ type Exit struct {
 }
 
 // RemoteNIC is a NIC in an overlay on another host.
-type Far struct {
+type RemoteNIC struct {
 	ID, Index int
 	MAC       string
 	Addresses []netip.Addr
@@ -108,7 +108,7 @@ type HostNetwork interface {
 	// restores the shared rules. The caller must then call Change for each container, and SetRoutes.
 	Flushed(ctx context.Context) (bool, error)
 	// SetRoutes replaces the host's routes to containers (idempotent).
-	Reach(r Reach) error
+	SetRoutes(r Routes) error
 	// Traffic returns the traffic counters of a container.
 	Traffic(id int) (Traffic, error)
 }
@@ -140,15 +140,15 @@ type NetworkTransfer interface {
 	// Settings returns the sysctls that a container has changed in the network namespace of process pid. It reads
 	// hundreds of them and may be called while the container runs. SaveState returns the rest of the state.
 	Settings(pid int, nics []NIC) ([]byte, error)
-	Own(pid int, nics []NIC) (Own, error)
+	SaveState(pid int, nics []NIC) (NetworkState, error)
 	// Immovable lists the objects that RestoreState cannot recreate, such as "the interface wg0 (wireguard)".
 	Immovable(id, pid int) ([]string, error)
 	// RestoreState applies the state to a newly plugged namespace before the container runs. If the kernel refuses a
 	// part, that is an error with whole set, and is logged otherwise.
-	SetOwn(id, pid int, nics []NIC, own Own, whole bool) error
+	RestoreState(id, pid int, nics []NIC, own NetworkState, whole bool) error
 	// Hold buffers the frames for NICs whose ports are closed, including address queries, until the NICs are announced
 	// on another host.
-	Hold(nics []NIC) (Held, error)
+	Hold(nics []NIC) (BufferedPackets, error)
 	// Replay delivers buffered frames to a container whose ports are open.
 	Replay(id int, nics []NIC, frames [][]byte) error
 	// Ready explains why the NICs cannot be plugged in on this host, such as an address conflict, or returns "".
@@ -157,14 +157,14 @@ type NetworkTransfer interface {
 
 // NetworkState holds the network configuration that a container has made itself, in a format private to the Network
 // adapter. A nil field is unknown.
-type Own struct {
+type NetworkState struct {
 	Settings []byte // sysctls
 	Layout   []byte // interfaces, addresses, routing, and what iptables keeps outside of nftables
 	Firewall []byte // nftables
 }
 
 // BufferedPackets is a bounded buffer of the frames that arrive for a container during its downtime.
-type Held interface {
+type BufferedPackets interface {
 	// Take returns the frames that have arrived since the last call.
 	Take() [][]byte
 	Close()

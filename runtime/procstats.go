@@ -1,15 +1,15 @@
 package runtime
 
 // ProcFSType is the type of the file system that package procfs serves.
-const FiguresFS = "fuse.vzcluster"
+const ProcFSType = "fuse.vzcluster"
 
 // ProcStats holds the limits and usage of a container that its /proc shows.
-type Figures struct {
+type ProcStats struct {
 	CPUs      string    // allowed CPUs, such as "0-3,8"
 	CPUTimes  []CPUTime // one per allowed CPU
 	RAM, Swap Memory
 	Parts     map[string]int64 // bytes of RAM, by the field names of /proc/meminfo
-	Disks     []DiskUse        // only disks that the container has used
+	Disks     []DiskIO         // only disks that the container has used
 }
 
 // CPUTime is the time, in microseconds, that a container has used a CPU since it arrived on this host.
@@ -22,7 +22,7 @@ type CPUTime struct {
 type Memory struct{ Size, Used int64 }
 
 // DiskIO counts the I/O of a container on one disk since it arrived on this host.
-type DiskUse struct {
+type DiskIO struct {
 	Device        string // major:minor
 	Read, Written int64  // bytes
 	Reads, Writes int64  // operations

@@ -25,9 +25,9 @@ type Roots interface {
 	// MountOnHost mounts the root of a stopped container for users of the host, and returns the path (idempotent).
 	// Given the name and image of a snapshot, it mounts that snapshot read-only. Mount fails until UnmountOnHost is
 	// called.
-	Show(spec Spec, template, snapshot, image string) (string, error)
+	MountOnHost(spec Spec, template, snapshot, image string) (string, error)
 	// UnmountOnHost undoes MountOnHost (idempotent). It refuses a mount that is in use.
-	Hide(id int, snapshot string) error
+	UnmountOnHost(id int, snapshot string) error
 	// Remove unmounts and deletes the container's directory with its layer and snapshots (idempotent).
 	Remove(id int) error
 	// MoveOut unmounts everything of a container and renames its directory. Renaming it back, to any CTID, makes it

@@ -24,16 +24,16 @@ var (
 	ErrMoved      = errors.New("the container has migrated, and the command continues on its new host")
 	ErrLeft       = errors.New("the container migrated before the command started")
 	ErrInUse      = errors.New("another client is using it")
-	ErrAway       = errors.New("the client detached and may reattach") // as the cause of an Exec's context, it leaves the command running
+	ErrDetached   = errors.New("the client detached and may reattach") // as the cause of an Exec's context, it leaves the command running
 	ErrNoSession  = errors.New("the command has exited and its exit code was already read")
 	ErrBroken     = errors.New("an interrupted checkpoint has killed or damaged a process of the container")
 	ErrCutOff     = errors.New("criu was killed; a connection that was active at that moment may be lost")
 )
 
 // UnsupportedError is a message for the user about something that this host cannot do, although another host might.
-type Unable string
+type UnsupportedError string
 
-func (u Unable) Error() string { return string(u) }
+func (u UnsupportedError) Error() string { return string(u) }
 
 // UIDs is the number of host uids and gids that each container's user namespace spans.
 const UIDs = 65536
@@ -75,9 +75,9 @@ type Spec struct {
 	Identity *Identity
 	Limits   Limits
 	NICs     []NIC
-	Folders  []Folder // volumes and host directories
-	Devices  []string // paths of the allowed host devices, the same inside and outside
-	Nesting  bool     // it may run containers itself
+	Mounts   []DirMount // volumes and host directories
+	Devices  []string   // paths of the allowed host devices, the same inside and outside
+	Nesting  bool       // it may run containers itself
 	// Mounted, if not nil, is called during a boot after the root is mounted and before anything runs. An error aborts
 	// the boot.
 	Mounted func(ctx context.Context, root string) error `json:"-"`
@@ -109,7 +109,7 @@ func (s Spec) Hosts() string {
 }
 
 // DirMount is a volume or a host directory that is mounted in a container.
-type Folder struct {
+type DirMount struct {
 	Source   string // absolute path on the host, or the name of a local volume
 	Path     string // in the container
 	ReadOnly bool
@@ -120,13 +120,13 @@ type Folder struct {
 }
 
 // IsLocalVolume reports whether the source is a volume that the host stores and that migrates with the container.
-func (f Folder) Moves() bool { return !filepath.IsAbs(f.Source) }
+func (f DirMount) IsLocalVolume() bool { return !filepath.IsAbs(f.Source) }
 
 // Volumes is the directory of a host's volumes, next to the directories of its containers.
 const Volumes = "volumes"
 
 // MountPoint returns where Roots mounts the DirMount with the given index, next to the root.
-func FolderMount(root string, index int) string {
+func MountPoint(root string, index int) string {
 	return filepath.Join(filepath.Dir(root), "folders", strconv.Itoa(index))
 }
 
@@ -148,12 +148,12 @@ const (
 )
 
 // ExitReason tells why a container exited by itself. Empty means unknown.
-type End string
+type ExitReason string
 
 // The values of ExitReason.
 const (
-	Rebooted End = "rebooted" // it asked to be started again
-	Halted   End = "halted"   // it was powered off from inside
+	Rebooted ExitReason = "rebooted" // it asked to be started again
+	Halted   ExitReason = "halted"   // it was powered off from inside
 )
 
 // Images stores templates by digest as read-only trees with unshifted uids.
@@ -306,7 +306,7 @@ type Edits struct {
 }
 
 // ProcessInfo describes a process of a container as its host sees it.
-type Running struct {
+type ProcessInfo struct {
 	PID     int // on the host
 	Inside  int // in the container
 	State   string

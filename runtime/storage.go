@@ -108,7 +108,7 @@ type LayerCopy interface {
 	io.Closer
 }
 
-// Identity holds what decides the st_dev and st_ino of a container's files, besides the blocks of its images.
+// Identity holds what determines the st_dev and st_ino of a container's files, apart from the blocks of its images.
 type Identity struct {
 	Kernel   string            `json:"kernel"`            // boot id of the kernel that the container runs on
 	Template string            `json:"template"`          // identifies the numbering of the template's inodes

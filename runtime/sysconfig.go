@@ -9,7 +9,7 @@ const (
 )
 
 // SetSysconfig sets a variable in the content of a sysconfig file, which is a list of shell assignments.
-func Assign(content []byte, name, value string) []byte {
+func SetSysconfig(content []byte, name, value string) []byte {
 	var out strings.Builder
 	for line := range strings.Lines(string(content)) {
 		if !strings.HasPrefix(strings.TrimSpace(line), name+"=") {

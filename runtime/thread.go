@@ -30,7 +30,7 @@ func onThread(f func() error, done chan<- error) {
 
 // Async runs step in a goroutine. The returned function waits for it and returns its error; it may be called
 // repeatedly.
-func Beside(step func() error) (wait func() error) {
+func Async(step func() error) (wait func() error) {
 	done := make(chan error, 1)
 	go func() { done <- step() }()
 	return sync.OnceValue(func() error { return <-done })

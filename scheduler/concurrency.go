@@ -13,7 +13,7 @@ type ConcurrencyLimits struct {
 }
 
 // ConcurrencyLimits returns the limits for plans based on the snapshot.
-func (s Snapshot) Traffic() ConcurrencyLimits {
+func (s Snapshot) ConcurrencyLimits() ConcurrencyLimits {
 	t := ConcurrencyLimits{
 		Zone: map[string]string{}, Group: map[int]string{},
 		PerHost: s.Policy.MovesPerHost, HostRate: float64(s.Policy.HostMoveRate) / 8, Rate: float64(s.Policy.MoveRate) / 8,

@@ -120,7 +120,7 @@ func (c *consolidation) blocker(h HostView) string {
 	if !h.Alive {
 		return h.Name + " is down"
 	}
-	if h.Fresh && len(c.on[h.Name]) > 0 {
+	if h.RecentlyOpened && len(c.on[h.Name]) > 0 {
 		return h.Name + " was uncordoned or woken too recently"
 	}
 	for _, ct := range c.on[h.Name] {

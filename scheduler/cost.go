@@ -26,7 +26,7 @@ const defaultGain = 1.0
 
 // cost predicts the cost of a container's next migration from its last one.
 func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
-	last := s.Moves[c.ID]
+	last := s.LastMoves[c.ID]
 	cost := cluster.MoveCost{Assumed: last == nil}
 	rate, memory, dirty := float64(assumedRate), int64(0), 0.0
 	if last != nil && last.Bytes > 0 && last.TotalMS > last.DowntimeMS {
@@ -37,7 +37,7 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 	}
 	if c.State == cluster.Running {
 		memory = c.Limits.RAM
-		cost.DowntimeMS = Silence(last, 0) // growth is no reason not to try; it is measured before the freeze
+		cost.DowntimeMS = PredictDowntime(last, 0) // growth is no reason not to try; it is measured before the freeze
 		if last != nil && last.Memory > 0 {
 			memory, dirty = min(memory, last.Memory), last.DirtyRate
 		}
@@ -54,7 +54,7 @@ func (s Snapshot) cost(c cluster.Container) cluster.MoveCost {
 
 // PredictDowntime returns the expected downtime of a live migration in milliseconds. last is the previous migration or
 // nil, and memory is the container's current use in bytes.
-func Silence(last *cluster.MoveResult, memory int64) float64 {
+func PredictDowntime(last *cluster.MoveResult, memory int64) float64 {
 	perMiB := func(bytes int64) float64 { return float64(max(bytes, 0)>>20) * downtimePerMiB }
 	if last == nil || last.DowntimeMS == 0 {
 		return assumedDowntime + perMiB(memory)
@@ -93,12 +93,12 @@ func millis(ms float64) time.Duration {
 
 // cooldownBlocker returns a reason if the container was migrated within the cooldown, or "".
 func (s Snapshot) cooldownBlocker(c cluster.Container) string {
-	if s.Rest <= 0 || len(c.History) == 0 {
+	if s.Cooldown <= 0 || len(c.History) == 0 {
 		return ""
 	}
 	for _, e := range c.History {
-		if ago := s.Now.Sub(e.At); e.What == cluster.EventMoved && ago < s.Rest {
-			return fmt.Sprintf("it was migrated %s ago, within the cooldown of %s", ago.Round(time.Second), s.Rest)
+		if ago := s.Now.Sub(e.At); e.What == cluster.EventMoved && ago < s.Cooldown {
+			return fmt.Sprintf("it was migrated %s ago, within the cooldown of %s", ago.Round(time.Second), s.Cooldown)
 		}
 	}
 	return ""
@@ -106,8 +106,8 @@ func (s Snapshot) cooldownBlocker(c cluster.Container) string {
 
 // minGain returns the minimum net gain of a move.
 func (s Snapshot) minGain() float64 {
-	if s.Gain > 0 {
-		return s.Gain
+	if s.MinGain > 0 {
+		return s.MinGain
 	}
 	return defaultGain
 }

@@ -56,7 +56,7 @@ type groupTally struct {
 func noRules() *cluster.Rules { return &cluster.Rules{} }
 
 // NewModel returns a Model without containers. The seed breaks ties between hosts; with 0 they are ordered by name.
-func NewBoard(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model {
+func NewModel(hosts []*cluster.Host, policy cluster.Policy, seed uint64) *Model {
 	n := len(hosts)
 	m := &Model{
 		hosts: hosts, capacity: make([]cluster.Resources, n), free: make([]cluster.Resources, n), invCapacity: make([]inverse, n),
@@ -168,7 +168,7 @@ func (m *Model) Put(item, host int) {
 		m.use[host] += it.use
 		m.hostItems[host] = append(m.hostItems[host], int32(item))
 		it.host = int32(host)
-		it.Need.Cores = cluster.CoresBeside(it.cores, m.capacity[host].Cores)
+		it.Need.Cores = cluster.RequiredCores(it.cores, m.capacity[host].Cores)
 	})
 	if g := m.items[item].Rules.Group; g != "" {
 		m.recountGroup(g, host)
@@ -250,7 +250,7 @@ func (m *Model) zoneLimit(name string, host int) (limit int) {
 // groupAllows reports whether the limits of a container's group allow it on a host.
 func (m *Model) groupAllows(r *cluster.Rules, host int) bool {
 	g := m.groups[r.Group]
-	return r.Group == "" || g == nil || g.onHost[host].Takes(r.MaxPerHost) && g.inZone[m.zone[host]].Takes(r.MaxPerZone)
+	return r.Group == "" || g == nil || g.onHost[host].Allows(r.MaxPerHost) && g.inZone[m.zone[host]].Allows(r.MaxPerZone)
 }
 
 // eligibleHosts returns the hosts that satisfy the constraints, or nil for all hosts.
@@ -268,14 +268,14 @@ func (m *Model) eligibleHosts(r *cluster.Rules) []bool {
 	if ok == nil {
 		ok = make([]bool, len(m.hosts))
 		for i, h := range m.hosts {
-			ok[i] = r.Bars(h) == ""
+			ok[i] = r.HostViolation(h) == ""
 		}
 		m.allowed[key.String()] = ok
 	}
 	return ok
 }
 
-// Check returns why an unplaced item cannot go on a host, or "". It uses the same predicate as the state.
+// Check returns why an unplaced item cannot be placed on a host, or "". It uses the same predicate as the state.
 func (m *Model) Check(item, host int) string {
 	if m.unavailable[host] != "" {
 		return "is " + m.unavailable[host]
@@ -284,8 +284,8 @@ func (m *Model) Check(item, host int) string {
 	return cluster.Admit(m.candidate(it.Rules, host), it.Rules, it.Need)
 }
 
-func (m *Model) candidate(r *cluster.Rules, host int) cluster.Site {
-	site := cluster.Site{Host: m.hosts[host], Free: m.free[host]}
+func (m *Model) candidate(r *cluster.Rules, host int) cluster.Candidate {
+	site := cluster.Candidate{Host: m.hosts[host], Free: m.free[host]}
 	if g := m.groups[r.Group]; r.Group != "" && g != nil {
 		site.OnHost, site.InZone = g.onHost[host], g.inZone[m.zone[host]]
 	}

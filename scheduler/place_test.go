@@ -162,6 +162,6 @@ func TestCoresOfOneContainer(t *testing.T) {
 	}
 	s.Hosts[0].Capacity.Cores = 2000 // it has lost some: the other one is as good
 	if p := Drain(s, "host1"); len(p.Moves) != 1 {
-		t.Errorf("it is immovable: %s", p.Left())
+		t.Errorf("it is immovable: %s", p.DescribeUnplaced())
 	}
 }

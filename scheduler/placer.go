@@ -58,7 +58,7 @@ func (p *Placer) Put(it Placement) {
 func (p *Placer) Take(it Placement) { p.model.unassign(it.item) }
 
 // Confirm associates an applied placement with the CTID of the created container.
-func (p *Placer) Keep(it Placement, id int) { p.items[id] = it.item }
+func (p *Placer) Confirm(it Placement, id int) { p.items[id] = it.item }
 
 // Set updates a container in the model. A nil c removes it.
 func (p *Placer) Set(id int, c *cluster.Container) {
@@ -68,7 +68,7 @@ func (p *Placer) Set(id int, c *cluster.Container) {
 	}
 	if i, ok := p.items[id]; ok {
 		it := &p.model.items[i]
-		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedBeside(p.model.capacity[host].Cores) && it.Rules.Equal(c.Rules) {
+		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(c.Rules) {
 			return
 		}
 		p.model.Take(i)

@@ -80,10 +80,10 @@ func TestPlacerReuse(t *testing.T) {
 					kept.Take(got)
 					break
 				}
-				kept.Keep(got, id)
+				kept.Confirm(got, id)
 				c.Host = got.Host
 				there[id] = c
-			case r.IntN(2) == 0: // another host has moved it, or others have changed it
+			case r.IntN(2) == 0: // another host has migrated it, or others have changed it
 				now := *c
 				now.Host, now.Limits.RAM = snap.Hosts[r.IntN(5)].Name, gib
 				there[id] = &now

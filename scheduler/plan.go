@@ -110,7 +110,7 @@ func (p *planner) markDrained(host int) *planner {
 }
 
 // DescribeUnplaced lists the unplaced containers with their reasons.
-func (p Plan) Left() string { return describeUnplaced(p.Unplaced) }
+func (p Plan) DescribeUnplaced() string { return describeUnplaced(p.Unplaced) }
 
 // spread places the containers in order as if each were new.
 func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Unplaced) {

@@ -12,7 +12,7 @@ import (
 
 // Every plan respects known blockers of live migration.
 func TestPlansSkipImmovableContainers(t *testing.T) {
-	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
+	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
 	headroom := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	var s Snapshot
 	for _, h := range []string{"host1", "host2", "host3"} {
@@ -21,14 +21,14 @@ func TestPlansSkipImmovableContainers(t *testing.T) {
 	for id := 101; id <= 103; id++ {
 		c := cluster.Container{ID: id, Name: fmt.Sprintf("ct%d", id), Host: "host3", State: cluster.Running, Desired: cluster.WantRunning, Limits: cluster.Limits{RAM: 1 << 20}}
 		if id > 101 {
-			c.Verdict = &verdict
+			c.Preflight = &verdict
 		}
 		s.Containers = append(s.Containers, c)
 		s.Hosts[2].Reserved = s.Hosts[2].Reserved.Add(c.Limits.Resources())
 	}
 	p := Drain(s, "host3")
 	if len(p.Moves) != 1 || len(p.Unplaced) != 2 {
-		t.Fatalf("%d move and %d stay", len(p.Moves), len(p.Unplaced))
+		t.Fatalf("%d migrate and %d stay", len(p.Moves), len(p.Unplaced))
 	}
 	for _, want := range []string{"2 containers must stay", "ct102: it cannot be migrated live: 12 dockerd: it has a BPF program open", "ct103: it cannot"} {
 		if !strings.Contains(p.Why, want) {
@@ -224,13 +224,13 @@ func TestConcurrencyLimitsFollowPolicy(t *testing.T) {
 		{cluster.Policy{HostMoveRate: 15000}, 2},
 		{cluster.Policy{MoveRate: 15000}, -1},
 	} {
-		if got := (Snapshot{Policy: c.policy}).Traffic().Next(steps, []bool{true, false, false}, make([]bool, 3)); got != c.beside {
+		if got := (Snapshot{Policy: c.policy}).ConcurrencyLimits().Next(steps, []bool{true, false, false}, make([]bool, 3)); got != c.beside {
 			t.Errorf("%+v: step %d, want %d", c.policy, got, c.beside)
 		}
 	}
 }
 
-// A step waits for steps that free its target or move the same container. Other steps run concurrently.
+// A step waits for steps that free its target or migrate the same container. Other steps run concurrently.
 func TestConcurrencyLimits(t *testing.T) {
 	steps := []cluster.Move{
 		{Container: 1, From: "a", To: "b"}, // frees capacity on a
@@ -253,7 +253,7 @@ func TestConcurrencyLimits(t *testing.T) {
 	}
 }
 
-// A container that may use more cores than its host has needs all of them after a move to a larger host.
+// A container that may use more cores than its host has needs all of them after a migration to a larger host.
 func TestDrainSurvivesWithUnequalCores(t *testing.T) {
 	s := snapshot(three, ct(101, "wide", "host3", res(2, 1, 1)))
 	s.Policy.Survive = true

@@ -24,7 +24,7 @@ func (w *world) runSequentially(t *rapid.T, moves []cluster.Move, drained string
 		}
 		w.coming[m.Container] = m.To
 		if what := worse(before, w.excess()); what != "" {
-			t.Fatalf("move %d, %s from %s to %s: while it moves %s", i, m.Name, m.From, m.To, what)
+			t.Fatalf("move %d, %s from %s to %s: during the migration %s", i, m.Name, m.From, m.To, what)
 		}
 		delete(w.coming, m.Container)
 		w.at[m.Container] = m.To
@@ -46,7 +46,7 @@ func (w *world) runSequentially(t *rapid.T, moves []cluster.Move, drained string
 func (w *world) runConcurrently(t *rapid.T, moves []cluster.Move) {
 	before := w.excess()
 	perHost := rapid.IntRange(0, 2).Draw(t, "per host")
-	traffic := w.snap.Traffic()
+	traffic := w.snap.ConcurrencyLimits()
 	traffic.PerHost = perHost
 	started, finished := make([]bool, len(moves)), make([]bool, len(moves))
 	for {
@@ -91,11 +91,11 @@ func (w *world) runConcurrently(t *rapid.T, moves []cluster.Move) {
 // movable reports whether a drain, and an optional plan, may migrate a container.
 func movable(s Snapshot, c *cluster.Container) (drain, others bool) {
 	downtime := 1000.0
-	if m := s.Moves[c.ID]; m != nil {
+	if m := s.LastMoves[c.ID]; m != nil {
 		downtime = m.DowntimeMS
 	}
 	live := c.State == cluster.Running
-	drain = c.Operation == "" && !(live && c.Verdict != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && downtime > float64(c.Rules.MaxDowntimeMS))
+	drain = c.Operation == "" && !(live && c.Preflight != nil) && !(live && c.Rules.MaxDowntimeMS > 0 && downtime > float64(c.Rules.MaxDowntimeMS))
 	return drain, drain && !c.Rules.Stay && c.Rules.Window.Open(s.Now)
 }
 
@@ -103,7 +103,7 @@ func (w *world) checkPlan(t *rapid.T, p Plan, drained string) {
 	for _, m := range p.Moves {
 		drain, others := movable(w.snap, w.containers[m.Container])
 		if !drain || drained == "" && !others {
-			t.Fatalf("%s must not be moved: %+v", m.Name, w.containers[m.Container])
+			t.Fatalf("%s must not be migrated: %+v", m.Name, w.containers[m.Container])
 		}
 	}
 	w.runSequentially(t, p.Moves, drained)
@@ -237,14 +237,14 @@ func TestPredictDowntime(t *testing.T) {
 		memory int64
 		want   float64
 	}{
-		"never moved":                     {nil, 1 << 30, 1000 + 2048},
-		"moved live":                      {&live, 100 << 20, 300},
+		"never migrated":                  {nil, 1 << 30, 1000 + 2048},
+		"migrated live":                   {&live, 100 << 20, 300},
 		"less memory than then":           {&live, 50 << 20, 300},
 		"grown since":                     {&live, 1100 << 20, 300 + 2000},
-		"moved by post-copy":              {&late, 100 << 20, 300 + 5000},
+		"migrated by post-copy":           {&late, 100 << 20, 300 + 5000},
 		"by one that did not measure yet": {&old, 100 << 20, 300 + 200},
 	} {
-		if got := Silence(c.last, c.memory); got != c.want {
+		if got := PredictDowntime(c.last, c.memory); got != c.want {
 			t.Errorf("%s: %.0f ms, want %.0f", name, got, c.want)
 		}
 	}
@@ -254,9 +254,9 @@ func TestPredictDowntime(t *testing.T) {
 func TestMoveCost(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(1, 3, 1)), ct(102, "b", "host1", res(1, 3, 1)))
 	s.Now = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
-	s.Moves = map[int]*cluster.MoveResult{}
+	s.LastMoves = map[int]*cluster.MoveResult{}
 	for _, id := range []int{101, 102} {
-		s.Moves[id] = &cluster.MoveResult{DowntimeMS: 300, TotalMS: 10_300, Bytes: 1 << 30, Memory: 1 << 30}
+		s.LastMoves[id] = &cluster.MoveResult{DowntimeMS: 300, TotalMS: 10_300, Bytes: 1 << 30, Memory: 1 << 30}
 	}
 	p := Rebalance(s, 10)
 	if len(p.Moves) != 1 {
@@ -265,18 +265,18 @@ func TestMoveCost(t *testing.T) {
 	if c := p.Moves[0].Cost; c.Bytes != 1<<30 || c.Seconds < 9 || c.Seconds > 11 || c.DowntimeMS != 300 || c.Assumed || p.Moves[0].Gain < 30 {
 		t.Errorf("the move gains %.0f and costs %+v", p.Moves[0].Gain, c)
 	}
-	s.Moves[101].DirtyRate = 50 << 20
+	s.LastMoves[101].DirtyRate = 50 << 20
 	if c := s.cost(s.Containers[0]); c.Bytes < 3<<29 {
 		t.Errorf("what is written meanwhile does not count: %+v", c)
 	}
 	for name, change := range map[string]func(*cluster.Container){
 		"downtime too long": func(c *cluster.Container) { c.Rules.MaxDowntimeMS = 100 },
-		"moved lately": func(c *cluster.Container) {
+		"migrated recently": func(c *cluster.Container) {
 			c.History = []cluster.Event{{What: cluster.EventMoved, At: s.Now.Add(-time.Minute)}}
 		},
 	} {
 		other := s.after(nil)
-		other.Rest = 10 * time.Minute
+		other.Cooldown = 10 * time.Minute
 		for i := range other.Containers {
 			change(&other.Containers[i])
 		}
@@ -286,7 +286,7 @@ func TestMoveCost(t *testing.T) {
 			}
 		}
 	}
-	s.Gain = 60
+	s.MinGain = 60
 	if p := Rebalance(s, 10); len(p.Moves) > 0 {
 		t.Errorf("a move that gains less than what was asked for: %s, %.0f points", targetsOf(p), p.Moves[0].Gain)
 	}

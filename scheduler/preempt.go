@@ -29,7 +29,7 @@ func Preempt(snap Snapshot, req Request) Preemption {
 	if d := p.Place(req); d.Host != "" {
 		return Preemption{Host: d.Host, Plan: Plan{Why: "no migration is needed: " + d.Why}}
 	}
-	return p.MakeRoom(req)
+	return p.Preempt(req)
 }
 
 // Preempter is a Placer that can also preempt. Callers must not call Set on it.
@@ -48,7 +48,7 @@ func NewPreempter(snap Snapshot) *Preempter {
 
 // Preempt plans a preemption for a container for which Place found no host. On success it applies the moves and the
 // placement to the model.
-func (p *Preempter) MakeRoom(req Request) Preemption {
+func (p *Preempter) Preempt(req Request) Preemption {
 	r := &preemptSearch{model: p.model, snap: p.snap, containers: p.containers, req: req, movable: make([]bool, len(p.containers))}
 	lower, why := r.markMovable(false)
 	if lower == 0 {
@@ -102,7 +102,7 @@ func (r *preemptSearch) markMovable(offline bool) (lower int, why string) {
 		}
 		lower++
 		if offline {
-			c.Verdict, c.Rules.MaxDowntimeMS = nil, 0
+			c.Preflight, c.Rules.MaxDowntimeMS = nil, 0
 		}
 		blocker := r.snap.autoMoveBlocker(c)
 		if c.InTrash() {
@@ -125,7 +125,7 @@ func (r *preemptSearch) search() {
 	type candidate struct{ host, least int }
 	var hosts []candidate
 	for h := range r.model.hosts {
-		bars := r.model.unavailable[h] != "" || r.req.Rules.Bars(r.model.hosts[h]) != "" || r.model.Name(h) == r.req.Exclude ||
+		bars := r.model.unavailable[h] != "" || r.req.Rules.HostViolation(r.model.hosts[h]) != "" || r.model.Name(h) == r.req.Exclude ||
 			!r.model.capacity[h].Fits(cluster.Resources{Cores: r.req.Need.Cores})
 		if bars || r.req.Pin != "" && r.model.Name(h) != r.req.Pin {
 			continue
@@ -354,7 +354,7 @@ func (r *preemptSearch) moveEach(items []int, host int, displace func(v, host in
 func (r *preemptSearch) displace(v, host int) (Step, bool) {
 	it := &r.model.items[v]
 	for h := range r.model.hosts {
-		if h == host || r.model.unavailable[h] != "" || it.Rules.Bars(r.model.hosts[h]) != "" {
+		if h == host || r.model.unavailable[h] != "" || it.Rules.HostViolation(r.model.hosts[h]) != "" {
 			continue
 		}
 		for _, j := range r.victims(h) {

@@ -37,7 +37,7 @@ func TestPreempt(t *testing.T) {
 	}
 	s.Containers[1].Rules.Stay = true
 	if p := Preempt(s, important(res(1, 3, 1), 10)); p.Host != "" || !strings.Contains(p.Why, "b must stay: it has --stay set") {
-		t.Errorf("what is to stay is moved: %+v", p)
+		t.Errorf("a container that must stay is migrated: %+v", p)
 	}
 }
 
@@ -60,10 +60,10 @@ func TestPreemptDisplacesThirdContainer(t *testing.T) {
 
 // A container is stopped for the migration only if that is allowed and nothing else helps.
 func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
-	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
+	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", What: "it has a BPF program open", Remedy: "stop it"}})
 	s := snapshot(three, ct(101, "a", "host1", res(1, 7, 1)), ct(102, "b", "host2", res(1, 7, 1)), ct(103, "c", "host3", res(1, 1, 1)))
 	for i := range s.Containers {
-		s.Containers[i].Verdict = &verdict
+		s.Containers[i].Preflight = &verdict
 	}
 	s.Containers[2].Rules.Priority = 10
 	req := important(res(1, 8, 1), 10)
@@ -75,9 +75,9 @@ func TestPreemptStopsOnlyIfAllowed(t *testing.T) {
 	if len(p.Moves) != 1 || p.Moves[0].Mode != cluster.ModeNearLive || !strings.Contains(p.Moves[0].Why, "stopped for the migration") {
 		t.Errorf("it was allowed, and yet: %+v", p)
 	}
-	s.Containers[1].Verdict = nil
+	s.Containers[1].Preflight = nil
 	if p := Preempt(s, req); targetsOf(p.Plan) != "b:host2>host3" || p.Moves[0].Mode != "" {
-		t.Errorf("one could be moved live, and yet: %+v", p)
+		t.Errorf("a live migration was possible, but got: %+v", p)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestPreemptProperties(t *testing.T) {
 		for _, m := range p.Moves {
 			for _, c := range s.Containers {
 				if c.ID == m.Container && c.Rules.Priority >= req.Rules.Priority {
-					t.Fatalf("%s moves, its priority is %d", c.Name, c.Rules.Priority)
+					t.Fatalf("%s migrates, its priority is %d", c.Name, c.Rules.Priority)
 				}
 			}
 		}

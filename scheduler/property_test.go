@@ -63,11 +63,11 @@ func check(t rapid.TB, s Snapshot, p Plan) {
 		case to == nil || from == nil || owner[m.Container] != m.From || m.Name != c.Name:
 			t.Fatalf("move %d: %+v does not describe a container where it is", i, m)
 		case m.From == m.To:
-			t.Fatalf("move %d: %s moves to the host that it is on", i, m.Name)
+			t.Fatalf("move %d: %s migrates to the host that it is on", i, m.Name)
 		case !to.Alive || !from.Alive || to.State != cluster.HostActive:
 			t.Fatalf("move %d: from %+v to %+v", i, from, to)
 		case stateBlocker(c) != "":
-			t.Fatalf("move %d: %s moves but %s", i, c.Name, stateBlocker(c))
+			t.Fatalf("move %d: %s migrates but %s", i, c.Name, stateBlocker(c))
 		case !to.Free().Fits(need):
 			t.Fatalf("move %d: %s lacks %s", i, m.To, to.Free().Lacks(need))
 		case m.Why == "":
@@ -174,7 +174,7 @@ func TestConsolidateProperties(t *testing.T) {
 }
 
 // TestConsolidateIsExact compares with every possible assignment of all movable containers of hosts that become empty. A
-// plan may do better, for it goes on from there.
+// plan may do better, because it continues from there.
 func TestConsolidateIsExact(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := drawSnapshot(t)

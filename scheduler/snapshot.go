@@ -13,15 +13,15 @@ import (
 
 // HostView holds the facts about a host that the scheduler needs.
 type HostView struct {
-	Name        string
-	State       cluster.HostState
-	Alive       bool
-	Labels      map[string]string
-	Capacity    cluster.Resources // see cluster.Policy.Offer
-	Reserved    cluster.Resources // by its containers and by incoming migrations
-	Use         int64             // measured CPU use of its containers, in millicores
-	HasTemplate bool              // has the template of the request being placed
-	Fresh       bool              // recently uncordoned or woken; must not be emptied again yet
+	Name           string
+	State          cluster.HostState
+	Alive          bool
+	Labels         map[string]string
+	Capacity       cluster.Resources // see cluster.Policy.Offer
+	Reserved       cluster.Resources // by its containers and by incoming migrations
+	Use            int64             // measured CPU use of its containers, in millicores
+	HasTemplate    bool              // has the template of the request being placed
+	RecentlyOpened bool              // recently uncordoned or woken; must not be emptied again yet
 }
 
 // Free returns the unreserved capacity. Values are negative on a host that lost capacity.
@@ -51,10 +51,10 @@ type Snapshot struct {
 	cores      map[int]int64 // original cores of the containers whose limits atPeak raised
 
 	// The remaining fields apply to optional plans, which are all plans except drains.
-	Now   time.Time                   // for migration windows; zero: all are open
-	Rest  time.Duration               // cooldown of a container after a migration
-	Gain  float64                     // minimum net gain of a move, in percentage points; 0: defaultGain
-	Moves map[int]*cluster.MoveResult // last migration of each container, to predict the next
+	Now       time.Time                   // for migration windows; zero: all are open
+	Cooldown  time.Duration               // cooldown of a container after a migration
+	MinGain   float64                     // minimum net gain of a move, in percentage points; 0: defaultGain
+	LastMoves map[int]*cluster.MoveResult // last migration of each container, to predict the next
 }
 
 // after returns the snapshot that results from the moves.
@@ -86,7 +86,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	for i, v := range views {
 		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State}
 	}
-	m := NewBoard(hosts, s.Policy, s.Seed)
+	m := NewModel(hosts, s.Policy, s.Seed)
 	for i, v := range views {
 		m.setCapacity(i, v.Capacity)
 		m.unavailable[i] = v.unavailable()

@@ -77,7 +77,7 @@ func TestRebalanceEvensMeasuredUse(t *testing.T) {
 }
 
 // Automatic plans ignore occasional bursts over a day, but migrate containers that stay busy.
-func TestBurstsMoveNothing(t *testing.T) {
+func TestBurstsCauseNoMigrations(t *testing.T) {
 	var cs []cluster.Container
 	tracks := map[int]*load.Track{}
 	for i := range 12 {
@@ -114,14 +114,14 @@ func TestBurstsMoveNothing(t *testing.T) {
 		}
 		return at.Before(burns[id])
 	}); n > 0 {
-		t.Errorf("in %d minutes of the day there was something to move", n)
+		t.Errorf("in %d minutes of the day there was something to migrate", n)
 	}
 	if n := plans(2*time.Hour, func(id int) bool { return id < 105 }); n == 0 {
 		t.Error("a host that is busy for two hours keeps all that it has")
 	}
 }
 
-// Busy containers are not moved together only because little is reserved for them.
+// Busy containers are not consolidated just because their reservations are small.
 func TestConsolidateLeavesBusyContainersApart(t *testing.T) {
 	s := snapshot(three, ct(101, "a", "host1", res(0.5, 1, 1)), ct(102, "b", "host2", res(0.5, 1, 1)), ct(103, "c", "host3", res(0.5, 1, 1)))
 	if p := Consolidate(measured(s, nil), 0); len(p.Freed) != 2 {

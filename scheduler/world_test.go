@@ -200,7 +200,7 @@ func worse(before, now map[string]int64) string {
 // drawSnapshotWithRules draws a cluster with rules of every kind, some of them broken already.
 func drawSnapshotWithRules(t *rapid.T) Snapshot {
 	some := func(name string, n int) bool { return rapid.IntRange(0, n).Draw(t, name) == 0 }
-	s := Snapshot{Now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), Moves: map[int]*cluster.MoveResult{}, Uses: map[int]Use{}, Seed: uint64(rapid.IntRange(0, 3).Draw(t, "seed"))}
+	s := Snapshot{Now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), LastMoves: map[int]*cluster.MoveResult{}, Uses: map[int]Use{}, Seed: uint64(rapid.IntRange(0, 3).Draw(t, "seed"))}
 	s.Policy = cluster.Policy{
 		Placement: rapid.SampledFrom(cluster.Placements()).Draw(t, "placement"), Survive: some("survive", 1),
 		RAMPercent: rapid.SampledFrom([]int64{0, 150}).Draw(t, "overcommit"),
@@ -224,7 +224,7 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 		for range rapid.IntRange(0, 4).Draw(t, "containers") {
 			id++
 			c := drawContainer(t, id, name, names)
-			if !h.Free().Fits(c.NeedBeside(h.Capacity.Cores)) { // it may have more cores than its host
+			if !h.Free().Fits(c.NeedFrom(h.Capacity.Cores)) { // it may have more cores than its host
 				continue
 			}
 			h.Reserved = h.Reserved.Add(c.Need())
@@ -234,8 +234,8 @@ func drawSnapshotWithRules(t *rapid.T) Snapshot {
 				s.Uses[c.ID] = Use{Mean: mean, Peak: mean + rapid.Int64Range(0, 2).Draw(t, "peak"), PeakRAM: 100 * rapid.Int64Range(0, 6).Draw(t, "memory")}
 				h.Use += mean
 			}
-			if some("moved", 2) {
-				s.Moves[c.ID] = &cluster.MoveResult{DowntimeMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
+			if some("migrated", 2) {
+				s.LastMoves[c.ID] = &cluster.MoveResult{DowntimeMS: float64(rapid.IntRange(50, 500).Draw(t, "downtime")), TotalMS: 9000, Bytes: c.Limits.RAM, Memory: c.Limits.RAM / 2}
 			}
 		}
 		s.Hosts = append(s.Hosts, h)
@@ -281,8 +281,8 @@ func drawContainer(t *rapid.T, id int, host string, hosts []string) cluster.Cont
 		c.Operation = "op"
 	}
 	if some("blocked", 15) {
-		v := cluster.NewVerdict([]cluster.Blocker{{What: "a thing is in the way", Remedy: "end it"}})
-		c.Verdict = &v
+		v := cluster.NewPreflightResult([]cluster.Blocker{{What: "a thing is in the way", Remedy: "end it"}})
+		c.Preflight = &v
 	}
 	return c
 }

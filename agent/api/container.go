@@ -34,24 +34,24 @@ type Container struct {
 	NameServers   []string `json:"name_servers,omitempty"`   // empty for the cluster's
 	SearchDomains []string `json:"search_domains,omitempty"` // empty for the cluster's
 
-	UIDBase   uint32             `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
-	Labels    map[string]string  `json:"labels,omitempty"`
-	Operation string             `json:"operation,omitempty"` // ID of the operation that has locked the container
-	Created   time.Time          `json:"created"`
-	Restarted int                `json:"restarted,omitempty"` // number of restarts from disk after a fault
-	Lost      string             `json:"lost,omitempty"`      // the migration that caused the last restart, until the start is reported
-	Placement string             `json:"placement,omitempty"` // why the scheduler chose the first host
-	History   []cluster.Event    `json:"history,omitempty"`   // later decisions, oldest first
-	Verdict   *cluster.Verdict   `json:"verdict,omitempty"`   // last preflight result; nil if not running or not yet checked
-	GraceMS   int64              `json:"grace_ms,omitempty"`  // time to exit before it is killed; 0 for the default
-	OnBoot    cluster.OnBoot     `json:"onboot,omitempty"`
-	BootOrder int                `json:"boot_order,omitempty"` // higher values start earlier
-	Disabled  bool               `json:"disabled,omitempty"`   // the container is stopped and cannot be started
-	Text      string             `json:"text,omitempty"`       // the user's description
-	Snapshots []cluster.Snapshot `json:"snapshots,omitempty"`  // oldest first
-	Replica   cluster.Replica    `json:"replica,omitzero"`     // zero unless the container is a replica
-	Trashed   time.Time          `json:"trashed,omitzero"`     // when it was destroyed; zero if it is not in the trash
-	Traffic   cluster.Traffic    `json:"traffic,omitzero"`     // on its previous hosts
+	UIDBase   uint32                   `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
+	Labels    map[string]string        `json:"labels,omitempty"`
+	Operation string                   `json:"operation,omitempty"` // ID of the operation that has locked the container
+	Created   time.Time                `json:"created"`
+	Restarted int                      `json:"restarted,omitempty"` // number of restarts from disk after a fault
+	Lost      string                   `json:"lost,omitempty"`      // the migration that caused the last restart, until the start is reported
+	Placement string                   `json:"placement,omitempty"` // why the scheduler chose the first host
+	History   []cluster.Event          `json:"history,omitempty"`   // later decisions, oldest first
+	Preflight *cluster.PreflightResult `json:"verdict,omitempty"`   // last preflight result; nil if not running or not yet checked
+	GraceMS   int64                    `json:"grace_ms,omitempty"`  // time to exit before it is killed; 0 for the default
+	OnBoot    cluster.OnBoot           `json:"onboot,omitempty"`
+	BootOrder int                      `json:"boot_order,omitempty"` // higher values start earlier
+	Disabled  bool                     `json:"disabled,omitempty"`   // the container is stopped and cannot be started
+	Text      string                   `json:"text,omitempty"`       // the user's description
+	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`  // oldest first
+	Replica   cluster.Replica          `json:"replica,omitzero"`     // zero unless the container is a replica
+	Trashed   time.Time                `json:"trashed,omitzero"`     // when it was destroyed; zero if it is not in the trash
+	Traffic   cluster.Traffic          `json:"traffic,omitzero"`     // on its previous hosts
 
 	HasLayer    bool   `json:"has_layer,omitempty"`    // the private layer was created
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
@@ -71,14 +71,14 @@ func NewContainer(c *cluster.Container) Container {
 		MAC: c.MAC, Network: c.Network, NICs: c.NICs, Firewall: c.Firewall, Ports: c.Ports, NameServers: c.NameServers,
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
-		Verdict: c.Verdict, GraceMS: c.GraceMS, OnBoot: c.OnBoot, BootOrder: c.BootOrder, Disabled: c.Disabled,
+		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, BootOrder: c.BootOrder, Disabled: c.Disabled,
 		Text: c.Text, Snapshots: c.Snapshots, Replica: c.Replica, Trashed: c.Trashed, Traffic: c.Traffic,
 		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 	}
 }
 
-// Waits reports whether the container has no host yet because it is waiting for capacity.
-func (c *Container) Waits() bool { return c.Host == "" }
+// Waiting reports whether the container has no host yet because it is waiting for capacity.
+func (c *Container) Waiting() bool { return c.Host == "" }
 
 // InTrash reports whether the container was destroyed and can still be restored.
 func (c *Container) InTrash() bool { return !c.Trashed.IsZero() }
@@ -88,7 +88,7 @@ func (c *Container) Ref() string { return (&cluster.Container{ID: c.ID, Name: c.
 
 // Immovable returns the first known blocker of a live migration, or "" if there is none.
 func (c *Container) Immovable() string {
-	return (&cluster.Container{State: c.State, Verdict: c.Verdict}).Immovable()
+	return (&cluster.Container{State: c.State, Preflight: c.Preflight}).Immovable()
 }
 
 // Need returns the resources that the container reserves on its host.
@@ -103,7 +103,7 @@ func (c *Container) Snapshot(name string) *cluster.Snapshot {
 
 // ContainerSummary holds the fields that a container list shows. A thousand full containers are slow to encode and
 // decode.
-type Listed struct {
+type ContainerSummary struct {
 	ID        int                    `json:"id"`
 	Name      string                 `json:"name"`
 	Host      string                 `json:"host,omitempty"`
@@ -116,8 +116,8 @@ type Listed struct {
 }
 
 // Summary returns the fields that a container list shows.
-func (c Container) Listed() Listed {
-	return Listed{c.ID, c.Name, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
+func (c Container) Summary() ContainerSummary {
+	return ContainerSummary{c.ID, c.Name, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
 }
 
 // CreateRequest creates a container.

@@ -16,7 +16,7 @@ func OneLine(s string) string {
 }
 
 // CustomizeRequest changes files in a container. The values are not stored in the cluster.
-type InsideRequest struct {
+type CustomizeRequest struct {
 	Passwords map[string]string `json:"passwords,omitempty"` // crypt(5) hashes by user
 	Keys      map[string]string `json:"keys,omitempty"`      // lines to add to authorized_keys, by user
 	TimeZone  string            `json:"time_zone,omitempty"`

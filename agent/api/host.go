@@ -17,7 +17,7 @@ type Host struct {
 	Reserve       cluster.Resources `json:"reserve,omitzero"`         // kept for the host itself
 	MaxContainers int64             `json:"max_containers,omitempty"` // 0 for no limit
 	Labels        map[string]string `json:"labels,omitempty"`
-	Given         map[string]string `json:"given,omitempty"` // the labels set by a user rather than by agent.yaml
+	UserLabels    map[string]string `json:"given,omitempty"` // the labels set by a user rather than by agent.yaml
 	Power         cluster.Power     `json:"power,omitzero"`  // how to power the host off and on
 	Since         time.Time         `json:"since,omitzero"`  // when State last changed
 	Detail        string            `json:"detail,omitempty"`
@@ -40,7 +40,7 @@ type Host struct {
 func NewHost(h *cluster.Host) Host {
 	return Host{
 		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
-		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, Given: h.Given, Power: h.Power,
+		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Serial: h.Serial, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans,
 	}
@@ -66,7 +66,7 @@ type Finding struct {
 	Name    string `json:"name"`
 	OK      bool   `json:"ok"`
 	Found   string `json:"found"`
-	Costs   string `json:"costs,omitempty"`  // the feature that is unavailable if the check fails
+	Impact  string `json:"costs,omitempty"`  // the feature that is unavailable if the check fails
 	Remedy  string `json:"remedy,omitempty"` // the command that fixes it
 	Warning bool   `json:"warning,omitempty"`
 }

@@ -17,7 +17,7 @@ type LimitEvent struct {
 }
 
 // Beancounter is an OpenVZ user beancounter. Barrier and Limit are -1 if there is no limit.
-type Bean struct {
+type Beancounter struct {
 	Name     string    `json:"name"`
 	Held     int64     `json:"held"`
 	MaxHeld  int64     `json:"maxheld"`

@@ -8,7 +8,7 @@ import (
 
 // CachedLayer is the private layer of a container that has migrated away. The source keeps it for a while in case the
 // container returns.
-type KeptLayer struct {
+type CachedLayer struct {
 	Container int       `json:"container"`
 	Disk      int64     `json:"disk"` // bytes
 	Since     time.Time `json:"since"`
@@ -26,7 +26,7 @@ type MigrateRequest struct {
 }
 
 // LeaderChoosesMode reports whether the leader picks the mode. If Mode is empty, it only picks a live mode.
-func (r MigrateRequest) Chooses() bool { return r.Mode == "" || r.Mode == ModeAuto }
+func (r MigrateRequest) LeaderChoosesMode() bool { return r.Mode == "" || r.Mode == ModeAuto }
 
 // ModeAuto migrates live, or near-live if something blocks a live migration.
 const ModeAuto = "auto"
@@ -35,7 +35,7 @@ const ModeAuto = "auto"
 func Modes() []string { return append(cluster.Modes(), ModeAuto) }
 
 // PreflightResult says whether a container can be migrated live.
-type Verdict struct {
+type PreflightResult struct {
 	OK       bool      `json:"ok"`
 	To       string    `json:"to,omitempty"`
 	Blockers []Blocker `json:"blockers"`

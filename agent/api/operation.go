@@ -23,14 +23,14 @@ type Operation struct {
 	Why           string                  `json:"why,omitempty"`
 	Host          string                  `json:"host,omitempty"`      // the host that a drain or preemption frees
 	Steps         []cluster.Move          `json:"steps,omitempty"`     // plan: its migrations
-	Width         int                     `json:"width,omitempty"`     // plan: concurrent migrations; 0 means 1
+	Parallel      int                     `json:"width,omitempty"`     // plan: concurrent migrations; 0 means 1
 	Partial       bool                    `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
 	Automatic     bool                    `json:"automatic,omitempty"` // plan: started by the cluster, not by a user
 	Freed         []string                `json:"freed,omitempty"`     // plan: hosts that are empty afterwards
 	Kept          []string                `json:"kept,omitempty"`      // plan: what it leaves in place, and why
 	Park          bool                    `json:"park,omitempty"`      // plan: power off the freed hosts
 	Leave         bool                    `json:"leave,omitempty"`     // drain: remove the host afterwards
-	Round         *cluster.Round          `json:"round,omitempty"`     // state of a rolling maintenance
+	Maintenance   *cluster.Maintenance    `json:"round,omitempty"`     // state of a rolling maintenance
 	Error         string                  `json:"error,omitempty"`
 	Refused       bool                    `json:"refused,omitempty"` // aborted by a preflight check or a policy, not by a fault
 	Started       time.Time               `json:"started"`
@@ -50,8 +50,8 @@ func NewOperation(o *cluster.Operation) Operation {
 	return Operation{
 		ID: o.ID, Kind: o.Kind, Status: o.Status, Container: o.Container, Generation: o.Generation, From: o.From,
 		To: o.To, Mode: o.Mode, MaxDowntimeMS: o.MaxDowntimeMS, Force: o.Force, Volumes: o.Volumes, Parent: o.Parent,
-		Why: o.Why, Host: o.Host, Steps: o.Steps, Width: o.Width, Partial: o.Partial, Automatic: o.Automatic,
-		Freed: o.Freed, Kept: o.Kept, Park: o.Park, Leave: o.Leave, Round: o.Round, Error: o.Error, Refused: o.Refused,
+		Why: o.Why, Host: o.Host, Steps: o.Steps, Parallel: o.Parallel, Partial: o.Partial, Automatic: o.Automatic,
+		Freed: o.Freed, Kept: o.Kept, Park: o.Park, Leave: o.Leave, Maintenance: o.Maintenance, Error: o.Error, Refused: o.Refused,
 		Started: o.Started, Ended: o.Ended, Result: o.Result, Restarted: o.Restarted, Task: o.Task,
 		CheckpointFailed: o.CheckpointFailed, Offline: o.Offline,
 	}

@@ -5,7 +5,7 @@ import (
 )
 
 // Process is a process in a container.
-type Running struct {
+type Process struct {
 	PID     int           `json:"pid"`    // on its host
 	Inside  int           `json:"inside"` // pid in the container
 	State   string        `json:"state"`  // as in ps: R, S, D, T, Z
@@ -16,9 +16,9 @@ type Running struct {
 }
 
 // ProcessOwner is a process and the container that it belongs to.
-type Which struct {
+type ProcessOwner struct {
 	Container int     `json:"container"`
 	Name      string  `json:"name,omitempty"`
 	Host      string  `json:"host"`
-	Process   Running `json:"process"`
+	Process   Process `json:"process"`
 }

@@ -19,11 +19,11 @@ type Stats struct {
 	PIDs     int64     `json:"pids"`
 	OOMKills int64     `json:"oom_kills"`
 	// Bytes of disk and network I/O on this host.
-	Read     int64   `json:"read"`
-	Written  int64   `json:"written"`
-	Received int64   `json:"received"`
-	Sent     int64   `json:"sent"`
-	Waited   *Waited `json:"waited"` // null if the host's kernel does not measure it
+	Read     int64      `json:"read"`
+	Written  int64      `json:"written"`
+	Received int64      `json:"received"`
+	Sent     int64      `json:"sent"`
+	Waited   *StallTime `json:"waited"` // null if the host's kernel does not measure it
 	// Recent and 95th-percentile CPU usage in millicores, and peak RAM in bytes.
 	UsualCPU int64 `json:"usual_cpu"`
 	PeakCPU  int64 `json:"peak_cpu"`
@@ -33,7 +33,7 @@ type Stats struct {
 }
 
 // StallTime is the total time that some process has waited for a resource, in microseconds.
-type Waited struct {
+type StallTime struct {
 	CPU int64 `json:"cpu"`
 	RAM int64 `json:"ram"`
 	IO  int64 `json:"io"`
@@ -47,7 +47,7 @@ type Pressure struct {
 }
 
 // PressureOver computes the pressure between two samples. It returns nil if either is nil.
-func PressureOver(took time.Duration, was, now *Waited) *Pressure {
+func PressureOver(took time.Duration, was, now *StallTime) *Pressure {
 	if was == nil || now == nil || took <= 0 {
 		return nil
 	}

@@ -8,12 +8,12 @@ import (
 
 // Volume describes a named directory that containers can mount.
 type Volume struct {
-	Name   string         `json:"name"`
-	Source string         `json:"source"`         // absolute host path, or the unique name of a volume that migrates
-	Host   string         `json:"host,omitempty"` // empty for shared storage, and for a migrating volume without data
-	Many   bool           `json:"many,omitempty"` // several containers may write to it
-	Size   int64          `json:"size,omitempty"` // limit in bytes of a migrating volume; 0 for none
-	Kept   cluster.Keeper `json:"kept,omitzero"`  // container of a removed host that may still write to it
+	Name        string              `json:"name"`
+	Source      string              `json:"source"`         // absolute host path, or the unique name of a volume that migrates
+	Host        string              `json:"host,omitempty"` // empty for shared storage, and for a migrating volume without data
+	MultiWriter bool                `json:"many,omitempty"` // several containers may write to it
+	Size        int64               `json:"size,omitempty"` // limit in bytes of a migrating volume; 0 for none
+	StaleWriter cluster.StaleWriter `json:"kept,omitzero"`  // container of a removed host that may still write to it
 
 	Device      int       `json:"device,omitempty"` // unique, from 1; selects the device number of the files
 	Created     time.Time `json:"created,omitzero"`
@@ -26,7 +26,7 @@ type Volume struct {
 // NewVolume converts a stored volume.
 func NewVolume(v *cluster.Volume) Volume {
 	return Volume{
-		Name: v.Name, Source: v.Source, Host: v.Host, Many: v.Many, Size: v.Size, Kept: v.Kept, Device: v.Device,
+		Name: v.Name, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
 		AdoptedFrom: v.AdoptedFrom,
 	}
@@ -35,11 +35,11 @@ func NewVolume(v *cluster.Volume) Volume {
 // Record converts v to its stored form.
 func (v *Volume) Record() cluster.Volume {
 	return cluster.Volume{
-		Name: v.Name, Source: v.Source, Host: v.Host, Many: v.Many, Size: v.Size, Kept: v.Kept, Device: v.Device,
+		Name: v.Name, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
 		AdoptedFrom: v.AdoptedFrom,
 	}
 }
 
-// Moves reports whether the volume migrates with its container.
-func (v *Volume) Moves() bool { return (&cluster.Volume{Source: v.Source}).Moves() }
+// Managed reports whether the volume migrates with its container.
+func (v *Volume) Managed() bool { return (&cluster.Volume{Source: v.Source}).Managed() }

@@ -219,7 +219,7 @@ func (c *Client) Consolidate(ctx context.Context, r api.PlanRequest) (api.Operat
 }
 
 // StopOperation stops a plan. Running migrations finish, and no new ones start.
-func (c *Client) Stop(ctx context.Context, id string) (api.Operation, error) {
+func (c *Client) StopOperation(ctx context.Context, id string) (api.Operation, error) {
 	return call[api.Operation](ctx, c, api.RouteOperationStop.With(id), nil)
 }
 
@@ -244,8 +244,8 @@ func (c *Client) Containers(ctx context.Context) ([]api.Container, error) {
 }
 
 // List is like Containers, but returns only summaries.
-func (c *Client) List(ctx context.Context) ([]api.Listed, error) {
-	return call[[]api.Listed](ctx, c, api.RouteList, nil)
+func (c *Client) List(ctx context.Context) ([]api.ContainerSummary, error) {
+	return call[[]api.ContainerSummary](ctx, c, api.RouteList, nil)
 }
 
 // Container returns one container, by CTID or name.
@@ -290,12 +290,12 @@ func (c *Client) Snapshot(ctx context.Context, ct string, r api.SnapshotRequest)
 }
 
 // SwitchSnapshot restores a container to a snapshot.
-func (c *Client) Switch(ctx context.Context, ct, name string, r api.SwitchRequest) (api.Container, error) {
+func (c *Client) SwitchSnapshot(ctx context.Context, ct, name string, r api.SwitchRequest) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteSnapshotSwitch.With(ct, name), r)
 }
 
 // DeleteSnapshot deletes a snapshot.
-func (c *Client) DropSnapshot(ctx context.Context, ct, name string) (api.Container, error) {
+func (c *Client) DeleteSnapshot(ctx context.Context, ct, name string) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteSnapshotDelete.With(ct, name), nil)
 }
 
@@ -321,9 +321,9 @@ func (c *Client) Migrate(ctx context.Context, ct string, r api.MigrateRequest) (
 }
 
 // Preflight checks whether a container can be migrated, and returns what blocks it.
-func (c *Client) Check(ctx context.Context, ct string, r api.MigrateRequest) (api.Verdict, error) {
+func (c *Client) Preflight(ctx context.Context, ct string, r api.MigrateRequest) (api.PreflightResult, error) {
 	r.CheckOnly = true
-	return call[api.Verdict](ctx, c, api.RouteMigrate.With(ct), r)
+	return call[api.PreflightResult](ctx, c, api.RouteMigrate.With(ct), r)
 }
 
 // Logs copies a container's boot log to w. With follow, it continues until ctx is done or the container stops.
@@ -383,7 +383,7 @@ func (s *errorRecorder) Read(p []byte) (int, error) {
 }
 
 // DeleteTemplate deletes a template that no container uses.
-func (c *Client) DropTemplate(ctx context.Context, name string) error {
+func (c *Client) DeleteTemplate(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteTemplateDelete.With(name), nil, nil)
 }
 
@@ -393,12 +393,12 @@ func (c *Client) Networks(ctx context.Context) ([]api.Network, error) {
 }
 
 // CreateNetwork creates a network. Empty fields of its pools get defaults.
-func (c *Client) AddNetwork(ctx context.Context, n api.Network) (api.Network, error) {
+func (c *Client) CreateNetwork(ctx context.Context, n api.Network) (api.Network, error) {
 	return call[api.Network](ctx, c, api.RouteNetworkCreate, n)
 }
 
 // DeleteNetwork deletes a network that no container uses.
-func (c *Client) DropNetwork(ctx context.Context, name string) error {
+func (c *Client) DeleteNetwork(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteNetworkDelete.With(name), nil, nil)
 }
 
@@ -446,7 +446,7 @@ func (c *Client) Doctor(ctx context.Context) ([]api.Finding, error) {
 }
 
 // TemplateGC deletes the template copies that their hosts do not need.
-func (c *Client) Collect(ctx context.Context, r api.CollectRequest) (api.CollectResult, error) {
+func (c *Client) TemplateGC(ctx context.Context, r api.CollectRequest) (api.CollectResult, error) {
 	var out api.CollectResult
 	err := c.Call(ctx, api.RouteTemplateGC, r, &out)
 	return out, err
@@ -464,8 +464,8 @@ func (c *Client) LimitEvents(ctx context.Context, ct string) ([]api.LimitEvent, 
 }
 
 // Beancounters returns a container's resource usage and how often it hit each limit.
-func (c *Client) Beans(ctx context.Context, ct string) ([]api.Bean, error) {
-	return call[[]api.Bean](ctx, c, api.RouteBeancounters.With(ct), nil)
+func (c *Client) Beancounters(ctx context.Context, ct string) ([]api.Beancounter, error) {
+	return call[[]api.Beancounter](ctx, c, api.RouteBeancounters.With(ct), nil)
 }
 
 // Mount mounts a stopped container's root file system on its host. If snapshot is set, it mounts that snapshot
@@ -475,7 +475,7 @@ func (c *Client) Mount(ctx context.Context, ct, snapshot string) (r api.MountRep
 }
 
 // Unmount undoes Mount. It is idempotent.
-func (c *Client) Umount(ctx context.Context, ct, snapshot string) error {
+func (c *Client) Unmount(ctx context.Context, ct, snapshot string) error {
 	return c.Call(ctx, api.RouteUnmount.With(ct), api.MountRequest{Snapshot: snapshot}, nil)
 }
 
@@ -555,18 +555,18 @@ func (c *Client) Settings(ctx context.Context) (api.Settings, error) {
 }
 
 // UpdateSettings replaces the cluster's settings.
-func (c *Client) WriteSettings(ctx context.Context, s api.Settings) (api.Settings, error) {
+func (c *Client) UpdateSettings(ctx context.Context, s api.Settings) (api.Settings, error) {
 	return call[api.Settings](ctx, c, api.RouteSettingsUpdate, s)
 }
 
 // Processes lists the processes of a running container.
-func (c *Client) Processes(ctx context.Context, ct string) ([]api.Running, error) {
-	return call[[]api.Running](ctx, c, api.RouteProcesses.With(ct), nil)
+func (c *Client) Processes(ctx context.Context, ct string) ([]api.Process, error) {
+	return call[[]api.Process](ctx, c, api.RouteProcesses.With(ct), nil)
 }
 
 // ProcessOwner finds the container that a process on the agent's host belongs to.
-func (c *Client) Which(ctx context.Context, pid int) (api.Which, error) {
-	return call[api.Which](ctx, c, api.RouteProcessOwner.With(pid), nil)
+func (c *Client) ProcessOwner(ctx context.Context, pid int) (api.ProcessOwner, error) {
+	return call[api.ProcessOwner](ctx, c, api.RouteProcessOwner.With(pid), nil)
 }
 
 // Stats returns the usage of the running containers, sorted by CTID. It omits containers on hosts that do not answer.

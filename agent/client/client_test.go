@@ -108,7 +108,7 @@ func TestEveryRoute(t *testing.T) {
 			return err
 		}},
 		{`POST /v1/containers/web/migrate {"to":"host2","check_only":true}`, func() error {
-			_, err := c.Check(ctx, "web", api.MigrateRequest{To: "host2"})
+			_, err := c.Preflight(ctx, "web", api.MigrateRequest{To: "host2"})
 			return err
 		}},
 		{"GET /v1/containers/web/logs?follow=1 ", func() error { return c.Logs(ctx, "web", true, io.Discard) }},
@@ -118,9 +118,9 @@ func TestEveryRoute(t *testing.T) {
 			_, err := c.PutTemplate(ctx, "busybox", url.Values{"systemd": {"auto"}}, strings.NewReader("TAR"))
 			return err
 		}},
-		{"DELETE /v1/templates/busybox ", func() error { return c.DropTemplate(ctx, "busybox") }},
+		{"DELETE /v1/templates/busybox ", func() error { return c.DeleteTemplate(ctx, "busybox") }},
 		{`POST /v1/templates/gc {"older_ms":60000,"dry_run":true}`, func() error {
-			_, err := c.Collect(ctx, api.CollectRequest{OlderMS: 60_000, DryRun: true})
+			_, err := c.TemplateGC(ctx, api.CollectRequest{OlderMS: 60_000, DryRun: true})
 			return err
 		}},
 		{"GET /v1/operations ", func() error { _, err := c.Operations(ctx); return err }},

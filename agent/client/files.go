@@ -28,7 +28,7 @@ func (c *Client) Files(ctx context.Context, ct, path string, read func(archive i
 }
 
 // Customize sets passwords, SSH keys or the time zone in a running or stopped container.
-func (c *Client) Inside(ctx context.Context, ct string, r api.InsideRequest) error {
+func (c *Client) Customize(ctx context.Context, ct string, r api.CustomizeRequest) error {
 	return c.Call(ctx, api.RouteCustomize.With(ct), r, nil)
 }
 

@@ -13,7 +13,7 @@ func (c *Client) Volumes(ctx context.Context) ([]api.Volume, error) {
 }
 
 // CreateVolume creates a volume.
-func (c *Client) AddVolume(ctx context.Context, v api.Volume) (api.Volume, error) {
+func (c *Client) CreateVolume(ctx context.Context, v api.Volume) (api.Volume, error) {
 	return call[api.Volume](ctx, c, api.RouteVolumeCreate, v)
 }
 
@@ -29,6 +29,6 @@ func (c *Client) ReleaseVolume(ctx context.Context, name string) error {
 }
 
 // DeleteVolume deletes a volume that no container uses. The files in a host directory are kept.
-func (c *Client) DropVolume(ctx context.Context, name string) error {
+func (c *Client) DeleteVolume(ctx context.Context, name string) error {
 	return c.Call(ctx, api.RouteVolumeDelete.With(name), nil, nil)
 }

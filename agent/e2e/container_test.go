@@ -182,7 +182,7 @@ func (k *kit) checkHostMounts(name string) {
 	k.inside(name, "echo one > /root/file")
 	k.vz("snapshot", "create", name, "one")
 	k.inside(name, "echo two > /root/file")
-	k.mustFail(1, []string{"runs"}, "mount", name)
+	k.mustFail(1, []string{"while it is running"}, "mount", name)
 	k.vz("stop", name)
 	old := strings.TrimSpace(k.vz("snapshot", "mount", name, "one"))
 	now := strings.TrimSpace(k.vz("mount", name))
@@ -274,11 +274,11 @@ func TestExec(t *testing.T) {
 	t.Run("owner of a pid", func(t *testing.T) {
 		all := pidsOf(k.initPIDs(c.Host, c.ID)[0])
 		r := k.at(c.Host, nil, "pid", all[len(all)-2], "-o", "json")
-		var w api.Which
+		var w api.ProcessOwner
 		if err := json.Unmarshal([]byte(r.stdout), &w); err != nil || w.Container != c.ID || w.Name != "exec" || w.Host != c.Host || w.Process.Inside != 1 {
 			t.Errorf("pid lookup of init %v: %v (%v)", all, r, err)
 		}
-		k.checkFailure(k.at(c.Host, nil, "pid", "1"), 3, []string{"in no container"}, "pid 1")
+		k.checkFailure(k.at(c.Host, nil, "pid", "1"), 3, []string{"does not belong to a container"}, "pid 1")
 	})
 	t.Run("no such program", func(t *testing.T) {
 		if r := k.try("exec", "exec", "/no/such/program"); r.code == 0 || r.stderr == "" {
@@ -287,7 +287,7 @@ func TestExec(t *testing.T) {
 	})
 	t.Run("stopped container", func(t *testing.T) {
 		k.vz("stop", "exec")
-		k.mustFail(1, []string{"does not run", "vzcluster start"}, "exec", "exec", "true")
+		k.mustFail(1, []string{"is not running", "vzcluster start"}, "exec", "exec", "true")
 	})
 }
 

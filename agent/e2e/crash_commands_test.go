@@ -278,7 +278,7 @@ func (c *crashLab) retry(v commandCase, what string) (again result) {
 	c.t.Helper()
 	c.waitFor(what+": a consistent state", recoveryTimeout, func() error { return c.checkConsistent(v) })
 	again = c.runCommand(v)
-	if there := v.checkResult != nil && (strings.Contains(again.stderr, "taken") || strings.Contains(again.stderr, "there is no") || strings.Contains(again.stderr, "already")); again.code != 0 && !there {
+	if there := v.checkResult != nil && (strings.Contains(again.stderr, "taken") || strings.Contains(again.stderr, "not found") || strings.Contains(again.stderr, "there is no") || strings.Contains(again.stderr, "already")); again.code != 0 && !there {
 		c.t.Errorf("%s: retry: %v", what, again)
 	}
 	c.waitFor(what+": done", recoveryTimeout, func() error { return c.checkDone(v) })

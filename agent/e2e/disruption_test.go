@@ -30,7 +30,7 @@ func diskFills(host string, left int) disruption {
 		name:   fmt.Sprintf("the disk has %d bytes", left),
 		begin:  func(c *crashLab) func() { return c.fillExcept(host, left) },
 		spares: func(verb string) bool { return verb == "create" || verb == "stop" || verb == "destroy" },
-		words:  []string{"no room", host}, code: 1,
+		words:  []string{"no space is left", host}, code: 1,
 	}
 }
 
@@ -44,7 +44,7 @@ func templateRemoved() disruption {
 				c.t.Fatal(r)
 			}
 			c.vz("template", "rm", "busybox")
-			if r := c.try("template", "gc", "--older", "0s"); r.code != 0 && !strings.Contains(r.stderr, "a template is on its way to") {
+			if r := c.try("template", "gc", "--older", "0s"); r.code != 0 && !strings.Contains(r.stderr, "a template transfer is in progress") {
 				c.t.Fatal(r)
 			}
 			return func() {

@@ -44,7 +44,7 @@ func TestAFailedCheckpointIsRemembered(t *testing.T) {
 	}
 	isMovable := func(after string) {
 		t.Helper()
-		if failures := k.show(c.Name).Verdict.Failures(); len(failures) > 0 {
+		if failures := k.show(c.Name).Preflight.Failures(); len(failures) > 0 {
 			t.Fatalf("after %s: %v", after, failures)
 		}
 	}

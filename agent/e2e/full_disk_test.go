@@ -61,7 +61,7 @@ func (c *crashLab) failsWhenFull(host, name string, args ...string) {
 		return c.try(args...)
 	}
 	what := strings.Join(args, " ")
-	c.checkFailure(run(), 1, []string{"no room", host}, what)
+	c.checkFailure(run(), 1, []string{"no space is left", host}, what)
 	if name != "" {
 		c.checkUndamaged(name, what)
 	}
@@ -107,7 +107,7 @@ func (c *crashLab) commandsWhenFull(name string) {
 	r := c.try("resume", name)
 	free()
 	if r.code != 0 { // it may succeed without free space
-		c.checkFailure(r, 1, []string{"no room", host}, "resume")
+		c.checkFailure(r, 1, []string{"no space is left", host}, "resume")
 		c.vz("resume", name)
 	}
 	c.checkUndamaged(name, "resume")
@@ -125,7 +125,7 @@ func TestFullDisk(t *testing.T) {
 	c.subtest(func() {
 		defer c.fill("host2")()
 		r := c.try("run", small, "--template", "busybox", "--ram", "64M", "--disk", "24M", "--cpus", "0.1", "--host", "host2")
-		c.checkFailure(r, 1, []string{"no room", "host2"}, "run")
+		c.checkFailure(r, 1, []string{"no space is left", "host2"}, "run")
 		if left := c.leftTemplates("host2"); len(left) > 0 {
 			c.t.Errorf("a template that did not fit left %v", left)
 		}
@@ -140,7 +140,7 @@ func TestFullDisk(t *testing.T) {
 		r := c.try("start", small)
 		free()
 		if r.code != 0 { // it may succeed without free space
-			c.checkFailure(r, 1, []string{"no room", "host2"}, "start")
+			c.checkFailure(r, 1, []string{"no space is left", "host2"}, "start")
 			c.vz("start", small)
 		}
 		if got := c.inside(small, "stat -c %s "+bigFile); got != fmt.Sprint(bigSize) {
@@ -184,7 +184,7 @@ func TestFullDiskOfTheOnlyHost(t *testing.T) {
 	k.inside("greedy", "cat /dev/zero > /big; sync; (while :; do cat /dev/zero; done >> /big) > /dev/null 2>&1 &")
 	k.killAgent("host1")
 	k.waitForMembers(k.lab.Hosts())
-	k.mustFail(1, []string{"no room", "host1"}, "snapshot", "create", "modest", "new")
+	k.mustFail(1, []string{"no space is left", "host1"}, "snapshot", "create", "modest", "new")
 	k.vz("snapshot", "rm", "modest", "old") // greedy takes the freed space at once
 	k.vz("stop", "--force", "modest")
 	k.vz("destroy", "-y", "-f", "--now", "greedy")
@@ -198,9 +198,9 @@ func (c *crashLab) migrateToFull() {
 	free := c.fill("host2")
 	c.checkFailure(c.try("migrate", c.name, "host2"), 7, []string{"host2"}, "migrate to a full host")
 	free()
-	points := []migrate.Point{migrate.PointTargetCopy, migrate.PointTargetPrepared}
+	points := []migrate.Failpoint{migrate.FailpointTargetCopy, migrate.FailpointTargetPrepared}
 	if fullCampaign() {
-		points = slices.DeleteFunc(migrate.Points(), func(p migrate.Point) bool { return !strings.HasPrefix(string(p), "target.") })
+		points = slices.DeleteFunc(migrate.Failpoints(), func(p migrate.Failpoint) bool { return !strings.HasPrefix(string(p), "target.") })
 	}
 	for _, point := range points {
 		hostOf, h := roles{"source": "host1", "target": "host2"}, injection{role: "target", point: string(point), action: fault.Hold}
@@ -221,7 +221,7 @@ func (c *crashLab) migrateToFull() {
 			c.vz("migrate", c.name, "host1")
 			continue
 		}
-		c.checkFailure(r, 1, []string{"no room", "host2"}, what)
+		c.checkFailure(r, 1, []string{"no space is left", "host2"}, what)
 	}
 	c.vz("migrate", c.name, "host2")
 	c.client.waitForProgress()

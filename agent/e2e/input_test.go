@@ -65,7 +65,7 @@ func TestBadInput(t *testing.T) {
 		{2, []string{"cpus"}, create("--cpus", "-1")},
 		{2, []string{"frobnicate"}, []string{"frobnicate"}},
 		{2, []string{"--frobnicate"}, create("--frobnicate")},
-		{2, []string{"CT"}, []string{"start"}},
+		{2, []string{"no container given"}, []string{"start"}},
 		{1, []string{"busybox"}, []string{"template", "rm", "busybox"}},
 	} {
 		k.mustFail(bad.code, bad.words, bad.args...)

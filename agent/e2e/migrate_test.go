@@ -70,7 +70,7 @@ func TestForeignProcessBlocksMigration(t *testing.T) {
 		return nil
 	})
 	r := k.try("migrate", "blocked", "--check-only", "-o", "json")
-	var v api.Verdict
+	var v api.PreflightResult
 	if err := json.Unmarshal([]byte(r.stdout), &v); err != nil || r.code != 7 {
 		t.Fatalf("%v: %v", err, r)
 	}

@@ -90,6 +90,6 @@ func (k *kit) hasCachedLayer(host string, id int) bool {
 	if err := json.Unmarshal([]byte(r.stdout), &all); err != nil {
 		k.t.Fatalf("%v: %v", err, r)
 	}
-	i := slices.IndexFunc(all, func(f api.Finding) bool { return f.Name == "layers kept for a return" })
+	i := slices.IndexFunc(all, func(f api.Finding) bool { return f.Name == "cached layers" })
 	return i >= 0 && strings.Contains(all[i].Found, strconv.Itoa(id))
 }

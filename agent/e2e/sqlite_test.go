@@ -66,7 +66,7 @@ time.sleep(999)
 		return nil
 	})
 	for _, step := range vzJSON[api.Operation](k, "host", "drain", c.Host, "--offline", "--dry-run").Steps {
-		if step.Container == c.ID && (step.Mode == "" || cluster.Alive(step.Mode)) {
+		if step.Container == c.ID && (step.Mode == "" || cluster.IsLiveMode(step.Mode)) {
 			t.Errorf("drain --offline plans %+v", step)
 		}
 	}

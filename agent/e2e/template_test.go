@@ -123,7 +123,7 @@ func TestTemplateChangesDuringCreate(t *testing.T) {
 		for ; ctx.Err() == nil; changes++ {
 			for _, args := range [][]string{{"template", "import", "moving", sources[changes%2]}, {"template", "gc", "--older", "0s"}} {
 				out, err := k.command(context.Background(), "host2", args...).CombinedOutput()
-				if err != nil && !strings.Contains(string(out), "a template is on its way to") {
+				if err != nil && !strings.Contains(string(out), "a template transfer is in progress") {
 					failed <- fmt.Sprintf("%v: %v, %s", args, err, out)
 					return
 				}

@@ -18,7 +18,7 @@ import (
 	"github.com/goccy/go-yaml"
 	"golang.org/x/sys/unix"
 
-	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 )
 
 // Paths inside a lab host.
@@ -95,14 +95,14 @@ func prepareMachine(dir string, m *machine, s *state) error {
 }
 
 // agentConfig returns a host's agent.yaml.
-func agentConfig(m *machine, s *state) agent.Config {
-	c := agent.DefaultConfig()
+func agentConfig(m *machine, s *state) config.Config {
+	c := config.Default()
 	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
-	c.Gossip = agent.GossipConfig{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
+	c.Gossip = config.Gossip{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
 	c.DataDir, c.RunDir = dataDir, runDir
-	c.Capacity = agent.CapacityConfig{CPUs: s.CPUs, RAM: agent.Size(s.RAM), Disk: agent.Size(s.Disk)}
+	c.Capacity = config.Capacity{CPUs: s.CPUs, RAM: config.Size(s.RAM), Disk: config.Size(s.Disk)}
 	// The hosts share a kernel, and a lab must not fill the real machine's disk.
-	c.Storage = agent.StorageConfig{Thin: !s.Reserve, DeviceNumbers: 0}
+	c.Storage = config.Storage{Thin: !s.Reserve, DeviceNumbers: 0}
 	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, gateway
 	c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast
 	return c
@@ -129,7 +129,7 @@ func (l *Lab) startLAN() error {
 
 // boot powers a machine on.
 func (l *Lab) boot(ctx context.Context, m *machine) error {
-	if err := l.tree.End(ctx, l.group(m.Name)); err != nil { // left from the previous boot
+	if err := l.tree.Destroy(ctx, l.group(m.Name)); err != nil { // left from the previous boot
 		return err
 	}
 	home := filepath.Join(l.dir, m.Name)
@@ -175,7 +175,7 @@ func (l *Lab) boot(ctx context.Context, m *machine) error {
 // enterGroup creates a cgroup of the lab and moves a process into it.
 func (l *Lab) enterGroup(name string, pid int) error {
 	path := l.group(name)
-	if err := l.tree.Make(path); err != nil {
+	if err := l.tree.Create(path); err != nil {
 		return err
 	}
 	if l.tree.V2() {
@@ -287,7 +287,7 @@ func (c *child) close() {
 func (l *Lab) powerOff(ctx context.Context, m *machine) error {
 	l.unplug(m)
 	m.Proc.kill() // killing PID 1 kills its whole PID namespace
-	if err := l.tree.End(ctx, l.group(m.Name)); err != nil {
+	if err := l.tree.Destroy(ctx, l.group(m.Name)); err != nil {
 		return err
 	}
 	if err := os.Remove(filepath.Join(l.dir, m.Name, pidFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {

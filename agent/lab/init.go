@@ -235,7 +235,7 @@ func leaveRootCgroup() error {
 	if err != nil || !tree.V2() {
 		return err
 	}
-	if err := tree.Make("/init"); err != nil {
+	if err := tree.Create("/init"); err != nil {
 		return err
 	}
 	return tree.Add("/init", 1)

@@ -140,7 +140,7 @@ func (l *Lab) build(ctx context.Context, o Options) error {
 		return err
 	}
 	l.state = s
-	if err := l.tree.Make(l.group("")); err != nil {
+	if err := l.tree.Create(l.group("")); err != nil {
 		return err
 	}
 	if err := createMountPoints(); err != nil {

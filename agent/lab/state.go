@@ -198,7 +198,7 @@ func (l *Lab) remove(ctx context.Context) error {
 		}
 		s.LAN.kill()
 	}
-	if err := l.tree.End(ctx, l.group("")); err != nil {
+	if err := l.tree.Destroy(ctx, l.group("")); err != nil {
 		return fmt.Errorf("failed to kill the processes of lab %s: %w", l.name, err)
 	}
 	if err := removeTree(l.dir); err != nil {

@@ -23,7 +23,7 @@ func (g *Guard) Unclaimed(s *cluster.State, id int) (bool, error) {
 // Dispose asks the leader about the data that this host has under a CTID, and keeps it, deletes it or makes it an
 // orphan. In the last two cases it kills the container's processes, because their addresses may now belong to another
 // container.
-func (g *Guard) Settle(ctx context.Context, id int) error {
+func (g *Guard) Dispose(ctx context.Context, id int) error {
 	defer g.lock(id)()
 	return g.dispose(ctx, id)
 }
@@ -65,7 +65,7 @@ func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, reas
 // DisposeVolumes asks the leader about volumes that this host seems not to need, and keeps each one, deletes it or
 // makes it an orphan. ifIdle calls its argument only if no migration has used a volume here in the meantime, and
 // reports whether it did.
-func (g *Guard) SettleVolumes(ctx context.Context, sources []string, ifIdle func(do func()) bool) error {
+func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle func(do func()) bool) error {
 	records, stamps := make([]cluster.OwnerRecord, len(sources)), make([]cluster.Stamp, len(sources))
 	for i, source := range sources {
 		var err error

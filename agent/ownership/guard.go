@@ -24,7 +24,7 @@ type Engine interface {
 	MoveVolumeOut(source, to string) error
 	// Destroy removes everything of a container, running or not (idempotent).
 	Destroy(ctx context.Context, id int) error
-	// DropVolume detaches a volume's directory immediately. rest then deletes its files.
+	// DeleteVolume detaches a volume's directory immediately. rest then deletes its files.
 	DropVolume(source string) (rest func() error, err error)
 	// MemoryDir is the directory that holds the memory of a container while it is suspended.
 	MemoryDir(id int) string
@@ -34,8 +34,8 @@ type Engine interface {
 type Cluster interface {
 	// State returns the local replica, which may be behind.
 	State() *cluster.State
-	// Apply commits an idempotent command.
-	Apply(ctx context.Context, c cluster.Command) (any, error)
+	// Commit commits an idempotent command.
+	Commit(ctx context.Context, c cluster.Command) (any, error)
 	// Judge asks the leader, after a barrier, what to do with directories of this host. It returns one ruling per
 	// stamp.
 	Judge(ctx context.Context, stamps []cluster.Stamp) ([]cluster.Ruling, error)
@@ -83,7 +83,7 @@ type Need int
 // Values of Need.
 const (
 	Everything Need = iota // the layer and all volumes
-	Travelling             // the layer and the volumes that migrate with the container
+	Migrating              // the layer and the volumes that migrate with the container
 	Layer                  // the layer only
 	Directory              // the container's directory with its snapshots, but not the layer
 	Nothing                // the operation replaces the layer without reading anything
@@ -102,7 +102,7 @@ func (g *Guard) Check(c *cluster.Container, need Need) error {
 		}
 	}
 	for _, v := range volumesOf(s, c) {
-		if !v.HasData || need != Everything && (need != Travelling || !slices.Contains(s.Travelling(c), v.Source)) {
+		if !v.HasData || need != Everything && (need != Migrating || !slices.Contains(s.MigratingVolumes(c), v.Source)) {
 			continue
 		}
 		path, err := g.Engine.MissingVolume(v.Source)
@@ -136,7 +136,7 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 // volumesOf returns the volumes that migrate with a container.
 func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
 	for _, m := range c.Mounts {
-		if v := s.Volume(m.Volume); v != nil && v.Moves() {
+		if v := s.Volume(m.Volume); v != nil && v.Managed() {
 			all = append(all, v)
 		}
 	}
@@ -163,7 +163,7 @@ func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) er
 	if err == nil {
 		err = g.Check(c, need)
 	}
-	if err == nil && (need == Everything || need == Travelling) {
+	if err == nil && (need == Everything || need == Migrating) {
 		err = g.recordNewVolumes(s, c)
 	}
 	if err != nil {
@@ -213,7 +213,7 @@ func (g *Guard) Confirm(ctx context.Context, c *cluster.Container) error {
 	if err := g.Store.syncLayer(c.ID); err != nil {
 		return fmt.Errorf("failed to sync the layer of %s: %w", c.Ref(), err)
 	}
-	if _, err := g.Cluster.Apply(ctx, report); err != nil {
+	if _, err := g.Cluster.Commit(ctx, report); err != nil {
 		return fmt.Errorf("failed to record that %s has data on %s: %w", c.Ref(), g.Host, err)
 	}
 	return nil
@@ -263,7 +263,7 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 
 // PrepareTarget must be called on the target of a migration before it overwrites anything. Data under the container's
 // CTID or its volumes' sources becomes an orphan unless it is an older copy. It also writes the volumes' records.
-func (g *Guard) MakeRoom(ctx context.Context, c *cluster.Container, volumes []string) error {
+func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container, volumes []string) error {
 	defer g.lock(c.ID)()
 	const reason = "an incoming migration needed its directory, and it is not an older copy of the migrated data"
 	s := g.Cluster.State()

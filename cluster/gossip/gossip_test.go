@@ -29,7 +29,7 @@ func start(t *testing.T, name string, k []byte, seeds ...string) *Gossip {
 	return g
 }
 
-// until waits until a condition on the members holds, looking at every change.
+// until waits until a condition on the members holds. It checks after every change.
 func until(t *testing.T, g *Gossip, what string, ok func() bool) {
 	t.Helper()
 	timeout := time.After(testTimeout)
@@ -126,7 +126,7 @@ func TestSeedThatStartsLater(t *testing.T) {
 	}
 }
 
-func TestWrongKeyIsNotHeard(t *testing.T) {
+func TestWrongKeyIsRejected(t *testing.T) {
 	a := start(t, "a", key(1))
 	stranger := start(t, "stranger", key(2))
 	if n, err := stranger.list.Join([]string{a.Address()}); err == nil || n != 0 {

@@ -48,8 +48,8 @@ func TestFourHosts(t *testing.T) {
 	}
 }
 
-// The death of an agent becomes known when its successor is there already.
-func TestHostThatIsBackIsNotDeadForAMoment(t *testing.T) {
+// The news of an agent's death arrives after its successor has started.
+func TestRestartedHostIsNotReportedDead(t *testing.T) {
 	a := start(t, "a", key(1))
 	b := start(t, "b", key(1), a.Address())
 	until(t, a, "b alive", func() bool { return a.Alive("b") })
@@ -74,7 +74,7 @@ func TestHostThatIsBackIsNotDeadForAMoment(t *testing.T) {
 	}
 }
 
-// alone is a Gossip that hears only what the test tells it.
+// alone returns a Gossip that receives events only from the test.
 func alone() *Gossip {
 	return &Gossip{members: map[string]Member{}, changed: make(chan struct{}), cfg: Config{}}
 }
@@ -83,7 +83,7 @@ func node(name string, port uint16, meta string) *memberlist.Node {
 	return &memberlist.Node{Name: name, Addr: []byte{127, 0, 0, 1}, Port: port, Meta: []byte(meta)}
 }
 
-func TestNews(t *testing.T) {
+func TestMemberEvents(t *testing.T) {
 	g := start(t, "me", key(1)) // for its logger
 	e := &events{g}
 	for _, step := range []struct {
@@ -157,7 +157,7 @@ func TestMetaSize(t *testing.T) {
 	}
 }
 
-func TestCloseFromMany(t *testing.T) {
+func TestConcurrentClose(t *testing.T) {
 	g := start(t, "a", key(1))
 	var wg sync.WaitGroup
 	for range 4 {

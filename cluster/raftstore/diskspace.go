@@ -28,7 +28,7 @@ const (
 
 // Full reports whether this replica's log cannot grow. The replica then leads only if it is the sole voter, and accepts
 // only commands that free space.
-func (s *Store) Full() bool { return !s.cfg.HasRoom() }
+func (s *Store) Full() bool { return !s.cfg.HasSpace() }
 
 // ensureSpace preallocates space for a file, and reports whether it can grow by minReserve bytes. If that cannot be
 // determined, it returns true.

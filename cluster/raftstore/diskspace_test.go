@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// smallDisk is a disk whose space a test decides about.
+// smallDisk is a disk whose free space the test controls.
 type smallDisk struct {
 	full  atomic.Bool
 	asked atomic.Int64 // how often
@@ -24,7 +24,7 @@ func (d *smallDisk) hasSpace() bool {
 	return !d.full.Load()
 }
 
-// The only voter goes on without space, and takes what frees some.
+// The only voter keeps running on a full disk and accepts commands that free space.
 func TestFullDiskOfTheOnlyVoter(t *testing.T) {
 	var disk smallDisk
 	n, dir := newNetwork(), t.TempDir()
@@ -54,7 +54,7 @@ func TestFullDiskOfTheOnlyVoter(t *testing.T) {
 	}
 }
 
-// Of several voters another one leads as long as the disk of one is full.
+// With several voters, another one leads while the leader's disk is full.
 func TestFullDiskOfTheLeader(t *testing.T) {
 	n, dir, disks := newNetwork(), t.TempDir(), make([]smallDisk, 3)
 	var stores []*Store
@@ -79,7 +79,7 @@ func TestFullDiskOfTheLeader(t *testing.T) {
 	}
 }
 
-// The space of the log is really taken from the disk, and taken again when the file has grown into it.
+// The log allocates its reserved disk space, and allocates more when the file has grown into it.
 func TestLogReservesSpace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	for _, size := range []int64{100, reserve} {
@@ -99,7 +99,7 @@ func TestUnknownSpaceIsEnough(t *testing.T) {
 	}
 }
 
-// One without space does not keep another from being elected in the place of a leader that is lost.
+// A voter with a full disk does not block the election of a successor to a lost leader.
 func TestFullDiskWhenTheLeaderIsLost(t *testing.T) {
 	n, dir, disks := newNetwork(), t.TempDir(), make([]smallDisk, 3)
 	var stores []*Store

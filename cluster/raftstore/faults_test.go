@@ -98,7 +98,7 @@ func TestNothingAcknowledgedIsLost(t *testing.T) {
 	}
 }
 
-// All replicas stop and start again: nothing is lost, and the cluster goes on without being told.
+// After all replicas restart, nothing is lost and the cluster resumes by itself.
 func TestAllReplicasRestart(t *testing.T) {
 	n, dir := newNetwork(), t.TempDir()
 	stores := threeReplicas(t, n, dir)
@@ -127,8 +127,8 @@ func TestAllReplicasRestart(t *testing.T) {
 	mustApply(t, leader, tokenCommand("after"))
 }
 
-// A follower that was away for longer than the log reaches back catches up by a snapshot, over what it had.
-func TestFollowerThatWasAwayForLong(t *testing.T) {
+// A follower that is behind the start of the log catches up from a snapshot, which replaces its state.
+func TestLaggingFollowerCatchesUp(t *testing.T) {
 	n, dir := newNetwork(), t.TempDir()
 	stores := threeReplicas(t, n, dir)
 	leader := leaderOf(t, stores...)
@@ -219,7 +219,7 @@ func TestLeaderChWithoutReader(t *testing.T) {
 	}
 }
 
-// tcpLayer is the plainest StreamLayer over a real network.
+// tcpLayer is a minimal StreamLayer over a real network.
 type tcpLayer struct{ net.Listener }
 
 func (tcpLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {

@@ -15,7 +15,8 @@ func replayed(s *Store) bool {
 	}
 }
 
-// A leader ends with entries in its log that never count. When it is back, it has replayed its past once it has what it had.
+// A leader stops with log entries that are never committed. After a restart, its replay is complete once it has reached
+// its previous state.
 func TestReplayed(t *testing.T) {
 	for _, meanwhile := range []string{"nothing", "a snapshot"} {
 		t.Run(meanwhile, func(t *testing.T) {

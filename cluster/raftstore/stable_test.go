@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A heartbeat that comes while the replica is closed must not end the agent with a panic of raft's.
-func TestTermsAfterTheEnd(t *testing.T) {
+// A heartbeat that arrives while the replica is closed must not make raft panic.
+func TestTermsAfterClose(t *testing.T) {
 	db, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(t.TempDir(), "raft.db")})
 	if err != nil {
 		t.Fatal(err)
@@ -33,8 +33,8 @@ func TestTermsAfterTheEnd(t *testing.T) {
 	}
 }
 
-// A term that finds no space is written when there is some; raft would end the agent with a panic.
-func TestTermsWaitForCapacity(t *testing.T) {
+// On a full disk, writing a term waits for space, because an error would make raft panic.
+func TestTermsWaitForDiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, returned := 0, false
 		if err := retryWhileFull(nil, func() error {

@@ -49,8 +49,8 @@ type Config struct {
 	LeaderLease      time.Duration // a leader without a quorum for this long steps down; 600 ms
 	CallTimeout      time.Duration // of calls to other replicas, and of calls to Store without a deadline; 10 s
 
-	HasRoom func() bool              // reports whether the log can grow; nil: ask the file system
-	At      func(point string) error // called around every command, so that tests can stop a replica; may be nil
+	HasSpace  func() bool              // reports whether the log can grow; nil: ask the file system
+	Failpoint func(point string) error // called around every command, so that tests can stop a replica; may be nil
 
 	SnapshotInterval  time.Duration // how often to check whether a snapshot is due; 1 min
 	SnapshotThreshold uint64        // entries between snapshots; 4096
@@ -66,8 +66,8 @@ func (c Config) withDefaults() Config {
 	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, time.Minute)
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 4096)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, 4096)
-	if c.HasRoom == nil {
-		c.HasRoom = func() bool { return ensureSpace(c.logPath()) }
+	if c.HasSpace == nil {
+		c.HasSpace = func() bool { return ensureSpace(c.logPath()) }
 	}
 	return c
 }
@@ -109,7 +109,7 @@ type Store struct {
 // caller must Close it.
 func Open(cfg Config) (_ *Store, err error) {
 	cfg = cfg.withDefaults()
-	s := &Store{cfg: cfg, fsm: newFSM(cfg.At), leader: make(chan bool), stop: make(chan struct{}), replayed: make(chan struct{})}
+	s := &Store{cfg: cfg, fsm: newFSM(cfg.Failpoint), leader: make(chan bool), stop: make(chan struct{}), replayed: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			_ = s.closeParts()

@@ -32,13 +32,13 @@ func open(t *testing.T, n *network, dir, name string) *Store {
 	return openOn(t, n, dir, name, nil)
 }
 
-// openOn opens a replica on a disk of the test's.
+// openOn opens a replica on a disk that the test supplies.
 func openOn(t *testing.T, n *network, dir, name string, hasSpace func() bool) *Store {
 	t.Helper()
 	s, err := Open(Config{
 		Dir: filepath.Join(dir, name), Name: name, Address: name, Layer: n.layer(name),
 		HeartbeatTimeout: 200 * time.Millisecond, ElectionTimeout: 200 * time.Millisecond,
-		LeaderLease: 100 * time.Millisecond, CallTimeout: 5 * time.Second, TrailingLogs: 4, HasRoom: hasSpace,
+		LeaderLease: 100 * time.Millisecond, CallTimeout: 5 * time.Second, TrailingLogs: 4, HasSpace: hasSpace,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func threeReplicas(t *testing.T, n *network, dir string) []*Store {
 	return stores
 }
 
-// together makes replicas one cluster.
+// together joins replicas into one cluster.
 func together(t *testing.T, stores []*Store) {
 	t.Helper()
 	if err := stores[0].Bootstrap("h1", "h1"); err != nil {
@@ -242,7 +242,8 @@ func leaderIsLost(t *testing.T) (disturbed bool) {
 	}
 
 	n.isolate(old.cfg.Name)
-	// The isolated leader takes the command, but nobody confirms it: its fate is unknown, or it has stepped down.
+	// The isolated leader accepts the command, but no follower confirms it. Either the outcome is unknown or the leader
+	// has stepped down.
 	_, err := old.Apply(testContext(t), tokenCommand("lost"))
 	if !errors.Is(err, ErrUnknownOutcome) {
 		t.Errorf("applying without a quorum: %v", err)
@@ -402,7 +403,7 @@ func text(t *testing.T, s *cluster.State) string {
 	return b.String()
 }
 
-// A replica that meets a command of a later version must stop before it differs from the others.
+// A replica that reads a command of a later version must stop before it diverges from the others.
 func TestNewerCommandStopsTheReplica(t *testing.T) {
 	s := open(t, newNetwork(), t.TempDir(), "h1")
 	if err := s.Bootstrap("h1", "h1"); err != nil {
@@ -443,7 +444,7 @@ func TestFSM(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a := f.Apply(&raft.Log{Data: good}).(applied); a.err == nil || f.state.Load().Token("t") != nil {
-		t.Error("a failed replica goes on")
+		t.Error("a failed replica keeps running")
 	}
 	if _, err := f.Snapshot(); err == nil {
 		t.Error("a failed replica makes snapshots")

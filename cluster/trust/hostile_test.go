@@ -115,7 +115,7 @@ func TestHostIsNoAuthority(t *testing.T) {
 	}
 }
 
-func TestSaveIntoWhatIsNoDirectory(t *testing.T) {
+func TestSaveIntoNonDirectory(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -125,8 +125,8 @@ func TestSaveIntoWhatIsNoDirectory(t *testing.T) {
 	}
 }
 
-// A failed save leaves the old identity and no litter.
-func TestFailedSaveKeepsTheOld(t *testing.T) {
+// A failed save keeps the old identity and leaves no temporary files.
+func TestFailedSaveKeepsOldIdentity(t *testing.T) {
 	dir := t.TempDir()
 	ca := newTestCA(t, "c1")
 	old := ca.identity(t, "h1")

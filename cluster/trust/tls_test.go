@@ -133,7 +133,7 @@ func TestTLSRefuses(t *testing.T) {
 	}
 }
 
-// insecure makes a client that believes every server, so that only the server can refuse.
+// insecure returns a client that trusts every server, so that only the server can refuse.
 func insecure(c *tls.Config) *tls.Config {
 	c.VerifyConnection = nil
 	return c

@@ -61,11 +61,11 @@ func (r result) checkGoal() result {
 	if r.Goal == nil || r.Runs == 0 {
 		return r
 	}
-	figure := r.Ours
+	value := r.Ours
 	if r.Ratio != nil {
-		figure = *r.Ratio
+		value = *r.Ratio
 	}
-	met := figure <= *r.Goal
+	met := value <= *r.Goal
 	r.Met = &met
 	return r
 }

@@ -65,12 +65,12 @@ func TestSave(t *testing.T) {
 }
 
 func TestPhases(t *testing.T) {
-	moves := []*cluster.MoveResult{
+	migrations := []*cluster.MoveResult{
 		{DowntimeMS: 200, Phases: []cluster.Phase{{Name: "freeze", MS: 1}, {Name: "dump", MS: 100}}},
 		{DowntimeMS: 300, Phases: []cluster.Phase{{Name: "freeze", MS: 3}, {Name: "dump", MS: 120}}},
 	}
 	var b strings.Builder
-	if err := writePhases(&b, []phaseSummary{summarizePhases("web", moves)}); err != nil {
+	if err := writePhases(&b, []phaseSummary{summarizePhases("web", migrations)}); err != nil {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff("web, 2 migrations  MS\ndowntime           250\n  freeze           2.00\n  dump             110\n", b.String()); d != "" {

@@ -66,7 +66,7 @@ func randomItem(r *rand.Rand, i int) scheduler.Item {
 // fill tries to place n containers. It returns the mean time of a placement in each tenth of them, in us.
 func fill(hosts []*cluster.Host, n int, item func(*rand.Rand, int) scheduler.Item, seed uint64) (tenths []float64, unplaced int) {
 	r := rand.New(rand.NewPCG(seed, 1))
-	b := scheduler.NewBoard(hosts, cluster.Policy{Placement: cluster.Spread}, seed)
+	b := scheduler.NewModel(hosts, cluster.Policy{Placement: cluster.Spread}, seed)
 	for range 10 {
 		begin := time.Now()
 		for range n / 10 {

@@ -40,7 +40,7 @@ func TestCompletion(t *testing.T) {
 func TestCompletionIsBash(t *testing.T) {
 	f := newAgent(t, nil)
 	script := f.Run("completion", "bash").Stdout
-	// The program's place is taken by a function that shows what it is asked.
+	// A shell function that prints its arguments replaces the program.
 	out, err := exec.Command("bash", "-c", script+`
 vzcluster() { printf '<%s>' "$@"; echo; echo two; }
 COMP_WORDS=(vzcluster show "" rest) COMP_CWORD=2

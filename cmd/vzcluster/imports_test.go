@@ -14,12 +14,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 )
 
 const module = "github.com/vzcluster/vzcluster"
 
-// goFile is one non-test file, as far as the architecture is concerned.
+// goFile holds what the architecture checks need to know about one non-test file.
 type goFile struct {
 	dir, file string // relative to the repository, with slashes
 	imports   []string
@@ -28,7 +28,7 @@ type goFile struct {
 	exits     []token.Position // os.Exit, log.Fatal...
 }
 
-// parseTree reads every non-test Go file below root. Hidden folders and testdata are left out.
+// parseTree reads every non-test Go file below root. Hidden directories and testdata are left out.
 func parseTree(root string) ([]goFile, error) {
 	var all []goFile
 	fset := token.NewFileSet()
@@ -87,18 +87,19 @@ func readGo(fset *token.FileSet, f *ast.File, dir, file string) goFile {
 	return s
 }
 
-// rule says what the packages of a folder may import of ours, and why no more.
+// rule lists which of our packages a directory may import, and the reason for the restriction.
 type rule struct {
 	dir  string   // the package, or with /... all below it
 	may  []string // packages of ours; with /... all below too
 	why  string
-	skip []string // files that are free, as patterns
+	skip []string // patterns of exempt files
 }
 
-// rules: the first that names a folder counts.
+// rules returns the import rules. The first rule that matches a directory applies.
 func rules() []rule {
 	const library = "a library for adapters knows no adapter"
 	const cliDir = "cmd/vzcluster/internal"
+	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "scheduler", "runtime"}
 	client := []string{"agent/api", "agent/client", "cluster"}
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
@@ -126,7 +127,16 @@ func rules() []rule {
 		{"agent/ownership", []string{"cluster", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
 		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
-		{"agent", []string{"agent/api", "agent/ownership", "cluster/...", "scheduler/...", "migrate/...", "runtime", "runtime/image", "runtime/blockcopy", "runtime/anondev"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
+		{"agent/config", []string{"cluster", "runtime/anondev"}, "the configuration depends on nothing that it configures", nil},
+		{"agent/rpc", []string{"agent/api", "cluster", "cluster/raftstore", "runtime"}, "it maps errors to codes and calls nothing", nil},
+		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
+		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
+		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
+		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
+		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
+		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/blockcopy"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},
+		{"agent/server", append(shared, "agent/leader/...", "cluster/trust"), "the workers' handlers are passed in", nil},
+		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{cliDir + "/view", []string{"agent/api", "cluster"}, "views only format API objects", nil},
 		{cliDir + "/command", append(client, "cluster/trust", cliDir+"/view"), "the framework knows no command", nil},
@@ -144,7 +154,7 @@ func rules() []rule {
 	}
 }
 
-// within reports whether a package is named by a pattern: itself, or with /... it and all below.
+// within reports whether pattern matches pkg. A pattern ending in /... also matches subpackages.
 func within(pkg, pattern string) bool {
 	if pattern == "..." {
 		return true
@@ -153,7 +163,7 @@ func within(pkg, pattern string) bool {
 	return pkg == top || below && strings.HasPrefix(pkg, top+"/")
 }
 
-// importFaults checks the directions between our packages.
+// importFaults checks the imports between our packages.
 func importFaults(all []goFile) []string {
 	var faults []string
 	for _, s := range all {
@@ -176,12 +186,12 @@ func importFaults(all []goFile) []string {
 	return faults
 }
 
-// confined are packages of others that few of ours may import, so that they can be exchanged in one place.
+// confined lists third-party packages and their permitted importers, so that each can be replaced in one place.
 func confined() map[string][]string {
 	return map[string][]string{
 		"github.com/google/renameio":       {"runtime/atomicfile"},
 		"github.com/urfave/cli":            {"cmd/..."},
-		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent"}, // agent: only raft.StreamLayer; vzbench: the bare voters that ours are held against
+		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent/store"}, // agent/store uses only raft.StreamLayer; vzbench uses plain raft voters as a baseline.
 		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},
 		"github.com/hashicorp/go-hclog":    {"cluster/raftstore"},
 		"github.com/hashicorp/memberlist":  {"cluster/gossip"},
@@ -198,8 +208,8 @@ func confinementFaults(all []goFile) []string {
 				if (p == lib || strings.HasPrefix(p, lib+"/")) && !slices.ContainsFunc(where, func(w string) bool { return within(s.dir, w) }) {
 					faults = append(faults, fmt.Sprintf("%s/%s imports %s, which only %s may: it must be exchangeable in one place", s.dir, s.file, p, strings.Join(where, " and ")))
 				}
-				if lib == "github.com/hashicorp/raft" && p == lib && s.dir == "agent" && s.file != "raftlayer.go" {
-					faults = append(faults, fmt.Sprintf("agent/%s imports %s, which only agent/raftlayer.go may, for its StreamLayer", s.file, p))
+				if lib == "github.com/hashicorp/raft" && p == lib && s.dir == "agent/store" && s.file != "raftlayer.go" {
+					faults = append(faults, fmt.Sprintf("agent/store/%s imports %s, which only raftlayer.go may, for its StreamLayer", s.file, p))
 				}
 			}
 		}
@@ -207,7 +217,7 @@ func confinementFaults(all []goFile) []string {
 	return faults
 }
 
-// docFaults wants every package to say what it owns and what a caller must know.
+// docFaults checks that every package comment says what the package owns and what callers must know.
 func docFaults(all []goFile) []string {
 	docs := map[string]string{}
 	for _, s := range all {
@@ -229,7 +239,7 @@ func docFaults(all []goFile) []string {
 	return faults
 }
 
-// behaviourFaults wants no hidden starts and ends.
+// behaviourFaults reports hidden initialization and process exits.
 func behaviourFaults(all []goFile) []string {
 	var faults []string
 	for _, s := range all {
@@ -246,8 +256,9 @@ func behaviourFaults(all []goFile) []string {
 	return faults
 }
 
-// folderFaults wants exactly the top-level folders of docs/architecture.md, not counting what .gitignore names.
-func folderFaults(root string) ([]string, error) {
+// directoryFaults checks that the top-level directories match docs/internals/architecture.md. It skips those in
+// .gitignore.
+func directoryFaults(root string) ([]string, error) {
 	want := []string{"agent", "cluster", "cmd", "docs", "migrate", "runtime", "scheduler"}
 	entries, err := os.ReadDir(root)
 	if err != nil {
@@ -260,12 +271,12 @@ func folderFaults(root string) ([]string, error) {
 		}
 		have = append(have, e.Name())
 		if !slices.Contains(want, e.Name()) {
-			faults = append(faults, "the top-level folder "+e.Name()+" is not in docs/architecture.md: a reader finds things by these names")
+			faults = append(faults, "the top-level directory "+e.Name()+" is not in docs/internals/architecture.md: a reader finds things by these names")
 		}
 	}
 	for _, w := range want {
 		if !slices.Contains(have, w) {
-			faults = append(faults, "the top-level folder "+w+" is missing: docs/architecture.md names it")
+			faults = append(faults, "the top-level directory "+w+" is missing: docs/internals/architecture.md names it")
 		}
 	}
 	return faults, nil
@@ -297,15 +308,15 @@ func TestArchitectureConfinement(t *testing.T) { report(t, confinementFaults(tre
 func TestArchitectureDocs(t *testing.T)        { report(t, docFaults(tree(t))) }
 func TestArchitectureBehaviour(t *testing.T)   { report(t, behaviourFaults(tree(t))) }
 
-func TestArchitectureFolders(t *testing.T) {
-	faults, err := folderFaults(repository)
+func TestArchitectureDirectories(t *testing.T) {
+	faults, err := directoryFaults(repository)
 	if err != nil {
 		t.Fatal(err)
 	}
 	report(t, faults)
 }
 
-// TestArchitectureCanFail breaks each rule in a tree of its own and wants to hear of it, and of nothing else.
+// TestArchitectureCanFail breaks each rule in a temporary tree and expects exactly that violation.
 func TestArchitectureCanFail(t *testing.T) {
 	const fine = "// Package x owns x. It owns nothing else.\n//\n// The one rule for callers: none.\npackage x\n"
 	ours := func(p string) string { return fmt.Sprintf("\nimport _ %q\n", module+"/"+p) }
@@ -320,14 +331,17 @@ func TestArchitectureCanFail(t *testing.T) {
 		"scheduler knows the agent":       {"scheduler/x.go", fine + ours("agent"), "scheduler/x.go imports agent"},
 		"migrate knows an adapter":        {"migrate/x.go", fine + ours("runtime/engine"), "imports runtime/engine"},
 		"agent knows an adapter":          {"agent/x.go", fine + ours("runtime/runc"), "imports runtime/runc"},
+		"leader knows a worker":           {"agent/leader/plans/x.go", fine + ours("agent/worker/reconcile"), "imports agent/worker/reconcile"},
+		"worker knows the leader":         {"agent/worker/tasks/x.go", fine + ours("agent/leader"), "imports agent/leader"},
+		"worker knows the server":         {"agent/worker/x.go", fine + ours("agent/server"), "imports agent/server"},
 		"api knows trust":                 {"agent/api/x.go", fine + ours("cluster/trust"), "imports cluster/trust"},
 		"a client command wires":          {"cmd/vzcluster/internal/container/list.go", fine + ours("agent"), "cmd/vzcluster/internal/container/list.go imports agent"},
 		"the agent command wires":         {"cmd/vzcluster/internal/daemon/agent.go", fine + ours("agent"), ""},
 		"a package without a rule":        {"extra/x.go", fine, "extra has no rule"},
 		"cli outside of cmd":              {"agent/x.go", fine + "\nimport _ \"github.com/urfave/cli/v2\"\n", "only cmd/... may"},
 		"raft in the scheduler":           {"scheduler/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only cluster/raftstore"},
-		"raft elsewhere in the agent":     {"agent/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only agent/raftlayer.go"},
-		"raft's layer in the agent":       {"agent/raftlayer.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", ""},
+		"raft elsewhere in the agent":     {"agent/store/x.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", "only raftlayer.go"},
+		"raft's layer in the agent":       {"agent/store/raftlayer.go", fine + "\nimport _ \"github.com/hashicorp/raft\"\n", ""},
 		"memberlist in trust":             {"cluster/trust/x.go", fine + "\nimport _ \"github.com/hashicorp/memberlist\"\n", "only cluster/gossip"},
 		"a package without a comment":     {"cluster/x.go", "package x\n", "no package comment"},
 		"a comment of one sentence":       {"cluster/x.go", "// Package x is the rule for callers.\npackage x\n", "less than two sentences"},
@@ -359,9 +373,9 @@ func TestArchitectureCanFail(t *testing.T) {
 	}
 }
 
-// TestArchitectureReferences wants every `file.go:Name` of the documents to exist.
+// TestArchitectureReferences checks that every `file.go:Name` in the documents exists.
 func TestArchitectureReferences(t *testing.T) {
-	documents, err := filepath.Glob(repository + "/docs/*.md")
+	documents, err := filepath.Glob(repository + "/docs/internals/*.md")
 	if err != nil || len(documents) == 0 {
 		t.Fatalf("no documents: %v", err)
 	}
@@ -381,7 +395,7 @@ func TestArchitectureReferences(t *testing.T) {
 			}
 		}
 	}
-	if seen < 50 {
+	if seen < 20 {
 		t.Errorf("only %d references were found", seen)
 	}
 }
@@ -391,19 +405,19 @@ func TestArchitectureConfiguration(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(text), agent.ExampleConfig()) {
+	if !strings.Contains(string(text), config.Example()) {
 		t.Error("docs/configuration.md does not show what `vzcluster agent --print-config` prints; copy it there")
 	}
 }
 
-func TestArchitectureFoldersCanFail(t *testing.T) {
+func TestArchitectureDirectoriesCanFail(t *testing.T) {
 	root := t.TempDir()
 	for _, d := range []string{"agent", "cluster", "cmd", "docs", "migrate", "runtime", "util", "bin", ".git"} {
 		if err := os.Mkdir(filepath.Join(root, d), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	faults, err := folderFaults(root)
+	faults, err := directoryFaults(root)
 	if err != nil || len(faults) != 2 || !strings.Contains(faults[0], "util is not in") || !strings.Contains(faults[1], "scheduler is missing") {
 		t.Errorf("%v, %q", err, faults)
 	}

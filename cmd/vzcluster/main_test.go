@@ -156,7 +156,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestNamesLikeHelp: cli gives every command a subcommand "help" unless it is told not to.
+// The cli package adds a "help" subcommand to every command unless that is disabled.
 func TestNamesLikeHelp(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web()})
 	for _, name := range []string{"h", "help"} {

@@ -201,7 +201,7 @@ install_criu() {
 	rm -rf "$apt" "$CACHE/criu.new"
 	mkdir -p "$apt/empty" "$apt/state/lists/partial" "$apt/cache/archives/partial"
 	: >"$apt/status" # as if nothing were installed: then apt fetches everything, libc too
-	# Expired Release files are normal for sid on mirrors that stand still; the signature is still verified.
+	# Expired Release files are normal for sid on mirrors that are not updated; the signature is still verified.
 	keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 	for suite in trixie sid; do
 		echo "deb [signed-by=$keyring check-valid-until=no] $(mirror) $suite main"
@@ -250,7 +250,7 @@ install_criu() {
 	for deb in "$apt"/cache/archives/*.deb; do
 		case $deb in
 		*/criu_*) quietly dpkg-deb -x "$deb" "$new" ;;
-		*) # only the libraries; their folder is /lib/TRIPLET in some packages and /usr/lib/TRIPLET in others
+		*) # only the libraries; their directory is /lib/TRIPLET in some packages and /usr/lib/TRIPLET in others
 			mkdir -p "$apt/x"
 			quietly dpkg-deb -x "$deb" "$apt/x"
 			find "$apt/x" -path '*/lib/*-linux-gnu/*' ! -path '*-linux-gnu/*/*' -name '*.so*' >"$apt/libs"
@@ -285,7 +285,7 @@ install_criu() {
 	say "installed CRIU $version as $CRIU"
 }
 
-# CRIU forks for every namespace and process while a container stands still, and each fork pays for the pages that it writes:
+# CRIU forks for every namespace and process while a container is frozen, and each fork pays for the pages that it writes:
 # up to 100 us for one on a host that is itself a virtual machine. Most of them are written when gnutls and nftables, of which the
 # agent uses nothing, take themselves down at the end of every fork. So the agent has a copy of CRIU with a library in their place
 # that does nothing, and whose forks end without ceremony. Everybody else gets CRIU as it is.

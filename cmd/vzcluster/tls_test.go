@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
-// hostIdentity makes the identity of a host of a cluster that has the given CA.
+// hostIdentity creates a host identity signed by the given CA.
 func hostIdentity(t *testing.T, ca, caKey []byte, name string) *trust.Identity {
 	t.Helper()
 	key, csr, err := trust.NewKeyAndCSR(name)

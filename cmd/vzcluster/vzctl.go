@@ -30,7 +30,7 @@ func openVZTool(args []string) (tool string, rest []string) {
 func vzctlEnv(e *command.Env) vzctl.Env {
 	return vzctl.Env{
 		Stdin: e.Stdin, Stdout: e.Stdout, Stderr: e.Stderr, Version: command.Version().Version,
-		Hash: flags.HashPassword, Look: storage.ReadSourceFile,
+		Hash: flags.HashPassword, ReadFile: storage.ReadSourceFile,
 		Open: func(ctx context.Context, source string) (io.ReadCloser, error) {
 			return storage.OpenSource(ctx, e, source)
 		},
@@ -40,7 +40,7 @@ func vzctlEnv(e *command.Env) vzctl.Env {
 		Session: func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error) {
 			return session.Run(ctx, e, cl, ct, x, false)
 		},
-		Booted: func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error {
+		WaitBooted: func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error {
 			return container.WaitBooted(ctx, e, cl, ct, wait)
 		},
 		Console: func(ctx context.Context, cl *client.Client, ct string) error { return session.Console(ctx, e, cl, ct) },

@@ -13,7 +13,7 @@ import (
 
 // Cache holds the memory that a container had when it left this host. When the container returns, the source receives
 // the hash of every cached page and sends only the differences.
-type Kept struct {
+type Cache struct {
 	store *Store
 	send  *Sender
 	dir   string
@@ -22,11 +22,11 @@ type Kept struct {
 
 // NewCache stores the memory of frozen processes, which round reads, in the new directory dir. It fails if that takes
 // more than limit bytes. The caller must remove dir after an error.
-func Keep(dir string, limit int64, round func(Visit) error) (*Kept, error) {
+func NewCache(dir string, limit int64, round func(Visit) error) (*Cache, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("failed to store memory: %w", err)
 	}
-	k := &Kept{send: NewSender(), dir: dir}
+	k := &Cache{send: NewSender(), dir: dir}
 	var err error
 	k.store, err = Open(dir, func(bytes int64) error {
 		if k.bytes += bytes; k.bytes > limit {
@@ -54,13 +54,13 @@ func Keep(dir string, limit int64, round func(Visit) error) (*Kept, error) {
 }
 
 // Bytes returns the size on disk.
-func (k *Kept) Bytes() int64 { return k.bytes }
+func (k *Cache) Bytes() int64 { return k.bytes }
 
 // Drop deletes the cache.
-func (k *Kept) Drop() error { return errors.Join(k.store.Close(), os.RemoveAll(k.dir)) }
+func (k *Cache) Drop() error { return errors.Join(k.store.Close(), os.RemoveAll(k.dir)) }
 
 // Resume moves the cached pages into the images directory and returns a Store for them. It always deletes the cache.
-func (k *Kept) Resume(images string, charge func(bytes int64) error) (*Store, error) {
+func (k *Cache) Resume(images string, charge func(bytes int64) error) (*Store, error) {
 	defer func() { _ = k.Drop() }()
 	if err := charge(k.bytes); err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func (k *Kept) Resume(images string, charge func(bytes int64) error) (*Store, er
 
 // Hashes writes the hash of every cached page, for Sender.LoadHashes. The format is the seed, followed by runs of
 // consecutive pages. A run has a space, a first page, a length and the hashes.
-func (k *Kept) Hashes(w io.Writer) error {
+func (k *Cache) Hashes(w io.Writer) error {
 	b := binary.LittleEndian.AppendUint64(nil, k.send.seed)
 	var err error
 	for space, t := range k.send.known {

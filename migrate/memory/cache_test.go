@@ -17,7 +17,7 @@ func TestCacheSendsOnlyChanges(t *testing.T) {
 		}
 	}
 	dir := filepath.Join(t.TempDir(), "kept")
-	k, err := Keep(dir, 1<<30, c.visit)
+	k, err := NewCache(dir, 1<<30, c.visit)
 	must(t, err)
 	if k.Bytes() < 3000*PageSize {
 		t.Errorf("3000 pages take %d bytes", k.Bytes())
@@ -75,7 +75,7 @@ func TestCacheLimit(t *testing.T) {
 	for i := range uint64(1000) {
 		c[ProcessSpace(1)][i] = page(byte(i), 1)
 	}
-	if _, err := Keep(filepath.Join(t.TempDir(), "kept"), 100*PageSize, c.visit); err == nil {
+	if _, err := NewCache(filepath.Join(t.TempDir(), "kept"), 100*PageSize, c.visit); err == nil {
 		t.Error("1000 pages were cached with a limit of 100")
 	}
 }

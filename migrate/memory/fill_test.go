@@ -86,7 +86,7 @@ func TestSplit(t *testing.T) {
 	for range 2 { // Split is idempotent
 		must(t, Filler{}.Split(dir))
 	}
-	if whole, err := (Filler{}).Whole(dir); err != nil || whole {
+	if whole, err := (Filler{}).Complete(dir); err != nil || whole {
 		t.Errorf("whole: %v, %v", whole, err)
 	}
 	fillable := map[int]func(at uint64) bool{
@@ -128,7 +128,7 @@ func TestSplit(t *testing.T) {
 	}
 	must(t, Filler{}.Join(dir))
 	c.same(t, dir)
-	if whole, err := (Filler{}).Whole(dir); err != nil || !whole {
+	if whole, err := (Filler{}).Complete(dir); err != nil || !whole {
 		t.Errorf("joined, it is whole: %v, %v", whole, err)
 	}
 }
@@ -177,7 +177,7 @@ func TestFill(t *testing.T) {
 		t.Error("filled a process that is not there")
 	}
 	must(t, Filler{}.Fill(t.Context(), dir, []int{cmd.Process.Pid}, func() error { return nil }))
-	if whole, err := (Filler{}).Whole(dir); err != nil || !whole {
+	if whole, err := (Filler{}).Complete(dir); err != nil || !whole {
 		t.Errorf("filled, it is whole: %v, %v", whole, err)
 	}
 	must(t, in.Close())

@@ -61,7 +61,7 @@ func FuzzPass(f *testing.F) {
 
 // FuzzReply delivers arbitrary replies to a Lazy.
 func FuzzReply(f *testing.F) {
-	ask := Want{ProcessSpace(1), 16, 2}
+	ask := PageRequest{ProcessSpace(1), 16, 2}
 	for _, r := range []record{{kind: recZero, n: 2, space: ask.Space, page: 16}, {kind: recHave, n: 2, space: ask.Space, page: 16}, {kind: recData, n: 2, space: ask.Space, page: 16}} {
 		head := r.encode()
 		f.Add(append(ask.Encode(), head[:]...))
@@ -71,9 +71,9 @@ func FuzzReply(f *testing.F) {
 		s, err := Open(t.TempDir(), free)
 		must(t, err)
 		defer s.Close()
-		l := &Lazy{LazyNeeds: LazyNeeds{Store: s, Patience: time.Hour}, data: make([]byte, maxRequestPages*PageSize), timeout: time.NewTimer(time.Hour)}
+		l := &Lazy{LazyConfig: LazyConfig{Store: s, Timeout: time.Hour}, data: make([]byte, maxRequestPages*PageSize), timeout: time.NewTimer(time.Hour)}
 		l.change = sync.NewCond(&l.mu)
-		if l.Take(reply) == nil {
+		if l.Deliver(reply) == nil {
 			t.Error("a reply without a request was accepted")
 		}
 	})

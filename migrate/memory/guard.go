@@ -99,7 +99,7 @@ func (g *GuardProcess) Lost() <-chan struct{} { return g.lost }
 // RunGuard is the main loop of the guard process. It returns after a release. If the agent dies first, it calls end,
 // which must not return before the container's processes have exited. It skips end if all guarded processes have
 // already exited, because the container may have been restarted.
-func Watch(end func() error) error {
+func RunGuard(end func() error) error {
 	conn, err := unixConn(guardFD)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 // Once the descriptors are closed, missing pages read as zeros. The processes must therefore have exited before Close,
 // unless FetchAll has returned nil. A Guard enforces this if this process dies.
 type Lazy struct {
-	LazyNeeds
+	LazyConfig
 	images *os.Root
 	listen *lazySocket
 	data   []byte // buffer for one reply
@@ -32,11 +32,11 @@ type Lazy struct {
 	fetching   bool        // background fetching has started
 	accepted   bool        // CRIU has passed all processes
 	isComplete bool        // all pages are present
-	urgent     []Want
-	requested  map[Want]bool // unanswered urgent requests
-	open       []Want        // unanswered requests
-	repeated   []Want        // repeated requests, which may get a second reply
-	limit      int           // number of processes at which sweep runs
+	urgent     []PageRequest
+	requested  map[PageRequest]bool // unanswered urgent requests
+	open       []PageRequest        // unanswered requests
+	repeated   []PageRequest        // repeated requests, which may get a second reply
+	limit      int                  // number of processes at which sweep runs
 	closed     bool
 	failed     error
 	timeout    *time.Timer // runs while a request is unanswered
@@ -44,13 +44,13 @@ type Lazy struct {
 }
 
 // LazyConfig configures a Lazy.
-type LazyNeeds struct {
-	Store *Store // pages from the rounds
-	Guard Guard
-	Ask   func(request []byte) // sends a request, best effort; pass the reply to Deliver
-	Fail  func(error)          // called once on failure; must kill the processes
+type LazyConfig struct {
+	Store   *Store // pages from the rounds
+	Guard   Guard
+	Request func(request []byte) // sends a request, best effort; pass the reply to Deliver
+	Fail    func(error)          // called once on failure; must kill the processes
 	// Timeout is how long the source may take to answer any open request.
-	Patience time.Duration
+	Timeout time.Duration
 }
 
 // Guard holds duplicates of the descriptors, and kills the processes if this process dies before Release.
@@ -83,10 +83,10 @@ const (
 )
 
 // StartLazy starts to listen for a restore from the images directory.
-func Begin(images string, cfg LazyNeeds) (l *Lazy, err error) {
-	l = &Lazy{LazyNeeds: cfg, missing: map[Space]missing{}, requested: map[Want]bool{}, limit: 64, data: make([]byte, maxRequestPages*PageSize)}
+func StartLazy(images string, cfg LazyConfig) (l *Lazy, err error) {
+	l = &Lazy{LazyConfig: cfg, missing: map[Space]missing{}, requested: map[PageRequest]bool{}, limit: 64, data: make([]byte, maxRequestPages*PageSize)}
 	l.change = sync.NewCond(&l.mu)
-	l.timeout = time.AfterFunc(l.Patience, func() { l.Lose(fmt.Errorf("the source has sent no pages for %s", l.Patience)) })
+	l.timeout = time.AfterFunc(l.Timeout, func() { l.Abort(fmt.Errorf("the source has sent no pages for %s", l.Timeout)) })
 	l.timeout.Stop()
 	if l.images, err = os.OpenRoot(images); err != nil {
 		return nil, fmt.Errorf("failed to start post-copy: %w", err)
@@ -104,7 +104,7 @@ func Begin(images string, cfg LazyNeeds) (l *Lazy, err error) {
 	go l.accept()
 	go func() {
 		<-l.Guard.Lost()
-		l.Lose(errors.New("the memory guard has exited"))
+		l.Abort(errors.New("the memory guard has exited"))
 	}()
 	return l, nil
 }
@@ -130,7 +130,7 @@ func (l *Lazy) accept() {
 		return nil
 	})
 	if err != nil {
-		l.Lose(fmt.Errorf("failed to receive processes from criu: %w", err))
+		l.Abort(fmt.Errorf("failed to receive processes from criu: %w", err))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -144,7 +144,7 @@ func (l *Lazy) add(p *lazyProcess) {
 	go func() {
 		err := p.events(func() func() { l.mu.Lock(); return l.mu.Unlock }, func(e event) error { return l.handleEvent(p, e) })
 		if err != nil {
-			l.Lose(fmt.Errorf("failed to handle userfaultfd events: %w", err))
+			l.Abort(fmt.Errorf("failed to handle userfaultfd events: %w", err))
 		}
 	}()
 }
@@ -197,7 +197,7 @@ func (l *Lazy) sweep() {
 // l.mu.
 func (l *Lazy) handleFault(p *lazyProcess, page uint64) {
 	if g, lacks := p.missing.find(page); lacks {
-		w := Want{p.space, g.origin, uint32(min(g.n, readAhead))}
+		w := PageRequest{p.space, g.origin, uint32(min(g.n, readAhead))}
 		if !l.requested[w] {
 			l.requested[w] = true
 			l.urgent = append(l.urgent, w)
@@ -233,10 +233,10 @@ func (l *Lazy) sendRequests() {
 			return
 		}
 		if l.open = append(l.open, w); len(l.open) == 1 {
-			l.timeout.Reset(l.Patience)
+			l.timeout.Reset(l.Timeout)
 		}
 		l.mu.Unlock()
-		l.Ask(w.Encode())
+		l.Request(w.Encode())
 	}
 }
 
@@ -247,7 +247,7 @@ func (l *Lazy) Resend() {
 	l.repeated = append(l.repeated, open...)
 	l.mu.Unlock()
 	for _, w := range open {
-		l.Ask(w.Encode())
+		l.Request(w.Encode())
 	}
 }
 
@@ -255,14 +255,14 @@ func (l *Lazy) Resend() {
 func (l *Lazy) done() bool { return l.closed || l.isComplete || l.failed != nil }
 
 // next dequeues the next request. The caller holds l.mu.
-func (l *Lazy) next() (w Want, ok bool) {
+func (l *Lazy) next() (w PageRequest, ok bool) {
 	if len(l.urgent) > 0 {
 		w, l.urgent = l.urgent[0], l.urgent[1:]
 		return w, true
 	}
 	for l.fetching && l.accepted && len(l.background) > 0 && len(l.open) < maxOpen {
 		r := &l.background[0]
-		w = Want{r.space, r.page, uint32(min(maxRequestPages, r.n))}
+		w = PageRequest{r.space, r.page, uint32(min(maxRequestPages, r.n))}
 		if r.page, r.n = r.page+uint64(w.N), r.n-uint64(w.N); r.n == 0 {
 			l.background = l.background[1:]
 		}
@@ -273,11 +273,11 @@ func (l *Lazy) next() (w Want, ok bool) {
 			l.change.Broadcast()
 		}
 	}
-	return Want{}, false
+	return PageRequest{}, false
 }
 
 // needed reports whether any process lacks a page of w. The caller holds l.mu.
-func (l *Lazy) needed(w Want) bool {
+func (l *Lazy) needed(w PageRequest) bool {
 	return slices.ContainsFunc(l.procs, func(p *lazyProcess) bool {
 		return p.space == w.Space && len(p.missing.of(w.Page, w.Page+uint64(w.N))) > 0
 	})
@@ -291,7 +291,7 @@ func (l *Lazy) Err() error {
 }
 
 // Abort reports that no more pages will arrive. Processes that wait for a page stay blocked.
-func (l *Lazy) Lose(err error) {
+func (l *Lazy) Abort(err error) {
 	l.mu.Lock()
 	first := !l.done()
 	if first {
@@ -306,8 +306,8 @@ func (l *Lazy) Lose(err error) {
 
 // FetchAll requests all remaining pages. It returns nil once the memory is complete and no longer depends on the
 // source.
-func (l *Lazy) Rest(ctx context.Context) error {
-	stop := context.AfterFunc(ctx, func() { l.Lose(ctx.Err()) })
+func (l *Lazy) FetchAll(ctx context.Context) error {
+	stop := context.AfterFunc(ctx, func() { l.Abort(ctx.Err()) })
 	defer stop()
 	err := l.waitComplete()
 	if err == nil {
@@ -318,7 +318,7 @@ func (l *Lazy) Rest(ctx context.Context) error {
 		l.isComplete = false
 		l.mu.Unlock()
 	}
-	l.Lose(err)
+	l.Abort(err)
 	return fmt.Errorf("failed to fetch the remaining memory: %w", err)
 }
 

@@ -65,8 +65,8 @@ func (l *Lazy) planProcess(space Space, name string) error {
 }
 
 // Deliver applies a reply from the source.
-func (l *Lazy) Take(reply []byte) error {
-	w, err := DecodeWant(reply)
+func (l *Lazy) Deliver(reply []byte) error {
+	w, err := DecodePageRequest(reply)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (l *Lazy) Take(reply []byte) error {
 		return fmt.Errorf("%w: reply without a request", ErrProtocol)
 	}
 	if l.timeout.Stop(); len(l.open) > 0 && !l.done() {
-		l.timeout.Reset(l.Patience)
+		l.timeout.Reset(l.Timeout)
 	}
 	l.change.Broadcast()
 	return nil

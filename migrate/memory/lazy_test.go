@@ -161,26 +161,26 @@ func startPostCopy(t *testing.T, answers bool, patience time.Duration) (*helper,
 	p := newHelper(t, dir)
 	writeImage(t, dir, "pagemap-1.img", message(1, 1), message(1, p.first*PageSize, 4, peLazy, 5, missingPages))
 	questions, failed := make(chan []byte, missingPages), make(chan error, 1)
-	l, err := Begin(dir, LazyNeeds{
-		Guard: unguarded{make(chan struct{})}, Patience: patience,
-		Ask:  func(q []byte) { questions <- q },
-		Fail: func(err error) { failed <- err },
+	l, err := StartLazy(dir, LazyConfig{
+		Guard: unguarded{make(chan struct{})}, Timeout: patience,
+		Request: func(q []byte) { questions <- q },
+		Fail:    func(err error) { failed <- err },
 	})
 	must(t, err)
 	t.Cleanup(func() { p.end(); must(t, l.Close()) })
 	go func() {
 		send := NewSender()
 		for q := range questions {
-			w, err := DecodeWant(q)
+			w, err := DecodePageRequest(q)
 			if !answers {
 				continue
 			}
 			out := bytes.NewBuffer(q)
 			if err == nil {
-				err = send.Answer(out, w.Space, w.Page, p.memory()[(w.Page-p.first)*PageSize:][:w.N*PageSize])
+				err = send.Reply(out, w.Space, w.Page, p.memory()[(w.Page-p.first)*PageSize:][:w.N*PageSize])
 			}
-			if err = errors.Join(err, l.Take(out.Bytes())); err != nil {
-				l.Lose(err)
+			if err = errors.Join(err, l.Deliver(out.Bytes())); err != nil {
+				l.Abort(err)
 			}
 		}
 	}()
@@ -211,7 +211,7 @@ func (l *helper) hasAll() {
 func TestFetchAllWaitsForProcesses(t *testing.T) {
 	p, l, _ := startPostCopy(t, true, time.Minute)
 	rest := make(chan error, 1)
-	go func() { rest <- l.Rest(t.Context()) }()
+	go func() { rest <- l.FetchAll(t.Context()) }()
 	for resting := false; !resting; {
 		l.mu.Lock()
 		resting = l.fetching
@@ -235,7 +235,7 @@ func TestManyChildren(t *testing.T) {
 	if n > 70 {
 		t.Errorf("%d processes are tracked, but only one is alive", n)
 	}
-	must(t, l.Rest(t.Context()))
+	must(t, l.FetchAll(t.Context()))
 	p.hasAll()
 	select {
 	case err := <-failed:
@@ -251,23 +251,23 @@ func TestMemoryThatIsNotForked(t *testing.T) {
 	p.tell(fork)
 	_, err := p.out.Read(make([]byte, 1))
 	must(t, err)
-	must(t, l.Rest(t.Context()))
+	must(t, l.FetchAll(t.Context()))
 	p.hasAll()
 }
 
 // Unanswered requests are repeated after a reconnection, and duplicate replies are accepted.
 func TestResend(t *testing.T) {
 	p, l, failed := startPostCopy(t, true, time.Minute)
-	reply, broken := l.Ask, make(chan []byte, missingPages)
+	reply, broken := l.Request, make(chan []byte, missingPages)
 	l.mu.Lock() // no request has been sent yet
-	l.Ask = func(q []byte) { broken <- q }
+	l.Request = func(q []byte) { broken <- q }
 	l.mu.Unlock()
 	p.tell(handOver)
 	rest := make(chan error, 1)
-	go func() { rest <- l.Rest(t.Context()) }()
+	go func() { rest <- l.FetchAll(t.Context()) }()
 	lost := [][]byte{<-broken, <-broken}
 	l.mu.Lock()
-	l.Ask = reply
+	l.Request = reply
 	l.mu.Unlock()
 	l.Resend()
 	l.Resend()
@@ -284,7 +284,7 @@ func TestSourceTimeout(t *testing.T) {
 	p, l, failed := startPostCopy(t, false, 50*time.Millisecond)
 	p.tell(handOver)
 	rest := make(chan error, 1)
-	go func() { rest <- l.Rest(t.Context()) }()
+	go func() { rest <- l.FetchAll(t.Context()) }()
 	select {
 	case err := <-rest:
 		if err == nil {
@@ -301,7 +301,7 @@ func TestSourceTimeout(t *testing.T) {
 // When the agent dies, the guard kills the container, unless the guarded processes have already exited.
 func TestGuard(t *testing.T) {
 	if note := os.Getenv("GUARD_MEMORY"); note != "" {
-		must(t, Watch(func() error { return os.WriteFile(note, nil, 0o600) }))
+		must(t, RunGuard(func() error { return os.WriteFile(note, nil, 0o600) }))
 		os.Exit(0)
 	}
 	if probeAddress < 64<<10 || probeAddress%PageSize != 0 {

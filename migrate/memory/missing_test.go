@@ -68,9 +68,9 @@ func compare(t *testing.T, seed uint64, m missing, want map[uint64]uint64, space
 }
 
 func FuzzDecodePageRequest(f *testing.F) {
-	f.Add(Want{ProcessSpace(1), 16, 8}.Encode())
+	f.Add(PageRequest{ProcessSpace(1), 16, 8}.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		w, err := DecodeWant(b)
+		w, err := DecodePageRequest(b)
 		if err == nil && string(w.Encode()) != string(b[:requestSize]) {
 			t.Errorf("%x is understood as %+v", b, w)
 		}

@@ -8,7 +8,7 @@ import (
 
 // PageRequest asks the source for consecutive pages of a process during post-copy. Page is the page number on the
 // source.
-type Want struct {
+type PageRequest struct {
 	Space Space
 	Page  uint64
 	N     uint32
@@ -19,16 +19,16 @@ const (
 	maxRequestPages = 64 // limits how long an urgent request waits behind another one
 )
 
-func (w Want) Encode() []byte {
+func (w PageRequest) Encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(w.Space))
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, w.Page), w.N)
 }
 
-func DecodeWant(b []byte) (Want, error) {
+func DecodePageRequest(b []byte) (PageRequest, error) {
 	if len(b) < requestSize {
-		return Want{}, fmt.Errorf("%w: truncated page request", ErrProtocol)
+		return PageRequest{}, fmt.Errorf("%w: truncated page request", ErrProtocol)
 	}
-	w := Want{Space(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}
+	w := PageRequest{Space(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint32(b[16:])}
 	if !w.Space.valid() || w.N == 0 || w.N > maxRequestPages || w.Page > maxPage {
 		return w, fmt.Errorf("%w: request for %d pages starting at page %#x", ErrProtocol, w.N, w.Page)
 	}
@@ -36,15 +36,15 @@ func DecodeWant(b []byte) (Want, error) {
 }
 
 // PageSource replies to page requests from the memory of frozen processes.
-type Answerer struct {
+type PageSource struct {
 	send *Sender
 	pids map[Space]int
 	buf  []byte
 }
 
 // NewPageSource returns a PageSource for the given processes. Send knows which pages the target already has.
-func NewAnswerer(send *Sender, pids []int) (*Answerer, error) {
-	a := &Answerer{send: send, pids: map[Space]int{}, buf: make([]byte, maxRequestPages*PageSize)}
+func NewPageSource(send *Sender, pids []int) (*PageSource, error) {
+	a := &PageSource{send: send, pids: map[Space]int{}, buf: make([]byte, maxRequestPages*PageSize)}
 	for _, pid := range pids {
 		inside, err := insidePID(pid)
 		if err != nil && !gone(err) {
@@ -58,8 +58,8 @@ func NewAnswerer(send *Sender, pids []int) (*Answerer, error) {
 }
 
 // Reply returns the reply to a request: the request itself, followed by records for all of its pages.
-func (a *Answerer) Reply(request []byte) ([]byte, error) {
-	w, err := DecodeWant(request)
+func (a *PageSource) Reply(request []byte) ([]byte, error) {
+	w, err := DecodePageRequest(request)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (a *Answerer) Reply(request []byte) ([]byte, error) {
 	}
 	out := bytes.NewBuffer(w.Encode())
 	err = readAll(pid, w.Page, uint64(w.N), a.buf, func(first uint64, data []byte) error {
-		return a.send.Answer(out, w.Space, first, data)
+		return a.send.Reply(out, w.Space, first, data)
 	})
 	if err != nil {
 		return nil, err

@@ -84,7 +84,7 @@ func (s *Sender) Pages(space Space, first uint64, data []byte, flags byte) error
 
 // Reply writes records for requested pages of a frozen process. The target must not have modified the pages from the
 // rounds.
-func (s *Sender) Answer(w io.Writer, space Space, first uint64, data []byte) error {
+func (s *Sender) Reply(w io.Writer, space Space, first uint64, data []byte) error {
 	s.w, s.last = w, true
 	t := s.known[space]
 	if t == nil {

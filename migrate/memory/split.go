@@ -265,7 +265,7 @@ func planned(dir *os.Root) (pids []int, err error) {
 
 // Complete reports whether a copy that was restored from images has all of its memory. It returns true if the directory
 // no longer exists.
-func (Filler) Whole(images string) (bool, error) {
+func (Filler) Complete(images string) (bool, error) {
 	dir, err := os.OpenRoot(images)
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil

@@ -53,10 +53,10 @@ var protocols = []string{
 
 // Check returns everything in scan that would make a live migration fail. Dirs are the host directories that are
 // mounted in the container.
-func Check(scan runtime.Scan, dirs ...runtime.Folder) []cluster.Blocker {
+func Check(scan runtime.Scan, dirs ...runtime.DirMount) []cluster.Blocker {
 	var out []cluster.Blocker
 	for _, f := range dirs {
-		if !f.Shared && !f.Moves() {
+		if !f.Shared && !f.IsLocalVolume() {
 			out = append(out, cluster.Blocker{
 				What:   fmt.Sprintf("the host directory %s is mounted on %s", f.Source, f.Path),
 				Remedy: "put it on storage that all hosts share and create the container with --bind " + f.Source + ":" + f.Path + ":shared",
@@ -89,7 +89,7 @@ func Check(scan runtime.Scan, dirs ...runtime.Folder) []cluster.Blocker {
 		})
 	}
 	isHostDir := func(m runtime.Mount) bool {
-		return slices.ContainsFunc(dirs, func(f runtime.Folder) bool { return f.Path == m.Path })
+		return slices.ContainsFunc(dirs, func(f runtime.DirMount) bool { return f.Path == m.Path })
 	}
 	return append(out, mountBlockers(slices.DeleteFunc(slices.Clone(scan.Mounts), isHostDir))...)
 }
@@ -230,7 +230,7 @@ var undumpableFS = []string{"fuse", "fuseblk", "nfs", "nfs4", "cifs", "smb3", "9
 
 // isProcFS reports whether m is one of the files that show a container its own limits. The target mounts them again.
 func isProcFS(m runtime.Mount) bool {
-	return m.Type == runtime.FiguresFS && (strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
+	return m.Type == runtime.ProcFSType && (strings.HasPrefix(m.Path, "/proc/") || strings.HasPrefix(m.Path, "/sys/devices/system/cpu/"))
 }
 
 func mountBlockers(mounts []runtime.Mount) []cluster.Blocker {

@@ -20,13 +20,13 @@ func pendingChanges(scan runtime.Scan, want runtime.Spec) (out []cluster.Blocker
 	has := func(path string) bool {
 		return slices.ContainsFunc(scan.Mounts, func(m runtime.Mount) bool { return m.Path == path })
 	}
-	for _, f := range want.Folders {
+	for _, f := range want.Mounts {
 		if !has(f.Path) {
 			add(fmt.Sprintf("the directory %s will be mounted on %s at the next start", f.Source, f.Path))
 		}
 	}
 	for _, m := range scan.Mounts {
-		wanted := slices.ContainsFunc(want.Folders, func(f runtime.Folder) bool { return f.Path == m.Path })
+		wanted := slices.ContainsFunc(want.Mounts, func(f runtime.DirMount) bool { return f.Path == m.Path })
 		if m.Path != "/" && slices.Contains(diskFS, m.Type) && !wanted {
 			add(fmt.Sprintf("a host directory stays mounted on %s until the next start", m.Path))
 		}

@@ -8,13 +8,13 @@ import (
 )
 
 func TestPendingChanges(t *testing.T) {
-	dir := runtime.Folder{Source: "/srv/a", Path: "/mnt/a"}
-	now := []runtime.Mount{{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.FiguresFS}}
+	dir := runtime.DirMount{Source: "/srv/a", Path: "/mnt/a"}
+	now := []runtime.Mount{{Path: "/", Type: "overlay"}, {Path: "/mnt/a", Type: "ext4"}, {Path: "/proc/meminfo", Type: runtime.ProcFSType}}
 	for says, want := range map[string]runtime.Spec{
-		"":                      {Folders: []runtime.Folder{dir}},
+		"":                      {Mounts: []runtime.DirMount{dir}},
 		"until the next start":  {},
-		"will be mounted on /b": {Folders: []runtime.Folder{dir, {Source: "/srv/b", Path: "/b"}}},
-		"the nesting feature":   {Folders: []runtime.Folder{dir}, Nesting: true},
+		"will be mounted on /b": {Mounts: []runtime.DirMount{dir, {Source: "/srv/b", Path: "/b"}}},
+		"the nesting feature":   {Mounts: []runtime.DirMount{dir}, Nesting: true},
 	} {
 		found := pendingChanges(runtime.Scan{Mounts: now}, want)
 		if says == "" && len(found) == 0 {

@@ -33,7 +33,7 @@ func Run(
 		if err != nil {
 			return nil, s, err
 		}
-		s.Processes = keeps.Filter(s.Processes, want.Folders)
+		s.Processes = keeps.Filter(s.Processes, want.Mounts)
 		found := allBlockers(s, want)
 		if len(found) == 0 || len(allBlockers(withoutNew(s), want)) > 0 || time.Since(started) >= rescanTimeout {
 			return found, s, nil
@@ -47,7 +47,7 @@ func Run(
 }
 
 func allBlockers(s runtime.Scan, want runtime.Spec) []cluster.Blocker {
-	return append(Check(s, want.Folders...), pendingChanges(s, want)...)
+	return append(Check(s, want.Mounts...), pendingChanges(s, want)...)
 }
 
 // withoutNew returns s without the processes and mounts that have just appeared.

@@ -58,7 +58,7 @@ func TestRunRescansNewBlockers(t *testing.T) {
 }
 
 func TestOnlyDatabasesThatLoseTheirIdentityBlock(t *testing.T) {
-	want := runtime.Spec{Folders: []runtime.Folder{{Source: "v1", Path: "/data"}, {Source: "/nfs", Path: "/mnt", Shared: true}}}
+	want := runtime.Spec{Mounts: []runtime.DirMount{{Source: "v1", Path: "/data"}, {Source: "/nfs", Path: "/mnt", Shared: true}}}
 	scan := func() (runtime.Scan, error) {
 		mounts := []runtime.Mount{{Path: "/data"}, {Path: "/mnt"}}
 		return runtime.Scan{Mounts: mounts, Processes: []runtime.Process{{PID: 7, Databases: []runtime.Database{

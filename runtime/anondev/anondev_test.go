@@ -33,7 +33,7 @@ func mount(t *testing.T, p *Pool, id int, want uint32, required bool) (uint32, f
 	return unix.Minor(st.Dev), func() { _ = unix.Unmount(dir, 0); p.Reclaim(id, unix.Minor(st.Dev)) }, err
 }
 
-func TestMountGetsItsNumberOrSaysThatItIsTaken(t *testing.T) {
+func TestMountGetsItsNumberOrFails(t *testing.T) {
 	p := newPool(t, 0)
 	got, unmount, err := mount(t, p, 1, high, true)
 	if err != nil || got != high {

@@ -53,7 +53,7 @@ type control interface {
 	// afterUpdate is called after the limits of a cgroup have changed.
 	afterUpdate(path string) error
 	usage(path string) runtime.Usage
-	figures(path string) runtime.Figures
+	procStats(path string) runtime.ProcStats
 	// cpuFile returns the file with a cgroup's CPU time; cpuTime parses its contents.
 	cpuFile(path string) string
 	cpuTime(text string) (usec int64, err error)
@@ -98,7 +98,7 @@ func (m *Manager) Create(id int, l runtime.Limits, uid uint32) (err error) {
 			_ = m.tree.Remove(context.Background(), path)
 		}
 	}()
-	if err := m.tree.Make(path); err != nil {
+	if err := m.tree.Create(path); err != nil {
 		return err
 	}
 	if err := m.setLimits(id, l); err != nil {

@@ -218,7 +218,7 @@ func TestDestroyKillsFrozenSubCgroups(t *testing.T) {
 		}
 		top := "/" + m.parent
 		for range 2 {
-			if err := m.tree.End(ctx, top); err != nil {
+			if err := m.tree.Destroy(ctx, top); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -381,7 +381,7 @@ func TestCPUTimeAfterCgroupIsRecreated(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		must(m.tree.Make(m.Path(ct)))
+		must(m.tree.Create(m.Path(ct)))
 		cmd := exec.Command("sh", "-c", "while :; do :; done")
 		must(cmd.Start())
 		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
@@ -399,7 +399,7 @@ func TestCPUTimeAfterCgroupIsRecreated(t *testing.T) {
 		if now, err := m.CPUTime(ct); err == nil {
 			t.Errorf("a cgroup that was removed has computed for %d us", now)
 		}
-		must(m.tree.Make(m.Path(ct)))
+		must(m.tree.Create(m.Path(ct)))
 		if now, err := m.CPUTime(ct); err != nil || now != 0 {
 			t.Errorf("a new cgroup has computed for %d us, %v", now, err)
 		}

@@ -48,7 +48,7 @@ func (m *Manager) hardware(id int, l runtime.Limits) (on hardware, err error) {
 	for _, dir := range dirs {
 		disk, err := backingDisk(dir)
 		if err != nil {
-			return on, runtime.Unable("cannot limit I/O on this host: " + err.Error())
+			return on, runtime.UnsupportedError("cannot limit I/O on this host: " + err.Error())
 		}
 		on.disks = slices.Compact(append(on.disks, disk))
 	}
@@ -79,14 +79,14 @@ func (m *Manager) place(id int, l runtime.Limits) (on hardware, err error) {
 	on.explicit = l.CPUMask != "" || l.NUMANodes != ""
 	if l.NUMANodes != "" {
 		if on.nodes = l.NUMANodes; !within(l.NUMANodes, nodes) {
-			return on, runtime.Unable(fmt.Sprintf("this host has memory nodes %s, not %s", formatList(nodes), l.NUMANodes))
+			return on, runtime.UnsupportedError(fmt.Sprintf("this host has memory nodes %s, not %s", formatList(nodes), l.NUMANodes))
 		}
 		cpus = slices.DeleteFunc(slices.Clone(all), func(c int) bool { return !slices.Contains(cpusOf(l.NUMANodes), c) })
 	}
 	switch {
 	case l.CPUMask != "":
 		if on.cpus = l.CPUMask; !within(l.CPUMask, all) {
-			return on, runtime.Unable(fmt.Sprintf("this host has CPUs %s, not %s", formatList(all), l.CPUMask))
+			return on, runtime.UnsupportedError(fmt.Sprintf("this host has CPUs %s, not %s", formatList(all), l.CPUMask))
 		}
 	case l.CPUCount > 0 && int(l.CPUCount) < len(cpus):
 		on.cpus = formatList(chooseCPUs(id, int(l.CPUCount), cpus))

@@ -26,8 +26,8 @@ func (m *Manager) Find(pid int) (id int, err error) {
 	return 0, fmt.Errorf("process %d does not belong to a container: %w", pid, runtime.ErrNotFound)
 }
 
-// Figures reads the limits and usage that a container sees in /proc. Values that the kernel does not provide are 0.
-func (m *Manager) Figures(id int) runtime.Figures { return m.figures(m.Path(id)) }
+// ProcStats reads the limits and usage that a container sees in /proc. Values that the kernel does not provide are 0.
+func (m *Manager) ProcStats(id int) runtime.ProcStats { return m.procStats(m.Path(id)) }
 
 // Tasks counts a container's threads by state. It reads every thread, because cgroups provide only the total.
 func (m *Manager) Tasks(id int) (n runtime.Tasks, err error) {
@@ -102,7 +102,7 @@ func withCommon(names map[string]string) map[string]string {
 	return names
 }
 
-func (c v1) figures(path string) (f runtime.Figures) {
+func (c v1) procStats(path string) (f runtime.ProcStats) {
 	mem := filepath.Join(c.root, "memory", path)
 	f.RAM = memoryOf(mem, "memory.limit_in_bytes", "memory.usage_in_bytes")
 	f.Swap = runtime.Memory{Size: -1, Used: keyOrZero(mem, "memory.stat", "total_swap")}
@@ -129,7 +129,7 @@ func (c v1) figures(path string) (f runtime.Figures) {
 	return f
 }
 
-func (c v2) figures(path string) (f runtime.Figures) {
+func (c v2) procStats(path string) (f runtime.ProcStats) {
 	dir := filepath.Join(c.root, path)
 	f.RAM, f.Swap = memoryOf(dir, "memory.max", "memory.current"), memoryOf(dir, "memory.swap.max", "memory.swap.current")
 	f.Parts = meminfoFields(filepath.Join(dir, "memory.stat"), "", v2Memory)

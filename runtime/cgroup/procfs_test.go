@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-func TestFiguresAreReadFromTheRightFiles(t *testing.T) {
+func TestProcStatsAreReadFromTheRightFiles(t *testing.T) {
 	one := fakeHybrid(t, true)
 	writeFiles(t, one.tree.root, map[string]string{
 		"memory/vz/101/memory.limit_in_bytes": "1000", "memory/vz/101/memory.memsw.limit_in_bytes": "1500", "memory/vz/101/memory.usage_in_bytes": "300",
@@ -26,10 +26,10 @@ func TestFiguresAreReadFromTheRightFiles(t *testing.T) {
 		"vz/101/memory.stat": "anon 50\nfile 100\ninactive_file 20\n", "vz/101/cpuset.cpus.effective": "1-2\n",
 		"vz/101/cpu.stat": "usage_usec 18\nuser_usec 12\nsystem_usec 6\n", "vz/101/io.stat": "8:0 rbytes=100 wbytes=200 rios=9 wios=8 dbytes=0 dios=0\n",
 	})
-	want := runtime.Figures{
+	want := runtime.ProcStats{
 		CPUs: "1-2", RAM: runtime.Memory{Size: 1000, Used: 300}, Swap: runtime.Memory{Size: 500, Used: 7},
 		Parts: map[string]int64{"Cached": 100, "AnonPages": 50, "Inactive(file)": 20},
-		Disks: []runtime.DiskUse{{Device: "8:0", Read: 100, Written: 200, Reads: 9, Writes: 8}},
+		Disks: []runtime.DiskIO{{Device: "8:0", Read: 100, Written: 200, Reads: 9, Writes: 8}},
 	}
 	for name, c := range map[string]struct {
 		m     *Manager
@@ -39,7 +39,7 @@ func TestFiguresAreReadFromTheRightFiles(t *testing.T) {
 		"v2": {two, []runtime.CPUTime{{CPU: 1, User: 6, System: 3}, {CPU: 2, User: 6, System: 3}}}, // it does not say which CPU it was
 	} {
 		want.CPUTimes = c.times
-		if diff := cmp.Diff(want, c.m.Figures(ct)); diff != "" {
+		if diff := cmp.Diff(want, c.m.ProcStats(ct)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}

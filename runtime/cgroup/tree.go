@@ -83,7 +83,7 @@ func (t Tree) delegable() []string {
 func (t Tree) Exists(path string) bool { return exists(filepath.Join(t.main(), path)) }
 
 // Create creates the cgroup and its parents in every hierarchy. It is idempotent.
-func (t Tree) Make(path string) error {
+func (t Tree) Create(path string) error {
 	for _, dir := range t.dirs {
 		at := dir
 		for _, part := range strings.Split(strings.Trim(path, "/"), "/") {
@@ -228,7 +228,7 @@ func (p *backoff) wait(ctx context.Context) error {
 // Destroy kills every process in the cgroup and its descendants, frozen or not, and removes the cgroup from every
 // hierarchy. It is idempotent. Use it for a subtree that contains freezers of its own; use Manager.KillAll for a
 // container.
-func (t Tree) End(ctx context.Context, path string) error {
+func (t Tree) Destroy(ctx context.Context, path string) error {
 	var p backoff
 	for {
 		pids, err := t.allProcs(path)

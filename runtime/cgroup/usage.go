@@ -69,7 +69,7 @@ func memoryInUse(dir, all, unused string, own ...string) (ram, held int64) {
 }
 
 // addDiskIO adds the I/O counters of all disks to u.
-func addDiskIO(u *runtime.Usage, disks []runtime.DiskUse) {
+func addDiskIO(u *runtime.Usage, disks []runtime.DiskIO) {
 	for _, d := range disks {
 		u.Read, u.Written, u.Reads, u.Writes = u.Read+d.Read, u.Written+d.Written, u.Reads+d.Reads, u.Writes+d.Writes
 	}
@@ -77,16 +77,16 @@ func addDiskIO(u *runtime.Usage, disks []runtime.DiskUse) {
 
 // disks returns the I/O counters per disk. It skips the second file if the first is empty, as it is for most
 // containers.
-func (c v1) disks(path string) (all []runtime.DiskUse) {
+func (c v1) disks(path string) (all []runtime.DiskIO) {
 	for _, what := range []string{"service_bytes", "serviced"} {
 		for _, f := range fieldsOf(filepath.Join(c.root, "blkio", path, "blkio.throttle.io_"+what+"_recursive")) {
 			n, _ := strconv.ParseInt(f[len(f)-1], 10, 64)
 			if len(f) != 3 || n == 0 { // the total line, or no I/O
 				continue
 			}
-			i := slices.IndexFunc(all, func(d runtime.DiskUse) bool { return d.Device == f[0] })
+			i := slices.IndexFunc(all, func(d runtime.DiskIO) bool { return d.Device == f[0] })
 			if i < 0 {
-				i, all = len(all), append(all, runtime.DiskUse{Device: f[0]})
+				i, all = len(all), append(all, runtime.DiskIO{Device: f[0]})
 			}
 			switch d := &all[i]; what + f[1] {
 			case "service_bytesRead":
@@ -117,9 +117,9 @@ func (c v2) usage(path string) (u runtime.Usage) {
 	return u
 }
 
-func (c v2) disks(path string) (all []runtime.DiskUse) {
+func (c v2) disks(path string) (all []runtime.DiskIO) {
 	for _, f := range fieldsOf(filepath.Join(c.root, path, "io.stat")) {
-		d := runtime.DiskUse{Device: f[0]}
+		d := runtime.DiskIO{Device: f[0]}
 		for _, pair := range f[1:] {
 			key, value, _ := strings.Cut(pair, "=")
 			n, _ := strconv.ParseInt(value, 10, 64)

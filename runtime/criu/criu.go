@@ -44,12 +44,12 @@ func (c *Criu) Dump(ct runtime.Checkpoint, pid int, images string, ready func())
 	if err != nil {
 		return err
 	}
-	recorded := runtime.Beside(func() error { return errors.Join(saveFDState(before, images), dumpSubCgroups(ct, images)) })
+	recorded := runtime.Async(func() error { return errors.Join(saveFDState(before, images), dumpSubCgroups(ct, images)) })
 	defer func() { _ = recorded() }() // it writes to the images directory
 	capture := procstate.StartCapture(procstate.Container{PIDs: before, UIDBase: ct.UID, CPUs: ct.CPUs}, images)
 	defer func() { _ = capture.Wait() }() // so does this
-	inspected := runtime.Beside(func() error { return s.files.inspect(ct, pid, before) })
-	saved := runtime.Beside(func() error {
+	inspected := runtime.Async(func() error { return s.files.inspect(ct, pid, before) })
+	saved := runtime.Async(func() error {
 		if err := inspected(); err != nil {
 			return err
 		}
@@ -224,9 +224,9 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 	}
 	defer func() { err = errors.Join(err, deletedFiles.finish(err == nil)) }()
 	var saved procstate.Saved
-	loaded := runtime.Beside(func() (err error) { saved, err = procstate.Load(images); return err })
+	loaded := runtime.Async(func() (err error) { saved, err = procstate.Load(images); return err })
 	fixed := make(chan error, 1)
-	ready := runtime.Beside(func() error { return restartWaits(images) })
+	ready := runtime.Async(func() error { return restartWaits(images) })
 	defer func() { _ = ready() }() // it writes to the images directory
 	resp, err := s.do(rpc.CriuReqType_RESTORE, o, func(script string, pid int) error {
 		switch script {
@@ -243,7 +243,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 				return err
 			}
 			h.Mapped()
-			counted := runtime.Beside(func() error { return restoreLastPID(pids) })
+			counted := runtime.Async(func() error { return restoreLastPID(pids) })
 			if err := saved.Apply(procstate.Container{PIDs: pids, UIDBase: ct.UID, CPUs: ct.CPUs}); err != nil {
 				return errors.Join(err, counted())
 			}
@@ -266,7 +266,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 
 // markFailure wraps err in runtime.ErrDumpFailed or runtime.ErrRestoreFailed, unless its cause is known to be temporary.
 func markFailure(mark, err error) error {
-	if err == nil || runtime.Full(err) || errors.Is(err, runtime.ErrCutOff) || errors.Is(err, runtime.ErrBroken) {
+	if err == nil || runtime.IsDiskFull(err) || errors.Is(err, runtime.ErrCutOff) || errors.Is(err, runtime.ErrBroken) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", mark, err)
@@ -352,7 +352,7 @@ func (c *Criu) startFor(images string, j job) (*session, error) {
 
 // WaitForCRIU implements runtime.Checkpointer. If CRIU's caller has died, CRIU finds its socket closed at the next
 // notification and rolls back.
-func (c *Criu) Settle(ctx context.Context, images string) error {
+func (c *Criu) WaitForCRIU(ctx context.Context, images string) error {
 	if s := c.take(images); s != nil {
 		s.close()
 	}

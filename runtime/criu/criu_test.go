@@ -44,7 +44,7 @@ func TestWithLogCause(t *testing.T) {
 func TestWaitForCRIU(t *testing.T) {
 	dir := t.TempDir()
 	c := Criu{}
-	if err := c.Settle(t.Context(), dir); err != nil {
+	if err := c.WaitForCRIU(t.Context(), dir); err != nil {
 		t.Fatalf("with nothing left: %v", err)
 	}
 	// A process named criu stands in for one that a previous agent left behind.
@@ -68,11 +68,11 @@ func TestWaitForCRIU(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := c.Settle(ctx, dir); !errors.Is(err, context.DeadlineExceeded) {
+	if err := c.WaitForCRIU(ctx, dir); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("while it runs: %v", err)
 	}
 	_ = cmd.Process.Kill()
-	if err := c.Settle(t.Context(), dir); err != nil {
+	if err := c.WaitForCRIU(t.Context(), dir); err != nil {
 		t.Fatalf("after its end: %v", err)
 	}
 }
@@ -173,7 +173,7 @@ func TestWaitForCRIUUnmounts(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(yard, "pids", "precious"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := (&Criu{}).Settle(t.Context(), images); err != nil {
+	if err := (&Criu{}).WaitForCRIU(t.Context(), images); err != nil {
 		t.Fatal(err)
 	}
 	b, err := os.ReadFile("/proc/self/mountinfo")

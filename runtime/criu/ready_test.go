@@ -42,7 +42,7 @@ func TestReady(t *testing.T) {
 		t.Error("it can be taken a second time")
 	}
 	second := begin()
-	if err := c.Settle(t.Context(), images); err != nil {
+	if err := c.WaitForCRIU(t.Context(), images); err != nil {
 		t.Fatal(err)
 	}
 	if running(second) {

@@ -51,7 +51,7 @@ func (*Criu) Scan(init int, pids []int) (runtime.Scan, error) {
 }
 
 // ExecProcesses implements runtime.Checkpointer.
-func (*Criu) Outsiders(init int, pids []int) []runtime.Process {
+func (*Criu) ExecProcesses(init int, pids []int) []runtime.Process {
 	var out []runtime.Process
 	for _, pid := range pids {
 		dir := fmt.Sprintf("/proc/%d", pid)

@@ -142,7 +142,7 @@ func (f *databaseFinder) isDatabase(dir, link, fdinfo string, likely bool) (*mou
 }
 
 // kernelFileSystems hold no databases, and reading their files can have side effects.
-var kernelFileSystems = []string{"proc", "sysfs", "cgroup", "cgroup2", "mqueue", runtime.FiguresFS}
+var kernelFileSystems = []string{"proc", "sysfs", "cgroup", "cgroup2", "mqueue", runtime.ProcFSType}
 
 // isRemote reports whether a file system has a server, which may run in the container and may not answer.
 func isRemote(fsType string) bool {

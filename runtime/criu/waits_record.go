@@ -80,8 +80,8 @@ func (t thread) status() (inner int, switches int64) {
 	return inner, switches
 }
 
-// Note implements runtime.Waits.
-func (w *waits) Note(pids []int) {
+// Record implements runtime.Waits.
+func (w *waits) Record(pids []int) {
 	if goruntime.GOARCH != "amd64" {
 		return
 	}

@@ -30,7 +30,7 @@ const (
 func (w *waits) Thaw(pids []int, thaw func() error) error {
 	waiting := slices.DeleteFunc(slices.Collect(threads(pids)), func(t thread) bool { return !mayFail(t) })
 	attached, thawed := make(chan struct{}), make(chan struct{})
-	traced := runtime.Beside(func() error {
+	traced := runtime.Async(func() error {
 		return runtime.OnThread(func() error { // when this thread ends, the kernel detaches what is left
 			waiting := slices.DeleteFunc(waiting, func(t thread) bool {
 				return unix.PtraceSeize(t.tid) != nil || unix.PtraceInterrupt(t.tid) != nil

@@ -10,7 +10,7 @@ type Finding struct {
 	Name    string
 	OK      bool
 	Found   string
-	Costs   string // what does not work without it; empty when OK
+	Impact  string // what does not work without it; empty when OK
 	Remedy  string // the command that fixes it; empty when OK
 	Warning bool   // not OK, but the host is still usable
 }
@@ -128,9 +128,9 @@ func Evaluate(c Config, f Facts) []Finding {
 func good(name, found string) Finding { return Finding{Name: name, OK: true, Found: found} }
 
 func bad(name, found, impact, remedy string) Finding {
-	return Finding{Name: name, Found: found, Costs: impact, Remedy: remedy}
+	return Finding{Name: name, Found: found, Impact: impact, Remedy: remedy}
 }
 
 func warn(name, found, impact, remedy string) Finding {
-	return Finding{Name: name, Found: found, Costs: impact, Remedy: remedy, Warning: true}
+	return Finding{Name: name, Found: found, Impact: impact, Remedy: remedy, Warning: true}
 }

@@ -27,7 +27,7 @@ func healthyHost() (Config, Facts) {
 func TestHealthyHost(t *testing.T) {
 	all := Evaluate(healthyHost())
 	for _, f := range all {
-		if !f.OK || f.Costs != "" || f.Remedy != "" || f.Found == "" || f.Name == "" {
+		if !f.OK || f.Impact != "" || f.Remedy != "" || f.Found == "" || f.Name == "" {
 			t.Errorf("%+v", f)
 		}
 	}
@@ -107,7 +107,7 @@ func TestFindings(t *testing.T) {
 				t.Fatalf("%d findings, want one: %+v", len(changed), changed)
 			}
 			f := changed[0]
-			if f.Name != c.name || f.Warning != c.warning || !strings.Contains(f.Found, c.found) || !strings.Contains(f.Remedy, c.remedy) || f.Costs == "" || f.Remedy == "" {
+			if f.Name != c.name || f.Warning != c.warning || !strings.Contains(f.Found, c.found) || !strings.Contains(f.Remedy, c.remedy) || f.Impact == "" || f.Remedy == "" {
 				t.Errorf("%+v", f)
 			}
 			if Healthy(changed) != c.warning {

@@ -53,7 +53,7 @@ func kernel(f Facts) []Finding {
 		case why == "":
 			all = append(all, good(string(w.feature), "yes"))
 		default:
-			all = append(all, Finding{Name: string(w.feature), Found: why, Costs: w.costs, Remedy: w.remedy, Warning: w.optional})
+			all = append(all, Finding{Name: string(w.feature), Found: why, Impact: w.costs, Remedy: w.remedy, Warning: w.optional})
 		}
 	}
 	return all

@@ -38,7 +38,7 @@ type Checkpointer struct {
 // SaveMemory writes the memory of a frozen container to a new directory and syncs it. The container stays frozen
 // throughout.
 func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images string) error {
-	found, err := c.scanner.Outsiders(s.ID)
+	found, err := c.scanner.ExecProcesses(s.ID)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (c *Checkpointer) SaveMemory(ctx context.Context, s runtime.Spec, images st
 	if found, err = c.scanner.Databases(s.ID); err != nil {
 		return err
 	}
-	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Folders) {
+	for _, p := range runtime.KeepsIdentity(runtime.CheckpointKeepsIdentity).Filter(found, s.Mounts) {
 		if len(p.Databases) > 0 {
 			return fmt.Errorf("process %d %s: %s; stop the process first", p.PID, p.Name, p.Databases[0].Problem())
 		}
@@ -92,7 +92,7 @@ func (c *Checkpointer) ClearImages(ctx context.Context, images string) error {
 	if _, err := os.Lstat(images); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := c.criu.Settle(ctx, images); err != nil {
+	if err := c.criu.WaitForCRIU(ctx, images); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(images); err != nil {
@@ -122,7 +122,7 @@ func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
 	waits := c.waitsOf(id)
 	for try := 1; ; try++ {
 		pids, _ := c.cgroups.PIDs(id) // the freeze reports a missing cgroup
-		waits.Note(pids)
+		waits.Record(pids)
 		if err := c.cgroups.Freeze(ctx, id); err != nil {
 			return fmt.Errorf("failed to freeze container %d: %w", id, err)
 		}
@@ -213,7 +213,7 @@ func (c *Checkpointer) dump(s runtime.Spec, root, images string, pages *runtime.
 	if err != nil {
 		return err
 	}
-	saved := runtime.Beside(func() error {
+	saved := runtime.Async(func() error {
 		return errors.Join(c.saveNetworkState(s, pid, images), c.waitsOf(s.ID).Save(images), c.identities.save(s, images, false))
 	})
 	err = c.criu.Dump(ct, pid, images, func() {

@@ -42,11 +42,11 @@ func (d *Directories) remove(id int) error {
 
 // Stash kills a container and removes it from this host, but keeps its layer. It returns the bytes that the layer and
 // the named volumes take.
-func (d *Directories) Park(ctx context.Context, id int, volumes []string) (int64, error) {
+func (d *Directories) Stash(ctx context.Context, id int, volumes []string) (int64, error) {
 	if err := errors.Join(d.resources.release(ctx, id), d.waitForCRIU(ctx, id)); err != nil {
 		return 0, err
 	}
-	bytes, err := d.layers.Park(id, volumes)
+	bytes, err := d.layers.Stash(id, volumes)
 	if err != nil {
 		return 0, err
 	}
@@ -54,12 +54,12 @@ func (d *Directories) Park(ctx context.Context, id int, volumes []string) (int64
 }
 
 // Unstash makes the stashed layer the layer of a container that is not on this host.
-func (d *Directories) Unpark(id int) error { return d.layers.Unpark(id) }
+func (d *Directories) Unstash(id int) error { return d.layers.Unstash(id) }
 
 // DropStashed deletes a stashed layer (idempotent).
-func (d *Directories) DropParked(id int) error { return d.layers.DropParked(id) }
+func (d *Directories) DropStashed(id int) error { return d.layers.DropStashed(id) }
 
-// DropVolume removes a volume at once. The returned function deletes its data.
+// DeleteVolume removes a volume at once. The returned function deletes its data.
 func (d *Directories) DropVolume(name string) (purge func() error, err error) {
 	return d.volumes.DropVolume(name)
 }
@@ -69,7 +69,7 @@ func (d *Directories) waitForCRIU(ctx context.Context, id int) error {
 	var err error
 	for _, name := range []string{memoryNew, memory, memoryOld} {
 		if images := filepath.Join(d.dir.saved(id), name); exists(images) {
-			err = errors.Join(err, d.criu.Settle(ctx, images))
+			err = errors.Join(err, d.criu.WaitForCRIU(ctx, images))
 		}
 	}
 	return err

@@ -38,7 +38,7 @@ type Disks interface {
 	// DiskUsage measures the layer.
 	DiskUsage(id int) (runtime.DiskUsage, error)
 	// ClassifyDiskFull marks a disk-full error if the container has hit its own limit. Call it before cleaning up.
-	Blame(id int, err error) error
+	ClassifyDiskFull(id int, err error) error
 	// SetLimit changes the limit of a running container's layer.
 	SetLimit(id int, limit runtime.Space) error
 	// Resize applies the limits of the layer and the volumes before a boot. It may change inode numbers.
@@ -51,11 +51,11 @@ type LayerStash interface {
 	MissingLayer(id int) (path string, err error)
 	// Stash removes a container's directory but keeps the layer's image for a later Unstash by this process. It returns
 	// the bytes that the layer and the named volumes take on the host.
-	Park(id int, volumes []string) (int64, error)
+	Stash(id int, volumes []string) (int64, error)
 	// Unstash makes the stashed image the layer of a container that has none.
-	Unpark(id int) error
+	Unstash(id int) error
 	// DropStashed deletes the stashed image (idempotent).
-	DropParked(id int) error
+	DropStashed(id int) error
 }
 
 // Volumes measures, moves and deletes the volumes of a host. No method creates a volume.
@@ -66,7 +66,7 @@ type Volumes interface {
 	MissingVolume(name string) (path string, err error)
 	// MoveVolumeOut renames the directory of a volume.
 	MoveVolumeOut(name, to string) error
-	// DropVolume removes a volume at once. The returned function deletes its data.
+	// DeleteVolume removes a volume at once. The returned function deletes its data.
 	DropVolume(name string) (purge func() error, err error)
 }
 
@@ -96,7 +96,7 @@ func New(c Config) (e Engine) {
 	e.RootFS = &RootFS{images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot}
 	identities := &identities{dir: dir, images: c.Images, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}
-	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.Outsiders)
+	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.ExecProcesses)
 	e.Execer = &Execer{dir: dir, oci: c.OCI, cgroups: c.Cgroups, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
 	resources := &resources{

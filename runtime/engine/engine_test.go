@@ -29,14 +29,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// These tests make containers with the real runc, CRIU, overlay, cgroups and bridge, in namespaces of their own.
+// These tests create containers with the real runc, CRIU, overlay, cgroups and bridge, in private namespaces.
 
 const (
 	bin   = "/var/cache/vzcluster/bin/"
 	child = "VZCLUSTER_ENGINE_TEST"
 )
 
-// TestMain runs the tests again in namespaces where mounts and links are nobody else's.
+// TestMain runs the tests again in private mount and network namespaces.
 func TestMain(m *testing.M) {
 	if os.Getenv(child) != "" {
 		if err := ownMounts(); err != nil {
@@ -62,9 +62,10 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// ownMounts has the new namespaces look like a host's. Once, since runc's libraries keep /sys/fs/cgroup open.
+// ownMounts makes the new namespaces look like a host's. It runs once, because runc's libraries keep /sys/fs/cgroup
+// open.
 func ownMounts() error {
-	// A sysfs shows the network namespace of who mounted it; the cgroups stay where they are.
+	// A sysfs shows the network namespace of the process that mounted it. The cgroups stay where they are.
 	cgroups, err := os.MkdirTemp("/var/tmp", "vzengine")
 	if err != nil {
 		return err
@@ -153,7 +154,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// run runs a shell line inside and returns what it says.
+// run runs a shell command in the container and returns its output.
 func (h *host) run(line string) string {
 	h.Helper()
 	var out bytes.Buffer
@@ -190,8 +191,8 @@ func (h *host) leftovers() []string {
 	return left
 }
 
-// TestLife follows a container from its start to the last trace of it.
-func TestLife(t *testing.T) {
+// TestLifecycle follows a container from its start to its complete removal.
+func TestLifecycle(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
@@ -231,9 +232,10 @@ func (h *host) pid() int {
 	return st.PID
 }
 
-// TestCheckpoint moves a container's memory through a checkpoint. What it counts resumes where it stood, and the copy
-// does not run, nor is its port open, before it is told to go on. A checkpoint that has begun while it runs does not disturb
-// it, whether it is dropped, or resumes, or has lost its CRIU until then, or the container has made what that CRIU would leave out.
+// TestCheckpoint checkpoints and restores a container. Its counter continues from the same value, and the restored copy
+// neither runs nor has an open port before Resume. A checkpoint that starts while the container runs does not disturb
+// it, whether the checkpoint is dropped, completes, loses its CRIU, or the container creates something that this CRIU
+// would omit.
 func TestCheckpoint(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
@@ -247,12 +249,12 @@ func TestCheckpoint(t *testing.T) {
 		n, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 		return n
 	}
-	goesOn := func(when string) {
+	waitForProgress := func(when string) {
 		from := count()
 		h.eventually("counting "+when, func() bool { return count() > from+5 })
 	}
-	for round, watching := range []string{"", "goes on", "is killed", "meets a semaphore"} {
-		goesOn("before the checkpoint")
+	for round, watching := range []string{"", "continues", "is killed", "misses a semaphore"} {
+		waitForProgress("before the checkpoint")
 		images := filepath.Join(h.dir, fmt.Sprintf("images%d", round))
 		must(t, os.Mkdir(images, 0o755))
 		root, err := h.Lifecycle.Root(ctx, s)
@@ -260,25 +262,25 @@ func TestCheckpoint(t *testing.T) {
 		must(t, h.Migration.PrepareCheckpoint(s.ID, images))
 		if watching != "" {
 			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
-			must(t, h.Migration.Settle(ctx, images))
+			must(t, h.Migration.WaitForCRIU(ctx, images))
 			must(t, h.Migration.BeginCheckpoint(s, root, images, nil, false))
-			goesOn("while the checkpoint has begun")
+			waitForProgress("while the checkpoint has begun")
 		}
 		if watching == "is killed" {
 			h.killCriu(images)
 		}
-		if watching == "meets a semaphore" {
+		if watching == "misses a semaphore" {
 			h.makeSemaphore()
 		}
 		must(t, h.Checkpointer.Freeze(ctx, 101))
-		stood := count()
+		frozenAt := count()
 		ready := false
 		must(t, h.Migration.Checkpoint(s, root, images, nil, func() { ready = true }))
 		if thawed, err := h.Checkpointer.AssertFrozen(ctx, 101); err != nil || thawed || !ready {
 			t.Fatalf("after the checkpoint: thawed %v, ready %v, %v", thawed, ready, err)
 		}
-		if count() != stood {
-			t.Fatal("it went on during its checkpoint")
+		if count() != frozenAt {
+			t.Fatal("the container ran during its checkpoint")
 		}
 		must(t, h.Lifecycle.Kill(ctx, 101))
 		must(t, h.Migration.PrepareRestore(ctx, s, images))
@@ -289,17 +291,17 @@ func TestCheckpoint(t *testing.T) {
 		if _, err := os.Stat("/sys/class/net/vz101/brport"); err == nil {
 			t.Error("the port of a held copy is open")
 		}
-		if count() != stood {
-			t.Fatal("a held copy went on")
+		if count() != frozenAt {
+			t.Fatal("a held copy ran")
 		}
 		opened := false
 		must(t, h.Migration.Resume(ctx, s, func() { opened = true }))
 		if _, err := os.Stat("/sys/class/net/vz101/brport"); err != nil || !opened {
 			t.Errorf("the port of the copy is closed: %v", err)
 		}
-		h.eventually("counting after the restore", func() bool { return count() > stood })
-		if n := count(); n > stood+1000 {
-			t.Errorf("it stood at %d and is at %d", stood, n)
+		h.eventually("counting after the restore", func() bool { return count() > frozenAt })
+		if n := count(); n > frozenAt+1000 {
+			t.Errorf("the counter was frozen at %d and is now %d", frozenAt, n)
 		}
 		if got := h.run("cat /proc/1/comm"); got != "init" {
 			t.Errorf("runc does not know the copy: %q", got)
@@ -314,7 +316,7 @@ func TestCheckpoint(t *testing.T) {
 	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
 }
 
-// killCriu kills the one that works with these images.
+// killCriu kills the CRIU process that uses these images.
 func (h *host) killCriu(images string) {
 	h.Helper()
 	text, err := os.ReadFile(filepath.Join(images, "criu.pid"))
@@ -325,8 +327,8 @@ func (h *host) killCriu(images string) {
 	h.eventually("CRIU has ended", func() bool { return syscall.Kill(pid, 0) != nil })
 }
 
-// A copy that nothing but CRIU holds dies with it, and has not run: the same images can be restored again.
-func TestACopyDiesWithItsCriu(t *testing.T) {
+// A restored copy that only CRIU holds dies with it without having run, so the same images can be restored again.
+func TestHeldCopyDiesWithCRIU(t *testing.T) {
 	h, s := newHost(t)
 	ctx, images := t.Context(), filepath.Join(h.dir, "images")
 	must(t, os.Mkdir(images, 0o755))
@@ -348,27 +350,27 @@ func TestACopyDiesWithItsCriu(t *testing.T) {
 		must(t, h.Migration.PrepareRestore(ctx, s, images))
 		return h.Migration.Restore(ctx, s, images, nil, nil)
 	}
-	stood := written()
+	frozenAt := written()
 	err = restore(func(point string) error {
 		if point == "criu.restore.pre-resume" {
 			h.killCriu(images)
 			h.eventually("the copy has ended, or runs", func() bool {
 				pids, err := h.Migration.PIDs(s.ID)
-				return err == nil && len(pids) == 0 || written() != stood
+				return err == nil && len(pids) == 0 || written() != frozenAt
 			})
 		}
 		return nil
 	})
-	if err == nil || written() != stood {
-		t.Fatalf("it has written %d bytes, and the restore says: %v", written()-stood, err)
+	if err == nil || written() != frozenAt {
+		t.Fatalf("it has written %d bytes, and the restore says: %v", written()-frozenAt, err)
 	}
 	must(t, restore(nil))
 	must(t, h.Migration.Resume(ctx, s, func() {}))
-	h.eventually("it goes on", func() bool { return written() > stood })
+	h.eventually("it resumes", func() bool { return written() > frozenAt })
 	must(t, h.Lifecycle.Kill(ctx, s.ID))
 }
 
-// makeSemaphore makes one of System V, as the container's root.
+// makeSemaphore creates a System V semaphore as the container's root.
 func (h *host) makeSemaphore() {
 	h.Helper()
 	process, err := unix.PidfdOpen(h.pid(), 0)
@@ -390,9 +392,9 @@ func (h *host) makeSemaphore() {
 	}))
 }
 
-// TestOutsidersAreSeen: what was started from outside by others would be lost in a checkpoint, so a scan must see it; what
-// Exec has started would not.
-func TestOutsidersAreSeen(t *testing.T) {
+// A checkpoint would lose processes that other tools started from outside, so a scan must report them. Processes that
+// Exec started are not lost.
+func TestScanFindsExecProcesses(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	foreign := func() (names []string) {
@@ -429,7 +431,7 @@ func TestOutsidersAreSeen(t *testing.T) {
 	}
 }
 
-// TestLogFollowsNoLink: the container writes its boot log, so it may be anything.
+// The container writes its boot log, so the log may be any kind of file.
 func TestLogFollowsNoLink(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
@@ -448,7 +450,7 @@ func TestLogFollowsNoLink(t *testing.T) {
 	}
 }
 
-// TestFailedStart leaves nothing behind.
+// A failed start leaves nothing behind.
 func TestFailedStart(t *testing.T) {
 	h, s := newHost(t)
 	s.NICs[0].MAC = "no address"
@@ -464,7 +466,7 @@ func TestFailedStart(t *testing.T) {
 	}
 }
 
-// interrupted is a runtime whose caller dies before it starts what it has created.
+// interrupted is a runtime whose caller dies between creating and starting a container.
 type interrupted struct{ runtime.OCI }
 
 func (interrupted) Start(context.Context, int) error { return nil }
@@ -490,7 +492,7 @@ func TestCreatedIsNotRunning(t *testing.T) {
 	}
 }
 
-// A container that may use a hundredth of a core does not make its own start wait for that.
+// A limit of a hundredth of a core does not slow down the container's start.
 func TestLittleCPUTimeDoesNotDelayTheStart(t *testing.T) {
 	h, s := newHost(t)
 	s.Limits.MilliCPU = 10

@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// tries runs a line inside and returns what it said, whatever came of it.
+// tries runs a shell command in the container and returns its output, even if it fails.
 func (h *host) tries(line string) string {
 	h.Helper()
 	var out bytes.Buffer
@@ -24,8 +24,8 @@ func (h *host) tries(line string) string {
 	return out.String()
 }
 
-// TestEscapes tries the published ways out of runc's containers with a real one. Each is a container's root that does what
-// the known attack began with; refused means that the host is as it was.
+// TestEscapes tries the published escapes from runc containers on a real one. In each case the container's root takes
+// the first step of the known attack, and the host must remain unchanged.
 func TestEscapes(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
@@ -35,7 +35,7 @@ func TestEscapes(t *testing.T) {
 	t.Run("CVE-2019-5736: runc is overwritten through /proc/PID/exe", func(t *testing.T) {
 		before, err := os.ReadFile(bin + "runc")
 		must(t, err)
-		// A program that exec runs is replaced by what runs it: /proc/self/exe is runc while it is being started.
+		// The program of an exec is replaced by /proc/self/exe, which is runc during the start.
 		h.run(`printf '#!/proc/self/exe\n' > /root/again; chmod 755 /root/again`)
 		for range 3 {
 			_, _ = h.Execer.Exec(ctx, 101, runtime.ExecOptions{Args: []string{"/root/again"}})
@@ -115,7 +115,7 @@ func TestEscapes(t *testing.T) {
 	t.Run("CVE-2025-52881: what the runtime writes to /proc lands elsewhere", func(t *testing.T) {
 		names := []string{"/proc/sys/kernel/panic", "/proc/sys/kernel/core_pattern", "/proc/sys/vm/drop_caches", "/proc/sys/kernel/hostname"}
 		before := read(t, names...)
-		// A file of /proc laid over another one would take what the runtime writes for a label or a sysctl.
+		// A /proc file mounted over another one would receive what the runtime writes for a label or a sysctl.
 		h.run("touch /root/f; mount --bind /root/f /proc/self/attr/current 2>/dev/null; mount -t tmpfs tmpfs /proc/self 2>/dev/null; true")
 		for _, name := range names[:3] {
 			if said := h.tries("(echo 7 > " + name + ") 2>/dev/null && echo written"); strings.Contains(said, "written") {
@@ -156,7 +156,7 @@ func TestEscapes(t *testing.T) {
 	})
 }
 
-// read joins what is in files of the host.
+// read concatenates the contents of host files.
 func read(t *testing.T, names ...string) string {
 	t.Helper()
 	var all []byte

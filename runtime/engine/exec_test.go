@@ -17,8 +17,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// TestExecOfNothing asks for programs that cannot be run; what is said is one sentence, with and without a terminal.
-func TestExecOfNothing(t *testing.T) {
+// Running an unusable program fails with one sentence, with and without a terminal.
+func TestExecOfUnusableProgram(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	for program, want := range map[string]struct {
@@ -46,7 +46,7 @@ func TestExecOfNothing(t *testing.T) {
 	}
 }
 
-// A command that leaves something behind which could still write, as old services do, has ended nevertheless.
+// A command is complete when it exits, even if it leaves a process that could still write, as old services do.
 func TestExecLeavesAService(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
@@ -59,7 +59,8 @@ func TestExecLeavesAService(t *testing.T) {
 	}
 }
 
-// TestSessions: a command with its ends is held inside; when nobody listens it waits, and who comes back finds all of it.
+// A session holds a command and its streams inside the container. It waits while no client is attached, and a returning
+// client gets all output.
 func TestSessions(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
@@ -92,7 +93,7 @@ func TestSessions(t *testing.T) {
 		fmt.Fprintln(typed, "first")
 		next("got first")
 		must(t, h.Checkpointer.Freeze(t.Context(), 101))
-		if found, err := h.Migration.Outsiders(101); err != nil || len(found) > 0 {
+		if found, err := h.Migration.ExecProcesses(101); err != nil || len(found) > 0 {
 			t.Fatalf("a checkpoint would lose %+v, %v", found, err)
 		}
 		go fmt.Fprintln(typed, "last")
@@ -106,8 +107,8 @@ func TestSessions(t *testing.T) {
 	h.eventually("all that held sessions has ended but what runs this", func() bool { return h.run("ps | grep -c '/[.]vz-session'") == "2" })
 }
 
-// TestProgramIsItsSource builds what is written in C again, with the compiler that has built it.
-func TestProgramIsItsSource(t *testing.T) {
+// TestProgramMatchesItsSource rebuilds the C program with the compiler that originally built it.
+func TestProgramMatchesItsSource(t *testing.T) {
 	compiler := map[string]string{"amd64": "x86_64-linux-gnu-gcc", "arm64": "aarch64-linux-gnu-gcc"}[goruntime.GOARCH]
 	if v, err := exec.Command(compiler, "-dumpfullversion").Output(); err != nil || strings.TrimSpace(string(v)) != "12.2.0" {
 		t.Skipf("there is no %s 12.2.0", compiler)

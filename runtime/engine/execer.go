@@ -45,7 +45,7 @@ func (e *Execer) Log(id int) (*os.File, error) {
 const clockTicks = 100
 
 // Processes lists the processes of a running container.
-func (e *Execer) Processes(id int) ([]runtime.Running, error) {
+func (e *Execer) Processes(id int) ([]runtime.ProcessInfo, error) {
 	st, err := e.oci.Status(id)
 	if err != nil {
 		return nil, err
@@ -57,7 +57,7 @@ func (e *Execer) Processes(id int) ([]runtime.Running, error) {
 	if err != nil {
 		return nil, err
 	}
-	var out []runtime.Running
+	var out []runtime.ProcessInfo
 	for _, pid := range pids {
 		if p, ok := readProcess(pid); ok {
 			out = append(out, p)
@@ -67,7 +67,7 @@ func (e *Execer) Processes(id int) ([]runtime.Running, error) {
 }
 
 // FindProcess returns the container of this host that a process belongs to. The id is 0 if there is none.
-func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
+func (e *Execer) FindProcess(pid int) (id int, p runtime.ProcessInfo, err error) {
 	ids, err := e.dir.list()
 	if err != nil {
 		return 0, p, err
@@ -91,7 +91,7 @@ func (e *Execer) Which(pid int) (id int, p runtime.Running, err error) {
 }
 
 // readProcess reads a process from /proc. It returns false if the process has exited.
-func readProcess(pid int) (p runtime.Running, ok bool) {
+func readProcess(pid int) (p runtime.ProcessInfo, ok bool) {
 	stat, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	status, err2 := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err1 != nil || err2 != nil {
@@ -105,7 +105,7 @@ func readProcess(pid int) (p runtime.Running, ok bool) {
 	return p, true
 }
 
-func parseProcess(stat, status string) (p runtime.Running) {
+func parseProcess(stat, status string) (p runtime.ProcessInfo) {
 	open, end := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
 	if open < 0 || end < open {
 		return p

@@ -10,21 +10,20 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/reaper"
 )
 
-// TestEndFromInside tells a reboot from a halt, and both from an init that was killed: as a parent, by how init has ended,
-// and afterwards by its last words.
-func TestEndFromInside(t *testing.T) {
+// A reboot, a halt and a killed init are told apart: by init's exit status as its parent, and later by its log.
+func TestExitReason(t *testing.T) {
 	h, s := newHost(t)
 	must(t, reaper.Adopt())
 	t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0) })
-	for command, want := range map[string]struct{ end, words runtime.End }{
+	for command, want := range map[string]struct{ end, words runtime.ExitReason }{
 		"reboot": {runtime.Rebooted, runtime.Rebooted}, "poweroff": {runtime.Halted, runtime.Halted}, "halt": {runtime.Halted, runtime.Halted},
 		"reboot -f": {runtime.Rebooted, ""}, "poweroff -f": {runtime.Halted, ""}, "": {},
 	} {
 		must(t, h.Lifecycle.Start(t.Context(), s))
 		h.counting()
-		end := make(chan runtime.End, 1)
+		end := make(chan runtime.ExitReason, 1)
 		go func() {
-			is, err := h.Inspector.WaitEnd(t.Context(), 101)
+			is, err := h.Inspector.WaitExit(t.Context(), 101)
 			if err != nil {
 				t.Error(err)
 			}
@@ -38,7 +37,7 @@ func TestEndFromInside(t *testing.T) {
 		if got := <-end; got != want.end {
 			t.Errorf("after %q it %q, want %q", command, got, want.end)
 		}
-		words, err := h.Inspector.LastWords(101)
+		words, err := h.Inspector.ExitReasonFromLog(101)
 		if must(t, err); words != want.words {
 			t.Errorf("after %q its last words mean %q, want %q", command, words, want.words)
 		}

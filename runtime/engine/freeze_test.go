@@ -9,7 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// notes is what was done to a container.
+// notes records the calls made on a container.
 type notes []string
 
 type noting struct {
@@ -34,7 +34,7 @@ type closing struct {
 
 func (c closing) Close(int) error { return c.note("close") }
 
-// calls makes connections at the first freezes, and has events wait at the next ones.
+// calls reports pending connections at the first freezes, and queued events at the next ones.
 type calls struct {
 	runtime.Checkpointer
 	left, events int
@@ -49,24 +49,24 @@ func (c *calls) Watching([]int) func() bool {
 	return func() bool { c.events--; return c.events >= 0 }
 }
 
-func (*calls) Outsiders(int, []int) []runtime.Process { return nil }
+func (*calls) ExecProcesses(int, []int) []runtime.Process { return nil }
 
 func (*calls) Waits() runtime.Waits { return noWaits{} }
 
 type noWaits struct{ runtime.Waits }
 
-func (noWaits) Note([]int)                            {}
+func (noWaits) Record([]int)                          {}
 func (noWaits) Frozen()                               {}
 func (noWaits) Thaw(_ []int, thaw func() error) error { return thaw() }
 
-// nobody is what is known of a container.
+// nobody is a stub for a container's status.
 type nobody struct{ runtime.OCI }
 
 func (nobody) Status(int) (runtime.Status, error) { return runtime.Status{}, nil }
 
-// TestFreezeAtAGoodMoment lets a container go on that was met while a connection was being made, and ends frozen also
-// when that never passes.
-func TestFreezeAtAGoodMoment(t *testing.T) {
+// A container that is frozen while it establishes a connection is resumed and frozen again. It ends up frozen even if
+// the connection stays pending.
+func TestFreezeWaitsForPendingConnections(t *testing.T) {
 	for busy, want := range map[calls][]string{
 		{}:                   {"freeze", "close"},
 		{left: 1, events: 1}: {"freeze", "thaw", "freeze", "thaw", "freeze", "close"},

@@ -60,7 +60,7 @@ func (i *Inspector) Wait(ctx context.Context, id int) error {
 // WaitExit is like Wait but also returns the exit reason. The kernel kills init with SIGHUP on a reboot and with SIGINT
 // on a halt. It reports that to the parent, which is this process if it is a subreaper (package reaper) and has started
 // or restored the container.
-func (i *Inspector) WaitEnd(ctx context.Context, id int) (runtime.End, error) {
+func (i *Inspector) WaitExit(ctx context.Context, id int) (runtime.ExitReason, error) {
 	st, err := i.oci.Status(id)
 	if err != nil || !st.Running {
 		return "", err
@@ -83,10 +83,10 @@ const tailSize = 4 << 10
 
 // ExitReasonFromLog infers why a stopped container exited from its boot log or, for sysvinit and Upstart, from wtmp.
 // Use it when WaitExit did not see the exit.
-func (i *Inspector) LastWords(id int) (runtime.End, error) {
+func (i *Inspector) ExitReasonFromLog(id int) (runtime.ExitReason, error) {
 	for _, in := range []struct {
 		path string
-		says func([]byte) runtime.End
+		says func([]byte) runtime.ExitReason
 	}{{bootLog, parseExitReason}, {"var/log/wtmp", lastRunlevel}} {
 		b, err := i.tail(id, in.path)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -121,22 +121,22 @@ const (
 )
 
 // lastRunlevel returns the exit reason that the last runlevel change since the boot implies.
-func lastRunlevel(wtmp []byte) runtime.End {
+func lastRunlevel(wtmp []byte) runtime.ExitReason {
 	for ; len(wtmp) >= wtmpSize; wtmp = wtmp[:len(wtmp)-wtmpSize] {
 		switch record := wtmp[len(wtmp)-wtmpSize:]; record[0] {
 		case wtmpBoot:
 			return ""
 		case wtmpRunlevel:
-			return map[byte]runtime.End{'0': runtime.Halted, '6': runtime.Rebooted}[record[4]]
+			return map[byte]runtime.ExitReason{'0': runtime.Halted, '6': runtime.Rebooted}[record[4]]
 		}
 	}
 	return ""
 }
 
 // parseExitReason finds the last shutdown message of systemd or busybox in a boot log.
-func parseExitReason(log []byte) (end runtime.End) {
+func parseExitReason(log []byte) (end runtime.ExitReason) {
 	at := -1
-	for words, means := range map[string]runtime.End{
+	for words, means := range map[string]runtime.ExitReason{
 		"systemd-shutdown[1]: Rebooting":      runtime.Rebooted,
 		"systemd-shutdown[1]: Powering off":   runtime.Halted,
 		"systemd-shutdown[1]: Halting system": runtime.Halted,

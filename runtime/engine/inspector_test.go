@@ -7,7 +7,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// What sysvinit writes last into wtmp says whether it was to reboot or to halt; what it wrote before its last boot does not count.
+// The last runlevel that sysvinit writes to wtmp distinguishes a reboot from a halt. Records before the last boot are
+// ignored.
 func TestLastRunlevel(t *testing.T) {
 	record := func(kind, level byte) []byte {
 		r := make([]byte, wtmpSize)
@@ -16,7 +17,7 @@ func TestLastRunlevel(t *testing.T) {
 	}
 	const process = 8
 	up, down := slices.Concat(record(wtmpBoot, 0), record(wtmpRunlevel, '2')), slices.Concat(record(wtmpRunlevel, '6'), record(process, 9))
-	for want, wtmp := range map[runtime.End][][]byte{
+	for want, wtmp := range map[runtime.ExitReason][][]byte{
 		runtime.Rebooted: {slices.Concat(up, down), slices.Concat(up, down)[100:]},
 		runtime.Halted:   {slices.Concat(up, down, up, record(wtmpRunlevel, '0'))},
 		"":               {nil, make([]byte, 5), up, slices.Concat(up, down, up), slices.Concat(up, down, record(wtmpBoot, 0))},

@@ -14,34 +14,35 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// held stands for a guard: this test does not die.
+// held is a stub guard. This test does not crash, so it needs no real one.
 type held struct{ lost chan struct{} }
 
 func (h held) Hold(int) error        { return nil }
 func (h held) Release() error        { return nil }
 func (h held) Lost() <-chan struct{} { return h.lost }
 
-// source keeps the memory of processes that have ended, as a frozen source would still have it.
+// source keeps the memory of exited processes, as a frozen source would.
 type source struct {
 	send  *memory.Sender
 	pages map[memory.Space]map[uint64][]byte
 }
 
-func (s *source) answer(w memory.Want) ([]byte, error) {
+func (s *source) answer(w memory.PageRequest) ([]byte, error) {
 	out := bytes.NewBuffer(w.Encode())
 	for page := w.Page; page < w.Page+uint64(w.N); page++ {
 		data := s.pages[w.Space][page]
 		if data == nil {
 			return nil, fmt.Errorf("page %#x of space %#x is asked for, which it has not", page, uint64(w.Space))
 		}
-		if err := s.send.Answer(out, w.Space, page, data); err != nil {
+		if err := s.send.Reply(out, w.Space, page, data); err != nil {
 			return nil, err
 		}
 	}
 	return out.Bytes(), nil
 }
 
-// TestLazyMemory lets processes go on without their memory, which follows while they use it, fork and change their mappings.
+// TestLazyMemory resumes processes without their memory. Pages arrive while the processes use them, fork and change
+// their mappings.
 func TestLazyMemory(t *testing.T) {
 	b, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd")
 	if err != nil || strings.TrimSpace(string(b)) != "1" {
@@ -51,8 +52,8 @@ func TestLazyMemory(t *testing.T) {
 	s.Limits.RAM = 512 << 20 // pages that processes had in common are each one's own afterwards
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
-	// Each process has a big variable that never changes, and grows and shrinks a small one. When asked it forks many times, and
-	// every child looks at the big one.
+	// Each process has a big variable that never changes, and grows and shrinks a small one. On request it forks many
+	// times, and every child checks the big one.
 	h.run(`cat > /root/hold <<'END'
 x=$(head -c 6000000 /dev/urandom | base64)
 echo "$x" | md5sum > /root/before.$1
@@ -109,11 +110,11 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, h.Migration.PrepareRestore(ctx, s, images))
 
 	var lazy *memory.Lazy
-	questions := make(chan memory.Want, 1000)
-	lazy, err = memory.Begin(images, memory.LazyNeeds{
-		Store: store, Guard: held{make(chan struct{})}, Fail: func(err error) { t.Error(err) }, Patience: time.Minute,
-		Ask: func(q []byte) {
-			w, err := memory.DecodeWant(q)
+	questions := make(chan memory.PageRequest, 1000)
+	lazy, err = memory.StartLazy(images, memory.LazyConfig{
+		Store: store, Guard: held{make(chan struct{})}, Fail: func(err error) { t.Error(err) }, Timeout: time.Minute,
+		Request: func(q []byte) {
+			w, err := memory.DecodePageRequest(q)
 			if err != nil {
 				t.Error(err)
 			}
@@ -126,10 +127,10 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		for w := range questions {
 			b, err := src.answer(w)
 			if err = errors.Join(err, err); err == nil {
-				err = lazy.Take(b)
+				err = lazy.Deliver(b)
 			}
 			if err != nil {
-				lazy.Lose(err)
+				lazy.Abort(err)
 			}
 			answered++
 		}
@@ -137,17 +138,17 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	began = time.Now()
 	must(t, h.Migration.RestoreLazily(ctx, s, images))
 	t.Logf("restored in %v, %d questions", time.Since(began), answered)
-	if whole, err := (memory.Filler{}).Whole(images); err != nil || whole {
+	if whole, err := (memory.Filler{}).Complete(images); err != nil || whole {
 		t.Errorf("nothing of it is missing: %v", err)
 	}
 	must(t, h.Migration.Resume(ctx, s, func() {}))
 	h.run("touch /root/ask.1 /root/ask.2")
 	n := file("n.1")
-	h.eventually("it goes on without its memory", func() bool { return file("n.1") != n })
+	h.eventually("it resumes without its memory", func() bool { return file("n.1") != n })
 	t.Logf("%d questions until now", answered)
-	must(t, lazy.Rest(ctx))
+	must(t, lazy.FetchAll(ctx))
 	t.Logf("%d questions, all is there after %v", answered, time.Since(began))
-	if whole, err := (memory.Filler{}).Whole(images); err != nil || !whole {
+	if whole, err := (memory.Filler{}).Complete(images); err != nil || !whole {
 		t.Errorf("all of it is there: %v", err)
 	}
 	for _, i := range []string{"1", "2"} {
@@ -162,7 +163,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 			}
 		}
 		n := file("n." + i)
-		h.eventually("process "+i+" goes on", func() bool { return file("n."+i) != n })
+		h.eventually("process "+i+" resumes", func() bool { return file("n."+i) != n })
 	}
 	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
 }

@@ -53,7 +53,7 @@ func (l *Lifecycle) Start(ctx context.Context, s runtime.Spec) (err error) {
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(fmt.Errorf("failed to start container %d: %w", s.ID, l.disks.Blame(s.ID, err)), l.resources.release(context.WithoutCancel(ctx), s.ID))
+			err = errors.Join(fmt.Errorf("failed to start container %d: %w", s.ID, l.disks.ClassifyDiskFull(s.ID, err)), l.resources.release(context.WithoutCancel(ctx), s.ID))
 		}
 	}()
 	if suspension == runtime.Suspended {
@@ -90,7 +90,7 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 		return err
 	}
 	l.cgroups.Expect(s.ID)
-	prepared := runtime.Beside(func() error { return l.network.Prepare(s.ID, s.NICs) })
+	prepared := runtime.Async(func() error { return l.network.Prepare(s.ID, s.NICs) })
 	pid, err := l.oci.Create(ctx, s, root, l.cgroups.Path(s.ID))
 	if err := errors.Join(err, prepared()); err != nil {
 		return err
@@ -158,7 +158,7 @@ func (l *Lifecycle) Stop(ctx context.Context, id int, timeout time.Duration) err
 }
 
 // StopProcesses is the first half of Stop: the processes exit, but the root stays mounted.
-func (l *Lifecycle) End(ctx context.Context, id int, timeout time.Duration) error {
+func (l *Lifecycle) StopProcesses(ctx context.Context, id int, timeout time.Duration) error {
 	if err := l.shutDown(ctx, id, timeout); err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// TestMemory moves a container's memory as a migration does: two rounds while it runs and changes, the rest from CRIU's
-// dump, and a restore from what the store has made of it. Each process must find its memory as it was.
+// TestMemory copies a container's memory as a migration does: two rounds while it runs, the rest from CRIU's dump, and
+// a restore from the store. Each process must find its memory unchanged.
 func TestMemory(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
@@ -57,7 +57,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 		must(t, store.Receive(&wire, false))
 	}
 
-	// What it must have in the end is what the dump finds, not what the rounds have read.
+	// The restored memory must match the dump, not the earlier rounds.
 	root, err := h.Lifecycle.Root(ctx, s)
 	must(t, err)
 	must(t, h.Migration.PrepareCheckpoint(s.ID, images))
@@ -78,7 +78,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 	must(t, h.Migration.PrepareRestore(ctx, s, images))
 	began := time.Now()
 	must(t, h.Migration.Restore(ctx, s, images, func() error { return memory.Filler{}.Split(images) }, func() error {
-		if whole, err := (memory.Filler{}).Whole(images); err != nil || whole {
+		if whole, err := (memory.Filler{}).Complete(images); err != nil || whole {
 			t.Errorf("nothing is left to fill: %v", err)
 		}
 		pids, err := h.Migration.PIDs(101)
@@ -96,7 +96,7 @@ for i in 1 2; do setsid sh /root/hold $i </dev/null >/dev/null 2>&1 & done`)
 			t.Errorf("the memory of process %s was %s and is %s", i, before[0], after[0])
 		}
 		n := file("n." + i)
-		h.eventually("process "+i+" goes on", func() bool { return file("n."+i) != n })
+		h.eventually("process "+i+" resumes", func() bool { return file("n."+i) != n })
 	}
 	must(t, h.Lifecycle.Stop(ctx, 101, 20*time.Second))
 }

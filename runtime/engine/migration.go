@@ -31,7 +31,9 @@ type Migration struct {
 }
 
 // Hold starts buffering the frames that arrive for a frozen container.
-func (m *Migration) Hold(s runtime.Spec) (runtime.Held, error) { return m.network.Hold(s.NICs) }
+func (m *Migration) Hold(s runtime.Spec) (runtime.BufferedPackets, error) {
+	return m.network.Hold(s.NICs)
+}
 
 // Replay delivers frames that the source has buffered to the resumed container.
 func (m *Migration) Replay(s runtime.Spec, frames [][]byte) error {
@@ -91,8 +93,8 @@ func (m *Migration) RestoreLazily(ctx context.Context, s runtime.Spec, images st
 }
 
 // WaitForCRIU waits until no checkpoint or restore uses these images, including one that a dead agent started.
-func (m *Migration) Settle(ctx context.Context, images string) error {
-	return m.criu.Settle(ctx, images)
+func (m *Migration) WaitForCRIU(ctx context.Context, images string) error {
+	return m.criu.WaitForCRIU(ctx, images)
 }
 
 // Broken reports whether an interrupted checkpoint has left CRIU's parasite code in a process of the container. Such a
@@ -132,14 +134,16 @@ func (m *Migration) Root(ctx context.Context, s runtime.Spec) (string, error) {
 // Destroy calls Directories.Destroy.
 func (m *Migration) Destroy(ctx context.Context, id int) error { return m.directories.Destroy(ctx, id) }
 
-// Blame calls Disks.Blame.
-func (m *Migration) Blame(id int, err error) error { return m.disks.Blame(id, err) }
+// ClassifyDiskFull calls Disks.Blame.
+func (m *Migration) ClassifyDiskFull(id int, err error) error {
+	return m.disks.ClassifyDiskFull(id, err)
+}
 
-// Saved calls Snapshots.Saved.
-func (m *Migration) Saved(id int) string { return m.snapshots.Saved(id) }
+// SavedDir calls Snapshots.Saved.
+func (m *Migration) SavedDir(id int) string { return m.snapshots.SavedDir(id) }
 
-// MakeSaved calls Snapshots.MakeSaved.
-func (m *Migration) MakeSaved(id int) (string, error) { return m.snapshots.MakeSaved(id) }
+// CreateSavedDir calls Snapshots.CreateSavedDir.
+func (m *Migration) CreateSavedDir(id int) (string, error) { return m.snapshots.CreateSavedDir(id) }
 
 // Usage calls Stats.Usage.
 func (m *Migration) Usage(id int) (runtime.Usage, error) { return m.stats.Usage(id) }
@@ -173,8 +177,10 @@ func (m *Migration) Resume(ctx context.Context, s runtime.Spec, opened func()) e
 // Scan calls scanner.Scan.
 func (m *Migration) Scan(id int) (runtime.Scan, error) { return m.scanner.Scan(id) }
 
-// Outsiders calls scanner.Outsiders.
-func (m *Migration) Outsiders(id int) ([]runtime.Process, error) { return m.scanner.Outsiders(id) }
+// ExecProcesses calls scanner.Outsiders.
+func (m *Migration) ExecProcesses(id int) ([]runtime.Process, error) {
+	return m.scanner.ExecProcesses(id)
+}
 
 // Databases calls scanner.Databases.
 func (m *Migration) Databases(id int) ([]runtime.Process, error) { return m.scanner.Databases(id) }

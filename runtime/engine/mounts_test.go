@@ -13,14 +13,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// TestFolders has a container with directories of its host: ids inside are those on disk, a checkpoint keeps them, and what is
-// in them survives the container.
-func TestFolders(t *testing.T) {
+// Host directories show their on-disk IDs in the container, survive a checkpoint, and keep their contents after the
+// container is removed.
+func TestHostDirectories(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	data, fixed := filepath.Join(h.dir, "data"), filepath.Join(h.dir, "fixed")
 	must(t, errors.Join(os.Mkdir(data, 0o755), os.Mkdir(fixed, 0o755), os.WriteFile(filepath.Join(fixed, "f"), []byte("fixed\n"), 0o644)))
-	s.Folders = []runtime.Folder{{Source: data, Path: "/srv/data"}, {Source: fixed, Path: "/fixed", ReadOnly: true}}
+	s.Mounts = []runtime.DirMount{{Source: data, Path: "/srv/data"}, {Source: fixed, Path: "/fixed", ReadOnly: true}}
 	must(t, h.Lifecycle.Start(ctx, s))
 	if got := h.run("echo inside > /srv/data/f; chown 7:8 /srv/data/f; cat /fixed/f; (echo x > /fixed/g) 2>/dev/null || echo refused; touch /fixed/f 2>/dev/null || echo refused"); got != "fixed\nrefused\nrefused" {
 		t.Errorf("inside: %q", got)
@@ -43,7 +43,7 @@ func TestFolders(t *testing.T) {
 	if _, err := os.Lstat(filepath.Join(h.dir, "containers", "101")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the container is still there: %v", err)
 	}
-	s.Folders[0].Source = filepath.Join(h.dir, "nowhere")
+	s.Mounts[0].Source = filepath.Join(h.dir, "nowhere")
 	if err := h.Lifecycle.Start(ctx, s); err == nil || !strings.Contains(err.Error(), "this host has no directory") {
 		t.Errorf("started without its directory: %v", err)
 	}

@@ -35,7 +35,7 @@ func (c *Checkpointer) saveNetworkState(s runtime.Spec, pid int, images string) 
 	if err := c.saveSysctls(s, pid, images); err != nil {
 		return err
 	}
-	own, err := c.network.Own(pid, s.NICs)
+	own, err := c.network.SaveState(pid, s.NICs)
 	if err != nil {
 		return err
 	}
@@ -51,13 +51,13 @@ func (r *restorer) restoreNetwork(s runtime.Spec, pid int, images string, whole 
 	if err := r.network.Plug(s.ID, pid, s.NICs, true); err != nil {
 		return err
 	}
-	var own runtime.Own
+	var own runtime.NetworkState
 	for name, to := range map[string]*[]byte{settingsImage: &own.Settings, layoutImage: &own.Layout, firewallImage: &own.Firewall} {
 		if *to, err = readImageFile(images, name); err != nil && !errors.Is(err, fs.ErrNotExist) { // missing means unknown
 			return err
 		}
 	}
-	return r.network.SetOwn(s.ID, pid, s.NICs, own, whole)
+	return r.network.RestoreState(s.ID, pid, s.NICs, own, whole)
 }
 
 func readImageFile(images, name string) ([]byte, error) {

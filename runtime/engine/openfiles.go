@@ -16,8 +16,8 @@ const openFilesImage = "vz-open-files.img"
 
 func mountsOf(s runtime.Spec, root string) openfiles.Mounts {
 	mounts := openfiles.Mounts{}
-	for i, f := range s.Folders {
-		mounts[f.Path] = runtime.FolderMount(root, i)
+	for i, f := range s.Mounts {
+		mounts[f.Path] = runtime.MountPoint(root, i)
 	}
 	return mounts
 }

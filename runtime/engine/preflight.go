@@ -32,7 +32,7 @@ type Preflight struct {
 
 // Requirements returns what a container needs on a target: space for its layer and the given volumes, and drivers for
 // its device files. For a running container it adds memory, open devices and mounted file systems.
-func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err error) {
+func (p *Preflight) Requirements(s runtime.Spec, volumes ...string) (n runtime.Requirements, err error) {
 	id := s.ID
 	devices, systems := drivers("/proc", modulesDir())
 	uses := func(path, device string) {
@@ -74,7 +74,7 @@ func (p *Preflight) Need(s runtime.Spec, volumes ...string) (n runtime.Need, err
 		}
 	}
 	for _, m := range scan.Mounts {
-		if m.Type == runtime.FiguresFS {
+		if m.Type == runtime.ProcFSType {
 			continue // a host without it binds the real /proc files
 		}
 		kind, _, _ := strings.Cut(m.Type, ".") // "fuse.sshfs" is fuse for the kernel
@@ -188,7 +188,7 @@ func hierarchies(groups string) []string {
 }
 
 // FreeCapacity returns the free disk space and memory of this host.
-func (p *Preflight) Room() (r runtime.Room, err error) {
+func (p *Preflight) FreeCapacity() (r runtime.Capacity, err error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(string(p.dir), &st); err != nil {
 		return r, fmt.Errorf("failed to read the free disk space: %w", err)

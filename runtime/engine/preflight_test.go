@@ -28,7 +28,7 @@ func TestHierarchies(t *testing.T) {
 	}
 }
 
-// A kernel has what is loaded and what it loads when it is opened or mounted.
+// A kernel's drivers are those that are loaded and those that it loads on open or mount.
 func TestDrivers(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{

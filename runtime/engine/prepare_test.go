@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestPreparedAsRuncDoes compares what runc leaves of a container that it has created with what is made for one that will be
-// restored. Runc works with the second as with the first, so a new version of it that writes something else is seen here.
+// TestPreparedAsRuncDoes compares the state that runc writes for a new container with the state prepared for a restore.
+// runc uses both alike, so this detects a runc version that writes something else.
 func TestPreparedAsRuncDoes(t *testing.T) {
 	h, s := newHost(t)
 	s.Devices = []string{"/dev/fuse"}
@@ -35,9 +35,9 @@ func TestPreparedAsRuncDoes(t *testing.T) {
 	must(t, os.Mkdir(images, 0o755))
 	must(t, h.Migration.PrepareRestore(t.Context(), s, images))
 	prepared := read()
-	must(t, h.Migration.Settle(t.Context(), images))
+	must(t, h.Migration.WaitForCRIU(t.Context(), images))
 
-	// What belongs to a process is written when there is one.
+	// Process fields are written once the process exists.
 	for _, name := range []string{"init_process_pid", "init_process_start", "created", "namespace_paths", "external_descriptors"} {
 		delete(created.Record, name)
 		delete(prepared.Record, name)

@@ -58,7 +58,7 @@ func (r *resources) release(ctx context.Context, id int) error {
 	if err := errors.Join(r.network.Close(id), r.cgroups.KillAll(ctx, id)); err != nil {
 		return fmt.Errorf("failed to kill container %d: %w", id, err)
 	}
-	unplugged := runtime.Beside(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
+	unplugged := runtime.Async(func() error { return r.network.Unplug(id) }) // it mostly waits for the kernel
 	err := errors.Join(r.oci.Forget(id), r.cgroups.Remove(id), unplugged(), r.roots.Unmount(id))
 	if err != nil {
 		return fmt.Errorf("failed to release the resources of container %d: %w", id, err)

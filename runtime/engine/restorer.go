@@ -73,7 +73,7 @@ func (r *restorer) restore(ctx context.Context, s runtime.Spec, images string, o
 		return err
 	}
 	if !frozen {
-		return errors.Join(fmt.Errorf("the restored copy of container %d was not frozen: %w", s.ID, runtime.ErrLetGo), r.cgroups.KillAll(ctx, s.ID))
+		return errors.Join(fmt.Errorf("the restored copy of container %d was not frozen: %w", s.ID, runtime.ErrCopyRan), r.cgroups.KillAll(ctx, s.ID))
 	}
 	if err := r.cgroups.Delegate(s.ID, s.UIDBase); err != nil {
 		return err

@@ -28,7 +28,7 @@ func (r *RootFS) mount(ctx context.Context, s runtime.Spec) (string, error) {
 
 // MountOnHost mounts the root of a stopped container for users of the host, and returns the path. Given the name and
 // image of a snapshot, it mounts that snapshot read-only, and the container may be running.
-func (r *RootFS) Show(s runtime.Spec, snapshot, saved string) (string, error) {
+func (r *RootFS) MountOnHost(s runtime.Spec, snapshot, saved string) (string, error) {
 	template, err := r.images.Path(s.Template)
 	if err != nil {
 		return "", err
@@ -42,11 +42,13 @@ func (r *RootFS) Show(s runtime.Spec, snapshot, saved string) (string, error) {
 			return "", fmt.Errorf("container %d is running", s.ID)
 		}
 	}
-	return r.roots.Show(s, template, snapshot, saved)
+	return r.roots.MountOnHost(s, template, snapshot, saved)
 }
 
 // UnmountOnHost undoes MountOnHost (idempotent). It refuses a mount that is in use.
-func (r *RootFS) Hide(id int, snapshot string) error { return r.roots.Hide(id, snapshot) }
+func (r *RootFS) UnmountOnHost(id int, snapshot string) error {
+	return r.roots.UnmountOnHost(id, snapshot)
+}
 
 // Unmount unmounts the root and the layer of a container, unless it is running.
 func (r *RootFS) Unmount(id int) error {
@@ -58,7 +60,7 @@ func (r *RootFS) Unmount(id int) error {
 
 // WithRootFS calls do with the root of a container. For a running container that is the container's own view. Otherwise
 // the root is mounted for the duration of the call.
-func (r *RootFS) Within(ctx context.Context, s runtime.Spec, do func(runtime.Inside) error) (err error) {
+func (r *RootFS) WithRootFS(ctx context.Context, s runtime.Spec, do func(runtime.Inside) error) (err error) {
 	st, err := r.oci.Status(s.ID)
 	if err != nil {
 		return err
@@ -81,5 +83,5 @@ func (r *RootFS) Within(ctx context.Context, s runtime.Spec, do func(runtime.Ins
 			return errors.Join(err, fmt.Errorf("container %d: %w", s.ID, runtime.ErrNotRunning))
 		}
 	}
-	return r.disks.Blame(s.ID, do(root))
+	return r.disks.ClassifyDiskFull(s.ID, do(root))
 }

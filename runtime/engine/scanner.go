@@ -41,7 +41,7 @@ func (s *scanner) Scan(id int) (runtime.Scan, error) {
 }
 
 // ExecProcesses returns the processes that were started from outside. The container may be frozen.
-func (s *scanner) Outsiders(id int) ([]runtime.Process, error) {
+func (s *scanner) ExecProcesses(id int) ([]runtime.Process, error) {
 	st, err := s.oci.Status(id)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (s *scanner) Outsiders(id int) ([]runtime.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.criu.Outsiders(st.PID, pids), nil
+	return s.criu.ExecProcesses(st.PID, pids), nil
 }
 
 // Databases returns the processes of a container that have an SQLite database open. The container may be frozen.

@@ -16,12 +16,12 @@ type Snapshots struct {
 }
 
 // SavedDir returns the directory for a container's snapshots and suspended memory. It may not exist.
-func (s *Snapshots) Saved(id int) string {
+func (s *Snapshots) SavedDir(id int) string {
 	return s.dir.saved(id)
 }
 
 // CreateSavedDir creates that directory (idempotent) and returns it.
-func (s *Snapshots) MakeSaved(id int) (string, error) {
+func (s *Snapshots) CreateSavedDir(id int) (string, error) {
 	if err := s.roots.Create(id); err != nil {
 		return "", err
 	}

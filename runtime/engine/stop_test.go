@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestPID1IsAsked stops containers whose PID 1 is no init, and one that is asked by a command inside, as sysvinit is. Both
-// leave word of it, and nobody waits for the time to be over.
-func TestPID1IsAsked(t *testing.T) {
+// This test stops containers whose PID 1 is not an init, and one whose init is stopped by a command, as sysvinit is.
+// Both record the request, and neither waits for the timeout.
+func TestStopRequestReachesPID1(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	h.run(`mkdir -p /opt /usr/local/sbin && cp /bin/busybox /opt/init

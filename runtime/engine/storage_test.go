@@ -35,13 +35,13 @@ func TestDiskLimit(t *testing.T) {
 	must(t, c.Finish())
 	h.run("echo later > /root/f; touch /root/big")
 	must(t, h.Lifecycle.Stop(t.Context(), 101, 0))
-	h.looks()
+	h.inspectStopped()
 
 	full := s
 	full.Mounted = func(_ context.Context, root string) error {
 		return os.WriteFile(filepath.Join(root, "root/big"), make([]byte, 40<<20), 0o600)
 	}
-	if err := h.Lifecycle.Start(t.Context(), full); !errors.Is(err, runtime.ErrOwnDisk) {
+	if err := h.Lifecycle.Start(t.Context(), full); !errors.Is(err, runtime.ErrContainerDiskFull) {
 		t.Errorf("a start without space says %v", err)
 	}
 	larger := s
@@ -62,7 +62,7 @@ func TestDiskLimit(t *testing.T) {
 }
 
 // A container is thawed by the next agent if this one dies while it has the container frozen for a copy.
-func TestPauseEndsWithTheNextAgent(t *testing.T) {
+func TestNextAgentThawsContainer(t *testing.T) {
 	h, s := newHost(t)
 	must(t, h.Lifecycle.Start(t.Context(), s))
 	must(t, h.Checkpointer.WhileFrozen(t.Context(), 101, func() error {
@@ -83,8 +83,8 @@ func (h *host) layer() string {
 	return upper
 }
 
-// looks reads what there is to know of a container that does not run. It must leave nothing mounted.
-func (h *host) looks() {
+// inspectStopped inspects a stopped container. That must leave nothing mounted.
+func (h *host) inspectStopped() {
 	h.Helper()
 	log, err := h.Execer.Log(101)
 	must(h.T, err)
@@ -92,7 +92,7 @@ func (h *host) looks() {
 	if u, err := h.layers.DiskUsage(101); err != nil || u.Bytes == 0 {
 		h.Errorf("it takes %+v: %v", u, err)
 	}
-	if n, err := h.Preflight.Need(runtime.Spec{ID: 101}); err != nil || n.Disk == 0 {
+	if n, err := h.Preflight.Requirements(runtime.Spec{ID: 101}); err != nil || n.Disk == 0 {
 		h.Errorf("it needs %+v: %v", n, err)
 	}
 	left, err := mountinfo.GetMounts(mountinfo.PrefixFilter(filepath.Join(h.dir, "containers", "101")))

@@ -11,7 +11,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// counting begins to count in a file of the container and returns what reads it.
+// counting starts a counter in a file of the container and returns a function that reads it.
 func (h *host) counting() func() int {
 	h.Helper()
 	h.run("setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i > /root/n.new; mv /root/n.new /root/n; usleep 2000; done' </dev/null >/dev/null 2>&1 &")
@@ -46,15 +46,15 @@ func TestSuspendAndResume(t *testing.T) {
 	h.run("echo kept > /run/here")
 	for range 2 {
 		must(t, h.Suspender.Suspend(ctx, s))
-		stood := count()
+		frozenAt := count()
 		if h.running() || h.suspension() != runtime.Suspended {
 			t.Fatalf("suspended it runs: %v, is kept: %q", h.running(), h.suspension())
 		}
 		must(t, h.Suspender.Suspend(ctx, s)) // again
 		must(t, h.Lifecycle.Start(ctx, s))
-		h.eventually("it goes on", func() bool { return count() > stood })
-		if h.suspension() != "" || count() > stood+2000 || h.run("cat /run/here") != "kept" {
-			t.Errorf("it stood at %d and is at %d, kept: %q", stood, count(), h.suspension())
+		h.eventually("it resumes", func() bool { return count() > frozenAt })
+		if h.suspension() != "" || count() > frozenAt+2000 || h.run("cat /run/here") != "kept" {
+			t.Errorf("the counter was frozen at %d and is now %d, kept: %q", frozenAt, count(), h.suspension())
 		}
 	}
 	must(t, h.Suspender.Suspend(ctx, s))
@@ -69,47 +69,47 @@ func TestSuspendAndResume(t *testing.T) {
 	}
 }
 
-// TestSuspendCutOff has an agent die between the steps of suspend and resume.
-func TestSuspendCutOff(t *testing.T) {
+// This test simulates an agent crash between the steps of suspend and resume.
+func TestSuspendInterrupted(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
 	count := h.counting()
-	saved, memory := h.Snapshots.Saved(101), h.Checkpointer.MemoryDir(101)
+	saved, memory := h.Snapshots.SavedDir(101), h.Checkpointer.MemoryDir(101)
 
-	// While the memory was written: what there is of it is nothing, and it resumes.
+	// Crash while the memory is written: the partial checkpoint is discarded and the container resumes.
 	must(t, os.MkdirAll(filepath.Join(saved, "memory.new/half"), 0o755))
 	if h.suspension() != "" {
 		t.Fatal("half a memory counts")
 	}
-	// Behind that, before the processes were ended: it is suspended all the same.
+	// Crash after that, before the processes are killed: the container is suspended anyway.
 	must(t, h.Checkpointer.Freeze(ctx, 101))
 	must(t, os.RemoveAll(filepath.Join(saved, "memory.new")))
 	must(t, h.Checkpointer.SaveMemory(ctx, s, filepath.Join(saved, "memory.new")))
 	must(t, os.Rename(filepath.Join(saved, "memory.new"), memory))
-	stood := count()
+	frozenAt := count()
 	must(t, h.Suspender.Suspend(ctx, s))
 	if h.running() || h.suspension() != runtime.Suspended {
 		t.Fatalf("it runs: %v, is kept: %q", h.running(), h.suspension())
 	}
-	// When the copy was made and held: it has not run, and is made again.
+	// Crash while the restored copy is held: it has not run, and is restored again.
 	must(t, h.Migration.PrepareRestore(ctx, s, memory))
 	must(t, h.Migration.Restore(ctx, s, memory, nil, nil))
 	must(t, h.Lifecycle.Start(ctx, s))
-	h.eventually("it goes on", func() bool { return count() > stood })
-	// When the memory was marked as used up: what is held resumes.
+	h.eventually("it resumes", func() bool { return count() > frozenAt })
+	// Crash after the memory is marked as used: the held copy resumes.
 	must(t, h.Suspender.Suspend(ctx, s))
-	stood = count()
+	frozenAt = count()
 	must(t, h.Migration.PrepareRestore(ctx, s, memory))
 	must(t, h.Migration.Restore(ctx, s, memory, nil, nil))
-	must(t, h.cfg.Checkpoints.Settle(ctx, memory))
+	must(t, h.cfg.Checkpoints.WaitForCRIU(ctx, memory))
 	must(t, os.Rename(memory, filepath.Join(saved, "memory.old")))
 	must(t, h.Lifecycle.Start(ctx, s))
-	h.eventually("it goes on", func() bool { return count() > stood })
+	h.eventually("it resumes", func() bool { return count() > frozenAt })
 	if h.suspension() != "" {
 		t.Errorf("its memory is still kept: %q", h.suspension())
 	}
-	// And when its host went down then: it has to boot.
+	// If the host goes down at that point, the container has to boot.
 	must(t, h.Lifecycle.Kill(ctx, 101))
 	must(t, os.Mkdir(filepath.Join(saved, "memory.old"), 0o755))
 	must(t, h.Lifecycle.Start(ctx, s))
@@ -118,8 +118,8 @@ func TestSuspendCutOff(t *testing.T) {
 	}
 }
 
-// TestBadMemory is kept when it cannot be resumed from.
-func TestBadMemory(t *testing.T) {
+// A checkpoint that cannot be restored is kept.
+func TestDamagedCheckpointIsKept(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
 	must(t, h.Lifecycle.Start(ctx, s))
@@ -142,7 +142,7 @@ func TestBadMemory(t *testing.T) {
 	}
 }
 
-// TestSuspendRefused: what cannot be suspended runs on.
+// A container that cannot be suspended keeps running.
 func TestSuspendRefused(t *testing.T) {
 	h, s := newHost(t)
 	ctx := t.Context()
@@ -154,8 +154,8 @@ func TestSuspendRefused(t *testing.T) {
 	if err := h.Suspender.Suspend(ctx, s); err == nil {
 		t.Fatal("it was suspended without a checkpoint")
 	}
-	stood := count()
-	h.eventually("it goes on", func() bool { return count() > stood })
+	frozenAt := count()
+	h.eventually("it resumes", func() bool { return count() > frozenAt })
 	if h.suspension() != "" {
 		t.Error("half of its memory is kept")
 	}

@@ -49,7 +49,7 @@ func (su *Suspender) Suspend(ctx context.Context, s runtime.Spec) error {
 	if suspension == runtime.Suspended { // the previous agent died before releasing it; nothing has run since
 		return su.resources.release(ctx, s.ID)
 	}
-	dir, err := su.snapshots.MakeSaved(s.ID)
+	dir, err := su.snapshots.CreateSavedDir(s.ID)
 	if err != nil {
 		return err
 	}
@@ -82,14 +82,14 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	err = su.restoreFrozen(ctx, s, images)
 	// CRIU loses a rare race with systemd's inotify watches.
 	if err != nil && ctx.Err() == nil && !errors.Is(err, runtime.ErrFilesChanged) {
-		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.Settle(ctx, images)); err == nil {
+		if err = errors.Join(su.resources.release(ctx, s.ID), su.criu.WaitForCRIU(ctx, images)); err == nil {
 			err = su.restoreFrozen(ctx, s, images)
 		}
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err), su.criu.Settle(ctx, images))
+		return errors.Join(fmt.Errorf("failed to resume from the saved memory, which is kept: %w", err), su.criu.WaitForCRIU(ctx, images))
 	}
-	if err := su.criu.Settle(ctx, images); err != nil {
+	if err := su.criu.WaitForCRIU(ctx, images); err != nil {
 		return err
 	}
 	// From now on it may have run, and must never be restored from the same memory again.

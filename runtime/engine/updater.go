@@ -60,7 +60,7 @@ func (u *Updater) SetHostname(ctx context.Context, s runtime.Spec) error {
 	if err := runtime.OnThread(func() error { return setHostname(st.PID, s.Hostname) }); err != nil {
 		return fmt.Errorf("failed to set the hostname of container %d: %w", s.ID, err)
 	}
-	return u.rootFS.Within(ctx, s, func(root runtime.Inside) error {
+	return u.rootFS.WithRootFS(ctx, s, func(root runtime.Inside) error {
 		return root.Edit(runtime.Edits{Hostname: s.Hostname, Hosts: s.Hosts()})
 	})
 }

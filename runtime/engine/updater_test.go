@@ -8,7 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// TestHostKeepsItsName, whoever gets the number of a container's init.
+// The host keeps its name even if a host process reuses the PID of a container's init.
 func TestHostKeepsItsName(t *testing.T) {
 	name, err := os.Hostname()
 	if err != nil {

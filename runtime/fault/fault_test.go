@@ -13,7 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// victim is the directory that tells a second run of this test which harm to do to itself.
+// victim passes a directory to a re-executed test binary, which then injects a fault into itself.
 const victim = "VZCLUSTER_FAULT_VICTIM"
 
 func TestMain(m *testing.M) {
@@ -47,7 +47,7 @@ func injector(t *testing.T) (*Injector, string) {
 	return in, dir
 }
 
-func TestPassagesAreCounted(t *testing.T) {
+func TestFailpointHitsAreCounted(t *testing.T) {
 	in, dir := injector(t)
 	arm(t, dir, "p", "fail 3")
 	arm(t, dir, Trace, "")
@@ -101,7 +101,7 @@ func TestHold(t *testing.T) {
 	}
 }
 
-// run runs this program as a process that does harm to itself.
+// run re-executes the test binary as a process that injects a fault into itself.
 func run(t *testing.T, what Action) (time.Duration, error) {
 	t.Helper()
 	dir := t.TempDir()
@@ -126,7 +126,7 @@ func TestKill(t *testing.T) {
 
 func TestStall(t *testing.T) {
 	if took, err := run(t, Stall); err != nil || took < StallTime {
-		t.Errorf("it stood still for %s: %v", took, err)
+		t.Errorf("the process stalled for %s: %v", took, err)
 	}
 }
 
@@ -160,7 +160,7 @@ func TestChildrenAreKilled(t *testing.T) {
 	_ = other.Wait()
 }
 
-// still is a network whose calls go well, but one.
+// still is a fake network in which all calls but one succeed.
 type still struct{ runtime.Network }
 
 func (still) Open(int, []runtime.NIC) error { return nil }
@@ -169,7 +169,7 @@ func (still) Plug(int, int, []runtime.NIC, bool) error {
 	return nil
 }
 
-func TestPointsFollowWhatWasDone(t *testing.T) {
+func TestFailpointsFollowCompletedCalls(t *testing.T) {
 	in, dir := injector(t)
 	arm(t, dir, Trace, "")
 	n := in.Network(still{})
@@ -188,7 +188,7 @@ func TestPointsFollowWhatWasDone(t *testing.T) {
 	}
 }
 
-// silent is a runtime whose calls go well.
+// silent is a fake runtime whose calls succeed.
 type silent struct{ runtime.OCI }
 
 func (silent) Create(context.Context, runtime.Spec, string, string) (int, error) { return 7, nil }
@@ -211,7 +211,7 @@ func TestCopiesAreMarked(t *testing.T) {
 	if _, err := o.Create(t.Context(), runtime.Spec{ID: 101, Generation: 3, UIDBase: owner}, root, ""); err != nil || marked() != "host1 3\n" {
 		t.Errorf("it is marked %q: %v", marked(), err)
 	}
-	// A link that the container has made leads nowhere.
+	// A symlink that the container created is not followed.
 	if err := errors.Join(os.RemoveAll(filepath.Join(root, "run")), os.Symlink(outside, filepath.Join(root, "run"))); err != nil {
 		t.Fatal(err)
 	}

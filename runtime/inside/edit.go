@@ -122,7 +122,7 @@ func (r *Root) setSysconfig(file, name, value string) error {
 	if err != nil {
 		return err
 	}
-	return r.replace(file, runtime.Assign(b, name, value), 0o644, 0, 0)
+	return r.replace(file, runtime.SetSysconfig(b, name, value), 0o644, 0, 0)
 }
 
 func (r *Root) account(name string) (account, error) {

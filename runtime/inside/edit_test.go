@@ -79,15 +79,15 @@ func TestEdit(t *testing.T) {
 			t.Errorf("with a second name: %v; resolv.conf has %q, and must keep its inode only without one (%v)", linked, content(t, resolver), err)
 		}
 	}
-	// What one cannot have changes nothing, nor does a question.
+	// Neither a rejected edit nor a query changes anything.
 	before := content(t, filepath.Join(dir, "etc/shadow"))
 	must(t, r.Edit(runtime.Edits{Passwords: map[string]string{"root": "$6$y"}, Check: true}))
 	for what, e := range map[string]runtime.Edits{
-		"no user":            {Passwords: map[string]string{"root": "$6$y", "nobody": "$6$y"}},
-		"a key for no user":  {Passwords: map[string]string{"root": "$6$y"}, Keys: map[string]string{"bob": "k"}},
-		"no zone":            {Passwords: map[string]string{"root": "$6$y"}, TimeZone: "Mars/Olympus"},
-		"a zone that is not": {Passwords: map[string]string{"root": "$6$y"}, TimeZone: "../../../etc/passwd"},
-		"another's folder":   {Keys: map[string]string{"eve": "evil"}},
+		"no user":             {Passwords: map[string]string{"root": "$6$y", "nobody": "$6$y"}},
+		"a key for no user":   {Passwords: map[string]string{"root": "$6$y"}, Keys: map[string]string{"bob": "k"}},
+		"no zone":             {Passwords: map[string]string{"root": "$6$y"}, TimeZone: "Mars/Olympus"},
+		"a zone that is not":  {Passwords: map[string]string{"root": "$6$y"}, TimeZone: "../../../etc/passwd"},
+		"another's directory": {Keys: map[string]string{"eve": "evil"}},
 	} {
 		if err := r.Edit(e); err == nil || content(t, filepath.Join(dir, "etc/shadow")) != before {
 			t.Errorf("%s: %v, and shadow has %q", what, err, content(t, filepath.Join(dir, "etc/shadow")))

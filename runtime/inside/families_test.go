@@ -9,8 +9,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// family is how a distribution lays out what is set from outside: files by name, links begin with "->". Shadow has the mode that it
-// has there.
+// family is a distribution's layout of the files that are edited from outside, by name. Symlinks start with "->". The
+// shadow file has the distribution's mode.
 type family struct {
 	files  map[string]string
 	shadow os.FileMode

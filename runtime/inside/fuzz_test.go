@@ -15,7 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// FuzzUnpack copies any archive into a container that has links out of itself: nothing outside is changed.
+// FuzzUnpack copies any archive into a container with symlinks that point outside. Nothing outside may change.
 func FuzzUnpack(f *testing.F) {
 	testenv.NeedRoot(f)
 	for _, entries := range [][]entry{

@@ -20,7 +20,7 @@ import (
 
 const base = 100000
 
-// newRoot makes a container's root beside a file that no container may touch.
+// newRoot creates a container's root next to a file that no container may touch.
 func newRoot(t *testing.T) (r *Root, dir string) {
 	t.Helper()
 	testenv.NeedRoot(t)
@@ -115,7 +115,7 @@ func TestUnpackAndPack(t *testing.T) {
 	if got := strings.Join(names, " "); got != "lib/ lib/a lib/hard lib/link" {
 		t.Errorf("packed are %q", got)
 	}
-	// A name that is not there yet, and one whose directory is not.
+	// A name that does not exist yet, and one whose directory does not exist.
 	must(t, r.Unpack("/etc/new", pack(t, entry{"old", "x", 0, 0o600, 1000}), runtime.UnpackOptions{Rename: true, AsRoot: true}))
 	must(t, unix.Lstat(filepath.Join(dir, "etc/new"), &us))
 	if us.Uid != base || content(t, filepath.Join(dir, "etc/new")) != "x" {
@@ -134,8 +134,8 @@ func TestUnpackAndPack(t *testing.T) {
 	}
 }
 
-// TestCopyIsBrokenOff has archives end in the middle of a file, as on a full disk: what it was to replace stays, and nothing else.
-func TestCopyIsBrokenOff(t *testing.T) {
+// An archive that ends in the middle of a file, as on a full disk, keeps the old file and leaves nothing else.
+func TestInterruptedCopy(t *testing.T) {
 	r, dir := newRoot(t)
 	long := strings.Repeat("n", unix.NAME_MAX)
 	for _, name := range []string{"hosts", long} {
@@ -157,8 +157,8 @@ func TestCopyIsBrokenOff(t *testing.T) {
 	}
 }
 
-// TestNothingLeadsOut tries what a container, or an archive, may do to have files of its host read or written.
-func TestNothingLeadsOut(t *testing.T) {
+// Neither a container nor an archive can cause host files to be read or written.
+func TestPathsCannotEscapeRoot(t *testing.T) {
 	r, dir := newRoot(t)
 	secret := filepath.Join(dir, "../outside/secret")
 	for _, target := range []string{"../outside", "/../outside", filepath.Dir(secret), "/proc/self/root" + filepath.Dir(secret)} {

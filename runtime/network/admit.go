@@ -20,7 +20,7 @@ import (
 
 // admit makes the overlays accept packets only from hosts of the cluster. It does not affect other users of VXLAN on
 // this host.
-func (n *Network) admit(r runtime.Reach) error {
+func (n *Network) admit(r runtime.Routes) error {
 	n.routesMu.Lock()
 	defer n.routesMu.Unlock()
 	overlays := slices.Sorted(maps.Keys(r.Overlays))

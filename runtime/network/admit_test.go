@@ -64,7 +64,7 @@ func TestOverlaysAcceptOnlyClusterHosts(t *testing.T) {
 	lan.knows(t, inner)
 	reach := func(hosts ...netip.Addr) {
 		t.Helper()
-		if err := n.Reach(runtime.Reach{Overlays: map[int][]runtime.Far{10: nil}, Hosts: hosts}); err != nil {
+		if err := n.SetRoutes(runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{10: nil}, Hosts: hosts}); err != nil {
 			t.Fatal(err)
 		}
 	}

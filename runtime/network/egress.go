@@ -22,10 +22,10 @@ import (
 // its own containers, with the same address and MAC. A migrated container therefore finds its gateway on the target.
 
 // applyEgress sets up NAT for the given networks and removes it for all others.
-func (n *Network) applyEgress(all []runtime.Exit) error {
+func (n *Network) applyEgress(all []runtime.Egress) error {
 	n.routesMu.Lock()
 	defer n.routesMu.Unlock()
-	egress := slices.DeleteFunc(slices.Clone(all), func(e runtime.Exit) bool { return e.VNI == 0 && !n.conf.NAT })
+	egress := slices.DeleteFunc(slices.Clone(all), func(e runtime.Egress) bool { return e.VNI == 0 && !n.conf.NAT })
 	n.egress.Store(&egress)
 	failed := []error{n.applyGateways(egress)}
 	for i, v6 := range []bool{false, true} {
@@ -43,12 +43,12 @@ func (n *Network) applyEgress(all []runtime.Exit) error {
 }
 
 // egressOfFamily returns the IPv4 or the IPv6 entries.
-func egressOfFamily(egress []runtime.Exit, v6 bool) []runtime.Exit {
-	return slices.DeleteFunc(slices.Clone(egress), func(e runtime.Exit) bool { return e.Pool.Addr().Is6() != v6 })
+func egressOfFamily(egress []runtime.Egress, v6 bool) []runtime.Egress {
+	return slices.DeleteFunc(slices.Clone(egress), func(e runtime.Egress) bool { return e.Pool.Addr().Is6() != v6 })
 }
 
 // egressBridge returns the bridge of the containers that use e.
-func (n *Network) egressBridge(e runtime.Exit) string {
+func (n *Network) egressBridge(e runtime.Egress) string {
 	if e.VNI == 0 {
 		return n.conf.Bridge
 	}
@@ -57,7 +57,7 @@ func (n *Network) egressBridge(e runtime.Exit) string {
 
 // applyGateways gives this host the gateway address in each overlay with egress, and removes it from the other
 // overlays.
-func (n *Network) applyGateways(egress []runtime.Exit) error {
+func (n *Network) applyGateways(egress []runtime.Egress) error {
 	var failed []error
 	wanted := map[string][]netip.Prefix{}
 	for _, e := range egress {
@@ -107,7 +107,7 @@ func setGatewayAddresses(name string, addrs []netip.Prefix) error {
 }
 
 // masquerade installs the NAT rules. They also block connections into an overlay, except through published ports.
-func (n *Network) masquerade(egress []runtime.Exit, v6 bool) error {
+func (n *Network) masquerade(egress []runtime.Egress, v6 bool) error {
 	c, err := nftables.New()
 	if err != nil {
 		return err
@@ -145,7 +145,7 @@ func (n *Network) masquerade(egress []runtime.Exit, v6 bool) error {
 }
 
 // fromContainers matches packets whose source is in the address range of containers.
-func fromContainers(e runtime.Exit) []expr.Any {
+func fromContainers(e runtime.Egress) []expr.Any {
 	offset, first := uint32(ip4Source), e.First.AsSlice()
 	if e.First.Is6() {
 		offset = ip6Source

@@ -74,11 +74,11 @@ func (m testContainer) seenAs(t *testing.T, server testContainer, at string) str
 }
 
 // egressOf returns the egress of a network whose containers use the lower half of the last address byte.
-func egressOf(vni int, pool, gateway string) runtime.Exit {
+func egressOf(vni int, pool, gateway string) runtime.Egress {
 	p := netip.MustParsePrefix(pool)
 	first, last := p.Addr().AsSlice(), p.Addr().AsSlice()
 	first[len(first)-1], last[len(last)-1] = 2, 127
-	e := runtime.Exit{VNI: vni, Pool: p, Gateway: netip.MustParseAddr(gateway)}
+	e := runtime.Egress{VNI: vni, Pool: p, Gateway: netip.MustParseAddr(gateway)}
 	e.First, _ = netip.AddrFromSlice(first)
 	e.Last, _ = netip.AddrFromSlice(last)
 	return e
@@ -117,13 +117,13 @@ func TestEgress(t *testing.T) {
 			for id, m := range map[int]testContainer{101: lan, 102: neighbour, 103: inner, 104: other} {
 				plug(t, n, id, m, false)
 			}
-			egress := []runtime.Exit{
+			egress := []runtime.Egress{
 				egressOf(0, "10.77.1.0/16", "10.77.0.1"), egressOf(0, "fd77::/64", "fd77::1"),
 				egressOf(10, "10.10.0.0/24", "10.10.0.1"), egressOf(10, "fd10::/64", "fd10::1"),
 				egressOf(11, "10.11.0.0/24", "10.11.0.1"), egressOf(11, "fd11::/64", "fd11::1"),
 			}
 			for range 2 { // idempotent
-				if err := n.Reach(runtime.Reach{Exits: egress}); err != nil {
+				if err := n.SetRoutes(runtime.Routes{Exits: egress}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -145,7 +145,7 @@ func TestEgress(t *testing.T) {
 					t.Errorf("%s gets into an overlay", who)
 				}
 			}
-			if err := n.Reach(runtime.Reach{}); err != nil {
+			if err := n.SetRoutes(runtime.Routes{}); err != nil {
 				t.Fatal(err)
 			}
 			if seen := inner.seenAs(t, outside, "192.0.2.2:80"); seen != "" {

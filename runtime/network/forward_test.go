@@ -18,13 +18,13 @@ func TestPublishedPorts(t *testing.T) {
 	plug(t, n, 101, a, false)
 	plug(t, n, 102, b, false)
 	b.listen(t, "10.77.1.2:80")
-	reach := runtime.Reach{Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort("10.77.1.2:80")}}}
+	reach := runtime.Routes{Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort("10.77.1.2:80")}}}
 	for range 2 { // idempotent
-		if err := n.Reach(reach); err != nil {
+		if err := n.SetRoutes(reach); err != nil {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(func() { _ = n.Reach(runtime.Reach{}) })
+	t.Cleanup(func() { _ = n.SetRoutes(runtime.Routes{}) })
 	c := a.connect(t, "10.77.0.1:8080", long)
 	if c == nil || !echoes(c) {
 		t.Fatal("the published port does not forward to the container")
@@ -32,7 +32,7 @@ func TestPublishedPorts(t *testing.T) {
 	if c := a.connect(t, "10.77.1.2:80", long); c == nil || !echoes(c) {
 		t.Error("the container's own port does not answer any more")
 	}
-	if err := n.Reach(runtime.Reach{}); err != nil {
+	if err := n.SetRoutes(runtime.Routes{}); err != nil {
 		t.Fatal(err)
 	}
 	if c, err := a.dial("10.77.0.1:8080", short); err == nil {
@@ -51,14 +51,14 @@ func TestPublishedPortsForwardToOverlays(t *testing.T) {
 	neighbour.listen(t, "10.77.1.3:8080")
 	asks := newContainer(t, 4)
 	plug(t, n, 103, asks, false)
-	forwardTo := func(to string) runtime.Reach {
-		return runtime.Reach{
-			Exits:    []runtime.Exit{egressOf(10, "10.10.0.0/24", "10.10.0.1")},
+	forwardTo := func(to string) runtime.Routes {
+		return runtime.Routes{
+			Exits:    []runtime.Egress{egressOf(10, "10.10.0.0/24", "10.10.0.1")},
 			Forwards: []runtime.Forward{{Proto: unix.IPPROTO_TCP, Port: 8080, To: netip.MustParseAddrPort(to)}},
 		}
 	}
-	t.Cleanup(func() { _ = n.Reach(runtime.Reach{}) })
-	if err := n.Reach(forwardTo("10.10.0.2:80")); err != nil {
+	t.Cleanup(func() { _ = n.SetRoutes(runtime.Routes{}) })
+	if err := n.SetRoutes(forwardTo("10.10.0.2:80")); err != nil {
 		t.Fatal(err)
 	}
 	c := asks.connect(t, "10.77.0.1:8080", long)
@@ -68,7 +68,7 @@ func TestPublishedPortsForwardToOverlays(t *testing.T) {
 	if asks.reaches(t, inner, short) {
 		t.Error("there is another way into the overlay")
 	}
-	if err := n.Reach(forwardTo("10.77.1.3:8080")); err != nil {
+	if err := n.SetRoutes(forwardTo("10.77.1.3:8080")); err != nil {
 		t.Fatal(err)
 	}
 	if echoes(c) {

@@ -50,12 +50,12 @@ type Network struct {
 	idle     chan *nftables.Conn // pool of unused connections; never closed
 	prepared sync.Map            // CTID to the NICs whose rules Prepare has installed
 
-	routesMu        sync.Mutex                     // guards the next four fields and the rules that they describe
-	mayHaveForwards bool                           // forwarding rules may exist
-	forwards        []runtime.Forward              // the installed forwards
-	noEgress        [2]bool                        // no egress rules exist, for IPv4 and IPv6
-	admitted        string                         // the overlays and hosts that admit has installed
-	egress          atomic.Pointer[[]runtime.Exit] // the last requested egress; nil before the first request
+	routesMu        sync.Mutex                       // guards the next four fields and the rules that they describe
+	mayHaveForwards bool                             // forwarding rules may exist
+	forwards        []runtime.Forward                // the installed forwards
+	noEgress        [2]bool                          // no egress rules exist, for IPv4 and IPv6
+	admitted        string                           // the overlays and hosts that admit has installed
+	egress          atomic.Pointer[[]runtime.Egress] // the last requested egress; nil before the first request
 
 	flushed           atomic.Bool    // the rules were missing, and Flushed has not reported it yet
 	incomplete        atomic.Bool    // reinstalling the rules failed part way

@@ -44,7 +44,7 @@ type nicBuffer struct {
 
 // Hold implements runtime.Network. It captures frames on the uplink: those from the LAN as they arrive, and those from
 // this host's containers as the bridge floods them. Capturing stops when the container announces itself on the target.
-func (n *Network) Hold(nics []runtime.NIC) (runtime.Held, error) {
+func (n *Network) Hold(nics []runtime.NIC) (runtime.BufferedPackets, error) {
 	var all packetBuffer
 	for _, nic := range nics {
 		uplink := n.uplink(nic.Segment)

@@ -69,7 +69,7 @@ func TestRouted(t *testing.T) {
 	plug(t, n, 102, a, false)
 	plug(t, n, 103, b, false)
 	lan.seesRouted(t)
-	if err := n.Reach(runtime.Reach{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
+	if err := n.SetRoutes(runtime.Routes{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
 		t.Fatal(err)
 	}
 	for what, pair := range map[string][2]testContainer{

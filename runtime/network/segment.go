@@ -177,8 +177,8 @@ func attach(bridge netlink.Link, l netlink.Link) error {
 	return nil
 }
 
-// Reach implements runtime.Network.
-func (n *Network) Reach(r runtime.Reach) error {
+// SetRoutes implements runtime.Network.
+func (n *Network) SetRoutes(r runtime.Routes) error {
 	// Egress comes first: a bridge that becomes a gateway changes its MAC, which flushes its neighbours.
 	failed := []error{n.routePoolsToLAN(r.Routed), n.forward(r.Forwards), n.applyEgress(r.Exits), n.admit(r)}
 	for vni, remote := range r.Overlays {
@@ -190,7 +190,7 @@ func (n *Network) Reach(r runtime.Reach) error {
 }
 
 // syncOverlay updates an overlay's entries for NICs on other hosts.
-func (n *Network) syncOverlay(vni int, remote []runtime.Far) error {
+func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC) error {
 	bridge, err := n.overlay(vni)
 	if err != nil {
 		return err
@@ -217,7 +217,7 @@ func (n *Network) syncOverlay(vni int, remote []runtime.Far) error {
 }
 
 // addRemoteNIC sends a NIC's frames to its host and answers address resolution for it locally.
-func addRemoteNIC(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.Far) error {
+func addRemoteNIC(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.RemoteNIC) error {
 	index := vxlan.Attrs().Index
 	err := errors.Join(
 		netlink.NeighSet(&netlink.Neigh{LinkIndex: index, Family: unix.AF_BRIDGE, State: netlink.NUD_PERMANENT, Flags: netlink.NTF_SELF, HardwareAddr: mac, IP: f.Host.AsSlice()}),
@@ -233,7 +233,7 @@ func addRemoteNIC(bridge, vxlan netlink.Link, mac net.HardwareAddr, f runtime.Fa
 }
 
 // pruneRemoteNICs removes the forwarding and neighbour entries that belong to no remote NIC.
-func pruneRemoteNICs(bridge, vxlan netlink.Link, wanted map[string]bool, remote []runtime.Far) error {
+func pruneRemoteNICs(bridge, vxlan netlink.Link, wanted map[string]bool, remote []runtime.RemoteNIC) error {
 	entries, err := netlink.NeighList(vxlan.Attrs().Index, unix.AF_BRIDGE)
 	if err != nil {
 		return err

@@ -50,8 +50,8 @@ func (*Network) Settings(pid int, nics []runtime.NIC) (b []byte, err error) {
 	return b, nil
 }
 
-// Own implements runtime.Network.
-func (*Network) Own(pid int, nics []runtime.NIC) (own runtime.Own, err error) {
+// SaveState implements runtime.Network.
+func (*Network) SaveState(pid int, nics []runtime.NIC) (own runtime.NetworkState, err error) {
 	l := layout{ConfigHash: configHash(nics), Listed: map[string][][]byte{}}
 	var rules []statement
 	err = InNamespace(pid, func() (err error) {
@@ -85,8 +85,8 @@ func (l *layout) read() (err error) {
 	return err
 }
 
-// SetOwn implements runtime.Network.
-func (n *Network) SetOwn(id, pid int, nics []runtime.NIC, own runtime.Own, whole bool) error {
+// RestoreState implements runtime.Network.
+func (n *Network) RestoreState(id, pid int, nics []runtime.NIC, own runtime.NetworkState, whole bool) error {
 	var set map[string]string
 	var l layout
 	var rules []statement

@@ -76,9 +76,9 @@ func migrationPair(t *testing.T, script string) (n *Network, a, b testContainer)
 	return n, a, b
 }
 
-func (m testContainer) networkState(t *testing.T, n *Network) runtime.Own {
+func (m testContainer) networkState(t *testing.T, n *Network) runtime.NetworkState {
 	t.Helper()
-	own, err := n.Own(m.pid, []runtime.NIC{m.nic})
+	own, err := n.SaveState(m.pid, []runtime.NIC{m.nic})
 	if err == nil {
 		own.Settings, err = n.Settings(m.pid, []runtime.NIC{m.nic})
 	}
@@ -88,9 +88,9 @@ func (m testContainer) networkState(t *testing.T, n *Network) runtime.Own {
 	return own
 }
 
-func (m testContainer) restoreState(n *Network, own runtime.Own, whole bool) error {
+func (m testContainer) restoreState(n *Network, own runtime.NetworkState, whole bool) error {
 	nics := []runtime.NIC{m.nic}
-	return errors.Join(n.Plug(101, m.pid, nics, true), n.SetOwn(101, m.pid, nics, own, whole), n.Change(101, m.pid, nics))
+	return errors.Join(n.Plug(101, m.pid, nics, true), n.RestoreState(101, m.pid, nics, own, whole), n.Change(101, m.pid, nics))
 }
 
 const (

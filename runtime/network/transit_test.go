@@ -26,7 +26,7 @@ func TestTransit(t *testing.T) {
 			plug(t, n, 103, other, false)
 			for range 2 { // a restarted agent must recognize that we enabled forwarding
 				plug(t, n, 102, routed, false)
-				if err := n.Reach(runtime.Reach{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
+				if err := n.SetRoutes(runtime.Routes{Routed: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}); err != nil {
 					t.Fatal(err)
 				}
 				if !neighbour.reaches(t, routed, 2*time.Second) || !routed.reaches(t, outside, 2*time.Second) || !neighbour.reaches(t, other, 2*time.Second) {

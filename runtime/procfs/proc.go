@@ -15,7 +15,7 @@ import (
 // the machine are kept and kernels differ in which lines they have.
 
 // meminfo reports 0 for the fields that are not counted per container.
-func meminfo(host string, f runtime.Figures) string {
+func meminfo(host string, f runtime.ProcStats) string {
 	if f.RAM.Size < 0 {
 		return host
 	}
@@ -59,7 +59,7 @@ func isHostField(name string) bool {
 func ticks(usec int64) int64 { return usec / 10_000 }
 
 // stat counts the CPU time that the container has not used as idle. Interrupts and context switches are the host's.
-func stat(host string, f runtime.Figures, now clock, n runtime.Tasks) string {
+func stat(host string, f runtime.ProcStats, now clock, n runtime.Tasks) string {
 	var out strings.Builder
 	var all [3]int64
 	var lines []string
@@ -102,7 +102,7 @@ type clock struct {
 }
 
 // cpuinfo keeps the entries of the CPUs that the container may use.
-func cpuinfo(host string, f runtime.Figures) string {
+func cpuinfo(host string, f runtime.ProcStats) string {
 	var out strings.Builder
 	for paragraph := range strings.SplitSeq(host, "\n\n") {
 		key, rest, _ := strings.Cut(paragraph, ":")
@@ -120,14 +120,14 @@ func cpuinfo(host string, f runtime.Figures) string {
 const sector = 512
 
 // diskstats lists the disks that the container has used. Times are not counted per container.
-func diskstats(host string, f runtime.Figures) string {
+func diskstats(host string, f runtime.ProcStats) string {
 	var out strings.Builder
 	for line := range strings.Lines(host) {
 		words := strings.Fields(line)
 		if len(words) < 14 {
 			continue
 		}
-		i := slices.IndexFunc(f.Disks, func(d runtime.DiskUse) bool { return d.Device == words[0]+":"+words[1] })
+		i := slices.IndexFunc(f.Disks, func(d runtime.DiskIO) bool { return d.Device == words[0]+":"+words[1] })
 		if i < 0 {
 			continue
 		}
@@ -139,7 +139,7 @@ func diskstats(host string, f runtime.Figures) string {
 }
 
 // swaps shows the swap space that the container may use as one unnamed device.
-func swaps(host string, f runtime.Figures) string {
+func swaps(host string, f runtime.ProcStats) string {
 	heading, devices, _ := strings.Cut(host, "\n")
 	var kib int64
 	for line := range strings.Lines(devices) {

@@ -14,12 +14,12 @@ import (
 const mib = 1 << 20
 
 // one has two CPUs of a host with four, and has used each for a second.
-func one() runtime.Figures {
-	return runtime.Figures{
+func one() runtime.ProcStats {
+	return runtime.ProcStats{
 		CPUs: "1-2", CPUTimes: []runtime.CPUTime{{CPU: 1, User: 600_000, System: 400_000}, {CPU: 2, User: 1_000_000}},
 		RAM: runtime.Memory{Size: 100 * mib, Used: 30 * mib}, Swap: runtime.Memory{Size: 50 * mib, Used: mib},
 		Parts: map[string]int64{"Active(file)": 5 * mib, "Inactive(file)": 3 * mib, "SReclaimable": mib, "AnonPages": 20 * mib, "Cached": 8 * mib},
-		Disks: []runtime.DiskUse{{Device: "8:0", Read: 1024, Written: 4096, Reads: 1, Writes: 2}},
+		Disks: []runtime.DiskIO{{Device: "8:0", Read: 1024, Written: 4096, Reads: 1, Writes: 2}},
 	}
 }
 
@@ -97,7 +97,7 @@ func TestSwaps(t *testing.T) {
 	same(t, swaps(heading+"/dev/zram0 partition 20480 5 100\n/swap file 20480 0 -2\n", one()), heading+"none\t\t\t\t\tvirtual\t\t40960\t\t1024\t\t0\n")
 }
 
-// A load of 2 for a minute is seen by as much as that average follows in its own time.
+// After a minute at load 2, each average has risen according to its time constant.
 func TestLoads(t *testing.T) {
 	tasks, gone := runtime.Tasks{Running: 1, Blocked: 1, All: 5}, error(nil)
 	ls := &loads{of: map[int]*load{}, tasks: func(int) (runtime.Tasks, error) { return tasks, gone }}
@@ -119,7 +119,7 @@ func TestLoads(t *testing.T) {
 	}
 }
 
-// Who reads in order gets the text once; who begins at the end of the file, its last part.
+// Sequential reads get the text once. A read that starts near the end of the file gets its last part.
 func TestPartsOfAFile(t *testing.T) {
 	text, long := "first\nsecond\nlast\n", strings.Repeat("x", tailSize)+"last\n"
 	for _, c := range []struct {

@@ -25,11 +25,11 @@ const (
 	serves   = "serve" // what the test's own program does when it is called so
 )
 
-// noContainers is a host without any: everybody sees its figures.
+// noContainers is a host without containers, so every reader sees the host's values.
 type noContainers struct{}
 
 func (noContainers) Find(int) (int, error)            { return 0, runtime.ErrNotFound }
-func (noContainers) Figures(int) runtime.Figures      { return runtime.Figures{} }
+func (noContainers) ProcStats(int) runtime.ProcStats  { return runtime.ProcStats{} }
 func (noContainers) Tasks(int) (runtime.Tasks, error) { return runtime.Tasks{}, runtime.ErrNotFound }
 
 // TestMain runs the tests in a mount namespace of their own.
@@ -67,7 +67,7 @@ func newProcess(t *testing.T) *Process {
 	return p
 }
 
-// running is the number of the process that serves; one that has just begun has yet to write it.
+// running returns the PID of the server process. A process that has just started may not have written it yet.
 func (p *Process) running(t *testing.T) int {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(time.Millisecond) {
@@ -104,7 +104,7 @@ func TestOneProcessServes(t *testing.T) {
 }
 
 // A container resumes with the process that replaces a dead one.
-func TestDeadOneIsReplaced(t *testing.T) {
+func TestDeadProcessIsReplaced(t *testing.T) {
 	p := newProcess(t)
 	if err := p.Ensure(t.Context()); err != nil {
 		t.Fatal(err)

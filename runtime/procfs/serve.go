@@ -18,25 +18,25 @@ import (
 type Source interface {
 	// Find returns the container that a process belongs to, or an error if there is none.
 	Find(pid int) (int, error)
-	Figures(id int) runtime.Figures
+	ProcStats(id int) runtime.ProcStats
 	Tasks(id int) (runtime.Tasks, error)
 }
 
 // reader is a process that reads a file, with the statistics of its container.
 type reader struct {
-	runtime.Figures
+	runtime.ProcStats
 	pid  int
 	load func() load
 }
 
 // files maps each served path to the function that generates its text from the host's.
 var files = map[string]func(host string, r reader) string{
-	"/proc/cpuinfo":   func(host string, r reader) string { return cpuinfo(host, r.Figures) },
-	"/proc/diskstats": func(host string, r reader) string { return diskstats(host, r.Figures) },
+	"/proc/cpuinfo":   func(host string, r reader) string { return cpuinfo(host, r.ProcStats) },
+	"/proc/diskstats": func(host string, r reader) string { return diskstats(host, r.ProcStats) },
 	"/proc/loadavg":   func(_ string, r reader) string { return loadavg(r.load(), r.innerPID()) },
-	"/proc/meminfo":   func(host string, r reader) string { return meminfo(host, r.Figures) },
-	"/proc/stat":      func(host string, r reader) string { return stat(host, r.Figures, r.clock(), r.load().now) },
-	"/proc/swaps":     func(host string, r reader) string { return swaps(host, r.Figures) },
+	"/proc/meminfo":   func(host string, r reader) string { return meminfo(host, r.ProcStats) },
+	"/proc/stat":      func(host string, r reader) string { return stat(host, r.ProcStats, r.clock(), r.load().now) },
+	"/proc/swaps":     func(host string, r reader) string { return swaps(host, r.ProcStats) },
 
 	"/sys/devices/system/cpu/online": func(_ string, r reader) string { return r.CPUs + "\n" },
 }
@@ -70,7 +70,7 @@ func Serve(dir string, source Source) error {
 		if err != nil {
 			return string(b)
 		}
-		return files[path](string(b), reader{Figures: source.Figures(id), pid: pid, load: func() load { return all.read(id) }})
+		return files[path](string(b), reader{ProcStats: source.ProcStats(id), pid: pid, load: func() load { return all.read(id) }})
 	}
 	root := &fs.Inode{}
 	unchanged := time.Hour // how long the kernel may cache names and modes
@@ -80,7 +80,7 @@ func Serve(dir string, source Source) error {
 			buildTree(ctx, root, &cacheQuota{owner: source.Find, bytes: map[int]int{}}, text)
 		},
 	})
-	name := strings.TrimPrefix(runtime.FiguresFS, "fuse.")
+	name := strings.TrimPrefix(runtime.ProcFSType, "fuse.")
 	server, err := fuse.NewServer(uncached{nodes, source}, dir, &fuse.MountOptions{
 		AllowOther: true, FsName: name, Name: name, DisableXAttrs: true,
 		DirectMountStrict: true, DirectMountFlags: unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC,

@@ -15,8 +15,8 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/reaper"
 )
 
-// TestOrphans has a command leave a process behind, which is ours from then on, and gone after two looks at it dead. What
-// a command of our own returns is not taken from it.
+// A process that a command leaves behind becomes our child, and is reaped after two scans find it dead. The exit status
+// of our own commands is not consumed.
 func TestOrphans(t *testing.T) {
 	if err := reaper.Adopt(); err != nil {
 		t.Fatal(err)

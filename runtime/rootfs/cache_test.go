@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cached says how many pages of a file are in memory.
+// cached returns how many pages of a file are in memory.
 func cached(t *testing.T, name string) (n int) {
 	t.Helper()
 	f, err := os.Open(name)
@@ -31,7 +31,7 @@ func cached(t *testing.T, name string) (n int) {
 	return n
 }
 
-// What one container has read of the template is in memory for all others, whatever their ranges of ids are.
+// Template pages that one container has read are cached for all others, regardless of their ID ranges.
 func TestTemplateIsCachedOnce(t *testing.T) {
 	r, template := fixture(t)
 	const pages = 256

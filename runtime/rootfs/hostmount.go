@@ -20,7 +20,7 @@ const rootMountName = "root"
 
 // MountOnHost implements runtime.Roots. Files have the ids that the container sees, so the host's root writes as the
 // container's root.
-func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (string, error) {
+func (r *Roots) MountOnHost(spec runtime.Spec, template, snapshot, image string) (string, error) {
 	id, name := spec.ID, hostMountName(snapshot)
 	to := r.path(id, hostMountsDir, name)
 	if err := errors.Join(r.Create(id), makeDirs(r.path(id), dir{hostMountsDir, 0o700}, dir{filepath.Join(hostMountsDir, name), 0o755})); err != nil {
@@ -36,7 +36,7 @@ func (r *Roots) Show(spec runtime.Spec, template, snapshot, image string) (strin
 		err = r.mountSnapshotOnHost(id, template, image, to)
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err), r.Hide(id, snapshot))
+		return "", errors.Join(fmt.Errorf("failed to mount the root of container %d with overlayfs: %w", id, err), r.UnmountOnHost(id, snapshot))
 	}
 	return to, nil
 }
@@ -79,13 +79,13 @@ func (r *Roots) mountSnapshotOnHost(id int, template, image, to string) error {
 }
 
 // UnmountOnHost implements runtime.Roots.
-func (r *Roots) Hide(id int, snapshot string) error {
+func (r *Roots) UnmountOnHost(id int, snapshot string) error {
 	name := hostMountName(snapshot)
 	at := r.path(id, hostMountsDir, name)
 	err := unix.Unmount(at, unix.UMOUNT_NOFOLLOW)
 	switch {
 	case errors.Is(err, unix.EBUSY):
-		return runtime.Unable(fmt.Sprintf("%s is still in use on the container's host; `fuser -vm %s` lists the processes that use it", at, at))
+		return runtime.UnsupportedError(fmt.Sprintf("%s is still in use on the container's host; `fuser -vm %s` lists the processes that use it", at, at))
 	case err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT):
 		return &os.PathError{Op: "unmount", Path: at, Err: err}
 	case err == nil && snapshot == "":
@@ -130,5 +130,5 @@ func (r *Roots) refuseHostMount(id int) error {
 		}
 		return err
 	}
-	return runtime.Unable(fmt.Sprintf("its root is mounted at %s on its host; use it there, or unmount it first with `vzcluster umount %d`", at, id))
+	return runtime.UnsupportedError(fmt.Sprintf("its root is mounted at %s on its host; use it there, or unmount it first with `vzcluster umount %d`", at, id))
 }

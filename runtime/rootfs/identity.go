@@ -22,8 +22,8 @@ func (r *Roots) Identity(spec runtime.Spec, template string) (id runtime.Identit
 	if id.Template, err = numbering(template); err != nil {
 		return id, err
 	}
-	for _, f := range spec.Folders {
-		if minor := r.storage.Device(r.volumes.image(f.Source)); f.Moves() && minor != 0 {
+	for _, f := range spec.Mounts {
+		if minor := r.storage.Device(r.volumes.image(f.Source)); f.IsLocalVolume() && minor != 0 {
 			id.Volumes[f.Source] = minor
 		}
 	}
@@ -78,7 +78,7 @@ func (r *Roots) ReserveIdentity(id int, identity runtime.Identity) {
 func checkTemplate(want runtime.Identity, template string) error {
 	have, err := numbering(template)
 	if err == nil && have != want.Template {
-		return runtime.Unable("its processes rely on the inode numbers of its template, which differ on this host")
+		return runtime.UnsupportedError("its processes rely on the inode numbers of its template, which differ on this host")
 	}
 	return err
 }
@@ -102,10 +102,10 @@ func minorOf(path string) (uint32, error) {
 }
 
 func rootDeviceTaken(minor uint32) error {
-	return runtime.Unable(fmt.Sprintf("its processes rely on the device number 0:%d of its root, which is in use on this host", minor))
+	return runtime.UnsupportedError(fmt.Sprintf("its processes rely on the device number 0:%d of its root, which is in use on this host", minor))
 }
 
 func volumeDeviceTaken(source string, minor uint32) error {
 	name, _, _ := strings.Cut(source, ".")
-	return runtime.Unable(fmt.Sprintf("its processes rely on the device number 7:%d of volume %s, which is in use on this host", minor, name))
+	return runtime.UnsupportedError(fmt.Sprintf("its processes rely on the device number 7:%d of volume %s, which is in use on this host", minor, name))
 }

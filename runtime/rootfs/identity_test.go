@@ -19,7 +19,7 @@ import (
 // identities returns st_dev and st_ino of every file in a root and its first directory.
 func identities(t *testing.T, root string) map[string]string {
 	all := map[string]string{}
-	for _, top := range []string{root, runtime.FolderMount(root, 0)} {
+	for _, top := range []string{root, runtime.MountPoint(root, 0)} {
 		must(t, filepath.WalkDir(top, func(path string, _ fs.DirEntry, err error) error {
 			var st unix.Stat_t
 			err = errors.Join(err, unix.Lstat(path, &st))
@@ -35,13 +35,13 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 	a, template := fixture(t)
 	b, _ := fixture(t)
 	s := spec(101)
-	s.Folders = []runtime.Folder{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
+	s.Mounts = []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
 	s.Identity = &runtime.Identity{Root: 1600} // above the numbers of labs on this kernel
 	root := mount(t, a, s, template)
 	must(t, os.Chmod(filepath.Join(root, "bin/sh"), 0o700)) // copied up
 	must(t, os.WriteFile(filepath.Join(root, "new"), nil, 0o600))
 	must(t, os.Link(filepath.Join(root, "usr/sbin/sshd"), filepath.Join(root, "link")))
-	must(t, os.WriteFile(filepath.Join(runtime.FolderMount(root, 0), "db"), nil, 0o600))
+	must(t, os.WriteFile(filepath.Join(runtime.MountPoint(root, 0), "db"), nil, 0o600))
 	before := identities(t, root)
 	id, err := a.Identity(s, template)
 	must(t, err)

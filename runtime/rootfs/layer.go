@@ -97,9 +97,9 @@ func (l *Layers) DiskFull(id int) error {
 		switch mounted, _ := mountinfo.Mounted(at); {
 		case !mounted || unix.Statfs(at, &st) != nil:
 		case int64(st.Bavail)*st.Bsize < nearlyFull:
-			return runtime.ErrOwnDisk
+			return runtime.ErrContainerDiskFull
 		case st.Ffree == 0:
-			return runtime.ErrOwnFiles
+			return runtime.ErrContainerInodes
 		}
 	}
 	return nil
@@ -107,8 +107,8 @@ func (l *Layers) DiskFull(id int) error {
 
 // ClassifyDiskFull wraps a disk-full error in the result of DiskFull if the container has hit its own limit. Call it
 // before deleting what was written.
-func (l *Layers) Blame(id int, err error) error {
-	if !runtime.Full(err) {
+func (l *Layers) ClassifyDiskFull(id int, err error) error {
+	if !runtime.IsDiskFull(err) {
 		return err
 	}
 	if own := l.DiskFull(id); own != nil {
@@ -135,7 +135,7 @@ func (l *Layers) Resize(spec runtime.Spec) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("failed to resize the disk of container %d: %w", spec.ID, err)
 	}
-	return l.volumes.resize(spec.Folders)
+	return l.volumes.resize(spec.Mounts)
 }
 
 // NextImage implements runtime.Layers.

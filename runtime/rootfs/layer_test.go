@@ -48,23 +48,23 @@ func TestExchangeWithACopy(t *testing.T) {
 	}
 }
 
-func TestPark(t *testing.T) {
+func TestStash(t *testing.T) {
 	r, template := fixture(t)
 	must(t, os.WriteFile(filepath.Join(mount(t, r, spec(101), template), "file"), []byte("kept"), 0o600))
 	l := NewLayers(r, nil)
-	if bytes, err := l.Park(101, nil); err != nil || bytes == 0 || bytes > 16<<20 {
+	if bytes, err := l.Stash(101, nil); err != nil || bytes == 0 || bytes > 16<<20 {
 		t.Fatalf("a nearly empty layer takes %d bytes when it is parked: %v", bytes, err)
 	}
 	if path, _ := l.MissingLayer(101); path == "" {
 		t.Error("a parked layer is still the container's")
 	}
-	must(t, l.Unpark(101))
+	must(t, l.Unstash(101))
 	if got := read(t, filepath.Join(mount(t, r, spec(101), template), "file")); got != "kept" {
 		t.Errorf("the file contains %q", got)
 	}
-	_, err := l.Park(101, nil)
+	_, err := l.Stash(101, nil)
 	must(t, err)
-	if NewLayers(open(t, r.dir), nil).Unpark(101) == nil {
+	if NewLayers(open(t, r.dir), nil).Unstash(101) == nil {
 		t.Error("a parked layer has outlived its process")
 	}
 }
@@ -72,9 +72,9 @@ func TestPark(t *testing.T) {
 func TestVolumes(t *testing.T) {
 	r, template := fixture(t)
 	one, two := spec(101), spec(102)
-	one.Folders = []runtime.Folder{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
-	two.Folders = one.Folders
-	first, second := runtime.FolderMount(mount(t, r, one, template), 0), runtime.FolderMount(mount(t, r, two, template), 0)
+	one.Mounts = []runtime.DirMount{{Source: "data.1", Path: "/srv", Size: 32 << 20}}
+	two.Mounts = one.Mounts
+	first, second := runtime.MountPoint(mount(t, r, one, template), 0), runtime.MountPoint(mount(t, r, two, template), 0)
 	if entries, err := os.ReadDir(first); err != nil || len(entries) > 0 {
 		t.Errorf("a new volume contains %v: %v", entries, err)
 	}
@@ -84,7 +84,7 @@ func TestVolumes(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(second, "large")); err != nil {
 		t.Errorf("a second container does not see the same files: %v", err)
 	}
-	one.Folders = []runtime.Folder{{Source: "other.1", Path: "/srv"}}
+	one.Mounts = []runtime.DirMount{{Source: "other.1", Path: "/srv"}}
 	if _, err := r.Mount(t.Context(), one, template); err == nil {
 		t.Error("a mounted volume was taken for another one")
 	}

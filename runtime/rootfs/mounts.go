@@ -20,8 +20,8 @@ import (
 // container's root writes as root on the host's disk. A file system without idmapped mounts, such as NFS, is mounted
 // unmapped.
 func (r *Roots) mountDirs(spec runtime.Spec) error {
-	for i, f := range spec.Folders {
-		to := runtime.FolderMount(r.path(spec.ID, "root"), i)
+	for i, f := range spec.Mounts {
+		to := runtime.MountPoint(r.path(spec.ID, "root"), i)
 		if err := r.mountDir(spec, f, to); err != nil {
 			return fmt.Errorf("failed to mount %s for container %d: %w", f.Source, spec.ID, err)
 		}
@@ -29,19 +29,19 @@ func (r *Roots) mountDirs(spec runtime.Spec) error {
 	return nil
 }
 
-func (r *Roots) mountDir(spec runtime.Spec, f runtime.Folder, to string) error {
-	if f.Moves() {
+func (r *Roots) mountDir(spec runtime.Spec, f runtime.DirMount, to string) error {
+	if f.IsLocalVolume() {
 		return r.mountVolume(spec, f, to)
 	}
 	st, err := os.Stat(f.Source)
 	if errors.Is(err, fs.ErrNotExist) {
-		return runtime.Unable("this host has no directory " + f.Source)
+		return runtime.UnsupportedError("this host has no directory " + f.Source)
 	}
 	if err != nil {
 		return err
 	}
 	if !st.IsDir() {
-		return runtime.Unable(f.Source + " is not a directory")
+		return runtime.UnsupportedError(f.Source + " is not a directory")
 	}
 	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
 		return errors.Join(err, checkSameDir(to, f, st))
@@ -58,7 +58,7 @@ func (r *Roots) ensureMountPoint(id int, at string) (bool, error) {
 }
 
 // bindDir mounts the host directory f.Source with the container's ids.
-func (r *Roots) bindDir(spec runtime.Spec, f runtime.Folder, to string) error {
+func (r *Roots) bindDir(spec runtime.Spec, f runtime.DirMount, to string) error {
 	ids, err := r.userNamespace(spec)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (r *Roots) bindDir(spec runtime.Spec, f runtime.Folder, to string) error {
 
 // checkSameDir refuses a directory that replaces another one at the container's next start. Until then its processes
 // rely on the old one, and must not be restored with the new one on any host.
-func checkSameDir(at string, f runtime.Folder, wanted fs.FileInfo) error {
+func checkSameDir(at string, f runtime.DirMount, wanted fs.FileInfo) error {
 	is, err := os.Stat(at)
 	if err == nil && !os.SameFile(is, wanted) {
 		return mountsChanged(f)
@@ -85,8 +85,8 @@ func checkSameDir(at string, f runtime.Folder, wanted fs.FileInfo) error {
 	return err
 }
 
-func mountsChanged(f runtime.Folder) error {
-	return runtime.Unable(fmt.Sprintf("its mounts were changed while it was running: %s replaces another directory at its next start; restart it first", f.Source))
+func mountsChanged(f runtime.DirMount) error {
+	return runtime.UnsupportedError(fmt.Sprintf("its mounts were changed while it was running: %s replaces another directory at its next start; restart it first", f.Source))
 }
 
 // unmountDirs undoes mountDirs. It removes only empty mount points, so that mounted data is never deleted with the
@@ -110,7 +110,7 @@ func (r *Roots) unmountDirs(id int) error {
 }
 
 // mountVolume mounts a volume for a container (idempotent).
-func (r *Roots) mountVolume(spec runtime.Spec, f runtime.Folder, to string) error {
+func (r *Roots) mountVolume(spec runtime.Spec, f runtime.DirMount, to string) error {
 	if mounted, err := r.ensureMountPoint(spec.ID, to); err != nil || mounted {
 		if minor, _ := minorOf(to); err == nil && minor != r.storage.Device(r.volumes.image(f.Source)) {
 			return mountsChanged(f)
@@ -146,7 +146,7 @@ const (
 
 func volumeMinor(index int) uint32 { return uint32(loop.FirstMinor + loop.MinorStep*index) }
 
-func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.Folder, at string) error {
+func (r *Roots) mountVolumeImage(spec runtime.Spec, f runtime.DirMount, at string) error {
 	image, limit := r.volumes.image(f.Source), runtime.Space{Bytes: f.Size}
 	random := func() uint32 { return volumeMinor(allocatedMinors + rand.IntN(randomMinors)) }
 	minor, required := volumeMinor(f.DeviceIndex%allocatedMinors), false

@@ -55,7 +55,7 @@ type personalizer struct {
 func (p personalizer) network() error {
 	var old error // Red Hat 6 and similar
 	if b, err := p.read(runtime.SysconfigNetwork[1:]); err == nil {
-		old = p.write(runtime.SysconfigNetwork[1:], runtime.Assign(b, "HOSTNAME", p.spec.Hostname), 0o644)
+		old = p.write(runtime.SysconfigNetwork[1:], runtime.SetSysconfig(b, "HOSTNAME", p.spec.Hostname), 0o644)
 	}
 	return errors.Join(
 		old,
@@ -106,7 +106,7 @@ func (p personalizer) removeStaleDevice(name string, e fs.DirEntry, err error) e
 	return p.Remove(name)
 }
 
-func (p personalizer) device(name string, d runtime.Node) error {
+func (p personalizer) device(name string, d runtime.DeviceNode) error {
 	if err := p.directory(path.Dir(name)); err != nil {
 		return err
 	}

@@ -240,11 +240,11 @@ func TestPersonalize(t *testing.T) {
 		return err
 	}))
 	key := read(t, in("etc/ssh/ssh_host_ecdsa_key"))
-	moved := spec(101)
-	moved.Hostname = "moved"
+	migrated := spec(101)
+	migrated.Hostname = "moved"
 	must(t, os.MkdirAll(in("etc/sysconfig"), 0o755))
 	must(t, os.WriteFile(in("etc/sysconfig/network"), []byte("NETWORKING=yes\nHOSTNAME=old\n"), 0o644)) // as Red Hat 6 has it
-	must(t, r.Personalize(moved, root))
+	must(t, r.Personalize(migrated, root))
 	if read(t, in("etc/machine-id")) != id || read(t, in("etc/ssh/ssh_host_ecdsa_key")) != key {
 		t.Error("the container lost its identity")
 	}
@@ -317,16 +317,16 @@ func TestDevices(t *testing.T) {
 	}
 }
 
-// TestFoldersAreNotExchanged: what was set while a container runs is not what a checkpoint of it has mounted.
-func TestFoldersAreNotExchanged(t *testing.T) {
+// Directories that were configured while a container runs do not replace those that its checkpoint has mounted.
+func TestCheckpointKeepsItsDirectories(t *testing.T) {
 	r, template := fixture(t)
 	one, other, s := t.TempDir(), t.TempDir(), spec(101)
-	s.Folders = []runtime.Folder{{Source: one, Path: "/data"}}
+	s.Mounts = []runtime.DirMount{{Source: one, Path: "/data"}}
 	for range 2 {
 		mount(t, r, s, template)
 	}
-	s.Folders[0].Source = other
-	var unable runtime.Unable
+	s.Mounts[0].Source = other
+	var unable runtime.UnsupportedError
 	if _, err := r.Mount(t.Context(), s, template); !errors.As(err, &unable) || !strings.Contains(err.Error(), "restart it first") {
 		t.Errorf("another directory in its place: %v", err)
 	}
@@ -334,8 +334,8 @@ func TestFoldersAreNotExchanged(t *testing.T) {
 	mount(t, r, s, template)
 }
 
-// TestStrangeFoldersAmongDevices: what a container can make below /dev does not keep it from its next start.
-func TestStrangeFoldersAmongDevices(t *testing.T) {
+// Files that a container can create below /dev do not block its next start.
+func TestUnexpectedDirectoriesInDev(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.MkdirAll(filepath.Join(dir, "dev", "\xff", "x"), 0o755))
 	must(t, os.MkdirAll(filepath.Join(dir, "dev", strings.Repeat("deep/", 100)), 0o755))
@@ -352,8 +352,8 @@ func TestStrangeFoldersAmongDevices(t *testing.T) {
 	}
 }
 
-// What is shown to people has the ids of the container, and keeps everybody else from the layer until it is hidden.
-func TestShow(t *testing.T) {
+// A root that is mounted on the host has the container's IDs, and blocks other uses of the layer until it is unmounted.
+func TestMountOnHost(t *testing.T) {
 	r, template := fixture(t)
 	root := mount(t, r, spec(101), template)
 	must(t, os.WriteFile(filepath.Join(root, "file"), []byte("one"), 0o644))
@@ -361,31 +361,31 @@ func TestShow(t *testing.T) {
 	must(t, r.Unmount(101))
 	saved := save(t, r)
 
-	at, err := r.Show(spec(101), template, "", "")
+	at, err := r.MountOnHost(spec(101), template, "", "")
 	must(t, err)
 	if got := owner(t, filepath.Join(at, "file")); got != 0 {
 		t.Errorf("the file of the container's root belongs to %d", got)
 	}
 	must(t, os.WriteFile(filepath.Join(at, "file"), []byte("two"), 0o644))
 	must(t, os.WriteFile(filepath.Join(at, "bin/sh"), []byte("changed"), 0o755))
-	var unable runtime.Unable
+	var unable runtime.UnsupportedError
 	if _, err := r.Mount(t.Context(), spec(101), template); !errors.As(err, &unable) || !strings.Contains(err.Error(), at) {
 		t.Errorf("mounted twice: %v", err)
 	}
 	f, err := os.Open(filepath.Join(at, "file"))
 	must(t, err)
-	if err := r.Hide(101, ""); !errors.As(err, &unable) || !strings.Contains(err.Error(), "still in use") {
+	if err := r.UnmountOnHost(101, ""); !errors.As(err, &unable) || !strings.Contains(err.Error(), "still in use") {
 		t.Errorf("hidden while it is in use: %v", err)
 	}
 	must(t, f.Close())
-	must(t, r.Hide(101, ""))
-	must(t, r.Hide(101, ""))
+	must(t, r.UnmountOnHost(101, ""))
+	must(t, r.UnmountOnHost(101, ""))
 	root = mount(t, r, spec(101), template)
 	if b, err := os.ReadFile(filepath.Join(root, "file")); string(b) != "two" || owner(t, filepath.Join(root, "bin/sh")) != base {
 		t.Errorf("inside it is %q: %v", b, err)
 	}
 
-	old, err := r.Show(spec(101), template, "one", saved) // also while it runs
+	old, err := r.MountOnHost(spec(101), template, "one", saved) // also while it runs
 	must(t, err)
 	if b, err := os.ReadFile(filepath.Join(old, "file")); string(b) != "one" {
 		t.Errorf("the snapshot has %q: %v", b, err)

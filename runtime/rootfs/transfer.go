@@ -171,8 +171,8 @@ func (l *Layers) stashPath(id int) string {
 
 // Stash is like Roots.Remove but keeps the layer's image for a later Unstash by this process. It returns the bytes that
 // the layer and the named volumes take on the host.
-func (l *Layers) Park(id int, volumes []string) (bytes int64, err error) {
-	if err := errors.Join(l.roots.Unmount(id), l.DropParked(id)); err != nil {
+func (l *Layers) Stash(id int, volumes []string) (bytes int64, err error) {
+	if err := errors.Join(l.roots.Unmount(id), l.DropStashed(id)); err != nil {
 		return 0, err
 	}
 	if err := os.Rename(l.roots.path(id, runtime.LayerImage), l.stashPath(id)); err != nil {
@@ -193,7 +193,7 @@ func (l *Layers) Park(id int, volumes []string) (bytes int64, err error) {
 }
 
 // Unstash makes the stashed image the layer of a container that has none.
-func (l *Layers) Unpark(id int) error {
+func (l *Layers) Unstash(id int) error {
 	if err := l.roots.Create(id); err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (l *Layers) Unpark(id int) error {
 }
 
 // DropStashed deletes the stashed image (idempotent).
-func (l *Layers) DropParked(id int) error {
+func (l *Layers) DropStashed(id int) error {
 	if err := l.storage.Remove(l.stashPath(id)); err != nil {
 		return fmt.Errorf("failed to delete the stashed layer of container %d: %w", id, err)
 	}

@@ -54,8 +54,8 @@ func (v *Volumes) create(name string, limit runtime.Space) error {
 }
 
 func volumeLimit(spec runtime.Spec, name string) runtime.Space {
-	if i := slices.IndexFunc(spec.Folders, func(f runtime.Folder) bool { return f.Source == name }); i >= 0 {
-		return runtime.Space{Bytes: spec.Folders[i].Size}
+	if i := slices.IndexFunc(spec.Mounts, func(f runtime.DirMount) bool { return f.Source == name }); i >= 0 {
+		return runtime.Space{Bytes: spec.Mounts[i].Size}
 	}
 	return runtime.Space{}
 }
@@ -72,7 +72,7 @@ func (v *Volumes) Volumes() (names []string, err error) {
 	return names, nil
 }
 
-// DropVolume removes a volume at once. The returned function deletes its data, which may take long. New finishes that
+// DeleteVolume removes a volume at once. The returned function deletes its data, which may take long. New finishes that
 // after a crash.
 func (v *Volumes) DropVolume(name string) (purge func() error, err error) {
 	gone := filepath.Join(v.dir, fmt.Sprintf("%s%s-%d", removedPrefix, name, time.Now().UnixNano()))
@@ -96,11 +96,11 @@ func (v *Volumes) MoveVolumeOut(name, to string) error {
 }
 
 // resize applies the limits of those volumes that exist.
-func (v *Volumes) resize(mounts []runtime.Folder) error {
+func (v *Volumes) resize(mounts []runtime.DirMount) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, f := range mounts {
-		if !f.Moves() {
+		if !f.IsLocalVolume() {
 			continue
 		}
 		image := v.image(f.Source)

@@ -5,8 +5,9 @@ import (
 	"testing"
 )
 
-// An agent that is a service of systemd keeps its socket for itself: runc would wait for the container to use it.
-func TestSystemdsSocketIsNotPassedOn(t *testing.T) {
+// An agent that runs as a systemd service does not pass its socket to runc, which would wait for the container to use
+// it.
+func TestSystemdSocketIsNotInherited(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "/run/systemd/notify")
 	t.Setenv("KEPT", "yes")
 	env := New(Config{Binary: "runc"}).command(t.Context(), "start", "101").Env

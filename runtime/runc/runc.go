@@ -31,11 +31,11 @@ type Config struct {
 	State   string // runc's own state, on a file system that a reboot empties
 	Bundles string // one directory per container: Bundles/<id>/bundle
 	Unified bool   // the host has cgroup v2 only
-	Figures Figures
+	ProcFS  ProcFS
 }
 
 // ProcFS describes the files of package procfs, which are bind-mounted over the container's.
-type Figures struct {
+type ProcFS struct {
 	Dir   string   // mount point on this host; empty: none
 	Files []string // paths below Dir and in the container
 }

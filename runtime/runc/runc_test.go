@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// What is said when runc is missing, is no program, or dies.
-func TestRuncThatDoesNotWork(t *testing.T) {
+// This test checks the errors for a runc that is missing, is not executable, or crashes.
+func TestBrokenRunc(t *testing.T) {
 	dir := t.TempDir()
 	for name, tt := range map[string]struct{ script, words string }{
 		"missing": {"", "cannot run runc; see 'vzcluster doctor': fork/exec " + filepath.Join(dir, "missing")},

@@ -74,7 +74,7 @@ func TestSystemContainersNeedFewMoreCalls(t *testing.T) {
 		}
 	}
 	slices.Sort(more)
-	// docs/internals/security.md says what for.
+	// docs/internals/security.md explains why.
 	want := strings.Fields(`clone3 setns unshare
 		fsconfig fsmount fsopen fspick mount mount_setattr move_mount open_tree umount umount2
 		reboot setdomainname sethostname vhangup
@@ -87,7 +87,7 @@ func TestSystemContainersNeedFewMoreCalls(t *testing.T) {
 	}
 }
 
-// Nesting opens what it is for, and nothing else.
+// Nesting allows only the calls that it needs.
 func TestNestingAllowsKeyringsOnly(t *testing.T) {
 	var more []string
 	without := allowed(t, false)
@@ -109,14 +109,15 @@ func TestDevices(t *testing.T) {
 	if d := spec.Linux.Resources.Devices; len(d) != 1 || !d[0].Allow || d[0].Type != "c" || *d[0].Major != 1 || *d[0].Minor != 3 {
 		t.Errorf("it may use %+v", d)
 	}
-	var unable runtime.Unable
+	var unable runtime.UnsupportedError
 	if _, err := New(Config{}).spec(runtime.Spec{Devices: []string{"/dev/none-such"}}, "/r", "/c"); !errors.As(err, &unable) {
 		t.Errorf("a device that is not there: %v", err)
 	}
 }
 
-// What shows a container its own limits is bound where the host has it, and only there; a checkpoint knows it either way.
-func TestFigures(t *testing.T) {
+// The files that show a container its own limits are bound only if the host has them. A checkpoint knows the mounts
+// either way.
+func TestProcFSMounts(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "proc"), 0o755); err != nil {
 		t.Fatal(err)
@@ -124,7 +125,7 @@ func TestFigures(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "proc/meminfo"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	r := New(Config{Bundles: "/ct", Figures: Figures{Dir: dir, Files: []string{"/proc/meminfo", "/proc/stat"}}})
+	r := New(Config{Bundles: "/ct", ProcFS: ProcFS{Dir: dir, Files: []string{"/proc/meminfo", "/proc/stat"}}})
 	ms := r.procMounts(runtime.Spec{})
 	if len(ms) != 1 || ms[0].Destination != "/proc/meminfo" || !slices.Contains(ms[0].Options, "ro") {
 		t.Errorf("it has %+v", ms)

@@ -110,7 +110,7 @@ var deniedSyscalls = []string{
 var nestingSyscalls = []string{"add_key", "keyctl", "request_key"}
 
 // allow returns the cgroup rule that grants access to a device.
-func allow(d runtime.Node) specs.LinuxDeviceCgroup {
+func allow(d runtime.DeviceNode) specs.LinuxDeviceCgroup {
 	kind := "c"
 	if d.Block {
 		kind = "b"
@@ -168,9 +168,9 @@ func (r *Runc) procMounts(s runtime.Spec) (ms []specs.Mount) {
 	if s.Nesting {
 		return nil
 	}
-	for _, f := range r.cfg.Figures.Files {
-		source := filepath.Join(r.cfg.Figures.Dir, f)
-		if _, err := os.Stat(source); r.cfg.Figures.Dir == "" || err != nil {
+	for _, f := range r.cfg.ProcFS.Files {
+		source := filepath.Join(r.cfg.ProcFS.Dir, f)
+		if _, err := os.Stat(source); r.cfg.ProcFS.Dir == "" || err != nil {
 			continue
 		}
 		ms = append(ms, specs.Mount{Destination: f, Type: "bind", Source: source, Options: []string{"bind", "ro", "nosuid", "nodev", "noexec"}})
@@ -180,12 +180,12 @@ func (r *Runc) procMounts(s runtime.Spec) (ms []specs.Mount) {
 
 // dirMounts binds the volumes and host directories, which are mounted next to the root with the container's ids.
 func dirMounts(s runtime.Spec, root string) (ms []specs.Mount) {
-	for i, f := range s.Folders {
+	for i, f := range s.Mounts {
 		options := []string{"bind", "nosuid", "nodev"}
 		if f.ReadOnly {
 			options = append(options, "ro")
 		}
-		ms = append(ms, specs.Mount{Destination: f.Path, Type: "bind", Source: runtime.FolderMount(root, i), Options: options})
+		ms = append(ms, specs.Mount{Destination: f.Path, Type: "bind", Source: runtime.MountPoint(root, i), Options: options})
 	}
 	return ms
 }
@@ -196,9 +196,9 @@ func (r *Runc) procBinds(s runtime.Spec) (bs []runtime.Bind) {
 	if s.Nesting {
 		return nil
 	}
-	for _, f := range r.cfg.Figures.Files {
-		source := filepath.Join(r.cfg.Figures.Dir, f)
-		if _, err := os.Stat(source); r.cfg.Figures.Dir == "" || err != nil {
+	for _, f := range r.cfg.ProcFS.Files {
+		source := filepath.Join(r.cfg.ProcFS.Dir, f)
+		if _, err := os.Stat(source); r.cfg.ProcFS.Dir == "" || err != nil {
 			source = f
 		}
 		bs = append(bs, runtime.Bind{Path: f, Source: source})
@@ -251,8 +251,8 @@ func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, 
 			binds = append(binds, runtime.Bind{Path: m.Destination, Source: m.Source})
 		}
 	}
-	for i, f := range s.Folders {
-		binds = append(binds, runtime.Bind{Path: f.Path, Source: runtime.FolderMount(root, i)})
+	for i, f := range s.Mounts {
+		binds = append(binds, runtime.Bind{Path: f.Path, Source: runtime.MountPoint(root, i)})
 	}
 	return append(binds, r.procBinds(s)...), masked(s)
 }

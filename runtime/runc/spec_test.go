@@ -28,7 +28,7 @@ func makeSpec(t *testing.T, s runtime.Spec, unified bool) *specs.Spec {
 	return spec
 }
 
-// TestSecureByDefault holds what no container may be without.
+// TestSecureByDefault checks the protections that every container must have.
 func TestSecureByDefault(t *testing.T) {
 	spec := makeSpec(t, runtime.Spec{ID: 101, Hostname: "ct", UIDBase: 1 << 20, Init: []string{"/sbin/init"}, Systemd: true}, false)
 	kinds := []specs.LinuxNamespaceType{}
@@ -64,7 +64,7 @@ func TestSecureByDefault(t *testing.T) {
 	}
 }
 
-// TestMountsCheckpointFast holds that there is no tmpfs of a container's own, and that every bind is known to CRIU.
+// TestMountsCheckpointFast checks that a container has no tmpfs of its own, and that CRIU knows every bind mount.
 func TestMountsCheckpointFast(t *testing.T) {
 	for _, unified := range []bool{false, true} {
 		r := New(Config{Bundles: "/ct", Unified: unified})
@@ -111,7 +111,7 @@ func TestInit(t *testing.T) {
 	}
 }
 
-func TestStatusOfWhatIsGone(t *testing.T) {
+func TestStatusOfMissingContainer(t *testing.T) {
 	dir := t.TempDir()
 	r := New(Config{State: dir})
 	if st, err := r.Status(101); err != nil || st.Running {
@@ -153,8 +153,8 @@ func TestStatusOfWhatIsGone(t *testing.T) {
 	}
 }
 
-// Many containers that are the first ones of a host, and start at once, find one directory of hierarchies.
-func TestFirstContainersAtOnce(t *testing.T) {
+// The first containers of a host share one directory of hierarchies, even if they start concurrently.
+func TestConcurrentFirstContainers(t *testing.T) {
 	testenv.NeedRoot(t)
 	r := New(Config{Bundles: t.TempDir()})
 	t.Cleanup(func() {

@@ -57,7 +57,7 @@ func imageSize(limit runtime.Space) int64 {
 
 func checkMinimum(limit runtime.Space) error {
 	if capacity(limit) < runtime.MinDisk {
-		return runtime.Unable(fmt.Sprintf("a disk needs at least %s; give it a larger size", amount(runtime.MinDisk)))
+		return runtime.UnsupportedError(fmt.Sprintf("a disk needs at least %s; give it a larger size", amount(runtime.MinDisk)))
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func run(program string, args ...string) error {
 	defer goruntime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
 	if errors.Is(err, exec.ErrNotFound) {
-		return runtime.Unable(fmt.Sprintf("%s is not installed on this host; run 'vzcluster setup' there", program))
+		return runtime.UnsupportedError(fmt.Sprintf("%s is not installed on this host; run 'vzcluster setup' there", program))
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w: %s", program, err, strings.Join(strings.Fields(string(out)), " "))

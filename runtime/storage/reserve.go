@@ -50,16 +50,16 @@ func available(dir string) (int64, error) {
 func needSpace(image string, bytes int64) error {
 	free, err := available(filepath.Dir(image))
 	if err == nil && bytes > free {
-		return noSpace{runtime.Unable(fmt.Sprintf("no space is left on the disk of this host: the container's disk needs %s more and %s is available; "+
+		return noSpace{runtime.UnsupportedError(fmt.Sprintf("no space is left on the disk of this host: the container's disk needs %s more and %s is available; "+
 			"free some space, or give the container a smaller --disk", amount(bytes), amount(free)))}
 	}
 	return err
 }
 
 // noSpace is both a message for the user and ENOSPC.
-type noSpace struct{ runtime.Unable }
+type noSpace struct{ runtime.UnsupportedError }
 
-func (e noSpace) Unwrap() []error { return []error{e.Unable, unix.ENOSPC} }
+func (e noSpace) Unwrap() []error { return []error{e.UnsupportedError, unix.ENOSPC} }
 
 func amount(n int64) string {
 	if n < 1<<30 {

@@ -64,7 +64,7 @@ func (s Images) reserveAgain(image string, size int64, limit runtime.Space) {
 // which rounds it up, and grows with the file system.
 func checkFiles(sb superblock, limit int64) error {
 	if limit != sb.fileLimit && (limit > sb.inodes || limit > 0 && limit < sb.inodes-sb.inodes/4-4096) {
-		return runtime.Unable(fmt.Sprintf("its disk has %d inodes, and that number is fixed when the disk is created; set --inodes %d",
+		return runtime.UnsupportedError(fmt.Sprintf("its disk has %d inodes, and that number is fixed when the disk is created; set --inodes %d",
 			sb.inodes, sb.fileLimit))
 	}
 	return nil
@@ -86,7 +86,7 @@ func (s Images) resizeMounted(image string, oldSize int64, limit runtime.Space, 
 		return err
 	}
 	if used := int64(st.Blocks-st.Bfree) * st.Bsize; imageSize(limit) < oldSize && used > capacity(limit) {
-		return runtime.Unable(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; delete files first",
+		return runtime.UnsupportedError(fmt.Sprintf("%s of its disk are in use, more than the new limit of %s; delete files first",
 			amount(used), amount(limit.Bytes)))
 	}
 	if grow {
@@ -114,7 +114,7 @@ func (s Images) growMounted(image string, dev, root *os.File, oldSize int64, lim
 	blocks := uint64(size / blockSize)
 	switch err := ioctl(root, ext4IocResizeFS, unsafe.Pointer(&blocks)); {
 	case errors.Is(err, unix.EPERM): // the kernel has changed nothing
-		return errors.Join(runtime.Unable("the disk of a running container can grow only if the agent has CAP_SYS_RESOURCE, "+
+		return errors.Join(runtime.UnsupportedError("the disk of a running container can grow only if the agent has CAP_SYS_RESOURCE, "+
 			"which it lacks on this host; stop the container first"), f.Truncate(oldSize), setCapacity())
 	case err != nil:
 		return fmt.Errorf("failed to grow the file system of %s: %w", image, err)

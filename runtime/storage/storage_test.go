@@ -94,7 +94,7 @@ func TestResize(t *testing.T) {
 	if !fits(30) || fits(50) {
 		t.Error("a limit of 64 MiB is not enforced")
 	}
-	var refused runtime.Unable
+	var refused runtime.UnsupportedError
 	if err := s.Resize(image, limit(16), true); !errors.As(err, &refused) || !fits(30) {
 		t.Errorf("a limit below the use: %v", err)
 	}
@@ -167,7 +167,7 @@ func TestFullHostLosesNoSyncedWrite(t *testing.T) {
 		if len(confirmed) == 0 || thin && len(confirmed) == 100 {
 			t.Fatalf("thin=%v: %d writes were confirmed", thin, len(confirmed))
 		}
-		if err := s.Create(filepath.Join(host, "second"), limit(32)); !runtime.Full(err) {
+		if err := s.Create(filepath.Join(host, "second"), limit(32)); !runtime.IsDiskFull(err) {
 			t.Errorf("thin=%v: an image was created on a full disk: %v", thin, err)
 		}
 		must(t, errors.Join(s.Unmount(dir), os.Remove(filler), writeSynced(filepath.Join(host, "commit"), nil), s.Mount(image, dir, 0, limit(64))))

@@ -28,16 +28,16 @@ func (t *Track) Due(at time.Time) bool { return at.Sub(t.recordedAt) >= minute }
 
 // RecordIfIdle records an idle interval and returns true if the CPU time has not changed since the last Record. The
 // caller can then skip reading the other counters.
-func (t *Track) Rests(at time.Time, cpu int64) bool {
+func (t *Track) RecordIfIdle(at time.Time, cpu int64) bool {
 	rests := !t.recordedAt.IsZero() && cpu == t.recorded.CPU
 	if rests {
-		t.Note(at, t.recorded)
+		t.Record(at, t.recorded)
 	}
 	return rests
 }
 
 // Record adds the use since the previous call to the history.
-func (t *Track) Note(at time.Time, now Counters) {
+func (t *Track) Record(at time.Time, now Counters) {
 	prev, elapsed := t.recorded, at.Sub(t.recordedAt)
 	first := t.recordedAt.IsZero() || now.CPU < prev.CPU
 	t.recordedAt, t.recorded = at, now

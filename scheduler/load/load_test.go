@@ -51,18 +51,18 @@ func drive(t *Track, c *Counters, at *time.Time, milli int64, lasts time.Duratio
 		c.CPU += milli * every.Microseconds() / 1000
 		c.Written += 1000 * 15
 		if c.Waited != nil {
-			c.Waited = &Waited{CPU: c.Waited.CPU + every.Microseconds()/4}
+			c.Waited = &Pressure{CPU: c.Waited.CPU + every.Microseconds()/4}
 		}
 		t.Tick(*at, c.CPU)
 		if t.Due(*at) {
-			t.Note(*at, *c)
+			t.Record(*at, *c)
 		}
 	}
 }
 
 func TestUse(t *testing.T) {
 	tr, c, at := NewTrack(), Counters{RAM: 64 << 20}, noon
-	tr.Starts(at)
+	tr.Started(at)
 	drive(tr, &c, &at, 2000, time.Minute)
 	if mean, peak, _ := tr.Use(); mean > 0 || peak > 0 {
 		t.Errorf("booting counts: %d, %d", mean, peak)
@@ -115,24 +115,24 @@ func TestHistory(t *testing.T) {
 	if p := tr.Hour[len(tr.Hour)-1]; p.CPU != 500 || p.Written != 1000 || p.RAM != 64<<10 || p.Seconds != 60 || p.Waited != [3]int16{-1, -1, -1} {
 		t.Errorf("a minute is %+v", p)
 	}
-	c.Waited = &Waited{}
+	c.Waited = &Pressure{}
 	drive(tr, &c, &at, 500, 2*time.Minute)
 	if p := tr.Hour[len(tr.Hour)-1]; p.Waited != [3]int16{250, 0, 0} {
 		t.Errorf("a minute with pressure is %+v", p)
 	}
 
-	raw, err := json.Marshal(tr) // it moves
+	raw, err := json.Marshal(tr) // as in a migration
 	if err != nil {
 		t.Fatal(err)
 	}
-	there, fresh := &Track{}, Counters{RAM: 32 << 20, Waited: &Waited{}}
+	there, fresh := &Track{}, Counters{RAM: 32 << 20, Waited: &Pressure{}}
 	if err := json.Unmarshal(raw, there); err != nil {
 		t.Fatal(err)
 	}
 	before := len(there.Hour)
 	drive(there, &fresh, &at, 1500, 30*time.Minute)
 	if n := len(there.Hour); n < before+28 || there.Hour[before].CPU != 1500 {
-		t.Errorf("after the move there are %d points: %+v", n, there.Hour)
+		t.Errorf("after the migration there are %d points: %+v", n, there.Hour)
 	}
 	if d := there.Day; len(d) != 2 || d[0].Seconds != 15*60 || d[0].CPU <= 500 || d[0].CPU >= 1500 || d[1].CPU != 1500 {
 		t.Errorf("the day is %+v", d)
@@ -149,14 +149,14 @@ func TestHistory(t *testing.T) {
 func TestRecordIfIdle(t *testing.T) {
 	track := NewTrack()
 	at := time.Unix(1e9, 0)
-	if track.Rests(at, 0) {
+	if track.RecordIfIdle(at, 0) {
 		t.Error("nothing was noted yet")
 	}
-	track.Note(at, Counters{CPU: 5, RAM: 1 << 20})
-	if at = at.Add(time.Minute); track.Rests(at, 6) || !track.Due(at) {
+	track.Record(at, Counters{CPU: 5, RAM: 1 << 20})
+	if at = at.Add(time.Minute); track.RecordIfIdle(at, 6) || !track.Due(at) {
 		t.Error("it has computed")
 	}
-	if !track.Rests(at, 5) || track.Due(at) || len(track.Hour) != 1 || track.Hour[0].RAM != 1<<10 {
+	if !track.RecordIfIdle(at, 5) || track.Due(at) || len(track.Hour) != 1 || track.Hour[0].RAM != 1<<10 {
 		t.Errorf("it rests, and this is noted: %+v", track.Hour)
 	}
 }

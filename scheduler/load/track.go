@@ -21,11 +21,11 @@ type Counters struct {
 	CPU                           int64 // microseconds
 	RAM                           int64 // bytes, now
 	Read, Written, Received, Sent int64 // bytes
-	Waited                        *Waited
+	Waited                        *Pressure
 }
 
 // Pressure is the cumulative time that some process stalled on CPU, memory and I/O, in microseconds.
-type Waited struct{ CPU, RAM, IO int64 }
+type Pressure struct{ CPU, RAM, IO int64 }
 
 // Track holds the measurements of one container and migrates with it.
 type Track struct {
@@ -53,7 +53,7 @@ func NewTrack() *Track {
 
 // Started records that the container just started. It resets the counters and ignores the next minute, because booting
 // does not predict later use.
-func (t *Track) Starts(at time.Time) {
+func (t *Track) Started(at time.Time) {
 	t.at, t.recordedAt, t.bootEnd = time.Time{}, time.Time{}, at.Add(bootTime)
 }
 
@@ -62,7 +62,7 @@ func (t *Track) Tick(at time.Time, cpu int64) {
 	elapsed, used := at.Sub(t.at), cpu-t.cpu
 	first := t.at.IsZero()
 	if !first && used < 0 {
-		t.Starts(at)
+		t.Started(at)
 	}
 	t.at, t.cpu = at, cpu
 	if first || used < 0 || elapsed <= 0 || at.Add(-elapsed).Before(t.bootEnd) {

@@ -74,7 +74,7 @@ type run struct {
 // Run runs a simulation. It returns cluster.ErrInvalid if the plan does not match the input.
 func Run(hosts []*cluster.Host, all []Container, o Options) (*Result, error) {
 	r := &run{hosts: hosts, containers: all, options: o, bound: newLowerBound(hosts), where: make([]int, len(all)), start: time.Now()}
-	r.model = scheduler.NewBoard(hosts, cluster.Policy{Placement: o.Policy}, o.Seed)
+	r.model = scheduler.NewModel(hosts, cluster.Policy{Placement: o.Policy}, o.Seed)
 	for i := range all {
 		r.where[i] = -1
 		r.model.Add(scheduler.Item{Need: all[i].Need, Rules: all[i].Rules})

@@ -67,7 +67,7 @@ func TestContainersSurviveTheirHosts(t *testing.T) {
 			}
 		}
 		for _, m := range k.lab.Machines() {
-			if err := m.Return(t.Context(), k.lab); err != nil {
+			if err := m.Reconnect(t.Context(), k.lab); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -29,11 +29,11 @@ type kit struct {
 func sharedLab(t *testing.T) *kit {
 	t.Helper()
 	testenv.NeedRoot(t)
-	if err := vm.Able(); err != nil {
+	if err := vm.CheckHost(); err != nil {
 		testenv.Missing(t, err)
 	}
 	shared.once.Do(shared.up)
-	if errors.Is(shared.err, vm.ErrUnable) {
+	if errors.Is(shared.err, vm.ErrUnsupported) {
 		testenv.Missing(t, shared.err)
 	}
 	if shared.err != nil {

@@ -53,7 +53,7 @@ func TestMain(m *testing.M) {
 
 func (w *suite) prepare() (err error) {
 	w.long = os.Getenv(long) != ""
-	if vm.Able() != nil || testing.Short() {
+	if vm.CheckHost() != nil || testing.Short() {
 		return nil // each test reports why it cannot run
 	}
 	if w.dir, err = os.MkdirTemp("/var/tmp", "vzcluster-vm-"); err != nil {
@@ -101,7 +101,7 @@ func (w *suite) up() {
 	began := time.Now()
 	w.lab, w.err = vm.Up(ctx, vm.Options{
 		Hosts: 2, Binary: w.vzcluster, Memory: (768 + 3*ballastMiB()) << 20, Ahead: []time.Duration{0, 20 * time.Minute},
-		Tell: func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
+		Progress: func(step string) { fmt.Fprintf(os.Stderr, "vm: %5.1f s %s\n", time.Since(began).Seconds(), step) },
 	})
 	fmt.Fprintf(os.Stderr, "vm: %5.1f s up\n", time.Since(began).Seconds())
 }

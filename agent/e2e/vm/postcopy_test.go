@@ -61,7 +61,7 @@ func TestSourceIsLostInPostCopy(t *testing.T) {
 		ends    func(context.Context) error
 	}{
 		"it hangs":        {source.Pause, source.Unpause},
-		"it has no power": {source.CutPower, func(ctx context.Context) error { return source.Return(ctx, k.lab) }},
+		"it has no power": {source.CutPower, func(ctx context.Context) error { return source.Reconnect(ctx, k.lab) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := &kit{t, k.lab}

@@ -42,20 +42,20 @@ func requiredPrograms() map[string]string {
 }
 
 // ErrUnsupported is wrapped by errors that explain why this host cannot run virtual machines.
-var ErrUnable = errors.New("this host cannot run virtual machines")
+var ErrUnsupported = errors.New("this host cannot run virtual machines")
 
 // CheckHost returns an error that wraps ErrUnsupported if this host lacks a requirement.
-func Able() error {
+func CheckHost() error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("%w: root is required", ErrUnable)
+		return fmt.Errorf("%w: root is required", ErrUnsupported)
 	}
 	for program, pkg := range requiredPrograms() {
 		if _, err := exec.LookPath(program); err != nil {
-			return fmt.Errorf("%w: %s is missing; run `vzcluster setup --machines` or `apt-get install %s`", ErrUnable, program, pkg)
+			return fmt.Errorf("%w: %s is missing; run `vzcluster setup --machines` or `apt-get install %s`", ErrUnsupported, program, pkg)
 		}
 	}
 	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		return fmt.Errorf("%w: the kernel has no tun devices: %w", ErrUnable, err)
+		return fmt.Errorf("%w: the kernel has no tun devices: %w", ErrUnsupported, err)
 	}
 	return nil
 }

@@ -24,9 +24,9 @@ type Options struct {
 	Binary string // the vzcluster binary to copy into the machines
 	Memory int64  // bytes per machine
 
-	Cache string            // of the image; empty: DefaultCache
-	Ahead []time.Duration   // how far each host's wall clock is ahead of this machine's
-	Tell  func(step string) // called before each step; may be nil
+	Cache    string            // of the image; empty: DefaultCache
+	Ahead    []time.Duration   // how far each host's wall clock is ahead of this machine's
+	Progress func(step string) // called before each step; may be nil
 }
 
 // Lab is a cluster of machines.
@@ -40,16 +40,16 @@ type Lab struct {
 
 // Up boots the machines and joins them into one cluster.
 func Up(ctx context.Context, o Options) (_ *Lab, err error) {
-	if err := Able(); err != nil {
+	if err := CheckHost(); err != nil {
 		return nil, err
 	}
 	if o.Cache == "" {
 		o.Cache = DefaultCache
 	}
-	if o.Tell == nil {
-		o.Tell = func(string) {}
+	if o.Progress == nil {
+		o.Progress = func(string) {}
 	}
-	o.Tell("image")
+	o.Progress("image")
 	image, err := Ensure(ctx, o.Cache)
 	if err != nil {
 		return nil, err
@@ -74,18 +74,18 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		}
 		l.machines = append(l.machines, m)
 	}
-	o.Tell("programs")
+	o.Progress("programs")
 	if err := l.buildPayload(ctx, o); err != nil {
 		return nil, err
 	}
 	if l.lan, err = newLAN(); err != nil {
 		return nil, err
 	}
-	o.Tell("boot")
+	o.Progress("boot")
 	if err := l.bootAll(ctx, o.Memory); err != nil {
 		return nil, err
 	}
-	o.Tell("cluster")
+	o.Progress("cluster")
 	return l, l.form(ctx)
 }
 

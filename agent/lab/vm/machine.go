@@ -173,11 +173,11 @@ func (m *Machine) Reboot(ctx context.Context, l *Lab) error {
 	case <-ctx.Done():
 		return fmt.Errorf("%s did not shut down: %w\n%s", m.Name, ctx.Err(), m.logTails())
 	}
-	return m.Return(ctx, l)
+	return m.Reconnect(ctx, l)
 }
 
 // Reconnect waits until the agent responds again after CutPower.
-func (m *Machine) Return(ctx context.Context, l *Lab) error {
+func (m *Machine) Reconnect(ctx context.Context, l *Lab) error {
 	if err := m.connect(ctx, l.dir, l.lan); err != nil {
 		return err
 	}

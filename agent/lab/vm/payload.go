@@ -11,7 +11,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 )
 
 // start is the script that a machine runs at boot.
@@ -31,7 +31,7 @@ func (l *Lab) buildPayload(ctx context.Context, o Options) error {
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(setupCache, "criu")); err != nil {
-		return fmt.Errorf("%w: there is no CRIU to copy into the machines; run `vzcluster setup`: %w", ErrUnable, err)
+		return fmt.Errorf("%w: there is no CRIU to copy into the machines; run `vzcluster setup`: %w", ErrUnsupported, err)
 	}
 	for from, to := range map[string]string{o.Binary: "vzcluster", setupCache + "/bin": "cache/bin", setupCache + "/criu": "cache/criu"} {
 		if out, err := exec.CommandContext(ctx, "cp", "-a", from, filepath.Join(dir, to)).CombinedOutput(); err != nil {
@@ -80,11 +80,11 @@ func (l *Lab) key() string     { return filepath.Join(l.dir, "key") }
 const declaredDisk = 100 << 30
 
 // agentConfig returns a host's agent.yaml.
-func agentConfig(m *Machine) agent.Config {
-	c := agent.DefaultConfig()
+func agentConfig(m *Machine) config.Config {
+	c := config.Default()
 	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
-	c.Gossip = agent.GossipConfig{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
-	c.Capacity.Disk = agent.Size(declaredDisk)
+	c.Gossip = config.Gossip{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
+	c.Capacity.Disk = config.Size(declaredDisk)
 	c.Storage.Thin = true // the declared disk is larger than the real one
 	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, Gateway
 	c.Network.PoolFirst, c.Network.PoolLast = poolFirst, poolLast

@@ -13,7 +13,7 @@ func TestHostConfigTakesPrecedence(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "101.conf"), []byte("host"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	tl := &tool{Env: Env{Look: func(source string, _ ...string) ([]byte, error) {
+	tl := &tool{Env: Env{ReadFile: func(source string, _ ...string) ([]byte, error) {
 		if source == "/vz/private/103" {
 			return nil, fs.ErrNotExist
 		}

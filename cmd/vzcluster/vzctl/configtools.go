@@ -23,7 +23,7 @@ const (
 )
 
 // vzsplit writes a configuration that divides a host among a number of containers.
-func (t *tool) vzsplit(ctx context.Context, args []string) error {
+func vzsplit(ctx context.Context, t *tool, args []string) error {
 	var count *int64
 	var name, host string
 	swap := new(int64(0))
@@ -67,7 +67,7 @@ func (t *tool) smallestHost(ctx context.Context, name string) (api.Host, error) 
 }
 
 // vzcfgscale writes a configuration with its limits multiplied. Other lines are unchanged.
-func (t *tool) vzcfgscale(_ context.Context, args []string) error {
+func vzcfgscale(_ context.Context, t *tool, args []string) error {
 	var to string
 	by, options := map[string]float64{}, []option{stringOption("o", &to)}
 	for _, group := range []string{"a", "c", "d", "u"} {
@@ -118,7 +118,7 @@ func scaleLine(line string, by map[string]float64) string {
 }
 
 // vzcfgvalidate checks a configuration and warns about ignored keys.
-func (t *tool) vzcfgvalidate(_ context.Context, args []string) error {
+func vzcfgvalidate(_ context.Context, t *tool, args []string) error {
 	rest, err := parse(args, nil)
 	if err != nil || len(rest) != 1 {
 		return usageError(err, "vzcfgvalidate <file>")

@@ -77,7 +77,7 @@ func (t *tool) uploadAndCreate(ctx context.Context, cl *client.Client, source st
 	}
 	c, err := cl.Create(ctx, r)
 	if err != nil {
-		return errors.Join(classifyIPError(err, p.ipAdd), cl.DropTemplate(ctx, r.Template))
+		return errors.Join(classifyIPError(err, p.ipAdd), cl.DeleteTemplate(ctx, r.Template))
 	}
 	if later, ok := p.postCreateRequest(); ok {
 		if _, err := cl.Set(ctx, id(c), later); err != nil {
@@ -147,5 +147,5 @@ func (t *tool) oldConfig(dir, file, source string) ([]byte, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return content, err
 	}
-	return t.Look(source, dumpedConfig)
+	return t.ReadFile(source, dumpedConfig)
 }

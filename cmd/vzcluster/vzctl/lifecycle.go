@@ -56,7 +56,7 @@ func (t *tool) startContainer(ctx context.Context, c api.Container, wait bool) e
 		t.printf("Container start in progress...")
 		return nil
 	}
-	if err := t.Booted(ctx, t.cl, id(c), actionTimeout); err != nil {
+	if err := t.WaitBooted(ctx, t.cl, id(c), actionTimeout); err != nil {
 		return classifyStartError(err, wait)
 	}
 	t.printf("Container started successfully")

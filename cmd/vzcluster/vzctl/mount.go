@@ -39,7 +39,7 @@ func (t *tool) umount(ctx context.Context, ct string, args []string) error {
 	if up(c) {
 		return fail(codeRunning, "Container is running -- stop it first")
 	}
-	if err := t.cl.Umount(ctx, id(c), ""); err != nil {
+	if err := t.cl.Unmount(ctx, id(c), ""); err != nil {
 		return classify(err, codeUmount)
 	}
 	t.printf("Container is unmounted")
@@ -63,7 +63,7 @@ func (t *tool) snapshotMount(ctx context.Context, ct string, args []string) erro
 
 func (t *tool) snapshotUmount(ctx context.Context, ct string, args []string) error {
 	return t.withSnapshot(ctx, ct, args, codeSnapUmount, func(c api.Container, s snapshotArgs) error {
-		if err := t.cl.Umount(ctx, id(c), s.id); err != nil {
+		if err := t.cl.Unmount(ctx, id(c), s.id); err != nil {
 			return err
 		}
 		t.printf("Snapshot {%s} is unmounted", s.id)

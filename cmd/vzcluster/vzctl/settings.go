@@ -28,7 +28,7 @@ func (p *params) passwordOption() option {
 }
 
 // hashPasswords builds the request that sets the passwords. Only hashes leave this machine.
-func (t *tool) hashPasswords(p params) (r api.InsideRequest, err error) {
+func (t *tool) hashPasswords(p params) (r api.CustomizeRequest, err error) {
 	r.Passwords = map[string]string{}
 	for _, user := range slices.Sorted(maps.Keys(p.passwords)) {
 		if r.Passwords[user], err = t.Hash(p.passwords[user]); err != nil {
@@ -39,11 +39,11 @@ func (t *tool) hashPasswords(p params) (r api.InsideRequest, err error) {
 }
 
 // setPasswords changes passwords in a running or stopped container. With r.Check it changes nothing.
-func (t *tool) setPasswords(ctx context.Context, c api.Container, r api.InsideRequest) error {
+func (t *tool) setPasswords(ctx context.Context, c api.Container, r api.CustomizeRequest) error {
 	if len(r.Passwords) == 0 {
 		return nil
 	}
-	if err := t.cl.Inside(ctx, id(c), r); err != nil {
+	if err := t.cl.Customize(ctx, id(c), r); err != nil {
 		if api.CodeOf(err) == api.CodeLocked || api.CodeOf(err) == api.CodeDenied {
 			return classify(err, codePassword)
 		}

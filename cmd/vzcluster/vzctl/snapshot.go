@@ -92,7 +92,7 @@ func (t *tool) snapshotSwitch(ctx context.Context, ct string, args []string) err
 		return fail(codeSnapSwitch, "Snapshot {%s} includes memory and is always resumed; --skip-resume is not supported", s.id)
 	}
 	t.printf("Switching to snapshot {%s}", s.id)
-	if _, err := t.cl.Switch(ctx, id(c), s.id, api.SwitchRequest{}); err != nil {
+	if _, err := t.cl.SwitchSnapshot(ctx, id(c), s.id, api.SwitchRequest{}); err != nil {
 		return classify(err, codeSnapSwitch)
 	}
 	t.printf("Container has been successfully switched to another snapshot")
@@ -102,7 +102,7 @@ func (t *tool) snapshotSwitch(ctx context.Context, ct string, args []string) err
 func (t *tool) snapshotDelete(ctx context.Context, ct string, args []string) error {
 	return t.withSnapshot(ctx, ct, args, codeSnapDelete, func(c api.Container, s snapshotArgs) error {
 		t.printf("Deleting CT snapshot {%s}", s.id)
-		if _, err := t.cl.DropSnapshot(ctx, id(c), s.id); err != nil {
+		if _, err := t.cl.DeleteSnapshot(ctx, id(c), s.id); err != nil {
 			return err
 		}
 		t.printf("Snapshot {%s} has been successfully deleted", s.id)

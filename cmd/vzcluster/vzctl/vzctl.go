@@ -27,22 +27,22 @@ type Env struct {
 	Connect        func() (*client.Client, error)
 	// Open returns a root file system, given as a directory or an archive, as an archive. ReadFile reads the first of
 	// the named files in it, and returns fs.ErrNotExist if there is none.
-	Open func(ctx context.Context, source string) (io.ReadCloser, error)
-	Look func(source string, names ...string) ([]byte, error)
+	Open     func(ctx context.Context, source string) (io.ReadCloser, error)
+	ReadFile func(source string, names ...string) ([]byte, error)
 	// Hash hashes a password in the format of crypt(5).
 	Hash func(password string) (string, error)
 	// Session runs a command in a container with the caller's streams or terminal, and returns its exit code.
 	Session func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error)
 	// WaitBooted waits until a running container has finished booting.
-	Booted func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error
+	WaitBooted func(ctx context.Context, cl *client.Client, ct string, wait time.Duration) error
 	// Console prints a container's boot log and attaches to its console until the user detaches.
 	Console func(ctx context.Context, cl *client.Client, ct string) error
 }
 
-func tools() map[string]func(*tool, context.Context, []string) error {
-	return map[string]func(*tool, context.Context, []string) error{
-		"vzctl": (*tool).vzctl, "vzlist": (*tool).vzlist, "vzmigrate": (*tool).vzmigrate, "vznetstat": (*tool).vznetstat,
-		"vzsplit": (*tool).vzsplit, "vzcfgscale": (*tool).vzcfgscale, "vzcfgvalidate": (*tool).vzcfgvalidate,
+func tools() map[string]func(context.Context, *tool, []string) error {
+	return map[string]func(context.Context, *tool, []string) error{
+		"vzctl": vzctl, "vzlist": vzlist, "vzmigrate": vzmigrate, "vznetstat": vznetstat,
+		"vzsplit": vzsplit, "vzcfgscale": vzcfgscale, "vzcfgvalidate": vzcfgvalidate,
 	}
 }
 
@@ -58,7 +58,7 @@ func Tool(program string) string {
 // Run runs one of the tools and returns its exit code.
 func Run(ctx context.Context, name string, args []string, env Env) int {
 	t := &tool{Env: env}
-	err := tools()[name](t, ctx, args)
+	err := tools()[name](ctx, t, args)
 	if t.cl != nil {
 		t.cl.Close()
 	}
@@ -126,7 +126,7 @@ func (t *tool) verb(name string) verb {
 	}[name]
 }
 
-func (t *tool) vzctl(ctx context.Context, args []string) error {
+func vzctl(ctx context.Context, t *tool, args []string) error {
 	for len(args) > 0 && strings.HasPrefix(args[0], "--") {
 		switch args[0] {
 		case "--verbose":

@@ -64,10 +64,10 @@ func toolCommand(name string) func(*testscript.TestScript, bool, []string) {
 			Open: func(_ context.Context, source string) (io.ReadCloser, error) {
 				return io.NopCloser(strings.NewReader(source)), nil
 			},
-			Look: func(source string, names ...string) ([]byte, error) {
+			ReadFile: func(source string, names ...string) ([]byte, error) {
 				return os.ReadFile(filepath.Join(source, names[0]))
 			},
-			Booted: func(_ context.Context, _ *client.Client, ct string, _ time.Duration) error {
+			WaitBooted: func(_ context.Context, _ *client.Client, ct string, _ time.Duration) error {
 				fmt.Fprintf(ts.Stdout(), "%s boots\n", ct)
 				if a.containers[101].Name == "slow" {
 					return api.Errorf(api.CodeTimeout, "", "it is still starting")
@@ -278,7 +278,7 @@ func (a *fakeAgent) set(c *api.Container, r *http.Request) any {
 
 // customize accepts only hashed passwords for root.
 func (a *fakeAgent) customize(_ *api.Container, r *http.Request) any {
-	var q api.InsideRequest
+	var q api.CustomizeRequest
 	_ = json.NewDecoder(r.Body).Decode(&q)
 	for user, hash := range q.Passwords {
 		if user != "root" || !strings.HasPrefix(hash, "$6$") {
@@ -309,7 +309,7 @@ func (a *fakeAgent) migrate(c *api.Container, r *http.Request) any {
 	var q api.MigrateRequest
 	_ = json.NewDecoder(r.Body).Decode(&q)
 	if q.CheckOnly {
-		return api.Verdict{Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}}}
+		return api.PreflightResult{Blockers: []api.Blocker{{Process: "fuse (12)", What: "a FUSE mount", Remedy: "unmount /mnt"}}}
 	}
 	op := api.Operation{ID: "m-1", Status: cluster.OpDone, From: c.Host, To: q.To, Mode: q.Mode, Result: &cluster.MoveResult{
 		DowntimeMS: 420, Phases: []cluster.Phase{{Name: "dump", MS: 100}},

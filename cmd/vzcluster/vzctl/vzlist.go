@@ -116,7 +116,7 @@ func (l *listArgs) options() []option {
 	return options
 }
 
-func (t *tool) vzlist(ctx context.Context, args []string) error {
+func vzlist(ctx context.Context, t *tool, args []string) error {
 	var l listArgs
 	ids, err := parse(args, l.options())
 	if err != nil {

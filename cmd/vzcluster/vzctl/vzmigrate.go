@@ -66,7 +66,7 @@ func (t *tool) parseMigrateArgs(args []string) (migrateArgs, error) {
 	return m, nil
 }
 
-func (t *tool) vzmigrate(ctx context.Context, args []string) error {
+func vzmigrate(ctx context.Context, t *tool, args []string) error {
 	m, err := t.parseMigrateArgs(args)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (t *tool) destination(ctx context.Context, to string) (string, error) {
 }
 
 func (t *tool) checkMigration(ctx context.Context, c api.Container, r api.MigrateRequest) error {
-	v, err := t.cl.Check(ctx, id(c), r)
+	v, err := t.cl.Preflight(ctx, id(c), r)
 	if err != nil {
 		return classifyMigrateError(err)
 	}

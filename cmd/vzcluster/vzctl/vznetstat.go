@@ -15,7 +15,7 @@ const (
 )
 
 // vznetstat prints the network traffic of the running containers, by class.
-func (t *tool) vznetstat(ctx context.Context, args []string) error {
+func vznetstat(ctx context.Context, t *tool, args []string) error {
 	var ct, class string
 	var help, v4, v6 bool
 	options := []option{stringOption("veid", &ct), stringOption("class", &class), flag("help", &help), flag("4", &v4), flag("6", &v6)}

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// How a process has ended is known too when its parent, who is another one, has taken note first.
+// The exit status is available even if the parent, another process, has already reaped the process.
 func TestReapedStatus(t *testing.T) {
 	exited := func(script string) unix.WaitStatus {
 		fd := -1

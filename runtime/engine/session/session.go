@@ -128,7 +128,7 @@ func (s *session) run(ctx context.Context, o runtime.ExecOptions) (int, error) {
 	go s.control(o, ended)
 	err := procwait.Wait(ctx, s.command.pid)
 	close(ended)
-	if away := context.Cause(ctx); ctx.Err() != nil && (o.Keep || errors.Is(away, runtime.ErrAway)) {
+	if away := context.Cause(ctx); ctx.Err() != nil && (o.Keep || errors.Is(away, runtime.ErrDetached)) {
 		return 0, away
 	}
 	if ctx.Err() != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
-// slow is a user who takes his time for each piece.
+// slow is a client that delays every write.
 type slow struct {
 	bytes.Buffer
 	takes time.Duration
@@ -29,9 +29,9 @@ func (s *slow) Write(b []byte) (int, error) {
 	return s.Buffer.Write(b)
 }
 
-// TestASlowUserGetsAll: what a command has said before it ended is passed on, however long that takes; what others keep open
-// after it is not waited for.
-func TestASlowUserGetsAll(t *testing.T) {
+// All output that a command wrote before it exited is forwarded, however long that takes. Streams that other processes
+// keep open are not waited for.
+func TestSlowClientGetsAllOutput(t *testing.T) {
 	const timeout = 20 * time.Millisecond
 	for _, open := range []bool{false, true} {
 		from, to, err := os.Pipe()
@@ -59,8 +59,8 @@ func TestASlowUserGetsAll(t *testing.T) {
 	}
 }
 
-// TestLeavingIsNoEnd: what runs at the console does not see the end of its input when a user leaves it.
-func TestLeavingIsNoEnd(t *testing.T) {
+// The program at the console gets no EOF when a client detaches.
+func TestDetachSendsNoEOF(t *testing.T) {
 	from, to, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestLeavingIsNoEnd(t *testing.T) {
 	}
 }
 
-// inside are the processes of a container.
+// inside lists the processes of a container.
 type inside struct {
 	runtime.Cgroups
 	pids []int
@@ -85,7 +85,7 @@ type inside struct {
 
 func (i inside) PIDs(int) ([]int, error) { return i.pids, nil }
 
-// sleeper is a child of this process, with users of its own as a container has them.
+// sleeper starts a child process in its own user namespace, like a container's.
 func sleeper(t *testing.T, uid uint32) int {
 	t.Helper()
 	testenv.NeedRoot(t)
@@ -100,7 +100,7 @@ func sleeper(t *testing.T, uid uint32) int {
 	return cmd.Process.Pid
 }
 
-// TestNoHolderOutside: a container that names its init as the command would have the agent signal init's parent.
+// If a container could name its init as the command, the agent would signal init's parent.
 func TestNoHolderOutside(t *testing.T) {
 	command := sleeper(t, 0)
 	m := &Manager{cgroups: inside{pids: []int{command}}}
@@ -115,7 +115,7 @@ func TestNoHolderOutside(t *testing.T) {
 	_ = s.close()
 }
 
-// TestOnlyRootIsRoot: others inside are not taken for the holder of root's session.
+// Processes of other users are not mistaken for the holder of root's session.
 func TestOnlyRootIsRoot(t *testing.T) {
 	init := sleeper(t, 0)
 	if isRoot(init, sleeper(t, 33)) || !isRoot(init, sleeper(t, 0)) || isRoot(init, os.Getpid()) {
@@ -123,7 +123,7 @@ func TestOnlyRootIsRoot(t *testing.T) {
 	}
 }
 
-// TestSilentCommand: what does not say that it has begun holds nobody up who goes.
+// A command that never reports its start does not block a client that disconnects.
 func TestSilentCommand(t *testing.T) {
 	conn, end, err := socketPair()
 	if err != nil {
@@ -138,7 +138,7 @@ func TestSilentCommand(t *testing.T) {
 	}
 }
 
-// TestOneUserAtATime: two who come at the same moment do not both begin the console.
+// Two concurrent clients do not both start the console.
 func TestOneUserAtATime(t *testing.T) {
 	var gates gates
 	g := gates.of(101)
@@ -150,7 +150,7 @@ func TestOneUserAtATime(t *testing.T) {
 	}
 }
 
-// idling are the processes of a container that computes when it is told to.
+// idling is a container whose CPU time the test controls.
 type idling struct {
 	inside
 	cpu, looks *int64
@@ -160,9 +160,9 @@ func (i idling) CPUTime(int) (int64, error) { return *i.cpu, nil }
 
 func (i idling) PIDs(id int) ([]int, error) { *i.looks++; return i.inside.PIDs(id) }
 
-// TestSessionsAreLookedForAfterWork: a container without sessions has none until it computes again; one that has some is
-// looked at each time, since their users may have gone.
-func TestSessionsAreLookedForAfterWork(t *testing.T) {
+// A container without sessions is not scanned until it uses CPU time again. One with sessions is scanned every time,
+// because their clients may have disconnected.
+func TestSessionsAreScannedAfterCPUUse(t *testing.T) {
 	held := exec.Command("sleep", "60")
 	held.Args = []string{"/dev/." + helperName + "-test", "60"}
 	if err := held.Start(); err != nil {
@@ -195,7 +195,7 @@ func TestSessionsAreLookedForAfterWork(t *testing.T) {
 	}
 }
 
-// TestSessionsAreEndedTogether: commands that end only when all have been hung up are not killed one after the other.
+// Commands that exit only after all of them got SIGHUP are not killed one by one.
 func TestSessionsAreEndedTogether(t *testing.T) {
 	dir, names := t.TempDir(), []string{"one", "two", "three"}
 	write := func(name, text string) {

@@ -1,5 +1,5 @@
 // Command objects holds one of every kind of kernel object that programs keep across years of uptime, and checks on
-// demand that each is still what it was. It is a plain net/http server besides.
+// demand that each is unchanged. It is also a plain net/http server.
 //
 //	objects serve ADDR [NAME...]   creates the objects (all, or these) and serves HTTP and UDP on ADDR
 //	  GET /check                   a line "OK name" or "FAIL name: why" for each

@@ -126,7 +126,7 @@ func removeHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	e.Progressf("removed %s from the cluster", host)
 	for _, v := range left.Kept {
 		e.Progressf("volume %[2]s stays locked because %[1]s may still write to it; "+
-			"once %[3]s is powered off, run 'vzcluster volume release %[2]s'", v.Kept.Container, v.Name, host)
+			"once %[3]s is powered off, run 'vzcluster volume release %[2]s'", v.StaleWriter.Container, v.Name, host)
 	}
 	if command.HumanOutput(c) {
 		return nil

@@ -29,7 +29,7 @@ host2  down,cordoned  voter   1           1.5/4  512M/8G  2G/100G  10.0.0.2:7443
 func TestDrain(t *testing.T) {
 	answers := func() map[api.Route]any {
 		return map[api.Route]any{
-			api.RouteContainers:      []api.Container{clitest.Web()}, // which the plan moves
+			api.RouteContainers:      []api.Container{clitest.Web()}, // migrated by the plan
 			api.RouteDrain:           clitest.Sequence(clitest.Plan(cluster.OpRunning, "", ""), clitest.Plan(cluster.OpRunning, "running", "")),
 			api.RouteLeave:           clitest.Sequence(clitest.Plan(cluster.OpRunning, "", ""), clitest.Plan(cluster.OpRunning, "running", "")),
 			"GET /v1/operations/op9": clitest.Sequence(clitest.Plan(cluster.OpRunning, "done", "running"), clitest.Plan(cluster.OpDone, "done", "done")),
@@ -116,7 +116,7 @@ func TestHostSet(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
 		api.RouteHosts: []api.Host{h}, api.RouteHostSet: h, api.RouteHostPower: h,
 		api.RouteHostRemovePreview: api.RemovedHost{},
-		api.RouteHostRemove:        api.RemovedHost{Kept: []api.Volume{{Name: "site", Kept: cluster.Keeper{Container: "db (101)", Host: "h1"}}}},
+		api.RouteHostRemove:        api.RemovedHost{Kept: []api.Volume{{Name: "site", StaleWriter: cluster.StaleWriter{Container: "db (101)", Host: "h1"}}}},
 	})
 	r := f.Run("host", "set", "h1", "--label", "zone=b", "--reserve-ram", "2G", "--power", "command", "--power-hook", "switch")
 	if got := f.LastBody(); r.Code != 0 || !strings.Contains(got, `"milli_cpu":500,"ram":2147483648`) || !strings.Contains(got, `"power":{"method":"command","hook":"switch"}`) {

@@ -73,7 +73,7 @@ func setSettings(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if err := readSettings(c, &s); err != nil {
 		return err
 	}
-	if s, err = cl.WriteSettings(ctx, s); err != nil {
+	if s, err = cl.UpdateSettings(ctx, s); err != nil {
 		return err
 	}
 	return e.Show(c, s, settingsView(s))

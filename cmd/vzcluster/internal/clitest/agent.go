@@ -61,9 +61,9 @@ func listed(containers any) any {
 	if !ok {
 		return containers
 	}
-	list := []api.Listed{}
+	list := []api.ContainerSummary{}
 	for _, c := range cs {
-		list = append(list, c.Listed())
+		list = append(list, c.Summary())
 	}
 	return list
 }

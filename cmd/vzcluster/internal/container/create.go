@@ -64,7 +64,7 @@ Examples:
 			if err != nil {
 				return err
 			}
-			if ct.Waits() {
+			if ct.Waiting() {
 				return e.ShowContainer(c, ct)
 			}
 			if ct, err = WaitRunning(ctx, e, cl, ct, wait); err != nil {
@@ -90,7 +90,7 @@ func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 	}
 	why := ct.Placement
 	switch {
-	case ct.Waits():
+	case ct.Waiting():
 		why = "waiting for capacity: " + ct.Detail
 	case why == "":
 		why = "placed on " + ct.Host
@@ -199,7 +199,7 @@ func createAndProvision(ctx context.Context, e *command.Env, c *cli.Context, cl 
 		return err
 	}
 	for _, id := range made {
-		if err := cl.Inside(ctx, strconv.Itoa(id), inside); err != nil {
+		if err := cl.Customize(ctx, strconv.Itoa(id), inside); err != nil {
 			return errors.Join(err, destroyAll(ctx, cl, made))
 		}
 	}

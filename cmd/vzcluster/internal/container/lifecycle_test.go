@@ -94,9 +94,9 @@ host2 *  yes   0.750  2G        0.5        1T         75% free
 	}
 	p.Host, p.Why, p.CapacityOn = "", "no host can take it; 1 move makes room on host1", "host1"
 	p.Moves = []cluster.Move{{Name: "web", From: "host1", To: "host2", Why: "its priority is 0"}}
-	room := "no host can take it; 1 move makes room on host1\n[1/1] web: host1 -> host2, its priority is 0\nthe container would then be placed on host1\n"
-	if r := f.Run("place", "--template", "x", "--priority", "5", "--preempt", "offline"); r.Code != 0 || r.Stderr != room || !strings.Contains(f.Requests[len(f.Requests)-1], `"preempt":"offline"`) {
-		t.Errorf("after moves: %+v", r)
+	wantStderr := "no host can take it; 1 move makes room on host1\n[1/1] web: host1 -> host2, its priority is 0\nthe container would then be placed on host1\n"
+	if r := f.Run("place", "--template", "x", "--priority", "5", "--preempt", "offline"); r.Code != 0 || r.Stderr != wantStderr || !strings.Contains(f.Requests[len(f.Requests)-1], `"preempt":"offline"`) {
+		t.Errorf("after migrations: %+v", r)
 	}
 	p.CapacityOn, p.Moves = "", nil
 	p.Host, p.Why = "", "no host can take it: host1 is cordoned"
@@ -174,7 +174,7 @@ func TestDestroyAsks(t *testing.T) {
 	}
 }
 
-// Whatever the init is, --wait asks until the boot has ended; what boots nothing runs at once.
+// --wait polls until the boot finishes, for any init. A container without a boot process is ready immediately.
 func TestStartWaits(t *testing.T) {
 	for name, c := range map[string]struct {
 		systemd bool

@@ -63,7 +63,7 @@ func migrate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		return command.CheckArgs(c, 1, 2)
 	}
 	if c.Bool("check-only") {
-		v, err := cl.Check(ctx, ct, r)
+		v, err := cl.Preflight(ctx, ct, r)
 		if err != nil {
 			return err
 		}
@@ -89,7 +89,7 @@ func runMigration(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		r.Mode, r.To = cluster.ModeNearLive, op.To
 		return runMigration(ctx, e, c, cl, ct, r)
 	}
-	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.Chooses() || r.MaxDowntimeMS == 0 {
+	if err != nil || !op.Refused || op.Mode != cluster.ModeLive || !r.LeaderChoosesMode() || r.MaxDowntimeMS == 0 {
 		return op, err
 	}
 	if s, err := cl.Settings(ctx); err != nil || !s.Automation.PostCopy {
@@ -198,7 +198,7 @@ func migrationSummary(ct string, r cluster.MoveResult) string {
 }
 
 // showPreflight prints a preflight result. It returns a refusal if the container cannot be live-migrated.
-func showPreflight(e *command.Env, c *cli.Context, ct string, v api.Verdict) error {
+func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightResult) error {
 	out := view.View{Header: []string{"PROCESS", "UNIT", "BLOCKER", "FIX"}, Names: []string{v.To}}
 	for _, b := range v.Blockers {
 		out.Rows = append(out.Rows, []string{view.Dash(b.Process), view.Dash(b.Unit), b.What, view.Dash(b.Remedy)})

@@ -44,34 +44,35 @@ dump       80 ms
 	}
 }
 
-// stagedMigration is a migration whose stages are seen one after the other.
-func stagedMigration() (begun api.Operation, seen func() any) {
-	begun = api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: clitest.At(0)}
-	done := begun
+// stagedMigration returns a migration that advances one stage per poll.
+func stagedMigration() (started api.Operation, seen func() any) {
+	started = api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Mode: "live", Started: clitest.At(0)}
+	done := started
 	done.Status, done.Result, done.Ended = cluster.OpDone, clitest.MigrationResult(), clitest.At(2)
 	stages := []cluster.Stage{{Name: "copying the layer", Bytes: 120 << 20, Of: 480 << 20}, {Name: "copying the memory, round 2", Bytes: 5}, {Name: "frozen, the rest is sent"}, {Name: "on host1, clearing up"}}
 	upTo := func(op api.Operation, n int) api.Operation {
 		op.Progress = &cluster.Progress{Stages: stages[:n]}
 		return op
 	}
-	return begun, clitest.Sequence(begun, upTo(begun, 1), upTo(begun, 1),
-		upTo(begun, 2), upTo(done, 4))
+	return started, clitest.Sequence(started, upTo(started, 1), upTo(started, 1),
+		upTo(started, 2), upTo(done, 4))
 }
 
-// Progress is a line per stage, or on a terminal one line that is rewritten and gone in the end. Programs see none of it.
+// Progress is one line per stage. On a terminal it is a single line that is rewritten and finally erased.
+// Machine-readable output has none.
 func TestMigrateShowsItsProgress(t *testing.T) {
-	moved := "web: host2 -> host1, downtime 143 ms, 2.1 s total, 3M sent\n"
+	summary := "web: host2 -> host1, downtime 143 ms, 2.1 s total, 3M sent\n"
 	for _, tt := range []struct {
 		name, stdout, stderr string
 		env                  func(*command.Env)
 		args                 []string
 	}{
-		{"pipe", moved, "web: host2 -> host1, copying the layer\nweb: host2 -> host1, copying the memory, round 2\nweb: host2 -> host1, frozen, the rest is sent\nweb: host2 -> host1, on host1, clearing up\n", nil, nil},
-		{"terminal", moved, "\rweb: host2 -> host1, copying the layer, 120 MiB of 480 MiB\x1b[K\rweb: host2 -> host1, copying the memory, round 2, 1 MiB\x1b[K\r\x1b[K", clitest.OnTerminal, nil},
+		{"pipe", summary, "web: host2 -> host1, copying the layer\nweb: host2 -> host1, copying the memory, round 2\nweb: host2 -> host1, frozen, the rest is sent\nweb: host2 -> host1, on host1, clearing up\n", nil, nil},
+		{"terminal", summary, "\rweb: host2 -> host1, copying the layer, 120 MiB of 480 MiB\x1b[K\rweb: host2 -> host1, copying the memory, round 2, 1 MiB\x1b[K\r\x1b[K", clitest.OnTerminal, nil},
 		{"program", "host1\n", "", clitest.OnTerminal, []string{"-o", "name"}},
 	} {
-		begun, seen := stagedMigration()
-		f := newAgent(t, map[api.Route]any{api.RouteMigrate: begun, api.RouteOperation: seen})
+		started, seen := stagedMigration()
+		f := newAgent(t, map[api.Route]any{api.RouteMigrate: started, api.RouteOperation: seen})
 		r := f.RunWith(tt.env, "", append([]string{"migrate", "web"}, tt.args...)...)
 		if tt.name == "program" {
 			r.Stdout = tt.stdout // whatever it is
@@ -83,16 +84,16 @@ func TestMigrateShowsItsProgress(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
-	begun, seen := stagedMigration()
-	f := newAgent(t, map[api.Route]any{api.RouteOperation: clitest.Sequence(begun, seen(), seen(), seen(), seen(), seen())})
+	started, seen := stagedMigration()
+	f := newAgent(t, map[api.Route]any{api.RouteOperation: clitest.Sequence(started, seen(), seen(), seen(), seen(), seen())})
 	r := f.Run("operation", "watch", "op1")
 	if r.Code != 0 || strings.Count(r.Stderr, "101: host2 -> host1, ") != 4 || !strings.Contains(r.Stdout, "done") {
 		t.Errorf("%+v", r)
 	}
 	ct := clitest.Web()
 	ct.State, ct.Progress = cluster.Migrating, &cluster.Progress{Stages: []cluster.Stage{{Name: "copying the layer", Bytes: 1 << 20, Of: 4 << 20}}}
-	begun.Progress = ct.Progress
-	f = newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: begun})
+	started.Progress = ct.Progress
+	f = newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{ct}, api.RouteOperation: started})
 	for _, args := range [][]string{{"ls"}, {"operation", "show", "op1"}} {
 		if r := f.Run(args...); !strings.Contains(r.Stdout, "copying the layer, 1 MiB of 4 MiB") {
 			t.Errorf("%v shows %+v", args, r)
@@ -149,7 +150,7 @@ func TestMigrateFails(t *testing.T) {
 }
 
 func TestMigrateCheck(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteMigrate: clitest.Sequence(api.Verdict{OK: true, To: "host1"}, api.Verdict{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
+	f := newAgent(t, map[api.Route]any{api.RouteMigrate: clitest.Sequence(api.PreflightResult{OK: true, To: "host1"}, api.PreflightResult{Blockers: []api.Blocker{{Process: "1234 dockerd", What: "it mounts", Remedy: "stop it"}}})})
 	if r := f.Run("migrate", "web", "--check-only"); r.Code != 0 || r.Stdout != "web can be live-migrated to host1\n" {
 		t.Errorf("can: %+v", r)
 	}

@@ -29,7 +29,7 @@ func umountCommand() *cli.Command {
 	return &cli.Command{
 		Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a container's root file system from its host", ArgsUsage: "CT",
 		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			return cl.Umount(ctx, c.Args().First(), "")
+			return cl.Unmount(ctx, c.Args().First(), "")
 		}),
 	}
 }
@@ -49,7 +49,7 @@ Example:
 		{
 			Name: "umount", Aliases: []string{"unmount"}, Usage: "unmount a snapshot", ArgsUsage: "CT NAME",
 			Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-				return cl.Umount(ctx, c.Args().First(), c.Args().Get(1))
+				return cl.Unmount(ctx, c.Args().First(), c.Args().Get(1))
 			}),
 		},
 	}

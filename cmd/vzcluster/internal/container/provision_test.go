@@ -19,7 +19,7 @@ func TestSetProvisions(t *testing.T) {
 	if r := f.RunWith(nil, "ann:two:three\n", "set", "web", "--password", "root:secret", "--password", "-", "--ssh-key", "root:"+key, "--timezone", "Europe/Berlin"); r.Code != 0 {
 		t.Fatal(r)
 	}
-	var got api.InsideRequest
+	var got api.CustomizeRequest
 	_, body, _ := strings.Cut(f.Requests[0], " {")
 	if err := json.Unmarshal([]byte("{"+body), &got); err != nil {
 		t.Fatal(err, f.Requests)
@@ -54,7 +54,7 @@ func TestSetProvisions(t *testing.T) {
 	}
 }
 
-// A new container has its files before anything runs in it, and is gone again if it cannot have them.
+// A new container is provisioned before it starts, and is destroyed if provisioning fails.
 func TestCreateProvisions(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")
 	clitest.WriteFile(t, key, "ssh-ed25519 AAAA me")

@@ -43,7 +43,7 @@ func TestCreateManyWithRules(t *testing.T) {
 	}
 }
 
-// Of a container's rules `set` changes only what is said, and takes away what is none.
+// `set` changes only the given rules, and removes those set to none.
 func TestSetRules(t *testing.T) {
 	old := api.Container{ID: 101, Name: "web", Rules: cluster.Rules{
 		Group: "web", MaxPerHost: 2, Pinned: "h1", Constraints: []cluster.Constraint{{Key: "ssd", Op: cluster.OpExists}},

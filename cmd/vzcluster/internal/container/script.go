@@ -26,7 +26,7 @@ func scriptCommand() *cli.Command {
 			{
 				Name: "set", Usage: "set an action script", ArgsUsage: "CT EVENT FILE",
 				Flags: []cli.Flag{&cli.StringFlag{Name: "timeout", Value: "1m", Usage: "kill the script after `DURATION`"}},
-				Description: "EVENT is one of " + strings.Join(cluster.ScriptTimes(), ", ") + `.
+				Description: "EVENT is one of " + strings.Join(cluster.ScriptEvents(), ", ") + `.
 The start and stop scripts run in the container. The others run as root on its host, and
 only root can set them. FILE is read on this machine (- for standard input).
 
@@ -90,7 +90,7 @@ func showScripts(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		return e.Show(c, s, view.View{Names: []string{when}, Text: s.Text})
 	}
 	v := view.View{Header: []string{"EVENT", "TIMEOUT", "BYTES"}}
-	for _, when := range cluster.ScriptTimes() {
+	for _, when := range cluster.ScriptEvents() {
 		if s, ok := ct.Scripts[when]; ok {
 			v.Names = append(v.Names, when)
 			v.Rows = append(v.Rows, []string{when, s.Timeout().String(), fmt.Sprint(len(s.Text))})
@@ -108,7 +108,7 @@ func importScripts(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if dir == "" {
 		dir = "/etc/vz/conf"
 	}
-	for _, when := range cluster.ScriptTimes() {
+	for _, when := range cluster.ScriptEvents() {
 		name := filepath.Join(dir, fmt.Sprintf("%d.%s", ct.ID, when))
 		text, err := os.ReadFile(name)
 		if errors.Is(err, fs.ErrNotExist) || err == nil && len(text) == 0 {

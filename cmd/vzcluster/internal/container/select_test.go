@@ -13,7 +13,7 @@ import (
 
 func TestSelectors(t *testing.T) {
 	all := []api.Container{clitest.Web(), clitest.DB()}
-	moved := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Result: clitest.MigrationResult()}
+	migration := api.Operation{ID: "op1", Kind: cluster.OpMigrate, Status: cluster.OpDone, Result: clitest.MigrationResult()}
 	for args, want := range map[string]string{
 		"stop --all":                            "web db",
 		"stop -l tier=front":                    "web",
@@ -25,7 +25,7 @@ func TestSelectors(t *testing.T) {
 		"restart -l tier=front -l tier":         "web",
 	} {
 		f := newAgent(t, map[api.Route]any{
-			api.RouteAction: clitest.Web(), api.RouteContainers: all, api.RouteContainer: clitest.Web(), api.RouteSnapshotCreate: clitest.Web(), api.RouteMigrate: moved, api.RouteOperation: moved,
+			api.RouteAction: clitest.Web(), api.RouteContainers: all, api.RouteContainer: clitest.Web(), api.RouteSnapshotCreate: clitest.Web(), api.RouteMigrate: migration, api.RouteOperation: migration,
 		})
 		r := f.Run(strings.Fields(args)...)
 		var names []string

@@ -52,14 +52,14 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 		}
 		first := inside
 		first.Check = true // check first, because Update may still fail
-		if err := cl.Inside(ctx, name, first); err != nil {
+		if err := cl.Customize(ctx, name, first); err != nil {
 			return api.Container{}, err
 		}
 		ct, err := Update(ctx, c, cl, name, r)
 		if err != nil {
 			return ct, err
 		}
-		return ct, cl.Inside(ctx, name, inside)
+		return ct, cl.Customize(ctx, name, inside)
 	})
 	if c.Args().Len() == 1 && failed == nil {
 		return e.ShowContainer(c, done[0])
@@ -98,8 +98,8 @@ func Update(ctx context.Context, c *cli.Context, cl *client.Client, name string,
 
 // hasFlagsExcept reports whether any flag is set other than those in but.
 func hasFlagsExcept(c *cli.Context, but ...[]cli.Flag) bool {
-	beside := slices.Concat(but...)
+	ignored := slices.Concat(but...)
 	return slices.ContainsFunc(c.LocalFlagNames(), func(name string) bool {
-		return !slices.ContainsFunc(beside, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+		return !slices.ContainsFunc(ignored, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
 	})
 }

@@ -67,7 +67,7 @@ Example:
 			{
 				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
 				Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					ct, err := cl.DropSnapshot(ctx, c.Args().First(), c.Args().Get(1))
+					ct, err := cl.DeleteSnapshot(ctx, c.Args().First(), c.Args().Get(1))
 					if err != nil {
 						return err
 					}
@@ -107,7 +107,7 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state?", name, snapshot); err != nil {
 		return err
 	}
-	ct, err := cl.Switch(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
+	ct, err := cl.SwitchSnapshot(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
 	if err != nil {
 		return err
 	}

@@ -19,6 +19,10 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -57,7 +61,7 @@ func agentCommand() *cli.Command {
 		},
 		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
 			if c.Bool("print-config") {
-				fmt.Fprint(e.Stdout, agent.ExampleConfig())
+				fmt.Fprint(e.Stdout, config.Example())
 				return nil
 			}
 			cfg, err := agentConfig(c)
@@ -75,14 +79,14 @@ func agentCommand() *cli.Command {
 }
 
 // agentConfig loads the configuration and detects the values that it omits.
-func agentConfig(c *cli.Context) (agent.Config, error) {
-	cfg, err := agent.LoadConfig(c.String("config"))
+func agentConfig(c *cli.Context) (config.Config, error) {
+	cfg, err := config.Load(c.String("config"))
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("config") {
-		cfg, err = agent.DefaultConfig(), nil
+		cfg, err = config.Default(), nil
 	}
 	if err == nil && cfg.Capacity.Disk == 0 {
-		disk, _ := storage.Capacity(containersDir(cfg)) // the agent and doctor report errors
-		cfg.Capacity.Disk = agent.Size(disk / 10 * 9)
+		disk, _ := storage.Capacity(cfg.ContainersDir()) // the agent and doctor report errors
+		cfg.Capacity.Disk = config.Size(disk / 10 * 9)
 	}
 	if err == nil {
 		cfg, err = cfg.Resolve()
@@ -95,7 +99,7 @@ func agentConfig(c *cli.Context) (agent.Config, error) {
 
 // runAgent runs the agent with cfg, which was read from file. faults is the directory of a fault.Injector, or empty
 // outside tests.
-func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error {
+func runAgent(ctx context.Context, cfg config.Config, file, faults string) error {
 	debug.SetGCPercent(gcPercent)
 	debug.SetMemoryLimit(memoryLimit)
 	if os.Geteuid() != 0 {
@@ -132,13 +136,13 @@ func runAgent(ctx context.Context, cfg agent.Config, file, faults string) error 
 		return err
 	}
 	go new(reaper.Reaper).Run(ctx)
-	go renewReservations(ctx, containersDir(cfg), log)
+	go renewReservations(ctx, cfg.ContainersDir(), log)
 	log.Info("agent started", "host", cfg.Name, "advertise", cfg.Advertise, "version", deps.Version)
 	return a.Run(ctx)
 }
 
 // agentDeps returns the agent's real dependencies. The fault injector is nil outside tests.
-func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (agent.Deps, error) {
+func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (agent.Deps, error) {
 	// Container users must be able to traverse the directory to reach their root file systems.
 	if err := os.MkdirAll(cfg.DataDir, 0o755); err != nil {
 		return agent.Deps{}, fmt.Errorf("failed to create the data directory: %w", err)
@@ -151,17 +155,25 @@ func agentDeps(cfg agent.Config, devices *anondev.Pool, log *slog.Logger, inject
 	if err != nil {
 		return agent.Deps{}, err
 	}
+	r := e.Roles
 	deps := agent.Deps{
-		Engine: composeEngine(e), Templates: images, Resolver: resolver(cfg), Log: log, Version: command.Version().Version,
+		Runtime: worker.Runtime{
+			Setup: r.Host.Setup, Lifecycle: r.Lifecycle, Inspector: r.Inspector, Updater: r.Updater, Suspender: r.Suspender,
+			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
+			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
+		},
+		Images: images, Resolver: resolver(cfg), Log: log, Version: command.Version().Version,
 	}
 	var hook migrate.Hook
 	if injector != nil {
-		hook = func(p migrate.Point, _ string) error { return injector.At(string(p)) }
-		deps.Raft.At = injector.At
-		deps.Templates = faultyTemplates{images, injector}
+		hook = func(p migrate.Failpoint, _ string) error { return injector.At(string(p)) }
+		deps.Raft.Failpoint = injector.At
+		deps.Images = faultyTemplates{images, injector}
 	}
-	deps.Migrator = agent.NewMigrator(composeMigrationEngine(e), hook)
-	deps.Figures = newFigures(cfg, e.Roles.Inspector, log)
+	deps.Migrator = func(h *migrator.Host) (migrator.Runner, migrator.Preflight) {
+		return migrator.New(h, migrator.Engine{Containers: r.Migration, Layers: r.Directories, Disks: e.Layers, Facts: r.Preflight}, hook)
+	}
+	deps.ProcFS = newProcFS(cfg, e.Roles.Inspector, log)
 	return deps, nil
 }
 
@@ -191,8 +203,8 @@ type hostRuntime struct {
 }
 
 // newHostRuntime connects the adapters of this host.
-func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (*hostRuntime, error) {
-	containers := containersDir(cfg)
+func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Pool, log *slog.Logger, injector *fault.Injector) (*hostRuntime, error) {
+	containers := cfg.ContainersDir()
 	roots, err := rootfs.New(rootfs.Config{
 		Dir: containers, Storage: storage.Images{Thin: cfg.Storage.Thin, Log: log}, Devices: devices, Log: log,
 	})
@@ -216,7 +228,7 @@ func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool
 	}
 	oci := runc.New(runc.Config{
 		Binary: cfg.Runtime.Runc, State: filepath.Join(cfg.RunDir, "runc"), Bundles: containers, Unified: tree.V2(),
-		Figures: runc.Figures{Dir: figuresDir(cfg), Files: procfs.Files()},
+		ProcFS: runc.ProcFS{Dir: procFSDir(cfg), Files: procfs.Files()},
 	})
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
@@ -233,8 +245,6 @@ func newHostRuntime(cfg agent.Config, images *image.Store, devices *anondev.Pool
 	h.Roles, h.Network = engine.New(c), c.Network
 	return h, nil
 }
-
-func containersDir(cfg agent.Config) string { return filepath.Join(cfg.DataDir, "containers") }
 
 // renewReservations reserves again, until ctx ends, the space that disk images have lost to fstrim or to a copy.
 func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
@@ -254,7 +264,7 @@ func renewReservations(ctx context.Context, dir string, log *slog.Logger) {
 }
 
 // localAddress returns the address on which this host receives overlay traffic.
-func localAddress(cfg agent.Config) netip.Addr {
+func localAddress(cfg config.Config) netip.Addr {
 	host, _, err := net.SplitHostPort(cfg.Advertise)
 	if err != nil {
 		return netip.Addr{}
@@ -267,14 +277,14 @@ func localAddress(cfg agent.Config) netip.Addr {
 }
 
 // resolver serves the containers' names on the bridge's address.
-func resolver(cfg agent.Config) agent.Resolver {
+func resolver(cfg config.Config) agent.Resolver {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	if p, err := netip.ParsePrefix(cfg.Network.Address); err == nil {
 		host = p.Addr().String()
 	}
 	return func(ctx context.Context, lookup func(string) []string) error {
 		return network.ServeDNS(ctx, network.DNS{
-			Addr: net.JoinHostPort(host, "53"), Domain: agent.DNSDomain, Upstream: cfg.Network.DNS,
+			Addr: net.JoinHostPort(host, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS,
 			Lookup: func(name string) (found []netip.Addr) {
 				for _, text := range lookup(name) {
 					if a, err := netip.ParseAddr(text); err == nil {

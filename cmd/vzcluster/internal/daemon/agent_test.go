@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 )
 
 func TestAgentPrintsItsConfiguration(t *testing.T) {
@@ -14,7 +14,7 @@ func TestAgentPrintsItsConfiguration(t *testing.T) {
 	if r.Code != 0 || r.Stderr != "" {
 		t.Fatalf("%+v", r)
 	}
-	if _, err := agent.ParseConfig([]byte(r.Stdout)); err != nil {
+	if _, err := config.Parse([]byte(r.Stdout)); err != nil {
 		t.Errorf("what was printed is refused: %v", err)
 	}
 }

@@ -7,8 +7,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
@@ -59,22 +60,22 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 	cfg, err := agentConfig(c)
 	if err != nil {
 		file := api.Finding{
-			Name: "configuration", Found: err.Error(), Costs: "the agent cannot start; the checks below assume the default configuration",
+			Name: "configuration", Found: err.Error(), Impact: "the agent cannot start; the checks below assume the default configuration",
 			Remedy: "correct " + c.String("config"),
 		}
-		cfg, _ = agent.DefaultConfig().Resolve()
+		cfg, _ = config.Default().Resolve()
 		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"))(c.Context)...), nil
 	}
 	return hostDoctor(cfg, c.String("config"))(c.Context), nil
 }
 
 // hostDoctor returns a function that checks this host against a resolved configuration.
-func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Finding {
+func hostDoctor(cfg config.Config, file string) func(context.Context) []api.Finding {
 	c := doctor.Config{
 		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
 		Storage: doctor.Storage{
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
-			Shortfall: func() int64 { return storage.Shortfall(containersDir(cfg)) }, Tracing: blocktrace.Supported,
+			Shortfall: func() int64 { return storage.Shortfall(cfg.ContainersDir()) }, Tracing: blocktrace.Supported,
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
 		Bridge:  cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
@@ -84,7 +85,7 @@ func hostDoctor(cfg agent.Config, file string) func(context.Context) []api.Findi
 		for _, f := range doctor.Evaluate(c, doctor.Probe(ctx, c)) {
 			found = append(found, api.Finding(f))
 		}
-		return append(found, orphanFinding(cfg.OwnershipStore().OrphanIDs())...)
+		return append(found, orphanFinding(ownership.Store{Dir: cfg.ContainersDir()}.OrphanIDs())...)
 	}
 }
 
@@ -110,7 +111,7 @@ func doctorView(found []api.Finding) view.View {
 		}
 		fmt.Fprintf(&b, "%-7s  %-*s  %s\n", state, width, f.Name, f.Found)
 		if !f.OK {
-			fmt.Fprintf(&b, "%*s  impact: %s\n%*s  fix:    %s\n", width+9, "", f.Costs, width+9, "", f.Remedy)
+			fmt.Fprintf(&b, "%*s  impact: %s\n%*s  fix:    %s\n", width+9, "", f.Impact, width+9, "", f.Remedy)
 		}
 	}
 	fmt.Fprintf(&b, "\n%d missing, %d warnings, %d checks\n", missing, warnings, len(found))
@@ -125,7 +126,7 @@ func orphanFinding(ids []string, err error) []api.Finding {
 	}
 	return []api.Finding{{
 		Name: "orphans", Warning: true, Found: fmt.Sprintf("%d: %s", len(ids), strings.Join(ids, ", ")),
-		Costs:  "disk space for data that no container or volume uses",
+		Impact: "disk space for data that no container or volume uses",
 		Remedy: "list them with 'vzcluster orphan ls', then use 'orphan adopt' or 'orphan rm'",
 	}}
 }

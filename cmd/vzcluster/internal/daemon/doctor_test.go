@@ -14,8 +14,8 @@ import (
 
 func TestDoctorAsksTheNamedAgent(t *testing.T) {
 	fine := api.Finding{Name: "kernel", OK: true, Found: "6.12"}
-	slow := api.Finding{Name: "/run", Found: "on disk", Costs: "40 ms", Remedy: "mount it", Warning: true}
-	lost := api.Finding{Name: "criu", Found: "not found", Costs: "live migration", Remedy: "vzcluster setup"}
+	slow := api.Finding{Name: "/run", Found: "on disk", Impact: "40 ms", Remedy: "mount it", Warning: true}
+	lost := api.Finding{Name: "criu", Found: "not found", Impact: "live migration", Remedy: "vzcluster setup"}
 	for _, c := range []struct {
 		found []api.Finding
 		code  int
@@ -30,7 +30,7 @@ func TestDoctorAsksTheNamedAgent(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 		for _, x := range c.found {
-			if !strings.Contains(r.Stdout, x.Costs) || !strings.Contains(r.Stdout, x.Remedy) {
+			if !strings.Contains(r.Stdout, x.Impact) || !strings.Contains(r.Stdout, x.Remedy) {
 				t.Errorf("%s is not explained in %s", x.Name, r.Stdout)
 			}
 		}
@@ -44,7 +44,7 @@ func TestDoctorAsksTheNamedAgent(t *testing.T) {
 	}
 }
 
-// TestDoctorWithoutAgent looks at this machine, whatever it is.
+// TestDoctorWithoutAgent checks the real machine, so it must pass on any machine.
 func TestDoctorWithoutAgent(t *testing.T) {
 	t.Setenv("VZCLUSTER_HOST", "")
 	os.Unsetenv("VZCLUSTER_HOST")

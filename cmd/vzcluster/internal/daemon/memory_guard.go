@@ -25,7 +25,7 @@ func memoryGuardCommand() *cli.Command {
 		if err != nil {
 			return err
 		}
-		return memory.Watch(func() error { return killContainer(groups, id) })
+		return memory.RunGuard(func() error { return killContainer(groups, id) })
 	}}
 }
 

@@ -7,14 +7,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
 	"github.com/vzcluster/vzcluster/runtime/engine"
 	"github.com/vzcluster/vzcluster/runtime/procfs"
 )
 
-// figuresCommand is started by the agent to serve /proc files that reflect each container's limits.
-func figuresCommand() *cli.Command {
+// procFSCommand is started by the agent to serve /proc files that reflect each container's limits.
+func procFSCommand() *cli.Command {
 	return &cli.Command{Name: "figures", Hidden: true, ArgsUsage: "CGROUP DIR", Action: func(c *cli.Context) error {
 		if c.NArg() != 2 { // without DIR it would mount over the working directory
 			return errors.New("this command is internal to the agent and takes CGROUP and DIR")
@@ -27,20 +27,20 @@ func figuresCommand() *cli.Command {
 	}}
 }
 
-// newFigures returns the supervisor of that process.
-func newFigures(cfg agent.Config, e *engine.Inspector, log *slog.Logger) *procfs.Process {
+// newProcFS returns the supervisor of that process.
+func newProcFS(cfg config.Config, e *engine.Inspector, log *slog.Logger) *procfs.Process {
 	return &procfs.Process{
-		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: figuresDir(cfg), Log: log,
+		Command: []string{"/proc/self/exe", "figures", cfg.Runtime.CgroupParent}, Dir: procFSDir(cfg), Log: log,
 		Adopt: func(pid int) error {
 			tree, err := cgroup.OpenTree("")
 			if err != nil {
 				return err
 			}
 			path := "/" + cfg.Runtime.CgroupParent + "/figures" // outside the agent's cgroup, which systemd kills with the agent
-			return errors.Join(tree.Make(path), tree.Add(path, pid))
+			return errors.Join(tree.Create(path), tree.Add(path, pid))
 		},
 		Processes: e.AllPIDs,
 	}
 }
 
-func figuresDir(cfg agent.Config) string { return filepath.Join(cfg.RunDir, "figures") }
+func procFSDir(cfg config.Config) string { return filepath.Join(cfg.RunDir, "figures") }

@@ -149,7 +149,7 @@ func fakeRedis(t *testing.T, step func(n int) int64) (addr string, conns *atomic
 	return l.Addr().String(), conns
 }
 
-// countUntil runs the client with an input that asks for reports until one has so many increments, and returns the last.
+// countUntil runs the client, requests reports until one has atLeast increments, and returns that report.
 func countUntil(t *testing.T, addr string, atLeast int64) countReport {
 	t.Helper()
 	stdin, in := io.Pipe()

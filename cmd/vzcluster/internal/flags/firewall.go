@@ -76,7 +76,7 @@ func FormatFirewall(f *cluster.Firewall) (words []string) {
 		if r.Out {
 			word += "out "
 		}
-		words = append(words, strings.TrimSpace(word+r.What()+" "+r.Peer))
+		words = append(words, strings.TrimSpace(word+r.Match()+" "+r.Peer))
 	}
 	if f.In == cluster.Deny {
 		words = append(words, "deny "+unmatched)

@@ -22,7 +22,7 @@ func Provision() []cli.Flag {
 }
 
 // ProvisionRequest parses the Provision flags and hashes the passwords. any is false if nothing is requested.
-func ProvisionRequest(e *command.Env, c *cli.Context) (r api.InsideRequest, any bool, err error) {
+func ProvisionRequest(e *command.Env, c *cli.Context) (r api.CustomizeRequest, any bool, err error) {
 	r.TimeZone = c.String("timezone")
 	if c.IsSet("timezone") && r.TimeZone == "" {
 		return r, false, command.Usagef(c, "--timezone must not be empty")

@@ -26,7 +26,7 @@ func vmCommand() *cli.Command {
 }
 
 func runVMs(e *command.Env, c *cli.Context) error {
-	o := vm.Options{Hosts: c.Int("hosts"), Tell: func(step string) { e.Progressf("lab: %s", step) }}
+	o := vm.Options{Hosts: c.Int("hosts"), Progress: func(step string) { e.Progressf("lab: %s", step) }}
 	if o.Hosts < 1 || o.Hosts > vm.MaxHosts {
 		return command.Usagef(c, "--hosts must be between 1 and %d", vm.MaxHosts)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
-// Whoever gives create or set an option gives files a key for it, in settingsOf, or says here why there is none.
+// Every flag of create and set needs a manifest key in settingsOf, or an exemption with a reason here.
 func TestEveryFlagHasAKey(t *testing.T) {
 	reasons := map[string]string{
 		"name": "says which container a document is about", "host": "only says where it is created",
@@ -44,7 +44,7 @@ func TestEveryFlagHasAKey(t *testing.T) {
 	}
 }
 
-// fill gives every field of a struct a value of its own.
+// fill sets every field of a struct to a distinct value.
 func fill(v reflect.Value, but ...string) {
 	for i := range v.NumField() {
 		f := v.Field(i)
@@ -60,7 +60,7 @@ func fill(v reflect.Value, but ...string) {
 	}
 }
 
-// fullContainer is a container that has something of all that there is.
+// fullContainer returns a container with every setting in use.
 func fullContainer() api.Container {
 	ct := clitest.Web()
 	fill(reflect.ValueOf(&ct.Limits).Elem(), "Network") // no option reserves any
@@ -82,7 +82,7 @@ func fullContainer() api.Container {
 	return ct
 }
 
-// What a container has is said in words from which the options make the same again.
+// Exported settings must parse back to the same container.
 func TestSettingsRoundTrip(t *testing.T) {
 	ct := fullContainer()
 	var options []string

@@ -3,7 +3,7 @@ package manifest
 import (
 	"testing"
 
-	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
@@ -17,7 +17,7 @@ func TestSizesAreParsedTheSameEverywhere(t *testing.T) {
 			return r.Limits.RAM, err
 		},
 		"agent.yaml": func(s string) (int64, error) {
-			c, err := agent.ParseConfig([]byte("capacity:\n  ram: " + s + "\n"))
+			c, err := config.Parse([]byte("capacity:\n  ram: " + s + "\n"))
 			return int64(c.Capacity.RAM), err
 		},
 	} {

@@ -81,7 +81,7 @@ or migrates.
 Example:
   vzcluster ubc web`,
 		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			beans, err := cl.Beans(ctx, c.Args().First())
+			beans, err := cl.Beancounters(ctx, c.Args().First())
 			if err != nil {
 				return err
 			}
@@ -90,7 +90,7 @@ Example:
 	}
 }
 
-func beancountersView(beans []api.Bean) view.View {
+func beancountersView(beans []api.Beancounter) view.View {
 	v := view.View{Header: []string{"RESOURCE", "HELD", "MAXHELD", "BARRIER", "LIMIT", "FAILCNT", "LAST"}}
 	bound := func(n int64) string {
 		if n < 0 {

@@ -10,11 +10,11 @@ import (
 )
 
 func TestStats(t *testing.T) {
-	web := api.Stats{ID: 101, Name: "web", Host: "host1", At: clitest.At(0), CPUUsec: 1000, RAM: 64 << 20, RAMLimit: 1 << 30, MilliCPU: 1500, PIDs: 7, Waited: &api.Waited{}}
+	web := api.Stats{ID: 101, Name: "web", Host: "host1", At: clitest.At(0), CPUUsec: 1000, RAM: 64 << 20, RAMLimit: 1 << 30, MilliCPU: 1500, PIDs: 7, Waited: &api.StallTime{}}
 	later := web
-	later.At, later.CPUUsec, later.Written, later.Waited = clitest.At(1), 1000+250_000, 1<<20, &api.Waited{CPU: 50_000, IO: 200_000}
-	moved := api.Stats{ID: 102, Name: "db", Host: "host2", At: clitest.At(1), RAM: 1 << 20, OOMKills: 2}
-	answer := func() func() any { return clitest.Sequence([]api.Stats{web}, []api.Stats{later, moved}) }
+	later.At, later.CPUUsec, later.Written, later.Waited = clitest.At(1), 1000+250_000, 1<<20, &api.StallTime{CPU: 50_000, IO: 200_000}
+	migrated := api.Stats{ID: 102, Name: "db", Host: "host2", At: clitest.At(1), RAM: 1 << 20, OOMKills: 2}
+	answer := func() func() any { return clitest.Sequence([]api.Stats{web}, []api.Stats{later, migrated}) }
 	f := newAgent(t, map[api.Route]any{api.RouteStats: answer()})
 	want := `CTID  NAME  HOST   CPU %  CPUS  RAM  LIMIT  PIDS  OOM KILLS
 101   web   host1  25.0   1.5   64M  1G     7     0

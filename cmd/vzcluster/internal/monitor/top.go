@@ -104,12 +104,12 @@ func topContainers(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 }
 
 // topView lists processes by CPU usage since the last refresh.
-func topView(now, before []api.Running, took time.Duration) view.View {
+func topView(now, before []api.Process, took time.Duration) view.View {
 	used := map[int]time.Duration{}
 	for _, p := range before {
 		used[p.PID] = p.CPU
 	}
-	share := func(p api.Running) float64 {
+	share := func(p api.Process) float64 {
 		was, known := used[p.PID]
 		if !known || took <= 0 || p.CPU < was {
 			return 0
@@ -117,7 +117,7 @@ func topView(now, before []api.Running, took time.Duration) view.View {
 		return 100 * float64(p.CPU-was) / float64(took)
 	}
 	list := slices.Clone(now)
-	slices.SortStableFunc(list, func(a, b api.Running) int {
+	slices.SortStableFunc(list, func(a, b api.Process) int {
 		return cmp.Or(cmp.Compare(share(b), share(a)), cmp.Compare(b.RAM, a.RAM), cmp.Compare(a.Inside, b.Inside))
 	})
 	v := view.View{Header: []string{"PID", "CT PID", "S", "CPU%", "TIME", "RAM", "THREADS", "COMMAND"}, MaxLast: view.MaxText}
@@ -143,7 +143,7 @@ Example:
 			if err != nil || pid <= 0 {
 				return command.Usagef(c, "invalid PID %q", c.Args().First())
 			}
-			w, err := cl.Which(ctx, pid)
+			w, err := cl.ProcessOwner(ctx, pid)
 			if err != nil {
 				return err
 			}

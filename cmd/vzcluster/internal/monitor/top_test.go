@@ -14,9 +14,9 @@ func TestTop(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
 		api.RouteProcesses: func() any {
 			n += time.Second
-			return []api.Running{{PID: 10, Inside: 1, State: "S", Command: "init"}, {PID: 12, Inside: 7, State: "R", CPU: n, RAM: 3 << 20, Threads: 2, Command: "busy"}}
+			return []api.Process{{PID: 10, Inside: 1, State: "S", Command: "init"}, {PID: 12, Inside: 7, State: "R", CPU: n, RAM: 3 << 20, Threads: 2, Command: "busy"}}
 		},
-		api.RouteProcessOwner: api.Which{Container: 101, Name: "web", Process: api.Running{Inside: 7, Command: "busy"}},
+		api.RouteProcessOwner: api.ProcessOwner{Container: 101, Name: "web", Process: api.Process{Inside: 7, Command: "busy"}},
 	})
 	r := f.Run("top", "web", "-d", "10ms")
 	lines := strings.Split(r.Stdout, "\n")

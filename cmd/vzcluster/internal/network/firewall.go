@@ -150,7 +150,7 @@ func showFirewall(e *command.Env, c *cli.Context, ct api.Container) error {
 	}
 	for i, r := range f.Rules {
 		v.Names = append(v.Names, strconv.Itoa(i+1))
-		row(strconv.Itoa(i+1), r.Out, r.Action, r.What(), r.Peer)
+		row(strconv.Itoa(i+1), r.Out, r.Action, r.Match(), r.Peer)
 	}
 	row("default", false, f.In, "all", "")
 	row("default", true, f.Out, "all", "")

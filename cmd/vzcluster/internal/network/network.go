@@ -80,7 +80,7 @@ func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if c.IsSet("pool") {
 		n.Pools = []cluster.AddressPool{{Prefix: c.String("pool"), First: c.String("first"), Last: c.String("last"), Gateway: c.String("gateway")}}
 	}
-	made, err := cl.AddNetwork(ctx, n)
+	made, err := cl.CreateNetwork(ctx, n)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 
 func removeNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
-	if err := cl.DropNetwork(ctx, name); err != nil {
+	if err := cl.DeleteNetwork(ctx, name); err != nil {
 		return err
 	}
 	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})

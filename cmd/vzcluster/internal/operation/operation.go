@@ -48,7 +48,7 @@ func operationCommand() *cli.Command {
 				Name: "stop", Usage: "stop a drain or consolidation", ArgsUsage: "ID",
 				Description: "Migrations in progress are completed. No new migration is started.",
 				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					op, err := cl.Stop(ctx, c.Args().First())
+					op, err := cl.StopOperation(ctx, c.Args().First())
 					if err != nil {
 						return err
 					}

@@ -14,7 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 )
 
-// archiveOf makes a tar archive: a name that ends in / is a directory, content that begins with -> a link.
+// archiveOf builds a tar archive. A name ending in / is a directory, and content starting with -> is a link.
 func archiveOf(t *testing.T, entries ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -106,7 +106,7 @@ func TestCopyOut(t *testing.T) {
 	if r := f.Run("cp", "web:/etc", "-"); r.Code != 0 || r.Stdout != string(archive) {
 		t.Errorf("as an archive: %+v", r)
 	}
-	// What a container sends does not get out of the directory.
+	// An archive from a container cannot escape the destination directory.
 	clitest.WriteFile(t, filepath.Join(dir, "victim"), "whole")
 	for _, evil := range [][]string{{"../victim", "broken"}, {"/victim", "broken"}, {"d", "->..", "d/victim", "broken"}, {"d", "->" + dir, "d/victim", "broken"}} {
 		archive = archiveOf(t, evil...)
@@ -123,7 +123,7 @@ func TestCopyOut(t *testing.T) {
 		}
 	}
 	archive, said = archiveOf(t, "a", "b"), "the disk is broken"
-	if r := f.Run("cp", "web:/a", dir); r.Code != 1 || !strings.Contains(r.Stderr, "not complete: the disk is broken") {
+	if r := f.Run("cp", "web:/a", dir); r.Code != 1 || !strings.Contains(r.Stderr, "incomplete: the disk is broken") {
 		t.Errorf("an error on the way: %+v", r)
 	}
 	whole := archiveOf(t, "copy/", "", "copy/hosts", strings.Repeat("two", 1000))

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// writeFiles writes what simulate reads into a directory of its own.
+// writeFiles writes simulate's input files to a temporary directory.
 func writeFiles(t *testing.T, texts map[string]string) func(name string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -60,7 +60,7 @@ func TestSimulateReportsUnplaced(t *testing.T) {
 	}
 }
 
-// What is wrong is named, the exit code is that of usage, and no file is written.
+// Invalid input is named in the error, exits with the usage code, and writes no file.
 func TestSimulateRefuses(t *testing.T) {
 	const head = "name,cpu_milli,memory_mib"
 	for name, c := range map[string]struct {
@@ -74,7 +74,7 @@ func TestSimulateRefuses(t *testing.T) {
 		"overflow":    {hostsCSV, head + "\na,1,99999999999999999999\n", "", nil, "C.csv:2: column memory_mib"},
 		"too early":   {hostsCSV, head + ",arrive_s,depart_s\na,1,1,9,8\n", "", nil, "C.csv:2: column depart_s"},
 		"host":        {hostsCSV, head + ",host\na,1,1,h9\n", "", nil, "C.csv:2: column host"},
-		"no room":     {hostsCSV, head + "\na,3000,1\nb,3000,1\n", "container,host\na,h1\nb,h1\n", []string{"--plan", "consolidate"}, "P.csv:3: column host"},
+		"no capacity": {hostsCSV, head + "\na,3000,1\nb,3000,1\n", "container,host\na,h1\nb,h1\n", []string{"--plan", "consolidate"}, "P.csv:3: column host"},
 		"container":   {hostsCSV, head + "\na,3000,1\n", "container,host\nx,h1\n", []string{"--plan", "consolidate"}, "P.csv:2: column container"},
 		"plan":        {hostsCSV, containersCSV, "", []string{"--plan", "dance"}, "dance"},
 		"policy":      {hostsCSV, containersCSV, "", []string{"--policy", "dance"}, "dance"},

@@ -81,7 +81,7 @@ func listTemplates(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 
 func removeTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
-	if err := cl.DropTemplate(ctx, name); err != nil {
+	if err := cl.DeleteTemplate(ctx, name); err != nil {
 		return err
 	}
 	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})

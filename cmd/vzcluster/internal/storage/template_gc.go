@@ -37,7 +37,7 @@ func collectTemplates(ctx context.Context, e *command.Env, c *cli.Context, cl *c
 	if err != nil {
 		return err
 	}
-	res, err := cl.Collect(ctx, api.CollectRequest{OlderMS: older.Milliseconds(), DryRun: c.Bool("dry-run")})
+	res, err := cl.TemplateGC(ctx, api.CollectRequest{OlderMS: older.Milliseconds(), DryRun: c.Bool("dry-run")})
 	if err != nil {
 		return err
 	}

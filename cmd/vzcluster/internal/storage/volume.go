@@ -61,7 +61,7 @@ automatically.`,
 }
 
 func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	v := api.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), Many: c.Bool("many")}
+	v := api.Volume{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), MultiWriter: c.Bool("many")}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
 		return command.Usagef(c, "--on and --shared require DIR; a volume without DIR is stored on its container's host")
 	}
@@ -75,7 +75,7 @@ func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		}
 		v.Size = size
 	}
-	made, err := cl.AddVolume(ctx, v)
+	made, err := cl.CreateVolume(ctx, v)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func releaseVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 
 func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
-	if err := cl.DropVolume(ctx, name); err != nil {
+	if err := cl.DeleteVolume(ctx, name); err != nil {
 		return err
 	}
 	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
@@ -127,7 +127,7 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 	v := view.View{Header: []string{"NAME", "DIRECTORY", "HOST", "CONTAINERS"}}
 	for _, vol := range vs {
 		dir, host := vol.Source, cmp.Or(vol.Host, "all")
-		if vol.Moves() {
+		if vol.Managed() {
 			dir, host = "migrates with its container", view.Dash(vol.Host)
 		}
 		if vol.LostWith != "" {
@@ -139,8 +139,8 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 				users = append(users, ct.Name)
 			}
 		}
-		if vol.Kept != (cluster.Keeper{}) {
-			users = append(users, vol.Kept.Container+" on removed host "+vol.Kept.Host)
+		if vol.StaleWriter != (cluster.StaleWriter{}) {
+			users = append(users, vol.StaleWriter.Container+" on removed host "+vol.StaleWriter.Host)
 		}
 		v.Names = append(v.Names, vol.Name)
 		v.Rows = append(v.Rows, []string{vol.Name, dir, host, view.Dash(strings.Join(users, ","))})

@@ -12,9 +12,9 @@ import (
 )
 
 func Containers(cs []api.Container) View {
-	list := make([]api.Listed, len(cs))
+	list := make([]api.ContainerSummary, len(cs))
 	for i, c := range cs {
-		list[i] = c.Listed()
+		list[i] = c.Summary()
 	}
 	v := List(list)
 	v.Header = append(v.Header, "GENERATION", "MAC", "UIDBASE", "RESTARTS", "FEATURES", "MIGRATABLE", "DETAIL")
@@ -28,7 +28,7 @@ func Containers(cs []api.Container) View {
 }
 
 // List returns the default table of containers.
-func List(list []api.Listed) View {
+func List(list []api.ContainerSummary) View {
 	v := View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "RAM", "CPUS", "TEMPLATE"}}
 	for _, c := range list {
 		v.Names = append(v.Names, c.Name)
@@ -40,7 +40,7 @@ func List(list []api.Listed) View {
 }
 
 // containerState returns the state and, during a migration, its stage.
-func containerState(c api.Listed) string {
+func containerState(c api.ContainerSummary) string {
 	if stage := lastStage(c.Progress); stage != "" {
 		return fmt.Sprintf("%s (%s)", c.State, stage)
 	}
@@ -50,7 +50,7 @@ func containerState(c api.Listed) string {
 // migratable returns "yes", "no: " with the reason, or "-" if unknown.
 func migratable(c api.Container) string {
 	switch {
-	case c.State != cluster.Running || c.Verdict == nil:
+	case c.State != cluster.Running || c.Preflight == nil:
 		return "-"
 	case c.Immovable() == "":
 		return "yes"
@@ -67,11 +67,11 @@ func blockers(c api.Container) string {
 		return "yes"
 	}
 	lines := []string{"no"}
-	for _, b := range c.Verdict.Blockers {
+	for _, b := range c.Preflight.Blockers {
 		lines = append(lines, b.String())
 	}
-	if c.Verdict.More > 0 {
-		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Verdict.More, c.Name))
+	if c.Preflight.More > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Preflight.More, c.Name))
 	}
 	return strings.Join(lines, "\n")
 }
@@ -89,7 +89,7 @@ func Container(c api.Container) View {
 		restarted = strconv.Itoa(c.Restarted)
 	}
 	return View{Names: []string{c.Name}, Text: Record(slices.Concat([]string{
-		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Listed()), "desired state", string(c.Desired), "detail", c.Detail,
+		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "replica", Replica(c.Replica), "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, limitPairs(c.Limits), []string{
@@ -110,7 +110,7 @@ func mounts(c api.Container) string {
 func features(c api.Container) string {
 	var lines []string
 	for _, f := range c.Features {
-		lines = append(lines, f+": "+cluster.Costs(f))
+		lines = append(lines, f+": "+cluster.FeatureWarning(f))
 	}
 	return strings.Join(lines, "\n")
 }

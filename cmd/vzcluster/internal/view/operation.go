@@ -49,10 +49,10 @@ func Skipped(op api.Operation) string {
 
 // maintenanceProgress returns the current host and stage of a rolling maintenance.
 func maintenanceProgress(o api.Operation) string {
-	if o.Round == nil {
+	if o.Maintenance == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s, %d of %s: %s", o.Round.Hosts[o.Round.Turn], o.Round.Turn+1, Count(len(o.Round.Hosts), "host"), o.Round.Stage)
+	return fmt.Sprintf("%s, %d of %s: %s", o.Maintenance.Hosts[o.Maintenance.CurrentHost], o.Maintenance.CurrentHost+1, Count(len(o.Maintenance.Hosts), "host"), o.Maintenance.Stage)
 }
 
 func Operations(ops []api.Operation) View {

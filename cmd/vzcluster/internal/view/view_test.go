@@ -29,19 +29,19 @@ func TestTruncation(t *testing.T) {
 	}
 }
 
-// Whether a container can be moved live is said before anyone tries.
+// The view shows whether a container can migrate live.
 func TestMigratable(t *testing.T) {
-	verdict := cluster.NewVerdict([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
+	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
 	for want, c := range map[string]api.Container{
-		"-":   {State: cluster.Stopped, Verdict: &verdict},
-		"yes": {State: cluster.Running, Verdict: &cluster.Verdict{}},
-		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {State: cluster.Running, Verdict: &verdict},
+		"-":   {State: cluster.Stopped, Preflight: &verdict},
+		"yes": {State: cluster.Running, Preflight: &cluster.PreflightResult{}},
+		"no: 12 dockerd (docker.service): it has a BPF program open; stop it": {State: cluster.Running, Preflight: &verdict},
 	} {
 		if got := migratable(c); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if got := blockers(api.Container{State: cluster.Running, Verdict: &verdict}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
+	if got := blockers(api.Container{State: cluster.Running, Preflight: &verdict}); strings.Count(got, "\n") != 2 || !strings.Contains(got, "/mnt") {
 		t.Errorf("show says %q", got)
 	}
 }

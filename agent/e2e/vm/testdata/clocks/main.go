@@ -1,4 +1,4 @@
-// Command clocks watches the clocks and timers of the kernel it runs on, and tells whoever asks what it saw:
+// Command clocks watches the clocks and timers of the kernel it runs on, and reports its observations on request:
 //
 //	clocks ADDR SECONDS
 //

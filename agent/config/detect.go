@@ -1,0 +1,162 @@
+package config
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+)
+
+// Resolve returns c with its empty fields detected from the machine: hostname, addresses, capacity and programs.
+func (c Config) Resolve() (Config, error) {
+	// Find the programs first: doctor checks them even if a later step fails.
+	c.Runtime.Runc = findProgram(c.Runtime.Runc, "runc")
+	c.Runtime.CRIU = findProgram(c.Runtime.CRIU, "criu", "../criu/quick/criu") // prefer our build, which forks faster
+	if c.Name == "" {
+		name, err := os.Hostname()
+		if err != nil {
+			return c, fmt.Errorf("failed to get the hostname; set name in the configuration: %w", err)
+		}
+		name, _, _ = strings.Cut(name, ".")
+		c.Name = strings.ToLower(name)
+	}
+	if c.Advertise == "" {
+		host, err := c.detectAddress()
+		if err != nil {
+			return c, err
+		}
+		_, port, _ := net.SplitHostPort(c.Listen)
+		c.Advertise = net.JoinHostPort(host, port)
+	}
+	if c.Gossip.Advertise == "" {
+		host, _, _ := net.SplitHostPort(c.Advertise)
+		_, port, _ := net.SplitHostPort(c.Gossip.Bind)
+		c.Gossip.Advertise = net.JoinHostPort(host, port)
+	}
+	if len(c.Network.DNS) == 0 {
+		c.Network.DNS = systemNameServers()
+	}
+	if err := c.resolveCapacity(); err != nil {
+		return c, err
+	}
+	return c, c.Validate()
+}
+
+// detectAddress returns the address that other hosts are most likely to reach.
+func (c Config) detectAddress() (string, error) {
+	if host, _, _ := net.SplitHostPort(c.Listen); host != "" {
+		if a, err := netip.ParseAddr(host); err == nil && !a.IsUnspecified() {
+			return host, nil
+		}
+	}
+	if p, err := netip.ParsePrefix(c.Network.Address); err == nil {
+		return p.Addr().String(), nil
+	}
+	names := []string{c.Network.Bridge, c.Network.Uplink}
+	if all, err := net.Interfaces(); err == nil {
+		for _, i := range all {
+			names = append(names, i.Name)
+		}
+	}
+	for _, name := range names {
+		if host := interfaceAddress(name); host != "" {
+			return host, nil
+		}
+	}
+	return "", fmt.Errorf("found no address that other hosts can reach; set advertise in the configuration")
+}
+
+func interfaceAddress(name string) string {
+	i, err := net.InterfaceByName(name)
+	if err != nil || i.Flags&net.FlagLoopback != 0 || i.Flags&net.FlagUp == 0 {
+		return ""
+	}
+	addrs, err := i.Addrs()
+	if err != nil {
+		return ""
+	}
+	for _, a := range addrs {
+		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
+			return n.IP.String()
+		}
+	}
+	return ""
+}
+
+// systemNameServers returns the name servers in /etc/resolv.conf.
+func systemNameServers() []string {
+	raw, err := os.ReadFile("/etc/resolv.conf")
+	if err != nil {
+		return nil
+	}
+	var out []string
+	for line := range strings.Lines(string(raw)) {
+		fields := strings.Fields(line)
+		if len(fields) < 2 || fields[0] != "nameserver" {
+			continue
+		}
+		if a, err := netip.ParseAddr(fields[1]); err == nil {
+			out = append(out, a.WithZone("").String())
+		}
+	}
+	return out
+}
+
+// findProgram returns configured if it is set. Otherwise it tries the extra paths and name in setupBin, then PATH.
+func findProgram(configured, name string, preferred ...string) string {
+	if configured != "" {
+		return configured
+	}
+	for _, installed := range append(preferred, name) {
+		if p := filepath.Join(setupBin, installed); isExecutable(p) {
+			return p
+		}
+	}
+	if p, err := exec.LookPath(name); err == nil {
+		return p
+	}
+	return name
+}
+
+func isExecutable(path string) bool {
+	st, err := os.Stat(path)
+	return err == nil && st.Mode().IsRegular() && st.Mode()&0o111 != 0
+}
+
+// resolveCapacity detects the CPU and RAM capacity if unset. storage.Capacity detects the disk capacity.
+func (c *Config) resolveCapacity() error {
+	if c.Capacity.CPUs == 0 {
+		c.Capacity.CPUs = float64(runtime.NumCPU())
+	}
+	if c.Capacity.RAM == 0 {
+		total, err := memTotal()
+		if err != nil {
+			return fmt.Errorf("failed to read the memory size; set capacity.ram: %w", err)
+		}
+		c.Capacity.RAM = Size(total - max(total/16, 256<<20))
+	}
+	return nil
+}
+
+func memTotal() (int64, error) {
+	f, err := os.Open("/proc/meminfo")
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	s := bufio.NewScanner(f)
+	for s.Scan() {
+		fields := strings.Fields(s.Text())
+		if len(fields) >= 2 && fields[0] == "MemTotal:" {
+			kib, err := strconv.ParseInt(fields[1], 10, 64)
+			return kib << 10, err
+		}
+	}
+	return 0, fmt.Errorf("no MemTotal in /proc/meminfo")
+}

@@ -1,0 +1,172 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A fake host stores container data in real directories. Saved memory is a file that describes the running container.
+
+func (e *fakeEngine) Unmount(int) error { return nil }
+
+func (e *fakeEngine) Freeze(context.Context, int) error {
+	e.set(func(e *fakeEngine) { e.frozen = true })
+	return nil
+}
+
+func (e *fakeEngine) Thaw(context.Context, runtime.Spec) error {
+	e.set(func(e *fakeEngine) { e.frozen = false })
+	return nil
+}
+
+func (e *fakeEngine) SaveMemory(_ context.Context, spec runtime.Spec, images string) error {
+	e.mu.Lock()
+	err := e.updateErr
+	e.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.Mkdir(images, 0o755), os.WriteFile(filepath.Join(images, "pages.img"), []byte(spec.Name), 0o600))
+}
+
+func (e *fakeEngine) ChangedFiles(context.Context, runtime.Spec, string) ([]string, error) {
+	return nil, nil
+}
+
+func (e *fakeEngine) ClearImages(_ context.Context, images string) error { return os.RemoveAll(images) }
+
+func (e *fakeEngine) Layer(id int) (string, error) {
+	dir := filepath.Join(e.dir, fmt.Sprint(id), "layer")
+	return dir, os.MkdirAll(dir, 0o755)
+}
+
+func (e *fakeEngine) WhileFrozen(_ context.Context, _ int, do func() error) error { return do() }
+
+// fakeCopy copies a directory that stands for an image.
+type fakeCopy struct{ from, to string }
+
+func (c fakeCopy) Pass(context.Context, bool) error {
+	return errors.Join(os.RemoveAll(c.to), os.CopyFS(c.to, os.DirFS(c.from)))
+}
+
+func (fakeCopy) Finish() error { return nil }
+func (fakeCopy) Close() error  { return nil }
+
+func (e *fakeEngine) CopyLayer(spec runtime.Spec, to string, _ bool) (runtime.LayerCopy, error) {
+	from, err := e.Layer(spec.ID)
+	return fakeCopy{from, to}, err
+}
+
+func (e *fakeEngine) ReadDisks(runtime.Spec, []string, bool) ([]runtime.Disk, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (e *fakeEngine) WriteNextLayer(context.Context, int, int64) (runtime.RawImage, error) {
+	return runtime.RawImage{}, errors.ErrUnsupported
+}
+
+func (e *fakeEngine) next(id int) string { return filepath.Join(e.dir, fmt.Sprint(id), "layer.new") }
+
+func (e *fakeEngine) NextImage(id int) (string, error) { return e.next(id), e.DropNextLayer(id) }
+
+func (e *fakeEngine) NextLayer(ctx context.Context, spec runtime.Spec, from string) (string, error) {
+	if from != "" {
+		return e.next(spec.ID), fakeCopy{from, e.next(spec.ID)}.Pass(ctx, true)
+	}
+	return e.next(spec.ID), errors.Join(os.RemoveAll(e.next(spec.ID)), os.MkdirAll(e.next(spec.ID), 0o755))
+}
+
+func (e *fakeEngine) DropNextLayer(id int) error { return os.RemoveAll(e.next(id)) }
+
+func (e *fakeEngine) ExchangeLayer(spec runtime.Spec) error {
+	id := spec.ID
+	layer, err := e.Layer(id)
+	if err != nil {
+		return err
+	}
+	return errors.Join(os.RemoveAll(layer), os.Rename(e.next(id), layer))
+}
+
+func (e *fakeEngine) VolumeSize(string) (int64, error) { return 1 << 20, nil }
+
+func (e *fakeEngine) Volumes() (names []string, err error) {
+	entries, err := os.ReadDir(filepath.Join(e.dir, "volumes"))
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		err = nil
+	}
+	return names, err
+}
+
+func (e *fakeEngine) DropVolume(name string) (func() error, error) {
+	return func() error { return nil }, os.RemoveAll(filepath.Join(e.dir, "volumes", name))
+}
+
+func (e *fakeEngine) SavedDir(id int) string { return filepath.Join(e.dir, fmt.Sprint(id), "saved") }
+
+func (e *fakeEngine) CreateSavedDir(id int) (string, error) {
+	return e.SavedDir(id), os.MkdirAll(e.SavedDir(id), 0o700)
+}
+
+func (e *fakeEngine) MemoryDir(id int) string { return filepath.Join(e.SavedDir(id), "memory") }
+
+// createData creates the layer and the volumes that are absent, as the real engine does when it mounts a root.
+func (e *fakeEngine) createData(spec runtime.Spec) error {
+	_, err := e.Layer(spec.ID)
+	for _, f := range spec.Mounts {
+		if f.IsLocalVolume() {
+			err = errors.Join(err, os.MkdirAll(filepath.Join(e.dir, "volumes", f.Source), 0o755))
+		}
+	}
+	return err
+}
+
+// receive creates what the target of a migration has before the commit.
+func (e *fakeEngine) receive(s *cluster.State, op *cluster.Operation) (err error) {
+	c := s.Container(op.Container)
+	records := []cluster.OwnerRecord{s.ContainerRecord(c)}
+	for _, source := range op.Volumes {
+		records = append(records, s.VolumeRecord(s.VolumeBySource(source)))
+	}
+	for _, r := range records {
+		r.Incoming = true
+		err = errors.Join(err, ownership.Store{Dir: e.dir}.Write(r))
+	}
+	return errors.Join(err, e.createData(runtime.Spec{ID: c.ID, Mounts: spec.Mounts(c)}))
+}
+
+func absent(path string) (string, error) {
+	if _, err := os.Stat(path); err != nil {
+		return path, nil
+	}
+	return "", nil
+}
+
+func (e *fakeEngine) MissingLayer(id int) (string, error) {
+	return absent(filepath.Join(e.dir, fmt.Sprint(id), "layer"))
+}
+
+func (e *fakeEngine) MissingVolume(name string) (string, error) {
+	return absent(filepath.Join(e.dir, "volumes", name))
+}
+
+func (e *fakeEngine) MoveOut(ctx context.Context, id int, to string) error {
+	if err := os.Rename(filepath.Join(e.dir, fmt.Sprint(id)), to); err != nil {
+		return err
+	}
+	return e.Destroy(ctx, id)
+}
+
+func (e *fakeEngine) MoveVolumeOut(name, to string) error {
+	return os.Rename(filepath.Join(e.dir, "volumes", name), to)
+}

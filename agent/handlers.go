@@ -1,0 +1,63 @@
+package agent
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// handleStatus serves the status until the host belongs to a cluster.
+func (a *Agent) handleStatus(*http.Request) (any, error) {
+	return api.Status{
+		Host: a.cfg.Name, Version: a.deps.Version,
+		Hosts: []api.Host{}, Containers: []api.Container{}, Operations: []api.Operation{},
+	}, nil
+}
+
+// handleShutdown suspends or stops the containers of this host before it shuts down.
+func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, error) {
+	n := a.node.Load()
+	if n == nil {
+		return api.ShutdownReply{}, nil
+	}
+	how := cmp.Or(req.How, a.cfg.Shutdown)
+	if how != config.ShutdownSuspend && how != config.ShutdownStop {
+		return nil, api.Errorf(api.CodeUsage, "use suspend or stop", "invalid shutdown action %q", how)
+	}
+	count, err := n.reconciler.Shutdown(r.Context(), how)
+	return api.ShutdownReply{Containers: count}, err
+}
+
+func (a *Agent) handleDoctor(r *http.Request) (any, error) {
+	findings := []api.Finding{}
+	if a.deps.Doctor != nil {
+		findings = append(findings, a.deps.Doctor(r.Context())...)
+	}
+	if n := a.node.Load(); n != nil {
+		findings = append(findings, cachedLayersFinding(n.migrator.Runner.CachedLayers()))
+	}
+	return findings, nil
+}
+
+// cachedLayersFinding reports the layers that this host caches of containers that migrated away.
+func cachedLayersFinding(kept []api.CachedLayer) api.Finding {
+	var total int64
+	names := make([]string, 0, len(kept))
+	for _, k := range kept {
+		total += k.Disk
+		names = append(names, strconv.Itoa(k.Container))
+	}
+	slices.Sort(names)
+	text := "none"
+	if len(kept) > 0 {
+		text = fmt.Sprintf("%s of %s", cluster.Bytes(total), strings.Join(names, ", "))
+	}
+	return api.Finding{Name: "cached layers", OK: true, Found: text}
+}

@@ -1,0 +1,155 @@
+// Package containers changes existing containers on the leader: their desired state, settings, snapshots, clones and
+// replicas. It commits the change and waits until the container's host has applied it.
+//
+// The one rule for callers: after a timeout the change is still committed, and the host applies it later.
+package containers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Controller changes containers. Its methods take a CTID or a name as ct, and return the resulting record.
+type Controller struct {
+	Store *store.Store
+	Peers *peer.Client
+	Log   *slog.Logger
+	// Trash makes destroy move a container to the trash.
+	Trash bool
+}
+
+// actions maps each action to the desired state that it sets.
+func actions() map[string]cluster.Desired {
+	return map[string]cluster.Desired{
+		"start": cluster.WantRunning, "restart": cluster.WantRunning, "resume": cluster.WantRunning,
+		"stop": cluster.WantStopped, "suspend": cluster.WantSuspended, "destroy": cluster.WantDestroyed,
+	}
+}
+
+// Act starts, stops, restarts, suspends, resumes or destroys a container and waits for the outcome.
+func (cc *Controller) Act(request context.Context, ct, action string, req api.ActionRequest) (*cluster.Container, error) {
+	want, known := actions()[action]
+	if !known {
+		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume or destroy", "unknown container action %q", action)
+	}
+	c, err := cc.Store.Find(ct)
+	if err != nil {
+		return nil, err
+	}
+	if req.Wait <= 0 {
+		req.Wait = rpc.DefaultWait
+	}
+	ctx, cancel := context.WithTimeout(request, req.Wait)
+	defer cancel()
+	if action == "destroy" && !req.Now && !c.InTrash() && !c.Waiting() && cc.Trash {
+		return cc.trash(ctx, c, req)
+	}
+	if err := cc.checkAction(ctx, c, action, req); err != nil {
+		return nil, err
+	}
+	restart := action == "restart" || want == cluster.WantRunning && c.State == cluster.Failed
+	now, err := store.CommitAs[*cluster.Container](request, cc.Store, cluster.SetDesired{
+		ID: c.ID, Desired: want, Restart: restart, GraceMS: req.Grace.Milliseconds(),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return cc.waitForDesired(ctx, now, want, restart, req.Force)
+}
+
+// checkAction rejects an action that cannot succeed or would discard a suspended container's memory without --force.
+func (cc *Controller) checkAction(ctx context.Context, c *cluster.Container, action string, req api.ActionRequest) error {
+	switch {
+	case c.State == cluster.Suspended && (action == "restart" || action == "stop" && !req.Force):
+		return api.Errorf(api.CodeRefused, fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'", c.Name, c.Name), "%s is suspended", c.Ref())
+	case c.State == cluster.Suspended && (action == "resume" || action == "start"):
+		return cc.checkRestore(ctx, c, "")
+	case action != "suspend" || c.Desired != cluster.WantRunning || c.State != cluster.Running:
+		return nil
+	}
+	return cc.checkCheckpoint(ctx, c, "suspended", req.Force)
+}
+
+// checkCheckpoint returns an error if the preflight check finds that c cannot be checkpointed. With force, exec
+// sessions are killed instead of blocking the checkpoint. how completes "cannot be ..." in errors.
+func (cc *Controller) checkCheckpoint(ctx context.Context, c *cluster.Container, how string, force bool) error {
+	if cc.Peers.Down(ctx, c.Host) {
+		return rpc.ErrHostDown(c.Host)
+	}
+	var v api.PreflightResult
+	if err := cc.Peers.Call(ctx, c.Host, api.RoutePeerPreflight.With(c.ID), nil, &v); err != nil {
+		return fmt.Errorf("failed to check whether %s can be %s: %w", c.Ref(), how, err)
+	}
+	for _, b := range v.Blockers {
+		if !force || !b.Session {
+			return api.Errorf(api.CodeRefused, b.Remedy, "%s cannot be %s: %s", c.Ref(), how, b.Who()+b.What)
+		}
+	}
+	if len(v.Blockers) == 0 {
+		return nil
+	}
+	return cc.Peers.Call(ctx, c.Host, api.RoutePeerKill.With(c.ID), nil, nil) // kills only the exec sessions
+}
+
+// checkRestore refuses a resume or a snapshot switch whose memory would exceed the container's limit.
+func (cc *Controller) checkRestore(ctx context.Context, c *cluster.Container, snapshot string) error {
+	if cc.Peers.Down(ctx, c.Host) {
+		return nil // the owner checks again before it restores
+	}
+	err := cc.Peers.Call(ctx, c.Host, api.RoutePeerRestorable.With(c.ID), peer.RestorableRequest{Snapshot: snapshot, RAM: int64(c.Limits.RAM)}, nil)
+	if api.CodeOf(err) != api.CodeRefused { // the owner may have just restarted; it checks again
+		return nil
+	}
+	return err
+}
+
+// waitForDesired waits until the container's host has brought it to the state want.
+func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container, want cluster.Desired, restart, force bool) (*cluster.Container, error) {
+	if now.Waiting() { // no host yet, so there is nothing to wait for
+		return now, nil
+	}
+	if cc.Peers.Down(ctx, now.Host) {
+		return nil, rpc.ErrHostDown(now.Host)
+	}
+	if force && (want == cluster.WantStopped || want == cluster.WantDestroyed) {
+		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerKill.With(now.ID), nil, nil); err != nil && !errors.Is(err, peer.ErrDial) {
+			return nil, fmt.Errorf("failed to kill %s: %w", now.Ref(), err)
+		}
+	}
+	if restart {
+		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerSync.With(now.ID), peer.SyncRequest{Epoch: now.Epoch}, nil); errors.Is(err, peer.ErrDial) {
+			return nil, rpc.ErrHostDown(now.Host)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	last, err := cc.Wait(ctx, now.ID, Reached(want))
+	if err != nil {
+		return nil, err
+	}
+	if last == nil {
+		last = now
+	}
+	return last, nil
+}
+
+// trash stops a container and moves it to the trash.
+func (cc *Controller) trash(ctx context.Context, c *cluster.Container, req api.ActionRequest) (*cluster.Container, error) {
+	now, err := store.CommitAs[*cluster.Container](ctx, cc.Store, cluster.TrashContainer{ID: c.ID, At: time.Now().UTC()})
+	if err != nil {
+		return nil, err
+	}
+	if now.Desired == cluster.WantSuspended {
+		return now, nil
+	}
+	return cc.waitForDesired(ctx, now, cluster.WantStopped, false, req.Force)
+}

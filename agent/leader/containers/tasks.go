@@ -1,0 +1,152 @@
+package containers
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// defaultTaskWait is the default timeout for a task. It is long because a task may copy a lot of data.
+const defaultTaskWait = 10 * time.Minute
+
+// Snapshot creates a snapshot of a container. The default name is the current UTC time.
+func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotRequest) (*cluster.Container, error) {
+	c, err := cc.Store.Find(ct)
+	if err != nil {
+		return nil, err
+	}
+	if req.Name == "" {
+		req.Name = time.Now().UTC().Format("20060102-150405")
+	}
+	if req.Memory && c.State == cluster.Running {
+		if err := cc.checkCheckpoint(ctx, c, "snapshotted with its memory", false); err != nil {
+			return nil, err
+		}
+	}
+	task := cluster.Task{Snapshot: req.Name, Text: req.Text, Memory: req.Memory}
+	return cc.runTask(ctx, c, cluster.OpSnapshot, task, cluster.BeginTask{}, req.Wait)
+}
+
+// Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.
+func (cc *Controller) Switch(ctx context.Context, ct, name string, req api.SwitchRequest) (*cluster.Container, error) {
+	c, err := cc.Store.Find(ct)
+	if err != nil {
+		return nil, err
+	}
+	if snap := c.Snapshot(name); snap != nil && snap.Memory && !req.DiscardMemory {
+		if err := cc.checkRestore(ctx, c, snap.Name); err != nil {
+			return nil, err
+		}
+	}
+	task := cluster.Task{Snapshot: name, DiscardMemory: req.DiscardMemory}
+	return cc.runTask(ctx, c, cluster.OpSwitch, task, cluster.BeginTask{}, req.Wait)
+}
+
+// DeleteSnapshot deletes a snapshot.
+func (cc *Controller) DeleteSnapshot(ctx context.Context, ct, name string) (*cluster.Container, error) {
+	c, err := cc.Store.Find(ct)
+	if err != nil {
+		return nil, err
+	}
+	return cc.runTask(ctx, c, cluster.OpDropSnapshot, cluster.Task{Snapshot: name}, cluster.BeginTask{}, 0)
+}
+
+// Clone creates a copy of a container on the same host and returns the copy.
+func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest) (*cluster.Container, error) {
+	c, err := cc.Store.Find(ct)
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := cloneMounts(cc.Store.State(), c, req)
+	if err != nil {
+		return nil, err
+	}
+	as := cluster.Container{
+		ID: req.ID, Name: req.Name, Hostname: req.Hostname, Limits: c.Limits, Rules: c.Rules, Mounts: mounts, Features: c.Features, Network: c.Network, NameServers: c.NameServers, SearchDomains: c.SearchDomains, Labels: map[string]string{}, Text: c.Text,
+		Desired: cluster.WantStopped, Created: time.Now().UTC(), Placement: "a clone of " + c.Ref() + ", on the same host",
+	}
+	maps.Copy(as.Labels, c.Labels)
+	maps.Copy(as.Labels, req.Labels)
+	if req.Start {
+		as.Desired = cluster.WantRunning
+	}
+	return cc.runTask(ctx, c, cluster.OpClone, cluster.Task{Snapshot: req.Snapshot}, cluster.BeginTask{Clone: as, IP: req.IP}, req.Wait)
+}
+
+// cloneMounts returns the mounts of old with the changes in req applied.
+func cloneMounts(s *cluster.State, old *cluster.Container, req api.CloneRequest) (mounts []cluster.Mount, err error) {
+	for _, path := range req.MountDel {
+		if !slices.ContainsFunc(old.Mounts, func(m cluster.Mount) bool { return m.Path == path }) {
+			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Name+"' lists its mounts", "%s has no directory mounted on %q", old.Ref(), path)
+		}
+	}
+	for _, m := range old.Mounts {
+		if slices.Contains(req.MountDel, m.Path) || slices.ContainsFunc(req.MountAdd, func(o cluster.Mount) bool { return o.Path == m.Path }) {
+			continue
+		}
+		if v := s.Volume(m.Volume); v != nil && !v.MultiWriter && !m.ReadOnly {
+			return nil, api.Errorf(api.CodeConflict, "clone it with --volume "+v.Name+":"+m.Path+":ro, with another volume, or without any: --unbind "+m.Path,
+				"%s writes to volume %s, which allows only one writer", old.Ref(), v.Name)
+		}
+		mounts = append(mounts, m)
+	}
+	return append(mounts, req.MountAdd...), nil
+}
+
+// Reinstall resets a container's files to a template, except for the paths in req.Keep.
+func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.ReinstallRequest) (*cluster.Container, error) {
+	c, err := cc.Store.Find(ct)
+	if err != nil {
+		return nil, err
+	}
+	task := cluster.Task{Template: req.Template, Keep: req.Keep}
+	for i, p := range task.Keep {
+		task.Keep[i] = strings.TrimSuffix(p, "/")
+	}
+	return cc.runTask(ctx, c, cluster.OpReinstall, task, cluster.BeginTask{}, req.Wait)
+}
+
+// runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
+func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin cluster.BeginTask, wait time.Duration) (*cluster.Container, error) {
+	if cc.Peers.Down(ctx, c.Host) {
+		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
+	}
+	begin.Operation = cluster.Operation{
+		ID: store.NewID(), Kind: kind, Container: c.ID, Generation: c.Generation, From: c.Host, Task: &task, Started: time.Now().UTC(),
+	}
+	op, err := store.CommitAs[*cluster.Operation](ctx, cc.Store, begin)
+	if err != nil {
+		return nil, err
+	}
+	if wait <= 0 {
+		wait = defaultTaskWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	ended, err := cc.Store.WaitOperation(ctx, op.ID)
+	switch {
+	case err != nil:
+		return nil, api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'", "the %s of %s has not finished yet", kind, c.Ref())
+	case ended.Status == cluster.OpFailed:
+		return nil, api.Errorf(api.CodeFailed, "nothing was changed", "the %s of %s failed: %s", kind, c.Ref(), ended.Error)
+	}
+	id := c.ID
+	if kind == cluster.OpClone {
+		id = op.Task.Clone
+	}
+	now := cc.Store.State().Container(id)
+	if now == nil {
+		return nil, rpc.NotFound("container", c.Name, "vzcluster ls")
+	}
+	if now, err = cc.Wait(ctx, id, Reached(now.Desired)); err != nil {
+		return nil, err
+	}
+	return now, nil
+}

@@ -1,0 +1,67 @@
+package containers
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Condition reports whether a wait for a container is over. c is nil if the container no longer exists.
+type Condition func(c *cluster.Container) (done bool, err error)
+
+// Reached returns a Condition that holds once the container is in the state want. The Condition returns an error if the
+// container fails or another state is requested.
+func Reached(want cluster.Desired) Condition {
+	return func(c *cluster.Container) (bool, error) {
+		if want == cluster.WantDestroyed {
+			return c == nil, nil
+		}
+		if c == nil {
+			return true, fmt.Errorf("the container was destroyed during the request: %w", cluster.ErrNotFound)
+		}
+		switch {
+		case want == cluster.WantSuspended && c.Desired == cluster.WantRunning && c.Detail != "":
+			return true, api.Errorf(api.CodeFailed, "it is still running", "failed to suspend %s: %s", c.Ref(), strings.TrimPrefix(c.Detail, peer.NotSuspended))
+		case c.Desired != want:
+			return true, api.Errorf(api.CodeConflict, "", "another request changed the desired state of %s to %s", c.Ref(), c.Desired)
+		case want == cluster.WantStopped:
+			return c.State == cluster.Stopped, nil
+		case want == cluster.WantSuspended && c.State == cluster.Stopped:
+			return true, api.Errorf(api.CodeFailed, "run 'vzcluster start "+c.Name+"' to start it", "%s exited before it could be suspended", c.Ref())
+		case want == cluster.WantSuspended && c.State != cluster.Failed:
+			return c.State == cluster.Suspended, nil
+		case c.State == cluster.Failed:
+			return true, api.Errorf(api.CodeFailed, "", "%s has failed: %s", c.Ref(), c.Detail)
+		}
+		return c.State == cluster.Running, nil
+	}
+}
+
+// Wait blocks until done holds, ctx is done or the container's host is down. It returns the last record it saw.
+func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluster.Container, error) {
+	for {
+		changed, seen := cc.Store.Changed(), cc.Peers.Gossip.Changed()
+		c := cc.Store.State().Container(id)
+		if ok, err := done(c); ok || err != nil {
+			return c, err
+		}
+		if c != nil && cc.Peers.Down(ctx, c.Host) {
+			return c, rpc.ErrHostDown(c.Host)
+		}
+		select {
+		case <-changed:
+		case <-seen:
+		case <-ctx.Done():
+			what := fmt.Sprintf("container %d does not exist yet", id)
+			if c != nil {
+				what = fmt.Sprintf("%s on %s is still %s", c.Ref(), c.Host, c.State)
+			}
+			return c, api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster ls'", "%s", what)
+		}
+	}
+}

@@ -1,0 +1,204 @@
+// Package migrations starts and aborts migrations on the leader. It chooses the target and the mode, and asks both
+// hosts what blocks a migration. The hosts run the migration themselves; see package migrator.
+//
+// The one rule for callers: a migration starts as a committed record, so Migrate and Begin return before it has run.
+package migrations
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Controller starts and aborts migrations.
+type Controller struct {
+	Store     *store.Store
+	Peers     *peer.Client
+	Placement *placement.Service
+}
+
+// resolve validates a request and returns its container and target.
+func (mc *Controller) resolve(ct string, req api.MigrateRequest) (c *cluster.Container, to string, err error) {
+	if req.Mode != "" && !slices.Contains(api.Modes(), req.Mode) {
+		return nil, "", api.Errorf(api.CodeUsage, "", "invalid migration mode %q; use one of %s", req.Mode, strings.Join(api.Modes(), ", "))
+	}
+	if req.MaxDowntimeMS < 0 {
+		return nil, "", api.Errorf(api.CodeUsage, "", "invalid maximum downtime %d ms: must be at least 1 ms", req.MaxDowntimeMS)
+	}
+	c, err = mc.Store.Find(ct)
+	if err != nil {
+		return nil, "", err
+	}
+	if c.Waiting() {
+		return nil, "", rpc.ErrNotPlaced(c)
+	}
+	to, err = mc.chooseTarget(c, req.To)
+	return c, to, err
+}
+
+// Check reports what would block the migration of the container with the CTID or name ct.
+func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateRequest) (api.PreflightResult, error) {
+	c, to, err := mc.resolve(ct, req)
+	if err != nil {
+		return api.PreflightResult{}, err
+	}
+	mode := cluster.ModeOffline
+	if c.State == cluster.Running && req.Mode != cluster.ModeOffline && req.Mode != cluster.ModeNearLive {
+		mode = cluster.ModeLive
+		if req.Mode == cluster.ModePostCopy {
+			mode = req.Mode
+		}
+	}
+	return mc.check(ctx, c, to, mode)
+}
+
+// Migrate starts the migration of the container with the CTID or name ct, unless something blocks it.
+func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateRequest) (*cluster.Operation, error) {
+	c, to, err := mc.resolve(ct, req)
+	if err != nil {
+		return nil, err
+	}
+	if mc.Peers.Down(ctx, c.Host) {
+		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
+	}
+	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed || c.State == cluster.Pending && c.Desired == cluster.WantStopped
+	if c.State != cluster.Running && !inactive {
+		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(), c.State)
+	}
+	if req.Mode, err = mc.chooseMode(ctx, c, to, req, inactive); err != nil {
+		return nil, err
+	}
+	if err := mc.refuseBlocked(ctx, c, to, req); err != nil {
+		return nil, err
+	}
+	if inactive {
+		req.MaxDowntimeMS = 0 // a container that is not running has no downtime
+	}
+	return mc.Begin(ctx, c, cluster.Operation{ID: store.NewID(), To: to, Mode: req.Mode, Force: req.Force, MaxDowntimeMS: req.MaxDowntimeMS})
+}
+
+// chooseTarget validates the requested target, or asks the scheduler for one if want is empty.
+func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, error) {
+	if want == c.Host {
+		return "", api.Errorf(api.CodeConflict, "name another host, or omit the target", "%s is already on %s", c.Ref(), want)
+	}
+	if want != "" && mc.Store.State().Host(want) == nil {
+		return "", rpc.NotFound("host", want, "vzcluster host ls")
+	}
+	d := scheduler.Place(mc.Placement.Snapshot(c.Digest), scheduler.Request{
+		ID: c.ID, Need: mc.Store.State().NeedElsewhere(c), Rules: c.Rules, Template: c.Digest, Pin: want, Exclude: c.Host,
+	})
+	if d.Host == "" {
+		return "", api.Errorf(api.CodeNoFit, "", "%s", d.Why)
+	}
+	return d.Host, nil
+}
+
+// chooseMode returns the requested mode, or live by default. Only mode auto falls back to restarting the container.
+func (mc *Controller) chooseMode(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest, inactive bool) (string, error) {
+	mode := req.Mode
+	switch {
+	case inactive:
+		return cluster.ModeOffline, nil
+	case req.LeaderChoosesMode() && req.MaxDowntimeMS > 0: // only live modes can limit the downtime
+		return mc.modeForDowntime(ctx, c, to, req)
+	case mode == "":
+		mode = cluster.ModeLive
+	case mode == api.ModeAuto:
+		mode = cluster.ModeLive
+		v, err := mc.check(ctx, c, to, mode)
+		if err != nil {
+			return "", err
+		}
+		if len(remainingBlockers(v, req)) > 0 {
+			mode = cluster.ModeNearLive
+		}
+	}
+	if !cluster.IsLiveMode(mode) && req.MaxDowntimeMS > 0 {
+		return "", api.Errorf(api.CodeRefused, "", "cannot limit the downtime of %s in mode %s: the container is restarted, and its startup time is unknown", c.Ref(), mode)
+	}
+	return mode, nil
+}
+
+// modeForDowntime returns post-copy if the settings allow it, nothing blocks it, and the downtime predicted from the
+// last migration and the current memory use exceeds the limit. Otherwise it returns live.
+func (mc *Controller) modeForDowntime(ctx context.Context, c *cluster.Container, to string, req api.MigrateRequest) (string, error) {
+	s := mc.Store.State()
+	if !s.Automation().PostCopy {
+		return cluster.ModeLive, nil
+	}
+	v, err := mc.check(ctx, c, to, cluster.ModePostCopy)
+	if err != nil || len(remainingBlockers(v, req)) > 0 || scheduler.PredictDowntime(s.LastMove(c.ID), v.RAM) <= float64(req.MaxDowntimeMS) {
+		return cluster.ModeLive, err
+	}
+	return cluster.ModePostCopy, nil
+}
+
+// suspended reports whether c is suspended and is not about to resume.
+func suspended(c *cluster.Container) bool {
+	return c.State == cluster.Suspended && c.Desired == cluster.WantSuspended
+}
+
+// Begin commits a migration of ct, which the agents of both hosts then run. The caller sets op.ID, op.To and op.Mode.
+func (mc *Controller) Begin(ctx context.Context, ct *cluster.Container, op cluster.Operation) (*cluster.Operation, error) {
+	op.Kind, op.Started = cluster.OpMigrate, time.Now().UTC()
+	op.Container, op.Generation, op.From = ct.ID, ct.Generation, ct.Host
+	s := mc.Store.State()
+	if err := placement.CheckCores(s, op.To, s.NeedElsewhere(ct).Cores); err != nil {
+		return nil, err
+	}
+	return store.CommitAs[*cluster.Operation](ctx, mc.Store, cluster.BeginMigration{Operation: op})
+}
+
+// AbortOnHost aborts the running migrations from and to a host that is down.
+func (mc *Controller) AbortOnHost(ctx context.Context, host string) error {
+	for _, op := range mc.Store.State().Operations() {
+		if op.Kind != cluster.OpMigrate || op.Status != cluster.OpRunning || op.From != host && op.To != host {
+			continue
+		}
+		_, err := mc.Store.Commit(ctx, cluster.AbortMigration{Operation: op.ID, Reason: "host " + host + " went down", At: time.Now().UTC()})
+		if err != nil && !errors.Is(err, cluster.ErrStale) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Progress fetches the progress of a migration from its source. It returns nil if none is available.
+func (mc *Controller) Progress(ctx context.Context, op *cluster.Operation) *cluster.Progress {
+	if op == nil || op.Kind != cluster.OpMigrate || op.From == "" || !mc.Peers.Alive(op.From) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.QueryTimeout)
+	defer cancel()
+	var p cluster.Progress
+	err := mc.Peers.Call(ctx, op.From, api.RoutePeerProgress.With(op.ID), nil, &p)
+	if err != nil || len(p.Stages) == 0 {
+		return nil
+	}
+	return &p
+}
+
+// AbortOnDeadHosts aborts the migrations of the hosts for which dead is true. No other host would, and plans wait for
+// them. A committed migration rolls forward when its target returns.
+func (mc *Controller) AbortOnDeadHosts(ctx context.Context, dead func(host string) bool) error {
+	for _, h := range mc.Store.State().Hosts() {
+		if !dead(h.Name) {
+			continue
+		}
+		if err := mc.AbortOnHost(ctx, h.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

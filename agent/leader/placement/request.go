@@ -1,0 +1,206 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// newRecord returns the fields that all containers of a request share.
+func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
+	c := cluster.Container{
+		Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
+		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features,
+		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, BootOrder: req.BootOrder, Text: req.Text,
+	}
+	if req.Network != cluster.DefaultNetwork {
+		c.Network = req.Network
+	}
+	if slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !m.Shared && m.Volume == "" }) && c.Rules.Pinned == "" {
+		c.Rules.Pinned = req.Host // the mounted directory exists only on that host
+	}
+	if req.Start {
+		c.Desired = cluster.WantRunning
+	}
+	return c
+}
+
+// Create creates all containers of reqs, or none. If waits is set, containers that fit nowhere wait for capacity. If a
+// template is replaced concurrently, Create retries once with the new one.
+func (ps *Service) Create(waits bool, reqs ...api.CreateRequest) ([]cluster.Created, error) {
+	for again := false; ; again = true {
+		o := &createRequest{waits: waits}
+		for _, req := range reqs {
+			if err := CheckDiskSize("--disk", req.Limits.Disk); err != nil {
+				return nil, err
+			}
+			if err := ps.addContainers(o, req); err != nil {
+				return nil, err
+			}
+		}
+		err := ps.placeAndCommit(o)
+		gone := func(c cluster.Container) bool { return ps.Store.State().TemplateByDigest(c.Digest) == nil }
+		if err == nil || again || !slices.ContainsFunc(o.specs, gone) {
+			return o.created, err
+		}
+	}
+}
+
+// addContainers validates req and adds its containers to o.
+func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error {
+	t := ps.Store.State().Template(req.Template)
+	if t == nil {
+		return rpc.NotFound("template", req.Template, "vzcluster template ls")
+	}
+	if req.Host != "" && ps.Store.State().Host(req.Host) == nil {
+		return rpc.NotFound("host", req.Host, "vzcluster host ls")
+	}
+	n := max(req.Count, 1)
+	if req.Count < 0 || len(o.items)+n > api.MaxCreate {
+		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n, api.MaxCreate)
+	}
+	if n > 1 && (req.ID != 0 || req.Hostname != "" || req.IP != "" && req.IP != "auto" && req.IP != "none") {
+		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
+	}
+	want := newRecord(req, t)
+	if err := ps.Store.State().MountVolumes(&want); err != nil {
+		return err
+	}
+	spec := o.specIndex(want)
+	for i := range n {
+		item := cluster.NewContainer{Spec: spec, ID: req.ID, Name: req.Name, Hostname: req.Hostname, IP: req.IP, Host: cmp.Or(req.Host, ps.Store.State().VolumesAt(&want))}
+		if n > 1 && req.Name != "" {
+			item.Name = fmt.Sprintf("%s-%d", req.Name, i+1)
+		}
+		o.items = append(o.items, item)
+	}
+	return nil
+}
+
+// dryRun returns the error that creating the container on host would cause.
+func (ps *Service) dryRun(req api.CreateRequest, host string) error {
+	s := ps.Store.State()
+	if req.Template == "" { // use any template
+		for _, t := range s.Templates() {
+			req.Template = t.Name
+		}
+	}
+	if host == "" || req.Template == "" {
+		return nil
+	}
+	c := newRecord(req, s.Template(req.Template))
+	c.ID, c.Name, c.Hostname, c.Host = req.ID, req.Name, req.Hostname, host
+	_, _, err := s.Apply(cluster.CreateContainer{Container: c, IP: req.IP})
+	return err
+}
+
+// createRequest is a set of containers that are created atomically, in one log entry. Requests that arrive during a
+// commit form the next batch.
+type createRequest struct {
+	specs []cluster.Container
+	items []cluster.NewContainer // Host is set only if the user chose one
+	waits bool                   // containers that fit nowhere wait for capacity
+
+	placed     []cluster.NewContainer // items with their chosen hosts
+	taken      []scheduler.Placement  // capacity taken per item; no host if the item waits
+	created    []cluster.Created
+	err        error
+	noCapacity bool // failed for lack of capacity
+	done       bool
+}
+
+// specIndex returns the index of spec in o.specs, adding it if needed. Sharing specs keeps the log entry small.
+func (o *createRequest) specIndex(spec cluster.Container) int {
+	for i := len(o.specs) - 1; i >= max(0, len(o.specs)-specSearchDepth); i-- {
+		if reflect.DeepEqual(o.specs[i], spec) {
+			return i
+		}
+	}
+	o.specs = append(o.specs, spec)
+	return len(o.specs) - 1
+}
+
+// fitsAfterPreemption reports whether preemption would make the whole request fit. An item with a requested host must
+// fit without it, because a waiting container does not remember that host.
+func (o *createRequest) fitsAfterPreemption(placer *scheduler.Preempter) bool {
+	for _, item := range o.items {
+		c := &o.specs[item.Spec]
+		if d := placer.Place(requestFor(c, item.Host)); d.Host != "" {
+			placer.Put(d)
+		} else if item.Host != "" || !mayPreempt(c) || placer.Preempt(requestFor(c, "")).Host == "" {
+			return false
+		}
+	}
+	return true
+}
+
+// specSearchDepth is the number of recent specs that specIndex compares.
+const specSearchDepth = 16
+
+func (o *createRequest) fail(err error) { o.err, o.done = err, true }
+
+// place chooses a host for each container. fresh returns a scratch model for trying preemptions, and the last argument
+// returns the hint for a lack of capacity.
+func (o *createRequest) place(placer *scheduler.Placer, fresh func() *scheduler.Preempter, hint func(why string) string) {
+	o.placed, o.taken = slices.Clone(o.items), nil
+	for i := range o.placed {
+		item := &o.placed[i]
+		d := placer.Place(requestFor(&o.specs[item.Spec], item.Host))
+		item.Host, item.Why, item.Waits = d.Host, d.Why, d.Host == ""
+		switch {
+		case d.Host != "":
+			placer.Put(d)
+		case !o.waits && o.fitsAfterPreemption(fresh()):
+			o.waits = true // wait for the preemption
+		case !o.waits:
+			o.release(placer)
+			o.noCapacity = true
+			why := d.Why
+			if len(o.items) > 1 {
+				why = fmt.Sprintf("only %d of %d containers fit, so none was created: %s", i, len(o.items), d.Why)
+			}
+			o.fail(api.Errorf(api.CodeNoFit, hint(why), "%s", why))
+			return
+		}
+		o.taken = append(o.taken, d)
+	}
+}
+
+// release returns the request's capacity to the placer.
+func (o *createRequest) release(placer *scheduler.Placer) {
+	for _, t := range slices.Backward(o.taken) {
+		if t.Host != "" {
+			placer.Take(t)
+		}
+	}
+	o.taken = nil
+}
+
+// confirm confirms the placements if the containers were created, and releases them otherwise.
+func (o *createRequest) confirm(placer *scheduler.Placer) {
+	if o.created == nil {
+		o.release(placer)
+		return
+	}
+	for i, t := range o.taken {
+		if t.Host != "" {
+			placer.Confirm(t, o.created[i].Container.ID)
+		}
+	}
+	o.taken = nil
+}
+
+// CheckDiskSize rejects a size in bytes that is too small for a disk image. The error names the subject given in of.
+func CheckDiskSize(of string, size int64) error {
+	if size > 0 && size < runtime.MinDisk {
+		return api.Errorf(api.CodeUsage, "use at least "+cluster.Bytes(runtime.MinDisk), "%s is too small for %s", cluster.Bytes(size), of)
+	}
+	return nil
+}

@@ -1,0 +1,24 @@
+package placement
+
+import (
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestEqualContainersShareASpecification(t *testing.T) {
+	var req createRequest
+	for i := range 40 {
+		c := cluster.Container{Limits: cluster.Limits{RAM: int64(16+i%3) << 20}, Labels: map[string]string{"app": "web"}}
+		if got := req.specIndex(c); got != i%3 {
+			t.Errorf("container %d has specification %d, want %d", i, got, i%3)
+		}
+	}
+}
+
+func TestFirstPreemptionIsNotDelayed(t *testing.T) {
+	s := cluster.NewState()
+	if at := nextPreemption(s, &cluster.Container{ID: 101}); !at.IsZero() {
+		t.Errorf("nothing was tried, and yet it may be tried after %s", at)
+	}
+}

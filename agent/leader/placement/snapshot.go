@@ -1,0 +1,166 @@
+// Package placement decides on the leader where new containers run. It creates containers in batches, places those
+// that wait for capacity, and starts preemptions. The choice of a host itself is made by package scheduler.
+//
+// The one rule for callers: assign a host to a new or waiting container only through Service, which serializes them.
+package placement
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Service places containers. It is safe for concurrent use.
+type Service struct {
+	Context context.Context // of the agent
+	Store   *store.Store
+	Peers   *peer.Client
+	Log     *slog.Logger
+	Usage   UsageCache
+
+	queueMu sync.Mutex
+	queue   []*createRequest // requests that wait for mu
+
+	mu           sync.Mutex // held from a decision to its commit, so that the next decision sees it
+	cache        placerCache
+	noPreemption map[int]time.Time // by CTID: when the last search for a preemption failed
+
+	lastRefusal atomic.Pointer[time.Time]
+}
+
+// RefusedWithin reports whether a creation failed for lack of capacity within the last d.
+func (ps *Service) RefusedWithin(d time.Duration) bool {
+	last := ps.lastRefusal.Load()
+	return last != nil && time.Since(*last) < d
+}
+
+// Exclusive calls do while no other placement is between its decision and its commit.
+func (ps *Service) Exclusive(do func() error) error {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return do()
+}
+
+// Snapshot returns the scheduler's view of the cluster. digest names the template to be placed and may be empty.
+func (ps *Service) Snapshot(digest string) scheduler.Snapshot {
+	return ps.snapshotOf(ps.Store.State(), digest)
+}
+
+func (ps *Service) snapshotOf(s *cluster.State, digest string) scheduler.Snapshot {
+	a := s.Automation().WithDefaults()
+	snap := scheduler.Snapshot{Policy: s.Policy(), Now: time.Now(), LastMoves: map[int]*cluster.MoveResult{}, MinGain: float64(a.MinGain)}
+	t := s.TemplateByDigest(digest)
+	snap.Hosts, snap.Uses = ps.hostViews(s), map[int]scheduler.Use{}
+	used := map[string]int64{} // not the cached sums: plans compare these with snap.Uses
+	ps.Usage.each(s, func(c *cluster.Container, use scheduler.Use) {
+		snap.Uses[c.ID] = use
+		used[c.Host] += use.Mean
+	})
+	for i, v := range snap.Hosts {
+		snap.Hosts[i].HasTemplate = t != nil && slices.Contains(t.Hosts, v.Name)
+		snap.Hosts[i].Use = used[v.Name]
+	}
+	for _, c := range s.Containers() {
+		snap.Containers = append(snap.Containers, *c)
+		if last := s.LastMove(c.ID); last != nil {
+			snap.LastMoves[c.ID] = last
+		}
+	}
+	return snap
+}
+
+// hostViews returns the scheduler's view of the hosts.
+func (ps *Service) hostViews(s *cluster.State) (views []scheduler.HostView) {
+	reserved, used := reservedCapacity(s), ps.Usage.CPUByHost(s)
+	for _, h := range s.Hosts() {
+		views = append(views, scheduler.HostView{
+			Name: h.Name, State: h.State, Labels: h.Labels, Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
+			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
+		})
+	}
+	return views
+}
+
+// placerCache keeps a placer between placements and updates it incrementally, so that the cost of a placement does not
+// grow with the number of containers. Service.mu guards it.
+type placerCache struct {
+	placer *scheduler.Placer
+	at     *cluster.State // state of the last update; the placer tracks later placements itself
+}
+
+// update passes the changed containers to the placer. It returns false if the changes are not known.
+func (k *placerCache) update(s *cluster.State) bool {
+	ids, known := s.ChangedSince(k.at)
+	for _, id := range ids {
+		k.placer.Set(id, s.Container(id))
+	}
+	return known
+}
+
+// placer returns the up-to-date cached placer. The given hosts count as down. The caller must hold ps.mu.
+func (ps *Service) placer(unreachable ...string) *scheduler.Placer {
+	s := ps.Store.State()
+	hosts := ps.hostViews(s)
+	for i, h := range hosts {
+		hosts[i].Alive = h.Alive && !slices.Contains(unreachable, h.Name)
+	}
+	k := &ps.cache
+	if k.placer == nil || !k.update(s) || !k.placer.Refresh(hosts, s.Policy()) {
+		snap := ps.snapshotOf(s, "")
+		snap.Hosts = hosts
+		k.placer = scheduler.NewPlacer(snap)
+	}
+	k.at = s
+	return k.placer
+}
+
+func requestFor(c *cluster.Container, pin string) scheduler.Request {
+	return scheduler.Request{Need: c.Need(), Rules: c.Rules, Template: c.Digest, Pin: pin}
+}
+
+// CheckCores rejects a container that needs more cores than host has, regardless of overcommit. need is in thousandths
+// of a core. Call it before a commit, because only the scheduler checks this and State.Apply does not.
+func CheckCores(s *cluster.State, host string, need int64) error {
+	h := s.Host(host)
+	if h == nil {
+		return nil // the container is waiting, or Apply reports the unknown host
+	}
+	if why := s.Policy().Offer(h).Positive().Lacks(cluster.Resources{Cores: need}); why != "" {
+		return cluster.Refuse(cluster.ErrNoFit, "host %q cannot give one container that many %s; request fewer or choose another host", host, why)
+	}
+	return nil
+}
+
+// Explain returns where Create would place a container and why, or the error that Create would return.
+func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
+	digest := ""
+	if req.Template != "" {
+		t := ps.Store.State().Template(req.Template)
+		if t == nil {
+			return api.PlaceReply{}, rpc.NotFound("template", req.Template, "vzcluster template ls")
+		}
+		digest = t.Digest
+	}
+	need := cluster.Container{Limits: req.Limits, Rules: req.Rules, Digest: digest}
+	d := scheduler.Place(ps.Snapshot(digest), requestFor(&need, req.Host))
+	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
+	for _, h := range d.Hosts {
+		reply.Hosts = append(reply.Hosts, api.PlaceHost{Host: h.Host, Fits: h.Fits, Score: h.Score, Free: h.Free, Reason: h.Reason})
+	}
+	if want := newRecord(req, &cluster.Template{}); d.Host == "" && req.Host == "" && mayPreempt(&want) {
+		if result := ps.preempter().Preempt(requestFor(&want, "")); result.Host != "" {
+			reply.CapacityOn, reply.Moves, reply.Why = result.Host, result.Moves, d.Why+"; "+result.Why
+		}
+	}
+	return reply, ps.dryRun(req, d.Host)
+}

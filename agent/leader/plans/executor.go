@@ -1,0 +1,344 @@
+package plans
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Executor is the duty that executes the running plans.
+type Executor struct {
+	Host       string
+	Store      *store.Store
+	Peers      *peer.Client
+	Planner    *Planner
+	Placement  *placement.Service
+	Power      *power.Controller
+	Migrations *migrations.Controller
+	Timing     config.Timing
+	Log        *slog.Logger
+
+	executing sync.Map // set of the IDs of the plans that have a goroutine
+	downSince sync.Map // host -> time.Time when a step first found it down
+	running   sync.WaitGroup
+}
+
+// Wait blocks until the goroutines that Tick started have returned.
+func (ex *Executor) Wait() { ex.running.Wait() }
+
+// Tick starts a goroutine for each running plan that has none, including the plans of an earlier leader.
+func (ex *Executor) Tick(ctx context.Context, _ time.Time) error {
+	for _, op := range ex.Store.State().Operations() {
+		if op.Status != cluster.OpRunning || !op.IsPlan() {
+			continue
+		}
+		id := op.ID
+		if _, runs := ex.executing.LoadOrStore(id, struct{}{}); runs {
+			continue
+		}
+		ex.running.Go(func() {
+			defer ex.executing.Delete(id)
+			if err := ex.execute(ctx, id); err != nil && ctx.Err() == nil {
+				ex.Log.Warn("plan interrupted; will retry", "operation", id, "error", err)
+				select { // Tick starts it again
+				case <-ctx.Done():
+				case <-time.After(10 * ex.Timing.Retry):
+				}
+			}
+		})
+	}
+	return nil
+}
+
+// stepResult is the outcome of a plan step.
+type stepResult struct {
+	step   int
+	status string
+	reason string
+	err    error // a quorum error: the outcome is unknown
+}
+
+// execute runs a plan until it ends, or until it is paused and its running steps have finished. A failure of the plan
+// is recorded in the plan. A returned error, such as a lost quorum, means that execute must be called again.
+func (ex *Executor) execute(ctx context.Context, id string) error {
+	for {
+		plan := ex.Store.State().Operation(id)
+		if plan == nil || plan.Status != cluster.OpRunning {
+			return nil
+		}
+		failed, err := ex.runSteps(ctx, plan)
+		if err != nil {
+			return err
+		}
+		if plan = ex.Store.State().Operation(id); plan == nil || plan.Status != cluster.OpRunning {
+			return nil
+		}
+		if again := ex.retriableSteps(plan); len(again) > 0 {
+			if err := ex.extend(ctx, plan, again, nil); err != nil {
+				return err
+			}
+			continue
+		}
+		if failed != nil {
+			return ex.fail(ctx, plan, *failed)
+		}
+		more, err := ex.nextStage(ctx, plan)
+		if err != nil || !more {
+			return err
+		}
+	}
+}
+
+// runSteps runs the remaining steps, up to plan.Parallel at once. It returns the failure that stops the plan, if any.
+func (ex *Executor) runSteps(ctx context.Context, plan *cluster.Operation) (failed *stepResult, err error) {
+	started, finished := make([]bool, len(plan.Steps)), make([]bool, len(plan.Steps))
+	for i, step := range plan.Steps {
+		started[i] = step.Status != "" && step.Status != cluster.StepRunning
+		finished[i] = started[i]
+	}
+	results := make(chan stepResult)
+	running := 0
+	for {
+		limits := ex.Placement.Snapshot("").ConcurrencyLimits()
+		for failed == nil && err == nil && running < max(plan.Parallel, 1) && ex.isRunning(plan.ID) {
+			i := limits.Next(plan.Steps, started, finished)
+			if i < 0 {
+				break
+			}
+			started[i] = true
+			running++
+			go func() { results <- ex.runStep(ctx, plan, i) }()
+		}
+		if running == 0 {
+			return failed, err
+		}
+		end := <-results
+		running--
+		finished[end.step] = end.err == nil
+		switch {
+		case end.err != nil:
+			err = end.err
+		case end.status == cluster.StepFailed && !plan.Partial && failed == nil:
+			failed = &end
+		}
+	}
+}
+
+// isRunning reports whether a plan may start another step. A user can pause or stop it at any time.
+func (ex *Executor) isRunning(id string) bool {
+	op := ex.Store.State().Operation(id)
+	return op != nil && op.Status == cluster.OpRunning
+}
+
+// runStep runs one step and records its outcome.
+func (ex *Executor) runStep(ctx context.Context, plan *cluster.Operation, i int) stepResult {
+	end := ex.migrate(ctx, plan, i)
+	end.step = i
+	if op := ex.Store.State().Operation(plan.ID); end.err != nil || op == nil || op.Final() {
+		return end
+	}
+	_, end.err = ex.Store.Commit(ctx, cluster.StepPlan{Operation: plan.ID, Step: i, Status: end.status, Reason: end.reason})
+	return end
+}
+
+func withdrawn(format string, args ...any) stepResult {
+	return stepResult{status: cluster.StepWithdrawn, reason: fmt.Sprintf(format, args...)}
+}
+
+// obsoleteStep returns why a step must be withdrawn, or "".
+func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct *cluster.Container) string {
+	switch {
+	case plan.Kind == cluster.OpPreempt && ex.obsoletePreemption(plan) != "":
+		return ex.obsoletePreemption(plan)
+	case ct == nil:
+		return "the container no longer exists"
+	case ct.Desired == cluster.WantDestroyed, ct.InTrash() && plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain: // these also migrate the trash
+		return "the container is being destroyed"
+	case ct.Host != move.From:
+		return "the container is on " + ct.Host + " now"
+	case ct.Operation != "":
+		return "another operation is in progress on the container"
+	case plan.Automatic && ct.Rules.Stay:
+		return "the container is excluded from automatic migration"
+	case plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain && !ct.Rules.Window.Open(time.Now()):
+		return "the container may be migrated " + ct.Rules.Window.String() + " only"
+	case !ex.Peers.Alive(move.From):
+		return move.From + ", the source host, is down"
+	case !ex.Peers.Alive(move.To):
+		return move.To + " is down"
+	}
+	return ""
+}
+
+// migrate starts the migration of step i, unless the step is obsolete, and waits for its outcome.
+func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int) stepResult {
+	move := plan.Steps[i]
+	ex.waitForHosts(ctx, plan.ID, move.From, move.To)
+	s := ex.Store.State()
+	// The ID is deterministic so that a new leader finds the migration even if the step did not record it.
+	migration := fmt.Sprintf("%s-%d", plan.ID, i)
+	if move.Operation == "" && s.Operation(migration) == nil {
+		ct := s.Container(move.Container)
+		if ct != nil && ct.Host == move.To {
+			return stepResult{status: cluster.StepDone} // already migrated by another operation
+		}
+		if why := ex.obsoleteStep(plan, move, ct); why != "" {
+			return withdrawn("%s", why)
+		}
+		mode := cluster.ModeLive
+		if ct.State != cluster.Running {
+			mode = cluster.ModeOffline
+		} else if move.Mode != "" {
+			mode = move.Mode
+		}
+		op := cluster.Operation{ID: migration, To: move.To, Mode: mode, Parent: plan.ID, Why: move.Why}
+		if mode == cluster.ModeLive {
+			op.MaxDowntimeMS = ct.Rules.MaxDowntimeMS
+		}
+		_, err := ex.Migrations.Begin(ctx, ct, op)
+		switch {
+		case errors.Is(err, raftstore.ErrNotLeader), errors.Is(err, raftstore.ErrUnknownOutcome), ctx.Err() != nil:
+			return stepResult{err: errors.Join(err, ctx.Err())}
+		case err != nil:
+			return withdrawn("%v", err)
+		}
+	}
+	if _, err := ex.Store.Commit(ctx, cluster.StepPlan{Operation: plan.ID, Step: i, Migration: migration, Status: cluster.StepRunning}); err != nil {
+		if op := ex.Store.State().Operation(plan.ID); op == nil || !op.Final() {
+			return stepResult{err: err}
+		}
+	}
+	op, err := ex.Store.WaitOperation(ctx, migration)
+	switch {
+	case err != nil:
+		return stepResult{err: err}
+	case op == nil:
+		return stepResult{status: cluster.StepFailed, reason: "the migration record no longer exists"}
+	case op.Refused: // not a failure: it is blocked or would exceed the downtime limit
+		return withdrawn("%s", op.Error)
+	case op.Status != cluster.OpDone:
+		return stepResult{status: cluster.StepFailed, reason: op.Error}
+	}
+	return stepResult{status: cluster.StepDone}
+}
+
+// fail ends a plan at a step that failed.
+func (ex *Executor) fail(ctx context.Context, plan *cluster.Operation, failed stepResult) error {
+	left, steps := 0, latestSteps(plan.Steps)
+	for _, step := range steps {
+		if step.Status != cluster.StepDone {
+			left++
+		}
+	}
+	move := plan.Steps[failed.step]
+	return ex.end(ctx, plan.ID, cluster.OpFailed, fmt.Sprintf("failed to migrate %s from %s to %s: %s; %d of %d migrations remain, run the command again",
+		move.Name, move.From, move.To, failed.reason, left, len(steps)))
+}
+
+func (ex *Executor) end(ctx context.Context, id string, status cluster.OperationStatus, reason string) error {
+	_, err := ex.Store.Commit(ctx, cluster.EndPlan{Operation: id, Status: status, Error: reason, At: time.Now().UTC()})
+	return err
+}
+
+// maxReplans limits how often a drain is replanned because steps were withdrawn or containers arrived.
+const maxReplans = 3
+
+// nextStage is called when all steps have finished. It extends the plan and returns true, or ends or pauses it.
+func (ex *Executor) nextStage(ctx context.Context, plan *cluster.Operation) (more bool, err error) {
+	switch plan.Kind {
+	case cluster.OpMaintain:
+		return ex.nextMaintenanceStage(ctx, plan)
+	case cluster.OpPreempt:
+		return false, ex.Placement.Exclusive(func() error { return ex.finishPreemption(ctx, plan) })
+	case cluster.OpDrain:
+		if err := ex.waitForMigrations(ctx, plan.ID, plan.Host); err != nil || !ex.isRunning(plan.ID) {
+			return false, err
+		}
+		left := ex.Store.State().On(plan.Host)
+		if len(left) == 0 && plan.Leave {
+			return ex.removeHost(ctx, plan)
+		}
+		if len(left) == 0 {
+			break
+		}
+		again := replanDrain(ex.Placement.Snapshot(""), plan)
+		if len(again.Moves) > 0 && replans(plan) < maxReplans {
+			return true, ex.extend(ctx, plan, again.Moves, nil)
+		}
+		if !plan.Partial || plan.Leave {
+			return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+describeRemaining(plan, left, again))
+		}
+		return false, ex.end(ctx, plan.ID, cluster.OpDone, describeRemaining(plan, left, again))
+	}
+	if err := ex.end(ctx, plan.ID, cluster.OpDone, describeSkipped(plan)); err != nil || !plan.Park {
+		return false, err
+	}
+	for _, host := range plan.Freed {
+		if err := ex.Power.Park(ctx, host, "emptied by operation "+plan.ID); err != nil {
+			ex.Log.Warn("failed to park an emptied host", "host", host, "error", err)
+		}
+	}
+	return false, nil
+}
+
+// replans returns the highest number of steps that the plan has for one container.
+func replans(plan *cluster.Operation) (most int) {
+	times := map[int]int{}
+	for _, step := range plan.Steps {
+		times[step.Container]++
+		most = max(most, times[step.Container])
+	}
+	return most
+}
+
+func (ex *Executor) extend(ctx context.Context, plan *cluster.Operation, steps []cluster.Move, maint *cluster.Maintenance) error {
+	_, err := ex.Store.Commit(ctx, cluster.ExtendPlan{Operation: plan.ID, Known: len(plan.Steps), Steps: steps, Maintenance: maint})
+	return err
+}
+
+// describeRemaining lists the containers left on a drained host, with the reasons.
+func describeRemaining(plan *cluster.Operation, left []*cluster.Container, again scheduler.Plan) string {
+	why := map[int]string{}
+	for _, u := range again.Unplaced {
+		why[u.Container] = u.Why
+	}
+	for _, step := range plan.Steps {
+		if step.Reason != "" {
+			why[step.Container] = step.Reason
+		}
+	}
+	var parts []string
+	for _, c := range left {
+		parts = append(parts, c.Name+" stays: "+why[c.ID])
+	}
+	return strings.Join(parts, "; ")
+}
+
+// describeSkipped lists the steps that were not completed, or returns "".
+func describeSkipped(plan *cluster.Operation) string {
+	var parts []string
+	steps := latestSteps(plan.Steps)
+	for _, step := range steps {
+		if step.Status != cluster.StepDone {
+			parts = append(parts, step.Name+": "+step.Reason)
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d of %d migrations were not completed: %s", len(parts), len(steps), strings.Join(parts, "; "))
+}

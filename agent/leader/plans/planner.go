@@ -1,0 +1,323 @@
+// Package plans creates and executes plans on the leader: drain, consolidate, rebalance, maintenance and preemption.
+// It also starts the automatic ones. The steps of a plan are chosen by package scheduler.
+//
+// The one rule for callers: all progress is in the replicated state, so that a new leader can resume any plan.
+package plans
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Planner creates plans and changes their status.
+type Planner struct {
+	Store     *store.Store
+	Peers     *peer.Client
+	Placement *placement.Service
+	Power     *power.Controller
+}
+
+// Drain cordons a host and starts a plan that empties it. With leave set, the host then leaves the cluster.
+func (pl *Planner) Drain(ctx context.Context, host string, leave bool, req api.PlanRequest) (*cluster.Operation, error) {
+	_, err := pl.Store.FindHost(host)
+	if err == nil && leave {
+		err = pl.checkLeave(pl.Store.State(), host)
+	}
+	if err != nil {
+		return nil, err
+	}
+	op := cluster.Operation{Kind: cluster.OpDrain, Host: host, Leave: leave}
+	return pl.create(ctx, op, req, func(snap scheduler.Snapshot) scheduler.Plan { return scheduler.Drain(snap, host) })
+}
+
+// Consolidate starts a plan that empties as many hosts as possible.
+func (pl *Planner) Consolidate(ctx context.Context, req api.PlanRequest) (*cluster.Operation, error) {
+	return pl.create(ctx, cluster.Operation{Kind: cluster.OpConsolidate}, req, func(snap scheduler.Snapshot) scheduler.Plan {
+		return scheduler.Consolidate(snap, req.Max)
+	})
+}
+
+// Rebalance starts a plan that evens out the load of the hosts.
+func (pl *Planner) Rebalance(ctx context.Context, req api.PlanRequest) (*cluster.Operation, error) {
+	return pl.create(ctx, cluster.Operation{Kind: cluster.OpRebalance}, req, func(snap scheduler.Snapshot) scheduler.Plan {
+		return scheduler.Rebalance(snap, cmp.Or(req.Imbalance, defaultImbalance))
+	})
+}
+
+// defaultImbalance is the load difference between hosts, in percentage points, that a manual rebalance tolerates.
+const defaultImbalance = 10
+
+// create computes a plan, or takes the steps from req, and starts it.
+func (pl *Planner) create(ctx context.Context, op cluster.Operation, req api.PlanRequest, plan func(scheduler.Snapshot) scheduler.Plan) (*cluster.Operation, error) {
+	parallel, err := parallelism(req)
+	if err != nil {
+		return nil, err
+	}
+	snap := pl.Placement.Snapshot("")
+	blocked := map[int]string{}
+	if req.Offline {
+		blocked = allowOffline(snap)
+	}
+	result := scheduler.Plan{}
+	if len(req.Steps) == 0 {
+		result = plan(snap)
+	} else if result, err = pl.replay(snap, req.Steps); err != nil {
+		return nil, err
+	}
+	markOffline(result.Moves, blocked)
+	op.Parallel, op.Partial, op.Park, op.Offline = parallel, req.Partial, req.Park, req.Offline
+	return pl.begin(ctx, op, result, req)
+}
+
+// parallelism returns how many migrations a plan may run at once.
+func parallelism(r api.PlanRequest) (int, error) {
+	if r.Parallel < 0 || r.Parallel > api.MaxParallel {
+		return 0, api.Errorf(api.CodeUsage, "", "invalid number of parallel migrations %d: must be between 1 and %d", r.Parallel, api.MaxParallel)
+	}
+	return cmp.Or(r.Parallel, api.DefaultParallel), nil
+}
+
+// allowOffline marks containers that cannot migrate live as migratable in snap. It returns their blockers by CTID.
+func allowOffline(snap scheduler.Snapshot) map[int]string {
+	blocked := map[int]string{}
+	for i := range snap.Containers {
+		c := &snap.Containers[i]
+		if why := c.Immovable(); why != "" {
+			blocked[c.ID], c.Preflight = why, nil
+		}
+		if why := snap.OverBudget(*c); why != "" {
+			blocked[c.ID], c.Rules.MaxDowntimeMS = why, 0
+		}
+	}
+	return blocked
+}
+
+// replanDrain plans a running drain again, for the containers that are still on its host.
+func replanDrain(snap scheduler.Snapshot, drain *cluster.Operation) scheduler.Plan {
+	var blocked map[int]string
+	if drain.Offline {
+		blocked = allowOffline(snap)
+	}
+	plan := scheduler.Drain(snap, drain.Host)
+	markOffline(plan.Moves, blocked)
+	return plan
+}
+
+// markOffline switches the steps of blocked containers to near-live mode, which restarts them.
+func markOffline(moves []cluster.Move, blocked map[int]string) {
+	for i := range moves {
+		if why := blocked[moves[i].Container]; why != "" {
+			moves[i].Mode = cluster.ModeNearLive
+			moves[i].Why += "; requires a restart: " + why
+		}
+	}
+}
+
+// replay builds a plan from saved or handwritten steps. Each container must still be on its source host. The steps are
+// reordered so that each fits, through a third host if necessary.
+func (pl *Planner) replay(snap scheduler.Snapshot, steps []cluster.Move) (plan scheduler.Plan, err error) {
+	s := pl.Store.State()
+	at := map[int]string{}
+	for _, step := range steps {
+		c := s.Container(step.Container)
+		if c != nil && at[c.ID] == "" {
+			at[c.ID] = c.Host
+		}
+		switch {
+		case c == nil:
+			return plan, rpc.NotFound("container", step.Name, "vzcluster ls")
+		case at[c.ID] != step.From:
+			return plan, api.Errorf(api.CodeConflict, "create a new plan with --dry-run", "%s is on %s now, but the plan expects it on %s", c.Ref(), at[c.ID], step.From)
+		case s.Host(step.To) == nil:
+			return plan, rpc.NotFound("host", step.To, "vzcluster host ls")
+		}
+		at[c.ID] = step.To
+	}
+	plan = scheduler.Arrange(snap, steps)
+	plan.Why = fmt.Sprintf("%d requested migrations", len(plan.Moves))
+	if len(plan.Unplaced) > 0 {
+		plan.Why = fmt.Sprintf("%d of %d migrations are not possible in any order: %s", len(plan.Unplaced), len(steps), plan.DescribeUnplaced())
+	}
+	return plan, nil
+}
+
+// begin commits a plan. A dry run or an empty plan is not committed and is returned as done. A plan that leaves
+// containers unplaced is refused unless req.DryRun or req.Partial is set.
+func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan scheduler.Plan, req api.PlanRequest) (*cluster.Operation, error) {
+	op.ID, op.Started, op.Steps, op.Status = store.NewID(), time.Now().UTC(), plan.Moves, cluster.OpDone
+	op.Why, op.Freed, op.Kept = plan.Why, plan.Freed, plan.Kept
+	if !req.DryRun && !req.Save { // report a conflicting plan first: it may be why this one is empty or incomplete
+		if _, _, err := pl.Store.State().Apply(cluster.BeginPlan{Operation: op}); err != nil {
+			return nil, err
+		}
+	}
+	if len(plan.Unplaced) > 0 && !req.DryRun && !req.Partial {
+		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
+	}
+	if req.DryRun || len(plan.Moves) == 0 && !op.Leave {
+		op.ID, op.Error = "", plan.Why
+		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty
+			return &op, pl.Power.Cordon(ctx, op.Host)
+		}
+		return &op, nil
+	}
+	begin := cluster.BeginPlan{Operation: op}
+	if req.Save {
+		begin.Operation.Status = cluster.OpProposed
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, begin)
+	}
+	if op.Kind == cluster.OpDrain {
+		if err := pl.Power.Cordon(ctx, op.Host); err != nil {
+			return nil, err
+		}
+	}
+	return store.CommitAs[*cluster.Operation](ctx, pl.Store, begin)
+}
+
+// Act applies an action to a plan: approve, reject, pause, resume or stop.
+func (pl *Planner) Act(ctx context.Context, id, action string) (*cluster.Operation, error) {
+	op := pl.Store.State().Operation(id)
+	switch {
+	case op == nil:
+		return nil, rpc.NotFound("plan", id, "vzcluster plan ls")
+	case !op.IsPlan():
+		return nil, api.Errorf(api.CodeConflict, "", "operation %s is a %s; only plans such as a drain or a consolidation can be %s", id, op.Kind, pastTense(action))
+	case (action == "approve" || action == "reject") && op.Status != cluster.OpProposed:
+		return nil, api.Errorf(api.CodeConflict, "", "the %s %s is %s and is not waiting for approval", op.Kind, id, op.Status)
+	case action == "resume" && op.Status == cluster.OpProposed:
+		return nil, api.Errorf(api.CodeConflict, "'vzcluster plan approve "+id+"' starts it", "the %s %s is waiting for approval", op.Kind, id)
+	}
+	switch action {
+	case "approve":
+		if _, _, err := pl.Store.State().Apply(cluster.SetPlan{Operation: id, Status: cluster.OpRunning}); err != nil {
+			return nil, err
+		}
+		if op.Kind == cluster.OpDrain {
+			if err := pl.Power.Cordon(ctx, op.Host); err != nil {
+				return nil, err
+			}
+		}
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.SetPlan{Operation: id, Status: cluster.OpRunning})
+	case "resume":
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.SetPlan{Operation: id, Status: cluster.OpRunning})
+	case "pause":
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.SetPlan{Operation: id, Status: cluster.OpPaused})
+	case "reject":
+		return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.EndPlan{Operation: id, Status: cluster.OpAborted, Error: "rejected", At: time.Now().UTC()})
+	case "stop":
+		return pl.stop(ctx, op)
+	}
+	return nil, api.Errorf(api.CodeUsage, "use approve, reject, pause, resume or stop", "unknown plan action %q", action)
+}
+
+func pastTense(action string) string {
+	if strings.HasSuffix(action, "e") {
+		return action + "d"
+	}
+	return map[string]string{"stop": "stopped"}[action] + map[string]string{"reject": "rejected"}[action]
+}
+
+// stop aborts a plan. Running migrations finish, and no new ones start.
+func (pl *Planner) stop(ctx context.Context, op *cluster.Operation) (*cluster.Operation, error) {
+	if op.Final() {
+		return op, nil
+	}
+	left := 0
+	for _, step := range op.Steps {
+		if step.Status == "" {
+			left++
+		}
+	}
+	return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.EndPlan{
+		Operation: op.ID, Status: cluster.OpAborted, Error: fmt.Sprintf("stopped by the user; %d of %d migrations were not started", left, len(op.Steps)), At: time.Now().UTC(),
+	})
+}
+
+// Maintain starts a plan that drains each host in turn, runs a hook on it and migrates its containers back.
+func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.Operation, error) {
+	parallel, err := parallelism(req)
+	if err != nil {
+		return nil, err
+	}
+	if req.Hook != "" && cluster.CheckHook(req.Hook) != nil {
+		return nil, cluster.CheckHook(req.Hook)
+	}
+	s := pl.Store.State()
+	if len(req.Hosts) == 0 {
+		for _, h := range s.Hosts() {
+			if h.State.Awake() {
+				req.Hosts = append(req.Hosts, h.Name)
+			}
+		}
+	}
+	var why []string
+	plan := scheduler.Plan{}
+	for i, host := range req.Hosts {
+		if s.Host(host) == nil {
+			return nil, rpc.NotFound("host", host, "vzcluster host ls")
+		}
+		drain := scheduler.Drain(pl.Placement.Snapshot(""), host)
+		plan.Unplaced = append(plan.Unplaced, drain.Unplaced...)
+		if len(drain.Unplaced) > 0 {
+			why = append(why, drain.Why)
+		}
+		if i == 0 || req.DryRun {
+			plan.Moves = append(plan.Moves, drain.Moves...)
+		}
+	}
+	plan.Why = strings.Join(why, "; ")
+	if plan.Why == "" {
+		plan.Why = fmt.Sprintf("%s: drain, maintain and refill one host at a time", strings.Join(req.Hosts, ", "))
+	}
+	if len(plan.Unplaced) > 0 && !req.DryRun {
+		return nil, api.Errorf(api.CodeNoFit, "maintain the other hosts, or inspect the plan with --dry-run", "%s", plan.Why)
+	}
+	op := cluster.Operation{
+		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Parallel: parallel, Why: plan.Why, Steps: plan.Moves,
+		Maintenance: &cluster.Maintenance{Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State},
+	}
+	if req.DryRun {
+		op.ID, op.Error = "", plan.Why
+		return &op, nil
+	}
+	if req.Save {
+		op.Status = cluster.OpProposed
+	}
+	return store.CommitAs[*cluster.Operation](ctx, pl.Store, cluster.BeginPlan{Operation: op})
+}
+
+// checkLeave returns an error if host cannot leave the cluster now.
+func (pl *Planner) checkLeave(s *cluster.State, host string) error {
+	switch owned := s.CountOn(host); {
+	case len(s.Hosts()) == 1:
+		return api.Errorf(api.CodeConflict, "add another host first; to dissolve the cluster, destroy its containers", "host %s is the last host in the cluster", host)
+	case owned > 0 && !pl.Peers.Alive(host):
+		return api.Errorf(api.CodeConflict, "'vzcluster host leave "+host+" --force' removes the host and its containers",
+			"host %s is down: its %d containers cannot be migrated", host, owned)
+	case !pl.Store.QuorumWithout(host) || !pl.othersAlive(s, host):
+		return api.Errorf(api.CodeConflict, "wait until the other hosts are back; 'vzcluster host ls' shows them",
+			"without host %s there would be no quorum: other voters are down", host)
+	}
+	return s.CheckNoUnusedVolumes(host)
+}
+
+func (pl *Planner) othersAlive(s *cluster.State, host string) bool {
+	for _, h := range s.Hosts() {
+		if h.Name != host && h.State.Awake() && pl.Peers.Alive(h.Name) {
+			return true
+		}
+	}
+	return false
+}

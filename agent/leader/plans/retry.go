@@ -1,0 +1,70 @@
+package plans
+
+import (
+	"context"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// maxTries limits the attempts of a plan to migrate one container.
+const maxTries = 3
+
+// retriableSteps returns new steps for migrations that failed, for example because an agent restarted. Refused
+// migrations are not retried. If the plan allows restarts, a failed dump or restore is retried with a restart.
+func (ex *Executor) retriableSteps(plan *cluster.Operation) (moves []cluster.Move) {
+	s, tries, blocked := ex.Store.State(), map[int]int{}, map[int]string{}
+	for _, step := range plan.Steps {
+		if step.Status == cluster.StepFailed {
+			tries[step.Container]++
+		}
+	}
+	for _, step := range latestSteps(plan.Steps) {
+		c, op := s.Container(step.Container), s.Operation(step.Operation)
+		if step.Status != cluster.StepFailed || tries[step.Container] >= maxTries || c == nil || c.Host != step.From || op == nil || op.Refused {
+			continue
+		}
+		step.Operation, step.Status, step.Reason = "", "", ""
+		if why := c.Immovable(); plan.Offline && op.CheckpointFailed && why != "" {
+			blocked[c.ID] = why
+		}
+		moves = append(moves, step)
+	}
+	markOffline(moves, blocked)
+	return moves
+}
+
+// latestSteps returns the last step for each container, in plan order.
+func latestSteps(steps []cluster.Move) (out []cluster.Move) {
+	last := map[int]int{}
+	for i, step := range steps {
+		last[step.Container] = i
+	}
+	for i, step := range steps {
+		if last[step.Container] == i {
+			out = append(out, step)
+		}
+	}
+	return out
+}
+
+// waitForHosts waits for down hosts, whose agents may be restarting. It stops waiting once a host has been down for
+// Timing.DeadHost, counted across calls.
+func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...string) {
+	for _, host := range hosts {
+		for !ex.Peers.Alive(host) && ex.isRunning(plan) {
+			since, _ := ex.downSince.LoadOrStore(host, time.Now())
+			if time.Since(since.(time.Time)) >= ex.Timing.DeadHost {
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(ex.Timing.Retry):
+			}
+		}
+		if ex.Peers.Alive(host) {
+			ex.downSince.Delete(host)
+		}
+	}
+}

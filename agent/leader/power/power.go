@@ -1,0 +1,179 @@
+// Package power switches hosts off and on, and records the states that hosts go through on the leader. It does not
+// decide when a host is parked; users and package plans do.
+//
+// The one rule for callers: Park only records the request, and Tick switches the host off.
+package power
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/hooks"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Controller is the duty that parks and wakes hosts.
+type Controller struct {
+	Host  string
+	Store *store.Store
+	Peers *peer.Client
+	Hooks hooks.Dir
+	Log   *slog.Logger
+
+	woken     sync.Map // host -> time.Time of the last attempt to wake it
+	switching sync.Map // set of the hosts whose power is being switched
+	running   sync.WaitGroup
+}
+
+// Wait blocks until the switches that Tick started have returned.
+func (pc *Controller) Wait() { pc.running.Wait() }
+
+// WakeInterval is the time between attempts to wake a host.
+const WakeInterval = 2 * time.Minute
+
+// switchPower powers a host off or on with its configured method.
+func (pc *Controller) switchPower(ctx context.Context, h *cluster.Host, on bool) error {
+	verb := map[bool]string{false: "park", true: "wake"}[on]
+	switch p := h.Power; p.Method {
+	case cluster.PowerCommand:
+		return pc.Hooks.Run(ctx, p.Hook, verb, h.Name)
+	case cluster.PowerIPMI:
+		action := map[bool]string{false: "soft", true: "on"}[on]
+		return hooks.RunProgram(ctx, "ipmitool", "-I", "lanplus", "-H", p.Address, "-U", p.User, "-f", filepath.Join(pc.Hooks.Path, p.Password), "chassis", "power", action)
+	case cluster.PowerWOL:
+		if on {
+			return wakeOnLAN(p)
+		}
+		err := pc.Peers.Call(ctx, h.Name, api.RoutePeerPowerOff, nil, nil)
+		if err != nil && !pc.Peers.Alive(h.Name) {
+			return nil // it powered off before it could reply
+		}
+		return err
+	}
+	return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+h.Name+" --power'", "host %s has no power method", h.Name)
+}
+
+// wakeOnLAN sends a Wake-on-LAN packet, by broadcast unless p has an address.
+func wakeOnLAN(p cluster.Power) error {
+	mac, err := net.ParseMAC(p.MAC)
+	if err != nil || len(mac) != 6 {
+		return fmt.Errorf("%q is not an Ethernet MAC address: %w", p.MAC, cluster.ErrInvalid)
+	}
+	to := p.Address
+	if to == "" {
+		to = "255.255.255.255"
+	}
+	conn, err := net.Dial("udp", net.JoinHostPort(to, "9"))
+	if err != nil {
+		return fmt.Errorf("failed to send the Wake-on-LAN packet: %w", err)
+	}
+	defer conn.Close()
+	_, err = conn.Write(magicPacket(mac))
+	return err
+}
+
+// magicPacket returns six 0xff bytes followed by 16 copies of mac.
+func magicPacket(mac net.HardwareAddr) []byte {
+	packet := []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+	for range 16 {
+		packet = append(packet, mac...)
+	}
+	return packet
+}
+
+// Park requests that a host be powered off. The host must be empty and have a power method.
+func (pc *Controller) Park(ctx context.Context, host, why string) error {
+	h := pc.Store.State().Host(host)
+	switch {
+	case h == nil:
+		return rpc.NotFound("host", host, "vzcluster host ls")
+	case h.Power.Method == "":
+		return api.Errorf(api.CodeRefused, "see 'vzcluster host set "+host+" --power'", "host %s has no power method", host)
+	}
+	return pc.SetHostState(ctx, host, cluster.HostParking, why)
+}
+
+// SetHostState commits the state of a host. Parking and leaving fail while a migration involves the host.
+func (pc *Controller) SetHostState(ctx context.Context, host string, state cluster.HostState, why string) error {
+	departing := state == cluster.HostParking || state == cluster.HostLeaving
+	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, cluster.SetHostState{Name: host, State: state, Detail: why, At: time.Now().UTC(), Settled: departing})
+	return err
+}
+
+// Cordon stops new containers from being placed on a host. It does nothing unless the host is active.
+func (pc *Controller) Cordon(ctx context.Context, host string) error {
+	if h := pc.Store.State().Host(host); h == nil || h.State != cluster.HostActive {
+		return nil
+	}
+	_, err := store.CommitAs[*cluster.Host](ctx, pc.Store, cluster.SetHostState{Name: host, State: cluster.HostCordoned, At: time.Now().UTC()})
+	return err
+}
+
+// Tick advances the hosts that are being parked or woken. Power switches run in the background, one per host.
+func (pc *Controller) Tick(ctx context.Context, _ time.Time) error {
+	for _, h := range pc.Store.State().Hosts() {
+		switch h.State {
+		case cluster.HostParking:
+			if h.Name == pc.Host { // the next leader powers this host off
+				_ = pc.Store.Raft.StepDown()
+				return nil
+			}
+			if !h.Voter {
+				pc.startSwitch(ctx, h, false)
+			}
+		case cluster.HostWaking:
+			if _, called := pc.woken.Load(h.Name); called && pc.Peers.Alive(h.Name) && pc.Peers.Reachable(ctx, h.Name) {
+				pc.recordState(ctx, h, cluster.HostActive, "")
+			} else {
+				pc.startSwitch(ctx, h, true)
+			}
+		}
+	}
+	return nil
+}
+
+// startSwitch powers a host off or on in the background.
+func (pc *Controller) startSwitch(ctx context.Context, h *cluster.Host, on bool) {
+	if last, ok := pc.woken.Load(h.Name); on && ok && time.Since(last.(time.Time)) < WakeInterval {
+		return
+	}
+	if _, busy := pc.switching.LoadOrStore(h.Name, struct{}{}); busy {
+		return
+	}
+	pc.running.Go(func() {
+		defer pc.switching.Delete(h.Name)
+		err := pc.switchPower(ctx, h, on)
+		switch {
+		case on:
+			pc.woken.Store(h.Name, time.Now())
+			if err != nil {
+				pc.Log.Warn("failed to wake a host", "host", h.Name, "error", err)
+			}
+		case err != nil:
+			pc.Log.Warn("failed to park a host", "host", h.Name, "error", err)
+			pc.recordState(ctx, h, cluster.HostActive, "failed to park: "+err.Error())
+		default:
+			pc.woken.Delete(h.Name)
+			pc.recordState(ctx, h, cluster.HostParked, h.Detail)
+		}
+	})
+}
+
+// recordState sets the state of a host unless its state has changed in the meantime.
+func (pc *Controller) recordState(ctx context.Context, was *cluster.Host, state cluster.HostState, why string) {
+	if now := pc.Store.State().Host(was.Name); now == nil || now.State != was.State {
+		return
+	}
+	if err := pc.SetHostState(ctx, was.Name, state, why); err != nil && ctx.Err() == nil {
+		pc.Log.Warn("failed to record the state of a host", "host", was.Name, "state", state, "error", err)
+	}
+}

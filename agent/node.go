@@ -1,0 +1,177 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"path/filepath"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
+	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/gossip"
+	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// node holds the components that an agent runs once its host belongs to a cluster.
+type node struct {
+	id       *trust.Identity
+	listener *peer.Listener
+	peers    *peer.Client
+	store    *store.Store
+
+	// The leader side.
+	services server.Services
+	loop     *leader.Loop
+
+	// The worker side.
+	templates  *templates.Cache
+	reconciler *reconcile.Reconciler
+	routes     *reconcile.RouteSyncer
+	orphans    *orphans.Sweeper
+	migrator   *migrator.Service
+	limits     *monitor.LimitWatcher
+	softLimits *monitor.SoftLimitWatcher
+	usage      *monitor.UsageTracker
+}
+
+// startNode opens and starts everything that needs a cluster. Seeds are gossip addresses to use while the replica is
+// empty. After an error nothing is left running.
+func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err error) {
+	var opened []io.Closer
+	defer func() {
+		if err != nil {
+			for _, c := range slices.Backward(opened) {
+				c.Close()
+			}
+		}
+	}()
+	serial, err := trust.Serial(id.CertPEM)
+	if err != nil {
+		return nil, err
+	}
+	ln, err := net.Listen("tcp", a.cfg.Listen)
+	if err != nil {
+		return nil, fmt.Errorf("failed to open the agent's port; check listen in the configuration: %w", err)
+	}
+	opened = append(opened, ln)
+	n := &node{id: id, peers: peer.NewClient(id, a.log)}
+	if n.listener, err = peer.NewListener(ln, id, a.log); err != nil {
+		return nil, err
+	}
+	conf := a.deps.Raft
+	conf.Dir, conf.Name, conf.Address, conf.Log = filepath.Join(a.cfg.DataDir, "raft"), a.cfg.Name, a.cfg.Advertise, a.log
+	if n.store, err = store.Open(a.ctx, conf, n.listener.For(peer.ProtoRaft), n.peers, a.deps.Timing); err != nil {
+		return nil, err
+	}
+	opened = append(opened, n.store)
+	if n.peers.Gossip, err = a.startGossip(n, seeds); err != nil {
+		return nil, fmt.Errorf("failed to start gossip; check gossip.bind in the configuration: %w", err)
+	}
+	opened = append(opened, n.peers.Gossip)
+	a.wireLeader(n)
+	handlers, err := a.wireWorker(n)
+	if err != nil {
+		return nil, err
+	}
+	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
+	if err := a.server.Attach(n.services, handlers...); err != nil {
+		return nil, err
+	}
+	a.node.Store(n)
+	a.runNode(n, serial)
+	return n, nil
+}
+
+func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
+	return gossip.Start(gossip.Config{
+		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: n.id.GossipKey, Log: a.log,
+		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()},
+		Seeds: func() (addresses []string) {
+			for _, h := range n.store.State().Hosts() {
+				if h.Name != a.cfg.Name && h.Gossip != "" {
+					addresses = append(addresses, h.Gossip)
+				}
+			}
+			return append(addresses, seeds...)
+		},
+	})
+}
+
+// runNode starts the goroutines of a node. Serial is that of the host's certificate.
+func (a *Agent) runNode(n *node, serial string) {
+	// afterReplay delays what acts on the replica without asking the leader.
+	afterReplay := func(run func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			if !n.store.WaitReplayed(ctx) {
+				return nil
+			}
+			return run(ctx)
+		}
+	}
+	a.spawn("listener", n.listener.Run)
+	a.serveHTTP(n.listener.For(peer.ProtoHTTP))
+	a.spawn("store", func(ctx context.Context) error {
+		err := n.store.Run(ctx, serial)
+		_ = n.peers.Gossip.Close() // the other hosts detect the exit anyway
+		return errors.Join(err, n.store.Close())
+	})
+	a.spawn("leader", n.loop.Run)
+	a.spawn("membership", a.watchMembership)
+	a.spawn("host record", afterReplay(a.updateHostRecord))
+	a.spawn("reconciler", afterReplay(n.reconciler.Run))
+	a.spawn("routes", afterReplay(n.routes.Run))
+	a.spawn("orphans", afterReplay(n.orphans.Run))
+	a.spawn("limits", afterReplay(n.limits.Run))
+	a.spawn("soft limits", afterReplay(n.softLimits.Run))
+	a.spawn("usage", n.usage.Run)
+	a.spawn("migrations", n.migrator.Runner.Run)
+	a.spawn("preflight", n.migrator.Host.Checker.Run)
+	a.spawn("migration listener", func(ctx context.Context) error {
+		return n.migrator.Serve(ctx, n.listener.For(peer.ProtoMigrate))
+	})
+	if a.deps.Resolver != nil {
+		a.spawn("dns", func(ctx context.Context) error {
+			err := a.deps.Resolver(ctx, func(name string) []string { return spec.Lookup(n.store.State(), name) })
+			if err != nil {
+				a.log.Error("failed to serve DNS for containers", "error", err)
+			}
+			return nil
+		})
+	}
+}
+
+// updateHostRecord commits this host's address, capacity, labels, version and boot if its record differs.
+func (a *Agent) updateHostRecord(ctx context.Context) error {
+	n := a.node.Load()
+	want := cluster.UpdateHost{
+		Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, Version: a.deps.Version,
+		Capacity: a.cfg.Capacity.Resources(), Boot: n.reconciler.BootToken(),
+		Labels: map[string]string{}, // nil would mean unchanged
+	}
+	maps.Copy(want.Labels, a.cfg.Labels)
+	h := n.store.State().Host(want.Name)
+	if h == nil || h.Address == want.Address && h.Gossip == want.Gossip && h.Version == want.Version && h.Capacity == want.Capacity &&
+		(want.Boot == "" || h.Boot == want.Boot) && maps.Equal(h.Labels, h.LabelsWith(want.Labels)) {
+		return nil
+	}
+	if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {
+		a.log.Error("failed to update this host's record", "error", err)
+	}
+	return nil
+}

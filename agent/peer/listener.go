@@ -1,0 +1,148 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster/trust"
+)
+
+// ALPN protocols of the agent's TCP port. The default is HTTP.
+const (
+	ProtoHTTP    = "http/1.1"
+	ProtoRaft    = "vz-raft"
+	ProtoMigrate = "vz-migrate"
+)
+
+// HandshakeTimeout limits how long a peer may take for the TLS handshake or the request headers.
+const HandshakeTimeout = 10 * time.Second
+
+// Listener accepts TLS connections and hands each to the listener of its protocol.
+type Listener struct {
+	ln   net.Listener
+	conf *tls.Config
+	log  *slog.Logger
+	out  map[string]*chanListener
+}
+
+// Run accepts connections until ctx is done. It then closes the port and all connections not yet accepted.
+func (s *Listener) Run(ctx context.Context) error {
+	stop := context.AfterFunc(ctx, func() { s.ln.Close() })
+	defer stop()
+	defer func() {
+		for _, l := range s.out {
+			l.Close()
+		}
+	}()
+	for {
+		conn, err := s.ln.Accept()
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			if errors.Is(err, net.ErrClosed) {
+				return err
+			}
+			s.log.Warn("failed to accept a connection", "error", err)
+			select { // out of file descriptors, most likely
+			case <-ctx.Done():
+			case <-time.After(100 * time.Millisecond):
+			}
+			continue
+		}
+		go s.dispatch(ctx, conn)
+	}
+}
+
+// dispatch completes the handshake and passes the connection to the listener of its protocol.
+func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
+	conn := tls.Server(raw, s.conf)
+	hctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	defer cancel()
+	if err := conn.HandshakeContext(hctx); err != nil {
+		s.log.Debug("TLS handshake failed", "from", raw.RemoteAddr(), "error", err)
+		raw.Close()
+		return
+	}
+	if err := watchConn(conn, deadPeerTimeout); err != nil {
+		s.log.Warn("failed to enable dead peer detection", "from", raw.RemoteAddr(), "error", err)
+	}
+	proto := conn.ConnectionState().NegotiatedProtocol
+	if proto == "" {
+		proto = ProtoHTTP
+	}
+	if !s.out[proto].put(ctx, conn) {
+		conn.Close()
+	}
+}
+
+// NewListener returns a Listener that serves TLS on ln with the certificate of id.
+func NewListener(ln net.Listener, id *trust.Identity, log *slog.Logger) (*Listener, error) {
+	conf, err := trust.ServerTLS(id, ProtoHTTP, ProtoRaft, ProtoMigrate)
+	if err != nil {
+		return nil, err
+	}
+	s := &Listener{ln: ln, conf: conf, log: log, out: map[string]*chanListener{}}
+	for _, p := range conf.NextProtos {
+		s.out[p] = newChanListener(ln.Addr())
+	}
+	return s, nil
+}
+
+// Identity returns the host name and serial in the peer certificate of a connection from a Listener.
+func Identity(conn net.Conn) (name, serial string, ok bool) {
+	t, isTLS := conn.(*tls.Conn)
+	if !isTLS {
+		return "", "", false
+	}
+	return trust.PeerOf(t.ConnectionState())
+}
+
+// chanListener is a net.Listener that is fed by put.
+type chanListener struct {
+	addr   net.Addr
+	conns  chan net.Conn // never closed
+	closed chan struct{} // closed by Close
+	once   sync.Once
+}
+
+func newChanListener(addr net.Addr) *chanListener {
+	return &chanListener{addr: addr, conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+func (l *chanListener) put(ctx context.Context, c net.Conn) bool {
+	select {
+	case l.conns <- c:
+		return true
+	case <-l.closed:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// Accept waits for the next connection.
+func (l *chanListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close unblocks Accept.
+func (l *chanListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+// Addr returns the address of the port.
+func (l *chanListener) Addr() net.Addr { return l.addr }
+
+// For returns the listener of one protocol.
+func (s *Listener) For(proto string) net.Listener { return s.out[proto] }

@@ -1,0 +1,61 @@
+package peer
+
+import (
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// PingReply is the response to a liveness probe.
+type PingReply struct {
+	Agent string `json:"agent"` // the agent's run ID; empty while it shuts down
+}
+
+// SyncRequest asks a container's host to respond once it has applied the epoch and, if set, the limits, NICs and DNS
+// settings.
+type SyncRequest struct {
+	Epoch   uint64          `json:"epoch"`
+	Limits  *cluster.Limits `json:"limits,omitempty"`
+	Network string          `json:"network,omitempty"` // a fingerprint
+	DNS     *string         `json:"dns,omitempty"`     // a fingerprint
+}
+
+// HostnameRequest asks a container's host to change the hostname of the running container.
+type HostnameRequest struct {
+	Hostname string `json:"hostname"`
+}
+
+// RestorableRequest asks a container's host whether it can restore saved memory.
+type RestorableRequest struct {
+	Snapshot string `json:"snapshot,omitempty"` // "": the memory of the suspended container
+	RAM      int64  `json:"ram"`                // the limit in bytes; the owner's replica may lag behind
+}
+
+// HookRequest asks a host to run a maintenance hook exactly once.
+type HookRequest struct {
+	Key  string `json:"key"` // idempotency key, the same for each retry
+	Hook string `json:"hook"`
+	Boot string `json:"boot"` // boot ID when the host's maintenance started; another ID means the hook has run
+}
+
+// UsageReport is the resource usage that a host sends to the leader.
+type UsageReport struct {
+	Uses     map[int]scheduler.Use `json:"uses"` // only containers whose usage changed
+	Pressure *api.Pressure         `json:"pressure,omitempty"`
+}
+
+// Orphan is an orphan as its host describes it.
+type Orphan struct {
+	cluster.Orphan
+	Path    string   `json:"path"`
+	Bytes   int64    `json:"bytes"`
+	Present []string `json:"present,omitempty"` // digests of its templates that the host has
+}
+
+// MembershipReply tells a host whether it was removed from the cluster.
+type MembershipReply struct {
+	Gone bool `json:"gone"` // the leader has no host with this name and certificate
+}
+
+// NotSuspended is the prefix of the detail that a host reports for a container that it failed to suspend.
+const NotSuspended = "not suspended: "

@@ -1,0 +1,137 @@
+package rpc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// errorCodes maps sentinel errors to API codes. In both directions, the first match wins.
+func errorCodes() []struct {
+	is   error
+	code api.Code
+} {
+	return []struct {
+		is   error
+		code api.Code
+	}{
+		{cluster.ErrNotFound, api.CodeNotFound},
+		{cluster.ErrConflict, api.CodeConflict},
+		{cluster.ErrNoFit, api.CodeNoFit},
+		{cluster.ErrInvalid, api.CodeUsage},
+		{cluster.ErrStale, api.CodeStale},
+		{cluster.ErrLocked, api.CodeLocked},
+		{cluster.ErrToken, api.CodeDenied},
+		{raftstore.ErrNotLeader, api.CodeNoQuorum},
+		{raftstore.ErrUnknownOutcome, api.CodeNoQuorum},
+		{raftstore.ErrFull, api.CodeNoQuorum},
+		{runtime.ErrNotFound, api.CodeNotFound},
+		{runtime.ErrNoSession, api.CodeNotFound},
+		{runtime.ErrInUse, api.CodeConflict},
+		{runtime.ErrNotRunning, api.CodeConflict},
+		{context.DeadlineExceeded, api.CodeTimeout},
+	}
+}
+
+// ToAPI converts err to an API error with the matching code.
+func ToAPI(err error) *api.Error {
+	var e *api.Error
+	if errors.As(err, &e) {
+		return e
+	}
+	for _, c := range errorCodes() {
+		if errors.Is(err, c.is) {
+			return &api.Error{Code: c.code, Message: err.Error()}
+		}
+	}
+	return &api.Error{Code: api.CodeFailed, Message: err.Error()}
+}
+
+// FromAPI returns an error that matches both e and the sentinel error of its code.
+func FromAPI(e *api.Error) error {
+	for _, c := range errorCodes() {
+		if c.code == e.Code {
+			return WithCause(e, c.is)
+		}
+	}
+	return e
+}
+
+// ReadError decodes the error in an unsuccessful response.
+func ReadError(res *http.Response) error {
+	var e api.Error
+	if err := json.NewDecoder(io.LimitReader(res.Body, 1<<20)).Decode(&e); err != nil || e.Message == "" {
+		return FromAPI(&api.Error{Code: api.CodeFailed, Message: "the agent responded with " + res.Status})
+	}
+	return FromAPI(&e)
+}
+
+// ErrNoQuorum returns the error for a request that no leader handled in time.
+func ErrNoQuorum() error {
+	return api.Errorf(api.CodeNoQuorum, "check with 'vzcluster status' which hosts are up, and try again",
+		"no leader: most of the voting hosts are down or unreachable")
+}
+
+// ErrNoCluster returns the error for a request that needs a cluster before this host has one.
+func ErrNoCluster() error {
+	return api.Errorf(api.CodeConflict, "run 'vzcluster init' for a new cluster or 'vzcluster join' for an existing one",
+		"this host is not part of a cluster yet")
+}
+
+// NotFound returns the error for a missing resource. Its hint names the command list.
+func NotFound(what, name, list string) error {
+	return api.Errorf(api.CodeNotFound, "see '"+list+"'", "%s %q not found", what, name)
+}
+
+// ErrHostDown returns the error for a request that is deferred until host is up again.
+func ErrHostDown(host string) error {
+	return api.Errorf(api.CodeTimeout, "see 'vzcluster host ls'", "%s is down; the request takes effect when %s is back", host, host)
+}
+
+// ErrNotPlaced returns the error for a request that needs a host while c is waiting for capacity.
+func ErrNotPlaced(c *cluster.Container) error {
+	return api.Errorf(api.CodeConflict, "see 'vzcluster show "+c.Name+"'", "%s has no host yet and is waiting for capacity: %s", c.Ref(), c.Detail)
+}
+
+// Retryable reports whether err only means that no leader handled the request, not that it was rejected.
+func Retryable(err error) bool {
+	if err == nil {
+		return false
+	}
+	if errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrUnknownOutcome) || errors.Is(err, raftstore.ErrFull) {
+		return true
+	}
+	var e *api.Error
+	if errors.As(err, &e) {
+		return e.Code == api.CodeNoQuorum || e.Code == api.CodeTimeout
+	}
+	for _, c := range errorCodes() {
+		if errors.Is(err, c.is) {
+			return errors.Is(err, context.DeadlineExceeded)
+		}
+	}
+	return true
+}
+
+// Explain replaces the error of a full disk or a killed program on host with a message for the user.
+func Explain(host string, err error) error {
+	if runtime.IsDiskFull(err) || runtime.IsKilled(err) {
+		return api.Errorf(api.CodeFailed, "", "%s", runtime.Explain(err, host))
+	}
+	return err
+}
+
+// WithCause returns an error with the message of err that matches both err and cause.
+func WithCause(err, cause error) error { return &causedError{err, cause} }
+
+type causedError struct{ err, cause error }
+
+func (e *causedError) Error() string   { return e.err.Error() }
+func (e *causedError) Unwrap() []error { return []error{e.err, e.cause} }

@@ -1,0 +1,100 @@
+// Package rpc holds the HTTP conventions that the agent's handlers share: JSON bodies, error codes, headers and the
+// caller's identity. It does not route or authenticate requests; package server does.
+//
+// The one rule for callers: return errors from a handler and let Respond encode them, so that their code is kept.
+package rpc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+)
+
+// DefaultWait is how long a request waits for its outcome unless it sets its own timeout.
+const DefaultWait = 60 * time.Second
+
+// Handlers maps routes of the table in package api to their handlers.
+type Handlers map[api.Route]http.HandlerFunc
+
+// JSON returns a handler that sends the result of f as JSON.
+func JSON(f func(*http.Request) (any, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		value, err := f(r)
+		Respond(w, value, err)
+	}
+}
+
+// WithBody returns a handler that decodes the request body with ReadJSON, and sends the result of f as JSON.
+func WithBody[T any](f func(*http.Request, T) (any, error)) http.HandlerFunc {
+	return JSON(func(r *http.Request) (any, error) {
+		var body T
+		if err := ReadJSON(r, &body); err != nil {
+			return nil, err
+		}
+		return f(r, body)
+	})
+}
+
+// CTID parses the placeholder {id} of the request's route.
+func CTID(r *http.Request) (int, error) {
+	id, err := strconv.Atoi(r.PathValue("id"))
+	if err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "invalid CTID %q", r.PathValue("id"))
+	}
+	return id, nil
+}
+
+type peerKey struct{}
+
+// WithPeer returns a copy of r that is marked as sent by an authenticated host of the cluster.
+func WithPeer(r *http.Request, host string) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), peerKey{}, host))
+}
+
+// Peer returns the name of the host that sent r, or "" if a user sent it.
+func Peer(r *http.Request) string {
+	host, _ := r.Context().Value(peerKey{}).(string)
+	return host
+}
+
+// maxBody is the maximum size of a JSON request, in bytes.
+const maxBody = 1 << 20
+
+// ReadJSON decodes the request body into to. It accepts an empty body and rejects unknown fields.
+func ReadJSON(r *http.Request, to any) error {
+	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxBody))
+	d.DisallowUnknownFields()
+	if err := d.Decode(to); err != nil && !errors.Is(err, io.EOF) {
+		return api.Errorf(api.CodeUsage, "check that the client and the agent have the same version", "failed to decode the request: %v", err)
+	}
+	return nil
+}
+
+// Respond writes value as JSON, or err if it is not nil.
+func Respond(w http.ResponseWriter, value any, err error) {
+	status := http.StatusOK
+	if err != nil {
+		e := ToAPI(err)
+		value, status = e, e.Code.HTTP()
+	}
+	if value == nil {
+		value = struct{}{}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(value) // fails only if the client has disconnected
+}
+
+// HTTP headers that agents set.
+const (
+	HeaderHops   = "X-Vz-Hops"  // how often the request was forwarded
+	HeaderOrigin = "X-Vz-Asked" // the host that received the request from the user
+	HeaderAgent  = "X-Vz-Agent" // host/run ID of each agent that forwarded the request
+	HeaderStale  = "X-Stale"    // "1": served from a replica that may be out of date
+)

@@ -1,0 +1,212 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// containerAPI serves the routes of containers.
+type containerAPI struct {
+	Services
+	views *views
+}
+
+func (ca *containerAPI) handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RouteContainers:     rpc.JSON(ca.handleContainers),
+		api.RouteList:           rpc.JSON(ca.handleList),
+		api.RouteContainer:      rpc.JSON(ca.handleContainer),
+		api.RouteCreate:         rpc.WithBody(ca.handleCreate),
+		api.RouteCreateMany:     rpc.WithBody(ca.handleCreateMany),
+		api.RoutePlace:          rpc.WithBody(func(_ *http.Request, req api.CreateRequest) (any, error) { return ca.Placement.Explain(req) }),
+		api.RouteAction:         rpc.WithBody(ca.handleAction),
+		api.RouteSet:            rpc.WithBody(ca.handleSet),
+		api.RouteMigrate:        rpc.WithBody(ca.handleMigrate),
+		api.RouteScript:         rpc.WithBody(ca.handleScript),
+		api.RouteClone:          change(ca, ca.Containers.Clone),
+		api.RouteReinstall:      change(ca, ca.Containers.Reinstall),
+		api.RouteReplicate:      change(ca, ca.Containers.Replicate),
+		api.RouteSnapshotCreate: change(ca, ca.Containers.Snapshot),
+		api.RouteSnapshotSwitch: rpc.WithBody(ca.handleSwitch),
+		api.RouteSnapshotDelete: rpc.JSON(ca.handleSnapshotDelete),
+		api.RouteTrash:          rpc.JSON(ca.handleTrash),
+		api.RouteTrashRestore:   rpc.WithBody(ca.handleRestore),
+		api.RouteStats:          rpc.JSON(ca.handleStats),
+		api.RouteEvents:         rpc.JSON(ca.handleEvents),
+		api.RouteDisk:           rpc.JSON(ca.handleDisk),
+	}
+}
+
+// change returns the handler for a method of containers.Controller.
+func change[T any](ca *containerAPI, f func(context.Context, string, T) (*cluster.Container, error)) http.HandlerFunc {
+	return rpc.WithBody(func(r *http.Request, req T) (any, error) { return ca.reply(f(r.Context(), r.PathValue("ct"), req)) })
+}
+
+func (ca *containerAPI) reply(c *cluster.Container, err error) (any, error) {
+	if err != nil {
+		return nil, err
+	}
+	return ca.views.container(ca.Store.State(), c), nil
+}
+
+func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (any, error) {
+	return ca.reply(ca.Containers.Act(r.Context(), r.PathValue("ct"), r.PathValue("action"), req))
+}
+
+func (ca *containerAPI) handleSwitch(r *http.Request, req api.SwitchRequest) (any, error) {
+	return ca.reply(ca.Containers.Switch(r.Context(), r.PathValue("ct"), r.PathValue("name"), req))
+}
+
+func (ca *containerAPI) handleSnapshotDelete(r *http.Request) (any, error) {
+	return ca.reply(ca.Containers.DeleteSnapshot(r.Context(), r.PathValue("ct"), r.PathValue("name")))
+}
+
+func (ca *containerAPI) handleSet(r *http.Request, req api.SetRequest) (any, error) {
+	c, notes, err := ca.Containers.Set(r.Context(), r.PathValue("ct"), req)
+	if err != nil {
+		return nil, err
+	}
+	v := ca.views.container(ca.Store.State(), c)
+	v.Notes = notes
+	return v, nil
+}
+
+func (ca *containerAPI) handleMigrate(r *http.Request, req api.MigrateRequest) (any, error) {
+	if req.CheckOnly {
+		return ca.Migrations.Check(r.Context(), r.PathValue("ct"), req)
+	}
+	return toWire(api.NewOperation)(ca.Migrations.Migrate(r.Context(), r.PathValue("ct"), req))
+}
+
+func (ca *containerAPI) handleContainers(r *http.Request) (any, error) {
+	return ca.views.withProgress(r.Context(), ca.views.containers()), nil
+}
+
+// handleList lists container summaries. It keeps full containers only for those with an operation, because allocating a
+// thousand would dominate the request's time.
+func (ca *containerAPI) handleList(r *http.Request) (any, error) {
+	s := ca.Store.State()
+	list, migrating := make([]api.ContainerSummary, 0, s.Count()), []api.Container{}
+	for _, c := range s.Containers() {
+		switch v := ca.views.container(s, c); {
+		case c.InTrash():
+		case c.Operation != "":
+			migrating = append(migrating, v)
+		default:
+			list = append(list, v.Summary())
+		}
+	}
+	for _, c := range ca.views.withProgress(r.Context(), migrating) {
+		list = append(list, c.Summary())
+	}
+	slices.SortFunc(list, func(a, b api.ContainerSummary) int { return a.ID - b.ID })
+	return list, nil
+}
+
+func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
+	c, err := ca.Store.Find(r.PathValue("ct"))
+	if err != nil {
+		return nil, err
+	}
+	return ca.views.withProgress(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0], nil
+}
+
+// handleCreate places and commits a container. With req.Start, it waits until the container runs or fails, at most for
+// rpc.DefaultWait. The returned state tells which.
+func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (any, error) {
+	req.Count = 1 // handleCreateMany handles larger counts
+	created, err := ca.Placement.Create(req.WaitForCapacity, req)
+	if err != nil {
+		return nil, err
+	}
+	c := created[0].Container
+	if req.Start && !c.Waiting() {
+		ctx, cancel := context.WithTimeout(r.Context(), rpc.DefaultWait)
+		defer cancel()
+		if now, err := ca.Containers.Wait(ctx, c.ID, containers.Reached(cluster.WantRunning)); now != nil && r.Context().Err() == nil {
+			c = now
+		} else if err != nil && r.Context().Err() != nil {
+			return nil, err
+		}
+	}
+	v := ca.views.container(ca.Store.State(), c)
+	return v, nil
+}
+
+// handleCreateMany places containers as one batch. It does not wait for them to start.
+func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
+	created, err := ca.Placement.Create(req.WaitForCapacity, req.Containers...)
+	if err != nil {
+		return nil, err
+	}
+	reply := make([]api.Created, len(created))
+	for i, item := range created {
+		c := item.Container
+		reply[i] = api.Created{ID: c.ID, Name: c.Name, Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
+	}
+	return reply, nil
+}
+
+// handleScript sets or removes an action script. Its route is api.RootOnly.
+func (ca *containerAPI) handleScript(r *http.Request, s cluster.Script) (any, error) {
+	c, err := ca.Store.Find(r.PathValue("ct"))
+	if err != nil {
+		return nil, err
+	}
+	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, cluster.SetContainer{ID: c.ID, Scripts: cluster.Scripts{r.PathValue("when"): s}})
+	if err != nil {
+		return nil, err
+	}
+	return ca.views.container(ca.Store.State(), now), nil
+}
+
+func (ca *containerAPI) handleTrash(*http.Request) (any, error) {
+	s := ca.Store.State()
+	out := []api.Container{}
+	for _, c := range s.Containers() {
+		if c.InTrash() {
+			out = append(out, ca.views.container(s, c))
+		}
+	}
+	return out, nil
+}
+
+// handleRestore restores a container from the trash.
+func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (any, error) {
+	c, err := ca.findTrashed(r.PathValue("ct"))
+	if err != nil {
+		return nil, err
+	}
+	now, err := store.CommitAs[*cluster.Container](r.Context(), ca.Store, cluster.RestoreContainer{ID: c.ID, Name: req.Name})
+	if err != nil {
+		return nil, err
+	}
+	v := ca.views.container(ca.Store.State(), now)
+	for _, p := range containers.Difference(c.Ports, now.Ports) {
+		v.Notes = append(v.Notes, fmt.Sprintf("port %d/%s is now forwarded to another container", p.Host, p.Proto))
+	}
+	return v, nil
+}
+
+// findTrashed returns the most recently destroyed container in the trash with the given CTID or name.
+func (ca *containerAPI) findTrashed(nameOrID string) (*cluster.Container, error) {
+	var found *cluster.Container
+	for _, c := range ca.Store.State().Containers() {
+		if c.InTrash() && (fmt.Sprint(c.ID) == nameOrID || c.Name == nameOrID) && (found == nil || c.Trashed.After(found.Trashed)) {
+			found = c
+		}
+	}
+	if found == nil {
+		return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster trash ls'", "container %q not found in the trash", nameOrID)
+	}
+	return found, nil
+}

@@ -1,0 +1,118 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/trust"
+)
+
+// defaultTokenTTL is the default lifetime of a join token.
+const defaultTokenTTL = time.Hour
+
+// handleEnroll admits a host with a valid token. It issues the certificate, then commits the host, which atomically
+// consumes the token.
+func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, error) {
+	token, err := trust.ParseToken(req.Token)
+	if err != nil {
+		return nil, err
+	}
+	s, now := ha.Store.State(), time.Now().UTC()
+	settings := s.Settings()
+	if settings == nil {
+		return nil, rpc.ErrNoQuorum()
+	}
+	if hash, err := trust.CAHash(settings.CACert); err != nil || hash != token.CAHash {
+		return nil, api.Errorf(api.CodeDenied, "", "the token belongs to another cluster; run 'vzcluster token create' in this one")
+	}
+	if err := trust.Check(s.Token(token.ID), token.Secret, now); err != nil {
+		return nil, err
+	}
+	cert, serial, err := trust.Issue(settings.CACert, settings.CAKey, req.CSR, req.Name, []string{req.Address})
+	if err != nil {
+		return nil, err
+	}
+	if err := ha.removeReplaced(r.Context(), req.Name); err != nil {
+		return nil, err
+	}
+	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.AddHost{
+		Host: cluster.Host{
+			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
+			Labels: req.Labels, Serial: serial, Joined: now, Version: req.Version,
+		},
+		TokenID: token.ID, At: now,
+	})
+	if err != nil {
+		return nil, err
+	}
+	ha.Log.Info("admitted a host", "name", req.Name, "address", req.Address)
+	reply := api.EnrollReply{Cert: cert, CACert: settings.CACert, GossipKey: settings.GossipKey}
+	for _, h := range s.Hosts() {
+		reply.Gossip, reply.Hosts = append(reply.Gossip, h.Gossip), append(reply.Hosts, h.Address)
+	}
+	return reply, nil
+}
+
+// removeReplaced frees the name of a reinstalled host. It removes the old record only if that host is down, owns
+// nothing and is not a voter.
+func (ha *hostAPI) removeReplaced(ctx context.Context, name string) error {
+	s := ha.Store.State()
+	if h := s.Host(name); h == nil || h.Voter || ha.Peers.Alive(name) {
+		return nil
+	}
+	_, err := ha.Store.Commit(ctx, cluster.RemoveHost{Name: name})
+	if errors.Is(err, cluster.ErrConflict) {
+		return nil
+	}
+	return err
+}
+
+func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any, error) {
+	if req.TTL == 0 {
+		req.TTL = defaultTokenTTL
+	}
+	settings := ha.Store.State().Settings()
+	if settings == nil {
+		return nil, rpc.ErrNoQuorum()
+	}
+	text, rec, err := trust.NewToken(settings.CACert, req.TTL, time.Now().UTC())
+	if err != nil {
+		return nil, err
+	}
+	if _, err := store.CommitAs[*cluster.Token](r.Context(), ha.Store, cluster.AddToken{Token: rec}); err != nil {
+		return nil, err
+	}
+	return api.TokenReply{Token: text, ID: rec.ID, Expires: rec.Expires}, nil
+}
+
+// handleTokens lists the tokens without their secrets.
+func (ha *hostAPI) handleTokens(*http.Request) (any, error) {
+	return api.ConvertAll(ha.Store.State().Tokens(), api.NewToken), nil
+}
+
+func (ha *hostAPI) handleTokenRevoke(r *http.Request) (any, error) {
+	return ha.Store.Commit(r.Context(), cluster.RevokeToken{ID: r.PathValue("id")})
+}
+
+// handleMembership tells a host whether it was removed. Only the leader ever reports that it was.
+func (ha *hostAPI) handleMembership(w http.ResponseWriter, r *http.Request) {
+	name, serial, _ := trust.PeerOf(*r.TLS)
+	if r.Method == http.MethodPost { // the removed host has stopped its containers
+		_, err := ha.Store.Commit(r.Context(), cluster.ReleaseVolumes{Serial: serial})
+		rpc.Respond(w, struct{}{}, err)
+		return
+	}
+	var reply peer.MembershipReply
+	if _, isLeader := ha.Store.Leader(); isLeader && ha.Store.Raft.Barrier(r.Context()) == nil {
+		h := ha.Store.State().Host(name)
+		reply.Gone = h == nil || h.Serial != serial
+	}
+	rpc.Respond(w, reply, nil)
+}

@@ -1,0 +1,206 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httputil"
+	"strconv"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// forwarder sends requests to the leader or to a container's host.
+type forwarder struct {
+	Host   string
+	Store  *store.Store
+	Peers  *peer.Client
+	Timing config.Timing
+	Log    *slog.Logger
+}
+
+// onLeader returns a handler that runs h on the leader. Without a leader it serves reads from the local replica, and
+// fails writes with api.CodeNoQuorum.
+func (fw *forwarder) onLeader(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		read, timeout := r.Method == http.MethodGet, fw.Timing.Quorum
+		if read {
+			timeout = fw.Timing.Stale
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
+		defer cancel()
+		for stale := read && r.URL.Query().Get("stale") == "1"; !stale; stale = fw.Store.WaitForChange(ctx) != nil {
+			leader, isLeader := fw.Store.Leader()
+			if isLeader {
+				h(w, r)
+				return
+			}
+			if leader != "" && leader != fw.Host && fw.forward(leader, w, r) {
+				return
+			}
+		}
+		if !read {
+			rpc.Respond(w, nil, fw.Store.ErrNoLeader())
+			return
+		}
+		w.Header().Set(rpc.HeaderStale, "1")
+		h(w, r)
+	}
+}
+
+// ownerHandlers returns the handlers of the public routes that a container's host serves. Local holds the handlers of
+// the corresponding routes between agents.
+func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
+	handlers := rpc.Handlers{}
+	for public, route := range map[api.Route]api.Route{
+		api.RouteExec:         api.RoutePeerExec,
+		api.RouteLogs:         api.RoutePeerLogs,
+		api.RouteFiles:        api.RoutePeerFiles,
+		api.RouteFilesPut:     api.RoutePeerFilesPut,
+		api.RouteCustomize:    api.RoutePeerCustomize,
+		api.RouteMount:        api.RoutePeerMount,
+		api.RouteUnmount:      api.RoutePeerUnmount,
+		api.RouteProcesses:    api.RoutePeerProcesses,
+		api.RouteBeancounters: api.RoutePeerBeancounters,
+		api.RouteUsageHistory: api.RoutePeerUsageHistory,
+	} {
+		handlers[public] = func(w http.ResponseWriter, r *http.Request) { fw.toOwner(w, r, route, local[route]) }
+	}
+	return handlers
+}
+
+// maxHops limits how often a request is forwarded while the leader changes.
+const maxHops = 3
+
+// leaderCheckInterval is the interval at which a forwarded request checks that its target is still the leader.
+const leaderCheckInterval = 500 * time.Millisecond
+
+// forward proxies a request to host. It returns false, with nothing written, if the request is safe to retry: it was
+// never sent, or it is a read.
+func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request) (handled bool) {
+	hops, _ := strconv.Atoi(r.Header.Get(rpc.HeaderHops))
+	if hops >= maxHops {
+		rpc.Respond(w, nil, rpc.ErrNoQuorum())
+		return true
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	responded := make(chan struct{}) // closed when the response starts or the attempt fails
+	go fw.watchLeader(ctx, host, responded, cancel)
+	handled = true
+	proxy := &httputil.ReverseProxy{
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			p.Out.Header.Set(rpc.HeaderHops, strconv.Itoa(hops+1))
+			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
+			if p.Out.Header.Get(rpc.HeaderOrigin) == "" {
+				p.Out.Header.Set(rpc.HeaderOrigin, fw.Host)
+			}
+		},
+		Transport:     fw.Peers.Transport,
+		FlushInterval: -1,
+		ErrorLog:      slog.NewLogLogger(fw.Log.Handler(), slog.LevelDebug),
+		ModifyResponse: func(*http.Response) error {
+			close(responded)
+			return nil
+		},
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
+			select {
+			case <-responded: // a protocol upgrade failed after the response started
+			default:
+				close(responded)
+			}
+			if errors.Is(err, peer.ErrDial) || r.Method == http.MethodGet {
+				handled = false
+				return
+			}
+			rpc.Respond(w, nil, fw.Store.ErrLeaderLost(host))
+		},
+	}
+	out := r.WithContext(ctx)
+	if r.Body != nil && r.Body != http.NoBody {
+		out.Body = io.NopCloser(r.Body) // a failed attempt must not close what the next one reads
+	}
+	proxy.ServeHTTP(w, out)
+	return handled
+}
+
+// watchLeader calls cancel if host loses leadership before its response starts.
+func (fw *forwarder) watchLeader(ctx context.Context, host string, responded <-chan struct{}, cancel func()) {
+	tick := time.NewTicker(leaderCheckInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-responded:
+			return
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			if leader, _ := fw.Store.Leader(); leader != host {
+				cancel()
+				return
+			}
+		}
+	}
+}
+
+// toOwner serves a request on the container's host. If the container is unknown here, it forwards to the leader.
+// Without a leader it waits, because this replica may be behind, for example after an agent restart.
+func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.Route, here http.HandlerFunc) {
+	ctx, cancel := context.WithTimeout(r.Context(), fw.Timing.Quorum)
+	defer cancel()
+	c, err := fw.Store.Find(r.PathValue("ct"))
+	for err != nil {
+		leader, isLeader := fw.Store.Leader()
+		if isLeader || r.Header.Get(rpc.HeaderHops) != "" {
+			rpc.Respond(w, nil, err)
+			return
+		}
+		if leader != "" && leader != fw.Host && fw.forward(leader, w, r) {
+			return
+		}
+		if fw.Store.WaitForChange(ctx) != nil {
+			rpc.Respond(w, nil, fw.Store.ErrNoLeader())
+			return
+		}
+		c, err = fw.Store.Find(r.PathValue("ct"))
+	}
+	if c.Host == fw.Host {
+		r.SetPathValue("id", strconv.Itoa(c.ID))
+		here(w, r)
+		return
+	}
+	fw.forwardToOwner(c, route, w, r)
+}
+
+// forwardToOwner proxies a request to the given agent-to-agent route on the container's host.
+func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w http.ResponseWriter, r *http.Request) {
+	if c.Waiting() {
+		rpc.Respond(w, nil, rpc.ErrNotPlaced(c))
+		return
+	}
+	host := c.Host
+	proxy := &httputil.ReverseProxy{
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
+			p.Out.URL.Path, p.Out.URL.RawPath = route.With(c.ID).Path(), ""
+		},
+		Transport:     fw.Peers.Transport,
+		FlushInterval: -1,
+		ErrorLog:      slog.NewLogLogger(fw.Log.Handler(), slog.LevelDebug),
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			fw.Log.Warn("failed to forward a request to a container's host", "host", host, "error", err)
+			rpc.Respond(w, nil, api.Errorf(api.CodeFailed, "see 'vzcluster host ls'", "%s, the host of %s, does not respond", host, c.Ref()))
+		},
+	}
+	proxy.ServeHTTP(w, r)
+}

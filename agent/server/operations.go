@@ -1,0 +1,111 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// operationAPI serves the routes of plans and other operations.
+type operationAPI struct{ Services }
+
+func (oa *operationAPI) handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RouteOperations:    rpc.JSON(oa.handleOperations),
+		api.RouteOperation:     rpc.JSON(oa.handleOperation),
+		api.RouteOperationLog:  oa.handleOperationLog,
+		api.RouteDrain:         oa.drain(false),
+		api.RouteLeave:         oa.drain(true),
+		api.RouteConsolidate:   plan(oa.Planner.Consolidate),
+		api.RouteRebalance:     plan(oa.Planner.Rebalance),
+		api.RouteMaintain:      plan(oa.Planner.Maintain),
+		api.RoutePlanAction:    rpc.JSON(oa.handlePlanAction),
+		api.RouteOperationStop: rpc.JSON(oa.handlePlanAction),
+	}
+}
+
+// plan returns the handler for a method of plans.Planner.
+func plan(create func(context.Context, api.PlanRequest) (*cluster.Operation, error)) http.HandlerFunc {
+	return rpc.WithBody(func(r *http.Request, req api.PlanRequest) (any, error) {
+		return toWire(api.NewOperation)(create(r.Context(), req))
+	})
+}
+
+func (oa *operationAPI) drain(leave bool) http.HandlerFunc {
+	return rpc.WithBody(func(r *http.Request, req api.PlanRequest) (any, error) {
+		return toWire(api.NewOperation)(oa.Planner.Drain(r.Context(), r.PathValue("host"), leave, req))
+	})
+}
+
+// handlePlanAction also serves api.RouteOperationStop, which has no {action}.
+func (oa *operationAPI) handlePlanAction(r *http.Request) (any, error) {
+	return toWire(api.NewOperation)(oa.Planner.Act(r.Context(), r.PathValue("id"), cmp.Or(r.PathValue("action"), "stop")))
+}
+
+// maxWait limits how long one request waits for an operation. The client then repeats it.
+const maxWait = 60 * time.Second
+
+func (oa *operationAPI) handleOperations(*http.Request) (any, error) {
+	return api.ConvertAll(oa.Store.State().Operations(), api.NewOperation), nil
+}
+
+// handleOperation returns an operation. With ?wait=SECONDS it first waits for the operation to finish. With ?progress=1
+// it includes the progress.
+func (oa *operationAPI) handleOperation(r *http.Request) (any, error) {
+	id := r.PathValue("id")
+	seconds, _ := strconv.ParseFloat(r.URL.Query().Get("wait"), 64)
+	ctx, cancel := context.WithTimeout(r.Context(), min(time.Duration(seconds*float64(time.Second)), maxWait))
+	defer cancel()
+	op, err := oa.Store.WaitOperation(ctx, id)
+	if op == nil {
+		return nil, rpc.NotFound("operation", id, "vzcluster operation ls")
+	}
+	if err != nil && r.Context().Err() != nil {
+		return nil, err
+	}
+	v := api.NewOperation(op)
+	if r.URL.Query().Get("progress") != "" {
+		v.Progress = oa.Migrations.Progress(r.Context(), op)
+	}
+	return v, nil
+}
+
+// handleOperationLog returns the CRIU logs of a failed migration from its source and target.
+func (oa *operationAPI) handleOperationLog(w http.ResponseWriter, r *http.Request) {
+	id := r.PathValue("id")
+	op := oa.Store.State().Operation(id)
+	if op == nil {
+		rpc.Respond(w, nil, rpc.NotFound("operation", id, "vzcluster operation ls"))
+		return
+	}
+	if op.Kind != cluster.OpMigrate {
+		rpc.Respond(w, nil, api.Errorf(api.CodeConflict, "request the log of one of its migrations", "operation %s is a %s and has no log of its own", id, op.Kind))
+		return
+	}
+	var text []byte
+	for _, host := range []string{op.From, op.To} {
+		logs := map[string][]byte{}
+		if err := oa.Peers.Call(r.Context(), host, api.RoutePeerOperationLog.With(id), nil, &logs); err != nil {
+			text = fmt.Appendf(text, "== failed to query %s: %v ==\n", host, err)
+			continue
+		}
+		for _, name := range slices.Sorted(maps.Keys(logs)) {
+			text = fmt.Appendf(text, "== %s: %s ==\n%s\n", host, name, logs[name])
+		}
+	}
+	if len(text) == 0 {
+		rpc.Respond(w, nil, api.Errorf(api.CodeNotFound, "logs are kept only for migrations in which CRIU failed", "operation %s has no log", id))
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = w.Write(text)
+}

@@ -1,0 +1,120 @@
+// Package server serves the agent's HTTP API. It authenticates and routes requests by the table in package api,
+// forwards them to the leader or to a container's host, and converts records to wire types. Decisions belong to the
+// packages below leader and worker.
+//
+// The one rule for callers: every route of the table needs a handler, and no handler checks access itself.
+package server
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/leader/plans"
+	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+)
+
+// Services holds what the public handlers call.
+type Services struct {
+	Host       string
+	Store      *store.Store
+	Peers      *peer.Client
+	Placement  *placement.Service
+	Planner    *plans.Planner
+	Power      *power.Controller
+	Migrations *migrations.Controller
+	Containers *containers.Controller
+	Timing     config.Timing
+	Log        *slog.Logger
+	Version    string
+}
+
+// Server is the HTTP handler of an agent, for both its socket and its port.
+type Server struct {
+	mux        http.ServeMux
+	standalone rpc.Handlers
+	member     atomic.Pointer[memberAPI] // nil until the host belongs to a cluster
+}
+
+// memberAPI is the part of the API that needs a cluster.
+type memberAPI struct {
+	store    *store.Store
+	views    *views
+	handlers rpc.Handlers
+}
+
+// New returns a server for a host without a cluster. Standalone must serve the api.ByStandalone routes.
+func New(standalone rpc.Handlers) *Server {
+	s := &Server{standalone: standalone}
+	for _, info := range api.Routes() {
+		s.mux.HandleFunc(string(info.Route), s.authorize(info.Access, func(w http.ResponseWriter, r *http.Request) {
+			s.handler(info.Route)(w, r)
+		}))
+	}
+	s.mux.HandleFunc("/", s.authorize(api.Authenticated, rpc.JSON(func(r *http.Request) (any, error) {
+		return nil, api.Errorf(api.CodeNotFound, "check that the client and the agent have the same version", "unknown route %s %s", r.Method, r.URL.Path)
+	})))
+	return s
+}
+
+// ServeHTTP implements http.Handler.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.mux.ServeHTTP(w, r) }
+
+func (s *Server) handler(route api.Route) http.HandlerFunc {
+	if m := s.member.Load(); m != nil {
+		return m.handlers[route]
+	}
+	if h := s.standalone[route]; h != nil {
+		return h
+	}
+	return rpc.JSON(func(*http.Request) (any, error) { return nil, rpc.ErrNoCluster() })
+}
+
+// Attach starts to serve the routes that need a cluster. Host lists the handlers of the other packages. Attach fails,
+// and changes nothing, if a route has no handler.
+func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
+	vw := &views{svc}
+	fw := &forwarder{svc.Host, svc.Store, svc.Peers, svc.Timing, svc.Log}
+	all := maps.Clone(s.standalone)
+	for _, handlers := range append(host,
+		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(),
+		(&resourceAPI{svc.Store, svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+	) {
+		maps.Copy(all, handlers)
+	}
+	maps.Copy(all, fw.ownerHandlers(all))
+	all[api.RouteStatus] = fw.onLeader(rpc.JSON(func(r *http.Request) (any, error) { return vw.status(r), nil }))
+	for _, info := range api.Routes() {
+		if all[info.Route] == nil {
+			return fmt.Errorf("route %s has no handler", info.Route)
+		}
+		if info.ServedBy == api.ByLeader {
+			all[info.Route] = fw.onLeader(all[info.Route])
+		}
+	}
+	s.member.Store(&memberAPI{svc.Store, vw, all})
+	return nil
+}
+
+// Status returns the cluster as this host sees it. Call it only after Attach.
+func (s *Server) Status(r *http.Request) api.Status { return s.member.Load().views.status(r) }
+
+// toWire returns a function that converts a record to its wire type, unless there is an error.
+func toWire[R, T any](convert func(*R) T) func(*R, error) (any, error) {
+	return func(record *R, err error) (any, error) {
+		if err != nil {
+			return nil, err
+		}
+		return convert(record), nil
+	}
+}

@@ -1,0 +1,91 @@
+package server
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// resourceAPI serves the routes of templates, volumes and networks.
+type resourceAPI struct {
+	Store *store.Store
+	Peers *peer.Client
+}
+
+func (ra *resourceAPI) handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RouteTemplates:      rpc.JSON(ra.handleTemplates),
+		api.RouteTemplate:       rpc.JSON(ra.handleTemplate),
+		api.RouteTemplateDelete: rpc.JSON(ra.handleTemplateDelete),
+		api.RouteTemplateGC:     rpc.WithBody(ra.handleTemplateGC),
+		api.RouteVolumes:        rpc.JSON(ra.handleVolumes),
+		api.RouteVolumeCreate:   rpc.WithBody(ra.handleVolumeCreate),
+		api.RouteVolumeResize:   rpc.WithBody(ra.handleVolumeResize),
+		api.RouteVolumeRelease:  rpc.JSON(ra.handleVolumeRelease),
+		api.RouteVolumeDelete:   rpc.JSON(ra.handleVolumeDelete),
+		api.RouteNetworks:       rpc.JSON(ra.handleNetworks),
+		api.RouteNetworkCreate:  rpc.WithBody(ra.handleNetworkCreate),
+		api.RouteNetworkDelete:  rpc.JSON(ra.handleNetworkDelete),
+		api.RouteNetworkAddPool: rpc.WithBody(ra.handleNetworkPool),
+	}
+}
+
+func (ra *resourceAPI) handleTemplates(*http.Request) (any, error) {
+	return api.ConvertAll(ra.Store.State().Templates(), api.NewTemplate), nil
+}
+
+func (ra *resourceAPI) handleTemplate(r *http.Request) (any, error) {
+	t := ra.Store.State().Template(r.PathValue("name"))
+	if t == nil {
+		return nil, rpc.NotFound("template", r.PathValue("name"), "vzcluster template ls")
+	}
+	return api.NewTemplate(t), nil
+}
+
+func (ra *resourceAPI) handleTemplateDelete(r *http.Request) (any, error) {
+	return ra.Store.Commit(r.Context(), cluster.DropTemplate{Name: r.PathValue("name")})
+}
+
+// handleTemplateGC deletes unused template copies. It calls the hosts sequentially, so that the last copy of a template is
+// kept.
+func (ra *resourceAPI) handleTemplateGC(r *http.Request, req api.CollectRequest) (any, error) {
+	if req.OlderMS < 0 {
+		return nil, api.Errorf(api.CodeUsage, "", "the minimum unused time must not be negative")
+	}
+	out := api.CollectResult{Copies: []api.TemplateCopy{}}
+	for _, h := range ra.Store.State().Hosts() {
+		var copies []api.TemplateCopy
+		err := errors.New("the host is down")
+		if ra.Peers.Alive(h.Name) {
+			err = ra.Peers.Call(r.Context(), h.Name, api.RoutePeerTemplateGC, req, &copies)
+		}
+		if err != nil {
+			out.Failed = append(out.Failed, api.HostFailure{Host: h.Name, Error: err.Error()})
+		}
+		out.Copies = append(out.Copies, copies...)
+	}
+	if req.DryRun {
+		ra.keepLast(out.Copies)
+	}
+	return out, nil
+}
+
+// keepLast marks the last copy of each template as kept. In a dry run, hosts do not see each other's deletions.
+func (ra *resourceAPI) keepLast(copies []api.TemplateCopy) {
+	deleted := map[string]int{}
+	for i, c := range copies {
+		t := ra.Store.State().TemplateByDigest(c.Digest)
+		if c.Kept != "" || t == nil {
+			continue
+		}
+		if deleted[c.Digest]++; deleted[c.Digest] >= len(slices.DeleteFunc(slices.Clone(t.Hosts), func(h string) bool { return !ra.Peers.Alive(h) })) {
+			copies[i].Kept = "the last copy of " + t.Name
+		}
+	}
+}

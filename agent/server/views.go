@@ -1,0 +1,96 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// views builds the wire form of records, and adds what the leader observes.
+type views struct{ Services }
+
+func (vw *views) status(r *http.Request) api.Status {
+	leader, isLeader := vw.Store.Leader()
+	s := api.Status{
+		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Version: vw.Version,
+		Hosts: vw.hosts(), Containers: vw.withProgress(r.Context(), vw.containers()), Operations: []api.Operation{},
+	}
+	if !s.Quorum {
+		s.Full = vw.Store.FullVoters()
+	} else if isLeader && vw.Store.DiskFull() {
+		s.Full = []string{vw.Host}
+	}
+	if origin := r.Header.Get(rpc.HeaderOrigin); origin != "" && rpc.Peer(r) != "" {
+		s.Host = origin
+	}
+	for _, op := range vw.Store.State().Operations() {
+		if !op.Final() {
+			s.Operations = append(s.Operations, api.NewOperation(op))
+		}
+	}
+	return s
+}
+
+func (vw *views) hosts() []api.Host {
+	s := vw.Store.State()
+	out := []api.Host{}
+	for _, h := range s.Hosts() {
+		out = append(out, vw.host(s, h))
+	}
+	return out
+}
+
+func (vw *views) host(s *cluster.State, h *cluster.Host) api.Host {
+	leader, _ := vw.Store.Leader()
+	v := api.NewHost(h)
+	v.Leader, v.Alive, v.Reserved, v.Containers = h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
+	v.OfferedCPU, v.UsedCPU, v.Pressure = s.Policy().Offer(h).MilliCPU, vw.Placement.Usage.CPUByHost(s)[h.Name], vw.Placement.Usage.Pressure(h.Name)
+	return v
+}
+
+func (vw *views) containers() []api.Container {
+	s := vw.Store.State()
+	out := []api.Container{}
+	for _, c := range s.Containers() {
+		if !c.InTrash() {
+			v := vw.container(s, c)
+			v.Scripts = v.Scripts.Names() // only single-container responses include the script text
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// container returns the wire form of c. Its state is unknown while its host is down.
+func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container {
+	v := api.NewContainer(c)
+	v.LastMove = s.LastMove(c.ID)
+	if !c.Waiting() && !vw.Peers.Alive(c.Host) {
+		v.State = cluster.Unknown
+	} else if s.ActiveMigration(c.ID) != nil && c.State == cluster.Running {
+		v.State = cluster.Migrating
+	}
+	return v
+}
+
+// withProgress adds the progress of migrating containers.
+func (vw *views) withProgress(ctx context.Context, cs []api.Container) []api.Container {
+	var all errgroup.Group
+	all.SetLimit(api.MaxParallel)
+	s := vw.Store.State()
+	for i := range cs {
+		if op := s.Operation(cs[i].Operation); op != nil && !op.Final() {
+			all.Go(func() error {
+				cs[i].Progress = vw.Migrations.Progress(ctx, op)
+				return nil
+			})
+		}
+	}
+	_ = all.Wait() // always nil
+	return cs
+}

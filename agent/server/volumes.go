@@ -1,0 +1,45 @@
+package server
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func (ra *resourceAPI) handleVolumes(*http.Request) (any, error) {
+	return api.ConvertAll(ra.Store.State().Volumes(), api.NewVolume), nil
+}
+
+func (ra *resourceAPI) handleVolumeCreate(r *http.Request, v api.Volume) (any, error) {
+	if err := placement.CheckDiskSize("a volume", v.Size); err != nil {
+		return nil, err
+	}
+	if v.Source == "" { // must be unique: an offline host may still have the files of an earlier volume
+		v.Source, v.Created = v.Name+"."+store.NewID(), time.Now().UTC()
+	}
+	created, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, cluster.AddVolume{Volume: v.Record()})
+	return toWire(api.NewVolume)(created, err)
+}
+
+func (ra *resourceAPI) handleVolumeResize(r *http.Request, resize cluster.ResizeVolume) (any, error) {
+	if err := placement.CheckDiskSize("a volume", resize.Size); err != nil {
+		return nil, err
+	}
+	resize.Name = r.PathValue("name")
+	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, resize)
+	return toWire(api.NewVolume)(v, err)
+}
+
+func (ra *resourceAPI) handleVolumeRelease(r *http.Request) (any, error) {
+	_, err := ra.Store.Commit(r.Context(), cluster.ReleaseVolumes{Name: r.PathValue("name")})
+	return nil, err
+}
+
+func (ra *resourceAPI) handleVolumeDelete(r *http.Request) (any, error) {
+	_, err := ra.Store.Commit(r.Context(), cluster.DropVolume{Name: r.PathValue("name")})
+	return nil, err
+}

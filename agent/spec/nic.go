@@ -1,0 +1,102 @@
+package spec
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// NICs returns the network interfaces of c. The first one in a network with a gateway gets the default route.
+func NICs(s *cluster.State, c *cluster.Container) ([]runtime.NIC, error) {
+	var nics []runtime.NIC
+	firewall, err := firewallOf(c.Firewall)
+	if err != nil {
+		return nil, fmt.Errorf("invalid firewall of container %d: %w", c.ID, err)
+	}
+	routed := map[bool]bool{} // true: IPv4, false: IPv6
+	for _, n := range c.AllNICs() {
+		network := s.Network(n.Network)
+		if network == nil {
+			return nil, fmt.Errorf("network %s of container %d: %w", n.Network, c.ID, cluster.ErrNotFound)
+		}
+		nic := runtime.NIC{Index: n.Index, Name: n.Name, MAC: n.MAC, Firewall: firewall, Segment: runtime.Segment{Bridge: network.Bridge, VLAN: network.VLAN, VNI: network.VNI, Routed: network.Kind == cluster.NetworkRouted}}
+		has := map[bool]bool{}
+		for _, a := range n.Addresses {
+			p, err := netip.ParsePrefix(a)
+			if err != nil {
+				return nil, fmt.Errorf("container %d has an invalid address %q: %w", c.ID, a, err)
+			}
+			nic.Addresses = append(nic.Addresses, p)
+			has[p.Addr().Is4()] = true
+		}
+		for _, pool := range network.Pools {
+			if pool.Gateway == "" {
+				continue
+			}
+			gw, err := netip.ParseAddr(pool.Gateway)
+			if err != nil {
+				return nil, fmt.Errorf("network %s has an invalid gateway %q: %w", network.Name, pool.Gateway, err)
+			}
+			if v4 := gw.Is4(); has[v4] && !routed[v4] {
+				nic.Gateways, routed[v4] = append(nic.Gateways, gw), true
+			}
+		}
+		for _, v4 := range []bool{true, false} {
+			if nic.Segment.Routed && has[v4] && !routed[v4] {
+				nic.Gateways, routed[v4] = append(nic.Gateways, runtime.Router(v4)), true
+			}
+		}
+		nics = append(nics, nic)
+	}
+	return nics, nil
+}
+
+// Fingerprint returns a string that identifies the configuration of nics, ignoring their rates.
+func Fingerprint(nics []runtime.NIC) string {
+	raw, _ := json.Marshal(WithRates(nics, runtime.Rates{})) // plain values always marshal
+	return string(raw)
+}
+
+// WithRates returns a copy of nics with the rates r. Rates are updated with the limits, not with the NICs.
+func WithRates(nics []runtime.NIC, r runtime.Rates) []runtime.NIC {
+	nics = slices.Clone(nics)
+	for i := range nics {
+		nics[i].Rates = r
+	}
+	return nics
+}
+
+// NetworkFingerprint returns the Fingerprint of the NICs of c.
+func NetworkFingerprint(s *cluster.State, c *cluster.Container) (string, error) {
+	nics, err := NICs(s, c)
+	return Fingerprint(nics), err
+}
+
+// firewallOf converts f for the runtime. It returns nil if f allows all traffic.
+func firewallOf(f *cluster.Firewall) (*runtime.Firewall, error) {
+	if f.Empty() {
+		return nil, nil
+	}
+	out := &runtime.Firewall{DenyIn: f.In == cluster.Deny, DenyOut: f.Out == cluster.Deny}
+	for _, r := range f.Rules {
+		rule := runtime.FirewallRule{
+			Out: r.Out, Deny: r.Action == cluster.Deny, First: r.First, Last: r.Last,
+			Proto: map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "icmp": unix.IPPROTO_ICMP}[r.Proto],
+		}
+		if r.Peer != "" {
+			p, err := netip.ParsePrefix(r.Peer)
+			if err != nil {
+				return nil, err
+			}
+			rule.Peer = p.Masked()
+		}
+		out.Rules = append(out.Rules, rule)
+	}
+	return out, nil
+}

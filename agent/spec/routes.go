@@ -1,0 +1,135 @@
+package spec
+
+import (
+	"net"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Routes returns the routes, overlay peers, NAT rules and port forwards that host needs.
+func Routes(s *cluster.State, host string) runtime.Routes {
+	r := runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{}}
+	for _, n := range s.Networks() {
+		if n.Kind == cluster.NetworkOverlay {
+			r.Overlays[n.VNI] = []runtime.RemoteNIC{}
+		}
+		for _, pool := range n.Pools {
+			p, err := netip.ParsePrefix(pool.Prefix)
+			switch {
+			case err != nil:
+			case n.Kind == cluster.NetworkRouted:
+				r.Routed = append(r.Routed, p)
+			case n.Kind == cluster.NetworkLAN || n.NAT:
+				r.Exits = append(r.Exits, egress(n.VNI, p, pool))
+			}
+		}
+	}
+	for _, h := range s.Hosts() {
+		if at, ok := hostAddress(s, h.Name); ok && h.Name != host && len(r.Overlays) > 0 {
+			r.Hosts = append(r.Hosts, at)
+		}
+	}
+	for _, c := range s.Containers() {
+		r.Forwards = append(r.Forwards, forwardsTo(s, c, host)...)
+		if c.Host == host || len(r.Overlays) == 0 {
+			continue
+		}
+		at, ok := hostAddress(s, c.Host)
+		if !ok {
+			continue
+		}
+		for _, n := range c.AllNICs() {
+			network := s.Network(n.Network)
+			if network == nil || network.Kind != cluster.NetworkOverlay {
+				continue
+			}
+			r.Overlays[network.VNI] = append(r.Overlays[network.VNI], runtime.RemoteNIC{
+				ID: c.ID, Index: n.Index, MAC: n.MAC, Addresses: addrs(n.Addresses), Host: at,
+			})
+		}
+	}
+	return r
+}
+
+// egress returns the NAT configuration of a pool. The state has already validated the pool's addresses.
+func egress(vni int, prefix netip.Prefix, pool cluster.AddressPool) runtime.Egress {
+	e := runtime.Egress{VNI: vni, Pool: prefix}
+	e.First, _ = netip.ParseAddr(pool.First)
+	e.Last, _ = netip.ParseAddr(pool.Last)
+	e.Gateway, _ = netip.ParseAddr(pool.Gateway)
+	return e
+}
+
+// forwardsTo returns the port forwards from host to the first reachable IPv4 and IPv6 address of c. Only the
+// container's own host forwards into an overlay, as its gateway. Other hosts forward to the same port on that host.
+func forwardsTo(s *cluster.State, c *cluster.Container, host string) []runtime.Forward {
+	if len(c.Ports) == 0 || c.InTrash() {
+		return nil
+	}
+	var all []runtime.Forward
+	done := map[bool]bool{}
+	addForwards := func(to netip.Addr, viaHost bool) {
+		if done[to.Is4()] {
+			return
+		}
+		done[to.Is4()] = true
+		for _, p := range c.Ports {
+			f := runtime.Forward{Proto: unix.IPPROTO_TCP, Port: p.Host, To: netip.AddrPortFrom(to, p.Container)}
+			if p.Proto == "udp" {
+				f.Proto = unix.IPPROTO_UDP
+			}
+			if viaHost {
+				f.To = netip.AddrPortFrom(to, p.Host)
+			}
+			all = append(all, f)
+		}
+	}
+	var overlayAddrs []netip.Addr
+	for _, n := range c.AllNICs() {
+		switch network := s.Network(n.Network); {
+		case !network.AllowsPublishedPorts():
+		case network.Kind == cluster.NetworkOverlay:
+			overlayAddrs = append(overlayAddrs, addrs(n.Addresses)...)
+		default:
+			for _, a := range addrs(n.Addresses) {
+				addForwards(a, false)
+			}
+		}
+	}
+	at, known := hostAddress(s, c.Host)
+	for _, a := range overlayAddrs {
+		if c.Host == host {
+			addForwards(a, false)
+		} else if known && at.Is4() == a.Is4() {
+			addForwards(at, true)
+		}
+	}
+	return all
+}
+
+func hostAddress(s *cluster.State, name string) (netip.Addr, bool) {
+	h := s.Host(name)
+	if h == nil {
+		return netip.Addr{}, false
+	}
+	host, _, err := net.SplitHostPort(h.Address)
+	if err != nil {
+		return netip.Addr{}, false
+	}
+	a, err := netip.ParseAddr(host)
+	return a.Unmap(), err == nil
+}
+
+func addrs(cidrs []string) []netip.Addr {
+	var out []netip.Addr
+	for _, text := range cidrs {
+		if p, err := netip.ParsePrefix(text); err == nil {
+			out = append(out, p.Addr())
+		}
+	}
+	return out
+}

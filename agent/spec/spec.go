@@ -1,0 +1,97 @@
+// Package spec translates the replicated state into what a host's runtime needs: container specifications, network
+// interfaces, routes and DNS records. It does no I/O.
+//
+// The one rule for callers: build a specification from the replicated state, never from a checkpoint.
+package spec
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Builder builds the specifications of containers for one host.
+type Builder struct {
+	Config config.Config
+	// Resolver is set if the agents run a DNS server for DNSDomain.
+	Resolver bool
+}
+
+// Build returns what the runtime needs to run c. An unknown template or network is cluster.ErrNotFound.
+func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, error) {
+	t := s.TemplateByDigest(c.Digest)
+	if t == nil {
+		return runtime.Spec{}, fmt.Errorf("template %s of container %d: %w", c.Template, c.ID, cluster.ErrNotFound)
+	}
+	spec := runtime.Spec{
+		ID: c.ID, Generation: c.Generation, Name: c.Name, Hostname: c.Hostname, Template: c.Digest, Init: t.Init, Systemd: t.Systemd,
+		UIDBase: c.UIDBase, DeviceIndex: c.DeviceIndex(), Limits: Limits(c), DNS: b.nameServers(s), Mounts: Mounts(c),
+		Nesting: slices.Contains(c.Features, cluster.FeatureNesting), Devices: c.Features.Devices(),
+	}
+	if b.Resolver {
+		spec.Search = []string{DNSDomain}
+	}
+	if len(c.NameServers) > 0 {
+		spec.DNS = c.NameServers
+	}
+	if len(c.SearchDomains) > 0 {
+		spec.Search = c.SearchDomains
+	}
+	nics, err := NICs(s, c)
+	spec.NICs = WithRates(nics, spec.Limits.Net)
+	return spec, err
+}
+
+// nameServers returns this host and then other hosts, so that names still resolve after a migration and while this
+// host is down. Without a resolver it returns the configured name servers.
+func (b Builder) nameServers(s *cluster.State) []string {
+	if !b.Resolver {
+		return b.Config.Network.DNS
+	}
+	var out []string
+	if p, err := netip.ParsePrefix(b.Config.Network.Address); err == nil {
+		out = append(out, p.Addr().String())
+	} else if host, _, err := net.SplitHostPort(b.Config.Advertise); err == nil {
+		out = append(out, host)
+	}
+	for _, h := range s.Hosts() {
+		host, _, err := net.SplitHostPort(h.Address)
+		if err == nil && h.Name != b.Config.Name && len(out) < maxNameServers {
+			out = append(out, host)
+		}
+	}
+	return out
+}
+
+// Limits converts the limits of c for the runtime.
+func Limits(c *cluster.Container) runtime.Limits {
+	l := c.Limits
+	mask := l.CPUMask
+	if mask == cluster.AllCPUs {
+		mask = ""
+	}
+	return runtime.Limits{
+		RAM: l.RAM, Swap: l.Swap, Guarantee: c.Rules.Guarantee, SoftRAM: l.SoftRAM,
+		MilliCPU: l.MilliCPU, CPUUnits: l.CPUUnits, CPUCount: l.VisibleCPUs(), CPUMask: mask, NUMANodes: l.NUMANodes,
+		PIDs: l.PIDs, IOWeight: l.IOWeight, ReadRate: l.ReadRate, WriteRate: l.WriteRate, ReadIOPS: l.ReadIOPS, WriteIOPS: l.WriteIOPS,
+		Net: runtime.Rates{In: int64(l.NetIn) / 8, Out: int64(l.NetOut) / 8}, Disk: runtime.Space{Bytes: l.Disk, Files: l.Files},
+	}
+}
+
+// Mounts returns the host directories and volumes that c mounts.
+func Mounts(c *cluster.Container) (out []runtime.DirMount) {
+	for _, f := range c.Mounts {
+		out = append(out, runtime.DirMount{
+			Source: f.Source, Path: f.Path, ReadOnly: f.ReadOnly, Shared: f.Shared, Size: f.Size, DeviceIndex: f.Device,
+		})
+	}
+	return out
+}
+
+// maxNameServers is the number of resolv.conf entries that a resolver uses.
+const maxNameServers = 3

@@ -1,0 +1,172 @@
+package store
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
+)
+
+// Commit commits a command and returns its result. A refusal by the state is one of the errors of package cluster.
+//
+// A host command (see hostCommand) is idempotent. Commit sends it to the leader and retries across elections until
+// ctx is done. Any other command records a decision of the leader: Commit tries it once, and only if this host leads.
+// If the command may have been committed despite an error, the error wraps raftstore.ErrUnknownOutcome.
+func (s *Store) Commit(ctx context.Context, c cluster.Command) (any, error) {
+	if result, _ := hostCommand(s.State(), s.host, c); result != nil {
+		return s.commitOnLeader(ctx, c, result)
+	}
+	result, err := s.apply(ctx, c)
+	if err != nil {
+		return nil, s.explain(ctx, err)
+	}
+	return result, nil
+}
+
+// CommitAs calls Commit for a leader command and returns its result as an R.
+func CommitAs[R any](ctx context.Context, s *Store, c cluster.Command) (R, error) {
+	result, err := s.Commit(ctx, c)
+	r, _ := result.(R)
+	return r, err
+}
+
+// apply is the only caller of the raft node's Apply.
+func (s *Store) apply(ctx context.Context, c cluster.Command) (any, error) {
+	result, err := s.node.Apply(ctx, c)
+	if err == nil && awaitedByFollowers(c) && len(s.State().Hosts()) > 1 {
+		// Followers learn of a commit with the next entry, which may take long. Without a quorum there is none to tell.
+		go func() { _ = s.node.Barrier(s.ctx) }()
+	}
+	return result, err
+}
+
+// commitOnLeader decodes the result into remote if another host leads.
+func (s *Store) commitOnLeader(ctx context.Context, c cluster.Command, remote any) (result any, err error) {
+	entry, err := cluster.Encode(c)
+	if err != nil {
+		return nil, err
+	}
+	unknown := false
+	err = s.retryOnLeader(ctx, func(leader string, mine bool) (err error) {
+		if mine {
+			result, err = s.apply(ctx, c)
+			unknown = unknown || errors.Is(err, raftstore.ErrUnknownOutcome)
+			return err
+		}
+		result, err = remote, s.peers.Call(ctx, leader, api.RoutePeerApply, entry, remote)
+		unknown = unknown || rpc.Retryable(err) && !errors.Is(err, peer.ErrDial)
+		return err
+	})
+	switch {
+	case err == nil:
+		return result, nil
+	case unknown && rpc.Retryable(err):
+		return nil, fmt.Errorf("%w: %w", raftstore.ErrUnknownOutcome, err)
+	}
+	return nil, err
+}
+
+// retryOnLeader calls try with each leader until it succeeds, fails permanently, or ctx is done.
+func (s *Store) retryOnLeader(ctx context.Context, try func(leader string, mine bool) error) error {
+	delay := s.timing.Retry / 4
+	err := rpc.ErrNoQuorum()
+	for {
+		if leader, mine := s.Leader(); mine || leader != "" && leader != s.host {
+			if err = try(leader, mine); !rpc.Retryable(err) {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
+		case <-time.After(delay):
+		}
+		delay = min(2*delay, 5*s.timing.Retry)
+	}
+}
+
+// hostCommand recognizes the commands in which a host reports about itself, its containers or its operations. It
+// returns a value to decode the command's result into, and whether host may send the command. For a leader command it
+// returns nil and false.
+func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, allowed bool) {
+	party := func(id string) bool {
+		op := s.Operation(id)
+		return op == nil || op.From == host || op.To == host // the state refuses an unknown operation
+	}
+	switch c := c.(type) {
+	case cluster.ReportContainer:
+		return &cluster.Container{}, c.Host == host
+	case cluster.ReportPreflight:
+		return &cluster.Container{}, c.Host == host
+	case cluster.ReportData:
+		return &struct{}{}, c.Host == host
+	case cluster.RemoveContainer:
+		return &struct{}{}, c.Host == host
+	case cluster.UpdateHost:
+		return &cluster.Host{}, c.Name == host
+	case cluster.AddTemplateCopy:
+		return &cluster.Template{}, c.Host == host
+	case cluster.RemoveTemplateCopy:
+		return &struct{}{}, c.Host == host
+	case cluster.PutTemplate:
+		return &cluster.Template{}, slices.Equal(c.Template.Hosts, []string{host})
+	case cluster.CommitMigration:
+		return &cluster.Container{}, party(c.Operation)
+	case cluster.AbortMigration:
+		return &cluster.Operation{}, party(c.Operation)
+	case cluster.FinishMigration:
+		return &cluster.Operation{}, party(c.Operation)
+	case cluster.EndTask:
+		return &cluster.Operation{}, party(c.Operation)
+	}
+	return nil, false
+}
+
+// awaitedByFollowers reports whether other hosts must act on a command at once.
+func awaitedByFollowers(c cluster.Command) bool {
+	switch c.(type) {
+	case cluster.CreateContainers, cluster.SetContainer, cluster.SetDesired, cluster.TrashContainer, cluster.RestoreContainer,
+		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
+		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
+		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork:
+		return true
+	}
+	return false
+}
+
+// CheckSender returns an error with api.CodeDenied unless host may send c to the leader.
+func CheckSender(s *cluster.State, host string, c cluster.Command) error {
+	if _, allowed := hostCommand(s, host, c); !allowed {
+		return api.Errorf(api.CodeDenied, "", "host %s is not allowed to send the command %T", host, c)
+	}
+	return nil
+}
+
+// handleApply commits the command of another host, if this host leads.
+func (s *Store) handleApply(r *http.Request) (any, error) {
+	var entry []byte
+	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<20)).Decode(&entry); err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "failed to decode the command: %v", err)
+	}
+	c, err := cluster.Decode(entry)
+	if err != nil {
+		return nil, err
+	}
+	if _, mine := s.Leader(); !mine {
+		return nil, rpc.ErrNoQuorum()
+	}
+	if err := CheckSender(s.State(), rpc.Peer(r), c); err != nil {
+		return nil, err
+	}
+	return s.apply(r.Context(), c)
+}

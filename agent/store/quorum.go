@@ -1,0 +1,84 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
+)
+
+// DiskFull reports whether this host's replica rejects entries because its disk is full.
+func (s *Store) DiskFull() bool { return s.node.Full() }
+
+// QuorumWithout reports whether the live voters other than host are a quorum. With a single voter it is always true.
+func (s *Store) QuorumWithout(host string) bool {
+	voters, alive := s.voters(), 0
+	for _, h := range voters {
+		if h.Name != host && s.peers.Alive(h.Name) {
+			alive++
+		}
+	}
+	return alive > len(voters)/2 || len(voters) <= 1
+}
+
+func (s *Store) voters() []*cluster.Host {
+	return slices.DeleteFunc(slices.Clone(s.State().Hosts()), func(h *cluster.Host) bool { return !h.Voter })
+}
+
+// FullVoters returns the voters whose disks are full. It returns none if too few voters are alive, because free disk
+// space would not restore the quorum then.
+func (s *Store) FullVoters() []string {
+	if !s.QuorumWithout("") {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, peer.DialTimeout)
+	defer cancel()
+	return peer.FanOut[string](ctx, s.peers, s.voters(), api.RoutePeerDiskFull)
+}
+
+// ErrNoLeader returns the error for a request that found no leader. It names full disks if they are the cause.
+func (s *Store) ErrNoLeader() error {
+	if full := s.FullVoters(); len(full) > 0 {
+		return errDiskFull(full...)
+	}
+	return rpc.ErrNoQuorum()
+}
+
+// ErrLeaderLost returns the error for a request that the leader did not answer but may have executed.
+func (s *Store) ErrLeaderLost(leader string) error {
+	const check = "check with 'vzcluster status' whether the request took effect before you try again"
+	if full := s.FullVoters(); len(full) > 0 {
+		return api.Errorf(api.CodeNoQuorum, "free some disk space there, and "+check, "%v", errDiskFull(full...).Message)
+	}
+	return api.Errorf(api.CodeNoQuorum, check, "lost the leader %s during the request", leader)
+}
+
+func errDiskFull(hosts ...string) *api.Error {
+	return api.Errorf(api.CodeNoQuorum, "free some disk space there; the cluster then recovers automatically",
+		"cannot change the cluster state: the disk of %s is full", strings.Join(hosts, " and of "))
+}
+
+// explain gives a failure of raft a message for the user. The result still matches err.
+func (s *Store) explain(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(ctx.Err(), context.Canceled):
+		return err // nobody reads it, and finding the cause queries other hosts
+	case errors.Is(err, raftstore.ErrUnknownOutcome):
+		return rpc.WithCause(s.ErrLeaderLost(s.host), err)
+	case errors.Is(err, raftstore.ErrNotLeader):
+		return rpc.WithCause(s.ErrNoLeader(), err)
+	case errors.Is(err, raftstore.ErrFreeFirst):
+		return rpc.WithCause(api.Errorf(api.CodeNoQuorum,
+			"free some disk space with 'destroy --now', 'trash empty', 'snapshot rm', 'template rm' or 'migrate'",
+			"only commands that free disk space are accepted: the disk of %s is full", s.host), err)
+	case errors.Is(err, raftstore.ErrFull):
+		return rpc.WithCause(errDiskFull(s.host), err)
+	}
+	return err
+}

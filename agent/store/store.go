@@ -1,0 +1,159 @@
+// Package store is an agent's access to the replicated state: it reads and watches the local replica, reads from the
+// leader, and commits commands. The rules of the state belong to package cluster, and raft to package raftstore.
+//
+// The one rule for callers: every write goes through Commit.
+package store
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/raftstore"
+)
+
+// ReadTimeout limits a read from the leader that no user request waits for.
+const ReadTimeout = 10 * time.Second
+
+// Raft is the part of the raft node that manages leadership and membership. It cannot write to the state.
+type Raft interface {
+	Bootstrap(name, address string) error
+	Barrier(ctx context.Context) error
+	Leader() (name, address string)
+	LeaderCh() <-chan bool
+	StepDown() error
+	Members() []raftstore.Member
+	SetMember(name, address string, voter bool) error
+	Remove(name string) error
+}
+
+// Store is this host's replica and its connection to the leader. It is safe for concurrent use.
+type Store struct {
+	Raft Raft
+
+	ctx      context.Context // of the agent
+	host     string
+	node     *raftstore.Store
+	peers    *peer.Client
+	timing   config.Timing
+	leading  atomic.Bool   // this host is the leader and has passed its first barrier
+	admitted chan struct{} // closed by Run when the replica shows this host with its current certificate
+}
+
+// Open starts the raft node that conf describes. It accepts raft connections from ln, and makes peers resolve host
+// names from the replica. The caller must call Run or Close.
+func Open(ctx context.Context, conf raftstore.Config, ln net.Listener, peers *peer.Client, timing config.Timing) (*Store, error) {
+	s := &Store{ctx: ctx, host: conf.Name, peers: peers, timing: timing, admitted: make(chan struct{})}
+	peers.Address = s.AddressOf
+	layer := &raftLayer{Listener: ln, store: s, log: conf.Log, opened: make(chan struct{})}
+	conf.Layer = layer
+	node, err := raftstore.Open(conf)
+	if err != nil {
+		return nil, fmt.Errorf("failed to open the replicated state: %w", err)
+	}
+	s.node, s.Raft = node, node
+	close(layer.opened)
+	return s, nil
+}
+
+// Run blocks until ctx is done or the replica fails, and returns the failure. Serial is that of this host's
+// certificate.
+func (s *Store) Run(ctx context.Context, serial string) error {
+	// A joining host receives the whole log. Its older states may describe a former host with the same name and data.
+	admission := func() <-chan struct{} {
+		changed := s.Changed()
+		if h := s.State().Host(s.host); h == nil || h.Serial != serial {
+			return changed
+		}
+		close(s.admitted)
+		return nil
+	}
+	for changed := admission(); ; changed = admission() {
+		select {
+		case <-changed:
+		case <-s.node.Failed():
+			return s.node.Err()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// Close stops the raft node.
+func (s *Store) Close() error { return s.node.Close() }
+
+// State returns the local replica, which may lag behind the leader.
+func (s *Store) State() *cluster.State { return s.node.State() }
+
+// Changed returns a channel that is closed at the next change of the replica. Call it before State.
+func (s *Store) Changed() <-chan struct{} { return s.node.Changed() }
+
+// Leader returns the name of the leader, or "" if there is none. Mine reports whether this host is the leader and
+// may make decisions.
+func (s *Store) Leader() (name string, mine bool) {
+	if s.leading.Load() && s.node.IsLeader() {
+		return s.host, true
+	}
+	name, _ = s.node.Leader()
+	return name, false
+}
+
+// SetLeading records whether this host has passed the first barrier of its term. Only the leader loop calls it.
+func (s *Store) SetLeading(leading bool) { s.leading.Store(leading) }
+
+// Find returns the container with a CTID or name from the replica, or an error with api.CodeNotFound.
+func (s *Store) Find(nameOrID string) (*cluster.Container, error) {
+	if c := s.State().Find(nameOrID); c != nil {
+		return c, nil
+	}
+	return nil, rpc.NotFound("container", nameOrID, "vzcluster ls")
+}
+
+// FindHost returns a host from the replica, or an error with api.CodeNotFound.
+func (s *Store) FindHost(name string) (*cluster.Host, error) {
+	if h := s.State().Host(name); h != nil {
+		return h, nil
+	}
+	return nil, rpc.NotFound("host", name, "vzcluster host ls")
+}
+
+// AddressOf returns the API address of a host, or "". It also works while the replica lags behind.
+func (s *Store) AddressOf(host string) string {
+	if h := s.State().Host(host); h != nil {
+		return h.Address
+	}
+	if leader, addr := s.node.Leader(); leader == host {
+		return addr
+	}
+	for _, r := range s.node.Members() {
+		if r.Name == host {
+			return r.Address
+		}
+	}
+	return ""
+}
+
+// IsMember reports whether a certificate is the current one of a host of the cluster. The empty replica of a host
+// that has just joined accepts every certificate that the cluster's CA has issued.
+func (s *Store) IsMember(name, serial string) bool {
+	state := s.State()
+	if h := state.Host(name); h != nil {
+		return h.Serial == serial
+	}
+	return state.Settings() == nil
+}
+
+// NewID returns a random ID for an operation or another record.
+func NewID() string {
+	raw := make([]byte, 6)
+	_, _ = rand.Read(raw) // never fails
+	return hex.EncodeToString(raw)
+}

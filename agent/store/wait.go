@@ -1,0 +1,75 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// WaitFor blocks until the replica satisfies cond, or returns the error of ctx.
+func (s *Store) WaitFor(ctx context.Context, cond func(*cluster.State) bool) error {
+	for {
+		changed := s.Changed()
+		if cond(s.State()) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// WaitForChange blocks until the replica changes or the leader may have changed, or returns the error of ctx.
+func (s *Store) WaitForChange(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-s.Changed():
+	case <-time.After(50 * time.Millisecond):
+	}
+	return nil
+}
+
+// WaitReplayed blocks until the replica has replayed its log, and reports false if ctx is done first. Acting on an
+// earlier state would restore old limits and firewall rules, and could release the held copy of a migration.
+func (s *Store) WaitReplayed(ctx context.Context) bool {
+	for _, reached := range []<-chan struct{}{s.node.Replayed(), s.admitted} {
+		select {
+		case <-reached:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// WaitOperation blocks until an operation has ended or ctx is done. It returns the operation as last seen, or nil if
+// it is unknown.
+func (s *Store) WaitOperation(ctx context.Context, id string) (op *cluster.Operation, err error) {
+	err = s.WaitFor(ctx, func(state *cluster.State) bool {
+		op = state.Operation(id)
+		return op == nil || op.Final()
+	})
+	return op, err
+}
+
+// Owned returns a container of this host. It waits for the replica if only the leader knows the container yet.
+func (s *Store) Owned(ctx context.Context, id int) (c *cluster.Container, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timing.Quorum)
+	defer cancel()
+	owned := func(state *cluster.State) bool {
+		c = state.Container(id)
+		return c != nil && c.Host == s.host
+	}
+	if owned(s.State()) {
+		return c, nil
+	}
+	if latest, err := s.Read(ctx, id); err == nil && latest.Host == s.host && s.WaitFor(ctx, owned) == nil {
+		return c, nil
+	}
+	return nil, api.Errorf(api.CodeConflict, "try again", "container %d is no longer on %s", id, s.host)
+}

@@ -1,0 +1,161 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/hooks"
+	"github.com/vzcluster/vzcluster/agent/leader"
+	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/migrations"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/leader/plans"
+	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/local"
+	"github.com/vzcluster/vzcluster/agent/worker/migrator"
+	"github.com/vzcluster/vzcluster/agent/worker/monitor"
+	"github.com/vzcluster/vzcluster/agent/worker/orphans"
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/session"
+	"github.com/vzcluster/vzcluster/agent/worker/tasks"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// wireLeader creates the components that decide while this host is the leader.
+func (a *Agent) wireLeader(n *node) {
+	host, st, peers, timing, log := a.cfg.Name, n.store, n.peers, a.deps.Timing, a.log
+	placer := &placement.Service{Context: a.ctx, Store: st, Peers: peers, Log: log}
+	switcher := &power.Controller{Host: host, Store: st, Peers: peers, Hooks: a.hooks(), Log: log}
+	migrator := &migrations.Controller{Store: st, Peers: peers, Placement: placer}
+	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
+	executor := &plans.Executor{
+		Host: host, Store: st, Peers: peers, Timing: timing, Log: log,
+		Planner: planner, Placement: placer, Power: switcher, Migrations: migrator,
+	}
+	n.services = server.Services{
+		Host: host, Version: a.deps.Version, Store: st, Peers: peers, Timing: timing, Log: log,
+		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator,
+		Containers: &containers.Controller{Store: st, Peers: peers, Log: log, Trash: a.cfg.Trash.Hours > 0},
+	}
+	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
+		now := time.Now()
+		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
+		trash := &leader.TrashCollector{Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now}
+		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Timing: timing}
+		return []leader.Duty{
+			{Name: "choose voters", Tick: voters.Tick},
+			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
+				return migrator.AbortOnDeadHosts(ctx, voters.Dead)
+			}},
+			{Name: "execute plans", Tick: executor.Tick, Wait: executor.Wait},
+			{Name: "empty the trash", Tick: trash.Tick},
+			{Name: "park and wake hosts", Tick: switcher.Tick, Wait: switcher.Wait},
+			{Name: "plan automatically", Tick: automation.Tick},
+			{Name: "place waiting containers", Tick: placer.PlaceWaiting},
+		}
+	}}
+}
+
+// wireWorker creates the components that run this host's containers, and returns their handlers.
+func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
+	host, st, peers, log, rt := a.cfg.Name, n.store, n.peers, a.log, a.deps.Runtime
+	builder := spec.Builder{Config: a.cfg, Resolver: a.deps.Resolver != nil}
+	specOf := func(c *cluster.Container) (runtime.Spec, error) { return builder.Build(st.State(), c) }
+	guard := &ownership.Guard{Host: host, Store: ownership.Store{Dir: a.cfg.ContainersDir()}, Engine: rt.Data, Cluster: st, Log: log}
+	n.templates = &templates.Cache{
+		Host: host, Store: st, Peers: peers, Log: log, Images: a.deps.Images, Inspector: rt.Inspector, Owners: guard.Store,
+	}
+	n.reconciler = a.newReconciler(n, guard, specOf)
+	if err := n.reconciler.Open(); err != nil {
+		return nil, err
+	}
+	n.routes = &reconcile.RouteSyncer{Host: host, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
+	a.wireMigrator(n)
+	a.wireMonitor(n)
+	n.orphans = &orphans.Sweeper{
+		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
+		Migrations: n.migrator.Runner, Wake: make(chan struct{}, 1),
+	}
+	guard.Removed, guard.OrphansChanged = n.reconciler.Remove, n.orphans.Notify
+	n.reconciler.Migrating, n.reconciler.KilledByOOM = n.migrator.Runner.Busy, n.limits.KilledByOOM
+
+	sessions := &session.Handler{Host: host, Store: st, Peers: peers, Log: log, Inspector: rt.Inspector, Execer: rt.Execer}
+	sender := &replica.Sender{
+		Host: host, Store: st, Log: log, Guard: guard, Spec: specOf, LockRoot: n.reconciler.LockRoot, TempDir: a.cfg.DataDir,
+		Layers: rt.Layers, Checkpointer: rt.Checkpointer, DiskStats: rt.DiskStats,
+	}
+	containerAPI := &local.ContainerAPI{
+		Host: host, Store: st, Log: log, Guard: guard, Spec: specOf, Templates: n.templates, Reconciler: n.reconciler,
+		Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
+		Execer: rt.Execer, Snapshots: rt.Snapshots, Volumes: rt.Volumes, DiskStats: rt.DiskStats,
+	}
+	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID()}
+	return []rpc.Handlers{
+		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
+		n.limits.Handlers(), n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
+		{api.RoutePeerExec: sessions.ServeHTTP, api.RoutePeerReplicaChanges: sender.ServeHTTP},
+	}, nil
+}
+
+func (a *Agent) newReconciler(n *node, guard *ownership.Guard, specOf worker.SpecFunc) *reconcile.Reconciler {
+	rt := a.deps.Runtime
+	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}
+	return &reconcile.Reconciler{
+		Host: a.cfg.Name, Store: n.store, Timing: a.deps.Timing, Log: a.log, Dir: filepath.Join(a.cfg.RunDir, "containers"),
+		Guard: guard, Spec: specOf, Templates: n.templates, Scripts: scripts,
+		Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender,
+		Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
+		Go:       func(f func(context.Context) error) { a.spawn("reconciler", f) },
+		Scripted: &reconcile.ScriptedLifecycle{Lifecycle: rt.Lifecycle, Scripts: scripts, Guard: guard, Spec: specOf, Log: a.log},
+		Tasks: &tasks.Runner{
+			Store: n.store, Log: a.log, Guard: guard, Spec: specOf, Templates: n.templates,
+			Replicas:  &replica.Receiver{Store: n.store, Peers: n.peers, Templates: n.templates, Layers: rt.Layers},
+			Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer,
+			RootFS: rt.RootFS, Layers: rt.Layers, Snapshots: rt.Snapshots, DiskStats: rt.DiskStats,
+		},
+	}
+}
+
+func (a *Agent) wireMigrator(n *node) {
+	rt, rc := a.deps.Runtime, n.reconciler
+	host := &migrator.Host{
+		Config: a.cfg, Store: n.store, Peers: n.peers, Log: a.log, Templates: n.templates, Reconciler: rc,
+		Guard: rc.Guard, Scripts: rc.Scripts, Scripted: rc.Scripted, Spec: rc.Spec, RootFS: rt.RootFS, Suspender: rt.Suspender,
+	}
+	runner, preflight := a.deps.Migrator(host)
+	host.Checker = &migrator.PreflightChecker{
+		Host: host, Store: n.store, Timing: a.deps.Timing, Log: a.log,
+		Runner: runner, Preflight: preflight, Execer: rt.Execer, Stats: rt.Stats,
+	}
+	host.Checker.Open()
+	n.migrator = &migrator.Service{Host: host, Store: n.store, Log: a.log, Runner: runner, Preflight: preflight, Stats: rt.Stats}
+}
+
+func (a *Agent) wireMonitor(n *node) {
+	host, timing, rt := a.cfg.Name, a.deps.Timing, a.deps.Runtime
+	n.limits = &monitor.LimitWatcher{
+		Host: host, Store: n.store, Timing: timing, Log: a.log, Reconciler: n.reconciler, Stats: rt.Stats, DiskStats: rt.DiskStats,
+		File: filepath.Join(a.cfg.DataDir, "limit-events.json"),
+	}
+	n.limits.Open()
+	n.softLimits = &monitor.SoftLimitWatcher{
+		Host: host, Store: n.store, Timing: timing, Limits: n.limits, Stats: rt.Stats, DiskStats: rt.DiskStats,
+	}
+	n.usage = &monitor.UsageTracker{
+		Host: host, Store: n.store, Peers: n.peers, Timing: timing, Log: a.log, Stats: rt.Stats,
+		File: filepath.Join(a.cfg.DataDir, "usage"),
+	}
+	n.usage.Open()
+}
+
+func (a *Agent) hooks() hooks.Dir { return hooks.Dir{Path: a.cfg.HooksDir, Host: a.cfg.Name} }

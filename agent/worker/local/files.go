@@ -1,0 +1,213 @@
+// Package local serves the requests that only the host itself can answer: files, logs, mounts, processes and disk usage
+// of its containers, and its power and maintenance hooks. Package server forwards user requests here.
+//
+// The one rule for callers: the placeholder {id} is the CTID of a container on this host, not a name.
+package local
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net/http"
+	"path"
+	"regexp"
+	"slices"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// ContainerAPI serves the requests about the containers of this host.
+type ContainerAPI struct {
+	Host         string
+	Store        *store.Store
+	Guard        *ownership.Guard
+	Templates    *templates.Cache
+	Reconciler   *reconcile.Reconciler
+	Spec         worker.SpecFunc
+	Log          *slog.Logger
+	Inspector    worker.Inspector
+	Updater      worker.Updater
+	Suspender    worker.Suspender
+	Checkpointer worker.Checkpointer
+	RootFS       worker.RootFS
+	Execer       worker.Execer
+	Snapshots    worker.Snapshots
+	Volumes      worker.Volumes
+	DiskStats    worker.DiskStats
+}
+
+// Handlers returns the handlers of the routes that ca serves.
+func (ca *ContainerAPI) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerFiles:      ca.handleFilesGet,
+		api.RoutePeerFilesPut:   ca.handleFilesPut,
+		api.RoutePeerCustomize:  rpc.JSON(ca.handleCustomize),
+		api.RoutePeerMount:      rpc.JSON(ca.handleMount),
+		api.RoutePeerUnmount:    rpc.JSON(ca.handleUnmount),
+		api.RoutePeerLogs:       ca.handleLogs,
+		api.RoutePeerProcesses:  rpc.JSON(ca.handleProcesses),
+		api.RouteProcessOwner:   rpc.JSON(ca.handleProcessOwner),
+		api.RoutePeerDisk:       rpc.JSON(ca.handleDisk),
+		api.RoutePeerRestorable: rpc.WithBody(ca.handleRestorable),
+		api.RoutePeerHostname:   rpc.WithBody(ca.handleHostname),
+	}
+}
+
+// handleFilesGet sends a file or directory as a tar archive. An error after the headers is sent in a trailer.
+func (ca *ContainerAPI) handleFilesGet(w http.ResponseWriter, r *http.Request) {
+	started := false
+	err := ca.withPath(w, r, false, func(root runtime.Inside, name string) error {
+		if err := root.Find(name); err != nil {
+			return err
+		}
+		w.Header().Set("Content-Type", "application/x-tar")
+		w.Header().Set("Trailer", api.TrailerError)
+		started = true
+		return root.Pack(name, w)
+	})
+	switch {
+	case err != nil && started:
+		w.Header().Set(api.TrailerError, api.OneLine(err.Error()))
+	case err != nil:
+		rpc.Respond(w, nil, err)
+	}
+}
+
+// handleFilesPut unpacks a tar archive in a container of this host.
+func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	err := ca.withPath(w, r, true, func(root runtime.Inside, name string) error {
+		if err := root.Unpack(name, r.Body, runtime.UnpackOptions{Rename: q.Get("rename") == "1", AsRoot: q.Get("root") == "1"}); err != nil {
+			return err
+		}
+		_, err := io.Copy(io.Discard, r.Body) // drain the data after the archive
+		return err
+	})
+	rpc.Respond(w, nil, err)
+}
+
+// withPath calls do with the container's root and the requested path. It interrupts the transfer if the reconciler
+// revokes the root lock.
+func (ca *ContainerAPI) withPath(w http.ResponseWriter, r *http.Request, write bool, do func(root runtime.Inside, name string) error) error {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return err
+	}
+	name := r.URL.Query().Get("path")
+	if !path.IsAbs(name) {
+		return api.Errorf(api.CodeUsage, "for example /etc/hosts", "%q is not an absolute path", name)
+	}
+	c, err := ca.Store.Owned(r.Context(), id)
+	if err != nil {
+		return err
+	}
+	out := http.NewResponseController(w)
+	err = ca.withRoot(r.Context(), c, write, func(ctx context.Context, root runtime.Inside) error {
+		past := func() { _, _ = out.SetReadDeadline(time.Unix(1, 0)), out.SetWriteDeadline(time.Unix(1, 0)) }
+		defer context.AfterFunc(ctx, past)()
+		err := do(root, name)
+		if ctx.Err() != nil && r.Context().Err() == nil {
+			return api.Errorf(api.CodeConflict, "copy it again", "the copy was interrupted because %s was started, stopped or migrated", c.Ref())
+		}
+		return err
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		err = api.Errorf(api.CodeNotFound, "", "%s: %v", c.Ref(), err)
+	}
+	return err
+}
+
+// withRoot calls do with the root file system of c while it holds the root lock.
+func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, write bool, do func(ctx context.Context, root runtime.Inside) error) error {
+	ctx, done, err := ca.Reconciler.LockRoot(ctx, c)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if err := ca.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
+		return rpc.Explain(ca.Host, err)
+	}
+	suspension, err := ca.Suspender.Suspension(c.ID)
+	if err != nil {
+		return err
+	}
+	if write && suspension != "" {
+		return api.Errorf(api.CodeConflict, "resume it first with 'vzcluster resume "+c.Name+"'",
+			"cannot change files of %s while it is suspended", c.Ref())
+	}
+	if err := ca.Templates.Ensure(ctx, c.Digest); err != nil {
+		return err
+	}
+	spec, err := ca.Spec(c)
+	if err != nil {
+		return err
+	}
+	return rpc.Explain(ca.Host, ca.RootFS.WithRootFS(ctx, spec, func(root runtime.Inside) error {
+		if write {
+			if err := ca.Guard.Confirm(ctx, c); err != nil {
+				return err
+			}
+		}
+		return do(ctx, root)
+	}))
+}
+
+// handleCustomize changes files inside a container of this host, running or not.
+func (ca *ContainerAPI) handleCustomize(r *http.Request) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	var req api.CustomizeRequest
+	if err := rpc.ReadJSON(r, &req); err != nil {
+		return nil, err
+	}
+	if err := checkCustomize(req); err != nil {
+		return nil, err
+	}
+	c, err := ca.Store.Owned(r.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+	return nil, ca.withRoot(r.Context(), c, true, func(_ context.Context, root runtime.Inside) error {
+		return root.Edit(runtime.Edits{Passwords: req.Passwords, Keys: req.Keys, TimeZone: req.TimeZone, Check: req.Check})
+	})
+}
+
+// checkCustomize validates password hashes, which must not inject fields or lines, and SSH keys. Errors omit the hash.
+func checkCustomize(r api.CustomizeRequest) error {
+	hash := regexp.MustCompile(`^\$[0-9a-z]+\$[./0-9A-Za-z$=,]+$`)
+	for _, user := range slices.Sorted(maps.Keys(r.Passwords)) {
+		if !hash.MatchString(r.Passwords[user]) {
+			return api.Errorf(api.CodeUsage, "see crypt(5)", "invalid password hash for user %q", user)
+		}
+	}
+	for _, user := range slices.Sorted(maps.Keys(r.Keys)) {
+		rest, n := []byte(r.Keys[user]), 0
+		for {
+			_, _, _, next, err := ssh.ParseAuthorizedKey(rest)
+			if err != nil {
+				break
+			}
+			rest, n = next, n+1
+		}
+		if n == 0 {
+			return api.Errorf(api.CodeUsage, "use a public key such as ~/.ssh/id_ed25519.pub", "no valid SSH public key for user %q", user)
+		}
+	}
+	return nil
+}

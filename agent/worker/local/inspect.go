@@ -1,0 +1,175 @@
+package local
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// logPoll is the polling interval of a followed log.
+const logPoll = 250 * time.Millisecond
+
+// handleLogs sends the boot log of a container. With ?follow=1 it streams until the container exits.
+func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+	f, err := ca.Execer.Log(id)
+	if errors.Is(err, fs.ErrNotExist) {
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		return // no output yet
+	}
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+	defer f.Close()
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	out := http.NewResponseController(w)
+	follow := r.URL.Query().Get("follow") == "1"
+	for {
+		st, statusErr := ca.Inspector.Status(id) // before the copy, so that the final output is not missed
+		if _, err := io.Copy(w, f); err != nil {
+			return
+		}
+		if !follow || statusErr != nil || !st.Running {
+			return
+		}
+		_ = out.Flush()
+		select {
+		case <-r.Context().Done():
+			return
+		case <-time.After(logPoll):
+		}
+	}
+}
+
+func (ca *ContainerAPI) handleProcesses(r *http.Request) (any, error) {
+	id, err := worker.RunningCTID(r, ca.Inspector, ca.Store.State())
+	if err != nil {
+		return nil, err
+	}
+	found, err := ca.Execer.Processes(id)
+	if err != nil {
+		return nil, err
+	}
+	out := []api.Process{}
+	for _, p := range found {
+		out = append(out, api.Process(p))
+	}
+	return out, nil
+}
+
+// handleProcessOwner returns the container that a host PID belongs to.
+func (ca *ContainerAPI) handleProcessOwner(r *http.Request) (any, error) {
+	pid, err := strconv.Atoi(r.PathValue("pid"))
+	if err != nil || pid <= 0 {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid PID %q", r.PathValue("pid"))
+	}
+	id, p, err := ca.Execer.FindProcess(pid)
+	if err != nil {
+		return nil, err
+	}
+	if id == 0 {
+		return nil, api.Errorf(api.CodeNotFound, "", "process %d does not belong to a container on %s", pid, ca.Host)
+	}
+	owner := api.ProcessOwner{Container: id, Host: ca.Host, Process: api.Process(p)}
+	if c := ca.Store.State().Container(id); c != nil {
+		owner.Name = c.Name
+	}
+	return owner, nil
+}
+
+// handleDisk measures the containers of this host, or one of them.
+func (ca *ContainerAPI) handleDisk(r *http.Request) (any, error) {
+	out := []api.Disk{}
+	for _, c := range ca.Store.State().On(ca.Host) {
+		if ct := r.URL.Query().Get("ct"); ct != "" && ct != strconv.Itoa(c.ID) {
+			continue
+		}
+		if r.Context().Err() != nil {
+			return nil, r.Context().Err()
+		}
+		d, err := ca.measureDisk(c)
+		if err != nil {
+			ca.Log.Warn("failed to measure disk usage", "container", c.ID, "error", err)
+			continue
+		}
+		out = append(out, d)
+	}
+	return out, nil
+}
+
+func (ca *ContainerAPI) measureDisk(c *cluster.Container) (api.Disk, error) {
+	d := api.Disk{ID: c.ID, Name: c.Name, Host: ca.Host, Limit: c.Limits.Disk}
+	u, err := ca.DiskStats.DiskUsage(c.ID)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a container that never started has no layer
+		return d, err
+	}
+	d.Layer, d.Files = u.Bytes, u.Files
+	for _, s := range c.Snapshots {
+		d.Snapshots += worker.DiskUsageOrZero(worker.SnapshotDir(ca.Snapshots, c.ID, s.Name))
+	}
+	d.Memory = worker.DiskUsageOrZero(ca.Checkpointer.MemoryDir(c.ID))
+	for _, v := range ca.Store.State().MigratingVolumes(c) {
+		size, err := ca.Volumes.VolumeSize(v)
+		if err != nil {
+			return d, err
+		}
+		d.Volumes += size
+	}
+	d.Total = d.Layer + d.Snapshots + d.Memory + d.Volumes
+	return d, nil
+}
+
+func (ca *ContainerAPI) handleRestorable(r *http.Request, req peer.RestorableRequest) (any, error) {
+	id, err := strconv.Atoi(r.PathValue("id"))
+	if err != nil || req.Snapshot != "" && !filepath.IsLocal(req.Snapshot) {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid CTID %q or snapshot %q", r.PathValue("id"), req.Snapshot)
+	}
+	images, action := ca.Checkpointer.MemoryDir(id), "resume"
+	if req.Snapshot != "" {
+		images, action = filepath.Join(worker.SnapshotDir(ca.Snapshots, id, req.Snapshot), worker.SnapshotMemory), "switch"
+	}
+	f, err := runtime.LoadFootprint(images, req.RAM)
+	if what, remedy := f.Problem(false); what != "" {
+		return nil, api.Errorf(api.CodeRefused, remedy, "cannot %s container %d: %s", action, id, what)
+	}
+	return struct{}{}, err
+}
+
+// handleHostname sets a container's hostname. The request carries the name because the local state may lag.
+func (ca *ContainerAPI) handleHostname(r *http.Request, req peer.HostnameRequest) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	c, err := ca.Store.Owned(r.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+	ctx, done, err := ca.Reconciler.LockRoot(r.Context(), c)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	spec, err := ca.Spec(c)
+	if err != nil {
+		return nil, err
+	}
+	spec.Hostname = req.Hostname
+	return nil, ca.Updater.SetHostname(ctx, spec)
+}

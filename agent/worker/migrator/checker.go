@@ -1,0 +1,172 @@
+package migrator
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// PreflightChecker records in the replicated state what blocks live migration of this host's running containers, so
+// that plans know in advance. It checks about every Timing.Survey, and soon after a container changes. It reports only
+// changes, and a new blocker only when seen twice, so that short exec commands are ignored.
+type PreflightChecker struct {
+	Store     *store.Store
+	Execer    worker.Execer
+	Stats     worker.Stats
+	Timing    config.Timing
+	Log       *slog.Logger
+	Host      *Host
+	Runner    Runner
+	Preflight Preflight
+
+	urgent chan int // CTIDs; if it is full, the periodic check catches up
+	states map[int]*checkState
+}
+
+// Run checks due containers until ctx is done. Each pass visits every container, so passes are minInterval apart.
+func (pc *PreflightChecker) Run(ctx context.Context) error {
+	for {
+		changed := pc.Store.Changed()
+		next := time.NewTimer(pc.checkDue(ctx))
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-next.C:
+		case id := <-pc.urgent:
+			for ; id != 0; id = pc.nextUrgent() {
+				if l := pc.states[id]; l != nil {
+					l.due, l.last = earlier(l.due, time.Now().Add(pc.minInterval())), time.Time{}
+				}
+			}
+		}
+		next.Stop()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(pc.minInterval()):
+		}
+	}
+}
+
+// CheckSoon schedules an early check after a failed migration or a user's query. Starts and incoming migrations need no
+// call, because they show in the replicated state.
+func (pc *PreflightChecker) CheckSoon(id int) {
+	select {
+	case pc.urgent <- id:
+	default:
+	}
+}
+
+// checkDue checks the containers that are due and returns the time until the next pass. A newly started or migrated
+// container is due at once; unchanged ones are batched.
+func (pc *PreflightChecker) checkDue(ctx context.Context) time.Duration {
+	start := time.Now()
+	next := start.Add(pc.confirmDelay())
+	eligible := make(map[int]*checkState, len(pc.states))
+	for _, c := range pc.Store.State().On(pc.Host.Config.Name) {
+		if c.State != cluster.Running || c.Operation != "" {
+			continue
+		}
+		l := pc.states[c.ID]
+		if l == nil {
+			l = &checkState{}
+		}
+		eligible[c.ID] = l
+		if !start.Before(l.due) {
+			delay := pc.check(ctx, c, l)
+			l.due = time.Now().Add(delay)
+		}
+		if l.last.IsZero() {
+			next = earlier(next, l.due)
+		}
+	}
+	pc.states = eligible
+	return time.Until(next)
+}
+
+// check scans one container and returns the delay until its next check, with jitter to spread the load.
+func (pc *PreflightChecker) check(ctx context.Context, c *cluster.Container, l *checkState) time.Duration {
+	delay := pc.Timing.Survey/2 + rand.N(pc.Timing.Survey)
+	if pc.Runner.Busy(c.ID) { // a migration is still cleaning up
+		return pc.confirmDelay()
+	}
+	if err := pc.Execer.EndAbandoned(ctx, c.ID); err != nil {
+		pc.Log.Warn("failed to stop abandoned exec sessions", "container", c.ID, "error", err)
+	}
+	cpu, err := pc.Stats.CPUTime(c.ID)
+	if err == nil && cpu == l.cpu && l.unconfirmed == nil && time.Since(l.last) < idleChecks*pc.Timing.Survey {
+		return delay
+	}
+	l.cpu, l.last = cpu, time.Time{}
+	found, err := pc.Preflight.Check(ctx, c.ID, pc.Host.keepsIdentity(""))
+	if err != nil {
+		pc.Log.Debug("preflight check failed", "container", c.ID, "error", err)
+		return pc.confirmDelay()
+	}
+	now, known := cluster.NewPreflightResult(found.Blockers), cluster.PreflightResult{}
+	if c.Preflight != nil {
+		known = *c.Preflight
+		if now.Same(known) {
+			l.unconfirmed, l.last = nil, time.Now()
+			return delay
+		}
+	}
+	if !now.SubsetOf(known) && (l.unconfirmed == nil || !now.SubsetOf(*l.unconfirmed)) {
+		l.unconfirmed = &now
+		return pc.confirmDelay()
+	}
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	if _, err = pc.Store.Commit(ctx, cluster.ReportPreflight{ID: c.ID, Host: c.Host, Generation: c.Generation, Result: now}); err != nil {
+		return pc.confirmDelay() // it may have migrated, or there is no leader
+	}
+	l.unconfirmed, l.last = nil, time.Now()
+	return delay
+}
+
+// Open prepares the checker. Call it first.
+func (pc *PreflightChecker) Open() { pc.urgent = make(chan int, 64) }
+
+// confirmDelay is the time until a new blocker is checked again.
+func (pc *PreflightChecker) confirmDelay() time.Duration {
+	return min(pc.Timing.Survey/12, 2500*time.Millisecond)
+}
+
+func (pc *PreflightChecker) minInterval() time.Duration {
+	return min(pc.Timing.Survey/60, 500*time.Millisecond)
+}
+
+// nextUrgent returns the next queued CTID, or 0.
+func (pc *PreflightChecker) nextUrgent() int {
+	select {
+	case id := <-pc.urgent:
+		return id
+	default:
+		return 0
+	}
+}
+
+// checkState holds the results of a container's previous checks.
+type checkState struct {
+	due         time.Time
+	unconfirmed *cluster.PreflightResult // found once, not yet confirmed
+	cpu         int64                    // CPU time at the last full scan
+	last        time.Time                // time of that scan; zero if the container changed since
+}
+
+// idleChecks is the number of intervals for which an idle container is assumed unchanged. Scanning a thousand idle
+// containers every time would use a fifth of a core.
+const idleChecks = 10
+
+func earlier(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
+}

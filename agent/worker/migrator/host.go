@@ -1,0 +1,125 @@
+// Package migrator connects package migrate to this host: its runtime, templates, ownership records and reconciler. It
+// also serves the preflight queries of the leader and keeps the preflight results of containers up to date.
+//
+// The one rule for callers: do not start a migration here. The leader commits a record, and Runner acts on it.
+package migrator
+
+import (
+	"context"
+	"log/slog"
+	"net"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/hooks"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Host holds the parts of the agent that migrations use.
+type Host struct {
+	Config     config.Config
+	Store      *store.Store
+	Peers      *peer.Client
+	Guard      *ownership.Guard
+	Templates  *templates.Cache
+	Reconciler *reconcile.Reconciler
+	Scripts    *hooks.Scripts
+	Scripted   *reconcile.ScriptedLifecycle
+	Spec       worker.SpecFunc
+	RootFS     worker.RootFS
+	Suspender  worker.Suspender
+	Log        *slog.Logger
+	Checker    *PreflightChecker
+}
+
+// Runner runs this host's side of migrations.
+type Runner interface {
+	// Run executes, finishes or rolls back the migrations that this host takes part in, until ctx is done.
+	Run(ctx context.Context) error
+	// Handle serves one connection from a source host and closes it.
+	Handle(ctx context.Context, conn net.Conn, source string)
+	// Busy reports whether a migration still works on a container here, even if its record has ended.
+	Busy(container int) bool
+	// IdleGuard returns a function that calls do only if no volume migration has run since, and reports whether it did.
+	IdleGuard() func(do func()) bool
+	// CachedLayers lists the cached layers of containers that have left.
+	CachedLayers() []api.CachedLayer
+	// Logs returns CRIU's logs of a failed migration on this host, by file name.
+	Logs(operation string) (map[string][]byte, error)
+	// Progress returns the progress of a migration from this host. It has no stages if the migration is unknown.
+	Progress(operation string) cluster.Progress
+}
+
+// Preflight finds what blocks a migration.
+type Preflight interface {
+	// Check reports whether a container of this host could be migrated live now.
+	Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error)
+	// SourceInfo describes this host and the needs of one of its containers, for a target.
+	SourceInfo(id int, live bool) (migrate.SourceInfo, error)
+	// CheckTarget lists what blocks the migration of a container to this host.
+	CheckTarget(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker
+}
+
+// rateLimit returns this host's migration bandwidth: the lower of the per-host and cluster limits, or 0 for no limit.
+func (mh *Host) rateLimit() cluster.BitRate {
+	p := mh.State().Policy()
+	if p.HostMoveRate == 0 || p.MoveRate > 0 && p.MoveRate < p.HostMoveRate {
+		return p.MoveRate
+	}
+	return p.HostMoveRate
+}
+
+// beforeMigration checks the container's data, unmounts its root on the host and runs its premigrate script.
+func (mh *Host) beforeMigration(ctx context.Context, op *cluster.Operation) error {
+	c := mh.Store.State().Container(op.Container)
+	if c == nil {
+		return nil
+	}
+	if err := mh.Guard.Prepare(ctx, c, ownership.Migrating); err != nil {
+		return err
+	}
+	if err := mh.RootFS.UnmountOnHost(c.ID, ""); err != nil {
+		return err
+	}
+	return mh.Scripts.Run(ctx, c, cluster.ScriptPremigrate, "")
+}
+
+// keepsIdentity returns a predicate for the files that keep st_dev and st_ino in a live migration to target. Target ""
+// means every other host, for the result that MOVABLE shows and plans use.
+//
+// Hosts that share a kernel cannot have the same device number at once. The answer relies on gossip, so the target
+// confirms it before it uses the checkpoint.
+func (mh *Host) keepsIdentity(target string) runtime.KeepsIdentity {
+	for _, h := range mh.Store.State().Hosts() {
+		if h.Name != mh.Config.Name && (target == "" || target == h.Name) && mh.Peers.Gossip.MetaOf(h.Name).Kernel == runtime.KernelID() {
+			return nil
+		}
+	}
+	return runtime.CheckpointKeepsIdentity
+}
+
+// State implements migrate.Agent.
+func (mh *Host) State() *cluster.State { return mh.Store.State() }
+
+// Changed implements migrate.Agent.
+func (mh *Host) Changed() <-chan struct{} { return mh.Store.Changed() }
+
+// Idle implements migrate.Agent.
+func (mh *Host) Idle(ctx context.Context, id int) error { return mh.Reconciler.Idle(ctx, id) }
+
+// RestartDue implements migrate.Agent.
+func (mh *Host) RestartDue(id int) bool { return mh.Reconciler.RestartDue(id) }
+
+// Enqueue implements migrate.Agent.
+func (mh *Host) Enqueue(id int) {
+	mh.Reconciler.Enqueue(id)
+	mh.Checker.CheckSoon(id) // the migration may have failed
+}

@@ -1,0 +1,268 @@
+package migrator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/migrate/memory"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Engine lists the parts of the runtime that only migrations use.
+type Engine struct {
+	Containers Containers
+	Layers     migrate.LayerStore
+	Disks      migrate.DiskHost
+	Facts      HostFacts
+}
+
+// Containers checkpoints and restores containers. It includes the interfaces that package migrate finds by type
+// assertion, so that a wrapper keeps them.
+type Containers interface {
+	migrate.SourceHost
+	migrate.TargetHost
+	migrate.PacketBuffer
+	migrate.PacketReplayer
+	migrate.TrafficCounter
+	migrate.UsageReader
+	migrate.SnapshotStore
+}
+
+// HostFacts describes this host and its containers for the preflight.
+type HostFacts interface {
+	// Facts returns the host's kernel and CPU features.
+	Facts() (runtime.Facts, error)
+	// FreeCapacity returns the host's free memory and disk space.
+	FreeCapacity() (runtime.Capacity, error)
+	// Requirements returns what a container and its volumes need on a target.
+	Requirements(s runtime.Spec, volumes ...string) (runtime.Requirements, error)
+	// CheckIdentity fails if this host cannot give a container's files their device and inode numbers.
+	CheckIdentity(want runtime.Identity, digest string) error
+	// Ready returns why this host's network cannot take the interfaces, or "".
+	Ready(ctx context.Context, nics []runtime.NIC) (string, error)
+}
+
+// manager implements Runner and Preflight with package migrate.
+type manager struct {
+	host       *Host
+	engine     Engine
+	migrations *migrate.Manager
+	cache      *migrate.LayerCache
+	progress   *migrate.ProgressTracker
+	limiter    *rateLimiter
+}
+
+// New returns the Runner and the Preflight of a host. Tests fail steps with hook, which may be nil.
+func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
+	cfg := h.Config
+	dir, disk := filepath.Join(cfg.DataDir, "migrations"), hook.Disk(migrate.LocalDisk{})
+	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
+	cache := &migrate.LayerCache{Store: engine.Layers, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute, MaxBytes: int64(cfg.Keep.Disk), Log: h.Log}
+	mv := &manager{host: h, engine: engine, cache: cache, progress: &migrate.ProgressTracker{}, limiter: newRateLimiter(h.rateLimit)}
+	source := &migrate.Source{
+		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
+		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
+		Progress: mv.progress, Cache: cache, CacheMemory: mv.cacheMemory, EndSessions: h.Suspender.EndSessions,
+		Memory: func() migrate.Memory { return memory.NewReader(cfg.SoftDirty) },
+		NewPageSource: func(send *memory.Sender, pids []int) (migrate.PageSource, error) {
+			return memory.NewPageSource(send, pids)
+		},
+		LastMigration: func(container int) *cluster.MoveResult { return h.Store.State().LastMove(container) },
+	}
+	target := &migrate.Target{
+		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
+		Name: cfg.Name, Memory: openPages, Fill: memory.Filler{}, Spec: mv.spec, Record: h.Guard.Receive,
+		NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
+		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
+	}
+	if err := os.RemoveAll(mv.memoryCacheDir()); err != nil {
+		h.Log.Warn("failed to delete the memory that the previous agent cached", "error", err)
+	}
+	mv.migrations = migrate.NewManager(h, source, target)
+	return mv, mv
+}
+
+// openPages opens the page store of a container in its images directory.
+func openPages(images string, charge func(bytes int64) error) (migrate.PageStore, error) {
+	return memory.Open(images, charge)
+}
+
+// pageTimeout is how long a post-copy target waits for the source to send any page.
+const pageTimeout = 20 * time.Second
+
+type pageFetcher struct{ *memory.GuardProcess }
+
+// cachedMemory adapts memory.Cache to migrate.CachedMemory.
+type cachedMemory struct{ *memory.Cache }
+
+// scripted wraps the engine so that action scripts also run when a migration stops or boots a container.
+type scripted struct {
+	Containers
+	host *Host
+}
+
+// Logs implements Runner.
+func (mv *manager) Logs(operation string) (map[string][]byte, error) {
+	return mv.migrations.Logs(operation)
+}
+
+// newPageFetcher starts the guard process of a post-copy restore. The guard kills the container if this agent dies.
+func (mv *manager) newPageFetcher(container int) (migrate.PageFetcher, error) {
+	guard, err := memory.StartGuard("/proc/self/exe", "memory-guard", mv.host.Config.Runtime.CgroupParent, strconv.Itoa(container))
+	if err != nil {
+		return nil, err
+	}
+	return pageFetcher{guard}, nil
+}
+
+// Begin implements migrate.PageFetcher.
+func (b pageFetcher) Begin(images string, store migrate.PageStore, ask func([]byte), fail func(error)) (migrate.LazyMemory, error) {
+	s, ok := store.(*memory.Store)
+	if !ok {
+		return nil, errors.New("cannot start post-copy: the source sent no memory in advance")
+	}
+	l, err := memory.StartLazy(images, memory.LazyConfig{Store: s, Guard: b.GuardProcess, Request: ask, Fail: fail, Timeout: pageTimeout})
+	if err != nil {
+		return nil, errors.Join(err, b.Release())
+	}
+	return l, nil
+}
+
+func (k cachedMemory) Resume(images string, charge func(bytes int64) error) (migrate.PageStore, error) {
+	return k.Cache.Resume(images, charge)
+}
+
+// memoryCacheDir returns the directory of cached memory. It shares a file system with the checkpoints, into which the
+// files later move. Like stashed layers, it is deleted when the agent starts.
+func (mv *manager) memoryCacheDir() string {
+	return filepath.Join(mv.host.Config.DataDir, "memory")
+}
+
+// cacheMemory caches the memory of a container that migrated away. Only active hosts do so, because the container will
+// not return soon to a host that is being drained.
+func (mv *manager) cacheMemory(container int, limit int64, round func(memory.Visit) error) (migrate.CachedMemory, error) {
+	if h := mv.host.Store.State().Host(mv.host.Config.Name); h != nil && h.State != cluster.HostActive {
+		return nil, nil
+	}
+	dir := filepath.Join(mv.memoryCacheDir(), strconv.Itoa(container))
+	if err := os.RemoveAll(dir); err != nil {
+		return nil, fmt.Errorf("failed to clear the memory cache: %w", err)
+	}
+	_, free, err := dataDiskInfo(mv.host.Config.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	k, err := memory.NewCache(dir, min(limit, free/2), round) // the cache must not fill the disk
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	return cachedMemory{k}, nil
+}
+
+func (mv *manager) dial(ctx context.Context, host string) (io.ReadWriteCloser, error) {
+	conn, err := mv.host.Peers.Dial(ctx, host, mv.host.Store.AddressOf(host), peer.ProtoMigrate)
+	if err != nil {
+		return nil, err
+	}
+	if err := peer.SetUserTimeout(conn); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return mv.limiter.wrap(conn), nil
+}
+
+// spec waits until the reconciler is done with ct, fetches its template and returns its runtime spec. Data that the
+// migration would overwrite becomes an orphan, unless it is an older copy.
+func (mv *manager) spec(ctx context.Context, ct *cluster.Container) (runtime.Spec, error) {
+	if err := mv.host.Reconciler.Idle(ctx, ct.ID); err != nil {
+		return runtime.Spec{}, err
+	}
+	if ct.Host != mv.host.Config.Name {
+		var volumes []string
+		if op := mv.host.Store.State().ActiveMigration(ct.ID); op != nil && op.Status == cluster.OpRunning && op.To == mv.host.Config.Name {
+			volumes = op.Volumes
+		}
+		if err := mv.host.Guard.PrepareTarget(ctx, ct, volumes); err != nil {
+			return runtime.Spec{}, err
+		}
+	}
+	if err := mv.host.Templates.Ensure(ctx, ct.Digest); err != nil {
+		return runtime.Spec{}, err
+	}
+	return mv.host.Spec(ct)
+}
+
+// Run implements Runner.
+func (mv *manager) Run(ctx context.Context) error { return mv.migrations.Run(ctx) }
+
+// Handle implements Runner.
+func (mv *manager) Handle(ctx context.Context, conn net.Conn, source string) {
+	if err := peer.SetUserTimeout(conn); err != nil {
+		mv.host.Log.Warn("failed to set TCP_USER_TIMEOUT on a migration connection", "error", err)
+	}
+	mv.migrations.Handle(ctx, conn, source)
+}
+
+// CachedLayers implements Runner.
+func (mv *manager) CachedLayers() []api.CachedLayer {
+	kept := []api.CachedLayer{}
+	for _, k := range mv.cache.List() {
+		kept = append(kept, api.CachedLayer{Container: k.Container, Disk: k.Disk, Since: k.Since})
+	}
+	return kept
+}
+
+// IdleGuard implements Runner.
+func (mv *manager) IdleGuard() func(do func()) bool { return mv.migrations.IdleGuard() }
+
+// Busy implements Runner.
+func (mv *manager) Busy(container int) bool { return mv.migrations.Busy(container) }
+
+// Progress implements Runner.
+func (mv *manager) Progress(operation string) cluster.Progress {
+	return mv.progress.Progress(operation)
+}
+
+func (s scripted) Stop(ctx context.Context, id int, timeout time.Duration) error {
+	if c := s.host.Store.State().Container(id); c != nil {
+		return s.host.Scripted.Stop(ctx, c, timeout)
+	}
+	return s.Containers.Stop(ctx, id, timeout)
+}
+
+// Start leaves the container stopped and returns nil if its script fails or its data is missing. Otherwise the
+// migration would retry forever and keep the container locked against repairs. The reconciler then sees it stopped.
+func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
+	c := s.host.Store.State().Container(spec.ID)
+	if c != nil {
+		if err := s.host.Guard.Check(c, ownership.Everything); errors.As(err, new(*ownership.MissingError)) {
+			s.host.Log.Error("failed to start a container at the end of a migration", "container", c.ID, "error", err)
+			return nil
+		}
+	}
+	if kept, err := s.host.Suspender.Suspension(spec.ID); c == nil || err != nil || kept != "" {
+		return s.Containers.Start(ctx, spec)
+	}
+	err := s.host.Scripted.Start(ctx, c, spec)
+	if errors.As(err, new(reconcile.ScriptError)) && ctx.Err() == nil {
+		s.host.Log.Error("failed to start a container at the end of a migration", "container", c.ID, "error", err)
+		return nil
+	}
+	if err == nil {
+		s.host.Scripts.Try(ctx, c, cluster.ScriptStart, "")
+	}
+	return err
+}

@@ -1,0 +1,117 @@
+package migrator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/migrate/preflight"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// SourceInfo implements Preflight.
+func (mv *manager) SourceInfo(id int, live bool) (migrate.SourceInfo, error) {
+	facts, err := mv.engine.Facts.Facts()
+	if err != nil {
+		return migrate.SourceInfo{}, err
+	}
+	s := mv.host.Store.State()
+	if s.Container(id) == nil {
+		return migrate.SourceInfo{}, fmt.Errorf("container %d: %w", id, cluster.ErrNotFound)
+	}
+	if err := mv.host.Guard.Check(s.Container(id), ownership.Migrating); err != nil {
+		return migrate.SourceInfo{}, err
+	}
+	spec, err := mv.host.Spec(s.Container(id))
+	if err != nil {
+		return migrate.SourceInfo{}, err
+	}
+	need, err := mv.engine.Facts.Requirements(spec, s.MigratingVolumes(s.Container(id))...)
+	return migrate.SourceInfo{Version: migrate.Version, Host: mv.host.Config.Name, Live: live, Facts: facts, Need: need}, err
+}
+
+// CheckTarget implements Preflight.
+func (mv *manager) CheckTarget(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
+	return mv.checkTarget(ctx, c, o, mv.cache.List())
+}
+
+// admit is CheckTarget for an actual incoming migration: it evicts cached layers if the container needs their space.
+func (mv *manager) admit(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) []migrate.Blocker {
+	return mv.cache.EvictFor(c.ID, func(free []migrate.CachedLayer) []migrate.Blocker { return mv.checkTarget(ctx, c, o, free) })
+}
+
+func (mv *manager) checkTarget(ctx context.Context, c *cluster.Container, o migrate.SourceInfo, free []migrate.CachedLayer) []migrate.Blocker {
+	p, err := mv.targetInfo(ctx, c, o)
+	if err != nil {
+		return []migrate.Blocker{{What: fmt.Sprintf("failed to check the container's requirements on %s: %v", p.Host, err), Remedy: "run 'vzcluster doctor' on that host"}}
+	}
+	return migrate.CheckTarget(o, p.WithoutCached(free...))
+}
+
+// targetInfo describes this host as a target for c.
+func (mv *manager) targetInfo(ctx context.Context, c *cluster.Container, o migrate.SourceInfo) (p migrate.TargetInfo, err error) {
+	p.Host = mv.host.Config.Name
+	spec, err := mv.host.Spec(c)
+	if err != nil {
+		return p, err
+	}
+	if p.Facts, err = mv.engine.Facts.Facts(); err != nil {
+		return p, err
+	}
+	if p.Free, err = mv.engine.Facts.FreeCapacity(); err != nil {
+		return p, err
+	}
+	data := mv.host.Config.DataDir
+	if p.SeparateDisk, p.CheckpointSpace, err = dataDiskInfo(data); err != nil {
+		return p, err
+	}
+	if !mv.host.Config.Storage.Thin {
+		p.Reserved = spec.Limits.Disk.Bytes
+		for _, f := range spec.Mounts {
+			p.Reserved += f.Size
+		}
+	}
+	if want := o.Need.Identity.ForMigration(p.Facts.Kernel); want != nil && o.Live {
+		if err := mv.engine.Facts.CheckIdentity(*want, c.Digest); err != nil {
+			p.Identity = runtime.Explain(err, p.Host)
+		}
+	}
+	p.Template = mv.host.Templates.Unavailable(c.Digest)
+	p.Network, err = mv.engine.Facts.Ready(ctx, spec.NICs)
+	return p, err
+}
+
+// dataDiskInfo reports whether containers are on a separate file system, and the free bytes in the data directory.
+func dataDiskInfo(data string) (bool, int64, error) {
+	var here, containers unix.Statfs_t
+	err := errors.Join(unix.Statfs(data, &here), unix.Statfs(filepath.Join(data, "containers"), &containers))
+	if err != nil {
+		return false, 0, fmt.Errorf("failed to read free disk space: %w", err)
+	}
+	return here.Fsid != containers.Fsid, int64(here.Bavail) * here.Bsize, nil
+}
+
+// Check implements Preflight.
+func (mv *manager) Check(ctx context.Context, id int, keeps runtime.KeepsIdentity) (api.PreflightResult, error) {
+	var want runtime.Spec
+	if c := mv.host.Store.State().Container(id); c != nil {
+		want.Mounts, want.Nesting = spec.Mounts(c), slices.Contains(c.Features, cluster.FeatureNesting)
+	}
+	found, scan, err := preflight.Run(ctx, func() (runtime.Scan, error) { return mv.engine.Containers.Scan(id) }, want, keeps)
+	if errors.Is(err, runtime.ErrNotRunning) {
+		return api.PreflightResult{OK: true, Blockers: []api.Blocker{}}, nil // nothing blocks a stopped container
+	}
+	if err != nil {
+		return api.PreflightResult{}, err
+	}
+	return api.PreflightResult{OK: len(found) == 0, Blockers: append([]api.Blocker{}, found...), Notes: preflight.Notes(scan)}, nil
+}

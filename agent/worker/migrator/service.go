@@ -1,0 +1,115 @@
+package migrator
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/migrate"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Service serves the connections and queries of other hosts.
+type Service struct {
+	Store     *store.Store
+	Stats     worker.Stats
+	Log       *slog.Logger
+	Host      *Host
+	Runner    Runner
+	Preflight Preflight
+}
+
+// Handlers returns the handlers of the routes that ms serves.
+func (ms *Service) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerPreflight:    rpc.JSON(ms.handleCheck),
+		api.RoutePeerSourceInfo:   rpc.JSON(ms.handleSourceInfo),
+		api.RoutePeerCheckTarget:  rpc.JSON(ms.handleCheckTarget),
+		api.RoutePeerProgress:     rpc.JSON(ms.handleProgress),
+		api.RoutePeerOperationLog: rpc.JSON(ms.handleLog),
+	}
+}
+
+// Serve passes connections from cluster members to the Runner until ln is closed.
+func (ms *Service) Serve(ctx context.Context, ln net.Listener) error {
+	for {
+		conn, err := ln.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		name, serial, ok := peer.Identity(conn)
+		if !ok || !ms.Store.IsMember(name, serial) {
+			ms.Log.Warn("refused a migration connection", "from", conn.RemoteAddr(), "certificate", name)
+			conn.Close()
+			continue
+		}
+		go ms.Runner.Handle(ctx, conn, name)
+	}
+}
+
+// handleCheck runs the preflight for a migration to the host in ?to=, or without it for a checkpoint to disk.
+func (ms *Service) handleCheck(r *http.Request) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	ms.Host.Checker.CheckSoon(id)
+	keeps := runtime.CheckpointKeepsIdentity
+	if to := r.URL.Query().Get("to"); to != "" {
+		keeps = ms.Host.keepsIdentity(to)
+	}
+	v, err := ms.Preflight.Check(r.Context(), id, keeps)
+	if err != nil {
+		return v, err
+	}
+	u, err := ms.Stats.Usage(id)
+	v.RAM = u.Own
+	return v, err
+}
+
+func (ms *Service) handleSourceInfo(r *http.Request) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	return ms.Preflight.SourceInfo(id, r.URL.Query().Get("live") != "")
+}
+
+func (ms *Service) handleCheckTarget(r *http.Request) (any, error) {
+	id, err := rpc.CTID(r)
+	if err != nil {
+		return nil, err
+	}
+	var o migrate.SourceInfo
+	if err := rpc.ReadJSON(r, &o); err != nil {
+		return nil, err
+	}
+	c, err := ms.Store.Read(r.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+	return append([]migrate.Blocker{}, ms.Preflight.CheckTarget(r.Context(), c, o)...), nil
+}
+
+func (ms *Service) handleProgress(r *http.Request) (any, error) {
+	return ms.Runner.Progress(r.PathValue("id")), nil
+}
+
+func (ms *Service) handleLog(r *http.Request) (any, error) {
+	id := r.PathValue("id")
+	if id != filepath.Base(id) { // checks only the syntax: the local state may not have the operation yet
+		return map[string][]byte{}, nil
+	}
+	return ms.Runner.Logs(id)
+}

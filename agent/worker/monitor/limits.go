@@ -1,0 +1,268 @@
+// Package monitor measures the containers of this host: their usage over time and the limits that they hit. It reports
+// usage to the leader as a hint for placement.
+//
+// The one rule for callers: its data is best effort and may be lost in a crash, so no correctness may depend on it.
+package monitor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+)
+
+const (
+	maxLimitEvents   = 500
+	eventMergeWindow = time.Minute // repeated hits within this time are counted as one event
+)
+
+// LimitWatcher records an event when a container of this host hits a limit. The events survive agent restarts.
+type LimitWatcher struct {
+	Host       string
+	Store      *store.Store
+	Reconciler *reconcile.Reconciler
+	Stats      worker.Stats
+	DiskStats  worker.DiskStats
+	Timing     config.Timing
+	Log        *slog.Logger
+	File       string // stores the events
+
+	inherited map[int]reconcile.Run // runs found at startup; the previous agent recorded their hits
+
+	pollMu sync.Mutex // guards seen
+	seen   map[int]counterSample
+
+	mu     sync.Mutex
+	events []api.LimitEvent // oldest first
+}
+
+// beanProcesses is the beancounter of processes and threads.
+const beanProcesses = "numproc"
+
+// counterSample holds the counters of one run of a container. A new generation or epoch counts from zero.
+type counterSample struct {
+	generation, epoch uint64
+	cpu               int64 // CPU time used
+	beans             map[string]runtime.Bean
+	diskFull          error // why the disk is full, or nil
+	at                time.Time
+	rateTotals        map[string]int64 // totals by rate name
+}
+
+// Open reads the stored events. Call it after the reconciler's Open and before its Run.
+func (lw *LimitWatcher) Open() {
+	lw.inherited, lw.seen = lw.Reconciler.Runs(), map[int]counterSample{}
+	if raw, err := os.ReadFile(lw.File); err == nil && json.Unmarshal(raw, &lw.events) != nil {
+		lw.events = nil // truncated by a crash
+	}
+}
+
+// Handlers returns the handlers of the routes that lw serves.
+func (lw *LimitWatcher) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerEvents: rpc.JSON(lw.handleEvents),
+	}
+}
+
+// Run polls the counters until ctx is done.
+func (lw *LimitWatcher) Run(ctx context.Context) error {
+	tick := time.NewTicker(max(lw.Timing.Survey/10, 10*time.Millisecond))
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+			lw.poll(time.Now().UTC())
+		}
+	}
+}
+
+// poll checks the counters of every running container once.
+func (lw *LimitWatcher) poll(now time.Time) {
+	lw.pollMu.Lock()
+	defer lw.pollMu.Unlock()
+	here, changed := map[int]bool{}, false
+	for _, c := range lw.Store.State().Containers() {
+		if c.Host != lw.Host || c.State != cluster.Running {
+			continue
+		}
+		cpu, err := lw.Stats.CPUTime(c.ID)
+		if err != nil {
+			continue // it just exited
+		}
+		here[c.ID] = true
+		if old, known := lw.seen[c.ID]; known && old.cpu == cpu && old.epoch == c.Epoch && old.generation == c.Generation {
+			continue // an idle container hits no limit
+		}
+		if beans, err := lw.Stats.Beans(c.ID); err == nil {
+			changed = lw.compare(c, beans, now) || changed
+			seen := lw.seen[c.ID]
+			seen.cpu = cpu
+			lw.seen[c.ID] = seen
+		}
+	}
+	for id := range lw.seen {
+		if !here[id] {
+			delete(lw.seen, id)
+		}
+	}
+	if changed {
+		lw.save()
+	}
+}
+
+// KilledByOOM records the final counters of a container that exited by itself, and reports whether the OOM killer ran
+// since the last poll. Call it before the counters are removed.
+func (lw *LimitWatcher) KilledByOOM(c *cluster.Container) (oomKilled bool) {
+	lw.pollMu.Lock()
+	defer lw.pollMu.Unlock()
+	beans, err := lw.Stats.Beans(c.ID)
+	if err != nil {
+		return false
+	}
+	killed := func() int64 { return lw.seen[c.ID].beans[runtime.BeanOOM].Failures }
+	before := killed()
+	if lw.compare(c, beans, time.Now().UTC()) {
+		lw.save()
+		oomKilled = killed() > before
+	}
+	delete(lw.seen, c.ID) // the next run counts from zero
+	return oomKilled
+}
+
+func (lw *LimitWatcher) record(e api.LimitEvent) {
+	lw.mu.Lock()
+	defer lw.mu.Unlock()
+	for i, old := range slices.Backward(lw.events) {
+		if old.Container == e.Container && old.Resource == e.Resource && e.First.Sub(old.Last) < eventMergeWindow {
+			e.First, e.Times = old.First, e.Times+old.Times
+			lw.events = slices.Delete(lw.events, i, i+1)
+			break
+		}
+	}
+	lw.events = append(lw.events, e)
+	lw.events = lw.events[max(0, len(lw.events)-maxLimitEvents):]
+}
+
+// lastHit returns when the container last hit the limit of resource, or the zero time.
+func (lw *LimitWatcher) lastHit(container int, resource string) time.Time {
+	lw.mu.Lock()
+	defer lw.mu.Unlock()
+	for _, e := range slices.Backward(lw.events) {
+		if e.Container == container && e.Resource == resource {
+			return e.Last
+		}
+	}
+	return time.Time{}
+}
+
+func describeDiskFull(why error) string {
+	if errors.Is(why, runtime.ErrContainerInodes) {
+		return "it ran out of inodes; raise --disk, which adds inodes, or delete files"
+	}
+	return "its disk was full; raise --disk or delete files in it"
+}
+
+// describeHit describes new failures of a resource, or returns "" if they are not worth an event. CPU throttling is
+// routine, so it counts only if most periods were throttled.
+func describeHit(b runtime.Bean, held, failures int64) string {
+	const minThrottled = 10
+	switch {
+	case failures <= 0:
+		return ""
+	case b.Name == runtime.BeanCPU && (failures < minThrottled || 2*failures < held):
+		return ""
+	case b.Name == runtime.BeanCPU:
+		return "it was throttled by its CPU limit most of the time; raise --cpus"
+	case b.Name == runtime.BeanOOM:
+		return "a process was killed because the container ran out of memory; raise --ram"
+	case b.Name == runtime.BeanSoft:
+		return "it exceeded its soft memory limit and was throttled while memory was reclaimed; raise --ram-soft"
+	case b.Name == beanProcesses:
+		return fmt.Sprintf("it hit its limit of %d processes; raise --pids", b.Limit)
+	case b.Name == "physpages", b.Name == "privvmpages":
+		return "it hit its memory limit and memory was reclaimed; raise --ram"
+	case b.Name == "swappages":
+		return "its swap was full; raise --swap"
+	}
+	return "it hit its limit of " + b.Name
+}
+
+func (lw *LimitWatcher) handleEvents(*http.Request) (any, error) {
+	lw.mu.Lock()
+	defer lw.mu.Unlock()
+	return append([]api.LimitEvent{}, lw.events...), nil
+}
+
+// compare records the failures since the previous sample and reports whether there were any. For an inherited run, the
+// first sample is only a baseline. For other runs it records only OOM kills and refused forks, because every start
+// briefly hits some limit.
+func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now time.Time) (changed bool) {
+	old, known := lw.seen[c.ID]
+	if known = known && old.generation == c.Generation && old.epoch == c.Epoch; !known {
+		old = counterSample{}
+	}
+	if !lw.Reconciler.Applied(c) { // about to restart: the counters belong to the previous run
+		return false
+	}
+	fresh := !known && lw.inherited[c.ID] != reconcile.Run{Generation: c.Generation, Epoch: c.Epoch}
+	next := counterSample{
+		generation: c.Generation, epoch: c.Epoch, at: now, beans: map[string]runtime.Bean{}, rateTotals: map[string]int64{}, diskFull: lw.DiskStats.DiskFull(c.ID),
+	}
+	addEvent := func(resource, what string, times int64) {
+		lw.record(api.LimitEvent{First: now, Last: now, Host: lw.Host, Container: c.ID, Name: c.Name, Resource: resource, What: what, Times: times})
+		changed = true
+	}
+	if known && next.diskFull != nil && old.diskFull == nil {
+		addEvent("disk", describeDiskFull(next.diskFull), 1)
+	}
+	for _, b := range beans {
+		next.beans[b.Name] = b
+		was := old.beans[b.Name]
+		refused := b.Name == runtime.BeanOOM || b.Name == beanProcesses
+		if text := describeHit(b, b.Held-was.Held, b.Failures-was.Failures); (known || fresh && refused) && text != "" {
+			addEvent(b.Name, text, b.Failures-was.Failures)
+		}
+	}
+	if hasRates(c.Limits) {
+		if u, err := lw.Stats.Usage(c.ID); err == nil {
+			for _, r := range ratesOf(c, u) {
+				if before, counted := old.rateTotals[r.name]; known && counted && r.reached(before, now.Sub(old.at)) {
+					addEvent(r.name, r.message, 1)
+				}
+				next.rateTotals[r.name] = r.total
+			}
+		}
+	}
+	lw.seen[c.ID] = next
+	return changed
+}
+
+func (lw *LimitWatcher) save() {
+	lw.mu.Lock()
+	defer lw.mu.Unlock()
+	raw, err := json.Marshal(lw.events)
+	if err == nil {
+		err = atomicfile.WriteFileNoSync(lw.File, raw, 0o600)
+	}
+	if err != nil {
+		lw.Log.Warn("failed to save limit events", "error", err)
+	}
+}

@@ -1,0 +1,33 @@
+package monitor
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+func TestLimitDescriptions(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		held, failures int64
+		want           string
+	}{
+		{"numproc", 1, 0, ""},
+		{"numproc", 1, 1, "limit of 7 processes"},
+		{runtime.BeanOOM, 0, 1, "was killed"},
+		{"physpages", 0, 5, "hit its memory limit"},
+		{runtime.BeanSoft, 0, 5, "raise --ram-soft"},
+		{runtime.BeanCPU, 30, 9, ""},    // seldom
+		{runtime.BeanCPU, 1000, 20, ""}, // a small part of the time
+		{runtime.BeanCPU, 30, 20, "CPU limit"},
+	} {
+		got := describeHit(runtime.Bean{Name: c.name, Limit: 7}, c.held, c.failures)
+		if c.want == "" && got != "" || !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+	if space, files := describeDiskFull(runtime.ErrContainerDiskFull), describeDiskFull(runtime.ErrContainerInodes); !strings.Contains(space, "delete files") || !strings.Contains(files, "out of inodes; raise --disk") {
+		t.Errorf("a full disk is %q and %q", space, files)
+	}
+}

@@ -1,0 +1,145 @@
+// Package orphans does the periodic ownership work of a host, and serves the requests about its orphans. The rules of
+// ownership belong to package ownership.
+//
+// The one rule for callers: call Notify whenever an orphan was added or removed.
+package orphans
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// sweepInterval is the longest time between two sweeps.
+const sweepInterval = 30 * time.Second
+
+// Migrations gives the sweeper access to the migrations of this host.
+type Migrations interface {
+	// IdleGuard returns a function that calls do only if no volume migration has run since, and reports whether do ran.
+	IdleGuard() func(do func()) bool
+	// CachedLayers lists the cached layers of containers that have left.
+	CachedLayers() []api.CachedLayer
+}
+
+// Sweeper finishes adoptions, releases unneeded volumes and reports the number of orphans.
+type Sweeper struct {
+	Host       string
+	Store      *store.Store
+	Guard      *ownership.Guard
+	Templates  *templates.Cache
+	Volumes    worker.Volumes
+	Log        *slog.Logger
+	Migrations Migrations
+	// Wake must have a buffer of one. A value in it triggers a sweep.
+	Wake chan struct{}
+}
+
+// Run finishes adoptions, disposes of the volumes that this host does not need, and reports the number of orphans,
+// until ctx ends. The reconciler disposes of container directories.
+func (sw *Sweeper) Run(ctx context.Context) error {
+	warn := func(message string, err error) {
+		if err != nil && ctx.Err() == nil {
+			sw.Log.Warn(message, "error", err)
+		}
+	}
+	warn("failed to finish the deletion of an orphan", sw.Guard.FinishRemovals())
+	tick := time.NewTicker(sweepInterval)
+	defer tick.Stop()
+	for {
+		changed := sw.Store.Changed()
+		warn("failed to finish an adoption", sw.Guard.FinishAdoptions(ctx, sw.Store.State()))
+		warn("failed to dispose of unneeded volumes", sw.disposeVolumes(ctx))
+		warn("failed to report the number of orphans", sw.reportOrphans(ctx))
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-sw.Wake:
+		case <-tick.C:
+		}
+	}
+}
+
+func (sw *Sweeper) disposeVolumes(ctx context.Context) error {
+	stray, err := sw.strayVolumes()
+	if err != nil || len(stray) == 0 {
+		return err
+	}
+	return sw.Guard.DisposeVolumes(ctx, stray, sw.Migrations.IdleGuard())
+}
+
+// strayVolumes returns the volumes on this host that the replica assigns elsewhere or does not know. It omits those
+// that are cached, with a container's layer, for the container's return.
+func (sw *Sweeper) strayVolumes() ([]string, error) {
+	here, err := sw.Volumes.Volumes()
+	if err != nil {
+		return nil, err
+	}
+	s := sw.Store.State()
+	stray := s.StrayVolumes(sw.Host, here)
+	if len(stray) == 0 {
+		return stray, nil
+	}
+	for _, k := range sw.Migrations.CachedLayers() {
+		if ct := s.Container(k.Container); ct != nil {
+			stray = slices.DeleteFunc(stray, func(source string) bool {
+				return slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Source == source })
+			})
+		}
+	}
+	return stray, nil
+}
+
+// reportOrphans commits the number of this host's orphans if the replica shows another one.
+func (sw *Sweeper) reportOrphans(ctx context.Context) error {
+	ids, err := sw.Guard.Store.OrphanIDs()
+	if h := sw.Store.State().Host(sw.Host); err != nil || h == nil || h.Orphans == len(ids) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	count := len(ids)
+	_, err = sw.Store.Commit(ctx, cluster.UpdateHost{Name: sw.Host, Orphans: &count})
+	return err
+}
+
+// Wait waits, for a limited time, until the data that this host brought into the cluster has been disposed of. The
+// status that init and join print then mentions the orphans.
+func (sw *Sweeper) Wait(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	for !sw.settled() {
+		if sw.Store.WaitForChange(ctx) != nil {
+			return
+		}
+	}
+}
+
+func (sw *Sweeper) settled() bool {
+	s := sw.Store.State()
+	ids, _ := sw.Guard.Store.Containers() // the reconciler logs such errors
+	for _, id := range ids {
+		if unclaimed, _ := sw.Guard.Unclaimed(s, id); unclaimed {
+			return false
+		}
+	}
+	stray, _ := sw.strayVolumes()
+	orphans, _ := sw.Guard.Store.OrphanIDs()
+	return len(stray) == 0 && (s.Host(sw.Host) == nil || s.Host(sw.Host).Orphans == len(orphans))
+}
+
+// Notify triggers a sweep. It does not block.
+func (sw *Sweeper) Notify() {
+	select {
+	case sw.Wake <- struct{}{}:
+	default:
+	}
+}

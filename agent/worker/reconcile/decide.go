@@ -1,0 +1,219 @@
+package reconcile
+
+import (
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// observedState is the state of a container as this host sees it.
+type observedState struct {
+	Running     bool // according to the kernel
+	Leftover    bool // not running, but not torn down
+	Present     bool // processes, a cgroup or a layer exist here
+	Watched     bool // a goroutine waits for its exit
+	RootLocked  bool // a root lock is held
+	Migrating   bool // this host takes part in its migration
+	Task        bool // a task is pending
+	Memory      runtime.Suspension
+	Network     string // fingerprint of the desired NICs
+	NeedsRules  bool   // the firewall rules of its NICs were flushed
+	BootPending bool   // it was here at boot and is not handled yet
+	BootUnknown bool   // the containers that were here at boot are not known yet
+	Applied     appliedState
+
+	Unclaimed bool   // the directory under its CTID holds other data
+	Missing   string // which of its data is absent; empty: none
+}
+
+// appliedState is the state that the agent last applied to a container. It is stored in run_dir, so a reboot clears it.
+type appliedState struct {
+	Boot         string         `json:"boot"` // kernel boot ID; records of other boots are ignored
+	Generation   uint64         `json:"generation"`
+	Epoch        uint64         `json:"epoch"`
+	Limits       cluster.Limits `json:"limits"` // as enforced by the kernel
+	Guarantee    int64          `json:"guarantee,omitempty"`
+	LimitsError  string         `json:"refused,omitempty"`    // why the kernel refused Limits
+	Failed       string         `json:"failed,omitempty"`     // why it failed in this epoch
+	Missing      bool           `json:"missing,omitempty"`    // it failed because its data was absent
+	Network      string         `json:"network,omitempty"`    // fingerprint of the applied NICs
+	NetworkError string         `json:"unplugged,omitempty"`  // why the NICs could not be applied
+	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
+	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
+}
+
+// verb names one transition.
+type verb string
+
+const (
+	doNothing     verb = "nothing"
+	doAdopt       verb = "adopt"         // record a container that already runs
+	doStart       verb = "start"         // fetch the template if needed, start, report
+	doStop        verb = "stop"          // stop, then decide again
+	doHandleExit  verb = "handle-exit"   // init exited: tear down and record why
+	doUpdate      verb = "update"        // apply new limits
+	doConnect     verb = "connect"       // update its network interfaces
+	doResolve     verb = "resolve"       // update its name servers
+	doReport      verb = "report"        // report the observed state
+	doDestroy     verb = "destroy"       // delete it, then its record
+	doSuspend     verb = "suspend"       // write its memory to disk and stop it
+	doCleanUp     verb = "clean-up"      // finish a teardown that a crashed agent started
+	doDropMemory  verb = "drop-memory"   // delete its suspended memory
+	doStartOnBoot verb = "start-on-boot" // request a start because its host booted
+	doHalt        verb = "halt"          // report that it must no longer run
+	doTask        verb = "task"          // run a task
+	doRelease     verb = "release"       // not this container's data: ask the leader, then delete it or keep it as an orphan
+)
+
+// action is one transition, with the state and detail to report. A doStart with a detail is a restart after a fault.
+type action struct {
+	Do     verb
+	State  cluster.ContainerState
+	Detail string
+}
+
+// decide returns the next transition for a container, from its record c (nil if there is none) and its observed state.
+// It is called again after every transition until it returns doNothing.
+func decide(host string, c *cluster.Container, l observedState) action {
+	switch {
+	case l.Migrating:
+		return adoptMigrated(host, c, l)
+	case l.Unclaimed:
+		return action{Do: doRelease}
+	case c != nil && c.Host == host && l.Applied.newer(c):
+		return action{Do: doNothing} // the replica is behind the leader's response and will catch up
+	case c == nil || c.Host != host:
+		if l.Present || l.Running {
+			return action{Do: doRelease}
+		}
+		return action{Do: doNothing}
+	case l.Task:
+		return action{Do: doTask}
+	case c.Operation != "":
+		return adoptMigrated(host, c, l)
+	}
+	switch c.Desired {
+	case cluster.WantDestroyed:
+		if l.Running {
+			return action{Do: doStop}
+		}
+		return action{Do: doDestroy}
+	case cluster.WantRunning:
+		if l.Running {
+			return keepRunning(c, l)
+		}
+		return getRunning(c, l)
+	}
+	if l.Leftover {
+		return action{Do: doCleanUp}
+	}
+	if l.BootPending && c.OnBoot == cluster.BootYes && !l.Running && !c.InTrash() && !c.Disabled {
+		return action{Do: doStartOnBoot}
+	}
+	if c.Desired == cluster.WantSuspended {
+		return getSuspended(c, l)
+	}
+	switch {
+	case l.Running:
+		return action{Do: doStop}
+	case l.Memory == runtime.Suspended && c.State == cluster.Stopped:
+		// The cluster does not know this memory, so nobody has asked to delete it. The state may have gone back.
+		return action{Do: doHalt, State: cluster.Suspended, Detail: "its host has its suspended memory"}
+	case l.Memory != "":
+		return action{Do: doDropMemory}
+	}
+	if c.State == cluster.Stopped { // keep the detail that says why
+		return action{Do: doNothing}
+	}
+	return report(c, cluster.Stopped, "")
+}
+
+// stayOff halts a container that was running and must not start when its host boots.
+func stayOff(l observedState) action {
+	state := cluster.Stopped
+	if l.Memory == runtime.Suspended || l.Missing != "" { // the absent data may include memory, which a stop would delete
+		state = cluster.Suspended
+	}
+	return action{Do: doHalt, State: state, Detail: "not started at its host's boot"}
+}
+
+// getSuspended decides for a container that should be suspended. One that exited first is reported as stopped.
+func getSuspended(c *cluster.Container, l observedState) action {
+	switch {
+	case l.Running:
+		return action{Do: doSuspend}
+	case l.Missing != "":
+		return report(c, cluster.Failed, l.Missing)
+	case l.Memory == runtime.Suspended:
+		return report(c, cluster.Suspended, "")
+	}
+	return report(c, cluster.Stopped, "it exited before it could be suspended")
+}
+
+// adoptMigrated leaves a migrating container to the migration. It only records a container that a commit brought here,
+// so that a restart requested right afterwards is detected.
+func adoptMigrated(host string, c *cluster.Container, l observedState) action {
+	if c != nil && c.Host == host && l.Running && l.Applied.Generation != c.Generation {
+		return action{Do: doAdopt}
+	}
+	return action{Do: doNothing}
+}
+
+func keepRunning(c *cluster.Container, l observedState) action {
+	switch {
+	case l.Memory != "": // a resume was interrupted
+		return action{Do: doStart}
+	case l.Applied.Generation != c.Generation:
+		return action{Do: doAdopt}
+	case l.Applied.Epoch != c.Epoch: // restart
+		return action{Do: doStop}
+	case l.Applied.Limits != c.Limits || l.Applied.Guarantee != c.Rules.Guarantee:
+		return action{Do: doUpdate}
+	case l.Applied.Network != l.Network || l.NeedsRules:
+		return action{Do: doConnect}
+	case l.Applied.DNS != spec.ResolverFingerprint(c):
+		return action{Do: doResolve}
+	case c.State == cluster.Running: // keep the detail, which may describe an earlier fault
+		return action{Do: doNothing}
+	}
+	return report(c, cluster.Running, "")
+}
+
+func getRunning(c *cluster.Container, l observedState) action {
+	switch {
+	case l.BootPending && c.OnBoot == cluster.BootNo:
+		return stayOff(l)
+	case l.Applied.Missing && l.Applied.current(c) && l.Missing != "":
+		return report(c, cluster.Failed, l.Applied.Failed)
+	case l.Applied.Missing && l.Applied.current(c): // its data is back
+		return action{Do: doStart}
+	case l.Memory == runtime.Suspended:
+		return action{Do: doStart}
+	case l.Memory == runtime.Resuming && l.Applied.Generation == 0:
+		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was resuming"}
+	case l.Applied.Generation == 0 && c.State == cluster.Running: // nothing was applied since this host booted
+		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was running"}
+	case !l.Applied.current(c):
+		return action{Do: doStart}
+	case l.Applied.Failed == "":
+		return action{Do: doHandleExit}
+	}
+	return report(c, cluster.Failed, l.Applied.Failed)
+}
+
+func report(c *cluster.Container, s cluster.ContainerState, detail string) action {
+	if c.State == s && c.Detail == detail {
+		return action{Do: doNothing}
+	}
+	return action{Do: doReport, State: s, Detail: detail}
+}
+
+// current reports whether a has the generation and epoch of c.
+func (a appliedState) current(c *cluster.Container) bool {
+	return a.Generation == c.Generation && a.Epoch == c.Epoch
+}
+
+// newer reports whether a has a later generation or epoch than c.
+func (a appliedState) newer(c *cluster.Container) bool {
+	return a.Generation > c.Generation || a.Generation == c.Generation && a.Epoch > c.Epoch
+}

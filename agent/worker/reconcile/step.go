@@ -1,0 +1,370 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Grace periods after which a stopping container is killed.
+const (
+	stopTimeout    = 30 * time.Second
+	destroyTimeout = 10 * time.Second
+)
+
+// step performs one transition of a container. more reports whether another step is due immediately.
+func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
+	if rc.shuttingDown.Load() {
+		return false, nil
+	}
+	s := rc.Store.State()
+	c := s.Container(id)
+	mine := c != nil && c.Host == rc.Host
+	if mine && s.ActiveMigration(id) == nil { // a migration must not wait for this write
+		if err := rc.Guard.Refresh(s, c); err != nil { // on a full disk the container can still be stopped
+			rc.Log.Warn("failed to update an ownership record", "container", id, "error", err)
+		}
+	}
+	l, err := rc.observe(s, id)
+	if err != nil {
+		return false, err
+	}
+	if mine && l.BootUnknown && !l.Running { // the replica may be behind; findBooted enqueues it again
+		return false, nil
+	}
+	if mine && l.Running {
+		rc.watchExit(id)
+	}
+	a := decide(rc.Host, c, l)
+	if a.Do != doNothing {
+		rc.Log.Debug("container", "id", id, "do", a.Do, "state", a.State)
+	}
+	if mine && l.BootPending && a.Do != doStart && a.Do != doStartOnBoot && a.Do != doHalt {
+		rc.markBootHandled(id)
+	}
+	if a.Do != doNothing && a.Do != doReport && a.Do != doAdopt && a.Do != doUpdate && a.Do != doConnect && a.Do != doResolve {
+		if err := rc.revokeLocks(ctx, id); err != nil {
+			return false, err
+		}
+	}
+	switch a.Do {
+	case doAdopt:
+		if err := rc.record(id, appliedState{Generation: c.Generation, Epoch: c.Epoch}); err != nil {
+			return false, err
+		}
+		when := cluster.ScriptPostmigrate // it was migrated here while running
+		if c.State != cluster.Running && c.State != cluster.Migrating {
+			when = cluster.ScriptStart // an agent started it and then crashed
+		}
+		rc.Scripts.Try(ctx, c, when, "")
+		return true, nil
+	case doStart:
+		return rc.start(ctx, c, l, a.Detail)
+	case doStop:
+		return true, rc.stop(ctx, c)
+	case doHandleExit:
+		return true, rc.handleExit(ctx, c)
+	case doUpdate:
+		return true, rc.updateLimits(c, l.Applied)
+	case doConnect:
+		return true, rc.updateNetwork(s, c, l.Applied)
+	case doResolve:
+		return true, rc.updateResolver(ctx, c, l.Applied)
+	case doReport:
+		_, err := rc.report(ctx, c, a.State, a.Detail)
+		return false, err
+	case doStartOnBoot, doHalt:
+		if a.Do == doStartOnBoot {
+			return true, rc.startOnBoot(ctx, c)
+		}
+		return true, rc.halt(ctx, c, a.State, a.Detail)
+	case doSuspend:
+		return true, rc.suspend(ctx, c)
+	case doCleanUp:
+		return true, rc.Lifecycle.Kill(ctx, id)
+	case doDropMemory:
+		return true, rc.Suspender.DropMemory(ctx, id)
+	case doTask:
+		return true, rc.runTask(ctx, c)
+	case doDestroy:
+		return false, rc.destroy(ctx, c)
+	case doRelease:
+		if err := rc.Guard.Dispose(ctx, id); err != nil || !mine {
+			return false, err
+		}
+		unclaimed, err := rc.Guard.Unclaimed(s, id) // if it still is, the replica is behind and will change
+		return !unclaimed, err
+	}
+	return false, nil
+}
+
+// observe returns the observed state of a container, including its status from the kernel.
+func (rc *Reconciler) observe(s *cluster.State, id int) (observedState, error) {
+	status, err := rc.Inspector.Status(id)
+	if err != nil {
+		return observedState{}, fmt.Errorf("failed to get the status of container %d: %w", id, err)
+	}
+	memory, err := rc.Suspender.Suspension(id)
+	if err != nil {
+		return observedState{}, err
+	}
+	l, err := rc.observeCached(s, id)
+	l.Running, l.Leftover, l.Memory = status.Running, status.Left && !l.RootLocked, memory
+	c := s.Container(id)
+	if err != nil || c == nil || c.Host != rc.Host || l.Migrating {
+		return l, err
+	}
+	if err := rc.Guard.Check(c, ownership.Everything); err != nil {
+		l.Missing = err.Error()
+	}
+	l.Unclaimed, err = rc.Guard.Unclaimed(s, id)
+	return l, err
+}
+
+// observeCached returns the part of the observed state that needs no query of the kernel.
+func (rc *Reconciler) observeCached(s *cluster.State, id int) (observedState, error) {
+	network := ""
+	if c := s.Container(id); c != nil && c.Host == rc.Host {
+		var err error
+		if network, err = spec.NetworkFingerprint(s, c); err != nil {
+			return observedState{}, err
+		}
+	}
+	op := s.ActiveMigration(id)
+	busy := rc.Migrating(id)
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	return observedState{
+		Present: rc.present[id], Applied: rc.applied[id], Network: network, BootPending: rc.bootPending(id), BootUnknown: rc.bootUnknown(), Task: s.ActiveTask(id) != nil,
+		NeedsRules: rc.needsRules[id], RootLocked: len(rc.locks[id]) > 0, Watched: rc.waiting[id],
+		Migrating: busy || op != nil && (op.From == rc.Host || op.To == rc.Host),
+	}, nil
+}
+
+// upToDate reports whether a container runs as desired. It relies on watchExit instead of querying the kernel, which
+// would take 0.1 s per thousand containers.
+func (rc *Reconciler) upToDate(s *cluster.State, id int) bool {
+	l, err := rc.observeCached(s, id)
+	if err != nil || !l.Watched || l.BootPending {
+		return false
+	}
+	l.Running = true
+	return decide(rc.Host, s.Container(id), l).Do == doNothing
+}
+
+// report commits the state of a container and returns its record as of that commit. It returns nil and no error if this
+// host is no longer the owner; the replica will show that.
+func (rc *Reconciler) report(ctx context.Context, c *cluster.Container, s cluster.ContainerState, detail string) (*cluster.Container, error) {
+	return rc.commitReport(ctx, cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: s, Detail: detail})
+}
+
+func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportContainer) (*cluster.Container, error) {
+	result, err := rc.Store.Commit(ctx, report)
+	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	now, _ := result.(*cluster.Container)
+	return now, nil
+}
+
+// start starts a container. A non-empty fault says why it must be restarted, and counts as a restart. The initial
+// report is a compare-and-set, which stops a former owner whose replica is behind.
+func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observedState, fault string) (more bool, err error) {
+	now, err := rc.commitReport(ctx, cluster.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting, Detail: fault, Restarted: fault != "",
+	})
+	if err != nil {
+		return false, err
+	}
+	if now == nil || decide(rc.Host, now, l).Do != doStart {
+		return rc.Store.State().Container(c.ID) != c, nil // otherwise the change has not reached the replica yet
+	}
+	rc.waitForBootOrder(ctx, c)
+	select {
+	case rc.starts <- struct{}{}:
+	case <-ctx.Done():
+		return false, nil
+	}
+	free := sync.OnceFunc(func() { <-rc.starts })
+	defer free()
+	rc.kills.take(c.ID) // discard one that is left from an earlier run
+	done := appliedState{Generation: now.Generation, Epoch: now.Epoch, Limits: now.Limits, Guarantee: now.Rules.Guarantee, DNS: spec.ResolverFingerprint(now)}
+	if l.Memory != "" { // a resumed container keeps its files
+		done.DNS = unknownDNS
+	}
+	started := time.Now()
+	done.Network, err = rc.startContainer(ctx, now, l.Memory == runtime.Suspended)
+	if runtime.IsKilled(err) && l.Memory == "" && ctx.Err() == nil { // by the OOM killer; memory may be free by now
+		rc.Log.Warn("a process was killed while starting a container; retrying once", "container", c.ID, "error", err)
+		done.Network, err = rc.startContainer(ctx, now, false)
+	}
+	if err != nil {
+		if ctx.Err() != nil {
+			return false, nil
+		}
+		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
+		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
+	}
+	free()
+	if err := rc.record(c.ID, done); err != nil {
+		return false, err
+	}
+	if done.Failed != "" {
+		_, err = rc.report(ctx, now, cluster.Failed, done.Failed)
+		return false, err
+	}
+	rc.watchExit(c.ID)
+	if l.Memory != runtime.Suspended { // the script runs inside and may be slow, so the start slot is already released
+		rc.Scripts.Try(ctx, now, cluster.ScriptStart, "")
+	}
+	rc.Log.Info("started a container", "container", c.ID, "took", time.Since(started).Round(time.Millisecond))
+	_, err = rc.report(ctx, now, cluster.Running, now.Detail)
+	return false, err
+}
+
+// startContainer fetches the template if needed and starts or resumes c. It returns the fingerprint of the NICs.
+func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, suspended bool) (network string, err error) {
+	if err := rc.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
+		return "", err
+	}
+	if err := rc.Templates.Ensure(ctx, c.Digest); err != nil {
+		return "", err
+	}
+	want, err := rc.Spec(c)
+	if err != nil {
+		return "", err
+	}
+	if err := rc.RootFS.UnmountOnHost(c.ID, ""); err != nil { // a user may have mounted it
+		return "", err
+	}
+	if suspended {
+		return spec.Fingerprint(want.NICs), rc.Lifecycle.Start(ctx, want)
+	}
+	return spec.Fingerprint(want.NICs), rc.Scripted.Start(ctx, c, want)
+}
+
+func (rc *Reconciler) stop(ctx context.Context, c *cluster.Container) error {
+	if _, err := rc.report(ctx, c, cluster.Stopping, ""); err != nil {
+		return err
+	}
+	timeout := stopTimeout
+	if c.GraceMS > 0 {
+		timeout = time.Duration(c.GraceMS) * time.Millisecond
+	}
+	if c.Desired == cluster.WantDestroyed {
+		timeout = destroyTimeout
+	}
+	graceCtx, done, forced := rc.kills.beginStop(ctx, c.ID)
+	defer done()
+	if !forced {
+		err := rc.Scripted.Stop(graceCtx, c, timeout)
+		if err == nil || graceCtx.Err() == nil || ctx.Err() != nil {
+			return err
+		}
+	}
+	return rc.Scripted.tearDown(ctx, c, 0)
+}
+
+func (rc *Reconciler) destroy(ctx context.Context, c *cluster.Container) error {
+	if err := rc.Guard.Engine.Destroy(ctx, c.ID); err != nil {
+		return err
+	}
+	if err := rc.Remove(c.ID); err != nil {
+		return err
+	}
+	rc.Templates.Use(c.Digest) // it was in use until now
+	_, err := rc.Store.Commit(ctx, cluster.RemoveContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation})
+	if errors.Is(err, cluster.ErrNotFound) || errors.Is(err, cluster.ErrStale) {
+		return nil
+	}
+	return err
+}
+
+// halt reports that a container must no longer run, because it shut itself down or its host booted.
+func (rc *Reconciler) halt(ctx context.Context, c *cluster.Container, state cluster.ContainerState, detail string) error {
+	_, err := rc.commitReport(ctx, cluster.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: state, Detail: detail, Halted: true,
+	})
+	if err == nil {
+		err = rc.record(c.ID, appliedState{Generation: c.Generation, Epoch: c.Epoch + 1})
+	}
+	return err
+}
+
+// startOnBoot reports that a container must start because its host booted.
+func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) error {
+	state := c.State
+	if state == cluster.Running { // outdated, since the host has just booted
+		state = cluster.Stopped
+	}
+	_, err := rc.commitReport(ctx, cluster.ReportContainer{ID: c.ID, Host: rc.Host, Generation: c.Generation, State: state, Booted: true})
+	return err
+}
+
+// handleExit tears down a container whose init exited. A container that rebooted is restarted, and one that halted
+// stays stopped.
+func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) error {
+	end := rc.takeExitReason(ctx, c.ID)
+	if end == "" {
+		var err error
+		if end, err = rc.Inspector.ExitReasonFromLog(c.ID); err != nil { // the container controls the log, so it may be invalid
+			rc.Log.Warn("failed to read the exit reason from a container's log", "container", c.ID, "error", err)
+		}
+	}
+	oomKilled := rc.KilledByOOM(c)
+	if err := rc.Scripted.tearDown(ctx, c, 0); err != nil {
+		return err
+	}
+	switch end {
+	case runtime.Rebooted:
+		rc.Log.Info("a container rebooted", "container", c.ID)
+		a := rc.lastApplied(c.ID)
+		a.Epoch--
+		return rc.record(c.ID, a)
+	case runtime.Halted:
+		rc.Log.Info("a container was shut down from inside", "container", c.ID)
+		return rc.halt(ctx, c, cluster.Stopped, "it was shut down from inside")
+	}
+	a := rc.lastApplied(c.ID)
+	a.Failed = "its init process exited; see 'vzcluster logs'"
+	if oomKilled {
+		a.Failed = "it was killed because it had no memory left; raise the limit with 'vzcluster set --ram'"
+	}
+	return rc.record(c.ID, a)
+}
+
+// exitTimeout limits the wait for the exit reason of a container.
+const exitTimeout = 2 * time.Second
+
+// takeExitReason returns and clears the exit reason that watchExit recorded. It returns "" if there is none.
+func (rc *Reconciler) takeExitReason(ctx context.Context, id int) runtime.ExitReason {
+	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
+	defer cancel()
+	for {
+		changed := rc.appliedChanged()
+		rc.mu.Lock()
+		end, waiting := rc.exits[id], rc.waiting[id]
+		if !waiting {
+			delete(rc.exits, id)
+		}
+		rc.mu.Unlock()
+		if !waiting {
+			return end
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ""
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package reconcile
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// The periodic scan skips a container that runs as it should, and no other one.
+func TestUpToDate(t *testing.T) {
+	s := cluster.NewState()
+	apply := func(c cluster.Command) {
+		t.Helper()
+		var err error
+		if s, _, err = s.Apply(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	digest := "sha256:" + strings.Repeat("a", 64)
+	apply(cluster.InitCluster{
+		Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
+		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Serial: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
+	})
+	apply(cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}})
+	apply(cluster.CreateContainer{Container: cluster.Container{
+		Name: "web", Host: "host1", Template: "tiny", Digest: digest, Desired: cluster.WantRunning, Limits: cluster.Limits{RAM: 64 << 20},
+	}})
+	c := s.Find("web")
+	apply(cluster.ReportContainer{ID: c.ID, Host: c.Host, Generation: c.Generation, State: cluster.Running})
+	network, err := spec.NetworkFingerprint(s, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct{ watched, flushed, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
+		rc := &Reconciler{
+			Host: c.Host, Migrating: func(int) bool { return false },
+			applied: map[int]appliedState{c.ID: {Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Network: network}},
+			waiting: map[int]bool{c.ID: tc.watched}, needsRules: map[int]bool{c.ID: tc.flushed},
+		}
+		if got := rc.upToDate(s, c.ID); got != tc.want {
+			t.Errorf("%+v: upToDate = %v", tc, got)
+		}
+	}
+}

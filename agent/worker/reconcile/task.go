@@ -1,0 +1,66 @@
+package reconcile
+
+import (
+	"context"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// runTask runs the task that has locked c from the start, even if an earlier agent did part of it, and commits the
+// result. It checks with the leader first, because the replica may be behind.
+func (rc *Reconciler) runTask(ctx context.Context, c *cluster.Container) error {
+	now, err := rc.Store.Read(ctx, c.ID)
+	if err != nil {
+		return err
+	}
+	op := rc.Store.State().Operation(now.Operation)
+	if op == nil || now.Operation != c.Operation {
+		return rc.waitTaskEnded(ctx, c)
+	}
+	rc.Log.Info("started a task", "container", c.ID, "operation", op.ID, "kind", op.Kind)
+	end := cluster.EndTask{Operation: op.ID}
+	end.Bytes, err = rc.Tasks.Run(ctx, op, now)
+	if ctx.Err() != nil {
+		return ctx.Err() // the next agent starts over
+	}
+	if err != nil {
+		rc.Log.Error("a task failed", "container", c.ID, "operation", op.ID, "error", err)
+		end.CheckpointFailure = runtime.CheckpointFailure(err.Error())
+		end.Error = runtime.Explain(err, rc.Host)
+		if err := rc.RecoverAfterTask(ctx, c); err != nil {
+			return err
+		}
+	}
+	end.At = time.Now().UTC()
+	if _, err := rc.Store.Commit(ctx, end); err != nil {
+		return err
+	}
+	return rc.waitTaskEnded(ctx, c)
+}
+
+// RecoverAfterTask thaws a container that a failed or interrupted task left frozen. If the container is not running, it
+// arranges a restart, provided that the container should run.
+func (rc *Reconciler) RecoverAfterTask(ctx context.Context, c *cluster.Container) error {
+	st, err := rc.Inspector.Status(c.ID)
+	if err == nil && st.Running && st.Frozen {
+		spec, err := rc.Spec(c)
+		if err != nil {
+			return err
+		}
+		return rc.Checkpointer.Thaw(ctx, spec)
+	}
+	if err != nil || st.Running {
+		return err
+	}
+	return rc.record(c.ID, appliedState{Generation: c.Generation, Epoch: c.Epoch - 1})
+}
+
+// waitTaskEnded waits until the replica shows that the task has ended, so that it is not run again.
+func (rc *Reconciler) waitTaskEnded(ctx context.Context, c *cluster.Container) error {
+	return rc.Store.WaitFor(ctx, func(s *cluster.State) bool {
+		op := s.ActiveTask(c.ID)
+		return op == nil || op.ID != c.Operation
+	})
+}

@@ -1,0 +1,78 @@
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// updateLimits applies changed limits. It records a failure for handleSync.
+func (rc *Reconciler) updateLimits(c *cluster.Container, a appliedState) error {
+	a.Limits, a.Guarantee, a.LimitsError = c.Limits, c.Rules.Guarantee, ""
+	if err := rc.Guard.Check(c, ownership.Layer); err != nil { // the update would create an empty layer
+		a.LimitsError = err.Error()
+	} else if err := rc.Updater.Update(c.ID, spec.Limits(c)); err != nil {
+		a.LimitsError = explainRefusal(c, err)
+		rc.Log.Warn("failed to update the limits of a container", "container", c.ID, "error", err)
+	}
+	return rc.record(c.ID, a)
+}
+
+// explainRefusal translates the error of a limit update into a message for the user.
+func explainRefusal(c *cluster.Container, err error) string {
+	if errors.Is(err, unix.EBUSY) { // returned by the memory limit files
+		return fmt.Sprintf("%s uses more than %s now", c.Name, cluster.Bytes(c.Limits.RAM))
+	}
+	if why := runtime.UnsupportedError(""); errors.As(err, &why) {
+		return runtime.Explain(why, c.Host)
+	}
+	return "the kernel rejected the limits: " + err.Error()
+}
+
+// updateNetwork applies changed NICs. It records a failure for handleSync.
+func (rc *Reconciler) updateNetwork(s *cluster.State, c *cluster.Container, a appliedState) error {
+	nics, err := spec.NICs(s, c)
+	if err != nil {
+		return err
+	}
+	nics = spec.WithRates(nics, spec.Limits(c).Net)
+	a.Network, a.NetworkError = spec.Fingerprint(nics), ""
+	rc.mu.Lock()
+	delete(rc.needsRules, c.ID) // first, because the rules may be flushed again meanwhile
+	rc.mu.Unlock()
+	if err := rc.Updater.Connect(c.ID, nics); err != nil {
+		a.NetworkError = "the kernel rejected the network settings: " + err.Error()
+		rc.Log.Warn("failed to update the network of a container", "container", c.ID, "error", err)
+	}
+	return rc.record(c.ID, a)
+}
+
+// unknownDNS is the fingerprint of a resumed container, which keeps the resolver settings that it was suspended with.
+const unknownDNS = "?"
+
+// updateResolver rewrites /etc/resolv.conf of a running container. It records a failure for handleSync.
+func (rc *Reconciler) updateResolver(ctx context.Context, c *cluster.Container, a appliedState) error {
+	want, err := rc.Spec(c)
+	if err != nil {
+		return err
+	}
+	a.DNS, a.DNSError = spec.ResolverFingerprint(c), ""
+	err = rc.RootFS.WithRootFS(ctx, want, func(root runtime.Inside) error {
+		return root.Edit(runtime.Edits{ResolvConf: want.ResolvConf()})
+	})
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err != nil {
+		a.DNSError = "failed to write /etc/resolv.conf in the container: " + err.Error()
+		rc.Log.Warn("failed to update the resolver of a container", "container", c.ID, "error", err)
+	}
+	return rc.record(c.ID, a)
+}

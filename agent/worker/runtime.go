@@ -1,0 +1,198 @@
+// Package worker declares what the packages below it need from the host's runtime, as one interface per role. Those
+// packages run the containers of this host. They reach the leader only through the store and the peer client.
+//
+// The one rule for callers: a component holds only the roles that it uses, never a whole Runtime.
+package worker
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Runtime lists the implementation of each role. All fields must be set.
+type Runtime struct {
+	// Setup prepares the host's bridge and parent cgroup. It is idempotent.
+	Setup        func(ctx context.Context) error
+	Lifecycle    Lifecycle
+	Inspector    Inspector
+	Updater      Updater
+	Suspender    Suspender
+	Checkpointer Checkpointer
+	RootFS       RootFS
+	Execer       Execer
+	Layers       Layers
+	Snapshots    Snapshots
+	Volumes      Volumes
+	Network      Network
+	Stats        Stats
+	DiskStats    DiskStats
+	Data         ownership.Engine
+}
+
+// SpecFunc returns the specification of a container, built from the local replica.
+type SpecFunc func(*cluster.Container) (runtime.Spec, error)
+
+// Lifecycle starts and stops containers.
+type Lifecycle interface {
+	// Start starts a container, or resumes it if it is suspended. It returns nil if the container already runs.
+	Start(ctx context.Context, spec runtime.Spec) error
+	// Stop asks init to exit, kills what remains after timeout, and frees mounts, cgroup and network interfaces. It keeps
+	// the private layer. It also cleans up after a container that no longer runs.
+	Stop(ctx context.Context, id int, timeout time.Duration) error
+	// StopProcesses is the first half of Stop: all processes have exited, but the root is still mounted.
+	StopProcesses(ctx context.Context, id int, timeout time.Duration) error
+	// Kill kills all processes at once and leaves the rest to Stop.
+	Kill(ctx context.Context, id int) error
+	// Root returns the path of the container's mounted root.
+	Root(ctx context.Context, spec runtime.Spec) (string, error)
+}
+
+// Inspector reports which containers exist and run.
+type Inspector interface {
+	// Status returns the kernel's view of a container. An unknown container is not running.
+	Status(id int) (runtime.Status, error)
+	// List returns the CTIDs that have a private layer or a cgroup on this host.
+	List() ([]int, error)
+	// WaitExit blocks until the container's init has exited and returns the reason, or the error of ctx.
+	WaitExit(ctx context.Context, id int) (runtime.ExitReason, error)
+	// ExitReasonFromLog returns the reason that init logged before it exited, if any.
+	ExitReasonFromLog(id int) (runtime.ExitReason, error)
+}
+
+// Updater changes running containers.
+type Updater interface {
+	// Update applies all limits or none.
+	Update(id int, l runtime.Limits) error
+	// Connect sets the network interfaces. It is idempotent, and keeps the changes made before an error.
+	Connect(id int, nics []runtime.NIC) error
+	// SetHostname sets the hostname to that of spec.
+	SetHostname(ctx context.Context, spec runtime.Spec) error
+}
+
+// Suspender suspends containers to disk.
+type Suspender interface {
+	// Suspend writes the memory to disk and kills the processes. It is idempotent. After an error the container keeps
+	// running, unless the error is runtime.ErrBroken.
+	Suspend(ctx context.Context, spec runtime.Spec) error
+	// Suspension reports whether a container's memory is on disk.
+	Suspension(id int) (runtime.Suspension, error)
+	// DropMemory deletes the saved memory of a container that does not run. It is idempotent.
+	DropMemory(ctx context.Context, id int) error
+	// EndSessions kills the processes that entered from outside, except those of Exec, which can be checkpointed.
+	EndSessions(ctx context.Context, id int) error
+}
+
+// Checkpointer freezes containers and saves their memory for snapshots.
+type Checkpointer interface {
+	// Freeze blocks the container's network and freezes its processes. Thaw undoes it.
+	Freeze(ctx context.Context, id int) error
+	Thaw(ctx context.Context, spec runtime.Spec) error
+	// WhileFrozen calls do while no process of the container runs. It needs no operation that locks the container.
+	WhileFrozen(ctx context.Context, id int, do func() error) error
+	// SaveMemory writes the memory of a frozen container to a new directory. After runtime.ErrBroken it cannot resume.
+	SaveMemory(ctx context.Context, spec runtime.Spec, images string) error
+	// ChangedFiles lists the files in volumes and host directories that changed after the saved processes opened them.
+	ChangedFiles(ctx context.Context, spec runtime.Spec, images string) ([]string, error)
+	// ClearImages deletes a directory of saved memory once it is no longer in use. It is idempotent.
+	ClearImages(ctx context.Context, images string) error
+	// MemoryDir returns the directory whose presence makes a container suspended.
+	MemoryDir(id int) string
+}
+
+// RootFS gives access to the root file systems of containers.
+type RootFS interface {
+	// MountOnHost mounts the root of a stopped container on the host, or read-only the saved layer of a snapshot, and returns
+	// the mount point. Hide unmounts it unless it is in use. Both are idempotent.
+	MountOnHost(spec runtime.Spec, snapshot, saved string) (string, error)
+	UnmountOnHost(id int, snapshot string) error
+	// WithRootFS calls do with the root of a container. The container must not start or stop meanwhile.
+	WithRootFS(ctx context.Context, spec runtime.Spec, do func(runtime.Inside) error) error
+	// Unmount unmounts the root and the private layer, unless the container runs.
+	Unmount(id int) error
+}
+
+// Execer runs and lists processes in containers.
+type Execer interface {
+	// Exec runs a command and returns its exit code. After runtime.ErrMoved the session continues on the container's new
+	// host, and after runtime.ErrLeft it must start there.
+	Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error)
+	// EndAbandoned kills the sessions whose client did not reconnect. It must be called periodically.
+	EndAbandoned(ctx context.Context, id int) error
+	// Log opens the boot log without following symbolic links. It returns fs.ErrNotExist if there is none.
+	Log(id int) (*os.File, error)
+	// Processes lists the processes of a running container.
+	Processes(id int) ([]runtime.ProcessInfo, error)
+	// FindProcess returns the container of a host process. The CTID is 0 if it is in none.
+	FindProcess(pid int) (id int, p runtime.ProcessInfo, err error)
+}
+
+// Layers copies and replaces private layers. A replacement is prepared as the container's next layer.
+type Layers interface {
+	// Layer returns the upper directory of the private layer, or fs.ErrNotExist.
+	Layer(id int) (string, error)
+	// CopyLayer starts a copy of the layer to a new image, and ReadDisks opens it for another host. Unless withMemory is
+	// set, both omit the files that a boot deletes.
+	CopyLayer(spec runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error)
+	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
+	// NextLayer creates the next layer from an image, or empty, and returns its upper directory.
+	NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error)
+	// NextImage returns the path of the next layer's image, for CopyLayer.
+	NextImage(id int) (string, error)
+	// WriteNextLayer opens the next layer for writing, as a copy of the current one.
+	WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error)
+	// DropNextLayer deletes the next layer. It is idempotent.
+	DropNextLayer(id int) error
+	// ExchangeLayer atomically replaces the layer of a container that does not run with the next layer.
+	ExchangeLayer(spec runtime.Spec) error
+}
+
+// Snapshots locates the directory that holds a container's snapshots and saved memory, and migrates with it.
+type Snapshots interface {
+	// SavedDir returns the directory, and CreateSavedDir also creates it.
+	SavedDir(id int) string
+	CreateSavedDir(id int) (string, error)
+}
+
+// Volumes lists and measures the volumes on this host.
+type Volumes interface {
+	Volumes() ([]string, error)
+	VolumeSize(name string) (bytes int64, err error)
+}
+
+// Network configures the host's side of the container networks.
+type Network interface {
+	// SetRoutes sets the routes to containers and the published ports. It is idempotent.
+	SetRoutes(r runtime.Routes) error
+	// Flushed reports whether the host's firewall rules were flushed since the last call. The caller must then call
+	// Reach, and Connect for each running container.
+	Flushed(ctx context.Context) (bool, error)
+}
+
+// Stats measures running containers.
+type Stats interface {
+	// Usage returns the current usage. CPUTime is much cheaper and returns only the CPU time, in microseconds.
+	Usage(id int) (runtime.Usage, error)
+	CPUTime(id int) (int64, error)
+	// Pressure returns the host's pressure stall times, or nil if the kernel does not measure them.
+	Pressure() *runtime.Pressure
+	// Traffic returns the network traffic since the container arrived on this host.
+	Traffic(id int) (runtime.Traffic, error)
+	// Beans returns the beancounters: the usage of each resource and how often it hit its limit.
+	Beans(id int) ([]runtime.Bean, error)
+	// OpenFiles counts the file descriptors of all processes, and the sockets among them.
+	OpenFiles(id int) (files, sockets int64, err error)
+}
+
+// DiskStats measures private layers.
+type DiskStats interface {
+	DiskUsage(id int) (runtime.DiskUsage, error)
+	// DiskFull returns runtime.ErrContainerDiskFull or runtime.ErrContainerInodes if the layer has hit its limit.
+	DiskFull(id int) error
+	// ClassifyDiskFull marks a disk-full error if the container's own disk caused it. Call it before any cleanup.
+	ClassifyDiskFull(id int, err error) error
+}

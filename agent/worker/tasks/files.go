@@ -1,0 +1,118 @@
+package tasks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// lookup reports whether a directory or regular file exists below top, and returns the existing directories above it.
+// It refuses symbolic links, which the container may have made.
+func lookup(top, name string) (parents []string, found bool, err error) {
+	root, err := os.OpenRoot(top)
+	if err != nil {
+		return nil, false, err
+	}
+	defer root.Close()
+	parts := strings.Split(name, "/")
+	for i := range parts {
+		at := path.Join(parts[:i+1]...)
+		st, err := root.Lstat(at)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return parents, false, nil
+		case err != nil:
+			return nil, false, err
+		case at == name && (st.IsDir() || st.Mode().IsRegular()):
+		case st.IsDir():
+			parents = append(parents, at)
+		default:
+			return nil, false, fmt.Errorf("/%s is neither a directory nor a regular file", at)
+		}
+	}
+	return parents, true, nil
+}
+
+// keepPath copies a file or directory, if it exists, from one layer into another. It returns the directories above it,
+// which it creates without their attributes.
+func keepPath(ctx context.Context, from, to, name string) (parents []string, found bool, err error) {
+	if parents, found, err = lookup(from, name); err != nil || !found {
+		return nil, false, err
+	}
+	fresh, err := os.OpenRoot(to)
+	if err != nil {
+		return nil, false, err
+	}
+	defer fresh.Close()
+	if err := fresh.MkdirAll(path.Dir(name), 0o700); err != nil {
+		return nil, false, err
+	}
+	return parents, true, copyFiles(ctx, filepath.Join(from, name), filepath.Join(to, name))
+}
+
+// copyFiles copies a file or a directory between two layers, with owners, times, hard links, holes, ACLs and extended
+// attributes. It follows no symbolic link.
+func copyFiles(ctx context.Context, from, to string) error {
+	// Naming xattr makes cp fail, and not only warn, if it cannot copy an attribute.
+	cp := exec.CommandContext(ctx, "cp", "--archive", "--preserve=xattr", "--no-target-directory", "--remove-destination", "--", from, to)
+	cp.Env = append(os.Environ(), "LC_ALL=C")
+	if out, err := cp.CombinedOutput(); err != nil {
+		first, _, _ := strings.Cut(string(out), "\n")
+		return fmt.Errorf("%w: %s", err, first)
+	}
+	return runtime.DropOverlayOrigins(to)
+}
+
+// copyAttributes gives a directory the owner, the mode and the ACLs of another one.
+func copyAttributes(from, to string) error {
+	like, err := os.Lstat(from)
+	if err != nil {
+		return err
+	}
+	st := like.Sys().(*syscall.Stat_t)
+	err = errors.Join(os.Lchown(to, int(st.Uid), int(st.Gid)), os.Chmod(to, like.Mode()))
+	acl := make([]byte, 64<<10) // the largest value of an attribute
+	for _, name := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
+		if n, missing := unix.Lgetxattr(from, name, acl); missing == nil {
+			err = errors.Join(err, unix.Lsetxattr(to, name, acl[:n], 0))
+		} else if failed := unix.Lremovexattr(to, name); !errors.Is(failed, unix.ENODATA) { // inherited from its parent
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// renameDurably renames a directory, and syncs its content before and its new name afterwards.
+func renameDurably(from, to string) error {
+	if err := syncFS(from); err != nil {
+		return err
+	}
+	if err := os.Rename(from, to); err != nil {
+		return fmt.Errorf("failed to move a directory into place: %w", err)
+	}
+	return syncFS(filepath.Dir(to))
+}
+
+// syncFS syncs the file system that contains dir.
+func syncFS(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return fmt.Errorf("failed to sync a file system: %w", err)
+	}
+	defer d.Close()
+	if err := unix.Syncfs(int(d.Fd())); err != nil {
+		return fmt.Errorf("failed to sync a file system: %w", err)
+	}
+	return nil
+}

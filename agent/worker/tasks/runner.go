@@ -1,0 +1,119 @@
+// Package tasks runs the operations that change the data of a container on its host: snapshots, clones, reinstalls and
+// replica updates. The reconciler decides when they run and reports the result.
+//
+// The one rule for callers: after a crash, run the same operation again from the start.
+package tasks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Runner runs tasks.
+type Runner struct {
+	Store        *store.Store
+	Guard        *ownership.Guard
+	Templates    *templates.Cache
+	Replicas     *replica.Receiver
+	Spec         worker.SpecFunc
+	Log          *slog.Logger
+	Lifecycle    worker.Lifecycle
+	Inspector    worker.Inspector
+	Suspender    worker.Suspender
+	Checkpointer worker.Checkpointer
+	RootFS       worker.RootFS
+	Layers       worker.Layers
+	Snapshots    worker.Snapshots
+	DiskStats    worker.DiskStats
+}
+
+// Run runs op on c and returns the size in bytes of a new snapshot or replica update. It refuses an operation whose
+// data is missing, and records the ownership of the layers that it creates.
+func (tr *Runner) Run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
+	if err := tr.Guard.Prepare(ctx, c, requiredData(op)); err != nil {
+		return 0, err
+	}
+	written := c
+	if op.Kind == cluster.OpClone {
+		if written = tr.Store.State().Container(op.Task.Clone); written == nil {
+			return 0, fmt.Errorf("clone %d no longer exists", op.Task.Clone)
+		}
+		if err := tr.Guard.Prepare(ctx, written, ownership.Nothing); err != nil {
+			return 0, err
+		}
+	}
+	bytes, err := tr.run(ctx, op, c)
+	if err != nil {
+		return 0, err
+	}
+	return bytes, tr.Guard.Confirm(ctx, written)
+}
+
+// requiredData returns which data of its container a task requires. Only a reinstall gives a new layer to a container
+// that has lost its own: any other task could fail and leave an empty one.
+func requiredData(op *cluster.Operation) ownership.Need {
+	switch {
+	case op.Kind == cluster.OpReinstall && len(op.Task.Keep) == 0:
+		return ownership.Nothing
+	case op.Kind == cluster.OpDropSnapshot:
+		return ownership.Directory
+	case op.Task.Memory:
+		return ownership.Everything
+	}
+	return ownership.Layer
+}
+
+func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
+	spec, err := tr.Spec(c)
+	if err != nil {
+		return 0, err
+	}
+	if err := tr.RootFS.UnmountOnHost(c.ID, ""); err != nil { // a user may have mounted it
+		return 0, err
+	}
+	defer func() { // the task may have mounted the layer
+		if err := tr.RootFS.Unmount(c.ID); err != nil {
+			tr.Log.Warn("failed to unmount the layer of a container", "container", c.ID, "error", err)
+		}
+	}()
+	t := &task{runner: tr, spec: spec, params: op.Task}
+	switch op.Kind {
+	case cluster.OpSnapshot:
+		return t.snapshot(ctx)
+	case cluster.OpDropSnapshot:
+		return 0, t.deleteSnapshot(ctx)
+	case cluster.OpSwitch:
+		snap := c.Snapshot(op.Task.Snapshot)
+		if err := tr.Templates.Ensure(ctx, snap.Digest); err != nil {
+			return 0, err
+		}
+		return 0, t.switchTo(ctx, snap.Memory && !op.Task.DiscardMemory)
+	case cluster.OpClone:
+		clone, err := tr.Store.Read(ctx, op.Task.Clone)
+		if err != nil {
+			return 0, err
+		}
+		to, err := tr.Spec(clone)
+		if err = errors.Join(err, tr.Templates.Ensure(ctx, clone.Digest)); err != nil {
+			return 0, err
+		}
+		return 0, t.clone(ctx, to)
+	case cluster.OpReplicate:
+		return tr.Replicas.Pull(ctx, c, spec)
+	case cluster.OpReinstall:
+		if err := tr.Templates.Ensure(ctx, op.Task.Digest); err != nil {
+			return 0, err
+		}
+		return 0, t.reinstall(ctx)
+	}
+	return 0, fmt.Errorf("this host does not support %s operations; upgrade its agent", op.Kind)
+}

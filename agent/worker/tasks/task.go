@@ -1,0 +1,306 @@
+package tasks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// partialSuffix ends the name of a snapshot that is not complete yet.
+const partialSuffix = ".new"
+
+// task is one operation on the data of a container.
+type task struct {
+	runner *Runner
+	spec   runtime.Spec
+	params *cluster.Task
+}
+
+// copyPasses runs the passes of a copy. A running container is frozen for the last one.
+func (t *task) copyPasses(ctx context.Context, layer func(ctx context.Context, last bool) error, keep string) error {
+	st, err := t.runner.Inspector.Status(t.spec.ID)
+	if err != nil {
+		return err
+	}
+	if !st.Running {
+		if keep != "" && t.params.Memory {
+			if err := t.copyMemory(ctx, keep); err != nil {
+				return err
+			}
+		}
+		return layer(ctx, true)
+	}
+	for range 2 { // the second pass copies what was written during the first, which may have been long
+		if err := layer(ctx, false); err != nil {
+			return err
+		}
+	}
+	if err := t.runner.Checkpointer.Freeze(ctx, t.spec.ID); err != nil {
+		return errors.Join(err, t.runner.Checkpointer.Thaw(ctx, t.spec))
+	}
+	if keep != "" && t.params.Memory {
+		err = t.runner.Checkpointer.SaveMemory(ctx, t.spec, filepath.Join(keep, worker.SnapshotMemory))
+	}
+	if err == nil {
+		err = layer(ctx, true)
+	}
+	if errors.Is(err, runtime.ErrBroken) {
+		return errors.Join(err, t.runner.Lifecycle.Kill(context.WithoutCancel(ctx), t.spec.ID)) // the reconciler restarts it
+	}
+	return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
+}
+
+func (t *task) deleteSnapshot(ctx context.Context) error {
+	if err := t.runner.RootFS.UnmountOnHost(t.spec.ID, t.params.Snapshot); err != nil {
+		return err
+	}
+	dir := t.snapshotDir(t.params.Snapshot)
+	return errors.Join(t.removeSnapshot(ctx, dir), t.removeSnapshot(ctx, dir+partialSuffix))
+}
+
+// removeMachineIdentity removes the machine ID and SSH host keys. It follows no link out of the layer, which the
+// container controls.
+func removeMachineIdentity(layer string) error {
+	root, err := os.OpenRoot(layer)
+	if err != nil {
+		return fmt.Errorf("failed to reset the clone's machine ID and SSH host keys: %w", err)
+	}
+	defer root.Close()
+	names := []string{"etc/machine-id", "var/lib/dbus/machine-id"}
+	if keys, err := fs.Glob(root.FS(), "etc/ssh/ssh_host_*"); err == nil {
+		names = append(names, keys...)
+	}
+	for _, name := range names {
+		if st, err := root.Lstat(name); err != nil || !st.Mode().IsRegular() || st.Size() == 0 { // as in the template
+			continue
+		}
+		if err := root.Remove(name); err != nil {
+			return fmt.Errorf("failed to reset the clone's machine ID and SSH host keys: %w", err)
+		}
+	}
+	return nil
+}
+
+func (t *task) snapshotDir(name string) string {
+	return worker.SnapshotDir(t.runner.Snapshots, t.spec.ID, name)
+}
+
+// snapshot copies the layer while the container runs. It then freezes the container to copy the remaining changes and,
+// if requested, the memory.
+func (t *task) snapshot(ctx context.Context) (bytes int64, err error) {
+	dir := t.snapshotDir(t.params.Snapshot)
+	if _, err := os.Stat(dir); err == nil {
+		return worker.DiskUsage(dir) // an earlier agent created it but did not report it
+	}
+	if _, err := t.runner.Snapshots.CreateSavedDir(t.spec.ID); err != nil {
+		return 0, err
+	}
+	partial := dir + partialSuffix
+	if err := t.removeSnapshot(ctx, partial); err != nil {
+		return 0, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, t.removeSnapshot(context.WithoutCancel(ctx), partial))
+		}
+	}()
+	if err := os.MkdirAll(partial, 0o755); err != nil {
+		return 0, fmt.Errorf("failed to create the snapshot directory: %w", err)
+	}
+	if err := t.copyLayer(ctx, filepath.Join(partial, runtime.LayerImage), partial); err != nil {
+		return 0, err
+	}
+	if bytes, err = worker.DiskUsage(partial); err != nil {
+		return 0, err
+	}
+	return bytes, renameDurably(partial, dir)
+}
+
+// copyLayer copies the layer, as it is at one instant, to a new image. If keep is not empty, the memory of a snapshot
+// goes into that directory.
+func (t *task) copyLayer(ctx context.Context, image, keep string) error {
+	layer, err := t.runner.Layers.CopyLayer(t.spec, image, keep != "" && t.params.Memory)
+	if err != nil {
+		return err
+	}
+	if err = t.copyPasses(ctx, layer.Pass, keep); err == nil {
+		err = layer.Finish()
+	}
+	return errors.Join(err, layer.Close())
+}
+
+// copyMemory copies the memory of a suspended container into the directory keep.
+func (t *task) copyMemory(ctx context.Context, keep string) error {
+	is, err := t.runner.Suspender.Suspension(t.spec.ID)
+	if err != nil {
+		return err
+	}
+	if is != runtime.Suspended {
+		return errors.New("cannot save memory: the container is not running")
+	}
+	return blockcopy.CopyTree(ctx, t.runner.Checkpointer.MemoryDir(t.spec.ID), filepath.Join(keep, worker.SnapshotMemory))
+}
+
+func (t *task) removeSnapshot(ctx context.Context, dir string) error {
+	if err := t.runner.Checkpointer.ClearImages(ctx, filepath.Join(dir, worker.SnapshotMemory)); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(dir); err != nil {
+		return fmt.Errorf("failed to delete a snapshot: %w", err)
+	}
+	return nil
+}
+
+// switchTo kills the container and atomically replaces its layer with a copy of the snapshot's. The old layer stays
+// intact until then.
+func (t *task) switchTo(ctx context.Context, memory bool) error {
+	dir := t.snapshotDir(t.params.Snapshot)
+	images := filepath.Join(t.runner.Snapshots.SavedDir(t.spec.ID), worker.SnapshotMemory+".switch")
+	if err := t.runner.Checkpointer.ClearImages(ctx, images); err != nil {
+		return err
+	}
+	_, err := t.runner.Layers.NextLayer(ctx, t.spec, filepath.Join(dir, runtime.LayerImage))
+	if err == nil && memory {
+		err = blockcopy.CopyTree(ctx, filepath.Join(dir, worker.SnapshotMemory), images)
+	}
+	if err == nil && memory {
+		err = t.freezeFor(ctx, func() error { return t.checkMounts(ctx, images) })
+	}
+	if err != nil {
+		return errors.Join(err, t.runner.Checkpointer.ClearImages(context.WithoutCancel(ctx), images), t.runner.Layers.DropNextLayer(t.spec.ID))
+	}
+	if err := errors.Join(t.runner.Lifecycle.Kill(ctx, t.spec.ID), t.runner.Suspender.DropMemory(ctx, t.spec.ID)); err != nil {
+		return err
+	}
+	if err := t.runner.Layers.ExchangeLayer(t.spec); err != nil {
+		return err
+	}
+	if memory {
+		return renameDurably(images, t.runner.Checkpointer.MemoryDir(t.spec.ID))
+	}
+	return nil
+}
+
+// checkMounts refuses memory that no longer matches the volumes: a database would write its old pages over newer ones.
+func (t *task) checkMounts(ctx context.Context, images string) error {
+	changed, err := t.runner.Checkpointer.ChangedFiles(ctx, t.spec, images)
+	if err != nil || len(changed) == 0 {
+		return err
+	}
+	return fmt.Errorf("a snapshot holds no volumes or host directories, and its processes have files open there that have changed since (%s); "+
+		"use --discard-memory to boot from the snapshot's disk", strings.Join(changed[:min(len(changed), 3)], ", "))
+}
+
+// freezeFor calls do while no process of the container runs. The container stays frozen unless there is an error.
+func (t *task) freezeFor(ctx context.Context, do func() error) error {
+	st, err := t.runner.Inspector.Status(t.spec.ID)
+	if err != nil {
+		return err
+	}
+	if !st.Running {
+		return do()
+	}
+	if err = t.runner.Checkpointer.Freeze(ctx, t.spec.ID); err == nil {
+		err = do()
+	}
+	if err != nil {
+		return errors.Join(err, t.runner.Checkpointer.Thaw(context.WithoutCancel(ctx), t.spec))
+	}
+	return nil
+}
+
+// clone copies the layer, as it is or as it was at a snapshot, to the new container. That container gets a machine-id
+// and host keys of its own when it starts.
+func (t *task) clone(ctx context.Context, to runtime.Spec) (err error) {
+	if t.params.Snapshot != "" {
+		_, err = t.runner.Layers.NextLayer(ctx, to, filepath.Join(t.snapshotDir(t.params.Snapshot), runtime.LayerImage))
+	} else {
+		var image string
+		if image, err = t.runner.Layers.NextImage(to.ID); err == nil {
+			err = t.copyLayer(ctx, image, "")
+		}
+	}
+	if err == nil {
+		err = t.runner.Layers.ExchangeLayer(to)
+	}
+	if err != nil {
+		return errors.Join(err, t.runner.Layers.DropNextLayer(to.ID))
+	}
+	// The files are removed through the overlay, which keeps its index consistent.
+	root, err := t.runner.RootFS.MountOnHost(to, "", "")
+	if err == nil {
+		err = errors.Join(removeMachineIdentity(root), syncFS(root))
+	}
+	return errors.Join(err, t.runner.RootFS.Unmount(to.ID))
+}
+
+// reinstall replaces the layer with one that holds only the paths to keep. The old layer stays intact until then.
+func (t *task) reinstall(ctx context.Context) error {
+	fresh, err := t.runner.Layers.NextLayer(ctx, t.spec, "")
+	if err == nil && len(t.params.Keep) > 0 {
+		err = t.freezeFor(ctx, func() error { return t.keep(ctx, fresh) })
+	}
+	if err != nil {
+		return errors.Join(err, t.runner.Layers.DropNextLayer(t.spec.ID))
+	}
+	if err := errors.Join(t.runner.Lifecycle.Kill(ctx, t.spec.ID), t.runner.Suspender.DropMemory(ctx, t.spec.ID)); err != nil {
+		return err
+	}
+	return t.runner.Layers.ExchangeLayer(t.spec)
+}
+
+// keep copies the paths to keep into the layer fresh. The container must be frozen or stopped.
+func (t *task) keep(ctx context.Context, fresh string) error {
+	old, err := t.runner.Layers.Layer(t.spec.ID)
+	if errors.Is(err, fs.ErrNotExist) { // it was never started
+		return nil
+	} else if err != nil {
+		return err
+	}
+	var dirs []string
+	for _, path := range t.params.Keep {
+		if slices.ContainsFunc(t.params.Keep, func(outer string) bool { return strings.HasPrefix(path, outer+"/") }) {
+			continue
+		}
+		name := strings.TrimPrefix(path, "/")
+		parents, found, err := keepPath(ctx, old, fresh, name)
+		if err == nil && !found {
+			err = t.checkInTemplate(ctx, name)
+		}
+		if err != nil {
+			return fmt.Errorf("failed to keep %s: %w", path, t.runner.DiskStats.ClassifyDiskFull(t.spec.ID, err))
+		}
+		dirs = append(dirs, parents...)
+	}
+	// This comes last, because a copy would inherit the set-group-ID bit and the default ACL of its parent.
+	for _, dir := range dirs {
+		if err := copyAttributes(filepath.Join(old, dir), filepath.Join(fresh, dir)); err != nil {
+			return fmt.Errorf("failed to keep /%s: %w", dir, t.runner.DiskStats.ClassifyDiskFull(t.spec.ID, err))
+		}
+	}
+	return syncFS(fresh)
+}
+
+// checkInTemplate accepts a path that is missing from the layer only if the container has it from its template. A
+// misspelled path, or one through a link of the template, would otherwise keep nothing without an error.
+func (t *task) checkInTemplate(ctx context.Context, name string) error {
+	root, err := t.runner.Lifecycle.Root(ctx, t.spec)
+	if err != nil {
+		return err
+	}
+	_, found, err := lookup(root, name)
+	if err == nil && !found {
+		return errors.New("the container's root has no such path; correct or omit it (volumes are always kept)")
+	}
+	return err
+}

@@ -1,0 +1,241 @@
+// Package templates keeps the templates of this host: it imports them, fetches them from other hosts, and deletes the
+// unused ones. The archive formats belong to package image.
+//
+// The one rule for callers: a template is protected from deletion only if Ensure or Use was called after its container
+// was assigned to this host.
+package templates
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/image"
+)
+
+// Cache manages the local copies of templates. It is safe for concurrent use.
+type Cache struct {
+	Host      string
+	Images    Images
+	Inspector worker.Inspector
+	Store     *store.Store
+	Peers     *peer.Client
+	Log       *slog.Logger
+	Owners    ownership.Store
+
+	mu       sync.RWMutex // read-locked while a template is imported, fetched or sent; locked to delete templates
+	fetching singleflight.Group
+}
+
+// Handlers returns the handlers of the routes that tc serves.
+func (tc *Cache) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RouteTemplatePut:    rpc.JSON(tc.handleImport),
+		api.RoutePeerBlob:       tc.handleBlob,
+		api.RoutePeerTemplateGC: rpc.WithBody(tc.handleCollect),
+	}
+}
+
+// Images stores this host's templates by digest.
+type Images interface {
+	Has(digest string) bool
+	// Archive returns the compressed archive and its size, -1 when unknown.
+	Archive(digest string) (io.ReadCloser, int64, error)
+	// Fetch stores an archive that another host sent, and checks its digest.
+	Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error)
+	// Import stores and prepares an archive that a user uploaded.
+	Import(ctx context.Context, r io.Reader, o image.ImportOptions) (image.Info, error)
+	Remove(digest string) error
+	// List includes each template's time of last use, which Touch updates.
+	List() ([]image.Info, error)
+	Touch(digest string) error
+}
+
+// Retry limits for fetching a template. Each round tries every host that has a copy.
+const (
+	fetchRounds = 3
+	fetchDelay  = time.Second
+)
+
+// handleImport stores an archive on this host and registers the template in the cluster.
+func (tc *Cache) handleImport(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	if err := cluster.CheckName("template", name); err != nil {
+		return nil, err
+	}
+	if leader, _ := tc.Store.Leader(); leader == "" {
+		return nil, tc.Store.ErrNoLeader() // fail before the upload
+	}
+	tc.mu.RLock()
+	defer tc.mu.RUnlock()
+	var o image.ImportOptions
+	if init := r.URL.Query().Get("init"); init != "" {
+		o.Init = strings.Fields(init)
+	}
+	info, err := tc.Images.Import(r.Context(), r.Body, o)
+	switch {
+	case runtime.IsDiskFull(err):
+		return nil, api.Errorf(api.CodeFailed, "", "failed to store template %q: %s", name, runtime.Explain(err, tc.Host))
+	case err != nil:
+		return nil, api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", name, err)
+	}
+	t, err := tc.Store.Commit(r.Context(), cluster.PutTemplate{Template: cluster.Template{
+		Name: name, Digest: info.Digest, Size: info.Size, Init: info.Init, Systemd: info.Systemd, Prepared: info.Prepared,
+		Hosts: []string{tc.Host}, Created: time.Now().UTC(),
+	}})
+	if err != nil {
+		return nil, err
+	}
+	return api.NewTemplate(t.(*cluster.Template)), nil
+}
+
+// handleBlob sends a template's archive to another host.
+func (tc *Cache) handleBlob(w http.ResponseWriter, r *http.Request) {
+	tc.mu.RLock()
+	defer tc.mu.RUnlock()
+	blob, size, err := tc.Images.Archive(r.PathValue("digest"))
+	if err != nil {
+		rpc.Respond(w, nil, fmt.Errorf("failed to open the template archive on host %s: %w", tc.Host, err))
+		return
+	}
+	defer blob.Close()
+	w.Header().Set("Content-Type", "application/zstd")
+	if f, is := blob.(*os.File); is { // support range requests, so that downloads can resume
+		if st, err := f.Stat(); err == nil {
+			w.Header().Set("ETag", fmt.Sprintf(`"%d-%d"`, st.Size(), st.ModTime().UnixNano()))
+			http.ServeContent(w, r, "", time.Time{}, f)
+			return
+		}
+	}
+	if size >= 0 {
+		w.Header().Set("Content-Length", fmt.Sprint(size))
+	}
+	_, _ = io.Copy(w, blob) // the receiver checks the digest
+}
+
+// Ensure fetches a template from another host unless it is already here. Concurrent calls share one download.
+func (tc *Cache) Ensure(ctx context.Context, digest string) error {
+	if tc.Use(digest) {
+		return nil
+	}
+	_, err, _ := tc.fetching.Do(digest, func() (any, error) { return nil, tc.fetch(ctx, digest) })
+	return err
+}
+
+// Use reports whether a template is on this host, and if so marks it as recently used. It waits for deletions in
+// progress, so a caller whose container is already assigned to this host can rely on a true result.
+func (tc *Cache) Use(digest string) bool {
+	tc.mu.RLock()
+	defer tc.mu.RUnlock()
+	if !tc.Images.Has(digest) {
+		return false
+	}
+	if err := tc.Images.Touch(digest); err != nil {
+		tc.Log.Warn("failed to record the use of a template", "error", err)
+	}
+	return true
+}
+
+func (tc *Cache) fetch(ctx context.Context, digest string) error {
+	tc.mu.RLock()
+	defer tc.mu.RUnlock()
+	var last error
+	for round := range fetchRounds {
+		if round > 0 {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-time.After(fetchDelay):
+			}
+		}
+		t := tc.Store.State().TemplateByDigest(digest)
+		if t == nil {
+			return fmt.Errorf("cannot fetch template %s: %w", digest, cluster.ErrNotFound)
+		}
+		for _, host := range tc.aliveFirst(t.Hosts) {
+			if last = tc.fetchFrom(ctx, host, digest); last == nil {
+				_, err := tc.Store.Commit(ctx, cluster.AddTemplateCopy{Digest: digest, Host: tc.Host})
+				return err
+			}
+			tc.Log.Warn("failed to fetch a template", "template", t.Name, "from", host, "error", last)
+		}
+	}
+	if last == nil {
+		last = errors.New("no host has a copy")
+	}
+	return fmt.Errorf("failed to fetch the template from any host: %w", last)
+}
+
+// aliveFirst returns hosts without this host, with the live ones first.
+func (tc *Cache) aliveFirst(hosts []string) []string {
+	out := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == tc.Host })
+	slices.SortStableFunc(out, func(a, b string) int {
+		switch la, lb := tc.Peers.Alive(a), tc.Peers.Alive(b); {
+		case la && !lb:
+			return -1
+		case lb && !la:
+			return 1
+		}
+		return 0
+	})
+	return out
+}
+
+func (tc *Cache) fetchFrom(ctx context.Context, host, digest string) error {
+	from, err := openBlob(ctx, resumeDelay, func(ctx context.Context, header http.Header) (*http.Response, error) {
+		return tc.Peers.Do(ctx, host, api.RoutePeerBlob.With(digest), header, nil)
+	})
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	started := time.Now()
+	if _, err := tc.Images.Fetch(ctx, digest, from); err != nil {
+		return err
+	}
+	tc.Log.Info("fetched a template", "digest", digest, "from", host, "took", time.Since(started).Round(time.Millisecond))
+	return nil
+}
+
+// Unavailable returns why a template is neither on this host nor fetchable, or "" if it is available.
+func (tc *Cache) Unavailable(digest string) string {
+	if tc.Images.Has(digest) {
+		return ""
+	}
+	t := tc.Store.State().TemplateByDigest(digest)
+	if t == nil {
+		return "it was removed from the cluster"
+	}
+	for _, h := range t.Hosts {
+		if h != tc.Host && tc.Peers.Alive(h) {
+			return ""
+		}
+	}
+	return "no host that is up has a copy"
+}
+
+// FetchSize returns the size in bytes of a template that is not on this host yet, and otherwise 0.
+func (tc *Cache) FetchSize(digest string) int64 {
+	if t := tc.Store.State().TemplateByDigest(digest); t != nil && !tc.Images.Has(digest) {
+		return t.Size
+	}
+	return 0
+}

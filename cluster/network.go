@@ -94,7 +94,7 @@ func (s *State) Networks() []*Network {
 func (s *State) mustNetwork(name string) (*Network, error) {
 	n := s.Network(name)
 	if n == nil {
-		return nil, Refuse(ErrNotFound, "there is no network %q; 'vzcluster network ls' shows the networks", name)
+		return nil, Refuse(ErrNotFound, "network %q not found; 'vzcluster network ls' shows the networks", name)
 	}
 	return n, nil
 }

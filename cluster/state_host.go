@@ -304,7 +304,7 @@ func (c AddToken) apply(s *State) (any, error) {
 
 func (c RevokeToken) apply(s *State) (any, error) {
 	if s.tokens[c.ID] == nil {
-		return nil, Refuse(ErrNotFound, "there is no token %q; 'vzcluster token ls' shows the tokens", c.ID)
+		return nil, Refuse(ErrNotFound, "token %q not found; 'vzcluster token ls' shows the tokens", c.ID)
 	}
 	drop(s, &s.tokens, c.ID)
 	return nil, nil

@@ -64,7 +64,7 @@ func (s *State) setCopies(digest string, hosts []string) {
 func (c AddTemplateCopy) apply(s *State) (any, error) {
 	t := s.TemplateByDigest(c.Digest)
 	if t == nil {
-		return nil, Refuse(ErrNotFound, "there is no template with digest %q; 'vzcluster template ls' shows the templates", c.Digest)
+		return nil, Refuse(ErrNotFound, "template with digest %q not found; 'vzcluster template ls' shows the templates", c.Digest)
 	}
 	if _, err := s.mustHost(c.Host); err != nil {
 		return nil, err
@@ -114,7 +114,7 @@ func (s *State) MayRemoveCopy(digest, host string) error {
 func (c DropTemplate) apply(s *State) (any, error) {
 	t := s.templates[c.Name]
 	if t == nil {
-		return nil, Refuse(ErrNotFound, "there is no template %q; 'vzcluster template ls' shows the templates", c.Name)
+		return nil, Refuse(ErrNotFound, "template %q not found; 'vzcluster template ls' shows the templates", c.Name)
 	}
 	drop(s, &s.templates, c.Name)
 	if n := s.usersOf(t.Digest); n > 0 && s.TemplateByDigest(t.Digest) == nil {

@@ -171,14 +171,14 @@ func (s *State) mustHost(name string) (*Host, error) {
 	if h := s.hosts[name]; h != nil {
 		return h, nil
 	}
-	return nil, Refuse(ErrNotFound, "there is no host %q; 'vzcluster host ls' shows the hosts", name)
+	return nil, Refuse(ErrNotFound, "host %q not found; 'vzcluster host ls' shows the hosts", name)
 }
 
 func (s *State) mustContainer(id int) (*Container, error) {
 	if c := s.containers.get(id); c != nil {
 		return c, nil
 	}
-	return nil, Refuse(ErrNotFound, "there is no container %d; 'vzcluster ls' shows the containers", id)
+	return nil, Refuse(ErrNotFound, "container %d not found; 'vzcluster ls' shows the containers", id)
 }
 
 func (s *State) mustOperation(id string, kinds ...OperationKind) (*Operation, error) {
@@ -190,5 +190,5 @@ func (s *State) mustOperation(id string, kinds ...OperationKind) (*Operation, er
 		}
 		return nil, Refuse(ErrInvalid, "operation %s is a %s", id, o.Kind)
 	}
-	return nil, Refuse(ErrNotFound, "there is no operation %q", id)
+	return nil, Refuse(ErrNotFound, "operation %q not found", id)
 }

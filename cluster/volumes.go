@@ -197,7 +197,7 @@ func (v *Volume) checkNoStaleWriter() error {
 }
 
 func errNoVolume(name string) error {
-	return Refuse(ErrNotFound, "there is no volume %q; 'vzcluster volume ls' shows the volumes", name)
+	return Refuse(ErrNotFound, "volume %q not found; 'vzcluster volume ls' shows the volumes", name)
 }
 
 // LostVolume returns ErrConflict if a container mounts a volume whose data was lost with its host.

@@ -221,7 +221,7 @@ func (k *kit) destroyAfter(name string) {
 		ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 		defer cancel()
 		cmd := k.command(ctx, "host1", "destroy", "-y", "-f", "--now", name)
-		if out, err := cmd.CombinedOutput(); err != nil && !strings.Contains(string(out), "not found") && !strings.Contains(string(out), "there is no container") {
+		if out, err := cmd.CombinedOutput(); err != nil && !strings.Contains(string(out), "not found") {
 			k.t.Errorf("destroy %s: %v: %s", name, err, out)
 		}
 	})

@@ -133,7 +133,7 @@ func (c *Container) checkNoSavedMemory(what string) error {
 		return Refuse(ErrConflict, "the %s of %s cannot be changed while it is suspended: its saved memory depends on them; resume it first", what, c.Ref())
 	}
 	if i := slices.IndexFunc(c.Snapshots, func(s Snapshot) bool { return s.Memory }); i >= 0 {
-		return Refuse(ErrConflict, "the %s of %s cannot be changed: the memory in its snapshot %s depends on them; delete the snapshot first", what, c.Ref(), c.Snapshots[i].Name)
+		return Refuse(ErrConflict, "the %s of %s cannot be changed: the memory in its snapshot %q depends on them; delete the snapshot first", what, c.Ref(), c.Snapshots[i].Name)
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func Drain(snap Snapshot, host string) Plan {
 		plan.Why = fmt.Sprintf("%s will not be empty: a migration to it is in progress", host)
 	default:
 		plan.Freed = []string{host}
-		plan.Why = fmt.Sprintf("%s is emptied by %s", host, plural(len(plan.Moves), "move"))
+		plan.Why = fmt.Sprintf("emptying %s takes %s", host, plural(len(plan.Moves), "migration"))
 	}
 	return plan
 }
@@ -130,7 +130,7 @@ func (p *planner) spread(src int, moving []int) (moves []cluster.Move, left []Un
 		}
 		to := p.model.Find(d.Host)
 		p.model.assign(i, to)
-		moves = append(moves, p.move(Step{i, src, to}, fmt.Sprintf("%s is drained: %s", host, d.Why), 0))
+		moves = append(moves, p.move(Step{i, src, to}, fmt.Sprintf("to drain %s: %s", host, d.Why), 0))
 	}
 	return moves, left
 }
@@ -157,7 +157,7 @@ func (p *planner) packTightly(src int, moving []int) (moves []cluster.Move, left
 			left = append(left, Unplaced{c.ID, c.Name, p.whyStuck(s)})
 			continue
 		}
-		moves = append(moves, p.move(s, fmt.Sprintf("%s is drained: everything on it fits elsewhere only if %s goes to %s", p.model.Name(src), c.Name, p.model.Name(to[k])), 0))
+		moves = append(moves, p.move(s, fmt.Sprintf("to drain %s: everything on it fits elsewhere only if %s goes to %s", p.model.Name(src), c.Name, p.model.Name(to[k])), 0))
 	}
 	return moves, left
 }

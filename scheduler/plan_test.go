@@ -63,7 +63,7 @@ func TestDrainBiggestFirst(t *testing.T) {
 	if !slices.Equal(p.Freed, []string{"host3"}) || len(p.Unplaced) > 0 {
 		t.Errorf("freed %v, unplaced %v", p.Freed, p.Unplaced)
 	}
-	if want := "host3 is drained: host2 has the most free capacity of 2 hosts: 50% of its memory stays free, 0 containers"; p.Moves[0].Why != want {
+	if want := "to drain host3: host2 has the most free capacity of 2 hosts: 50% of its memory stays free, 0 containers"; p.Moves[0].Why != want {
 		t.Errorf("why %q, want %q", p.Moves[0].Why, want)
 	}
 }

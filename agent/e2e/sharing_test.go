@@ -76,7 +76,7 @@ func TestForkedWorkersKeepSharingOrAreRefused(t *testing.T) {
 	alive("8")
 	k.vz("set", name, "--ram", "160M")
 	for _, args := range [][]string{{"migrate", name}, {"suspend", name}, {"snapshot", "create", name, "s", "--memory"}} {
-		k.mustFail(7, []string{"as copies", "set --ram"}, args...)
+		k.mustFail(7, []string{"as copies", "set CT --ram"}, args...)
 	}
 	k.vz("set", name, "--ram", "256M")
 	k.vz("snapshot", "create", name, "orphans", "--memory")

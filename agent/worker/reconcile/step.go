@@ -338,7 +338,7 @@ func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) erro
 	a := rc.lastApplied(c.ID)
 	a.Failed = "its init process exited; see 'vzcluster logs'"
 	if oomKilled {
-		a.Failed = "it was killed because it had no memory left; raise the limit with 'vzcluster set --ram'"
+		a.Failed = "it was killed because it had no memory left; raise the limit with 'vzcluster set " + c.Name + " --ram SIZE'"
 	}
 	return rc.record(c.ID, a)
 }

@@ -119,7 +119,7 @@ func ParseDuration(s string) (time.Duration, error) {
 func ParseDowntime(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < time.Millisecond {
-		return 0, fmt.Errorf("invalid downtime %q; use at least 1ms, for example 300ms or 2s", s)
+		return 0, fmt.Errorf("invalid downtime %q; use at least 1ms and include the unit, for example 300ms or 2s", s)
 	}
 	return d, nil
 }

@@ -127,6 +127,7 @@ func TestProcessStateIsKept(t *testing.T) {
 
 // State that no checkpoint can keep is refused by the preflight, and by a suspend, which checks the frozen container.
 func TestProcessStateIsRefused(t *testing.T) {
+	runAlone(t) // its key belongs to a host UID that containers of other labs use too, and would block their migrations
 	k := sharedLab(t)
 	c := k.runSelfState("refusedstate", "--feature", "nesting") // it permits keyrings
 	k.inside(c.Name, "systemctl stop postgresql nginx redis-server")

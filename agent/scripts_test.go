@@ -12,11 +12,14 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // A failing script prevents the start and is reported. The host's script runs before the container's.
 func TestStartScripts(t *testing.T) {
 	t.Parallel()
+	testenv.NeedRoot(t)
 	h, _ := oneHost(t)
 	left := filepath.Join(t.TempDir(), "left")
 	set := func(when, text string) {
@@ -51,6 +54,7 @@ func TestStartScripts(t *testing.T) {
 // containers do not block the start of others.
 func TestScriptsDoNotBlockOtherContainers(t *testing.T) {
 	t.Parallel()
+	testenv.NeedRoot(t)
 	h, _ := oneHost(t)
 	left := filepath.Join(t.TempDir(), "left")
 	_, err := h.SetScript(t.Context(), "web", "umount", cluster.Script{Text: "echo $VE_ROOT >" + left})
@@ -86,6 +90,7 @@ func TestScriptsDoNotBlockOtherContainers(t *testing.T) {
 // A container that a previous agent started is not treated as migrated.
 func TestAdoptedContainerSkipsPostMigrateScript(t *testing.T) {
 	t.Parallel()
+	testenv.NeedRoot(t)
 	h, _ := oneHost(t)
 	left := filepath.Join(t.TempDir(), "left")
 	c, err := h.Create(t.Context(), api.CreateRequest{Name: "db", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}})

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
 // pair returns the two ends of a TCP connection.
@@ -43,6 +45,7 @@ const testPeerTimeout = 1200 * time.Millisecond
 // A request in flight fails soon after its peer is lost, although TCP sends no keep-alives while data is
 // unacknowledged.
 func TestLostPeerIsNoticed(t *testing.T) {
+	testenv.NeedRoot(t)
 	a, b := pair(t)
 	must(t, watchConn(a, testPeerTimeout))
 	cutOff(t, b)

@@ -15,13 +15,13 @@ import (
 // syncSpy is a Disk that reports each SyncAll.
 type syncSpy struct {
 	Disk
-	folder string
-	saw    func()
+	path string
+	saw  func()
 }
 
 func (d syncSpy) Open(name string, flag int, perm fs.FileMode) (File, error) {
 	f, err := d.Disk.Open(name, flag, perm)
-	if err != nil || name != d.folder {
+	if err != nil || name != d.path {
 		return f, err
 	}
 	return syncSpyFile{f, d.saw}, nil

@@ -169,6 +169,7 @@ type SetContainer struct {
 	Disabled  *bool             `json:"disabled,omitempty"` // ErrConflict unless the desired state is stopped
 	Labels    map[string]string `json:"labels"`
 	Rules     *Rules            `json:"rules,omitempty"`
+	RPOMS     *int64            `json:"rpo_ms,omitempty"` // see HA.RPOMS
 
 	IP    *string  `json:"ip,omitempty"`     // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
 	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
@@ -416,3 +417,52 @@ type AdoptOptions struct {
 
 // TickTrash advances the trash clock by one TrashTick. It is not idempotent.
 type TickTrash struct{}
+
+// AssignStandby chooses the host of a container's standby, or none, and returns the *Container. It fails with ErrStale
+// unless Serial is that of the current assignment, and with ErrConflict during a failover.
+type AssignStandby struct {
+	ID     int    `json:"id"`
+	Serial uint64 `json:"serial"`
+	Host   string `json:"host"`
+}
+
+// ReportStandby is the owner's report that the standby has a complete copy and that the container runs only under a
+// lease. It returns the *Container, and fails with ErrStale if the owner, the standby or the disk layout has changed.
+type ReportStandby struct {
+	ID         int       `json:"id"`
+	Host       string    `json:"host"`
+	Generation uint64    `json:"generation"`
+	Serial     uint64    `json:"serial"`
+	Layout     string    `json:"layout"`            // Container.DiskLayout of the copy
+	Lagging    bool      `json:"lagging,omitempty"` // the lag exceeds the RPO
+	Why        string    `json:"why,omitempty"`     // why it lags
+	At         time.Time `json:"at"`
+}
+
+// BeginFailover stops the quorum from granting leases for a container, and returns the *Container. Host and Generation
+// are the owner's. It is idempotent, and fails with ErrConflict unless the standby is ready.
+type BeginFailover struct {
+	ID         int       `json:"id"`
+	Host       string    `json:"host"`
+	Generation uint64    `json:"generation"`
+	Forced     bool      `json:"forced,omitempty"`
+	At         time.Time `json:"at"`
+}
+
+// AbortFailover ends a pending failover without a takeover, and returns the *Container. Host is the owner or the
+// standby. The state accepts only the first of AbortFailover and CommitFailover; the other fails with ErrStale.
+type AbortFailover struct {
+	ID      int    `json:"id"`
+	Host    string `json:"host"`
+	Attempt uint64 `json:"attempt"`
+}
+
+// CommitFailover makes Host, the standby, the owner of a container and its volumes, and returns the *Container. It ends
+// a migration or task of the container. The sender must have waited for the quorum's last grant to expire.
+type CommitFailover struct {
+	ID      int       `json:"id"`
+	Host    string    `json:"host"`
+	Attempt uint64    `json:"attempt"`
+	Why     string    `json:"why,omitempty"`
+	At      time.Time `json:"at"`
+}

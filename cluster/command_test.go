@@ -74,6 +74,11 @@ func everyCommand() []Command {
 		AdoptOrphan{Orphan: Orphan{ID: "web-1", Host: "h1"}, At: at(2), AdoptOptions: AdoptOptions{Name: "web"}},
 		TickTrash{},
 		ResizeVolume{"own", 1 << 30},
+		AssignStandby{ID: 101, Serial: 1, Host: "h2"},
+		ReportStandby{ID: 101, Host: "h1", Generation: 1, Serial: 2, Layout: digest("a"), At: at(2)},
+		BeginFailover{ID: 101, Host: "h1", Generation: 1, Forced: true, At: at(2)},
+		AbortFailover{ID: 101, Host: "h1", Attempt: 1},
+		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(3)},
 	}
 }
 

@@ -62,6 +62,11 @@ var commandTypes = map[Kind]reflect.Type{
 	44: reflect.TypeFor[AdoptOrphan](),
 	45: reflect.TypeFor[TickTrash](),
 	46: reflect.TypeFor[ResizeVolume](),
+	47: reflect.TypeFor[AssignStandby](),
+	48: reflect.TypeFor[ReportStandby](),
+	49: reflect.TypeFor[BeginFailover](),
+	50: reflect.TypeFor[AbortFailover](),
+	51: reflect.TypeFor[CommitFailover](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -13,6 +13,9 @@ const (
 	EventPlaced = "placed" // after waiting for capacity
 	EventMoved  = "moved"
 	EventStayed = "stayed" // a migration was aborted
+
+	EventLagging    = "lagging" // the standby's lag exceeded the RPO
+	EventFailedOver = "failed-over"
 )
 
 // Event is a placement decision after creation, with its reason. See also Container.Placement.

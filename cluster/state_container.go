@@ -161,6 +161,9 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if c.Text != nil {
 		ct.Text = *c.Text
 	}
+	if c.RPOMS != nil {
+		ct.HA.RPOMS = *c.RPOMS
+	}
 	if c.OnBoot != nil {
 		ct.OnBoot = *c.OnBoot
 	}

@@ -116,7 +116,7 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 		return Refuse(ErrInvalid, "the desired state of a new container must be %s or %s, not %q", WantRunning, WantStopped, ct.Desired)
 	}
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
-	ct.Snapshots, ct.Trashed = nil, time.Time{}
+	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, HA{RPOMS: ct.HA.RPOMS}
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick = false, "", 0
 	if waits {
 		ct.Host, ct.Detail, ct.Placement = "", ct.Placement, ""

@@ -260,7 +260,9 @@ func (t *table) addressOwner(a netip.Addr) string {
 
 // putContainer stores a new or changed container.
 func (s *State) putContainer(c *Container) {
-	s.containers.replace(s.claim(s.containers.get(c.ID)), s.claim(c))
+	old := s.containers.get(c.ID)
+	c.updateHA(old)
+	s.containers.replace(s.claim(old), s.claim(c))
 	s.recordChange(c.ID)
 	s.touch()
 }

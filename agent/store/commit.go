@@ -108,6 +108,12 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.ReportPreflight:
 		return &cluster.Container{}, c.Host == host
+	case cluster.ReportStandby:
+		return &cluster.Container{}, c.Host == host
+	case cluster.AbortFailover:
+		return &cluster.Container{}, c.Host == host
+	case cluster.CommitFailover:
+		return &cluster.Container{}, c.Host == host
 	case cluster.ReportData:
 		return &struct{}{}, c.Host == host
 	case cluster.RemoveContainer:
@@ -138,7 +144,8 @@ func awaitedByFollowers(c cluster.Command) bool {
 	case cluster.CreateContainers, cluster.SetContainer, cluster.SetDesired, cluster.TrashContainer, cluster.RestoreContainer,
 		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
-		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork:
+		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
+		cluster.AssignStandby, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover:
 		return true
 	}
 	return false

@@ -1,0 +1,232 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// HA holds the high-availability settings and status of a container.
+type HA struct {
+	RPOMS   int64  `json:"rpo_ms,omitempty"`  // the lag that the standby should not exceed; 0: high availability is off
+	Standby string `json:"standby,omitempty"` // the host that keeps a copy of the disks; empty: none
+	// Serial identifies the assignment of Standby. It is incremented whenever Standby changes, and is never reset.
+	Serial uint64 `json:"serial,omitempty"`
+	// Ready means that Standby has a complete copy of the current disks, and that the owner runs the container only
+	// under a lease. Only then can a failover begin.
+	Ready   bool `json:"ready,omitempty"`
+	Lagging bool `json:"lagging,omitempty"` // the owner last reported a lag above the RPO
+
+	Failover Failover `json:"failover,omitzero"`  // zero: none is pending
+	Attempts uint64   `json:"attempts,omitempty"` // number of failovers that were begun
+	// TakenOver is the generation that the last committed failover created. While it is the container's generation, the
+	// owner's standby copy, if it still has one, is the container's data.
+	TakenOver uint64 `json:"taken_over,omitempty"`
+}
+
+// Enabled reports whether the container is to be kept highly available.
+func (h HA) Enabled() bool { return h.RPOMS > 0 }
+
+// RPO returns the recovery point objective.
+func (h HA) RPO() time.Duration { return time.Duration(h.RPOMS) * time.Millisecond }
+
+// Failover is a takeover that was begun and is neither committed nor aborted. The quorum grants no lease meanwhile.
+type Failover struct {
+	Attempt uint64    `json:"attempt"`          // HA.Attempts when it was begun
+	Forced  bool      `json:"forced,omitempty"` // requested by a user: the standby grants no lease either
+	Started time.Time `json:"started"`          // for display
+}
+
+// Pending reports whether f is a failover and not the zero value.
+func (f Failover) Pending() bool { return f.Attempt != 0 }
+
+// setStandby replaces the standby. The new one has no copy, so a pending failover ends.
+func (h *HA) setStandby(host string) {
+	h.Standby = host
+	h.Serial++
+	h.Ready, h.Lagging, h.Failover = false, false, Failover{}
+}
+
+// ReplicatedVolumes returns the sorted sources of the container's managed volumes.
+func (c *Container) ReplicatedVolumes() (sources []string) {
+	for _, m := range c.Mounts {
+		if m.managed() {
+			sources = append(sources, m.Source)
+		}
+	}
+	slices.Sort(sources)
+	return slices.Compact(sources)
+}
+
+// DiskLayout identifies the template and the volumes of a container. A copy is usable only with the same layout.
+func (c *Container) DiskLayout() string {
+	return strings.Join(append([]string{c.Digest}, c.ReplicatedVolumes()...), " ")
+}
+
+// updateHA keeps the standby consistent with any other change from old, which may be nil, to c.
+func (c *Container) updateHA(old *Container) {
+	switch {
+	case old == nil || c.HA.Standby == "":
+	case !c.HA.Enabled() || c.Host == c.HA.Standby || c.InTrash() || c.Desired == WantDestroyed:
+		c.HA.setStandby("")
+	case c.HA.Ready && c.DiskLayout() != old.DiskLayout():
+		c.HA.Ready, c.HA.Failover = false, Failover{}
+	case c.Host != old.Host: // a migration was committed, so the host that was suspected no longer matters
+		c.HA.Failover = Failover{}
+	}
+}
+
+func (c AssignStandby) apply(s *State) (any, error) {
+	old, err := s.mustContainer(c.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case old.HA.Serial != c.Serial:
+		return nil, Refuse(ErrStale, "the standby of %s has changed", old.Ref())
+	case old.HA.Failover.Pending():
+		return nil, Refuse(ErrConflict, "%s is failing over to %s; wait for the outcome", old.Ref(), old.HA.Standby)
+	case c.Host == old.HA.Standby:
+		return old, nil
+	}
+	if c.Host != "" {
+		if !old.HA.Enabled() || old.Waiting() || old.Host == c.Host || old.InTrash() || old.Desired == WantDestroyed {
+			return nil, Refuse(ErrConflict, "%s cannot have a standby on %s", old.Ref(), c.Host)
+		}
+		if _, err := s.mustHost(c.Host); err != nil {
+			return nil, err
+		}
+	}
+	ct := *old
+	ct.HA.setStandby(c.Host)
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+func (c ReportStandby) apply(s *State) (any, error) {
+	old, err := s.owned(c.ID, c.Host, c.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if old.HA.Standby == "" || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
+		return nil, Refuse(ErrStale, "the standby or the disks of %s have changed", old.Ref())
+	}
+	ct := *old
+	ct.HA.Ready, ct.HA.Lagging = true, c.Lagging
+	if ct.HA == old.HA {
+		return old, nil
+	}
+	if c.Lagging {
+		ct.recordEvent(Event{At: c.At, What: EventLagging, From: ct.Host, To: ct.HA.Standby, Why: c.Why})
+	}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+func (c BeginFailover) apply(s *State) (any, error) {
+	old, err := s.owned(c.ID, c.Host, c.Generation)
+	if err != nil {
+		return nil, err
+	}
+	if err := old.CheckFailover(); err != nil {
+		return nil, err
+	}
+	if f := old.HA.Failover; f.Pending() && (f.Forced || !c.Forced) {
+		return old, nil
+	}
+	ct := *old
+	ct.HA.Attempts++
+	ct.HA.Failover = Failover{Attempt: ct.HA.Attempts, Forced: c.Forced, Started: c.At}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+// CheckFailover returns ErrConflict unless the container's standby could take over.
+func (c *Container) CheckFailover() error {
+	switch {
+	case !c.HA.Enabled():
+		return Refuse(ErrConflict, "%s has no standby; create one with 'vzcluster set %s --ha'", c.Ref(), c.Name)
+	case c.HA.Standby == "":
+		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'", c.Ref(), c.Name)
+	case !c.HA.Ready:
+		return Refuse(ErrConflict, "the standby of %s on %s has no complete copy yet; wait for the first sync", c.Ref(), c.HA.Standby)
+	}
+	return nil
+}
+
+// failingOver returns the container if attempt is its pending failover.
+func (s *State) failingOver(id int, attempt uint64) (*Container, error) {
+	ct, err := s.mustContainer(id)
+	if err == nil && (!ct.HA.Failover.Pending() || ct.HA.Failover.Attempt != attempt) {
+		return nil, Refuse(ErrStale, "the failover of %s has already ended", ct.Ref())
+	}
+	return ct, err
+}
+
+func (c AbortFailover) apply(s *State) (any, error) {
+	old, err := s.failingOver(c.ID, c.Attempt)
+	if err != nil {
+		return nil, err
+	}
+	if c.Host != old.Host && c.Host != old.HA.Standby {
+		return nil, Refuse(ErrStale, "host %q is neither the owner nor the standby of %s", c.Host, old.Ref())
+	}
+	ct := *old
+	ct.HA.Failover = Failover{}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+func (c CommitFailover) apply(s *State) (any, error) {
+	old, err := s.failingOver(c.ID, c.Attempt)
+	if err != nil {
+		return nil, err
+	}
+	if old.HA.Standby != c.Host {
+		return nil, Refuse(ErrStale, "host %q is not the standby of %s", c.Host, old.Ref())
+	}
+	if err := s.interruptOperation(old, c.At); err != nil {
+		return nil, err
+	}
+	ct := *s.containers.get(c.ID)
+	ct.Host = c.Host
+	ct.Generation++
+	ct.HA.TakenOver = ct.Generation
+	ct.HA.setStandby("")
+	ct.State, ct.Detail, ct.Lost, ct.Preflight = Stopped, "failed over from "+old.Host, "", nil
+	ct.Snapshots = nil // they are part of the former owner's copy only
+	switch ct.Desired {
+	case WantRunning:
+		ct.State = Starting
+		ct.Restarted++
+	case WantSuspended:
+		ct.Desired = WantStopped
+	}
+	ct.recordEvent(Event{At: c.At, What: EventFailedOver, From: old.Host, To: c.Host, Why: c.Why})
+	for _, source := range ct.ReplicatedVolumes() {
+		if v := s.VolumeBySource(source); v != nil {
+			moved := *v
+			moved.Generation++
+			s.moveVolume(&moved, c.Host)
+		}
+	}
+	s.putContainer(&ct)
+	for _, snapshot := range old.Snapshots {
+		s.dropUnused(snapshot.Digest)
+	}
+	return &ct, nil
+}
+
+// interruptOperation ends the migration or task that locks a container whose owner is being replaced.
+func (s *State) interruptOperation(ct *Container, at time.Time) (err error) {
+	const why = "the container failed over to its standby"
+	switch op := s.lockingOperation(ct.ID); {
+	case op == nil:
+	case op.Kind != OpMigrate:
+		_, err = EndTask{Operation: op.ID, Error: why, At: at}.apply(s)
+	case op.Status == OpRunning:
+		_, err = AbortMigration{Operation: op.ID, Reason: why, At: at}.apply(s)
+	default:
+		_, err = FinishMigration{Operation: op.ID, At: at}.apply(s)
+	}
+	return err
+}

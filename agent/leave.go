@@ -66,7 +66,7 @@ func (a *Agent) watchMembership(ctx context.Context) error {
 }
 
 // wasRemoved asks every known host whether this host was removed. It uses the raft configuration, because the state of
-// a restarted replica is empty until a leader sends the commit index.
+// a restarted replica may be empty until a leader sends the commit index.
 func (a *Agent) wasRemoved(ctx context.Context, n *node) bool {
 	for _, h := range n.store.Raft.Members() {
 		if h.Name == a.cfg.Name {

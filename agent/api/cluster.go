@@ -4,13 +4,17 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
+// HeaderStale is "1" in a response that a host served from its last known state instead of the leader's.
+const HeaderStale = "X-Stale"
+
 // Status is an overview of the cluster.
 type Status struct {
 	Host       string      `json:"host"`   // the host that was asked
 	Joined     bool        `json:"joined"` // whether that host belongs to a cluster
 	Leader     string      `json:"leader"` // empty if no leader is known
 	Quorum     bool        `json:"quorum"`
-	Full       []string    `json:"full,omitempty"` // voters whose full disks block writes; with a quorum, only writes that free space succeed
+	Stale      bool        `json:"stale,omitempty"` // this is the last known state of Host, which may be out of date
+	Full       []string    `json:"full,omitempty"`  // voters whose full disks block writes; with a quorum, only writes that free space succeed
 	Version    string      `json:"version"`
 	Hosts      []Host      `json:"hosts"`
 	Containers []Container `json:"containers"`

@@ -31,6 +31,7 @@ type Client struct {
 	endpoint string // as given to New, for messages
 	base     string // http://... or https://...
 	http     *http.Client
+	stale    atomic.Bool
 }
 
 // New returns a client for the agent at endpoint, which is unix:///path/to/socket or https://host:port. Only the latter
@@ -62,6 +63,9 @@ func New(endpoint string, tlsConfig *tls.Config) (*Client, error) {
 
 // Endpoint returns the address that was passed to New.
 func (c *Client) Endpoint() string { return c.endpoint }
+
+// Stale reports whether any response so far came from a host's last known state, because there was no leader.
+func (c *Client) Stale() bool { return c.stale.Load() }
 
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
@@ -108,6 +112,9 @@ func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, b
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.transportError(ctx, err)
+	}
+	if resp.Header.Get(api.HeaderStale) != "" {
+		c.stale.Store(true)
 	}
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()

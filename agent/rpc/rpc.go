@@ -96,5 +96,4 @@ const (
 	HeaderHops   = "X-Vz-Hops"  // how often the request was forwarded
 	HeaderOrigin = "X-Vz-Asked" // the host that received the request from the user
 	HeaderAgent  = "X-Vz-Agent" // host/run ID of each agent that forwarded the request
-	HeaderStale  = "X-Stale"    // "1": served from a replica that may be out of date
 )

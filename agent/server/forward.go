@@ -51,10 +51,15 @@ func (fw *forwarder) onLeader(h http.HandlerFunc) http.HandlerFunc {
 			rpc.Respond(w, nil, fw.Store.ErrNoLeader())
 			return
 		}
-		w.Header().Set(rpc.HeaderStale, "1")
-		h(w, r)
+		w.Header().Set(api.HeaderStale, "1")
+		h(w, r.WithContext(context.WithValue(r.Context(), staleKey{}, true)))
 	}
 }
+
+// staleKey marks a request that is served from the local replica instead of the leader's.
+type staleKey struct{}
+
+func isStale(r *http.Request) bool { return r.Context().Value(staleKey{}) != nil }
 
 // ownerHandlers returns the handlers of the public routes that a container's host serves. Local holds the handlers of
 // the corresponding routes between agents.

@@ -17,7 +17,7 @@ type views struct{ Services }
 func (vw *views) status(r *http.Request) api.Status {
 	leader, isLeader := vw.Store.Leader()
 	s := api.Status{
-		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Version: vw.Version,
+		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r), Version: vw.Version,
 		Hosts: vw.hosts(), Containers: vw.withProgress(r.Context(), vw.containers()), Operations: []api.Operation{},
 	}
 	if !s.Quorum {

@@ -12,8 +12,8 @@ import (
 )
 
 // State returns this replica's state without blocking. It may be stale on a follower, and on a new leader before its
-// first Barrier.
-func (s *Store) State() *cluster.State { return s.fsm.state.Load() }
+// first Barrier. After a restart it is the last state that the replica knew to be committed, even without a leader.
+func (s *Store) State() *cluster.State { return s.fsm.shown() }
 
 // Changed returns a channel that is closed at the next change of the State. To miss nothing, take the channel before
 // reading the State.

@@ -18,10 +18,13 @@ type fsm struct {
 	failed    chan struct{} // closed by fail
 	failpoint func(point string) error
 	index     atomic.Uint64 // of the last applied command
+	// lastKnown is shown instead of state while raft replays the entries that led to it.
+	lastKnown atomic.Pointer[cluster.State]
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at every change
 	failure error
+	at      position // of the last command that is known to be committed
 }
 
 // applied is the response that raft returns to Store.Apply.
@@ -52,9 +55,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	f.hitFailpoint("raft.committed", command)
 	state := f.state.Load()
 	next, result, err := state.Apply(command)
-	if next != state {
-		f.set(next)
-	}
+	f.state.Store(next)
+	f.advance(position{entry.Index, entry.Term}, next != state)
 	f.index.Store(entry.Index)
 	f.hitFailpoint("raft.applied", command)
 	return applied{result, err}
@@ -71,10 +73,56 @@ func commandName(command cluster.Command) string {
 	return name
 }
 
-func (f *fsm) set(next *cluster.State) {
-	f.state.Store(next)
+// shown returns the newest state that is known to be committed.
+func (f *fsm) shown() *cluster.State {
+	if s := f.lastKnown.Load(); s != nil {
+		return s
+	}
+	return f.state.Load()
+}
+
+// showLastKnown shows s, the state at a position, until raft has applied that position.
+func (f *fsm) showLastKnown(s *cluster.State, at position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if s != nil && f.at.index < at.index {
+		f.lastKnown.Store(s)
+		f.at = at
+		f.notify()
+	}
+}
+
+// dropLastKnown shows raft's own state from now on.
+func (f *fsm) dropLastKnown() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lastKnown.Swap(nil) != nil {
+		f.at = position{}
+	}
+	f.notify()
+}
+
+// advance records that a command was applied. An earlier entry of a later term means that the log was replaced.
+func (f *fsm) advance(to position, changed bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lastKnown.Load() != nil && to.index < f.at.index && to.term <= f.at.term {
+		return
+	}
+	f.at = to
+	if f.lastKnown.Swap(nil) != nil || changed {
+		f.notify()
+	}
+}
+
+func (f *fsm) position() position {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.at
+}
+
+// notify wakes the watchers. f.mu must be held.
+func (f *fsm) notify() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
@@ -116,7 +164,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err != nil {
 		return f.fail(fmt.Errorf("failed to restore a snapshot: %w", err))
 	}
-	f.set(state)
+	f.state.Store(state)
+	f.dropLastKnown()
 	return nil
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Replayed returns a channel that is closed once State is at least as recent as before Open. Until then the replica
-// replays its log from the last snapshot, and callers must not act on those outdated states.
+// Replayed returns a channel that is closed once State is at least as recent as before Open. Until then State may lack
+// the last commands that the replica had applied, and callers must not act on it.
 func (s *Store) Replayed() <-chan struct{} { return s.replayed }
 
 // replayPollInterval is needed because a rejected or overwritten entry signals no state change.
@@ -24,6 +24,7 @@ func (s *Store) watchReplay(log raft.LogStore, end uint64) {
 			return
 		}
 	}
+	s.fsm.dropLastKnown()
 	close(s.replayed)
 }
 

@@ -95,6 +95,7 @@ type Store struct {
 	cfg       Config
 	raft      *raft.Raft
 	fsm       *fsm
+	history   history
 	leader    chan bool     // closed by relay
 	leads     atomic.Bool   // as last seen by relay; set before the leader's first entry
 	stop      chan struct{} // closed by Close
@@ -143,12 +144,24 @@ func Open(cfg Config) (_ *Store, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}
+	s.history = history{cfg.Dir, cache, snapshots}
+	lastKnown, at, err := s.history.lastKnown()
+	if err != nil {
+		lastKnown = nil
+		cfg.Log.Warn("failed to read the last known state", "error", err)
+	}
 	notify := make(chan bool)
 	log := guardedLog{cache, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
 	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, log, terms, snapshots, guardedTransport{transport, s.Full})
 	if err != nil {
 		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
 	}
+	s.fsm.showLastKnown(lastKnown, at)
+	s.workers.Go(func() {
+		if err := s.history.record(s.fsm, s.stop); err != nil {
+			cfg.Log.Warn("failed to record the last applied log entry", "error", err)
+		}
+	})
 	s.workers.Go(func() { s.relay(notify) })
 	s.workers.Go(s.watchSpace)
 	end := s.raft.LastIndex()

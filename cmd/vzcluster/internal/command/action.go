@@ -36,7 +36,11 @@ func WithClient(least, most int, do Action) cli.ActionFunc {
 			return err
 		}
 		defer cl.Close()
-		return do(c.Context, e, c, cl)
+		err = do(c.Context, e, c, cl)
+		if cl.Stale() {
+			e.Progressf("warning: stale: the cluster has no leader, so this is the host's last known state, which may be out of date")
+		}
+		return err
 	})
 }
 

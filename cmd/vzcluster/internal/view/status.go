@@ -74,7 +74,11 @@ func headline(st api.Status) string {
 	if down > 0 {
 		hosts += fmt.Sprintf(" (%d down)", down)
 	}
-	return fmt.Sprintf("%s, %s, %s, %s (%d running), reported by %s\n", leader, quorum, hosts, Count(len(st.Containers), "container"), running, st.Host)
+	source := "reported by " + st.Host
+	if st.Stale {
+		source = "STALE: the last known state of " + st.Host
+	}
+	return fmt.Sprintf("%s, %s, %s, %s (%d running), %s\n", leader, quorum, hosts, Count(len(st.Containers), "container"), running, source)
 }
 
 // hostBars shows the reserved resources of each host. A full bar means that nothing more fits, so the CPU bar includes

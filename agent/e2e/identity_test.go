@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/e2e/identitytest"
 )
@@ -53,6 +55,12 @@ func TestFilesKeepTheirIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.waitForMembers(k.lab.Hosts())
+	k.waitFor("the filler to start first", time.Minute, func() error {
+		if r := k.at("host2", nil, "exec", "filler", "--", "true"); r.code != 0 {
+			return errors.New(r.stderr)
+		}
+		return nil
+	})
 	k.vz("resume", "db")
 	db.Check("a reboot of the host")
 

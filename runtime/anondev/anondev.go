@@ -102,7 +102,7 @@ func (p *Pool) tryMount(id int, want uint32, required bool, dir string, mount fu
 	defer p.mu.Unlock()
 	delete(p.expected, id)
 	defer func() { go p.locked(p.trim) }() // the caller may be in the downtime of a migration
-	if err := p.fill(want); err != nil {
+	if err := p.fill(max(want, p.highestReserved())); err != nil {
 		return err
 	}
 	if _, free := p.held[want]; !free && required {
@@ -124,6 +124,17 @@ func (p *Pool) tryMount(id int, want uint32, required bool, dir string, mount fu
 		return fmt.Errorf("failed to unmount %s, which got the wrong device number: %w", dir, err)
 	}
 	return errors.Join(runtime.ErrDeviceTaken, p.fill(want))
+}
+
+// highestReserved bounds the numbers to occupy before a mount. A number that was still in use when it was reserved may
+// be free by now, and the mounts of a starting container would take it while the lower numbers are occupied.
+func (p *Pool) highestReserved() (last uint32) {
+	for minor := range p.reserved {
+		if minor < MaxSize {
+			last = max(last, minor)
+		}
+	}
+	return last
 }
 
 // usable reports whether a number is free and not reserved for another container.

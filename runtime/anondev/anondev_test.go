@@ -58,6 +58,19 @@ func TestMountGetsItsNumberOrFails(t *testing.T) {
 	}
 }
 
+func TestNumberThatWasInUseIsReservedBeforeTheNextMount(t *testing.T) {
+	p, other := newPool(t, 0), newPool(t, 0)
+	other.Reserve(1, high+5)
+	p.Reserve(1, high+5)
+	other.Close()
+	if _, _, err := mount(t, p, 2, high, false); err != nil {
+		t.Fatal(err)
+	}
+	if free, err := newPool(t, 0).Free(high + 5); free || err != nil {
+		t.Errorf("other mounts can take the reserved number: %v", err)
+	}
+}
+
 func TestPoolKeepsOtherMountsOutOfItsRange(t *testing.T) {
 	p := newPool(t, high)
 	want := p.Number(7)

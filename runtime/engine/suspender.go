@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
@@ -99,12 +100,20 @@ func (su *Suspender) resume(ctx context.Context, s runtime.Spec) error {
 	return su.finishResume(ctx, s)
 }
 
+// devicePatience is how long a restore from disk waits for the device number of its root.
+const devicePatience = 5 * time.Second
+
 // restoreFrozen recreates the processes of a checkpoint and leaves them frozen.
 func (su *Suspender) restoreFrozen(ctx context.Context, s runtime.Spec, images string) (err error) {
 	if s.Identity, err = readIdentity(images); err != nil {
 		return err
 	}
 	root, err := su.rootFS.mount(ctx, s)
+	// The kernel frees the number of an unmounted file system in the background. Each mount waits a little for it.
+	for end := time.Now().Add(devicePatience); errors.Is(err, runtime.ErrDeviceTaken) && ctx.Err() == nil && time.Now().Before(end); {
+		time.Sleep(100 * time.Millisecond)
+		root, err = su.rootFS.mount(ctx, s)
+	}
 	if err != nil {
 		return err
 	}

@@ -101,8 +101,16 @@ func minorOf(path string) (uint32, error) {
 	return unix.Minor(st.Dev), nil
 }
 
+// deviceTakenError is a runtime.UnsupportedError that also matches runtime.ErrDeviceTaken.
+type deviceTakenError struct{ runtime.UnsupportedError }
+
+func (e deviceTakenError) Unwrap() []error {
+	return []error{e.UnsupportedError, runtime.ErrDeviceTaken}
+}
+
 func rootDeviceTaken(minor uint32) error {
-	return runtime.UnsupportedError(fmt.Sprintf("its processes rely on the device number 0:%d of its root, which is in use on this host", minor))
+	text := fmt.Sprintf("its processes rely on the device number 0:%d of its root, which is in use on this host", minor)
+	return deviceTakenError{runtime.UnsupportedError(text)}
 }
 
 func volumeDeviceTaken(source string, minor uint32) error {

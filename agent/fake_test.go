@@ -29,7 +29,8 @@ import (
 
 // fakeEngine is the kernel of one test host. Like real containers, it outlives agents.
 type fakeEngine struct {
-	dir string
+	dir   string
+	fence fakeFence
 
 	mu         sync.Mutex
 	cts        map[int]*fakeContainer
@@ -63,17 +64,20 @@ type fakeContainer struct {
 	spec   runtime.Spec
 	limits runtime.Limits
 	exited chan struct{} // closed when the container exits
+	paused bool
 }
 
 func newFakeEngine(dir string) *fakeEngine {
-	return &fakeEngine{dir: dir, cts: map[int]*fakeContainer{}}
+	e := &fakeEngine{dir: dir, cts: map[int]*fakeContainer{}}
+	e.fence.engine, e.fence.expiry = e, map[int]time.Duration{}
+	return e
 }
 
 // runtime returns e in every role.
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Snapshots: e, Volumes: e, Network: e, Stats: e, DiskStats: e, Data: e,
+		Layers: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, Data: e,
 	}
 }
 
@@ -255,7 +259,8 @@ func (e *fakeEngine) Status(id int) (runtime.Status, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c := e.cts[id]
-	return runtime.Status{Running: c != nil && c.running(), Frozen: e.frozen}, nil
+	running := c != nil && c.running()
+	return runtime.Status{Running: running, Frozen: e.frozen, Paused: running && c.paused}, nil
 }
 
 func (e *fakeEngine) List() ([]int, error) {

@@ -20,6 +20,7 @@ import (
 var (
 	ErrNotFound   = errors.New("not found")
 	ErrNotRunning = errors.New("not running")
+	ErrFenced     = errors.New("the container is fenced, because its lease has expired; try again when its host can reach the standby or the quorum")
 	ErrNoTemplate = errors.New("the template is not on this host")
 	ErrMoved      = errors.New("the container has migrated, and the command continues on its new host")
 	ErrLeft       = errors.New("the container migrated before the command started")
@@ -133,7 +134,8 @@ func MountPoint(root string, index int) string {
 // Status is the state of a container according to the kernel.
 type Status struct {
 	Running bool
-	Frozen  bool
+	Frozen  bool // by a migration, a snapshot or a sync
+	Paused  bool // by the fence, independently of Frozen
 	PID     int  // of the container's init in the host's pid namespace, 0 when not running
 	Left    bool // it does not run, but its resources were not released
 }

@@ -29,6 +29,7 @@ type Runtime struct {
 	Snapshots    Snapshots
 	Volumes      Volumes
 	Network      Network
+	Fencer       Fencer
 	Stats        Stats
 	DiskStats    DiskStats
 	Data         ownership.Engine
@@ -171,6 +172,28 @@ type Network interface {
 	// Flushed reports whether the host's firewall rules were flushed since the last call. The caller must then call
 	// Reach, and Connect for each running container.
 	Flushed(ctx context.Context) (bool, error)
+}
+
+// Fencer enforces leases. The kernel drops every frame from and to a container whose lease has expired, whatever
+// happens to the agent. Leases outlive the agent and the container's processes, but not a reboot of the host. The
+// methods may be called at any time, also during other calls for the same container.
+type Fencer interface {
+	// Lease sets the expiry of each container's lease, as a value of runtime.BootTime. The expiry is absolute, so a call
+	// that is delayed extends nothing. An expiry may move in either direction, and 0 closes the fence at once. A
+	// container need not run or exist yet: the lease covers all NICs that it has or gets. A container without a lease is
+	// not fenced, so call Lease before it starts or is restored. After an error, the other containers are still leased.
+	Lease(expiry map[int]time.Duration) error
+	// Leases returns the expiry of every lease, including expired ones and those that an earlier agent has set.
+	Leases() (map[int]time.Duration, error)
+	// Release removes the lease, which opens the fence for good. It does not end a pause. It is idempotent.
+	Release(id int) error
+	// Pause freezes the processes until Unpause, or until they are killed. It outlives the agent, and no other thaw ends
+	// it. Meanwhile Status reports Paused, WhileFrozen works, and Freeze, Suspend and Exec return runtime.ErrFenced. It is
+	// idempotent, and does nothing if the container does not run.
+	Pause(ctx context.Context, id int) error
+	// Unpause ends a pause, but not the freeze of another operation, and announces the container's addresses. Call it
+	// whenever an expired lease was renewed, also if the container was not paused.
+	Unpause(ctx context.Context, spec runtime.Spec) error
 }
 
 // Stats measures running containers.

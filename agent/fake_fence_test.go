@@ -1,0 +1,48 @@
+package agent
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// fakeFence is the fence of a fakeEngine, and is guarded by its mutex.
+type fakeFence struct {
+	engine *fakeEngine
+	expiry map[int]time.Duration
+}
+
+func (f *fakeFence) Lease(expiry map[int]time.Duration) error {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	maps.Copy(f.expiry, expiry)
+	return nil
+}
+
+func (f *fakeFence) Leases() (map[int]time.Duration, error) {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	return maps.Clone(f.expiry), nil
+}
+
+func (f *fakeFence) Release(id int) error {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	delete(f.expiry, id)
+	return nil
+}
+
+func (f *fakeFence) Pause(_ context.Context, id int) error { return f.setPaused(id, true) }
+
+func (f *fakeFence) Unpause(_ context.Context, s runtime.Spec) error { return f.setPaused(s.ID, false) }
+
+func (f *fakeFence) setPaused(id int, paused bool) error {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	if c := f.engine.cts[id]; c != nil {
+		c.paused = paused
+	}
+	return nil
+}

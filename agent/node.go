@@ -21,6 +21,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
@@ -44,6 +45,8 @@ type node struct {
 	reconciler *reconcile.Reconciler
 	routes     *reconcile.RouteSyncer
 	orphans    *orphans.Sweeper
+	syncer     *replica.Syncer
+	keeper     *replica.Keeper
 	migrator   *migrator.Service
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher

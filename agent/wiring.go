@@ -82,6 +82,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	n.routes = &reconcile.RouteSyncer{Host: host, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
 	a.wireMigrator(n)
 	a.wireMonitor(n)
+	a.wireReplication(n)
 	n.orphans = &orphans.Sweeper{
 		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
 		Migrations: n.migrator.Runner, Wake: make(chan struct{}, 1),
@@ -102,6 +103,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	hostAPI := &local.HostAPI{Context: a.ctx, Host: host, Store: st, Hooks: a.hooks(), BootID: n.reconciler.BootID()}
 	return []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
+		replica.Handlers(n.syncer, n.keeper),
 		n.limits.Handlers(), n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP, api.RoutePeerReplicaChanges: sender.ServeHTTP},
 	}, nil

@@ -185,6 +185,7 @@ const (
 	RoutePeerOrphans         Route = "GET /v1/local/orphans"
 	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
 	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
+	RoutePeerReplication     Route = "GET /v1/local/replication"
 )
 
 // Between agents: a container on the called host.
@@ -373,6 +374,7 @@ func Routes() []RouteInfo {
 		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},
+		{RoutePeerReplication, "List the syncs that the host sends or receives (?ct=CTID adds recent syncs)", ByMember, PeersOnly, nil, nil},
 
 		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},
 		{RoutePeerKill, "Kill the container's processes", ByMember, PeersOnly, nil, nil},

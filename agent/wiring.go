@@ -23,7 +23,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
-	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
@@ -91,10 +90,6 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	n.reconciler.Migrating, n.reconciler.KilledByOOM = n.migrator.Runner.Busy, n.limits.KilledByOOM
 
 	sessions := &session.Handler{Host: host, Store: st, Peers: peers, Log: log, Inspector: rt.Inspector, Execer: rt.Execer}
-	sender := &replica.Sender{
-		Host: host, Store: st, Log: log, Guard: guard, Spec: specOf, LockRoot: n.reconciler.LockRoot, TempDir: a.cfg.DataDir,
-		Layers: rt.Layers, Checkpointer: rt.Checkpointer, DiskStats: rt.DiskStats,
-	}
 	containerAPI := &local.ContainerAPI{
 		Host: host, Store: st, Log: log, Guard: guard, Spec: specOf, Templates: n.templates, Reconciler: n.reconciler,
 		Inspector: rt.Inspector, Updater: rt.Updater, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer, RootFS: rt.RootFS,
@@ -105,7 +100,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.limits.Handlers(), n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
-		{api.RoutePeerExec: sessions.ServeHTTP, api.RoutePeerReplicaChanges: sender.ServeHTTP},
+		{api.RoutePeerExec: sessions.ServeHTTP},
 	}, nil
 }
 
@@ -121,7 +116,6 @@ func (a *Agent) newReconciler(n *node, guard *ownership.Guard, specOf worker.Spe
 		Scripted: &reconcile.ScriptedLifecycle{Lifecycle: rt.Lifecycle, Scripts: scripts, Guard: guard, Spec: specOf, Log: a.log},
 		Tasks: &tasks.Runner{
 			Store: n.store, Log: a.log, Guard: guard, Spec: specOf, Templates: n.templates,
-			Replicas:  &replica.Receiver{Store: n.store, Peers: n.peers, Templates: n.templates, Layers: rt.Layers},
 			Lifecycle: rt.Lifecycle, Inspector: rt.Inspector, Suspender: rt.Suspender, Checkpointer: rt.Checkpointer,
 			RootFS: rt.RootFS, Layers: rt.Layers, Snapshots: rt.Snapshots, DiskStats: rt.DiskStats,
 		},

@@ -108,7 +108,6 @@ type Container struct {
 	Disabled  bool              `json:"disabled,omitempty"`   // stopped and cannot be started
 	Text      string            `json:"text,omitempty"`       // the user's description
 	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // oldest first
-	Replica   Replica           `json:"replica,omitzero"`     // zero: not a replica
 	HA        HA                `json:"ha,omitzero"`          // zero: never highly available
 	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was moved to the trash; zero: not in the trash
 	Traffic   Traffic           `json:"traffic,omitzero"`     // total on its previous hosts

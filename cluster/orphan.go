@@ -129,7 +129,7 @@ func (a *adopter) container() error {
 	ct := *old
 	ct.Name, ct.Host, ct.Desired, ct.State = cmp.Or(a.Name, o.Name), o.Host, WantStopped, Stopped
 	// The new creation time keeps other copies of the layer from being judged as older generations of this one.
-	ct.Created, ct.Placement, ct.Replica, ct.Ports = a.At, "adopted from orphan "+o.ID, Replica{}, nil
+	ct.Created, ct.Placement, ct.Ports = a.At, "adopted from orphan "+o.ID, nil
 	if ct.Rules.Pinned != "" {
 		ct.Rules.Pinned = o.Host
 	}

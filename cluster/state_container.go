@@ -177,9 +177,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 		if *c.Disabled && old.Desired != WantStopped {
 			return nil, Refuse(ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Name)
 		}
-		if ct.Disabled = *c.Disabled; !ct.Disabled {
-			ct.Replica = Replica{}
-		}
+		ct.Disabled = *c.Disabled
 	}
 	if c.Name != nil {
 		ct.Name = *c.Name

@@ -70,8 +70,6 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		if kind == OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // restoring the memory would run it
 			return errDisabled(ct)
 		}
-	case OpReplicate:
-		return s.checkReplicate(ct)
 	case OpReinstall:
 		for _, p := range t.Keep {
 			if !path.IsAbs(p) || path.Clean(p) != p || p == "/" {
@@ -162,9 +160,6 @@ func (c *Container) endTask(op *Operation, end EndTask) {
 		snap := c.Snapshot(t.Snapshot)
 		c.Digest = snap.Digest
 		c.resetAfterLayerChange(snap.Memory && !t.DiscardMemory)
-	case OpReplicate:
-		c.Replica.At, c.Replica.Bytes = op.Started, end.Bytes
-		c.resetAfterLayerChange(false)
 	case OpReinstall:
 		c.Template, c.Digest = t.Template, t.Digest
 		c.resetAfterLayerChange(false)

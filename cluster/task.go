@@ -9,11 +9,10 @@ const (
 	OpDropSnapshot OperationKind = "drop-snapshot" // delete a snapshot
 	OpClone        OperationKind = "clone"         // copy the layer to a new container on the same host
 	OpReinstall    OperationKind = "reinstall"     // reset the layer to the template
-	OpReplicate    OperationKind = "replicate"     // update a replica's layer from its original
 )
 
 func localKinds() []OperationKind {
-	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall, OpReplicate}
+	return []OperationKind{OpSnapshot, OpSwitch, OpDropSnapshot, OpClone, OpReinstall}
 }
 
 // Local reports whether the operation is a task, which the container's host runs alone.

@@ -49,7 +49,6 @@ type Container struct {
 	Disabled  bool                     `json:"disabled,omitempty"`   // the container is stopped and cannot be started
 	Text      string                   `json:"text,omitempty"`       // the user's description
 	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`  // oldest first
-	Replica   cluster.Replica          `json:"replica,omitzero"`     // zero unless the container is a replica
 	Trashed   time.Time                `json:"trashed,omitzero"`     // when it was destroyed; zero if it is not in the trash
 	Traffic   cluster.Traffic          `json:"traffic,omitzero"`     // on its previous hosts
 
@@ -72,7 +71,7 @@ func NewContainer(c *cluster.Container) Container {
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, BootOrder: c.BootOrder, Disabled: c.Disabled,
-		Text: c.Text, Snapshots: c.Snapshots, Replica: c.Replica, Trashed: c.Trashed, Traffic: c.Traffic,
+		Text: c.Text, Snapshots: c.Snapshots, Trashed: c.Trashed, Traffic: c.Traffic,
 		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 	}
 }

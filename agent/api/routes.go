@@ -99,7 +99,6 @@ const (
 	RouteAction         Route = "POST /v1/containers/{ct}/{action}"
 	RouteMigrate        Route = "POST /v1/containers/{ct}/migrate"
 	RouteClone          Route = "POST /v1/containers/{ct}/clone"
-	RouteReplicate      Route = "POST /v1/containers/{ct}/replicate"
 	RouteReinstall      Route = "POST /v1/containers/{ct}/reinstall"
 	RouteScript         Route = "PUT /v1/containers/{ct}/scripts/{when}"
 	RouteSnapshotCreate Route = "POST /v1/containers/{ct}/snapshots"
@@ -181,7 +180,6 @@ const (
 	RoutePeerEvents          Route = "GET /v1/local/events"
 	RoutePeerOperationLog    Route = "GET /v1/local/operations/{id}/log"
 	RoutePeerProgress        Route = "GET /v1/local/operations/{id}/progress"
-	RoutePeerReplicaChanges  Route = "POST /v1/local/replicas/{id}/changes"
 	RoutePeerOrphans         Route = "GET /v1/local/orphans"
 	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
 	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
@@ -306,7 +304,6 @@ func Routes() []RouteInfo {
 		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, Authenticated, ActionRequest{}, Container{}},
 		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, Authenticated, MigrateRequest{}, Operation{}},
 		{RouteClone, "Clone a container and return the clone", ByLeader, Authenticated, CloneRequest{}, Container{}},
-		{RouteReplicate, "Create or update a replica and return it", ByLeader, Authenticated, ReplicateRequest{}, Container{}},
 		{RouteReinstall, "Reinstall a container from a template", ByLeader, Authenticated, ReinstallRequest{}, Container{}},
 		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
 		{RouteSnapshotCreate, "Create a snapshot", ByLeader, Authenticated, SnapshotRequest{}, Container{}},
@@ -370,7 +367,6 @@ func Routes() []RouteInfo {
 		{RoutePeerEvents, "List the limit events recorded on the host", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},
 		{RoutePeerProgress, "Get the progress of a migration from its source", ByMember, PeersOnly, nil, nil},
-		{RoutePeerReplicaChanges, "Stream the blocks that differ from a replica's checksums (?size=BYTES)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},

@@ -26,13 +26,6 @@ type SnapshotRequest struct {
 	Memory bool   `json:"memory,omitempty"` // include the memory of the running container
 }
 
-// ReplicateRequest copies a container's current files to a replica.
-type ReplicateRequest struct {
-	TaskRequest
-	Name string `json:"name"`           // of the replica
-	Host string `json:"host,omitempty"` // where to create the replica if it does not exist
-}
-
 // CloneRequest copies a container to a new one on the same host.
 type CloneRequest struct {
 	TaskRequest

@@ -311,11 +311,6 @@ func (c *Client) Clone(ctx context.Context, ct string, r api.CloneRequest) (api.
 	return call[api.Container](ctx, c, api.RouteClone.With(ct), r)
 }
 
-// Replicate creates or updates a replica of a container, and returns the replica.
-func (c *Client) Replicate(ctx context.Context, ct string, r api.ReplicateRequest) (api.Container, error) {
-	return call[api.Container](ctx, c, api.RouteReplicate.With(ct), r)
-}
-
 // Reinstall resets a container's files to a template.
 func (c *Client) Reinstall(ctx context.Context, ct string, r api.ReinstallRequest) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteReinstall.With(ct), r)

@@ -34,7 +34,6 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteScript:         rpc.WithBody(ca.handleScript),
 		api.RouteClone:          change(ca, ca.Containers.Clone),
 		api.RouteReinstall:      change(ca, ca.Containers.Reinstall),
-		api.RouteReplicate:      change(ca, ca.Containers.Replicate),
 		api.RouteSnapshotCreate: change(ca, ca.Containers.Snapshot),
 		api.RouteSnapshotSwitch: rpc.WithBody(ca.handleSwitch),
 		api.RouteSnapshotDelete: rpc.JSON(ca.handleSnapshotDelete),

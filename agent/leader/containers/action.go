@@ -1,5 +1,5 @@
-// Package containers changes existing containers on the leader: their desired state, settings, snapshots, clones and
-// replicas. It commits the change and waits until the container's host has applied it.
+// Package containers changes existing containers on the leader: their desired state, settings, snapshots and
+// clones. It commits the change and waits until the container's host has applied it.
 //
 // The one rule for callers: after a timeout the change is still committed, and the host applies it later.
 package containers

@@ -1,5 +1,5 @@
-// Package tasks runs the operations that change the data of a container on its host: snapshots, clones, reinstalls and
-// replica updates. The reconciler decides when they run and reports the result.
+// Package tasks runs the operations that change the data of a container on its host: snapshots, clones and reinstalls.
+// The reconciler decides when they run and reports the result.
 //
 // The one rule for callers: after a crash, run the same operation again from the start.
 package tasks
@@ -13,7 +13,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
-	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -23,7 +22,6 @@ type Runner struct {
 	Store        *store.Store
 	Guard        *ownership.Guard
 	Templates    *templates.Cache
-	Replicas     *replica.Receiver
 	Spec         worker.SpecFunc
 	Log          *slog.Logger
 	Lifecycle    worker.Lifecycle
@@ -36,7 +34,7 @@ type Runner struct {
 	DiskStats    worker.DiskStats
 }
 
-// Run runs op on c and returns the size in bytes of a new snapshot or replica update. It refuses an operation whose
+// Run runs op on c and returns the size in bytes of a new snapshot. It refuses an operation whose
 // data is missing, and records the ownership of the layers that it creates.
 func (tr *Runner) Run(ctx context.Context, op *cluster.Operation, c *cluster.Container) (int64, error) {
 	if err := tr.Guard.Prepare(ctx, c, requiredData(op)); err != nil {
@@ -107,8 +105,6 @@ func (tr *Runner) run(ctx context.Context, op *cluster.Operation, c *cluster.Con
 			return 0, err
 		}
 		return 0, t.clone(ctx, to)
-	case cluster.OpReplicate:
-		return tr.Replicas.Pull(ctx, c, spec)
 	case cluster.OpReinstall:
 		if err := tr.Templates.Ensure(ctx, op.Task.Digest); err != nil {
 			return 0, err

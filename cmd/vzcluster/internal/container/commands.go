@@ -11,7 +11,7 @@ func Commands() []*cli.Command {
 		createCommand(), runCommand(), placeCommand(), startCommand(), stopCommand(), restartCommand(),
 		destroyCommand(), lsCommand(), showCommand(), setCommand(), renameCommand(), describeCommand(),
 		labelCommand(), migrateCommand(), suspendCommand(), resumeCommand(), snapshotCommand(), cloneCommand(),
-		replicateCommand(), reinstallCommand(), trashCommand(), undeleteCommand(), mountCommand(), umountCommand(),
+		reinstallCommand(), trashCommand(), undeleteCommand(), mountCommand(), umountCommand(),
 		scriptCommand(),
 	}
 }

@@ -90,7 +90,7 @@ func Container(c api.Container) View {
 	}
 	return View{Names: []string{c.Name}, Text: Record(slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
-		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "replica", Replica(c.Replica), "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
+		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, limitPairs(c.Limits), []string{
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last,
@@ -188,17 +188,6 @@ func limitPairs(l cluster.Limits) []string {
 		"io weight", some(l.IOWeight), "read rate", per(l.ReadRate), "write rate", per(l.WriteRate), "read iops", some(l.ReadIOPS), "write iops", some(l.WriteIOPS),
 		"net in", net(l.NetIn), "net out", net(l.NetOut),
 	}
-}
-
-// Replica describes a replica. It returns "" for other containers.
-func Replica(r cluster.Replica) string {
-	switch {
-	case r.Of == 0:
-		return ""
-	case r.At.IsZero():
-		return fmt.Sprintf("of %d, not yet synchronized", r.Of)
-	}
-	return fmt.Sprintf("of %d as of %s (%s sent)", r.Of, Time(r.At), cluster.Bytes(r.Bytes))
 }
 
 // rulesText lists a container's placement rules, one per line.

@@ -71,7 +71,7 @@ func operationTarget(o api.Operation) string {
 		return fmt.Sprintf("%d %s -> %s", o.Container, o.From, o.To)
 	case cluster.OpClone:
 		return fmt.Sprintf("%d to %d", o.Container, o.Task.Clone)
-	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall, cluster.OpReplicate:
+	case cluster.OpSnapshot, cluster.OpSwitch, cluster.OpDropSnapshot, cluster.OpReinstall:
 		return strings.TrimSpace(fmt.Sprintf("%d %s", o.Container, o.Task.Snapshot))
 	case cluster.OpDrain:
 		return fmt.Sprintf("%s, %s", o.Host, Migrations(len(o.Steps)))

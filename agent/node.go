@@ -140,6 +140,7 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("routes", afterReplay(n.routes.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))
+	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))
 	a.spawn("limits", afterReplay(n.limits.Run))
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("usage", n.usage.Run)

@@ -12,7 +12,10 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -305,4 +308,86 @@ func TestDirectoryWithoutRecord(t *testing.T) {
 	h.act("ct101", "start", api.ActionRequest{})
 	_, err = os.Stat(filepath.Join(h.engine.dir, fmt.Sprint(adoption.Container.ID), "layer", "old"))
 	must(t, err)
+}
+
+// takeOver commits the failover of a container to h, and gives h the data that its standby would have.
+func (h *testHost) takeOver(id int) {
+	h.t.Helper()
+	st, rpo, off := h.lab.leader().node().store, int64(5000), int64(0)
+	eventually(h.t, "the failover", func() error { // the leader's own duties may interfere
+		_, err := st.Commit(h.t.Context(), cluster.SetContainer{ID: id, RPOMS: &rpo, Labels: map[string]string{"to": h.cfg.Name}})
+		for step := 0; err == nil && step < 4; step++ {
+			s := st.State()
+			c := s.Container(id)
+			if step == 3 {
+				moved := *c
+				moved.Generation++
+				record, volume := s.ContainerRecord(&moved), s.VolumeRecord(s.Volume(c.Mounts[0].Volume))
+				volume.Generation++
+				owners := ownership.Store{Dir: h.engine.dir}
+				must(h.t, errors.Join(owners.Write(record), owners.Write(volume), h.engine.createData(runtime.Spec{ID: id, Mounts: spec.Mounts(c)})))
+			}
+			_, err = st.Commit(h.t.Context(), []cluster.Command{
+				cluster.AssignStandby{ID: id, Host: h.cfg.Name, Serial: c.HA.Serial},
+				cluster.ReportStandby{ID: id, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()},
+				cluster.BeginFailover{ID: id, Host: c.Host, Generation: c.Generation, Forced: true},
+				cluster.CommitFailover{ID: id, Host: h.cfg.Name, Attempt: c.HA.Attempts, At: time.Now()},
+			}[step])
+		}
+		return err
+	})
+	_, err := st.Commit(h.t.Context(), cluster.SetContainer{ID: id, RPOMS: &off, Labels: map[string]string{"to": ""}})
+	must(h.t, err)
+}
+
+func TestReturningHostKeepsItsOldCopy(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	ctx, stays, returns := t.Context(), hosts[0], hosts[1]
+	web, db := returns.withData("web"), returns.withData("db")
+	returns.stop()
+	stays.stop() // it would take the data of the standby for an orphan
+	stays.start()
+	stays.takeOver(web.ID)
+	stays.takeOver(db.ID)
+	starts := returns.engine.startCount()
+	returns.start()
+	eventually(t, "the old copies are killed", func() error {
+		if returns.engine.runs(web.ID) || returns.engine.runs(db.ID) || returns.engine.startCount() != starts {
+			return errors.New("one of them runs")
+		}
+		return nil
+	})
+	var kept []api.Orphan
+	eventually(t, "the orphans", func() error {
+		list, err := stays.Orphans(ctx)
+		kept = slices.DeleteFunc(list.Orphans, func(o api.Orphan) bool { return o.Host != "host2" })
+		if err == nil && len(kept) != 4 {
+			err = fmt.Errorf("got %+v", kept)
+		}
+		return err
+	})
+	for _, o := range kept {
+		if left := time.Until(o.Expires); !strings.Contains(o.Reason, "failed over to host1") || left < 23*time.Hour || left > 25*time.Hour {
+			t.Errorf("orphan %s has the reason %q and expires in %v", o.ID, o.Reason, left)
+		}
+	}
+	sweeper := returns.node().orphans
+	if seeds, err := sweeper.Guard.Seeds(ctx, sweeper.Store.State().Container(web.ID)); err != nil || len(seeds) != 2 || !strings.Contains(seeds[""], "/web-") {
+		t.Errorf("the seeds are %v: %v", seeds, err)
+	}
+	i := slices.IndexFunc(kept, func(o api.Orphan) bool { return o.Name == "web" })
+	adoption, err := stays.AdoptOrphan(ctx, "host2", kept[i].ID, cluster.AdoptOptions{Name: "web-old"})
+	must(t, err)
+	stays.act("web-old", "start", api.ActionRequest{})
+	returns.wantData(adoption.Container, "web")
+
+	expiry := *sweeper.Expiry
+	expiry.Retention = 2 * time.Minute
+	for _, want := range []int{2, 2, 0} {
+		must(t, expiry.Tick(ctx))
+		if ids, err := expiry.Orphans.OrphanIDs(); err != nil || len(ids) != want {
+			t.Fatalf("the orphans are %v, want %d: %v", ids, want, err)
+		}
+	}
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
+	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/session"
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
@@ -85,6 +86,9 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	n.orphans = &orphans.Sweeper{
 		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
 		Migrations: n.migrator.Runner, Wake: make(chan struct{}, 1),
+		Expiry: &orphans.Expiry{
+			Host: host, Store: st, Peers: peers, Log: log, Orphans: guard.Store, Retention: time.Duration(a.cfg.Trash.FailoverHours) * time.Hour,
+		},
 	}
 	guard.Removed, guard.OrphansChanged = n.reconciler.Remove, n.orphans.Notify
 	n.reconciler.Migrating, n.reconciler.KilledByOOM = n.migrator.Runner.Busy, n.limits.KilledByOOM

@@ -187,6 +187,7 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	if err := s.interruptOperation(old, c.At); err != nil {
 		return nil, err
 	}
+	s.abandon(old, c.Host, c.At)
 	ct := *s.containers.get(c.ID)
 	ct.Host = c.Host
 	ct.Generation++

@@ -27,6 +27,7 @@ type Host struct {
 	Gossip   string    `json:"gossip"`  // host:port of gossip
 	State    HostState `json:"state"`
 	Voter    bool      `json:"voter"`
+	Witness  bool      `json:"witness,omitempty"` // it only votes: it has no capacity, containers, standbys or templates
 	Capacity Resources `json:"capacity"`
 	// Reserve is capacity kept for the host itself. MaxContainers is 0 for no limit.
 	Reserve       Resources         `json:"reserve,omitzero"`

@@ -10,7 +10,7 @@ import (
 )
 
 // Orphan is the directory of a container or volume that a host keeps although no container or volume of the cluster
-// uses it. Only a user deletes one.
+// uses it. Only a user deletes one, unless a failover left it.
 type Orphan struct {
 	ID        string      `json:"id"`   // unique in the cluster
 	Name      string      `json:"name"` // of the former container or volume
@@ -19,6 +19,8 @@ type Orphan struct {
 	Since     time.Time   `json:"since"`
 	Suspended bool        `json:"suspended,omitempty"` // it includes the memory of a suspended container
 	Record    OwnerRecord `json:"record"`
+	// FailedOver is the time of the failover that left this copy behind, or zero. Such an orphan expires.
+	FailedOver time.Time `json:"failed_over,omitzero"`
 }
 
 // IsVolume reports whether the orphan is a volume and not a container.
@@ -68,7 +70,7 @@ func (c AdoptOrphan) apply(s *State) (any, error) {
 	case c.ID != 0 || c.Template != "" || len(c.Unbind) > 0 || c.DiscardMemory:
 		err = Refuse(ErrInvalid, "orphan %s is a volume; only its name can be chosen", c.Orphan.ID)
 	default:
-		_, err = a.volume(&c.Orphan, cmp.Or(c.Name, c.Orphan.Name))
+		_, err = a.volume(&c.Orphan, cmp.Or(c.Name, a.volumeName(&c.Orphan, c.Orphan.Name)))
 	}
 	if err != nil {
 		return nil, err
@@ -80,11 +82,29 @@ func (a *adopter) addNote(format string, args ...any) {
 	a.result.Notes = append(a.result.Notes, fmt.Sprintf(format, args...))
 }
 
-// volume registers an orphaned volume. It takes the place of the volume that was lost with its host.
+// duplicate reports whether a failover left an orphaned volume behind, and the volume lives on.
+func (a *adopter) duplicate(o *Orphan) bool {
+	live := a.s.VolumeBySource(o.Record.Volume)
+	return !o.FailedOver.IsZero() && live != nil && live.LostWith == ""
+}
+
+// volumeName returns the default name of an orphaned volume: its former one, or for a duplicate the orphan's ID.
+func (a *adopter) volumeName(o *Orphan, former string) string {
+	if a.duplicate(o) {
+		return strings.TrimLeft(o.ID[max(0, len(o.ID)-maxName):], "-.")
+	}
+	return former
+}
+
+// volume registers an orphaned volume. It takes the place of the volume that was lost with its host. A duplicate becomes
+// a separate volume.
 func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
 	s, source := a.s, o.Record.Volume
 	if err := CheckName("volume", name); err != nil {
 		return nil, err
+	}
+	if a.duplicate(o) {
+		source = fmt.Sprintf("%s.%x", name, a.At.UnixNano())
 	}
 	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Name != name) {
 		return nil, Refuse(ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
@@ -132,6 +152,14 @@ func (a *adopter) container() error {
 	ct.Created, ct.Placement, ct.Ports = a.At, "adopted from orphan "+o.ID, nil
 	if ct.Rules.Pinned != "" {
 		ct.Rules.Pinned = o.Host
+	}
+	if live := s.containers.get(old.ID); live != nil && !o.FailedOver.IsZero() {
+		// The copy must neither compete with the container that lives on, nor start unless a user asks for it.
+		ct.HA, ct.Rules, ct.OnBoot, ct.Labels = HA{}, Rules{}, BootNo, nil
+		if ct.Hostname == live.Hostname {
+			ct.Hostname = ct.Name
+		}
+		a.addNote("it is a copy of %s, so it has no standby, labels or placement rules, and does not start on boot", live.Ref())
 	}
 	if other := s.containers.named(ct.Name); other != nil {
 		return Refuse(ErrConflict, "the name %q is taken by container %d; choose another one with --name", ct.Name, other.ID)
@@ -187,7 +215,8 @@ func (a *adopter) memory(old, ct *Container) error {
 		return nil
 	}
 	saved := a.Orphan.Suspended || slices.ContainsFunc(ct.Snapshots, func(s Snapshot) bool { return s.Memory })
-	if saved && (ct.ID != old.ID || ct.UIDBase != old.UIDBase || len(a.Unbind) > 0) {
+	sameMounts := slices.EqualFunc(ct.Mounts, old.Mounts, func(a, b Mount) bool { return a.Source == b.Source })
+	if saved && (ct.ID != old.ID || ct.UIDBase != old.UIDBase || !sameMounts) {
 		return Refuse(ErrConflict, "orphan %s has saved memory that needs its former CTID %d, user ids from %d and mounts, "+
 			"and these cannot all be kept; --discard-memory adopts only its files", a.Orphan.ID, old.ID, old.UIDBase)
 	}
@@ -242,6 +271,9 @@ func (a *adopter) mounts(ct *Container) error {
 		if err != nil {
 			return err
 		}
+		if o := a.s.volumeUser(v.Name, 0, true); o != nil && !m.ReadOnly && !v.MultiWriter {
+			return Refuse(ErrConflict, "%s writes to volume %s; --unbind %s adopts orphan %s without it", o.Ref(), v.Name, m.Path, a.Orphan.ID)
+		}
 		ct.Mounts[i].Volume = v.Name
 	}
 	return nil
@@ -257,10 +289,14 @@ func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 		old.Host = a.Orphan.Host
 	}
 	if o := a.orphanedVolume(m.Source); o != nil {
-		return a.volume(o, m.Volume)
+		if i := slices.IndexFunc(a.result.Volumes, func(v *Volume) bool { return v.AdoptedFrom == o.ID }); i >= 0 {
+			return a.result.Volumes[i], nil // it is mounted twice
+		}
+		return a.volume(o, a.volumeName(o, m.Volume))
 	}
 	for _, v := range s.Volumes() {
-		if v.Source == old.Source && (v.Managed() || v.Host == old.Host) {
+		live := v.Managed() && !a.Orphan.FailedOver.IsZero() && v.AdoptedFrom == "" // it has the data of the new owner
+		if v.Source == old.Source && (v.Managed() || v.Host == old.Host) && !live {
 			return v, nil
 		}
 	}
@@ -280,14 +316,15 @@ func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 }
 
 // orphanedVolume returns the newest copy of a volume among the host's orphans. It returns nil if there is none, or if
-// the volume was already adopted.
+// the volume was already adopted. A container that failed over gets only the copy that the same failover left.
 func (a *adopter) orphanedVolume(source string) (newest *Orphan) {
-	if v := a.s.VolumeBySource(source); v != nil && v.AdoptedFrom != "" && v.LostWith == "" {
+	failedOver := a.Orphan.FailedOver
+	if v := a.s.VolumeBySource(source); failedOver.IsZero() && v != nil && v.AdoptedFrom != "" && v.LostWith == "" {
 		return nil
 	}
 	for i := range a.Volumes {
 		o := &a.Volumes[i]
-		if o.Record.Volume == source && (newest == nil || o.Since.After(newest.Since)) {
+		if o.Record.Volume == source && (failedOver.IsZero() || o.FailedOver.Equal(failedOver)) && (newest == nil || o.Since.After(newest.Since)) {
 			newest = o
 		}
 	}

@@ -90,6 +90,7 @@ const (
 type Ruling struct {
 	Disposition Disposition `json:"disposition"`
 	Reason      string      `json:"reason,omitempty"`
+	FailedOver  time.Time   `json:"failed_over,omitzero"` // see Orphan.FailedOver
 }
 
 const reasonNoRecord = "it has no ownership record"
@@ -97,11 +98,14 @@ const reasonNoRecord = "it has no ownership record"
 // Judge decides what a host does with a directory. It rules DeleteData only on proof. Act on a ruling only if the state
 // is the leader's after a barrier.
 func (s *State) Judge(host string, st Stamp) Ruling {
+	if ruling, abandoned := s.Abandoned(host, st); abandoned {
+		return ruling
+	}
 	switch {
 	case s.settings == nil:
 		return Ruling{Disposition: KeepData}
 	case st.Cluster != "" && st.Cluster != s.settings.ID:
-		return Ruling{OrphanData, "it belongs to cluster " + st.Cluster}
+		return Ruling{Disposition: OrphanData, Reason: "it belongs to cluster " + st.Cluster}
 	case st.Volume != "":
 		return s.judgeVolume(host, st)
 	}
@@ -116,7 +120,7 @@ func (s *State) judgeLayer(host string, st Stamp) Ruling {
 		if migrating || c != nil && c.Host == host && c.HasLayer && c.Desired != WantDestroyed {
 			return Ruling{Disposition: KeepData}
 		}
-		return Ruling{OrphanData, reasonNoRecord}
+		return Ruling{Disposition: OrphanData, Reason: reasonNoRecord}
 	}
 	switch {
 	case c == nil || !st.Same(s.ContainerStamp(c)):
@@ -133,13 +137,13 @@ func (s *State) judgeVolume(host string, st Stamp) Ruling {
 	case needed:
 		return Ruling{Disposition: KeepData}
 	case st.Cluster == "":
-		return Ruling{OrphanData, reasonNoRecord}
+		return Ruling{Disposition: OrphanData, Reason: reasonNoRecord}
 	case v == nil || !st.Same(s.VolumeStamp(v)):
 		return s.judgeUnknown(st)
 	case v.LostWith != "" && !st.Incoming && st.Generation < v.Generation:
-		return Ruling{OrphanData, "an outdated copy from before a migration; the current data was lost with host " + v.LostWith}
+		return Ruling{Disposition: OrphanData, Reason: "an outdated copy from before a migration; the current data was lost with host " + v.LostWith}
 	case v.LostWith != "":
-		return Ruling{OrphanData, "the volume was lost with host " + v.LostWith}
+		return Ruling{Disposition: OrphanData, Reason: "the volume was lost with host " + v.LostWith}
 	}
 	return judgeCopy(st, s.VolumeStamp(v), v.Host)
 }
@@ -147,17 +151,17 @@ func (s *State) judgeVolume(host string, st Stamp) Ruling {
 // judgeUnknown rules on data of this cluster whose container or volume is not in the state.
 func (s *State) judgeUnknown(st Stamp) Ruling {
 	if slices.ContainsFunc(s.tombstones, func(t Stamp) bool { return t.Same(st) && t.Generation >= st.Generation }) {
-		return Ruling{DeleteData, "a user deleted it"}
+		return Ruling{Disposition: DeleteData, Reason: "a user deleted it"}
 	}
-	return Ruling{OrphanData, "the cluster does not know it"}
+	return Ruling{Disposition: OrphanData, Reason: "the cluster does not know it"}
 }
 
 // judgeCopy rules on data that the state assigns to another host.
 func judgeCopy(st, owner Stamp, host string) Ruling {
 	if host != "" && st.SupersededBy(owner) {
-		return Ruling{DeleteData, "host " + host + " has a newer copy"}
+		return Ruling{Disposition: DeleteData, Reason: "host " + host + " has a newer copy"}
 	}
-	return Ruling{OrphanData, fmt.Sprintf("the cluster's state is older than this copy of generation %d", st.Generation)}
+	return Ruling{Disposition: OrphanData, Reason: fmt.Sprintf("the cluster's state is older than this copy of generation %d", st.Generation)}
 }
 
 // keptTombstones bounds how many deletions the state remembers. Copies of older ones become orphans.

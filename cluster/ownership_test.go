@@ -127,3 +127,84 @@ func TestAdoptOrphan(t *testing.T) {
 	}
 	checkInvariants(t, s)
 }
+
+// failOver moves container 101 to a host by a failover.
+func failOver(t *testing.T, s *State, to string, minute int) *State {
+	t.Helper()
+	rpo := int64(5000)
+	s = must(t, s, SetContainer{ID: 101, RPOMS: &rpo, Labels: map[string]string{"to": to}})
+	c := s.Container(101)
+	return must(t, s, AssignStandby{ID: 101, Host: to, Serial: c.HA.Serial},
+		ReportStandby{ID: 101, Host: c.Host, Generation: c.Generation, Serial: c.HA.Serial + 1, Layout: c.DiskLayout()},
+		BeginFailover{ID: 101, Host: c.Host, Generation: c.Generation},
+		CommitFailover{ID: 101, Host: to, Attempt: c.HA.Attempts + 1, At: at(minute)})
+}
+
+func TestCopyLeftByFailoverIsKept(t *testing.T) {
+	s := withData(t)
+	over := failOver(t, s, "h2", 5)
+	destroyed := must(t, over, SetDesired{ID: 101, Desired: WantDestroyed}, RemoveContainer{101, "h2", 2}, DropVolume{"own"})
+	reread, err := ReadState(strings.NewReader(dump(t, destroyed)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	migrated := must(t, over, begin("m", 101, "h2", "h3", 2), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	lost := must(t, over, RemoveHost{Name: "h2", Force: true, At: at(7), Lost: true})
+	stamps := func(s *State) []Stamp {
+		return []Stamp{s.ContainerStamp(s.Container(101)), s.VolumeStamp(s.Volume("own"))}
+	}
+	for name, later := range map[string]*State{
+		"at once": over, "after a migration": migrated, "after its deletion": reread, "after its loss": lost,
+		"after another failover":  failOver(t, over, "h3", 6),
+		"after a failover back":   failOver(t, over, "h1", 6),
+		"during a migration back": must(t, over, begin("m", 101, "h2", "h1", 2)),
+		"after it left once more": failOver(t, failOver(t, over, "h1", 6), "h3", 7),
+	} {
+		for _, st := range stamps(s) {
+			if got := later.Judge("h1", st); got.Disposition != OrphanData || got.FailedOver.IsZero() || !strings.Contains(got.Reason, "failed over to h") {
+				t.Errorf("%s: %+v gets %+v", name, st, got)
+			}
+			if later.Accounts(st) == (later == lost) {
+				t.Errorf("%s: %+v may expire: %v", name, st, later == lost)
+			}
+		}
+	}
+	for _, st := range stamps(over) {
+		if got := migrated.Judge("h2", st); got.Disposition != DeleteData {
+			t.Errorf("the copy that a later migration left gets %+v", got)
+		}
+		st.Incoming = true
+		if got := over.Judge("h1", st); got.Disposition != DeleteData {
+			t.Errorf("the copy of an aborted migration back gets %+v", got)
+		}
+	}
+}
+
+func TestAdoptCopyLeftByFailover(t *testing.T) {
+	old := must(t, withData(t), SetContainer{ID: 101, Publish: []PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}}})
+	s := failOver(t, old, "h2", 5)
+	volume := Orphan{ID: "own-1", Name: "own", Host: "h1", FailedOver: at(5), Record: old.VolumeRecord(old.Volume("own"))}
+	later := volume
+	later.ID, later.FailedOver, later.Since = "own-2", at(8), at(8)
+	adopt := AdoptOrphan{
+		Orphan: Orphan{ID: "web-1", Name: "web", Host: "h1", FailedOver: at(5), Record: old.ContainerRecord(old.Container(101))},
+		At:     at(9), AdoptOptions: AdoptOptions{Name: "web-old"},
+	}
+	if _, _, err := s.Apply(adopt); !errors.Is(err, ErrNotFound) {
+		t.Errorf("without its own copy of the volume: %v", err)
+	}
+	adopt.Volumes = []Orphan{later, volume}
+	after, got := apply[*Adoption](t, s, adopt)
+	checkInvariants(t, after)
+	c, live := got.Container, s.Container(101)
+	if c.ID == live.ID || c.MAC == live.MAC || c.Addresses[0] == live.Addresses[0] || c.Hostname == live.Hostname || len(c.Ports) > 0 ||
+		c.Mounts[0].Volume != "own-1" || c.Mounts[0].Source == "own.1" || c.HA.Enabled() {
+		t.Errorf("adopted as %+v", c)
+	}
+	if after.Container(101) != live || after.Volume("own") != s.Volume("own") {
+		t.Error("the adoption changed the live container or its volume")
+	}
+	if _, got = apply[*Adoption](t, after, AdoptOrphan{Orphan: later, At: at(10)}); got.Volumes[0].Name != "own-2" {
+		t.Errorf("the volume alone is adopted as %+v", got.Volumes[0])
+	}
+}

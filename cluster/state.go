@@ -33,8 +33,9 @@ type State struct {
 	highID     int    // the highest CTID ever used
 	generation uint64 // the highest generation that a removed container ever had
 
-	tombstones []Stamp // of the most recently deleted containers and volumes, oldest first
-	trashClock int64   // in units of TrashTick
+	tombstones []Stamp         // of the most recently deleted containers and volumes, oldest first
+	abandoned  []abandonedCopy // the latest of each container or volume on each host
+	trashClock int64           // in units of TrashTick
 
 	last    *change // latest container change
 	changed bool    // the command being applied has changed something

@@ -31,6 +31,7 @@ type snapshot struct {
 	HighID     int                 `json:"high_id"`
 	Generation uint64              `json:"generation"`
 	Tombstones []Stamp             `json:"tombstones,omitempty"`
+	Abandoned  []abandonedCopy     `json:"abandoned,omitempty"`
 	TrashClock int64               `json:"trash_clock,omitempty"`
 }
 
@@ -56,6 +57,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		HighID:     s.highID,
 		Generation: s.generation,
 		Tombstones: s.tombstones,
+		Abandoned:  s.abandoned,
 		TrashClock: s.trashClock,
 	})
 	if err != nil {
@@ -99,7 +101,7 @@ func ReadState(r io.Reader) (*State, error) {
 	s.hostsChanged()
 	s.changed = false
 	s.nextID, s.highID, s.generation = max(snap.NextID, FirstCTID), snap.HighID, snap.Generation
-	s.tombstones, s.trashClock = snap.Tombstones, snap.TrashClock
+	s.tombstones, s.abandoned, s.trashClock = snap.Tombstones, snap.Abandoned, snap.TrashClock
 	return s, nil
 }
 

@@ -10,7 +10,7 @@ import (
 // such as "host".
 func CheckName(what, name string) error {
 	const charset = "abcdefghijklmnopqrstuvwxyz0123456789-."
-	ok := len(name) >= 1 && len(name) <= 63 &&
+	ok := len(name) >= 1 && len(name) <= maxName &&
 		strings.Trim(name, charset) == "" &&
 		strings.Trim(name, "-.") == name &&
 		!strings.Contains(name, "..")
@@ -192,3 +192,6 @@ func (s *State) mustOperation(id string, kinds ...OperationKind) (*Operation, er
 	}
 	return nil, Refuse(ErrNotFound, "operation %q not found", id)
 }
+
+// maxName is the length of the longest name, as of a DNS label.
+const maxName = 63

@@ -107,6 +107,9 @@ const watchAfterThaw = 500 * time.Millisecond
 // rollBack resumes the container on the source after an abort. If the container has exited or is damaged, rollBack
 // starts it from disk and reports the restart.
 func (src *Source) rollBack(ctx context.Context, op *cluster.Operation, spec runtime.Spec, broken bool) error {
+	if _, ct, err := src.Coordinator.Read(ctx, op.ID); err == nil && ct.HA.TakenOver > op.Generation {
+		return nil // a failover ended the migration; the reconciler kills this copy and keeps its disks
+	}
 	alive := false
 	if !broken {
 		var err error

@@ -38,6 +38,9 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	if err != nil {
 		return err
 	}
+	if ct.HA.TakenOver > spec.Generation { // it failed over from here; the reconciler kills this copy and keeps its disks
+		return t.cleanUp(op.ID)
+	}
 	a.running = ct.Desired == cluster.WantRunning
 	restarted, err := a.ensureRunning(ctx)
 	if err != nil {

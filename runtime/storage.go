@@ -14,6 +14,9 @@ const (
 	LayerImage   = "layer.img"
 )
 
+// VolumeImage is the disk image in the directory of a volume.
+const VolumeImage = "volume.img"
+
 // MinDisk is the smallest limit of a disk image, in bytes.
 const MinDisk = 16 << 20
 

@@ -8,15 +8,17 @@ import (
 
 // Orphan describes data on a host that no container or volume of the cluster uses.
 type Orphan struct {
-	ID        string      `json:"id"`   // unique in the cluster
-	Name      string      `json:"name"` // of the former container or volume
-	Host      string      `json:"host"`
-	Reason    string      `json:"reason"`
-	Since     time.Time   `json:"since"`
-	Suspended bool        `json:"suspended,omitempty"` // it includes the memory of a suspended container
-	Record    OwnerRecord `json:"record"`
-	Path      string      `json:"path"`  // on its host
-	Bytes     int64       `json:"bytes"` // disk space
+	ID         string      `json:"id"`   // unique in the cluster
+	Name       string      `json:"name"` // of the former container or volume
+	Host       string      `json:"host"`
+	Reason     string      `json:"reason"`
+	Since      time.Time   `json:"since"`
+	Suspended  bool        `json:"suspended,omitempty"` // it includes the memory of a suspended container
+	Record     OwnerRecord `json:"record"`
+	Path       string      `json:"path"`                 // on its host
+	Bytes      int64       `json:"bytes"`                // disk space
+	FailedOver time.Time   `json:"failed_over,omitzero"` // when the failover that left it behind was committed
+	Expires    time.Time   `json:"expires,omitzero"`     // when its host deletes it if the agent keeps running; zero: never
 }
 
 // OwnerRecord describes the container or volume that an orphan belonged to.
@@ -36,7 +38,7 @@ func NewOrphan(o *cluster.Orphan, path string, bytes int64) Orphan {
 	for _, t := range o.Record.Templates {
 		record.Templates = append(record.Templates, NewTemplate(&t))
 	}
-	return Orphan{o.ID, o.Name, o.Host, o.Reason, o.Since, o.Suspended, record, path, bytes}
+	return Orphan{o.ID, o.Name, o.Host, o.Reason, o.Since, o.Suspended, record, path, bytes, o.FailedOver, time.Time{}}
 }
 
 // IsVolume reports whether the orphan was a volume rather than a container.

@@ -64,9 +64,10 @@ type Keep struct {
 	Disk    Size `yaml:"disk" doc:"maximum total size; the oldest layers are evicted first"`
 }
 
-// Trash sets how long destroyed containers can be restored. The leader's value applies.
+// Trash sets how long destroyed containers can be restored. The leader's value of Hours applies.
 type Trash struct {
-	Hours int `yaml:"hours" doc:"how long a destroyed container is kept, with its disk space reserved; 0: delete it immediately"`
+	Hours         int `yaml:"hours" doc:"how long a destroyed container is kept, with its disk space reserved; 0: delete it immediately"`
+	FailoverHours int `yaml:"failover_hours" doc:"how long this host keeps its old copy of a container that failed over, as an orphan; 0: delete it within a minute"`
 }
 
 // Storage configures the disk images of layers and volumes.
@@ -123,7 +124,7 @@ func Default() Config {
 		Group:   "vzcluster",
 		Labels:  map[string]string{}, SoftDirty: true,
 		Keep:  Keep{Minutes: 10, Disk: 8 << 30},
-		Trash: Trash{Hours: 24}, Shutdown: ShutdownSuspend,
+		Trash: Trash{Hours: 24, FailoverHours: 24}, Shutdown: ShutdownSuspend,
 		Storage:  Storage{DeviceNumbers: 4096},
 		Network:  Network{Bridge: "vzbr0", Pool: "10.77.0.0/16", Near: []string{}, DNS: []string{}},
 		Runtime:  Runtime{CgroupParent: "vz"},
@@ -282,8 +283,8 @@ func (c Config) Validate() error {
 	if c.Keep.Minutes < 0 || c.Keep.Disk < 0 {
 		return errors.New("keep: values must not be negative")
 	}
-	if c.Trash.Hours < 0 {
-		return errors.New("trash.hours must not be negative")
+	if c.Trash.Hours < 0 || c.Trash.FailoverHours < 0 {
+		return errors.New("trash.hours and trash.failover_hours must not be negative")
 	}
 	if c.Shutdown != ShutdownSuspend && c.Shutdown != ShutdownStop {
 		return fmt.Errorf("shutdown: %q is neither suspend nor stop", c.Shutdown)

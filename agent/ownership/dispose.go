@@ -33,6 +33,9 @@ func (g *Guard) dispose(ctx context.Context, id int) error {
 	if err != nil {
 		return err
 	}
+	if _, abandoned := g.Cluster.State().Abandoned(g.Host, r.Stamp); abandoned {
+		return g.setAside(ctx, id, nil)
+	}
 	rulings, err := g.Cluster.Judge(ctx, []cluster.Stamp{r.Stamp})
 	if err != nil {
 		return fmt.Errorf("failed to ask the leader who owns the data of container %d: %w", id, err)
@@ -41,7 +44,7 @@ func (g *Guard) dispose(ctx context.Context, id int) error {
 	case ruling.Disposition == cluster.KeepData:
 		return nil
 	case present && ruling.Disposition != cluster.DeleteData:
-		return g.orphanContainer(ctx, r, ruling.Reason)
+		return g.orphanContainer(ctx, r, ruling)
 	case present:
 		g.Log.Info("deleting the copy of a container", "container", id, "reason", ruling.Reason)
 	}
@@ -51,13 +54,13 @@ func (g *Guard) dispose(ctx context.Context, id int) error {
 	return g.Removed(id)
 }
 
-func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, reason string) error {
-	o := cluster.Orphan{Record: r, Reason: reason, Suspended: exists(g.Engine.MemoryDir(r.Container))}
+func (g *Guard) orphanContainer(ctx context.Context, r cluster.OwnerRecord, why cluster.Ruling) error {
+	o := cluster.Orphan{Record: r, Reason: why.Reason, FailedOver: why.FailedOver, Suspended: exists(g.Engine.MemoryDir(r.Container))}
 	id, err := g.Store.addOrphan(o, func(to string) error { return g.Engine.MoveOut(ctx, r.Container, to) })
 	if err != nil {
 		return err
 	}
-	g.Log.Warn("kept the data of a container as an orphan", "container", r.Container, "orphan", id, "reason", reason)
+	g.Log.Warn("kept the data of a container as an orphan", "container", r.Container, "orphan", id, "reason", why.Reason)
 	g.OrphansChanged()
 	return g.Removed(r.Container)
 }
@@ -79,6 +82,9 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 		return fmt.Errorf("failed to ask the leader who owns the volumes of this host: %w", err)
 	}
 	for i, r := range records {
+		if !rulings[i].FailedOver.IsZero() && g.mountedByOldCopy(r.Volume) {
+			continue // Dispose takes it along, after the processes have stopped writing to it
+		}
 		var failed error
 		rest := func() error { return nil }
 		g.volumes.Lock()
@@ -93,8 +99,8 @@ func (g *Guard) DisposeVolumes(ctx context.Context, sources []string, ifIdle fun
 
 // disposeVolume applies a ruling. It sets rest to the slow part of a deletion.
 func (g *Guard) disposeVolume(r cluster.OwnerRecord, ruling cluster.Ruling, rest *func() error) error {
-	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || !exists(g.Store.volumeDir(r.Volume)) {
-		return err // an adoption replaced it after the leader was asked
+	if now, err := g.Store.read(r.Stamp); err != nil || !now.Same(r.Stamp) || now.Generation != r.Generation || !exists(g.Store.volumeDir(r.Volume)) {
+		return err // an adoption or a takeover replaced it after the leader was asked
 	}
 	switch ruling.Disposition {
 	case cluster.KeepData:
@@ -108,16 +114,16 @@ func (g *Guard) disposeVolume(r cluster.OwnerRecord, ruling cluster.Ruling, rest
 		*rest = remove
 		return g.removeVolumeRecord(r)
 	}
-	return g.orphanVolume(r, ruling.Reason)
+	return g.orphanVolume(r, ruling)
 }
 
-func (g *Guard) orphanVolume(r cluster.OwnerRecord, reason string) error {
-	o := cluster.Orphan{Record: r, Reason: reason}
+func (g *Guard) orphanVolume(r cluster.OwnerRecord, why cluster.Ruling) error {
+	o := cluster.Orphan{Record: r, Reason: why.Reason, FailedOver: why.FailedOver}
 	id, err := g.Store.addOrphan(o, func(to string) error { return g.Engine.MoveVolumeOut(r.Volume, to) })
 	if err != nil {
 		return err
 	}
-	g.Log.Warn("kept the data of a volume as an orphan", "volume", r.Volume, "orphan", id, "reason", reason)
+	g.Log.Warn("kept the data of a volume as an orphan", "volume", r.Volume, "orphan", id, "reason", why.Reason)
 	g.OrphansChanged()
 	return g.removeVolumeRecord(r)
 }
@@ -188,7 +194,7 @@ func (g *Guard) finishVolumeAdoption(s *cluster.State, v *cluster.Volume) error 
 	to, record := g.Store.volumeDir(v.Source), s.VolumeRecord(v)
 	old, err := g.Store.read(record.Stamp)
 	if err == nil && exists(to) {
-		err = g.orphanVolume(old, "another copy of the volume was adopted")
+		err = g.orphanVolume(old, cluster.Ruling{Reason: "another copy of the volume was adopted"})
 	}
 	if err == nil {
 		err = errors.Join(makeDir(filepath.Dir(to)), g.Store.Write(record))

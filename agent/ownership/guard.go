@@ -123,7 +123,7 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 		return &MissingError{What: what, Host: g.Host, Path: missing}
 	}
 	r, err := g.Store.read(want)
-	if err != nil || r.Same(want) {
+	if _, abandoned := g.Cluster.State().Abandoned(g.Host, r.Stamp); err != nil || r.Same(want) && !abandoned {
 		return err
 	}
 	path := g.Store.recordPath(want)
@@ -147,13 +147,16 @@ func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
 // a *MissingError if needed data is absent, and writes the records of a layer and volumes that do not exist yet.
 func (g *Guard) Prepare(ctx context.Context, c *cluster.Container, need Need) error {
 	defer g.lock(c.ID)()
+	if err := g.setAside(ctx, c.ID, c.ReplicatedVolumes()); err != nil {
+		return err
+	}
 	s := g.Cluster.State()
 	want := s.ContainerStamp(c)
 	r, present, err := g.readContainer(c.ID)
 	switch {
 	case err != nil || !present || r.Same(want):
 	case r.Cluster == "" && need == Nothing:
-		err = g.orphanContainer(ctx, r, "it has no ownership record, and its container was given a new layer")
+		err = g.orphanContainer(ctx, r, cluster.Ruling{Reason: "it has no ownership record, and its container was given a new layer"})
 	default:
 		err = g.dispose(ctx, c.ID)
 	}
@@ -254,6 +257,9 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 	if err != nil || !old.Same(now.Stamp) || old.Incoming && old.Generation >= now.Generation {
 		return err
 	}
+	if _, abandoned := g.Cluster.State().Abandoned(g.Host, old.Stamp); abandoned {
+		return nil // a new record would make the old copy look current
+	}
 	was, _ := json.Marshal(old) // records always marshal
 	if is, _ := json.Marshal(now); bytes.Equal(was, is) {
 		return nil
@@ -265,7 +271,10 @@ func (g *Guard) refresh(now cluster.OwnerRecord) error {
 // CTID or its volumes' sources becomes an orphan unless it is an older copy. It also writes the volumes' records.
 func (g *Guard) PrepareTarget(ctx context.Context, c *cluster.Container, volumes []string) error {
 	defer g.lock(c.ID)()
-	const reason = "an incoming migration needed its directory, and it is not an older copy of the migrated data"
+	if err := g.setAside(ctx, c.ID, volumes); err != nil {
+		return err
+	}
+	reason := cluster.Ruling{Reason: "an incoming migration needed its directory, and it is not an older copy of the migrated data"}
 	s := g.Cluster.State()
 	r, present, err := g.readContainer(c.ID)
 	if err == nil && present && !r.SupersededBy(s.ContainerStamp(c)) &&

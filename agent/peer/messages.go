@@ -1,6 +1,8 @@
 package peer
 
 import (
+	"time"
+
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/scheduler"
@@ -47,9 +49,10 @@ type UsageReport struct {
 // Orphan is an orphan as its host describes it.
 type Orphan struct {
 	cluster.Orphan
-	Path    string   `json:"path"`
-	Bytes   int64    `json:"bytes"`
-	Present []string `json:"present,omitempty"` // digests of its templates that the host has
+	Expires time.Time `json:"expires,omitzero"` // zero: never
+	Path    string    `json:"path"`
+	Bytes   int64     `json:"bytes"`
+	Present []string  `json:"present,omitempty"` // digests of its templates that the host has
 }
 
 // MembershipReply tells a host whether it was removed from the cluster.

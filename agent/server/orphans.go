@@ -48,7 +48,9 @@ func (oa *orphanAPI) list(r *http.Request) (any, error) {
 			out.Failed = append(out.Failed, api.HostFailure{Host: h.Name, Error: errs[i].Error()})
 		}
 		for _, orphan := range found[i] {
-			out.Orphans = append(out.Orphans, api.NewOrphan(&orphan.Orphan, orphan.Path, orphan.Bytes))
+			o := api.NewOrphan(&orphan.Orphan, orphan.Path, orphan.Bytes)
+			o.Expires = orphan.Expires
+			out.Orphans = append(out.Orphans, o)
 		}
 	}
 	return out, nil

@@ -317,10 +317,19 @@ func (r *Roots) MoveOut(id int, to string) error {
 	}
 	r.closeUserNamespace(id)
 	r.devices.Forget(id)
+	unreserveIdle(r.storage, r.path(id, runtime.LayerImage))
 	if err := os.Rename(r.path(id), to); err != nil {
 		return fmt.Errorf("failed to move the directory of container %d: %w", id, err)
 	}
 	return nil
+}
+
+// unreserveIdle releases the unwritten space of an image that no capacity accounts for any more, unless it is in use.
+// The next start reserves it again.
+func unreserveIdle(storage runtime.Storage, image string) {
+	if storage.Device(image) == 0 {
+		_ = storage.Unreserve(image) // a failure only costs space
+	}
 }
 
 // createLayer creates an empty private layer if the container has none.

@@ -16,7 +16,7 @@ import (
 // A volume is the disk image volumes/NAME/volume.img. Its files are in a directory of that image, so that the container
 // does not see lost+found. The image is mounted only through the containers that use it.
 const (
-	volumeFile = "volume.img"
+	volumeFile = runtime.VolumeImage
 	volumeData = "data"
 )
 
@@ -89,6 +89,7 @@ func (v *Volumes) MissingVolume(name string) (string, error) {
 
 // MoveVolumeOut renames the directory of a volume.
 func (v *Volumes) MoveVolumeOut(name, to string) error {
+	unreserveIdle(v.storage, v.image(name))
 	if err := os.Rename(filepath.Join(v.dir, runtime.Volumes, name), to); err != nil {
 		return fmt.Errorf("failed to move the directory of volume %s: %w", name, err)
 	}

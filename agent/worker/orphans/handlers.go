@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -31,6 +32,9 @@ func (sw *Sweeper) handleList(r *http.Request) (any, error) {
 	out := make([]peer.Orphan, len(orphans))
 	for i, orphan := range orphans {
 		out[i] = peer.Orphan{Orphan: orphan, Path: store.OrphanDir(orphan.ID)}
+		if left, expires := sw.Expiry.remaining(&orphan); expires {
+			out[i].Expires = time.Now().UTC().Add(left + ageTick).Truncate(time.Minute)
+		}
 		if r.URL.Query().Has("size") {
 			out[i].Bytes = worker.DiskUsageOrZero(out[i].Path)
 		}

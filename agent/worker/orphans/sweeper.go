@@ -38,6 +38,7 @@ type Sweeper struct {
 	Volumes    worker.Volumes
 	Log        *slog.Logger
 	Migrations Migrations
+	Expiry     *Expiry
 	// Wake must have a buffer of one. A value in it triggers a sweep.
 	Wake chan struct{}
 }

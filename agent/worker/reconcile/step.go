@@ -254,8 +254,10 @@ func (rc *Reconciler) startContainer(ctx context.Context, c *cluster.Container, 
 }
 
 func (rc *Reconciler) stop(ctx context.Context, c *cluster.Container) error {
-	if _, err := rc.report(ctx, c, cluster.Stopping, ""); err != nil {
+	if now, err := rc.report(ctx, c, cluster.Stopping, ""); err != nil {
 		return err
+	} else if now == nil { // a copy that failed over must not run its shutdown
+		return fmt.Errorf("cannot stop %s: this host no longer owns it", c.Ref())
 	}
 	timeout := stopTimeout
 	if c.GraceMS > 0 {

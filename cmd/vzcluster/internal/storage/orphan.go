@@ -19,7 +19,8 @@ func orphanCommand() *cli.Command {
 	return &cli.Command{
 		Name: "orphan", Usage: "list, adopt and delete data that no container or volume uses",
 		Description: `A host keeps a private layer or volume as an orphan when the cluster has no record of it,
-for example after the host was reinstalled or came from another cluster.
+for example after the host was reinstalled or came from another cluster. It also keeps its old
+copy of a container that failed over, by default for a day.
 
 ORPHAN is an orphan's ID, or its former name or CTID if that is unique.`,
 		Subcommands: []*cli.Command{
@@ -39,8 +40,9 @@ ORPHAN is an orphan's ID, or its former name or CTID if that is unique.`,
 				Description: `A container is restored on the same host, stopped or suspended, with its settings,
 snapshots, volumes and template.
 
-Example:
-  vzcluster orphan adopt web`,
+Examples:
+  vzcluster orphan adopt web
+  vzcluster orphan adopt web --name web-old --discard-memory    # after a failover`,
 				Action: command.WithClient(1, 1, adoptOrphan),
 			},
 			{
@@ -151,7 +153,7 @@ func findOrphan(all []api.Orphan, word string) (api.Orphan, error) {
 }
 
 func orphanView(all []api.Orphan) view.View {
-	v := view.View{Header: []string{"ID", "KIND", "NAME", "CTID", "HOST", "SIZE", "SINCE", "REASON", "CLUSTER", "PATH"}, WideColumns: 2}
+	v := view.View{Header: []string{"ID", "KIND", "NAME", "CTID", "HOST", "SIZE", "SINCE", "EXPIRES", "REASON", "CLUSTER", "PATH"}, WideColumns: 2}
 	for _, o := range all {
 		kind, ctid := "container", strconv.Itoa(o.Record.Container)
 		if o.IsVolume() {
@@ -160,9 +162,13 @@ func orphanView(all []api.Orphan) view.View {
 		if o.Record.Incoming {
 			kind += " (may be incomplete)"
 		}
+		expires := "never"
+		if !o.Expires.IsZero() {
+			expires = view.Time(o.Expires)
+		}
 		v.Names = append(v.Names, o.ID)
 		v.Rows = append(v.Rows, []string{
-			o.ID, kind, o.Name, ctid, o.Host, cluster.Bytes(o.Bytes), view.Time(o.Since), o.Reason, view.Dash(o.Record.Cluster), o.Path,
+			o.ID, kind, o.Name, ctid, o.Host, cluster.Bytes(o.Bytes), view.Time(o.Since), expires, o.Reason, view.Dash(o.Record.Cluster), o.Path,
 		})
 	}
 	return v

@@ -128,7 +128,7 @@ func (a *Agent) poolSettings(req api.InitRequest) (cluster.Settings, error) {
 
 // finishInit bootstraps raft and commits the settings (idempotent).
 func (a *Agent) finishInit(ctx context.Context, s *store.Store, first cluster.InitCluster) error {
-	if err := s.Raft.Bootstrap(a.cfg.Name, a.cfg.Advertise); err != nil {
+	if err := s.Raft.Bootstrap(a.cfg.Name, a.cfg.Name); err != nil {
 		return fmt.Errorf("failed to bootstrap the replicated state: %w", err)
 	}
 	for _, mine := s.Leader(); !mine; _, mine = s.Leader() {

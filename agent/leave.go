@@ -58,7 +58,7 @@ func (a *Agent) watchMembership(ctx context.Context) error {
 		} else if time.Since(alone) > a.deps.Timing.DeadHost && a.wasRemoved(ctx, n) {
 			f := leaveMarker{Why: "it was removed from the cluster", Hosts: map[string]string{}}
 			for _, h := range n.store.Raft.Members() {
-				f.Hosts[h.Name] = h.Address
+				f.Hosts[h.Name] = n.store.AddressOf(h.Name)
 			}
 			return a.leave(f)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"path/filepath"
 	"slices"
@@ -23,7 +22,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
-	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/gossip"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -34,6 +32,7 @@ type node struct {
 	id       *trust.Identity
 	listener *peer.Listener
 	peers    *peer.Client
+	finder   *peer.Finder
 	store    *store.Store
 
 	// The leader side.
@@ -74,6 +73,8 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	opened = append(opened, ln)
 	n := &node{id: id, peers: peer.NewClient(id, a.log)}
+	n.peers.Book = peer.OpenAddressBook(filepath.Join(a.identityDir(), addressBookFile),
+		peer.Contact{Name: a.cfg.Name, Serial: serial, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise})
 	if n.listener, err = peer.NewListener(ln, id, a.log); err != nil {
 		return nil, err
 	}
@@ -87,12 +88,14 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, fmt.Errorf("failed to start gossip; check gossip.bind in the configuration: %w", err)
 	}
 	opened = append(opened, n.peers.Gossip)
+	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
 	a.wireLeader(n)
 	handlers, err := a.wireWorker(n)
 	if err != nil {
 		return nil, err
 	}
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
+	handlers = append(handlers, n.finder.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
 	if err := a.server.Attach(n.services, handlers...); err != nil {
 		return nil, err
 	}
@@ -107,9 +110,7 @@ func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
 		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()},
 		Seeds: func() (addresses []string) {
 			for _, h := range n.store.State().Hosts() {
-				if h.Name != a.cfg.Name && h.Gossip != "" {
-					addresses = append(addresses, h.Gossip)
-				}
+				addresses = append(addresses, n.peers.Book.Locate(h.Name, h).Gossip)
 			}
 			return append(addresses, seeds...)
 		},
@@ -134,6 +135,7 @@ func (a *Agent) runNode(n *node, serial string) {
 		_ = n.peers.Gossip.Close() // the other hosts detect the exit anyway
 		return errors.Join(err, n.store.Close())
 	})
+	a.spawn("finder", n.finder.Run)
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
 	a.spawn("host record", afterReplay(a.updateHostRecord))
@@ -158,24 +160,4 @@ func (a *Agent) runNode(n *node, serial string) {
 			return nil
 		})
 	}
-}
-
-// updateHostRecord commits this host's address, capacity, labels, version and boot if its record differs.
-func (a *Agent) updateHostRecord(ctx context.Context) error {
-	n := a.node.Load()
-	want := cluster.UpdateHost{
-		Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, Version: a.deps.Version,
-		Capacity: a.cfg.Capacity.Resources(), Boot: n.reconciler.BootToken(),
-		Labels: map[string]string{}, // nil would mean unchanged
-	}
-	maps.Copy(want.Labels, a.cfg.Labels)
-	h := n.store.State().Host(want.Name)
-	if h == nil || h.Address == want.Address && h.Gossip == want.Gossip && h.Version == want.Version && h.Capacity == want.Capacity &&
-		(want.Boot == "" || h.Boot == want.Boot) && maps.Equal(h.Labels, h.LabelsWith(want.Labels)) {
-		return nil
-	}
-	if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {
-		a.log.Error("failed to update this host's record", "error", err)
-	}
-	return nil
 }

@@ -117,7 +117,7 @@ func addressesOf(hosts map[string]*Host) map[netip.Addr]string {
 	return m
 }
 
-// checkHostAddress refuses an address that another host or a container has.
+// checkHostAddress refuses an address that a container has.
 func (s *State) checkHostAddress(h *Host) error {
 	for _, text := range []string{h.Address, h.Gossip} {
 		ap, err := netip.ParseAddrPort(text)
@@ -127,6 +127,15 @@ func (s *State) checkHostAddress(h *Host) error {
 		if who := s.containers.addressOwner(ap.Addr().Unmap()); who != "" {
 			return Refuse(ErrConflict, "the address %s of host %q is used by %s; give the host another address", ap.Addr(), h.Name, who)
 		}
+	}
+	return nil
+}
+
+// checkNewHostAddress also refuses the address of another host. A member may take such an address, because the other
+// host may have changed its own without reporting that yet.
+func (s *State) checkNewHostAddress(h *Host) error {
+	if err := s.checkHostAddress(h); err != nil {
+		return err
 	}
 	for _, o := range s.hosts {
 		if o.Name != h.Name && o.Address == h.Address && h.Address != "" {

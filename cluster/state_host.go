@@ -69,7 +69,7 @@ func (s *State) addHost(h Host) (*Host, error) {
 	if err := checkHost(&h); err != nil {
 		return nil, err
 	}
-	if err := s.checkHostAddress(&h); err != nil {
+	if err := s.checkNewHostAddress(&h); err != nil {
 		return nil, err
 	}
 	h.Labels = maps.Clone(h.Labels)

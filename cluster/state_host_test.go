@@ -161,7 +161,6 @@ func TestHostRefusals(t *testing.T) {
 	testRefusals(t, []refused{
 		{"update unknown", nil, UpdateHost{Name: "h9", Version: "1"}, ErrNotFound, `"h9"`},
 		{"update negative", nil, UpdateHost{Name: "h1", Capacity: Resources{RAM: -1}}, ErrInvalid, "negative"},
-		{"update to another's address", nil, UpdateHost{Name: "h1", Address: testHost(2).Address}, ErrConflict, `"h2"`},
 		{"state of unknown", nil, SetHostState{Name: "h9", State: HostActive}, ErrNotFound, `"h9"`},
 		{"unknown state", nil, SetHostState{Name: "h1", State: "asleep"}, ErrInvalid, "asleep"},
 		{"voter unknown", nil, SetVoter{"h9", true}, ErrNotFound, `"h9"`},

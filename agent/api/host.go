@@ -51,6 +51,17 @@ type HostStateRequest struct {
 	State cluster.HostState `json:"state"`
 }
 
+// ReconnectRequest tells a host where to find another host of its cluster.
+type ReconnectRequest struct {
+	Address string `json:"address"` // host or host:port; the default port is that of the receiving host
+}
+
+// ReconnectReply names the host that answered.
+type ReconnectReply struct {
+	Host    string `json:"host"`
+	Address string `json:"address"` // host:port
+}
+
 // ShutdownRequest suspends or stops the containers of a host that is shutting down.
 type ShutdownRequest struct {
 	How string `json:"how,omitempty"` // suspend or stop; empty: from agent.yaml

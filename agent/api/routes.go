@@ -69,6 +69,7 @@ const (
 	RouteHostPower         Route = "POST /v1/hosts/{host}/power"
 	RouteHostRemove        Route = "DELETE /v1/hosts/{host}"
 	RouteHostRemovePreview Route = "GET /v1/hosts/{host}/loss"
+	RouteReconnect         Route = "POST /v1/reconnect"
 	RouteWhatIf            Route = "GET /v1/hosts/{host}/whatif"
 )
 
@@ -168,6 +169,7 @@ const (
 // Between agents: a host.
 const (
 	RoutePeerPing            Route = "GET /v1/local/ping"
+	RoutePeerAddresses       Route = "POST /v1/local/addresses"
 	RoutePeerBootID          Route = "GET /v1/local/boot"
 	RoutePeerDiskFull        Route = "GET /v1/local/full"
 	RoutePeerPowerOff        Route = "POST /v1/local/poweroff"
@@ -280,6 +282,7 @@ func Routes() []RouteInfo {
 		{RouteHostPower, "Power a host off or on", ByLeader, Authenticated, PowerRequest{}, Host{}},
 		{RouteHostRemove, "Remove a dead host and its containers", ByLeader, Authenticated, nil, RemovedHost{}},
 		{RouteHostRemovePreview, "List what removing a host would delete", ByLeader, Authenticated, nil, RemovedHost{}},
+		{RouteReconnect, "Exchange addresses with the host at an address", ByMember, Authenticated, ReconnectRequest{}, ReconnectReply{}},
 		{RouteWhatIf, "Predict the effect of losing a host", ByLeader, Authenticated, nil, WhatIfReply{}},
 
 		{RouteDrain, "Migrate all containers off a host", ByLeader, Authenticated, PlanRequest{}, Operation{}},
@@ -355,6 +358,7 @@ func Routes() []RouteInfo {
 		{RoutePeerReleaseVolumes, "Report that the containers of the removed caller have exited", ByMember, HostCertificate, nil, nil},
 
 		{RoutePeerPing, "Check that the agent is reachable", ByMember, PeersOnly, nil, nil},
+		{RoutePeerAddresses, "Exchange the addresses of hosts", ByMember, HostCertificate, nil, nil},
 		{RoutePeerBootID, "Get the boot ID", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDiskFull, "Get a list with the host's name if its disk is full", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPowerOff, "Power the host off", ByMember, PeersOnly, nil, nil},

@@ -209,6 +209,11 @@ func (c *Client) Hosts(ctx context.Context) ([]api.Host, error) {
 	return call[[]api.Host](ctx, c, api.RouteHosts, nil)
 }
 
+// Reconnect makes the agent exchange addresses with the host of its cluster at address. It needs no leader.
+func (c *Client) Reconnect(ctx context.Context, address string) (api.ReconnectReply, error) {
+	return call[api.ReconnectReply](ctx, c, api.RouteReconnect, api.ReconnectRequest{Address: address})
+}
+
 // SetHostState cordons or activates a host.
 func (c *Client) SetHostState(ctx context.Context, host string, state cluster.HostState) (api.Host, error) {
 	return call[api.Host](ctx, c, api.RouteHostState.With(host), api.HostStateRequest{State: state})

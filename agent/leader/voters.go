@@ -65,7 +65,7 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 		if slices.Contains(voters, h.Name) != vote {
 			return nil
 		}
-		if err := vt.Store.Raft.SetMember(h.Name, h.Address, vote); err != nil || h.Voter == vote {
+		if err := vt.Store.Raft.SetMember(h.Name, h.Name, vote); err != nil || h.Voter == vote {
 			return err
 		}
 		_, err := vt.Store.Commit(ctx, cluster.SetVoter{Name: h.Name, Voter: vote})

@@ -1,5 +1,5 @@
 // Package peer connects an agent to the other hosts of its cluster: the mTLS port, calls to other agents, their
-// messages, and liveness checks. It knows nothing of the replicated state.
+// messages, liveness checks, and the addresses of the hosts. It never changes the replicated state.
 //
 // The one rule for callers: a failed call may have been executed unless its error wraps ErrDial.
 package peer
@@ -42,6 +42,8 @@ var ErrDial = errors.New("is unreachable")
 type Client struct {
 	// Address returns the host:port of a host, or "" if it is unknown. It must be set before the first call.
 	Address func(host string) string
+	// Book must be set before a Finder runs.
+	Book *AddressBook
 	// Gossip must be set before the first liveness check.
 	Gossip *gossip.Gossip
 	// RunID is unique to this run of the agent.
@@ -82,6 +84,9 @@ func (p *Client) Dial(ctx context.Context, name, address, proto string) (net.Con
 	defer cancel()
 	d := tls.Dialer{Config: conf}
 	conn, err := d.DialContext(ctx, "tcp", address)
+	if err != nil && name == "" {
+		return nil, fmt.Errorf("%s %w: %w", address, ErrDial, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("host %q at %s %w: %w", name, address, ErrDial, err)
 	}

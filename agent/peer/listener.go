@@ -94,7 +94,7 @@ func NewListener(ln net.Listener, id *trust.Identity, log *slog.Logger) (*Listen
 	return s, nil
 }
 
-// Identity returns the host name and serial in the peer certificate of a connection from a Listener.
+// Identity returns the host name and serial in the peer certificate of a connection from a Listener or Dial.
 func Identity(conn net.Conn) (name, serial string, ok bool) {
 	t, isTLS := conn.(*tls.Conn)
 	if !isTLS {

@@ -3,6 +3,7 @@ package spec
 import (
 	"net"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -29,7 +30,7 @@ func Routes(s *cluster.State, host string) runtime.Routes {
 		}
 	}
 	for _, h := range s.Hosts() {
-		if at, ok := hostAddress(s, h.Name); ok && h.Name != host && len(r.Overlays) > 0 {
+		if at, ok := hostAddress(s, h.Name); ok && h.Name != host && len(r.Overlays) > 0 && !slices.Contains(r.Hosts, at) {
 			r.Hosts = append(r.Hosts, at)
 		}
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 )
 
-// raftLayer implements raft.StreamLayer on the agent's mTLS port.
+// raftLayer implements raft.StreamLayer on the agent's mTLS port. Raft's addresses are host names, which the address
+// book resolves, so a change of address needs no quorum.
 type raftLayer struct {
 	net.Listener
 	store  *Store
@@ -46,17 +47,19 @@ func (l *raftLayer) accepts(name, serial string) bool {
 	return leader == "" || leader == name
 }
 
-// Dial connects to address. If the replica knows the host at that address, the peer must have its certificate.
-func (l *raftLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+// Dial connects to the host with the given name.
+func (l *raftLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	<-l.opened
 	ctx, cancel := context.WithTimeout(l.store.ctx, timeout)
 	defer cancel()
-	name := ""
-	for _, h := range l.store.State().Hosts() {
-		if h.Address == string(address) {
-			name = h.Name
-			break
-		}
-	}
-	return l.store.peers.Dial(ctx, name, string(address), peer.ProtoRaft)
+	return l.store.peers.Dial(ctx, string(name), l.store.AddressOf(string(name)), peer.ProtoRaft)
 }
+
+// Addr returns this host's name.
+func (l *raftLayer) Addr() net.Addr { return hostName(l.store.host) }
+
+// hostName is a host's address in raft.
+type hostName string
+
+func (hostName) Network() string  { return "vzcluster" }
+func (n hostName) String() string { return string(n) }

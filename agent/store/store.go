@@ -10,6 +10,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -127,18 +128,13 @@ func (s *Store) FindHost(name string) (*cluster.Host, error) {
 
 // AddressOf returns the API address of a host, or "". It also works while the replica lags behind.
 func (s *Store) AddressOf(host string) string {
-	if h := s.State().Host(host); h != nil {
-		return h.Address
-	}
-	if leader, addr := s.node.Leader(); leader == host {
-		return addr
-	}
-	for _, r := range s.node.Members() {
-		if r.Name == host {
-			return r.Address
-		}
-	}
-	return ""
+	return s.peers.Book.Locate(host, s.State().Host(host)).Address
+}
+
+// MayBeMember is like IsMember, but also accepts a raft member whose record this replica has not applied yet.
+func (s *Store) MayBeMember(name, serial string) bool {
+	return s.IsMember(name, serial) ||
+		s.State().Host(name) == nil && slices.ContainsFunc(s.node.Members(), func(m raftstore.Member) bool { return m.Name == name })
 }
 
 // IsMember reports whether a certificate is the current one of a host of the cluster. The empty replica of a host

@@ -29,7 +29,7 @@ const (
 	suspicion     = 2 // probe intervals until a suspect counts as dead
 	rejoinFast    = time.Second
 	rejoinSlow    = 10 * time.Second
-	reclaimAfter  = 10 * time.Second      // until a dead host may come back under another address
+	reclaimAfter  = time.Millisecond      // until a dead host may come back under another address
 	refuteTime    = 50 * time.Millisecond // time for a host to refute its death
 	leaveTimeout  = time.Second
 	updateTimeout = 2 * time.Second
@@ -190,6 +190,9 @@ func (g *Gossip) missing() []string {
 	}
 	return slices.DeleteFunc(seeds, func(s string) bool { return s == "" || s == g.cfg.Advertise })
 }
+
+// Contact exchanges state with the host at a gossip address, in the background.
+func (g *Gossip) Contact(address string) { g.verifyDead(address) }
 
 // Address returns the advertised host:port.
 func (g *Gossip) Address() string { return g.list.LocalNode().Address() }

@@ -44,8 +44,36 @@ func hostCommand() *cli.Command {
 				Flags:  planFlags(),
 				Action: command.WithClient(1, 1, drain),
 			},
+			{
+				Name: "reconnect", Usage: "find the other hosts again after their addresses changed", ArgsUsage: "ADDR...",
+				Description: `Hosts find each other without this command as long as one can still reach another. If all
+addresses changed at once, run it on one host, with the new addresses of the other hosts. ADDR is
+an address or a name, with an optional port. The command needs no leader.`,
+				Action: command.WithClient(1, -1, reconnect),
+			},
 		}, hostSettingCommands()...),
 	}
+}
+
+// reconnect tries every address, even if an earlier one fails.
+func reconnect(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	var failed error
+	found, v := []api.ReconnectReply{}, view.View{Header: []string{"HOST", "ADDRESS"}}
+	for _, address := range c.Args().Slice() {
+		reply, err := cl.Reconnect(ctx, address)
+		if err != nil {
+			if failed != nil {
+				e.Progressf("%v", failed)
+			}
+			failed = err
+			continue
+		}
+		found, v.Rows, v.Names = append(found, reply), append(v.Rows, []string{reply.Host, reply.Address}), append(v.Names, reply.Host)
+	}
+	if len(found) == 0 {
+		return failed
+	}
+	return cmp.Or(e.Show(c, found, v), failed)
 }
 
 func setHostState(state cluster.HostState) command.Action {

@@ -1,0 +1,70 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// addressBookFile is in the identity directory, so that it is deleted when the host leaves its cluster.
+const addressBookFile = "addresses.json"
+
+// handleReconnect exchanges addresses with the host at the given address. The finders of both hosts do the rest.
+func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any, error) {
+	address := req.Address
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		_, port, _ := net.SplitHostPort(a.cfg.Advertise)
+		address = net.JoinHostPort(address, port)
+	}
+	if config.CheckAddress("advertise", address) != nil {
+		return nil, api.Errorf(api.CodeUsage, "use the address of another host, such as 192.0.2.1 or 192.0.2.1:7443", "invalid address %q", req.Address)
+	}
+	name, err := a.node.Load().finder.Greet(r.Context(), address)
+	if errors.Is(err, peer.ErrDial) {
+		return nil, api.Errorf(api.CodeFailed, "check the address, and that the agent runs there", "found no host of this cluster: %v", err)
+	}
+	return api.ReconnectReply{Host: name, Address: address}, err
+}
+
+// updateHostRecord commits this host's capacity, labels, version and boot if its record differs. It then keeps the
+// addresses in the record current until ctx is done, because the replica may have been behind at first.
+func (a *Agent) updateHostRecord(ctx context.Context) error {
+	n := a.node.Load()
+	want := cluster.UpdateHost{
+		Name: a.cfg.Name, Version: a.deps.Version, Capacity: a.cfg.Capacity.Resources(), Boot: n.reconciler.BootToken(),
+		Labels: map[string]string{}, // nil would mean unchanged
+	}
+	maps.Copy(want.Labels, a.cfg.Labels)
+	// A separate command: containers must start even if the addresses are refused.
+	moved := cluster.UpdateHost{Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise}
+	h := n.store.State().Host(want.Name)
+	if h != nil && (h.Version != want.Version || h.Capacity != want.Capacity || want.Boot != "" && h.Boot != want.Boot ||
+		!maps.Equal(h.Labels, h.LabelsWith(want.Labels))) {
+		if _, err := n.store.Commit(ctx, want); err != nil && ctx.Err() == nil {
+			a.log.Error("failed to update this host's record", "error", err)
+		}
+	}
+	differs := func(s *cluster.State) bool {
+		h := s.Host(moved.Name)
+		return h != nil && (h.Address != moved.Address || h.Gossip != moved.Gossip)
+	}
+	for n.store.WaitFor(ctx, differs) == nil {
+		if _, err := n.store.Commit(ctx, moved); err != nil && ctx.Err() == nil {
+			a.log.Error("failed to record this host's new address", "address", moved.Address, "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(a.deps.Timing.DeadHost):
+		}
+	}
+	return nil
+}

@@ -13,7 +13,7 @@ build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 $(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup build check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime clean need-go
+.PHONY: help setup machines unsetup build check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -98,6 +98,9 @@ bench-scheduler: setup build ## run the scheduler benchmarks; VZCLUSTER_TRACES n
 
 bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 containers; up to an hour (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set runtime -limit 1h
+
+bench-ha: setup build ## run the high availability benchmarks (needs root)
+	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
 
 clean: ## remove bin and out
 	rm -rf bin out

@@ -102,7 +102,7 @@ func (h *testHost) start() {
 			return f, f
 		},
 		Raft: raftstore.Config{
-			HeartbeatTimeout: 400 * time.Millisecond, ElectionTimeout: 400 * time.Millisecond, LeaderLease: 350 * time.Millisecond,
+			HeartbeatTimeout: 600 * time.Millisecond,
 		},
 		Timing: config.Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: time.Second, Retry: 20 * time.Millisecond, Survey: cmp.Or(h.lab.preflightInterval, 120*time.Millisecond)},
 	}

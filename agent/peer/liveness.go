@@ -17,6 +17,14 @@ func (p *Client) Reachable(ctx context.Context, host string) bool {
 	if host == p.id.Name {
 		return true
 	}
+	if p.Silence != nil {
+		// Right after an election, gossip still considers the lost leader alive. Its silence counts toward the timeout.
+		if silence := p.Silence(host); silence > 0 && silence < deadPeerTimeout {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, max(DialTimeout-silence, DialTimeout/4))
+			defer cancel()
+		}
+	}
 	err := p.ping(ctx, host)
 	if err != nil {
 		p.log.Warn("a host does not respond, although gossip considers it alive", "host", host, "error", err)

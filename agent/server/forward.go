@@ -86,7 +86,7 @@ func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 const maxHops = 3
 
 // leaderCheckInterval is the interval at which a forwarded request checks that its target is still the leader.
-const leaderCheckInterval = 500 * time.Millisecond
+const leaderCheckInterval = 100 * time.Millisecond
 
 // forward proxies a request to host. It returns false, with nothing written, if the request is safe to retry: it was
 // never sent, or it is a read.
@@ -95,6 +95,9 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 	if hops >= maxHops {
 		rpc.Respond(w, nil, rpc.ErrNoQuorum())
 		return true
+	}
+	if r.Method != http.MethodGet && !fw.responds(r.Context(), host) {
+		return false
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
@@ -136,6 +139,15 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 	}
 	proxy.ServeHTTP(w, out)
 	return handled
+}
+
+// responds reports whether the leader responds. A write that is sent to a dead leader has an unknown outcome and cannot
+// be repeated, so the forwarder asks first.
+func (fw *forwarder) responds(ctx context.Context, leader string) bool {
+	ctx, cancel := fw.Store.WhileLeads(ctx, leader)
+	defer cancel()
+	err := fw.Peers.Call(ctx, leader, api.RoutePeerPing, nil, nil)
+	return err == nil || errors.As(err, new(*api.Error)) // the request itself will get the refusal
 }
 
 // watchLeader calls cancel if host loses leadership before its response starts.

@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -57,7 +56,7 @@ func (s *Store) commitOnLeader(ctx context.Context, c cluster.Command, remote an
 		return nil, err
 	}
 	unknown := false
-	err = s.retryOnLeader(ctx, func(leader string, mine bool) (err error) {
+	err = s.retryOnLeader(ctx, func(ctx context.Context, leader string, mine bool) (err error) {
 		if mine {
 			result, err = s.apply(ctx, c)
 			unknown = unknown || errors.Is(err, raftstore.ErrUnknownOutcome)
@@ -76,20 +75,29 @@ func (s *Store) commitOnLeader(ctx context.Context, c cluster.Command, remote an
 	return nil, err
 }
 
-// retryOnLeader calls try with each leader until it succeeds, fails permanently, or ctx is done.
-func (s *Store) retryOnLeader(ctx context.Context, try func(leader string, mine bool) error) error {
+// retryOnLeader calls try with each leader until it succeeds, fails permanently, or ctx is done. The context of a
+// try on another host ends when that host no longer leads.
+func (s *Store) retryOnLeader(ctx context.Context, try func(ctx context.Context, leader string, mine bool) error) error {
 	delay := s.timing.Retry / 4
 	err := rpc.ErrNoQuorum()
 	for {
-		if leader, mine := s.Leader(); mine || leader != "" && leader != s.host {
-			if err = try(leader, mine); !rpc.Retryable(err) {
+		leader, mine := s.Leader()
+		if mine || leader != "" && leader != s.host {
+			attempt, done := ctx, func() {}
+			if !mine {
+				attempt, done = s.WhileLeads(ctx, leader)
+			}
+			err = try(attempt, leader, mine)
+			done()
+			if !rpc.Retryable(err) {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		pause, done := context.WithTimeout(ctx, delay)
+		s.waitLeaderChange(pause, leader)
+		done()
+		if ctx.Err() != nil {
 			return fmt.Errorf("%w (%w)", err, context.Cause(ctx))
-		case <-time.After(delay):
 		}
 		delay = min(2*delay, 5*s.timing.Retry)
 	}

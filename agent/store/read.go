@@ -13,7 +13,7 @@ import (
 // Read returns a container from the leader, after a barrier, so the record is at least as recent as the call. It
 // retries across elections until ctx is done. An unknown container is cluster.ErrNotFound.
 func (s *Store) Read(ctx context.Context, id int) (c *cluster.Container, err error) {
-	err = s.retryOnLeader(ctx, func(leader string, mine bool) (err error) {
+	err = s.retryOnLeader(ctx, func(ctx context.Context, leader string, mine bool) (err error) {
 		if mine {
 			c, err = s.readLocal(ctx, id)
 			return err
@@ -41,7 +41,7 @@ func (s *Store) readLocal(ctx context.Context, id int) (*cluster.Container, erro
 func (s *Store) Judge(ctx context.Context, stamps []cluster.Stamp) (rulings []cluster.Ruling, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ReadTimeout)
 	defer cancel()
-	err = s.retryOnLeader(ctx, func(leader string, mine bool) (err error) {
+	err = s.retryOnLeader(ctx, func(ctx context.Context, leader string, mine bool) (err error) {
 		if !mine {
 			return s.peers.Call(ctx, leader, api.RoutePeerOwnership, stamps, &rulings)
 		}

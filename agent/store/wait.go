@@ -29,9 +29,37 @@ func (s *Store) WaitForChange(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-s.Changed():
-	case <-time.After(50 * time.Millisecond):
+	case <-time.After(leaderPollInterval):
 	}
 	return nil
+}
+
+// leaderPollInterval is how often a waiting request checks who leads.
+const leaderPollInterval = 50 * time.Millisecond
+
+// WhileLeads returns a context that is canceled when this host no longer knows host as the leader. A request to a
+// leader that lost power would otherwise wait for a timeout, long after the election.
+func (s *Store) WhileLeads(ctx context.Context, host string) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		s.waitLeaderChange(ctx, host)
+		cancel()
+	}()
+	return ctx, cancel
+}
+
+// waitLeaderChange blocks until the leader is no longer the given one, which may be "", or ctx is done.
+func (s *Store) waitLeaderChange(ctx context.Context, leader string) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(leaderPollInterval):
+		}
+		if now, _ := s.Leader(); now != leader {
+			return
+		}
+	}
 }
 
 // WaitReplayed blocks until the replica has replayed its log, and reports false if ctx is done first. Acting on an

@@ -101,12 +101,16 @@ func outcomeOf(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 }
 
-// IsLeader reports whether this replica believes that it is the leader.
-func (s *Store) IsLeader() bool { return s.raft.State() == raft.Leader }
+// IsLeader reports whether this replica believes that it is the leader. A leader with a stalled disk does not, unless
+// it is the sole voter.
+func (s *Store) IsLeader() bool { return s.raft.State() == raft.Leader && !s.muted.Load() }
 
 // Leader returns the name and address of the leader, or empty strings if none is known.
 func (s *Store) Leader() (name, address string) {
 	a, id := s.raft.LeaderWithID()
+	if string(id) == s.cfg.Name && s.muted.Load() {
+		return "", ""
+	}
 	return string(id), string(a)
 }
 

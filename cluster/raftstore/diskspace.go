@@ -105,15 +105,15 @@ func (l guardedLog) StoreLogs(entries []*raft.Log) error {
 // block the election of others.
 type guardedTransport struct {
 	*raft.NetworkTransport
-	full func() bool
+	store *Store
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (c guardedTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if c.full() {
+	if c.store.Full() {
 		return ErrFull
 	}
-	return c.NetworkTransport.RequestPreVote(id, to, req, resp)
+	return c.store.preVote(req, resp, func() error { return c.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
 // otherVoters returns the voters except this replica.
@@ -133,10 +133,11 @@ func (s *Store) watchSpace() {
 			s.cfg.Log.Error("the disk that holds the cluster state is full; this host leads only if it is the sole voter", "dir", s.cfg.Dir)
 		}
 		was = full
+		s.full.Store(full)
 		if others := s.otherVoters(); full && s.IsLeader() && len(others) > 0 {
 			// Pick at random: raft would always choose the same voter, which may also be full. The next tick retries.
 			next := others[rand.IntN(len(others))]
-			_ = s.raft.LeadershipTransferToServer(raft.ServerID(next.Name), raft.ServerAddress(next.Address)).Error()
+			_ = s.TransferTo(next.Name)
 		}
 		select {
 		case <-s.stop:

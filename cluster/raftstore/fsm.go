@@ -20,6 +20,7 @@ type fsm struct {
 	index     atomic.Uint64 // of the last applied command
 	// lastKnown is shown instead of state while raft replays the entries that led to it.
 	lastKnown atomic.Pointer[cluster.State]
+	applying  atomic.Bool // Apply is running
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced at every change
@@ -48,6 +49,8 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	if err := f.err(); err != nil {
 		return applied{err: err}
 	}
+	f.applying.Store(true)
+	defer f.applying.Store(false)
 	command, err := cluster.Decode(entry.Data)
 	if err != nil {
 		return applied{err: f.fail(fmt.Errorf("log entry %d: %w", entry.Index, err))}

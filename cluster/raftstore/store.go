@@ -44,13 +44,15 @@ type Config struct {
 	Layer   raft.StreamLayer
 	Log     *slog.Logger
 
-	HeartbeatTimeout time.Duration // a follower without contact for this long starts an election; 800 ms
-	ElectionTimeout  time.Duration // 800 ms
-	LeaderLease      time.Duration // a leader without a quorum for this long steps down; 600 ms
+	HeartbeatTimeout time.Duration // a follower without contact for this long starts an election; 1.2 s
+	ElectionTimeout  time.Duration // a failed election is repeated after one to two times this; 1.2 s
+	LeaderLease      time.Duration // a leader without a quorum for this long steps down; HeartbeatTimeout
+	StallTimeout     time.Duration // a write that takes longer counts as a stalled disk; 5 s
 	CallTimeout      time.Duration // of calls to other replicas, and of calls to Store without a deadline; 10 s
 
-	HasSpace  func() bool              // reports whether the log can grow; nil: ask the file system
-	Failpoint func(point string) error // called around every command, so that tests can stop a replica; may be nil
+	HasSpace    func() bool              // reports whether the log can grow; nil: ask the file system
+	BeforeWrite func() error             // called before each write to the log or the probe file, so that tests can stall it; may be nil
+	Failpoint   func(point string) error // called around every command, so that tests can stop a replica; may be nil
 
 	SnapshotInterval  time.Duration // how often to check whether a snapshot is due; 1 min
 	SnapshotThreshold uint64        // entries between snapshots; 4096
@@ -59,9 +61,10 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 800*time.Millisecond)
-	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 800*time.Millisecond)
-	c.LeaderLease = cmp.Or(c.LeaderLease, min(600*time.Millisecond, c.HeartbeatTimeout))
+	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 1200*time.Millisecond)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, c.HeartbeatTimeout)
+	c.LeaderLease = cmp.Or(c.LeaderLease, c.HeartbeatTimeout)
+	c.StallTimeout = cmp.Or(c.StallTimeout, 5*time.Second)
 	c.CallTimeout = cmp.Or(c.CallTimeout, 10*time.Second)
 	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, time.Minute)
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 4096)
@@ -104,6 +107,12 @@ type Store struct {
 	closers   []io.Closer
 	closeOnce sync.Once
 	closeErr  error
+
+	started atomic.Pointer[raft.Raft] // raft, for the goroutines that raft starts before Open has set the field
+	disk    *diskWatch
+	full    atomic.Bool             // as last seen by watchSpace
+	muted   atomic.Bool             // the disk is stalled, and other voters could lead
+	lost    atomic.Pointer[silence] // the last leader that fell silent
 }
 
 // Open starts a replica from its directory. An empty replica waits until it is bootstrapped or added by a leader. The
@@ -140,7 +149,8 @@ func Open(cfg Config) (_ *Store, err error) {
 	}
 	terms := &stableStore{BoltStore: db, stop: s.stop}
 	s.closers = append(s.closers, terms)
-	cache, err := raft.NewLogCache(512, db)
+	s.disk = &diskWatch{before: cfg.BeforeWrite, pending: map[*int]struct{}{}}
+	cache, err := raft.NewLogCache(512, watchedLog{db, s.disk})
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}
@@ -152,7 +162,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	}
 	notify := make(chan bool)
 	log := guardedLog{cache, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
-	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, log, terms, snapshots, guardedTransport{transport, s.Full})
+	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, log, terms, snapshots, guardedTransport{transport, s})
 	if err != nil {
 		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
 	}
@@ -163,7 +173,11 @@ func Open(cfg Config) (_ *Store, err error) {
 		}
 	})
 	s.workers.Go(func() { s.relay(notify) })
+	s.started.Store(s.raft)
 	s.workers.Go(s.watchSpace)
+	s.workers.Go(s.watchLeader)
+	s.workers.Go(func() { s.every(cfg.StallTimeout/2, s.probeDisk) })
+	s.workers.Go(func() { s.every(cfg.StallTimeout/stallTicks, s.checkStall) })
 	end := s.raft.LastIndex()
 	s.workers.Go(func() { s.watchReplay(log, end) })
 	return s, nil

@@ -37,9 +37,10 @@ const (
 	migrateSet   = "migrate"
 	schedulerSet = "scheduler"
 	runtimeSet   = "runtime"
+	haSet        = "ha"
 )
 
-func sets() []string { return []string{generalSet, migrateSet, schedulerSet, runtimeSet} }
+func sets() []string { return []string{generalSet, migrateSet, schedulerSet, runtimeSet, haSet} }
 
 func benchmarks() []benchmark {
 	return []benchmark{
@@ -70,6 +71,7 @@ func benchmarks() []benchmark {
 		{name: "idle", set: runtimeSet, runs: 1, slow: true, run: idle},
 		{name: "hundred-systemd", set: runtimeSet, runs: 1, slow: true, run: hundredSystemd},
 		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
+		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
 	}
 }
 

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"net/netip"
+	"time"
 )
 
 // MaxNICs is the maximum number of network interfaces of a container.
@@ -133,6 +134,19 @@ type Ports interface {
 	Unplug(id int) error
 	// Forget resets the traffic counters of a container that has left (idempotent).
 	Forget(id int) error
+}
+
+// Leases makes the kernel drop all frames from and to a container whose lease has expired. Leases outlive the agent,
+// but not a reboot. The methods may be called concurrently with any other.
+type Leases interface {
+	// Lease sets the expiry of each container's lease, as a value of BootTime. It covers present and future NICs.
+	Lease(expiry map[int]time.Duration) error
+	// Leases returns the expiry of every lease, including the expired ones.
+	Leases() (map[int]time.Duration, error)
+	// Release removes the lease of a container, which is then never fenced (idempotent).
+	Release(id int) error
+	// Announce announces the addresses of the open ports again.
+	Announce(id int, nics []NIC) error
 }
 
 // NetworkTransfer carries the network state and packets of a container through a checkpoint.

@@ -114,6 +114,7 @@ func rules() []rule {
 		{"runtime/openfiles", nil, library, nil},
 		{"runtime/tarfile/...", nil, "the archive format is a library for hosts and for the client", nil},
 		{"runtime/criu/...", []string{"runtime", "runtime/criu/..."}, "the packages below runtime/criu are parts of that adapter", nil},
+		{"runtime/network/...", []string{"runtime", "runtime/network/..."}, "the packages below runtime/network are parts of that adapter", nil},
 		{"runtime/engine/...", []string{"runtime", "runtime/engine/...", "runtime/openfiles", "runtime/atomicfile"}, "the engine knows adapters only through interfaces", nil},
 		{"runtime/...", []string{"runtime", "runtime/tarfile", "runtime/loop", "runtime/blockcopy", "runtime/blocktrace", "runtime/anondev", "runtime/openfiles"}, "an adapter knows its contract and no other adapter; runtime/engine takes interfaces of runtime", nil},
 		{"scheduler/simulate", []string{"cluster", "scheduler"}, "a simulation decides nothing of its own", nil},

@@ -20,7 +20,7 @@ import (
 type Checkpointer struct {
 	dir        dataDir
 	oci        runtime.OCI
-	cgroups    runtime.Cgroups
+	cgroups    *sharedFreezer
 	network    runtime.Network
 	criu       runtime.Checkpointer
 	inspector  *Inspector
@@ -113,6 +113,9 @@ const (
 // Freeze freezes the processes of a container and closes its ports. Exec sessions are reparented to the container's
 // init and pause until Thaw.
 func (c *Checkpointer) Freeze(ctx context.Context, id int) error {
+	if c.cgroups.paused(id) { // its exec sessions and pending connections could not settle
+		return fmt.Errorf("failed to freeze container %d: %w", id, runtime.ErrFenced)
+	}
 	if err := c.sessions.Pause(ctx, id); err != nil {
 		return fmt.Errorf("failed to freeze container %d: %w", id, err)
 	}
@@ -183,7 +186,9 @@ func (c *Checkpointer) thaw(ctx context.Context, id int) error {
 	if frozen, _ := c.cgroups.Frozen(id); frozen { // the thaw reports a missing cgroup
 		pids, _ = c.cgroups.PIDs(id)
 	}
-	return c.waitsOf(id).Thaw(pids, func() error { return c.cgroups.Thaw(ctx, id) })
+	return c.cgroups.thawWith(id, func() error {
+		return c.waitsOf(id).Thaw(pids, func() error { return c.cgroups.Cgroups.Thaw(ctx, id) })
+	})
 }
 
 func (c *Checkpointer) waitsOf(id int) runtime.Waits {

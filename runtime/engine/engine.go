@@ -1,7 +1,7 @@
 // Package engine combines the adapters of one host to start, stop, checkpoint and restore containers. New returns one
 // object per role. The package knows the adapters only through interfaces, and nothing of the cluster.
 //
-// The one rule for callers: calls for the same container must not overlap.
+// The one rule for callers: calls for the same container must not overlap, except those of the Fencer.
 package engine
 
 import (
@@ -24,6 +24,7 @@ type Config struct {
 	Stash       LayerStash
 	Volumes     Volumes
 	Network     runtime.Network
+	Leases      runtime.Leases
 	Cgroups     runtime.Cgroups
 	OCI         runtime.OCI
 	Checkpoints runtime.Checkpointer
@@ -85,19 +86,23 @@ type Engine struct {
 	Suspender    *Suspender
 	Preflight    *Preflight
 	Migration    *Migration
+	Fencer       *Fencer
 }
 
 // New connects the roles to the adapters and to each other. Call Host.Setup before starting a container.
 func New(c Config) (e Engine) {
 	dir, waits := dataDir(c.Dir), new(sync.Map)
-	e.Inspector = &Inspector{dir: dir, oci: c.OCI, cgroups: c.Cgroups, roots: c.Roots, disks: c.Disks}
+	freezer := &sharedFreezer{Cgroups: c.Cgroups, dir: dir}
+	c.Cgroups = freezer
+	e.Fencer = &Fencer{leases: c.Leases, oci: c.OCI, freezer: freezer}
+	e.Inspector = &Inspector{dir: dir, oci: c.OCI, cgroups: freezer, roots: c.Roots, disks: c.Disks}
 	e.Stats = &Stats{cgroups: c.Cgroups, network: c.Network}
 	e.Snapshots = &Snapshots{dir: dir, roots: c.Roots}
 	e.RootFS = &RootFS{images: c.Images, roots: c.Roots, disks: c.Disks, oci: c.OCI, openRoot: c.OpenRoot}
 	identities := &identities{dir: dir, images: c.Images, roots: c.Roots}
 	scanner := &scanner{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints}
 	sessions := session.NewManager(c.OCI, c.Cgroups, scanner.ExecProcesses)
-	e.Execer = &Execer{dir: dir, oci: c.OCI, cgroups: c.Cgroups, disks: c.Disks, sessions: sessions}
+	e.Execer = &Execer{dir: dir, oci: c.OCI, cgroups: freezer, disks: c.Disks, sessions: sessions}
 	e.Updater = &Updater{oci: c.OCI, cgroups: c.Cgroups, network: c.Network, disks: c.Disks, rootFS: e.RootFS}
 	resources := &resources{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, sessions: sessions, waits: waits,
@@ -107,7 +112,7 @@ func New(c Config) (e Engine) {
 		resources: resources,
 	}
 	e.Checkpointer = &Checkpointer{
-		dir: dir, oci: c.OCI, cgroups: c.Cgroups, network: c.Network, criu: c.Checkpoints, inspector: e.Inspector,
+		dir: dir, oci: c.OCI, cgroups: freezer, network: c.Network, criu: c.Checkpoints, inspector: e.Inspector,
 		scanner: scanner, identities: identities, rootFS: e.RootFS, resources: resources, sessions: sessions,
 		waits: waits,
 	}

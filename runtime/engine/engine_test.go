@@ -131,7 +131,7 @@ func newEngine(t *testing.T, dir string) (*host, runtime.Spec) {
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	cfg := engine.Config{
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
-		Network: nics, Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: bin + "criu"},
+		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: bin + "criu"},
 	}
 	h := &host{Engine: engine.New(cfg), T: t, cfg: cfg, layers: layers, dir: dir}
 	must(t, h.Host.Setup(t.Context()))

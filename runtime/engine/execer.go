@@ -17,13 +17,16 @@ import (
 type Execer struct {
 	dir      dataDir
 	oci      runtime.OCI
-	cgroups  runtime.CgroupStats
+	cgroups  *sharedFreezer
 	disks    Disks
 	sessions *session.Manager
 }
 
 // Exec runs a command in a container and returns its exit code; see session.Manager.Exec.
 func (e *Execer) Exec(ctx context.Context, id int, o runtime.ExecOptions) (int, error) {
+	if e.cgroups.paused(id) {
+		return 0, runtime.ErrFenced
+	}
 	return e.sessions.Exec(ctx, id, o)
 }
 

@@ -19,7 +19,7 @@ import (
 type Inspector struct {
 	dir     dataDir
 	oci     runtime.OCI
-	cgroups runtime.Cgroups
+	cgroups *sharedFreezer
 	roots   runtime.Roots
 	disks   Disks
 }
@@ -31,6 +31,7 @@ func (i *Inspector) Status(id int) (runtime.Status, error) {
 		st.Left = err == nil && i.roots.Mounted(id) // the root is released last
 		return st, err
 	}
+	st.Paused = i.cgroups.paused(id)
 	st.Frozen, err = i.cgroups.Frozen(id)
 	return st, err
 }

@@ -2,6 +2,7 @@ package network
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -17,10 +18,14 @@ import (
 //
 // ARP is sent as both request and reply, because neighbours differ in which they accept. The reply goes only to the
 // uplink, if that is known: containers accept the request, and flooding a frame to a thousand of them takes
-// milliseconds.
-func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix) error {
+// milliseconds. With a lease all frames go to the bridge, where the fence checks them.
+func (n *Network) announce(id int, s runtime.Segment, bridge netlink.Link, mac net.HardwareAddr, addrs []netip.Prefix) error {
+	leased, err := n.fence.Claim(id, bridge, addrs)
+	if err != nil {
+		return err
+	}
 	lan := bridge
-	if uplink := n.uplink(s); uplink != "" {
+	if uplink := n.uplink(s); uplink != "" && !leased {
 		if l, err := find(uplink); err == nil && l != nil {
 			lan = l
 		}
@@ -36,7 +41,8 @@ func (n *Network) announce(s runtime.Segment, bridge netlink.Link, mac net.Hardw
 			to = lan
 		}
 		err := unix.Sendto(fd, frame, 0, &unix.SockaddrLinklayer{Ifindex: to.Attrs().Index})
-		if err != nil && to == bridge { // the uplink may be down
+		fenced := leased && errors.Is(err, unix.ENOBUFS)
+		if err != nil && to == bridge && !fenced { // the uplink may be down
 			return fmt.Errorf("cannot announce the addresses: %w", err)
 		}
 	}

@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/fence"
 )
 
 // Config describes a host's side of the containers' network.
@@ -44,8 +45,9 @@ type Config struct {
 // Network implements runtime.Network in the network namespace of its process. Its methods may be called concurrently
 // for different containers.
 type Network struct {
-	conf Config
-	log  *slog.Logger
+	conf  Config
+	log   *slog.Logger
+	fence *fence.Fence
 
 	idle     chan *nftables.Conn // pool of unused connections; never closed
 	prepared sync.Map            // CTID to the NICs whose rules Prepare has installed
@@ -77,7 +79,7 @@ func New(c Config) (*Network, error) {
 			return nil, fmt.Errorf("invalid bridge address: %w", err)
 		}
 	}
-	return &Network{conf: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4)}, nil
+	return &Network{conf: c, log: c.Log, fence: fence.New(fencedHost(c.Bridge)), mayHaveForwards: true, idle: make(chan *nftables.Conn, 4)}, nil
 }
 
 // portName returns the name of the host end of a NIC.
@@ -201,6 +203,9 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 	if err := netlink.LinkAdd(veth); err != nil {
 		return fmt.Errorf("cannot create NIC %s: %w", insideName(nic), err)
 	}
+	if err := n.fence.Guard(id, veth); err != nil {
+		return err
+	}
 	if nic.Rates.In > 0 {
 		if err := limitIn(veth, nic.Rates.In); err != nil {
 			return fmt.Errorf("cannot limit the inbound rate: %w", err)
@@ -213,14 +218,15 @@ func (n *Network) plug(id, pid int, nic runtime.NIC) error {
 // this host.
 func (n *Network) Open(id int, nics []runtime.NIC) error {
 	for _, nic := range nics {
-		if err := n.open(portName(id, nic.Index), nic); err != nil {
+		if err := n.open(id, nic); err != nil {
 			return fmt.Errorf("cannot open NIC %s of container %d: %w", insideName(nic), id, err)
 		}
 	}
 	return n.addRoutes(id, nics)
 }
 
-func (n *Network) open(name string, nic runtime.NIC) error {
+func (n *Network) open(id int, nic runtime.NIC) error {
+	name := portName(id, nic.Index)
 	mac, err := net.ParseMAC(nic.MAC)
 	if err != nil {
 		return err
@@ -231,6 +237,9 @@ func (n *Network) open(name string, nic runtime.NIC) error {
 	}
 	bridge, err := n.segment(nic.Segment)
 	if err != nil {
+		return err
+	}
+	if err := n.fence.Guard(id, port); err != nil { // an agent may have crashed in plug
 		return err
 	}
 	if err := waitUp(name); err != nil {
@@ -251,7 +260,7 @@ func (n *Network) open(name string, nic runtime.NIC) error {
 	if err := learn(port, mac); err != nil {
 		return err
 	}
-	return n.announce(nic.Segment, bridge, mac, nic.Addresses)
+	return n.announce(id, nic.Segment, bridge, mac, nic.Addresses)
 }
 
 // Close removes the ports from their bridges. The kernel drops their forwarding entries.
@@ -323,7 +332,10 @@ func (n *Network) Unplug(id int) error {
 	if err := n.forPorts(id, unplug); err != nil {
 		return err
 	}
-	return n.removeRoutes(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id })
+	if err := n.removeRoutes(func(r netlink.Route, _ netip.Addr) bool { return r.Priority == id }); err != nil {
+		return err
+	}
+	return n.fence.Unplugged(id)
 }
 
 // unplug removes one port and its rules. It is idempotent. If a container exits by itself, the rules outlive the port.

@@ -127,6 +127,9 @@ func (n *Network) addNICRoutes(id int, nic runtime.NIC) error {
 	if err != nil {
 		return err
 	}
+	if _, err := n.fence.Claim(id, lan, nic.Addresses); err != nil {
+		return err
+	}
 	for _, p := range nic.Addresses {
 		a := p.Addr()
 		single := ipNet(netip.PrefixFrom(a, a.BitLen()))
@@ -139,7 +142,7 @@ func (n *Network) addNICRoutes(id int, nic runtime.NIC) error {
 			return fmt.Errorf("address %s: %w", a, err)
 		}
 	}
-	return n.announce(runtime.Segment{}, lan, lan.Attrs().HardwareAddr, nic.Addresses)
+	return n.announce(id, runtime.Segment{}, lan, lan.Attrs().HardwareAddr, nic.Addresses)
 }
 
 // proxied returns the proxy ARP or NDP entry for an address on the LAN.

@@ -161,6 +161,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Setup: r.Host.Setup, Lifecycle: r.Lifecycle, Inspector: r.Inspector, Updater: r.Updater, Suspender: r.Suspender,
 			Checkpointer: r.Checkpointer, RootFS: r.RootFS, Execer: r.Execer, Snapshots: r.Snapshots, Stats: r.Stats,
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
+			Fencer: r.Fencer,
 		},
 		Images: images, Resolver: resolver(cfg), Log: log, Version: command.Version().Version,
 	}
@@ -233,7 +234,7 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 	layers := rootfs.NewLayers(roots, oci.Volatile())
 	c := engine.Config{
 		Dir: containers, Images: images, Roots: roots, Disks: layers, Stash: layers, Volumes: roots.Volumes(),
-		Network: nics, Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
+		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 	}
 	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes()}

@@ -1,0 +1,78 @@
+package network
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/network/fence"
+)
+
+// leases implements runtime.Leases.
+type leases struct {
+	*fence.Fence
+	network *Network
+}
+
+// Leases returns the leases of the containers on this network.
+func (n *Network) Leases() runtime.Leases { return leases{n.fence, n} }
+
+// Announce implements runtime.Leases.
+func (l leases) Announce(id int, nics []runtime.NIC) (err error) {
+	for _, nic := range nics {
+		err = errors.Join(err, l.announceIfOpen(id, nic))
+	}
+	return err
+}
+
+func (l leases) announceIfOpen(id int, nic runtime.NIC) error {
+	port, err := find(portName(id, nic.Index))
+	if port == nil || port.Attrs().MasterIndex == 0 {
+		return err
+	}
+	if nic.Segment.Routed {
+		nic.Segment = runtime.Segment{}
+		lan, err := l.network.segment(nic.Segment)
+		if err != nil {
+			return err
+		}
+		return l.network.announce(id, nic.Segment, lan, lan.Attrs().HardwareAddr, nic.Addresses)
+	}
+	mac, err := net.ParseMAC(nic.MAC)
+	if err != nil {
+		return err
+	}
+	bridge, err := l.network.segment(nic.Segment)
+	if err != nil {
+		return err
+	}
+	return l.network.announce(id, nic.Segment, bridge, mac, nic.Addresses)
+}
+
+// fencedHost implements fence.Host for the host with the named bridge.
+type fencedHost string
+
+func (h fencedHost) Bridge() (netlink.Link, error) { return find(string(h)) }
+
+func (fencedHost) Ports(id int) (found []netlink.Link, err error) {
+	for _, name := range ports(id) {
+		port, failed := find(name)
+		if err = errors.Join(err, failed); port != nil {
+			found = append(found, port)
+		}
+	}
+	return found, err
+}
+
+func (fencedHost) Proxied(id int) (addresses []netip.Prefix, err error) {
+	routes, err := containerRoutes()
+	for _, r := range routes {
+		if r.Priority == id {
+			addresses = append(addresses, netip.PrefixFrom(r.to, r.to.BitLen()))
+		}
+	}
+	return addresses, err
+}

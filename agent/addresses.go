@@ -39,8 +39,11 @@ func (a *Agent) handleReconnect(r *http.Request, req api.ReconnectRequest) (any,
 func (a *Agent) updateHostRecord(ctx context.Context) error {
 	n := a.node.Load()
 	want := cluster.UpdateHost{
-		Name: a.cfg.Name, Version: a.deps.Version, Capacity: a.cfg.Capacity.Resources(), Boot: n.reconciler.BootToken(),
+		Name: a.cfg.Name, Version: a.deps.Version,
 		Labels: map[string]string{}, // nil would mean unchanged
+	}
+	if !n.witness {
+		want.Capacity, want.Boot = a.cfg.Capacity.Resources(), n.reconciler.BootToken()
 	}
 	maps.Copy(want.Labels, a.cfg.Labels)
 	// A separate command: containers must start even if the addresses are refused.

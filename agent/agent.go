@@ -47,18 +47,19 @@ type ProcFS interface {
 // container or host, or none.
 type Resolver func(ctx context.Context, lookup func(name string) []string) error
 
-// Deps are an agent's adapters to its host. Runtime, Images and Migrator must be set.
+// Deps are an agent's adapters to its host. Runtime, Images and Migrator must be set, unless NoRuntime is.
 type Deps struct {
-	Runtime  worker.Runtime
-	Images   templates.Images
-	Migrator func(*migrator.Host) (migrator.Runner, migrator.Preflight)
-	Resolver Resolver // nil: no DNS
-	ProcFS   ProcFS   // nil: containers see the host's /proc values
-	Doctor   func(ctx context.Context) []api.Finding
-	Log      *slog.Logger // nil: discarded
-	Version  string
-	Raft     raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
-	Timing   config.Timing
+	NoRuntime error // why this host cannot run containers; it can then only be a witness
+	Runtime   worker.Runtime
+	Images    templates.Images
+	Migrator  func(*migrator.Host) (migrator.Runner, migrator.Preflight)
+	Resolver  Resolver // nil: no DNS
+	ProcFS    ProcFS   // nil: containers see the host's /proc values
+	Doctor    func(ctx context.Context) []api.Finding
+	Log       *slog.Logger // nil: discarded
+	Version   string
+	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
+	Timing    config.Timing
 }
 
 // Agent is the daemon of one host.
@@ -87,7 +88,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if deps.Runtime.Setup == nil || deps.Images == nil || deps.Migrator == nil {
+	if deps.NoRuntime == nil && (deps.Runtime.Setup == nil || deps.Images == nil || deps.Migrator == nil) {
 		return nil, errors.New("an agent needs a runtime, a template store and a migrator")
 	}
 	if deps.Log == nil {
@@ -126,14 +127,18 @@ func (a *Agent) Run(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
-	if err := a.deps.Runtime.Setup(a.ctx); err != nil {
-		return fmt.Errorf("failed to prepare this host for containers: %w", err)
+	if err := a.prepareRuntime(); err != nil {
+		return err
 	}
+	wasWitness := IsWitness(a.cfg)
 	if err := a.finishLeave(a.ctx); err != nil {
 		return err
 	}
+	if wasWitness && !IsWitness(a.cfg) {
+		return ErrLeft // the next agent needs a runtime
+	}
 	a.group, a.ctx = errgroup.WithContext(a.ctx)
-	if f := a.deps.ProcFS; f != nil {
+	if f := a.deps.ProcFS; f != nil && a.deps.NoRuntime == nil && !IsWitness(a.cfg) {
 		if err := f.Ensure(a.ctx); err != nil {
 			a.log.Warn("failed to start the procfs server; containers will see the host's values in /proc", "error", err)
 		}
@@ -199,7 +204,9 @@ func (a *Agent) resume() error {
 	return a.resumeInit(n.store)
 }
 
-func (a *Agent) identityDir() string { return filepath.Join(a.cfg.DataDir, "identity") }
+const identityDir = "identity" // in the data directory
+
+func (a *Agent) identityDir() string { return filepath.Join(a.cfg.DataDir, identityDir) }
 
 // lock prevents a second agent from using the same data directory.
 func (a *Agent) lock() (unlock func(), err error) {

@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
@@ -44,6 +45,7 @@ type testHost struct {
 
 // testCluster is a few hosts on the loopback interface.
 type testCluster struct {
+	bare              map[string]bool // hosts that cannot run containers
 	t                 *testing.T
 	engines           map[string]*fakeEngine
 	hosts             []*testHost
@@ -115,6 +117,9 @@ func (h *testHost) start() {
 			h.lab.failpoint(h.cfg.Name, point)
 			return nil
 		}
+	}
+	if h.lab.bare[h.cfg.Name] {
+		deps.NoRuntime, deps.Runtime, deps.Images, deps.Migrator = errors.New("no cgroups"), worker.Runtime{}, nil, nil
 	}
 	a, err := New(h.cfg, deps)
 	must(h.t, err)

@@ -24,7 +24,7 @@ func (a *Agent) handleStatus(*http.Request) (any, error) {
 // handleShutdown suspends or stops the containers of this host before it shuts down.
 func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, error) {
 	n := a.node.Load()
-	if n == nil {
+	if n == nil || n.witness {
 		return api.ShutdownReply{}, nil
 	}
 	how := cmp.Or(req.How, a.cfg.Shutdown)
@@ -40,7 +40,7 @@ func (a *Agent) handleDoctor(r *http.Request) (any, error) {
 	if a.deps.Doctor != nil {
 		findings = append(findings, a.deps.Doctor(r.Context())...)
 	}
-	if n := a.node.Load(); n != nil {
+	if n := a.node.Load(); n != nil && !n.witness {
 		findings = append(findings, cachedLayersFinding(n.migrator.Runner.CachedLayers()))
 	}
 	return findings, nil

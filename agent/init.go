@@ -31,6 +31,9 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 	if a.node.Load() != nil {
 		return nil, errAlreadyMember()
 	}
+	if err := a.chooseRole(false); err != nil {
+		return nil, err
+	}
 	first, id, err := a.newCluster(req)
 	if err != nil {
 		return nil, err

@@ -33,6 +33,9 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 	if err := a.checkPorts(); err != nil {
 		return nil, err
 	}
+	if err := a.chooseRole(req.Witness); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), joinTimeout)
 	defer cancel()
 	id, reply, err := a.enrollAt(ctx, req)
@@ -51,7 +54,9 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 			"the cluster admitted this host but did not reach it within %s", joinTimeout)
 	}
 	a.log.Info("joined a cluster", "by", req.Address)
-	n.orphans.Wait(ctx)
+	if !n.witness {
+		n.orphans.Wait(ctx)
+	}
 	return a.server.Status(r), nil
 }
 
@@ -79,7 +84,7 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	}
 	body, err := json.Marshal(api.EnrollRequest{
 		Token: req.Token, Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, CSR: csr,
-		Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Version: a.deps.Version,
+		Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Version: a.deps.Version, Witness: req.Witness,
 	})
 	if err != nil {
 		return nil, nil, err

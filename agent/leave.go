@@ -107,9 +107,11 @@ func (a *Agent) finishLeave(ctx context.Context) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	ids, err := a.deps.Runtime.Inspector.List()
-	if err != nil {
-		return err
+	var ids []int
+	if a.deps.NoRuntime == nil {
+		if ids, err = a.deps.Runtime.Inspector.List(); err != nil {
+			return err
+		}
 	}
 	for _, id := range ids {
 		if err := a.deps.Runtime.Lifecycle.Stop(ctx, id, 0); err != nil {

@@ -39,7 +39,8 @@ type node struct {
 	services server.Services
 	loop     *leader.Loop
 
-	// The worker side.
+	// The worker side, which a witness lacks.
+	witness    bool
 	templates  *templates.Cache
 	reconciler *reconcile.Reconciler
 	routes     *reconcile.RouteSyncer
@@ -72,7 +73,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, fmt.Errorf("failed to open the agent's port; check listen in the configuration: %w", err)
 	}
 	opened = append(opened, ln)
-	n := &node{id: id, peers: peer.NewClient(id, a.log)}
+	n := &node{id: id, witness: IsWitness(a.cfg), peers: peer.NewClient(id, a.log)}
 	n.peers.Book = peer.OpenAddressBook(filepath.Join(a.identityDir(), addressBookFile),
 		peer.Contact{Name: a.cfg.Name, Serial: serial, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise})
 	if n.listener, err = peer.NewListener(ln, id, a.log); err != nil {
@@ -90,7 +91,11 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	opened = append(opened, n.peers.Gossip)
 	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
 	a.wireLeader(n)
-	handlers, err := a.wireWorker(n)
+	wire := a.wireWorker
+	if n.witness {
+		wire = a.wireWitness
+	}
+	handlers, err := wire(n)
 	if err != nil {
 		return nil, err
 	}
@@ -139,6 +144,9 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
 	a.spawn("host record", afterReplay(a.updateHostRecord))
+	if n.witness {
+		return
+	}
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("routes", afterReplay(n.routes.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))

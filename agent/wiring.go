@@ -108,6 +108,12 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	}, nil
 }
 
+// wireWitness is wireWorker for a host that runs no containers.
+func (a *Agent) wireWitness(n *node) ([]rpc.Handlers, error) {
+	hostAPI := &local.HostAPI{Context: a.ctx, Host: a.cfg.Name, Store: n.store, Hooks: a.hooks(), BootID: runtime.KernelID()}
+	return []rpc.Handlers{(&witnessAPI{Host: a.cfg.Name, Store: n.store, Peers: n.peers}).Handlers(), hostAPI.Handlers()}, nil
+}
+
 func (a *Agent) newReconciler(n *node, guard *ownership.Guard, specOf worker.SpecFunc) *reconcile.Reconciler {
 	rt := a.deps.Runtime
 	scripts := &hooks.Scripts{Hooks: a.hooks(), Exec: rt.Execer.Exec, Log: a.log}

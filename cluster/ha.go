@@ -95,6 +95,9 @@ func (c AssignStandby) apply(s *State) (any, error) {
 		if _, err := s.mustHost(c.Host); err != nil {
 			return nil, err
 		}
+		if err := s.CheckRunsContainers(c.Host); err != nil {
+			return nil, err
+		}
 	}
 	ct := *old
 	ct.HA.setStandby(c.Host)

@@ -79,3 +79,16 @@ func (h *Host) LabelsWith(configured map[string]string) map[string]string {
 func (s HostState) Awake() bool {
 	return s != HostParking && s != HostParked && s != HostWaking && s != HostLeaving
 }
+
+// CheckRunsContainers returns ErrNoFit if the named host is a witness.
+func (s *State) CheckRunsContainers(host string) error {
+	if h := s.hosts[host]; h != nil && h.Witness {
+		return Refuse(ErrNoFit, "host %q is a witness, which only votes; choose another host", host)
+	}
+	return nil
+}
+
+// Workers returns the hosts that are not witnesses, sorted by name.
+func (s *State) Workers() []*Host {
+	return slices.DeleteFunc(s.Hosts(), func(h *Host) bool { return h.Witness })
+}

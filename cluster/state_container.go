@@ -80,6 +80,9 @@ func (s *State) checkFits(host string, c *Container) error {
 	if err != nil {
 		return err
 	}
+	if err := s.CheckRunsContainers(host); err != nil {
+		return err
+	}
 	if h.State != HostActive {
 		return Refuse(ErrNoFit, "host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host, h.State, host)
 	}

@@ -72,7 +72,9 @@ func (s *State) addHost(h Host) (*Host, error) {
 	if err := s.checkNewHostAddress(&h); err != nil {
 		return nil, err
 	}
-	h.Labels = maps.Clone(h.Labels)
+	if h.Labels = maps.Clone(h.Labels); h.Witness {
+		h.Capacity = Resources{}
+	}
 	s.putHost(&h)
 	return &h, nil
 }
@@ -193,6 +195,9 @@ func (c SetHostState) apply(s *State) (any, error) {
 
 // checkParking checks that a host is empty, and that the remaining hosts keep a quorum if one more fails.
 func (s *State) checkParking(h *Host) error {
+	if h.Witness {
+		return Refuse(ErrConflict, "host %q cannot be parked because it is a witness; remove it with 'vzcluster host leave %s'", h.Name, h.Name)
+	}
 	if s.Reserved(h.Name) != (Resources{}) {
 		return Refuse(ErrConflict, "host %q cannot be parked because it is not empty; drain it first with 'vzcluster host drain %s'", h.Name, h.Name)
 	}

@@ -81,6 +81,9 @@ func (c AddVolume) apply(s *State) (any, error) {
 		if _, err := s.mustHost(v.Host); err != nil {
 			return nil, err
 		}
+		if err := s.CheckRunsContainers(v.Host); err != nil {
+			return nil, err
+		}
 	}
 	for _, o := range s.Volumes() {
 		switch {

@@ -33,6 +33,7 @@ type InitRequest struct {
 type JoinRequest struct {
 	Address string `json:"address"` // host:port of any member
 	Token   string `json:"token"`
+	Witness bool   `json:"witness,omitempty"` // only vote, and run no containers
 }
 
 // EnrollRequest is sent by a joining host to a member of the cluster.
@@ -42,6 +43,7 @@ type EnrollRequest struct {
 	Address  string            `json:"address"`
 	Gossip   string            `json:"gossip"`
 	CSR      []byte            `json:"csr"` // PEM
+	Witness  bool              `json:"witness,omitempty"`
 	Capacity cluster.Resources `json:"capacity"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Version  string            `json:"version"`

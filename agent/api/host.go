@@ -13,6 +13,7 @@ type Host struct {
 	Gossip        string            `json:"gossip"`  // host:port
 	State         cluster.HostState `json:"state"`
 	Voter         bool              `json:"voter"`
+	Witness       bool              `json:"witness,omitempty"` // it only votes and runs no containers
 	Capacity      cluster.Resources `json:"capacity"`
 	Reserve       cluster.Resources `json:"reserve,omitzero"`         // kept for the host itself
 	MaxContainers int64             `json:"max_containers,omitempty"` // 0 for no limit
@@ -42,7 +43,7 @@ func NewHost(h *cluster.Host) Host {
 		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
 		Since: h.Since, Detail: h.Detail, Serial: h.Serial, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
-		Orphans: h.Orphans,
+		Orphans: h.Orphans, Witness: h.Witness,
 	}
 }
 

@@ -103,7 +103,7 @@ type hostFacts struct{ votes, alive, dead func(name string) bool }
 const zoneLabel = "zone"
 
 // chooseVoters returns the hosts that should vote. It prefers the leader, then voters that are not dead, then live
-// non-voters by join time, then dead voters. Zones without a voter come first. A down host is never promoted. With too
+// non-voters by join time, then dead voters. Zones without a voter come first, then witnesses. A down host is never promoted. With too
 // few candidates it returns the current voters, because two voters are worse than one.
 func chooseVoters(hosts []*cluster.Host, leader string, f hostFacts) []string {
 	const dead, never = 3, 4
@@ -144,10 +144,17 @@ func chooseVoters(hosts []*cluster.Host, leader string, f hostFacts) []string {
 		}
 		return 0
 	}
+	worker := func(h *cluster.Host) int { // a witness is useful only as a voter
+		if h.Witness {
+			return 0
+		}
+		return 1
+	}
 	var out []string
 	for range want {
 		next := slices.MinFunc(left, func(a, b *cluster.Host) int {
-			return cmp.Or(cmp.Compare(min(rank(a), 1), min(rank(b), 1)), cmp.Compare(penalty(a), penalty(b)), cmp.Compare(rank(a), rank(b)),
+			return cmp.Or(cmp.Compare(min(rank(a), 1), min(rank(b), 1)), cmp.Compare(penalty(a), penalty(b)), cmp.Compare(worker(a), worker(b)),
+				cmp.Compare(rank(a), rank(b)),
 				a.Joined.Compare(b.Joined), strings.Compare(a.Name, b.Name))
 		})
 		out, left = append(out, next.Name), slices.DeleteFunc(left, func(h *cluster.Host) bool { return h == next })

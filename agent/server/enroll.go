@@ -45,7 +45,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.AddHost{
 		Host: cluster.Host{
 			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
-			Labels: req.Labels, Serial: serial, Joined: now, Version: req.Version,
+			Labels: req.Labels, Serial: serial, Joined: now, Version: req.Version, Witness: req.Witness,
 		},
 		TokenID: token.ID, At: now,
 	})

@@ -29,7 +29,7 @@ func Routes(s *cluster.State, host string) runtime.Routes {
 			}
 		}
 	}
-	for _, h := range s.Hosts() {
+	for _, h := range s.Workers() {
 		if at, ok := hostAddress(s, h.Name); ok && h.Name != host && len(r.Overlays) > 0 && !slices.Contains(r.Hosts, at) {
 			r.Hosts = append(r.Hosts, at)
 		}

@@ -59,7 +59,7 @@ func (b Builder) nameServers(s *cluster.State) []string {
 	} else if host, _, err := net.SplitHostPort(b.Config.Advertise); err == nil {
 		out = append(out, host)
 	}
-	for _, h := range s.Hosts() {
+	for _, h := range s.Workers() {
 		host, _, err := net.SplitHostPort(h.Address)
 		if err == nil && h.Name != b.Config.Name && len(out) < maxNameServers {
 			out = append(out, host)

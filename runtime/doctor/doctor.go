@@ -124,6 +124,11 @@ func Evaluate(c Config, f Facts) []Finding {
 	return append(all, network(c, f)...)
 }
 
+// EvaluateWitness is Evaluate for a host that runs no containers.
+func EvaluateWitness(c Config, f Facts) []Finding {
+	return []Finding{good("role", "witness; the requirements of containers do not apply"), privileges(f)[0], group(c, f)}
+}
+
 // good, bad and warn construct findings.
 func good(name, found string) Finding { return Finding{Name: name, OK: true, Found: found} }
 

@@ -95,6 +95,9 @@ func (mc *Controller) chooseTarget(c *cluster.Container, want string) (string, e
 	if want != "" && mc.Store.State().Host(want) == nil {
 		return "", rpc.NotFound("host", want, "vzcluster host ls")
 	}
+	if err := mc.Store.State().CheckRunsContainers(want); err != nil {
+		return "", err
+	}
 	d := scheduler.Place(mc.Placement.Snapshot(c.Digest), scheduler.Request{
 		ID: c.ID, Need: mc.Store.State().NeedElsewhere(c), Rules: c.Rules, Template: c.Digest, Pin: want, Exclude: c.Host,
 	})

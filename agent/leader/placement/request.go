@@ -62,6 +62,9 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if req.Host != "" && ps.Store.State().Host(req.Host) == nil {
 		return rpc.NotFound("host", req.Host, "vzcluster host ls")
 	}
+	if err := ps.Store.State().CheckRunsContainers(cmp.Or(req.Host, req.Rules.Pinned)); err != nil {
+		return err
+	}
 	n := max(req.Count, 1)
 	if req.Count < 0 || len(o.items)+n > api.MaxCreate {
 		return api.Errorf(api.CodeUsage, "", "cannot create %d containers at once; the maximum is %d", len(o.items)+n, api.MaxCreate)

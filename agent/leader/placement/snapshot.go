@@ -82,7 +82,7 @@ func (ps *Service) snapshotOf(s *cluster.State, digest string) scheduler.Snapsho
 // hostViews returns the scheduler's view of the hosts.
 func (ps *Service) hostViews(s *cluster.State) (views []scheduler.HostView) {
 	reserved, used := reservedCapacity(s), ps.Usage.CPUByHost(s)
-	for _, h := range s.Hosts() {
+	for _, h := range s.Workers() {
 		views = append(views, scheduler.HostView{
 			Name: h.Name, State: h.State, Labels: h.Labels, Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
@@ -134,6 +134,9 @@ func CheckCores(s *cluster.State, host string, need int64) error {
 	h := s.Host(host)
 	if h == nil {
 		return nil // the container is waiting, or Apply reports the unknown host
+	}
+	if err := s.CheckRunsContainers(host); err != nil {
+		return err
 	}
 	if why := s.Policy().Offer(h).Positive().Lacks(cluster.Resources{Cores: need}); why != "" {
 		return cluster.Refuse(cluster.ErrNoFit, "host %q cannot give one container that many %s; request fewer or choose another host", host, why)

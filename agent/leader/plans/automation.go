@@ -99,7 +99,7 @@ func (au *Automation) consolidation(s *cluster.State, a cluster.Automation, now 
 // sparePercent returns the free percentage of memory or CPU, whichever is lower, on the active hosts except without.
 func (au *Automation) sparePercent(s *cluster.State, without string) int {
 	var capacity, used cluster.Resources
-	for _, h := range s.Hosts() {
+	for _, h := range s.Workers() {
 		used = used.Add(s.Reserved(h.Name))
 		if h.Name != without && h.State == cluster.HostActive && au.Peers.Alive(h.Name) {
 			capacity = capacity.Add(s.Policy().Offer(h))
@@ -136,7 +136,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 		}
 	}
 	since := map[string]time.Time{}
-	for _, host := range s.Hosts() {
+	for _, host := range s.Workers() {
 		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Alive(host.Name) || s.Reserved(host.Name) != (cluster.Resources{}) {
 			continue
 		}

@@ -39,7 +39,12 @@ func (pl *Planner) Drain(ctx context.Context, host string, leave bool, req api.P
 		return nil, err
 	}
 	op := cluster.Operation{Kind: cluster.OpDrain, Host: host, Leave: leave}
-	return pl.create(ctx, op, req, func(snap scheduler.Snapshot) scheduler.Plan { return scheduler.Drain(snap, host) })
+	return pl.create(ctx, op, req, func(snap scheduler.Snapshot) scheduler.Plan {
+		if pl.Store.State().CheckRunsContainers(host) != nil {
+			return scheduler.Plan{Why: host + " is a witness and has no containers"}
+		}
+		return scheduler.Drain(snap, host)
+	})
 }
 
 // Consolidate starts a plan that empties as many hosts as possible.

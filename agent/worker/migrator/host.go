@@ -98,7 +98,7 @@ func (mh *Host) beforeMigration(ctx context.Context, op *cluster.Operation) erro
 // Hosts that share a kernel cannot have the same device number at once. The answer relies on gossip, so the target
 // confirms it before it uses the checkpoint.
 func (mh *Host) keepsIdentity(target string) runtime.KeepsIdentity {
-	for _, h := range mh.Store.State().Hosts() {
+	for _, h := range mh.Store.State().Workers() {
 		if h.Name != mh.Config.Name && (target == "" || target == h.Name) && mh.Peers.Gossip.MetaOf(h.Name).Kernel == runtime.KernelID() {
 			return nil
 		}

@@ -40,8 +40,14 @@ func joinCommand() *cli.Command {
 	return &cli.Command{
 		Name: "join", Usage: "add this host to an existing cluster", ArgsUsage: "ADDR",
 		Description: `ADDR is the host:port of any cluster host. Run 'vzcluster token create' there to get a
-token.`,
-		Flags: []cli.Flag{&cli.StringFlag{Name: "token", Usage: "single-use join `TOKEN`"}},
+token.
+
+A witness lets a cluster of two hosts survive the loss of one. It needs nothing but this
+program.`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "token", Usage: "single-use join `TOKEN`"},
+			&cli.BoolFlag{Name: "witness", Usage: "only vote, and run no containers on this host"},
+		},
 		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			if c.String("token") == "" {
 				return command.Usagef(c, "missing flag --token; run 'vzcluster token create' on a cluster host to get one")
@@ -49,7 +55,7 @@ token.`,
 			if err := command.CheckToken(c.String("token")); err != nil {
 				return command.Usagef(c, "--token: %v", err)
 			}
-			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token")})
+			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token"), Witness: c.Bool("witness")})
 			if err != nil {
 				return err
 			}

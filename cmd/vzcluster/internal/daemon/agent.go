@@ -114,23 +114,30 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string) error
 		}
 		injector.Host = cfg.Name
 	}
-	devices, err := anondev.New(cfg.Storage.DeviceNumbers)
-	if err != nil {
-		return fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
+	var deps agent.Deps
+	if agent.IsWitness(cfg) {
+		deps.NoRuntime = errors.New("it is a witness")
+	} else if devices, err := anondev.New(cfg.Storage.DeviceNumbers); err != nil {
+		deps.NoRuntime = fmt.Errorf("%w; raise the agent's open file limit or lower storage.device_numbers", err)
+	} else {
+		defer devices.Close()
+		if deps, err = agentDeps(cfg, devices, log, injector); err != nil {
+			deps.NoRuntime = err
+		}
 	}
-	defer devices.Close()
-	deps, err := agentDeps(cfg, devices, log, injector)
-	if err != nil {
-		return err
-	}
-	deps.Doctor = hostDoctor(cfg, file)
+	deps.Log, deps.Version, deps.Doctor = log, command.Version().Version, hostDoctor(cfg, file, false)
 	a, err := agent.New(cfg, deps)
 	if err != nil {
 		return err
 	}
+	ctx, cancel := context.WithCancel(ctx) // after ErrLeft, the next agent starts these again
+	defer cancel()
 	go func() {
-		<-a.Ready()
-		_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // fails harmlessly without systemd
+		select {
+		case <-a.Ready():
+			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // fails harmlessly without systemd
+		case <-ctx.Done():
+		}
 	}()
 	if err := reaper.Adopt(); err != nil {
 		return err
@@ -163,7 +170,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
 			Fencer: r.Fencer,
 		},
-		Images: images, Resolver: resolver(cfg), Log: log, Version: command.Version().Version,
+		Images: images, Resolver: resolver(cfg),
 	}
 	var hook migrate.Hook
 	if injector != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/ownership"
@@ -28,6 +29,7 @@ The exit code is 1 if a requirement for containers or live migration is missing.
 not affect the exit code.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "config", Aliases: []string{"c"}, Value: defaultConfig, Usage: "check against the configuration in `FILE` (the default file is optional)"},
+			&cli.BoolFlag{Name: "witness", Usage: "check only what a witness needs (the default on a witness)"},
 		},
 		Action: command.WithEnv(0, 0, func(e *command.Env, c *cli.Context) error {
 			found, err := diagnose(e, c)
@@ -64,13 +66,14 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 			Remedy: "correct " + c.String("config"),
 		}
 		cfg, _ = config.Default().Resolve()
-		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"))(c.Context)...), nil
+		return append([]api.Finding{file}, hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context)...), nil
 	}
-	return hostDoctor(cfg, c.String("config"))(c.Context), nil
+	return hostDoctor(cfg, c.String("config"), c.Bool("witness"))(c.Context), nil
 }
 
-// hostDoctor returns a function that checks this host against a resolved configuration.
-func hostDoctor(cfg config.Config, file string) func(context.Context) []api.Finding {
+// hostDoctor returns a function that checks this host against a resolved configuration. If witness is set or the
+// host is a witness, it omits what only containers need.
+func hostDoctor(cfg config.Config, file string, witness bool) func(context.Context) []api.Finding {
 	c := doctor.Config{
 		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
 		Storage: doctor.Storage{
@@ -82,7 +85,11 @@ func hostDoctor(cfg config.Config, file string) func(context.Context) []api.Find
 	}
 	return func(ctx context.Context) []api.Finding {
 		found := []api.Finding{}
-		for _, f := range doctor.Evaluate(c, doctor.Probe(ctx, c)) {
+		evaluate := doctor.Evaluate
+		if witness || agent.IsWitness(cfg) {
+			evaluate = doctor.EvaluateWitness
+		}
+		for _, f := range evaluate(c, doctor.Probe(ctx, c)) {
 			found = append(found, api.Finding(f))
 		}
 		return append(found, orphanFinding(ownership.Store{Dir: cfg.ContainersDir()}.OrphanIDs())...)

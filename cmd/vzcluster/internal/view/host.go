@@ -17,6 +17,9 @@ func Hosts(hs []api.Host) View {
 			cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), h.Address,
 			cluster.Cores(h.UsedCPU), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version), Dash(labels(h.Labels)),
 		})
+		if h.Witness {
+			copy(v.Rows[len(v.Rows)-1][3:], []string{"-", "-", "-", "-"})
+		}
 	}
 	return v
 }
@@ -34,6 +37,10 @@ func hostState(h api.Host) string {
 
 func role(h api.Host) string {
 	switch {
+	case h.Witness && (h.Leader || h.Voter):
+		return role(api.Host{Leader: h.Leader, Voter: h.Voter}) + ",witness"
+	case h.Witness:
+		return "witness"
 	case h.Leader:
 		return "leader"
 	case h.Voter:

@@ -86,6 +86,10 @@ func headline(st api.Status) string {
 func hostBars(hs []api.Host) View {
 	v := View{Header: []string{"HOST", "STATE", "ROLE", "RAM", "", "CPUS", "", "DISK", "", "CONTAINERS"}}
 	for _, h := range hs {
+		if h.Witness {
+			v.Rows = append(v.Rows, []string{h.Name, hostState(h), role(h), "-", "", "-", "", "-", "", "-"})
+			continue
+		}
 		r, c := h.Reserved, h.Capacity
 		v.Rows = append(v.Rows, []string{
 			h.Name, hostState(h), role(h), bar(r.RAM, c.RAM), cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), bar(r.MilliCPU, h.OfferedCPU),

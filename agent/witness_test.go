@@ -1,0 +1,76 @@
+package agent
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestWitness(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 2)
+	l.bare = map[string]bool{"small": true}
+	ctx, first, witness := t.Context(), hosts[0], l.host("small")
+	_, err := witness.Init(ctx, api.InitRequest{})
+	wantError(t, err, api.CodeFailed, "no cgroups", "--witness")
+	join := api.JoinRequest{Address: first.cfg.Advertise, Token: first.token(time.Hour)}
+	_, err = witness.Join(ctx, join)
+	wantError(t, err, api.CodeFailed, "no cgroups")
+	join.Witness = true
+	_, err = witness.Join(ctx, join)
+	must(t, err)
+	eventually(t, "three voters", func() error { return threeVoters(first) })
+	witness.stop()
+	witness.start()
+	eventually(t, "the witness leads", func() error {
+		leader := l.leader()
+		if leader == witness {
+			return nil
+		}
+		leader.stop()
+		leader.start()
+		return fmt.Errorf("%s leads", leader.cfg.Name)
+	})
+	eventually(t, "all hosts are up", func() error {
+		st, err := witness.Status(ctx)
+		for _, h := range st.Hosts {
+			if !h.Alive || h.Witness != (h.Name == "small") || h.Witness != (h.Capacity == cluster.Resources{}) {
+				return fmt.Errorf("got %+v", h)
+			}
+		}
+		return err
+	})
+
+	template, err := witness.PutTemplate(ctx, "other", nil, strings.NewReader("another root"))
+	if err != nil || len(template.Hosts) != 1 || template.Hosts[0] == "small" {
+		t.Fatalf("the template that was uploaded to the witness is %+v: %v", template, err)
+	}
+	for i := range 4 {
+		if c := witness.create(fmt.Sprint("web", i), 64<<20); c.Host == "small" {
+			t.Errorf("%s was placed on the witness", c.Name)
+		}
+	}
+	_, err = witness.Create(ctx, api.CreateRequest{Template: "tiny", Host: "small", Limits: cluster.Limits{RAM: 64 << 20}})
+	wantError(t, err, api.CodeNoFit, "is a witness")
+	_, err = witness.Migrate(ctx, "web0", api.MigrateRequest{To: "small"})
+	wantError(t, err, api.CodeNoFit, "is a witness")
+	op, err := witness.Migrate(ctx, "web0", api.MigrateRequest{})
+	must(t, err)
+	witness.finished(op.ID)
+	if list, err := witness.Orphans(ctx); err != nil || len(list.Failed) > 0 {
+		t.Errorf("the orphans are %+v: %v", list, err)
+	}
+	if result, err := witness.TemplateGC(ctx, api.CollectRequest{}); err != nil || len(result.Failed) > 0 {
+		t.Errorf("template gc gives %+v: %v", result, err)
+	}
+	_, err = witness.Doctor(ctx)
+	must(t, err)
+	_, err = witness.node().store.Commit(ctx, cluster.SetHostState{Name: "small", State: cluster.HostParking})
+	if err == nil || !strings.Contains(err.Error(), "is a witness") {
+		t.Errorf("parking the witness gives %v", err)
+	}
+}

@@ -130,12 +130,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := a.prepareRuntime(); err != nil {
 		return err
 	}
-	wasWitness := IsWitness(a.cfg)
 	if err := a.finishLeave(a.ctx); err != nil {
 		return err
-	}
-	if wasWitness && !IsWitness(a.cfg) {
-		return ErrLeft // the next agent needs a runtime
 	}
 	a.group, a.ctx = errgroup.WithContext(a.ctx)
 	if f := a.deps.ProcFS; f != nil && a.deps.NoRuntime == nil && !IsWitness(a.cfg) {

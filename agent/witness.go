@@ -24,10 +24,15 @@ import (
 // replicated state, but the agent must know it before it opens the runtime.
 func witnessPath(cfg config.Config) string { return filepath.Join(cfg.DataDir, identityDir, "witness") }
 
-// IsWitness reports whether the host with this configuration has joined a cluster as a witness.
+// IsWitness reports whether the host with this configuration is a member of a cluster as a witness.
 func IsWitness(cfg config.Config) bool {
+	_, left := os.Stat(filepath.Join(cfg.DataDir, leaveMarkerFile))
+	return markedAsWitness(cfg) && hasIdentity(cfg) && errors.Is(left, fs.ErrNotExist)
+}
+
+func markedAsWitness(cfg config.Config) bool {
 	_, err := os.Stat(witnessPath(cfg))
-	return err == nil && hasIdentity(cfg)
+	return err == nil
 }
 
 func hasIdentity(cfg config.Config) bool {
@@ -45,7 +50,7 @@ func (a *Agent) prepareRuntime() error {
 	if err == nil {
 		err = a.deps.Runtime.Setup(a.ctx)
 	}
-	if err != nil && hasIdentity(a.cfg) {
+	if err != nil && hasIdentity(a.cfg) && !markedAsWitness(a.cfg) {
 		return fmt.Errorf("failed to prepare this host for containers: %w", err)
 	}
 	if a.deps.NoRuntime = err; err != nil {

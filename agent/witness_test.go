@@ -73,4 +73,7 @@ func TestWitness(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "is a witness") {
 		t.Errorf("parking the witness gives %v", err)
 	}
+	_, err = first.Leave(ctx, "small", api.PlanRequest{})
+	must(t, err)
+	witness.waitUntilLeft()
 }

@@ -87,3 +87,19 @@ func TestVotersAreSpreadOverZones(t *testing.T) {
 		})
 	}
 }
+
+func TestWitnessIsPreferredAsVoter(t *testing.T) {
+	all := func(names string) func(string) bool {
+		return func(n string) bool { return strings.Contains(names, n) }
+	}
+	a, b, c, w := &cluster.Host{Name: "a"}, &cluster.Host{Name: "b"}, &cluster.Host{Name: "c"}, &cluster.Host{Name: "w", Witness: true}
+	for want, got := range map[string][]string{
+		"a":   chooseVoters([]*cluster.Host{a, w}, "a", hostFacts{all("a"), all("aw"), all("")}),
+		"awb": chooseVoters([]*cluster.Host{a, b, c, w}, "a", hostFacts{all("abc"), all("abcw"), all("")}),
+		"abc": chooseVoters([]*cluster.Host{a, b, c, w}, "a", hostFacts{all("abw"), all("abc"), all("w")}),
+	} {
+		if strings.Join(got, "") != want {
+			t.Errorf("the voters are %v, want %s", got, want)
+		}
+	}
+}

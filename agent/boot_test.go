@@ -19,12 +19,7 @@ import (
 // reboot simulates a host reboot: all containers exit and run_dir is cleared.
 func (h *testHost) reboot() {
 	h.t.Helper()
-	h.stop()
-	ids, _ := h.engine.List()
-	for _, id := range ids {
-		h.engine.exit(id)
-	}
-	must(h.t, os.RemoveAll(filepath.Join(h.cfg.RunDir, "containers")))
+	h.powerOff()
 	h.start()
 }
 

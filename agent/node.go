@@ -43,6 +43,7 @@ type node struct {
 	witness    bool
 	templates  *templates.Cache
 	reconciler *reconcile.Reconciler
+	boot       *reconcile.LeaderlessBoot
 	routes     *reconcile.RouteSyncer
 	orphans    *orphans.Sweeper
 	syncer     *replica.Syncer
@@ -148,7 +149,13 @@ func (a *Agent) runNode(n *node, serial string) {
 		return
 	}
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
-	a.spawn("routes", afterReplay(n.routes.Run))
+	a.spawn("boot without a leader", n.boot.Run)
+	a.spawn("routes", func(ctx context.Context) error {
+		if !n.boot.WaitNeeded(ctx) {
+			return nil
+		}
+		return n.routes.Run(ctx)
+	})
 	a.spawn("orphans", afterReplay(n.orphans.Run))
 	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))
 	a.spawn("limits", afterReplay(n.limits.Run))

@@ -79,6 +79,8 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	if err := n.reconciler.Open(); err != nil {
 		return nil, err
 	}
+	n.boot = reconcile.NewLeaderlessBoot(n.reconciler, func() ([]string, error) { return migrator.Unfinished(a.cfg) })
+	n.services.Observe = n.boot.Observe
 	n.routes = &reconcile.RouteSyncer{Host: host, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
 	a.wireMigrator(n)
 	a.wireMonitor(n)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 )
 
 // stage is the progress of the target's copy. A restarted agent needs it so that it never runs the same memory twice.
@@ -77,4 +78,23 @@ func loadJournal(disk Disk, dir, operation string) (j journal, ok bool, err erro
 		return j, false, fmt.Errorf("failed to read the journal: %w", err)
 	}
 	return j, true, nil
+}
+
+// Unfinished returns the operations that have a target's journal or a source's marker in dir.
+func Unfinished(disk Disk, dir string) (operations []string, err error) {
+	f, err := disk.Open(dir, os.O_RDONLY, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("failed to list the journals of migrations: %w", err)
+	}
+	defer f.Close()
+	files, err := f.ReadDir(-1)
+	for _, file := range files {
+		if operation, kind, _ := strings.Cut(file.Name(), "."); kind == "json" || kind == "source" {
+			operations = append(operations, operation)
+		}
+	}
+	return operations, err
 }

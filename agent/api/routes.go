@@ -160,6 +160,7 @@ const (
 const (
 	RoutePeerApply          Route = "POST /v1/apply"
 	RoutePeerRead           Route = "GET /v1/read/{id}"
+	RoutePeerLastKnown      Route = "GET /v1/last-known"
 	RoutePeerOwnership      Route = "POST /v1/read/ownership"
 	RoutePeerUsageReport    Route = "POST /v1/local/usage"
 	RoutePeerMembership     Route = "GET /v1/membership"
@@ -352,6 +353,7 @@ func Routes() []RouteInfo {
 
 		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
+		{RoutePeerLastKnown, "Get the caller's containers from the host's replica", ByMember, HostCertificate, nil, nil},
 		{RoutePeerOwnership, "Check ownership stamps on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageReport, "Report container usage to the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerMembership, "Ask whether the caller was removed from the cluster", ByMember, HostCertificate, nil, nil},

@@ -75,6 +75,11 @@ func (s Store) read(of cluster.Stamp) (cluster.OwnerRecord, error) {
 	return r, nil
 }
 
+// Record returns the ownership record of a container's layer. One that is absent or damaged has no cluster.
+func (s Store) Record(id int) (cluster.OwnerRecord, error) {
+	return s.read(cluster.Stamp{Container: id})
+}
+
 // Write stores a record durably, unless the same one is stored. It creates the directory that holds the record.
 func (s Store) Write(r cluster.OwnerRecord) error {
 	if err := makeDir(filepath.Dir(s.recordPath(r.Stamp))); err != nil {

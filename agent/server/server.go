@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Services holds what the public handlers call.
@@ -37,6 +38,8 @@ type Services struct {
 	Timing     config.Timing
 	Log        *slog.Logger
 	Version    string
+	// Observe returns the state and detail of a container of this host, which the host may be unable to report.
+	Observe func(*cluster.Container) (cluster.ContainerState, string)
 }
 
 // Server is the HTTP handler of an agent, for both its socket and its port.

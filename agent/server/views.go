@@ -70,6 +70,9 @@ func (vw *views) containers() []api.Container {
 func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
 	v.LastMove = s.LastMove(c.ID)
+	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
+		v.State, v.Detail = vw.Observe(c)
+	}
 	if !c.Waiting() && !vw.Peers.Alive(c.Host) {
 		v.State = cluster.Unknown
 	} else if s.ActiveMigration(c.ID) != nil && c.State == cluster.Running {

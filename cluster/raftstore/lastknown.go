@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -137,4 +138,14 @@ func (s *Store) Unconfirmed() (states []*cluster.State, err error) {
 		}
 	})
 	return states, err
+}
+
+// Committed returns the term and index of the last entry that State is known to include.
+func (s *Store) Committed() (term, index uint64) {
+	at, stats := s.fsm.position(), s.raft.Stats()
+	if index, _ = strconv.ParseUint(stats["last_snapshot_index"], 10, 64); index <= at.index {
+		return at.term, at.index
+	}
+	term, _ = strconv.ParseUint(stats["last_snapshot_term"], 10, 64)
+	return term, index
 }

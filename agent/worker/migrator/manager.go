@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
@@ -68,7 +69,7 @@ type manager struct {
 // New returns the Runner and the Preflight of a host. Tests fail steps with hook, which may be nil.
 func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	cfg := h.Config
-	dir, disk := filepath.Join(cfg.DataDir, "migrations"), hook.Disk(migrate.LocalDisk{})
+	dir, disk := journalDir(cfg), hook.Disk(migrate.LocalDisk{})
 	coordinator := &migrate.ClusterCoordinator{Host: cfg.Name, Cluster: h.Store}
 	cache := &migrate.LayerCache{Store: engine.Layers, TTL: time.Duration(cfg.Keep.Minutes) * time.Minute, MaxBytes: int64(cfg.Keep.Disk), Log: h.Log}
 	mv := &manager{host: h, engine: engine, cache: cache, progress: &migrate.ProgressTracker{}, limiter: newRateLimiter(h.rateLimit)}
@@ -265,4 +266,11 @@ func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
 		s.host.Scripts.Try(ctx, c, cluster.ScriptStart, "")
 	}
 	return err
+}
+
+func journalDir(cfg config.Config) string { return filepath.Join(cfg.DataDir, "migrations") }
+
+// Unfinished returns the migrations that this host has begun to work on and not finished, according to its disk.
+func Unfinished(cfg config.Config) ([]string, error) {
+	return migrate.Unfinished(migrate.LocalDisk{}, journalDir(cfg))
 }

@@ -40,6 +40,8 @@ type appliedState struct {
 	NetworkError string         `json:"unplugged,omitempty"`  // why the NICs could not be applied
 	DNS          string         `json:"dns,omitempty"`        // fingerprint of its own resolver settings, if any
 	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
+
+	Unreported unreportedStart `json:"unreported,omitzero"`
 }
 
 // verb names one transition.
@@ -55,6 +57,7 @@ const (
 	doConnect     verb = "connect"       // update its network interfaces
 	doResolve     verb = "resolve"       // update its name servers
 	doReport      verb = "report"        // report the observed state
+	doReportStart verb = "report-start"  // report a start that happened without a leader
 	doDestroy     verb = "destroy"       // delete it, then its record
 	doSuspend     verb = "suspend"       // write its memory to disk and stop it
 	doCleanUp     verb = "clean-up"      // finish a teardown that a crashed agent started
@@ -87,6 +90,10 @@ func decide(host string, c *cluster.Container, l observedState) action {
 			return action{Do: doRelease}
 		}
 		return action{Do: doNothing}
+	case l.Applied.Unreported.Pending && l.BootUnknown:
+		return action{Do: doNothing} // findBooted enqueues it again
+	case l.Applied.Unreported.Pending:
+		return action{Do: doReportStart}
 	case l.Task:
 		return action{Do: doTask}
 	case c.Operation != "":

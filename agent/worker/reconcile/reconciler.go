@@ -289,6 +289,9 @@ func (rc *Reconciler) work(ctx context.Context, id int, j *job) {
 func (rc *Reconciler) RestartDue(id int) bool {
 	c := rc.Store.State().Container(id)
 	applied := rc.lastApplied(id)
+	if c != nil && applied.Unreported.Pending { // the leader chose the mode without knowing that the container runs
+		return c.State != cluster.Running
+	}
 	return c != nil && applied.Generation == c.Generation && applied.Epoch != c.Epoch && c.Desired == cluster.WantRunning
 }
 

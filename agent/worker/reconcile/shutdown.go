@@ -30,7 +30,14 @@ func (rc *Reconciler) Shutdown(ctx context.Context, how string) (n int, err erro
 	if !replayed {
 		err = api.Errorf(api.CodeNoQuorum, "try again when the cluster has a leader", "the agent of %s has not reached a leader since it started, and may have left containers running", rc.Host)
 	}
-	for _, group := range shutdownOrder(rc.Store.State().Containers(), rc.Host) {
+	here := slices.Clone(rc.Store.State().On(rc.Host))
+	for i, c := range here {
+		if rc.lastApplied(c.ID).Unreported.OnBoot {
+			started := *c
+			started.Desired, here[i] = cluster.WantRunning, &started
+		}
+	}
+	for _, group := range shutdownOrder(here, rc.Host) {
 		var g errgroup.Group
 		g.SetLimit(maxStarts)
 		for _, c := range group {
@@ -87,6 +94,9 @@ func (rc *Reconciler) suspendOrStop(ctx context.Context, c *cluster.Container, h
 		if err := rc.Scripted.Stop(ctx, c, stopTimeout); err != nil {
 			return fmt.Errorf("failed to stop container %d: %w", c.ID, err)
 		}
+	}
+	if leader, _ := rc.Store.Leader(); leader == "" && !replayed {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

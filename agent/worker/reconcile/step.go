@@ -49,7 +49,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	if mine && l.BootPending && a.Do != doStart && a.Do != doStartOnBoot && a.Do != doHalt {
 		rc.markBootHandled(id)
 	}
-	if a.Do != doNothing && a.Do != doReport && a.Do != doAdopt && a.Do != doUpdate && a.Do != doConnect && a.Do != doResolve {
+	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate && a.Do != doConnect && a.Do != doResolve {
 		if err := rc.revokeLocks(ctx, id); err != nil {
 			return false, err
 		}
@@ -85,6 +85,8 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 			return true, rc.startOnBoot(ctx, c)
 		}
 		return true, rc.halt(ctx, c, a.State, a.Detail)
+	case doReportStart:
+		return true, reportStart(ctx, rc, c, l)
 	case doSuspend:
 		return true, rc.suspend(ctx, c)
 	case doCleanUp:

@@ -1,0 +1,278 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// unreportedStart describes a start without a leader, until it is reported. The zero value is no such start.
+type unreportedStart struct {
+	Pending bool   `json:"pending,omitempty"`
+	OnBoot  bool   `json:"onboot,omitempty"` // it was not wanted running, but its onboot setting is yes
+	Fault   string `json:"fault,omitempty"`  // why it counts as a restart; empty: it does not
+}
+
+// LeaderlessBoot starts the containers of a host that has booted and finds no leader. It starts only those that the
+// evidence allows, and leaves all others to the reconciler.
+type LeaderlessBoot struct {
+	rc         *Reconciler
+	migrations func() ([]string, error)
+	begun      context.Context // done once it has begun to start containers
+	begin      context.CancelFunc
+	waiting    sync.Map // CTID -> why it was not started
+}
+
+// NewLeaderlessBoot returns the LeaderlessBoot of an open reconciler. Migrations lists the operations that have left a
+// journal on this host.
+func NewLeaderlessBoot(rc *Reconciler, migrations func() ([]string, error)) *LeaderlessBoot {
+	lb := &LeaderlessBoot{rc: rc, migrations: migrations}
+	lb.begun, lb.begin = context.WithCancel(context.Background())
+	return lb
+}
+
+// Run tries to start containers whenever there has been no leader for Timing.Quorum. It returns once the reconciler
+// has taken over the boot.
+func (lb *LeaderlessBoot) Run(ctx context.Context) error {
+	rc, last := lb.rc, ""
+	for since := time.Now(); lb.bootOpen(); {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(rc.Timing.Retry):
+		}
+		if !lb.leaderless() {
+			since = time.Now()
+		} else if time.Since(since) >= rc.Timing.Quorum {
+			if err := lb.startAll(ctx); err != nil && err.Error() != last && ctx.Err() == nil {
+				rc.Log.Warn("failed to start containers without a leader", "error", err)
+				last = err.Error()
+			}
+			since = time.Now()
+		}
+	}
+	return nil
+}
+
+// WaitNeeded blocks until the replica has replayed its log or containers start without a leader. Either way the
+// containers need the host's routes. It reports false if ctx is done first.
+func (lb *LeaderlessBoot) WaitNeeded(ctx context.Context) bool {
+	wait, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(lb.begun, cancel)()
+	lb.rc.Store.WaitReplayed(wait)
+	return ctx.Err() == nil
+}
+
+// Observe returns the state and detail to show for a container of this host. Until the host has reported after a boot,
+// the record describes the time before the boot.
+func (lb *LeaderlessBoot) Observe(c *cluster.Container) (cluster.ContainerState, string) {
+	if !lb.bootOpen() {
+		return c.State, c.Detail
+	}
+	a := lb.rc.lastApplied(c.ID)
+	status, err := lb.rc.Inspector.Status(c.ID)
+	state, detail := c.State, c.Detail
+	switch {
+	case err != nil:
+		return cluster.Unknown, err.Error()
+	case status.Running && a.Unreported.Pending:
+		return cluster.Running, "started without a leader"
+	case status.Running:
+		return state, detail
+	case a.Failed != "":
+		return cluster.Failed, a.Failed
+	case state == cluster.Running || state == cluster.Starting || a.Unreported.Pending:
+		state, detail = cluster.Stopped, "waiting for a leader"
+	}
+	if why, ok := lb.waiting.Load(c.ID); ok {
+		detail = fmt.Sprint("waiting for a leader: ", why)
+	}
+	return state, detail
+}
+
+// bootOpen reports whether the host has booted and the reconciler is still waiting for the leader's state.
+func (lb *LeaderlessBoot) bootOpen() bool {
+	lb.rc.mu.Lock()
+	defer lb.rc.mu.Unlock()
+	return lb.rc.bootUnknown()
+}
+
+func (lb *LeaderlessBoot) leaderless() bool {
+	leader, _ := lb.rc.Store.Leader()
+	return leader == ""
+}
+
+// startAll starts the containers that may start, in boot order. One that may not does not hold up those after it.
+func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
+	rc := lb.rc
+	e := evidence{known: rc.Store.State()}
+	var due []*cluster.Container
+	for _, c := range e.known.On(rc.Host) {
+		if !rc.lastApplied(c.ID).Unreported.Pending && (c.Desired == cluster.WantRunning || c.OnBoot == cluster.BootYes) {
+			due = append(due, c)
+		}
+	}
+	if len(due) == 0 {
+		return nil
+	}
+	later, err := rc.Store.Later(ctx, e.known)
+	if err == nil {
+		e.migrations, err = lb.migrations()
+	}
+	if err != nil {
+		for _, c := range due {
+			lb.waiting.Store(c.ID, err.Error())
+		}
+		return err
+	}
+	for _, cs := range later {
+		e.later = append(e.later, byID(cs))
+	}
+	lb.begin()
+	slices.SortStableFunc(due, func(a, b *cluster.Container) int { return cmp.Compare(b.BootOrder, a.BootOrder) })
+	var g errgroup.Group
+	g.SetLimit(maxStarts)
+	for i, c := range due {
+		if i > 0 && c.BootOrder != due[i-1].BootOrder {
+			_ = g.Wait() // always nil
+		}
+		g.Go(func() error {
+			lb.asStep(c.ID, func() { lb.note(c, lb.start(ctx, e, c)) })
+			return nil
+		})
+	}
+	return g.Wait()
+}
+
+// note records why a container was not started, and logs each reason once.
+func (lb *LeaderlessBoot) note(c *cluster.Container, err error) {
+	if err == nil {
+		lb.waiting.Delete(c.ID)
+	} else if was, _ := lb.waiting.Swap(c.ID, err.Error()); was != err.Error() {
+		lb.rc.Log.Warn("left a container stopped until there is a leader", "container", c.ID, "why", err)
+	}
+}
+
+// asStep calls do as a step of the reconciler, so that steps, migrations and root locks wait for it. It does nothing
+// while the reconciler works on the container.
+func (lb *LeaderlessBoot) asStep(id int, do func()) {
+	rc, stepped := lb.rc, make(chan struct{})
+	j := &job{wake: make(chan struct{}, 1), stepped: stepped}
+	rc.mu.Lock()
+	busy := rc.jobs[id] != nil
+	if !busy {
+		rc.jobs[id] = j
+	}
+	rc.mu.Unlock()
+	if busy {
+		return
+	}
+	do()
+	rc.mu.Lock()
+	delete(rc.jobs, id)
+	again := j.again
+	rc.mu.Unlock()
+	close(stepped)
+	if again {
+		rc.Enqueue(id)
+	}
+}
+
+// start starts a container if the reconciler would, and the evidence allows it. The error says why it did not.
+func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Container) error {
+	rc := lb.rc
+	if rc.shuttingDown.Load() || !lb.bootOpen() || !lb.leaderless() || rc.Store.State() != e.known {
+		return nil
+	}
+	l, err := rc.observe(e.known, c.ID)
+	if err != nil || l.Running || l.Applied.Generation != 0 {
+		return err
+	}
+	// Decide as if no operation were in progress, so that such a container gets its objection.
+	unlocked := *c
+	unlocked.Operation = ""
+	a := decide(rc.Host, &unlocked, observedState{BootPending: true, Memory: l.Memory})
+	if a.Do != doStart && a.Do != doStartOnBoot {
+		return nil
+	}
+	stored, err := rc.Guard.Store.Record(c.ID)
+	switch why := e.objection(c, stored); {
+	case err != nil:
+		return err
+	case l.Missing != "":
+		return errors.New(l.Missing)
+	case why != "":
+		return errors.New(why)
+	case !rc.Templates.Use(c.Digest):
+		return errors.New("its template is not on this host")
+	}
+	if err := rc.revokeLocks(ctx, c.ID); err != nil {
+		return err
+	}
+	return lb.launch(ctx, c, l.Memory, unreportedStart{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
+}
+
+// launch starts or resumes a container, and records the outcome for the reconciler.
+func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memory runtime.Suspension, how unreportedStart) (err error) {
+	rc := lb.rc
+	done := appliedState{
+		Generation: c.Generation, Epoch: c.Epoch, Limits: c.Limits, Guarantee: c.Rules.Guarantee,
+		DNS: spec.ResolverFingerprint(c), Unreported: how,
+	}
+	if memory != "" {
+		done.DNS = unknownDNS
+	}
+	done.Network, err = rc.startContainer(ctx, c, memory == runtime.Suspended)
+	if ctx.Err() != nil && err != nil {
+		return err
+	}
+	if err != nil {
+		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
+		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
+	}
+	if err := rc.record(c.ID, done); err != nil || done.Failed != "" {
+		return err
+	}
+	rc.watchExit(c.ID)
+	if memory != runtime.Suspended {
+		rc.Scripts.Try(ctx, c, cluster.ScriptStart, "")
+	}
+	rc.Log.Info("started a container without a leader", "container", c.ID)
+	return nil
+}
+
+// reportStart makes the reports of an ordinary start for a container that was started without a leader.
+func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l observedState) error {
+	a := l.Applied
+	now, err := rc.commitReport(ctx, cluster.ReportContainer{
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting,
+		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Booted: a.Unreported.OnBoot,
+	})
+	if err != nil {
+		return err
+	}
+	if now == nil {
+		return fmt.Errorf("cannot report the start of %s: this host no longer owns it", c.Ref())
+	}
+	if a.Unreported.OnBoot { // the report has requested the start that already happened
+		a.Epoch = now.Epoch
+	}
+	a.Unreported = unreportedStart{}
+	if err := rc.record(c.ID, a); err != nil || !l.Running {
+		return err
+	}
+	_, err = rc.report(ctx, now, cluster.Running, now.Detail)
+	return err
+}

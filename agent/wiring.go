@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server"
@@ -35,6 +36,7 @@ import (
 func (a *Agent) wireLeader(n *node) {
 	host, st, peers, timing, log := a.cfg.Name, n.store, n.peers, a.deps.Timing, a.log
 	placer := &placement.Service{Context: a.ctx, Store: st, Peers: peers, Log: log}
+	assigner := &standbys.Assigner{Store: st, Peers: peers, Placement: placer, Log: log}
 	switcher := &power.Controller{Host: host, Store: st, Peers: peers, Hooks: a.hooks(), Log: log}
 	migrator := &migrations.Controller{Store: st, Peers: peers, Placement: placer}
 	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
@@ -45,12 +47,13 @@ func (a *Agent) wireLeader(n *node) {
 	n.services = server.Services{
 		Host: host, Version: a.deps.Version, Store: st, Peers: peers, Timing: timing, Log: log,
 		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator,
-		Containers: &containers.Controller{Store: st, Peers: peers, Log: log, Trash: a.cfg.Trash.Hours > 0},
+		Containers: &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0},
 	}
 	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
 		now := time.Now()
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
 		trash := &leader.TrashCollector{Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now}
+		standby := &standbys.Duty{Assigner: assigner, Timing: timing}
 		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Timing: timing}
 		return []leader.Duty{
 			{Name: "choose voters", Tick: voters.Tick},
@@ -61,6 +64,7 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "empty the trash", Tick: trash.Tick},
 			{Name: "park and wake hosts", Tick: switcher.Tick, Wait: switcher.Wait},
 			{Name: "plan automatically", Tick: automation.Tick},
+			{Name: "assign standbys", Tick: standby.Tick, Wait: standby.Wait},
 			{Name: "place waiting containers", Tick: placer.PlaceWaiting},
 		}
 	}}

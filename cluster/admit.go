@@ -52,7 +52,11 @@ func (r *Rules) HostViolation(h *Host) string {
 		return "it is pinned to " + r.Pinned
 	}
 	for _, c := range r.Constraints {
-		if !c.Holds(h) {
+		switch {
+		case c.Holds(h):
+		case c.Key == powerKey:
+			return "--ha with a writable shared mount needs the power method command or ipmi"
+		default:
 			return "constraint " + c.String() + " not met"
 		}
 	}

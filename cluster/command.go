@@ -127,6 +127,7 @@ type NewContainer struct {
 	Hostname string `json:"hostname,omitempty"` // empty: the spec's hostname, or the name
 	IP       string `json:"ip,omitempty"`
 	Host     string `json:"host,omitempty"`
+	Standby  string `json:"standby,omitempty"` // of a highly available container
 	Why      string `json:"why,omitempty"`
 	Waits    bool   `json:"waits,omitempty"` // no host has capacity; record it as waiting
 }
@@ -140,10 +141,11 @@ type Created struct {
 // PlaceContainer assigns a host to a waiting container and returns the *Container. Without Host, it only updates the
 // reason for waiting. It fails with ErrStale if the container is not waiting, and with ErrNoFit if it does not fit.
 type PlaceContainer struct {
-	ID   int       `json:"id"`
-	Host string    `json:"host"`
-	Why  string    `json:"why"`
-	At   time.Time `json:"at"`
+	ID      int       `json:"id"`
+	Host    string    `json:"host"`
+	Standby string    `json:"standby,omitempty"` // of a highly available container
+	Why     string    `json:"why"`
+	At      time.Time `json:"at"`
 }
 
 // SetDesired sets a container's desired state and returns the *Container. A change or a Restart (only with WantRunning)
@@ -169,7 +171,8 @@ type SetContainer struct {
 	Disabled  *bool             `json:"disabled,omitempty"` // ErrConflict unless the desired state is stopped
 	Labels    map[string]string `json:"labels"`
 	Rules     *Rules            `json:"rules,omitempty"`
-	RPOMS     *int64            `json:"rpo_ms,omitempty"` // see HA.RPOMS
+	RPOMS     *int64            `json:"rpo_ms,omitempty"`  // see HA.RPOMS
+	Standby   *string           `json:"standby,omitempty"` // replaces the standby, as AssignStandby does
 
 	IP    *string  `json:"ip,omitempty"`     // replaces the addresses of eth0, as in CreateContainer; auto keeps current ones
 	IPAdd []string `json:"ip_add,omitempty"` // additional addresses
@@ -419,7 +422,7 @@ type AdoptOptions struct {
 type TickTrash struct{}
 
 // AssignStandby chooses the host of a container's standby, or none, and returns the *Container. It fails with ErrStale
-// unless Serial is that of the current assignment, and with ErrConflict during a failover.
+// unless Serial is that of the current assignment, with ErrConflict during a failover, and with ErrNoFit.
 type AssignStandby struct {
 	ID     int    `json:"id"`
 	Serial uint64 `json:"serial"`

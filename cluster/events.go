@@ -28,9 +28,13 @@ type Event struct {
 	Operation string    `json:"operation,omitempty"`
 }
 
-// recordEvent appends an event and drops the oldest beyond maxEvents.
+// recordEvent appends an event and drops the oldest beyond maxEvents. A lag that recurs must not push out the moves, so
+// an earlier EventLagging goes first.
 func (c *Container) recordEvent(e Event) {
 	history := append(slices.Clone(c.History), e)
+	if i := slices.IndexFunc(c.History, func(e Event) bool { return e.What == EventLagging }); i >= 0 && len(history) > maxEvents {
+		history = slices.Delete(history, i, i+1)
+	}
 	c.History = history[max(0, len(history)-maxEvents):]
 }
 

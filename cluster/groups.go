@@ -105,7 +105,11 @@ func (s *State) zone(host string) string {
 // candidate describes a host for Admit, without counting the container against itself.
 func (s *State) candidate(h *Host, c *Container) Candidate {
 	onHost, inZone := s.groupTallies(c, h)
-	return Candidate{Host: h, Free: s.Free(h.Name), OnHost: onHost, InZone: inZone}
+	free := s.Free(h.Name)
+	if own := s.claim(s.containers.get(c.ID)); own.holds(h.Name) {
+		free = free.Add(own.c.Need())
+	}
+	return Candidate{Host: h, Free: free, OnHost: onHost, InZone: inZone}
 }
 
 // Forbids returns the rule that keeps a container off another host, or "". It does not check capacity.
@@ -114,7 +118,8 @@ func (s *State) Forbids(c *Container, host string) string {
 	if h == nil {
 		return "there is no such host"
 	}
-	if why := c.Rules.HostViolation(h); why != "" {
+	rules := c.PlacementRules()
+	if why := rules.HostViolation(h); why != "" {
 		return why
 	}
 	onHost, inZone := s.groupTallies(c, h)

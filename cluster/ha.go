@@ -83,24 +83,13 @@ func (c AssignStandby) apply(s *State) (any, error) {
 		return nil, err
 	case old.HA.Serial != c.Serial:
 		return nil, Refuse(ErrStale, "the standby of %s has changed", old.Ref())
-	case old.HA.Failover.Pending():
-		return nil, Refuse(ErrConflict, "%s is failing over to %s; wait for the outcome", old.Ref(), old.HA.Standby)
 	case c.Host == old.HA.Standby:
 		return old, nil
 	}
-	if c.Host != "" {
-		if !old.HA.Enabled() || old.Waiting() || old.Host == c.Host || old.InTrash() || old.Desired == WantDestroyed {
-			return nil, Refuse(ErrConflict, "%s cannot have a standby on %s", old.Ref(), c.Host)
-		}
-		if _, err := s.mustHost(c.Host); err != nil {
-			return nil, err
-		}
-		if err := s.CheckRunsContainers(c.Host); err != nil {
-			return nil, err
-		}
-	}
 	ct := *old
-	ct.HA.setStandby(c.Host)
+	if err := s.assignStandby(&ct, c.Host); err != nil {
+		return nil, err
+	}
 	s.putContainer(&ct)
 	return &ct, nil
 }

@@ -173,6 +173,10 @@ func (a *adopter) container() error {
 	if err := a.mounts(&ct); err != nil {
 		return err
 	}
+	if ct.HA.Enabled() {
+		ct.HA = HA{}
+		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Name)
+	}
 	if err := s.create(&ct, a.addresses(&ct), false); err != nil {
 		return err
 	}

@@ -107,8 +107,11 @@ func (h *Host) Zone() string { return h.Labels[ZoneLabel] }
 
 // attribute returns the host's value for a constraint key.
 func (h *Host) attribute(key string) (value string, ok bool) {
-	if key == NameKey {
+	switch key {
+	case NameKey:
 		return h.Name, true
+	case powerKey:
+		return string(h.Power.Method), true
 	}
 	value, ok = h.Labels[key]
 	return value, ok

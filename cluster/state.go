@@ -228,7 +228,7 @@ func (s *State) Tokens() []*Token {
 	})
 }
 
-// Reserved returns the resources reserved on a host, including stopped containers and incoming migrations.
+// Reserved returns the resources reserved on a host, including stopped containers, standbys and incoming migrations.
 func (s *State) Reserved(host string) Resources { return s.containers.usage(host).reserved }
 
 // NeedElsewhere returns what a container needs on a migration target.

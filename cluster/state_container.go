@@ -86,7 +86,7 @@ func (s *State) checkFits(host string, c *Container) error {
 	if h.State != HostActive {
 		return Refuse(ErrNoFit, "host %q is %s and accepts no new containers; activate it with 'vzcluster host activate %s'", host, h.State, host)
 	}
-	if why := Admit(s.candidate(h, c), &c.Rules, c.Need()); why != "" {
+	if why := Admit(s.candidate(h, c), new(c.PlacementRules()), c.Need()); why != "" {
 		return Refuse(ErrNoFit, "container %d does not fit on host %q: %s; choose another host, lower limits or other rules", c.ID, host, why)
 	}
 	return nil
@@ -216,7 +216,10 @@ func (c SetContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	ct.Labels = mergeLabels(old.Labels, c.Labels)
-	if ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && ct.sameNetwork(old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
+	if err := c.setHA(s, old, &ct); err != nil {
+		return nil, err
+	}
+	if ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && ct.sameNetwork(old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
 		return old, nil
 	}
 	s.putContainer(&ct)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -59,14 +60,18 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 		if ct.Desired != WantRunning && !item.Waits {
 			ct.State = Stopped
 		}
-		if err := s.create(&ct, item.IP, item.Waits); err != nil {
+		err := s.create(&ct, item.IP, item.Waits)
+		if err == nil && item.Standby != "" {
+			_, err = AssignStandby{ID: ct.ID, Host: item.Standby}.apply(s)
+		}
+		if err != nil {
 			*s = before
 			for i := range out {
 				out[i] = Created{Err: err}
 			}
 			return nil
 		}
-		out[i].Container = &ct
+		out[i].Container = s.containers.get(ct.ID)
 	}
 	if len(out) > 1 {
 		s.containers.end()
@@ -118,6 +123,9 @@ func (s *State) create(ct *Container, ip string, waits bool) error {
 	ct.Detail, ct.Operation, ct.Restarted, ct.Lost, ct.History = "", "", 0, "", nil
 	ct.Snapshots, ct.Trashed, ct.HA = nil, time.Time{}, HA{RPOMS: ct.HA.RPOMS}
 	ct.HasLayer, ct.AdoptedFrom, ct.TrashedTick = false, "", 0
+	if err := s.CheckHA(ct); err != nil {
+		return err
+	}
 	if waits {
 		ct.Host, ct.Detail, ct.Placement = "", ct.Placement, ""
 	} else if err := s.checkFits(ct.Host, ct); err != nil {
@@ -160,6 +168,9 @@ func (c PlaceContainer) apply(s *State) (any, error) {
 	}
 	ct.Host, ct.Detail, ct.Placement = c.Host, "", c.Why
 	if err := s.MountVolumes(&ct); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(s.CheckHA(&ct), s.assignStandby(&ct, c.Standby)); err != nil {
 		return nil, err
 	}
 	s.assignVolumes(&ct)

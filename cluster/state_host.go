@@ -116,6 +116,9 @@ func (c SetHost) apply(s *State) (any, error) {
 	if err := checkHost(&h); err != nil {
 		return nil, err
 	}
+	if err := s.checkPowerMethod(old, &h); err != nil {
+		return nil, err
+	}
 	if !reflect.DeepEqual(h, *old) {
 		s.putHost(&h)
 	}
@@ -198,6 +201,9 @@ func (s *State) checkParking(h *Host) error {
 	if h.Witness {
 		return Refuse(ErrConflict, "host %q cannot be parked because it is a witness; remove it with 'vzcluster host leave %s'", h.Name, h.Name)
 	}
+	if standbys := s.StandbysOn(h.Name); len(standbys) > 0 {
+		return Refuse(ErrConflict, "host %q cannot be parked because it keeps the standby of %s; drain it first with 'vzcluster host drain %s'", h.Name, standbys[0].Ref(), h.Name)
+	}
 	if s.Reserved(h.Name) != (Resources{}) {
 		return Refuse(ErrConflict, "host %q cannot be parked because it is not empty; drain it first with 'vzcluster host drain %s'", h.Name, h.Name)
 	}
@@ -279,6 +285,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	if err := s.checkLeaving(h); err != nil {
 		return nil, err
 	}
+	s.dropStandbys(c.Name)
 	drop(s, &s.hosts, c.Name)
 	s.hostsChanged()
 	s.removeTemplateCopies(c.Name)

@@ -15,6 +15,7 @@ type table struct {
 	byID      tree[*Container]
 	byName    tree[*Container]
 	byHost    tree[*Container] // host, 0, CTID
+	ha        tree[*Container] // by CTID: those that need a standby
 	use       tree[hostUse]    // by host
 	addresses tree[int]        // address to CTID
 	uids      tree[int]        // containers per UID range
@@ -27,17 +28,17 @@ type table struct {
 	low    map[netip.Prefix]netip.Addr // by pool
 }
 
-// hostUse is what containers and incoming migrations reserve on a host.
+// hostUse is what containers, standbys and incoming migrations reserve on a host.
 type hostUse struct {
 	reserved   Resources
-	containers int // excludes incoming migrations
+	containers int // excludes standbys and incoming migrations
 }
 
 func newTable() table {
 	return table{
 		byID: newTree[*Container](), byName: newTree[*Container](), byHost: newTree[*Container](),
 		use: newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
-		groups: newTree[groupCount](),
+		groups: newTree[groupCount](), ha: newTree[*Container](),
 	}
 }
 
@@ -90,11 +91,14 @@ func (t *table) usage(host string) hostUse {
 	return u
 }
 
-// claim is a container's reservation on its host and, during a migration, on the target.
+// claim is a container's reservation on its host, on its standby's host and, during a migration, on the target.
 type claim struct {
 	c  *Container
 	to string // migration target, or empty
 }
+
+// holds reports whether the claim includes a host other than the owner.
+func (k claim) holds(host string) bool { return k.c != nil && (k.to == host || k.c.HA.Standby == host) }
 
 // begin makes changes in place until end. Copies of the table from before begin are unaffected.
 func (t *table) begin() {
@@ -106,6 +110,7 @@ func (t *table) begin() {
 	t.uids.begin()
 	t.digests.begin()
 	t.groups.begin()
+	t.ha.begin()
 }
 
 func (t *table) end() {
@@ -117,6 +122,7 @@ func (t *table) end() {
 	t.uids.end()
 	t.digests.end()
 	t.groups.end()
+	t.ha.end()
 }
 
 // replace exchanges one claim for another. Either may have a nil container.
@@ -137,6 +143,9 @@ func (t *table) take(k claim) {
 		t.byName.put([]byte(c.Name), c)
 	}
 	t.byHost.put(hostKey(c.Host, c.ID), c)
+	if c.needsStandby() {
+		t.ha.put(uint32Key(uint32(c.ID)), c)
+	}
 	for _, d := range c.digests() {
 		t.count(&t.digests, []byte(d), 1)
 	}
@@ -155,6 +164,9 @@ func (t *table) release(k claim) {
 		t.byName.drop([]byte(c.Name))
 	}
 	t.byHost.drop(hostKey(c.Host, c.ID))
+	if c.needsStandby() {
+		t.ha.drop(uint32Key(uint32(c.ID)))
+	}
 	for _, d := range c.digests() {
 		t.count(&t.digests, []byte(d), -1)
 	}
@@ -178,7 +190,7 @@ func (t *table) count(in *tree[int], key []byte, by int) {
 
 // reserve adds a claim to its hosts' reservations, or subtracts it if sign is negative.
 func (t *table) reserve(k claim, ellipsis int) {
-	change := func(host string, containers int) {
+	change := func(host string, containers int, member bool) {
 		u, need := t.usage(host), k.c.Need()
 		if ellipsis < 0 {
 			u.reserved = u.reserved.Sub(need)
@@ -186,7 +198,7 @@ func (t *table) reserve(k claim, ellipsis int) {
 			u.reserved = u.reserved.Add(need)
 		}
 		u.containers += ellipsis * containers
-		if !k.c.InTrash() {
+		if member && !k.c.InTrash() {
 			t.countGroupMember(k.c, host, ellipsis)
 		}
 		if u == (hostUse{}) {
@@ -198,9 +210,12 @@ func (t *table) reserve(k claim, ellipsis int) {
 	if k.c.Waiting() {
 		return // a waiting container reserves nothing
 	}
-	change(k.c.Host, 1)
+	change(k.c.Host, 1, true)
 	if k.to != "" {
-		change(k.to, 0)
+		change(k.to, 0, true)
+	}
+	if standby := k.c.HA.Standby; standby != "" && standby != k.to {
+		change(standby, 0, false) // it does not run, so it is no member of its group
 	}
 }
 

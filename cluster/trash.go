@@ -76,6 +76,9 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 		return nil, err
 	}
 	ct.Trashed, ct.TrashedTick = time.Time{}, 0
+	if s.CheckHA(&ct) != nil { // a container in the trash cannot be changed, so a refusal would be final
+		ct.HA.RPOMS = 0
+	}
 	if why := Admit(s.candidate(s.hosts[ct.Host], old), &ct.Rules, ct.Need().Sub(old.Need()).Positive()); why != "" {
 		return nil, Refuse(ErrNoFit, "host %q no longer has capacity for %s: %s; free capacity on that host", ct.Host, ct.Ref(), why)
 	}

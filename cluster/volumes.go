@@ -129,7 +129,7 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 			continue
 		}
 		ct := *old
-		if err := cmp.Or(s.checkUnlocked(old), s.checkChange(old, &ct)); err != nil {
+		if err := cmp.Or(s.checkUnlocked(old), s.checkChange(old, &ct), s.checkStandbyChange(old, &ct)); err != nil {
 			return nil, err
 		}
 		s.putContainer(&ct)
@@ -261,6 +261,8 @@ func (s *State) pinToVolume(v *Volume, ct *Container) error {
 		switch {
 		case o == nil:
 			stays = ""
+		case o.HA.Enabled() && !o.InTrash():
+			return Refuse(ErrConflict, "volume %s fails over with %s, so no other container can mount it; use another volume, or run 'vzcluster set %s --ha=false'", v.Name, o.Ref(), o.Name)
 		case o.Rules.Pinned == "":
 			return Refuse(ErrConflict, "volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Name, cmp.Or(o.Host, "HOST"))
 		default:

@@ -41,7 +41,7 @@ func WhatIf(snap Snapshot, host string) (Loss, []cluster.Move) {
 func (m *Model) protectedOn(host int) []int {
 	var is []int
 	for _, i := range m.hostItems[host] {
-		if m.items[i].Rules.Protected() {
+		if m.items[i].protected() {
 			is = append(is, int(i))
 		}
 	}

@@ -43,6 +43,9 @@ type Item struct {
 	use   int64 // measured CPU use, in millicores
 	cores int64 // CPU limit in millicores; Need.Cores is capped at the current host's cores
 	fixed bool  // must not be migrated
+
+	ha      bool  // highly available, or a standby
+	standby int32 // 1 + the host on which its standby reserves capacity; 0: none
 }
 
 type inverse struct{ cpu, ram, disk float64 }
@@ -164,7 +167,9 @@ func (m *Model) Used() int { return m.used }
 // Put places an item on a host without checking that it fits; see Check.
 func (m *Model) Put(item, host int) {
 	m.update(item, host, func(it *Item) {
-		m.free[host] = m.free[host].Sub(it.Need)
+		if !it.hasStandbyOn(host) {
+			m.free[host] = m.free[host].Sub(it.Need)
+		}
 		m.use[host] += it.use
 		m.hostItems[host] = append(m.hostItems[host], int32(item))
 		it.host = int32(host)
@@ -179,7 +184,9 @@ func (m *Model) Put(item, host int) {
 func (m *Model) Take(item int) {
 	host := int(m.items[item].host)
 	m.update(item, host, func(it *Item) {
-		m.free[host] = m.free[host].Add(it.Need)
+		if !it.hasStandbyOn(host) {
+			m.free[host] = m.free[host].Add(it.Need)
+		}
 		m.use[host] -= it.use
 		i := slices.Index(m.hostItems[host], int32(item))
 		m.hostItems[host] = slices.Delete(m.hostItems[host], i, i+1)
@@ -281,7 +288,11 @@ func (m *Model) Check(item, host int) string {
 		return "is " + m.unavailable[host]
 	}
 	it := &m.items[item]
-	return cluster.Admit(m.candidate(it.Rules, host), it.Rules, it.Need)
+	site := m.candidate(it.Rules, host)
+	if it.hasStandbyOn(host) {
+		site.Free = site.Free.Add(it.Need)
+	}
+	return cluster.Admit(site, it.Rules, it.Need)
 }
 
 func (m *Model) candidate(r *cluster.Rules, host int) cluster.Candidate {

@@ -23,15 +23,20 @@ type Request struct {
 	Template string // digest; see HostView.HasTemplate
 	Pin      string // the only allowed host; empty: any
 	Exclude  string // the host that the container must leave
+	HA       bool   // a new container also needs a host for its standby
 
-	cores int64 // CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
+	cores     int64                  // CPU limit of an existing container; Need.Cores is lower if its host has fewer cores
+	standby   string                 // the host of its current standby
+	isStandby bool                   // the request is for a new standby, not for the container
+	adjust    func(host int) float64 // added to the score; may be nil
 }
 
 // Decision is a placement and its reasons.
 type Decision struct {
-	Host  string // empty: no host fits
-	Why   string // one sentence
-	Hosts []HostReason
+	Host    string // empty: no host fits
+	Standby string // of a new highly available container
+	Why     string // one sentence
+	Hosts   []HostReason
 }
 
 // HostReason is the evaluation of one host in a Decision.
@@ -59,17 +64,24 @@ func Place(snap Snapshot, req Request) Decision {
 			host := m.Host(i)
 			free := m.free[host]
 			m.Take(i)
-			req.cores = m.items[i].cores
+			req.cores, req.HA, req.standby = m.items[i].cores, cs[i].HA.Enabled(), cs[i].HA.Standby
 			m.free[host] = free // its capacity stays reserved until it has left
 		}
 	}
 	m.trackSurvival()
-	return place(m, snap.sortedHosts(), req)
+	if req.ID != 0 {
+		return place(m, snap.sortedHosts(), req)
+	}
+	d, _ := placeWithStandby(m, snap.sortedHosts(), req)
+	return d
 }
 
 func place(m *Model, views []HostView, req Request) Decision {
 	d := Decision{}
-	item := m.Add(Item{Need: req.Need, Rules: &req.Rules})
+	item := m.Add(Item{Need: req.Need, Rules: &req.Rules, ha: req.HA})
+	if standby := m.Find(req.standby); standby >= 0 && !req.isStandby {
+		m.items[item].standby, req.adjust = int32(standby+1), m.apartFromStandby(standby)
+	}
 	m.items[item].cores = max(req.Need.Cores, req.cores)
 	for h, v := range views {
 		d.Hosts = append(d.Hosts, evaluateHost(m, item, h, v, req))
@@ -83,7 +95,7 @@ func place(m *Model, views []HostView, req Request) Decision {
 	case fitting == 1:
 		d.Host, d.Why = best.Host, fmt.Sprintf("%s is the only host that can take it: %s", best.Host, best.Reason)
 	default:
-		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req.Rules), fitting, best.Reason)
+		d.Host, d.Why = best.Host, fmt.Sprintf("%s %s of %d hosts: %s", best.Host, advantage(m, &req), fitting, best.Reason)
 	}
 	return d
 }
@@ -113,11 +125,11 @@ func bestHost(m *Model, item int, hosts []HostReason) (best *HostReason, fitting
 }
 
 // advantage describes why the chosen host is better than the others.
-func advantage(m *Model, r *cluster.Rules) string {
-	if len(r.Affinities) > 0 {
+func advantage(m *Model, req *Request) string {
+	if len(req.Rules.Affinities) > 0 || req.adjust != nil {
 		return "is the best match"
 	}
-	switch m.placement(r) {
+	switch m.placement(&req.Rules) {
 	case cluster.Pack:
 		return "wastes the least capacity"
 	case cluster.Balanced:
@@ -137,11 +149,17 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		r.Reason = "the container is already on this host"
 	case h.unavailable() != "":
 		r.topic, r.Reason = h.unavailable(), "is "+h.unavailable()
+	case req.isStandby && h.Name == req.standby:
+		r.Reason = "the standby is already on this host"
 	case m.Check(item, host) != "":
 		r.Reason = m.Check(item, host)
 		r.topic = r.Reason
 	default:
-		share, scarcest := freeShare(r.Free.Sub(req.Need), h.Capacity)
+		left := r.Free
+		if !m.items[item].hasStandbyOn(host) {
+			left = left.Sub(req.Need)
+		}
+		share, scarcest := freeShare(left, h.Capacity)
 		r.Fits, r.Score = true, share
 		r.Reason = fmt.Sprintf("%.0f%% of its %s stays free, %s", share*100, scarcest, plural(containers, "container"))
 		if policy := m.placement(&req.Rules); policy != cluster.Spread {
@@ -157,6 +175,9 @@ func evaluateHost(m *Model, item, host int, h HostView, req Request) HostReason 
 		if affinity := m.affinityScore(&req.Rules, host); affinity != 0 {
 			r.Score += affinity
 			r.Reason += fmt.Sprintf(", affinity %+.0f", affinity*cluster.MaxWeight/2)
+		}
+		if req.adjust != nil {
+			r.Score += req.adjust(host)
 		}
 		if h.HasTemplate {
 			r.Score += templateBonus

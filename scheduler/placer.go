@@ -42,8 +42,8 @@ func (p *Placer) Place(req Request) Placement {
 		p.model.LearnAll()
 		p.learned = true
 	}
-	d := place(p.model, p.views, req)
-	return Placement{d, len(p.model.items) - 1}
+	d, item := placeWithStandby(p.model, p.views, req)
+	return Placement{d, item}
 }
 
 // Put applies a placement, so that later decisions see it.
@@ -52,10 +52,18 @@ func (p *Placer) Put(it Placement) {
 		p.model.Learn(it.item)
 	}
 	p.model.assign(it.item, p.model.Find(it.Host))
+	if it.Standby != "" {
+		p.model.reserve(p.model.Find(it.Standby), p.model.items[it.item].Need)
+	}
 }
 
 // Take reverts Put.
-func (p *Placer) Take(it Placement) { p.model.unassign(it.item) }
+func (p *Placer) Take(it Placement) {
+	p.model.unassign(it.item)
+	if it.Standby != "" {
+		p.model.reserve(p.model.Find(it.Standby), cluster.Resources{}.Sub(p.model.items[it.item].Need))
+	}
+}
 
 // Confirm associates an applied placement with the CTID of the created container.
 func (p *Placer) Confirm(it Placement, id int) { p.items[id] = it.item }
@@ -103,7 +111,7 @@ func (p *Placer) Refresh(hosts []HostView, policy cluster.Policy) bool {
 
 // sameHost reports whether a and b are equal in the fields that Refresh cannot update.
 func sameHost(a, b HostView) bool {
-	return a.Name == b.Name && a.Capacity == b.Capacity && maps.Equal(a.Labels, b.Labels)
+	return a.Name == b.Name && a.Power == b.Power && a.Capacity == b.Capacity && maps.Equal(a.Labels, b.Labels)
 }
 
 // usesPack reports whether anything uses the pack policy, which needs the waste table.

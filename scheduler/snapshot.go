@@ -17,8 +17,9 @@ type HostView struct {
 	State          cluster.HostState
 	Alive          bool
 	Labels         map[string]string
+	Power          cluster.PowerMethod
 	Capacity       cluster.Resources // see cluster.Policy.Offer
-	Reserved       cluster.Resources // by its containers and by incoming migrations
+	Reserved       cluster.Resources // by its containers, standbys and incoming migrations
 	Use            int64             // measured CPU use of its containers, in millicores
 	HasTemplate    bool              // has the template of the request being placed
 	RecentlyOpened bool              // recently uncordoned or woken; must not be emptied again yet
@@ -72,7 +73,12 @@ func (s Snapshot) after(moves []cluster.Move) Snapshot {
 	for _, m := range moves {
 		c := &now.Containers[index[m.Container]]
 		from, to := &now.Hosts[at[m.From]], &now.Hosts[at[m.To]]
-		from.Reserved, to.Reserved = from.Reserved.Sub(c.Need()), to.Reserved.Add(c.Need())
+		from.Reserved = from.Reserved.Sub(c.Need())
+		if c.HA.Standby == m.To { // it takes over the reservation
+			c.HA.Standby = ""
+		} else {
+			to.Reserved = to.Reserved.Add(c.Need())
+		}
 		from.Use, to.Use = from.Use-s.Uses[c.ID].Mean, to.Use+s.Uses[c.ID].Mean
 		c.Host = m.To
 	}
@@ -84,7 +90,7 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 	views := s.sortedHosts()
 	hosts := make([]*cluster.Host, len(views))
 	for i, v := range views {
-		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State}
+		hosts[i] = &cluster.Host{Name: v.Name, Labels: v.Labels, State: v.State, Power: cluster.Power{Method: v.Power}}
 	}
 	m := NewModel(hosts, s.Policy, s.Seed)
 	for i, v := range views {
@@ -98,7 +104,8 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 		if cores, raised := s.cores[cs[i].ID]; raised {
 			need.Cores = cores
 		}
-		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean})
+		cs[i].Rules = cs[i].PlacementRules()
+		m.Add(Item{Need: need, Rules: &cs[i].Rules, use: s.Uses[cs[i].ID].Mean, ha: cs[i].HA.Enabled(), standby: int32(m.Find(cs[i].HA.Standby) + 1)})
 		if h := m.Find(cs[i].Host); h >= 0 {
 			m.Put(i, h)
 		}

@@ -145,7 +145,7 @@ func (s *survival) admit(item int) (found []failover, worse int) {
 		}
 		found = append(found, failover{int(h), targets, lost})
 	}
-	if m.unavailable[host] == "" && m.items[item].Rules.Protected() {
+	if m.unavailable[host] == "" && m.items[item].protected() {
 		f := s.extend(host, item)
 		if f.lost > s.lost[host] {
 			return nil, host
@@ -196,7 +196,7 @@ func (s *survival) remove(item, host int) {
 	case ok:
 		delete(s.targets[host], int32(item))
 		s.addLoad(host, int(home), cluster.Resources{}.Sub(s.model.items[item].Need))
-	case s.model.unavailable[host] == "" && s.model.items[item].Rules.Protected():
+	case s.model.unavailable[host] == "" && s.model.items[item].protected():
 		s.lost[host]--
 	}
 }

@@ -49,6 +49,7 @@ type Container struct {
 	Disabled  bool                     `json:"disabled,omitempty"`   // the container is stopped and cannot be started
 	Text      string                   `json:"text,omitempty"`       // the user's description
 	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`  // oldest first
+	HA        HA                       `json:"ha,omitzero"`          // zero unless the container is highly available
 	Trashed   time.Time                `json:"trashed,omitzero"`     // when it was destroyed; zero if it is not in the trash
 	Traffic   cluster.Traffic          `json:"traffic,omitzero"`     // on its previous hosts
 
@@ -71,7 +72,7 @@ func NewContainer(c *cluster.Container) Container {
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, BootOrder: c.BootOrder, Disabled: c.Disabled,
-		Text: c.Text, Snapshots: c.Snapshots, Trashed: c.Trashed, Traffic: c.Traffic,
+		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic,
 		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 	}
 }
@@ -145,6 +146,9 @@ type CreateRequest struct {
 	OnBoot    cluster.OnBoot `json:"onboot,omitempty"`
 	BootOrder int            `json:"boot_order,omitempty"`
 	Text      string         `json:"text,omitempty"`
+
+	HA    bool   `json:"ha,omitempty"`     // keep a standby; the request fails unless a second host can take it
+	RPOMS *int64 `json:"rpo_ms,omitempty"` // only with HA; nil: cluster.DefaultRPO
 
 	Start bool `json:"start"`
 	// WaitForCapacity queues the container if it fits on no host. Otherwise the request fails.

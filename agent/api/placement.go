@@ -21,6 +21,7 @@ type Created struct {
 	State     cluster.ContainerState `json:"state"`
 	Addresses []string               `json:"addresses"`
 	Why       string                 `json:"why"`
+	Notes     []string               `json:"notes,omitempty"` // messages for the user, one sentence each
 }
 
 // PlaceReply explains a placement.

@@ -35,6 +35,9 @@ type SetRequest struct {
 	IPDel     []string          `json:"ip_del,omitempty"`
 	Firewall  *cluster.Firewall `json:"firewall,omitempty"` // replaces all of it
 
+	HA    *bool  `json:"ha,omitempty"`     // switches high availability on or off
+	RPOMS *int64 `json:"rpo_ms,omitempty"` // only if it is on afterwards
+
 	SoftDisk      *int64 `json:"disk_soft,omitempty"`
 	SoftFiles     *int64 `json:"files_soft,omitempty"`
 	SoftOpenFiles *int64 `json:"open_files_soft,omitempty"`

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -32,7 +33,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteSet:            rpc.WithBody(ca.handleSet),
 		api.RouteMigrate:        rpc.WithBody(ca.handleMigrate),
 		api.RouteScript:         rpc.WithBody(ca.handleScript),
-		api.RouteClone:          change(ca, ca.Containers.Clone),
+		api.RouteClone:          rpc.WithBody(ca.handleClone),
 		api.RouteReinstall:      change(ca, ca.Containers.Reinstall),
 		api.RouteSnapshotCreate: change(ca, ca.Containers.Snapshot),
 		api.RouteSnapshotSwitch: rpc.WithBody(ca.handleSwitch),
@@ -59,6 +60,19 @@ func (ca *containerAPI) reply(c *cluster.Container, err error) (any, error) {
 
 func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (any, error) {
 	return ca.reply(ca.Containers.Act(r.Context(), r.PathValue("ct"), r.PathValue("action"), req))
+}
+
+func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any, error) {
+	c, err := ca.Containers.Clone(r.Context(), r.PathValue("ct"), req)
+	if err != nil {
+		return nil, err
+	}
+	s := ca.Store.State()
+	v := ca.views.container(s, c)
+	if original := s.Find(r.PathValue("ct")); original != nil && original.HA.Enabled() {
+		v.Notes = append(v.Notes, fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Name))
+	}
+	return v, nil
 }
 
 func (ca *containerAPI) handleSwitch(r *http.Request, req api.SwitchRequest) (any, error) {
@@ -138,6 +152,7 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 		}
 	}
 	v := ca.views.container(ca.Store.State(), c)
+	v.Notes = standbys.Notes(ca.Store.State(), nil, c)
 	return v, nil
 }
 
@@ -151,6 +166,7 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 	for i, item := range created {
 		c := item.Container
 		reply[i] = api.Created{ID: c.ID, Name: c.Name, Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
+		reply[i].Notes = standbys.Notes(ca.Store.State(), nil, c)
 	}
 	return reply, nil
 }
@@ -190,6 +206,12 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 		return nil, err
 	}
 	v := ca.views.container(ca.Store.State(), now)
+	switch {
+	case now.HA.Enabled():
+		v.Notes = append(v.Notes, "the container gets a new standby, and cannot fail over until the first sync has finished")
+	case c.HA.Enabled():
+		v.Notes = append(v.Notes, fmt.Sprintf("the container can no longer be highly available; 'vzcluster set %s --ha' gives the reason", now.Name))
+	}
 	for _, p := range containers.Difference(c.Ports, now.Ports) {
 		v.Notes = append(v.Notes, fmt.Sprintf("port %d/%s is now forwarded to another container", p.Host, p.Proto))
 	}

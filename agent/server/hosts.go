@@ -98,6 +98,9 @@ func (ha *hostAPI) handleHostRemove(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeConflict, "run 'vzcluster host leave "+name+"' to migrate its containers first",
 			"host %s is up; its containers would keep running outside of the cluster", name)
 	}
+	if err := ha.Store.State().CheckNoneCanFailOver(name); err != nil {
+		return nil, err
+	}
 	if r.Method != http.MethodDelete {
 		return lostWith(ha.Store.State(), name), nil
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -20,9 +21,10 @@ import (
 
 // Controller changes containers. Its methods take a CTID or a name as ct, and return the resulting record.
 type Controller struct {
-	Store *store.Store
-	Peers *peer.Client
-	Log   *slog.Logger
+	Standbys *standbys.Assigner
+	Store    *store.Store
+	Peers    *peer.Client
+	Log      *slog.Logger
 	// Trash makes destroy move a container to the trash.
 	Trash bool
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/spec"
@@ -42,6 +43,16 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 			return nil, nil, err
 		}
 	}
+	rpo, err := api.RPOOver(old.HA.RPOMS, req.HA, req.RPOMS)
+	if err != nil {
+		return nil, nil, err
+	}
+	set.RPOMS = ifChanged(rpo, old.HA.RPOMS)
+	if rpo > 0 || old.HA.Enabled() {
+		if err := cc.Standbys.Prepare(ctx, old, &set); err != nil {
+			return nil, nil, err
+		}
+	}
 	now, err = store.CommitAs[*cluster.Container](ctx, cc.Store, set)
 	if err != nil {
 		return nil, nil, err
@@ -59,7 +70,7 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 			return nil, nil, err
 		}
 	}
-	return now, cc.applyRemaining(ctx, old, now), nil
+	return now, append(cc.applyRemaining(ctx, old, now), standbys.Notes(cc.Store.State(), old, now)...), nil
 }
 
 // applyLimits waits until the host enforces the new limits. If the host rejects them, it rolls back the whole change.
@@ -166,7 +177,7 @@ func inverse(old, now *cluster.Container) cluster.SetContainer {
 	set := cluster.SetContainer{
 		ID: old.ID, Name: ifChanged(old.Name, now.Name), Hostname: ifChanged(old.Hostname, now.Hostname), Text: ifChanged(old.Text, now.Text),
 		OnBoot: ifChanged(old.OnBoot, now.OnBoot), BootOrder: ifChanged(old.BootOrder, now.BootOrder), Limits: ifChanged(old.Limits, now.Limits),
-		Labels: map[string]string{}, Features: map[string]bool{},
+		RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},
 		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports), Unpublish: Difference(now.Ports, old.Ports),
 	}
 	for _, gone := range Difference(now.Mounts, old.Mounts) {

@@ -72,6 +72,12 @@ func (ps *Service) processBatch(requests []*createRequest) {
 
 // noFitHint suggests a fix for a lack of capacity. Small hosts run out of cores first, and cores are easy to share.
 func (ps *Service) noFitHint(why string) string {
+	if strings.Contains(why, "power method") {
+		return "mount it read-only, or see 'vzcluster host set HOST --power'"
+	}
+	if strings.Contains(why, "there is no other host") {
+		return "add a host, or omit --ha"
+	}
 	if strings.Contains(why, "cpu: needs ") {
 		return "use --cpus 0 to reserve no cores, or overcommit them with 'vzcluster settings set --cpu-percent N'"
 	}
@@ -87,12 +93,14 @@ func (ps *Service) unreachableHosts(ctx context.Context, requests []*createReque
 	var down []string
 	for _, o := range requests {
 		for _, item := range o.placed {
-			if o.done || item.Host == "" || asked[item.Host] {
-				continue
-			}
-			asked[item.Host] = true
-			if !ps.Peers.Reachable(ctx, item.Host) && ctx.Err() == nil {
-				down = append(down, item.Host)
+			for _, host := range []string{item.Host, item.Standby} {
+				if o.done || host == "" || asked[host] {
+					continue
+				}
+				asked[host] = true
+				if !ps.Peers.Reachable(ctx, host) && ctx.Err() == nil {
+					down = append(down, host)
+				}
 			}
 		}
 	}
@@ -170,7 +178,7 @@ func (ps *Service) PlaceWaiting(ctx context.Context, _ time.Time) error {
 		if d.Host == "" && d.Why == c.Detail || d.Host != "" && !ps.Peers.Reachable(ctx, d.Host) {
 			continue
 		}
-		_, err := ps.Store.Commit(ctx, cluster.PlaceContainer{ID: c.ID, Host: d.Host, Why: d.Why, At: time.Now().UTC()})
+		_, err := ps.Store.Commit(ctx, cluster.PlaceContainer{ID: c.ID, Host: d.Host, Standby: d.Standby, Why: d.Why, At: time.Now().UTC()})
 		switch {
 		case errors.Is(err, cluster.ErrNoFit), errors.Is(err, cluster.ErrStale), errors.Is(err, cluster.ErrNotFound):
 			continue // retried at the next state change

@@ -22,9 +22,10 @@ const (
 	preemptTries    = 8               // maximum searches per round
 )
 
-// mayPreempt reports whether containers of lower priority may be migrated to free capacity for c.
+// mayPreempt reports whether containers of lower priority may be migrated to free capacity for c. A preemption
+// frees one host, which is not enough for a container with a standby.
 func mayPreempt(c *cluster.Container) bool {
-	return c.Rules.Preempt != cluster.PreemptNever
+	return c.Rules.Preempt != cluster.PreemptNever && !c.HA.Enabled()
 }
 
 // preempter returns a new model of the cluster for planning preemptions. The given hosts count as down.

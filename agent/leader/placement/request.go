@@ -26,6 +26,7 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	if slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool { return !m.Shared && m.Volume == "" }) && c.Rules.Pinned == "" {
 		c.Rules.Pinned = req.Host // the mounted directory exists only on that host
 	}
+	c.HA.RPOMS, _ = api.RPOOver(0, &req.HA, req.RPOMS) // the callers have checked it
 	if req.Start {
 		c.Desired = cluster.WantRunning
 	}
@@ -72,9 +73,22 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if n > 1 && (req.ID != 0 || req.Hostname != "" || req.IP != "" && req.IP != "auto" && req.IP != "none") {
 		return api.Errorf(api.CodeUsage, "", "%d containers cannot share a CTID, a hostname or an address", n)
 	}
+	if _, err := api.RPOOver(0, &req.HA, req.RPOMS); err != nil {
+		return err
+	}
 	want := newRecord(req, t)
 	if err := ps.Store.State().MountVolumes(&want); err != nil {
 		return err
+	}
+	if want.HA.Enabled() { // otherwise the scheduler would report these faults as a lack of capacity
+		placed := want
+		placed.Host = req.Host
+		if err := ps.Store.State().CheckHA(&placed); err != nil {
+			return err
+		}
+		if n > 1 && len(want.ReplicatedVolumes()) > 0 {
+			return api.Errorf(api.CodeUsage, "", "%d highly available containers cannot share a managed volume", n)
+		}
 	}
 	spec := o.specIndex(want)
 	for i := range n {
@@ -156,7 +170,7 @@ func (o *createRequest) place(placer *scheduler.Placer, fresh func() *scheduler.
 	for i := range o.placed {
 		item := &o.placed[i]
 		d := placer.Place(requestFor(&o.specs[item.Spec], item.Host))
-		item.Host, item.Why, item.Waits = d.Host, d.Why, d.Host == ""
+		item.Host, item.Standby, item.Why, item.Waits = d.Host, d.Standby, d.Why, d.Host == ""
 		switch {
 		case d.Host != "":
 			placer.Put(d)

@@ -84,7 +84,7 @@ func (ps *Service) hostViews(s *cluster.State) (views []scheduler.HostView) {
 	reserved, used := reservedCapacity(s), ps.Usage.CPUByHost(s)
 	for _, h := range s.Workers() {
 		views = append(views, scheduler.HostView{
-			Name: h.Name, State: h.State, Labels: h.Labels, Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
+			Name: h.Name, State: h.State, Labels: h.Labels, Power: h.Power.Method, Alive: ps.Peers.Alive(h.Name), Capacity: s.Policy().Offer(h),
 			Reserved: s.Reserved(h.Name).Add(reserved[h.Name]), Use: used[h.Name],
 		})
 	}
@@ -125,7 +125,14 @@ func (ps *Service) placer(unreachable ...string) *scheduler.Placer {
 }
 
 func requestFor(c *cluster.Container, pin string) scheduler.Request {
-	return scheduler.Request{Need: c.Need(), Rules: c.Rules, Template: c.Digest, Pin: pin}
+	return scheduler.Request{Need: c.Need(), Rules: c.PlacementRules(), Template: c.Digest, Pin: pin, HA: c.HA.Enabled()}
+}
+
+// PlaceStandby chooses the host of a standby. The given hosts count as down. It reserves nothing.
+func (ps *Service) PlaceStandby(req scheduler.StandbyRequest, exclude ...string) scheduler.Decision {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.placer(exclude...).PlaceStandby(req)
 }
 
 // CheckCores rejects a container that needs more cores than host has, regardless of overcommit. need is in thousandths
@@ -154,7 +161,11 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 		}
 		digest = t.Digest
 	}
-	need := cluster.Container{Limits: req.Limits, Rules: req.Rules, Digest: digest}
+	rpo, err := api.RPOOver(0, &req.HA, req.RPOMS)
+	if err != nil {
+		return api.PlaceReply{}, err
+	}
+	need := cluster.Container{Limits: req.Limits, Rules: req.Rules, Digest: digest, Mounts: req.Mounts, HA: cluster.HA{RPOMS: rpo}}
 	d := scheduler.Place(ps.Snapshot(digest), requestFor(&need, req.Host))
 	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
 	for _, h := range d.Hosts {

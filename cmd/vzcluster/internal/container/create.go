@@ -96,6 +96,8 @@ func create(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 		why = "placed on " + ct.Host
 	}
 	e.Progressf("%s (%d): %s", ct.Name, ct.ID, why)
+	e.PrintNotes(ct)
+	ct.Notes = nil // the callers show ct or a later version of it
 	return ct, nil
 }
 

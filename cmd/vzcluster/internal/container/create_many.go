@@ -35,6 +35,9 @@ func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		on[m.Host] = true
 	}
 	e.Progressf("%s on %s", view.Count(len(made)-waiting, "placed %s on %s"), view.Count(len(on), "host"))
+	for _, note := range made[0].Notes { // the containers have the same settings
+		e.Progressf("%s", note)
+	}
 	if waiting > 0 {
 		e.Progressf("%d waiting for capacity; 'vzcluster show CT' gives the reason", waiting)
 	}

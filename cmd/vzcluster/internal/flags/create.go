@@ -16,7 +16,7 @@ import (
 )
 
 func Create() []cli.Flag {
-	return append(slices.Concat(Limits(true), Rules(), bootFlags()),
+	return append(slices.Concat(Limits(true), Rules(), bootFlags(), haFlags()),
 		&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (required if the cluster has more than one)"},
 		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the container's name)"},
 		nameServerFlag(), searchDomainFlag(),
@@ -65,6 +65,12 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, command.Usagef(c, "--count must be between 1 and %d", api.MaxCreate)
 	} else if r.Count == 1 {
 		r.Count = 0
+	}
+	if r.RPOMS, err = readRPO(c); err != nil {
+		return r, err
+	}
+	if r.HA = c.Bool("ha"); !r.HA && r.RPOMS != nil {
+		return r, command.Usagef(c, "--rpo applies only to a highly available container; add --ha")
 	}
 	if r.Rules, err = ReadRules(c, cluster.Rules{}); err != nil {
 		return r, err

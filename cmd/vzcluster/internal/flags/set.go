@@ -11,7 +11,7 @@ import (
 )
 
 func Set() []cli.Flag {
-	return append(slices.Concat(Limits(false), Rules(), networkFlags(), Provision(), bootFlags()),
+	return append(slices.Concat(Limits(false), Rules(), networkFlags(), Provision(), bootFlags(), haFlags()),
 		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME`"},
 		featureFlag(),
 		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory at the next start, as `DIR:PATH[:ro][:shared]` (repeatable)"},
@@ -83,6 +83,12 @@ func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 	}
 	if c.IsSet("description") {
 		r.Text = new(c.String("description"))
+	}
+	if c.IsSet("ha") {
+		r.HA = new(c.Bool("ha"))
+	}
+	if r.RPOMS, err = readRPO(c); err != nil {
+		return r, err
 	}
 	if c.IsSet("disabled") {
 		off := c.Bool("disabled")

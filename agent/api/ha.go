@@ -1,0 +1,46 @@
+package api
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// HA describes the standby of a highly available container.
+type HA struct {
+	cluster.HA
+	// The remaining fields are observed when the request is served.
+	LagMS       *int64    `json:"lag_ms,omitempty"`       // nil: no host that responded knows of a complete copy
+	SyncedAt    time.Time `json:"synced_at,omitzero"`     // the instant that the standby's copy shows
+	Error       string    `json:"error,omitempty"`        // why the last sync failed
+	CopiedBytes int64     `json:"copied_bytes,omitempty"` // progress of a sync that compares all data, such as the first
+	TotalBytes  int64     `json:"total_bytes,omitempty"`
+	Warning     string    `json:"warning,omitempty"` // why the container is not protected as requested
+}
+
+func newHA(h cluster.HA) HA {
+	if !h.Enabled() {
+		return HA{}
+	}
+	return HA{HA: h}
+}
+
+// RPOOver returns the RPO in milliseconds that results from a request, or 0 if high availability is then off. current
+// is the RPO before it. A nil field of the request changes nothing.
+func RPOOver(current int64, ha *bool, rpoMS *int64) (int64, error) {
+	on := current > 0
+	over(&on, ha)
+	switch {
+	case !on && rpoMS != nil:
+		return 0, Errorf(CodeUsage, "use --ha together with --rpo", "an RPO applies only to a highly available container")
+	case !on:
+		return 0, nil
+	case rpoMS == nil && current > 0:
+		return current, nil
+	case rpoMS == nil:
+		return cluster.DefaultRPO.Milliseconds(), nil
+	case *rpoMS < cluster.MinRPO.Milliseconds() || *rpoMS > cluster.MaxRPO.Milliseconds():
+		return 0, Errorf(CodeUsage, "use a value from 1s to 24h", "invalid RPO of %d ms", *rpoMS)
+	}
+	return *rpoMS, nil
+}

@@ -1,0 +1,122 @@
+package standbys
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Duty gives each highly available container a standby, and replaces those that are lost or misplaced. Each term needs
+// a new one.
+type Duty struct {
+	Assigner *Assigner
+	Timing   config.Timing
+
+	hosts   map[string]liveness // owned by the running round
+	busy    atomic.Bool
+	running sync.WaitGroup
+	lacking atomic.Pointer[string]
+}
+
+// liveness is what gossip has said about a host, and since when.
+type liveness struct {
+	alive bool
+	since time.Time
+}
+
+// Tick starts a round unless one is running. A round may wait for hosts, which must not delay a failover.
+func (d *Duty) Tick(ctx context.Context, now time.Time) error {
+	if d.busy.CompareAndSwap(false, true) {
+		d.running.Go(func() {
+			defer d.busy.Store(false)
+			for s := (*cluster.State)(nil); s != d.Assigner.Store.State() && ctx.Err() == nil; now = time.Now() {
+				s = d.Assigner.Store.State()
+				if !d.round(ctx, s, now) {
+					return
+				}
+			}
+		})
+	}
+	return nil
+}
+
+// Wait blocks until the round that Tick started has returned.
+func (d *Duty) Wait() { d.running.Wait() }
+
+// Lacking names a container for whose missing or lost standby the last round found no host, or returns "".
+func (d *Duty) Lacking() string {
+	if ref := d.lacking.Load(); ref != nil {
+		return *ref
+	}
+	return ""
+}
+
+// round reports whether there are highly available containers.
+func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool {
+	as, was := d.Assigner, d.hosts
+	d.hosts = map[string]liveness{}
+	for _, h := range s.Hosts() {
+		l, known := was[h.Name]
+		if alive := as.Peers.Alive(h.Name); !known || l.alive != alive {
+			l = liveness{alive, now}
+		}
+		d.hosts[h.Name] = l
+	}
+	all, lacking := s.HighlyAvailable(), ""
+	for _, c := range all {
+		why, elsewhere := d.whyReplace(s, c, now)
+		if why == "" {
+			continue
+		}
+		var exclude []string
+		for _, h := range s.Hosts() {
+			if elsewhere && (h.Zone() == s.Host(c.Host).Zone() || !d.settled(h.Name, true, now)) {
+				exclude = append(exclude, h.Name)
+			}
+		}
+		if len(exclude) == len(d.hosts) {
+			continue
+		}
+		to := as.choose(ctx, c, c.FormerOwner(), exclude...).Host
+		if to == "" { // a lost standby is kept, because it needs only the difference when it returns
+			if !elsewhere {
+				lacking = c.Ref()
+			}
+			continue
+		}
+		if err := as.assign(ctx, c, to, why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
+			as.Log.Warn("failed to assign a standby", "container", c.ID, "host", to, "error", err)
+		}
+	}
+	d.lacking.Store(&lacking)
+	return len(all) > 0
+}
+
+// settled reports whether a host has been alive, or down, for longer than an agent restart or a quick reboot takes.
+func (d *Duty) settled(host string, alive bool, now time.Time) bool {
+	l := d.hosts[host]
+	return l.alive == alive && now.Sub(l.since) >= 2*d.Timing.DeadHost
+}
+
+// whyReplace returns why a container needs a new standby now, or "". With otherZone, only a host in another zone than
+// the owner's is worth the new copy.
+func (d *Duty) whyReplace(s *cluster.State, c *cluster.Container, now time.Time) (why string, otherZone bool) {
+	switch standby := c.HA.Standby; {
+	case !d.hosts[c.Host].alive, c.HA.Failover.Pending(), s.ActiveMigration(c.ID) != nil:
+		return "", false
+	case standby == "":
+		return "it had none", false
+	case d.settled(standby, false, now):
+		return standby + " is down", false
+	case s.Forbids(c, standby) != "":
+		return s.Forbids(c, standby), false
+	case s.Host(standby).Zone() == s.Host(c.Host).Zone():
+		return "it was in the owner's zone", true
+	}
+	return "", false
+}

@@ -1,0 +1,39 @@
+package standbys
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Notes returns what the user must know after a change from old, which is nil for a new container, to c.
+func Notes(s *cluster.State, old, c *cluster.Container) (notes []string) {
+	switch {
+	case !c.HA.Enabled():
+		return nil
+	case old != nil && old.HA.Enabled():
+		if old.HA.Standby != "" && c.HA.Standby != old.HA.Standby {
+			notes = append(notes, fmt.Sprintf("the standby no longer fits on %s and moved to %s; the container cannot fail over until the first sync has finished", old.HA.Standby, c.HA.Standby))
+		}
+		return notes
+	}
+	if why := FewVoters(s); why != "" {
+		notes = append(notes, "warning: "+why)
+	}
+	for _, nic := range c.AllNICs() {
+		if n := s.Network(nic.Network); n != nil && n.Kind == cluster.NetworkBridge {
+			notes = append(notes, fmt.Sprintf("network %s needs the bridge %s on the standby's host too; test that with 'vzcluster failover %s'", n.Name, n.Bridge, c.Name))
+		}
+	}
+	return append(notes, "snapshots and suspended memory are not replicated; a failover leaves them in the old copy")
+}
+
+// FewVoters returns a warning if the cluster has too few voters to survive the loss of any one host, or "".
+func FewVoters(s *cluster.State) string {
+	awake := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool { return !h.State.Awake() })
+	if cluster.VotersFor(len(awake)) >= 3 {
+		return ""
+	}
+	return "the cluster has fewer than three voters, so nothing can fail over if its voter dies; add a third host, or a small machine with 'vzcluster join --witness'"
+}

@@ -1,0 +1,103 @@
+// Package standbys assigns and replaces the standbys of highly available containers on the leader. The choice of a host
+// itself is made by package scheduler.
+//
+// The one rule for callers: replace a standby only through this package, which keeps it while the owner is unreachable.
+package standbys
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/scheduler"
+)
+
+// Assigner chooses the hosts of standbys and commits them. It is safe for concurrent use.
+type Assigner struct {
+	Store     *store.Store
+	Peers     *peer.Client
+	Placement *placement.Service
+	Log       *slog.Logger
+}
+
+// choose returns the best responding host for a new standby of c, other than the current one. It prefers the given
+// host, and avoids the hosts that a plan is emptying.
+func (as *Assigner) choose(ctx context.Context, c *cluster.Container, prefer string, exclude ...string) scheduler.Decision {
+	req := scheduler.StandbyRequest{Container: c, Prefer: prefer}
+	for _, op := range as.Store.State().Operations() {
+		if op.IsPlan() && op.Active() {
+			req.Avoid = append(req.Avoid, op.Freed...)
+		}
+	}
+	for {
+		d := as.Placement.PlaceStandby(req, exclude...)
+		if d.Host == "" || as.Peers.Reachable(ctx, d.Host) {
+			return d
+		}
+		exclude = append(slices.Clip(exclude), d.Host)
+	}
+}
+
+// checkOwner fails if the standby of c may be its only copy. A new standby gets its data from the owner.
+func (as *Assigner) checkOwner(ctx context.Context, c *cluster.Container) error {
+	if !c.HA.Ready || as.Peers.Alive(c.Host) && as.Peers.Reachable(ctx, c.Host) {
+		return nil
+	}
+	return api.Errorf(api.CodeConflict, "wait until "+c.Host+" is back, or run 'vzcluster failover "+c.Name+"'",
+		"the standby of %s on %s must be kept, because its owner %s does not respond", c.Ref(), c.HA.Standby, c.Host)
+}
+
+// assign commits host, which may be empty, as the standby of c.
+func (as *Assigner) assign(ctx context.Context, c *cluster.Container, host, why string) error {
+	if err := as.checkOwner(ctx, c); err != nil {
+		return err
+	}
+	if _, err := as.Store.Commit(ctx, cluster.AssignStandby{ID: c.ID, Serial: c.HA.Serial, Host: host}); err != nil {
+		return err
+	}
+	as.Log.Info("changed the standby of a container", "container", c.ID, "from", c.HA.Standby, "to", host, "why", why)
+	return nil
+}
+
+// Prepare adds a standby to a change of old that enables high availability, or after which the current standby would
+// not fit. It fails if no host can take that standby. Other errors are left to the commit.
+func (as *Assigner) Prepare(ctx context.Context, old *cluster.Container, set *cluster.SetContainer) error {
+	s := as.Store.State()
+	_, result, misfit := s.Apply(*set)
+	if errors.Is(misfit, cluster.ErrStandbyNoFit) {
+		without := *set
+		without.Standby = new("")
+		var err error
+		if _, result, err = s.Apply(without); err != nil {
+			return err
+		}
+	} else if misfit != nil {
+		return nil
+	}
+	c := *result.(*cluster.Container)
+	switch {
+	case !c.HA.Enabled():
+		return as.checkOwner(ctx, old)
+	case c.Waiting(), old.HA.Enabled() && misfit == nil:
+		return nil
+	}
+	if err := as.checkOwner(ctx, old); err != nil {
+		return err
+	}
+	c.HA.Standby = old.HA.Standby
+	d := as.choose(ctx, &c, c.FormerOwner())
+	switch {
+	case d.Host != "":
+		set.Standby = &d.Host
+		return nil
+	case misfit != nil:
+		return api.Errorf(api.CodeNoFit, "add capacity, or switch high availability off with --ha=false", "%v; %s", misfit, d.Why)
+	}
+	return api.Errorf(api.CodeNoFit, "add a host, or free capacity on one", "%s cannot be highly available: %s", c.Ref(), d.Why)
+}

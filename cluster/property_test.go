@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -53,6 +54,7 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 		}
 		reserved[c.Host] = reserved[c.Host].Add(c.Need())
 		checkLock(t, s, c, reserved)
+		checkStandby(t, s, c, reserved)
 	}
 	for _, o := range s.operations {
 		if c := s.Container(o.Container); o.Kind == OpMigrate && !o.Final() && (c == nil || c.Operation != o.ID) {
@@ -80,6 +82,9 @@ func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 	for _, c := range s.Containers() {
 		if c.InTrash() || c.Waiting() {
 			continue
+		}
+		if c.HA.TakenOver == c.Generation {
+			return // a failover does not wait for a member that arrived after the standby
 		}
 		add(c.Host, c)
 		if o := s.operations[c.Operation]; o != nil && o.To != c.Host {
@@ -134,7 +139,8 @@ func rebuilt(s *State) table {
 
 func sameTable(a, b table) bool {
 	return sameTree(a.byName, b.byName) && sameTree(a.byHost, b.byHost) && sameTree(a.use, b.use) &&
-		sameTree(a.addresses, b.addresses) && sameTree(a.uids, b.uids) && sameTree(a.digests, b.digests) && sameTree(a.groups, b.groups)
+		sameTree(a.addresses, b.addresses) && sameTree(a.uids, b.uids) && sameTree(a.digests, b.digests) && sameTree(a.groups, b.groups) &&
+		sameTree(a.ha, b.ha)
 }
 
 func sameTree[T any](a, b tree[T]) bool {
@@ -179,6 +185,9 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	owner, generation := host, uint64(1)
 	if c := s.Container(id); c != nil && rapid.IntRange(0, 9).Draw(t, "forge") < 9 {
 		owner, generation = c.Host, c.Generation
+		if rapid.IntRange(0, 3).Draw(t, "ha") == 3 {
+			return drawHACommand(t, c, host, step)
+		}
 		if c.Operation != "" {
 			op = c.Operation
 			if rapid.Bool().Draw(t, "continue") {
@@ -211,6 +220,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 	if step%4 == 0 {
 		c.Container.Mounts = volumes[step/4%3:][:1]
 	}
+	c.Container.HA.RPOMS = rapid.SampledFrom([]int64{0, 0, 5000}).Draw(t, "rpo")
 	capacity := int64(rapid.IntRange(0, 4).Draw(t, "max containers"))
 	c.IP = rapid.SampledFrom([]string{"", "none", "10.77.0.12", "10.77.0.1"}).Draw(t, "ip")
 	desired := rapid.SampledFrom([]Desired{WantRunning, WantStopped, WantDestroyed}).Draw(t, "desired")
@@ -219,7 +229,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		c, c, c,
 		CreateContainers{
 			Specs: []Container{c.Container, {Template: "deb", Limits: limits, Desired: WantRunning}},
-			Items: []NewContainer{{Spec: step % 3, Host: host, IP: c.IP}, {Name: name, Spec: step % 2, Waits: true}, {Host: host}},
+			Items: []NewContainer{{Spec: step % 3, Host: host, IP: c.IP}, {Name: name, Spec: step % 2, Waits: true}, {Host: host, Standby: []string{"", "h2"}[step/2%2]}},
 		},
 		CreateContainers{
 			Specs: []Container{c.Container},
@@ -230,6 +240,7 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 		SetDesired{ID: id, Desired: desired, Restart: step%3 == 0},
 		SetContainer{ID: id, Limits: &limits, Labels: map[string]string{name: "x"}},
 		SetContainer{ID: id, Name: &name},
+		SetHost{Name: host, Power: &[]Power{{}, {Method: PowerCommand, Hook: "pdu"}}[min(step%3, 1)]},
 		SetContainer{ID: id, Rules: &c.Container.Rules},
 		SetHost{Name: host, MaxContainers: &capacity, Reserve: &Resources{RAM: capacity * 100 * mib}},
 		AddNetwork{Network{Name: "inner", Kind: NetworkOverlay, Pools: []AddressPool{{Prefix: "10.9.0.0/24", First: "10.9.0.2", Last: "10.9.0.9"}}}},
@@ -276,6 +287,42 @@ func drawCommand(t *rapid.T, s *State, step int) Command {
 			ID: op, Name: "found", Host: host, Record: OwnerRecord{Settings: cmp.Or(s.Container(id), &c.Container)},
 		}},
 	}).Draw(t, "command")
+}
+
+// checkStandby checks that a standby could take its container over, and counts what it reserves.
+func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *Container, reserved map[string]Resources) {
+	if c.needsStandby() && s.HABlocker(c) != "" {
+		t.Errorf("container %d is highly available, although %s", c.ID, s.HABlocker(c))
+	}
+	host := c.HA.Standby
+	if host == "" {
+		if c.HA.Ready || c.HA.Failover.Pending() {
+			t.Errorf("container %d has no standby, but %+v", c.ID, c.HA)
+		}
+		return
+	}
+	if h := s.hosts[host]; h == nil || !h.State.Awake() || host == c.Host || !c.needsStandby() || c.needsPowerMethod() && !powerConstraint().Holds(h) {
+		t.Errorf("container %+v has its standby on %+v", c, h)
+	}
+	if o := s.ActiveMigration(c.ID); o == nil || o.To != host {
+		reserved[host] = reserved[host].Add(c.Need())
+	}
+}
+
+// drawHACommand draws a command about the standby of c, most often the next one on the way to a failover.
+func drawHACommand(t *rapid.T, c *Container, host string, step int) Command {
+	h := c.HA
+	all := []Command{
+		SetContainer{ID: c.ID, RPOMS: new(int64(5000))},
+		AssignStandby{ID: c.ID, Serial: h.Serial, Host: host},
+		ReportStandby{ID: c.ID, Host: c.Host, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Lagging: step%2 == 0},
+		BeginFailover{ID: c.ID, Host: c.Host, Generation: c.Generation},
+		CommitFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt},
+		AbortFailover{ID: c.ID, Host: c.Host, Attempt: h.Failover.Attempt},
+		SetContainer{ID: c.ID, RPOMS: new(int64(step % 2)), Standby: &host},
+	}
+	next := all[slices.Index([]bool{h.Enabled(), h.Standby != "", h.Ready, h.Failover.Pending(), false}, false)]
+	return rapid.SampledFrom(append(slices.Repeat([]Command{next}, len(all)), all...)).Draw(t, "ha command")
 }
 
 // drawTask draws a command that starts a local operation.
@@ -363,9 +410,10 @@ func checkOwners(t *rapid.T, c Command, old, s *State) {
 			continue
 		}
 		_, commit := c.(CommitMigration)
+		_, failover := c.(CommitFailover)
 		_, placed := c.(PlaceContainer)
 		handed := was.Host != now.Host
-		if handed && !commit && !(placed && was.Waiting()) {
+		if handed && !commit && !failover && !(placed && was.Waiting()) {
 			t.Errorf("%T migrated container %d from %s to %s", c, now.ID, was.Host, now.Host)
 		}
 		if (handed && now.Generation != was.Generation+1) || (!handed && now.Generation != was.Generation) {

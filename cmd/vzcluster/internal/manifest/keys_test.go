@@ -76,6 +76,7 @@ func fullContainer() api.Container {
 	ct.Firewall = &cluster.Firewall{In: cluster.Deny, Out: cluster.Allow, Rules: []cluster.FirewallRule{
 		{Action: cluster.Allow, Proto: "tcp", First: 80, Last: 80}, {Action: cluster.Deny, Out: true, Proto: "udp", First: 1, Last: 9, Peer: "10.77.0.0/16"},
 	}}
+	ct.HA.RPOMS = 1500
 	ct.NameServers, ct.SearchDomains = []string{"10.0.0.53"}, []string{"example.org"}
 	ct.Mounts = []cluster.Mount{{Source: "/srv/site", Path: "/srv", ReadOnly: true, Shared: true}, {Volume: "data", Source: "/x", Path: "/data", Size: 5}}
 	ct.Features, ct.Labels = cluster.Features{"/dev/ttyUSB0", "tun"}, map[string]string{"tier": "front", "zone": "1"}
@@ -116,7 +117,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 	for what, pair := range map[string][2]any{
 		"firewall": {r.Firewall, &cluster.Firewall{In: ct.Firewall.In, Rules: ct.Firewall.Rules}}, "ports": {r.Publish, ct.Ports}, "labels": {r.Labels, ct.Labels}, "features": {r.Features, features},
 		"name servers": {append(r.NameServers, r.SearchDomains...), append(ct.NameServers, ct.SearchDomains...)}, "texts": {*r.Text + *r.Hostname, ct.Text + ct.Hostname},
-		"mounts": {r.MountAdd, ct.Mounts},
+		"mounts": {r.MountAdd, ct.Mounts}, "ha": {*r.HA, true}, "rpo": {*r.RPOMS, ct.HA.RPOMS},
 	} {
 		if fmt.Sprint(pair[0]) != fmt.Sprint(pair[1]) {
 			t.Errorf("%s: %+v are read back as %+v", what, pair[1], pair[0])

@@ -65,10 +65,6 @@ func (e *fakeEngine) CopyLayer(spec runtime.Spec, to string, _ bool) (runtime.La
 	return fakeCopy{from, to}, err
 }
 
-func (e *fakeEngine) ReadDisks(runtime.Spec, []string, bool) ([]runtime.Disk, error) {
-	return nil, errors.ErrUnsupported
-}
-
 func (e *fakeEngine) WriteNextLayer(context.Context, int, int64) (runtime.RawImage, error) {
 	return runtime.RawImage{}, errors.ErrUnsupported
 }
@@ -153,6 +149,9 @@ func absent(path string) (string, error) {
 }
 
 func (e *fakeEngine) MissingLayer(id int) (string, error) {
+	if path, err := absent(e.ImagePaths(id, nil)[0]); path == "" { // a promoted standby copy
+		return "", err
+	}
 	return absent(filepath.Join(e.dir, fmt.Sprint(id), "layer"))
 }
 

@@ -77,7 +77,7 @@ func newFakeEngine(dir string) *fakeEngine {
 func (e *fakeEngine) runtime() worker.Runtime {
 	return worker.Runtime{
 		Setup: e.Setup, Lifecycle: e, Inspector: e, Updater: e, Suspender: e, Checkpointer: e, RootFS: e, Execer: e,
-		Layers: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, Data: e,
+		Layers: e, Disks: e, Snapshots: e, Volumes: e, Network: e, Fencer: &e.fence, Stats: e, DiskStats: e, Data: e,
 	}
 }
 

@@ -1,9 +1,22 @@
 package agent
 
-import "github.com/vzcluster/vzcluster/agent/worker/replica"
+import (
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/runtime"
+)
 
 // wireReplication creates the components that send and keep the standby copies.
 func (a *Agent) wireReplication(n *node) {
-	n.syncer = &replica.Syncer{}
-	n.keeper = &replica.Keeper{}
+	rt, rc := a.deps.Runtime, n.reconciler
+	n.keeper = &replica.Keeper{
+		Host: a.cfg.Name, Dir: filepath.Join(a.cfg.ContainersDir(), runtime.Standbys), Store: n.store, Log: a.log,
+		Guard: rc.Guard, Templates: n.templates, Disks: rt.Disks,
+	}
+	n.syncer = &replica.Syncer{
+		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: rc.Guard, Keeper: n.keeper, Spec: rc.Spec,
+		Disks: rt.Disks, Inspector: rt.Inspector, Checkpointer: rt.Checkpointer, LockRoot: rc.LockRoot,
+	}
+	n.migrator.Host.Seed = n.keeper.SeedMigration
 }

@@ -36,6 +36,8 @@ type Target struct {
 	Spec func(ctx context.Context, ct *cluster.Container) (runtime.Spec, error)
 	// Record stores the ownership record of a container before its layer arrives. It may be nil.
 	Record func(ct *cluster.Container) error
+	// Seed creates the missing disks of a container from an earlier version, so that less must be sent. It may be nil.
+	Seed func(ctx context.Context, ct *cluster.Container, volumes []string) error
 	// Check returns what blocks the migration to this host. It may be nil.
 	Check func(ctx context.Context, ct *cluster.Container, o SourceInfo) []Blocker
 	// FetchSize returns the size in bytes of the template that Spec must fetch, or 0. It may be nil.
@@ -205,6 +207,11 @@ func (a *incoming) setUp(ctx context.Context, hello helloMsg, op *cluster.Operat
 	if a.Record != nil {
 		if err := a.Record(ct); err != nil {
 			return err
+		}
+	}
+	if a.Seed != nil {
+		if err := a.Seed(ctx, ct, op.Volumes); err != nil {
+			a.Log.Warn("failed to reuse a standby copy, copying the disks in full", "container", ct.ID, "error", err)
 		}
 	}
 	if a.disks, err = a.Copy.Write(a.spec, op.Volumes, hello.Disks); err != nil {

@@ -17,6 +17,9 @@ const (
 // VolumeImage is the disk image in the directory of a volume.
 const VolumeImage = "volume.img"
 
+// Standbys is the subdirectory of the containers' directory that holds the standby copies, one directory per CTID.
+const Standbys = "standbys"
+
 // MinDisk is the smallest limit of a disk image, in bytes.
 const MinDisk = 16 << 20
 
@@ -82,6 +85,13 @@ type Disk interface {
 	// Changes returns what was written since the previous call. The first call reports everything.
 	Changes() (Changes, error)
 	io.Closer
+}
+
+// Unmounter is a Disk that keeps its file system mounted.
+type Unmounter interface {
+	// Unmount unmounts the file system and reports true, unless somebody else has it mounted. Changes goes on to report
+	// all writes, but Flush does nothing until a later call has returned false.
+	Unmount() (bool, error)
 }
 
 // Changes describes the writes to a Disk in some period.

@@ -187,6 +187,7 @@ const (
 	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
 	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
 	RoutePeerReplication     Route = "GET /v1/local/replication"
+	RoutePeerStandby         Route = "GET /v1/local/standbys/{id}"
 )
 
 // Between agents: a container on the called host.
@@ -377,6 +378,7 @@ func Routes() []RouteInfo {
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},
 		{RoutePeerReplication, "List the syncs that the host sends or receives (?ct=CTID adds recent syncs)", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStandby, "Upgrade the connection to a stream of syncs from the container's owner", ByMember, PeersOnly, nil, nil},
 
 		{RoutePeerSync, "Wait until the host has applied a change", ByMember, PeersOnly, nil, nil},
 		{RoutePeerKill, "Kill the container's processes", ByMember, PeersOnly, nil, nil},

@@ -26,6 +26,7 @@ type Runtime struct {
 	RootFS       RootFS
 	Execer       Execer
 	Layers       Layers
+	Disks        Disks
 	Snapshots    Snapshots
 	Volumes      Volumes
 	Network      Network
@@ -150,6 +151,18 @@ type Layers interface {
 	DropNextLayer(id int) error
 	// ExchangeLayer atomically replaces the layer of a container that does not run with the next layer.
 	ExchangeLayer(spec runtime.Spec) error
+}
+
+// Disks gives replication access to the blocks of layers and volumes.
+type Disks interface {
+	// ReadDisks opens the layer and then the named volumes. It creates those that do not exist.
+	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
+	// ImagePaths returns where the images of the layer and the named volumes are, if they exist.
+	ImagePaths(id int, volumes []string) []string
+	// StashPath returns where the cached layer of a container that has left is, if it exists.
+	StashPath(id int) string
+	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
+	WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
 }
 
 // Snapshots locates the directory that holds a container's snapshots and saved memory, and migrates with it.

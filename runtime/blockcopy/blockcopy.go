@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -106,10 +107,18 @@ func isZero(b []byte) bool {
 	return len(b) == 0 || b[0] == 0 && string(b[1:]) == string(b[:len(b)-1])
 }
 
-func newBuffer() []byte {
+// buffers is shared because a replicated container has a Sender and a Receiver that are idle most of the time.
+var buffers = sync.Pool{New: func() any {
 	b := make([]byte, batchSize+alignment)
 	skip := -uintptr(unsafe.Pointer(&b[0])) % alignment
-	return b[skip:][:batchSize]
+	return (*[batchSize]byte)(b[skip:])
+}}
+
+// withBuffer calls do with an aligned buffer of at most batchSize bytes.
+func withBuffer(length int, do func([]byte) error) error {
+	b := buffers.Get().(*[batchSize]byte)
+	defer buffers.Put(b)
+	return do(b[:length])
 }
 
 // batches calls visit for the whole chunks that cover the extents, at most batchSize bytes at a time. Only the last

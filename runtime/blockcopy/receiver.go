@@ -17,12 +17,11 @@ import (
 type Receiver struct {
 	images []runtime.RawImage
 	sizes  []int64
-	buffer []byte
 }
 
 // NewReceiver returns a Receiver that owns the images. They have the order and the sizes of the sender's disks.
 func NewReceiver(sizes []int64, images ...runtime.RawImage) *Receiver {
-	return &Receiver{images: images, sizes: sizes[:len(images)], buffer: newBuffer()}
+	return &Receiver{images: images, sizes: sizes[:len(images)]}
 }
 
 // Checksums describes the current contents of the images for Sender.Learn. It reads all of their data.
@@ -41,17 +40,19 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 			return err
 		}
 		err = batches(data, r.sizes[i], func(offset int64, length int) error {
-			if _, err := image.ReadAt(r.buffer[:length], offset); err != nil {
-				return err
-			}
-			for at := 0; at < length; at += chunkSize {
-				if sum := hasher.sum(r.buffer[at:min(at+chunkSize, length)]); sum != (checksum{}) {
-					if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out, sum[:]); err != nil {
-						return err
+			return withBuffer(length, func(batch []byte) error {
+				if _, err := image.ReadAt(batch, offset); err != nil {
+					return err
+				}
+				for at := 0; at < length; at += chunkSize {
+					if sum := hasher.sum(batch[at:min(at+chunkSize, length)]); sum != (checksum{}) {
+						if err := (header{kind: kindChecksum, disk: i, offset: offset + int64(at)}).write(out, sum[:]); err != nil {
+							return err
+						}
 					}
 				}
-			}
-			return ctx.Err()
+				return ctx.Err()
+			})
 		})
 		if err != nil {
 			return err
@@ -62,28 +63,42 @@ func (r *Receiver) Checksums(ctx context.Context, w io.Writer) error {
 
 // Receive applies one pass and returns the number of data bytes in it. It reads nothing beyond the end of the pass.
 func (r *Receiver) Receive(ctx context.Context, in io.Reader) (received int64, err error) {
+	return ReadPass(ctx, in, r.sizes, func(disk int, offset int64, data []byte) error {
+		image := r.images[disk]
+		if _, err := image.WriteAt(data, offset); err != nil {
+			return err
+		}
+		// Starting the writeback now shortens Sync. Sync reports its errors.
+		_ = unix.SyncFileRange(int(image.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
+		return nil
+	})
+}
+
+// ReadPass calls write for each record of one pass, after it has checked that the record lies on a disk with one of the
+// given sizes. It returns the number of data bytes in the pass, and reads nothing beyond its end.
+func ReadPass(ctx context.Context, in io.Reader, sizes []int64, write func(disk int, offset int64, data []byte) error) (received int64, err error) {
 	for {
-		h, err := readHeader(in, r.sizes)
+		h, err := readHeader(in, sizes)
 		if err = errors.Join(err, ctx.Err()); err != nil || h.kind == kindEnd {
 			return received, err
 		}
-		data, image := r.buffer[:h.length], r.images[h.disk]
-		switch h.kind {
-		case kindData:
-			if err := readFull(in, data); err != nil {
-				return received, err
+		err = withBuffer(h.length, func(data []byte) error {
+			switch h.kind {
+			case kindData:
+				if err := readFull(in, data); err != nil {
+					return err
+				}
+				received += int64(h.length)
+			case kindZero:
+				clear(data)
+			default:
+				return fmt.Errorf("the stream has a record of the unknown type %d", h.kind)
 			}
-			received += int64(h.length)
-		case kindZero:
-			clear(data)
-		default:
-			return received, fmt.Errorf("the stream has a record of the unknown type %d", h.kind)
-		}
-		if _, err := image.WriteAt(data, h.offset); err != nil {
+			return write(h.disk, h.offset, data)
+		})
+		if err != nil {
 			return received, err
 		}
-		// Starting the writeback now shortens Sync. Sync reports its errors.
-		_ = unix.SyncFileRange(int(image.Fd()), h.offset, int64(h.length), unix.SYNC_FILE_RANGE_WRITE)
 	}
 }
 

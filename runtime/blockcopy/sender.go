@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
@@ -24,13 +25,14 @@ type Sender struct {
 	disks  []runtime.Disk
 	known  []table // what the receiver has of each disk
 	hasher *hasher
-	buffer []byte
 	sent   int64 // bytes in the current pass
+
+	bytesRead atomic.Int64 // from the disks, in all passes
 }
 
 // NewSender returns a Sender that owns the disks. Learn must be called before Send.
 func NewSender(disks ...runtime.Disk) *Sender {
-	s := &Sender{disks: disks, buffer: newBuffer()}
+	s := &Sender{disks: disks}
 	for range disks {
 		s.known = append(s.known, table{})
 	}
@@ -77,13 +79,11 @@ func (s *Sender) Learn(r io.Reader) (err error) {
 // instant, with everything that was written before the pass began. More passes may follow a last pass.
 func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error) {
 	s.sent = 0
-	for _, d := range s.disks {
-		if err := d.Flush(); err != nil {
-			return 0, err
-		}
+	if err := s.flush(); err != nil {
+		return 0, err
 	}
 	for rounds, active := 0, time.Now(); ; {
-		idle, read, err := s.round(ctx, w)
+		idle, read, err := s.round(ctx, w, s.sendChunks)
 		switch {
 		case err != nil:
 			return s.sent, err
@@ -100,9 +100,21 @@ func (s *Sender) Send(ctx context.Context, w io.Writer, last bool) (int64, error
 	}
 }
 
+func (s *Sender) flush() error {
+	for _, d := range s.disks {
+		if err := d.Flush(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendFunc sends the changes of one disk.
+type sendFunc func(ctx context.Context, w io.Writer, disk int, changes runtime.Changes) error
+
 // round sends the changes of each disk once. Idle means that no disk has been written since the previous round
 // began; read means that the round has read from a disk.
-func (s *Sender) round(ctx context.Context, w io.Writer) (idle, read bool, err error) {
+func (s *Sender) round(ctx context.Context, w io.Writer, send sendFunc) (idle, read bool, err error) {
 	idle = true
 	for i, d := range s.disks {
 		changes, err := d.Changes()
@@ -113,17 +125,29 @@ func (s *Sender) round(ctx context.Context, w io.Writer) (idle, read bool, err e
 			changes.Extents = append(changes.Extents, s.known[i].extents()...)
 		}
 		idle, read = idle && changes.None(), read || changes.All || len(changes.Extents) > 0
-		err = batches(changes.Extents, d.Size(), func(offset int64, length int) error {
-			if _, err := d.ReadAt(s.buffer[:length], offset); err != nil {
-				return fmt.Errorf("failed to read a disk image: %w", err)
-			}
-			return errors.Join(s.sendChanged(w, i, offset, s.buffer[:length]), ctx.Err())
-		})
-		if err != nil {
+		if err := send(ctx, w, i, changes); err != nil {
 			return false, false, err
 		}
 	}
 	return idle, read, nil
+}
+
+// sendChunks sends those chunks with changes that differ from the receiver's.
+func (s *Sender) sendChunks(ctx context.Context, w io.Writer, disk int, changes runtime.Changes) error {
+	return batches(changes.Extents, s.disks[disk].Size(), func(offset int64, length int) error {
+		return s.read(ctx, disk, offset, length, func(batch []byte) error { return s.sendChanged(w, disk, offset, batch) })
+	})
+}
+
+// read calls use with at most batchSize bytes of a disk.
+func (s *Sender) read(ctx context.Context, disk int, offset int64, length int, use func([]byte) error) error {
+	return withBuffer(length, func(batch []byte) error {
+		if _, err := s.disks[disk].ReadAt(batch, offset); err != nil {
+			return fmt.Errorf("failed to read a disk image: %w", err)
+		}
+		s.bytesRead.Add(int64(length))
+		return errors.Join(use(batch), ctx.Err())
+	})
 }
 
 // sendChanged sends the chunks of a batch that differ from the receiver's. Adjacent chunks of one kind share a record.

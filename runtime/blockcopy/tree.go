@@ -36,7 +36,6 @@ func SendTree(ctx context.Context, w io.Writer, dir string) error {
 	if err != nil {
 		return err
 	}
-	buffer := newBuffer()
 	err = fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.Type() == fs.ModeSocket {
 			return err
@@ -60,7 +59,7 @@ func SendTree(ctx context.Context, w io.Writer, dir string) error {
 		if err != nil {
 			return err
 		}
-		s := Sender{disks: []runtime.Disk{disk}, known: []table{{}}, hasher: hasher, buffer: buffer}
+		s := Sender{disks: []runtime.Disk{disk}, known: []table{{}}, hasher: hasher}
 		_, err = s.Send(ctx, w, false)
 		return errors.Join(err, s.Close())
 	})
@@ -78,7 +77,7 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 		return err
 	}
 	defer root.Close()
-	buffer := newBuffer()
+	buffer := make([]byte, 1<<16) // for the longest entry
 	for range maxEntries {
 		if err := readFull(r, buffer[:2]); err != nil {
 			return err
@@ -95,7 +94,7 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 			return fmt.Errorf("failed to read an entry of the stream: %w", err)
 		}
 		if !e.Dir {
-			err = receiveFile(ctx, r, root, e, buffer)
+			err = receiveFile(ctx, r, root, e)
 		} else if e.Path != "." {
 			err = root.Mkdir(e.Path, 0o700)
 		}
@@ -109,12 +108,12 @@ func ReceiveTree(ctx context.Context, r io.Reader, dir string) error {
 	return fmt.Errorf("the stream has more than %d entries", maxEntries)
 }
 
-func receiveFile(ctx context.Context, r io.Reader, root *os.Root, e entry, buffer []byte) error {
+func receiveFile(ctx context.Context, r io.Reader, root *os.Root, e entry) error {
 	f, err := root.OpenFile(e.Path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	to := Receiver{images: []runtime.RawImage{{File: f}}, sizes: []int64{e.Size}, buffer: buffer}
+	to := Receiver{images: []runtime.RawImage{{File: f}}, sizes: []int64{e.Size}}
 	if err = f.Truncate(e.Size); err == nil {
 		_, err = to.Receive(ctx, r)
 	}

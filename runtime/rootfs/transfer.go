@@ -165,7 +165,22 @@ func removeFiles(parent *os.File, name string) error {
 	})
 }
 
-func (l *Layers) stashPath(id int) string {
+// ImagePaths returns where the images of a container's layer and of the named volumes are, if they exist.
+func (l *Layers) ImagePaths(id int, volumes []string) []string {
+	images := []string{l.roots.path(id, runtime.LayerImage)}
+	for _, name := range volumes {
+		images = append(images, l.volumes.image(name))
+	}
+	return images
+}
+
+// WriteImage is runtime.Storage.Write.
+func (l *Layers) WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error) {
+	return l.storage.Write(image, size, limit)
+}
+
+// StashPath returns where the stashed image of a container is, if it exists.
+func (l *Layers) StashPath(id int) string {
 	return filepath.Join(l.roots.dir, stashedPrefix+strconv.Itoa(id)+".img")
 }
 
@@ -175,10 +190,10 @@ func (l *Layers) Stash(id int, volumes []string) (bytes int64, err error) {
 	if err := errors.Join(l.roots.Unmount(id), l.DropStashed(id)); err != nil {
 		return 0, err
 	}
-	if err := os.Rename(l.roots.path(id, runtime.LayerImage), l.stashPath(id)); err != nil {
+	if err := os.Rename(l.roots.path(id, runtime.LayerImage), l.StashPath(id)); err != nil {
 		return 0, fmt.Errorf("failed to stash the layer of container %d: %w", id, err)
 	}
-	images := []string{l.stashPath(id)}
+	images := []string{l.StashPath(id)}
 	for _, name := range volumes {
 		images = append(images, l.volumes.image(name))
 	}
@@ -197,7 +212,7 @@ func (l *Layers) Unstash(id int) error {
 	if err := l.roots.Create(id); err != nil {
 		return err
 	}
-	if err := os.Rename(l.stashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
+	if err := os.Rename(l.StashPath(id), l.roots.path(id, runtime.LayerImage)); err != nil {
 		return fmt.Errorf("failed to restore the stashed layer of container %d: %w", id, err)
 	}
 	return nil
@@ -205,7 +220,7 @@ func (l *Layers) Unstash(id int) error {
 
 // DropStashed deletes the stashed image (idempotent).
 func (l *Layers) DropStashed(id int) error {
-	if err := l.storage.Remove(l.stashPath(id)); err != nil {
+	if err := l.storage.Remove(l.StashPath(id)); err != nil {
 		return fmt.Errorf("failed to delete the stashed layer of container %d: %w", id, err)
 	}
 	return nil

@@ -3,19 +3,23 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 	"github.com/vzcluster/vzcluster/runtime/blocktrace"
+	"github.com/vzcluster/vzcluster/runtime/loop"
 )
 
 // disk implements runtime.Disk. It keeps the image mounted, so that all writes pass through the one traced device.
 type disk struct {
 	*os.File          // the image
-	root     *os.File // of its file system
+	root     *os.File // of its file system; nil after Unmount
+	device   *os.File // keeps the image attached from the first Unmount on
 	size     int64
 	writes   *blocktrace.Tracker
 	exclude  []string
@@ -60,6 +64,9 @@ func (s Images) Read(image string, exclude ...string) (_ runtime.Disk, err error
 func (d *disk) Size() int64 { return d.size }
 
 func (d *disk) Flush() error {
+	if d.root == nil {
+		return nil
+	}
 	if err := unix.Syncfs(int(d.root.Fd())); err != nil {
 		return fmt.Errorf("failed to write the cached data of %s: %w", d.Name(), err)
 	}
@@ -80,21 +87,41 @@ func (d *disk) Changes() (runtime.Changes, error) {
 			return c, err
 		}
 		// A block that is free now is written before it is used again, and the next call reports that write.
-		c.Extents = data.Without(freeExtents(d.root))
+		if c.Extents = data; d.root != nil {
+			c.Extents = data.Without(freeExtents(d.root))
+		}
 	}
 	changed := append(c.Extents, d.deferred...)
-	if len(d.exclude) > 0 && len(changed) > 0 {
+	if d.root != nil && len(d.exclude) > 0 && len(changed) > 0 {
 		c.Extents = changed.Without(fileExtents(d.root, d.exclude))
 		d.deferred = changed.Without(c.Extents)
 	}
 	return c, nil
 }
 
+// Unmount implements runtime.Unmounter.
+func (d *disk) Unmount() (_ bool, err error) {
+	if d.device == nil {
+		if d.device, err = loop.Find(d.Name()); d.device == nil {
+			return false, errors.Join(err, fmt.Errorf("%s was replaced while it was copied", d.Name()))
+		}
+	}
+	if d.root != nil {
+		d.root.Close()
+		d.root = nil
+	}
+	if _, err := os.Stat(filepath.Join("/sys/fs/ext4", filepath.Base(d.device.Name()))); errors.Is(err, fs.ErrNotExist) {
+		return true, nil
+	}
+	d.root, err = loop.OpenRoot(d.device, mountOptions(d.Name()))
+	return false, err
+}
+
 func (d *disk) Close() (err error) {
 	if d.writes != nil {
 		err = d.writes.Close()
 	}
-	for _, f := range []*os.File{d.File, d.root} {
+	for _, f := range []*os.File{d.File, d.root, d.device} {
 		if f != nil {
 			err = errors.Join(err, f.Close())
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -152,11 +153,12 @@ func (s Images) Unreserve(image string) error {
 	return nil
 }
 
-// imagesIn lists the images of the layers and volumes below the containers' directory.
+// imagesIn lists the images of the layers, volumes and standby copies below the containers' directory.
 func imagesIn(dir string) []string {
 	layers, _ := filepath.Glob(filepath.Join(dir, "*", "*.img")) // the patterns are valid
 	volumes, _ := filepath.Glob(filepath.Join(dir, runtime.Volumes, "*", "*.img"))
-	return append(layers, volumes...)
+	standbys, _ := filepath.Glob(filepath.Join(dir, runtime.Standbys, "*", "*.img"))
+	return slices.Concat(layers, volumes, standbys)
 }
 
 // Capacity returns the bytes that all images below dir may take together, those that they have taken included.

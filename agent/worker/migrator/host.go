@@ -38,6 +38,8 @@ type Host struct {
 	Suspender  worker.Suspender
 	Log        *slog.Logger
 	Checker    *PreflightChecker
+	// Seed creates the missing images of an incoming container from what this host has of them.
+	Seed func(ctx context.Context, c *cluster.Container, volumes []string) error
 }
 
 // Runner runs this host's side of migrations.

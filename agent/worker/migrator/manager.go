@@ -86,6 +86,9 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Name: cfg.Name, Memory: openPages, Fill: memory.Filler{}, Spec: mv.spec, Record: h.Guard.Receive,
+		Seed: func(ctx context.Context, c *cluster.Container, volumes []string) error {
+			return h.Seed(ctx, c, volumes)
+		},
 		NewPageFetcher: mv.newPageFetcher, Cache: cache, Check: mv.admit,
 		FetchSize: func(c *cluster.Container) int64 { return h.Templates.FetchSize(c.Digest) },
 	}

@@ -1,18 +1,199 @@
 package replica
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/standby"
 )
 
-// Keeper receives and keeps the copies for which this host is the standby.
-type Keeper struct{}
+// Keeper receives and keeps the copies for which this host is the standby. All exported fields must be set.
+type Keeper struct {
+	Host      string
+	Dir       string // holds one directory per copy, named by its CTID; on the file system of the layers
+	Store     *store.Store
+	Guard     *ownership.Guard
+	Templates *templates.Cache
+	Disks     worker.Disks
+	Log       *slog.Logger
+
+	users  sync.Map // CTID -> *user
+	errors sync.Map // CTID -> why the last session failed
+}
+
+// label says whose data a copy holds. Its records allow an adoption if the cluster forgets the container.
+type label struct {
+	assignment
+	Layer   cluster.OwnerRecord            `json:"layer"`
+	Volumes map[string]cluster.OwnerRecord `json:"volumes,omitempty"` // by source
+}
+
+func labelOf(s *cluster.State, c *cluster.Container) label {
+	l := label{assignmentOf(c), s.ContainerRecord(c), map[string]cluster.OwnerRecord{}}
+	for _, source := range c.ReplicatedVolumes() {
+		if v := s.VolumeBySource(source); v != nil {
+			l.Volumes[source] = s.VolumeRecord(v)
+		}
+	}
+	return l
+}
+
+func (k *Keeper) copyOf(id int) standby.Copy {
+	return standby.Copy{Dir: filepath.Join(k.Dir, strconv.Itoa(id)), WriteImage: k.Disks.WriteImage}
+}
+
+// read returns the label and the status of a copy. Both are zero if there is none.
+func (k *Keeper) read(id int) (l label, st standby.Status, err error) {
+	found, err := k.copyOf(id).Label(&l)
+	if !found {
+		return label{}, st, err
+	}
+	st, err = k.copyOf(id).Status()
+	return l, st, err
+}
+
+// user is the one session or call that may change a copy.
+type user struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// acquire ends the session that uses a copy, and locks the copy until release is called. The next caller cancels the
+// returned context.
+func (k *Keeper) acquire(ctx context.Context, id int) (_ context.Context, release func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	me := &user{cancel, make(chan struct{})}
+	for {
+		other, busy := k.users.LoadOrStore(id, me)
+		if !busy {
+			break
+		}
+		other.(*user).cancel()
+		<-other.(*user).done
+	}
+	return ctx, func() {
+		cancel()
+		k.users.Delete(id)
+		close(me.done)
+	}
+}
+
+// usable returns the status of the copy of c. Complete is set only if the copy fits c's standby assignment and layout.
+func (k *Keeper) usable(c *cluster.Container) standby.Status {
+	l, st, err := k.read(c.ID)
+	if err != nil || !st.Complete || !l.sameCopy(assignmentOf(c)) {
+		return standby.Status{}
+	}
+	return st
+}
 
 // SyncedAt returns the instant that this host's copy of a container shows. It reports false unless the copy is complete
 // and belongs to the container's current standby assignment and disk layout. A takeover must not be committed then.
-func (k *Keeper) SyncedAt(c *cluster.Container) (time.Time, bool) { return time.Time{}, false }
+func (k *Keeper) SyncedAt(c *cluster.Container) (time.Time, bool) {
+	st := k.usable(c)
+	return st.SyncedAt, st.Complete
+}
+
+// takenOver reports whether a failover has made host the owner of c in its current generation.
+func takenOver(host string, c *cluster.Container) bool {
+	return c.Host == host && c.HA.TakenOver != 0 && c.HA.TakenOver == c.Generation
+}
+
+// awaitsPromotion reports whether the data of c is still in its standby copy.
+func (k *Keeper) awaitsPromotion(c *cluster.Container) (bool, error) {
+	if !takenOver(k.Host, c) {
+		return false, nil
+	}
+	l, _, err := k.read(c.ID)
+	return l.Created == c.Created.UnixNano() && l.Generation < c.Generation, err
+}
 
 // Promote makes the standby copy the data of a container that has failed over to this host. It is idempotent, also
 // after a crash, and does nothing if there is no standby copy or the container's generation is not that of a takeover.
-func (k *Keeper) Promote(c *cluster.Container) error { return nil }
+// No migration may be working on the container on this host.
+func (k *Keeper) Promote(c *cluster.Container) error {
+	if due, err := k.awaitsPromotion(c); err != nil || !due {
+		return err
+	}
+	ctx, release := k.acquire(context.Background(), c.ID)
+	defer release()
+	if due, err := k.awaitsPromotion(c); err != nil || !due {
+		return err
+	}
+	if err := k.promote(context.WithoutCancel(ctx), c); err != nil {
+		return fmt.Errorf("failed to take over the standby copy of %s: %w", c.Ref(), err)
+	}
+	return nil
+}
+
+func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
+	cp := k.copyOf(c.ID)
+	disks, err := cp.Release()
+	if err = errors.Join(err, k.Guard.SetAside(ctx, c)); err != nil {
+		return err
+	}
+	for _, d := range disks {
+		if to := k.imagePath(c.ID, d.Volume); d.Volume == "" {
+			err = k.Guard.InstallLayer(ctx, c, cp.Image(""), to)
+		} else {
+			err = k.Guard.InstallVolume(c, d.Volume, cp.Image(d.Volume), to)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	k.Log.Info("promoted a standby copy", "container", c.ID, "disks", len(disks))
+	// The label stays with the new generation, so that the former owner is refused even if the replica goes back.
+	if err := cp.Empty(); err != nil {
+		return err
+	}
+	return cp.SetLabel(labelOf(k.Store.State(), c))
+}
+
+// imagePath returns where the image of a volume, or of the layer for "", is while its container is on this host.
+func (k *Keeper) imagePath(id int, volume string) string {
+	if volume == "" {
+		return k.Disks.ImagePaths(id, nil)[0]
+	}
+	return k.Disks.ImagePaths(id, []string{volume})[1]
+}
+
+// openSeed opens an earlier version of a disk that this host has, or returns nil. It tries the places in the order in
+// which an image passes through them.
+func (k *Keeper) openSeed(ctx context.Context, c *cluster.Container, volume string) *os.File {
+	if f, err := os.Open(k.imagePath(c.ID, volume)); err == nil {
+		return f
+	}
+	if volume == "" {
+		if f, err := os.Open(k.Disks.StashPath(c.ID)); err == nil {
+			return f
+		}
+	}
+	orphans, _ := k.Guard.Seeds(ctx, c) // without a seed, the first sync only takes longer
+	f, _ := os.Open(orphans[volume])
+	return f
+}
+
+// SeedMigration gives a container that migrates to this host the contents of its standby copy, so that the migration
+// sends only the differences. It leaves the copy and existing images unchanged.
+func (k *Keeper) SeedMigration(ctx context.Context, c *cluster.Container, volumes []string) (err error) {
+	if !k.usable(c).Complete {
+		return nil
+	}
+	for _, volume := range append([]string{""}, volumes...) {
+		err = errors.Join(err, standby.Clone(ctx, k.copyOf(c.ID).Image(volume), k.imagePath(c.ID, volume)))
+	}
+	return err
+}

@@ -2,14 +2,62 @@ package replica
 
 import (
 	"net/http"
+	"strconv"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Handlers returns the handlers of the routes that a host serves as an owner and as a standby.
 func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 	return rpc.Handlers{
-		api.RoutePeerReplication: rpc.JSON(func(*http.Request) (any, error) { return []api.Replication{}, nil }),
+		api.RoutePeerStandby: k.serve,
+		api.RoutePeerReplication: rpc.JSON(func(r *http.Request) (any, error) {
+			only, _ := strconv.Atoi(r.URL.Query().Get("ct")) // 0: all
+			all := []api.Replication{}
+			for _, c := range s.Store.State().Containers() {
+				if only != 0 && c.ID != only {
+					continue
+				}
+				if c.HA.Standby == k.Host {
+					all = append(all, k.status(c))
+				} else if l := s.link(c.ID); l != nil {
+					all = append(all, l.status(only != 0))
+				}
+			}
+			return all, nil
+		}),
 	}
+}
+
+func (l *link) status(withRecent bool) api.Replication {
+	p, _ := l.progress.get()
+	r := api.Replication{Container: l.id, Host: l.Host, Standby: l.standby, Serial: l.Serial, Usable: p.usable, Error: p.problem}
+	if p.usable {
+		r.SyncedAt, r.LagMS = p.syncedAt.UTC(), time.Since(p.syncedAt).Milliseconds()
+	}
+	if f := l.follower.Load(); f != nil {
+		r.CopiedBytes, r.TotalBytes = f.Progress()
+	}
+	if withRecent {
+		r.Recent = p.recent
+	}
+	return r
+}
+
+func (k *Keeper) status(c *cluster.Container) api.Replication {
+	st := k.usable(c)
+	r := api.Replication{Container: c.ID, Host: k.Host, Standby: k.Host, Serial: c.HA.Serial, Usable: st.Complete}
+	if problem, ok := k.errors.Load(c.ID); ok {
+		r.Error = problem.(string)
+	}
+	if st.Complete {
+		r.SyncedAt = st.SyncedAt.UTC()
+		if st.Final == "" || c.Desired == cluster.WantRunning { // otherwise nothing is being written
+			r.LagMS = max(0, time.Since(st.SyncedAt).Milliseconds())
+		}
+	}
+	return r
 }

@@ -2,17 +2,121 @@ package replica
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
 
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Syncer sends the disks of this host's highly available containers to their standbys.
+// Syncer sends the disks of this host's highly available containers to their standbys. All exported fields but Arm must
+// be set.
 type Syncer struct {
+	Host         string
+	Store        *store.Store
+	Peers        *peer.Client
+	Guard        *ownership.Guard
+	Keeper       *Keeper
+	Spec         worker.SpecFunc
+	Disks        worker.Disks
+	Inspector    worker.Inspector
+	Checkpointer worker.Checkpointer
+	Log          *slog.Logger
+	// LockRoot locks the root of a container until done is called. It cancels the returned context when the container is
+	// needed for something else.
+	LockRoot func(context.Context, *cluster.Container) (_ context.Context, done func(), _ error)
 	// Arm is called after a complete sync and before the standby is reported as ready. It returns when the container runs
 	// only under a lease. It may be nil.
 	Arm func(context.Context, *cluster.Container) error
+
+	mu    sync.Mutex
+	links map[int]*link
 }
+
+// Run replicates until ctx ends.
+func (s *Syncer) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for {
+		changed := s.Store.Changed()
+		for _, l := range s.update(ctx) {
+			running.Go(l.run)
+			running.Go(l.report)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
+}
+
+// update ends the links that the replica no longer wants, and returns new ones.
+func (s *Syncer) update(ctx context.Context) (added []*link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.links
+	s.links = map[int]*link{}
+	for _, c := range s.Store.State().On(s.Host) {
+		if c.HA.Standby == "" {
+			continue
+		}
+		l := old[c.ID]
+		if l != nil && (l.container.Load() == c || l.assignment == assignmentOf(c)) {
+			delete(old, c.ID)
+		} else {
+			l = newLink(ctx, s, c)
+			added = append(added, l)
+		}
+		if s.links[c.ID] = l; l.container.Swap(c) != c {
+			l.wakeSender.ring()
+			l.wakeReporter.ring()
+		}
+	}
+	for _, l := range old {
+		l.cancel()
+	}
+	return added
+}
+
+func (s *Syncer) link(id int) *link {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.links[id]
+}
+
+// syncNowTries is the number of failed sessions after which SyncNow gives up.
+const syncNowTries = 3
 
 // SyncNow returns when the standby has everything that a container of this host wrote before the call. The container
 // may be running, stopped or frozen by its fence.
-func (s *Syncer) SyncNow(ctx context.Context, id int) error { return nil }
+func (s *Syncer) SyncNow(ctx context.Context, id int) error {
+	l, asked := s.link(id), time.Now()
+	if l == nil {
+		return fmt.Errorf("%s does not replicate container %d", s.Host, id)
+	}
+	first, _ := l.progress.get()
+	for {
+		p, changed := l.progress.get()
+		switch {
+		case p.usable && !p.syncedAt.Before(asked):
+			return nil
+		case p.failures >= first.failures+syncNowTries:
+			return fmt.Errorf("failed to sync container %d to %s: %s", id, l.standby, p.problem)
+		}
+		l.urgent.Store(true)
+		l.wakeSender.ring()
+		select {
+		case <-changed:
+		case <-l.ctx.Done():
+			return fmt.Errorf("the owner or the standby of container %d changed during the sync", id)
+		case <-ctx.Done():
+			return fmt.Errorf("failed to sync container %d to %s: %w", id, l.standby, ctx.Err())
+		}
+	}
+}

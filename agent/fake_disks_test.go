@@ -1,0 +1,55 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// The images of the fake engine are plain files beside the directories that stand for layers and volumes. Only
+// replication uses them.
+
+const fakeImageSize = 1 << 20
+
+func (e *fakeEngine) ImagePaths(id int, volumes []string) []string {
+	images := []string{filepath.Join(e.dir, fmt.Sprint(id), runtime.LayerImage)}
+	for _, name := range volumes {
+		images = append(images, filepath.Join(e.dir, runtime.Volumes, name, runtime.VolumeImage))
+	}
+	return images
+}
+
+func (e *fakeEngine) StashPath(id int) string { return filepath.Join(e.dir, fmt.Sprint(".stash-", id)) }
+
+func (e *fakeEngine) WriteImage(image string, size int64, _ runtime.Space) (runtime.RawImage, error) {
+	f, err := os.OpenFile(image, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return runtime.RawImage{}, err
+	}
+	if info, err := f.Stat(); err == nil && info.Size() == size {
+		return runtime.RawImage{File: f}, nil
+	}
+	return runtime.RawImage{File: f}, f.Truncate(size)
+}
+
+func (e *fakeEngine) ReadDisks(spec runtime.Spec, volumes []string, _ bool) (disks []runtime.Disk, err error) {
+	for _, image := range e.ImagePaths(spec.ID, volumes) {
+		var f runtime.RawImage
+		if err = os.MkdirAll(filepath.Dir(image), 0o755); err == nil {
+			f, err = e.WriteImage(image, fakeImageSize, runtime.Space{})
+		}
+		var disk runtime.Disk
+		if err = errors.Join(err, f.Close()); err == nil {
+			disk, err = blockcopy.OpenFile(image)
+		}
+		if err != nil {
+			return nil, errors.Join(err, blockcopy.NewSender(disks...).Close())
+		}
+		disks = append(disks, disk)
+	}
+	return disks, nil
+}

@@ -1,0 +1,248 @@
+package agent
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/standby"
+)
+
+// replicated is a container with a volume and a ready standby.
+type replicated struct {
+	t              *testing.T
+	id             int
+	owner, standby *testHost
+}
+
+func (h *testHost) replicate(name string, rpo time.Duration) replicated {
+	h.t.Helper()
+	r, ms := replicated{t: h.t, id: h.withData(name).ID, owner: h}, rpo.Milliseconds()
+	_, err := h.lab.leader().node().store.Commit(h.t.Context(), cluster.SetContainer{ID: r.id, RPOMS: &ms})
+	must(h.t, err)
+	r.waitFor("the standby is ready", func(c *cluster.Container) bool { return c.HA.Ready })
+	for _, other := range h.lab.hosts {
+		if other.cfg.Name == r.record().HA.Standby {
+			r.standby = other
+		}
+	}
+	return r
+}
+
+func (r replicated) record() *cluster.Container { return r.owner.node().store.State().Container(r.id) }
+
+func (r replicated) waitFor(what string, cond func(*cluster.Container) bool) {
+	r.t.Helper()
+	eventually(r.t, what, func() error {
+		if c := r.record(); c == nil || !cond(c) {
+			return fmt.Errorf("got %+v", c)
+		}
+		return nil
+	})
+}
+
+func (r replicated) copy() standby.Copy {
+	return standby.Copy{Dir: filepath.Join(r.standby.cfg.ContainersDir(), runtime.Standbys, fmt.Sprint(r.id))}
+}
+
+func (r replicated) images(h *testHost) []string {
+	return h.engine.ImagePaths(r.id, r.record().ReplicatedVolumes())
+}
+
+func (r replicated) copies() []string {
+	return []string{r.copy().Image(""), r.copy().Image(r.record().ReplicatedVolumes()[0])}
+}
+
+// write puts a text at the start of each of the owner's images.
+func (r replicated) write(text string) {
+	r.t.Helper()
+	for _, image := range r.images(r.owner) {
+		f, err := os.OpenFile(image, os.O_WRONLY, 0)
+		must(r.t, err)
+		_, err = f.WriteString(text + "\x00")
+		must(r.t, errors.Join(err, f.Close()))
+	}
+}
+
+func (r replicated) wantText(images []string, text string) {
+	r.t.Helper()
+	eventually(r.t, "the images contain "+text, func() error {
+		for _, image := range images {
+			if b, err := os.ReadFile(image); err != nil || !bytes.HasPrefix(b, []byte(text+"\x00")) {
+				return errors.Join(err, fmt.Errorf("%s starts with %.20q", image, b))
+			}
+		}
+		return nil
+	})
+}
+
+// status returns what a host reports about the container.
+func (r replicated) status(h *testHost) (s api.Replication) {
+	r.t.Helper()
+	var all []api.Replication
+	route := api.RoutePeerReplication.Query(map[string][]string{"ct": {fmt.Sprint(r.id)}})
+	must(r.t, r.standby.node().peers.Call(r.t.Context(), h.cfg.Name, route, nil, &all))
+	if len(all) > 0 {
+		s = all[0]
+	}
+	return s
+}
+
+func (r replicated) waitForStatus(h *testHost, what string, cond func(api.Replication) bool) {
+	r.t.Helper()
+	eventually(r.t, what, func() error {
+		if s := r.status(h); !cond(s) {
+			return fmt.Errorf("got %+v", s)
+		}
+		return nil
+	})
+}
+
+func (r replicated) wantNoCopy() {
+	r.t.Helper()
+	eventually(r.t, "the copy is deleted", func() error {
+		if _, err := os.Stat(r.copy().Dir); !errors.Is(err, fs.ErrNotExist) {
+			return errors.New("it exists")
+		}
+		return nil
+	})
+}
+
+// hello returns the standby's first reply to a host that claims to be the owner.
+func (r replicated) hello(from *testHost, c *cluster.Container) string {
+	r.t.Helper()
+	header := http.Header{"Connection": {"Upgrade"}, "Upgrade": {"vzcluster-sync/1"}}
+	res, err := from.node().peers.Do(r.t.Context(), r.standby.cfg.Name, api.RoutePeerStandby.With(r.id), header, nil)
+	must(r.t, err)
+	defer res.Body.Close()
+	fmt.Fprintf(res.Body.(io.Writer), `{"created":%d,"generation":%d,"serial":%d,"layout":%q}`+"\n", c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout())
+	line, err := bufio.NewReader(res.Body).ReadString('\n')
+	must(r.t, err)
+	return line
+}
+
+func TestStandbyFollowsTheOwner(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[0].replicate("web", time.Second)
+	r.write("one")
+	r.wantText(r.copies(), "one")
+	if !r.standby.images.Has(r.record().Digest) {
+		t.Error("the standby is ready without the template")
+	}
+
+	r.standby.stop()
+	r.waitFor("the lag is reported", func(c *cluster.Container) bool { return c.HA.Lagging })
+	r.standby.start()
+	r.write("two")
+	r.wantText(r.copies(), "two")
+
+	must(t, os.RemoveAll(r.copy().Dir))
+	if _, usable := r.standby.node().keeper.SyncedAt(r.record()); usable {
+		t.Error("a deleted copy is usable")
+	}
+	r.wantText(r.copies(), "two")
+	r.waitForStatus(r.standby, "the new copy is usable", func(s api.Replication) bool { return s.Usable })
+
+	r.owner.act("web", "stop", api.ActionRequest{})
+	eventually(t, "the final sync", func() error {
+		if st, err := r.copy().Status(); st.Final == "" {
+			return errors.Join(err, errors.New("there is none"))
+		}
+		return nil
+	})
+	r.write("three") // like 'vzcluster cp'
+	r.wantText(r.copies(), "three")
+
+	layer := r.images(r.owner)[0]
+	must(t, errors.Join(os.Remove(layer), os.RemoveAll(filepath.Join(filepath.Dir(layer), "layer"))))
+	r.waitForStatus(r.owner, "the missing layer is reported", func(s api.Replication) bool { return strings.Contains(s.Error, "is missing on") })
+	r.wantText(r.copies(), "three")
+
+	off := int64(0)
+	_, err := r.owner.node().store.Commit(t.Context(), cluster.SetContainer{ID: r.id, RPOMS: &off})
+	must(t, err)
+	r.wantNoCopy()
+	r.standby.wantOrphans()
+}
+
+func TestStandbyAcceptsOnlyTheOwner(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[0].replicate("web", time.Hour)
+	c, older := r.record(), *r.record()
+	older.HA.Serial--
+	replies := make(chan string, 2)
+	go func() { replies <- r.hello(r.standby, c) }()
+	go func() { replies <- r.hello(r.owner, &older) }()
+	for range 2 {
+		if got := <-replies; !strings.Contains(got, "does not know") {
+			t.Errorf("got the reply %s", got)
+		}
+	}
+	if got := r.hello(r.owner, c); !strings.Contains(got, `"usable":true`) {
+		t.Errorf("the owner got the reply %s", got)
+	}
+}
+
+func TestPromotedCopyHasTheLastSync(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 2)
+	r := hosts[1].replicate("web", time.Hour)
+	r.write("synced")
+	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
+	r.write("lost")
+	c := r.record()
+	images := r.images(r.standby)
+	r.owner.stop()
+
+	st := l.leader().node().store
+	eventually(t, "the failover", func() (err error) {
+		if now := st.State().Container(r.id); now.Host != r.standby.cfg.Name {
+			_, _ = st.Commit(t.Context(), cluster.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation, Forced: true})
+			_, err = st.Commit(t.Context(), cluster.CommitFailover{ID: r.id, Host: c.HA.Standby, Attempt: st.State().Container(r.id).HA.Attempts, At: time.Now()})
+		}
+		return err
+	})
+	for range 2 {
+		must(t, r.standby.node().keeper.Promote(st.State().Container(r.id)))
+		r.wantText(images, "synced")
+	}
+	must(t, r.standby.node().reconciler.Guard.Check(st.State().Container(r.id), 0))
+
+	r.owner.start() // it becomes the standby, and starts from its orphans
+	r.owner, r.standby = r.standby, r.owner
+	r.waitFor("the new standby is ready", func(c *cluster.Container) bool { return c.HA.Ready })
+	r.wantText(r.copies(), "synced")
+	if sent := r.status(r.owner).Recent[0].Bytes; sent == 0 {
+		t.Error("the lost writes were not overwritten")
+	}
+}
+
+func TestCopyOfAForgottenContainerBecomesAnOrphan(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[1].replicate("web", time.Hour)
+	r.write("kept")
+	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
+	r.owner.stop()
+	r.standby.resetCluster()
+	r.wantNoCopy()
+	images, _ := filepath.Glob(filepath.Join(r.standby.cfg.ContainersDir(), "orphans", "*", "data", "*.img"))
+	if len(images) != 2 {
+		t.Fatalf("the orphans have the images %v", images)
+	}
+	r.wantText(images, "kept")
+}

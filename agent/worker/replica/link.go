@@ -1,0 +1,206 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+const (
+	// The delay after a failed session doubles. Its limit is higher if the session may have read all data.
+	firstRetry    = 100 * time.Millisecond
+	maxDialRetry  = time.Second
+	maxRetry      = 15 * time.Second
+	probeInterval = 30 * time.Second // how often the standby of a stopped container is asked whether it has its copy
+	recentSyncs   = 256
+)
+
+// link replicates one container for one assignment. One goroutine sends syncs, and another one reports to the cluster,
+// so that syncs go on without a leader.
+type link struct {
+	*Syncer
+	assignment
+	id      int
+	standby string
+	volumes []string
+	ctx     context.Context
+	cancel  context.CancelFunc
+
+	container                atomic.Pointer[cluster.Container] // the latest record with this assignment
+	follower                 atomic.Pointer[blockcopy.Follower]
+	urgent                   atomic.Bool // SyncNow waits
+	wakeSender, wakeReporter bell
+	progress                 tracker
+
+	// The sender's own fields.
+	final  string    // the fingerprint of the images if the standby has them as they are
+	probed time.Time // when the standby last confirmed that
+}
+
+func newLink(ctx context.Context, s *Syncer, c *cluster.Container) *link {
+	l := &link{
+		Syncer: s, assignment: assignmentOf(c), id: c.ID, standby: c.HA.Standby, volumes: c.ReplicatedVolumes(),
+		wakeSender: make(bell, 1), wakeReporter: make(bell, 1),
+	}
+	l.ctx, l.cancel = context.WithCancel(ctx)
+	l.progress.changed, l.progress.now.syncedAt = make(chan struct{}), time.Now()
+	return l
+}
+
+// interval is the time between the starts of two syncs. The lag peaks at the interval plus the duration of a sync.
+func (l *link) interval() time.Duration { return l.container.Load().HA.RPO() / 2 }
+
+// run opens one session after the other until the link ends.
+func (l *link) run() {
+	for retry := firstRetry; l.ctx.Err() == nil; {
+		before, _ := l.progress.get()
+		err := l.attempt()
+		if now, _ := l.progress.get(); now.syncs != before.syncs {
+			retry = firstRetry
+		}
+		switch {
+		case l.ctx.Err() != nil:
+		case err == nil:
+			l.wakeSender.wait(l.ctx, min(l.interval(), probeInterval))
+		case errors.Is(err, errBusy):
+			retry = firstRetry
+			l.fail(err)
+			l.wakeSender.wait(l.ctx, maxDialRetry)
+		default:
+			if l.fail(err) {
+				l.Log.Warn("failed to sync a container", "container", l.id, "standby", l.standby, "error", err)
+			}
+			if errors.Is(err, peer.ErrDial) {
+				retry = min(retry, maxDialRetry)
+			}
+			l.wakeSender.wait(l.ctx, retry)
+			retry = min(2*retry, maxRetry)
+		}
+	}
+}
+
+// errBusy means that syncs have given way to something else.
+var errBusy = errors.New("syncs wait while the container starts, stops, migrates or is busy with another operation")
+
+// attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
+func (l *link) attempt() error {
+	c, now, fingerprint := l.container.Load(), time.Now(), l.fingerprint()
+	if !l.urgent.Swap(false) && l.final != "" && l.final == fingerprint && now.Sub(l.probed) < probeInterval {
+		l.synced(now, nil)
+		return nil
+	}
+	if c.Operation != "" || c.Waiting() {
+		return errBusy
+	}
+	if due, err := l.Keeper.awaitsPromotion(c); err != nil || due {
+		return errors.Join(err, errBusy)
+	}
+	if c.State == cluster.Starting { // a session would only delay the start
+		if st, err := l.Inspector.Status(l.id); err != nil || !st.Running {
+			return errors.Join(err, errBusy)
+		}
+	}
+	return l.session(c, now, fingerprint)
+}
+
+// fingerprint changes whenever an image is written or replaced. Mounting an image writes it.
+func (l *link) fingerprint() string {
+	parts := []string{l.Host}
+	for _, image := range l.Disks.ImagePaths(l.id, l.volumes) {
+		info, err := os.Stat(image)
+		if err != nil {
+			return ""
+		}
+		parts = append(parts, fmt.Sprint(info.Sys().(*syscall.Stat_t).Ino, info.Size(), info.ModTime().UnixNano()))
+	}
+	return strings.Join(parts, ",")
+}
+
+// synced records that the standby has the disks as they were at an instant. stat is nil if no data was sent.
+func (l *link) synced(at time.Time, stat *api.SyncStat) {
+	l.progress.update(func(p *progress) {
+		if p.syncs++; stat != nil {
+			p.sent++
+			stat.Number, stat.At = p.sent, time.Now()
+			if p.usable {
+				stat.LagMS = time.Since(p.syncedAt).Milliseconds()
+			}
+			p.recent = append(p.recent[max(0, len(p.recent)+1-recentSyncs):], *stat)
+		}
+		p.usable, p.lost, p.syncedAt, p.problem = true, false, at, ""
+	})
+	l.wakeReporter.ring()
+}
+
+// fail records why a session has failed, and reports whether the reason is new.
+func (l *link) fail(err error) (news bool) {
+	l.progress.update(func(p *progress) {
+		news = p.problem != err.Error()
+		p.problem = err.Error()
+		p.failures++
+	})
+	return news
+}
+
+// progress is what the owner knows about the standby's copy.
+type progress struct {
+	usable   bool      // the standby has said that it has a complete copy
+	lost     bool      // it has said that it has none
+	syncedAt time.Time // the start of the link until the standby has answered
+	problem  string
+	recent   []api.SyncStat
+
+	syncs, sent, failures uint64 // counts; sent is that of the syncs with data
+}
+
+// tracker shares a progress between goroutines.
+type tracker struct {
+	mu      sync.Mutex
+	now     progress
+	changed chan struct{}
+}
+
+// get returns the progress, and a channel that is closed when it changes.
+func (t *tracker) get() (progress, <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.now, t.changed
+}
+
+func (t *tracker) update(change func(*progress)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	change(&t.now)
+	close(t.changed)
+	t.changed = make(chan struct{})
+}
+
+// bell wakes one goroutine. It needs a buffer of one.
+type bell chan struct{}
+
+func (b bell) ring() {
+	select {
+	case b <- struct{}{}:
+	default:
+	}
+}
+
+// wait returns when the bell has rung, the time has passed or ctx is done.
+func (b bell) wait(ctx context.Context, d time.Duration) {
+	select {
+	case <-b:
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,96 @@
+// Package replica keeps the disks of highly available containers copied to their standbys. The Syncer runs on the owner
+// and sends syncs. The Keeper runs on the standby's host, receives them, and turns its copy into the container's data
+// after a takeover. Package standby owns the files of a copy. This package decides nothing about leases or failovers.
+//
+// The one rule for callers: call Keeper.Promote before the data of a container that has failed over is checked or used.
+package replica
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// A session is one upgraded HTTP connection. Its messages are lines of JSON, and its blocks have the format of package
+// blockcopy:
+//
+//	owner                  standby
+//	hello            ->
+//	                 <-    reply; the session ends if the copy is current
+//	sizes            ->
+//	                 <-    reply, checksums
+//	pass, commit     ->    (repeated)
+//	                 <-    reply
+//
+// A reply with an error may come at any time, and ends the session.
+const (
+	upgradeProtocol = "vzcluster-sync/1"
+	maxMessage      = 16 << 10 // bytes
+)
+
+// assignment identifies whose disks are copied, and for which choice of a standby.
+type assignment struct {
+	Created    int64  `json:"created"` // of the container, in Unix nanoseconds
+	Generation uint64 `json:"generation"`
+	Serial     uint64 `json:"serial"`
+	Layout     string `json:"layout"`
+}
+
+func assignmentOf(c *cluster.Container) assignment {
+	return assignment{c.Created.UnixNano(), c.Generation, c.HA.Serial, c.DiskLayout()}
+}
+
+// sameCopy reports whether a copy for a is also one for b. A migration changes only the generation.
+func (a assignment) sameCopy(b assignment) bool {
+	return a.Created == b.Created && a.Serial == b.Serial && a.Layout == b.Layout
+}
+
+type hello struct {
+	assignment
+	Fingerprint string `json:"fingerprint"` // of the owner's images
+}
+
+type commit struct {
+	// After is the time from the arrival of the last reply to the instant that the sync shows. It is relative, so that
+	// neither a difference of the clocks nor a delay makes the copy look newer than it is.
+	After time.Duration `json:"after"`
+	Final string        `json:"final,omitempty"` // the fingerprint of the images, if they are not in use
+}
+
+type reply struct {
+	Error string `json:"error,omitempty"`
+	// The reply to a hello describes the copy.
+	Usable  bool          `json:"usable,omitempty"`
+	Lag     time.Duration `json:"lag,omitempty"`
+	Current bool          `json:"current,omitempty"` // its last sync was final, with the fingerprint of the hello
+}
+
+// stream is one end of a session.
+type stream struct {
+	io.Writer
+	in *bufio.Reader
+}
+
+func newStream(r io.Reader, w io.Writer) stream { return stream{w, bufio.NewReaderSize(r, maxMessage)} }
+
+func (s stream) send(message any) error { return json.NewEncoder(s).Encode(message) }
+
+func (s stream) receive(message any) error {
+	line, err := s.in.ReadSlice('\n')
+	if err != nil {
+		return fmt.Errorf("the connection failed: %w", err)
+	}
+	return json.Unmarshal(line, message)
+}
+
+func (s stream) reply() (r reply, err error) {
+	if err = s.receive(&r); err == nil && r.Error != "" {
+		err = errors.New(r.Error)
+	}
+	return r, err
+}

@@ -1,0 +1,202 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/standby"
+)
+
+const (
+	helloTimeout = 10 * time.Second
+	// replicaTimeout is how long a session waits for this host's replica to show the owner's assignment.
+	replicaTimeout = 3 * time.Second
+	errorTimeout   = 2 * time.Second // for the owner to read an error
+	maxImage       = 1 << 50         // bytes
+)
+
+// incoming is the standby's end of a session.
+type incoming struct {
+	*Keeper
+	stream
+	id    int
+	owner string // as authenticated
+	hello hello
+}
+
+// serve runs one session.
+func (k *Keeper) serve(w http.ResponseWriter, r *http.Request) {
+	id, err := rpc.CTID(r)
+	if err == nil && r.Header.Get("Upgrade") != upgradeProtocol {
+		err = api.Errorf(api.CodeUsage, "upgrade the older host", "host %s replicates only with the protocol %s", k.Host, upgradeProtocol)
+	}
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+	conn, _, err := http.NewResponseController(w).Hijack() // nothing is buffered, because the owner waits for the response
+	if err != nil {
+		rpc.Respond(w, nil, err)
+		return
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(helloTimeout))
+	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgradeProtocol)
+	in := &incoming{Keeper: k, stream: newStream(conn, conn), id: id, owner: rpc.Peer(r)}
+	if err := in.run(r.Context(), conn); err != nil {
+		_ = conn.SetDeadline(time.Now().Add(errorTimeout))
+		if in.send(reply{Error: err.Error()}) == nil {
+			_, _ = io.Copy(io.Discard, conn) // closing with unread data would reset the connection and lose the reply
+		}
+	}
+}
+
+func (in *incoming) run(ctx context.Context, conn net.Conn) error {
+	if err := errors.Join(in.receive(&in.hello), conn.SetDeadline(time.Time{})); err != nil {
+		return err
+	}
+	waiting, cancel := context.WithTimeout(ctx, replicaTimeout)
+	defer cancel()
+	_ = in.Store.WaitFor(waiting, func(s *cluster.State) bool { _, err := in.container(s); return err == nil })
+	c, err := in.container(in.Store.State())
+	if err != nil {
+		return err
+	}
+	if err = in.Templates.Ensure(ctx, c.Digest); err == nil {
+		ctx, release := in.acquire(ctx, in.id)
+		defer release()
+		defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
+		if err = in.greet(ctx); ctx.Err() != nil {
+			return err
+		}
+	}
+	if runtime.IsDiskFull(err) {
+		err = fmt.Errorf("the disk of %s has no space for the standby copy; free some space there (%w)", in.Host, err)
+	}
+	if disconnected := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF); err != nil && !disconnected {
+		in.errors.Store(in.id, err.Error())
+	}
+	return err
+}
+
+// container returns the container if a state agrees with the hello.
+func (in *incoming) container(s *cluster.State) (*cluster.Container, error) {
+	c := s.Container(in.id)
+	if c == nil || c.Host != in.owner || c.HA.Standby != in.Host || assignmentOf(c) != in.hello.assignment {
+		return nil, fmt.Errorf("%s does not know %s as the owner and itself as the standby of container %d in generation %d",
+			in.Host, in.owner, in.id, in.hello.Generation)
+	}
+	return c, nil
+}
+
+// greet labels the copy and answers the hello. The copy is locked.
+func (in *incoming) greet(ctx context.Context) error {
+	s, cp := in.Store.State(), in.copyOf(in.id)
+	c, err := in.container(s)
+	if err != nil {
+		return err
+	}
+	old, st, err := in.read(in.id)
+	now := labelOf(s, c)
+	switch {
+	case err != nil:
+	case old.Created != 0 && !old.Layer.Same(now.Layer.Stamp):
+		err = fmt.Errorf("%s still has the standby copy of another container with the CTID %d", in.Host, in.id)
+	case old.Generation > now.Generation || old.Serial > now.Serial:
+		err = fmt.Errorf("%s has a copy of %s from a later generation or assignment", in.Host, c.Ref())
+	case !old.sameCopy(now.assignment): // the cluster does not count the old copy as ready any more
+		st, err = standby.Status{}, cp.Invalidate()
+	}
+	if err == nil {
+		err = cp.SetLabel(now)
+	}
+	if err != nil {
+		return err
+	}
+	if st.Complete && st.Final != "" && st.Final == in.hello.Fingerprint {
+		in.errors.Delete(in.id)
+		return errors.Join(cp.Confirm(time.Now()), in.send(reply{Usable: true, Current: true}))
+	}
+	if err := in.send(reply{Usable: st.Complete, Lag: max(0, time.Since(st.SyncedAt))}); err != nil {
+		return err
+	}
+	disks, err := in.receiveDisks(c)
+	if err != nil {
+		return err
+	}
+	w, err := cp.Open(ctx, disks, func(volume string) *os.File { return in.openSeed(ctx, c, volume) })
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	return in.receiveSyncs(ctx, c, w)
+}
+
+// receiveDisks reads the sizes of the images. Everything else about them comes from the replicated state.
+func (in *incoming) receiveDisks(c *cluster.Container) ([]standby.Disk, error) {
+	disks := []standby.Disk{{Limit: runtime.Space{Bytes: c.Limits.Disk, Files: c.Limits.Files}}}
+	for _, source := range c.ReplicatedVolumes() {
+		d := standby.Disk{Volume: source}
+		for _, m := range c.Mounts {
+			if m.Source == source {
+				d.Limit.Bytes = m.Size
+			}
+		}
+		disks = append(disks, d)
+	}
+	var sizes []int64
+	if err := in.receive(&sizes); err != nil {
+		return nil, err
+	}
+	if len(sizes) != len(disks) {
+		return nil, fmt.Errorf("%s has %d disks, not %d", c.Ref(), len(disks), len(sizes))
+	}
+	for i, size := range sizes {
+		if disks[i].Size = size; size <= 0 || size > maxImage || size%(1<<20) != 0 {
+			return nil, fmt.Errorf("%d bytes is not a valid size for a disk of %s", size, c.Ref())
+		}
+	}
+	return disks, nil
+}
+
+func (in *incoming) receiveSyncs(ctx context.Context, labeled *cluster.Container, w *standby.Writer) error {
+	replied := time.Now()
+	if err := errors.Join(in.send(reply{}), w.Checksums(ctx, in)); err != nil {
+		return err
+	}
+	for {
+		var end commit
+		if err := w.Receive(ctx, in.in); err != nil {
+			return err
+		}
+		if err := in.receive(&end); err != nil {
+			return err
+		}
+		s := in.Store.State()
+		c, err := in.container(s)
+		if err == nil && c != labeled {
+			labeled, err = c, in.copyOf(in.id).SetLabel(labelOf(s, c))
+		}
+		if err == nil {
+			err = w.Commit(replied.Add(min(end.After, time.Since(replied))), end.Final)
+		}
+		if err != nil {
+			return err
+		}
+		in.errors.Delete(in.id)
+		replied = time.Now()
+		if err := errors.Join(in.send(reply{}), w.Apply()); err != nil || end.Final != "" {
+			return err
+		}
+	}
+}

@@ -1,0 +1,199 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// outgoing is the owner's end of a session.
+type outgoing struct {
+	*link
+	stream
+	disks   []runtime.Disk
+	replies chan time.Time // when each arrived
+}
+
+// session sends syncs until one is final or something fails. The images had the given fingerprint at the given time.
+func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (err error) {
+	ctx, end := context.WithCancelCause(l.ctx)
+	defer func() {
+		if err != nil && ctx.Err() != nil { // the other errors follow from the cause
+			err = context.Cause(ctx)
+		}
+		end(nil)
+	}()
+	header := http.Header{"Connection": {"Upgrade"}, "Upgrade": {upgradeProtocol}}
+	res, err := l.Peers.Do(ctx, l.standby, api.RoutePeerStandby.With(l.id), header, nil)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { res.Body.Close() })
+	conn, ok := res.Body.(io.ReadWriter)
+	if !ok {
+		return fmt.Errorf("host %s did not upgrade the connection", l.standby)
+	}
+	out := &outgoing{link: l, stream: newStream(conn, conn), replies: make(chan time.Time, 1)}
+	if current, err := out.greet(at, fingerprint); err != nil || current {
+		return err
+	}
+
+	locked, unlock, err := l.LockRoot(ctx, c)
+	if err != nil {
+		return errBusy
+	}
+	defer unlock()
+	defer context.AfterFunc(locked, func() { end(errBusy) })()
+	if err := out.openDisks(ctx); err != nil {
+		return err
+	}
+	f := &blockcopy.Follower{
+		Sender: blockcopy.NewSender(out.disks...),
+		Pause:  func(ctx context.Context, do func() error) error { return l.Checkpointer.WhileFrozen(ctx, l.id, do) },
+	}
+	defer f.Close()
+	l.follower.Store(f)
+	defer l.follower.Store(nil)
+	if err := out.send(f.Sizes()); err != nil {
+		return err
+	}
+	if _, err := out.reply(); err != nil {
+		return err
+	}
+	replied := time.Now()
+	if err := f.Learn(out.in); err != nil {
+		return fmt.Errorf("failed to read the checksums of %s: %w", l.standby, err)
+	}
+	go func() { end(out.readReplies(ctx)) }()
+	return out.sendSyncs(ctx, f, replied)
+}
+
+// greet reports whether the standby's copy is current.
+func (out *outgoing) greet(at time.Time, fingerprint string) (bool, error) {
+	if err := out.send(hello{out.assignment, fingerprint}); err != nil {
+		return false, err
+	}
+	r, err := out.reply()
+	if err != nil {
+		return false, err
+	}
+	if out.final = ""; r.Current {
+		out.final, out.probed = fingerprint, at
+		out.synced(at, nil)
+		return true, nil
+	}
+	out.progress.update(func(p *progress) {
+		if r.Usable && !p.usable {
+			p.syncedAt = time.Now().Add(-r.Lag)
+		}
+		p.usable, p.lost = r.Usable, !r.Usable
+	})
+	out.wakeReporter.ring()
+	return false, nil
+}
+
+// openDisks opens the disks of the locked container. It creates only those that never had data, so an empty disk
+// cannot replace the copy of a lost one.
+func (out *outgoing) openDisks(ctx context.Context) error {
+	c := out.Store.State().Container(out.id) // a task may have ended while the lock was awaited
+	if c == nil || c.Host != out.Host || assignmentOf(c) != out.assignment {
+		return errBusy
+	}
+	if err := out.Guard.Prepare(ctx, c, ownership.Everything); err != nil {
+		return err
+	}
+	spec, err := out.Spec(c)
+	if err == nil {
+		out.disks, err = out.Disks.ReadDisks(spec, out.volumes, true)
+	}
+	return err
+}
+
+// readReplies runs beside the syncs, so that an error of the standby interrupts a long one.
+func (out *outgoing) readReplies(ctx context.Context) error {
+	for {
+		if _, err := out.reply(); err != nil {
+			return err
+		}
+		select {
+		case out.replies <- time.Now():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, replied time.Time) error {
+	for final := ""; ; {
+		start := time.Now()
+		out.urgent.Store(false)
+		pass, err := f.Follow(ctx, out, out.container.Load().HA.RPO())
+		if err == nil {
+			err = out.send(commit{After: pass.Flushed.Sub(replied), Final: final})
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case replied = <-out.replies:
+		case <-ctx.Done():
+			if len(out.replies) == 0 { // the standby disconnects after its reply to a final sync
+				return ctx.Err()
+			}
+		}
+		var stat *api.SyncStat
+		if pass.Bytes > 0 || pass.Pauses > 0 {
+			stat = &api.SyncStat{
+				DurationMS: time.Since(start).Milliseconds(), PauseUS: pass.Pause.Microseconds(), Pauses: pass.Pauses, Bytes: pass.Bytes,
+			}
+		}
+		if out.synced(pass.Flushed, stat); final != "" {
+			out.final, out.probed = final, start
+			return nil
+		}
+		if final, err = out.unmountIfStopped(); err != nil {
+			return err
+		}
+		for final == "" && !out.urgent.Load() && ctx.Err() == nil && time.Since(start) < out.interval() {
+			out.wakeSender.wait(ctx, out.interval()-time.Since(start))
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+	}
+}
+
+// unmountIfStopped unmounts the disks and returns their fingerprint if nothing else uses them. The next sync is then
+// final: it contains every write that does not change the fingerprint.
+func (out *outgoing) unmountIfStopped() (fingerprint string, _ error) {
+	if st, err := out.Inspector.Status(out.id); err != nil || st.Running {
+		return "", err
+	}
+	for round := range 2 { // the second one proves that nothing was mounted before the fingerprint was taken
+		idle := true
+		for _, d := range out.disks {
+			if d, ok := d.(runtime.Unmounter); ok {
+				unmounted, err := d.Unmount()
+				if err != nil {
+					return "", err
+				}
+				idle = idle && unmounted
+			}
+		}
+		if !idle {
+			return "", nil
+		}
+		if round == 0 {
+			fingerprint = out.fingerprint()
+		}
+	}
+	return fingerprint, nil
+}

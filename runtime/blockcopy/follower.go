@@ -1,0 +1,133 @@
+package blockcopy
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Follower sends disks that are in use to one Receiver again and again. Each pass leaves the receiver with the state
+// that a power failure at one instant would have left on all disks.
+//
+// A pass repeats until a round finds that no write has happened since the previous round. That alone makes it
+// consistent. Pausing the writers only helps it to end.
+type Follower struct {
+	*Sender
+	// Pause calls do while the writers are frozen. It gives up when ctx is done.
+	Pause func(ctx context.Context, do func() error) error
+
+	compared, toCompare atomic.Int64 // values of bytesRead at the start and at the end of a comparison
+}
+
+// Pass describes a complete pass of a Follower.
+type Pass struct {
+	Flushed time.Time     // the pass contains everything that was written before, with or without fsync
+	Bytes   int64         // of data
+	Pause   time.Duration // the longest one
+	Pauses  int
+}
+
+// spools hold what is read during a pause, so that the pause does not depend on the network.
+var spools = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, 4<<20) }}
+
+// Follow writes one pass. Writers that keep it from ending are slowed down, and more so the longer it takes in
+// comparison with patience.
+func (f *Follower) Follow(ctx context.Context, w io.Writer, patience time.Duration) (p Pass, err error) {
+	f.sent, p.Flushed = 0, time.Now()
+	if err := f.flush(); err != nil {
+		return p, err
+	}
+	out := spools.Get().(*bufio.Writer)
+	out.Reset(w)
+	defer func() { out.Reset(nil); spools.Put(out) }()
+	b := &brake{pause: f.Pause, patience: patience, progress: &f.bytesRead}
+	defer func() { p.Pause, p.Pauses = b.release() }()
+	for n, previous := 0, time.Duration(0); ; n++ {
+		start, whole := time.Now(), false
+		idle, read, err := f.round(ctx, out, func(ctx context.Context, w io.Writer, disk int, c runtime.Changes) error {
+			if c.All {
+				whole = true
+				return f.compare(ctx, w, disk, c)
+			}
+			return f.sendBlocks(ctx, w, disk, c.Extents)
+		})
+		if err == nil && idle {
+			b.release()
+			p.Bytes = f.sent
+			return p, errors.Join(header{kind: kindEnd}.write(out, nil), out.Flush())
+		}
+		if err == nil && !b.paused.Load() {
+			err = out.Flush()
+		}
+		took := time.Since(start)
+		if err == nil && whole && n == 0 { // reading everything may have taken long
+			p.Flushed = time.Now()
+			err = f.flush()
+		}
+		if err != nil {
+			return p, err
+		}
+		if !read { // a write is in flight
+			time.Sleep(200 * time.Microsecond)
+			continue
+		}
+		b.round.Store(int64(took))
+		b.futile.Store(whole && took > shortPause)
+		if n >= 2 && (took < shortPause/4 || took > previous*3/4) { // little is left, or the writers keep up
+			b.engage(ctx)
+		}
+		previous = took
+	}
+}
+
+// compare sends the chunks of a disk that differ from the receiver's.
+func (f *Follower) compare(ctx context.Context, w io.Writer, disk int, c runtime.Changes) error {
+	start := f.bytesRead.Load()
+	end := start
+	_ = batches(c.Extents, f.disks[disk].Size(), func(_ int64, length int) error { end += int64(length); return nil })
+	f.compared.Store(start)
+	f.toCompare.Store(end)
+	return f.sendChunks(ctx, w, disk, c)
+}
+
+// Progress returns how many bytes of a disk have been compared, and how many will be. Both are 0 unless a pass is
+// reading all data of a disk. It may be called concurrently with Follow.
+func (f *Follower) Progress() (done, total int64) {
+	start, now, end := f.compared.Load(), f.bytesRead.Load(), f.toCompare.Load()
+	if now >= end {
+		return 0, 0
+	}
+	return now - start, end - start
+}
+
+// sendBlocks sends exactly the blocks that were written. Whole chunks would multiply the scattered writes of a database.
+func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, written runtime.Extents) error {
+	blocks := make(runtime.Extents, len(written))
+	for i, e := range written {
+		blocks[i] = runtime.Extent{Start: e.Start / alignment * alignment, End: min((e.End+alignment-1)/alignment*alignment, f.disks[disk].Size())}
+	}
+	for _, e := range blocks.Merged() {
+		for at := e.Start / chunkSize * chunkSize; at < e.End; at += chunkSize {
+			f.known[disk].swap(at, checksum{1}) // matches no data, so a later comparison sends the chunk
+		}
+		for at := e.Start; at < e.End; at += batchSize {
+			err := f.read(ctx, disk, at, int(min(batchSize, e.End-at)), func(data []byte) error {
+				if isZero(data) {
+					return header{kindZero, disk, len(data), at}.write(w, nil)
+				}
+				f.sent += int64(len(data))
+				return header{kindData, disk, len(data), at}.write(w, data)
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

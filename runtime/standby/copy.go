@@ -1,0 +1,199 @@
+// Package standby keeps the copy of one container's disks on the standby's host. A complete copy is always exactly one
+// sync, whenever the process or the host dies: a sync is written to a journal first, and the journal is replayed before
+// the images are used. The package owns the copy's directory, and knows nothing of the cluster.
+//
+// The one rule for callers: only Status and Label may be called while another call or a Writer uses the same copy.
+package standby
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+)
+
+// Files in the directory of a copy, beside the images.
+const (
+	labelFile   = "label.json"
+	stateFile   = "state.json" // exists only while the copy is complete; its modification time is Status.SyncedAt
+	journalFile = "journal"    // a complete sync that may not be in the images yet
+	partialFile = "journal.part"
+)
+
+// Copy is the directory of one standby copy. It need not exist.
+type Copy struct {
+	Dir string
+	// WriteImage opens or creates an image, sets its size and reserves its space, like runtime.Storage.Write.
+	WriteImage func(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
+
+	failpoint func(step string) error // nil outside tests
+}
+
+// Disk describes one image of a copy.
+type Disk struct {
+	Volume string        `json:"volume,omitempty"` // the volume's source; empty for the layer
+	Size   int64         `json:"size"`             // of the image, in bytes
+	Limit  runtime.Space `json:"limit"`
+}
+
+// state describes a complete copy.
+type state struct {
+	Disks    []Disk `json:"disks"`
+	Final    string `json:"final,omitempty"`
+	Released bool   `json:"released,omitempty"` // images may have been moved away
+}
+
+// Status describes a copy.
+type Status struct {
+	Complete bool      // the copy holds a whole sync, and none of its images is missing
+	Released bool      // Release was called; the copy is not complete any more
+	SyncedAt time.Time // as given to the last Commit; after a crash it may be an earlier value
+	Final    string    // as given to the last Commit
+}
+
+func (c Copy) path(name string) string { return filepath.Join(c.Dir, name) }
+
+// Image returns the path of the image of a volume, or of the layer for "".
+func (c Copy) Image(volume string) string {
+	if volume == "" {
+		return c.path(runtime.LayerImage)
+	}
+	return c.path("volume-" + filepath.Base(volume) + ".img")
+}
+
+func (c Copy) step(name string) error {
+	if c.failpoint == nil {
+		return nil
+	}
+	return c.failpoint(name)
+}
+
+// Status returns the status of the copy.
+func (c Copy) Status() (Status, error) {
+	_, st, err := c.load()
+	return st, err
+}
+
+func (c Copy) load() (s state, st Status, err error) {
+	info, err := os.Stat(c.path(stateFile))
+	found := false
+	if err == nil {
+		found, err = c.readJSON(stateFile, &s)
+	}
+	if !found {
+		return s, st, ignoreMissing(err)
+	}
+	st = Status{Complete: !s.Released, Released: s.Released, SyncedAt: info.ModTime(), Final: s.Final}
+	for _, d := range s.Disks {
+		image, err := os.Stat(c.Image(d.Volume))
+		if ignoreMissing(err) != nil {
+			return s, Status{}, err
+		}
+		st.Complete = st.Complete && err == nil && image.Size() >= d.Size
+	}
+	return s, st, nil
+}
+
+// Label reads what SetLabel has stored. It reports false if the label is missing or damaged.
+func (c Copy) Label(to any) (bool, error) { return c.readJSON(labelFile, to) }
+
+// SetLabel durably stores a value that says whose copy this is. It creates the directory.
+func (c Copy) SetLabel(value any) error {
+	if _, err := os.Stat(c.Dir); err != nil {
+		parent := filepath.Dir(c.Dir)
+		if err := errors.Join(os.MkdirAll(c.Dir, 0o700), syncDir(parent), syncDir(filepath.Dir(parent))); err != nil {
+			return err
+		}
+	}
+	return c.writeJSON(labelFile, value)
+}
+
+// Invalidate durably makes the copy incomplete. The images stay, so that the next sync needs only the differences.
+func (c Copy) Invalidate() error {
+	for _, name := range []string{stateFile, journalFile} {
+		if err := ignoreMissing(errors.Join(os.Remove(c.path(name)), syncDir(c.Dir))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Release finishes the last sync, and returns the disks whose images the caller may now move away, the layer last.
+// After a crash it returns those that are left. It returns nothing for an incomplete copy.
+func (c Copy) Release() ([]Disk, error) {
+	s, st, err := c.recover()
+	if err != nil || !st.Complete && !st.Released {
+		return nil, err
+	}
+	s.Released = true
+	if err := c.writeJSON(stateFile, s); err != nil { // this also makes the removal of the journal durable
+		return nil, err
+	}
+	slices.Reverse(s.Disks)
+	return slices.DeleteFunc(s.Disks, func(d Disk) bool {
+		_, err := os.Stat(c.Image(d.Volume))
+		return errors.Is(err, fs.ErrNotExist)
+	}), nil
+}
+
+// Empty deletes everything but the label.
+func (c Copy) Empty() error { return errors.Join(c.Invalidate(), c.removeExcept(nil)) }
+
+// Remove deletes the copy.
+func (c Copy) Remove() error {
+	if err := c.Empty(); err != nil { // the label goes last
+		return err
+	}
+	return os.RemoveAll(c.Dir)
+}
+
+// removeExcept deletes all files of an incomplete copy but its label and the images of some disks.
+func (c Copy) removeExcept(disks []Disk) error {
+	entries, err := os.ReadDir(c.Dir)
+	for _, e := range entries {
+		name := c.path(e.Name())
+		if e.Name() != labelFile && !slices.ContainsFunc(disks, func(d Disk) bool { return c.Image(d.Volume) == name }) {
+			err = errors.Join(err, os.RemoveAll(name))
+		}
+	}
+	return ignoreMissing(err)
+}
+
+func (c Copy) readJSON(name string, to any) (found bool, err error) {
+	raw, err := os.ReadFile(c.path(name))
+	return err == nil && json.Unmarshal(raw, to) == nil, ignoreMissing(err)
+}
+
+// writeJSON replaces a file durably, unless it has the same content.
+func (c Copy) writeJSON(name string, value any) error {
+	raw, err := json.Marshal(value)
+	if old, _ := os.ReadFile(c.path(name)); err != nil || slices.Equal(old, raw) {
+		return err
+	}
+	if err := atomicfile.WriteFile(c.path(name), raw, 0o600); err != nil {
+		return fmt.Errorf("failed to write %s: %w", c.path(name), err)
+	}
+	return nil
+}
+
+func syncDir(name string) error {
+	d, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

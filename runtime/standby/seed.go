@@ -1,0 +1,77 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// Clone creates an image with roughly the contents of another one, which may be written meanwhile. It does nothing if
+// the new image exists. The caller must compare checksums before the image is used.
+func Clone(ctx context.Context, from, to string) error {
+	source, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	info, err := source.Stat()
+	if err = errors.Join(err, os.MkdirAll(filepath.Dir(to), 0o700)); err != nil {
+		return err
+	}
+	image, err := os.OpenFile(to, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer image.Close()
+	if err := image.Truncate(info.Size()); err != nil {
+		return err
+	}
+	return copyData(ctx, image, source)
+}
+
+// seedImage fills an image that has no data.
+func seedImage(ctx context.Context, image *os.File, open func() *os.File) error {
+	if data, err := blockcopy.DataExtents(image); err != nil || len(data) > 0 {
+		return err
+	}
+	from := open()
+	if from == nil {
+		return nil
+	}
+	defer from.Close()
+	return copyData(ctx, image, from)
+}
+
+// copyData copies the data of a file into an image, as far as the image reaches. The file may change meanwhile: the result
+// only spares a later comparison of checksums from sending the blocks that are equal.
+func copyData(ctx context.Context, image, from *os.File) error {
+	info, err := image.Stat()
+	if err != nil {
+		return err
+	}
+	data, err := blockcopy.DataExtents(from)
+	if err != nil {
+		return err
+	}
+	defer unix.Fadvise(int(from.Fd()), 0, 0, unix.FADV_DONTNEED)
+	for _, e := range data {
+		for at, end := e.Start, min(e.End, info.Size()); at < end; at += checkEvery {
+			if err := errors.Join(ctx.Err(), checkSpace(image)); err != nil {
+				return err
+			}
+			if _, err := io.Copy(io.NewOffsetWriter(image, at), io.NewSectionReader(from, at, min(checkEvery, end-at))); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

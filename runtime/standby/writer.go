@@ -1,0 +1,240 @@
+package standby
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+const (
+	bufferSize = 128 << 10
+	// A sync leaves hostReserve bytes to the host, or a fortieth of a small disk. It checks that every checkEvery bytes.
+	hostReserve = 512 << 20
+	checkEvery  = 4 << 20
+	// A journal holds a block again each time it is rewritten during the sync. It may take twice the size of the disks,
+	// and journalSlack bytes more.
+	journalSlack = 1 << 30
+)
+
+// images holds the open images of a copy.
+type images struct {
+	*blockcopy.Receiver
+	files []runtime.RawImage
+	sizes []int64
+}
+
+// openImages creates and grows images. It shrinks none, because the last sync may need the end.
+func (c Copy) openImages(disks []Disk) (*images, error) {
+	var files []runtime.RawImage
+	var sizes []int64
+	for _, d := range disks {
+		size := d.Size
+		if info, err := os.Stat(c.Image(d.Volume)); err == nil && info.Size() > size {
+			size = info.Size() >> 20 << 20
+		}
+		f, err := c.WriteImage(c.Image(d.Volume), size, d.Limit)
+		if err != nil {
+			return nil, errors.Join(err, blockcopy.NewReceiver(sizes, files...).Close())
+		}
+		files, sizes = append(files, f), append(sizes, d.Size)
+	}
+	return &images{blockcopy.NewReceiver(sizes, files...), files, sizes}, nil
+}
+
+// finish shrinks the images to their sizes and writes them to disk.
+func (m *images) finish() error {
+	for i, f := range m.files {
+		info, err := f.Stat()
+		if err == nil && info.Size() > m.sizes[i] {
+			err = f.Truncate(m.sizes[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return m.Sync()
+}
+
+// Writer adds syncs to a copy. For each, call Receive, Commit and Apply. After an error it must be closed.
+type Writer struct {
+	copy     Copy
+	disks    []Disk
+	images   *images
+	thin     []bool // by disk: its space is not reserved
+	complete bool   // otherwise a sync goes directly into the images
+	resized  bool
+	journal  *journal
+	buffer   *bufio.Writer
+	changed  bool // the received sync is not empty
+}
+
+// Open returns a Writer for a copy that has a label. The layer is the first disk. A complete copy must have the same
+// volumes. A new image starts as a copy of the file that seed opens for its volume, unless that is nil.
+func (c Copy) Open(ctx context.Context, disks []Disk, seed func(volume string) *os.File) (*Writer, error) {
+	s, st, err := c.recover()
+	if err == nil && st.Complete && !slices.EqualFunc(s.Disks, disks, func(a, b Disk) bool { return a.Volume == b.Volume }) {
+		err = errors.New("the sync has other volumes than the copy")
+	}
+	if err == nil && !st.Complete {
+		err = errors.Join(c.Invalidate(), c.removeExcept(disks))
+	}
+	if err == nil {
+		err = ignoreMissing(os.Remove(c.path(partialFile)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	w := &Writer{copy: c, disks: disks, complete: st.Complete, resized: !slices.Equal(s.Disks, disks), journal: &journal{copy: c, disks: disks}}
+	w.buffer = bufio.NewWriterSize(w.journal, bufferSize)
+	if w.images, err = c.openImages(disks); err != nil {
+		return nil, err
+	}
+	for i, f := range w.images.files {
+		var info unix.Stat_t
+		err := unix.Fstat(int(f.Fd()), &info)
+		if w.thin = append(w.thin, info.Blocks*512 < info.Size); err == nil && !st.Complete {
+			err = seedImage(ctx, f.File, func() *os.File { return seed(disks[i].Volume) })
+		}
+		if err != nil {
+			return nil, errors.Join(err, w.Close())
+		}
+	}
+	return w, nil
+}
+
+// checkSpace returns ENOSPC if the file system of f has only the host's reserve left.
+func checkSpace(f *os.File) error {
+	var st unix.Statfs_t
+	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil {
+		return os.NewSyscallError("statfs", err)
+	}
+	if int64(st.Bavail)*st.Bsize < min(hostReserve, int64(st.Blocks)*st.Bsize/40)+checkEvery {
+		return unix.ENOSPC
+	}
+	return nil
+}
+
+// Checksums describes the images for blockcopy.Sender.Learn.
+func (w *Writer) Checksums(ctx context.Context, out io.Writer) error {
+	if err := w.images.Checksums(ctx, out); err != nil {
+		return err
+	}
+	return w.images.Sync() // frees the page cache
+}
+
+// Receive reads one sync, which is one pass of package blockcopy. It does not change a complete copy.
+func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
+	w.changed = w.resized
+	if w.complete {
+		w.buffer.Reset(w.journal)
+		in = io.TeeReader(in, w.buffer)
+	}
+	total, checked, limit := int64(0), int64(0), int64(journalSlack)
+	for _, d := range w.disks {
+		limit += 2 * d.Size
+	}
+	_, err := blockcopy.ReadPass(ctx, in, w.images.sizes, func(disk int, offset int64, data []byte) (err error) {
+		image := w.images.files[disk].File
+		w.changed = true
+		if total += max(int64(len(data)), 4096); w.complete && total > limit {
+			return errors.New("the sync is larger than twice the disks, because they are rewritten faster than they are copied")
+		}
+		if total-checked >= checkEvery {
+			if checked = total; w.complete || w.thin[disk] {
+				err = checkSpace(image)
+			}
+		}
+		switch {
+		case err != nil:
+		case !w.complete:
+			_, err = image.WriteAt(data, offset)
+		case w.thin[disk] && len(data) > 0: // a committed sync must not fail for lack of space
+			err = allocate(image, offset, len(data))
+		}
+		return errors.Join(err, w.copy.step("record received"))
+	})
+	return err
+}
+
+func allocate(image *os.File, offset int64, length int) error {
+	for {
+		if err := unix.Fallocate(int(image.Fd()), 0, offset, int64(length)); !errors.Is(err, unix.EINTR) {
+			return os.NewSyscallError("fallocate", err)
+		}
+	}
+}
+
+// Commit durably makes the received sync the content of the copy. The sync shows the disks at the given time. Final is
+// stored for Status.
+func (w *Writer) Commit(at time.Time, final string) error {
+	c := w.copy
+	s, st, err := c.load()
+	if err = errors.Join(err, w.checkImages()); err != nil {
+		return err
+	}
+	switch {
+	case !w.complete:
+		s = state{Disks: w.disks}
+		err = errors.Join(w.images.finish(), c.step("first sync written"))
+	case !st.Complete:
+		err = fmt.Errorf("files in %s were deleted or damaged", c.Dir)
+	case w.changed:
+		if err = w.buffer.Flush(); err == nil {
+			err = w.journal.commit()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	w.complete, w.resized, s.Final = true, false, final
+	return c.saveState(s, at)
+}
+
+// checkImages fails if an open image is no longer the file in the directory.
+func (w *Writer) checkImages() error {
+	for i, f := range w.images.files {
+		open, err := f.Stat()
+		if err != nil {
+			return err
+		}
+		if now, err := os.Stat(f.Name()); err != nil || !os.SameFile(open, now) || now.Size() < w.disks[i].Size {
+			return errors.Join(fmt.Errorf("%s was deleted or replaced", f.Name()), w.copy.Invalidate())
+		}
+	}
+	return nil
+}
+
+func (c Copy) saveState(s state, at time.Time) error {
+	if err := c.writeJSON(stateFile, s); err != nil {
+		return err
+	}
+	return c.Confirm(at)
+}
+
+// Confirm records that a complete copy is still equal to the disks at the given time.
+func (c Copy) Confirm(at time.Time) error { return os.Chtimes(c.path(stateFile), at, at) }
+
+// Apply writes the committed sync into the images.
+func (w *Writer) Apply() error {
+	if !w.changed {
+		return nil
+	}
+	s, st, err := w.copy.load()
+	if err != nil || !st.Complete {
+		return err // the next Commit reports the damage
+	}
+	return w.copy.replay(s, st, w.images)
+}
+
+// Close discards a sync that was not committed.
+func (w *Writer) Close() error { return errors.Join(w.journal.close(), w.images.Close()) }

@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
 	"github.com/vzcluster/vzcluster/agent/worker/orphans"
@@ -48,6 +49,8 @@ type node struct {
 	orphans    *orphans.Sweeper
 	syncer     *replica.Syncer
 	keeper     *replica.Keeper
+	renewer    *lease.Renewer
+	standby    *lease.Standby
 	migrator   *migrator.Service
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
@@ -148,6 +151,7 @@ func (a *Agent) runNode(n *node, serial string) {
 	if n.witness {
 		return
 	}
+	a.spawn("leases", n.renewer.Run)
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("boot without a leader", n.boot.Run)
 	a.spawn("routes", func(ctx context.Context) error {
@@ -156,6 +160,7 @@ func (a *Agent) runNode(n *node, serial string) {
 		}
 		return n.routes.Run(ctx)
 	})
+	a.spawn("takeovers", afterReplay(n.standby.Run))
 	a.spawn("orphans", afterReplay(n.orphans.Run))
 	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))
 	a.spawn("syncs", afterReplay(n.syncer.Run))

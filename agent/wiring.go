@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/hooks"
 	"github.com/vzcluster/vzcluster/agent/leader"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
@@ -29,6 +30,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/tasks"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/lease"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -49,13 +51,16 @@ func (a *Agent) wireLeader(n *node) {
 		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator,
 		Containers: &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0},
 	}
+	n.services.Failovers = &failover.Controller{Store: st, Peers: peers, Containers: n.services.Containers}
 	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
 		now := time.Now()
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
 		trash := &leader.TrashCollector{Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now}
 		standby := &standbys.Duty{Assigner: assigner, Timing: timing}
 		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Timing: timing}
+		watcher := &failover.Watcher{Host: host, Store: st, Peers: peers, Power: switcher, Log: log, Duration: lease.Duration(timing.Lease)}
 		return []leader.Duty{
+			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{Name: "choose voters", Tick: voters.Tick},
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
 				return migrator.AbortOnDeadHosts(ctx, voters.Dead)
@@ -89,6 +94,9 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	a.wireMigrator(n)
 	a.wireMonitor(n)
 	a.wireReplication(n)
+	if err := a.wireLeases(n); err != nil {
+		return nil, err
+	}
 	n.orphans = &orphans.Sweeper{
 		Host: host, Store: st, Log: log, Guard: guard, Templates: n.templates, Volumes: rt.Volumes,
 		Migrations: n.migrator.Runner, Wake: make(chan struct{}, 1),
@@ -109,6 +117,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	return []rpc.Handlers{
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
+		n.renewer.Handlers(), n.standby.Handlers(),
 		n.limits.Handlers(), n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP},
 	}, nil

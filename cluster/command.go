@@ -431,6 +431,7 @@ type AssignStandby struct {
 
 // ReportStandby is the owner's report that the standby has a complete copy and that the container runs only under a
 // lease. It returns the *Container, and fails with ErrStale if the owner, the standby or the disk layout has changed.
+// It fails with ErrLocked if the standby would become ready during a migration.
 type ReportStandby struct {
 	ID         int       `json:"id"`
 	Host       string    `json:"host"`
@@ -460,8 +461,16 @@ type AbortFailover struct {
 	Attempt uint64 `json:"attempt"`
 }
 
+// ReportPowerOff records that the leader switched the owner off after it saw Failover.Expired, and returns the
+// *Container. It fails with ErrStale if the attempt has ended.
+type ReportPowerOff struct {
+	ID      int    `json:"id"`
+	Attempt uint64 `json:"attempt"`
+}
+
 // CommitFailover makes Host, the standby, the owner of a container and its volumes, and returns the *Container. It ends
-// a migration or task of the container. The sender must have waited for the quorum's last grant to expire.
+// a migration or task of the container. The sender must have waited for all grants to expire. If the container writes
+// to shared storage, it only sets Failover.Expired, and must be repeated after ReportPowerOff.
 type CommitFailover struct {
 	ID      int       `json:"id"`
 	Host    string    `json:"host"`

@@ -79,6 +79,7 @@ func everyCommand() []Command {
 		BeginFailover{ID: 101, Host: "h1", Generation: 1, Forced: true, At: at(2)},
 		AbortFailover{ID: 101, Host: "h1", Attempt: 1},
 		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(3)},
+		ReportPowerOff{ID: 101, Attempt: 1},
 	}
 }
 

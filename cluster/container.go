@@ -20,6 +20,7 @@ const (
 	Suspended  ContainerState = "suspended" // its memory is saved on its host's disk
 	Destroying ContainerState = "destroying"
 	Unknown    ContainerState = "unknown" // its host is unreachable; displayed but never stored
+	Fenced     ContainerState = "fenced"  // its lease has expired; displayed by its own host but never stored
 )
 
 // Desired is the state that the user requested for a container.

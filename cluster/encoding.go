@@ -67,6 +67,7 @@ var commandTypes = map[Kind]reflect.Type{
 	49: reflect.TypeFor[BeginFailover](),
 	50: reflect.TypeFor[AbortFailover](),
 	51: reflect.TypeFor[CommitFailover](),
+	52: reflect.TypeFor[ReportPowerOff](),
 }
 
 // ignored is an Ignorable command that this version does not know.

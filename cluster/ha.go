@@ -33,8 +33,12 @@ func (h HA) RPO() time.Duration { return time.Duration(h.RPOMS) * time.Milliseco
 // Failover is a takeover that was begun and is neither committed nor aborted. The quorum grants no lease meanwhile.
 type Failover struct {
 	Attempt uint64    `json:"attempt"`          // HA.Attempts when it was begun
-	Forced  bool      `json:"forced,omitempty"` // requested by a user: the standby grants no lease either
+	Forced  bool      `json:"forced,omitempty"` // requested by a user: the owner gives way instead of aborting it
 	Started time.Time `json:"started"`          // for display
+	// Expired and PoweredOff are used only if the container writes to shared storage. Expired means that the standby
+	// would take over, and PoweredOff that the leader has since switched the owner off.
+	Expired    bool `json:"expired,omitempty"`
+	PoweredOff bool `json:"powered_off,omitempty"`
 }
 
 // Pending reports whether f is a failover and not the zero value.
@@ -56,6 +60,11 @@ func (c *Container) ReplicatedVolumes() (sources []string) {
 	}
 	slices.Sort(sources)
 	return slices.Compact(sources)
+}
+
+// WritesShared reports whether the container has a writable mount of shared storage, which no fence can cut off.
+func (c *Container) WritesShared() bool {
+	return slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Shared && !m.ReadOnly })
 }
 
 // DiskLayout identifies the template and the volumes of a container. A copy is usable only with the same layout.
@@ -101,6 +110,9 @@ func (c ReportStandby) apply(s *State) (any, error) {
 	}
 	if old.HA.Standby == "" || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
 		return nil, Refuse(ErrStale, "the standby or the disks of %s have changed", old.Ref())
+	}
+	if !old.HA.Ready && s.ActiveMigration(c.ID) != nil { // the target may hold no lease from this standby
+		return nil, s.checkUnlocked(old)
 	}
 	ct := *old
 	ct.HA.Ready, ct.HA.Lagging = true, c.Lagging
@@ -176,6 +188,12 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	if old.HA.Standby != c.Host {
 		return nil, Refuse(ErrStale, "host %q is not the standby of %s", c.Host, old.Ref())
 	}
+	if old.WritesShared() && !old.HA.Failover.PoweredOff {
+		ct := *old
+		ct.HA.Failover.Expired = true
+		s.putContainer(&ct)
+		return &ct, nil
+	}
 	if err := s.interruptOperation(old, c.At); err != nil {
 		return nil, err
 	}
@@ -206,6 +224,20 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	for _, snapshot := range old.Snapshots {
 		s.dropUnused(snapshot.Digest)
 	}
+	return &ct, nil
+}
+
+func (c ReportPowerOff) apply(s *State) (any, error) {
+	old, err := s.failingOver(c.ID, c.Attempt)
+	if err != nil {
+		return nil, err
+	}
+	if !old.HA.Failover.Expired { // the owner could start again under a grant of the standby
+		return nil, Refuse(ErrConflict, "the lease of %s has not expired yet", old.Ref())
+	}
+	ct := *old
+	ct.HA.Failover.PoweredOff = true
+	s.putContainer(&ct)
 	return &ct, nil
 }
 

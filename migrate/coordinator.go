@@ -79,7 +79,7 @@ func (l *ClusterCoordinator) Read(ctx context.Context, operation string) (*clust
 		return nil, nil, err
 	}
 	now := *op
-	handedOver := ct.Generation > op.Generation
+	handedOver := ct.Generation > op.Generation && ct.HA.TakenOver != op.Generation+1 // a failover increases it too
 	switch {
 	case ct.Operation == op.ID && handedOver:
 		now.Status = cluster.OpCommitted

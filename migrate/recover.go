@@ -41,6 +41,12 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	if ct.HA.TakenOver > spec.Generation { // it failed over from here; the reconciler kills this copy and keeps its disks
 		return t.cleanUp(op.ID)
 	}
+	if ct.HA.TakenOver > op.Generation { // it has failed over since the commit; its layer may hold the last writes
+		if err := t.Host.Kill(ctx, op.Container); err != nil {
+			return err
+		}
+		return t.cleanUp(op.ID)
+	}
 	a.running = ct.Desired == cluster.WantRunning
 	restarted, err := a.ensureRunning(ctx)
 	if err != nil {

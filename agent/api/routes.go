@@ -100,6 +100,7 @@ const (
 	RouteAction         Route = "POST /v1/containers/{ct}/{action}"
 	RouteMigrate        Route = "POST /v1/containers/{ct}/migrate"
 	RouteClone          Route = "POST /v1/containers/{ct}/clone"
+	RouteFailover       Route = "POST /v1/containers/{ct}/failover"
 	RouteReinstall      Route = "POST /v1/containers/{ct}/reinstall"
 	RouteScript         Route = "PUT /v1/containers/{ct}/scripts/{when}"
 	RouteSnapshotCreate Route = "POST /v1/containers/{ct}/snapshots"
@@ -161,6 +162,7 @@ const (
 	RoutePeerApply          Route = "POST /v1/apply"
 	RoutePeerRead           Route = "GET /v1/read/{id}"
 	RoutePeerLastKnown      Route = "GET /v1/last-known"
+	RoutePeerLeaseRead      Route = "POST /v1/read/leases"
 	RoutePeerOwnership      Route = "POST /v1/read/ownership"
 	RoutePeerUsageReport    Route = "POST /v1/local/usage"
 	RoutePeerMembership     Route = "GET /v1/membership"
@@ -171,6 +173,8 @@ const (
 const (
 	RoutePeerPing            Route = "GET /v1/local/ping"
 	RoutePeerAddresses       Route = "POST /v1/local/addresses"
+	RoutePeerLeaseGrant      Route = "POST /v1/local/leases"
+	RoutePeerFenced          Route = "GET /v1/local/fenced"
 	RoutePeerBootID          Route = "GET /v1/local/boot"
 	RoutePeerDiskFull        Route = "GET /v1/local/full"
 	RoutePeerPowerOff        Route = "POST /v1/local/poweroff"
@@ -309,6 +313,7 @@ func Routes() []RouteInfo {
 		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, Authenticated, ActionRequest{}, Container{}},
 		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, Authenticated, MigrateRequest{}, Operation{}},
 		{RouteClone, "Clone a container and return the clone", ByLeader, Authenticated, CloneRequest{}, Container{}},
+		{RouteFailover, "Fail a container over to its standby", ByLeader, Authenticated, TaskRequest{}, Container{}},
 		{RouteReinstall, "Reinstall a container from a template", ByLeader, Authenticated, ReinstallRequest{}, Container{}},
 		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
 		{RouteSnapshotCreate, "Create a snapshot", ByLeader, Authenticated, SnapshotRequest{}, Container{}},
@@ -355,6 +360,7 @@ func Routes() []RouteInfo {
 		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLastKnown, "Get the caller's containers from the host's replica", ByMember, HostCertificate, nil, nil},
+		{RoutePeerLeaseRead, "Renew leases with the quorum, by a read after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOwnership, "Check ownership stamps on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerUsageReport, "Report container usage to the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerMembership, "Ask whether the caller was removed from the cluster", ByMember, HostCertificate, nil, nil},
@@ -362,6 +368,8 @@ func Routes() []RouteInfo {
 
 		{RoutePeerPing, "Check that the agent is reachable", ByMember, PeersOnly, nil, nil},
 		{RoutePeerAddresses, "Exchange the addresses of hosts", ByMember, HostCertificate, nil, nil},
+		{RoutePeerLeaseGrant, "Renew leases with the host of their standby", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFenced, "List the containers whose lease has expired on the host", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBootID, "Get the boot ID", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDiskFull, "Get a list with the host's name if its disk is full", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPowerOff, "Power the host off", ByMember, PeersOnly, nil, nil},

@@ -316,6 +316,11 @@ func (c *Client) Clone(ctx context.Context, ct string, r api.CloneRequest) (api.
 	return call[api.Container](ctx, c, api.RouteClone.With(ct), r)
 }
 
+// Failover fails a container over to its standby, and returns it when it has reached its desired state there.
+func (c *Client) Failover(ctx context.Context, ct string, r api.TaskRequest) (api.Container, error) {
+	return call[api.Container](ctx, c, api.RouteFailover.With(ct), r)
+}
+
 // Reinstall resets a container's files to a template.
 func (c *Client) Reinstall(ctx context.Context, ct string, r api.ReinstallRequest) (api.Container, error) {
 	return call[api.Container](ctx, c, api.RouteReinstall.With(ct), r)

@@ -12,6 +12,7 @@ type Timing struct {
 	Measure  time.Duration // interval between CPU usage samples
 	Survey   time.Duration // approximate interval between preflight checks of a running container
 	Retry    time.Duration // initial retry delay; it doubles up to 20 times this value
+	Lease    time.Duration // time for which a grant delays a takeover; it must be the same on all hosts
 }
 
 // WithDefaults returns t with its zero fields set to the defaults.
@@ -27,5 +28,6 @@ func (t Timing) WithDefaults() Timing {
 	def(&t.Survey, 30*time.Second)
 	def(&t.Measure, 15*time.Second)
 	def(&t.Retry, 100*time.Millisecond)
+	def(&t.Lease, 7*time.Second)
 	return t
 }

@@ -34,6 +34,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteMigrate:        rpc.WithBody(ca.handleMigrate),
 		api.RouteScript:         rpc.WithBody(ca.handleScript),
 		api.RouteClone:          rpc.WithBody(ca.handleClone),
+		api.RouteFailover:       change(ca, ca.Failovers.Force),
 		api.RouteReinstall:      change(ca, ca.Containers.Reinstall),
 		api.RouteSnapshotCreate: change(ca, ca.Containers.Snapshot),
 		api.RouteSnapshotSwitch: rpc.WithBody(ca.handleSwitch),

@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
+	"github.com/vzcluster/vzcluster/agent/leader/failover"
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
@@ -35,6 +36,8 @@ type Services struct {
 	Power      *power.Controller
 	Migrations *migrations.Controller
 	Containers *containers.Controller
+	Failovers  *failover.Controller
+	Fenced     func(id int) bool // reports whether the lease of a container has expired on this host
 	Timing     config.Timing
 	Log        *slog.Logger
 	Version    string

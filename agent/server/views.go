@@ -78,6 +78,9 @@ func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container
 	} else if s.ActiveMigration(c.ID) != nil && c.State == cluster.Running {
 		v.State = cluster.Migrating
 	}
+	if c.Host == vw.Host && c.State == cluster.Running && vw.Fenced(c.ID) {
+		v.State = cluster.Fenced
+	}
 	return v
 }
 

@@ -153,7 +153,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
-		cluster.AssignStandby, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover:
+		cluster.AssignStandby, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:
 		return true
 	}
 	return false

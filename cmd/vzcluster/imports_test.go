@@ -99,7 +99,7 @@ type rule struct {
 func rules() []rule {
 	const library = "a library for adapters knows no adapter"
 	const cliDir = "cmd/vzcluster/internal"
-	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "scheduler", "runtime"}
+	shared := []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "agent/store", "cluster", "cluster/lease", "scheduler", "runtime"}
 	client := []string{"agent/api", "agent/client", "cluster"}
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
@@ -132,7 +132,7 @@ func rules() []rule {
 		{"agent/config", []string{"cluster", "runtime/anondev"}, "the configuration depends on nothing that it configures", nil},
 		{"agent/rpc", []string{"agent/api", "cluster", "cluster/raftstore", "runtime"}, "it maps errors to codes and calls nothing", nil},
 		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
-		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
+		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
 		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},

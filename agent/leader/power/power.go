@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -48,7 +47,7 @@ func (pc *Controller) switchPower(ctx context.Context, h *cluster.Host, on bool)
 		return pc.Hooks.Run(ctx, p.Hook, verb, h.Name)
 	case cluster.PowerIPMI:
 		action := map[bool]string{false: "soft", true: "on"}[on]
-		return hooks.RunProgram(ctx, "ipmitool", "-I", "lanplus", "-H", p.Address, "-U", p.User, "-f", filepath.Join(pc.Hooks.Path, p.Password), "chassis", "power", action)
+		return hooks.RunProgram(ctx, "ipmitool", pc.ipmiArgs(p, action)...)
 	case cluster.PowerWOL:
 		if on {
 			return wakeOnLAN(p)

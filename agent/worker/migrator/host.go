@@ -31,6 +31,7 @@ type Host struct {
 	Guard      *ownership.Guard
 	Templates  *templates.Cache
 	Reconciler *reconcile.Reconciler
+	Leases     Leases
 	Scripts    *hooks.Scripts
 	Scripted   *reconcile.ScriptedLifecycle
 	Spec       worker.SpecFunc

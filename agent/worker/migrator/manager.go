@@ -85,7 +85,7 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	}
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
-		Name: cfg.Name, Memory: openPages, Fill: memory.Filler{}, Spec: mv.spec, Record: h.Guard.Receive,
+		Name: cfg.Name, Memory: openPages, Fill: memory.Filler{}, Spec: mv.spec, Record: h.receive,
 		Seed: func(ctx context.Context, c *cluster.Container, volumes []string) error {
 			return h.Seed(ctx, c, volumes)
 		},
@@ -112,7 +112,8 @@ type pageFetcher struct{ *memory.GuardProcess }
 // cachedMemory adapts memory.Cache to migrate.CachedMemory.
 type cachedMemory struct{ *memory.Cache }
 
-// scripted wraps the engine so that action scripts also run when a migration stops or boots a container.
+// scripted wraps the engine so that action scripts also run when a migration stops or boots a container, and so that
+// no copy continues without its lease.
 type scripted struct {
 	Containers
 	host *Host
@@ -251,6 +252,9 @@ func (s scripted) Stop(ctx context.Context, id int, timeout time.Duration) error
 // migration would retry forever and keep the container locked against repairs. The reconciler then sees it stopped.
 func (s scripted) Start(ctx context.Context, spec runtime.Spec) error {
 	c := s.host.Store.State().Container(spec.ID)
+	if err := s.host.admit(ctx, c); err != nil {
+		return err
+	}
 	if c != nil {
 		if err := s.host.Guard.Check(c, ownership.Everything); errors.As(err, new(*ownership.MissingError)) {
 			s.host.Log.Error("failed to start a container at the end of a migration", "container", c.ID, "error", err)

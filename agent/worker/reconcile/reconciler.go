@@ -40,6 +40,8 @@ type Reconciler struct {
 	Tasks        *tasks.Runner
 	Scripts      *hooks.Scripts
 	Scripted     *ScriptedLifecycle
+	Leases       Leases
+	Takeover     Takeover
 	Spec         worker.SpecFunc
 	Timing       config.Timing
 	Log          *slog.Logger
@@ -163,7 +165,7 @@ func (rc *Reconciler) enqueueChanged(old, now *cluster.State) {
 	mine := func(c *cluster.Container) bool { return c != nil && c.Host == rc.Host }
 	for _, id := range ids {
 		was, is := old.Container(id), now.Container(id)
-		if was != is && (mine(was) || mine(is) || rc.knows(id)) {
+		if was != is && (mine(was) || mine(is) || rc.Knows(id)) {
 			rc.Enqueue(id)
 		}
 	}
@@ -195,8 +197,8 @@ func (rc *Reconciler) known() []int {
 	return slices.Concat(slices.Collect(maps.Keys(rc.present)), slices.Collect(maps.Keys(rc.applied)), slices.Collect(maps.Keys(rc.jobs)))
 }
 
-// knows reports whether known includes id.
-func (rc *Reconciler) knows(id int) bool {
+// Knows reports whether a container has data, a record or a job on this host.
+func (rc *Reconciler) Knows(id int) bool {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	_, applied := rc.applied[id]

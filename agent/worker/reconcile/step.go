@@ -27,6 +27,14 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 	s := rc.Store.State()
 	c := s.Container(id)
 	mine := c != nil && c.Host == rc.Host
+	if mine && takenOver(c, rc.lastApplied(id)) {
+		if rc.Migrating(id) { // the migration that the failover aborted removes its copy, and then enqueues the container
+			return false, nil
+		}
+		if err := rc.Takeover.prepare(ctx, c); err != nil {
+			return false, err
+		}
+	}
 	if mine && s.ActiveMigration(id) == nil { // a migration must not wait for this write
 		if err := rc.Guard.Refresh(s, c); err != nil { // on a full disk the container can still be stopped
 			rc.Log.Warn("failed to update an ownership record", "container", id, "error", err)
@@ -182,8 +190,12 @@ func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportCon
 // start starts a container. A non-empty fault says why it must be restarted, and counts as a restart. The initial
 // report is a compare-and-set, which stops a former owner whose replica is behind.
 func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observedState, fault string) (more bool, err error) {
+	detail := fault
+	if fault == "" && c.State == cluster.Starting && takenOver(c, l.Applied) {
+		detail = c.Detail // it names the former owner
+	}
 	now, err := rc.commitReport(ctx, cluster.ReportContainer{
-		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting, Detail: fault, Restarted: fault != "",
+		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting, Detail: detail, Restarted: fault != "",
 	})
 	if err != nil {
 		return false, err
@@ -192,6 +204,9 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		return rc.Store.State().Container(c.ID) != c, nil // otherwise the change has not reached the replica yet
 	}
 	rc.waitForBootOrder(ctx, c)
+	if err := rc.Leases.Admit(ctx, now); err != nil {
+		return false, err
+	}
 	select {
 	case rc.starts <- struct{}{}:
 	case <-ctx.Done():

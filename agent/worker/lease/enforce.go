@@ -1,0 +1,166 @@
+package lease
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+	protocol "github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// lastSyncTimeout limits the sync of a forced failover, during which the container is frozen.
+const lastSyncTimeout = time.Minute
+
+// tasks runs work in the background, so that one container delays no other.
+type tasks struct {
+	sync.WaitGroup
+	running sync.Map
+}
+
+type taskKey struct {
+	kind string
+	id   int
+}
+
+// start calls do, unless a task of the same kind is running for the container.
+func (t *tasks) start(kind string, id int, do func()) {
+	key := taskKey{kind, id}
+	if _, busy := t.running.LoadOrStore(key, true); !busy {
+		t.Go(func() {
+			defer t.running.Delete(key)
+			do()
+		})
+	}
+}
+
+// enforce starts the work that the leases call for. It returns the events after which there may be more. Retry is set
+// once per renewal, and limits how often a command is repeated.
+func (r *Renewer) enforce(ctx context.Context, retry bool) (changed <-chan struct{}, expires <-chan time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := runtime.BootTime()
+	next := now + time.Hour
+	for _, l := range r.holder.Leases() {
+		if l.Expiry > now {
+			next = min(next, l.Expiry)
+		}
+		if l.Released || !l.Open(now) || r.interrupted[l.ID] {
+			r.tasks.start("fence", l.ID, func() {
+				if err := r.settle(ctx, l.ID); err != nil && ctx.Err() == nil {
+					r.Log.Error("failed to freeze or thaw a container for its lease", "container", l.ID, "error", err)
+				}
+			})
+		}
+		if at, known := r.installed[l.ID]; l.NeedsSync() && known && at == 0 {
+			r.tasks.start("sync", l.ID, func() { r.yield(ctx, l) })
+		}
+	}
+	if retry {
+		for _, command := range r.holder.Aborts(now) {
+			r.tasks.start("abort", command.ID, func() { r.abort(ctx, command) })
+		}
+	}
+	return r.changed, time.After(next - now)
+}
+
+// settle freezes a container whose lease has expired, and thaws it once the lease is renewed or released.
+func (r *Renewer) settle(ctx context.Context, id int) error {
+	l, held := r.lease(id)
+	unused := l.Superseded && !r.InUse(id) // before the status: a start may be in progress
+	status, err := r.Inspector.Status(id)
+	switch {
+	case err != nil || !held:
+		return err
+	case l.Released:
+		if err := r.remove(l, false); err != nil { // the record stays until the thaw, for the next agent
+			return err
+		}
+		return r.thaw(ctx, l, status)
+	case unused && !status.Running:
+		return r.remove(l, true)
+	case l.Open(runtime.BootTime()):
+		return r.thaw(ctx, l, status)
+	case !status.Running || status.Paused:
+		return nil
+	}
+	r.Log.Warn("fenced a container, because its lease has expired", "container", id, "standby", l.Standby, "forced", l.Yielding)
+	return r.Fencer.Pause(ctx, id)
+}
+
+// remove removes the kernel's lease, unless the container has a new one. With forget it also deletes the record.
+func (r *Renewer) remove(l protocol.Lease, forget bool) error {
+	return r.update(func(h *protocol.Holder, _ time.Duration) error {
+		if now, _ := h.Lease(l.ID); now != l {
+			return nil
+		}
+		if err := r.Fencer.Release(l.ID); err != nil {
+			return err
+		}
+		if delete(r.installed, l.ID); forget {
+			h.Forget(l.ID)
+			delete(r.interrupted, l.ID)
+		}
+		return nil
+	})
+}
+
+// thaw lets a container continue. It then deletes a released lease.
+func (r *Renewer) thaw(ctx context.Context, l protocol.Lease, status runtime.Status) error {
+	if status.Running {
+		c := r.Store.State().Container(l.ID)
+		if c == nil {
+			return fmt.Errorf("the replica does not have container %d yet", l.ID)
+		}
+		spec, err := r.Spec(c)
+		if err == nil {
+			err = r.Fencer.Unpause(ctx, spec)
+		}
+		if err != nil {
+			return err
+		}
+		if status.Paused {
+			r.Log.Info("thawed a fenced container", "container", l.ID)
+		}
+	}
+	if l.Released {
+		return r.remove(l, true)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.interrupted[l.ID] = r.installed[l.ID] <= runtime.BootTime()
+	return nil
+}
+
+// yield sends the last sync of a forced failover. The kernel's fence is closed.
+func (r *Renewer) yield(ctx context.Context, l protocol.Lease) {
+	limited, cancel := context.WithTimeout(ctx, lastSyncTimeout)
+	defer cancel()
+	err := r.Fencer.Pause(limited, l.ID)
+	if err == nil {
+		err = r.SyncNow(limited, l.ID)
+	}
+	if ctx.Err() != nil {
+		return // the next agent tries again
+	}
+	if err != nil {
+		r.Log.Error("failed to send the last sync of a failover", "container", l.ID, "standby", l.Standby, "error", err)
+	}
+	r.apply(func(h *protocol.Holder, now time.Duration) { h.Synced(now, l.ID, l.Attempt, err == nil) })
+	r.mu.Lock()
+	r.interrupted[l.ID] = true // the failover may have ended before the pause
+	r.mu.Unlock()
+	r.renewSoon()
+}
+
+// abort ends a failover, because this host is alive.
+func (r *Renewer) abort(ctx context.Context, command cluster.AbortFailover) {
+	ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant()/2)
+	defer cancel()
+	if _, err := r.Store.Commit(ctx, command); err == nil {
+		r.Log.Info("aborted a failover", "container", command.ID)
+		r.renewSoon()
+	}
+}

@@ -1,0 +1,125 @@
+package lease
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	protocol "github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Run renews and enforces the leases until ctx is done. It needs neither a leader nor a current replica.
+func (r *Renewer) Run(ctx context.Context) error {
+	defer r.tasks.Wait()
+	tick := time.NewTicker(r.Duration.Renew())
+	defer tick.Stop()
+	for renew := true; ; {
+		replicated := r.Store.Changed()
+		r.apply(func(h *protocol.Holder, now time.Duration) {
+			s := r.Store.State()
+			for _, l := range h.Leases() {
+				h.Observe(now, protocol.ViewOf(s, l.ID))
+			}
+		})
+		if renew {
+			r.renew(ctx)
+		}
+		changed, expires := r.enforce(ctx, renew)
+		renew = false
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+			renew = true
+		case <-r.wake:
+			renew = true
+		case <-replicated:
+		case <-changed:
+		case <-expires:
+		}
+	}
+}
+
+// apply is update for changes that cannot fail and that no caller waits for.
+func (r *Renewer) apply(change func(h *protocol.Holder, now time.Duration)) {
+	err := r.update(func(h *protocol.Holder, now time.Duration) error {
+		change(h, now)
+		return nil
+	})
+	if err != nil {
+		r.Log.Error("failed to apply the leases", "error", err)
+	}
+}
+
+// renew starts one request to each standby. It does not wait for earlier ones, so a lost message costs one interval.
+func (r *Renewer) renew(ctx context.Context) {
+	r.mu.Lock()
+	requests, asked := r.holder.Requests(), runtime.BootTime()
+	r.mu.Unlock()
+	byStandby := map[string][]protocol.Request{}
+	for _, request := range requests {
+		byStandby[request.Standby] = append(byStandby[request.Standby], request)
+	}
+	for standby, requests := range byStandby {
+		r.tasks.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant()/2)
+			defer cancel()
+			r.ask(ctx, asked, standby, requests)
+		})
+	}
+}
+
+// ask asks the standby, and the quorum for the leases that the standby does not renew quickly. Each request to the
+// quorum appends to the raft log.
+func (r *Renewer) ask(ctx context.Context, asked time.Duration, standby string, requests []protocol.Request) {
+	var call sync.WaitGroup
+	defer call.Wait()
+	refused := make(chan []protocol.Request, 1)
+	call.Go(func() { refused <- r.askStandby(ctx, asked, standby, slices.Clone(requests)) })
+	open := requests
+	select {
+	case open = <-refused:
+	case <-time.After(r.Duration.Renew() / 2):
+	}
+	if len(open) > 0 {
+		r.askQuorum(ctx, open)
+	}
+}
+
+// askStandby returns the requests that did not renew a lease.
+func (r *Renewer) askStandby(ctx context.Context, asked time.Duration, standby string, requests []protocol.Request) (refused []protocol.Request) {
+	var replies []protocol.Reply
+	if err := r.Peers.Call(ctx, standby, api.RoutePeerLeaseGrant, requests, &replies); err != nil || len(replies) != len(requests) {
+		r.Log.Debug("failed to ask a standby for leases", "standby", standby, "error", err)
+		return requests
+	}
+	r.apply(func(h *protocol.Holder, now time.Duration) {
+		for i, reply := range replies {
+			if !h.FromStandby(asked, now, requests[i], reply) {
+				refused = append(refused, requests[i])
+			}
+		}
+	})
+	return refused
+}
+
+func (r *Renewer) askQuorum(ctx context.Context, requests []protocol.Request) {
+	ids := make([]int, len(requests))
+	for i, request := range requests {
+		ids[i] = request.ID
+	}
+	asked := runtime.BootTime()
+	views, err := r.Store.ReadLeases(ctx, ids)
+	if err != nil {
+		r.Log.Debug("failed to ask the quorum for leases", "error", err)
+		return
+	}
+	r.apply(func(h *protocol.Holder, now time.Duration) {
+		for _, v := range views {
+			h.FromQuorum(asked, now, v)
+		}
+	})
+}

@@ -1,0 +1,242 @@
+// Package lease runs the lease protocol of package cluster/lease on this host. Renewer holds the leases of the
+// containers that run here and fences those without one. Standby grants leases to other hosts and commits takeovers.
+//
+// The one rule for callers: call Renewer.Admit before a container starts, and Renewer.Await before a migration thaws it.
+package lease
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	protocol "github.com/vzcluster/vzcluster/cluster/lease"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/atomicfile"
+)
+
+// Renewer holds the leases of this host's containers. Set all exported fields, then call Open.
+type Renewer struct {
+	Host      string
+	Store     *store.Store
+	Peers     *peer.Client
+	Log       *slog.Logger
+	Duration  protocol.Duration
+	Fencer    worker.Fencer
+	Inspector worker.Inspector
+	Spec      worker.SpecFunc
+	// File holds the leases. It is in run_dir, so that a slow data disk cannot delay a renewal.
+	File   string
+	BootID string
+	// InUse reports whether the reconciler or a migration may still start a container here.
+	InUse func(id int) bool
+	// SyncNow returns when the standby has everything that a container has written.
+	SyncNow func(ctx context.Context, id int) error
+
+	wake  chan struct{} // size 1; requests a renewal
+	tasks tasks
+
+	mu          sync.Mutex
+	holder      *protocol.Holder
+	stored      []protocol.Lease
+	installed   map[int]time.Duration // the expiry that the kernel has
+	interrupted map[int]bool          // the lease may have expired since the container was last resumed
+	changed     chan struct{}         // closed and replaced by update
+}
+
+// leaseFile is the content of Renewer.File.
+type leaseFile struct {
+	Boot   string           `json:"boot"`
+	Leases []protocol.Lease `json:"leases"`
+}
+
+// Open reads the leases of earlier agents since the host booted.
+func (r *Renewer) Open() error {
+	var file leaseFile
+	if err := readJSON(r.File, &file); err != nil {
+		return err
+	}
+	if file.Boot == r.BootID {
+		r.stored = file.Leases
+	}
+	r.holder = protocol.NewHolder(r.Host, r.Duration, r.stored)
+	r.wake, r.changed = make(chan struct{}, 1), make(chan struct{})
+	r.installed, r.interrupted = map[int]time.Duration{}, map[int]bool{}
+	return nil
+}
+
+// readJSON decodes a file, unless it does not exist.
+func readJSON(file string, to any) error {
+	raw, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(raw, to)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("failed to read %s: %w", file, err)
+	}
+	return nil
+}
+
+// update changes the leases, stores them, and passes them to the kernel.
+func (r *Renewer) update(change func(h *protocol.Holder, now time.Duration) error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := runtime.BootTime()
+	err := change(r.holder, now)
+	leases, expiry := r.holder.Leases(), map[int]time.Duration{}
+	for _, l := range leases {
+		was, known := r.installed[l.ID]
+		if was <= now {
+			r.interrupted[l.ID] = true
+		}
+		if !l.Released && (!known || was != l.Expiry) {
+			expiry[l.ID] = l.Expiry
+		}
+	}
+	if len(expiry) == 0 && slices.Equal(leases, r.stored) {
+		return err
+	}
+	err = errors.Join(err, r.save(leases), r.install(expiry))
+	close(r.changed)
+	r.changed = make(chan struct{})
+	return err
+}
+
+func (r *Renewer) save(leases []protocol.Lease) error {
+	raw, err := json.Marshal(leaseFile{r.BootID, leases})
+	if err == nil {
+		err = atomicfile.WriteFileNoSync(r.File, raw, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to store the leases: %w", err)
+	}
+	r.stored = leases
+	return nil
+}
+
+// install sets leases in the kernel. After an error it tries each alone, to learn which ones are in force.
+func (r *Renewer) install(expiry map[int]time.Duration) (err error) {
+	if len(expiry) == 0 {
+		return nil
+	}
+	if err = r.Fencer.Lease(expiry); err != nil && len(expiry) == 1 {
+		return err
+	}
+	together := err == nil
+	for id, at := range expiry {
+		if together || r.Fencer.Lease(map[int]time.Duration{id: at}) == nil {
+			r.installed[id] = at
+		}
+	}
+	return err
+}
+
+// renewSoon requests a renewal before the next interval.
+func (r *Renewer) renewSoon() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Admit returns when a container of this host may start: it has a valid lease, or no standby. The record must come
+// from the leader. Admit also serves to put a running container under a lease before its standby is reported as ready.
+func (r *Renewer) Admit(ctx context.Context, c *cluster.Container) error {
+	if _, held := r.lease(c.ID); !held && c.HA.Standby == "" && c.Host == r.Host {
+		return nil
+	}
+	err := r.update(func(h *protocol.Holder, now time.Duration) error {
+		status, err := r.Inspector.Status(c.ID)
+		if err != nil {
+			return err
+		}
+		return h.Own(now, protocol.RecordView(r.Store.State(), c), status.Running)
+	})
+	if err == nil {
+		ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant())
+		defer cancel()
+		err = r.Await(ctx, c.ID)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to get a lease for %s: %w", c.Ref(), err)
+	}
+	return nil
+}
+
+// Expect begins to hold the lease of a container that migrates to this host, so that it is valid at the commit. The
+// record must come from the leader, and no copy may exist here.
+func (r *Renewer) Expect(c *cluster.Container) error {
+	if _, held := r.lease(c.ID); !held && c.HA.Standby == "" {
+		return nil
+	}
+	defer r.renewSoon()
+	return r.update(func(h *protocol.Holder, now time.Duration) error {
+		h.Expect(now, protocol.RecordView(r.Store.State(), c))
+		return nil
+	})
+}
+
+// Await returns when the fence of a container is open. It fails if the container has another owner.
+func (r *Renewer) Await(ctx context.Context, id int) error {
+	for first := true; ; first = false {
+		r.mu.Lock()
+		l, held := r.holder.Lease(id)
+		open, changed := !l.Released && runtime.BootTime() < min(l.Expiry, r.installed[id]), r.changed
+		r.mu.Unlock()
+		switch {
+		case l.Superseded:
+			return protocol.ErrSuperseded
+		case !held || open:
+			return nil
+		case first:
+			r.renewSoon()
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("neither its standby %s nor the quorum granted one: %w", l.Standby, ctx.Err())
+		}
+	}
+}
+
+func (r *Renewer) lease(id int) (protocol.Lease, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.holder.Lease(id)
+}
+
+// Fenced reports whether the lease of a container has expired on this host.
+func (r *Renewer) Fenced(id int) bool {
+	l, held := r.lease(id)
+	return held && !l.Open(runtime.BootTime())
+}
+
+// Handlers returns the handler of the leader's probe.
+func (r *Renewer) Handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RoutePeerFenced: rpc.JSON(func(*http.Request) (any, error) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			fenced, now := []int{}, runtime.BootTime()
+			for _, l := range r.holder.Leases() {
+				if !l.Open(now) {
+					fenced = append(fenced, l.ID)
+				}
+			}
+			return fenced, nil
+		}),
+	}
+}

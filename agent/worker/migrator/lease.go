@@ -1,0 +1,57 @@
+package migrator
+
+import (
+	"context"
+
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Leases keeps highly available containers from running without a lease.
+type Leases interface {
+	// Admit returns when a container may start. The record must come from the leader.
+	Admit(ctx context.Context, c *cluster.Container) error
+	// Expect begins to hold the lease of a container that migrates to this host.
+	Expect(c *cluster.Container) error
+	// Await returns when a frozen copy may continue, normally at once. It fails if the container has failed over.
+	Await(ctx context.Context, id int) error
+}
+
+// receive records an incoming container. Its lease is renewed during the copy, and so adds no downtime.
+func (mh *Host) receive(c *cluster.Container) error {
+	if err := mh.Leases.Expect(c); err != nil {
+		return err
+	}
+	return mh.Guard.Receive(c)
+}
+
+// admit returns when a migration may start a container from disk. It asks the leader, because a reboot erases leases.
+func (mh *Host) admit(ctx context.Context, c *cluster.Container) error {
+	if c == nil || c.HA == (cluster.HA{}) {
+		return nil
+	}
+	read, cancel := context.WithTimeout(ctx, store.ReadTimeout)
+	defer cancel()
+	now, err := mh.Store.Read(read, c.ID)
+	if err != nil {
+		return err
+	}
+	return mh.Leases.Admit(ctx, now)
+}
+
+// Thaw thaws the source's copy after an abort. A failover aborts a migration too, and the copy must then stay frozen.
+func (s scripted) Thaw(ctx context.Context, spec runtime.Spec) error {
+	if err := s.host.Leases.Await(ctx, spec.ID); err != nil {
+		return err
+	}
+	return s.Containers.Thaw(ctx, spec)
+}
+
+// Resume resumes the target's copy after the commit, unless the container has failed over since.
+func (s scripted) Resume(ctx context.Context, spec runtime.Spec, opened func()) error {
+	if err := s.host.Leases.Await(ctx, spec.ID); err != nil {
+		return err
+	}
+	return s.Containers.Resume(ctx, spec, opened)
+}

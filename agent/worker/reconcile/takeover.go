@@ -1,0 +1,44 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Leases keeps highly available containers from running without a lease.
+type Leases interface {
+	// Admit returns when a container may start. The record must come from the leader.
+	Admit(ctx context.Context, c *cluster.Container) error
+}
+
+// Takeover prepares this host for a container that has failed over to it.
+type Takeover struct {
+	Inspector worker.Inspector
+	Lifecycle worker.Lifecycle
+	// Promote makes the standby copy the container's data. It is idempotent.
+	Promote func(*cluster.Container) error
+}
+
+// takenOver reports whether c has failed over to its host, and nothing was applied to it there since the host booted.
+func takenOver(c *cluster.Container, a appliedState) bool {
+	return c.HA.TakenOver == c.Generation && a.Generation < c.Generation
+}
+
+// prepare kills what is left of another copy and promotes the standby copy. That other copy is frozen: it was restored
+// by a migration that the failover aborted, or it was fenced when this host was the owner.
+func (t Takeover) prepare(ctx context.Context, c *cluster.Container) error {
+	status, err := t.Inspector.Status(c.ID)
+	if err == nil && (status.Left || status.Running && (status.Frozen || status.Paused)) {
+		err = t.Lifecycle.Kill(ctx, c.ID)
+	}
+	if err == nil {
+		err = t.Promote(c)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to take over %s: %w", c.Ref(), err)
+	}
+	return nil
+}

@@ -1,0 +1,109 @@
+package lease
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// Takeover records that a standby may have committed a failover. It must outlive a reboot: afterwards the replica may
+// again show this host as the standby, while the container runs here or has moved on.
+type Takeover struct {
+	ID      int       `json:"id"`
+	Epoch   uint64    `json:"epoch,omitempty"`
+	Created time.Time `json:"created"`
+	Serial  uint64    `json:"serial"`
+	Attempt uint64    `json:"attempt"`
+}
+
+// forbids reports whether the takeover may have replaced the claimed copy.
+func (t Takeover) forbids(c Claim, v View) bool {
+	if t.Epoch != c.Epoch || !t.Created.Equal(c.Created) {
+		return t.Epoch > c.Epoch || t.Epoch == c.Epoch && t.Created.After(c.Created)
+	}
+	aborted := v.HA.Serial == t.Serial && v.ended() >= t.Attempt // a commit would have changed the serial
+	return c.Serial < t.Serial || c.Serial == t.Serial && !aborted
+}
+
+// Grantor grants leases for the containers whose standby is on this host, and decides when it may take over.
+type Grantor struct {
+	host      string
+	duration  Duration
+	takeovers map[int]Takeover
+	waits     map[int]wait
+}
+
+// wait is what delays the takeover of one container. A restart may lose it: the wait for a failover then begins again,
+// and outlasts all earlier grants.
+type wait struct {
+	until            time.Duration
+	epoch            uint64
+	created          time.Time
+	attempt, yielded uint64
+}
+
+// NewGrantor returns a Grantor with the takeovers that earlier agents have stored.
+func NewGrantor(host string, d Duration, stored []Takeover) *Grantor {
+	g := &Grantor{host: host, duration: d, takeovers: map[int]Takeover{}, waits: map[int]wait{}}
+	for _, t := range stored {
+		g.takeovers[t.ID] = t
+	}
+	return g
+}
+
+// Takeovers returns what the caller must store, ordered by CTID.
+func (g *Grantor) Takeovers() (all []Takeover) {
+	for _, id := range slices.Sorted(maps.Keys(g.takeovers)) {
+		all = append(all, g.takeovers[id])
+	}
+	return all
+}
+
+// Grant answers the request of a host. The view is from the local replica. A grant is the promise not to take over for
+// the Duration, and this host can make it however old its replica is.
+func (g *Grantor) Grant(now time.Duration, from string, r Request, v View) Reply {
+	t, tried := g.takeovers[r.ID]
+	switch {
+	case !r.describes(v) || r.Standby != g.host || v.HA.Serial > r.Serial || tried && t.forbids(r.Claim, v):
+		return Reply{View: v}
+	// A host that has lost the container, or waits for a migration from a suspected owner, must not delay a takeover.
+	case !r.heldBy(from, v) || v.Host != from && v.HA.Failover.Pending():
+		return Reply{View: v}
+	}
+	w := g.waitOf(v)
+	w.until, w.yielded = now+g.duration.Grant(), max(w.yielded, r.Yielded)
+	g.waits[r.ID] = w
+	return Reply{Granted: true, View: v}
+}
+
+// waitOf drops the attempt numbers of another cluster epoch, or of an earlier container with the same CTID.
+func (g *Grantor) waitOf(v View) wait {
+	w := g.waits[v.ID]
+	if w.epoch != v.Epoch || !w.created.Equal(v.Created) {
+		return wait{until: w.until, epoch: v.Epoch, created: v.Created}
+	}
+	return w
+}
+
+// Due reports whether this host may commit the pending failover in v. Usable says whether it has a complete copy. Call
+// Due as soon as the replica shows the failover, and then repeatedly. After true, the Grantor grants nothing until the
+// failover is aborted, and the caller must store Takeovers durably before it commits.
+func (g *Grantor) Due(now time.Duration, v View, usable bool) bool {
+	attempt := v.HA.Failover.Attempt
+	if attempt == 0 || v.HA.Standby != g.host {
+		return false
+	}
+	w := g.waitOf(v)
+	if attempt > w.attempt { // the quorum may have granted a lease just before
+		w.attempt, w.until = attempt, now+g.duration.Grant()
+		g.waits[v.ID] = w
+	}
+	if !usable || attempt < w.attempt || now < w.until && w.yielded != attempt {
+		return false
+	}
+	if t := g.takeovers[v.ID]; t.Epoch == v.Epoch && t.Created.Equal(v.Created) && t.Attempt > attempt || t.Epoch > v.Epoch {
+		return false // the replica is behind
+	}
+	g.takeovers[v.ID] = Takeover{ID: v.ID, Epoch: v.Epoch, Created: v.Created, Serial: v.HA.Serial, Attempt: attempt}
+	return true
+}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -38,8 +39,9 @@ type testHost struct {
 	images   *fakeTemplates
 	lab      *testCluster
 	agent    *Agent
-	exited   chan error  // receives Run's error
-	diskFull atomic.Bool // whether the disk of the replicated state is full
+	exited   chan error   // receives Run's error
+	diskFull atomic.Bool  // whether the disk of the replicated state is full
+	disk     sync.RWMutex // writes of the replicated state block while it is locked
 	*client.Client
 }
 
@@ -57,6 +59,7 @@ type testCluster struct {
 	ram               int64         // of each host; zero means 1 GiB
 	failpoint         func(host, point string)
 	hooksDir          string
+	patience          time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults
 }
 
 func (l *testCluster) host(name string) *testHost {
@@ -112,6 +115,12 @@ func (h *testHost) start() {
 		deps.Raft, deps.Timing = raftstore.Config{}, config.Timing{Measure: time.Hour}
 	}
 	deps.Raft.HasSpace = func() bool { return !h.diskFull.Load() }
+	deps.Timing.Unhealthy, deps.Raft.StallTimeout = h.lab.patience, h.lab.patience
+	deps.Raft.BeforeWrite = func() error {
+		h.disk.RLock()
+		defer h.disk.RUnlock()
+		return nil
+	}
 	if h.lab.failpoint != nil {
 		deps.Raft.Failpoint = func(point string) error {
 			h.lab.failpoint(h.cfg.Name, point)

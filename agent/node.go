@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/health"
 	"github.com/vzcluster/vzcluster/agent/leader"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
@@ -35,6 +36,7 @@ type node struct {
 	peers    *peer.Client
 	finder   *peer.Finder
 	store    *store.Store
+	health   *health.Monitor
 
 	// The leader side.
 	services server.Services
@@ -94,6 +96,10 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	opened = append(opened, n.peers.Gossip)
 	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
+	n.health = &health.Monitor{Host: a.cfg.Name, Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log}
+	if n.health.ValidFrom, n.health.ValidTo, err = id.Validity(); err != nil {
+		return nil, err
+	}
 	a.wireLeader(n)
 	wire := a.wireWorker
 	if n.witness {
@@ -104,7 +110,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, err
 	}
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
-	handlers = append(handlers, n.finder.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
+	handlers = append(handlers, n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
 	if err := a.server.Attach(n.services, handlers...); err != nil {
 		return nil, err
 	}
@@ -145,6 +151,7 @@ func (a *Agent) runNode(n *node, serial string) {
 		return errors.Join(err, n.store.Close())
 	})
 	a.spawn("finder", n.finder.Run)
+	a.spawn("health", n.health.Run)
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
 	a.spawn("host record", afterReplay(a.updateHostRecord))

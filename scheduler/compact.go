@@ -43,7 +43,7 @@ func Compact(m *Model, c Compaction) []Step {
 
 // mustStayInUse reports whether a host cannot be emptied.
 func (m *Model) mustStayInUse(h int) bool {
-	return m.unavailable[h] == down || slices.ContainsFunc(m.hostItems[h], func(i int32) bool { return m.items[i].fixed })
+	return stuck(m.unavailable[h]) || slices.ContainsFunc(m.hostItems[h], func(i int32) bool { return m.items[i].fixed })
 }
 
 // fewestHosts binary-searches for the smallest number of the fullest hosts that hold everything.

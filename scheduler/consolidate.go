@@ -117,8 +117,8 @@ type choice struct {
 
 // blocker returns why a host cannot be emptied, or "".
 func (c *consolidation) blocker(h HostView) string {
-	if !h.Alive {
-		return h.Name + " is down"
+	if stuck(h.unavailable()) {
+		return h.Name + " is " + h.unavailable()
 	}
 	if h.RecentlyOpened && len(c.on[h.Name]) > 0 {
 		return h.Name + " was uncordoned or woken too recently"

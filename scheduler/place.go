@@ -214,7 +214,7 @@ func explainNoFit(hosts []HostReason, req Request) string {
 	for _, t := range topics {
 		ns := names[t]
 		switch {
-		case t == "down" || t == "cordoned":
+		case stuck(t) || t == diskFull || t == "cordoned":
 			verb := " is "
 			if len(ns) > 1 {
 				verb = " are "

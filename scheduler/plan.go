@@ -67,8 +67,8 @@ func drainOnce(snap Snapshot, host string) (moves []cluster.Move, left []Unplace
 	for _, i := range p.model.largestFirst(p.containers, src) {
 		c := p.containers[i]
 		why := snap.moveBlocker(c)
-		if why == "" && p.model.unavailable[src] == down {
-			why = host + " is down"
+		if why == "" && stuck(p.model.unavailable[src]) {
+			why = host + " is " + p.model.unavailable[src]
 		}
 		if why != "" {
 			stay = append(stay, Unplaced{c.ID, c.Name, why})

@@ -117,8 +117,8 @@ func Arrange(snap Snapshot, requested []cluster.Move) (plan Plan) {
 			continue
 		}
 		reason := snap.moveBlocker(p.containers[i])
-		if reason == "" && p.model.unavailable[p.model.Host(i)] == down {
-			reason = p.containers[i].Host + " is down"
+		if reason == "" && stuck(p.model.unavailable[p.model.Host(i)]) {
+			reason = p.containers[i].Host + " is " + p.model.unavailable[p.model.Host(i)]
 		}
 		if reason != "" {
 			plan.Unplaced = append(plan.Unplaced, Unplaced{m.Container, m.Name, reason})

@@ -108,8 +108,8 @@ func (r *preemptSearch) markMovable(offline bool) (lower int, why string) {
 		if c.InTrash() {
 			blocker = "it is in the trash"
 		}
-		if blocker == "" && r.model.unavailable[r.model.Host(i)] == down {
-			blocker = c.Host + " is down"
+		if blocker == "" && stuck(r.model.unavailable[r.model.Host(i)]) {
+			blocker = c.Host + " is " + r.model.unavailable[r.model.Host(i)]
 		}
 		if r.movable[i] = blocker == ""; blocker != "" && why == "" {
 			why = fmt.Sprintf("%s must stay: %s", c.Name, blocker)

@@ -16,6 +16,8 @@ type HostView struct {
 	Name           string
 	State          cluster.HostState
 	Alive          bool
+	Unhealthy      bool // alive, but cannot follow the log; its containers cannot be migrated
+	DiskFull       bool // accepts nothing, but its containers can be migrated
 	Labels         map[string]string
 	Power          cluster.PowerMethod
 	Capacity       cluster.Resources // see cluster.Policy.Offer
@@ -28,14 +30,25 @@ type HostView struct {
 // Free returns the unreserved capacity. Values are negative on a host that lost capacity.
 func (h HostView) Free() cluster.Resources { return h.Capacity.Sub(h.Reserved) }
 
-// down is the reason why a host that is not alive accepts nothing.
-const down = "down"
+// Reasons why a host accepts nothing. They complete the message "HOST is ...".
+const (
+	down      = "down"
+	unhealthy = "unhealthy"
+	diskFull  = "out of disk space"
+)
+
+// stuck reports whether the containers of a host that is unavailable for this reason cannot be migrated.
+func stuck(reason string) bool { return reason == down || reason == unhealthy }
 
 // unavailable returns why the host accepts no containers ("down", "cordoned"), or "".
 func (h HostView) unavailable() string {
 	switch {
 	case !h.Alive:
 		return down
+	case h.Unhealthy:
+		return unhealthy
+	case h.DiskFull:
+		return diskFull
 	case h.State != cluster.HostActive:
 		return "cordoned"
 	}

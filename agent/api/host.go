@@ -30,7 +30,9 @@ type Host struct {
 
 	Leader     bool              `json:"leader"`
 	Alive      bool              `json:"alive"`
-	Reserved   cluster.Resources `json:"reserved"` // by its containers
+	Healthy    bool              `json:"healthy"`             // alive and without a fault
+	Unhealthy  string            `json:"unhealthy,omitempty"` // why a live host is not healthy
+	Reserved   cluster.Resources `json:"reserved"`            // by its containers
 	Containers int               `json:"containers"`
 	OfferedCPU int64             `json:"offered_cpu"` // millicores that containers may reserve, including overcommit
 	UsedCPU    int64             `json:"used_cpu"`    // millicores that its containers used recently

@@ -175,6 +175,7 @@ const (
 	RoutePeerAddresses       Route = "POST /v1/local/addresses"
 	RoutePeerLeaseGrant      Route = "POST /v1/local/leases"
 	RoutePeerFenced          Route = "GET /v1/local/fenced"
+	RoutePeerCommitted       Route = "GET /v1/local/committed"
 	RoutePeerBootID          Route = "GET /v1/local/boot"
 	RoutePeerDiskFull        Route = "GET /v1/local/full"
 	RoutePeerPowerOff        Route = "POST /v1/local/poweroff"
@@ -370,6 +371,7 @@ func Routes() []RouteInfo {
 		{RoutePeerAddresses, "Exchange the addresses of hosts", ByMember, HostCertificate, nil, nil},
 		{RoutePeerLeaseGrant, "Renew leases with the host of their standby", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFenced, "List the containers whose lease has expired on the host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCommitted, "Get the index of the last committed log entry", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBootID, "Get the boot ID", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDiskFull, "Get a list with the host's name if its disk is full", ByMember, PeersOnly, nil, nil},
 		{RoutePeerPowerOff, "Power the host off", ByMember, PeersOnly, nil, nil},

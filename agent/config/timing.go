@@ -6,13 +6,14 @@ import (
 
 // Timing holds the agent's timeouts and intervals. The defaults suit a LAN.
 type Timing struct {
-	Quorum   time.Duration // how long a request waits for a leader
-	Stale    time.Duration // time without a leader after which reads use the local state
-	DeadHost time.Duration // time after which a dead voter is replaced
-	Measure  time.Duration // interval between CPU usage samples
-	Survey   time.Duration // approximate interval between preflight checks of a running container
-	Retry    time.Duration // initial retry delay; it doubles up to 20 times this value
-	Lease    time.Duration // time for which a grant delays a takeover; it must be the same on all hosts
+	Quorum    time.Duration // how long a request waits for a leader
+	Stale     time.Duration // time without a leader after which reads use the local state
+	DeadHost  time.Duration // time after which a dead voter is replaced
+	Measure   time.Duration // interval between CPU usage samples
+	Survey    time.Duration // approximate interval between preflight checks of a running container
+	Retry     time.Duration // initial retry delay; it doubles up to 20 times this value
+	Lease     time.Duration // time for which a grant delays a takeover; it must be the same on all hosts
+	Unhealthy time.Duration // time without contact to an existing leader after which a host is unhealthy
 }
 
 // WithDefaults returns t with its zero fields set to the defaults.
@@ -25,6 +26,7 @@ func (t Timing) WithDefaults() Timing {
 	def(&t.Quorum, 4*time.Second)
 	def(&t.Stale, 2500*time.Millisecond)
 	def(&t.DeadHost, 15*time.Second)
+	def(&t.Unhealthy, 10*time.Second)
 	def(&t.Survey, 30*time.Second)
 	def(&t.Measure, 15*time.Second)
 	def(&t.Retry, 100*time.Millisecond)

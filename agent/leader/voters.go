@@ -29,7 +29,7 @@ func (vt *Voters) Tick(ctx context.Context, now time.Time) error {
 	down := map[string]time.Time{}
 	for _, h := range vt.Store.State().Hosts() {
 		// A new leader first gives gossip time to see all hosts.
-		if !vt.Peers.Alive(h.Name) && h.State.Awake() && now.Sub(vt.Started) >= vt.Timing.DeadHost/4 {
+		if !vt.Peers.Follows(h.Name) && h.State.Awake() && now.Sub(vt.Started) >= vt.Timing.DeadHost/4 {
 			down[h.Name] = cmp.Or(vt.downSince[h.Name], now)
 		}
 	}
@@ -37,7 +37,7 @@ func (vt *Voters) Tick(ctx context.Context, now time.Time) error {
 	return vt.alignMembers(ctx)
 }
 
-// Dead reports whether a host has been down for Timing.DeadHost, as of the last Tick.
+// Dead reports whether a host has been down, or unable to follow the log, for Timing.DeadHost, as of the last Tick.
 func (vt *Voters) Dead(host string) bool {
 	since, down := vt.downSince[host]
 	return down && time.Since(since) >= vt.Timing.DeadHost
@@ -59,7 +59,7 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 		}
 	}
 	voters := chooseVoters(slices.DeleteFunc(slices.Clone(hosts), func(h *cluster.Host) bool { return !h.State.Awake() }), vt.Host, hostFacts{
-		votes: func(name string) bool { return votes[name] }, alive: vt.Peers.Alive, dead: vt.Dead,
+		votes: func(name string) bool { return votes[name] }, alive: vt.Peers.Healthy, dead: vt.Dead,
 	})
 	setVoter := func(h *cluster.Host, vote bool) error {
 		if slices.Contains(voters, h.Name) != vote {
@@ -85,7 +85,7 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 	}
 	for _, alive := range []bool{false, true} { // demoting a live voter first could lose the quorum
 		for _, h := range hosts {
-			if vt.Peers.Alive(h.Name) != alive {
+			if vt.Peers.Follows(h.Name) != alive {
 				continue
 			}
 			if err := setVoter(h, false); err != nil {
@@ -97,6 +97,7 @@ func (vt *Voters) alignMembers(ctx context.Context) error {
 }
 
 // hostFacts describes hosts to chooseVoters. A host that went down only recently is neither alive nor dead.
+// An unhealthy host is not alive.
 type hostFacts struct{ votes, alive, dead func(name string) bool }
 
 // zoneLabel is the host label that names a failure domain, such as a rack or a power feed.

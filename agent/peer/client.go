@@ -19,6 +19,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -53,8 +54,9 @@ type Client struct {
 	// Transport sends requests to https://HOST/... with this host's certificate.
 	Transport *http.Transport
 
-	id  *trust.Identity
-	log *slog.Logger
+	id     *trust.Identity
+	log    *slog.Logger
+	faults atomic.Pointer[map[string]Fault]
 }
 
 // NewClient returns a client that authenticates with id.

@@ -57,3 +57,40 @@ func (p *Client) Handlers(ctx context.Context) rpc.Handlers {
 		return PingReply{p.RunID}, nil
 	})}
 }
+
+// Fault says why a live host is unhealthy. The zero value means that it is healthy.
+type Fault struct {
+	Reason  string // a clause about the host, such as "its disk is full"
+	Follows bool   // the host still follows the log and reports on its containers
+}
+
+// SetFaults replaces the faults of all hosts. The caller must not change the map afterwards.
+func (p *Client) SetFaults(faults map[string]Fault) { p.faults.Store(&faults) }
+
+// Fault returns the fault of a host. A host that is down has none.
+func (p *Client) Fault(host string) Fault {
+	if faults := p.faults.Load(); faults != nil && p.Alive(host) {
+		return (*faults)[host]
+	}
+	return Fault{}
+}
+
+// Healthy reports whether a host is alive and has no fault. Only such a host gets new containers or a vote.
+func (p *Client) Healthy(host string) bool { return p.Alive(host) && p.Fault(host) == Fault{} }
+
+// Follows reports whether a host is alive and follows the log, so that it acts on changes and its reports are current.
+func (p *Client) Follows(host string) bool {
+	f := p.Fault(host)
+	return p.Alive(host) && (f == Fault{} || f.Follows)
+}
+
+// Condition returns "down", "unhealthy: REASON" or "healthy", to complete the message "HOST is ...".
+func (p *Client) Condition(host string) string {
+	if !p.Alive(host) {
+		return "down"
+	}
+	if f := p.Fault(host); f.Reason != "" {
+		return "unhealthy: " + f.Reason
+	}
+	return "healthy"
+}

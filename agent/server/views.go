@@ -49,6 +49,7 @@ func (vw *views) host(s *cluster.State, h *cluster.Host) api.Host {
 	leader, _ := vw.Store.Leader()
 	v := api.NewHost(h)
 	v.Leader, v.Alive, v.Reserved, v.Containers = h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
+	v.Healthy, v.Unhealthy = vw.Peers.Healthy(h.Name), vw.Peers.Fault(h.Name).Reason
 	v.OfferedCPU, v.UsedCPU, v.Pressure = s.Policy().Offer(h).MilliCPU, vw.Placement.Usage.CPUByHost(s)[h.Name], vw.Placement.Usage.Pressure(h.Name)
 	return v
 }
@@ -66,14 +67,14 @@ func (vw *views) containers() []api.Container {
 	return out
 }
 
-// container returns the wire form of c. Its state is unknown while its host is down.
+// container returns the wire form of c. Its state is unknown while its host is down or cannot follow the log.
 func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container {
 	v := api.NewContainer(c)
 	v.LastMove = s.LastMove(c.ID)
 	if leader, _ := vw.Store.Leader(); leader == "" && c.Host == vw.Host {
 		v.State, v.Detail = vw.Observe(c)
 	}
-	if !c.Waiting() && !vw.Peers.Alive(c.Host) {
+	if !c.Waiting() && !vw.Peers.Follows(c.Host) {
 		v.State = cluster.Unknown
 	} else if s.ActiveMigration(c.ID) != nil && c.State == cluster.Running {
 		v.State = cluster.Migrating

@@ -16,11 +16,22 @@ import (
 // DiskFull reports whether this host's replica rejects entries because its disk is full.
 func (s *Store) DiskFull() bool { return s.node.Full() }
 
-// QuorumWithout reports whether the live voters other than host are a quorum. With a single voter it is always true.
+// Progress returns how well this host's replica follows the log. It never blocks.
+func (s *Store) Progress() raftstore.Progress { return s.node.Progress() }
+
+// TransferTo transfers leadership to the named voter.
+func (s *Store) TransferTo(voter string) error { return s.node.TransferTo(voter) }
+
+// QuorumWithout reports whether the voters other than host that follow the log are a quorum. With a single voter it is
+// always true.
 func (s *Store) QuorumWithout(host string) bool {
+	return s.quorumOf(func(voter string) bool { return voter != host && s.peers.Follows(voter) })
+}
+
+func (s *Store) quorumOf(counts func(voter string) bool) bool {
 	voters, alive := s.voters(), 0
 	for _, h := range voters {
-		if h.Name != host && s.peers.Alive(h.Name) {
+		if counts(h.Name) {
 			alive++
 		}
 	}
@@ -34,7 +45,7 @@ func (s *Store) voters() []*cluster.Host {
 // FullVoters returns the voters whose disks are full. It returns none if too few voters are alive, because free disk
 // space would not restore the quorum then.
 func (s *Store) FullVoters() []string {
-	if !s.QuorumWithout("") {
+	if !s.quorumOf(s.peers.Alive) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, peer.DialTimeout)

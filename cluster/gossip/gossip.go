@@ -5,6 +5,7 @@
 package gossip
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -41,6 +42,16 @@ type Meta struct {
 	Version string            `json:"v,omitempty"`
 	Free    cluster.Resources `json:"f,omitzero"`  // measured; only a hint, unlike reservations
 	Kernel  string            `json:"k,omitempty"` // boot ID; equal for all hosts of a lab
+	Health  Health            `json:"h,omitzero"`
+}
+
+// Health is what a host reports about its ability to follow the replicated log.
+type Health struct {
+	Leads       bool   `json:"l,omitempty"`
+	Unreachable string `json:"u,omitempty"` // the leader, if the host cannot connect to it
+	Reason      string `json:"r,omitempty"` // why the host is unhealthy; empty if it is healthy
+	Outbound    bool   `json:"o,omitempty"` // the reason is a failure to connect, which may be the leader's fault
+	Follows     bool   `json:"f,omitempty"` // the host follows the log despite the reason
 }
 
 func (m Meta) encode() ([]byte, error) {
@@ -81,6 +92,7 @@ type Gossip struct {
 	cancel    context.CancelFunc
 	joiner    sync.WaitGroup
 	listening chan struct{} // closed when list is set
+	announce  chan struct{} // signals new metadata to keepAnnouncing
 
 	stopOnce sync.Once
 	stopErr  error
@@ -101,7 +113,7 @@ func Start(cfg Config) (*Gossip, error) {
 	}
 	g := &Gossip{
 		cfg: cfg, meta: meta, members: map[string]Member{}, versions: map[string]int{},
-		changed: make(chan struct{}), listening: make(chan struct{}),
+		changed: make(chan struct{}), listening: make(chan struct{}), announce: make(chan struct{}, 1),
 	}
 	mc, err := g.config()
 	if err != nil {
@@ -114,6 +126,7 @@ func Start(cfg Config) (*Gossip, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	g.cancel = cancel
 	g.joiner.Go(func() { g.keepJoining(ctx) })
+	g.joiner.Go(func() { g.keepAnnouncing(ctx) })
 	return g, nil
 }
 
@@ -248,6 +261,42 @@ func (g *Gossip) SetMeta(meta Meta) error {
 		return fmt.Errorf("failed to broadcast the gossip metadata: %w", err)
 	}
 	return nil
+}
+
+// SetHealth updates this host's health in its metadata, and broadcasts a change in the background. It shortens a reason
+// that does not fit.
+func (g *Gossip) SetHealth(h Health) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var meta Meta
+	if json.Unmarshal(g.meta, &meta) != nil || meta.Health == h {
+		return
+	}
+	meta.Health = h
+	b, err := meta.encode()
+	for ; err != nil && len(meta.Health.Reason) > 1; b, err = meta.encode() {
+		meta.Health.Reason = meta.Health.Reason[:len(meta.Health.Reason)-1]
+	}
+	if err != nil || bytes.Equal(b, g.meta) {
+		return
+	}
+	g.meta = b
+	select {
+	case g.announce <- struct{}{}:
+	default:
+	}
+}
+
+// keepAnnouncing broadcasts the metadata after each SetHealth. Concurrent broadcasts could arrive in the wrong order.
+func (g *Gossip) keepAnnouncing(ctx context.Context) {
+	for {
+		select {
+		case <-g.announce:
+			_ = g.list.UpdateNode(time.Millisecond) // the broadcast continues after the timeout
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Close announces that this host is leaving and stops gossip. It is idempotent.

@@ -73,7 +73,8 @@ func (s *Store) watchLeader() {
 // campaignRank returns the position of a voter in the order in which the voters campaign after they lost leader. It is
 // 0 for a replica without a vote.
 func campaignRank(members []Member, name, leader string) int {
-	voters := slices.DeleteFunc(members, func(m Member) bool { return !m.Voter || m.Name == leader })
+	after := slices.IndexFunc(members, func(m Member) bool { return m.Name == leader }) + 1 // so that every voter leads in turn
+	voters := slices.DeleteFunc(slices.Concat(members[after:], members[:after]), func(m Member) bool { return !m.Voter || m.Name == leader })
 	return max(0, slices.IndexFunc(voters, func(m Member) bool { return m.Name == name }))
 }
 
@@ -91,7 +92,15 @@ func (s *Store) checkHeartbeat() {
 // preVote asks for a pre-vote, and asks again after a refusal. The first voter to campaign is always refused, because
 // the others have not noticed the loss yet. If only its log is complete, nobody else can win, and raft would repeat the
 // campaign only after ElectionTimeout.
-func (s *Store) preVote(req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse, ask func() error) error {
+func (s *Store) preVote(req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse, send func() error) error {
+	// Pooled connections to a host that has restarted fail at once, and each failure removes one from the pool.
+	ask := func() error {
+		for i, start := 0, time.Now(); ; i++ {
+			if err := send(); err == nil || i == maxPool || time.Since(start) > s.cfg.stagger() {
+				return err
+			}
+		}
+	}
 	if err := ask(); err != nil || resp.Granted || resp.Term > req.Term {
 		return err
 	}

@@ -108,8 +108,8 @@ func TestSoleVoterDoesNotWait(t *testing.T) {
 
 func TestCampaignRank(t *testing.T) {
 	members := []Member{{Name: "a", Voter: true}, {Name: "b"}, {Name: "c", Voter: true}, {Name: "d", Voter: true}}
-	for name, want := range map[string]int{"a": 0, "b": 0, "d": 1} {
-		if got := campaignRank(slices.Clone(members), name, "c"); got != want {
+	for name, want := range map[string]int{"d": 0, "a": 1, "b": 0} {
+		if got := campaignRank(members, name, "c"); got != want {
 			t.Errorf("%s has rank %d, want %d", name, got, want)
 		}
 	}

@@ -36,6 +36,9 @@ var (
 // maxCommand limits a log entry, in bytes. The largest allowed batch of containers fits.
 const maxCommand = 4 << 20
 
+// maxPool is the number of idle connections that are kept to each replica.
+const maxPool = 3
+
 // Config configures a replica. Zero durations and counts select the defaults.
 type Config struct {
 	Dir     string // created if missing
@@ -127,7 +130,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	}()
 	logger := hclogTo(cfg.Log)
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Logger: logger, Stream: cfg.Layer, MaxPool: 3, Timeout: cfg.CallTimeout, MsgpackUseNewTimeFormat: true,
+		Logger: logger, Stream: cfg.Layer, MaxPool: maxPool, Timeout: cfg.CallTimeout, MsgpackUseNewTimeFormat: true,
 	})
 	s.closers = append(s.closers, transport)
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {

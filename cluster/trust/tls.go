@@ -6,7 +6,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 )
 
 // ServerTLS returns a host's TLS 1.3 server configuration. A client certificate is optional, because joining hosts have
@@ -160,4 +162,14 @@ func (k keyring) pool() *x509.CertPool {
 	p := x509.NewCertPool()
 	p.AddCert(k.ca)
 	return p
+}
+
+// Validity returns the period in which both the host's certificate and that of the CA are valid.
+func (id *Identity) Validity() (from, to time.Time, err error) {
+	k, err := id.keys()
+	if err != nil {
+		return from, to, fmt.Errorf("invalid host identity: %w", err)
+	}
+	return slices.MaxFunc([]time.Time{k.cert.NotBefore, k.ca.NotBefore}, time.Time.Compare),
+		slices.MinFunc([]time.Time{k.cert.NotAfter, k.ca.NotAfter}, time.Time.Compare), nil
 }

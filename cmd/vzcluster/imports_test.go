@@ -133,6 +133,7 @@ func rules() []rule {
 		{"agent/rpc", []string{"agent/api", "cluster", "cluster/raftstore", "runtime"}, "it maps errors to codes and calls nothing", nil},
 		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
 		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
+		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
 		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -42,7 +43,8 @@ func Reached(want cluster.Desired) Condition {
 	}
 }
 
-// Wait blocks until done holds, ctx is done or the container's host is down. It returns the last record it saw.
+// Wait blocks until done holds, ctx is done or the container's host is down or cannot follow the log. It returns the
+// last record it saw.
 func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluster.Container, error) {
 	for {
 		changed, seen := cc.Store.Changed(), cc.Peers.Gossip.Changed()
@@ -53,8 +55,14 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 		if c != nil && cc.Peers.Down(ctx, c.Host) {
 			return c, rpc.ErrHostDown(c.Host)
 		}
+		if c != nil {
+			if f := cc.Peers.Fault(c.Host); f.Reason != "" && !f.Follows {
+				return c, api.Errorf(api.CodeTimeout, "the request takes effect when "+c.Host+" is healthy again", "%s is unhealthy: %s", c.Host, f.Reason)
+			}
+		}
 		select {
 		case <-changed:
+		case <-time.After(time.Second): // a fault is known a little later than the gossip that reports it
 		case <-seen:
 		case <-ctx.Done():
 			what := fmt.Sprintf("container %d does not exist yet", id)

@@ -68,7 +68,7 @@ func (w *Watcher) watch(ctx context.Context, host string) {
 		probe := w.probe(ctx, host)
 		var all sync.WaitGroup
 		for _, c := range detector.Probed(runtime.BootTime(), probe, w.Store.State().On(host)) {
-			if w.Peers.Alive(c.HA.Standby) { // otherwise the owner depends on the quorum's grants
+			if w.Peers.Follows(c.HA.Standby) { // otherwise the owner depends on the quorum's grants
 				all.Go(func() { w.begin(ctx, c) })
 			}
 		}

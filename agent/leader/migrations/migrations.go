@@ -71,6 +71,9 @@ func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateReq
 	if mc.Peers.Down(ctx, c.Host) {
 		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
 	}
+	if f := mc.Peers.Fault(c.Host); f.Reason != "" && !f.Follows {
+		return nil, api.Errorf(api.CodeConflict, "repair the host first", "%s, the host of %s, is unhealthy: %s", c.Host, c.Ref(), f.Reason)
+	}
 	inactive := c.State == cluster.Stopped || suspended(c) || c.State == cluster.Failed || c.State == cluster.Pending && c.Desired == cluster.WantStopped
 	if c.State != cluster.Running && !inactive {
 		return nil, api.Errorf(api.CodeConflict, "try again when it is running or stopped", "%s is %s", c.Ref(), c.State)

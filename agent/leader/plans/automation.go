@@ -101,7 +101,7 @@ func (au *Automation) sparePercent(s *cluster.State, without string) int {
 	var capacity, used cluster.Resources
 	for _, h := range s.Workers() {
 		used = used.Add(s.Reserved(h.Name))
-		if h.Name != without && h.State == cluster.HostActive && au.Peers.Alive(h.Name) {
+		if h.Name != without && h.State == cluster.HostActive && au.Peers.Healthy(h.Name) {
 			capacity = capacity.Add(s.Policy().Offer(h))
 		}
 	}
@@ -137,7 +137,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	}
 	since := map[string]time.Time{}
 	for _, host := range s.Workers() {
-		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Alive(host.Name) || s.Reserved(host.Name) != (cluster.Resources{}) {
+		if host.State != cluster.HostActive || host.Power.Method == "" || !au.Peers.Follows(host.Name) || s.Reserved(host.Name) != (cluster.Resources{}) {
 			continue
 		}
 		since[host.Name] = now

@@ -176,10 +176,10 @@ func (ex *Executor) obsoleteStep(plan *cluster.Operation, move cluster.Move, ct 
 		return "the container is excluded from automatic migration"
 	case plan.Kind != cluster.OpDrain && plan.Kind != cluster.OpMaintain && !ct.Rules.Window.Open(time.Now()):
 		return "the container may be migrated " + ct.Rules.Window.String() + " only"
-	case !ex.Peers.Alive(move.From):
-		return move.From + ", the source host, is down"
-	case !ex.Peers.Alive(move.To):
-		return move.To + " is down"
+	case !ex.Peers.Follows(move.From):
+		return move.From + ", the source host, is " + ex.Peers.Condition(move.From)
+	case !ex.Peers.Healthy(move.To):
+		return move.To + " is " + ex.Peers.Condition(move.To)
 	}
 	return ""
 }

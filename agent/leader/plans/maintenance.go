@@ -130,7 +130,7 @@ func (ex *Executor) runMaintenanceHook(ctx context.Context, plan *cluster.Operat
 // waitForReturn blocks until host is reachable or the plan is no longer running.
 func (ex *Executor) waitForReturn(ctx context.Context, plan, host string) error {
 	for ex.isRunning(plan) {
-		if ex.Peers.Alive(host) && ex.Peers.Reachable(ctx, host) {
+		if ex.Peers.Follows(host) && ex.Peers.Reachable(ctx, host) {
 			return nil
 		}
 		select {

@@ -311,6 +311,9 @@ func (pl *Planner) checkLeave(s *cluster.State, host string) error {
 	case owned > 0 && !pl.Peers.Alive(host):
 		return api.Errorf(api.CodeConflict, "'vzcluster host leave "+host+" --force' removes the host and its containers",
 			"host %s is down: its %d containers cannot be migrated", host, owned)
+	case owned > 0 && !pl.Peers.Follows(host):
+		return api.Errorf(api.CodeConflict, "repair the host, or power it off and use --force",
+			"cannot migrate the %d containers of host %s, which is %s", owned, host, pl.Peers.Condition(host))
 	case !pl.Store.QuorumWithout(host) || !pl.othersAlive(s, host):
 		return api.Errorf(api.CodeConflict, "wait until the other hosts are back; 'vzcluster host ls' shows them",
 			"without host %s there would be no quorum: other voters are down", host)
@@ -320,7 +323,7 @@ func (pl *Planner) checkLeave(s *cluster.State, host string) error {
 
 func (pl *Planner) othersAlive(s *cluster.State, host string) bool {
 	for _, h := range s.Hosts() {
-		if h.Name != host && h.State.Awake() && pl.Peers.Alive(h.Name) {
+		if h.Name != host && h.State.Awake() && pl.Peers.Follows(h.Name) {
 			return true
 		}
 	}

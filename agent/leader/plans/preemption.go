@@ -20,8 +20,8 @@ func (ex *Executor) obsoletePreemption(plan *cluster.Operation) string {
 		return c.Name + " was placed on " + c.Host
 	case h == nil || h.State != cluster.HostActive:
 		return plan.Host + " no longer accepts containers"
-	case !ex.Peers.Alive(plan.Host):
-		return plan.Host + ", the host being freed, is down"
+	case !ex.Peers.Healthy(plan.Host):
+		return plan.Host + ", the host being freed, is " + ex.Peers.Condition(plan.Host)
 	}
 	return ""
 }

@@ -52,7 +52,7 @@ func latestSteps(steps []cluster.Move) (out []cluster.Move) {
 // Timing.DeadHost, counted across calls.
 func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...string) {
 	for _, host := range hosts {
-		for !ex.Peers.Alive(host) && ex.isRunning(plan) {
+		for !ex.Peers.Follows(host) && ex.isRunning(plan) {
 			since, _ := ex.downSince.LoadOrStore(host, time.Now())
 			if time.Since(since.(time.Time)) >= ex.Timing.DeadHost {
 				return
@@ -63,7 +63,7 @@ func (ex *Executor) waitForHosts(ctx context.Context, plan string, hosts ...stri
 			case <-time.After(ex.Timing.Retry):
 			}
 		}
-		if ex.Peers.Alive(host) {
+		if ex.Peers.Follows(host) {
 			ex.downSince.Delete(host)
 		}
 	}

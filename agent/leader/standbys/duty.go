@@ -62,7 +62,7 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 	d.hosts = map[string]liveness{}
 	for _, h := range s.Hosts() {
 		l, known := was[h.Name]
-		if alive := as.Peers.Alive(h.Name); !known || l.alive != alive {
+		if alive := as.Peers.Follows(h.Name); !known || l.alive != alive {
 			l = liveness{alive, now}
 		}
 		d.hosts[h.Name] = l
@@ -112,7 +112,7 @@ func (d *Duty) whyReplace(s *cluster.State, c *cluster.Container, now time.Time)
 	case standby == "":
 		return "it had none", false
 	case d.settled(standby, false, now):
-		return standby + " is down", false
+		return standby + " is " + d.Assigner.Peers.Condition(standby), false
 	case s.Forbids(c, standby) != "":
 		return s.Forbids(c, standby), false
 	case s.Host(standby).Zone() == s.Host(c.Host).Zone():

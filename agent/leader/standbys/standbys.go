@@ -46,7 +46,7 @@ func (as *Assigner) choose(ctx context.Context, c *cluster.Container, prefer str
 
 // checkOwner fails if the standby of c may be its only copy. A new standby gets its data from the owner.
 func (as *Assigner) checkOwner(ctx context.Context, c *cluster.Container) error {
-	if !c.HA.Ready || as.Peers.Alive(c.Host) && as.Peers.Reachable(ctx, c.Host) {
+	if !c.HA.Ready || as.Peers.Follows(c.Host) && as.Peers.Reachable(ctx, c.Host) {
 		return nil
 	}
 	return api.Errorf(api.CodeConflict, "wait until "+c.Host+" is back, or run 'vzcluster failover "+c.Name+"'",

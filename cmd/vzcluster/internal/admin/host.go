@@ -29,6 +29,7 @@ func hostCommand() *cli.Command {
 					return e.Show(c, hs, view.Hosts(hs))
 				}),
 			},
+			{Name: "show", Usage: "show a host, its health and its reserved resources", ArgsUsage: "HOST", Action: command.WithClient(1, 1, showHost)},
 			{
 				Name: "cordon", Usage: "stop placing new containers on a host", ArgsUsage: "HOST",
 				Action: command.WithClient(1, 1, setHostState(cluster.HostCordoned)),
@@ -74,6 +75,19 @@ func reconnect(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 		return failed
 	}
 	return cmp.Or(e.Show(c, found, v), failed)
+}
+
+func showHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	hs, err := cl.Hosts(ctx)
+	if err != nil {
+		return err
+	}
+	for _, h := range hs {
+		if h.Name == c.Args().First() {
+			return e.Show(c, h, view.Host(h))
+		}
+	}
+	return api.Errorf(api.CodeNotFound, "see 'vzcluster host ls'", "host %q not found", c.Args().First())
 }
 
 func setHostState(state cluster.HostState) command.Action {

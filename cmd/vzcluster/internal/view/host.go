@@ -1,6 +1,8 @@
 package view
 
 import (
+	"cmp"
+	"slices"
 	"strconv"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -21,12 +23,35 @@ func Hosts(hs []api.Host) View {
 			copy(v.Rows[len(v.Rows)-1][3:], []string{"-", "-", "-", "-"})
 		}
 	}
+	if slices.ContainsFunc(hs, func(h api.Host) bool { return h.Unhealthy != "" }) { // the last column of the narrow table
+		at := len(v.Header) - v.WideColumns
+		v.Header = slices.Insert(v.Header, at, "REASON")
+		for i, h := range hs {
+			v.Rows[i] = slices.Insert(v.Rows[i], at, Dash(h.Unhealthy))
+		}
+	}
 	return v
+}
+
+// Host describes one host.
+func Host(h api.Host) View {
+	r, c, health := h.Reserved, h.Capacity, "healthy"
+	if !h.Alive {
+		health = "down"
+	}
+	return View{Names: []string{h.Name}, Text: Record("name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
+		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "containers", strconv.Itoa(h.Containers),
+		"cpus", cluster.Cores(r.MilliCPU)+"/"+cluster.Cores(c.MilliCPU), "ram", cluster.Bytes(r.RAM)+"/"+cluster.Bytes(c.RAM),
+		"disk", cluster.Bytes(r.Disk)+"/"+cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined", Time(h.Joined))}
 }
 
 // hostState combines a host's desired state with its liveness.
 func hostState(h api.Host) string {
 	switch {
+	case h.Unhealthy != "" && h.State == cluster.HostActive:
+		return "unhealthy"
+	case h.Unhealthy != "":
+		return "unhealthy," + string(h.State)
 	case h.Alive, !h.State.Awake():
 		return string(h.State)
 	case h.State == cluster.HostCordoned:

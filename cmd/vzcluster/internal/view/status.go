@@ -23,11 +23,25 @@ func orphanLine(hosts []api.Host) string {
 	return strings.Join(parts, ", ") + ": data that no container or volume uses; see 'vzcluster orphan ls'\n"
 }
 
+// healthLines returns a line with the reason for each unhealthy host.
+func healthLines(hosts []api.Host) string {
+	var b strings.Builder
+	for _, h := range hosts {
+		if h.Unhealthy != "" {
+			fmt.Fprintf(&b, "%s is unhealthy: %s\n", h.Name, h.Unhealthy)
+		}
+	}
+	return b.String()
+}
+
 func Status(st api.Status, wide bool) string {
 	if !st.Joined {
 		return fmt.Sprintf("%s is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n", st.Host)
 	}
 	parts := []string{headline(st), hostBars(st.Hosts).Table()}
+	if lines := healthLines(st.Hosts); lines != "" {
+		parts = append(parts, lines)
+	}
 	cs := Containers(st.Containers)
 	if wide {
 		cs.WideColumns = 0
@@ -46,7 +60,7 @@ func Status(st api.Status, wide bool) string {
 
 // headline summarizes the cluster in one line.
 func headline(st api.Status) string {
-	running, down := 0, 0
+	running, down, unhealthy, selfUnhealthy := 0, 0, 0, false
 	for _, c := range st.Containers {
 		if c.State == cluster.Running {
 			running++
@@ -55,6 +69,9 @@ func headline(st api.Status) string {
 	for _, h := range st.Hosts {
 		if !h.Alive {
 			down++
+		} else if h.Unhealthy != "" {
+			unhealthy++
+			selfUnhealthy = selfUnhealthy || h.Name == st.Host
 		}
 	}
 	leader, quorum := "leader "+st.Leader, "quorum"
@@ -67,12 +84,17 @@ func headline(st api.Status) string {
 		quorum = "DISK FULL: only changes that free space are accepted until there is disk space on " + full
 	case full != "":
 		quorum = "NO QUORUM: the cluster is read-only until there is disk space on " + full
+	case !st.Quorum && selfUnhealthy:
+		quorum = "THIS HOST IS UNHEALTHY: ask another host for the current state"
 	case !st.Quorum:
 		quorum = "NO QUORUM: the cluster is read-only until more hosts are up"
 	}
 	hosts := Count(len(st.Hosts), "host")
 	if down > 0 {
 		hosts += fmt.Sprintf(" (%d down)", down)
+	}
+	if unhealthy > 0 {
+		hosts += fmt.Sprintf(" (%d unhealthy)", unhealthy)
 	}
 	source := "reported by " + st.Host
 	if st.Stale {

@@ -142,6 +142,9 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	if !r.standby.images.Has(r.record().Digest) {
 		t.Error("the standby is ready without the template")
 	}
+	if r.owner.node().store.State().MayRemoveCopy(r.record().Digest, r.standby.cfg.Name) == nil {
+		t.Error("the standby's template may be deleted")
+	}
 
 	r.standby.stop()
 	r.waitFor("the lag is reported", func(c *cluster.Container) bool { return c.HA.Lagging })

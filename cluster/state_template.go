@@ -86,11 +86,16 @@ func (c RemoveTemplateCopy) apply(s *State) (any, error) {
 }
 
 // MayRemoveCopy returns nil if a host may delete its copy of a template, or an error with the reason. No container,
-// snapshot or migration on the host may need it, and it must not be the last copy of a registered template.
+// standby, snapshot or migration on the host may need it, and it must not be the last copy of a registered template.
 func (s *State) MayRemoveCopy(digest, host string) error {
 	for _, ct := range s.On(host) {
 		if slices.Contains(ct.digests(), digest) {
 			return Refuse(ErrConflict, "used by %s", ct.Ref())
+		}
+	}
+	for _, ct := range s.StandbysOn(host) {
+		if ct.Digest == digest {
+			return Refuse(ErrConflict, "used by the standby of %s", ct.Ref())
 		}
 	}
 	for _, op := range s.Operations() {

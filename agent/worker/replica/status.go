@@ -2,6 +2,7 @@ package replica
 
 import (
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -16,8 +17,8 @@ func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 		api.RoutePeerStandby: k.serve,
 		api.RoutePeerReplication: rpc.JSON(func(r *http.Request) (any, error) {
 			only, _ := strconv.Atoi(r.URL.Query().Get("ct")) // 0: all
-			all := []api.Replication{}
-			for _, c := range s.Store.State().Containers() {
+			all, state := []api.Replication{}, s.Store.State()
+			for _, c := range slices.Concat(state.On(s.Host), state.StandbysOn(k.Host)) {
 				if only != 0 && c.ID != only {
 					continue
 				}

@@ -61,6 +61,8 @@ func TestAddressesChange(t *testing.T) {
 				eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 			}
 			waitUntilHealed(t, hosts)
+			last := hosts[len(hosts)-1]
+			last.createHere("web", api.SetRequest{})
 			for _, h := range hosts[:c.stop] {
 				h.stop()
 			}
@@ -81,6 +83,14 @@ func TestAddressesChange(t *testing.T) {
 				}
 			}
 			waitUntilHealed(t, hosts)
+			eventually(t, "the running container gets the new name servers", func() (err error) {
+				last.engine.set(func(e *fakeEngine) {
+					if len(e.edits) == 0 || e.starts != 1 {
+						err = fmt.Errorf("it had %d edits and %d starts", len(e.edits), e.starts)
+					}
+				})
+				return err
+			})
 			for _, h := range hosts {
 				ct, err := h.Create(t.Context(), api.CreateRequest{Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
 				if err != nil || ct.State != cluster.Running {

@@ -93,6 +93,8 @@ type Container struct {
 
 	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
 	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
+	// DNSSerial is incremented when a host changes its address, because the cluster's name servers are the hosts.
+	DNSSerial uint64 `json:"dns_serial,omitempty"`
 
 	UIDBase   uint32            `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
 	Labels    map[string]string `json:"labels,omitempty"`

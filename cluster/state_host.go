@@ -154,7 +154,21 @@ func (c UpdateHost) apply(s *State) (any, error) {
 		return old, nil
 	}
 	s.putHost(&h)
+	if h.Address != old.Address {
+		s.renewNameServers()
+	}
 	return &h, nil
+}
+
+// renewNameServers makes the hosts rewrite /etc/resolv.conf in the containers that use the cluster's name servers.
+func (s *State) renewNameServers() {
+	for _, old := range s.Containers() {
+		if len(old.NameServers) == 0 {
+			ct := *old
+			ct.DNSSerial++
+			s.putContainer(&ct)
+		}
+	}
 }
 
 // setNonZero assigns v to *to unless v is zero.

@@ -64,6 +64,9 @@ func New(endpoint string, tlsConfig *tls.Config) (*Client, error) {
 // Endpoint returns the address that was passed to New.
 func (c *Client) Endpoint() string { return c.endpoint }
 
+// StaleWarning is what a command prints to standard error if Client.Stale is true.
+const StaleWarning = "warning: this information may be stale: the host has no leader, so it shows its last known state"
+
 // Stale reports whether any response so far came from a host's last known state, because there was no leader.
 func (c *Client) Stale() bool { return c.stale.Load() }
 

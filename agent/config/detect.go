@@ -48,6 +48,16 @@ func (c Config) Resolve() (Config, error) {
 	return c, c.Validate()
 }
 
+// DetectAdvertise returns the Advertise that Resolve would detect now, or "" if it would find none.
+func (c Config) DetectAdvertise() string {
+	host, err := c.detectAddress()
+	if err != nil {
+		return ""
+	}
+	_, port, _ := net.SplitHostPort(c.Listen)
+	return net.JoinHostPort(host, port)
+}
+
 // detectAddress returns the address that other hosts are most likely to reach.
 func (c Config) detectAddress() (string, error) {
 	if host, _, _ := net.SplitHostPort(c.Listen); host != "" {

@@ -3,6 +3,7 @@ package spec
 import (
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -11,12 +12,13 @@ import (
 // DNSDomain is the domain of container names. It is also the default search domain in containers.
 const DNSDomain = "vz"
 
-// ResolverFingerprint returns a string that identifies the DNS settings of c. It is empty if c uses the defaults.
+// ResolverFingerprint returns a string that identifies the DNS settings of c. It is empty if c uses the defaults
+// and no host has changed its address.
 func ResolverFingerprint(c *cluster.Container) string {
-	if len(c.NameServers)+len(c.SearchDomains) == 0 {
+	if len(c.NameServers)+len(c.SearchDomains) == 0 && c.DNSSerial == 0 {
 		return ""
 	}
-	return strings.Join(c.NameServers, " ") + "|" + strings.Join(c.SearchDomains, " ")
+	return strings.Join(c.NameServers, " ") + "|" + strings.Join(c.SearchDomains, " ") + "|" + strconv.FormatUint(c.DNSSerial, 10)
 }
 
 // Lookup returns the addresses of the named container or host, or nil.

@@ -5,10 +5,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -82,5 +84,26 @@ func TestOverlaysAcceptOnlyClusterHosts(t *testing.T) {
 	host.tunnel(t, 99, "10.77.1.3", "10.99.0.1/24")
 	if !answered(t, other, "10.99.0.2:5000", host, "10.99.0.1:5000", long) {
 		t.Error("a VXLAN that is no overlay of this cluster is cut")
+	}
+}
+
+// An overlay survives the agent, so a new agent must replace the endpoint address of its predecessor.
+func TestOverlayFollowsTheHostAddress(t *testing.T) {
+	n := newNetwork(t, Config{Address: "10.77.0.1/16"})
+	remote := runtime.RemoteNIC{ID: 102, MAC: "02:00:00:00:00:66", Host: netip.MustParseAddr("10.77.0.9")}
+	for _, local := range []string{"10.77.0.1", "10.77.0.2"} {
+		n.conf.Local = netip.MustParseAddr(local)
+		if err := n.SetRoutes(runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{10: {remote}}}); err != nil {
+			t.Fatal(err)
+		}
+		l, err := netlink.LinkByName("vzx10")
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries, err := netlink.NeighList(l.Attrs().Index, unix.AF_BRIDGE)
+		forwards := slices.ContainsFunc(entries, func(e netlink.Neigh) bool { return e.IP.String() == remote.Host.String() })
+		if got := l.(*netlink.Vxlan).SrcAddr.String(); got != local || l.Attrs().MasterIndex == 0 || !forwards {
+			t.Errorf("it sends from %s, want %s; its entries are %v, %v", got, local, entries, err)
+		}
 	}
 }

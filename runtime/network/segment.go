@@ -191,6 +191,9 @@ func (n *Network) SetRoutes(r runtime.Routes) error {
 
 // syncOverlay updates an overlay's entries for NICs on other hosts.
 func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC) error {
+	if err := n.dropMovedEndpoint(vni); err != nil {
+		return err
+	}
 	bridge, err := n.overlay(vni)
 	if err != nil {
 		return err
@@ -214,6 +217,17 @@ func (n *Network) syncOverlay(vni int, remote []runtime.RemoteNIC) error {
 		}
 	}
 	return pruneRemoteNICs(bridge, vxlan, wanted, remote)
+}
+
+// dropMovedEndpoint deletes an overlay's VXLAN interface if it sends from a former address of this host.
+func (n *Network) dropMovedEndpoint(vni int) error {
+	l, err := find(n.uplink(runtime.Segment{VNI: vni}))
+	if vxlan, ok := l.(*netlink.Vxlan); ok {
+		if local, _ := netip.AddrFromSlice(vxlan.SrcAddr); local.Unmap() != n.conf.Local && !local.IsUnspecified() {
+			return netlink.LinkDel(l)
+		}
+	}
+	return err
 }
 
 // addRemoteNIC sends a NIC's frames to its host and answers address resolution for it locally.

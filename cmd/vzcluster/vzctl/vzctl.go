@@ -61,6 +61,9 @@ func Run(ctx context.Context, name string, args []string, env Env) int {
 	err := tools()[name](ctx, t, args)
 	if t.cl != nil {
 		t.cl.Close()
+		if t.cl.Stale() {
+			t.warn(client.StaleWarning)
+		}
 	}
 	if err == nil {
 		return 0

@@ -38,7 +38,7 @@ func WithClient(least, most int, do Action) cli.ActionFunc {
 		defer cl.Close()
 		err = do(c.Context, e, c, cl)
 		if cl.Stale() {
-			e.Progressf("warning: stale: the cluster has no leader, so this is the host's last known state, which may be out of date")
+			e.Progressf(client.StaleWarning)
 		}
 		return err
 	})

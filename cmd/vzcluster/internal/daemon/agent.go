@@ -69,7 +69,17 @@ func agentCommand() *cli.Command {
 				return err
 			}
 			for {
-				err := runAgent(c.Context, cfg, c.String("config"), c.String("fault-dir"))
+				ctx, stop := context.WithCancelCause(c.Context)
+				if file, _ := config.Load(c.String("config")); file.Advertise == "" { // the default file may be missing
+					go func(cfg config.Config) { stop(watchAddress(ctx, cfg.Advertise, cfg.DetectAdvertise)) }(cfg)
+				}
+				err := runAgent(ctx, cfg, c.String("config"), c.String("fault-dir"))
+				if stop(nil); errors.Is(context.Cause(ctx), errAddressChanged) && c.Context.Err() == nil {
+					cfg.Log.Logger().Warn("restarted the agent because this host's address changed", "was", cfg.Advertise)
+					if cfg, err = agentConfig(c); err == nil {
+						continue
+					}
+				}
 				if !errors.Is(err, agent.ErrLeft) || c.Context.Err() != nil {
 					return err
 				}

@@ -1,0 +1,30 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// errAddressChanged is the cause with which an agent is stopped so that it can start again with its new address.
+var errAddressChanged = errors.New("this host's address has changed")
+
+// addressInterval is how often an agent without a configured advertise address detects it again.
+const addressInterval = 5 * time.Second
+
+// watchAddress returns errAddressChanged once detect has returned the same new address twice in a row, which ignores
+// the steps of a reconfiguration. Detect returns "" if it finds no address. The result is nil if ctx is done first.
+func watchAddress(ctx context.Context, current string, detect func() string) error {
+	for last := current; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(addressInterval):
+		}
+		now := detect()
+		if now != "" && now != current && now == last {
+			return errAddressChanged
+		}
+		last = now
+	}
+}

@@ -151,7 +151,7 @@ func (h *testHost) node() *node { return h.agent.node.Load() }
 // automation returns the automation duty as a new term would start it.
 func (h *testHost) automation() *plans.Automation {
 	s := h.node().services
-	return &plans.Automation{Store: s.Store, Peers: s.Peers, Placement: s.Placement, Power: s.Power, Timing: s.Timing}
+	return &plans.Automation{Store: s.Store, Peers: s.Peers, Placement: s.Placement, Power: s.Power, Standbys: s.Standbys, Timing: s.Timing}
 }
 
 // stop stops the agent and leaves the containers running.

@@ -44,11 +44,11 @@ func (a *Agent) wireLeader(n *node) {
 	planner := &plans.Planner{Store: st, Peers: peers, Placement: placer, Power: switcher}
 	executor := &plans.Executor{
 		Host: host, Store: st, Peers: peers, Timing: timing, Log: log,
-		Planner: planner, Placement: placer, Power: switcher, Migrations: migrator,
+		Planner: planner, Placement: placer, Power: switcher, Migrations: migrator, Standbys: assigner,
 	}
 	n.services = server.Services{
 		Host: host, Version: a.deps.Version, Store: st, Peers: peers, Timing: timing, Log: log,
-		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator,
+		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator, Standbys: assigner,
 		Containers: &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0},
 	}
 	n.services.Failovers = &failover.Controller{Store: st, Peers: peers, Containers: n.services.Containers}
@@ -57,8 +57,8 @@ func (a *Agent) wireLeader(n *node) {
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
 		trash := &leader.TrashCollector{Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now}
 		standby := &standbys.Duty{Assigner: assigner, Timing: timing}
-		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Timing: timing}
 		watcher := &failover.Watcher{Host: host, Store: st, Peers: peers, Power: switcher, Log: log, Duration: lease.Duration(timing.Lease)}
+		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing}
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{Name: "choose voters", Tick: voters.Tick},

@@ -41,28 +41,29 @@ type Operation struct {
 	Mode       string          `json:"mode,omitempty"` // migrate: one of Modes
 	// MaxDowntimeMS limits the downtime; 0 means no limit. The migration is refused if the prediction is higher, and
 	// aborted if the limit is exceeded before the commit.
-	MaxDowntimeMS int64        `json:"max_downtime_ms,omitempty"`
-	Force         bool         `json:"force,omitempty"`   // migrate: terminate exec sessions
-	Volumes       []string     `json:"volumes,omitempty"` // migrate: sources of the volumes that migrate too
-	Parent        string       `json:"parent,omitempty"`
-	Why           string       `json:"why,omitempty"`
-	Host          string       `json:"host,omitempty"`      // drain; preempt: where capacity is freed
-	Steps         []Move       `json:"steps,omitempty"`     // plan: its moves
-	Parallel      int          `json:"width,omitempty"`     // plan: concurrent moves; 0 means 1
-	Partial       bool         `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
-	Automatic     bool         `json:"automatic,omitempty"` // plan: created by the cluster, not by a user
-	Freed         []string     `json:"freed,omitempty"`     // plan: hosts that it empties
-	Kept          []string     `json:"kept,omitempty"`      // plan: what it skips, and why
-	Park          bool         `json:"park,omitempty"`      // plan: power off the freed hosts
-	Leave         bool         `json:"leave,omitempty"`     // drain: remove the host afterwards
-	Maintenance   *Maintenance `json:"round,omitempty"`     // maintain
-	Error         string       `json:"error,omitempty"`
-	Refused       bool         `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
-	Started       time.Time    `json:"started"`
-	Ended         time.Time    `json:"ended,omitzero"`
-	Result        *MoveResult  `json:"result,omitempty"`
-	Restarted     bool         `json:"restarted,omitempty"` // migrate: a fault lost the memory, and the restart was counted
-	Task          *Task        `json:"task,omitempty"`      // task: its parameters
+	MaxDowntimeMS int64         `json:"max_downtime_ms,omitempty"`
+	Force         bool          `json:"force,omitempty"`   // migrate: terminate exec sessions
+	Volumes       []string      `json:"volumes,omitempty"` // migrate: sources of the volumes that migrate too
+	Parent        string        `json:"parent,omitempty"`
+	Why           string        `json:"why,omitempty"`
+	Host          string        `json:"host,omitempty"`      // drain; preempt: where capacity is freed
+	Steps         []Move        `json:"steps,omitempty"`     // plan: its moves
+	Parallel      int           `json:"width,omitempty"`     // plan: concurrent moves; 0 means 1
+	Partial       bool          `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
+	Automatic     bool          `json:"automatic,omitempty"` // plan: created by the cluster, not by a user
+	Standbys      []StandbyMove `json:"standbys,omitempty"`  // plan: what it does with standbys after its steps
+	Freed         []string      `json:"freed,omitempty"`     // plan: hosts that it empties
+	Kept          []string      `json:"kept,omitempty"`      // plan: what it skips, and why
+	Park          bool          `json:"park,omitempty"`      // plan: power off the freed hosts
+	Leave         bool          `json:"leave,omitempty"`     // drain: remove the host afterwards
+	Maintenance   *Maintenance  `json:"round,omitempty"`     // maintain
+	Error         string        `json:"error,omitempty"`
+	Refused       bool          `json:"refused,omitempty"` // aborted by a preflight or a policy, not by a fault
+	Started       time.Time     `json:"started"`
+	Ended         time.Time     `json:"ended,omitzero"`
+	Result        *MoveResult   `json:"result,omitempty"`
+	Restarted     bool          `json:"restarted,omitempty"` // migrate: a fault lost the memory, and the restart was counted
+	Task          *Task         `json:"task,omitempty"`      // task: its parameters
 
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`

@@ -265,12 +265,12 @@ func emptyHost(m *Model, host, limit int, choose func(m *Model, it *Item, except
 func displace(m *Model, it *Item, skip int) (Step, bool) {
 	ok := m.eligibleHosts(it.Rules)
 	for h := range m.hosts {
-		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.groupAllows(it.Rules, h) {
+		if h == skip || len(m.hostItems[h]) == 0 || m.unavailable[h] != "" || ok != nil && !ok[h] || !m.groupAllows(it.Rules, h) || !m.staysApart(it, h) {
 			continue
 		}
 		for _, j := range m.hostItems[h] {
 			other := &m.items[j]
-			if other.fixed || m.size(other) >= m.size(it) || !m.free[h].Add(other.Need).Fits(it.Need) {
+			if other.fixed || other.ha || m.size(other) >= m.size(it) || !m.free[h].Add(other.Need).Fits(it.Need) {
 				continue
 			}
 			m.Take(int(j))

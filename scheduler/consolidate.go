@@ -20,8 +20,13 @@ const exactHosts = 10
 // emptied but receives nothing.
 //
 // If the policy requires surviving a host loss, that must hold without the emptied hosts. Busy containers are not
-// combined beyond a host's cores.
+// combined beyond a host's cores. A host is freed only if its standbys fit elsewhere, apart from their containers.
 func Consolidate(snap Snapshot, limit int) Plan {
+	snap.keepApart = true
+	return snap.extractStandbys(consolidateAtPeak(snap.withStandbysAsContainers(), limit))
+}
+
+func consolidateAtPeak(snap Snapshot, limit int) Plan {
 	peak, differs := snap.atPeak()
 	if !differs {
 		return consolidate(snap, limit)
@@ -303,7 +308,9 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 	var bytes int64
 	receivers := map[string]bool{}
 	for _, m := range moves {
-		bytes += c.containers[c.index[m.Container]].Limits.RAM
+		if ct := c.containers[c.index[m.Container]]; !isStandby(ct) {
+			bytes += ct.Limits.RAM
+		}
 		receivers[m.To] = true
 	}
 	plan := Plan{Moves: moves, Freed: end.freed(), Kept: c.kept}
@@ -313,7 +320,10 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 }
 
 func (c *consolidation) why(ct cluster.Container, to string) string {
-	all := c.on[ct.Host]
+	if isStandby(ct) {
+		return fmt.Sprintf("%s can be freed; %s goes to %s", ct.Host, ct.Name, to)
+	}
+	all := slices.DeleteFunc(slices.Clone(c.on[ct.Host]), isStandby)
 	return fmt.Sprintf("%s can be freed: its %s (%s of memory) fit elsewhere; %s goes to %s", ct.Host,
 		plural(len(all), "container"), cluster.Bytes(totalNeed(all).RAM), ct.Name, to)
 }
@@ -327,6 +337,9 @@ func (c *consolidation) explainNoPlan() string {
 	why := "no host can be freed"
 	if len(c.freeable) > c.empty {
 		why += ": the containers of any one host do not fit on the others"
+		if slices.ContainsFunc(c.containers, isStandby) {
+			why += ", apart from their standbys"
+		}
 		if c.unsafe {
 			why += " with enough spare capacity to survive a host loss"
 		}

@@ -119,8 +119,17 @@ func Capacity(snap Snapshot, req Request) Headroom {
 	return headroom
 }
 
-// fill adds containers until no more fit, and returns their number.
-func fill(m *Model, req Request) (n int) {
+// fill adds containers until no more fit, and returns their number. A highly available one takes two hosts.
+func fill(m *Model, req Request) int {
+	onHost := make([]int, len(m.hosts)+1)
+	n := fillHosts(m, req, onHost)
+	if req.HA {
+		return min(n/2, n-slices.Max(onHost))
+	}
+	return n
+}
+
+func fillHosts(m *Model, req Request, onHost []int) (n int) {
 	for n < maxHeadroom {
 		i := m.Add(Item{Need: req.Need, Rules: &req.Rules})
 		h := m.bestFit(&m.items[i], -1)
@@ -129,10 +138,12 @@ func fill(m *Model, req Request) (n int) {
 		}
 		m.Put(i, h)
 		n++
+		onHost[h]++
 		if k := copiesThatFit(m, h, req); k > 1 && req.Rules.Group == "" {
 			k = min(k, maxHeadroom-n)
 			m.free[h] = m.free[h].Sub(scale(req.Need, int64(k)))
 			n += k
+			onHost[h] += k
 		}
 	}
 	return n

@@ -44,8 +44,9 @@ type Item struct {
 	cores int64 // CPU limit in millicores; Need.Cores is capped at the current host's cores
 	fixed bool  // must not be migrated
 
-	ha      bool  // highly available, or a standby
-	standby int32 // 1 + the host on which its standby reserves capacity; 0: none
+	ha      bool        // highly available, or a standby
+	standby int32       // 1 + the host on which its standby reserves capacity; 0: none
+	apart   *separation // nil: it may join its standby
 }
 
 type inverse struct{ cpu, ram, disk float64 }
@@ -288,6 +289,9 @@ func (m *Model) Check(item, host int) string {
 		return "is " + m.unavailable[host]
 	}
 	it := &m.items[item]
+	if !m.staysApart(it, host) {
+		return "it would no longer be apart from its standby"
+	}
 	site := m.candidate(it.Rules, host)
 	if it.hasStandbyOn(host) {
 		site.Free = site.Free.Add(it.Need)

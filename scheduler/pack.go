@@ -47,7 +47,7 @@ func packCandidates(m *Model, items []int, onto func(int) bool) []int {
 		left float64
 	}
 	item, it := items[0], &m.items[items[0]]
-	plain := !slices.ContainsFunc(items, func(i int) bool { return !m.items[i].Rules.IsZero() })
+	plain := !slices.ContainsFunc(items, func(i int) bool { return !m.items[i].Rules.IsZero() || m.items[i].ha })
 	var cs []candidate
 	for h := range m.hosts {
 		if !onto(h) || !m.free[h].Fits(it.Need) || m.Check(item, h) != "" {

@@ -12,11 +12,15 @@ import (
 // ConcurrencyLimits allows.
 type Plan struct {
 	Moves    []cluster.Move
-	Freed    []string // hosts that the plan empties
+	Standbys []cluster.StandbyMove // carried out after the moves
+	Freed    []string              // hosts that the plan empties
 	Unplaced []Unplaced
 	Kept     []string // containers or hosts that the plan skips, with reasons
 	Why      string   // one-sentence summary, or why there is nothing to do
 }
+
+// Empty reports whether the plan has nothing to do.
+func (p Plan) Empty() bool { return len(p.Moves)+len(p.Standbys) == 0 }
 
 // Unplaced is a container for which a plan found no target.
 type Unplaced struct {
@@ -27,7 +31,7 @@ type Unplaced struct {
 
 // Drain plans to migrate every container off a host, largest first, each by its own policy. If some do not fit, it
 // packs them tightly instead, and lists those that still do not fit. If the policy requires surviving a host loss,
-// every move preserves that.
+// every move preserves that. The standbys on the host get the capacity that is left, and are removed if there is none.
 func Drain(snap Snapshot, host string) Plan {
 	var plan Plan
 	at := slices.IndexFunc(snap.Hosts, func(h HostView) bool { return h.Name == host })
@@ -44,17 +48,21 @@ func Drain(snap Snapshot, host string) Plan {
 		}
 		now = now.after(moves)
 	}
+	var stay []Unplaced
+	plan.Standbys, stay = replaceStandbys(snap, plan.Moves, host)
+	plan.Unplaced = append(plan.Unplaced, stay...)
 	switch {
 	case len(plan.Unplaced) > 0:
 		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"), describeUnplaced(plan.Unplaced))
-	case len(plan.Moves) == 0:
+	case plan.Empty():
 		plan.Why = host + " has no containers"
-	case !totalNeed(snap.containersOn(host)).Fits(snap.Hosts[at].Reserved):
+	case !totalNeed(slices.Concat(snap.containersOn(host), snap.standbysOn(host))).Fits(snap.Hosts[at].Reserved):
 		plan.Why = fmt.Sprintf("%s will not be empty: a migration to it is in progress", host)
 	default:
 		plan.Freed = []string{host}
 		plan.Why = fmt.Sprintf("emptying %s takes %s", host, plural(len(plan.Moves), "migration"))
 	}
+	plan.Why += describeStandbys(plan.Standbys)
 	return plan
 }
 

@@ -41,6 +41,7 @@ type Preempter struct {
 
 // NewPreempter returns a Preempter for the snapshot.
 func NewPreempter(snap Snapshot) *Preempter {
+	snap.keepApart = true
 	m, cs := snap.model()
 	m.trackSurvival()
 	return &Preempter{Placer{model: m, views: snap.sortedHosts(), learned: snap.usesPack(), policy: snap.Policy, items: map[int]int{}}, snap, cs}

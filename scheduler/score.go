@@ -88,7 +88,7 @@ func (m *Model) best(it *Item, skip func(int) bool, used bool) scoredHost {
 		if affinity {
 			c.score += m.affinityScore(it.Rules, h)
 		}
-		if m.better(c, best) && m.groupAllows(it.Rules, h) && (skip == nil || !skip(h)) {
+		if m.better(c, best) && m.groupAllows(it.Rules, h) && m.staysApart(it, h) && (skip == nil || !skip(h)) {
 			best = c
 		}
 	}
@@ -160,7 +160,7 @@ func (m *Model) bestFitAmong(it *Item, hosts []int, except int, usedOnly bool) i
 			continue
 		}
 		left := float64(m.free[h].MilliCPU)*m.wasteTable.cpu/cpuCells + float64(m.free[h].RAM)*m.wasteTable.ram/ramCells
-		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) {
+		if (best < 0 || left < least || left == least && m.rank[h] < m.rank[best]) && m.groupAllows(it.Rules, h) && m.staysApart(it, h) {
 			best, least = h, left
 		}
 	}

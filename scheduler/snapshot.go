@@ -63,6 +63,7 @@ type Snapshot struct {
 	Seed       uint64        // breaks ties between hosts; 0: by name
 	Uses       map[int]Use   // measured use by CTID; a missing container counts as idle
 	cores      map[int]int64 // original cores of the containers whose limits atPeak raised
+	keepApart  bool          // see Model.keepApart
 
 	// The remaining fields apply to optional plans, which are all plans except drains.
 	Now       time.Time                   // for migration windows; zero: all are open
@@ -127,6 +128,9 @@ func (s Snapshot) model() (*Model, []cluster.Container) {
 		m.free[i] = v.Free() // includes the reservations of incoming migrations
 		m.use[i] = v.Use
 	}
+	if s.keepApart {
+		m.keepApart(cs)
+	}
 	if s.usesPack() {
 		m.LearnAll()
 	}
@@ -181,6 +185,8 @@ func (s Snapshot) moveBlocker(c cluster.Container) string {
 // stateBlocker returns why the container's state prevents a migration ("it is starting"), or "".
 func stateBlocker(c cluster.Container) string {
 	switch {
+	case isStandby(c) && c.State == cluster.Unknown:
+		return ownerDown
 	case c.Operation != "":
 		return "it is already being migrated"
 	case c.Desired == cluster.WantDestroyed:

@@ -18,6 +18,9 @@ type HA struct {
 	Warning     string    `json:"warning,omitempty"` // why the container is not protected as requested
 }
 
+// FewVoters is the warning for highly available containers in a cluster with fewer than three voters.
+const FewVoters = "the cluster has fewer than three voters, so nothing can fail over if its voter dies; add a third host, or a small machine with 'vzcluster join --witness'"
+
 func newHA(h cluster.HA) HA {
 	if !h.Enabled() {
 		return HA{}
@@ -44,3 +47,27 @@ func RPOOver(current int64, ha *bool, rpoMS *int64) (int64, error) {
 	}
 	return *rpoMS, nil
 }
+
+// HostLoss describes what would happen by itself if a host died now.
+type HostLoss struct {
+	Quorum   bool      `json:"quorum"`   // the other voters are a quorum
+	Outcomes []Outcome `json:"outcomes"` // of its containers, and of those whose standby it keeps
+}
+
+// Outcome is the effect of a host's loss on one container.
+type Outcome struct {
+	Container int    `json:"container"`
+	Name      string `json:"name"`
+	What      string `json:"what"`              // one of the constants below
+	Host      string `json:"host,omitempty"`    // that would own it; empty if it stays down
+	LostMS    *int64 `json:"lost_ms,omitempty"` // the writes that a failover would lose: the current lag; nil: unknown
+	Why       string `json:"why,omitempty"`
+}
+
+// The values of Outcome.What.
+const (
+	FailsOver    = "fails over"
+	StaysDown    = "stays down"
+	LosesStandby = "loses its standby"
+	IsFenced     = "is fenced"
+)

@@ -11,7 +11,7 @@ type LimitEvent struct {
 	Host      string    `json:"host"` // the host that recorded it
 	Container int       `json:"container"`
 	Name      string    `json:"name"`
-	Resource  string    `json:"resource"` // the user beancounter's name
+	Resource  string    `json:"resource"` // the user beancounter's name, or the kind of a standby's event
 	What      string    `json:"what"`
 	Times     int64     `json:"times"`
 }

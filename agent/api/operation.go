@@ -26,6 +26,7 @@ type Operation struct {
 	Parallel      int                     `json:"width,omitempty"`     // plan: concurrent migrations; 0 means 1
 	Partial       bool                    `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
 	Automatic     bool                    `json:"automatic,omitempty"` // plan: started by the cluster, not by a user
+	Standbys      []cluster.StandbyMove   `json:"standbys,omitempty"`  // plan: what it does with standbys after its migrations
 	Freed         []string                `json:"freed,omitempty"`     // plan: hosts that are empty afterwards
 	Kept          []string                `json:"kept,omitempty"`      // plan: what it leaves in place, and why
 	Park          bool                    `json:"park,omitempty"`      // plan: power off the freed hosts
@@ -51,7 +52,7 @@ func NewOperation(o *cluster.Operation) Operation {
 		ID: o.ID, Kind: o.Kind, Status: o.Status, Container: o.Container, Generation: o.Generation, From: o.From,
 		To: o.To, Mode: o.Mode, MaxDowntimeMS: o.MaxDowntimeMS, Force: o.Force, Volumes: o.Volumes, Parent: o.Parent,
 		Why: o.Why, Host: o.Host, Steps: o.Steps, Parallel: o.Parallel, Partial: o.Partial, Automatic: o.Automatic,
-		Freed: o.Freed, Kept: o.Kept, Park: o.Park, Leave: o.Leave, Maintenance: o.Maintenance, Error: o.Error, Refused: o.Refused,
+		Standbys: o.Standbys, Freed: o.Freed, Kept: o.Kept, Park: o.Park, Leave: o.Leave, Maintenance: o.Maintenance, Error: o.Error, Refused: o.Refused,
 		Started: o.Started, Ended: o.Ended, Result: o.Result, Restarted: o.Restarted, Task: o.Task,
 		CheckpointFailed: o.CheckpointFailed, Offline: o.Offline,
 	}
@@ -62,3 +63,6 @@ func (o *Operation) Final() bool { return (&cluster.Operation{Status: o.Status})
 
 // IsPlan reports whether the operation is a plan, such as a drain.
 func (o *Operation) IsPlan() bool { return (&cluster.Operation{Kind: o.Kind}).IsPlan() }
+
+// Empty reports whether a plan has neither migrations nor standbys to move.
+func (o *Operation) Empty() bool { return len(o.Steps)+len(o.Standbys) == 0 }

@@ -51,8 +51,10 @@ type CapacityReply struct {
 	Worst     string `json:"worst"`      // the host whose loss gives AfterLoss
 }
 
-// WhatIfReply describes the effect of losing a host.
+// WhatIfReply describes the effect of losing a host. Its own fields say where the containers without high availability
+// could be created again.
 type WhatIfReply struct {
+	HostLoss
 	Host      string         `json:"host"`
 	Why       string         `json:"why"`       // one-sentence summary
 	Protected int            `json:"protected"` // number of protected containers on the host

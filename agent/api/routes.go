@@ -336,7 +336,7 @@ func Routes() []RouteInfo {
 		{RouteStats, "Get the usage of all running containers", ByMember, Authenticated, nil, []Stats{}},
 		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, Authenticated, nil, UsageHistory{}},
 		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, Authenticated, nil, []Disk{}},
-		{RouteEvents, "List the limits that containers hit (?ct=CT)", ByMember, Authenticated, nil, []LimitEvent{}},
+		{RouteEvents, "List the limits that containers hit, lags and failovers (?ct=CT)", ByMember, Authenticated, nil, []LimitEvent{}},
 		{RouteBeancounters, "Get the user beancounters of a container", ByMember, Authenticated, nil, []Beancounter{}},
 
 		{RouteTemplates, "List templates", ByLeader, Authenticated, nil, []Template{}},

@@ -102,7 +102,7 @@ func (ca *containerAPI) handleMigrate(r *http.Request, req api.MigrateRequest) (
 }
 
 func (ca *containerAPI) handleContainers(r *http.Request) (any, error) {
-	return ca.views.withProgress(r.Context(), ca.views.containers()), nil
+	return ca.views.observed(r.Context(), ca.views.containers()), nil
 }
 
 // handleList lists container summaries. It keeps full containers only for those with an operation, because allocating a
@@ -131,7 +131,7 @@ func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ca.views.withProgress(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0], nil
+	return ca.views.observed(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0], nil
 }
 
 // handleCreate places and commits a container. With req.Start, it waits until the container runs or fails, at most for

@@ -168,7 +168,7 @@ func (ha *hostAPI) handleCapacity(r *http.Request, req api.CreateRequest) (any, 
 		return nil, err
 	}
 	c := cluster.Container{Limits: req.Limits, Rules: req.Rules}
-	capacity := scheduler.Capacity(ha.Placement.Snapshot(""), scheduler.Request{Need: c.Need(), Rules: req.Rules})
+	capacity := scheduler.Capacity(ha.Placement.Snapshot(""), scheduler.Request{Need: c.Need(), Rules: req.Rules, HA: req.HA})
 	return api.CapacityReply{Now: capacity.Now, AfterLoss: capacity.AfterAny, Worst: capacity.Worst}, nil
 }
 
@@ -180,6 +180,7 @@ func (ha *hostAPI) handleWhatIf(r *http.Request) (any, error) {
 	}
 	loss, moves := scheduler.WhatIf(ha.Placement.Snapshot(""), host)
 	reply := api.WhatIfReply{Host: host, Why: loss.String(), Protected: loss.Protects, Homes: moves, Unplaced: []api.Unplaced{}}
+	reply.HostLoss = ha.Standbys.Predict(r.Context(), host)
 	for _, u := range loss.Unplaced {
 		reply.Unplaced = append(reply.Unplaced, api.Unplaced{Container: u.Container, Name: u.Name, Why: u.Why})
 	}

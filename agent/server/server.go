@@ -20,6 +20,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/plans"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
@@ -38,6 +39,7 @@ type Services struct {
 	Containers *containers.Controller
 	Failovers  *failover.Controller
 	Fenced     func(id int) bool // reports whether the lease of a container has expired on this host
+	Standbys   *standbys.Assigner
 	Timing     config.Timing
 	Log        *slog.Logger
 	Version    string

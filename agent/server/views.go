@@ -18,7 +18,7 @@ func (vw *views) status(r *http.Request) api.Status {
 	leader, isLeader := vw.Store.Leader()
 	s := api.Status{
 		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r), Version: vw.Version,
-		Hosts: vw.hosts(), Containers: vw.withProgress(r.Context(), vw.containers()), Operations: []api.Operation{},
+		Hosts: vw.hosts(), Containers: vw.observed(r.Context(), vw.containers()), Operations: []api.Operation{},
 	}
 	if !s.Quorum {
 		s.Full = vw.Store.FullVoters()
@@ -83,6 +83,11 @@ func (vw *views) container(s *cluster.State, c *cluster.Container) api.Container
 		v.State = cluster.Fenced
 	}
 	return v
+}
+
+// observed adds what only the hosts of the containers know.
+func (vw *views) observed(ctx context.Context, cs []api.Container) []api.Container {
+	return vw.Standbys.Observe(ctx, vw.withProgress(ctx, cs))
 }
 
 // withProgress adds the progress of migrating containers.

@@ -8,6 +8,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -21,6 +22,7 @@ type Automation struct {
 	Peers     *peer.Client
 	Placement *placement.Service
 	Power     *power.Controller
+	Standbys  *standbys.Assigner
 	Timing    config.Timing
 
 	neededSince time.Time            // since when a plan has been needed
@@ -47,7 +49,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 		plan = scheduler.Rebalance(au.SteadySnapshot(a, now), a.Imbalance)
 	}
 	switch {
-	case len(plan.Moves) == 0:
+	case plan.Empty():
 		au.neededSince = time.Time{}
 		return nil
 	case au.neededSince.IsZero():
@@ -58,6 +60,7 @@ func (au *Automation) Tick(ctx context.Context, now time.Time) error {
 	}
 	au.neededSince = time.Time{}
 	op.ID, op.Started, op.Steps, op.Why, op.Freed, op.Kept = store.NewID(), now.UTC(), plan.Moves, plan.Why, plan.Freed, plan.Kept
+	op.Standbys = plan.Standbys
 	_, err := store.CommitAs[*cluster.Operation](ctx, au.Store, cluster.BeginPlan{Operation: op})
 	return err
 }
@@ -148,7 +151,7 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 	au.emptySince = since
 	for _, host := range s.Hosts() {
 		t, free := since[host.Name]
-		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, host.Name) < a.Spare || len(s.Waiting()) > 0 {
+		if !free || now.Sub(t) < time.Duration(a.IdleMS)*time.Millisecond || au.sparePercent(s, host.Name) < a.Spare || len(s.Waiting()) > 0 || au.Standbys.Lacking() != nil {
 			continue
 		}
 		parking := cluster.SetHostState{Name: host.Name, State: cluster.HostParking, Settled: true, At: now.UTC(), Detail: fmt.Sprintf("idle for %s", now.Sub(t).Round(time.Second))}
@@ -164,6 +167,9 @@ func (au *Automation) managePower(ctx context.Context, a cluster.Automation, now
 func (au *Automation) shortage(s *cluster.State, a cluster.Automation) string {
 	if w := s.Waiting(); len(w) > 0 {
 		return w[0].Ref() + " is waiting for capacity"
+	}
+	if c := au.Standbys.Lacking(); c != nil {
+		return "no host can take a standby of " + c.Ref()
 	}
 	if free := au.sparePercent(s, ""); free < a.Spare/2 {
 		return fmt.Sprintf("only %d%% of the active hosts' capacity is free", free)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/migrations"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
 	"github.com/vzcluster/vzcluster/agent/leader/power"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -29,6 +31,7 @@ type Executor struct {
 	Placement  *placement.Service
 	Power      *power.Controller
 	Migrations *migrations.Controller
+	Standbys   *standbys.Assigner
 	Timing     config.Timing
 	Log        *slog.Logger
 
@@ -265,34 +268,60 @@ func (ex *Executor) nextStage(ctx context.Context, plan *cluster.Operation) (mor
 	case cluster.OpPreempt:
 		return false, ex.Placement.Exclusive(func() error { return ex.finishPreemption(ctx, plan) })
 	case cluster.OpDrain:
-		if err := ex.waitForMigrations(ctx, plan.ID, plan.Host); err != nil || !ex.isRunning(plan.ID) {
-			return false, err
-		}
-		left := ex.Store.State().On(plan.Host)
-		if len(left) == 0 && plan.Leave {
-			return ex.removeHost(ctx, plan)
-		}
-		if len(left) == 0 {
-			break
-		}
+		return ex.nextDrainStage(ctx, plan)
+	}
+	emptied := slices.DeleteFunc(slices.Clone(plan.Freed), func(host string) bool { return ex.Store.State().CountOn(host) > 0 })
+	notes, err := ex.Standbys.Evacuate(ctx, standbys.Evacuation{Hosts: emptied, Planned: plan.Standbys})
+	if err != nil {
+		return false, err
+	}
+	return false, ex.finish(ctx, plan, notes)
+}
+
+// nextDrainStage is nextStage for a drain. The standbys move last, so that the containers get the free capacity first.
+func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation) (more bool, err error) {
+	if err := ex.waitForMigrations(ctx, plan.ID, plan.Host); err != nil || !ex.isRunning(plan.ID) {
+		return false, err
+	}
+	var notes []string
+	left := ex.Store.State().On(plan.Host)
+	if len(left) > 0 {
 		again := replanDrain(ex.Placement.Snapshot(""), plan)
 		if len(again.Moves) > 0 && replans(plan) < maxReplans {
 			return true, ex.extend(ctx, plan, again.Moves, nil)
 		}
-		if !plan.Partial || plan.Leave {
-			return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+describeRemaining(plan, left, again))
+		if notes = []string{describeRemaining(plan, left, again)}; !plan.Partial || plan.Leave {
+			return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+notes[0])
 		}
-		return false, ex.end(ctx, plan.ID, cluster.OpDone, describeRemaining(plan, left, again))
 	}
-	if err := ex.end(ctx, plan.ID, cluster.OpDone, describeSkipped(plan)); err != nil || !plan.Park {
+	said, err := ex.Standbys.Evacuate(ctx, standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
+	switch notes = append(notes, said...); {
+	case err != nil:
 		return false, err
+	case len(ex.Store.State().StandbysOn(plan.Host)) > 0 && (!plan.Partial || plan.Leave):
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+strings.Join(notes, "; "))
+	case len(left) > 0:
+		return false, ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; "))
+	case plan.Leave:
+		return ex.removeHost(ctx, plan)
+	}
+	return false, ex.finish(ctx, plan, notes)
+}
+
+// finish ends a plan as done, with notes for the user, and parks the hosts that it freed if that was requested.
+func (ex *Executor) finish(ctx context.Context, plan *cluster.Operation, notes []string) error {
+	if skipped := describeSkipped(plan); skipped != "" {
+		notes = append([]string{skipped}, notes...)
+	}
+	if err := ex.end(ctx, plan.ID, cluster.OpDone, strings.Join(notes, "; ")); err != nil || !plan.Park {
+		return err
 	}
 	for _, host := range plan.Freed {
 		if err := ex.Power.Park(ctx, host, "emptied by operation "+plan.ID); err != nil {
 			ex.Log.Warn("failed to park an emptied host", "host", host, "error", err)
 		}
 	}
-	return false, nil
+	return nil
 }
 
 // replans returns the highest number of steps that the plan has for one container.

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/scheduler"
@@ -62,6 +64,13 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, drain.Why+"; it stays cordoned")
 		}
 		return true, ex.extend(ctx, plan, drain.Moves, nil)
+	}
+	notes, err := ex.Standbys.Evacuate(ctx, standbys.Evacuation{Hosts: []string{h.Name}, Drop: true})
+	if err != nil {
+		return false, err
+	}
+	if len(ex.Store.State().StandbysOn(h.Name)) > 0 {
+		return false, ex.pause(ctx, plan, strings.Join(notes, "; "))
 	}
 	if !ex.Store.QuorumWithout(h.Name) {
 		return false, ex.pause(ctx, plan, "another voter is down: without "+h.Name+" there would be no quorum")

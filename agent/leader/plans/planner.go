@@ -162,7 +162,7 @@ func (pl *Planner) replay(snap scheduler.Snapshot, steps []cluster.Move) (plan s
 // containers unplaced is refused unless req.DryRun or req.Partial is set.
 func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan scheduler.Plan, req api.PlanRequest) (*cluster.Operation, error) {
 	op.ID, op.Started, op.Steps, op.Status = store.NewID(), time.Now().UTC(), plan.Moves, cluster.OpDone
-	op.Why, op.Freed, op.Kept = plan.Why, plan.Freed, plan.Kept
+	op.Why, op.Freed, op.Kept, op.Standbys = plan.Why, plan.Freed, plan.Kept, plan.Standbys
 	if !req.DryRun && !req.Save { // report a conflicting plan first: it may be why this one is empty or incomplete
 		if _, _, err := pl.Store.State().Apply(cluster.BeginPlan{Operation: op}); err != nil {
 			return nil, err
@@ -171,7 +171,7 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 	if len(plan.Unplaced) > 0 && !req.DryRun && !req.Partial {
 		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
 	}
-	if req.DryRun || len(plan.Moves) == 0 && !op.Leave {
+	if req.DryRun || plan.Empty() && !op.Leave {
 		op.ID, op.Error = "", plan.Why
 		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty
 			return &op, pl.Power.Cordon(ctx, op.Host)
@@ -281,6 +281,7 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		if i == 0 || req.DryRun {
 			plan.Moves = append(plan.Moves, drain.Moves...)
 		}
+		plan.Standbys = append(plan.Standbys, drain.Standbys...)
 	}
 	plan.Why = strings.Join(why, "; ")
 	if plan.Why == "" {
@@ -290,7 +291,7 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 		return nil, api.Errorf(api.CodeNoFit, "maintain the other hosts, or inspect the plan with --dry-run", "%s", plan.Why)
 	}
 	op := cluster.Operation{
-		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Parallel: parallel, Why: plan.Why, Steps: plan.Moves,
+		ID: store.NewID(), Kind: cluster.OpMaintain, Status: cluster.OpDone, Started: time.Now().UTC(), Parallel: parallel, Why: plan.Why, Steps: plan.Moves, Standbys: plan.Standbys,
 		Maintenance: &cluster.Maintenance{Hosts: req.Hosts, Stage: cluster.MaintenanceDrain, Hook: req.Hook, State: s.Host(req.Hosts[0]).State},
 	}
 	if req.DryRun {

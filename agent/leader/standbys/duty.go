@@ -20,7 +20,6 @@ type Duty struct {
 	hosts   map[string]liveness // owned by the running round
 	busy    atomic.Bool
 	running sync.WaitGroup
-	lacking atomic.Pointer[string]
 }
 
 // liveness is what gossip has said about a host, and since when.
@@ -46,14 +45,9 @@ func (d *Duty) Tick(ctx context.Context, now time.Time) error {
 }
 
 // Wait blocks until the round that Tick started has returned.
-func (d *Duty) Wait() { d.running.Wait() }
-
-// Lacking names a container for whose missing or lost standby the last round found no host, or returns "".
-func (d *Duty) Lacking() string {
-	if ref := d.lacking.Load(); ref != nil {
-		return *ref
-	}
-	return ""
+func (d *Duty) Wait() {
+	d.running.Wait()
+	d.Assigner.noHost.Store(nil) // the term has ended
 }
 
 // round reports whether there are highly available containers.
@@ -67,7 +61,7 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 		}
 		d.hosts[h.Name] = l
 	}
-	all, lacking := s.HighlyAvailable(), ""
+	all, noHost := s.HighlyAvailable(), map[int]string{}
 	for _, c := range all {
 		why, elsewhere := d.whyReplace(s, c, now)
 		if why == "" {
@@ -82,18 +76,18 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 		if len(exclude) == len(d.hosts) {
 			continue
 		}
-		to := as.choose(ctx, c, c.FormerOwner(), exclude...).Host
-		if to == "" { // a lost standby is kept, because it needs only the difference when it returns
+		to := as.choose(ctx, c, c.FormerOwner(), exclude...)
+		if to.Host == "" { // a lost standby is kept, because it needs only the difference when it returns
 			if !elsewhere {
-				lacking = c.Ref()
+				noHost[c.ID] = to.Why
 			}
 			continue
 		}
-		if err := as.assign(ctx, c, to, why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
-			as.Log.Warn("failed to assign a standby", "container", c.ID, "host", to, "error", err)
+		if err := as.assign(ctx, c, to.Host, why); err != nil && !errors.Is(err, cluster.ErrStale) && ctx.Err() == nil {
+			as.Log.Warn("failed to assign a standby", "container", c.ID, "host", to.Host, "error", err)
 		}
 	}
-	d.lacking.Store(&lacking)
+	as.noHost.Store(&noHost)
 	return len(all) > 0
 }
 

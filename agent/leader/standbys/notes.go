@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -18,8 +19,9 @@ func Notes(s *cluster.State, old, c *cluster.Container) (notes []string) {
 		}
 		return notes
 	}
-	if why := FewVoters(s); why != "" {
-		notes = append(notes, "warning: "+why)
+	awake := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool { return !h.State.Awake() })
+	if cluster.VotersFor(len(awake)) < 3 { // not the current voters, because a host that just joined is promoted soon
+		notes = append(notes, "warning: "+api.FewVoters)
 	}
 	for _, nic := range c.AllNICs() {
 		if n := s.Network(nic.Network); n != nil && n.Kind == cluster.NetworkBridge {
@@ -27,13 +29,4 @@ func Notes(s *cluster.State, old, c *cluster.Container) (notes []string) {
 		}
 	}
 	return append(notes, "snapshots and suspended memory are not replicated; a failover leaves them in the old copy")
-}
-
-// FewVoters returns a warning if the cluster has too few voters to survive the loss of any one host, or "".
-func FewVoters(s *cluster.State) string {
-	awake := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool { return !h.State.Awake() })
-	if cluster.VotersFor(len(awake)) >= 3 {
-		return ""
-	}
-	return "the cluster has fewer than three voters, so nothing can fail over if its voter dies; add a third host, or a small machine with 'vzcluster join --witness'"
 }

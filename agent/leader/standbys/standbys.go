@@ -1,5 +1,5 @@
-// Package standbys assigns and replaces the standbys of highly available containers on the leader. The choice of a host
-// itself is made by package scheduler.
+// Package standbys assigns and replaces the standbys of highly available containers on the leader, and reports how well
+// they protect them. The choice of a host itself is made by package scheduler.
 //
 // The one rule for callers: replace a standby only through this package, which keeps it while the owner is unreachable.
 package standbys
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
@@ -24,6 +25,26 @@ type Assigner struct {
 	Peers     *peer.Client
 	Placement *placement.Service
 	Log       *slog.Logger
+
+	noHost atomic.Pointer[map[int]string] // by CTID: why the duty's last round found no host for a standby
+}
+
+// whyNoHost returns why no host can take the new standby that a container needs, or "".
+func (as *Assigner) whyNoHost(id int) string {
+	if reasons := as.noHost.Load(); reasons != nil {
+		return (*reasons)[id]
+	}
+	return ""
+}
+
+// Lacking returns a container that needs a new standby which no host can take, or nil.
+func (as *Assigner) Lacking() *cluster.Container {
+	for _, c := range as.Store.State().HighlyAvailable() {
+		if as.whyNoHost(c.ID) != "" {
+			return c
+		}
+	}
+	return nil
 }
 
 // choose returns the best responding host for a new standby of c, other than the current one. It prefers the given

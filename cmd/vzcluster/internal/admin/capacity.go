@@ -23,9 +23,9 @@ now, how many fit after any one host fails, and which host's failure costs the m
 
 Example:
   vzcluster capacity --ram 2G --cpus 1 --group web --max-per-zone 10`,
-		Flags: append(flags.Limits(true), flags.Rules()...),
+		Flags: append(append(flags.Limits(true), flags.Rules()...), &cli.BoolFlag{Name: "ha", Usage: "count a standby for each container"}),
 		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			var r api.CreateRequest
+			r := api.CreateRequest{HA: c.Bool("ha")}
 			var err error
 			if r.Rules, err = flags.ReadRules(c, cluster.Rules{}); err != nil {
 				return err
@@ -51,9 +51,10 @@ func whatIfCommand() *cli.Command {
 	return &cli.Command{
 		Name: "whatif", Usage: "predict the effect of a failure without changing anything",
 		Subcommands: []*cli.Command{{
-			Name: "host-dies", Usage: "show where a host's containers would fit if the host failed", ArgsUsage: "HOST",
-			Description: `The exit code is 4 if a container would not fit on any host. Containers with a negative
-priority are ignored.
+			Name: "host-dies", Usage: "show what would fail over, stay down or lose its standby if a host failed", ArgsUsage: "HOST",
+			Description: `DATA LOST is the current lag of the standby. For a container without --ha, the reason names a
+host with capacity to create it again. The exit code is 4 if there is no such host, unless the
+container has a negative priority.
 
 Example:
   vzcluster whatif host-dies host2`,
@@ -68,10 +69,10 @@ Example:
 				if err := e.Show(c, w, whatIfView(w)); err != nil {
 					return err
 				}
+				e.Progressf("%s", whatIfSummary(w))
 				if len(w.Unplaced) > 0 {
 					return api.Errorf(api.CodeNoFit, "", "%s", w.Why)
 				}
-				e.Progressf("%s", w.Why)
 				return nil
 			}),
 		}},
@@ -79,14 +80,37 @@ Example:
 }
 
 func whatIfView(w api.WhatIfReply) view.View {
-	v := view.View{Header: []string{"CONTAINER", "WOULD FIT ON", "REASON"}}
+	capacity := map[int]string{}
 	for _, m := range w.Homes {
-		v.Rows = append(v.Rows, []string{fmt.Sprintf("%s (%d)", m.Name, m.Container), m.To, "-"})
-		v.Names = append(v.Names, m.Name)
+		capacity[m.Container] = "; it would fit on " + m.To
 	}
 	for _, u := range w.Unplaced {
-		v.Rows = append(v.Rows, []string{fmt.Sprintf("%s (%d)", u.Name, u.Container), "-", u.Why})
-		v.Names = append(v.Names, u.Name)
+		capacity[u.Container] = "; " + u.Why
+	}
+	v := view.View{Header: []string{"CONTAINER", "OUTCOME", "HOST", "DATA LOST", "REASON"}}
+	for _, o := range w.Outcomes {
+		lost := view.Lag(o.LostMS)
+		if o.LostMS == nil && o.What == api.FailsOver {
+			lost = "unknown"
+		}
+		v.Rows = append(v.Rows, []string{fmt.Sprintf("%s (%d)", o.Name, o.Container), o.What, view.Dash(o.Host), lost, view.Dash(o.Why + capacity[o.Container])})
+		v.Names = append(v.Names, o.Name)
 	}
 	return v
+}
+
+func whatIfSummary(w api.WhatIfReply) string {
+	count := map[string]int{}
+	for _, o := range w.Outcomes {
+		count[o.What]++
+	}
+	quorum := "the quorum would survive"
+	if !w.Quorum {
+		quorum = "THE QUORUM WOULD BE LOST"
+	}
+	text := fmt.Sprintf("without %s %s; %s would fail over, and %d would stay down", w.Host, quorum, view.Count(count[api.FailsOver], "container"), count[api.StaysDown])
+	if n := count[api.IsFenced]; n > 0 {
+		text += fmt.Sprintf("; %d on other hosts would be fenced", n)
+	}
+	return text
 }

@@ -76,14 +76,14 @@ func runPlan(ctx context.Context, e *command.Env, c *cli.Context, p planRun) err
 	if refused != nil {
 		return refused
 	}
-	if c.Bool("save") && (len(plan.Steps) > 0 || p.question != "") {
+	if c.Bool("save") && (!plan.Empty() || p.question != "") {
 		op, err := p.start(false)
 		if err != nil {
 			return err
 		}
 		return showSavedPlan(e, c, op)
 	}
-	if len(plan.Steps) > 0 {
+	if !plan.Empty() {
 		if plan.Error != "" {
 			e.Progressf("%s", plan.Error)
 		}
@@ -115,6 +115,8 @@ func confirmPlan(e *command.Env, c *cli.Context, plan api.Operation, p planRun) 
 		return e.Ask("%s", p.question)
 	case len(plan.Steps) > 0:
 		return e.Ask("run %s?", view.Migrations(len(plan.Steps)))
+	case !plan.Empty():
+		return e.Ask("change %s?", view.Count(len(plan.Standbys), "standby"))
 	}
 	return nil
 }
@@ -129,11 +131,11 @@ func showPlan(e *command.Env, c *cli.Context, op api.Operation, p planRun, refus
 		}
 	}
 	switch {
-	case len(op.Steps) == 0 && refused != nil && command.HumanOutput(c):
+	case op.Empty() && refused != nil && command.HumanOutput(c):
 		return nil
-	case len(op.Steps) == 0:
+	case op.Empty():
 		v.Text = cmp.Or(op.Error, p.emptyText) + "\n"
-	case c.Bool("dry-run") && refused == nil && op.Error != "":
+	case (c.Bool("dry-run") || len(op.Standbys) > 0 && op.Status == cluster.OpDone) && refused == nil && op.Error != "":
 		e.Progressf("%s", op.Error)
 	}
 	return e.Show(c, op, v)

@@ -16,9 +16,9 @@ func TestLs(t *testing.T) {
 101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
 102  db    host1  stopped  -             2G    -     busybox
 `,
-		"wide": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   GENERATION  MAC                UIDBASE  RESTARTS  FEATURES  MIGRATABLE  DETAIL
-101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  3           02:76:7a:00:00:65  1048576  0         -         -           -
-102  db    host1  stopped  -             2G    -     busybox    1           -                  0        0         -         -           -
+		"wide": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   GENERATION  MAC                UIDBASE  RESTARTS  FEATURES  STANDBY  LAG  MIGRATABLE  DETAIL
+101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  3           02:76:7a:00:00:65  1048576  0         -         -        -    -           -
+102  db    host1  stopped  -             2G    -     busybox    1           -                  0        0         -         -        -    -           -
 `,
 		"name": "web\ndb\n",
 	} {

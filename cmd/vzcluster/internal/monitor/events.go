@@ -19,9 +19,9 @@ const eventsInterval = time.Second
 
 func eventsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "events", Usage: "show when containers hit their resource limits", ArgsUsage: "[CT]",
+		Name: "events", Usage: "show when containers hit their resource limits, lagged or failed over", ArgsUsage: "[CT]",
 		Description: `Each host keeps its last 500 events. An event that repeats within a minute is counted
-instead of listed again.
+instead of listed again. Lags and failovers come from the containers' histories.
 
 Example:
   vzcluster events -f web`,

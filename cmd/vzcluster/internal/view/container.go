@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,11 +18,11 @@ func Containers(cs []api.Container) View {
 		list[i] = c.Summary()
 	}
 	v := List(list)
-	v.Header = append(v.Header, "GENERATION", "MAC", "UIDBASE", "RESTARTS", "FEATURES", "MIGRATABLE", "DETAIL")
-	v.WideColumns = 7
+	v.Header = append(v.Header, "GENERATION", "MAC", "UIDBASE", "RESTARTS", "FEATURES", "STANDBY", "LAG", "MIGRATABLE", "DETAIL")
+	v.WideColumns = 9
 	for i, c := range cs {
 		v.Rows[i] = append(v.Rows[i],
-			strconv.FormatUint(c.Generation, 10), Dash(c.MAC), strconv.FormatUint(uint64(c.UIDBase), 10), strconv.Itoa(c.Restarted), Dash(strings.Join(c.Features, ",")), migratable(c), Dash(c.Detail),
+			strconv.FormatUint(c.Generation, 10), Dash(c.MAC), strconv.FormatUint(uint64(c.UIDBase), 10), strconv.Itoa(c.Restarted), Dash(strings.Join(c.Features, ",")), Dash(standby(c.HA)), Lag(c.HA.LagMS), migratable(c), Dash(cmp.Or(c.Detail, c.HA.Warning)),
 		)
 	}
 	return v
@@ -92,7 +93,7 @@ func Container(c api.Container) View {
 		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
-	}, limitPairs(c.Limits), []string{
+	}, haPairs(c.HA), limitPairs(c.Limits), []string{
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last,
 	})...)}
 }

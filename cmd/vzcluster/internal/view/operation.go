@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -14,7 +15,7 @@ import (
 func Operation(o api.Operation) View {
 	text := Record("id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", operationTarget(o), "mode", o.Mode, "part of", o.Parent,
 		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why, "current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
-	if len(o.Steps) > 0 {
+	if !o.Empty() {
 		text += "\n" + ExplainedPlan(o).Table() + Skipped(o)
 	}
 	if r := o.Result; r != nil {
@@ -98,6 +99,9 @@ func Plan(o api.Operation) View {
 		}
 		v.Rows = append(v.Rows, []string{strconv.Itoa(i + 1), m.Name, m.From, m.To, Dash(m.Status), why})
 	}
+	for _, m := range o.Standbys {
+		v.Rows = append(v.Rows, []string{"-", "standby of " + m.Name, m.From, cmp.Or(m.To, "none"), "-", m.Why})
+	}
 	return v
 }
 
@@ -114,6 +118,9 @@ func ExplainedPlan(o api.Operation) View {
 			gain = fmt.Sprintf("%.0f points", m.Gain)
 		}
 		v.Rows[i] = slices.Insert(v.Rows[i], 4, gain, costText(m.Cost))
+	}
+	for i := len(o.Steps); i < len(v.Rows); i++ {
+		v.Rows[i] = slices.Insert(v.Rows[i], 4, "-", "-")
 	}
 	return v
 }

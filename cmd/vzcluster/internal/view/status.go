@@ -52,6 +52,9 @@ func Status(st api.Status, wide bool) string {
 	if len(st.Operations) > 0 {
 		parts = append(parts, Operations(st.Operations).Truncated(!wide).Table())
 	}
+	if lines := haWarnings(st); lines != "" {
+		parts = append(parts, lines)
+	}
 	if line := orphanLine(st.Hosts); line != "" {
 		parts = append(parts, line)
 	}

@@ -1,0 +1,139 @@
+package standbys
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Observe adds the lag, the last error and a warning to the highly available containers among cs. It asks their hosts.
+func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Container {
+	s := as.Store.State()
+	hosts := map[string]bool{}
+	for _, c := range cs {
+		if c.HA.Standby != "" {
+			hosts[c.Host], hosts[c.HA.Standby] = true, true
+		}
+	}
+	reports := map[int][]api.Replication{}
+	if len(hosts) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, peer.QueryTimeout)
+		defer cancel()
+		asked := slices.DeleteFunc(s.Hosts(), func(h *cluster.Host) bool { return !hosts[h.Name] })
+		for _, r := range peer.FanOut[api.Replication](ctx, as.Peers, asked, api.RoutePeerReplication) {
+			reports[r.Container] = append(reports[r.Container], r)
+		}
+	}
+	for i := range cs {
+		if c := s.Container(cs[i].ID); c != nil && cs[i].HA.Enabled() {
+			addReports(&cs[i], reports[c.ID])
+			cs[i].HA.Warning = warning(s, c, cs[i].HA, as.Peers.Alive, as.whyNoHost(c.ID))
+		}
+	}
+	return cs
+}
+
+// addReports adds what the hosts of a container know about its current standby. The owner's lag wins, because only the
+// owner knows whether anything was written since the last sync.
+func addReports(c *api.Container, reports []api.Replication) {
+	for _, host := range []string{c.HA.Standby, c.Host} {
+		for _, r := range reports {
+			if r.Host != host || r.Serial != c.HA.Serial {
+				continue
+			}
+			if r.Usable {
+				c.HA.LagMS, c.HA.SyncedAt = &r.LagMS, r.SyncedAt
+			}
+			c.HA.Error, c.HA.CopiedBytes, c.HA.TotalBytes = cmp.Or(r.Error, c.HA.Error), r.CopiedBytes, r.TotalBytes
+		}
+	}
+}
+
+// warning returns why a container is not protected as requested, or "". noHost is why no host can take a new standby.
+func warning(s *cluster.State, c *cluster.Container, seen api.HA, alive func(host string) bool, noHost string) string {
+	because := func(text, why string) string {
+		if why == "" {
+			return text
+		}
+		return text + ": " + why
+	}
+	switch h := c.HA; {
+	case c.Waiting() || c.InTrash() || c.Desired == cluster.WantDestroyed:
+	case h.Failover.Pending():
+		return fmt.Sprintf("failing over from %s to %s", c.Host, h.Standby)
+	case h.Standby == "":
+		return because("unprotected without a standby", noHost)
+	case !alive(h.Standby) && h.Ready:
+		return because(fmt.Sprintf("unprotected while %s, the standby's host, is down; it also needs the quorum to keep running", h.Standby), noHost)
+	case !alive(h.Standby):
+		return because(fmt.Sprintf("unprotected while %s, the standby's host, is down", h.Standby), noHost)
+	case !h.Ready:
+		return because("unprotected until the first sync to "+h.Standby+" has finished", seen.Error)
+	case !alive(c.Host):
+		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Name, h.Standby)
+	case seen.LagMS != nil && *seen.LagMS > h.RPOMS:
+		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
+		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, h.RPO()), seen.Error)
+	case seen.LagMS == nil && h.Lagging:
+		return because(fmt.Sprintf("the standby lags more than the RPO of %s", h.RPO()), seen.Error)
+	case s.Forbids(c, h.Standby) != "":
+		return because("a failover to "+h.Standby+" would break its rules", s.Forbids(c, h.Standby))
+	}
+	return ""
+}
+
+// Predict says what the loss of a host would do to the quorum, to its containers and to the standbys on it.
+func (as *Assigner) Predict(ctx context.Context, host string) api.HostLoss {
+	s := as.Store.State()
+	cs := api.ConvertAll(slices.Concat(s.On(host), s.StandbysOn(host)), api.NewContainer)
+	return predict(s.Hosts(), as.Observe(ctx, cs), host, as.Peers.Alive)
+}
+
+func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(host string) bool) api.HostLoss {
+	voters, left := 0, 0
+	for _, h := range hosts {
+		if h.Voter {
+			voters++
+			if h.Name != dead && alive(h.Name) {
+				left++
+			}
+		}
+	}
+	loss := api.HostLoss{Quorum: left > voters/2, Outcomes: []api.Outcome{}}
+	for _, c := range cs {
+		o := api.Outcome{Container: c.ID, Name: c.Name, What: api.StaysDown}
+		switch {
+		case c.InTrash() || c.Desired == cluster.WantDestroyed:
+			continue
+		case c.Host != dead && c.HA.Ready && c.Desired == cluster.WantRunning && !loss.Quorum:
+			o.What, o.Host, o.Why = api.IsFenced, c.Host, "neither its standby's host nor a quorum could renew its lease"
+		case c.Host != dead:
+			o.What, o.Host, o.Why = api.LosesStandby, c.Host, "it is unprotected until a new standby has a complete copy"
+		case !c.HA.Enabled():
+			o.Why = "it is not highly available"
+		case c.HA.Standby == "":
+			o.Why = "it has no standby"
+		case !c.HA.Ready:
+			o.Why = "its standby on " + c.HA.Standby + " has no complete copy yet"
+		case !alive(c.HA.Standby):
+			o.Why = c.HA.Standby + ", the standby's host, is down"
+		case !loss.Quorum:
+			o.Why = "a failover needs the quorum"
+		case c.Desired != cluster.WantRunning:
+			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s", c.Desired, c.Name, c.HA.Standby)
+		default:
+			o.What, o.Host, o.LostMS = api.FailsOver, c.HA.Standby, c.HA.LagMS
+			if len(c.Snapshots) > 0 {
+				o.Why = "its snapshots stay on " + dead
+			}
+		}
+		loss.Outcomes = append(loss.Outcomes, o)
+	}
+	return loss
+}

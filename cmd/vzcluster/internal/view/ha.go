@@ -1,0 +1,75 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Lag formats a lag in milliseconds, or "-" if it is unknown.
+func Lag(ms *int64) string {
+	if ms == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%.1fs", float64(*ms)/1000)
+}
+
+// standby returns the standby's host, with its state unless it is ready. It returns "" without high availability.
+func standby(h api.HA) string {
+	switch {
+	case !h.Enabled():
+		return ""
+	case h.Standby == "":
+		return "none"
+	case h.Failover.Pending():
+		return h.Standby + "(failover)"
+	case !h.Ready:
+		return h.Standby + "(syncing)"
+	}
+	return h.Standby
+}
+
+// haPairs returns the lines of a container's record about high availability.
+func haPairs(h api.HA) []string {
+	if !h.Enabled() {
+		return nil
+	}
+	where, lag, failover := "none", "", ""
+	switch {
+	case h.Ready:
+		where = h.Standby + ", ready"
+	case h.Standby != "":
+		where = h.Standby + ", not ready"
+	}
+	if h.TotalBytes > 0 {
+		where += fmt.Sprintf(", copied %s of %s", cluster.Bytes(h.CopiedBytes), cluster.Bytes(h.TotalBytes))
+	}
+	if h.LagMS != nil {
+		lag = Lag(h.LagMS)
+	} else if h.Ready {
+		lag = "unknown"
+	}
+	if h.Failover.Pending() {
+		failover = "pending since " + Time(h.Failover.Started)
+	}
+	return []string{"standby", where, "lag", lag, "rpo", h.RPO().Round(time.Millisecond).String(), "sync error", h.Error, "failover", failover, "warning", h.Warning}
+}
+
+// haWarnings returns the lines of the status about highly available containers that are at risk.
+func haWarnings(st api.Status) string {
+	var b strings.Builder
+	for _, c := range st.Containers {
+		if c.HA.Warning != "" {
+			fmt.Fprintf(&b, "warning: %s: %s\n", c.Ref(), c.HA.Warning)
+		}
+	}
+	voters := slices.DeleteFunc(slices.Clone(st.Hosts), func(h api.Host) bool { return !h.Voter })
+	if len(voters) < 3 && slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HA.Enabled() }) {
+		b.WriteString("warning: " + api.FewVoters + "\n")
+	}
+	return b.String()
+}

@@ -65,10 +65,6 @@ func (e *fakeEngine) CopyLayer(spec runtime.Spec, to string, _ bool) (runtime.La
 	return fakeCopy{from, to}, err
 }
 
-func (e *fakeEngine) WriteNextLayer(context.Context, int, int64) (runtime.RawImage, error) {
-	return runtime.RawImage{}, errors.ErrUnsupported
-}
-
 func (e *fakeEngine) next(id int) string { return filepath.Join(e.dir, fmt.Sprint(id), "layer.new") }
 
 func (e *fakeEngine) NextImage(id int) (string, error) { return e.next(id), e.DropNextLayer(id) }

@@ -64,7 +64,7 @@ func (c *Container) ReplicatedVolumes() (sources []string) {
 
 // WritesShared reports whether the container has a writable mount of shared storage, which no fence can cut off.
 func (c *Container) WritesShared() bool {
-	return slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Shared && !m.ReadOnly })
+	return slices.ContainsFunc(c.Mounts, Mount.sharedWritable)
 }
 
 // DiskLayout identifies the template and the volumes of a container. A copy is usable only with the same layout.

@@ -61,7 +61,7 @@ func powerConstraint() Constraint {
 // needsPowerMethod reports whether the container's owner must be switched off before a failover. No lease stops its
 // writes to shared storage.
 func (c *Container) needsPowerMethod() bool {
-	return c.HA.Enabled() && slices.ContainsFunc(c.Mounts, Mount.sharedWritable)
+	return c.HA.Enabled() && c.WritesShared()
 }
 
 func (m Mount) sharedWritable() bool { return m.Shared && !m.ReadOnly }

@@ -50,8 +50,6 @@ type Layers interface {
 	NextLayer(ctx context.Context, spec Spec, from string) (upper string, err error)
 	// NextImage deletes the next layer and returns the name that its image must have.
 	NextImage(id int) (string, error)
-	// WriteNextLayer opens the next layer for writing, with a size in bytes. It starts as a copy of the current layer.
-	WriteNextLayer(ctx context.Context, id int, size int64) (RawImage, error)
 	// DropNextLayer deletes the next layer (idempotent).
 	DropNextLayer(id int) error
 	// ExchangeLayer unmounts the root of a stopped container and replaces its layer with the next one. A crash leaves

@@ -54,7 +54,7 @@ func standbyEvents(s *cluster.State) (out []api.LimitEvent) {
 			event := api.LimitEvent{First: e.At, Last: e.At, Host: e.From, Container: c.ID, Name: c.Name, Resource: e.What, Times: 1}
 			switch e.What {
 			case cluster.EventLagging:
-				event.What = fmt.Sprintf("%s: the lag of the standby on %s exceeded the RPO", e.What, e.To)
+				event.What = fmt.Sprintf("%s: standby on %s", e.What, e.To)
 			case cluster.EventFailedOver:
 				event.What, event.Host = fmt.Sprintf("%s: from %s to %s", e.What, e.From, e.To), e.To
 			default:

@@ -145,8 +145,6 @@ type Layers interface {
 	NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error)
 	// NextImage returns the path of the next layer's image, for CopyLayer.
 	NextImage(id int) (string, error)
-	// WriteNextLayer opens the next layer for writing, as a copy of the current one.
-	WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error)
 	// DropNextLayer deletes the next layer. It is idempotent.
 	DropNextLayer(id int) error
 	// ExchangeLayer atomically replaces the layer of a container that does not run with the next layer.

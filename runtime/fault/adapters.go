@@ -88,14 +88,6 @@ func (l layers) ReadDisks(s runtime.Spec, volumes []string, withMemory bool) ([]
 	return l.Layers.ReadDisks(s, volumes, withMemory)
 }
 
-func (l layers) WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
-	image, err := l.Layers.WriteNextLayer(ctx, id, size)
-	if err = l.in.done("roots.write", err); err != nil && image.File != nil {
-		image.Close()
-	}
-	return image, err
-}
-
 func (l layers) ExchangeLayer(s runtime.Spec) error {
 	return l.in.done("roots.exchange", l.Layers.ExchangeLayer(s))
 }

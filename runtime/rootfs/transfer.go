@@ -70,18 +70,6 @@ func (l *Layers) WriteDisks(spec runtime.Spec, volumes []string, sizes []int64) 
 	return images, nil
 }
 
-// WriteNextLayer implements runtime.Layers.
-func (l *Layers) WriteNextLayer(ctx context.Context, id int, size int64) (runtime.RawImage, error) {
-	next, err := l.NextImage(id)
-	if _, missing := os.Lstat(l.roots.path(id, runtime.LayerImage)); err == nil && missing == nil {
-		err = l.copyIdle(ctx, l.roots.path(id, runtime.LayerImage), next)
-	}
-	if err != nil {
-		return runtime.RawImage{}, fmt.Errorf("failed to create the next layer of container %d: %w", id, err)
-	}
-	return l.storage.Write(next, size, runtime.Space{})
-}
-
 // copyIdle copies an image that is not being written, without mounting it.
 func (l *Layers) copyIdle(ctx context.Context, from, to string) error {
 	disk, err := blockcopy.OpenFile(from)

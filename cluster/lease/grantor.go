@@ -9,17 +9,17 @@ import (
 // Takeover records that a standby may have committed a failover. It must outlive a reboot: afterwards the replica may
 // again show this host as the standby, while the container runs here or has moved on.
 type Takeover struct {
-	ID      int       `json:"id"`
-	Epoch   uint64    `json:"epoch,omitempty"`
-	Created time.Time `json:"created"`
-	Serial  uint64    `json:"serial"`
-	Attempt uint64    `json:"attempt"`
+	ID         int       `json:"id"`
+	Created    time.Time `json:"created"`
+	Generation uint64    `json:"generation"`
+	Serial     uint64    `json:"serial"`
+	Attempt    uint64    `json:"attempt"`
 }
 
 // forbids reports whether the takeover may have replaced the claimed copy.
 func (t Takeover) forbids(c Claim, v View) bool {
-	if t.Epoch != c.Epoch || !t.Created.Equal(c.Created) {
-		return t.Epoch > c.Epoch || t.Epoch == c.Epoch && t.Created.After(c.Created)
+	if !t.Created.Equal(c.Created) { // generations also order the containers that had the same CTID
+		return c.Generation < t.Generation
 	}
 	aborted := v.HA.Serial == t.Serial && v.ended() >= t.Attempt // a commit would have changed the serial
 	return c.Serial < t.Serial || c.Serial == t.Serial && !aborted
@@ -37,12 +37,11 @@ type Grantor struct {
 // and outlasts all earlier grants.
 type wait struct {
 	until            time.Duration
-	epoch            uint64
 	created          time.Time
 	attempt, yielded uint64
 }
 
-// NewGrantor returns a Grantor with the takeovers that earlier agents have stored.
+// NewGrantor returns a Grantor with the takeovers that earlier agents have stored in the same cluster epoch.
 func NewGrantor(host string, d Duration, stored []Takeover) *Grantor {
 	g := &Grantor{host: host, duration: d, takeovers: map[int]Takeover{}, waits: map[int]wait{}}
 	for _, t := range stored {
@@ -76,11 +75,11 @@ func (g *Grantor) Grant(now time.Duration, from string, r Request, v View) Reply
 	return Reply{Granted: true, View: v}
 }
 
-// waitOf drops the attempt numbers of another cluster epoch, or of an earlier container with the same CTID.
+// waitOf drops the attempt numbers of an earlier container with the same CTID.
 func (g *Grantor) waitOf(v View) wait {
 	w := g.waits[v.ID]
-	if w.epoch != v.Epoch || !w.created.Equal(v.Created) {
-		return wait{until: w.until, epoch: v.Epoch, created: v.Created}
+	if !w.created.Equal(v.Created) {
+		return wait{until: w.until, created: v.Created}
 	}
 	return w
 }
@@ -101,9 +100,9 @@ func (g *Grantor) Due(now time.Duration, v View, usable bool) bool {
 	if !usable || attempt < w.attempt || now < w.until && w.yielded != attempt {
 		return false
 	}
-	if t := g.takeovers[v.ID]; t.Epoch == v.Epoch && t.Created.Equal(v.Created) && t.Attempt > attempt || t.Epoch > v.Epoch {
+	if t := g.takeovers[v.ID]; t.Generation > v.Generation || t.Created.Equal(v.Created) && t.Attempt > attempt {
 		return false // the replica is behind
 	}
-	g.takeovers[v.ID] = Takeover{ID: v.ID, Epoch: v.Epoch, Created: v.Created, Serial: v.HA.Serial, Attempt: attempt}
+	g.takeovers[v.ID] = Takeover{ID: v.ID, Created: v.Created, Generation: v.Generation, Serial: v.HA.Serial, Attempt: attempt}
 	return true
 }

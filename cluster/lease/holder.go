@@ -25,6 +25,8 @@ type Lease struct {
 	Superseded bool `json:"superseded,omitempty"`
 	// Released means that the standby can no longer take over. The caller removes the fence and calls Forget.
 	Released bool `json:"released,omitempty"`
+	// Outdated means that the claim is from an earlier cluster epoch, so the state may be older than it. The caller sets it.
+	Outdated bool `json:"outdated,omitempty"`
 
 	Ended   uint64 `json:"ended,omitempty"`   // the highest failover attempt that is known to be over
 	Attempt uint64 `json:"attempt,omitempty"` // the pending failover, or 0
@@ -87,7 +89,7 @@ func (h *Holder) Own(now time.Duration, v View, running bool) error {
 	if l := h.leases[v.ID]; l != nil {
 		same := l.describes(v) && l.Generation == v.Generation
 		switch {
-		case l.Epoch > v.Epoch || l.describes(v) && l.Generation > v.Generation || same && l.Superseded:
+		case l.describes(v) && l.Generation > v.Generation || same && l.Superseded:
 			return ErrSuperseded
 		case !same && running:
 			return ErrOldCopy
@@ -115,7 +117,7 @@ func (h *Holder) Expect(now time.Duration, v View) {
 }
 
 func claimOf(v View) Claim {
-	return Claim{ID: v.ID, Epoch: v.Epoch, Created: v.Created, Generation: v.Generation, Standby: v.HA.Standby, Serial: v.HA.Serial}
+	return Claim{ID: v.ID, Created: v.Created, Generation: v.Generation, Standby: v.HA.Standby, Serial: v.HA.Serial}
 }
 
 // claim replaces a container's lease with an expired one. Without a standby it only releases the old one.
@@ -135,10 +137,10 @@ func (h *Holder) Observe(now time.Duration, v View) {
 	l := h.leases[v.ID]
 	switch {
 	case l == nil || l.Released:
-	case v.Epoch > l.Epoch && v.Host == h.host && v.Created.Equal(l.Created): // the numbers may have gone back
-		h.claim(now, claimOf(v))
-	case v.Epoch > l.Epoch && v.Host != "":
-		l.Superseded = true
+	case l.Outdated && v.Host == h.host && l.describes(v):
+		h.claim(now, claimOf(v)).Expiry = l.Expiry
+	case l.Outdated:
+		l.Superseded = l.Superseded || v.Host != ""
 	case l.Superseded || !l.describes(v) || v.Generation < l.Generation:
 	case !l.heldBy(h.host, v):
 		l.Superseded = true
@@ -187,7 +189,7 @@ func (h *Holder) FromStandby(asked, now time.Duration, r Request, reply Reply) b
 func (h *Holder) FromQuorum(asked, now time.Duration, v View) {
 	h.Observe(now, v)
 	switch l := h.leases[v.ID]; {
-	case l == nil || !l.active() || asked < l.Since || v.Epoch < l.Epoch:
+	case l == nil || !l.active() || asked < l.Since:
 	case !l.heldBy(h.host, v): // the migration was aborted, or the container was deleted
 		l.Superseded = true
 	case !v.HA.Failover.Pending():
@@ -196,7 +198,7 @@ func (h *Holder) FromQuorum(asked, now time.Duration, v View) {
 }
 
 func (h *Holder) renew(l *Lease, asked time.Duration) bool {
-	if !l.active() || l.Yielding {
+	if !l.active() || l.Yielding || l.Outdated {
 		return false
 	}
 	l.Expiry = max(l.Expiry, asked+h.duration.Valid())

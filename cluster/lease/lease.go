@@ -32,7 +32,6 @@ func (d Duration) Suspect() time.Duration { return d.Grant() * 3 / 14 }
 // View is what a replica says about a container. It is committed, but may be outdated.
 type View struct {
 	ID         int        `json:"id"`
-	Epoch      uint64     `json:"epoch,omitempty"` // of the cluster
 	Created    time.Time  `json:"created,omitzero"`
 	Host       string     `json:"host,omitempty"` // empty: the replica has no such container
 	Generation uint64     `json:"generation,omitempty"`
@@ -45,21 +44,19 @@ type View struct {
 func ViewOf(s *cluster.State, id int) View {
 	c := s.Container(id)
 	if c == nil {
-		return View{ID: id, Epoch: epochOf(s)}
+		return View{ID: id}
 	}
-	v := RecordView(s, c)
+	v := RecordView(c)
 	if op := s.ActiveMigration(id); op != nil && op.Status == cluster.OpRunning {
 		v.Target = op.To
 	}
 	return v
 }
 
-// RecordView returns the view of a record that may be newer than the replica s. It has no Target.
-func RecordView(s *cluster.State, c *cluster.Container) View {
-	return View{ID: c.ID, Epoch: epochOf(s), Created: c.Created, Host: c.Host, Generation: c.Generation, Shared: c.WritesShared(), HA: c.HA}
+// RecordView returns the view of a record. It has no Target.
+func RecordView(c *cluster.Container) View {
+	return View{ID: c.ID, Created: c.Created, Host: c.Host, Generation: c.Generation, Shared: c.WritesShared(), HA: c.HA}
 }
-
-func epochOf(*cluster.State) uint64 { return 0 }
 
 // ended returns the highest attempt that the view proves to be over.
 func (v View) ended() uint64 {
@@ -72,7 +69,6 @@ func (v View) ended() uint64 {
 // Claim identifies the copy of a container that a lease is for, and the standby whose grants count.
 type Claim struct {
 	ID      int       `json:"id"`
-	Epoch   uint64    `json:"epoch,omitempty"`
 	Created time.Time `json:"created"`
 	// Generation is the one in which the holder owns the container. On a migration target it does not exist yet.
 	Generation uint64 `json:"generation"`
@@ -80,9 +76,9 @@ type Claim struct {
 	Serial     uint64 `json:"serial"`
 }
 
-// describes reports whether v is about the claimed container, in the same cluster epoch.
+// describes reports whether v is about the claimed container, and not about another with the same CTID.
 func (c Claim) describes(v View) bool {
-	return v.Host != "" && v.Epoch == c.Epoch && v.Created.Equal(c.Created)
+	return v.Host != "" && v.Created.Equal(c.Created)
 }
 
 // heldBy reports whether v shows host as the owner in the claimed generation, or as the target of the migration that

@@ -39,7 +39,7 @@ func (w *Watcher) Wait() { w.running.Wait() }
 
 // Tick starts probing the hosts that need it, and switching off those that a standby waits for.
 func (w *Watcher) Tick(ctx context.Context, _ time.Time) error {
-	for _, c := range w.Store.State().Containers() {
+	for _, c := range w.Store.State().HighlyAvailable() {
 		if lease.Watched(c) {
 			w.start(ctx, &w.probed, c.Host, w.watch)
 		}

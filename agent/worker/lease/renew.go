@@ -14,6 +14,7 @@ import (
 // Run renews and enforces the leases until ctx is done. It needs neither a leader nor a current replica.
 func (r *Renewer) Run(ctx context.Context) error {
 	defer r.tasks.Wait()
+	r.tasks.Go(func() { r.claimMissing(ctx) })
 	tick := time.NewTicker(r.Duration.Renew())
 	defer tick.Stop()
 	for renew := true; ; {
@@ -39,6 +40,21 @@ func (r *Renewer) Run(ctx context.Context) error {
 		case <-replicated:
 		case <-changed:
 		case <-expires:
+		}
+	}
+}
+
+// claimMissing claims the leases that the state expects this host to hold. A reboot erases those of stopped containers,
+// and a new cluster epoch can bring back a standby that was already given up.
+func (r *Renewer) claimMissing(ctx context.Context) {
+	if !r.Store.WaitReplayed(ctx) {
+		return
+	}
+	for _, c := range r.Store.State().On(r.Host) {
+		if _, held := r.lease(c.ID); c.HA.Ready && !held {
+			if err := r.own(c); err != nil {
+				r.Log.Warn("failed to claim a lease", "container", c.ID, "error", err)
+			}
 		}
 	}
 }

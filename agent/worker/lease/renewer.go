@@ -41,6 +41,7 @@ type Renewer struct {
 	// File holds the leases. It is in run_dir, so that a slow data disk cannot delay a renewal.
 	File   string
 	BootID string
+	Epoch  string // ID of the cluster epoch
 	// InUse reports whether the reconciler or a migration may still start a container here.
 	InUse func(id int) bool
 	// SyncNow returns when the standby has everything that a container has written.
@@ -60,6 +61,7 @@ type Renewer struct {
 // leaseFile is the content of Renewer.File.
 type leaseFile struct {
 	Boot   string           `json:"boot"`
+	Epoch  string           `json:"epoch,omitempty"`
 	Leases []protocol.Lease `json:"leases"`
 }
 
@@ -69,10 +71,13 @@ func (r *Renewer) Open() error {
 	if err := readJSON(r.File, &file); err != nil {
 		return err
 	}
-	if file.Boot == r.BootID {
-		r.stored = file.Leases
+	if file.Boot != r.BootID {
+		file.Leases = nil
 	}
-	r.holder = protocol.NewHolder(r.Host, r.Duration, r.stored)
+	for i, l := range file.Leases {
+		file.Leases[i].Outdated = l.Outdated || file.Epoch != r.Epoch
+	}
+	r.holder = protocol.NewHolder(r.Host, r.Duration, file.Leases)
 	r.wake, r.changed = make(chan struct{}, 1), make(chan struct{})
 	r.installed, r.interrupted = map[int]time.Duration{}, map[int]bool{}
 	return nil
@@ -116,7 +121,7 @@ func (r *Renewer) update(change func(h *protocol.Holder, now time.Duration) erro
 }
 
 func (r *Renewer) save(leases []protocol.Lease) error {
-	raw, err := json.Marshal(leaseFile{r.BootID, leases})
+	raw, err := json.Marshal(leaseFile{r.BootID, r.Epoch, leases})
 	if err == nil {
 		err = atomicfile.WriteFileNoSync(r.File, raw, 0o600)
 	}
@@ -158,13 +163,7 @@ func (r *Renewer) Admit(ctx context.Context, c *cluster.Container) error {
 	if _, held := r.lease(c.ID); !held && c.HA.Standby == "" && c.Host == r.Host {
 		return nil
 	}
-	err := r.update(func(h *protocol.Holder, now time.Duration) error {
-		status, err := r.Inspector.Status(c.ID)
-		if err != nil {
-			return err
-		}
-		return h.Own(now, protocol.RecordView(r.Store.State(), c), status.Running)
-	})
+	err := r.own(c)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, r.Duration.Grant())
 		defer cancel()
@@ -176,6 +175,16 @@ func (r *Renewer) Admit(ctx context.Context, c *cluster.Container) error {
 	return nil
 }
 
+func (r *Renewer) own(c *cluster.Container) error {
+	return r.update(func(h *protocol.Holder, now time.Duration) error {
+		status, err := r.Inspector.Status(c.ID)
+		if err != nil {
+			return err
+		}
+		return h.Own(now, protocol.RecordView(c), status.Running)
+	})
+}
+
 // Expect begins to hold the lease of a container that migrates to this host, so that it is valid at the commit. The
 // record must come from the leader, and no copy may exist here.
 func (r *Renewer) Expect(c *cluster.Container) error {
@@ -184,7 +193,7 @@ func (r *Renewer) Expect(c *cluster.Container) error {
 	}
 	defer r.renewSoon()
 	return r.update(func(h *protocol.Holder, now time.Duration) error {
-		h.Expect(now, protocol.RecordView(r.Store.State(), c))
+		h.Expect(now, protocol.RecordView(c))
 		return nil
 	})
 }

@@ -28,7 +28,8 @@ type Standby struct {
 	Log      *slog.Logger
 	Duration protocol.Duration
 	// File holds the takeovers that this host has tried. It must survive a power failure.
-	File string
+	File  string
+	Epoch string // ID of the cluster epoch
 	// SyncedAt returns the instant that this host's copy of a container shows, and false unless the copy is usable.
 	SyncedAt func(*cluster.Container) (time.Time, bool)
 
@@ -40,9 +41,19 @@ type Standby struct {
 	unusable map[int]uint64 // CTID -> the last attempt for which the missing copy was logged
 }
 
-// Open reads the takeovers of earlier agents.
+// takeoverFile is the content of Standby.File.
+type takeoverFile struct {
+	Epoch     string              `json:"epoch,omitempty"`
+	Takeovers []protocol.Takeover `json:"takeovers"`
+}
+
+// Open reads the takeovers of earlier agents. Those of another cluster epoch may never have happened in this one.
 func (sb *Standby) Open() error {
-	err := readJSON(sb.File, &sb.stored)
+	var file takeoverFile
+	err := readJSON(sb.File, &file)
+	if file.Epoch == sb.Epoch {
+		sb.stored = file.Takeovers
+	}
 	sb.grantor, sb.unusable = protocol.NewGrantor(sb.Host, sb.Duration, sb.stored), map[int]uint64{}
 	return err
 }
@@ -82,9 +93,9 @@ func (sb *Standby) Run(ctx context.Context) error {
 func (sb *Standby) step(ctx context.Context) (pending bool) {
 	s := sb.Store.State()
 	var due []cluster.CommitFailover
-	for _, c := range s.Containers() {
+	for _, c := range s.StandbysOn(sb.Host) {
 		f := c.HA.Failover
-		if !f.Pending() || c.HA.Standby != sb.Host {
+		if !f.Pending() {
 			continue
 		}
 		pending = true
@@ -141,7 +152,7 @@ func (sb *Standby) save() error {
 	if slices.Equal(takeovers, sb.stored) {
 		return nil
 	}
-	raw, err := json.Marshal(takeovers)
+	raw, err := json.Marshal(takeoverFile{sb.Epoch, takeovers})
 	if err == nil {
 		err = atomicfile.WriteFile(sb.File, raw, 0o600)
 	}

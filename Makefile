@@ -5,7 +5,7 @@ GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 RUNC = github.com/opencontainers/runc
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-vm
+ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-vm
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -73,6 +73,9 @@ test-verbs: setup build ## inject faults into create, start, snapshot and other 
 test-plans: setup build ## run every kind of plan and kill the leader in each role; about ten minutes (needs root)
 	VZCLUSTER_PLANS=all $(GO) test -count=1 -v -timeout 40m -run '^TestPlansWithEveryLeader$$' ./agent/e2e/
 
+test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER_HA_MINUTES, 20 by default (needs root)
+	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^Test(HA|Repair)' ./agent/e2e/
+
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
 	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/
 
@@ -81,7 +84,7 @@ fuzz: need-go ## run each fuzz test for FUZZTIME, 1m by default (needs root)
 		echo "== $$t"; $(GO) test -run '^$$' -fuzz "^$${t#*:}$$" -fuzztime "$${FUZZTIME:-1m}" -fuzzminimizetime 20x "$${t%:*}" || failed=1; \
 	done; exit $$failed
 
-demo: setup build ## start a cluster on this machine and show a live migration (needs root)
+demo: setup build ## start a cluster on this machine and show a live migration and a failover (needs root)
 	bin/vzcluster demo
 
 bench: setup build ## run the main benchmarks (needs root)

@@ -172,18 +172,19 @@ const dropScript = `nft add table inet crash
 nft add chain inet crash in '{ type filter hook input priority 0; }'
 nft add rule inet crash in ip saddr %s drop`
 
-func (c *crashLab) drop(at, from string) {
-	c.t.Helper()
-	if out, code := c.on(at, fmt.Sprintf(dropScript, c.lab.Address(from))); code != 0 {
-		c.t.Fatalf("partition %s from %s: %s", at, from, out)
+// drop makes a host drop the packets of another host. It does not affect containers.
+func (k *kit) drop(at, from string) {
+	k.t.Helper()
+	if out, code := k.on(at, fmt.Sprintf(dropScript, k.lab.Address(from))); code != 0 {
+		k.t.Fatalf("partition %s from %s: %s", at, from, out)
 	}
 }
 
-func (c *crashLab) healAll() {
-	c.t.Helper()
-	for _, h := range c.lab.Hosts() {
-		if out, code := c.on(h, "nft list table inet crash >/dev/null 2>&1 || exit 0; nft delete table inet crash"); code != 0 {
-			c.t.Fatalf("heal the partition of %s: %s", h, out)
+func (k *kit) healAll() {
+	k.t.Helper()
+	for _, h := range k.lab.Hosts() {
+		if out, code := k.on(h, "nft list table inet crash >/dev/null 2>&1 || exit 0; nft delete table inet crash"); code != 0 {
+			k.t.Fatalf("heal the partition of %s: %s", h, out)
 		}
 	}
 }

@@ -173,7 +173,11 @@ func (b *bench) template(ctx context.Context, name string) (api.Template, error)
 	if t, err := b.client().Template(ctx, name); err == nil {
 		return t, nil
 	}
-	file, err := image.Build(ctx, name, image.BuildOptions{Log: os.Stderr})
+	recipe, options := name, image.BuildOptions{Log: os.Stderr}
+	if packages, ok := debianPackages[name]; ok {
+		recipe, options.Include = "debian-12", packages
+	}
+	file, err := image.Build(ctx, recipe, options)
 	if err != nil {
 		return api.Template{}, err
 	}

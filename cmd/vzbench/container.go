@@ -16,7 +16,14 @@ import (
 )
 
 // templateRAM maps a template to the RAM limit of its containers, in bytes.
-var templateRAM = map[string]int64{"busybox": 64 << 20, "debian-12": 512 << 20}
+var templateRAM = map[string]int64{"busybox": 64 << 20, "debian-12": 512 << 20, "nginx": 512 << 20, "postgres": 2 << 30}
+
+// debianPackages lists the packages that a template adds to Debian 12. The end-to-end tests use the same lists, so the
+// builds are cached.
+var debianPackages = map[string][]string{
+	"nginx":    {"redis-server", "nginx"},
+	"postgres": {"cron", "nginx", "postgresql", "python3", "redis-server"},
+}
 
 // newID returns a CTID that this run has not used yet.
 func (b *bench) newID() int {

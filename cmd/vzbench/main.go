@@ -71,6 +71,9 @@ func benchmarks() []benchmark {
 		{name: "idle", set: runtimeSet, runs: 1, slow: true, run: idle},
 		{name: "hundred-systemd", set: runtimeSet, runs: 1, slow: true, run: hundredSystemd},
 		{name: "hundred", set: migrateSet, runs: 100, run: hundredMigrations},
+		{name: "failover", set: haSet, runs: 20, run: failover},
+		{name: "ha-pgbench", set: haSet, runs: 4, run: haPgbench},
+		{name: "ha-idle", set: haSet, runs: 1, run: haIdle},
 		{name: "leader-loss", set: haSet, runs: 20, run: leaderLoss},
 	}
 }

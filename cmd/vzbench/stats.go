@@ -89,6 +89,13 @@ func (s *series) waitFor(ctx context.Context, what string, after int64) error {
 	})
 }
 
+// times returns a copy of the times received so far.
+func (s *series) times() []int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.at)
+}
+
 // gap calls longestGap on the times received so far.
 func (s *series) gap(from, to int64) (time.Duration, error) {
 	s.mu.Lock()

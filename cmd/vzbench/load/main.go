@@ -5,10 +5,13 @@
 //	load echo ADDR:PORT          send a message every 2 ms; print one record per reply, like stamp receive
 //	load ask ADDR:PORT WORDS...  send one command; fail unless the reply is ok
 //	load hold ADDR:PORT N        open N connections; for each line on stdin, print how many still echo
+//	load write ADDR:PORT         store 1 MB per second on the server; print one record per acknowledged block
+//	load get URL                 request a page every 50 ms over a new connection; print one record per success
 //
-// The first line of a connection is "echo", which echoes everything after it, or a command: "stamp ADDR:PORT",
-// "dirty PERMILLE" (of the memory per second), "once PERMILLE", "write FILES KIB" (into /data) or "touch FILES" (rewrite
-// the first FILES files). The server replies "ok" or an error when the command is done.
+// The first line of a connection is "echo", which echoes everything after it, "store", which writes it to
+// /data/stream, or a command: "stamp ADDR:PORT", "dirty PERMILLE" (of the memory per second), "once PERMILLE", "write
+// FILES KIB" (into /data) or "touch FILES" (rewrite the first FILES files).
+// The server replies "ok" or an error when the command is done.
 package main
 
 import (
@@ -38,12 +41,16 @@ const (
 )
 
 func main() {
-	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., or load hold ADDR:PORT N")
+	err := errors.New("usage: load serve PORT MIB, load echo ADDR:PORT, load ask ADDR:PORT WORDS..., load hold ADDR:PORT N, load write ADDR:PORT, or load get URL")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
 	case len(os.Args) == 3 && os.Args[1] == "echo":
 		err = echo(os.Args[2], os.Stdout)
+	case len(os.Args) == 3 && os.Args[1] == "write":
+		err = writeBlocks(os.Args[2], os.Stdout)
+	case len(os.Args) == 3 && os.Args[1] == "get":
+		err = get(os.Args[2], os.Stdout)
 	case len(os.Args) > 3 && os.Args[1] == "ask":
 		if err = ask(os.Args[2], os.Args[3:]); err == nil {
 			os.Exit(0)
@@ -101,6 +108,10 @@ func (s *server) serveConn(c net.Conn) {
 	words := strings.Fields(line)
 	if len(words) == 1 && words[0] == "echo" {
 		_, _ = io.CopyBuffer(struct{ io.Writer }{c}, struct{ io.Reader }{r}, make([]byte, 4<<10))
+		return
+	}
+	if len(words) == 1 && words[0] == "store" {
+		_ = store(r, c) // the client notices that the connection closes
 		return
 	}
 	answer := "ok"

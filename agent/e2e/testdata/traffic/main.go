@@ -5,6 +5,8 @@
 //	traffic serve ADDR FILE   counts in memory and writes every value into FILE, which it holds open
 //	traffic hold ADDR MIB     holds so much random memory and answers every line with its checksum
 //	traffic witness ADDR DIR  counts in DIR/counter, continues there after a restart, and writes heartbeats
+//	traffic beacon ADDR       sends a datagram every 10 ms: the start time of this process, and a counter in memory
+//	traffic listen ADDR       prints each datagram as a line
 //	traffic count ADDR [REST [N]]  increments over N connections in turn (1) with a sleep before each (0s) until its
 //	                          input ends, reports on stdout, and fails if a value is not the last one plus one
 package main
@@ -31,7 +33,7 @@ import (
 const replyTimeout = 60 * time.Second
 
 func main() {
-	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | count ADDR [REST [N]]")
+	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR | count ADDR [REST [N]]")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -39,6 +41,10 @@ func main() {
 		err = hold(os.Args[2], os.Args[3])
 	case len(os.Args) == 4 && os.Args[1] == "witness":
 		err = witness(os.Args[2], os.Args[3])
+	case len(os.Args) == 3 && os.Args[1] == "beacon":
+		err = beacon(os.Args[2])
+	case len(os.Args) == 3 && os.Args[1] == "listen":
+		err = listen(os.Args[2])
 	case len(os.Args) == 3 && os.Args[1] == "count":
 		err = count(os.Args[2], "0s", "1")
 	case len(os.Args) == 4 && os.Args[1] == "count":
@@ -130,6 +136,36 @@ func beat(file string) error {
 		}
 		size += written
 		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func beacon(addr string) error {
+	conn, err := net.Dial("udp4", addr)
+	if err != nil {
+		return err
+	}
+	for life, n := time.Now().UnixNano(), 0; ; n++ {
+		_, _ = fmt.Fprintln(conn, life, n) // the listener counts what is missing
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func listen(addr string) error {
+	conn, err := net.ListenPacket("udp4", addr)
+	if err != nil {
+		return err
+	}
+	if err := conn.(*net.UDPConn).SetReadBuffer(4 << 20); err != nil {
+		return err
+	}
+	for b := make([]byte, 100); ; {
+		n, _, err := conn.ReadFrom(b)
+		if err == nil {
+			_, err = os.Stdout.Write(b[:n])
+		}
+		if err != nil {
+			return err
+		}
 	}
 }
 

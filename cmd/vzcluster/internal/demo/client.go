@@ -195,7 +195,8 @@ func fetch(ctx context.Context, url string) error {
 		return err
 	}
 	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
+	dialer := net.Dialer{Timeout: 250 * time.Millisecond} // the caller retries sooner than TCP would
+	resp, err := (&http.Transport{DialContext: dialer.DialContext}).RoundTrip(req)
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ const (
 // packages are what the demo's containers run beyond the base of the template.
 func packages() []string { return []string{"redis-server", "nginx"} }
 
-// demo holds the state of one run. The steps are in steps.go and migrations.go.
+// demo holds the state of one run. The steps are in steps.go, migrations.go and failover.go.
 type demo struct {
 	e          *command.Env
 	log        *narrator
@@ -52,10 +52,10 @@ type demo struct {
 
 func demoCommand() *cli.Command {
 	return &cli.Command{
-		Name: "demo", Usage: "demonstrate placement, live migration, failures and consolidation on this machine",
+		Name: "demo", Usage: "demonstrate placement, live migration, consolidation and failover on this machine",
 		Description: `The demo creates a lab of three hosts and runs nine Debian containers in it. It migrates one
-container while a client is connected, kills agents, frees a host and removes the lab. Every
-step is verified and measured. The demo needs root.`,
+container while a client is connected, kills agents, frees a host, powers a host off to show a
+failover, and removes the lab. Every step is verified and measured. The demo needs root.`,
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "fresh", Usage: "rebuild the template even if it is cached"},
 			&cli.BoolFlag{Name: "keep", Usage: "keep the lab running afterwards"},
@@ -94,6 +94,7 @@ func (d *demo) steps() []step {
 		{"Kill the leader and keep it down", d.killLeader},
 		{"Destroy half of the containers", d.destroyHalf},
 		{"Consolidate the remaining containers to free a host", d.consolidate},
+		{"Give the counter's container a standby, and power its host off", d.failOver},
 	}
 }
 

@@ -276,6 +276,7 @@ func TestDemoTable(t *testing.T) {
 		Agent:     faultResult{Host: "host2", Seconds: 1, Containers: 1},
 		Leader:    faultResult{Host: "host1", Successor: "host3", Seconds: 2, Containers: 3},
 		Destroyed: 5, Consolidated: []migrationResult{{Downtime: 140}, {Downtime: 9.5}}, Freed: []string{"host3"},
+		Failover: failoverResult{From: "host1", To: "host3", Seconds: 12.5},
 	}
 	got := strings.Join(strings.Fields(r.view().Table()), " ")
 	for _, want := range []string{
@@ -283,6 +284,7 @@ func TestDemoTable(t *testing.T) {
 		"migration 1, host1 -> host2 downtime 151 ms, longest client wait 207 ms, 12M sent, 1500 ms total",
 		"5 sent, 5 acknowledged, 5 in redis: 0 lost, 0 duplicated", "restarted in 1.0 s, 1 container kept running",
 		"host3 freed by 2 migrations, downtime 140 ms, 9.5 ms", "61.0 s",
+		"host1 powered off the container served HTTP on host3 after 12.5 s",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)

@@ -24,6 +24,7 @@ type result struct {
 	Destroyed    int               `json:"destroyed"`
 	Consolidated []migrationResult `json:"consolidated"`
 	Freed        []string          `json:"freed"`
+	Failover     failoverResult    `json:"failover"`
 	TotalSeconds float64           `json:"total_s"`
 }
 
@@ -67,6 +68,12 @@ type faultResult struct {
 	Containers int     `json:"containers"`   // that kept running on the host meanwhile
 }
 
+type failoverResult struct {
+	From    string  `json:"from"`
+	To      string  `json:"to"`
+	Seconds float64 `json:"serving_after_s"` // from the power failure
+}
+
 // view is the closing table.
 func (r result) view() view.View {
 	v := view.View{Header: []string{"STEP", "RESULT"}}
@@ -97,6 +104,7 @@ func (r result) view() view.View {
 	}
 	add("consolidation after destroying "+view.Count(r.Destroyed, "container"), "%s freed by %s, downtime %s",
 		joinNames(r.Freed), view.Migrations(len(r.Consolidated)), strings.Join(downtimes, ", "))
+	add(r.Failover.From+" powered off", "the container served HTTP on %s after %.1f s", r.Failover.To, r.Failover.Seconds)
 	add("total, including lab removal", "%.1f s", r.TotalSeconds)
 	return v
 }

@@ -1,0 +1,127 @@
+package e2e
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestHAFailover powers the owner off. It runs by default.
+func TestHAFailover(t *testing.T) {
+	h := newHALab(t, "failover", 3, "busybox", "--ram", "128M", "--disk", "100M")
+	const facts = "cat /root/kept /srv/kept /sys/class/net/eth0/address; hostname; ip -o -4 addr show eth0 | awk '{print $4}'"
+	h.inside(h.ct.Name, "echo layer > /root/kept; echo volume > /srv/kept; sync")
+	want := h.inside(h.ct.Name, facts)
+	h.waitProtected()
+	old, before := h.ct, h.observer.reset()
+
+	h.entry = old.HA.Standby
+	h.powerOff(old.Host)
+	h.waitForBoot(before)
+	t.Logf("the container was silent for %.1f s", h.observer.now().gap.Seconds())
+	h.waitForPort(old, port)
+	client := h.countEvery(address(old)+":"+port, requestInterval)
+
+	h.repair()
+	h.waitProtected()
+	client.waitForProgress()
+	client.stop()
+	if now := h.ct; now.Host != old.HA.Standby || now.ID != old.ID || now.MAC != old.MAC || !slices.Equal(now.Addresses, old.Addresses) {
+		t.Errorf("the container was\n%+v\nand is\n%+v", old, now)
+	}
+	if got := h.inside(h.ct.Name, facts); got != want {
+		t.Errorf("inside, it had\n%s\nand has\n%s", want, got)
+	}
+}
+
+// checkContinued repairs the faults and fails unless the container has kept its host, its memory and its connection.
+func (h *haLab) checkContinued(what string, before observation, client *counter) observation {
+	h.t.Helper()
+	old := h.ct
+	h.repair()
+	h.waitProtected()
+	now := h.observer.now()
+	if h.ct.Generation != old.Generation || now.life != before.life {
+		h.t.Fatalf("%s: the container was restarted: it was on %s and is on %s", what, old.Host, h.ct.Host)
+	}
+	client.waitForProgress()
+	h.t.Logf("%s: the longest silence was %v, and %d datagrams are missing", what, now.gap, now.missing)
+	return now
+}
+
+// Nobody can take over if all hosts fail alike, so the fence must be undone.
+func TestHANeedlessFenceKeepsMemoryAndConnections(t *testing.T) {
+	onlyInTestHA(t)
+	h := newHALab(t, "needless", 3, "busybox", "--ram", "128M")
+	client := h.countEvery(address(h.ct)+":"+port, requestInterval)
+	for _, c := range []struct {
+		name  string
+		fault func(host string)
+	}{{"stopped agents", h.stopAgent}, {"dead agents", h.crashAgent}, {"isolated hosts", h.deafen}} {
+		before := h.observer.reset()
+		c.fault(h.third()) // the owner is last, so that it is the first to return
+		c.fault(h.ct.HA.Standby)
+		c.fault(h.ct.Host)
+		h.waitFor(c.name+": the fence closes", failoverTimeout, func() error {
+			if time.Since(h.observer.now().at) < 2*time.Second {
+				return errors.New("the container is heard")
+			}
+			return nil
+		})
+		if out, code := h.on(h.ct.Host, "nft flush ruleset; timeout 2 bash -c '</dev/tcp/"+address(h.ct)+"/"+port+"'"); code == 0 {
+			t.Errorf("%s: the fenced container accepts a connection from its host: %s", c.name, out)
+		}
+		h.checkContinued(c.name, before, client)
+	}
+	client.stop()
+}
+
+func TestHAIsNotInterrupted(t *testing.T) {
+	onlyInTestHA(t)
+	runAlone(t)
+	h := newHALab(t, "steady", 4, "busybox", "--ram", "128M")
+	client := h.countEvery(address(h.ct)+":"+port, requestInterval)
+	const restart = 5 * time.Second
+	for _, c := range []struct {
+		name  string
+		fault func()
+	}{
+		{"an election", func() { h.crashAgent(h.leader()); h.hold(3 * time.Second) }},
+		{"a restart of the owner's agent", func() { h.crashAgent(h.ct.Host); h.hold(restart) }},
+		{"a restart of the standby's agent", func() { h.crashAgent(h.ct.HA.Standby); h.hold(restart) }},
+		{"a lost standby", func() { h.powerOff(h.ct.HA.Standby); h.hold(longerThanALease) }},
+		{"a minority with the standby", func() {
+			h.exceptPair(func(host string) { h.separate(host, h.ct.Host); h.separate(host, h.ct.HA.Standby) })
+			h.hold(longerThanALease)
+		}},
+		{"no quorum", func() { h.exceptPair(h.crashAgent); h.hold(longerThanALease) }},
+	} {
+		h.moveToNonVoter()
+		before := h.observer.reset()
+		c.fault()
+		if now := h.checkContinued(c.name, before, client); now.missing > 0 || now.gap > time.Second {
+			t.Errorf("%s interrupted the container", c.name)
+		}
+	}
+	client.stop()
+}
+
+// moveToNonVoter migrates the container so that the owner and the standby together are no quorum.
+func (h *haLab) moveToNonVoter() {
+	for _, host := range h.status().Hosts {
+		if !host.Voter && host.Name != h.ct.Host {
+			h.vz("migrate", h.ct.Name, host.Name)
+			h.waitProtected()
+		}
+	}
+}
+
+// exceptPair applies a fault to all hosts but the owner and the standby.
+func (h *haLab) exceptPair(fault func(host string)) {
+	for _, host := range h.lab.Hosts() {
+		if host != h.ct.Host && host != h.ct.HA.Standby {
+			fault(host)
+		}
+	}
+}

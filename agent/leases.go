@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"crypto/sha256"
+	"fmt"
 	"path/filepath"
 
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
@@ -11,14 +13,16 @@ import (
 // wireLeases creates the components that hold and grant leases, and connects them to those that start containers.
 func (a *Agent) wireLeases(n *node) error {
 	rt, rc, duration := a.deps.Runtime, n.reconciler, protocol.Duration(a.deps.Timing.Lease)
+	// Generations and serials begin again in another cluster, and may go back in another cluster epoch.
+	epoch := fmt.Sprintf("%.8x", sha256.Sum256(n.id.CACertPEM))
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
-		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), SyncNow: n.syncer.SyncNow,
+		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncNow,
 		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) },
 	}
 	n.standby = &lease.Standby{
 		Host: a.cfg.Name, Store: n.store, Log: a.log, Duration: duration,
-		File: filepath.Join(a.cfg.DataDir, "takeovers.json"), SyncedAt: n.keeper.SyncedAt,
+		File: filepath.Join(a.cfg.DataDir, "takeovers.json"), Epoch: epoch, SyncedAt: n.keeper.SyncedAt,
 	}
 	rc.Leases, n.migrator.Host.Leases, n.syncer.Arm, n.services.Fenced = n.renewer, n.renewer, n.renewer.Admit, n.renewer.Fenced
 	rc.Takeover = reconcile.Takeover{Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote}

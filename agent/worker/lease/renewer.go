@@ -41,7 +41,7 @@ type Renewer struct {
 	// File holds the leases. It is in run_dir, so that a slow data disk cannot delay a renewal.
 	File   string
 	BootID string
-	Epoch  string // ID of the cluster epoch
+	Epoch  string // identifies the cluster and its epoch
 	// InUse reports whether the reconciler or a migration may still start a container here.
 	InUse func(id int) bool
 	// SyncNow returns when the standby has everything that a container has written.

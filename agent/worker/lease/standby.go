@@ -29,7 +29,7 @@ type Standby struct {
 	Duration protocol.Duration
 	// File holds the takeovers that this host has tried. It must survive a power failure.
 	File  string
-	Epoch string // ID of the cluster epoch
+	Epoch string // identifies the cluster and its epoch
 	// SyncedAt returns the instant that this host's copy of a container shows, and false unless the copy is usable.
 	SyncedAt func(*cluster.Container) (time.Time, bool)
 

@@ -1,0 +1,61 @@
+package migrate
+
+import (
+	"context"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func (r *run) makeReady(owner, standby string) {
+	r.must(cluster.AssignStandby{ID: ctid, Serial: r.container().HA.Serial, Host: standby})
+	c := r.container()
+	r.must(cluster.ReportStandby{ID: ctid, Host: owner, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
+}
+
+func (r *run) failOver() {
+	c := r.container()
+	r.must(cluster.BeginFailover{ID: ctid, Host: c.Host, Generation: c.Generation})
+	r.must(cluster.CommitFailover{ID: ctid, Host: c.HA.Standby, Attempt: 1})
+}
+
+// fixedCluster is a leader whose state does not change.
+type fixedCluster struct {
+	Cluster
+	state *cluster.State
+}
+
+func (f fixedCluster) State() *cluster.State    { return f.state }
+func (f fixedCluster) Changed() <-chan struct{} { return nil }
+func (f fixedCluster) Read(_ context.Context, id int) (*cluster.Container, error) {
+	return f.state.Container(id), nil
+}
+
+// A failover to the target leaves the same owner and generation as a commit would.
+func TestAFailoverIsNotReadAsACommit(t *testing.T) {
+	r := newRun(t, cluster.ModeLive)
+	r.must(cluster.AbortMigration{Operation: operation})
+	r.must(cluster.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
+	r.makeReady("a", "b")
+	r.must(cluster.BeginMigration{Operation: cluster.Operation{ID: "op2", Container: ctid, Generation: 1, From: "a", To: "b"}})
+	r.failOver()
+	op, _, err := (&ClusterCoordinator{Host: "a", Cluster: fixedCluster{state: r.state}}).Read(testContext(t), "op2")
+	if err != nil || outcomeOf(op) != Aborted {
+		t.Errorf("the migration is %+v, %v", op, err)
+	}
+}
+
+func TestRecoverDoesNotRestoreWhatHasFailedOver(t *testing.T) {
+	r := committedCheckpoint(t)
+	op := r.op()
+	r.must(cluster.FinishMigration{Operation: operation})
+	r.must(cluster.SetContainer{ID: ctid, RPOMS: new(int64(5000))})
+	r.makeReady("b", "a")
+	r.failOver()
+	if err := r.target(r.agents["b"]).Recover(testContext(t), op, spec()); err != nil {
+		t.Fatal(err)
+	}
+	if c := r.copies["b"]; c == nil || c.running {
+		t.Errorf("the former owner has the copy %+v, want only its layer", c)
+	}
+}

@@ -78,6 +78,7 @@ type Agent struct {
 	node         atomic.Pointer[node] // nil until the host belongs to a cluster
 	membershipMu sync.Mutex           // serializes init and join
 	left         atomic.Bool          // this host has left its cluster
+	restart      atomic.Bool          // Run returns ErrRestart
 }
 
 // New returns an agent for a resolved configuration. It starts and writes nothing.
@@ -111,7 +112,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 }
 
 // Run serves until ctx is done, Close is called or a component fails, and waits for all components to exit. Call it
-// only once. After ErrLeft, the caller should run a new agent.
+// only once. After ErrLeft or ErrRestart, the caller should run a new agent.
 func (a *Agent) Run(ctx context.Context) error {
 	defer close(a.done)
 	defer a.cancel()
@@ -155,6 +156,9 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.left.Load() {
 		return errors.Join(ErrLeft, err)
 	}
+	if a.restart.Load() {
+		return errors.Join(ErrRestart, err)
+	}
 	return err
 }
 
@@ -194,7 +198,7 @@ func (a *Agent) resume() error {
 		return fmt.Errorf("this host joined its cluster as %q, not as %q; set name: %s in the configuration", id.Name, a.cfg.Name, id.Name)
 	}
 	n, err := a.startNode(id)
-	if err != nil {
+	if n == nil {
 		return err
 	}
 	return a.resumeInit(n.store)

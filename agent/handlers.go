@@ -14,11 +14,13 @@ import (
 )
 
 // handleStatus serves the status until the host belongs to a cluster.
-func (a *Agent) handleStatus(*http.Request) (any, error) {
+func (a *Agent) handleStatus(*http.Request) (any, error) { return a.emptyStatus(), nil }
+
+func (a *Agent) emptyStatus() api.Status {
 	return api.Status{
 		Host: a.cfg.Name, Version: a.deps.Version,
 		Hosts: []api.Host{}, Containers: []api.Container{}, Operations: []api.Operation{},
-	}, nil
+	}
 }
 
 // handleShutdown suspends or stops the containers of this host before it shuts down.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/trust"
@@ -44,6 +45,9 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 	}
 	if err := os.WriteFile(a.initPath(), raw, 0o600); err != nil {
 		return nil, fmt.Errorf("failed to save the new cluster's settings: %w", err)
+	}
+	if err := recovery.Create(a.recoveryPaths(), cluster.Epoch{}); err != nil {
+		return nil, err
 	}
 	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {
 		return nil, err

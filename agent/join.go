@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
@@ -40,6 +41,9 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 	defer cancel()
 	id, reply, err := a.enrollAt(ctx, req)
 	if err != nil {
+		return nil, err
+	}
+	if err := recovery.Create(a.recoveryPaths(), reply.Epoch); err != nil {
 		return nil, err
 	}
 	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {

@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
@@ -57,24 +59,36 @@ func (a *Agent) watchMembership(ctx context.Context) error {
 			alone = time.Now()
 		} else if time.Since(alone) > a.deps.Timing.DeadHost && a.wasRemoved(ctx, n) {
 			f := leaveMarker{Why: "it was removed from the cluster", Hosts: map[string]string{}}
-			for _, h := range n.store.Raft.Members() {
-				f.Hosts[h.Name] = n.store.AddressOf(h.Name)
+			for _, name := range knownHosts(n) {
+				f.Hosts[name] = n.store.AddressOf(name)
 			}
 			return a.leave(f)
 		}
 	}
 }
 
-// wasRemoved asks every known host whether this host was removed. It uses the raft configuration, because the state of
-// a restarted replica may be empty until a leader sends the commit index.
+// knownHosts returns the names in the raft configuration and in the address book. The state of a restarted replica may
+// be empty, and a replica that has lost its log has no configuration either.
+func knownHosts(n *node) (names []string) {
+	for _, m := range n.store.Raft.Members() {
+		names = append(names, m.Name)
+	}
+	for _, c := range n.peers.Book.Contacts() {
+		names = append(names, c.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// wasRemoved asks every known host whether this host was removed.
 func (a *Agent) wasRemoved(ctx context.Context, n *node) bool {
-	for _, h := range n.store.Raft.Members() {
-		if h.Name == a.cfg.Name {
+	for _, name := range knownHosts(n) {
+		if name == a.cfg.Name {
 			continue
 		}
 		ask, cancel := context.WithTimeout(ctx, 2*peer.DialTimeout)
 		var answer peer.MembershipReply
-		err := n.peers.Call(ask, h.Name, api.RoutePeerMembership, nil, &answer)
+		err := n.peers.Call(ask, name, api.RoutePeerMembership, nil, &answer)
 		cancel()
 		if err == nil && answer.Gone {
 			return true
@@ -119,7 +133,8 @@ func (a *Agent) finishLeave(ctx context.Context) error {
 		}
 	}
 	a.reportStopped(ctx, text)
-	for _, dir := range []string{a.identityDir(), filepath.Join(a.cfg.DataDir, "raft"), filepath.Join(a.cfg.RunDir, "containers"), a.leaveMarkerPath()} {
+	paths := a.recoveryPaths()
+	for _, dir := range []string{paths.Identity, paths.Raft, paths.Replaced(), paths.Applied, a.leaveMarkerPath()} {
 		if err := os.RemoveAll(dir); err != nil {
 			return fmt.Errorf("failed to remove the cluster's state after leaving: %w", err)
 		}
@@ -137,6 +152,9 @@ func (a *Agent) reportStopped(ctx context.Context, left []byte) {
 		return
 	}
 	p := peer.NewClient(id, a.log)
+	if disk, err := recovery.Load(a.recoveryPaths(), a.log); err == nil {
+		p.Epoch = disk.Epoch().ID
+	}
 	p.Address = func(host string) string { return f.Hosts[host] }
 	defer p.Transport.CloseIdleConnections()
 	for host := range f.Hosts {

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"path/filepath"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/health"
 	"github.com/vzcluster/vzcluster/agent/leader"
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server"
 	"github.com/vzcluster/vzcluster/agent/spec"
@@ -37,6 +37,7 @@ type node struct {
 	finder   *peer.Finder
 	store    *store.Store
 	health   *health.Monitor
+	recovery *recovery.Watcher
 
 	// The leader side.
 	services server.Services
@@ -60,7 +61,7 @@ type node struct {
 }
 
 // startNode opens and starts everything that needs a cluster. Seeds are gossip addresses to use while the replica is
-// empty. After an error nothing is left running.
+// empty. After an error nothing is left running. It returns no node for a host that is fenced, which only resume can meet.
 func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err error) {
 	var opened []io.Closer
 	defer func() {
@@ -70,27 +71,32 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 			}
 		}
 	}()
-	serial, err := trust.Serial(id.CertPEM)
+	host, err := a.recoveryHost(id)
 	if err != nil {
 		return nil, err
+	}
+	if host.Disk.Fenced() {
+		a.runFenced(host)
+		return nil, nil
 	}
 	ln, err := net.Listen("tcp", a.cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the agent's port; check listen in the configuration: %w", err)
 	}
 	opened = append(opened, ln)
-	n := &node{id: id, witness: IsWitness(a.cfg), peers: peer.NewClient(id, a.log)}
-	n.peers.Book = peer.OpenAddressBook(filepath.Join(a.identityDir(), addressBookFile),
-		peer.Contact{Name: a.cfg.Name, Serial: serial, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise})
+	n := &node{id: id, witness: IsWitness(a.cfg), peers: host.Peers}
 	if n.listener, err = peer.NewListener(ln, id, a.log); err != nil {
 		return nil, err
 	}
+	n.listener.Epoch = n.peers.Epoch
 	conf := a.deps.Raft
-	conf.Dir, conf.Name, conf.Address, conf.Log = filepath.Join(a.cfg.DataDir, "raft"), a.cfg.Name, a.cfg.Advertise, a.log
+	conf.MarkFile, conf.Start, conf.HoldVotes = host.Disk.Mark(), host.Disk.Epoch().Start, true
+	conf.Dir, conf.Name, conf.Address, conf.Log = host.Disk.Raft, a.cfg.Name, a.cfg.Advertise, a.log
 	if n.store, err = store.Open(a.ctx, conf, n.listener.For(peer.ProtoRaft), n.peers, a.deps.Timing); err != nil {
 		return nil, err
 	}
 	opened = append(opened, n.store)
+	n.recovery = recovery.NewWatcher(host, n.store)
 	if n.peers.Gossip, err = a.startGossip(n, seeds); err != nil {
 		return nil, fmt.Errorf("failed to start gossip; check gossip.bind in the configuration: %w", err)
 	}
@@ -110,18 +116,18 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, err
 	}
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
-	handlers = append(handlers, n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
+	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
 	if err := a.server.Attach(n.services, handlers...); err != nil {
 		return nil, err
 	}
 	a.node.Store(n)
-	a.runNode(n, serial)
+	a.runNode(n, host.Self.Serial)
 	return n, nil
 }
 
 func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
 	return gossip.Start(gossip.Config{
-		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: n.id.GossipKey, Log: a.log,
+		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: n.recovery.Disk.GossipKey(n.id.GossipKey), Log: a.log,
 		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()},
 		Seeds: func() (addresses []string) {
 			for _, h := range n.store.State().Hosts() {
@@ -150,6 +156,8 @@ func (a *Agent) runNode(n *node, serial string) {
 		_ = n.peers.Gossip.Close() // the other hosts detect the exit anyway
 		return errors.Join(err, n.store.Close())
 	})
+	a.spawn("epoch", n.recovery.Run)
+	a.spawn("epoch listener", func(ctx context.Context) error { return n.recovery.Serve(ctx, n.listener.For(peer.ProtoEpoch)) })
 	a.spawn("finder", n.finder.Run)
 	a.spawn("health", n.health.Run)
 	a.spawn("leader", n.loop.Run)

@@ -19,6 +19,10 @@ type Status struct {
 	Hosts      []Host      `json:"hosts"`
 	Containers []Container `json:"containers"`
 	Operations []Operation `json:"operations"` // those in progress
+
+	Epoch   uint64 `json:"epoch,omitempty"`   // the cluster epoch: how often the cluster was recovered
+	Fenced  bool   `json:"fenced,omitempty"`  // Host has met a newer cluster epoch that does not include it
+	Problem string `json:"problem,omitempty"` // why Host is fenced, or why its raft log cannot lead, and the repair
 }
 
 // InitRequest creates a cluster.
@@ -56,4 +60,6 @@ type EnrollReply struct {
 	GossipKey []byte   `json:"gossip_key"`
 	Gossip    []string `json:"gossip"` // gossip addresses of members
 	Hosts     []string `json:"hosts"`  // API addresses of members
+
+	Epoch cluster.Epoch `json:"epoch,omitzero"`
 }

@@ -50,6 +50,8 @@ func (r Route) Path() string {
 const (
 	RouteInit           Route = "POST /v1/init"
 	RouteJoin           Route = "POST /v1/join-cluster"
+	RouteRecover        Route = "POST /v1/recover"
+	RouteRejoin         Route = "POST /v1/rejoin"
 	RouteShutdown       Route = "POST /v1/shutdown"
 	RouteDoctor         Route = "GET /v1/doctor"
 	RouteStatus         Route = "GET /v1/status"
@@ -273,6 +275,8 @@ func Routes() []RouteInfo {
 	return []RouteInfo{
 		{RouteInit, "Create a cluster with this host as its first member", ByStandalone, SocketOnly, InitRequest{}, Status{}},
 		{RouteJoin, "Join this host to a cluster", ByStandalone, SocketOnly, JoinRequest{}, Status{}},
+		{RouteRecover, "Start a new cluster epoch with the reachable hosts", ByMember, SocketOnly, RecoverRequest{}, RecoverPlan{}},
+		{RouteRejoin, "Enter the cluster epoch that has fenced this host", ByMember, SocketOnly, nil, nil},
 		{RouteShutdown, "Suspend or stop the containers of this host before it shuts down", ByStandalone, SocketOnly, ShutdownRequest{}, ShutdownReply{}},
 		{RouteDoctor, "Check the requirements of this host", ByStandalone, Authenticated, nil, []Finding{}},
 		{RouteStatus, "Get the status of the cluster", ByStandalone, Authenticated, nil, Status{}},

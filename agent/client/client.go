@@ -192,6 +192,14 @@ func (c *Client) Join(ctx context.Context, r api.JoinRequest) (api.Status, error
 	return call[api.Status](ctx, c, api.RouteJoin, r)
 }
 
+// Recover starts a new cluster epoch, or only plans it. The agent restarts afterwards.
+func (c *Client) Recover(ctx context.Context, r api.RecoverRequest) (api.RecoverPlan, error) {
+	return call[api.RecoverPlan](ctx, c, api.RouteRecover, r)
+}
+
+// Rejoin makes a fenced host enter the newer cluster epoch. The agent restarts afterwards.
+func (c *Client) Rejoin(ctx context.Context) error { return c.Call(ctx, api.RouteRejoin, nil, nil) }
+
 // Tokens lists the join tokens, without their secrets.
 func (c *Client) Tokens(ctx context.Context) ([]api.Token, error) {
 	return call[[]api.Token](ctx, c, api.RouteTokens, nil)

@@ -49,6 +49,8 @@ type Client struct {
 	Gossip *gossip.Gossip
 	// Silence, if set, returns for how long a host is already known to be silent, or 0.
 	Silence func(host string) time.Duration
+	// Epoch is the ID of this host's cluster epoch. Hosts of another epoch refuse all protocols except ProtoEpoch.
+	Epoch string
 	// RunID is unique to this run of the agent.
 	RunID string
 	// Transport sends requests to https://HOST/... with this host's certificate.
@@ -84,6 +86,7 @@ func (p *Client) Dial(ctx context.Context, name, address, proto string) (net.Con
 	if err != nil {
 		return nil, err
 	}
+	conf.ServerName = epochPrefix + p.Epoch
 	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
 	defer cancel()
 	d := tls.Dialer{Config: conf}

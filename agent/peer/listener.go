@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,13 +18,20 @@ const (
 	ProtoHTTP    = "http/1.1"
 	ProtoRaft    = "vz-raft"
 	ProtoMigrate = "vz-migrate"
+	ProtoEpoch   = "vz-epoch"
 )
+
+// epochPrefix starts the TLS server name with which an agent states its cluster epoch. Other clients state none.
+const epochPrefix = "vz-epoch-"
 
 // HandshakeTimeout limits how long a peer may take for the TLS handshake or the request headers.
 const HandshakeTimeout = 10 * time.Second
 
 // Listener accepts TLS connections and hands each to the listener of its protocol.
 type Listener struct {
+	// Epoch is the ID of this host's cluster epoch. It must be set before Run.
+	Epoch string
+
 	ln   net.Listener
 	conf *tls.Config
 	log  *slog.Logger
@@ -76,6 +84,11 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 	if proto == "" {
 		proto = ProtoHTTP
 	}
+	if epoch, stated := strings.CutPrefix(conn.ConnectionState().ServerName, epochPrefix); stated && epoch != s.Epoch && proto != ProtoEpoch {
+		s.log.Debug("refused a host of another cluster epoch", "from", raw.RemoteAddr())
+		conn.Close()
+		return
+	}
 	if !s.out[proto].put(ctx, conn) {
 		conn.Close()
 	}
@@ -83,7 +96,7 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 
 // NewListener returns a Listener that serves TLS on ln with the certificate of id.
 func NewListener(ln net.Listener, id *trust.Identity, log *slog.Logger) (*Listener, error) {
-	conf, err := trust.ServerTLS(id, ProtoHTTP, ProtoRaft, ProtoMigrate)
+	conf, err := trust.ServerTLS(id, ProtoHTTP, ProtoRaft, ProtoEpoch, ProtoMigrate)
 	if err != nil {
 		return nil, err
 	}

@@ -75,7 +75,7 @@ func ReadError(res *http.Response) error {
 
 // ErrNoQuorum returns the error for a request that no leader handled in time.
 func ErrNoQuorum() error {
-	return api.Errorf(api.CodeNoQuorum, "check with 'vzcluster status' which hosts are up, and try again",
+	return api.Errorf(api.CodeNoQuorum, "check with 'vzcluster status' which hosts are up, and try again; if they are lost for good, see 'vzcluster recover --help'",
 		"no leader: most of the voting hosts are down or unreachable")
 }
 

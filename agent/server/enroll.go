@@ -53,7 +53,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		return nil, err
 	}
 	ha.Log.Info("admitted a host", "name", req.Name, "address", req.Address)
-	reply := api.EnrollReply{Cert: cert, CACert: settings.CACert, GossipKey: settings.GossipKey}
+	reply := api.EnrollReply{Cert: cert, CACert: settings.CACert, GossipKey: settings.GossipKey, Epoch: ha.Epoch}
 	for _, h := range s.Hosts() {
 		reply.Gossip, reply.Hosts = append(reply.Gossip, h.Gossip), append(reply.Hosts, h.Address)
 	}

@@ -43,6 +43,8 @@ type Services struct {
 	Timing     config.Timing
 	Log        *slog.Logger
 	Version    string
+	Epoch      cluster.Epoch
+	Problem    func() string // see api.Status
 	// Observe returns the state and detail of a container of this host, which the host may be unable to report.
 	Observe func(*cluster.Container) (cluster.ContainerState, string)
 }
@@ -51,6 +53,7 @@ type Services struct {
 type Server struct {
 	mux        http.ServeMux
 	standalone rpc.Handlers
+	refusal    error                     // of the other routes, until Attach
 	member     atomic.Pointer[memberAPI] // nil until the host belongs to a cluster
 }
 
@@ -63,7 +66,7 @@ type memberAPI struct {
 
 // New returns a server for a host without a cluster. Standalone must serve the api.ByStandalone routes.
 func New(standalone rpc.Handlers) *Server {
-	s := &Server{standalone: standalone}
+	s := &Server{standalone: standalone, refusal: rpc.ErrNoCluster()}
 	for _, info := range api.Routes() {
 		s.mux.HandleFunc(string(info.Route), s.authorize(info.Access, func(w http.ResponseWriter, r *http.Request) {
 			s.handler(info.Route)(w, r)
@@ -85,7 +88,13 @@ func (s *Server) handler(route api.Route) http.HandlerFunc {
 	if h := s.standalone[route]; h != nil {
 		return h
 	}
-	return rpc.JSON(func(*http.Request) (any, error) { return nil, rpc.ErrNoCluster() })
+	return rpc.JSON(func(*http.Request) (any, error) { return nil, s.refusal })
+}
+
+// Restrict makes the server answer only the routes of handlers, and all others with refusal. Call it instead of Attach,
+// before the first request.
+func (s *Server) Restrict(handlers rpc.Handlers, refusal error) {
+	s.standalone, s.refusal = handlers, refusal
 }
 
 // Attach starts to serve the routes that need a cluster. Host lists the handlers of the other packages. Attach fails,

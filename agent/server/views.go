@@ -20,7 +20,9 @@ func (vw *views) status(r *http.Request) api.Status {
 		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r), Version: vw.Version,
 		Hosts: vw.hosts(), Containers: vw.observed(r.Context(), vw.containers()), Operations: []api.Operation{},
 	}
+	s.Epoch = vw.Epoch.Number
 	if !s.Quorum {
+		s.Problem = vw.Problem()
 		s.Full = vw.Store.FullVoters()
 	} else if isLeader && vw.Store.DiskFull() {
 		s.Full = []string{vw.Host}

@@ -36,6 +36,9 @@ func (s *Store) handleLastKnown(r *http.Request) (any, error) {
 // each entry of its log that is not known to be committed, and on each reachable host that has applied more. It needs no
 // leader. It fails if known is no basis for any decision, for example because this host was removed.
 func (s *Store) Later(ctx context.Context, known *cluster.State) ([][]*cluster.Container, error) {
+	if !s.Guard().Trusted() {
+		return nil, errors.New("this host's raft log is outdated")
+	}
 	term, index := s.node.Committed()
 	unconfirmed, err := s.node.Unconfirmed()
 	if err != nil {

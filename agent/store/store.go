@@ -88,6 +88,9 @@ func (s *Store) Run(ctx context.Context, serial string) error {
 	}
 }
 
+// Guard returns the part of the raft node that judges whether its log went back.
+func (s *Store) Guard() *raftstore.Guard { return s.node.Guard() }
+
 // Close stops the raft node.
 func (s *Store) Close() error { return s.node.Close() }
 

@@ -15,8 +15,14 @@ func (s *Store) Replayed() <-chan struct{} { return s.replayed }
 const replayPollInterval = 50 * time.Millisecond
 
 // watchReplay closes s.replayed once the entries up to end, the last index at Open, are applied.
+// A log that went back must first reach its mark again.
 func (s *Store) watchReplay(log raft.LogStore, end uint64) {
-	for changed := s.Changed(); s.unapplied(log, end); changed = s.Changed() {
+	replayed := func() bool {
+		mark := s.guard.stored()
+		end := max(end, mark.Committed.Index, s.guard.opened.Index)
+		return s.guard.allowed() && (Mark{Last: s.guard.opened, Committed: mark.Committed}).Admits(s.guard.last()) && !s.unapplied(log, end)
+	}
+	for changed := s.Changed(); !replayed(); changed = s.Changed() {
 		select {
 		case <-changed:
 		case <-time.After(replayPollInterval):

@@ -21,6 +21,8 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Errors for requests that raft did not complete.
@@ -46,6 +48,10 @@ type Config struct {
 	Address string // of this host, as the others dial it
 	Layer   raft.StreamLayer
 	Log     *slog.Logger
+
+	MarkFile  string              // holds the Mark; it must be outside of Dir. Empty: the mark is not stored
+	Start     cluster.LogPosition // of the cluster epoch; no older log can win an election
+	HoldVotes bool                // the replica neither votes nor campaigns until Guard.AllowVotes
 
 	HeartbeatTimeout time.Duration // a follower without contact for this long starts an election; 1.2 s
 	ElectionTimeout  time.Duration // a failed election is repeated after one to two times this; 1.2 s
@@ -102,6 +108,7 @@ type Store struct {
 	raft      *raft.Raft
 	fsm       *fsm
 	history   history
+	guard     *Guard
 	leader    chan bool     // closed by relay
 	leads     atomic.Bool   // as last seen by relay; set before the leader's first entry
 	stop      chan struct{} // closed by Close
@@ -153,7 +160,7 @@ func Open(cfg Config) (_ *Store, err error) {
 	terms := &stableStore{BoltStore: db, stop: s.stop}
 	s.closers = append(s.closers, terms)
 	s.disk = &diskWatch{before: cfg.BeforeWrite, pending: map[*int]struct{}{}}
-	cache, err := raft.NewLogCache(512, watchedLog{db, s.disk})
+	cache, err := raft.NewLogCache(512, watchedLog{checkedLog{db}, s.disk})
 	if err != nil {
 		return nil, fmt.Errorf("failed to create the raft log cache: %w", err)
 	}
@@ -165,18 +172,24 @@ func Open(cfg Config) (_ *Store, err error) {
 	}
 	notify := make(chan bool)
 	log := guardedLog{cache, func() bool { return s.leads.Load() && s.Full() && !s.soleVoter() }}
-	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, log, terms, snapshots, guardedTransport{transport, s})
+	if s.guard, err = newGuard(s, db); err != nil {
+		return nil, fmt.Errorf("failed to restore the term in %s: %w", path, err)
+	}
+	votes := markedTransport{guardedTransport{transport, s}, s.guard, make(chan raft.RPC)}
+	s.raft, err = raft.NewRaft(cfg.raft(notify), s.fsm, markedLog{log, s.guard}, markedStable{terms, s.guard}, snapshots, votes)
 	if err != nil {
 		return nil, fmt.Errorf("failed to start the replica in %s: %w", cfg.Dir, err)
 	}
 	s.fsm.showLastKnown(lastKnown, at)
+	s.started.Store(s.raft)
+	s.guard.start()
+	s.workers.Go(votes.filter)
 	s.workers.Go(func() {
 		if err := s.history.record(s.fsm, s.stop); err != nil {
 			cfg.Log.Warn("failed to record the last applied log entry", "error", err)
 		}
 	})
 	s.workers.Go(func() { s.relay(notify) })
-	s.started.Store(s.raft)
 	s.workers.Go(s.watchSpace)
 	s.workers.Go(s.watchLeader)
 	s.workers.Go(func() { s.every(cfg.StallTimeout/2, s.probeDisk) })

@@ -134,6 +134,7 @@ func rules() []rule {
 		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
 		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
 		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
+		{"agent/recovery", append(shared, "agent/worker", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
 		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},

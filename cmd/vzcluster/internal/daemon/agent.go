@@ -80,7 +80,7 @@ func agentCommand() *cli.Command {
 						continue
 					}
 				}
-				if !errors.Is(err, agent.ErrLeft) || c.Context.Err() != nil {
+				if !errors.Is(err, agent.ErrLeft) && !errors.Is(err, agent.ErrRestart) || c.Context.Err() != nil {
 					return err
 				}
 			}

@@ -38,7 +38,13 @@ func Status(st api.Status, wide bool) string {
 	if !st.Joined {
 		return fmt.Sprintf("%s is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n", st.Host)
 	}
+	if st.Fenced {
+		return st.Problem + "\n"
+	}
 	parts := []string{headline(st), hostBars(st.Hosts).Table()}
+	if st.Problem != "" {
+		parts[0] += "PROBLEM: " + st.Problem + "\n"
+	}
 	if lines := healthLines(st.Hosts); lines != "" {
 		parts = append(parts, lines)
 	}

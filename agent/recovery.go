@@ -1,0 +1,67 @@
+package agent
+
+import (
+	"errors"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/ownership"
+	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/recovery"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster/trust"
+)
+
+// ErrRestart is returned by Run when the host has changed its cluster epoch or given up its raft log. The caller must
+// run a new agent.
+var ErrRestart = errors.New("the agent must be restarted")
+
+func (a *Agent) recoveryPaths() recovery.Paths {
+	return recovery.Paths{
+		Identity: a.identityDir(), Raft: filepath.Join(a.cfg.DataDir, "raft"), Applied: filepath.Join(a.cfg.RunDir, "containers"),
+	}
+}
+
+// recoveryHost opens the host's epoch, and returns it with a client that calls the hosts of that epoch.
+func (a *Agent) recoveryHost(id *trust.Identity) (recovery.Host, error) {
+	serial, err := trust.Serial(id.CertPEM)
+	if err != nil {
+		return recovery.Host{}, err
+	}
+	disk, err := recovery.Open(a.recoveryPaths(), a.log)
+	if err != nil {
+		return recovery.Host{}, err
+	}
+	rt := a.deps.Runtime
+	if IsWitness(a.cfg) {
+		rt.Inspector = nil
+	}
+	h := recovery.Host{
+		Self: peer.Contact{Name: a.cfg.Name, Serial: serial, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise},
+		Disk: disk, Peers: peer.NewClient(id, a.log), Timing: a.deps.Timing, Log: a.log,
+		Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Fencer: rt.Fencer, Stamps: ownership.Store{Dir: a.cfg.ContainersDir()}.Stamps,
+		Restart: func() {
+			a.restart.Store(true)
+			time.AfterFunc(a.deps.Timing.Retry, a.cancel) // leave time to send a response
+		},
+	}
+	h.Peers.Epoch = disk.Epoch().ID
+	h.Peers.Book = peer.OpenAddressBook(filepath.Join(a.identityDir(), addressBookFile), h.Self)
+	return h, nil
+}
+
+// runFenced runs a host that a newer cluster epoch does not include.
+func (a *Agent) runFenced(h recovery.Host) {
+	fenced := &recovery.Fenced{Host: h}
+	handlers := fenced.Handlers()
+	handlers[api.RouteDoctor], handlers[api.RouteShutdown] = rpc.JSON(a.handleDoctor), rpc.WithBody(a.handleShutdown)
+	handlers[api.RouteStatus] = rpc.JSON(func(*http.Request) (any, error) {
+		st := a.emptyStatus()
+		st.Joined, st.Fenced, st.Epoch, st.Problem = true, true, h.Disk.Epoch().Number, fenced.Problem()
+		return st, nil
+	})
+	a.server.Restrict(handlers, api.Errorf(api.CodeNoQuorum, "", "%s", fenced.Problem()))
+	a.spawn("fence", fenced.Run)
+}

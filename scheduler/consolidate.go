@@ -306,16 +306,20 @@ func (c *consolidation) plan(moves []cluster.Move) Plan {
 	end := newConsolidation(c.snap.after(moves), 0)
 	end.on = c.on
 	var bytes int64
-	receivers := map[string]bool{}
+	receivers, migrations := map[string]bool{}, 0
 	for _, m := range moves {
 		if ct := c.containers[c.index[m.Container]]; !isStandby(ct) {
 			bytes += ct.Limits.RAM
+			receivers[m.To] = true
+			migrations++
 		}
-		receivers[m.To] = true
 	}
 	plan := Plan{Moves: moves, Freed: end.freed(), Kept: c.kept}
-	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", joinNames(plan.Freed), plural(len(moves), "move"),
+	plan.Why = fmt.Sprintf("%s can be freed by %s (%s of memory) to %s", joinNames(plan.Freed), plural(migrations, "move"),
 		cluster.Bytes(bytes), joinNames(slices.Sorted(maps.Keys(receivers))))
+	if len(receivers) == 0 {
+		plan.Why = joinNames(plan.Freed) + " can be freed without a migration"
+	}
 	return plan
 }
 

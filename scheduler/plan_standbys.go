@@ -48,7 +48,7 @@ const ownerDown = "its owner is down, so it may be the only copy"
 func standbyName(c cluster.Container) string { return "the standby of " + c.Name }
 
 func (s Snapshot) alive(host string) bool {
-	return slices.ContainsFunc(s.Hosts, func(h HostView) bool { return h.Name == host && h.Alive })
+	return slices.ContainsFunc(s.Hosts, func(h HostView) bool { return h.Name == host && h.Alive && !h.Unhealthy })
 }
 
 // standbysOn returns the containers whose standby is on a host.

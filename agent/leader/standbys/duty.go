@@ -17,15 +17,15 @@ type Duty struct {
 	Assigner *Assigner
 	Timing   config.Timing
 
-	hosts   map[string]liveness // owned by the running round
+	hosts   map[string]health // owned by the running round
 	busy    atomic.Bool
 	running sync.WaitGroup
 }
 
-// liveness is what gossip has said about a host, and since when.
-type liveness struct {
-	alive bool
-	since time.Time
+// health says whether a host is healthy, and since when.
+type health struct {
+	healthy bool
+	since   time.Time
 }
 
 // Tick starts a round unless one is running. A round may wait for hosts, which must not delay a failover.
@@ -53,11 +53,11 @@ func (d *Duty) Wait() {
 // round reports whether there are highly available containers.
 func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool {
 	as, was := d.Assigner, d.hosts
-	d.hosts = map[string]liveness{}
+	d.hosts = map[string]health{}
 	for _, h := range s.Hosts() {
 		l, known := was[h.Name]
-		if alive := as.Peers.Follows(h.Name); !known || l.alive != alive {
-			l = liveness{alive, now}
+		if healthy := as.Peers.Follows(h.Name); !known || l.healthy != healthy {
+			l = health{healthy, now}
 		}
 		d.hosts[h.Name] = l
 	}
@@ -91,17 +91,17 @@ func (d *Duty) round(ctx context.Context, s *cluster.State, now time.Time) bool 
 	return len(all) > 0
 }
 
-// settled reports whether a host has been alive, or down, for longer than an agent restart or a quick reboot takes.
-func (d *Duty) settled(host string, alive bool, now time.Time) bool {
+// settled reports whether a host has been healthy, or not, for longer than an agent restart or a quick reboot takes.
+func (d *Duty) settled(host string, healthy bool, now time.Time) bool {
 	l := d.hosts[host]
-	return l.alive == alive && now.Sub(l.since) >= 2*d.Timing.DeadHost
+	return l.healthy == healthy && now.Sub(l.since) >= 2*d.Timing.DeadHost
 }
 
 // whyReplace returns why a container needs a new standby now, or "". With otherZone, only a host in another zone than
 // the owner's is worth the new copy.
 func (d *Duty) whyReplace(s *cluster.State, c *cluster.Container, now time.Time) (why string, otherZone bool) {
 	switch standby := c.HA.Standby; {
-	case !d.hosts[c.Host].alive, c.HA.Failover.Pending(), s.ActiveMigration(c.ID) != nil:
+	case !d.Assigner.Peers.Follows(c.Host), c.HA.Failover.Pending(), s.ActiveMigration(c.ID) != nil:
 		return "", false
 	case standby == "":
 		return "it had none", false

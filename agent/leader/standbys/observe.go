@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -33,7 +34,7 @@ func (as *Assigner) Observe(ctx context.Context, cs []api.Container) []api.Conta
 	for i := range cs {
 		if c := s.Container(cs[i].ID); c != nil && cs[i].HA.Enabled() {
 			addReports(&cs[i], reports[c.ID])
-			cs[i].HA.Warning = warning(s, c, cs[i].HA, as.Peers.Alive, as.whyNoHost(c.ID))
+			cs[i].HA.Warning = as.warning(s, c, cs[i].HA)
 		}
 	}
 	return cs
@@ -55,8 +56,9 @@ func addReports(c *api.Container, reports []api.Replication) {
 	}
 }
 
-// warning returns why a container is not protected as requested, or "". noHost is why no host can take a new standby.
-func warning(s *cluster.State, c *cluster.Container, seen api.HA, alive func(host string) bool, noHost string) string {
+// warning returns why a container is not protected as requested, or "".
+func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA) string {
+	noHost := as.whyNoHost(c.ID)
 	because := func(text, why string) string {
 		if why == "" {
 			return text
@@ -69,13 +71,15 @@ func warning(s *cluster.State, c *cluster.Container, seen api.HA, alive func(hos
 		return fmt.Sprintf("failing over from %s to %s", c.Host, h.Standby)
 	case h.Standby == "":
 		return because("unprotected without a standby", noHost)
-	case !alive(h.Standby) && h.Ready:
-		return because(fmt.Sprintf("unprotected while %s, the standby's host, is down; it also needs the quorum to keep running", h.Standby), noHost)
-	case !alive(h.Standby):
-		return because(fmt.Sprintf("unprotected while %s, the standby's host, is down", h.Standby), noHost)
+	case !as.Peers.Follows(h.Standby):
+		text := fmt.Sprintf("unprotected while %s, the standby's host, is %s", h.Standby, as.Peers.Condition(h.Standby))
+		if h.Ready {
+			text += "; it also needs the quorum to keep running"
+		}
+		return strings.TrimSuffix(text+"; "+noHost, "; ")
 	case !h.Ready:
 		return because("unprotected until the first sync to "+h.Standby+" has finished", seen.Error)
-	case !alive(c.Host):
+	case !as.Peers.Alive(c.Host):
 		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Name, h.Standby)
 	case seen.LagMS != nil && *seen.LagMS > h.RPOMS:
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
@@ -92,7 +96,7 @@ func warning(s *cluster.State, c *cluster.Container, seen api.HA, alive func(hos
 func (as *Assigner) Predict(ctx context.Context, host string) api.HostLoss {
 	s := as.Store.State()
 	cs := api.ConvertAll(slices.Concat(s.On(host), s.StandbysOn(host)), api.NewContainer)
-	return predict(s.Hosts(), as.Observe(ctx, cs), host, as.Peers.Alive)
+	return predict(s.Hosts(), as.Observe(ctx, cs), host, as.Peers.Follows)
 }
 
 func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(host string) bool) api.HostLoss {
@@ -122,7 +126,7 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case !c.HA.Ready:
 			o.Why = "its standby on " + c.HA.Standby + " has no complete copy yet"
 		case !alive(c.HA.Standby):
-			o.Why = c.HA.Standby + ", the standby's host, is down"
+			o.Why = c.HA.Standby + ", the standby's host, is down or unhealthy"
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
 		case c.Desired != cluster.WantRunning:

@@ -34,7 +34,7 @@ func createMany(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		}
 		on[m.Host] = true
 	}
-	e.Progressf("%s on %s", view.Count(len(made)-waiting, "placed %s on %s"), view.Count(len(on), "host"))
+	e.Progressf("placed %s on %s", view.Count(len(made)-waiting, "container"), view.Count(len(on), "host"))
 	for _, note := range made[0].Notes { // the containers have the same settings
 		e.Progressf("%s", note)
 	}

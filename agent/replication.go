@@ -1,9 +1,12 @@
 package agent
 
 import (
+	"context"
 	"path/filepath"
 
+	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/agent/worker/replica"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
@@ -17,6 +20,9 @@ func (a *Agent) wireReplication(n *node) {
 	n.syncer = &replica.Syncer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Guard: rc.Guard, Keeper: n.keeper, Spec: rc.Spec,
 		Disks: rt.Disks, Inspector: rt.Inspector, Checkpointer: rt.Checkpointer, LockRoot: rc.LockRoot,
+		KeepDisks: func(ctx context.Context, c *cluster.Container) (context.Context, func(), error) {
+			return reconcile.KeepDisks(ctx, rc, c)
+		},
 	}
 	n.migrator.Host.Seed = n.keeper.SeedMigration
 }

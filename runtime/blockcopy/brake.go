@@ -17,7 +17,7 @@ const (
 // brake pauses the writers of a Follower repeatedly until it is released. It has its own goroutine, so that a pause
 // ends on time whatever the disks and the network do.
 type brake struct {
-	pause    func(ctx context.Context, do func() error) error
+	pause    PauseFunc
 	patience time.Duration
 	progress *atomic.Int64 // grows while the pass advances
 
@@ -59,7 +59,7 @@ func (b *brake) run(ctx context.Context) {
 			return
 		case <-time.After(delay):
 		}
-		if delay = 3 * shortPause; time.Since(engaged) > b.patience/2 {
+		if delay = 3 * shortPause; time.Since(engaged) > b.patience/4 {
 			delay = shortPause / 3
 		}
 		now := b.progress.Load()
@@ -77,16 +77,12 @@ func (b *brake) run(ctx context.Context) {
 
 // hold pauses the writers until ctx is done or the limit has passed.
 func (b *brake) hold(ctx context.Context, limit time.Duration) {
-	start := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	b.paused.Store(true)
 	defer b.paused.Store(false)
-	err := b.pause(ctx, func() error {
-		<-ctx.Done()
-		return nil
-	})
-	if err == nil || ctx.Err() != nil { // otherwise the writers are frozen already, or gone
-		b.longest, b.pauses = max(b.longest, time.Since(start)), b.pauses+1
+	// After an error the pass goes on without this pause.
+	if took, err := b.pause(ctx, func(ctx context.Context) { <-ctx.Done() }); err == nil {
+		b.longest, b.pauses = max(b.longest, took), b.pauses+1
 	}
 }

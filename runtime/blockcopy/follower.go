@@ -19,11 +19,14 @@ import (
 // consistent. Pausing the writers only helps it to end.
 type Follower struct {
 	*Sender
-	// Pause calls do while the writers are frozen. It gives up when ctx is done.
-	Pause func(ctx context.Context, do func() error) error
+	Pause PauseFunc
 
 	compared, toCompare atomic.Int64 // values of bytesRead at the start and at the end of a comparison
 }
+
+// PauseFunc freezes the writers of some disks, calls wait, and thaws them. It returns for how long they were frozen. It
+// gives up when ctx is done, and may end the pause early by canceling the context that it passes to wait.
+type PauseFunc func(ctx context.Context, wait func(context.Context)) (time.Duration, error)
 
 // Pass describes a complete pass of a Follower.
 type Pass struct {

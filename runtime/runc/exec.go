@@ -37,7 +37,8 @@ func (r *Runc) Spawn(ctx context.Context, id int, o runtime.ExecOptions, stdin *
 	}
 	defer os.RemoveAll(dir)
 	log, pidFile := filepath.Join(dir, "log"), filepath.Join(dir, "pid")
-	args := append([]string{"--log", log, "exec", "--detach", "--pid-file", pidFile}, who...)
+	// A sync may freeze the container for a moment at any time. The command then waits for the thaw.
+	args := append([]string{"--log", log, "exec", "--ignore-paused", "--detach", "--pid-file", pidFile}, who...)
 	if s, err := r.record(id); err == nil && r.cfg.Unified {
 		if _, err := os.Stat(filepath.Join(s.Cgroups[""], initScope)); err == nil {
 			args = append(args, "--cgroup", initScope)

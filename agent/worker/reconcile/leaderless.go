@@ -218,7 +218,7 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 	case !rc.Templates.Use(c.Digest):
 		return errors.New("its template is not on this host")
 	}
-	if err := rc.revokeLocks(ctx, c.ID); err != nil {
+	if err := rc.revokeLocks(ctx, c.ID, false); err != nil {
 		return err
 	}
 	return lb.launch(ctx, c, l.Memory, unreportedStart{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})

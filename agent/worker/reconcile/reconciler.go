@@ -307,11 +307,11 @@ func (rc *Reconciler) Idle(ctx context.Context, id int) error {
 	}
 	rc.mu.Unlock()
 	if stepped == nil {
-		return rc.revokeLocks(ctx, id)
+		return rc.revokeLocks(ctx, id, true)
 	}
 	select {
 	case <-stepped:
-		return rc.revokeLocks(ctx, id)
+		return rc.revokeLocks(ctx, id, true)
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -10,14 +10,43 @@ import (
 // rootLock is a revocable lock on the root file system of a container. The reconciler revokes it before it starts,
 // stops or migrates the container.
 type rootLock struct {
+	passive  bool // see KeepDisks
 	cancel   context.CancelFunc
 	released chan struct{} // closed when the lock is released
 }
 
 // LockRoot locks the root of a local container until done is called. Revoking the lock cancels the returned context.
 func (rc *Reconciler) LockRoot(ctx context.Context, c *cluster.Container) (on context.Context, done func(), err error) {
+	return lockRoot(ctx, rc, c, false)
+}
+
+// KeepDisks is LockRoot for a holder that only reads the container's disk images. The lock outlasts a stop, a snapshot
+// and the copy of a migration, and is revoked before the images are resized, replaced or deleted.
+func KeepDisks(ctx context.Context, rc *Reconciler, c *cluster.Container) (on context.Context, done func(), err error) {
+	return lockRoot(ctx, rc, c, true)
+}
+
+// keepsDisks reports whether a transition leaves the disk images where they are. task is the container's, or nil.
+func keepsDisks(do verb, task *cluster.Operation) bool {
+	if do == doTask {
+		return task != nil && (task.Kind == cluster.OpSnapshot || task.Kind == cluster.OpDropSnapshot)
+	}
+	return do == doStop || do == doHandleExit || do == doHalt || do == doSuspend || do == doCleanUp || do == doDropMemory
+}
+
+// activeLocks reports whether one of some locks is not passive.
+func activeLocks(locks map[*rootLock]bool) bool {
+	for l := range locks {
+		if !l.passive {
+			return true
+		}
+	}
+	return false
+}
+
+func lockRoot(ctx context.Context, rc *Reconciler, c *cluster.Container, passive bool) (on context.Context, done func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
-	l := &rootLock{cancel, make(chan struct{})}
+	l := &rootLock{passive, cancel, make(chan struct{})}
 	for {
 		rc.mu.Lock()
 		var stepped chan struct{}
@@ -36,7 +65,7 @@ func (rc *Reconciler) LockRoot(ctx context.Context, c *cluster.Container) (on co
 		}
 	}
 	defer rc.mu.Unlock()
-	if now := rc.Store.State().Container(c.ID); now == nil || now.Host != rc.Host || now.Operation != "" {
+	if now := rc.Store.State().Container(c.ID); now == nil || now.Host != rc.Host || now.Operation != "" || !passive && rc.shuttingDown.Load() {
 		cancel()
 		return nil, nil, api.Errorf(api.CodeConflict, "try again in a moment", "%s is being migrated or is busy with another operation", c.Ref())
 	}
@@ -55,13 +84,15 @@ func (rc *Reconciler) LockRoot(ctx context.Context, c *cluster.Container) (on co
 	}, nil
 }
 
-// revokeLocks cancels the root locks of a container and waits for their release.
-func (rc *Reconciler) revokeLocks(ctx context.Context, id int) error {
+// revokeLocks cancels the root locks of a container and waits for their release. With keepDisks it spares passive ones.
+func (rc *Reconciler) revokeLocks(ctx context.Context, id int, keepDisks bool) error {
 	rc.mu.Lock()
 	var released []chan struct{}
 	for l := range rc.locks[id] {
-		l.cancel()
-		released = append(released, l.released)
+		if !keepDisks || !l.passive {
+			l.cancel()
+			released = append(released, l.released)
+		}
 	}
 	rc.mu.Unlock()
 	for _, o := range released {

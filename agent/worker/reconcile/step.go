@@ -58,7 +58,7 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rc.markBootHandled(id)
 	}
 	if a.Do != doNothing && a.Do != doReport && a.Do != doReportStart && a.Do != doAdopt && a.Do != doUpdate && a.Do != doConnect && a.Do != doResolve {
-		if err := rc.revokeLocks(ctx, id); err != nil {
+		if err := rc.revokeLocks(ctx, id, keepsDisks(a.Do, s.ActiveTask(id))); err != nil {
 			return false, err
 		}
 	}
@@ -153,7 +153,7 @@ func (rc *Reconciler) observeCached(s *cluster.State, id int) (observedState, er
 	defer rc.mu.Unlock()
 	return observedState{
 		Present: rc.present[id], Applied: rc.applied[id], Network: network, BootPending: rc.bootPending(id), BootUnknown: rc.bootUnknown(), Task: s.ActiveTask(id) != nil,
-		NeedsRules: rc.needsRules[id], RootLocked: len(rc.locks[id]) > 0, Watched: rc.waiting[id],
+		NeedsRules: rc.needsRules[id], RootLocked: activeLocks(rc.locks[id]), Watched: rc.waiting[id],
 		Migrating: busy || op != nil && (op.From == rc.Host || op.To == rc.Host),
 	}, nil
 }

@@ -91,7 +91,7 @@ func (l *link) run() {
 }
 
 // errBusy means that syncs have given way to something else.
-var errBusy = errors.New("syncs wait while the container starts, stops, migrates or is busy with another operation")
+var errBusy = errors.New("syncs wait until the container has started or its operation has ended")
 
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {

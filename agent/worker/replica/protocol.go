@@ -30,7 +30,7 @@ import (
 // A reply with an error may come at any time, and ends the session.
 const (
 	upgradeProtocol = "vzcluster-sync/1"
-	maxMessage      = 16 << 10 // bytes
+	maxMessage      = 64 << 10 // bytes
 )
 
 // assignment identifies whose disks are copied, and for which choice of a standby.

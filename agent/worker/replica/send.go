@@ -46,7 +46,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 		return err
 	}
 
-	locked, unlock, err := l.LockRoot(ctx, c)
+	locked, unlock, err := l.KeepDisks(ctx, c)
 	if err != nil {
 		return errBusy
 	}
@@ -55,10 +55,7 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 	if err := out.openDisks(ctx); err != nil {
 		return err
 	}
-	f := &blockcopy.Follower{
-		Sender: blockcopy.NewSender(out.disks...),
-		Pause:  func(ctx context.Context, do func() error) error { return l.Checkpointer.WhileFrozen(ctx, l.id, do) },
-	}
+	f := &blockcopy.Follower{Sender: blockcopy.NewSender(out.disks...), Pause: l.pause}
 	defer f.Close()
 	l.follower.Store(f)
 	defer l.follower.Store(nil)
@@ -74,6 +71,22 @@ func (l *link) session(c *cluster.Container, at time.Time, fingerprint string) (
 	}
 	go func() { end(out.readReplies(ctx)) }()
 	return out.sendSyncs(ctx, f, replied)
+}
+
+// pause freezes the container for a sync. It fails while the container is being stopped, checkpointed or migrated. A sync
+// can then end only in a gap between two writes.
+func (l *link) pause(ctx context.Context, wait func(context.Context)) (time.Duration, error) {
+	ctx, unlock, err := l.LockRoot(ctx, l.container.Load())
+	if err != nil {
+		return 0, err
+	}
+	defer unlock()
+	start := time.Now()
+	err = l.Checkpointer.WhileFrozen(ctx, l.id, func() error { wait(ctx); return nil })
+	if err != nil && ctx.Err() == nil {
+		return 0, err
+	}
+	return time.Since(start), nil // a freeze that did not complete in time has stopped some processes
 }
 
 // greet reports whether the standby's copy is current.
@@ -133,9 +146,9 @@ func (out *outgoing) readReplies(ctx context.Context) error {
 
 func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, replied time.Time) error {
 	for final := ""; ; {
-		start := time.Now()
+		start, c := time.Now(), out.container.Load()
 		out.urgent.Store(false)
-		pass, err := f.Follow(ctx, out, out.container.Load().HA.RPO())
+		pass, err := f.Follow(ctx, out, c.HA.RPO())
 		if err == nil {
 			err = out.send(commit{After: pass.Flushed.Sub(replied), Final: final})
 		}
@@ -162,7 +175,8 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		if final, err = out.unmountIfStopped(); err != nil {
 			return err
 		}
-		for final == "" && !out.urgent.Load() && ctx.Err() == nil && time.Since(start) < out.interval() {
+		// A change of the record may be a stop, whose final sync should not wait.
+		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil && time.Since(start) < out.interval() {
 			out.wakeSender.wait(ctx, out.interval()-time.Since(start))
 		}
 		if ctx.Err() != nil {
@@ -176,6 +190,9 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 func (out *outgoing) unmountIfStopped() (fingerprint string, _ error) {
 	if st, err := out.Inspector.Status(out.id); err != nil || st.Running {
 		return "", err
+	}
+	if out.Store.State().ActiveMigration(out.id) != nil {
+		return "", errBusy // if the migration fails, it starts the container without asking for the disks
 	}
 	for round := range 2 { // the second one proves that nothing was mounted before the fingerprint was taken
 		idle := true

@@ -27,9 +27,9 @@ type Syncer struct {
 	Inspector    worker.Inspector
 	Checkpointer worker.Checkpointer
 	Log          *slog.Logger
-	// LockRoot locks the root of a container until done is called. It cancels the returned context when the container is
-	// needed for something else.
-	LockRoot func(context.Context, *cluster.Container) (_ context.Context, done func(), _ error)
+	// KeepDisks locks the images of a container until done is called, and cancels the returned context when they are needed
+	// for something else. LockRoot does the same for the container's processes.
+	KeepDisks, LockRoot func(context.Context, *cluster.Container) (_ context.Context, done func(), _ error)
 	// Arm is called after a complete sync and before the standby is reported as ready. It returns when the container runs
 	// only under a lease. It may be nil.
 	Arm func(context.Context, *cluster.Container) error

@@ -242,6 +242,8 @@ func TestCopyOfAForgottenContainerBecomesAnOrphan(t *testing.T) {
 	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
 	r.owner.stop()
 	r.standby.resetCluster()
+	_, err := r.standby.Init(t.Context(), api.InitRequest{})
+	must(t, err)
 	r.wantNoCopy()
 	images, _ := filepath.Glob(filepath.Join(r.standby.cfg.ContainersDir(), "orphans", "*", "data", "*.img"))
 	if len(images) != 2 {

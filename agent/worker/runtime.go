@@ -137,10 +137,8 @@ type Execer interface {
 type Layers interface {
 	// Layer returns the upper directory of the private layer, or fs.ErrNotExist.
 	Layer(id int) (string, error)
-	// CopyLayer starts a copy of the layer to a new image, and ReadDisks opens it for another host. Unless withMemory is
-	// set, both omit the files that a boot deletes.
+	// CopyLayer starts a copy of the layer to a new image. Unless withMemory is set, it omits the files that a boot deletes.
 	CopyLayer(spec runtime.Spec, to string, withMemory bool) (runtime.LayerCopy, error)
-	ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error)
 	// NextLayer creates the next layer from an image, or empty, and returns its upper directory.
 	NextLayer(ctx context.Context, spec runtime.Spec, from string) (upper string, err error)
 	// NextImage returns the path of the next layer's image, for CopyLayer.

@@ -63,12 +63,17 @@ func copyData(ctx context.Context, image, from *os.File) error {
 		return err
 	}
 	defer unix.Fadvise(int(from.Fd()), 0, 0, unix.FADV_DONTNEED)
+	var unsynced int64
 	for _, e := range data {
 		for at, end := e.Start, min(e.End, info.Size()); at < end; at += checkEvery {
 			if err := errors.Join(ctx.Err(), checkSpace(image)); err != nil {
 				return err
 			}
-			if _, err := io.Copy(io.NewOffsetWriter(image, at), io.NewSectionReader(from, at, min(checkEvery, end-at))); err != nil {
+			n, err := io.Copy(io.NewOffsetWriter(image, at), io.NewSectionReader(from, at, min(checkEvery, end-at)))
+			if unsynced += n; err == nil && unsynced >= syncEvery {
+				unsynced, err = 0, image.Sync()
+			}
+			if err != nil {
 				return err
 			}
 		}

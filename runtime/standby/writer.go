@@ -21,6 +21,8 @@ const (
 	// A sync leaves hostReserve bytes to the host, or a fortieth of a small disk. It checks that every checkEvery bytes.
 	hostReserve = 512 << 20
 	checkEvery  = 4 << 20
+	// A large sync is written to disk every syncEvery bytes. One fsync of gigabytes would stall the host's other writes.
+	syncEvery = 32 << 20
 	// A journal holds a block again each time it is rewritten during the sync. It may take twice the size of the disks,
 	// and journalSlack bytes more.
 	journalSlack = 1 << 30
@@ -139,7 +141,8 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 		w.buffer.Reset(w.journal)
 		in = io.TeeReader(in, w.buffer)
 	}
-	total, checked, limit := int64(0), int64(0), int64(journalSlack)
+	var total, checked, synced int64
+	limit := int64(journalSlack)
 	for _, d := range w.disks {
 		limit += 2 * d.Size
 	}
@@ -154,6 +157,9 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 				err = checkSpace(image)
 			}
 		}
+		if err == nil && total-synced >= syncEvery {
+			synced, err = total, w.writeBehind()
+		}
 		switch {
 		case err != nil:
 		case !w.complete:
@@ -164,6 +170,14 @@ func (w *Writer) Receive(ctx context.Context, in io.Reader) error {
 		return errors.Join(err, w.copy.step("record received"))
 	})
 	return err
+}
+
+// writeBehind writes what has been received of a sync to disk.
+func (w *Writer) writeBehind() error {
+	if w.journal.file != nil {
+		return w.journal.file.Sync()
+	}
+	return w.images.Sync()
 }
 
 func allocate(image *os.File, offset int64, length int) error {

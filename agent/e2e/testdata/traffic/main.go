@@ -140,12 +140,16 @@ func beat(file string) error {
 }
 
 func beacon(addr string) error {
-	conn, err := net.Dial("udp4", addr)
+	to, err := net.ResolveUDPAddr("udp4", addr)
+	if err != nil {
+		return err
+	}
+	conn, err := net.ListenUDP("udp4", nil) // CRIU cannot restore a socket that is connected to a broadcast address
 	if err != nil {
 		return err
 	}
 	for life, n := time.Now().UnixNano(), 0; ; n++ {
-		_, _ = fmt.Fprintln(conn, life, n) // the listener counts what is missing
+		_, _ = conn.WriteTo(fmt.Appendln(nil, life, n), to) // the listener counts what is missing
 		time.Sleep(10 * time.Millisecond)
 	}
 }

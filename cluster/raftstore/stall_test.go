@@ -114,3 +114,18 @@ func TestCampaignRank(t *testing.T) {
 		}
 	}
 }
+
+func TestPreVoteSurvivesDeadConnections(t *testing.T) {
+	s, dead := &Store{cfg: Config{HeartbeatTimeout: time.Hour}}, maxPool
+	var resp raft.RequestPreVoteResponse
+	err := s.preVote(&raft.RequestPreVoteRequest{}, &resp, func() error {
+		if dead--; dead >= 0 {
+			return unix.ECONNRESET
+		}
+		resp.Granted = true
+		return nil
+	})
+	if err != nil || !resp.Granted {
+		t.Errorf("granted %v, error %v", resp.Granted, err)
+	}
+}

@@ -1,0 +1,29 @@
+package view
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestUnhealthyHost(t *testing.T) {
+	const reason = "its disk is stalled"
+	hosts := []api.Host{
+		{Name: "h1", State: cluster.HostActive, Alive: true, Healthy: true},
+		{Name: "h2", State: cluster.HostCordoned, Alive: true, Unhealthy: reason},
+	}
+	for what, text := range map[string]string{
+		"status":    Status(api.Status{Joined: true, Host: "h1", Leader: "h1", Quorum: true, Hosts: hosts}, false),
+		"host ls":   Hosts(hosts).Table(),
+		"host show": Host(hosts[1]).Text,
+	} {
+		if !strings.Contains(text, "unhealthy,cordoned") || !strings.Contains(text, reason) {
+			t.Errorf("%s lacks the state or the reason:\n%s", what, text)
+		}
+	}
+	if text := Status(api.Status{Joined: true, Host: "h2", Hosts: hosts}, false); strings.Contains(text, "NO QUORUM") {
+		t.Errorf("an unhealthy host cannot know that there is no quorum:\n%s", text)
+	}
+}

@@ -47,10 +47,10 @@ type Client struct {
 	Book *AddressBook
 	// Gossip must be set before the first liveness check.
 	Gossip *gossip.Gossip
-	// Silence, if set, returns for how long a host is already known to be silent, or 0.
-	Silence func(host string) time.Duration
 	// Epoch is the ID of this host's cluster epoch. Hosts of another epoch refuse all protocols except ProtoEpoch.
 	Epoch string
+	// MissingFor, if set, returns for how long a host is already known to be silent, or 0.
+	MissingFor func(host string) time.Duration
 	// RunID is unique to this run of the agent.
 	RunID string
 	// Transport sends requests to https://HOST/... with this host's certificate.

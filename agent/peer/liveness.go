@@ -17,11 +17,12 @@ func (p *Client) Reachable(ctx context.Context, host string) bool {
 	if host == p.id.Name {
 		return true
 	}
-	if p.Silence != nil {
-		// Right after an election, gossip still considers the lost leader alive. Its silence counts toward the timeout.
-		if silence := p.Silence(host); silence > 0 && silence < deadPeerTimeout {
+	if p.MissingFor != nil {
+		// Right after an election, gossip still considers the lost leader alive. The time since its last message
+		// counts toward the timeout.
+		if missing := p.MissingFor(host); missing > 0 && missing < deadPeerTimeout {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, max(DialTimeout-silence, DialTimeout/4))
+			ctx, cancel = context.WithTimeout(ctx, max(DialTimeout-missing, DialTimeout/4))
 			defer cancel()
 		}
 	}

@@ -60,7 +60,7 @@ func Open(ctx context.Context, conf raftstore.Config, ln net.Listener, peers *pe
 	if err != nil {
 		return nil, fmt.Errorf("failed to open the replicated state: %w", err)
 	}
-	s.node, s.Raft, peers.Silence = node, node, node.Silence
+	s.node, s.Raft, peers.MissingFor = node, node, node.MissingFor
 	close(layer.opened)
 	return s, nil
 }

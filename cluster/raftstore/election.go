@@ -8,15 +8,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// silence is a leader that stopped sending, and the time of its last message.
-type silence struct {
+// lostLeader is a leader that stopped sending, and the time of its last message.
+type lostLeader struct {
 	name  string
 	since time.Time
 }
 
-// Silence returns how long ago a lost leader sent its last message to this replica. It returns 0 for any other host,
+// MissingFor returns how long ago a lost leader sent its last message to this replica. It returns 0 for any other host,
 // and once the lost leader has responded again.
-func (s *Store) Silence(name string) time.Duration {
+func (s *Store) MissingFor(name string) time.Duration {
 	if lost := s.lost.Load(); lost != nil && lost.name == name {
 		return time.Since(lost.since)
 	}
@@ -55,7 +55,7 @@ func (s *Store) watchLeader() {
 		}
 		silent := time.Since(start)
 		if silent >= s.cfg.HeartbeatTimeout && leader != "" && leader != s.cfg.Name {
-			s.lost.Store(&silence{leader, contact})
+			s.lost.Store(&lostLeader{leader, contact})
 		}
 		leader, wait = cmp.Or(name, leader), step
 		if s.raft.State() != raft.Follower {

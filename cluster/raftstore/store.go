@@ -120,9 +120,9 @@ type Store struct {
 
 	started atomic.Pointer[raft.Raft] // raft, for the goroutines that raft starts before Open has set the field
 	disk    *diskWatch
-	full    atomic.Bool             // as last seen by watchSpace
-	muted   atomic.Bool             // the disk is stalled, and other voters could lead
-	lost    atomic.Pointer[silence] // the last leader that fell silent
+	full    atomic.Bool                // as last seen by watchSpace
+	muted   atomic.Bool                // the disk is stalled, and other voters could lead
+	lost    atomic.Pointer[lostLeader] // the last leader that fell silent
 }
 
 // Open starts a replica from its directory. An empty replica waits until it is bootstrapped or added by a leader. The

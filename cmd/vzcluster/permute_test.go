@@ -51,7 +51,7 @@ func TestPermuteRefuses(t *testing.T) {
 		"lss":               `unknown command "lss" (did you mean "ls"?); see 'vzcluster --help'`,
 		"frobnicate":        `unknown command "frobnicate"; see 'vzcluster --help'`,
 		"drain host1":       `unknown command "drain" (did you mean "host drain"?); see 'vzcluster --help'`,
-		"host":              `missing subcommand; use one of: list, cordon, activate, drain, set, park, wake, leave; see 'vzcluster host --help'`,
+		"host":              `missing subcommand; use one of: list, show, cordon, activate, drain, reconnect, set, park, wake, leave; see 'vzcluster host --help'`,
 		"delete web":        `unknown command "delete" (did you mean "destroy"?); see 'vzcluster --help'`,
 		"create -m 1G":      `unknown flag -m (did you mean --ram?); see 'vzcluster create --help'`,
 		"host dran x":       `unknown command "dran" (did you mean "drain"?); see 'vzcluster host --help'`,

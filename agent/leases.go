@@ -14,7 +14,7 @@ import (
 func (a *Agent) wireLeases(n *node) error {
 	rt, rc, duration := a.deps.Runtime, n.reconciler, protocol.Duration(a.deps.Timing.Lease)
 	// Generations and serials begin again in another cluster, and may go back in another cluster epoch.
-	epoch := fmt.Sprintf("%.8x", sha256.Sum256(n.id.CACertPEM))
+	epoch := fmt.Sprintf("%.8x/%s", sha256.Sum256(n.id.CACertPEM), n.peers.Epoch)
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
 		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncNow,

@@ -191,7 +191,8 @@ func (h *Holder) FromQuorum(asked, now time.Duration, v View) {
 	switch l := h.leases[v.ID]; {
 	case l == nil || !l.active() || asked < l.Since:
 	case !l.heldBy(h.host, v): // the migration was aborted, or the container was deleted
-		l.Superseded = true
+		// The claimed generation does not exist then. A takeover may yet create it, on this host.
+		l.Superseded, l.Generation = true, min(l.Generation, v.Generation)
 	case !v.HA.Failover.Pending():
 		h.renew(l, asked)
 	}

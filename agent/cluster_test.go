@@ -47,6 +47,7 @@ type testHost struct {
 
 // testCluster is a few hosts on the loopback interface.
 type testCluster struct {
+	restartDelay      time.Duration   // 0: so long that no container is restarted by policy
 	bare              map[string]bool // hosts that cannot run containers
 	t                 *testing.T
 	engines           map[string]*fakeEngine
@@ -110,7 +111,7 @@ func (h *testHost) start() {
 		Raft: raftstore.Config{
 			HeartbeatTimeout: 600 * time.Millisecond,
 		},
-		Timing: config.Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: time.Second, Retry: 20 * time.Millisecond, Survey: cmp.Or(h.lab.preflightInterval, 120*time.Millisecond)},
+		Timing: config.Timing{Measure: time.Hour, Quorum: 4 * time.Second, Stale: time.Second, DeadHost: time.Second, Retry: 20 * time.Millisecond, Restart: cmp.Or(h.lab.restartDelay, time.Hour), Survey: cmp.Or(h.lab.preflightInterval, 120*time.Millisecond)},
 	}
 	if h.lab.realTiming {
 		deps.Raft, deps.Timing = raftstore.Config{}, config.Timing{Measure: time.Hour}

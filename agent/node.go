@@ -169,6 +169,7 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("leases", n.renewer.Run)
 	a.spawn("reconciler", afterReplay(n.reconciler.Run))
 	a.spawn("boot without a leader", n.boot.Run)
+	a.spawn("restarts without a leader", reconcile.LeaderlessRestart{Boot: n.boot}.Run)
 	a.spawn("routes", func(ctx context.Context) error {
 		if !n.boot.WaitNeeded(ctx) {
 			return nil

@@ -20,5 +20,5 @@ func checkBoot(c *Container) error {
 	if c.BootOrder < -MaxBootOrder || c.BootOrder > MaxBootOrder {
 		return Refuse(ErrInvalid, "the boot order must be between -%d and %d, 0 is normal", MaxBootOrder, MaxBootOrder)
 	}
-	return nil
+	return c.Restart.check()
 }

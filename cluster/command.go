@@ -167,6 +167,7 @@ type SetContainer struct {
 	Hostname  *string           `json:"hostname"`
 	Text      *string           `json:"text"`
 	OnBoot    *OnBoot           `json:"onboot,omitempty"`
+	Restart   *RestartPolicy    `json:"restart,omitempty"`
 	BootOrder *int              `json:"boot_order,omitempty"`
 	Disabled  *bool             `json:"disabled,omitempty"` // ErrConflict unless the desired state is stopped
 	Labels    map[string]string `json:"labels"`
@@ -202,11 +203,12 @@ type ReportContainer struct {
 	Generation uint64         `json:"generation"`
 	State      ContainerState `json:"state"`
 	Detail     string         `json:"detail"`
-	Restarted  bool           `json:"restarted"`        // it must be restarted from disk after a fault
-	Resumed    bool           `json:"resumed"`          // suspending failed; the desired state returns to running
-	Halted     bool           `json:"halted,omitempty"` // it exited by itself or must not start at boot; the desired state becomes stopped
-	Booted     bool           `json:"booted,omitempty"` // its host booted and must start it
-	Operation  string         `json:"operation"`        // the migration that hit the fault, so that the restart counts once; empty: the host failed
+	Restarted  bool           `json:"restarted"`         // it must be restarted from disk after a fault
+	Resumed    bool           `json:"resumed"`           // suspending failed; the desired state returns to running
+	Halted     bool           `json:"halted,omitempty"`  // it exited by itself or must not start at boot; the desired state becomes stopped
+	Booted     bool           `json:"booted,omitempty"`  // its host booted and must start it
+	Operation  string         `json:"operation"`         // the migration that hit the fault, so that the restart counts once; empty: the host failed
+	Earlier    int            `json:"earlier,omitempty"` // with Restarted: restarts before this one that could not be reported
 	// CheckpointFailure describes the dump or restore that failed, if one did; see Blocker.Failed.
 	CheckpointFailure string `json:"checkpoint_failure,omitempty"`
 }

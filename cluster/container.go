@@ -100,7 +100,7 @@ type Container struct {
 	Labels    map[string]string `json:"labels,omitempty"`
 	Operation string            `json:"operation,omitempty"` // the migration or task that locks it
 	Created   time.Time         `json:"created"`
-	Restarted int               `json:"restarted,omitempty"`  // number of restarts from disk after a fault
+	Restarted int               `json:"restarted,omitempty"`  // number of restarts from disk after a fault or by policy
 	Lost      string            `json:"lost,omitempty"`       // the migration that counted the last such restart, until the start is reported
 	Placement string            `json:"placement,omitempty"`  // why its first host was chosen
 	History   []Event           `json:"history,omitempty"`    // later placement events, oldest first
@@ -108,6 +108,7 @@ type Container struct {
 	GraceMS   int64             `json:"grace_ms,omitempty"`   // stop timeout before it is killed; 0: the default
 	OnBoot    OnBoot            `json:"onboot,omitempty"`     // what to do when its host boots
 	BootOrder int               `json:"boot_order,omitempty"` // higher values start first
+	Restart   RestartPolicy     `json:"restart,omitempty"`    // what to do when its init exits
 	Disabled  bool              `json:"disabled,omitempty"`   // stopped and cannot be started
 	Text      string            `json:"text,omitempty"`       // the user's description
 	Snapshots []Snapshot        `json:"snapshots,omitempty"`  // oldest first

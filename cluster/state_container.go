@@ -170,6 +170,9 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if c.OnBoot != nil {
 		ct.OnBoot = *c.OnBoot
 	}
+	if c.Restart != nil {
+		ct.Restart = *c.Restart
+	}
 	if c.BootOrder != nil {
 		ct.BootOrder = *c.BootOrder
 	}
@@ -219,7 +222,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 	if err := c.setHA(s, old, &ct); err != nil {
 		return nil, err
 	}
-	if ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && ct.sameNetwork(old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
+	if ct.HA == old.HA && ct.Name == old.Name && ct.Text == old.Text && ct.OnBoot == old.OnBoot && ct.Restart == old.Restart && ct.BootOrder == old.BootOrder && ct.Disabled == old.Disabled && ct.Hostname == old.Hostname && ct.Limits == old.Limits && ct.Rules.Equal(old.Rules) && maps.Equal(ct.Labels, old.Labels) && ct.sameNetwork(old) && slices.Equal(ct.Features, old.Features) && maps.Equal(ct.Scripts, old.Scripts) && slices.Equal(ct.Mounts, old.Mounts) {
 		return old, nil
 	}
 	s.putContainer(&ct)
@@ -316,7 +319,7 @@ func (c ReportContainer) apply(s *State) (any, error) {
 	}
 	count := c.Restarted && old.Lost == "" // otherwise a migration already counted this restart
 	if c.Operation == "" && c.State == Starting {
-		count = count && old.State == Running // count repeated reports once
+		count = count && (old.State == Running || old.State == Failed) // count repeated reports once
 	}
 	if op := s.operations[c.Operation]; c.Restarted && op != nil {
 		count = count && !op.Restarted
@@ -349,7 +352,7 @@ func (c ReportContainer) apply(s *State) (any, error) {
 		}
 	}
 	if count {
-		ct.Restarted++
+		ct.Restarted += 1 + c.Earlier
 	}
 	s.putContainer(&ct)
 	return &ct, nil

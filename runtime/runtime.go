@@ -156,6 +156,7 @@ type ExitReason string
 const (
 	Rebooted ExitReason = "rebooted" // it asked to be started again
 	Halted   ExitReason = "halted"   // it was powered off from inside
+	Finished ExitReason = "finished" // its init exited with status 0
 )
 
 // Images stores templates by digest as read-only trees with unshifted uids.

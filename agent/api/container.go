@@ -45,6 +45,7 @@ type Container struct {
 	Preflight *cluster.PreflightResult `json:"verdict,omitempty"`   // last preflight result; nil if not running or not yet checked
 	GraceMS   int64                    `json:"grace_ms,omitempty"`  // time to exit before it is killed; 0 for the default
 	OnBoot    cluster.OnBoot           `json:"onboot,omitempty"`
+	Restart   cluster.RestartPolicy    `json:"restart,omitempty"`    // empty: on-failure
 	BootOrder int                      `json:"boot_order,omitempty"` // higher values start earlier
 	Disabled  bool                     `json:"disabled,omitempty"`   // the container is stopped and cannot be started
 	Text      string                   `json:"text,omitempty"`       // the user's description
@@ -71,7 +72,7 @@ func NewContainer(c *cluster.Container) Container {
 		MAC: c.MAC, Network: c.Network, NICs: c.NICs, Firewall: c.Firewall, Ports: c.Ports, NameServers: c.NameServers,
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
-		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, BootOrder: c.BootOrder, Disabled: c.Disabled,
+		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,
 		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic,
 		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 	}
@@ -143,9 +144,10 @@ type CreateRequest struct {
 	Publish  []cluster.PublishedPort `json:"publish,omitempty"`
 	Firewall *cluster.Firewall       `json:"firewall,omitempty"`
 
-	OnBoot    cluster.OnBoot `json:"onboot,omitempty"`
-	BootOrder int            `json:"boot_order,omitempty"`
-	Text      string         `json:"text,omitempty"`
+	OnBoot    cluster.OnBoot        `json:"onboot,omitempty"`
+	Restart   cluster.RestartPolicy `json:"restart,omitempty"` // empty: on-failure
+	BootOrder int                   `json:"boot_order,omitempty"`
+	Text      string                `json:"text,omitempty"`
 
 	HA    bool   `json:"ha,omitempty"`     // keep a standby; the request fails unless a second host can take it
 	RPOMS *int64 `json:"rpo_ms,omitempty"` // only with HA; nil: cluster.DefaultRPO

@@ -4,36 +4,37 @@ import "github.com/vzcluster/vzcluster/cluster"
 
 // SetRequest changes a container; nil fields stay as they are. All or nothing.
 type SetRequest struct {
-	RAM       *int64            `json:"ram,omitempty"`
-	Swap      *int64            `json:"swap,omitempty"`
-	SoftRAM   *int64            `json:"ram_soft,omitempty"`
-	MilliCPU  *int64            `json:"milli_cpu,omitempty"`
-	CPUUnits  *int64            `json:"cpu_units,omitempty"`
-	CPUCount  *int64            `json:"cpu_count,omitempty"`
-	CPUMask   *string           `json:"cpu_mask,omitempty"` // empty: none
-	NUMANodes *string           `json:"numa_nodes,omitempty"`
-	PIDs      *int64            `json:"pids,omitempty"`
-	IOWeight  *int64            `json:"io_weight,omitempty"`
-	ReadRate  *int64            `json:"read_rate,omitempty"`
-	WriteRate *int64            `json:"write_rate,omitempty"`
-	ReadIOPS  *int64            `json:"read_iops,omitempty"`
-	WriteIOPS *int64            `json:"write_iops,omitempty"`
-	NetIn     *cluster.BitRate  `json:"net_in,omitempty"`
-	NetOut    *cluster.BitRate  `json:"net_out,omitempty"`
-	Disk      *int64            `json:"disk,omitempty"`
-	Files     *int64            `json:"files,omitempty"`
-	Hostname  *string           `json:"hostname,omitempty"`
-	Name      *string           `json:"name,omitempty"`
-	OnBoot    *cluster.OnBoot   `json:"onboot,omitempty"`
-	BootOrder *int              `json:"boot_order,omitempty"`
-	Disabled  *bool             `json:"disabled,omitempty"` // a disabled container cannot be started
-	Text      *string           `json:"text,omitempty"`     // the description
-	Labels    map[string]string `json:"labels,omitempty"`   // set; an empty value removes the label
-	Rules     *cluster.Rules    `json:"rules,omitempty"`    // replaces all of them
-	IP        *string           `json:"ip,omitempty"`       // as for CreateRequest: all addresses of the first NIC
-	IPAdd     []string          `json:"ip_add,omitempty"`
-	IPDel     []string          `json:"ip_del,omitempty"`
-	Firewall  *cluster.Firewall `json:"firewall,omitempty"` // replaces all of it
+	RAM       *int64                 `json:"ram,omitempty"`
+	Swap      *int64                 `json:"swap,omitempty"`
+	SoftRAM   *int64                 `json:"ram_soft,omitempty"`
+	MilliCPU  *int64                 `json:"milli_cpu,omitempty"`
+	CPUUnits  *int64                 `json:"cpu_units,omitempty"`
+	CPUCount  *int64                 `json:"cpu_count,omitempty"`
+	CPUMask   *string                `json:"cpu_mask,omitempty"` // empty: none
+	NUMANodes *string                `json:"numa_nodes,omitempty"`
+	PIDs      *int64                 `json:"pids,omitempty"`
+	IOWeight  *int64                 `json:"io_weight,omitempty"`
+	ReadRate  *int64                 `json:"read_rate,omitempty"`
+	WriteRate *int64                 `json:"write_rate,omitempty"`
+	ReadIOPS  *int64                 `json:"read_iops,omitempty"`
+	WriteIOPS *int64                 `json:"write_iops,omitempty"`
+	NetIn     *cluster.BitRate       `json:"net_in,omitempty"`
+	NetOut    *cluster.BitRate       `json:"net_out,omitempty"`
+	Disk      *int64                 `json:"disk,omitempty"`
+	Files     *int64                 `json:"files,omitempty"`
+	Hostname  *string                `json:"hostname,omitempty"`
+	Name      *string                `json:"name,omitempty"`
+	OnBoot    *cluster.OnBoot        `json:"onboot,omitempty"`
+	Restart   *cluster.RestartPolicy `json:"restart,omitempty"`
+	BootOrder *int                   `json:"boot_order,omitempty"`
+	Disabled  *bool                  `json:"disabled,omitempty"` // a disabled container cannot be started
+	Text      *string                `json:"text,omitempty"`     // the description
+	Labels    map[string]string      `json:"labels,omitempty"`   // set; an empty value removes the label
+	Rules     *cluster.Rules         `json:"rules,omitempty"`    // replaces all of them
+	IP        *string                `json:"ip,omitempty"`       // as for CreateRequest: all addresses of the first NIC
+	IPAdd     []string               `json:"ip_add,omitempty"`
+	IPDel     []string               `json:"ip_del,omitempty"`
+	Firewall  *cluster.Firewall      `json:"firewall,omitempty"` // replaces all of it
 
 	HA    *bool  `json:"ha,omitempty"`     // switches high availability on or off
 	RPOMS *int64 `json:"rpo_ms,omitempty"` // only if it is on afterwards

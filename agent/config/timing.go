@@ -11,6 +11,7 @@ type Timing struct {
 	DeadHost  time.Duration // time after which a dead voter is replaced
 	Measure   time.Duration // interval between CPU usage samples
 	Survey    time.Duration // approximate interval between preflight checks of a running container
+	Restart   time.Duration // first back-off of the restart policy; it doubles up to 60 times this value
 	Retry     time.Duration // initial retry delay; it doubles up to 20 times this value
 	Lease     time.Duration // time for which a grant delays a takeover; it must be the same on all hosts
 	Unhealthy time.Duration // time without contact to an existing leader after which a host is unhealthy
@@ -29,6 +30,7 @@ func (t Timing) WithDefaults() Timing {
 	def(&t.Unhealthy, 10*time.Second)
 	def(&t.Survey, 30*time.Second)
 	def(&t.Measure, 15*time.Second)
+	def(&t.Restart, time.Second)
 	def(&t.Retry, 100*time.Millisecond)
 	def(&t.Lease, 7*time.Second)
 	return t

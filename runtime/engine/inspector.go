@@ -67,6 +67,9 @@ func (i *Inspector) WaitExit(ctx context.Context, id int) (runtime.ExitReason, e
 		return "", err
 	}
 	status, err := procwait.Status(ctx, st.PID)
+	if err == nil && status == 0 {
+		return runtime.Finished, nil
+	}
 	if err != nil || !status.Signaled() {
 		return "", err
 	}

@@ -28,7 +28,7 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 		return nil, nil, err
 	}
 	set := cluster.SetContainer{
-		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.Rules, IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
+		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.Rules, IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
 		NICAdd: req.NICAdd, NICDel: req.NICDel, Publish: req.Publish, Unpublish: req.Unpublish, NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, MountAdd: req.MountAdd, MountDel: req.MountDel,
 	}
 	limits := req.LimitsOver(old.Limits)
@@ -177,7 +177,7 @@ func inverse(old, now *cluster.Container) cluster.SetContainer {
 	set := cluster.SetContainer{
 		ID: old.ID, Name: ifChanged(old.Name, now.Name), Hostname: ifChanged(old.Hostname, now.Hostname), Text: ifChanged(old.Text, now.Text),
 		OnBoot: ifChanged(old.OnBoot, now.OnBoot), BootOrder: ifChanged(old.BootOrder, now.BootOrder), Limits: ifChanged(old.Limits, now.Limits),
-		RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},
+		Restart: ifChanged(old.Restart, now.Restart), RPOMS: ifChanged(old.HA.RPOMS, now.HA.RPOMS), Labels: map[string]string{}, Features: map[string]bool{},
 		MountAdd: Difference(old.Mounts, now.Mounts), Publish: Difference(old.Ports, now.Ports), Unpublish: Difference(now.Ports, old.Ports),
 	}
 	for _, gone := range Difference(now.Mounts, old.Mounts) {

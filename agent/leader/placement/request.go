@@ -18,7 +18,7 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c := cluster.Container{
 		Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
 		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features,
-		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, BootOrder: req.BootOrder, Text: req.Text,
+		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Text: req.Text,
 	}
 	if req.Network != cluster.DefaultNetwork {
 		c.Network = req.Network

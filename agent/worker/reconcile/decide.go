@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"time"
+
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
@@ -21,6 +23,7 @@ type observedState struct {
 	BootPending bool   // it was here at boot and is not handled yet
 	BootUnknown bool   // the containers that were here at boot are not known yet
 	Applied     appliedState
+	Uptime      time.Duration
 
 	Unclaimed bool   // the directory under its CTID holds other data
 	Missing   string // which of its data is absent; empty: none
@@ -42,6 +45,7 @@ type appliedState struct {
 	DNSError     string         `json:"unresolved,omitempty"` // why DNS could not be applied
 
 	Unreported unreportedStart `json:"unreported,omitzero"`
+	Backoff    backoff         `json:"backoff,omitzero"`
 }
 
 // verb names one transition.
@@ -73,6 +77,7 @@ type action struct {
 	Do     verb
 	State  cluster.ContainerState
 	Detail string
+	Wake   time.Duration // the uptime at which to decide again; 0: none
 }
 
 // decide returns the next transition for a container, from its record c (nil if there is none) and its observed state.
@@ -174,6 +179,8 @@ func keepRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doAdopt}
 	case l.Applied.Epoch != c.Epoch: // restart
 		return action{Do: doStop}
+	case l.Applied.Backoff.Due != 0: // a migration that was rolled back started it during its back-off
+		return action{Do: doAdopt}
 	case l.Applied.Limits != c.Limits || l.Applied.Guarantee != c.Rules.Guarantee:
 		return action{Do: doUpdate}
 	case l.Applied.Network != l.Network || l.NeedsRules:
@@ -204,6 +211,8 @@ func getRunning(c *cluster.Container, l observedState) action {
 		return action{Do: doStart}
 	case l.Applied.Failed == "":
 		return action{Do: doHandleExit}
+	case l.Applied.Backoff.Due != 0:
+		return afterExit(c, l)
 	}
 	return report(c, cluster.Failed, l.Applied.Failed)
 }

@@ -20,8 +20,9 @@ import (
 // unreportedStart describes a start without a leader, until it is reported. The zero value is no such start.
 type unreportedStart struct {
 	Pending bool   `json:"pending,omitempty"`
-	OnBoot  bool   `json:"onboot,omitempty"` // it was not wanted running, but its onboot setting is yes
-	Fault   string `json:"fault,omitempty"`  // why it counts as a restart; empty: it does not
+	OnBoot  bool   `json:"onboot,omitempty"`  // it was not wanted running, but its onboot setting is yes
+	Fault   string `json:"fault,omitempty"`   // why it counts as a restart; empty: it does not
+	Earlier int    `json:"earlier,omitempty"` // number of unreported restarts before this one
 }
 
 // LeaderlessBoot starts the containers of a host that has booted and finds no leader. It starts only those that the
@@ -127,18 +128,11 @@ func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
 	if len(due) == 0 {
 		return nil
 	}
-	later, err := rc.Store.Later(ctx, e.known)
-	if err == nil {
-		e.migrations, err = lb.migrations()
-	}
-	if err != nil {
+	if err := lb.gather(ctx, &e); err != nil {
 		for _, c := range due {
 			lb.waiting.Store(c.ID, err.Error())
 		}
 		return err
-	}
-	for _, cs := range later {
-		e.later = append(e.later, byID(cs))
 	}
 	lb.begin()
 	slices.SortStableFunc(due, func(a, b *cluster.Container) int { return cmp.Compare(b.BootOrder, a.BootOrder) })
@@ -154,6 +148,19 @@ func (lb *LeaderlessBoot) startAll(ctx context.Context) error {
 		})
 	}
 	return g.Wait()
+}
+
+// gather completes the evidence that holds the last known state.
+func (lb *LeaderlessBoot) gather(ctx context.Context, e *evidence) error {
+	later, err := lb.rc.Store.Later(ctx, e.known)
+	if err != nil {
+		return err
+	}
+	for _, cs := range later {
+		e.later = append(e.later, byID(cs))
+	}
+	e.migrations, err = lb.migrations()
+	return err
 }
 
 // note records why a container was not started, and logs each reason once.
@@ -207,6 +214,12 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 	if a.Do != doStart && a.Do != doStartOnBoot {
 		return nil
 	}
+	return lb.launchIfSafe(ctx, e, c, l, unreportedStart{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
+}
+
+// launchIfSafe calls launch if the evidence allows it. The error says why it did not.
+func (lb *LeaderlessBoot) launchIfSafe(ctx context.Context, e evidence, c *cluster.Container, l observedState, how unreportedStart) error {
+	rc := lb.rc
 	stored, err := rc.Guard.Store.Record(c.ID)
 	switch why := e.objection(c, stored); {
 	case err != nil:
@@ -221,7 +234,7 @@ func (lb *LeaderlessBoot) start(ctx context.Context, e evidence, c *cluster.Cont
 	if err := rc.revokeLocks(ctx, c.ID, false); err != nil {
 		return err
 	}
-	return lb.launch(ctx, c, l.Memory, unreportedStart{Pending: true, OnBoot: a.Do == doStartOnBoot, Fault: a.Detail})
+	return lb.launch(ctx, c, l.Memory, how)
 }
 
 // launch starts or resumes a container, and records the outcome for the reconciler.
@@ -242,6 +255,7 @@ func (lb *LeaderlessBoot) launch(ctx context.Context, c *cluster.Container, memo
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
 	}
+	done.Backoff = backoffAfterStart(rc.lastApplied(c.ID), done, uptime(), rc.Timing.Restart)
 	if err := rc.record(c.ID, done); err != nil || done.Failed != "" {
 		return err
 	}
@@ -258,7 +272,7 @@ func reportStart(ctx context.Context, rc *Reconciler, c *cluster.Container, l ob
 	a := l.Applied
 	now, err := rc.commitReport(ctx, cluster.ReportContainer{
 		ID: c.ID, Host: rc.Host, Generation: c.Generation, State: cluster.Starting,
-		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Booted: a.Unreported.OnBoot,
+		Detail: a.Unreported.Fault, Restarted: a.Unreported.Fault != "", Earlier: a.Unreported.Earlier, Booted: a.Unreported.OnBoot,
 	})
 	if err != nil {
 		return err

@@ -62,8 +62,10 @@ type Reconciler struct {
 
 	boot         string        // the kernel's boot ID
 	starts       chan struct{} // a semaphore
+	running      atomic.Bool   // Run has begun
 	shuttingDown atomic.Bool
 	kills        killSet
+	alarms       alarms
 
 	mu           sync.Mutex
 	applied      map[int]appliedState
@@ -89,6 +91,7 @@ func (rc *Reconciler) Open() error {
 	rc.starts, rc.changed = make(chan struct{}, maxStarts), make(chan struct{})
 	rc.applied, rc.present, rc.jobs, rc.waiting = map[int]appliedState{}, map[int]bool{}, map[int]*job{}, map[int]bool{}
 	rc.exits, rc.kills.byID, rc.locks = map[int]runtime.ExitReason{}, map[int]killRequest{}, map[int]map[*rootLock]bool{}
+	rc.alarms.spawn, rc.alarms.enqueue = rc.Go, rc.Enqueue
 	if err := rc.load(); err != nil {
 		return err
 	}
@@ -119,6 +122,7 @@ type job struct {
 
 // Run watches the replica and the host until ctx ends.
 func (rc *Reconciler) Run(ctx context.Context) error {
+	rc.running.Store(true)
 	tick := time.NewTicker(relistInterval)
 	defer tick.Stop()
 	if err := rc.relist(); err != nil {
@@ -339,7 +343,7 @@ func (rc *Reconciler) watchExit(id int) {
 		rc.exits[id] = end
 		rc.notify()
 		rc.mu.Unlock()
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && rc.running.Load() { // otherwise Run enqueues it
 			rc.Enqueue(id)
 		}
 		return nil

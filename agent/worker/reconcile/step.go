@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,12 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		rc.watchExit(id)
 	}
 	a := decide(rc.Host, c, l)
+	if leader, _ := rc.Store.Leader(); leader == "" && l.Applied.restarting() && (a.Do == doStart || a.Do == doReport || a.Do == doReportStart) {
+		a = action{Do: doNothing, Wake: l.Uptime + 5*rc.Timing.Retry}
+	}
+	if a.Wake != 0 {
+		rc.alarms.set(id, a.Wake)
+	}
 	if a.Do != doNothing {
 		rc.Log.Debug("container", "id", id, "do", a.Do, "state", a.State)
 	}
@@ -152,7 +159,7 @@ func (rc *Reconciler) observeCached(s *cluster.State, id int) (observedState, er
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	return observedState{
-		Present: rc.present[id], Applied: rc.applied[id], Network: network, BootPending: rc.bootPending(id), BootUnknown: rc.bootUnknown(), Task: s.ActiveTask(id) != nil,
+		Uptime: uptime(), Present: rc.present[id], Applied: rc.applied[id], Network: network, BootPending: rc.bootPending(id), BootUnknown: rc.bootUnknown(), Task: s.ActiveTask(id) != nil,
 		NeedsRules: rc.needsRules[id], RootLocked: activeLocks(rc.locks[id]), Watched: rc.waiting[id],
 		Migrating: busy || op != nil && (op.From == rc.Host || op.To == rc.Host),
 	}, nil
@@ -176,6 +183,11 @@ func (rc *Reconciler) report(ctx context.Context, c *cluster.Container, s cluste
 }
 
 func (rc *Reconciler) commitReport(ctx context.Context, report cluster.ReportContainer) (*cluster.Container, error) {
+	if rc.lastApplied(report.ID).restarting() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, rc.Timing.Quorum)
+		defer cancel()
+	}
 	result, err := rc.Store.Commit(ctx, report)
 	if errors.Is(err, cluster.ErrStale) || errors.Is(err, cluster.ErrNotFound) {
 		return nil, nil
@@ -232,9 +244,13 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		rc.Log.Error("failed to start a container", "container", c.ID, "error", err)
 		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
 	}
+	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
 	free()
 	if err := rc.record(c.ID, done); err != nil {
 		return false, err
+	}
+	if done.Backoff.Due != 0 {
+		return true, nil
 	}
 	if done.Failed != "" {
 		_, err = rc.report(ctx, now, cluster.Failed, done.Failed)
@@ -330,35 +346,38 @@ func (rc *Reconciler) startOnBoot(ctx context.Context, c *cluster.Container) err
 	return err
 }
 
-// handleExit tears down a container whose init exited. A container that rebooted is restarted, and one that halted
-// stays stopped.
+// handleExit tears down a container whose init exited, and records why. A container that rebooted is started again.
+// For any other, the restart policy decides.
 func (rc *Reconciler) handleExit(ctx context.Context, c *cluster.Container) error {
 	end := rc.takeExitReason(ctx, c.ID)
-	if end == "" {
-		var err error
-		if end, err = rc.Inspector.ExitReasonFromLog(c.ID); err != nil { // the container controls the log, so it may be invalid
+	if end == "" || end == runtime.Finished {
+		logged, err := rc.Inspector.ExitReasonFromLog(c.ID)
+		if err != nil { // the container controls the log, so it may be invalid
 			rc.Log.Warn("failed to read the exit reason from a container's log", "container", c.ID, "error", err)
 		}
+		end = cmp.Or(logged, end)
 	}
 	oomKilled := rc.KilledByOOM(c)
 	if err := rc.Scripted.tearDown(ctx, c, 0); err != nil {
 		return err
 	}
-	switch end {
-	case runtime.Rebooted:
+	a := rc.lastApplied(c.ID)
+	switch {
+	case end == runtime.Rebooted:
 		rc.Log.Info("a container rebooted", "container", c.ID)
-		a := rc.lastApplied(c.ID)
 		a.Epoch--
 		return rc.record(c.ID, a)
-	case runtime.Halted:
-		rc.Log.Info("a container was shut down from inside", "container", c.ID)
-		return rc.halt(ctx, c, cluster.Stopped, "it was shut down from inside")
-	}
-	a := rc.lastApplied(c.ID)
-	a.Failed = "its init process exited; see 'vzcluster logs'"
-	if oomKilled {
+	case end == runtime.Halted:
+		a.Failed = "it was shut down from inside"
+	case end == runtime.Finished:
+		a.Failed = "its init process exited with status 0"
+	case oomKilled:
 		a.Failed = "it was killed because it had no memory left; raise the limit with 'vzcluster set " + c.Name + " --ram SIZE'"
+	default:
+		a.Failed = "its init process exited; see 'vzcluster logs'"
 	}
+	rc.Log.Info("a container exited", "container", c.ID, "why", a.Failed)
+	a.Backoff = a.Backoff.ended(uptime(), rc.Timing.Restart, end != "")
 	return rc.record(c.ID, a)
 }
 

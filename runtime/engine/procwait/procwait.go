@@ -30,9 +30,13 @@ func Wait(ctx context.Context, pid int) error {
 	return awaitExit(ctx, pid, func(syscall.RawConn) {})
 }
 
-// Status is like Wait but also returns the exit status. The status is zero if another parent has reaped the process
+// Unknown is the status of a process that neither exited nor was signaled, as far as the caller can tell.
+const Unknown = ^unix.WaitStatus(0)
+
+// Status is like Wait but also returns the exit status. The status is Unknown if another parent has reaped the process
 // first and the kernel is older than 6.15.
 func Status(ctx context.Context, pid int) (status unix.WaitStatus, err error) {
+	status = Unknown
 	err = awaitExit(ctx, pid, func(conn syscall.RawConn) {
 		var isChild bool
 		_ = conn.Control(func(fd uintptr) {
@@ -103,11 +107,11 @@ func childStatus(pidfd int) (status unix.WaitStatus, isChild bool) {
 	}
 }
 
-// reapedStatus returns the status of a process that its parent has reaped, or zero if the kernel does not report it.
+// reapedStatus returns the status of a process that its parent has reaped, or Unknown if the kernel does not report it.
 func reapedStatus(pidfd int) unix.WaitStatus {
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
 	if err := unix.IoctlPidfdInfo(pidfd, &info); err != nil || info.Mask&unix.PIDFD_INFO_EXIT == 0 {
-		return 0
+		return Unknown
 	}
 	return unix.WaitStatus(info.Exit_code)
 }

@@ -18,7 +18,7 @@ func TestReapedStatus(t *testing.T) {
 		defer unix.Close(fd)
 		return reapedStatus(fd)
 	}
-	if exited("exit 3") == 0 {
+	if exited("exit 3") == Unknown {
 		t.Skip("the kernel tells only the parent")
 	}
 	if got := exited("kill -HUP $$"); !got.Signaled() || got.Signal() != unix.SIGHUP {

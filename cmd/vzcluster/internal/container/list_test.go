@@ -69,6 +69,7 @@ cpu units       1024
 disk            2G
 labels          tier=front
 created         2026-03-01T12:00:00Z
+restart         on-failure
 placement       host2 has the most room
 last migration  host1 -> host2, live, downtime 143 ms, total 2100 ms, 3M
 `

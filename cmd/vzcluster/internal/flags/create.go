@@ -59,6 +59,7 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	if r.ID, r.Name, err = IDOrName(c, c.Args().First()); err != nil {
 		return r, err
 	}
+	r.Restart = readRestart(c)
 	r.OnBoot, r.BootOrder, r.Text = readOnBoot(c), c.Int("bootorder"), c.String("description")
 	r.WaitForCapacity = c.Bool("wait-for-capacity")
 	if r.Count = c.Int("count"); r.Count < 1 || r.Count > api.MaxCreate {

@@ -29,6 +29,7 @@ func bootFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "onboot", Usage: "start the container when its host boots; `MODE` is yes, no or as-before"},
 		&cli.IntFlag{Name: "bootorder", Usage: "boot priority `N`; higher values start earlier and stop later"},
+		&cli.StringFlag{Name: "restart", Usage: "restart the container when its init exits; `POLICY` is no, on-failure (default) or always"},
 		&cli.StringFlag{Name: "description", Usage: "describe the container with `TEXT`"},
 	}
 }
@@ -43,6 +44,14 @@ func readOnBoot(c *cli.Context) cluster.OnBoot {
 	default:
 		return boot
 	}
+}
+
+// readRestart parses --restart. An empty value becomes one that the cluster rejects.
+func readRestart(c *cli.Context) cluster.RestartPolicy {
+	if c.IsSet("restart") && c.String("restart") == "" {
+		return "nothing"
+	}
+	return cluster.RestartPolicy(c.String("restart"))
 }
 
 func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
@@ -77,6 +86,9 @@ func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 	}
 	if c.IsSet("onboot") {
 		r.OnBoot = new(readOnBoot(c))
+	}
+	if c.IsSet("restart") {
+		r.Restart = new(readRestart(c))
 	}
 	if c.IsSet("bootorder") {
 		r.BootOrder = new(c.Int("bootorder"))

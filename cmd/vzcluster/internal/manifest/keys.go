@@ -40,6 +40,7 @@ func settingsOf(ct api.Container) map[string][]string {
 
 		"hostname": {ct.Hostname}, "description": {ct.Text}, "onboot": {cmp.Or(string(ct.OnBoot), "as-before")}, "bootorder": {strconv.Itoa(ct.BootOrder)}, "disabled": {strconv.FormatBool(ct.Disabled)},
 		"ha": {strconv.FormatBool(ct.HA.Enabled())}, "rpo": {cmp.Or(ct.HA.RPO(), cluster.DefaultRPO).String()},
+		"restart":    {string(ct.Restart.OrDefault())},
 		"nameserver": ct.NameServers, "searchdomain": ct.SearchDomains,
 		"ip": {strings.Join(stripPrefixes(ct.Addresses), ",")}, "nic": view.Strings(ct.NICs, nicText), "publish": view.Strings(ct.Ports, cluster.PublishedPort.String),
 		"firewall": flags.FormatFirewall(ct.Firewall),

@@ -70,6 +70,7 @@ func fullContainer() api.Container {
 	ct.Rules.Affinities = []cluster.Affinity{{Constraint: cluster.Constraint{Key: "group", Op: cluster.OpIn, Values: []string{"web"}}, Weight: -50}}
 	ct.Rules.Window = cluster.Window{Days: []string{"sat"}, From: 60, To: 120}
 	ct.Hostname, ct.Text, ct.OnBoot, ct.BootOrder, ct.Disabled = "www.example.org", "# it's: \"the\" site\nand more", cluster.OnBoot("no"), -3, true
+	ct.Restart = cluster.RestartNo
 	ct.Addresses, ct.Network = []string{"10.9.0.5/24", "fd00::5/64"}, "inner"
 	ct.NICs = []cluster.NIC{{Index: 1, Name: "eth1", Addresses: []string{"10.77.0.6/16"}}, {Index: 2, Name: "eth2", Network: "outer"}}
 	ct.Ports = []cluster.PublishedPort{{Host: 8080, Container: 80, Proto: "tcp"}, {Host: 53, Container: 53, Proto: "udp"}}

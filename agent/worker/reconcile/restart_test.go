@@ -1,0 +1,46 @@
+package reconcile
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestBackoffGrowsAndResets(t *testing.T) {
+	var b backoff
+	var delays []time.Duration
+	for _, ran := range []time.Duration{0, 0, 59, 0, 0, 0, 0, 0, 60, 0} {
+		b.Started = b.Due
+		b = b.ended(b.Started+ran*time.Second, time.Second, false)
+		delays = append(delays, b.Delay/time.Second)
+	}
+	if want := []time.Duration{1, 2, 4, 8, 16, 32, 60, 60, 1, 2}; !slices.Equal(delays, want) {
+		t.Errorf("the delays are %d, want %d", delays, want)
+	}
+}
+
+func TestRestartPolicy(t *testing.T) {
+	for _, c := range []struct {
+		policy cluster.RestartPolicy
+		clean  bool
+		now    time.Duration
+		do     verb
+		wake   time.Duration
+	}{
+		{"", false, 9, doReport, 10},
+		{"", false, 10, doStart, 0},
+		{"", true, 9, doHalt, 0},
+		{cluster.RestartNo, false, 10, doReport, 0},
+		{cluster.RestartNo, true, 10, doHalt, 0},
+		{cluster.RestartAlways, true, 9, doReport, 10},
+		{cluster.RestartAlways, true, 10, doStart, 0},
+	} {
+		ct := &cluster.Container{Host: "h", Generation: 1, Epoch: 1, Desired: cluster.WantRunning, State: cluster.Running, Restart: c.policy}
+		l := observedState{Uptime: c.now, Applied: appliedState{Generation: 1, Epoch: 1, Failed: "why", Backoff: backoff{Due: 10, Clean: c.clean}}}
+		if got := decide("h", ct, l); got.Do != c.do || got.Wake != c.wake {
+			t.Errorf("%+v gives %+v", c, got)
+		}
+	}
+}

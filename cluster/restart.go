@@ -1,0 +1,32 @@
+package cluster
+
+// RestartPolicy selects what happens when the init of a container exits without a request to stop. A reboot from inside
+// always starts the container again.
+type RestartPolicy string
+
+// The restart policies. The empty value means RestartOnFailure.
+const (
+	RestartNo        RestartPolicy = "no"
+	RestartOnFailure RestartPolicy = "on-failure" // unless it was shut down from inside, or its init exited with status 0
+	RestartAlways    RestartPolicy = "always"
+)
+
+// OrDefault returns the policy that applies.
+func (p RestartPolicy) OrDefault() RestartPolicy {
+	if p == "" {
+		return RestartOnFailure
+	}
+	return p
+}
+
+// Restarts reports whether the policy restarts a container after a clean exit or, if clean is false, after a failure.
+func (p RestartPolicy) Restarts(clean bool) bool {
+	return p == RestartAlways || p != RestartNo && !clean
+}
+
+func (p RestartPolicy) check() error {
+	if p != "" && p != RestartNo && p != RestartOnFailure && p != RestartAlways {
+		return Refuse(ErrInvalid, "invalid restart policy %q; use no, on-failure or always", p)
+	}
+	return nil
+}

@@ -49,7 +49,7 @@ func (lr LeaderlessRestart) restart(ctx context.Context, s *cluster.State, c *cl
 	l.Applied.Unreported, l.BootPending = unreportedStart{}, false
 	switch a := decide(rc.Host, c, l); {
 	case a.Do == doHandleExit:
-		if err := rc.revokeLocks(ctx, c.ID); err != nil {
+		if err := rc.revokeLocks(ctx, c.ID, false); err != nil {
 			return err
 		}
 		return rc.handleExit(ctx, c)

@@ -181,6 +181,20 @@ func TestStandbyFollowsTheOwner(t *testing.T) {
 	r.standby.wantOrphans()
 }
 
+func TestSessionBlocksNoOperation(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[0].replicate("web", time.Hour)
+	_, err := r.owner.Snapshot(t.Context(), "web", api.SnapshotRequest{Name: "s1"})
+	must(t, err)
+	_, err = r.owner.Reinstall(t.Context(), "web", api.ReinstallRequest{})
+	must(t, err)
+	r.owner.act("web", "start", api.ActionRequest{})
+	r.write("last")
+	r.owner.act("web", "stop", api.ActionRequest{})
+	r.wantText(r.copies(), "last") // long before the next regular sync
+}
+
 func TestStandbyAcceptsOnlyTheOwner(t *testing.T) {
 	t.Parallel()
 	_, hosts := newCluster(t, 2)

@@ -87,6 +87,12 @@ type Disk interface {
 	io.Closer
 }
 
+// ExtentReader is a Disk that reads many small parts faster together than one by one.
+type ExtentReader interface {
+	// ReadExtents fills a buffer with the extents, one after the other. It needs the same alignment as ReadAt.
+	ReadExtents(to []byte, extents Extents) error
+}
+
 // Unmounter is a Disk that keeps its file system mounted.
 type Unmounter interface {
 	// Unmount unmounts the file system and reports true, unless somebody else has it mounted. Changes goes on to report

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -115,22 +116,54 @@ func (f *Follower) sendBlocks(ctx context.Context, w io.Writer, disk int, writte
 	for i, e := range written {
 		blocks[i] = runtime.Extent{Start: e.Start / alignment * alignment, End: min((e.End+alignment-1)/alignment*alignment, f.disks[disk].Size())}
 	}
+	var batch runtime.Extents
+	var filled int64
 	for _, e := range blocks.Merged() {
 		for at := e.Start / chunkSize * chunkSize; at < e.End; at += chunkSize {
 			f.known[disk].swap(at, checksum{1}) // matches no data, so a later comparison sends the chunk
 		}
-		for at := e.Start; at < e.End; at += batchSize {
-			err := f.read(ctx, disk, at, int(min(batchSize, e.End-at)), func(data []byte) error {
-				if isZero(data) {
-					return header{kindZero, disk, len(data), at}.write(w, nil)
+		for e.Start < e.End {
+			n := min(e.End-e.Start, batchSize-filled)
+			batch, filled, e.Start = append(batch, runtime.Extent{Start: e.Start, End: e.Start + n}), filled+n, e.Start+n
+			if filled == batchSize {
+				if err := errors.Join(f.sendBatch(w, disk, batch), ctx.Err()); err != nil {
+					return err
 				}
-				f.sent += int64(len(data))
-				return header{kindData, disk, len(data), at}.write(w, data)
-			})
-			if err != nil {
-				return err
+				batch, filled = batch[:0], 0
 			}
 		}
 	}
-	return nil
+	if len(batch) == 0 {
+		return nil
+	}
+	return f.sendBatch(w, disk, batch)
+}
+
+// sendBatch sends extents of at most batchSize bytes in total.
+func (f *Follower) sendBatch(w io.Writer, disk int, batch runtime.Extents) error {
+	return withBuffer(batchSize, func(buffer []byte) (err error) {
+		together, ok := f.disks[disk].(runtime.ExtentReader)
+		if ok {
+			err = together.ReadExtents(buffer, batch)
+		}
+		for _, e := range batch {
+			data := buffer[:e.End-e.Start]
+			if buffer = buffer[len(data):]; !ok {
+				_, err = f.disks[disk].ReadAt(data, e.Start)
+			}
+			if err != nil {
+				return fmt.Errorf("failed to read a disk image: %w", err)
+			}
+			f.bytesRead.Add(int64(len(data)))
+			h := header{kindData, disk, len(data), e.Start}
+			if isZero(data) {
+				h.kind, data = kindZero, nil
+			}
+			f.sent += int64(len(data))
+			if err := h.write(w, data); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }

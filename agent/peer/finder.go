@@ -21,7 +21,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // Membership is what a Finder needs to know about the cluster. Its answers may be stale.
@@ -233,7 +232,7 @@ func (f *Finder) notify() {
 // Handlers returns the handler of greetings.
 func (f *Finder) Handlers() rpc.Handlers {
 	return rpc.Handlers{api.RoutePeerAddresses: rpc.WithBody(func(r *http.Request, g greeting) (any, error) {
-		name, serial, _ := trust.PeerOf(*r.TLS)
+		name, serial, _ := Caller(r)
 		if name == f.peers.id.Name || !f.members.MayBeMember(name, serial) {
 			return nil, api.Errorf(api.CodeDenied, "check with 'vzcluster host ls' there whether it was removed", "%s does not know %s as a host of its cluster", f.peers.id.Name, name)
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/http"
 	"strings"
 	"sync"
 	"time"
@@ -114,6 +115,14 @@ func Identity(conn net.Conn) (name, serial string, ok bool) {
 		return "", "", false
 	}
 	return trust.PeerOf(t.ConnectionState())
+}
+
+// Caller returns the host name and serial in the certificate of the sender of a request.
+func Caller(r *http.Request) (name, serial string, ok bool) {
+	if r.TLS == nil {
+		return "", "", false
+	}
+	return trust.PeerOf(*r.TLS)
 }
 
 // chanListener is a net.Listener that is fed by put.

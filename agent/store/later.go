@@ -11,7 +11,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // lastKnownReply is what a replica knows about the host that asks.
@@ -23,7 +22,7 @@ type lastKnownReply struct {
 }
 
 func (s *Store) handleLastKnown(r *http.Request) (any, error) {
-	name, serial, _ := trust.PeerOf(*r.TLS)
+	name, serial, _ := peer.Caller(r)
 	state, reply := s.State(), lastKnownReply{}
 	reply.Term, reply.Index = s.node.Committed()
 	if h := state.Host(name); h != nil && h.Serial == serial {

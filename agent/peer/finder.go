@@ -29,6 +29,8 @@ type Membership interface {
 	State() *cluster.State
 	// MayBeMember reports whether a certificate may be the current one of a host of the cluster.
 	MayBeMember(name, serial string) bool
+	// Leader returns the name of the leader, or "", and whether it is this host.
+	Leader() (name string, mine bool)
 }
 
 // greeting is both the request and the response of the exchange of addresses.
@@ -101,8 +103,9 @@ func (f *Finder) candidates() []string {
 	for _, h := range s.Hosts() {
 		names[h.Name] = true
 	}
+	leader, _ := f.members.Leader()
 	for _, c := range book.Contacts() {
-		if f.members.MayBeMember(c.Name, c.Serial) {
+		if leader == "" || f.members.MayBeMember(c.Name, c.Serial) { // a log that went back lacks the newest hosts
 			names[c.Name] = true
 		} else {
 			book.remove(c.Name)
@@ -152,7 +155,8 @@ func (f *Finder) Greet(ctx context.Context, address string) (name string, err er
 	if !f.members.MayBeMember(name, serial) {
 		// This replica may be too old to know the host. The greeting still tells it where this host is.
 		_, _ = f.exchange(conn)
-		return name, nil
+		return name, api.Errorf(api.CodeDenied, "if it has joined recently, it now contacts this host; otherwise use another address",
+			"%s does not know %s, which answers at %s, as a host of its cluster", f.peers.id.Name, name, address)
 	}
 	reply, err := f.exchange(conn)
 	if err != nil {

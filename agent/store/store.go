@@ -25,6 +25,7 @@ import (
 const ReadTimeout = 10 * time.Second
 
 // Raft is the part of the raft node that manages leadership and membership. It cannot write to the state.
+// A member's address is its name; see raftLayer.
 type Raft interface {
 	Bootstrap(name, address string) error
 	Barrier(ctx context.Context) error

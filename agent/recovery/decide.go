@@ -92,7 +92,7 @@ func newestLog(survivors []report) report {
 	return best
 }
 
-// plan decides the fate of each host and container. The first survivor is this host, state is the result of the log of
+// plan decides the outcome for each host and container. The first survivor is this host, state is the result of the log of
 // source, and keep names unreachable hosts. It also returns the serials of the hosts that follow the new epoch.
 func plan(survivors []report, source report, state *cluster.State, keep []string) (p api.RecoverPlan, kept []string, err error) {
 	self := survivors[0]

@@ -111,6 +111,7 @@ func (w *Watcher) found(e cluster.Epoch, state *cluster.State, self report) erro
 		return fmt.Errorf("failed to write the raft log of the new cluster epoch: %w", err)
 	}
 	next := w.entering(e, self)
+	next.Discard, next.Rewind = false, next.Discard || next.Rewind // after a crash, Open would discard the new directory
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.next != nil {

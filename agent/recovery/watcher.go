@@ -239,7 +239,9 @@ func (w *Watcher) hear(r report) {
 // entering returns the record with which this host enters an epoch.
 func (w *Watcher) entering(e cluster.Epoch, self report) record {
 	stamps, _ := w.Stamps() // without them, this host only waits for one more entry before it may lead
-	return record{Epoch: e, Accepted: stamps, Discard: !precedes(self.Log.Mark, e), Rewind: e.Base.Before(self.Log.Mark.Last) || self.Log.Behind()}
+	// A log that is ahead of the epoch's would show changes that the epoch does not have, until the leader replaces it.
+	ahead := e.Base.Before(self.Log.Mark.Last)
+	return record{Epoch: e, Accepted: stamps, Discard: ahead || !precedes(self.Log.Mark, e), Rewind: self.Log.Behind()}
 }
 
 // discardFork gives up a log that was continued from an old copy while another host had a longer one.

@@ -130,6 +130,11 @@ func rejoin(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clie
 
 // waitForStatus waits until the restarted agent has left its cluster, or has a leader and a status that satisfies done.
 func waitForStatus(ctx context.Context, cl *client.Client, otherwise string, done func(api.Status) bool) error {
+	cl, err := client.New(cl.Endpoint(), nil) // the command must not warn about the stale responses before the election
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
 	ctx, cancel := context.WithTimeout(ctx, recoverWait)
 	defer cancel()
 	for {

@@ -74,6 +74,7 @@ test-plans: setup build ## run every kind of plan and kill the leader in each ro
 	VZCLUSTER_PLANS=all $(GO) test -count=1 -v -timeout 40m -run '^TestPlansWithEveryLeader$$' ./agent/e2e/
 
 test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER_HA_MINUTES, 20 by default (needs root)
+	VZCLUSTER_HA=all $(GO) test -count=1 -timeout 30m ./cluster/lease/
 	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^Test(HA|Repair)' ./agent/e2e/
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)

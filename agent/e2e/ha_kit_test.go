@@ -14,7 +14,7 @@ import (
 )
 
 // failoverTimeout limits the wait for a failover, or for a new standby. It is generous, because labs share the machine.
-const failoverTimeout = 2 * time.Minute
+const failoverTimeout = 4 * time.Minute
 
 // onlyInTestHA skips the test unless `make test-ha` runs it.
 func onlyInTestHA(t *testing.T) {

@@ -126,7 +126,7 @@ func addressOf(c api.Container) string {
 // waitForContainer waits until a container meets a condition, and returns it.
 func (b *bench) waitForContainer(ctx context.Context, id int, what string, met func(api.Container) bool) (c api.Container, err error) {
 	var last error
-	err = waitUntil(ctx, what, 100*time.Millisecond, func() (bool, error) {
+	err = waitWithin(ctx, copyTimeout, what, 100*time.Millisecond, func() (bool, error) {
 		c, last = b.client().Container(ctx, strconv.Itoa(id))
 		return last == nil && met(c), nil
 	})
@@ -163,6 +163,11 @@ func (b *bench) createService(ctx context.Context, template string, ha bool) (c 
 	if c, err = b.createAs(ctx, r); err != nil {
 		return c, err
 	}
+	defer func() {
+		if err != nil { // it would disturb the next cases
+			err = errors.Join(err, b.destroy(ctx, c))
+		}
+	}()
 	f, err := os.Open(program)
 	if err != nil {
 		return c, err

@@ -108,7 +108,14 @@ const waitTimeout = 60 * time.Second
 
 // waitUntil polls until the function returns true or an error.
 func waitUntil(ctx context.Context, what string, every time.Duration, ask func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	return waitWithin(ctx, waitTimeout, what, every, ask)
+}
+
+// copyTimeout limits waits that include the copy of a template or a disk.
+const copyTimeout = 5 * time.Minute
+
+func waitWithin(ctx context.Context, limit time.Duration, what string, every time.Duration, ask func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -72,7 +72,7 @@ func (h *haLab) faults(random *rand.Rand) (all []haFault) {
 		haFault{"flushed rules and stopped agent of the owner", failsOver, func() { h.stopAgent(owner()); h.on(owner(), "nft flush ruleset") }},
 		haFault{"migration to the standby", continues, func() { h.vz("migrate", h.ct.Name, standby()) }},
 		haFault{"migration to the third host", continues, func() { h.vz("migrate", h.ct.Name, h.third()) }},
-		haFault{"requested failover", failsOver, func() { h.vz("failover", h.ct.Name) }},
+		haFault{"requested failover", failsOver, func() { h.vz("failover", "-y", h.ct.Name) }},
 	)
 }
 

@@ -108,7 +108,7 @@ func TestBootWithoutLeader(t *testing.T) {
 	owners := ownership.Store{Dir: h.cfg.ContainersDir()}
 	record, err := owners.Record(moved.ID)
 	must(t, err)
-	record.Generation++
+	record.Incoming = true
 	must(t, owners.Write(record))
 	h.engine.set(func(e *fakeEngine) { e.order = nil })
 
@@ -129,7 +129,7 @@ func TestBootWithoutLeader(t *testing.T) {
 	h.waitForState("missing", cluster.Running, 0)
 
 	h.stop() // the next agent reports the starts
-	record.Generation--
+	record.Incoming = false
 	must(t, owners.Write(record))
 	for _, h := range hosts {
 		h.start()

@@ -177,6 +177,7 @@ func TestRolledBackStateDeletesNothing(t *testing.T) {
 	must(t, errors.Join(os.RemoveAll(h.agentPath("raft")), exec.Command("cp", "-a", backup, h.agentPath("raft")).Run()))
 	must(t, os.RemoveAll(filepath.Join(h.cfg.RunDir, "containers"))) // the host reboots
 	h.start()
+	h.recover() // the only voter does not lead with a log that went back
 	l.leader()
 	eventually(t, "the memory that the state does not know is kept", func() error {
 		c, err := h.Container(t.Context(), "asleep")

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// withStandby creates the running container 101 on h1 with a standby on h2 that is not ready.
-func withStandby(mounts ...Mount) []Command {
+// protected creates the running container 101 on h1 with a standby on h2 that is not ready.
+func protected(mounts ...Mount) []Command {
 	c := create(101, "h1")
 	c.Container.Desired, c.Container.HA.RPOMS, c.Container.Mounts = WantRunning, 5000, mounts
 	power := &Power{Method: PowerCommand, Hook: "pdu"}
@@ -23,9 +23,9 @@ func TestFailoverCommands(t *testing.T) {
 		off     = ReportPowerOff{ID: 101, Attempt: 1}
 		migrate = begin("m", 101, "h1", "h3", 1)
 	)
-	after := func(more ...Command) []Command { return slices.Concat(withStandby(), more) }
+	after := func(more ...Command) []Command { return slices.Concat(protected(), more) }
 	shared := func(more ...Command) []Command {
-		return slices.Concat(withStandby(Mount{Source: "/nfs", Path: "/data", Shared: true}), []Command{ready, suspect}, more)
+		return slices.Concat(protected(Mount{Source: "/nfs", Path: "/data", Shared: true}), []Command{ready, suspect}, more)
 	}
 	testRefusals(t, []refused{
 		{"ready from another host", after(), ReportStandby{ID: 101, Host: "h3", Generation: 1, Serial: 1, Layout: digest("a")}, ErrStale, "belongs to"},

@@ -57,6 +57,9 @@ type Watcher struct {
 	wake   chan struct{}   // size 1
 }
 
+// catchUpTime is how long a log may be behind without a warning. That is normal for a host that has been off.
+const catchUpTime = 10 * time.Second
+
 // NewWatcher returns a Watcher for a host that is not fenced.
 func NewWatcher(h Host, s *store.Store) *Watcher {
 	return &Watcher{Host: h, Store: s, notice: h.Disk.record.Notice, heard: map[string]bool{}, wake: make(chan struct{}, 1)}
@@ -79,15 +82,16 @@ func (w *Watcher) Run(ctx context.Context) error {
 	}
 	tick := time.NewTicker(w.interval())
 	defer tick.Stop()
-	for warned := false; ctx.Err() == nil; {
+	for warned, current := false, time.Now(); ctx.Err() == nil; {
 		if w.restartIfDue(ctx) {
 			return nil
 		}
-		problem := w.Problem()
-		if problem != "" && !warned && w.Disk.record.Notice == "" {
+		if w.Problem() == "" {
+			warned, current = false, time.Now()
+		} else if !warned && time.Since(current) > catchUpTime && w.Disk.record.Notice == "" {
+			warned = true
 			w.Log.Warn("this host's raft log is behind, so it cannot become the leader; if no leader is elected, run 'vzcluster recover'")
 		}
-		warned = problem != ""
 		select {
 		case <-ctx.Done():
 		case <-w.wake:

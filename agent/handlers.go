@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -34,6 +35,7 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 		return nil, api.Errorf(api.CodeUsage, "use suspend or stop", "invalid shutdown action %q", how)
 	}
 	count, err := n.reconciler.Shutdown(r.Context(), how)
+	n.syncer.SyncAll(context.WithoutCancel(r.Context())) // the standbys take over once this host is off
 	return api.ShutdownReply{Containers: count}, err
 }
 

@@ -216,3 +216,54 @@ func TestFailoverWithASharedMountWaitsForThePowerHook(t *testing.T) {
 	must(t, os.WriteFile(works, nil, 0o600))
 	r.waitForTakeover()
 }
+
+func TestShutdownSendsALastSync(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[1].replicate("web", time.Hour)
+	r.write("the last write")
+	_, err := r.owner.Shutdown(t.Context(), api.ShutdownRequest{How: "suspend"})
+	must(t, err)
+	copies := r.copies()
+	r.owner.powerOff()
+	r.wantText(copies, "the last write")
+}
+
+// The owner and one more host are lost for good, so the standby can take over only after a recovery.
+func TestFailoverAfterRecover(t *testing.T) {
+	t.Parallel()
+	_, hosts := newLeaseCluster(t, 3)
+	r := hosts[0].replicate("web", time.Second)
+	r.write("synced")
+	r.wantText(r.copies(), "synced")
+	eventually(t, "the standby's replica shows it as ready", func() error {
+		return r.standby.node().store.State().Container(r.id).CheckFailover()
+	})
+	for _, h := range hosts {
+		if h != r.standby && h != r.owner {
+			h.stop()
+		}
+	}
+	r.owner.stop()
+	r.waitUntil("the survivor has no leader", func() bool {
+		leader, _ := r.standby.node().store.Leader()
+		return leader == ""
+	})
+	r.standby.recover()
+	r = r.waitForTakeover()
+	r.wantText(r.images(r.owner), "synced")
+
+	// The former owner returns, rejoins, and becomes the standby.
+	r.standby.start()
+	r.standby.restartsItself()
+	must(t, r.standby.Rejoin(t.Context()))
+	r.standby.restartsItself()
+	r.waitUntil("the old copy is killed", func() bool {
+		if r.standby.engine.sends(r.id) {
+			t.Fatal("the old copy is not fenced")
+		}
+		return !r.standby.engine.runs(r.id)
+	})
+	r.waitFor("it has a new standby", func(c *cluster.Container) bool { return c.HA.Ready })
+	r.wantText(r.copies(), "synced")
+}

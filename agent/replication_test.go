@@ -265,3 +265,34 @@ func TestCopyOfAForgottenContainerBecomesAnOrphan(t *testing.T) {
 	}
 	r.wantText(images, "kept")
 }
+
+// The owner is lost after its standby was replaced, and before the new standby has a copy.
+func TestReplacedCopyStaysUntilTheNewOneIsReady(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 3)
+	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
+	r := hosts[0].replicate("web", time.Hour)
+	r.write("kept")
+	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
+	r.owner.act("web", "stop", api.ActionRequest{})
+	c, next := r.record(), hosts[1]
+	if next == r.standby {
+		next = hosts[2]
+	}
+	r.owner.stop()
+	eventually(t, "the standby is replaced", func() error {
+		st := l.leader().node().store
+		if r.standby.node().store.State().Container(r.id).HA.Standby == next.cfg.Name {
+			return nil
+		}
+		_, err := st.Commit(t.Context(), cluster.AssignStandby{ID: r.id, Serial: c.HA.Serial, Host: next.cfg.Name})
+		return errors.Join(err, errors.New("not yet"))
+	})
+	l.removeDeadHost(next, r.owner)
+	r.wantNoCopy()
+	images, _ := filepath.Glob(filepath.Join(r.standby.cfg.ContainersDir(), "orphans", "*", "data", "*.img"))
+	if len(images) != 2 {
+		t.Fatalf("the orphans have the images %v", images)
+	}
+	r.wantText(images, "kept")
+}

@@ -102,3 +102,21 @@ func TestRestartWithoutLeader(t *testing.T) {
 	leader.start()
 	h.waitForState("web", cluster.Running, 4)
 }
+
+// The back-off of this cluster is an hour, so only a user causes a second attempt.
+func TestFailedResumeBacksOff(t *testing.T) {
+	t.Parallel()
+	h, c := oneHost(t)
+	h.act("web", "suspend", api.ActionRequest{})
+	h.engine.set(func(e *fakeEngine) { e.startErr = errors.New("no restore") })
+	_, err := h.Action(t.Context(), "web", "start", api.ActionRequest{})
+	wantError(t, err, api.CodeFailed, "no restore")
+	h.engine.set(func(e *fakeEngine) { e.startErr = nil })
+	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if h.engine.runs(c.ID) {
+			t.Fatal("it was resumed during its back-off")
+		}
+	}
+	h.act("web", "start", api.ActionRequest{})
+	h.waitForState("web", cluster.Running, 0)
+}

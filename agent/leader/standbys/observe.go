@@ -85,7 +85,7 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
 		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, h.RPO()), seen.Error)
 	case seen.LagMS == nil && h.Lagging:
-		return because(fmt.Sprintf("the standby lags more than the RPO of %s", h.RPO()), seen.Error)
+		return because("unprotected while "+h.Standby+" reports no complete copy", seen.Error)
 	case s.Forbids(c, h.Standby) != "":
 		return because("a failover to "+h.Standby+" would break its rules", s.Forbids(c, h.Standby))
 	}
@@ -127,6 +127,8 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 			o.Why = "its standby on " + c.HA.Standby + " has no complete copy yet"
 		case !alive(c.HA.Standby):
 			o.Why = c.HA.Standby + ", the standby's host, is down or unhealthy"
+		case c.HA.Lagging && c.HA.LagMS == nil: // it has lost its copy, which leaves it ready in the state
+			o.Why = "its standby on " + c.HA.Standby + " reports no complete copy"
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
 		case c.Desired != cluster.WantRunning:

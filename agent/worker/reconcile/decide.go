@@ -174,7 +174,7 @@ func adoptMigrated(host string, c *cluster.Container, l observedState) action {
 func keepRunning(c *cluster.Container, l observedState) action {
 	switch {
 	case l.Memory != "": // a resume was interrupted
-		return action{Do: doStart}
+		return resume(c, l)
 	case l.Applied.Generation != c.Generation:
 		return action{Do: doAdopt}
 	case l.Applied.Epoch != c.Epoch: // restart
@@ -202,7 +202,7 @@ func getRunning(c *cluster.Container, l observedState) action {
 	case l.Applied.Missing && l.Applied.current(c): // its data is back
 		return action{Do: doStart}
 	case l.Memory == runtime.Suspended:
-		return action{Do: doStart}
+		return resume(c, l)
 	case l.Memory == runtime.Resuming && l.Applied.Generation == 0:
 		return action{Do: doStart, Detail: "restarted from disk: its host went down while it was resuming"}
 	case l.Applied.Generation == 0 && c.State == cluster.Running: // nothing was applied since this host booted

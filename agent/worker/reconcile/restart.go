@@ -67,6 +67,17 @@ func afterExit(c *cluster.Container, l observedState) action {
 	return a
 }
 
+// resume decides for a container that should run and has memory on disk. A failed resume keeps the memory, and is retried
+// after a back-off regardless of the restart policy.
+func resume(c *cluster.Container, l observedState) action {
+	if !l.Applied.current(c) || l.Uptime >= l.Applied.Backoff.Due {
+		return action{Do: doStart}
+	}
+	a := report(c, cluster.Failed, l.Applied.Failed)
+	a.Wake = l.Applied.Backoff.Due
+	return a
+}
+
 // uptime returns the time since the host booted.
 func uptime() time.Duration {
 	var now unix.Timespec

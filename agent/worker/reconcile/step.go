@@ -32,7 +32,10 @@ func (rc *Reconciler) step(ctx context.Context, id int) (more bool, err error) {
 		if rc.Migrating(id) { // the migration that the failover aborted removes its copy, and then enqueues the container
 			return false, nil
 		}
-		if err := rc.Takeover.prepare(ctx, c); err != nil {
+		rc.mu.Lock()
+		rootLocked := activeLocks(rc.locks[id])
+		rc.mu.Unlock()
+		if err := rc.Takeover.prepare(ctx, c, rootLocked); err != nil {
 			return false, err
 		}
 	}
@@ -245,6 +248,9 @@ func (rc *Reconciler) start(ctx context.Context, c *cluster.Container, l observe
 		done.Failed, done.Missing = runtime.Explain(err, rc.Host), errors.As(err, new(*ownership.MissingError))
 	}
 	done.Backoff = backoffAfterStart(l.Applied, done, uptime(), rc.Timing.Restart)
+	if resuming := l.Memory == runtime.Suspended || l.Running; resuming && done.Failed != "" && !done.Missing && done.Backoff.Due == 0 {
+		done.Backoff = done.Backoff.ended(uptime(), rc.Timing.Restart, false)
+	}
 	free()
 	if err := rc.record(c.ID, done); err != nil {
 		return false, err

@@ -28,10 +28,11 @@ func takenOver(c *cluster.Container, a appliedState) bool {
 }
 
 // prepare kills what is left of another copy and promotes the standby copy. That other copy is frozen: it was restored
-// by a migration that the failover aborted, or it was fenced when this host was the owner.
-func (t Takeover) prepare(ctx context.Context, c *cluster.Container) error {
+// by a migration that the failover aborted, or it was fenced when this host was the owner. While the root
+// is locked, such as for 'vzcluster cp', its mount is not a leftover.
+func (t Takeover) prepare(ctx context.Context, c *cluster.Container, rootLocked bool) error {
 	status, err := t.Inspector.Status(c.ID)
-	if err == nil && (status.Left || status.Running && (status.Frozen || status.Paused)) {
+	if err == nil && (status.Left && !rootLocked || status.Running && (status.Frozen || status.Paused)) {
 		err = t.Lifecycle.Kill(ctx, c.ID)
 	}
 	if err == nil {

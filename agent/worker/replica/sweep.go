@@ -44,11 +44,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// sweep disposes of a copy that a state does not need, and reports whether it has tried.
+// sweep disposes of a copy that a state does not need. It reports false if the copy stays until its container changes.
 func (k *Keeper) sweep(ctx context.Context, s *cluster.State, id int) bool {
 	l, _, err := k.read(id)
 	if err == nil && judge(k.Host, s.Container(id), l).Disposition == cluster.KeepData {
 		return false
+	}
+	if err == nil && awaitsSuccessor(s.Host(k.Host), s.Container(id), l) {
+		return true
 	}
 	if err == nil {
 		err = k.dispose(ctx, id, l)
@@ -57,6 +60,13 @@ func (k *Keeper) sweep(ctx context.Context, s *cluster.State, id int) bool {
 		k.Log.Warn("failed to dispose of a standby copy", "container", id, "error", err)
 	}
 	return true
+}
+
+// awaitsSuccessor reports whether a replaced copy stays, because the new standby has no complete one yet. It may be the
+// last one if the owner is lost meanwhile. A host that is being emptied keeps nothing.
+func awaitsSuccessor(h *cluster.Host, c *cluster.Container, l label) bool {
+	return h != nil && h.State == cluster.HostActive && c != nil && c.Created.UnixNano() == l.Created &&
+		c.Host != h.Name && c.HA.Standby != "" && !c.HA.Ready && c.HA.Serial > l.Serial
 }
 
 // judge decides what host does with a copy, given the container with its CTID, which may be nil. The ruling is zero if

@@ -90,6 +90,27 @@ func (s *Syncer) link(id int) *link {
 	return s.links[id]
 }
 
+// syncAllTimeout limits SyncAll. The standbys' hosts may be shutting down too.
+const syncAllTimeout = 30 * time.Second
+
+// SyncAll calls SyncNow for all containers of this host that can fail over, and logs the failures.
+func (s *Syncer) SyncAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, syncAllTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, c := range s.Store.State().On(s.Host) {
+		if !c.HA.Ready {
+			continue
+		}
+		all.Go(func() {
+			if err := s.SyncNow(ctx, c.ID); err != nil {
+				s.Log.Warn("failed to send the last sync of a container", "container", c.ID, "standby", c.HA.Standby, "error", err)
+			}
+		})
+	}
+	all.Wait()
+}
+
 // syncNowTries is the number of failed sessions after which SyncNow gives up.
 const syncNowTries = 3
 

@@ -316,6 +316,8 @@ func (r *fakeRoot) Find(path string) (err error) {
 	return err
 }
 
+func (r *fakeRoot) Resolve(path string) string { return path }
+
 func (r *fakeRoot) Pack(path string, w io.Writer) (err error) {
 	r.e.set(func(e *fakeEngine) { _, err = io.WriteString(w, e.files[r.id][path]) })
 	if err == nil && path == "/broken" {

@@ -55,6 +55,25 @@ func TestFiles(t *testing.T) {
 	}
 }
 
+// The root of a stopped container has no mounts, so a copy would miss their files or be hidden by them later.
+func TestFilesInTheMountsOfAStoppedContainer(t *testing.T) {
+	t.Parallel()
+	h, c := oneHost(t)
+	put := func(path string) error {
+		return h.PutFiles(t.Context(), "web", path, strings.NewReader("an archive"), true, true)
+	}
+	h.act("web", "stop", api.ActionRequest{})
+	_, err := h.node().store.Commit(t.Context(), cluster.SetContainer{ID: c.ID, MountAdd: []cluster.Mount{{Source: t.TempDir(), Path: "/srv/data"}}})
+	must(t, err)
+	for _, path := range []string{"/", "/srv", "/srv/data", "/srv/data/", "/srv/data/a"} {
+		wantError(t, put(path), api.CodeConflict, "/srv/data is mounted only while")
+		wantError(t, h.Files(t.Context(), "web", path, func(io.Reader) error { return nil }), api.CodeConflict, "/srv/data is mounted only while")
+	}
+	must(t, put("/srv/database"))
+	h.act("web", "start", api.ActionRequest{})
+	must(t, put("/srv/data/a"))
+}
+
 func TestCustomize(t *testing.T) {
 	t.Parallel()
 	h, _ := oneHost(t)

@@ -249,6 +249,7 @@ func TestFailoverAfterRecover(t *testing.T) {
 		leader, _ := r.standby.node().store.Leader()
 		return leader == ""
 	})
+	r.standby.waitForHA("web", "the warning advises a recovery", func(h api.HA) bool { return strings.Contains(h.Warning, "vzcluster recover") })
 	r.standby.recover()
 	r = r.waitForTakeover()
 	r.wantText(r.images(r.owner), "synced")

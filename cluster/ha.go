@@ -180,6 +180,9 @@ func (c AbortFailover) apply(s *State) (any, error) {
 	return &ct, nil
 }
 
+// failedOverFrom starts the Detail of a container that has failed over.
+const failedOverFrom = "failed over from "
+
 func (c CommitFailover) apply(s *State) (any, error) {
 	old, err := s.failingOver(c.ID, c.Attempt)
 	if err != nil {
@@ -203,7 +206,7 @@ func (c CommitFailover) apply(s *State) (any, error) {
 	ct.Generation++
 	ct.HA.TakenOver = ct.Generation
 	ct.HA.setStandby("")
-	ct.State, ct.Detail, ct.Lost, ct.Preflight = Stopped, "failed over from "+old.Host, "", nil
+	ct.State, ct.Detail, ct.Lost, ct.Preflight = Stopped, failedOverFrom+old.Host, "", nil
 	ct.Snapshots = nil // they are part of the former owner's copy only
 	switch ct.Desired {
 	case WantRunning:

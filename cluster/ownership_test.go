@@ -149,6 +149,9 @@ func TestCopyLeftByFailoverIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	migrated := must(t, over, begin("m", 101, "h2", "h3", 2), CommitMigration{"m"}, FinishMigration{Operation: "m", At: at(6)})
+	if was, is := over.Container(101).Detail, migrated.Container(101).Detail; was != "failed over from h1" || is != "" {
+		t.Errorf("the detail is %q after the failover, and %q after the migration", was, is)
+	}
 	lost := must(t, over, RemoveHost{Name: "h2", Force: true, At: at(7), Lost: true})
 	stamps := func(s *State) []Stamp {
 		return []Stamp{s.ContainerStamp(s.Container(101)), s.VolumeStamp(s.Volume("own"))}

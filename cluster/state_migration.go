@@ -91,6 +91,9 @@ func (c CommitMigration) apply(s *State) (any, error) {
 	ct.Generation++
 	ct.Lost = "" // it runs on the target, from its memory or from disk
 	ct.Preflight = ct.Preflight.withFailure("")
+	if strings.HasPrefix(ct.Detail, failedOverFrom) {
+		ct.Detail = ""
+	}
 	op.Status = OpCommitted
 	for _, v := range s.Volumes() {
 		if slices.Contains(op.Volumes, v.Source) {

@@ -295,6 +295,8 @@ type Inside interface {
 	Edit(e Edits) error
 	// Find returns fs.ErrNotExist if path does not exist.
 	Find(path string) error
+	// Resolve returns the absolute path without symbolic links. The path need not exist.
+	Resolve(path string) string
 	Close() error
 }
 

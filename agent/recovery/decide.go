@@ -165,6 +165,7 @@ func affected(state *cluster.State, p api.RecoverPlan, survivors []report) []api
 				if a.Name = c.Name; c.Host == r.Name {
 					continue
 				}
+				a.Outcome += "; until you adopt that, it may show as failed on " + c.Host
 			}
 			all = append(all, a)
 		}

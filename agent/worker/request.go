@@ -19,9 +19,18 @@ func RunningCTID(r *http.Request, host Inspector, s *cluster.State) (int, error)
 	if st, err := host.Status(id); err != nil || st.Running {
 		return id, err
 	}
+	return 0, errNotRunning(id, s.Container(id))
+}
+
+// errNotRunning advises a start only if one would help. c is nil if the replica does not have the container.
+func errNotRunning(id int, c *cluster.Container) error {
 	name, ref := strconv.Itoa(id), fmt.Sprintf("container %d", id)
-	if c := s.Container(id); c != nil {
+	if c != nil {
 		name, ref = c.Name, c.Ref()
+		if c.HA.Enabled() && c.Desired == cluster.WantRunning && c.State != cluster.Failed {
+			return api.Errorf(api.CodeConflict, "see 'vzcluster show "+name+"', and try again when it runs",
+				"%s is not running: it is fenced, failing over, or starting", ref)
+		}
 	}
-	return 0, api.Errorf(api.CodeConflict, "start it with 'vzcluster start "+name+"'", "%s is not running", ref)
+	return api.Errorf(api.CodeConflict, "start it with 'vzcluster start "+name+"'", "%s is not running", ref)
 }

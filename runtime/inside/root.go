@@ -59,6 +59,44 @@ func (r *Root) open(name string, flags int, mode uint32) (*os.File, error) {
 	}
 }
 
+// maxLinks is the number of symbolic links that the kernel follows in one path.
+const maxLinks = 40
+
+// Resolve implements runtime.Inside.
+func (r *Root) Resolve(name string) string {
+	done, rest := "/", strings.Split(clean(name), "/")
+	for links := 0; len(rest) > 0; {
+		next := path.Join(done, rest[0])
+		rest = rest[1:]
+		target := r.readlink(next)
+		if target == "" || links == maxLinks {
+			done = next
+			continue
+		}
+		links++
+		if path.IsAbs(target) {
+			done = "/"
+		}
+		rest = append(strings.Split(target, "/"), rest...)
+	}
+	return done
+}
+
+// readlink returns the target of a symbolic link, or "" if name is not one.
+func (r *Root) readlink(name string) string {
+	f, err := r.open(clean(name), unix.O_PATH|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	buf := make([]byte, unix.PathMax)
+	n, err := unix.Readlinkat(int(f.Fd()), "", buf)
+	if err != nil {
+		return ""
+	}
+	return string(buf[:n])
+}
+
 // openDir opens a directory with O_PATH. With create, it creates missing directories.
 func (r *Root) openDir(name string, create bool) (*os.File, error) {
 	f, err := r.open(name, unix.O_PATH|unix.O_DIRECTORY, 0)

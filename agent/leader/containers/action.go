@@ -120,7 +120,7 @@ func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container
 		return now, nil
 	}
 	if cc.Peers.Down(ctx, now.Host) {
-		return nil, rpc.ErrHostDown(now.Host)
+		return nil, errOwnerDown(now)
 	}
 	if force && (want == cluster.WantStopped || want == cluster.WantDestroyed) {
 		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerKill.With(now.ID), nil, nil); err != nil && !errors.Is(err, peer.ErrDial) {
@@ -129,7 +129,7 @@ func (cc *Controller) waitForDesired(ctx context.Context, now *cluster.Container
 	}
 	if restart {
 		if err := cc.Peers.Call(ctx, now.Host, api.RoutePeerSync.With(now.ID), peer.SyncRequest{Epoch: now.Epoch}, nil); errors.Is(err, peer.ErrDial) {
-			return nil, rpc.ErrHostDown(now.Host)
+			return nil, errOwnerDown(now)
 		} else if err != nil {
 			return nil, err
 		}

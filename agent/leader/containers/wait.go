@@ -53,7 +53,7 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 			return c, err
 		}
 		if c != nil && cc.Peers.Down(ctx, c.Host) {
-			return c, rpc.ErrHostDown(c.Host)
+			return c, errOwnerDown(c)
 		}
 		if c != nil {
 			if f := cc.Peers.Fault(c.Host); f.Reason != "" && !f.Follows {
@@ -72,4 +72,13 @@ func (cc *Controller) Wait(ctx context.Context, id int, done Condition) (*cluste
 			return c, api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster ls'", "%s", what)
 		}
 	}
+}
+
+// errOwnerDown says what becomes of a committed request while the owner of c is down.
+func errOwnerDown(c *cluster.Container) error {
+	if c.Desired != cluster.WantRunning || c.CheckFailover() != nil {
+		return rpc.ErrHostDown(c.Host)
+	}
+	return api.Errorf(api.CodeTimeout, "see 'vzcluster show "+c.Name+"'",
+		"%s is down; %s fails over to its standby on %s and starts there, unless %s is back first", c.Host, c.Ref(), c.HA.Standby, c.Host)
 }

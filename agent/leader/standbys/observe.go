@@ -80,6 +80,9 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 	case !h.Ready:
 		return because("unprotected until the first sync to "+h.Standby+" has finished", seen.Error)
 	case !as.Peers.Alive(c.Host):
+		if leader, _ := as.Store.Leader(); leader == "" {
+			return fmt.Sprintf("its owner %s is down, and a failover needs the quorum; start the missing hosts, or run 'vzcluster recover' if they are lost", c.Host)
+		}
 		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Name, h.Standby)
 	case seen.LagMS != nil && *seen.LagMS > h.RPOMS:
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)

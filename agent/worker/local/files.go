@@ -15,6 +15,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -117,6 +118,9 @@ func (ca *ContainerAPI) withPath(w http.ResponseWriter, r *http.Request, write b
 	}
 	out := http.NewResponseController(w)
 	err = ca.withRoot(r.Context(), c, write, func(ctx context.Context, root runtime.Inside) error {
+		if err := ca.checkMounts(c, root, name); err != nil {
+			return err
+		}
 		past := func() { _, _ = out.SetReadDeadline(time.Unix(1, 0)), out.SetWriteDeadline(time.Unix(1, 0)) }
 		defer context.AfterFunc(ctx, past)()
 		err := do(root, name)
@@ -129,6 +133,25 @@ func (ca *ContainerAPI) withPath(w http.ResponseWriter, r *http.Request, write b
 		err = api.Errorf(api.CodeNotFound, "", "%s: %v", c.Ref(), err)
 	}
 	return err
+}
+
+// checkMounts refuses a path in or above a mount point unless c runs, because its root has no mounts otherwise.
+func (ca *ContainerAPI) checkMounts(c *cluster.Container, root runtime.Inside, name string) error {
+	if len(c.Mounts) == 0 {
+		return nil
+	}
+	if st, err := ca.Inspector.Status(c.ID); err != nil || st.Running {
+		return err
+	}
+	asDir := func(name string) string { return strings.TrimSuffix(root.Resolve(name), "/") + "/" }
+	copied := asDir(name)
+	for _, m := range c.Mounts {
+		if point := asDir(m.Path); strings.HasPrefix(copied, point) || strings.HasPrefix(point, copied) {
+			return api.Errorf(api.CodeConflict, "start it with 'vzcluster start "+c.Name+"', or use a path that is neither in nor above "+m.Path,
+				"cannot copy from or to %s: %s is mounted only while %s runs", name, m.Path, c.Ref())
+		}
+	}
+	return nil
 }
 
 // withRoot calls do with the root file system of c while it holds the root lock.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
@@ -33,6 +34,9 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	old, err := cl.Container(ctx, c.Args().First())
 	if err != nil {
 		return err
+	}
+	if !old.HA.Enabled() {
+		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Name+" --ha'", "%s (%d) has no standby", old.Name, old.ID)
 	}
 	if err := e.Confirm(c, "fail %s over from %s to its standby, and lose its memory and snapshots?", old.Name, old.Host); err != nil {
 		return err

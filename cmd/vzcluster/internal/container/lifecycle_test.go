@@ -16,6 +16,13 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 )
 
+func TestFailoverRefusesBeforeItAsks(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web()})
+	if r := f.Run("failover", "web"); r.Code == 0 || !strings.Contains(r.Stderr, "has no standby") {
+		t.Errorf("exit code %d: %s", r.Code, r.Stderr)
+	}
+}
+
 func TestCreate(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteCreate: clitest.Web(), api.RouteTemplates: []api.Template{{Name: "only"}}})
 	base := api.CreateRequest{Template: "only", IP: "auto", Limits: cluster.Limits{RAM: 512 << 20, MilliCPU: 1000, CPUUnits: 1024, Disk: 2 << 30, PIDs: 4096}}

@@ -17,7 +17,7 @@ func (a *Agent) wireLeases(n *node) error {
 	epoch := fmt.Sprintf("%.8x/%s", sha256.Sum256(n.id.CACertPEM), n.peers.Epoch)
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
-		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncNow,
+		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncForFailover,
 		InUse: func(id int) bool { return n.migrator.Runner.Busy(id) || rc.Knows(id) },
 	}
 	n.standby = &lease.Standby{

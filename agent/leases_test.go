@@ -164,11 +164,14 @@ func TestForcedFailover(t *testing.T) {
 	r := h.replicate("web", time.Hour)
 	dir := r.copy().Dir
 	must(t, errors.Join(os.Rename(dir, dir+".away"), os.WriteFile(dir, nil, 0o600)))
-	if _, err = h.Failover(ctx, "web", api.TaskRequest{}); err == nil || !strings.Contains(err.Error(), "stays on "+h.cfg.Name) {
+	if _, err = h.Failover(ctx, "web", api.TaskRequest{}); err == nil ||
+		!strings.Contains(err.Error(), "stays on "+h.cfg.Name) && !strings.Contains(err.Error(), "lost its copy") {
 		t.Fatalf("a failover to a standby without a copy returned %v", err)
 	}
 	r.waitUntil("it continues", func() bool { return !r.paused() && h.engine.sends(r.id) })
-	must(t, errors.Join(os.Remove(dir), os.Rename(dir+".away", dir)))
+	r.waitFor("the loss is reported", func(c *cluster.Container) bool { return c.HA.CopyLost })
+	must(t, os.Remove(dir))
+	r.waitFor("it has a new copy", func(c *cluster.Container) bool { return c.HA.Ready })
 
 	r.write("the last write")
 	c, err := h.Failover(ctx, "web", api.TaskRequest{})
@@ -267,4 +270,49 @@ func TestFailoverAfterRecover(t *testing.T) {
 	})
 	r.waitFor("it has a new standby", func(c *cluster.Container) bool { return c.HA.Ready })
 	r.wantText(r.copies(), "synced")
+}
+
+func TestLostCopyOfADeadOwner(t *testing.T) {
+	t.Parallel()
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, lease: 3 * time.Second}
+	l.grow(2)
+	r := l.hosts[1].replicate("web", time.Second)
+	r.write("synced")
+	r.owner.act("web", "stop", api.ActionRequest{})
+	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
+	c, images, dir, st := r.record(), r.images(r.standby), r.copy().Dir, r.standby.node().store
+	r.owner.stop()
+	must(t, os.Rename(dir, dir+".away"))
+	_, _ = st.Commit(t.Context(), cluster.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation}) // the loss may be reported first
+	r.waitUntil("the loss is reported", func() bool { return st.State().Container(r.id).HA.CopyLost })
+	if now := st.State().Container(r.id); now.HA.Ready || now.HA.Failover.Pending() || now.History[len(now.History)-1].What != cluster.EventCopyLost {
+		t.Errorf("after the loss it has %+v and the history %+v", now.HA, now.History)
+	}
+	must(t, st.State().CheckNoneCanFailOver(c.Host))
+
+	must(t, os.Rename(dir+".away", dir))
+	r.waitUntil("the standby is ready again", func() bool { return st.State().Container(r.id).HA.Ready })
+	_, err := r.standby.Failover(t.Context(), "web", api.TaskRequest{})
+	must(t, err)
+	r.wantText(images, "synced")
+}
+
+func TestFailoverFromAnOwnerWithoutItsData(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[1].replicate("web", time.Hour)
+	r.write("synced")
+	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
+	dir := filepath.Dir(r.images(r.owner)[0])
+	r.owner.stop()
+	r.owner.engine.exit(r.id)
+	must(t, errors.Join(os.RemoveAll(dir), os.RemoveAll(filepath.Join(r.owner.cfg.RunDir, "containers"))))
+	r.owner.start()
+	r.waitFor("the error names the failover", func(c *cluster.Container) bool {
+		return c.State == cluster.Failed && strings.Contains(c.Detail, "'vzcluster failover web' ("+cluster.UnsyncedLost)
+	})
+	_, err := r.standby.Failover(t.Context(), "web", api.TaskRequest{})
+	must(t, err)
+	r = r.waitForTakeover()
+	r.wantText(r.images(r.owner), "synced")
 }

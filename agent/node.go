@@ -181,6 +181,7 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("orphan expiry", afterReplay(n.orphans.Expiry.Run))
 	a.spawn("syncs", afterReplay(n.syncer.Run))
 	a.spawn("standby copies", afterReplay(n.keeper.Run))
+	a.spawn("standby checks", afterReplay(n.keeper.Watch))
 	a.spawn("limits", afterReplay(n.limits.Run))
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("usage", n.usage.Run)

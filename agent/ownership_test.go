@@ -316,6 +316,9 @@ func (h *testHost) takeOver(id int) {
 	h.t.Helper()
 	st, rpo, off := h.lab.leader().node().store, int64(5000), int64(0)
 	eventually(h.t, "the failover", func() error { // the leader's own duties may interfere
+		if c := st.State().Container(id); c.HA.CopyLost { // the standby has noticed that it has no copy
+			_, _ = st.Commit(h.t.Context(), cluster.AssignStandby{ID: id, Serial: c.HA.Serial})
+		}
 		_, err := st.Commit(h.t.Context(), cluster.SetContainer{ID: id, RPOMS: &rpo, Labels: map[string]string{"to": h.cfg.Name}})
 		for step := 0; err == nil && step < 4; step++ {
 			s := st.State()

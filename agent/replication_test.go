@@ -296,3 +296,31 @@ func TestReplacedCopyStaysUntilTheNewOneIsReady(t *testing.T) {
 	}
 	r.wantText(images, "kept")
 }
+
+func TestPromotionKeepsTheRestOfAnIncompleteCopy(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[0].replicate("web", time.Hour)
+	r.write("kept")
+	must(t, r.owner.node().syncer.SyncNow(t.Context(), r.id))
+	r.wantText(r.copies(), "kept")
+	c, st := r.record(), r.owner.node().store
+	r.standby.stop()
+	must(t, os.Remove(r.copy().Image("")))
+	eventually(t, "the failover", func() error {
+		if r.record().Host == c.HA.Standby {
+			return nil
+		}
+		_, _ = st.Commit(t.Context(), cluster.BeginFailover{ID: r.id, Host: c.Host, Generation: c.Generation, Forced: true})
+		_, err := st.Commit(t.Context(), cluster.CommitFailover{ID: r.id, Host: c.HA.Standby, Attempt: r.record().HA.Attempts, At: time.Now()})
+		return err
+	})
+	r.standby.start()
+	var images []string
+	r.waitUntil("the volume is an orphan", func() bool {
+		images, _ = filepath.Glob(filepath.Join(r.standby.cfg.ContainersDir(), "orphans", "*", "data", "*.img"))
+		return len(images) == 1
+	})
+	r.wantText(images, "kept")
+	r.waitFor("the missing data is reported", func(c *cluster.Container) bool { return strings.Contains(c.Detail, "is missing on") })
+}

@@ -445,6 +445,19 @@ type ReportStandby struct {
 	At         time.Time `json:"at"`
 }
 
+// ReportCopy is the report of a standby that was ready: it has no usable copy, or it has one again. A loss clears
+// HA.Ready and ends a pending failover, and ReportStandby fails with ErrStale until the copy is back. ReportCopy returns
+// the *Container, and fails like ReportStandby.
+type ReportCopy struct {
+	ID         int       `json:"id"`
+	Host       string    `json:"host"` // the standby
+	Generation uint64    `json:"generation"`
+	Serial     uint64    `json:"serial"`
+	Layout     string    `json:"layout"`
+	Usable     bool      `json:"usable,omitempty"`
+	At         time.Time `json:"at"`
+}
+
 // BeginFailover stops the quorum from granting leases for a container, and returns the *Container. Host and Generation
 // are the owner's. It is idempotent, and fails with ErrConflict unless the standby is ready.
 type BeginFailover struct {

@@ -80,6 +80,7 @@ func everyCommand() []Command {
 		AbortFailover{ID: 101, Host: "h1", Attempt: 1},
 		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(3)},
 		ReportPowerOff{ID: 101, Attempt: 1},
+		ReportCopy{ID: 101, Host: "h2", Generation: 1, Serial: 2, Layout: digest("a"), At: at(3)},
 	}
 }
 

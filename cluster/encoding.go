@@ -68,6 +68,7 @@ var commandTypes = map[Kind]reflect.Type{
 	50: reflect.TypeFor[AbortFailover](),
 	51: reflect.TypeFor[CommitFailover](),
 	52: reflect.TypeFor[ReportPowerOff](),
+	53: reflect.TypeFor[ReportCopy](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -14,7 +14,8 @@ const (
 	EventMoved  = "moved"
 	EventStayed = "stayed" // a migration was aborted
 
-	EventLagging    = "lagging" // the standby's lag exceeded the RPO
+	EventLagging    = "lagging"   // the standby's lag exceeded the RPO
+	EventCopyLost   = "copy-lost" // the standby had no usable copy any more
 	EventFailedOver = "failed-over"
 )
 
@@ -29,10 +30,10 @@ type Event struct {
 }
 
 // recordEvent appends an event and drops the oldest beyond maxEvents. A lag that recurs must not push out the moves, so
-// an earlier EventLagging goes first.
+// an earlier EventLagging or EventCopyLost goes first.
 func (c *Container) recordEvent(e Event) {
 	history := append(slices.Clone(c.History), e)
-	if i := slices.IndexFunc(c.History, func(e Event) bool { return e.What == EventLagging }); i >= 0 && len(history) > maxEvents {
+	if i := slices.IndexFunc(c.History, func(e Event) bool { return e.What == EventLagging || e.What == EventCopyLost }); i >= 0 && len(history) > maxEvents {
 		history = slices.Delete(history, i, i+1)
 	}
 	c.History = history[max(0, len(history)-maxEvents):]

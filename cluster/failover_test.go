@@ -21,6 +21,8 @@ func TestFailoverCommands(t *testing.T) {
 		abort   = AbortFailover{ID: 101, Host: "h1", Attempt: 1}
 		commit  = CommitFailover{ID: 101, Host: "h2", Attempt: 1}
 		off     = ReportPowerOff{ID: 101, Attempt: 1}
+		lost    = ReportCopy{ID: 101, Host: "h2", Generation: 1, Serial: 1, Layout: digest("a")}
+		back    = ReportCopy{ID: 101, Host: "h2", Generation: 1, Serial: 1, Layout: digest("a"), Usable: true}
 		migrate = begin("m", 101, "h1", "h3", 1)
 	)
 	after := func(more ...Command) []Command { return slices.Concat(protected(), more) }
@@ -32,6 +34,13 @@ func TestFailoverCommands(t *testing.T) {
 		{"ready for a replaced standby", after(AssignStandby{ID: 101, Serial: 1, Host: "h3"}), ready, ErrStale, "changed"},
 		{"ready for other disks", after(), ReportStandby{ID: 101, Host: "h1", Generation: 1, Serial: 1}, ErrStale, "changed"},
 		{"ready during a migration", after(migrate), ready, ErrLocked, "being migrated"},
+		{"ready from the owner after a loss", after(ready, lost), ready, ErrStale, "lost its copy"},
+		{"a loss of a replaced standby", after(ready, AssignStandby{ID: 101, Serial: 1, Host: "h3"}), lost, ErrStale, "changed"},
+		{"a loss after the commit", after(ready, suspect, commit), lost, ErrStale, "changed"},
+		{"a copy that is back during a migration", after(ready, lost, migrate), back, ErrLocked, "being migrated"},
+		{"begin after a loss", after(ready, lost), suspect, ErrConflict, "lost its copy"},
+		{"begin with a copy that the owner never reported", after(lost, back), suspect, ErrConflict, "first sync"},
+		{"commit after a loss", after(ready, suspect, lost, back), commit, ErrStale, "ended"},
 		{"begin without HA", []Command{create(101, "h1")}, suspect, ErrConflict, "--ha"},
 		{"begin before the first sync", after(), suspect, ErrConflict, "first sync"},
 		{"begin for a former owner", after(ready, migrate, CommitMigration{"m"}), suspect, ErrStale, "belongs to"},
@@ -59,6 +68,7 @@ func TestFailoverCommands(t *testing.T) {
 		migration  OperationStatus
 	}{
 		{"running", after(ready, suspect, suspect, commit), "h2", 2, Starting, ""},
+		{"with a copy that is back", after(ready, lost, back, suspect, commit), "h2", 2, Starting, ""},
 		{"stopped", after(ready, SetDesired{ID: 101, Desired: WantStopped}, force, commit), "h2", 2, Stopped, ""},
 		{"during a migration", after(ready, migrate, suspect, commit), "h2", 2, Starting, OpAborted},
 		{"after the commit of a migration", after(second...), "h2", 3, Starting, OpDone},

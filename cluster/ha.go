@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// UnsyncedLost is part of the error for missing data that a standby still has. A failover then sends no last sync.
+const UnsyncedLost = "the writes since the last sync are lost"
+
 // HA holds the high-availability settings and status of a container.
 type HA struct {
 	RPOMS   int64  `json:"rpo_ms,omitempty"`  // the lag that the standby should not exceed; 0: high availability is off
@@ -16,6 +19,9 @@ type HA struct {
 	// under a lease. Only then can a failover begin.
 	Ready   bool `json:"ready,omitempty"`
 	Lagging bool `json:"lagging,omitempty"` // the owner last reported a lag above the RPO
+	// CopyLost means that Standby was ready, and has since reported that it has no usable copy. Ready is then false, but
+	// the owner still runs the container only under a lease.
+	CopyLost bool `json:"copy_lost,omitempty"`
 
 	Failover Failover `json:"failover,omitzero"`  // zero: none is pending
 	Attempts uint64   `json:"attempts,omitempty"` // number of failovers that were begun
@@ -26,6 +32,9 @@ type HA struct {
 
 // Enabled reports whether the container is to be kept highly available.
 func (h HA) Enabled() bool { return h.RPOMS > 0 }
+
+// Leased reports whether the owner has promised to run the container only under a lease from this standby.
+func (h HA) Leased() bool { return h.Ready || h.CopyLost }
 
 // RPO returns the recovery point objective.
 func (h HA) RPO() time.Duration { return time.Duration(h.RPOMS) * time.Millisecond }
@@ -48,7 +57,7 @@ func (f Failover) Pending() bool { return f.Attempt != 0 }
 func (h *HA) setStandby(host string) {
 	h.Standby = host
 	h.Serial++
-	h.Ready, h.Lagging, h.Failover = false, false, Failover{}
+	h.Ready, h.Lagging, h.CopyLost, h.Failover = false, false, false, Failover{}
 }
 
 // ReplicatedVolumes returns the sorted sources of the container's managed volumes.
@@ -78,8 +87,8 @@ func (c *Container) updateHA(old *Container) {
 	case old == nil || c.HA.Standby == "":
 	case !c.HA.Enabled() || c.Host == c.HA.Standby || c.InTrash() || c.Desired == WantDestroyed:
 		c.HA.setStandby("")
-	case c.HA.Ready && c.DiskLayout() != old.DiskLayout():
-		c.HA.Ready, c.HA.Failover = false, Failover{}
+	case c.HA.Leased() && c.DiskLayout() != old.DiskLayout():
+		c.HA.Ready, c.HA.CopyLost, c.HA.Failover = false, false, Failover{}
 	case c.Host != old.Host: // a migration was committed, so the host that was suspected no longer matters
 		c.HA.Failover = Failover{}
 	}
@@ -108,6 +117,9 @@ func (c ReportStandby) apply(s *State) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if old.HA.CopyLost { // the owner may not know of the loss yet
+		return nil, Refuse(ErrStale, "the standby of %s has lost its copy", old.Ref())
+	}
 	if old.HA.Standby == "" || old.HA.Serial != c.Serial || old.DiskLayout() != c.Layout {
 		return nil, Refuse(ErrStale, "the standby or the disks of %s have changed", old.Ref())
 	}
@@ -121,6 +133,27 @@ func (c ReportStandby) apply(s *State) (any, error) {
 	}
 	if c.Lagging {
 		ct.recordEvent(Event{At: c.At, What: EventLagging, From: ct.Host, To: ct.HA.Standby, Why: c.Why})
+	}
+	s.putContainer(&ct)
+	return &ct, nil
+}
+
+func (c ReportCopy) apply(s *State) (any, error) {
+	old, err := s.mustContainer(c.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case old.HA.Standby != c.Host || old.HA.Serial != c.Serial || old.Generation != c.Generation || old.DiskLayout() != c.Layout:
+		return nil, Refuse(ErrStale, "the owner, the standby or the disks of %s have changed", old.Ref())
+	case !old.HA.Leased() || old.HA.Ready == c.Usable: // only the owner can make a standby ready for the first time
+		return old, nil
+	case c.Usable && s.ActiveMigration(c.ID) != nil:
+		return nil, s.checkUnlocked(old)
+	}
+	ct := *old
+	ct.HA.Ready, ct.HA.CopyLost, ct.HA.Lagging, ct.HA.Failover = c.Usable, !c.Usable, false, Failover{}
+	if !c.Usable {
+		ct.recordEvent(Event{At: c.At, What: EventCopyLost, From: ct.Host, To: c.Host})
 	}
 	s.putContainer(&ct)
 	return &ct, nil
@@ -151,6 +184,9 @@ func (c *Container) CheckFailover() error {
 		return Refuse(ErrConflict, "%s has no standby; create one with 'vzcluster set %s --ha'", c.Ref(), c.Name)
 	case c.HA.Standby == "":
 		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'", c.Ref(), c.Name)
+	case c.HA.CopyLost:
+		return Refuse(ErrConflict, "the standby of %s on %s has lost its copy; mount the disk that holds it, or wait until %s has sent a new one",
+			c.Ref(), c.HA.Standby, c.Host)
 	case !c.HA.Ready:
 		return Refuse(ErrConflict, "the standby of %s on %s has no complete copy yet; wait for the first sync", c.Ref(), c.HA.Standby)
 	}

@@ -433,7 +433,7 @@ func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 	missing := func() (names []string) {
 		for _, c := range everyCommand() {
 			switch c.(type) {
-			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff: // not drawn
+			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff, ReportCopy: // not drawn
 				continue
 			}
 			if name := fmt.Sprintf("%T", c); !reached[name] {

@@ -70,9 +70,15 @@ type MissingError struct {
 	What string // "the layer of web (101)"
 	Host string
 	Path string // that does not exist
+	// Failover is the name of the container if its standby is ready, and otherwise empty.
+	Failover string
 }
 
 func (e *MissingError) Error() string {
+	if e.Failover != "" {
+		return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it, "+
+			"or use the standby's copy with 'vzcluster failover %s' (%s)", e.What, e.Host, e.Path, e.Failover, cluster.UnsyncedLost)
+	}
 	return fmt.Sprintf("%s is missing on %s: %s does not exist; mount the disk that holds it or restore it, "+
 		"or look for it with 'vzcluster orphan ls'", e.What, e.Host, e.Path)
 }
@@ -91,6 +97,14 @@ const (
 
 // Check returns a *MissingError if data that the container once had is absent. It changes nothing.
 func (g *Guard) Check(c *cluster.Container, need Need) error {
+	err := g.check(c, need)
+	if missing := (*MissingError)(nil); errors.As(err, &missing) && c.HA.Ready {
+		missing.Failover = c.Name
+	}
+	return err
+}
+
+func (g *Guard) check(c *cluster.Container, need Need) error {
 	s := g.Cluster.State()
 	if c.HasLayer && need != Nothing {
 		path, err := "", error(nil)

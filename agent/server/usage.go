@@ -47,13 +47,13 @@ func (ca *containerAPI) handleEvents(r *http.Request) (any, error) {
 	return out, nil
 }
 
-// standbyEvents returns the lags and failovers in the histories of the containers.
+// standbyEvents returns the lags, lost copies and failovers in the histories of the containers.
 func standbyEvents(s *cluster.State) (out []api.LimitEvent) {
 	for _, c := range s.Containers() {
 		for _, e := range c.History {
 			event := api.LimitEvent{First: e.At, Last: e.At, Host: e.From, Container: c.ID, Name: c.Name, Resource: e.What, Times: 1}
 			switch e.What {
-			case cluster.EventLagging:
+			case cluster.EventLagging, cluster.EventCopyLost:
 				event.What = fmt.Sprintf("%s: standby on %s", e.What, e.To)
 			case cluster.EventFailedOver:
 				event.What, event.Host = fmt.Sprintf("%s: from %s to %s", e.What, e.From, e.To), e.To

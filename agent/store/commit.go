@@ -118,6 +118,8 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.ReportStandby:
 		return &cluster.Container{}, c.Host == host
+	case cluster.ReportCopy:
+		return &cluster.Container{}, c.Host == host
 	case cluster.AbortFailover:
 		return &cluster.Container{}, c.Host == host
 	case cluster.CommitFailover:
@@ -153,7 +155,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
-		cluster.AssignStandby, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:
+		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:
 		return true
 	}
 	return false

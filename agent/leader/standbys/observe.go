@@ -77,6 +77,8 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 			text += "; it also needs the quorum to keep running"
 		}
 		return strings.TrimSuffix(text+"; "+noHost, "; ")
+	case h.CopyLost:
+		return because("unprotected, because "+h.Standby+" has lost its copy and needs a new one from "+c.Host, seen.Error)
 	case !h.Ready:
 		return because("unprotected until the first sync to "+h.Standby+" has finished", seen.Error)
 	case !as.Peers.Alive(c.Host):
@@ -130,7 +132,7 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 			o.Why = "its standby on " + c.HA.Standby + " has no complete copy yet"
 		case !alive(c.HA.Standby):
 			o.Why = c.HA.Standby + ", the standby's host, is down or unhealthy"
-		case c.HA.Lagging && c.HA.LagMS == nil: // it has lost its copy, which leaves it ready in the state
+		case c.HA.Lagging && c.HA.LagMS == nil: // it has lost its copy, and has not committed that yet
 			o.Why = "its standby on " + c.HA.Standby + " reports no complete copy"
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"

@@ -51,7 +51,7 @@ func (r *Renewer) claimMissing(ctx context.Context) {
 		return
 	}
 	for _, c := range r.Store.State().On(r.Host) {
-		if _, held := r.lease(c.ID); c.HA.Ready && !held {
+		if _, held := r.lease(c.ID); c.HA.Leased() && !held {
 			if err := r.own(c); err != nil {
 				r.Log.Warn("failed to claim a lease", "container", c.ID, "error", err)
 			}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -144,6 +146,11 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	if err = errors.Join(err, k.Guard.SetAside(ctx, c)); err != nil {
 		return err
 	}
+	if len(disks) == 0 {
+		if err := k.orphanRest(c.ID); err != nil {
+			return err
+		}
+	}
 	for _, d := range disks {
 		if to := k.imagePath(c.ID, d.Volume); d.Volume == "" {
 			err = k.Guard.InstallLayer(ctx, c, cp.Image(""), to)
@@ -160,6 +167,31 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	return cp.SetLabel(labelOf(k.Store.State(), c))
+}
+
+// orphanRest makes an orphan of each image of a copy that became incomplete after the takeover was committed.
+func (k *Keeper) orphanRest(id int) error {
+	l, _, err := k.read(id)
+	if err != nil {
+		return err
+	}
+	records := map[string]cluster.OwnerRecord{"": l.Layer}
+	maps.Copy(records, l.Volumes)
+	for volume, record := range records {
+		image := k.copyOf(id).Image(volume)
+		_, err := os.Stat(image)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			const reason = "a standby copy; a part of it was missing at the takeover, so its last sync may be applied only in part"
+			err = k.Guard.OrphanImage(record, reason, image, filepath.Base(k.imagePath(id, volume)))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // imagePath returns where the image of a volume, or of the layer for "", is while its container is on this host.

@@ -96,7 +96,7 @@ var errBusy = errors.New("syncs wait until the container has started or its oper
 // attempt runs a session unless the standby is known to be current. It returns nil only if the standby is.
 func (l *link) attempt() error {
 	c, now, fingerprint := l.container.Load(), time.Now(), l.fingerprint()
-	if !l.urgent.Swap(false) && l.final != "" && l.final == fingerprint && now.Sub(l.probed) < probeInterval {
+	if !l.urgent.Swap(false) && !c.HA.CopyLost && l.final != "" && l.final == fingerprint && now.Sub(l.probed) < probeInterval {
 		l.synced(now, nil)
 		return nil
 	}

@@ -30,7 +30,7 @@ func (l *link) report() {
 			lastLate, wait = time.Now(), max(rpo, calmTime)
 		}
 		lagging := why != "" || c.HA.Lagging && (!p.usable || time.Since(lastLate) < max(calmTime, 2*rpo))
-		if c.HA.Ready && lagging != c.HA.Lagging || !c.HA.Ready && p.usable && p.syncs > 0 {
+		if c.HA.Ready && lagging != c.HA.Lagging || !c.HA.Leased() && p.usable && p.syncs > 0 {
 			if err := l.commitReport(c, c.HA.Ready && lagging, why); err != nil && l.ctx.Err() == nil && !errors.Is(err, cluster.ErrStale) {
 				l.Log.Warn("failed to report the state of a standby", "container", l.id, "standby", l.standby, "error", err)
 			}

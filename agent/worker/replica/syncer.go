@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -109,6 +110,19 @@ func (s *Syncer) SyncAll(ctx context.Context) {
 		})
 	}
 	all.Wait()
+}
+
+// SyncForFailover is SyncNow for a forced failover. It sends nothing if the container does not run and its data is
+// missing, because the standby then has the only complete copy.
+func (s *Syncer) SyncForFailover(ctx context.Context, id int) error {
+	if c := s.Store.State().Container(id); c != nil && c.Host == s.Host {
+		status, err := s.Inspector.Status(id)
+		if err == nil && !status.Running && errors.As(s.Guard.Check(c, ownership.Everything), new(*ownership.MissingError)) {
+			s.Log.Warn("skipped the last sync of a failover, because the container's data is missing", "container", id)
+			return nil
+		}
+	}
+	return s.SyncNow(ctx, id)
 }
 
 // syncNowTries is the number of failed sessions after which SyncNow gives up.

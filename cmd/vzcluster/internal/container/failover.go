@@ -2,12 +2,14 @@ package container
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
@@ -18,7 +20,9 @@ func failoverCommand() *cli.Command {
 		Description: `Use this for a drill, or for a stopped container whose host is down. The container boots from
 the standby's disks, so it loses its memory and its snapshots. If its host is up, that host
 first freezes it and sends a last sync, so the disks lose nothing. If that sync fails, or the
-standby cannot take over, the container continues where it was.
+standby cannot take over, the container continues where it was. If the container does not run
+and its data is missing on its host, there is no last sync, and the writes since the previous
+one are lost.
 
 Example:
   vzcluster failover -y web`,
@@ -38,7 +42,11 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	if !old.HA.Enabled() {
 		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Name+" --ha'", "%s (%d) has no standby", old.Name, old.ID)
 	}
-	if err := e.Confirm(c, "fail %s over from %s to its standby, and lose its memory and snapshots?", old.Name, old.Host); err != nil {
+	loses, missing := "its memory and snapshots", strings.Contains(old.Detail+old.HA.Error, cluster.UnsyncedLost)
+	if missing {
+		loses = "its snapshots and the writes since the last sync"
+	}
+	if err := e.Confirm(c, "fail %s over from %s to its standby, and lose %s?", old.Name, old.Host, loses); err != nil {
 		return err
 	}
 	started := time.Now()
@@ -47,5 +55,8 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 		return err
 	}
 	e.Progressf("%s failed over from %s to %s in %s", ct.Name, old.Host, ct.Host, time.Since(started).Round(100*time.Millisecond))
+	if missing {
+		e.Progressf("its data was missing on %s, so %s", old.Host, cluster.UnsyncedLost)
+	}
 	return e.ShowContainer(c, ct)
 }

@@ -42,6 +42,8 @@ func haPairs(h api.HA) []string {
 	switch {
 	case h.Ready:
 		where = h.Standby + ", ready"
+	case h.CopyLost:
+		where = h.Standby + ", copy lost"
 	case h.Standby != "":
 		where = h.Standby + ", not ready"
 	}

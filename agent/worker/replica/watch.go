@@ -1,0 +1,52 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// watchInterval is the time between two checks of the copies.
+const watchInterval = time.Second
+
+// Watch tells the cluster when a copy that was ready is no longer usable, and when it is usable again, until ctx ends.
+// It changes no copy, so one whose disk is mounted late can still take over.
+func (k *Keeper) Watch(ctx context.Context) error {
+	var missed map[int]bool // the copies that the previous check did not find
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(watchInterval):
+		}
+		s, missing := k.Store.State(), map[int]bool{}
+		for _, c := range s.StandbysOn(k.Host) {
+			if !c.HA.Leased() {
+				continue
+			}
+			usable := k.usable(c).Complete
+			missing[c.ID] = !usable
+			lost := c.HA.Ready && !usable && missed[c.ID] // one failed read is not a loss
+			if back := c.HA.CopyLost && usable && s.ActiveMigration(c.ID) == nil; lost || back {
+				k.reportCopy(ctx, c, usable)
+			}
+		}
+		missed = missing
+	}
+}
+
+func (k *Keeper) reportCopy(ctx context.Context, c *cluster.Container, usable bool) {
+	limited, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	_, err := k.Store.Commit(limited, cluster.ReportCopy{
+		ID: c.ID, Host: k.Host, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout(), Usable: usable, At: time.Now().UTC(),
+	})
+	switch {
+	case err == nil:
+		k.Log.Info("reported the state of a standby copy", "container", c.ID, "usable", usable)
+	case ctx.Err() == nil && !errors.Is(err, cluster.ErrStale):
+		k.Log.Warn("failed to report the state of a standby copy", "container", c.ID, "usable", usable, "error", err)
+	}
+}

@@ -47,7 +47,7 @@ test-unit: need-go ## run the unit tests; needs neither root nor setup
 # cannot see.
 test-race: need-go ## run the unit tests with the race detector (needs a C compiler)
 	@command -v "$$($(GO) env CC)" >/dev/null || { echo "The race detector needs a C compiler: install gcc." >&2; exit 1; }
-	CGO_ENABLED=1 $(GO) test -short -race -skip '^TestSimulation(Replays)?$$' ./...
+	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m -skip '^TestSimulation(Replays)?$$' ./...
 
 # The tests run in three stages, so that waiting overlaps with work. The QEMU tests run together with the packages that
 # mostly wait. The CPU-bound packages follow. agent/e2e schedules its own tests: see agent/e2e/schedule_test.go.

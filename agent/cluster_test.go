@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/agent/config"
@@ -67,7 +69,7 @@ type testCluster struct {
 func (l *testCluster) host(name string) *testHost {
 	t := l.t
 	t.Helper()
-	dir := t.TempDir()
+	dir := memoryDir(t)
 	cfg := config.Default()
 	cfg.Name, cfg.DataDir, cfg.RunDir = name, filepath.Join(dir, "data"), socketDir(t)
 	cfg.Listen, cfg.Gossip.Bind = uniqueAddress(), uniqueAddress()
@@ -82,6 +84,20 @@ func (l *testCluster) host(name string) *testHost {
 	t.Cleanup(func() { h.stop() })
 	h.start()
 	return h
+}
+
+// memoryDir returns a directory on a tmpfs if there is a large one. A leader gives up when its disk stalls, so the writes
+// of other test programs would otherwise cause elections. Tests that need a stalled or full disk inject one.
+func memoryDir(t *testing.T) string {
+	const memory = "/dev/shm"
+	var st unix.Statfs_t
+	if unix.Statfs(memory, &st) != nil || st.Bavail*uint64(st.Bsize) < 4<<30 {
+		return t.TempDir()
+	}
+	dir, err := os.MkdirTemp(memory, "vz")
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return dir
 }
 
 // socketDir returns a short directory, because the length of a Unix socket path is limited.

@@ -41,6 +41,7 @@ type fakeEngine struct {
 
 	processes        []runtime.ProcessInfo // listed for every container
 	edits            []runtime.Edits
+	unpacking        string             // the path of the latest copy into a container
 	editErr          error              // returned by Edit
 	loggedExitReason runtime.ExitReason // returned by ExitReasonFromLog
 	order            []string           // start order
@@ -327,6 +328,7 @@ func (r *fakeRoot) Pack(path string, w io.Writer) (err error) {
 }
 
 func (r *fakeRoot) Unpack(path string, archive io.Reader, _ runtime.UnpackOptions) error {
+	r.e.set(func(e *fakeEngine) { e.unpacking = path })
 	b, err := io.ReadAll(archive)
 	r.e.set(func(e *fakeEngine) {
 		if e.files == nil {

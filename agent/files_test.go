@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -46,6 +47,14 @@ func TestFiles(t *testing.T) {
 	go func() { put <- h.PutFiles(t.Context(), "web", "/slow", r, false, false) }()
 	_, err = io.WriteString(w, "begun")
 	must(t, err)
+	eventually(t, "the copy has begun", func() (err error) {
+		h.engine.set(func(e *fakeEngine) {
+			if e.unpacking != "/slow" {
+				err = errors.New("not yet")
+			}
+		})
+		return err
+	})
 	if c = h.act("web", "stop", api.ActionRequest{}); c.State != cluster.Stopped {
 		t.Errorf("it is %s", c.State)
 	}

@@ -175,9 +175,13 @@ func (out *outgoing) sendSyncs(ctx context.Context, f *blockcopy.Follower, repli
 		if final, err = out.unmountIfStopped(); err != nil {
 			return err
 		}
+		wait := out.interval()
+		if stat == nil { // idle containers sync at the same instants, so that both agents wake up less often
+			wait -= start.Sub(start.Truncate(wait))
+		}
 		// A change of the record may be a stop, whose final sync should not wait.
-		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil && time.Since(start) < out.interval() {
-			out.wakeSender.wait(ctx, out.interval()-time.Since(start))
+		for final == "" && !out.urgent.Load() && out.container.Load() == c && ctx.Err() == nil && time.Since(start) < wait {
+			out.wakeSender.wait(ctx, wait-time.Since(start))
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -9,7 +9,7 @@ import (
 )
 
 // watchInterval is the time between two checks of the copies.
-const watchInterval = time.Second
+const watchInterval = 3 * time.Second
 
 // Watch tells the cluster when a copy that was ready is no longer usable, and when it is usable again, until ctx ends.
 // It changes no copy, so one whose disk is mounted late can still take over.

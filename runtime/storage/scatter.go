@@ -15,7 +15,7 @@ type (
 	iocb struct {
 		data           uint64
 		_, _           uint32
-		opcode         uint16 // 0: read
+		_              uint16 // the opcode; 0 reads
 		_              int16
 		fd             uint32
 		buffer, length uint64

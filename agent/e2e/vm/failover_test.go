@@ -32,6 +32,7 @@ func TestFailoverBetweenMachines(t *testing.T) {
 	owner := k.lab.Machines()[1] // commands go to the first
 	k.vz("volume", "create", "data", "--size", "32M")
 	k.run("ha", "busybox", "--host", owner.Name, "--ha", "--disk", "100M", "--volume", "data:/srv")
+	k.waitForSync("ha") // an emulated machine may not answer for seconds until then
 	k.installProgram("ha", shared.traffic, "witness :9000 /srv")
 	k.inside("ha", "echo layer > /root/kept; sync")
 	client := k.count(address(k.waitForSync("ha")) + ":9000")

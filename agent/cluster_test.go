@@ -156,7 +156,10 @@ func (h *testHost) start() {
 	select {
 	case <-a.Ready():
 	case err := <-h.exited:
-		h.t.Fatalf("the agent of %s ended: %v", h.cfg.Name, err)
+		h.exited <- err                  // for stop and restartsItself
+		if !errors.Is(err, ErrRestart) { // an agent that meets a new epoch may restart as soon as it is ready
+			h.t.Fatalf("the agent of %s ended: %v", h.cfg.Name, err)
+		}
 	case <-time.After(waitTimeout):
 		h.t.Fatalf("the agent of %s does not become ready", h.cfg.Name)
 	}

@@ -22,6 +22,7 @@ func (h *testHost) restartsItself() {
 	select {
 	case err := <-h.exited:
 		if !errors.Is(err, ErrRestart) {
+			h.agent = nil
 			h.t.Fatalf("the agent of %s ended with %v", h.cfg.Name, err)
 		}
 	case <-time.After(waitTimeout):

@@ -238,6 +238,9 @@ func (e *fakeEngine) Update(id int, l runtime.Limits) error {
 	if e.updateErr != nil {
 		return e.updateErr
 	}
+	if e.cts[id] == nil { // the test has removed it since the reconciler saw it
+		return runtime.ErrNotRunning
+	}
 	e.cts[id].limits = l
 	return nil
 }
@@ -251,6 +254,9 @@ func (e *fakeEngine) Connect(id int, nics []runtime.NIC) error {
 	defer e.mu.Unlock()
 	if e.updateErr != nil {
 		return e.updateErr
+	}
+	if e.cts[id] == nil { // the test has removed it since the reconciler saw it
+		return runtime.ErrNotRunning
 	}
 	e.cts[id].spec.NICs = nics
 	return nil

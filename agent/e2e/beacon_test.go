@@ -30,7 +30,7 @@ type observation struct {
 	beatKey               // the last one
 	at      time.Time     // when it arrived
 	missing int64         // datagrams, since the last reset
-	gap     time.Duration // the longest silence, since the last reset
+	gap     time.Duration // the longest gap, since the last reset
 	proof   string        // the first proof of two copies
 }
 
@@ -43,7 +43,7 @@ func (k *kit) observe() *observer {
 	r, w := io.Pipe()
 	var running sync.WaitGroup
 	running.Go(func() {
-		_, _ = k.lab.Exec(ctx, lab.Outside, []string{shared.traffic, "listen", ":9001"}, nil, w, nil) // the test notices the silence
+		_, _ = k.lab.Exec(ctx, lab.Outside, []string{shared.traffic, "listen", ":9001"}, nil, w, nil) // the test notices the missing datagrams
 		w.Close()
 	})
 	running.Go(func() { o.read(r) })
@@ -94,7 +94,7 @@ func (o *observer) now() observation {
 	return o.latest
 }
 
-// reset starts a new measurement of the missing datagrams and the longest silence.
+// reset starts a new measurement of the missing datagrams and the longest gap.
 func (o *observer) reset() observation {
 	o.mu.Lock()
 	defer o.mu.Unlock()

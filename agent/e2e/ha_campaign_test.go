@@ -137,7 +137,7 @@ func (h *haLab) play(round int, f haFault, lasts time.Duration) haOutcome {
 	} else if now.life != before.life {
 		outcome = "restarted"
 	}
-	h.t.Logf("  %s on %s after %.1f s of the fault; the longest silence was %.1f s", outcome, h.ct.Host, lasts.Seconds(), now.gap.Seconds())
+	h.t.Logf("  %s on %s after %.1f s of the fault; the longest gap was %.1f s", outcome, h.ct.Host, lasts.Seconds(), now.gap.Seconds())
 	if f.want != either && outcome != f.want {
 		h.t.Fatalf("the container should have %s", f.want)
 	}

@@ -46,7 +46,7 @@ func (h *haLab) checkContinued(what string, before observation, client *counter)
 		h.t.Fatalf("%s: the container was restarted: it was on %s and is on %s", what, old.Host, h.ct.Host)
 	}
 	client.waitForProgress()
-	h.t.Logf("%s: the longest silence was %v, and %d datagrams are missing", what, now.gap, now.missing)
+	h.t.Logf("%s: the longest gap was %v, and %d datagrams are missing", what, now.gap, now.missing)
 	return now
 }
 

@@ -64,6 +64,7 @@ type testCluster struct {
 	hooksDir          string
 	patience          time.Duration // Timing.Unhealthy and the timeout of a stalled disk; zero means the defaults
 	lease             time.Duration // zero means the default
+	firstSync         time.Duration // zero means the default
 }
 
 func (l *testCluster) host(name string) *testHost {
@@ -132,7 +133,7 @@ func (h *testHost) start() {
 	if h.lab.realTiming {
 		deps.Raft, deps.Timing = raftstore.Config{}, config.Timing{Measure: time.Hour}
 	}
-	deps.Timing.Lease = h.lab.lease
+	deps.Timing.Lease, deps.Timing.FirstSync = h.lab.lease, h.lab.firstSync
 	deps.Raft.HasSpace = func() bool { return !h.diskFull.Load() }
 	deps.Timing.Unhealthy, deps.Raft.StallTimeout = h.lab.patience, h.lab.patience
 	deps.Raft.BeforeWrite = func() error {

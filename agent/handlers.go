@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -35,7 +36,11 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 		return nil, api.Errorf(api.CodeUsage, "use suspend or stop", "invalid shutdown action %q", how)
 	}
 	count, err := n.reconciler.Shutdown(r.Context(), how)
-	n.syncer.SyncAll(context.WithoutCancel(r.Context())) // the standbys take over once this host is off
+	if unsynced := n.syncer.SyncAll(context.WithoutCancel(r.Context())); unsynced != nil { // the standbys take over once this host is off
+		const hint = "repair the standby's host and run 'vzcluster shutdown' again before you power off; " +
+			"otherwise recover those writes with 'vzcluster orphan ls' when this host is back"
+		err = api.Errorf(api.CodeOf(err), hint, "%v; a failover would lose the writes since the previous sync", errors.Join(err, unsynced))
+	}
 	return api.ShutdownReply{Containers: count}, err
 }
 

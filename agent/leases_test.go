@@ -232,6 +232,24 @@ func TestShutdownSendsALastSync(t *testing.T) {
 	r.wantText(copies, "the last write")
 }
 
+func TestShutdownReportsAFailedLastSync(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	r := hosts[0].replicate("web", time.Hour)
+	r.write("the last write")
+	r.standby.stop()
+	_, err := r.owner.Shutdown(t.Context(), api.ShutdownRequest{How: "stop"})
+	if err == nil || !strings.Contains(err.Error(), "last sync failed for web") || r.owner.engine.runs(r.id) {
+		t.Fatalf("the shutdown returned %v, and the container runs: %t", err, r.owner.engine.runs(r.id))
+	}
+	r.standby.start()
+	eventually(t, "another shutdown succeeds", func() error {
+		_, err := r.owner.Shutdown(t.Context(), api.ShutdownRequest{How: "stop"})
+		return err
+	})
+	r.wantText(r.copies(), "the last write")
+}
+
 // The owner and one more host are lost for good, so the standby can take over only after a recovery.
 func TestFailoverAfterRecover(t *testing.T) {
 	t.Parallel()

@@ -324,3 +324,71 @@ func TestPromotionKeepsTheRestOfAnIncompleteCopy(t *testing.T) {
 	r.wantText(images, "kept")
 	r.waitFor("the missing data is reported", func(c *cluster.Container) bool { return strings.Contains(c.Detail, "is missing on") })
 }
+
+// The new standby cannot store its copy at first.
+func TestPlansWaitForTheNewStandby(t *testing.T) {
+	t.Parallel()
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, firstSync: 500 * time.Millisecond}
+	l.grow(3)
+	h, ctx := l.hosts[0], t.Context()
+	r := h.replicate("web", time.Hour)
+	r.write("kept")
+	must(t, h.node().syncer.SyncNow(ctx, r.id))
+	next, from := r, r.standby.cfg.Name
+	if next.standby = l.hosts[1]; next.standby == r.standby {
+		next.standby = l.hosts[2]
+	}
+	blocker := next.copy().Dir
+	must(t, errors.Join(os.MkdirAll(filepath.Dir(blocker), 0o700), os.WriteFile(blocker, nil, 0o600)))
+
+	const want = "web cannot fail over"
+	for range 2 { // the second drain has nothing to move
+		op, err := h.Drain(ctx, from, api.PlanRequest{})
+		if must(t, err); op.ID != "" {
+			op = h.finished(op.ID)
+		}
+		if op.Status != cluster.OpFailed || !strings.Contains(op.Error, want) {
+			t.Errorf("the drain is %s: %s", op.Status, op.Error)
+		}
+	}
+	op, err := h.Maintain(ctx, api.PlanRequest{Hosts: []string{from}})
+	must(t, err)
+	r.waitUntil("the maintenance pauses", func() bool { return h.node().store.State().Operation(op.ID).Status == cluster.OpPaused })
+	if paused := h.node().store.State().Operation(op.ID); paused.Maintenance.Stage != cluster.MaintenanceDrain {
+		t.Errorf("the maintenance went on: %+v", paused)
+	}
+	r.wantText(r.copies(), "kept")
+
+	must(t, os.Remove(blocker))
+	r.waitFor("the new standby is ready", func(c *cluster.Container) bool { return c.HA.Ready && c.HA.Replaced == "" })
+	r.wantNoCopy()
+	r.standby.wantOrphans()
+}
+
+func TestLostCopyIsNeverDeleted(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	h, ctx := hosts[0], t.Context()
+	r := hosts[1].replicate("web", time.Hour)
+	r.write("kept")
+	r.owner.act("web", "stop", api.ActionRequest{})
+	must(t, r.owner.node().syncer.SyncNow(ctx, r.id))
+	r.wantText(r.copies(), "kept")
+	c, st := r.record(), h.node().store
+	r.owner.stop()
+	must(t, os.Remove(r.copy().Image(""))) // what is left must survive too
+	_, err := st.Commit(ctx, cluster.ReportCopy{ID: c.ID, Host: c.HA.Standby, Generation: c.Generation, Serial: c.HA.Serial, Layout: c.DiskLayout()})
+	must(t, err)
+	if _, err = h.Set(ctx, "web", api.SetRequest{HA: new(false)}); api.CodeOf(err) != api.CodeConflict {
+		t.Errorf("--ha=false while the owner is down: %v", err)
+	}
+
+	_, err = st.Commit(ctx, cluster.SetContainer{ID: r.id, RPOMS: new(int64)})
+	must(t, err)
+	r.wantNoCopy()
+	images, _ := filepath.Glob(filepath.Join(h.cfg.ContainersDir(), "orphans", "*", "data", "*.img"))
+	if len(images) != 1 {
+		t.Fatalf("the orphans have the images %v", images)
+	}
+	r.wantText(images, "kept")
+}

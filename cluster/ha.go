@@ -22,6 +22,10 @@ type HA struct {
 	// CopyLost means that Standby was ready, and has since reported that it has no usable copy. Ready is then false, but
 	// the owner still runs the container only under a lease.
 	CopyLost bool `json:"copy_lost,omitempty"`
+	// LostSerial is the last assignment that ended with CopyLost. A copy from it may reappear, and is never deleted.
+	LostSerial uint64 `json:"lost_serial,omitempty"`
+	// Replaced is the host of the last standby that was ready, until another one is. It keeps its copy meanwhile.
+	Replaced string `json:"replaced,omitempty"`
 
 	Failover Failover `json:"failover,omitzero"`  // zero: none is pending
 	Attempts uint64   `json:"attempts,omitempty"` // number of failovers that were begun
@@ -55,6 +59,12 @@ func (f Failover) Pending() bool { return f.Attempt != 0 }
 
 // setStandby replaces the standby. The new one has no copy, so a pending failover ends.
 func (h *HA) setStandby(host string) {
+	if h.Leased() {
+		h.Replaced = h.Standby
+	}
+	if h.CopyLost {
+		h.LostSerial = h.Serial
+	}
 	h.Standby = host
 	h.Serial++
 	h.Ready, h.Lagging, h.CopyLost, h.Failover = false, false, false, Failover{}
@@ -91,6 +101,9 @@ func (c *Container) updateHA(old *Container) {
 		c.HA.Ready, c.HA.CopyLost, c.HA.Failover = false, false, Failover{}
 	case c.Host != old.Host: // a migration was committed, so the host that was suspected no longer matters
 		c.HA.Failover = Failover{}
+	}
+	if !c.AwaitsStandby() || c.HA.Replaced == c.Host {
+		c.HA.Replaced = ""
 	}
 }
 

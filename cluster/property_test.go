@@ -294,9 +294,15 @@ func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *Container,
 	if c.needsStandby() && s.HABlocker(c) != "" {
 		t.Errorf("container %d is highly available, although %s", c.ID, s.HABlocker(c))
 	}
+	if h := c.HA; h.Ready && h.CopyLost || h.Failover.Pending() && !h.Ready {
+		t.Errorf("container %d could fail over without a copy: %+v", c.ID, h)
+	}
+	if h := s.hosts[c.HA.Replaced]; c.HA.Replaced != "" && (h == nil || h.State == HostParking || !c.AwaitsStandby()) {
+		t.Errorf("container %+v has its replaced copy on %+v", c, h)
+	}
 	host := c.HA.Standby
 	if host == "" {
-		if c.HA.Ready || c.HA.Failover.Pending() {
+		if c.HA.Leased() || c.HA.Failover.Pending() {
 			t.Errorf("container %d has no standby, but %+v", c.ID, c.HA)
 		}
 		return
@@ -312,6 +318,7 @@ func checkStandby(t interface{ Errorf(string, ...any) }, s *State, c *Container,
 // drawHACommand draws a command about the standby of c, most often the next one on the way to a failover.
 func drawHACommand(t *rapid.T, c *Container, host string, step int) Command {
 	h := c.HA
+	report := ReportCopy{ID: c.ID, Host: h.Standby, Generation: c.Generation, Serial: h.Serial, Layout: c.DiskLayout(), Usable: step%3 == 0}
 	all := []Command{
 		SetContainer{ID: c.ID, RPOMS: new(int64(5000))},
 		AssignStandby{ID: c.ID, Serial: h.Serial, Host: host},
@@ -320,6 +327,7 @@ func drawHACommand(t *rapid.T, c *Container, host string, step int) Command {
 		CommitFailover{ID: c.ID, Host: h.Standby, Attempt: h.Failover.Attempt},
 		AbortFailover{ID: c.ID, Host: c.Host, Attempt: h.Failover.Attempt},
 		SetContainer{ID: c.ID, RPOMS: new(int64(step % 2)), Standby: &host},
+		report, report,
 	}
 	next := all[slices.Index([]bool{h.Enabled(), h.Standby != "", h.Ready, h.Failover.Pending(), false}, false)]
 	return rapid.SampledFrom(append(slices.Repeat([]Command{next}, len(all)), all...)).Draw(t, "ha command")
@@ -433,7 +441,7 @@ func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 	missing := func() (names []string) {
 		for _, c := range everyCommand() {
 			switch c.(type) {
-			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff, ReportCopy: // not drawn
+			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff: // not drawn
 				continue
 			}
 			if name := fmt.Sprintf("%T", c); !reached[name] {

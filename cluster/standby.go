@@ -40,6 +40,14 @@ func (c *Container) needsStandby() bool {
 	return c.HA.Enabled() && !c.Waiting() && !c.InTrash() && c.Desired != WantDestroyed
 }
 
+// AwaitsStandby reports whether the container should have a ready standby and has none.
+func (c *Container) AwaitsStandby() bool { return c.needsStandby() && !c.HA.Ready }
+
+// ReplacedOn returns the containers whose replaced copy a host keeps until they have a ready standby, sorted by CTID.
+func (s *State) ReplacedOn(host string) []*Container {
+	return slices.DeleteFunc(s.HighlyAvailable(), func(c *Container) bool { return c.HA.Replaced != host })
+}
+
 // FormerOwner returns the host from which the container last migrated or failed over, or "".
 func (c *Container) FormerOwner() string {
 	for _, e := range slices.Backward(c.History) {
@@ -208,6 +216,11 @@ func (s *State) dropStandbys(host string) {
 	for _, old := range s.StandbysOn(host) {
 		ct := *old
 		ct.HA.setStandby("")
+		s.putContainer(&ct)
+	}
+	for _, old := range s.ReplacedOn(host) {
+		ct := *old
+		ct.HA.Replaced = ""
 		s.putContainer(&ct)
 	}
 }

@@ -49,6 +49,10 @@ func TestChangesThatWouldBreakAFailoverAreRefused(t *testing.T) {
 		{"cordoned host", append(ha, SetHostState{Name: "h3", State: HostCordoned}), AssignStandby{ID: 101, Serial: 1, Host: "h3"}, ErrNoFit, "cordoned"},
 		{"the standby's capacity", append(ha, filler), create(103, "h2"), ErrNoFit, "memory"},
 		{"parking", ha, SetHostState{Name: "h2", State: HostParking}, ErrConflict, "keeps the standby"},
+		{"parking before the new standby is ready", append(ha,
+			ReportStandby{ID: 101, Host: "h1", Generation: 1, Serial: 1, Layout: digest("a")},
+			AssignStandby{ID: 101, Serial: 1, Host: "h3"}, AssignStandby{ID: 101, Serial: 2},
+		), SetHostState{Name: "h2", State: HostParking}, ErrConflict, "last standby copy"},
 	})
 }
 

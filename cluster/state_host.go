@@ -218,6 +218,9 @@ func (s *State) checkParking(h *Host) error {
 	if standbys := s.StandbysOn(h.Name); len(standbys) > 0 {
 		return Refuse(ErrConflict, "host %q cannot be parked because it keeps the standby of %s; drain it first with 'vzcluster host drain %s'", h.Name, standbys[0].Ref(), h.Name)
 	}
+	if waiting := s.ReplacedOn(h.Name); len(waiting) > 0 {
+		return Refuse(ErrConflict, "host %q cannot be parked because it keeps the last standby copy of %s; wait until 'vzcluster show %s' shows a ready standby", h.Name, waiting[0].Ref(), waiting[0].Name)
+	}
 	if s.Reserved(h.Name) != (Resources{}) {
 		return Refuse(ErrConflict, "host %q cannot be parked because it is not empty; drain it first with 'vzcluster host drain %s'", h.Name, h.Name)
 	}

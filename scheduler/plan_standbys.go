@@ -30,7 +30,7 @@ func replaceStandbys(snap Snapshot, moves []cluster.Move, host string) (planned 
 		if was[c.ID] == "" || c.HA.Standby != host && c.HA.Standby != "" {
 			continue
 		}
-		if c.HA.Ready && !snap.alive(c.Host) {
+		if c.HA.Leased() && !snap.alive(c.Host) {
 			stay = append(stay, Unplaced{c.ID, standbyName(c), ownerDown})
 			continue
 		}

@@ -17,7 +17,7 @@ type host struct {
 	booted  time.Duration
 	agent   *agent // nil: not running
 
-	pausedUntil, leaderlessUntil, staleUntil, slowUntil time.Duration
+	pausedUntil, leaderlessUntil, staleUntil, slowUntil, unmountedUntil time.Duration
 
 	// The kernel and run_dir.
 	copy      *process
@@ -49,6 +49,11 @@ func (h *host) clock() time.Duration {
 // sends reports whether frames of the host's copy get out. The kernel of a paused copy still sends.
 func (h *host) sends() bool {
 	return h.copy != nil && !h.copy.frozen && (!h.leased || h.clock() < h.expiry)
+}
+
+// hasCopy reports whether the host can read a complete standby copy of an assignment.
+func (h *host) hasCopy(serial uint64) bool {
+	return h.standbySerial == serial && h.w.now >= h.unmountedUntil
 }
 
 func (h *host) writes() bool { return h.copy != nil && !h.copy.frozen && !h.copy.paused }
@@ -160,6 +165,17 @@ func (a *agent) tick() {
 		}
 	}
 	a.replicate()
+	a.watchCopy()
+}
+
+// watchCopy reports whether the standby has a copy. Unlike the agent, it also does so before the standby was ready.
+func (a *agent) watchCopy() {
+	e := a.known()
+	v := e.view
+	if usable := a.hasCopy(v.HA.Serial); v.HA.Standby == a.name && usable != v.HA.Ready && a.w.rand.IntN(4) == 0 {
+		layout := e.state.Container(ctid).DiskLayout()
+		a.onLeader(cluster.ReportCopy{ID: ctid, Host: a.name, Generation: v.Generation, Serial: v.HA.Serial, Layout: layout, Usable: usable}, nil)
+	}
 }
 
 // update stores and enforces the lease.
@@ -219,12 +235,12 @@ func (a *agent) takeOver() {
 		return
 	}
 	a.later(duration.Renew()/5, a.takeOver)
-	if a.grantor.Due(a.clock(), v, a.standbySerial == v.HA.Serial) {
+	if a.grantor.Due(a.clock(), v, a.hasCopy(v.HA.Serial)) {
 		if a.takeovers = a.grantor.Takeovers(); a.standbySerial == 0 {
 			a.w.fail("%s takes over without a copy", a.name)
 		}
 		a.onLeader(cluster.CommitFailover{ID: ctid, Host: a.name, Attempt: v.HA.Failover.Attempt}, nil)
-	} else if v.HA.Failover.Forced && a.standbySerial != v.HA.Serial {
+	} else if v.HA.Failover.Forced && !a.hasCopy(v.HA.Serial) {
 		a.onLeader(cluster.AbortFailover{ID: ctid, Host: a.name, Attempt: v.HA.Failover.Attempt}, nil)
 	}
 }
@@ -279,7 +295,7 @@ func (a *agent) start(v View) {
 func (a *agent) sync(standby string, serial uint64, then func()) {
 	contents := a.contents()
 	a.call(a.w.host(standby), func(b *agent) func() {
-		if v := b.known().view; v.HA.Serial != serial || v.Host != a.name {
+		if v := b.known().view; v.HA.Serial != serial || v.Host != a.name || a.w.now < b.unmountedUntil {
 			return nil
 		}
 		if b.standbySerial != serial || contents > b.standbyDisk {
@@ -298,7 +314,7 @@ func (a *agent) replicate() {
 	}
 	a.syncedAt = a.w.now
 	a.sync(v.HA.Standby, v.HA.Serial, func() {
-		if v.HA.Ready || a.holder.Own(a.clock(), v, a.copy != nil) != nil {
+		if v.HA.Leased() || a.holder.Own(a.clock(), v, a.copy != nil) != nil {
 			return
 		}
 		if a.update(); a.clock() < a.expiry {

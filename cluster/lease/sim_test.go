@@ -37,16 +37,18 @@ func TestSimulation(t *testing.T) {
 		schedules = 3_000
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // the heap is tiny
-	var takeovers, migrations, thaws int
+	var takeovers, migrations, thaws, copiesBack int
 	for seed := range uint64(schedules) {
 		w := simulate(seed+1, false)
 		if w.violation != "" {
 			t.Fatalf("%s\n  replay: go test ./cluster/lease -run 'TestSimulation$' -v -sim.seed=%d", w.violation, seed+1)
 		}
 		takeovers, migrations, thaws = takeovers+w.takeovers, migrations+w.migrations, thaws+w.thaws
+		copiesBack += w.copiesBack
 	}
-	t.Logf("%d schedules with %d takeovers, %d committed migrations and %d fences that were lifted", schedules, takeovers, migrations, thaws)
-	if min(takeovers, migrations, thaws) < schedules/10 {
+	t.Logf("%d schedules with %d takeovers, %d committed migrations, %d fences that were lifted and %d lost copies that came back",
+		schedules, takeovers, migrations, thaws, copiesBack)
+	if min(takeovers, migrations, thaws, 10*copiesBack) < schedules/10 {
 		t.Error("the schedules are too harmless")
 	}
 }
@@ -166,8 +168,13 @@ func (w *world) fault() {
 		v := w.last().view
 		w.decide(cluster.AssignStandby{ID: ctid, Serial: v.HA.Serial, Host: w.anyHost().name})
 	case 15:
-		w.logf(h, "loses its standby copy")
-		h.standbySerial = 0
+		if w.rand.IntN(2) == 0 {
+			w.logf(h, "cannot read its standby copy for %v", length)
+			h.unmountedUntil = w.now + length
+		} else {
+			w.logf(h, "loses its standby copy")
+			h.standbySerial = 0
+		}
 	case 16: // the standby's grants are then the last ones
 		w.logf(h, "loses the leader for %v, and later all hosts", length)
 		h.leaderlessUntil = w.now + length

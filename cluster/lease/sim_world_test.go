@@ -114,7 +114,7 @@ type world struct {
 	verbose   bool
 	trace     []byte
 
-	takeovers, migrations, thaws int
+	takeovers, migrations, thaws, copiesBack int
 }
 
 func newWorld(seed uint64, verbose bool) *world {
@@ -339,6 +339,9 @@ func (w *world) apply(c cluster.Command) error {
 	}
 	if _, migrated := c.(cluster.CommitMigration); migrated {
 		w.migrations++
+	}
+	if old.view.HA.CopyLost && v.HA.Ready {
+		w.copiesBack++
 	}
 	if now.view.HA.TakenOver != old.view.HA.TakenOver {
 		w.takeovers++

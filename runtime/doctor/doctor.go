@@ -90,6 +90,7 @@ const (
 	Veth            Feature = "veth"
 	NFTables        Feature = "nftables"
 	NAT             Feature = "nftables nat"
+	TrafficFilter   Feature = "tc bpf filters"
 	PidFD           Feature = "pidfd"
 	Userfault       Feature = "userfaultfd"
 	SoftDirty       Feature = "soft-dirty"

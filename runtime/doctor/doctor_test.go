@@ -68,6 +68,7 @@ func TestFindings(t *testing.T) {
 		{"criu check", func(_ *Config, f *Facts) { f.Check = "no pagemap" }, "criu check", false, "no pagemap", "check --all"},
 		{"no runc", func(_ *Config, f *Facts) { f.Runc = Program{} }, "runc", false, "not found", "vzcluster setup"},
 		{"no FUSE", func(_ *Config, f *Facts) { f.Features[FUSE] = "no such device" }, "fuse", true, "no such device", "modprobe fuse"},
+		{"no fence", func(_ *Config, f *Facts) { f.Features[TrafficFilter] = "no clsact" }, "tc bpf filters", true, "no clsact", "sch_ingress cls_bpf"},
 		{"runc 1.1", func(_ *Config, f *Facts) { f.Runc.Version = "1.1.5+ds1" }, "runc", false, "CVE-2025-31133", "vzcluster setup"},
 		{"runc 1.2.7", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.7" }, "runc", false, "CVE", "vzcluster setup"},
 		{"runc 1.2.8", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.8" }, "runc", true, "1.4 and newer", "vzcluster setup"},

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"unsafe"
 
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
@@ -201,6 +203,7 @@ func tryNetwork(nat bool, done chan<- map[Feature]error) {
 		return
 	}
 	found := map[Feature]error{Bridge: tryBridge(), Veth: tryVeth(), NFTables: tryGuard()}
+	found[TrafficFilter] = tryTrafficFilter()
 	if nat {
 		found[NAT] = tryNAT()
 	}
@@ -213,6 +216,31 @@ func tryBridge() error {
 
 func tryVeth() error {
 	return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "vzdoctor1"}, PeerName: "vzdoctor2"})
+}
+
+// tryTrafficFilter attaches a filter like the fence to the loopback interface of the temporary namespace.
+func tryTrafficFilter() error {
+	link, err := netlink.LinkByName("lo")
+	if err != nil {
+		return err
+	}
+	index := link.Attrs().Index
+	qdisc := netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}
+	if err := netlink.QdiscAdd(&netlink.Clsact{QdiscAttrs: qdisc}); err != nil {
+		return fmt.Errorf("cannot add a clsact qdisc, which needs sch_ingress: %w", err)
+	}
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.SchedCLS, Instructions: asm.Instructions{
+		asm.FnKtimeGetBootNs.Call(), asm.Mov.Imm(asm.R0, int32(netlink.TC_ACT_UNSPEC)), asm.Return(),
+	}})
+	if err != nil {
+		return fmt.Errorf("cannot load a BPF program: %w", err)
+	}
+	defer program.Close()
+	filter := netlink.FilterAttrs{LinkIndex: index, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Priority: 1, Protocol: unix.ETH_P_ALL}
+	if err := netlink.FilterAdd(&netlink.BpfFilter{FilterAttrs: filter, Fd: program.FD(), Name: "vzdoctor", DirectAction: true}); err != nil {
+		return fmt.Errorf("cannot add a BPF filter, which needs cls_bpf: %w", err)
+	}
+	return nil
 }
 
 // tryGuard adds a rule like those of the anti-spoofing filter: a map from ports to verdicts in the bridge family.

@@ -42,6 +42,7 @@ func kernel(f Facts) []Finding {
 		{Veth, false, "container networking", "modprobe veth"},
 		{NFTables, false, "container networking: the anti-spoofing filter is a table of the bridge family", "modprobe nf_tables"},
 		{NAT, false, "network.nat", "modprobe nft_masq"},
+		{TrafficFilter, true, "containers with --ha on this host: their fence is a BPF filter on a clsact qdisc", "modprobe -a sch_ingress cls_bpf"},
 		{FUSE, true, "per-container values in /proc: free, top and nproc show those of the host", "modprobe fuse"},
 		{PidFD, false, "live migration", newKernel},
 		{Userfault, true, "post-copy migration to this host", newKernel},

@@ -126,7 +126,7 @@ func TestProbeLeavesNothing(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 	if f.Root {
-		for _, x := range []Feature{UserNamespace, Overlay, IDMap, Bridge, Veth, NFTables, NAT} {
+		for _, x := range []Feature{UserNamespace, Overlay, IDMap, Bridge, Veth, NFTables, NAT, TrafficFilter} {
 			if _, tried := f.Features[x]; !tried {
 				t.Errorf("%s was not tried", x)
 			}

@@ -271,9 +271,12 @@ func (ex *Executor) nextStage(ctx context.Context, plan *cluster.Operation) (mor
 		return ex.nextDrainStage(ctx, plan)
 	}
 	emptied := slices.DeleteFunc(slices.Clone(plan.Freed), func(host string) bool { return ex.Store.State().CountOn(host) > 0 })
-	notes, err := ex.Standbys.Evacuate(ctx, standbys.Evacuation{Hosts: emptied, Planned: plan.Standbys})
-	if err != nil {
+	notes, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: emptied, Planned: plan.Standbys})
+	switch {
+	case err != nil || !ex.isRunning(plan.ID):
 		return false, err
+	case late:
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed, strings.Join(notes, "; "))
 	}
 	return false, ex.finish(ctx, plan, notes)
 }
@@ -294,10 +297,12 @@ func (ex *Executor) nextDrainStage(ctx context.Context, plan *cluster.Operation)
 			return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+notes[0])
 		}
 	}
-	said, err := ex.Standbys.Evacuate(ctx, standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
+	said, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: []string{plan.Host}, Planned: plan.Standbys, Drop: true})
 	switch notes = append(notes, said...); {
-	case err != nil:
+	case err != nil || !ex.isRunning(plan.ID):
 		return false, err
+	case late:
+		return false, ex.end(ctx, plan.ID, cluster.OpFailed, strings.Join(notes, "; "))
 	case len(ex.Store.State().StandbysOn(plan.Host)) > 0 && (!plan.Partial || plan.Leave):
 		return false, ex.end(ctx, plan.ID, cluster.OpFailed, plan.Host+" is not empty: "+strings.Join(notes, "; "))
 	case len(left) > 0:

@@ -65,11 +65,11 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 		}
 		return true, ex.extend(ctx, plan, drain.Moves, nil)
 	}
-	notes, err := ex.Standbys.Evacuate(ctx, standbys.Evacuation{Hosts: []string{h.Name}, Drop: true})
-	if err != nil {
+	notes, late, err := ex.moveStandbys(ctx, plan, standbys.Evacuation{Hosts: []string{h.Name}, Drop: true})
+	if err != nil || !ex.isRunning(plan.ID) {
 		return false, err
 	}
-	if len(ex.Store.State().StandbysOn(h.Name)) > 0 {
+	if late || len(ex.Store.State().StandbysOn(h.Name)) > 0 {
 		return false, ex.pause(ctx, plan, strings.Join(notes, "; "))
 	}
 	if !ex.Store.QuorumWithout(h.Name) {
@@ -80,7 +80,7 @@ func (ex *Executor) drainForMaintenance(ctx context.Context, plan *cluster.Opera
 		if err := ex.extend(ctx, plan, nil, &maint); err != nil {
 			return false, err
 		}
-		return false, ex.pause(ctx, plan, h.Name+" is empty; run 'vzcluster plan resume' after the maintenance")
+		return false, ex.pause(ctx, plan, strings.Join(append(notes, h.Name+" is empty; run 'vzcluster plan resume' after the maintenance"), "; "))
 	}
 	var boot string
 	if err := ex.Peers.Call(ctx, h.Name, api.RoutePeerBootID, nil, &boot); err != nil {

@@ -171,7 +171,8 @@ func (pl *Planner) begin(ctx context.Context, op cluster.Operation, plan schedul
 	if len(plan.Unplaced) > 0 && !req.DryRun && !req.Partial {
 		return nil, api.Errorf(api.CodeNoFit, "add capacity, or migrate the other containers with --partial", "%s", plan.Why)
 	}
-	if req.DryRun || plan.Empty() && !op.Leave {
+	waits := op.Kind == cluster.OpDrain && len(pl.Store.State().ReplacedOn(op.Host)) > 0 // for the syncs that an earlier drain began
+	if req.DryRun || plan.Empty() && !op.Leave && !waits {
 		op.ID, op.Error = "", plan.Why
 		if !req.DryRun && !req.Save && op.Kind == cluster.OpDrain { // cordon the host even if it is already empty
 			return &op, pl.Power.Cordon(ctx, op.Host)
@@ -286,6 +287,11 @@ func (pl *Planner) Maintain(ctx context.Context, req api.PlanRequest) (*cluster.
 	plan.Why = strings.Join(why, "; ")
 	if plan.Why == "" {
 		plan.Why = fmt.Sprintf("%s: drain, maintain and refill one host at a time", strings.Join(req.Hosts, ", "))
+	}
+	for _, m := range plan.Standbys {
+		if m.To == "" {
+			plan.Why += fmt.Sprintf("; warning: %s has no standby for a part of the maintenance", m.Name)
+		}
 	}
 	if len(plan.Unplaced) > 0 && !req.DryRun {
 		return nil, api.Errorf(api.CodeNoFit, "maintain the other hosts, or inspect the plan with --dry-run", "%s", plan.Why)

@@ -16,7 +16,7 @@ type Evacuation struct {
 }
 
 // Evacuate replaces the standbys and returns a sentence for each one that it kept or removed. It does not wait for the
-// syncs. After an error it must be called again.
+// syncs; see Unprotected. After an error it must be called again.
 func (as *Assigner) Evacuate(ctx context.Context, ev Evacuation) (notes []string, err error) {
 	for _, c := range as.Store.State().HighlyAvailable() {
 		if !slices.Contains(ev.Hosts, c.HA.Standby) {
@@ -34,7 +34,7 @@ func (as *Assigner) Evacuate(ctx context.Context, ev Evacuation) (notes []string
 		switch {
 		case d.Host != "":
 		case ev.Drop:
-			notes = append(notes, fmt.Sprintf("%s has no standby until a host can take one", c.Name))
+			notes = append(notes, noStandby(c))
 		default:
 			notes = append(notes, fmt.Sprintf("the standby of %s stays on %s: no other host can take it", c.Name, c.HA.Standby))
 			continue
@@ -44,4 +44,30 @@ func (as *Assigner) Evacuate(ctx context.Context, ev Evacuation) (notes []string
 		}
 	}
 	return notes, ctx.Err()
+}
+
+func noStandby(c *cluster.Container) string {
+	return c.Name + " has no standby until a host can take one"
+}
+
+// Unprotected returns the containers without a ready standby whose standby was on one of the emptied hosts, or that a
+// plan has touched. Syncing names those that will get one. Notes has a sentence for each that no host can take.
+func (as *Assigner) Unprotected(ctx context.Context, plan *cluster.Operation, emptied []string) (syncing, notes []string) {
+	touched := map[int]bool{}
+	for _, m := range plan.Standbys {
+		touched[m.Container] = true
+	}
+	for _, step := range plan.Steps { // a migration onto the standby's host ends the assignment
+		touched[step.Container] = touched[step.Container] || step.Status == cluster.StepDone
+	}
+	for _, c := range as.Store.State().HighlyAvailable() {
+		switch {
+		case !c.AwaitsStandby() || !touched[c.ID] && !slices.Contains(emptied, c.HA.Replaced):
+		case c.HA.Standby == "" && as.choose(ctx, c, "", emptied...).Host == "":
+			notes = append(notes, noStandby(c))
+		default:
+			syncing = append(syncing, c.Name)
+		}
+	}
+	return syncing, notes
 }

@@ -67,10 +67,14 @@ func (as *Assigner) choose(ctx context.Context, c *cluster.Container, prefer str
 
 // checkOwner fails if the standby of c may be its only copy. A new standby gets its data from the owner.
 func (as *Assigner) checkOwner(ctx context.Context, c *cluster.Container) error {
-	if !c.HA.Ready || as.Peers.Follows(c.Host) && as.Peers.Reachable(ctx, c.Host) {
+	if !c.HA.Leased() || as.Peers.Follows(c.Host) && as.Peers.Reachable(ctx, c.Host) {
 		return nil
 	}
-	return api.Errorf(api.CodeConflict, "wait until "+c.Host+" is back, or run 'vzcluster failover "+c.Name+"'",
+	or := "run 'vzcluster failover " + c.Name + "'"
+	if c.HA.CopyLost { // its disk may only be unmounted
+		or = "mount the disk that holds the copy and " + or
+	}
+	return api.Errorf(api.CodeConflict, "wait until "+c.Host+" is back, or "+or,
 		"the standby of %s on %s must be kept, because its owner %s does not respond", c.Ref(), c.HA.Standby, c.Host)
 }
 

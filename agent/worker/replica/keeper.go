@@ -147,7 +147,7 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 		return err
 	}
 	if len(disks) == 0 {
-		if err := k.orphanRest(c.ID); err != nil {
+		if err := k.orphanRest(c.ID, "a part of it was missing at the takeover, so its last sync may be applied only in part"); err != nil {
 			return err
 		}
 	}
@@ -169,8 +169,8 @@ func (k *Keeper) promote(ctx context.Context, c *cluster.Container) error {
 	return cp.SetLabel(labelOf(k.Store.State(), c))
 }
 
-// orphanRest makes an orphan of each image of a copy that became incomplete after the takeover was committed.
-func (k *Keeper) orphanRest(id int) error {
+// orphanRest makes an orphan of each image of an incomplete copy.
+func (k *Keeper) orphanRest(id int, reason string) error {
 	l, _, err := k.read(id)
 	if err != nil {
 		return err
@@ -184,8 +184,7 @@ func (k *Keeper) orphanRest(id int) error {
 			continue
 		}
 		if err == nil {
-			const reason = "a standby copy; a part of it was missing at the takeover, so its last sync may be applied only in part"
-			err = k.Guard.OrphanImage(record, reason, image, filepath.Base(k.imagePath(id, volume)))
+			err = k.Guard.OrphanImage(record, "a standby copy; "+reason, image, filepath.Base(k.imagePath(id, volume)))
 		}
 		if err != nil {
 			return err

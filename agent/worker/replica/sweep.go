@@ -50,9 +50,6 @@ func (k *Keeper) sweep(ctx context.Context, s *cluster.State, id int) bool {
 	if err == nil && judge(k.Host, s.Container(id), l).Disposition == cluster.KeepData {
 		return false
 	}
-	if err == nil && awaitsSuccessor(s.Host(k.Host), s.Container(id), l) {
-		return true
-	}
 	if err == nil {
 		err = k.dispose(ctx, id, l)
 	}
@@ -62,18 +59,13 @@ func (k *Keeper) sweep(ctx context.Context, s *cluster.State, id int) bool {
 	return true
 }
 
-// awaitsSuccessor reports whether a replaced copy stays, because the new standby has no complete one yet. It may be the
-// last one if the owner is lost meanwhile. A host that is being emptied keeps nothing.
-func awaitsSuccessor(h *cluster.Host, c *cluster.Container, l label) bool {
-	return h != nil && h.State == cluster.HostActive && c != nil && c.Created.UnixNano() == l.Created &&
-		c.Host != h.Name && c.HA.Standby != "" && !c.HA.Ready && c.HA.Serial > l.Serial
-}
-
 // judge decides what host does with a copy, given the container with its CTID, which may be nil. The ruling is zero if
 // the copy is not that container's.
 func judge(host string, c *cluster.Container, l label) cluster.Ruling {
 	switch {
 	case l.Created == 0 && c != nil && c.HA.Standby == host: // the first session is about to label it
+		return cluster.Ruling{Disposition: cluster.KeepData}
+	case l.Created == 0 && c != nil && c.HA.LostSerial != 0: // it may have been reported as lost for its damaged label
 		return cluster.Ruling{Disposition: cluster.KeepData}
 	case l.Created == 0:
 		return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "it has no label"}
@@ -83,6 +75,10 @@ func judge(host string, c *cluster.Container, l label) cluster.Ruling {
 		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "the cluster's state is older than the copy"}
 	case c.HA.Standby == host || takenOver(host, c):
 		return cluster.Ruling{Disposition: cluster.KeepData}
+	case c.AwaitsStandby() && c.Host != host: // it is the last copy if the owner is lost now
+		return cluster.Ruling{Disposition: cluster.KeepData}
+	case l.Serial <= c.HA.LostSerial:
+		return cluster.Ruling{Disposition: cluster.OrphanData, Reason: "it was reported as lost, and then stopped being the standby"}
 	}
 	return cluster.Ruling{Disposition: cluster.DeleteData, Reason: "the host is no longer the standby"}
 }
@@ -126,12 +122,15 @@ func (k *Keeper) dispose(ctx context.Context, id int, asked label) error {
 	return k.copyOf(id).Remove()
 }
 
-// orphan makes an orphan of each image of a complete copy.
+// orphan makes an orphan of each image of a copy.
 func (k *Keeper) orphan(id int, l label, reason string) error {
 	cp := k.copyOf(id)
 	disks, err := cp.Release()
 	if err != nil {
 		return err
+	}
+	if len(disks) == 0 {
+		return k.orphanRest(id, "it is incomplete; "+reason)
 	}
 	for _, d := range disks {
 		record := l.Layer

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -94,22 +96,29 @@ func (s *Syncer) link(id int) *link {
 // syncAllTimeout limits SyncAll. The standbys' hosts may be shutting down too.
 const syncAllTimeout = 30 * time.Second
 
-// SyncAll calls SyncNow for all containers of this host that can fail over, and logs the failures.
-func (s *Syncer) SyncAll(ctx context.Context) {
+// SyncAll calls SyncNow for all containers of this host whose standby could take over. The error names those that failed.
+func (s *Syncer) SyncAll(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, syncAllTimeout)
 	defer cancel()
 	var all sync.WaitGroup
-	for _, c := range s.Store.State().On(s.Host) {
-		if !c.HA.Ready {
+	owned := s.Store.State().On(s.Host)
+	failed := make([]string, len(owned))
+	for i, c := range owned {
+		if !c.HA.Leased() { // a lost copy may reappear
 			continue
 		}
 		all.Go(func() {
 			if err := s.SyncNow(ctx, c.ID); err != nil {
 				s.Log.Warn("failed to send the last sync of a container", "container", c.ID, "standby", c.HA.Standby, "error", err)
+				failed[i] = fmt.Sprintf("%s (%v)", c.Name, err)
 			}
 		})
 	}
 	all.Wait()
+	if failed = slices.DeleteFunc(failed, func(text string) bool { return text == "" }); len(failed) > 0 {
+		return fmt.Errorf("the last sync failed for %s", strings.Join(failed, ", "))
+	}
+	return nil
 }
 
 // SyncForFailover is SyncNow for a forced failover. It sends nothing if the container does not run and its data is

@@ -20,6 +20,8 @@ func shutdownCommand() *cli.Command {
 		},
 		Description: `Without a flag, the 'shutdown' key in agent.yaml decides. Containers with the lowest boot
 order go first. They are resumed or started when the host boots or its agent restarts.
+If the last sync of a container with --ha fails, the containers are still shut down,
+but the command fails and names it.
 docs/configuration.md has a systemd unit that runs this command.`,
 		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			var r api.ShutdownRequest

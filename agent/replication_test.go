@@ -392,3 +392,17 @@ func TestLostCopyIsNeverDeleted(t *testing.T) {
 	}
 	r.wantText(images, "kept")
 }
+
+func TestDrainWithoutAHostForTheStandbyWarns(t *testing.T) {
+	t.Parallel()
+	for _, drained := range []string{"host1", "host2"} { // the owner, and the standby's host
+		_, hosts := newCluster(t, 2)
+		h := hosts[0]
+		h.replicate("web", time.Hour)
+		op, err := h.Drain(t.Context(), drained, api.PlanRequest{})
+		must(t, err)
+		if op = h.finished(op.ID); op.Status != cluster.OpDone || op.Error != "web has no standby until a host can take one" {
+			t.Errorf("the drain of %s is %s: %s", drained, op.Status, op.Error)
+		}
+	}
+}

@@ -436,7 +436,7 @@ func checkOwners(t *rapid.T, c Command, old, s *State) {
 // The property test is useless if all its commands are refused. The draws are random, so this test draws until every
 // command has been accepted or chance can be ruled out.
 func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
-	const rounds = 50
+	const rounds = 200
 	reached := map[string]bool{}
 	missing := func() (names []string) {
 		for _, c := range everyCommand() {

@@ -98,9 +98,12 @@ func TestOmittedPagesAreCheckedByFrame(t *testing.T) {
 	for i := 100; i < 200; i++ { // replace the pages without marking them, as a page table move does
 		c[space][first+uint64(i)] = page(250)
 	}
-	anonymous(at+100*PageSize, 100)
-	for i := 100; i < 200; i++ {
-		poke(at, i, 250)
+	moved := anonymous(0, 100) // filled while the old pages exist, so that the kernel cannot reuse their frames
+	for i := range 100 {
+		poke(moved, i, 250)
+	}
+	if _, _, errno := unix.Syscall6(unix.SYS_MREMAP, moved, 100*PageSize, 100*PageSize, unix.MREMAP_MAYMOVE|unix.MREMAP_FIXED, at+100*PageSize, 0); errno != 0 {
+		t.Fatal(errno)
 	}
 	must(t, clearSoftDirty(pid))
 	hide(t, at+300*PageSize, 20)

@@ -26,14 +26,17 @@ func TestFenceOnMachines(t *testing.T) {
 // The owner loses its power and its page cache. The hosts have different kernels, uptimes and wall clocks.
 func TestFailoverBetweenMachines(t *testing.T) {
 	longOnly(t)
-	sharedLab(t) // checks the prerequisites
+	needMachines(t)
 	k := ownLab(t, vm.Options{Hosts: 3, Binary: shared.vzcluster, Memory: 768 << 20, Ahead: []time.Duration{0, 20 * time.Minute, 10 * time.Minute}})
 	k.waitForCluster()
 	owner := k.lab.Machines()[1] // commands go to the first
 	k.vz("volume", "create", "data", "--size", "32M")
-	k.run("ha", "busybox", "--host", owner.Name, "--ha", "--disk", "100M", "--volume", "data:/srv")
-	k.waitForSync("ha") // an emulated machine may not answer for seconds until then
+	// Starting a container and writing a program keep an emulated machine busy for longer than a lease, so they come first.
+	k.run("ha", "busybox", "--host", owner.Name, "--disk", "100M", "--volume", "data:/srv")
 	k.installProgram("ha", shared.traffic, "witness :9000 /srv")
+	k.inside("ha", "sync")
+	k.vz("set", "ha", "--ha")
+	k.waitForSync("ha")
 	k.inside("ha", "echo layer > /root/kept; sync")
 	client := k.count(address(k.waitForSync("ha")) + ":9000")
 	synced := client.finish()
@@ -93,6 +96,10 @@ func ownLab(t *testing.T, o vm.Options) *kit {
 	return k
 }
 
+// pollInterval keeps the load of waitForContainer low. Each poll queries the owner and the standby. A query that times
+// out costs both sides a new TLS handshake, which takes an emulated machine most of a second.
+const pollInterval = 3 * time.Second
+
 func (k *kit) waitForContainer(name string, met func(api.Container) bool) (c api.Container) {
 	k.t.Helper()
 	k.waitFor("a change of "+name, func() error {
@@ -103,6 +110,7 @@ func (k *kit) waitForContainer(name string, met func(api.Container) bool) (c api
 		}
 		if err == nil && !met(c) {
 			err = fmt.Errorf("it is %s on %s with %+v", c.State, c.Host, c.HA)
+			time.Sleep(pollInterval)
 		}
 		return err
 	})

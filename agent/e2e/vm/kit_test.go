@@ -26,12 +26,18 @@ type kit struct {
 	lab *vm.Lab
 }
 
-func sharedLab(t *testing.T) *kit {
+// needMachines ends the test unless this host can run QEMU machines.
+func needMachines(t *testing.T) {
 	t.Helper()
 	testenv.NeedRoot(t)
 	if err := vm.CheckHost(); err != nil {
 		testenv.Missing(t, err)
 	}
+}
+
+func sharedLab(t *testing.T) *kit {
+	t.Helper()
+	needMachines(t)
 	shared.once.Do(shared.up)
 	if errors.Is(shared.err, vm.ErrUnsupported) {
 		testenv.Missing(t, shared.err)

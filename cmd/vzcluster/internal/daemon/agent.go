@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	goruntime "runtime"
 	"runtime/debug"
 	"time"
 
@@ -112,6 +113,9 @@ func agentConfig(c *cli.Context) (config.Config, error) {
 func runAgent(ctx context.Context, cfg config.Config, file, faults string) error {
 	debug.SetGCPercent(gcPercent)
 	debug.SetMemoryLimit(memoryLimit)
+	if goruntime.GOMAXPROCS(0) < 2 {
+		goruntime.GOMAXPROCS(2) // with one, starting a program blocks all goroutines, also those that renew leases
+	}
 	if os.Geteuid() != 0 {
 		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
 	}

@@ -113,6 +113,10 @@ func TestLogReplayDoesNotConnectHeldCopy(t *testing.T) {
 	for _, h := range append(restoreAgainScenario().injections, past) {
 		c.arm(hostOf, h)
 	}
+	// Without the applied position, which a power cut can lose, the agent has no last known state to hide the replay.
+	if out, code := c.on(hostOf["target"], "rm /var/lib/vzcluster/raft/applied"); code != 0 {
+		t.Fatal(out)
+	}
 	op := make(chan string, 1)
 	go func() { op <- c.startMigration(hostOf, cluster.ModeLive) }()
 	if !c.awaitPoint(hostOf, crashCase{injection: past}, op) {

@@ -5,7 +5,7 @@ GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 RUNC = github.com/opencontainers/runc
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-vm
+ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-access test-vm
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -76,6 +76,9 @@ test-plans: setup build ## run every kind of plan and kill the leader in each ro
 test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER_HA_MINUTES, 20 by default (needs root)
 	VZCLUSTER_HA=all $(GO) test -count=1 -timeout 30m ./cluster/lease/
 	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^Test(HA|Repair)' ./agent/e2e/
+
+test-access: setup build ## run the long tests of users, projects and certificates (needs root)
+	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/e2e/
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
 	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/

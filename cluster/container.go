@@ -70,8 +70,9 @@ func RequiredCores(limit, hostCores int64) int64 {
 type Container struct {
 	ID         int             `json:"id"` // CTID, from 101 up
 	Name       string          `json:"name"`
-	Host       string          `json:"host"`       // the owner; empty: waiting for capacity
-	Generation uint64          `json:"generation"` // incremented by every migration commit
+	Project    string          `json:"project,omitempty"` // empty: the default project
+	Host       string          `json:"host"`              // the owner; empty: waiting for capacity
+	Generation uint64          `json:"generation"`        // incremented by every migration commit
 	Desired    Desired         `json:"desired"`
 	Epoch      uint64          `json:"epoch"` // incremented by every requested start, stop and restart
 	State      ContainerState  `json:"state"`

@@ -40,13 +40,14 @@ const (
 
 // Network is a network that NICs attach to. The cluster allocates its addresses, and networks never overlap.
 type Network struct {
-	Name   string        `json:"name"`
-	Kind   NetworkKind   `json:"kind"`
-	VLAN   int           `json:"vlan,omitempty"`   // vlan
-	Bridge string        `json:"bridge,omitempty"` // bridge
-	VNI    int           `json:"vni,omitempty"`    // overlay
-	NAT    bool          `json:"nat,omitempty"`    // overlay; each container's host is its gateway and masquerades its traffic
-	Pools  []AddressPool `json:"pools"`            // at most one IPv4 and one IPv6 pool
+	Name    string        `json:"name"`
+	Project string        `json:"project,omitempty"` // empty: the default project
+	Kind    NetworkKind   `json:"kind"`
+	VLAN    int           `json:"vlan,omitempty"`   // vlan
+	Bridge  string        `json:"bridge,omitempty"` // bridge
+	VNI     int           `json:"vni,omitempty"`    // overlay
+	NAT     bool          `json:"nat,omitempty"`    // overlay; each container's host is its gateway and masquerades its traffic
+	Pools   []AddressPool `json:"pools"`            // at most one IPv4 and one IPv6 pool
 }
 
 // AllowsPublishedPorts reports whether hosts can forward ports into the network, as its members or gateways.

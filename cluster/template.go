@@ -5,9 +5,10 @@ import "time"
 // Template is a root file system for containers, identified by the digest of its archive.
 type Template struct {
 	Name     string    `json:"name"`
-	Digest   string    `json:"digest"` // sha256:hex of the uncompressed archive
-	Size     int64     `json:"size"`   // bytes of the uncompressed archive
-	Init     []string  `json:"init"`   // command of PID 1
+	Project  string    `json:"project,omitempty"` // empty: the default project
+	Digest   string    `json:"digest"`            // sha256:hex of the uncompressed archive
+	Size     int64     `json:"size"`              // bytes of the uncompressed archive
+	Init     []string  `json:"init"`              // command of PID 1
 	Systemd  bool      `json:"systemd"`
 	Prepared []string  `json:"prepared,omitempty"` // changes made to allow live migration, one sentence each
 	Hosts    []string  `json:"hosts"`              // hosts that have a copy

@@ -11,7 +11,8 @@ import (
 
 // Volume is a named directory that outlives its containers. By default, one container at a time may write to it.
 type Volume struct {
-	Name string `json:"name"`
+	Name    string `json:"name"`
+	Project string `json:"project,omitempty"` // empty: the default project
 	// Source is an absolute path on one host or on all. For a managed volume it is instead a unique name without a
 	// slash: the hosts store the data, and it migrates with its container.
 	Source      string `json:"source"`

@@ -28,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server"
+	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
@@ -258,7 +259,7 @@ func (a *Agent) serveHTTP(ln net.Listener) {
 		ReadHeaderTimeout: peer.HandshakeTimeout,
 		IdleTimeout:       time.Minute,
 		BaseContext:       func(net.Listener) context.Context { return a.ctx },
-		ConnContext:       server.ConnContext,
+		ConnContext:       auth.ConnContext,
 		ErrorLog:          slog.NewLogLogger(a.log.Handler(), slog.LevelDebug),
 	}
 	a.spawn("api", func(ctx context.Context) error {

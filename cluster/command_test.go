@@ -81,13 +81,22 @@ func everyCommand() []Command {
 		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(3)},
 		ReportPowerOff{ID: 101, Attempt: 1},
 		ReportCopy{ID: 101, Host: "h2", Generation: 1, Serial: 2, Layout: digest("a"), At: at(3)},
+
+		AddUser{User{Name: "ann", Role: RoleViewer, Created: at(1)}},
+		SetUser{Name: "ann", Role: new(RoleAdmin), Project: new("")},
+		DropUser{"ann"},
+		AddAPIToken{APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(2)}},
+		RevokeAPIToken{"t"},
 	}
 }
+
+// firstGroupedKind is the kind from which commands are numbered in groups of ten by topic, with gaps.
+const firstGroupedKind = 60
 
 func TestEncodeDecode(t *testing.T) {
 	seen := map[Kind]bool{}
 	for _, c := range everyCommand() {
-		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind&^Ignorable != want {
+		if kind, want := kindOf(c), Kind(len(seen)+1); !seen[kind] && kind < firstGroupedKind && kind&^Ignorable != want {
 			t.Errorf("%T has number %d, want %d: numbers in the log must never change", c, kind, want)
 		}
 		seen[kindOf(c)] = true

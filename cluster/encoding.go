@@ -69,6 +69,11 @@ var commandTypes = map[Kind]reflect.Type{
 	51: reflect.TypeFor[CommitFailover](),
 	52: reflect.TypeFor[ReportPowerOff](),
 	53: reflect.TypeFor[ReportCopy](),
+	60: reflect.TypeFor[AddUser](),
+	61: reflect.TypeFor[SetUser](),
+	62: reflect.TypeFor[DropUser](),
+	63: reflect.TypeFor[AddAPIToken](),
+	64: reflect.TypeFor[RevokeAPIToken](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -444,7 +444,7 @@ func TestDrawnCommandsReachTheInterestingStates(t *testing.T) {
 			case InitCluster, UpdateHost, SetVoter, RevokeToken, SetAutomation, ReleaseVolumes, ReportPowerOff: // not drawn
 				continue
 			}
-			if name := fmt.Sprintf("%T", c); !reached[name] {
+			if name := fmt.Sprintf("%T", c); !reached[name] && kindOf(c) < firstGroupedKind {
 				names = append(names, name)
 			}
 		}

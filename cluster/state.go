@@ -27,6 +27,9 @@ type State struct {
 	networks   map[string]*Network // without the default one
 	volumes    map[string]*Volume
 
+	users     map[string]*User
+	apiTokens map[string]*APIToken // by ID
+
 	automation *Automation // nil: none
 
 	nextID     int    // next CTID to try
@@ -54,6 +57,8 @@ func NewState() *State {
 		replaced:   map[string]*Template{},
 		operations: map[string]*Operation{},
 		tokens:     map[string]*Token{},
+		users:      map[string]*User{},
+		apiTokens:  map[string]*APIToken{},
 		moves:      map[int]*MoveResult{},
 		networks:   map[string]*Network{},
 		volumes:    map[string]*Volume{},

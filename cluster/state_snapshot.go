@@ -22,6 +22,8 @@ type snapshot struct {
 	Replaced   []*Template         `json:"replaced"`
 	Operations []*Operation        `json:"operations"`
 	Tokens     []*Token            `json:"tokens"`
+	Users      []*User             `json:"users,omitempty"`
+	APITokens  []*APIToken         `json:"api_tokens,omitempty"`
 	Moves      map[int]*MoveResult `json:"moves"`
 	Policy     Policy              `json:"policy,omitzero"`
 	Automation *Automation         `json:"automation,omitempty"`
@@ -48,6 +50,8 @@ func (s *State) Snapshot(w io.Writer) error {
 		}),
 		Operations: s.Operations(),
 		Tokens:     s.Tokens(),
+		Users:      s.Users(),
+		APITokens:  s.APITokens(""),
 		Moves:      s.moves,
 		Policy:     s.policy,
 		Automation: s.automation,
@@ -94,6 +98,8 @@ func ReadState(r io.Reader) (*State, error) {
 	s.containers.end()
 	s.touch()
 	fill(s.tokens, snap.Tokens, func(t *Token) string { return t.ID })
+	fill(s.users, snap.Users, func(u *User) string { return u.Name })
+	fill(s.apiTokens, snap.APITokens, func(t *APIToken) string { return t.ID })
 	maps.Copy(s.moves, snap.Moves)
 	s.policy, s.automation = snap.Policy, snap.Automation
 	fill(s.networks, snap.Networks, func(n *Network) string { return n.Name })

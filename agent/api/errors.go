@@ -22,6 +22,9 @@ const (
 	CodeDenied   Code = "denied"
 	CodeStale    Code = "stale"  // the owner, generation or operation has changed
 	CodeLocked   Code = "locked" // an operation on the container is in progress
+
+	CodeUnauthenticated Code = "unauthenticated" // the API token is missing, invalid, expired or revoked
+	CodeRateLimited     Code = "rate_limited"    // too many failed logins
 )
 
 // Error is an API error. Message says what failed, and Hint says what to do next.
@@ -89,6 +92,10 @@ func (c Code) HTTP() int {
 		return http.StatusGatewayTimeout
 	case CodeRefused:
 		return http.StatusPreconditionFailed
+	case CodeUnauthenticated:
+		return http.StatusUnauthorized
+	case CodeRateLimited:
+		return http.StatusTooManyRequests
 	case CodeDenied:
 		return http.StatusForbidden
 	}

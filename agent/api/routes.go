@@ -63,6 +63,18 @@ const (
 	RouteSettingsUpdate Route = "PUT /v1/settings"
 )
 
+// Users and API tokens.
+const (
+	RouteWhoAmI         Route = "GET /v1/whoami"
+	RouteUsers          Route = "GET /v1/users"
+	RouteUserCreate     Route = "POST /v1/users"
+	RouteUserSet        Route = "PATCH /v1/users/{name}"
+	RouteUserDelete     Route = "DELETE /v1/users/{name}"
+	RouteAPITokens      Route = "GET /v1/api-tokens"
+	RouteAPITokenCreate Route = "POST /v1/users/{name}/tokens"
+	RouteAPITokenRevoke Route = "DELETE /v1/api-tokens/{id}"
+)
+
 // Hosts.
 const (
 	RouteHosts             Route = "GET /v1/hosts"
@@ -163,6 +175,7 @@ const (
 const (
 	RoutePeerApply          Route = "POST /v1/apply"
 	RoutePeerRead           Route = "GET /v1/read/{id}"
+	RoutePeerCredential     Route = "GET /v1/read/api-tokens/{id}"
 	RoutePeerLastKnown      Route = "GET /v1/last-known"
 	RoutePeerLeaseRead      Route = "POST /v1/read/leases"
 	RoutePeerOwnership      Route = "POST /v1/read/ownership"
@@ -231,24 +244,6 @@ const (
 	ByStandalone
 )
 
-// Access says who may call a route.
-type Access int
-
-const (
-	// Authenticated admits users of the local socket and hosts of the cluster.
-	Authenticated Access = iota
-	// SocketOnly admits users of the local socket.
-	SocketOnly
-	// RootOnly admits root on the local socket, and hosts of the cluster because they forward such requests.
-	RootOnly
-	// PeersOnly admits hosts of the cluster.
-	PeersOnly
-	// HostCertificate admits any host with a certificate from the cluster's CA, even after the host was removed.
-	HostCertificate
-	// TokenHolder requires no client certificate. The handler checks the join token in the request.
-	TokenHolder
-)
-
 // MediaType is the content type of a body.
 type MediaType string
 
@@ -278,92 +273,102 @@ func Routes() []RouteInfo {
 		{RouteRecover, "Start a new cluster epoch with the reachable hosts", ByMember, SocketOnly, RecoverRequest{}, RecoverPlan{}},
 		{RouteRejoin, "Enter the cluster epoch that has fenced this host", ByMember, SocketOnly, nil, nil},
 		{RouteShutdown, "Suspend or stop the containers of this host before it shuts down", ByStandalone, SocketOnly, ShutdownRequest{}, ShutdownReply{}},
-		{RouteDoctor, "Check the requirements of this host", ByStandalone, Authenticated, nil, []Finding{}},
-		{RouteStatus, "Get the status of the cluster", ByStandalone, Authenticated, nil, Status{}},
+		{RouteDoctor, "Check the requirements of this host", ByStandalone, ClusterViewer, nil, []Finding{}},
+		{RouteStatus, "Get the status of the cluster", ByStandalone, ProjectViewer, nil, Status{}},
 		{RouteEnroll, "Exchange a join token for a host certificate", ByLeader, TokenHolder, EnrollRequest{}, EnrollReply{}},
-		{RouteTokens, "List join tokens", ByLeader, Authenticated, nil, []Token{}},
-		{RouteTokenCreate, "Create a join token", ByLeader, Authenticated, TokenRequest{}, TokenReply{}},
-		{RouteTokenRevoke, "Revoke a join token", ByLeader, Authenticated, nil, nil},
-		{RouteSettings, "Get the cluster settings", ByLeader, Authenticated, nil, Settings{}},
-		{RouteSettingsUpdate, "Replace the cluster settings", ByLeader, Authenticated, Settings{}, Settings{}},
+		{RouteTokens, "List join tokens", ByLeader, ClusterAdmin, nil, []Token{}},
+		{RouteTokenCreate, "Create a join token", ByLeader, ClusterAdmin, TokenRequest{}, TokenReply{}},
+		{RouteTokenRevoke, "Revoke a join token", ByLeader, ClusterAdmin, nil, nil},
+		{RouteSettings, "Get the cluster settings", ByLeader, ClusterViewer, nil, Settings{}},
+		{RouteSettingsUpdate, "Replace the cluster settings", ByLeader, ClusterAdmin, Settings{}, Settings{}},
 
-		{RouteHosts, "List hosts", ByLeader, Authenticated, nil, []Host{}},
-		{RouteHostState, "Cordon or activate a host", ByLeader, Authenticated, HostStateRequest{}, Host{}},
-		{RouteHostSet, "Change the settings of a host", ByLeader, Authenticated, HostSetRequest{}, Host{}},
-		{RouteHostPower, "Power a host off or on", ByLeader, Authenticated, PowerRequest{}, Host{}},
-		{RouteHostRemove, "Remove a dead host and its containers", ByLeader, Authenticated, nil, RemovedHost{}},
-		{RouteHostRemovePreview, "List what removing a host would delete", ByLeader, Authenticated, nil, RemovedHost{}},
-		{RouteReconnect, "Exchange addresses with the host at an address", ByMember, Authenticated, ReconnectRequest{}, ReconnectReply{}},
-		{RouteWhatIf, "Predict the effect of losing a host", ByLeader, Authenticated, nil, WhatIfReply{}},
+		{RouteWhoAmI, "Get the caller's user, role and project", ByMember, ProjectViewer, nil, Identity{}},
+		{RouteUsers, "List users", ByLeader, ClusterAdmin, nil, []User{}},
+		{RouteUserCreate, "Create a user", ByLeader, ClusterAdmin, UserRequest{}, User{}},
+		{RouteUserSet, "Change the role or the project of a user", ByLeader, ClusterAdmin, UserSetRequest{}, User{}},
+		{RouteUserDelete, "Delete a user and revoke the user's API tokens", ByLeader, ClusterAdmin, nil, nil},
+		{RouteAPITokens, "List API tokens (?user=NAME)", ByLeader, ClusterAdmin, nil, []APIToken{}},
+		{RouteAPITokenCreate, "Create an API token", ByLeader, ClusterAdmin, APITokenRequest{}, APIToken{}},
+		{RouteAPITokenRevoke, "Revoke an API token", ByLeader, ClusterAdmin, nil, nil},
 
-		{RouteDrain, "Migrate all containers off a host", ByLeader, Authenticated, PlanRequest{}, Operation{}},
-		{RouteLeave, "Drain a host and remove it from the cluster", ByLeader, Authenticated, PlanRequest{}, Operation{}},
-		{RouteConsolidate, "Pack containers onto fewer hosts", ByLeader, Authenticated, PlanRequest{}, Operation{}},
-		{RouteRebalance, "Even out the load of the hosts", ByLeader, Authenticated, PlanRequest{}, Operation{}},
-		{RouteMaintain, "Start rolling maintenance", ByLeader, Authenticated, PlanRequest{}, Operation{}},
-		{RoutePlanAction, "Approve, reject, pause, resume or stop a plan", ByLeader, Authenticated, nil, Operation{}},
-		{RouteOperations, "List operations", ByLeader, Authenticated, nil, []Operation{}},
-		{RouteOperation, "Get an operation (?wait=SECONDS, ?progress=1)", ByLeader, Authenticated, nil, Operation{}},
-		{RouteOperationLog, "Get the CRIU logs of a failed migration", ByLeader, Authenticated, nil, MediaText},
-		{RouteOperationStop, "Stop a plan after its current migrations", ByLeader, Authenticated, nil, Operation{}},
+		{RouteHosts, "List hosts", ByLeader, ClusterViewer, nil, []Host{}},
+		{RouteHostState, "Cordon or activate a host", ByLeader, ClusterOperator, HostStateRequest{}, Host{}},
+		{RouteHostSet, "Change the settings of a host", ByLeader, ClusterAdmin, HostSetRequest{}, Host{}},
+		{RouteHostPower, "Power a host off or on", ByLeader, ClusterAdmin, PowerRequest{}, Host{}},
+		{RouteHostRemove, "Remove a dead host and its containers", ByLeader, ClusterAdmin, nil, RemovedHost{}},
+		{RouteHostRemovePreview, "List what removing a host would delete", ByLeader, ClusterViewer, nil, RemovedHost{}},
+		{RouteReconnect, "Exchange addresses with the host at an address", ByMember, ClusterAdmin, ReconnectRequest{}, ReconnectReply{}},
+		{RouteWhatIf, "Predict the effect of losing a host", ByLeader, ClusterViewer, nil, WhatIfReply{}},
 
-		{RoutePlace, "Explain where a container would be placed", ByLeader, Authenticated, CreateRequest{}, PlaceReply{}},
-		{RouteCapacity, "Count how many more such containers fit", ByLeader, Authenticated, CreateRequest{}, CapacityReply{}},
-		{RouteContainers, "List containers", ByLeader, Authenticated, nil, []Container{}},
-		{RouteList, "List container summaries", ByLeader, Authenticated, nil, []ContainerSummary{}},
-		{RouteCreate, "Create a container", ByLeader, Authenticated, CreateRequest{}, Container{}},
-		{RouteCreateMany, "Create several containers, all or none", ByLeader, Authenticated, CreateManyRequest{}, []Created{}},
-		{RouteContainer, "Get a container", ByLeader, Authenticated, nil, Container{}},
-		{RouteSet, "Change a container", ByLeader, Authenticated, SetRequest{}, Container{}},
-		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, Authenticated, ActionRequest{}, Container{}},
-		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, Authenticated, MigrateRequest{}, Operation{}},
-		{RouteClone, "Clone a container and return the clone", ByLeader, Authenticated, CloneRequest{}, Container{}},
-		{RouteFailover, "Fail a container over to its standby", ByLeader, Authenticated, TaskRequest{}, Container{}},
-		{RouteReinstall, "Reinstall a container from a template", ByLeader, Authenticated, ReinstallRequest{}, Container{}},
+		{RouteDrain, "Migrate all containers off a host", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
+		{RouteLeave, "Drain a host and remove it from the cluster", ByLeader, ClusterAdmin, PlanRequest{}, Operation{}},
+		{RouteConsolidate, "Pack containers onto fewer hosts", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
+		{RouteRebalance, "Even out the load of the hosts", ByLeader, ClusterOperator, PlanRequest{}, Operation{}},
+		{RouteMaintain, "Start rolling maintenance", ByLeader, ClusterAdmin, PlanRequest{}, Operation{}},
+		{RoutePlanAction, "Approve, reject, pause, resume or stop a plan", ByLeader, ClusterOperator, nil, Operation{}},
+		{RouteOperations, "List operations", ByLeader, ProjectViewer, nil, []Operation{}},
+		{RouteOperation, "Get an operation (?wait=SECONDS, ?progress=1)", ByLeader, ProjectViewer, nil, Operation{}},
+		{RouteOperationLog, "Get the CRIU logs of a failed migration", ByLeader, ClusterOperator, nil, MediaText},
+		{RouteOperationStop, "Stop a plan after its current migrations", ByLeader, ClusterOperator, nil, Operation{}},
+
+		{RoutePlace, "Explain where a container would be placed", ByLeader, ClusterViewer, CreateRequest{}, PlaceReply{}},
+		{RouteCapacity, "Count how many more such containers fit", ByLeader, ClusterViewer, CreateRequest{}, CapacityReply{}},
+		{RouteContainers, "List containers", ByLeader, ProjectViewer, nil, []Container{}},
+		{RouteList, "List container summaries", ByLeader, ProjectViewer, nil, []ContainerSummary{}},
+		{RouteCreate, "Create a container", ByLeader, ProjectOperator, CreateRequest{}, Container{}},
+		{RouteCreateMany, "Create several containers, all or none", ByLeader, ProjectOperator, CreateManyRequest{}, []Created{}},
+		{RouteContainer, "Get a container", ByLeader, ProjectViewer, nil, Container{}},
+		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
+		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, ProjectOperator, ActionRequest{}, Container{}},
+		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, ClusterOperator, MigrateRequest{}, Operation{}},
+		{RouteClone, "Clone a container and return the clone", ByLeader, ProjectOperator, CloneRequest{}, Container{}},
+		{RouteFailover, "Fail a container over to its standby", ByLeader, ClusterOperator, TaskRequest{}, Container{}},
+		{RouteReinstall, "Reinstall a container from a template", ByLeader, ProjectOperator, ReinstallRequest{}, Container{}},
 		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
-		{RouteSnapshotCreate, "Create a snapshot", ByLeader, Authenticated, SnapshotRequest{}, Container{}},
-		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, Authenticated, SwitchRequest{}, Container{}},
-		{RouteSnapshotDelete, "Delete a snapshot", ByLeader, Authenticated, nil, Container{}},
-		{RouteTrash, "List the containers in the trash", ByLeader, Authenticated, nil, []Container{}},
-		{RouteTrashRestore, "Restore a container from the trash", ByLeader, Authenticated, RestoreRequest{}, Container{}},
+		{RouteSnapshotCreate, "Create a snapshot", ByLeader, ProjectOperator, SnapshotRequest{}, Container{}},
+		{RouteSnapshotSwitch, "Restore a snapshot", ByLeader, ProjectOperator, SwitchRequest{}, Container{}},
+		{RouteSnapshotDelete, "Delete a snapshot", ByLeader, ProjectOperator, nil, Container{}},
+		{RouteTrash, "List the containers in the trash", ByLeader, ProjectViewer, nil, []Container{}},
+		{RouteTrashRestore, "Restore a container from the trash", ByLeader, ProjectOperator, RestoreRequest{}, Container{}},
 
-		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, Authenticated, nil, nil},
-		{RouteLogs, "Get the boot log (?follow=1)", ByMember, Authenticated, nil, MediaText},
-		{RouteFiles, "Download files (?path=PATH); see TrailerError", ByMember, Authenticated, nil, MediaTar},
-		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, Authenticated, MediaTar, nil},
-		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, Authenticated, CustomizeRequest{}, nil},
-		{RouteMount, "Mount the root file system or a snapshot on the container's host", ByMember, Authenticated, MountRequest{}, MountReply{}},
-		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, Authenticated, MountRequest{}, nil},
-		{RouteProcesses, "List the processes of a container", ByMember, Authenticated, nil, []Process{}},
-		{RouteProcessOwner, "Find the container of a process on this host", ByMember, Authenticated, nil, ProcessOwner{}},
+		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
+		{RouteLogs, "Get the boot log (?follow=1)", ByMember, ProjectViewer, nil, MediaText},
+		{RouteFiles, "Download files (?path=PATH); see TrailerError", ByMember, ProjectOperator, nil, MediaTar},
+		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
+		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator, CustomizeRequest{}, nil},
+		{RouteMount, "Mount the root file system or a snapshot on the container's host", ByMember, ClusterAdmin, MountRequest{}, MountReply{}},
+		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, ClusterAdmin, MountRequest{}, nil},
+		{RouteProcesses, "List the processes of a container", ByMember, ProjectViewer, nil, []Process{}},
+		{RouteProcessOwner, "Find the container of a process on this host", ByMember, ClusterViewer, nil, ProcessOwner{}},
 
-		{RouteStats, "Get the usage of all running containers", ByMember, Authenticated, nil, []Stats{}},
-		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, Authenticated, nil, UsageHistory{}},
-		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, Authenticated, nil, []Disk{}},
-		{RouteEvents, "List the limits that containers hit, lags and failovers (?ct=CT)", ByMember, Authenticated, nil, []LimitEvent{}},
-		{RouteBeancounters, "Get the user beancounters of a container", ByMember, Authenticated, nil, []Beancounter{}},
+		{RouteStats, "Get the usage of all running containers", ByMember, ProjectViewer, nil, []Stats{}},
+		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil, UsageHistory{}},
+		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, ProjectViewer, nil, []Disk{}},
+		{RouteEvents, "List the limits that containers hit, lags and failovers (?ct=CT)", ByMember, ProjectViewer, nil, []LimitEvent{}},
+		{RouteBeancounters, "Get the user beancounters of a container", ByMember, ProjectViewer, nil, []Beancounter{}},
 
-		{RouteTemplates, "List templates", ByLeader, Authenticated, nil, []Template{}},
-		{RouteTemplate, "Get a template", ByLeader, Authenticated, nil, Template{}},
-		{RouteTemplatePut, "Upload a template; the archive may be compressed", ByMember, Authenticated, MediaTar, Template{}},
-		{RouteTemplateDelete, "Delete a template", ByLeader, Authenticated, nil, nil},
-		{RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, Authenticated, CollectRequest{}, CollectResult{}},
+		{RouteTemplates, "List templates", ByLeader, ProjectViewer, nil, []Template{}},
+		{RouteTemplate, "Get a template", ByLeader, ProjectViewer, nil, Template{}},
+		{RouteTemplatePut, "Upload a template; the archive may be compressed", ByMember, ProjectAdmin, MediaTar, Template{}},
+		{RouteTemplateDelete, "Delete a template", ByLeader, ProjectAdmin, nil, nil},
+		{RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, ClusterOperator, CollectRequest{}, CollectResult{}},
 
-		{RouteVolumes, "List volumes", ByLeader, Authenticated, nil, []Volume{}},
-		{RouteVolumeCreate, "Create a volume", ByLeader, Authenticated, Volume{}, Volume{}},
-		{RouteVolumeDelete, "Delete a volume", ByLeader, Authenticated, nil, nil},
-		{RouteVolumeResize, "Resize a volume", ByLeader, Authenticated, cluster.ResizeVolume{}, Volume{}},
-		{RouteVolumeRelease, "Release a volume from the container of a removed host", ByLeader, Authenticated, nil, nil},
-		{RouteNetworks, "List networks", ByLeader, Authenticated, nil, []Network{}},
-		{RouteNetworkCreate, "Create a network", ByLeader, Authenticated, Network{}, Network{}},
-		{RouteNetworkDelete, "Delete a network", ByLeader, Authenticated, nil, nil},
-		{RouteNetworkAddPool, "Add an address pool to a network", ByLeader, Authenticated, cluster.AddressPool{}, Network{}},
-		{RouteOrphans, "List orphans", ByLeader, Authenticated, nil, OrphanList{}},
-		{RouteOrphanAdopt, "Adopt an orphan as a container or volume", ByLeader, Authenticated, cluster.AdoptOptions{}, Adoption{}},
-		{RouteOrphanRemove, "Delete an orphan", ByLeader, Authenticated, nil, nil},
+		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
+		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, Volume{}, Volume{}},
+		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},
+		{RouteVolumeResize, "Resize a volume", ByLeader, ProjectOperator, cluster.ResizeVolume{}, Volume{}},
+		{RouteVolumeRelease, "Release a volume from the container of a removed host", ByLeader, ClusterAdmin, nil, nil},
+		{RouteNetworks, "List networks", ByLeader, ProjectViewer, nil, []Network{}},
+		{RouteNetworkCreate, "Create a network", ByLeader, ClusterAdmin, Network{}, Network{}},
+		{RouteNetworkDelete, "Delete a network", ByLeader, ClusterAdmin, nil, nil},
+		{RouteNetworkAddPool, "Add an address pool to a network", ByLeader, ClusterAdmin, cluster.AddressPool{}, Network{}},
+		{RouteOrphans, "List orphans", ByLeader, ClusterViewer, nil, OrphanList{}},
+		{RouteOrphanAdopt, "Adopt an orphan as a container or volume", ByLeader, ClusterAdmin, cluster.AdoptOptions{}, Adoption{}},
+		{RouteOrphanRemove, "Delete an orphan", ByLeader, ClusterAdmin, nil, nil},
 
 		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
+		{RoutePeerCredential, "Read an API token and its user on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLastKnown, "Get the caller's containers from the host's replica", ByMember, HostCertificate, nil, nil},
 		{RoutePeerLeaseRead, "Renew leases with the quorum, by a read after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOwnership, "Check ownership stamps on the leader, after a barrier", ByMember, PeersOnly, nil, nil},

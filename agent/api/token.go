@@ -9,7 +9,6 @@ import (
 // Token describes a join token, without its secret.
 type Token struct {
 	ID      string    `json:"id"`
-	Hash    string    `json:"hash"` // SHA-256 of the secret, in hex
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires"`
 	UsedBy  string    `json:"used_by,omitempty"`
@@ -18,7 +17,7 @@ type Token struct {
 // NewToken converts a stored token.
 func NewToken(t *cluster.Token) Token {
 	return Token{
-		ID: t.ID, Hash: t.Hash, Created: t.Created, Expires: t.Expires, UsedBy: t.UsedBy,
+		ID: t.ID, Created: t.Created, Expires: t.Expires, UsedBy: t.UsedBy,
 	}
 }
 

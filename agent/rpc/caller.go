@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"errors"
 
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -22,6 +23,9 @@ type Caller struct {
 func (c Caller) Sees(stored string) bool {
 	return c.Project == "" || c.Project == cluster.ProjectName(stored)
 }
+
+// ErrRevoked is the cause of a request's context once the caller's API token is no longer valid.
+var ErrRevoked = errors.New("the API token is no longer valid")
 
 type callerKey struct{}
 

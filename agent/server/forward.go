@@ -14,6 +14,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -108,6 +109,7 @@ func (fw *forwarder) forward(host string, w http.ResponseWriter, r *http.Request
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
 			p.Out.Header.Set(rpc.HeaderHops, strconv.Itoa(hops+1))
+			auth.Forward(p.Out)
 			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
 			if p.Out.Header.Get(rpc.HeaderOrigin) == "" {
 				p.Out.Header.Set(rpc.HeaderOrigin, fw.Host)
@@ -208,6 +210,7 @@ func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w htt
 	proxy := &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "https", host, host
+			auth.Forward(p.Out)
 			p.Out.Header.Add(rpc.HeaderAgent, fw.Host+"/"+fw.Peers.RunID)
 			p.Out.URL.Path, p.Out.URL.RawPath = route.With(c.ID).Path(), ""
 		},

@@ -1,4 +1,4 @@
-// Package server serves the agent's HTTP API. It authenticates and routes requests by the table in package api,
+// Package server serves the agent's HTTP API. It routes requests through package auth by the table in package api,
 // forwards them to the leader or to a container's host, and converts records to wire types. Decisions belong to the
 // packages below leader and worker.
 //
@@ -23,6 +23,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/leader/standbys"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -45,6 +46,7 @@ type Services struct {
 	Version    string
 	Epoch      cluster.Epoch
 	Problem    func() string // see api.Status
+	Audit      auth.Observer // sees every request with its caller; may be nil
 	// Observe returns the state and detail of a container of this host, which the host may be unable to report.
 	Observe func(*cluster.Container) (cluster.ContainerState, string)
 }
@@ -52,6 +54,7 @@ type Services struct {
 // Server is the HTTP handler of an agent, for both its socket and its port.
 type Server struct {
 	mux        http.ServeMux
+	guard      auth.Guard
 	standalone rpc.Handlers
 	refusal    error                     // of the other routes, until Attach
 	member     atomic.Pointer[memberAPI] // nil until the host belongs to a cluster
@@ -59,7 +62,6 @@ type Server struct {
 
 // memberAPI is the part of the API that needs a cluster.
 type memberAPI struct {
-	store    *store.Store
 	views    *views
 	handlers rpc.Handlers
 }
@@ -68,11 +70,11 @@ type memberAPI struct {
 func New(standalone rpc.Handlers) *Server {
 	s := &Server{standalone: standalone, refusal: rpc.ErrNoCluster()}
 	for _, info := range api.Routes() {
-		s.mux.HandleFunc(string(info.Route), s.authorize(info.Access, func(w http.ResponseWriter, r *http.Request) {
+		s.mux.HandleFunc(string(info.Route), s.guard.Wrap(info, func(w http.ResponseWriter, r *http.Request) {
 			s.handler(info.Route)(w, r)
 		}))
 	}
-	s.mux.HandleFunc("/", s.authorize(api.Authenticated, rpc.JSON(func(r *http.Request) (any, error) {
+	s.mux.HandleFunc("/", s.guard.Wrap(api.RouteInfo{Access: api.ProjectViewer}, rpc.JSON(func(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeNotFound, "check that the client and the agent have the same version", "unknown route %s %s", r.Method, r.URL.Path)
 	})))
 	return s
@@ -106,6 +108,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	for _, handlers := range append(host,
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(),
 		(&resourceAPI{svc.Store, svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+		(&userAPI{svc.Store}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}
@@ -119,7 +122,8 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 			all[info.Route] = fw.onLeader(all[info.Route])
 		}
 	}
-	s.member.Store(&memberAPI{svc.Store, vw, all})
+	s.member.Store(&memberAPI{vw, all})
+	s.guard.Attach(svc.Store, svc.Timing.Quorum, svc.Audit)
 	return nil
 }
 

@@ -154,6 +154,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 	case cluster.CreateContainers, cluster.SetContainer, cluster.SetDesired, cluster.TrashContainer, cluster.RestoreContainer,
 		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
+		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
 		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:
 		return true

@@ -68,8 +68,9 @@ func (s *Store) judgeLocal(ctx context.Context, host string, stamps []cluster.St
 // Handlers returns the handlers that the stores of other hosts call.
 func (s *Store) Handlers() rpc.Handlers {
 	return rpc.Handlers{
-		api.RoutePeerApply:     rpc.JSON(s.handleApply),
-		api.RoutePeerLastKnown: rpc.JSON(s.handleLastKnown),
+		api.RoutePeerApply:      rpc.JSON(s.handleApply),
+		api.RoutePeerLastKnown:  rpc.JSON(s.handleLastKnown),
+		api.RoutePeerCredential: rpc.JSON(s.handleCredential),
 		api.RoutePeerRead: rpc.JSON(func(r *http.Request) (any, error) {
 			id, err := rpc.CTID(r)
 			if err != nil {

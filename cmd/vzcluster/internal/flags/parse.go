@@ -108,9 +108,12 @@ func ParseDuration(s string) (time.Duration, error) {
 	if n, err := strconv.ParseUint(s, 10, 31); err == nil {
 		return time.Duration(n) * time.Second, nil
 	}
+	if n, err := strconv.ParseUint(strings.TrimSuffix(s, "d"), 10, 16); err == nil {
+		return time.Duration(n) * 24 * time.Hour, nil
+	}
 	d, err := time.ParseDuration(s)
 	if err != nil || d < 0 {
-		return 0, fmt.Errorf("invalid duration %q; use for example 30s or 1h", s)
+		return 0, fmt.Errorf("invalid duration %q; use for example 30s, 1h or 7d", s)
 	}
 	return d, nil
 }

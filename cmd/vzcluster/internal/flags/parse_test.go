@@ -50,7 +50,7 @@ func TestParseDuration(t *testing.T) {
 			t.Errorf("parseDuration(%q) = %s, %v; want %s", in, got, err, want)
 		}
 	}
-	for _, in := range []string{"", "-1s", "soon", "1d"} {
+	for _, in := range []string{"", "-1s", "soon", "d"} {
 		if _, err := ParseDuration(in); err == nil {
 			t.Errorf("parseDuration(%q) is taken", in)
 		}

@@ -1,0 +1,143 @@
+package auth
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// The sizes of the parts of an API token, before they are encoded in hex.
+const (
+	idBytes     = 6
+	secretBytes = 32
+)
+
+// NewToken returns the text of a new API token, and the record to store.
+func NewToken(user string, now time.Time, ttl time.Duration) (string, cluster.APIToken) {
+	raw := make([]byte, idBytes+secretBytes)
+	_, _ = rand.Read(raw) // never fails
+	id, secret := hex.EncodeToString(raw[:idBytes]), hex.EncodeToString(raw[idBytes:])
+	return api.APITokenPrefix + id + "_" + secret, cluster.APIToken{ID: id, User: user, Hash: hash(secret), Created: now, Expires: now.Add(ttl)}
+}
+
+func hash(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return hex.EncodeToString(sum[:])
+}
+
+func parseToken(text string) (id, secret string, ok bool) {
+	rest, prefixed := strings.CutPrefix(text, api.APITokenPrefix)
+	id, secret, _ = strings.Cut(rest, "_")
+	_, err := hex.DecodeString(id)
+	return id, secret, prefixed && err == nil && len(id) == 2*idBytes && len(secret) == 2*secretBytes
+}
+
+func matches(c cluster.Credential, secret string) bool {
+	return subtle.ConstantTimeCompare([]byte(c.Token.Hash), []byte(hash(secret))) == 1
+}
+
+// login checks the request's API token with the leader, and fills in s. The replica alone is not enough, because it may
+// have missed the token's creation or revocation. An address with too many failures can use only tokens that the
+// replica knows, so its guesses cost the leader nothing.
+func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
+	const hint = "ask an administrator for a new one"
+	fail := func(message string) error {
+		if g.failures.add(s.Address, time.Now()) {
+			return api.Errorf(api.CodeRateLimited, "wait, and try again with a valid API token", "too many failed logins from %s", s.Address)
+		}
+		return api.Errorf(api.CodeUnauthenticated, hint, "%s", message)
+	}
+	const invalid = "the API token is invalid or was revoked"
+	id, secret, ok := parseToken(bearer(r))
+	if !ok || m == nil {
+		return fail(invalid)
+	}
+	if c := m.State().Credential(id); !matches(c, secret) && g.failures.exceeded(s.Address, time.Now()) {
+		return fail(invalid)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), m.timeout)
+	defer cancel()
+	c, err := m.ReadCredential(ctx, id)
+	switch {
+	case err != nil && matches(m.State().Credential(id), secret):
+		return api.Errorf(api.CodeNoQuorum, "try again later; an administrator can use the socket of a host", "cannot check the API token: this host has no leader")
+	case err != nil, !matches(c, secret):
+		return fail(invalid)
+	case !time.Now().Before(c.Token.Expires):
+		return fail("the API token expired at " + c.Token.Expires.Format(time.RFC3339))
+	}
+	s.Caller = rpc.Caller{User: c.User.Name, Role: c.User.Role, Address: s.Address, Project: c.User.Project, Confined: c.User.Project != ""}
+	s.Token, s.Expires = id, c.Token.Expires
+	return nil
+}
+
+// grants reports whether c still gives the caller the rights that the request began with.
+func (o origin) grants(c cluster.Credential) bool {
+	return c.Token.ID == o.Token && c.User.Role.Includes(o.Role) && (c.User.Project == "" || o.Confined && c.User.Project == o.Project)
+}
+
+const (
+	// recheckInterval is the interval at which an open stream checks that its host has a leader.
+	recheckInterval = time.Second
+	// leaderlessGrace is how long a stream stays open on a host that cannot learn of revocations.
+	leaderlessGrace = 30 * time.Second
+)
+
+// whileValid runs next. If the API token stops being valid, it cancels the request with the cause rpc.ErrRevoked, and
+// makes all I/O on the connection fail.
+func (m *membership) whileValid(s sender, w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+	ctx, cancel := context.WithCancelCause(r.Context())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if m.waitInvalid(ctx, s.origin); ctx.Err() != nil {
+			return
+		}
+		cancel(rpc.ErrRevoked)
+		conn := http.NewResponseController(w)
+		_, _ = conn.SetReadDeadline(time.Now()), conn.SetWriteDeadline(time.Now()) // a handler may be blocked in either
+	}()
+	defer func() {
+		cancel(nil)
+		<-done
+	}()
+	next(w, r.WithContext(ctx))
+}
+
+// waitInvalid returns when o's token has expired, was revoked or has lost rights, or when ctx is done.
+func (m *membership) waitInvalid(ctx context.Context, o origin) {
+	ctx, cancel := context.WithDeadline(ctx, o.Expires)
+	defer cancel()
+	tick := time.NewTicker(recheckInterval)
+	defer tick.Stop()
+	for seen := false; ctx.Err() == nil; {
+		changed := m.Changed()
+		valid := o.grants(m.State().Credential(o.Token))
+		if seen && !valid {
+			return
+		}
+		seen = valid
+		if leader, _ := m.Leader(); !valid || leader == "" { // the replica may be behind
+			ask, done := context.WithTimeout(ctx, leaderlessGrace)
+			c, err := m.ReadCredential(ask, o.Token)
+			done()
+			if err != nil || !o.grants(c) {
+				return
+			}
+		}
+		select {
+		case <-changed:
+		case <-tick.C:
+		case <-ctx.Done():
+		}
+	}
+}

@@ -1,0 +1,30 @@
+package store
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// ReadCredential returns an API token and its user from the leader's replica, which has applied every revocation that
+// was acknowledged. It retries across elections until ctx is done.
+func (s *Store) ReadCredential(ctx context.Context, id string) (c cluster.Credential, err error) {
+	err = s.retryOnLeader(ctx, func(ctx context.Context, leader string, mine bool) error {
+		if mine {
+			c = s.State().Credential(id)
+			return nil
+		}
+		return s.peers.Call(ctx, leader, api.RoutePeerCredential.With(id), nil, &c)
+	})
+	return c, err
+}
+
+func (s *Store) handleCredential(r *http.Request) (any, error) {
+	if _, mine := s.Leader(); !mine {
+		return nil, rpc.ErrNoQuorum()
+	}
+	return s.State().Credential(r.PathValue("id")), nil
+}

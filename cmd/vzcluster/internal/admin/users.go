@@ -1,0 +1,195 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func userCommand() *cli.Command {
+	rights := func(more ...cli.Flag) []cli.Flag {
+		return append([]cli.Flag{
+			&cli.StringFlag{Name: "role", Usage: "give the user `ROLE`: admin, operator or viewer"},
+			&cli.StringFlag{Name: "project", Usage: "confine the user to `PROJECT`"},
+		}, more...)
+	}
+	return &cli.Command{
+		Name: "user", Usage: "manage users and their API tokens",
+		Subcommands: []*cli.Command{
+			{Name: "create", Usage: "create a user", ArgsUsage: "NAME", Flags: rights(), Action: command.WithClient(1, 1, createUser)},
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list users", Action: command.WithClient(0, 0, listUsers)},
+			{
+				Name: "set", Usage: "change the role or the project of a user", ArgsUsage: "NAME",
+				Flags:  rights(&cli.BoolFlag{Name: "all-projects", Usage: "apply the role to the whole cluster"}),
+				Action: command.WithClient(1, 1, setUser),
+			},
+			{
+				Name: "remove", Aliases: []string{"rm"}, Usage: "delete a user and revoke the user's API tokens", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, removeUser),
+			},
+			{Name: "token", Usage: "manage API tokens", Subcommands: []*cli.Command{
+				{
+					Name: "create", Usage: "create an API token for a user and print it", ArgsUsage: "NAME",
+					Flags:  []cli.Flag{&cli.StringFlag{Name: "ttl", Value: "90d", Usage: "expire the token after `DURATION`"}},
+					Action: command.WithClient(1, 1, createAPIToken),
+				},
+				{
+					Name: "list", Aliases: []string{"ls"}, Usage: "list API tokens (secrets are not shown)", ArgsUsage: "[NAME]",
+					Action: command.WithClient(0, 1, listAPITokens),
+				},
+				{
+					Name: "revoke", Aliases: []string{"rm"}, Usage: "revoke an API token and end its sessions", ArgsUsage: "ID",
+					Action: command.WithClient(1, 1, revokeAPIToken),
+				},
+			}},
+		},
+	}
+}
+
+func whoAmICommand() *cli.Command {
+	return &cli.Command{
+		Name: "whoami", Usage: "show your user, role and project",
+		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+			id, err := cl.WhoAmI(ctx)
+			if err != nil {
+				return err
+			}
+			text := describeUser(id.User, id.Role, id.Project)
+			if id.TokenID != "" {
+				text += fmt.Sprintf("API token %s expires at %s\n", id.TokenID, view.Time(id.Expires))
+			}
+			return e.Show(c, id, view.View{Names: []string{id.User}, Text: text})
+		}),
+	}
+}
+
+func describeUser(name string, role cluster.Role, project string) string {
+	if project == "" {
+		return fmt.Sprintf("%s has the role %s in the whole cluster\n", name, role)
+	}
+	return fmt.Sprintf("%s has the role %s in project %s\n", name, role, project)
+}
+
+func showUser(e *command.Env, c *cli.Context, u api.User) error {
+	return e.Show(c, u, view.View{Names: []string{u.Name}, Text: describeUser(u.Name, u.Role, u.Project)})
+}
+
+// userProject returns the value of --project. An empty value is refused: it is usually an unset shell variable, and
+// would give the user the whole cluster.
+func userProject(c *cli.Context) (string, error) {
+	if c.IsSet("project") && c.String("project") == "" {
+		return "", command.Usagef(c, "--project needs the name of a project")
+	}
+	return c.String("project"), nil
+}
+
+func createUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	project, err := userProject(c)
+	if err != nil {
+		return err
+	}
+	if c.String("role") == "" {
+		return command.Usagef(c, "--role is required: admin, operator or viewer")
+	}
+	u, err := cl.CreateUser(ctx, api.UserRequest{Name: c.Args().First(), Role: cluster.Role(c.String("role")), Project: project})
+	if err != nil {
+		return err
+	}
+	return showUser(e, c, u)
+}
+
+func setUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	project, err := userProject(c)
+	if err != nil {
+		return err
+	}
+	var req api.UserSetRequest
+	if c.IsSet("role") {
+		req.Role = new(cluster.Role(c.String("role")))
+	}
+	switch all := c.Bool("all-projects"); {
+	case all && project != "":
+		return command.Usagef(c, "use either --project or --all-projects")
+	case all || project != "":
+		req.Project = &project
+	case req.Role == nil:
+		return command.Usagef(c, "nothing to change: use --role, --project or --all-projects")
+	}
+	u, err := cl.SetUser(ctx, c.Args().First(), req)
+	if err != nil {
+		return err
+	}
+	return showUser(e, c, u)
+}
+
+func listUsers(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	users, err := cl.Users(ctx)
+	if err != nil {
+		return err
+	}
+	v := view.View{Header: []string{"NAME", "ROLE", "PROJECT", "CREATED"}}
+	for _, u := range users {
+		v.Names = append(v.Names, u.Name)
+		v.Rows = append(v.Rows, []string{u.Name, string(u.Role), cmp.Or(u.Project, "(all)"), view.Time(u.Created)})
+	}
+	return e.Show(c, users, v)
+}
+
+func removeUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if err := cl.DeleteUser(ctx, name); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+func createAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ttl, err := flags.Value(c, "ttl", flags.ParseDuration)
+	if err != nil {
+		return err
+	}
+	if ttl <= 0 {
+		return command.Usagef(c, "--ttl must be greater than 0")
+	}
+	t, err := cl.CreateAPIToken(ctx, c.Args().First(), ttl)
+	if err != nil {
+		return err
+	}
+	e.Progressf("API token %s of %s is valid until %s; it cannot be shown again", t.ID, t.User, view.Time(t.Expires))
+	return e.Show(c, t, view.View{Names: []string{t.Token}, Text: t.Token + "\n"})
+}
+
+func listAPITokens(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	tokens, err := cl.APITokens(ctx, c.Args().First())
+	if err != nil {
+		return err
+	}
+	v := view.View{Header: []string{"ID", "USER", "CREATED", "EXPIRES", "STATE"}}
+	for _, t := range tokens {
+		state := "valid"
+		if t.Expires.Before(time.Now()) {
+			state = "expired"
+		}
+		v.Names = append(v.Names, t.ID)
+		v.Rows = append(v.Rows, []string{t.ID, t.User, view.Time(t.Created), view.Time(t.Expires), state})
+	}
+	return e.Show(c, tokens, v)
+}
+
+func revokeAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	id := api.APITokenID(c.Args().First())
+	if err := cl.RevokeAPIToken(ctx, id); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"revoked": id}, view.View{Names: []string{id}, Text: "revoked " + id + "\n"})
+}

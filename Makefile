@@ -5,7 +5,7 @@ GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
 RUNC = github.com/opencontainers/runc
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-access test-vm
+ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 

@@ -87,6 +87,10 @@ func everyCommand() []Command {
 		DropUser{"ann"},
 		AddAPIToken{APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(2)}},
 		RevokeAPIToken{"t"},
+
+		AddProject{Project{Name: "acme", Quota: Quota{Containers: 2}, Created: at(1)}},
+		SetQuota{"acme", QuotaChange{RAM: new(gib)}},
+		DropProject{"acme"},
 	}
 }
 

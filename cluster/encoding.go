@@ -74,6 +74,10 @@ var commandTypes = map[Kind]reflect.Type{
 	62: reflect.TypeFor[DropUser](),
 	63: reflect.TypeFor[AddAPIToken](),
 	64: reflect.TypeFor[RevokeAPIToken](),
+
+	70: reflect.TypeFor[AddProject](),
+	71: reflect.TypeFor[SetQuota](),
+	72: reflect.TypeFor[DropProject](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -10,6 +10,7 @@ var (
 	ErrNotFound = errors.New("not found")
 	ErrConflict = errors.New("conflict")                   // a name, CTID, address or digest is taken
 	ErrNoFit    = errors.New("does not fit")               // the host lacks capacity or accepts no containers
+	ErrQuota    = errors.New("quota exceeded")             // the project would grow beyond a quota
 	ErrInvalid  = errors.New("invalid")                    // the request is invalid in any state
 	ErrStale    = errors.New("stale")                      // the owner, generation or operation has changed
 	ErrLocked   = errors.New("locked")                     // an operation is in progress

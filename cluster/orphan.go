@@ -161,7 +161,7 @@ func (a *adopter) container() error {
 		}
 		a.addNote("it is a copy of %s, so it has no standby, labels or placement rules, and does not start on boot", live.Ref())
 	}
-	if other := s.containers.named(ct.Name); other != nil {
+	if other := s.containers.named(ct.Project, ct.Name); other != nil {
 		return Refuse(ErrConflict, "the name %q is taken by container %d; choose another one with --name", ct.Name, other.ID)
 	}
 	if ct.ID = cmp.Or(a.ID, old.ID); a.ID == 0 && (s.containers.get(old.ID) != nil || old.ID < FirstCTID) {

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strconv"
 	"sync"
 )
 
@@ -26,6 +25,7 @@ type State struct {
 	policy     Policy
 	networks   map[string]*Network // without the default one
 	volumes    map[string]*Volume
+	projects   map[string]*Project // the default one only if its quota was set
 
 	users     map[string]*User
 	apiTokens map[string]*APIToken // by ID
@@ -40,8 +40,9 @@ type State struct {
 	abandoned  []abandonedCopy // the latest of each container or volume on each host
 	trashClock int64           // in units of TrashTick
 
-	last    *change // latest container change
-	changed bool    // the command being applied has changed something
+	last    *change  // latest container change
+	writes  []string // projects whose objects the command being applied has written
+	changed bool     // the command being applied has changed something
 	// Computed lazily, once per State.
 	hostList      func() []*Host
 	hostAddresses func() map[netip.Addr]string
@@ -62,6 +63,7 @@ func NewState() *State {
 		moves:      map[int]*MoveResult{},
 		networks:   map[string]*Network{},
 		volumes:    map[string]*Volume{},
+		projects:   map[string]*Project{},
 		nextID:     FirstCTID,
 		last:       &change{},
 	}
@@ -77,13 +79,16 @@ func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n := *s
 	n.changed = false
 	result, err = c.apply(&n)
+	if _, done := c.(EndTask); err == nil && !done { // a snapshot that exists must be recorded, whatever its size
+		err = n.checkProjects(s)
+	}
 	if err != nil {
 		return s, nil, err
 	}
 	if !n.changed {
 		return s, result, nil
 	}
-	n.changed = false
+	n.changed, n.writes = false, nil
 	return &n, result, nil
 }
 
@@ -144,13 +149,8 @@ func (s *State) Hosts() []*Host { return slices.Clone(s.hostList()) }
 // Container returns the container with a CTID, or nil.
 func (s *State) Container(id int) *Container { return s.containers.get(id) }
 
-// Find returns the container with a name or CTID, or nil.
-func (s *State) Find(nameOrID string) *Container {
-	if id, err := strconv.Atoi(nameOrID); err == nil {
-		return s.containers.get(id)
-	}
-	return s.containers.named(nameOrID)
-}
+// Find is FindIn without a selected project.
+func (s *State) Find(ref string) *Container { return s.FindIn("", ref) }
 
 // Containers returns all containers, sorted by CTID.
 func (s *State) Containers() []*Container { return slices.Clone(s.list()) }

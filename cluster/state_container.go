@@ -24,7 +24,7 @@ func (s *State) chooseID(ct *Container) error {
 		}
 		ct.ID = s.nextID
 		s.nextID++
-		if s.containers.get(ct.ID) == nil && (ct.Name != "" || s.containers.named(defaultName(ct.ID)) == nil) {
+		if s.containers.get(ct.ID) == nil && (ct.Name != "" || s.containers.named(ct.Project, defaultName(ct.ID)) == nil) {
 			return nil
 		}
 	}
@@ -37,7 +37,7 @@ func (s *State) nameContainer(ct *Container) error {
 	if ct.Name == "" {
 		ct.Name = defaultName(ct.ID)
 	}
-	if err := s.checkContainerName(ct.ID, ct.Name); err != nil {
+	if err := s.checkContainerName(ct); err != nil {
 		return err
 	}
 	if ct.Hostname == "" {
@@ -46,13 +46,13 @@ func (s *State) nameContainer(ct *Container) error {
 	return checkHostname(ct.Hostname)
 }
 
-// checkContainerName checks that a name is valid and not used by another container.
-func (s *State) checkContainerName(id int, name string) error {
-	if err := CheckName("container", name); err != nil {
+// checkContainerName checks that a name is valid and not used by another container of the project.
+func (s *State) checkContainerName(ct *Container) error {
+	if err := CheckName("container", ct.Name); err != nil {
 		return err
 	}
-	if o := s.containers.named(name); o != nil && o.ID != id {
-		return Refuse(ErrConflict, "the name %q is taken by container %d on %s; choose another name", name, o.ID, o.Host)
+	if o := s.containers.named(ct.Project, ct.Name); o != nil && o.ID != ct.ID {
+		return Refuse(ErrConflict, "the name %q is taken by container %d on %s; choose another name", ct.Name, o.ID, o.Host)
 	}
 	return nil
 }
@@ -187,7 +187,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 	}
 	if c.Name != nil {
 		ct.Name = *c.Name
-		if err := s.checkContainerName(ct.ID, ct.Name); err != nil {
+		if err := s.checkContainerName(&ct); err != nil {
 			return nil, err
 		}
 	}

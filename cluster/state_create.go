@@ -64,6 +64,9 @@ func (c CreateContainers) create(s *State, from int, out []Created) error {
 		if err == nil && item.Standby != "" {
 			_, err = AssignStandby{ID: ct.ID, Host: item.Standby}.apply(s)
 		}
+		if err == nil && i == len(out)-1 { // other parts of the batch must not fail with this one
+			err = s.checkProjects(&before)
+		}
 		if err != nil {
 			*s = before
 			for i := range out {

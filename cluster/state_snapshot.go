@@ -29,6 +29,7 @@ type snapshot struct {
 	Automation *Automation         `json:"automation,omitempty"`
 	Networks   []*Network          `json:"networks,omitempty"`
 	Volumes    []*Volume           `json:"volumes,omitempty"`
+	Projects   []*Project          `json:"projects,omitempty"`
 	NextID     int                 `json:"next_id"`
 	HighID     int                 `json:"high_id"`
 	Generation uint64              `json:"generation"`
@@ -57,6 +58,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		Automation: s.automation,
 		Networks:   s.Networks()[1:],
 		Volumes:    s.Volumes(),
+		Projects:   sortedProjects(s.projects),
 		NextID:     s.nextID,
 		HighID:     s.highID,
 		Generation: s.generation,
@@ -104,8 +106,9 @@ func ReadState(r io.Reader) (*State, error) {
 	s.policy, s.automation = snap.Policy, snap.Automation
 	fill(s.networks, snap.Networks, func(n *Network) string { return n.Name })
 	fill(s.volumes, snap.Volumes, func(v *Volume) string { return v.Name })
+	fill(s.projects, snap.Projects, func(p *Project) string { return p.Name })
 	s.hostsChanged()
-	s.changed = false
+	s.changed, s.writes = false, nil
 	s.nextID, s.highID, s.generation = max(snap.NextID, FirstCTID), snap.HighID, snap.Generation
 	s.tombstones, s.abandoned, s.trashClock = snap.Tombstones, snap.Abandoned, snap.TrashClock
 	return s, nil

@@ -90,7 +90,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 
 // beginClone creates the target container of a clone, and locks it until the copy is complete.
 func (s *State) beginClone(from *Container, op *Operation, as Container, ip string) error {
-	as.Host, as.Template, as.Digest = from.Host, from.Template, from.Digest
+	as.Project, as.Host, as.Template, as.Digest = from.Project, from.Host, from.Template, from.Digest
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		as.Digest = snap.Digest
 	}

@@ -21,6 +21,7 @@ type table struct {
 	uids      tree[int]        // containers per UID range
 	digests   tree[int]        // containers per template, counting snapshots
 	groups    tree[groupCount] // group, 0, host
+	projects  tree[Usage]      // by stored project
 	n         int              // containers
 
 	// Search hints: nothing below these values is free. They do not affect results.
@@ -38,7 +39,7 @@ func newTable() table {
 	return table{
 		byID: newTree[*Container](), byName: newTree[*Container](), byHost: newTree[*Container](),
 		use: newTree[hostUse](), addresses: newTree[int](), uids: newTree[int](), digests: newTree[int](),
-		groups: newTree[groupCount](), ha: newTree[*Container](),
+		groups: newTree[groupCount](), ha: newTree[*Container](), projects: newTree[Usage](),
 	}
 }
 
@@ -57,8 +58,8 @@ func (t *table) get(id int) *Container {
 	return c
 }
 
-func (t *table) named(name string) *Container {
-	c, _ := t.byName.get([]byte(name))
+func (t *table) named(project, name string) *Container {
+	c, _ := t.byName.get([]byte(project + "/" + name))
 	return c
 }
 
@@ -111,6 +112,7 @@ func (t *table) begin() {
 	t.digests.begin()
 	t.groups.begin()
 	t.ha.begin()
+	t.projects.begin()
 }
 
 func (t *table) end() {
@@ -123,6 +125,7 @@ func (t *table) end() {
 	t.digests.end()
 	t.groups.end()
 	t.ha.end()
+	t.projects.end()
 }
 
 // replace exchanges one claim for another. Either may have a nil container.
@@ -140,7 +143,7 @@ func (t *table) take(k claim) {
 	t.n++
 	t.byID.put(uint32Key(uint32(c.ID)), c)
 	if !c.InTrash() {
-		t.byName.put([]byte(c.Name), c)
+		t.byName.put([]byte(c.Project+"/"+c.Name), c)
 	}
 	t.byHost.put(hostKey(c.Host, c.ID), c)
 	if c.needsStandby() {
@@ -150,6 +153,7 @@ func (t *table) take(k claim) {
 		t.count(&t.digests, []byte(d), 1)
 	}
 	t.reserve(k, 1)
+	t.countUsage(c, 1)
 	t.count(&t.uids, uint32Key(c.UIDBase), 1)
 	for _, a := range c.bareAddresses() {
 		t.addresses.put(a.AsSlice(), c.ID)
@@ -161,7 +165,7 @@ func (t *table) release(k claim) {
 	t.n--
 	t.byID.drop(uint32Key(uint32(c.ID)))
 	if !c.InTrash() {
-		t.byName.drop([]byte(c.Name))
+		t.byName.drop([]byte(c.Project + "/" + c.Name))
 	}
 	t.byHost.drop(hostKey(c.Host, c.ID))
 	if c.needsStandby() {
@@ -171,6 +175,7 @@ func (t *table) release(k claim) {
 		t.count(&t.digests, []byte(d), -1)
 	}
 	t.reserve(k, -1)
+	t.countUsage(c, -1)
 	t.count(&t.uids, uint32Key(c.UIDBase), -1)
 	t.lowUID = min(t.lowUID, c.UIDBase)
 	for _, a := range c.bareAddresses() {
@@ -278,6 +283,7 @@ func (s *State) putContainer(c *Container) {
 	old := s.containers.get(c.ID)
 	c.updateHA(old)
 	s.containers.replace(s.claim(old), s.claim(c))
+	s.written(c.Project)
 	s.recordChange(c.ID)
 	s.touch()
 }

@@ -69,7 +69,7 @@ func (c RestoreContainer) apply(s *State) (any, error) {
 	if c.Name != "" {
 		ct.Name = c.Name
 	}
-	if err := s.checkContainerName(ct.ID, ct.Name); err != nil {
+	if err := s.checkContainerName(&ct); err != nil {
 		return nil, err
 	}
 	if err := s.MountVolumes(&ct); err != nil {

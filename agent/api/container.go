@@ -10,6 +10,7 @@ import (
 type Container struct {
 	ID         int                     `json:"id"` // the CTID, 101 or higher
 	Name       string                  `json:"name"`
+	Project    string                  `json:"project"`
 	Host       string                  `json:"host"`       // the owner; empty while the container waits for capacity
 	Generation uint64                  `json:"generation"` // increases by one with every committed migration
 	Desired    cluster.Desired         `json:"desired"`
@@ -66,7 +67,7 @@ type Container struct {
 // NewContainer converts a stored container.
 func NewContainer(c *cluster.Container) Container {
 	return Container{
-		ID: c.ID, Name: c.Name, Host: c.Host, Generation: c.Generation, Desired: c.Desired, Epoch: c.Epoch,
+		ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, Generation: c.Generation, Desired: c.Desired, Epoch: c.Epoch,
 		State: c.State, Detail: c.Detail, Template: c.Template, Digest: c.Digest, Limits: c.Limits, Rules: c.Rules,
 		Mounts: c.Mounts, Features: c.Features, Scripts: c.Scripts, Hostname: c.Hostname, Addresses: c.Addresses,
 		MAC: c.MAC, Network: c.Network, NICs: c.NICs, Firewall: c.Firewall, Ports: c.Ports, NameServers: c.NameServers,
@@ -107,6 +108,7 @@ func (c *Container) Snapshot(name string) *cluster.Snapshot {
 type ContainerSummary struct {
 	ID        int                    `json:"id"`
 	Name      string                 `json:"name"`
+	Project   string                 `json:"project"`
 	Host      string                 `json:"host,omitempty"`
 	State     cluster.ContainerState `json:"state"`
 	Addresses []string               `json:"addresses,omitempty"`
@@ -118,13 +120,14 @@ type ContainerSummary struct {
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
-	return ContainerSummary{c.ID, c.Name, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
+	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
 }
 
 // CreateRequest creates a container.
 type CreateRequest struct {
-	ID       int               `json:"id,omitempty"`   // 0: the next free one
-	Name     string            `json:"name,omitempty"` // empty: ct<ID>
+	ID       int               `json:"id,omitempty"`      // 0: the next free one
+	Name     string            `json:"name,omitempty"`    // empty: ct<ID>
+	Project  string            `json:"project,omitempty"` // empty: the selected project
 	Template string            `json:"template"`
 	Limits   cluster.Limits    `json:"limits"`
 	Hostname string            `json:"hostname,omitempty"`

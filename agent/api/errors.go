@@ -19,6 +19,7 @@ const (
 	CodeNoQuorum Code = "no_quorum"
 	CodeTimeout  Code = "timed_out"
 	CodeRefused  Code = "refused" // by preflight or policy
+	CodeQuota    Code = "quota_exceeded"
 	CodeDenied   Code = "denied"
 	CodeStale    Code = "stale"  // the owner, generation or operation has changed
 	CodeLocked   Code = "locked" // an operation on the container is in progress
@@ -69,7 +70,7 @@ func (c Code) Exit() int {
 		return 5
 	case CodeTimeout:
 		return 6
-	case CodeRefused:
+	case CodeRefused, CodeQuota:
 		return 7
 	}
 	return 1
@@ -96,7 +97,7 @@ func (c Code) HTTP() int {
 		return http.StatusUnauthorized
 	case CodeRateLimited:
 		return http.StatusTooManyRequests
-	case CodeDenied:
+	case CodeDenied, CodeQuota:
 		return http.StatusForbidden
 	}
 	return http.StatusInternalServerError

@@ -15,6 +15,7 @@ type MountReply struct {
 type Disk struct {
 	ID        int    `json:"id"`
 	Name      string `json:"name"`
+	Project   string `json:"project"`
 	Host      string `json:"host"`
 	Limit     int64  `json:"limit"`     // of the layer; 0: none
 	Layer     int64  `json:"layer"`     // the private layer, as its limit counts it

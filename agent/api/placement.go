@@ -17,6 +17,7 @@ const MaxCreate = 10_000
 type Created struct {
 	ID        int                    `json:"id"`
 	Name      string                 `json:"name"`
+	Project   string                 `json:"project"`
 	Host      string                 `json:"host"` // empty while it waits for capacity
 	State     cluster.ContainerState `json:"state"`
 	Addresses []string               `json:"addresses"`

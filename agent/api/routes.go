@@ -353,6 +353,12 @@ func Routes() []RouteInfo {
 		{RouteTemplateDelete, "Delete a template", ByLeader, ProjectAdmin, nil, nil},
 		{RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, ClusterOperator, CollectRequest{}, CollectResult{}},
 
+		{RouteProjects, "List projects", ByLeader, ProjectViewer, nil, []Project{}},
+		{RouteProjectCreate, "Create a project", ByLeader, ClusterAdmin, ProjectRequest{}, Project{}},
+		{RouteProject, "Get a project with its usage", ByLeader, ProjectViewer, nil, Project{}},
+		{RouteProjectSet, "Change the quotas of a project", ByLeader, ClusterAdmin, ProjectSetRequest{}, Project{}},
+		{RouteProjectDelete, "Delete a project that has no objects and no users", ByLeader, ClusterAdmin, nil, nil},
+
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
 		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, Volume{}, Volume{}},
 		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},

@@ -10,6 +10,7 @@ import (
 type Stats struct {
 	ID       int       `json:"id"`
 	Name     string    `json:"name"`
+	Project  string    `json:"project"`
 	Host     string    `json:"host"`
 	At       time.Time `json:"at"`        // by the host's clock
 	CPUUsec  int64     `json:"cpu_usec"`  // CPU time on this host, microseconds

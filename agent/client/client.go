@@ -32,6 +32,8 @@ type Client struct {
 	base     string // http://... or https://...
 	http     *http.Client
 	stale    atomic.Bool
+	project  atomic.Pointer[string] // selected by the caller
+	confined atomic.Pointer[string] // selected by the agent
 }
 
 // New returns a client for the agent at endpoint, which is unix:///path/to/socket or https://host:port. Only the latter
@@ -105,7 +107,7 @@ func (c *Client) send(ctx context.Context, route api.Route, media api.MediaType,
 
 // do sends a request and returns a 2xx response. The caller must close its body.
 func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, body io.Reader) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, route.Method(), c.base+route.Path(), body)
+	req, err := http.NewRequestWithContext(ctx, route.Method(), c.url(route), body)
 	if err != nil {
 		return nil, api.Errorf(api.CodeFailed, "", "%v", err)
 	}
@@ -118,6 +120,9 @@ func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, b
 	}
 	if resp.Header.Get(api.HeaderStale) != "" {
 		c.stale.Store(true)
+	}
+	if name := resp.Header.Get(api.HeaderProject); name != "" && !req.URL.Query().Has("project") {
+		c.confined.Store(&name)
 	}
 	if resp.StatusCode/100 != 2 {
 		defer resp.Body.Close()

@@ -97,7 +97,7 @@ var errSession = errors.New("the exec session failed")
 // execOnce runs one connection of a session. An *api.Error means that the connection was refused or not established.
 // Other errors mean that it broke.
 func (c *Client) execOnce(ctx context.Context, ct string, e *api.Exec, s Streams, out *outbox) (exit api.ExecExit, err error) {
-	ws, resp, err := websocket.Dial(ctx, c.base+api.RouteExec.With(ct).Path(), &websocket.DialOptions{HTTPClient: c.http})
+	ws, resp, err := websocket.Dial(ctx, c.url(api.RouteExec.With(ct)), &websocket.DialOptions{HTTPClient: c.http})
 	if err != nil {
 		if resp != nil && resp.StatusCode/100 != 2 && resp.StatusCode != 101 {
 			return exit, c.responseError(resp)

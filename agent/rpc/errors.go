@@ -25,6 +25,7 @@ func errorCodes() []struct {
 		{cluster.ErrNotFound, api.CodeNotFound},
 		{cluster.ErrConflict, api.CodeConflict},
 		{cluster.ErrNoFit, api.CodeNoFit},
+		{cluster.ErrQuota, api.CodeQuota},
 		{cluster.ErrInvalid, api.CodeUsage},
 		{cluster.ErrStale, api.CodeStale},
 		{cluster.ErrLocked, api.CodeLocked},

@@ -28,7 +28,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteContainer:      rpc.JSON(ca.handleContainer),
 		api.RouteCreate:         rpc.WithBody(ca.handleCreate),
 		api.RouteCreateMany:     rpc.WithBody(ca.handleCreateMany),
-		api.RoutePlace:          rpc.WithBody(func(_ *http.Request, req api.CreateRequest) (any, error) { return ca.Placement.Explain(req) }),
+		api.RoutePlace:          rpc.WithBody(ca.handlePlace),
 		api.RouteAction:         rpc.WithBody(ca.handleAction),
 		api.RouteSet:            rpc.WithBody(ca.handleSet),
 		api.RouteMigrate:        rpc.WithBody(ca.handleMigrate),
@@ -70,7 +70,7 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 	}
 	s := ca.Store.State()
 	v := ca.views.container(s, c)
-	if original := s.Find(r.PathValue("ct")); original != nil && original.HA.Enabled() {
+	if original := s.FindIn(rpc.CallerOf(r.Context()).Project, r.PathValue("ct")); original != nil && original.HA.Enabled() {
 		v.Notes = append(v.Notes, fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Name))
 	}
 	return v, nil
@@ -102,7 +102,7 @@ func (ca *containerAPI) handleMigrate(r *http.Request, req api.MigrateRequest) (
 }
 
 func (ca *containerAPI) handleContainers(r *http.Request) (any, error) {
-	return ca.views.observed(r.Context(), ca.views.containers()), nil
+	return ca.views.observed(r.Context(), ca.views.containers(r)), nil
 }
 
 // handleList lists container summaries. It keeps full containers only for those with an operation, because allocating a
@@ -110,7 +110,7 @@ func (ca *containerAPI) handleContainers(r *http.Request) (any, error) {
 func (ca *containerAPI) handleList(r *http.Request) (any, error) {
 	s := ca.Store.State()
 	list, migrating := make([]api.ContainerSummary, 0, s.Count()), []api.Container{}
-	for _, c := range s.Containers() {
+	for _, c := range seenContainers(r, s) {
 		switch v := ca.views.container(s, c); {
 		case c.InTrash():
 		case c.Operation != "":
@@ -127,17 +127,33 @@ func (ca *containerAPI) handleList(r *http.Request) (any, error) {
 }
 
 func (ca *containerAPI) handleContainer(r *http.Request) (any, error) {
-	c, err := ca.Store.Find(r.PathValue("ct"))
+	c, err := ca.Store.Find(r.Context(), r.PathValue("ct"))
 	if err != nil {
 		return nil, err
 	}
 	return ca.views.observed(r.Context(), []api.Container{ca.views.container(ca.Store.State(), c)})[0], nil
 }
 
+// chooseProject sets the project of a request for new containers, in its stored form.
+func chooseProject(r *http.Request, req *api.CreateRequest) (err error) {
+	req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name)
+	return err
+}
+
+func (ca *containerAPI) handlePlace(r *http.Request, req api.CreateRequest) (any, error) {
+	if err := chooseProject(r, &req); err != nil {
+		return nil, err
+	}
+	return ca.Placement.Explain(req)
+}
+
 // handleCreate places and commits a container. With req.Start, it waits until the container runs or fails, at most for
 // rpc.DefaultWait. The returned state tells which.
 func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (any, error) {
 	req.Count = 1 // handleCreateMany handles larger counts
+	if err := chooseProject(r, &req); err != nil {
+		return nil, err
+	}
 	created, err := ca.Placement.Create(req.WaitForCapacity, req)
 	if err != nil {
 		return nil, err
@@ -159,6 +175,11 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 
 // handleCreateMany places containers as one batch. It does not wait for them to start.
 func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
+	for i := range req.Containers {
+		if err := chooseProject(r, &req.Containers[i]); err != nil {
+			return nil, err
+		}
+	}
 	created, err := ca.Placement.Create(req.WaitForCapacity, req.Containers...)
 	if err != nil {
 		return nil, err
@@ -166,7 +187,7 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 	reply := make([]api.Created, len(created))
 	for i, item := range created {
 		c := item.Container
-		reply[i] = api.Created{ID: c.ID, Name: c.Name, Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
+		reply[i] = api.Created{ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
 		reply[i].Notes = standbys.Notes(ca.Store.State(), nil, c)
 	}
 	return reply, nil
@@ -174,7 +195,7 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 
 // handleScript sets or removes an action script. Its route is api.RootOnly.
 func (ca *containerAPI) handleScript(r *http.Request, s cluster.Script) (any, error) {
-	c, err := ca.Store.Find(r.PathValue("ct"))
+	c, err := ca.Store.Find(r.Context(), r.PathValue("ct"))
 	if err != nil {
 		return nil, err
 	}
@@ -185,10 +206,10 @@ func (ca *containerAPI) handleScript(r *http.Request, s cluster.Script) (any, er
 	return ca.views.container(ca.Store.State(), now), nil
 }
 
-func (ca *containerAPI) handleTrash(*http.Request) (any, error) {
+func (ca *containerAPI) handleTrash(r *http.Request) (any, error) {
 	s := ca.Store.State()
 	out := []api.Container{}
-	for _, c := range s.Containers() {
+	for _, c := range seenContainers(r, s) {
 		if c.InTrash() {
 			out = append(out, ca.views.container(s, c))
 		}
@@ -198,7 +219,7 @@ func (ca *containerAPI) handleTrash(*http.Request) (any, error) {
 
 // handleRestore restores a container from the trash.
 func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (any, error) {
-	c, err := ca.findTrashed(r.PathValue("ct"))
+	c, err := ca.findTrashed(r, r.PathValue("ct"))
 	if err != nil {
 		return nil, err
 	}
@@ -220,10 +241,11 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 }
 
 // findTrashed returns the most recently destroyed container in the trash with the given CTID or name.
-func (ca *containerAPI) findTrashed(nameOrID string) (*cluster.Container, error) {
+func (ca *containerAPI) findTrashed(r *http.Request, nameOrID string) (*cluster.Container, error) {
 	var found *cluster.Container
-	for _, c := range ca.Store.State().Containers() {
-		if c.InTrash() && (fmt.Sprint(c.ID) == nameOrID || c.Name == nameOrID) && (found == nil || c.Trashed.After(found.Trashed)) {
+	project, name := cluster.SplitName(nameOrID, rpc.CallerOf(r.Context()).Project)
+	for _, c := range seenContainers(r, ca.Store.State()) {
+		if c.InTrash() && (fmt.Sprint(c.ID) == nameOrID || c.Project == project && c.Name == name) && (found == nil || c.Trashed.After(found.Trashed)) {
 			found = c
 		}
 	}

@@ -176,7 +176,7 @@ func (fw *forwarder) watchLeader(ctx context.Context, host string, responded <-c
 func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.Route, here http.HandlerFunc) {
 	ctx, cancel := context.WithTimeout(r.Context(), fw.Timing.Quorum)
 	defer cancel()
-	c, err := fw.Store.Find(r.PathValue("ct"))
+	c, err := fw.Store.Find(r.Context(), r.PathValue("ct"))
 	for err != nil {
 		leader, isLeader := fw.Store.Leader()
 		if isLeader || r.Header.Get(rpc.HeaderHops) != "" {
@@ -190,7 +190,7 @@ func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.R
 			rpc.Respond(w, nil, fw.Store.ErrNoLeader())
 			return
 		}
-		c, err = fw.Store.Find(r.PathValue("ct"))
+		c, err = fw.Store.Find(r.Context(), r.PathValue("ct"))
 	}
 	if c.Host == fw.Host {
 		r.SetPathValue("id", strconv.Itoa(c.ID))

@@ -104,9 +104,10 @@ func (s *Server) Restrict(handlers rpc.Handlers, refusal error) {
 func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	vw := &views{svc}
 	fw := &forwarder{svc.Host, svc.Store, svc.Peers, svc.Timing, svc.Log}
+	projects := &projectAPI{svc.Store}
 	all := maps.Clone(s.standalone)
 	for _, handlers := range append(host,
-		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(),
+		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
 		(&resourceAPI{svc.Store, svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
 		(&userAPI{svc.Store}).handlers(),
 	) {
@@ -119,8 +120,9 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 			return fmt.Errorf("route %s has no handler", info.Route)
 		}
 		if info.ServedBy == api.ByLeader {
-			all[info.Route] = fw.onLeader(all[info.Route])
+			all[info.Route] = fw.onLeader(projects.requireProject(all[info.Route]))
 		}
+		all[info.Route] = announceProject(all[info.Route])
 	}
 	s.member.Store(&memberAPI{vw, all})
 	s.guard.Attach(svc.Store, svc.Timing.Quorum, svc.Audit)

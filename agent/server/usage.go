@@ -24,6 +24,7 @@ func (ca *containerAPI) handleStats(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), peer.QueryTimeout)
 	defer cancel()
 	out := peer.FanOut[api.Stats](ctx, ca.Peers, ca.Store.State().Hosts(), api.RoutePeerStats)
+	out = seen(r, out, func(st api.Stats) string { return st.Project })
 	slices.SortFunc(out, func(a, b api.Stats) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
 }
@@ -32,7 +33,7 @@ func (ca *containerAPI) handleStats(r *http.Request) (any, error) {
 func (ca *containerAPI) handleEvents(r *http.Request) (any, error) {
 	only := 0
 	if ct := r.URL.Query().Get("ct"); ct != "" {
-		c, err := ca.Store.Find(ct)
+		c, err := ca.Store.Find(r.Context(), ct)
 		if err != nil {
 			return nil, err
 		}
@@ -42,6 +43,7 @@ func (ca *containerAPI) handleEvents(r *http.Request) (any, error) {
 	defer cancel()
 	all := peer.FanOut[api.LimitEvent](ctx, ca.Peers, ca.Store.State().Hosts(), api.RoutePeerEvents)
 	all = append(all, standbyEvents(ca.Store.State())...)
+	all = seen(r, all, func(e api.LimitEvent) string { return projectOf(ca.Store.State(), e.Container) })
 	out := slices.DeleteFunc(all, func(e api.LimitEvent) bool { return only != 0 && e.Container != only })
 	slices.SortStableFunc(out, func(a, b api.LimitEvent) int { return a.Last.Compare(b.Last) })
 	return out, nil
@@ -75,7 +77,7 @@ func (ca *containerAPI) handleDisk(r *http.Request) (any, error) {
 	defer cancel()
 	hosts, route := ca.Store.State().Hosts(), api.RoutePeerDisk
 	if ct := r.URL.Query().Get("ct"); ct != "" {
-		c, err := ca.Store.Find(ct)
+		c, err := ca.Store.Find(r.Context(), ct)
 		if err != nil {
 			return nil, err
 		}
@@ -86,6 +88,7 @@ func (ca *containerAPI) handleDisk(r *http.Request) (any, error) {
 		hosts = []*cluster.Host{ca.Store.State().Host(c.Host)}
 	}
 	out := peer.FanOut[api.Disk](ctx, ca.Peers, hosts, route)
+	out = seen(r, out, func(d api.Disk) string { return d.Project })
 	slices.SortFunc(out, func(a, b api.Disk) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
 }

@@ -18,7 +18,7 @@ func (vw *views) status(r *http.Request) api.Status {
 	leader, isLeader := vw.Store.Leader()
 	s := api.Status{
 		Host: vw.Host, Joined: true, Leader: leader, Quorum: isLeader || leader != "", Stale: isStale(r), Version: vw.Version,
-		Hosts: vw.hosts(), Containers: vw.observed(r.Context(), vw.containers()), Operations: []api.Operation{},
+		Hosts: vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}
 	s.Epoch = vw.Epoch.Number
 	if !s.Quorum {
@@ -56,10 +56,10 @@ func (vw *views) host(s *cluster.State, h *cluster.Host) api.Host {
 	return v
 }
 
-func (vw *views) containers() []api.Container {
+func (vw *views) containers(r *http.Request) []api.Container {
 	s := vw.Store.State()
 	out := []api.Container{}
-	for _, c := range s.Containers() {
+	for _, c := range seenContainers(r, s) {
 		if !c.InTrash() {
 			v := vw.container(s, c)
 			v.Scripts = v.Scripts.Names() // only single-container responses include the script text

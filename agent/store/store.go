@@ -115,8 +115,8 @@ func (s *Store) Leader() (name string, mine bool) {
 func (s *Store) SetLeading(leading bool) { s.leading.Store(leading) }
 
 // Find returns the container with a CTID or name from the replica, or an error with api.CodeNotFound.
-func (s *Store) Find(nameOrID string) (*cluster.Container, error) {
-	if c := s.State().Find(nameOrID); c != nil {
+func (s *Store) Find(ctx context.Context, nameOrID string) (*cluster.Container, error) {
+	if c := s.State().FindIn(rpc.CallerOf(ctx).Project, nameOrID); c != nil {
 		return c, nil
 	}
 	return nil, rpc.NotFound("container", nameOrID, "vzcluster ls")

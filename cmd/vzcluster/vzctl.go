@@ -35,7 +35,11 @@ func vzctlEnv(e *command.Env) vzctl.Env {
 			return storage.OpenSource(ctx, e, source)
 		},
 		Connect: func() (*client.Client, error) {
-			return e.Connect(cmp.Or(e.Getenv("VZCLUSTER_HOST"), command.DefaultEndpoint))
+			cl, err := e.Connect(cmp.Or(e.Getenv("VZCLUSTER_HOST"), command.DefaultEndpoint))
+			if project := e.Getenv("VZCLUSTER_PROJECT"); err == nil && project != "" {
+				cl.SelectProject(project)
+			}
+			return cl, err
 		},
 		Session: func(ctx context.Context, cl *client.Client, ct string, x api.Exec) (int, error) {
 			return session.Run(ctx, e, cl, ct, x, false)

@@ -43,7 +43,7 @@ func (cc *Controller) Act(request context.Context, ct, action string, req api.Ac
 	if !known {
 		return nil, api.Errorf(api.CodeUsage, "use start, stop, restart, suspend, resume or destroy", "unknown container action %q", action)
 	}
-	c, err := cc.Store.Find(ct)
+	c, err := cc.Store.Find(request, ct)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ import (
 // Set changes a container's settings and returns notes for the user. For a running container it waits until the host
 // has applied them, and rolls back if the host rejects them.
 func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (now *cluster.Container, notes []string, err error) {
-	old, err := cc.Store.Find(ct)
+	old, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -18,7 +18,7 @@ const defaultTaskWait = 10 * time.Minute
 
 // Snapshot creates a snapshot of a container. The default name is the current UTC time.
 func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotRequest) (*cluster.Container, error) {
-	c, err := cc.Store.Find(ct)
+	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 
 // Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.
 func (cc *Controller) Switch(ctx context.Context, ct, name string, req api.SwitchRequest) (*cluster.Container, error) {
-	c, err := cc.Store.Find(ct)
+	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (cc *Controller) Switch(ctx context.Context, ct, name string, req api.Switc
 
 // DeleteSnapshot deletes a snapshot.
 func (cc *Controller) DeleteSnapshot(ctx context.Context, ct, name string) (*cluster.Container, error) {
-	c, err := cc.Store.Find(ct)
+	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (cc *Controller) DeleteSnapshot(ctx context.Context, ct, name string) (*clu
 
 // Clone creates a copy of a container on the same host and returns the copy.
 func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest) (*cluster.Container, error) {
-	c, err := cc.Store.Find(ct)
+	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func cloneMounts(s *cluster.State, old *cluster.Container, req api.CloneRequest)
 
 // Reinstall resets a container's files to a template, except for the paths in req.Keep.
 func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.ReinstallRequest) (*cluster.Container, error) {
-	c, err := cc.Store.Find(ct)
+	c, err := cc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, err
 	}

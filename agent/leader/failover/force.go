@@ -25,7 +25,7 @@ type Controller struct {
 // Force fails a container over to its standby, and returns it when it has reached its desired state there. If the owner
 // is alive, it sends a last sync first. The owner or the standby aborts a failover that cannot finish.
 func (fc *Controller) Force(ctx context.Context, ct string, req api.TaskRequest) (*cluster.Container, error) {
-	old, err := fc.Store.Find(ct)
+	old, err := fc.Store.Find(ctx, ct)
 	if err == nil {
 		err = fc.check(ctx, old)
 	}

@@ -28,14 +28,14 @@ type Controller struct {
 }
 
 // resolve validates a request and returns its container and target.
-func (mc *Controller) resolve(ct string, req api.MigrateRequest) (c *cluster.Container, to string, err error) {
+func (mc *Controller) resolve(ctx context.Context, ct string, req api.MigrateRequest) (c *cluster.Container, to string, err error) {
 	if req.Mode != "" && !slices.Contains(api.Modes(), req.Mode) {
 		return nil, "", api.Errorf(api.CodeUsage, "", "invalid migration mode %q; use one of %s", req.Mode, strings.Join(api.Modes(), ", "))
 	}
 	if req.MaxDowntimeMS < 0 {
 		return nil, "", api.Errorf(api.CodeUsage, "", "invalid maximum downtime %d ms: must be at least 1 ms", req.MaxDowntimeMS)
 	}
-	c, err = mc.Store.Find(ct)
+	c, err = mc.Store.Find(ctx, ct)
 	if err != nil {
 		return nil, "", err
 	}
@@ -48,7 +48,7 @@ func (mc *Controller) resolve(ct string, req api.MigrateRequest) (c *cluster.Con
 
 // Check reports what would block the migration of the container with the CTID or name ct.
 func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateRequest) (api.PreflightResult, error) {
-	c, to, err := mc.resolve(ct, req)
+	c, to, err := mc.resolve(ctx, ct, req)
 	if err != nil {
 		return api.PreflightResult{}, err
 	}
@@ -64,7 +64,7 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 
 // Migrate starts the migration of the container with the CTID or name ct, unless something blocks it.
 func (mc *Controller) Migrate(ctx context.Context, ct string, req api.MigrateRequest) (*cluster.Operation, error) {
-	c, to, err := mc.resolve(ct, req)
+	c, to, err := mc.resolve(ctx, ct, req)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 // newRecord returns the fields that all containers of a request share.
 func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c := cluster.Container{
-		Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
+		Project: req.Project, Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
 		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features,
 		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Text: req.Text,
 	}

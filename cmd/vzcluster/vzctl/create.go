@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -83,7 +84,7 @@ func (t *tool) createRequest(ctx context.Context, ct string, p params, cached bo
 	if err != nil {
 		return r, classify(err, codeSystem)
 	}
-	if err := checkConflicts(cs, r); err != nil {
+	if err := checkConflicts(t.cl, cs, r); err != nil {
 		return r, err
 	}
 	if r.Template = p.template; cached {
@@ -93,12 +94,12 @@ func (t *tool) createRequest(ctx context.Context, ct string, p params, cached bo
 }
 
 // checkConflicts detects the conflicts that have their own exit code.
-func checkConflicts(cs []api.Container, r api.CreateRequest) error {
+func checkConflicts(cl *client.Client, cs []api.Container, r api.CreateRequest) error {
 	for _, c := range cs {
 		switch {
 		case c.ID == r.ID:
 			return fail(codeExists, "Private area already exists: container %d is on %s", c.ID, c.Host)
-		case r.Name != "" && c.Name == r.Name:
+		case r.Name != "" && cl.NameOf(c.Project, c.Name) == r.Name:
 			return fail(codeName, "Conflict: name %s already used by container %d", r.Name, c.ID)
 		}
 		if ip := firstUsedIP(c, strings.Split(r.IP, ",")); ip != "" {

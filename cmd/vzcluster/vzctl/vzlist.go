@@ -150,7 +150,7 @@ func vzlist(ctx context.Context, t *tool, args []string) error {
 	if err != nil {
 		return classify(err, codeSystem)
 	}
-	if cs, err = l.filter(cs, ids); err != nil {
+	if cs, err = l.filter(cl, cs, ids); err != nil {
 		return err
 	}
 	if len(cs) == 0 {
@@ -234,12 +234,12 @@ func pickFields(names, standard string) ([]field, error) {
 }
 
 // filter selects containers by ids, or by state if ids is empty, and then by the patterns.
-func (l *listArgs) filter(cs []api.Container, ids []string) ([]api.Container, error) {
+func (l *listArgs) filter(cl *client.Client, cs []api.Container, ids []string) ([]api.Container, error) {
 	var kept []api.Container
 	for _, c := range cs {
 		wanted := l.all || up(c) != l.stopped
 		if len(ids) > 0 {
-			wanted = slices.Contains(ids, id(c)) || slices.Contains(ids, c.Name)
+			wanted = slices.Contains(ids, id(c)) || slices.Contains(ids, cl.NameOf(c.Project, c.Name))
 		}
 		for _, m := range []struct{ pattern, value string }{{l.hostname, c.Hostname}, {l.name, c.Name}, {l.description, c.Text}} {
 			if m.pattern == "" {

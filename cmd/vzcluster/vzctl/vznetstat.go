@@ -40,7 +40,7 @@ func vznetstat(ctx context.Context, t *tool, args []string) error {
 		return classify(err, codeSystem)
 	}
 	if ct != "" {
-		all = slices.DeleteFunc(all, func(s api.Stats) bool { return s.Name != ct && strconv.Itoa(s.ID) != ct })
+		all = slices.DeleteFunc(all, func(s api.Stats) bool { return !slices.Contains(cl.Refs(s.ID, s.Project, s.Name), ct) })
 		if len(all) == 0 {
 			return fail(codeNotRunning, "Container %s is not running", ct)
 		}

@@ -12,7 +12,12 @@ const DefaultEndpoint = "unix:///run/vzcluster/agent.sock"
 
 // Client returns a client of the agent that the user chose.
 func (e *Env) Client(c *cli.Context) (*client.Client, error) {
-	return e.Connect(c.String("H")) // not "host", which may be a flag of the command
+	cl, err := e.Connect(c.String("H")) // not "host", which may be a flag of the command
+	if err != nil {
+		return nil, err
+	}
+	selectProject(e, c, cl)
+	return cl, nil
 }
 
 // Connect returns a client of the agent at endpoint.

@@ -45,6 +45,7 @@ func (e *Env) App(commands []*cli.Command) *cli.App {
 Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, Value: DefaultEndpoint, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
+			&cli.StringFlag{Name: "project", EnvVars: []string{"VZCLUSTER_PROJECT"}, Usage: "work only in the project `NAME` (default: list all projects, and find and create in the project default)"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, wide, json, yaml or name"},
 		},
 		Commands:                  commands,

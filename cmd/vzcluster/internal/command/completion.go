@@ -106,7 +106,7 @@ func listNames(ctx context.Context, cl *client.Client, kind string) (names []str
 	switch kind {
 	case "CT":
 		list, _ := cl.List(ctx)
-		names = view.Strings(list, func(c api.ContainerSummary) string { return c.Name })
+		names = view.Strings(list, func(c api.ContainerSummary) string { return cl.NameOf(c.Project, c.Name) })
 	case "HOST":
 		hosts, _ := cl.Hosts(ctx)
 		names = view.Strings(hosts, func(h api.Host) string { return h.Name })

@@ -23,6 +23,8 @@ type Env struct {
 	IsTerminal     func(stream any) bool
 	Sleep          func(ctx context.Context, d time.Duration) error
 	Hint           func(error) error // adds advice to an error before it is printed; may be nil
+
+	project func() string // returns the project that the client has selected; nil without a client
 }
 
 // NewEnv returns an Env with the given streams and the real environment, terminal and clock.

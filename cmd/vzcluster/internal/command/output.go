@@ -37,7 +37,7 @@ func (e *Env) Show(c *cli.Context, value any, v view.View) error {
 		return printValue(e.Stdout, format, value)
 	case "name":
 		for _, n := range v.Names {
-			if _, err := fmt.Fprintln(e.Stdout, n); err != nil {
+			if _, err := fmt.Fprintln(e.Stdout, e.shortName(n)); err != nil {
 				return err
 			}
 		}

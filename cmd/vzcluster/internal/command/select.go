@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -42,12 +41,12 @@ func Select(ctx context.Context, c *cli.Context, cl *client.Client, names []stri
 		return nil, err
 	}
 	if len(names) > 0 {
-		_, err = Pick(cs, names)
+		_, err = Pick(cl, cs, names)
 		return names, err
 	}
 	for _, ct := range cs {
 		if MatchLabels(ct, labels) {
-			names = append(names, ct.Name)
+			names = append(names, cl.NameOf(ct.Project, ct.Name))
 		}
 	}
 	if len(names) == 0 {
@@ -67,13 +66,15 @@ func MatchLabels(ct api.Container, labels []string) bool {
 }
 
 // Pick returns the containers in cs with the given names or CTIDs. It fails if one is missing.
-func Pick(cs []api.Container, names []string) ([]api.Container, error) {
+func Pick(cl *client.Client, cs []api.Container, names []string) ([]api.Container, error) {
 	known := map[string]bool{}
 	var picked []api.Container
 	for _, c := range cs {
-		id := strconv.Itoa(c.ID)
-		known[id], known[c.Name] = true, true
-		if slices.Contains(names, id) || slices.Contains(names, c.Name) {
+		refs := cl.Refs(c.ID, c.Project, c.Name)
+		for _, ref := range refs {
+			known[ref] = true
+		}
+		if slices.ContainsFunc(refs, func(ref string) bool { return slices.Contains(names, ref) }) {
 			picked = append(picked, c)
 		}
 	}

@@ -71,7 +71,7 @@ Examples:
 				return err
 			}
 			if c.Bool("wait") {
-				if err := WaitBooted(ctx, e, cl, ct.Name, wait); err != nil {
+				if err := WaitBooted(ctx, e, cl, cl.NameOf(ct.Project, ct.Name), wait); err != nil {
 					return err
 				}
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -59,14 +60,14 @@ func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		if m.Host == "" {
 			continue
 		}
-		ct := api.Container{ID: m.ID, Name: m.Name, Host: m.Host, State: m.State}
+		ct := api.Container{ID: m.ID, Name: m.Name, Project: m.Project, Host: m.Host, State: m.State}
 		now, err := WaitRunning(ctx, e, cl, ct, wait)
 		if err != nil {
 			return err
 		}
 		made[i].State = now.State
 		if c.Bool("wait") {
-			if err := WaitBooted(ctx, e, cl, m.Name, wait); err != nil {
+			if err := WaitBooted(ctx, e, cl, cl.NameOf(m.Project, m.Name), wait); err != nil {
 				return err
 			}
 		}
@@ -81,8 +82,8 @@ func createdView(made []api.Created) view.View {
 		if len(m.Addresses) > 0 {
 			address = m.Addresses[0]
 		}
-		v.Names = append(v.Names, m.Name)
+		v.Names = append(v.Names, cluster.Qualify(m.Project, m.Name))
 		v.Rows = append(v.Rows, []string{strconv.Itoa(m.ID), m.Name, view.Dash(m.Host), string(m.State), view.Dash(address), m.Why})
 	}
-	return v
+	return v.WithProjects()
 }

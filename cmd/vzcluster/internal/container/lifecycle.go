@@ -196,7 +196,7 @@ func destroy(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 			if err != nil {
 				return err
 			}
-			if err := e.Ask("destroy %s (%d, %s on %s) and all its data?", ct.Name, ct.ID, ct.State, ct.Host); err != nil {
+			if err := e.Ask("destroy %s (%d, %s on %s) and all its data?", cl.NameOf(ct.Project, ct.Name), ct.ID, ct.State, ct.Host); err != nil {
 				return err
 			}
 		}
@@ -230,7 +230,7 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	e.PrintNotes(done...)
 	v := view.Containers(done)
 	if what == "destroy" {
-		v.Text = destroyedText(done)
+		v.Text = destroyedText(cl, done)
 	}
 	var value any = done
 	if c.Args().Len() == 1 { // a selector always yields a list, even of one
@@ -262,10 +262,10 @@ func forEach(ctx context.Context, e *command.Env, names []string, do func(name s
 	return done, failed
 }
 
-func destroyedText(cs []api.Container) string {
+func destroyedText(cl *client.Client, cs []api.Container) string {
 	text := ""
 	for _, c := range cs {
-		text += "destroyed " + c.Name
+		text += "destroyed " + cl.NameOf(c.Project, c.Name)
 		if c.InTrash() {
 			text += fmt.Sprintf(" (%d); moved to the trash", c.ID)
 		}

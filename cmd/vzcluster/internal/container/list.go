@@ -33,7 +33,7 @@ func lsCommand() *cli.Command {
 			}
 			cs, err := cl.Containers(ctx)
 			if err == nil && len(names) > 0 {
-				cs, err = command.Pick(cs, names)
+				cs, err = command.Pick(cl, cs, names)
 			}
 			if err != nil {
 				return err

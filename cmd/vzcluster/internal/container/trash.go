@@ -69,7 +69,7 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		return err
 	}
 	if c.Args().Present() {
-		if cs, err = command.Pick(cs, c.Args().Slice()); err != nil {
+		if cs, err = command.Pick(cl, cs, c.Args().Slice()); err != nil {
 			return err
 		}
 	}
@@ -85,7 +85,7 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy", api.ActionRequest{Wait: wait, Now: true}); err != nil {
 			return err
 		}
-		text += "deleted " + ct.Name + "\n"
+		text += "deleted " + cl.NameOf(ct.Project, ct.Name) + "\n"
 	}
 	return e.Show(c, cs, view.View{Text: text, Names: trashView(cs).Names})
 }
@@ -93,8 +93,8 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 func trashView(cs []api.Container) view.View {
 	v := view.View{Header: []string{"ID", "NAME", "HOST", "DESTROYED", "STATE", "DISK", "TEMPLATE"}}
 	for _, c := range cs {
-		v.Names = append(v.Names, c.Name)
+		v.Names = append(v.Names, c.Key())
 		v.Rows = append(v.Rows, []string{strconv.Itoa(c.ID), c.Name, c.Host, view.Time(c.Trashed), string(c.State), view.Size(c.Limits.Disk), c.Template})
 	}
-	return v
+	return v.WithProjects()
 }

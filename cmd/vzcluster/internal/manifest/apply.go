@@ -116,7 +116,7 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	for _, d := range documents {
 		var old *api.Container
 		for i := range now {
-			if now[i].Name == d.name {
+			if slices.Contains(cl.Refs(now[i].ID, now[i].Project, now[i].Name)[1:], d.name) {
 				old = &now[i]
 			}
 		}

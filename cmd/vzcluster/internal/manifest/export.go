@@ -45,7 +45,8 @@ Example:
 				if err != nil {
 					return err
 				}
-				text, err := yaml.Marshal(exportDocument(ct, usual))
+				name = cl.NameOf(ct.Project, ct.Name)
+				text, err := yaml.Marshal(exportDocument(name, ct, usual))
 				var same []byte
 				if err == nil {
 					same, err = yaml.YAMLToJSON(text)
@@ -53,7 +54,7 @@ Example:
 				if err != nil {
 					return fmt.Errorf("failed to encode %s as YAML: %w", ct.Name, err)
 				}
-				documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, ct.Name)
+				documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, name)
 			}
 			if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
 				_, err = io.WriteString(e.Stdout, v.Text)
@@ -65,8 +66,8 @@ Example:
 }
 
 // exportDocument returns the settings of a container that differ from the defaults.
-func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
-	d := yaml.MapSlice{{Key: "name", Value: ct.Name}}
+func exportDocument(name string, ct api.Container, usual cluster.Limits) yaml.MapSlice {
+	d := yaml.MapSlice{{Key: "name", Value: name}}
 	switch ct.Desired {
 	case cluster.WantRunning, cluster.WantStopped:
 		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})

@@ -37,10 +37,10 @@ func diskView(all []api.Disk) view.View {
 		if d.Limit > 0 {
 			use = fmt.Sprintf("%d%%", (100*d.Layer+d.Limit-1)/d.Limit)
 		}
-		v.Names = append(v.Names, d.Name)
+		v.Names = append(v.Names, cluster.Qualify(d.Project, d.Name))
 		v.Rows = append(v.Rows, []string{
 			strconv.Itoa(d.ID), d.Name, d.Host, view.Size(d.Limit), cluster.Bytes(d.Layer), use, strconv.FormatInt(d.Files, 10), view.Size(d.Snapshots), view.Size(d.Memory), view.Size(d.Volumes), cluster.Bytes(d.Total),
 		})
 	}
-	return v
+	return v.WithProjects()
 }

@@ -84,7 +84,7 @@ func fetchStats(ctx context.Context, cl *client.Client, names []string) ([]api.S
 	}
 	out := []api.Stats{}
 	for _, name := range names {
-		i := slices.IndexFunc(all, func(s api.Stats) bool { return s.Name == name || strconv.Itoa(s.ID) == name })
+		i := slices.IndexFunc(all, func(s api.Stats) bool { return slices.Contains(cl.Refs(s.ID, s.Project, s.Name), name) })
 		if i < 0 {
 			return nil, api.Errorf(api.CodeNotFound, "see 'vzcluster ls'", "container %s is not running on a reachable host", name)
 		}
@@ -99,25 +99,25 @@ func statsView(before, now []api.Stats) view.View {
 		"READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE", "AVG CPU %", "P95 CPU %", "P95 RAM",
 	}, WideColumns: 8}
 	for _, s := range now {
-		v.Names = append(v.Names, s.Name)
+		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
 		v.Rows = append(v.Rows, append([]string{
 			strconv.Itoa(s.ID), s.Name, s.Host, cpuPercent(before, s), view.Cores(s.MilliCPU), cluster.Bytes(s.RAM), view.Size(s.RAMLimit),
 			strconv.FormatInt(s.PIDs, 10), strconv.FormatInt(s.OOMKills, 10),
 		}, wideColumns(before, s)...))
 	}
-	return v
+	return v.WithProjects()
 }
 
 func trafficView(now []api.Stats) view.View {
 	v := view.View{Header: []string{"CTID", "NAME", "HOST", "LOCAL IN", "LOCAL OUT", "OUTSIDE IN", "OUTSIDE OUT"}}
 	for _, s := range now {
 		t := s.Traffic
-		v.Names = append(v.Names, s.Name)
+		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
 		v.Rows = append(v.Rows, []string{
 			strconv.Itoa(s.ID), s.Name, s.Host, cluster.Bytes(t.LocalIn), cluster.Bytes(t.LocalOut), cluster.Bytes(t.OutsideIn), cluster.Bytes(t.OutsideOut),
 		})
 	}
-	return v
+	return v.WithProjects()
 }
 
 // wideColumns returns the I/O rates, pressure and long-term usage for -o wide.

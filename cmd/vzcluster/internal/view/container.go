@@ -32,12 +32,12 @@ func Containers(cs []api.Container) View {
 func List(list []api.ContainerSummary) View {
 	v := View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "RAM", "CPUS", "TEMPLATE"}}
 	for _, c := range list {
-		v.Names = append(v.Names, c.Name)
+		v.Names = append(v.Names, cluster.Qualify(c.Project, c.Name))
 		v.Rows = append(v.Rows, []string{
 			strconv.Itoa(c.ID), c.Name, Dash(c.Host), containerState(c), Dash(strings.Join(c.Addresses, ",")), Size(c.RAM), Cores(c.MilliCPU), c.Template,
 		})
 	}
-	return v
+	return v.WithProjects()
 }
 
 // containerState returns the state and, during a migration, its stage.
@@ -89,8 +89,8 @@ func Container(c api.Container) View {
 	if c.Restarted > 0 {
 		restarted = strconv.Itoa(c.Restarted)
 	}
-	return View{Names: []string{c.Name}, Text: Record(slices.Concat([]string{
-		"id", strconv.Itoa(c.ID), "name", c.Name, "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
+	return View{Names: []string{c.Key()}, Text: Record(slices.Concat([]string{
+		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, haPairs(c.HA), limitPairs(c.Limits), []string{

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // View is the human-readable form of a value: a table or a text.
@@ -26,6 +28,20 @@ const MaxText = 100
 func (v View) Truncated(on bool) View {
 	if !on {
 		v.MaxLast = 0
+	}
+	return v
+}
+
+// WithProjects adds a PROJECT column after the column NAME, if one of v.Names is qualified with a project.
+func (v View) WithProjects() View {
+	if !slices.ContainsFunc(v.Names, func(name string) bool { return strings.Contains(name, "/") }) {
+		return v
+	}
+	at := slices.Index(v.Header, "NAME") + 1
+	v.Header = slices.Insert(v.Header, at, "PROJECT")
+	for i, name := range v.Names {
+		project, _ := cluster.SplitName(name, "")
+		v.Rows[i] = slices.Insert(v.Rows[i], at, cluster.ProjectName(project))
 	}
 	return v
 }

@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// SelectProject restricts all later requests to a project. With the empty name, names without a project belong to the
+// default project, and lists cover all projects. The requests of a project's user are always restricted.
+func (c *Client) SelectProject(name string) { c.project.Store(&name) }
+
+// SelectedProject returns the name of the project that requests are restricted to, or "". For a project's user, it is
+// known after the first response.
+func (c *Client) SelectedProject() string {
+	for _, name := range []*string{c.project.Load(), c.confined.Load()} {
+		if name != nil && *name != "" {
+			return *name
+		}
+	}
+	return ""
+}
+
+// NameOf returns the shortest name by which this client finds a listed object: "web", or "acme/web".
+func (c *Client) NameOf(project, name string) string {
+	if project == c.SelectedProject() {
+		return name
+	}
+	return cluster.Qualify(project, name)
+}
+
+// Refs returns every way in which this client can name a listed container, the CTID first.
+func (c *Client) Refs(id int, project, name string) []string {
+	return []string{strconv.Itoa(id), c.NameOf(project, name), cluster.ProjectName(project) + "/" + name}
+}
+
+// url returns the URL of a route in the selected project.
+func (c *Client) url(route api.Route) string {
+	name, separator := c.project.Load(), "?"
+	if name == nil || *name == "" {
+		return c.base + route.Path()
+	}
+	if strings.Contains(route.Path(), "?") {
+		separator = "&"
+	}
+	return c.base + route.Path() + separator + "project=" + url.QueryEscape(*name)
+}
+
+// Projects lists the projects, sorted by name.
+func (c *Client) Projects(ctx context.Context) ([]api.Project, error) {
+	return call[[]api.Project](ctx, c, api.RouteProjects, nil)
+}
+
+// Project returns one project.
+func (c *Client) Project(ctx context.Context, name string) (api.Project, error) {
+	return call[api.Project](ctx, c, api.RouteProject.With(name), nil)
+}
+
+// CreateProject creates a project.
+func (c *Client) CreateProject(ctx context.Context, r api.ProjectRequest) (api.Project, error) {
+	return call[api.Project](ctx, c, api.RouteProjectCreate, r)
+}
+
+// SetProject changes the quotas of a project.
+func (c *Client) SetProject(ctx context.Context, name string, r api.ProjectSetRequest) (api.Project, error) {
+	return call[api.Project](ctx, c, api.RouteProjectSet.With(name), r)
+}
+
+// DeleteProject deletes a project that has no objects and no users.
+func (c *Client) DeleteProject(ctx context.Context, name string) error {
+	return c.Call(ctx, api.RouteProjectDelete.With(name), nil, nil)
+}

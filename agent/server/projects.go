@@ -1,0 +1,99 @@
+package server
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// projectAPI serves the routes of projects.
+type projectAPI struct{ Store *store.Store }
+
+func (pa *projectAPI) handlers() rpc.Handlers {
+	return rpc.Handlers{
+		api.RouteProjects:      rpc.JSON(pa.list),
+		api.RouteProjectCreate: rpc.WithBody(pa.create),
+		api.RouteProject:       rpc.JSON(pa.get),
+		api.RouteProjectSet:    rpc.WithBody(pa.set),
+		api.RouteProjectDelete: rpc.JSON(pa.remove),
+	}
+}
+
+func (pa *projectAPI) view(p *cluster.Project) api.Project {
+	return api.Project{Name: p.Name, Quota: p.Quota, Usage: pa.Store.State().Usage(p.Name), Created: p.Created}
+}
+
+func (pa *projectAPI) list(r *http.Request) (any, error) {
+	return api.ConvertAll(seen(r, pa.Store.State().Projects(), func(p *cluster.Project) string { return p.Name }), pa.view), nil
+}
+
+// find returns the project in the path. A project's user finds only their own.
+func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
+	name, caller := r.PathValue("name"), rpc.CallerOf(r.Context())
+	if p := pa.Store.State().Project(name); p != nil && (!caller.Confined || caller.Sees(name)) {
+		return p, nil
+	}
+	return nil, cluster.ErrNoProject(name)
+}
+
+func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.view)(pa.find(r)) }
+
+func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
+	p := cluster.Project{Name: req.Name, Quota: req.Quota.Over(cluster.Quota{}), Created: time.Now().UTC()}
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.AddProject{Project: p}))
+}
+
+func (pa *projectAPI) set(r *http.Request, req api.ProjectSetRequest) (any, error) {
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Quota}))
+}
+
+func (pa *projectAPI) remove(r *http.Request) (any, error) {
+	return pa.Store.Commit(r.Context(), cluster.DropProject{Name: r.PathValue("name")})
+}
+
+// requireProject returns a handler that refuses a request that selects an unknown project, so that a typing mistake
+// does not look like an empty project.
+func (pa *projectAPI) requireProject(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name := rpc.CallerOf(r.Context()).Project
+		if pa.Store.State().Project(name) == nil && r.Pattern != string(api.RouteProjectCreate) {
+			rpc.Respond(w, nil, cluster.ErrNoProject(name))
+			return
+		}
+		next(w, r)
+	}
+}
+
+// announceProject returns a handler that names the selected project in the response.
+func announceProject(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if name := rpc.CallerOf(r.Context()).Project; name != "" && r.Header.Get(rpc.HeaderAgent) == "" {
+			w.Header().Set(api.HeaderProject, name)
+		}
+		next(w, r)
+	}
+}
+
+// seen removes the items of projects that the request does not cover.
+func seen[T any](r *http.Request, items []T, project func(T) string) []T {
+	caller := rpc.CallerOf(r.Context())
+	return slices.DeleteFunc(items, func(item T) bool { return !caller.Sees(project(item)) })
+}
+
+// seenContainers returns the containers that the request covers, including the trash.
+func seenContainers(r *http.Request, s *cluster.State) []*cluster.Container {
+	return seen(r, s.Containers(), func(c *cluster.Container) string { return c.Project })
+}
+
+// projectOf returns the name of a container's project, or one that no request selects if the container is gone.
+func projectOf(s *cluster.State, id int) string {
+	if c := s.Container(id); c != nil {
+		return cluster.ProjectName(c.Project)
+	}
+	return "-"
+}

@@ -1,0 +1,181 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
+)
+
+func projectCommand() *cli.Command {
+	return &cli.Command{
+		Name: "project", Usage: "manage projects and their quotas",
+		Subcommands: []*cli.Command{
+			{Name: "list", Aliases: []string{"ls"}, Usage: "list projects with their usage and quotas", Action: command.WithClient(0, 0, listProjects)},
+			{Name: "show", Usage: "show the usage and quotas of a project", ArgsUsage: "[NAME]", Action: command.WithClient(0, 1, showProject)},
+			{
+				Name: "create", Usage: "create a project", ArgsUsage: "NAME", Flags: quotaFlags(),
+				Description: `A project has its own containers, volumes, templates and networks. Select it with --project.
+
+Examples:
+  vzcluster project create acme --containers 10 --cpus 8 --ram 16G --disk 200G
+  vzcluster run web --project acme`,
+				Action: command.WithClient(1, 1, createProject),
+			},
+			{
+				Name: "set", Usage: "change the quotas of a project", ArgsUsage: "NAME", Flags: quotaFlags(),
+				Description: `A quota below the current usage stops nothing, but the usage cannot grow.
+
+Example:
+  vzcluster project set acme --ram 32G --addresses 0`,
+				Action: command.WithClient(1, 1, setProject),
+			},
+			{Name: "rm", Usage: "delete a project that has no objects and no users", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeProject)},
+		},
+	}
+}
+
+func quotaFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "containers", Usage: "allow `N` containers (0: no quota)"},
+		&cli.StringFlag{Name: "cpus", Usage: "allow CPU limits of `N` cores in total (0: no quota)"},
+		&cli.StringFlag{Name: "ram", Usage: "allow memory and swap limits of `SIZE` in total (0: no quota)"},
+		&cli.StringFlag{Name: "disk", Usage: "allow `SIZE` for disks, volumes, snapshots, templates and the trash (0: no quota)"},
+		&cli.StringFlag{Name: "addresses", Usage: "allow `N` IP addresses (0: no quota)"},
+	}
+}
+
+func readQuota(c *cli.Context) (q cluster.QuotaChange, err error) {
+	for _, f := range []struct {
+		name  string
+		to    **int64
+		parse func(string) (int64, error)
+	}{
+		{"containers", &q.Containers, parseQuotaCount},
+		{"cpus", &q.MilliCPU, flags.ParseCPUs},
+		{"ram", &q.RAM, flags.ParseSize},
+		{"disk", &q.Disk, flags.ParseSize},
+		{"addresses", &q.Addresses, parseQuotaCount},
+	} {
+		if !c.IsSet(f.name) {
+			continue
+		}
+		n, err := flags.Value(c, f.name, f.parse)
+		if err != nil {
+			return q, err
+		}
+		*f.to = &n
+	}
+	return q, nil
+}
+
+func parseQuotaCount(text string) (int64, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 0 {
+		return 0, errors.New("use a whole number, or 0 for no quota")
+	}
+	return n, nil
+}
+
+func listProjects(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ps, err := cl.Projects(ctx)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, ps, projectsView(ps...))
+}
+
+func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if name == "" {
+		if _, err := cl.Projects(ctx); err != nil { // the response names a user's project
+			return err
+		}
+		name = cluster.ProjectName(cl.SelectedProject())
+	}
+	p, err := cl.Project(ctx, name)
+	if err != nil {
+		return err
+	}
+	row, unlimited := projectsView(p).Rows[0], func(n int64) string {
+		if n == 0 {
+			return ""
+		}
+		return fmt.Sprintf(", and %d without a limit", n)
+	}
+	return e.Show(c, p, view.View{Names: []string{p.Name}, Text: view.Record(
+		"name", p.Name, "containers", row[1], "cpus", row[2]+unlimited(p.Usage.NoCPULimit), "ram", row[3],
+		"disk", row[4]+unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "created", view.Time(p.Created),
+	)})
+}
+
+func createProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	q, err := readQuota(c)
+	if err != nil {
+		return err
+	}
+	p, err := cl.CreateProject(ctx, api.ProjectRequest{Name: c.Args().First(), Quota: q})
+	if err != nil {
+		return err
+	}
+	return e.Show(c, p, projectsView(p))
+}
+
+func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	q, err := readQuota(c)
+	if err != nil {
+		return err
+	}
+	if q == (cluster.QuotaChange{}) {
+		return command.Usagef(c, "nothing to change; give at least one quota")
+	}
+	p, err := cl.SetProject(ctx, c.Args().First(), api.ProjectSetRequest{Quota: q})
+	if err != nil {
+		return err
+	}
+	if n := p.Usage.NoCPULimit; n > 0 && p.Quota.MilliCPU > 0 {
+		e.Progressf("warning: the CPU quota does not cover %s without a limit; set one with 'vzcluster set CT --cpus N'", view.Count(int(n), "container"))
+	}
+	if n := p.Usage.NoDiskLimit; n > 0 && p.Quota.Disk > 0 {
+		e.Progressf("warning: the disk quota does not cover %s without a limit; set one with 'vzcluster set CT --disk SIZE' or 'vzcluster volume resize'", view.Count(int(n), "disk"))
+	}
+	return e.Show(c, p, projectsView(p))
+}
+
+func removeProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	name := c.Args().First()
+	if err := cl.DeleteProject(ctx, name); err != nil {
+		return err
+	}
+	return e.Show(c, map[string]string{"removed": name}, view.View{Names: []string{name}, Text: "removed " + name + "\n"})
+}
+
+// projectsView shows each usage, and after a slash its quota if there is one.
+func projectsView(ps ...api.Project) view.View {
+	count := func(n int64) string { return strconv.FormatInt(n, 10) }
+	cell := func(format func(int64) string, used, quota int64) string {
+		if quota == 0 {
+			return format(used)
+		}
+		return format(used) + "/" + format(quota)
+	}
+	v := view.View{Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}}
+	for _, p := range ps {
+		u, q := p.Usage, p.Quota
+		v.Names = append(v.Names, p.Name)
+		v.Rows = append(v.Rows, []string{
+			p.Name, cell(count, u.Containers, q.Containers), cell(cluster.Cores, u.MilliCPU, q.MilliCPU), cell(cluster.Bytes, u.RAM, q.RAM),
+			cell(cluster.Bytes, u.Disk, q.Disk), cell(count, u.Addresses, q.Addresses),
+		})
+	}
+	return v
+}

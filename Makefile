@@ -30,8 +30,9 @@ unsetup: ## undo everything that setup installed or changed (needs root)
 build: need-go ## build the static binary bin/vzcluster
 	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster ./cmd/vzcluster
 
-check: need-go ## run vet and staticcheck, and check formatting and import rules
+check: need-go ## run vet and staticcheck, and check formatting, import rules and the macOS build
 	$(GO) vet ./...
+	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cmd/vzcluster
 	$(GO) tool staticcheck ./...
 	@bad=$$($(GO) tool gofumpt -l .) || exit 1; if [ -n "$$bad" ]; then \
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi

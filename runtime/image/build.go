@@ -16,6 +16,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -84,6 +85,9 @@ func Build(ctx context.Context, name string, o BuildOptions) (string, error) {
 	}
 	if err := CheckBuild(name, o.Include); err != nil {
 		return "", err
+	}
+	if runtime.GOOS != "linux" {
+		return "", errors.New("building a template needs Linux; build it there, or import an archive with 'vzcluster template import'")
 	}
 	if err := os.MkdirAll(o.CacheDir, 0o755); err != nil {
 		return "", fmt.Errorf("failed to build %s: %w", name, err)

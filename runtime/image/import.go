@@ -1,10 +1,11 @@
+//go:build linux
+
 package image
 
 import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"compress/gzip"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -15,24 +16,10 @@ import (
 	"path/filepath"
 
 	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
-)
-
-// Default limits for ImportOptions.
-const (
-	DefaultMaxBytes   = 64 << 30
-	DefaultMaxEntries = 4_000_000
 )
 
 // ErrDigest means that an archive does not have the expected digest.
 var ErrDigest = errors.New("archive digest mismatch")
-
-// ImportOptions configures an import. The zero value is ready to use.
-type ImportOptions struct {
-	Init       []string // command for PID 1; empty: detected from the tree
-	MaxBytes   int64    // of the uncompressed archive, and of its files without their holes; 0: DefaultMaxBytes
-	MaxEntries int      // 0: DefaultMaxEntries
-}
 
 // Import unpacks and prepares a tar archive and stores it under its digest. It detects gzip, xz and zstd compression.
 // On error it leaves nothing behind. Importing an existing template changes nothing.
@@ -118,63 +105,6 @@ func copyArchive(ctx context.Context, r io.Reader, tmp string, o ImportOptions) 
 		return "", 0, err
 	}
 	return "sha256:" + hex.EncodeToString(sum.Sum(nil)), seen.n, nil
-}
-
-// decompress detects the compression from the first bytes and returns the uncompressed stream.
-func decompress(r io.Reader) (io.Reader, func(), error) {
-	in := bufio.NewReaderSize(r, 256<<10)
-	nothing := func() {}
-	magic, err := in.Peek(265)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, nothing, err
-	}
-	switch {
-	case len(magic) == 0:
-		return nil, nothing, errors.New("the archive is empty")
-	case bytes.HasPrefix(magic, []byte{0x1f, 0x8b}):
-		z, err := gzip.NewReader(in)
-		return z, nothing, err
-	case bytes.HasPrefix(magic, []byte{0xfd, '7', 'z', 'X', 'Z', 0}):
-		z, err := xz.NewReader(in)
-		return z, nothing, err
-	case bytes.HasPrefix(magic, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		z, err := zstd.NewReader(in, zstd.WithDecoderMaxMemory(256<<20))
-		if err != nil {
-			return nil, nothing, err
-		}
-		return z, z.Close, nil
-	case len(magic) >= 262 && string(magic[257:262]) == "ustar":
-		return in, nothing, nil
-	}
-	return nil, nothing, errors.New("not a tar archive (plain, or compressed with gzip, xz or zstd)")
-}
-
-// contextReader is a reader that fails once its context is done.
-type contextReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (c contextReader) Read(p []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.r.Read(p)
-}
-
-// limitReader counts the bytes read and fails when they exceed a limit.
-type limitReader struct {
-	r       io.Reader
-	n, left int64
-}
-
-func (b *limitReader) Read(p []byte) (int, error) {
-	n, err := b.r.Read(p)
-	b.n += int64(n)
-	if b.n > b.left {
-		return n, fmt.Errorf("the archive is larger than %d bytes", b.left)
-	}
-	return n, err
 }
 
 // tail tracks whether a stream ends with a block of zeros, as every complete tar archive does. Otherwise an archive

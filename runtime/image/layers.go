@@ -1,8 +1,11 @@
+//go:build linux
+
 package image
 
 import (
 	"archive/tar"
 	"bufio"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -10,9 +13,11 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/tarfile"
@@ -160,4 +165,54 @@ func (l *layerUnpacker) remove(name string) error {
 	}
 	l.closeParent()
 	return l.tree.RemoveAll(name)
+}
+
+func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportOptions) error {
+	layers, err := img.Layers()
+	if err != nil {
+		return err
+	}
+	config, err := img.ConfigFile()
+	if err != nil {
+		return err
+	}
+	want := config.RootFS.DiffIDs
+	if len(layers) == 0 || len(layers) != len(want) || len(layers) > maxLayers {
+		return fmt.Errorf("the image has %d layers and %d layer digests", len(layers), len(want))
+	}
+	l, err := newLayerUnpacker(tree, limits)
+	if err != nil {
+		return err
+	}
+	defer l.close()
+	for i, layer := range layers {
+		r, err := layer.Uncompressed()
+		if err == nil {
+			err = l.apply(contextReader{ctx, r}, want[i].String())
+			err = errors.Join(err, r.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("layer %d: %w", i+1, err)
+		}
+	}
+	return l.finish()
+}
+
+// maxLayers is far above the layer count of real images.
+const maxLayers = 256
+
+// Name prefix of a whiteout, and name of an opaque whiteout.
+const whiteout, opaque = ".wh.", ".wh..wh..opq"
+
+// parseWhiteout returns what a layer entry removes from the lower layers: one name in dir, or all of dir.
+func parseWhiteout(entry string) (dir, name string, all bool) {
+	dir, base := path.Split(path.Clean(entry))
+	dir = path.Clean(dir)
+	if base == opaque {
+		return dir, "", true
+	}
+	if rest, is := strings.CutPrefix(base, whiteout); is && !slices.Contains([]string{"", ".", ".."}, rest) {
+		return dir, rest, false
+	}
+	return "", "", false
 }

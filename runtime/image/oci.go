@@ -13,8 +13,8 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	goruntime "runtime"
-	"slices"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -253,8 +253,8 @@ func pull(ctx context.Context, ref string, o OpenOptions) (v1.Image, error) {
 
 // flatten merges the layers of an image and returns the tree as an archive.
 func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, error) {
-	if os.Geteuid() != 0 {
-		return nil, errors.New("only root can merge the layers of an image, because file owners must be preserved")
+	if os.Geteuid() != 0 || runtime.GOOS != "linux" {
+		return nil, errors.New("only root on Linux can merge the layers of an image, because file owners must be preserved")
 	}
 	dir, err := os.MkdirTemp(o.TempDir, "vzcluster-image-")
 	if err != nil {
@@ -271,55 +271,5 @@ func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, e
 	return r, nil
 }
 
-func unpackLayers(ctx context.Context, img v1.Image, tree string, limits ImportOptions) error {
-	layers, err := img.Layers()
-	if err != nil {
-		return err
-	}
-	config, err := img.ConfigFile()
-	if err != nil {
-		return err
-	}
-	want := config.RootFS.DiffIDs
-	if len(layers) == 0 || len(layers) != len(want) || len(layers) > maxLayers {
-		return fmt.Errorf("the image has %d layers and %d layer digests", len(layers), len(want))
-	}
-	l, err := newLayerUnpacker(tree, limits)
-	if err != nil {
-		return err
-	}
-	defer l.close()
-	for i, layer := range layers {
-		r, err := layer.Uncompressed()
-		if err == nil {
-			err = l.apply(contextReader{ctx, r}, want[i].String())
-			err = errors.Join(err, r.Close())
-		}
-		if err != nil {
-			return fmt.Errorf("layer %d: %w", i+1, err)
-		}
-	}
-	return l.finish()
-}
-
 // RegistrySource reports whether a source names an image in a registry.
 func RegistrySource(source string) bool { return strings.HasPrefix(source, registryPrefix) }
-
-// maxLayers is far above the layer count of real images.
-const maxLayers = 256
-
-// Name prefix of a whiteout, and name of an opaque whiteout.
-const whiteout, opaque = ".wh.", ".wh..wh..opq"
-
-// parseWhiteout returns what a layer entry removes from the lower layers: one name in dir, or all of dir.
-func parseWhiteout(entry string) (dir, name string, all bool) {
-	dir, base := path.Split(path.Clean(entry))
-	dir = path.Clean(dir)
-	if base == opaque {
-		return dir, "", true
-	}
-	if rest, is := strings.CutPrefix(base, whiteout); is && !slices.Contains([]string{"", ".", ".."}, rest) {
-		return dir, rest, false
-	}
-	return "", "", false
-}

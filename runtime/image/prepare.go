@@ -1,3 +1,5 @@
+//go:build linux
+
 package image
 
 import (
@@ -9,7 +11,6 @@ import (
 	"path"
 	"regexp"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -451,6 +452,3 @@ func (p preparer) mkdir(name string, mode os.FileMode) error {
 	}
 	return p.Chmod(name, mode)
 }
-
-// epoch returns the timestamp of every file that we write, which keeps the result deterministic.
-func epoch() time.Time { return time.Unix(0, 0) }

@@ -8,7 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // errChanged returns the error for a source that changed during the import. The template would be an inconsistent mix.
@@ -48,18 +49,17 @@ func (f *stableFile) Read(p []byte) (int, error) {
 // stamp changes with every modification of a file.
 type stamp struct {
 	ino   uint64
-	ctime syscall.Timespec
+	ctime unix.Timespec
 }
 
 // stamps maps paths to stamps. Comparing two scans shows whether a tree has changed.
 type stamps map[string]stamp
 
-func (s stamps) record(path string, d fs.DirEntry) error {
-	info, err := d.Info()
-	if err != nil {
-		return err
+func (s stamps) record(path string) error {
+	var st unix.Stat_t
+	if err := unix.Lstat(path, &st); err != nil {
+		return &fs.PathError{Op: "lstat", Path: path, Err: err}
 	}
-	st := info.Sys().(*syscall.Stat_t)
 	s[path] = stamp{st.Ino, st.Ctim}
 	return nil
 }
@@ -67,9 +67,9 @@ func (s stamps) record(path string, d fs.DirEntry) error {
 // verify scans dir again and returns an error if anything has changed.
 func (s stamps) verify(ctx context.Context, dir string) error {
 	now := stamps{}
-	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(dir, func(p string, _ fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err == nil {
-			err = now.record(p, d)
+			err = now.record(p)
 		}
 		if err == nil && now[p] != s[p] {
 			return errChanged(p)

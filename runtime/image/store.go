@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package image stores templates: the root file systems that containers start from, each identified by the digest of
 // its archive. It unpacks archives, prepares the tree for live migration, keeps the archive for other hosts to fetch,
 // and builds new archives.

@@ -26,13 +26,13 @@ func TarDir(ctx context.Context, dir string, w io.Writer) error {
 	out := tarfile.NewWriter(w)
 	first := map[[2]uint64]string{} // first name of each hard-linked file, by device and inode
 	read := stamps{}
-	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(dir, func(p string, _ fs.DirEntry, err error) error {
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return err
 		}
 		name, err := filepath.Rel(dir, p)
 		if err == nil {
-			err = read.record(p, d)
+			err = read.record(p)
 		}
 		if err == nil {
 			err = tarEntry(out, p, "./"+strings.TrimPrefix(name, "."), first)

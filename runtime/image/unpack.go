@@ -1,3 +1,5 @@
+//go:build linux
+
 package image
 
 import (
@@ -20,7 +22,6 @@ import (
 
 // Limits for the extended attributes of one entry.
 const (
-	maxXattr  = 64 << 10 // bytes of one value; the kernel's limit
 	maxXattrs = 64
 )
 

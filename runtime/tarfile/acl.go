@@ -105,7 +105,11 @@ func (a ACLs) Apply(f *os.File, ids IDs) error {
 		if err != nil {
 			return err
 		}
-		if entries != nil {
+		if !posixACLs {
+			if entries != nil {
+				err = unix.EOPNOTSUPP
+			}
+		} else if entries != nil {
 			err = unix.Setxattr(fdPath(f), kind.xattr, formatBinary(entries), 0)
 		} else if _, err = unix.Getxattr(fdPath(f), kind.xattr, nil); err == nil {
 			err = unix.Removexattr(fdPath(f), kind.xattr)
@@ -146,20 +150,3 @@ func (a ACLs) entries(kind int, ids IDs) (entries []aclEntry, err error) {
 func fdPath(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
 func absent(err error) bool { return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP) }
-
-// AddACLs stores the ACLs of the file at path in h. It does not follow a symbolic link, and it keeps all ids.
-func AddACLs(h *tar.Header, path string) error {
-	f, err := os.OpenFile(path, unix.O_PATH|unix.O_NOFOLLOW, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	acls, err := FileACLs(f)
-	if err == nil {
-		err = acls.AddTo(h, IDs{})
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	return nil
-}

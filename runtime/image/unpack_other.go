@@ -1,0 +1,18 @@
+//go:build !linux
+
+package image
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+)
+
+// Other systems only read archives and directories, for the client commands.
+var errNeedsLinux = errors.New("unpacking an image needs Linux")
+
+func unpack(io.Reader, string, ImportOptions) error { return errNeedsLinux }
+
+func unpackLayers(context.Context, v1.Image, string, ImportOptions) error { return errNeedsLinux }

@@ -257,6 +257,7 @@ func (a *Agent) serveHTTP(ln net.Listener) {
 	srv := &http.Server{
 		Handler:           a.server,
 		ReadHeaderTimeout: peer.HandshakeTimeout,
+		MaxHeaderBytes:    peer.MaxHeaderBytes,
 		IdleTimeout:       time.Minute,
 		BaseContext:       func(net.Listener) context.Context { return a.ctx },
 		ConnContext:       auth.ConnContext,

@@ -8,7 +8,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,6 +58,8 @@ type Client struct {
 	id     *trust.Identity
 	log    *slog.Logger
 	faults atomic.Pointer[map[string]Fault]
+
+	handshakes handshakeGate
 }
 
 // NewClient returns a client that authenticates with id.
@@ -89,8 +90,7 @@ func (p *Client) Dial(ctx context.Context, name, address, proto string) (net.Con
 	conf.ServerName = epochPrefix + p.Epoch
 	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
 	defer cancel()
-	d := tls.Dialer{Config: conf}
-	conn, err := d.DialContext(ctx, "tcp", address)
+	conn, err := p.handshakes.dial(ctx, address, conf)
 	if err != nil && name == "" {
 		return nil, fmt.Errorf("%s %w: %w", address, ErrDial, err)
 	}

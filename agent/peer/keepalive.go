@@ -74,8 +74,8 @@ func SetUserTimeout(conn net.Conn) error {
 
 // tcpOf returns the TCP connection under conn, or nil.
 func tcpOf(conn net.Conn) *net.TCPConn {
-	if t, ok := conn.(interface{ NetConn() net.Conn }); ok {
-		conn = t.NetConn()
+	if outer, ok := conn.(interface{ NetConn() net.Conn }); ok {
+		return tcpOf(outer.NetConn())
 	}
 	tcp, _ := conn.(*net.TCPConn)
 	return tcp

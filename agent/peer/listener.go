@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/cluster/connlimit"
 	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
@@ -48,6 +49,7 @@ func (s *Listener) Run(ctx context.Context) error {
 			l.Close()
 		}
 	}()
+	pool := connlimit.New(strangerLimits())
 	for {
 		conn, err := s.ln.Accept()
 		if ctx.Err() != nil {
@@ -64,7 +66,7 @@ func (s *Listener) Run(ctx context.Context) error {
 			}
 			continue
 		}
-		go s.dispatch(ctx, conn)
+		go s.dispatch(ctx, pool.Add(conn))
 	}
 }
 
@@ -78,9 +80,6 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 		raw.Close()
 		return
 	}
-	if err := watchConn(conn, deadPeerTimeout); err != nil {
-		s.log.Warn("failed to enable dead peer detection", "from", raw.RemoteAddr(), "error", err)
-	}
 	proto := conn.ConnectionState().NegotiatedProtocol
 	if proto == "" {
 		proto = ProtoHTTP
@@ -90,7 +89,7 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 		conn.Close()
 		return
 	}
-	if !s.out[proto].put(ctx, conn) {
+	if !s.admit(conn, proto) || !s.out[proto].put(ctx, conn) {
 		conn.Close()
 	}
 }

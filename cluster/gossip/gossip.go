@@ -119,7 +119,12 @@ func Start(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
-	if g.list, err = memberlist.Create(mc); err != nil {
+	if err = listen(mc); err == nil {
+		if g.list, err = memberlist.Create(mc); err != nil {
+			_ = mc.Transport.Shutdown()
+		}
+	}
+	if err != nil {
 		return nil, fmt.Errorf("failed to listen for gossip on %s: %w", cfg.Bind, err)
 	}
 	close(g.listening)
@@ -154,7 +159,7 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 	c.TCPTimeout = 3 * time.Second
 	c.DeadNodeReclaimTime = reclaimAfter
 	c.Delegate, c.Events = &delegate{g}, &events{g}
-	c.LogOutput = &logWriter{g.cfg.Log}
+	c.LogOutput = newLogWriter(g.cfg.Log)
 	return c, nil
 }
 

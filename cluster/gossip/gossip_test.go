@@ -175,7 +175,7 @@ func TestStartRefuses(t *testing.T) {
 func TestLogLevels(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	w := &logWriter{log}
+	w := newLogWriter(log)
 	for line, want := range map[string]string{
 		"2026/01/02 03:04:05 [ERR] memberlist: it broke\n": `level=WARN msg="it broke"`,
 		"2026/01/02 03:04:05 [WARN] memberlist: hm\n":      "level=WARN msg=hm",

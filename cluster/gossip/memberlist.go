@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/time/rate"
 )
 
 // events and delegate implement memberlist's callbacks, keeping them out of Gossip's method set.
@@ -32,7 +33,12 @@ func (*delegate) MergeRemoteState([]byte, bool)   {}
 
 // logWriter converts memberlist's lines ("date time [LEVEL] memberlist: text") to log records. Unreachable hosts are
 // routine, so the highest level is a warning.
-type logWriter struct{ log *slog.Logger }
+type logWriter struct {
+	log      *slog.Logger
+	warnings *rate.Limiter // anyone can cause a warning, with any packet or connection; the excess is logged for debugging
+}
+
+func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log, rate.NewLimiter(1, 30)} }
 
 func (w *logWriter) Write(line []byte) (int, error) {
 	level, text := slog.LevelDebug, line
@@ -43,7 +49,9 @@ func (w *logWriter) Write(line []byte) (int, error) {
 		case "INFO":
 			level = slog.LevelInfo
 		case "WARN", "ERR", "ERROR":
-			level = slog.LevelWarn
+			if w.warnings.Allow() {
+				level = slog.LevelWarn
+			}
 		}
 	}
 	w.log.Log(context.Background(), level, string(bytes.TrimSpace(text)))

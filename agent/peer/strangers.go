@@ -1,0 +1,64 @@
+package peer
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster/connlimit"
+)
+
+// MaxHeaderBytes limits the request line and the headers of an HTTP request.
+const MaxHeaderBytes = 16 << 10
+
+// strangerLimits applies to connections on the agent's port until their peers authenticate. The heap grows to twice
+// the memory in use. A byte of short HTTP headers takes up to 16 bytes once it is parsed. MaxBytes covers a handshake,
+// the headers, and the TLS record that follows them. A joining host has to wait for a commit within the lifetime.
+func strangerLimits() connlimit.Limits {
+	return connlimit.Limits{Memory: 8 << 20, PerConn: 24 << 10, PerByte: 16, MaxBytes: 64 << 10, Lifetime: 30 * time.Second}
+}
+
+// admit reports whether a connection may use proto. A host's certificate lifts the limits here; an API token does so
+// when the server has checked it.
+func (s *Listener) admit(conn *tls.Conn, proto string) bool {
+	if _, _, certified := Identity(conn); !certified {
+		return proto == ProtoHTTP // with Go's slower keepalives, because a user's network may stall for some seconds
+	}
+	connlimit.Release(conn)
+	if err := watchConn(conn, deadPeerTimeout); err != nil {
+		s.log.Warn("failed to enable dead peer detection", "from", conn.RemoteAddr(), "error", err)
+	}
+	return true
+}
+
+// maxHandshakes keeps a burst of requests within the memory that the other host grants to a known address.
+const maxHandshakes = 24
+
+// handshakeGate limits the concurrent TLS handshakes with each address and protocol. Its zero value is ready to use.
+type handshakeGate struct {
+	slots sync.Map // of chan struct{}
+}
+
+func (g *handshakeGate) dial(ctx context.Context, address string, conf *tls.Config) (net.Conn, error) {
+	raw, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	value, _ := g.slots.LoadOrStore(address+" "+strings.Join(conf.NextProtos, ","), make(chan struct{}, maxHandshakes))
+	slots, conn := value.(chan struct{}), tls.Client(raw, conf)
+	select {
+	case slots <- struct{}{}:
+		err = conn.HandshakeContext(ctx)
+		<-slots
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		raw.Close()
+		return nil, err
+	}
+	return conn, nil
+}

@@ -5,6 +5,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -34,10 +35,12 @@ type Client struct {
 	stale    atomic.Bool
 	project  atomic.Pointer[string] // selected by the caller
 	confined atomic.Pointer[string] // selected by the agent
+
+	untrustedHint string // see Remote
 }
 
 // New returns a client for the agent at endpoint, which is unix:///path/to/socket or https://host:port. Only the latter
-// uses tlsConfig. New does not connect.
+// uses tlsConfig. New does not connect. Users with an API token call NewRemote instead.
 func New(endpoint string, tlsConfig *tls.Config) (*Client, error) {
 	const hint = "use unix:///path/to/agent.sock or https://host:port"
 	u, err := url.Parse(endpoint)
@@ -160,14 +163,16 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 		return ctx.Err()
 	case ctx.Err() != nil:
 		return api.Errorf(api.CodeTimeout, "", "the agent at %s did not answer in time", c.endpoint)
+	case errors.Is(err, syscall.ECONNREFUSED) && c.IsRemote():
+		return api.Errorf(api.CodeFailed, "check the address, or use another host of the cluster", "no agent answers at %s", c.endpoint)
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):
 		return api.Errorf(api.CodeFailed, "start it with `vzcluster agent` or set VZCLUSTER_HOST", "no agent answers at %s", c.endpoint)
-	case errors.Is(err, fs.ErrPermission):
+	case errors.Is(err, fs.ErrPermission) && !c.IsRemote():
 		return api.Errorf(api.CodeDenied, "run as root or as a member of the vzcluster group", "no permission to open the socket at %s", c.endpoint)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE), errors.Is(err, net.ErrClosed):
 		return api.Errorf(api.CodeFailed, "check whether the command took effect, and retry if it did not", "the agent at %s closed the connection before it answered", c.endpoint)
 	case errors.As(err, &unknownCA):
-		return api.Errorf(api.CodeDenied, "use the certificate of a host in its cluster", "the agent at %s is not trusted: %v", c.endpoint, unknownCA.Err)
+		return api.Errorf(api.CodeDenied, cmp.Or(c.untrustedHint, "use the current CA certificate of its cluster"), "the agent at %s is not trusted: %v", c.endpoint, unknownCA.Err)
 	}
 	if ue := (*url.Error)(nil); errors.As(err, &ue) {
 		err = ue.Err

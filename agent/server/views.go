@@ -9,6 +9,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // views builds the wire form of records, and adds what the leader observes.
@@ -21,6 +22,9 @@ func (vw *views) status(r *http.Request) api.Status {
 		Hosts: vw.hosts(), Containers: vw.observed(r.Context(), vw.containers(r)), Operations: []api.Operation{},
 	}
 	s.Epoch = vw.Epoch.Number
+	if settings := vw.Store.State().Settings(); settings != nil {
+		s.CAFingerprint, _ = trust.CAHash(settings.CACert) // the state holds only valid certificates
+	}
 	if !s.Quorum {
 		s.Problem = vw.Problem()
 		s.Full = vw.Store.FullVoters()

@@ -104,7 +104,8 @@ func rules() []rule {
 	commands := slices.Clip(append(client, cliDir+"/..."))
 	return []rule{
 		{"cluster", nil, "the replicated state must run anywhere, so it knows nothing of a host", nil},
-		{"cluster/...", []string{"cluster"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
+		{"cluster/connlimit", nil, "it is a library for every port of the agent", nil},
+		{"cluster/...", []string{"cluster", "cluster/connlimit"}, "an adapter knows its contract and no other adapter: each can be exchanged", nil},
 		{"runtime", nil, "the contracts of a host are a leaf: they know nothing of the cluster", nil},
 		{"runtime/image/imagetest", nil, "test helpers know nothing of what they test", nil},
 		{"runtime/loop", []string{"runtime"}, library, nil},
@@ -131,7 +132,7 @@ func rules() []rule {
 		{"agent/e2e/...", []string{"..."}, "end-to-end tests see everything", nil},
 		{"agent/config", []string{"cluster", "runtime/anondev"}, "the configuration depends on nothing that it configures", nil},
 		{"agent/rpc", []string{"agent/api", "cluster", "cluster/raftstore", "runtime"}, "it maps errors to codes and calls nothing", nil},
-		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
+		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/connlimit", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
 		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
 		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
 		{"agent/recovery", append(shared, "agent/worker", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
@@ -143,7 +144,8 @@ func rules() []rule {
 		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{cliDir + "/view", []string{"agent/api", "cluster"}, "views only format API objects", nil},
-		{cliDir + "/command", append(client, "cluster/trust", cliDir+"/view"), "the framework knows no command", nil},
+		{cliDir + "/contexts", client, "it only stores logins and chooses one", nil},
+		{cliDir + "/command", append(client, "cluster/trust", cliDir+"/contexts", cliDir+"/view"), "the framework knows no command", nil},
 		{cliDir + "/flags", append(client, cliDir+"/command", cliDir+"/view"), "shared flags know no command", nil},
 		{cliDir + "/daemon", []string{"..."}, "it wires the agent to the host's adapters", nil},
 		{cliDir + "/lab", append(commands, "agent/lab/..."), "labs run on the local machine", nil},

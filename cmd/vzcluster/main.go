@@ -6,7 +6,6 @@ package main
 
 import (
 	"context"
-	_ "embed"
 	"os"
 	"os/signal"
 	"slices"
@@ -17,9 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/admin"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/daemon"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/demo"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/lab"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/login"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/manifest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/monitor"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/network"
@@ -30,9 +27,6 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
 )
 
-//go:embed setup.sh
-var setupScript string
-
 // commands returns all commands, grouped into the categories of the help.
 func commands() []*cli.Command {
 	return slices.Concat(
@@ -42,8 +36,7 @@ func commands() []*cli.Command {
 		command.Category("MONITORING", monitor.Commands()),
 		command.Category("NETWORKS", network.Commands()),
 		command.Category("STORAGE", storage.Commands()),
-		command.Category("THIS MACHINE",
-			daemon.Commands(setupScript), lab.Commands(), demo.Commands(), simulator.Commands(), command.Builtins()),
+		command.Category("THIS MACHINE", login.Commands(), hostCommands(), simulator.Commands(), command.Builtins()),
 	)
 }
 
@@ -56,7 +49,7 @@ func main() {
 
 func run(ctx context.Context, args []string) int {
 	e := command.NewEnv(os.Stdin, os.Stdout, os.Stderr)
-	e.Hint = func(err error) error { return lab.AddHint(err, lab.Running) }
+	e.Hint = addHint
 	if tool, rest := openVZTool(args); tool != "" {
 		return vzctl.Run(ctx, tool, rest, vzctlEnv(e))
 	}

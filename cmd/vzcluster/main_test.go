@@ -126,9 +126,9 @@ func TestNoAgentAnswers(t *testing.T) {
 	if want := "; start it with `vzcluster agent` or set VZCLUSTER_HOST; to use the running lab: eval \"$(vzcluster lab env)\"\n"; r.Code != 1 || !strings.HasSuffix(r.Stderr, want) {
 		t.Errorf("with a lab: %+v, want %q", r, want)
 	}
-	r = f.RunWith(func(e *command.Env) { e.Getenv = func(string) string { return "/does/not/exist" } }, "", "ls", "-H", "https://127.0.0.1:1")
-	if r.Code != 1 || !strings.Contains(r.Stderr, "no host certificate in /does/not/exist to authenticate with https://127.0.0.1:1") {
-		t.Errorf("https without an identity: %+v", r)
+	r = f.Run("ls", "-H", "https://127.0.0.1:1")
+	if r.Code != 1 || !strings.Contains(r.Stderr, "not logged in to https://127.0.0.1:1") {
+		t.Errorf("https without a login: %+v", r)
 	}
 }
 

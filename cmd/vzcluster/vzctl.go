@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"time"
@@ -35,7 +34,7 @@ func vzctlEnv(e *command.Env) vzctl.Env {
 			return storage.OpenSource(ctx, e, source)
 		},
 		Connect: func() (*client.Client, error) {
-			cl, err := e.Connect(cmp.Or(e.Getenv("VZCLUSTER_HOST"), command.DefaultEndpoint))
+			cl, err := e.Contexts().Choose("", e.Getenv("VZCLUSTER_HOST"))
 			if project := e.Getenv("VZCLUSTER_PROJECT"); err == nil && project != "" {
 				cl.SelectProject(project)
 			}

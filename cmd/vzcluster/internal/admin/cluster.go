@@ -23,7 +23,7 @@ agent's configuration.`,
 			&cli.StringFlag{Name: "pool-last", Usage: "last `ADDR` of the pool that is assigned automatically"},
 			&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
 		},
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			st, err := cl.Init(ctx, api.InitRequest{
 				Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"), Gateway: c.String("gateway"),
 			})
@@ -48,7 +48,7 @@ program.`,
 			&cli.StringFlag{Name: "token", Usage: "single-use join `TOKEN`"},
 			&cli.BoolFlag{Name: "witness", Usage: "only vote, and run no containers on this host"},
 		},
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+		Action: command.WithHostClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			if c.String("token") == "" {
 				return command.Usagef(c, "missing flag --token; run 'vzcluster token create' on a cluster host to get one")
 			}

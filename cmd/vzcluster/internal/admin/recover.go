@@ -32,7 +32,7 @@ you run 'vzcluster recover --rejoin' on it.`,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show what would happen, and change nothing"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
 		},
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			if c.Bool("rejoin") {
 				return rejoin(ctx, e, c, cl)
 			}

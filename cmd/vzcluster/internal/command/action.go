@@ -8,27 +8,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 )
 
-const DefaultEndpoint = "unix:///run/vzcluster/agent.sock"
-
-// Client returns a client of the agent that the user chose.
-func (e *Env) Client(c *cli.Context) (*client.Client, error) {
-	cl, err := e.Connect(c.String("H")) // not "host", which may be a flag of the command
-	if err != nil {
-		return nil, err
-	}
-	selectProject(e, c, cl)
-	return cl, nil
-}
-
-// Connect returns a client of the agent at endpoint.
-func (e *Env) Connect(endpoint string) (*client.Client, error) {
-	conf, err := e.tlsFor(endpoint)
-	if err != nil {
-		return nil, err
-	}
-	return client.New(endpoint, conf)
-}
-
 // Action implements a command that needs an agent.
 type Action func(ctx context.Context, e *Env, c *cli.Context, cl *client.Client) error
 

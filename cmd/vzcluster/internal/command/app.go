@@ -44,7 +44,8 @@ func (e *Env) App(commands []*cli.Command) *cli.App {
 		Description: `In the help of a command, CT is a container's name or its numeric ID (CTID).
 Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, Value: DefaultEndpoint, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
+			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
+			&cli.StringFlag{Name: "context", Usage: "use the login `CONTEXT`", DefaultText: "the current context, or else this host's agent"},
 			&cli.StringFlag{Name: "project", EnvVars: []string{"VZCLUSTER_PROJECT"}, Usage: "work only in the project `NAME` (default: list all projects, and find and create in the project default)"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "output `FORMAT`: table, wide, json, yaml or name"},
 		},

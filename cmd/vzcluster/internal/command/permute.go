@@ -120,6 +120,9 @@ func (p *permuter) enter(word string) error {
 	p.commands = p.command.Subcommands
 	p.path += " " + p.command.Name
 	p.words = append(p.words, p.command.Name)
+	if p.command.SkipFlagParsing {
+		p.args, p.rest = p.rest, nil
+	}
 	return nil
 }
 

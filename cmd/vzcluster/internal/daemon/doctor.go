@@ -22,8 +22,8 @@ import (
 func doctorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "doctor", Usage: "check this host for missing requirements and suggest fixes",
-		Description: `The command checks the local machine and needs no agent. With -H or VZCLUSTER_HOST, the
-selected agent checks its own host instead.
+		Description: `The command checks the local machine and needs no agent. With -H, VZCLUSTER_HOST or
+--context, the selected agent checks its own host instead.
 
 The exit code is 1 if a requirement for containers or live migration is missing. Warnings do
 not affect the exit code.`,
@@ -51,7 +51,7 @@ not affect the exit code.`,
 
 // diagnose runs the checks on the selected agent, or locally if none is selected.
 func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
-	if c.IsSet("host") {
+	if c.IsSet("host") || c.IsSet("context") {
 		cl, err := e.Client(c)
 		if err != nil {
 			return nil, err

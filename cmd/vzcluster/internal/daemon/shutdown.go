@@ -23,7 +23,7 @@ order go first. They are resumed or started when the host boots or its agent res
 If the last sync of a container with --ha fails, the containers are still shut down,
 but the command fails and names it.
 docs/configuration.md has a systemd unit that runs this command.`,
-		Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			var r api.ShutdownRequest
 			switch {
 			case c.Bool("stop") && c.Bool("suspend"):

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -96,10 +97,14 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err := image.CheckBuild(recipe, include); err != nil {
 		return command.Usagef(c, "%v", err)
 	}
-	if _, err := cl.Status(ctx); err != nil {
+	if _, err := cl.Templates(ctx); err != nil {
 		return err // fail now, not after minutes of building
 	}
-	file, err := image.Build(ctx, recipe, image.BuildOptions{Include: include, Fresh: c.Bool("fresh"), Log: e.Stderr})
+	options := image.BuildOptions{Include: include, Fresh: c.Bool("fresh"), Log: e.Stderr}
+	if cache, err := os.UserCacheDir(); err == nil && os.Geteuid() != 0 { // only root can write to the default
+		options.CacheDir = filepath.Join(cache, "vzcluster", "templates")
+	}
+	file, err := image.Build(ctx, recipe, options)
 	if err != nil {
 		return err
 	}

@@ -64,6 +64,9 @@ func Status(st api.Status, wide bool) string {
 	if line := orphanLine(st.Hosts); line != "" {
 		parts = append(parts, line)
 	}
+	if st.CAFingerprint != "" {
+		parts = append(parts, "CA fingerprint: "+st.CAFingerprint+"\n")
+	}
 	return strings.Join(parts, "\n")
 }
 

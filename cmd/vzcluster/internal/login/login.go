@@ -1,0 +1,179 @@
+// Package login implements the commands that log in to clusters and switch between them. Package contexts stores the
+// result.
+//
+// The one rule for callers: these commands never print an API token.
+package login
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/contexts"
+)
+
+// Commands returns the commands of this package in the order of the help.
+func Commands() []*cli.Command {
+	return []*cli.Command{loginCommand(), logoutCommand(), contextCommand()}
+}
+
+func loginCommand() *cli.Command {
+	return &cli.Command{
+		Name: "login", Usage: "log in to a cluster and make it the current context", ArgsUsage: "URL",
+		Description: `URL is https://ADDRESS:7443 of any host. Get an API token and the fingerprint of the
+cluster's CA from an administrator. The command verifies the server first, and then reads
+the token from standard input. An empty token keeps the one that the context has.`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "token", Usage: "use the API token `TOKEN`; other users of this machine can see it in the process list"},
+			&cli.StringFlag{Name: "name", Usage: "store the login as `CONTEXT`", DefaultText: "the address in URL"},
+			&cli.StringFlag{Name: "ca-fingerprint", Usage: "trust the CA with the SHA-256 `FINGERPRINT` instead of asking"},
+		},
+		Action: command.WithEnv(1, 1, login),
+	}
+}
+
+func login(e *command.Env, c *cli.Context) error {
+	url, err := client.NormalizeURL(c.Args().First())
+	if err != nil {
+		return err
+	}
+	name := cmp.Or(c.String("name"), strings.TrimSuffix(strings.TrimPrefix(url, "https://"), ":"+client.DefaultPort))
+	if name == contexts.Local || !regexp.MustCompile(`^[\w\[][\w.:@\]-]*$`).MatchString(name) {
+		return command.Usagef(c, "--name: invalid context name %q; use letters, digits, '.', '-' and '_', and not %q", name, contexts.Local)
+	}
+	store := e.Contexts()
+	f, err := store.Load()
+	if err != nil {
+		return err
+	}
+	ca, err := trustServer(e, c, f, url)
+	if err != nil {
+		return err
+	}
+	token := c.String("token")
+	if !c.IsSet("token") {
+		if token, err = readToken(c.Context, e); err != nil {
+			return err
+		}
+	}
+	if old := f.Contexts[name]; token == "" && old.URL == url {
+		token = old.Token
+	}
+	if token == "" {
+		return command.Usagef(c, "missing API token; pass it on standard input or with --token")
+	}
+	user, err := whoami(c.Context, client.Remote{URL: url, Token: token, CA: ca})
+	if err != nil {
+		return err
+	}
+	err = store.Update(func(f *contexts.File) error {
+		f.Current, f.Contexts[name] = name, contexts.Context{URL: url, User: user, Token: token, CA: string(ca)}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	e.Progressf("logged in to %s as %s; the current context is %s", url, user, name)
+	warnOverridden(e)
+	return nil
+}
+
+// trustServer returns the CA to pin, or nothing if the system trusts the server.
+func trustServer(e *command.Env, c *cli.Context, f contexts.File, url string) ([]byte, error) {
+	server, err := client.Probe(c.Context, url)
+	if err != nil {
+		return nil, err
+	}
+	if c.IsSet("ca-fingerprint") {
+		return server.CAWithFingerprint(c.String("ca-fingerprint"))
+	}
+	given, err := e.Contexts().CAFromEnv()
+	if err != nil || server.SignedBy(given) {
+		return given, err
+	}
+	pinned := false
+	for _, name := range f.WithURL(url) {
+		ca := []byte(f.Contexts[name].CA)
+		if server.SignedBy(ca) {
+			return ca, nil
+		}
+		pinned = pinned || len(ca) > 0
+	}
+	if server.SystemTrusts() {
+		return nil, nil
+	}
+	ca, err := server.CA()
+	if err != nil {
+		return nil, err
+	}
+	if pinned {
+		e.Progressf("warning: the CA of %s has changed since your last login; either an administrator replaced it, or this is another server", url)
+	}
+	if !e.IsTerminal(e.Stdin) {
+		return nil, api.Errorf(api.CodeUsage, "compare it with the one that 'vzcluster status' shows on a host, and pass it with --ca-fingerprint",
+			"cannot ask without a terminal whether to trust %s, whose CA has the fingerprint %s", url, client.Fingerprint(ca))
+	}
+	return ca, e.Ask("The CA of %s has the fingerprint\n  %s\nIs this the fingerprint that your administrator gave you?", url, client.Fingerprint(ca))
+}
+
+// readToken reads one line from standard input. A terminal does not echo it.
+func readToken(ctx context.Context, e *command.Env) (string, error) {
+	read := func() ([]byte, error) { return bufio.NewReader(io.LimitReader(e.Stdin, 4096)).ReadBytes('\n') }
+	if f, ok := e.Stdin.(*os.File); ok && e.IsTerminal(f) {
+		fd := int(f.Fd())
+		if state, err := term.GetState(fd); err == nil {
+			defer func() { _ = term.Restore(fd, state) }() // an interrupt leaves the echo off
+		}
+		fmt.Fprint(e.Stderr, "API token: ")
+		defer e.Progressf("")
+		read = func() ([]byte, error) { return term.ReadPassword(fd) }
+	}
+	var line []byte
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		line, err = read()
+		done <- err
+	}()
+	select {
+	case <-ctx.Done():
+		return "", ctx.Err()
+	case err := <-done:
+		if err != nil && err != io.EOF {
+			return "", fmt.Errorf("failed to read the API token: %w", err)
+		}
+		return strings.TrimSpace(string(line)), nil
+	}
+}
+
+// whoami checks the token and returns the name of its user.
+func whoami(ctx context.Context, r client.Remote) (string, error) {
+	cl, err := client.NewRemote(r)
+	if err != nil {
+		return "", err
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	var me struct{ User string }
+	err = cl.Call(ctx, "GET /v1/whoami", nil, &me)
+	return me.User, err
+}
+
+func warnOverridden(e *command.Env) {
+	if host := e.Getenv("VZCLUSTER_HOST"); host != "" {
+		e.Progressf("warning: commands use VZCLUSTER_HOST (%s) instead of the current context; unset it, or pass --context", host)
+	}
+}

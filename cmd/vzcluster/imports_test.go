@@ -140,7 +140,7 @@ func rules() []rule {
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
 		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/blockcopy", "runtime/standby"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},
-		{"agent/server/...", append(shared, "agent/server/...", "agent/leader/...", "cluster/trust"), "the workers' handlers are passed in", nil},
+		{"agent/server/...", append(shared, "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
 		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{cliDir + "/view", []string{"agent/api", "cluster"}, "views only format API objects", nil},

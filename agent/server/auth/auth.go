@@ -34,8 +34,9 @@ type Observer func(route api.RouteInfo, w http.ResponseWriter, r *http.Request, 
 
 // Guard is the middleware. Its zero value admits only the local socket.
 type Guard struct {
-	member   atomic.Pointer[membership]
-	failures failureLimiter
+	member    atomic.Pointer[membership]
+	failures  failureLimiter
+	strangers strangerGate
 }
 
 // membership is what a Guard needs to authenticate remote senders.
@@ -63,6 +64,7 @@ func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFun
 			err = s.selectProject(r.URL.Query().Get("project"))
 		}
 		r = s.mark(r)
+		next := g.strangers.admit(s, w, r, next)
 		serve := func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case err != nil:

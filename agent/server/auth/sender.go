@@ -90,7 +90,7 @@ type socketUser struct {
 func ConnContext(ctx context.Context, conn net.Conn) context.Context {
 	local, ok := conn.(*net.UnixConn)
 	if !ok {
-		return ctx
+		return withConn(ctx, conn)
 	}
 	raw, err := local.SyscallConn()
 	if err != nil {

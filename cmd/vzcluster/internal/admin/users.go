@@ -166,6 +166,7 @@ func createAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	e.Progressf("API token %s of %s is valid until %s; it cannot be shown again", t.ID, t.User, view.Time(t.Expires))
+	printLoginHint(ctx, e, cl)
 	return e.Show(c, t, view.View{Names: []string{t.Token}, Text: t.Token + "\n"})
 }
 
@@ -192,4 +193,19 @@ func revokeAPIToken(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	return e.Show(c, map[string]string{"revoked": id}, view.View{Names: []string{id}, Text: "revoked " + id + "\n"})
+}
+
+// printLoginHint prints the command that the owner of a new API token needs.
+func printLoginHint(ctx context.Context, e *command.Env, cl *client.Client) {
+	st, err := cl.Status(ctx)
+	if err != nil || st.CAFingerprint == "" {
+		return // the token exists and must be printed
+	}
+	url := cl.Endpoint()
+	for _, h := range st.Hosts {
+		if h.Name == st.Host && !cl.IsRemote() {
+			url = "https://" + h.Address
+		}
+	}
+	e.Progressf("log in with: vzcluster login %s --ca-fingerprint %s", url, st.CAFingerprint)
 }

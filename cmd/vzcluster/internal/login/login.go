@@ -167,8 +167,7 @@ func whoami(ctx context.Context, r client.Remote) (string, error) {
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	var me struct{ User string }
-	err = cl.Call(ctx, "GET /v1/whoami", nil, &me)
+	me, err := cl.WhoAmI(ctx)
 	return me.User, err
 }
 

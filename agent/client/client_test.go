@@ -179,6 +179,9 @@ func TestNoAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := "no agent answers at " + endpoint + "; start it with `vzcluster agent` or set VZCLUSTER_HOST"
+		if c.IsRemote() {
+			want = "no agent answers at " + endpoint + "; check the address, or use another host of the cluster"
+		}
 		if _, err = c.Status(t.Context()); err == nil || err.Error() != want || api.CodeOf(err) != api.CodeFailed {
 			t.Errorf("status: %v, want %s", err, want)
 		}

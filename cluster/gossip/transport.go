@@ -22,7 +22,7 @@ type transport struct {
 	relay   sync.WaitGroup
 }
 
-// streamLimits leaves room for the member list of about a thousand hosts in one stream.
+// streamLimits allows the member list of about a thousand hosts in one stream.
 func streamLimits() connlimit.Limits {
 	return connlimit.Limits{Memory: 3 << 20, PerConn: 24 << 10, PerByte: 4, MaxBytes: 512 << 10, Lifetime: 5 * time.Second}
 }

@@ -3,6 +3,7 @@ package login
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -52,7 +53,7 @@ func (s signer) sign(template x509.Certificate, key ed25519.PrivateKey) signer {
 	if s.cert == nil {
 		s = signer{&template, key}
 	}
-	der, err := x509.CreateCertificate(nil, &template, s.cert, key.Public(), s.key)
+	der, err := x509.CreateCertificate(rand.Reader, &template, s.cert, key.Public(), s.key)
 	if err != nil {
 		panic(err)
 	}

@@ -19,7 +19,7 @@ func oneHost(t *testing.T) (*testHost, api.Container) {
 
 func (h *testHost) act(ct, action string, r api.ActionRequest) api.Container {
 	h.t.Helper()
-	r.Wait = waitTimeout
+	r.Wait = api.Duration(waitTimeout)
 	c, err := h.Action(h.t.Context(), ct, action, r)
 	if err != nil {
 		h.t.Fatalf("%s %s: %v", action, ct, err)
@@ -29,7 +29,7 @@ func (h *testHost) act(ct, action string, r api.ActionRequest) api.Container {
 
 func (h *testHost) wantRejected(ct, action string, r api.ActionRequest, code api.Code, says ...string) {
 	h.t.Helper()
-	r.Wait = waitTimeout
+	r.Wait = api.Duration(waitTimeout)
 	_, err := h.Action(h.t.Context(), ct, action, r)
 	wantError(h.t, err, code, says...)
 }

@@ -355,7 +355,7 @@ func TestThreeHosts(t *testing.T) {
 		e := l.engines[c.Host]
 		e.set(func(e *fakeEngine) { e.ignoreStop = true })
 		defer e.set(func(e *fakeEngine) { e.ignoreStop = false })
-		_, err = hosts[0].Action(t.Context(), "web1", "stop", api.ActionRequest{Force: true, Wait: waitTimeout})
+		_, err = hosts[0].Action(t.Context(), "web1", "stop", api.ActionRequest{Force: true, Wait: api.Duration(waitTimeout)})
 		must(t, err)
 	})
 	t.Run("limits reach the kernel or are rolled back", func(t *testing.T) {
@@ -428,7 +428,7 @@ func TestBadRequests(t *testing.T) {
 		"name taken":       {api.CreateRequest{Template: "tiny", Name: "taken", Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeConflict},
 		"ctid taken":       {api.CreateRequest{Template: "tiny", ID: 101, Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeConflict},
 		"too much memory":  {api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 64 << 30}}, api.CodeNoFit},
-		"no memory":        {api.CreateRequest{Template: "tiny"}, api.CodeUsage},
+		"no memory":        {api.CreateRequest{Template: "tiny", Limits: cluster.Limits{PIDs: 100}}, api.CodeUsage},
 		"address not ours": {api.CreateRequest{Template: "tiny", IP: "192.0.2.1", Limits: cluster.Limits{RAM: 64 << 20}}, api.CodeUsage},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -72,7 +72,7 @@ func TestScriptsDoNotBlockOtherContainers(t *testing.T) {
 		h.create(name, 8<<20)
 		_, err := h.SetScript(t.Context(), name, "start", cluster.Script{Text: "#!hang"})
 		must(t, err)
-		_, err = h.Action(t.Context(), name, "restart", api.ActionRequest{Wait: time.Millisecond})
+		_, err = h.Action(t.Context(), name, "restart", api.ActionRequest{Wait: api.Duration(time.Millisecond)})
 		wantError(t, err, api.CodeTimeout)
 	}
 	eventually(t, "all scripts hang", func() error {
@@ -119,7 +119,7 @@ func TestMountOnHost(t *testing.T) {
 	}
 	h.engine.set(func(e *fakeEngine) { e.unmountErr = runtime.UnsupportedError("somebody is in there") })
 	wantError(t, h.Unmount(t.Context(), "web", ""), api.CodeFailed, "somebody is in there")
-	_, err = h.Action(t.Context(), "web", "start", api.ActionRequest{Wait: 10 * time.Second})
+	_, err = h.Action(t.Context(), "web", "start", api.ActionRequest{Wait: api.Duration(10 * time.Second)})
 	wantError(t, err, api.CodeFailed, "somebody is in there")
 	h.engine.set(func(e *fakeEngine) { e.unmountErr = nil })
 	h.act("web", "stop", api.ActionRequest{})

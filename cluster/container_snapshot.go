@@ -5,7 +5,7 @@ import "time"
 // Snapshot is a saved state of a container. It is stored next to the private layer and migrates with it.
 type Snapshot struct {
 	Name    string    `json:"name"`
-	Text    string    `json:"text,omitempty"`
+	Text    string    `json:"description,omitempty"`
 	Memory  bool      `json:"memory,omitempty"` // includes the memory
 	Bytes   int64     `json:"bytes"`
 	Digest  string    `json:"digest"` // of the layer's template

@@ -33,7 +33,7 @@ const (
 
 // Script is an action script, which runs when a container starts, stops or migrates.
 type Script struct {
-	Text   string `json:"text"`                 // run by a shell, or by the interpreter in its first line
+	Text   string `json:"content"`              // run by a shell, or by the interpreter in its first line
 	TimeMS int64  `json:"timeout_ms,omitempty"` // timeout; 0: one minute
 }
 

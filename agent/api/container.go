@@ -19,21 +19,21 @@ type Container struct {
 	Detail     string                  `json:"detail,omitempty"` // why the container failed or was restarted
 	Template   string                  `json:"template"`
 	Digest     string                  `json:"digest"` // of the template
-	Limits     cluster.Limits          `json:"limits"`
-	Rules      cluster.Rules           `json:"rules,omitzero"`
-	Mounts     []cluster.Mount         `json:"mounts,omitempty"`
-	Features   cluster.Features        `json:"features,omitempty"`
+	Limits     cluster.Limits          `json:"-"`
+	Rules      cluster.Rules           `json:"-"`
+	Mounts     []cluster.Mount         `json:"-"`
+	Features   cluster.Features        `json:"feature,omitempty"`
 	Scripts    cluster.Scripts         `json:"scripts,omitempty"`
 	Hostname   string                  `json:"hostname"`
 	Addresses  []string                `json:"addresses"` // of eth0, in CIDR notation
 	MAC        string                  `json:"mac"`
 	Network    string                  `json:"network,omitempty"`  // of eth0; empty for the default network
-	NICs       []cluster.NIC           `json:"nics,omitempty"`     // interfaces other than eth0
+	NICs       []cluster.NIC           `json:"nic,omitempty"`      // interfaces other than eth0
 	Firewall   *cluster.Firewall       `json:"firewall,omitempty"` // nil allows all traffic
-	Ports      []cluster.PublishedPort `json:"ports,omitempty"`    // published on every host
+	Ports      []cluster.PublishedPort `json:"publish,omitempty"`  // published on every host
 
-	NameServers   []string `json:"name_servers,omitempty"`   // empty for the cluster's
-	SearchDomains []string `json:"search_domains,omitempty"` // empty for the cluster's
+	NameServers   []string `json:"nameserver,omitempty"`   // empty for the cluster's
+	SearchDomains []string `json:"searchdomain,omitempty"` // empty for the cluster's
 
 	UIDBase   uint32                   `json:"uid_base"` // first of the 65536 host UIDs and GIDs of its user namespace
 	Labels    map[string]string        `json:"labels,omitempty"`
@@ -43,17 +43,17 @@ type Container struct {
 	Lost      string                   `json:"lost,omitempty"`      // the migration that caused the last restart, until the start is reported
 	Placement string                   `json:"placement,omitempty"` // why the scheduler chose the first host
 	History   []cluster.Event          `json:"history,omitempty"`   // later decisions, oldest first
-	Preflight *cluster.PreflightResult `json:"verdict,omitempty"`   // last preflight result; nil if not running or not yet checked
+	Preflight *cluster.PreflightResult `json:"preflight,omitempty"` // last preflight result; nil if not running or not yet checked
 	GraceMS   int64                    `json:"grace_ms,omitempty"`  // time to exit before it is killed; 0 for the default
 	OnBoot    cluster.OnBoot           `json:"onboot,omitempty"`
-	Restart   cluster.RestartPolicy    `json:"restart,omitempty"`    // empty: on-failure
-	BootOrder int                      `json:"boot_order,omitempty"` // higher values start earlier
-	Disabled  bool                     `json:"disabled,omitempty"`   // the container is stopped and cannot be started
-	Text      string                   `json:"text,omitempty"`       // the user's description
-	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`  // oldest first
-	HA        HA                       `json:"ha,omitzero"`          // zero unless the container is highly available
-	Trashed   time.Time                `json:"trashed,omitzero"`     // when it was destroyed; zero if it is not in the trash
-	Traffic   cluster.Traffic          `json:"traffic,omitzero"`     // on its previous hosts
+	Restart   cluster.RestartPolicy    `json:"restart,omitempty"`     // empty: on-failure
+	BootOrder int                      `json:"bootorder,omitempty"`   // higher values start earlier
+	Disabled  bool                     `json:"disabled,omitempty"`    // the container is stopped and cannot be started
+	Text      string                   `json:"description,omitempty"` // the user's description
+	Snapshots []cluster.Snapshot       `json:"snapshots,omitempty"`   // oldest first
+	HA        HA                       `json:"ha,omitzero"`           // zero unless the container is highly available
+	Trashed   time.Time                `json:"trashed,omitzero"`      // when it was destroyed; zero if it is not in the trash
+	Traffic   cluster.Traffic          `json:"traffic,omitzero"`      // on its previous hosts
 
 	HasLayer    bool   `json:"has_layer,omitempty"`    // the private layer was created
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
@@ -112,50 +112,52 @@ type ContainerSummary struct {
 	Host      string                 `json:"host,omitempty"`
 	State     cluster.ContainerState `json:"state"`
 	Addresses []string               `json:"addresses,omitempty"`
-	RAM       int64                  `json:"ram,omitempty"`       // bytes
-	MilliCPU  int64                  `json:"milli_cpu,omitempty"` // millicores
+	RAM       int64                  `json:"ram,omitempty"` // bytes
+	MilliCPU  Cores                  `json:"cpus,omitempty"`
 	Template  string                 `json:"template,omitempty"`
 	Progress  *cluster.Progress      `json:"progress,omitempty"`
 }
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
-	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, c.Limits.MilliCPU, c.Template, c.Progress}
+	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Progress}
 }
 
-// CreateRequest creates a container.
+// CreateRequest creates a container. Limits that are entirely zero stand for DefaultLimits. Otherwise a zero field means
+// no limit, so start from DefaultLimits to change only some.
 type CreateRequest struct {
 	ID       int               `json:"id,omitempty"`      // 0: the next free one
 	Name     string            `json:"name,omitempty"`    // empty: ct<ID>
 	Project  string            `json:"project,omitempty"` // empty: the selected project
 	Template string            `json:"template"`
-	Limits   cluster.Limits    `json:"limits"`
+	Limits   cluster.Limits    `json:"-"`
 	Hostname string            `json:"hostname,omitempty"`
 	IP       string            `json:"ip,omitempty"`      // "none", or a comma-separated list of "auto" (default), "auto4", "auto6" and pool addresses
 	Network  string            `json:"network,omitempty"` // of eth0; empty: the default network
 	Host     string            `json:"host,omitempty"`    // empty: the scheduler chooses
 	Labels   map[string]string `json:"labels,omitempty"`
-	Rules    cluster.Rules     `json:"rules,omitzero"`
-	Mounts   []cluster.Mount   `json:"mounts,omitempty"` // a mount that is not on shared storage requires Host
+	Rules    cluster.Rules     `json:"-"`
+	Mounts   []cluster.Mount   `json:"-"` // a mount that is not on shared storage requires Host
 
-	Features cluster.Features `json:"features,omitempty"`
+	Features cluster.Features `json:"feature,omitempty"`
 
-	NameServers   []string `json:"name_servers,omitempty"`   // empty: the cluster's
-	SearchDomains []string `json:"search_domains,omitempty"` // empty: the cluster's
+	NameServers   []string `json:"nameserver,omitempty"`   // empty: the cluster's
+	SearchDomains []string `json:"searchdomain,omitempty"` // empty: the cluster's
 
-	NICs     []cluster.NIC           `json:"nics,omitempty"` // interfaces other than eth0, as in SetRequest.NICAdd
+	NICs     []cluster.NIC           `json:"nic,omitempty"` // interfaces other than eth0, as in SetRequest.NICAdd
 	Publish  []cluster.PublishedPort `json:"publish,omitempty"`
 	Firewall *cluster.Firewall       `json:"firewall,omitempty"`
 
 	OnBoot    cluster.OnBoot        `json:"onboot,omitempty"`
 	Restart   cluster.RestartPolicy `json:"restart,omitempty"` // empty: on-failure
-	BootOrder int                   `json:"boot_order,omitempty"`
-	Text      string                `json:"text,omitempty"`
+	BootOrder int                   `json:"bootorder,omitempty"`
+	Text      string                `json:"description,omitempty"`
 
-	HA    bool   `json:"ha,omitempty"`     // keep a standby; the request fails unless a second host can take it
-	RPOMS *int64 `json:"rpo_ms,omitempty"` // only with HA; nil: cluster.DefaultRPO
+	HA    bool   `json:"ha,omitempty"` // keep a standby; the request fails unless a second host can take it
+	RPOMS *int64 `json:"-"`            // only with HA; nil: cluster.DefaultRPO
 
-	Start bool `json:"start"`
+	Disabled bool `json:"disabled,omitempty"` // the container cannot be started
+	Start    bool `json:"-"`
 	// WaitForCapacity queues the container if it fits on no host. Otherwise the request fails.
 	WaitForCapacity bool `json:"wait_for_capacity,omitempty"`
 	Count           int  `json:"count,omitempty"` // only in a CreateManyRequest: number of containers, named NAME-1 and so on; 0: one
@@ -163,10 +165,10 @@ type CreateRequest struct {
 
 // ActionRequest holds the options of start, stop, restart, suspend, resume and destroy.
 type ActionRequest struct {
-	Wait  time.Duration `json:"wait"`            // how long to wait for the result; 0: 60 s
-	Force bool          `json:"force"`           // stop, destroy: kill immediately; stop: discard suspended memory; suspend: kill exec sessions
-	Now   bool          `json:"now,omitempty"`   // destroy: bypass the trash
-	Grace time.Duration `json:"grace,omitempty"` // stop, restart: time to exit before the container is killed; 0: 30 s
+	Wait  Duration `json:"timeout,omitempty"` // how long to wait for the result; 0: 60 s
+	Force bool     `json:"force"`             // stop, destroy: kill immediately; stop: discard suspended memory; suspend: kill exec sessions
+	Now   bool     `json:"now,omitempty"`     // destroy: bypass the trash
+	Grace Duration `json:"grace,omitempty"`   // stop, restart: time to exit before the container is killed; 0: 30 s
 }
 
 // RestoreRequest restores a container from the trash.

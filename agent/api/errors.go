@@ -17,6 +17,8 @@ const (
 	CodeConflict Code = "conflict" // a name, CTID or address is taken, or another operation is in progress
 	CodeNoFit    Code = "cannot_be_placed"
 	CodeNoQuorum Code = "no_quorum"
+	CodeMethod   Code = "method_not_allowed"
+	CodeTooLarge Code = "too_large" // the request body
 	CodeTimeout  Code = "timed_out"
 	CodeRefused  Code = "refused" // by preflight or policy
 	CodeQuota    Code = "quota_exceeded"
@@ -33,6 +35,8 @@ type Error struct {
 	Code    Code   `json:"code"`
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
+	// Operation is the ID of the operation that continues after a timeout.
+	Operation string `json:"operation,omitempty"`
 }
 
 // Error returns the message, followed by the hint.
@@ -45,7 +49,7 @@ func (e *Error) Error() string {
 
 // Errorf returns an Error with a formatted message. The hint may be empty.
 func Errorf(code Code, hint, format string, args ...any) *Error {
-	return &Error{code, fmt.Sprintf(format, args...), hint}
+	return &Error{Code: code, Message: fmt.Sprintf(format, args...), Hint: hint}
 }
 
 // CodeOf returns the code of the Error in err's chain, or CodeFailed.
@@ -85,18 +89,20 @@ func (c Code) HTTP() int {
 		return http.StatusNotFound
 	case CodeConflict, CodeStale, CodeLocked:
 		return http.StatusConflict
-	case CodeNoFit:
+	case CodeNoFit, CodeRefused:
 		return http.StatusUnprocessableEntity
 	case CodeNoQuorum:
 		return http.StatusServiceUnavailable
 	case CodeTimeout:
 		return http.StatusGatewayTimeout
-	case CodeRefused:
-		return http.StatusPreconditionFailed
 	case CodeUnauthenticated:
 		return http.StatusUnauthorized
 	case CodeRateLimited:
 		return http.StatusTooManyRequests
+	case CodeMethod:
+		return http.StatusMethodNotAllowed
+	case CodeTooLarge:
+		return http.StatusRequestEntityTooLarge
 	case CodeDenied, CodeQuota:
 		return http.StatusForbidden
 	}

@@ -18,9 +18,9 @@ type Host struct {
 	Reserve       cluster.Resources `json:"reserve,omitzero"`         // kept for the host itself
 	MaxContainers int64             `json:"max_containers,omitempty"` // 0 for no limit
 	Labels        map[string]string `json:"labels,omitempty"`
-	UserLabels    map[string]string `json:"given,omitempty"` // the labels set by a user rather than by agent.yaml
-	Power         cluster.Power     `json:"power,omitzero"`  // how to power the host off and on
-	Since         time.Time         `json:"since,omitzero"`  // when State last changed
+	UserLabels    map[string]string `json:"user_labels,omitempty"` // the labels set by a user rather than by agent.yaml
+	Power         cluster.Power     `json:"power,omitzero"`        // how to power the host off and on
+	Since         time.Time         `json:"since,omitzero"`        // when State last changed
 	Detail        string            `json:"detail,omitempty"`
 	Serial        string            `json:"serial"` // of the host's certificate
 	Joined        time.Time         `json:"joined"`
@@ -80,7 +80,7 @@ type Finding struct {
 	Name    string `json:"name"`
 	OK      bool   `json:"ok"`
 	Found   string `json:"found"`
-	Impact  string `json:"costs,omitempty"`  // the feature that is unavailable if the check fails
+	Impact  string `json:"impact,omitempty"` // the feature that is unavailable if the check fails
 	Remedy  string `json:"remedy,omitempty"` // the command that fixes it
 	Warning bool   `json:"warning,omitempty"`
 }

@@ -21,17 +21,17 @@ type Operation struct {
 	Volumes       []string                `json:"volumes,omitempty"`         // migration: Source of each volume that migrates too
 	Parent        string                  `json:"parent,omitempty"`
 	Why           string                  `json:"why,omitempty"`
-	Host          string                  `json:"host,omitempty"`      // the host that a drain or preemption frees
-	Steps         []cluster.Move          `json:"steps,omitempty"`     // plan: its migrations
-	Parallel      int                     `json:"width,omitempty"`     // plan: concurrent migrations; 0 means 1
-	Partial       bool                    `json:"partial,omitempty"`   // plan: skip containers that cannot be migrated
-	Automatic     bool                    `json:"automatic,omitempty"` // plan: started by the cluster, not by a user
-	Standbys      []cluster.StandbyMove   `json:"standbys,omitempty"`  // plan: what it does with standbys after its migrations
-	Freed         []string                `json:"freed,omitempty"`     // plan: hosts that are empty afterwards
-	Kept          []string                `json:"kept,omitempty"`      // plan: what it leaves in place, and why
-	Park          bool                    `json:"park,omitempty"`      // plan: power off the freed hosts
-	Leave         bool                    `json:"leave,omitempty"`     // drain: remove the host afterwards
-	Maintenance   *cluster.Maintenance    `json:"round,omitempty"`     // state of a rolling maintenance
+	Host          string                  `json:"host,omitempty"`        // the host that a drain or preemption frees
+	Steps         []cluster.Move          `json:"steps,omitempty"`       // plan: its migrations
+	Parallel      int                     `json:"parallel,omitempty"`    // plan: concurrent migrations; 0 means 1
+	Partial       bool                    `json:"partial,omitempty"`     // plan: skip containers that cannot be migrated
+	Automatic     bool                    `json:"automatic,omitempty"`   // plan: started by the cluster, not by a user
+	Standbys      []cluster.StandbyMove   `json:"standbys,omitempty"`    // plan: what it does with standbys after its migrations
+	Freed         []string                `json:"freed,omitempty"`       // plan: hosts that are empty afterwards
+	Kept          []string                `json:"kept,omitempty"`        // plan: what it leaves in place, and why
+	Park          bool                    `json:"park,omitempty"`        // plan: power off the freed hosts
+	Leave         bool                    `json:"leave,omitempty"`       // drain: remove the host afterwards
+	Maintenance   *cluster.Maintenance    `json:"maintenance,omitempty"` // state of a rolling maintenance
 	Error         string                  `json:"error,omitempty"`
 	Refused       bool                    `json:"refused,omitempty"` // aborted by a preflight check or a policy, not by a fault
 	Started       time.Time               `json:"started"`

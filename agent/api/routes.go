@@ -111,6 +111,7 @@ const (
 	RouteCreateMany     Route = "POST /v1/batch"
 	RouteContainer      Route = "GET /v1/containers/{ct}"
 	RouteSet            Route = "PATCH /v1/containers/{ct}"
+	RouteDestroy        Route = "DELETE /v1/containers/{ct}"
 	RouteAction         Route = "POST /v1/containers/{ct}/{action}"
 	RouteMigrate        Route = "POST /v1/containers/{ct}/migrate"
 	RouteClone          Route = "POST /v1/containers/{ct}/clone"
@@ -319,6 +320,7 @@ func Routes() []RouteInfo {
 		{RouteCreateMany, "Create several containers, all or none", ByLeader, ProjectOperator, CreateManyRequest{}, []Created{}},
 		{RouteContainer, "Get a container", ByLeader, ProjectViewer, nil, Container{}},
 		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
+		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
 		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, ProjectOperator, ActionRequest{}, Container{}},
 		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, ClusterOperator, MigrateRequest{}, Operation{}},
 		{RouteClone, "Clone a container and return the clone", ByLeader, ProjectOperator, CloneRequest{}, Container{}},

@@ -2,16 +2,18 @@ package api
 
 import "github.com/vzcluster/vzcluster/cluster"
 
-// SetRequest changes a container; nil fields stay as they are. All or nothing.
+// SetRequest changes a container; omitted fields stay as they are. All or nothing.
 type SetRequest struct {
+	someRules *RuleFields // of a decoded request: the rules that it names
+
 	RAM       *int64                 `json:"ram,omitempty"`
 	Swap      *int64                 `json:"swap,omitempty"`
 	SoftRAM   *int64                 `json:"ram_soft,omitempty"`
-	MilliCPU  *int64                 `json:"milli_cpu,omitempty"`
-	CPUUnits  *int64                 `json:"cpu_units,omitempty"`
+	MilliCPU  *int64                 `json:"-"`
+	CPUUnits  *int64                 `json:"cpuunits,omitempty"`
 	CPUCount  *int64                 `json:"cpu_count,omitempty"`
 	CPUMask   *string                `json:"cpu_mask,omitempty"` // empty: none
-	NUMANodes *string                `json:"numa_nodes,omitempty"`
+	NUMANodes *string                `json:"numa,omitempty"`
 	PIDs      *int64                 `json:"pids,omitempty"`
 	IOWeight  *int64                 `json:"io_weight,omitempty"`
 	ReadRate  *int64                 `json:"read_rate,omitempty"`
@@ -21,41 +23,41 @@ type SetRequest struct {
 	NetIn     *cluster.BitRate       `json:"net_in,omitempty"`
 	NetOut    *cluster.BitRate       `json:"net_out,omitempty"`
 	Disk      *int64                 `json:"disk,omitempty"`
-	Files     *int64                 `json:"files,omitempty"`
+	Files     *int64                 `json:"inodes,omitempty"`
 	Hostname  *string                `json:"hostname,omitempty"`
 	Name      *string                `json:"name,omitempty"`
 	OnBoot    *cluster.OnBoot        `json:"onboot,omitempty"`
 	Restart   *cluster.RestartPolicy `json:"restart,omitempty"`
-	BootOrder *int                   `json:"boot_order,omitempty"`
-	Disabled  *bool                  `json:"disabled,omitempty"` // a disabled container cannot be started
-	Text      *string                `json:"text,omitempty"`     // the description
-	Labels    map[string]string      `json:"labels,omitempty"`   // set; an empty value removes the label
-	Rules     *cluster.Rules         `json:"rules,omitempty"`    // replaces all of them
-	IP        *string                `json:"ip,omitempty"`       // as for CreateRequest: all addresses of the first NIC
+	BootOrder *int                   `json:"bootorder,omitempty"`
+	Disabled  *bool                  `json:"disabled,omitempty"`    // a disabled container cannot be started
+	Text      *string                `json:"description,omitempty"` // the description
+	Labels    map[string]string      `json:"labels,omitempty"`      // set; an empty value removes the label
+	Rules     *cluster.Rules         `json:"-"`                     // replaces all of them
+	IP        *string                `json:"ip,omitempty"`          // as for CreateRequest: all addresses of the first NIC
 	IPAdd     []string               `json:"ip_add,omitempty"`
 	IPDel     []string               `json:"ip_del,omitempty"`
 	Firewall  *cluster.Firewall      `json:"firewall,omitempty"` // replaces all of it
 
-	HA    *bool  `json:"ha,omitempty"`     // switches high availability on or off
-	RPOMS *int64 `json:"rpo_ms,omitempty"` // only if it is on afterwards
+	HA    *bool  `json:"ha,omitempty"` // switches high availability on or off
+	RPOMS *int64 `json:"-"`            // only if it is on afterwards
 
 	SoftDisk      *int64 `json:"disk_soft,omitempty"`
-	SoftFiles     *int64 `json:"files_soft,omitempty"`
+	SoftFiles     *int64 `json:"inodes_soft,omitempty"`
 	SoftOpenFiles *int64 `json:"open_files_soft,omitempty"`
 	SoftSockets   *int64 `json:"sockets_soft,omitempty"`
 
-	NameServers   []string `json:"name_servers,omitempty"`   // replaces the list; only cluster.DefaultDNS: use the cluster's
-	SearchDomains []string `json:"search_domains,omitempty"` // like NameServers
+	NameServers   []string `json:"nameserver,omitempty"`   // replaces the list; only cluster.DefaultDNS: use the cluster's
+	SearchDomains []string `json:"searchdomain,omitempty"` // like NameServers
 
-	NICAdd    []cluster.NIC           `json:"nic_add,omitempty"` // name, network, and addresses in the syntax of IP
+	NICAdd    []cluster.NIC           `json:"nic,omitempty"`     // name, network, and addresses in the syntax of IP
 	NICDel    []string                `json:"nic_del,omitempty"` // names
 	Publish   []cluster.PublishedPort `json:"publish,omitempty"`
 	Unpublish []cluster.PublishedPort `json:"unpublish,omitempty"`
 
-	MountAdd []cluster.Mount `json:"mount_add,omitempty"` // takes effect at the next start
-	MountDel []string        `json:"mount_del,omitempty"` // paths in the container
+	MountAdd []cluster.Mount `json:"-"`                // takes effect at the next start
+	MountDel []string        `json:"unbind,omitempty"` // paths in the container
 
-	Features map[string]bool `json:"features,omitempty"` // true enables a feature, false disables it; takes effect at the next start
+	Features map[string]bool `json:"-"` // true enables a feature, false disables it; takes effect at the next start
 }
 
 // LimitsOver returns old with the request's changes applied.

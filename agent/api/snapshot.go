@@ -1,15 +1,13 @@
 package api
 
 import (
-	"time"
-
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // TaskRequest says how long to wait for a disk task, such as a snapshot. The container stays locked until the task
 // finishes, even if the wait times out.
 type TaskRequest struct {
-	Wait time.Duration `json:"wait,omitempty"` // 0: ten minutes
+	Wait Duration `json:"timeout,omitempty"` // how long to wait for the result; 0: ten minutes
 }
 
 // SwitchRequest restores a container to a snapshot.
@@ -22,7 +20,7 @@ type SwitchRequest struct {
 type SnapshotRequest struct {
 	TaskRequest
 	Name   string `json:"name,omitempty"` // empty: derived from the time
-	Text   string `json:"text,omitempty"`
+	Text   string `json:"description,omitempty"`
 	Memory bool   `json:"memory,omitempty"` // include the memory of the running container
 }
 
@@ -36,8 +34,8 @@ type CloneRequest struct {
 	Labels   map[string]string `json:"labels,omitempty"`   // added to the original's
 	Snapshot string            `json:"snapshot,omitempty"` // empty: the current state
 	Start    bool              `json:"start,omitempty"`
-	MountAdd []cluster.Mount   `json:"mount_add,omitempty"` // added to the original's, replacing those with the same path
-	MountDel []string          `json:"mount_del,omitempty"` // paths of the original's mounts to leave out
+	MountAdd []cluster.Mount   `json:"-"`                // added to the original's, replacing those with the same path
+	MountDel []string          `json:"unbind,omitempty"` // paths of the original's mounts to leave out
 }
 
 // ReinstallRequest resets a container's files to a template.

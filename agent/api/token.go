@@ -23,7 +23,7 @@ func NewToken(t *cluster.Token) Token {
 
 // TokenRequest creates a join token.
 type TokenRequest struct {
-	TTL time.Duration `json:"ttl"` // nanoseconds; 0: one hour
+	TTL Duration `json:"ttl,omitempty"` // 0: one hour
 }
 
 // TokenReply holds a new token. Its secret cannot be retrieved later.

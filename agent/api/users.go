@@ -59,7 +59,7 @@ func NewAPIToken(t *cluster.APIToken) APIToken {
 
 // APITokenRequest creates an API token.
 type APITokenRequest struct {
-	TTL time.Duration `json:"ttl,omitempty"` // nanoseconds; 0: 90 days
+	TTL Duration `json:"ttl,omitempty"` // 0: 90 days
 }
 
 // Identity says how the cluster sees the sender of a request.

@@ -9,11 +9,11 @@ import (
 // Volume describes a named directory that containers can mount.
 type Volume struct {
 	Name        string              `json:"name"`
-	Source      string              `json:"source"`         // absolute host path, or the unique name of a volume that migrates
-	Host        string              `json:"host,omitempty"` // empty for shared storage, and for a migrating volume without data
-	MultiWriter bool                `json:"many,omitempty"` // several containers may write to it
-	Size        int64               `json:"size,omitempty"` // limit in bytes of a migrating volume; 0 for none
-	StaleWriter cluster.StaleWriter `json:"kept,omitzero"`  // container of a removed host that may still write to it
+	Source      string              `json:"source"`                // absolute host path, or the unique name of a volume that migrates
+	Host        string              `json:"host,omitempty"`        // empty for shared storage, and for a migrating volume without data
+	MultiWriter bool                `json:"many,omitempty"`        // several containers may write to it
+	Size        int64               `json:"size,omitempty"`        // limit in bytes of a migrating volume; 0 for none
+	StaleWriter cluster.StaleWriter `json:"stale_writer,omitzero"` // container of a removed host that may still write to it
 
 	Device      int       `json:"device,omitempty"` // unique, from 1; selects the device number of the files
 	Created     time.Time `json:"created,omitzero"`

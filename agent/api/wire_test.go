@@ -97,14 +97,36 @@ func TestWireFormat(t *testing.T) {
 	checkGolden[api.Token](t)
 }
 
+// copyFields copies the fields that have the same name, at any depth.
+func copyFields(to, from reflect.Value) {
+	switch {
+	case to.Type() == from.Type():
+		to.Set(from)
+	case from.Kind() == reflect.Pointer:
+		copyFields(to, from.Elem())
+	case to.Kind() == reflect.Pointer:
+		to.Set(reflect.New(to.Type().Elem()))
+		copyFields(to.Elem(), from)
+	case to.Kind() == reflect.Slice:
+		to.Set(reflect.MakeSlice(to.Type(), 1, 1))
+		copyFields(to.Index(0), from.Index(0))
+	case to.Kind() == reflect.Struct:
+		for _, f := range reflect.VisibleFields(to.Type()) {
+			if same := from.FieldByName(f.Name); same.IsValid() && !f.Anonymous {
+				copyFields(to.FieldByIndex(f.Index), same)
+			}
+		}
+	default:
+		to.Set(from.Convert(to.Type()))
+	}
+}
+
 // checkConversion checks that convert copies every field that From and To have in common.
 func checkConversion[From, To any](t *testing.T, convert func(*From) To) {
 	t.Helper()
 	from := filled[From]()
 	var want To
-	if err := json.Unmarshal(encode(t, from), &want); err != nil {
-		t.Fatal(err)
-	}
+	copyFields(reflect.ValueOf(&want).Elem(), reflect.ValueOf(from).Elem())
 	if got := convert(from); string(encode(t, got)) != string(encode(t, want)) {
 		t.Errorf("%T:\ngot  %swant %s", want, encode(t, got), encode(t, want))
 	}

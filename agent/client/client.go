@@ -98,7 +98,7 @@ func (c *Client) send(ctx context.Context, route api.Route, media api.MediaType,
 		return err
 	}
 	defer resp.Body.Close()
-	if out == nil {
+	if out == nil || resp.StatusCode == http.StatusNoContent {
 		_, _ = io.Copy(io.Discard, resp.Body) // drain the body so that the connection is reused
 		return nil
 	}
@@ -217,7 +217,7 @@ func (c *Client) Tokens(ctx context.Context) ([]api.Token, error) {
 
 // CreateToken creates a join token. A ttl of 0 means one hour.
 func (c *Client) CreateToken(ctx context.Context, ttl time.Duration) (api.TokenReply, error) {
-	return call[api.TokenReply](ctx, c, api.RouteTokenCreate, api.TokenRequest{TTL: ttl})
+	return call[api.TokenReply](ctx, c, api.RouteTokenCreate, api.TokenRequest{TTL: api.Duration(ttl)})
 }
 
 // RevokeToken revokes a join token.

@@ -76,7 +76,7 @@ func TestEveryRoute(t *testing.T) {
 			return err
 		}},
 		{"GET /v1/tokens ", func() error { _, err := c.Tokens(ctx); return err }},
-		{`POST /v1/tokens {"ttl":1000000000}`, func() error { _, err := c.CreateToken(ctx, time.Second); return err }},
+		{`POST /v1/tokens {"ttl":"1s"}`, func() error { _, err := c.CreateToken(ctx, time.Second); return err }},
 		{"DELETE /v1/tokens/abc ", func() error { return c.RevokeToken(ctx, "abc") }},
 		{"GET /v1/hosts ", func() error { _, err := c.Hosts(ctx); return err }},
 		{`PUT /v1/hosts/host1/state {"state":"cordoned"}`, func() error {
@@ -99,7 +99,7 @@ func TestEveryRoute(t *testing.T) {
 			_, err := c.Set(ctx, "web", api.SetRequest{RAM: &n})
 			return err
 		}},
-		{`POST /v1/containers/web/stop {"wait":0,"force":true}`, func() error {
+		{`POST /v1/containers/web/stop {"force":true}`, func() error {
 			_, err := c.Action(ctx, "web", "stop", api.ActionRequest{Force: true})
 			return err
 		}},

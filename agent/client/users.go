@@ -44,7 +44,7 @@ func (c *Client) APITokens(ctx context.Context, user string) ([]api.APIToken, er
 
 // CreateAPIToken creates an API token for a user. A ttl of 0 means api.DefaultAPITokenTTL.
 func (c *Client) CreateAPIToken(ctx context.Context, user string, ttl time.Duration) (api.APIToken, error) {
-	return call[api.APIToken](ctx, c, api.RouteAPITokenCreate.With(user), api.APITokenRequest{TTL: ttl})
+	return call[api.APIToken](ctx, c, api.RouteAPITokenCreate.With(user), api.APITokenRequest{TTL: api.Duration(ttl)})
 }
 
 // RevokeAPIToken revokes the API token with an ID.

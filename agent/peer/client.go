@@ -120,7 +120,7 @@ func (p *Client) Call(ctx context.Context, host string, route api.Route, in, out
 		return err
 	}
 	defer res.Body.Close()
-	if out == nil {
+	if out == nil || res.StatusCode == http.StatusNoContent {
 		_, err = io.Copy(io.Discard, res.Body)
 		return err
 	}

@@ -186,7 +186,7 @@ func (f *Finder) exchange(conn net.Conn) (reply greeting, err error) {
 		return reply, fmt.Errorf("failed to read the other host's addresses: %w", err)
 	}
 	defer res.Body.Close()
-	if res.StatusCode != http.StatusOK {
+	if res.StatusCode/100 != 2 {
 		return reply, rpc.ReadError(res)
 	}
 	return reply, json.NewDecoder(io.LimitReader(res.Body, 1<<20)).Decode(&reply)

@@ -28,7 +28,7 @@ func TestErrorsSurviveTheWire(t *testing.T) {
 	}
 	w := httptest.NewRecorder()
 	Respond(w, nil, api.Errorf(api.CodeRefused, "do this", "no"))
-	if got := ReadError(w.Result()); api.CodeOf(got) != api.CodeRefused || got.Error() != "no; do this" || w.Code != http.StatusPreconditionFailed {
+	if got := ReadError(w.Result()); api.CodeOf(got) != api.CodeRefused || got.Error() != "no; do this" || w.Code != http.StatusUnprocessableEntity {
 		t.Errorf("a refusal came back as %v with status %d", got, w.Code)
 	}
 }

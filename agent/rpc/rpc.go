@@ -5,6 +5,7 @@
 package rpc
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,11 +23,22 @@ const DefaultWait = 60 * time.Second
 // Handlers maps routes of the table in package api to their handlers.
 type Handlers map[api.Route]http.HandlerFunc
 
-// JSON returns a handler that sends the result of f as JSON.
+// JSON returns a handler that sends the result of f as JSON, with the status that api.Route.Success chooses.
 func JSON(f func(*http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		value, err := f(r)
-		Respond(w, value, err)
+		value, err := f(withPreference(r))
+		if accepted := (Accepted{}); errors.As(err, &accepted) {
+			value, err = accepted.Operation, nil
+		}
+		if err != nil || value == nil {
+			Respond(w, nil, err)
+			return
+		}
+		status, location := api.Route(r.Pattern).Success(r.URL, value)
+		if location != "" {
+			w.Header().Set("Location", location)
+		}
+		writeJSON(w, status, value)
 	}
 }
 
@@ -66,26 +78,40 @@ func Peer(r *http.Request) string {
 // maxBody is the maximum size of a JSON request, in bytes.
 const maxBody = 1 << 20
 
-// ReadJSON decodes the request body into to. It accepts an empty body and rejects unknown fields.
-func ReadJSON(r *http.Request, to any) error {
-	d := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxBody))
-	d.DisallowUnknownFields()
-	if err := d.Decode(to); err != nil && !errors.Is(err, io.EOF) {
-		return api.Errorf(api.CodeUsage, "check that the client and the agent have the same version", "failed to decode the request: %v", err)
+// ReadBody returns the body of a JSON request. It fails with api.CodeTooLarge above 1 MiB.
+func ReadBody(r *http.Request) ([]byte, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxBody))
+	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
+		return nil, api.Errorf(api.CodeTooLarge, "", "the request body exceeds %d bytes", tooLarge.Limit)
+	} else if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "failed to read the request: %v", err)
 	}
-	return nil
+	return body, nil
 }
 
-// Respond writes value as JSON, or err if it is not nil.
+// ReadJSON decodes the request body into to. It accepts an empty body and rejects unknown fields.
+func ReadJSON(r *http.Request, to any) error {
+	body, err := ReadBody(r)
+	if err != nil || len(bytes.TrimSpace(body)) == 0 {
+		return err
+	}
+	return api.Decode(body, to)
+}
+
+// Respond writes value as JSON, or err if it is not nil. A nil value gives 204.
 func Respond(w http.ResponseWriter, value any, err error) {
-	status := http.StatusOK
-	if err != nil {
+	switch {
+	case err != nil:
 		e := ToAPI(err)
-		value, status = e, e.Code.HTTP()
+		writeJSON(w, e.Code.HTTP(), e)
+	case value == nil:
+		w.WriteHeader(http.StatusNoContent)
+	default:
+		writeJSON(w, http.StatusOK, value)
 	}
-	if value == nil {
-		value = struct{}{}
-	}
+}
+
+func writeJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(value) // fails only if the client has disconnected

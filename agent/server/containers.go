@@ -30,6 +30,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteCreateMany:     rpc.WithBody(ca.handleCreateMany),
 		api.RoutePlace:          rpc.WithBody(ca.handlePlace),
 		api.RouteAction:         rpc.WithBody(ca.handleAction),
+		api.RouteDestroy:        rpc.JSON(ca.handleDestroy),
 		api.RouteSet:            rpc.WithBody(ca.handleSet),
 		api.RouteMigrate:        rpc.WithBody(ca.handleMigrate),
 		api.RouteScript:         rpc.WithBody(ca.handleScript),
@@ -61,6 +62,11 @@ func (ca *containerAPI) reply(c *cluster.Container, err error) (any, error) {
 
 func (ca *containerAPI) handleAction(r *http.Request, req api.ActionRequest) (any, error) {
 	return ca.reply(ca.Containers.Act(r.Context(), r.PathValue("ct"), r.PathValue("action"), req))
+}
+
+func (ca *containerAPI) handleDestroy(r *http.Request) (any, error) {
+	_, err := ca.Containers.Act(r.Context(), r.PathValue("ct"), "destroy", api.ActionRequest{Force: rpc.Flag(r, "force"), Now: rpc.Flag(r, "now")})
+	return nil, err
 }
 
 func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any, error) {
@@ -150,7 +156,9 @@ func (ca *containerAPI) handlePlace(r *http.Request, req api.CreateRequest) (any
 // handleCreate places and commits a container. With req.Start, it waits until the container runs or fails, at most for
 // rpc.DefaultWait. The returned state tells which.
 func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (any, error) {
-	req.Count = 1 // handleCreateMany handles larger counts
+	if req.Count > 1 {
+		return nil, api.Errorf(api.CodeUsage, "use "+string(api.RouteCreateMany), "this route creates one container, but count is %d", req.Count)
+	}
 	if err := chooseProject(r, &req); err != nil {
 		return nil, err
 	}

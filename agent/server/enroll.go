@@ -76,13 +76,13 @@ func (ha *hostAPI) removeReplaced(ctx context.Context, name string) error {
 
 func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any, error) {
 	if req.TTL == 0 {
-		req.TTL = defaultTokenTTL
+		req.TTL = api.Duration(defaultTokenTTL)
 	}
 	settings := ha.Store.State().Settings()
 	if settings == nil {
 		return nil, rpc.ErrNoQuorum()
 	}
-	text, rec, err := trust.NewToken(settings.CACert, req.TTL, time.Now().UTC())
+	text, rec, err := trust.NewToken(settings.CACert, time.Duration(req.TTL), time.Now().UTC())
 	if err != nil {
 		return nil, err
 	}

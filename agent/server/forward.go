@@ -38,7 +38,7 @@ func (fw *forwarder) onLeader(h http.HandlerFunc) http.HandlerFunc {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
-		for stale := read && r.URL.Query().Get("stale") == "1"; !stale; stale = fw.Store.WaitForChange(ctx) != nil {
+		for stale := read && rpc.Flag(r, "stale"); !stale; stale = fw.Store.WaitForChange(ctx) != nil {
 			leader, isLeader := fw.Store.Leader()
 			if isLeader {
 				h(w, r)

@@ -73,7 +73,7 @@ func (oa *operationAPI) handleOperation(r *http.Request) (any, error) {
 		return nil, err
 	}
 	v := api.NewOperation(op)
-	if r.URL.Query().Get("progress") != "" {
+	if rpc.Flag(r, "progress") {
 		v.Progress = oa.Migrations.Progress(r.Context(), op)
 	}
 	return v, nil

@@ -74,9 +74,7 @@ func New(standalone rpc.Handlers) *Server {
 			s.handler(info.Route)(w, r)
 		}))
 	}
-	s.mux.HandleFunc("/", s.guard.Wrap(api.RouteInfo{Access: api.ProjectViewer}, rpc.JSON(func(r *http.Request) (any, error) {
-		return nil, api.Errorf(api.CodeNotFound, "check that the client and the agent have the same version", "unknown route %s %s", r.Method, r.URL.Path)
-	})))
+	s.mux.HandleFunc("/", s.guard.Wrap(api.RouteInfo{Access: api.ProjectViewer}, rpc.NoRoute(&s.mux)))
 	return s
 }
 

@@ -58,7 +58,7 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 }
 
 func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (any, error) {
-	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(), cmp.Or(req.TTL, api.DefaultAPITokenTTL))
+	text, record := auth.NewToken(r.PathValue("name"), time.Now().UTC(), cmp.Or(time.Duration(req.TTL), api.DefaultAPITokenTTL))
 	if _, err := ua.store.Commit(r.Context(), cluster.AddAPIToken{Token: record}); err != nil {
 		return nil, err
 	}

@@ -44,7 +44,7 @@ func (b *bench) createAs(ctx context.Context, r api.CreateRequest) (api.Containe
 	if _, err := b.client().Create(ctx, r); err != nil {
 		return api.Container{}, err
 	}
-	c, err := b.client().Action(ctx, strconv.Itoa(r.ID), "start", api.ActionRequest{Wait: copyTimeout})
+	c, err := b.client().Action(ctx, strconv.Itoa(r.ID), "start", api.ActionRequest{Wait: api.Duration(copyTimeout)})
 	if err == nil && c.State != cluster.Running {
 		err = fmt.Errorf("container %d is %s after its start: %s", c.ID, c.State, c.Detail)
 	}

@@ -48,9 +48,9 @@ func (cc *Controller) Act(request context.Context, ct, action string, req api.Ac
 		return nil, err
 	}
 	if req.Wait <= 0 {
-		req.Wait = rpc.DefaultWait
+		req.Wait = api.Duration(rpc.DefaultWait)
 	}
-	ctx, cancel := context.WithTimeout(request, req.Wait)
+	ctx, cancel := context.WithTimeout(request, time.Duration(req.Wait))
 	defer cancel()
 	if action == "destroy" && !req.Now && !c.InTrash() && !c.Waiting() && cc.Trash {
 		return cc.trash(ctx, c, req)
@@ -60,7 +60,7 @@ func (cc *Controller) Act(request context.Context, ct, action string, req api.Ac
 	}
 	restart := action == "restart" || want == cluster.WantRunning && c.State == cluster.Failed
 	now, err := store.CommitAs[*cluster.Container](request, cc.Store, cluster.SetDesired{
-		ID: c.ID, Desired: want, Restart: restart, GraceMS: req.Grace.Milliseconds(),
+		ID: c.ID, Desired: want, Restart: restart, GraceMS: time.Duration(req.Grace).Milliseconds(),
 	})
 	if err != nil {
 		return nil, err

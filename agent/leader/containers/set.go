@@ -28,7 +28,7 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 		return nil, nil, err
 	}
 	set := cluster.SetContainer{
-		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.Rules, IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
+		ID: old.ID, Name: req.Name, Hostname: req.Hostname, Text: req.Text, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Labels: req.Labels, Rules: req.RulesOver(old.Rules), IP: req.IP, IPAdd: req.IPAdd, IPDel: req.IPDel, Firewall: req.Firewall,
 		NICAdd: req.NICAdd, NICDel: req.NICDel, Publish: req.Publish, Unpublish: req.Unpublish, NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features, MountAdd: req.MountAdd, MountDel: req.MountDel,
 	}
 	limits := req.LimitsOver(old.Limits)

@@ -114,7 +114,7 @@ func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.Reinstal
 }
 
 // runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.
-func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin cluster.BeginTask, wait time.Duration) (*cluster.Container, error) {
+func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cluster.OperationKind, task cluster.Task, begin cluster.BeginTask, wait api.Duration) (*cluster.Container, error) {
 	if cc.Peers.Down(ctx, c.Host) {
 		return nil, api.Errorf(api.CodeConflict, "try again when "+c.Host+" is back", "%s, the host of %s, is down", c.Host, c.Ref())
 	}
@@ -125,15 +125,20 @@ func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cl
 	if err != nil {
 		return nil, err
 	}
-	if wait <= 0 {
-		wait = defaultTaskWait
+	if rpc.Async(ctx) {
+		return nil, rpc.Accepted{Operation: api.NewOperation(op)}
 	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	if wait <= 0 {
+		wait = api.Duration(defaultTaskWait)
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(wait))
 	defer cancel()
 	ended, err := cc.Store.WaitOperation(ctx, op.ID)
 	switch {
 	case err != nil:
-		return nil, api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'", "the %s of %s has not finished yet", kind, c.Ref())
+		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'", "the %s of %s has not finished yet", kind, c.Ref())
+		late.Operation = op.ID
+		return nil, late
 	case ended.Status == cluster.OpFailed:
 		return nil, api.Errorf(api.CodeFailed, "nothing was changed", "the %s of %s failed: %s", kind, c.Ref(), ended.Error)
 	}

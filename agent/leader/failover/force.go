@@ -38,7 +38,7 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.TaskRequest)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(req.Wait, defaultWait))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(req.Wait), defaultWait))
 	defer cancel()
 	var now *cluster.Container
 	err = fc.Store.WaitFor(ctx, func(s *cluster.State) bool {

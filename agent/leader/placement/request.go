@@ -18,7 +18,7 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 	c := cluster.Container{
 		Project: req.Project, Template: t.Name, Digest: t.Digest, Limits: req.Limits, Labels: req.Labels, Rules: req.Rules, Mounts: req.Mounts, Desired: cluster.WantStopped,
 		NameServers: req.NameServers, SearchDomains: req.SearchDomains, Features: req.Features,
-		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Text: req.Text,
+		NICs: req.NICs, Ports: req.Publish, Firewall: req.Firewall, OnBoot: req.OnBoot, Restart: req.Restart, BootOrder: req.BootOrder, Disabled: req.Disabled, Text: req.Text,
 	}
 	if req.Network != cluster.DefaultNetwork {
 		c.Network = req.Network
@@ -56,6 +56,9 @@ func (ps *Service) Create(waits bool, reqs ...api.CreateRequest) ([]cluster.Crea
 
 // addContainers validates req and adds its containers to o.
 func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error {
+	if req.Template == "" {
+		return api.Errorf(api.CodeUsage, "see 'vzcluster template ls'", "template is required to create a container")
+	}
 	t := ps.Store.State().Template(req.Template)
 	if t == nil {
 		return rpc.NotFound("template", req.Template, "vzcluster template ls")

@@ -90,9 +90,8 @@ func (ca *ContainerAPI) handleFilesGet(w http.ResponseWriter, r *http.Request) {
 
 // handleFilesPut unpacks a tar archive in a container of this host.
 func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
-	q := r.URL.Query()
 	err := ca.withPath(w, r, true, func(root runtime.Inside, name string) error {
-		if err := root.Unpack(name, r.Body, runtime.UnpackOptions{Rename: q.Get("rename") == "1", AsRoot: q.Get("root") == "1"}); err != nil {
+		if err := root.Unpack(name, r.Body, runtime.UnpackOptions{Rename: rpc.Flag(r, "rename"), AsRoot: rpc.Flag(r, "root")}); err != nil {
 			return err
 		}
 		_, err := io.Copy(io.Discard, r.Body) // drain the data after the archive

@@ -39,7 +39,7 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 	defer f.Close()
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	out := http.NewResponseController(w)
-	follow := r.URL.Query().Get("follow") == "1"
+	follow := rpc.Flag(r, "follow")
 	for {
 		st, statusErr := ca.Inspector.Status(id) // before the copy, so that the final output is not missed
 		if _, err := io.Copy(w, f); err != nil {
@@ -68,7 +68,7 @@ func (ca *ContainerAPI) handleProcesses(r *http.Request) (any, error) {
 	}
 	out := []api.Process{}
 	for _, p := range found {
-		out = append(out, api.Process(p))
+		out = append(out, newProcess(p))
 	}
 	return out, nil
 }
@@ -86,7 +86,7 @@ func (ca *ContainerAPI) handleProcessOwner(r *http.Request) (any, error) {
 	if id == 0 {
 		return nil, api.Errorf(api.CodeNotFound, "", "process %d does not belong to a container on %s", pid, ca.Host)
 	}
-	owner := api.ProcessOwner{Container: id, Host: ca.Host, Process: api.Process(p)}
+	owner := api.ProcessOwner{Container: id, Host: ca.Host, Process: newProcess(p)}
 	if c := ca.Store.State().Container(id); c != nil {
 		owner.Name = c.Name
 	}
@@ -172,4 +172,8 @@ func (ca *ContainerAPI) handleHostname(r *http.Request, req peer.HostnameRequest
 	}
 	spec.Hostname = req.Hostname
 	return nil, ca.Updater.SetHostname(ctx, spec)
+}
+
+func newProcess(p runtime.ProcessInfo) api.Process {
+	return api.Process{PID: p.PID, Inside: p.Inside, State: p.State, CPU: api.Duration(p.CPU), RAM: p.RAM, Threads: p.Threads, Command: p.Command}
 }

@@ -43,7 +43,7 @@ func (t *tool) startContainer(ctx context.Context, c api.Container, wait bool) e
 		return t.resumeContainer(ctx, c)
 	}
 	t.printf("Starting container...")
-	after, err := t.cl.Action(ctx, id(c), "start", api.ActionRequest{Wait: actionTimeout})
+	after, err := t.cl.Action(ctx, id(c), "start", api.ActionRequest{Wait: api.Duration(actionTimeout)})
 	if err != nil {
 		return classifyStartError(err, wait)
 	}
@@ -94,7 +94,7 @@ func (t *tool) stopContainer(ctx context.Context, c api.Container, fast bool) er
 	} else {
 		t.printf("Stopping container ...")
 	}
-	_, err := t.cl.Action(ctx, id(c), "stop", api.ActionRequest{Wait: actionTimeout, Force: fast})
+	_, err := t.cl.Action(ctx, id(c), "stop", api.ActionRequest{Wait: api.Duration(actionTimeout), Force: fast})
 	switch {
 	case api.CodeOf(err) == api.CodeTimeout && err != nil:
 		return fail(codeStop, "Unable to stop container: operation timed out")
@@ -142,7 +142,7 @@ func (t *tool) destroy(ctx context.Context, ct string, args []string) error {
 		return &failure{code: codeRunning}
 	}
 	t.printf("Destroying container private area: %s on %s", id(c), c.Host)
-	if _, err := t.cl.Action(ctx, id(c), "destroy", api.ActionRequest{Wait: actionTimeout, Now: true}); err != nil {
+	if _, err := t.cl.Action(ctx, id(c), "destroy", api.ActionRequest{Wait: api.Duration(actionTimeout), Now: true}); err != nil {
 		return classify(err, codeDestroy)
 	}
 	t.printf("Container private area was destroyed")

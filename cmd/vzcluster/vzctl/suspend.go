@@ -35,7 +35,7 @@ func (t *tool) suspend(ctx context.Context, ct string, args []string) error {
 		return fail(codeNotRunning, "Container is not running")
 	}
 	t.printf("Setting up checkpoint...")
-	if _, err := t.cl.Action(ctx, id(c), "suspend", api.ActionRequest{Wait: actionTimeout}); err != nil {
+	if _, err := t.cl.Action(ctx, id(c), "suspend", api.ActionRequest{Wait: api.Duration(actionTimeout)}); err != nil {
 		return classify(err, codeSuspend)
 	}
 	t.printf("Checkpointing completed successfully")
@@ -62,7 +62,7 @@ func (t *tool) resume(ctx context.Context, ct string, args []string) error {
 
 func (t *tool) resumeContainer(ctx context.Context, c api.Container) error {
 	t.printf("Restoring container ...")
-	after, err := t.cl.Action(ctx, id(c), "resume", api.ActionRequest{Wait: actionTimeout})
+	after, err := t.cl.Action(ctx, id(c), "resume", api.ActionRequest{Wait: api.Duration(actionTimeout)})
 	if err != nil {
 		return classify(err, codeResume)
 	}

@@ -23,7 +23,7 @@ func TestInitJoinTokens(t *testing.T) {
 		t.Errorf("join: %+v, sent %s", r, f.LastBody())
 	}
 	// Only the token goes to stdout, so that TOKEN=$(vzcluster token create) works.
-	if r := f.Run("token", "create", "--ttl", "90"); r.Stdout != "vz1.a.b.c\n" || f.LastBody() != `{"ttl":90000000000}` {
+	if r := f.Run("token", "create", "--ttl", "90"); r.Stdout != "vz1.a.b.c\n" || f.LastBody() != `{"ttl":"1m30s"}` {
 		t.Errorf("token create: %+v, sent %s", r, f.LastBody())
 	}
 	if r := f.Run("token", "list"); r.Stdout != "ID  CREATED               EXPIRES               USED BY\na   2026-03-01T12:00:01Z  2026-03-01T12:00:09Z  host2\n" {

@@ -110,7 +110,7 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 	}
 	for name, to := range map[string]*cluster.BitRate{"host-migration-rate": &p.HostMoveRate, "migration-rate": &p.MoveRate} {
 		if c.IsSet(name) {
-			if *to, err = flags.Value(c, name, flags.ParseRate); err != nil {
+			if *to, err = flags.Value(c, name, api.ParseRate); err != nil {
 				return err
 			}
 		}

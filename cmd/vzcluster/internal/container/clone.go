@@ -51,13 +51,13 @@ Examples:
 
 func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
 	r = api.CloneRequest{Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"), MountDel: c.StringSlice("unbind")}
-	if r.MountAdd, err = flags.ParseVolumes(c.StringSlice("volume")); err != nil {
+	if r.MountAdd, err = api.ParseVolumes(c.StringSlice("volume")); err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}
 	if r.ID, r.Name, err = flags.IDOrName(c, c.Args().Get(1)); err != nil {
 		return r, err
 	}
-	if r.IP, err = flags.Value(c, "ip", flags.ParseIP); err != nil {
+	if r.IP, err = flags.Value(c, "ip", api.ParseIP); err != nil {
 		return r, err
 	}
 	if r.Labels, err = flags.ParseLabels(c.StringSlice("label")); err != nil {

@@ -23,9 +23,9 @@ func TestFirewallFlag(t *testing.T) {
 func TestResolverFlags(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
 	for args, want := range map[string]string{
-		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"name_servers":["10.0.0.1","10.0.0.2"]}`,
-		"set web --searchdomain a.org --searchdomain b.org":    `{"search_domains":["a.org","b.org"]}`,
-		"create web --template t --nameserver default":         `"name_servers":["default"]`,
+		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"nameserver":["10.0.0.1","10.0.0.2"]}`,
+		"set web --searchdomain a.org --searchdomain b.org":    `{"searchdomain":["a.org","b.org"]}`,
+		"create web --template t --nameserver default":         `"nameserver":["default"]`,
 		"create web --template t --searchdomain a.org --ip no": ``,
 	} {
 		n := len(f.Requests)

@@ -212,12 +212,13 @@ func runAction(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 		return err
 	}
 	wait = max(wait, time.Nanosecond) // 0 would be the agent's default
-	r := api.ActionRequest{Wait: wait, Force: c.Bool("force"), Now: c.Bool("now")}
+	r := api.ActionRequest{Wait: api.Duration(wait), Force: c.Bool("force"), Now: c.Bool("now")}
 	if c.IsSet("grace") {
-		if r.Grace, err = flags.Value(c, "grace", flags.ParseDuration); err != nil {
+		grace, err := flags.Value(c, "grace", flags.ParseDuration)
+		if err != nil {
 			return err
 		}
-		r.Grace = max(r.Grace, time.Millisecond) // 0 would be the default
+		r.Grace = api.Duration(max(grace, time.Millisecond)) // 0 would be the default
 	}
 	names, err := command.SelectArgs(ctx, c, cl)
 	if err != nil {

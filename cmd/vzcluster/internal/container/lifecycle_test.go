@@ -115,17 +115,17 @@ host2 *  yes   0.750  2G        0.5        1T         75% free
 func TestLifecycle(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteAction: clitest.Web(), api.RouteContainer: clitest.Web(), api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}})
 	for args, want := range map[string]string{
-		"start web":                   `POST /v1/containers/web/start {"wait":60000000000,"force":false}`,
-		"stop web -f":                 `POST /v1/containers/web/stop {"wait":60000000000,"force":true}`,
-		"stop web --timeout 5":        `POST /v1/containers/web/stop {"wait":5000000000,"force":false}`,
-		"restart 101 --timeout 0":     `POST /v1/containers/101/restart {"wait":1,"force":false}`,
-		"destroy web -y --force":      `POST /v1/containers/web/destroy {"wait":60000000000,"force":true}`,
-		"suspend web --force":         `POST /v1/containers/web/suspend {"wait":60000000000,"force":true}`,
-		"resume web":                  `POST /v1/containers/web/resume {"wait":60000000000,"force":false}`,
-		"destroy -y --now web":        `POST /v1/containers/web/destroy {"wait":60000000000,"force":false,"now":true}`,
-		"stop web --grace 2m":         `POST /v1/containers/web/stop {"wait":60000000000,"force":false,"grace":120000000000}`,
-		"start db web --timeout 1m":   `POST /v1/containers/web/start {"wait":60000000000,"force":false}`,
-		"destroy -fy web --timeout 1": `POST /v1/containers/web/destroy {"wait":1000000000,"force":true}`,
+		"start web":                   `POST /v1/containers/web/start {"timeout":"1m0s","force":false}`,
+		"stop web -f":                 `POST /v1/containers/web/stop {"timeout":"1m0s","force":true}`,
+		"stop web --timeout 5":        `POST /v1/containers/web/stop {"timeout":"5s","force":false}`,
+		"restart 101 --timeout 0":     `POST /v1/containers/101/restart {"timeout":"1ns","force":false}`,
+		"destroy web -y --force":      `POST /v1/containers/web/destroy {"timeout":"1m0s","force":true}`,
+		"suspend web --force":         `POST /v1/containers/web/suspend {"timeout":"1m0s","force":true}`,
+		"resume web":                  `POST /v1/containers/web/resume {"timeout":"1m0s","force":false}`,
+		"destroy -y --now web":        `POST /v1/containers/web/destroy {"timeout":"1m0s","force":false,"now":true}`,
+		"stop web --grace 2m":         `POST /v1/containers/web/stop {"timeout":"1m0s","force":false,"grace":"2m0s"}`,
+		"start db web --timeout 1m":   `POST /v1/containers/web/start {"timeout":"1m0s","force":false}`,
+		"destroy -fy web --timeout 1": `POST /v1/containers/web/destroy {"timeout":"1s","force":true}`,
 	} {
 		r := f.Run(strings.Fields(args)...)
 		if sent := f.Requests[len(f.Requests)-1]; r.Code != 0 || sent != want {

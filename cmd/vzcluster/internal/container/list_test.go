@@ -26,7 +26,7 @@ func TestLs(t *testing.T) {
 			t.Errorf("%s: code %d, %s\n%s\nwant\n%s", format, r.Code, r.Stderr, r.Stdout, want)
 		}
 	}
-	if r := f.Run("ls", "-o", "yaml"); !strings.HasPrefix(r.Stdout, "- id: 101\n  name: web\n  host: host2\n  generation: 3\n") || !strings.Contains(r.Stdout, "    ram: 536870912\n") {
+	if r := f.Run("ls", "-o", "yaml"); !strings.HasPrefix(r.Stdout, "- id: 101\n  name: web\n  host: host2\n  generation: 3\n") || !strings.Contains(r.Stdout, "  ram: 536870912\n") {
 		t.Errorf("yaml:\n%s", r.Stdout)
 	}
 }
@@ -84,10 +84,10 @@ last migration  host1 -> host2, live, downtime 143 ms, total 2100 ms, 3M
 	}
 	for args, want := range map[string]string{
 		"set web --ram 1G":                    `{"ram":1073741824}`,
-		"set web --cpus 0 --swap 0":           `{"swap":0,"milli_cpu":0}`,
+		"set web --cpus 0 --swap 0":           `{"swap":0,"cpus":0}`,
 		"set web --name db --hostname h":      `{"hostname":"h","name":"db"}`,
 		"set web --label a=b --label c=":      `{"labels":{"a":"b","c":""}}`,
-		"set --cpuunits 5 web --disk 1G":      `{"cpu_units":5,"disk":1073741824}`,
+		"set --cpuunits 5 web --disk 1G":      `{"cpuunits":5,"disk":1073741824}`,
 		"set web --cpu-mask none --pids 50":   `{"cpu_mask":"","pids":50}`,
 		"set web --net-in 0 --cpu-count 2":    `{"cpu_count":2,"net_in":0}`,
 		"set web -H unix://SOCKET --ram 512K": `{"ram":524288}`,

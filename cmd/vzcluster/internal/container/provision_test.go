@@ -83,7 +83,7 @@ func TestCreateProvisions(t *testing.T) {
 		if got := strings.Join(asked, ", "); got != want || (r.Code == 0) == (strings.Contains(args, "broken") || want == "") {
 			t.Errorf("%s: %+v after %s, want %s", args, r, got, want)
 		}
-		if want != "" && (!strings.Contains(f.Requests[0], `"onboot":"yes"`) || !strings.Contains(f.Requests[0], `"name":"eth1","network":"inner"`) || !strings.Contains(f.Requests[0], `"start":false`)) {
+		if want != "" && (!strings.Contains(f.Requests[0], `"onboot":"yes"`) || !strings.Contains(f.Requests[0], `"name":"eth1","network":"inner"`) || strings.Contains(f.Requests[0], `"state"`)) {
 			t.Errorf("%s asks for %s", args, f.Requests[0])
 		}
 	}

@@ -52,7 +52,7 @@ func TestSetRules(t *testing.T) {
 	if r := f.Run("set", "web", "--max-per-host", "1", "--constraint", "none", "--pin", "none"); r.Code != 0 {
 		t.Fatal(r.Stderr)
 	}
-	if got := f.LastBody(); !strings.Contains(got, `"rules":{"group":"web","max_per_host":1}`) {
+	if got := f.LastBody(); !strings.Contains(got, `"group":"web","max_per_host":1,`) {
 		t.Errorf("the request is %s", got)
 	}
 	if r := f.Run("show", "web"); !strings.Contains(r.Stdout, "pinned to h1") || !strings.Contains(r.Stdout, "at most 2 containers of its group per host") {

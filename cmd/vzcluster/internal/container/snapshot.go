@@ -20,7 +20,7 @@ func taskTimeoutFlag() cli.Flag {
 
 func taskRequest(c *cli.Context) (api.TaskRequest, error) {
 	wait, err := flags.Value(c, "timeout", flags.ParseDuration)
-	return api.TaskRequest{Wait: wait}, err
+	return api.TaskRequest{Wait: api.Duration(wait)}, err
 }
 
 func snapshotCommand() *cli.Command {

@@ -16,14 +16,14 @@ func TestSnapshotCommands(t *testing.T) {
 		api.RouteSnapshotCreate: c, api.RouteSnapshotSwitch: c, api.RouteSnapshotDelete: c, api.RouteClone: clitest.DB(), api.RouteReinstall: c, api.RouteContainer: c,
 	})
 	for args, want := range map[string]string{
-		"snapshot create web before --memory":            `POST /v1/containers/web/snapshots {"wait":600000000000,"name":"before","memory":true}`,
-		"snapshot create web --description x":            `POST /v1/containers/web/snapshots {"wait":600000000000,"text":"x"}`,
-		"snapshot switch -y web before --timeout 1m":     `POST /v1/containers/web/snapshots/before/switch {"wait":60000000000}`,
+		"snapshot create web before --memory":            `POST /v1/containers/web/snapshots {"timeout":"10m0s","name":"before","memory":true}`,
+		"snapshot create web --description x":            `POST /v1/containers/web/snapshots {"timeout":"10m0s","description":"x"}`,
+		"snapshot switch -y web before --timeout 1m":     `POST /v1/containers/web/snapshots/before/switch {"timeout":"1m0s"}`,
 		"snapshot rm web before":                         `DELETE /v1/containers/web/snapshots/before`,
-		"clone web web2 --start --ip none":               `POST /v1/containers/web/clone {"wait":600000000000,"name":"web2","ip":"none","start":true}`,
-		"clone db db2 --volume data:/srv:ro --unbind /x": `POST /v1/containers/db/clone {"wait":600000000000,"name":"db2","ip":"auto","mount_add":[{"volume":"data","source":"","path":"/srv","read_only":true}],"mount_del":["/x"]}`,
-		"clone web 105 --snapshot before":                `POST /v1/containers/web/clone {"wait":600000000000,"id":105,"ip":"auto","snapshot":"before"}`,
-		"reinstall -y web --keep /srv --keep /etc/x":     `POST /v1/containers/web/reinstall {"wait":600000000000,"keep":["/srv","/etc/x"]}`,
+		"clone web web2 --start --ip none":               `POST /v1/containers/web/clone {"timeout":"10m0s","name":"web2","ip":"none","start":true}`,
+		"clone db db2 --volume data:/srv:ro --unbind /x": `POST /v1/containers/db/clone {"timeout":"10m0s","name":"db2","ip":"auto","unbind":["/x"],"volume":[{"volume":"data","source":"","path":"/srv","read_only":true}]}`,
+		"clone web 105 --snapshot before":                `POST /v1/containers/web/clone {"timeout":"10m0s","id":105,"ip":"auto","snapshot":"before"}`,
+		"reinstall -y web --keep /srv --keep /etc/x":     `POST /v1/containers/web/reinstall {"timeout":"10m0s","keep":["/srv","/etc/x"]}`,
 	} {
 		r := f.Run(strings.Fields(args)...)
 		if sent := f.Requests[len(f.Requests)-1]; r.Code != 0 || sent != want {

@@ -82,7 +82,7 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	}
 	text := ""
 	for _, ct := range cs {
-		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy", api.ActionRequest{Wait: wait, Now: true}); err != nil {
+		if _, err := cl.Action(ctx, strconv.Itoa(ct.ID), "destroy", api.ActionRequest{Wait: api.Duration(wait), Now: true}); err != nil {
 			return err
 		}
 		text += "deleted " + cl.NameOf(ct.Project, ct.Name) + "\n"

@@ -18,7 +18,7 @@ func TestTrash(t *testing.T) {
 	for args, want := range map[string]string{
 		"trash restore web":        `POST /v1/trash/web/restore {}`,
 		"undelete 101 --name back": `POST /v1/trash/101/restore {"name":"back"}`,
-		"trash empty -y":           `POST /v1/containers/101/destroy {"wait":60000000000,"force":false,"now":true}`,
+		"trash empty -y":           `POST /v1/containers/101/destroy {"timeout":"1m0s","force":false,"now":true}`,
 	} {
 		r := f.Run(strings.Fields(args)...)
 		if sent := f.Requests[len(f.Requests)-1]; r.Code != 0 || sent != want {
@@ -41,9 +41,9 @@ func TestRenameDescribeLabel(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteSet: clitest.Web()})
 	for args, want := range map[string]string{
 		"rename web www":          `PATCH /v1/containers/web {"name":"www"}`,
-		"describe web shop":       `PATCH /v1/containers/web {"text":"shop"}`,
+		"describe web shop":       `PATCH /v1/containers/web {"description":"shop"}`,
 		"label web a=b c=":        `PATCH /v1/containers/web {"labels":{"a":"b","c":""}}`,
-		"set web --description=x": `PATCH /v1/containers/web {"text":"x"}`,
+		"set web --description=x": `PATCH /v1/containers/web {"description":"x"}`,
 	} {
 		r := f.Run(strings.Fields(args)...)
 		if sent := f.Requests[len(f.Requests)-1]; r.Code != 0 || sent != want {

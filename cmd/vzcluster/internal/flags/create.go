@@ -79,18 +79,18 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	if r.Limits, err = ReadLimits(c); err != nil {
 		return r, err
 	}
-	if r.IP, err = Value(c, "ip", ParseIP); err != nil {
+	if r.IP, err = Value(c, "ip", api.ParseIP); err != nil {
 		return r, err
 	}
-	if r.Mounts, err = parseBinds(c.StringSlice("bind")); err != nil {
+	if r.Mounts, err = api.ParseBinds(c.StringSlice("bind")); err != nil {
 		return r, command.Usagef(c, "--bind: %v", err)
 	}
-	volumes, err := ParseVolumes(c.StringSlice("volume"))
+	volumes, err := api.ParseVolumes(c.StringSlice("volume"))
 	if err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}
 	r.Mounts = append(r.Mounts, volumes...)
-	change, err := parseFeatures(c.StringSlice("feature"))
+	change, err := api.ParseFeatures(c.StringSlice("feature"))
 	if err != nil {
 		return r, command.Usagef(c, "--feature: %v", err)
 	}

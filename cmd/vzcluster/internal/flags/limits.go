@@ -1,6 +1,8 @@
 package flags
 
 import (
+	"fmt"
+
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -9,35 +11,34 @@ import (
 
 // limitFlag is a flag of create and set that changes one limit.
 type limitFlag struct {
-	name, usage  string
-	defaultValue string // for a new container; empty: no limit
-	read         func(c *cli.Context, name string, r *api.SetRequest) error
+	name, usage string
+	read        func(c *cli.Context, name string, r *api.SetRequest) error
 }
 
 func limitFlags() []limitFlag {
 	return []limitFlag{
-		{"ram", "limit memory to `SIZE`, such as 512M or 2G", "512M", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.RAM })},
-		{"swap", "allow `SIZE` of swap in addition to --ram", "0", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.Swap })},
-		{"ram-soft", "reclaim memory above `SIZE` (0: off)", "", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.SoftRAM })},
-		{"cpus", "limit CPU time to `CORES`, such as 2 or 0.5 (0: unlimited, nothing reserved)", "1", into(ParseCPUs, func(r *api.SetRequest) **int64 { return &r.MilliCPU })},
-		{"cpuunits", "relative CPU `WEIGHT` (1024 is normal)", "1024", into(parseWeight, func(r *api.SetRequest) **int64 { return &r.CPUUnits })},
-		{"cpu-count", "show `N` CPUs in the container (0: as many as --cpus needs)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.CPUCount })},
-		{"cpu-mask", "run only on the CPUs in `LIST`, such as 0-3,8 (all: every CPU; none: the host chooses)", "", into(parseList, func(r *api.SetRequest) **string { return &r.CPUMask })},
-		{"numa", "use memory and CPUs of the NUMA nodes in `LIST` (none: any node)", "", into(parseList, func(r *api.SetRequest) **string { return &r.NUMANodes })},
-		{"pids", "allow at most `N` processes and threads (0: unlimited)", "4096", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
-		{"disk", "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)", "2G", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.Disk })},
-		{"inodes", "allow about `N` files in the private layer; fixed at the first start (0: one per 8K of --disk)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
-		{"disk-soft", "record an event when the private layer exceeds `SIZE` (0: off)", "", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.SoftDisk })},
-		{"inodes-soft", "record an event when the private layer has more than `N` files (0: off)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
-		{"open-files-soft", "record an event when more than `N` files are open (0: off)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},
-		{"sockets-soft", "record an event when more than `N` sockets are open (0: off)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftSockets })},
-		{"io-weight", "relative I/O `WEIGHT` from 1 to 1000 (100 is normal)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.IOWeight })},
-		{"read-rate", "limit disk reads to `SIZE` per second (0: unlimited)", "", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.ReadRate })},
-		{"write-rate", "limit disk writes to `SIZE` per second (0: unlimited)", "", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.WriteRate })},
-		{"read-iops", "limit disk reads to `N` operations per second (0: unlimited)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.ReadIOPS })},
-		{"write-iops", "limit disk writes to `N` operations per second (0: unlimited)", "", into(parseCount, func(r *api.SetRequest) **int64 { return &r.WriteIOPS })},
-		{"net-in", "limit incoming traffic to `RATE`, such as 100mbit, or 12M for bytes per second (0: unlimited)", "", into(ParseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetIn })},
-		{"net-out", "limit outgoing traffic to `RATE` (0: unlimited)", "", into(ParseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetOut })},
+		{"ram", "limit memory to `SIZE`, such as 512M or 2G", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.RAM })},
+		{"swap", "allow `SIZE` of swap in addition to --ram", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.Swap })},
+		{"ram-soft", "reclaim memory above `SIZE` (0: off)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.SoftRAM })},
+		{"cpus", "limit CPU time to `CORES`, such as 2 or 0.5 (0: unlimited, nothing reserved)", into(ParseCPUs, func(r *api.SetRequest) **int64 { return &r.MilliCPU })},
+		{"cpuunits", "relative CPU `WEIGHT` (1024 is normal)", into(parseWeight, func(r *api.SetRequest) **int64 { return &r.CPUUnits })},
+		{"cpu-count", "show `N` CPUs in the container (0: as many as --cpus needs)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.CPUCount })},
+		{"cpu-mask", "run only on the CPUs in `LIST`, such as 0-3,8 (all: every CPU; none: the host chooses)", into(parseList, func(r *api.SetRequest) **string { return &r.CPUMask })},
+		{"numa", "use memory and CPUs of the NUMA nodes in `LIST` (none: any node)", into(parseList, func(r *api.SetRequest) **string { return &r.NUMANodes })},
+		{"pids", "allow at most `N` processes and threads (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
+		{"disk", "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.Disk })},
+		{"inodes", "allow about `N` files in the private layer; fixed at the first start (0: one per 8K of --disk)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
+		{"disk-soft", "record an event when the private layer exceeds `SIZE` (0: off)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.SoftDisk })},
+		{"inodes-soft", "record an event when the private layer has more than `N` files (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
+		{"open-files-soft", "record an event when more than `N` files are open (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},
+		{"sockets-soft", "record an event when more than `N` sockets are open (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftSockets })},
+		{"io-weight", "relative I/O `WEIGHT` from 1 to 1000 (100 is normal)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.IOWeight })},
+		{"read-rate", "limit disk reads to `SIZE` per second (0: unlimited)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.ReadRate })},
+		{"write-rate", "limit disk writes to `SIZE` per second (0: unlimited)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.WriteRate })},
+		{"read-iops", "limit disk reads to `N` operations per second (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.ReadIOPS })},
+		{"write-iops", "limit disk writes to `N` operations per second (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.WriteIOPS })},
+		{"net-in", "limit incoming traffic to `RATE`, such as 100mbit, or 12M for bytes per second (0: unlimited)", into(api.ParseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetIn })},
+		{"net-out", "limit outgoing traffic to `RATE` (0: unlimited)", into(api.ParseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetOut })},
 	}
 }
 
@@ -54,20 +55,25 @@ func into[T any](parse func(string) (T, error), field func(*api.SetRequest) **T)
 
 // Limits returns the limit flags, optionally with the defaults of a new container.
 func Limits(usual bool) (flags []cli.Flag) {
+	d := api.DefaultLimits()
+	defaults := map[string]string{
+		"ram": fmt.Sprintf("%dM", d.RAM>>20), "swap": fmt.Sprint(d.Swap), "cpus": fmt.Sprint(float64(d.MilliCPU) / 1000),
+		"cpuunits": fmt.Sprint(d.CPUUnits), "pids": fmt.Sprint(d.PIDs), "disk": fmt.Sprintf("%dG", d.Disk>>30),
+	}
 	for _, f := range limitFlags() {
 		flag := &cli.StringFlag{Name: f.name, Usage: f.usage}
 		if usual {
-			flag.Value = f.defaultValue
+			flag.Value = defaults[f.name]
 		}
 		flags = append(flags, flag)
 	}
 	return flags
 }
 
-// readLimitChanges parses the limit flags that are set or have a default into r.
+// readLimitChanges parses the limit flags that are set into r.
 func readLimitChanges(c *cli.Context, r *api.SetRequest) error {
 	for _, f := range limitFlags() {
-		if c.IsSet(f.name) || c.String(f.name) != "" {
+		if c.IsSet(f.name) {
 			if err := f.read(c, f.name, r); err != nil {
 				return err
 			}
@@ -80,5 +86,5 @@ func readLimitChanges(c *cli.Context, r *api.SetRequest) error {
 func ReadLimits(c *cli.Context) (cluster.Limits, error) {
 	var r api.SetRequest
 	err := readLimitChanges(c, &r)
-	return r.LimitsOver(cluster.Limits{}), err
+	return r.LimitsOver(api.DefaultLimits()), err
 }

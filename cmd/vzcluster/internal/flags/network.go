@@ -1,9 +1,6 @@
 package flags
 
 import (
-	"fmt"
-	"strings"
-
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -25,13 +22,13 @@ func networkFlags() []cli.Flag {
 }
 
 func nicFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "nic-add", Usage: "add a network interface, as `NAME[,network=NETWORK][,ip=ADDR]...` (repeatable)"}
+	return &cli.StringSliceFlag{Name: "nic-add", Aliases: []string{"nic"}, Usage: "add a network interface, as `NAME[,network=NETWORK][,ip=ADDR]...` (repeatable)"}
 }
 
 // readNICs parses --nic-add.
 func readNICs(c *cli.Context) (nics []cluster.NIC, err error) {
 	for _, text := range c.StringSlice("nic-add") {
-		n, err := parseNIC(text)
+		n, err := api.ParseNIC(text)
 		if err != nil {
 			return nil, command.Usagef(c, "--nic-add: %v", err)
 		}
@@ -58,7 +55,7 @@ func readPorts(c *cli.Context, name string) (ports []cluster.PublishedPort, err 
 
 func readNetwork(c *cli.Context, r *api.SetRequest) (err error) {
 	if c.IsSet("ip") {
-		ip, err := Value(c, "ip", ParseIP)
+		ip, err := Value(c, "ip", api.ParseIP)
 		if err != nil {
 			return err
 		}
@@ -66,7 +63,7 @@ func readNetwork(c *cli.Context, r *api.SetRequest) (err error) {
 	}
 	for name, to := range map[string]*[]string{"ip-add": &r.IPAdd, "ip-del": &r.IPDel} {
 		for _, word := range c.StringSlice(name) {
-			if _, err := ParseIP(word); err != nil || word == "none" {
+			if _, err := api.ParseIP(word); err != nil || word == "none" {
 				return command.Usagef(c, "--%s: invalid address %q; use for example 10.0.0.7", name, word)
 			}
 			*to = append(*to, word)
@@ -81,27 +78,6 @@ func readNetwork(c *cli.Context, r *api.SetRequest) (err error) {
 	}
 	r.Unpublish, err = readPorts(c, "unpublish")
 	return err
-}
-
-// parseNIC reads NAME[,network=NETWORK][,ip=ADDR]...
-func parseNIC(text string) (cluster.NIC, error) {
-	parts := strings.Split(text, ",")
-	n := cluster.NIC{Name: parts[0]}
-	for _, part := range parts[1:] {
-		key, value, _ := strings.Cut(part, "=")
-		switch key {
-		case "network":
-			n.Network = value
-		case "ip":
-			if _, err := ParseIP(value); err != nil {
-				return n, err
-			}
-			n.Addresses = append(n.Addresses, value)
-		default:
-			return n, fmt.Errorf("unknown option %q; use network= or ip=, for example eth1,network=inner,ip=auto", part)
-		}
-	}
-	return n, nil
 }
 
 func nameServerFlag() cli.Flag {

@@ -6,60 +6,15 @@ package flags
 
 import (
 	"fmt"
-	"math"
-	"net/netip"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
-
-// ParseSize is like cluster.ParseBytes, but rejects a bare number below 1 MiB, where the unit was probably forgotten.
-func ParseSize(s string) (int64, error) {
-	n, err := cluster.ParseBytes(s)
-	if _, bare := strconv.ParseInt(s, 10, 64); err == nil && bare == nil && n > 0 && n < 1<<20 {
-		return 0, fmt.Errorf("%s bytes is too small; did you mean %sM?", s, s)
-	}
-	return n, err
-}
-
-// ParseCPUs reads cores, with fractions, into thousandths of a core.
-func ParseCPUs(s string) (int64, error) {
-	f, err := parseDecimal(s)
-	if err != nil || f > 1<<20 {
-		return 0, fmt.Errorf("invalid number of cores %q; use for example 1 or 0.5", s)
-	}
-	return int64(math.Round(f * 1000)), nil
-}
-
-// parseDecimal parses a plain decimal number. It rejects other Go syntax such as 1e3, 0x10, inf and 1_0.
-func parseDecimal(s string) (float64, error) {
-	if strings.Trim(s, "0123456789.") != "" {
-		return 0, strconv.ErrSyntax
-	}
-	return strconv.ParseFloat(s, 64)
-}
-
-// ParseIP checks the syntax of --ip. The cluster checks that the addresses are free and in a pool.
-func ParseIP(s string) (string, error) {
-	for word := range strings.SplitSeq(s, ",") {
-		switch word {
-		case "auto", "auto4", "auto6", "none":
-			continue
-		}
-		if _, err := netip.ParseAddr(word); err == nil {
-			continue
-		}
-		if _, err := netip.ParsePrefix(word); err != nil {
-			return "", fmt.Errorf("invalid address %q; use auto, none or an address such as 10.0.0.7", word)
-		}
-	}
-	return s, nil
-}
 
 // ParseLabels reads k=v pairs.
 func ParseLabels(pairs []string) (map[string]string, error) {
@@ -75,32 +30,6 @@ func ParseLabels(pairs []string) (map[string]string, error) {
 		labels[k] = v
 	}
 	return labels, nil
-}
-
-// parseBinds parses DIR:PATH[:ro][:shared] values.
-func parseBinds(words []string) (out []cluster.Mount, err error) {
-	for _, w := range words {
-		parts := strings.Split(w, ":")
-		if len(parts) < 2 {
-			return nil, fmt.Errorf("invalid mount %q; use DIR:PATH, for example /srv/data:/data:ro", w)
-		}
-		m := cluster.Mount{Source: parts[0], Path: parts[1]}
-		for _, option := range parts[2:] {
-			switch option {
-			case "ro":
-				m.ReadOnly = true
-			case "shared":
-				m.Shared = true
-			default:
-				return nil, fmt.Errorf("%s: unknown option %q; use ro or shared", w, option)
-			}
-		}
-		if err := m.Check(); err != nil {
-			return nil, err
-		}
-		out = append(out, m)
-	}
-	return out, nil
 }
 
 // ParseDuration reads 90s, 2m, 1h30m; plain numbers are seconds.
@@ -168,34 +97,8 @@ func parseList(s string) (string, error) {
 	return s, nil
 }
 
-// ParseRate parses bits per second, such as 100mbit, or bytes per second in the syntax of ParseSize.
-func ParseRate(s string) (cluster.BitRate, error) {
-	text := strings.TrimSuffix(strings.ToLower(s), "/s")
-	for unit, factor := range map[string]float64{"kbit": 1e3, "mbit": 1e6, "gbit": 1e9} {
-		if number, ok := strings.CutSuffix(text, unit); ok {
-			f, err := parseDecimal(number)
-			if err != nil || f*factor > 1<<60 {
-				return 0, fmt.Errorf("invalid rate %q; use for example 100mbit", s)
-			}
-			return cluster.BitRate(math.Round(f * factor)), nil
-		}
-	}
-	n, err := ParseSize(text)
-	if err != nil || n > 1<<57 {
-		return 0, fmt.Errorf("invalid rate %q; use for example 100mbit, or 12M for bytes per second", s)
-	}
-	return cluster.BitRate(8 * n), nil
-}
+// ParseSize parses a size such as 512M into bytes.
+func ParseSize(s string) (int64, error) { return api.ParseSize(s) }
 
-// ParseVolumes parses NAME:PATH[:ro] values. The cluster resolves the names.
-func ParseVolumes(words []string) (out []cluster.Mount, err error) {
-	for _, w := range words {
-		name, rest, _ := strings.Cut(w, ":")
-		inside, option, more := strings.Cut(rest, ":")
-		if name == "" || strings.Contains(name, "/") || inside == "" || more && option != "ro" {
-			return nil, fmt.Errorf("invalid volume mount %q; use NAME:PATH[:ro], for example data:/srv", w)
-		}
-		out = append(out, cluster.Mount{Volume: name, Path: inside, ReadOnly: more})
-	}
-	return out, nil
-}
+// ParseCPUs parses cores, such as 0.5, into millicores.
+func ParseCPUs(s string) (int64, error) { return api.ParseCPUs(s) }

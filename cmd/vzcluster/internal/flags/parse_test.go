@@ -4,6 +4,8 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
 )
 
 func TestParseCPUs(t *testing.T) {
@@ -21,12 +23,12 @@ func TestParseCPUs(t *testing.T) {
 
 func TestParseIP(t *testing.T) {
 	for _, in := range []string{"auto", "none", "10.0.0.7", "10.0.0.7/24", "fd00::7"} {
-		if got, err := ParseIP(in); err != nil || got != in {
+		if got, err := api.ParseIP(in); err != nil || got != in {
 			t.Errorf("parseIP(%q) = %q, %v", in, got, err)
 		}
 	}
 	for _, in := range []string{"", "10.0.0", "host1", "10.0.0.7/99", "AUTO"} {
-		if _, err := ParseIP(in); err == nil {
+		if _, err := api.ParseIP(in); err == nil {
 			t.Errorf("parseIP(%q) is taken", in)
 		}
 	}

@@ -69,13 +69,13 @@ func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 		}
 	}
 	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
-	if r.Features, err = parseFeatures(c.StringSlice("feature")); err != nil {
+	if r.Features, err = api.ParseFeatures(c.StringSlice("feature")); err != nil {
 		return r, command.Usagef(c, "--feature: %v", err)
 	}
-	if r.MountAdd, err = parseBinds(c.StringSlice("bind")); err != nil {
+	if r.MountAdd, err = api.ParseBinds(c.StringSlice("bind")); err != nil {
 		return r, command.Usagef(c, "--bind: %v", err)
 	}
-	volumes, err := ParseVolumes(c.StringSlice("volume"))
+	volumes, err := api.ParseVolumes(c.StringSlice("volume"))
 	if err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}

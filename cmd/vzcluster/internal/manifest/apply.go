@@ -120,7 +120,7 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 				old = &now[i]
 			}
 		}
-		some, err := d.changes(old, api.ActionRequest{Wait: wait})
+		some, err := d.changes(old, api.ActionRequest{Wait: api.Duration(wait)})
 		if err != nil {
 			var said *api.Error
 			if errors.As(err, &said) {

@@ -128,7 +128,11 @@ func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
 	own := map[string]*string{"name": &d.name, "state": &d.state, "host": &d.host}
 	known := slices.Sorted(maps.Keys(settingsOf(api.Container{})))
-	for _, key := range slices.Sorted(maps.Keys(says)) {
+	for _, spelled := range slices.Sorted(maps.Keys(says)) {
+		key := strings.ReplaceAll(spelled, "_", "-") // the API's spelling
+		if _, twice := says[key]; twice && key != spelled {
+			return d, fmt.Errorf("%s and %s are the same key; use one of them", key, spelled)
+		}
 		if to := own[key]; to != nil {
 			*to = strings.Join(says[key], ",")
 			continue
@@ -139,10 +143,10 @@ func newDocument(says map[string]yamlValues) (document, error) {
 			}
 			return d, fmt.Errorf("unknown key %q", key)
 		}
-		if says[key] == nil && isList(key) {
+		if says[spelled] == nil && isList(key) {
 			return d, fmt.Errorf("%s: missing value; use [] for an empty list", key)
 		}
-		d.settings[key] = says[key]
+		d.settings[key] = says[spelled]
 	}
 	switch {
 	case d.name == "":

@@ -10,7 +10,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -43,7 +42,7 @@ func settingsOf(ct api.Container) map[string][]string {
 		"restart":    {string(ct.Restart.OrDefault())},
 		"nameserver": ct.NameServers, "searchdomain": ct.SearchDomains,
 		"ip": {strings.Join(stripPrefixes(ct.Addresses), ",")}, "nic": view.Strings(ct.NICs, nicText), "publish": view.Strings(ct.Ports, cluster.PublishedPort.String),
-		"firewall": flags.FormatFirewall(ct.Firewall),
+		"firewall": api.FormatFirewall(ct.Firewall),
 		"bind":     nil, "volume": nil, "feature": ct.Features, "labels": nil,
 	}
 	if r.MaxDowntimeMS > 0 {
@@ -135,7 +134,7 @@ func exactSize(n int64) string {
 	return decimal(n, 1<<10) + "K"
 }
 
-// exactRate is like exactSize for flags.ParseRate.
+// exactRate is like exactSize for api.ParseRate.
 func exactRate(b cluster.BitRate) string {
 	if b == 0 {
 		return "0"

@@ -107,14 +107,14 @@ func topContainers(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 func topView(now, before []api.Process, took time.Duration) view.View {
 	used := map[int]time.Duration{}
 	for _, p := range before {
-		used[p.PID] = p.CPU
+		used[p.PID] = time.Duration(p.CPU)
 	}
 	share := func(p api.Process) float64 {
 		was, known := used[p.PID]
-		if !known || took <= 0 || p.CPU < was {
+		if !known || took <= 0 || time.Duration(p.CPU) < was {
 			return 0
 		}
-		return 100 * float64(p.CPU-was) / float64(took)
+		return 100 * float64(time.Duration(p.CPU)-was) / float64(took)
 	}
 	list := slices.Clone(now)
 	slices.SortStableFunc(list, func(a, b api.Process) int {

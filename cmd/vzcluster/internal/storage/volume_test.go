@@ -5,7 +5,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 )
 
 func TestVolumes(t *testing.T) {
@@ -34,7 +33,7 @@ site  /mnt/site                    all    -
 		t.Errorf("on a host without a directory: %+v", r)
 	}
 	for word, good := range map[string]bool{"data:/srv": true, "data:/srv:ro": true, "data": false, "/a:/b": false, "data:/srv:rw": false, ":/srv": false, "data::ro": false} {
-		if _, err := flags.ParseVolumes([]string{word}); (err == nil) != good {
+		if _, err := api.ParseVolumes([]string{word}); (err == nil) != good {
 			t.Errorf("%s: %v", word, err)
 		}
 	}

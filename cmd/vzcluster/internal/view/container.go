@@ -34,7 +34,7 @@ func List(list []api.ContainerSummary) View {
 	for _, c := range list {
 		v.Names = append(v.Names, cluster.Qualify(c.Project, c.Name))
 		v.Rows = append(v.Rows, []string{
-			strconv.Itoa(c.ID), c.Name, Dash(c.Host), containerState(c), Dash(strings.Join(c.Addresses, ",")), Size(c.RAM), Cores(c.MilliCPU), c.Template,
+			strconv.Itoa(c.ID), c.Name, Dash(c.Host), containerState(c), Dash(strings.Join(c.Addresses, ",")), Size(c.RAM), Cores(int64(c.MilliCPU)), c.Template,
 		})
 	}
 	return v.WithProjects()

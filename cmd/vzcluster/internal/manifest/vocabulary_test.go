@@ -1,0 +1,73 @@
+package manifest
+
+import (
+	"encoding/json"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/goccy/go-yaml"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func mustJSON(t *testing.T, v any) []byte {
+	t.Helper()
+	b, err := json.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// TestEveryFlagHasAKey ties the keys of a manifest to the flags. This test ties them to GET, POST and PATCH.
+func TestOneVocabulary(t *testing.T) {
+	ct := fullContainer()
+	ct.Rules.Preempt, ct.Rules.Policy, ct.Desired, ct.State = cluster.PreemptNever, cluster.Pack, cluster.WantStopped, cluster.Stopped
+	var get map[string]json.RawMessage
+	if err := json.Unmarshal(mustJSON(t, ct), &get); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range slices.Sorted(maps.Keys(settingsOf(ct))) {
+		field := strings.ReplaceAll(key, "-", "_")
+		if get[field] == nil && key != "ip" { // ip asks for addresses, and addresses shows the result
+			t.Errorf("a GET response has no field %s", field)
+		}
+		body := []byte(`{"` + field + `":null}`)
+		if err := api.Decode(body, new(api.CreateRequest)); err != nil {
+			t.Errorf("POST: %v", err)
+		}
+		if err := api.Decode(body, new(api.SetRequest)); err != nil && key != "template" && key != "network" {
+			t.Errorf("PATCH: %v", err)
+		}
+	}
+
+	text, err := yaml.Marshal(exportDocument(ct, api.DefaultLimits()))
+	if err == nil {
+		text, err = yaml.YAMLToJSON(text)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := settingsOf(ct)
+	for what, body := range map[string][]byte{"a GET response": mustJSON(t, ct), "a manifest": text} {
+		var r api.CreateRequest
+		if err := api.Decode(body, &r); err != nil {
+			t.Fatalf("POST refuses %s: %v", what, err)
+		}
+		got := settingsOf(api.Container{
+			Template: r.Template, Limits: r.Limits, Rules: r.Rules, Mounts: r.Mounts, Features: r.Features, Hostname: r.Hostname,
+			Addresses: ct.Addresses, Network: r.Network, NICs: r.NICs, Firewall: r.Firewall, Ports: r.Publish, Labels: r.Labels,
+			NameServers: r.NameServers, SearchDomains: r.SearchDomains, OnBoot: r.OnBoot, Restart: r.Restart, BootOrder: r.BootOrder,
+			Disabled: r.Disabled, Text: r.Text, HA: api.HA{HA: cluster.HA{RPOMS: *r.RPOMS}},
+		})
+		for key := range want {
+			if !reflect.DeepEqual(got[key], want[key]) || !r.HA {
+				t.Errorf("POST reads %s of %s as %q, want %q", key, what, got[key], want[key])
+			}
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +12,11 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Hitting a limit is reported once, with a description and a count, on any host and also after an agent restart.
+func (h *testHost) limitEvents(ct string) ([]api.Event, error) {
+	return h.Events(context.Background(), api.EventQuery{Container: ct, Types: []string{"limit"}})
+}
+
+// Hitting a limit is reported with a description and a count of its repeats, on any host and also after an agent restart.
 func TestLimitHitsAreReported(t *testing.T) {
 	t.Parallel()
 	l, hosts := newCluster(t, 2)
@@ -39,8 +44,8 @@ func TestLimitHitsAreReported(t *testing.T) {
 	eventually(t, "it is reported", func() error {
 		failed++
 		e.set(bean(failed))
-		events, err := hosts[1].LimitEvents(t.Context(), "web")
-		if err == nil && (len(events) != 1 || events[0].Times < 3 || !strings.Contains(events[0].What, "limit of 40 processes")) {
+		events, err := hosts[1].limitEvents("web")
+		if err == nil && (len(events) < 2 || events[len(events)-1].Count < 3 || !strings.Contains(events[0].Message, "limit of 40 processes")) {
 			err = fmt.Errorf("%d failures are told as %+v", failed, events)
 		}
 		return err
@@ -48,9 +53,9 @@ func TestLimitHitsAreReported(t *testing.T) {
 	eventually(t, "a full disk is reported once", func() error {
 		failed++
 		e.set(func(e *fakeEngine) { e.diskFullErr, e.cpu = runtime.ErrContainerDiskFull, map[int]int64{c.ID: failed} })
-		events, err := hosts[1].LimitEvents(t.Context(), "web")
-		full := func(e api.LimitEvent) bool { return e.Times == 1 && strings.Contains(e.What, "disk was full") }
-		if err == nil && (len(events) != 2 || !slices.ContainsFunc(events, full)) {
+		events, err := hosts[1].limitEvents("web")
+		full := func(e api.Event) bool { return e.Count == 1 && strings.Contains(e.Message, "disk was full") }
+		if err == nil && len(slices.DeleteFunc(events, func(e api.Event) bool { return !full(e) })) != 1 {
 			err = fmt.Errorf("%+v", events)
 		}
 		return err
@@ -58,13 +63,13 @@ func TestLimitHitsAreReported(t *testing.T) {
 	owner.stop()
 	owner.start()
 	eventually(t, "it is reported after a restart", func() error {
-		events, err := owner.LimitEvents(t.Context(), "")
-		if err == nil && len(events) != 2 {
+		events, err := owner.limitEvents("")
+		if err == nil && len(events) < 3 {
 			err = fmt.Errorf("%+v", events)
 		}
 		return err
 	})
-	if _, err := owner.LimitEvents(t.Context(), "nobody"); err == nil {
+	if _, err := owner.limitEvents("nobody"); err == nil {
 		t.Error("of a container that is not there something is told")
 	}
 }
@@ -82,8 +87,8 @@ func TestMemoryLimitHitAtStart(t *testing.T) {
 	e.set(killed(1))
 	c := hosts[0].create("web", 64<<20)
 	eventually(t, "it is reported", func() error {
-		got, err := hosts[0].LimitEvents(t.Context(), "web")
-		if err == nil && (len(got) != 1 || got[0].Times != 1 || !strings.Contains(got[0].What, "a process was killed")) {
+		got, err := hosts[0].limitEvents("web")
+		if err == nil && (len(got) != 1 || got[0].Count != 1 || !strings.Contains(got[0].Message, "a process was killed")) {
 			err = fmt.Errorf("%+v", got)
 		}
 		return err
@@ -109,8 +114,8 @@ func TestSoftLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "it is reported", func() error {
-		got, err := h.LimitEvents(t.Context(), "web")
-		if err == nil && (len(got) != 2 || !strings.Contains(got[0].What, "10 sockets, above its soft limit of 9")) {
+		got, err := h.limitEvents("web")
+		if err == nil && (len(got) != 2 || !strings.Contains(got[0].Message, "10 sockets, above its soft limit of 9")) {
 			err = fmt.Errorf("%+v", got)
 		}
 		return err

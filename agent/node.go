@@ -17,6 +17,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
+	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker/lease"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
 	"github.com/vzcluster/vzcluster/agent/worker/monitor"
@@ -38,6 +39,7 @@ type node struct {
 	store    *store.Store
 	health   *health.Monitor
 	recovery *recovery.Watcher
+	events   *timeline.Recorder
 
 	// The leader side.
 	services server.Services
@@ -106,6 +108,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	if n.health.ValidFrom, n.health.ValidTo, err = id.Validity(); err != nil {
 		return nil, err
 	}
+	n.events = timeline.NewRecorder(a.cfg.Name, n.store, a.eventSpoolPath(), a.log)
 	a.wireLeader(n)
 	wire := a.wireWorker
 	if n.witness {
@@ -117,6 +120,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
 	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
+	handlers = append(handlers, timeline.Handlers(n.store))
 	if err := a.server.Attach(n.services, handlers...); err != nil {
 		return nil, err
 	}
@@ -160,6 +164,7 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("epoch listener", func(ctx context.Context) error { return n.recovery.Serve(ctx, n.listener.For(peer.ProtoEpoch)) })
 	a.spawn("finder", n.finder.Run)
 	a.spawn("health", n.health.Run)
+	a.spawn("events", n.events.Run)
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
 	a.spawn("host record", afterReplay(a.updateHostRecord))

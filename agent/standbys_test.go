@@ -176,8 +176,8 @@ func TestStandbyOfADeadOwnerIsKept(t *testing.T) {
 	_, err = h.Failover(ctx, "web", api.TaskRequest{})
 	must(t, err)
 	h.waitForHA("web", "the new owner gets a standby", func(h api.HA) bool { return h.Standby == "host1" })
-	events, err := h.LimitEvents(ctx, "web")
-	if must(t, err); !slices.ContainsFunc(events, func(e api.LimitEvent) bool { return e.Resource == cluster.EventFailedOver }) {
+	events, err := h.Events(ctx, api.EventQuery{Container: "web"})
+	if must(t, err); !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == cluster.TypeFailoverDone }) {
 		t.Errorf("the events are %+v", events)
 	}
 }

@@ -18,7 +18,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/ownership"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server"
+	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/spec"
+	"github.com/vzcluster/vzcluster/agent/timeline"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/local"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
@@ -52,6 +54,7 @@ func (a *Agent) wireLeader(n *node) {
 		Epoch: n.recovery.Disk.Epoch(), Problem: n.recovery.Problem,
 		Containers: &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0},
 	}
+	n.services.Audit = (&timeline.Auditor{Recorder: n.events, State: st.State, Forwarded: auth.Forwarded}).Observe
 	n.services.Failovers = &failover.Controller{Store: st, Peers: peers, Containers: n.services.Containers}
 	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
 		now := time.Now()
@@ -62,6 +65,7 @@ func (a *Agent) wireLeader(n *node) {
 		automation := &plans.Automation{Store: st, Peers: peers, Placement: placer, Power: switcher, Standbys: assigner, Timing: timing}
 		return []leader.Duty{
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
+			{Name: "record hosts going down and up", Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick},
 			{Name: "choose voters", Tick: voters.Tick},
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
 				return migrator.AbortOnDeadHosts(ctx, voters.Dead)
@@ -119,7 +123,7 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 		n.templates.Handlers(), n.reconciler.Handlers(), n.orphans.Handlers(), n.migrator.Handlers(),
 		replica.Handlers(n.syncer, n.keeper),
 		n.renewer.Handlers(), n.standby.Handlers(),
-		n.limits.Handlers(), n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
+		n.softLimits.Handlers(), n.usage.Handlers(), containerAPI.Handlers(), hostAPI.Handlers(),
 		{api.RoutePeerExec: sessions.ServeHTTP},
 	}, nil
 }
@@ -166,8 +170,8 @@ func (a *Agent) wireMigrator(n *node) {
 func (a *Agent) wireMonitor(n *node) {
 	host, timing, rt := a.cfg.Name, a.deps.Timing, a.deps.Runtime
 	n.limits = &monitor.LimitWatcher{
-		Host: host, Store: n.store, Timing: timing, Log: a.log, Reconciler: n.reconciler, Stats: rt.Stats, DiskStats: rt.DiskStats,
-		File: filepath.Join(a.cfg.DataDir, "limit-events.json"),
+		Host: host, Store: n.store, Timing: timing, Reconciler: n.reconciler, Stats: rt.Stats, DiskStats: rt.DiskStats,
+		Record: n.events.Record,
 	}
 	n.limits.Open()
 	n.softLimits = &monitor.SoftLimitWatcher{
@@ -179,5 +183,7 @@ func (a *Agent) wireMonitor(n *node) {
 	}
 	n.usage.Open()
 }
+
+func (a *Agent) eventSpoolPath() string { return filepath.Join(a.cfg.DataDir, "events.json") }
 
 func (a *Agent) hooks() hooks.Dir { return hooks.Dir{Path: a.cfg.HooksDir, Host: a.cfg.Name} }

@@ -91,6 +91,8 @@ func everyCommand() []Command {
 		AddProject{Project{Name: "acme", Quota: Quota{Containers: 2}, Created: at(1)}},
 		SetQuota{"acme", QuotaChange{RAM: new(gib)}},
 		DropProject{"acme"},
+		RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []TimelineEvent{{Time: at(3), Type: TypeLimitHit, Count: 2}}},
+		ReportCondition{"h2", TypeHostDown, "why"},
 	}
 }
 

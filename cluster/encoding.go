@@ -78,6 +78,8 @@ var commandTypes = map[Kind]reflect.Type{
 	70: reflect.TypeFor[AddProject](),
 	71: reflect.TypeFor[SetQuota](),
 	72: reflect.TypeFor[DropProject](),
+	80: reflect.TypeFor[RecordEvents](),
+	81: reflect.TypeFor[ReportCondition](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -40,6 +40,9 @@ type State struct {
 	abandoned  []abandonedCopy // the latest of each container or volume on each host
 	trashClock int64           // in units of TrashTick
 
+	timeline Timeline
+	reported []TimelineEvent // carried by the last command, for ApplyAt
+
 	last    *change  // latest container change
 	writes  []string // projects whose objects the command being applied has written
 	changed bool     // the command being applied has changed something
@@ -66,6 +69,7 @@ func NewState() *State {
 		projects:   map[string]*Project{},
 		nextID:     FirstCTID,
 		last:       &change{},
+		timeline:   storedTimeline{}.load(),
 	}
 	s.hostsChanged()
 	s.touch()
@@ -77,7 +81,7 @@ func NewState() *State {
 // an error or a no-op, next is s itself. The result is shared and must not be modified.
 func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n := *s
-	n.changed = false
+	n.changed, n.reported = false, nil
 	result, err = c.apply(&n)
 	if _, done := c.(EndTask); err == nil && !done { // a snapshot that exists must be recorded, whatever its size
 		err = n.checkProjects(s)

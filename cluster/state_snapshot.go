@@ -36,6 +36,8 @@ type snapshot struct {
 	Tombstones []Stamp             `json:"tombstones,omitempty"`
 	Abandoned  []abandonedCopy     `json:"abandoned,omitempty"`
 	TrashClock int64               `json:"trash_clock,omitempty"`
+
+	Timeline storedTimeline `json:"timeline,omitzero"`
 }
 
 // Snapshot writes the whole state for ReadState. Equal states produce equal bytes.
@@ -65,6 +67,8 @@ func (s *State) Snapshot(w io.Writer) error {
 		Tombstones: s.tombstones,
 		Abandoned:  s.abandoned,
 		TrashClock: s.trashClock,
+
+		Timeline: s.timeline.stored(),
 	})
 	if err != nil {
 		return fmt.Errorf("failed to write the snapshot: %w", err)
@@ -86,7 +90,7 @@ func ReadState(r io.Reader) (*State, error) {
 		return nil, Refuse(ErrInvalid, "not a vzcluster snapshot: it has no version")
 	}
 	s := NewState()
-	s.settings = snap.Settings
+	s.settings, s.timeline = snap.Settings, snap.Timeline.load()
 	fill(s.hosts, snap.Hosts, func(h *Host) string { return h.Name })
 	fill(s.templates, snap.Templates, func(t *Template) string { return t.Name })
 	fill(s.replaced, snap.Replaced, func(t *Template) string { return t.Digest })

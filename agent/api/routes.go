@@ -144,6 +144,7 @@ const (
 	RouteUsageHistory Route = "GET /v1/containers/{ct}/usage"
 	RouteDisk         Route = "GET /v1/disk"
 	RouteEvents       Route = "GET /v1/events"
+	RouteEventStream  Route = "GET /v1/events/stream"
 	RouteBeancounters Route = "GET /v1/containers/{ct}/beans"
 )
 
@@ -201,7 +202,6 @@ const (
 	RoutePeerTemplateGC      Route = "POST /v1/local/templates/gc"
 	RoutePeerStats           Route = "GET /v1/local/stats"
 	RoutePeerDisk            Route = "GET /v1/local/disk"
-	RoutePeerEvents          Route = "GET /v1/local/events"
 	RoutePeerOperationLog    Route = "GET /v1/local/operations/{id}/log"
 	RoutePeerProgress        Route = "GET /v1/local/operations/{id}/progress"
 	RoutePeerOrphans         Route = "GET /v1/local/orphans"
@@ -346,7 +346,8 @@ func Routes() []RouteInfo {
 		{RouteStats, "Get the usage of all running containers", ByMember, ProjectViewer, nil, []Stats{}},
 		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil, UsageHistory{}},
 		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, ProjectViewer, nil, []Disk{}},
-		{RouteEvents, "List the limits that containers hit, lags and failovers (?ct=CT)", ByMember, ProjectViewer, nil, []LimitEvent{}},
+		{RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?limit=N)", ByLeader, ProjectViewer, nil, EventPage{}},
+		{RouteEventStream, "Follow events; Last-Event-ID resumes (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID)", ByMember, ProjectViewer, nil, MediaEventStream},
 		{RouteBeancounters, "Get the user beancounters of a container", ByMember, ProjectViewer, nil, []Beancounter{}},
 
 		{RouteTemplates, "List templates", ByLeader, ProjectViewer, nil, []Template{}},
@@ -398,7 +399,6 @@ func Routes() []RouteInfo {
 		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},
 		{RoutePeerStats, "Get the usage of the host's containers", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
-		{RoutePeerEvents, "List the limit events recorded on the host", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},
 		{RoutePeerProgress, "Get the progress of a migration from its source", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},

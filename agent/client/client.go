@@ -485,17 +485,6 @@ func (c *Client) TemplateGC(ctx context.Context, r api.CollectRequest) (api.Coll
 	return out, err
 }
 
-// LimitEvents lists the limits that a container hit, oldest first. An empty ct means all containers.
-func (c *Client) LimitEvents(ctx context.Context, ct string) ([]api.LimitEvent, error) {
-	var out []api.LimitEvent
-	q := url.Values{}
-	if ct != "" {
-		q.Set("ct", ct)
-	}
-	err := c.Call(ctx, api.RouteEvents.Query(q), nil, &out)
-	return out, err
-}
-
 // Beancounters returns a container's resource usage and how often it hit each limit.
 func (c *Client) Beancounters(ctx context.Context, ct string) ([]api.Beancounter, error) {
 	return call[[]api.Beancounter](ctx, c, api.RouteBeancounters.With(ct), nil)

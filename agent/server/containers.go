@@ -43,7 +43,6 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteTrash:          rpc.JSON(ca.handleTrash),
 		api.RouteTrashRestore:   rpc.WithBody(ca.handleRestore),
 		api.RouteStats:          rpc.JSON(ca.handleStats),
-		api.RouteEvents:         rpc.JSON(ca.handleEvents),
 		api.RouteDisk:           rpc.JSON(ca.handleDisk),
 	}
 }

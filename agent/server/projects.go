@@ -89,11 +89,3 @@ func seen[T any](r *http.Request, items []T, project func(T) string) []T {
 func seenContainers(r *http.Request, s *cluster.State) []*cluster.Container {
 	return seen(r, s.Containers(), func(c *cluster.Container) string { return c.Project })
 }
-
-// projectOf returns the name of a container's project, or one that no request selects if the container is gone.
-func projectOf(s *cluster.State, id int) string {
-	if c := s.Container(id); c != nil {
-		return cluster.ProjectName(c.Project)
-	}
-	return "-"
-}

@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
@@ -27,48 +26,6 @@ func (ca *containerAPI) handleStats(r *http.Request) (any, error) {
 	out = seen(r, out, func(st api.Stats) string { return st.Project })
 	slices.SortFunc(out, func(a, b api.Stats) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
-}
-
-// handleEvents returns limit events from all hosts that respond, and the events of standbys. ?ct= selects one container.
-func (ca *containerAPI) handleEvents(r *http.Request) (any, error) {
-	only := 0
-	if ct := r.URL.Query().Get("ct"); ct != "" {
-		c, err := ca.Store.Find(r.Context(), ct)
-		if err != nil {
-			return nil, err
-		}
-		only = c.ID
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), peer.QueryTimeout)
-	defer cancel()
-	all := peer.FanOut[api.LimitEvent](ctx, ca.Peers, ca.Store.State().Hosts(), api.RoutePeerEvents)
-	all = append(all, standbyEvents(ca.Store.State())...)
-	all = seen(r, all, func(e api.LimitEvent) string { return projectOf(ca.Store.State(), e.Container) })
-	out := slices.DeleteFunc(all, func(e api.LimitEvent) bool { return only != 0 && e.Container != only })
-	slices.SortStableFunc(out, func(a, b api.LimitEvent) int { return a.Last.Compare(b.Last) })
-	return out, nil
-}
-
-// standbyEvents returns the lags, lost copies and failovers in the histories of the containers.
-func standbyEvents(s *cluster.State) (out []api.LimitEvent) {
-	for _, c := range s.Containers() {
-		for _, e := range c.History {
-			event := api.LimitEvent{First: e.At, Last: e.At, Host: e.From, Container: c.ID, Name: c.Name, Resource: e.What, Times: 1}
-			switch e.What {
-			case cluster.EventLagging, cluster.EventCopyLost:
-				event.What = fmt.Sprintf("%s: standby on %s", e.What, e.To)
-			case cluster.EventFailedOver:
-				event.What, event.Host = fmt.Sprintf("%s: from %s to %s", e.What, e.From, e.To), e.To
-			default:
-				continue
-			}
-			if e.Why != "" {
-				event.What += ": " + e.Why
-			}
-			out = append(out, event)
-		}
-	}
-	return out
 }
 
 // handleDisk returns the disk usage of containers from all hosts that respond. ?ct= selects one container.

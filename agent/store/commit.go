@@ -126,6 +126,8 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.ReportData:
 		return &struct{}{}, c.Host == host
+	case cluster.RecordEvents:
+		return &struct{}{}, c.Host == host
 	case cluster.RemoveContainer:
 		return &struct{}{}, c.Host == host
 	case cluster.UpdateHost:

@@ -57,7 +57,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 	}
 	f.hitFailpoint("raft.committed", command)
 	state := f.state.Load()
-	next, result, err := state.Apply(command)
+	next, result, err := state.ApplyAt(command, entry.AppendedAt)
 	f.state.Store(next)
 	f.advance(position{entry.Index, entry.Term}, next != state)
 	f.index.Store(entry.Index)

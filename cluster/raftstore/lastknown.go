@@ -109,7 +109,7 @@ func (h history) replay(end uint64, visit func(index uint64, s *cluster.State)) 
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", i, err)
 		}
-		state, _, _ = state.Apply(command) // a refused command changes nothing
+		state, _, _ = state.ApplyAt(command, entry.AppendedAt) // a refused command changes nothing
 		visit(i, state)
 	}
 	return nil

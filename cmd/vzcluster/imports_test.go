@@ -135,6 +135,7 @@ func rules() []rule {
 		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/connlimit", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
 		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore"}, "both the leader and the workers depend on it", nil},
 		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
+		{"agent/timeline", shared, "it serves and records events for every other part", nil},
 		{"agent/recovery", append(shared, "agent/worker", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
 		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},

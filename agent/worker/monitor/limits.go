@@ -6,33 +6,21 @@ package monitor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net/http"
-	"os"
-	"slices"
+	"maps"
 	"sync"
 	"time"
 
-	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
-	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/reconcile"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
-	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
-const (
-	maxLimitEvents   = 500
-	eventMergeWindow = time.Minute // repeated hits within this time are counted as one event
-)
-
-// LimitWatcher records an event when a container of this host hits a limit. The events survive agent restarts.
+// LimitWatcher records an event when a container of this host hits a limit.
 type LimitWatcher struct {
 	Host       string
 	Store      *store.Store
@@ -40,16 +28,20 @@ type LimitWatcher struct {
 	Stats      worker.Stats
 	DiskStats  worker.DiskStats
 	Timing     config.Timing
-	Log        *slog.Logger
-	File       string // stores the events
+	Record     func(cluster.TimelineEvent)
 
 	inherited map[int]reconcile.Run // runs found at startup; the previous agent recorded their hits
 
 	pollMu sync.Mutex // guards seen
 	seen   map[int]counterSample
 
-	mu     sync.Mutex
-	events []api.LimitEvent // oldest first
+	mu   sync.Mutex
+	hits map[hitKey]time.Time // the last one since the agent started
+}
+
+type hitKey struct {
+	container int
+	resource  string
 }
 
 // beanProcesses is the beancounter of processes and threads.
@@ -65,19 +57,10 @@ type counterSample struct {
 	rateTotals        map[string]int64 // totals by rate name
 }
 
-// Open reads the stored events. Call it after the reconciler's Open and before its Run.
+// Open notes which containers are running already. Call it after the reconciler's Open and before its Run.
 func (lw *LimitWatcher) Open() {
 	lw.inherited, lw.seen = lw.Reconciler.Runs(), map[int]counterSample{}
-	if raw, err := os.ReadFile(lw.File); err == nil && json.Unmarshal(raw, &lw.events) != nil {
-		lw.events = nil // truncated by a crash
-	}
-}
-
-// Handlers returns the handlers of the routes that lw serves.
-func (lw *LimitWatcher) Handlers() rpc.Handlers {
-	return rpc.Handlers{
-		api.RoutePeerEvents: rpc.JSON(lw.handleEvents),
-	}
+	lw.hits = map[hitKey]time.Time{}
 }
 
 // Run polls the counters until ctx is done.
@@ -98,7 +81,7 @@ func (lw *LimitWatcher) Run(ctx context.Context) error {
 func (lw *LimitWatcher) poll(now time.Time) {
 	lw.pollMu.Lock()
 	defer lw.pollMu.Unlock()
-	here, changed := map[int]bool{}, false
+	here := map[int]bool{}
 	for _, c := range lw.Store.State().Containers() {
 		if c.Host != lw.Host || c.State != cluster.Running {
 			continue
@@ -112,7 +95,7 @@ func (lw *LimitWatcher) poll(now time.Time) {
 			continue // an idle container hits no limit
 		}
 		if beans, err := lw.Stats.Beans(c.ID); err == nil {
-			changed = lw.compare(c, beans, now) || changed
+			lw.compare(c, beans, now)
 			seen := lw.seen[c.ID]
 			seen.cpu = cpu
 			lw.seen[c.ID] = seen
@@ -123,9 +106,9 @@ func (lw *LimitWatcher) poll(now time.Time) {
 			delete(lw.seen, id)
 		}
 	}
-	if changed {
-		lw.save()
-	}
+	lw.mu.Lock()
+	defer lw.mu.Unlock()
+	maps.DeleteFunc(lw.hits, func(k hitKey, _ time.Time) bool { return lw.Store.State().Container(k.container) == nil })
 }
 
 // KilledByOOM records the final counters of a container that exited by itself, and reports whether the OOM killer ran
@@ -140,37 +123,26 @@ func (lw *LimitWatcher) KilledByOOM(c *cluster.Container) (oomKilled bool) {
 	killed := func() int64 { return lw.seen[c.ID].beans[runtime.BeanOOM].Failures }
 	before := killed()
 	if lw.compare(c, beans, time.Now().UTC()) {
-		lw.save()
 		oomKilled = killed() > before
 	}
 	delete(lw.seen, c.ID) // the next run counts from zero
 	return oomKilled
 }
 
-func (lw *LimitWatcher) record(e api.LimitEvent) {
+func (lw *LimitWatcher) record(c *cluster.Container, resource, message string, times int64) {
+	e := c.NewEvent(cluster.TypeLimitHit, message, "")
+	e.Resource, e.Count = resource, times
+	lw.Record(e)
 	lw.mu.Lock()
 	defer lw.mu.Unlock()
-	for i, old := range slices.Backward(lw.events) {
-		if old.Container == e.Container && old.Resource == e.Resource && e.First.Sub(old.Last) < eventMergeWindow {
-			e.First, e.Times = old.First, e.Times+old.Times
-			lw.events = slices.Delete(lw.events, i, i+1)
-			break
-		}
-	}
-	lw.events = append(lw.events, e)
-	lw.events = lw.events[max(0, len(lw.events)-maxLimitEvents):]
+	lw.hits[hitKey{c.ID, resource}] = time.Now().UTC()
 }
 
 // lastHit returns when the container last hit the limit of resource, or the zero time.
 func (lw *LimitWatcher) lastHit(container int, resource string) time.Time {
 	lw.mu.Lock()
 	defer lw.mu.Unlock()
-	for _, e := range slices.Backward(lw.events) {
-		if e.Container == container && e.Resource == resource {
-			return e.Last
-		}
-	}
-	return time.Time{}
+	return lw.hits[hitKey{container, resource}]
 }
 
 func describeDiskFull(why error) string {
@@ -205,12 +177,6 @@ func describeHit(b runtime.Bean, held, failures int64) string {
 	return "it hit its limit of " + b.Name
 }
 
-func (lw *LimitWatcher) handleEvents(*http.Request) (any, error) {
-	lw.mu.Lock()
-	defer lw.mu.Unlock()
-	return append([]api.LimitEvent{}, lw.events...), nil
-}
-
 // compare records the failures since the previous sample and reports whether there were any. For an inherited run, the
 // first sample is only a baseline. For other runs it records only OOM kills and refused forks, because every start
 // briefly hits some limit.
@@ -227,7 +193,7 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 		generation: c.Generation, epoch: c.Epoch, at: now, beans: map[string]runtime.Bean{}, rateTotals: map[string]int64{}, diskFull: lw.DiskStats.DiskFull(c.ID),
 	}
 	addEvent := func(resource, what string, times int64) {
-		lw.record(api.LimitEvent{First: now, Last: now, Host: lw.Host, Container: c.ID, Name: c.Name, Resource: resource, What: what, Times: times})
+		lw.record(c, resource, what, times)
 		changed = true
 	}
 	if known && next.diskFull != nil && old.diskFull == nil {
@@ -253,16 +219,4 @@ func (lw *LimitWatcher) compare(c *cluster.Container, beans []runtime.Bean, now 
 	}
 	lw.seen[c.ID] = next
 	return changed
-}
-
-func (lw *LimitWatcher) save() {
-	lw.mu.Lock()
-	defer lw.mu.Unlock()
-	raw, err := json.Marshal(lw.events)
-	if err == nil {
-		err = atomicfile.WriteFileNoSync(lw.File, raw, 0o600)
-	}
-	if err != nil {
-		lw.Log.Warn("failed to save limit events", "error", err)
-	}
 }

@@ -86,12 +86,7 @@ func (sw *SoftLimitWatcher) record(c *cluster.Container, r softLimit, held int64
 	above := func(b runtime.Bean) bool { return b.Barrier > 0 && b.Held > b.Barrier }
 	if above(is) && !above(was) {
 		is.Failures++
-		now := time.Now().UTC()
-		sw.Limits.record(api.LimitEvent{
-			First: now, Last: now, Host: sw.Host, Container: c.ID, Name: c.Name, Resource: r.bean, Times: 1,
-			What: fmt.Sprintf("it had %d %s, above its soft limit of %d; find the cause or raise %s", held, r.unit, r.barrier, r.flag),
-		})
-		sw.Limits.save()
+		sw.Limits.record(c, r.bean, fmt.Sprintf("it had %d %s, above its soft limit of %d; find the cause or raise %s", held, r.unit, r.barrier, r.flag), 1)
 	}
 	if sw.seen == nil {
 		sw.seen = map[softKey]runtime.Bean{}

@@ -1,4 +1,4 @@
-// Package monitor implements the read-only commands that show resource usage, processes and limit events.
+// Package monitor implements the read-only commands that show resource usage, processes and events.
 //
 // The one rule for callers: these commands never change the cluster.
 package monitor

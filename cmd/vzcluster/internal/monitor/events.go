@@ -1,9 +1,13 @@
 package monitor
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,95 +18,91 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-// eventsInterval is the polling interval of --follow.
-const eventsInterval = time.Second
-
 func eventsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "events", Usage: "show when containers hit their resource limits, lagged or failed over", ArgsUsage: "[CT]",
-		Description: `Each host keeps its last 500 events. An event that repeats within a minute is counted
-instead of listed again. Lags and failovers come from the containers' histories.
+		Name: "events", Usage: "show what happened in the cluster, and who changed what", ArgsUsage: "[CT]",
+		Description: `CT may be a container that was destroyed. A type is a value of the TYPE column, or one of the
+groups container, task, migration, failover, standby, plan, host, limit and request.
+With --follow, -o json prints one event per line.
 
-Example:
+Examples:
+  vzcluster events --since 1d
+  vzcluster events --type request --user alice
   vzcluster events -f web`,
-		Flags: []cli.Flag{&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events"}},
-		Action: command.WithClient(0, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			events, err := cl.LimitEvents(ctx, c.Args().First())
-			if err != nil {
-				return err
-			}
-			if !c.Bool("follow") {
-				return e.Show(c, events, eventsView(events))
-			}
-			return followEvents(ctx, e, c, cl, events)
-		}),
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "since", Usage: "show only events since `TIME`, such as 30m, 1d or 2026-03-01T12:00:00Z"},
+			&cli.StringSliceFlag{Name: "type", Usage: "show only events of this `TYPE` or group (repeatable)"},
+			&cli.StringFlag{Name: "user", Usage: "show only the requests of the user `NAME`"},
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events"},
+		},
+		Action: command.WithClient(0, 1, runEvents),
 	}
 }
 
-// followEvents prints the given events, then new and repeated ones until ctx is canceled.
-func followEvents(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, events []api.LimitEvent) error {
-	told := map[string]time.Time{}
-	for {
-		for _, ev := range events {
-			key := fmt.Sprint(ev.Host, ev.Container, ev.Resource)
-			if !ev.Last.After(told[key]) {
-				continue
-			}
-			told[key] = ev.Last
-			fmt.Fprintf(e.Stdout, "%s  %s  %s (%d): %s (%d times)\n", view.Time(ev.Last), ev.Host, ev.Name, ev.Container, ev.What, ev.Times)
-		}
-		if err := e.Sleep(ctx, eventsInterval); err != nil {
-			return err
-		}
-		var err error
-		if events, err = cl.LimitEvents(ctx, c.Args().First()); err != nil {
+func runEvents(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) (err error) {
+	q := api.EventQuery{Container: c.Args().First(), Types: c.StringSlice("type"), User: c.String("user")}
+	if c.IsSet("since") {
+		if q.Since, err = api.ParseSince(c.String("since"), time.Now()); err != nil {
 			return err
 		}
 	}
+	if !c.Bool("follow") {
+		events, err := cl.Events(ctx, q)
+		if err != nil {
+			return err
+		}
+		return e.Show(c, events, eventsView(events))
+	}
+	return cl.FollowEvents(ctx, q, client.EventHandler{
+		Event: func(ev api.Event) error { return printEvent(e, c, ev) },
+		Missed: func() {
+			fmt.Fprintln(e.Stderr, "warning: some events were deleted before they could be shown")
+		},
+		Interrupted: func(err error) { fmt.Fprintf(e.Stderr, "warning: %v; reconnecting\n", err) },
+	})
 }
 
-func eventsView(events []api.LimitEvent) view.View {
-	v := view.View{Header: []string{"LAST", "CONTAINER", "COUNT", "EVENT", "FIRST", "HOST", "RESOURCE"}, WideColumns: 3}
-	for _, ev := range events {
-		v.Names = append(v.Names, ev.Name)
+// printEvent prints one event of a stream.
+func printEvent(e *command.Env, c *cli.Context, ev api.Event) error {
+	v := eventsView([]api.Event{ev})
+	switch c.String("output") {
+	case "json":
+		return json.NewEncoder(e.Stdout).Encode(ev)
+	case "yaml", "name":
+		return e.Show(c, []api.Event{ev}, v)
+	case "table":
+		v.Rows[0] = v.Rows[0][:len(v.Header)-v.WideColumns]
+	}
+	_, err := fmt.Fprintln(e.Stdout, strings.Join(v.Rows[0], "  "))
+	return err
+}
+
+// eventsView sorts by time, because a request is recorded after the events that it has caused.
+func eventsView(events []api.Event) view.View {
+	v := view.View{Header: []string{"TIME", "TYPE", "PROJECT", "CONTAINER", "USER", "EVENT", "HOST", "REQUEST", "ID"}, WideColumns: 3}
+	for _, ev := range slices.SortedStableFunc(slices.Values(events), func(a, b api.Event) int { return a.Time.Compare(b.Time) }) {
+		id, container, user := strconv.FormatUint(ev.ID, 10), "-", cmp.Or(ev.User, "-")
+		if ev.Container != 0 {
+			container = fmt.Sprintf("%s (%d)", ev.Name, ev.Container)
+		}
+		if ev.Address != "" {
+			user += " (" + ev.Address + ")"
+		}
+		v.Names = append(v.Names, id)
 		v.Rows = append(v.Rows, []string{
-			view.Time(ev.Last), fmt.Sprintf("%s (%d)", ev.Name, ev.Container), strconv.FormatInt(ev.Times, 10), ev.What, view.Time(ev.First), ev.Host, ev.Resource,
+			view.Time(ev.Time), string(ev.Type), cmp.Or(ev.Project, "-"), container, user, eventText(ev), cmp.Or(ev.Host, "-"), cmp.Or(ev.Request, "-"), id,
 		})
 	}
 	return v
 }
 
-func ubcCommand() *cli.Command {
-	return &cli.Command{
-		Name: "ubc", Usage: "show a container's usage and limit failures as OpenVZ user beancounters", ArgsUsage: "CT",
-		Description: `Memory is counted in pages of 4096 bytes. The counters are reset when the container starts
-or migrates.
-
-Example:
-  vzcluster ubc web`,
-		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			beans, err := cl.Beancounters(ctx, c.Args().First())
-			if err != nil {
-				return err
-			}
-			return e.Show(c, beans, beancountersView(beans))
-		}),
+func eventText(ev api.Event) string {
+	text := ev.Message
+	if ev.Detail != "" {
+		text += "; " + ev.Detail
 	}
-}
-
-func beancountersView(beans []api.Beancounter) view.View {
-	v := view.View{Header: []string{"RESOURCE", "HELD", "MAXHELD", "BARRIER", "LIMIT", "FAILCNT", "LAST"}}
-	bound := func(n int64) string {
-		if n < 0 {
-			return "unlimited"
-		}
-		return strconv.FormatInt(n, 10)
+	if ev.Count > 1 {
+		text += fmt.Sprintf(" (%d times)", ev.Count)
 	}
-	for _, b := range beans {
-		v.Names = append(v.Names, b.Name)
-		v.Rows = append(v.Rows, []string{
-			b.Name, strconv.FormatInt(b.Held, 10), strconv.FormatInt(b.MaxHeld, 10), bound(b.Barrier), bound(b.Limit), strconv.FormatInt(b.Failures, 10), view.Time(b.Last),
-		})
-	}
-	return v
+	return text
 }

@@ -9,11 +9,15 @@ import (
 
 func TestEvents(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
-		api.RouteEvents:       []api.LimitEvent{{First: clitest.At(0), Last: clitest.At(5), Host: "host2", Container: 101, Name: "web", Resource: "numproc", What: "it hit its limit of 40 processes", Times: 3}},
+		api.RouteEvents: api.EventPage{Events: []api.Event{
+			{ID: 7, Time: clitest.At(5), Type: "limit.hit", Project: "default", Container: 101, Name: "web", Message: "it hit its limit of 40 processes", Count: 3},
+			{ID: 8, Time: clitest.At(1), Type: "request.change", User: "alice", Address: "192.0.2.7", Message: "drain", Detail: "host=host2", Count: 1},
+		}},
 		api.RouteBeancounters: []api.Beancounter{{Name: "numproc", Held: 5, MaxHeld: 9, Barrier: 40, Limit: 40, Failures: 3}, {Name: "kmemsize", Held: 1, MaxHeld: 2, Barrier: -1, Limit: -1}},
 	})
-	want := `LAST                  CONTAINER  COUNT  EVENT
-2026-03-01T12:00:05Z  web (101)  3      it hit its limit of 40 processes
+	want := `TIME                  TYPE            PROJECT  CONTAINER  USER               EVENT
+2026-03-01T12:00:01Z  request.change  -        -          alice (192.0.2.7)  drain; host=host2
+2026-03-01T12:00:05Z  limit.hit       default  web (101)  -                  it hit its limit of 40 processes (3 times)
 `
 	if r := f.Run("events", "web"); r.Stdout != want || r.Code != 0 {
 		t.Errorf("events: %+v", r)

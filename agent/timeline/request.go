@@ -1,0 +1,225 @@
+package timeline
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// request is what is known about a request and its response.
+type request struct {
+	route        api.RouteInfo
+	kind         cluster.EventType // of its event if it succeeds; empty for a read, which then has none
+	caller       rpc.Caller
+	started      time.Time
+	method, path string
+	values       map[string]string // of the route's placeholders
+	objects      []string          // those values that name something, in order
+	query        string
+	container    *cluster.Container // that the path named at the start
+
+	body, response []byte // their first bytes
+	status         int    // 0: no response yet
+}
+
+func newRequest(route api.RouteInfo, r *http.Request, s *cluster.State) request {
+	q := request{
+		route: route, kind: kindOf(route), caller: rpc.CallerOf(r.Context()), started: time.Now(),
+		method: r.Method, path: r.URL.Path, query: r.URL.RawQuery, values: map[string]string{},
+	}
+	for part := range strings.SplitSeq(route.Route.Path(), "/") {
+		if name := strings.Trim(part, "{.}"); strings.HasPrefix(part, "{") {
+			if q.values[name] = r.PathValue(name); name != "action" {
+				q.objects = append(q.objects, q.values[name])
+			}
+		}
+	}
+	if ct := q.values["ct"]; ct != "" && q.caller.User != "" {
+		q.container = s.FindIn(q.caller.Project, ct)
+	}
+	return q
+}
+
+func kindOf(route api.RouteInfo) cluster.EventType {
+	least, _ := route.Access.LeastRoles()
+	switch {
+	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut:
+		return cluster.TypeRequestAccess
+	case route.Route == "", route.Route.Method() == http.MethodGet, least == cluster.RoleViewer,
+		route.Access == api.PeersOnly, route.Access == api.HostCertificate:
+		return ""
+	}
+	return cluster.TypeRequestChange
+}
+
+func (q *request) failed() bool { return q.status >= http.StatusBadRequest }
+
+// event describes the request as far as it has got, and reports whether it belongs in the timeline.
+func (q *request) event(s *cluster.State) (e cluster.TimelineEvent, wanted bool) {
+	// To a project's user, the objects of other projects do not exist.
+	hidden := q.status == http.StatusNotFound && q.caller.Confined
+	denied := hidden || slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, q.status)
+	if q.kind == "" && !denied {
+		return e, false
+	}
+	e = cluster.TimelineEvent{
+		Time: q.started, Type: q.kind, Outcome: api.OutcomeOK, Message: q.action(), Request: q.method + " " + q.path,
+		User: q.caller.User, Address: q.caller.Address, Confined: q.caller.Confined,
+	}
+	fields, reply := decodeFields(q.body), decodeFields(q.response)
+	notes := []string{q.parameters(fields)}
+	switch {
+	case q.failed():
+		if e.Type = cluster.TypeRequestRefused; q.status >= http.StatusInternalServerError {
+			e.Type = cluster.TypeRequestFailed
+		}
+		e.Outcome = cmp.Or(text(reply, "code"), string(api.CodeFailed))
+		e.Message += " (" + e.Outcome + ")"
+		// An error about invalid input quotes that input.
+		if denied || e.Outcome != string(api.CodeUsage) && !q.secret() {
+			notes = append(notes, text(reply, "message"))
+		}
+		reply = nil
+	case q.status == 0:
+		e.Outcome = api.OutcomeAccepted
+	}
+	e.Detail = strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
+	if e.Confined && e.Detail != "" { // it has only what the user has sent and received
+		e.Message, e.Detail = e.Message+"; "+e.Detail, ""
+	}
+	q.attribute(&e, s, fields, reply)
+	for _, s := range []*string{&e.Message, &e.Detail, &e.Request} {
+		*s = redact(*s)
+	}
+	return e, true
+}
+
+// secret reports whether the values of the request must not be recorded, not even as part of an error.
+func (q *request) secret() bool {
+	return slices.Contains([]api.Route{api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin}, q.route.Route)
+}
+
+// action says in words what was requested, such as "stop a container: web".
+func (q *request) action() string {
+	action := q.route.Summary
+	if end := strings.IndexAny(action, ";("); end >= 0 {
+		action = strings.TrimSpace(action[:end])
+	}
+	switch {
+	case action == "":
+		return "call " + q.method + " " + q.path
+	case q.route.Route == api.RouteExec:
+		action = "exec in a container"
+	case q.route.Route == api.RouteAction:
+		action = q.values["action"] + " a container"
+	case q.route.Route == api.RoutePlanAction:
+		action = q.values["action"] + " a plan"
+	default:
+		action = strings.ToLower(action[:1]) + action[1:]
+	}
+	if len(q.objects) > 0 {
+		action += ": " + strings.Join(q.objects, " ")
+	}
+	return action
+}
+
+// attribute sets the event's project and container. An attempt belongs to no project that its sender could choose freely,
+// because every project has its own budgets.
+func (q *request) attribute(e *cluster.TimelineEvent, s *cluster.State, fields, reply map[string]any) {
+	if e.Confined {
+		e.Project = q.caller.Project
+	}
+	if e.User == "" {
+		return
+	}
+	c := q.container
+	if q.route.Route == api.RouteCreate && !q.failed() {
+		if id, ok := reply["id"].(json.Number); ok && text(reply, "name") != "" { // this replica may not have it yet
+			n, _ := id.Int64()
+			c = &cluster.Container{ID: int(n), Name: text(reply, "name"), Project: cmp.Or(text(reply, "project"), q.caller.Project)}
+		} else if name := text(fields, "name"); name != "" {
+			c = s.FindIn(q.caller.Project, name)
+		}
+	} else if c == nil && !q.failed() && q.values["ct"] != "" {
+		c = s.FindIn(q.caller.Project, q.values["ct"])
+	}
+	if c != nil {
+		e.Project, e.Container, e.Name = cluster.ProjectName(c.Project), c.ID, c.Name
+		return
+	}
+	collection, _, _ := strings.Cut(strings.TrimPrefix(q.route.Route.Path(), "/v1/"), "/")
+	if e.Confined || q.failed() || q.route.Route == api.RouteTemplateGC ||
+		!slices.Contains([]string{"containers", "batch", "trash", "volumes", "templates", "networks"}, collection) {
+		return
+	}
+	qualifier, _, qualified := strings.Cut(q.values["name"]+q.values["ct"], "/")
+	if !qualified {
+		qualifier = ""
+	}
+	e.Project = cluster.ProjectName(cmp.Or(text(reply, "project"), qualifier, q.caller.Project, text(fields, "project")))
+}
+
+// parameters lists the parameters of the query and the fields of the body. It gives the values of numbers and flags, and
+// of the few text fields that cannot hold a secret.
+func (q *request) parameters(fields map[string]any) string {
+	if q.kind == "" || q.caller.User == "" {
+		return ""
+	}
+	all := map[string]any{}
+	maps.Copy(all, fields)
+	query, _ := url.ParseQuery(q.query) // it skips what the handler skips
+	for name := range query {
+		all[name] = query.Get(name)
+	}
+	plain := []string{"name", "template", "host", "to", "mode", "state", "role", "project", "user", "network", "path", "ram", "disk", "size", "force", "now"}
+	var list []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		value := fmt.Sprint(all[name])
+		_, isText := all[name].(string)
+		_, isNumber := all[name].(json.Number)
+		switch {
+		case all[name] == nil, all[name] == false, value == "", value == "map[]", value == "[]":
+		case all[name] == true:
+			list = append(list, name)
+		case !q.secret() && (isNumber || isText && slices.Contains(plain, name)):
+			list = append(list, name+"="+value)
+		default:
+			list = append(list, name+"=...")
+		}
+	}
+	return strings.Join(list, " ")
+}
+
+// decodeFields returns the fields of a JSON object, or nil.
+func decodeFields(raw []byte) (fields map[string]any) {
+	d := json.NewDecoder(bytes.NewReader(raw))
+	if d.UseNumber(); d.Decode(&fields) != nil {
+		return nil
+	}
+	return fields
+}
+
+func text(fields map[string]any, name string) string {
+	s, _ := fields[name].(string)
+	return s
+}
+
+// tokenPattern matches API tokens, join tokens and their secret parts, which a user may give in place of an ID.
+var tokenPattern = regexp.MustCompile(api.APITokenPrefix + `\w+|vz1\.[\w.-]+|[0-9a-f]{32,}`)
+
+func redact(s string) string {
+	const enough = 2000 // more than an event keeps
+	return tokenPattern.ReplaceAllString(s[:min(len(s), enough)], "[redacted]")
+}

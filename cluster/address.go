@@ -154,6 +154,9 @@ func (s *State) allocate(ct *Container, ip string) (err error) {
 	if err := ct.Firewall.Check(); err != nil {
 		return err
 	}
+	if ct.Network, err = s.networkFor(ct.Project, ct.Network); err != nil {
+		return err
+	}
 	wanted, publish := ct.NICs, ct.Ports
 	ct.NICs, ct.Ports = nil, nil
 	if ct.Addresses, err = s.chooseAddresses(ct, ct.Network, ip, nil); err != nil {
@@ -263,7 +266,7 @@ func dropAddresses(ct *Container, have, words []string) ([]string, error) {
 	for _, word := range words {
 		i := slices.IndexFunc(left, func(text string) bool { return text == word || strings.HasPrefix(text, word+"/") })
 		if i < 0 {
-			return nil, Refuse(ErrInvalid, "%s does not have the address %s; 'vzcluster show %s' lists its addresses", ct.Ref(), word, ct.Name)
+			return nil, Refuse(ErrInvalid, "%s does not have the address %s; 'vzcluster show %s' lists its addresses", ct.Ref(), word, ct.Key())
 		}
 		left = slices.Delete(left, i, i+1)
 	}

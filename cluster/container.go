@@ -87,7 +87,7 @@ type Container struct {
 	Hostname   string          `json:"hostname"`
 	Addresses  []string        `json:"addresses"` // CIDR notation
 	MAC        string          `json:"mac"`
-	Network    string          `json:"network,omitempty"`  // network of eth0; empty: the default network
+	Network    string          `json:"network,omitempty"`  // qualified name of the network of eth0; empty: the default network
 	NICs       []NIC           `json:"nics,omitempty"`     // interfaces other than eth0
 	Firewall   *Firewall       `json:"firewall,omitempty"` // nil: allow everything
 	Ports      []PublishedPort `json:"ports,omitempty"`    // forwarded to it by every host

@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // groupCount counts the members of a group on one host, in total and by their limits. It is immutable.
@@ -54,6 +55,14 @@ func (t Tally) merge(o Tally) Tally {
 	return t
 }
 
+// Group returns the qualified name of the container's group, or "". Groups of different projects are unrelated.
+func (c *Container) Group() string {
+	if c.Rules.Group == "" || strings.Contains(c.Rules.Group, "/") { // the scheduler's copies are already qualified
+		return c.Rules.Group
+	}
+	return Qualify(c.Project, c.Rules.Group)
+}
+
 func groupKey(group, host string) []byte { return append(append([]byte(group), 0), host...) }
 
 // countGroupMember adds a container to its group's count on a host, or removes it.
@@ -61,7 +70,7 @@ func (t *table) countGroupMember(c *Container, host string, by int) {
 	if c.Rules.Group == "" {
 		return
 	}
-	key := groupKey(c.Rules.Group, host)
+	key := groupKey(c.Group(), host)
 	was, _ := t.groups.get(key)
 	if now := was.with(&c.Rules, by); now.count > 0 {
 		t.groups.put(key, now)
@@ -72,7 +81,7 @@ func (t *table) countGroupMember(c *Container, host string, by int) {
 
 // groupTallies counts the other members of a container's group on a host and in its zone.
 func (s *State) groupTallies(c *Container, h *Host) (onHost, inZone Tally) {
-	group := c.Rules.Group
+	group := c.Group()
 	if group == "" {
 		return Tally{}, Tally{}
 	}
@@ -82,7 +91,7 @@ func (s *State) groupTallies(c *Container, h *Host) (onHost, inZone Tally) {
 	it.SeekPrefix(prefix)
 	for key, there, ok := it.Next(); ok; key, there, ok = it.Next() {
 		host := string(key[len(prefix):])
-		if self != nil && !self.InTrash() && self.Host == host && self.Rules.Group == group {
+		if self != nil && !self.InTrash() && self.Host == host && self.Group() == group {
 			there = there.with(&self.Rules, -1)
 		}
 		if host == h.Name {

@@ -194,9 +194,9 @@ func (c BeginFailover) apply(s *State) (any, error) {
 func (c *Container) CheckFailover() error {
 	switch {
 	case !c.HA.Enabled():
-		return Refuse(ErrConflict, "%s has no standby; create one with 'vzcluster set %s --ha'", c.Ref(), c.Name)
+		return Refuse(ErrConflict, "%s has no standby; create one with 'vzcluster set %s --ha'", c.Ref(), c.Key())
 	case c.HA.Standby == "":
-		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'", c.Ref(), c.Name)
+		return Refuse(ErrConflict, "%s has no standby, because no other host can take it; see 'vzcluster show %s'", c.Ref(), c.Key())
 	case c.HA.CopyLost:
 		return Refuse(ErrConflict, "the standby of %s on %s has lost its copy; mount the disk that holds it, or wait until %s has sent a new one",
 			c.Ref(), c.HA.Standby, c.Host)

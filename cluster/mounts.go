@@ -106,7 +106,7 @@ func (c SetContainer) setMounts(s *State, ct *Container) error {
 	for _, path := range c.MountDel {
 		i := slices.IndexFunc(ct.Mounts, func(m Mount) bool { return m.Path == path })
 		if i < 0 {
-			return Refuse(ErrInvalid, "%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Name)
+			return Refuse(ErrInvalid, "%s has no directory mounted on %q; 'vzcluster show %s' lists its mounts", ct.Ref(), path, ct.Key())
 		}
 		if m := ct.Mounts[i]; m.Volume != "" && !m.ReadOnly && !ct.isQuiescent() { // it can write until it stops, so no other writer may be added
 			return Refuse(ErrConflict, "%s may write to volume %s until it is stopped; stop it before you unbind the volume", ct.Ref(), m.Volume)

@@ -16,7 +16,7 @@ const DefaultNetwork = "default"
 type NIC struct {
 	Index     int      `json:"index"`   // from 1
 	Name      string   `json:"name"`    // inside the container
-	Network   string   `json:"network"` // empty: the default network
+	Network   string   `json:"network"` // its qualified name; empty: the default network
 	MAC       string   `json:"mac"`
 	Addresses []string `json:"addresses"` // CIDR notation
 }
@@ -78,7 +78,7 @@ func (s *Settings) pools() []AddressPool {
 	return all
 }
 
-// Network returns the named network, or nil. The empty name selects the default network.
+// Network returns the network with a qualified name, or nil. The empty name selects the default network.
 func (s *State) Network(name string) *Network {
 	if name == "" || name == DefaultNetwork {
 		return &Network{Name: DefaultNetwork, Kind: NetworkLAN, Pools: s.settings.pools()}
@@ -88,14 +88,39 @@ func (s *State) Network(name string) *Network {
 
 // Networks returns all networks, the default one first.
 func (s *State) Networks() []*Network {
-	others := slices.SortedFunc(maps.Values(s.networks), func(a, b *Network) int { return cmp.Compare(a.Name, b.Name) })
+	others := slices.SortedFunc(maps.Values(s.networks), func(a, b *Network) int { return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name)) })
 	return append([]*Network{s.Network("")}, others...)
+}
+
+// networkFor returns the qualified name of the network that a name means in a project: the project's own, or else that
+// of the default project.
+func (s *State) networkFor(project, ref string) (string, error) {
+	if ref == "" {
+		return "", nil
+	}
+	if n := usable(project, ref, s.Network); n != nil {
+		return n.Key(), nil
+	}
+	return "", errNoNetwork(ref)
+}
+
+// ExactNetwork turns the stored network of a NIC into a request for the same network, even if the container's project
+// now has one of the same name.
+func ExactNetwork(key string) string {
+	if key == "" || key == DefaultNetwork || strings.Contains(key, "/") {
+		return key
+	}
+	return DefaultProject + "/" + key
+}
+
+func errNoNetwork(name string) error {
+	return Refuse(ErrNotFound, "network %q not found; 'vzcluster network ls' shows the networks", name)
 }
 
 func (s *State) mustNetwork(name string) (*Network, error) {
 	n := s.Network(name)
 	if n == nil {
-		return nil, Refuse(ErrNotFound, "network %q not found; 'vzcluster network ls' shows the networks", name)
+		return nil, errNoNetwork(name)
 	}
 	return n, nil
 }
@@ -108,7 +133,7 @@ func (c AddNetwork) apply(s *State) (any, error) {
 	if n.Kind == NetworkOverlay && n.VNI == 0 {
 		n.VNI = s.freeVNI()
 	}
-	if old := s.networks[n.Name]; old != nil {
+	if old := s.networks[n.Key()]; old != nil {
 		if old.same(&n) || c.Network.VNI == 0 && old.sameExceptVNI(&n) {
 			return old, nil
 		}
@@ -116,7 +141,7 @@ func (c AddNetwork) apply(s *State) (any, error) {
 	}
 	for _, o := range s.networks {
 		if o.Kind == n.Kind && n.Kind != NetworkRouted && o.VLAN == n.VLAN && o.VNI == n.VNI && o.Bridge == n.Bridge {
-			return nil, Refuse(ErrConflict, "network %s already uses %s; use that network", o.Name, n.describeLink())
+			return nil, Refuse(ErrConflict, "network %s already uses %s; use that network", o.Key(), n.describeLink())
 		}
 	}
 	pools := n.Pools
@@ -127,7 +152,8 @@ func (c AddNetwork) apply(s *State) (any, error) {
 		}
 		n.Pools = append(n.Pools, p)
 	}
-	put(s, &s.networks, n.Name, &n)
+	put(s, &s.networks, n.Key(), &n)
+	s.written(n.Project)
 	return &n, nil
 }
 
@@ -240,7 +266,7 @@ func (c AddPool) apply(s *State) (any, error) {
 	now := *n
 	now.Pools = append(slices.Clone(n.Pools), c.Pool)
 	if n.Name != DefaultNetwork {
-		put(s, &s.networks, now.Name, &now)
+		put(s, &s.networks, now.Key(), &now)
 		return &now, nil
 	}
 	settings := *s.settings
@@ -279,7 +305,7 @@ func (s *State) checkPool(n *Network, a AddressPool) (*addressPool, error) {
 	for _, o := range s.Networks() {
 		for _, old := range o.Pools {
 			if p, err := netip.ParsePrefix(old.Prefix); err == nil && p.Overlaps(pool.prefix) {
-				return nil, Refuse(ErrConflict, "%s overlaps with %s of network %s; choose another range", pool.prefix, old.Prefix, o.Name)
+				return nil, Refuse(ErrConflict, "%s overlaps with %s of network %s; choose another range", pool.prefix, old.Prefix, o.Key())
 			}
 		}
 	}
@@ -323,7 +349,7 @@ func (c SetContainer) setNICs(s *State, ct *Container) error {
 	for _, name := range c.NICDel {
 		i := slices.IndexFunc(ct.NICs, func(n NIC) bool { return n.Name == name })
 		if i < 0 {
-			return Refuse(ErrInvalid, "%s has no additional network interface %q, and eth0 cannot be removed; 'vzcluster show %s' lists its interfaces", ct.Ref(), name, ct.Name)
+			return Refuse(ErrInvalid, "%s has no additional network interface %q, and eth0 cannot be removed; 'vzcluster show %s' lists its interfaces", ct.Ref(), name, ct.Key())
 		}
 		ct.NICs = slices.Delete(ct.NICs, i, i+1)
 	}
@@ -358,6 +384,9 @@ func (s *State) addNIC(ct *Container, n NIC) (err error) {
 		return Refuse(ErrInvalid, "a container can have at most %d network interfaces", maxNICs)
 	}
 	n.MAC = macOf(ct.ID, n.Index)
+	if n.Network, err = s.networkFor(ct.Project, n.Network); err != nil {
+		return err
+	}
 	if n.Addresses, err = s.chooseAddresses(ct, n.Network, strings.Join(n.Addresses, ","), nil); err != nil {
 		return err
 	}

@@ -26,6 +26,17 @@ type Orphan struct {
 // IsVolume reports whether the orphan is a volume and not a container.
 func (o *Orphan) IsVolume() bool { return o.Record.Volume != "" }
 
+// Project returns the project of the former container or volume, in its stored form.
+func (o *Orphan) Project() string {
+	switch r := o.Record; {
+	case r.Settings != nil:
+		return r.Settings.Project
+	case len(r.Volumes) > 0:
+		return r.Volumes[0].Project
+	}
+	return ""
+}
+
 // Adoption is the result of AdoptOrphan.
 type Adoption struct {
 	Container *Container `json:"container,omitempty"` // nil if the orphan was a volume
@@ -61,6 +72,9 @@ func (c AdoptOrphan) apply(s *State) (any, error) {
 	}
 	if by := s.Adopter(&c.Orphan); by != "" {
 		return nil, Refuse(ErrConflict, "orphan %s was already adopted as %s", c.Orphan.ID, by)
+	}
+	if p := c.Orphan.Project(); s.Project(p) == nil {
+		return nil, Refuse(ErrNotFound, "orphan %s belongs to project %s, which does not exist; run 'vzcluster project create %[2]s' first", c.Orphan.ID, p)
 	}
 	a := &adopter{AdoptOrphan: c, s: s}
 	var err error
@@ -99,32 +113,32 @@ func (a *adopter) volumeName(o *Orphan, former string) string {
 // volume registers an orphaned volume. It takes the place of the volume that was lost with its host. A duplicate becomes
 // a separate volume.
 func (a *adopter) volume(o *Orphan, name string) (*Volume, error) {
-	s, source := a.s, o.Record.Volume
+	s, source, key := a.s, o.Record.Volume, Qualify(a.Orphan.Project(), name)
 	if err := CheckName("volume", name); err != nil {
 		return nil, err
 	}
 	if a.duplicate(o) {
 		source = fmt.Sprintf("%s.%x", name, a.At.UnixNano())
 	}
-	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Name != name) {
+	if same := s.VolumeBySource(source); same != nil && (same.LostWith == "" || same.Key() != key) {
 		return nil, Refuse(ErrConflict, "orphan %s is a copy of volume %s, which still exists; "+
-			"copy what you need from it, then delete it and its files with 'vzcluster volume rm %s'", o.ID, same.Name, same.Name)
+			"copy what you need from it, then delete it and its files with 'vzcluster volume rm %s'", o.ID, same.Key(), same.Key())
 	} else if same != nil && !o.Record.Incoming && o.Record.Generation < same.Generation {
 		a.addNote("volume %s is an outdated copy: it lacks what was written after it left host %s", name, o.Host)
 	}
-	if other := s.volumes[name]; other != nil && other.Source != source {
+	if other := s.volumes[key]; other != nil && other.Source != source {
 		return nil, Refuse(ErrConflict, "another volume is named %q; "+
 			"adopt this one first with 'vzcluster orphan adopt %s --name NAME'", name, o.ID)
 	}
 	// The new creation time keeps other copies of the volume from being judged as older generations of this one.
-	v := &Volume{Name: name, Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID, Device: s.freeVolumeDevice()}
+	v := &Volume{Name: name, Project: a.Orphan.Project(), Source: source, Host: o.Host, Created: a.At, HasData: true, AdoptedFrom: o.ID, Device: s.freeVolumeDevice()}
 	if len(o.Record.Volumes) > 0 {
 		v.MultiWriter, v.Size = o.Record.Volumes[0].MultiWriter, o.Record.Volumes[0].Size
 	}
 	if o.Record.Incoming {
 		a.addNote("volume %s was being copied by a migration and may be incomplete", name)
 	}
-	put(s, &s.volumes, name, v)
+	s.putVolume(v)
 	a.result.Volumes = append(a.result.Volumes, v)
 	return v, nil
 }
@@ -175,7 +189,7 @@ func (a *adopter) container() error {
 	}
 	if ct.HA.Enabled() {
 		ct.HA = HA{}
-		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Name)
+		a.addNote("it is no longer highly available; switch that on again with 'vzcluster set %s --ha'", ct.Key())
 	}
 	if err := s.create(&ct, a.addresses(&ct), false); err != nil {
 		return err
@@ -243,12 +257,15 @@ func (a *adopter) templates(ct *Container) error {
 			}
 			a.addNote("no host has the template %s (%s), which a snapshot needs", t.Name, t.Digest)
 		}
+		if known != nil {
+			t.Hosts = known.Hosts
+		}
 		switch {
-		case known != nil:
-		case s.templates[t.Name] == nil && here:
-			put(s, &s.templates, t.Name, &t)
+		case s.TemplateOf(ct, t.Digest) != nil:
+		case s.templates[t.Key()] == nil && here:
+			put(s, &s.templates, t.Key(), &t)
 		default:
-			put(s, &s.replaced, t.Digest, &t)
+			put(s, &s.replaced, t.replacedKey(), &t)
 		}
 		if here {
 			if _, err := (AddTemplateCopy{Digest: t.Digest, Host: host}).apply(s); err != nil {
@@ -275,7 +292,7 @@ func (a *adopter) mounts(ct *Container) error {
 		if err != nil {
 			return err
 		}
-		if o := a.s.volumeUser(v.Name, 0, true); o != nil && !m.ReadOnly && !v.MultiWriter {
+		if o := a.s.volumeUser(v, 0, true); o != nil && !m.ReadOnly && !v.MultiWriter {
 			return Refuse(ErrConflict, "%s writes to volume %s; --unbind %s adopts orphan %s without it", o.Ref(), v.Name, m.Path, a.Orphan.ID)
 		}
 		ct.Mounts[i].Volume = v.Name
@@ -289,6 +306,7 @@ func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 	if i := slices.IndexFunc(recorded, func(v Volume) bool { return v.Name == m.Volume }); i >= 0 {
 		old = recorded[i]
 	}
+	old.Project = a.Orphan.Project()
 	if old.Host != "" {
 		old.Host = a.Orphan.Host
 	}
@@ -300,7 +318,7 @@ func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 	}
 	for _, v := range s.Volumes() {
 		live := v.Managed() && !a.Orphan.FailedOver.IsZero() && v.AdoptedFrom == "" // it has the data of the new owner
-		if v.Source == old.Source && (v.Managed() || v.Host == old.Host) && !live {
+		if v.Project == old.Project && v.Source == old.Source && (v.Managed() || v.Host == old.Host) && !live {
 			return v, nil
 		}
 	}
@@ -308,7 +326,7 @@ func (a *adopter) volumeFor(m Mount) (*Volume, error) {
 		return nil, Refuse(ErrNotFound, "the data of volume %s is not on host %s; --unbind %s adopts orphan %s without it",
 			m.Volume, a.Orphan.Host, m.Path, a.Orphan.ID)
 	}
-	if s.volumes[old.Name] != nil {
+	if s.volumes[old.Key()] != nil {
 		return nil, Refuse(ErrConflict, "another volume is named %q; --unbind %s adopts orphan %s without it",
 			old.Name, m.Path, a.Orphan.ID)
 	}
@@ -366,9 +384,9 @@ func (a *adopter) addresses(ct *Container) string {
 	}
 	ct.NICs = slices.Clone(ct.NICs)
 	for i, n := range ct.NICs {
-		ct.NICs[i].Addresses = request(n)
+		ct.NICs[i].Network, ct.NICs[i].Addresses = ExactNetwork(n.Network), request(n)
 	}
 	first := request(ct.AllNICs()[0])
-	ct.Addresses = nil
+	ct.Network, ct.Addresses = ExactNetwork(ct.Network), nil
 	return strings.Join(first, ",")
 }

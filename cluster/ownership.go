@@ -58,12 +58,12 @@ func (s *State) ContainerRecord(c *Container) OwnerRecord {
 	settings.HA, settings.DNSSerial = HA{RPOMS: c.HA.RPOMS}, 0
 	r := OwnerRecord{Stamp: s.ContainerStamp(c), Settings: &settings}
 	for _, m := range c.Mounts {
-		if v := s.volumes[m.Volume]; v != nil {
+		if v := s.VolumeOf(c, m); v != nil {
 			r.Volumes = append(r.Volumes, *v)
 		}
 	}
 	for _, digest := range c.digests() {
-		if t := s.TemplateByDigest(digest); t != nil {
+		if t := s.TemplateOf(c, digest); t != nil {
 			r.Templates = append(r.Templates, *t)
 			r.Templates[len(r.Templates)-1].Hosts = nil
 		}
@@ -187,7 +187,7 @@ func (c ReportData) apply(s *State) (any, error) {
 		if v := s.VolumeBySource(source); v != nil && v.Host == c.Host && !v.HasData {
 			now := *v
 			now.HasData = true
-			put(s, &s.volumes, v.Name, &now)
+			s.putVolume(&now)
 		}
 	}
 	return nil, nil

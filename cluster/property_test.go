@@ -35,8 +35,8 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 		}
 		taken("the MAC "+c.MAC, id, macs[c.MAC])
 		if !c.InTrash() {
-			taken("the name "+c.Name, id, names[c.Name])
-			names[c.Name] = id
+			taken("the name "+c.Name, id, names[c.Key()])
+			names[c.Key()] = id
 		}
 		taken("a uid range", id, uids[c.UIDBase])
 		macs[c.MAC], uids[c.UIDBase] = id, id
@@ -49,9 +49,6 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 		if c.Generation == 0 || c.Epoch == 0 {
 			t.Errorf("container %d has generation %d and epoch %d", id, c.Generation, c.Epoch)
 		}
-		if s.TemplateByDigest(c.Digest) == nil {
-			t.Errorf("the template of container %d is gone", id)
-		}
 		reserved[c.Host] = reserved[c.Host].Add(c.Need())
 		checkLock(t, s, c, reserved)
 		checkStandby(t, s, c, reserved)
@@ -62,6 +59,7 @@ func checkInvariants(t interface{ Errorf(string, ...any) }, s *State) {
 		}
 	}
 	checkGroups(t, s)
+	checkProjects(t, s)
 	checkVolumes(t, s)
 	for name := range s.hosts {
 		if s.Reserved(name) != reserved[name] {
@@ -77,7 +75,7 @@ func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 		if on[host] == nil {
 			on[host] = map[string]int{}
 		}
-		on[host][c.Rules.Group]++
+		on[host][c.Group()]++
 	}
 	for _, c := range s.Containers() {
 		if c.InTrash() || c.Waiting() {
@@ -92,8 +90,8 @@ func checkGroups(t interface{ Errorf(string, ...any) }, s *State) {
 		}
 	}
 	for _, c := range s.Containers() {
-		if r := c.Rules; !c.InTrash() && r.MaxPerHost > 0 && on[c.Host][r.Group] > r.MaxPerHost {
-			t.Errorf("host %s has %d of group %s, container %d allows %d", c.Host, on[c.Host][r.Group], r.Group, c.ID, r.MaxPerHost)
+		if r := c.Rules; !c.InTrash() && r.MaxPerHost > 0 && on[c.Host][c.Group()] > r.MaxPerHost {
+			t.Errorf("host %s has %d of group %s, container %d allows %d", c.Host, on[c.Host][c.Group()], r.Group, c.ID, r.MaxPerHost)
 		}
 	}
 }
@@ -103,7 +101,7 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 	writers := map[string]int{}
 	for _, c := range s.Containers() {
 		for _, m := range c.Mounts {
-			v := s.Volume(m.Volume)
+			v := s.Volume(Qualify(c.Project, m.Volume))
 			if v == nil || m.Source != v.Source {
 				t.Errorf("container %d has %+v of the volume %+v", c.ID, m, v)
 				continue
@@ -111,7 +109,7 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 			if c.InTrash() {
 				continue
 			}
-			other := s.volumeUser(v.Name, c.ID, false)
+			other := s.volumeUser(v, c.ID, false)
 			stays := v.Managed() && other != nil && !other.InTrash() || !v.Managed() && v.Host != ""
 			if m.Shared != (!v.Managed() && v.Host == "") || stays && c.Rules.Pinned != cmp.Or(v.Host, c.Rules.Pinned, "none") || v.Managed() && c.Host != "" && c.Host != v.Host {
 				t.Errorf("container %d on %s is pinned to %q and has %+v of the volume %+v", c.ID, c.Host, c.Rules.Pinned, m, v)
@@ -119,10 +117,10 @@ func checkVolumes(t interface{ Errorf(string, ...any) }, s *State) {
 			if m.ReadOnly {
 				continue
 			}
-			if other := writers[m.Volume]; other != 0 {
+			if other := writers[v.Key()]; other != 0 {
 				t.Errorf("containers %d and %d write to volume %s", other, c.ID, m.Volume)
 			}
-			writers[m.Volume] = c.ID
+			writers[v.Key()] = c.ID
 		}
 	}
 }
@@ -140,7 +138,7 @@ func rebuilt(s *State) table {
 func sameTable(a, b table) bool {
 	return sameTree(a.byName, b.byName) && sameTree(a.byHost, b.byHost) && sameTree(a.use, b.use) &&
 		sameTree(a.addresses, b.addresses) && sameTree(a.uids, b.uids) && sameTree(a.digests, b.digests) && sameTree(a.groups, b.groups) &&
-		sameTree(a.ha, b.ha)
+		sameTree(a.ha, b.ha) && sameTree(a.projects, b.projects)
 }
 
 func sameTree[T any](a, b tree[T]) bool {
@@ -351,9 +349,13 @@ func TestAnySequenceOfCommands(t *testing.T) {
 		for _, c := range threeHosts() {
 			s, _, _ = s.Apply(c)
 		}
+		projects := rapid.Bool().Draw(t, "projects")
+		if projects {
+			s, _, _ = s.Apply(AddProject{Project{Name: "acme"}})
+		}
 		replica := s
 		for step := range rapid.IntRange(1, 60).Draw(t, "steps") {
-			c := drawCommand(t, s, step)
+			c := drawInProjects(t, s, step, projects)
 			before := snapshotOf(t, s)
 			next, _, err := s.Apply(c)
 			if snapshotOf(t, s) != before {
@@ -365,6 +367,7 @@ func TestAnySequenceOfCommands(t *testing.T) {
 			checkInvariants(t, next)
 			checkCapacity(t, s, next)
 			checkOwners(t, c, s, next)
+			checkQuotas(t, c, err, s, next)
 			replica = sendTo(t, replica, c)
 			s = next
 		}

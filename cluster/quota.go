@@ -127,7 +127,7 @@ func (s *State) Usage(project string) Usage {
 			continue
 		}
 		if c := s.containers.get(op.Container); c != nil && c.Project == project {
-			u.Disk += charge(op.Task.Bytes)
+			u.Disk += charge(max(op.Task.Bytes, 1))
 		}
 	}
 	return u

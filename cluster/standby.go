@@ -78,6 +78,7 @@ func (m Mount) sharedWritable() bool { return m.Shared && !m.ReadOnly }
 // availability.
 func (c *Container) PlacementRules() Rules {
 	r := c.Rules
+	r.Group = c.Group()
 	if c.needsPowerMethod() {
 		r.Constraints = append(slices.Clone(r.Constraints), powerConstraint())
 	}
@@ -87,10 +88,11 @@ func (c *Container) PlacementRules() Rules {
 // HABlocker returns what keeps a container from running on a second host and what to do about it, or "".
 func (s *State) HABlocker(c *Container) string {
 	for _, m := range c.Mounts {
-		if !m.managed() {
+		v := s.VolumeOf(c, m)
+		if v == nil || !m.managed() {
 			continue
 		}
-		if o := s.volumeUser(m.Volume, c.ID, false); o != nil && !o.InTrash() {
+		if o := s.volumeUser(v, c.ID, false); o != nil && !o.InTrash() {
 			return fmt.Sprintf("%s also mounts volume %s, so the volume cannot fail over; unbind it from one of them", o.Ref(), m.Volume)
 		}
 	}

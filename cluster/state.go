@@ -17,8 +17,8 @@ type State struct {
 	settings   *Settings
 	hosts      map[string]*Host
 	containers table
-	templates  map[string]*Template // by name
-	replaced   map[string]*Template // by digest: replaced under their name, but still in use
+	templates  map[string]*Template // by qualified name
+	replaced   map[string]*Template // by project and digest: replaced under their name, but still in use
 	operations map[string]*Operation
 	tokens     map[string]*Token
 	moves      map[int]*MoveResult // last finished migration of each container
@@ -171,23 +171,30 @@ func (s *State) Count() int { return s.containers.len() }
 // CountOn returns the number of containers on a host.
 func (s *State) CountOn(host string) int { return s.containers.usage(host).containers }
 
-// Template returns the named template, or nil.
-func (s *State) Template(name string) *Template { return s.templates[name] }
+// Template returns the template with a qualified name, or nil.
+func (s *State) Template(key string) *Template { return s.templates[key] }
 
-// TemplateByDigest returns a template, including a replaced one that is still in use. If it returns nil, no host needs
-// a copy.
+// TemplateByDigest returns a template of any project, including a replaced one that is still in use. If it returns nil,
+// no host needs a copy. Only its digest, size and hosts apply to other projects; see TemplateOf.
 func (s *State) TemplateByDigest(digest string) *Template {
 	for _, t := range s.Templates() {
 		if t.Digest == digest {
 			return t
 		}
 	}
-	return s.replaced[digest]
+	for _, key := range slices.Sorted(maps.Keys(s.replaced)) {
+		if s.replaced[key].Digest == digest {
+			return s.replaced[key]
+		}
+	}
+	return nil
 }
 
-// Templates returns the templates available for new containers, sorted by name.
+// Templates returns the templates available for new containers, sorted by project and name.
 func (s *State) Templates() []*Template {
-	return slices.SortedFunc(maps.Values(s.templates), func(a, b *Template) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(s.templates), func(a, b *Template) int {
+		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name))
+	})
 }
 
 // Operation returns an operation, or nil if it is unknown or finished long ago.

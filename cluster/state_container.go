@@ -57,11 +57,11 @@ func (s *State) checkContainerName(ct *Container) error {
 	return nil
 }
 
-// resolveTemplate pins the container to a digest that the cluster knows.
+// resolveTemplate pins the container to a digest that its project may use.
 func (s *State) resolveTemplate(ct *Container) error {
-	t := s.templates[ct.Template]
-	if ct.Digest != "" && (t == nil || t.Digest != ct.Digest) {
-		t = s.TemplateByDigest(ct.Digest)
+	t := s.TemplateFor(ct.Project, ct.Template)
+	if ct.Digest != "" {
+		t = s.TemplateOf(ct, ct.Digest)
 	}
 	if t == nil {
 		name := ct.Template
@@ -181,7 +181,7 @@ func (c SetContainer) apply(s *State) (any, error) {
 	}
 	if c.Disabled != nil {
 		if *c.Disabled && old.Desired != WantStopped {
-			return nil, Refuse(ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Name)
+			return nil, Refuse(ErrConflict, "cannot disable %s while its desired state is %s; stop it first with 'vzcluster stop %s'", old.Ref(), old.Desired, old.Key())
 		}
 		ct.Disabled = *c.Disabled
 	}

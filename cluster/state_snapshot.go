@@ -49,7 +49,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		Containers: s.Containers(),
 		Templates:  s.Templates(),
 		Replaced: slices.SortedFunc(maps.Values(s.replaced), func(a, b *Template) int {
-			return strings.Compare(a.Digest, b.Digest)
+			return strings.Compare(a.replacedKey(), b.replacedKey())
 		}),
 		Operations: s.Operations(),
 		Tokens:     s.Tokens(),
@@ -92,8 +92,8 @@ func ReadState(r io.Reader) (*State, error) {
 	s := NewState()
 	s.settings, s.timeline = snap.Settings, snap.Timeline.load()
 	fill(s.hosts, snap.Hosts, func(h *Host) string { return h.Name })
-	fill(s.templates, snap.Templates, func(t *Template) string { return t.Name })
-	fill(s.replaced, snap.Replaced, func(t *Template) string { return t.Digest })
+	fill(s.templates, snap.Templates, func(t *Template) string { return t.Key() })
+	fill(s.replaced, snap.Replaced, func(t *Template) string { return t.replacedKey() })
 	fill(s.operations, snap.Operations, func(o *Operation) string { return o.ID })
 	s.containers.begin()
 	for _, c := range snap.Containers {
@@ -108,8 +108,8 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.apiTokens, snap.APITokens, func(t *APIToken) string { return t.ID })
 	maps.Copy(s.moves, snap.Moves)
 	s.policy, s.automation = snap.Policy, snap.Automation
-	fill(s.networks, snap.Networks, func(n *Network) string { return n.Name })
-	fill(s.volumes, snap.Volumes, func(v *Volume) string { return v.Name })
+	fill(s.networks, snap.Networks, func(n *Network) string { return n.Key() })
+	fill(s.volumes, snap.Volumes, func(v *Volume) string { return v.Key() })
 	fill(s.projects, snap.Projects, func(p *Project) string { return p.Name })
 	s.hostsChanged()
 	s.changed, s.writes = false, nil

@@ -65,7 +65,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 		}
 		snap := ct.Snapshot(t.Snapshot)
 		if snap == nil {
-			return Refuse(ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Name)
+			return Refuse(ErrNotFound, "%s has no snapshot %q; 'vzcluster snapshot ls %s' lists its snapshots", ct.Ref(), t.Snapshot, ct.Key())
 		}
 		if kind == OpSwitch && snap.Memory && !t.DiscardMemory && ct.Disabled { // restoring the memory would run it
 			return errDisabled(ct)
@@ -76,7 +76,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 				return Refuse(ErrInvalid, "cannot keep %q; use an absolute path inside the container, such as /var/www", p)
 			}
 		}
-		from := Container{Template: t.Template, Digest: t.Digest}
+		from := Container{Project: ct.Project, Template: t.Template, Digest: t.Digest}
 		if t.Template == "" {
 			from.Template, from.Digest = ct.Template, ct.Digest
 		}
@@ -91,6 +91,7 @@ func (s *State) checkTask(ct *Container, kind OperationKind, t *Task) error {
 // beginClone creates the target container of a clone, and locks it until the copy is complete.
 func (s *State) beginClone(from *Container, op *Operation, as Container, ip string) error {
 	as.Project, as.Host, as.Template, as.Digest = from.Project, from.Host, from.Template, from.Digest
+	as.Network = ExactNetwork(as.Network)
 	if snap := from.Snapshot(op.Task.Snapshot); snap != nil {
 		as.Digest = snap.Digest
 	}
@@ -180,5 +181,5 @@ func (c *Container) resetAfterLayerChange(memory bool) {
 }
 
 func errDisabled(c *Container) error {
-	return Refuse(ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'", c.Ref(), c.Name)
+	return Refuse(ErrConflict, "%s is disabled; enable it with 'vzcluster set %s --disabled=false'", c.Ref(), c.Key())
 }

@@ -1,8 +1,36 @@
 package cluster
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 )
+
+// TemplateFor returns the template that a name means in a project, or nil: the project's own, or else that of the
+// default project.
+func (s *State) TemplateFor(project, ref string) *Template { return usable(project, ref, s.Template) }
+
+// TemplateOf returns the template with a digest that a container uses, or nil. Several projects may have the same
+// archive with different settings, so it considers only the container's project and the default project.
+func (s *State) TemplateOf(c *Container, digest string) *Template {
+	if t := s.TemplateFor(c.Project, c.Template); t != nil && t.Digest == digest {
+		return t
+	}
+	for _, project := range []string{c.Project, ""} {
+		var first *Template
+		for _, t := range s.templates {
+			if t.Project == project && t.Digest == digest && (first == nil || t.Name < first.Name) {
+				first = t
+			}
+		}
+		if t := cmp.Or(first, s.replaced[Qualify(project, digest)]); t != nil {
+			return t
+		}
+	}
+	return nil
+}
+
+func (t *Template) replacedKey() string { return Qualify(t.Project, t.Digest) }
 
 func (c PutTemplate) apply(s *State) (any, error) {
 	t := c.Template
@@ -29,22 +57,23 @@ func (c PutTemplate) apply(s *State) (any, error) {
 	t.Hosts = slices.Compact(slices.Sorted(slices.Values(t.Hosts)))
 	t.Init, t.Prepared = slices.Clone(t.Init), slices.Clone(t.Prepared)
 
-	old := s.templates[t.Name]
-	put(s, &s.templates, t.Name, &t)
-	if s.replaced[t.Digest] != nil {
-		drop(s, &s.replaced, t.Digest)
+	old := s.templates[t.Key()]
+	put(s, &s.templates, t.Key(), &t)
+	s.written(t.Project)
+	if s.replaced[t.replacedKey()] != nil {
+		drop(s, &s.replaced, t.replacedKey())
 	}
 	if old != nil {
 		s.keepReplaced(old)
 	}
 	s.setCopies(t.Digest, t.Hosts)
-	return s.templates[t.Name], nil
+	return s.templates[t.Key()], nil
 }
 
 // keepReplaced keeps a replaced template if containers use it and no other name has its digest.
 func (s *State) keepReplaced(t *Template) {
-	if s.TemplateByDigest(t.Digest) == nil && s.usersOf(t.Digest) > 0 {
-		put(s, &s.replaced, t.Digest, t)
+	if s.withoutTemplate(t.Digest) > 0 {
+		put(s, &s.replaced, t.replacedKey(), t)
 	}
 }
 
@@ -122,21 +151,31 @@ func (c DropTemplate) apply(s *State) (any, error) {
 		return nil, Refuse(ErrNotFound, "template %q not found; 'vzcluster template ls' shows the templates", c.Name)
 	}
 	drop(s, &s.templates, c.Name)
-	if n := s.usersOf(t.Digest); n > 0 && s.TemplateByDigest(t.Digest) == nil {
+	if n := s.withoutTemplate(t.Digest); n > 0 {
 		return nil, Refuse(ErrConflict, "template %q is used by %d containers, including snapshots and the trash; destroy them first", c.Name, n)
 	}
 	return nil, nil
 }
 
-// usersOf counts the containers whose layer or snapshots use a template.
-func (s *State) usersOf(digest string) (n int) {
-	n, _ = s.containers.digests.get([]byte(digest))
+// withoutTemplate counts the containers whose layer or snapshots use a digest for which their project has no template.
+func (s *State) withoutTemplate(digest string) (n int) {
+	prefix := []byte(digest + "/")
+	s.containers.digests.root().WalkPrefix(prefix, func(key []byte, users int) bool {
+		if s.TemplateOf(&Container{Project: string(key[len(prefix):])}, digest) == nil {
+			n += users
+		}
+		return false
+	})
 	return n
 }
 
-// dropUnused removes a replaced template that is no longer used.
+// dropUnused removes the replaced templates with a digest that are no longer used.
 func (s *State) dropUnused(digest string) {
-	if s.replaced[digest] != nil && s.usersOf(digest) == 0 {
-		drop(s, &s.replaced, digest)
+	for _, key := range slices.Sorted(maps.Keys(s.replaced)) {
+		if with := s.replaced; with[key].Digest == digest {
+			if drop(s, &s.replaced, key); s.withoutTemplate(digest) > 0 {
+				s.replaced = with
+			}
+		}
 	}
 }

@@ -19,7 +19,7 @@ type table struct {
 	use       tree[hostUse]    // by host
 	addresses tree[int]        // address to CTID
 	uids      tree[int]        // containers per UID range
-	digests   tree[int]        // containers per template, counting snapshots
+	digests   tree[int]        // containers per template digest and project, counting snapshots
 	groups    tree[groupCount] // group, 0, host
 	projects  tree[Usage]      // by stored project
 	n         int              // containers
@@ -150,7 +150,7 @@ func (t *table) take(k claim) {
 		t.ha.put(uint32Key(uint32(c.ID)), c)
 	}
 	for _, d := range c.digests() {
-		t.count(&t.digests, []byte(d), 1)
+		t.count(&t.digests, []byte(d+"/"+c.Project), 1)
 	}
 	t.reserve(k, 1)
 	t.countUsage(c, 1)
@@ -172,7 +172,7 @@ func (t *table) release(k claim) {
 		t.ha.drop(uint32Key(uint32(c.ID)))
 	}
 	for _, d := range c.digests() {
-		t.count(&t.digests, []byte(d), -1)
+		t.count(&t.digests, []byte(d+"/"+c.Project), -1)
 	}
 	t.reserve(k, -1)
 	t.countUsage(c, -1)

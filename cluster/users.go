@@ -82,6 +82,9 @@ func (s *State) putUser(u User) (any, error) {
 		if err := CheckName("project", u.Project); err != nil {
 			return nil, err
 		}
+		if s.Project(u.Project) == nil {
+			return nil, ErrNoProject(u.Project)
+		}
 	}
 	put(s, &s.users, u.Name, &u)
 	return &u, nil

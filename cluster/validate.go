@@ -64,6 +64,8 @@ func (r *Rules) Check() error {
 	switch {
 	case r.MaxPerHost < 0 || r.MaxPerZone < 0:
 		return Refuse(ErrInvalid, "--max-per-host and --max-per-zone cannot be negative; use 0 for no limit")
+	case strings.Contains(r.Group, "/"):
+		return Refuse(ErrInvalid, "invalid group %q; a group belongs to its container's project, and its name cannot contain '/'", r.Group)
 	case r.Group == "" && r.MaxPerHost+r.MaxPerZone > 0:
 		return Refuse(ErrInvalid, "--max-per-host and --max-per-zone require --group")
 	case r.Priority < -MaxPriority || r.Priority > MaxPriority:

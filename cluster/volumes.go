@@ -41,13 +41,31 @@ type StaleWriter struct {
 // Managed reports whether the hosts store the volume's data and migrate it with its container.
 func (v *Volume) Managed() bool { return !path.IsAbs(v.Source) }
 
-// Volumes returns all volumes, sorted by name.
+// Volumes returns all volumes, sorted by project and name.
 func (s *State) Volumes() []*Volume {
-	return slices.SortedFunc(maps.Values(s.volumes), func(a, b *Volume) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(s.volumes), func(a, b *Volume) int { return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name)) })
 }
 
-// Volume returns the named volume, or nil.
-func (s *State) Volume(name string) *Volume { return s.volumes[name] }
+// Volume returns the volume with a qualified name, or nil.
+func (s *State) Volume(key string) *Volume { return s.volumes[key] }
+
+// VolumeOf returns the volume that a container's mount names, or nil. It is always one of the container's project.
+func (s *State) VolumeOf(ct *Container, m Mount) *Volume {
+	if v := s.volumes[Qualify(SplitName(m.Volume, ct.Project))]; v != nil && v.Project == ct.Project {
+		return v
+	}
+	return nil
+}
+
+// mounts reports whether the container mounts a volume (for writing, if writes is set).
+func (c *Container) mounts(v *Volume, writes bool) bool {
+	return c.Project == v.Project && slices.ContainsFunc(c.Mounts, func(m Mount) bool { return m.Volume == v.Name && !(writes && m.ReadOnly) })
+}
+
+func (s *State) putVolume(v *Volume) {
+	put(s, &s.volumes, v.Key(), v)
+	s.written(v.Project)
+}
 
 // VolumeBySource returns the managed volume with this source, or nil.
 func (s *State) VolumeBySource(source string) *Volume {
@@ -61,7 +79,7 @@ func (s *State) VolumeBySource(source string) *Volume {
 
 // settings returns the volume without the fields that the state maintains.
 func (v *Volume) settings() Volume {
-	return Volume{Name: v.Name, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, Created: v.Created}
+	return Volume{Name: v.Name, Project: v.Project, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, Created: v.Created}
 }
 
 func (c AddVolume) apply(s *State) (any, error) {
@@ -90,16 +108,16 @@ func (c AddVolume) apply(s *State) (any, error) {
 		switch {
 		case o.settings() == v:
 			return o, nil
-		case o.Name == v.Name:
+		case o.Key() == v.Key():
 			return nil, Refuse(ErrConflict, "volume %q already exists; choose another name", v.Name)
 		case o.Source == v.Source && (o.Host == v.Host || o.Host == "" || v.Host == ""):
-			return nil, Refuse(ErrConflict, "%s is already volume %s; use that volume", v.Source, o.Name)
+			return nil, Refuse(ErrConflict, "%s is already volume %s; use that volume", v.Source, o.Key())
 		}
 	}
 	if v.Managed() {
 		v.Device = s.freeVolumeDevice()
 	}
-	put(s, &s.volumes, v.Name, &v)
+	s.putVolume(&v)
 	return &v, nil
 }
 
@@ -123,10 +141,10 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 	if v.Size = c.Size; !v.Managed() || v.Size < 0 {
 		return nil, Refuse(ErrInvalid, "volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
 	}
-	put(s, &s.volumes, v.Name, &v)
+	s.putVolume(&v)
 	for _, old := range s.list() {
 		// A container in the trash gets the size when it is restored.
-		if old.InTrash() || !slices.ContainsFunc(old.Mounts, func(m Mount) bool { return m.Volume == v.Name }) {
+		if old.InTrash() || !old.mounts(&v, false) {
 			continue
 		}
 		ct := *old
@@ -147,7 +165,7 @@ func (c DropVolume) apply(s *State) (any, error) {
 		return nil, err
 	}
 	for _, ct := range s.list() {
-		if slices.ContainsFunc(ct.Mounts, func(m Mount) bool { return m.Volume == c.Name }) {
+		if ct.mounts(v, false) {
 			return nil, Refuse(ErrConflict, "%s has volume %s mounted; destroy it first, also in the trash", ct.Ref(), c.Name)
 		}
 	}
@@ -165,13 +183,13 @@ func (s *State) markStaleWriter(ct *Container, host *Host) (kept []*Volume) {
 		return nil
 	}
 	for _, m := range ct.Mounts {
-		v := s.volumes[m.Volume]
+		v := s.VolumeOf(ct, m)
 		if v == nil || v.Host != "" || v.MultiWriter || m.ReadOnly || v.StaleWriter != (StaleWriter{}) {
 			continue
 		}
 		now := *v
 		now.StaleWriter = StaleWriter{ct.Ref(), host.Name, host.Serial}
-		put(s, &s.volumes, v.Name, &now)
+		s.putVolume(&now)
 		kept = append(kept, &now)
 	}
 	return kept
@@ -182,10 +200,10 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	for _, v := range s.Volumes() {
-		if v.StaleWriter != (StaleWriter{}) && (v.Name == c.Name || c.Serial != "" && v.StaleWriter.Serial == c.Serial) {
+		if v.StaleWriter != (StaleWriter{}) && (v.Key() == c.Name || c.Serial != "" && v.StaleWriter.Serial == c.Serial) {
 			now := *v
 			now.StaleWriter = StaleWriter{}
-			put(s, &s.volumes, v.Name, &now)
+			s.putVolume(&now)
 		}
 	}
 	return nil, nil
@@ -197,7 +215,7 @@ func (v *Volume) checkNoStaleWriter() error {
 		return nil
 	}
 	return Refuse(ErrConflict, "%s may still write to volume %s on host %s, which was removed; make sure that the host is off, then run 'vzcluster volume release %s'",
-		v.StaleWriter.Container, v.Name, v.StaleWriter.Host, v.Name)
+		v.StaleWriter.Container, v.Name, v.StaleWriter.Host, v.Key())
 }
 
 func errNoVolume(name string) error {
@@ -207,7 +225,7 @@ func errNoVolume(name string) error {
 // LostVolume returns ErrConflict if a container mounts a volume whose data was lost with its host.
 func (s *State) LostVolume(ct *Container) error {
 	for _, m := range ct.Mounts {
-		if v := s.volumes[m.Volume]; v != nil && v.LostWith != "" {
+		if v := s.VolumeOf(ct, m); v != nil && v.LostWith != "" {
 			return Refuse(ErrConflict, "the data of volume %s was lost with host %s; if that host joins again, "+
 				"'vzcluster orphan adopt %s' recovers it; to start with an empty volume, remove this one and create it again",
 				v.Name, v.LostWith, v.Name)
@@ -228,10 +246,11 @@ func (s *State) MountVolumes(ct *Container) error {
 		if m.Volume == "" {
 			continue
 		}
-		v := s.volumes[m.Volume]
+		v := s.VolumeOf(ct, *m)
 		if v == nil {
 			return errNoVolume(m.Volume)
 		}
+		m.Volume = v.Name
 		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Managed(), v.Size, v.Device
 		if err := s.pinToVolume(v, ct); err != nil {
 			return err
@@ -242,7 +261,7 @@ func (s *State) MountVolumes(ct *Container) error {
 		if err := v.checkNoStaleWriter(); err != nil {
 			return err
 		}
-		if o := s.volumeUser(v.Name, ct.ID, true); o != nil && o.InTrash() {
+		if o := s.volumeUser(v, ct.ID, true); o != nil && o.InTrash() {
 			return Refuse(ErrConflict, "%s is in the trash, but has not stopped yet and may write to volume %s; try again when it has stopped", o.Ref(), v.Name)
 		} else if o != nil {
 			return Refuse(ErrConflict, "%s writes to volume %s, which allows only one writer; destroy it, or mount the volume read-only (:ro)", o.Ref(), v.Name)
@@ -258,14 +277,14 @@ func (s *State) pinToVolume(v *Volume, ct *Container) error {
 	}
 	stays := v.Host
 	if v.Managed() {
-		o := s.volumeUser(v.Name, ct.ID, false)
+		o := s.volumeUser(v, ct.ID, false)
 		switch {
 		case o == nil:
 			stays = ""
 		case o.HA.Enabled() && !o.InTrash():
-			return Refuse(ErrConflict, "volume %s fails over with %s, so no other container can mount it; use another volume, or run 'vzcluster set %s --ha=false'", v.Name, o.Ref(), o.Name)
+			return Refuse(ErrConflict, "volume %s fails over with %s, so no other container can mount it; use another volume, or run 'vzcluster set %s --ha=false'", v.Name, o.Ref(), o.Key())
 		case o.Rules.Pinned == "":
-			return Refuse(ErrConflict, "volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Name, cmp.Or(o.Host, "HOST"))
+			return Refuse(ErrConflict, "volume %s migrates with %s; to share the volume, pin that container with 'vzcluster set %s --pin %s'", v.Name, o.Ref(), o.Key(), cmp.Or(o.Host, "HOST"))
 		default:
 			stays = o.Rules.Pinned
 		}
@@ -283,11 +302,10 @@ func (s *State) pinToVolume(v *Volume, ct *Container) error {
 // volumeUser returns a container other than except that mounts a volume (for writing, if writes is set). It prefers
 // containers outside the trash. A trashed container counts until its host reports it stopped, while it is suspended
 // (its memory depends on the files), and while the volume migrates with it.
-func (s *State) volumeUser(volume string, except int, writes bool) (trashed *Container) {
-	hostCores := func(m Mount) bool { return m.Volume == volume && !(writes && m.ReadOnly) }
+func (s *State) volumeUser(volume *Volume, except int, writes bool) (trashed *Container) {
 	for _, ct := range s.containers.all() { // s.list lacks the containers of the current batch
 		switch {
-		case ct.ID == except || !slices.ContainsFunc(ct.Mounts, hostCores):
+		case ct.ID == except || !ct.mounts(volume, writes):
 		case !ct.InTrash():
 			return ct
 		case !ct.isQuiescent() || s.migratesVolume(ct, volume):
@@ -303,15 +321,15 @@ func (c *Container) isQuiescent() bool {
 }
 
 // migratesVolume reports whether a volume is currently migrating with a container.
-func (s *State) migratesVolume(ct *Container, volume string) bool {
+func (s *State) migratesVolume(ct *Container, volume *Volume) bool {
 	op := s.operations[ct.Operation]
-	return op != nil && slices.Contains(op.Volumes, s.volumes[volume].Source)
+	return op != nil && slices.Contains(op.Volumes, volume.Source)
 }
 
 // VolumesAt returns the host that has a new container's managed volumes, or "" if any host will do.
 func (s *State) VolumesAt(ct *Container) string {
 	for _, m := range ct.Mounts {
-		if v := s.volumes[m.Volume]; v != nil && v.Managed() && v.Host != "" {
+		if v := s.VolumeOf(ct, m); v != nil && v.Managed() && v.Host != "" {
 			return v.Host
 		}
 	}
@@ -321,7 +339,7 @@ func (s *State) VolumesAt(ct *Container) string {
 // assignVolumes assigns managed volumes without a host to their container's host.
 func (s *State) assignVolumes(ct *Container) {
 	for _, m := range ct.Mounts {
-		if v := s.volumes[m.Volume]; v != nil && v.Managed() && v.Host == "" {
+		if v := s.VolumeOf(ct, m); v != nil && v.Managed() && v.Host == "" {
 			s.moveVolume(v, ct.Host)
 		}
 	}
@@ -338,7 +356,7 @@ func (s *State) loseVolumes(host string) {
 			} else {
 				now.Source += "+"
 			}
-			put(s, &s.volumes, v.Name, &now)
+			s.putVolume(&now)
 		}
 	}
 }
@@ -346,18 +364,18 @@ func (s *State) loseVolumes(host string) {
 func (s *State) moveVolume(v *Volume, to string) {
 	now := *v
 	now.Host = to
-	put(s, &s.volumes, v.Name, &now)
+	s.putVolume(&now)
 }
 
 // MigratingVolumes returns the sources of the volumes that migrate with a container: those that no other container
 // outside the trash mounts. A trashed container had stopped before a later one got the volume, so it does not count.
 func (s *State) MigratingVolumes(ct *Container) (out []string) {
 	for _, m := range ct.Mounts {
-		v := s.volumes[m.Volume]
+		v := s.VolumeOf(ct, m)
 		if v == nil || !v.Managed() || v.Host != ct.Host || slices.Contains(out, v.Source) {
 			continue
 		}
-		if o := s.volumeUser(v.Name, ct.ID, false); o == nil || o.InTrash() && !ct.InTrash() {
+		if o := s.volumeUser(v, ct.ID, false); o == nil || o.InTrash() && !ct.InTrash() {
 			out = append(out, v.Source)
 		}
 	}
@@ -367,11 +385,9 @@ func (s *State) MigratingVolumes(ct *Container) (out []string) {
 // CheckNoUnusedVolumes fails if a host has a managed volume that none of its containers would take along.
 func (s *State) CheckNoUnusedVolumes(host string) error {
 	for _, v := range s.Volumes() {
-		hostCores := func(ct *Container) bool {
-			return slices.ContainsFunc(ct.Mounts, func(m Mount) bool { return m.Volume == v.Name })
-		}
-		if v.Managed() && v.Host == host && !slices.ContainsFunc(s.On(host), hostCores) {
-			return Refuse(ErrConflict, "host %q still has volume %s, which no container there mounts; delete it with 'vzcluster volume rm %s', or mount it in a container and migrate that", host, v.Name, v.Name)
+		mounts := func(ct *Container) bool { return ct.mounts(v, false) }
+		if v.Managed() && v.Host == host && !slices.ContainsFunc(s.On(host), mounts) {
+			return Refuse(ErrConflict, "host %q still has volume %s, which no container there mounts; delete it with 'vzcluster volume rm %s', or mount it in a container and migrate that", host, v.Key(), v.Key())
 		}
 	}
 	return nil

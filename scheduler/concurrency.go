@@ -23,7 +23,7 @@ func (s Snapshot) ConcurrencyLimits() ConcurrencyLimits {
 	}
 	for _, c := range s.Containers {
 		if c.Rules.Group != "" {
-			t.Group[c.ID] = c.Rules.Group
+			t.Group[c.ID] = c.Group()
 		}
 	}
 	return t

@@ -70,20 +70,20 @@ func (p *Placer) Confirm(it Placement, id int) { p.items[id] = it.item }
 
 // Set updates a container in the model. A nil c removes it.
 func (p *Placer) Set(id int, c *cluster.Container) {
-	host := -1
+	host, rules := -1, noRules()
 	if c != nil {
-		host = p.model.Find(c.Host)
+		host, *rules = p.model.Find(c.Host), c.PlacementRules()
 	}
 	if i, ok := p.items[id]; ok {
 		it := &p.model.items[i]
-		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(c.Rules) {
+		if host >= 0 && p.model.Host(i) == host && it.Need == c.NeedFrom(p.model.capacity[host].Cores) && it.Rules.Equal(*rules) {
 			return
 		}
 		p.model.Take(i)
 		delete(p.items, id)
 	}
 	if host >= 0 {
-		i := p.model.Add(Item{Need: c.Need(), Rules: &c.Rules})
+		i := p.model.Add(Item{Need: c.Need(), Rules: rules})
 		p.model.Put(i, host)
 		p.items[id] = i
 		if p.learned {

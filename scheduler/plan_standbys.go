@@ -87,7 +87,7 @@ func (s Snapshot) withStandbysAsContainers() Snapshot {
 			continue
 		}
 		standby := cluster.Container{
-			ID: -c.ID, Name: standbyName(c), Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation,
+			ID: -c.ID, Name: standbyName(c), Project: c.Project, Host: c.HA.Standby, State: cluster.Stopped, Operation: c.Operation,
 			Limits: c.Limits, Rules: c.Rules, Mounts: c.Mounts, HA: cluster.HA{RPOMS: c.HA.RPOMS},
 		}
 		if standby.Rules.Stay = false; !s.alive(c.Host) {

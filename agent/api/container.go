@@ -70,7 +70,7 @@ func NewContainer(c *cluster.Container) Container {
 		ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, Generation: c.Generation, Desired: c.Desired, Epoch: c.Epoch,
 		State: c.State, Detail: c.Detail, Template: c.Template, Digest: c.Digest, Limits: c.Limits, Rules: c.Rules,
 		Mounts: c.Mounts, Features: c.Features, Scripts: c.Scripts, Hostname: c.Hostname, Addresses: c.Addresses,
-		MAC: c.MAC, Network: c.Network, NICs: c.NICs, Firewall: c.Firewall, Ports: c.Ports, NameServers: c.NameServers,
+		MAC: c.MAC, Network: networkName(c.Network), NICs: newNICs(c.NICs), Firewall: c.Firewall, Ports: c.Ports, NameServers: c.NameServers,
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/cluster"
@@ -39,3 +40,28 @@ type ProjectSetRequest struct {
 
 // Key returns the name that identifies the container in the whole cluster, such as "acme/web".
 func (c *Container) Key() string { return cluster.Qualify(c.Project, c.Name) }
+
+// networkName returns the name of a container's network without its project.
+func networkName(key string) string {
+	_, name := cluster.SplitName(key, "")
+	return name
+}
+
+func newNICs(stored []cluster.NIC) []cluster.NIC {
+	nics := slices.Clone(stored)
+	for i := range nics {
+		nics[i].Network = networkName(nics[i].Network)
+	}
+	return nics
+}
+
+// Key returns the name of the former container or volume, with its project unless that is the default one.
+func (o *Orphan) Key() string {
+	switch r := o.Record; {
+	case r.Settings != nil:
+		return cluster.Qualify(r.Settings.Project, o.Name)
+	case len(r.Volumes) > 0:
+		return cluster.Qualify(r.Volumes[0].Project, o.Name)
+	}
+	return o.Name
+}

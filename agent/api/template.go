@@ -9,6 +9,7 @@ import (
 // Template describes a root file system that containers are created from.
 type Template struct {
 	Name     string    `json:"name"`
+	Project  string    `json:"project"`
 	Digest   string    `json:"digest"` // sha256:HEX of the uncompressed archive
 	Size     int64     `json:"size"`   // bytes of the uncompressed archive
 	Init     []string  `json:"init"`   // command that runs as PID 1
@@ -21,7 +22,7 @@ type Template struct {
 // NewTemplate converts a stored template.
 func NewTemplate(t *cluster.Template) Template {
 	return Template{
-		Name: t.Name, Digest: t.Digest, Size: t.Size, Init: t.Init, Systemd: t.Systemd, Prepared: t.Prepared,
+		Name: t.Name, Project: cluster.ProjectName(t.Project), Digest: t.Digest, Size: t.Size, Init: t.Init, Systemd: t.Systemd, Prepared: t.Prepared,
 		Hosts: t.Hosts, Created: t.Created,
 	}
 }

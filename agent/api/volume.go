@@ -9,6 +9,7 @@ import (
 // Volume describes a named directory that containers can mount.
 type Volume struct {
 	Name        string              `json:"name"`
+	Project     string              `json:"project"`
 	Source      string              `json:"source"`                // absolute host path, or the unique name of a volume that migrates
 	Host        string              `json:"host,omitempty"`        // empty for shared storage, and for a migrating volume without data
 	MultiWriter bool                `json:"many,omitempty"`        // several containers may write to it
@@ -26,7 +27,7 @@ type Volume struct {
 // NewVolume converts a stored volume.
 func NewVolume(v *cluster.Volume) Volume {
 	return Volume{
-		Name: v.Name, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
+		Name: v.Name, Project: cluster.ProjectName(v.Project), Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
 		AdoptedFrom: v.AdoptedFrom,
 	}
@@ -35,7 +36,7 @@ func NewVolume(v *cluster.Volume) Volume {
 // Record converts v to its stored form.
 func (v *Volume) Record() cluster.Volume {
 	return cluster.Volume{
-		Name: v.Name, Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
+		Name: v.Name, Project: cluster.StoredProject(v.Project), Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
 		AdoptedFrom: v.AdoptedFrom,
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -48,6 +49,21 @@ func (c *Client) url(route api.Route) string {
 		separator = "&"
 	}
 	return c.base + route.Path() + separator + "project=" + url.QueryEscape(*name)
+}
+
+// TemplatesFor lists the templates that a new container can use by their names: those of its project, and those of the
+// default project that have other names. name is that of the container, and may be qualified or empty.
+func (c *Client) TemplatesFor(ctx context.Context, name string) ([]api.Template, error) {
+	all, err := c.Templates(ctx)
+	project, _ := cluster.SplitName(name, c.SelectedProject())
+	var usable []api.Template
+	for _, t := range all {
+		own := func(o api.Template) bool { return o.Name == t.Name && cluster.StoredProject(o.Project) == project }
+		if own(t) || cluster.StoredProject(t.Project) == "" && !slices.ContainsFunc(all, own) {
+			usable = append(usable, t)
+		}
+	}
+	return usable, err
 }
 
 // Projects lists the projects, sorted by name.

@@ -150,7 +150,7 @@ func (g *Guard) require(what string, want cluster.Stamp, missing string, err err
 // volumesOf returns the volumes that migrate with a container.
 func volumesOf(s *cluster.State, c *cluster.Container) (all []*cluster.Volume) {
 	for _, m := range c.Mounts {
-		if v := s.Volume(m.Volume); v != nil && v.Managed() {
+		if v := s.VolumeOf(c, m); v != nil && v.Managed() {
 			all = append(all, v)
 		}
 	}

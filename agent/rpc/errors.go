@@ -98,7 +98,7 @@ func ErrHostDown(host string) error {
 
 // ErrNotPlaced returns the error for a request that needs a host while c is waiting for capacity.
 func ErrNotPlaced(c *cluster.Container) error {
-	return api.Errorf(api.CodeConflict, "see 'vzcluster show "+c.Name+"'", "%s has no host yet and is waiting for capacity: %s", c.Ref(), c.Detail)
+	return api.Errorf(api.CodeConflict, "see 'vzcluster show "+c.Key()+"'", "%s has no host yet and is waiting for capacity: %s", c.Ref(), c.Detail)
 }
 
 // Retryable reports whether err only means that no leader handled the request, not that it was rejected.

@@ -21,23 +21,15 @@ func (c Caller) Key(what, ref string) (string, error) {
 // own field, as in "acme/web", or by selecting it. These must agree.
 func (c Caller) NewName(field, ref string) (project, name string, err error) {
 	project, name = cluster.SplitName(ref, cmp.Or(field, c.Project))
+	if c.Confined && !c.Sees(project) {
+		return "", "", cluster.ErrNoProject(project)
+	}
 	for _, given := range []string{field, c.Project} {
 		if given != "" && given != cluster.ProjectName(project) {
-			if c.Confined {
-				return "", "", cluster.ErrNoProject(cmp.Or(other(c.Project, cluster.ProjectName(project)), field))
-			}
 			return "", "", api.Errorf(api.CodeUsage, "name only one", "the request names the projects %s and %s", given, cluster.ProjectName(project))
 		}
 	}
 	return project, name, nil
-}
-
-// other returns name unless it is own.
-func other(own, name string) string {
-	if name == own {
-		return ""
-	}
-	return name
 }
 
 // Uses reports whether the request covers a template or network of a project, given in its stored form. Every project

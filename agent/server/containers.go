@@ -76,7 +76,7 @@ func (ca *containerAPI) handleClone(r *http.Request, req api.CloneRequest) (any,
 	s := ca.Store.State()
 	v := ca.views.container(s, c)
 	if original := s.FindIn(rpc.CallerOf(r.Context()).Project, r.PathValue("ct")); original != nil && original.HA.Enabled() {
-		v.Notes = append(v.Notes, fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Name))
+		v.Notes = append(v.Notes, fmt.Sprintf("the clone is not highly available; run 'vzcluster set %s --ha' to give it a standby", c.Key()))
 	}
 	return v, nil
 }
@@ -239,7 +239,7 @@ func (ca *containerAPI) handleRestore(r *http.Request, req api.RestoreRequest) (
 	case now.HA.Enabled():
 		v.Notes = append(v.Notes, "the container gets a new standby, and cannot fail over until the first sync has finished")
 	case c.HA.Enabled():
-		v.Notes = append(v.Notes, fmt.Sprintf("the container can no longer be highly available; 'vzcluster set %s --ha' gives the reason", now.Name))
+		v.Notes = append(v.Notes, fmt.Sprintf("the container can no longer be highly available; 'vzcluster set %s --ha' gives the reason", now.Key()))
 	}
 	for _, p := range containers.Difference(c.Ports, now.Ports) {
 		v.Notes = append(v.Notes, fmt.Sprintf("port %d/%s is now forwarded to another container", p.Host, p.Proto))

@@ -6,15 +6,20 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-func (ra *resourceAPI) handleNetworks(*http.Request) (any, error) {
-	return api.ConvertAll(ra.Store.State().Networks(), api.NewNetwork), nil
+func (ra *resourceAPI) handleNetworks(r *http.Request) (any, error) {
+	return api.ConvertAll(usable(r, ra.Store.State().Networks(), func(n *cluster.Network) string { return n.Project }), api.NewNetwork), nil
 }
 
 func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (any, error) {
+	var err error
+	if req.Project, req.Name, err = rpc.CallerOf(r.Context()).NewName(req.Project, req.Name); err != nil {
+		return nil, err
+	}
 	n := req.Record()
 	for i := range n.Pools {
 		if err := fillPool(&n.Pools[i], &n); err != nil {
@@ -26,19 +31,27 @@ func (ra *resourceAPI) handleNetworkCreate(r *http.Request, req api.Network) (an
 }
 
 func (ra *resourceAPI) handleNetworkDelete(r *http.Request) (any, error) {
-	_, err := ra.Store.Commit(r.Context(), cluster.DropNetwork{Name: r.PathValue("name")})
+	key, err := keyOf(r, "network")
+	if err != nil {
+		return nil, err
+	}
+	_, err = ra.Store.Commit(r.Context(), cluster.DropNetwork{Name: key})
 	return nil, err
 }
 
 func (ra *resourceAPI) handleNetworkPool(r *http.Request, pool cluster.AddressPool) (any, error) {
-	n := ra.Store.State().Network(r.PathValue("name"))
+	key, err := keyOf(r, "network")
+	if err != nil {
+		return nil, err
+	}
+	n := ra.Store.State().Network(key)
 	if n == nil {
 		n = &cluster.Network{} // the commit rejects an unknown network
 	}
 	if err := fillPool(&pool, n); err != nil {
 		return nil, err
 	}
-	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, cluster.AddPool{Network: r.PathValue("name"), Pool: pool})
+	created, err := store.CommitAs[*cluster.Network](r.Context(), ra.Store, cluster.AddPool{Network: key, Pool: pool})
 	return toWire(api.NewNetwork)(created, err)
 }
 

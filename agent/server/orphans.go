@@ -64,6 +64,7 @@ func (oa *orphanAPI) query(ctx context.Context, host string, query url.Values) (
 	for i := range found {
 		found[i].Host = host
 	}
+	found = slices.DeleteFunc(found, func(o peer.Orphan) bool { return !rpc.CallerOf(ctx).Sees(o.Project()) })
 	return found, err
 }
 

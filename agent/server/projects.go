@@ -85,6 +85,17 @@ func seen[T any](r *http.Request, items []T, project func(T) string) []T {
 	return slices.DeleteFunc(items, func(item T) bool { return !caller.Sees(project(item)) })
 }
 
+// usable removes the templates or networks that the request does not cover. Every project uses those of the default one.
+func usable[T any](r *http.Request, items []T, project func(T) string) []T {
+	caller := rpc.CallerOf(r.Context())
+	return slices.DeleteFunc(items, func(item T) bool { return !caller.Uses(project(item)) })
+}
+
+// keyOf returns the qualified name of the object {name} that a request changes. what is its kind, such as "volume".
+func keyOf(r *http.Request, what string) (string, error) {
+	return rpc.CallerOf(r.Context()).Key(what, r.PathValue("name"))
+}
+
 // seenContainers returns the containers that the request covers, including the trash.
 func seenContainers(r *http.Request, s *cluster.State) []*cluster.Container {
 	return seen(r, s.Containers(), func(c *cluster.Container) string { return c.Project })

@@ -36,20 +36,26 @@ func (ra *resourceAPI) handlers() rpc.Handlers {
 	}
 }
 
-func (ra *resourceAPI) handleTemplates(*http.Request) (any, error) {
-	return api.ConvertAll(ra.Store.State().Templates(), api.NewTemplate), nil
+func (ra *resourceAPI) handleTemplates(r *http.Request) (any, error) {
+	return api.ConvertAll(usable(r, ra.Store.State().Templates(), func(t *cluster.Template) string { return t.Project }), api.NewTemplate), nil
 }
 
 func (ra *resourceAPI) handleTemplate(r *http.Request) (any, error) {
-	t := ra.Store.State().Template(r.PathValue("name"))
-	if t == nil {
+	caller := rpc.CallerOf(r.Context())
+	project, name := cluster.SplitName(r.PathValue("name"), caller.Project)
+	t := ra.Store.State().TemplateFor(project, name)
+	if t == nil || !caller.Uses(project) {
 		return nil, rpc.NotFound("template", r.PathValue("name"), "vzcluster template ls")
 	}
 	return api.NewTemplate(t), nil
 }
 
 func (ra *resourceAPI) handleTemplateDelete(r *http.Request) (any, error) {
-	return ra.Store.Commit(r.Context(), cluster.DropTemplate{Name: r.PathValue("name")})
+	key, err := keyOf(r, "template")
+	if err != nil {
+		return nil, err
+	}
+	return ra.Store.Commit(r.Context(), cluster.DropTemplate{Name: key})
 }
 
 // handleTemplateGC deletes unused template copies. It calls the hosts sequentially, so that the last copy of a template is

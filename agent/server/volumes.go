@@ -6,16 +6,21 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/leader/placement"
+	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-func (ra *resourceAPI) handleVolumes(*http.Request) (any, error) {
-	return api.ConvertAll(ra.Store.State().Volumes(), api.NewVolume), nil
+func (ra *resourceAPI) handleVolumes(r *http.Request) (any, error) {
+	return api.ConvertAll(seen(r, ra.Store.State().Volumes(), func(v *cluster.Volume) string { return v.Project }), api.NewVolume), nil
 }
 
 func (ra *resourceAPI) handleVolumeCreate(r *http.Request, v api.Volume) (any, error) {
 	if err := placement.CheckDiskSize("a volume", v.Size); err != nil {
+		return nil, err
+	}
+	var err error
+	if v.Project, v.Name, err = rpc.CallerOf(r.Context()).NewName(v.Project, v.Name); err != nil {
 		return nil, err
 	}
 	if v.Source == "" { // must be unique: an offline host may still have the files of an earlier volume
@@ -29,17 +34,29 @@ func (ra *resourceAPI) handleVolumeResize(r *http.Request, resize cluster.Resize
 	if err := placement.CheckDiskSize("a volume", resize.Size); err != nil {
 		return nil, err
 	}
-	resize.Name = r.PathValue("name")
+	key, err := keyOf(r, "volume")
+	if err != nil {
+		return nil, err
+	}
+	resize.Name = key
 	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, resize)
 	return toWire(api.NewVolume)(v, err)
 }
 
 func (ra *resourceAPI) handleVolumeRelease(r *http.Request) (any, error) {
-	_, err := ra.Store.Commit(r.Context(), cluster.ReleaseVolumes{Name: r.PathValue("name")})
+	key, err := keyOf(r, "volume")
+	if err != nil {
+		return nil, err
+	}
+	_, err = ra.Store.Commit(r.Context(), cluster.ReleaseVolumes{Name: key})
 	return nil, err
 }
 
 func (ra *resourceAPI) handleVolumeDelete(r *http.Request) (any, error) {
-	_, err := ra.Store.Commit(r.Context(), cluster.DropVolume{Name: r.PathValue("name")})
+	key, err := keyOf(r, "volume")
+	if err != nil {
+		return nil, err
+	}
+	_, err = ra.Store.Commit(r.Context(), cluster.DropVolume{Name: key})
 	return nil, err
 }

@@ -24,7 +24,7 @@ type Builder struct {
 
 // Build returns what the runtime needs to run c. An unknown template or network is cluster.ErrNotFound.
 func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, error) {
-	t := s.TemplateByDigest(c.Digest)
+	t := s.TemplateOf(c, c.Digest)
 	if t == nil {
 		return runtime.Spec{}, fmt.Errorf("template %s of container %d: %w", c.Template, c.ID, cluster.ErrNotFound)
 	}

@@ -26,7 +26,7 @@ func RunningCTID(r *http.Request, host Inspector, s *cluster.State) (int, error)
 func errNotRunning(id int, c *cluster.Container) error {
 	name, ref := strconv.Itoa(id), fmt.Sprintf("container %d", id)
 	if c != nil {
-		name, ref = c.Name, c.Ref()
+		name, ref = c.Key(), c.Ref()
 		if c.HA.Enabled() && c.Desired == cluster.WantRunning && c.State != cluster.Failed {
 			return api.Errorf(api.CodeConflict, "see 'vzcluster show "+name+"', and try again when it runs",
 				"%s is not running: it is fenced, failing over, or starting", ref)

@@ -20,6 +20,9 @@ const (
 	DefaultMaxEntries = 4_000_000
 )
 
+// ErrTooLarge means that an archive exceeds ImportOptions.MaxBytes.
+var ErrTooLarge = errors.New("the archive is too large")
+
 // ImportOptions configures an import. The zero value is ready to use.
 type ImportOptions struct {
 	Init       []string // command for PID 1; empty: detected from the tree
@@ -79,7 +82,7 @@ func (b *limitReader) Read(p []byte) (int, error) {
 	n, err := b.r.Read(p)
 	b.n += int64(n)
 	if b.n > b.left {
-		return n, fmt.Errorf("the archive is larger than %d bytes", b.left)
+		return n, fmt.Errorf("%w: it is larger than %d bytes", ErrTooLarge, b.left)
 	}
 	return n, err
 }

@@ -147,7 +147,7 @@ func (u *unpacker) check(h *tar.Header, size int64) (string, error) {
 	case u.entries > u.limits.MaxEntries:
 		return "", fmt.Errorf("the archive contains more than %d entries", u.limits.MaxEntries)
 	case size > u.limits.MaxBytes-u.bytes:
-		return "", fmt.Errorf("the archive's files are larger than %d bytes in total", u.limits.MaxBytes)
+		return "", fmt.Errorf("%w: its files are larger than %d bytes in total", ErrTooLarge, u.limits.MaxBytes)
 	case path.IsAbs(h.Name):
 		return "", fmt.Errorf("the archive contains the absolute path %q; create it with paths relative to its root", h.Name)
 	case slices.Contains(strings.Split(h.Name, "/"), ".."):

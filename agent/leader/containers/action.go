@@ -72,7 +72,7 @@ func (cc *Controller) Act(request context.Context, ct, action string, req api.Ac
 func (cc *Controller) checkAction(ctx context.Context, c *cluster.Container, action string, req api.ActionRequest) error {
 	switch {
 	case c.State == cluster.Suspended && (action == "restart" || action == "stop" && !req.Force):
-		return api.Errorf(api.CodeRefused, fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'", c.Name, c.Name), "%s is suspended", c.Ref())
+		return api.Errorf(api.CodeRefused, fmt.Sprintf("resume it with 'vzcluster start %s', or discard its memory with 'vzcluster stop --force %s'", c.Key(), c.Key()), "%s is suspended", c.Ref())
 	case c.State == cluster.Suspended && (action == "resume" || action == "start"):
 		return cc.checkRestore(ctx, c, "")
 	case action != "suspend" || c.Desired != cluster.WantRunning || c.State != cluster.Running:

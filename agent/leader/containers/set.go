@@ -138,7 +138,7 @@ func (cc *Controller) applyResolver(ctx context.Context, old, now *cluster.Conta
 func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Container) (notes []string) {
 	local := func(m cluster.Mount) bool { return !m.Shared }
 	if now.Rules.Pinned != "" && slices.ContainsFunc(old.Mounts, local) && !slices.ContainsFunc(now.Mounts, local) {
-		notes = append(notes, fmt.Sprintf("the container no longer mounts a directory of %s but stays pinned there; run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Name))
+		notes = append(notes, fmt.Sprintf("the container no longer mounts a directory of %s but stays pinned there; run 'vzcluster set %s --pin none' to allow migration", now.Rules.Pinned, now.Key()))
 	}
 	if now.State != cluster.Running {
 		return notes
@@ -222,7 +222,7 @@ func inverse(old, now *cluster.Container) cluster.SetContainer {
 		set.NICDel = append(set.NICDel, n.Name)
 	}
 	for _, n := range old.NICs {
-		n.Addresses = orNone(n.Addresses)
+		n.Network, n.Addresses = cluster.ExactNetwork(n.Network), orNone(n.Addresses)
 		set.NICAdd = append(set.NICAdd, n)
 	}
 	return set

@@ -3,7 +3,9 @@ package containers
 import (
 	"context"
 	"maps"
+	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,8 +32,26 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 			return nil, err
 		}
 	}
-	task := cluster.Task{Snapshot: req.Name, Text: req.Text, Memory: req.Memory}
+	task := cluster.Task{Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.snapshotSize(ctx, c, req.Memory)}
 	return cc.runTask(ctx, c, cluster.OpSnapshot, task, cluster.BeginTask{}, req.Wait)
+}
+
+// snapshotSize estimates the bytes of a new snapshot, if the container's project has a disk quota.
+func (cc *Controller) snapshotSize(ctx context.Context, c *cluster.Container, memory bool) (bytes int64) {
+	if p := cc.Store.State().Project(c.Project); p == nil || p.Quota.Disk == 0 || c.Waiting() {
+		return 0
+	}
+	if memory {
+		bytes = c.Limits.RAM
+	}
+	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
+	defer cancel()
+	var disks []api.Disk
+	route := api.RoutePeerDisk.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
+	if cc.Peers.Down(ctx, c.Host) || cc.Peers.Call(ctx, c.Host, route, nil, &disks) != nil || len(disks) != 1 {
+		return bytes + c.Limits.Disk
+	}
+	return bytes + disks[0].Layer
 }
 
 // Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.
@@ -84,14 +104,14 @@ func (cc *Controller) Clone(ctx context.Context, ct string, req api.CloneRequest
 func cloneMounts(s *cluster.State, old *cluster.Container, req api.CloneRequest) (mounts []cluster.Mount, err error) {
 	for _, path := range req.MountDel {
 		if !slices.ContainsFunc(old.Mounts, func(m cluster.Mount) bool { return m.Path == path }) {
-			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Name+"' lists its mounts", "%s has no directory mounted on %q", old.Ref(), path)
+			return nil, api.Errorf(api.CodeUsage, "'vzcluster show "+old.Key()+"' lists its mounts", "%s has no directory mounted on %q", old.Ref(), path)
 		}
 	}
 	for _, m := range old.Mounts {
 		if slices.Contains(req.MountDel, m.Path) || slices.ContainsFunc(req.MountAdd, func(o cluster.Mount) bool { return o.Path == m.Path }) {
 			continue
 		}
-		if v := s.Volume(m.Volume); v != nil && !v.MultiWriter && !m.ReadOnly {
+		if v := s.VolumeOf(old, m); v != nil && !v.MultiWriter && !m.ReadOnly {
 			return nil, api.Errorf(api.CodeConflict, "clone it with --volume "+v.Name+":"+m.Path+":ro, with another volume, or without any: --unbind "+m.Path,
 				"%s writes to volume %s, which allows only one writer", old.Ref(), v.Name)
 		}

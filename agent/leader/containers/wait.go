@@ -33,7 +33,7 @@ func Reached(want cluster.Desired) Condition {
 		case want == cluster.WantStopped:
 			return c.State == cluster.Stopped, nil
 		case want == cluster.WantSuspended && c.State == cluster.Stopped:
-			return true, api.Errorf(api.CodeFailed, "run 'vzcluster start "+c.Name+"' to start it", "%s exited before it could be suspended", c.Ref())
+			return true, api.Errorf(api.CodeFailed, "run 'vzcluster start "+c.Key()+"' to start it", "%s exited before it could be suspended", c.Ref())
 		case want == cluster.WantSuspended && c.State != cluster.Failed:
 			return c.State == cluster.Suspended, nil
 		case c.State == cluster.Failed:
@@ -79,6 +79,6 @@ func errOwnerDown(c *cluster.Container) error {
 	if c.Desired != cluster.WantRunning || c.CheckFailover() != nil {
 		return rpc.ErrHostDown(c.Host)
 	}
-	return api.Errorf(api.CodeTimeout, "see 'vzcluster show "+c.Name+"'",
+	return api.Errorf(api.CodeTimeout, "see 'vzcluster show "+c.Key()+"'",
 		"%s is down; %s fails over to its standby on %s and starts there, unless %s is back first", c.Host, c.Ref(), c.HA.Standby, c.Host)
 }

@@ -47,9 +47,9 @@ func (fc *Controller) Force(ctx context.Context, ct string, req api.TaskRequest)
 	})
 	switch standby := begun.HA.Standby; {
 	case err != nil:
-		return nil, api.Errorf(api.CodeTimeout, "the failover continues; see 'vzcluster show "+old.Name+"'", "%s has not failed over to %s yet", old.Ref(), standby)
+		return nil, api.Errorf(api.CodeTimeout, "the failover continues; see 'vzcluster show "+old.Key()+"'", "%s has not failed over to %s yet", old.Ref(), standby)
 	case now == nil || now.HA.TakenOver <= old.Generation:
-		return nil, api.Errorf(api.CodeFailed, "see 'vzcluster show "+old.Name+"' and the logs of both agents",
+		return nil, api.Errorf(api.CodeFailed, "see 'vzcluster show "+old.Key()+"' and the logs of both agents",
 			"%s stays on %s: its last sync failed, or %s could not take over", old.Ref(), old.Host, standby)
 	}
 	return fc.Containers.Wait(ctx, old.ID, containers.Reached(now.Desired))
@@ -66,7 +66,7 @@ func (fc *Controller) check(ctx context.Context, c *cluster.Container) error {
 	var refusal error
 	switch {
 	case c.WritesShared():
-		refusal = api.Errorf(api.CodeRefused, "use 'vzcluster migrate "+c.Name+"', or switch "+c.Host+" off yourself",
+		refusal = api.Errorf(api.CodeRefused, "use 'vzcluster migrate "+c.Key()+"', or switch "+c.Host+" off yourself",
 			"%s has a writable shared mount, so a failover would switch %s off", c.Ref(), c.Host)
 	case c.Operation != "":
 		refusal = api.Errorf(api.CodeConflict, "try again when it has finished", "operation %s of %s is in progress", c.Operation, c.Ref())

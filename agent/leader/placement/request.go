@@ -47,7 +47,7 @@ func (ps *Service) Create(waits bool, reqs ...api.CreateRequest) ([]cluster.Crea
 			}
 		}
 		err := ps.placeAndCommit(o)
-		gone := func(c cluster.Container) bool { return ps.Store.State().TemplateByDigest(c.Digest) == nil }
+		gone := func(c cluster.Container) bool { return ps.Store.State().TemplateOf(&c, c.Digest) == nil }
 		if err == nil || again || !slices.ContainsFunc(o.specs, gone) {
 			return o.created, err
 		}
@@ -59,7 +59,10 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	if req.Template == "" {
 		return api.Errorf(api.CodeUsage, "see 'vzcluster template ls'", "template is required to create a container")
 	}
-	t := ps.Store.State().Template(req.Template)
+	if ps.Store.State().Project(req.Project) == nil {
+		return cluster.ErrNoProject(req.Project)
+	}
+	t := ps.Store.State().TemplateFor(req.Project, req.Template)
 	if t == nil {
 		return rpc.NotFound("template", req.Template, "vzcluster template ls")
 	}
@@ -109,13 +112,15 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 	s := ps.Store.State()
 	if req.Template == "" { // use any template
 		for _, t := range s.Templates() {
-			req.Template = t.Name
+			if t.Project == "" || t.Project == req.Project {
+				req.Template = t.Name
+			}
 		}
 	}
 	if host == "" || req.Template == "" {
 		return nil
 	}
-	c := newRecord(req, s.Template(req.Template))
+	c := newRecord(req, s.TemplateFor(req.Project, req.Template))
 	c.ID, c.Name, c.Hostname, c.Host = req.ID, req.Name, req.Hostname, host
 	_, _, err := s.Apply(cluster.CreateContainer{Container: c, IP: req.IP})
 	return err

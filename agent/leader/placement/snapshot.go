@@ -156,7 +156,7 @@ func CheckCores(s *cluster.State, host string, need int64) error {
 func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 	digest := ""
 	if req.Template != "" {
-		t := ps.Store.State().Template(req.Template)
+		t := ps.Store.State().TemplateFor(req.Project, req.Template)
 		if t == nil {
 			return api.PlaceReply{}, rpc.NotFound("template", req.Template, "vzcluster template ls")
 		}
@@ -166,7 +166,7 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 	if err != nil {
 		return api.PlaceReply{}, err
 	}
-	need := cluster.Container{Limits: req.Limits, Rules: req.Rules, Digest: digest, Mounts: req.Mounts, HA: cluster.HA{RPOMS: rpo}}
+	need := cluster.Container{Project: req.Project, Limits: req.Limits, Rules: req.Rules, Digest: digest, Mounts: req.Mounts, HA: cluster.HA{RPOMS: rpo}}
 	d := scheduler.Place(ps.Snapshot(digest), requestFor(&need, req.Host))
 	reply := api.PlaceReply{Host: d.Host, Why: d.Why, Hosts: []api.PlaceHost{}}
 	for _, h := range d.Hosts {

@@ -25,7 +25,7 @@ func Notes(s *cluster.State, old, c *cluster.Container) (notes []string) {
 	}
 	for _, nic := range c.AllNICs() {
 		if n := s.Network(nic.Network); n != nil && n.Kind == cluster.NetworkBridge {
-			notes = append(notes, fmt.Sprintf("network %s needs the bridge %s on the standby's host too; test that with 'vzcluster failover %s'", n.Name, n.Bridge, c.Name))
+			notes = append(notes, fmt.Sprintf("network %s needs the bridge %s on the standby's host too; test that with 'vzcluster failover %s'", n.Name, n.Bridge, c.Key()))
 		}
 	}
 	return append(notes, "snapshots and suspended memory are not replicated; a failover leaves them in the old copy")

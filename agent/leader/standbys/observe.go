@@ -85,7 +85,7 @@ func (as *Assigner) warning(s *cluster.State, c *cluster.Container, seen api.HA)
 		if leader, _ := as.Store.Leader(); leader == "" {
 			return fmt.Sprintf("its owner %s is down, and a failover needs the quorum; start the missing hosts, or run 'vzcluster recover' if they are lost", c.Host)
 		}
-		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Name, h.Standby)
+		return fmt.Sprintf("its owner %s is down; 'vzcluster failover %s' moves it to %s", c.Host, c.Key(), h.Standby)
 	case seen.LagMS != nil && *seen.LagMS > h.RPOMS:
 		lag := (time.Duration(*seen.LagMS) * time.Millisecond).Round(100 * time.Millisecond)
 		return because(fmt.Sprintf("the standby lags %s behind, more than the RPO of %s", lag, h.RPO()), seen.Error)
@@ -137,7 +137,7 @@ func predict(hosts []*cluster.Host, cs []api.Container, dead string, alive func(
 		case !loss.Quorum:
 			o.Why = "a failover needs the quorum"
 		case c.Desired != cluster.WantRunning:
-			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s", c.Desired, c.Name, c.HA.Standby)
+			o.LostMS, o.Why = c.HA.LagMS, fmt.Sprintf("it is %s; 'vzcluster failover %s' would move it to %s", c.Desired, c.Key(), c.HA.Standby)
 		default:
 			o.What, o.Host, o.LostMS = api.FailsOver, c.HA.Standby, c.HA.LagMS
 			if len(c.Snapshots) > 0 {

@@ -146,7 +146,7 @@ func (ca *ContainerAPI) checkMounts(c *cluster.Container, root runtime.Inside, n
 	copied := asDir(name)
 	for _, m := range c.Mounts {
 		if point := asDir(m.Path); strings.HasPrefix(copied, point) || strings.HasPrefix(point, copied) {
-			return api.Errorf(api.CodeConflict, "start it with 'vzcluster start "+c.Name+"', or use a path that is neither in nor above "+m.Path,
+			return api.Errorf(api.CodeConflict, "start it with 'vzcluster start "+c.Key()+"', or use a path that is neither in nor above "+m.Path,
 				"cannot copy from or to %s: %s is mounted only while %s runs", name, m.Path, c.Ref())
 		}
 	}
@@ -168,7 +168,7 @@ func (ca *ContainerAPI) withRoot(ctx context.Context, c *cluster.Container, writ
 		return err
 	}
 	if write && suspension != "" {
-		return api.Errorf(api.CodeConflict, "resume it first with 'vzcluster resume "+c.Name+"'",
+		return api.Errorf(api.CodeConflict, "resume it first with 'vzcluster resume "+c.Key()+"'",
 			"cannot change files of %s while it is suspended", c.Ref())
 	}
 	if err := ca.Templates.Ensure(ctx, c.Digest); err != nil {

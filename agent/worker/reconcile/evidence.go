@@ -32,7 +32,7 @@ func (e evidence) objection(c *cluster.Container, stored cluster.OwnerRecord) st
 	}):
 		return "a migration or another operation was in progress"
 	case !c.HasLayer || slices.ContainsFunc(c.Mounts, func(m cluster.Mount) bool {
-		v := e.known.Volume(m.Volume)
+		v := e.known.VolumeOf(c, m)
 		return v != nil && v.Managed() && !v.HasData
 	}):
 		return "its layer or a volume has not been created yet"

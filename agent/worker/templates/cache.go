@@ -77,34 +77,47 @@ const (
 
 // handleImport stores an archive on this host and registers the template in the cluster.
 func (tc *Cache) handleImport(r *http.Request) (any, error) {
-	name := r.PathValue("name")
+	project, name, err := rpc.CallerOf(r.Context()).NewName("", r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
 	if err := cluster.CheckName("template", name); err != nil {
 		return nil, err
 	}
 	if leader, _ := tc.Store.Leader(); leader == "" {
 		return nil, tc.Store.ErrNoLeader() // fail before the upload
 	}
+	t := cluster.Template{Name: name, Project: project, Hosts: []string{tc.Host}}
+	if err := tc.importAs(r, &t); err != nil {
+		tc.discardRefused(r.Context(), t.Digest, err)
+		return nil, err
+	}
+	return api.NewTemplate(&t), nil
+}
+
+// importAs imports the request's body and commits it as t, which it completes.
+func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
-	var o image.ImportOptions
+	o := image.ImportOptions{MaxBytes: allowance(tc.Store.State(), t)}
 	if init := r.URL.Query().Get("init"); init != "" {
 		o.Init = strings.Fields(init)
 	}
 	info, err := tc.Images.Import(r.Context(), r.Body, o)
 	switch {
+	case errors.Is(err, image.ErrTooLarge) && o.MaxBytes > 0:
+		return errBeyondQuota(tc.Store.State(), t, o.MaxBytes)
 	case runtime.IsDiskFull(err):
-		return nil, api.Errorf(api.CodeFailed, "", "failed to store template %q: %s", name, runtime.Explain(err, tc.Host))
+		return api.Errorf(api.CodeFailed, "", "failed to store template %q: %s", t.Name, runtime.Explain(err, tc.Host))
 	case err != nil:
-		return nil, api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", name, err)
+		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
 	}
-	t, err := tc.Store.Commit(r.Context(), cluster.PutTemplate{Template: cluster.Template{
-		Name: name, Digest: info.Digest, Size: info.Size, Init: info.Init, Systemd: info.Systemd, Prepared: info.Prepared,
-		Hosts: []string{tc.Host}, Created: time.Now().UTC(),
-	}})
-	if err != nil {
-		return nil, err
+	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created = info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
+	stored, err := store.CommitAs[*cluster.Template](r.Context(), tc.Store, cluster.PutTemplate{Template: *t})
+	if err == nil {
+		*t = *stored
 	}
-	return api.NewTemplate(t.(*cluster.Template)), nil
+	return err
 }
 
 // handleBlob sends a template's archive to another host.

@@ -121,7 +121,7 @@ func firstUsedIP(c api.Container, ips []string) string {
 
 // resolveTemplate maps an OpenVZ template name, which may end in an architecture, to a template of the cluster.
 func (t *tool) resolveTemplate(ctx context.Context, name string) (string, error) {
-	ts, err := t.cl.Templates(ctx)
+	ts, err := t.cl.TemplatesFor(ctx, "")
 	if err != nil {
 		return "", classify(err, codeSystem)
 	}

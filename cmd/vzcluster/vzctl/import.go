@@ -46,7 +46,7 @@ func (t *tool) importCT(ctx context.Context, ct string, args []string) error {
 	if err != nil {
 		return err
 	}
-	ts, err := cl.Templates(ctx)
+	ts, err := cl.TemplatesFor(ctx, "")
 	if err != nil {
 		return classify(err, codeSystem)
 	}

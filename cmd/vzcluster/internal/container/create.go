@@ -107,7 +107,7 @@ func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.
 	defer cancel()
 	for ct.State != cluster.Running {
 		if ct.State == cluster.Failed {
-			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Name+"'",
+			return ct, api.Errorf(api.CodeFailed, "see 'vzcluster logs "+ct.Key()+"'",
 				"%s (%d) failed to start on %s: %s", ct.Name, ct.ID, ct.Host, view.Dash(ct.Detail))
 		}
 		err := e.Sleep(waiting, 100*time.Millisecond)
@@ -118,7 +118,7 @@ func WaitRunning(ctx context.Context, e *command.Env, cl *client.Client, ct api.
 			}
 		}
 		if waiting.Err() != nil && ctx.Err() == nil {
-			return ct, api.Errorf(api.CodeTimeout, "the start continues; check it with 'vzcluster show "+ct.Name+"'",
+			return ct, api.Errorf(api.CodeTimeout, "the start continues; check it with 'vzcluster show "+ct.Key()+"'",
 				"%s (%d) is still %s after %s", ct.Name, ct.ID, ct.State, wait)
 		}
 		if err != nil {

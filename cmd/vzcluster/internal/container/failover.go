@@ -40,7 +40,7 @@ func failOver(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 		return err
 	}
 	if !old.HA.Enabled() {
-		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Name+" --ha'", "%s (%d) has no standby", old.Name, old.ID)
+		return api.Errorf(api.CodeConflict, "create one with 'vzcluster set "+old.Key()+" --ha'", "%s (%d) has no standby", old.Key(), old.ID)
 	}
 	loses, missing := "its memory and snapshots", strings.Contains(old.Detail+old.HA.Error, cluster.UnsyncedLost)
 	if missing {

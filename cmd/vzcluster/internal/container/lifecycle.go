@@ -93,7 +93,7 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 	if err != nil {
 		return err
 	}
-	t, err := cl.Template(ctx, ct.Template)
+	t, err := cl.Template(ctx, cl.NameOf(ct.Project, ct.Template))
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func Create() []cli.Flag {
 		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, as `NAME:PATH[:ro]` (repeatable)"},
 		nicFlag(), publishFlag(), firewallFlag(), featureFlag(),
 		&cli.StringSliceFlag{Name: "label", Usage: "set the label `KEY=VALUE` (repeatable)"},
-		&cli.StringFlag{Name: "name", Usage: "container `NAME`, unique in the cluster (default: ct<CTID>)"},
+		&cli.StringFlag{Name: "name", Usage: "container `NAME`, unique in its project (default: ct<CTID>)"},
 		&cli.IntFlag{Name: "count", Value: 1, Usage: "create `N` containers named NAME-1 to NAME-N; either all or none are created"},
 		&cli.BoolFlag{Name: "wait-for-capacity", Usage: "if no host has enough capacity, queue the container instead of failing"},
 	)
@@ -108,14 +108,14 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, command.Usagef(c, "--label: %v", err)
 	}
 	if r.Template == "" {
-		r.Template, err = onlyTemplate(ctx, c, cl)
+		r.Template, err = onlyTemplate(ctx, c, cl, r.Name)
 	}
 	return r, err
 }
 
 // onlyTemplate returns the cluster's template when there is exactly one.
-func onlyTemplate(ctx context.Context, c *cli.Context, cl *client.Client) (string, error) {
-	ts, err := cl.Templates(ctx)
+func onlyTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name string) (string, error) {
+	ts, err := cl.TemplatesFor(ctx, name)
 	if err != nil {
 		return "", err
 	}

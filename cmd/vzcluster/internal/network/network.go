@@ -115,12 +115,12 @@ func networkView(ns []api.Network) view.View {
 				gateways = append(gateways, p.Gateway)
 			}
 		}
-		v.Names = append(v.Names, n.Name)
+		v.Names = append(v.Names, cluster.Qualify(n.Project, n.Name))
 		v.Rows = append(v.Rows, []string{
 			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")), view.Dash(strings.Join(ranges, ",")), view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
 		})
 	}
-	return v
+	return v.WithProjects()
 }
 
 // networkID returns the VLAN ID, VNI or bridge name.

@@ -138,7 +138,7 @@ func findOrphan(all []api.Orphan, word string) (api.Orphan, error) {
 		if o.ID == word {
 			return o, nil
 		}
-		if o.Name == word || !o.IsVolume() && strconv.Itoa(o.Record.Container) == word {
+		if o.Name == word || o.Key() == word || !o.IsVolume() && strconv.Itoa(o.Record.Container) == word {
 			found = append(found, o)
 		}
 	}
@@ -168,7 +168,7 @@ func orphanView(all []api.Orphan) view.View {
 		}
 		v.Names = append(v.Names, o.ID)
 		v.Rows = append(v.Rows, []string{
-			o.ID, kind, o.Name, ctid, o.Host, cluster.Bytes(o.Bytes), view.Time(o.Since), expires, o.Reason, view.Dash(o.Record.Cluster), o.Path,
+			o.ID, kind, o.Key(), ctid, o.Host, cluster.Bytes(o.Bytes), view.Time(o.Since), expires, o.Reason, view.Dash(o.Record.Cluster), o.Path,
 		})
 	}
 	return v

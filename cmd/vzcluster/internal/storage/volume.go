@@ -92,7 +92,7 @@ func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		return err
 	}
 	text := fmt.Sprintf("resized volume %s to %s; the change applies when its container next starts\n", v.Name, cluster.Bytes(v.Size))
-	return e.Show(c, v, view.View{Names: []string{v.Name}, Text: text})
+	return e.Show(c, v, view.View{Names: []string{cluster.Qualify(v.Project, v.Name)}, Text: text})
 }
 
 func listVolumes(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -135,15 +135,15 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 		}
 		var users []string
 		for _, ct := range cs {
-			if slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Volume == vol.Name }) {
+			if ct.Project == vol.Project && slices.ContainsFunc(ct.Mounts, func(m cluster.Mount) bool { return m.Volume == vol.Name }) {
 				users = append(users, ct.Name)
 			}
 		}
 		if vol.StaleWriter != (cluster.StaleWriter{}) {
 			users = append(users, vol.StaleWriter.Container+" on removed host "+vol.StaleWriter.Host)
 		}
-		v.Names = append(v.Names, vol.Name)
+		v.Names = append(v.Names, cluster.Qualify(vol.Project, vol.Name))
 		v.Rows = append(v.Rows, []string{vol.Name, dir, host, view.Dash(strings.Join(users, ","))})
 	}
-	return v
+	return v.WithProjects()
 }

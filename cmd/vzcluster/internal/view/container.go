@@ -72,7 +72,7 @@ func blockers(c api.Container) string {
 		lines = append(lines, b.String())
 	}
 	if c.Preflight.More > 0 {
-		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Preflight.More, c.Name))
+		lines = append(lines, fmt.Sprintf("and %d more, see 'vzcluster migrate %s --check-only'", c.Preflight.More, c.Key()))
 	}
 	return strings.Join(lines, "\n")
 }

@@ -1,0 +1,117 @@
+package agent
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// inProject creates a project and returns a client of h that selects it.
+func (h *testHost) inProject(name string, quota cluster.QuotaChange) *client.Client {
+	h.t.Helper()
+	_, err := h.CreateProject(h.t.Context(), api.ProjectRequest{Name: name, Quota: quota})
+	must(h.t, err)
+	cl, err := client.New(h.Endpoint(), nil)
+	must(h.t, err)
+	h.t.Cleanup(cl.Close)
+	cl.SelectProject(name)
+	return cl
+}
+
+// The requests go to a follower, so the selection must survive the forwarding.
+func TestSelectedProject(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	ctx, h := t.Context(), hosts[1]
+	acme, other := h.inProject("acme", cluster.QuotaChange{}), h.create("web", 64<<20)
+	_, err := h.CreateVolume(ctx, api.Volume{Name: "data"})
+	must(t, err)
+	web, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
+	must(t, err)
+	if got, err := h.Container(ctx, "acme/web"); err != nil || got.ID != web.ID || got.Project != "acme" {
+		t.Errorf("acme/web is %+v (%v)", got, err)
+	}
+	for _, ref := range []string{fmt.Sprint(other.ID), "default/web"} {
+		_, err = acme.Action(ctx, ref, "stop", api.ActionRequest{})
+		wantCode(t, err, api.CodeNotFound)
+		_, err = acme.Processes(ctx, ref)
+		wantCode(t, err, api.CodeNotFound)
+	}
+	for _, err := range []error{acme.DeleteVolume(ctx, "data"), acme.DeleteVolume(ctx, "default/data"), acme.DeleteTemplate(ctx, "tiny")} {
+		wantCode(t, err, api.CodeNotFound)
+	}
+	count := func(what string, want, got int, err error) {
+		if err != nil || got != want {
+			t.Errorf("%d %s, want %d (%v)", got, what, want, err)
+		}
+	}
+	list, err := acme.List(ctx)
+	count("containers in acme", 1, len(list), err)
+	list, err = h.List(ctx)
+	count("containers", 2, len(list), err)
+	disks, err := acme.Disk(ctx, "")
+	count("disks in acme", 1, len(disks), err)
+	volumes, err := acme.Volumes(ctx)
+	count("volumes in acme", 0, len(volumes), err)
+	own, err := acme.PutTemplate(ctx, "tiny", nil, strings.NewReader("another root"))
+	must(t, err)
+	if ts, err := acme.TemplatesFor(ctx, ""); err != nil || len(ts) != 1 || ts[0].Digest != own.Digest {
+		t.Errorf("acme uses the templates %+v (%v)", ts, err)
+	}
+	_, err = h.Action(ctx, "web", "destroy", api.ActionRequest{Force: true})
+	must(t, err)
+	trash, err := acme.Trash(ctx)
+	count("containers in the trash of acme", 0, len(trash), err)
+	_, err = acme.Restore(ctx, fmt.Sprint(other.ID), api.RestoreRequest{})
+	wantCode(t, err, api.CodeNotFound)
+	wantCode(t, h.DeleteProject(ctx, "acme"), api.CodeConflict)
+	acme.SelectProject("acne")
+	_, err = acme.List(ctx)
+	wantCode(t, err, api.CodeNotFound)
+}
+
+func TestConcurrentCreatesKeepTheQuota(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 1)
+	ctx := t.Context()
+	acme := hosts[0].inProject("acme", cluster.QuotaChange{Containers: new(int64(5))})
+	var all sync.WaitGroup
+	for i := range 24 {
+		all.Go(func() {
+			cl, req := acme, api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20}}
+			if i%4 == 0 { // requests of another project share the log entries
+				cl = hosts[0].Client
+			}
+			if _, err := cl.Create(ctx, req); err != nil && (cl != acme || api.CodeOf(err).Exit() != 7) {
+				t.Errorf("request %d: %v", i, err)
+			}
+		})
+	}
+	all.Wait()
+	if p, err := acme.Project(ctx, "acme"); err != nil || p.Usage.Containers != 5 {
+		t.Errorf("the project is %+v (%v), want 5 containers", p, err)
+	}
+}
+
+// A snapshot needs its measured size in the quota, and not the container's disk limit.
+func TestDiskQuotaCoversSnapshotsAndTemplates(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 1)
+	const disk, layer = 64 << 20, 4096
+	ctx, acme := t.Context(), hosts[0].inProject("acme", cluster.QuotaChange{Disk: new(int64(disk + 1))})
+	_, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 8 << 20, Disk: disk}, Start: true})
+	must(t, err)
+	_, err = acme.PutTemplate(ctx, "own", nil, strings.NewReader("another root"))
+	wantCode(t, err, api.CodeQuota)
+	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
+	wantCode(t, err, api.CodeQuota)
+	_, err = acme.SetProject(ctx, "acme", api.ProjectSetRequest{Quota: cluster.QuotaChange{Disk: new(int64(disk + layer))}})
+	must(t, err)
+	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
+	must(t, err)
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
+	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
@@ -47,9 +48,12 @@ Example:
 }
 
 // splitContainerPath splits "web:/etc/hosts". A local path that contains a colon needs a slash before it, as in ./a:b.
+// After a project, as in acme/web:/etc, the path must therefore be absolute.
 func splitContainerPath(arg string) (ct, path string, is bool) {
 	ct, path, is = strings.Cut(arg, ":")
-	if !is || ct == "" || strings.Contains(ct, "/") {
+	project, name, slash := strings.Cut(ct, "/")
+	qualified := cluster.CheckName("project", project) == nil && cluster.CheckName("container", name) == nil && strings.HasPrefix(path, "/")
+	if !is || ct == "" || slash && !qualified {
 		return "", "", false
 	}
 	if !strings.HasPrefix(path, "/") {

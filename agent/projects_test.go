@@ -14,7 +14,7 @@ import (
 // inProject creates a project and returns a client of h that selects it.
 func (h *testHost) inProject(name string, quota cluster.QuotaChange) *client.Client {
 	h.t.Helper()
-	_, err := h.CreateProject(h.t.Context(), api.ProjectRequest{Name: name, Quota: quota})
+	_, err := h.CreateProject(h.t.Context(), api.ProjectRequest{Name: name, QuotaRequest: api.NewQuotaRequest(quota)})
 	must(h.t, err)
 	cl, err := client.New(h.Endpoint(), nil)
 	must(h.t, err)
@@ -110,7 +110,7 @@ func TestDiskQuotaCoversSnapshotsAndTemplates(t *testing.T) {
 	wantCode(t, err, api.CodeQuota)
 	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
 	wantCode(t, err, api.CodeQuota)
-	_, err = acme.SetProject(ctx, "acme", api.ProjectSetRequest{Quota: cluster.QuotaChange{Disk: new(int64(disk + layer))}})
+	_, err = acme.SetProject(ctx, "acme", api.NewQuotaRequest(cluster.QuotaChange{Disk: new(int64(disk + layer))}))
 	must(t, err)
 	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
 	must(t, err)

@@ -19,23 +19,64 @@ const (
 // HeaderProject is the response header that names the selected project. It tells a project's user which one that is.
 const HeaderProject = "X-Vz-Project"
 
+// Amounts holds one amount of each resource that has a quota.
+type Amounts struct {
+	Containers int64 `json:"containers"` // outside the trash
+	MilliCPU   Cores `json:"cpus"`
+	RAM        int64 `json:"ram"`       // bytes, including swap
+	Disk       int64 `json:"disk"`      // bytes of private layers, snapshots, volumes and templates, including the trash
+	Addresses  int64 `json:"addresses"` // including the trash
+}
+
+func newAmounts(q cluster.Quota) Amounts {
+	return Amounts{q.Containers, Cores(q.MilliCPU), q.RAM, q.Disk, q.Addresses}
+}
+
 // Project describes a project.
 type Project struct {
-	Name    string        `json:"name"`
-	Quota   cluster.Quota `json:"quota"` // 0: no quota
-	Usage   cluster.Usage `json:"usage"`
-	Created time.Time     `json:"created,omitzero"`
+	Name    string       `json:"name"`
+	Amounts              // the quotas; 0 for none
+	Usage   ProjectUsage `json:"usage"`
+	Created time.Time    `json:"created,omitzero"`
+}
+
+// ProjectUsage is what counts against the quotas of a project.
+type ProjectUsage struct {
+	Amounts
+	NoCPULimit  int64 `json:"no_cpu_limit,omitempty"`  // containers that are not included in cpus, because they have no limit
+	NoDiskLimit int64 `json:"no_disk_limit,omitempty"` // containers and volumes that are not included in disk
+}
+
+// NewProject converts a stored project and its usage.
+func NewProject(p *cluster.Project, u cluster.Usage) Project {
+	return Project{p.Name, newAmounts(p.Quota), ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, p.Created}
 }
 
 // ProjectRequest creates a project.
 type ProjectRequest struct {
-	Name  string              `json:"name"`
-	Quota cluster.QuotaChange `json:"quota,omitzero"`
+	Name string `json:"name"`
+	QuotaRequest
 }
 
-// ProjectSetRequest changes the quotas of a project.
-type ProjectSetRequest struct {
-	Quota cluster.QuotaChange `json:"quota"`
+// QuotaRequest changes the quotas of a project. An omitted field keeps its quota, and 0 removes it.
+type QuotaRequest struct {
+	Containers *int64 `json:"containers,omitempty"`
+	MilliCPU   *Cores `json:"cpus,omitempty"`
+	RAM        *int64 `json:"ram,omitempty"`
+	Disk       *int64 `json:"disk,omitempty"`
+	Addresses  *int64 `json:"addresses,omitempty"`
+}
+
+// Change converts r to its stored form.
+func (r QuotaRequest) Change() cluster.QuotaChange {
+	return cluster.QuotaChange{
+		Containers: r.Containers, MilliCPU: (*int64)(r.MilliCPU), RAM: (*int64)(r.RAM), Disk: (*int64)(r.Disk), Addresses: r.Addresses,
+	}
+}
+
+// NewQuotaRequest is the inverse of QuotaRequest.Change.
+func NewQuotaRequest(c cluster.QuotaChange) QuotaRequest {
+	return QuotaRequest{c.Containers, (*Cores)(c.MilliCPU), (*int64)(c.RAM), (*int64)(c.Disk), c.Addresses}
 }
 
 // Key returns the name that identifies the container in the whole cluster, such as "acme/web".

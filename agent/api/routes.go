@@ -359,7 +359,7 @@ func Routes() []RouteInfo {
 		{RouteProjects, "List projects", ByLeader, ProjectViewer, nil, []Project{}},
 		{RouteProjectCreate, "Create a project", ByLeader, ClusterAdmin, ProjectRequest{}, Project{}},
 		{RouteProject, "Get a project with its usage", ByLeader, ProjectViewer, nil, Project{}},
-		{RouteProjectSet, "Change the quotas of a project", ByLeader, ClusterAdmin, ProjectSetRequest{}, Project{}},
+		{RouteProjectSet, "Change the quotas of a project", ByLeader, ClusterAdmin, QuotaRequest{}, Project{}},
 		{RouteProjectDelete, "Delete a project that has no objects and no users", ByLeader, ClusterAdmin, nil, nil},
 
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},

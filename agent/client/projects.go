@@ -82,7 +82,7 @@ func (c *Client) CreateProject(ctx context.Context, r api.ProjectRequest) (api.P
 }
 
 // SetProject changes the quotas of a project.
-func (c *Client) SetProject(ctx context.Context, name string, r api.ProjectSetRequest) (api.Project, error) {
+func (c *Client) SetProject(ctx context.Context, name string, r api.QuotaRequest) (api.Project, error) {
 	return call[api.Project](ctx, c, api.RouteProjectSet.With(name), r)
 }
 

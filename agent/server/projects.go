@@ -25,7 +25,7 @@ func (pa *projectAPI) handlers() rpc.Handlers {
 }
 
 func (pa *projectAPI) view(p *cluster.Project) api.Project {
-	return api.Project{Name: p.Name, Quota: p.Quota, Usage: pa.Store.State().Usage(p.Name), Created: p.Created}
+	return api.NewProject(p, pa.Store.State().Usage(p.Name))
 }
 
 func (pa *projectAPI) list(r *http.Request) (any, error) {
@@ -44,12 +44,12 @@ func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
 func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.view)(pa.find(r)) }
 
 func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
-	p := cluster.Project{Name: req.Name, Quota: req.Quota.Over(cluster.Quota{}), Created: time.Now().UTC()}
+	p := cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: time.Now().UTC()}
 	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.AddProject{Project: p}))
 }
 
-func (pa *projectAPI) set(r *http.Request, req api.ProjectSetRequest) (any, error) {
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Quota}))
+func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change()}))
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {

@@ -20,8 +20,8 @@ func TestContainersOfTheSameName(t *testing.T) {
 		"ls":                        "PROJECT",
 		"ls -o name":                "web\nacme/web\n",
 		"ls -o name web":            "\nweb\n\n",
-		"export acme/web":           "name: acme/web",
-		"export web --project acme": "name: web",
+		"export acme/web":           "name: web\nproject: acme\n",
+		"export web --project acme": "name: web\nstate",
 	} {
 		f := clitest.NewAgent(t, answers, commands)
 		r := f.Run(strings.Fields(args)...)

@@ -123,7 +123,7 @@ func createProject(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err != nil {
 		return err
 	}
-	p, err := cl.CreateProject(ctx, api.ProjectRequest{Name: c.Args().First(), Quota: q})
+	p, err := cl.CreateProject(ctx, api.ProjectRequest{Name: c.Args().First(), QuotaRequest: api.NewQuotaRequest(q)})
 	if err != nil {
 		return err
 	}
@@ -138,14 +138,14 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if q == (cluster.QuotaChange{}) {
 		return command.Usagef(c, "nothing to change; give at least one quota")
 	}
-	p, err := cl.SetProject(ctx, c.Args().First(), api.ProjectSetRequest{Quota: q})
+	p, err := cl.SetProject(ctx, c.Args().First(), api.NewQuotaRequest(q))
 	if err != nil {
 		return err
 	}
-	if n := p.Usage.NoCPULimit; n > 0 && p.Quota.MilliCPU > 0 {
+	if n := p.Usage.NoCPULimit; n > 0 && p.MilliCPU > 0 {
 		e.Progressf("warning: the CPU quota does not cover %s without a limit; set one with 'vzcluster set CT --cpus N'", view.Count(int(n), "container"))
 	}
-	if n := p.Usage.NoDiskLimit; n > 0 && p.Quota.Disk > 0 {
+	if n := p.Usage.NoDiskLimit; n > 0 && p.Disk > 0 {
 		e.Progressf("warning: the disk quota does not cover %s without a limit; set one with 'vzcluster set CT --disk SIZE' or 'vzcluster volume resize'", view.Count(int(n), "disk"))
 	}
 	return e.Show(c, p, projectsView(p))
@@ -170,10 +170,10 @@ func projectsView(ps ...api.Project) view.View {
 	}
 	v := view.View{Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}}
 	for _, p := range ps {
-		u, q := p.Usage, p.Quota
+		u, q := p.Usage, p.Amounts
 		v.Names = append(v.Names, p.Name)
 		v.Rows = append(v.Rows, []string{
-			p.Name, cell(count, u.Containers, q.Containers), cell(cluster.Cores, u.MilliCPU, q.MilliCPU), cell(cluster.Bytes, u.RAM, q.RAM),
+			p.Name, cell(count, u.Containers, q.Containers), cell(cluster.Cores, int64(u.MilliCPU), int64(q.MilliCPU)), cell(cluster.Bytes, u.RAM, q.RAM),
 			cell(cluster.Bytes, u.Disk, q.Disk), cell(count, u.Addresses, q.Addresses),
 		})
 	}

@@ -126,7 +126,8 @@ func scalarText(n ast.Node) (string, error) {
 
 func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
-	own := map[string]*string{"name": &d.name, "state": &d.state, "host": &d.host}
+	project := ""
+	own := map[string]*string{"name": &d.name, "project": &project, "state": &d.state, "host": &d.host}
 	known := slices.Sorted(maps.Keys(settingsOf(api.Container{})))
 	for _, spelled := range slices.Sorted(maps.Keys(says)) {
 		key := strings.ReplaceAll(spelled, "_", "-") // the API's spelling
@@ -153,6 +154,8 @@ func newDocument(says map[string]yamlValues) (document, error) {
 		return d, errors.New("name is required")
 	case d.state != "" && d.state != "running" && d.state != "stopped":
 		return d, fmt.Errorf("invalid state %q; use running or stopped", d.state)
+	case project != "":
+		d.name = project + "/" + d.name
 	}
 	return d, nil
 }

@@ -45,8 +45,10 @@ Example:
 				if err != nil {
 					return err
 				}
-				name = cl.NameOf(ct.Project, ct.Name)
-				text, err := yaml.Marshal(exportDocument(name, ct, usual))
+				if name = cl.NameOf(ct.Project, ct.Name); name == ct.Name {
+					ct.Project = "" // the file can then be applied to any project
+				}
+				text, err := yaml.Marshal(exportDocument(ct, usual))
 				var same []byte
 				if err == nil {
 					same, err = yaml.YAMLToJSON(text)
@@ -66,8 +68,11 @@ Example:
 }
 
 // exportDocument returns the settings of a container that differ from the defaults.
-func exportDocument(name string, ct api.Container, usual cluster.Limits) yaml.MapSlice {
-	d := yaml.MapSlice{{Key: "name", Value: name}}
+func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
+	d := yaml.MapSlice{{Key: "name", Value: ct.Name}}
+	if ct.Project != "" {
+		d = append(d, yaml.MapItem{Key: "project", Value: ct.Project})
+	}
 	switch ct.Desired {
 	case cluster.WantRunning, cluster.WantStopped:
 		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})

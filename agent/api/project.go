@@ -7,15 +7,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Projects.
-const (
-	RouteProjects      Route = "GET /v1/projects"
-	RouteProjectCreate Route = "POST /v1/projects"
-	RouteProject       Route = "GET /v1/projects/{name}"
-	RouteProjectSet    Route = "PATCH /v1/projects/{name}"
-	RouteProjectDelete Route = "DELETE /v1/projects/{name}"
-)
-
 // HeaderProject is the response header that names the selected project. It tells a project's user which one that is.
 const HeaderProject = "X-Vz-Project"
 

@@ -157,6 +157,15 @@ const (
 	RouteTemplateGC     Route = "POST /v1/templates/gc"
 )
 
+// Projects.
+const (
+	RouteProjects      Route = "GET /v1/projects"
+	RouteProjectCreate Route = "POST /v1/projects"
+	RouteProject       Route = "GET /v1/projects/{name}"
+	RouteProjectSet    Route = "PATCH /v1/projects/{name}"
+	RouteProjectDelete Route = "DELETE /v1/projects/{name}"
+)
+
 // Volumes, networks and orphans.
 const (
 	RouteVolumes        Route = "GET /v1/volumes"

@@ -21,9 +21,13 @@ func TestSnapshotsMigrate(t *testing.T) {
 	k.inside("web", someFiles)
 	k.inside("web", "httpd -p 80; httpd -p 81")
 	k.vz("set", "web", "--disk-soft", "30M", "--inodes-soft", "100", "--open-files-soft", "4", "--sockets-soft", "1")
-	if counted, told := k.vz("ubc", "web"), k.vz("events", "web"); strings.Count(told, "above its soft limit") != 4 {
-		t.Errorf("it is above four soft limits:\n%s\n%s", counted, told)
-	}
+	counted := k.vz("ubc", "web")
+	k.waitFor("it is above four soft limits", recoveryTimeout, func() error {
+		if told := k.vz("events", "web"); strings.Count(told, "above its soft limit") != 4 {
+			return fmt.Errorf("%s\n%s", counted, told)
+		}
+		return nil
+	})
 	was := map[string]string{}
 	for i := 1; i <= 2; i++ {
 		name := fmt.Sprint("day", i)

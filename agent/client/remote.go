@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -18,7 +19,7 @@ const DefaultPort = "7443"
 type Remote struct {
 	URL   string // https://HOST:PORT of any host of the cluster
 	Token string // API token; it is sent only to URL, and only after the server is verified
-	// CA holds the PEM certificates to trust in addition to those of the system. It may be empty.
+	// CA holds the only PEM certificates to trust. If it is empty, the system must trust the server for the name in URL.
 	CA []byte
 
 	// Rotated, if set, is called during a handshake in which CA has vouched for a newer CA of the cluster. Store the
@@ -42,21 +43,26 @@ func NewRemote(r Remote) (*Client, error) {
 	if strings.ContainsFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }) {
 		return nil, api.Errorf(api.CodeUsage, "copy only the output of 'vzcluster user token create'", "the API token contains invalid characters")
 	}
-	c, err := New(u.String(), tlsConfig(func(cs tls.ConnectionState) error {
-		if pins.verify(cs.PeerCertificates, u.Hostname()) == nil {
-			if ca := clusterCA(cs.PeerCertificates); ca != nil && r.Rotated != nil && pins.succeededBy(ca, cs.PeerCertificates) {
-				r.Rotated(encodePEM(ca))
-			}
-			return nil
+	conf := tlsConfig(func(cs tls.ConnectionState) error {
+		chain := cs.PeerCertificates
+		var err error
+		if len(pins) == 0 {
+			err = verifyChain(chain, nil, u.Hostname())
+		} else {
+			err = pins.verify(chain, u.Hostname())
 		}
-		if err := verifyChain(cs.PeerCertificates, nil, u.Hostname()); err != nil {
-			if len(pins) > 0 {
-				err = errPinMismatch
-			}
-			return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
+		if err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+		}
+		if ca := clusterCA(chain); ca != nil && r.Rotated != nil && pins.succeededBy(ca, chain) {
+			r.Rotated(encodePEM(ca))
 		}
 		return nil
-	}))
+	})
+	if slices.ContainsFunc(pins, isClusterCA) {
+		conf.ServerName = pinnedServerName
+	}
+	c, err := New(u.String(), conf)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
+// pinnedServerName asks an agent for the certificate from the cluster's CA, even if it has another one.
+const pinnedServerName = "pinned.vzcluster.invalid"
+
 var errPinMismatch = errors.New("its certificate is not from the pinned CA")
 
 // pins are the certificates that a user has chosen to trust.
@@ -46,8 +49,11 @@ func (p pins) verify(chain []*x509.Certificate, name string) error {
 			wanted = ""
 		}
 		if err = verifyChain(chain, roots, wanted); err == nil {
-			break
+			return nil
 		}
+	}
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		return errPinMismatch
 	}
 	return err
 }
@@ -77,7 +83,7 @@ func isClusterCA(c *x509.Certificate) bool {
 
 // clusterCA returns the self-signed CA of a cluster that has signed the first certificate of chain, or nil.
 func clusterCA(chain []*x509.Certificate) *x509.Certificate {
-	for _, c := range chain[1:] {
+	for _, c := range chain {
 		if isClusterCA(c) && c.CheckSignatureFrom(c) == nil && chain[0].CheckSignatureFrom(c) == nil {
 			return c
 		}
@@ -105,10 +111,11 @@ func Fingerprint(ca []byte) string {
 // Server holds the certificates that a server has presented. Nothing in it is verified yet.
 type Server struct {
 	url, name string
-	chain     []*x509.Certificate
+	// An agent presents an administrator's certificate for its name, and the cluster's to clients that pin the CA.
+	named, pinned []*x509.Certificate
 }
 
-// Probe fetches the certificates of the agent at address. It sends nothing but the TLS handshake.
+// Probe fetches the certificates of the agent at address. It sends nothing but TLS handshakes.
 func Probe(ctx context.Context, address string) (*Server, error) {
 	u, err := parseURL(address)
 	if err != nil {
@@ -116,28 +123,49 @@ func Probe(ctx context.Context, address string) (*Server, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	conn, err := (&tls.Dialer{Config: tlsConfig(nil)}).DialContext(ctx, "tcp", u.Host)
+	s := &Server{url: u.String(), name: u.Hostname()}
+	if s.named, err = fetchChain(ctx, u.Host, s.name); err != nil {
+		return nil, (&Client{endpoint: s.url}).transportError(ctx, err)
+	}
+	if s.pinned = s.named; clusterCA(s.named) == nil {
+		s.pinned, _ = fetchChain(ctx, u.Host, pinnedServerName) // a proxy may refuse that name
+	}
+	return s, nil
+}
+
+func fetchChain(ctx context.Context, address, name string) ([]*x509.Certificate, error) {
+	conf := tlsConfig(nil)
+	conf.ServerName = name
+	conn, err := (&tls.Dialer{Config: conf}).DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nil, (&Client{endpoint: u.String()}).transportError(ctx, err)
+		return nil, err
 	}
 	defer conn.Close()
-	return &Server{u.String(), u.Hostname(), conn.(*tls.Conn).ConnectionState().PeerCertificates}, nil
+	return conn.(*tls.Conn).ConnectionState().PeerCertificates, nil
+}
+
+// verify checks the chain that the server presents to a client with these pins.
+func (s *Server) verify(p pins) error {
+	if slices.ContainsFunc(p, isClusterCA) {
+		return p.verify(s.pinned, s.name)
+	}
+	return p.verify(s.named, s.name)
 }
 
 // SystemTrusts reports whether this machine trusts the server's certificate for its name.
-func (s *Server) SystemTrusts() bool { return verifyChain(s.chain, nil, s.name) == nil }
+func (s *Server) SystemTrusts() bool { return verifyChain(s.named, nil, s.name) == nil }
 
 // SignedBy reports whether one of the PEM certificates in ca vouches for the server.
 func (s *Server) SignedBy(ca []byte) bool {
 	p, _ := parsePins(ca)
-	return p.verify(s.chain, s.name) == nil
+	return s.verify(p) == nil
 }
 
 // CA returns the PEM certificate that the server claims as its CA. Have the user confirm its Fingerprint.
 func (s *Server) CA() ([]byte, error) {
-	ca := clusterCA(s.chain)
+	ca := clusterCA(s.pinned)
 	if ca == nil {
-		ca = s.chain[len(s.chain)-1]
+		ca = s.named[len(s.named)-1]
 	}
 	return s.pin(ca)
 }
@@ -149,8 +177,10 @@ func (s *Server) CAWithFingerprint(text string) ([]byte, error) {
 	if b, err := hex.DecodeString(wanted); err != nil || len(b) != sha256.Size {
 		return nil, api.Errorf(api.CodeUsage, "copy the 64 hexadecimal digits that 'vzcluster status' shows on a host", "invalid CA fingerprint %q", text)
 	}
-	if i := slices.IndexFunc(s.chain, func(c *x509.Certificate) bool { return fingerprint(c) == wanted }); i >= 0 {
-		return s.pin(s.chain[i])
+	for _, c := range slices.Concat(s.pinned, s.named) {
+		if fingerprint(c) == wanted {
+			return s.pin(c)
+		}
 	}
 	hint := "check the address, and ask an administrator for the fingerprint that 'vzcluster status' shows now"
 	if s.SystemTrusts() {
@@ -160,7 +190,7 @@ func (s *Server) CAWithFingerprint(text string) ([]byte, error) {
 }
 
 func (s *Server) pin(ca *x509.Certificate) ([]byte, error) {
-	if err := (pins{ca}).verify(s.chain, s.name); err != nil {
+	if err := s.verify(pins{ca}); err != nil {
 		return nil, api.Errorf(api.CodeDenied, "check the address and this machine's clock", "the server at %s has an invalid certificate: %v", s.url, err)
 	}
 	return encodePEM(ca), nil

@@ -112,6 +112,9 @@ func trustServer(e *command.Env, c *cli.Context, f contexts.File, url string) ([
 		pinned = pinned || len(ca) > 0
 	}
 	if server.SystemTrusts() {
+		if pinned {
+			e.Progressf("warning: %s no longer presents the pinned CA, but this machine trusts its certificate", url)
+		}
 		return nil, nil
 	}
 	ca, err := server.CA()

@@ -72,6 +72,7 @@ func newCA(name, scheme string) signer {
 type server struct {
 	*httptest.Server
 	chain    atomic.Pointer[tls.Certificate]
+	pinned   atomic.Pointer[tls.Certificate] // if set, for clients that ask for the cluster's certificate
 	requests atomic.Int32
 	redirect atomic.Pointer[string]
 }
@@ -93,7 +94,10 @@ func newServer(t *testing.T, ca signer) *server {
 		}
 	}))
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
-	s.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+	s.TLS = &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if c := s.pinned.Load(); c != nil && hello.ServerName == "pinned.vzcluster.invalid" {
+			return &tls.Config{Certificates: []tls.Certificate{*c}}, nil
+		}
 		return &tls.Config{Certificates: []tls.Certificate{*s.chain.Load()}}, nil
 	}}
 	s.StartTLS()
@@ -286,11 +290,16 @@ func TestCertificateThatTheSystemTrusts(t *testing.T) {
 	ca := newCA("ca", "vzcluster")
 	l, s := newLaptop(t), newServer(t, ca)
 	l.login(s, ca, "ann")
-	s.present(publicCA, []net.IP{{192, 0, 2, 1}})
-	l.run("", "me", 1, "is not trusted")
+	ofCluster := s.chain.Load()
 	s.present(publicCA, []net.IP{{127, 0, 0, 1}})
-	l.run("", "me", 0, "I am ann")
+	l.run("", "me", 1, "not from the pinned CA")
 	l.run("of-bob", "login "+s.URL, 0, "as bob")
 	l.run("", "me", 0, "I am bob")
 	l.run("", "context ca", 3, "has no CA")
+	s.present(publicCA, []net.IP{{192, 0, 2, 1}})
+	l.run("", "me", 1, "is not trusted")
+
+	s.pinned.Store(ofCluster) // an agent presents both
+	l.run("", "me --context ann", 0, "I am ann")
+	newLaptop(t).login(s, ca, "eve")
 }

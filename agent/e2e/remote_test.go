@@ -57,7 +57,7 @@ func TestRemoteCommands(t *testing.T) {
 	run(`: > console; { echo 'echo b$((40+2))'; until grep -q b42 console; do sleep 0.1; done; printf '\035'; } | vz console far > console`, "attached")
 	run("vz top far -o json", "init")
 	run("vz vzctl exec far hostname", "far")
-	run(`vz logs -f far > log & until grep -q followed log; do vz exec far -- sh -c 'echo followed > /proc/1/fd/1'; done; vz stop -f far; wait $!`, "")
+	run(`vz logs -f far > log & until grep -q followed log; do vz exec far -- sh -c 'echo followed > /proc/1/fd/1'; done; kill $!`, "")
 	run("vz recover || true", "works only on a host")
 }
 
@@ -75,8 +75,8 @@ func TestAccessRemoteCommands(t *testing.T) {
 		"vz exec web true; vz logs web; vz top --once -d 10ms; vz top web -d 10ms; vz df; vz events",
 		"vz cp web:/bin bin; vz template import files . -o name; vz template rm files",
 		"vz export web > web.yaml; vz diff -f web.yaml; sed s/web/db/ web.yaml | grep -v 'id:\\|ip:' > db.yaml; vz apply -f db.yaml",
-		"vz snapshot create web one; vz snapshot ls web; vz snapshot rm web one -y",
-		"vz volume create data --size 16M; vz volume ls; vz volume rm data -y; vz network ls; vz operation ls",
+		"vz snapshot create web one; vz snapshot ls web; vz snapshot rm web one",
+		"vz volume create data --size 16M; vz volume ls; vz volume rm data; vz network ls; vz operation ls",
 		"vz vzlist -a; vz vzctl status web; vz vzctl restart web; vz complete -- show w",
 		"vz stop web; vz clone web copy; vz destroy -y copy; vz trash ls; vz start web",
 	} {

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -70,4 +72,32 @@ func (a *Agent) updateHostRecord(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// reportAddresses keeps the list of this host's IP addresses in its record current until ctx is done. Other hosts need
+// it to close this host's cluster ports to their containers, and to recognize what it forwards.
+func (a *Agent) reportAddresses(ctx context.Context) error {
+	const interval = 3 * time.Second
+	st := a.node.Load().store
+	var err, previous error
+	for {
+		var own []netip.Addr
+		previous = err
+		own, err = a.deps.Addresses()
+		report := cluster.UpdateHost{Name: a.cfg.Name}
+		for _, address := range own {
+			report.Addresses = append(report.Addresses, address.String())
+		}
+		if h := st.State().Host(report.Name); len(own) > 0 && h != nil && !slices.Equal(h.Addresses, report.Addresses) {
+			_, err = st.Commit(ctx, report)
+		}
+		if err != nil && previous == nil && ctx.Err() == nil {
+			a.log.Warn("failed to record this host's IP addresses", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(interval):
+		}
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/user"
 	"path/filepath"
@@ -34,6 +35,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/worker/templates"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
 	"github.com/vzcluster/vzcluster/cluster/trust"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // ProcFS is a separate process that shows containers their own limits in /proc. It outlives the agent.
@@ -44,9 +46,9 @@ type ProcFS interface {
 	Run(ctx context.Context) error
 }
 
-// Resolver serves DNS for containers, in spec.DNSDomain, until ctx is done. Lookup returns the addresses of a
-// container or host, or none.
-type Resolver func(ctx context.Context, lookup func(name string) []string) error
+// Resolver serves DNS for containers, in spec.DNSDomain, until ctx is done. zone returns what a client may see, or
+// nil if it gets no answer.
+type Resolver func(ctx context.Context, zone func(client netip.Addr) *runtime.Zone)
 
 // Deps are an agent's adapters to its host. Runtime, Images and Migrator must be set, unless NoRuntime is.
 type Deps struct {
@@ -54,8 +56,9 @@ type Deps struct {
 	Runtime   worker.Runtime
 	Images    templates.Images
 	Migrator  func(*migrator.Host) (migrator.Runner, migrator.Preflight)
-	Resolver  Resolver // nil: no DNS
-	ProcFS    ProcFS   // nil: containers see the host's /proc values
+	Resolver  Resolver                     // nil: no DNS
+	Addresses func() ([]netip.Addr, error) // the host's IP addresses, in order; nil: they are not reported
+	ProcFS    ProcFS                       // nil: containers see the host's /proc values
 	Doctor    func(ctx context.Context) []api.Finding
 	Log       *slog.Logger // nil: discarded
 	Version   string

@@ -247,6 +247,10 @@ func (e *fakeEngine) Update(id int, l runtime.Limits) error {
 
 func (e *fakeEngine) SetRoutes(runtime.Routes) error { return nil }
 
+func (e *fakeEngine) Isolate(runtime.Isolation) error { return nil }
+
+func (e *fakeEngine) BeforeConnect(func() error) {}
+
 func (e *fakeEngine) Flushed(context.Context) (bool, error) { return false, nil }
 
 func (e *fakeEngine) Connect(id int, nics []runtime.NIC) error {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -168,6 +169,9 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("leader", n.loop.Run)
 	a.spawn("membership", a.watchMembership)
 	a.spawn("host record", afterReplay(a.updateHostRecord))
+	if a.deps.Addresses != nil {
+		a.spawn("host addresses", afterReplay(a.reportAddresses))
+	}
 	if n.witness {
 		return
 	}
@@ -197,10 +201,7 @@ func (a *Agent) runNode(n *node, serial string) {
 	})
 	if a.deps.Resolver != nil {
 		a.spawn("dns", func(ctx context.Context) error {
-			err := a.deps.Resolver(ctx, func(name string) []string { return spec.Lookup(n.store.State(), name) })
-			if err != nil {
-				a.log.Error("failed to serve DNS for containers", "error", err)
-			}
+			a.deps.Resolver(ctx, func(client netip.Addr) *runtime.Zone { return spec.Zone(n.store.State(), client) })
 			return nil
 		})
 	}

@@ -95,7 +95,8 @@ func (a *Agent) wireWorker(n *node) ([]rpc.Handlers, error) {
 	}
 	n.boot = reconcile.NewLeaderlessBoot(n.reconciler, func() ([]string, error) { return migrator.Unfinished(a.cfg) })
 	n.services.Observe = n.boot.Observe
-	n.routes = &reconcile.RouteSyncer{Host: host, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
+	n.routes = &reconcile.RouteSyncer{Config: a.cfg, Store: st, Log: log, Network: rt.Network, Reconciler: n.reconciler}
+	rt.Network.BeforeConnect(n.routes.SeparateProjects)
 	a.wireMigrator(n)
 	a.wireMonitor(n)
 	a.wireReplication(n)

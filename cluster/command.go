@@ -27,14 +27,15 @@ type AddHost struct {
 // UpdateHost stores what a host reports about itself, and returns the *Host. Empty fields are unchanged; non-nil Labels
 // replace the old ones. Capacity may drop below what is reserved; then nothing new fits.
 type UpdateHost struct {
-	Name     string            `json:"name"`
-	Address  string            `json:"address"`
-	Gossip   string            `json:"gossip"`
-	Version  string            `json:"version"`
-	Capacity Resources         `json:"capacity"`
-	Labels   map[string]string `json:"labels"`
-	Boot     string            `json:"boot,omitempty"`    // the agent's ID for this boot of the machine
-	Orphans  *int              `json:"orphans,omitempty"` // number of orphans
+	Name      string            `json:"name"`
+	Address   string            `json:"address"`
+	Gossip    string            `json:"gossip"`
+	Version   string            `json:"version"`
+	Capacity  Resources         `json:"capacity"`
+	Labels    map[string]string `json:"labels"`
+	Boot      string            `json:"boot,omitempty"`      // the agent's ID for this boot of the machine
+	Orphans   *int              `json:"orphans,omitempty"`   // number of orphans
+	Addresses []string          `json:"addresses,omitempty"` // as in Host
 }
 
 // SetHostState cordons, activates, parks or wakes a host, and returns the *Host. Parking a host that has containers

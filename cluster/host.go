@@ -40,8 +40,9 @@ type Host struct {
 	Serial        string            `json:"serial"` // of its certificate
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
-	Boot          string            `json:"boot,omitempty"`    // changes at every boot; a replica that has this value has applied all earlier entries
-	Orphans       int               `json:"orphans,omitempty"` // last reported count
+	Boot          string            `json:"boot,omitempty"`      // changes at every boot; a replica that has this value has applied all earlier entries
+	Orphans       int               `json:"orphans,omitempty"`   // last reported count
+	Addresses     []string          `json:"addresses,omitempty"` // all its IP addresses, except loopback and link-local ones
 }
 
 // VotersFor returns the number of raft voters for n hosts: 1, 3 from three hosts, and 5 from seven.

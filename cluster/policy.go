@@ -1,6 +1,6 @@
 package cluster
 
-// Policy holds the cluster-wide placement settings.
+// Policy holds the cluster-wide settings for placement and for the isolation of containers.
 type Policy struct {
 	Placement Placement `json:"placement,omitempty"` // empty: spread
 	// Overcommit ratios in percent; 0 means 100. Guaranteed memory is never overcommitted.
@@ -14,6 +14,10 @@ type Policy struct {
 	MovesPerHost int     `json:"moves_per_host,omitempty"`
 	HostMoveRate BitRate `json:"host_move_rate,omitempty"`
 	MoveRate     BitRate `json:"move_rate,omitempty"`
+	// ProjectLinks names the projects whose containers may reach each other. By default none may.
+	ProjectLinks ProjectLinks `json:"project_links,omitempty"`
+	// ContainerAPIAccess lets all containers reach the API port of the hosts.
+	ContainerAPIAccess bool `json:"container_api_access,omitempty"`
 }
 
 // NewPolicy returns the policy of a new cluster. It overcommits CPU tenfold, because few containers are busy at once
@@ -69,7 +73,7 @@ func (p Policy) Check() error {
 	if p.MovesPerHost < 0 || p.HostMoveRate < 0 || p.MoveRate < 0 {
 		return Refuse(ErrInvalid, "migration limits cannot be negative; use 0 for no limit")
 	}
-	return nil
+	return p.ProjectLinks.check()
 }
 
 func (c SetPolicy) apply(s *State) (any, error) {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -82,10 +81,13 @@ func (s *State) checkPort(ct *Container, p PublishedPort) error {
 		return Refuse(ErrInvalid, "%s has no address to forward a port to; give it one in the default network, a routed network, or an overlay with --nat", ct.Ref())
 	}
 	own := map[uint16]string{22: "SSH", 53: "DNS"}
+	if p.Proto == "udp" {
+		own[OverlayPort] = "overlay networks"
+	}
 	for _, h := range s.hosts {
 		for _, text := range []string{h.Address, h.Gossip} {
-			if ap, err := netip.ParseAddrPort(text); err == nil {
-				own[ap.Port()] = "the cluster"
+			if port, err := strconv.ParseUint(text[strings.LastIndex(text, ":")+1:], 10, 16); err == nil { // the host may be a name
+				own[uint16(port)] = "the cluster"
 			}
 		}
 	}

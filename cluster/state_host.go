@@ -139,6 +139,9 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	if c.Orphans != nil {
 		h.Orphans = *c.Orphans
 	}
+	if len(c.Addresses) > 0 {
+		h.Addresses = slices.Clone(c.Addresses)
+	}
 	if c.Labels != nil {
 		h.Labels = h.LabelsWith(c.Labels)
 	}
@@ -148,7 +151,7 @@ func (c UpdateHost) apply(s *State) (any, error) {
 	if err := s.checkHostAddress(&h); err != nil {
 		return nil, err
 	}
-	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version &&
+	same := h.Address == old.Address && h.Gossip == old.Gossip && h.Version == old.Version && slices.Equal(h.Addresses, old.Addresses) &&
 		h.Capacity == old.Capacity && h.Boot == old.Boot && h.Orphans == old.Orphans && maps.Equal(h.Labels, old.Labels)
 	if same {
 		return old, nil

@@ -44,6 +44,9 @@ type Routes struct {
 	Forwards []Forward
 	Routed   []netip.Prefix // addresses that are resolved on the LAN unless they are local
 	Exits    []Egress
+	Pools    []AddressRange // the addresses of containers, whom a published port always masquerades
+	// OverlayPools holds the pools in which the host answers at Resolver, by VNI.
+	OverlayPools map[int][]netip.Prefix
 }
 
 // Egress is the source NAT of a network: the host masquerades what containers send to addresses outside of the pool.
@@ -67,6 +70,9 @@ type Forward struct {
 	Proto byte
 	Port  uint16
 	To    netip.AddrPort
+	// Link is set if the container sends everything outside of this prefix through this host. Clients outside of it
+	// then keep their address.
+	Link netip.Prefix
 }
 
 // Firewall filters the traffic of a NIC. The first matching rule decides.
@@ -82,6 +88,7 @@ type FirewallRule struct {
 	Proto       byte         // IP protocol: TCP, UDP or ICMP (includes ICMPv6); 0: all
 	First, Last uint16       // destination ports; 0: all
 	Peer        netip.Prefix // remote addresses; the zero value matches all
+	Hosts       bool         `json:",omitempty"` // the remote address must be one of Isolation.Hosts
 }
 
 // Rates limits the bandwidth of a NIC in bytes per second. Zero means no limit.
@@ -106,10 +113,15 @@ type HostNetwork interface {
 	// Setup creates the bridge and the shared rules (idempotent).
 	Setup(ctx context.Context) error
 	// Flushed reports whether the host's rules were flushed since the last call, for example by a firewall restart. It
-	// restores the shared rules. The caller must then call Change for each container, and SetRoutes.
+	// restores the shared rules. The caller must then call Change for each container, SetRoutes and Isolate.
 	Flushed(ctx context.Context) (bool, error)
 	// SetRoutes replaces the host's routes to containers (idempotent).
 	SetRoutes(r Routes) error
+	// Isolate replaces the rules that say whom containers may reach (idempotent).
+	Isolate(i Isolation) error
+	// BeforeConnect sets a function that runs before the NICs of a container are prepared or changed. Its error fails
+	// that operation.
+	BeforeConnect(f func() error)
 	// Traffic returns the traffic counters of a container.
 	Traffic(id int) (Traffic, error)
 }

@@ -1,44 +1,101 @@
 package spec
 
 import (
-	"net"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // DNSDomain is the domain of container names. It is also the default search domain in containers.
 const DNSDomain = "vz"
 
-// ResolverFingerprint returns a string that identifies the DNS settings of c. It is empty if c uses the defaults
-// and no host has changed its address.
+// ResolverFingerprint returns a string that identifies the DNS settings of c. It is empty if c uses the defaults in
+// the default network and no host has changed its address.
 func ResolverFingerprint(c *cluster.Container) string {
-	if len(c.NameServers)+len(c.SearchDomains) == 0 && c.DNSSerial == 0 {
+	var networks []string
+	for _, n := range resolverNICs(c) {
+		for _, a := range addrs(n.Addresses) {
+			networks = append(networks, "|"+n.Network+"/"+strconv.Itoa(a.BitLen()))
+		}
+	}
+	if len(c.NameServers)+len(c.SearchDomains)+len(networks) == 0 && c.DNSSerial == 0 {
 		return ""
 	}
-	return strings.Join(c.NameServers, " ") + "|" + strings.Join(c.SearchDomains, " ") + "|" + strconv.FormatUint(c.DNSSerial, 10)
+	return strings.Join(c.NameServers, " ") + "|" + strings.Join(c.SearchDomains, " ") + "|" + strconv.FormatUint(c.DNSSerial, 10) +
+		strings.Join(slices.Compact(networks), "")
 }
 
-// Lookup returns the addresses of the named container or host, or nil.
-func Lookup(s *cluster.State, name string) []string {
-	c := s.Find(name)
-	if c == nil {
-		all := s.Containers()
-		if i := slices.IndexFunc(all, func(c *cluster.Container) bool { return c.Hostname == name }); i >= 0 {
-			c = all[i]
+// resolverNICs returns the NICs whose networks decide which of the cluster's name servers c uses. There are none if
+// eth0 has an address in the default network.
+func resolverNICs(c *cluster.Container) []cluster.NIC {
+	isDefault := func(n cluster.NIC) bool { return n.Network == "" || n.Network == cluster.DefaultNetwork }
+	nics := c.AllNICs()
+	if len(c.NameServers) > 0 || isDefault(nics[0]) && len(c.Addresses) > 0 {
+		return nil
+	}
+	return slices.DeleteFunc(nics, isDefault)
+}
+
+// overlayResolvers returns the name servers of a container that depends on an overlay, or nil. The addresses of hosts
+// would not do: without NAT they are unreachable, and NAT hides who asks.
+func overlayResolvers(s *cluster.State, c *cluster.Container) (servers []string) {
+	for _, n := range resolverNICs(c) {
+		if network := s.Network(n.Network); network != nil && network.Kind == cluster.NetworkOverlay {
+			for _, a := range addrs(n.Addresses) {
+				servers = append(servers, runtime.Resolver(a.Is4()).String())
+			}
 		}
 	}
-	var out []string
-	if c != nil {
-		for _, a := range addrs(c.Addresses) {
-			out = append(out, a.String())
-		}
-	} else if h := s.Host(name); h != nil {
-		if host, _, err := net.SplitHostPort(h.Address); err == nil {
-			out = append(out, host)
+	slices.Sort(servers)
+	return slices.Compact(servers)
+}
+
+// Zone returns what the DNS server shows to a client: the containers of its project. Only the default project also sees
+// the hosts. It returns nil if the client is not a container.
+func Zone(s *cluster.State, client netip.Addr) *runtime.Zone {
+	asker := s.ContainerAt(client)
+	if asker == nil {
+		return nil
+	}
+	visible := func(c *cluster.Container) bool { return c != nil && c.Project == asker.Project && !c.InTrash() }
+	return &runtime.Zone{
+		Lookup: func(name string) []netip.Addr {
+			if c := findName(s, asker.Project, name); visible(c) {
+				return addrs(c.Addresses)
+			}
+			if a, ok := hostAddress(s, name); ok && asker.Project == "" {
+				return []netip.Addr{a}
+			}
+			return nil
+		},
+		Reverse: func(a netip.Addr) string {
+			if c := s.ContainerAt(a); visible(c) {
+				return c.Name
+			}
+			return ""
+		},
+		Forward: slices.ContainsFunc(asker.AllNICs(), func(n cluster.NIC) bool { return leadsOut(s.Network(n.Network)) }),
+	}
+}
+
+// findName returns the container of a project with a name or CTID, or else the first with that hostname.
+func findName(s *cluster.State, project, name string) *cluster.Container {
+	if c := s.FindIn(cluster.ProjectName(project), name); c != nil && c.Project == project {
+		return c
+	}
+	for _, c := range s.Containers() {
+		if c.Project == project && c.Hostname == name && !c.InTrash() {
+			return c
 		}
 	}
-	return out
+	return nil
+}
+
+// leadsOut reports whether a network may have a way to the outside. Forwarded queries would be one for the others.
+func leadsOut(n *cluster.Network) bool {
+	return !isClosed(n) || slices.ContainsFunc(n.Pools, func(p cluster.AddressPool) bool { return p.Gateway != "" })
 }

@@ -19,6 +19,7 @@ func NICs(s *cluster.State, c *cluster.Container) ([]runtime.NIC, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid firewall of container %d: %w", c.ID, err)
 	}
+	admitHosts(firewall, c.Ports)
 	routed := map[bool]bool{} // true: IPv4, false: IPv6
 	for _, n := range c.AllNICs() {
 		network := s.Network(n.Network)

@@ -5,21 +5,24 @@ import (
 	"net/netip"
 	"slices"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// Routes returns the routes, overlay peers, NAT rules and port forwards that host needs.
-func Routes(s *cluster.State, host string) runtime.Routes {
-	r := runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{}}
+// Routes returns the routes, overlay peers, NAT rules and port forwards for the host with the configuration cfg.
+func Routes(s *cluster.State, cfg config.Config) runtime.Routes {
+	host := cfg.Name
+	r := runtime.Routes{Overlays: map[int][]runtime.RemoteNIC{}, OverlayPools: map[int][]netip.Prefix{}, Pools: pools(s)}
 	for _, n := range s.Networks() {
 		if n.Kind == cluster.NetworkOverlay {
 			r.Overlays[n.VNI] = []runtime.RemoteNIC{}
 		}
 		for _, pool := range n.Pools {
 			p, err := netip.ParsePrefix(pool.Prefix)
+			if err == nil && n.Kind == cluster.NetworkOverlay {
+				r.OverlayPools[n.VNI] = append(r.OverlayPools[n.VNI], p)
+			}
 			switch {
 			case err != nil:
 			case n.Kind == cluster.NetworkRouted:
@@ -53,6 +56,10 @@ func Routes(s *cluster.State, host string) runtime.Routes {
 			})
 		}
 	}
+	reserved := clusterPorts(s, cfg, true) // a host may have begun to use a port after it was published
+	r.Forwards = slices.DeleteFunc(r.Forwards, func(f runtime.Forward) bool {
+		return slices.Contains(reserved, runtime.Port{Proto: f.Proto, Number: f.Port})
+	})
 	return r
 }
 
@@ -79,12 +86,9 @@ func forwardsTo(s *cluster.State, c *cluster.Container, host string) []runtime.F
 		}
 		done[to.Is4()] = true
 		for _, p := range c.Ports {
-			f := runtime.Forward{Proto: unix.IPPROTO_TCP, Port: p.Host, To: netip.AddrPortFrom(to, p.Container)}
-			if p.Proto == "udp" {
-				f.Proto = unix.IPPROTO_UDP
-			}
-			if viaHost {
-				f.To = netip.AddrPortFrom(to, p.Host)
+			f := runtime.Forward{Proto: hostPort(p).Proto, Port: p.Host, To: netip.AddrPortFrom(to, p.Host)}
+			if !viaHost {
+				f.To, f.Link = netip.AddrPortFrom(to, p.Container), linkBehind(s, c, host, to)
 			}
 			all = append(all, f)
 		}
@@ -110,6 +114,23 @@ func forwardsTo(s *cluster.State, c *cluster.Container, host string) []runtime.F
 		}
 	}
 	return all
+}
+
+// linkBehind returns the pool of an address of c if host is the only way from c to everything else. Replies then pass
+// that host without source NAT. A routed container does not qualify, because its replies would bypass the host after a
+// migration.
+func linkBehind(s *cluster.State, c *cluster.Container, host string, a netip.Addr) netip.Prefix {
+	n, h := s.Network(c.Network), s.Host(host)
+	if len(c.NICs) > 0 || n == nil || h == nil {
+		return netip.Prefix{}
+	}
+	for _, pool := range n.Pools {
+		p, _ := netip.ParsePrefix(pool.Prefix)
+		if p.Contains(a) && (n.NAT || n.Kind == cluster.NetworkLAN && slices.Contains(h.Addresses, pool.Gateway)) {
+			return p
+		}
+	}
+	return netip.Prefix{}
 }
 
 func hostAddress(s *cluster.State, name string) (netip.Addr, bool) {

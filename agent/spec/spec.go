@@ -35,6 +35,9 @@ func (b Builder) Build(s *cluster.State, c *cluster.Container) (runtime.Spec, er
 	}
 	if b.Resolver {
 		spec.Search = []string{DNSDomain}
+		if own := overlayResolvers(s, c); own != nil {
+			spec.DNS = own
+		}
 	}
 	if len(c.NameServers) > 0 {
 		spec.DNS = c.NameServers

@@ -178,8 +178,12 @@ type Volumes interface {
 type Network interface {
 	// SetRoutes sets the routes to containers and the published ports. It is idempotent.
 	SetRoutes(r runtime.Routes) error
+	// Isolate sets whom containers may reach. It is idempotent.
+	Isolate(i runtime.Isolation) error
+	// BeforeConnect sets a function that must succeed before a container gets or changes its NICs.
+	BeforeConnect(f func() error)
 	// Flushed reports whether the host's firewall rules were flushed since the last call. The caller must then call
-	// Reach, and Connect for each running container.
+	// SetRoutes, Isolate, and Connect for each running container.
 	Flushed(ctx context.Context) (bool, error)
 }
 

@@ -9,19 +9,23 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// DNS resolves container names, with or without the domain, and forwards all other queries.
+// DNS resolves container names, with or without the domain, and forwards all other queries. It answers only
+// the clients that have a zone.
 type DNS struct {
-	Addr     string                         // host:port to listen on, UDP and TCP
-	Domain   string                         // empty: "vz"
-	Lookup   func(name string) []netip.Addr // addresses of a container; empty if the name is unknown
-	Reverse  func(a netip.Addr) string      // name of the container with an address, or ""; may be nil
-	Upstream []string                       // servers for all other names, as host or host:port, tried in order
+	Addr     string                                // host:port to listen on, UDP and TCP
+	Domain   string                                // empty: "vz"
+	Zone     func(client netip.Addr) *runtime.Zone // what a client may see; nil refuses the client
+	Upstream []string                              // servers for all other names, as host or host:port, tried in order
 }
 
 // ttl is the lifetime of an answer in seconds. It is short because containers are created and removed often.
@@ -32,11 +36,12 @@ func ServeDNS(ctx context.Context, d DNS) error {
 	if d.Domain == "" {
 		d.Domain = "vz"
 	}
-	udp, err := net.ListenPacket("udp", d.Addr)
+	listen := net.ListenConfig{Control: freeBind}
+	udp, err := listen.ListenPacket(context.WithoutCancel(ctx), "udp", d.Addr)
 	if err != nil {
 		return fmt.Errorf("cannot serve DNS: %w", err)
 	}
-	tcp, err := net.Listen("tcp", udp.LocalAddr().String())
+	tcp, err := listen.Listen(context.WithoutCancel(ctx), "tcp", udp.LocalAddr().String())
 	if err != nil {
 		udp.Close()
 		return fmt.Errorf("cannot serve DNS: %w", err)
@@ -63,13 +68,29 @@ func ServeDNS(ctx context.Context, d DNS) error {
 	return nil
 }
 
+// freeBind lets a socket use the resolver address of overlays, which belongs to no interface and may not exist yet.
+func freeBind(_, _ string, c syscall.RawConn) (err error) {
+	failed := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1) })
+	return errors.Join(failed, err)
+}
+
 func (d DNS) answer(w dns.ResponseWriter, q *dns.Msg) {
+	client, _ := netip.ParseAddrPort(w.RemoteAddr().String())
+	zone := d.Zone(client.Addr().Unmap())
+	if zone == nil {
+		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused))
+		return
+	}
 	if len(q.Question) != 1 {
 		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeFormatError))
 		return
 	}
-	if m, ours := d.local(q); ours {
+	if m, ours := d.local(zone, q); ours {
 		_ = w.WriteMsg(m)
+		return
+	}
+	if !zone.Forward {
+		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused))
 		return
 	}
 	_, stream := w.RemoteAddr().(*net.TCPAddr)
@@ -77,17 +98,17 @@ func (d DNS) answer(w dns.ResponseWriter, q *dns.Msg) {
 }
 
 // local answers queries for container names and addresses. It returns false for other queries.
-func (d DNS) local(q *dns.Msg) (*dns.Msg, bool) {
+func (d DNS) local(zone *runtime.Zone, q *dns.Msg) (*dns.Msg, bool) {
 	m := new(dns.Msg).SetReply(q)
 	m.Authoritative, m.RecursionAvailable = true, true
 	request := q.Question[0]
 	head := dns.RR_Header{Name: request.Name, Rrtype: request.Qtype, Class: dns.ClassINET, Ttl: ttl}
 	if request.Qtype == dns.TypePTR {
 		a, ok := reverseAddr(request.Name)
-		if !ok || d.Reverse == nil {
+		if !ok {
 			return nil, false
 		}
-		name := d.Reverse(a)
+		name := zone.Reverse(a)
 		if name == "" {
 			return nil, false
 		}
@@ -99,7 +120,7 @@ func (d DNS) local(q *dns.Msg) (*dns.Msg, bool) {
 	if !inDomain && strings.Contains(name, ".") || name == "" {
 		return nil, false
 	}
-	addrs := d.Lookup(short)
+	addrs := zone.Lookup(short)
 	if len(addrs) == 0 {
 		m.Rcode = dns.RcodeNameError
 		return m, true

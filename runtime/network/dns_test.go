@@ -10,6 +10,8 @@ import (
 
 	"github.com/miekg/dns"
 	"github.com/vishvananda/netlink"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 func loopbackUp(t *testing.T) {
@@ -59,10 +61,15 @@ func ask(t *testing.T, network, addr, name string, kind uint16) *dns.Msg {
 	return m
 }
 
+func forAll(z *runtime.Zone) func(netip.Addr) *runtime.Zone {
+	return func(netip.Addr) *runtime.Zone { return z }
+}
+
 func TestDNS(t *testing.T) {
 	loopbackUp(t)
 	web := netip.MustParseAddr("10.77.1.5")
-	ours := DNS{
+	zone := &runtime.Zone{
+		Forward: true,
 		Lookup: func(name string) []netip.Addr {
 			if name == "web" {
 				return []netip.Addr{web}
@@ -75,15 +82,15 @@ func TestDNS(t *testing.T) {
 			}
 			return ""
 		},
-		Upstream: []string{"127.0.0.1:5302", "127.0.0.1:5301"}, // the first is down
 	}
+	ours := DNS{Zone: forAll(zone), Upstream: []string{"127.0.0.1:5302", "127.0.0.1:5301"}} // the first is down
 	// The upstream is another of our servers, with a domain of its own.
-	serveDNS(t, "127.0.0.1:5301", DNS{Domain: "example.org", Lookup: func(name string) []netip.Addr {
+	serveDNS(t, "127.0.0.1:5301", DNS{Domain: "example.org", Zone: forAll(&runtime.Zone{Forward: true, Lookup: func(name string) []netip.Addr {
 		if name == "www" {
 			return []netip.Addr{netip.MustParseAddr("192.0.2.80")}
 		}
 		return nil
-	}})
+	}})})
 	serveDNS(t, "127.0.0.1:5300", ours)
 	for _, c := range []struct {
 		name  string

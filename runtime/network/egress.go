@@ -22,12 +22,12 @@ import (
 // its own containers, with the same address and MAC. A migrated container therefore finds its gateway on the target.
 
 // applyEgress sets up NAT for the given networks and removes it for all others.
-func (n *Network) applyEgress(all []runtime.Egress) error {
+func (n *Network) applyEgress(all []runtime.Egress, pools map[int][]netip.Prefix) error {
 	n.routesMu.Lock()
 	defer n.routesMu.Unlock()
 	egress := slices.DeleteFunc(slices.Clone(all), func(e runtime.Egress) bool { return e.VNI == 0 && !n.conf.NAT })
 	n.egress.Store(&egress)
-	failed := []error{n.applyGateways(egress)}
+	failed := []error{n.applyGateways(egress, pools)}
 	for i, v6 := range []bool{false, true} {
 		some := egressOfFamily(egress, v6)
 		if len(some) > 0 || !n.noEgress[i] {
@@ -56,9 +56,14 @@ func (n *Network) egressBridge(e runtime.Egress) string {
 }
 
 // applyGateways gives this host the gateway address in each overlay with egress, and removes it from the other
-// overlays.
-func (n *Network) applyGateways(egress []runtime.Egress) error {
+// overlays. It also prepares the bridges of the overlays with pools for the resolver.
+func (n *Network) applyGateways(egress []runtime.Egress, pools map[int][]netip.Prefix) error {
 	var failed []error
+	served := map[string][]netip.Prefix{}
+	for vni, prefixes := range pools {
+		_, err := n.overlay(vni)
+		failed, served[overlayBridge+strconv.Itoa(vni)] = append(failed, err), prefixes
+	}
 	wanted := map[string][]netip.Prefix{}
 	for _, e := range egress {
 		if e.VNI == 0 {
@@ -74,16 +79,15 @@ func (n *Network) applyGateways(egress []runtime.Egress) error {
 	failed = append(failed, err)
 	for _, path := range exists {
 		name := filepath.Base(path)
-		if err := setGatewayAddresses(name, wanted[name]); err != nil {
+		if err := setGatewayAddresses(name, wanted[name], append(served[name], wanted[name]...)); err != nil {
 			failed = append(failed, fmt.Errorf("cannot set the gateway address on %s: %w", name, err))
 		}
 	}
 	return errors.Join(failed...)
 }
 
-// setGatewayAddresses gives the host exactly these addresses on a bridge. Without addresses, the host sends nothing on
-// it.
-func setGatewayAddresses(name string, addrs []netip.Prefix) error {
+// setGatewayAddresses gives the host exactly these addresses on a bridge. Without pools, the host sends nothing on it.
+func setGatewayAddresses(name string, addrs, pools []netip.Prefix) error {
 	bridge, err := netlink.LinkByName(name)
 	if absent(err) {
 		return nil
@@ -91,14 +95,16 @@ func setGatewayAddresses(name string, addrs []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	if mac := routerMAC(); len(addrs) > 0 && bridge.Attrs().HardwareAddr.String() != mac.String() {
+	if mac := routerMAC(); len(pools) > 0 && bridge.Attrs().HardwareAddr.String() != mac.String() {
 		if err := netlink.LinkSetHardwareAddr(bridge, mac); err != nil {
 			return err
 		}
 	}
 	silent := "1"
-	if hasV6(addrs) {
+	if hasV6(pools) {
 		silent = "0"
+		// The host needs its link-local address at once, to resolve the neighbours that it answers.
+		_ = os.WriteFile(filepath.Join(ipv6Conf, name, "accept_dad"), []byte("0"), 0)
 	}
 	if err := os.WriteFile(filepath.Join(ipv6Conf, name, "disable_ipv6"), []byte(silent), 0); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -43,6 +43,11 @@ func setupFilter() error {
 		return err
 	}
 	c.AddTable(guardTable())
+	for _, v := range ipVersions() {
+		if err := c.AddSet(trustedHosts(v), nil); err != nil {
+			return err
+		}
+	}
 	if err := addDispatcher(c, filterMap, "postrouting", nftables.ChainHookPostrouting, *nftables.ChainPriorityFilter, expr.MetaKeyOIFNAME); err != nil {
 		return err
 	}
@@ -131,14 +136,19 @@ func (w filterDirection) rules(port string, f *runtime.Firewall) [][]expr.Any {
 
 // rule translates one firewall rule into an nftables rule per protocol and address family.
 func (w filterDirection) rule(port string, r runtime.FirewallRule) [][]expr.Any {
-	var match []expr.Any
-	switch {
+	switch v4, v6 := ipVersions()[0], ipVersions()[1]; {
+	case r.Hosts:
+		return append(w.ruleFor(port, r, join(ether(unix.ETH_P_IP), v4.in(w.ip4, hostSet))), w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), v6.in(w.ip6, hostSet)))...)
 	case !r.Peer.IsValid():
+		return w.ruleFor(port, r, nil)
 	case r.Peer.Addr().Is4():
-		match = join(ether(unix.ETH_P_IP), within(w.ip4, r.Peer.Addr().AsSlice(), r.Peer.Bits()))
-	default:
-		match = join(ether(unix.ETH_P_IPV6), within(w.ip6, r.Peer.Addr().AsSlice(), r.Peer.Bits()))
+		return w.ruleFor(port, r, join(ether(unix.ETH_P_IP), within(w.ip4, r.Peer.Addr().AsSlice(), r.Peer.Bits())))
 	}
+	return w.ruleFor(port, r, join(ether(unix.ETH_P_IPV6), within(w.ip6, r.Peer.Addr().AsSlice(), r.Peer.Bits())))
+}
+
+// ruleFor translates a firewall rule for the peers that match.
+func (w filterDirection) ruleFor(port string, r runtime.FirewallRule, match []expr.Any) [][]expr.Any {
 	if r.Deny {
 		return eachProtocol(r, func(about []expr.Any) []expr.Any { return join(about, match, verdict(expr.VerdictDrop)) })
 	}

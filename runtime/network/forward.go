@@ -22,9 +22,9 @@ import (
 // forwardTable is the table for published ports. Every change rebuilds it.
 const forwardTable = "vzcluster-ports"
 
-// forward forwards ports of this host to containers on any host. Forwarded packets are masqueraded, because the replies
-// must return through this host.
-func (n *Network) forward(all []runtime.Forward) error {
+// forward forwards ports of this host to containers on any host. Forwarded packets are masqueraded, unless their replies
+// return through this host anyway.
+func (n *Network) forward(all []runtime.Forward, pools []runtime.AddressRange) error {
 	n.routesMu.Lock()
 	defer n.routesMu.Unlock()
 	if len(all) == 0 && !n.mayHaveForwards {
@@ -40,12 +40,17 @@ func (n *Network) forward(all []runtime.Forward) error {
 		if len(some) == 0 && !n.mayHaveForwards {
 			continue
 		}
-		if err := n.installForwards(some, v6); err != nil {
+		if err := n.installForwards(some, pools, v6); err != nil {
 			return fmt.Errorf("cannot forward published ports to containers: %w", err)
 		}
 	}
+	n.relays.set(all, n.log)
+	all = slices.Clone(all)
+	for i := range all {
+		all[i].Link = netip.Prefix{} // connections survive a change of it
+	}
 	gone := slices.DeleteFunc(n.forwards, func(f runtime.Forward) bool { return slices.Contains(all, f) })
-	n.mayHaveForwards, n.forwards = len(all) > 0, slices.Clone(all)
+	n.mayHaveForwards, n.forwards = len(all) > 0, all
 	return flushConntrack(gone)
 }
 
@@ -71,12 +76,12 @@ func (l forwardFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	return slices.Contains(l, f)
 }
 
-func (n *Network) installForwards(all []runtime.Forward, v6 bool) error {
+func (n *Network) installForwards(all []runtime.Forward, pools []runtime.AddressRange, v6 bool) error {
 	family, bridged := nftables.TableFamilyIPv4, "/proc/sys/net/bridge/bridge-nf-call-iptables"
 	if v6 {
 		family, bridged = nftables.TableFamilyIPv6, "/proc/sys/net/bridge/bridge-nf-call-ip6tables"
 	}
-	c, err := nftables.New()
+	c, err := nftables.New(nftables.WithSockOptions(largeBuffers))
 	if err != nil {
 		return err
 	}
@@ -100,6 +105,20 @@ func (n *Network) installForwards(all []runtime.Forward, v6 bool) error {
 	in := chain("prerouting", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
 	own := chain("output", nftables.ChainTypeNAT, nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	back := chain("postrouting", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	v := versionOf(all[0].To.Addr())
+	for _, f := range all {
+		if !v6 { // the relay listens on one address of 127.0.0.0/8
+			relay := runtime.Forward{To: netip.AddrPortFrom(localhost(), f.Port)}
+			c.AddRule(&nftables.Rule{Table: t, Chain: own, Exprs: join(v.toLoopback(), service(f.Proto, f.Port), dnat(relay, uint32(family)))})
+		}
+		if f.Link.IsValid() {
+			c.AddRule(&nftables.Rule{Table: t, Chain: back, Exprs: join(keepsAddress(f, pools), verdict(expr.VerdictAccept))})
+		}
+	}
+	for _, ch := range []*nftables.Chain{in, own} {
+		c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(v.toLoopback(), verdict(expr.VerdictAccept))})
+	}
+	c.AddRule(&nftables.Rule{Table: t, Chain: back, Exprs: join(v.toLoopback(), verdict(expr.VerdictAccept))})
 	for _, f := range all {
 		for _, ch := range []*nftables.Chain{in, own} {
 			c.AddRule(&nftables.Rule{Table: t, Chain: ch, Exprs: join(toThisHost(), service(f.Proto, f.Port), dnat(f, uint32(family)))})
@@ -112,6 +131,19 @@ func (n *Network) installForwards(all []runtime.Forward, v6 bool) error {
 		c.AddRule(&nftables.Rule{Table: t, Chain: quiet, Exprs: join(protocol(unix.IPPROTO_ICMP), transport(0, []byte{redirect}), verdict(expr.VerdictDrop))})
 	}
 	return c.Flush()
+}
+
+// keepsAddress matches the packets of a forward that need no source NAT. Those of containers always do, because the
+// receiver would drop the address of another project.
+func keepsAddress(f runtime.Forward, pools []runtime.AddressRange) []expr.Any {
+	v := versionOf(f.To.Addr())
+	match := join(header(v.destination, f.To.Addr().AsSlice()), service(f.Proto, f.To.Port()), inPool(f.Link, true, expr.CmpOpNeq))
+	for _, r := range pools {
+		if r.First.Is4() == f.To.Addr().Is4() {
+			match = join(match, v.inRange(v.source, r, expr.CmpOpNeq))
+		}
+	}
+	return match
 }
 
 // ipv6Conf has a directory for each interface.

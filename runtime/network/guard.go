@@ -209,6 +209,7 @@ func guardRules(mac net.HardwareAddr, addrs []netip.Prefix, next []expr.Any) [][
 // ICMPv6 types that change the routes or neighbour tables of others.
 const (
 	routerAdvertisement    = 134
+	neighbourSolicitation  = 135
 	neighbourAdvertisement = 136
 	redirect6              = 137
 )

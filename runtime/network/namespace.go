@@ -51,7 +51,7 @@ func configure(nics []runtime.NIC) error {
 			return err
 		}
 	}
-	return nil
+	return routeToResolver(h, nics)
 }
 
 func configureNIC(h *netlink.Handle, nic runtime.NIC) error {

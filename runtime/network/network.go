@@ -49,12 +49,16 @@ type Network struct {
 	log   *slog.Logger
 	fence *fence.Fence
 
+	isolator      *isolator
+	beforeConnect atomic.Pointer[func() error]
+
 	idle     chan *nftables.Conn // pool of unused connections; never closed
 	prepared sync.Map            // CTID to the NICs whose rules Prepare has installed
 
-	routesMu        sync.Mutex                       // guards the next four fields and the rules that they describe
+	routesMu        sync.Mutex                       // guards the next five fields and the rules that they describe
 	mayHaveForwards bool                             // forwarding rules may exist
 	forwards        []runtime.Forward                // the installed forwards
+	relays          relays                           // the forwards on the loopback addresses
 	noEgress        [2]bool                          // no egress rules exist, for IPv4 and IPv6
 	admitted        string                           // the overlays and hosts that admit has installed
 	egress          atomic.Pointer[[]runtime.Egress] // the last requested egress; nil before the first request
@@ -79,7 +83,10 @@ func New(c Config) (*Network, error) {
 			return nil, fmt.Errorf("invalid bridge address: %w", err)
 		}
 	}
-	return &Network{conf: c, log: c.Log, fence: fence.New(fencedHost(c.Bridge)), mayHaveForwards: true, idle: make(chan *nftables.Conn, 4)}, nil
+	return &Network{
+		isolator: newIsolator(), relays: relays{},
+		conf: c, log: c.Log, fence: fence.New(fencedHost(c.Bridge)), mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
+	}, nil
 }
 
 // portName returns the name of the host end of a NIC.
@@ -102,6 +109,9 @@ func ports(id int) []string {
 // Prepare implements runtime.Network.
 func (n *Network) Prepare(id int, nics []runtime.NIC) error {
 	if err := n.Unplug(id); err != nil {
+		return err
+	}
+	if err := n.mayConnect(); err != nil {
 		return err
 	}
 	for _, nic := range nics {
@@ -291,6 +301,9 @@ func (n *Network) Close(id int) error {
 
 // Change implements runtime.Network.
 func (n *Network) Change(id, pid int, nics []runtime.NIC) error {
+	if err := n.mayConnect(); err != nil {
+		return err
+	}
 	wanted := map[string]bool{}
 	for _, nic := range nics {
 		name := portName(id, nic.Index)

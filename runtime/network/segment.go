@@ -180,7 +180,7 @@ func attach(bridge netlink.Link, l netlink.Link) error {
 // SetRoutes implements runtime.Network.
 func (n *Network) SetRoutes(r runtime.Routes) error {
 	// Egress comes first: a bridge that becomes a gateway changes its MAC, which flushes its neighbours.
-	failed := []error{n.routePoolsToLAN(r.Routed), n.forward(r.Forwards), n.applyEgress(r.Exits), n.admit(r)}
+	failed := []error{n.routePoolsToLAN(r.Routed), n.forward(r.Forwards, r.Pools), n.applyEgress(r.Exits, r.OverlayPools), n.routeResolver(r.OverlayPools), n.admit(r)}
 	for vni, remote := range r.Overlays {
 		if err := n.syncOverlay(vni, remote); err != nil {
 			failed = append(failed, fmt.Errorf("overlay %d: %w", vni, err))

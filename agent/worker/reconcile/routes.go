@@ -4,20 +4,29 @@ import (
 	"context"
 	"encoding/json"
 	"log/slog"
+	"reflect"
+	"sync"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // RouteSyncer keeps the host's routes and firewall rules in line with the replicated state.
 type RouteSyncer struct {
-	Host       string
+	Config     config.Config
 	Store      *store.Store
 	Network    worker.Network
 	Reconciler *Reconciler
 	Log        *slog.Logger
+
+	mu       sync.Mutex         // orders the calls of Isolate by the age of their state
+	isolated *runtime.Isolation // what is installed; nil: unknown
+	checked  *cluster.State     // the state that isolated was last compared with
 }
 
 const (
@@ -32,8 +41,12 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 	defer rules.Stop()
 	for {
 		changed := rs.Store.Changed()
+		failed := rs.isolate() // first, so that a port is filtered before it is published
+		if failed != nil {
+			rs.Log.Warn("failed to update the isolation of containers", "error", failed)
+		}
 		if s := rs.Store.State(); s.Settings() != nil {
-			r := spec.Routes(s, rs.Host)
+			r := spec.Routes(s, rs.Config)
 			raw, _ := json.Marshal(r) // plain values always marshal
 			if string(raw) != applied {
 				applied = string(raw)
@@ -44,7 +57,7 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 			}
 		}
 		again := make(<-chan time.Time)
-		if applied == "" {
+		if applied == "" || failed != nil {
 			again = time.After(routeRetry)
 		}
 		select {
@@ -55,9 +68,39 @@ func (rs *RouteSyncer) Run(ctx context.Context) error {
 		case <-rules.C:
 			if rs.checkFlushed(ctx) {
 				applied = ""
+				rs.mu.Lock()
+				rs.isolated = nil
+				rs.mu.Unlock()
 			}
 		}
 	}
+}
+
+// SeparateProjects applies the current state to the rules between projects. It must succeed before a container gets its
+// NICs: other hosts may not know the container yet, so its own host must know all others.
+func (rs *RouteSyncer) SeparateProjects() error {
+	if !spec.SeparatesProjects(rs.Store.State()) {
+		return nil
+	}
+	return rs.isolate()
+}
+
+func (rs *RouteSyncer) isolate() error {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	s := rs.Store.State()
+	if s.Settings() == nil || rs.isolated != nil && s == rs.checked {
+		return nil
+	}
+	if want := spec.Isolation(s, rs.Config); !reflect.DeepEqual(&want, rs.isolated) {
+		rs.isolated = nil
+		if err := rs.Network.Isolate(want); err != nil {
+			return err
+		}
+		rs.isolated = &want
+	}
+	rs.checked = s
+	return nil
 }
 
 // checkFlushed reports whether the host's firewall was flushed, for example by `systemctl restart nftables`. If so, it

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -24,7 +25,7 @@ func settingsCommand() *cli.Command {
 		return e.Show(c, s, settingsView(s))
 	})
 	return &cli.Command{
-		Name: "settings", Usage: "show and change the cluster's placement and automation settings", Action: show,
+		Name: "settings", Usage: "show and change the cluster's placement, automation and isolation settings", Action: show,
 		Subcommands: []*cli.Command{
 			{Name: "show", Usage: "show the settings (the default)", Action: show},
 			{
@@ -55,6 +56,8 @@ Examples:
 					&cli.StringFlag{Name: "rest", Usage: "exclude newly arrived containers and hosts from automatic plans for `DURATION`"},
 					&cli.StringFlag{Name: "cool-down", Usage: "wait `DURATION` between automatic plans"},
 					&cli.StringFlag{Name: "idle", Usage: "power off a host after it has been empty for `DURATION`"},
+					&cli.StringFlag{Name: "project-links", Usage: "let the containers of these `PAIRS` of projects reach each other, such as \"shop:db,default:*\" (none: no pairs)"},
+					&cli.BoolFlag{Name: "container-api-access", Usage: "let containers reach the API port of the hosts"},
 				},
 				Action: command.WithClient(0, 0, setSettings),
 			},
@@ -89,7 +92,10 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 			*to = int64(c.Int(name))
 		}
 	}
-	for name, to := range map[string]*bool{"survive": &p.Survive, "rebalance": &a.Rebalance, "consolidate": &a.Consolidate, "park": &a.Park, "post-copy": &a.PostCopy} {
+	for name, to := range map[string]*bool{
+		"survive": &p.Survive, "rebalance": &a.Rebalance, "consolidate": &a.Consolidate, "park": &a.Park, "post-copy": &a.PostCopy,
+		"container-api-access": &p.ContainerAPIAccess,
+	} {
 		if c.IsSet(name) {
 			*to = c.Bool(name)
 		}
@@ -113,6 +119,11 @@ func readSettings(c *cli.Context, s *api.Settings) (err error) {
 			if *to, err = flags.Value(c, name, api.ParseRate); err != nil {
 				return err
 			}
+		}
+	}
+	if c.IsSet("project-links") {
+		if p.ProjectLinks = cluster.ProjectLinks(c.String("project-links")); p.ProjectLinks == "none" {
+			p.ProjectLinks = ""
 		}
 	}
 	if c.IsSet("window") {
@@ -139,7 +150,8 @@ func settingsView(s api.Settings) view.View {
 		"imbalance", strconv.Itoa(a.Imbalance), "spare", strconv.Itoa(a.Spare),
 		"hold", view.Duration(float64(a.HoldMS)), "cool-down", view.Duration(float64(a.CoolDownMS)), "idle", view.Duration(float64(a.IdleMS)), "rest", view.Duration(float64(a.RestMS)), "min gain", strconv.Itoa(a.MinGain),
 		"migrations per host", orUnlimited(p.MovesPerHost, strconv.Itoa(p.MovesPerHost)), "host migration rate", orUnlimited(int(p.HostMoveRate), p.HostMoveRate.String()),
-		"migration rate", orUnlimited(int(p.MoveRate), p.MoveRate.String()))}
+		"migration rate", orUnlimited(int(p.MoveRate), p.MoveRate.String()),
+		"project links", cmp.Or(string(p.ProjectLinks), "none"), "container API access", view.YesNo(p.ContainerAPIAccess))}
 }
 
 // orUnlimited returns text, or "unlimited" if n is 0.

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	goruntime "runtime"
 	"runtime/debug"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -140,6 +142,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string) error
 		}
 	}
 	deps.Log, deps.Version, deps.Doctor = log, command.Version().Version, hostDoctor(cfg, file, false)
+	deps.Addresses = network.HostAddresses
 	a, err := agent.New(cfg, deps)
 	if err != nil {
 		return err
@@ -184,7 +187,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
 			Fencer: r.Fencer, Disks: e.DiskStats,
 		},
-		Images: images, Resolver: resolver(cfg),
+		Images: images, Resolver: resolver(cfg, log),
 	}
 	var hook migrate.Hook
 	if injector != nil {
@@ -298,23 +301,22 @@ func localAddress(cfg config.Config) netip.Addr {
 	return a.Unmap()
 }
 
-// resolver serves the containers' names on the bridge's address.
-func resolver(cfg config.Config) agent.Resolver {
+// resolver serves the containers' names on the bridge's address and in the overlays.
+func resolver(cfg config.Config, log *slog.Logger) agent.Resolver {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	if p, err := netip.ParsePrefix(cfg.Network.Address); err == nil {
 		host = p.Addr().String()
 	}
-	return func(ctx context.Context, lookup func(string) []string) error {
-		return network.ServeDNS(ctx, network.DNS{
-			Addr: net.JoinHostPort(host, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS,
-			Lookup: func(name string) (found []netip.Addr) {
-				for _, text := range lookup(name) {
-					if a, err := netip.ParseAddr(text); err == nil {
-						found = append(found, a)
-					}
+	return func(ctx context.Context, zone func(netip.Addr) *runtime.Zone) {
+		var servers sync.WaitGroup
+		defer servers.Wait()
+		for _, at := range []string{host, runtime.Resolver(true).String(), runtime.Resolver(false).String()} {
+			servers.Go(func() {
+				err := network.ServeDNS(ctx, network.DNS{Addr: net.JoinHostPort(at, "53"), Domain: spec.DNSDomain, Upstream: cfg.Network.DNS, Zone: zone})
+				if err != nil && !errors.Is(err, syscall.EAFNOSUPPORT) { // a host may have no IPv6
+					log.Error("failed to serve DNS for containers", "address", at, "error", err)
 				}
-				return found
-			},
-		})
+			})
+		}
 	}
 }

@@ -1,0 +1,193 @@
+package spec
+
+import (
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Isolation returns whom containers may reach, for the host with the configuration cfg.
+func Isolation(s *cluster.State, cfg config.Config) runtime.Isolation {
+	i := runtime.Isolation{Hosts: hostAddresses(s), ClusterPorts: clusterPorts(s, cfg, !s.Policy().ContainerAPIAccess)}
+	i.FirstMAC, i.LastMAC = cluster.MACRange()
+	for _, n := range s.Networks() {
+		if isClosed(n) {
+			i.Closed = append(i.Closed, n.VNI)
+		}
+	}
+	reserved, separate := clusterPorts(s, cfg, true), SeparatesProjects(s)
+	members := map[string][]runtime.Member{}
+	for _, c := range s.Containers() {
+		var all []netip.Addr
+		for _, n := range c.AllNICs() {
+			m := runtime.Member{ID: c.ID, Index: n.Index, MAC: n.MAC}
+			if !isClosed(s.Network(n.Network)) { // a closed overlay may reuse the addresses of other machines
+				m.Addresses = addrs(n.Addresses)
+			}
+			if all = append(all, m.Addresses...); separate {
+				project := cluster.ProjectName(c.Project)
+				members[project] = append(members[project], m)
+			}
+		}
+		i.Containers = append(i.Containers, all...)
+		i.Filters = append(i.Filters, portFilters(c, all, reserved)...)
+	}
+	if separate {
+		i.Pools, i.Groups = pools(s), groups(members, s.Policy().ProjectLinks)
+	}
+	return i
+}
+
+// SeparatesProjects reports whether some containers must be kept from others.
+func SeparatesProjects(s *cluster.State) bool {
+	return len(s.Projects()) > 1 && !s.Policy().ProjectLinks.ConnectAll()
+}
+
+func groups(members map[string][]runtime.Member, links cluster.ProjectLinks) (all []runtime.Group) {
+	names := slices.Sorted(maps.Keys(members))
+	for _, name := range names {
+		g := runtime.Group{Name: name, Members: members[name]}
+		for _, other := range names {
+			if links != "" && other != name && links.Connect(name, other) {
+				g.Peers = append(g.Peers, other)
+			}
+		}
+		all = append(all, g)
+	}
+	return all
+}
+
+// isClosed reports whether n is an overlay without NAT.
+func isClosed(n *cluster.Network) bool {
+	return n != nil && n.Kind == cluster.NetworkOverlay && !n.NAT
+}
+
+// pools returns the ranges of containers' addresses, except those of closed overlays.
+func pools(s *cluster.State) (all []runtime.AddressRange) {
+	for _, n := range s.Networks() {
+		for _, pool := range n.Pools {
+			if e := egress(0, netip.Prefix{}, pool); e.First.IsValid() && e.Last.IsValid() && !isClosed(n) {
+				all = append(all, runtime.AddressRange{First: e.First, Last: e.Last})
+			}
+		}
+	}
+	return all
+}
+
+// hostAddresses returns the addresses of all hosts in order. It omits those that a container has too, because the rules
+// trust them.
+func hostAddresses(s *cluster.State) (all []netip.Addr) {
+	for _, h := range s.Hosts() {
+		address, _, _ := net.SplitHostPort(h.Address)
+		gossip, _, _ := net.SplitHostPort(h.Gossip)
+		all = append(all, parseAddrs(append([]string{address, gossip}, h.Addresses...))...)
+	}
+	for _, n := range s.Networks() {
+		for _, pool := range n.Pools {
+			if n.NAT {
+				all = append(all, parseAddrs([]string{pool.Gateway})...)
+			}
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.DeleteFunc(slices.Compact(all), func(a netip.Addr) bool { return s.ContainerAt(a) != nil })
+}
+
+func parseAddrs(texts []string) (all []netip.Addr) {
+	for _, text := range texts {
+		if a, err := netip.ParseAddr(text); err == nil {
+			all = append(all, a.Unmap())
+		}
+	}
+	return all
+}
+
+// clusterPorts returns the ports on which hosts talk to each other, with or without that of the API.
+func clusterPorts(s *cluster.State, cfg config.Config, api bool) []runtime.Port {
+	all := []runtime.Port{{Proto: unix.IPPROTO_UDP, Number: cluster.OverlayPort}}
+	add := func(proto byte, address string) {
+		_, text, _ := net.SplitHostPort(address)
+		number, _ := strconv.ParseUint(text, 10, 16)
+		if p := (runtime.Port{Proto: proto, Number: uint16(number)}); number != 0 && !slices.Contains(all, p) {
+			all = append(all, p)
+		}
+	}
+	for _, h := range append(s.Hosts(), &cluster.Host{Address: cfg.Listen, Gossip: cfg.Gossip.Bind}) {
+		add(unix.IPPROTO_TCP, h.Gossip)
+		add(unix.IPPROTO_UDP, h.Gossip)
+		if api {
+			add(unix.IPPROTO_TCP, h.Address)
+		}
+	}
+	return all
+}
+
+func hostPort(p cluster.PublishedPort) runtime.Port {
+	if p.Proto == "udp" {
+		return runtime.Port{Proto: unix.IPPROTO_UDP, Number: p.Host}
+	}
+	return runtime.Port{Proto: unix.IPPROTO_TCP, Number: p.Host}
+}
+
+// portFilters returns the filters for the published ports of c, which has the addresses at.
+func portFilters(c *cluster.Container, at []netip.Addr, reserved []runtime.Port) (all []runtime.PortFilter) {
+	if len(c.Ports) == 0 || c.InTrash() {
+		return nil
+	}
+	firewall, _ := firewallOf(c.Firewall) // the state has validated it
+	for _, p := range c.Ports {
+		f := runtime.PortFilter{Port: hostPort(p), Clients: clientRules(firewall, p)}
+		if f.Clients == nil {
+			continue
+		}
+		if slices.Contains(reserved, f.Port) {
+			f.Number = 0 // it is not forwarded, but the container's firewall still admits the hosts
+		}
+		for _, a := range at {
+			f.To = append(f.To, netip.AddrPortFrom(a, p.Container))
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+// clientRules returns the rules that decide who may use a published port. It returns nil if the client's address does
+// not matter.
+func clientRules(f *runtime.Firewall, p cluster.PublishedPort) (rules []runtime.FirewallRule) {
+	if f == nil {
+		return nil
+	}
+	for _, r := range append(slices.Clone(f.Rules), runtime.FirewallRule{Deny: f.DenyIn}) {
+		if r.Out || r.Proto != 0 && r.Proto != hostPort(p).Proto || r.Last != 0 && (p.Container < r.First || p.Container > r.Last) {
+			continue
+		}
+		if rules = append(rules, runtime.FirewallRule{Peer: r.Peer, Deny: r.Deny}); !r.Peer.IsValid() {
+			break
+		}
+	}
+	if len(rules) == 1 {
+		return nil
+	}
+	return rules
+}
+
+// admitHosts lets the hosts reach each published port whose clients they filter themselves.
+func admitHosts(f *runtime.Firewall, ports []cluster.PublishedPort) {
+	var first []runtime.FirewallRule
+	for _, p := range ports {
+		if clientRules(f, p) != nil {
+			first = append(first, runtime.FirewallRule{Hosts: true, Proto: hostPort(p).Proto, First: p.Container, Last: p.Container})
+		}
+	}
+	if first != nil {
+		f.Rules = append(first, f.Rules...)
+	}
+}

@@ -1,0 +1,139 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// table is the complete content of an nftables table. A table without chains does not exist.
+type table struct {
+	chains []chain
+	sets   map[string]set
+}
+
+// chain is a filter chain. It is a base chain if it has a hook.
+type chain struct {
+	name     string
+	hook     *nftables.ChainHook
+	priority nftables.ChainPriority
+	rules    [][]expr.Any
+}
+
+// set holds keys. In a set of interface names, each key has a chain to jump to.
+type set struct {
+	key      nftables.SetDatatype
+	elements map[string]string
+}
+
+func (s set) in(t *nftables.Table, name string) *nftables.Set {
+	if s.key == nftables.TypeIFName {
+		return &nftables.Set{Table: t, Name: name, KeyType: s.key, IsMap: true, DataType: nftables.TypeVerdict}
+	}
+	return &nftables.Set{Table: t, Name: name, KeyType: s.key}
+}
+
+// without returns the elements that o does not have, in batches that fit into a netlink attribute.
+func (s set) without(o set, verdicts bool) [][]nftables.SetElement {
+	const batch = 256
+	var all []nftables.SetElement
+	for key, chain := range s.elements {
+		if other, has := o.elements[key]; has && other == chain {
+			continue
+		}
+		e := nftables.SetElement{Key: []byte(key)}
+		if verdicts && chain != "" {
+			e.VerdictData = &expr.Verdict{Kind: expr.VerdictJump, Chain: chain}
+		}
+		all = append(all, e)
+	}
+	return slices.Collect(slices.Chunk(all, batch))
+}
+
+// tableWriter keeps one table of the kernel equal to a table value. It is not safe for concurrent use.
+type tableWriter struct {
+	family    nftables.TableFamily
+	name      string
+	installed *table // nil: unknown
+}
+
+// write changes the table in one transaction. If only elements differ, it sends only those. It reports whether it has
+// replaced the table.
+func (w *tableWriter) write(c *nftables.Conn, want table) (replaced bool, err error) {
+	t, was := &nftables.Table{Family: w.family, Name: w.name}, w.installed
+	w.installed = nil
+	_, err = c.ListTableOfFamily(w.name, w.family)
+	if err != nil && !isAbsent(err) {
+		return false, err
+	}
+	exists := err == nil
+	sameKey := func(a, b set) bool { return a.key == b.key }
+	replaced = !exists || was == nil || !reflect.DeepEqual(was.chains, want.chains) || !maps.EqualFunc(was.sets, want.sets, sameKey)
+	err = nil
+	if replaced {
+		if was = (&table{}); exists {
+			c.DelTable(t)
+		}
+		err = want.create(c, t)
+	}
+	for name, s := range want.sets {
+		for _, gone := range was.sets[name].without(s, false) {
+			err = errors.Join(err, c.SetDeleteElements(s.in(t, name), gone))
+		}
+		for _, added := range s.without(was.sets[name], true) {
+			err = errors.Join(err, c.SetAddElements(s.in(t, name), added))
+		}
+	}
+	if err == nil {
+		err = c.Flush()
+	}
+	if err != nil {
+		return false, fmt.Errorf("cannot write the nftables table %s: %w", w.name, err)
+	}
+	w.installed = &want
+	return replaced, nil
+}
+
+// create adds the table with its rules and empty sets.
+func (want table) create(c *nftables.Conn, t *nftables.Table) (err error) {
+	if len(want.chains) == 0 {
+		return nil
+	}
+	c.AddTable(t)
+	for name, s := range want.sets {
+		err = errors.Join(err, c.AddSet(s.in(t, name), nil))
+	}
+	for _, ch := range want.chains {
+		added := &nftables.Chain{Name: ch.name, Table: t}
+		if ch.hook != nil {
+			added.Type, added.Hooknum, added.Priority = nftables.ChainTypeFilter, ch.hook, &ch.priority
+		}
+		c.AddChain(added)
+	}
+	for _, ch := range want.chains {
+		for _, r := range ch.rules {
+			c.AddRule(&nftables.Rule{Table: t, Chain: &nftables.Chain{Name: ch.name, Table: t}, Exprs: r})
+		}
+	}
+	return err
+}
+
+// largeBuffers lets a connection carry a transaction with thousands of rules, and the kernel's replies to them.
+func largeBuffers(c *netlink.Conn) error {
+	const size = 64 << 20 // bytes; a limit, not an allocation
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return raw.Control(func(fd uintptr) { // refused in a user namespace, where the defaults remain
+		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, size)
+		_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, size)
+	})
+}

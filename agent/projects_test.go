@@ -115,3 +115,19 @@ func TestDiskQuotaCoversSnapshotsAndTemplates(t *testing.T) {
 	_, err = acme.Snapshot(ctx, "web", api.SnapshotRequest{Name: "a"})
 	must(t, err)
 }
+
+// A lower disk limit must not hide data from the quota. A host that is down cannot prove that the data fits.
+func TestDiskLimitCannotHideData(t *testing.T) {
+	t.Parallel()
+	_, hosts := newCluster(t, 2)
+	ctx, acme := t.Context(), hosts[0].inProject("acme", cluster.QuotaChange{Disk: new(int64(1 << 30))})
+	_, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Host: "host2", Limits: cluster.Limits{RAM: 8 << 20, Disk: 1 << 30}})
+	must(t, err)
+	eventually(t, "a limit that the files fit in", func() error {
+		_, err := acme.Set(ctx, "web", api.SetRequest{Disk: new(int64(512 << 20))})
+		return err
+	})
+	hosts[1].stop()
+	_, err = acme.Set(ctx, "web", api.SetRequest{Disk: new(int64(256 << 20))})
+	wantCode(t, err, api.CodeQuota)
+}

@@ -194,6 +194,9 @@ type SetContainer struct {
 	MountDel []string        `json:"mount_del,omitempty"` // container paths; applied before MountAdd
 	MountAdd []Mount         `json:"mount_add,omitempty"`
 	Scripts  Scripts         `json:"scripts,omitempty"` // merged; an empty text removes one
+
+	// Rollback marks the undoing of a change that the host rejected. No quota refuses it.
+	Rollback bool `json:"rollback,omitempty"`
 }
 
 // ReportContainer stores the state that the owner observed, and returns the *Container. It fails with ErrStale if Host

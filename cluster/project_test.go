@@ -139,6 +139,7 @@ func TestQuotaRefusals(t *testing.T) {
 		{"huge volume", with(disk), volume(math.MaxInt64), ErrQuota, "disk quota"},
 		{"volume without a size", with(disk), volume(0), ErrQuota, "--size"},
 		{"resize", with(disk, volume(gib)), ResizeVolume{"acme/data", 6 * gib}, ErrQuota, "11G in use, 5G more"},
+		{"shrink", with(disk, volume(gib), SetContainer{ID: 101, MountAdd: []Mount{{Volume: "data", Path: "/data"}}}), ResizeVolume{"acme/data", mib}, ErrQuota, "cannot shrink"},
 		{"template", with(disk), PutTemplate{Template{Name: "own", Project: "acme", Digest: digest("b"), Size: 6 * gib}}, ErrQuota, "disk quota"},
 		{"snapshot", with(disk, volume(3*gib)), snapshot, ErrQuota, "13G in use, 3G more"},
 		{"during a snapshot", with(disk, snapshot), volume(3 * gib), ErrQuota, "13G in use"},
@@ -149,7 +150,9 @@ func TestQuotaRefusals(t *testing.T) {
 	})
 
 	s := must(t, must(t, NewState(), threeHosts()...), with(Quota{}, second, SetQuota{"acme", QuotaChange{Containers: new(int64(1)), RAM: new(mib)}})...)
-	must(t, s, limits(func(l *Limits) { l.RAM, l.Disk = gib/2, 20*gib }), SetDesired{ID: 101, Desired: WantRunning}, trash)
+	rollback := limits(func(*Limits) {})
+	rollback.Rollback = true
+	must(t, s, limits(func(l *Limits) { l.RAM, l.Disk = gib/2, 20*gib }), rollback, SetDesired{ID: 101, Desired: WantRunning}, trash)
 }
 
 // A part of a batch that exceeds a quota fails alone. Waiting containers count, however large their limits are.

@@ -173,6 +173,23 @@ func (p *Project) admit(before, after Usage) error {
 	return nil
 }
 
+// HasDiskQuota reports whether a project has a disk quota.
+func (s *State) HasDiskQuota(project string) bool {
+	p := s.Project(project)
+	return p != nil && p.Quota.Disk > 0
+}
+
+// recordsFact reports whether a command may raise the usage beyond a quota, because it records what a host already has.
+func recordsFact(c Command) bool {
+	switch c := c.(type) {
+	case EndTask:
+		return true
+	case SetContainer:
+		return c.Rollback
+	}
+	return false
+}
+
 // written notes that the command being applied has written an object of a project.
 func (s *State) written(project string) {
 	if !slices.Contains(s.writes, project) {

@@ -83,7 +83,7 @@ func (s *State) Apply(c Command) (next *State, result any, err error) {
 	n := *s
 	n.changed, n.reported = false, nil
 	result, err = c.apply(&n)
-	if _, done := c.(EndTask); err == nil && !done { // a snapshot that exists must be recorded, whatever its size
+	if err == nil && !recordsFact(c) {
 		err = n.checkProjects(s)
 	}
 	if err != nil {

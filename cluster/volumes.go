@@ -138,6 +138,9 @@ func (c ResizeVolume) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	v := *s.volumes[c.Name]
+	if c.Size > 0 && c.Size < v.Size && v.Host != "" && s.HasDiskQuota(v.Project) { // its data may keep the old size
+		return nil, Refuse(ErrQuota, "cannot shrink volume %s, because its project has a disk quota; copy its files to a smaller volume instead", v.Name)
+	}
 	if v.Size = c.Size; !v.Managed() || v.Size < 0 {
 		return nil, Refuse(ErrInvalid, "volume %s cannot have the size %d: only a volume without a directory has a size", v.Name, v.Size)
 	}

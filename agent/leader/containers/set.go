@@ -35,6 +35,9 @@ func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (n
 	if err := placement.CheckDiskSize("--disk", limits.Disk); err != nil && req.Disk != nil {
 		return nil, nil, err
 	}
+	if err := cc.checkDiskShrink(ctx, old, limits.Disk); err != nil {
+		return nil, nil, err
+	}
 	if limits != old.Limits {
 		set.Limits = &limits
 	}
@@ -163,6 +166,7 @@ func (cc *Controller) applyRemaining(ctx context.Context, old, now *cluster.Cont
 // rollback undoes a change that the host rejected in part.
 func (cc *Controller) rollback(ctx context.Context, old, now *cluster.Container) error {
 	set := inverse(old, now)
+	set.Rollback = true
 	_, err := store.CommitAs[*cluster.Container](ctx, cc.Store, set)
 	if err == nil || len(set.MountAdd)+len(set.MountDel) == 0 {
 		return err

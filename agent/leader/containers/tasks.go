@@ -3,9 +3,7 @@ package containers
 import (
 	"context"
 	"maps"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -34,24 +32,6 @@ func (cc *Controller) Snapshot(ctx context.Context, ct string, req api.SnapshotR
 	}
 	task := cluster.Task{Snapshot: req.Name, Text: req.Text, Memory: req.Memory, Bytes: cc.snapshotSize(ctx, c, req.Memory)}
 	return cc.runTask(ctx, c, cluster.OpSnapshot, task, cluster.BeginTask{}, req.Wait)
-}
-
-// snapshotSize estimates the bytes of a new snapshot, if the container's project has a disk quota.
-func (cc *Controller) snapshotSize(ctx context.Context, c *cluster.Container, memory bool) (bytes int64) {
-	if p := cc.Store.State().Project(c.Project); p == nil || p.Quota.Disk == 0 || c.Waiting() {
-		return 0
-	}
-	if memory {
-		bytes = c.Limits.RAM
-	}
-	ctx, cancel := context.WithTimeout(ctx, rpc.DefaultWait)
-	defer cancel()
-	var disks []api.Disk
-	route := api.RoutePeerDisk.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
-	if cc.Peers.Down(ctx, c.Host) || cc.Peers.Call(ctx, c.Host, route, nil, &disks) != nil || len(disks) != 1 {
-		return bytes + c.Limits.Disk
-	}
-	return bytes + disks[0].Layer
 }
 
 // Switch restores a container to a snapshot. If the snapshot includes memory, the container resumes from it.

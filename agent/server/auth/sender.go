@@ -56,6 +56,8 @@ func (s sender) check(access api.Access, r *http.Request) error {
 		return api.Errorf(api.CodeDenied, "run the command as root", "only root may do this: action scripts run as root on the hosts")
 	case s.Role.Includes(least):
 		return nil
+	case least == "" && !s.Confined:
+		return api.Errorf(api.CodeDenied, "", "%s is not available to any user", request)
 	case least == "":
 		return api.Errorf(api.CodeDenied, "ask an administrator of the cluster", "%s is not available to user %s, who belongs to project %s", request, s.User, s.Project)
 	}

@@ -53,6 +53,11 @@ func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return // Accept sent the error
 	}
 	defer ws.CloseNow()
+	defer context.AfterFunc(r.Context(), func() {
+		if revoked(r) {
+			_ = ws.CloseNow()
+		}
+	})()
 	ws.SetReadLimit(api.MaxExecMessage)
 	s := &session{ws: ws, offsets: &sh.offsets, stdin: newInputBuffer(), signals: make(chan os.Signal, 8), sizes: make(chan runtime.Size, 8)}
 	if rpc.Peer(r) != "" {
@@ -82,6 +87,9 @@ func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// revoked reports whether the caller's API token has stopped being valid during the request.
+func revoked(r *http.Request) bool { return errors.Is(context.Cause(r.Context()), rpc.ErrRevoked) }
+
 // endAbandoned hangs up a command whose client disconnected. If a forwarding agent restarted or is unreachable, the
 // command keeps running so that the client can reconnect. If it never does, the engine stops the command.
 func (sh *Handler) endAbandoned(r *http.Request, id int, s *session) {
@@ -90,7 +98,7 @@ func (sh *Handler) endAbandoned(r *http.Request, id int, s *session) {
 	for _, by := range s.forwarders {
 		var now peer.PingReply
 		host, run, _ := strings.Cut(by, "/")
-		if err := sh.Peers.Call(ctx, host, api.RoutePeerPing, nil, &now); err != nil || now.Agent != run {
+		if err := sh.Peers.Call(ctx, host, api.RoutePeerPing, nil, &now); (err != nil || now.Agent != run) && !revoked(r) {
 			sh.Log.Info("exec session lost a forwarding agent; waiting for the client to reconnect", "container", id, "through", host)
 			return
 		}

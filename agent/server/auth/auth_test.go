@@ -1,0 +1,188 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+func TestAccessWithoutToken(t *testing.T) {
+	admin := origin{Caller: rpc.Caller{User: "someone", Role: cluster.RoleAdmin}}
+	senders := map[string]sender{
+		"user":     {origin: admin, socket: true},
+		"root":     {origin: admin, socket: true, root: true},
+		"stranger": {},
+		"removed":  {certified: true},
+		"member":   {origin: admin, certified: true, host: "host1"},
+	}
+	for access, allowed := range map[api.Access][]string{
+		0:                   nil,
+		api.ProjectViewer:   {"user", "root", "member"},
+		api.ClusterAdmin:    {"user", "root", "member"},
+		api.SocketOnly:      {"user", "root"},
+		api.RootOnly:        {"root", "member"},
+		api.PeersOnly:       {"member"},
+		api.HostCertificate: {"removed", "member"},
+		api.TokenHolder:     {"user", "root", "stranger", "removed", "member"},
+	} {
+		for name, s := range senders {
+			if err := s.check(access, httptest.NewRequest(http.MethodGet, "/path", nil)); slices.Contains(allowed, name) != (err == nil) {
+				t.Errorf("access %d, sender %s: got %v", access, name, err)
+			}
+		}
+	}
+}
+
+// TestRouteTableKeepsTheRoles checks the rows against what the roles promise.
+func TestRouteTableKeepsTheRoles(t *testing.T) {
+	under := func(r api.Route, resources string) bool {
+		return slices.Contains(strings.Fields(resources), strings.Split(r.Path(), "/")[2])
+	}
+	for _, info := range api.Routes() {
+		r := info.Route
+		ofCluster, ofProject := info.Access.LeastRoles()
+		writes := r.Method() != http.MethodGet && r != api.RoutePlace && r != api.RouteCapacity || r == api.RouteExec || r == api.RouteFiles
+		switch {
+		case info.Access == 0:
+			t.Errorf("%s admits nobody", r)
+		case writes && (ofCluster == cluster.RoleViewer || ofProject == cluster.RoleViewer):
+			t.Errorf("%s admits viewers", r)
+		case ofProject != "" && (!under(r, "whoami status list containers batch trash operations stats disk events limit-events templates volumes networks projects") ||
+			r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog || writes && under(r, "operations projects networks")):
+			t.Errorf("%s admits the users of a project", r)
+		case ofCluster != cluster.RoleAdmin && ofCluster != "" && (under(r, "users api-tokens tokens") || writes && under(r, "settings projects orphans") ||
+			r == api.RouteScript || r == api.RouteMount || r == api.RouteHostSet || r == api.RouteMaintain):
+			t.Errorf("%s admits more than administrators", r)
+		}
+	}
+}
+
+// fakeCluster has a replica that never changes, and a leader that may know better or be unreachable.
+type fakeCluster struct {
+	replica *cluster.State
+	leader  atomic.Pointer[cluster.State]
+	reads   atomic.Int32
+}
+
+func (f *fakeCluster) State() *cluster.State      { return f.replica }
+func (*fakeCluster) Changed() <-chan struct{}     { return nil }
+func (*fakeCluster) IsMember(string, string) bool { return false }
+
+func (f *fakeCluster) Leader() (string, bool) {
+	if f.leader.Load() == nil {
+		return "", false
+	}
+	return "host1", false
+}
+
+func (f *fakeCluster) ReadCredential(ctx context.Context, id string) (cluster.Credential, error) {
+	f.reads.Add(1)
+	if s := f.leader.Load(); s != nil {
+		return s.Credential(id), nil
+	}
+	<-ctx.Done()
+	return cluster.Credential{}, ctx.Err()
+}
+
+// newGuard returns a function that sends a request with a token through a guard, and a token that lasts one hour.
+func newGuard(t *testing.T, next http.HandlerFunc) (f *fakeCluster, send func(address, token string) int, token string) {
+	token, record := NewToken("ann", time.Now(), time.Hour)
+	f = &fakeCluster{replica: cluster.NewState()}
+	for _, c := range []cluster.Command{cluster.AddUser{User: cluster.User{Name: "ann", Role: cluster.RoleViewer}}, cluster.AddAPIToken{Token: record}} {
+		var err error
+		if f.replica, _, err = f.replica.Apply(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f.leader.Store(f.replica)
+	var g Guard
+	g.Attach(f, time.Second, nil)
+	return f, func(address, token string) int {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil)
+		r.RemoteAddr = address + ":1"
+		r.Header.Set("Authorization", "Bearer "+token)
+		g.Wrap(api.RouteInfo{Access: api.ProjectViewer}, next)(w, r)
+		return w.Code
+	}, token
+}
+
+func TestLeaderDecidesOnTokens(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, send, token := newGuard(t, func(http.ResponseWriter, *http.Request) {})
+		with, without := f.replica, cluster.NewState()
+		for _, tc := range []struct {
+			name            string
+			replica, leader *cluster.State
+			want            int
+		}{
+			{"the replica missed the revocation", with, without, http.StatusUnauthorized},
+			{"the replica missed the creation", without, with, http.StatusOK},
+			{"there is no leader", with, nil, http.StatusServiceUnavailable},
+		} {
+			f.replica = tc.replica
+			f.leader.Store(tc.leader)
+			if got := send("192.0.2.1", token); got != tc.want {
+				t.Errorf("%s: status %d, want %d", tc.name, got, tc.want)
+			}
+		}
+	})
+}
+
+func TestFailedLoginsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, send, token := newGuard(t, func(http.ResponseWriter, *http.Request) {})
+		guess, _ := NewToken("ann", time.Now(), time.Hour)
+		for i := range 2 * failureBurst {
+			want := http.StatusUnauthorized
+			if i >= failureBurst {
+				want = http.StatusTooManyRequests
+			}
+			if got := send(fmt.Sprintf("[2001:db8::%x]", i), guess); got != want {
+				t.Fatalf("guess %d: status %d, want %d", i, got, want)
+			}
+		}
+		if reads := f.reads.Load(); reads != failureBurst {
+			t.Errorf("the leader was asked %d times", reads)
+		}
+		if got := send("[2001:db8::1]", token); got != http.StatusOK {
+			t.Errorf("a valid token got status %d", got)
+		}
+		time.Sleep(failureInterval)
+		if got := send("[2001:db8::1]", guess); got != http.StatusUnauthorized {
+			t.Errorf("after a pause, a guess got status %d", got)
+		}
+	})
+}
+
+func TestStreamsEnd(t *testing.T) {
+	for name, want := range map[string]time.Duration{"expiry": time.Hour, "no leader": leaderlessGrace} {
+		synctest.Test(t, func(t *testing.T) {
+			var f *fakeCluster
+			var cause error
+			f, send, token := newGuard(t, func(_ http.ResponseWriter, r *http.Request) {
+				if name == "no leader" {
+					f.leader.Store(nil)
+				}
+				<-r.Context().Done()
+				cause = context.Cause(r.Context())
+			})
+			start := time.Now()
+			send("192.0.2.1", token)
+			if took := time.Since(start); took < want || took > want+recheckInterval || !errors.Is(cause, rpc.ErrRevoked) {
+				t.Errorf("%s: the stream ended after %s with %v, want %s", name, took, cause, want)
+			}
+		})
+	}
+}

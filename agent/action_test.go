@@ -135,7 +135,7 @@ func TestTrashIsDrained(t *testing.T) {
 	_, hosts := newCluster(t, 2)
 	h, ctx := hosts[0], t.Context()
 	h.createOn("host2", "web", 64<<20)
-	_, err := h.CreateVolume(ctx, api.Volume{Name: "data", Host: "host2"})
+	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data", Host: "host2"})
 	must(t, err)
 	old, err := h.Create(ctx, api.CreateRequest{
 		Name: "old", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true, Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},

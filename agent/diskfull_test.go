@@ -78,6 +78,6 @@ func TestFullDiskOfTheLastHost(t *testing.T) {
 		}
 		return err
 	})
-	_, err := hosts[2].CreateVolume(t.Context(), api.Volume{Name: "data", Source: "/srv/data"})
+	_, err := hosts[2].CreateVolume(t.Context(), api.VolumeRequest{Name: "data", Source: "/srv/data"})
 	wantError(t, err, api.CodeNoQuorum, "most of the voting hosts are down")
 }

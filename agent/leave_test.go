@@ -188,7 +188,7 @@ func TestLeaveIsRejected(t *testing.T) {
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
 	f := l.followers()
 	dead, alive := f[0], f[1]
-	_, err := alive.CreateVolume(ctx, api.Volume{Name: "site", Source: "/mnt/site"})
+	_, err := alive.CreateVolume(ctx, api.VolumeRequest{Name: "site", Source: "/mnt/site"})
 	must(t, err)
 	lost := api.CreateRequest{
 		Name: "lost", Template: "tiny", Host: dead.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,
@@ -200,7 +200,7 @@ func TestLeaveIsRejected(t *testing.T) {
 	wantCode(t, err, api.CodeNotFound)
 	_, err = alive.RemoveHost(ctx, dead.cfg.Name)
 	wantCode(t, err, api.CodeConflict) // it is up
-	_, err = alive.CreateVolume(ctx, api.Volume{Name: "own", Host: alive.cfg.Name})
+	_, err = alive.CreateVolume(ctx, api.VolumeRequest{Name: "own", Host: alive.cfg.Name})
 	must(t, err)
 	if _, err = alive.Leave(ctx, alive.cfg.Name, api.PlanRequest{}); err == nil || !strings.Contains(err.Error(), "still has volume own") {
 		t.Errorf("asked to let a host go with a volume that nobody takes along: %v", err)

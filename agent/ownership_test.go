@@ -22,7 +22,7 @@ import (
 // withData starts a container on a host with a volume of the same name. Both get a file "mark" that holds the name.
 func (h *testHost) withData(name string) api.Container {
 	h.t.Helper()
-	_, err := h.CreateVolume(h.t.Context(), api.Volume{Name: name + "-data"})
+	_, err := h.CreateVolume(h.t.Context(), api.VolumeRequest{Name: name + "-data"})
 	must(h.t, err)
 	c, err := h.Create(h.t.Context(), api.CreateRequest{
 		Name: name, Template: "tiny", Host: h.cfg.Name, Limits: cluster.Limits{RAM: 64 << 20}, Start: true,

@@ -29,7 +29,7 @@ func TestSelectedProject(t *testing.T) {
 	_, hosts := newCluster(t, 2)
 	ctx, h := t.Context(), hosts[1]
 	acme, other := h.inProject("acme", cluster.QuotaChange{}), h.create("web", 64<<20)
-	_, err := h.CreateVolume(ctx, api.Volume{Name: "data"})
+	_, err := h.CreateVolume(ctx, api.VolumeRequest{Name: "data"})
 	must(t, err)
 	web, err := acme.Create(ctx, api.CreateRequest{Name: "web", Template: "tiny", Limits: cluster.Limits{RAM: 64 << 20}, Start: true})
 	must(t, err)

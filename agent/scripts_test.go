@@ -133,7 +133,7 @@ func TestMountOnHost(t *testing.T) {
 	if err != nil || len(all) != 1 || all[0].Layer != 4096 || all[0].Total != 4096 {
 		t.Errorf("it takes %+v: %v", all, err)
 	}
-	_, err = h.CreateVolume(t.Context(), api.Volume{Name: "data"})
+	_, err = h.CreateVolume(t.Context(), api.VolumeRequest{Name: "data"})
 	must(t, err)
 	_, err = h.Set(t.Context(), "web", api.SetRequest{MountAdd: []cluster.Mount{{Volume: "data", Path: "/srv"}}})
 	must(t, err)

@@ -19,7 +19,7 @@ func TestVolumeDecidesTheHost(t *testing.T) {
 	hosts[0].create("first", 64<<20)
 	first, err := hosts[0].Container(t.Context(), "first")
 	must(t, err)
-	_, err = hosts[0].CreateVolume(t.Context(), api.Volume{Name: "data", Source: "/srv/data", Host: first.Host}) // that host now has less free capacity
+	_, err = hosts[0].CreateVolume(t.Context(), api.VolumeRequest{Name: "data", Source: "/srv/data", Host: first.Host}) // that host now has less free capacity
 	must(t, err)
 	c, err := hosts[0].Create(t.Context(), api.CreateRequest{
 		Name: "db", Template: first.Template, Limits: first.Limits, IP: "none", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}},
@@ -35,7 +35,7 @@ func TestCloneWithVolumes(t *testing.T) {
 	t.Parallel()
 	testenv.NeedRoot(t)
 	h, c := oneHost(t)
-	for _, v := range []api.Volume{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", MultiWriter: true}} {
+	for _, v := range []api.VolumeRequest{{Name: "data", Source: "/srv/data"}, {Name: "copy", Source: "/srv/copy"}, {Name: "logs", Source: "/srv/logs", MultiWriter: true}} {
 		_, err := h.CreateVolume(t.Context(), v)
 		must(t, err)
 	}
@@ -66,7 +66,7 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 	hosts[0].create("first", 64<<20)
 	first, err := hosts[0].Container(ctx, "first")
 	must(t, err)
-	data, err := hosts[0].CreateVolume(ctx, api.Volume{Name: "data"})
+	data, err := hosts[0].CreateVolume(ctx, api.VolumeRequest{Name: "data"})
 	must(t, err)
 	volumeDir := func(h *testHost) string { return filepath.Join(h.engine.dir, "volumes", data.Source) }
 	for _, h := range hosts {

@@ -78,13 +78,8 @@ func (s *State) putUser(u User) (any, error) {
 	if !u.Role.Includes(RoleViewer) {
 		return nil, Refuse(ErrInvalid, "invalid role %q; use admin, operator or viewer", u.Role)
 	}
-	if u.Project != "" {
-		if err := CheckName("project", u.Project); err != nil {
-			return nil, err
-		}
-		if s.Project(u.Project) == nil {
-			return nil, ErrNoProject(u.Project)
-		}
+	if s.Project(u.Project) == nil {
+		return nil, ErrNoProject(u.Project)
 	}
 	put(s, &s.users, u.Name, &u)
 	return &u, nil

@@ -23,6 +23,8 @@ type Status struct {
 	// CAFingerprint is the SHA-256 hash of the cluster's CA certificate, which users confirm when they log in.
 	CAFingerprint string `json:"ca_fingerprint,omitempty"`
 
+	Project string `json:"project,omitempty"` // confines the caller, who sees no hosts
+
 	Epoch   uint64 `json:"epoch,omitempty"`   // the cluster epoch: how often the cluster was recovered
 	Fenced  bool   `json:"fenced,omitempty"`  // Host has met a newer cluster epoch that does not include it
 	Problem string `json:"problem,omitempty"` // why Host is fenced, or why its raft log cannot lead, and the repair

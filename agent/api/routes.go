@@ -372,7 +372,7 @@ func Routes() []RouteInfo {
 		{RouteProjectDelete, "Delete a project that has no objects and no users", ByLeader, ClusterAdmin, nil, nil},
 
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
-		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, Volume{}, Volume{}},
+		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, VolumeRequest{}, Volume{}},
 		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},
 		{RouteVolumeResize, "Resize a volume", ByLeader, ProjectOperator, cluster.ResizeVolume{}, Volume{}},
 		{RouteVolumeRelease, "Release a volume from the container of a removed host", ByLeader, ClusterAdmin, nil, nil},

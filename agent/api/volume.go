@@ -24,19 +24,20 @@ type Volume struct {
 	AdoptedFrom string    `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
 }
 
+// VolumeRequest creates a volume.
+type VolumeRequest struct {
+	Name        string `json:"name"`
+	Project     string `json:"project,omitempty"` // empty: the selected project
+	Source      string `json:"source,omitempty"`  // absolute host path; empty: the cluster manages the data
+	Host        string `json:"host,omitempty"`    // that has the directory; empty for shared storage
+	MultiWriter bool   `json:"many,omitempty"`    // several containers may write to it
+	Size        int64  `json:"size,omitempty"`    // limit in bytes of a volume without a source; 0 for none
+}
+
 // NewVolume converts a stored volume.
 func NewVolume(v *cluster.Volume) Volume {
 	return Volume{
 		Name: v.Name, Project: cluster.ProjectName(v.Project), Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
-		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
-		AdoptedFrom: v.AdoptedFrom,
-	}
-}
-
-// Record converts v to its stored form.
-func (v *Volume) Record() cluster.Volume {
-	return cluster.Volume{
-		Name: v.Name, Project: cluster.StoredProject(v.Project), Source: v.Source, Host: v.Host, MultiWriter: v.MultiWriter, Size: v.Size, StaleWriter: v.StaleWriter, Device: v.Device,
 		Created: v.Created, Generation: v.Generation, HasData: v.HasData, LostWith: v.LostWith,
 		AdoptedFrom: v.AdoptedFrom,
 	}

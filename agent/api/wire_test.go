@@ -141,7 +141,6 @@ func TestConversions(t *testing.T) {
 	checkConversion(t, api.NewVolume)
 	checkConversion(t, api.NewNetwork)
 	checkConversion(t, api.NewToken)
-	checkConversion(t, (*api.Volume).Record)
 	checkConversion(t, (*api.Network).Record)
 	checkConversion(t, func(o *cluster.Orphan) api.Orphan { return api.NewOrphan(o, "", 0) })
 }

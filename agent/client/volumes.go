@@ -13,7 +13,7 @@ func (c *Client) Volumes(ctx context.Context) ([]api.Volume, error) {
 }
 
 // CreateVolume creates a volume.
-func (c *Client) CreateVolume(ctx context.Context, v api.Volume) (api.Volume, error) {
+func (c *Client) CreateVolume(ctx context.Context, v api.VolumeRequest) (api.Volume, error) {
 	return call[api.Volume](ctx, c, api.RouteVolumeCreate, v)
 }
 

@@ -30,6 +30,7 @@ func JSON(f func(*http.Request) (any, error)) http.HandlerFunc {
 		if accepted := (Accepted{}); errors.As(err, &accepted) {
 			value, err = accepted.Operation, nil
 		}
+		value, err = PolicyOf(r.Context()).FilterResponse(value, err)
 		if err != nil || value == nil {
 			Respond(w, nil, err)
 			return
@@ -89,13 +90,17 @@ func ReadBody(r *http.Request) ([]byte, error) {
 	return body, nil
 }
 
-// ReadJSON decodes the request body into to. It accepts an empty body and rejects unknown fields.
+// ReadJSON decodes the request body into to. It accepts an empty body and rejects unknown fields, and what the
+// request's Policy forbids.
 func ReadJSON(r *http.Request, to any) error {
 	body, err := ReadBody(r)
-	if err != nil || len(bytes.TrimSpace(body)) == 0 {
+	if err == nil && len(bytes.TrimSpace(body)) > 0 {
+		err = api.Decode(body, to)
+	}
+	if err != nil {
 		return err
 	}
-	return api.Decode(body, to)
+	return PolicyOf(r.Context()).CheckRequest(to)
 }
 
 // Respond writes value as JSON, or err if it is not nil. A nil value gives 204.

@@ -24,6 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server/auth"
+	"github.com/vzcluster/vzcluster/agent/server/confine"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -111,8 +112,12 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	) {
 		maps.Copy(all, handlers)
 	}
+	all[api.RouteStatus] = rpc.JSON(func(r *http.Request) (any, error) { return vw.status(r), nil })
+	for route, handler := range all {
+		all[route] = confine.Wrap(route, svc.Store.State, handler)
+	}
 	maps.Copy(all, fw.ownerHandlers(all))
-	all[api.RouteStatus] = fw.onLeader(rpc.JSON(func(r *http.Request) (any, error) { return vw.status(r), nil }))
+	all[api.RouteStatus] = fw.onLeader(all[api.RouteStatus])
 	for _, info := range api.Routes() {
 		if all[info.Route] == nil {
 			return fmt.Errorf("route %s has no handler", info.Route)

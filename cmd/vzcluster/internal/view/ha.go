@@ -70,7 +70,7 @@ func haWarnings(st api.Status) string {
 		}
 	}
 	voters := slices.DeleteFunc(slices.Clone(st.Hosts), func(h api.Host) bool { return !h.Voter })
-	if len(voters) < 3 && slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HA.Enabled() }) {
+	if st.Project == "" && len(voters) < 3 && slices.ContainsFunc(st.Containers, func(c api.Container) bool { return c.HA.Enabled() }) {
 		b.WriteString("warning: " + api.FewVoters + "\n")
 	}
 	return b.String()

@@ -42,6 +42,9 @@ func Status(st api.Status, wide bool) string {
 		return st.Problem + "\n"
 	}
 	parts := []string{headline(st), hostBars(st.Hosts).Table()}
+	if st.Project != "" {
+		parts = []string{fmt.Sprintf("project %s: %s\n", st.Project, Count(len(st.Containers), "container"))}
+	}
 	if st.Problem != "" {
 		parts[0] += "PROBLEM: " + st.Problem + "\n"
 	}

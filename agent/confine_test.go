@@ -1,0 +1,158 @@
+package agent
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// hostingCase is a cluster with the projects acme and rival, which users reach through a follower.
+type hostingCase struct {
+	admin, operator, customer *remoteUser
+	leader                    *testHost
+}
+
+func newHostingCase(t *testing.T) hostingCase {
+	l, _ := newCluster(t, 2)
+	h, follower := l.leader(), l.followers()[0]
+	for _, name := range []string{"acme", "rival"} {
+		_, err := h.CreateProject(t.Context(), api.ProjectRequest{Name: name})
+		must(t, err)
+	}
+	return hostingCase{
+		follower.as(h.newUser("boss", cluster.RoleAdmin, "")), follower.as(h.newUser("olga", cluster.RoleOperator, "")),
+		follower.as(h.newUser("ann", cluster.RoleAdmin, "acme")), h,
+	}
+}
+
+// small returns the body of a request for a container, with more JSON fields.
+func small(name, more string) string {
+	return `{"name":"` + name + `","template":"tiny","ram":"16M","cpus":0.1,"disk":"128M"` + strings.TrimSuffix(","+more, ",") + `}`
+}
+
+func (u *remoteUser) create(project, name, more string) (c api.Container) {
+	u.t.Helper()
+	must(u.t, json.Unmarshal([]byte(u.want(http.StatusOK, api.RouteCreate+api.Route("?project="+project), small(name, more))), &c))
+	return c
+}
+
+func TestUsersCannotReachTheHost(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	hc.admin.want(http.StatusOK, api.RouteVolumeCreate+"?project=acme", `{"name":"hostdir","source":"/srv/x"}`)
+	web := hc.customer.create("acme", "web", `"publish":["8080:80"]`)
+	set := api.RouteSet.With(web.ID)
+	refuse := func(u *remoteUser, setting string) {
+		u.want(http.StatusForbidden, api.RouteCreate+"?project=acme", small("bad", setting))
+		u.want(http.StatusForbidden, api.RouteCreateMany+"?project=acme", `{"containers":[`+small("good", "")+","+small("bad", setting)+`]}`)
+		u.want(http.StatusForbidden, set, "{"+setting+"}")
+	}
+	for _, setting := range []string{`"bind":["/etc:/mnt:shared"]`, `"volume":["hostdir:/mnt"]`, `"feature":["/dev/sda"]`} {
+		refuse(hc.customer, setting)
+		refuse(hc.operator, setting)
+	}
+	for _, setting := range []string{
+		`"feature":["nesting"]`, `"pin":"host1"`, `"cpu_mask":"0"`, `"numa":"0"`, `"constraint":["zone=a"]`, `"group":"db"`, `"priority":5`,
+		`"guarantee":"8M"`, `"cpus":0`, `"disk":0`, `"pids":0`, `"pids":4000000`, `"cpuunits":9000`, `"io_weight":900`, `"bootorder":9`,
+		`"ha":true`, `"publish":["443:443"]`, `"publish":["4789:1/udp"]`, `"publish":["40000:1"]`,
+	} {
+		refuse(hc.customer, setting)
+	}
+	hc.customer.want(http.StatusForbidden, api.RouteCreate, small("bad", `"host":"host1"`))
+	hc.customer.want(http.StatusForbidden, api.RouteCreate, small("bad", `"id":500`))
+	hc.customer.want(http.StatusForbidden, api.RouteVolumeCreate, `{"name":"v"}`)
+	hc.admin.want(http.StatusBadRequest, api.RouteVolumeCreate, `{"name":"v","source":"v.0123456789ab"}`)
+	hc.admin.want(http.StatusBadRequest, api.RouteVolumeCreate, `{"name":"v","created":"2020-01-01T00:00:00Z"}`)
+	hc.operator.want(http.StatusForbidden, api.RouteConsolidate, `{"park":true}`)
+	hc.operator.want(http.StatusForbidden, api.RouteHostState.With("host2"), `{"state":"parked"}`)
+	hc.customer.want(http.StatusOK, api.RouteVolumeCreate, `{"name":"data","size":134217728}`)
+	hc.customer.want(http.StatusOK, set, `{"ram":"32M","volume":["data:/data"]}`)
+
+	// An operator's settings survive the customer's changes, but not as a clone.
+	hc.operator.want(http.StatusOK, set, `{"priority":5,"net_out":"10mbit","disabled":true}`)
+	hc.customer.want(http.StatusOK, set, `{"priority":5,"description":"mine","disabled":true}`)
+	for _, change := range []string{`{"priority":0}`, `{"net_out":0}`, `{"net_out":"20mbit"}`, `{"disabled":false}`} {
+		hc.customer.want(http.StatusForbidden, set, change)
+	}
+	hc.customer.want(http.StatusForbidden, api.RouteClone.With(web.ID), `{"name":"copy"}`)
+
+	bound := hc.admin.create("acme", "bound", `"bind":["/srv/secret:/mnt:shared"],"state":"running"`)
+	for _, u := range []*remoteUser{hc.customer, hc.operator} {
+		u.want(http.StatusForbidden, api.RouteVolumeCreate, `{"name":"etc","source":"/etc"}`)
+		u.want(http.StatusForbidden, api.RouteSet.With(bound.ID), `{"unbind":["/mnt"]}`)
+		for _, route := range []api.Route{
+			api.RouteExec, api.RouteFiles, api.RouteFilesPut, api.RouteCustomize, api.RouteClone, api.RouteReinstall, api.RouteSnapshotSwitch,
+		} {
+			u.want(http.StatusForbidden, api.Route(placeholder.ReplaceAllString(string(route.With(bound.ID)), "x")), "{}")
+		}
+	}
+	for _, route := range []api.Route{api.RouteContainers, api.RouteVolumes} {
+		if text := hc.customer.want(http.StatusOK, route, ""); strings.Contains(text, "/srv") {
+			t.Errorf("%s shows a path of a host: %s", route, text)
+		}
+	}
+}
+
+func TestProjectUsersSeeNothingElse(t *testing.T) {
+	t.Parallel()
+	hc := newHostingCase(t)
+	other := hc.admin.create("rival", "secret", `"publish":["8080:80"],"state":"running"`)
+	hc.admin.want(http.StatusOK, api.RouteVolumeCreate+"?project=rival", `{"name":"secret"}`)
+	hc.admin.want(http.StatusOK, api.RouteTemplatePut.With("secret")+"?project=rival", "another root")
+	hc.admin.want(http.StatusOK, api.RouteSnapshotCreate.With(other.ID), `{"name":"secret"}`)
+	hc.admin.want(http.StatusOK, api.RouteAction.With(hc.admin.create("rival", "secret2", "").ID, "destroy"), "{}")
+	operation := hc.leader.node().store.State().Operations()[0].ID
+	hc.customer.create("acme", "web", "")
+	clean := func(what any, text string) {
+		t.Helper()
+		for _, word := range []string{"secret", "rival", "container 101", operation, "7443"} {
+			if strings.Contains(text, word) {
+				t.Errorf("%v reveals %q: %s", what, word, text)
+			}
+		}
+	}
+	routes := slices.DeleteFunc(api.Routes(), func(info api.RouteInfo) bool {
+		_, least := info.Access.LeastRoles()
+		return least == "" || info.Route == api.RouteEventStream
+	})
+	for _, info := range routes { // first, because the timeline repeats the names that the customer tries
+		if route := info.Route; !strings.Contains(string(route), "{") && route.Method() == http.MethodGet {
+			clean(route, hc.customer.want(http.StatusOK, route, ""))
+		}
+	}
+	for _, info := range routes {
+		if route := info.Route; strings.Contains(string(route), "{") {
+			// Another project's object and one that does not exist must give the same response.
+			for real, missing := range map[string]string{"101": "999", "secret": "absent", "rival/secret": "nobody/absent", operation: "000000000000"} {
+				if route == api.RouteTemplatePut && !strings.Contains(real, "/") {
+					continue // creates the project's own template
+				}
+				try := func(ref string) (int, string) {
+					status, text := hc.customer.call(api.Route(placeholder.ReplaceAllString(string(route.With(ref)), "stop")), "{}")
+					project, _, _ := strings.Cut(ref, "/")
+					return status, strings.NewReplacer(ref, "REF", project, "REF").Replace(text)
+				}
+				status, text := try(real)
+				if wantStatus, wantText := try(missing); status < 400 || status != wantStatus || text != wantText {
+					t.Errorf("%s on %s: got %d %s, but %d %s for %s", route, real, status, text, wantStatus, wantText, missing)
+				}
+			}
+		}
+	}
+	address, _, _ := strings.Cut(other.Addresses[0], "/")
+	for setting, status := range map[string]int{`"publish":["8080:80"]`: http.StatusConflict, `"ip":"` + address + `"`: http.StatusConflict} {
+		clean(setting, hc.customer.want(status, api.RouteCreate, small("new", setting)))
+		clean(setting, hc.customer.want(status, api.RouteSet.With("web"), "{"+setting+"}"))
+	}
+	for _, setting := range []string{`"volume":["secret:/mnt"]`, `"volume":[{"volume":"rival/secret","path":"/mnt"}]`, `"template":"secret"`, `"template":"rival/secret"`, `"project":"rival"`} {
+		hc.customer.want(http.StatusNotFound, api.RouteCreate, small("new", setting))
+	}
+	if _, text := hc.customer.call(api.RouteCreate, small("big", `"ram":"900G"`)); strings.Contains(text, "host") {
+		t.Errorf("a lack of capacity describes the hosts: %s", text)
+	}
+}

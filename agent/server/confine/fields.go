@@ -1,0 +1,148 @@
+package confine
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// fields classifies the fields of a request type by their Go names. Only administrators may set a field that is not
+// listed. The fields of a listed struct are classified in turn.
+type fields struct {
+	anyone    string            // separated by spaces; CheckRequest may restrict their values
+	operators map[string]string // need an operator of the cluster; the value completes "user NAME may not ..."
+	admins    map[string]string
+}
+
+func requestFields() map[reflect.Type]fields {
+	const (
+		ctid      = "choose a CTID; use a name"
+		placement = "set placement rules"
+		ha        = "change high availability"
+		bootOrder = "change the boot order"
+		disable   = "disable or enable a container"
+		migrate   = "migrate containers"
+		// These fields of a SetRequest are checked as the cluster.Limits and cluster.Rules that they result in.
+		limits = "RAM Swap SoftRAM MilliCPU CPUUnits CPUCount CPUMask NUMANodes PIDs IOWeight ReadRate WriteRate ReadIOPS WriteIOPS " +
+			"NetIn NetOut Disk Files SoftDisk SoftFiles SoftOpenFiles SoftSockets Rules "
+	)
+	all := func(action, names string) map[string]string {
+		m := map[string]string{}
+		for name := range strings.FieldsSeq(names) {
+			m[name] = action
+		}
+		return m
+	}
+	return map[reflect.Type]fields{
+		reflect.TypeFor[api.CreateManyRequest](): {anyone: "Containers WaitForCapacity"},
+		reflect.TypeFor[api.CreateRequest](): {
+			anyone: "Name Project Template Limits Hostname IP Network Labels Rules Mounts Features NameServers SearchDomains NICs Publish " +
+				"Firewall OnBoot Restart Text Start WaitForCapacity Count",
+			operators: map[string]string{"ID": ctid, "Host": "choose a host", "BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
+		},
+		reflect.TypeFor[api.SetRequest](): {
+			anyone: limits + "Hostname Name OnBoot Restart Text Labels IP IPAdd IPDel Firewall NameServers SearchDomains NICAdd NICDel " +
+				"Publish Unpublish MountAdd MountDel Features",
+			operators: map[string]string{"BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
+		},
+		reflect.TypeFor[cluster.Limits](): {
+			anyone: "RAM Swap MilliCPU CPUUnits Disk Files SoftRAM CPUCount PIDs IOWeight ReadRate WriteRate ReadIOPS WriteIOPS NetIn NetOut " +
+				"SoftDisk SoftFiles SoftOpenFiles SoftSockets",
+			operators: map[string]string{"CPUMask": "set a CPU mask", "NUMANodes": "choose NUMA nodes", "Network": "reserve bandwidth"},
+		},
+		reflect.TypeFor[cluster.Rules](): {
+			operators: all(placement, "Constraints Affinities Group MaxPerHost MaxPerZone Priority Preempt Policy Pinned Guarantee Stay Window MaxDowntimeMS"),
+		},
+		reflect.TypeFor[cluster.Mount]():         {anyone: "Volume Path ReadOnly Source Shared Size Device"}, // the state overwrites the last four
+		reflect.TypeFor[cluster.NIC]():           {anyone: "Name Network Addresses Index MAC"},               // the state overwrites MAC
+		reflect.TypeFor[cluster.PublishedPort](): {anyone: "Host Container Proto"},
+		reflect.TypeFor[cluster.Firewall]():      {anyone: "In Out Rules"},
+		reflect.TypeFor[cluster.FirewallRule]():  {anyone: "Action Out Proto First Last Peer"},
+
+		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace"},
+		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},
+		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},
+		reflect.TypeFor[api.SnapshotRequest]():  {anyone: "TaskRequest Name Text Memory"},
+		reflect.TypeFor[api.SwitchRequest]():    {anyone: "TaskRequest DiscardMemory"},
+		reflect.TypeFor[api.ReinstallRequest](): {anyone: "TaskRequest Template Keep"},
+		reflect.TypeFor[api.CustomizeRequest](): {anyone: "Passwords Keys TimeZone Check"},
+		reflect.TypeFor[api.CloneRequest](): {
+			anyone: "TaskRequest Name Hostname IP Labels Snapshot Start MountAdd MountDel", operators: map[string]string{"ID": ctid},
+		},
+
+		reflect.TypeFor[api.VolumeRequest](): {
+			anyone: "Name Project MultiWriter Size", operators: map[string]string{"Host": "choose a host"},
+			admins: map[string]string{"Source": "create a volume from a directory of a host"},
+		},
+		reflect.TypeFor[cluster.ResizeVolume](): {anyone: "Name Size"},
+
+		reflect.TypeFor[api.MigrateRequest]():   {operators: all(migrate, "To Mode MaxDowntimeMS CheckOnly Force")},
+		reflect.TypeFor[api.CollectRequest]():   {operators: all("delete copies of templates", "OlderMS DryRun")},
+		reflect.TypeFor[api.HostStateRequest](): {operators: all("change the state of a host", "State")},
+		reflect.TypeFor[api.PlanRequest](): {
+			operators: all(migrate, "DryRun Offline Max Parallel Save Partial Imbalance Steps"),
+			admins:    map[string]string{"Park": "power off hosts", "Hook": "run hooks", "Hosts": "maintain hosts"},
+		},
+	}
+}
+
+// checkFields refuses a value of a request type that differs from base in a field that the caller may not set.
+func (p *policy) checkFields(value, base any) error {
+	return p.walk(requestFields(), reflect.ValueOf(value), reflect.ValueOf(base))
+}
+
+func (p *policy) walk(table map[reflect.Type]fields, value, base reflect.Value) error {
+	switch value.Kind() {
+	case reflect.Pointer:
+		if !value.IsNil() {
+			return p.walk(table, value.Elem(), reflect.Zero(value.Type().Elem()))
+		}
+	case reflect.Slice:
+		for i := range value.Len() {
+			if err := p.walk(table, value.Index(i), reflect.Zero(value.Type().Elem())); err != nil {
+				return err
+			}
+		}
+	case reflect.Struct:
+		class := table[value.Type()]
+		for i := range value.NumField() {
+			field, v := value.Type().Field(i), value.Field(i)
+			if !field.IsExported() || unchanged(v, base.Field(i)) {
+				continue
+			}
+			var err error
+			switch name := field.Name; {
+			case slices.Contains(strings.Fields(class.anyone), name):
+				err = p.walk(table, v, base.Field(i))
+			case class.operators[name] != "" && p.caller.Confined:
+				err = p.deny(class.operators[name])
+			case class.operators[name] != "":
+			case class.admins[name] != "":
+				err = p.deny(class.admins[name])
+			default:
+				err = p.deny("set the field " + name)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func unchanged(v, base reflect.Value) bool {
+	switch v.Kind() {
+	case reflect.Pointer:
+		if v.IsNil() {
+			return true
+		}
+	case reflect.Slice, reflect.Map:
+		if v.Len() == 0 && base.Len() == 0 {
+			return true
+		}
+	}
+	return reflect.DeepEqual(v.Interface(), base.Interface())
+}

@@ -1,0 +1,173 @@
+package confine
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// FilterResponse implements rpc.Policy. Values may share memory with the state, so it copies what it changes.
+func (p *policy) FilterResponse(value any, err error) (any, error) {
+	if err != nil {
+		return nil, p.filterError(err)
+	}
+	switch v := value.(type) {
+	case api.Container:
+		return p.filterContainer(v), nil
+	case []api.Container:
+		return each(v, p.filterContainer), nil
+	case api.Status:
+		value = p.filterStatus(v)
+	}
+	if !p.caller.Confined {
+		return value, nil
+	}
+	switch v := value.(type) {
+	case api.Operation:
+		if !p.ownsOperation(v) {
+			return nil, rpc.NotFound("operation", v.ID, "vzcluster operation ls")
+		}
+		return p.filterOperation(v), nil
+	case []api.Operation:
+		return p.filterOperations(v), nil
+	case []api.Created:
+		return each(v, filterCreated), nil
+	case api.Template:
+		return filterTemplate(v), nil
+	case []api.Template:
+		return each(v, filterTemplate), nil
+	case api.Volume:
+		return filterVolume(v), nil
+	case []api.Volume:
+		return each(v, filterVolume), nil
+	case []api.Network:
+		return each(v, func(n api.Network) api.Network {
+			n.VLAN, n.Bridge, n.VNI = 0, "", 0
+			return n
+		}), nil
+	case []api.Process:
+		return each(v, func(process api.Process) api.Process {
+			process.PID = process.Inside
+			return process
+		}), nil
+	}
+	return value, nil
+}
+
+func each[T any](list []T, filter func(T) T) []T {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i] = filter(list[i])
+	}
+	return list
+}
+
+// noCapacity replaces the scheduler's explanations, which describe the hosts and their other containers.
+const noCapacity = "the cluster does not have enough free capacity"
+
+func (p *policy) filterError(err error) error {
+	if !p.caller.Confined {
+		return err
+	}
+	e := *rpc.ToAPI(err)
+	if e.Code == api.CodeNoFit {
+		return api.Errorf(e.Code, "choose lower limits, or ask an administrator of the cluster", noCapacity)
+	}
+	e.Message, e.Hint = p.filterText(e.Message), p.filterText(e.Hint)
+	return &e
+}
+
+// mention matches the ways in which messages name a container: by cluster.Container.Ref, and by its CTID alone.
+var mention = regexp.MustCompile(`[\w./-]+ \((\d+)\)|container (\d{3,})( in the trash \([^)]*\))?`)
+
+// filterText removes the containers of other projects from a message. It treats a CTID that does not exist alike, because
+// a message may repeat the caller's input.
+func (p *policy) filterText(text string) string {
+	return mention.ReplaceAllStringFunc(text, func(found string) string {
+		parts := mention.FindStringSubmatch(found)
+		if id, _ := strconv.Atoi(parts[1] + parts[2]); id < cluster.FirstCTID || p.owns(id) || parts[1]+parts[2] == p.ref {
+			return found
+		}
+		return "another container"
+	})
+}
+
+func (p *policy) owns(id int) bool {
+	c := p.state().Container(id)
+	return c != nil && p.caller.Sees(c.Project)
+}
+
+func (p *policy) filterContainer(c api.Container) api.Container {
+	c.Scripts = c.Scripts.Names() // their text may contain secrets of the hosts
+	if !p.caller.Confined {
+		return c
+	}
+	c.Placement, c.UIDBase, c.AdoptedFrom, c.HA.Warning, c.HA.Error = "", 0, "", "", ""
+	if c.Detail = p.filterText(c.Detail); c.Waiting() && c.Detail != "" {
+		c.Detail = noCapacity
+	}
+	c.Notes = each(c.Notes, p.filterText)
+	c.History = each(c.History, func(e cluster.Event) cluster.Event {
+		e.Why, e.Operation = "", ""
+		return e
+	})
+	c.Mounts = each(c.Mounts, func(m cluster.Mount) cluster.Mount {
+		if m.Device = 0; isHostMount(m) {
+			m.Source = hiddenPath
+		}
+		return m
+	})
+	return c
+}
+
+// hiddenPath replaces a directory of a host. It is absolute, because clients recognize such directories by that.
+const hiddenPath = "/(hidden)"
+
+func filterCreated(c api.Created) api.Created {
+	if c.Why = ""; c.Host == "" {
+		c.Why = noCapacity
+	}
+	return c
+}
+
+func filterTemplate(t api.Template) api.Template {
+	t.Hosts = []string{}
+	return t
+}
+
+func filterVolume(v api.Volume) api.Volume {
+	if v.Device, v.AdoptedFrom, v.StaleWriter = 0, "", (cluster.StaleWriter{}); !v.Managed() {
+		v.Source = hiddenPath
+	}
+	return v
+}
+
+func (p *policy) filterStatus(s api.Status) api.Status {
+	s.Containers = each(s.Containers, p.filterContainer)
+	if !p.caller.Confined {
+		return s
+	}
+	return api.Status{
+		Joined: s.Joined, Quorum: s.Quorum, Stale: s.Stale, Version: s.Version, Project: p.caller.Project, CAFingerprint: s.CAFingerprint,
+		Hosts: []api.Host{}, Containers: s.Containers, Operations: p.filterOperations(s.Operations),
+	}
+}
+
+// ownsOperation reports whether an operation concerns only a container of the project. A plan never does.
+func (p *policy) ownsOperation(op api.Operation) bool { return !op.IsPlan() && p.owns(op.Container) }
+
+func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
+	return each(slices.DeleteFunc(slices.Clone(ops), func(op api.Operation) bool { return !p.ownsOperation(op) }), p.filterOperation)
+}
+
+func (p *policy) filterOperation(op api.Operation) api.Operation {
+	op.Why, op.Parent = "", ""
+	if op.Error = p.filterText(op.Error); op.Kind == cluster.OpMigrate && op.Error != "" {
+		op.Error = "the migration did not finish" // the cause describes the hosts
+	}
+	return op
+}

@@ -430,6 +430,8 @@ func (e *fakeEngine) sessions() (n int) {
 	return n
 }
 
+func (e *fakeEngine) TrimLog(int) error { return nil }
+
 func (e *fakeEngine) Log(id int) (*os.File, error) { return os.Open(e.log(id)) }
 func (e *fakeEngine) log(id int) string            { return filepath.Join(e.dir, fmt.Sprintf("%d.log", id)) }
 

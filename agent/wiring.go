@@ -172,7 +172,7 @@ func (a *Agent) wireMonitor(n *node) {
 	host, timing, rt := a.cfg.Name, a.deps.Timing, a.deps.Runtime
 	n.limits = &monitor.LimitWatcher{
 		Host: host, Store: n.store, Timing: timing, Reconciler: n.reconciler, Stats: rt.Stats, DiskStats: rt.DiskStats,
-		Record: n.events.Record,
+		Record: n.events.Record, Execer: rt.Execer,
 	}
 	n.limits.Open()
 	n.softLimits = &monitor.SoftLimitWatcher{

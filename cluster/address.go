@@ -170,7 +170,7 @@ func (s *State) allocate(ct *Container, ip string) (err error) {
 	return SetContainer{Publish: publish}.setPorts(s, ct)
 }
 
-// macOf returns the MAC of a container's NIC.
+// macOf returns the MAC of a container's NIC. The conntrack limit in runtime/network depends on this layout.
 func macOf(id, nic int) string {
 	return fmt.Sprintf("02:76:%02x:%02x:%02x:%02x", 0x7a+nic, byte(id>>16), byte(id>>8), byte(id))
 }

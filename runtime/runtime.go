@@ -36,6 +36,9 @@ type UnsupportedError string
 
 func (u UnsupportedError) Error() string { return string(u) }
 
+// MaxBootLog is the number of bytes at the end of a boot log that are kept.
+const MaxBootLog = 1 << 20
+
 // UIDs is the number of host uids and gids that each container's user namespace spans.
 const UIDs = 65536
 

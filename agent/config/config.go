@@ -62,6 +62,7 @@ type Capacity struct {
 type Keep struct {
 	Minutes int  `yaml:"minutes" doc:"how long a layer stays cached; 0: disable the cache"`
 	Disk    Size `yaml:"disk" doc:"maximum total size; the oldest layers are evicted first"`
+	Memory  bool `yaml:"memory" doc:"also cache the memory of a container after a live migration; it is stored unencrypted in data_dir"`
 }
 
 // Trash sets how long destroyed containers can be restored. The leader's value of Hours applies.

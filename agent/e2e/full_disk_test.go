@@ -116,7 +116,7 @@ func (c *crashLab) commandsWhenFull(name string) {
 
 // TestFullDisk runs every command that needs disk space on a full host, and fills the disk at single steps of commands.
 func TestFullDisk(t *testing.T) {
-	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve = true })
+	c := newCrashLabOf(t, "full", 2, "busybox", func(o *lab.Options) { o.Reserve, o.KeepMemory = true, true })
 	if now, err := c.container(); err != nil || now.Host != "host1" {
 		c.vz("migrate", c.name, "host1")
 	}

@@ -50,12 +50,16 @@ func sharedLab(t *testing.T) *kit {
 }
 
 // ownLab creates a lab for one test, which may break it.
-func ownLab(t *testing.T, name string, hosts int) *kit {
+func ownLab(t *testing.T, name string, hosts int, options ...func(*lab.Options)) *kit {
 	t.Helper()
 	requireLab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	l, err := shared.up(ctx, name+"-", hosts)
+	o := shared.options(name+"-", hosts)
+	for _, change := range options {
+		change(&o)
+	}
+	l, err := lab.Up(ctx, o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/lab"
 )
 
 // A container that returns to a host transfers only the changes since it left, and all its files are intact.
@@ -21,6 +22,9 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 	first := k.migrate("boomerang", there)
 	if !k.hasCachedLayer(c.Host, c.ID) {
 		t.Errorf("%s does not report the cached layer", c.Host)
+	}
+	if pages, _ := k.on(c.Host, "find /var/lib/vzcluster/memory -type f 2>/dev/null"); pages != "" {
+		t.Errorf("%s has kept memory:\n%s", c.Host, pages)
 	}
 	k.inside("boomerang", "cd /data && echo changed >f7 && rm f8 && dd if=/dev/urandom of=big bs=64k seek=30 count=1 conv=notrunc 2>/dev/null")
 	sum := "cd /data && ls -l && cat f* big linked soft | sha256sum"
@@ -57,9 +61,9 @@ func TestQuickReturnWithSystemd(t *testing.T) {
 	}
 }
 
-// When a container returns to a host, only its changed memory is transferred.
+// With keep.memory, only the changed memory is transferred when a container returns to a host.
 func TestQuickReturnOfMemory(t *testing.T) {
-	k := sharedLab(t)
+	k := ownLab(t, "return", 2, func(o *lab.Options) { o.KeepMemory = true })
 	c := k.run("remember", "busybox", "--ram", "256M")
 	k.serve(c, "hold :"+port+" 64")
 	sum := func() string {

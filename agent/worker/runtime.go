@@ -127,6 +127,8 @@ type Execer interface {
 	EndAbandoned(ctx context.Context, id int) error
 	// Log opens the boot log without following symbolic links. It returns fs.ErrNotExist if there is none.
 	Log(id int) (*os.File, error)
+	// TrimLog frees all but the last runtime.MaxBootLog bytes of the boot log. It must be called periodically.
+	TrimLog(id int) error
 	// Processes lists the processes of a running container.
 	Processes(id int) ([]runtime.ProcessInfo, error)
 	// FindProcess returns the container of a host process. The CTID is 0 if it is in none.

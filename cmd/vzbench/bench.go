@@ -101,7 +101,7 @@ func (b *bench) up(ctx context.Context) error {
 	if err := removeLab(labName); err != nil {
 		return err
 	}
-	l, err := lab.Up(ctx, lab.Options{Name: labName, Hosts: 3, Binary: b.options.binary})
+	l, err := lab.Up(ctx, lab.Options{Name: labName, Hosts: 3, Binary: b.options.binary, KeepMemory: true}) // for quick-return
 	if err != nil {
 		return err
 	}

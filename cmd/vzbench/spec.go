@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // nic is the network interface of a baseline container.
@@ -23,6 +25,7 @@ type bundlePaths struct {
 	cgroup string // path in every hierarchy
 	hook   string // script that attaches the NIC
 	criu   string // CRIU configuration file; empty for the defaults
+	uid    uint32 // the first host uid of the container
 }
 
 // adaptSpec turns the agent's OCI spec into the baseline's. It keeps the process, namespaces, capabilities, seccomp
@@ -38,10 +41,18 @@ func adaptSpec(ours []byte, at bundlePaths, n nic, mounts mountStyle) ([]byte, e
 	oldRoot, oldCgroup := s.Root.Path, s.Linux.CgroupsPath
 	for i, m := range s.Mounts {
 		switch {
+		case m.Destination == "/dev/pts":
+			s.Mounts[i] = terminals()
 		case m.Source == oldRoot || strings.HasPrefix(m.Source, oldRoot+"/"):
 			s.Mounts[i].Source = filepath.Join(at.root, strings.TrimPrefix(m.Source, oldRoot))
 		case strings.HasSuffix(m.Source, oldCgroup) && m.Type == "bind":
 			s.Mounts[i].Source = strings.TrimSuffix(m.Source, oldCgroup) + at.cgroup
+		}
+	}
+	for i, ns := range s.Linux.Namespaces {
+		if ns.Type == specs.UserNamespace && ns.Path != "" { // the agent has created it; here runc does
+			ids := []specs.LinuxIDMapping{{HostID: at.uid, Size: runtime.UIDs}}
+			s.Linux.Namespaces[i].Path, s.Linux.UIDMappings, s.Linux.GIDMappings = "", ids, ids
 		}
 	}
 	s.Root.Path, s.Linux.CgroupsPath = at.root, at.cgroup
@@ -82,7 +93,7 @@ func systemdMounts() []specs.Mount {
 	return []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc"},
 		{Destination: "/dev", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "strictatime", "mode=755", "size=65536k"}},
-		{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}},
+		terminals(),
 		{Destination: "/dev/shm", Type: "tmpfs", Source: "shm", Options: with("mode=1777", "size=65536k")},
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},
 		{Destination: "/sys", Type: "sysfs", Source: "sysfs", Options: with("ro")},
@@ -90,4 +101,9 @@ func systemdMounts() []specs.Mount {
 		{Destination: "/run", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "nodev", "mode=755"}},
 		{Destination: "/tmp", Type: "tmpfs", Source: "tmpfs", Options: []string{"nosuid", "nodev"}},
 	}
+}
+
+// terminals returns runc's own mount of /dev/pts.
+func terminals() specs.Mount {
+	return specs.Mount{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}}
 }

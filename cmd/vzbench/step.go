@@ -168,6 +168,7 @@ func writeBundle(o step, at string) error {
 	if _, err := exec.LookPath("iptables-restore"); err == nil && o.Mounts == plainStyle {
 		p.criu = "" // use CRIU's defaults, which need iptables
 	}
+	p.uid = o.UID
 	config, err := adaptSpec(o.Config, p, o.NIC, o.Mounts)
 	if err != nil {
 		return err

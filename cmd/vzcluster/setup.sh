@@ -46,11 +46,14 @@ RUNC_VERSION=v1.5.2
 MODULE=github.com/vzcluster/vzcluster
 
 # key value rule: `min` raises what is lower, `set` sets exactly.
-#   inotify  counted over all containers' user namespaces together; one systemd container takes 6 instances of 128
+#   inotify  each container gets as many as one user of the host
+#   pty      each container may have 256; instances of devpts that containers mount themselves cannot use the reserve
 #   keys     every container has a session keyring, each of its services one more
 #   pipe     post-copy moves pages through pipes larger than 1 MiB, without CAP_SYS_RESOURCE if need be
 SYSCTLS='fs.inotify.max_user_instances 8192 min
 fs.inotify.max_user_watches 1048576 min
+kernel.pty.max 1048576 min
+kernel.pty.reserve 1044480 min
 kernel.keys.maxkeys 20000 min
 kernel.keys.maxbytes 2000000 min
 fs.pipe-max-size 4194304 min

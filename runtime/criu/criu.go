@@ -215,7 +215,7 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 		return 0, err
 	}
 	limit, err := restoreSubCgroups(ct, images)
-	if err := errors.Join(err, freezeAfterRestore(ct, images), fixFilesImage(images)); err != nil {
+	if err := errors.Join(err, freezeAfterRestore(ct, images), fixFilesImage(images), s.setOwner(ct.UID)); err != nil {
 		return 0, err
 	}
 	deletedFiles, err := createDeleted(ct, images)
@@ -234,6 +234,9 @@ func (c *Criu) Restore(ct runtime.Checkpoint, images string, h runtime.RestoreHo
 			return errors.Join(ready(), loaded())
 		case "setup-namespaces":
 			s.init.Store(int32(pid))
+			if err := checkOwner(pid, ct.UID); err != nil {
+				return err
+			}
 			return h.Namespaces(pid)
 		case "post-setup-namespaces": // init is in its cgroup; the other processes and the sockets come next
 			return errors.Join(limit(), h.Connected())

@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
 )
 
 // parasiteDescriptors is how many file descriptors CRIU opens inside each process that it dumps.
@@ -16,7 +18,7 @@ const parasiteDescriptors = 4
 // CAP_SYS_RESOURCE.
 func atFileLimit(pid int) bool {
 	var limit unix.Rlimit
-	if unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
+	if runtime.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
 		return false // it has exited
 	}
 	dir := fmt.Sprintf("/proc/%d", pid)

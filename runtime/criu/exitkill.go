@@ -15,6 +15,7 @@ import (
 const (
 	exitKillName = "vz-exitkill"
 	exitKillEnv  = "LD_PRELOAD=/proc/self/fd/5" // after CRIU's two sockets
+	restoringEnv = "VZ_RESTORING=1"             // a dumping CRIU traces the only copy, which must survive it
 )
 
 // openExitKill returns the library as a memfd.

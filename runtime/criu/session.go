@@ -48,6 +48,7 @@ type session struct {
 	cmd    *exec.Cmd
 	conn   *net.UnixConn
 	pages  *pageSocket
+	owner  *os.File      // of a restore; see setOwner
 	exited chan struct{} // closed when the process has exited
 
 	entered bool            // it runs in the container's namespaces
@@ -74,7 +75,7 @@ type job struct {
 }
 
 // start starts CRIU. It takes no context, because killing CRIU during a dump may damage the container's processes.
-func (c *Criu) start(j job) (*session, error) {
+func (c *Criu) start(j job) (_ *session, err error) {
 	cmd := exec.Command(c.Binary, "swrk", "3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. Each fork would
@@ -82,13 +83,25 @@ func (c *Criu) start(j job) (*session, error) {
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
 	// CRIU copies each tmpfs with tar, which by default drops ACLs and other extended attributes.
 	cmd.Env = append(cmd.Env, "TAR_OPTIONS=--xattrs --xattrs-include=*")
-	if j.restore {
-		library, err := openExitKill()
+	var owner *os.File
+	defer func() {
 		if err != nil {
-			return nil, err
+			owner.Close()
 		}
-		defer library.Close()
-		cmd.ExtraFiles, cmd.Env = []*os.File{library}, append(cmd.Env, exitKillEnv)
+	}()
+	library, err := openExitKill()
+	if err != nil {
+		return nil, err
+	}
+	defer library.Close()
+	cmd.ExtraFiles, cmd.Env = []*os.File{library}, append(cmd.Env, exitKillEnv)
+	if j.restore {
+		var uid *os.File
+		if uid, owner, err = os.Pipe(); err != nil {
+			return nil, fmt.Errorf("failed to start criu: %w", err)
+		}
+		defer uid.Close()
+		cmd.ExtraFiles, cmd.Env = append(cmd.ExtraFiles, uid), append(cmd.Env, restoringEnv)
 	}
 	fds, err := unix.Socketpair(unix.AF_LOCAL, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -124,7 +137,7 @@ func (c *Criu) start(j job) (*session, error) {
 	}
 	// The container is frozen while CRIU works. Restored processes get their own priority back.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, niceValue) // a failure only slows CRIU
-	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn.(*net.UnixConn), pages: pages, exited: make(chan struct{})}
+	s := &session{criu: c, cmd: cmd, entered: j.in != 0, conn: conn.(*net.UnixConn), pages: pages, owner: owner, exited: make(chan struct{})}
 	go s.watch()
 	return s, nil
 }
@@ -273,6 +286,7 @@ func closeRights(oob []byte) {
 // close closes the connection and waits for CRIU to exit. A running page server stops by itself.
 func (s *session) close() {
 	s.conn.Close()
+	s.owner.Close()
 	<-s.exited
 	s.files.pins.release()
 	if s.pending != nil {

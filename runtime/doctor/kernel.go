@@ -93,8 +93,10 @@ type limit struct {
 // limits returns the same limits as setup.sh; a test compares them.
 func limits() []limit {
 	return []limit{
-		{"fs.inotify.max_user_instances", 8192, "more than about 20 systemd containers on this host: each uses 6 of the default 128 instances"},
+		{"fs.inotify.max_user_instances", 8192, "containers with many services: the default allows each container 128 instances"},
 		{"fs.inotify.max_user_watches", 1048576, "services that watch many files"},
+		{"kernel.pty.max", 1048576, "terminals: 16 containers can use up the default of 4096"},
+		{"kernel.pty.reserve", 1044480, "terminals: a container that mounts its own devpts can use all but the reserve"},
 		{"kernel.keys.maxkeys", 20000, "many containers: each service has a session keyring"},
 		{"kernel.keys.maxbytes", 2000000, "many containers: each service has a session keyring"},
 		{"fs.pipe-max-size", 4194304, "post-copy migration from this host"},

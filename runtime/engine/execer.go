@@ -3,11 +3,15 @@ package engine
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/engine/session"
@@ -43,6 +47,35 @@ func (e *Execer) Log(id int) (*os.File, error) {
 	}
 	return f, nil
 }
+
+// TrimLog frees all but the last runtime.MaxBootLog bytes of a boot log. The file keeps its size, so that the offsets
+// of its writers and readers stay valid.
+func (e *Execer) TrimLog(id int) error {
+	f, err := e.Log(id)
+	if err != nil {
+		return nil // the container has removed or replaced it
+	}
+	defer f.Close()
+	size, err := f.Seek(0, io.SeekEnd)
+	old := (size - runtime.MaxBootLog) &^ (logBlock - 1)
+	if err != nil || old <= 0 {
+		return err
+	}
+	if first, err := f.Seek(0, unix.SEEK_DATA); err != nil || first >= old {
+		return nil // already free
+	}
+	w, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), os.O_WRONLY|unix.O_NONBLOCK, 0) // a lease must not block it
+	if err == nil {
+		err = errors.Join(unix.Fallocate(int(w.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, old), w.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("failed to trim the boot log of container %d: %w", id, err)
+	}
+	return nil
+}
+
+// logBlock is the unit in which a boot log is freed, a multiple of the block size.
+const logBlock = 64 << 10
 
 // clockTicks is USER_HZ, the number of CPU time units per second in /proc.
 const clockTicks = 100

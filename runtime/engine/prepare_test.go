@@ -47,6 +47,9 @@ func TestPreparedAsRuncDoes(t *testing.T) {
 		delete(config, name)
 		delete(prepared.Record["config"].(map[string]any), name)
 	}
+	for _, n := range config["namespaces"].([]any) {
+		delete(n.(map[string]any), "path") // of the user namespace, which runc joins when it creates
+	}
 	if diff := cmp.Diff(created, prepared); diff != "" {
 		t.Errorf("created by runc (-) and prepared for a restore (+):\n%s", diff)
 	}

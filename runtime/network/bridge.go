@@ -48,6 +48,9 @@ func (n *Network) Setup(context.Context) error {
 	if err := setupTraffic(n.conf.Near); err != nil {
 		return fmt.Errorf("cannot set up the traffic accounting rules: %w", err)
 	}
+	if err := limitConntrack(conntrackLimit()); err != nil {
+		n.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT", "error", err)
+	}
 	return nil
 }
 

@@ -23,7 +23,7 @@ func (r *Runc) Prepare(s runtime.Spec, root, cgroup string) error {
 	if err := r.Forget(s.ID); err != nil {
 		return err
 	}
-	dir, spec, err := r.writeBundle(s, root, cgroup)
+	dir, spec, err := r.writeBundle(s, root, cgroup, "")
 	if err != nil {
 		return err
 	}

@@ -101,13 +101,20 @@ func lastError(log string) string {
 	return last
 }
 
-// writeBundle writes the OCI bundle of a container, and returns its directory and specification.
-func (r *Runc) writeBundle(s runtime.Spec, root, cgroup string) (string, *specs.Spec, error) {
+// writeBundle writes the OCI bundle of a container, and returns its directory and specification. The container joins
+// the user namespace at the path userNS, unless that is empty.
+func (r *Runc) writeBundle(s runtime.Spec, root, cgroup, userNS string) (string, *specs.Spec, error) {
 	spec, err := r.spec(s, root, cgroup)
 	if err != nil {
 		return "", nil, err
 	}
-	if err := r.mountCgroupTop(); err != nil {
+	for i, n := range spec.Linux.Namespaces {
+		if n.Type == specs.UserNamespace && userNS != "" {
+			spec.Linux.Namespaces[i].Path = userNS
+			spec.Linux.UIDMappings, spec.Linux.GIDMappings = nil, nil // runc reads them from the namespace
+		}
+	}
+	if err := errors.Join(r.mountCgroupTop(), r.mountTerminals(s)); err != nil {
 		return "", nil, err
 	}
 	dir := r.bundle(s.ID)
@@ -126,7 +133,13 @@ func (r *Runc) writeBundle(s runtime.Spec, root, cgroup string) (string, *specs.
 
 // Create implements runtime.OCI.
 func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) (int, error) {
-	dir, _, err := r.writeBundle(s, root, cgroup)
+	userNS, release, err := userNamespace(s.UIDBase)
+	if err != nil {
+		return 0, err
+	}
+	defer release()
+	defer r.unmountTerminals(s.ID) // every mount of the host slows runc down; Forget reports a failure
+	dir, _, err := r.writeBundle(s, root, cgroup, userNS)
 	if err != nil {
 		return 0, err
 	}
@@ -230,5 +243,5 @@ func (r *Runc) Forget(id int) error {
 	if err := os.RemoveAll(filepath.Join(r.cfg.State, strconv.Itoa(id))); err != nil {
 		return fmt.Errorf("failed to remove runc's record of container %d: %w", id, err)
 	}
-	return nil
+	return r.unmountTerminals(id)
 }

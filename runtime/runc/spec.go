@@ -42,7 +42,7 @@ func (r *Runc) spec(s runtime.Spec, root, cgroup string) (*specs.Spec, error) {
 				Bounding: capabilities, Effective: capabilities, Permitted: capabilities,
 			},
 		},
-		Mounts: slices.Concat(r.mounts(root, cgroup), r.procMounts(s), dirMounts(s, root)),
+		Mounts: slices.Concat(r.mounts(s.ID, root, cgroup), r.procMounts(s), dirMounts(s, root)),
 		Linux: &specs.Linux{
 			CgroupsPath: cgroup,
 			UIDMappings: ids,
@@ -138,7 +138,7 @@ func initArgs(s runtime.Spec, unified bool) []string {
 // mounts avoids tmpfs, which costs 6 to 20 ms per mount at a checkpoint and again at a restore. Where systemd needs a
 // mount point, a directory of the root is bound over itself. On cgroup v1 hosts the container sees only its part of
 // systemd's hierarchy. systemd insists on a tmpfs there, so all containers share a read-only one.
-func (r *Runc) mounts(root, cgroup string) []specs.Mount {
+func (r *Runc) mounts(id int, root, cgroup string) []specs.Mount {
 	safe := []string{"nosuid", "noexec", "nodev"}
 	bind := func(dest, source string, options ...string) specs.Mount {
 		return specs.Mount{Destination: dest, Type: "bind", Source: filepath.Join(root, source), Options: append([]string{"bind"}, options...)}
@@ -146,7 +146,7 @@ func (r *Runc) mounts(root, cgroup string) []specs.Mount {
 	ms := []specs.Mount{
 		{Destination: "/proc", Type: "proc", Source: "proc", Options: safe},
 		bind("/dev", "dev", "nosuid"),
-		{Destination: "/dev/pts", Type: "devpts", Source: "devpts", Options: []string{"nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620", "gid=5"}},
+		{Destination: "/dev/pts", Type: "bind", Source: r.terminalsDir(id), Options: []string{"bind", "nosuid", "noexec"}},
 		bind("/dev/shm", "dev/shm", safe...),
 		{Destination: "/dev/mqueue", Type: "mqueue", Source: "mqueue", Options: safe},
 		bind("/run", "run", "nosuid", "nodev"),
@@ -246,7 +246,7 @@ func masked(s runtime.Spec) []string {
 // Checkpoint implements runtime.OCI.
 func (r *Runc) Checkpoint(s runtime.Spec, root, cgroup string) ([]runtime.Bind, []string) {
 	var binds []runtime.Bind
-	for _, m := range r.mounts(root, cgroup) {
+	for _, m := range r.mounts(s.ID, root, cgroup) {
 		if m.Type == "bind" {
 			binds = append(binds, runtime.Bind{Path: m.Destination, Source: m.Source})
 		}

@@ -73,7 +73,7 @@ func TestMountsCheckpointFast(t *testing.T) {
 		for _, b := range binds {
 			known[b.Path] = b.Source
 		}
-		for _, m := range r.mounts("/ct/101/root", "/vz/101") {
+		for _, m := range r.mounts(0, "/ct/101/root", "/vz/101") {
 			if m.Type == "tmpfs" {
 				t.Errorf("%s is a tmpfs", m.Destination)
 			}

@@ -25,6 +25,8 @@ while read -r key value; do
 done <<-END
 	fs/inotify/max_user_instances 8192
 	fs/inotify/max_user_watches 1048576
+	kernel/pty/max 1048576
+	kernel/pty/reserve 1044480
 	kernel/keys/maxkeys 20000
 	kernel/keys/maxbytes 2000000
 	fs/pipe-max-size 4194304

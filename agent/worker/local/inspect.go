@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -42,7 +43,7 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 	follow := rpc.Flag(r, "follow")
 	for {
 		st, statusErr := ca.Inspector.Status(id) // before the copy, so that the final output is not missed
-		if _, err := io.Copy(w, f); err != nil {
+		if err := copyLog(w, f); err != nil {
 			return
 		}
 		if !follow || statusErr != nil || !st.Running {
@@ -55,6 +56,39 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		case <-time.After(logPoll):
 		}
 	}
+}
+
+// copyLog copies a boot log from its offset to its current end, but at most the last runtime.MaxBootLog bytes.
+func copyLog(w io.Writer, f *os.File) error {
+	st, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	from, err := f.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return err
+	}
+	if from > st.Size() { // the container has truncated it
+		from = 0
+	}
+	buf := make([]byte, 32<<10)
+	for end := st.Size(); err == nil; {
+		if from = max(from, st.Size()-runtime.MaxBootLog); from >= end {
+			_, err = f.Seek(from, io.SeekStart)
+			break
+		}
+		var n int
+		if n, err = f.ReadAt(buf[:min(int64(len(buf)), end-from)], from); err == io.EOF {
+			end = from + int64(n)
+		} else if err != nil {
+			break
+		}
+		if _, err = w.Write(buf[:n]); err == nil {
+			from += int64(n)
+			st, err = f.Stat() // the log may have been trimmed while a slow client was reading
+		}
+	}
+	return err
 }
 
 func (ca *ContainerAPI) handleProcesses(r *http.Request) (any, error) {

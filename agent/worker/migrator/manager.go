@@ -76,12 +76,15 @@ func New(h *Host, engine Engine, hook migrate.Hook) (Runner, Preflight) {
 	source := &migrate.Source{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,
 		Dial: mv.dial, Spec: h.Spec, Before: h.beforeMigration, KeepsIdentity: h.keepsIdentity, Describe: mv.SourceInfo,
-		Progress: mv.progress, Cache: cache, CacheMemory: mv.cacheMemory, EndSessions: h.Suspender.EndSessions,
+		Progress: mv.progress, Cache: cache, EndSessions: h.Suspender.EndSessions,
 		Memory: func() migrate.Memory { return memory.NewReader(cfg.SoftDirty) },
 		NewPageSource: func(send *memory.Sender, pids []int) (migrate.PageSource, error) {
 			return memory.NewPageSource(send, pids)
 		},
 		LastMigration: func(container int) *cluster.MoveResult { return h.Store.State().LastMove(container) },
+	}
+	if cfg.Keep.Memory {
+		source.CacheMemory = mv.cacheMemory
 	}
 	target := &migrate.Target{
 		Host: scripted{engine.Containers, h}, Coordinator: coordinator, Copy: migrate.BlockCopier{Host: engine.Disks}, Disk: disk, Dir: dir, Hook: hook, Log: h.Log,

@@ -20,13 +20,14 @@ import (
 	"github.com/vzcluster/vzcluster/runtime"
 )
 
-// LimitWatcher records an event when a container of this host hits a limit.
+// LimitWatcher records an event when a container of this host hits a limit. It also trims the boot logs.
 type LimitWatcher struct {
 	Host       string
 	Store      *store.Store
 	Reconciler *reconcile.Reconciler
 	Stats      worker.Stats
 	DiskStats  worker.DiskStats
+	Execer     worker.Execer
 	Timing     config.Timing
 	Record     func(cluster.TimelineEvent)
 
@@ -93,6 +94,9 @@ func (lw *LimitWatcher) poll(now time.Time) {
 		here[c.ID] = true
 		if old, known := lw.seen[c.ID]; known && old.cpu == cpu && old.epoch == c.Epoch && old.generation == c.Generation {
 			continue // an idle container hits no limit
+		}
+		if c.Operation == "" { // an operation may be copying the layer
+			_ = lw.Execer.TrimLog(c.ID) // the container can make it fail, and then only fills its own disk
 		}
 		if beans, err := lw.Stats.Beans(c.ID); err == nil {
 			lw.compare(c, beans, now)

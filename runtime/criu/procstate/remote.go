@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/runtime"
+
 	"github.com/vzcluster/vzcluster/runtime/criu/inject"
 )
 
@@ -57,8 +59,8 @@ func (rs *remotes) of(t *task) (*remote, error) {
 	}
 	r := &remote{Thread: thread, task: t}
 	// The process needs a few spare descriptors. If the limit cannot be raised, a call that needs one fails.
-	if unix.Prlimit(t.pid, unix.RLIMIT_NOFILE, nil, &r.limit) == nil && r.limit.Cur < r.limit.Max {
-		if unix.Prlimit(t.pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: r.limit.Max, Max: r.limit.Max}, nil) != nil {
+	if runtime.Prlimit(t.pid, unix.RLIMIT_NOFILE, nil, &r.limit) == nil && r.limit.Cur < r.limit.Max {
+		if runtime.Prlimit(t.pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: r.limit.Max, Max: r.limit.Max}, nil) != nil {
 			r.limit.Cur = r.limit.Max
 		}
 	}
@@ -139,7 +141,7 @@ func (r *remote) release() error {
 		}
 	}
 	if r.limit.Cur < r.limit.Max {
-		if err := unix.Prlimit(r.task.pid, unix.RLIMIT_NOFILE, &r.limit, nil); err != nil {
+		if err := runtime.Prlimit(r.task.pid, unix.RLIMIT_NOFILE, &r.limit, nil); err != nil {
 			return fmt.Errorf("failed to restore the limit of open files: %w", err)
 		}
 	}

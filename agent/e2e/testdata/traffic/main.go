@@ -7,6 +7,7 @@
 //	traffic witness ADDR DIR  counts in DIR/counter, continues there after a restart, and writes heartbeats
 //	traffic beacon ADDR       sends a datagram every 10 ms: the start time of this process, and a counter in memory
 //	traffic listen ADDR       prints each datagram as a line
+//	traffic take KIND N       holds up to N instances, watches, terminals, or flows to the address KIND
 //	traffic count ADDR [REST [N]]  increments over N connections in turn (1) with a sleep before each (0s) until its
 //	                          input ends, reports on stdout, and fails if a value is not the last one plus one
 package main
@@ -33,7 +34,7 @@ import (
 const replyTimeout = 60 * time.Second
 
 func main() {
-	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR | count ADDR [REST [N]]")
+	err := fmt.Errorf("usage: traffic serve ADDR FILE | hold ADDR MIB | witness ADDR DIR | beacon ADDR | listen ADDR | take KIND N | count ADDR [REST [N]]")
 	switch {
 	case len(os.Args) == 4 && os.Args[1] == "serve":
 		err = serve(os.Args[2], os.Args[3])
@@ -43,6 +44,8 @@ func main() {
 		err = witness(os.Args[2], os.Args[3])
 	case len(os.Args) == 3 && os.Args[1] == "beacon":
 		err = beacon(os.Args[2])
+	case len(os.Args) == 4 && os.Args[1] == "take":
+		err = take(os.Args[2], os.Args[3])
 	case len(os.Args) == 3 && os.Args[1] == "listen":
 		err = listen(os.Args[2])
 	case len(os.Args) == 3 && os.Args[1] == "count":

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"io"
-	"regexp"
 
 	"github.com/urfave/cli/v2"
 
@@ -77,6 +76,12 @@ func (l *priorityFilter) flush() error {
 	return err
 }
 
-func isPriority(b []byte) bool { return regexp.MustCompile(`^<[0-9]{1,3}>$`).Match(b) }
+func isPriority(b []byte) bool {
+	prefix, closed := bytes.CutSuffix(b, []byte(">"))
+	return closed && len(prefix) > 1 && isPriorityPrefix(prefix)
+}
 
-func isPriorityPrefix(b []byte) bool { return regexp.MustCompile(`^<[0-9]{0,3}$`).Match(b) }
+// isPriorityPrefix reports whether b is "<" and up to three digits.
+func isPriorityPrefix(b []byte) bool {
+	return len(b) <= 4 && string(bytes.TrimRight(b, "0123456789")) == "<"
+}

@@ -1,0 +1,32 @@
+package criu
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// A container's user namespace must be owned by its first uid, because the kernel charges inotify objects to the owner.
+// CRIU has no option for that. The library in exitkill/exitkill.c reads the uid from a pipe, and makes it CRIU's
+// effective uid while CRIU creates the namespace.
+
+// setOwner sends the uid to the library. Call it once, before the restore request.
+func (s *session) setOwner(uid uint32) error {
+	if _, err := s.owner.Write(binary.NativeEndian.AppendUint32(nil, uid)); err != nil {
+		return fmt.Errorf("failed to send the owner of the user namespace to criu: %w", err)
+	}
+	return nil
+}
+
+// checkOwner verifies that uid owns the user namespace of a process.
+func checkOwner(pid int, uid uint32) error {
+	owner, err := runtime.NamespaceOwner(pid)
+	if err != nil {
+		return fmt.Errorf("failed to read the owner of the restored user namespace: %w", err)
+	}
+	if owner != uid {
+		return fmt.Errorf("criu created the user namespace as uid %d instead of %d; install the criu of 'vzcluster setup'", owner, uid)
+	}
+	return nil
+}

@@ -23,7 +23,7 @@ import (
 // stall opens a connection that stops at the kind's stage. It keeps no TLS state, which would count as the agent's memory.
 func stall(h *testHost, kind int) (net.Conn, error) {
 	var headers strings.Builder
-	for i := range 1500 {
+	for i := range 1300 {
 		fmt.Fprintf(&headers, "x%x:\n", i)
 	}
 	const enroll = "POST /v1/enroll HTTP/1.1\r\nHost: h\r\n"

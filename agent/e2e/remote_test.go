@@ -94,7 +94,7 @@ func TestAccessFlood(t *testing.T) {
 	k.run("moved", "busybox", "--host", k.otherHost(host))
 	run := k.remoteUser(host, "ann", "--role", "operator")
 	var headers strings.Builder
-	for i := range 2500 {
+	for i := range 1300 {
 		fmt.Fprintf(&headers, "x%x:\n", i)
 	}
 	const enroll = "POST /v1/enroll HTTP/1.1\r\nHost: h\r\n"
@@ -104,11 +104,11 @@ func TestAccessFlood(t *testing.T) {
 	}
 	before := k.memoryKiB(pid, "VmRSS")
 	for _, kind := range []floodKind{
+		{"unfinished headers", "7443", true, enroll + headers.String()},
+		{"unfinished body", "7443", true, enroll + "Content-Length: 900000\r\n\r\n" + strings.Repeat(" ", 15<<10)},
 		{name: "silent", port: "7443"},
 		{name: "gossip", port: "7946"},
 		{"idle", "7443", true, ""},
-		{"unfinished headers", "7443", true, enroll + headers.String()},
-		{"unfinished body", "7443", true, enroll + "Content-Length: 900000\r\n\r\n" + strings.Repeat(" ", 15<<10)},
 	} {
 		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0); err != nil { // resets VmHWM
 			t.Fatal(err)

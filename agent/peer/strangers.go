@@ -11,14 +11,16 @@ import (
 	"github.com/vzcluster/vzcluster/cluster/connlimit"
 )
 
-// MaxHeaderBytes limits the request line and the headers of an HTTP request.
-const MaxHeaderBytes = 16 << 10
+// MaxHeaderBytes limits the request line and the headers of an HTTP request. Package http allows 4 KiB more.
+const MaxHeaderBytes = 4 << 10
 
-// strangerLimits applies to connections on the agent's port until their peers authenticate. The heap grows to twice
-// the memory in use. A byte of short HTTP headers takes up to 16 bytes once it is parsed. MaxBytes covers a handshake,
-// the headers, and the TLS record that follows them. A joining host has to wait for a commit within the lifetime.
+// strangerLimits applies to connections on the agent's port until their peers authenticate. The process grows by two to
+// three times the memory in use. MaxBytes covers a handshake, the headers, and the TLS record that follows them. A joining
+// host has to wait for a commit within the lifetime.
 func strangerLimits() connlimit.Limits {
-	return connlimit.Limits{Memory: 8 << 20, PerConn: 24 << 10, PerByte: 16, MaxBytes: 64 << 10, Lifetime: 30 * time.Second}
+	// What follows an ordinary handshake may be short HTTP headers, whose map takes many times their size.
+	cost := func(received int) int { return 48<<10 + 40*min(max(0, received-2<<10), 2*MaxHeaderBytes) }
+	return connlimit.Limits{Memory: 6 << 20, Cost: cost, MaxBytes: 64 << 10, Lifetime: 30 * time.Second}
 }
 
 // admit reports whether a connection may use proto. A host's certificate lifts the limits here; an API token does so

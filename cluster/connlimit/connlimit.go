@@ -18,11 +18,10 @@ import (
 
 // Limits configures a Pool. Memory is an estimate in bytes, which the pool derives from what a peer has sent.
 type Limits struct {
-	Memory   int           // of all connections together
-	PerConn  int           // memory of a connection that has sent something
-	PerByte  int           // memory for each byte received
-	MaxBytes int           // bytes that one connection may send
-	Lifetime time.Duration // of one connection
+	Memory   int                    // of all connections together
+	Cost     func(received int) int // memory of a connection that has sent that many bytes, at least one
+	MaxBytes int                    // bytes that one connection may send
+	Lifetime time.Duration          // of one connection
 }
 
 const (
@@ -201,7 +200,7 @@ func (c *Conn) count(n int) (allowed bool) {
 	c.received += n
 	allowed = c.received <= p.limits.MaxBytes
 	if !c.left.Load() {
-		p.charge(c, group{c.group.source, c.group.known, false}, p.limits.PerConn+p.limits.PerByte*c.received)
+		p.charge(c, group{c.group.source, c.group.known, false}, p.limits.Cost(c.received))
 	}
 	evicted := p.evict()
 	p.mu.Unlock()

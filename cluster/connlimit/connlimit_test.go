@@ -30,7 +30,7 @@ func (f *fake) Close() error {
 }
 
 func newPool() *Pool {
-	return New(Limits{Memory: 4 << 20, PerConn: 32 << 10, PerByte: 8, MaxBytes: 8 << 10, Lifetime: time.Minute})
+	return New(Limits{Memory: 4 << 20, Cost: func(n int) int { return 32<<10 + 8*n }, MaxBytes: 8 << 10, Lifetime: time.Minute})
 }
 
 func open(p *Pool, from string, send int) (*Conn, *fake) {

@@ -24,7 +24,8 @@ type transport struct {
 
 // streamLimits allows the member list of about a thousand hosts in one stream.
 func streamLimits() connlimit.Limits {
-	return connlimit.Limits{Memory: 3 << 20, PerConn: 24 << 10, PerByte: 4, MaxBytes: 512 << 10, Lifetime: 5 * time.Second}
+	cost := func(received int) int { return 24<<10 + 4*received }
+	return connlimit.Limits{Memory: 3 << 20, Cost: cost, MaxBytes: 512 << 10, Lifetime: 5 * time.Second}
 }
 
 // listen opens the ports of c and sets its transport. It replaces port 0 with the port that it got.

@@ -57,7 +57,7 @@ func TestRemoteCommands(t *testing.T) {
 	run(`: > console; { echo 'echo b$((40+2))'; until grep -q b42 console; do sleep 0.1; done; printf '\035'; } | vz console far > console`, "attached")
 	run("vz top far -o json", "init")
 	run("vz vzctl exec far hostname", "far")
-	run(`vz logs -f far > log & until grep -q followed log; do vz exec far -- sh -c 'echo followed > /proc/1/fd/1'; done; kill $!`, "")
+	run(shared.vzcluster+` logs -f far > log 2>&1 & until grep -q followed log; do vz exec far -- sh -c 'echo followed > /proc/1/fd/1'; done; kill $!`, "")
 	run("vz recover || true", "works only on a host")
 }
 

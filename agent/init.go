@@ -77,9 +77,9 @@ func (a *Agent) newCluster(req api.InitRequest) (cluster.InitCluster, *trust.Ide
 	if err != nil {
 		return first, nil, err
 	}
-	raw := make([]byte, 40)
+	raw := make([]byte, 8)
 	_, _ = rand.Read(raw) // never fails
-	pool.ID, pool.GossipKey = hex.EncodeToString(raw[:8]), raw[8:]
+	pool.ID, pool.GossipKey = hex.EncodeToString(raw), trust.NewGossipKey()
 	if pool.CACert, pool.CAKey, err = trust.NewCA(pool.ID); err != nil {
 		return first, nil, err
 	}
@@ -87,24 +87,27 @@ func (a *Agent) newCluster(req api.InitRequest) (cluster.InitCluster, *trust.Ide
 	if err != nil {
 		return first, nil, err
 	}
-	cert, serial, err := trust.Issue(pool.CACert, pool.CAKey, csr, a.cfg.Name, []string{a.cfg.Advertise})
+	cert, pinned, err := trust.Issue(pool.CACert, pool.CAKey, csr, a.cfg.Name, []string{a.cfg.Advertise})
 	if err != nil {
 		return first, nil, err
 	}
-	first = cluster.InitCluster{Settings: pool, Host: a.hostRecord(serial)}
-	if _, _, err := cluster.NewState().Apply(first); err != nil {
+	first = cluster.InitCluster{Settings: pool, Host: a.hostRecord(pinned)}
+	state, _, err := cluster.NewState().Apply(first)
+	if err != nil {
 		return first, nil, err
 	}
-	return first, &trust.Identity{
-		Name: a.cfg.Name, CertPEM: cert, KeyPEM: key, CACertPEM: pool.CACert, GossipKey: pool.GossipKey,
-	}, nil
+	id := &trust.Identity{
+		Name: a.cfg.Name, CertPEM: cert, KeyPEM: key, CACertPEM: pool.CACert, GossipKey: pool.GossipKey, Roster: trust.RosterOf(state, ""),
+	}
+	id.Admissions, err = id.Admit(cert, id.Roster.Version)
+	return first, id, err
 }
 
 // hostRecord returns the record of this host.
-func (a *Agent) hostRecord(serial string) cluster.Host {
+func (a *Agent) hostRecord(key string) cluster.Host {
 	return cluster.Host{
 		Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, State: cluster.HostActive,
-		Voter: true, Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Serial: serial,
+		Voter: true, Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Key: key,
 		Joined: time.Now().UTC(), Version: a.deps.Version,
 	}
 }

@@ -118,5 +118,7 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 		return nil, nil, api.Errorf(api.CodeDenied, "check the address and the token", "the host at %s sent another cluster's CA", req.Address)
 	}
 	id := &trust.Identity{Name: a.cfg.Name, CertPEM: reply.Cert, KeyPEM: key, CACertPEM: reply.CACert, GossipKey: reply.GossipKey}
+	id.OtherGossipKey, id.Admissions = reply.OtherGossipKey, reply.Admissions
+	id.Roster = trust.Roster{Version: reply.TrustVersion, Lineage: reply.Epoch.ID, Keys: reply.HostKeys}
 	return id, &reply, nil
 }

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"path/filepath"
 
@@ -14,7 +13,7 @@ import (
 func (a *Agent) wireLeases(n *node) error {
 	rt, rc, duration := a.deps.Runtime, n.reconciler, protocol.Duration(a.deps.Timing.Lease)
 	// Generations and serials begin again in another cluster, and may go back in another cluster epoch.
-	epoch := fmt.Sprintf("%.8x/%s", sha256.Sum256(n.id.CACertPEM), n.peers.Epoch)
+	epoch := fmt.Sprintf("%.16s/%s", n.peers.Credentials.Founder, n.peers.Epoch)
 	n.renewer = &lease.Renewer{
 		Host: a.cfg.Name, Store: n.store, Peers: n.peers, Log: a.log, Duration: duration, Fencer: rt.Fencer, Inspector: rt.Inspector,
 		Spec: rc.Spec, File: filepath.Join(a.cfg.RunDir, "leases.json"), BootID: rc.BootID(), Epoch: epoch, SyncNow: n.syncer.SyncForFailover,

@@ -147,11 +147,15 @@ func (a *Agent) finishLeave(ctx context.Context) error {
 func (a *Agent) reportStopped(ctx context.Context, left []byte) {
 	var f leaveMarker
 	id, err := trust.LoadIdentity(a.identityDir())
+	var creds *trust.Credentials
+	if err == nil {
+		creds, err = trust.NewCredentials(id)
+	}
 	if err = errors.Join(err, json.Unmarshal(left, &f)); err != nil {
 		a.log.Debug("failed to report that the containers have stopped", "error", err)
 		return
 	}
-	p := peer.NewClient(id, a.log)
+	p := peer.NewClient(creds, a.log)
 	if disk, err := recovery.Load(a.recoveryPaths(), a.log); err == nil {
 		p.Epoch = disk.Epoch().ID
 	}

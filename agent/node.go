@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/certs"
 	"github.com/vzcluster/vzcluster/agent/health"
 	"github.com/vzcluster/vzcluster/agent/leader"
 	"github.com/vzcluster/vzcluster/agent/peer"
@@ -33,12 +34,12 @@ import (
 
 // node holds the components that an agent runs once its host belongs to a cluster.
 type node struct {
-	id       *trust.Identity
 	listener *peer.Listener
 	peers    *peer.Client
 	finder   *peer.Finder
 	store    *store.Store
 	health   *health.Monitor
+	certs    *certs.Keeper
 	recovery *recovery.Watcher
 	events   *timeline.Recorder
 
@@ -87,10 +88,8 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, fmt.Errorf("failed to open the agent's port; check listen in the configuration: %w", err)
 	}
 	opened = append(opened, ln)
-	n := &node{id: id, witness: IsWitness(a.cfg), peers: host.Peers}
-	if n.listener, err = peer.NewListener(ln, id, a.log); err != nil {
-		return nil, err
-	}
+	n := &node{witness: IsWitness(a.cfg), peers: host.Peers}
+	n.listener = peer.NewListener(ln, n.peers, a.log)
 	n.listener.Epoch = n.peers.Epoch
 	conf := a.deps.Raft
 	conf.MarkFile, conf.Start, conf.HoldVotes = host.Disk.Mark(), host.Disk.Epoch().Start, true
@@ -106,8 +105,9 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	opened = append(opened, n.peers.Gossip)
 	n.finder = peer.NewFinder(n.peers, n.store, 5*a.deps.Timing.Retry)
 	n.health = &health.Monitor{Host: a.cfg.Name, Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log}
-	if n.health.ValidFrom, n.health.ValidTo, err = id.Validity(); err != nil {
-		return nil, err
+	n.certs = &certs.Keeper{
+		Dir: a.identityDir(), Addresses: []string{a.cfg.Advertise}, GossipKeys: host.Disk.GossipKeys,
+		Store: n.store, Peers: n.peers, Timing: a.deps.Timing, Log: a.log,
 	}
 	n.events = timeline.NewRecorder(a.cfg.Name, n.store, a.eventSpoolPath(), a.log)
 	a.wireLeader(n)
@@ -126,13 +126,14 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 		return nil, err
 	}
 	a.node.Store(n)
-	a.runNode(n, host.Self.Serial)
+	a.runNode(n, host.Self.Key)
 	return n, nil
 }
 
 func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
+	key, other := n.recovery.Disk.GossipKeys(n.peers.Credentials.Identity())
 	return gossip.Start(gossip.Config{
-		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: n.recovery.Disk.GossipKey(n.id.GossipKey), Log: a.log,
+		Name: a.cfg.Name, Bind: a.cfg.Gossip.Bind, Advertise: a.cfg.Gossip.Advertise, Key: key, OtherKey: other, Log: a.log,
 		Meta: gossip.Meta{API: a.cfg.Advertise, Version: a.deps.Version, Kernel: runtime.KernelID()},
 		Seeds: func() (addresses []string) {
 			for _, h := range n.store.State().Hosts() {
@@ -143,8 +144,8 @@ func (a *Agent) startGossip(n *node, seeds []string) (*gossip.Gossip, error) {
 	})
 }
 
-// runNode starts the goroutines of a node. Serial is that of the host's certificate.
-func (a *Agent) runNode(n *node, serial string) {
+// runNode starts the goroutines of a node. Key is the host's pinned key.
+func (a *Agent) runNode(n *node, key string) {
 	// afterReplay delays what acts on the replica without asking the leader.
 	afterReplay := func(run func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -157,13 +158,14 @@ func (a *Agent) runNode(n *node, serial string) {
 	a.spawn("listener", n.listener.Run)
 	a.serveHTTP(n.listener.For(peer.ProtoHTTP))
 	a.spawn("store", func(ctx context.Context) error {
-		err := n.store.Run(ctx, serial)
+		err := n.store.Run(ctx, key)
 		_ = n.peers.Gossip.Close() // the other hosts detect the exit anyway
 		return errors.Join(err, n.store.Close())
 	})
 	a.spawn("epoch", n.recovery.Run)
 	a.spawn("epoch listener", func(ctx context.Context) error { return n.recovery.Serve(ctx, n.listener.For(peer.ProtoEpoch)) })
 	a.spawn("finder", n.finder.Run)
+	a.spawn("certificates", n.certs.Run)
 	a.spawn("health", n.health.Run)
 	a.spawn("events", n.events.Run)
 	a.spawn("leader", n.loop.Run)

@@ -26,11 +26,11 @@ func (a *Agent) recoveryPaths() recovery.Paths {
 
 // recoveryHost opens the host's epoch, and returns it with a client that calls the hosts of that epoch.
 func (a *Agent) recoveryHost(id *trust.Identity) (recovery.Host, error) {
-	serial, err := trust.Serial(id.CertPEM)
+	disk, err := recovery.Open(a.recoveryPaths(), a.log)
 	if err != nil {
 		return recovery.Host{}, err
 	}
-	disk, err := recovery.Open(a.recoveryPaths(), a.log)
+	creds, err := trust.NewCredentials(id.InLineage(disk.Lineage(), disk.Epoch().Start.Index))
 	if err != nil {
 		return recovery.Host{}, err
 	}
@@ -39,8 +39,8 @@ func (a *Agent) recoveryHost(id *trust.Identity) (recovery.Host, error) {
 		rt.Inspector = nil
 	}
 	h := recovery.Host{
-		Self: peer.Contact{Name: a.cfg.Name, Serial: serial, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise},
-		Disk: disk, Peers: peer.NewClient(id, a.log), Timing: a.deps.Timing, Log: a.log,
+		Self: peer.Contact{Name: a.cfg.Name, Key: creds.Key, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise},
+		Disk: disk, Peers: peer.NewClient(creds, a.log), Timing: a.deps.Timing, Log: a.log,
 		Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Fencer: rt.Fencer, Stamps: ownership.Store{Dir: a.cfg.ContainersDir()}.Stamps,
 		Restart: func() {
 			a.restart.Store(true)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/certs"
 	"github.com/vzcluster/vzcluster/agent/hooks"
 	"github.com/vzcluster/vzcluster/agent/leader"
 	"github.com/vzcluster/vzcluster/agent/leader/containers"
@@ -59,6 +60,7 @@ func (a *Agent) wireLeader(n *node) {
 	n.loop = &leader.Loop{Store: st, Peers: peers, Timing: timing, Log: log, Duties: func() []leader.Duty {
 		now := time.Now()
 		voters := &leader.Voters{Host: host, Store: st, Peers: peers, Timing: timing, Started: now}
+		rotation := &certs.Rotation{Store: st, Peers: peers, Timing: timing, Log: log, Started: now}
 		trash := &leader.TrashCollector{Store: st, Log: log, Retention: time.Duration(a.cfg.Trash.Hours) * time.Hour, Ticked: now}
 		standby := &standbys.Duty{Assigner: assigner, Timing: timing}
 		watcher := &failover.Watcher{Host: host, Store: st, Peers: peers, Power: switcher, Log: log, Duration: lease.Duration(timing.Lease)}
@@ -67,6 +69,7 @@ func (a *Agent) wireLeader(n *node) {
 			{Name: "begin failovers", Tick: watcher.Tick, Wait: watcher.Wait},
 			{Name: "record hosts going down and up", Tick: (&timeline.HostWatcher{Store: st, Peers: peers, Grace: timing.DeadHost / 4}).Tick},
 			{Name: "choose voters", Tick: voters.Tick},
+			{Name: "rotate the CA and the gossip key", Tick: rotation.Tick},
 			{Name: "abort migrations of dead hosts", Tick: func(ctx context.Context, _ time.Time) error {
 				return migrator.AbortOnDeadHosts(ctx, voters.Dead)
 			}},

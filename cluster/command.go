@@ -384,8 +384,8 @@ type DropVolume struct {
 
 // ReleaseVolumes records that a removed host's containers have stopped, so that others may write to their volumes.
 type ReleaseVolumes struct {
-	Name   string `json:"name,omitempty"`   // one volume; ErrNotFound if it does not exist
-	Serial string `json:"serial,omitempty"` // or all volumes blocked by the host with this certificate
+	Name string `json:"name,omitempty"` // one volume; ErrNotFound if it does not exist
+	Key  string `json:"key,omitempty"`  // or all volumes blocked by the host with this key
 }
 
 // AddPool adds a pool for an address family that the network lacks, and returns the *Network.

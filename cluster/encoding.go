@@ -80,6 +80,13 @@ var commandTypes = map[Kind]reflect.Type{
 	72: reflect.TypeFor[DropProject](),
 	80: reflect.TypeFor[RecordEvents](),
 	81: reflect.TypeFor[ReportCondition](),
+
+
+	90: reflect.TypeFor[RequestRotation](),
+	91: reflect.TypeFor[BeginRotation](),
+	92: reflect.TypeFor[AdvanceRotation](),
+	93: reflect.TypeFor[ReportCertificate](),
+	94: reflect.TypeFor[InstallCertificate](),
 }
 
 // ignored is an Ignorable command that this version does not know.

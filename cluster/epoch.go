@@ -27,8 +27,8 @@ type Epoch struct {
 	Created time.Time   `json:"created,omitzero"`
 	Base    LogPosition `json:"base,omitzero"`     // the end of the log that the epoch took its state from
 	Start   LogPosition `json:"start,omitzero"`    // of the epoch's first snapshot
-	Founder string      `json:"founder,omitempty"` // certificate serial of the host that started the epoch
-	Kept    []string    `json:"kept,omitempty"`    // certificate serials of the hosts that were not declared lost
+	Founder string      `json:"founder,omitempty"` // key of the host that started the epoch
+	Kept    []string    `json:"kept,omitempty"`    // keys of the hosts that were not declared lost
 }
 
 // Supersedes reports whether the hosts of epoch o must give way to e. Of two epochs with the same number, the one that

@@ -37,7 +37,8 @@ type Host struct {
 	Power         Power             `json:"power,omitzero"`  // how to power it off and on
 	Since         time.Time         `json:"since,omitzero"`  // time of the last state change
 	Detail        string            `json:"detail,omitempty"`
-	Serial        string            `json:"serial"` // of its certificate
+	Key           string            `json:"key"` // pins its public key: the hex SHA-256 of the SubjectPublicKeyInfo
+	Certificate   HostCertificate   `json:"certificate,omitzero"`
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
 	Boot          string            `json:"boot,omitempty"`      // changes at every boot; a replica that has this value has applied all earlier entries

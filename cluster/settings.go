@@ -11,7 +11,7 @@ type Token struct {
 	UsedBy  string    `json:"used_by,omitempty"`
 }
 
-// Settings holds the cluster-wide values chosen by init.
+// Settings holds the cluster-wide values chosen by init. A rotation replaces the CA and the gossip key.
 type Settings struct {
 	ID        string `json:"id"`
 	CACert    []byte `json:"ca_cert"` // PEM
@@ -23,4 +23,5 @@ type Settings struct {
 	Gateway   string `json:"gateway"` // default route of containers, empty: none
 	// Pool6 is the IPv6 pool, or nil.
 	Pool6 *AddressPool `json:"pool6,omitempty"`
+	Trust Trust        `json:"trust,omitzero"`
 }

@@ -26,7 +26,7 @@ func (c InitCluster) apply(s *State) (any, error) {
 
 func (c AddHost) apply(s *State) (any, error) {
 	if s.settings == nil {
-		return nil, Refuse(ErrConflict, "there is no cluster yet; run 'vzcluster init' on its first host")
+		return nil, errNoCluster()
 	}
 	t := s.tokens[c.TokenID]
 	if t == nil {
@@ -34,7 +34,7 @@ func (c AddHost) apply(s *State) (any, error) {
 	}
 	if t.UsedBy != "" {
 		h := s.hosts[c.Host.Name]
-		if t.UsedBy == c.Host.Name && h != nil && h.Serial == c.Host.Serial {
+		if t.UsedBy == c.Host.Name && h != nil && h.Key == c.Host.Key {
 			return h, nil
 		}
 		return nil, Refuse(ErrToken, "the token was already used by host %q; create another with 'vzcluster token create'", t.UsedBy)
@@ -75,6 +75,7 @@ func (s *State) addHost(h Host) (*Host, error) {
 	if h.Labels = maps.Clone(h.Labels); h.Witness {
 		h.Capacity = Resources{}
 	}
+	s.changeSettings(func(set *Settings) { set.Trust.Version++ })
 	s.putHost(&h)
 	return &h, nil
 }
@@ -308,6 +309,7 @@ func (c RemoveHost) apply(s *State) (any, error) {
 	s.dropStandbys(c.Name)
 	drop(s, &s.hosts, c.Name)
 	s.hostsChanged()
+	s.changeSettings(func(set *Settings) { set.Trust.Version, set.Trust.Due = set.Trust.Version+1, true }) // the host knows the secrets
 	s.removeTemplateCopies(c.Name)
 	return kept, nil
 }

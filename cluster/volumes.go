@@ -35,7 +35,7 @@ type Volume struct {
 type StaleWriter struct {
 	Container string `json:"container,omitempty"` // as returned by Container.Ref
 	Host      string `json:"host,omitempty"`
-	Serial    string `json:"serial,omitempty"` // of the host's certificate, because the name may be reused
+	Key       string `json:"key,omitempty"` // of the host, because the name may be reused
 }
 
 // Managed reports whether the hosts store the volume's data and migrate it with its container.
@@ -191,7 +191,7 @@ func (s *State) markStaleWriter(ct *Container, host *Host) (kept []*Volume) {
 			continue
 		}
 		now := *v
-		now.StaleWriter = StaleWriter{ct.Ref(), host.Name, host.Serial}
+		now.StaleWriter = StaleWriter{ct.Ref(), host.Name, host.Key}
 		s.putVolume(&now)
 		kept = append(kept, &now)
 	}
@@ -203,7 +203,7 @@ func (c ReleaseVolumes) apply(s *State) (any, error) {
 		return nil, errNoVolume(c.Name)
 	}
 	for _, v := range s.Volumes() {
-		if v.StaleWriter != (StaleWriter{}) && (v.Key() == c.Name || c.Serial != "" && v.StaleWriter.Serial == c.Serial) {
+		if v.StaleWriter != (StaleWriter{}) && (v.Key() == c.Name || c.Key != "" && v.StaleWriter.Key == c.Key) {
 			now := *v
 			now.StaleWriter = StaleWriter{}
 			s.putVolume(&now)

@@ -60,11 +60,18 @@ type EnrollRequest struct {
 
 // EnrollReply holds what a joining host needs to become a member.
 type EnrollReply struct {
-	Cert      []byte   `json:"cert"` // the joining host's certificate, in PEM
-	CACert    []byte   `json:"ca_cert"`
-	GossipKey []byte   `json:"gossip_key"`
-	Gossip    []string `json:"gossip"` // gossip addresses of members
-	Hosts     []string `json:"hosts"`  // API addresses of members
+	Cert      []byte `json:"cert"` // the joining host's certificate, in PEM
+	CACert    []byte `json:"ca_cert"`
+	GossipKey []byte `json:"gossip_key"`
+	// OtherGossipKey is set during a rotation.
+	OtherGossipKey []byte `json:"other_gossip_key,omitempty"`
+	// Admissions prove, to hosts that do not know it yet, that the joining host is a member.
+	Admissions [][]byte `json:"admissions"`
+	// HostKeys holds the pinned key of each host, as of TrustVersion.
+	HostKeys     map[string]string `json:"host_keys"`
+	TrustVersion uint64            `json:"trust_version"`
+	Gossip       []string          `json:"gossip"` // gossip addresses of members
+	Hosts        []string          `json:"hosts"`  // API addresses of members
 
 	Epoch cluster.Epoch `json:"epoch,omitzero"`
 }

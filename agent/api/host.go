@@ -22,7 +22,7 @@ type Host struct {
 	Power         cluster.Power     `json:"power,omitzero"`        // how to power the host off and on
 	Since         time.Time         `json:"since,omitzero"`        // when State last changed
 	Detail        string            `json:"detail,omitempty"`
-	Serial        string            `json:"serial"` // of the host's certificate
+	Key           string            `json:"key"` // SHA-256 of the host's pinned public key
 	Joined        time.Time         `json:"joined"`
 	Version       string            `json:"version,omitempty"`
 	Boot          string            `json:"boot,omitempty"`    // changes when the host boots
@@ -44,7 +44,7 @@ func NewHost(h *cluster.Host) Host {
 	return Host{
 		Name: h.Name, Address: h.Address, Gossip: h.Gossip, State: h.State, Voter: h.Voter, Capacity: h.Capacity,
 		Reserve: h.Reserve, MaxContainers: h.MaxContainers, Labels: h.Labels, UserLabels: h.UserLabels, Power: h.Power,
-		Since: h.Since, Detail: h.Detail, Serial: h.Serial, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
+		Since: h.Since, Detail: h.Detail, Key: h.Key, Joined: h.Joined, Version: h.Version, Boot: h.Boot,
 		Orphans: h.Orphans, Witness: h.Witness,
 	}
 }

@@ -289,6 +289,10 @@ func Routes() []RouteInfo {
 		{RouteTokens, "List join tokens", ByLeader, ClusterAdmin, nil, []Token{}},
 		{RouteTokenCreate, "Create a join token", ByLeader, ClusterAdmin, TokenRequest{}, TokenReply{}},
 		{RouteTokenRevoke, "Revoke a join token", ByLeader, ClusterAdmin, nil, nil},
+		{RouteCertificates, "Get the CA and the certificate of each host", ByLeader, ClusterViewer, nil, CertificateStatus{}},
+		{RouteCertificatesRotate, "Replace the CA and the gossip key", ByLeader, ClusterAdmin, nil, CertificateStatus{}},
+		{RouteCertificateInstall, "Install a certificate for users and browsers", ByLeader, ClusterAdmin, InstallCertificateRequest{}, CertificateStatus{}},
+		{RouteCertificateUninstall, "Remove the installed certificate", ByLeader, ClusterAdmin, nil, nil},
 		{RouteSettings, "Get the cluster settings", ByLeader, ClusterViewer, nil, Settings{}},
 		{RouteSettingsUpdate, "Replace the cluster settings", ByLeader, ClusterAdmin, Settings{}, Settings{}},
 

@@ -6,10 +6,8 @@
 package health
 
 import (
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"strings"
 	"syscall"
 	"time"
 
@@ -35,8 +33,8 @@ type observation struct {
 
 // diagnosis turns a series of observations into reports. The zero value is ready to use.
 type diagnosis struct {
-	last                        observation
-	unreachable, silent, behind int // consecutive observations with each symptom
+	last                                        observation
+	unreachable, silent, behind, early, expired int // consecutive observations with each symptom
 }
 
 // next returns the report for the next observation. A reason does not contain values that change while the fault lasts,
@@ -52,6 +50,8 @@ func (d *diagnosis) next(o observation) gossip.Health {
 	count(&d.unreachable, sameLeader && o.pingErr != nil)
 	count(&d.silent, sameLeader && o.Contact.Equal(d.last.Contact))
 	count(&d.behind, (o.leader != "" || o.leads) && o.Applied == d.last.Applied && o.Applied < max(o.Committed, o.leaderCommitted))
+	count(&d.early, o.now.Before(o.validFrom))
+	count(&d.expired, o.now.After(o.validTo))
 	d.last = o
 
 	report := gossip.Health{Leads: o.leads}
@@ -59,9 +59,9 @@ func (d *diagnosis) next(o observation) gossip.Health {
 		report.Unreachable = o.leader
 	}
 	switch {
-	case o.now.Before(o.validFrom):
+	case d.early >= patience:
 		report.Reason = "its clock is wrong: its certificate is not valid before " + o.validFrom.UTC().Format(time.RFC3339)
-	case o.now.After(o.validTo):
+	case d.expired >= patience: // a host that was off for long first renews its certificate
 		report.Reason = "its clock is wrong, or its certificate expired on " + o.validTo.UTC().Format(time.RFC3339)
 	case o.Stalled:
 		report.Reason = "its disk is stalled: a write to the cluster state does not finish"
@@ -69,9 +69,6 @@ func (d *diagnosis) next(o observation) gossip.Health {
 		report.Reason = "its disk is full: it cannot write the cluster state"
 	case o.WriteErr != nil:
 		report.Reason = "its disk fails: it cannot write the cluster state" + errno(o.WriteErr)
-	case d.unreachable >= patience && isExpiry(o.pingErr):
-		report.Reason = fmt.Sprintf("its clock or that of the leader %s is wrong: a certificate is not valid at that time", o.leader)
-		report.Outbound = true
 	case d.silent >= patience && o.pingErr != nil:
 		report.Reason = fmt.Sprintf("it has no connection to the leader %s%s; check the firewall for the agent's TCP port", o.leader, errno(o.pingErr))
 	case d.silent >= patience:
@@ -93,14 +90,6 @@ func errno(err error) string {
 		return " (" + n.Error() + ")"
 	}
 	return ""
-}
-
-// isExpiry reports whether either side of a connection rejected a certificate for its validity period.
-func isExpiry(err error) bool {
-	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
-		return invalid.Reason == x509.Expired
-	}
-	return err != nil && strings.Contains(err.Error(), "tls: expired certificate") // the type of a received alert is not exported
 }
 
 // assess returns the faults of the live hosts. If most hosts cannot connect to the leader, or the leader cannot follow

@@ -22,12 +22,11 @@ import (
 // Monitor diagnoses this host, gossips the result, and keeps the faults of all hosts in Peers up to date. It never
 // accesses the disk.
 type Monitor struct {
-	Host               string
-	Store              *store.Store
-	Peers              *peer.Client
-	Timing             config.Timing
-	Log                *slog.Logger
-	ValidFrom, ValidTo time.Time // of this host's certificate
+	Host   string
+	Store  *store.Store
+	Peers  *peer.Client
+	Timing config.Timing
+	Log    *slog.Logger
 
 	ping atomic.Pointer[ping]
 }
@@ -81,7 +80,8 @@ func every(ctx context.Context, interval time.Duration, f func()) {
 }
 
 func (m *Monitor) observe() observation {
-	o := observation{Progress: m.Store.Progress(), now: time.Now(), validFrom: m.ValidFrom, validTo: m.ValidTo, leader: m.leader()}
+	o := observation{Progress: m.Store.Progress(), now: time.Now(), leader: m.leader()}
+	o.validFrom, o.validTo = m.Peers.Credentials.Validity()
 	if o.leader == m.Host {
 		o.leader, o.leads = "", true
 	}

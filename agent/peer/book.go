@@ -16,7 +16,7 @@ import (
 // Contact says where a host can be reached.
 type Contact struct {
 	Name    string `json:"name"`
-	Serial  string `json:"serial"`           // of its certificate; a reinstalled host has the same name and another serial
+	Key     string `json:"key"`              // a reinstalled host has the same name and another key
 	Address string `json:"address"`          // host:port of the API, raft and migration
 	Gossip  string `json:"gossip,omitempty"` // host:port
 }
@@ -46,13 +46,13 @@ func OpenAddressBook(file string, self Contact) *AddressBook {
 }
 
 // Locate returns where to reach a host. Record is its record in the replica, or nil; it applies while the book has no
-// entry for that certificate. The addresses are empty if they are unknown.
+// entry for that key. The addresses are empty if they are unknown.
 func (b *AddressBook) Locate(name string, record *cluster.Host) Contact {
 	b.mu.Lock()
 	c, ok := b.contacts[name]
 	b.mu.Unlock()
-	if record != nil && name != b.self.Name && (!ok || c.Serial != record.Serial) {
-		return Contact{name, record.Serial, record.Address, record.Gossip}
+	if record != nil && name != b.self.Name && (!ok || c.Key != record.Key) {
+		return Contact{name, record.Key, record.Address, record.Gossip}
 	}
 	return c
 }

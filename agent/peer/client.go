@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -54,17 +55,20 @@ type Client struct {
 	RunID string
 	// Transport sends requests to https://HOST/... with this host's certificate.
 	Transport *http.Transport
+	// Credentials authenticate this host and judge the others.
+	Credentials *trust.Credentials
+	// Links holds the connections of this client, and of the Listener that shares it.
+	Links *Links
 
-	id     *trust.Identity
 	log    *slog.Logger
 	faults atomic.Pointer[map[string]Fault]
 
 	handshakes handshakeGate
 }
 
-// NewClient returns a client that authenticates with id.
-func NewClient(id *trust.Identity, log *slog.Logger) *Client {
-	p := &Client{RunID: rand.Text(), id: id, log: log}
+// NewClient returns a client that authenticates with creds.
+func NewClient(creds *trust.Credentials, log *slog.Logger) *Client {
+	p := &Client{RunID: rand.Text(), Credentials: creds, Links: &Links{creds: creds, open: map[*net.TCPConn]*link{}}, log: log}
 	p.Transport = &http.Transport{
 		MaxIdleConnsPerHost: 32, // a handshake costs more than most requests
 		IdleConnTimeout:     time.Minute,
@@ -83,14 +87,15 @@ func (p *Client) Dial(ctx context.Context, name, address, proto string) (net.Con
 	if address == "" {
 		return nil, fmt.Errorf("host %q %w: its address is unknown", name, ErrDial)
 	}
-	conf, err := trust.ClientTLS(p.id, name, proto)
-	if err != nil {
-		return nil, err
-	}
-	conf.ServerName = epochPrefix + p.Epoch
+	conf := p.Credentials.ClientTLS(name, proto)
+	conf.ServerName = cluster.EpochServerName + p.Epoch
 	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
 	defer cancel()
 	conn, err := p.handshakes.dial(ctx, address, conf)
+	if err == nil && !p.Links.add(conn.(*tls.Conn)) {
+		conn.Close()
+		err = errors.New("it was removed from the cluster")
+	}
 	if err != nil && name == "" {
 		return nil, fmt.Errorf("%s %w: %w", address, ErrDial, err)
 	}

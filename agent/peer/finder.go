@@ -21,21 +21,22 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // Membership is what a Finder needs to know about the cluster. Its answers may be stale.
 type Membership interface {
 	// State returns the local replica.
 	State() *cluster.State
-	// MayBeMember reports whether a certificate may be the current one of a host of the cluster.
-	MayBeMember(name, serial string) bool
+	// MayBeMember reports whether a key may be that of a host of the cluster.
+	MayBeMember(name, key string) bool
 	// Leader returns the name of the leader, or "", and whether it is this host.
 	Leader() (name string, mine bool)
 }
 
 // greeting is both the request and the response of the exchange of addresses.
 type greeting struct {
-	Self   Contact   `json:"self"` // the certificate overrides its name and serial
+	Self   Contact   `json:"self"` // the certificate overrides its name and key
 	Others []Contact `json:"others"`
 }
 
@@ -105,7 +106,7 @@ func (f *Finder) candidates() []string {
 	}
 	leader, _ := f.members.Leader()
 	for _, c := range book.Contacts() {
-		if leader == "" || f.members.MayBeMember(c.Name, c.Serial) { // a log that went back lacks the newest hosts
+		if leader == "" || f.members.MayBeMember(c.Name, c.Key) { // a log that went back lacks the newest hosts
 			names[c.Name] = true
 		} else {
 			book.remove(c.Name)
@@ -148,24 +149,18 @@ func (f *Finder) Greet(ctx context.Context, address string) (name string, err er
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	name, serial, _ := Identity(conn)
-	if name == f.peers.id.Name {
+	name, key, _ := Identity(conn)
+	if name == f.peers.Credentials.Name {
 		return name, api.Errorf(api.CodeUsage, "use the address of another host", "%s is an address of this host", address)
-	}
-	if !f.members.MayBeMember(name, serial) {
-		// This replica may be too old to know the host. The greeting still tells it where this host is.
-		_, _ = f.exchange(conn)
-		return name, api.Errorf(api.CodeDenied, "if it has joined recently, it now contacts this host; otherwise use another address",
-			"%s does not know %s, which answers at %s, as a host of its cluster", f.peers.id.Name, name, address)
 	}
 	reply, err := f.exchange(conn)
 	if err != nil {
 		// The handshake alone proves who is there. The host's replica may be too old to know this one.
 		known := f.peers.Book.Locate(name, f.members.State().Host(name))
-		f.learn(Contact{name, serial, address, known.Gossip})
+		f.learn(Contact{name, key, address, known.Gossip})
 		return name, err
 	}
-	f.receive(name, serial, reply)
+	f.receive(name, key, reply)
 	return name, nil
 }
 
@@ -193,8 +188,8 @@ func (f *Finder) exchange(conn net.Conn) (reply greeting, err error) {
 }
 
 // receive takes in the greeting of an authenticated host.
-func (f *Finder) receive(name, serial string, g greeting) {
-	g.Self.Name, g.Self.Serial = name, serial
+func (f *Finder) receive(name, key string, g greeting) {
+	g.Self.Name, g.Self.Key = name, key
 	f.learn(g.Self)
 	if !f.peers.Alive(name) {
 		f.peers.Gossip.Contact(g.Self.Gossip)
@@ -208,7 +203,7 @@ func (f *Finder) receive(name, serial string, g greeting) {
 	}
 	for _, c := range g.Others {
 		found := f.greeted[c.Name] && f.peers.Alive(c.Name)
-		if !found && c.Name != f.peers.id.Name && c.Address != f.peers.Book.Locate(c.Name, s.Host(c.Name)).Address {
+		if !found && c.Name != f.peers.Credentials.Name && c.Address != f.peers.Book.Locate(c.Name, s.Host(c.Name)).Address {
 			f.hints[c.Address] = true
 		}
 	}
@@ -236,11 +231,11 @@ func (f *Finder) notify() {
 // Handlers returns the handler of greetings.
 func (f *Finder) Handlers() rpc.Handlers {
 	return rpc.Handlers{api.RoutePeerAddresses: rpc.WithBody(func(r *http.Request, g greeting) (any, error) {
-		name, serial, _ := Caller(r)
-		if name == f.peers.id.Name || !f.members.MayBeMember(name, serial) {
-			return nil, api.Errorf(api.CodeDenied, "check with 'vzcluster host ls' there whether it was removed", "%s does not know %s as a host of its cluster", f.peers.id.Name, name)
+		name, key, _ := Caller(r)
+		if name == f.peers.Credentials.Name || f.peers.Credentials.Judge(r.TLS.PeerCertificates) < trust.Newcomer {
+			return nil, api.Errorf(api.CodeDenied, "check with 'vzcluster host ls' there whether it was removed", "%s does not know %s as a host of its cluster", f.peers.Credentials.Name, name)
 		}
-		f.receive(name, serial, g)
+		f.receive(name, key, g)
 		return f.greeting(), nil
 	})}
 }

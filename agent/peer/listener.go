@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,9 +22,6 @@ const (
 	ProtoEpoch   = "vz-epoch"
 )
 
-// epochPrefix starts the TLS server name with which an agent states its cluster epoch. Other clients state none.
-const epochPrefix = "vz-epoch-"
-
 // HandshakeTimeout limits how long a peer may take for the TLS handshake or the request headers.
 const HandshakeTimeout = 10 * time.Second
 
@@ -34,10 +30,11 @@ type Listener struct {
 	// Epoch is the ID of this host's cluster epoch. It must be set before Run.
 	Epoch string
 
-	ln   net.Listener
-	conf *tls.Config
-	log  *slog.Logger
-	out  map[string]*chanListener
+	ln    net.Listener
+	conf  *tls.Config
+	links *Links
+	log   *slog.Logger
+	out   map[string]*chanListener
 }
 
 // Run accepts connections until ctx is done. It then closes the port and all connections not yet accepted.
@@ -84,31 +81,29 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 	if proto == "" {
 		proto = ProtoHTTP
 	}
-	if epoch, stated := strings.CutPrefix(conn.ConnectionState().ServerName, epochPrefix); stated && epoch != s.Epoch && proto != ProtoEpoch {
+	if epoch, stated := trust.EpochOf(conn.ConnectionState().ServerName); stated && epoch != s.Epoch && proto != ProtoEpoch {
 		s.log.Debug("refused a host of another cluster epoch", "from", raw.RemoteAddr())
 		conn.Close()
 		return
 	}
+	s.links.add(conn) // each protocol decides what a removed host may do
 	if !s.admit(conn, proto) || !s.out[proto].put(ctx, conn) {
 		conn.Close()
 	}
 }
 
-// NewListener returns a Listener that serves TLS on ln with the certificate of id.
-func NewListener(ln net.Listener, id *trust.Identity, log *slog.Logger) (*Listener, error) {
-	conf, err := trust.ServerTLS(id, ProtoHTTP, ProtoRaft, ProtoEpoch, ProtoMigrate)
-	if err != nil {
-		return nil, err
-	}
-	s := &Listener{ln: ln, conf: conf, log: log, out: map[string]*chanListener{}}
+// NewListener returns a Listener that serves TLS on ln with the credentials of peers.
+func NewListener(ln net.Listener, peers *Client, log *slog.Logger) *Listener {
+	conf := peers.Credentials.ServerTLS(ProtoHTTP, ProtoRaft, ProtoEpoch, ProtoMigrate)
+	s := &Listener{ln: ln, conf: conf, links: peers.Links, log: log, out: map[string]*chanListener{}}
 	for _, p := range conf.NextProtos {
 		s.out[p] = newChanListener(ln.Addr())
 	}
-	return s, nil
+	return s
 }
 
-// Identity returns the host name and serial in the peer certificate of a connection from a Listener or Dial.
-func Identity(conn net.Conn) (name, serial string, ok bool) {
+// Identity returns the host name and key in the peer certificate of a connection from a Listener or Dial.
+func Identity(conn net.Conn) (name, key string, ok bool) {
 	t, isTLS := conn.(*tls.Conn)
 	if !isTLS {
 		return "", "", false
@@ -116,8 +111,8 @@ func Identity(conn net.Conn) (name, serial string, ok bool) {
 	return trust.PeerOf(t.ConnectionState())
 }
 
-// Caller returns the host name and serial in the certificate of the sender of a request.
-func Caller(r *http.Request) (name, serial string, ok bool) {
+// Caller returns the host name and key in the certificate of the sender of a request.
+func Caller(r *http.Request) (name, key string, ok bool) {
 	if r.TLS == nil {
 		return "", "", false
 	}

@@ -10,11 +10,11 @@ import (
 )
 
 // Alive reports whether gossip considers a host alive. This host is always alive.
-func (p *Client) Alive(host string) bool { return host == p.id.Name || p.Gossip.Alive(host) }
+func (p *Client) Alive(host string) bool { return host == p.Credentials.Name || p.Gossip.Alive(host) }
 
 // Reachable reports whether the agent of a host responds now. Gossip detects a failure only after some seconds.
 func (p *Client) Reachable(ctx context.Context, host string) bool {
-	if host == p.id.Name {
+	if host == p.Credentials.Name {
 		return true
 	}
 	if p.MissingFor != nil {

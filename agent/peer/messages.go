@@ -57,7 +57,7 @@ type Orphan struct {
 
 // MembershipReply tells a host whether it was removed from the cluster.
 type MembershipReply struct {
-	Gone bool `json:"gone"` // the leader has no host with this name and certificate
+	Gone bool `json:"gone"` // the leader has no host with this name and key
 }
 
 // NotSuspended is the prefix of the detail that a host reports for a container that it failed to suspend.

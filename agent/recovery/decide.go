@@ -13,7 +13,7 @@ import (
 // report is what a host says about itself.
 type report struct {
 	Name    string            `json:"-"` // from its certificate
-	Serial  string            `json:"-"`
+	Key     string            `json:"-"`
 	Address string            `json:"address"`
 	Epoch   cluster.Epoch     `json:"epoch"`
 	Newer   *cluster.Epoch    `json:"newer,omitempty"` // the epoch that has fenced the host
@@ -33,14 +33,14 @@ const (
 	fence          // stop voting and fence the containers
 )
 
-// judgeEpoch decides what a host does about an epoch. Members holds the serials of the hosts that it knows.
+// judgeEpoch decides what a host does about an epoch. Members holds the keys of the hosts that it knows.
 func judgeEpoch(self report, members []string, e cluster.Epoch) verdict {
 	switch {
 	case !e.Supersedes(self.Epoch):
 		return stay
 	case e.Base.Before(self.Log.Last) && !slices.Contains(members, e.Founder):
 		return stay // the founder had been removed when it ran recover, and must not stop the cluster
-	case slices.Contains(e.Kept, self.Serial):
+	case slices.Contains(e.Kept, self.Key):
 		return follow
 	}
 	return fence
@@ -93,14 +93,14 @@ func newestLog(survivors []report) report {
 }
 
 // plan decides the outcome for each host and container. The first survivor is this host, state is the result of the log of
-// source, and keep names unreachable hosts. It also returns the serials of the hosts that follow the new epoch.
+// source, and keep names unreachable hosts. It also returns the keys of the hosts that follow the new epoch.
 func plan(survivors []report, source report, state *cluster.State, keep []string) (p api.RecoverPlan, kept []string, err error) {
 	self := survivors[0]
 	if state.Settings() == nil {
 		return p, nil, api.Errorf(api.CodeRefused, "start a host that has one, restore the raft directory from a backup, or see 'Start over without a raft log' in docs/repairs.md",
 			"cannot recover: no reachable host has a raft log")
 	}
-	if h := state.Host(self.Name); h == nil || h.Serial != self.Serial {
+	if h := state.Host(self.Name); h == nil || h.Key != self.Key {
 		return p, nil, api.Errorf(api.CodeRefused, "run 'vzcluster recover' on "+source.Name,
 			"cannot recover on %s: it is not a member according to the newest log, which %s has", self.Name, source.Name)
 	}
@@ -116,7 +116,7 @@ func plan(survivors []report, source report, state *cluster.State, keep []string
 	reached := map[string]report{}
 	for _, r := range survivors {
 		p.Outdated = p.Outdated || !r.Log.Mark.Admits(source.Log.Last)
-		if h := state.Host(r.Name); h != nil && h.Serial == r.Serial {
+		if h := state.Host(r.Name); h != nil && h.Key == r.Key {
 			reached[r.Name] = r
 		} else {
 			p.Unknown = append(p.Unknown, r.Name)
@@ -132,7 +132,7 @@ func plan(survivors []report, source report, state *cluster.State, keep []string
 			p.Lost = append(p.Lost, h.Name)
 			continue
 		}
-		kept = append(kept, h.Serial)
+		kept = append(kept, h.Key)
 	}
 	p.Containers = affected(state, p, survivors)
 	return p, kept, nil

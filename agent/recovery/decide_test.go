@@ -12,7 +12,7 @@ func at(term, index uint64) cluster.LogPosition { return cluster.LogPosition{Ter
 
 // host returns the report of a host whose log ends at last, in a cluster with the voters a, b and c.
 func host(name string, last cluster.LogPosition, mark raftstore.Mark) report {
-	return report{Name: name, Serial: name, Log: raftstore.Summary{Last: last, Mark: mark, Voters: []string{"a", "b", "c"}}}
+	return report{Name: name, Key: name, Log: raftstore.Summary{Last: last, Mark: mark, Voters: []string{"a", "b", "c"}}}
 }
 
 func TestJudgeEpoch(t *testing.T) {

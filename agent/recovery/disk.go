@@ -19,6 +19,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cluster/raftstore"
+	"github.com/vzcluster/vzcluster/cluster/trust"
 	"github.com/vzcluster/vzcluster/runtime/atomicfile"
 )
 
@@ -47,6 +48,7 @@ type record struct {
 	// Accepted lists the data that the host had when its state last went back on purpose. It is no evidence of a newer log.
 	Accepted []cluster.Stamp `json:"accepted,omitempty"`
 	Notice   string          `json:"notice,omitempty"` // why the log was set aside; cleared when the host has a leader
+	Fork     string          `json:"fork,omitempty"`   // random; changes when the host gives up a log that contradicts the cluster's
 
 	Discard bool `json:"discard,omitempty"` // Open must set the log aside, and clear its mark
 	Rewind  bool `json:"rewind,omitempty"`  // Open must delete the records in Paths.Applied
@@ -185,9 +187,16 @@ func (d *Disk) Epoch() cluster.Epoch { return d.record.Epoch }
 // Fenced reports whether the host has met a newer epoch that does not include it.
 func (d *Disk) Fenced() bool { return d.record.Newer != nil }
 
-// GossipKey derives the epoch's gossip key from the cluster's, so that hosts of other epochs appear to be down.
-func (d *Disk) GossipKey(key []byte) []byte {
-	if d.record.Epoch.ID == "" {
+// Lineage changes whenever this host's state may go back on purpose. For a host that has just joined, it is the epoch's ID.
+func (d *Disk) Lineage() string { return d.record.Epoch.ID + d.record.Fork }
+
+// GossipKeys derives the epoch's gossip keys from the cluster's, so that hosts of other epochs appear to be down.
+func (d *Disk) GossipKeys(id *trust.Identity) (send, other []byte) {
+	return d.gossipKey(id.GossipKey), d.gossipKey(id.OtherGossipKey)
+}
+
+func (d *Disk) gossipKey(key []byte) []byte {
+	if d.record.Epoch.ID == "" || len(key) == 0 {
 		return key
 	}
 	mac := hmac.New(sha256.New, key)

@@ -56,7 +56,7 @@ func ask(ctx context.Context, peers *peer.Client, address string, q question) (a
 	if err := json.NewDecoder(io.LimitReader(conn, maxMessage)).Decode(&a); err != nil {
 		return a, err
 	}
-	a.From.Name, a.From.Serial, _ = peer.Identity(conn)
+	a.From.Name, a.From.Key, _ = peer.Identity(conn)
 	if a.From.Address = address; a.Error != "" {
 		return a, errors.New(a.Error)
 	}
@@ -66,11 +66,11 @@ func ask(ctx context.Context, peers *peer.Client, address string, q question) (a
 // respond answers the question of another host, and closes the connection.
 func respond(conn net.Conn, to func(question) answer) {
 	defer conn.Close()
-	name, serial, ok := peer.Identity(conn)
+	name, key, ok := peer.Identity(conn)
 	var q question
 	if !ok || conn.SetDeadline(time.Now().Add(stateTimeout)) != nil || json.NewDecoder(io.LimitReader(conn, 1<<20)).Decode(&q) != nil {
 		return
 	}
-	q.From.Name, q.From.Serial = name, serial
+	q.From.Name, q.From.Key = name, key
 	_ = json.NewEncoder(conn).Encode(to(q)) // the other host asks again
 }

@@ -51,7 +51,7 @@ func (w *Watcher) handleRecover(r *http.Request, req api.RecoverRequest) (any, e
 	}
 	e := cluster.Epoch{
 		Number: p.Epoch, ID: store.NewID(), Created: time.Now().UTC(),
-		Base: source.Log.Last, Start: startAfter(survivors), Founder: w.Self.Serial, Kept: kept,
+		Base: source.Log.Last, Start: startAfter(survivors), Founder: w.Self.Key, Kept: kept,
 	}
 	if err := w.found(e, state, survivors[0]); err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (w *Watcher) stateOf(ctx context.Context, source *report) (state *cluster.S
 // found prepares the raft directory of a new epoch, and restarts the agent in that epoch. The record commits the change.
 func (w *Watcher) found(e cluster.Epoch, state *cluster.State, self report) error {
 	dir := w.Disk.staged(e)
-	err := raftstore.Seed(dir, withSoleVoter(state, self.Name), e.Start, self.Name)
+	err := raftstore.Seed(dir, withSoleVoter(state.StartingAt(e.Start), self.Name), e.Start, self.Name)
 	if err == nil {
 		err = syncDirs(dir, w.Disk.Replaced(), filepath.Dir(w.Disk.Replaced()))
 	}

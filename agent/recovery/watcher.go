@@ -16,6 +16,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // firstRoundWait limits how long a starting agent withholds its vote for hosts that neither answer nor refuse.
@@ -206,12 +207,12 @@ func (h Host) askAll(ctx context.Context, addresses []string, q question, each f
 	}
 	calls.Wait()
 	reports = slices.DeleteFunc(reports, func(r report) bool { return r.Name == "" })
-	slices.SortFunc(reports, func(a, b report) int { return cmp.Compare(a.Serial, b.Serial) })
-	return slices.CompactFunc(reports, func(a, b report) bool { return a.Serial == b.Serial })
+	slices.SortFunc(reports, func(a, b report) int { return cmp.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(reports, func(a, b report) bool { return a.Key == b.Key })
 }
 
 func (w *Watcher) report() report {
-	return report{Name: w.Self.Name, Serial: w.Self.Serial, Address: w.Self.Address, Epoch: w.Disk.Epoch(), Log: w.Store.Guard().Summary()}
+	return report{Name: w.Self.Name, Key: w.Self.Key, Address: w.Self.Address, Epoch: w.Disk.Epoch(), Log: w.Store.Guard().Summary()}
 }
 
 // sameEpoch reports whether another host takes part in this host's epoch.
@@ -225,7 +226,7 @@ func (w *Watcher) hear(r report) {
 	}
 	var members []string
 	for _, h := range w.Store.State().Hosts() {
-		members = append(members, h.Serial)
+		members = append(members, h.Key)
 	}
 	e, self := r.newest(), w.report()
 	switch judgeEpoch(self, members, e) {
@@ -252,7 +253,7 @@ func (w *Watcher) entering(e cluster.Epoch, self report) record {
 func (w *Watcher) discardFork(other report) {
 	stamps, _ := w.Stamps()
 	notice := fmt.Sprintf("the raft log of %s contradicted the longer log of %s and was moved to %s", w.Self.Name, other.Name, w.Disk.Replaced())
-	if w.leave(record{Epoch: w.Disk.Epoch(), Accepted: stamps, Discard: true, Notice: notice}) {
+	if w.leave(record{Epoch: w.Disk.Epoch(), Accepted: stamps, Discard: true, Notice: notice, Fork: store.NewID()}) {
 		w.Log.Error("this host's raft log went back and contradicts a longer log, so it is set aside", "other", other.Name, "moved_to", w.Disk.Replaced())
 	}
 }
@@ -287,7 +288,17 @@ func (w *Watcher) Serve(ctx context.Context, ln net.Listener) error {
 		}
 		calls.Go(func() {
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
-			respond(conn, w.answer)
+			respond(conn, func(q question) answer {
+				if w.Peers.Standing(conn) >= trust.Newcomer {
+					return w.answer(q)
+				}
+				// A removed host learns the epoch and that the cluster has a leader. Nothing that it says counts.
+				a := answer{From: w.report()}
+				if q.State {
+					a.Error = fmt.Sprintf("%s is not a member according to %s", q.From.Name, w.Self.Name)
+				}
+				return a
+			})
 		})
 	}
 }
@@ -329,7 +340,7 @@ func (w *Watcher) finalState(to report) ([]byte, cluster.LogPosition, error) {
 	if err != nil {
 		return nil, last, err
 	}
-	if h := state.Host(to.Name); h == nil || h.Serial != to.Serial {
+	if h := state.Host(to.Name); h == nil || h.Key != to.Key {
 		return nil, last, fmt.Errorf("%s is not a member according to that log; run 'vzcluster recover' on %s", to.Name, w.Self.Name)
 	}
 	var raw bytes.Buffer

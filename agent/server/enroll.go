@@ -17,6 +17,9 @@ import (
 // defaultTokenTTL is the default lifetime of a join token.
 const defaultTokenTTL = time.Hour
 
+// rotationWait limits how long a request waits for a rotation of the CA.
+const rotationWait = 2 * time.Minute
+
 // handleEnroll admits a host with a valid token. It issues the certificate, then commits the host, which atomically
 // consumes the token.
 func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, error) {
@@ -30,12 +33,12 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		return nil, rpc.ErrNoQuorum()
 	}
 	if hash, err := trust.CAHash(settings.CACert); err != nil || hash != token.CAHash {
-		return nil, api.Errorf(api.CodeDenied, "", "the token belongs to another cluster; run 'vzcluster token create' in this one")
+		return nil, api.Errorf(api.CodeDenied, "", "the token belongs to another cluster, or to a CA that was rotated since; run 'vzcluster token create' in this cluster")
 	}
 	if err := trust.Check(s.Token(token.ID), token.Secret, now); err != nil {
 		return nil, err
 	}
-	cert, serial, err := trust.Issue(settings.CACert, settings.CAKey, req.CSR, req.Name, []string{req.Address})
+	cert, key, err := trust.Issue(settings.CACert, settings.CAKey, req.CSR, req.Name, []string{req.Address})
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +48,7 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	_, err = store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.AddHost{
 		Host: cluster.Host{
 			Name: req.Name, Address: req.Address, Gossip: req.Gossip, State: cluster.HostActive, Capacity: req.Capacity,
-			Labels: req.Labels, Serial: serial, Joined: now, Version: req.Version, Witness: req.Witness,
+			Labels: req.Labels, Key: key, Joined: now, Version: req.Version, Witness: req.Witness,
 		},
 		TokenID: token.ID, At: now,
 	})
@@ -53,7 +56,18 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 		return nil, err
 	}
 	ha.Log.Info("admitted a host", "name", req.Name, "address", req.Address)
-	reply := api.EnrollReply{Cert: cert, CACert: settings.CACert, GossipKey: settings.GossipKey, Epoch: ha.Epoch}
+	admitted := ha.Store.State()
+	roster := trust.RosterOf(admitted, "")
+	if roster.Keys[req.Name] != key {
+		return nil, api.Errorf(api.CodeConflict, "join again with a new token", "host %q was removed while it joined", req.Name)
+	}
+	reply := api.EnrollReply{
+		Cert: cert, CACert: settings.CACert, GossipKey: admitted.Settings().GossipKey, OtherGossipKey: admitted.Trust().OtherGossipKey,
+		HostKeys: roster.Keys, TrustVersion: roster.Version, Epoch: ha.Epoch,
+	}
+	if reply.Admissions, err = ha.Peers.Credentials.Identity().Admit(cert, roster.Version); err != nil {
+		return nil, err
+	}
 	for _, h := range s.Hosts() {
 		reply.Gossip, reply.Hosts = append(reply.Gossip, h.Gossip), append(reply.Hosts, h.Address)
 	}
@@ -77,6 +91,12 @@ func (ha *hostAPI) removeReplaced(ctx context.Context, name string) error {
 func (ha *hostAPI) handleTokenCreate(r *http.Request, req api.TokenRequest) (any, error) {
 	if req.TTL == 0 {
 		req.TTL = api.Duration(defaultTokenTTL)
+	}
+	// The token names the CA, so it must not be one that is about to be replaced or that some hosts do not use yet.
+	ctx, cancel := context.WithTimeout(r.Context(), rotationWait)
+	defer cancel()
+	if ha.Store.WaitFor(ctx, func(s *cluster.State) bool { return !s.Trust().Due && s.Trust().Phase != cluster.RotationDistribute }) != nil {
+		return nil, api.Errorf(api.CodeTimeout, "see 'vzcluster cert status', and try again", "cannot create a join token while the CA is being rotated")
 	}
 	settings := ha.Store.State().Settings()
 	if settings == nil {
@@ -103,16 +123,16 @@ func (ha *hostAPI) handleTokenRevoke(r *http.Request) (any, error) {
 
 // handleMembership tells a host whether it was removed. Only the leader ever reports that it was.
 func (ha *hostAPI) handleMembership(w http.ResponseWriter, r *http.Request) {
-	name, serial, _ := trust.PeerOf(*r.TLS)
+	name, key, _ := trust.PeerOf(*r.TLS)
 	if r.Method == http.MethodPost { // the removed host has stopped its containers
-		_, err := ha.Store.Commit(r.Context(), cluster.ReleaseVolumes{Serial: serial})
+		_, err := ha.Store.Commit(r.Context(), cluster.ReleaseVolumes{Key: key})
 		rpc.Respond(w, struct{}{}, err)
 		return
 	}
 	var reply peer.MembershipReply
 	if _, isLeader := ha.Store.Leader(); isLeader && ha.Store.Raft.Barrier(r.Context()) == nil {
 		h := ha.Store.State().Host(name)
-		reply.Gone = h == nil || h.Serial != serial
+		reply.Gone = h == nil || h.Key != key
 	}
 	rpc.Respond(w, reply, nil)
 }

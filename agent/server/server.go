@@ -108,7 +108,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	for _, handlers := range append(host,
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
 		(&resourceAPI{svc.Store, svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
-		(&userAPI{svc.Store}).handlers(),
+		(&userAPI{svc.Store}).handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}

@@ -124,6 +124,8 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Container{}, c.Host == host
 	case cluster.CommitFailover:
 		return &cluster.Container{}, c.Host == host
+	case cluster.ReportCertificate:
+		return &struct{}{}, c.Host == host
 	case cluster.ReportData:
 		return &struct{}{}, c.Host == host
 	case cluster.RecordEvents:
@@ -158,6 +160,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
 		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
+		cluster.RemoveHost, cluster.BeginRotation, cluster.AdvanceRotation, cluster.InstallCertificate,
 		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:
 		return true
 	}

@@ -22,10 +22,10 @@ type lastKnownReply struct {
 }
 
 func (s *Store) handleLastKnown(r *http.Request) (any, error) {
-	name, serial, _ := peer.Caller(r)
+	name, key, _ := peer.Caller(r)
 	state, reply := s.State(), lastKnownReply{}
 	reply.Term, reply.Index = s.node.Committed()
-	if h := state.Host(name); h != nil && h.Serial == serial {
+	if h := state.Host(name); h != nil && h.Key == key {
 		reply.Member, reply.Containers = true, state.On(name)
 	}
 	return reply, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // raftLayer implements raft.StreamLayer on the agent's mTLS port. Raft's addresses are host names, which the address
@@ -28,8 +29,8 @@ func (l *raftLayer) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		name, serial, ok := peer.Identity(conn)
-		if ok && l.accepts(name, serial) {
+		name, _, ok := peer.Identity(conn)
+		if ok && l.accepts(name, l.store.peers.Standing(conn)) {
 			return conn, nil
 		}
 		l.log.Warn("refused a raft connection", "from", conn.RemoteAddr(), "certificate", name)
@@ -37,14 +38,11 @@ func (l *raftLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// accepts also admits unknown names while this host has no leader, because its replica may lag behind. Otherwise a
+// accepts also admits a newcomer while this host has no other leader, because its replica may lag behind. Otherwise a
 // host that was down while another one joined could never follow that host.
-func (l *raftLayer) accepts(name, serial string) bool {
-	if h := l.store.State().Host(name); h != nil {
-		return h.Serial == serial
-	}
+func (l *raftLayer) accepts(name string, standing trust.Standing) bool {
 	leader, _ := l.store.Raft.Leader()
-	return leader == "" || leader == name
+	return standing == trust.Member || standing == trust.Newcomer && (leader == "" || leader == name)
 }
 
 // Dial connects to the host with the given name.

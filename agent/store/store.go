@@ -47,7 +47,7 @@ type Store struct {
 	peers    *peer.Client
 	timing   config.Timing
 	leading  atomic.Bool   // this host is the leader and has passed its first barrier
-	admitted chan struct{} // closed by Run when the replica shows this host with its current certificate
+	admitted chan struct{} // closed by Run when the replica shows this host with its key
 }
 
 // Open starts the raft node that conf describes. It accepts raft connections from ln, and makes peers resolve host
@@ -62,17 +62,17 @@ func Open(ctx context.Context, conf raftstore.Config, ln net.Listener, peers *pe
 		return nil, fmt.Errorf("failed to open the replicated state: %w", err)
 	}
 	s.node, s.Raft, peers.MissingFor = node, node, node.MissingFor
+	peers.Credentials.Follow(node.State)
 	close(layer.opened)
 	return s, nil
 }
 
-// Run blocks until ctx is done or the replica fails, and returns the failure. Serial is that of this host's
-// certificate.
-func (s *Store) Run(ctx context.Context, serial string) error {
+// Run blocks until ctx is done or the replica fails, and returns the failure. Key is this host's pinned key.
+func (s *Store) Run(ctx context.Context, key string) error {
 	// A joining host receives the whole log. Its older states may describe a former host with the same name and data.
 	admission := func() <-chan struct{} {
 		changed := s.Changed()
-		if h := s.State().Host(s.host); h == nil || h.Serial != serial {
+		if h := s.State().Host(s.host); h == nil || h.Key != key {
 			return changed
 		}
 		close(s.admitted)
@@ -136,20 +136,13 @@ func (s *Store) AddressOf(host string) string {
 }
 
 // MayBeMember is like IsMember, but also accepts a raft member whose record this replica has not applied yet.
-func (s *Store) MayBeMember(name, serial string) bool {
-	return s.IsMember(name, serial) ||
+func (s *Store) MayBeMember(name, key string) bool {
+	return s.IsMember(name, key) ||
 		s.State().Host(name) == nil && slices.ContainsFunc(s.node.Members(), func(m raftstore.Member) bool { return m.Name == name })
 }
 
-// IsMember reports whether a certificate is the current one of a host of the cluster. The empty replica of a host
-// that has just joined accepts every certificate that the cluster's CA has issued.
-func (s *Store) IsMember(name, serial string) bool {
-	state := s.State()
-	if h := state.Host(name); h != nil {
-		return h.Serial == serial
-	}
-	return state.Settings() == nil
-}
+// IsMember reports whether a key is pinned for the named host. It also works while the replica replays or has lost its log.
+func (s *Store) IsMember(name, key string) bool { return s.peers.Credentials.IsMember(name, key) }
 
 // NewID returns a random ID for an operation or another record.
 func NewID() string {

@@ -9,6 +9,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -72,6 +73,7 @@ type Config struct {
 	Bind      string // IP:port to listen on, UDP and TCP; port 0 selects a free one
 	Advertise string // IP:port that the others see, empty: Bind
 	Key       []byte // 16, 24 or 32 bytes that all hosts share
+	OtherKey  []byte // also accepted, if set
 	Seeds     func() []string
 	Meta      Meta
 	Log       *slog.Logger
@@ -89,6 +91,7 @@ type Member struct {
 type Gossip struct {
 	cfg       Config
 	list      *memberlist.Memberlist
+	keyring   *memberlist.Keyring
 	cancel    context.CancelFunc
 	joiner    sync.WaitGroup
 	listening chan struct{} // closed when list is set
@@ -151,7 +154,13 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 	if !slices.Contains([]int{16, 24, 32}, len(g.cfg.Key)) {
 		return nil, cluster.Refuse(cluster.ErrInvalid, "the gossip key has %d bytes; it must have 16, 24 or 32", len(g.cfg.Key))
 	}
-	c.SecretKey = g.cfg.Key
+	if g.keyring, err = memberlist.NewKeyring(nil, g.cfg.Key); err == nil {
+		err = g.SetKeys(g.cfg.Key, g.cfg.OtherKey)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.Keyring = g.keyring
 	c.ProbeInterval, c.ProbeTimeout = probeInterval, probeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = suspicion, 2
 	c.AwarenessMaxMultiplier = 3
@@ -161,6 +170,25 @@ func (g *Gossip) config() (*memberlist.Config, error) {
 	c.Delegate, c.Events = &delegate{g}, &events{g}
 	c.LogOutput = newLogWriter(g.cfg.Log)
 	return c, nil
+}
+
+// SetKeys makes gossip send with key, and accept only that and other, which may be empty. Calls must not overlap.
+func (g *Gossip) SetKeys(key, other []byte) error {
+	err := errors.Join(g.keyring.AddKey(key), g.keyring.UseKey(key))
+	// Remove from the end: removing any other key changes a slice that memberlist reads without a lock.
+	for keys := g.keyring.GetKeys(); err == nil && len(keys) > 1; keys = g.keyring.GetKeys() {
+		if len(keys) == 2 && bytes.Equal(keys[1], other) {
+			break
+		}
+		err = g.keyring.RemoveKey(keys[len(keys)-1])
+	}
+	if err == nil && len(other) > 0 {
+		err = g.keyring.AddKey(other)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to change the gossip keys: %w", err)
+	}
+	return nil
 }
 
 func splitAddress(address string) (host string, port int, err error) {

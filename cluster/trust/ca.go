@@ -1,11 +1,12 @@
 // Package trust is the cluster's public key infrastructure: the certificate authority, host certificates, join tokens,
 // the identity file and TLS configurations.
 //
-// It owns no connections and does not decide membership. A valid certificate proves who the peer is, not that it is
-// still a member. The one rule for callers: compare the serial that PeerOf returns with the replicated state.
+// It owns no connections and does not decide membership. Hosts trust each other by pinned keys; the CA serves only users
+// and joining hosts. The one rule for callers: a handshake also succeeds for a removed host, so check the peer's Standing.
 package trust
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -17,6 +18,7 @@ import (
 	"math/big"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,7 +28,7 @@ import (
 // Certificate lifetimes, and the tolerated clock skew between hosts.
 const (
 	caLife    = 20 * 365 * 24 * time.Hour
-	hostLife  = 10 * 365 * 24 * time.Hour
+	hostLife  = 90 * 24 * time.Hour
 	clockSkew = time.Hour
 )
 
@@ -37,17 +39,38 @@ func NewCA(clusterID string) (certPEM, keyPEM []byte, err error) {
 	if clusterID == "" || strings.Trim(clusterID, "0123456789abcdefghijklmnopqrstuvwxyz-") != "" {
 		return nil, nil, cluster.Refuse(cluster.ErrInvalid, "invalid cluster ID %q; use lower-case letters, digits and '-'", clusterID)
 	}
+	now := time.Now()
+	return newCA(clusterID, now.Add(-clockSkew), now.Add(caLife))
+}
+
+// NextCA creates the successor of a CA, which has a new key and is not signed by the old one. It is valid whenever the old
+// one is, whatever this host's clock says.
+func NextCA(oldPEM []byte) (certPEM, keyPEM []byte, err error) {
+	old, err := parseCert(oldPEM)
+	if err != nil {
+		return nil, nil, fmt.Errorf("failed to read the CA certificate: %w", err)
+	}
+	return newCA(clusterOf(old), old.NotBefore, slices.MaxFunc([]time.Time{old.NotAfter, time.Now().Add(caLife)}, time.Time.Compare))
+}
+
+// NewGossipKey returns a random key for gossip.
+func NewGossipKey() []byte {
+	key := make([]byte, 32)
+	_, _ = rand.Read(key) // never fails
+	return key
+}
+
+func newCA(clusterID string, from, to time.Time) (certPEM, keyPEM []byte, err error) {
 	key, keyPEM, err := newKey()
 	if err != nil {
 		return nil, nil, err
 	}
-	now := time.Now()
 	template := &x509.Certificate{
 		SerialNumber:          newSerial(),
-		Subject:               pkix.Name{CommonName: "vzcluster " + clusterID},
+		Subject:               pkix.Name{CommonName: "vzcluster " + clusterID + " " + randomText(8)}, // a browser may know several of a cluster's CAs
 		URIs:                  []*url.URL{{Scheme: scheme, Host: clusterID}},
-		NotBefore:             now.Add(-clockSkew),
-		NotAfter:              now.Add(caLife),
+		NotBefore:             from,
+		NotAfter:              to,
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
@@ -77,42 +100,48 @@ func NewKeyAndCSR(name string) (keyPEM, csrPEM []byte, err error) {
 	return keyPEM, encode(blockCSR, der), nil
 }
 
-// Issue signs a host's certificate request and returns the certificate and its hex serial. It takes only the public key
-// from the request; the names come from the caller, which has checked the token. addrs are IPs or DNS names, with
+// Issue signs a host's certificate request and returns the certificate and the fingerprint of its key. It takes only the
+// public key from the request; the names come from the caller, which has checked the token. addrs are IPs or DNS names, with
 // optional ports.
-func Issue(caCertPEM, caKeyPEM, csrPEM []byte, name string, addrs []string) (certPEM []byte, serial string, err error) {
+func Issue(caCertPEM, caKeyPEM, csrPEM []byte, name string, addrs []string) (certPEM []byte, key string, err error) {
 	if err := cluster.CheckName("host", name); err != nil {
 		return nil, "", err
-	}
-	ca, err := parseCert(caCertPEM)
-	if err != nil {
-		return nil, "", fmt.Errorf("failed to read the CA certificate: %w", err)
-	}
-	caKey, err := parseKey(caKeyPEM)
-	if err != nil {
-		return nil, "", fmt.Errorf("failed to read the CA key: %w", err)
 	}
 	csr, err := parseCSR(csrPEM, name)
 	if err != nil {
 		return nil, "", err
 	}
-	now := time.Now()
+	if certPEM, err = issue(caCertPEM, caKeyPEM, csr.PublicKey, name, addrs, time.Now()); err != nil {
+		return nil, "", err
+	}
+	return certPEM, hashCert(csr.RawSubjectPublicKeyInfo), nil
+}
+
+func issue(caCertPEM, caKeyPEM []byte, key crypto.PublicKey, name string, addrs []string, now time.Time) ([]byte, error) {
+	ca, err := parseCert(caCertPEM)
+	if err != nil {
+		return nil, fmt.Errorf("failed to read the CA certificate: %w", err)
+	}
+	caKey, err := parseKey(caKeyPEM)
+	if err != nil {
+		return nil, fmt.Errorf("failed to read the CA key: %w", err)
+	}
 	template := &x509.Certificate{
 		SerialNumber: newSerial(),
 		Subject:      pkix.Name{CommonName: name},
 		URIs:         []*url.URL{{Scheme: scheme, Host: clusterOf(ca), Path: "/host/" + name}},
 		DNSNames:     []string{name},
 		NotBefore:    now.Add(-clockSkew),
-		NotAfter:     now.Add(hostLife),
+		NotAfter:     now.Add(hostLife - clockSkew),
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	addNames(template, addrs)
-	der, err := x509.CreateCertificate(rand.Reader, template, ca, csr.PublicKey, caKey)
+	der, err := x509.CreateCertificate(rand.Reader, template, ca, key, caKey)
 	if err != nil {
-		return nil, "", fmt.Errorf("failed to issue the certificate of host %q: %w", name, err)
+		return nil, fmt.Errorf("failed to issue the certificate of host %q: %w", name, err)
 	}
-	return encode(blockCert, der), serialText(template.SerialNumber), nil
+	return encode(blockCert, der), nil
 }
 
 // addNames adds a host's addresses to its certificate, for tools that verify by address.
@@ -179,8 +208,6 @@ func newSerial() *big.Int {
 	b[15] |= 1          // and not zero
 	return new(big.Int).SetBytes(b)
 }
-
-func serialText(n *big.Int) string { return fmt.Sprintf("%032x", n) }
 
 // PEM block types.
 const (

@@ -2,6 +2,7 @@ package trust
 
 import (
 	"bytes"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -18,11 +19,20 @@ type Identity struct {
 	KeyPEM    []byte
 	CACertPEM []byte
 	GossipKey []byte // of 16, 24 or 32 bytes
+	// OtherGossipKey is also accepted during a rotation.
+	OtherGossipKey []byte
+	// Admissions are those of this host, of the host that admitted it, and so on, in DER.
+	Admissions [][]byte
+	// Roster is the newest one that this host has known. It outlives the raft log.
+	Roster Roster
 }
 
 const (
 	identityFile   = "identity.pem"
 	blockGossipKey = "VZCLUSTER GOSSIP KEY"
+	blockOtherKey  = "VZCLUSTER OTHER GOSSIP KEY"
+	blockAdmission = "VZCLUSTER ADMISSION"
+	blockRoster    = "VZCLUSTER ROSTER"
 )
 
 // SaveIdentity atomically writes the identity to dir as one PEM file that only its owner can read. It creates dir if
@@ -31,8 +41,16 @@ func SaveIdentity(dir string, id *Identity) error {
 	if err := id.check(); err != nil {
 		return fmt.Errorf("failed to save the host's identity: %w", err)
 	}
+	roster, _ := json.Marshal(id.Roster) // plain values always marshal
+	parts := [][]byte{id.CertPEM, id.KeyPEM, id.CACertPEM, encode(blockGossipKey, id.GossipKey), encode(blockRoster, roster)}
+	if len(id.OtherGossipKey) > 0 {
+		parts = append(parts, encode(blockOtherKey, id.OtherGossipKey))
+	}
+	for _, der := range id.Admissions {
+		parts = append(parts, encode(blockAdmission, der))
+	}
 	var text bytes.Buffer
-	for _, part := range [][]byte{id.CertPEM, id.KeyPEM, id.CACertPEM, encode(blockGossipKey, id.GossipKey)} {
+	for _, part := range parts {
 		text.Write(bytes.TrimSpace(part))
 		text.WriteByte('\n')
 	}
@@ -70,6 +88,14 @@ func parseIdentity(text []byte) (*Identity, error) {
 			id.KeyPEM = encode(block.Type, block.Bytes)
 		case block.Type == blockGossipKey:
 			id.GossipKey = block.Bytes
+		case block.Type == blockOtherKey:
+			id.OtherGossipKey = block.Bytes
+		case block.Type == blockAdmission:
+			id.Admissions = append(id.Admissions, block.Bytes)
+		case block.Type == blockRoster:
+			if err := json.Unmarshal(block.Bytes, &id.Roster); err != nil {
+				return nil, fmt.Errorf("failed to read the keys of the other hosts: %w", err)
+			}
 		}
 	}
 	cert, err := parseCert(id.CertPEM)

@@ -1,68 +1,102 @@
 package trust
 
 import (
-	"crypto/ecdsa"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
+	"net"
 	"strings"
-	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// ServerTLS returns a host's TLS 1.3 server configuration. A client certificate is optional, because joining hosts have
-// none, but must be a cluster host's if present. PeerOf identifies the client.
-func ServerTLS(id *Identity, alpn ...string) (*tls.Config, error) {
-	k, err := id.keys()
-	if err != nil {
-		return nil, fmt.Errorf("invalid host identity: %w", err)
-	}
-	return &tls.Config{
+// ServerTLS returns a host's TLS 1.3 server configuration. A client that calls itself a host, by its server name, must
+// prove that it is or was one; PeerOf identifies it. Other clients, such as browsers, are not asked for a certificate.
+func (c *Credentials) ServerTLS(alpn ...string) *tls.Config {
+	public := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		Certificates:           []tls.Certificate{k.chain()},
-		ClientAuth:             tls.VerifyClientCertIfGiven,
-		ClientCAs:              k.pool(),
 		NextProtos:             alpn,
 		SessionTicketsDisabled: true, // authenticate every connection in full
-		VerifyConnection: func(cs tls.ConnectionState) error {
-			if len(cs.PeerCertificates) == 0 {
-				return nil
-			}
-			return checkHost(cs.PeerCertificates[0], k.ca, "")
-		},
-	}, nil
+	}
+	hosts := public.Clone()
+	hosts.ClientAuth = tls.RequireAnyClientCert
+	hosts.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.hostChain(), nil }
+	hosts.VerifyConnection = func(cs tls.ConnectionState) error {
+		if c.Judge(cs.PeerCertificates) == Stranger {
+			return errors.New("the client's key does not belong to a host of this cluster")
+		}
+		return nil
+	}
+	public.GetCertificate = c.publicChain
+	public.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if _, agent := EpochOf(hello.ServerName); agent || hello.ServerName == cluster.HostServerName {
+			return hosts, nil
+		}
+		return nil, nil
+	}
+	return public
 }
 
-// ClientTLS returns the configuration for calling another host. The peer's certificate must be from the same CA and
-// name serverName, or any host if that is empty. Addresses are not checked, because they may change.
-func ClientTLS(id *Identity, serverName, alpn string) (*tls.Config, error) {
-	k, err := id.keys()
-	if err != nil {
-		return nil, fmt.Errorf("invalid host identity: %w", err)
+// EpochOf returns the ID of the cluster epoch that an agent states in a TLS server name.
+func EpochOf(serverName string) (id string, stated bool) {
+	id, stated = strings.CutPrefix(serverName, cluster.EpochServerName)
+	return id, stated && !strings.Contains(id, ".")
+}
+
+func (c *Credentials) hostChain() *tls.Certificate {
+	k := c.keys.Load()
+	return k.chain(k.id.Admissions...)
+}
+
+// publicChain returns the installed certificate if it is valid for the name that the client asks for, and otherwise the
+// host's. A client that connects to an IP address sends no name.
+func (c *Credentials) publicChain(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	name := hello.ServerName
+	if name == "" && hello.Conn != nil {
+		name, _, _ = net.SplitHostPort(hello.Conn.LocalAddr().String())
 	}
-	c := clientConfig(alpn, func(certs []*x509.Certificate) error { return verify(certs, k.ca, serverName) })
-	c.Certificates = []tls.Certificate{k.chain()}
-	return c, nil
+	if cert := c.installed.Load(); cert != nil && name != cluster.PinnedServerName && cert.Leaf.VerifyHostname(name) == nil {
+		return cert, nil
+	}
+	return c.keys.Load().chain(), nil
+}
+
+// ClientTLS returns the configuration for calling the named host, or any host if name is empty. The peer must be a
+// Member or a Newcomer. Its address, its CA and the dates in its certificate do not matter.
+func (c *Credentials) ClientTLS(name, alpn string) *tls.Config {
+	conf := clientConfig(cluster.HostServerName, alpn, func(certs []*x509.Certificate) error {
+		if c.Judge(certs) < Newcomer {
+			return errors.New("the remote host is not a member of this cluster: its key is not pinned")
+		}
+		if _, got, _ := hostOf(certs[0]); name != "" && got != name {
+			return fmt.Errorf("host %q answered where host %q was expected; check the addresses of both", got, name)
+		}
+		return nil
+	})
+	conf.Certificates = []tls.Certificate{*c.hostChain()}
+	return conf
 }
 
 // PinnedTLS returns the configuration for a joining host, which has no identity yet. The peer must present the CA with
 // the token's hash, and a host certificate issued by it.
 func PinnedTLS(caHash, alpn string) *tls.Config {
-	return clientConfig(alpn, func(certs []*x509.Certificate) error {
+	return clientConfig(cluster.PinnedServerName, alpn, func(certs []*x509.Certificate) error {
 		for _, c := range certs {
 			if strings.EqualFold(hashCert(c.Raw), caHash) {
-				return verify(certs, c, "")
+				return verify(certs[0], c)
 			}
 		}
-		return errors.New("the remote host does not belong to the cluster that issued the token; check the address and the token")
+		return errors.New("the remote host does not belong to the cluster that issued the token, or the cluster has rotated its CA since; " +
+			"check the address, and create another token with 'vzcluster token create'")
 	})
 }
 
-// clientConfig replaces Go's verification with verify, because hosts are identified by URI name and not by address.
-func clientConfig(alpn string, verify func([]*x509.Certificate) error) *tls.Config {
+// clientConfig replaces Go's verification with verify, because hosts are not identified by their addresses.
+func clientConfig(serverName, alpn string, verify func([]*x509.Certificate) error) *tls.Config {
 	c := &tls.Config{
 		MinVersion:         tls.VersionTLS13,
+		ServerName:         serverName,
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if cs.NegotiatedProtocol != alpn {
@@ -77,35 +111,22 @@ func clientConfig(alpn string, verify func([]*x509.Certificate) error) *tls.Conf
 	return c
 }
 
-// verify checks chain and name of a server.
-func verify(certs []*x509.Certificate, ca *x509.Certificate, name string) error {
-	if len(certs) == 0 {
-		return errors.New("the remote host presented no certificate")
-	}
+// verify checks that a server's certificate is a valid host certificate from ca.
+func verify(cert, ca *x509.Certificate) error {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca)
-	_, err := certs[0].Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
-	if err != nil {
+	if _, err := cert.Verify(x509.VerifyOptions{Roots: roots, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}); err != nil {
 		return fmt.Errorf("the remote host is not a member of this cluster: %w", err)
 	}
-	return checkHost(certs[0], ca, name)
-}
-
-// checkHost checks that a verified certificate belongs to the named host, or to any host if name is empty.
-func checkHost(cert, ca *x509.Certificate, name string) error {
-	clusterID, got, ok := hostOf(cert)
-	switch {
-	case !ok || clusterID != clusterOf(ca):
+	if clusterID, _, ok := hostOf(cert); !ok || clusterID != clusterOf(ca) {
 		return errors.New("the peer's certificate does not belong to a host of this cluster")
-	case name != "" && got != name:
-		return fmt.Errorf("host %q answered where host %q was expected; check the addresses of both", got, name)
 	}
 	return nil
 }
 
-// PeerOf returns the name and certificate serial of the peer on a connection that uses this package's configurations.
+// PeerOf returns the name and the key's fingerprint of the peer on a connection that uses this package's configurations.
 // ok is false for a client without a certificate.
-func PeerOf(cs tls.ConnectionState) (name, serial string, ok bool) {
+func PeerOf(cs tls.ConnectionState) (name, key string, ok bool) {
 	if !cs.HandshakeComplete || len(cs.PeerCertificates) == 0 {
 		return "", "", false
 	}
@@ -113,16 +134,7 @@ func PeerOf(cs tls.ConnectionState) (name, serial string, ok bool) {
 	if !ok {
 		return "", "", false
 	}
-	return name, serialText(cs.PeerCertificates[0].SerialNumber), true
-}
-
-// Serial returns the serial of a certificate in PEM form, as PeerOf does for a peer's.
-func Serial(certPEM []byte) (string, error) {
-	cert, err := parseCert(certPEM)
-	if err != nil {
-		return "", fmt.Errorf("failed to read a certificate: %w", err)
-	}
-	return serialText(cert.SerialNumber), nil
+	return name, keyOf(cs.PeerCertificates[0]), true
 }
 
 // hostOf reads the URI name vzcluster://<cluster>/host/<name> of a certificate; it must be the only one.
@@ -132,44 +144,4 @@ func hostOf(cert *x509.Certificate) (clusterID, name string, ok bool) {
 	}
 	name, ok = strings.CutPrefix(cert.URIs[0].Path, "/host/")
 	return cert.URIs[0].Host, name, ok && name != ""
-}
-
-// keyring is an identity's parsed form.
-type keyring struct {
-	cert, ca *x509.Certificate
-	key      *ecdsa.PrivateKey
-}
-
-func (id *Identity) keys() (k keyring, err error) {
-	if k.cert, err = parseCert(id.CertPEM); err != nil {
-		return k, fmt.Errorf("failed to read the certificate: %w", err)
-	}
-	if k.key, err = parseKey(id.KeyPEM); err != nil {
-		return k, fmt.Errorf("failed to read the key: %w", err)
-	}
-	if k.ca, err = parseCert(id.CACertPEM); err != nil {
-		return k, fmt.Errorf("failed to read the CA certificate: %w", err)
-	}
-	return k, nil
-}
-
-// chain returns the host's certificate followed by the CA's, so that a joining host can recognize the CA.
-func (k keyring) chain() tls.Certificate {
-	return tls.Certificate{Certificate: [][]byte{k.cert.Raw, k.ca.Raw}, PrivateKey: k.key, Leaf: k.cert}
-}
-
-func (k keyring) pool() *x509.CertPool {
-	p := x509.NewCertPool()
-	p.AddCert(k.ca)
-	return p
-}
-
-// Validity returns the period in which both the host's certificate and that of the CA are valid.
-func (id *Identity) Validity() (from, to time.Time, err error) {
-	k, err := id.keys()
-	if err != nil {
-		return from, to, fmt.Errorf("invalid host identity: %w", err)
-	}
-	return slices.MaxFunc([]time.Time{k.cert.NotBefore, k.ca.NotBefore}, time.Time.Compare),
-		slices.MinFunc([]time.Time{k.cert.NotAfter, k.ca.NotAfter}, time.Time.Compare), nil
 }

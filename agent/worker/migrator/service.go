@@ -48,8 +48,8 @@ func (ms *Service) Serve(ctx context.Context, ln net.Listener) error {
 		if err != nil {
 			return err
 		}
-		name, serial, ok := peer.Identity(conn)
-		if !ok || !ms.Store.IsMember(name, serial) {
+		name, key, ok := peer.Identity(conn)
+		if !ok || !ms.Store.IsMember(name, key) {
 			ms.Log.Warn("refused a migration connection", "from", conn.RemoteAddr(), "certificate", name)
 			conn.Close()
 			continue

@@ -1,10 +1,6 @@
 package agent
 
 import (
-	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"strings"
 	"sync"
@@ -14,7 +10,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // impatientCluster returns a cluster of n hosts that notices faults within seconds.
@@ -148,34 +143,6 @@ func TestLeaderThatDoesNotApply(t *testing.T) {
 	l.waitForHealth(sick, "does not apply", "web")
 	resume()
 	l.waitForHealth(sick, "", "web")
-}
-
-// A certificate that is not valid yet fails the same handshakes as a clock that is behind.
-func TestCertificateNotValidYet(t *testing.T) {
-	t.Parallel()
-	l := impatientCluster(t, 3, nil)
-	sick := l.followers()[0]
-	sick.runHere("web")
-	l.waitForHealth(sick, "", "web")
-	dir, valid, settings := sick.agent.identityDir(), *sick.node().id, sick.node().store.State().Settings()
-	ca, err := tls.X509KeyPair(settings.CACert, settings.CAKey)
-	must(t, err)
-	own, err := tls.X509KeyPair(valid.CertPEM, valid.KeyPEM)
-	must(t, err)
-	own.Leaf.NotBefore = time.Now().AddDate(1, 0, 0)
-	der, err := x509.CreateCertificate(rand.Reader, own.Leaf, ca.Leaf, own.Leaf.PublicKey, ca.PrivateKey)
-	must(t, err)
-	early := valid
-	early.CertPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	for _, step := range []struct {
-		id     *trust.Identity
-		reason string
-	}{{&early, "clock is wrong"}, {&valid, ""}} {
-		sick.stop()
-		must(t, trust.SaveIdentity(dir, step.id))
-		sick.start()
-		l.waitForHealth(sick, step.reason, "web")
-	}
 }
 
 // A host whose log still has reserved space accepts nothing, but its containers can be migrated away.

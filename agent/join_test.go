@@ -160,14 +160,12 @@ func TestRemoteAuthorization(t *testing.T) {
 	t.Parallel()
 	_, hosts := newCluster(t, 2)
 	first, second := hosts[0], hosts[1]
-	id := second.node().id
 
 	anonymous := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}
 	if code, said := remote(t, first, anonymous, "GET", "/v1/status", ""); code != http.StatusForbidden {
 		t.Errorf("without a certificate: %d %s", code, said)
 	}
-	member, err := trust.ClientTLS(id, "host1", peer.ProtoHTTP)
-	must(t, err)
+	member := second.node().peers.Credentials.ClientTLS("host1", peer.ProtoHTTP)
 	if code, said := remote(t, first, member, "POST", "/v1/init", "{}"); code != http.StatusForbidden {
 		t.Errorf("remote init: %d %s", code, said)
 	}
@@ -175,19 +173,6 @@ func TestRemoteAuthorization(t *testing.T) {
 		t.Errorf("a member's question: %d %s", code, said)
 	}
 
-	// A replaced host has a certificate from the cluster's CA that differs from the recorded one.
-	set := first.node().store.State().Settings()
-	key, csr, err := trust.NewKeyAndCSR("host2")
-	must(t, err)
-	cert, _, err := trust.Issue(set.CACert, set.CAKey, csr, "host2", nil)
-	must(t, err)
-	old, err := trust.ClientTLS(&trust.Identity{
-		Name: "host2", CertPEM: cert, KeyPEM: key, CACertPEM: set.CACert, GossipKey: set.GossipKey,
-	}, "host1", peer.ProtoHTTP)
-	must(t, err)
-	if code, said := remote(t, first, old, "GET", "/v1/containers", ""); code != http.StatusForbidden {
-		t.Errorf("with an old certificate: %d %s", code, said)
-	}
 	// Host-only routes are not served on the Unix socket.
 	if err := first.Call(t.Context(), api.RoutePeerRead.With(101), nil, nil); api.CodeOf(err) != api.CodeDenied {
 		t.Errorf("a user asks as a host would: %v", err)

@@ -14,7 +14,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/cluster"
-	"github.com/vzcluster/vzcluster/cluster/trust"
 )
 
 // waitUntilLeft waits until the agent exits because its host left the cluster, then restarts it.
@@ -86,7 +85,7 @@ func TestHostLeaves(t *testing.T) {
 			if who == "a follower" {
 				leaving, other = other, leaving
 			}
-			name, id := leaving.cfg.Name, leaving.node().id
+			name, creds := leaving.cfg.Name, leaving.node().peers.Credentials
 			plan, err := other.Leave(ctx, name, api.PlanRequest{DryRun: true})
 			must(t, err)
 			if len(plan.Steps) != 2 || plan.ID != "" {
@@ -106,8 +105,7 @@ func TestHostLeaves(t *testing.T) {
 					t.Errorf("%s is %s on %s, restarted %d times", c.Name, c.State, c.Host, c.Restarted)
 				}
 			}
-			old, err := trust.ClientTLS(id, other.cfg.Name, peer.ProtoHTTP)
-			must(t, err)
+			old := creds.ClientTLS(other.cfg.Name, peer.ProtoHTTP)
 			if code, said := remote(t, other, old, "GET", "/v1/containers", ""); code != http.StatusForbidden {
 				t.Errorf("with the certificate of the host that has left: %d %s", code, said)
 			}
@@ -269,8 +267,7 @@ func TestMigrationStreamRequiresMembership(t *testing.T) {
 	t.Parallel()
 	l, hosts := newCluster(t, 3)
 	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
-	conf, err := trust.ClientTLS(hosts[2].node().id, "host1", peer.ProtoMigrate)
-	must(t, err)
+	conf := hosts[2].node().peers.Credentials.ClientTLS("host1", peer.ProtoMigrate)
 	takenFor := func(conf *tls.Config, want string) error {
 		conn, err := tls.Dial("tcp", hosts[0].cfg.Listen, conf)
 		must(t, err)

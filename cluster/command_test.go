@@ -81,6 +81,11 @@ func everyCommand() []Command {
 		CommitFailover{ID: 101, Host: "h2", Attempt: 1, At: at(3)},
 		ReportPowerOff{ID: 101, Attempt: 1},
 		ReportCopy{ID: 101, Host: "h2", Generation: 1, Serial: 2, Layout: digest("a"), At: at(3)},
+		RequestRotation{},
+		BeginRotation{Version: 3, CACert: []byte("cert2"), CAKey: []byte("key2"), GossipKey: []byte("fedcba9876543210"), At: at(2)},
+		AdvanceRotation{Version: 4},
+		ReportCertificate{Host: "h1", Certificate: HostCertificate{CA: "ab", Expires: at(9), Rotations: 1, Phase: RotationSwitch}},
+		InstallCertificate{Cert: []byte("cert"), Key: []byte("key")},
 
 		AddUser{User{Name: "ann", Role: RoleViewer, Created: at(1)}},
 		SetUser{Name: "ann", Role: new(RoleAdmin), Project: new("")},

@@ -88,7 +88,7 @@ func TestAddHostRefusals(t *testing.T) {
 		{"used token", nil, with(func(c *AddHost) { c.TokenID = "t2" }), ErrToken, `used by host "h2"`},
 		{
 			"used token, other serial", nil,
-			with(func(c *AddHost) { c.Host = testHost(2); c.Host.Serial = "x"; c.TokenID = "t2" }), ErrToken, "used by",
+			with(func(c *AddHost) { c.Host = testHost(2); c.Host.Key = "x"; c.TokenID = "t2" }), ErrToken, "used by",
 		},
 		{"name taken", []Command{tok}, with(func(c *AddHost) { c.Host.Name = "h2" }), ErrConflict, `host "h2" already`},
 		{"address taken", []Command{tok}, with(func(c *AddHost) { c.Host.Address = testHost(1).Address }), ErrConflict, `"h1"`},

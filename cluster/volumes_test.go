@@ -118,11 +118,11 @@ func TestVolumeIsKeptForALostWriter(t *testing.T) {
 			t.Errorf("%T: %v", c, err)
 		}
 	}
-	s = must(t, s, withVolume("free", "h1", false), withVolume("site", "h1", true), AddVolume{Volume{Name: "site", Source: "/mnt/site"}}, ReleaseVolumes{Serial: "serial3"})
+	s = must(t, s, withVolume("free", "h1", false), withVolume("site", "h1", true), AddVolume{Volume{Name: "site", Source: "/mnt/site"}}, ReleaseVolumes{Key: "serial3"})
 	if _, _, err := s.Apply(write); err == nil {
 		t.Error("another host's end has released it")
 	}
-	must(t, s, ReleaseVolumes{Serial: "serial2"}, write)
+	must(t, s, ReleaseVolumes{Key: "serial2"}, write)
 	must(t, s, ReleaseVolumes{Name: "site"}, write)
 }
 

@@ -58,7 +58,7 @@ type fakeCopy struct {
 func firstState() *cluster.State {
 	capacity := cluster.Resources{MilliCPU: 8000, RAM: 8 << 30, Disk: 8 << 30}
 	host := func(name string) cluster.Host {
-		return cluster.Host{Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: capacity, Serial: "5e" + name}
+		return cluster.Host{Name: name, Address: name + ":7443", Gossip: name + ":7946", State: cluster.HostActive, Capacity: capacity, Key: "5e" + name}
 	}
 	digest := "sha256:" + fmt.Sprintf("%064d", 1)
 	s := cluster.NewState()

@@ -27,7 +27,7 @@ const (
 	SocketOnly
 	// PeersOnly admits hosts of the cluster.
 	PeersOnly
-	// HostCertificate admits any host with a certificate from the cluster's CA, even after the host was removed.
+	// HostCertificate admits any host that the cluster has ever admitted, even after it was removed.
 	HostCertificate
 	// TokenHolder requires no credential. The handler checks the join token in the request.
 	TokenHolder

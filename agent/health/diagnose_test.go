@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
 	"maps"
 	"slices"
@@ -50,10 +49,6 @@ func TestDiagnosis(t *testing.T) {
 		"slow, but on":  {func(o *observation, i int) { o.Applied, o.Committed = uint64(i/patience), 1000 }, "", 0},
 		"new leaders":   {func(o *observation, i int) { o.leader = fmt.Sprint(i / patience); silent(o) }, "", 0},
 		"rare contacts": {func(o *observation, i int) { o.Contact = time.Unix(int64(i/patience), 0) }, "", 0},
-		"the leader's certificate is newer than the clock": {func(o *observation, _ int) {
-			silent(o)
-			o.pingErr = fmt.Errorf("dial: %w", x509.CertificateInvalidError{Reason: x509.Expired})
-		}, "clock", patience - 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var d diagnosis

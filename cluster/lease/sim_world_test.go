@@ -47,7 +47,7 @@ func firstCommands(shared bool) (all []cluster.Command) {
 	for i := 1; i <= 4; i++ {
 		name := fmt.Sprint("h", i)
 		h := cluster.Host{
-			Name: name, Serial: name, Address: fmt.Sprintf("10.77.0.%d:7443", 1+i), Gossip: fmt.Sprintf("10.77.0.%d:7946", 1+i),
+			Name: name, Key: name, Address: fmt.Sprintf("10.77.0.%d:7443", 1+i), Gossip: fmt.Sprintf("10.77.0.%d:7946", 1+i),
 			Capacity: cluster.Resources{MilliCPU: 4000, RAM: 4 << 30, Disk: 100 << 30},
 		}
 		if i == 1 {

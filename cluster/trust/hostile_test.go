@@ -54,10 +54,10 @@ func mustURL(t *testing.T, s string) *url.URL {
 	return u
 }
 
-// A good signature is not enough: the certificate must be valid now, for this use, and name one host of this cluster.
+// For a joining host, a good signature is not enough: the certificate must be valid now, for this use, and name one host of this cluster.
 func TestSignedButNotAHost(t *testing.T) {
 	ca := newTestCA(t, "c1")
-	id := ca.identity(t, "h2")
+	hash, _ := CAHash(ca.cert)
 	uris := func(texts ...string) func(*x509.Certificate) {
 		return func(c *x509.Certificate) {
 			c.URIs = nil
@@ -73,7 +73,6 @@ func TestSignedButNotAHost(t *testing.T) {
 		"as issued":           {func(*x509.Certificate) {}, true},
 		"no name":             {uris(), false},
 		"another cluster":     {uris("vzcluster://c2/host/h1"), false},
-		"another host":        {uris("vzcluster://c1/host/h3"), false},
 		"two names":           {uris("vzcluster://c1/host/h1", "vzcluster://c1/host/h3"), false},
 		"another scheme":      {uris("https://c1/host/h1"), false},
 		"not a host":          {uris("vzcluster://c1/user/h1"), false},
@@ -83,20 +82,8 @@ func TestSignedButNotAHost(t *testing.T) {
 		"not yet":             {func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Minute) }, false},
 		"for something other": {func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }, false},
 	} {
-		forged := ca.forge(t, tc.change)
-		server := serverOf(t, id)
-		server.Certificates = []tls.Certificate{forged}
-		_, _, err := talk(t, server, clientOf(t, id, "h1", "api"))
-		if (err == nil) != tc.good {
-			t.Errorf("%s, as a server: %v", name, err)
-		}
-		if name == "another host" {
-			continue // a client may be any member
-		}
-		client := clientOf(t, id, "", "api")
-		client.Certificates = []tls.Certificate{forged}
-		if _, _, err = talk(t, serverOf(t, id), client); (err == nil) != tc.good {
-			t.Errorf("%s, as a client: %v", name, err)
+		if _, _, err := talk(t, presenting(ca.forge(t, tc.change)), PinnedTLS(hash, "api")); (err == nil) != tc.good {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
@@ -108,9 +95,9 @@ func TestHostIsNoAuthority(t *testing.T) {
 	forged := testCA{h1.CertPEM, h1.KeyPEM}.forge(t, func(c *x509.Certificate) {
 		c.URIs = []*url.URL{mustURL(t, "vzcluster://c1/host/h2")}
 	})
-	server := serverOf(t, h1)
-	server.Certificates = []tls.Certificate{forged}
-	if _, _, err := talk(t, server, clientOf(t, h1, "h2", "api")); err == nil {
+	root, _ := parseCert(ca.cert)
+	forged.Certificate = append(forged.Certificate, root.Raw)
+	if _, _, err := talk(t, presenting(forged), PinnedTLS(hashCert(root.Raw), "api")); err == nil {
 		t.Error("a certificate signed by a host was believed")
 	}
 }

@@ -58,37 +58,35 @@ func exchange(c *tls.Conn) (tls.ConnectionState, error) {
 
 func serverOf(t *testing.T, id *Identity) *tls.Config {
 	t.Helper()
-	c, err := ServerTLS(id, "api", "raft")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return credentials(t, id).ServerTLS("api", "raft")
 }
 
 func clientOf(t *testing.T, id *Identity, name, alpn string) *tls.Config {
 	t.Helper()
-	c, err := ClientTLS(id, name, alpn)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return credentials(t, id).ClientTLS(name, alpn)
+}
+
+// presenting returns a server that presents any certificate.
+func presenting(cert tls.Certificate) *tls.Config {
+	return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"api"}, Certificates: []tls.Certificate{cert}}
 }
 
 func TestMutualTLS(t *testing.T) {
 	ca := newTestCA(t, "c1")
-	h1, h2 := ca.identity(t, "h1"), ca.identity(t, "h2")
+	ids := ca.admitted(t, "h1", "h2")
+	h1, h2 := ids[0], ids[1]
 	for _, name := range []string{"h1", ""} {
 		atServer, atClient, err := talk(t, serverOf(t, h1), clientOf(t, h2, name, "raft"))
 		if err != nil {
 			t.Fatalf("expecting %q: %v", name, err)
 		}
-		peer, serial, ok := PeerOf(atServer)
-		if want, _ := Serial(h2.CertPEM); !ok || peer != "h2" || serial != want {
-			t.Errorf("the server saw %q %q %v", peer, serial, ok)
+		peer, key, ok := PeerOf(atServer)
+		if want := credentials(t, h2).Key; !ok || peer != "h2" || key != want {
+			t.Errorf("the server saw %q %q %v", peer, key, ok)
 		}
-		peer, serial, ok = PeerOf(atClient)
-		if want, _ := Serial(h1.CertPEM); !ok || peer != "h1" || serial != want {
-			t.Errorf("the client saw %q %q %v", peer, serial, ok)
+		peer, key, ok = PeerOf(atClient)
+		if want := credentials(t, h1).Key; !ok || peer != "h1" || key != want {
+			t.Errorf("the client saw %q %q %v", peer, key, ok)
 		}
 		if atServer.NegotiatedProtocol != "raft" || atServer.Version != tls.VersionTLS13 {
 			t.Errorf("they spoke %q over %x", atServer.NegotiatedProtocol, atServer.Version)
@@ -98,9 +96,12 @@ func TestMutualTLS(t *testing.T) {
 
 func TestTLSRefuses(t *testing.T) {
 	ca := newTestCA(t, "c1")
-	h1, h2 := ca.identity(t, "h1"), ca.identity(t, "h2")
+	ids := ca.admitted(t, "h1", "h2")
+	h1, h2 := ids[0], ids[1]
 	foreign := newTestCA(t, "c1").identity(t, "h2") // the same names, another authority
-	plain := func(c *tls.Config) *tls.Config { c.NextProtos = nil; return c }
+	forged := ca.identity(t, "h2")                  // with the CA's key, and with the public admissions of the real host
+	forged.Admissions, forged.Roster = h2.Admissions, h2.Roster
+	foreign.Roster = h2.Roster
 	old := clientOf(t, h2, "h1", "raft")
 	old.MinVersion, old.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
 	caAsHost := clientOf(t, h2, "h1", "raft")
@@ -122,8 +123,10 @@ func TestTLSRefuses(t *testing.T) {
 		"server of another CA, any name": {serverOf(t, foreign), clientOf(t, h1, "", "raft"), "not a member"},
 		"client of another CA":           {serverOf(t, h1), insecure(clientOf(t, foreign, "h1", "raft")), ""},
 		"client with the CA's own":       {serverOf(t, h1), caAsHost, ""},
+		"forged server":                  {serverOf(t, forged), clientOf(t, h1, "h2", "raft"), "not a member"},
+		"forged client":                  {serverOf(t, h1), clientOf(t, forged, "h1", "raft"), "does not belong"},
 		"protocol not served":            {serverOf(t, h1), clientOf(t, h2, "h1", "ssh"), ""},
-		"server without protocols":       {plain(serverOf(t, h1)), clientOf(t, h2, "h1", "raft"), `does not support protocol "raft"`},
+		"server without protocols":       {credentials(t, h1).ServerTLS(), clientOf(t, h2, "h1", "raft"), `does not support protocol "raft"`},
 		"TLS 1.2":                        {serverOf(t, h1), old, ""},
 	} {
 		_, _, err := talk(t, tc.server, tc.client)
@@ -163,7 +166,7 @@ func TestJoiningHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	// An impostor shows the right CA, which is public, behind a certificate that the CA did not issue.
-	impostor := serverOf(t, foreign.identity(t, "h1"))
+	impostor := presenting(*credentials(t, foreign.identity(t, "h1")).hostChain())
 	right, err := parseCert(ca.cert)
 	if err != nil {
 		t.Fatal(err)
@@ -185,14 +188,11 @@ func TestJoiningHost(t *testing.T) {
 
 func TestConfigsNeedAnIdentity(t *testing.T) {
 	for i, id := range []*Identity{{}, {CertPEM: []byte("x")}} {
-		if _, err := ServerTLS(id); err == nil {
-			t.Errorf("%d: a server without identity", i)
-		}
-		if _, err := ClientTLS(id, "", ""); err == nil {
-			t.Errorf("%d: a client without identity", i)
+		if _, err := NewCredentials(id); err == nil {
+			t.Errorf("%d: credentials without an identity", i)
 		}
 	}
-	if name, serial, ok := PeerOf(tls.ConnectionState{}); ok {
-		t.Error("nobody is taken for somebody: " + fmt.Sprint(name, serial))
+	if name, key, ok := PeerOf(tls.ConnectionState{}); ok {
+		t.Error("nobody is taken for somebody: " + fmt.Sprint(name, key))
 	}
 }

@@ -40,13 +40,41 @@ func (ca testCA) identity(t *testing.T, name string) *Identity {
 	return &Identity{Name: name, CertPEM: cert, KeyPEM: key, CACertPEM: ca.cert, GossipKey: []byte("0123456789abcdef")}
 }
 
+// admitted returns the identities of a cluster in which each host has admitted the next. All have the last roster.
+func (ca testCA) admitted(t *testing.T, names ...string) (ids []*Identity) {
+	t.Helper()
+	roster := Roster{Keys: map[string]string{}}
+	for i, name := range names {
+		ids = append(ids, ca.identity(t, name))
+		roster.Version++
+		admissions, err := ids[max(i-1, 0)].Admit(ids[i].CertPEM, roster.Version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids[i].Admissions, roster.Keys[name] = admissions, credentials(t, ids[i]).Key
+	}
+	for _, id := range ids {
+		id.Roster = roster
+	}
+	return ids
+}
+
+func credentials(t *testing.T, id *Identity) *Credentials {
+	t.Helper()
+	c, err := NewCredentials(id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
 func TestIssue(t *testing.T) {
 	ca := newTestCA(t, "c1")
 	_, csr, err := NewKeyAndCSR("h1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	certPEM, serial, err := Issue(ca.cert, ca.key, csr, "h1", []string{"10.0.0.1:7443", "h1.example:1", "fd00::1", ""})
+	certPEM, key, err := Issue(ca.cert, ca.key, csr, "h1", []string{"10.0.0.1:7443", "h1.example:1", "fd00::1", ""})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,12 +91,11 @@ func TestIssue(t *testing.T) {
 	if cert.IsCA || slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageAny) {
 		t.Error("a host could issue certificates or use its own for anything")
 	}
-	if got, err := Serial(certPEM); got != serial || err != nil || len(serial) != 32 {
-		t.Errorf("serial %q, in the certificate %q (%v)", serial, got, err)
+	if life := cert.NotAfter.Sub(cert.NotBefore); life != 90*24*time.Hour {
+		t.Errorf("it lives for %s", life)
 	}
-	_, second, err := Issue(ca.cert, ca.key, csr, "h1", nil)
-	if err != nil || second == serial {
-		t.Errorf("two certificates have the serial %s (%v)", serial, err)
+	if _, again, err := Issue(ca.cert, ca.key, csr, "h1", nil); err != nil || again != key || key != keyOf(cert) {
+		t.Errorf("the fingerprints of one key are %s, %s and %s (%v)", key, again, keyOf(cert), err)
 	}
 }
 
@@ -180,7 +207,8 @@ func TestIdentity(t *testing.T) {
 	}
 	ca := newTestCA(t, "c1")
 	for _, name := range []string{"h1", "h1"} { // the second replaces the first
-		id := ca.identity(t, name)
+		id := ca.admitted(t, "h0", name)[1]
+		id.OtherGossipKey = NewGossipKey()
 		if err := SaveIdentity(dir, id); err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ func TestUpToDate(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("a", 64)
 	apply(cluster.InitCluster{
 		Settings: cluster.Settings{ID: "c", Pool: "10.77.0.0/16", PoolFirst: "10.77.1.1", PoolLast: "10.77.1.9", CACert: []byte("c"), CAKey: []byte("k"), GossipKey: make([]byte, 32)},
-		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Serial: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
+		Host:     cluster.Host{Name: "host1", Address: "192.0.2.1:7443", Gossip: "192.0.2.1:7946", Key: "1", State: cluster.HostActive, Capacity: cluster.Resources{MilliCPU: 1000, RAM: 1 << 30, Disk: 1 << 30}},
 	})
 	apply(cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest, Init: []string{"/init"}, Hosts: []string{"host1"}}})
 	apply(cluster.CreateContainer{Container: cluster.Container{

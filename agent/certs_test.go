@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -199,4 +201,74 @@ func TestCertificatesRenewWithoutALeader(t *testing.T) {
 		must(t, h.verifiedBy(ca, h.cfg.Name))
 	}
 	l.rotated(0)
+}
+
+// Containers are created through a follower while the secrets are rotated. A host that is down delays nothing.
+func TestRotationUnderLoad(t *testing.T) {
+	t.Parallel()
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, realTiming: true}
+	l.grow(3)
+	hosts, ctx := l.hosts, t.Context()
+	eventually(t, "three voters", func() error { return threeVoters(hosts[0]) })
+	old := l.rotated(0)
+	var load sync.WaitGroup
+	load.Go(func() {
+		for range 20 {
+			if _, err := hosts[1].Create(ctx, api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 16 << 20}, Start: true}); err != nil {
+				t.Errorf("create: %v", err)
+			}
+		}
+	})
+	defer load.Wait()
+	for range 3 {
+		_, err := hosts[2].RotateCertificates(ctx)
+		must(t, err)
+	}
+	load.Wait()
+	l.rotated(3)
+	away := l.followers()[0]
+	away.stop()
+	st, err := l.leader().RotateCertificates(ctx)
+	must(t, err)
+	if i := slices.IndexFunc(st.Hosts, func(h api.HostCredentials) bool { return h.Host == away.cfg.Name }); st.Rotating || st.Hosts[i].Current {
+		t.Errorf("with a host down: %+v", st)
+	}
+	away.start()
+	l.rotated(4)
+	for _, h := range hosts {
+		must(t, h.verifiedBy([]byte(st.CA.PEM), ""))
+		if h.verifiedBy(old.CACert, "") == nil {
+			t.Errorf("the old CA still vouches for %s", h.cfg.Name)
+		}
+	}
+}
+
+func TestInstalledCertificate(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 1)
+	h, ctx, name := hosts[0], t.Context(), "vz.example.org"
+	otherCA, otherKey, err := trust.NewCA("other")
+	must(t, err)
+	key, csr, err := trust.NewKeyAndCSR("web")
+	must(t, err)
+	cert, _, err := trust.Issue(otherCA, otherKey, csr, "web", []string{name, h.cfg.Advertise})
+	must(t, err)
+	own := h.node().store.State().Settings().CACert
+	for _, bad := range [][2][]byte{{nil, nil}, {cert, otherKey}, {otherCA, otherKey}, {slices.Concat(cert, own), key}} {
+		_, err = h.InstallCertificate(ctx, api.InstallCertificateRequest{Cert: string(bad[0]), Key: string(bad[1])})
+		wantCode(t, err, api.CodeUsage)
+	}
+	st, err := h.InstallCertificate(ctx, api.InstallCertificateRequest{Cert: string(slices.Concat(cert, key)), Key: string(key)})
+	must(t, err)
+	if st.Installed.PEM != string(cert) {
+		t.Errorf("the status shows %s", st.Installed.PEM)
+	}
+	eventually(t, "it is presented", func() error { return h.verifiedBy(otherCA, name) })
+	must(t, h.verifiedBy(otherCA, ""))
+	must(t, h.verifiedBy(own, h.cfg.Name))
+	_, err = l.host("host2").Join(ctx, api.JoinRequest{Address: h.cfg.Advertise, Token: h.token(time.Hour)})
+	must(t, err)
+	must(t, h.UninstallCertificate(ctx))
+	eventually(t, "the cluster's certificate is back", func() error { return h.verifiedBy(own, "") })
+	wantCode(t, h.UninstallCertificate(ctx), api.CodeNotFound)
 }

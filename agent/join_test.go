@@ -162,7 +162,7 @@ func TestRemoteAuthorization(t *testing.T) {
 	first, second := hosts[0], hosts[1]
 
 	anonymous := &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}
-	if code, said := remote(t, first, anonymous, "GET", "/v1/status", ""); code != http.StatusForbidden {
+	if code, said := remote(t, first, anonymous, "GET", "/v1/status", ""); code != http.StatusUnauthorized {
 		t.Errorf("without a certificate: %d %s", code, said)
 	}
 	member := second.node().peers.Credentials.ClientTLS("host1", peer.ProtoHTTP)

@@ -2,21 +2,13 @@ package api
 
 import "time"
 
-// The cluster's CA, and the certificate for users and browsers.
-const (
-	RouteCertificates         Route = "GET /v1/certificates"
-	RouteCertificatesRotate   Route = "POST /v1/certificates/rotate"
-	RouteCertificateInstall   Route = "PUT /v1/certificates/installed"
-	RouteCertificateUninstall Route = "DELETE /v1/certificates/installed"
-)
-
 // CertificateStatus describes the cluster's CA and the certificates of its hosts.
 type CertificateStatus struct {
 	CA        Certificate       `json:"ca"`
 	Rotating  bool              `json:"rotating"`         // a rotation is due or in progress
 	Rotated   time.Time         `json:"rotated,omitzero"` // when the CA was last replaced
 	Installed *Certificate      `json:"installed,omitempty"`
-	Hosts     []HostCertificate `json:"hosts"`
+	Hosts     []HostCredentials `json:"hosts"`
 }
 
 // Certificate describes a certificate. It holds no key.
@@ -28,8 +20,8 @@ type Certificate struct {
 	PEM         string    `json:"pem"`
 }
 
-// HostCertificate is what a host last reported about its certificate.
-type HostCertificate struct {
+// HostCredentials is what a host last reported about its certificate.
+type HostCredentials struct {
 	Host    string    `json:"host"`
 	Alive   bool      `json:"alive"`
 	Key     string    `json:"key"` // SHA-256 of its pinned public key

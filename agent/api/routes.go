@@ -63,6 +63,14 @@ const (
 	RouteSettingsUpdate Route = "PUT /v1/settings"
 )
 
+// The cluster's CA, and the certificate for users and browsers.
+const (
+	RouteCertificates         Route = "GET /v1/certificates"
+	RouteCertificatesRotate   Route = "POST /v1/certificates/rotate"
+	RouteCertificateInstall   Route = "PUT /v1/certificates/installed"
+	RouteCertificateUninstall Route = "DELETE /v1/certificates/installed"
+)
+
 // Users and API tokens.
 const (
 	RouteWhoAmI         Route = "GET /v1/whoami"

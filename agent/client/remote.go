@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // DefaultPort is the TCP port of an agent whose URL names none.
@@ -22,9 +23,6 @@ type Remote struct {
 	// CA holds the only PEM certificates to trust. If it is empty, the system must trust the server for the name in URL.
 	CA []byte
 
-	// Rotated, if set, is called during a handshake in which CA has vouched for a newer CA of the cluster. Store the
-	// newer one, because the cluster presents that proof only for some time.
-	Rotated func(ca []byte)
 	// UntrustedHint, if set, replaces the advice in the error about a server that cannot be verified.
 	UntrustedHint string
 }
@@ -54,13 +52,10 @@ func NewRemote(r Remote) (*Client, error) {
 		if err != nil {
 			return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
 		}
-		if ca := clusterCA(chain); ca != nil && r.Rotated != nil && pins.succeededBy(ca, chain) {
-			r.Rotated(encodePEM(ca))
-		}
 		return nil
 	})
 	if slices.ContainsFunc(pins, isClusterCA) {
-		conf.ServerName = pinnedServerName
+		conf.ServerName = cluster.PinnedServerName
 	}
 	c, err := New(u.String(), conf)
 	if err != nil {

@@ -13,10 +13,8 @@ import (
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 )
-
-// pinnedServerName asks an agent for the certificate from the cluster's CA, even if it has another one.
-const pinnedServerName = "pinned.vzcluster.invalid"
 
 var errPinMismatch = errors.New("its certificate is not from the pinned CA")
 
@@ -43,12 +41,12 @@ func parsePins(text []byte) (pins, error) {
 func (p pins) verify(chain []*x509.Certificate, name string) error {
 	err := errPinMismatch
 	for _, pin := range p {
-		roots, wanted := x509.NewCertPool(), name
+		roots, wanted, path := x509.NewCertPool(), name, chain
 		roots.AddCert(pin)
 		if isClusterCA(pin) {
-			wanted = ""
+			wanted, path = "", chain[:min(len(chain), 1)] // it cannot vouch for its successor, because its key may be stolen
 		}
-		if err = verifyChain(chain, roots, wanted); err == nil {
+		if err = verifyChain(path, roots, wanted); err == nil {
 			return nil
 		}
 	}
@@ -56,12 +54,6 @@ func (p pins) verify(chain []*x509.Certificate, name string) error {
 		return errPinMismatch
 	}
 	return err
-}
-
-// succeededBy reports whether p is a single CA of a cluster, and ca is another one that has signed the server's
-// certificate. The caller has verified the chain.
-func (p pins) succeededBy(ca *x509.Certificate, chain []*x509.Certificate) bool {
-	return len(p) == 1 && isClusterCA(p[0]) && chain[0].CheckSignatureFrom(p[0]) != nil && !ca.NotBefore.Before(p[0].NotBefore)
 }
 
 // verifyChain checks a server's chain against roots, or those of the system if roots is nil.
@@ -128,7 +120,7 @@ func Probe(ctx context.Context, address string) (*Server, error) {
 		return nil, (&Client{endpoint: s.url}).transportError(ctx, err)
 	}
 	if s.pinned = s.named; clusterCA(s.named) == nil {
-		s.pinned, _ = fetchChain(ctx, u.Host, pinnedServerName) // a proxy may refuse that name
+		s.pinned, _ = fetchChain(ctx, u.Host, cluster.PinnedServerName) // a proxy may refuse that name
 	}
 	return s, nil
 }

@@ -48,9 +48,9 @@ func (ca *certificateAPI) handleStatus(*http.Request) (any, error) {
 		}
 		status.Installed = &installed
 	}
-	status.Hosts = api.ConvertAll(s.Hosts(), func(h *cluster.Host) api.HostCertificate {
+	status.Hosts = api.ConvertAll(s.Hosts(), func(h *cluster.Host) api.HostCredentials {
 		c := h.Certificate
-		return api.HostCertificate{
+		return api.HostCredentials{
 			Host: h.Name, Alive: ca.peers.Alive(h.Name), Key: h.Key, CA: c.CA, Expires: c.Expires, Current: c.CA == root.Fingerprint && c.Reached(t),
 		}
 	})

@@ -145,12 +145,3 @@ func hostOf(cert *x509.Certificate) (clusterID, name string, ok bool) {
 	name, ok = strings.CutPrefix(cert.URIs[0].Path, "/host/")
 	return cert.URIs[0].Host, name, ok && name != ""
 }
-
-// ClientTLS is Credentials.ClientTLS for an identity that does not change.
-func ClientTLS(id *Identity, name, alpn string) (*tls.Config, error) {
-	c, err := NewCredentials(id)
-	if err != nil {
-		return nil, err
-	}
-	return c.ClientTLS(name, alpn), nil
-}

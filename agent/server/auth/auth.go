@@ -24,7 +24,7 @@ type Cluster interface {
 	State() *cluster.State
 	Changed() <-chan struct{}
 	Leader() (name string, mine bool)
-	IsMember(name, serial string) bool
+	IsMember(name, key string) bool
 	ReadCredential(ctx context.Context, id string) (cluster.Credential, error)
 }
 
@@ -106,8 +106,8 @@ func (g *Guard) authenticate(m *membership, r *http.Request) (s sender, err erro
 	if r.TLS == nil || m == nil {
 		return s, nil
 	}
-	name, serial, certified := trust.PeerOf(*r.TLS)
-	if s.certified = certified; !certified || !m.IsMember(name, serial) {
+	name, key, certified := trust.PeerOf(*r.TLS)
+	if s.certified = certified; !certified || !m.IsMember(name, key) {
 		return s, nil
 	}
 	s.host = name

@@ -117,15 +117,6 @@ func (s Store) connect(name string, c Context) (*client.Client, error) {
 	}
 	return client.NewRemote(client.Remote{
 		URL: c.URL, Token: c.Token, CA: []byte(c.CA),
-		UntrustedHint: fmt.Sprintf("if the cluster has a new CA, ask an administrator for the fingerprint that 'vzcluster status' shows, and run '%s --ca-fingerprint FINGERPRINT'", login),
-		Rotated: func(ca []byte) {
-			_ = s.Update(func(f *File) error { // the next command tries again
-				if now := f.Contexts[name]; now.URL == c.URL && now.CA == c.CA {
-					now.CA = string(ca)
-					f.Contexts[name] = now
-				}
-				return nil
-			})
-		},
+		UntrustedHint: fmt.Sprintf("the cluster replaces its CA when it removes a host or an administrator rotates it; ask an administrator for the fingerprint that 'vzcluster status' shows, and run '%s --ca-fingerprint FINGERPRINT'", login),
 	})
 }

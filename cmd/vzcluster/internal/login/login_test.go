@@ -255,7 +255,8 @@ func TestRotatedCA(t *testing.T) {
 	l, s := newLaptop(t), newServer(t, first)
 	l.login(s, first, "ann")
 	s.present(second, nil, second, first.sign(*second.cert, second.key))
-	l.run("", "me", 0, "I am ann")
+	l.run("", "me", 1, "is not trusted") // the old key may be stolen, so its signature proves nothing
+	l.run("", "login --name ann --ca-fingerprint "+second.fingerprint()+" "+s.URL, 0, "as ann")
 	l.run("", "context ls -o wide", 0, second.fingerprint())
 
 	before := s.requests.Load()

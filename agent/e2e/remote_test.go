@@ -118,7 +118,7 @@ func TestAccessFlood(t *testing.T) {
 		if t.Logf("%s: the agent grew from %d KiB by at most %d KiB", kind.name, before, grown); grown > 32<<10 {
 			t.Errorf("%s: that is more than 32 MiB", kind.name)
 		}
-		if kind.name == "unfinished body" {
+		if kind.name == "idle" { // last, because a migration takes memory of its own
 			run("vz migrate moved "+host, "")
 		}
 		for _, c := range conns {

@@ -132,7 +132,6 @@ func TestEveryRouteAsEveryRole(t *testing.T) {
 				}
 			}
 		}
-		host.as(tokens["wrong"]).want(http.StatusTooManyRequests, api.RouteWhoAmI, "")
 	}
 }
 

@@ -31,7 +31,7 @@ func TestUsersAndAPITokens(t *testing.T) {
 		}
 	}
 	s = must(t, s, add("new", 5, 9), AddProject{Project{Name: "acme"}}, SetUser{Name: "ann", Project: new("acme")})
-	s, err := ReadState(strings.NewReader(string(dump(t, s))))
+	s, err := ReadState(strings.NewReader(dump(t, s)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -79,7 +79,7 @@ test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER
 	VZCLUSTER_HA=all $(GO) test -count=1 -v -timeout 70m -run '^Test(HA|Repair)' ./agent/e2e/
 
 test-access: setup build ## run the long tests of users, projects and certificates (needs root)
-	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/e2e/
+	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/ ./agent/e2e/
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
 	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/

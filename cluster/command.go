@@ -118,6 +118,8 @@ type CreateContainers struct {
 	Items []NewContainer `json:"items"`
 	Parts []int          `json:"parts,omitempty"` // number of items in each part; empty: one part per item
 	At    time.Time      `json:"at"`
+
+	Keys []*IdempotencyKey `json:"keys,omitempty"` // by part; see CreateOnce
 }
 
 // NewContainer is one container of a batch.

@@ -92,6 +92,7 @@ func everyCommand() []Command {
 		DropUser{"ann"},
 		AddAPIToken{APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(2)}},
 		RevokeAPIToken{"t"},
+		CreateOnce{Key: IdempotencyKey{User: "ann", Key: "k", At: at(1)}, Volume: &AddVolume{Volume{Name: "once", Source: "once.1"}}},
 
 		AddProject{Project{Name: "acme", Quota: Quota{Containers: 2}, Created: at(1)}},
 		SetQuota{"acme", QuotaChange{RAM: new(gib)}},

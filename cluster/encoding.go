@@ -81,12 +81,12 @@ var commandTypes = map[Kind]reflect.Type{
 	80: reflect.TypeFor[RecordEvents](),
 	81: reflect.TypeFor[ReportCondition](),
 
-
-	90: reflect.TypeFor[RequestRotation](),
-	91: reflect.TypeFor[BeginRotation](),
-	92: reflect.TypeFor[AdvanceRotation](),
-	93: reflect.TypeFor[ReportCertificate](),
-	94: reflect.TypeFor[InstallCertificate](),
+	90:  reflect.TypeFor[RequestRotation](),
+	91:  reflect.TypeFor[BeginRotation](),
+	92:  reflect.TypeFor[AdvanceRotation](),
+	93:  reflect.TypeFor[ReportCertificate](),
+	94:  reflect.TypeFor[InstallCertificate](),
+	109: reflect.TypeFor[CreateOnce](),
 }
 
 // ignored is an Ignorable command that this version does not know.

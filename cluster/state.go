@@ -39,6 +39,7 @@ type State struct {
 	tombstones []Stamp         // of the most recently deleted containers and volumes, oldest first
 	abandoned  []abandonedCopy // the latest of each container or volume on each host
 	trashClock int64           // in units of TrashTick
+	receipts   []*Receipt      // oldest first
 
 	timeline Timeline
 	reported []TimelineEvent // carried by the last command, for ApplyAt

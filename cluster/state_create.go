@@ -24,11 +24,11 @@ func (c CreateContainers) apply(s *State) (any, error) {
 		parts = slices.Repeat([]int{1}, len(c.Items))
 	}
 	out, from := make([]Created, len(c.Items)), 0
-	for _, n := range parts {
+	for part, n := range parts {
 		if n < 1 || n > len(c.Items)-from {
 			return nil, Refuse(ErrInvalid, "the part sizes do not match the batch of %d containers", len(c.Items))
 		}
-		if err := c.create(s, from, out[from:from+n]); err != nil {
+		if err := c.createOnce(s, part, from, out[from:from+n]); err != nil {
 			return nil, err
 		}
 		from += n

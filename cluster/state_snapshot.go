@@ -36,6 +36,7 @@ type snapshot struct {
 	Tombstones []Stamp             `json:"tombstones,omitempty"`
 	Abandoned  []abandonedCopy     `json:"abandoned,omitempty"`
 	TrashClock int64               `json:"trash_clock,omitempty"`
+	Receipts   []*Receipt          `json:"receipts,omitempty"`
 
 	Timeline storedTimeline `json:"timeline,omitzero"`
 }
@@ -67,6 +68,7 @@ func (s *State) Snapshot(w io.Writer) error {
 		Tombstones: s.tombstones,
 		Abandoned:  s.abandoned,
 		TrashClock: s.trashClock,
+		Receipts:   s.receipts,
 
 		Timeline: s.timeline.stored(),
 	})
@@ -115,6 +117,7 @@ func ReadState(r io.Reader) (*State, error) {
 	s.changed, s.writes = false, nil
 	s.nextID, s.highID, s.generation = max(snap.NextID, FirstCTID), snap.HighID, snap.Generation
 	s.tombstones, s.abandoned, s.trashClock = snap.Tombstones, snap.Abandoned, snap.TrashClock
+	s.receipts = slices.DeleteFunc(snap.Receipts, func(r *Receipt) bool { return r == nil })
 	return s, nil
 }
 

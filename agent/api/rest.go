@@ -28,7 +28,7 @@ func (r Route) Creates() bool {
 // Success returns the status and the Location header, if any, of a response to the request for u that carries value. An
 // operation that a request has started and that has not ended gives 202.
 func (r Route) Success(u *url.URL, value any) (status int, location string) {
-	if op, ok := value.(Operation); ok && r.Method() != http.MethodGet && op.ID != "" && !op.Final() {
+	if op, ok := value.(Operation); ok && r.Method() != http.MethodGet && op.ID != "" && (!op.Final() || r.RunsTask()) {
 		return http.StatusAccepted, RouteOperation.With(op.ID).Path()
 	}
 	if !r.Creates() {
@@ -46,4 +46,20 @@ func (r Route) Success(u *url.URL, value any) (status int, location string) {
 		}
 	}
 	return http.StatusCreated, ""
+}
+
+// Headers of a create that can be retried.
+const (
+	HeaderIdempotencyKey = "Idempotency-Key"
+	HeaderReplayed       = "Idempotent-Replayed" // "true" if the response repeats an earlier result
+)
+
+// Idempotent reports whether the route accepts an idempotency key.
+func (r Route) Idempotent() bool {
+	return slices.Contains([]Route{RouteCreate, RouteCreateMany, RouteClone, RouteSnapshotCreate, RouteVolumeCreate, RouteNetworkCreate}, r)
+}
+
+// RunsTask reports whether the route waits for an operation on a container, unless the request prefers respond-async.
+func (r Route) RunsTask() bool {
+	return slices.Contains([]Route{RouteClone, RouteReinstall, RouteSnapshotCreate, RouteSnapshotSwitch, RouteSnapshotDelete}, r)
 }

@@ -55,6 +55,7 @@ const (
 	RouteShutdown       Route = "POST /v1/shutdown"
 	RouteDoctor         Route = "GET /v1/doctor"
 	RouteStatus         Route = "GET /v1/status"
+	RouteOpenAPI        Route = "GET /v1/openapi.json"
 	RouteEnroll         Route = "POST /v1/enroll"
 	RouteTokens         Route = "GET /v1/tokens"
 	RouteTokenCreate    Route = "POST /v1/tokens"
@@ -293,6 +294,7 @@ func Routes() []RouteInfo {
 		{RouteShutdown, "Suspend or stop the containers of this host before it shuts down", ByStandalone, SocketOnly, ShutdownRequest{}, ShutdownReply{}},
 		{RouteDoctor, "Check the requirements of this host", ByStandalone, ClusterViewer, nil, []Finding{}},
 		{RouteStatus, "Get the status of the cluster", ByStandalone, ProjectViewer, nil, Status{}},
+		{RouteOpenAPI, "Get the OpenAPI document of this API", ByMember, Public, nil, MediaJSON},
 		{RouteEnroll, "Exchange a join token for a host certificate", ByLeader, TokenHolder, EnrollRequest{}, EnrollReply{}},
 		{RouteTokens, "List join tokens", ByLeader, ClusterAdmin, nil, []Token{}},
 		{RouteTokenCreate, "Create a join token", ByLeader, ClusterAdmin, TokenRequest{}, TokenReply{}},
@@ -356,7 +358,7 @@ func Routes() []RouteInfo {
 
 		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
 		{RouteLogs, "Get the boot log (?follow=1)", ByMember, ProjectViewer, nil, MediaText},
-		{RouteFiles, "Download files (?path=PATH); see TrailerError", ByMember, ProjectOperator, nil, MediaTar},
+		{RouteFiles, "Download files, with any late error in the trailer X-Vz-Error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
 		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
 		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator, CustomizeRequest{}, nil},
 		{RouteMount, "Mount the root file system or a snapshot on the container's host", ByMember, ClusterAdmin, MountRequest{}, MountReply{}},
@@ -373,7 +375,7 @@ func Routes() []RouteInfo {
 
 		{RouteTemplates, "List templates", ByLeader, ProjectViewer, nil, []Template{}},
 		{RouteTemplate, "Get a template", ByLeader, ProjectViewer, nil, Template{}},
-		{RouteTemplatePut, "Upload a template; the archive may be compressed", ByMember, ProjectAdmin, MediaTar, Template{}},
+		{RouteTemplatePut, "Upload a template; the archive may be compressed (?init=COMMAND)", ByMember, ProjectAdmin, MediaTar, Template{}},
 		{RouteTemplateDelete, "Delete a template", ByLeader, ProjectAdmin, nil, nil},
 		{RouteTemplateGC, "Delete unused template copies on all hosts", ByMember, ClusterOperator, CollectRequest{}, CollectResult{}},
 

@@ -117,6 +117,7 @@ func (c *Client) do(ctx context.Context, route api.Route, media api.MediaType, b
 	if body != nil {
 		req.Header.Set("Content-Type", string(media))
 	}
+	setIdempotencyKey(req, route)
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.transportError(ctx, err)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Flag reports whether a boolean query parameter is set, as in ?force=1 or ?force=true.
@@ -53,3 +54,16 @@ func Async(ctx context.Context) bool { return ctx.Value(asyncKey{}) != nil }
 type Accepted struct{ Operation api.Operation }
 
 func (a Accepted) Error() string { return "operation " + a.Operation.ID + " continues" }
+
+type idempotencyKey struct{}
+
+// WithIdempotencyKey returns a copy of ctx that carries k. A create that is committed with it records a receipt.
+func WithIdempotencyKey(ctx context.Context, k cluster.IdempotencyKey) context.Context {
+	return context.WithValue(ctx, idempotencyKey{}, &k)
+}
+
+// IdempotencyKey returns the key of the request that ctx belongs to, or nil.
+func IdempotencyKey(ctx context.Context) *cluster.IdempotencyKey {
+	k, _ := ctx.Value(idempotencyKey{}).(*cluster.IdempotencyKey)
+	return k
+}

@@ -161,7 +161,7 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 	if err := chooseProject(r, &req); err != nil {
 		return nil, err
 	}
-	created, err := ca.Placement.Create(req.WaitForCapacity, req)
+	created, err := ca.Placement.Create(rpc.IdempotencyKey(r.Context()), req.WaitForCapacity, req)
 	if err != nil {
 		return nil, err
 	}
@@ -187,17 +187,21 @@ func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequ
 			return nil, err
 		}
 	}
-	created, err := ca.Placement.Create(req.WaitForCapacity, req.Containers...)
+	created, err := ca.Placement.Create(rpc.IdempotencyKey(r.Context()), req.WaitForCapacity, req.Containers...)
 	if err != nil {
 		return nil, err
 	}
 	reply := make([]api.Created, len(created))
 	for i, item := range created {
-		c := item.Container
-		reply[i] = api.Created{ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
-		reply[i].Notes = standbys.Notes(ca.Store.State(), nil, c)
+		reply[i] = newCreated(ca.Store.State(), item.Container)
 	}
 	return reply, nil
+}
+
+func newCreated(s *cluster.State, c *cluster.Container) api.Created {
+	v := api.Created{ID: c.ID, Name: c.Name, Project: cluster.ProjectName(c.Project), Host: c.Host, State: c.State, Addresses: c.Addresses, Why: cmp.Or(c.Placement, c.Detail)}
+	v.Notes = standbys.Notes(s, nil, c)
+	return v
 }
 
 // handleScript sets or removes an action script. Its route is api.RootOnly.

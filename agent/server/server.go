@@ -7,6 +7,7 @@ package server
 
 import (
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -27,6 +28,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/server/confine"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/docs"
 )
 
 // Services holds what the public handlers call.
@@ -114,8 +116,12 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	}
 	all[api.RouteStatus] = rpc.JSON(func(r *http.Request) (any, error) { return vw.status(r), nil })
 	for route, handler := range all {
+		if route.Idempotent() { // inside confine.Wrap, which must also filter a repeated answer
+			handler = (&retries{svc, vw}).wrap(handler)
+		}
 		all[route] = confine.Wrap(route, svc.Store.State, handler)
 	}
+	all[api.RouteOpenAPI] = serveOpenAPI
 	maps.Copy(all, fw.ownerHandlers(all))
 	all[api.RouteStatus] = fw.onLeader(all[api.RouteStatus])
 	for _, info := range api.Routes() {
@@ -143,4 +149,9 @@ func toWire[R, T any](convert func(*R) T) func(*R, error) (any, error) {
 		}
 		return convert(record), nil
 	}
+}
+
+func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", string(api.MediaJSON))
+	_, _ = io.WriteString(w, docs.OpenAPI) // fails only if the client has disconnected
 }

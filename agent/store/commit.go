@@ -41,7 +41,7 @@ func CommitAs[R any](ctx context.Context, s *Store, c cluster.Command) (R, error
 
 // apply is the only caller of the raft node's Apply.
 func (s *Store) apply(ctx context.Context, c cluster.Command) (any, error) {
-	result, err := s.node.Apply(ctx, c)
+	result, err := s.node.Apply(ctx, cluster.Once(c, rpc.IdempotencyKey(ctx)))
 	if err == nil && awaitedByFollowers(c) && len(s.State().Hosts()) > 1 {
 		// Followers learn of a commit with the next entry, which may take long. Without a quorum there is none to tell.
 		go func() { _ = s.node.Barrier(s.ctx) }()

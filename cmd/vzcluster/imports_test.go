@@ -126,6 +126,8 @@ func rules() []rule {
 		{"migrate/wire", nil, "framing does not depend on the messages", nil},
 		{"migrate/...", []string{"runtime"}, "the copying of memory knows nothing of the cluster", nil},
 		{"agent/api", []string{"cluster"}, "the wire format depends on no host adapter", nil},
+		{"agent/api/openapi", []string{"agent/api"}, "it describes the wire format", nil},
+		{"docs", nil, "it only embeds files", nil},
 		{"agent/client", []string{"agent/api", "cluster"}, "the client stays small and depends on no host adapter", nil},
 		{"agent/ownership", []string{"cluster", "runtime"}, "it sees the host and the cluster only through its own interfaces", nil},
 		{"agent/lab/...", []string{"..."}, "the lab wires whole hosts", nil},
@@ -142,7 +144,7 @@ func rules() []rule {
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
 		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/blockcopy", "runtime/standby"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},
-		{"agent/server/...", append(shared, "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
+		{"agent/server/...", append(shared, "docs", "agent/server/...", "agent/leader/...", "cluster/connlimit", "cluster/trust"), "the workers' handlers are passed in", nil},
 		{"agent", []string{"agent/...", "cluster/...", "runtime"}, "the agent gets its host as interfaces, so that tests can give it another", nil},
 		{"cmd/vzcluster/vzctl", []string{"agent/api", "agent/client", "cluster"}, "it translates old commands into requests to an agent", nil},
 		{cliDir + "/view", []string{"agent/api", "cluster"}, "views only format API objects", nil},
@@ -198,6 +200,7 @@ func importFaults(all []goFile) []string {
 func confined() map[string][]string {
 	return map[string][]string{
 		"github.com/google/renameio":       {"runtime/atomicfile"},
+		"github.com/danielgtaylor/huma":    {"agent/api/openapi"},
 		"github.com/urfave/cli":            {"cmd/..."},
 		"github.com/hashicorp/raft":        {"cluster/raftstore", "cmd/vzbench", "agent/store"}, // agent/store uses only raft.StreamLayer; vzbench uses plain raft voters as a baseline.
 		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},

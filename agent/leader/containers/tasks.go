@@ -2,6 +2,7 @@ package containers
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -125,22 +126,13 @@ func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cl
 	if err != nil {
 		return nil, err
 	}
-	if rpc.Async(ctx) {
-		return nil, rpc.Accepted{Operation: api.NewOperation(op)}
-	}
 	if wait <= 0 {
 		wait = api.Duration(defaultTaskWait)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(wait))
 	defer cancel()
-	ended, err := cc.Store.WaitOperation(ctx, op.ID)
-	switch {
-	case err != nil:
-		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'", "the %s of %s has not finished yet", kind, c.Ref())
-		late.Operation = op.ID
-		return nil, late
-	case ended.Status == cluster.OpFailed:
-		return nil, api.Errorf(api.CodeFailed, "nothing was changed", "the %s of %s failed: %s", kind, c.Ref(), ended.Error)
+	if err := cc.AwaitTask(ctx, op); err != nil {
+		return nil, err
 	}
 	id := c.ID
 	if kind == cluster.OpClone {
@@ -154,4 +146,26 @@ func (cc *Controller) runTask(ctx context.Context, c *cluster.Container, kind cl
 		return nil, err
 	}
 	return now, nil
+}
+
+// AwaitTask waits until a task has ended, and returns an error if it failed. It returns rpc.Accepted at once if the
+// caller does not want to wait.
+func (cc *Controller) AwaitTask(ctx context.Context, op *cluster.Operation) error {
+	if rpc.Async(ctx) {
+		return rpc.Accepted{Operation: api.NewOperation(op)}
+	}
+	ref := fmt.Sprintf("container %d", op.Container)
+	if c := cc.Store.State().Container(op.Container); c != nil {
+		ref = c.Ref()
+	}
+	ended, err := cc.Store.WaitOperation(ctx, op.ID)
+	switch {
+	case err != nil:
+		late := api.Errorf(api.CodeTimeout, "the operation continues; see 'vzcluster operation show "+op.ID+"'", "the %s of %s has not finished yet", op.Kind, ref)
+		late.Operation = op.ID
+		return late
+	case ended.Status == cluster.OpFailed:
+		return api.Errorf(api.CodeFailed, "nothing was changed", "the %s of %s failed: %s", op.Kind, ref, ended.Error)
+	}
+	return nil
 }

@@ -135,6 +135,7 @@ func (ps *Service) commitEntry(ctx context.Context, requests []*createRequest) {
 			item.Spec += len(c.Specs)
 			c.Items = append(c.Items, item)
 		}
+		c.Keys = append(c.Keys, o.key)
 		c.Specs, c.Parts = append(c.Specs, o.specs...), append(c.Parts, len(o.placed))
 	}
 	result, err := store.CommitAs[[]cluster.Created](ctx, ps.Store, c)

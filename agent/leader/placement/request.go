@@ -35,9 +35,9 @@ func newRecord(req api.CreateRequest, t *cluster.Template) cluster.Container {
 
 // Create creates all containers of reqs, or none. If waits is set, containers that fit nowhere wait for capacity. If a
 // template is replaced concurrently, Create retries once with the new one.
-func (ps *Service) Create(waits bool, reqs ...api.CreateRequest) ([]cluster.Created, error) {
+func (ps *Service) Create(key *cluster.IdempotencyKey, waits bool, reqs ...api.CreateRequest) ([]cluster.Created, error) {
 	for again := false; ; again = true {
-		o := &createRequest{waits: waits}
+		o := &createRequest{key: key, waits: waits}
 		for _, req := range reqs {
 			if err := CheckDiskSize("--disk", req.Limits.Disk); err != nil {
 				return nil, err
@@ -129,6 +129,7 @@ func (ps *Service) dryRun(req api.CreateRequest, host string) error {
 // createRequest is a set of containers that are created atomically, in one log entry. Requests that arrive during a
 // commit form the next batch.
 type createRequest struct {
+	key   *cluster.IdempotencyKey // nil: none
 	specs []cluster.Container
 	items []cluster.NewContainer // Host is set only if the user chose one
 	waits bool                   // containers that fit nowhere wait for capacity

@@ -49,14 +49,14 @@ const resumeDelay = 500 * time.Millisecond
 func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHandler) error {
 	for connected := false; ; {
 		attempt, cancel := context.WithCancel(ctx)
-		silence := time.AfterFunc(3*api.StreamHeartbeat, cancel)
+		idle := time.AfterFunc(3*api.StreamHeartbeat, cancel)
 		resp, err := c.do(attempt, api.RouteEventStream.Query(q.Values()), "", nil)
 		var failure error
 		if err == nil {
-			connected, failure = true, readEvents(resp.Body, silence, &q.After, h)
+			connected, failure = true, readEvents(resp.Body, idle, &q.After, h)
 			resp.Body.Close()
 		}
-		silence.Stop()
+		idle.Stop()
 		cancel()
 		code := api.CodeOf(err)
 		switch {
@@ -80,12 +80,12 @@ func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHand
 
 // readEvents reads server-sent events until the stream ends, and keeps the last ID in after. It returns only errors
 // that another connection would not cure. Silence runs while it waits for the agent.
-func readEvents(stream io.Reader, silence *time.Timer, after *uint64, h EventHandler) error {
+func readEvents(stream io.Reader, idle *time.Timer, after *uint64, h EventHandler) error {
 	fields := map[string]string{}
 	for r := bufio.NewReader(stream); ; {
-		silence.Reset(3 * api.StreamHeartbeat)
+		idle.Reset(3 * api.StreamHeartbeat)
 		line, err := r.ReadString('\n')
-		if silence.Stop(); err != nil {
+		if idle.Stop(); err != nil {
 			return nil // an incomplete message is sent again
 		}
 		if line != "\n" {

@@ -79,7 +79,7 @@ func (c *Client) FollowEvents(ctx context.Context, q api.EventQuery, h EventHand
 }
 
 // readEvents reads server-sent events until the stream ends, and keeps the last ID in after. It returns only errors
-// that another connection would not cure. Silence runs while it waits for the agent.
+// that another connection would not cure. The timer idle runs while it waits for the agent.
 func readEvents(stream io.Reader, idle *time.Timer, after *uint64, h EventHandler) error {
 	fields := map[string]string{}
 	for r := bufio.NewReader(stream); ; {

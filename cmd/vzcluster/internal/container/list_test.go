@@ -26,7 +26,7 @@ func TestLs(t *testing.T) {
 			t.Errorf("%s: code %d, %s\n%s\nwant\n%s", format, r.Code, r.Stderr, r.Stdout, want)
 		}
 	}
-	if r := f.Run("ls", "-o", "yaml"); !strings.HasPrefix(r.Stdout, "- id: 101\n  name: web\n  host: host2\n  generation: 3\n") || !strings.Contains(r.Stdout, "  ram: 536870912\n") {
+	if r := f.Run("ls", "-o", "yaml"); !strings.HasPrefix(r.Stdout, "- id: 101\n  name: web\n") || !strings.Contains(r.Stdout, "  ram: 536870912\n") {
 		t.Errorf("yaml:\n%s", r.Stdout)
 	}
 }

@@ -20,7 +20,7 @@ func TestCreateManyWithRules(t *testing.T) {
 		"--group", "web", "--max-per-host", "1", "--priority", "7", "--policy", "pack", "--pin", "h1", "--guarantee", "64M", "--stay", "--window", "sat 22:00-04:00")
 	for _, part := range []string{
 		`"name":"web"`, `"count":2`, `"wait_for_capacity":true`, `{"key":"zone","op":"in","values":["a","b"]}`, `{"key":"slow","op":"absent"}`,
-		`"weight":20`, `"group":"web"`, `"max_per_host":1`, `"priority":7`, `"policy":"pack"`, `"pinned":"h1"`, `"guarantee":67108864`, `"stay":true`, `"from":1320`,
+		`"weight":20`, `"group":"web"`, `"max_per_host":1`, `"priority":7`, `"policy":"pack"`, `"pin":"h1"`, `"guarantee":67108864`, `"stay":true`, `"from":1320`,
 	} {
 		if !strings.Contains(f.LastBody(), part) {
 			t.Errorf("the request lacks %s: %s", part, f.LastBody())

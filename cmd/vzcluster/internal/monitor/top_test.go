@@ -14,7 +14,7 @@ func TestTop(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{
 		api.RouteProcesses: func() any {
 			n += time.Second
-			return []api.Process{{PID: 10, Inside: 1, State: "S", Command: "init"}, {PID: 12, Inside: 7, State: "R", CPU: n, RAM: 3 << 20, Threads: 2, Command: "busy"}}
+			return []api.Process{{PID: 10, Inside: 1, State: "S", Command: "init"}, {PID: 12, Inside: 7, State: "R", CPU: api.Duration(n), RAM: 3 << 20, Threads: 2, Command: "busy"}}
 		},
 		api.RouteProcessOwner: api.ProcessOwner{Container: 101, Name: "web", Process: api.Process{Inside: 7, Command: "busy"}},
 	})

@@ -40,7 +40,7 @@ func TestSignedTemplate(t *testing.T) {
 func TestTemplates(t *testing.T) {
 	tpl := api.Template{Name: "x", Digest: "sha256:ab", Size: 5 << 20, Init: []string{"/sbin/init"}, Systemd: true, Prepared: []string{"getty masked", "udev masked"}, Hosts: []string{"host1"}, Created: clitest.At(0)}
 	f := newAgent(t, map[api.Route]any{
-		api.RouteTemplates: []api.Template{tpl}, api.RouteTemplate: tpl, api.RouteTemplatePut: tpl, api.RouteTemplateDelete: struct{}{}, api.RouteStatus: api.Errorf(api.CodeNoQuorum, "", "no leader"),
+		api.RouteTemplates: []api.Template{tpl}, api.RouteTemplate: tpl, api.RouteTemplatePut: tpl, api.RouteTemplateDelete: struct{}{},
 	})
 	if r := f.Run("template", "list"); r.Stdout != "NAME  SIZE  SYSTEMD  HOSTS  CREATED\nx     5M    yes      host1  2026-03-01T12:00:00Z\n" {
 		t.Errorf("list: %+v", r)
@@ -61,7 +61,8 @@ func TestTemplates(t *testing.T) {
 	if r := f.Run("template", "rm", "x"); r.Stdout != "removed x\n" {
 		t.Errorf("rm: %+v", r)
 	}
-	if r := f.Run("template", "build", "busybox"); r.Code != 5 {
+	f = newAgent(t, map[api.Route]any{api.RouteTemplates: api.Errorf(api.CodeNoQuorum, "", "no leader")})
+	if r := f.Run("template", "build", "busybox"); r.Code != 5 || strings.Contains(r.Stderr, "uploading") {
 		t.Errorf("build without a cluster starts all the same: %+v", r)
 	}
 }

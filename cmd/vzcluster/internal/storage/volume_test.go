@@ -26,7 +26,7 @@ site  /mnt/site                    all    -
 	if r := f.Run("volume", "create", "x", "/srv/x"); r.Code != 2 {
 		t.Errorf("without a host: %+v", r)
 	}
-	if r := f.Run("volume", "create", "big", "--size", "2G"); r.Code != 0 || f.LastBody() != `{"name":"big","source":"","size":2147483648}` {
+	if r := f.Run("volume", "create", "big", "--size", "2G"); r.Code != 0 || f.LastBody() != `{"name":"big","size":2147483648}` {
 		t.Errorf("%s asks for %s", r.Stderr, f.LastBody())
 	}
 	if r := f.Run("volume", "create", "x", "--on", "host1"); r.Code != 2 {

@@ -506,7 +506,7 @@ func (t *fakeTemplates) Archive(digest string) (io.ReadCloser, int64, error) {
 	return io.NopCloser(bytes.NewReader(b)), int64(len(b)), nil
 }
 
-func (t *fakeTemplates) Import(_ context.Context, r io.Reader, _ image.ImportOptions) (image.Info, error) {
+func (t *fakeTemplates) Import(_ context.Context, r io.Reader, o image.ImportOptions) (image.Info, error) {
 	b, err := io.ReadAll(r)
 	if err != nil {
 		return image.Info{}, err
@@ -520,7 +520,10 @@ func (t *fakeTemplates) Import(_ context.Context, r io.Reader, _ image.ImportOpt
 	defer t.mu.Unlock()
 	t.blobs[digest] = b
 	t.touch(digest, time.Now())
-	return image.Info{Digest: digest, Size: int64(len(b)), Init: []string{"/init"}, Systemd: true}, nil
+	if o.Init == nil {
+		o.Init = []string{"/init"}
+	}
+	return image.Info{Digest: digest, Size: int64(len(b)), Init: o.Init, Systemd: true}, nil
 }
 
 func (t *fakeTemplates) Fetch(ctx context.Context, digest string, r io.Reader) (image.Info, error) {

@@ -92,13 +92,16 @@ func (s *State) Networks() []*Network {
 	return append([]*Network{s.Network("")}, others...)
 }
 
-// networkFor returns the qualified name of the network that a name means in a project: the project's own, or else that
-// of the default project.
+// NetworkFor returns the network that a name means in a project, or nil: the project's own, or else that of the default
+// project.
+func (s *State) NetworkFor(project, ref string) *Network { return usable(project, ref, s.Network) }
+
+// networkFor is like NetworkFor, but returns the qualified name that a NIC stores.
 func (s *State) networkFor(project, ref string) (string, error) {
 	if ref == "" {
 		return "", nil
 	}
-	if n := usable(project, ref, s.Network); n != nil {
+	if n := s.NetworkFor(project, ref); n != nil {
 		return n.Key(), nil
 	}
 	return "", errNoNetwork(ref)

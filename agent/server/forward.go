@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/peer"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server/auth"
+	"github.com/vzcluster/vzcluster/agent/server/confine"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 )
@@ -203,6 +204,9 @@ func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.R
 // forwardToOwner proxies a request to the given agent-to-agent route on the container's host.
 func (fw *forwarder) forwardToOwner(c *cluster.Container, route api.Route, w http.ResponseWriter, r *http.Request) {
 	if c.Waiting() {
+		if rpc.CallerOf(r.Context()).Confined { // the reason describes the hosts
+			c = &cluster.Container{ID: c.ID, Name: c.Name, Project: c.Project, Detail: confine.NoCapacity}
+		}
 		rpc.Respond(w, nil, rpc.ErrNotPlaced(c))
 		return
 	}

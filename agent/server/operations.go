@@ -54,8 +54,13 @@ func (oa *operationAPI) handlePlanAction(r *http.Request) (any, error) {
 // maxWait limits how long one request waits for an operation. The client then repeats it.
 const maxWait = 60 * time.Second
 
-func (oa *operationAPI) handleOperations(*http.Request) (any, error) {
-	return api.ConvertAll(oa.Store.State().Operations(), api.NewOperation), nil
+func (oa *operationAPI) handleOperations(r *http.Request) (any, error) {
+	s, caller := oa.Store.State(), rpc.CallerOf(r.Context())
+	ops := slices.DeleteFunc(s.Operations(), func(op *cluster.Operation) bool { // a plan belongs to no project
+		c := s.Container(op.Container)
+		return caller.Project != "" && !op.IsPlan() && (c == nil || !caller.Sees(c.Project))
+	})
+	return api.ConvertAll(ops, api.NewOperation), nil
 }
 
 // handleOperation returns an operation. With ?wait=SECONDS it first waits for the operation to finish. With ?progress=1

@@ -71,6 +71,8 @@ func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFun
 				refuse(w, err)
 			case s.Token != "" && (r.Method == http.MethodGet || r.Method == http.MethodPut): // the methods of streams
 				m.whileValid(s, w, r, next)
+			case s.Token != "" && r.Body != http.NoBody:
+				m.afterBody(s, w, r, next)
 			default:
 				next(w, r)
 			}

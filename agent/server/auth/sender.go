@@ -65,10 +65,10 @@ func (s sender) check(access api.Access, r *http.Request) error {
 }
 
 // selectProject applies the query parameter that selects a project. The refusal is the same whether or not the project
-// exists.
+// exists. A sender without a user selects none, and so cannot find out which exist.
 func (s *sender) selectProject(name string) error {
 	switch {
-	case name == "" || name == s.Project:
+	case name == "" || name == s.Project || s.User == "":
 		return nil
 	case s.Confined:
 		return api.Errorf(api.CodeDenied, "leave out the project", "user %s belongs to project %s and cannot select another", s.User, s.Project)

@@ -1,11 +1,14 @@
 package auth
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/hex"
+	"errors"
+	"io"
 	"net/http"
 	"strings"
 	"time"
@@ -111,6 +114,28 @@ func (m *membership) whileValid(s sender, w http.ResponseWriter, r *http.Request
 		<-done
 	}()
 	next(w, r.WithContext(ctx))
+}
+
+// afterBody runs next once the whole JSON body has arrived, unless the API token has stopped being valid by then. A
+// sender could otherwise hold a request open, and finish it after the revocation. Next itself may revoke the token.
+func (m *membership) afterBody(s sender, w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+	var body []byte
+	var err error
+	var reading context.Context
+	m.whileValid(s, w, r, func(_ http.ResponseWriter, r *http.Request) {
+		reading = r.Context()
+		body, err = rpc.ReadBody(r)
+	})
+	if errors.Is(context.Cause(reading), rpc.ErrRevoked) {
+		err = api.Errorf(api.CodeUnauthenticated, "", "%v", rpc.ErrRevoked)
+	}
+	if err != nil {
+		refuse(w, err)
+		return
+	}
+	r = r.WithContext(r.Context())
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	next(w, r)
 }
 
 // waitInvalid returns when o's token has expired, was revoked or has lost rights, or when ctx is done.

@@ -8,6 +8,7 @@ package confine
 import (
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -20,19 +21,27 @@ type policy struct {
 	state  func() *cluster.State
 	caller rpc.Caller
 	ref    string // the container in the request's path, if any
+	id     int    // its CTID when the request arrived; 0 if there was none
 }
 
 // Wrap returns a handler that applies the restrictions to next. Wrap the handler that does the work, not the one that
 // forwards the request, so that the checks see the same replica.
 func Wrap(route api.Route, state func() *cluster.State, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		p := &policy{state: state, caller: rpc.CallerOf(r.Context()), ref: r.PathValue("ct")}
+		p := &policy{state: state, caller: rpc.CallerOf(r.Context())}
 		if !p.caller.Confined && (p.caller.Role == cluster.RoleAdmin || p.caller.User == "") {
 			next(w, r)
 			return
 		}
+		placeholder := "ct"
 		if strings.Contains(string(route), "/local/containers/{id}") {
-			p.ref = r.PathValue("id")
+			placeholder = "id"
+		}
+		// A rename must not make the checks and the handler find different containers. In the trash, a name means another one.
+		p.ref = r.PathValue(placeholder)
+		if c := state().FindIn(p.caller.Project, p.ref); c != nil && p.ref != "" && route != api.RouteTrashRestore {
+			p.id = c.ID
+			r.SetPathValue(placeholder, strconv.Itoa(c.ID))
 		}
 		if err := p.checkRoute(route, r); err != nil {
 			rpc.Respond(w, nil, err)
@@ -44,7 +53,7 @@ func Wrap(route api.Route, state func() *cluster.State, next http.HandlerFunc) h
 
 // container returns the container in the request's path.
 func (p *policy) container() (*cluster.Container, error) {
-	if c := p.state().FindIn(p.caller.Project, p.ref); c != nil {
+	if c := p.state().FindIn(p.caller.Project, strconv.Itoa(p.id)); c != nil {
 		return c, nil
 	}
 	return nil, rpc.NotFound("container", p.ref, "vzcluster ls")
@@ -59,6 +68,15 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 			return err
 		}
 		return p.checkEnter(c)
+	case api.RouteTemplateDelete:
+		if key, err := p.caller.Key("template", r.PathValue("name")); err == nil {
+			return p.checkKeepsInit(cluster.DropTemplate{Name: key})
+		}
+	case api.RouteVolumeDelete:
+		key, _ := p.caller.Key("volume", r.PathValue("name")) // the handler reports the error
+		if v := p.state().Volume(key); v != nil && !v.Managed() {
+			return p.deny("delete volume " + v.Name + ", which is a directory of a host")
+		}
 	case api.RoutePlanAction:
 		op, action := p.state().Operation(r.PathValue("id")), r.PathValue("action")
 		if op != nil && (op.Leave || op.Park || op.Maintenance != nil) && (action == "approve" || action == "resume") {
@@ -70,10 +88,33 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 
 // checkEnter refuses to run code or change files in a container that has access to its host.
 func (p *policy) checkEnter(c *cluster.Container) error {
-	if slices.ContainsFunc(c.Mounts, isHostMount) || slices.ContainsFunc(c.Features, isDevice) {
+	if reachesHost(c) {
 		return p.deny("access the files or processes of " + c.Ref() + ", which has a directory or device of its host")
 	}
 	return nil
+}
+
+// checkKeepsInit refuses a change of templates that gives another init command to a container with access to its host.
+// A container keeps its archive, but takes that command from a template that has the archive.
+func (p *policy) checkKeepsInit(change cluster.Command) error {
+	before := p.state()
+	after, _, err := before.Apply(change)
+	if err != nil {
+		return nil // the commit decides, because this replica may be behind
+	}
+	for _, c := range before.Containers() {
+		if !reachesHost(c) {
+			continue
+		}
+		if old, now := before.TemplateOf(c, c.Digest), after.TemplateOf(c, c.Digest); old != nil && now != nil && !slices.Equal(old.Init, now.Init) {
+			return p.deny("change the init command of " + c.Ref() + ", which has a directory or device of its host")
+		}
+	}
+	return nil
+}
+
+func reachesHost(c *cluster.Container) bool {
+	return slices.ContainsFunc(c.Mounts, isHostMount) || slices.ContainsFunc(c.Features, isDevice)
 }
 
 // isHostMount reports whether a stored mount shows a directory of a host.

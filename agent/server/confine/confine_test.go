@@ -1,6 +1,9 @@
 package confine
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"reflect"
 	"slices"
 	"strings"
@@ -67,5 +70,45 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 		if _, least := info.Access.LeastRoles(); least != "" && typ != nil && reviewed[typ.Name()] != typ.NumField() {
 			t.Errorf("%s: check that FilterResponse hides what a project's user must not see, then record %q: %d,", info.Route, typ.Name(), typ.NumField())
 		}
+	}
+}
+
+func TestHandlerGetsTheCheckedContainer(t *testing.T) {
+	s := cluster.NewState()
+	digest := "sha256:" + strings.Repeat("0", 64)
+	for _, c := range []cluster.Command{
+		cluster.PutTemplate{Template: cluster.Template{Name: "tiny", Digest: digest}},
+		cluster.CreateContainers{
+			Specs: []cluster.Container{{Template: "tiny", Limits: api.DefaultLimits()}}, Items: []cluster.NewContainer{{Name: "web", Waits: true}},
+		},
+	} {
+		var err error
+		if s, _, err = s.Apply(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	caller := rpc.Caller{User: "olga", Role: cluster.RoleOperator}
+	r := httptest.NewRequestWithContext(rpc.WithCaller(t.Context(), caller), http.MethodPost, "/", nil)
+	r.SetPathValue("ct", "web")
+	got := ""
+	Wrap(api.RouteReinstall, func() *cluster.State { return s }, func(_ http.ResponseWriter, r *http.Request) { got = r.PathValue("ct") })(httptest.NewRecorder(), r)
+	if got != "101" {
+		t.Errorf("the handler looks up %q, which a rename can give to another container", got)
+	}
+}
+
+func TestScriptsAndHostsAreHidden(t *testing.T) {
+	p := &policy{caller: rpc.Caller{User: "vic", Role: cluster.RoleViewer}}
+	c := api.Container{Scripts: cluster.Scripts{"start": {Text: "secret"}}}
+	for _, value := range []any{
+		api.RemovedHost{Containers: []api.Container{c}}, api.OrphanList{Orphans: []api.Orphan{{Record: api.OwnerRecord{Settings: &c}}}},
+	} {
+		filtered, _ := p.FilterResponse(value, nil)
+		if text, _ := json.Marshal(filtered); strings.Contains(string(text), "secret") {
+			t.Errorf("%T shows the text of a script", value)
+		}
+	}
+	if text := p.filterText(`the address 10.0.0.1 is taken by host "secret"; choose another`); strings.Contains(text, "secret") {
+		t.Errorf("an error names a host: %s", text)
 	}
 }

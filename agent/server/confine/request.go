@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -45,6 +46,16 @@ func (p *policy) CheckRequest(body any) error {
 		if p.caller.Confined && req.Size == 0 {
 			return p.deny("remove the size limit of a volume")
 		}
+	case *api.SnapshotRequest:
+		if err := p.checkSize("description", len(req.Text), 0, maxText); err != nil {
+			return err
+		}
+	case *api.ReinstallRequest:
+		if err := p.checkSize("list of paths to keep", len(strings.Join(req.Keep, " ")), 0, maxText); err != nil {
+			return err
+		}
+	case *cluster.PutTemplate:
+		return p.checkTemplate(*req)
 	case *api.HostStateRequest:
 		if req.State != cluster.HostActive && req.State != cluster.HostCordoned {
 			return p.deny("do more to a host than cordon or activate it")
@@ -63,6 +74,8 @@ func (p *policy) checkCreate(req api.CreateRequest) error {
 	}
 	return cmp.Or(
 		p.checkMounts(project, req.Mounts), p.checkFeatures(nil, req.Features), p.checkPorts(req.Publish),
+		p.checkNetworks(project, append([]cluster.NIC{{Network: req.Network}}, req.NICs...)),
+		p.checkRecord(&cluster.Container{}, req.Text, req.Labels, len(req.Publish)),
 		p.checkFields(req, api.CreateRequest{}), p.checkLimits(api.DefaultLimits(), req.Limits),
 	)
 }
@@ -88,7 +101,8 @@ func (p *policy) checkSet(req api.SetRequest) error {
 	current := api.SetRequest{BootOrder: &c.BootOrder, Disabled: &c.Disabled, HA: new(c.HA.Enabled()), RPOMS: &c.HA.RPOMS}
 	added := slices.DeleteFunc(slices.Clone(req.Publish), func(port cluster.PublishedPort) bool { return slices.Contains(c.Ports, port) })
 	return cmp.Or(
-		p.checkFeatures(c.Features, c.Features.With(req.Features)), p.checkPorts(added),
+		p.checkFeatures(c.Features, c.Features.With(req.Features)), p.checkPorts(added), p.checkNetworks(c.Project, req.NICAdd),
+		p.checkRecord(c, *cmp.Or(req.Text, &c.Text), req.Labels, len(c.Ports)+len(added)-len(req.Unpublish)),
 		p.checkFields(req, current), p.checkFields(limits, c.Limits), p.checkLimits(c.Limits, limits),
 	)
 }
@@ -99,11 +113,14 @@ func (p *policy) checkClone(req api.CloneRequest) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.MountAdd)); err != nil {
+	if err := cmp.Or(p.checkEnter(c), p.checkMounts(c.Project, req.MountAdd), p.checkRecord(c, c.Text, req.Labels, 0)); err != nil {
 		return err
 	}
 	inherited := api.CreateRequest{Limits: c.Limits, Rules: c.Rules, Disabled: c.Disabled}
-	err = cmp.Or(p.checkFeatures(nil, c.Features), p.checkFields(inherited, api.CreateRequest{}), p.checkLimits(api.DefaultLimits(), c.Limits))
+	err = cmp.Or(
+		p.checkFeatures(nil, c.Features), p.checkFields(inherited, api.CreateRequest{}), p.checkLimits(api.DefaultLimits(), c.Limits),
+		p.checkNetworks(c.Project, []cluster.NIC{{Network: cluster.ExactNetwork(c.Network)}}),
+	)
 	if e, ok := err.(*api.Error); ok {
 		e.Message = fmt.Sprintf("cannot clone %s with its settings: %s", c.Ref(), e.Message)
 	}
@@ -116,8 +133,30 @@ func (p *policy) checkMounts(project string, mounts []cluster.Mount) error {
 		if m.Volume == "" {
 			return p.deny("mount a directory of a host")
 		}
-		if v := p.state().VolumeOf(&cluster.Container{Project: project}, m); v != nil && !v.Managed() {
+		s := p.state()
+		v := s.VolumeOf(&cluster.Container{Project: project}, m)
+		if v == nil {
+			continue
+		}
+		if !v.Managed() {
 			return p.deny("mount volume " + v.Name + ", which is a directory of a host")
+		}
+		for _, c := range s.Containers() { // the volume may hold its programs, and even a reader sees its files
+			if reachesHost(c) && slices.ContainsFunc(c.Mounts, func(o cluster.Mount) bool { return s.VolumeOf(c, o) == v }) {
+				return p.deny("mount volume " + v.Name + " of " + c.Ref() + ", which has a directory or device of its host")
+			}
+		}
+	}
+	return nil
+}
+
+// checkNetworks keeps a project's user out of the VLANs and bridges of other projects, because they lead to machines
+// that the isolation between projects does not protect. The handler refuses an unknown network.
+func (p *policy) checkNetworks(project string, nics []cluster.NIC) error {
+	for _, nic := range nics {
+		n := p.state().NetworkFor(project, nic.Network)
+		if p.caller.Confined && n != nil && n.Project != project && (n.Kind == cluster.NetworkVLAN || n.Kind == cluster.NetworkBridge) {
+			return p.deny(fmt.Sprintf("attach a container to the %s network %s of another project", n.Kind, n.Name))
 		}
 	}
 	return nil

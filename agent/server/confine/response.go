@@ -22,6 +22,17 @@ func (p *policy) FilterResponse(value any, err error) (any, error) {
 		return each(v, p.filterContainer), nil
 	case api.Status:
 		value = p.filterStatus(v)
+	case api.RemovedHost:
+		v.Containers = each(v.Containers, p.filterContainer)
+		return v, nil
+	case api.OrphanList:
+		v.Orphans = each(v.Orphans, func(o api.Orphan) api.Orphan {
+			if o.Record.Settings != nil {
+				o.Record.Settings = new(p.filterContainer(*o.Record.Settings))
+			}
+			return o
+		})
+		return v, nil
 	}
 	if !p.caller.Confined {
 		return value, nil
@@ -66,8 +77,8 @@ func each[T any](list []T, filter func(T) T) []T {
 	return list
 }
 
-// noCapacity replaces the scheduler's explanations, which describe the hosts and their other containers.
-const noCapacity = "the cluster does not have enough free capacity"
+// NoCapacity replaces the scheduler's explanations, which describe the hosts and their other containers.
+const NoCapacity = "the cluster does not have enough free capacity"
 
 func (p *policy) filterError(err error) error {
 	if !p.caller.Confined {
@@ -75,7 +86,7 @@ func (p *policy) filterError(err error) error {
 	}
 	e := *rpc.ToAPI(err)
 	if e.Code == api.CodeNoFit {
-		return api.Errorf(e.Code, "choose lower limits, or ask an administrator of the cluster", noCapacity)
+		return api.Errorf(e.Code, "choose lower limits, or ask an administrator of the cluster", NoCapacity)
 	}
 	e.Message, e.Hint = p.filterText(e.Message), p.filterText(e.Hint)
 	return &e
@@ -84,9 +95,13 @@ func (p *policy) filterError(err error) error {
 // mention matches the ways in which messages name a container: by cluster.Container.Ref, and by its CTID alone.
 var mention = regexp.MustCompile(`[\w./-]+ \((\d+)\)|container (\d{3,})( in the trash \([^)]*\))?`)
 
-// filterText removes the containers of other projects from a message. It treats a CTID that does not exist alike, because
-// a message may repeat the caller's input.
+// addressHolder matches a host in the error about a taken address.
+var addressHolder = regexp.MustCompile(`taken by host "[^"]*"`)
+
+// filterText removes the containers of other projects, and the host that has an address, from a message. It treats a
+// CTID that does not exist alike, because a message may repeat the caller's input.
 func (p *policy) filterText(text string) string {
+	text = addressHolder.ReplaceAllString(text, "taken")
 	return mention.ReplaceAllStringFunc(text, func(found string) string {
 		parts := mention.FindStringSubmatch(found)
 		if id, _ := strconv.Atoi(parts[1] + parts[2]); id < cluster.FirstCTID || p.owns(id) || parts[1]+parts[2] == p.ref {
@@ -108,7 +123,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 	}
 	c.Placement, c.UIDBase, c.AdoptedFrom, c.HA.Warning, c.HA.Error = "", 0, "", "", ""
 	if c.Detail = p.filterText(c.Detail); c.Waiting() && c.Detail != "" {
-		c.Detail = noCapacity
+		c.Detail = NoCapacity
 	}
 	c.Notes = each(c.Notes, p.filterText)
 	c.History = each(c.History, func(e cluster.Event) cluster.Event {
@@ -129,7 +144,7 @@ const hiddenPath = "/(hidden)"
 
 func filterCreated(c api.Created) api.Created {
 	if c.Why = ""; c.Host == "" {
-		c.Why = noCapacity
+		c.Why = NoCapacity
 	}
 	return c
 }
@@ -157,8 +172,12 @@ func (p *policy) filterStatus(s api.Status) api.Status {
 	}
 }
 
-// ownsOperation reports whether an operation concerns only a container of the project. A plan never does.
-func (p *policy) ownsOperation(op api.Operation) bool { return !op.IsPlan() && p.owns(op.Container) }
+// ownsOperation reports whether an operation concerns only a container of the project. A plan never does, nor does an
+// operation on an earlier container with the same CTID.
+func (p *policy) ownsOperation(op api.Operation) bool {
+	c := p.state().Container(op.Container)
+	return !op.IsPlan() && c != nil && p.caller.Sees(c.Project) && (!op.Final() || !op.Started.Before(c.Created))
+}
 
 func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
 	return each(slices.DeleteFunc(slices.Clone(ops), func(op api.Operation) bool { return !p.ownsOperation(op) }), p.filterOperation)

@@ -43,6 +43,7 @@ type Cache struct {
 
 	mu       sync.RWMutex // read-locked while a template is imported, fetched or sent; locked to delete templates
 	fetching singleflight.Group
+	uploads  sync.Map // of *projectUploads, by project
 }
 
 // Handlers returns the handlers of the routes that tc serves.
@@ -88,6 +89,13 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 		return nil, tc.Store.ErrNoLeader() // fail before the upload
 	}
 	t := cluster.Template{Name: name, Project: project, Hosts: []string{tc.Host}}
+	if rpc.CallerOf(r.Context()).Confined {
+		done, err := tc.admitUpload(r.Context(), &t)
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+	}
 	if err := tc.importAs(r, &t); err != nil {
 		tc.discardRefused(r.Context(), t.Digest, err)
 		return nil, err
@@ -113,7 +121,11 @@ func (tc *Cache) importAs(r *http.Request, t *cluster.Template) error {
 		return api.Errorf(api.CodeUsage, "", "cannot import template %q: %v", t.Name, err)
 	}
 	t.Digest, t.Size, t.Init, t.Systemd, t.Prepared, t.Created = info.Digest, info.Size, info.Init, info.Systemd, info.Prepared, time.Now().UTC()
-	stored, err := store.CommitAs[*cluster.Template](r.Context(), tc.Store, cluster.PutTemplate{Template: *t})
+	put := cluster.PutTemplate{Template: *t}
+	if err := rpc.PolicyOf(r.Context()).CheckRequest(&put); err != nil {
+		return err
+	}
+	stored, err := store.CommitAs[*cluster.Template](r.Context(), tc.Store, put)
 	if err == nil {
 		*t = *stored
 	}

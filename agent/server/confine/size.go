@@ -1,0 +1,59 @@
+package confine
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// Every host keeps every record in memory and listens on every published port, and no quota covers either. These bounds
+// apply to the users of a project.
+const (
+	maxText      = 4096 // bytes of a description, or of all labels of a container
+	maxPorts     = 32   // of a container
+	maxTemplates = 100  // of a project
+)
+
+// checkSize refuses a size that grows beyond a bound.
+func (p *policy) checkSize(what string, now, old, bound int) error {
+	if p.caller.Confined && now > max(old, bound) {
+		return p.deny(fmt.Sprintf("make the %s longer than %d bytes", what, bound))
+	}
+	return nil
+}
+
+// checkRecord checks the description, the changed labels and the number of published ports that old is to get.
+func (p *policy) checkRecord(old *cluster.Container, text string, labels map[string]string, ports int) error {
+	if p.caller.Confined && ports > max(len(old.Ports), maxPorts) {
+		return p.deny(fmt.Sprintf("publish more than %d ports of a container", maxPorts))
+	}
+	merged := map[string]string{}
+	maps.Copy(merged, old.Labels)
+	maps.Copy(merged, labels)
+	return cmp.Or(p.checkSize("description", len(text), len(old.Text), maxText), p.checkSize("labels", labelBytes(merged), labelBytes(old.Labels), maxText))
+}
+
+func labelBytes(labels map[string]string) (n int) {
+	for key, value := range labels {
+		if value != "" { // an empty value removes the label
+			n += len(key) + len(value)
+		}
+	}
+	return n
+}
+
+// checkTemplate checks a template whose archive was uploaded. The disk quota counts an archive once, whatever its names.
+func (p *policy) checkTemplate(put cluster.PutTemplate) error {
+	others := 0
+	for _, t := range p.state().Templates() {
+		if t.Project == put.Template.Project && t.Name != put.Template.Name {
+			others++
+		}
+	}
+	if p.caller.Confined && others >= maxTemplates {
+		return p.deny(fmt.Sprintf("have more than %d templates", maxTemplates))
+	}
+	return p.checkKeepsInit(put)
+}

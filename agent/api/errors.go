@@ -61,6 +61,12 @@ func CodeOf(err error) Code {
 	return CodeFailed
 }
 
+// DeniesAccess reports whether the agent does not accept the caller, or the client does not trust the agent. Do not
+// repeat such a request: each attempt may count as a failed login.
+func (c Code) DeniesAccess() bool {
+	return c == CodeUnauthenticated || c == CodeDenied || c == CodeRateLimited
+}
+
 // Exit returns the CLI's exit code.
 func (c Code) Exit() int {
 	switch c {

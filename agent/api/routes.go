@@ -195,6 +195,7 @@ const (
 const (
 	RoutePeerApply          Route = "POST /v1/apply"
 	RoutePeerRead           Route = "GET /v1/read/{id}"
+	RoutePeerFind           Route = "GET /v1/read/containers"
 	RoutePeerCredential     Route = "GET /v1/read/api-tokens/{id}"
 	RoutePeerLastKnown      Route = "GET /v1/last-known"
 	RoutePeerLeaseRead      Route = "POST /v1/read/leases"
@@ -400,6 +401,7 @@ func Routes() []RouteInfo {
 
 		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
+		{RoutePeerFind, "Find a container on the leader (?ct=CT&in=PROJECT)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCredential, "Read an API token and its user on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerLastKnown, "Get the caller's containers from the host's replica", ByMember, HostCertificate, nil, nil},
 		{RoutePeerLeaseRead, "Renew leases with the quorum, by a read after a barrier", ByMember, PeersOnly, nil, nil},

@@ -36,7 +36,7 @@ const (
 // Stdin.
 //
 // The session survives a migration of the container and a restart of the agents involved. Exec then reattaches and
-// resends the unacknowledged input.
+// resends the unacknowledged input. It gives up at once if access is denied.
 func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (int, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -71,6 +71,8 @@ func (c *Client) Exec(ctx context.Context, ct string, e api.Exec, s Streams) (in
 			return exit.Code, nil
 		case is && lost.IsZero():
 			return 0, refused
+		case is && refused.Code.DeniesAccess():
+			return 0, api.Errorf(refused.Code, refused.Hint, "the exec session was lost: %s", refused.Message)
 		case is && refused.Code == api.CodeNotFound:
 			return 0, api.Errorf(api.CodeFailed, "", "the exec session was lost: its command has exited, or its container was restarted")
 		case lost.IsZero(), !is && time.Since(begun) > time.Second: // a reattached connection was lost again

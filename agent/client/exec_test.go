@@ -3,7 +3,9 @@ package client
 import (
 	"context"
 	"crypto/sha1"
+	"crypto/tls"
 	"encoding/base64"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -28,15 +30,7 @@ func TestExecGivesUp(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				return &http.Response{StatusCode: 500, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(`{"code":"failed","message":"host2 does not answer"}`))}, nil
 			}
-			ours, theirs := net.Pipe()
-			go func() {
-				_, _ = theirs.Read(make([]byte, 1<<10)) // the Exec message
-				theirs.Close()
-			}()
-			key := sha1.Sum([]byte(r.Header.Get("Sec-WebSocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
-			return &http.Response{StatusCode: 101, Body: ours, Header: http.Header{
-				"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Accept": {base64.StdEncoding.EncodeToString(key[:])},
-			}}, nil
+			return brokenSession(r)
 		})}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
@@ -46,4 +40,39 @@ func TestExecGivesUp(t *testing.T) {
 			t.Errorf("after %s, asked %d times: %v", took, asked, err)
 		}
 	})
+}
+
+// brokenSession accepts an exec session and closes its connection.
+func brokenSession(r *http.Request) (*http.Response, error) {
+	ours, theirs := net.Pipe()
+	go func() {
+		_, _ = theirs.Read(make([]byte, 1<<10)) // the Exec message
+		theirs.Close()
+	}()
+	key := sha1.Sum([]byte(r.Header.Get("Sec-WebSocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
+	return &http.Response{StatusCode: 101, Body: ours, Header: http.Header{
+		"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Accept": {base64.StdEncoding.EncodeToString(key[:])},
+	}}, nil
+}
+
+func TestExecStopsWhenAccessIsDenied(t *testing.T) {
+	for _, code := range []api.Code{api.CodeUnauthenticated, api.CodeDenied, api.CodeRateLimited, ""} {
+		synctest.Test(t, func(t *testing.T) {
+			asked := 0
+			c := &Client{base: "http://agent", http: &http.Client{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+				if asked++; asked == 1 {
+					return brokenSession(r)
+				}
+				if code == "" {
+					return nil, &tls.CertificateVerificationError{Err: errors.New("the reason")}
+				}
+				body := `{"code":"` + string(code) + `","message":"the reason"}`
+				return &http.Response{StatusCode: code.HTTP(), Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body))}, nil
+			})}}
+			_, err := c.Exec(t.Context(), "web", api.Exec{Args: []string{"cat"}}, Streams{Stdout: io.Discard, Stderr: io.Discard})
+			if asked != 2 || !api.CodeOf(err).DeniesAccess() || !strings.Contains(err.Error(), "the reason") {
+				t.Errorf("code %q: asked %d times: %v", code, asked, err)
+			}
+		})
+	}
 }

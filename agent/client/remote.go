@@ -22,6 +22,8 @@ type Remote struct {
 	Token string // API token; it is sent only to URL, and only after the server is verified
 	// CA holds the only PEM certificates to trust. If it is empty, the system must trust the server for the name in URL.
 	CA []byte
+	// ReloadCA, if set, returns the PEM certificates to trust now. The client calls it when CA does not vouch for the server.
+	ReloadCA func() []byte
 
 	// UntrustedHint, if set, replaces the advice in the error about a server that cannot be verified.
 	UntrustedHint string
@@ -48,6 +50,11 @@ func NewRemote(r Remote) (*Client, error) {
 			err = verifyChain(chain, nil, u.Hostname())
 		} else {
 			err = pins.verify(chain, u.Hostname())
+		}
+		if err != nil && r.ReloadCA != nil {
+			if now, _ := parsePins(r.ReloadCA()); now.verify(chain, u.Hostname()) == nil {
+				return nil
+			}
 		}
 		if err != nil {
 			return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}

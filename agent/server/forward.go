@@ -63,8 +63,8 @@ type staleKey struct{}
 
 func isStale(r *http.Request) bool { return r.Context().Value(staleKey{}) != nil }
 
-// ownerHandlers returns the handlers of the public routes that a container's host serves. Local holds the handlers of
-// the corresponding routes between agents.
+// ownerHandlers returns the handlers of the public routes that a container's host serves, and of the corresponding
+// routes between agents. Local holds the handlers that do the work for the latter.
 func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 	handlers := rpc.Handlers{}
 	for public, route := range map[api.Route]api.Route{
@@ -79,9 +79,25 @@ func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 		api.RouteBeancounters: api.RoutePeerBeancounters,
 		api.RouteUsageHistory: api.RoutePeerUsageHistory,
 	} {
-		handlers[public] = func(w http.ResponseWriter, r *http.Request) { fw.toOwner(w, r, route, local[route]) }
+		here := local[route]
+		handlers[public] = func(w http.ResponseWriter, r *http.Request) { fw.toOwner(w, r, route, here) }
+		if here != nil {
+			handlers[route] = fw.whenKnown(here)
+		}
 	}
 	return handlers
+}
+
+// whenKnown returns a handler that runs h once the replica has the container of a forwarded request. The host that
+// forwarded it may be ahead of this one.
+func (fw *forwarder) whenKnown(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if _, err := fw.Store.FindLatest(r.Context(), r.PathValue("id")); api.CodeOf(err) == api.CodeTimeout {
+			rpc.Respond(w, nil, err)
+			return
+		}
+		h(w, r) // reports an unknown container itself
+	}
 }
 
 // maxHops limits how often a request is forwarded while the leader changes.
@@ -175,12 +191,12 @@ func (fw *forwarder) watchLeader(ctx context.Context, host string, responded <-c
 // toOwner serves a request on the container's host. If the container is unknown here, it forwards to the leader.
 // Without a leader it waits, because this replica may be behind, for example after an agent restart.
 func (fw *forwarder) toOwner(w http.ResponseWriter, r *http.Request, route api.Route, here http.HandlerFunc) {
+	c, err := fw.Store.FindLatest(r.Context(), r.PathValue("ct"))
 	ctx, cancel := context.WithTimeout(r.Context(), fw.Timing.Quorum)
 	defer cancel()
-	c, err := fw.Store.Find(r.Context(), r.PathValue("ct"))
 	for err != nil {
 		leader, isLeader := fw.Store.Leader()
-		if isLeader || r.Header.Get(rpc.HeaderHops) != "" {
+		if isLeader || r.Header.Get(rpc.HeaderHops) != "" || api.CodeOf(err) != api.CodeNotFound {
 			rpc.Respond(w, nil, err)
 			return
 		}

@@ -71,6 +71,7 @@ func (s *Store) Handlers() rpc.Handlers {
 		api.RoutePeerApply:      rpc.JSON(s.handleApply),
 		api.RoutePeerLastKnown:  rpc.JSON(s.handleLastKnown),
 		api.RoutePeerCredential: rpc.JSON(s.handleCredential),
+		api.RoutePeerFind:       rpc.JSON(s.handleFind),
 		api.RoutePeerRead: rpc.JSON(func(r *http.Request) (any, error) {
 			id, err := rpc.CTID(r)
 			if err != nil {

@@ -86,8 +86,22 @@ func rotateCA(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	if err != nil {
 		return err
 	}
-	return showCertificates(e, c, st, "\nUnused join tokens have expired. Users who pinned the old CA must log in again:\n"+
-		"  vzcluster login URL --ca-fingerprint "+st.CA.Fingerprint+"\n")
+	return showCertificates(e, c, st, "\n"+rotationAdvice(st.CA.Fingerprint)+"\n")
+}
+
+func rotationAdvice(fingerprint string) string {
+	return "Unused join tokens are no longer valid. Users who pinned the old CA must log in again:\n" +
+		"  vzcluster login URL --ca-fingerprint " + fingerprint
+}
+
+// reportRemoval reports that a host was removed, and warns of the rotation that follows.
+func reportRemoval(e *command.Env, host string) {
+	e.Progressf("removed %s from the cluster", host)
+	warnOfRotation(e)
+}
+
+func warnOfRotation(e *command.Env) {
+	e.Progressf("warning: the cluster replaces its CA after the removal of a host.\n%s\nRun 'vzcluster cert status' on a host to get the new fingerprint.", rotationAdvice("FINGERPRINT"))
 }
 
 func installCert(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

@@ -63,7 +63,8 @@ Examples:
 		{
 			Name: "leave", Aliases: []string{"remove", "rm"}, Usage: "remove a host from the cluster", ArgsUsage: "HOST",
 			Description: `The command drains the host, removes it from the cluster and revokes its certificate. The
-host can join again later.
+host can join again later. The cluster then replaces its CA, so users who pinned it must
+log in again with the fingerprint that 'vzcluster cert status' shows.
 
 Use --force for a host that is powered off. The command then lists the containers and
 volumes that are removed with the host, and asks for confirmation.
@@ -92,7 +93,7 @@ func leave(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 			check: func(plan api.Operation) error { return checkDrainable(ctx, cl, host, plan) },
 		})
 		if err == nil && !c.Bool("dry-run") && !c.Bool("save") {
-			e.Progressf("removed %s from the cluster", host)
+			reportRemoval(e, host)
 		}
 		return err
 	}
@@ -123,7 +124,7 @@ func removeHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
-	e.Progressf("removed %s from the cluster", host)
+	reportRemoval(e, host)
 	for _, v := range left.Kept {
 		e.Progressf("volume %[2]s stays locked because %[1]s may still write to it; "+
 			"once %[3]s is powered off, run 'vzcluster volume release %[2]s'", v.StaleWriter.Container, v.Name, host)

@@ -66,7 +66,7 @@ func TestDrain(t *testing.T) {
 	}
 	for args, last := range map[string]string{"host leave host2": "removed host2 from the cluster", "host leave host2 -n": ""} {
 		f = newAgent(t, answers())
-		if r := f.Run(strings.Fields(args)...); r.Code != 0 || !strings.HasSuffix(r.Stderr, last+"\n") && last != "" || last == "" && strings.Contains(r.Stderr, "removed") {
+		if r := f.Run(strings.Fields(args)...); r.Code != 0 || !strings.Contains(r.Stderr, last) || strings.Contains(r.Stderr, "cert status") != (last != "") || last == "" && strings.Contains(r.Stderr, "removed") {
 			t.Errorf("%s: %+v", args, r)
 		}
 	}
@@ -106,7 +106,7 @@ func TestForcedLeaveListsAndAsks(t *testing.T) {
 			}
 		}
 	}
-	if r := f.Run("host", "leave", "h1", "--force", "--yes"); r.Code != 0 || !f.Deleted() {
+	if r := f.Run("host", "leave", "h1", "--force", "--yes"); r.Code != 0 || !f.Deleted() || !strings.Contains(r.Stderr, "cert status") {
 		t.Errorf("with --yes: %+v, requests %v", r, f.Requests)
 	}
 }

@@ -21,6 +21,9 @@ func planCommand() *cli.Command {
 				if err != nil {
 					return err
 				}
+				if op.Leave && verb == "approve" {
+					warnOfRotation(e)
+				}
 				return e.Show(c, op, view.Operation(op))
 			}),
 		}

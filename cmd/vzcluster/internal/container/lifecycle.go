@@ -112,6 +112,8 @@ func WaitBooted(ctx context.Context, e *command.Env, cl *client.Client, name str
 		case err == nil && state == "degraded":
 			e.Progressf("%s has booted, but some services failed; list them with 'vzcluster exec %s systemctl --failed'", name, name)
 			return nil
+		case api.CodeOf(err).DeniesAccess():
+			return err
 		case waiting.Err() != nil && ctx.Err() == nil:
 			return api.Errorf(api.CodeTimeout, "see 'vzcluster logs "+name+"'", "%s is still %s after %s", name, view.Dash(state), wait)
 		}

@@ -117,6 +117,12 @@ func (s Store) connect(name string, c Context) (*client.Client, error) {
 	}
 	return client.NewRemote(client.Remote{
 		URL: c.URL, Token: c.Token, CA: []byte(c.CA),
+		ReloadCA: func() []byte { // the user may log in again while a command runs
+			if f, err := s.Load(); err == nil && f.Contexts[name].URL == c.URL {
+				return []byte(f.Contexts[name].CA)
+			}
+			return nil
+		},
 		UntrustedHint: fmt.Sprintf("the cluster replaces its CA when it removes a host or an administrator rotates it; ask an administrator for the fingerprint that 'vzcluster status' shows, and run '%s --ca-fingerprint FINGERPRINT'", login),
 	})
 }

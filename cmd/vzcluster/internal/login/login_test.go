@@ -272,6 +272,24 @@ func TestRotatedCA(t *testing.T) {
 	l.run("", "me", 0, "I am ann")
 }
 
+func TestRunningClientRereadsTheCA(t *testing.T) {
+	old, next := newCA("old", "vzcluster"), newCA("next", "vzcluster")
+	l, s := newLaptop(t), newServer(t, old)
+	l.login(s, old, "ann")
+	running, err := contexts.Store{Getenv: func(k string) string { return l.env[k] }}.Choose("ann", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.present(next, nil, next)
+	if _, err := running.WhoAmI(t.Context()); api.CodeOf(err) != api.CodeDenied {
+		t.Errorf("before the second login: %v", err)
+	}
+	l.login(s, next, "ann")
+	if _, err := running.WhoAmI(t.Context()); err != nil {
+		t.Errorf("after the second login: %v", err)
+	}
+}
+
 // TestMain makes the system trust one CA. Go reads that setting once.
 func TestMain(m *testing.M) {
 	f, err := os.CreateTemp("", "vzcluster-roots-")

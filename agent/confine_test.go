@@ -74,12 +74,28 @@ func TestUsersCannotReachTheHost(t *testing.T) {
 	hc.customer.want(http.StatusOK, set, `{"ram":"32M","volume":["data:/data"]}`)
 
 	// An operator's settings survive the customer's changes, but not as a clone.
-	hc.operator.want(http.StatusOK, set, `{"priority":5,"net_out":"10mbit","disabled":true}`)
-	hc.customer.want(http.StatusOK, set, `{"priority":5,"description":"mine","disabled":true}`)
-	for _, change := range []string{`{"priority":0}`, `{"net_out":0}`, `{"net_out":"20mbit"}`, `{"disabled":false}`} {
+	hc.operator.want(http.StatusOK, set, `{"priority":5,"net_out":"10mbit"}`)
+	hc.customer.want(http.StatusOK, set, `{"priority":5,"description":"mine","disabled":false}`)
+	for _, change := range []string{`{"priority":0}`, `{"net_out":0}`, `{"net_out":"20mbit"}`, `{"disabled":true}`} {
 		hc.customer.want(http.StatusForbidden, set, change)
 	}
 	hc.customer.want(http.StatusForbidden, api.RouteClone.With(web.ID), `{"name":"copy"}`)
+
+	// The customer can read a disabled container, but not change it.
+	locked := hc.admin.create("acme", "locked", `"disabled":true`)
+	for _, route := range []api.Route{
+		api.RouteSet, api.RouteDestroy, api.RouteAction, api.RouteExec, api.RouteFilesPut, api.RouteCustomize, api.RouteClone, api.RouteReinstall,
+		api.RouteSnapshotCreate, api.RouteSnapshotSwitch, api.RouteSnapshotDelete,
+	} {
+		route = api.Route(placeholder.ReplaceAllString(string(route.With(locked.ID)), "start"))
+		if text := hc.customer.want(http.StatusForbidden, route, "{}"); !strings.Contains(text, "is disabled") {
+			t.Errorf("%s: %s", route, text)
+		}
+	}
+	hc.customer.want(http.StatusOK, api.RouteContainer.With(locked.ID), "")
+	hc.customer.want(http.StatusOK, api.RouteCA, "")
+	hc.customer.want(http.StatusForbidden, api.RouteTemplateDelete.With("tiny"), "")
+	hc.customer.want(http.StatusForbidden, api.RouteTemplateDelete.With("default/tiny"), "")
 
 	bound := hc.admin.create("acme", "bound", `"bind":["/srv/secret:/mnt:shared"],"state":"running"`)
 	for _, u := range []*remoteUser{hc.customer, hc.operator} {

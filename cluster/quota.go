@@ -147,7 +147,7 @@ func dimensions() []dimension {
 		{"container", func(q Quota) int64 { return q.Containers }, count, "destroy a container"},
 		{"CPU", func(q Quota) int64 { return q.MilliCPU }, Cores, "choose a lower --cpus"},
 		{"memory", func(q Quota) int64 { return q.RAM }, Bytes, "choose a lower --ram or --swap"},
-		{"disk", func(q Quota) int64 { return q.Disk }, Bytes, "delete snapshots, volumes or templates, run 'vzcluster trash empty'"},
+		{"disk", func(q Quota) int64 { return q.Disk }, Bytes, "choose a lower --disk or --size, delete snapshots, volumes or templates, run 'vzcluster trash empty'"},
 		{"address", func(q Quota) int64 { return q.Addresses }, count, "remove an address, run 'vzcluster trash empty'"},
 	}
 }

@@ -67,6 +67,7 @@ const (
 // The cluster's CA, and the certificate for users and browsers.
 const (
 	RouteCertificates         Route = "GET /v1/certificates"
+	RouteCA                   Route = "GET /v1/certificates/ca"
 	RouteCertificatesRotate   Route = "POST /v1/certificates/rotate"
 	RouteCertificateInstall   Route = "PUT /v1/certificates/installed"
 	RouteCertificateUninstall Route = "DELETE /v1/certificates/installed"
@@ -301,6 +302,7 @@ func Routes() []RouteInfo {
 		{RouteTokenCreate, "Create a join token", ByLeader, ClusterAdmin, TokenRequest{}, TokenReply{}},
 		{RouteTokenRevoke, "Revoke a join token", ByLeader, ClusterAdmin, nil, nil},
 		{RouteCertificates, "Get the CA and the certificate of each host", ByLeader, ClusterViewer, nil, CertificateStatus{}},
+		{RouteCA, "Get the CA certificate", ByLeader, ProjectViewer, nil, Certificate{}},
 		{RouteCertificatesRotate, "Replace the CA and the gossip key", ByLeader, ClusterAdmin, nil, CertificateStatus{}},
 		{RouteCertificateInstall, "Install a certificate for users and browsers", ByLeader, ClusterAdmin, InstallCertificateRequest{}, CertificateStatus{}},
 		{RouteCertificateUninstall, "Remove the installed certificate", ByLeader, ClusterAdmin, nil, nil},
@@ -311,7 +313,7 @@ func Routes() []RouteInfo {
 		{RouteUsers, "List users", ByLeader, ClusterAdmin, nil, []User{}},
 		{RouteUserCreate, "Create a user", ByLeader, ClusterAdmin, UserRequest{}, User{}},
 		{RouteUserSet, "Change the role or the project of a user", ByLeader, ClusterAdmin, UserSetRequest{}, User{}},
-		{RouteUserDelete, "Delete a user and revoke the user's API tokens", ByLeader, ClusterAdmin, nil, nil},
+		{RouteUserDelete, "Delete a user; this revokes the user's API tokens", ByLeader, ClusterAdmin, nil, nil},
 		{RouteAPITokens, "List API tokens (?user=NAME)", ByLeader, ClusterAdmin, nil, []APIToken{}},
 		{RouteAPITokenCreate, "Create an API token", ByLeader, ClusterAdmin, APITokenRequest{}, APIToken{}},
 		{RouteAPITokenRevoke, "Revoke an API token", ByLeader, ClusterAdmin, nil, nil},
@@ -341,13 +343,13 @@ func Routes() []RouteInfo {
 		{RouteContainers, "List containers", ByLeader, ProjectViewer, nil, []Container{}},
 		{RouteList, "List container summaries", ByLeader, ProjectViewer, nil, []ContainerSummary{}},
 		{RouteCreate, "Create a container", ByLeader, ProjectOperator, CreateRequest{}, Container{}},
-		{RouteCreateMany, "Create several containers, all or none", ByLeader, ProjectOperator, CreateManyRequest{}, []Created{}},
+		{RouteCreateMany, "Create several containers; all are created or none", ByLeader, ProjectOperator, CreateManyRequest{}, []Created{}},
 		{RouteContainer, "Get a container", ByLeader, ProjectViewer, nil, Container{}},
 		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
 		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
 		{RouteAction, "Start, stop, restart, suspend, resume or destroy a container", ByLeader, ProjectOperator, ActionRequest{}, Container{}},
 		{RouteMigrate, "Migrate a container; with check_only, return the preflight result", ByLeader, ClusterOperator, MigrateRequest{}, Operation{}},
-		{RouteClone, "Clone a container and return the clone", ByLeader, ProjectOperator, CloneRequest{}, Container{}},
+		{RouteClone, "Clone a container; the response is the clone", ByLeader, ProjectOperator, CloneRequest{}, Container{}},
 		{RouteFailover, "Fail a container over to its standby", ByLeader, ClusterOperator, TaskRequest{}, Container{}},
 		{RouteReinstall, "Reinstall a container from a template", ByLeader, ProjectOperator, ReinstallRequest{}, Container{}},
 		{RouteScript, "Set an action script; empty text deletes it", ByLeader, RootOnly, cluster.Script{}, Container{}},
@@ -359,10 +361,10 @@ func Routes() []RouteInfo {
 
 		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
 		{RouteLogs, "Get the boot log (?follow=1)", ByMember, ProjectViewer, nil, MediaText},
-		{RouteFiles, "Download files, with any late error in the trailer X-Vz-Error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
+		{RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
 		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
 		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator, CustomizeRequest{}, nil},
-		{RouteMount, "Mount the root file system or a snapshot on the container's host", ByMember, ClusterAdmin, MountRequest{}, MountReply{}},
+		{RouteMount, "Mount the root file system or a snapshot; the mount is on the container's host", ByMember, ClusterAdmin, MountRequest{}, MountReply{}},
 		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, ClusterAdmin, MountRequest{}, nil},
 		{RouteProcesses, "List the processes of a container", ByMember, ProjectViewer, nil, []Process{}},
 		{RouteProcessOwner, "Find the container of a process on this host", ByMember, ClusterViewer, nil, ProcessOwner{}},
@@ -384,7 +386,7 @@ func Routes() []RouteInfo {
 		{RouteProjectCreate, "Create a project", ByLeader, ClusterAdmin, ProjectRequest{}, Project{}},
 		{RouteProject, "Get a project with its usage", ByLeader, ProjectViewer, nil, Project{}},
 		{RouteProjectSet, "Change the quotas of a project", ByLeader, ClusterAdmin, QuotaRequest{}, Project{}},
-		{RouteProjectDelete, "Delete a project that has no objects and no users", ByLeader, ClusterAdmin, nil, nil},
+		{RouteProjectDelete, "Delete a project; it must have no objects and no users", ByLeader, ClusterAdmin, nil, nil},
 
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
 		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, VolumeRequest{}, Volume{}},

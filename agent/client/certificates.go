@@ -26,3 +26,8 @@ func (c *Client) InstallCertificate(ctx context.Context, req api.InstallCertific
 func (c *Client) UninstallCertificate(ctx context.Context) error {
 	return c.Call(ctx, api.RouteCertificateUninstall, nil, nil)
 }
+
+// CA returns the certificate of the cluster's CA. Every user may read it.
+func (c *Client) CA(ctx context.Context) (api.Certificate, error) {
+	return call[api.Certificate](ctx, c, api.RouteCA, nil)
+}

@@ -29,3 +29,9 @@ type unrestricted struct{}
 
 func (unrestricted) CheckRequest(any) error                           { return nil }
 func (unrestricted) FilterResponse(value any, err error) (any, error) { return value, err }
+
+// FilterError returns what the caller may see of err. A handler that does not respond through JSON must call it.
+func FilterError(ctx context.Context, err error) error {
+	_, err = PolicyOf(ctx).FilterResponse(nil, err)
+	return err
+}

@@ -22,12 +22,21 @@ type certificateAPI struct {
 func (ca *certificateAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RouteCertificates:       rpc.JSON(ca.handleStatus),
+		api.RouteCA:                 rpc.JSON(ca.handleCA),
 		api.RouteCertificatesRotate: rpc.JSON(ca.handleRotate),
 		api.RouteCertificateInstall: rpc.WithBody(ca.handleInstall),
 		api.RouteCertificateUninstall: rpc.JSON(func(r *http.Request) (any, error) {
 			return ca.store.Commit(r.Context(), cluster.InstallCertificate{})
 		}),
 	}
+}
+
+func (ca *certificateAPI) handleCA(*http.Request) (any, error) {
+	settings := ca.store.State().Settings()
+	if settings == nil {
+		return nil, rpc.ErrNoQuorum()
+	}
+	return describeCertificate(settings.CACert)
 }
 
 func (ca *certificateAPI) handleStatus(*http.Request) (any, error) {

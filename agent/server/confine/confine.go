@@ -6,6 +6,7 @@
 package confine
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strconv"
@@ -43,7 +44,7 @@ func Wrap(route api.Route, state func() *cluster.State, next http.HandlerFunc) h
 			p.id = c.ID
 			r.SetPathValue(placeholder, strconv.Itoa(c.ID))
 		}
-		if err := p.checkRoute(route, r); err != nil {
+		if err := cmp.Or(p.checkDisabled(route), p.checkRoute(route, r)); err != nil {
 			rpc.Respond(w, nil, err)
 			return
 		}
@@ -69,6 +70,9 @@ func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 		}
 		return p.checkEnter(c)
 	case api.RouteTemplateDelete:
+		if t := p.state().TemplateFor(cluster.StoredProject(p.caller.Project), r.PathValue("name")); p.caller.Confined && t != nil && t.Project == "" && !p.caller.Sees("") {
+			return p.deny("delete template " + t.Name + ", which belongs to the project default")
+		}
 		if key, err := p.caller.Key("template", r.PathValue("name")); err == nil {
 			return p.checkKeepsInit(cluster.DropTemplate{Name: key})
 		}

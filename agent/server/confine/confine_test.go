@@ -64,6 +64,7 @@ func TestEveryResponseIsReviewed(t *testing.T) {
 	reviewed := map[string]int{
 		"Status": 15, "Identity": 6, "Operation": 34, "Container": 50, "ContainerSummary": 10, "Created": 8, "Process": 7, "Stats": 20,
 		"UsageHistory": 3, "Disk": 11, "EventPage": 4, "Beancounter": 7, "Template": 9, "Project": 4, "Volume": 13, "Network": 8,
+		"Certificate": 5,
 	}
 	for _, info := range api.Routes() {
 		typ := structOf(reflect.TypeOf(info.Response))
@@ -110,5 +111,24 @@ func TestScriptsAndHostsAreHidden(t *testing.T) {
 	}
 	if text := p.filterText(`the address 10.0.0.1 is taken by host "secret"; choose another`); strings.Contains(text, "secret") {
 		t.Errorf("an error names a host: %s", text)
+	}
+}
+
+func TestHostPathsAreHidden(t *testing.T) {
+	mounts := []cluster.Mount{{Source: "/srv/secret", Path: "/mnt"}}
+	for text, want := range map[string]string{
+		"mkfs.ext4: /var/lib/vzcluster/containers/118/layer.img.new: Cannot create": "mkfs.ext4: /(hidden): Cannot create",
+		`open "/data/containers/118/rootfs" (/sys/fs/cgroup/a).`:                    `open "/(hidden)" (/(hidden)).`,
+		"stat /data/volumes/v.0123456789ab: gone":                                   "stat /(hidden): gone",
+		"failed to mount /srv/secret/a on /mnt":                                     "failed to mount /(hidden) on /mnt",
+		"acme/web has no /app/templates/a or /srv/secrets":                          "acme/web has no /app/templates/a or /srv/secrets",
+	} {
+		if got := hidePaths(text, mounts); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	p := &policy{state: cluster.NewState, caller: rpc.Caller{User: "ann", Project: "acme", Confined: true}}
+	if _, err := p.FilterResponse(nil, api.Errorf(api.CodeFailed, "", "open /run/vzcluster/a")); err.Error() != "open /(hidden)" {
+		t.Errorf("got %v", err)
 	}
 }

@@ -88,7 +88,7 @@ func (p *policy) filterError(err error) error {
 	if e.Code == api.CodeNoFit {
 		return api.Errorf(e.Code, "choose lower limits, or ask an administrator of the cluster", NoCapacity)
 	}
-	e.Message, e.Hint = p.filterText(e.Message), p.filterText(e.Hint)
+	e.Message, e.Hint = p.filterText(hidePaths(e.Message, p.mountsOf(p.id))), p.filterText(e.Hint)
 	return &e
 }
 
@@ -98,10 +98,10 @@ var mention = regexp.MustCompile(`[\w./-]+ \((\d+)\)|container (\d{3,})( in the 
 // addressHolder matches a host in the error about a taken address.
 var addressHolder = regexp.MustCompile(`taken by host "[^"]*"`)
 
-// filterText removes the containers of other projects, and the host that has an address, from a message. It treats a
-// CTID that does not exist alike, because a message may repeat the caller's input.
+// filterText removes host paths, the containers of other projects, and the host that has an address, from a message. It
+// treats a CTID that does not exist alike, because a message may repeat the caller's input.
 func (p *policy) filterText(text string) string {
-	text = addressHolder.ReplaceAllString(text, "taken")
+	text = addressHolder.ReplaceAllString(hidePaths(text, nil), "taken")
 	return mention.ReplaceAllStringFunc(text, func(found string) string {
 		parts := mention.FindStringSubmatch(found)
 		if id, _ := strconv.Atoi(parts[1] + parts[2]); id < cluster.FirstCTID || p.owns(id) || parts[1]+parts[2] == p.ref {
@@ -122,7 +122,7 @@ func (p *policy) filterContainer(c api.Container) api.Container {
 		return c
 	}
 	c.Placement, c.UIDBase, c.AdoptedFrom, c.HA.Warning, c.HA.Error = "", 0, "", "", ""
-	if c.Detail = p.filterText(c.Detail); c.Waiting() && c.Detail != "" {
+	if c.Detail = p.filterText(hidePaths(c.Detail, c.Mounts)); c.Waiting() && c.Detail != "" {
 		c.Detail = NoCapacity
 	}
 	c.Notes = each(c.Notes, p.filterText)
@@ -185,7 +185,7 @@ func (p *policy) filterOperations(ops []api.Operation) []api.Operation {
 
 func (p *policy) filterOperation(op api.Operation) api.Operation {
 	op.Why, op.Parent = "", ""
-	if op.Error = p.filterText(op.Error); op.Kind == cluster.OpMigrate && op.Error != "" {
+	if op.Error = p.filterText(hidePaths(op.Error, p.mountsOf(op.Container))); op.Kind == cluster.OpMigrate && op.Error != "" {
 		op.Error = "the migration did not finish" // the cause describes the hosts
 	}
 	return op

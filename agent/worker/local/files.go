@@ -82,9 +82,9 @@ func (ca *ContainerAPI) handleFilesGet(w http.ResponseWriter, r *http.Request) {
 	})
 	switch {
 	case err != nil && started:
-		w.Header().Set(api.TrailerError, api.OneLine(err.Error()))
+		w.Header().Set(api.TrailerError, api.OneLine(rpc.FilterError(r.Context(), err).Error()))
 	case err != nil:
-		rpc.Respond(w, nil, err)
+		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 	}
 }
 
@@ -97,7 +97,7 @@ func (ca *ContainerAPI) handleFilesPut(w http.ResponseWriter, r *http.Request) {
 		_, err := io.Copy(io.Discard, r.Body) // drain the data after the archive
 		return err
 	})
-	rpc.Respond(w, nil, err)
+	rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 }
 
 // withPath calls do with the container's root and the requested path. It interrupts the transfer if the reconciler

@@ -25,7 +25,7 @@ const logPoll = 250 * time.Millisecond
 func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 	id, err := rpc.CTID(r)
 	if err != nil {
-		rpc.Respond(w, nil, err)
+		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
 	f, err := ca.Execer.Log(id)
@@ -34,7 +34,7 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		return // no output yet
 	}
 	if err != nil {
-		rpc.Respond(w, nil, err)
+		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
 	defer f.Close()

@@ -154,7 +154,7 @@ func (t *tool) snapshotList(ctx context.Context, ct string, args []string) error
 	line := func(value func(f column[cluster.Snapshot]) string) {
 		var words []string
 		for _, f := range columns {
-			words = append(words, fmt.Sprintf("%-*s", f.width, value(f)))
+			words = append(words, fmt.Sprintf("%-*s", f.width, api.Printable(value(f))))
 		}
 		fmt.Fprintln(t.Stdout, strings.TrimRight(strings.Join(words, " "), " "))
 	}

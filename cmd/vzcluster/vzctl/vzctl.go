@@ -69,7 +69,7 @@ func Run(ctx context.Context, name string, args []string, env Env) int {
 		return 0
 	}
 	if err.Error() != "" && !t.quiet {
-		fmt.Fprintln(t.Stderr, err)
+		t.warn("%v", err)
 	}
 	return exitCode(err, codeSystem)
 }
@@ -85,14 +85,14 @@ type tool struct {
 // printf prints a progress line to stdout, as vzctl does, unless --quiet is set.
 func (t *tool) printf(format string, args ...any) {
 	if !t.quiet {
-		fmt.Fprintf(t.Stdout, format+"\n", args...)
+		fmt.Fprintln(t.Stdout, api.PrintableLines(fmt.Sprintf(format, args...)))
 	}
 }
 
 // warn prints a line to stderr, unless --quiet is set.
 func (t *tool) warn(format string, args ...any) {
 	if !t.quiet {
-		fmt.Fprintf(t.Stderr, format+"\n", args...)
+		fmt.Fprintln(t.Stderr, api.PrintableLines(fmt.Sprintf(format, args...)))
 	}
 }
 

@@ -303,7 +303,7 @@ func (t *tool) list(cs []api.Container, columns []field, l listArgs) {
 	line := func(value func(f field) string) {
 		var b strings.Builder
 		for i, f := range columns {
-			v := value(f)
+			v := api.Printable(value(f))
 			last := i == len(columns)-1
 			if width := max(f.width, -f.width); !last && !l.noTrim && len(v) > width {
 				v = v[:width]

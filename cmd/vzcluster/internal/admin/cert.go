@@ -74,11 +74,11 @@ func showCertificates(e *command.Env, c *cli.Context, st api.CertificateStatus, 
 }
 
 func printCA(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	st, err := cl.Certificates(ctx)
+	ca, err := cl.CA(ctx)
 	if err != nil {
 		return err
 	}
-	return e.Show(c, st.CA, view.View{Names: []string{st.CA.Fingerprint}, Text: st.CA.PEM})
+	return e.Show(c, ca, view.View{Names: []string{ca.Fingerprint}, Text: ca.PEM})
 }
 
 func rotateCA(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"errors"
-	"fmt"
 	"regexp"
 	"slices"
 	"sync"
@@ -99,7 +98,7 @@ func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) i
 		err = e.Hint(err)
 	}
 	if text := err.Error(); text != "" {
-		fmt.Fprintf(e.Stderr, "vzcluster: %s\n", text)
+		e.Progressf("vzcluster: %s", text)
 	}
 	return code
 }

@@ -12,7 +12,7 @@ import (
 
 // Ask prints a question and returns an error unless the user answers y or yes.
 func (e *Env) Ask(format string, args ...any) error {
-	fmt.Fprintf(e.Stderr, format+" [y/N] ", args...)
+	fmt.Fprint(e.Stderr, api.PrintableLines(fmt.Sprintf(format, args...)), " [y/N] ")
 	answer, err := bufio.NewReader(e.Stdin).ReadString('\n')
 	if err != nil {
 		e.Progressf("")

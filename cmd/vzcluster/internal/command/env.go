@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/term"
+
+	"github.com/vzcluster/vzcluster/agent/api"
 )
 
 // Env is a command's access to the outside world. Tests replace its fields.
@@ -32,9 +34,9 @@ func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
 	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Sleep: sleep}
 }
 
-// Progressf prints a line to standard error.
+// Progressf prints a line to standard error, with control characters escaped.
 func (e *Env) Progressf(format string, args ...any) {
-	fmt.Fprintf(e.Stderr, format+"\n", args...)
+	fmt.Fprintln(e.Stderr, api.PrintableLines(fmt.Sprintf(format, args...)))
 }
 
 func isTerminal(stream any) bool {

@@ -34,10 +34,18 @@ func checkFormat(c *cli.Context) error {
 func (e *Env) Show(c *cli.Context, value any, v view.View) error {
 	switch format := c.String("output"); format {
 	case "json", "yaml":
-		return printValue(e.Stdout, format, value)
+		text, err := encode(format, value)
+		if err != nil {
+			return err
+		}
+		if format == "yaml" {
+			return e.PrintVerbatim(text)
+		}
+		_, err = io.WriteString(e.Stdout, text)
+		return err
 	case "name":
 		for _, n := range v.Names {
-			if _, err := fmt.Fprintln(e.Stdout, e.shortName(n)); err != nil {
+			if _, err := fmt.Fprintln(e.Stdout, api.Printable(e.shortName(n))); err != nil {
 				return err
 			}
 		}
@@ -45,11 +53,23 @@ func (e *Env) Show(c *cli.Context, value any, v view.View) error {
 	case "wide":
 		v.WideColumns, v.MaxLast = 0, 0
 	}
+	if v.Text != "" && v.Verbatim {
+		return e.PrintVerbatim(v.Text)
+	}
 	if v.Text != "" {
-		_, err := io.WriteString(e.Stdout, v.Text)
+		_, err := io.WriteString(e.Stdout, api.PrintableLines(v.Text))
 		return err
 	}
 	_, err := io.WriteString(e.Stdout, v.Table())
+	return err
+}
+
+// PrintVerbatim prints text that a program may read back. It escapes control characters only on a terminal.
+func (e *Env) PrintVerbatim(text string) error {
+	if e.IsTerminal(e.Stdout) {
+		text = api.PrintableLines(text)
+	}
+	_, err := io.WriteString(e.Stdout, text)
 	return err
 }
 
@@ -68,8 +88,8 @@ func (e *Env) PrintNotes(cs ...api.Container) {
 	}
 }
 
-// printValue writes value as JSON or YAML. Both use the API's field names and order.
-func printValue(w io.Writer, format string, value any) error {
+// encode returns value as JSON or YAML. Both use the API's field names and order.
+func encode(format string, value any) (string, error) {
 	if rv := reflect.ValueOf(value); rv.Kind() == reflect.Slice && rv.IsNil() {
 		value = []struct{}{} // an empty list, not null
 	}
@@ -78,8 +98,7 @@ func printValue(w io.Writer, format string, value any) error {
 		b, err = yaml.JSONToYAML(b)
 	}
 	if err != nil {
-		return fmt.Errorf("failed to encode the output as %s: %w", format, err)
+		return "", fmt.Errorf("failed to encode the output as %s: %w", format, err)
 	}
-	_, err = fmt.Fprintf(w, "%s\n", strings.TrimRight(string(b), "\n"))
-	return err
+	return strings.TrimRight(string(b), "\n") + "\n", nil
 }

@@ -87,7 +87,7 @@ func showScripts(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		if !ok {
 			return api.Errorf(api.CodeNotFound, "", "%s has no %s script", ct.Ref(), when)
 		}
-		return e.Show(c, s, view.View{Names: []string{when}, Text: s.Text})
+		return e.Show(c, s, view.View{Names: []string{when}, Text: s.Text, Verbatim: true})
 	}
 	v := view.View{Header: []string{"EVENT", "TIMEOUT", "BYTES"}}
 	for _, when := range cluster.ScriptEvents() {

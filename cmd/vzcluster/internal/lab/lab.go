@@ -175,10 +175,10 @@ func list(e *command.Env, c *cli.Context) error {
 // Running returns the names of the labs that are running on this machine.
 func Running() []string { return lab.List(lab.DefaultDir) }
 
-// AddHint extends an error about an unreachable agent with the command that selects a running lab.
+// AddHint extends an error about an unreachable local agent with the command that selects a running lab.
 func AddHint(err error, running func() []string) error {
 	var a *api.Error
-	if !errors.As(err, &a) || !strings.HasPrefix(a.Message, "no agent answers at ") || strings.Contains(a.Message, lab.DefaultDir) {
+	if !errors.As(err, &a) || !strings.HasPrefix(a.Message, "no agent answers at ") || strings.Contains(a.Message, "https://") || strings.Contains(a.Message, lab.DefaultDir) {
 		return err
 	}
 	names := running()

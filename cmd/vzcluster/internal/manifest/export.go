@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -59,9 +58,9 @@ Example:
 				documents, all, v.Names = append(documents, string(text)), append(all, same), append(v.Names, name)
 			}
 			if v.Text = strings.Join(documents, "---\n"); c.String("output") == "yaml" {
-				_, err = io.WriteString(e.Stdout, v.Text)
-				return err
+				return e.PrintVerbatim(v.Text)
 			}
+			v.Verbatim = true
 			return e.Show(c, all, v)
 		}),
 	}

@@ -58,7 +58,7 @@ func runEvents(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 		Missed: func() {
 			fmt.Fprintln(e.Stderr, "warning: some events were deleted before they could be shown")
 		},
-		Interrupted: func(err error) { fmt.Fprintf(e.Stderr, "warning: %v; reconnecting\n", err) },
+		Interrupted: func(err error) { e.Progressf("warning: %v; reconnecting", err) },
 	})
 }
 
@@ -73,7 +73,7 @@ func printEvent(e *command.Env, c *cli.Context, ev api.Event) error {
 	case "table":
 		v.Rows[0] = v.Rows[0][:len(v.Header)-v.WideColumns]
 	}
-	_, err := fmt.Fprintln(e.Stdout, strings.Join(v.Rows[0], "  "))
+	_, err := fmt.Fprintln(e.Stdout, api.Printable(strings.Join(v.Rows[0], "  ")))
 	return err
 }
 

@@ -94,6 +94,7 @@ func (m *progressLine) show(op api.Operation) {
 const lineWidth = 79
 
 func (m *progressLine) rewrite(line string) {
+	line = api.Printable(line)
 	if text := []rune(line); len(text) > lineWidth {
 		line = string(text[:lineWidth-1]) + "…"
 	}

@@ -124,7 +124,7 @@ func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 }
 
 func volumeView(vs []api.Volume, cs []api.Container) view.View {
-	v := view.View{Header: []string{"NAME", "DIRECTORY", "HOST", "CONTAINERS"}}
+	v := view.View{Header: []string{"NAME", "SIZE", "DIRECTORY", "HOST", "CONTAINERS"}}
 	for _, vol := range vs {
 		dir, host := vol.Source, cmp.Or(vol.Host, "all")
 		if vol.Managed() {
@@ -143,7 +143,7 @@ func volumeView(vs []api.Volume, cs []api.Container) view.View {
 			users = append(users, vol.StaleWriter.Container+" on removed host "+vol.StaleWriter.Host)
 		}
 		v.Names = append(v.Names, cluster.Qualify(vol.Project, vol.Name))
-		v.Rows = append(v.Rows, []string{vol.Name, dir, host, view.Dash(strings.Join(users, ","))})
+		v.Rows = append(v.Rows, []string{vol.Name, view.Size(vol.Size), dir, host, view.Dash(strings.Join(users, ","))})
 	}
 	return v.WithProjects()
 }

@@ -10,15 +10,15 @@ import (
 func TestVolumes(t *testing.T) {
 	user := api.Container{ID: 101, Name: "db", Mounts: []cluster.Mount{{Volume: "data", Path: "/srv"}}}
 	f := newAgent(t, map[api.Route]any{
-		api.RouteVolumes:      []api.Volume{{Name: "data", Source: "/srv/data", Host: "host1"}, {Name: "own", Source: "own.1", Host: "host2"}, {Name: "new", Source: "new.1"}, {Name: "site", Source: "/mnt/site"}},
+		api.RouteVolumes:      []api.Volume{{Name: "data", Source: "/srv/data", Host: "host1"}, {Name: "own", Source: "own.1", Size: 16 << 20, Host: "host2"}, {Name: "new", Source: "new.1"}, {Name: "site", Source: "/mnt/site"}},
 		api.RouteContainers:   []api.Container{user},
 		api.RouteVolumeCreate: api.Volume{Name: "big", Source: "big.1"},
 	})
-	want := `NAME  DIRECTORY                    HOST   CONTAINERS
-data  /srv/data                    host1  db
-own   migrates with its container  host2  -
-new   migrates with its container  -      -
-site  /mnt/site                    all    -
+	want := `NAME  SIZE    DIRECTORY                    HOST   CONTAINERS
+data  -       /srv/data                    host1  db
+own   16 MiB  migrates with its container  host2  -
+new   -       migrates with its container  -      -
+site  -       /mnt/site                    all    -
 `
 	if r := f.Run("volume", "ls"); r.Code != 0 || r.Stdout != want {
 		t.Errorf("%+v\nwant\n%s", r, want)

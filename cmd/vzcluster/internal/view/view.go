@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -18,6 +19,7 @@ type View struct {
 	Rows        [][]string
 	Names       []string // for -o name
 	Text        string   // instead of the table
+	Verbatim    bool     // Text is the content of a file, so its control characters are escaped only on a terminal
 	MaxLast     int      // truncates the last column, except with -o wide; 0 means no limit
 }
 
@@ -46,14 +48,16 @@ func (v View) WithProjects() View {
 	return v
 }
 
-// Table lays the columns out with two spaces between them.
+// Table lays the columns out with two spaces between them. It escapes control characters.
 func (v View) Table() string {
 	columns := len(v.Header) - v.WideColumns
 	widths := make([]int, columns)
 	lines := append([][]string{v.Header}, v.Rows...)
 	for i, l := range lines {
+		l = Strings(l, api.Printable)
+		lines[i] = l
 		if text := []rune(l[columns-1]); v.MaxLast > 0 && len(text) > v.MaxLast {
-			lines[i] = append(slices.Clone(l[:columns-1]), string(text[:v.MaxLast-1])+"…")
+			lines[i] = append(l[:columns-1], string(text[:v.MaxLast-1])+"…")
 		}
 	}
 	for _, l := range lines {

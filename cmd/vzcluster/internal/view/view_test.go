@@ -45,3 +45,13 @@ func TestMigratable(t *testing.T) {
 		t.Errorf("show says %q", got)
 	}
 }
+
+func TestControlCharactersAreEscaped(t *testing.T) {
+	v := View{Header: []string{"A", "B"}, Rows: [][]string{{"\x1b[2J", "é\nrow\r\u009b\u202e\xff"}}}
+	if got, want := v.Table(), "A        B\n"+`\x1b[2J  é\nrow\r\u009b\u202e\xff`+"\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got, want := Record("text", "a\a\nhost  b"), "text  a\\a\n      host  b\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

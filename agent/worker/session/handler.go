@@ -45,7 +45,7 @@ const (
 func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	id, err := worker.RunningCTID(r, sh.Inspector, sh.Store.State())
 	if err != nil {
-		rpc.Respond(w, nil, err)
+		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
 	ws, err := websocket.Accept(w, r, nil)
@@ -78,7 +78,7 @@ func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, runtime.ErrLeft):
 		exit.Again = true
 	case err != nil:
-		exit.Error = rpc.ToAPI(rpc.Explain(sh.Host, err))
+		exit.Error = rpc.ToAPI(rpc.FilterError(r.Context(), rpc.Explain(sh.Host, err)))
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), messageTimeout)
 	defer cancel()

@@ -14,11 +14,11 @@ func TestVolumes(t *testing.T) {
 		api.RouteContainers:   []api.Container{user},
 		api.RouteVolumeCreate: api.Volume{Name: "big", Source: "big.1"},
 	})
-	want := `NAME  SIZE    DIRECTORY                    HOST   CONTAINERS
-data  -       /srv/data                    host1  db
-own   16 MiB  migrates with its container  host2  -
-new   -       migrates with its container  -      -
-site  -       /mnt/site                    all    -
+	want := `NAME  SIZE  DIRECTORY                    HOST   CONTAINERS
+data  -     /srv/data                    host1  db
+own   16M   migrates with its container  host2  -
+new   -     migrates with its container  -      -
+site  -     /mnt/site                    all    -
 `
 	if r := f.Run("volume", "ls"); r.Code != 0 || r.Stdout != want {
 		t.Errorf("%+v\nwant\n%s", r, want)

@@ -95,7 +95,7 @@ func everyCommand() []Command {
 		CreateOnce{Key: IdempotencyKey{User: "ann", Key: "k", At: at(1)}, Volume: &AddVolume{Volume{Name: "once", Source: "once.1"}}},
 
 		AddProject{Project{Name: "acme", Quota: Quota{Containers: 2}, Created: at(1)}},
-		SetQuota{"acme", QuotaChange{RAM: new(gib)}},
+		SetQuota{Project: "acme", Change: QuotaChange{RAM: new(gib)}},
 		DropProject{"acme"},
 		RecordEvents{Host: "h1", Run: "r", Batch: 1, Events: []TimelineEvent{{Time: at(3), Type: TypeLimitHit, Count: 2}}},
 		ReportCondition{"h2", TypeHostDown, "why"},

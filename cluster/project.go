@@ -13,6 +13,7 @@ import (
 type Project struct {
 	Name    string    `json:"name"`
 	Quota   Quota     `json:"quota,omitzero"`
+	Ports   HostPorts `json:"ports,omitempty"`
 	Created time.Time `json:"created,omitzero"`
 }
 
@@ -104,7 +105,7 @@ type AddProject struct {
 
 func (c AddProject) apply(s *State) (any, error) {
 	p := c.Project
-	if err := cmp.Or(CheckName("project", p.Name), p.Quota.check()); err != nil {
+	if err := cmp.Or(CheckName("project", p.Name), p.Quota.check(), p.Ports.check()); err != nil {
 		return nil, err
 	}
 	if strings.Contains(p.Name, ".") { // it is one label of DNS names
@@ -121,6 +122,7 @@ func (c AddProject) apply(s *State) (any, error) {
 type SetQuota struct {
 	Project string      `json:"project"`
 	Change  QuotaChange `json:"change"`
+	Ports   *HostPorts  `json:"ports,omitempty"` // nil: unchanged; ports that are already published stay
 }
 
 func (c SetQuota) apply(s *State) (any, error) {
@@ -129,11 +131,11 @@ func (c SetQuota) apply(s *State) (any, error) {
 		return nil, ErrNoProject(c.Project)
 	}
 	p := *old
-	p.Quota = c.Change.Over(p.Quota)
-	if err := p.Quota.check(); err != nil {
+	p.Quota, p.Ports = c.Change.Over(p.Quota), *cmp.Or(c.Ports, &p.Ports)
+	if err := cmp.Or(p.Quota.check(), p.Ports.check()); err != nil {
 		return nil, err
 	}
-	if p.Quota != old.Quota {
+	if p != *old {
 		put(s, &s.projects, p.Name, &p)
 	}
 	return &p, nil

@@ -19,7 +19,7 @@ func drawInProjects(t *rapid.T, s *State, step int, projects bool) Command {
 		quota := func(name string, unit int64) *int64 {
 			return new(rapid.SampledFrom([]int64{0, 0, 1, 2, 3}).Draw(t, name) * unit)
 		}
-		set := SetQuota{project, QuotaChange{quota("containers", 1), quota("cpu", 1000), quota("ram", gib), quota("disk", 20*gib), quota("addresses", 1)}}
+		set := SetQuota{Project: project, Change: QuotaChange{quota("containers", 1), quota("cpu", 1000), quota("ram", gib), quota("disk", 20*gib), quota("addresses", 1)}}
 		return rapid.SampledFrom([]Command{set, set, set, DropProject{"acme"}, AddProject{Project{Name: "acme"}}}).Draw(t, "project command")
 	}
 	switch c := drawCommand(t, s, step).(type) {

@@ -149,7 +149,7 @@ func TestQuotaRefusals(t *testing.T) {
 		{"adoption", with(one), AdoptOrphan{Orphan: Orphan{ID: "o", Name: "db", Host: "h1", Record: OwnerRecord{Settings: &second.Container}}}, ErrQuota, "container quota"},
 	})
 
-	s := must(t, must(t, NewState(), threeHosts()...), with(Quota{}, second, SetQuota{"acme", QuotaChange{Containers: new(int64(1)), RAM: new(mib)}})...)
+	s := must(t, must(t, NewState(), threeHosts()...), with(Quota{}, second, SetQuota{Project: "acme", Change: QuotaChange{Containers: new(int64(1)), RAM: new(mib)}})...)
 	rollback := limits(func(*Limits) {})
 	rollback.Rollback = true
 	must(t, s, limits(func(l *Limits) { l.RAM, l.Disk = gib/2, 20*gib }), rollback, SetDesired{ID: 101, Desired: WantRunning}, trash)

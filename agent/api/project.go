@@ -25,10 +25,11 @@ func newAmounts(q cluster.Quota) Amounts {
 
 // Project describes a project.
 type Project struct {
-	Name    string       `json:"name"`
-	Amounts              // the quotas; 0 for none
-	Usage   ProjectUsage `json:"usage"`
-	Created time.Time    `json:"created,omitzero"`
+	Name    string            `json:"name"`
+	Amounts                   // the quotas; 0 for none
+	Ports   cluster.HostPorts `json:"ports,omitempty"` // of the hosts, which the project's users may publish
+	Usage   ProjectUsage      `json:"usage"`
+	Created time.Time         `json:"created,omitzero"`
 }
 
 // ProjectUsage is what counts against the quotas of a project.
@@ -40,7 +41,7 @@ type ProjectUsage struct {
 
 // NewProject converts a stored project and its usage.
 func NewProject(p *cluster.Project, u cluster.Usage) Project {
-	return Project{p.Name, newAmounts(p.Quota), ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, p.Created}
+	return Project{p.Name, newAmounts(p.Quota), p.Ports, ProjectUsage{newAmounts(u.Quota), u.NoCPULimit, u.NoDiskLimit}, p.Created}
 }
 
 // ProjectRequest creates a project.
@@ -56,6 +57,8 @@ type QuotaRequest struct {
 	RAM        *int64 `json:"ram,omitempty"`
 	Disk       *int64 `json:"disk,omitempty"`
 	Addresses  *int64 `json:"addresses,omitempty"`
+	// Ports are the ports of the hosts that the project's users may publish, such as "20000-20099"; empty for none.
+	Ports *cluster.HostPorts `json:"ports,omitempty"`
 }
 
 // Change converts r to its stored form.
@@ -67,7 +70,7 @@ func (r QuotaRequest) Change() cluster.QuotaChange {
 
 // NewQuotaRequest is the inverse of QuotaRequest.Change.
 func NewQuotaRequest(c cluster.QuotaChange) QuotaRequest {
-	return QuotaRequest{c.Containers, (*Cores)(c.MilliCPU), (*int64)(c.RAM), (*int64)(c.Disk), c.Addresses}
+	return QuotaRequest{c.Containers, (*Cores)(c.MilliCPU), (*int64)(c.RAM), (*int64)(c.Disk), c.Addresses, nil}
 }
 
 // Key returns the name that identifies the container in the whole cluster, such as "acme/web".

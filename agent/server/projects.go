@@ -45,11 +45,14 @@ func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.view)
 
 func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
 	p := cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: time.Now().UTC()}
+	if req.Ports != nil {
+		p.Ports = *req.Ports
+	}
 	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.AddProject{Project: p}))
 }
 
 func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
-	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change()}))
+	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports}))
 }
 
 func (pa *projectAPI) remove(r *http.Request) (any, error) {

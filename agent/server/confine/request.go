@@ -16,9 +16,6 @@ const (
 	maxPIDs     = 16384 // process IDs are shared with the host, and no quota covers them
 	maxCPUUnits = 1024  // the normal weight
 	maxIOWeight = 100   // the normal weight
-	// Lower ports belong to the hosts' services, and higher ones are the source ports of the hosts' connections.
-	firstPort, lastPort = 1024, 32767
-	vxlanPort           = 4789
 )
 
 // CheckRequest implements rpc.Policy.
@@ -178,8 +175,11 @@ func (p *policy) checkFeatures(old, now cluster.Features) error {
 
 func (p *policy) checkPorts(ports []cluster.PublishedPort) error {
 	for _, port := range ports {
-		if p.caller.Confined && (port.Host < firstPort || port.Host > lastPort || port.Host == vxlanPort) {
-			return p.deny(fmt.Sprintf("publish port %d of the hosts, only ports from %d to %d except %d", port.Host, firstPort, lastPort, vxlanPort))
+		if !p.caller.Confined {
+			break
+		}
+		if project := p.state().Project(p.caller.Project); project == nil || !project.Ports.Contains(int(port.Host)) {
+			return p.deny(fmt.Sprintf("publish port %d of the hosts, which is not among the project's ports ('vzcluster project show')", port.Host))
 		}
 	}
 	return nil

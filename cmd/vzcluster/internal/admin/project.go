@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,10 +52,12 @@ func quotaFlags() []cli.Flag {
 		&cli.StringFlag{Name: "ram", Usage: "allow memory and swap limits of `SIZE` in total (0: no quota)"},
 		&cli.StringFlag{Name: "disk", Usage: "allow `SIZE` for disks, volumes, snapshots, templates and the trash (0: no quota)"},
 		&cli.StringFlag{Name: "addresses", Usage: "allow `N` IP addresses (0: no quota)"},
+		&cli.StringFlag{Name: "ports", Usage: "let the project's users publish the hosts' ports `FIRST-LAST` (empty: none, the default)"},
 	}
 }
 
-func readQuota(c *cli.Context) (q cluster.QuotaChange, err error) {
+func readQuota(c *cli.Context) (api.QuotaRequest, error) {
+	var q cluster.QuotaChange
 	for _, f := range []struct {
 		name  string
 		to    **int64
@@ -71,11 +74,15 @@ func readQuota(c *cli.Context) (q cluster.QuotaChange, err error) {
 		}
 		n, err := flags.Value(c, f.name, f.parse)
 		if err != nil {
-			return q, err
+			return api.QuotaRequest{}, err
 		}
 		*f.to = &n
 	}
-	return q, nil
+	req := api.NewQuotaRequest(q)
+	if ports := cluster.HostPorts(c.String("ports")); c.IsSet("ports") {
+		req.Ports = &ports
+	}
+	return req, nil
 }
 
 func parseQuotaCount(text string) (int64, error) {
@@ -114,7 +121,8 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	}
 	return e.Show(c, p, view.View{Names: []string{p.Name}, Text: view.Record(
 		"name", p.Name, "containers", row[1], "cpus", row[2]+unlimited(p.Usage.NoCPULimit), "ram", row[3],
-		"disk", row[4]+unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "created", view.Time(p.Created),
+		"disk", row[4]+unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
+		"created", view.Time(p.Created),
 	)})
 }
 
@@ -123,7 +131,7 @@ func createProject(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err != nil {
 		return err
 	}
-	p, err := cl.CreateProject(ctx, api.ProjectRequest{Name: c.Args().First(), QuotaRequest: api.NewQuotaRequest(q)})
+	p, err := cl.CreateProject(ctx, api.ProjectRequest{Name: c.Args().First(), QuotaRequest: q})
 	if err != nil {
 		return err
 	}
@@ -135,10 +143,10 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if err != nil {
 		return err
 	}
-	if q == (cluster.QuotaChange{}) {
+	if q == (api.QuotaRequest{}) {
 		return command.Usagef(c, "nothing to change; give at least one quota")
 	}
-	p, err := cl.SetProject(ctx, c.Args().First(), api.NewQuotaRequest(q))
+	p, err := cl.SetProject(ctx, c.Args().First(), q)
 	if err != nil {
 		return err
 	}

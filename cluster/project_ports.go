@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"strconv"
+	"strings"
+)
+
+// HostPorts is the range of the hosts' ports that the users of a project may publish, such as "20000-20099" or "443".
+// The empty value is no port. An administrator grants the range, because a published port takes the connections of a
+// host's service on that port.
+type HostPorts string
+
+func (r HostPorts) bounds() (first, last int, ok bool) {
+	from, to, isRange := strings.Cut(string(r), "-")
+	if !isRange {
+		to = from
+	}
+	a, errFrom := strconv.ParseUint(from, 10, 16)
+	b, errTo := strconv.ParseUint(to, 10, 16)
+	return int(a), int(b), errFrom == nil && errTo == nil && 0 < a && a <= b
+}
+
+// Contains reports whether port is in the range.
+func (r HostPorts) Contains(port int) bool {
+	first, last, ok := r.bounds()
+	return ok && first <= port && port <= last
+}
+
+func (r HostPorts) check() error {
+	if _, _, ok := r.bounds(); !ok && r != "" {
+		return Refuse(ErrInvalid, "%q is not a range of ports; use a port or a range such as 20000-20099", string(r))
+	}
+	return nil
+}

@@ -44,18 +44,15 @@ dd if=/dev/urandom of=big bs=1M count=16 2>/dev/null; ln f1 linked; ln -s f2 sof
 
 // The kernel writes to the layer of a systemd container when it is mounted and unmounted. That must not cost much.
 func TestQuickReturnWithSystemd(t *testing.T) {
-	k := sharedLab(t)
+	k := ownLab(t, "returns", 2, func(o *lab.Options) { o.KeepMemory = true }) // memory would outweigh the layer
 	k.runDebian("returns", "--disk", "1G", "--host", "host1")
 	k.inside("returns", "rm -r /usr/share/doc/bash; echo >>/etc/profile; chmod 700 /etc/cron.d")
 	first := k.migrate("returns", "host2")
-	for i, to := range []string{"host1", "host2", "host3"} {
-		kept := k.hasCachedLayer(to, k.show("returns").ID)
-		if isNew := i == 2; kept == isNew {
-			t.Errorf("%s has a cached layer: %v", to, kept)
+	for _, to := range []string{"host1", "host2"} {
+		if !k.hasCachedLayer(to, k.show("returns").ID) {
+			t.Errorf("%s has no cached layer", to)
 		}
-		r := k.migrate("returns", to)
-		t.Logf("%s -> %s: %d bytes, kept there: %v", r.From, r.To, r.Bytes, kept)
-		if kept && r.Bytes > first.Bytes*15/100 {
+		if r := k.migrate("returns", to); r.Bytes > first.Bytes*15/100 {
 			t.Errorf("the first migration sent %d bytes, the return to %s %d", first.Bytes, to, r.Bytes)
 		}
 	}

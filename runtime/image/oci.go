@@ -13,7 +13,6 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	goruntime "runtime"
 	"strings"
 
@@ -253,7 +252,7 @@ func pull(ctx context.Context, ref string, o OpenOptions) (v1.Image, error) {
 
 // flatten merges the layers of an image and returns the tree as an archive.
 func flatten(ctx context.Context, img v1.Image, o OpenOptions) (io.ReadCloser, error) {
-	if os.Geteuid() != 0 || runtime.GOOS != "linux" {
+	if os.Geteuid() != 0 || goruntime.GOOS != "linux" {
 		return nil, errors.New("only root on Linux can merge the layers of an image, because file owners must be preserved")
 	}
 	dir, err := os.MkdirTemp(o.TempDir, "vzcluster-image-")

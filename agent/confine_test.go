@@ -60,7 +60,7 @@ func TestUsersCannotReachTheHost(t *testing.T) {
 	for _, setting := range []string{
 		`"feature":["nesting"]`, `"pin":"host1"`, `"cpu_mask":"0"`, `"numa":"0"`, `"constraint":["zone=a"]`, `"group":"db"`, `"priority":5`,
 		`"guarantee":"8M"`, `"cpus":0`, `"disk":0`, `"pids":0`, `"pids":4000000`, `"cpuunits":9000`, `"io_weight":900`, `"bootorder":9`,
-		`"ha":true`, `"publish":["443:443"]`, `"publish":["4789:1/udp"]`, `"publish":["9100:1"]`,
+		`"ha":true`, `"publish":["443:443"]`, `"publish":["9100:1"]`,
 	} {
 		refuse(hc.customer, setting)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,7 +16,7 @@ import (
 type fake struct {
 	net.Conn
 	from   string
-	closed bool
+	closed atomic.Bool
 }
 
 func (f *fake) RemoteAddr() net.Addr {
@@ -25,7 +26,7 @@ func (f *fake) RemoteAddr() net.Addr {
 func (f *fake) Read(b []byte) (int, error) { return len(b), nil }
 
 func (f *fake) Close() error {
-	f.closed = true
+	f.closed.Store(true)
 	return nil
 }
 
@@ -68,9 +69,9 @@ func TestFloodsSpareAHandshake(t *testing.T) {
 			_, f := open(p, c.from(i), c.send)
 			flood = append(flood, f)
 		}
-		if handshake.closed || !flood[0].closed || flood[len(flood)-1].closed || p.used > p.limits.Memory {
+		if handshake.closed.Load() || !flood[0].closed.Load() || flood[len(flood)-1].closed.Load() || p.used > p.limits.Memory {
 			t.Errorf("%s: closed the handshake: %v, the oldest: %v, the newest: %v; %d bytes are used",
-				name, handshake.closed, flood[0].closed, flood[len(flood)-1].closed, p.used)
+				name, handshake.closed.Load(), flood[0].closed.Load(), flood[len(flood)-1].closed.Load(), p.used)
 		}
 		for p.conns.Len() > 0 {
 			p.conns.Front().Value.(*Conn).Close()
@@ -88,13 +89,13 @@ func TestLimitsEndWithRelease(t *testing.T) {
 		talker, _ := open(p, "192.0.2.1", 1)
 		user, released := open(p, "192.0.2.1", 1)
 		Release(tls.Server(user, nil))
-		if _, err := talker.Read(make([]byte, 8<<10)); !errors.Is(err, ErrTooMuch) || idle.closed {
-			t.Errorf("too many bytes: %v; closed another connection: %v", err, idle.closed)
+		if _, err := talker.Read(make([]byte, 8<<10)); !errors.Is(err, ErrTooMuch) || idle.closed.Load() {
+			t.Errorf("too many bytes: %v; closed another connection: %v", err, idle.closed.Load())
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if _, err := user.Read(make([]byte, 1<<20)); err != nil || released.closed || !idle.closed {
-			t.Errorf("released: %v, closed: %v; the idle one closed: %v", err, released.closed, idle.closed)
+		if _, err := user.Read(make([]byte, 1<<20)); err != nil || released.closed.Load() || !idle.closed.Load() {
+			t.Errorf("released: %v, closed: %v; the idle one closed: %v", err, released.closed.Load(), idle.closed.Load())
 		}
 	})
 }

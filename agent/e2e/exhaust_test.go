@@ -13,6 +13,7 @@ import (
 
 // A container that uses up a kernel resource gets no more than its share, and its neighbour keeps working.
 func TestContainerCannotExhaustItsHost(t *testing.T) {
+	runAlone(t) // labs share the kernel and use the same user IDs, so their containers share the inotify limits
 	k := sharedLab(t)
 	greedy := k.run("greedy", "busybox", "--host", "host1", "--cpus", "1")
 	neighbour := k.run("neighbour", "busybox", "--host", "host1", "--cpus", "1")
@@ -35,6 +36,7 @@ func TestAccessWatchesAreBounded(t *testing.T) {
 	if os.Getenv("VZCLUSTER_ACCESS") != "all" {
 		t.Skip("run it with `make test-access`")
 	}
+	runAlone(t) // labs share the kernel and use the same user IDs, so their containers share the inotify limits
 	k := sharedLab(t)
 	for _, name := range []string{"greedy", "neighbour"} {
 		k.copyProgram(k.run(name, "busybox", "--host", "host1", "--ram", "1G", "--cpus", "1"), shared.traffic, "/bin/traffic")

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/rpc"
@@ -21,6 +22,9 @@ const (
 	// maxStrangerWrites is how many requests with such a body are handled at once. Each may need a connection to the
 	// leader, which the limits of the sender's connection do not cover.
 	maxStrangerWrites = 8
+	// largeBodiesPerSecond limits the requests that may have a larger body. After an unread body, net/http keeps the
+	// buffers of the connection for half a second, even if the connection was closed to free them.
+	largeBodiesPerSecond = 50
 )
 
 // connKey is the key of the request's connection on the agent's port.
@@ -30,6 +34,7 @@ type connKey struct{}
 type strangerGate struct {
 	once   sync.Once
 	writes *semaphore.Weighted
+	large  *rate.Limiter
 }
 
 // admit lifts the limits from the connection of an authenticated sender. For anyone else, it ends the connection after
@@ -39,6 +44,12 @@ func (g *strangerGate) admit(s sender, w http.ResponseWriter, r *http.Request, n
 		conn, _ := r.Context().Value(connKey{}).(net.Conn)
 		connlimit.Release(conn)
 		return next
+	}
+	g.once.Do(func() {
+		g.writes, g.large = semaphore.NewWeighted(maxStrangerWrites), rate.NewLimiter(largeBodiesPerSecond, largeBodiesPerSecond)
+	})
+	if (r.ContentLength < 0 || r.ContentLength > maxStrangerBody) && !g.large.Allow() {
+		panic(http.ErrAbortHandler) // closes the connection at once
 	}
 	w.Header().Set("Connection", "close")
 	return func(w http.ResponseWriter, r *http.Request) { g.serve(w, r, next) }
@@ -55,7 +66,6 @@ func (g *strangerGate) serve(w http.ResponseWriter, r *http.Request, next http.H
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
 	if r.Method != http.MethodGet {
-		g.once.Do(func() { g.writes = semaphore.NewWeighted(maxStrangerWrites) })
 		if g.writes.Acquire(r.Context(), 1) != nil {
 			rpc.Respond(w, nil, r.Context().Err())
 			return

@@ -97,7 +97,7 @@ func ownLab(t *testing.T, o vm.Options) *kit {
 }
 
 // pollInterval keeps the load of waitForContainer low. Each poll queries the owner and the standby. A query that times
-// out costs both sides a new TLS handshake, which takes an emulated machine most of a second.
+// out costs both sides a new TLS handshake, which is slow on an emulated machine.
 const pollInterval = 3 * time.Second
 
 func (k *kit) waitForContainer(name string, met func(api.Container) bool) (c api.Container) {

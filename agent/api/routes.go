@@ -85,6 +85,13 @@ const (
 	RouteAPITokenRevoke Route = "DELETE /v1/api-tokens/{id}"
 )
 
+// Logins to the dashboard.
+const (
+	RouteLoginLinkCreate Route = "POST /v1/login-links"
+	RouteSessionCreate   Route = "POST /v1/sessions"
+	RouteSessionEnd      Route = "DELETE /v1/sessions/current"
+)
+
 // Hosts.
 const (
 	RouteHosts             Route = "GET /v1/hosts"

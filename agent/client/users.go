@@ -51,3 +51,8 @@ func (c *Client) CreateAPIToken(ctx context.Context, user string, ttl time.Durat
 func (c *Client) RevokeAPIToken(ctx context.Context, id string) error {
 	return c.Call(ctx, api.RouteAPITokenRevoke.With(id), nil, nil)
 }
+
+// LoginLink creates a link that logs a browser in to the dashboard, once.
+func (c *Client) LoginLink(ctx context.Context, req api.LoginLinkRequest) (api.LoginLink, error) {
+	return call[api.LoginLink](ctx, c, api.RouteLoginLinkCreate, req)
+}

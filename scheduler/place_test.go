@@ -157,6 +157,9 @@ func TestCoresOfOneContainer(t *testing.T) {
 	if p := Drain(s, "host1"); len(p.Moves) > 0 || len(p.Unplaced) != 1 || !strings.Contains(p.Unplaced[0].Why, "cores: needs 8, the host has 2") {
 		t.Errorf("host1 is drained by %+v", p)
 	}
+	if p := Drain(s, "host1"); len(p.Kept) != 1 || p.Kept[0] != "wide stays on host1: "+p.Unplaced[0].Why {
+		t.Errorf("the drain keeps %q", p.Kept)
+	}
 	if p := Preempt(s, Request{Need: wide.Need(), Rules: cluster.Rules{Priority: 5}, Exclude: "host1"}); p.Host != "" {
 		t.Errorf("capacity is freed on %s", p.Host)
 	}

@@ -51,6 +51,10 @@ func Drain(snap Snapshot, host string) Plan {
 	var stay []Unplaced
 	plan.Standbys, stay = replaceStandbys(snap, plan.Moves, host)
 	plan.Unplaced = append(plan.Unplaced, stay...)
+	for _, u := range plan.Unplaced {
+		plan.Kept = append(plan.Kept, describeKept(u.Name, host, u.Why))
+	}
+	plan.Kept = limitKept(plan.Kept)
 	switch {
 	case len(plan.Unplaced) > 0:
 		plan.Why = fmt.Sprintf("%s cannot be emptied: %s must stay: %s", host, plural(len(plan.Unplaced), "container"), describeUnplaced(plan.Unplaced))

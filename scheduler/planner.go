@@ -35,9 +35,19 @@ func (p *planner) move(s Step, why string, gain float64) cluster.Move {
 func (p *planner) skipped() (kept []string) {
 	for _, c := range p.containers {
 		if why := p.snap.autoMoveBlocker(c); why != "" && c.Host != "" {
-			kept = append(kept, fmt.Sprintf("%s stays on %s: %s", c.Name, c.Host, why))
+			kept = append(kept, describeKept(c.Name, c.Host, why))
 		}
 	}
+	return limitKept(kept)
+}
+
+// describeKept returns the entry of Plan.Kept for a container. The dashboard reads the three parts from it.
+func describeKept(name, host, why string) string {
+	return fmt.Sprintf("%s stays on %s: %s", name, host, why)
+}
+
+// limitKept replaces the end of a long Plan.Kept by a count.
+func limitKept(kept []string) []string {
 	if more := len(kept) - maxSkippedListed; more > 0 {
 		kept = append(kept[:maxSkippedListed], fmt.Sprintf("and %d more", more))
 	}

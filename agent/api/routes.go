@@ -379,7 +379,7 @@ func Routes() []RouteInfo {
 		{RouteStats, "Get the usage of all running containers", ByMember, ProjectViewer, nil, []Stats{}},
 		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil, UsageHistory{}},
 		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, ProjectViewer, nil, []Disk{}},
-		{RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?limit=N)", ByLeader, ProjectViewer, nil, EventPage{}},
+		{RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?before=ID, ?limit=N)", ByLeader, ProjectViewer, nil, EventPage{}},
 		{RouteEventStream, "Follow events; Last-Event-ID resumes (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID)", ByMember, ProjectViewer, nil, MediaEventStream},
 		{RouteBeancounters, "Get the user beancounters of a container", ByMember, ProjectViewer, nil, []Beancounter{}},
 

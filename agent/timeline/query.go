@@ -17,7 +17,9 @@ import (
 type query struct {
 	api.EventQuery
 	caller rpc.Caller
-	ctid   int // of Container, if it is a CTID or the name of an existing container
+	ctid   int    // of Container, if it is a CTID or the name of an existing container
+	newest bool   // select the last Limit events instead of the first
+	before uint64 // only events with a lower ID; 0: all
 }
 
 func parseQuery(v url.Values, caller rpc.Caller, now time.Time) (q query, err error) {
@@ -38,6 +40,12 @@ func parseQuery(v url.Values, caller rpc.Caller, now time.Time) (q query, err er
 	if s := v.Get("after"); s != "" {
 		if q.After, err = strconv.ParseUint(s, 10, 64); err != nil {
 			return q, api.Errorf(api.CodeUsage, "use the id of an event", "invalid event ID %q", s)
+		}
+	}
+	if s := v.Get("before"); s != "" {
+		q.newest = true
+		if q.before, err = strconv.ParseUint(s, 10, 64); s != "end" && (err != nil || q.before == 0) {
+			return q, api.Errorf(api.CodeUsage, `use the id of an event, or "end"`, "invalid event ID %q", s)
 		}
 	}
 	if s := v.Get("limit"); s != "" {
@@ -79,6 +87,26 @@ func (q *query) page(s *cluster.State) api.EventPage {
 		page.Next = stored.ID
 	}
 	page.Next = max(page.Next, dropped)
+	return page
+}
+
+// lastPage returns the last selected events. Its More says that there are older ones.
+func (q *query) lastPage(s *cluster.State) api.EventPage {
+	events, _ := s.Timeline().After(q.After, q.caller.Project)
+	page := api.EventPage{Events: []api.Event{}, Next: max(q.After, 1)}
+	for _, stored := range slices.Backward(events) {
+		if q.before != 0 && stored.ID >= q.before {
+			continue
+		}
+		page.Next = max(page.Next, stored.ID)
+		if e, visible := view(stored, q.caller); visible && q.matches(e) {
+			if page.More = len(page.Events) == q.Limit; page.More {
+				break
+			}
+			page.Events = append(page.Events, e)
+		}
+	}
+	slices.Reverse(page.Events)
 	return page
 }
 

@@ -29,6 +29,9 @@ func Handlers(st Replica) rpc.Handlers {
 			if err != nil {
 				return nil, err
 			}
+			if q.newest {
+				return q.lastPage(st.State()), nil
+			}
 			return q.page(st.State()), nil
 		}),
 		api.RouteEventStream: func(w http.ResponseWriter, r *http.Request) { stream(st, w, r) },

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -197,4 +198,33 @@ func TestStreamReportsMissedEvents(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestReadBackwards(t *testing.T) {
+	r := newReplica(t)
+	events := slices.Repeat([]cluster.TimelineEvent{
+		{Type: cluster.TypeContainerFailed, Project: "a", Container: 101}, {Type: cluster.TypeContainerFailed, Project: "b", Container: 102},
+	}, 7)
+	if _, err := r.Commit(t.Context(), cluster.RecordEvents{Host: "host1", Run: "r", Batch: 1, Events: events}); err != nil {
+		t.Fatal(err)
+	}
+	for _, caller := range []rpc.Caller{{}, {Project: "a", Confined: true}} {
+		var got []api.Event
+		for before, more := "end", true; more; before = fmt.Sprint(got[0].ID) {
+			q, err := parseQuery(url.Values{"before": {before}, "limit": {"3"}}, caller, time.Now())
+			if err != nil {
+				t.Fatal(err)
+			}
+			page := q.lastPage(r.State())
+			got, more = append(page.Events, got...), page.More
+		}
+		if want := r.seenBy(caller); len(want) < 7 || !slices.Equal(got, want) {
+			t.Errorf("the pages of %+v hold %v, want %v", caller, got, want)
+		}
+	}
+	for _, before := range []string{"0", "-1", "now"} {
+		if _, err := parseQuery(url.Values{"before": {before}}, rpc.Caller{}, time.Now()); err == nil {
+			t.Errorf("before=%s is accepted", before)
+		}
+	}
 }

@@ -13,7 +13,7 @@ build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 $(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup build check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
+.PHONY: help setup machines unsetup dashboard build check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -27,16 +27,30 @@ machines: setup ## run setup, install QEMU and the other test tools, and enable 
 unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
 
-build: need-go ## build the static binary bin/vzcluster
+WEB = agent/server/dashboard/web
+DASHBOARD = agent/server/dashboard/dist
+
+dashboard: $(DASHBOARD)/index.html ## build the dashboard that the binary embeds (needs Node.js 18 or newer, and npm)
+
+# The directories are prerequisites too, so that deleting a file causes a build.
+$(DASHBOARD)/index.html: $(WEB)/node_modules/.package-lock.json $(shell find $(WEB)/src $(WEB)/tools)
+	cd $(WEB) && npm run --silent build
+
+$(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
+	@command -v npm >/dev/null || { echo "The dashboard needs Node.js 18 or newer, and npm: install npm." >&2; exit 1; }
+	cd $(WEB) && npm ci --ignore-scripts
+
+build: need-go dashboard ## build the static binary bin/vzcluster
 	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster ./cmd/vzcluster
 
-check: need-go ## run vet and staticcheck, and check formatting, import rules and the macOS build
+check: need-go dashboard ## run vet, staticcheck and tsc, and check formatting, import rules and the macOS build
 	$(GO) vet ./...
 	GOOS=darwin GOARCH=arm64 $(GO) build -o /dev/null ./cmd/vzcluster
 	$(GO) tool staticcheck ./...
 	@bad=$$($(GO) tool gofumpt -l .) || exit 1; if [ -n "$$bad" ]; then \
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi
 	$(GO) test -run TestArchitecture ./cmd/vzcluster/
+	cd $(WEB) && npm run --silent check
 	@sh -n cmd/vzcluster/setup.sh
 	@v=$$($(GO) list -m -f '{{.Version}}' $(RUNC)) && grep -qx "RUNC_VERSION=$$v" cmd/vzcluster/setup.sh || { \
 		echo "setup.sh must say RUNC_VERSION=$$v, as go.mod does"; exit 1; }
@@ -111,7 +125,7 @@ bench-ha: setup build ## run the high availability benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
 
 clean: ## remove bin and out
-	rm -rf bin out
+	rm -rf $(DASHBOARD)/* bin out
 
 need-go:
 	@[ -n "$(GO)" ] || { echo "Go is missing: install Go 1.26 or newer from https://go.dev/dl." >&2; exit 1; }

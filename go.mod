@@ -97,6 +97,8 @@ require (
 
 require gotest.tools/v3 v3.5.2 // indirect
 
+ignore node_modules
+
 exclude github.com/hashicorp/raft-boltdb/v2 v2.3.1
 
 tool (

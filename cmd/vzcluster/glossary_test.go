@@ -74,7 +74,8 @@ func glossaryProblems(root fs.FS) ([]string, error) {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && (slices.Contains([]string{".git", "bin", "out"}, name) || entry.Name() == "testdata" || entry.Name() == "clitest") {
+		if entry.IsDir() && (slices.Contains([]string{".git", "bin", "out"}, name) ||
+			slices.Contains([]string{"testdata", "clitest", "node_modules"}, entry.Name())) {
 			return fs.SkipDir
 		}
 		if ext := path.Ext(name); ext != ".md" && ext != ".go" || strings.HasSuffix(name, "_test.go") {

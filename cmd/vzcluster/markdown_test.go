@@ -30,7 +30,7 @@ func markdownProblems(root fs.FS) ([]string, error) {
 		if err != nil {
 			return err
 		}
-		if entry.IsDir() && (name == ".git" || name == "bin" || name == "out") {
+		if entry.IsDir() && (name == ".git" || name == "bin" || name == "out" || entry.Name() == "node_modules") {
 			return fs.SkipDir
 		}
 		if path.Ext(name) != ".md" {

@@ -1,0 +1,9 @@
+// The component kit. Pages import it from here.
+export * from "./Button";
+export * from "./Dialog";
+export * from "./Display";
+export * from "./Form";
+export * from "./Layout";
+export * from "./States";
+export * from "./Table";
+export * from "./Toast";

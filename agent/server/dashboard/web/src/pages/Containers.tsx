@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Containers() {
+  return <Page title="Containers" />;
+}

@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function HighAvailability() {
+  return <Page title="High availability" />;
+}

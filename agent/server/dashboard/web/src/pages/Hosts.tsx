@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Hosts() {
+  return <Page title="Hosts" />;
+}

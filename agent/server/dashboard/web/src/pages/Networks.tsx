@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Networks() {
+  return <Page title="Networks" />;
+}

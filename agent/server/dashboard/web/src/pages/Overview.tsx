@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Overview() {
+  return <Page title="Overview" />;
+}

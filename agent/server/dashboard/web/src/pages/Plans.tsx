@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Plans() {
+  return <Page title="Plans" />;
+}

@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Projects() {
+  return <Page title="Projects" />;
+}

@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Templates() {
+  return <Page title="Templates" />;
+}

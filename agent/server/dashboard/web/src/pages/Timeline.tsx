@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Timeline() {
+  return <Page title="Timeline" />;
+}

@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Users() {
+  return <Page title="Users" />;
+}

@@ -1,0 +1,5 @@
+import { Page } from "../kit";
+
+export function Volumes() {
+  return <Page title="Volumes" />;
+}

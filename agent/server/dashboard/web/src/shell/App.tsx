@@ -1,0 +1,111 @@
+import { Lock, SearchX } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useEffect, useErrorBoundary, useMemo, useRef } from "preact/hooks";
+import { useAccess, useQuery, useStatus, type Identity } from "../api";
+import { AccessContext, accessOf } from "../api/access";
+import { connection, followEvents } from "../api/stream";
+import { token } from "../api/token";
+import { closeDialogs, Dialogs, dismissToasts, Empty, ErrorState, Loading, Notice, Page, Toasts } from "../kit";
+import { href, useRoute } from "../router";
+import { useStore } from "../store";
+import { Login } from "./Login";
+import { sections } from "./sections";
+import { Sidebar } from "./Sidebar";
+
+addEventListener("hashchange", closeDialogs);
+token.subscribe(closeDialogs);
+token.subscribe(dismissToasts);
+
+export function App() {
+  const bearer = useStore(token);
+  const { segments } = useRoute();
+  return bearer && segments[0] !== "login" ? <Session key={bearer} /> : <Login />;
+}
+
+function Session() {
+  const { data, error, refresh } = useQuery<Identity>("/v1/whoami", { every: 60_000 });
+  const access = useMemo(() => data && accessOf(data), [JSON.stringify(data)]);
+  useEffect(followEvents, []);
+  if (!access) return <main>{error ? <ErrorState error={error} retry={refresh} /> : <Loading />}</main>;
+  return (
+    <AccessContext.Provider value={access}>
+      <Shell />
+      <Dialogs />
+      <Toasts />
+    </AccessContext.Provider>
+  );
+}
+
+function Shell() {
+  const main = useRef<HTMLElement>(null);
+  const page = useRoute().segments.slice(0, 2).join("/");
+  const shown = useRef(page);
+  useEffect(() => {
+    if (shown.current === page) return;
+    shown.current = page;
+    scrollTo(0, 0);
+    main.current!.focus({ preventScroll: true });
+  }, [page]);
+  return (
+    <div class="shell">
+      <button type="button" class="button skip" onClick={() => main.current!.focus()}>
+        Skip to content
+      </button>
+      <Sidebar />
+      <main ref={main} tabIndex={-1}>
+        <Banner />
+        <Boundary key={page}>
+          <CurrentPage />
+        </Boundary>
+      </main>
+    </div>
+  );
+}
+
+function CurrentPage() {
+  const access = useAccess();
+  const [first = ""] = useRoute().segments;
+  const section = sections.find(({ path }) => path === first);
+  if (!section) {
+    return (
+      <Page title="Not found">
+        <Empty icon={SearchX} title="This page does not exist" action={<a href={href()}>Go to the overview</a>} />
+      </Page>
+    );
+  }
+  if (section.needs && !access[section.needs]) {
+    return (
+      <Page title={section.title}>
+        <Empty icon={Lock} title="You do not have access to this page" />
+      </Page>
+    );
+  }
+  return <section.page />;
+}
+
+/** Keeps the menu usable if a page fails to render. */
+function Boundary({ children }: { children: ComponentChildren }) {
+  const [error, reset] = useErrorBoundary((error) => console.error(error));
+  return error ? <ErrorState error={error} retry={reset} /> : <>{children}</>;
+}
+
+/** Says on every page when its data may be out of date. */
+function Banner() {
+  const state = useStore(connection);
+  const { data: status, error } = useStatus();
+  if (state === "disconnected" || error?.code === "unreachable") {
+    return (
+      <Notice tone="warn">
+        <strong>Disconnected.</strong> This page may be out of date. The dashboard keeps trying to reconnect. If this
+        host is down, open the dashboard of another host.
+      </Notice>
+    );
+  }
+  if (!status || status.quorum) return null;
+  return (
+    <Notice tone="bad">
+      <strong>The cluster has no quorum.</strong> This is the last known state, and changes are not possible.{" "}
+      {status.problem}
+    </Notice>
+  );
+}

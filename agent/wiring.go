@@ -52,7 +52,7 @@ func (a *Agent) wireLeader(n *node) {
 	n.services = server.Services{
 		Host: host, Version: a.deps.Version, Store: st, Peers: peers, Timing: timing, Log: log,
 		Placement: placer, Planner: planner, Power: switcher, Migrations: migrator, Standbys: assigner,
-		Epoch: n.recovery.Disk.Epoch(), Problem: n.recovery.Problem,
+		Epoch: n.recovery.Disk.Epoch(), Problem: n.recovery.Problem, DashboardURL: a.cfg.DashboardURL,
 		Containers: &containers.Controller{Store: st, Peers: peers, Standbys: assigner, Log: log, Trash: a.cfg.Trash.Hours > 0},
 	}
 	n.services.Audit = (&timeline.Auditor{Recorder: n.events, State: st.State, Forwarded: auth.Forwarded}).Observe

@@ -92,6 +92,8 @@ func everyCommand() []Command {
 		DropUser{"ann"},
 		AddAPIToken{APIToken{ID: "t", User: "ann", Hash: "h", Created: at(1), Expires: at(2)}},
 		RevokeAPIToken{"t"},
+		AddLoginLink{APIToken{ID: "l", User: "root", Hash: "h", Created: at(1), Expires: at(2), Login: Login{Until: at(3), Host: "h1", Local: true}}},
+		OpenSession{Link: "l", ID: "s", Hash: "h", At: at(1)},
 		CreateOnce{Key: IdempotencyKey{User: "ann", Key: "k", At: at(1)}, Volume: &AddVolume{Volume{Name: "once", Source: "once.1"}}},
 
 		AddProject{Project{Name: "acme", Quota: Quota{Containers: 2}, Created: at(1)}},

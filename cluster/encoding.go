@@ -87,6 +87,8 @@ var commandTypes = map[Kind]reflect.Type{
 	93:  reflect.TypeFor[ReportCertificate](),
 	94:  reflect.TypeFor[InstallCertificate](),
 	109: reflect.TypeFor[CreateOnce](),
+	110: reflect.TypeFor[AddLoginLink](),
+	111: reflect.TypeFor[OpenSession](),
 }
 
 // ignored is an Ignorable command that this version does not know.

@@ -27,6 +27,7 @@ type APIToken struct {
 	Hash    string    `json:"hash"` // SHA-256 of the secret, in hex
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires"`
+	Login   Login     `json:"login,omitzero"`
 }
 
 // Credential is an API token with its user. The zero value stands for an unknown token.
@@ -50,7 +51,8 @@ func (s *State) Users() []*User {
 	return slices.SortedFunc(maps.Values(s.users), func(a, b *User) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// APITokens returns the API tokens of a user, or of all users if the name is empty, sorted by creation time.
+// APITokens returns the API tokens, login links and sessions of a user, or of all users if the name is empty, sorted by
+// creation time.
 func (s *State) APITokens(user string) []*APIToken {
 	all := slices.SortedFunc(maps.Values(s.apiTokens), func(a, b *APIToken) int {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.ID, b.ID))
@@ -58,13 +60,13 @@ func (s *State) APITokens(user string) []*APIToken {
 	return slices.DeleteFunc(all, func(t *APIToken) bool { return user != "" && t.User != user })
 }
 
-// Credential returns the API token with an ID, which may have expired, and its user.
+// Credential returns the API token or session with an ID, which may have expired, and its user.
 func (s *State) Credential(id string) Credential {
 	t := s.apiTokens[id]
-	if t == nil || s.users[t.User] == nil {
+	if t == nil || t.Login.Link {
 		return Credential{}
 	}
-	return Credential{*t, *s.users[t.User]}
+	return s.credential(t)
 }
 
 func (s *State) mustUser(name string) (*User, error) {
@@ -146,7 +148,7 @@ func (c AddAPIToken) apply(s *State) (any, error) {
 		return nil, err
 	}
 	var expired []string
-	tokens := s.APITokens(t.User)
+	tokens := slices.DeleteFunc(s.APITokens(t.User), (*APIToken).IsLogin)
 	for _, old := range tokens {
 		if !old.Expires.After(t.Created) {
 			expired = append(expired, old.ID)

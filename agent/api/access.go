@@ -21,7 +21,7 @@ const (
 	ClusterOperator
 	// ClusterAdmin admits administrators who are not confined to a project.
 	ClusterAdmin
-	// RootOnly is like ClusterAdmin, but admits only root on the local socket.
+	// RootOnly is like ClusterAdmin, but admits only root on the local socket, and no session of the dashboard.
 	RootOnly
 	// SocketOnly admits users of the local socket.
 	SocketOnly
@@ -29,7 +29,7 @@ const (
 	PeersOnly
 	// HostCertificate admits any host that the cluster has ever admitted, even after it was removed.
 	HostCertificate
-	// TokenHolder requires no credential. The handler checks the join token in the request.
+	// TokenHolder requires no credential. The handler checks the join token or login link in the request.
 	TokenHolder
 	// Public requires no credential, because the response is no secret.
 	Public

@@ -17,6 +17,13 @@ type Exec struct {
 	Given   int64  `json:"given,omitempty"`  // bytes of input acknowledged so far
 }
 
+// A browser cannot set the Authorization header of a WebSocket. It offers two subprotocols instead: ExecSubprotocol,
+// which the agent selects, and BearerSubprotocol followed by its token in unpadded base64url.
+const (
+	ExecSubprotocol   = "vzcluster"
+	BearerSubprotocol = "bearer."
+)
+
 // Console is the session ID of a container's console. Users attach to it in turn, and its command keeps running after
 // they detach.
 const Console = "console"

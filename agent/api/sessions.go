@@ -26,5 +26,6 @@ type SessionRequest struct {
 // Session is a browser's login.
 type Session struct {
 	Token   string    `json:"token"` // works like an API token
+	User    string    `json:"user"`
 	Expires time.Time `json:"expires"`
 }

@@ -49,12 +49,13 @@ type APIToken struct {
 	User    string    `json:"user"`
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires"`
-	Token   string    `json:"token,omitempty"` // the secret; only in the response that creates it
+	Session bool      `json:"session,omitempty"` // a login to the dashboard
+	Token   string    `json:"token,omitempty"`   // the secret; only in the response that creates it
 }
 
 // NewAPIToken converts a stored API token.
 func NewAPIToken(t *cluster.APIToken) APIToken {
-	return APIToken{ID: t.ID, User: t.User, Created: t.Created, Expires: t.Expires}
+	return APIToken{ID: t.ID, User: t.User, Created: t.Created, Expires: t.Expires, Session: t.IsLogin()}
 }
 
 // APITokenRequest creates an API token.

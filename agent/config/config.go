@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"net/url"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -24,24 +25,25 @@ import (
 
 // Config is the content of agent.yaml. `vzcluster agent --print-config` prints the doc tags.
 type Config struct {
-	Name      string            `yaml:"name" doc:"name of this host in the cluster; empty: the machine's hostname"`
-	Listen    string            `yaml:"listen" doc:"TCP address for the API, raft and migrations"`
-	Advertise string            `yaml:"advertise" doc:"host:port at which other hosts reach this one; empty: the first address of the bridge or uplink"`
-	Gossip    Gossip            `yaml:"gossip" doc:"failure detection between hosts, on one UDP and TCP port"`
-	DataDir   string            `yaml:"data_dir" doc:"directory for the replicated state, templates and private layers"`
-	RunDir    string            `yaml:"run_dir" doc:"directory for agent.sock and files that need not survive a reboot"`
-	Group     string            `yaml:"socket_group" doc:"group that may use agent.sock, in addition to root"`
-	Labels    map[string]string `yaml:"labels" doc:"labels of this host; voters are spread over the values of the zone label"`
-	Capacity  Capacity          `yaml:"capacity" doc:"resources that this host offers to containers"`
-	SoftDirty bool              `yaml:"soft_dirty" doc:"use the kernel's soft-dirty page tracking during migrations, if available; halves the downtime of large containers"`
-	Keep      Keep              `yaml:"keep" doc:"cache of the private layers of containers that migrated away, to speed up their return"`
-	HooksDir  string            `yaml:"hooks_dir" doc:"directory for power and maintenance hooks and their password files"`
-	Trash     Trash             `yaml:"trash" doc:"retention of destroyed containers, so that they can be restored"`
-	Storage   Storage           `yaml:"storage" doc:"disk images of private layers and volumes"`
-	Shutdown  string            `yaml:"shutdown" doc:"what vzcluster shutdown does with running containers: suspend (stops those that cannot be suspended) or stop"`
-	Network   Network           `yaml:"network" doc:"bridge and addresses of containers"`
-	Runtime   Runtime           `yaml:"runtime" doc:"programs and cgroup used to run containers"`
-	Log       Log               `yaml:"log" doc:"the agent's log, written to stderr"`
+	Name         string            `yaml:"name" doc:"name of this host in the cluster; empty: the machine's hostname"`
+	Listen       string            `yaml:"listen" doc:"TCP address for the API, raft and migrations"`
+	Advertise    string            `yaml:"advertise" doc:"host:port at which other hosts reach this one; empty: the first address of the bridge or uplink"`
+	DashboardURL string            `yaml:"dashboard_url" doc:"https://HOST:PORT at which browsers reach this host, for login links; empty: advertise"`
+	Gossip       Gossip            `yaml:"gossip" doc:"failure detection between hosts, on one UDP and TCP port"`
+	DataDir      string            `yaml:"data_dir" doc:"directory for the replicated state, templates and private layers"`
+	RunDir       string            `yaml:"run_dir" doc:"directory for agent.sock and files that need not survive a reboot"`
+	Group        string            `yaml:"socket_group" doc:"group that may use agent.sock, in addition to root"`
+	Labels       map[string]string `yaml:"labels" doc:"labels of this host; voters are spread over the values of the zone label"`
+	Capacity     Capacity          `yaml:"capacity" doc:"resources that this host offers to containers"`
+	SoftDirty    bool              `yaml:"soft_dirty" doc:"use the kernel's soft-dirty page tracking during migrations, if available; halves the downtime of large containers"`
+	Keep         Keep              `yaml:"keep" doc:"cache of the private layers of containers that migrated away, to speed up their return"`
+	HooksDir     string            `yaml:"hooks_dir" doc:"directory for power and maintenance hooks and their password files"`
+	Trash        Trash             `yaml:"trash" doc:"retention of destroyed containers, so that they can be restored"`
+	Storage      Storage           `yaml:"storage" doc:"disk images of private layers and volumes"`
+	Shutdown     string            `yaml:"shutdown" doc:"what vzcluster shutdown does with running containers: suspend (stops those that cannot be suspended) or stop"`
+	Network      Network           `yaml:"network" doc:"bridge and addresses of containers"`
+	Runtime      Runtime           `yaml:"runtime" doc:"programs and cgroup used to run containers"`
+	Log          Log               `yaml:"log" doc:"the agent's log, written to stderr"`
 }
 
 // Gossip holds the addresses of the gossip protocol.
@@ -269,6 +271,9 @@ func (c Config) Validate() error {
 		if err := CheckAddress(key, addr); err != nil {
 			return err
 		}
+	}
+	if u, err := url.Parse(c.DashboardURL); c.DashboardURL != "" && (err != nil || u.Hostname() == "" || c.DashboardURL != "https://"+u.Host) {
+		return fmt.Errorf("dashboard_url: %q is not https://HOST or https://HOST:PORT; leave out any path, even /", c.DashboardURL)
 	}
 	for key, dir := range map[string]string{"data_dir": c.DataDir, "run_dir": c.RunDir, "hooks_dir": c.HooksDir} {
 		if !filepath.IsAbs(dir) {

@@ -54,6 +54,7 @@ func TestBadConfig(t *testing.T) {
 		"size":                  {"capacity: {ram: lots}\n", `"lots" is not a size`},
 		"name":                  {"name: not a name\n", "name: "},
 		"no port":               {"listen: 192.0.2.1\n", "listen: "},
+		"dashboard with a path": {"dashboard_url: https://vz.example/ui\n", "dashboard_url"},
 		"nobody can reach it":   {"advertise: :7443\n", "has no host"},
 		"relative directory":    {"data_dir: data\n", "data_dir: "},
 		"pool":                  {"network: {pool: everything}\n", "network.pool: "},

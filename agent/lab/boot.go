@@ -99,6 +99,7 @@ func agentConfig(m *machine, s *state) config.Config {
 	c := config.Default()
 	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
 	c.Gossip = config.Gossip{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
+	c.DashboardURL = m.Dashboard
 	c.DataDir, c.RunDir = dataDir, runDir
 	c.Capacity = config.Capacity{CPUs: s.CPUs, RAM: config.Size(s.RAM), Disk: config.Size(s.Disk)}
 	// The hosts share a kernel, and a lab must not fill the real machine's disk.
@@ -111,7 +112,14 @@ func agentConfig(m *machine, s *state) config.Config {
 
 // startLAN starts the process that holds the LAN's network namespace, and configures the LAN.
 func (l *Lab) startLAN() error {
-	c, err := l.spawn(initConfig{Role: roleLAN}, unix.CLONE_NEWNET, l.dir)
+	listeners, agents, err := l.state.listenForHosts()
+	for _, f := range listeners {
+		defer f.Close()
+	}
+	if err != nil {
+		return err
+	}
+	c, err := l.spawn(initConfig{Role: roleLAN, Forward: agents}, unix.CLONE_NEWNET, l.dir, listeners...)
 	if err != nil {
 		return fmt.Errorf("failed to start the LAN: %w", err)
 	}
@@ -222,7 +230,7 @@ type child struct {
 }
 
 // spawn starts lab-init in new namespaces. The child waits for release, and exits if this process dies first.
-func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string) (*child, error) {
+func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string, listeners ...*os.File) (*child, error) {
 	logFile, err := os.OpenFile(filepath.Join(logDir, "init.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return nil, err
@@ -242,7 +250,7 @@ func (l *Lab) spawn(conf initConfig, namespaces uintptr, logDir string) (*child,
 	cmd := exec.Command(l.state.Binary, "lab-init")
 	cmd.Dir, cmd.Env = "/", []string{"PATH=" + searchPath, "HOME=/root", "LANG=C.UTF-8"}
 	cmd.Stdout, cmd.Stderr = logFile, logFile
-	cmd.ExtraFiles = []*os.File{toR, fromW} // 3 and 4
+	cmd.ExtraFiles = append([]*os.File{toR, fromW}, listeners...) // 3, 4, and from firstListener
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: namespaces, Setsid: true}
 	c := &child{conf: conf, confPipe: toW, errPipe: fromR}
 	if err := cmd.Start(); err != nil {

@@ -21,7 +21,7 @@ import (
 
 // Roles of a lab-init process.
 const (
-	roleLAN  = "lan"  // a process that holds a network namespace
+	roleLAN  = "lan"  // holds the LAN's network namespace, and forwards the dashboards' ports
 	roleHost = "host" // PID 1 of a machine
 )
 
@@ -32,6 +32,8 @@ type initConfig struct {
 	Home  string   `json:"home"` // the machine's directory on the real machine
 	Labs  string   `json:"labs"` // the directory of all labs, which is hidden inside the machine
 	Agent []string `json:"agent"`
+	// Forward has the destination of each listener that the LAN's process inherits.
+	Forward []string `json:"forward,omitempty"`
 }
 
 // Init implements the hidden lab-init command. It must run on the main goroutine of a new process started by Up. args
@@ -57,18 +59,22 @@ func Init(args []string) error {
 	if err != nil || len(b) == 0 {
 		return errors.New("the lab was aborted during startup")
 	}
-	err = execRole(b)
+	err = execRole(b, errPipe)
 	fmt.Fprint(errPipe, err)
 	return err
 }
 
-func execRole(conf []byte) error {
+func execRole(conf []byte, ready io.Closer) error {
 	var c initConfig
 	if err := json.Unmarshal(conf, &c); err != nil {
 		return err
 	}
 	if c.Role == roleLAN {
-		return syscall.Exec("/bin/sleep", []string{"vzlab-lan", "infinity"}, os.Environ())
+		if err := forwardToAgents(c.Forward); err != nil {
+			return err
+		}
+		ready.Close()
+		select {} // until the lab is removed
 	}
 	if err := isolate(c); err != nil {
 		return err

@@ -2,8 +2,8 @@
 // directory and cgroup subtree, and a LAN in a separate network namespace connects them. The package owns their
 // processes and network, and can power them off or partition them.
 //
-// The one rule for callers: call Down to clean up, even after a crash. Outside its namespaces, a lab changes only its
-// directory and its cgroup (/vzlab-NAME), and Down removes both.
+// The one rule for callers: call Down to clean up, even after a crash. Outside its namespaces, a lab has only its
+// directory, its cgroup (/vzlab-NAME) and a loopback port for each host, and Down removes them.
 package lab
 
 import (
@@ -228,6 +228,7 @@ func (l *Lab) FaultDir(host string) string { return filepath.Join(l.dir, host, f
 type MachineStatus struct {
 	Name        string `json:"name"`
 	Address     string `json:"address"`
+	Dashboard   string `json:"dashboard,omitempty"` // see Lab.DashboardURL
 	On          bool   `json:"on"`
 	Init        int    `json:"init,omitempty"`  // PID of its init, as seen from outside
 	Agent       int    `json:"agent,omitempty"` // PID of its agent, as seen from outside; 0 if not running
@@ -242,7 +243,7 @@ func (l *Lab) Status() ([]MachineStatus, error) {
 	}
 	var all []MachineStatus
 	for _, m := range current.state.Machines {
-		st := MachineStatus{Name: m.Name, Address: m.Address, On: m.Proc.alive(), Partitioned: slices.Contains(current.state.Partition, m.Name)}
+		st := MachineStatus{Name: m.Name, Address: m.Address, Dashboard: m.Dashboard, On: m.Proc.alive(), Partitioned: slices.Contains(current.state.Partition, m.Name)}
 		if st.On {
 			st.Init, st.Agent = m.Proc.PID, l.agentPID(m)
 		}

@@ -41,9 +41,10 @@ type state struct {
 
 // machine is one simulated machine.
 type machine struct {
-	Name    string `json:"name"`
-	Address string `json:"address"`
-	Proc    proc   `json:"proc"` // its PID 1
+	Name      string `json:"name"`
+	Address   string `json:"address"`
+	Dashboard string `json:"dashboard,omitempty"` // see Lab.DashboardURL
+	Proc      proc   `json:"proc"`                // its PID 1
 }
 
 // proc identifies a process. The start time guards against PID reuse.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -24,6 +25,10 @@ const (
 
 // HandshakeTimeout limits how long a peer may take for the TLS handshake or the request headers.
 const HandshakeTimeout = 10 * time.Second
+
+// useHTTPS answers a browser whose user has typed the address without its scheme.
+const useHTTPS = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 44\r\n\r\n" +
+	"Use https:// instead of http:// to connect.\n"
 
 // Listener accepts TLS connections and hands each to the listener of its protocol.
 type Listener struct {
@@ -74,6 +79,9 @@ func (s *Listener) dispatch(ctx context.Context, raw net.Conn) {
 	defer cancel()
 	if err := conn.HandshakeContext(hctx); err != nil {
 		s.log.Debug("TLS handshake failed", "from", raw.RemoteAddr(), "error", err)
+		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(plain.RecordHeader[:]) == "GET /" {
+			_, _ = io.WriteString(raw, useHTTPS)
+		}
 		raw.Close()
 		return
 	}

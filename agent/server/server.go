@@ -26,6 +26,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/server/auth"
 	"github.com/vzcluster/vzcluster/agent/server/confine"
+	"github.com/vzcluster/vzcluster/agent/server/dashboard"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/docs"
@@ -50,6 +51,8 @@ type Services struct {
 	Epoch      cluster.Epoch
 	Problem    func() string // see api.Status
 	Audit      auth.Observer // sees every request with its caller; may be nil
+	// DashboardURL starts the login links that are requested on the socket. Empty means the host's address.
+	DashboardURL string
 	// Observe returns the state and detail of a container of this host, which the host may be unable to report.
 	Observe func(*cluster.Container) (cluster.ContainerState, string)
 }
@@ -76,6 +79,9 @@ func New(standalone rpc.Handlers) *Server {
 		s.mux.HandleFunc(string(info.Route), s.guard.Wrap(info, func(w http.ResponseWriter, r *http.Request) {
 			s.handler(info.Route)(w, r)
 		}))
+	}
+	for pattern, handler := range dashboard.Handlers() {
+		s.mux.HandleFunc(pattern, s.guard.Wrap(api.RouteInfo{Access: api.Public}, handler))
 	}
 	s.mux.HandleFunc("/", s.guard.Wrap(api.RouteInfo{Access: api.ProjectViewer}, rpc.NoRoute(&s.mux)))
 	return s
@@ -106,11 +112,12 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	vw := &views{svc}
 	fw := &forwarder{svc.Host, svc.Store, svc.Peers, svc.Timing, svc.Log}
 	projects := &projectAPI{svc.Store}
+	sessions := &sessionAPI{host: svc.Host, origin: svc.DashboardURL, store: svc.Store}
 	all := maps.Clone(s.standalone)
 	for _, handlers := range append(host,
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
 		(&resourceAPI{svc.Store, svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
-		(&userAPI{svc.Store}).handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
+		(&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}
@@ -133,6 +140,8 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 		}
 		all[info.Route] = announceProject(all[info.Route])
 	}
+	all[api.RouteLoginLinkCreate] = sessions.withOrigin(all[api.RouteLoginLinkCreate])
+	all[api.RouteSessionCreate] = s.guard.LimitGuesses(svc.Store.State, all[api.RouteSessionCreate])
 	s.member.Store(&memberAPI{vw, all})
 	s.guard.Attach(svc.Store, svc.Timing.Quorum, svc.Audit)
 	return nil

@@ -54,7 +54,10 @@ func (ua *userAPI) handleTokens(r *http.Request) (any, error) {
 	if user != "" && s.User(user) == nil {
 		return nil, rpc.NotFound("user", user, "vzcluster user ls")
 	}
-	return api.ConvertAll(s.APITokens(user), api.NewAPIToken), nil
+	ended := func(t *cluster.APIToken) bool {
+		return t.IsLogin() && !s.Credential(t.ID).Token.Expires.After(time.Now())
+	}
+	return api.ConvertAll(slices.DeleteFunc(s.APITokens(user), ended), api.NewAPIToken), nil
 }
 
 func (ua *userAPI) handleTokenCreate(r *http.Request, req api.APITokenRequest) (any, error) {

@@ -158,7 +158,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 	case cluster.CreateContainers, cluster.SetContainer, cluster.SetDesired, cluster.TrashContainer, cluster.RestoreContainer,
 		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
-		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken,
+		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken, cluster.AddLoginLink, cluster.OpenSession,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,
 		cluster.RemoveHost, cluster.BeginRotation, cluster.AdvanceRotation, cluster.InstallCertificate,
 		cluster.AssignStandby, cluster.ReportCopy, cluster.BeginFailover, cluster.AbortFailover, cluster.CommitFailover, cluster.ReportPowerOff:

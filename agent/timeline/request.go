@@ -57,6 +57,8 @@ func kindOf(route api.RouteInfo) cluster.EventType {
 	switch {
 	case route.Route == api.RouteExec, route.Route == api.RouteFiles, route.Route == api.RouteFilesPut:
 		return cluster.TypeRequestAccess
+	case route.Route == api.RouteLoginLinkCreate: // a viewer may call it, but it is no read
+		return cluster.TypeRequestChange
 	case route.Route == "", route.Route.Method() == http.MethodGet, least == cluster.RoleViewer,
 		route.Access == api.PeersOnly, route.Access == api.HostCertificate:
 		return ""
@@ -100,6 +102,9 @@ func (q *request) event(s *cluster.State) (e cluster.TimelineEvent, wanted bool)
 		e.Message, e.Detail = e.Message+"; "+e.Detail, ""
 	}
 	q.attribute(&e, s, fields, reply)
+	if q.route.Route == api.RouteSessionCreate { // the sender has no user until the response
+		e.User = text(reply, "user")
+	}
 	for _, s := range []*string{&e.Message, &e.Detail, &e.Request} {
 		*s = redact(*s)
 	}
@@ -108,7 +113,7 @@ func (q *request) event(s *cluster.State) (e cluster.TimelineEvent, wanted bool)
 
 // secret reports whether the values of the request must not be recorded, not even as part of an error.
 func (q *request) secret() bool {
-	return slices.Contains([]api.Route{api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin}, q.route.Route)
+	return slices.Contains([]api.Route{api.RouteCustomize, api.RouteScript, api.RouteEnroll, api.RouteJoin, api.RouteSessionCreate}, q.route.Route)
 }
 
 // action says in words what was requested, such as "stop a container: web".

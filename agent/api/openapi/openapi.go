@@ -43,7 +43,7 @@ func Generate(root string) ([]byte, error) {
 		ids[api.Route(c.value)] = name
 	}
 	for _, info := range api.Routes() {
-		if ofCluster, _ := info.Access.LeastRoles(); ofCluster != "" || info.Access == api.Public {
+		if ofCluster, _ := info.Access.LeastRoles(); ofCluster != "" || info.Access == api.Public || info.Route == api.RouteSessionCreate {
 			doc.AddOperation(s.operation(info, ids[info.Route]))
 		}
 	}
@@ -65,7 +65,7 @@ func (s *schemas) operation(info api.RouteInfo, id string) *huma.Operation {
 		}
 	}
 	switch ofCluster, ofProject := info.Access.LeastRoles(); {
-	case info.Access == api.Public:
+	case info.Access == api.Public, info.Access == api.TokenHolder:
 		op.Description, op.Security = "Needs no API token.", []map[string][]string{{}}
 	case ofProject == "":
 		op.Description = fmt.Sprintf("Needs at least the role %s. Users of a project are refused.", ofCluster)

@@ -1,11 +1,12 @@
 // Package auth is the middleware in front of every route. It authenticates the sender of a request by the socket, a
-// host certificate or an API token, checks the access that the route table requires, and sets rpc.Caller. What a
-// request may contain belongs to package confine.
+// host certificate, an API token or a session, checks the access that the route table requires, and sets rpc.Caller.
+// What a request may contain belongs to package confine.
 //
 // The one rule for callers: a request that is proxied to another host must pass through Forward.
 package auth
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -56,14 +57,19 @@ func (g *Guard) Attach(c Cluster, timeout time.Duration, observe Observer) {
 func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		m := g.member.Load()
+		r, foreign := fromBrowser(r)
 		s, err := g.authenticate(m, r)
-		if err == nil {
+		if err = cmp.Or(foreign, err); err == nil {
 			err = s.check(route.Access, r)
 		}
 		if err == nil {
 			err = s.selectProject(r.URL.Query().Get("project"))
 		}
 		r = s.mark(r)
+		if s.host == "" { // a browser must not keep a user's data on its disk
+			w.Header().Set("Cache-Control", "no-store")
+			w.Header().Set("X-Content-Type-Options", "nosniff")
+		}
 		next := g.strangers.admit(s, w, r, next)
 		serve := func(w http.ResponseWriter, r *http.Request) {
 			switch {

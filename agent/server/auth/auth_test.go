@@ -57,6 +57,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 		switch {
 		case info.Access == 0:
 			t.Errorf("%s admits nobody", r)
+		case under(r, "login-links sessions"): // they give callers no rights beyond their own
 		case writes && (ofCluster == cluster.RoleViewer || ofProject == cluster.RoleViewer):
 			t.Errorf("%s admits viewers", r)
 		case ofProject != "" && r != api.RouteCA && (!under(r, "whoami status list containers batch trash operations stats disk events templates volumes networks projects") ||

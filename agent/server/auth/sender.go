@@ -20,6 +20,8 @@ type origin struct {
 	rpc.Caller
 	Token   string    `json:"token,omitempty"` // ID of the API token
 	Expires time.Time `json:"expires,omitzero"`
+	Session bool      `json:"session,omitempty"` // the token is a session of the dashboard
+	Local   bool      `json:"local,omitempty"`   // the session belongs to a Unix user
 }
 
 // sender is what a connection and a request prove.
@@ -52,7 +54,7 @@ func (s sender) check(access api.Access, r *http.Request) error {
 		return api.Errorf(api.CodeDenied, "use the agent's socket on that host", "%s is only available locally", r.URL.Path)
 	case access == api.PeersOnly, access == api.HostCertificate:
 		return api.Errorf(api.CodeDenied, "", "%s is only available to the agents of this cluster", r.URL.Path)
-	case access == api.RootOnly && s.socket && !s.root:
+	case access == api.RootOnly && (s.socket && !s.root || s.Session):
 		return api.Errorf(api.CodeDenied, "run the command as root", "only root may do this: action scripts run as root on the hosts")
 	case s.Role.Includes(least):
 		return nil

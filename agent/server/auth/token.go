@@ -79,7 +79,7 @@ func (g *Guard) login(m *membership, r *http.Request, s *sender) error {
 		return fail("the API token expired at " + c.Token.Expires.Format(time.RFC3339))
 	}
 	s.Caller = rpc.Caller{User: c.User.Name, Role: c.User.Role, Address: s.Address, Project: c.User.Project, Confined: c.User.Project != ""}
-	s.Token, s.Expires = id, c.Token.Expires
+	s.Token, s.Expires, s.Session, s.Local = id, c.Token.Expires, c.Token.IsLogin(), c.Token.Login.Local
 	return nil
 }
 

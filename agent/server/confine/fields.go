@@ -62,6 +62,8 @@ func requestFields() map[reflect.Type]fields {
 		reflect.TypeFor[cluster.Firewall]():      {anyone: "In Out Rules"},
 		reflect.TypeFor[cluster.FirewallRule]():  {anyone: "Action Out Proto First Last Peer"},
 
+		reflect.TypeFor[api.LoginLinkRequest](): {anyone: "User"}, // package auth lets only administrators name another
+
 		reflect.TypeFor[api.ActionRequest]():    {anyone: "Wait Force Now Grace"},
 		reflect.TypeFor[api.RestoreRequest]():   {anyone: "Name"},
 		reflect.TypeFor[api.TaskRequest]():      {anyone: "Wait"},

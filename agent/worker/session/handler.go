@@ -48,7 +48,7 @@ func (sh *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
 		return
 	}
-	ws, err := websocket.Accept(w, r, nil)
+	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{api.ExecSubprotocol}})
 	if err != nil {
 		return // Accept sent the error
 	}

@@ -180,6 +180,8 @@ func listAPITokens(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		state := "valid"
 		if t.Expires.Before(time.Now()) {
 			state = "expired"
+		} else if t.Session {
+			state = "session"
 		}
 		v.Names = append(v.Names, t.ID)
 		v.Rows = append(v.Rows, []string{t.ID, t.User, view.Time(t.Created), view.Time(t.Expires), state})

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,6 +125,7 @@ func up(e *command.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	e.Progressf("lab: dashboard at %s; 'vzcluster ui' prints a login link", l.DashboardURL(l.Hosts()[0]))
 	e.Progressf("lab: ready in %.1f s; to use it, run: %s", time.Since(start).Seconds(), evalCommand(l.Name()))
 	return nil
 }
@@ -193,7 +195,7 @@ func status(_ context.Context, e *command.Env, c *cli.Context, l *lab.Lab) error
 	if err != nil {
 		return err
 	}
-	v := view.View{Header: []string{"MACHINE", "ADDRESS", "POWER", "AGENT", "LAN", "INIT"}, WideColumns: 1}
+	v := view.View{Header: []string{"MACHINE", "ADDRESS", "POWER", "AGENT", "LAN", "DASHBOARD", "INIT"}, WideColumns: 1}
 	for _, m := range all {
 		power, agent, lan := "off", "-", "-"
 		if m.On {
@@ -208,7 +210,7 @@ func status(_ context.Context, e *command.Env, c *cli.Context, l *lab.Lab) error
 				agent = "pid " + strconv.Itoa(m.Agent)
 			}
 		}
-		v.Rows = append(v.Rows, []string{m.Name, m.Address, power, agent, lan, strconv.Itoa(m.Init)})
+		v.Rows = append(v.Rows, []string{m.Name, m.Address, power, agent, lan, cmp.Or(m.Dashboard, "-"), strconv.Itoa(m.Init)})
 		v.Names = append(v.Names, m.Name)
 	}
 	return e.Show(c, all, v)

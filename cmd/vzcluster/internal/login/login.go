@@ -26,7 +26,7 @@ import (
 
 // Commands returns the commands of this package in the order of the help.
 func Commands() []*cli.Command {
-	return []*cli.Command{loginCommand(), logoutCommand(), contextCommand()}
+	return []*cli.Command{loginCommand(), logoutCommand(), contextCommand(), uiCommand()}
 }
 
 func loginCommand() *cli.Command {

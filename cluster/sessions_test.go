@@ -1,0 +1,59 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+)
+
+func TestLoginsExpireAndAreBounded(t *testing.T) {
+	s := NewState()
+	try := func(c Command) (err error) {
+		s, _, err = s.Apply(c)
+		return err
+	}
+	do := func(c Command) {
+		t.Helper()
+		if err := try(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	link := func(id, parent string, now int) AddLoginLink {
+		return AddLoginLink{APIToken{
+			ID: id, User: "ann", Hash: "h", Created: at(now), Expires: at(now + 10), Login: Login{Until: at(now + 100), Parent: parent},
+		}}
+	}
+	do(AddUser{User{Name: "ann", Role: RoleViewer}})
+	do(AddAPIToken{APIToken{ID: "token", User: "ann", Hash: "h", Created: at(0), Expires: at(1000)}})
+
+	do(link("late", "token", 0))
+	if err := try(OpenSession{Link: "late", ID: "s", Hash: "h", At: at(10)}); !errors.Is(err, ErrToken) {
+		t.Errorf("an expired link: %v", err)
+	}
+	if err := try(OpenSession{Link: "token", ID: "s", Hash: "h", At: at(1)}); !errors.Is(err, ErrToken) {
+		t.Errorf("an API token in place of a link: %v", err)
+	}
+	do(OpenSession{Link: "late", ID: "first", Hash: "h", At: at(9)})
+	do(link("again", "first", 95))
+	do(OpenSession{Link: "again", ID: "second", Hash: "h", At: at(96)})
+	if end := s.Credential("second").Token.Expires; !end.Equal(at(100)) {
+		t.Errorf("a session has extended itself until %v", end)
+	}
+	do(RevokeAPIToken{"first"})
+	if s.Credential("second").Token.ID != "" {
+		t.Error("a session has outlived the one that created it")
+	}
+
+	for i := range 2 * MaxSessions {
+		do(link(fmt.Sprint("unused", i), "token", 200+i/10))
+		do(link(fmt.Sprint("used", i), "token", 200+i/10))
+		do(OpenSession{Link: fmt.Sprint("used", i), ID: fmt.Sprint("s", i), Hash: "h", At: at(200 + i/10)})
+	}
+	if n := len(s.APITokens("")); n > 1+MaxLoginLinks+MaxSessions || s.Credential("s0").Token.ID != "" || s.Credential("s39").Token.ID == "" {
+		t.Errorf("%d records are left, or the wrong ones", n)
+	}
+	do(link("last", "token", 995))
+	if all := s.APITokens(""); len(all) != 2 || !all[1].Expires.Equal(at(1000)) || !all[1].Login.Until.Equal(at(1000)) {
+		t.Errorf("expired logins are left, or a link outlasts its API token: %+v", all)
+	}
+}

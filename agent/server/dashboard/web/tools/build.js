@@ -37,7 +37,12 @@ export async function buildDashboard() {
 
   fs.rmSync(path.join(dist, "assets"), { recursive: true, force: true });
   fs.mkdirSync(path.join(dist, "assets"), { recursive: true });
-  for (const file of outputFiles) fs.writeFileSync(file.path, file.contents);
+  for (const file of outputFiles) {
+    // The main style sheet also has the rules of the parts that load later, so their own sheets are not needed.
+    if (!file.path.endsWith(".css") || address(file.path) === address(cssBundle)) {
+      fs.writeFileSync(file.path, file.contents);
+    }
+  }
   fs.writeFileSync(path.join(dist, "licenses.txt"), licenses(Object.keys(metafile.inputs)));
   fs.writeFileSync(path.join(dist, "index.html"), page); // last, because make looks at this file
 }

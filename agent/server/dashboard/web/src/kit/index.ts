@@ -4,6 +4,7 @@ export * from "./Dialog";
 export * from "./Display";
 export * from "./Form";
 export * from "./Layout";
+export * from "./Lazy";
 export * from "./States";
 export * from "./Table";
 export * from "./Toast";

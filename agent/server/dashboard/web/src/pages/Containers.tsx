@@ -1,5 +1,9 @@
-import { Page } from "../kit";
+import "./containers/containers.css";
+import { useRoute } from "../router";
+import { Detail } from "./containers/Detail";
+import { List } from "./containers/List";
 
 export function Containers() {
-  return <Page title="Containers" />;
+  const [, id, tab = ""] = useRoute().segments;
+  return id ? <Detail id={id} tab={tab} /> : <List />;
 }

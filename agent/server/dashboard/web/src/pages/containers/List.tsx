@@ -1,0 +1,197 @@
+import { Box, Play, SearchX, ShieldCheck, Square, SquareTerminal, Trash2 } from "lucide-preact";
+import { useMemo } from "preact/hooks";
+import { useAccess, useStatus, type Container } from "../../api";
+import { bytes, count, none } from "../../format";
+import {
+  Button,
+  Empty,
+  Labels,
+  Loaded,
+  openDialog,
+  Page,
+  Panel,
+  SearchField,
+  SelectField,
+  State,
+  Table,
+  type Column,
+} from "../../kit";
+import { href, navigate, useParam } from "../../router";
+import { start, StopDialog, TrashDialog } from "./actions";
+import { CreateButton } from "./Create";
+import { addressesOf, canStart, canStop, isRunning, portsOf } from "./state";
+
+export function List() {
+  const { operate } = useAccess();
+  const status = useStatus();
+  const actions = (
+    <>
+      <Button icon={Trash2} onClick={() => openDialog(<TrashDialog canRestore={operate} />)}>
+        Trash
+      </Button>
+      <CreateButton />
+    </>
+  );
+  return (
+    <Page title="Containers" actions={actions}>
+      <Loaded query={status}>
+        {({ containers }) =>
+          containers?.length ? (
+            <Filtered containers={containers} />
+          ) : (
+            <Panel>
+              <NoContainers />
+            </Panel>
+          )
+        }
+      </Loaded>
+    </Page>
+  );
+}
+
+export function NoContainers() {
+  return (
+    <Empty icon={Box} title="No containers yet">
+      A container is a complete Linux system. Create one here, or run <code>vzcluster run web</code>.
+    </Empty>
+  );
+}
+
+function searchText(c: Container): string {
+  const labels = Object.entries(c.labels ?? {}).map(([key, value]) => `${key}=${value}`);
+  const fields = [c.id, c.name, c.host, c.project, c.state, c.template, c.description];
+  return [...fields, ...addressesOf(c), ...portsOf(c), ...labels].join(" ").toLowerCase();
+}
+
+/** A menu of the values that occur in one field of the containers. */
+function useFilter(containers: Container[], field: "state" | "host" | "project", label: string) {
+  const [value, onChange] = useParam(field);
+  const values = [...new Set([value, ...containers.map((c) => c[field])])].filter(Boolean).sort();
+  const options = [{ value: "", label: `All ${field}s` }, ...values];
+  const menu = (value || values.length > 1) && <SelectField hideLabel {...{ label, options, value, onChange }} />;
+  return { menu, matches: (c: Container) => !value || c[field] === value };
+}
+
+function Filtered({ containers }: { containers: Container[] }) {
+  const [search, setSearch] = useParam("q");
+  const filters = [
+    useFilter(containers, "state", "State"),
+    useFilter(containers, "host", "Host"),
+    useFilter(containers, "project", "Project"),
+  ];
+  const texts = useMemo(() => containers.map(searchText), [containers]);
+  const terms = search.toLowerCase().split(/\s+/);
+  const rows = containers.filter(
+    (c, index) => filters.every(({ matches }) => matches(c)) && terms.every((term) => texts[index].includes(term)),
+  );
+  const total = count(containers.length, "container");
+  const clear = <Button onClick={() => navigate(href("containers"), { replace: true })}>Clear the filters</Button>;
+  return (
+    <>
+      <div class="row">
+        <SearchField label="Search containers" value={search} onChange={setSearch} />
+        {filters.map(({ menu }) => menu)}
+        <span class="muted result-count" role="status">
+          {rows.length === containers.length ? total : `${rows.length} of ${total}`}
+        </span>
+      </div>
+      <Panel flush>
+        {rows.length > 0 ? (
+          <ContainerTable rows={rows} showProject={containers.some((c) => c.project !== containers[0].project)} />
+        ) : (
+          <Empty icon={SearchX} title="No container matches" action={clear}>
+            The search covers names, IDs, addresses, ports, labels, templates and descriptions.
+          </Empty>
+        )}
+      </Panel>
+    </>
+  );
+}
+
+function Name({ container: { id, name, description, ha } }: { container: Container }) {
+  return (
+    <span class="container-name">
+      <a class="truncate" href={href("containers", id)} title={description || name}>
+        {name}
+      </a>
+      {ha?.rpo_ms && <ShieldCheck role="img" aria-label="highly available" aria-hidden={false} />}
+    </span>
+  );
+}
+
+function RowActions({ container }: { container: Container }) {
+  const { id, name } = container;
+  const style = { kind: "quiet", small: true } as const;
+  const stop = () => openDialog(<StopDialog container={container} />);
+  return (
+    <div class="row">
+      {isRunning(container) && (
+        <Button
+          {...style}
+          icon={SquareTerminal}
+          label={`Open a terminal in ${name}`}
+          onClick={() => navigate(href("containers", id, "terminal"))}
+        />
+      )}
+      {canStart(container) ? (
+        <Button {...style} icon={Play} label={`Start ${name}`} onClick={() => start(container)} />
+      ) : (
+        <Button {...style} icon={Square} label={`Stop ${name}`} disabled={!canStop(container)} onClick={stop} />
+      )}
+    </div>
+  );
+}
+
+/** With `brief`, the table has only the columns that fit next to another panel. */
+export function ContainerTable({
+  rows,
+  showProject,
+  brief,
+}: {
+  rows: Container[];
+  showProject?: boolean;
+  brief?: boolean;
+}) {
+  const { cluster, operate } = useAccess();
+  const address = (c: Container) => addressesOf(c)[0] ?? none;
+  const columns: (Column<Container> | false)[] = [
+    { title: "Name", cell: (c) => <Name container={c} />, sort: (c) => c.name },
+    { title: "State", width: "108px", cell: (c) => <State state={c.state} />, sort: (c) => c.state },
+    !brief && {
+      title: "ID",
+      width: "58px",
+      hide: "phone",
+      cell: (c) => <span class="muted">{c.id}</span>,
+      sort: (c) => c.id,
+    },
+    !!showProject && { title: "Project", width: "8%", hide: "tablet", cell: (c) => c.project, sort: (c) => c.project },
+    cluster && { title: "Host", width: "9%", hide: "phone", cell: (c) => c.host || none, sort: (c) => c.host },
+    {
+      title: "Address",
+      width: "128px",
+      hide: "phone",
+      cell: (c) => <span title={addressesOf(c).join("\n")}>{address(c)}</span>,
+      sort: address,
+    },
+    {
+      title: "CPUs",
+      width: "66px",
+      align: "right",
+      hide: "tablet",
+      cell: (c) => c.cpus || none,
+      sort: (c) => c.cpus ?? 0,
+    },
+    {
+      title: "Memory",
+      width: "86px",
+      align: "right",
+      hide: "phone",
+      cell: (c) => bytes(c.ram || null),
+      sort: (c) => c.ram ?? 0,
+    },
+    !brief && { title: "Template", width: "9%", hide: "tablet", cell: (c) => c.template, sort: (c) => c.template },
+    !brief && { title: "Labels", width: "15%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
+    operate && { title: "Actions", width: "80px", actions: true, cell: (c) => <RowActions container={c} /> },
+  ];
+  return <Table label="Containers" virtual rows={rows} rowKey={(c) => c.id} sortBy="Name" columns={columns} />;
+}

@@ -1,0 +1,106 @@
+import "./migration.css";
+import { ArrowRight } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { api, path, useAccess, useQuery, type MoveResult, type Operation, type Stage } from "../../api";
+import { bytes, duration, sentence } from "../../format";
+import { Badge, Button, Time } from "../../kit";
+
+/**
+ * The phases that the dashboard shows. `stage` matches the stages of a running migration (see migrate/progress.go), and
+ * `timed` lists the measurements of a finished one.
+ */
+const phases = [
+  { title: "Check", stage: /^(running preflight|checking|fetching)/, timed: ["preflight", "hello"] },
+  { title: "Files", stage: /^(copying the layer|copying snapshots|preparing)/, timed: ["copy", "prepare"] },
+  { title: "Memory", stage: /^copying the (memory|rest)/, timed: ["memory", "catch-up"] },
+  {
+    title: "Switch",
+    stage: /^(frozen|stopping|starting|committing)/,
+    timed: ["freeze", "delta", "dump", "assert", "restore"],
+  },
+  { title: "Finish", stage: /^running on/, timed: ["post-copy", "clean-up"] },
+];
+const switchPhase = 3; // it contains the downtime
+
+const phaseOf = (stages: Stage[]) =>
+  Math.max(0, ...stages.map(({ name }) => phases.findIndex(({ stage }) => stage.test(name))));
+
+function Hosts({ from, to, mode }: { from?: string; to?: string; mode?: string }) {
+  return (
+    <span class="migration-hosts muted">
+      {from} <ArrowRight role="img" aria-label="to" aria-hidden={false} /> {to} <Badge>{mode}</Badge>
+    </span>
+  );
+}
+
+/** A migration in progress. `children` names its container. */
+export function RunningMigration({ operation, children }: { operation: Operation; children?: ComponentChildren }) {
+  const { cluster, operate } = useAccess();
+  const query = useQuery<Operation>(path`/v1/operations/${operation.id}?progress=true`, { every: 200 });
+  const { id, status, progress, ended } = query.data ?? operation;
+  const stages = progress?.stages ?? [];
+  const stage = stages.at(-1);
+  const current =
+    status === "done" ? phases.length : Math.max(phaseOf(stages), status === "committed" ? switchPhase : 0);
+  const sent = stage?.bytes ? `, ${bytes(stage.bytes)}${stage.of ? ` of ${bytes(stage.of)}` : ""}` : "";
+  const activity = ended ? status : status === "aborted" ? "rolling back" : (stage?.name ?? "starting") + sent;
+  return (
+    <div class="migration">
+      <div class="row">
+        {children}
+        <Hosts {...operation} />
+        <span class="grow" />
+        {cluster && operate && (
+          <Button small disabled={status !== "running"} onClick={() => api.post(path`/v1/operations/${id}/stop`)}>
+            Abort
+          </Button>
+        )}
+      </div>
+      <ol class="phases" aria-label="Phases">
+        {phases.map(({ title }, index) => (
+          <li
+            key={title}
+            class={index > current ? "neutral" : index === switchPhase ? "warn" : "info"}
+            aria-current={index === current ? "step" : undefined}
+          >
+            {title}
+          </li>
+        ))}
+      </ol>
+      <p role="status">{sentence(activity)}</p>
+    </div>
+  );
+}
+
+/** The measurements of a finished migration. */
+export function MigrationResult(props: { result: MoveResult; ended?: string; children?: ComponentChildren }) {
+  const { result, ended, children } = props;
+  const times = phases.map(({ timed }) =>
+    (result.phases ?? []).filter(({ name }) => timed.includes(name)).reduce((sum, { ms }) => sum + ms, 0),
+  );
+  return (
+    <div class="migration">
+      <div class="row">
+        {children}
+        <Hosts {...result} />
+        <span class="grow" />
+        <small>{ended && <Time value={ended} />}</small>
+      </div>
+      <ol class="phases timed" aria-label="Phases">
+        {phases.map(({ title }, index) => (
+          <li key={title} class={index === switchPhase ? "warn" : "info"} style={{ flexGrow: times[index] }}>
+            {title} <span>{duration(times[index])}</span>
+          </li>
+        ))}
+      </ol>
+      <p>
+        <strong>{duration(result.downtime_ms)} of downtime</strong>
+        <span class="muted">
+          {" "}
+          · {bytes(result.bytes)} in {duration(result.total_ms)}
+        </span>{" "}
+        {result.restarted && <Badge tone="warn">restarted from disk</Badge>}
+      </p>
+    </div>
+  );
+}

@@ -1,0 +1,112 @@
+import { Camera } from "lucide-preact";
+import { api, path, useAccess, waitFor, type Container, type Operation, type Snapshot } from "../../api";
+import { bytes, dateTime } from "../../format";
+import {
+  Button,
+  Checkbox,
+  confirm,
+  Empty,
+  FormDialog,
+  openDialog,
+  Panel,
+  Table,
+  TextField,
+  Time,
+  toast,
+  useForm,
+} from "../../kit";
+import { isRunning } from "./state";
+
+/** A snapshot can take longer than a request may wait, so each request returns an operation. */
+const respondAsync = { Prefer: "respond-async" };
+
+function SnapshotDialog({ container }: { container: Container }) {
+  const [values, bind] = useForm({ name: "", description: "", memory: false });
+  const create = async () => {
+    await waitFor(await api.post<Operation>(path`/v1/containers/${container.id}/snapshots`, values, respondAsync));
+    toast(`Created a snapshot of ${container.name}.`);
+  };
+  return (
+    <FormDialog title={`Snapshot ${container.name}`} action="Create" onSubmit={create}>
+      <TextField label="Name" placeholder="the current time" {...bind("name")} />
+      <TextField label="Description" {...bind("description")} />
+      {isRunning(container) && (
+        <Checkbox
+          label="Include memory"
+          hint="Restoring the snapshot then also restores the running processes."
+          {...bind("memory")}
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+function restore(container: Container, { name, created }: Snapshot) {
+  confirm({
+    title: `Restore ${name}?`,
+    text: `${container.name} returns to its state of ${dateTime(created)}. Its processes end, and all later changes to its files are lost.`,
+    action: "Restore",
+    danger: true,
+    onSubmit: async () => {
+      await waitFor(await api.post(path`/v1/containers/${container.id}/snapshots/${name}/switch`, {}, respondAsync));
+      toast(`Restored ${container.name} to ${name}.`);
+    },
+  });
+}
+
+function remove(container: Container, { name }: Snapshot) {
+  confirm({
+    title: `Delete ${name}?`,
+    text: "You cannot undo this. The container does not change.",
+    action: "Delete",
+    danger: true,
+    onSubmit: async () => {
+      await waitFor(await api.delete(path`/v1/containers/${container.id}/snapshots/${name}`, undefined, respondAsync));
+      toast(`Deleted the snapshot ${name}.`);
+    },
+  });
+}
+
+export function Snapshots({ container }: { container: Container }) {
+  const { operate } = useAccess();
+  const create = operate && (
+    <Button small icon={Camera} onClick={() => openDialog(<SnapshotDialog container={container} />)}>
+      Create snapshot
+    </Button>
+  );
+  return (
+    <Panel title="Snapshots" actions={create} flush>
+      <Table
+        label="Snapshots"
+        rows={container.snapshots ?? []}
+        rowKey={(s) => s.name}
+        empty={
+          <Empty icon={Camera} title="No snapshots">
+            A snapshot saves the container's files, and optionally its memory, so that you can return to them.
+          </Empty>
+        }
+        columns={[
+          { title: "Name", cell: (s) => s.name, sort: (s) => s.name },
+          { title: "Created", cell: (s) => <Time value={s.created} />, sort: (s) => s.created },
+          { title: "Contents", hide: "phone", cell: (s) => (s.memory ? "files and memory" : "files") },
+          { title: "Size", hide: "phone", align: "right", cell: (s) => bytes(s.bytes), sort: (s) => s.bytes },
+          { title: "Description", hide: "phone", wrap: true, cell: (s) => s.description },
+          operate && {
+            title: "Actions",
+            actions: true,
+            cell: (s) => (
+              <>
+                <Button small label={`Restore ${s.name}`} onClick={() => restore(container, s)}>
+                  Restore
+                </Button>
+                <Button small label={`Delete ${s.name}`} onClick={() => remove(container, s)}>
+                  Delete
+                </Button>
+              </>
+            ),
+          },
+        ]}
+      />
+    </Panel>
+  );
+}

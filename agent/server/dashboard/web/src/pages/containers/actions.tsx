@@ -1,0 +1,129 @@
+import { api, path, useQuery, type Container } from "../../api";
+import { bytes, sizeInput } from "../../format";
+import {
+  Button,
+  Checkbox,
+  confirm,
+  Dialog,
+  Empty,
+  FormDialog,
+  Loaded,
+  Table,
+  TextField,
+  Time,
+  toast,
+  useForm,
+} from "../../kit";
+import { href, navigate } from "../../router";
+
+interface Props {
+  container: Container;
+}
+
+export async function start({ id, name, state }: Container) {
+  await api.post(path`/v1/containers/${id}/${state === "suspended" ? "resume" : "start"}`, {});
+  toast(`Started ${name}.`);
+}
+
+export function restart({ id, name }: Container) {
+  confirm({
+    title: `Restart ${name}?`,
+    text: "The container shuts down and boots again.",
+    action: "Restart",
+    onSubmit: () => api.post(path`/v1/containers/${id}/restart`, {}).then(() => toast(`Restarted ${name}.`)),
+  });
+}
+
+export function StopDialog({ container: { id, name } }: Props) {
+  const [values, bind] = useForm({ force: false });
+  const stop = () => api.post(path`/v1/containers/${id}/stop`, values).then(() => toast(`Stopped ${name}.`));
+  return (
+    <FormDialog title={`Stop ${name}?`} action="Stop" onSubmit={stop}>
+      <p>The container shuts down. It keeps its files and its addresses.</p>
+      <Checkbox label="Kill its processes at once" hint="Data that they have not written is lost." {...bind("force")} />
+    </FormDialog>
+  );
+}
+
+export function DestroyDialog({ container: { id, name } }: Props) {
+  const [{ now }, bind] = useForm({ now: false });
+  const destroy = async () => {
+    await api.delete(path`/v1/containers/${id}?now=${now}`);
+    toast(`Destroyed ${name}.`);
+    if (location.hash.startsWith(href("containers", id))) navigate(href("containers"));
+  };
+  return (
+    <FormDialog title={`Destroy ${name}?`} action="Destroy" danger onSubmit={destroy}>
+      <p>
+        {now
+          ? "The container stops, and its files and snapshots are deleted. You cannot undo this."
+          : "The container stops and goes to the trash. You can restore it from there until the trash expires."}
+      </p>
+      <Checkbox label="Bypass the trash" {...bind("now")} />
+    </FormDialog>
+  );
+}
+
+export function ResizeDialog({ container }: Props) {
+  const { id, name } = container;
+  const before = { cpus: String(container.cpus || ""), ram: sizeInput(container.ram), disk: sizeInput(container.disk) };
+  const [values, bind] = useForm(before);
+  // Only changed limits are sent, so that a change by someone else to another limit stays.
+  const changed = (["cpus", "ram", "disk"] as const).filter((key) => values[key].trim() !== before[key]);
+  const resize = async () => {
+    const limits = changed.map((key) => [key, key === "cpus" ? Number(values.cpus) : values[key].trim() || 0]);
+    await api.patch(path`/v1/containers/${id}`, Object.fromEntries(limits));
+    toast(`Resized ${name}.`);
+  };
+  return (
+    <FormDialog title={`Resize ${name}`} action="Resize" disabled={changed.length === 0} onSubmit={resize}>
+      <div class="columns">
+        <TextField label="CPUs" numeric placeholder="no limit" {...bind("cpus")} />
+        <TextField label="Memory" required={!!container.ram} placeholder="no limit" {...bind("ram")} />
+        <TextField label="Disk" required={!!container.disk} placeholder="no limit" {...bind("disk")} />
+      </div>
+      <small>Write sizes as 512M or 2G. A running container gets the new limits without a restart.</small>
+    </FormDialog>
+  );
+}
+
+export function TrashDialog({ canRestore }: { canRestore: boolean }) {
+  const trash = useQuery<Container[]>("/v1/trash");
+  const restore = ({ id, name }: Container) =>
+    confirm({
+      title: `Restore ${name}?`,
+      text: "The container returns to the list, stopped.",
+      action: "Restore",
+      onSubmit: () => api.post(path`/v1/trash/${id}/restore`, {}).then(() => toast(`Restored ${name}.`)),
+    });
+  return (
+    <Dialog title="Trash" wide>
+      <Loaded query={trash}>
+        {(containers) => (
+          <Table
+            label="Destroyed containers"
+            rows={containers}
+            rowKey={(c) => c.id}
+            empty={<Empty title="The trash is empty">A destroyed container stays here for some time.</Empty>}
+            columns={[
+              { title: "Name", cell: (c) => c.name },
+              { title: "ID", cell: (c) => c.id, hide: "phone" },
+              { title: "Project", cell: (c) => c.project, hide: "phone" },
+              { title: "Disk", cell: (c) => bytes(c.disk), hide: "phone" },
+              { title: "Destroyed", cell: (c) => <Time value={c.trashed} /> },
+              canRestore && {
+                title: "Actions",
+                actions: true,
+                cell: (c) => (
+                  <Button small label={`Restore ${c.name}`} onClick={() => restore(c)}>
+                    Restore
+                  </Button>
+                ),
+              },
+            ]}
+          />
+        )}
+      </Loaded>
+    </Dialog>
+  );
+}

@@ -1,0 +1,121 @@
+import { ArrowRight, Server } from "lucide-preact";
+import {
+  useQuery,
+  type Container,
+  type Host,
+  type Operation,
+  type Policy,
+  type Settings,
+  type Status,
+} from "../../api";
+import { bytes, cores, count } from "../../format";
+import { Badge, Meter, Panel, State, toneOf } from "../../kit";
+import { href } from "../../router";
+import { isParked } from "./problems";
+
+export function usePolicy(): Policy {
+  return useQuery<Settings>("/v1/settings", { every: 60_000 }).data?.policy ?? {};
+}
+
+/** Returns the bytes that containers may reserve on a host, including overcommit. */
+export function offered(host: Host, resource: "ram" | "disk", policy: Policy): number {
+  const available = (host.capacity[resource] ?? 0) - (host.reserve?.[resource] ?? 0);
+  return (available * (policy[`${resource}_percent`] || 100)) / 100;
+}
+
+export function Hosts({ status }: { status: Status }) {
+  const policy = usePolicy();
+  const hosts = status.hosts ?? [];
+  const containers = status.containers ?? [];
+  const migrations = (status.operations ?? []).filter(({ kind }) => kind === "migrate");
+  const limit = hosts.length > 8 ? 12 : 36;
+  return (
+    <Panel title="Hosts" actions={<a href={href("hosts")}>Manage</a>} flush>
+      <ul class="list">
+        {hosts.map((host) => (
+          <li key={host.name} class="host-summary">
+            <Heading host={host} />
+            {!host.witness && <Capacity host={host} policy={policy} />}
+            {!host.witness && <Chips {...{ host, containers, migrations, limit }} />}
+          </li>
+        ))}
+      </ul>
+    </Panel>
+  );
+}
+
+function Heading({ host }: { host: Host }) {
+  const state = isParked(host) ? host.state : !host.alive ? "down" : !host.healthy ? "unhealthy" : host.state;
+  return (
+    <div class="row">
+      <Server class="muted" aria-hidden />
+      <h3>
+        <a href={href("hosts", host.name)}>{host.name}</a>
+      </h3>
+      <span class="muted hide-phone">{host.address.replace(/:\d+$/, "")}</span>
+      {host.leader && <Badge>leader</Badge>}
+      {host.witness && <Badge>witness</Badge>}
+      <span class="grow" />
+      <State state={state} />
+    </div>
+  );
+}
+
+function Capacity({ host, policy }: { host: Host; policy: Policy }) {
+  const cpu = host.capacity.milli_cpu ?? 0;
+  const reserved = (label: string, resource: "ram" | "disk") => {
+    const [value, max] = [host.reserved[resource] ?? 0, offered(host, resource, policy)];
+    return <Meter label={label} value={value} max={max} text={`${bytes(value)} / ${bytes(max)}`} />;
+  };
+  return (
+    <div class="host-capacity">
+      <Meter
+        label="CPU in use"
+        value={host.used_cpu}
+        max={cpu}
+        text={`${cores(host.used_cpu)} / ${cores(cpu)} cores`}
+      />
+      {reserved("Memory", "ram")}
+      {reserved("Disk", "disk")}
+    </div>
+  );
+}
+
+/** The containers of a host, and those that are migrating to it. */
+function Chips(props: { host: Host; containers: Container[]; migrations: Operation[]; limit: number }) {
+  const { host, containers, migrations, limit } = props;
+  const arriving = new Set(migrations.filter(({ to }) => to === host.name).map(({ container }) => container));
+  const all = containers.filter((c) => c.host === host.name || arriving.has(c.id));
+  // On a full host, the containers in an unusual state must not be among the hidden ones.
+  const isUsual = (c: Container) => Number(c.state === "running" || c.state === "stopped");
+  const shown = all.length > limit ? all.sort((a, b) => isUsual(a) - isUsual(b)).slice(0, limit) : all;
+  if (all.length === 0) return <small>No containers</small>;
+  return (
+    <ul class="chips" aria-label={`Containers on ${host.name}`}>
+      {shown.map((c) => {
+        const incoming = c.host !== host.name;
+        const label = `${c.name}, ${incoming ? `arriving from ${c.host}` : c.state}`;
+        return (
+          <li key={c.id}>
+            <a
+              class={`chip ${toneOf(c.state)} ${incoming ? "incoming" : ""}`}
+              href={href("containers", c.id)}
+              aria-label={label}
+              title={`${label}, project ${c.project}`}
+            >
+              {incoming ? <ArrowRight aria-hidden /> : <span class={`dot ${toneOf(c.state)}`} />}
+              <span class="truncate">{c.name}</span>
+            </a>
+          </li>
+        );
+      })}
+      {all.length > limit && (
+        <li>
+          <a class="chip more" href={`${href("containers")}?host=${encodeURIComponent(host.name)}`}>
+            All {count(host.containers, "container")}
+          </a>
+        </li>
+      )}
+    </ul>
+  );
+}

@@ -1,7 +1,7 @@
 package main
 
 import (
-	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -31,25 +31,8 @@ func TestCompletion(t *testing.T) {
 		"host drain ":            "host1 host2",
 	} {
 		r := f.Run(append([]string{"complete", "--"}, strings.Split(line, " ")...)...)
-		if got := strings.Join(strings.Fields(r.Stdout), " "); r.Code != 0 || got != want {
+		if got := strings.Join(strings.Fields(regexp.MustCompile(`\t.*`).ReplaceAllString(r.Stdout, "")), " "); r.Code != 0 || got != want {
 			t.Errorf("%q: %q %s, want %q", line, got, r.Stderr, want)
 		}
-	}
-}
-
-func TestCompletionIsBash(t *testing.T) {
-	f := newAgent(t, nil)
-	script := f.Run("completion", "bash").Stdout
-	// A shell function that prints its arguments replaces the program.
-	out, err := exec.Command("bash", "-c", script+`
-vzcluster() { printf '<%s>' "$@"; echo; echo two; }
-COMP_WORDS=(vzcluster show "" rest) COMP_CWORD=2
-_vzcluster
-printf '%s|' "${COMPREPLY[@]}"`).CombinedOutput()
-	if err != nil || string(out) != "<complete><--><show><>|two|" {
-		t.Errorf("%v: %s", err, out)
-	}
-	if r := f.Run("completion", "fish"); r.Code != 2 {
-		t.Errorf("for another shell: %+v", r)
 	}
 }

@@ -37,7 +37,7 @@ RUNC=$CACHE/bin/runc
 # gpgv: signed templates.
 PACKAGES='nftables iproute2 e2fsprogs mmdebstrap libseccomp-dev pkg-config gcc libc6-dev xz-utils zstd openssh-client redis-tools
 busybox-static patchelf ca-certificates debian-archive-keyring libcap2-bin tar util-linux gpgv'
-MACHINES='qemu-system-x86 iptables ipset acl libarchive-tools sqlite3 curl jq' # what only tests need, when it is asked for
+MACHINES='qemu-system-x86 iptables ipset acl libarchive-tools sqlite3 curl jq groff-base zsh fish' # what only tests need, when it is asked for
 
 # CRIU 4.2 is the first that can dump TCP sockets on Linux 6.16 and later.
 CRIU_MIN=4.2

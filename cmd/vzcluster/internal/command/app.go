@@ -3,9 +3,7 @@ package command
 import (
 	"context"
 	"errors"
-	"regexp"
 	"slices"
-	"sync"
 	"syscall"
 
 	"github.com/urfave/cli/v2"
@@ -13,16 +11,9 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
-// shortenFlagHelp removes two distractions from the flag help of urfave/cli: the second copy of a repeatable flag's
-// names, which makes the first column very wide, and "(default: 0)".
-var shortenFlagHelp = sync.OnceFunc(func() {
-	standard, noise := cli.FlagStringer, regexp.MustCompile(` \[ -[^\t]* \]| \(default: 0\)$`)
-	cli.FlagStringer = func(f cli.Flag) string { return noise.ReplaceAllString(standard(f), "") }
-})
-
 // Builtins returns the commands that describe the program itself.
 func Builtins() []*cli.Command {
-	return []*cli.Command{completionCommand(), completeCommand(), versionCommand()}
+	return []*cli.Command{completionCommand(), completeCommand(), docsCommand(), versionCommand()}
 }
 
 // Category joins lists of commands and puts them under one heading of the help.
@@ -36,12 +27,12 @@ func Category(name string, lists ...[]*cli.Command) []*cli.Command {
 
 // App returns the application that runs commands in e.
 func (e *Env) App(commands []*cli.Command) *cli.App {
-	shortenFlagHelp()
 	app := &cli.App{
 		Name:  "vzcluster",
 		Usage: "run and live-migrate system containers on a cluster of hosts",
-		Description: `In the help of a command, CT is a container's name or its numeric ID (CTID).
-Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'.`,
+		Description: `In the help of a command, CT is a container's name or its numeric ID (CTID). Flags may come before or after
+the arguments. To try vzcluster on one machine, run 'vzcluster demo'. For the OpenVZ commands, run
+'vzcluster vzctl --help'.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "host", Aliases: []string{"H"}, EnvVars: []string{"VZCLUSTER_HOST"}, Usage: "connect to the agent at `ENDPOINT` (unix:///path or https://host:port)"},
 			&cli.StringFlag{Name: "context", Usage: "use the login `CONTEXT`", DefaultText: "the current context, or else this host's agent"},
@@ -53,20 +44,14 @@ Run 'vzcluster COMMAND --help' for details. To get started, try 'vzcluster demo'
 		Reader:                    e.Stdin,
 		Writer:                    e.Stdout,
 		ErrWriter:                 e.Stderr,
+		HideHelp:                  true, // Run prints the help
 		HideVersion:               true,
 		DisableSliceFlagSeparator: true,
 		ExitErrHandler:            func(*cli.Context, error) {}, // Run handles errors
 		OnUsageError:              OnUsageError,
 		Before:                    checkFormat,
 	}
-	walk(app.Commands, func(c *cli.Command) {
-		c.OnUsageError, c.HideHelpCommand = OnUsageError, true // Permute handles "help"
-		for _, f := range c.Flags {
-			if b, ok := f.(*cli.BoolFlag); ok {
-				b.DisableDefaultText = !b.Value // omit "(default: false)"
-			}
-		}
-	})
+	walk(app.Commands, func(c *cli.Command) { c.OnUsageError, c.HideHelp = OnUsageError, true })
 	return app
 }
 
@@ -79,11 +64,7 @@ func walk(cs []*cli.Command, f func(*cli.Command)) {
 
 // Run executes the command line args, which starts with the program name. It prints any error and returns the exit code.
 func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) int {
-	app := e.App(commands)
-	args, err := Permute(app, args)
-	if err == nil {
-		err = app.RunContext(ctx, args)
-	}
+	err := e.execute(ctx, e.App(commands), args)
 	var exit cli.ExitCoder
 	code := api.CodeOf(err).Exit()
 	switch {
@@ -101,4 +82,15 @@ func (e *Env) Run(ctx context.Context, commands []*cli.Command, args []string) i
 		e.Progressf("vzcluster: %s", text)
 	}
 	return code
+}
+
+func (e *Env) execute(ctx context.Context, app *cli.App, args []string) error {
+	if p := newPermuter(app, args[1:]); p.parse() == nil && (p.help || p.command == nil) {
+		return e.printHelp(p)
+	}
+	args, err := Permute(app, args)
+	if err != nil {
+		return err
+	}
+	return app.RunContext(ctx, args)
 }

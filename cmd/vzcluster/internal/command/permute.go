@@ -26,11 +26,9 @@ func passThroughAfter(command string) int {
 // stops parsing flags at the first argument, so "create 105 --ram 1G" would silently ignore --ram. Permute also rejects
 // unknown commands and flags. It does not touch what follows "--" or the container argument of exec.
 func Permute(app *cli.App, args []string) ([]string, error) {
-	p := &permuter{app: app, path: "vzcluster", commands: app.Commands, rest: args[1:]}
-	for len(p.rest) > 0 {
-		if err := p.next(); err != nil {
-			return nil, err
-		}
+	p := newPermuter(app, args[1:])
+	if err := p.parse(); err != nil {
+		return nil, err
 	}
 	if p.help {
 		return append(append(args[:1:1], p.words...), "--help"), nil
@@ -55,8 +53,22 @@ type permuter struct {
 	command  *cli.Command
 	rest     []string // not yet parsed
 	help     bool
+	helpAll  bool // list all commands
 
 	global, words, flags, args []string
+}
+
+func newPermuter(app *cli.App, words []string) *permuter {
+	return &permuter{app: app, path: "vzcluster", commands: app.Commands, rest: words}
+}
+
+func (p *permuter) parse() error {
+	for len(p.rest) > 0 {
+		if err := p.next(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p *permuter) usagef(format string, args ...any) error {
@@ -151,6 +163,10 @@ func (p *permuter) flag(word string) error {
 	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	if name == "h" || name == "help" {
 		p.help = true
+		return nil
+	}
+	if (name == "all" || name == "a") && p.help {
+		p.helpAll = true
 		return nil
 	}
 	if name == "version" && p.command == nil {

@@ -1,0 +1,100 @@
+package help
+
+import (
+	"slices"
+	"strings"
+)
+
+// Selection is a heading and the names of the commands or flags below it.
+type Selection struct {
+	Title string
+	Names []string
+}
+
+func selection(title, names string) Selection { return Selection{title, strings.Fields(names)} }
+
+// FirstScreen returns the commands that the first help screen shows.
+func FirstScreen() []Selection {
+	return []Selection{
+		selection("Set up a cluster", "init join status ui"),
+		selection("Work with containers", "run ls show exec set start stop migrate destroy"),
+	}
+}
+
+// FlagGroups returns the groups of a command's flags, or nil if the flags form one list. The command is given without
+// the name of the program. A flag belongs to the first group that names it. Flags that no group names come last.
+func FlagGroups(command string) []Selection {
+	switch command {
+	case "create", "run", "place", "set", "capacity":
+		return []Selection{
+			selection("Common flags", "template ram cpus disk publish volume host ha wait why"),
+			selection("Selecting containers", "selector all"),
+			selection("Names and labels", "name hostname label description count"),
+			selection("Logins and time zone", "ssh-key password timezone"),
+			selection("Starting", "onboot bootorder restart disabled timeout"),
+			selection("Network", "network ip ip-add ip-del nic-add nic-del unpublish firewall nameserver searchdomain net-in net-out"),
+			selection("Mounts and devices", "bind unbind feature"),
+			selection("Memory and CPU", "swap guarantee ram-soft cpuunits cpu-count cpu-mask numa pids"),
+			selection("Disk", "inodes io-weight read-rate write-rate read-iops write-iops"),
+			selection("Usage warnings", "disk-soft inodes-soft open-files-soft sockets-soft"),
+			selection("Placement", "constraint affinity group max-per-host max-per-zone policy priority preempt wait-for-capacity"),
+			selection("Migration and failover", "pin stay max-downtime window rpo"),
+		}
+	case "ls":
+		return []Selection{selection("Filters", "selector on all"), selection("Output", "sort columns quiet")}
+	case "migrate":
+		return []Selection{selection("Method", "mode offline max-downtime"), selection("Checks", "check-only force"), selection("Selecting containers", "selector all")}
+	case "host set":
+		return []Selection{
+			selection("Placement", "label reserve-ram reserve-cpus reserve-disk max-containers"),
+			selection("Power control", "power power-hook power-address power-user power-password power-mac"),
+		}
+	case "network create":
+		return []Selection{selection("Kind of network", "overlay nat vni vlan bridge routed"), selection("Addresses", "pool first last gateway")}
+	case "settings set":
+		return []Selection{
+			selection("Placement", "placement cpu-percent ram-percent disk-percent survive"),
+			selection("Automatic plans", "rebalance consolidate window imbalance min-gain hold rest cool-down"),
+			selection("Power saving", "park spare idle"),
+			selection("Migrations", "post-copy migrations-per-host host-migration-rate migration-rate"),
+			selection("Isolation", "project-links container-api-access"),
+		}
+	}
+	return nil
+}
+
+func groupFlags(command string, flags []Flag) []Group {
+	var groups []Group
+	for _, s := range FlagGroups(command) {
+		g := Group{Title: s.Title}
+		for _, name := range s.Names {
+			if i := slices.IndexFunc(flags, func(f Flag) bool { return f.Name == name }); i >= 0 {
+				g.Flags = append(g.Flags, flags[i])
+				flags = slices.Delete(flags, i, i+1)
+			}
+		}
+		if len(g.Flags) > 0 {
+			groups = append(groups, g)
+		}
+	}
+	switch {
+	case len(flags) == 0:
+		return groups
+	case len(groups) == 0:
+		return []Group{{"Flags", flags}}
+	}
+	return append(groups, Group{"Other flags", flags})
+}
+
+// examples returns the examples of an everyday command whose description has none.
+func examples(command string) []string {
+	return map[string][]string{
+		"init":    {"vzcluster init", "vzcluster init --pool 192.168.1.0/24 --gateway 192.168.1.1"},
+		"join":    {"vzcluster join 192.168.1.10:7443 --token TOKEN"},
+		"status":  {"vzcluster status", "vzcluster status -o json"},
+		"ui":      {"vzcluster ui"},
+		"ls":      {"vzcluster ls", "vzcluster ls -l tier=web -o wide"},
+		"show":    {"vzcluster show web", "vzcluster show 101 -o yaml"},
+		"restart": {"vzcluster restart web"},
+	}[command]
+}

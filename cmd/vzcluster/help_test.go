@@ -68,7 +68,7 @@ func TestEveryHelpScreen(t *testing.T) {
 }
 
 func TestOpenVZHelpFits(t *testing.T) {
-	for _, tool := range []string{"vzctl", "vzlist", "vzmigrate"} {
+	for _, tool := range []string{"vzctl", "vzlist", "vzmigrate", "vzsplit", "vzcfgscale", "vzcfgvalidate"} {
 		var out strings.Builder
 		vzctl.Run(t.Context(), tool, []string{"--help"}, vzctl.Env{Stdout: &out, Stderr: &out})
 		checkWidth(t, tool, out.String())

@@ -33,7 +33,7 @@ func vzsplit(ctx context.Context, t *tool, args []string) error {
 		stringOption("f", &name), stringOption("host", &host),
 	})
 	if err != nil || count == nil || len(rest) > 0 || strings.Contains(name, "/") {
-		return usageError(err, "vzsplit -n <containers> [-f <sample name>] [-s <total swap, KiB>] [--host <name>]")
+		return usageError(err, "vzsplit -n <containers> [-f <sample name>] [-s <total swap, KiB>]\n   [--host <name>]")
 	}
 	h, err := t.smallestHost(ctx, host)
 	if err != nil {
@@ -80,7 +80,7 @@ func vzcfgscale(_ context.Context, t *tool, args []string) error {
 	}
 	rest, err := parse(args, options)
 	if err != nil || len(rest) != 1 || len(by) == 0 {
-		return usageError(err, "vzcfgscale [-a <factor for all>] [-c <CPU factor>] [-d <disk factor>] [-u <memory and process factor>] [-o <new file>] <file>")
+		return usageError(err, "vzcfgscale [-a <factor for all>] [-c <CPU factor>] [-d <disk factor>]\n   [-u <memory and process factor>] [-o <new file>] <file>")
 	}
 	conf, err := os.ReadFile(rest[0])
 	if err != nil {

@@ -97,18 +97,27 @@ func status(c api.Container) string {
 }
 
 // listArgs holds the options of vzlist.
+const listUsage = `vzlist lists the containers of a vzcluster cluster.
+
+vzlist [-a | -S] [-n] [-H] [-t] [-j] [-1] [-o field[,field...]] [-s [-]field]
+   [-h <hostname>] [-N <name>] [-d <description>] [<ctid>...]
+vzlist -L
+
+-L lists the fields.
+`
+
 type listArgs struct {
+	help                                                   bool
 	all, stopped, names, noHeader, noTrim, json, list, one bool
 	output, sort                                           string
 	hostname, name, description                            string // patterns
 }
 
 func (l *listArgs) options() []option {
-	var help bool
 	options := []option{
 		flag("all", &l.all), flag("stopped", &l.stopped), flag("name", &l.names), flag("no-header", &l.noHeader), flag("no-trim", &l.noTrim),
 		flag("json", &l.json), flag("list", &l.list), flag("1", &l.one), stringOption("output", &l.output), stringOption("sort", &l.sort),
-		stringOption("hostname", &l.hostname), stringOption("name_filter", &l.name), stringOption("description", &l.description), flag("help", &help),
+		stringOption("hostname", &l.hostname), stringOption("name_filter", &l.name), stringOption("description", &l.description), flag("help", &l.help),
 	}
 	for i, letter := range []byte("aSnHtjL\x00oshNd\x00") {
 		options[i].short = letter
@@ -121,6 +130,10 @@ func vzlist(ctx context.Context, t *tool, args []string) error {
 	ids, err := parse(args, l.options())
 	if err != nil {
 		return fail(1, "%v", err)
+	}
+	if l.help {
+		fmt.Fprint(t.Stdout, listUsage)
+		return nil
 	}
 	if l.list {
 		for _, f := range fields() {

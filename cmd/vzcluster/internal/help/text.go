@@ -38,7 +38,7 @@ func (c *Command) Overview() string {
 	return s.String()
 }
 
-// Text returns the complete help screen of c. Only a single word that is too long can exceed Width.
+// Text returns the complete help screen of c.
 func (c *Command) Text() string {
 	var s screen
 	s.heading(c)
@@ -120,6 +120,13 @@ func wrap(first, rest, text string, width int) (lines []string) {
 			line += " " + word
 		default:
 			lines, line = append(lines, line), rest+word
+		}
+		for columns(line) > width { // the word is longer than a line
+			head := string([]rune(line)[:width])
+			if cut := strings.LastIndexAny(head, "],/|"); cut > len(rest) {
+				head = head[:cut+1]
+			}
+			lines, line = append(lines, head), rest+line[len(head):]
 		}
 	}
 	return append(lines, strings.TrimRight(line, " "))

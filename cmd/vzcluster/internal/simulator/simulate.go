@@ -35,7 +35,7 @@ Example:
   vzcluster simulate --hosts H.csv --containers C.csv --policy pack --placement P.csv`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "hosts", Usage: "read hosts from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,zone]", Required: true},
-			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib[,disk_mib][,group][,max_per_host][,host][,arrive_s][,depart_s]", Required: true},
+			&cli.StringFlag{Name: "containers", Usage: "read containers from `FILE`: name,cpu_milli,memory_mib; optional columns are disk_mib, group, max_per_host, host, arrive_s and depart_s", Required: true},
 			&cli.StringFlag{Name: "plan", Usage: "`KIND` of simulation: " + strings.Join(simulate.Plans(), ", "), Value: simulate.Place},
 			&cli.StringFlag{Name: "policy", Usage: "placement `POLICY`: spread, pack or balanced", Value: string(cluster.Pack)},
 			&cli.Uint64Flag{Name: "seed", Usage: "break ties between hosts with the random seed `N` (0: by name)"},

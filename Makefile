@@ -55,8 +55,9 @@ check: need-go dashboard ## run vet, staticcheck and tsc, and check formatting, 
 	@v=$$($(GO) list -m -f '{{.Version}}' $(RUNC)) && grep -qx "RUNC_VERSION=$$v" cmd/vzcluster/setup.sh || { \
 		echo "setup.sh must say RUNC_VERSION=$$v, as go.mod does"; exit 1; }
 
-test-unit: need-go ## run the unit tests; needs neither root nor setup
+test-unit: need-go dashboard ## run the unit tests; needs neither root nor setup
 	$(GO) test -short -parallel 4 ./...
+	cd $(WEB) && npm test --silent
 
 # The migration simulation is skipped: its fake clock orders the accesses to its own model, which the race detector
 # cannot see.
@@ -71,6 +72,7 @@ GO_TEST = $(GO) test -count=1 -timeout 30m
 test: machines build ## run all tests, including end-to-end tests (needs root)
 	@later=$$($(GO) list $(BUSY) ./agent/e2e) && all=$$($(GO) list ./...) || exit 1; failed=0; \
 	$(GO_TEST) -p 3 $$(echo "$$all" | grep -vxF "$$later") || failed=1; \
+	(cd $(WEB) && npm test --silent) || failed=1; \
 	$(GO_TEST) -p 2 $(BUSY) || failed=1; \
 	$(GO_TEST) ./agent/e2e || failed=1; \
 	exit $$failed

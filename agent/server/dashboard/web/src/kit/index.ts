@@ -5,6 +5,7 @@ export * from "./Display";
 export * from "./Form";
 export * from "./Layout";
 export * from "./Lazy";
+export * from "./Limit";
 export * from "./States";
 export * from "./Table";
 export * from "./Toast";

@@ -1,5 +1,146 @@
-import { Page } from "../kit";
+import { HardDrive, Plus } from "lucide-preact";
+import { api, useAccess, useQuery, useStatus, type Volume } from "../api";
+import { bytes, none, sizeInput } from "../format";
+import { Badge, Button, Checkbox, Empty, FormDialog, Loaded, openDialog, Page, Panel, SelectField } from "../kit";
+import { Table, TextField, toast, useForm } from "../kit";
+import { HostLink } from "./hosts/shared";
+import { addressOf, DeleteButton, keyOf, nameColumn, projectColumn, ProjectField, UsedBy } from "./resources/shared";
+import { parseSize } from "./resources/size";
+
+const managed = (v: Volume) => !v.source.startsWith("/");
+const typeOf = (v: Volume) => (managed(v) ? "Managed" : v.host ? "Host directory" : "Shared directory");
 
 export function Volumes() {
-  return <Page title="Volumes" />;
+  const { operate, admin, cluster } = useAccess();
+  const query = useQuery<Volume[]>("/v1/volumes");
+  const containers = useStatus().data?.containers ?? [];
+  const users = (v: Volume) =>
+    containers.filter((c) => c.project === v.project && c.volume?.some((mount) => mount.volume === v.name));
+  const create = operate && (
+    <Button kind="primary" icon={Plus} onClick={() => openDialog(<CreateDialog />)}>
+      Create volume
+    </Button>
+  );
+  const actions = (v: Volume) => {
+    const names = users(v).map((c) => c.name);
+    const blocked = names.length > 0 && `${v.name} is mounted by ${names.join(", ")}. Unmount it there first.`;
+    return (
+      <>
+        {managed(v) && (
+          <Button small label={`Resize ${v.name}`} onClick={() => openDialog(<ResizeDialog volume={v} />)}>
+            Resize
+          </Button>
+        )}
+        {(admin || managed(v)) && (
+          <DeleteButton what="volume" name={v.name} address={addressOf("volumes", v)} blocked={blocked}>
+            {managed(v)
+              ? `All files in ${v.name} are deleted permanently. Volumes do not go to the trash.`
+              : `The cluster forgets the volume. The files in ${v.source} stay.`}
+          </DeleteButton>
+        )}
+      </>
+    );
+  };
+  return (
+    <Page title="Volumes" description="Storage that outlives the containers that use it." actions={create}>
+      <Loaded query={query}>
+        {(volumes) => (
+          <Panel flush>
+            <Table
+              label="Volumes"
+              rows={volumes}
+              rowKey={keyOf}
+              sortBy="Name"
+              empty={
+                <Empty icon={HardDrive} title="No volumes">
+                  A managed volume migrates with its container, and keeps its files when the container is destroyed.
+                </Empty>
+              }
+              columns={[
+                nameColumn,
+                cluster && projectColumn(volumes),
+                {
+                  title: "Type",
+                  sort: typeOf,
+                  hide: "phone",
+                  cell: (v) => (
+                    <span class="status">
+                      {typeOf(v)}
+                      {!managed(v) && cluster && <code class="muted">{v.source}</code>}
+                      {v.many && <Badge>several writers</Badge>}
+                    </span>
+                  ),
+                },
+                {
+                  title: "Size",
+                  sort: (v) => v.size ?? 0,
+                  cell: (v) => (
+                    <span class="status">
+                      {v.size ? bytes(v.size) : managed(v) ? "no limit" : none}
+                      {v.lost_with && <Badge tone="bad">lost with {v.lost_with}</Badge>}
+                      {v.stale_writer && <Badge tone="warn">locked by a removed host</Badge>}
+                    </span>
+                  ),
+                },
+                cluster && { title: "Host", hide: "phone", cell: (v) => <HostLink name={v.host} /> },
+                { title: "Used by", hide: "phone", cell: (v) => <UsedBy containers={users(v)} /> },
+                operate && { title: "Actions", actions: true, cell: actions },
+              ]}
+            />
+          </Panel>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function CreateDialog() {
+  const access = useAccess();
+  const hosts = useStatus().data?.hosts?.filter((h) => !h.witness) ?? [];
+  const project = access.project ?? "default";
+  const [form, bind] = useForm({ name: "", project, type: "managed", size: "1G", source: "", host: "", many: false });
+  const submit = async () => {
+    const { name, project, source, host, many } = form;
+    const storage = form.type === "managed" ? { size: parseSize("Size", form.size) } : { source, host, many };
+    await api.post("/v1/volumes", { name, project, ...storage });
+    toast(`Created volume ${name}.`);
+  };
+  const types = [
+    { value: "managed", label: "Managed: migrates with its container" },
+    { value: "directory", label: "An existing directory" },
+  ];
+  return (
+    <FormDialog title="Create a volume" action="Create" onSubmit={submit}>
+      <TextField label="Name" required {...bind("name")} />
+      <ProjectField {...bind("project")} />
+      {access.admin && <SelectField label="Type" options={types} {...bind("type")} />}
+      {form.type === "managed" ? (
+        <TextField label="Size" hint="Such as 512M or 20G. Leave it empty for no limit." {...bind("size")} />
+      ) : (
+        <>
+          <TextField label="Directory" required placeholder="/srv/data" {...bind("source")} />
+          <SelectField
+            label="Host"
+            hint="A directory of one host keeps its containers on that host."
+            options={[{ value: "", label: "All hosts (shared storage)" }, ...hosts.map((h) => h.name)]}
+            {...bind("host")}
+          />
+          <Checkbox label="Several containers may write to it" {...bind("many")} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+function ResizeDialog({ volume }: { volume: Volume }) {
+  const [form, bind] = useForm({ size: sizeInput(volume.size) });
+  const submit = async () => {
+    await api.post(addressOf("volumes", volume, "/resize"), { size: parseSize("Size", form.size) });
+    toast(`Resized volume ${volume.name}.`);
+  };
+  return (
+    <FormDialog title={`Resize ${volume.name}`} action="Resize" onSubmit={submit}>
+      <TextField label="Size" hint="Such as 512M or 20G. Leave it empty for no limit." {...bind("size")} />
+    </FormDialog>
+  );
 }

@@ -50,10 +50,11 @@ type ProcFS interface {
 // nil if it gets no answer.
 type Resolver func(ctx context.Context, zone func(client netip.Addr) *runtime.Zone)
 
-// Deps are an agent's adapters to its host. Runtime, Images and Migrator must be set, unless NoRuntime is.
+// Deps are an agent's adapters to its host. Runtime, Connector, Images and Migrator must be set, unless NoRuntime is.
 type Deps struct {
 	NoRuntime error // why this host cannot run containers; it can then only be a witness
 	Runtime   worker.Runtime
+	Connector Connector
 	Images    templates.Images
 	Migrator  func(*migrator.Host) (migrator.Runner, migrator.Preflight)
 	Resolver  Resolver                     // nil: no DNS
@@ -93,8 +94,8 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if deps.NoRuntime == nil && (deps.Runtime.Setup == nil || deps.Images == nil || deps.Migrator == nil) {
-		return nil, errors.New("an agent needs a runtime, a template store and a migrator")
+	if deps.NoRuntime == nil && (deps.Runtime.Setup == nil || deps.Connector == nil || deps.Images == nil || deps.Migrator == nil) {
+		return nil, errors.New("an agent needs a runtime, a connector, a template store and a migrator")
 	}
 	if deps.Log == nil {
 		deps.Log = slog.New(slog.DiscardHandler)
@@ -106,11 +107,12 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 	}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	a.server = server.New(rpc.Handlers{
-		api.RouteInit:     rpc.WithBody(a.handleInit),
-		api.RouteJoin:     rpc.WithBody(a.handleJoin),
-		api.RouteShutdown: rpc.WithBody(a.handleShutdown),
-		api.RouteDoctor:   rpc.JSON(a.handleDoctor),
-		api.RouteStatus:   rpc.JSON(a.handleStatus),
+		api.RouteInit:         rpc.WithBody(a.handleInit),
+		api.RouteInitProposal: rpc.WithBody(a.handleProposal),
+		api.RouteJoin:         rpc.WithBody(a.handleJoin),
+		api.RouteShutdown:     rpc.WithBody(a.handleShutdown),
+		api.RouteDoctor:       rpc.JSON(a.handleDoctor),
+		api.RouteStatus:       rpc.JSON(a.handleStatus),
 	})
 	return a, nil
 }

@@ -75,6 +75,7 @@ func (l *testCluster) host(name string) *testHost {
 	cfg.Name, cfg.DataDir, cfg.RunDir = name, filepath.Join(dir, "data"), socketDir(t)
 	cfg.Listen, cfg.Gossip.Bind = uniqueAddress(), uniqueAddress()
 	cfg.Advertise, cfg.Gossip.Advertise = cfg.Listen, cfg.Gossip.Bind
+	cfg.Network.Pool = "10.77.0.0/16"
 	cfg.Capacity = config.Capacity{CPUs: 4, RAM: config.Size(cmp.Or(l.ram, 1<<30)), Disk: 10 << 30}
 	if l.hooksDir != "" {
 		cfg.HooksDir = l.hooksDir
@@ -120,7 +121,7 @@ func uniqueAddress() string {
 func (h *testHost) start() {
 	h.t.Helper()
 	deps := Deps{
-		Runtime: h.engine.runtime(), Images: h.images, Version: "test", Log: testLog(h.t),
+		Runtime: h.engine.runtime(), Connector: fakeConnector{}, Images: h.images, Version: "test", Log: testLog(h.t),
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.targetBlockers, h.lab.sourceBlockers}
 			return f, f

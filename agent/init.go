@@ -9,13 +9,12 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/proposal"
 	"github.com/vzcluster/vzcluster/agent/recovery"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -35,33 +34,70 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 	if err := a.chooseRole(false); err != nil {
 		return nil, err
 	}
-	first, id, err := a.newCluster(req)
+	p, err := a.propose(req)
 	if err != nil {
 		return nil, err
 	}
-	raw, err := json.Marshal(first)
+	first, id, err := a.newCluster(p)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(a.initPath(), raw, 0o600); err != nil {
-		return nil, fmt.Errorf("failed to save the new cluster's settings: %w", err)
-	}
-	if err := recovery.Create(a.recoveryPaths(), cluster.Epoch{}); err != nil {
+	if err := a.connectAnd(r.Context(), connection{p.Attachment, p.NAT}, func() error { return a.found(first, id) }); err != nil {
 		return nil, err
 	}
-	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {
-		return nil, err
-	}
-	n, err := a.startNode(id)
-	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(a.identityDir()), os.Remove(a.initPath()))
-	}
+	n := a.node.Load()
 	if err := a.finishInit(r.Context(), n.store, first); err != nil {
 		return nil, err
 	}
 	a.log.Info("created a cluster", "id", first.Settings.ID)
 	n.orphans.Wait(r.Context())
 	return a.server.Status(r), nil
+}
+
+// found saves the first command and the identity of a new cluster, and starts the node.
+func (a *Agent) found(first cluster.InitCluster, id *trust.Identity) error {
+	raw, err := json.Marshal(first)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(a.initPath(), raw, 0o600); err != nil {
+		return fmt.Errorf("failed to save the new cluster's settings: %w", err)
+	}
+	if err := recovery.Create(a.recoveryPaths(), cluster.Epoch{}); err != nil {
+		return err
+	}
+	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {
+		return err
+	}
+	if _, err := a.startNode(id); err != nil {
+		return errors.Join(err, os.RemoveAll(a.identityDir()), os.Remove(a.initPath()))
+	}
+	return nil
+}
+
+// handleProposal returns the network that handleInit would create.
+func (a *Agent) handleProposal(_ *http.Request, req api.InitRequest) (any, error) {
+	a.membershipMu.Lock()
+	defer a.membershipMu.Unlock()
+	if a.node.Load() != nil {
+		return nil, errAlreadyMember()
+	}
+	if err := a.checkRuntime(); err != nil {
+		return nil, err
+	}
+	p, err := a.propose(req)
+	if err == nil {
+		_, _, err = a.newCluster(p) // validates the pool
+	}
+	return api.NetworkProposal{NAT: p.NAT, Pool: p.Pool, Bridge: p.Bridge, Uplink: p.Uplink}, err
+}
+
+func (a *Agent) propose(req api.InitRequest) (proposal.Proposal, error) {
+	host, err := a.surveyHost()
+	if err != nil {
+		return proposal.Proposal{}, err
+	}
+	return host.Init(req)
 }
 
 func errAlreadyMember() error {
@@ -71,12 +107,10 @@ func errAlreadyMember() error {
 func (a *Agent) initPath() string { return filepath.Join(a.cfg.DataDir, initFile) }
 
 // newCluster generates the CA, keys and settings, and validates them against an empty state. It writes nothing.
-func (a *Agent) newCluster(req api.InitRequest) (cluster.InitCluster, *trust.Identity, error) {
+func (a *Agent) newCluster(p proposal.Proposal) (cluster.InitCluster, *trust.Identity, error) {
 	var first cluster.InitCluster
-	pool, err := a.poolSettings(req)
-	if err != nil {
-		return first, nil, err
-	}
+	var err error
+	pool := cluster.Settings{NAT: p.NAT, Pool: p.Pool.Prefix, PoolFirst: p.Pool.First, PoolLast: p.Pool.Last, Gateway: p.Pool.Gateway}
 	raw := make([]byte, 8)
 	_, _ = rand.Read(raw) // never fails
 	pool.ID, pool.GossipKey = hex.EncodeToString(raw), trust.NewGossipKey()
@@ -110,30 +144,6 @@ func (a *Agent) hostRecord(key string) cluster.Host {
 		Voter: true, Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Key: key,
 		Joined: time.Now().UTC(), Version: a.deps.Version,
 	}
-}
-
-// poolSettings returns the address pool of the request, with defaults from the configuration.
-func (a *Agent) poolSettings(req api.InitRequest) (cluster.Settings, error) {
-	n := a.cfg.Network
-	if req.Pool != "" {
-		n.Pool, n.PoolFirst, n.PoolLast, n.Gateway = req.Pool, "", "", ""
-	}
-	for to, v := range map[*string]string{&n.PoolFirst: req.PoolFirst, &n.PoolLast: req.PoolLast, &n.Gateway: req.Gateway} {
-		if v != "" {
-			*to = v
-		}
-	}
-	if err := config.CheckPool(n); err != nil {
-		return cluster.Settings{}, api.Errorf(api.CodeUsage, "", "%v", err)
-	}
-	p := netip.MustParsePrefix(n.Pool).Masked()
-	if n.PoolFirst == "" {
-		n.PoolFirst = config.UpperHalf(p).Next().String()
-	}
-	if n.PoolLast == "" {
-		n.PoolLast = config.LastAddress(p).String()
-	}
-	return cluster.Settings{Pool: p.String(), PoolFirst: n.PoolFirst, PoolLast: n.PoolLast, Gateway: n.Gateway}, nil
 }
 
 // finishInit bootstraps raft and commits the settings (idempotent).

@@ -39,20 +39,17 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), joinTimeout)
 	defer cancel()
-	id, reply, err := a.enrollAt(ctx, req)
-	if err != nil {
+	enter := func() error { return a.enter(ctx, req) }
+	if req.Witness {
+		if err := enter(); err != nil {
+			return nil, err
+		}
+	} else if c, err := a.planJoin(ctx, req); err != nil {
+		return nil, err
+	} else if err := a.connectAnd(ctx, c, enter); err != nil {
 		return nil, err
 	}
-	if err := recovery.Create(a.recoveryPaths(), reply.Epoch); err != nil {
-		return nil, err
-	}
-	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {
-		return nil, err
-	}
-	n, err := a.startNode(id, reply.Gossip...)
-	if err != nil {
-		return nil, err
-	}
+	n := a.node.Load()
 	if !n.store.WaitReplayed(ctx) {
 		return nil, api.Errorf(api.CodeTimeout, "check that the other hosts can reach "+a.cfg.Advertise,
 			"the cluster admitted this host but did not reach it within %s", joinTimeout)
@@ -62,6 +59,36 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 		n.orphans.Wait(ctx)
 	}
 	return a.server.Status(r), nil
+}
+
+// planJoin asks the cluster for its network and chooses how to connect to it. The token stays valid.
+func (a *Agent) planJoin(ctx context.Context, req api.JoinRequest) (connection, error) {
+	reply, err := callEnroll(ctx, req.Address, api.EnrollRequest{Token: req.Token, Name: a.cfg.Name, DryRun: true})
+	if err != nil {
+		return connection{}, err
+	}
+	host, err := a.surveyHost()
+	if err != nil {
+		return connection{}, err
+	}
+	at, err := host.Attach(reply.Network, req.Uplink)
+	return connection{at, reply.Network.NAT}, err
+}
+
+// enter exchanges the token for an identity, saves it and starts the node.
+func (a *Agent) enter(ctx context.Context, req api.JoinRequest) error {
+	id, reply, err := a.enrollAt(ctx, req)
+	if err != nil {
+		return err
+	}
+	if err := recovery.Create(a.recoveryPaths(), reply.Epoch); err != nil {
+		return err
+	}
+	if err := trust.SaveIdentity(a.identityDir(), id); err != nil {
+		return err
+	}
+	_, err = a.startNode(id, reply.Gossip...)
+	return err
 }
 
 // checkPorts checks that this host can listen on its ports, before the token is consumed.
@@ -86,33 +113,12 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	if err != nil {
 		return nil, nil, err
 	}
-	body, err := json.Marshal(api.EnrollRequest{
+	reply, err := callEnroll(ctx, req.Address, api.EnrollRequest{
 		Token: req.Token, Name: a.cfg.Name, Address: a.cfg.Advertise, Gossip: a.cfg.Gossip.Advertise, CSR: csr,
 		Capacity: a.cfg.Capacity.Resources(), Labels: a.cfg.Labels, Version: a.deps.Version, Witness: req.Witness,
 	})
 	if err != nil {
 		return nil, nil, err
-	}
-	transport := &http.Transport{DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-		d := tls.Dialer{Config: trust.PinnedTLS(token.CAHash, peer.ProtoHTTP)}
-		return d.DialContext(ctx, "tcp", addr)
-	}}
-	defer transport.CloseIdleConnections()
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+req.Address+api.RouteEnroll.Path(), bytes.NewReader(body))
-	if err != nil {
-		return nil, nil, err
-	}
-	res, err := transport.RoundTrip(post)
-	if err != nil {
-		return nil, nil, fmt.Errorf("failed to contact the host at %s: %w", req.Address, err)
-	}
-	defer res.Body.Close()
-	if res.StatusCode != http.StatusOK {
-		return nil, nil, rpc.ReadError(res)
-	}
-	var reply api.EnrollReply
-	if err := json.NewDecoder(res.Body).Decode(&reply); err != nil {
-		return nil, nil, fmt.Errorf("failed to decode the response of the host at %s: %w", req.Address, err)
 	}
 	if hash, err := trust.CAHash(reply.CACert); err != nil || hash != token.CAHash {
 		return nil, nil, api.Errorf(api.CodeDenied, "check the address and the token", "the host at %s sent another cluster's CA", req.Address)
@@ -120,5 +126,39 @@ func (a *Agent) enrollAt(ctx context.Context, req api.JoinRequest) (*trust.Ident
 	id := &trust.Identity{Name: a.cfg.Name, CertPEM: reply.Cert, KeyPEM: key, CACertPEM: reply.CACert, GossipKey: reply.GossipKey}
 	id.OtherGossipKey, id.Admissions = reply.OtherGossipKey, reply.Admissions
 	id.Roster = trust.Roster{Version: reply.TrustVersion, Lineage: reply.Epoch.ID, Keys: reply.HostKeys}
-	return id, &reply, nil
+	return id, reply, nil
+}
+
+// callEnroll sends a request to the host at address, which must have a certificate from the CA that the token names.
+func callEnroll(ctx context.Context, address string, req api.EnrollRequest) (*api.EnrollReply, error) {
+	token, err := trust.ParseToken(req.Token)
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	transport := &http.Transport{DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+		d := tls.Dialer{Config: trust.PinnedTLS(token.CAHash, peer.ProtoHTTP)}
+		return d.DialContext(ctx, "tcp", addr)
+	}}
+	defer transport.CloseIdleConnections()
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+address+api.RouteEnroll.Path(), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	res, err := transport.RoundTrip(post)
+	if err != nil {
+		return nil, fmt.Errorf("failed to contact the host at %s: %w", address, err)
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		return nil, rpc.ReadError(res)
+	}
+	var reply api.EnrollReply
+	if err := json.NewDecoder(res.Body).Decode(&reply); err != nil {
+		return nil, fmt.Errorf("failed to decode the response of the host at %s: %w", address, err)
+	}
+	return &reply, nil
 }

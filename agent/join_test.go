@@ -11,6 +11,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
+	"github.com/vzcluster/vzcluster/agent/proposal"
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
@@ -97,7 +98,7 @@ func TestInterruptedInitIsFinished(t *testing.T) {
 	t.Parallel()
 	l := &testCluster{t: t, engines: map[string]*fakeEngine{}}
 	h := l.host("host1")
-	first, id, err := h.agent.newCluster(api.InitRequest{})
+	first, id, err := h.agent.newCluster(proposal.Proposal{})
 	must(t, err)
 	h.stop()
 	// Simulate a crash just before raft is bootstrapped.

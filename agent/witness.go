@@ -27,7 +27,7 @@ func witnessPath(cfg config.Config) string { return filepath.Join(cfg.DataDir, i
 // IsWitness reports whether the host with this configuration is a member of a cluster as a witness.
 func IsWitness(cfg config.Config) bool {
 	_, left := os.Stat(filepath.Join(cfg.DataDir, leaveMarkerFile))
-	return markedAsWitness(cfg) && hasIdentity(cfg) && errors.Is(left, fs.ErrNotExist)
+	return markedAsWitness(cfg) && IsMember(cfg) && errors.Is(left, fs.ErrNotExist)
 }
 
 func markedAsWitness(cfg config.Config) bool {
@@ -35,7 +35,8 @@ func markedAsWitness(cfg config.Config) bool {
 	return err == nil
 }
 
-func hasIdentity(cfg config.Config) bool {
+// IsMember reports whether the host with this configuration has the identity of a cluster's member.
+func IsMember(cfg config.Config) bool {
 	_, err := trust.LoadIdentity(filepath.Join(cfg.DataDir, identityDir))
 	return !errors.Is(err, fs.ErrNotExist)
 }
@@ -50,7 +51,7 @@ func (a *Agent) prepareRuntime() error {
 	if err == nil {
 		err = a.deps.Runtime.Setup(a.ctx)
 	}
-	if err != nil && hasIdentity(a.cfg) && !markedAsWitness(a.cfg) {
+	if err != nil && IsMember(a.cfg) && !markedAsWitness(a.cfg) {
 		return fmt.Errorf("failed to prepare this host for containers: %w", err)
 	}
 	if a.deps.NoRuntime = err; err != nil {
@@ -59,12 +60,19 @@ func (a *Agent) prepareRuntime() error {
 	return nil
 }
 
+func (a *Agent) checkRuntime() error {
+	if a.deps.NoRuntime != nil {
+		return api.Errorf(api.CodeFailed, "see 'vzcluster doctor' and restart the agent, or use 'vzcluster join --witness'",
+			"this host cannot run containers: %v", a.deps.NoRuntime)
+	}
+	return nil
+}
+
 // chooseRole checks that this host can have a role, and records it for the identity that is saved next.
 func (a *Agent) chooseRole(witness bool) error {
 	if !witness {
-		if a.deps.NoRuntime != nil {
-			return api.Errorf(api.CodeFailed, "see 'vzcluster doctor' and restart the agent, or use 'vzcluster join --witness'",
-				"this host cannot run containers: %v", a.deps.NoRuntime)
+		if err := a.checkRuntime(); err != nil {
+			return err
 		}
 		return os.RemoveAll(witnessPath(a.cfg))
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// DefaultNetwork is the name of the network that init creates: each host's bridge, on one LAN.
+// DefaultNetwork is the name of the network that init creates: the hosts' LAN, or an overlay with NAT.
 const DefaultNetwork = "default"
 
 // NIC is a network interface of a container.
@@ -31,7 +31,7 @@ type NetworkKind string
 
 // The kinds of network.
 const (
-	NetworkLAN     NetworkKind = "lan"     // the LAN of the hosts' uplinks: the default network
+	NetworkLAN     NetworkKind = "lan"     // the LAN of the hosts' uplinks; only the default network
 	NetworkVLAN    NetworkKind = "vlan"    // a VLAN of that LAN
 	NetworkBridge  NetworkKind = "bridge"  // an existing bridge on every host; the administrator connects them
 	NetworkOverlay NetworkKind = "overlay" // VXLAN between the hosts, which need not share a LAN
@@ -80,10 +80,14 @@ func (s *Settings) pools() []AddressPool {
 
 // Network returns the network with a qualified name, or nil. The empty name selects the default network.
 func (s *State) Network(name string) *Network {
-	if name == "" || name == DefaultNetwork {
-		return &Network{Name: DefaultNetwork, Kind: NetworkLAN, Pools: s.settings.pools()}
+	if name != "" && name != DefaultNetwork {
+		return s.networks[name]
 	}
-	return s.networks[name]
+	n := &Network{Name: DefaultNetwork, Kind: NetworkLAN, Pools: s.settings.pools()}
+	if s.settings != nil && s.settings.NAT {
+		n.Kind, n.VNI, n.NAT = NetworkOverlay, defaultVNI, true
+	}
+	return n
 }
 
 // Networks returns all networks, the default one first.
@@ -142,7 +146,7 @@ func (c AddNetwork) apply(s *State) (any, error) {
 		}
 		return nil, Refuse(ErrConflict, "network %q already exists; choose another name", n.Name)
 	}
-	for _, o := range s.networks {
+	for _, o := range s.Networks() {
 		if o.Kind == n.Kind && n.Kind != NetworkRouted && o.VLAN == n.VLAN && o.VNI == n.VNI && o.Bridge == n.Bridge {
 			return nil, Refuse(ErrConflict, "network %s already uses %s; use that network", o.Key(), n.describeLink())
 		}
@@ -163,6 +167,7 @@ func (c AddNetwork) apply(s *State) (any, error) {
 // Limits of network identifiers.
 const (
 	maxVLAN     = 4094
+	defaultVNI  = 999 // of the default network, if it is an overlay
 	firstVNI    = 1000
 	maxVNI      = 1<<24 - 1
 	maxLinkName = 15

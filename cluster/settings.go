@@ -21,6 +21,8 @@ type Settings struct {
 	PoolFirst string `json:"pool_first"` // first address that may be allocated
 	PoolLast  string `json:"pool_last"`
 	Gateway   string `json:"gateway"` // default route of containers, empty: none
+	// NAT makes the default network an overlay with NAT, instead of the hosts' LAN.
+	NAT bool `json:"nat,omitempty"`
 	// Pool6 is the IPv6 pool, or nil.
 	Pool6 *AddressPool `json:"pool6,omitempty"`
 	Trust Trust        `json:"trust,omitzero"`

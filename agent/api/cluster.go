@@ -32,10 +32,20 @@ type Status struct {
 
 // InitRequest creates a cluster.
 type InitRequest struct {
-	Pool      string `json:"pool"` // CIDR of container addresses; empty: from agent.yaml
+	Pool      string `json:"pool"` // CIDR of container addresses; empty: from agent.yaml, or else a private subnet with NAT
 	PoolFirst string `json:"pool_first"`
 	PoolLast  string `json:"pool_last"`
 	Gateway   string `json:"gateway"`
+	NAT       bool   `json:"nat,omitempty"`    // Pool is a private subnet behind NAT, and not the LAN
+	Uplink    string `json:"uplink,omitempty"` // the interface on the LAN, or "none"; empty: detected
+}
+
+// NetworkProposal is the default network that an InitRequest would create.
+type NetworkProposal struct {
+	NAT    bool                `json:"nat"` // an overlay with NAT, instead of the LAN
+	Pool   cluster.AddressPool `json:"pool"`
+	Bridge string              `json:"bridge"`
+	Uplink string              `json:"uplink,omitempty"` // the interface that moves into the bridge
 }
 
 // JoinRequest joins the receiving host to a cluster.
@@ -43,6 +53,7 @@ type JoinRequest struct {
 	Address string `json:"address"` // host:port of any member
 	Token   string `json:"token"`
 	Witness bool   `json:"witness,omitempty"` // only vote, and run no containers
+	Uplink  string `json:"uplink,omitempty"`  // the interface on the LAN, or "none"; empty: detected
 }
 
 // EnrollRequest is sent by a joining host to a member of the cluster.
@@ -56,6 +67,7 @@ type EnrollRequest struct {
 	Capacity cluster.Resources `json:"capacity"`
 	Labels   map[string]string `json:"labels,omitempty"`
 	Version  string            `json:"version"`
+	DryRun   bool              `json:"dry_run,omitempty"` // keep the token valid, and return only the network
 }
 
 // EnrollReply holds what a joining host needs to become a member.
@@ -73,5 +85,6 @@ type EnrollReply struct {
 	Gossip       []string          `json:"gossip"` // gossip addresses of members
 	Hosts        []string          `json:"hosts"`  // API addresses of members
 
-	Epoch cluster.Epoch `json:"epoch,omitzero"`
+	Epoch   cluster.Epoch `json:"epoch,omitzero"`
+	Network Network       `json:"network,omitzero"` // the default network; set only by a dry run
 }

@@ -49,6 +49,7 @@ func (r Route) Path() string {
 // Cluster membership and status.
 const (
 	RouteInit           Route = "POST /v1/init"
+	RouteInitProposal   Route = "POST /v1/init/proposal"
 	RouteJoin           Route = "POST /v1/join-cluster"
 	RouteRecover        Route = "POST /v1/recover"
 	RouteRejoin         Route = "POST /v1/rejoin"
@@ -297,6 +298,7 @@ type RouteInfo struct {
 func Routes() []RouteInfo {
 	return []RouteInfo{
 		{RouteInit, "Create a cluster with this host as its first member", ByStandalone, SocketOnly, InitRequest{}, Status{}},
+		{RouteInitProposal, "Get the network that a new cluster would have", ByStandalone, SocketOnly, InitRequest{}, NetworkProposal{}},
 		{RouteJoin, "Join this host to a cluster", ByStandalone, SocketOnly, JoinRequest{}, Status{}},
 		{RouteRecover, "Start a new cluster epoch with the reachable hosts", ByMember, SocketOnly, RecoverRequest{}, RecoverPlan{}},
 		{RouteRejoin, "Enter the cluster epoch that has fenced this host", ByMember, SocketOnly, nil, nil},

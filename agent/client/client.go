@@ -193,6 +193,11 @@ func (c *Client) Status(ctx context.Context) (api.Status, error) {
 	return call[api.Status](ctx, c, api.RouteStatus, nil)
 }
 
+// ProposeNetwork returns the default network that Init would create. It changes nothing.
+func (c *Client) ProposeNetwork(ctx context.Context, r api.InitRequest) (api.NetworkProposal, error) {
+	return call[api.NetworkProposal](ctx, c, api.RouteInitProposal, r)
+}
+
 // Init creates a cluster with the agent's host as its first member.
 func (c *Client) Init(ctx context.Context, r api.InitRequest) (api.Status, error) {
 	return call[api.Status](ctx, c, api.RouteInit, r)

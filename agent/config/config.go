@@ -82,15 +82,20 @@ type Storage struct {
 // Network configures the container network on this host. Only init uses the pool.
 type Network struct {
 	Bridge    string   `yaml:"bridge" doc:"bridge that containers attach to; created if missing"`
-	Uplink    string   `yaml:"uplink" doc:"network interface to add to the bridge; empty: none"`
+	Uplink    string   `yaml:"uplink" doc:"network interface to add to the bridge; empty: chosen by init or join"`
 	Address   string   `yaml:"address" doc:"CIDR address of this host on the bridge; empty: leave unchanged"`
-	Pool      string   `yaml:"pool" doc:"init only: CIDR from which containers get their addresses"`
+	Pool      string   `yaml:"pool" doc:"init only: subnet of the LAN, from which containers get their addresses; empty: a private subnet with NAT"`
 	PoolFirst string   `yaml:"pool_first" doc:"init only: first address for containers; empty: the middle of the pool"`
 	PoolLast  string   `yaml:"pool_last" doc:"init only: last address for containers; empty: the end of the pool"`
-	Gateway   string   `yaml:"gateway" doc:"init only: default gateway of containers; empty: none"`
+	Gateway   string   `yaml:"gateway" doc:"init only: default gateway of containers; empty: that of this host, if it is in the pool"`
 	NAT       bool     `yaml:"nat" doc:"masquerade container traffic that leaves the pool"`
 	Near      []string `yaml:"near" doc:"networks whose traffic counts as local, in addition to the pool; empty: the private ranges"`
 	DNS       []string `yaml:"dns" doc:"upstream name servers of the cluster's DNS server; empty: those in /etc/resolv.conf"`
+}
+
+// Attached reports whether the configuration decides how the bridge reaches the LAN. Otherwise init or join does.
+func (n Network) Attached() bool {
+	return n.Uplink != "" || n.Address != "" || n.Bridge != Default().Network.Bridge
 }
 
 // Runtime configures the programs and the cgroup that run containers.
@@ -129,7 +134,7 @@ func Default() Config {
 		Keep:  Keep{Minutes: 10, Disk: 8 << 30},
 		Trash: Trash{Hours: 24, FailoverHours: 24}, Shutdown: ShutdownSuspend,
 		Storage:  Storage{DeviceNumbers: 4096},
-		Network:  Network{Bridge: "vzbr0", Pool: "10.77.0.0/16", Near: []string{}, DNS: []string{}},
+		Network:  Network{Bridge: "vzbr0", Near: []string{}, DNS: []string{}},
 		Runtime:  Runtime{CgroupParent: "vz"},
 		Log:      Log{Level: "info", Format: "text"},
 		HooksDir: defaultHooksDir,
@@ -202,7 +207,7 @@ func CheckAddress(key, addr string) error {
 // CheckPool validates the pool, gateway, near networks and name servers of n.
 func CheckPool(n Network) error {
 	pool, err := netip.ParsePrefix(n.Pool)
-	if err != nil {
+	if err != nil && n.Pool != "" {
 		return fmt.Errorf("network.pool: %q is not a CIDR such as 10.77.0.0/16", n.Pool)
 	}
 	for key, s := range map[string]string{"pool_first": n.PoolFirst, "pool_last": n.PoolLast, "gateway": n.Gateway} {
@@ -210,7 +215,10 @@ func CheckPool(n Network) error {
 			continue
 		}
 		a, err := netip.ParseAddr(s)
-		if err != nil || !pool.Contains(a) {
+		if err != nil {
+			return fmt.Errorf("network.%s: %q is not an address", key, s)
+		}
+		if n.Pool != "" && !pool.Contains(a) {
 			return fmt.Errorf("network.%s: %q is not an address of the pool %s", key, s, n.Pool)
 		}
 	}

@@ -71,7 +71,9 @@ func (c Config) detectAddress() (string, error) {
 	names := []string{c.Network.Bridge, c.Network.Uplink}
 	if all, err := net.Interfaces(); err == nil {
 		for _, i := range all {
-			names = append(names, i.Name)
+			if !strings.HasPrefix(i.Name, "vzo") { // all hosts have the same gateway address in an overlay
+				names = append(names, i.Name)
+			}
 		}
 	}
 	for _, name := range names {

@@ -18,7 +18,9 @@ func unjoinedLab(t *testing.T, name string, o lab.Options) *kit {
 	requireLab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	o.Name, o.Binary, o.Agent = labName(name), shared.vzcluster, []string{"/run/bin/vzcluster", "agent"}
+	if o.Name, o.Binary = labName(name), shared.vzcluster; o.Agent == nil {
+		o.Agent = []string{"/run/bin/vzcluster", "agent"}
+	}
 	l, err := lab.Up(ctx, o)
 	if err != nil {
 		t.Fatal(err)

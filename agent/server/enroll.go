@@ -38,6 +38,9 @@ func (ha *hostAPI) handleEnroll(r *http.Request, req api.EnrollRequest) (any, er
 	if err := trust.Check(s.Token(token.ID), token.Secret, now); err != nil {
 		return nil, err
 	}
+	if req.DryRun {
+		return api.EnrollReply{Network: api.NewNetwork(s.Network(cluster.DefaultNetwork))}, nil
+	}
 	cert, key, err := trust.Issue(settings.CACert, settings.CAKey, req.CSR, req.Name, []string{req.Address})
 	if err != nil {
 		return nil, err

@@ -22,6 +22,9 @@ func ResolverFingerprint(c *cluster.Container) string {
 			networks = append(networks, "|"+n.Network+"/"+strconv.Itoa(a.BitLen()))
 		}
 	}
+	if own := addrs(c.Addresses); len(own) > 0 && !slices.ContainsFunc(own, netip.Addr.Is4) {
+		networks = append(networks, "|6") // the default network may be an overlay
+	}
 	if len(c.NameServers)+len(c.SearchDomains)+len(networks) == 0 && c.DNSSerial == 0 {
 		return ""
 	}
@@ -43,7 +46,11 @@ func resolverNICs(c *cluster.Container) []cluster.NIC {
 // overlayResolvers returns the name servers of a container that depends on an overlay, or nil. The addresses of hosts
 // would not do: without NAT they are unreachable, and NAT hides who asks.
 func overlayResolvers(s *cluster.State, c *cluster.Container) (servers []string) {
-	for _, n := range resolverNICs(c) {
+	nics := resolverNICs(c)
+	if len(nics) == 0 && len(c.NameServers) == 0 {
+		nics = c.AllNICs()[:1] // the default network may be an overlay
+	}
+	for _, n := range nics {
 		if network := s.Network(n.Network); network != nil && network.Kind == cluster.NetworkOverlay {
 			for _, a := range addrs(n.Addresses) {
 				servers = append(servers, runtime.Resolver(a.Is4()).String())

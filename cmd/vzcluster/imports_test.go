@@ -141,6 +141,7 @@ func rules() []rule {
 		{"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"), "it keeps credentials and knows nothing of containers", nil},
 		{"agent/recovery", append(shared, "agent/worker", "cluster/trust", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
 		{"agent/spec", []string{"agent/config", "cluster", "runtime"}, "it is a pure translation", nil},
+		{"agent/proposal", []string{"agent/api", "agent/config", "cluster", "runtime"}, "it is a pure decision", nil},
 		{"agent/hooks", []string{"agent/api", "cluster", "runtime"}, "it only runs programs", nil},
 		{"agent/leader/...", append(shared, "agent/leader/...", "agent/hooks", "agent/spec", "migrate", "cluster/raftstore"), "the leader reaches the workers only through the store and peers", nil},
 		{"agent/worker/...", append(shared, "agent/worker/...", "agent/hooks", "agent/spec", "agent/ownership", "scheduler/load", "migrate/...", "runtime/image", "runtime/blockcopy", "runtime/standby"), "a worker reaches the leader only through the store and peers, and its host only through interfaces", nil},

@@ -25,6 +25,7 @@ type Config struct {
 	CRIU    string       // path
 	Bridge  string
 	Uplink  string // empty: none
+	NoLAN   bool   // the default network is an overlay, or is not chosen yet
 	NAT     bool
 	Group   string // of the local socket
 }

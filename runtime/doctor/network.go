@@ -41,7 +41,7 @@ func bridge(c Config, f Facts) Finding {
 	case "bridge":
 		return good(name, c.Bridge)
 	case "":
-		return good(name, c.Bridge+", which the agent creates when it starts")
+		return good(name, c.Bridge+", which the agent creates on a host of a cluster")
 	}
 	return bad(name, fmt.Sprintf("%s exists but is a %s, not a bridge", c.Bridge, f.Bridge.Kind), "container networking",
 		"set network.bridge in "+c.File+" to an unused name")
@@ -57,6 +57,8 @@ func uplink(c Config, f Facts) (Finding, bool) {
 	switch {
 	case c.Uplink == "" && f.Bridge.Ports > 0:
 		return good(name, fmt.Sprintf("none, but the bridge has %d other port(s)", f.Bridge.Ports)), true
+	case c.Uplink == "" && c.NoLAN:
+		return good(name, "none; NAT needs none"), true
 	case c.Uplink == "":
 		return warn(name, "none", "connections from containers to other hosts and their containers, including after a migration",
 			fmt.Sprintf("set network.uplink in %s to %s (its addresses move to the bridge)", c.File, lan)), true

@@ -141,30 +141,51 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 	if _, err := exec.LookPath("mmdebstrap"); err != nil {
 		return "", errors.New("mmdebstrap is not installed: apt-get install mmdebstrap")
 	}
+	apt := readHostApt(ctx)
+	if near := d; d.sources == nil && apt.sources(d.suite) != nil {
+		near.sources = apt.sources(d.suite)
+		needed := packages
+		if strings.Contains(strings.Join(near.sources, " "), "https://") { // for apt in the container
+			needed = append(slices.Clone(packages), "ca-certificates")
+		}
+		fmt.Fprintf(o.Log, "%s: using the mirror %s\n", name, apt.mirror)
+		if err = install(ctx, name, path, near, needed, apt.env, o.Log); err == nil || ctx.Err() != nil {
+			return path, err
+		}
+		fmt.Fprintf(o.Log, "%s: %v; trying Debian's own mirror\n", name, err) // a mirror may lack the suite
+	}
+	return path, install(ctx, name, path, d, packages, apt.env, o.Log)
+}
+
+// install runs mmdebstrap with additional environment variables and saves the archive at path.
+func install(ctx context.Context, name, path string, d distribution, packages, env []string, log io.Writer) error {
 	args := mmdebstrap(d, packages)
 	if d.keys != nil {
 		keyring, err := os.CreateTemp("", "vzcluster-*.gpg")
 		if err != nil {
-			return "", err
+			return err
 		}
 		defer os.Remove(keyring.Name())
 		_, err = keyring.Write(d.keys)
 		if err := errors.Join(err, keyring.Chmod(0o644), keyring.Close()); err != nil { // apt reads it as an unprivileged user
-			return "", err
+			return err
 		}
 		args = append([]string{"--keyring=" + keyring.Name()}, args...)
 	}
-	fmt.Fprintf(o.Log, "%s: building %s with mmdebstrap from %s\n", name, d.suite, strings.Join(packages, ", "))
-	return path, save(path, func(w io.Writer) error {
+	fmt.Fprintf(log, "%s: building %s with mmdebstrap from %s\n", name, d.suite, strings.Join(packages, ", "))
+	return save(path, func(w io.Writer) error {
 		var output bytes.Buffer
 		cmd := exec.CommandContext(ctx, "mmdebstrap", args...)
-		cmd.Stdout, cmd.Stderr = w, &output
+		cmd.Stdout, cmd.Stderr, cmd.Env = w, &output, append(os.Environ(), env...)
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it cleans up after itself
 		cmd.WaitDelay = 10 * time.Second
-		defer reportProgress(o.Log, 10*time.Second)()
+		defer reportProgress(log, 10*time.Second)()
 		if err := cmd.Run(); err != nil {
 			if missing := unknownPackages(output.String()); len(missing) > 0 {
 				return fmt.Errorf("%s has no package %s", d.title, strings.Join(missing, ", "))
+			}
+			if strings.Contains(output.String(), "need to be root") {
+				return errors.New("mmdebstrap needs root")
 			}
 			return fmt.Errorf("mmdebstrap failed (%w): %s", err, failureCause(output.String()))
 		}

@@ -18,23 +18,11 @@ import (
 // Setup creates the bridge, moves the uplink into it and installs the nftables tables. It is idempotent and completes a
 // setup that a crash interrupted.
 func (n *Network) Setup(context.Context) error {
-	bridge, err := n.ensureBridge()
-	if err != nil {
-		return fmt.Errorf("cannot set up bridge %s: %w", n.conf.Bridge, err)
+	if n.conf.Deferred {
+		return nil
 	}
-	if n.conf.Uplink != "" {
-		if err := n.enslave(bridge); err != nil {
-			return fmt.Errorf("cannot add uplink %s to bridge %s: %w", n.conf.Uplink, n.conf.Bridge, err)
-		}
-	}
-	if n.conf.Address != "" {
-		addr, err := netlink.ParseAddr(n.conf.Address)
-		if err == nil {
-			err = netlink.AddrReplace(bridge, addr)
-		}
-		if err != nil {
-			return fmt.Errorf("cannot give bridge %s the address %s: %w", n.conf.Bridge, n.conf.Address, err)
-		}
+	if _, err := n.setupBridge(); err != nil {
+		return err
 	}
 	if exists, err := hasTable(nftables.TableFamilyBridge, tableName); err == nil && !exists {
 		n.flushed.Store(true)
@@ -52,6 +40,29 @@ func (n *Network) Setup(context.Context) error {
 		n.log.Warn("failed to limit the conntrack entries of containers; the kernel needs CONFIG_NFT_CONNLIMIT", "error", err)
 	}
 	return nil
+}
+
+// setupBridge creates the bridge and gives it its uplink and address.
+func (n *Network) setupBridge() (netlink.Link, error) {
+	bridge, err := n.ensureBridge()
+	if err != nil {
+		return nil, fmt.Errorf("cannot set up bridge %s: %w", n.conf.Bridge, err)
+	}
+	if n.conf.Uplink != "" {
+		if err := n.enslave(bridge); err != nil {
+			return nil, fmt.Errorf("cannot add uplink %s to bridge %s: %w", n.conf.Uplink, n.conf.Bridge, err)
+		}
+	}
+	if n.conf.Address != "" {
+		addr, err := netlink.ParseAddr(n.conf.Address)
+		if err == nil {
+			err = netlink.AddrReplace(bridge, addr)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("cannot give bridge %s the address %s: %w", n.conf.Bridge, n.conf.Address, err)
+		}
+	}
+	return bridge, nil
 }
 
 // Flushed implements runtime.Network.
@@ -138,59 +149,6 @@ func setForwardDelay(index int, centiseconds uint32) error {
 	req.AddData(info)
 	_, err := req.Execute(unix.NETLINK_ROUTE, 0)
 	return err
-}
-
-// enslave moves the uplink's addresses and routes to the bridge. It adds each to the bridge before removing it from the
-// uplink, so after a crash the host is still reachable or the next Setup completes the work.
-func (n *Network) enslave(bridge netlink.Link) error {
-	up, err := netlink.LinkByName(n.conf.Uplink)
-	if err != nil {
-		return err
-	}
-	if up.Attrs().MasterIndex != 0 && up.Attrs().MasterIndex != bridge.Attrs().Index {
-		return errors.New("it belongs to another bridge or bond; set network.bridge to that, or remove the uplink from it")
-	}
-	addrs, err := netlink.AddrList(up, netlink.FAMILY_ALL)
-	if err != nil {
-		return err
-	}
-	routes, err := netlink.RouteList(up, netlink.FAMILY_ALL)
-	if err != nil {
-		return err
-	}
-	for _, a := range addrs {
-		if a.Scope == int(netlink.SCOPE_LINK) {
-			continue
-		}
-		moved := &netlink.Addr{IPNet: a.IPNet, Broadcast: a.Broadcast, Scope: a.Scope}
-		if err := netlink.AddrReplace(bridge, moved); err != nil {
-			return fmt.Errorf("cannot move address %s: %w", a.IPNet, err)
-		}
-	}
-	if err := netlink.LinkSetMaster(up, bridge); err != nil {
-		return err
-	}
-	if err := netlink.LinkSetUp(up); err != nil {
-		return err
-	}
-	for _, r := range routes {
-		if r.Protocol == unix.RTPROT_KERNEL {
-			continue // the kernel creates it with the address
-		}
-		r.LinkIndex = bridge.Attrs().Index
-		if err := netlink.RouteReplace(&r); err != nil {
-			return fmt.Errorf("cannot move route %s: %w", r, err)
-		}
-	}
-	for _, a := range addrs {
-		if a.Scope == int(netlink.SCOPE_LINK) {
-			continue
-		}
-		if err := netlink.AddrDel(up, &a); err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
-			return fmt.Errorf("cannot remove address %s from it: %w", a.IPNet, err)
-		}
-	}
-	return nil
 }
 
 // learn adds a MAC to the bridge's forwarding database.

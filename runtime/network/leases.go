@@ -52,10 +52,10 @@ func (l leases) announceIfOpen(id int, nic runtime.NIC) error {
 	return l.network.announce(id, nic.Segment, bridge, mac, nic.Addresses)
 }
 
-// fencedHost implements fence.Host for the host with the named bridge.
-type fencedHost string
+// fencedHost implements fence.Host for a network, whose bridge Connect may change.
+type fencedHost struct{ conf *Config }
 
-func (h fencedHost) Bridge() (netlink.Link, error) { return find(string(h)) }
+func (h fencedHost) Bridge() (netlink.Link, error) { return find(h.conf.Bridge) }
 
 func (fencedHost) Ports(id int) (found []netlink.Link, err error) {
 	for _, name := range ports(id) {

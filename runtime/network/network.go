@@ -40,6 +40,8 @@ type Config struct {
 	Near    []netip.Prefix // traffic with these networks counts as local
 	NAT     bool           // masquerade outbound traffic of containers on the hosts' LAN
 	Log     *slog.Logger   // nil: discarded
+
+	Deferred bool // Setup does nothing until Connect, because the host belongs to no cluster
 }
 
 // Network implements runtime.Network in the network namespace of its process. Its methods may be called concurrently
@@ -83,10 +85,12 @@ func New(c Config) (*Network, error) {
 			return nil, fmt.Errorf("invalid bridge address: %w", err)
 		}
 	}
-	return &Network{
+	n := &Network{
 		isolator: newIsolator(), relays: relays{},
-		conf: c, log: c.Log, fence: fence.New(fencedHost(c.Bridge)), mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
-	}, nil
+		conf: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
+	}
+	n.fence = fence.New(fencedHost{&n.conf})
+	return n, nil
 }
 
 // portName returns the name of the host end of a NIC.

@@ -18,6 +18,9 @@ import (
 // probeTimeout is how long to wait for a reply to an address probe.
 const probeTimeout = 300 * time.Millisecond
 
+// resolved holds the states of a neighbour whose MAC is known.
+const resolved = unix.NUD_REACHABLE | unix.NUD_STALE | unix.NUD_DELAY | unix.NUD_PROBE | unix.NUD_PERMANENT
+
 // Ready implements runtime.Network. A reply from the container's own MAC is no conflict, because it still runs on the
 // source.
 func (n *Network) Ready(ctx context.Context, nics []runtime.NIC) (string, error) {
@@ -68,7 +71,7 @@ func neighbour(ctx context.Context, bridge netlink.Link, a netip.Addr) string {
 			return ""
 		}
 		for _, e := range list {
-			if known := e.State&(unix.NUD_REACHABLE|unix.NUD_STALE|unix.NUD_DELAY|unix.NUD_PROBE|unix.NUD_PERMANENT) != 0; known && e.IP.Equal(a.AsSlice()) {
+			if e.State&resolved != 0 && e.IP.Equal(a.AsSlice()) {
 				return e.HardwareAddr.String()
 			}
 		}

@@ -89,16 +89,23 @@ func (n *Network) vlan(id int) (netlink.Link, error) {
 // overlay returns the bridge of an overlay, creating it if necessary. A VXLAN interface is one of its ports. That port
 // neither floods nor learns; syncOverlay adds its entries.
 func (n *Network) overlay(vni int) (netlink.Link, error) {
-	under := 1500
-	if l, err := netlink.LinkByName(n.conf.Bridge); err == nil {
-		under = l.Attrs().MTU
+	name := overlayBridge + strconv.Itoa(vni)
+	bridge, err := find(name)
+	if err != nil {
+		return nil, err
 	}
-	bridge, fresh, err := privateBridge(overlayBridge+strconv.Itoa(vni), under-vxlanOverhead)
+	var mtu int
+	if bridge != nil {
+		mtu = bridge.Attrs().MTU
+	} else {
+		mtu = n.underlayMTU() - vxlanOverhead
+	}
+	bridge, fresh, err := privateBridge(name, mtu)
 	if err != nil || !fresh {
 		return bridge, err
 	}
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = n.uplink(runtime.Segment{VNI: vni}), under-vxlanOverhead
+	attrs.Name, attrs.MTU = n.uplink(runtime.Segment{VNI: vni}), mtu
 	vxlan := &netlink.Vxlan{LinkAttrs: attrs, VxlanId: vni, Port: vxlanPort, Learning: false}
 	if n.conf.Local.IsValid() {
 		vxlan.SrcAddr = n.conf.Local.AsSlice()
@@ -107,6 +114,25 @@ func (n *Network) overlay(vni int) (netlink.Link, error) {
 		return nil, err
 	}
 	return bridge, disableFlooding(vxlan)
+}
+
+// underlayMTU returns the MTU of the bridge, or that of the interface with the VXLAN endpoint if it is smaller, as in many
+// clouds.
+func (n *Network) underlayMTU() int {
+	mtu := 1500
+	if l, err := netlink.LinkByName(n.conf.Bridge); err == nil {
+		mtu = l.Attrs().MTU
+	}
+	addrs, _ := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	for _, a := range addrs {
+		if !a.IP.Equal(n.conf.Local.AsSlice()) {
+			continue
+		}
+		if l, err := netlink.LinkByIndex(a.LinkIndex); err == nil {
+			mtu = min(mtu, l.Attrs().MTU)
+		}
+	}
+	return mtu
 }
 
 // disableFlooding turns off learning and flooding on a port and turns on neighbour suppression.

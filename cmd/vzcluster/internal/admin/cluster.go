@@ -12,30 +12,6 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
-func initCommand() *cli.Command {
-	return &cli.Command{
-		Name: "init", Usage: "create a new cluster with this host as its first member",
-		Description: `Containers get their addresses from a pool. Flags that you omit default to the values in the
-agent's configuration.`,
-		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "pool", Usage: "assign container addresses from `CIDR`"},
-			&cli.StringFlag{Name: "pool-first", Usage: "first `ADDR` of the pool that containers may use"},
-			&cli.StringFlag{Name: "pool-last", Usage: "last `ADDR` of the pool that is assigned automatically"},
-			&cli.StringFlag{Name: "gateway", Usage: "default gateway `ADDR` of containers"},
-		},
-		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			st, err := cl.Init(ctx, api.InitRequest{
-				Pool: c.String("pool"), PoolFirst: c.String("pool-first"), PoolLast: c.String("pool-last"), Gateway: c.String("gateway"),
-			})
-			if err != nil {
-				return err
-			}
-			e.Progressf("created a cluster on %s; to add a host, get a join token with 'vzcluster token create'", st.Host)
-			return showStatus(e, c, st)
-		}),
-	}
-}
-
 func joinCommand() *cli.Command {
 	return &cli.Command{
 		Name: "join", Usage: "add this host to an existing cluster", ArgsUsage: "ADDR",
@@ -47,6 +23,7 @@ program.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "token", Usage: "single-use join `TOKEN`"},
 			&cli.BoolFlag{Name: "witness", Usage: "only vote, and run no containers on this host"},
+			uplinkFlag(),
 		},
 		Action: command.WithHostClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			if c.String("token") == "" {
@@ -55,7 +32,7 @@ program.`,
 			if err := command.CheckToken(c.String("token")); err != nil {
 				return command.Usagef(c, "--token: %v", err)
 			}
-			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token"), Witness: c.Bool("witness")})
+			st, err := cl.Join(ctx, api.JoinRequest{Address: c.Args().First(), Token: c.String("token"), Witness: c.Bool("witness"), Uplink: c.String("uplink")})
 			if err != nil {
 				return err
 			}

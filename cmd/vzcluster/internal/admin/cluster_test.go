@@ -9,15 +9,12 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 )
 
-func TestInitJoinTokens(t *testing.T) {
+func TestJoinTokens(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts()}
 	f := newAgent(t, map[api.Route]any{
-		api.RouteInit: st, api.RouteJoin: st, api.RouteTokenCreate: api.TokenReply{Token: "vz1.a.b.c", ID: "a", Expires: clitest.At(9)},
+		api.RouteJoin: st, api.RouteTokenCreate: api.TokenReply{Token: "vz1.a.b.c", ID: "a", Expires: clitest.At(9)},
 		api.RouteTokenRevoke: struct{}{}, api.RouteTokens: []api.Token{{ID: "a", Created: clitest.At(1), Expires: clitest.At(9), UsedBy: "host2"}},
 	})
-	if r := f.Run("init", "--pool", "10.1.0.0/16", "--gateway", "10.1.0.1"); r.Code != 0 || f.LastBody() != `{"pool":"10.1.0.0/16","pool_first":"","pool_last":"","gateway":"10.1.0.1"}` {
-		t.Errorf("init: %+v, sent %s", r, f.LastBody())
-	}
 	token := "vz1." + strings.Repeat("a", 8) + "." + strings.Repeat("b", 32) + "." + strings.Repeat("c", 64)
 	if r := f.Run("join", "host1:7443", "--token", token); r.Code != 0 || f.LastBody() != `{"address":"host1:7443","token":"`+token+`"}` || !strings.Contains(r.Stderr, "host1 joined the cluster, which now has 2 hosts") {
 		t.Errorf("join: %+v, sent %s", r, f.LastBody())

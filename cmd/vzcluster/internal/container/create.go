@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -195,7 +196,11 @@ func createAndProvision(ctx context.Context, e *command.Env, c *cli.Context, cl 
 	}
 	start := r.Start
 	r.Start = start && !files
-	made, err := create()
+	var made []int
+	err = storage.WithTemplate(ctx, e, cl, *r, func() (err error) {
+		made, err = create()
+		return err
+	})
 	r.Start = start
 	if err != nil || !files {
 		return err

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/vzcluster/vzcluster/agent"
+	"github.com/vzcluster/vzcluster/agent/config"
 )
 
 // errAddressChanged is the cause with which an agent is stopped so that it can start again with its new address.
@@ -11,6 +14,13 @@ var errAddressChanged = errors.New("this host's address has changed")
 
 // addressInterval is how often an agent without a configured advertise address detects it again.
 const addressInterval = 5 * time.Second
+
+// detectAdvertise is like DetectAdvertise, but prefers the bridge and uplink that init or join chose.
+func detectAdvertise(cfg config.Config) string {
+	at, _ := agent.Connection(cfg)
+	cfg.Network.Bridge, cfg.Network.Uplink = at.Bridge, at.Uplink
+	return cfg.DetectAdvertise()
+}
 
 // watchAddress returns errAddressChanged once detect has returned the same new address twice in a row, which ignores
 // the steps of a reconfiguration. Detect returns "" if it finds no address. The result is nil if ctx is done first.

@@ -74,7 +74,9 @@ func agentCommand() *cli.Command {
 			for {
 				ctx, stop := context.WithCancelCause(c.Context)
 				if file, _ := config.Load(c.String("config")); file.Advertise == "" { // the default file may be missing
-					go func(cfg config.Config) { stop(watchAddress(ctx, cfg.Advertise, cfg.DetectAdvertise)) }(cfg)
+					go func(cfg config.Config) {
+						stop(watchAddress(ctx, cfg.Advertise, func() string { return detectAdvertise(cfg) }))
+					}(cfg)
 				}
 				err := runAgent(ctx, cfg, c.String("config"), c.String("fault-dir"))
 				if stop(nil); errors.Is(context.Cause(ctx), errAddressChanged) && c.Context.Err() == nil {
@@ -100,6 +102,9 @@ func agentConfig(c *cli.Context) (config.Config, error) {
 	if err == nil && cfg.Capacity.Disk == 0 {
 		disk, _ := storage.Capacity(cfg.ContainersDir()) // the agent and doctor report errors
 		cfg.Capacity.Disk = config.Size(disk / 10 * 9)
+	}
+	if err == nil && cfg.Advertise == "" {
+		cfg.Advertise = detectAdvertise(cfg)
 	}
 	if err == nil {
 		cfg, err = cfg.Resolve()
@@ -187,7 +192,7 @@ func agentDeps(cfg config.Config, devices *anondev.Pool, log *slog.Logger, injec
 			Data: r.Directories, Layers: e.Layers, DiskStats: e.DiskStats, Volumes: e.Volumes, Network: e.Network,
 			Fencer: r.Fencer, Disks: e.DiskStats,
 		},
-		Images: images, Resolver: resolver(cfg, log),
+		Connector: e.Connector, Images: images, Resolver: resolver(cfg, log),
 	}
 	var hook migrate.Hook
 	if injector != nil {
@@ -225,6 +230,7 @@ type hostRuntime struct {
 	DiskStats *rootfs.Layers
 	Volumes   *rootfs.Volumes
 	Network   runtime.HostNetwork
+	Connector agent.Connector
 }
 
 // newHostRuntime connects the adapters of this host.
@@ -236,8 +242,9 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 	if err != nil {
 		return nil, err
 	}
+	at, _ := agent.Connection(cfg)
 	nics, err := network.New(network.Config{
-		Bridge: cfg.Network.Bridge, Uplink: cfg.Network.Uplink, Address: cfg.Network.Address,
+		Bridge: at.Bridge, Uplink: at.Uplink, Address: cfg.Network.Address, Deferred: !agent.IsMember(cfg),
 		Local: localAddress(cfg), Near: cfg.Network.NearNetworks(), NAT: cfg.Network.NAT, Log: log,
 	})
 	if err != nil {
@@ -261,7 +268,7 @@ func newHostRuntime(cfg config.Config, images *image.Store, devices *anondev.Poo
 		Network: nics, Leases: nics.Leases(), Cgroups: cgroups, OCI: oci, Checkpoints: &criu.Criu{Binary: cfg.Runtime.CRIU},
 		OpenRoot: func(root string, uids uint32) (runtime.Inside, error) { return inside.Open(root, uids) },
 	}
-	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes()}
+	h := &hostRuntime{Layers: layers, DiskStats: layers, Volumes: roots.Volumes(), Connector: nics}
 	if injector != nil {
 		c.Roots, c.Network, c.Cgroups, c.OCI = injector.Roots(c.Roots), injector.Network(c.Network), injector.Cgroups(c.Cgroups), injector.OCI(c.OCI)
 		c.Checkpoints = &criu.Criu{Binary: cfg.Runtime.CRIU, At: injector.At}

@@ -81,9 +81,12 @@ func hostDoctor(cfg config.Config, file string, witness bool) func(context.Conte
 			Shortfall: func() int64 { return storage.Shortfall(cfg.ContainersDir()) }, Tracing: blocktrace.Supported,
 		},
 		Inspect: func() error { _, err := taskinfo.Open(); return err },
-		Bridge:  cfg.Network.Bridge, Uplink: cfg.Network.Uplink, NAT: cfg.Network.NAT, Group: cfg.Group,
+		NAT:     cfg.Network.NAT, Group: cfg.Group,
 	}
 	return func(ctx context.Context) []api.Finding {
+		c := c
+		at, lan := agent.Connection(cfg)
+		c.Bridge, c.Uplink, c.NoLAN = at.Bridge, at.Uplink, !lan
 		found := []api.Finding{}
 		evaluate := doctor.Evaluate
 		if witness || agent.IsWitness(cfg) {

@@ -17,11 +17,11 @@ import (
 
 func Create() []cli.Flag {
 	return append(slices.Concat(Limits(true), Rules(), bootFlags(), haFlags()),
-		&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (required if the cluster has more than one)"},
+		&cli.StringFlag{Name: "template", Usage: "use the template `NAME` (default: the only one, or " + DefaultTemplate + ")"},
 		&cli.StringFlag{Name: "hostname", Usage: "set the hostname to `NAME` (default: the container's name)"},
 		nameServerFlag(), searchDomainFlag(),
 		&cli.StringFlag{Name: "ip", Value: "auto", Usage: "comma-separated `ADDRS` from the address pools, or auto, auto4, auto6 or none"},
-		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` (default: the hosts' LAN)"},
+		&cli.StringFlag{Name: "network", Usage: "connect eth0 to the network `NAME` instead of the default network"},
 		&cli.StringFlag{Name: "host", Usage: "create the container on `HOST` (default: chosen automatically); use -H to select the agent"},
 		&cli.StringSliceFlag{Name: "bind", Usage: "mount a host directory, as `DIR:PATH[:ro][:shared]`; shared means that all hosts see the same directory (repeatable)"},
 		&cli.StringSliceFlag{Name: "volume", Usage: "mount a volume, as `NAME:PATH[:ro]` (repeatable)"},
@@ -108,22 +108,25 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 		return r, command.Usagef(c, "--label: %v", err)
 	}
 	if r.Template == "" {
-		r.Template, err = onlyTemplate(ctx, c, cl, r.Name)
+		r.Template, err = chooseTemplate(ctx, c, cl, r.Name)
 	}
 	return r, err
 }
 
-// onlyTemplate returns the cluster's template when there is exactly one.
-func onlyTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name string) (string, error) {
+// DefaultTemplate is the template of a container that names none, unless the cluster has exactly one other.
+const DefaultTemplate = "debian-12"
+
+// chooseTemplate returns the cluster's only template, or the default one if the cluster has it or has none.
+func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name string) (string, error) {
 	ts, err := cl.TemplatesFor(ctx, name)
 	if err != nil {
 		return "", err
 	}
-	switch len(ts) {
-	case 1:
+	switch {
+	case len(ts) == 1:
 		return ts[0].Name, nil
-	case 0:
-		return "", command.Usagef(c, "the cluster has no templates; create one with 'vzcluster template build debian-12'")
+	case len(ts) == 0, slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == DefaultTemplate }):
+		return DefaultTemplate, nil
 	}
 	return "", command.Usagef(c, "missing flag --template; choose one of: %s", strings.Join(view.Templates(ts).Names, ", "))
 }

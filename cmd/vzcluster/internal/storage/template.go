@@ -100,15 +100,21 @@ func buildTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if _, err := cl.Templates(ctx); err != nil {
 		return err // fail now, not after minutes of building
 	}
-	options := image.BuildOptions{Include: include, Fresh: c.Bool("fresh"), Log: e.Stderr}
-	if cache, err := os.UserCacheDir(); err == nil && os.Geteuid() != 0 { // only root can write to the default
-		options.CacheDir = filepath.Join(cache, "vzcluster", "templates")
-	}
+	options := buildOptions(e)
+	options.Include, options.Fresh = include, c.Bool("fresh")
 	file, err := image.Build(ctx, recipe, options)
 	if err != nil {
 		return err
 	}
 	return uploadTemplate(ctx, e, c, cl, templateSource{name: name, path: file, origin: "built from " + recipe})
+}
+
+func buildOptions(e *command.Env) image.BuildOptions {
+	options := image.BuildOptions{Log: e.Stderr}
+	if cache, err := os.UserCacheDir(); err == nil && os.Geteuid() != 0 { // only root can write to the default
+		options.CacheDir = filepath.Join(cache, "vzcluster", "templates")
+	}
+	return options
 }
 
 func importTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -162,13 +168,7 @@ type templateSource struct {
 }
 
 func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, s templateSource) error {
-	archive, err := OpenSource(ctx, e, s.path)
-	if err != nil {
-		return api.Errorf(api.CodeUsage, "", "cannot read %s: %v", s.path, err)
-	}
-	defer archive.Close()
-	e.Progressf("uploading %s", s.name)
-	t, err := cl.PutTemplate(ctx, s.name, url.Values{"systemd": {"auto"}, "source": {s.origin}}, archive)
+	t, err := upload(ctx, e, cl, s)
 	if err != nil {
 		return err
 	}
@@ -176,6 +176,16 @@ func uploadTemplate(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		e.Progressf("prepared: %s", p)
 	}
 	return e.Show(c, t, view.Templates([]api.Template{t}))
+}
+
+func upload(ctx context.Context, e *command.Env, cl *client.Client, s templateSource) (api.Template, error) {
+	archive, err := OpenSource(ctx, e, s.path)
+	if err != nil {
+		return api.Template{}, api.Errorf(api.CodeUsage, "", "cannot read %s: %v", s.path, err)
+	}
+	defer archive.Close()
+	e.Progressf("uploading %s", s.name)
+	return cl.PutTemplate(ctx, s.name, url.Values{"systemd": {"auto"}, "source": {s.origin}}, archive)
 }
 
 // OpenSource opens a template source as an archive. "-" is standard input.

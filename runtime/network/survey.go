@@ -1,0 +1,192 @@
+package network
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// Survey describes the host's own network. It changes nothing.
+func (n *Network) Survey() (s runtime.Survey, err error) {
+	links, err := netlink.LinkList()
+	if err != nil {
+		return s, fmt.Errorf("cannot list the interfaces: %w", err)
+	}
+	routes, err := allRoutes()
+	if err != nil {
+		return s, fmt.Errorf("cannot list the routes: %w", err)
+	}
+	names, ours := map[int]string{}, regexp.MustCompile(`^vz[oxvu]?[0-9.]+$`)
+	for _, l := range links {
+		names[l.Attrs().Index] = l.Attrs().Name
+	}
+	for _, r := range routes {
+		if !ours.MatchString(names[r.LinkIndex]) {
+			s.Used = append(s.Used, prefixOf(r.Dst), hostPrefix(r.Gw))
+		}
+	}
+	s.Used = slices.DeleteFunc(append(s.Used, tcpPeers()...), func(p netip.Prefix) bool { return !p.IsValid() })
+	for _, l := range links {
+		a := l.Attrs()
+		if a.Flags&net.FlagLoopback != 0 || ours.MatchString(a.Name) {
+			continue
+		}
+		addrs, err := movableAddresses(l)
+		if err != nil {
+			return s, fmt.Errorf("cannot list the addresses of %s: %w", a.Name, err)
+		}
+		i := runtime.Interface{
+			Name: a.Name, Bridge: l.Type() == "bridge", Port: outerPort(a.Name), Master: names[a.MasterIndex],
+			Gateways: gateways(routes, a.Index),
+		}
+		if i.Master == "" {
+			i.Manager, i.Firewall = manager("/run", a, addrs, routes), tableNaming(a, n.conf.Bridge)
+		}
+		for _, addr := range addrs {
+			i.Addresses = append(i.Addresses, prefixOf(addr.IPNet))
+		}
+		s.Interfaces = append(s.Interfaces, i)
+	}
+	return s, nil
+}
+
+func hostPrefix(ip net.IP) netip.Prefix {
+	a, _ := netip.AddrFromSlice(ip)
+	return netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())
+}
+
+func prefixOf(n *net.IPNet) netip.Prefix {
+	if n == nil {
+		return netip.Prefix{}
+	}
+	bits, _ := n.Mask.Size()
+	return netip.PrefixFrom(hostPrefix(n.IP).Addr(), bits)
+}
+
+// tcpPeers returns the remote addresses of the established connections, such as the administrator's ssh session.
+func tcpPeers() (all []netip.Prefix) {
+	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
+		sockets, _ := netlink.SocketDiagTCP(family) // a host may have no IPv6
+		for _, s := range sockets {
+			if s.State == netlink.TCP_ESTABLISHED {
+				all = append(all, hostPrefix(s.ID.Destination))
+			}
+		}
+	}
+	return all
+}
+
+// gateways returns the gateways of the default routes through an interface.
+func gateways(routes []netlink.Route, index int) (all []netip.Addr) {
+	for _, r := range routes {
+		if prefixOf(r.Dst).Bits() > 0 {
+			continue
+		}
+		for _, hop := range append(slices.Clone(r.MultiPath), &netlink.NexthopInfo{LinkIndex: r.LinkIndex, Gw: r.Gw}) {
+			if hop.LinkIndex == index && hop.Gw != nil {
+				all = append(all, hostPrefix(hop.Gw).Addr())
+			}
+		}
+	}
+	return all
+}
+
+// manager names the program that keeps an interface configured, or returns "". Such a program would put the addresses
+// back on the interface, or fail to renew them on the bridge. Run is the directory /run.
+func manager(run string, link *netlink.LinkAttrs, addrs []netlink.Addr, routes []netlink.Route) string {
+	says := func(dir string, lines ...string) bool {
+		text, _ := os.ReadFile(filepath.Join(run, dir, strconv.Itoa(link.Index)))
+		return slices.ContainsFunc(strings.Split(string(text), "\n"), func(l string) bool { return slices.Contains(lines, l) })
+	}
+	leased := func(a netlink.Addr) bool { // router advertisements reach the bridge, but DHCPv6 assigns single addresses
+		return a.Flags&unix.IFA_F_PERMANENT == 0 && (a.IP.To4() != nil || prefixOf(a.IPNet).IsSingleIP())
+	}
+	byDHCP := func(r netlink.Route) bool { return r.LinkIndex == link.Index && r.Protocol == unix.RTPROT_DHCP }
+	switch {
+	case says("NetworkManager/devices", "managed=true"):
+		return "NetworkManager"
+	case says("systemd/netif/links", "ADMIN_STATE=configured", "ADMIN_STATE=configuring"):
+		return "systemd-networkd"
+	case slices.ContainsFunc(addrs, leased), slices.ContainsFunc(routes, byDHCP), dhcpClientRuns(link.Name):
+		return "a DHCP client"
+	}
+	return ""
+}
+
+// dhcpClientRuns finds the clients that leave no mark on the addresses that they set.
+func dhcpClientRuns(name string) bool {
+	own, _ := os.Readlink("/proc/self/ns/net")
+	all, _ := filepath.Glob("/proc/[0-9]*")
+	return slices.ContainsFunc(all, func(process string) bool {
+		args, _ := os.ReadFile(process + "/cmdline")
+		words := strings.Fields(strings.ReplaceAll(string(args), "\x00", " ")) // dhcpcd rewrites its command line
+		if len(words) == 0 || !slices.Contains([]string{"dhclient", "dhcpcd", "dhcpcd:", "udhcpc"}, filepath.Base(words[0])) {
+			return false
+		}
+		ns, _ := os.Readlink(process + "/ns/net")
+		return ns == own && slices.Contains(words, name)
+	})
+}
+
+// tableNaming returns another program's nftables table that accepts traffic from an interface and has no such rule for
+// the bridge, or "". Once the interface is a port, the host receives its packets from the bridge.
+func tableNaming(link *netlink.LinkAttrs, bridge string) string {
+	c, err := nftables.New()
+	if err != nil {
+		return ""
+	}
+	chains, _ := c.ListChains() // Setup reports a kernel without nftables
+	var tables, prepared []string
+	for _, ch := range chains {
+		family := ch.Table.Family
+		if strings.HasPrefix(ch.Table.Name, tableName) || family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev {
+			continue
+		}
+		rules, _ := c.GetRules(ch.Table, ch)
+		for _, r := range rules {
+			if matchesInput(r, link.Name, link.Index) {
+				tables = append(tables, ch.Table.Name)
+			}
+			if matchesInput(r, bridge, -1) {
+				prepared = append(prepared, ch.Table.Name)
+			}
+		}
+	}
+	for _, t := range tables {
+		if !slices.Contains(prepared, t) {
+			return t
+		}
+	}
+	return ""
+}
+
+// matchesInput reports whether a rule compares the input interface with a name, a prefix of it, or an index.
+func matchesInput(r *nftables.Rule, name string, index int) bool {
+	for i := 1; i < len(r.Exprs); i++ {
+		meta, _ := r.Exprs[i-1].(*expr.Meta)
+		cmp, _ := r.Exprs[i].(*expr.Cmp)
+		if meta == nil || cmp == nil {
+			continue
+		}
+		if meta.Key == expr.MetaKeyIIFNAME && bytes.HasPrefix(ifname(name), cmp.Data) ||
+			meta.Key == expr.MetaKeyIIF && bytes.Equal(cmp.Data, binaryutil.NativeEndian.PutUint32(uint32(index))) {
+			return true
+		}
+	}
+	return false
+}

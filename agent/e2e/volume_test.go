@@ -12,6 +12,28 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 )
 
+// TestVolumeTakesTheCoveredDirectory runs a service that has its own user on a new volume.
+func TestVolumeTakesTheCoveredDirectory(t *testing.T) {
+	k := sharedLab(t)
+	k.vz("volume", "create", "store", "--size", "32M")
+	k.vz("volume", "create", "lib", "--size", "256M")
+	k.runDebian("store", "--volume", "store:/var/lib/redis", "--volume", "lib:/var/lib") // the inner one comes first
+	const save = `redis-cli incr n; redis-cli save; stat -c '%U %a' /var/lib/redis; mountpoint /var/lib/redis
+		dpkg-query -W -f '${Package}' redis-server; ls /var/lib/misc 2>/dev/null || echo " gone"`
+	if got := k.inside("store", "rmdir /var/lib/misc; "+save); got != "1\nOK\nredis 750\n/var/lib/redis is a mountpoint\nredis-server gone" {
+		t.Errorf("at the first start: %q", got)
+	}
+	k.migrate("store")
+	k.vz("restart", "store")
+	k.waitForSystemd("store")
+	if got := k.inside("store", save); got != "2\nOK\nredis 750\n/var/lib/redis is a mountpoint\nredis-server gone" {
+		t.Errorf("after a migration and a restart: %q", got)
+	}
+	k.vz("destroy", "-y", "-f", "--now", "store")
+	k.vz("volume", "rm", "store")
+	k.vz("volume", "rm", "lib")
+}
+
 // TestVolumeMigrates migrates a container that writes to a volume. Every acknowledged write must be in the volume.
 func TestVolumeMigrates(t *testing.T) {
 	k := sharedLab(t)

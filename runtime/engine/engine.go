@@ -59,8 +59,11 @@ type LayerStash interface {
 	DropStashed(id int) error
 }
 
-// Volumes measures, moves and deletes the volumes of a host. No method creates a volume.
+// Volumes fills, measures, moves and deletes the volumes of a host. No method creates a volume.
 type Volumes interface {
+	// Seed gives the new volumes of a container that is about to boot the owner, mode and contents of the directories
+	// that they cover in its mounted root. It does nothing for a volume that has been used.
+	Seed(ctx context.Context, spec runtime.Spec, root string) error
 	// VolumeSize returns the bytes that the files of a volume take, or 0 if the host does not have it.
 	VolumeSize(name string) (int64, error)
 	// MissingVolume returns the path that a volume lacks, or "" if its data exists.
@@ -126,7 +129,7 @@ func New(c Config) (e Engine) {
 	}
 	e.Lifecycle = &Lifecycle{
 		oci: c.OCI, cgroups: c.Cgroups, network: c.Network, roots: c.Roots, disks: c.Disks, rootFS: e.RootFS,
-		resources: resources, suspender: e.Suspender, sessions: sessions,
+		volumes: c.Volumes, resources: resources, suspender: e.Suspender, sessions: sessions,
 	}
 	e.Preflight = &Preflight{
 		dir: dir, images: c.Images, roots: c.Roots, disks: c.Disks, volumes: c.Volumes, cgroups: c.Cgroups,

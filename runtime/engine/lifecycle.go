@@ -21,6 +21,7 @@ type Lifecycle struct {
 	network   runtime.Ports
 	roots     runtime.Roots
 	disks     Disks
+	volumes   Volumes
 	rootFS    *RootFS
 	resources *resources
 	suspender *Suspender
@@ -85,6 +86,9 @@ func (l *Lifecycle) boot(ctx context.Context, s runtime.Spec) error {
 		if err := s.Mounted(ctx, root); err != nil {
 			return err
 		}
+	}
+	if err := l.volumes.Seed(ctx, s, root); err != nil { // after Personalize, whose files a volume may cover
+		return err
 	}
 	if err := l.resources.createCgroup(s); err != nil {
 		return err

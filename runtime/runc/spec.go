@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/moby/profiles/seccomp"
 	"github.com/moby/sys/mountinfo"
@@ -187,6 +188,10 @@ func dirMounts(s runtime.Spec, root string) (ms []specs.Mount) {
 		}
 		ms = append(ms, specs.Mount{Destination: f.Path, Type: "bind", Source: runtime.MountPoint(root, i), Options: options})
 	}
+	// A mount would hide an earlier one below it.
+	slices.SortStableFunc(ms, func(a, b specs.Mount) int {
+		return strings.Count(a.Destination, "/") - strings.Count(b.Destination, "/")
+	})
 	return ms
 }
 

@@ -1,0 +1,196 @@
+package rootfs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+)
+
+// These empty files are next to volumeData. They are part of the image, so migrations and standbys copy them.
+const (
+	seedingMark = "seeding" // volumeData holds an incomplete copy, which no container can have changed
+	usedMark    = "used"    // the volume is never seeded again
+)
+
+// Seed gives each new volume of a container the owner, mode and contents of the directory that it covers. A volume is
+// new until it has files or a container has started with write access to it. Root must be mounted, and the container
+// must not run yet. A call that fails or is interrupted is repeated from the beginning by the next one.
+func (v *Volumes) Seed(ctx context.Context, spec runtime.Spec, root string) error {
+	for _, i := range outerFirst(spec.Mounts) {
+		f := spec.Mounts[i]
+		if !f.IsLocalVolume() {
+			continue
+		}
+		name := strings.TrimSuffix(f.Source, filepath.Ext(f.Source))
+		err := v.seed(ctx, spec.Mounts, i, root)
+		if errors.Is(err, unix.ENOSPC) {
+			return runtime.UnsupportedError(fmt.Sprintf("the volume %s is too small for the files in %s, which a new volume takes over; "+
+				"enlarge it with 'vzcluster volume resize %[1]s SIZE' and start the container again", name, f.Path))
+		}
+		if err != nil {
+			return fmt.Errorf("failed to copy %s to the new volume %s: %w", f.Path, name, err)
+		}
+	}
+	return nil
+}
+
+// outerFirst returns the indexes of the mounts, each after those that enclose it.
+func outerFirst(mounts []runtime.DirMount) (order []int) {
+	for i := range mounts {
+		order = append(order, i)
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return strings.Count(mounts[a].Path, "/") - strings.Count(mounts[b].Path, "/") })
+	return order
+}
+
+func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, root string) error {
+	image, err := v.storage.Open(v.image(mounts[i].Source))
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	top, err := os.Open(below(image, "."))
+	if err != nil {
+		return err
+	}
+	defer top.Close()
+	if err := unix.Flock(int(top.Fd()), unix.LOCK_EX); err != nil { // several containers may start at once
+		return os.NewSyscallError("flock", err)
+	}
+	used, seeding := below(top, usedMark), below(top, seedingMark)
+	if _, err := os.Lstat(used); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	data, err := openWritable(runtime.MountPoint(root, i))
+	if err != nil {
+		return err
+	}
+	defer data.Close()
+	if _, err := os.Lstat(seeding); errors.Is(err, fs.ErrNotExist) && !isEmpty(data) {
+		_ = os.WriteFile(used, nil, 0o600) // a full volume must not prevent the start
+		return nil
+	}
+	if err := errors.Join(os.WriteFile(seeding, nil, 0o600), top.Sync()); err != nil {
+		return err
+	}
+	if err := fill(ctx, data, mounts, i, root); err != nil {
+		return errors.Join(err, wipe(data))
+	}
+	if mounts[i].ReadOnly && isEmpty(data) { // the writer may start after its readers
+		return errors.Join(os.Remove(seeding), top.Sync())
+	}
+	if err := os.Rename(seeding, used); err != nil {
+		return err
+	}
+	return top.Sync()
+}
+
+// fill durably replaces the contents of a volume with those of the directory that mount i covers.
+func fill(ctx context.Context, data *os.File, mounts []runtime.DirMount, i int, root string) error {
+	if err := wipe(data); err != nil {
+		return err
+	}
+	from, err := openCovered(mounts, i, root)
+	if err != nil {
+		return err
+	}
+	if from != nil {
+		defer from.Close()
+		if err := copyTree(ctx, from, data); err != nil {
+			return err
+		}
+	}
+	for _, inner := range mounts {
+		if rest, ok := strings.CutPrefix(inner.Path, mounts[i].Path+"/"); ok && mounts[i].ReadOnly {
+			makeMountPoint(data, rest)
+		}
+	}
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(data.Fd())))
+}
+
+// makeMountPoint creates a directory that runc could not create in a read-only volume. runc reports a failure.
+func makeMountPoint(data *os.File, path string) {
+	if dir, err := os.OpenRoot(below(data, ".")); err == nil {
+		_ = dir.MkdirAll(path, 0o755)
+		dir.Close()
+	}
+}
+
+// openCovered opens the directory that mount i hides: that of the nearest enclosing volume, or else that of the root.
+// It returns nil if there is none. Symbolic links resolve within that volume or root.
+func openCovered(mounts []runtime.DirMount, i int, root string) (*os.File, error) {
+	for _, outer := range slices.Backward(outerFirst(mounts)) {
+		if rest, ok := strings.CutPrefix(mounts[i].Path, mounts[outer].Path+"/"); ok && mounts[outer].IsLocalVolume() {
+			if dir, err := openWithin(runtime.MountPoint(root, outer), rest); dir != nil || err != nil {
+				return dir, err
+			}
+		}
+	}
+	return openWithin(root, mounts[i].Path)
+}
+
+func openWithin(root, path string) (*os.File, error) {
+	top, err := os.Open(root)
+	if err != nil {
+		return nil, err
+	}
+	defer top.Close()
+	how := &unix.OpenHow{Flags: unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS}
+	for {
+		switch fd, err := unix.Openat2(int(top.Fd()), path, how); err {
+		case nil:
+			return os.NewFile(uintptr(fd), path), nil
+		case unix.ENOENT:
+			return nil, nil
+		case unix.EAGAIN, unix.EINTR: // a concurrent rename
+		default:
+			return nil, &os.PathError{Op: "open", Path: path, Err: err}
+		}
+	}
+}
+
+// openWritable opens a writable clone of a mount. The clone keeps the id mapping, so the kernel translates the ids in
+// owners, ACLs and capabilities.
+func openWritable(mount string) (*os.File, error) {
+	tree, err := unix.OpenTree(unix.AT_FDCWD, mount, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return nil, &os.PathError{Op: "open_tree", Path: mount, Err: err}
+	}
+	defer unix.Close(tree)
+	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_RDONLY}); err != nil {
+		return nil, &os.PathError{Op: "mount_setattr", Path: mount, Err: err}
+	}
+	return os.Open(fmt.Sprintf("/proc/self/fd/%d", tree))
+}
+
+func isEmpty(dir *os.File) bool {
+	f, err := os.Open(below(dir, "."))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	_, err = f.Readdirnames(1)
+	return err == io.EOF
+}
+
+// wipe deletes the contents of a directory, and the ACLs that new files would inherit.
+func wipe(dir *os.File) error {
+	entries, err := os.ReadDir(below(dir, "."))
+	for _, e := range entries {
+		err = errors.Join(err, os.RemoveAll(below(dir, e.Name())))
+	}
+	for _, acl := range []string{"system.posix_acl_access", "system.posix_acl_default"} {
+		_ = unix.Fremovexattr(int(dir.Fd()), acl) // there is usually none
+	}
+	return err
+}

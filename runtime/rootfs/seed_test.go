@@ -1,0 +1,142 @@
+package rootfs
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// sh runs a script in a directory and returns its output.
+func sh(t *testing.T, dir, script string) string {
+	t.Helper()
+	cmd := exec.Command("sh", "-ec", script)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
+// seeding is a container with volumes.
+type seeding struct {
+	t        *testing.T
+	roots    *Roots
+	template string
+	spec     runtime.Spec
+	root     string
+}
+
+// newSeeding runs a script in the template.
+func newSeeding(t *testing.T, script string, mounts ...runtime.DirMount) *seeding {
+	s := &seeding{t: t, spec: spec(101)}
+	s.roots, s.template = fixture(t)
+	s.spec.Mounts = mounts
+	sh(t, s.template, script)
+	return s
+}
+
+func volume(name, path string) runtime.DirMount {
+	return runtime.DirMount{Source: name + ".1", Path: path, Size: 32 << 20}
+}
+
+func (s *seeding) boot(ctx context.Context) error {
+	must(s.t, s.roots.Unmount(101))
+	must(s.t, s.roots.volumes.resize(s.spec.Mounts))
+	s.root = mount(s.t, s.roots, s.spec, s.template)
+	return s.roots.volumes.Seed(ctx, s.spec, s.root)
+}
+
+func (s *seeding) want(volume int, script, want string) {
+	s.t.Helper()
+	if got := sh(s.t, runtime.MountPoint(s.root, volume), script); got != want {
+		s.t.Errorf("%s in volume %d: got\n%s\nwant\n%s", script, volume, got, want)
+	}
+}
+
+func TestSeedCopiesEverythingOnce(t *testing.T) {
+	testenv.NeedPrograms(t, "setfacl", "getfacl")
+	s := newSeeding(t, `mkdir -p real/db/sub; ln -s /real link; cd real/db
+		echo text >file; ln file sub/hard; ln -s /etc/passwd soft; mkfifo pipe; truncate -s 1G sparse; echo end >>sparse
+		chown -hR 101:103 .; chmod 2750 .; chmod 4711 file
+		setfacl -m u:33:rw sparse; setfacl -d -m g:44:rx .; touch -d 2020-02-02 sub`, volume("db", "/link/db"))
+	xattrs := map[string]string{"user.note": "hello", "security.capability": "\x01\x00\x00\x02\x00\x20" + strings.Repeat("\x00", 14)}
+	for name, value := range xattrs {
+		must(t, unix.Setxattr(filepath.Join(s.template, "real/db/file"), name, []byte(value), 0))
+	}
+	const describe = `find . -printf '%p %M %U:%G %n %T@ %l\n' | sort; find . | sort | grep -v soft | xargs getfacl -n
+		cat sub/hard; tail -c 4 sparse`
+	mount(t, s.roots, s.spec, s.template) // a mount without a start, as for a migration, does not count
+	must(t, s.boot(t.Context()))
+	s.want(0, describe, sh(t, filepath.Join(s.root, "real/db"), describe))
+	for name, want := range xattrs {
+		got := make([]byte, 64)
+		_, err := unix.Getxattr(filepath.Join(runtime.MountPoint(s.root, 0), "file"), name, got)
+		if err != nil || string(got[4:len(want)]) != want[4:] { // a capability starts with its version
+			t.Errorf("%s is %q, %v", name, got, err)
+		}
+	}
+	s.want(0, "stat -c %u .; getfacl -n sparse | grep -c user:1000033:rw; rm -r ./*", "1000101\n1")
+	must(t, s.boot(t.Context()))
+	s.want(0, "ls -A", "")
+}
+
+func TestSeedStaysInTheRoot(t *testing.T) {
+	outside := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(outside, "secret"), nil, 0o644))
+	s := newSeeding(t, "ln -s "+outside+" absolute; ln -s ../../../../../../../../../.."+outside+" relative",
+		volume("a", "/absolute"), volume("b", "/relative"))
+	must(t, s.boot(t.Context()))
+	for i := range 2 {
+		s.want(i, "ls -A; stat -c '%u %a' .", "1000000 755")
+	}
+}
+
+func TestSeedKeepsData(t *testing.T) {
+	s := newSeeding(t, "mkdir srv; touch srv/template", volume("a", "/srv"))
+	sh(t, runtime.MountPoint(mount(t, s.roots, s.spec, s.template), 0), "touch own")
+	must(t, s.boot(t.Context()))
+	s.want(0, "ls -A", "own")
+}
+
+func TestSeedIsRepeatedAfterFailures(t *testing.T) {
+	s := newSeeding(t, "mkdir srv; head -c 40M /dev/zero >srv/big", volume("small", "/srv"))
+	if err := s.boot(t.Context()); err == nil || !strings.Contains(runtime.Explain(err, "h"), "volume small is too small for the files in /srv") {
+		t.Fatalf("got %v", err)
+	}
+	s.spec.Mounts[0].Size = 64 << 20
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := s.boot(canceled); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v", err)
+	}
+	s.want(0, "ls -A; echo part >big; touch other", "") // as a crash leaves it
+	must(t, s.boot(t.Context()))
+	s.want(0, "ls -A; stat -c %s big", "big\n41943040")
+}
+
+func TestSeedReadOnlyAndNested(t *testing.T) {
+	s := newSeeding(t, "mkdir -p srv/in empty; touch srv/outer srv/in/inner; chown 7 srv/in",
+		volume("in", "/srv/in"), volume("out", "/srv"), volume("new", "/srv/new"), volume("read", "/empty"))
+	s.spec.Mounts[1].ReadOnly, s.spec.Mounts[3].ReadOnly = true, true
+	must(t, s.boot(t.Context()))
+	s.want(0, "ls; stat -c %u .", "inner\n1000007")
+	s.want(1, "ls; touch x 2>/dev/null || echo read-only", "in\nnew\nouter\nread-only")
+
+	s.spec.Mounts = []runtime.DirMount{volume("out", "/srv"), volume("read", "/bin")} // the first writer follows a reader
+	must(t, s.boot(t.Context()))
+	s.want(1, "ls", "sh")
+	s.want(0, "touch new/written", "")
+	s.spec.Mounts = append(s.spec.Mounts, volume("later", "/srv/new"))
+	must(t, s.boot(t.Context()))
+	s.want(2, "ls", "written")
+}

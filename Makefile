@@ -2,10 +2,12 @@
 
 # sudo's PATH usually lacks /usr/local/go/bin.
 GO ?= $(shell command -v go || ls /usr/local/go/bin/go 2>/dev/null)
-RUNC = github.com/opencontainers/runc
+export GO
+PACKAGING = cmd/vzcluster/packaging
+VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
-ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm
+ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm test-package
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -13,13 +15,14 @@ build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 $(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
 
 .DEFAULT_GOAL := help
-.PHONY: help setup machines unsetup dashboard build check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
+.PHONY: help setup machines unsetup dashboard build package check test-unit test-race $(ROOT_TESTS) fuzz demo bench bench-compare bench-migrate bench-scheduler bench-runtime bench-ha clean need-go
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
 
-setup: ## install the programs that vzcluster needs on this host (needs root)
+setup: need-go ## install what vzcluster needs on this host, and build CRIU and runc (needs root)
 	@sh cmd/vzcluster/setup.sh install
+	@sh $(PACKAGING)/programs.sh
 
 machines: setup ## run setup, install QEMU and the other test tools, and enable post-copy (needs root)
 	@sh cmd/vzcluster/setup.sh install --machines --post-copy
@@ -37,11 +40,18 @@ $(DASHBOARD)/index.html: $(WEB)/node_modules/.package-lock.json $(shell find $(W
 	cd $(WEB) && npm run --silent build
 
 $(WEB)/node_modules/.package-lock.json: $(WEB)/package-lock.json
-	@command -v npm >/dev/null || { echo "The dashboard needs Node.js 18 or newer, and npm: install npm." >&2; exit 1; }
+	@command -v npm >/dev/null || sh cmd/vzcluster/setup.sh packages npm
 	cd $(WEB) && npm ci --ignore-scripts
 
 build: need-go dashboard ## build the static binary bin/vzcluster
-	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster ./cmd/vzcluster
+	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster \
+		-ldflags '-X github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command.version=$(VERSION)' ./cmd/vzcluster
+
+# Without root, the build tools must be installed already, and CRIU and runc are built below out.
+package: export VZCLUSTER_CACHE ?= $(if $(filter 0,$(shell id -u)),/var/cache/vzcluster,$(CURDIR)/out/cache)
+package: build ## write the .deb package, a tar archive and their checksums to dist
+	@sh $(PACKAGING)/programs.sh
+	@sh $(PACKAGING)/package.sh bin/vzcluster '$(VERSION)' dist
 
 check: need-go dashboard ## run vet, staticcheck and tsc, and check formatting, import rules and the macOS build
 	$(GO) vet ./...
@@ -51,9 +61,7 @@ check: need-go dashboard ## run vet, staticcheck and tsc, and check formatting, 
 		echo "not formatted, run 'go tool gofumpt -w' on:"; echo "$$bad"; exit 1; fi
 	$(GO) test -run TestArchitecture ./cmd/vzcluster/
 	cd $(WEB) && npm run --silent check
-	@sh -n cmd/vzcluster/setup.sh
-	@v=$$($(GO) list -m -f '{{.Version}}' $(RUNC)) && grep -qx "RUNC_VERSION=$$v" cmd/vzcluster/setup.sh || { \
-		echo "setup.sh must say RUNC_VERSION=$$v, as go.mod does"; exit 1; }
+	@for f in cmd/vzcluster/setup.sh $(PACKAGING)/*.sh $(PACKAGING)/p*inst $(PACKAGING)/p*rm; do sh -n $$f || exit 1; done
 
 test-unit: need-go dashboard ## run the unit tests; needs neither root nor setup
 	$(GO) test -short -parallel 4 ./...
@@ -100,6 +108,9 @@ test-access: setup build ## run the long tests of users, projects and certificat
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
 	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/
 
+test-package: machines package ## install, upgrade and purge the package on QEMU machines with Debian 12 and 13 (needs root)
+	VZCLUSTER_TEST_PACKAGE=$$(echo $(CURDIR)/dist/*.deb) $(GO) test -count=1 -v -timeout 90m ./agent/e2e/install/
+
 fuzz: need-go ## run each fuzz test for FUZZTIME, 1m by default (needs root)
 	@failed=0; for t in $$(grep -rEo '^func Fuzz\w+' --include='*_test.go' . | sed 's,/[^/]*:func ,:,' | sort); do \
 		echo "== $$t"; $(GO) test -run '^$$' -fuzz "^$${t#*:}$$" -fuzztime "$${FUZZTIME:-1m}" -fuzzminimizetime 20x "$${t%:*}" || failed=1; \
@@ -126,8 +137,8 @@ bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 co
 bench-ha: setup build ## run the high availability benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
 
-clean: ## remove bin and out
-	rm -rf $(DASHBOARD)/* bin out
+clean: ## remove bin, dist and out
+	rm -rf $(DASHBOARD)/* bin dist out
 
 need-go:
 	@[ -n "$(GO)" ] || { echo "Go is missing: install Go 1.26 or newer from https://go.dev/dl." >&2; exit 1; }

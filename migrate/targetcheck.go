@@ -130,13 +130,13 @@ func checkCompatible(o SourceInfo, p TargetInfo) []Blocker {
 	}{{o.Host, o.Facts}, {p.Host, p.Facts}} {
 		switch {
 		case h.facts.CRIU == 0:
-			add("run 'vzcluster setup' there", "CRIU cannot be used on %s: %s", h.name, h.facts.Fault)
+			add("install the current vzcluster package there", "CRIU cannot be used on %s: %s", h.name, h.facts.Fault)
 		case h.facts.CRIU < oldestCRIU:
-			add("run 'vzcluster setup' there", "%s has CRIU %s, %s is needed", h.name, criuVersion(h.facts.CRIU), criuVersion(oldestCRIU))
+			add("install the current vzcluster package there", "%s has CRIU %s, %s is needed", h.name, criuVersion(h.facts.CRIU), criuVersion(oldestCRIU))
 		}
 	}
 	if p.Facts.CRIU >= oldestCRIU && p.Facts.CRIU/100 < o.Facts.CRIU/100 {
-		add("run 'vzcluster setup' there", "%s has CRIU %s, older than %s of %s", p.Host, criuVersion(p.Facts.CRIU), criuVersion(o.Facts.CRIU), o.Host)
+		add("install the current vzcluster package there", "%s has CRIU %s, older than %s of %s", p.Host, criuVersion(p.Facts.CRIU), criuVersion(o.Facts.CRIU), o.Host)
 	}
 	if missing := without(usable(o.Facts.CPU), p.Facts.CPU); len(missing) > 0 {
 		add("choose a host with these CPU features", "the CPU of %s lacks features that the container may use: %s", p.Host, strings.Join(missing, ", "))

@@ -100,8 +100,8 @@ func (n Network) Attached() bool {
 
 // Runtime configures the programs and the cgroup that run containers.
 type Runtime struct {
-	Runc         string `yaml:"runc" doc:"path of runc; empty: the one installed by setup, or else the one in PATH"`
-	CRIU         string `yaml:"criu" doc:"path of CRIU; empty: the one installed by setup, or else the one in PATH"`
+	Runc         string `yaml:"runc" doc:"path of runc; empty: the one of the package, or else the one in PATH"`
+	CRIU         string `yaml:"criu" doc:"path of CRIU; empty: the one of the package, or else the one in PATH"`
 	CgroupParent string `yaml:"cgroup_parent" doc:"containers run in the cgroup /<cgroup_parent>/<CTID>; must be the same on all hosts"`
 }
 
@@ -116,9 +116,6 @@ const (
 	ShutdownSuspend = "suspend"
 	ShutdownStop    = "stop"
 )
-
-// setupBin is the directory in which setup installs runc and CRIU.
-const setupBin = "/var/cache/vzcluster/bin"
 
 const defaultHooksDir = "/etc/vzcluster/hooks"
 

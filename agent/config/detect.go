@@ -2,6 +2,7 @@ package config
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -16,8 +17,8 @@ import (
 // Resolve returns c with its empty fields detected from the machine: hostname, addresses, capacity and programs.
 func (c Config) Resolve() (Config, error) {
 	// Find the programs first: doctor checks them even if a later step fails.
-	c.Runtime.Runc = findProgram(c.Runtime.Runc, "runc")
-	c.Runtime.CRIU = findProgram(c.Runtime.CRIU, "criu", "../criu/quick/criu") // prefer our build, which forks faster
+	c.Runtime.Runc = cmp.Or(c.Runtime.Runc, FindProgram("runc"))
+	c.Runtime.CRIU = cmp.Or(c.Runtime.CRIU, FindProgram("criu"))
 	if c.Name == "" {
 		name, err := os.Hostname()
 		if err != nil {
@@ -120,13 +121,14 @@ func systemNameServers() []string {
 	return out
 }
 
-// findProgram returns configured if it is set. Otherwise it tries the extra paths and name in setupBin, then PATH.
-func findProgram(configured, name string, preferred ...string) string {
-	if configured != "" {
-		return configured
-	}
-	for _, installed := range append(preferred, name) {
-		if p := filepath.Join(setupBin, installed); isExecutable(p) {
+// ProgramPath lists the directories that can hold vzcluster's own runc and CRIU, in the format of PATH: that of
+// the .deb package, of the tar archive, and of `make setup`. A build left in the cache never hides a package's updates.
+const ProgramPath = "/usr/libexec/vzcluster:/usr/local/libexec/vzcluster:/var/cache/vzcluster/bin"
+
+// FindProgram returns the path of a program in ProgramPath, or else in PATH. It returns name if there is none.
+func FindProgram(name string) string {
+	for _, dir := range filepath.SplitList(ProgramPath) {
+		if p := filepath.Join(dir, name); isExecutable(p) {
 			return p
 		}
 	}

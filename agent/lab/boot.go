@@ -33,8 +33,8 @@ const (
 	pidFile      = "agent.pid" // in the machine's pid namespace
 )
 
-// searchPath prefers the programs installed by `vzcluster setup` to the system's.
-const searchPath = binDir + ":/var/cache/vzcluster/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+// searchPath prefers vzcluster's own runc and CRIU to the system's.
+const searchPath = binDir + ":" + config.ProgramPath + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // minCPUs is the least that a host offers, even on a smaller machine. CPU time is shared by weight, so this is safe.
 const minCPUs = 4

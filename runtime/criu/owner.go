@@ -26,7 +26,7 @@ func checkOwner(pid int, uid uint32) error {
 		return fmt.Errorf("failed to read the owner of the restored user namespace: %w", err)
 	}
 	if owner != uid {
-		return fmt.Errorf("criu created the user namespace as uid %d instead of %d; install the criu of 'vzcluster setup'", owner, uid)
+		return fmt.Errorf("criu created the user namespace as uid %d instead of %d; use the criu of the vzcluster package", owner, uid)
 	}
 	return nil
 }

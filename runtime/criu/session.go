@@ -78,8 +78,8 @@ type job struct {
 func (c *Criu) start(j job) (_ *session, err error) {
 	cmd := exec.Command(c.Binary, "swrk", "3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. Each fork would
-	// also tear down an unused gnutls.
+	// Bind symbols at startup, before the downtime; otherwise each fork of CRIU would bind them again. In a CRIU that is
+	// built with gnutls, each fork would also tear that down.
 	cmd.Env = append(os.Environ(), "CRIU_CONFIG_FILE=/dev/null", "LD_BIND_NOW=1", "GNUTLS_NO_IMPLICIT_INIT=1")
 	// CRIU copies each tmpfs with tar, which by default drops ACLs and other extended attributes.
 	cmd.Env = append(cmd.Env, "TAR_OPTIONS=--xattrs --xattrs-include=*")

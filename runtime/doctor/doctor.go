@@ -104,6 +104,9 @@ const capSysResource = 24
 // setup is the remedy for most findings.
 const setup = "vzcluster setup"
 
+// reinstall is the remedy for a CRIU or runc that is missing or too old.
+const reinstall = "install the vzcluster package, which contains it; in a checkout: make setup"
+
 // Healthy reports whether the findings contain no error. Warnings are allowed.
 func Healthy(fs []Finding) bool {
 	for _, f := range fs {

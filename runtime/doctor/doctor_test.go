@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -61,21 +62,21 @@ func TestFindings(t *testing.T) {
 		{"no tracepoints", func(_ *Config, f *Facts) { f.TraceError = "no tracefs" }, "write tracing", true, "no tracefs", "CONFIG_EVENT_TRACING"},
 		{"lost reservations", func(_ *Config, f *Facts) { f.Shortfall = 3 << 30 }, "storage", true, "3072 MiB", "free that much"},
 		{"no uffd", func(_ *Config, f *Facts) { f.Features[Userfault] = "no" }, "userfaultfd", true, "no", ""},
-		{"no criu", func(_ *Config, f *Facts) { f.CRIU = Program{} }, "criu", false, "not found", "vzcluster setup"},
-		{"criu dies", func(_ *Config, f *Facts) { f.CRIU.Error = "vdso" }, "criu", false, "does not run: vdso", "vzcluster setup"},
-		{"criu old", func(_ *Config, f *Facts) { f.CRIU.Version = "3.17.1" }, "criu", false, "4.2 or newer", "vzcluster setup"},
-		{"criu nameless", func(_ *Config, f *Facts) { f.CRIU.Version = "(unknown version)" }, "criu", false, "needed", "vzcluster setup"},
+		{"no criu", func(_ *Config, f *Facts) { f.CRIU = Program{} }, "criu", false, "not found", "vzcluster package"},
+		{"criu dies", func(_ *Config, f *Facts) { f.CRIU.Error = "vdso" }, "criu", false, "does not run: vdso", "vzcluster package"},
+		{"criu old", func(_ *Config, f *Facts) { f.CRIU.Version = "3.17.1" }, "criu", false, "4.2 or newer", "vzcluster package"},
+		{"criu nameless", func(_ *Config, f *Facts) { f.CRIU.Version = "(unknown version)" }, "criu", false, "needed", "vzcluster package"},
 		{"criu check", func(_ *Config, f *Facts) { f.Check = "no pagemap" }, "criu check", false, "no pagemap", "check --all"},
-		{"no runc", func(_ *Config, f *Facts) { f.Runc = Program{} }, "runc", false, "not found", "vzcluster setup"},
+		{"no runc", func(_ *Config, f *Facts) { f.Runc = Program{} }, "runc", false, "not found", "vzcluster package"},
 		{"no FUSE", func(_ *Config, f *Facts) { f.Features[FUSE] = "no such device" }, "fuse", true, "no such device", "modprobe fuse"},
 		{"no fence", func(_ *Config, f *Facts) { f.Features[TrafficFilter] = "no clsact" }, "tc bpf filters", true, "no clsact", "sch_ingress cls_bpf"},
-		{"runc 1.1", func(_ *Config, f *Facts) { f.Runc.Version = "1.1.5+ds1" }, "runc", false, "CVE-2025-31133", "vzcluster setup"},
-		{"runc 1.2.7", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.7" }, "runc", false, "CVE", "vzcluster setup"},
-		{"runc 1.2.8", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.8" }, "runc", true, "1.4 and newer", "vzcluster setup"},
-		{"runc 1.3.2", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.2" }, "runc", false, "CVE", "vzcluster setup"},
-		{"runc 1.3.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.3" }, "runc", true, "1.4 and newer", "vzcluster setup"},
-		{"runc 1.4 rc.2", func(_ *Config, f *Facts) { f.Runc.Version = "1.4.0-rc.2" }, "runc", false, "CVE", "vzcluster setup"},
-		{"runc 1.4 rc.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.4.0-rc.3" }, "runc", true, "tested", "vzcluster setup"},
+		{"runc 1.1", func(_ *Config, f *Facts) { f.Runc.Version = "1.1.5+ds1" }, "runc", false, "CVE-2025-31133", "vzcluster package"},
+		{"runc 1.2.7", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.7" }, "runc", false, "CVE", "vzcluster package"},
+		{"runc 1.2.8", func(_ *Config, f *Facts) { f.Runc.Version = "1.2.8" }, "runc", true, "1.4 and newer", "vzcluster package"},
+		{"runc 1.3.2", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.2" }, "runc", false, "CVE", "vzcluster package"},
+		{"runc 1.3.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.3.3" }, "runc", true, "1.4 and newer", "vzcluster package"},
+		{"runc 1.4 rc.2", func(_ *Config, f *Facts) { f.Runc.Version = "1.4.0-rc.2" }, "runc", false, "CVE", "vzcluster package"},
+		{"runc 1.4 rc.3", func(_ *Config, f *Facts) { f.Runc.Version = "1.4.0-rc.3" }, "runc", true, "tested", "vzcluster package"},
 		{"no mmdebstrap", func(_ *Config, f *Facts) { f.Missing = []string{"mmdebstrap"} }, "mmdebstrap", true, "not found", "vzcluster setup"},
 		{"no soft limits", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{Mode: "v1", NoSoft: true} }, "cgroups", true, "soft limits", "cgroup v2"},
 		{"no cgroups", func(_ *Config, f *Facts) { f.Cgroup = Cgroup{} }, "cgroups", false, "none", "mount -t cgroup2"},
@@ -167,26 +168,17 @@ func TestWithoutRoot(t *testing.T) {
 	}
 }
 
-// TestLimitsMatchSetupScript compares with the script that raises them.
-func TestLimitsMatchSetupScript(t *testing.T) {
-	script, err := os.ReadFile("../../cmd/vzcluster/setup.sh")
+func TestLimitsMatchThePackage(t *testing.T) {
+	file, err := os.ReadFile("../../cmd/vzcluster/packaging/sysctl.conf")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, list, _ := strings.Cut(string(script), "SYSCTLS='")
-	list, _, _ = strings.Cut(list, "'")
-	got := map[string]int64{}
+	var want []string
 	for _, l := range limits() {
-		got[l.key] = l.min
+		want = append(want, fmt.Sprintf("%s = %d", l.key, l.min))
 	}
-	lines := strings.Split(strings.TrimSpace(list), "\n")
-	for _, line := range lines {
-		f := strings.Fields(line)
-		if v, _ := parseVersion(f[1] + ".0"); len(f) != 3 || int64(v[0]) != got[f[0]] || (f[2] == "set") != (got[f[0]] == 0) {
-			t.Errorf("set-up says %q, doctor %d", line, got[f[0]])
-		}
-	}
-	if len(lines) != len(got) {
-		t.Errorf("set-up knows %d sysctls, doctor %d", len(lines), len(got))
+	got := slices.DeleteFunc(strings.Split(string(file), "\n"), func(line string) bool { return line == "" || line[0] == '#' })
+	if !slices.Equal(got, want) {
+		t.Errorf("the package sets %q, and doctor checks %q", got, want)
 	}
 }

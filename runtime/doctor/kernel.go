@@ -83,14 +83,14 @@ func runDir(f Facts) Finding {
 		"before the agent starts: mount -t tmpfs -o mode=755,nosuid,nodev tmpfs /run")
 }
 
-// limit is a global sysctl that `vzcluster setup` raises.
+// limit is a global sysctl that the package and `vzcluster setup` raise.
 type limit struct {
 	key    string
 	min    int64 // 0 means that the value must be exactly 0
 	impact string
 }
 
-// limits returns the same limits as setup.sh; a test compares them.
+// limits returns the same limits as sysctl.conf of the package; a test compares them.
 func limits() []limit {
 	return []limit{
 		{"fs.inotify.max_user_instances", 8192, "containers with many services: the default allows each container 128 instances"},

@@ -39,9 +39,9 @@ func parseVersion(s string) (version, bool) {
 func broken(name string, p Program, impact string) (Finding, bool) {
 	switch {
 	case p.Path == "":
-		return bad(name, "not found", impact, setup), true
+		return bad(name, "not found", impact, reinstall), true
 	case p.Error != "":
-		return bad(name, p.Path+" does not run: "+p.Error, impact, setup), true
+		return bad(name, p.Path+" does not run: "+p.Error, impact, reinstall), true
 	}
 	return Finding{}, false
 }
@@ -55,7 +55,7 @@ func criu(f Facts) Finding {
 	}
 	found := fmt.Sprintf("%s %s", f.CRIU.Path, f.CRIU.Version)
 	if v, ok := parseVersion(f.CRIU.Version); !ok || v.less(version{4, 2, 0, release}) {
-		return bad(name, found+", 4.2 or newer is needed", impact, setup)
+		return bad(name, found+", 4.2 or newer is needed", impact, reinstall)
 	}
 	return good(name, found)
 }
@@ -83,9 +83,9 @@ func runc(f Facts) Finding {
 	switch {
 	case !ok || !hasEscapeFixes(v):
 		return bad(name, found+" lacks the fixes for CVE-2025-31133, CVE-2025-52565 and CVE-2025-52881",
-			"isolation: a hostile template can write to the host's /proc", setup)
+			"isolation: a hostile template can write to the host's /proc", reinstall)
 	case v.less(version{1, 4, 0, release}):
-		return warn(name, found+", only 1.4 and newer are tested", "an older runc may not recognize a migrated container", setup)
+		return warn(name, found+", only 1.4 and newer are tested", "an older runc may not recognize a migrated container", reinstall)
 	}
 	return good(name, found)
 }

@@ -16,21 +16,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// documentedUnit returns the text of a systemd unit from the documentation.
-func documentedUnit(t *testing.T, unit string) string {
-	t.Helper()
-	doc, err := os.ReadFile("../../../docs/configuration.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, text, found := strings.Cut(string(doc), "# /etc/systemd/system/"+unit+"\n")
-	text, _, ended := strings.Cut(text, "```")
-	if !found || !ended {
-		t.Fatalf("docs/configuration.md has no %s", unit)
-	}
-	return text
-}
-
 // All hosts, including the only voter, reboot or lose power at once. Afterwards their containers must be back: with
 // their memory if it could be saved, and otherwise from disk.
 func TestContainersSurviveTheirHosts(t *testing.T) {
@@ -161,8 +146,7 @@ func (k *kit) reboot() {
 	defer cancel()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, m := range k.lab.Machines() {
-		k.on(m.Name, "cat > /etc/systemd/system/vzcluster-shutdown.service <<'END'\n"+documentedUnit(k.t, "vzcluster-shutdown.service")+"END\n"+
-			"systemctl daemon-reload && systemctl start vzcluster-shutdown")
+		k.on(m.Name, "systemctl start vzcluster-shutdown")
 	}
 	for _, m := range k.lab.Machines() {
 		g.Go(func() error { return m.Reboot(ctx, k.lab) })

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -62,8 +63,8 @@ func CheckHost() error {
 
 // Ensure returns the cached image, and builds it first if the cache has none for the current recipe. A build takes some
 // minutes, downloads about 100 MB and removes unused images of other recipes. The caller must close the image after its
-// machines have exited.
-func Ensure(ctx context.Context, cache string) (image Image, err error) {
+// machines have exited. The arguments are passed to the recipe.
+func Ensure(ctx context.Context, cache string, args ...string) (image Image, err error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return image, fmt.Errorf("failed to create the image cache: %w", err)
 	}
@@ -72,13 +73,13 @@ func Ensure(ctx context.Context, cache string) (image Image, err error) {
 		return image, err
 	}
 	defer lock.Close()
-	sum := sha256.Sum256([]byte(recipe))
+	sum := sha256.Sum256([]byte(recipe + strings.Join(args, "\n")))
 	dir := filepath.Join(cache, hex.EncodeToString(sum[:6]))
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		if err := removeUnused(filepath.Join(cache, "*")); err != nil {
 			return image, err
 		}
-		if err := build(ctx, dir+".new"); err != nil {
+		if err := build(ctx, dir+".new", args); err != nil {
 			return image, errors.Join(err, os.RemoveAll(dir+".new"))
 		}
 		if err := os.Rename(dir+".new", dir); err != nil {
@@ -122,11 +123,11 @@ func removeUnused(pattern string) error {
 	return nil
 }
 
-func build(ctx context.Context, dir string) error {
+func build(ctx context.Context, dir string, args []string) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, "sh", "-c", recipe, "image.sh", dir).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "sh", append([]string{"-c", recipe, "image.sh", dir}, args...)...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("failed to build the machine image: %w: %s", err, tail(out))
 	}

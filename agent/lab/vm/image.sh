@@ -2,11 +2,16 @@
 # Builds the disk that every lab machine boots: `sh image.sh DIR` writes DIR/vmlinuz, DIR/initrd and DIR/root.img.
 # It holds Debian 13 with the cloud kernel, systemd, sshd and the agent's dependencies. Files that differ between machines
 # or between builds of vzcluster are on a second disk (payload.go), which the image mounts at boot.
+#
+# `sh image.sh DIR SUITE DEPENDENCIES` builds a fresh system of that Debian release instead. The dependencies, in the
+# syntax of a control file, are not installed. They are in apt's cache, because the machines reach no mirror.
 set -eu
 umask 022
 export LC_ALL=C
 
 dir=$1
+suite=${2:-trixie}
+dependencies=${3:-}
 root=$dir/root
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 2>/dev/null | grep -E '/debian/?$' | head -n 1) || :
@@ -18,17 +23,26 @@ cat >"$dir/kernel.sh" <<-'HOOK'
 	name=$(apt-cache depends linux-image-cloud-amd64 | sed -n 's/.*Depends: \(linux-image-[0-9][^ ]*\)$/\1/p' | head -n 1)
 	cd "$1/tmp"
 	apt-get -o APT::Sandbox::User=root download "$name"
-	dpkg-deb -x ./linux-image-*.deb "$1"
-	rm ./linux-image-*.deb
+	dpkg-deb --fsys-tarfile ./linux-image-*.deb | tar -x --keep-directory-symlink -C "$1"
+	rm ./linux-image-*.deb "$1"/var/cache/apt/archives/*.deb 2>/dev/null || :
+	[ -z "$DEPENDENCIES" ] || apt-get -o APT::Sandbox::User=root satisfy --yes --download-only "$DEPENDENCIES"
 HOOK
 
-mmdebstrap --quiet --mode=root --variant=apt --architectures=amd64 \
+packages=systemd,systemd-sysv,kmod,iproute2,busybox-static,openssh-server,e2fsprogs
+modules=virtio_net
+if [ -n "$dependencies" ]; then
+	set -- --skip=cleanup/apt/lists --skip=cleanup/apt/cache
+else
+	set -- --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*'
+	packages=$packages,nftables,libseccomp2,libnet1,libnl-3-200,libprotobuf-c1
+	modules="$modules overlay loop tun veth bridge br_netfilter nf_tables tcp_diag udp_diag unix_diag inet_diag netlink_diag af_packet_diag"
+fi
+
+DEPENDENCIES=$dependencies mmdebstrap --quiet --mode=root --variant=apt --architectures=amd64 \
 	--aptopt='Acquire::Languages "none"' --aptopt='Acquire::Check-Valid-Until "false"' \
-	--dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*' \
-	--dpkgopt='path-exclude=/usr/share/locale/*' \
-	--include=systemd,systemd-sysv,kmod,iproute2,nftables,libseccomp2,busybox-static,openssh-server,e2fsprogs \
+	--dpkgopt='path-exclude=/usr/share/locale/*' --include=$packages "$@" \
 	--customize-hook="sh $dir/kernel.sh \"\$1\"" \
-	trixie "$root" "deb [signed-by=$keyring] ${mirror:-http://deb.debian.org/debian} trixie main"
+	"$suite" "$root" "deb [signed-by=$keyring] ${mirror:-http://deb.debian.org/debian} $suite main"
 
 version=$(ls "$root/usr/lib/modules")
 depmod -b "$root" "$version" 2>/dev/null || chroot "$root" depmod "$version"
@@ -37,15 +51,14 @@ rm -rf "$root/boot"/* "$root/var/cache/apt"/*.bin "$root/etc/ssh"/ssh_host_*
 : >"$root/etc/machine-id"
 
 # No udev: the hardware is fixed.
-printf '%s\n' virtio_net overlay loop tun veth bridge br_netfilter nf_tables tcp_diag udp_diag unix_diag inet_diag netlink_diag af_packet_diag \
-	>"$root/etc/modules-load.d/lab.conf"
+printf '%s\n' $modules >"$root/etc/modules-load.d/lab.conf"
 echo '/dev/vda / ext4 rw,noatime 0 1' >"$root/etc/fstab"
 mkdir "$root/opt/lab"
 cat >"$root/etc/systemd/system/lab.service" <<-'UNIT'
 	[Unit]
 	Description=Configure this lab machine
 	After=local-fs.target systemd-modules-load.service systemd-sysctl.service
-	Before=ssh.service
+	Before=ssh.service network-online.target
 	[Service]
 	Type=oneshot
 	RemainAfterExit=yes
@@ -54,18 +67,6 @@ cat >"$root/etc/systemd/system/lab.service" <<-'UNIT'
 	TTYPath=/dev/ttyS0
 	[Install]
 	WantedBy=multi-user.target
-	UNIT
-cat >"$root/etc/systemd/system/vzcluster.service" <<-'UNIT'
-	[Unit]
-	Description=vzcluster agent
-	After=lab.service
-	[Service]
-	Type=notify
-	ExecStart=/usr/local/bin/vzcluster agent
-	Environment=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-	Restart=always
-	RestartSec=1
-	KillMode=process
 	UNIT
 printf '%s\n' 'HostKey /opt/lab/host_key' 'AuthorizedKeysFile /opt/lab/authorized_keys' 'PermitRootLogin prohibit-password' \
 	'UsePAM no' 'PrintMotd no' 'UseDNS no' 'MaxSessions 100' 'StrictModes no' >"$root/etc/ssh/sshd_config.d/lab.conf"

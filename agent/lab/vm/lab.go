@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,13 +32,13 @@ type Options struct {
 type Lab struct {
 	dir      string
 	lock     *os.File // holds the lock on dir while the lab is in use
-	image    Image
+	images   []Image  // one for each machine
 	lan      *lan
 	machines []*Machine
 }
 
 // Up boots the machines and joins them into one cluster.
-func Up(ctx context.Context, o Options) (_ *Lab, err error) {
+func Up(ctx context.Context, o Options) (*Lab, error) {
 	if err := CheckHost(); err != nil {
 		return nil, err
 	}
@@ -49,22 +48,59 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
-	o.Progress("image")
-	image, err := Ensure(ctx, o.Cache)
+	copies, texts, err := agentFiles(o.Binary, o.Hosts)
 	if err != nil {
 		return nil, err
 	}
-	l := &Lab{image: image}
+	l, err := up(ctx, o, copies, texts, func(int) (Image, error) { return Ensure(ctx, o.Cache) })
+	if err != nil {
+		return nil, err
+	}
+	o.Progress("cluster")
+	if err := l.form(ctx); err != nil {
+		return nil, errors.Join(err, l.Down())
+	}
+	return l, nil
+}
+
+// FreshOptions configures machines on which nothing of vzcluster is installed.
+type FreshOptions struct {
+	Suites       []string          // the Debian release of each machine, such as "trixie"
+	Dependencies string            // what apt can install there, in the syntax of a control file; not empty
+	Files        map[string]string // a name below /opt/lab on the machines, and the file of this machine to put there
+	Memory       int64             // bytes per machine
+	Progress     func(step string) // called before each step
+}
+
+// UpFresh boots machines with a fresh Debian, and returns when they accept SSH connections.
+func UpFresh(ctx context.Context, o FreshOptions) (*Lab, error) {
+	if err := CheckHost(); err != nil {
+		return nil, err
+	}
+	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil, func(i int) (Image, error) {
+		return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], o.Dependencies)
+	})
+}
+
+// up boots machines with the files of buildPayload. image returns the image of the machine with an index.
+func up(ctx context.Context, o Options, copies, texts map[string]string, image func(i int) (Image, error)) (_ *Lab, err error) {
+	l := &Lab{}
 	if l.dir, l.lock, err = newDir(); err != nil {
-		return nil, errors.Join(err, image.Close())
+		return nil, err
 	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, l.Down())
 		}
 	}()
+	o.Progress("image")
 	for n := 1; n <= o.Hosts; n++ {
-		m := &Machine{Name: "host" + strconv.Itoa(n), Address: hostAddress(n), index: n}
+		disk, err := image(n - 1)
+		if err != nil {
+			return nil, err
+		}
+		l.images = append(l.images, disk)
+		m := &Machine{Name: hostName(n), Address: hostAddress(n), index: n}
 		m.dir = filepath.Join(l.dir, m.Name)
 		if n <= len(o.Ahead) {
 			m.ahead = o.Ahead[n-1]
@@ -75,7 +111,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		l.machines = append(l.machines, m)
 	}
 	o.Progress("programs")
-	if err := l.buildPayload(ctx, o); err != nil {
+	if err := l.buildPayload(ctx, copies, texts); err != nil {
 		return nil, err
 	}
 	if l.lan, err = newLAN(); err != nil {
@@ -85,8 +121,7 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if err := l.bootAll(ctx, o.Memory); err != nil {
 		return nil, err
 	}
-	o.Progress("cluster")
-	return l, l.form(ctx)
+	return l, nil
 }
 
 // newDir creates and locks a lab's directory. It first removes the directories of labs whose process was killed.
@@ -107,7 +142,7 @@ func newDir() (string, *os.File, error) {
 // reduces the load on a host with few cores.
 func (l *Lab) bootAll(ctx context.Context, memory int64) error {
 	for n, m := range l.machines {
-		if err := m.boot(l.image, l.payload(), memory, l.lan); err != nil {
+		if err := m.boot(l.images[n], l.payload(), memory, l.lan); err != nil {
 			return err
 		}
 		if n == 0 {
@@ -220,5 +255,8 @@ func (l *Lab) Down() error {
 	if l.lan != nil {
 		errs = append(errs, l.lan.close())
 	}
-	return errors.Join(append(errs, os.RemoveAll(l.dir), l.lock.Close(), l.image.Close())...)
+	for _, image := range l.images {
+		errs = append(errs, image.Close())
+	}
+	return errors.Join(append(errs, os.RemoveAll(l.dir), l.lock.Close())...)
 }

@@ -25,6 +25,8 @@ const (
 	bridge = "lan0"
 )
 
+func hostName(n int) string { return fmt.Sprintf("host%d", n) }
+
 func hostAddress(n int) string { return fmt.Sprintf("10.78.0.%d", 10+n) }
 
 // lan is a thread in its own network namespace, with a bridge that connects the machines. When the thread exits, the

@@ -3,7 +3,6 @@ package vm
 import (
 	"context"
 	_ "embed"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +11,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/packaging"
 )
 
 // start is the script that a machine runs at boot.
@@ -19,22 +19,37 @@ import (
 //go:embed start.sh
 var start string
 
-// setupCache is where `vzcluster setup` installs CRIU and runc. The machines use the same path, because the CRIU binary
-// has the path of its dynamic loader built in.
-const setupCache = "/var/cache/vzcluster"
+// agentFiles returns what the payload of a lab with agents holds: copies of this machine's files, and generated files.
+// The keys are the names on the disk.
+func agentFiles(binary string, hosts int) (copies, texts map[string]string, err error) {
+	copies = map[string]string{"vzcluster": binary}
+	for _, name := range []string{"criu", "runc"} {
+		if copies["libexec/"+name], err = exec.LookPath(config.FindProgram(name)); err != nil {
+			return nil, nil, fmt.Errorf("%w: there is no %s to copy into the machines; install the vzcluster package, or run `make setup`", ErrUnsupported, name)
+		}
+	}
+	texts = map[string]string{
+		"vzcluster.service": packaging.AgentUnit, "vzcluster-shutdown.service": packaging.ShutdownUnit, "sysctl.conf": packaging.Sysctls,
+	}
+	for n := 1; n <= hosts; n++ {
+		text, err := yaml.Marshal(agentConfig(hostName(n), hostAddress(n)))
+		if err != nil {
+			return nil, nil, fmt.Errorf("failed to encode the configuration of %s: %w", hostName(n), err)
+		}
+		texts["hosts/"+hostName(n)+".yaml"] = string(text)
+	}
+	return copies, texts, nil
+}
 
-// buildPayload creates the second disk, which all machines share read-only. It holds vzcluster, CRIU, runc, the SSH
-// keys and every host's configuration.
-func (l *Lab) buildPayload(ctx context.Context, o Options) error {
+// buildPayload creates the second disk, which all machines share read-only at /opt/lab. It holds the start script, the
+// SSH keys, and the given files; see agentFiles.
+func (l *Lab) buildPayload(ctx context.Context, copies, texts map[string]string) error {
 	dir := filepath.Join(l.dir, "payload")
-	if err := errors.Join(os.MkdirAll(filepath.Join(dir, "hosts"), 0o755), os.MkdirAll(filepath.Join(dir, "cache"), 0o755)); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, "hosts"), 0o755); err != nil {
 		return err
 	}
-	if _, err := os.Stat(filepath.Join(setupCache, "criu")); err != nil {
-		return fmt.Errorf("%w: there is no CRIU to copy into the machines; run `vzcluster setup`: %w", ErrUnsupported, err)
-	}
-	for from, to := range map[string]string{o.Binary: "vzcluster", setupCache + "/bin": "cache/bin", setupCache + "/criu": "cache/criu"} {
-		if out, err := exec.CommandContext(ctx, "cp", "-a", from, filepath.Join(dir, to)).CombinedOutput(); err != nil {
+	for to, from := range copies {
+		if out, err := exec.CommandContext(ctx, "install", "-D", from, filepath.Join(dir, to)).CombinedOutput(); err != nil {
 			return fmt.Errorf("failed to copy %s for the machines: %w: %s", from, err, out)
 		}
 	}
@@ -55,13 +70,11 @@ func (l *Lab) buildPayload(ctx context.Context, o Options) error {
 		"payload/start": []byte(start), "payload/authorized_keys": public,
 		"known_hosts": append([]byte("* "), host...), // one key for all machines of this lab
 	}
-	for _, m := range l.machines {
-		if files["payload/hosts/"+m.Name+".yaml"], err = yaml.Marshal(agentConfig(m)); err != nil {
-			return fmt.Errorf("failed to encode the configuration of %s: %w", m.Name, err)
-		}
+	for name, text := range texts {
+		files["payload/"+name] = []byte(text)
 	}
 	for name, content := range files {
-		if err := os.WriteFile(filepath.Join(l.dir, name), content, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(l.dir, name), content, 0o644); err != nil {
 			return err
 		}
 	}
@@ -80,10 +93,10 @@ func (l *Lab) key() string     { return filepath.Join(l.dir, "key") }
 const declaredDisk = 100 << 30
 
 // agentConfig returns a host's agent.yaml.
-func agentConfig(m *Machine) config.Config {
+func agentConfig(name, address string) config.Config {
 	c := config.Default()
-	c.Name, c.Listen, c.Advertise = m.Name, m.Address+":7443", m.Address+":7443"
-	c.Gossip = config.Gossip{Bind: m.Address + ":7946", Advertise: m.Address + ":7946"}
+	c.Name, c.Listen, c.Advertise = name, address+":7443", address+":7443"
+	c.Gossip = config.Gossip{Bind: address + ":7946", Advertise: address + ":7946"}
 	c.Capacity.Disk = config.Size(declaredDisk)
 	c.Storage.Thin = true // the declared disk is larger than the real one
 	c.Network.Uplink, c.Network.Pool, c.Network.Gateway = "eth0", pool, Gateway

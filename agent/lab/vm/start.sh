@@ -15,22 +15,13 @@ ip address replace "$address/16" dev eth0
 ip link set eth0 up
 ip route replace default via "$gateway"
 
-mkdir -p /etc/vzcluster
+[ -e /opt/lab/vzcluster ] || exit 0 # a fresh machine
+
+mkdir -p /etc/vzcluster /usr/libexec
 cp "/opt/lab/hosts/$name.yaml" /etc/vzcluster/agent.yaml
-ln -sfn /opt/lab/cache /var/cache/vzcluster
-ln -sfn /opt/lab/vzcluster /usr/local/bin/vzcluster
-# The same values as `vzcluster setup --post-copy`.
-while read -r key value; do
-	echo "$value" >"/proc/sys/$key"
-done <<-END
-	fs/inotify/max_user_instances 8192
-	fs/inotify/max_user_watches 1048576
-	kernel/pty/max 1048576
-	kernel/pty/reserve 1044480
-	kernel/keys/maxkeys 20000
-	kernel/keys/maxbytes 2000000
-	fs/pipe-max-size 4194304
-	fs/pipe-user-pages-soft 0
-	vm/unprivileged_userfaultfd 1
-END
+cp /opt/lab/*.service /run/systemd/system/
+ln -sfn /opt/lab/libexec /usr/libexec/vzcluster
+ln -sfn /opt/lab/vzcluster /usr/bin/vzcluster
+/lib/systemd/systemd-sysctl /opt/lab/sysctl.conf
+echo 1 >/proc/sys/vm/unprivileged_userfaultfd # for post-copy migration
 systemctl start --no-block vzcluster.service

@@ -22,7 +22,7 @@ func shutdownCommand() *cli.Command {
 order go first. They are resumed or started when the host boots or its agent restarts.
 If the last sync of a container with --ha fails, the containers are still shut down,
 but the command fails and names it.
-docs/configuration.md has a systemd unit that runs this command.`,
+The unit vzcluster-shutdown.service runs this command.`,
 		Action: command.WithHostClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 			var r api.ShutdownRequest
 			switch {

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/config"
 	"github.com/vzcluster/vzcluster/agent/lab"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
@@ -104,7 +104,7 @@ func (d *demo) run(ctx context.Context) (err error) {
 		return api.Errorf(api.CodeDenied, "run it with sudo", "the demo needs root")
 	}
 	if missing := missingPrograms("criu", "runc", "nft", "ip", "ssh", "ssh-keygen"); len(missing) > 0 {
-		return api.Errorf(api.CodeFailed, "run 'vzcluster setup' first", "missing programs: %s", strings.Join(missing, ", "))
+		return api.Errorf(api.CodeFailed, "run 'vzcluster setup' first, or 'make setup' in a checkout", "missing programs: %s", strings.Join(missing, ", "))
 	}
 	one, err := net.Listen("unix", "@vzcluster-demo") // a lock that is released on exit
 	if err != nil {
@@ -129,11 +129,10 @@ func (d *demo) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// missingPrograms returns the programs that are neither installed by setup nor in PATH.
+// missingPrograms returns the programs that are neither vzcluster's own nor in PATH.
 func missingPrograms(names ...string) (missing []string) {
 	for _, n := range names {
-		_, err := os.Stat(filepath.Join("/var/cache/vzcluster/bin", n))
-		if _, err2 := exec.LookPath(n); err != nil && err2 != nil {
+		if _, err := exec.LookPath(config.FindProgram(n)); err != nil {
 			missing = append(missing, n)
 		}
 	}

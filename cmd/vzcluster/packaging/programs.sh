@@ -1,0 +1,120 @@
+#!/bin/sh
+# Builds the pinned CRIU and runc into the cache, unless they are there already:
+#
+#   CACHE/bin/criu, CACHE/bin/runc
+#   CACHE/criu-source.tar.xz          what CRIU was built from, which packages carry as the GPL requires
+#
+#   VZCLUSTER_CACHE   the cache, if it is not /var/cache/vzcluster
+#   CRIU_ARCHIVE      a file with CRIU's source archive (.tar.xz or .tar.gz), to use instead of a download
+#   GO                the go command
+#
+# Both programs are linked dynamically, so they run on this Debian release and later ones. The agent preloads a library
+# into CRIU, which rules out static linking.
+set -eu
+umask 022
+export LC_ALL=C
+
+CRIU_VERSION=4.2.1
+# The checksum is that of the uncompressed archive, because Debian and the CRIU project compress it differently.
+CRIU_SHA256=335bf0a7b7333061e523b50d810ef0a63d314721a41a364a3d2a5450f2e78b45
+
+# CRIU forks about a dozen times during the downtime, and every library makes each fork slower. PKG_CONFIG=false hides
+# the optional libraries, such as gnutls and nftables, and the failing feature test hides libbsd. The agent needs none of
+# them. PLUGINDIR keeps out the plugins of another CRIU installation.
+CRIU_OPTIONS='WERROR=0 PKG_CONFIG=false FEATURE_TEST_LIBBSD_DEV=none PLUGINDIR=/usr/libexec/vzcluster/criu-plugins'
+CRIU_CFLAGS='-g0 -I/usr/include/libnl3 -Wl,-z,now'
+
+# This code is linked into CRIU. Its forks then skip the destructors of the libraries, which cause most page faults of a
+# short-lived fork.
+CRIU_EXIT='/* SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only */
+#include <unistd.h>
+void __real_exit(int status);
+static pid_t first;
+__attribute__((constructor)) static void begin(void) { first = getpid(); }
+void __wrap_exit(int status) { if (getpid() == first) __real_exit(status); _exit(status); }'
+
+PACKAGES='gcc make libc6-dev pkg-config xz-utils ca-certificates dpkg-dev libseccomp-dev libcap-dev libnet1-dev
+libnl-3-dev libprotobuf-c-dev libprotobuf-dev protobuf-c-compiler protobuf-compiler uuid-dev'
+
+RUNC=github.com/opencontainers/runc
+CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
+GO=${GO:-go}
+checkout=$(cd "$(dirname "$0")/../../.." && pwd)
+
+say() { printf 'setup: %s\n' "$*"; }
+die() { say "$*" >&2; exit 1; }
+
+# unpack ARCHIVE: decompresses it to $work/criu.tar, and fails unless that has the pinned checksum.
+unpack() {
+	{ xz -dc "$1" || gzip -dc "$1"; } >"$work/criu.tar" 2>/dev/null || :
+	[ "$(sha256sum <"$work/criu.tar")" = "$CRIU_SHA256  -" ]
+}
+
+fetch_criu() {
+	if [ -n "${CRIU_ARCHIVE:-}" ]; then
+		unpack "$CRIU_ARCHIVE" || die "$CRIU_ARCHIVE is not the source archive of CRIU $CRIU_VERSION: its checksum differs"
+		return
+	fi
+	! unpack "$CACHE/criu-source.tar.xz" || return 0
+	# shellcheck disable=SC2016
+	mirror=$(apt-get indextargets --format '$(REPO_URI)' 2>/dev/null | grep -E '/debian/?$' | head -n 1) || :
+	for url in ${mirror:+"${mirror%/}/pool/main/c/criu/criu_$CRIU_VERSION.orig.tar.xz"} \
+		"https://github.com/checkpoint-restore/criu/archive/refs/tags/v$CRIU_VERSION.tar.gz"; do
+		rm -f "$work/download"
+		# apt's downloader uses the proxy and the credentials that apt is configured with.
+		if ! /usr/lib/apt/apt-helper -qq -o APT::Sandbox::User="$(id -un)" download-file "$url" "$work/download"; then
+			say "cannot download $url" >&2
+		elif unpack "$work/download"; then
+			return
+		else
+			say "ignoring $url: its checksum differs" >&2
+		fi
+	done
+	die "cannot get the source of CRIU $CRIU_VERSION; download its archive and set CRIU_ARCHIVE to the file"
+}
+
+build_criu() {
+	fetch_criu
+	tar -x --no-same-owner -f "$work/criu.tar" -C "$work"
+	source=$work/criu-$CRIU_VERSION
+	echo "$CRIU_EXIT" >"$source/exit.c" # GMONLDOPT is otherwise empty, and appears only in the link of criu itself
+	# CRIU tags its cache of kernel features, /run/criu.kdat, with SOURCE_DATE_EPOCH. That must differ between versions.
+	# shellcheck disable=SC2086
+	MAKEFLAGS='' SOURCE_DATE_EPOCH=$(stat -c %Y "$source/Makefile") \
+		make -C "$source" -j "$(nproc)" criu $CRIU_OPTIONS USERCFLAGS="$CRIU_CFLAGS" \
+		GMONLDOPT='exit.c -Wl,--wrap=exit' >"$work/log" 2>&1 ||
+		{ tail -n 20 "$work/log" >&2; die "failed to build CRIU; see above"; }
+	xz "$work/criu.tar"
+	mv "$work/criu.tar.xz" "$CACHE/criu-source.tar.xz"
+	mv "$source/criu/criu" "$work/criu"
+}
+
+# Debian's runc lacks the fixes for the container escapes of 2025. go.sum pins the checksum of this one.
+build_runc() {
+	CGO_ENABLED=1 "$GO" -C "$checkout" build -trimpath -buildvcs=false -tags seccomp -o "$work/runc" $RUNC ||
+		die "failed to build runc; see above"
+}
+
+# ensure PROGRAM VERSION [OPTIONS]: builds a program unless the cache has it with this version and these options.
+ensure() {
+	stamp=$2${3:+ $3}
+	[ ! -x "$CACHE/bin/$1" ] || [ "$(cat "$CACHE/$1.version" 2>/dev/null)" != "$stamp" ] || return 0
+	say "building $1 $2"
+	"build_$1"
+	mv -f "$work/$1" "$CACHE/bin/$1" # a rename does not disturb a running copy
+	echo "$stamp" >"$CACHE/$1.version"
+	say "installed $CACHE/bin/$1"
+}
+
+# shellcheck disable=SC2086
+sh "$checkout/cmd/vzcluster/setup.sh" packages $PACKAGES
+mkdir -p "$CACHE/bin"
+exec 9<"$CACHE"
+flock 9
+: >>"$CACHE/.vzcluster-cache" # lets `setup.sh remove` delete the directory
+work=$(mktemp -d "$CACHE/build.XXXXXX")
+trap 'rm -rf "$work"' EXIT
+trap 'exit 1' INT TERM
+runc_version=$("$GO" -C "$checkout" list -m -f '{{.Version}}' $RUNC)
+ensure criu "$CRIU_VERSION" "$CRIU_OPTIONS $CRIU_CFLAGS $CRIU_EXIT"
+ensure runc "$runc_version"

@@ -28,7 +28,8 @@ type Monitor struct {
 	Timing config.Timing
 	Log    *slog.Logger
 
-	ping atomic.Pointer[ping]
+	ping      atomic.Pointer[ping]
+	diagnosed atomic.Pointer[time.Time] // when Run last began a diagnosis
 }
 
 // ping is the result of a call to the leader.
@@ -61,11 +62,19 @@ func (m *Monitor) Run(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-tick:
+			m.diagnosed.Store(new(time.Now()))
 			own = d.next(m.observe())
 			m.Peers.Gossip.SetHealth(own)
 			tick = time.After(interval)
 		}
 	}
+}
+
+// Stuck reports whether Run has made no diagnosis for Timing.Unhealthy. A diagnosis reads the state of raft and gossip
+// in memory, so neither a lost quorum nor a slow disk delays it.
+func (m *Monitor) Stuck() bool {
+	last := m.diagnosed.Load()
+	return last != nil && time.Since(*last) > m.Timing.Unhealthy
 }
 
 func every(ctx context.Context, interval time.Duration, f func()) {

@@ -17,7 +17,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
 
 	"github.com/vzcluster/vzcluster/agent"
@@ -71,6 +70,8 @@ func agentCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
+			notifier := &notifier{log: cfg.Log.Logger()}
+			go notifier.feedWatchdog(c.Context)
 			for {
 				ctx, stop := context.WithCancelCause(c.Context)
 				if file, _ := config.Load(c.String("config")); file.Advertise == "" { // the default file may be missing
@@ -78,7 +79,7 @@ func agentCommand() *cli.Command {
 						stop(watchAddress(ctx, cfg.Advertise, func() string { return detectAdvertise(cfg) }))
 					}(cfg)
 				}
-				err := runAgent(ctx, cfg, c.String("config"), c.String("fault-dir"))
+				err := runAgent(ctx, cfg, c.String("config"), c.String("fault-dir"), notifier)
 				if stop(nil); errors.Is(context.Cause(ctx), errAddressChanged) && c.Context.Err() == nil {
 					cfg.Log.Logger().Warn("restarted the agent because this host's address changed", "was", cfg.Advertise)
 					if cfg, err = agentConfig(c); err == nil {
@@ -117,7 +118,7 @@ func agentConfig(c *cli.Context) (config.Config, error) {
 
 // runAgent runs the agent with cfg, which was read from file. faults is the directory of a fault.Injector, or empty
 // outside tests.
-func runAgent(ctx context.Context, cfg config.Config, file, faults string) error {
+func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *notifier) error {
 	debug.SetGCPercent(gcPercent)
 	debug.SetMemoryLimit(memoryLimit)
 	if goruntime.GOMAXPROCS(0) < 2 {
@@ -154,13 +155,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string) error
 	}
 	ctx, cancel := context.WithCancel(ctx) // after ErrLeft, the next agent starts these again
 	defer cancel()
-	go func() {
-		select {
-		case <-a.Ready():
-			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // fails harmlessly without systemd
-		case <-ctx.Done():
-		}
-	}()
+	go n.follow(ctx, a)
 	if err := reaper.Adopt(); err != nil {
 		return err
 	}

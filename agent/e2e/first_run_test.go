@@ -23,7 +23,7 @@ func (k *kit) initCluster(flags ...string) []string {
 	k.t.Helper()
 	out := k.vz(append([]string{"init"}, flags...)...)
 	join := regexp.MustCompile(`vzcluster (join .*)`).FindStringSubmatch(out)
-	if join == nil || !strings.Contains(out, "https://"+k.peerAddress("host1")+"/") {
+	if join == nil || !strings.Contains(out, "/#/login?code=") {
 		k.t.Fatalf("init printed %s", out)
 	}
 	return strings.Fields(join[1])

@@ -89,12 +89,15 @@ func groupFlags(command string, flags []Flag) []Group {
 // examples returns the examples of an everyday command whose description has none.
 func examples(command string) []string {
 	return map[string][]string{
-		"init":    {"vzcluster init", "vzcluster init --pool 192.168.1.0/24 --gateway 192.168.1.1"},
-		"join":    {"vzcluster join 192.168.1.10:7443 --token TOKEN"},
-		"status":  {"vzcluster status", "vzcluster status -o json"},
-		"ui":      {"vzcluster ui"},
-		"ls":      {"vzcluster ls", "vzcluster ls -l tier=web -o wide"},
-		"show":    {"vzcluster show web", "vzcluster show 101 -o yaml"},
-		"restart": {"vzcluster restart web"},
+		"init":       {"vzcluster init", "vzcluster init --pool 192.168.1.0/24 --gateway 192.168.1.1"},
+		"join":       {"vzcluster join 192.168.1.10:7443 --token TOKEN"},
+		"status":     {"vzcluster status", "vzcluster status -o json"},
+		"ui":         {"vzcluster ui"},
+		"ls":         {"vzcluster ls", "vzcluster ls -l tier=web -o wide"},
+		"show":       {"vzcluster show web", "vzcluster show 101 -o yaml"},
+		"host drain": {"vzcluster host drain host2 --dry-run", "vzcluster host drain host2"},
+		"logs":       {"vzcluster logs web --follow"},
+		"enter":      {"vzcluster enter web"},
+		"restart":    {"vzcluster restart web"},
 	}[command]
 }

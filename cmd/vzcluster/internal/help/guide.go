@@ -89,15 +89,21 @@ func groupFlags(command string, flags []Flag) []Group {
 // examples returns the examples of an everyday command whose description has none.
 func examples(command string) []string {
 	return map[string][]string{
-		"init":       {"vzcluster init", "vzcluster init --pool 192.168.1.0/24 --gateway 192.168.1.1"},
-		"join":       {"vzcluster join 192.168.1.10:7443 --token TOKEN"},
-		"status":     {"vzcluster status", "vzcluster status -o json"},
-		"ui":         {"vzcluster ui"},
-		"ls":         {"vzcluster ls", "vzcluster ls -l tier=web -o wide"},
-		"show":       {"vzcluster show web", "vzcluster show 101 -o yaml"},
-		"host drain": {"vzcluster host drain host2 --dry-run", "vzcluster host drain host2"},
-		"logs":       {"vzcluster logs web --follow"},
-		"enter":      {"vzcluster enter web"},
-		"restart":    {"vzcluster restart web"},
+		"join":              {"vzcluster join 192.168.1.10:7443 --token TOKEN"},
+		"status":            {"vzcluster status", "vzcluster status -o json"},
+		"ui":                {"vzcluster ui"},
+		"ls":                {"vzcluster ls", "vzcluster ls -l tier=web -o wide"},
+		"show":              {"vzcluster show web", "vzcluster show 101 -o yaml"},
+		"host drain":        {"vzcluster host drain host2 --dry-run", "vzcluster host drain host2"},
+		"logs":              {"vzcluster logs web --follow"},
+		"create":            {"vzcluster create web --template debian-12 --ram 1G"},
+		"place":             {"vzcluster place --ram 4G --why"},
+		"template build":    {"vzcluster template build debian-12 --include nginx"},
+		"token create":      {"vzcluster token create --ttl 10m"},
+		"user create":       {"vzcluster user create deploy --role operator --project acme"},
+		"user token create": {"vzcluster user token create deploy --ttl 30d"},
+		"consolidate":       {"vzcluster consolidate --dry-run"},
+		"lab up":            {"vzcluster lab up --hosts 3", `eval "$(vzcluster lab env)"`},
+		"restart":           {"vzcluster restart web"},
 	}[command]
 }

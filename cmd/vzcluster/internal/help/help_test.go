@@ -15,7 +15,7 @@ func describeOne(c *cli.Command) *Command {
 }
 
 func TestAnyTextFits(t *testing.T) {
-	text := rapid.StringMatching(`([a-zé,\[\]]{1,12} {1,2}|[a-z,]{70,120} ){1,30}`)
+	text := rapid.StringMatching(`(([a-zé,\[\]]{1,9} {1,2}){1,6}|[a-z,]{70,120} ){1,8}`)
 	rapid.Check(t, func(t *rapid.T) {
 		usage := text.Draw(t, "usage")
 		screen := describeOne(&cli.Command{

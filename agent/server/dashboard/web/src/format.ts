@@ -14,6 +14,12 @@ export function bytes(n?: number | null): string {
   return `${short(n)} ${units[unit]}`;
 }
 
+/** Formats a part of a size: "3 / 8 GiB", "512 MiB / 8 GiB". */
+export function bytesOf(part: number, whole: number): string {
+  const [number, unit] = bytes(part).split(" ");
+  return `${part === 0 || bytes(whole).endsWith(" " + unit) ? number : bytes(part)} / ${bytes(whole)}`;
+}
+
 /** Formats bytes per second. */
 export const rate = (n?: number | null) => (n == null ? none : bytes(n) + "/s");
 

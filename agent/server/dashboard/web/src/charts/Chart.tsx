@@ -23,6 +23,7 @@ export interface ChartProps {
 
 const height = 150;
 const powersOfTwo = Array.from({ length: 50 }, (_, exponent) => 2 ** exponent);
+const decimalSteps = [10, 100, 1000, 10_000, 100_000].flatMap((step) => [step, 2 * step, 5 * step]);
 const clock = (seconds: number, withSeconds: boolean) =>
   new Date(seconds * 1000).toLocaleTimeString(undefined, {
     timeStyle: withSeconds ? "medium" : "short",
@@ -49,15 +50,15 @@ function options(props: ChartProps, element: HTMLElement, onCursor: (index: numb
       {
         ...axis,
         size: 24,
-        space: 75,
+        space: 56,
         grid: { show: false },
         values: (_, ticks) => ticks.map((t) => clock(t, span < 300)),
       },
       {
         ...axis,
-        size: 72,
+        size: 66,
         space: 26,
-        incrs: binary ? powersOfTwo : undefined,
+        incrs: binary ? powersOfTwo : decimalSteps,
         grid: { stroke: color("--border"), width: 1 },
         values: (_, ticks) => ticks.map(format),
       },
@@ -68,7 +69,7 @@ function options(props: ChartProps, element: HTMLElement, onCursor: (index: numb
         const stroke = color(`--series-${index}`);
         return {
           stroke,
-          fill: stroke + "1f",
+          fill: index === 0 ? stroke + "1f" : undefined,
           width: 1.5,
           points: { show: (plot: uPlot) => plot.data[0].length === 1 },
         };

@@ -22,7 +22,7 @@ export function RecentActivity() {
     <li key={event.id} class="activity">
       <span class={`dot ${toneOfEvent(event)}`} />
       <span class="grow">
-        <strong>{event.name ?? (event.type.startsWith("host.") && event.host)}</strong> {event.message}
+        <strong>{event.name}</strong> {event.message}
       </span>
       <small>
         <Time value={event.time} />

@@ -1,4 +1,4 @@
-import { ArrowLeftRight, Play, RotateCw, SlidersHorizontal, Square, Trash2 } from "lucide-preact";
+import { ArrowLeftRight, Play, RotateCw, SlidersHorizontal, Power, Trash2 } from "lucide-preact";
 import { useRef } from "preact/hooks";
 import { path, useAccess, useQuery, useStatus, type Container } from "../../api";
 import { sentence } from "../../format";
@@ -84,7 +84,7 @@ function Actions({ container }: { container: Container }) {
       )}
       {(!canStart(container) || canStop(container)) && (
         <Button
-          icon={Square}
+          icon={Power}
           disabled={!canStop(container)}
           onClick={() => openDialog(<StopDialog container={container} />)}
         >

@@ -1,4 +1,4 @@
-import { Box, Play, SearchX, ShieldCheck, Square, SquareTerminal, Trash2 } from "lucide-preact";
+import { Box, Play, SearchX, ShieldCheck, Power, SquareTerminal, Trash2 } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { useAccess, useStatus, type Container } from "../../api";
 import { bytes, count, none } from "../../format";
@@ -136,7 +136,7 @@ function RowActions({ container }: { container: Container }) {
       {canStart(container) ? (
         <Button {...style} icon={Play} label={`Start ${name}`} onClick={() => start(container)} />
       ) : (
-        <Button {...style} icon={Square} label={`Stop ${name}`} disabled={!canStop(container)} onClick={stop} />
+        <Button {...style} icon={Power} label={`Stop ${name}`} disabled={!canStop(container)} onClick={stop} />
       )}
     </div>
   );
@@ -156,7 +156,7 @@ export function ContainerTable({
   const address = (c: Container) => addressesOf(c)[0] ?? none;
   const columns: (Column<Container> | false)[] = [
     { title: "Name", cell: (c) => <Name container={c} />, sort: (c) => c.name },
-    { title: "State", width: "108px", cell: (c) => <State state={c.state} />, sort: (c) => c.state },
+    { title: "State", width: "102px", cell: (c) => <State state={c.state} />, sort: (c) => c.state },
     !brief && {
       title: "ID",
       width: "58px",
@@ -165,10 +165,10 @@ export function ContainerTable({
       sort: (c) => c.id,
     },
     !!showProject && { title: "Project", width: "8%", hide: "tablet", cell: (c) => c.project, sort: (c) => c.project },
-    cluster && { title: "Host", width: "9%", hide: "phone", cell: (c) => c.host || none, sort: (c) => c.host },
+    cluster && { title: "Host", width: "8%", hide: "phone", cell: (c) => c.host || none, sort: (c) => c.host },
     {
       title: "Address",
-      width: "128px",
+      width: "120px",
       hide: "phone",
       cell: (c) => <span title={addressesOf(c).join("\n")}>{address(c)}</span>,
       sort: address,
@@ -190,7 +190,7 @@ export function ContainerTable({
       sort: (c) => c.ram ?? 0,
     },
     !brief && { title: "Template", width: "9%", hide: "tablet", cell: (c) => c.template, sort: (c) => c.template },
-    !brief && { title: "Labels", width: "15%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
+    !brief && { title: "Labels", width: "14%", hide: "tablet", cell: (c) => <Labels labels={c.labels} /> },
     operate && { title: "Actions", width: "80px", actions: true, cell: (c) => <RowActions container={c} /> },
   ];
   return <Table label="Containers" virtual rows={rows} rowKey={(c) => c.id} sortBy="Name" columns={columns} />;

@@ -13,14 +13,12 @@ const phases = [
   { title: "Check", stage: /^(running preflight|checking|fetching)/, timed: ["preflight", "hello"] },
   { title: "Files", stage: /^(copying the layer|copying snapshots|preparing)/, timed: ["copy", "prepare"] },
   { title: "Memory", stage: /^copying the (memory|rest)/, timed: ["memory", "catch-up"] },
-  {
-    title: "Switch",
+  { title: "Downtime",
     stage: /^(frozen|stopping|starting|committing)/,
-    timed: ["freeze", "delta", "dump", "assert", "restore"],
-  },
+    timed: [] },
   { title: "Finish", stage: /^running on/, timed: ["post-copy", "clean-up"] },
 ];
-const switchPhase = 3; // it contains the downtime
+const downtimePhase = 3;
 
 const phaseOf = (stages: Stage[]) =>
   Math.max(0, ...stages.map(({ name }) => phases.findIndex(({ stage }) => stage.test(name))));
@@ -41,7 +39,7 @@ export function RunningMigration({ operation, children }: { operation: Operation
   const stages = progress?.stages ?? [];
   const stage = stages.at(-1);
   const current =
-    status === "done" ? phases.length : Math.max(phaseOf(stages), status === "committed" ? switchPhase : 0);
+    status === "done" ? phases.length : Math.max(phaseOf(stages), status === "committed" ? downtimePhase : 0);
   const sent = stage?.bytes ? `, ${bytes(stage.bytes)}${stage.of ? ` of ${bytes(stage.of)}` : ""}` : "";
   const activity = ended ? status : status === "aborted" ? "rolling back" : (stage?.name ?? "starting") + sent;
   return (
@@ -60,7 +58,7 @@ export function RunningMigration({ operation, children }: { operation: Operation
         {phases.map(({ title }, index) => (
           <li
             key={title}
-            class={index > current ? "neutral" : index === switchPhase ? "warn" : "info"}
+            class={index > current ? "neutral" : index === downtimePhase ? "warn" : "info"}
             aria-current={index === current ? "step" : undefined}
           >
             {title}
@@ -78,6 +76,7 @@ export function MigrationResult(props: { result: MoveResult; ended?: string; chi
   const times = phases.map(({ timed }) =>
     (result.phases ?? []).filter(({ name }) => timed.includes(name)).reduce((sum, { ms }) => sum + ms, 0),
   );
+  times[downtimePhase] = result.downtime_ms;
   return (
     <div class="migration">
       <div class="row">
@@ -88,7 +87,7 @@ export function MigrationResult(props: { result: MoveResult; ended?: string; chi
       </div>
       <ol class="phases timed" aria-label="Phases">
         {phases.map(({ title }, index) => (
-          <li key={title} class={index === switchPhase ? "warn" : "info"} style={{ flexGrow: times[index] }}>
+          <li key={title} class={index === downtimePhase ? "warn" : "info"} style={{ flexGrow: times[index] }}>
             {title} <span>{duration(times[index])}</span>
           </li>
         ))}

@@ -8,7 +8,7 @@ import {
   type Settings,
   type Status,
 } from "../../api";
-import { bytes, cores, count } from "../../format";
+import { bytesOf, cores, count } from "../../format";
 import { Badge, Meter, Panel, State, toneOf } from "../../kit";
 import { href } from "../../router";
 import { isParked } from "./problems";
@@ -65,7 +65,7 @@ function Capacity({ host, policy }: { host: Host; policy: Policy }) {
   const cpu = host.capacity.milli_cpu ?? 0;
   const reserved = (label: string, resource: "ram" | "disk") => {
     const [value, max] = [host.reserved[resource] ?? 0, offered(host, resource, policy)];
-    return <Meter label={label} value={value} max={max} text={`${bytes(value)} / ${bytes(max)}`} />;
+    return <Meter label={label} value={value} max={max} text={bytesOf(value, max)} />;
   };
   return (
     <div class="host-capacity">
@@ -75,8 +75,8 @@ function Capacity({ host, policy }: { host: Host; policy: Policy }) {
         max={cpu}
         text={`${cores(host.used_cpu)} / ${cores(cpu)} cores`}
       />
-      {reserved("Memory", "ram")}
-      {reserved("Disk", "disk")}
+      {reserved("Memory reserved", "ram")}
+      {reserved("Disk reserved", "disk")}
     </div>
   );
 }

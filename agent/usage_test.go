@@ -54,6 +54,12 @@ func TestMeasuredUsage(t *testing.T) {
 	at := time.Now()
 	l.measure(&at, 7*time.Minute, burning...)
 
+	var one []api.Stats
+	must(t, hosts[1].Call(t.Context(), api.RouteStats.Query(map[string][]string{"ct": {"ct1"}}), nil, &one))
+	if len(one) != 1 || one[0].Name != "ct1" {
+		t.Errorf("the stats of ct1 alone are %+v", one)
+	}
+
 	place, err := hosts[1].Place(t.Context(), api.CreateRequest{Template: "tiny", Limits: cluster.Limits{RAM: 100 << 20}})
 	must(t, err)
 	if place.Host == "host1" || !strings.Contains(place.Hosts[0].Reason, "50% of its cores are busy") {

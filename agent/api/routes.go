@@ -381,7 +381,7 @@ func Routes() []RouteInfo {
 		{RouteProcesses, "List the processes of a container", ByMember, ProjectViewer, nil, []Process{}},
 		{RouteProcessOwner, "Find the container of a process on this host", ByMember, ClusterViewer, nil, ProcessOwner{}},
 
-		{RouteStats, "Get the usage of all running containers", ByMember, ProjectViewer, nil, []Stats{}},
+		{RouteStats, "Get the usage of running containers (?ct=CT)", ByMember, ProjectViewer, nil, []Stats{}},
 		{RouteUsageHistory, "Get the usage of a container over the last day", ByMember, ProjectViewer, nil, UsageHistory{}},
 		{RouteDisk, "Get the disk usage of containers (?ct=CT)", ByMember, ProjectViewer, nil, []Disk{}},
 		{RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?before=ID, ?limit=N)", ByLeader, ProjectViewer, nil, EventPage{}},
@@ -436,7 +436,7 @@ func Routes() []RouteInfo {
 		{RoutePeerLeave, "Prepare the host for its removal", ByMember, PeersOnly, nil, nil},
 		{RoutePeerBlob, "Download a template archive (zstd)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerTemplateGC, "Delete unused template copies", ByMember, PeersOnly, nil, nil},
-		{RoutePeerStats, "Get the usage of the host's containers", ByMember, PeersOnly, nil, nil},
+		{RoutePeerStats, "Get the usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},
 		{RoutePeerProgress, "Get the progress of a migration from its source", ByMember, PeersOnly, nil, nil},

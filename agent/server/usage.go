@@ -18,31 +18,43 @@ import (
 // diskTimeout limits how long hosts may take to measure disk usage.
 const diskTimeout = 2 * time.Minute
 
-// handleStats returns container statistics from all hosts that respond.
+// handleStats returns container statistics from all hosts that respond. ?ct= selects one container.
 func (ca *containerAPI) handleStats(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), peer.QueryTimeout)
 	defer cancel()
-	out := peer.FanOut[api.Stats](ctx, ca.Peers, ca.Store.State().Hosts(), api.RoutePeerStats)
+	hosts, route, err := ca.hostsToAsk(r, api.RoutePeerStats)
+	if err != nil {
+		return nil, err
+	}
+	out := peer.FanOut[api.Stats](ctx, ca.Peers, hosts, route)
 	out = seen(r, out, func(st api.Stats) string { return st.Project })
 	slices.SortFunc(out, func(a, b api.Stats) int { return cmp.Compare(a.ID, b.ID) })
 	return out, nil
+}
+
+// hostsToAsk returns all hosts. With ?ct=, it returns that container's host, and the route for that container alone.
+func (ca *containerAPI) hostsToAsk(r *http.Request, route api.Route) ([]*cluster.Host, api.Route, error) {
+	ct := r.URL.Query().Get("ct")
+	if ct == "" {
+		return ca.Store.State().Hosts(), route, nil
+	}
+	c, err := ca.Store.Find(r.Context(), ct)
+	if err != nil {
+		return nil, route, err
+	}
+	if !c.Waiting() && !ca.Peers.Alive(c.Host) {
+		return nil, route, rpc.ErrHostDown(c.Host)
+	}
+	return []*cluster.Host{ca.Store.State().Host(c.Host)}, route.Query(url.Values{"ct": {strconv.Itoa(c.ID)}}), nil
 }
 
 // handleDisk returns the disk usage of containers from all hosts that respond. ?ct= selects one container.
 func (ca *containerAPI) handleDisk(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), diskTimeout)
 	defer cancel()
-	hosts, route := ca.Store.State().Hosts(), api.RoutePeerDisk
-	if ct := r.URL.Query().Get("ct"); ct != "" {
-		c, err := ca.Store.Find(r.Context(), ct)
-		if err != nil {
-			return nil, err
-		}
-		if !c.Waiting() && !ca.Peers.Alive(c.Host) {
-			return nil, rpc.ErrHostDown(c.Host)
-		}
-		route = route.Query(url.Values{"ct": {strconv.Itoa(c.ID)}})
-		hosts = []*cluster.Host{ca.Store.State().Host(c.Host)}
+	hosts, route, err := ca.hostsToAsk(r, api.RoutePeerDisk)
+	if err != nil {
+		return nil, err
 	}
 	out := peer.FanOut[api.Disk](ctx, ca.Peers, hosts, route)
 	out = seen(r, out, func(d api.Disk) string { return d.Project })

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"strconv"
 	"sync"
 	"time"
 
@@ -221,10 +222,11 @@ func (ut *UsageTracker) handleTrack(r *http.Request) (any, error) {
 }
 
 // handleStats measures the running containers of this host.
-func (ut *UsageTracker) handleStats(*http.Request) (any, error) {
+func (ut *UsageTracker) handleStats(r *http.Request) (any, error) {
+	only := r.URL.Query().Get("ct")
 	out := []api.Stats{}
 	for _, c := range ut.Store.State().On(ut.Host) {
-		if c.State != cluster.Running {
+		if c.State != cluster.Running || only != "" && only != strconv.Itoa(c.ID) {
 			continue
 		}
 		u, err := ut.Stats.Usage(c.ID)

@@ -1,7 +1,7 @@
 // The API layer. Pages import it, and the types of the OpenAPI document, from here.
 export type * from "./schema";
 export { api, APIError, path } from "./request";
-export { refreshAll, useQuery, useStatus, type Query } from "./query";
+export { useQuery, useStatus, type Query } from "./query";
 export { useEvents } from "./stream";
 export { useAccess } from "./access";
 export { waitFor } from "./operation";

@@ -15,6 +15,8 @@ export interface Query<T> {
 export interface QueryOptions {
   /** Milliseconds between refreshes without an event, for values such as usage. The default is 15 seconds. */
   every?: number;
+  /** Ignores events and changes, for a measurement that is costly or needs even intervals. */
+  timerOnly?: boolean;
 }
 
 const minimumPauseMs = 200;
@@ -23,15 +25,14 @@ const timeoutMs = 30_000;
 /** One address, shared by all components that show it. It has at most one request in flight. */
 class Resource {
   readonly state: Store<Query<unknown>> = new Store({ refresh: () => this.refresh() });
-  readonly watchers = new Set<{ every: number }>();
+  readonly watchers = new Set<Required<QueryOptions>>();
   private timer?: number;
   private busy = false;
   private outdated = false;
 
   constructor(private address: string) {}
 
-  watch(every: number): () => void {
-    const watcher = { every };
+  watch(watcher: Required<QueryOptions>): () => void {
     this.watchers.add(watcher);
     this.refresh();
     return () => void this.watchers.delete(watcher);
@@ -79,23 +80,33 @@ function resourceFor(address: string | null): Resource {
 }
 
 /** Reads an address, and again after every event and every change. With null, it reads nothing. */
-export function useQuery<T>(address: string | null, { every = 15_000 }: QueryOptions = {}): Query<T> {
+export function useQuery<T>(
+  address: string | null,
+  { every = 15_000, timerOnly = false }: QueryOptions = {},
+): Query<T> {
   const resource = useMemo(() => resourceFor(address), [address]);
-  useEffect(() => (address === null ? undefined : resource.watch(every)), [resource, every]);
+  useEffect(() => (address === null ? undefined : resource.watch({ every, timerOnly })), [resource, every, timerOnly]);
   return useStore(resource.state) as Query<T>;
 }
 
 /** The hosts, containers and running operations that the user may see. It also works without a quorum. */
 export const useStatus = () => useQuery<Status>("/v1/status", { every: 5000 });
 
-export function refreshAll() {
+function refreshAll() {
   for (const resource of resources.values()) resource.refresh();
 }
 
-changes.subscribe(refreshAll);
+function refreshAfterChange() {
+  for (const resource of resources.values()) {
+    if ([...resource.watchers].some(({ timerOnly }) => !timerOnly)) resource.refresh();
+  }
+}
+
+document.addEventListener("visibilitychange", refreshAll);
 connection.subscribe((state) => state === "live" && refreshAll());
+changes.subscribe(refreshAfterChange);
 // A refused read is an event too. Refreshing after it would repeat the read without end.
-lastEvent.subscribe((event) => event?.type !== "request.refused" && refreshAll());
+lastEvent.subscribe((event) => event?.type !== "request.refused" && refreshAfterChange());
 token.subscribe(() => {
   for (const resource of resources.values()) resource.watchers.clear();
   resources.clear();

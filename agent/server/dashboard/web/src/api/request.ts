@@ -47,7 +47,8 @@ export async function send(method: string, address: string, options: RequestOpti
     clearToken("Your login has expired or was revoked.");
   }
   const error = await response.json().catch(() => ({}));
-  throw new APIError(error.code ?? "failed", error.message ?? `the host answered ${response.status}`, error.hint);
+  const hint = error.hint?.includes("openapi.json") ? undefined : error.hint; // that hint is for programmers
+  throw new APIError(error.code ?? "failed", error.message ?? `the host answered ${response.status}`, hint);
 }
 
 /** Sends a request and returns its decoded JSON, its text, or undefined if the response has no body. */

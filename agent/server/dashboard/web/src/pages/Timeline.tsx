@@ -2,8 +2,9 @@ import { History } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import { api, useAccess, useQuery, type Event, type EventPage } from "../api";
 import { dateTime, sentence } from "../format";
-import { Badge, Button, Empty, Loaded, Page, Panel, SearchField, SelectField, Table, type Tone } from "../kit";
+import { Badge, Button, Empty, Loaded, Page, Panel, SearchField, SelectField, Table } from "../kit";
 import { href, navigate, useParam } from "../router";
+import { toneOfEvent } from "./containers/Activity";
 
 const pageSize = 100;
 
@@ -28,13 +29,6 @@ const periods = [
   { value: "1d", label: "Last day" },
   { value: "7d", label: "Last week" },
 ];
-
-function toneOf({ type }: Event): Tone {
-  if (/\.(failed|down|copy-lost|lost)$/.test(type)) return "bad";
-  if (/\.(refused|lagging|unhealthy|restarted|hit|aborted|paused)$/.test(type)) return "warn";
-  if (/\.(done|ready|up)$|^container.started/.test(type)) return "good";
-  return type.startsWith("request") ? "neutral" : "info";
-}
 
 /** Returns the value once it has stopped changing, so that typing does not send a request for each letter. */
 function useSettled<T>(value: T): T {
@@ -127,7 +121,12 @@ function Events({ filter }: { filter: string }) {
                     </time>
                   ),
                 },
-                { title: "Type", hide: "phone", width: "1%", cell: (e) => <Badge tone={toneOf(e)}>{e.type}</Badge> },
+                {
+                  title: "Type",
+                  hide: "phone",
+                  width: "1%",
+                  cell: (e) => <Badge tone={toneOfEvent(e)}>{e.type}</Badge>,
+                },
                 { title: "Event", wrap: true, cell: message },
                 {
                   title: "Container",

@@ -4,7 +4,7 @@ import { dateTime, sentence } from "../../format";
 import { Empty, Loaded, Panel, State, Table, Time, type Tone } from "../../kit";
 import { href } from "../../router";
 
-function toneOfEvent({ type }: Event): Tone {
+export function toneOfEvent({ type }: Event): Tone {
   if (/\.(failed|down|lost|copy-lost)$/.test(type)) return "bad";
   if (/\.(refused|hit|lagging|aborted|unhealthy|restarted|paused)$|^failover/.test(type)) return "warn";
   if (/\.(done|ready|up|joined)$|^container\.started/.test(type)) return "good";

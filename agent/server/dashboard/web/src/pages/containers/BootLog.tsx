@@ -8,7 +8,7 @@ const controls = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b[\]P][^\x07\x1b\n]*(\x07|\x1b\\)|[
 const maxLength = 256 << 10;
 
 export function BootLog({ container }: { container: Container }) {
-  const log = useQuery<string>(path`/v1/containers/${container.id}/logs`, { every: 3000 });
+  const log = useQuery<string>(path`/v1/containers/${container.id}/logs`, { every: 3000, timerOnly: true });
   const empty = (
     <Empty icon={ScrollText} title="The boot log is empty">
       It shows what the container's init process writes to the console.

@@ -13,9 +13,7 @@ const phases = [
   { title: "Check", stage: /^(running preflight|checking|fetching)/, timed: ["preflight", "hello"] },
   { title: "Files", stage: /^(copying the layer|copying snapshots|preparing)/, timed: ["copy", "prepare"] },
   { title: "Memory", stage: /^copying the (memory|rest)/, timed: ["memory", "catch-up"] },
-  { title: "Downtime",
-    stage: /^(frozen|stopping|starting|committing)/,
-    timed: [] },
+  { title: "Downtime", stage: /^(frozen|stopping|starting|committing)/, timed: [] },
   { title: "Finish", stage: /^running on/, timed: ["post-copy", "clean-up"] },
 ];
 const downtimePhase = 3;

@@ -36,7 +36,8 @@ const lines = (items?: string[] | null) => !!items?.length && <span class="lines
 
 function Details({ container: c }: Props) {
   const { cluster } = useAccess();
-  const disk = useQuery<Disk[]>(c.has_layer ? path`/v1/disk?ct=${c.id}` : null, { every: 60_000 }).data?.[0];
+  const disk = useQuery<Disk[]>(c.has_layer ? path`/v1/disk?ct=${c.id}` : null, { every: 60_000, timerOnly: true })
+    .data?.[0];
   const diskLimit = c.disk ? bytes(c.disk) : "no limit";
   const mounts = [...(c.volume ?? []), ...(c.bind ?? [])].map((m) => `${m.volume || m.source} on ${m.path}`);
   return (
@@ -102,7 +103,7 @@ function Placement({ container: c }: Props) {
     <Panel title={`Why it is on ${c.host}`}>
       {last?.from ? (
         <p>
-          It {verb} from {last.from} <Time value={last.at} />
+          It {verb} here <Time value={last.at} /> from {last.from}
           {last.why ? `: ${last.why}` : last.what === "moved" && ", on request"}.
         </p>
       ) : (

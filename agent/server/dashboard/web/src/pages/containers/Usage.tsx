@@ -36,14 +36,16 @@ function between(a: Stats, b: Stats): Point | undefined {
 }
 
 function useLivePoints(container: Container, enabled: boolean) {
-  const query = useQuery<Stats[]>(enabled ? path`/v1/stats?project=${container.project}` : null, { every: 2000 });
+  const query = useQuery<Stats[]>(enabled ? path`/v1/stats?ct=${container.id}` : null, {
+    every: 2000,
+    timerOnly: true,
+  });
   const sample = query.data?.find(({ id }) => id === container.id);
   const previous = useRef<Stats>();
   const [points, setPoints] = useState<Point[]>([]);
   useEffect(() => {
     if (!sample) return;
     const point = previous.current && between(previous.current, sample);
-    if (point && point.seconds < 1) return; // an event caused this sample, and a short interval gives a noisy rate
     previous.current = sample;
     if (point && point.seconds < 30)
       setPoints((old) => [...old.filter(({ end }) => end < point.end).slice(-120), point]);
@@ -100,6 +102,7 @@ export function Usage({ container }: { container: Container }) {
   const running = isRunning(container);
   const history = useQuery<UsageHistory>(running ? path`/v1/containers/${container.id}/usage` : null, {
     every: 30_000,
+    timerOnly: true,
   });
   const [chosen, setRange] = useState<Range>();
   const minutes = history.data?.minutes ?? [];

@@ -2,6 +2,5 @@
 export type * from "./schema";
 export { api, APIError, path } from "./request";
 export { useQuery, useStatus, type Query } from "./query";
-export { useEvents } from "./stream";
 export { useAccess } from "./access";
 export { waitFor } from "./operation";

@@ -1,4 +1,3 @@
-import { useEffect, useRef } from "preact/hooks";
 import { Store } from "../store";
 import { request, send } from "./request";
 import type { Event, EventPage } from "./schema";
@@ -10,13 +9,6 @@ export const connection = new Store<"connecting" | "live" | "disconnected">("con
 
 /** The newest event from the stream. Subscribers see every event. */
 export const lastEvent = new Store<Event | null>(null);
-
-/** Calls the listener for each new event while the component is mounted. */
-export function useEvents(listener: (event: Event) => void) {
-  const current = useRef(listener);
-  current.current = listener;
-  useEffect(() => lastEvent.subscribe((event) => event && current.current(event)), []);
-}
 
 /**
  * Follows the event stream until the returned function is called. A hidden tab releases its stream, because a browser

@@ -71,7 +71,7 @@ function options(props: ChartProps, element: HTMLElement, onCursor: (index: numb
           stroke,
           fill: index === 0 ? stroke + "1f" : undefined,
           width: 1.5,
-          points: { show: (plot: uPlot) => plot.data[0].length === 1 },
+          points: { show: (plot: uPlot) => plot.data[0].length === 1, size: 5, fill: stroke },
         };
       }),
     ],

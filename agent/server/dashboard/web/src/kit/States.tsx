@@ -26,7 +26,9 @@ export function ErrorNotice({ error }: { error: unknown }) {
   const { message, hint } = error as APIError;
   return (
     <Notice tone="bad">
-      <p class="lines">{message}</p>
+      <p class="lines">
+        <strong>{message}</strong>
+      </p>
       {hint && <p class="lines">{hint}</p>}
     </Notice>
   );

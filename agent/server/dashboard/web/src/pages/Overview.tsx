@@ -7,7 +7,8 @@ import { RecentActivity } from "./containers/Activity";
 import { CreateButton } from "./containers/Create";
 import { ContainerTable, NoContainers } from "./containers/List";
 import { isRunning } from "./containers/state";
-import { Hosts, offered, usePolicy } from "./overview/Hosts";
+import { useOffer } from "./hosts/shared";
+import { Hosts } from "./overview/Hosts";
 import { Migrations } from "./overview/Migrations";
 import { isParked, problemsOf, type Problem } from "./overview/problems";
 
@@ -30,14 +31,14 @@ interface Props {
 }
 
 function ClusterOverview({ status, problems }: Props) {
-  const policy = usePolicy();
+  const offerOf = useOffer();
   const hosts = status.hosts ?? [];
   const up = hosts.filter((host) => host.alive);
   const parked = hosts.filter(isParked).length;
   const sum = (value: (host: Host) => number | undefined) =>
     up.filter((host) => !host.witness).reduce((total, host) => total + (value(host) ?? 0), 0);
   const [cpuUsed, cpu] = [sum((host) => host.used_cpu), sum((host) => host.capacity.milli_cpu)];
-  const [ramReserved, ram] = [sum((host) => host.reserved.ram), sum((host) => offered(host, "ram", policy))];
+  const [ramReserved, ram] = [sum((host) => host.reserved.ram), sum((host) => offerOf(host).ram)];
   return (
     <>
       <div class="stats">
@@ -77,13 +78,19 @@ function ProjectOverview({ status, problems }: Props) {
   const project = useQuery<Project>(path`/v1/projects/${status.project!}`);
   const containers = status.containers ?? [];
   const usage = project.data?.usage;
+  const quota = (key: "cpus" | "ram", format: (n: number) => string) =>
+    project.data && (project.data[key] ? `The quota is ${format(project.data[key])}` : "No quota");
   return (
     <>
       <div class="stats">
         <Health problems={problems} />
         <ContainerCount status={status} />
-        <Stat label="CPUs reserved" value={cores(usage && usage.cpus * 1000)} />
-        <Stat label="Memory reserved" value={bytes(usage?.ram)} />
+        <Stat label="CPUs reserved" value={cores(usage && usage.cpus * 1000)}>
+          {quota("cpus", String)}
+        </Stat>
+        <Stat label="Memory reserved" value={bytes(usage?.ram)}>
+          {quota("ram", bytes)}
+        </Stat>
       </div>
       <Attention problems={problems} />
       <div class="with-aside">

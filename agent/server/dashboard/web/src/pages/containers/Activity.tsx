@@ -51,7 +51,7 @@ export function ContainerEvents({ container }: { container: Container }) {
             rowKey={(e) => e.id}
             empty={noEvents}
             columns={[
-              { title: "Time", width: "1%", cell: (e) => <span class="muted">{dateTime(e.time)}</span> },
+              { title: "Time", width: "1%", hide: "phone", cell: (e) => <span class="muted">{dateTime(e.time)}</span> },
               {
                 title: "Type",
                 width: "1%",
@@ -64,10 +64,15 @@ export function ContainerEvents({ container }: { container: Container }) {
                 cell: (e) => (
                   <>
                     {sentence(e.message)} {e.count > 1 && `(${e.count} times) `}
-                    <span class="muted">{e.detail}</span>
+                    {e.detail && (
+                      <p>
+                        <small>{e.detail}</small>
+                      </p>
+                    )}
                   </>
                 ),
               },
+              { title: "Age", width: "1%", align: "right", cell: (e) => <Time value={e.time} /> },
               { title: "User", hide: "phone", cell: (e) => e.user },
             ]}
           />

@@ -1,25 +1,10 @@
 import "./migration.css";
 import { ArrowRight } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { api, path, useAccess, useQuery, type MoveResult, type Operation, type Stage } from "../../api";
+import { api, path, useAccess, useQuery, type MoveResult, type Operation } from "../../api";
 import { bytes, duration, sentence } from "../../format";
 import { Badge, Button, Time } from "../../kit";
-
-/**
- * The phases that the dashboard shows. `stage` matches the stages of a running migration (see migrate/progress.go), and
- * `timed` lists the measurements of a finished one.
- */
-const phases = [
-  { title: "Check", stage: /^(running preflight|checking|fetching)/, timed: ["preflight", "hello"] },
-  { title: "Files", stage: /^(copying the layer|copying snapshots|preparing)/, timed: ["copy", "prepare"] },
-  { title: "Memory", stage: /^copying the (memory|rest)/, timed: ["memory", "catch-up"] },
-  { title: "Downtime", stage: /^(frozen|stopping|starting|committing)/, timed: [] },
-  { title: "Finish", stage: /^running on/, timed: ["post-copy", "clean-up"] },
-];
-const downtimePhase = 3;
-
-const phaseOf = (stages: Stage[]) =>
-  Math.max(0, ...stages.map(({ name }) => phases.findIndex(({ stage }) => stage.test(name))));
+import { downtimePhase, phaseOf, phases } from "./phases";
 
 function Hosts({ from, to, mode }: { from?: string; to?: string; mode?: string }) {
   return (

@@ -1,30 +1,12 @@
 import { ArrowRight, Server } from "lucide-preact";
-import {
-  useQuery,
-  type Container,
-  type Host,
-  type Operation,
-  type Policy,
-  type Settings,
-  type Status,
-} from "../../api";
+import type { Container, Host, Operation, Status } from "../../api";
 import { bytesOf, cores, count } from "../../format";
-import { Badge, Meter, Panel, State, toneOf } from "../../kit";
+import { Badge, Meter, Panel, toneOf } from "../../kit";
 import { href } from "../../router";
-import { isParked } from "./problems";
-
-export function usePolicy(): Policy {
-  return useQuery<Settings>("/v1/settings", { every: 60_000 }).data?.policy ?? {};
-}
-
-/** Returns the bytes that containers may reserve on a host, including overcommit. */
-export function offered(host: Host, resource: "ram" | "disk", policy: Policy): number {
-  const available = (host.capacity[resource] ?? 0) - (host.reserve?.[resource] ?? 0);
-  return (available * (policy[`${resource}_percent`] || 100)) / 100;
-}
+import { HostState, useOffer } from "../hosts/shared";
 
 export function Hosts({ status }: { status: Status }) {
-  const policy = usePolicy();
+  const offerOf = useOffer();
   const hosts = status.hosts ?? [];
   const containers = status.containers ?? [];
   const migrations = (status.operations ?? []).filter(({ kind }) => kind === "migrate");
@@ -35,7 +17,7 @@ export function Hosts({ status }: { status: Status }) {
         {hosts.map((host) => (
           <li key={host.name} class="host-summary">
             <Heading host={host} />
-            {!host.witness && <Capacity host={host} policy={policy} />}
+            {!host.witness && <Capacity host={host} offer={offerOf(host)} />}
             {!host.witness && <Chips {...{ host, containers, migrations, limit }} />}
           </li>
         ))}
@@ -45,7 +27,6 @@ export function Hosts({ status }: { status: Status }) {
 }
 
 function Heading({ host }: { host: Host }) {
-  const state = isParked(host) ? host.state : !host.alive ? "down" : !host.healthy ? "unhealthy" : host.state;
   return (
     <div class="row">
       <Server class="muted" aria-hidden />
@@ -56,15 +37,15 @@ function Heading({ host }: { host: Host }) {
       {host.leader && <Badge>leader</Badge>}
       {host.witness && <Badge>witness</Badge>}
       <span class="grow" />
-      <State state={state} />
+      <HostState host={host} />
     </div>
   );
 }
 
-function Capacity({ host, policy }: { host: Host; policy: Policy }) {
+function Capacity({ host, offer }: { host: Host; offer: { ram: number; disk: number } }) {
   const cpu = host.capacity.milli_cpu ?? 0;
   const reserved = (label: string, resource: "ram" | "disk") => {
-    const [value, max] = [host.reserved[resource] ?? 0, offered(host, resource, policy)];
+    const [value, max] = [host.reserved[resource] ?? 0, offer[resource]];
     return <Meter label={label} value={value} max={max} text={bytesOf(value, max)} />;
   };
   return (

@@ -112,6 +112,8 @@ function VirtualBody<T>({ rows, row }: { rows: T[]; row: (item: T, index: number
   }, [rows.length]);
   const first = Math.max(0, Math.min(scrolledRows, rows.length - visibleRows) - overscan);
   const end = Math.min(rows.length, first + visibleRows + 2 * overscan);
+  // Preact skips an element that it has seen before, so scrolling renders only the rows that appear.
+  const rendered = useMemo<ComponentChildren[]>(() => [], [rows, row]);
   const spacer = (count: number) =>
     count > 0 && (
       <tr class="spacer" aria-hidden style={{ height: `${count * rowHeight}px` }}>
@@ -121,7 +123,7 @@ function VirtualBody<T>({ rows, row }: { rows: T[]; row: (item: T, index: number
   return (
     <tbody ref={body}>
       {spacer(first)}
-      {rows.slice(first, end).map((item, index) => row(item, first + index))}
+      {rows.slice(first, end).map((item, index) => (rendered[first + index] ??= row(item, first + index)))}
       {spacer(rows.length - end)}
     </tbody>
   );

@@ -10,7 +10,7 @@ export function Hosts({ status }: { status: Status }) {
   const hosts = status.hosts ?? [];
   const containers = status.containers ?? [];
   const migrations = (status.operations ?? []).filter(({ kind }) => kind === "migrate");
-  const limit = hosts.length > 8 ? 12 : 36;
+  const limit = hosts.length > 8 ? 12 : 24;
   return (
     <Panel title="Hosts" actions={<a href={href("hosts")}>Manage</a>} flush>
       <ul class="list">

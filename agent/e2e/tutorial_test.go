@@ -121,8 +121,10 @@ func TestTutorial(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
-		if words := func(s string) string { return strings.Join(strings.Fields(s), " ") }; !strings.Contains(words(string(out)), words(step.output)) {
-			t.Errorf("%s: the tutorial shows another output:\n%s", line, step.output)
+		for shown := range strings.Lines(step.output) {
+			if !strings.Contains(singleSpaced(string(out)), singleSpaced(shown)) {
+				t.Errorf("%s: the output lacks this line of the tutorial: %s", line, shown)
+			}
 		}
 		for part, patterns := range claims {
 			if strings.Contains(line, part) && len(patterns) > 0 {
@@ -150,6 +152,8 @@ func TestTutorial(t *testing.T) {
 		t.Errorf("the tutorial no longer has the counter or one of these commands: %q", substitutions)
 	}
 }
+
+func singleSpaced(text string) string { return strings.Join(strings.Fields(text), " ") }
 
 // tutorialCounter is the command in the tutorial's second terminal.
 type tutorialCounter struct {

@@ -89,7 +89,7 @@ export function useQuery<T>(
   return useStore(resource.state) as Query<T>;
 }
 
-/** The hosts, containers and running operations that the user may see. It also works without a quorum. */
+/** The hosts, containers and running operations that the user may see. */
 export const useStatus = () => useQuery<Status>("/v1/status", { every: 5000 });
 
 function refreshAll() {

@@ -152,6 +152,13 @@ function ContainerCount({ status }: { status: Status }) {
 }
 
 function Health({ problems }: { problems: Problem[] }) {
+  if (useStatus().error) {
+    return (
+      <Stat label="Health" value="Unknown">
+        The last update failed
+      </Stat>
+    );
+  }
   const worst = problems[0]?.tone;
   const [tone, text] =
     worst === "bad" ? ["bad", "Degraded"] : worst === "warn" ? ["warn", "Warning"] : ["good", "Healthy"];

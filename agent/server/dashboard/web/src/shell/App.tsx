@@ -93,6 +93,14 @@ function Boundary({ children }: { children: ComponentChildren }) {
 function Banner() {
   const state = useStore(connection);
   const { data: status, error } = useStatus();
+  if (error ? error.code === "no_quorum" : status?.quorum === false) {
+    return (
+      <Notice tone="bad">
+        <strong>This host has no quorum.</strong> This page shows the last known state, and changes are not possible.
+        Run <code>vzcluster status</code> on a host to see why.
+      </Notice>
+    );
+  }
   if (state === "disconnected" || error?.code === "unreachable") {
     return (
       <Notice tone="warn">
@@ -101,11 +109,5 @@ function Banner() {
       </Notice>
     );
   }
-  if (!status || status.quorum) return null;
-  return (
-    <Notice tone="bad">
-      <strong>The cluster has no quorum.</strong> This is the last known state, and changes are not possible.{" "}
-      {status.problem}
-    </Notice>
-  );
+  return null;
 }

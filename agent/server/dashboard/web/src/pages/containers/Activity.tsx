@@ -22,7 +22,8 @@ export function RecentActivity() {
     <li key={event.id} class="activity">
       <span class={`dot ${toneOfEvent(event)}`} />
       <span class="grow">
-        <strong>{event.name}</strong> {event.message}
+        <strong>{event.name}</strong>
+        {event.name && event.message.startsWith("its ") && ":"} {event.message}
       </span>
       <small>
         <Time value={event.time} />

@@ -27,6 +27,15 @@ setup: need-go ## install what vzcluster needs on this host, and build CRIU and 
 machines: setup ## run setup, install QEMU and the other test tools, and enable post-copy (needs root)
 	@sh cmd/vzcluster/setup.sh install --machines --post-copy
 
+# Prometheus is only unpacked, because its package starts a service. From Debian 13 on, promtool has its own package.
+machines: out/tools/promtool
+out/tools/promtool: | setup
+	@mkdir -p out/tools && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
+	{ apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } && \
+	dpkg-deb -x prometheus_*.deb . && \
+	{ [ -e usr/bin/promtool ] || { apt-get -qq download promtool && dpkg-deb -x promtool_*.deb .; }; } && \
+	mv usr/bin/prometheus usr/bin/promtool $(CURDIR)/out/tools/
+
 unsetup: ## undo everything that setup installed or changed (needs root)
 	@sh cmd/vzcluster/setup.sh remove
 
@@ -136,6 +145,10 @@ bench-runtime: setup build ## run the single-host benchmarks with up to 1,000 co
 
 bench-ha: setup build ## run the high availability benchmarks (needs root)
 	CGO_ENABLED=0 $(GO) run ./cmd/vzbench -set ha -limit 1h
+
+.PHONY: bench-metrics
+bench-metrics: need-go ## check that a scrape of 1,000 containers takes at most 250 ms
+	VZCLUSTER_BENCH=1 CGO_ENABLED=0 $(GO) test -trimpath -count=1 -v -run '^TestScrapeTime$$' ./agent/
 
 clean: ## remove bin, dist and out
 	rm -rf $(DASHBOARD)/* bin dist out

@@ -61,7 +61,8 @@ type Deps struct {
 	Addresses func() ([]netip.Addr, error) // the host's IP addresses, in order; nil: they are not reported
 	ProcFS    ProcFS                       // nil: containers see the host's /proc values
 	Doctor    func(ctx context.Context) []api.Finding
-	Log       *slog.Logger // nil: discarded
+	RecentLog func(ctx context.Context) string // returns the end of the log; nil: there is none
+	Log       *slog.Logger                     // nil: discarded
 	Version   string
 	Raft      raftstore.Config // only its durations, counts and hooks are used; zero: defaults for a LAN
 	Timing    config.Timing
@@ -113,6 +114,7 @@ func New(cfg config.Config, deps Deps) (*Agent, error) {
 		api.RouteShutdown:     rpc.WithBody(a.handleShutdown),
 		api.RouteDoctor:       rpc.JSON(a.handleDoctor),
 		api.RouteStatus:       rpc.JSON(a.handleStatus),
+		api.RouteHealth:       a.handleHealth,
 	})
 	return a, nil
 }

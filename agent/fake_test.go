@@ -187,6 +187,10 @@ func (e *fakeEngine) DiskUsage(int) (runtime.DiskUsage, error) {
 	return runtime.DiskUsage{Space: runtime.Space{Bytes: 4096, Files: 3}, Own: 4096}, nil
 }
 
+func (e *fakeEngine) LayerSpace(int) (runtime.LayerSpace, error) {
+	return runtime.LayerSpace{Used: 4096, Available: 8192}, nil
+}
+
 func (e *fakeEngine) OpenFiles(int) (files, sockets int64, err error) { return 30, 10, nil }
 
 func (e *fakeEngine) ClassifyDiskFull(_ int, err error) error { return err }

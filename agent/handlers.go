@@ -44,15 +44,17 @@ func (a *Agent) handleShutdown(r *http.Request, req api.ShutdownRequest) (any, e
 	return api.ShutdownReply{Containers: count}, err
 }
 
-func (a *Agent) handleDoctor(r *http.Request) (any, error) {
+func (a *Agent) handleDoctor(r *http.Request) (any, error) { return a.findings(r.Context()), nil }
+
+func (a *Agent) findings(ctx context.Context) []api.Finding {
 	findings := []api.Finding{}
 	if a.deps.Doctor != nil {
-		findings = append(findings, a.deps.Doctor(r.Context())...)
+		findings = append(findings, a.deps.Doctor(ctx)...)
 	}
 	if n := a.node.Load(); n != nil && !n.witness {
 		findings = append(findings, cachedLayersFinding(n.migrator.Runner.CachedLayers()))
 	}
-	return findings, nil
+	return findings
 }
 
 // cachedLayersFinding reports the layers that this host caches of containers that migrated away.

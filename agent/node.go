@@ -62,6 +62,7 @@ type node struct {
 	limits     *monitor.LimitWatcher
 	softLimits *monitor.SoftLimitWatcher
 	usage      *monitor.UsageTracker
+	sampler    *monitor.Sampler
 }
 
 // startNode opens and starts everything that needs a cluster. Seeds are gossip addresses to use while the replica is
@@ -121,7 +122,7 @@ func (a *Agent) startNode(id *trust.Identity, seeds ...string) (_ *node, err err
 	}
 	handlers = append(handlers, n.peers.Handlers(a.ctx), n.store.Handlers(), rpc.Handlers{api.RoutePeerLeave: rpc.JSON(a.handleLeave)})
 	handlers = append(handlers, n.recovery.Handlers(), n.finder.Handlers(), n.health.Handlers(), rpc.Handlers{api.RouteReconnect: rpc.WithBody(a.handleReconnect)})
-	handlers = append(handlers, timeline.Handlers(n.store))
+	handlers = append(handlers, timeline.Handlers(n.store), a.wireMetrics(n))
 	if err := a.server.Attach(n.services, handlers...); err != nil {
 		return nil, err
 	}
@@ -196,6 +197,7 @@ func (a *Agent) runNode(n *node, key string) {
 	a.spawn("limits", afterReplay(n.limits.Run))
 	a.spawn("soft limits", afterReplay(n.softLimits.Run))
 	a.spawn("usage", n.usage.Run)
+	a.spawn("samples", n.sampler.Run)
 	a.spawn("migrations", n.migrator.Runner.Run)
 	a.spawn("preflight", n.migrator.Host.Checker.Run)
 	a.spawn("migration listener", func(ctx context.Context) error {

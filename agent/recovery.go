@@ -57,6 +57,7 @@ func (a *Agent) runFenced(h recovery.Host) {
 	fenced := &recovery.Fenced{Host: h}
 	handlers := fenced.Handlers()
 	handlers[api.RouteDoctor], handlers[api.RouteShutdown] = rpc.JSON(a.handleDoctor), rpc.WithBody(a.handleShutdown)
+	handlers[api.RouteHealth] = a.handleHealth
 	handlers[api.RouteStatus] = rpc.JSON(func(*http.Request) (any, error) {
 		st := a.emptyStatus()
 		st.Joined, st.Fenced, st.Epoch, st.Problem = true, true, h.Disk.Epoch().Number, fenced.Problem()

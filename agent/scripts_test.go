@@ -38,7 +38,7 @@ func TestStartScripts(t *testing.T) {
 	}
 	set("premount", "echo not today; exit 1")
 	_, err = h.Action(t.Context(), "web", "start", api.ActionRequest{})
-	wantError(t, err, api.CodeFailed, "premount script failed with exit code 1: not today")
+	wantError(t, err, api.CodeFailed, "premount script failed with exit code 1; it printed: not today")
 	set("premount", "")
 	h.act("web", "start", api.ActionRequest{})
 	_, err = h.SetScript(t.Context(), "web", "boot", cluster.Script{Text: "x"})

@@ -186,6 +186,7 @@ func (a *Agent) wireMonitor(n *node) {
 		File: filepath.Join(a.cfg.DataDir, "usage"),
 	}
 	n.usage.Open()
+	n.sampler = monitor.NewSampler(func() []*cluster.Container { return n.store.State().On(host) }, rt.Stats, rt.DiskStats)
 }
 
 func (a *Agent) eventSpoolPath() string { return filepath.Join(a.cfg.DataDir, "events.json") }

@@ -35,6 +35,7 @@ type hostLog struct {
 	Run       string    `json:"run,omitempty"` // with Batch, the host's last RecordEvents
 	Batch     uint64    `json:"batch,omitempty"`
 	Condition EventType `json:"condition,omitempty"` // of the last ReportCondition; empty: TypeHostUp
+	Totals    Totals    `json:"totals,omitzero"`
 }
 
 // Timeline returns the recent events.

@@ -32,10 +32,12 @@ func (s *State) ApplyAt(c Command, at time.Time) (next *State, result any, err e
 		if op := next.operations[id]; op != nil {
 			ct := cmp.Or(next.Container(op.Container), s.Container(op.Container))
 			events = append(events, operationEvents(s.operations[id], op, ct)...)
+			next.countMigration(s.operations[id], op)
 		}
 	}
 	for _, id := range next.changedContainers(s) {
 		events = append(events, containerEvents(s.Container(id), next.Container(id))...)
+		next.countFailover(s.Container(id), next.Container(id))
 	}
 	next.reported = nil
 	next.addEvents(at, events)

@@ -38,6 +38,12 @@ type DiskUsage struct {
 	Own   int64 // bytes that the image takes on the host, reserved space included
 }
 
+// LayerSpace is the space of a mounted private layer, in bytes.
+type LayerSpace struct {
+	Used      int64
+	Available int64 // what the container can still write
+}
+
 // Storage manages disk images: regular files that each contain one file system. Private layers, volumes and snapshots
 // are disk images. A limit of zero bytes means that the image has the largest size and reserves no space on the host.
 // Methods return fs.ErrNotExist for an image that does not exist, unless they say that they create it.

@@ -166,6 +166,13 @@ const (
 	RouteBeancounters Route = "GET /v1/containers/{ct}/beans"
 )
 
+// Monitoring. The first two paths have no version, because monitoring systems expect them there.
+const (
+	RouteMetrics     Route = "GET /metrics"
+	RouteHealth      Route = "GET /healthz"
+	RouteDiagnostics Route = "GET /v1/hosts/{host}/diagnostics"
+)
+
 // Templates.
 const (
 	RouteTemplates      Route = "GET /v1/templates"
@@ -387,6 +394,10 @@ func Routes() []RouteInfo {
 		{RouteEvents, "List events (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID, ?before=ID, ?limit=N)", ByLeader, ProjectViewer, nil, EventPage{}},
 		{RouteEventStream, "Follow events; Last-Event-ID resumes (?ct=CT, ?since=TIME, ?type=TYPES, ?user=NAME, ?after=ID)", ByMember, ProjectViewer, nil, MediaEventStream},
 		{RouteBeancounters, "Get the user beancounters of a container", ByMember, ProjectViewer, nil, []Beancounter{}},
+
+		{RouteMetrics, "Get the Prometheus metrics of this host; it also works without a leader", ByMember, ClusterViewer, nil, MediaText},
+		{RouteHealth, "Check that this host is healthy and has a leader; the status is 503 otherwise", ByStandalone, Public, nil, MediaText},
+		{RouteDiagnostics, "Get the log, configuration and metrics of a host's agent", ByMember, ClusterAdmin, nil, Diagnostics{}},
 
 		{RouteTemplates, "List templates", ByLeader, ProjectViewer, nil, []Template{}},
 		{RouteTemplate, "Get a template", ByLeader, ProjectViewer, nil, Template{}},

@@ -6,6 +6,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -335,15 +336,16 @@ func (n Network) NearNetworks() []netip.Prefix {
 	return out
 }
 
-// Logger returns a logger that writes to stderr.
-func (l Log) Logger() *slog.Logger {
+// Logger returns a logger that writes to stderr, and to each of copies.
+func (l Log) Logger(copies ...io.Writer) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(l.Level)) // checked by Validate
 	o := &slog.HandlerOptions{Level: level}
+	w := io.MultiWriter(append(copies, os.Stderr)...)
 	if l.Format == "json" {
-		return slog.New(slog.NewJSONHandler(os.Stderr, o))
+		return slog.New(slog.NewJSONHandler(w, o))
 	}
-	return slog.New(slog.NewTextHandler(os.Stderr, o))
+	return slog.New(slog.NewTextHandler(w, o))
 }
 
 // Resources returns the configured capacity.

@@ -66,5 +66,9 @@ func RunProgram(ctx context.Context, path string, args ...string) error {
 	}
 	const maxOutput = 500
 	text := strings.TrimSpace(string(out))
-	return fmt.Errorf("%s %s: %w: %s", filepath.Base(path), strings.Join(args, " "), err, text[max(0, len(text)-maxOutput):])
+	if text != "" {
+		text = api.OutputMarker + text[max(0, len(text)-maxOutput):]
+	}
+	action := args[max(0, len(args)-3):] // the earlier arguments of ipmitool identify an account
+	return fmt.Errorf("%s %s: %w%s", filepath.Base(path), strings.Join(action, " "), err, text)
 }

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -90,7 +91,7 @@ func runScript(ctx context.Context, s cluster.Script, when string, run func(cont
 	code, err := run(limited, append(interpreter(s.Text), "-c", s.Text, when), &output)
 	words := strings.TrimSpace(output.String())
 	if words != "" {
-		words = ": " + words
+		words = api.OutputMarker + words
 	}
 	switch {
 	case ctx.Err() != nil:

@@ -75,6 +75,18 @@ func (s *Store) WaitReplayed(ctx context.Context) bool {
 	return true
 }
 
+// Replayed reports whether WaitReplayed would return at once.
+func (s *Store) Replayed() bool {
+	for _, reached := range []<-chan struct{}{s.node.Replayed(), s.admitted} {
+		select {
+		case <-reached:
+		default:
+			return false
+		}
+	}
+	return true
+}
+
 // WaitOperation blocks until an operation has ended or ctx is done. It returns the operation as last seen, or nil if
 // it is unknown.
 func (s *Store) WaitOperation(ctx context.Context, id string) (op *cluster.Operation, err error) {

@@ -229,6 +229,8 @@ type Stats interface {
 // DiskStats measures private layers.
 type DiskStats interface {
 	DiskUsage(id int) (runtime.DiskUsage, error)
+	// LayerSpace is much cheaper than DiskUsage, but fails unless the layer is mounted.
+	LayerSpace(id int) (runtime.LayerSpace, error)
 	// DiskFull returns runtime.ErrContainerDiskFull or runtime.ErrContainerInodes if the layer has hit its limit.
 	DiskFull(id int) error
 	// ClassifyDiskFull marks a disk-full error if the container's own disk caused it. Call it before any cleanup.

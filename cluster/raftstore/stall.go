@@ -21,6 +21,7 @@ const stallTicks = 10
 
 // Progress describes how well a replica follows the log.
 type Progress struct {
+	Term      uint64    // the current raft term
 	Committed uint64    // highest index that the replica knows to be committed
 	Applied   uint64    // index up to which State reflects the log
 	Contact   time.Time // of the last message from a leader; zero if there was none
@@ -32,6 +33,7 @@ type Progress struct {
 // Progress returns the replica's progress. It does not access the disk, so it never blocks.
 func (s *Store) Progress() Progress {
 	p := Progress{Committed: s.raft.CommitIndex(), Applied: s.raft.AppliedIndex(), Contact: s.raft.LastContact(), Full: s.full.Load()}
+	p.Term = s.raft.CurrentTerm()
 	if s.fsm.applying.Load() { // raft also counts the entries that are only queued
 		p.Applied = s.fsm.index.Load()
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/daemon"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/demo"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/lab"
@@ -18,5 +19,7 @@ var setupScript string
 func hostCommands() []*cli.Command {
 	return slices.Concat(daemon.Commands(setupScript), lab.Commands(), demo.Commands())
 }
+
+func diagnoseMachine(c *cli.Context) (*api.Diagnostics, []error) { return daemon.Diagnose(c) }
 
 func addHint(err error) error { return lab.AddHint(err, lab.Running) }

@@ -22,6 +22,9 @@ func hostCommands() (all []*cli.Command) {
 	return all
 }
 
+// diagnoseMachine returns nothing, because this system cannot be a host.
+func diagnoseMachine(*cli.Context) (*api.Diagnostics, []error) { return nil, nil }
+
 // addHint replaces the advice to start an agent, which this system cannot run.
 func addHint(err error) error {
 	if e := (*api.Error)(nil); errors.As(err, &e) && strings.HasSuffix(e.Message, contexts.Socket) {

@@ -137,6 +137,8 @@ func rules() []rule {
 		{"agent/peer", []string{"agent/api", "agent/rpc", "cluster", "cluster/connlimit", "cluster/gossip", "cluster/trust", "scheduler"}, "the transport knows nothing of the replicated state", nil},
 		{"agent/store", []string{"agent/api", "agent/config", "agent/rpc", "agent/peer", "cluster", "cluster/lease", "cluster/raftstore", "cluster/trust"}, "both the leader and the workers depend on it", nil},
 		{"agent/health", append(shared, "cluster/gossip", "cluster/raftstore"), "it only observes, and publishes through the peer client", nil},
+		{"agent/metrics", append(shared, "agent/worker/monitor", "cluster/raftstore", "cluster/trust"), "it only reads what other parts know", nil},
+		{"agent/diagnostics", shared, "it only reads what other parts know", nil},
 		{"agent/timeline", shared, "it serves and records events for every other part", nil},
 		{"agent/certs", append(shared, "cluster/trust", "cluster/raftstore"), "it keeps credentials and knows nothing of containers", nil},
 		{"agent/recovery", append(shared, "agent/worker", "cluster/trust", "cluster/raftstore"), "it runs before and without the leader and the workers", nil},
@@ -209,6 +211,7 @@ func confined() map[string][]string {
 		"github.com/hashicorp/raft-boltdb": {"cluster/raftstore", "cmd/vzbench"},
 		"github.com/hashicorp/go-hclog":    {"cluster/raftstore"},
 		"github.com/hashicorp/memberlist":  {"cluster/gossip"},
+		"github.com/prometheus":            {"agent/metrics"},
 		"github.com/containerd/cgroups":    {"runtime/cgroup"},
 		"github.com/checkpoint-restore":    {"runtime/criu"},
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/session"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/simulator"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/support"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/vzctl"
 )
 
@@ -33,7 +34,7 @@ func commands() []*cli.Command {
 		command.Category("CLUSTER", admin.Commands(), operation.Commands()),
 		command.Category("CONTAINERS", container.Commands(), manifest.Commands()),
 		command.Category("INSIDE CONTAINERS", session.Commands()),
-		command.Category("MONITORING", monitor.Commands()),
+		command.Category("MONITORING", monitor.Commands(), support.Commands(diagnoseMachine)),
 		command.Category("NETWORKS", network.Commands()),
 		command.Category("STORAGE", storage.Commands()),
 		command.Category("THIS MACHINE", login.Commands(), hostCommands(), simulator.Commands(), command.Builtins()),

@@ -86,6 +86,19 @@ func (l *Layers) DiskUsage(id int) (runtime.DiskUsage, error) {
 	return u, nil
 }
 
+// LayerSpace measures the layer of a running container. Unlike DiskUsage, it opens no device.
+func (l *Layers) LayerSpace(id int) (runtime.LayerSpace, error) {
+	at := l.roots.path(id, layerDir)
+	if mounted, _ := mountinfo.Mounted(at); !mounted {
+		return runtime.LayerSpace{}, fmt.Errorf("mounted layer of container %d: %w", id, runtime.ErrNotFound)
+	}
+	var st unix.Statfs_t
+	if err := unix.Statfs(at, &st); err != nil {
+		return runtime.LayerSpace{}, fmt.Errorf("failed to measure the disk of container %d: %w", id, err)
+	}
+	return runtime.LayerSpace{Used: int64(st.Blocks-st.Bfree) * st.Bsize, Available: int64(st.Bavail) * st.Bsize}, nil
+}
+
 // nearlyFull is the free space, in bytes, below which most writes that fail do so because of the limit.
 const nearlyFull = 2 << 20
 

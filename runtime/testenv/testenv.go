@@ -9,6 +9,7 @@ package testenv
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 )
 
@@ -30,6 +31,20 @@ func NeedPrograms(t testing.TB, programs ...string) {
 			Missing(t, "needs "+p+"; run `make machines`")
 		}
 	}
+}
+
+// NeedTool returns the path of a program that `make machines` unpacks to out/tools, or stops the test like NeedPrograms.
+func NeedTool(t testing.TB, name string) string {
+	t.Helper()
+	root, _ := os.Getwd()
+	for ; root != filepath.Dir(root); root = filepath.Dir(root) {
+		if _, err := os.Stat(filepath.Join(root, "go.mod")); err == nil {
+			break
+		}
+	}
+	path := filepath.Join(root, "out", "tools", name)
+	NeedPrograms(t, path)
+	return path
 }
 
 // SkipIfShort skips the test under -short.

@@ -54,9 +54,13 @@ func Generate(root string) ([]byte, error) {
 
 func (s *schemas) operation(info api.RouteInfo, id string) *huma.Operation {
 	summary, _, _ := strings.Cut(info.Summary, " (?")
+	tag := "monitoring"
+	if resource, versioned := strings.CutPrefix(info.Route.Path(), "/v1/"); versioned {
+		tag, _, _ = strings.Cut(resource, "/")
+	}
 	op := &huma.Operation{
 		OperationID: id, Method: info.Route.Method(), Path: info.Route.Path(), Summary: summary,
-		Tags: []string{strings.Split(info.Route.Path(), "/")[2]}, Parameters: parameters(info), Responses: s.responses(info),
+		Tags: []string{tag}, Parameters: parameters(info), Responses: s.responses(info),
 	}
 	if info.Request != nil {
 		op.RequestBody = &huma.RequestBody{Content: s.content(info.Request)}

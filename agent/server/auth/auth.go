@@ -56,7 +56,7 @@ func (g *Guard) Attach(c Cluster, timeout time.Duration, observe Observer) {
 // Wrap returns a handler that calls next only for senders who have the access that route requires.
 func (g *Guard) Wrap(route api.RouteInfo, next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		m := g.member.Load()
+		m := g.member.Load().forRoute(route.Route)
 		r, foreign := fromBrowser(r)
 		s, err := g.authenticate(m, r)
 		if err = cmp.Or(foreign, err); err == nil {

@@ -48,7 +48,7 @@ func TestAccessWithoutToken(t *testing.T) {
 // TestRouteTableKeepsTheRoles checks the rows against what the roles promise.
 func TestRouteTableKeepsTheRoles(t *testing.T) {
 	under := func(r api.Route, resources string) bool {
-		return slices.Contains(strings.Fields(resources), strings.Split(r.Path(), "/")[2])
+		return slices.Contains(strings.Fields(resources), strings.Split(strings.TrimPrefix(r.Path(), "/v1"), "/")[1])
 	}
 	for _, info := range api.Routes() {
 		r := info.Route

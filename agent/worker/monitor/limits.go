@@ -37,7 +37,14 @@ type LimitWatcher struct {
 	seen   map[int]counterSample
 
 	mu   sync.Mutex
-	hits map[hitKey]time.Time // the last one since the agent started
+	hits map[hitKey]Hits
+}
+
+// Hits counts how often a container hit one limit on this host since the agent started.
+type Hits struct {
+	Events   int64
+	Failures int64 // the sum of the events' counts, such as killed processes
+	last     time.Time
 }
 
 type hitKey struct {
@@ -61,7 +68,7 @@ type counterSample struct {
 // Open notes which containers are running already. Call it after the reconciler's Open and before its Run.
 func (lw *LimitWatcher) Open() {
 	lw.inherited, lw.seen = lw.Reconciler.Runs(), map[int]counterSample{}
-	lw.hits = map[hitKey]time.Time{}
+	lw.hits = map[hitKey]Hits{}
 }
 
 // Run polls the counters until ctx is done.
@@ -112,7 +119,7 @@ func (lw *LimitWatcher) poll(now time.Time) {
 	}
 	lw.mu.Lock()
 	defer lw.mu.Unlock()
-	maps.DeleteFunc(lw.hits, func(k hitKey, _ time.Time) bool { return lw.Store.State().Container(k.container) == nil })
+	maps.DeleteFunc(lw.hits, func(k hitKey, _ Hits) bool { return lw.Store.State().Container(k.container) == nil })
 }
 
 // KilledByOOM records the final counters of a container that exited by itself, and reports whether the OOM killer ran
@@ -139,14 +146,29 @@ func (lw *LimitWatcher) record(c *cluster.Container, resource, message string, t
 	lw.Record(e)
 	lw.mu.Lock()
 	defer lw.mu.Unlock()
-	lw.hits[hitKey{c.ID, resource}] = time.Now().UTC()
+	key := hitKey{c.ID, resource}
+	lw.hits[key] = Hits{lw.hits[key].Events + 1, lw.hits[key].Failures + times, time.Now().UTC()}
+}
+
+// Hits returns the hits by CTID and resource.
+func (lw *LimitWatcher) Hits() map[int]map[string]Hits {
+	lw.mu.Lock()
+	defer lw.mu.Unlock()
+	all := map[int]map[string]Hits{}
+	for key, hits := range lw.hits {
+		if all[key.container] == nil {
+			all[key.container] = map[string]Hits{}
+		}
+		all[key.container][key.resource] = hits
+	}
+	return all
 }
 
 // lastHit returns when the container last hit the limit of resource, or the zero time.
 func (lw *LimitWatcher) lastHit(container int, resource string) time.Time {
 	lw.mu.Lock()
 	defer lw.mu.Unlock()
-	return lw.hits[hitKey{container, resource}]
+	return lw.hits[hitKey{container, resource}].last
 }
 
 func describeDiskFull(why error) string {

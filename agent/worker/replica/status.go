@@ -33,6 +33,16 @@ func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 	}
 }
 
+// Lag returns the lag of the standby of a container that this host owns, if that standby has a complete copy.
+func (s *Syncer) Lag(c *cluster.Container) (lag time.Duration, known bool) {
+	l := s.link(c.ID)
+	if l == nil {
+		return 0, false
+	}
+	r := l.status(false)
+	return time.Duration(r.LagMS) * time.Millisecond, r.Usable && r.Serial == c.HA.Serial
+}
+
 func (l *link) status(withRecent bool) api.Replication {
 	p, _ := l.progress.get()
 	r := api.Replication{Container: l.id, Host: l.Host, Standby: l.standby, Serial: l.Serial, Usable: p.usable, Error: p.problem}

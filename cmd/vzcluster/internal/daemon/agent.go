@@ -22,6 +22,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent"
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/config"
+	"github.com/vzcluster/vzcluster/agent/diagnostics"
 	"github.com/vzcluster/vzcluster/agent/spec"
 	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/agent/worker/migrator"
@@ -96,8 +97,12 @@ func agentCommand() *cli.Command {
 
 // agentConfig loads the configuration and detects the values that it omits.
 func agentConfig(c *cli.Context) (config.Config, error) {
-	cfg, err := config.Load(c.String("config"))
-	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("config") {
+	return loadConfig(c.String("config"), c.IsSet("config"))
+}
+
+func loadConfig(file string, required bool) (config.Config, error) {
+	cfg, err := config.Load(file)
+	if errors.Is(err, fs.ErrNotExist) && !required {
 		cfg, err = config.Default(), nil
 	}
 	if err == nil && cfg.Capacity.Disk == 0 {
@@ -127,7 +132,8 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	if os.Geteuid() != 0 {
 		return api.Errorf(api.CodeDenied, "run it as root", "the agent needs root privileges to create containers")
 	}
-	log := cfg.Log.Logger()
+	var tail diagnostics.Tail
+	log := cfg.Log.Logger(&tail)
 	var injector *fault.Injector
 	if faults != "" {
 		var err error
@@ -148,7 +154,7 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 		}
 	}
 	deps.Log, deps.Version, deps.Doctor = log, command.Version().Version, hostDoctor(cfg, file, false)
-	deps.Addresses = network.HostAddresses
+	deps.Addresses, deps.RecentLog = network.HostAddresses, recentLog(&tail)
 	a, err := agent.New(cfg, deps)
 	if err != nil {
 		return err

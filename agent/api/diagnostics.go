@@ -1,0 +1,16 @@
+package api
+
+// Diagnostics is what one host contributes to a support bundle. It is unfiltered: the log may contain the output of
+// hooks and action scripts.
+type Diagnostics struct {
+	Version string         `json:"version"`
+	Kernel  string         `json:"kernel"`
+	Doctor  []Finding      `json:"doctor"`
+	Config  map[string]any `json:"config"`  // the keys of agent.yaml, with the values that the agent uses
+	Metrics string         `json:"metrics"` // in the Prometheus text format
+	Log     string         `json:"log"`     // its end
+}
+
+// OutputMarker precedes the output of a hook or an action script in a message. That output may contain secrets, so a
+// support bundle omits the rest of such a message.
+const OutputMarker = "; it printed: "

@@ -1,0 +1,240 @@
+package agent
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// sumOf adds up the series of a metric whose lines contain all the given labels.
+func sumOf(text, name string, labels ...string) (sum float64, series int) {
+	for line := range strings.Lines(text) {
+		if strings.HasPrefix(line, "vzcluster_"+name+"{") && !slices.ContainsFunc(labels, func(l string) bool { return !strings.Contains(line, l) }) {
+			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
+			sum, series = sum+value, series+1
+		}
+	}
+	return sum, series
+}
+
+// scraper scrapes all running hosts of a cluster, as Prometheus does.
+type scraper struct {
+	l     *testCluster
+	token string
+}
+
+func (s scraper) scrape() (all string) {
+	for _, h := range s.l.hosts {
+		if h.agent != nil {
+			u := h.as(s.token)
+			_, text := u.call(api.RouteMetrics, "")
+			u.http.CloseIdleConnections()
+			all += text
+		}
+	}
+	return all
+}
+
+// want waits until a metric exists, and has a sum over all hosts.
+func (s scraper) want(want float64, name string, labels ...string) {
+	s.l.t.Helper()
+	eventually(s.l.t, fmt.Sprint(name, labels), func() error {
+		if got, series := sumOf(s.scrape(), name, labels...); got != want || series == 0 {
+			return fmt.Errorf("%d series add up to %v, want %v", series, got, want)
+		}
+		return nil
+	})
+}
+
+func TestMetricsCountEverythingOnce(t *testing.T) {
+	t.Parallel()
+	l, hosts := newLeaseCluster(t, 3)
+	h := hosts[0]
+	s := scraper{l, h.newUser("prometheus", cluster.RoleViewer, "")}
+	h.runHere("web")
+	s.want(0, "migrations_total")
+	_, err := h.Migrate(t.Context(), "web", api.MigrateRequest{To: "host2"})
+	must(t, err)
+	check := func() {
+		t.Helper()
+		s.want(1, "migrations_total", `host="host2"`, `mode="live"`, `result="done"`)
+		s.want(1, "migrations_total")
+		s.want(1, "migration_downtime_seconds_count")
+		s.want(1, "migration_downtime_seconds_bucket", `le="0.05"`)
+		s.want(0.042, "migration_downtime_seconds_sum")
+		s.want(1, "container_state", `host="host2"`, `name="web"`, `project="default"`, `state="running"`)
+		s.want(1, "container_state")
+		s.want(0.005, "container_cpu_seconds_total")
+		s.want(1, "cluster_containers")
+		s.want(1, "raft_is_leader")
+		s.want(3<<30, "host_memory_capacity_bytes")
+		s.want(6, "peer_up")
+	}
+	check()
+	hosts[1].stop()
+	hosts[1].start()
+	check()
+
+	r := hosts[1].replicate("db", time.Second)
+	s.want(1, "container_standby_ready")
+	r.owner.stop()
+	s.want(0, "peer_up", `peer="host2"`)
+	s.want(1, "failovers_total")
+	s.want(1, "cluster_containers", `state="unknown"`)
+	s.want(1, "container_restarts_total", `name="db"`)
+}
+
+func TestMetricsAndHealthWithoutALeader(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 2)
+	leader, h := hosts[0], hosts[1]
+	token, revoked := leader.newUser("prometheus", cluster.RoleViewer, ""), leader.newUser("former", cluster.RoleViewer, "")
+	confined := leader.newUser("ann", cluster.RoleAdmin, cluster.DefaultProject)
+	expired, err := leader.CreateAPIToken(t.Context(), "prometheus", time.Millisecond)
+	must(t, err)
+	must(t, leader.RevokeAPIToken(t.Context(), api.APITokenID(revoked)))
+	h.as(revoked).want(http.StatusUnauthorized, api.RouteMetrics, "")
+	h.runHere("web") // its replica has all earlier changes then
+	health := func(host *testHost, wantStatus int, want string) {
+		t.Helper()
+		eventually(t, "the health of "+host.cfg.Name, func() error {
+			if status, text := host.as("").call(api.RouteHealth, ""); status != wantStatus || text != want {
+				return fmt.Errorf("got %d %q", status, text)
+			}
+			return nil
+		})
+	}
+	health(h, http.StatusOK, "ok\n")
+
+	leader.stop()
+	s := scraper{l, token}
+	for range 2 {
+		s.want(0, "raft_has_leader")
+		s.want(1, "container_state", `state="running"`)
+		health(h, http.StatusServiceUnavailable, "unavailable\n")
+		for _, bad := range []string{"", revoked, expired.Token, token[:len(token)-16] + strings.Repeat("0", 16)} {
+			h.as(bad).want(http.StatusUnauthorized, api.RouteMetrics, "")
+		}
+		h.as(confined).want(http.StatusForbidden, api.RouteMetrics, "")
+		h.stop()
+		h.start()
+	}
+	h.as(token).want(http.StatusServiceUnavailable, api.RouteHosts, "")
+}
+
+// TestMetricsMatchTheGuideAndTheRules makes every metric appear.
+func TestMetricsMatchTheGuideAndTheRules(t *testing.T) {
+	t.Parallel()
+	l, hosts := newCluster(t, 2)
+	h := hosts[0]
+	s := scraper{l, h.newUser("prometheus", cluster.RoleViewer, "")}
+	h.replicate("db", time.Second)
+	_, err := h.Create(t.Context(), api.CreateRequest{
+		Name: "web", Template: "tiny", Host: "host1", Start: true, Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 500, Disk: 1 << 30, PIDs: 100},
+	})
+	must(t, err)
+	h.engine.set(func(e *fakeEngine) {
+		e.beans = []runtime.Bean{{Name: runtime.BeanOOM, Failures: 3}}
+		e.cpu = map[int]int64{101: 1, 102: 1}
+	})
+	s.want(3, "container_oom_kills_total", `name="web"`)
+	s.want(1, "container_limit_events_total", `name="web"`)
+	s.want(0.5, "container_cpu_limit_cores", `name="web"`)
+	s.want(8192, "container_disk_available_bytes", `name="web"`)
+	var text string
+	eventually(t, "the lag is known", func() error {
+		if text = h.as(s.token).want(http.StatusOK, api.RouteMetrics, ""); !strings.Contains(text, "replication_lag") {
+			return fmt.Errorf("got %s", text)
+		}
+		return nil
+	})
+
+	names := func(text string) []string {
+		found := regexp.MustCompile(`\bvzcluster_\w+`).FindAllString(text, -1)
+		slices.Sort(found)
+		return slices.Compact(found)
+	}
+	served := names(text)
+	for _, file := range []string{"metrics/alerts.yaml", "../docs/monitoring.md"} {
+		content, err := os.ReadFile(file)
+		must(t, err)
+		used := names(string(content))
+		for _, name := range used {
+			if !slices.Contains(served, name) {
+				t.Errorf("%s names %s, which the agent does not serve", file, name)
+			}
+		}
+		for _, m := range regexp.MustCompile(`# TYPE (vzcluster_\w+)`).FindAllStringSubmatch(text, -1) {
+			if strings.HasSuffix(file, ".md") && !slices.Contains(used, m[1]) {
+				t.Errorf("%s does not describe %s", file, m[1])
+			}
+		}
+	}
+	t.Run("promtool", func(t *testing.T) {
+		cmd := exec.CommandContext(t.Context(), testenv.NeedTool(t, "promtool"), "check", "metrics")
+		cmd.Stdin = strings.NewReader(text)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("promtool check metrics: %v\n%s", err, out)
+		}
+	})
+}
+
+// TestScrapeTime is the benchmark of make bench-metrics. It scrapes a follower with 1,000 running containers, with an
+// API token, TLS and gzip. The kernel is a fake, which hides at most the 50 ms that a scrape waits for samples.
+func TestScrapeTime(t *testing.T) {
+	if os.Getenv("VZCLUSTER_BENCH") == "" {
+		t.Skip("run make bench-metrics")
+	}
+	const containers, scrapes, budget = 1000, 50, 250 * time.Millisecond
+	l := &testCluster{t: t, engines: map[string]*fakeEngine{}, ram: 1 << 40, realTiming: true}
+	l.grow(2)
+	var batch api.CreateManyRequest
+	for i := range containers {
+		batch.Containers = append(batch.Containers, api.CreateRequest{
+			Name: fmt.Sprint("web-", i), Template: "tiny", Host: "host2", Start: true,
+			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 1, Disk: 8 << 20, PIDs: 100},
+		})
+	}
+	_, err := l.hosts[0].CreateMany(t.Context(), batch)
+	must(t, err)
+	s := scraper{l, l.hosts[0].newUser("prometheus", cluster.RoleViewer, "")}
+	s.want(containers, "container_state", `state="running"`)
+	s.want(containers*4096, "container_disk_used_bytes")
+	cpuTime := func() time.Duration {
+		var usage unix.Rusage
+		must(t, unix.Getrusage(unix.RUSAGE_SELF, &usage))
+		return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+	}
+	var took []time.Duration
+	var size int64
+	u, before := l.hosts[1].as(s.token), cpuTime()
+	for range scrapes {
+		start := time.Now()
+		res := u.open(api.RouteMetrics, "")
+		size, err = io.Copy(io.Discard, res.Body)
+		must(t, err)
+		res.Body.Close()
+		took = append(took, time.Since(start))
+	}
+	slices.Sort(took)
+	t.Logf("%d containers, %d bytes: median %s, longest %s, CPU time %s per scrape",
+		containers, size, took[scrapes/2], took[scrapes-1], (cpuTime()-before)/scrapes)
+	if took[scrapes-1] > budget {
+		t.Errorf("a scrape took more than %s", budget)
+	}
+}

@@ -1,0 +1,61 @@
+package agent
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/agent/diagnostics"
+	"github.com/vzcluster/vzcluster/agent/metrics"
+	"github.com/vzcluster/vzcluster/agent/rpc"
+	"github.com/vzcluster/vzcluster/agent/server/auth"
+)
+
+// wireMetrics returns the handlers of the metrics and the diagnostics. Call it after wireWorker.
+func (a *Agent) wireMetrics(n *node) rpc.Handlers {
+	exporter := &metrics.Exporter{
+		Host: a.cfg.Name, Version: a.deps.Version, Store: n.store, Peers: n.peers,
+		TokenExpiry: func(ctx context.Context) time.Time { return auth.Identity(ctx).Expires },
+	}
+	if !n.witness {
+		exporter.Worker = &metrics.Worker{
+			Samples: n.sampler.Samples, Hits: n.limits.Hits, Lag: n.syncer.Lag, Observe: n.boot.Observe, Fenced: n.renewer.Fenced,
+		}
+	}
+	diagnose := func(r *http.Request) (any, error) {
+		var d api.Diagnostics
+		if host := r.PathValue("host"); host != a.cfg.Name {
+			_, err := n.store.FindHost(host)
+			if err == nil {
+				err = n.peers.Call(r.Context(), host, api.RouteDiagnostics.With(host), nil, &d)
+			}
+			return d, err
+		}
+		d = api.Diagnostics{
+			Version: a.deps.Version, Kernel: diagnostics.Kernel(), Config: diagnostics.Config(a.cfg),
+			Doctor: a.findings(r.Context()), Metrics: exporter.Text(),
+		}
+		if a.deps.RecentLog != nil {
+			d.Log = a.deps.RecentLog(r.Context())
+		}
+		return d, nil
+	}
+	return rpc.Handlers{api.RouteMetrics: exporter.ServeHTTP, api.RouteDiagnostics: rpc.JSON(diagnose)}
+}
+
+// handleHealth says whether this host belongs to a cluster, knows a leader and is healthy. Anybody may ask, so it reads
+// only memory and gives no reason.
+func (a *Agent) handleHealth(w http.ResponseWriter, _ *http.Request) {
+	status, text := http.StatusServiceUnavailable, "unavailable\n"
+	if n := a.node.Load(); n != nil && n.store.Replayed() && n.peers.Healthy(a.cfg.Name) {
+		if leader, _ := n.store.Leader(); leader != "" {
+			status, text = http.StatusOK, "ok\n"
+		}
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_, _ = io.WriteString(w, text) // fails only if the client has disconnected
+}

@@ -152,7 +152,8 @@ func TestSupportBundle(t *testing.T) {
 	k.try("token", "revoke", joinToken)
 	k.try("start", apiToken)
 
-	k.run("web", "busybox", "--host", "host2", "--password", "root:hush1", "--label", "name=hush2", "--label", "hush3=x")
+	k.ensureTemplate("busybox")
+	k.vz("run", "web", "--template", "busybox", "--ram", "64M", "--disk", "64M", "--host", "host2", "--password", "root:hush1", "--label", "name=hush2", "--label", "hush3=x")
 	k.vz("set", "web", "--description", "hush4")
 	k.vz("exec", "-e", "PASSWORD=hush5", "web", "--", "sh", "-c", "echo hush6 > /proc/1/fd/1")
 	k.vz("snapshot", "create", "web", "one", "--description", "hush7")
@@ -161,13 +162,18 @@ func TestSupportBundle(t *testing.T) {
 	for _, when := range []string{"premigrate", "stop", "premount"} {
 		k.vz("script", "set", "web", when, script)
 	}
-	k.mustFail(1, []string{"hush11"}, "migrate", "web")
-	k.mustFail(1, []string{"hush11"}, "restart", "web")
+	for _, verb := range []string{"migrate", "restart"} {
+		if r := k.try(verb, "web"); !strings.Contains(r.stderr, "hush12") {
+			t.Errorf("%s does not show the script's output: %v", verb, r)
+		}
+	}
 	if out, code := k.on("host1", `mkdir -p /etc/vzcluster/hooks && cd /etc/vzcluster/hooks && echo hush14 > hush10 &&
 		printf '#!/bin/sh\necho hush15; exit 1' > switch && chmod 755 switch`); code != 0 {
 		t.Fatal(out)
 	}
-	k.try("maintain", "host1", "--hook", "switch", "--yes")
+	if r := k.try("maintain", "host1", "--hook", "switch", "--yes"); !strings.Contains(r.stderr, "hush15") {
+		t.Errorf("maintain does not show the hook's output: %v", r)
+	}
 	config := file("# hush16\nname: host1\nlabels: {name: hush17}\n")
 
 	check := func(when string, files, want map[string]string) {
@@ -187,7 +193,7 @@ func TestSupportBundle(t *testing.T) {
 	}
 	files := k.supportBundle("host1")
 	check("healthy", files, map[string]string{
-		"containers.json": "premount script failed with exit code 3", "operations.json": "switch", "events.json": "migration.failed",
+		"containers.json": "premount script failed with exit code 3", "operations.json": "exit status 1; it printed", "events.json": "migration.failed",
 		"hosts.json": "host2", "status.json": "host1", "hosts/host1/doctor.json": "found", "hosts/host1/config.json": "vzbr0",
 		"hosts/host2/agent.log": "action script failed", "hosts/host2/metrics.txt": "vzcluster_container_state",
 	})

@@ -192,6 +192,9 @@ func TestAFailedDumpIsExplained(t *testing.T) {
 	t.Logf("the downtime was %s, including the failed dump", downtime)
 	for _, op := range vzJSON[[]api.Operation](k, "operation", "list") {
 		if op.Container == c.ID {
+			if log := k.supportBundle("host1")["criu/"+op.ID+".log"]; !strings.Contains(log, "PIDFD_THREAD") {
+				t.Errorf("the support bundle has the CRIU log %q", log)
+			}
 			if log := k.vz("operation", "log", op.ID); !strings.Contains(log, c.Host+": dump.log") || !strings.Contains(log, "PIDFD_THREAD") {
 				t.Errorf("its log is %q", log)
 			}

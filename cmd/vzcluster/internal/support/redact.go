@@ -27,10 +27,10 @@ var allowedKeys = sync.OnceValue(func() map[string]bool {
 		trashed traffic adopted_from last_move mode phases progress stages cpu_mask numa pin policy preempt
 		kind status parent steps reason cost standbys freed kept maintenance stage ended result task snapshot
 		time type resource message user request outcome
-		automation window pools cidr first last bridge quota usage used ca installed rotated expires issuer names
+		automation window pools prefix cidr first last bridge quota usage used ca installed rotated expires issuer names
 		found impact
 		listen advertise bind data_dir run_dir socket_group ram disk keep hooks_dir trash storage shutdown uplink pool
-		pool_first pool_last near dns runtime runc criu cgroup_parent log level format`) {
+		pool_first pool_last near dns runtime runc criu cgroup_parent log level format dashboard_url`) {
 		keys[key] = true
 	}
 	return keys

@@ -207,10 +207,12 @@ func TestScrapeTime(t *testing.T) {
 	for i := range containers {
 		batch.Containers = append(batch.Containers, api.CreateRequest{
 			Name: fmt.Sprint("web-", i), Template: "tiny", Host: "host2", Start: true,
-			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 1, Disk: 8 << 20, PIDs: 100},
+			Limits: cluster.Limits{RAM: 64 << 20, MilliCPU: 1, Disk: 16 << 20, PIDs: 100},
 		})
 	}
-	_, err := l.hosts[0].CreateMany(t.Context(), batch)
+	_, err := l.hosts[0].UpdateSettings(t.Context(), api.Settings{Policy: cluster.Policy{DiskPercent: 200}})
+	must(t, err)
+	_, err = l.hosts[0].CreateMany(t.Context(), batch)
 	must(t, err)
 	s := scraper{l, l.hosts[0].newUser("prometheus", cluster.RoleViewer, "")}
 	s.want(containers, "container_state", `state="running"`)

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -215,7 +216,11 @@ func TestScrapeTime(t *testing.T) {
 	_, err = l.hosts[0].CreateMany(t.Context(), batch)
 	must(t, err)
 	s := scraper{l, l.hosts[0].newUser("prometheus", cluster.RoleViewer, "")}
-	s.want(containers, "container_state", `state="running"`)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	must(t, l.hosts[1].node().store.WaitFor(ctx, func(state *cluster.State) bool {
+		return state.Count() == containers && !slices.ContainsFunc(state.Containers(), func(c *cluster.Container) bool { return c.State != cluster.Running })
+	}))
 	s.want(containers*4096, "container_disk_used_bytes")
 	cpuTime := func() time.Duration {
 		var usage unix.Rusage

@@ -228,6 +228,13 @@ func TestExecAndLogs(t *testing.T) {
 		if out.String() != "hello from web\n" {
 			t.Errorf("the log through %s: %q", h.cfg.Name, out.String())
 		}
+		for lines, want := range []string{"", "hello from web\n", "hello from web\n"} {
+			out.Reset()
+			must(t, h.TailLogs(t.Context(), "web", lines, false, &out))
+			if out.String() != want {
+				t.Errorf("the last %d lines through %s: %q", lines, h.cfg.Name, out.String())
+			}
+		}
 	}
 	_, err := hosts[0].Exec(t.Context(), "none", api.Exec{Args: []string{"cat"}}, client.Streams{})
 	wantCode(t, err, api.CodeNotFound)

@@ -90,7 +90,7 @@ func ParseBytesIn(s string, unit int64) (int64, error) {
 	f, err := strconv.ParseFloat(strings.TrimSuffix(text, suffix), 64)
 	valid := suffix == ""
 	for i, prefix := range []string{"", "K", "M", "G", "T"} {
-		if suffix == prefix+"B" || i > 0 && (suffix == prefix || suffix == prefix+"IB") {
+		if suffix == prefix+"B" || i > 0 && (suffix == prefix || suffix == prefix+"I" || suffix == prefix+"IB") {
 			unit, valid = 1<<(10*i), true
 		}
 	}
@@ -121,13 +121,8 @@ func Bytes(n int64) string {
 	return fmt.Sprintf("%s%.1f%s", ellipsis, f, units[i])
 }
 
-// Cores formats millicores as cores.
-func Cores(milli int64) string {
-	if milli%1000 == 0 {
-		return fmt.Sprintf("%d", milli/1000)
-	}
-	return fmt.Sprintf("%.2g", float64(milli)/1000)
-}
+// Cores formats millicores as cores, without rounding.
+func Cores(milli int64) string { return strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64) }
 
 // Positive returns r with negative values set to zero.
 func (r Resources) Positive() Resources {

@@ -106,21 +106,30 @@ func (c *Container) Snapshot(name string) *cluster.Snapshot {
 // ContainerSummary holds the fields that a container list shows. A thousand full containers are slow to encode and
 // decode.
 type ContainerSummary struct {
-	ID        int                    `json:"id"`
-	Name      string                 `json:"name"`
-	Project   string                 `json:"project"`
-	Host      string                 `json:"host,omitempty"`
-	State     cluster.ContainerState `json:"state"`
-	Addresses []string               `json:"addresses,omitempty"`
-	RAM       int64                  `json:"ram,omitempty"` // bytes
-	MilliCPU  Cores                  `json:"cpus,omitempty"`
-	Template  string                 `json:"template,omitempty"`
-	Progress  *cluster.Progress      `json:"progress,omitempty"`
+	ID        int                     `json:"id"`
+	Name      string                  `json:"name"`
+	Project   string                  `json:"project"`
+	Host      string                  `json:"host,omitempty"`
+	State     cluster.ContainerState  `json:"state"`
+	Addresses []string                `json:"addresses,omitempty"`
+	RAM       int64                   `json:"ram,omitempty"` // bytes
+	MilliCPU  Cores                   `json:"cpus,omitempty"`
+	Template  string                  `json:"template,omitempty"`
+	Ports     []cluster.PublishedPort `json:"publish,omitempty"`
+	Progress  *cluster.Progress       `json:"progress,omitempty"`
 }
 
 // Summary returns the fields that a container list shows.
 func (c Container) Summary() ContainerSummary {
-	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Progress}
+	return ContainerSummary{c.ID, c.Name, c.Project, c.Host, c.State, c.Addresses, c.Limits.RAM, Cores(c.Limits.MilliCPU), c.Template, c.Ports, c.Progress}
+}
+
+// Container returns a container that has only the fields of the summary.
+func (c ContainerSummary) Container() Container {
+	return Container{
+		ID: c.ID, Name: c.Name, Project: c.Project, Host: c.Host, State: c.State, Addresses: c.Addresses, Template: c.Template,
+		Limits: cluster.Limits{RAM: c.RAM, MilliCPU: int64(c.MilliCPU)}, Ports: c.Ports, Progress: c.Progress,
+	}
 }
 
 // CreateRequest creates a container. Limits that are entirely zero stand for DefaultLimits. Otherwise a zero field means

@@ -28,15 +28,17 @@ type Host struct {
 	Boot          string            `json:"boot,omitempty"`    // changes when the host boots
 	Orphans       int               `json:"orphans,omitempty"` // number last reported
 
-	Leader     bool              `json:"leader"`
-	Alive      bool              `json:"alive"`
-	Healthy    bool              `json:"healthy"`             // alive and without a fault
-	Unhealthy  string            `json:"unhealthy,omitempty"` // why a live host is not healthy
-	Reserved   cluster.Resources `json:"reserved"`            // by its containers
-	Containers int               `json:"containers"`
-	OfferedCPU int64             `json:"offered_cpu"` // millicores that containers may reserve, including overcommit
-	UsedCPU    int64             `json:"used_cpu"`    // millicores that its containers used recently
-	Pressure   *Pressure         `json:"pressure"`    // over the last minute; null if unknown
+	Leader      bool              `json:"leader"`
+	Alive       bool              `json:"alive"`
+	Healthy     bool              `json:"healthy"`             // alive and without a fault
+	Unhealthy   string            `json:"unhealthy,omitempty"` // why a live host is not healthy
+	Reserved    cluster.Resources `json:"reserved"`            // by its containers
+	Containers  int               `json:"containers"`
+	OfferedCPU  int64             `json:"offered_cpu"`  // millicores that containers may reserve, including overcommit
+	OfferedRAM  int64             `json:"offered_ram"`  // bytes, like offered_cpu
+	OfferedDisk int64             `json:"offered_disk"` // bytes, like offered_cpu
+	UsedCPU     int64             `json:"used_cpu"`     // millicores that its containers used recently
+	Pressure    *Pressure         `json:"pressure"`     // over the last minute; null if unknown
 }
 
 // NewHost converts a stored host.

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
@@ -12,10 +14,28 @@ type Settings struct {
 
 // HostSetRequest changes a host; nil fields stay as they are.
 type HostSetRequest struct {
-	Reserve       *cluster.Resources `json:"reserve,omitempty"`
-	MaxContainers *int64             `json:"max_containers,omitempty"`
-	Labels        map[string]string  `json:"labels,omitempty"` // an empty value removes the label
-	Power         *cluster.Power     `json:"power,omitempty"`
+	Reserve          *cluster.Resources `json:"reserve,omitempty"`
+	ReserveRAMDelta  int64              `json:"reserve_ram_delta,omitempty"`  // bytes to add to the current reserve; replaces the memory in reserve
+	ReserveDiskDelta int64              `json:"reserve_disk_delta,omitempty"` // the same for disk space
+	MaxContainers    *int64             `json:"max_containers,omitempty"`
+	Labels           map[string]string  `json:"labels,omitempty"` // an empty value removes the label
+	Power            *cluster.Power     `json:"power,omitempty"`
+}
+
+// ReserveOver returns the reserve that the request asks for, or nil if it keeps old. It fails as AddToSize does.
+func (r HostSetRequest) ReserveOver(old cluster.Resources) (*cluster.Resources, error) {
+	var ram, disk *int64
+	err := cmp.Or(
+		AddToSize("the reserved memory", &ram, old.RAM, r.ReserveRAMDelta),
+		AddToSize("the reserved disk space", &disk, old.Disk, r.ReserveDiskDelta),
+	)
+	if err != nil || ram == nil && disk == nil {
+		return r.Reserve, err
+	}
+	reserve := *cmp.Or(r.Reserve, &old)
+	over(&reserve.RAM, ram)
+	over(&reserve.Disk, disk)
+	return &reserve, nil
 }
 
 // RemovedHost lists what the cluster loses with a host that is removed by force.

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -57,6 +58,8 @@ type QuotaRequest struct {
 	RAM        *int64 `json:"ram,omitempty"`
 	Disk       *int64 `json:"disk,omitempty"`
 	Addresses  *int64 `json:"addresses,omitempty"`
+	RAMDelta   int64  `json:"ram_delta,omitempty"`  // instead of ram: bytes to add to the current quota, or to subtract if negative
+	DiskDelta  int64  `json:"disk_delta,omitempty"` // like ram_delta
 	// Ports are the ports of the hosts that the project's users may publish, such as "20000-20099"; empty for none.
 	Ports *cluster.HostPorts `json:"ports,omitempty"`
 }
@@ -70,7 +73,14 @@ func (r QuotaRequest) Change() cluster.QuotaChange {
 
 // NewQuotaRequest is the inverse of QuotaRequest.Change.
 func NewQuotaRequest(c cluster.QuotaChange) QuotaRequest {
-	return QuotaRequest{c.Containers, (*Cores)(c.MilliCPU), (*int64)(c.RAM), (*int64)(c.Disk), c.Addresses, nil}
+	return QuotaRequest{Containers: c.Containers, MilliCPU: (*Cores)(c.MilliCPU), RAM: c.RAM, Disk: c.Disk, Addresses: c.Addresses}
+}
+
+// WithSizes returns the request with its deltas turned into values. It fails as AddToLimit does.
+func (r QuotaRequest) WithSizes(old cluster.Quota) (QuotaRequest, error) {
+	err := cmp.Or(AddToLimit("the ram quota", &r.RAM, old.RAM, r.RAMDelta), AddToLimit("the disk quota", &r.Disk, old.Disk, r.DiskDelta))
+	r.RAMDelta, r.DiskDelta = 0, 0
+	return r, err
 }
 
 // Key returns the name that identifies the container in the whole cluster, such as "acme/web".

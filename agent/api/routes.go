@@ -379,7 +379,7 @@ func Routes() []RouteInfo {
 		{RouteTrashRestore, "Restore a container from the trash", ByLeader, ProjectOperator, RestoreRequest{}, Container{}},
 
 		{RouteExec, "Run a command over a WebSocket; see Exec", ByMember, ProjectOperator, nil, nil},
-		{RouteLogs, "Get the boot log (?follow=1)", ByMember, ProjectViewer, nil, MediaText},
+		{RouteLogs, "Get the boot log (?follow=1, ?tail=LINES)", ByMember, ProjectViewer, nil, MediaText},
 		{RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
 		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
 		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator, CustomizeRequest{}, nil},
@@ -414,7 +414,7 @@ func Routes() []RouteInfo {
 		{RouteVolumes, "List volumes", ByLeader, ProjectViewer, nil, []Volume{}},
 		{RouteVolumeCreate, "Create a volume", ByLeader, ProjectOperator, VolumeRequest{}, Volume{}},
 		{RouteVolumeDelete, "Delete a volume", ByLeader, ProjectOperator, nil, nil},
-		{RouteVolumeResize, "Resize a volume", ByLeader, ProjectOperator, cluster.ResizeVolume{}, Volume{}},
+		{RouteVolumeResize, "Resize a volume", ByLeader, ProjectOperator, VolumeResizeRequest{}, Volume{}},
 		{RouteVolumeRelease, "Release a volume from the container of a removed host", ByLeader, ClusterAdmin, nil, nil},
 		{RouteNetworks, "List networks", ByLeader, ProjectViewer, nil, []Network{}},
 		{RouteNetworkCreate, "Create a network", ByLeader, ClusterAdmin, Network{}, Network{}},

@@ -41,6 +41,8 @@ type SetRequest struct {
 	HA    *bool  `json:"ha,omitempty"` // switches high availability on or off
 	RPOMS *int64 `json:"-"`            // only if it is on afterwards
 
+	Delta SizeDeltas `json:"delta,omitzero"` // changes sizes by an amount instead of setting them
+
 	SoftDisk      *int64 `json:"disk_soft,omitempty"`
 	SoftFiles     *int64 `json:"inodes_soft,omitempty"`
 	SoftOpenFiles *int64 `json:"open_files_soft,omitempty"`

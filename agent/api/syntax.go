@@ -25,9 +25,13 @@ func ParseSize(s string) (int64, error) {
 	return n, err
 }
 
-// ParseCPUs reads cores, with fractions, into thousandths of a core.
+// ParseCPUs reads cores, such as 2, 0.5 or 500m, into thousandths of a core.
 func ParseCPUs(s string) (int64, error) {
-	f, err := parseDecimal(s)
+	number, milli := strings.CutSuffix(s, "m")
+	f, err := parseDecimal(number)
+	if milli {
+		f /= 1000
+	}
 	if err != nil || f > 1<<20 {
 		return 0, fmt.Errorf("invalid number of cores %q; use for example 1 or 0.5", s)
 	}
@@ -93,6 +97,7 @@ func ParseBinds(words []string) (out []cluster.Mount, err error) {
 			switch option {
 			case "ro":
 				m.ReadOnly = true
+			case "rw":
 			case "shared":
 				m.Shared = true
 			default:
@@ -112,10 +117,10 @@ func ParseVolumes(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
 		name, rest, _ := strings.Cut(w, ":")
 		inside, option, more := strings.Cut(rest, ":")
-		if name == "" || strings.Contains(name, "/") || inside == "" || more && option != "ro" {
+		if name == "" || strings.Contains(name, "/") || inside == "" || more && option != "ro" && option != "rw" {
 			return nil, fmt.Errorf("invalid volume mount %q; use NAME:PATH[:ro], for example data:/srv", w)
 		}
-		out = append(out, cluster.Mount{Volume: name, Path: inside, ReadOnly: more})
+		out = append(out, cluster.Mount{Volume: name, Path: inside, ReadOnly: option == "ro"})
 	}
 	return out, nil
 }

@@ -34,6 +34,12 @@ type VolumeRequest struct {
 	Size        int64  `json:"size,omitempty"`    // limit in bytes of a volume without a source; 0 for none
 }
 
+// VolumeResizeRequest changes the size of a volume that has no source.
+type VolumeResizeRequest struct {
+	Size  int64 `json:"size"`            // bytes; 0 for no limit, unless delta is set
+	Delta int64 `json:"delta,omitempty"` // instead of size: bytes to add to the current size, or to subtract if negative
+}
+
 // NewVolume converts a stored volume.
 func NewVolume(v *cluster.Volume) Volume {
 	return Volume{

@@ -367,7 +367,15 @@ func (c *Client) Preflight(ctx context.Context, ct string, r api.MigrateRequest)
 
 // Logs copies a container's boot log to w. With follow, it continues until ctx is done or the container stops.
 func (c *Client) Logs(ctx context.Context, ct string, follow bool, w io.Writer) error {
+	return c.TailLogs(ctx, ct, -1, follow, w)
+}
+
+// TailLogs is like Logs, but starts with the last lines of the log. A negative number means all lines.
+func (c *Client) TailLogs(ctx context.Context, ct string, lines int, follow bool, w io.Writer) error {
 	q := url.Values{}
+	if lines >= 0 {
+		q.Set("tail", strconv.Itoa(lines))
+	}
 	if follow {
 		q.Set("follow", "1")
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/vzcluster/vzcluster/agent/api"
-	"github.com/vzcluster/vzcluster/cluster"
 )
 
 // Volumes lists the volumes, sorted by name.
@@ -19,8 +18,16 @@ func (c *Client) CreateVolume(ctx context.Context, v api.VolumeRequest) (api.Vol
 
 // ResizeVolume sets the size in bytes of a managed volume. It takes effect at the next start of the volume's container.
 func (c *Client) ResizeVolume(ctx context.Context, name string, size int64) (v api.Volume, err error) {
-	err = c.Call(ctx, api.RouteVolumeResize.With(name), cluster.ResizeVolume{Size: size}, &v)
+	err = c.Call(ctx, api.RouteVolumeResize.With(name), api.VolumeResizeRequest{Size: size}, &v)
 	return v, err
+}
+
+// ResizeVolumeBy is like ResizeVolume, but adds delta bytes to the current size. delta must not be 0.
+func (c *Client) ResizeVolumeBy(ctx context.Context, name string, delta int64) (api.Volume, error) {
+	if delta == 0 { // the request would remove the limit
+		return api.Volume{}, api.Errorf(api.CodeUsage, "", "cannot resize volume %s by 0 bytes", name)
+	}
+	return call[api.Volume](ctx, c, api.RouteVolumeResize.With(name), api.VolumeResizeRequest{Delta: delta})
 }
 
 // ReleaseVolume confirms that the container of a removed host can no longer write to a volume.

@@ -71,5 +71,5 @@ func TestApply(t *testing.T) {
 	k.vz("destroy", "-y", "--now", "described")
 	follow(file)
 	k.vz("destroy", "-y", "--now", "described")
-	k.vz("volume", "rm", "described")
+	k.vz("volume", "rm", "-y", "described")
 }

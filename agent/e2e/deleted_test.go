@@ -59,7 +59,7 @@ find /srv /vol /bin /mnt -type f -exec md5sum {} + | sort`
 func TestDeletedFilesSurviveEveryRestore(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("volume", "create", "deleted")
-	t.Cleanup(func() { _ = k.command(context.Background(), "host1", "volume", "rm", "deleted").Run() })
+	t.Cleanup(func() { _ = k.command(context.Background(), "host1", "volume", "rm", "-y", "deleted").Run() })
 	c := k.run("deleted", "busybox", "--volume", "deleted:/vol", "--cpus", "0")
 	k.inside(c.Name, "mkdir -p /srv /mnt && mount -t tmpfs tmpfs /mnt")
 	dirs := []string{"/srv", "/vol", "/mnt"}

@@ -76,7 +76,7 @@ func TestAccessRemoteCommands(t *testing.T) {
 		"vz cp web:/bin bin; vz template import files . -o name; vz template rm files",
 		"vz export web > web.yaml; vz diff -f web.yaml; sed s/web/db/ web.yaml | grep -v 'id:\\|ip:' > db.yaml; vz apply -f db.yaml",
 		"vz snapshot create web one; vz snapshot ls web; vz snapshot rm web one",
-		"vz volume create data --size 16M; vz volume ls; vz volume rm data; vz network ls; vz operation ls",
+		"vz volume create data --size 16M; vz volume ls; vz volume rm -y data; vz network ls; vz operation ls",
 		"vz vzlist -a; vz vzctl status web; vz vzctl restart web; vz complete -- show w",
 		"vz stop web; vz clone web copy; vz destroy -y copy; vz trash ls; vz start web",
 	} {

@@ -78,5 +78,5 @@ time.sleep(999)
 		t.Errorf("the database has %s rows", rows)
 	}
 	k.vz("destroy", "-y", "-f", "--now", c.Name)
-	k.vz("volume", "rm", "sqlite")
+	k.vz("volume", "rm", "-y", "sqlite")
 }

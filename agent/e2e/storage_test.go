@@ -170,5 +170,5 @@ func TestDiskRates(t *testing.T) {
 		}
 	}
 	k.vz("destroy", "-y", "-f", "--now", "slow")
-	k.vz("volume", "rm", "slow")
+	k.vz("volume", "rm", "-y", "slow")
 }

@@ -94,7 +94,7 @@ func TestEverydayCommands(t *testing.T) {
 
 	k.vz("rename", "year2", "spare")
 	k.destroyAfter("spare")
-	k.vz("describe", "spare", "a spare one")
+	k.vz("set", "spare", "--description", "a spare one")
 	k.vz("label", "spare", "tier=none")
 	if now := k.show("spare"); now.Text != "a spare one" || now.Labels["tier"] != "none" || now.ID != two.ID {
 		t.Errorf("got %+v", now)

@@ -30,8 +30,8 @@ func TestVolumeTakesTheCoveredDirectory(t *testing.T) {
 		t.Errorf("after a migration and a restart: %q", got)
 	}
 	k.vz("destroy", "-y", "-f", "--now", "store")
-	k.vz("volume", "rm", "store")
-	k.vz("volume", "rm", "lib")
+	k.vz("volume", "rm", "-y", "store")
+	k.vz("volume", "rm", "-y", "lib")
 }
 
 // TestVolumeMigrates migrates a container that writes to a volume. Every acknowledged write must be in the volume.
@@ -73,7 +73,7 @@ setsid sh -c 'i=0; while :; do i=$((i+1)); echo $i >> /srv/log; done' </dev/null
 	}
 	k.vz("migrate", "next", c.Host, "--offline")
 	k.vz("destroy", "-y", "--now", "next")
-	k.vz("volume", "rm", "travels")
+	k.vz("volume", "rm", "-y", "travels")
 	k.waitFor("the files are deleted", 2*recoveryTimeout, func() error {
 		for _, h := range k.lab.Hosts() {
 			if _, err := os.Stat(k.hostPath(h, filepath.Join("/var/lib/vzcluster/containers/volumes", source))); !errors.Is(err, os.ErrNotExist) {

@@ -16,6 +16,8 @@ import (
 type hostAPI struct {
 	Services
 	views *views
+
+	locks store.Locks // by name
 }
 
 func (ha *hostAPI) handlers() rpc.Handlers {
@@ -54,6 +56,16 @@ func (ha *hostAPI) handleHostState(r *http.Request, req api.HostStateRequest) (a
 
 // handleHostSet changes a host's reserve, container limit, labels and power settings.
 func (ha *hostAPI) handleHostSet(r *http.Request, req api.HostSetRequest) (any, error) {
+	unlock, err := ha.locks.Lock(r.Context(), r.PathValue("host"))
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	if old := ha.Store.State().Host(r.PathValue("host")); old != nil {
+		if req.Reserve, err = req.ReserveOver(old.Reserve); err != nil {
+			return nil, err
+		}
+	}
 	h, err := store.CommitAs[*cluster.Host](r.Context(), ha.Store, cluster.SetHost{
 		Name: r.PathValue("host"), Reserve: req.Reserve, MaxContainers: req.MaxContainers, Labels: req.Labels, Power: req.Power,
 	})

@@ -12,7 +12,11 @@ import (
 )
 
 // projectAPI serves the routes of projects.
-type projectAPI struct{ Store *store.Store }
+type projectAPI struct {
+	Store *store.Store
+
+	locks store.Locks // by name
+}
 
 func (pa *projectAPI) handlers() rpc.Handlers {
 	return rpc.Handlers{
@@ -44,6 +48,9 @@ func (pa *projectAPI) find(r *http.Request) (*cluster.Project, error) {
 func (pa *projectAPI) get(r *http.Request) (any, error) { return toWire(pa.view)(pa.find(r)) }
 
 func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, error) {
+	if _, err := req.WithSizes(cluster.Quota{}); err != nil { // a new project has no quota to add to
+		return nil, err
+	}
 	p := cluster.Project{Name: req.Name, Quota: req.Change().Over(cluster.Quota{}), Created: time.Now().UTC()}
 	if req.Ports != nil {
 		p.Ports = *req.Ports
@@ -52,6 +59,18 @@ func (pa *projectAPI) create(r *http.Request, req api.ProjectRequest) (any, erro
 }
 
 func (pa *projectAPI) set(r *http.Request, req api.QuotaRequest) (any, error) {
+	unlock, err := pa.locks.Lock(r.Context(), r.PathValue("name"))
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	p, err := pa.find(r)
+	if err != nil {
+		return nil, err
+	}
+	if req, err = req.WithSizes(p.Quota); err != nil {
+		return nil, err
+	}
 	return toWire(pa.view)(store.CommitAs[*cluster.Project](r.Context(), pa.Store, cluster.SetQuota{Project: r.PathValue("name"), Change: req.Change(), Ports: req.Ports}))
 }
 

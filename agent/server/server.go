@@ -111,12 +111,12 @@ func (s *Server) Restrict(handlers rpc.Handlers, refusal error) {
 func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	vw := &views{svc}
 	fw := &forwarder{svc.Host, svc.Store, svc.Peers, svc.Timing, svc.Log}
-	projects := &projectAPI{svc.Store}
+	projects := &projectAPI{Store: svc.Store}
 	sessions := &sessionAPI{host: svc.Host, origin: svc.DashboardURL, store: svc.Store}
 	all := maps.Clone(s.standalone)
 	for _, handlers := range append(host,
-		(&containerAPI{svc, vw}).handlers(), (&hostAPI{svc, vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
-		(&resourceAPI{svc.Store, svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
+		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
+		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
 		(&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
 	) {
 		maps.Copy(all, handlers)

@@ -16,6 +16,8 @@ import (
 type resourceAPI struct {
 	Store *store.Store
 	Peers *peer.Client
+
+	locks store.Locks // by name
 }
 
 func (ra *resourceAPI) handlers() rpc.Handlers {

@@ -56,7 +56,9 @@ func (vw *views) host(s *cluster.State, h *cluster.Host) api.Host {
 	v := api.NewHost(h)
 	v.Leader, v.Alive, v.Reserved, v.Containers = h.Name == leader, vw.Peers.Alive(h.Name), s.Reserved(h.Name), s.CountOn(h.Name)
 	v.Healthy, v.Unhealthy = vw.Peers.Healthy(h.Name), vw.Peers.Fault(h.Name).Reason
-	v.OfferedCPU, v.UsedCPU, v.Pressure = s.Policy().Offer(h).MilliCPU, vw.Placement.Usage.CPUByHost(s)[h.Name], vw.Placement.Usage.Pressure(h.Name)
+	offer := s.Policy().Offer(h)
+	v.OfferedCPU, v.OfferedRAM, v.OfferedDisk = offer.MilliCPU, offer.RAM, offer.Disk
+	v.UsedCPU, v.Pressure = vw.Placement.Usage.CPUByHost(s)[h.Name], vw.Placement.Usage.Pressure(h.Name)
 	return v
 }
 

@@ -34,16 +34,33 @@ func (ra *resourceAPI) handleVolumeCreate(r *http.Request, req api.VolumeRequest
 	return toWire(api.NewVolume)(created, err)
 }
 
-func (ra *resourceAPI) handleVolumeResize(r *http.Request, resize cluster.ResizeVolume) (any, error) {
-	if err := placement.CheckDiskSize("a volume", resize.Size); err != nil {
-		return nil, err
-	}
+func (ra *resourceAPI) handleVolumeResize(r *http.Request, req api.VolumeResizeRequest) (any, error) {
 	key, err := keyOf(r, "volume")
 	if err != nil {
 		return nil, err
 	}
-	resize.Name = key
-	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, resize)
+	unlock, err := ra.locks.Lock(r.Context(), key)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	size := &req.Size
+	if req.Delta != 0 {
+		old := ra.Store.State().Volume(key)
+		if old == nil {
+			return nil, rpc.NotFound("volume", r.PathValue("name"), "vzcluster volume ls")
+		}
+		if req.Size == 0 {
+			size = nil
+		}
+		if err := api.AddToLimit("volume "+old.Name, &size, old.Size, req.Delta); err != nil {
+			return nil, err
+		}
+	}
+	if err := placement.CheckDiskSize("a volume", *size); err != nil {
+		return nil, err
+	}
+	v, err := store.CommitAs[*cluster.Volume](r.Context(), ra.Store, cluster.ResizeVolume{Name: key, Size: *size})
 	return toWire(api.NewVolume)(v, err)
 }
 

@@ -35,7 +35,7 @@ func TestUsageErrors(t *testing.T) {
 		"":                                   "", // the help, no error
 		"frobnicate":                         `vzcluster: unknown command "frobnicate"`,
 		"ls --frob":                          "unknown flag --frob",
-		"status extra":                       `unexpected argument "extra"; usage: vzcluster status;`,
+		"whoami extra":                       `unexpected argument "extra"; usage: vzcluster whoami;`,
 		"show":                               "missing argument; usage: vzcluster show CT",
 		"show a b":                           `unexpected argument "b"; usage: vzcluster show CT`,
 		"ls -o xml":                          `invalid output format "xml"; use one of: table, wide, json, yaml, name`,
@@ -202,7 +202,7 @@ func TestEmptyLists(t *testing.T) {
 			t.Errorf("%s prints %q, want []", args, r.Stdout)
 		}
 	}
-	if r := f.Run("ls"); r.Stdout != "ID  NAME  HOST  STATE  ADDRESS  RAM  CPUS  TEMPLATE\n" {
+	if r := f.Run("ls"); r.Stdout != "ID  NAME  HOST  STATE  ADDRESS  RAM  CPUS  TEMPLATE  PORTS\n" {
 		t.Errorf("ls prints %q", r.Stdout)
 	}
 }

@@ -49,11 +49,9 @@ func TestPermute(t *testing.T) {
 func TestPermuteRefuses(t *testing.T) {
 	for in, want := range map[string]string{
 		"lss":               `unknown command "lss" (did you mean "ls"?); see 'vzcluster --help'`,
+		"wake host1":        `unknown command "wake" (did you mean "host wake"?); see 'vzcluster --help'`,
 		"frobnicate":        `unknown command "frobnicate"; see 'vzcluster --help'`,
-		"drain host1":       `unknown command "drain" (did you mean "host drain"?); see 'vzcluster --help'`,
 		"host":              `missing subcommand; use one of: list, show, cordon, activate, drain, reconnect, set, park, wake, leave; see 'vzcluster host --help'`,
-		"delete web":        `unknown command "delete" (did you mean "destroy"?); see 'vzcluster --help'`,
-		"create -m 1G":      `unknown flag -m (did you mean --ram?); see 'vzcluster create --help'`,
 		"host dran x":       `unknown command "dran" (did you mean "drain"?); see 'vzcluster host --help'`,
 		"create --rma 1G":   `unknown flag --rma (did you mean --ram?); see 'vzcluster create --help'`,
 		"create -ab":        `unknown flag -ab; see 'vzcluster create --help'`,

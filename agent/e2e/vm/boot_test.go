@@ -73,7 +73,7 @@ func (k *kit) newBootFixture() *bootFixture {
 	k.t.Helper()
 	k.waitForCluster()
 	k.vz("volume", "create", "data")
-	k.vzAfterTest("volume", "rm", "data")
+	k.vzAfterTest("volume", "rm", "-y", "data")
 	k.vz("network", "create", "inner", "--overlay", "--pool", "10.79.0.0/24")
 	k.vzAfterTest("network", "rm", "inner")
 	h := &bootFixture{plain: k.run("plain", "busybox", "--host", "host1", "--network", "inner")}

@@ -14,7 +14,7 @@ import (
 func TestSQLiteMigrates(t *testing.T) {
 	k := sharedLab(t)
 	k.vz("volume", "create", "sqlite", "--size", "64M")
-	k.vzAfterTest("volume", "rm", "sqlite")
+	k.vzAfterTest("volume", "rm", "-y", "sqlite")
 	k.run("db", "busybox", "--host", "host1", "--volume", "sqlite:/data")
 	db := identitytest.Start(t, func(stdin io.Reader, script string) string {
 		t.Helper()

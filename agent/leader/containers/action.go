@@ -27,6 +27,8 @@ type Controller struct {
 	Log      *slog.Logger
 	// Trash makes destroy move a container to the trash.
 	Trash bool
+
+	locks store.Locks // by CTID
 }
 
 // actions maps each action to the desired state that it sets.

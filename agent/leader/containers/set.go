@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -25,6 +26,17 @@ import (
 func (cc *Controller) Set(ctx context.Context, ct string, req api.SetRequest) (now *cluster.Container, notes []string, err error) {
 	old, err := cc.Store.Find(ctx, ct)
 	if err != nil {
+		return nil, nil, err
+	}
+	if req.Delta != (api.SizeDeltas{}) || req.Rules != nil || req.LimitsOver(old.Limits) != old.Limits {
+		unlock, err := cc.locks.Lock(ctx, strconv.Itoa(old.ID)) // the command replaces all limits and all rules
+		if err != nil {
+			return nil, nil, err
+		}
+		defer unlock()
+		old = cmp.Or(cc.Store.State().Container(old.ID), old) // the commit refuses one that is gone
+	}
+	if req, err = req.WithSizes(old); err != nil {
 		return nil, nil, err
 	}
 	set := cluster.SetContainer{

@@ -27,7 +27,7 @@ func requestFields() map[reflect.Type]fields {
 		migrate   = "migrate containers"
 		// These fields of a SetRequest are checked as the cluster.Limits and cluster.Rules that they result in.
 		limits = "RAM Swap SoftRAM MilliCPU CPUUnits CPUCount CPUMask NUMANodes PIDs IOWeight ReadRate WriteRate ReadIOPS WriteIOPS " +
-			"NetIn NetOut Disk Files SoftDisk SoftFiles SoftOpenFiles SoftSockets Rules "
+			"NetIn NetOut Disk Files SoftDisk SoftFiles SoftOpenFiles SoftSockets Rules Delta "
 	)
 	all := func(action, names string) map[string]string {
 		m := map[string]string{}
@@ -47,6 +47,9 @@ func requestFields() map[reflect.Type]fields {
 			anyone: limits + "Hostname Name OnBoot Restart Text Labels IP IPAdd IPDel Firewall NameServers SearchDomains NICAdd NICDel " +
 				"Publish Unpublish MountAdd MountDel Features",
 			operators: map[string]string{"BootOrder": bootOrder, "HA": ha, "RPOMS": ha, "Disabled": disable},
+		},
+		reflect.TypeFor[api.SizeDeltas](): { // checked as the values that they result in
+			anyone: "RAM Swap SoftRAM Disk SoftDisk ReadRate WriteRate Guarantee",
 		},
 		reflect.TypeFor[cluster.Limits](): {
 			anyone: "RAM Swap MilliCPU CPUUnits Disk Files SoftRAM CPUCount PIDs IOWeight ReadRate WriteRate ReadIOPS WriteIOPS NetIn NetOut " +
@@ -79,7 +82,7 @@ func requestFields() map[reflect.Type]fields {
 			anyone: "Name Project MultiWriter Size", operators: map[string]string{"Host": "choose a host"},
 			admins: map[string]string{"Source": "create a volume from a directory of a host"},
 		},
-		reflect.TypeFor[cluster.ResizeVolume](): {anyone: "Name Size"},
+		reflect.TypeFor[api.VolumeResizeRequest](): {anyone: "Size Delta"},
 
 		reflect.TypeFor[api.MigrateRequest]():   {operators: all(migrate, "To Mode MaxDowntimeMS CheckOnly Force")},
 		reflect.TypeFor[api.CollectRequest]():   {operators: all("delete copies of templates", "OlderMS DryRun")},

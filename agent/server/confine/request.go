@@ -39,8 +39,8 @@ func (p *policy) CheckRequest(body any) error {
 		if p.caller.Confined && req.Size == 0 && req.Source == "" {
 			return p.deny("create a volume without a size limit (--size)")
 		}
-	case *cluster.ResizeVolume:
-		if p.caller.Confined && req.Size == 0 {
+	case *api.VolumeResizeRequest:
+		if p.caller.Confined && req.Size == 0 && req.Delta == 0 {
 			return p.deny("remove the size limit of a volume")
 		}
 	case *api.SnapshotRequest:
@@ -81,6 +81,9 @@ func (p *policy) checkCreate(req api.CreateRequest) error {
 func (p *policy) checkSet(req api.SetRequest) error {
 	c, err := p.container()
 	if err != nil {
+		return err
+	}
+	if req, err = req.WithSizes(c); err != nil {
 		return err
 	}
 	if len(req.MountAdd)+len(req.MountDel) > 0 { // a volume could replace its programs, and a removed mount stays until the restart

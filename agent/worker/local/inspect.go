@@ -1,6 +1,7 @@
 package local
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"io/fs"
@@ -38,6 +39,10 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer f.Close()
+	if err := seekTail(f, r.URL.Query().Get("tail")); err != nil {
+		rpc.Respond(w, nil, rpc.FilterError(r.Context(), err))
+		return
+	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	out := http.NewResponseController(w)
 	follow := rpc.Flag(r, "follow")
@@ -56,6 +61,32 @@ func (ca *ContainerAPI) handleLogs(w http.ResponseWriter, r *http.Request) {
 		case <-time.After(logPoll):
 		}
 	}
+}
+
+// seekTail moves to the start of the last lines of a boot log. It does nothing if lines is empty.
+func seekTail(f *os.File, lines string) error {
+	if lines == "" {
+		return nil
+	}
+	n, err := strconv.Atoi(lines)
+	if err != nil || n < 0 {
+		return api.Errorf(api.CodeUsage, "use a number of lines", "invalid tail %q", lines)
+	}
+	st, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	from := max(st.Size()-runtime.MaxBootLog, 0)
+	text, err := io.ReadAll(io.NewSectionReader(f, from, st.Size()-from))
+	if err != nil {
+		return err
+	}
+	start := len(text)
+	for ; n > 0 && start > 0; n-- {
+		start = bytes.LastIndexByte(text[:start-1], '\n') + 1
+	}
+	_, err = f.Seek(from+int64(start), io.SeekStart)
+	return err
 }
 
 // copyLog copies a boot log from its offset to its current end, but at most the last runtime.MaxBootLog bytes.

@@ -1,12 +1,10 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -42,23 +40,20 @@ func certStatus(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 }
 
 func showCertificates(e *command.Env, c *cli.Context, st api.CertificateStatus, advice string) error {
-	var text strings.Builder
-	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	rotation := "none so far"
+	rotation, installed := "none so far", ""
 	if st.Rotating {
 		rotation = "in progress"
 	} else if !st.Rotated.IsZero() {
 		rotation = "last at " + view.Time(st.Rotated)
 	}
-	fmt.Fprintf(w, "CA fingerprint:\t%s\nCA expires:\t%s\nRotation:\t%s\n", st.CA.Fingerprint, view.Time(st.CA.Expires), rotation)
 	if own := st.Installed; own != nil {
 		expires := "expires"
 		if own.Expires.Before(time.Now()) {
 			expires = "EXPIRED"
 		}
-		fmt.Fprintf(w, "Installed:\tfor %s, %s %s\n", strings.Join(own.Names, ", "), expires, view.Time(own.Expires))
+		installed = fmt.Sprintf("for %s, %s %s", strings.Join(own.Names, ", "), expires, view.Time(own.Expires))
 	}
-	fmt.Fprint(w, "\nHOST\tKEY\tCA\tEXPIRES\tSTATE\n")
+	hosts := view.View{Header: []string{"HOST", "KEY", "CA", "EXPIRES", "STATE"}, Optional: []string{"KEY"}}
 	for _, h := range st.Hosts {
 		state := "current"
 		switch {
@@ -67,10 +62,13 @@ func showCertificates(e *command.Env, c *cli.Context, st api.CertificateStatus, 
 		case !h.Current:
 			state = "down; updates when it is back"
 		}
-		fmt.Fprintf(w, "%s\t%.12s\t%.12s\t%s\t%s\n", h.Host, h.Key, cmp.Or(h.CA, "-"), view.Time(h.Expires), state)
+		hosts.Rows = append(hosts.Rows, []string{h.Host, fmt.Sprintf("%.12s", h.Key), fmt.Sprintf("%.12s", view.Dash(h.CA)), view.Time(h.Expires), state})
 	}
-	_ = w.Flush() // a Builder never fails
-	return e.Show(c, st, view.View{Names: []string{st.CA.Fingerprint}, Text: text.String() + advice})
+	return e.Show(c, st, view.View{Names: []string{st.CA.Fingerprint}, Parts: []view.View{
+		{Fields: []string{"CA fingerprint:", st.CA.Fingerprint, "CA expires:", view.Time(st.CA.Expires), "Rotation:", rotation, "Installed:", installed}},
+		hosts,
+		{Text: advice},
+	}})
 }
 
 func printCA(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -86,7 +84,7 @@ func rotateCA(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cl
 	if err != nil {
 		return err
 	}
-	return showCertificates(e, c, st, "\n"+rotationAdvice(st.CA.Fingerprint)+"\n")
+	return showCertificates(e, c, st, rotationAdvice(st.CA.Fingerprint)+"\n")
 }
 
 func rotationAdvice(fingerprint string) string {

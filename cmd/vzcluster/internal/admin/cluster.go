@@ -92,7 +92,7 @@ func createToken(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 }
 
 func tokenView(ts []api.Token) view.View {
-	v := view.View{Header: []string{"ID", "CREATED", "EXPIRES", "USED BY"}}
+	v := view.View{Header: []string{"ID", "CREATED", "EXPIRES", "USED BY"}, Optional: []string{"CREATED"}}
 	for _, t := range ts {
 		v.Names = append(v.Names, t.ID)
 		v.Rows = append(v.Rows, []string{t.ID, view.Time(t.Created), view.Time(t.Expires), view.Dash(t.UsedBy)})

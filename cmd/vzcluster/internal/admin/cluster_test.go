@@ -35,18 +35,23 @@ func TestStatus(t *testing.T) {
 	st := api.Status{Host: "host1", Joined: true, Leader: "host1", Quorum: true, Hosts: clitest.Hosts(), Containers: []api.Container{clitest.Web(), clitest.DB()}}
 	st.Operations = []api.Operation{{ID: "op7", Kind: cluster.OpMigrate, Status: cluster.OpRunning, Container: 101, From: "host2", To: "host1", Started: clitest.At(0)}}
 	f := newAgent(t, map[api.Route]any{api.RouteStatus: func() any { return st }})
-	want := `leader host1, quorum, 2 hosts (1 down), 2 containers (1 running), reported by host1
+	want := `leader host1, quorum, 2 hosts (1 down)
+2 containers (1 running), reported by host1
 
-HOST   STATE          ROLE    RAM                    CPUS                 DISK                   CONTAINERS
-host1  active         leader  [##........]  2G/8G    [..........]  0/4    [..........]  0/100G   1
-host2  down,cordoned  voter   [#.........]  512M/8G  [#.........]  1.5/4  [#.........]  2G/100G  1
+HOST   STATE                RESERVED               OVERCOMMIT
+host1  active         cpus  [..........]  0/4      0x, max 1x
+       leader         ram   [###.......]  2G/8G    0.25x, max 1x
+       1 container    disk  [..........]  0/100G   0x, max 1x
+host2  down,cordoned  cpus  [####......]  1.5/4    0.38x, max 2x
+       voter          ram   [#.........]  512M/8G  0.06x, max 1x
+       1 container    disk  [#.........]  2G/100G  0.02x, max 1x
 
-ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE
-101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
-102  db    host1  stopped  -             2G    -     busybox
+ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   PORTS
+101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  -
+102  db    host1  stopped  -             2G    -     busybox    -
 
-ID   KIND     STATUS   TARGET              STARTED               DURATION  ERROR
-op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -         -
+ID   KIND     STATUS   TARGET              STARTED               ERROR
+op7  migrate  running  101 host2 -> host1  2026-03-01T12:00:00Z  -
 `
 	if r := f.Run("status"); r.Stdout != want {
 		t.Errorf("status:\n%s\nwant\n%s", r.Stdout, want)

@@ -78,16 +78,11 @@ func reconnect(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 }
 
 func showHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	hs, err := cl.Hosts(ctx)
+	h, err := command.FindHost(ctx, cl, c.Args().First())
 	if err != nil {
 		return err
 	}
-	for _, h := range hs {
-		if h.Name == c.Args().First() {
-			return e.Show(c, h, view.Host(h))
-		}
-	}
-	return api.Errorf(api.CodeNotFound, "see 'vzcluster host ls'", "host %q not found", c.Args().First())
+	return e.Show(c, h, view.Host(h))
 }
 
 func setHostState(state cluster.HostState) command.Action {

@@ -112,9 +112,9 @@ func removeHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 		return err
 	}
 	if c.Bool("dry-run") {
-		return e.Show(c, loss, view.View{Text: lossText(host, loss), Names: []string{host}})
+		return e.Show(c, loss, lossView(host, loss))
 	}
-	e.Progressf("%s", strings.TrimSpace(lossText(host, loss)))
+	e.Preview(c, lossView(host, loss))
 	err = e.Confirm(c, "remove %s with %s and %s?", host,
 		view.Count(len(loss.Containers), "container"), view.Count(len(loss.Volumes), "volume"))
 	if err != nil {
@@ -135,10 +135,10 @@ func removeHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	return e.Show(c, left, view.View{Names: []string{host}})
 }
 
-// lossText describes what the forced removal of a host drops.
-func lossText(host string, loss api.RemovedHost) string {
+// lossView describes what the forced removal of a host drops.
+func lossView(host string, loss api.RemovedHost) view.View {
 	if len(loss.Containers)+len(loss.Volumes) == 0 {
-		return host + " has no containers and no volumes\n"
+		return view.View{Names: []string{host}, Prose: host + " has no containers and no volumes\n"}
 	}
 	v := view.View{Header: []string{"KIND", "NAME", "CTID", "LAST STATE", "ADDRESSES"}}
 	for _, ct := range loss.Containers {
@@ -151,38 +151,56 @@ func lossText(host string, loss api.RemovedHost) string {
 	for _, vol := range loss.Volumes {
 		v.Rows = append(v.Rows, []string{"volume", vol.Name, "-", "-", "-"})
 	}
-	return "The following will be removed together with " + host + ":\n" + v.Table() +
-		"Make sure that " + host + " is powered off. Containers keep running without an agent, and their addresses will be reused.\n" +
-		"Their data stays on the host's disk. If the host joins again, 'vzcluster orphan adopt' recovers them.\n"
+	return view.View{Names: []string{host}, Parts: []view.View{
+		{Prose: "The following will be removed together with " + host + ":\n"},
+		v,
+		{Prose: "Make sure that " + host + " is powered off. Containers keep running without an agent, and their addresses will be reused.\n" +
+			"Their data stays on the host's disk. If the host joins again, 'vzcluster orphan adopt' recovers them.\n"},
+	}}
 }
 
 func setHost(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	if c.NumFlags() == 0 {
 		return command.Usagef(c, "nothing to change; give at least one flag, for example --label zone=b")
 	}
-	r, err := hostRequest(ctx, c, cl)
+	r, err := hostRequest(c)
 	if err != nil {
 		return err
 	}
-	h, err := cl.SetHost(ctx, c.Args().First(), r)
+	old, err := command.FindHost(ctx, cl, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return e.Show(c, h, view.Hosts([]api.Host{h}))
+	if err := readReserve(c, old.Reserve, &r); err != nil {
+		return err
+	}
+	h, err := cl.SetHost(ctx, old.Name, r)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, h, view.View{Names: []string{h.Name}, Prose: view.Changes(h.Name, hostSettings(old), hostSettings(h))})
 }
 
-func hostRequest(ctx context.Context, c *cli.Context, cl *client.Client) (r api.HostSetRequest, err error) {
+// hostSettings returns what 'host set' can change, by flag.
+func hostSettings(h api.Host) map[string]string {
+	m := map[string]string{
+		"reserve-ram": view.ExactSize(h.Reserve.RAM), "reserve-disk": view.ExactSize(h.Reserve.Disk), "reserve-cpus": cluster.Cores(h.Reserve.MilliCPU),
+		"max-containers": strconv.FormatInt(h.MaxContainers, 10), "power": string(h.Power.Method), "power-hook": h.Power.Hook,
+		"power-address": h.Power.Address, "power-user": h.Power.User, "power-password": h.Power.Password, "power-mac": h.Power.MAC,
+	}
+	for key, value := range h.Labels {
+		m["label "+key] = value
+	}
+	return m
+}
+
+func hostRequest(c *cli.Context) (r api.HostSetRequest, err error) {
 	if r.Labels, err = flags.ParseLabels(c.StringSlice("label")); err != nil {
 		return r, command.Usagef(c, "--label: %v", err)
 	}
 	if c.IsSet("max-containers") {
 		n := int64(c.Int("max-containers"))
 		r.MaxContainers = &n
-	}
-	if c.IsSet("reserve-ram") || c.IsSet("reserve-cpus") || c.IsSet("reserve-disk") {
-		if r.Reserve, err = readReserve(ctx, c, cl); err != nil {
-			return r, err
-		}
 	}
 	if m := c.String("power"); m != "" {
 		r.Power = &cluster.Power{
@@ -195,27 +213,22 @@ func hostRequest(ctx context.Context, c *cli.Context, cl *client.Client) (r api.
 	return r, nil
 }
 
-// readReserve returns the host's reserved resources with the flags applied.
-func readReserve(ctx context.Context, c *cli.Context, cl *client.Client) (*cluster.Resources, error) {
-	hs, err := cl.Hosts(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var keep cluster.Resources
-	for _, h := range hs {
-		if h.Name == c.Args().First() {
-			keep = h.Reserve
+// readReserve reads the flags that change the reserved resources into r. reserve holds the current ones.
+func readReserve(c *cli.Context, reserve cluster.Resources, r *api.HostSetRequest) (err error) {
+	for name, to := range map[string]struct{ value, delta *int64 }{
+		"reserve-ram": {&reserve.RAM, &r.ReserveRAMDelta}, "reserve-disk": {&reserve.Disk, &r.ReserveDiskDelta},
+	} {
+		var value *int64
+		if value, *to.delta, err = flags.SizeChange(c, name); err != nil {
+			return err
+		}
+		if value != nil {
+			*to.value, r.Reserve = *value, &reserve
 		}
 	}
-	for name, part := range map[string]struct {
-		to    *int64
-		parse func(string) (int64, error)
-	}{"reserve-ram": {&keep.RAM, flags.ParseSize}, "reserve-disk": {&keep.Disk, flags.ParseSize}, "reserve-cpus": {&keep.MilliCPU, flags.ParseCPUs}} {
-		if c.IsSet(name) {
-			if *part.to, err = flags.Value(c, name, part.parse); err != nil {
-				return nil, err
-			}
-		}
+	if c.IsSet("reserve-cpus") {
+		r.Reserve = &reserve
+		reserve.MilliCPU, err = flags.Value(c, "reserve-cpus", flags.ParseCPUs)
 	}
-	return &keep, nil
+	return err
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
@@ -65,8 +66,6 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 	}{
 		{"containers", &q.Containers, parseQuotaCount},
 		{"cpus", &q.MilliCPU, flags.ParseCPUs},
-		{"ram", &q.RAM, flags.ParseSize},
-		{"disk", &q.Disk, flags.ParseSize},
 		{"addresses", &q.Addresses, parseQuotaCount},
 	} {
 		if !c.IsSet(f.name) {
@@ -82,7 +81,12 @@ func readQuota(c *cli.Context) (api.QuotaRequest, error) {
 	if ports := cluster.HostPorts(c.String("ports")); c.IsSet("ports") {
 		req.Ports = &ports
 	}
-	return req, nil
+	var err error
+	if req.RAM, req.RAMDelta, err = flags.SizeChange(c, "ram"); err != nil {
+		return req, err
+	}
+	req.Disk, req.DiskDelta, err = flags.SizeChange(c, "disk")
+	return req, err
 }
 
 func parseQuotaCount(text string) (int64, error) {
@@ -119,11 +123,11 @@ func showProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		}
 		return fmt.Sprintf(", and %d without a limit", n)
 	}
-	return e.Show(c, p, view.View{Names: []string{p.Name}, Text: view.Record(
-		"name", p.Name, "containers", row[1], "cpus", row[2]+unlimited(p.Usage.NoCPULimit), "ram", row[3],
-		"disk", row[4]+unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
+	return e.Show(c, p, view.View{Names: []string{p.Name}, Fields: []string{
+		"name", p.Name, "containers", row[1], "cpus", row[2] + unlimited(p.Usage.NoCPULimit), "ram", row[3],
+		"disk", row[4] + unlimited(p.Usage.NoDiskLimit), "addresses", row[5], "ports", cmp.Or(string(p.Ports), "none"),
 		"created", view.Time(p.Created),
-	)})
+	}})
 }
 
 func createProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -146,6 +150,10 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if q == (api.QuotaRequest{}) {
 		return command.Usagef(c, "nothing to change; give at least one quota")
 	}
+	old, err := cl.Project(ctx, c.Args().First())
+	if err != nil {
+		return err
+	}
 	p, err := cl.SetProject(ctx, c.Args().First(), q)
 	if err != nil {
 		return err
@@ -156,7 +164,18 @@ func setProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 	if n := p.Usage.NoDiskLimit; n > 0 && p.Disk > 0 {
 		e.Progressf("warning: the disk quota does not cover %s without a limit; set one with 'vzcluster set CT --disk SIZE' or 'vzcluster volume resize'", view.Count(int(n), "disk"))
 	}
-	return e.Show(c, p, projectsView(p))
+	return e.Show(c, p, view.View{Names: []string{p.Name}, Prose: view.Changes(p.Name, quotas(old), quotas(p))})
+}
+
+// quotas returns what 'project set' can change, by flag. It omits the quotas that are not set.
+func quotas(p api.Project) map[string]string {
+	m := map[string]string{
+		"containers": strconv.FormatInt(p.Containers, 10), "cpus": cluster.Cores(int64(p.MilliCPU)), "ram": view.ExactSize(p.RAM),
+		"disk": view.ExactSize(p.Disk), "addresses": strconv.FormatInt(p.Addresses, 10),
+	}
+	maps.DeleteFunc(m, func(_, quota string) bool { return quota == "0" })
+	m["ports"] = string(p.Ports)
+	return m
 }
 
 func removeProject(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -176,7 +195,7 @@ func projectsView(ps ...api.Project) view.View {
 		}
 		return format(used) + "/" + format(quota)
 	}
-	v := view.View{Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}}
+	v := view.View{Header: []string{"NAME", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESSES"}, Optional: []string{"ADDRESSES"}}
 	for _, p := range ps {
 		u, q := p.Usage, p.Amounts
 		v.Names = append(v.Names, p.Name)

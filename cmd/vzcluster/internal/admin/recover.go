@@ -51,9 +51,9 @@ func recoverCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	if c.Bool("dry-run") {
-		return e.Show(c, p, view.View{Text: recoverText(p), Names: p.Lost})
+		return e.Show(c, p, recoverView(p))
 	}
-	e.Progressf("%s", strings.TrimSpace(recoverText(p)))
+	e.Preview(c, recoverView(p))
 	question := "start the new cluster epoch?"
 	if off := slices.Concat(p.Lost, p.Kept); len(off) > 0 {
 		question = fmt.Sprintf("confirm that these hosts are powered off: %s. Start the new cluster epoch?", strings.Join(off, ", "))
@@ -78,8 +78,8 @@ func recoverCluster(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 	return e.Show(c, p, view.View{Text: text, Names: p.Survivors})
 }
 
-// recoverText describes a plan.
-func recoverText(p api.RecoverPlan) string {
+// recoverView describes a plan.
+func recoverView(p api.RecoverPlan) view.View {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s starts cluster epoch %d from the raft log of %s, which ends at index %d.\n", p.Host, p.Epoch, p.Source, p.Index)
 	if p.Outdated {
@@ -98,10 +98,11 @@ func recoverText(p api.RecoverPlan) string {
 	for _, ct := range p.Containers {
 		table.Rows = append(table.Rows, []string{strconv.Itoa(ct.ID), ct.Name, ct.Host, ct.Outcome})
 	}
+	v := view.View{Names: p.Lost, Parts: []view.View{{Prose: b.String()}}}
 	if len(table.Rows) > 0 {
-		b.WriteString("\n" + table.Table())
+		v.Parts = append(v.Parts, table)
 	}
-	return b.String()
+	return v
 }
 
 func rejoin(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {

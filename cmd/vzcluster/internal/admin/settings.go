@@ -3,8 +3,9 @@ package admin
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -73,13 +74,22 @@ func setSettings(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	if err != nil {
 		return err
 	}
+	before := settingsByFlag(s)
 	if err := readSettings(c, &s); err != nil {
 		return err
 	}
 	if s, err = cl.UpdateSettings(ctx, s); err != nil {
 		return err
 	}
-	return e.Show(c, s, settingsView(s))
+	return e.Show(c, s, view.View{Prose: view.Changes("settings", before, settingsByFlag(s))})
+}
+
+func settingsByFlag(s api.Settings) map[string]string {
+	m := map[string]string{}
+	for field := range slices.Chunk(settingsView(s).Fields, 2) {
+		m[strings.ReplaceAll(strings.ToLower(field[0]), " ", "-")] = field[1]
+	}
+	return m
 }
 
 func readSettings(c *cli.Context, s *api.Settings) (err error) {
@@ -144,14 +154,15 @@ func settingsView(s api.Settings) view.View {
 	if placement == "" {
 		placement = string(cluster.Spread)
 	}
-	return view.View{Text: view.Record(
-		"placement", placement, "allocatable", fmt.Sprintf("%s of cores, %s of memory, %s of disk space", percent(p.CPUPercent), percent(p.RAMPercent), percent(p.DiskPercent)),
+	return view.View{Fields: []string{
+		"placement", placement, "cpu percent", percent(p.CPUPercent), "ram percent", percent(p.RAMPercent), "disk percent", percent(p.DiskPercent),
 		"survive", view.YesNo(p.Survive), "rebalance", view.YesNo(a.Rebalance), "consolidate", view.YesNo(a.Consolidate), "park", view.YesNo(a.Park), "post-copy", view.YesNo(a.PostCopy), "window", a.Window.String(),
 		"imbalance", strconv.Itoa(a.Imbalance), "spare", strconv.Itoa(a.Spare),
 		"hold", view.Duration(float64(a.HoldMS)), "cool-down", view.Duration(float64(a.CoolDownMS)), "idle", view.Duration(float64(a.IdleMS)), "rest", view.Duration(float64(a.RestMS)), "min gain", strconv.Itoa(a.MinGain),
 		"migrations per host", orUnlimited(p.MovesPerHost, strconv.Itoa(p.MovesPerHost)), "host migration rate", orUnlimited(int(p.HostMoveRate), p.HostMoveRate.String()),
 		"migration rate", orUnlimited(int(p.MoveRate), p.MoveRate.String()),
-		"project links", cmp.Or(string(p.ProjectLinks), "none"), "container API access", view.YesNo(p.ContainerAPIAccess))}
+		"project links", cmp.Or(string(p.ProjectLinks), "none"), "container API access", view.YesNo(p.ContainerAPIAccess),
+	}}
 }
 
 // orUnlimited returns text, or "unlimited" if n is 0.

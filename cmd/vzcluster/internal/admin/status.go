@@ -25,5 +25,5 @@ func statusCommand() *cli.Command {
 }
 
 func showStatus(e *command.Env, c *cli.Context, st api.Status) error {
-	return e.Show(c, st, view.View{Text: view.Status(st, c.String("output") == "wide"), Names: []string{st.Host}})
+	return e.Show(c, st, view.Status(st))
 }

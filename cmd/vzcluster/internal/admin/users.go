@@ -29,6 +29,16 @@ func userCommand() *cli.Command {
 			{Name: "create", Usage: "create a user", ArgsUsage: "NAME", Flags: rights(), Action: command.WithClient(1, 1, createUser)},
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list users", Action: command.WithClient(0, 0, listUsers)},
 			{
+				Name: "show", Usage: "show the role and the project of a user", ArgsUsage: "NAME",
+				Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					u, err := findUser(ctx, cl, c.Args().First())
+					if err != nil {
+						return err
+					}
+					return showUser(e, c, u)
+				}),
+			},
+			{
 				Name: "set", Usage: "change the role or the project of a user", ArgsUsage: "NAME",
 				Flags:  rights(&cli.BoolFlag{Name: "all-projects", Usage: "apply the role to the whole cluster"}),
 				Action: command.WithClient(1, 1, setUser),
@@ -81,7 +91,7 @@ func describeUser(name string, role cluster.Role, project string) string {
 }
 
 func showUser(e *command.Env, c *cli.Context, u api.User) error {
-	return e.Show(c, u, view.View{Names: []string{u.Name}, Text: describeUser(u.Name, u.Role, u.Project)})
+	return e.Show(c, u, view.View{Names: []string{u.Name}, Prose: describeUser(u.Name, u.Role, u.Project)})
 }
 
 // userProject returns the value of --project. An empty value is refused: it is usually an unset shell variable, and
@@ -125,11 +135,31 @@ func setUser(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	case req.Role == nil:
 		return command.Usagef(c, "nothing to change: use --role, --project or --all-projects")
 	}
-	u, err := cl.SetUser(ctx, c.Args().First(), req)
+	old, err := findUser(ctx, cl, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return showUser(e, c, u)
+	u, err := cl.SetUser(ctx, old.Name, req)
+	if err != nil {
+		return err
+	}
+	rights := func(u api.User) map[string]string {
+		return map[string]string{"role": string(u.Role), "project": cmp.Or(u.Project, "(all)")}
+	}
+	return e.Show(c, u, view.View{Names: []string{u.Name}, Prose: view.Changes(u.Name, rights(old), rights(u))})
+}
+
+func findUser(ctx context.Context, cl *client.Client, name string) (api.User, error) {
+	users, err := cl.Users(ctx)
+	if err != nil {
+		return api.User{}, err
+	}
+	for _, u := range users {
+		if u.Name == name {
+			return u, nil
+		}
+	}
+	return api.User{}, api.Errorf(api.CodeNotFound, "see 'vzcluster user ls'", "user %q not found", name)
 }
 
 func listUsers(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -137,7 +167,7 @@ func listUsers(ctx context.Context, e *command.Env, c *cli.Context, cl *client.C
 	if err != nil {
 		return err
 	}
-	v := view.View{Header: []string{"NAME", "ROLE", "PROJECT", "CREATED"}}
+	v := view.View{Header: []string{"NAME", "ROLE", "PROJECT", "CREATED"}, Optional: []string{"CREATED"}}
 	for _, u := range users {
 		v.Names = append(v.Names, u.Name)
 		v.Rows = append(v.Rows, []string{u.Name, string(u.Role), cmp.Or(u.Project, "(all)"), view.Time(u.Created)})
@@ -175,7 +205,7 @@ func listAPITokens(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 	if err != nil {
 		return err
 	}
-	v := view.View{Header: []string{"ID", "USER", "CREATED", "EXPIRES", "STATE"}}
+	v := view.View{Header: []string{"ID", "USER", "CREATED", "EXPIRES", "STATE"}, Optional: []string{"CREATED"}}
 	for _, t := range tokens {
 		state := "valid"
 		if t.Expires.Before(time.Now()) {

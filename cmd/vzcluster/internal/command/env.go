@@ -23,6 +23,7 @@ type Env struct {
 	Stdout, Stderr io.Writer
 	Getenv         func(string) string
 	IsTerminal     func(stream any) bool
+	Columns        func(stream any) int // returns the width of a terminal, or 0 if it is unknown; may be nil
 	Sleep          func(ctx context.Context, d time.Duration) error
 	Hint           func(error) error // adds advice to an error before it is printed; may be nil
 
@@ -31,7 +32,7 @@ type Env struct {
 
 // NewEnv returns an Env with the given streams and the real environment, terminal and clock.
 func NewEnv(stdin io.Reader, stdout, stderr io.Writer) *Env {
-	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Sleep: sleep}
+	return &Env{Stdin: stdin, Stdout: stdout, Stderr: stderr, Getenv: os.Getenv, IsTerminal: isTerminal, Columns: columns, Sleep: sleep}
 }
 
 // Progressf prints a line to standard error, with control characters escaped.
@@ -42,6 +43,15 @@ func (e *Env) Progressf(format string, args ...any) {
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+func columns(stream any) int {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return 0
+	}
+	width, _, _ := term.GetSize(int(f.Fd())) // 0 on failure
+	return max(width, 0)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -50,18 +51,31 @@ func (e *Env) Show(c *cli.Context, value any, v view.View) error {
 			}
 		}
 		return nil
-	case "wide":
-		v.WideColumns, v.MaxLast = 0, 0
 	}
 	if v.Text != "" && v.Verbatim {
 		return e.PrintVerbatim(v.Text)
 	}
-	if v.Text != "" {
-		_, err := io.WriteString(e.Stdout, api.PrintableLines(v.Text))
-		return err
-	}
-	_, err := io.WriteString(e.Stdout, v.Table())
+	_, err := io.WriteString(e.Stdout, v.Render(e.layout(c, e.Stdout)))
 	return err
+}
+
+// Preview prints a view to standard error, usually before a question.
+func (e *Env) Preview(c *cli.Context, v view.View) {
+	fmt.Fprint(e.Stderr, v.Render(e.layout(c, e.Stderr)))
+}
+
+// layout fits views to a terminal, except with -o wide. Other streams get every value in full, for scripts.
+func (e *Env) layout(c *cli.Context, stream io.Writer) view.Layout {
+	const usualWidth = 80
+	l := view.Layout{Wide: c.String("output") == "wide"}
+	if l.Wide || !e.IsTerminal(stream) {
+		return l
+	}
+	if e.Columns != nil {
+		l.Width = e.Columns(stream)
+	}
+	l.Width = cmp.Or(l.Width, usualWidth)
+	return l
 }
 
 // PrintVerbatim prints text that a program may read back. It escapes control characters only on a terminal.

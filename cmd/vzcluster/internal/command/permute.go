@@ -24,7 +24,8 @@ func passThroughAfter(command string) int {
 
 // Permute reorders a command line for urfave/cli: global flags, command, command flags, "--", arguments. The library
 // stops parsing flags at the first argument, so "create 105 --ram 1G" would silently ignore --ram. Permute also rejects
-// unknown commands and flags. It does not touch what follows "--" or the container argument of exec.
+// unknown commands and flags, and translates those of other tools. It does not touch what follows "--" or the command
+// that exec runs.
 func Permute(app *cli.App, args []string) ([]string, error) {
 	p := newPermuter(app, args[1:])
 	if err := p.parse(); err != nil {
@@ -35,6 +36,9 @@ func Permute(app *cli.App, args []string) ([]string, error) {
 	}
 	if len(p.words) > 0 && len(p.commands) > 0 && p.command.Action == nil {
 		return nil, p.usagef("missing subcommand; use one of: %s", strings.Join(p.names(), ", "))
+	}
+	if err := p.translateArgs(); err != nil {
+		return nil, err
 	}
 	if lacks := p.missingFlag(); lacks != "" {
 		return nil, p.usagef("missing flag --%s", lacks)
@@ -53,9 +57,11 @@ type permuter struct {
 	command  *cli.Command
 	rest     []string // not yet parsed
 	help     bool
-	helpAll  bool // list all commands
+	helpAll  bool   // list all commands
+	typed    string // the word of another tool that the command was translated from
 
 	global, words, flags, args []string
+	lastArgs                   []string // arguments that were given as flags of another tool
 }
 
 func newPermuter(app *cli.App, words []string) *permuter {
@@ -82,11 +88,23 @@ func (p *permuter) missingFlag() string {
 	}
 	for _, f := range p.command.Flags {
 		name := f.Names()[0]
-		if r, ok := f.(cli.RequiredFlag); ok && r.IsRequired() && !slices.ContainsFunc(p.flags, func(given string) bool { return strings.HasPrefix(given, "--"+name+"=") }) {
+		if r, ok := f.(cli.RequiredFlag); ok && r.IsRequired() && !p.has(name) {
 			return name
 		}
 	}
 	return ""
+}
+
+// has reports whether a flag of the command was given.
+func (p *permuter) has(name string) bool {
+	return slices.ContainsFunc(p.flags, func(given string) bool { return strings.HasPrefix(given+"=", "--"+name+"=") })
+}
+
+func (p *permuter) popValue(flag string) (string, error) {
+	if len(p.rest) == 0 {
+		return "", p.usagef("flag %s needs a value", flag)
+	}
+	return p.pop(), nil
 }
 
 func (p *permuter) pop() string {
@@ -100,15 +118,18 @@ func (p *permuter) next() error {
 	switch {
 	case word == "--":
 		p.args, p.rest = append(p.args, p.rest...), nil
-	case len(word) > 1 && word[0] == '-':
+	case len(word) > 1 && word[0] == '-' && !strings.ContainsAny(word[1:2], "0123456789"): // -1G is an argument
 		return p.flag(word)
 	case len(p.commands) > 0 && word == "help":
 		p.help = true
 	case len(p.commands) > 0:
+		if done, err := p.translate(word); done {
+			return err
+		}
 		return p.enter(word)
 	default:
 		p.args = append(p.args, word)
-		if len(p.args) == passThroughAfter(p.path) {
+		if len(p.args) == passThroughAfter(p.path) && !p.flagsFollow() {
 			if len(p.rest) > 0 && p.rest[0] == "--" {
 				p.pop()
 			}
@@ -118,17 +139,33 @@ func (p *permuter) next() error {
 	return nil
 }
 
+// flagsFollow reports whether flags stand between the container and the command of exec, as in "exec web -it -- sh".
+func (p *permuter) flagsFollow() bool {
+	return p.path == "vzcluster exec" && !p.has("selector") && !p.has("all") && slices.Index(p.rest, "--") > 0 && strings.HasPrefix(p.rest[0], "-")
+}
+
+func (p *permuter) lookUp(word string) *cli.Command {
+	for _, c := range p.commands {
+		if c.HasName(word) {
+			return c
+		}
+	}
+	return nil
+}
+
 // enter descends into the subcommand named word.
 func (p *permuter) enter(word string) error {
-	i := slices.IndexFunc(p.commands, func(c *cli.Command) bool { return slices.Contains(c.Names(), word) })
-	if i < 0 {
+	next := p.lookUp(word)
+	if next == nil {
 		hint := ""
-		if near := cmp.Or(Suggest(word, p.names()), p.findNested(word)); near != "" {
+		if near := cmp.Or(p.findNested(word), Suggest(word, p.names())); near != "" {
 			hint = fmt.Sprintf(" (did you mean %q?)", near)
+		} else if p.command != nil {
+			hint = "; use one of: " + strings.Join(p.names(), ", ")
 		}
 		return p.usagef("unknown command %q%s", word, hint)
 	}
-	p.command = p.commands[i]
+	p.command = next
 	p.commands = p.command.Subcommands
 	p.path += " " + p.command.Name
 	p.words = append(p.words, p.command.Name)
@@ -148,10 +185,10 @@ func (p *permuter) names() []string {
 	return names
 }
 
-// findNested returns the path of a nested command named word, such as "host drain" for "drain".
+// findNested returns the path of a nested command named word, such as "host wake" for "wake".
 func (p *permuter) findNested(word string) string {
 	for _, c := range p.commands {
-		if !c.Hidden && c.Command(word) != nil {
+		if !c.Hidden && c.Command(word) != nil && !isDisruptive(word) {
 			return c.Name + " " + word
 		}
 	}
@@ -175,8 +212,12 @@ func (p *permuter) flag(word string) error {
 	if f, global := p.find(name); f != nil {
 		return p.take(f, global, word, value, hasValue)
 	}
+	if f, ok := p.findForeign(name); ok {
+		return p.takeForeign(f, word, value, hasValue)
+	}
 	if short := word[1:]; word[1] != '-' {
-		if f, _ := p.find(short[:1]); f != nil {
+		f, _ := p.find(short[:1])
+		if _, foreign := p.findForeign(short[:1]); f != nil || foreign {
 			return p.shortFlags(short)
 		}
 	}
@@ -193,7 +234,15 @@ func (p *permuter) shortFlags(letters string) error {
 		f, global := p.find(letters[i : i+1])
 		word := "-" + letters[i:i+1]
 		if f == nil {
-			return p.usagef("unknown flag %s", word)
+			foreign, ok := p.findForeign(word[1:])
+			rest := letters[i+1:]
+			switch {
+			case !ok:
+				return p.usagef("unknown flag %s", word)
+			case foreign.means != ignored:
+				return p.takeForeign(foreign, word, strings.TrimPrefix(rest, "="), rest != "")
+			}
+			continue
 		}
 		if rest := letters[i+1:]; !isBool(f) && rest != "" {
 			return p.take(f, global, word, strings.TrimPrefix(rest, "="), true)
@@ -205,15 +254,15 @@ func (p *permuter) shortFlags(letters string) error {
 	return nil
 }
 
-func (p *permuter) take(f cli.Flag, global bool, word, value string, hasValue bool) error {
+func (p *permuter) take(f cli.Flag, global bool, word, value string, hasValue bool) (err error) {
 	if !hasValue && !isBool(f) {
-		if len(p.rest) == 0 {
-			return p.usagef("flag %s needs a value", word)
+		if value, err = p.popValue(word); err != nil {
+			return err
 		}
-		value, hasValue = p.pop(), true
 	}
-	out := "--" + f.Names()[0]
-	if hasValue {
+	name, value := p.translateValue(f.Names()[0], value)
+	out := "--" + name
+	if hasValue || !isBool(f) {
 		out += "=" + value
 	}
 	if global {

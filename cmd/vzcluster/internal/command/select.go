@@ -84,3 +84,17 @@ func Pick(cl *client.Client, cs []api.Container, names []string) ([]api.Containe
 	}
 	return picked, nil
 }
+
+// FindHost returns the named host, or an error with api.CodeNotFound.
+func FindHost(ctx context.Context, cl *client.Client, name string) (api.Host, error) {
+	hs, err := cl.Hosts(ctx)
+	if err != nil {
+		return api.Host{}, err
+	}
+	for _, h := range hs {
+		if h.Name == name {
+			return h, nil
+		}
+	}
+	return api.Host{}, api.Errorf(api.CodeNotFound, "see 'vzcluster host ls'", "host %q not found", name)
+}

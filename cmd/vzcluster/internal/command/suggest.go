@@ -5,48 +5,87 @@ import (
 	"strings"
 )
 
-// synonym maps a command or flag of Docker, kubectl, Incus or Proxmox to its name here.
-func synonym(word string) string {
-	return map[string]string{
-		"delete": "destroy", "show": "list", "inspect": "show", "info": "show", "config": "set", "move": "migrate", "mv": "migrate", "launch": "run", "kill": "stop", "pause": "suspend", "node": "host", "nodes": "host", "image": "template", "images": "template",
-		"memory": "ram", "m": "ram", "cores": "cpus", "p": "publish", "port": "publish", "v": "volume", "mount": "bind", "n": "name", "hostport": "publish", "size": "disk",
-	}[word]
+// isDisruptive reports whether a command or flag stops, deletes or overwrites something.
+func isDisruptive(name string) bool {
+	return slices.Contains(strings.Fields(`
+		destroy rm remove stop restart suspend reinstall failover recover shutdown down kill leave drain cordon park
+		empty clear delete switch revoke reject rotate uninstall release gc deny logout consolidate maintain
+		force yes now all offline disabled discard-memory unbind unpublish ip-del nic-del`), name)
 }
 
-// Suggest returns the name that the user may have meant, or "".
+// Suggest returns the name that the user has probably mistyped, or "". It returns no name that could be the opposite of
+// word, and a disruptive one only for a slip of a single key.
 func Suggest(word string, names []string) string {
-	if other := synonym(word); slices.Contains(names, other) {
-		return other
+	for _, f := range foreignFlags() {
+		if f.commands == "" && len(word) > 1 && isOneOf(f.typed, word) && slices.Contains(names, f.means) {
+			return f.means
+		}
 	}
-	best, at := "", 3 // at most two edits
-	for _, n := range names {
-		d := editDistance(word, n)
-		if len(word) > 2 && strings.HasPrefix(n, word) {
+	limit := 1
+	if len(word) >= 7 {
+		limit = 2
+	}
+	var nearest []string
+	for _, name := range names {
+		d := editDistance(word, name)
+		if len(word) > 2 && strings.HasPrefix(name, word) {
 			d = min(d, 1)
 		}
-		if d < at && d < min(len(n), len(word)) {
-			best, at = n, d
+		switch {
+		case d > limit || len(word) < 2 || !startsAlike(word, name):
+		case d < limit:
+			limit, nearest = d, []string{name}
+		default:
+			nearest = append(nearest, name)
 		}
 	}
-	return best
+	switch {
+	case len(nearest) == 1 && isSlip(word, nearest[0]):
+		return nearest[0]
+	case len(nearest) == 0 || slices.ContainsFunc(nearest, isDisruptive):
+		return "" // a harmless name that is as near, such as start for stop, may be its opposite
+	}
+	return nearest[0]
 }
 
-// editDistance returns the Levenshtein distance between a and b.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := 1
-			if a[i] == b[j] {
-				cost = 0
-			}
-			diagonal, row[j+1] = row[j+1], min(diagonal+cost, row[j]+1, row[j+1]+1)
+// startsAlike reports whether two words start alike. A prefix such as un-, de- or re- changes the meaning.
+func startsAlike(a, b string) bool {
+	for _, prefix := range []string{"un", "de", "dis", "re", "no"} {
+		if a == prefix+b || b == prefix+a {
+			return false
 		}
 	}
-	return row[len(b)]
+	return a[0] == b[0] || len(a) == len(b) && a[0] == b[1] && a[1] == b[0]
+}
+
+// isSlip reports whether word is name with one mistake that does not look like another word. In a short name, that
+// is only a swap or a missing letter.
+func isSlip(word, name string) bool {
+	if editDistance(word, name) != 1 {
+		return false
+	}
+	swapped := slices.Equal(slices.Sorted(slices.Values([]byte(word))), slices.Sorted(slices.Values([]byte(name))))
+	return swapped || len(name) >= 6 || len(name) > 3 && len(word) < len(name)
+}
+
+// editDistance returns how many letters must be inserted, removed, replaced or swapped to turn a into b.
+func editDistance(a, b string) int {
+	d := make([][]int, len(a)+1)
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		for j := range d[i] {
+			switch {
+			case i == 0 || j == 0:
+				d[i][j] = i + j
+			case a[i-1] == b[j-1]:
+				d[i][j] = d[i-1][j-1]
+			default:
+				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
+				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
+				}
+			}
+		}
+	}
+	return d[len(a)][len(b)]
 }

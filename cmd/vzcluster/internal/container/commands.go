@@ -9,7 +9,7 @@ import "github.com/urfave/cli/v2"
 func Commands() []*cli.Command {
 	return []*cli.Command{
 		createCommand(), runCommand(), placeCommand(), startCommand(), stopCommand(), restartCommand(),
-		destroyCommand(), lsCommand(), showCommand(), setCommand(), renameCommand(), describeCommand(),
+		destroyCommand(), lsCommand(), showCommand(), setCommand(), renameCommand(),
 		labelCommand(), migrateCommand(), failoverCommand(), suspendCommand(), resumeCommand(), snapshotCommand(), cloneCommand(),
 		reinstallCommand(), trashCommand(), undeleteCommand(), mountCommand(), umountCommand(),
 		scriptCommand(),

@@ -168,7 +168,7 @@ func showPreemption(e *command.Env, p api.PlaceReply) error {
 }
 
 func placeView(p api.PlaceReply, why bool) view.View {
-	v := view.View{Header: []string{"HOST", "FITS", "SCORE", "FREE RAM", "FREE CPUS", "FREE DISK", "REASON"}, MaxLast: view.MaxText}
+	v := view.View{Header: []string{"HOST", "FITS", "SCORE", "FREE RAM", "FREE CPUS", "FREE DISK", "REASON"}, Optional: []string{"FREE DISK", "FREE CPUS", "FREE RAM"}}
 	if p.Host != "" {
 		v.Names = []string{p.Host}
 	}

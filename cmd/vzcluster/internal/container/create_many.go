@@ -76,7 +76,7 @@ func waitAllRunning(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 }
 
 func createdView(made []api.Created) view.View {
-	v := view.View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "REASON"}, MaxLast: view.MaxText}
+	v := view.View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "REASON"}, Optional: []string{"REASON"}}
 	for _, m := range made {
 		address := ""
 		if len(m.Addresses) > 0 {

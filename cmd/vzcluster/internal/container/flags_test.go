@@ -9,7 +9,7 @@ import (
 )
 
 func TestFirewallFlag(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteSet: clitest.Web()})
+	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web(), api.RouteSet: clitest.Web()})
 	for _, bad := range []string{"", "tcp/80", "permit tcp/80", "allow", "allow tcp/0", "allow tcp/80 nobody", "deny else 10.0.0.0/8", "allow out"} {
 		if r := f.Run("set", "web", "--firewall", bad); r.Code != 2 || len(f.Requests) > 0 {
 			t.Errorf("%q: %+v after %v", bad, r, f.Requests)
@@ -21,7 +21,7 @@ func TestFirewallFlag(t *testing.T) {
 }
 
 func TestResolverFlags(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
+	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web(), api.RouteSet: api.Container{}, api.RouteCreate: api.Container{}})
 	for args, want := range map[string]string{
 		"set web --nameserver 10.0.0.1 --nameserver 10.0.0.2":  `{"nameserver":["10.0.0.1","10.0.0.2"]}`,
 		"set web --searchdomain a.org --searchdomain b.org":    `{"searchdomain":["a.org","b.org"]}`,
@@ -38,6 +38,19 @@ func TestResolverFlags(t *testing.T) {
 		}
 		if r.Code != 0 || !strings.Contains(strings.Join(f.Requests[n:], "\n"), want) {
 			t.Errorf("%s: %+v, asked %q", args, r, f.Requests[n:])
+		}
+	}
+}
+
+func TestTemplateAsArgument(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{api.RouteTemplates: []api.Template{{Name: "alpine"}, {Name: "debian-12"}}, api.RouteCreate: clitest.Web()})
+	for args, want := range map[string]string{
+		"create --name web alpine": `{"name":"web","template":"alpine"`,
+		"create alpine":            `{"name":"alpine","template":"alpine"`,
+		"create --name web 105":    `{"id":105,"name":"web","template":"debian-12"`,
+	} {
+		if r := f.Run(strings.Fields(args)...); r.Code != 0 || !strings.HasPrefix(f.LastBody(), want) {
+			t.Errorf("%s sends %s, want %s (%+v)", args, f.LastBody(), want, r)
 		}
 	}
 }

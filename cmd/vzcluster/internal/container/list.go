@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,39 +21,65 @@ func lsCommand() *cli.Command {
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only CTIDs"},
 			&cli.StringSliceFlag{Name: "selector", Aliases: []string{"l"}, Usage: "filter by label, as `KEY[=VALUE]`; if repeated, all must match"},
 			&cli.StringFlag{Name: "on", Usage: "list only the containers on `HOST`"},
+			&cli.StringFlag{Name: "sort", Usage: "sort by the comma-separated `COLUMNS`; a leading - reverses the order"},
+			&cli.StringFlag{Name: "columns", Aliases: []string{"c"}, Usage: "show only the comma-separated `COLUMNS`"},
 			&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "no effect: stopped containers are always listed"},
 		},
-		Action: command.WithClient(0, -1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			names, labels, host := c.Args().Slice(), c.StringSlice("selector"), c.String("on")
-			if len(names)+len(labels) == 0 && host == "" && !slices.Contains([]string{"json", "yaml", "wide"}, c.String("output")) {
-				list, err := cl.List(ctx)
-				if err != nil {
-					return err
-				}
-				return showList(e, c, list, view.List(list))
-			}
-			cs, err := cl.Containers(ctx)
-			if err == nil && len(names) > 0 {
-				cs, err = command.Pick(cl, cs, names)
-			}
-			if err != nil {
-				return err
-			}
-			cs = slices.DeleteFunc(cs, func(ct api.Container) bool { return !command.MatchLabels(ct, labels) || host != "" && ct.Host != host })
-			return showList(e, c, cs, view.Containers(cs))
-		}),
+		Description: view.View{Prose: "The columns are " + strings.Join(view.ContainerColumns(), ", ") + "."}.Render(view.Layout{Width: 76}) + `
+Examples:
+  vzcluster ls --sort -ram,name
+  vzcluster ls --columns name,address,ports`,
+		Action: command.WithClient(0, -1, list),
 	}
 }
 
-// showList shows containers, or only their CTIDs.
-func showList(e *command.Env, c *cli.Context, value any, v view.View) error {
-	if !c.Bool("quiet") {
-		return e.Show(c, value, v)
+func list(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	cs, err := fetchListed(ctx, c, cl)
+	if err != nil {
+		return err
 	}
-	for _, row := range v.Rows {
-		fmt.Fprintln(e.Stdout, row[0])
+	if c.IsSet("sort") {
+		order, err := view.ContainerOrder(strings.Split(c.String("sort"), ","))
+		if err != nil {
+			return command.Usagef(c, "--sort: %v", err)
+		}
+		slices.SortStableFunc(cs, order)
+	}
+	v := view.Containers(cs)
+	if c.IsSet("columns") {
+		if v, err = view.ContainerTable(cs, strings.Split(c.String("columns"), ",")); err != nil {
+			return command.Usagef(c, "--columns: %v", err)
+		}
+	}
+	if !c.Bool("quiet") {
+		return e.Show(c, cs, v)
+	}
+	for i := range cs {
+		fmt.Fprintln(e.Stdout, cs[i].ID)
 	}
 	return nil
+}
+
+// fetchListed returns the containers that ls selects. For the plain list it fetches only summaries, which is faster.
+func fetchListed(ctx context.Context, c *cli.Context, cl *client.Client) ([]api.Container, error) {
+	names, labels, host := c.Args().Slice(), c.StringSlice("selector"), c.String("on")
+	if len(names) == 0 && !slices.ContainsFunc([]string{"selector", "on", "sort", "columns"}, c.IsSet) &&
+		slices.Contains([]string{"table", "name"}, c.String("output")) {
+		summaries, err := cl.List(ctx)
+		cs := make([]api.Container, len(summaries))
+		for i, s := range summaries {
+			cs[i] = s.Container()
+		}
+		return cs, err
+	}
+	cs, err := cl.Containers(ctx)
+	if err == nil && c.IsSet("on") && (host == "" || !slices.ContainsFunc(cs, func(ct api.Container) bool { return ct.Host == host })) {
+		_, err = command.FindHost(ctx, cl, host)
+	}
+	if err == nil && len(names) > 0 {
+		cs, err = command.Pick(cl, cs, names)
+	}
+	return slices.DeleteFunc(cs, func(ct api.Container) bool { return !command.MatchLabels(ct, labels) || host != "" && ct.Host != host }), err
 }
 
 func showCommand() *cli.Command {
@@ -63,7 +90,7 @@ func showCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return e.Show(c, ct, view.Container(ct))
+			return e.Show(c, ct, view.Container(ct, c.String("output") == "wide"))
 		}),
 	}
 }

@@ -12,13 +12,13 @@ import (
 func TestLs(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}})
 	for format, want := range map[string]string{
-		"table": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE
-101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12
-102  db    host1  stopped  -             2G    -     busybox
+		"table": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   PORTS
+101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  -
+102  db    host1  stopped  -             2G    -     busybox    -
 `,
-		"wide": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   GENERATION  MAC                UIDBASE  RESTARTS  FEATURES  STANDBY  LAG  MIGRATABLE  DETAIL
-101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  3           02:76:7a:00:00:65  1048576  0         -         -        -    -           -
-102  db    host1  stopped  -             2G    -     busybox    1           -                  0        0         -         -        -    -           -
+		"wide": `ID   NAME  HOST   STATE    ADDRESS       RAM   CPUS  TEMPLATE   PORTS  GENERATION  MAC                UIDBASE  RESTARTS  FEATURES  STANDBY  LAG  MIGRATABLE  DETAIL
+101  web   host2  running  10.77.0.5/16  512M  1.5   debian-12  -      3           02:76:7a:00:00:65  1048576  0         -         -        -    -           -
+102  db    host1  stopped  -             2G    -     busybox    -      1           -                  0        0         -         -        -    -           -
 `,
 		"name": "web\ndb\n",
 	} {
@@ -57,7 +57,6 @@ state           running
 desired state   running
 generation      3
 template        debian-12
-digest          sha256:abc
 hostname        web
 addresses       10.77.0.5/16
 mac             02:76:7a:00:00:65
@@ -78,7 +77,7 @@ last migration  host1 -> host2, live, downtime 143 ms, total 2100 ms, 3M
 	}
 	noted := clitest.Web()
 	noted.Notes = []string{"its memory was not shrunk"}
-	g := newAgent(t, map[api.Route]any{api.RouteSet: noted})
+	g := newAgent(t, map[api.Route]any{api.RouteContainer: c, api.RouteSet: noted})
 	if r := g.Run("set", "web", "--ram", "1G"); r.Code != 0 || r.Stderr != "web: its memory was not shrunk\n" {
 		t.Errorf("notes: %+v", r)
 	}

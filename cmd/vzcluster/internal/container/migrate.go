@@ -178,7 +178,7 @@ func showMigration(e *command.Env, c *cli.Context, ct string, op api.Operation) 
 	}
 	v := view.MigrationResult(r)
 	if c.String("output") == "wide" {
-		v.Text = v.Table() + "\n" + view.Phases(r).Table()
+		v.Parts = []view.View{v, view.Phases(r)}
 	} else {
 		v.Text = migrationSummary(ct, r)
 	}
@@ -203,7 +203,7 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightRes
 	for _, b := range v.Blockers {
 		out.Rows = append(out.Rows, []string{view.Dash(b.Process), view.Dash(b.Unit), b.What, view.Dash(b.Remedy)})
 		if c.String("output") != "wide" {
-			out.Text += blockerText(b)
+			out.Prose += blockerText(b)
 		}
 	}
 	if v.OK {
@@ -211,11 +211,11 @@ func showPreflight(e *command.Env, c *cli.Context, ct string, v api.PreflightRes
 		if v.To != "" {
 			to = " to " + v.To
 		}
-		out.Text = fmt.Sprintf("%s can be live-migrated%s\n", ct, to)
+		out.Prose = fmt.Sprintf("%s can be live-migrated%s\n", ct, to)
 	}
 	for _, n := range v.Notes {
 		if c.String("output") != "wide" {
-			out.Text += "note: " + n + "\n"
+			out.Prose += "note: " + n + "\n"
 		}
 	}
 	if v.Blockers == nil {

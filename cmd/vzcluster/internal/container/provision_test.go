@@ -20,7 +20,7 @@ func TestSetProvisions(t *testing.T) {
 		t.Fatal(r)
 	}
 	var got api.CustomizeRequest
-	_, body, _ := strings.Cut(f.Requests[0], " {")
+	_, body, _ := strings.Cut(f.Requests[1], " {")
 	if err := json.Unmarshal([]byte("{"+body), &got); err != nil {
 		t.Fatal(err, f.Requests)
 	}
@@ -38,8 +38,8 @@ func TestSetProvisions(t *testing.T) {
 	if f.Run("set", "web", "--ram", "1G", "--timezone", "Europe/Berlin"); !strings.Contains(strings.Join(f.Requests, ""), "PATCH") {
 		t.Errorf("the limit was not set: %q", f.Requests)
 	}
-	no := newAgent(t, map[api.Route]any{api.RouteCustomize: struct{}{}, api.RouteSet: api.Errorf(api.CodeNoFit, "", "there is no room")})
-	if r := no.Run("set", "web", "--ram", "99G", "--password", "root:secret"); r.Code != 4 || len(no.Requests) != 2 || !strings.Contains(no.Requests[0], `"check":true`) {
+	no := newAgent(t, map[api.Route]any{api.RouteCustomize: struct{}{}, api.RouteContainer: api.Container{}, api.RouteSet: api.Errorf(api.CodeNoFit, "", "there is no room")})
+	if r := no.Run("set", "web", "--ram", "99G", "--password", "root:secret"); r.Code != 4 || len(no.Requests) != 3 || !strings.Contains(no.Requests[1], `"check":true`) {
 		t.Errorf("what is refused changes the password: %+v after %q", r, no.Requests)
 	}
 	n := len(f.Requests)

@@ -2,6 +2,7 @@ package container
 
 import (
 	"context"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 // updateAction returns an action that sends the given request for one container.
@@ -18,11 +20,7 @@ func updateAction(least, most int, request func(c *cli.Context) (api.SetRequest,
 		if err != nil {
 			return err
 		}
-		ct, err := cl.Set(ctx, c.Args().First(), r)
-		if err != nil {
-			return err
-		}
-		return e.ShowContainer(c, ct)
+		return change(ctx, e, c, cl, c.Args().Slice()[:1], nil, func(name string) (api.Container, error) { return cl.Set(ctx, name, r) })
 	})
 }
 
@@ -40,29 +38,20 @@ Example:
 	}
 }
 
-func describeCommand() *cli.Command {
-	return &cli.Command{
-		Name: "describe", Usage: "set a container's description", ArgsUsage: "CT TEXT",
-		Description: `An empty TEXT removes the description.
-
-Example:
-  vzcluster describe web "online shop; ask before restarting"`,
-		Action: updateAction(2, 2, func(c *cli.Context) (api.SetRequest, error) {
-			text := c.Args().Get(1)
-			return api.SetRequest{Text: &text}, nil
-		}),
-	}
-}
-
 func labelCommand() *cli.Command {
 	return &cli.Command{
 		Name: "label", Usage: "set or remove a container's labels", ArgsUsage: "CT KEY=VALUE...",
-		Description: `KEY= removes a label.
+		Description: `KEY= or KEY- removes a label.
 
 Example:
   vzcluster label web tier=front zone=`,
 		Action: updateAction(2, -1, func(c *cli.Context) (api.SetRequest, error) {
-			labels, err := flags.ParseLabels(c.Args().Slice()[1:])
+			labels, err := flags.ParseLabels(view.Strings(c.Args().Tail(), func(pair string) string {
+				if key, remove := strings.CutSuffix(pair, "-"); remove && !strings.Contains(key, "=") {
+					return key + "="
+				}
+				return pair
+			}))
 			if err != nil {
 				return api.SetRequest{}, command.Usagef(c, "%v", err)
 			}

@@ -1,8 +1,11 @@
 package container
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/urfave/cli/v2"
 
@@ -18,9 +21,10 @@ func setCommand() *cli.Command {
 		Name: "set", Usage: "change the settings of containers", ArgsUsage: "CT...",
 		Flags: append(flags.Set(), command.SelectorFlags()...),
 		Description: `Most changes apply immediately, even to a running container. For each container, either all
-changes are applied or none.
+changes are applied or none. A size with a sign is added or subtracted.
 
-Example:
+Examples:
+  vzcluster set web --disk +5G
   vzcluster set -l tier=front --ram 2G`,
 		Action: command.WithClient(0, -1, set),
 	}
@@ -46,7 +50,7 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 	if err != nil {
 		return err
 	}
-	done, failed := forEach(ctx, e, names, func(name string) (api.Container, error) {
+	return change(ctx, e, c, cl, names, provisioned(inside), func(name string) (api.Container, error) {
 		if !files {
 			return Update(ctx, c, cl, name, r)
 		}
@@ -59,22 +63,51 @@ func set(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client)
 		if err != nil {
 			return ct, err
 		}
-		return ct, cl.Customize(ctx, name, inside)
+		return ct, cl.Customize(ctx, strconv.Itoa(ct.ID), inside) // Update may have renamed it
 	})
-	if c.Args().Len() == 1 && failed == nil {
-		return e.ShowContainer(c, done[0])
-	}
-	if len(names) > 1 {
+}
+
+// change calls update for each container and prints what it changed. also describes changes to the containers' files.
+func change(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client, names, also []string, update func(name string) (api.Container, error)) error {
+	var v view.View
+	done, failed := forEach(ctx, e, names, func(name string) (before api.Container, err error) {
+		if command.HumanOutput(c) {
+			if before, err = cl.Container(ctx, name); err != nil {
+				return before, err
+			}
+		}
+		after, err := update(name)
+		if err == nil {
+			v.Names = append(v.Names, after.Key())
+			v.Prose += view.ContainerChanges(cl.NameOf(before.Project, before.Name), before, after, also...)
+		}
+		return after, err
+	})
+	if len(names) > 1 && failed != nil {
 		e.Progressf("changed %d of %d containers", len(done), len(names))
 	}
 	if len(done) == 0 {
 		return failed
 	}
 	e.PrintNotes(done...)
-	if err := e.Show(c, done, view.Containers(done)); err != nil {
-		return err
+	if len(names) == 1 && !command.HasSelector(c) { // a selector always yields a list, even of one
+		return e.Show(c, done[0], v)
 	}
-	return failed
+	return cmp.Or(e.Show(c, done, v), failed)
+}
+
+// provisioned describes what a request writes to a container's files.
+func provisioned(r api.CustomizeRequest) (done []string) {
+	for _, user := range slices.Sorted(maps.Keys(r.Passwords)) {
+		done = append(done, "set the password of "+user)
+	}
+	for _, user := range slices.Sorted(maps.Keys(r.Keys)) {
+		done = append(done, "added the SSH keys of "+user)
+	}
+	if r.TimeZone != "" {
+		done = append(done, "set the time zone to "+r.TimeZone)
+	}
+	return done
 }
 
 // Update sends r, together with the placement rules that the flags change, for one container.

@@ -66,7 +66,13 @@ Example:
 			},
 			{
 				Name: "delete", Aliases: []string{"rm"}, Usage: "delete a snapshot", ArgsUsage: "CT NAME",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation on a terminal"}},
 				Action: command.WithClient(2, 2, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+					if e.IsTerminal(e.Stdin) {
+						if err := e.Confirm(c, "permanently delete snapshot %s of %s?", c.Args().Get(1), c.Args().First()); err != nil {
+							return err
+						}
+					}
 					ct, err := cl.DeleteSnapshot(ctx, c.Args().First(), c.Args().Get(1))
 					if err != nil {
 						return err
@@ -115,7 +121,7 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 }
 
 func snapshotView(ss []cluster.Snapshot) view.View {
-	v := view.View{Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}}
+	v := view.View{Header: []string{"NAME", "CREATED", "SIZE", "MEMORY", "DESCRIPTION"}, Optional: []string{"DESCRIPTION"}}
 	for _, s := range ss {
 		v.Names = append(v.Names, s.Name)
 		v.Rows = append(v.Rows, []string{s.Name, view.Time(s.Created), cluster.Bytes(s.Bytes), view.YesNo(s.Memory), view.Dash(s.Text)})

@@ -91,7 +91,7 @@ func emptyTrash(ctx context.Context, e *command.Env, c *cli.Context, cl *client.
 }
 
 func trashView(cs []api.Container) view.View {
-	v := view.View{Header: []string{"ID", "NAME", "HOST", "DESTROYED", "STATE", "DISK", "TEMPLATE"}}
+	v := view.View{Header: []string{"ID", "NAME", "HOST", "DESTROYED", "STATE", "DISK", "TEMPLATE"}, Optional: []string{"TEMPLATE", "DISK", "STATE"}}
 	for _, c := range cs {
 		v.Names = append(v.Names, c.Key())
 		v.Rows = append(v.Rows, []string{strconv.Itoa(c.ID), c.Name, c.Host, view.Time(c.Trashed), string(c.State), view.Size(c.Limits.Disk), c.Template})

@@ -37,11 +37,11 @@ func TestTrash(t *testing.T) {
 	}
 }
 
-func TestRenameDescribeLabel(t *testing.T) {
-	f := newAgent(t, map[api.Route]any{api.RouteSet: clitest.Web()})
+func TestRenameAndLabel(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web(), api.RouteSet: clitest.Web()})
 	for args, want := range map[string]string{
 		"rename web www":          `PATCH /v1/containers/web {"name":"www"}`,
-		"describe web shop":       `PATCH /v1/containers/web {"description":"shop"}`,
+		"label web a- b=c-":       `PATCH /v1/containers/web {"labels":{"a":"","b":"c-"}}`,
 		"label web a=b c=":        `PATCH /v1/containers/web {"labels":{"a":"b","c":""}}`,
 		"set web --description=x": `PATCH /v1/containers/web {"description":"x"}`,
 	} {

@@ -336,7 +336,7 @@ func (d *demo) consolidate(ctx context.Context) error {
 		return err
 	}
 	d.log.line("freed %s; all containers still serve HTTP:", joinNames(d.result.Freed))
-	d.log.block(view.Status(st, false))
+	d.log.block(view.Status(st).Table())
 	return nil
 }
 

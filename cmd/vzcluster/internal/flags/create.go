@@ -56,7 +56,11 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	r := api.CreateRequest{Name: c.String("name"), Hostname: c.String("hostname"), Host: c.String("host"), Template: c.String("template"), Network: c.String("network")}
 	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
 	var err error
-	if r.ID, r.Name, err = IDOrName(c, c.Args().First()); err != nil {
+	word := c.Args().First()
+	if _, err := strconv.Atoi(word); err != nil && r.Template == "" && r.Name != "" && word != r.Name {
+		r.Template, word = word, "" // as in 'docker run --name NAME IMAGE'
+	}
+	if r.ID, r.Name, err = IDOrName(c, word); err != nil {
 		return r, err
 	}
 	r.Restart = readRestart(c)
@@ -116,13 +120,16 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 // DefaultTemplate is the template of a container that names none, unless the cluster has exactly one other.
 const DefaultTemplate = "debian-12"
 
-// chooseTemplate returns the cluster's only template, or the default one if the cluster has it or has none.
+// chooseTemplate returns the template that has the container's name, the cluster's only template, or the default one if
+// the cluster has it or has none.
 func chooseTemplate(ctx context.Context, c *cli.Context, cl *client.Client, name string) (string, error) {
 	ts, err := cl.TemplatesFor(ctx, name)
 	if err != nil {
 		return "", err
 	}
 	switch {
+	case slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == name }): // as in 'incus launch IMAGE'
+		return name, nil
 	case len(ts) == 1:
 		return ts[0].Name, nil
 	case len(ts) == 0, slices.ContainsFunc(ts, func(t api.Template) bool { return t.Name == DefaultTemplate }):

@@ -7,6 +7,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
 // limitFlag is a flag of create and set that changes one limit.
@@ -17,24 +18,24 @@ type limitFlag struct {
 
 func limitFlags() []limitFlag {
 	return []limitFlag{
-		{"ram", "limit memory to `SIZE`, such as 512M or 2G", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.RAM })},
-		{"swap", "allow `SIZE` of swap in addition to --ram", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.Swap })},
-		{"ram-soft", "reclaim memory above `SIZE` (0: off)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.SoftRAM })},
+		{"ram", "limit memory to `SIZE`, such as 512M or 2G", size(func(r *api.SetRequest) (**int64, *int64) { return &r.RAM, &r.Delta.RAM })},
+		{"swap", "allow `SIZE` of swap in addition to --ram", size(func(r *api.SetRequest) (**int64, *int64) { return &r.Swap, &r.Delta.Swap })},
+		{"ram-soft", "reclaim memory above `SIZE` (0: off)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.SoftRAM, &r.Delta.SoftRAM })},
 		{"cpus", "limit CPU time to `CORES`, such as 2 or 0.5 (0: unlimited, nothing reserved)", into(ParseCPUs, func(r *api.SetRequest) **int64 { return &r.MilliCPU })},
 		{"cpuunits", "relative CPU `WEIGHT` (1024 is normal)", into(parseWeight, func(r *api.SetRequest) **int64 { return &r.CPUUnits })},
 		{"cpu-count", "show `N` CPUs in the container (0: as many as --cpus needs)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.CPUCount })},
 		{"cpu-mask", "run only on the CPUs in `LIST`, such as 0-3,8 (all: every CPU; none: the host chooses)", into(parseList, func(r *api.SetRequest) **string { return &r.CPUMask })},
 		{"numa", "use memory and CPUs of the NUMA nodes in `LIST` (none: any node)", into(parseList, func(r *api.SetRequest) **string { return &r.NUMANodes })},
 		{"pids", "allow at most `N` processes and threads (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.PIDs })},
-		{"disk", "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.Disk })},
+		{"disk", "limit the container's private layer to `SIZE` and reserve that space (0: up to 1T, not reserved)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.Disk, &r.Delta.Disk })},
 		{"inodes", "allow about `N` files in the private layer; fixed at the first start (0: one per 8K of --disk)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.Files })},
-		{"disk-soft", "record an event when the private layer exceeds `SIZE` (0: off)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.SoftDisk })},
+		{"disk-soft", "record an event when the private layer exceeds `SIZE` (0: off)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.SoftDisk, &r.Delta.SoftDisk })},
 		{"inodes-soft", "record an event when the private layer has more than `N` files (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftFiles })},
 		{"open-files-soft", "record an event when more than `N` files are open (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftOpenFiles })},
 		{"sockets-soft", "record an event when more than `N` sockets are open (0: off)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.SoftSockets })},
 		{"io-weight", "relative I/O `WEIGHT` from 1 to 1000 (100 is normal)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.IOWeight })},
-		{"read-rate", "limit disk reads to `SIZE` per second (0: unlimited)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.ReadRate })},
-		{"write-rate", "limit disk writes to `SIZE` per second (0: unlimited)", into(ParseSize, func(r *api.SetRequest) **int64 { return &r.WriteRate })},
+		{"read-rate", "limit disk reads to `SIZE` per second (0: unlimited)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.ReadRate, &r.Delta.ReadRate })},
+		{"write-rate", "limit disk writes to `SIZE` per second (0: unlimited)", size(func(r *api.SetRequest) (**int64, *int64) { return &r.WriteRate, &r.Delta.WriteRate })},
 		{"read-iops", "limit disk reads to `N` operations per second (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.ReadIOPS })},
 		{"write-iops", "limit disk writes to `N` operations per second (0: unlimited)", into(parseCount, func(r *api.SetRequest) **int64 { return &r.WriteIOPS })},
 		{"net-in", "limit incoming traffic to `RATE`, such as 100mbit, or 12M for bytes per second (0: unlimited)", into(api.ParseRate, func(r *api.SetRequest) **cluster.BitRate { return &r.NetIn })},
@@ -49,6 +50,15 @@ func into[T any](parse func(string) (T, error), field func(*api.SetRequest) **T)
 		if err == nil {
 			*field(r) = &v
 		}
+		return err
+	}
+}
+
+// size is like into for a size, which may be a delta.
+func size(fields func(*api.SetRequest) (value **int64, delta *int64)) func(*cli.Context, string, *api.SetRequest) error {
+	return func(c *cli.Context, name string, r *api.SetRequest) (err error) {
+		value, delta := fields(r)
+		*value, *delta, err = SizeChange(c, name)
 		return err
 	}
 }
@@ -86,5 +96,8 @@ func readLimitChanges(c *cli.Context, r *api.SetRequest) error {
 func ReadLimits(c *cli.Context) (cluster.Limits, error) {
 	var r api.SetRequest
 	err := readLimitChanges(c, &r)
+	if err == nil && (r.Delta != api.SizeDeltas{} || api.IsDelta(c.String("guarantee"))) {
+		err = command.Usagef(c, "a new container has no size to add to or subtract from; give sizes without + or -")
+	}
 	return r.LimitsOver(api.DefaultLimits()), err
 }

@@ -65,6 +65,18 @@ func Value[T any](c *cli.Context, name string, parse func(string) (T, error)) (T
 	return v, nil
 }
 
+// SizeChange parses a flag that takes a size, or a delta such as +5G or -1G. value is nil for a delta, and if the flag is
+// not set.
+func SizeChange(c *cli.Context, name string) (value *int64, delta int64, err error) {
+	if !c.IsSet(name) {
+		return nil, 0, nil
+	}
+	if value, delta, err = api.ParseSizeChange(c.String(name)); err != nil {
+		return nil, 0, command.Usagef(c, "--%s: %v", name, err)
+	}
+	return value, delta, nil
+}
+
 // parseCount parses a non-negative integer.
 func parseCount(s string) (int64, error) {
 	n, err := strconv.ParseUint(s, 10, 62)

@@ -3,6 +3,7 @@ package flags
 import (
 	"github.com/urfave/cli/v2"
 
+	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
@@ -61,7 +62,7 @@ func ReadRules(c *cli.Context, r cluster.Rules) (cluster.Rules, error) {
 	if c.IsSet("stay") {
 		r.Stay = c.Bool("stay")
 	}
-	if c.IsSet("guarantee") {
+	if setsRule(c, "guarantee") {
 		if r.Guarantee, err = Value(c, "guarantee", ParseSize); err != nil {
 			return r, err
 		}
@@ -85,11 +86,16 @@ func ReadRules(c *cli.Context, r cluster.Rules) (cluster.Rules, error) {
 // HasRules reports whether any of the flags is set.
 func HasRules(c *cli.Context) bool {
 	for _, f := range Rules() {
-		if c.IsSet(f.Names()[0]) {
+		if setsRule(c, f.Names()[0]) {
 			return true
 		}
 	}
 	return false
+}
+
+// setsRule reports whether a flag gives a rule a value. A delta is no value: SetRequest reads it.
+func setsRule(c *cli.Context, name string) bool {
+	return c.IsSet(name) && (name != "guarantee" || !api.IsDelta(c.String(name)))
 }
 
 // parseEach parses every value of a flag that may be repeated; "none" stands for none.

@@ -1,6 +1,7 @@
 package flags
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/urfave/cli/v2"
@@ -51,11 +52,16 @@ func readRestart(c *cli.Context) cluster.RestartPolicy {
 	if c.IsSet("restart") && c.String("restart") == "" {
 		return "nothing"
 	}
-	return cluster.RestartPolicy(c.String("restart"))
+	// These are the names that Docker and Kubernetes have for the same policies.
+	own := map[string]string{"unless-stopped": "always", "Always": "always", "OnFailure": "on-failure", "Never": "no"}
+	return cluster.RestartPolicy(cmp.Or(own[c.String("restart")], c.String("restart")))
 }
 
 func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 	if err := readLimitChanges(c, &r); err != nil {
+		return r, err
+	}
+	if _, r.Delta.Guarantee, err = SizeChange(c, "guarantee"); err != nil {
 		return r, err
 	}
 	if err := readNetwork(c, &r); err != nil {

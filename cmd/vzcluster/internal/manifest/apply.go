@@ -1,11 +1,13 @@
 package manifest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -30,7 +32,7 @@ const applyHelp = `The file is YAML, with one container per document:
 
   name: web
   template: debian-12
-  state: running        # or stopped; omit it to keep the current state
+  state: running        # or stopped
   ram: 1G
   labels: {tier: front}
   publish: [8080:80]
@@ -38,14 +40,16 @@ const applyHelp = `The file is YAML, with one container per document:
 The keys are the flags of 'create' and 'set' and take the same values. The key for --label
 is 'labels', and the key for --nic-add is 'nic'. A repeatable flag takes a list, which
 replaces the container's current list. Omitted keys and containers that the file does not
-name are left unchanged.
+name are left unchanged. Without state, a new container is started and an
+existing one keeps its state.
 
 Example:
   vzcluster `
 
 func applyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "apply", Usage: "create and update containers from a YAML file", Flags: []cli.Flag{fileFlag(), flags.Timeout()},
+		Name: "apply", Usage: "create and update containers from a YAML file",
+		Flags:       []cli.Flag{fileFlag(), &cli.BoolFlag{Name: "dry-run", Usage: "show the changes without making them"}, flags.Timeout()},
 		Description: applyHelp + "apply -f web.yaml",
 		Action:      command.WithClient(0, 0, apply),
 	}
@@ -86,6 +90,10 @@ func apply(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Clien
 	cs, err := planChanges(ctx, e, c, cl)
 	if err != nil {
 		return err
+	}
+	if c.Bool("dry-run") {
+		e.Progressf("dry run: nothing was changed")
+		return e.Show(c, cs, changeView(cs))
 	}
 	for _, ch := range cs {
 		ct, err := ch.run(ctx, cl)
@@ -148,8 +156,11 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 			return cl.Create(ctx, made)
 		})
 		old = &api.Container{Name: d.name, Desired: cluster.WantStopped}
+		if disabled, _ := strconv.ParseBool(strings.Join(left["disabled"], "")); d.state == "" && !disabled {
+			d.state = "running"
+		}
 	}
-	options, said, err := diffSettings(settingsOf(*old), left)
+	options, said, err := diffSettings(view.Settings(*old), left)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +227,7 @@ func diffSettings(has, wanted map[string][]string) (options, said []string, err 
 		if len(some) > 0 {
 			options = append(options, some...)
 			if was != "" {
-				want = was + " to " + orNone(want)
+				want = was + " to " + cmp.Or(want, "none")
 			}
 			said = append(said, key+": "+want)
 		}

@@ -72,3 +72,17 @@ func TestApply(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyWithoutState(t *testing.T) {
+	const file = "name: db\n---\nname: new\ntemplate: busybox\n---\nname: off\ntemplate: busybox\ndisabled: true\n"
+	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{clitest.DB()}})
+	want := "CONTAINER  CHANGE\nnew        create from busybox\nnew        start\noff        create from busybox\noff        disabled: false to true\n"
+	if r := f.RunWith(nil, file, "apply", "--dry-run", "-f", "-"); r.Code != 0 || r.Stdout != want || len(f.Requests) != 1 {
+		t.Errorf("%+v after %v, want\n%s", r, f.Requests, want)
+	}
+	for _, file := range []string{"name: db\ndisk: +5G\n", "name: new\ntemplate: busybox\nram: +5G\n"} {
+		if r := f.RunWith(nil, file, "apply", "-f", "-"); r.Code != 2 || !strings.Contains(r.Stderr, "without + or -") {
+			t.Errorf("%q: %+v", file, r)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 // document describes one container. Omitted settings are left unchanged.
@@ -128,7 +129,7 @@ func newDocument(says map[string]yamlValues) (document, error) {
 	d := document{settings: map[string][]string{}}
 	project := ""
 	own := map[string]*string{"name": &d.name, "project": &project, "state": &d.state, "host": &d.host}
-	known := slices.Sorted(maps.Keys(settingsOf(api.Container{})))
+	known := slices.Sorted(maps.Keys(view.Settings(api.Container{})))
 	for _, spelled := range slices.Sorted(maps.Keys(says)) {
 		key := strings.ReplaceAll(spelled, "_", "-") // the API's spelling
 		if _, twice := says[key]; twice && key != spelled {

@@ -76,9 +76,9 @@ func exportDocument(ct api.Container, usual cluster.Limits) yaml.MapSlice {
 	case cluster.WantRunning, cluster.WantStopped:
 		d = append(d, yaml.MapItem{Key: "state", Value: string(ct.Desired)})
 	}
-	fresh := settingsOf(api.Container{Hostname: ct.Name, Limits: usual})
+	fresh := view.Settings(api.Container{Hostname: ct.Name, Limits: usual})
 	fresh["ip"] = []string{"auto"}
-	has := settingsOf(ct)
+	has := view.Settings(ct)
 	for _, key := range slices.Sorted(maps.Keys(has)) {
 		if !slices.Equal(has[key], fresh[key]) {
 			d = append(d, yaml.MapItem{Key: key, Value: yamlValue(key, has[key])})

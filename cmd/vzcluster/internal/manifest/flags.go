@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"net/netip"
 	"reflect"
@@ -91,6 +92,9 @@ func parseKey(key string, words []string) (api.SetRequest, error) {
 	one := slices.DeleteFunc(flags.Set(), func(f cli.Flag) bool { return f.Names()[0] != flagName(key) }) // parsing all flags takes milliseconds
 	return parseFlags(one, toFlags(key, words), func(c *cli.Context) (api.SetRequest, error) {
 		r, err := flags.SetRequest(c)
+		if err == nil && r.Delta != (api.SizeDeltas{}) { // every apply would add it again
+			err = fmt.Errorf("%s: give the size without + or -", key)
+		}
 		if err != nil || !flags.HasRules(c) {
 			return r, err
 		}
@@ -126,7 +130,7 @@ func addressesMatch(has, wanted []string) bool {
 
 // parseAddresses returns the values that are addresses and skips keywords.
 func parseAddresses(words []string) (out []netip.Addr) {
-	for _, w := range stripPrefixes(words) {
+	for _, w := range view.BareAddresses(words) {
 		if a, err := netip.ParseAddr(w); err == nil {
 			out = append(out, a)
 		}

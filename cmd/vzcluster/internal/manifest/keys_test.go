@@ -15,6 +15,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 // Every flag of create and set needs a manifest key in settingsOf, or an exemption with a reason here.
@@ -31,7 +32,7 @@ func TestEveryFlagHasAKey(t *testing.T) {
 		options[f.Names()[0]] = true
 	}
 	keyed := map[string]bool{}
-	for key := range settingsOf(api.Container{}) {
+	for key := range view.Settings(api.Container{}) {
 		keyed[flagName(key)] = true
 		if !options[flagName(key)] {
 			t.Errorf("key %s has no option --%s", key, flagName(key))
@@ -88,8 +89,8 @@ func fullContainer() api.Container {
 func TestSettingsRoundTrip(t *testing.T) {
 	ct := fullContainer()
 	var options []string
-	for key, words := range settingsOf(ct) {
-		if fresh := settingsOf(api.Container{}); slices.Equal(words, fresh[key]) {
+	for key, words := range view.Settings(ct) {
+		if fresh := view.Settings(api.Container{}); slices.Equal(words, fresh[key]) {
 			t.Errorf("%s of a container that has something of all is %v", key, words)
 		}
 		if key != "template" && key != "network" {

@@ -21,12 +21,12 @@ func TestSizesAreParsedTheSameEverywhere(t *testing.T) {
 			return int64(c.Capacity.RAM), err
 		},
 	} {
-		for _, in := range []string{"4G", "4g", "4GB", "4GiB", "4096M", "4.0G", "4294967296", "4294967296B"} {
+		for _, in := range []string{"4G", "4g", "4GB", "4Gi", "4GiB", "4096M", "4.0G", "4294967296", "4294967296B"} {
 			if got, err := parse(in); err != nil || got != 4<<30 {
 				t.Errorf("%s: %s = %d, %v; want %d", place, in, got, err, 4<<30)
 			}
 		}
-		for _, in := range []string{"4X", "-4G", "4e9", "4Gi"} {
+		for _, in := range []string{"4X", "-4G", "4e9"} {
 			if got, err := parse(in); err == nil {
 				t.Errorf("%s: %s = %d; want an error", place, in, got)
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 func mustJSON(t *testing.T, v any) []byte {
@@ -31,7 +32,7 @@ func TestOneVocabulary(t *testing.T) {
 	if err := json.Unmarshal(mustJSON(t, ct), &get); err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range slices.Sorted(maps.Keys(settingsOf(ct))) {
+	for _, key := range slices.Sorted(maps.Keys(view.Settings(ct))) {
 		field := strings.ReplaceAll(key, "-", "_")
 		if get[field] == nil && key != "ip" { // ip asks for addresses, and addresses shows the result
 			t.Errorf("a GET response has no field %s", field)
@@ -52,13 +53,13 @@ func TestOneVocabulary(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := settingsOf(ct)
+	want := view.Settings(ct)
 	for what, body := range map[string][]byte{"a GET response": mustJSON(t, ct), "a manifest": text} {
 		var r api.CreateRequest
 		if err := api.Decode(body, &r); err != nil {
 			t.Fatalf("POST refuses %s: %v", what, err)
 		}
-		got := settingsOf(api.Container{
+		got := view.Settings(api.Container{
 			Template: r.Template, Limits: r.Limits, Rules: r.Rules, Mounts: r.Mounts, Features: r.Features, Hostname: r.Hostname,
 			Addresses: ct.Addresses, Network: r.Network, NICs: r.NICs, Firewall: r.Firewall, Ports: r.Publish, Labels: r.Labels,
 			NameServers: r.NameServers, SearchDomains: r.SearchDomains, OnBoot: r.OnBoot, Restart: r.Restart, BootOrder: r.BootOrder,

@@ -31,7 +31,7 @@ it. Templates are shared between containers and are not counted.`,
 }
 
 func diskView(all []api.Disk) view.View {
-	v := view.View{Header: []string{"ID", "NAME", "HOST", "LIMIT", "LAYER", "USE", "FILES", "SNAPSHOTS", "MEMORY", "VOLUMES", "TOTAL"}}
+	v := view.View{Header: []string{"ID", "NAME", "HOST", "LIMIT", "LAYER", "USE", "FILES", "SNAPSHOTS", "MEMORY", "VOLUMES", "TOTAL"}, Optional: []string{"FILES", "MEMORY", "HOST", "VOLUMES", "SNAPSHOTS"}}
 	for _, d := range all {
 		use := "-"
 		if d.Limit > 0 {

@@ -79,7 +79,7 @@ func printEvent(e *command.Env, c *cli.Context, ev api.Event) error {
 
 // eventsView sorts by time, because a request is recorded after the events that it has caused.
 func eventsView(events []api.Event) view.View {
-	v := view.View{Header: []string{"TIME", "TYPE", "PROJECT", "CONTAINER", "USER", "EVENT", "HOST", "REQUEST", "ID"}, WideColumns: 3}
+	v := view.View{Header: []string{"TIME", "TYPE", "PROJECT", "CONTAINER", "USER", "EVENT", "HOST", "REQUEST", "ID"}, WideColumns: 3, Optional: []string{"PROJECT", "TYPE"}}
 	for _, ev := range slices.SortedStableFunc(slices.Values(events), func(a, b api.Event) int { return a.Time.Compare(b.Time) }) {
 		id, container, user := strconv.FormatUint(ev.ID, 10), "-", cmp.Or(ev.User, "-")
 		if ev.Container != 0 {

@@ -97,7 +97,7 @@ func statsView(before, now []api.Stats) view.View {
 	v := view.View{Header: []string{
 		"CTID", "NAME", "HOST", "CPU %", "CPUS", "RAM", "LIMIT", "PIDS", "OOM KILLS",
 		"READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE", "AVG CPU %", "P95 CPU %", "P95 RAM",
-	}, WideColumns: 8}
+	}, WideColumns: 8, Optional: []string{"OOM KILLS", "PIDS", "CPUS", "HOST"}}
 	for _, s := range now {
 		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
 		v.Rows = append(v.Rows, append([]string{
@@ -109,7 +109,7 @@ func statsView(before, now []api.Stats) view.View {
 }
 
 func trafficView(now []api.Stats) view.View {
-	v := view.View{Header: []string{"CTID", "NAME", "HOST", "LOCAL IN", "LOCAL OUT", "OUTSIDE IN", "OUTSIDE OUT"}}
+	v := view.View{Header: []string{"CTID", "NAME", "HOST", "LOCAL IN", "LOCAL OUT", "OUTSIDE IN", "OUTSIDE OUT"}, Optional: []string{"HOST", "CTID"}}
 	for _, s := range now {
 		t := s.Traffic
 		v.Names = append(v.Names, cluster.Qualify(s.Project, s.Name))
@@ -168,7 +168,7 @@ func showHistory(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 
 // historyView shows the last hour per minute and the day before it per quarter hour.
 func historyView(h api.UsageHistory) view.View {
-	v := view.View{Header: []string{"UNTIL", "PERIOD", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE"}}
+	v := view.View{Header: []string{"UNTIL", "PERIOD", "CPU %", "RAM", "READ/S", "WRITTEN/S", "RECEIVED/S", "SENT/S", "PRESSURE"}, WideColumns: 1, Optional: []string{"PERIOD"}}
 	points := h.Minutes
 	if len(h.Minutes) > 0 {
 		first := h.Minutes[0].End

@@ -53,7 +53,7 @@ func TestStatsHistory(t *testing.T) {
 		Minutes: []api.UsagePoint{{End: clitest.At(840), Seconds: 60, MilliCPU: 20, RAM: 64 << 20, Sent: 2048, Pressure: &api.Pressure{IO: 12}}},
 	}
 	f := newAgent(t, map[api.Route]any{api.RouteUsageHistory: h})
-	r := f.Run("stats", "web", "--history")
+	r := f.Run("stats", "web", "--history", "-o", "wide")
 	lines := strings.Split(strings.TrimSpace(r.Stdout), "\n")
 	if r.Code != 0 || len(lines) != 3 || !strings.Contains(lines[1], "15m0s   150.0  1G") || !strings.Contains(lines[2], "cpu 0% ram 0% io 12%") {
 		t.Errorf("%+v", r)

@@ -120,7 +120,7 @@ func topView(now, before []api.Process, took time.Duration) view.View {
 	slices.SortStableFunc(list, func(a, b api.Process) int {
 		return cmp.Or(cmp.Compare(share(b), share(a)), cmp.Compare(b.RAM, a.RAM), cmp.Compare(a.Inside, b.Inside))
 	})
-	v := view.View{Header: []string{"PID", "CT PID", "S", "CPU%", "TIME", "RAM", "THREADS", "COMMAND"}, MaxLast: view.MaxText}
+	v := view.View{Header: []string{"PID", "CT PID", "S", "CPU%", "TIME", "RAM", "THREADS", "COMMAND"}, CutLast: true}
 	for _, p := range list {
 		v.Names = append(v.Names, strconv.Itoa(p.PID))
 		v.Rows = append(v.Rows, []string{
@@ -148,7 +148,7 @@ Example:
 				return err
 			}
 			return e.Show(c, w, view.View{
-				Header: []string{"PID", "CTID", "NAME", "CT PID", "COMMAND"}, Names: []string{w.Name}, MaxLast: view.MaxText,
+				Header: []string{"PID", "CTID", "NAME", "CT PID", "COMMAND"}, Names: []string{w.Name},
 				Rows: [][]string{{strconv.Itoa(pid), strconv.Itoa(w.Container), w.Name, strconv.Itoa(w.Process.Inside), w.Process.Command}},
 			})
 		}),

@@ -31,7 +31,7 @@ Example:
 }
 
 func beancountersView(beans []api.Beancounter) view.View {
-	v := view.View{Header: []string{"RESOURCE", "HELD", "MAXHELD", "BARRIER", "LIMIT", "FAILCNT", "LAST"}}
+	v := view.View{Header: []string{"RESOURCE", "HELD", "MAXHELD", "BARRIER", "LIMIT", "FAILCNT", "LAST"}, Optional: []string{"LAST"}}
 	bound := func(n int64) string {
 		if n < 0 {
 			return "unlimited"

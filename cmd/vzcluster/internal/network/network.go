@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -24,6 +25,7 @@ func networkCommand() *cli.Command {
 		Name: "network", Usage: "manage container networks and address pools",
 		Subcommands: []*cli.Command{
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list networks", Action: command.WithClient(0, 0, listNetworks)},
+			{Name: "show", Usage: "show a network", ArgsUsage: "NAME", Action: command.WithClient(1, 1, showNetwork)},
 			{
 				Name: "create", Usage: "create a network", ArgsUsage: "NAME",
 				Flags: append([]cli.Flag{
@@ -60,6 +62,20 @@ func listNetworks(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 		return err
 	}
 	return e.Show(c, ns, networkView(ns))
+}
+
+func showNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	ns, err := cl.Networks(ctx)
+	if err != nil {
+		return err
+	}
+	name := c.Args().First()
+	for _, n := range ns {
+		if slices.Contains(cl.Refs(0, n.Project, n.Name)[1:], name) || n.Name == name && name == cluster.DefaultNetwork {
+			return e.Show(c, n, networkView([]api.Network{n}).AsFields())
+		}
+	}
+	return api.Errorf(api.CodeNotFound, "see 'vzcluster network ls'", "network %q not found", name)
 }
 
 func createNetwork(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -106,7 +122,7 @@ func addPool(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 }
 
 func networkView(ns []api.Network) view.View {
-	v := view.View{Header: []string{"NAME", "KIND", "ID", "POOLS", "ADDRESSES", "GATEWAYS", "NAT"}, MaxLast: view.MaxText}
+	v := view.View{Header: []string{"NAME", "KIND", "ID", "POOLS", "GATEWAYS", "NAT", "ADDRESSES"}, WideColumns: 1, Optional: []string{"ID", "GATEWAYS"}}
 	for _, n := range ns {
 		var pools, ranges, gateways []string
 		for _, p := range n.Pools {
@@ -117,7 +133,8 @@ func networkView(ns []api.Network) view.View {
 		}
 		v.Names = append(v.Names, cluster.Qualify(n.Project, n.Name))
 		v.Rows = append(v.Rows, []string{
-			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")), view.Dash(strings.Join(ranges, ",")), view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
+			n.Name, string(n.Kind), networkID(n), view.Dash(strings.Join(pools, ",")), view.Dash(strings.Join(gateways, ",")), view.Dash(map[bool]string{true: "yes"}[n.NAT]),
+			view.Dash(strings.Join(ranges, ",")),
 		})
 	}
 	return v.WithProjects()

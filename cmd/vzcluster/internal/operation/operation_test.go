@@ -13,9 +13,9 @@ func TestOperations(t *testing.T) {
 	mig := api.Operation{ID: "m", Kind: cluster.OpMigrate, Status: cluster.OpDone, Container: 101, From: "host2", To: "host1", Mode: "live", Started: clitest.At(0), Ended: clitest.At(3), Result: clitest.MigrationResult()}
 	drain := clitest.Plan(cluster.OpFailed, "done", "failed")
 	f := newAgent(t, map[api.Route]any{api.RouteOperations: []api.Operation{mig, drain}, "GET /v1/operations/m": mig, "GET /v1/operations/op9": drain})
-	want := `ID   KIND     STATUS  TARGET               STARTED               DURATION  ERROR
-m    migrate  done    101 host2 -> host1   2026-03-01T12:00:00Z  3s        -
-op9  drain    failed  host2, 2 migrations  2026-03-01T12:00:00Z  -         -
+	want := `ID   KIND     STATUS  TARGET               STARTED               ERROR
+m    migrate  done    101 host2 -> host1   2026-03-01T12:00:00Z  -
+op9  drain    failed  host2, 2 migrations  2026-03-01T12:00:00Z  -
 `
 	if r := f.Run("op", "ls"); r.Stdout != want {
 		t.Errorf("list:\n%s\nwant\n%s", r.Stdout, want)

@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"path"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -18,9 +20,11 @@ import (
 func execCommand() *cli.Command {
 	return &cli.Command{
 		Name: "exec", Usage: "run a command in one or more containers", ArgsUsage: "CT[,CT...] [--] CMD...",
-		Description: `The exit code is that of CMD. Put flags before CT. Standard input is forwarded if it is not
-a terminal, or with -i or -t. Without -t, the signals INT, TERM, HUP, QUIT, USR1 and USR2
-are forwarded too.
+		Description: `The exit code is that of CMD. Put flags before CT, or between CT and "--".
+
+CMD gets a terminal if standard input and output are terminals. Otherwise its output is
+passed on unchanged, and the signals INT, TERM, HUP, QUIT, USR1 and USR2 are forwarded.
+If the output goes to a pipe or a file, only a shell reads your keyboard, unless you give -i.
 
 In several containers, CMD runs concurrently and without input, and each output line starts
 with the container's name. The exit code is the first non-zero one in the list, or 0.
@@ -30,8 +34,9 @@ Examples:
   vzcluster exec web,db -- uptime
   vzcluster exec -l tier=front -- uptime`,
 		Flags: append(command.SelectorFlags(),
-			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a pseudo-terminal"},
-			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "forward standard input even if it is a terminal"},
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal even if input or output is redirected"},
+			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "never allocate a terminal"},
+			&cli.BoolFlag{Name: "interactive", Aliases: []string{"i"}, Usage: "always forward standard input"},
 			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set the environment variable `KEY=VALUE` (repeatable)"},
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: root)"},
 			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "run in the directory `DIR` (default: the user's home directory)"},
@@ -44,6 +49,9 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	selects := c.IsSet("selector") || c.Bool("all")
 	if !selects && c.Args().Len() < 2 {
 		return command.CheckArgs(c, 2, -1)
+	}
+	if c.Bool("tty") && c.Bool("no-tty") {
+		return command.Usagef(c, "--tty cannot be combined with --no-tty")
 	}
 	x := api.Exec{Args: c.Args().Tail(), Env: c.StringSlice("env"), TTY: c.Bool("tty"), User: c.String("user"), Dir: c.String("workdir")}
 	for _, kv := range x.Env {
@@ -65,11 +73,23 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		}
 		return execMany(ctx, e, cl, names, x)
 	}
-	code, err := Run(ctx, e, cl, c.Args().First(), x, c.Bool("interactive"))
+	keyboard, screen := e.IsTerminal(e.Stdin) && inForeground(e.Stdin), e.IsTerminal(e.Stdout)
+	if !c.IsSet("tty") {
+		x.TTY = keyboard && screen && !c.Bool("no-tty")
+	}
+	// A pager at the end of a pipe needs the keyboard. But a shell without input would exit silently, and the user's
+	// next line would run on this machine.
+	code, err := Run(ctx, e, cl, c.Args().First(), x, c.Bool("interactive") || keyboard && (screen || isBareShell(x.Args)))
 	if err == nil && code != 0 {
 		err = command.ExitCode(code)
 	}
 	return err
+}
+
+// isBareShell reports whether args start a shell that reads its commands from standard input.
+func isBareShell(args []string) bool {
+	return slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh", "fish"}, path.Base(args[0])) &&
+		!slices.ContainsFunc(args[1:], func(arg string) bool { return !strings.HasPrefix(arg, "-") })
 }
 
 // Run runs a command in a container with the streams of e and returns its exit code.

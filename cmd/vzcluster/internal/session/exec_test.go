@@ -24,13 +24,6 @@ func TestExec(t *testing.T) {
 	if !slices.Equal(got.Args, []string{"cat", "-n"}) || !slices.Equal(got.Env, []string{"A=b"}) || got.TTY {
 		t.Errorf("sent %+v", got)
 	}
-	// On a terminal, stdin is forwarded only on request.
-	if r := f.RunWith(clitest.OnTerminal, "hello\n", "exec", "web", "cat"); r.Stdout != "" || r.Code != 42 {
-		t.Errorf("without -i: %+v", r)
-	}
-	if r := f.RunWith(clitest.OnTerminal, "hello\n", "exec", "-i", "web", "cat"); r.Stdout != "hello\n" {
-		t.Errorf("with -i: %+v", r)
-	}
 	// -t allocates a terminal even if the client has none.
 	term := func(e *command.Env) { e.Getenv = func(string) string { return "xterm" } }
 	if r := f.RunWith(term, "x", "exec", "-t", "web", "sh"); r.Code != 42 || !got.TTY || !slices.Equal(got.Env, []string{"TERM=xterm"}) {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -17,20 +19,25 @@ func logsCommand() *cli.Command {
 		Description: "The log of a busybox container is empty because its init prints nothing.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new log lines"},
+			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Value: "all", Usage: "start with the last `N` lines"},
 			&cli.BoolFlag{Name: "raw", Usage: "keep the syslog priority prefixes, such as <30>"},
 		},
 		Action: command.WithClient(1, 1, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-			if c.Bool("raw") {
-				return cl.Logs(ctx, c.Args().First(), c.Bool("follow"), e.Stdout)
+			lines, err := strconv.Atoi(strings.Replace(c.String("tail"), "all", "-1", 1))
+			if err != nil || lines < -1 {
+				return command.Usagef(c, "--tail: invalid number of lines %q; use for example 20, or all", c.String("tail"))
 			}
-			return plainLogs(ctx, e, cl, c.Args().First(), c.Bool("follow"))
+			if c.Bool("raw") {
+				return cl.TailLogs(ctx, c.Args().First(), lines, c.Bool("follow"), e.Stdout)
+			}
+			return plainLogs(ctx, e, cl, c.Args().First(), lines, c.Bool("follow"))
 		}),
 	}
 }
 
-func plainLogs(ctx context.Context, e *command.Env, cl *client.Client, ct string, follow bool) error {
+func plainLogs(ctx context.Context, e *command.Env, cl *client.Client, ct string, lines int, follow bool) error {
 	w := &priorityFilter{w: e.Stdout, lineStart: true}
-	err := cl.Logs(ctx, ct, follow, w)
+	err := cl.TailLogs(ctx, ct, lines, follow, w)
 	if flushed := w.flush(); err == nil {
 		err = flushed
 	}

@@ -7,6 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
 	"github.com/vzcluster/vzcluster/agent/api"
@@ -19,6 +20,16 @@ type terminal struct {
 	size    api.Resize
 	resized chan api.Resize // closed by watch
 	signals chan os.Signal
+}
+
+// inForeground reports whether this process may read a terminal. The kernel stops a background job that does.
+func inForeground(stdin io.Reader) bool {
+	f, ok := stdin.(*os.File)
+	if !ok {
+		return true
+	}
+	group, err := unix.IoctlGetInt(int(f.Fd()), unix.TIOCGPGRP)
+	return err != nil || group == syscall.Getpgrp() // job control applies only to the controlling terminal
 }
 
 // rawTerminal switches a terminal to raw mode; close switches back.

@@ -2,14 +2,18 @@ package session
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/coder/websocket"
+	"github.com/coder/websocket/wsjson"
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
 // openPTY returns both ends of a pseudo terminal.
@@ -75,5 +79,59 @@ func TestRawTerminal(t *testing.T) {
 	}
 	if _, err := rawTerminal(strings.NewReader("")); err == nil {
 		t.Error("a string is no terminal")
+	}
+}
+
+func TestExecOnATerminal(t *testing.T) {
+	for _, c := range []struct {
+		line                       string
+		pipeIn, pipeOut, tty, read bool
+	}{
+		{line: "exec web -- bash", tty: true, read: true},
+		{line: "exec web -it -- bash", tty: true, read: true},
+		{line: "exec -T web -- bash", read: true},
+		{line: "exec web -- bash", pipeOut: true, read: true},
+		{line: "exec web -- journalctl", pipeOut: true}, // a pager needs the keyboard
+		{line: "exec -i web -- cat", pipeOut: true, read: true},
+		{line: "exec web -- cat", pipeIn: true, read: true},
+	} {
+		master, slave := openPTY(t)
+		if _, err := master.WriteString("typed\n"); err != nil {
+			t.Fatal(err)
+		}
+		requests := make(chan api.Exec, 1)
+		f := newAgent(t, map[api.Route]any{api.RouteExec: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			ws, err := websocket.Accept(w, r, nil)
+			if err != nil {
+				return
+			}
+			defer ws.CloseNow()
+			var x api.Exec
+			_ = wsjson.Read(r.Context(), ws, &x) // a failure shows in x
+			requests <- x
+			code := 0
+			if _, input, _ := ws.Read(r.Context()); strings.Contains(string(input), "typed") {
+				code = 1
+			}
+			_ = ws.Write(r.Context(), websocket.MessageBinary, fmt.Appendf([]byte{api.ExecDone}, `{"code":%d}`, code))
+			for err == nil {
+				_, _, err = ws.Read(r.Context())
+			}
+		})})
+		r := f.RunWith(func(e *command.Env) {
+			e.IsTerminal = command.NewEnv(nil, nil, nil).IsTerminal
+			if !c.pipeIn {
+				e.Stdin = slave
+			}
+			if !c.pipeOut {
+				e.Stdout = slave
+			}
+		}, "typed\n", strings.Fields(c.line)...)
+		if r.Stderr != "" {
+			t.Fatalf("%+v: %+v", c, r)
+		}
+		if x := <-requests; x.TTY != c.tty || (r.Code == 1) != c.read {
+			t.Errorf("%+v: sent %+v, and the exit code is %d", c, x, r.Code)
+		}
 	}
 }

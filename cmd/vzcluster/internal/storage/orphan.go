@@ -118,7 +118,10 @@ func removeOrphans(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 		}
 	}
 	v := orphanView(chosen)
-	if err := e.Confirm(c, "%sdelete %s permanently?", v.Table(), view.Count(len(chosen), "orphan")); err != nil {
+	if !c.Bool("yes") && e.IsTerminal(e.Stdin) {
+		e.Preview(c, v)
+	}
+	if err := e.Confirm(c, "delete %s permanently?", view.Count(len(chosen), "orphan")); err != nil {
 		return err
 	}
 	text := ""
@@ -153,7 +156,7 @@ func findOrphan(all []api.Orphan, word string) (api.Orphan, error) {
 }
 
 func orphanView(all []api.Orphan) view.View {
-	v := view.View{Header: []string{"ID", "KIND", "NAME", "CTID", "HOST", "SIZE", "SINCE", "EXPIRES", "REASON", "CLUSTER", "PATH"}, WideColumns: 2}
+	v := view.View{Header: []string{"ID", "KIND", "NAME", "HOST", "SIZE", "EXPIRES", "REASON", "CTID", "SINCE", "CLUSTER", "PATH"}, WideColumns: 4, Optional: []string{"NAME", "REASON"}}
 	for _, o := range all {
 		kind, ctid := "container", strconv.Itoa(o.Record.Container)
 		if o.IsVolume() {
@@ -168,7 +171,7 @@ func orphanView(all []api.Orphan) view.View {
 		}
 		v.Names = append(v.Names, o.ID)
 		v.Rows = append(v.Rows, []string{
-			o.ID, kind, o.Key(), ctid, o.Host, cluster.Bytes(o.Bytes), view.Time(o.Since), expires, o.Reason, view.Dash(o.Record.Cluster), o.Path,
+			o.ID, kind, o.Key(), o.Host, cluster.Bytes(o.Bytes), expires, o.Reason, ctid, view.Time(o.Since), view.Dash(o.Record.Cluster), o.Path,
 		})
 	}
 	return v

@@ -72,9 +72,9 @@ func collectView(res api.CollectResult, dry, all bool) view.View {
 		}
 		v.Rows = append(v.Rows, []string{t.Host, name, cluster.Bytes(t.Bytes), view.Time(t.Used), what})
 	}
-	v.Text = fmt.Sprintf("%d of %d copies %s, about %s\n", n, len(res.Copies), word, cluster.Bytes(bytes))
-	if len(v.Rows) > 0 {
-		v.Text = v.Table() + v.Text
+	total := view.View{Names: v.Names, Prose: fmt.Sprintf("%d of %d copies %s, about %s\n", n, len(res.Copies), word, cluster.Bytes(bytes))}
+	if len(v.Rows) == 0 {
+		return total
 	}
-	return v
+	return view.View{Names: v.Names, Parts: []view.View{v, total}}
 }

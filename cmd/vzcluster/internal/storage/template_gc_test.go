@@ -18,6 +18,7 @@ func TestTemplateGC(t *testing.T) {
 	want := `HOST   TEMPLATE   SIZE  LAST USED             RESULT
 host2  debian-12  1G    2026-03-01T12:00:00Z  would be deleted
 host2  sha256:bb  512M  2026-03-01T12:00:01Z  would be deleted
+
 2 of 3 copies would be deleted, about 1.5G
 `
 	if r := f.Run("template", "gc", "--dry-run", "--older", "1h"); r.Code != 0 || r.Stdout != want || f.LastBody() != `{"older_ms":3600000,"dry_run":true}` {

@@ -3,7 +3,6 @@ package storage
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -22,6 +21,7 @@ func volumeCommand() *cli.Command {
 		Name: "volume", Usage: "manage volumes: directories that outlive containers",
 		Subcommands: []*cli.Command{
 			{Name: "list", Aliases: []string{"ls"}, Usage: "list volumes and the containers that use them", Action: command.WithClient(0, 0, listVolumes)},
+			{Name: "show", Usage: "show a volume", ArgsUsage: "NAME", Action: command.WithClient(1, 1, showVolume)},
 			{
 				Name: "create", Usage: "create a volume", ArgsUsage: "NAME [DIR]",
 				Flags: []cli.Flag{
@@ -43,8 +43,9 @@ Examples:
 				Name: "resize", Usage: "resize a volume that was created without DIR", ArgsUsage: "NAME SIZE",
 				Description: `The new size applies when the volume's container next starts.
 
-Example:
-  vzcluster volume resize data 40G`,
+Examples:
+  vzcluster volume resize data 40G
+  vzcluster volume resize data +5G`,
 				Action: command.WithClient(2, 2, resizeVolume),
 			},
 			{
@@ -55,7 +56,11 @@ the files. If the host comes back, it stops its containers and releases the volu
 automatically.`,
 				Action: command.WithClient(1, 1, releaseVolume),
 			},
-			{Name: "rm", Usage: "delete an unused volume (the files in a DIR that you gave are kept)", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeVolume)},
+			{
+				Name: "rm", Usage: "delete an unused volume (the files in a DIR that you gave are kept)", ArgsUsage: "NAME",
+				Flags:  []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"}},
+				Action: command.WithClient(1, 1, removeVolume),
+			},
 		},
 	}
 }
@@ -83,16 +88,52 @@ func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clien
 }
 
 func resizeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	size, err := cluster.ParseBytes(c.Args().Get(1))
+	size, delta, err := api.ParseSizeChange(c.Args().Get(1))
 	if err != nil {
 		return command.Usagef(c, "%v", err)
 	}
-	v, err := cl.ResizeVolume(ctx, c.Args().First(), size)
+	name := c.Args().First()
+	old, err := findVolume(ctx, cl, name)
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("resized volume %s to %s; the change applies when its container next starts\n", v.Name, cluster.Bytes(v.Size))
-	return e.Show(c, v, view.View{Names: []string{cluster.Qualify(v.Project, v.Name)}, Text: text})
+	v := old
+	switch {
+	case size != nil:
+		v, err = cl.ResizeVolume(ctx, name, *size)
+	case delta != 0:
+		v, err = cl.ResizeVolumeBy(ctx, name, delta)
+	}
+	if err != nil {
+		return err
+	}
+	sizes := func(v api.Volume) map[string]string { return map[string]string{"size": view.ExactSize(v.Size)} }
+	return e.Show(c, v, view.View{Names: []string{cluster.Qualify(v.Project, v.Name)}, Prose: view.Changes(name, sizes(old), sizes(v), "size")})
+}
+
+func findVolume(ctx context.Context, cl *client.Client, name string) (api.Volume, error) {
+	vs, err := cl.Volumes(ctx)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	for _, v := range vs {
+		if slices.Contains(cl.Refs(0, v.Project, v.Name)[1:], name) {
+			return v, nil
+		}
+	}
+	return api.Volume{}, api.Errorf(api.CodeNotFound, "see 'vzcluster volume ls'", "volume %q not found", name)
+}
+
+func showVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	v, err := findVolume(ctx, cl, c.Args().First())
+	if err != nil {
+		return err
+	}
+	cs, err := cl.Containers(ctx)
+	if err != nil {
+		return err
+	}
+	return e.Show(c, v, volumeView([]api.Volume{v}, cs).AsFields())
 }
 
 func listVolumes(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
@@ -117,6 +158,17 @@ func releaseVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *clie
 
 func removeVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
 	name := c.Args().First()
+	if !c.Bool("yes") {
+		v, err := findVolume(ctx, cl, name)
+		if err == nil && v.Managed() && v.HasData {
+			err = e.Confirm(c, "permanently delete volume %s and its files?", name)
+		} else if err == nil && e.IsTerminal(e.Stdin) {
+			err = e.Ask("delete volume %s? No files are lost.", name)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	if err := cl.DeleteVolume(ctx, name); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ site  -     /mnt/site                    all    -
 	if r := f.Run("volume", "create", "x", "--on", "host1"); r.Code != 2 {
 		t.Errorf("on a host without a directory: %+v", r)
 	}
-	for word, good := range map[string]bool{"data:/srv": true, "data:/srv:ro": true, "data": false, "/a:/b": false, "data:/srv:rw": false, ":/srv": false, "data::ro": false} {
+	for word, good := range map[string]bool{"data:/srv": true, "data:/srv:ro": true, "data": false, "/a:/b": false, "data:/srv:rw": true, "data:/srv:z": false, ":/srv": false, "data::ro": false} {
 		if _, err := api.ParseVolumes([]string{word}); (err == nil) != good {
 			t.Errorf("%s: %v", word, err)
 		}

@@ -1,7 +1,6 @@
 package view
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,34 +10,6 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
-
-func Containers(cs []api.Container) View {
-	list := make([]api.ContainerSummary, len(cs))
-	for i, c := range cs {
-		list[i] = c.Summary()
-	}
-	v := List(list)
-	v.Header = append(v.Header, "GENERATION", "MAC", "UIDBASE", "RESTARTS", "FEATURES", "STANDBY", "LAG", "MIGRATABLE", "DETAIL")
-	v.WideColumns = 9
-	for i, c := range cs {
-		v.Rows[i] = append(v.Rows[i],
-			strconv.FormatUint(c.Generation, 10), Dash(c.MAC), strconv.FormatUint(uint64(c.UIDBase), 10), strconv.Itoa(c.Restarted), Dash(strings.Join(c.Features, ",")), Dash(standby(c.HA)), Lag(c.HA.LagMS), migratable(c), Dash(cmp.Or(c.Detail, c.HA.Warning)),
-		)
-	}
-	return v
-}
-
-// List returns the default table of containers.
-func List(list []api.ContainerSummary) View {
-	v := View{Header: []string{"ID", "NAME", "HOST", "STATE", "ADDRESS", "RAM", "CPUS", "TEMPLATE"}}
-	for _, c := range list {
-		v.Names = append(v.Names, cluster.Qualify(c.Project, c.Name))
-		v.Rows = append(v.Rows, []string{
-			strconv.Itoa(c.ID), c.Name, Dash(c.Host), containerState(c), Dash(strings.Join(c.Addresses, ",")), Size(c.RAM), Cores(int64(c.MilliCPU)), c.Template,
-		})
-	}
-	return v.WithProjects()
-}
 
 // containerState returns the state and, during a migration, its stage.
 func containerState(c api.ContainerSummary) string {
@@ -77,7 +48,11 @@ func blockers(c api.Container) string {
 	return strings.Join(lines, "\n")
 }
 
-func Container(c api.Container) View {
+// Container describes one container. Only the wide form has the digest of its template.
+func Container(c api.Container, wide bool) View {
+	if !wide {
+		c.Digest = ""
+	}
 	last := ""
 	if m := c.LastMove; m != nil {
 		last = fmt.Sprintf("%s -> %s, %s, downtime %s, total %s, %s", m.From, m.To, m.Mode, Millis(m.DowntimeMS), Millis(m.TotalMS), cluster.Bytes(m.Bytes))
@@ -89,13 +64,13 @@ func Container(c api.Container) View {
 	if c.Restarted > 0 {
 		restarted = strconv.Itoa(c.Restarted)
 	}
-	return View{Names: []string{c.Key()}, Text: Record(slices.Concat([]string{
+	return View{Names: []string{c.Key()}, Fields: slices.Concat([]string{
 		"id", strconv.Itoa(c.ID), "name", c.Name, "project", cluster.StoredProject(c.Project), "host", c.Host, "state", containerState(c.Summary()), "desired state", string(c.Desired), "detail", c.Detail,
 		"generation", strconv.FormatUint(c.Generation, 10), "template", c.Template, "digest", c.Digest, "hostname", c.Hostname, "description", c.Text, "on boot", string(c.OnBoot), "disabled", map[bool]string{true: "yes"}[c.Disabled], "snapshots", snapshotNames(c), "destroyed", trashedAt(c),
 		"addresses", strings.Join(c.Addresses, ", "), "mac", c.MAC, "network", c.Network, "other interfaces", extraNICs(c), "published", publishedPorts(c), "name servers", strings.Join(c.NameServers, ", "), "search domains", strings.Join(c.SearchDomains, ", "), "mounts", mounts(c), "features", features(c), "uid base", strconv.FormatUint(uint64(c.UIDBase), 10),
 	}, haPairs(c.HA), limitPairs(c.Limits), []string{
 		"labels", labels(c.Labels), "operation", c.Operation, "created", Time(c.Created), "restart", string(c.Restart.OrDefault()), "restarts", restarted, "rules", rulesText(c.Rules), "placement", c.Placement, "history", history(c.History), "migratable", blockers(c), "last migration", last,
-	})...)}
+	})}
 }
 
 // mounts formats a container's mounts in flag syntax.

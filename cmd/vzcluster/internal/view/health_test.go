@@ -15,15 +15,15 @@ func TestUnhealthyHost(t *testing.T) {
 		{Name: "h2", State: cluster.HostCordoned, Alive: true, Unhealthy: reason},
 	}
 	for what, text := range map[string]string{
-		"status":    Status(api.Status{Joined: true, Host: "h1", Leader: "h1", Quorum: true, Hosts: hosts}, false),
+		"status":    Status(api.Status{Joined: true, Host: "h1", Leader: "h1", Quorum: true, Hosts: hosts}).Table(),
 		"host ls":   Hosts(hosts).Table(),
-		"host show": Host(hosts[1]).Text,
+		"host show": Host(hosts[1]).Table(),
 	} {
 		if !strings.Contains(text, "unhealthy,cordoned") || !strings.Contains(text, reason) {
 			t.Errorf("%s lacks the state or the reason:\n%s", what, text)
 		}
 	}
-	if text := Status(api.Status{Joined: true, Host: "h2", Hosts: hosts}, false); strings.Contains(text, "NO QUORUM") {
+	if text := Status(api.Status{Joined: true, Host: "h2", Hosts: hosts}).Table(); strings.Contains(text, "NO QUORUM") {
 		t.Errorf("an unhealthy host cannot know that there is no quorum:\n%s", text)
 	}
 }

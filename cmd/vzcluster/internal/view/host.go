@@ -10,14 +10,14 @@ import (
 )
 
 func Hosts(hs []api.Host) View {
-	v := View{Header: []string{"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP", "VERSION", "LABELS"}, WideColumns: 5}
+	v := View{Header: []string{"NAME", "STATE", "ROLE", "CONTAINERS", "CPUS", "RAM", "DISK", "ADDRESS", "USED CPUS", "PRESSURE", "GOSSIP", "VERSION", "LABELS"}, WideColumns: 5, Optional: []string{"ADDRESS", "CONTAINERS", "DISK", "ROLE", "CPUS", "RAM"}}
 	for _, h := range hs {
 		r, c := h.Reserved, h.Capacity
 		v.Names = append(v.Names, h.Name)
 		v.Rows = append(v.Rows, []string{
 			h.Name, hostState(h), role(h), strconv.Itoa(h.Containers), cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU),
 			cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), h.Address,
-			cluster.Cores(h.UsedCPU), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version), Dash(labels(h.Labels)),
+			cluster.Cores(h.UsedCPU / 10 * 10), Pressure(h.Pressure), Dash(h.Gossip), Dash(h.Version), Dash(labels(h.Labels)),
 		})
 		if h.Witness {
 			copy(v.Rows[len(v.Rows)-1][3:], []string{"-", "-", "-", "-"})
@@ -39,10 +39,12 @@ func Host(h api.Host) View {
 	if !h.Alive {
 		health = "down"
 	}
-	return View{Names: []string{h.Name}, Text: Record("name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
+	return View{Names: []string{h.Name}, Fields: []string{
+		"name", h.Name, "state", hostState(h), "health", cmp.Or(h.Unhealthy, health), "role", role(h),
 		"address", h.Address, "gossip", h.Gossip, "version", h.Version, "containers", strconv.Itoa(h.Containers),
-		"cpus", cluster.Cores(r.MilliCPU)+"/"+cluster.Cores(c.MilliCPU), "ram", cluster.Bytes(r.RAM)+"/"+cluster.Bytes(c.RAM),
-		"disk", cluster.Bytes(r.Disk)+"/"+cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined", Time(h.Joined))}
+		"cpus", cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), "ram", cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM),
+		"disk", cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), "labels", labels(h.Labels), "joined", Time(h.Joined),
+	}}
 }
 
 // hostState combines a host's desired state with its liveness.

@@ -13,15 +13,17 @@ import (
 )
 
 func Operation(o api.Operation) View {
-	text := Record("id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", operationTarget(o), "mode", o.Mode, "part of", o.Parent,
-		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why, "current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error)
+	parts := []View{{Fields: []string{
+		"id", o.ID, "kind", string(o.Kind), "status", string(o.Status), "target", operationTarget(o), "mode", o.Mode, "part of", o.Parent,
+		"stage", currentStage(o), "started", Time(o.Started), "duration", operationDuration(o), "reason", o.Why, "current host", maintenanceProgress(o), "frees", strings.Join(o.Freed, ", "), "error", o.Error,
+	}}}
 	if !o.Empty() {
-		text += "\n" + ExplainedPlan(o).Table() + Skipped(o)
+		parts = append(parts, ExplainedPlan(o), View{Prose: Skipped(o)})
 	}
 	if r := o.Result; r != nil {
-		text += fmt.Sprintf("\n%s\n%s", MigrationResult(*r).Table(), Phases(*r).Table())
+		parts = append(parts, MigrationResult(*r), Phases(*r))
 	}
-	return View{Names: []string{o.ID}, Text: text}
+	return View{Names: []string{o.ID}, Parts: parts}
 }
 
 // currentStage returns the stage of an unfinished migration.
@@ -45,7 +47,7 @@ func Skipped(op api.Operation) string {
 	if len(op.Kept) == 0 {
 		return ""
 	}
-	return "\nnot migrated:\n  " + strings.Join(op.Kept, "\n  ") + "\n"
+	return "not migrated:\n  " + strings.Join(op.Kept, "\n  ") + "\n"
 }
 
 // maintenanceProgress returns the current host and stage of a rolling maintenance.
@@ -57,10 +59,10 @@ func maintenanceProgress(o api.Operation) string {
 }
 
 func Operations(ops []api.Operation) View {
-	v := View{Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "DURATION", "ERROR"}, MaxLast: MaxText}
+	v := View{Header: []string{"ID", "KIND", "STATUS", "TARGET", "STARTED", "ERROR", "DURATION"}, WideColumns: 1, Optional: []string{"STARTED"}, CutLast: true}
 	for _, o := range ops {
 		v.Names = append(v.Names, o.ID)
-		v.Rows = append(v.Rows, []string{o.ID, string(o.Kind), string(o.Status), operationTarget(o), Time(o.Started), operationDuration(o), Dash(o.Error)})
+		v.Rows = append(v.Rows, []string{o.ID, string(o.Kind), string(o.Status), operationTarget(o), Time(o.Started), Dash(o.Error), operationDuration(o)})
 	}
 	return v
 }
@@ -90,7 +92,7 @@ func operationDuration(o api.Operation) string {
 }
 
 func Plan(o api.Operation) View {
-	v := View{Header: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "REASON"}, MaxLast: MaxText}
+	v := View{Header: []string{"STEP", "CONTAINER", "FROM", "TO", "STATUS", "REASON"}, Optional: []string{"STEP"}}
 	for i, m := range o.Steps {
 		v.Names = append(v.Names, m.Name)
 		why := m.Why
@@ -105,9 +107,9 @@ func Plan(o api.Operation) View {
 	return v
 }
 
-// ExplainedPlan is like Plan, with each migration's gain, cost and full reason.
+// ExplainedPlan is like Plan, with each migration's gain and cost.
 func ExplainedPlan(o api.Operation) View {
-	v := Plan(o).Truncated(false)
+	v := Plan(o)
 	if !slices.ContainsFunc(o.Steps, func(m cluster.Move) bool { return m.Cost != (cluster.MoveCost{}) }) {
 		return v
 	}

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 
@@ -34,46 +35,39 @@ func healthLines(hosts []api.Host) string {
 	return b.String()
 }
 
-func Status(st api.Status, wide bool) string {
-	if !st.Joined {
-		return fmt.Sprintf("%s is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n", st.Host)
-	}
-	if st.Fenced {
-		return st.Problem + "\n"
-	}
-	parts := []string{headline(st), hostBars(st.Hosts).Table()}
-	if st.Project != "" {
-		parts = []string{fmt.Sprintf("project %s: %s\n", st.Project, Count(len(st.Containers), "container"))}
+// Status returns the overview of a cluster.
+func Status(st api.Status) View {
+	v := View{Names: []string{st.Host}}
+	switch {
+	case !st.Joined:
+		v.Prose = st.Host + " is not in a cluster; run 'vzcluster init' or 'vzcluster join ADDR --token TOKEN'\n"
+		return v
+	case st.Fenced:
+		v.Prose = st.Problem + "\n"
+		return v
+	case st.Project != "":
+		v.Parts = []View{{Prose: fmt.Sprintf("project %s: %s\n", st.Project, Count(len(st.Containers), "container"))}}
+	default:
+		v.Parts = []View{{Prose: headline(st)}, hostBars(st.Hosts)}
 	}
 	if st.Problem != "" {
-		parts[0] += "PROBLEM: " + st.Problem + "\n"
+		v.Parts[0].Prose += "PROBLEM: " + st.Problem + "\n"
 	}
-	if lines := healthLines(st.Hosts); lines != "" {
-		parts = append(parts, lines)
-	}
-	cs := Containers(st.Containers)
-	if wide {
-		cs.WideColumns = 0
-	}
-	if len(cs.Rows) > 0 {
-		parts = append(parts, cs.Table())
+	v.Parts = append(v.Parts, View{Prose: healthLines(st.Hosts)})
+	if len(st.Containers) > 0 {
+		v.Parts = append(v.Parts, Containers(st.Containers))
 	}
 	if len(st.Operations) > 0 {
-		parts = append(parts, Operations(st.Operations).Truncated(!wide).Table())
+		v.Parts = append(v.Parts, Operations(st.Operations))
 	}
-	if lines := haWarnings(st); lines != "" {
-		parts = append(parts, lines)
-	}
-	if line := orphanLine(st.Hosts); line != "" {
-		parts = append(parts, line)
-	}
+	v.Parts = append(v.Parts, View{Prose: haWarnings(st)}, View{Prose: orphanLine(st.Hosts)})
 	if st.CAFingerprint != "" {
-		parts = append(parts, "CA fingerprint: "+st.CAFingerprint+"\n")
+		v.Parts = append(v.Parts, View{Prose: "CA fingerprint: " + st.CAFingerprint + "\n"})
 	}
-	return strings.Join(parts, "\n")
+	return v
 }
 
-// headline summarizes the cluster in one line.
+// headline summarizes the cluster in two lines.
 func headline(st api.Status) string {
 	running, down, unhealthy, selfUnhealthy := 0, 0, 0, false
 	for _, c := range st.Containers {
@@ -115,33 +109,50 @@ func headline(st api.Status) string {
 	if st.Stale {
 		source = "STALE: the last known state of " + st.Host
 	}
-	return fmt.Sprintf("%s, %s, %s, %s (%d running), %s\n", leader, quorum, hosts, Count(len(st.Containers), "container"), running, source)
+	return fmt.Sprintf("%s, %s, %s\n%s (%d running), %s\n", leader, quorum, hosts, Count(len(st.Containers), "container"), running, source)
 }
 
-// hostBars shows the reserved resources of each host. A full bar means that nothing more fits, so the CPU bar includes
-// overcommitment.
+// hostBars shows what the containers of each host have reserved. The bar, the numbers and the overcommit ratio all
+// compare that with the host's physical capacity.
 func hostBars(hs []api.Host) View {
-	v := View{Header: []string{"HOST", "STATE", "ROLE", "RAM", "", "CPUS", "", "DISK", "", "CONTAINERS"}}
+	v := View{Header: []string{"HOST", "STATE", "", "RESERVED", "", "OVERCOMMIT"}}
 	for _, h := range hs {
 		if h.Witness {
-			v.Rows = append(v.Rows, []string{h.Name, hostState(h), role(h), "-", "", "-", "", "-", "", "-"})
+			v.Rows = append(v.Rows, []string{h.Name, hostState(h), "", "-", "", "-"}, []string{"", role(h), "", "", "", ""})
 			continue
 		}
+		row := func(name, state, resource string, format func(int64) string, reserved, capacity, offered int64) []string {
+			overcommit := "-"
+			if capacity > 0 {
+				overcommit = ratio(reserved, capacity) + ", max " + ratio(offered, capacity)
+			}
+			return []string{name, state, resource, bar(reserved, capacity), format(reserved) + "/" + format(capacity), overcommit}
+		}
 		r, c := h.Reserved, h.Capacity
-		v.Rows = append(v.Rows, []string{
-			h.Name, hostState(h), role(h), bar(r.RAM, c.RAM), cluster.Bytes(r.RAM) + "/" + cluster.Bytes(c.RAM), bar(r.MilliCPU, h.OfferedCPU),
-			cluster.Cores(r.MilliCPU) + "/" + cluster.Cores(c.MilliCPU), bar(r.Disk, c.Disk), cluster.Bytes(r.Disk) + "/" + cluster.Bytes(c.Disk), strconv.Itoa(h.Containers),
-		})
+		v.Rows = append(v.Rows,
+			row(h.Name, hostState(h), "cpus", cluster.Cores, r.MilliCPU, c.MilliCPU, h.OfferedCPU),
+			row("", role(h), "ram", cluster.Bytes, r.RAM, c.RAM, h.OfferedRAM),
+			row("", Count(h.Containers, "container"), "disk", cluster.Bytes, r.Disk, c.Disk, h.OfferedDisk),
+		)
 	}
 	return v
 }
 
-// bar draws part/whole in ten steps. A non-zero part fills at least one.
+// ratio formats part/whole with at most two decimals, such as 1.5x.
+func ratio(part, whole int64) string {
+	return strconv.FormatFloat(math.Round(100*float64(part)/float64(whole))/100, 'f', -1, 64) + "x"
+}
+
+// bar draws part/whole to the nearest tenth. It is empty only for nothing, and full only for all or more.
 func bar(part, whole int64) string {
 	const width = 10
 	filled := 0
-	if whole > 0 && part > 0 {
-		filled = int(min(width, max(1, part*width/whole)))
+	switch {
+	case whole <= 0 || part <= 0:
+	case part >= whole:
+		filled = width
+	default:
+		filled = min(max(int(math.Round(width*float64(part)/float64(whole))), 1), width-1)
 	}
 	return "[" + strings.Repeat("#", filled) + strings.Repeat(".", width-filled) + "]"
 }

@@ -6,33 +6,54 @@ package view
 import (
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// View is the human-readable form of a value: a table or a text.
+// View is the human-readable form of a value. The first of Text, Prose, Fields, Parts and the table that is set is shown.
 type View struct {
+	Text     string   // is never wrapped, so it suits tokens and commands that the user copies
+	Verbatim bool     // Text is the content of a file, so its control characters are escaped only on a terminal
+	Prose    string   // lines that are wrapped on a terminal
+	Fields   []string // names and values in turn; empty values are left out
+	Parts    []View   // shown with an empty line between them
+
 	Header      []string
-	WideColumns int // number of trailing columns that only -o wide shows
 	Rows        [][]string
-	Names       []string // for -o name
-	Text        string   // instead of the table
-	Verbatim    bool     // Text is the content of a file, so its control characters are escaped only on a terminal
-	MaxLast     int      // truncates the last column, except with -o wide; 0 means no limit
+	WideColumns int      // number of trailing columns that only -o wide shows
+	Optional    []string // columns that a narrow terminal omits, in that order
+	CutLast     bool     // a narrow terminal cuts the last column instead of wrapping it
+
+	Names []string // for -o name
 }
 
-// MaxText is the usual value of View.MaxLast.
-const MaxText = 100
+// Layout says how to show a view.
+type Layout struct {
+	Width int  // columns of the terminal; with 0, nothing is wrapped, cut or omitted
+	Wide  bool // show the wide columns too
+}
 
-// Truncated returns v with truncation of the last column kept or disabled.
-func (v View) Truncated(on bool) View {
-	if !on {
-		v.MaxLast = 0
+// Render returns the view as text, with control characters escaped.
+func (v View) Render(l Layout) string {
+	switch {
+	case v.Text != "":
+		return api.PrintableLines(v.Text)
+	case v.Prose != "":
+		return prose(api.PrintableLines(v.Prose), l.Width)
+	case v.Fields != nil:
+		return record(v.Fields, l.Width)
+	case v.Parts != nil:
+		parts := Strings(v.Parts, func(part View) string { return part.Render(l) })
+		return strings.Join(slices.DeleteFunc(parts, func(text string) bool { return text == "" }), "\n")
+	case len(v.Header) == 0:
+		return ""
 	}
-	return v
+	return v.table(l)
 }
+
+// Table returns the view as it is shown without a terminal.
+func (v View) Table() string { return v.Render(Layout{}) }
 
 // WithProjects adds a PROJECT column after the column NAME, if one of v.Names is qualified with a project.
 func (v View) WithProjects() View {
@@ -48,62 +69,11 @@ func (v View) WithProjects() View {
 	return v
 }
 
-// Table lays the columns out with two spaces between them. It escapes control characters.
-func (v View) Table() string {
-	columns := len(v.Header) - v.WideColumns
-	widths := make([]int, columns)
-	lines := append([][]string{v.Header}, v.Rows...)
-	for i, l := range lines {
-		l = Strings(l, api.Printable)
-		lines[i] = l
-		if text := []rune(l[columns-1]); v.MaxLast > 0 && len(text) > v.MaxLast {
-			lines[i] = append(l[:columns-1], string(text[:v.MaxLast-1])+"…")
-		}
+// AsFields returns the first row of a table as fields, including its wide columns.
+func (v View) AsFields() View {
+	out := View{Names: v.Names}
+	for i, name := range v.Header {
+		out.Fields = append(out.Fields, strings.ToLower(name), v.Rows[0][i])
 	}
-	for _, l := range lines {
-		for i := range columns {
-			widths[i] = max(widths[i], utf8.RuneCountInString(l[i]))
-		}
-	}
-	var b strings.Builder
-	for _, l := range lines {
-		var line strings.Builder
-		for i := range columns {
-			line.WriteString(l[i])
-			line.WriteString(strings.Repeat(" ", widths[i]-utf8.RuneCountInString(l[i])+2))
-		}
-		b.WriteString(strings.TrimRight(line.String(), " "))
-		b.WriteByte('\n')
-	}
-	return b.String()
-}
-
-// Record lays out one object, a name and a value on each line; empty values are left out.
-func Record(pairs ...string) string {
-	v := View{Header: []string{"", ""}}
-	for i := 0; i+1 < len(pairs); i += 2 {
-		for j, line := range strings.Split(pairs[i+1], "\n") {
-			name := pairs[i]
-			if j > 0 {
-				name = ""
-			}
-			if line != "" {
-				v.Rows = append(v.Rows, []string{name, line})
-			}
-		}
-	}
-	return strings.TrimPrefix(v.Table(), "\n")
-}
-
-// wrap breaks a sentence into lines of at most so many characters, between words.
-func wrap(text string, most int) []string {
-	var lines []string
-	line := ""
-	for _, word := range strings.Fields(text) {
-		if line != "" && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > most {
-			lines, line = append(lines, line), ""
-		}
-		line = strings.TrimSpace(line + " " + word)
-	}
-	return append(lines, line)
+	return out
 }

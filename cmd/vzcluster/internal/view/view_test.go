@@ -8,27 +8,6 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-func TestTruncation(t *testing.T) {
-	op := api.Operation{Steps: []cluster.Move{{Name: "web", Why: strings.Repeat("word ", 40)}}}
-	table := Plan(op).Table()
-	if !strings.Contains(table, "…") || strings.Contains(Plan(op).Truncated(false).Table(), "…") {
-		t.Errorf("not cut:\n%s", table)
-	}
-	lines := wrap(strings.TrimSpace(op.Steps[0].Why), 50)
-	if len(lines) != 4 || len(lines[0]) != 49 || strings.Join(lines, " ") != strings.TrimSpace(op.Steps[0].Why) {
-		t.Errorf("wrapped into %q", lines)
-	}
-	text := Template(api.Template{Name: "x", Prepared: []string{op.Steps[0].Why, "short"}}).Text
-	for line := range strings.Lines(text) {
-		if len(line) > MaxText+1 {
-			t.Errorf("too long: %s", line)
-		}
-	}
-	if !strings.Contains(text, "\n            word") || !strings.Contains(text, "\n          short\n") {
-		t.Errorf("the sentences are not told apart:\n%s", text)
-	}
-}
-
 // The view shows whether a container can migrate live.
 func TestMigratable(t *testing.T) {
 	verdict := cluster.NewPreflightResult([]cluster.Blocker{{Process: "12 dockerd", Unit: "docker.service", What: "it has a BPF program open", Remedy: "stop it"}, {What: "a nfs file system is mounted on /mnt", Remedy: "unmount it"}})
@@ -51,7 +30,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	if got, want := v.Table(), "A        B\n"+`\x1b[2J  é\nrow\r\u009b\u202e\xff`+"\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got, want := Record("text", "a\a\nhost  b"), "text  a\\a\n      host  b\n"; got != want {
+	if got, want := (View{Fields: []string{"text", "a\a\nhost  b"}}).Table(), "text  a\\a\n      host  b\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -24,6 +24,7 @@ func (a *Agent) wireLeases(n *node) error {
 		File: filepath.Join(a.cfg.DataDir, "takeovers.json"), Epoch: epoch, SyncedAt: n.keeper.SyncedAt,
 	}
 	rc.Leases, n.migrator.Host.Leases, n.syncer.Arm, n.services.Fenced = n.renewer, n.renewer, n.renewer.Admit, n.renewer.Fenced
+	n.syncer.LeaseStatus = n.renewer.Status
 	rc.Takeover = reconcile.Takeover{Inspector: rt.Inspector, Lifecycle: rt.Lifecycle, Promote: n.keeper.Promote}
 	if err := n.renewer.Open(); err != nil {
 		return err

@@ -107,12 +107,20 @@ func TestAFenceIsReversible(t *testing.T) {
 	if c, err := r.owner.Container(t.Context(), "web"); err != nil || c.State != cluster.Fenced {
 		t.Errorf("its host shows it as %s, %v", c.State, err)
 	}
+	leaseIs := func(want string) func() bool {
+		return func() bool {
+			c, err := r.owner.Container(t.Context(), "web")
+			return err == nil && c.HA.Lease == want
+		}
+	}
+	r.waitUntil("its lease is shown as expired", leaseIs(api.LeaseExpired))
 	for _, h := range hosts[1:] { // without the standby, only the quorum can grant a lease
 		if h != r.standby {
 			h.start()
 		}
 	}
 	r.waitUntil("it continues", func() bool { return !r.paused() && r.owner.engine.sends(r.id) })
+	r.waitUntil("its lease is shown as held", leaseIs(api.LeaseHeld))
 
 	r.waitUntil("high availability is switched off", func() bool {
 		_, err := r.owner.lab.leader().node().store.Commit(t.Context(), cluster.SetContainer{ID: r.id, RPOMS: new(int64)})

@@ -15,8 +15,15 @@ type HA struct {
 	Error       string    `json:"error,omitempty"`        // why the last sync failed
 	CopiedBytes int64     `json:"copied_bytes,omitempty"` // progress of a sync that compares all data, such as the first
 	TotalBytes  int64     `json:"total_bytes,omitempty"`
+	Lease       string    `json:"lease,omitempty"`   // "held" or "expired"; empty: the owner has no lease or did not respond
 	Warning     string    `json:"warning,omitempty"` // why the container is not protected as requested
 }
+
+// The values of HA.Lease.
+const (
+	LeaseHeld    = "held"
+	LeaseExpired = "expired"
+)
 
 // FewVoters is the warning for highly available containers in a cluster with fewer than three voters.
 const FewVoters = "the cluster has fewer than three voters, so nothing can fail over if its voter dies; add a third host, or a small machine with 'vzcluster join --witness'"

@@ -48,6 +48,7 @@ func addReports(c *api.Container, reports []api.Replication) {
 			if r.Host != host || r.Serial != c.HA.Serial {
 				continue
 			}
+			c.HA.Lease = cmp.Or(r.Lease, c.HA.Lease)
 			if r.Usable {
 				c.HA.LagMS, c.HA.SyncedAt = &r.LagMS, r.SyncedAt
 			}

@@ -233,6 +233,17 @@ func (r *Renewer) Fenced(id int) bool {
 	return held && !l.Open(runtime.BootTime())
 }
 
+// Status returns the value of api.HA.Lease for a container on this host.
+func (r *Renewer) Status(id int) string {
+	switch l, held := r.lease(id); {
+	case !held:
+		return ""
+	case l.Open(runtime.BootTime()):
+		return api.LeaseHeld
+	}
+	return api.LeaseExpired
+}
+
 // Handlers returns the handler of the leader's probe.
 func (r *Renewer) Handlers() rpc.Handlers {
 	return rpc.Handlers{

@@ -25,7 +25,11 @@ func Handlers(s *Syncer, k *Keeper) rpc.Handlers {
 				if c.HA.Standby == k.Host {
 					all = append(all, k.status(c))
 				} else if l := s.link(c.ID); l != nil {
-					all = append(all, l.status(only != 0))
+					status := l.status(only != 0)
+					if s.LeaseStatus != nil {
+						status.Lease = s.LeaseStatus(c.ID)
+					}
+					all = append(all, status)
 				}
 			}
 			return all, nil

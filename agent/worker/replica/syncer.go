@@ -36,6 +36,8 @@ type Syncer struct {
 	// Arm is called after a complete sync and before the standby is reported as ready. It returns when the container runs
 	// only under a lease. It may be nil.
 	Arm func(context.Context, *cluster.Container) error
+	// LeaseStatus returns the value of api.HA.Lease for a container. It may be nil.
+	LeaseStatus func(id int) string
 
 	mu    sync.Mutex
 	links map[int]*link

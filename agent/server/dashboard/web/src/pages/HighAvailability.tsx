@@ -31,9 +31,13 @@ function protectionOf({ ha }: Container): { state: string; tone: Tone } {
   return warning ? { state: "at risk", tone: "warn" } : { state: "protected", tone: "good" };
 }
 
-function leaseOf({ state, ha }: Container): string {
-  if (state === "fenced") return "expired";
-  return (ha!.ready || ha!.copy_lost) && ["running", "migrating", "unknown"].includes(state) ? "required" : none;
+function Lease({ container: { state, ha } }: { container: Container }) {
+  const lease = ha!.lease ?? (state === "unknown" ? "unknown" : undefined);
+  return lease ? (
+    <State state={lease} tone={lease === "held" ? "good" : state === "stopped" ? "neutral" : "bad"} />
+  ) : (
+    <>{none}</>
+  );
 }
 
 export function HighAvailability() {
@@ -133,7 +137,7 @@ function Standbys({ status }: { status: Status }) {
             cluster && { title: "Owner", cell: (c) => <HostLink name={c.host} /> },
             cluster && { title: "Standby", cell: (c) => <HostLink name={c.ha!.standby} /> },
             { title: "Lag and RPO", width: "170px", cell: lag },
-            { title: "Lease", hide: "phone", cell: leaseOf },
+            { title: "Lease", hide: "phone", cell: (c) => <Lease container={c} /> },
             cluster && operate && { title: "Actions", actions: true, cell: (c) => <Actions container={c} /> },
           ]}
         />

@@ -102,7 +102,7 @@ function Past({ operations }: { operations: Operation[] }) {
   const names = new Map(useStatus().data?.containers?.map((c) => [c.id, c.name]));
   const [rows, more] = useLimit(show ? operations : operations.filter(isPlan));
   const outcome = (op: Operation) =>
-    op.error ||
+    (op.error !== "rejected" && op.error) ||
     (op.result ? `${op.from} → ${op.to}, ${duration(op.result.downtime_ms)} downtime` : "") ||
     (isPlan(op) ? count(op.steps?.length ?? 0, "migration") : none);
   const options = [

@@ -68,7 +68,7 @@ function ProjectPanel({ project }: { project: Project }) {
   ].filter(Boolean);
   return (
     <Panel title={name} actions={actions}>
-      <div class="stats">
+      <div class="stats" style={{ gap: "14px 32px" }}>
         {quotas.map(({ key, label, format }) => (
           <Meter
             key={key}

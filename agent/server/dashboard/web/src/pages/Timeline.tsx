@@ -77,11 +77,18 @@ function Events({ filter }: { filter: string }) {
 
   const message = (e: Event) => (
     <>
-      <small class="only-phone">
-        {dateTime(e.time)} · {e.type}
-      </small>
-      {e.operation && cluster ? <a href={href("plans", e.operation)}>{e.message}</a> : e.message}{" "}
-      {e.count > 1 && <Badge>{e.count} times</Badge>}
+      <p>
+        <small class="only-phone">
+          {dateTime(e.time)} · {e.type}
+        </small>
+        {e.container && (
+          <>
+            <a href={href("containers", e.container)}>{e.name || e.container}</a>:{" "}
+          </>
+        )}
+        {e.message} {e.operation && cluster && <a href={href("plans", e.operation)}>details</a>}{" "}
+        {e.count > 1 && <Badge>{e.count} times</Badge>}
+      </p>
       {e.detail && <div class="muted">{e.detail}</div>}
     </>
   );
@@ -128,11 +135,6 @@ function Events({ filter }: { filter: string }) {
                   cell: (e) => <Badge tone={toneOfEvent(e)}>{e.type}</Badge>,
                 },
                 { title: "Event", wrap: true, cell: message },
-                {
-                  title: "Container",
-                  hide: "tablet",
-                  cell: (e) => e.container && <a href={href("containers", e.container)}>{e.name || e.container}</a>,
-                },
                 cluster && { title: "Host", hide: "tablet", cell: (e) => e.host },
                 {
                   title: "User",

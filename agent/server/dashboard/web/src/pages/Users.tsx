@@ -84,7 +84,7 @@ export function Users() {
           )}
         </Loaded>
       </Panel>
-      <Panel title="API tokens" flush>
+      <Panel title="API tokens and sessions" flush>
         <Loaded query={tokens}>
           {(rows) => (
             <Table
@@ -97,10 +97,10 @@ export function Users() {
                 { title: "User", sort: (token) => token.user, cell: (token) => token.user },
                 {
                   title: "ID",
-                  cell: ({ id }) => (
+                  cell: ({ id, session }) => (
                     <span class="status">
                       <code>{id}</code>
-                      {id === me.token_id && <Badge tone="info">this login</Badge>}
+                      {id === me.token_id ? <Badge tone="info">this login</Badge> : session && <Badge>session</Badge>}
                     </span>
                   ),
                 },

@@ -28,7 +28,7 @@ export function OperationPage({ id }: { id: string }) {
       description={
         op && (
           <>
-            <Reason text={op.why} /> Created <Time value={op.started} />.
+            {!(op.kind === "drain" && op.kept) && <Reason text={op.why} />} Created <Time value={op.started} />.
           </>
         )
       }

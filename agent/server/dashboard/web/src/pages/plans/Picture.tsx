@@ -123,6 +123,7 @@ export function Picture({ plan, cluster, started, ended }: PictureProps) {
               key={`${r.from}/${r.to}`}
               class={faded(r) ? "faded" : r.state === "running" ? "busy" : highlight ? "selected" : undefined}
               fill="url(#ribbon)"
+              stroke="url(#ribbon)"
               d={outline(r)}
             />
           ))}
@@ -133,7 +134,9 @@ export function Picture({ plan, cluster, started, ended }: PictureProps) {
         <Key look="leaves" text="Leaves" />
         <Key look="arrives" text="Arrives" />
         {started && !ended && <Key look="arrives absent" text="Has not arrived yet" />}
-        {blocks.some((b) => b.state === "blocked") && <Key look="blocked" text="Cannot move" />}
+        {blocks.some((b) => b.state === "blocked") && (
+          <Key look="blocked" text={started ? "Not migrated" : "Cannot move"} />
+        )}
         {blocks.some((b) => b.standby) && <Key look="stays standby" text="Standby" />}
         <small class="grow">
           A block is a container's reservation. A full bar is {percent(end)} of its host.

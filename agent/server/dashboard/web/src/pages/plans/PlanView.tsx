@@ -3,7 +3,7 @@ import { path, useQuery, type Operation, type Status } from "../../api";
 import { bytes, count, duration, none } from "../../format";
 import { Badge, Notice, Panel, Stat, State, Table, useLimit } from "../../kit";
 import { href } from "../../router";
-import { readKept, settle, totals, type Step } from "./model";
+import { abandoned, readKept, settle, totals, type Step } from "./model";
 import { PlanProgress, withSteps } from "./operations";
 import { Picture } from "./Picture";
 
@@ -14,7 +14,18 @@ export function PlanView({ plan, cluster }: { plan: Operation; cluster: Status }
   const started = !!plan.id && plan.status !== "proposed" && plan.error !== "rejected";
   const operations = useQuery<Operation[]>(started ? "/v1/operations" : null).data;
   const migrations: Migrations = new Map(operations?.filter((op) => op.parent === plan.id).map((op) => [op.id, op]));
-  const steps = settle(withSteps(plan).steps, migrations);
+  const stored = withSteps(plan).steps;
+  const steps = started
+    ? settle(stored, migrations)
+    : stored.map((step) => ({ ...step, status: undefined, reason: undefined }));
+
+  // An ended plan is shown with what it achieved.
+  const pending = (move: { container: number; from: string }) =>
+    cluster.containers?.some((c) => c.id === move.container && c.ha?.standby === move.from);
+  const cut = started && !!plan.ended && (plan.status !== "done" || totals(steps).abandoned > 0);
+  const standbys = plan.standbys?.filter((move) => !(cut && pending(move)));
+  const left = [...steps.filter(abandoned), ...(plan.standbys?.filter(pending) ?? [])].map((move) => move.from);
+  const freed = plan.freed?.filter((host) => !(cut && left.includes(host)));
 
   const hostOf = new Map(cluster.containers?.map((c) => [c.id, c.host]));
   const sources = new Map([...steps].reverse().map((step) => [step.container, step.from]));
@@ -27,20 +38,27 @@ export function PlanView({ plan, cluster }: { plan: Operation; cluster: Status }
           This plan is out of date: {count(moved, "container")} changed hosts since it was computed.
         </Notice>
       )}
-      {steps.length > 0 && <Summary plan={plan} steps={steps} migrations={migrations} started={started} />}
-      <Picture plan={{ ...plan, steps }} cluster={cluster} started={started} ended={!!plan.ended} />
+      {steps.length > 0 && (
+        <Summary plan={{ ...plan, freed }} steps={steps} migrations={migrations} started={started} />
+      )}
+      <Picture
+        plan={{ ...plan, steps, standbys }}
+        cluster={cluster}
+        started={started}
+        ended={started && !!plan.ended}
+      />
       {!!plan.kept?.length && <Kept entries={plan.kept} />}
       {steps.length > 0 && <Steps steps={steps} migrations={migrations} started={started} />}
-      {!!plan.standbys?.length && (
+      {!!standbys?.length && (
         <Panel title="Standbys" flush>
           <Table
             label="Standbys"
-            rows={plan.standbys}
+            rows={standbys}
             rowKey={(move) => `${move.container}/${move.from}`}
             columns={[
               { title: "Container", cell: (move) => <a href={href("containers", move.container)}>{move.name}</a> },
               { title: "Hosts", cell: (move) => <Route {...move} /> },
-              { title: "Reason", wrap: true, hide: "phone", cell: (move) => move.why },
+              { title: "Reason", wrap: true, hide: "phone", cell: (move) => <span class="muted">{move.why}</span> },
             ]}
           />
         </Panel>
@@ -85,7 +103,7 @@ function Summary({ plan, steps, migrations, started }: StepsProps & { plan: Oper
       >
         {measured ? `${basis}; ${bytes(sum.bytes)} predicted in all` : "Memory and files, estimated"}
       </Stat>
-      <Stat label="Hosts that the plan empties" value={plan.freed?.length ?? 0}>
+      <Stat label={started && plan.ended ? "Hosts emptied" : "Hosts to empty"} value={plan.freed?.length ?? 0}>
         <div class="truncate" title={plan.freed?.join(", ")}>
           {plan.freed?.join(", ")}
         </div>

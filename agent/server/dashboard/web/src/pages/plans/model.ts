@@ -72,7 +72,7 @@ export interface Flow {
   state: "planned" | "running" | "done";
 }
 
-const abandoned = (step: Step) => step.status === "failed" || step.status === "withdrawn";
+export const abandoned = (step: Step) => step.status === "failed" || step.status === "withdrawn";
 
 /** Splits an entry of a plan's "kept". An entry about a host has only a reason. */
 export function readKept(entry: string): { name?: string; host?: string; why: string } {

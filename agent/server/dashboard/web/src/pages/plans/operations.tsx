@@ -50,7 +50,16 @@ export function Reason({ text = "" }: { text?: string }) {
 export function PlanProgress({ steps }: { steps: Step[] }) {
   const { done, migrations } = totals(steps);
   const tone = done === migrations ? "good" : "info";
-  return <Meter label="Migrations" value={done} max={migrations} text={`${done} of ${migrations} done`} tone={tone} />;
+  return (
+    <Meter
+      compact
+      label="Migrations"
+      value={done}
+      max={migrations}
+      text={`${done} of ${migrations} done`}
+      tone={tone}
+    />
+  );
 }
 
 export const act = (plan: Operation, action: string) => api.post<Operation>(path`/v1/plans/${plan.id}/${action}`);

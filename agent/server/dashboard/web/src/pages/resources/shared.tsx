@@ -1,6 +1,6 @@
 // What the pages of templates, networks and volumes have in common.
 import { Trash2 } from "lucide-preact";
-import type { ComponentChildren } from "preact";
+import { Fragment, type ComponentChildren } from "preact";
 import { api, path, useAccess, useQuery, type Container, type Project } from "../../api";
 import { none } from "../../format";
 import { Button, confirm, SelectField, toast, type Column } from "../../kit";
@@ -40,14 +40,15 @@ export function ProjectField(props: { value: string; onChange: (value: string) =
 export function UsedBy({ containers }: { containers: Container[] }) {
   if (containers.length === 0) return <span class="muted">{none}</span>;
   return (
-    <span class="status">
-      {containers.slice(0, 2).map((c) => (
-        <a key={c.id} href={href("containers", c.id)}>
-          {c.name}
-        </a>
+    <>
+      {containers.slice(0, 2).map((c, i) => (
+        <Fragment key={c.id}>
+          {i > 0 && ", "}
+          <a href={href("containers", c.id)}>{c.name}</a>
+        </Fragment>
       ))}
-      {containers.length > 2 && <span class="muted">and {containers.length - 2} more</span>}
-    </span>
+      {containers.length > 2 && <span class="muted"> and {containers.length - 2} more</span>}
+    </>
   );
 }
 

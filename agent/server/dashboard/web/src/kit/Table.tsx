@@ -31,6 +31,8 @@ interface TableProps<T> {
   empty?: ComponentChildren;
   /** Renders only the rows near the viewport. All rows get one height, and columns should have a width. */
   virtual?: boolean;
+  /** On a phone, shows each row as a list of its values. For a table whose columns are all needed. */
+  stacked?: boolean;
 }
 
 const rowHeight = 40; // as in kit.css
@@ -44,7 +46,7 @@ function compare(a: string | number, b: string | number): number {
 const classOf = <T,>({ align, hide, wrap, actions }: Column<T>) =>
   [align, hide && `hide-${hide}`, wrap && "wrap", actions && "actions"].filter(Boolean).join(" ");
 
-export function Table<T>({ label, rows, rowKey, sortBy, empty, virtual, ...props }: TableProps<T>) {
+export function Table<T>({ label, rows, rowKey, sortBy, empty, virtual, stacked, ...props }: TableProps<T>) {
   const columns = props.columns.filter((column) => column !== false);
   const [order, setOrder] = useState({ title: sortBy, descending: false });
   const sorted = useMemo(() => {
@@ -74,14 +76,19 @@ export function Table<T>({ label, rows, rowKey, sortBy, empty, virtual, ...props
   const row = (item: T, index: number) => (
     <tr key={rowKey(item)} aria-rowindex={virtual ? index + 2 : undefined}>
       {columns.map((column) => (
-        <td key={column.title} class={classOf(column)}>
+        <td key={column.title} class={classOf(column)} data-title={stacked ? column.title : undefined}>
           {column.cell(item)}
         </td>
       ))}
     </tr>
   );
   return (
-    <div class={virtual ? "table virtual" : "table"} role="group" aria-label={label} tabIndex={virtual ? undefined : 0}>
+    <div
+      class={virtual ? "table virtual" : stacked ? "table stacked" : "table"}
+      role="group"
+      aria-label={label}
+      tabIndex={virtual ? undefined : 0}
+    >
       <table aria-label={label} aria-rowcount={virtual ? rows.length + 1 : undefined}>
         <thead>
           <tr aria-rowindex={virtual ? 1 : undefined}>{columns.map(header)}</tr>

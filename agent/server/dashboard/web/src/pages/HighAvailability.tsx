@@ -112,6 +112,7 @@ function Standbys({ status }: { status: Status }) {
       <Panel flush>
         <Table
           label="Highly available containers"
+          stacked
           rows={rows}
           rowKey={(c) => c.id}
           empty={
@@ -137,7 +138,7 @@ function Standbys({ status }: { status: Status }) {
             cluster && { title: "Owner", cell: (c) => <HostLink name={c.host} /> },
             cluster && { title: "Standby", cell: (c) => <HostLink name={c.ha!.standby} /> },
             { title: "Lag and RPO", width: "170px", cell: lag },
-            { title: "Lease", hide: "phone", cell: (c) => <Lease container={c} /> },
+            { title: "Lease", cell: (c) => <Lease container={c} /> },
             cluster && operate && { title: "Actions", actions: true, cell: (c) => <Actions container={c} /> },
           ]}
         />

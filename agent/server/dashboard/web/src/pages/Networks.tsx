@@ -42,6 +42,7 @@ export function Networks() {
           <Panel flush>
             <Table
               label="Networks"
+              stacked
               rows={networks}
               rowKey={keyOf}
               sortBy="Name"

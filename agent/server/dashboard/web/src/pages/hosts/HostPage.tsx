@@ -169,13 +169,14 @@ function WhatIf({ name }: { name: string }) {
           >
             <Table
               label="Outcomes"
+              stacked
               rows={rows}
               rowKey={(o) => o.container}
               empty={<Empty icon={Box} title="No container would be affected" />}
               columns={[
                 { title: "Container", cell: (o) => <a href={href("containers", o.container)}>{o.name}</a> },
                 { title: "Outcome", cell: (o) => <State state={o.what} tone={tones[o.what] ?? "bad"} /> },
-                { title: "Runs on", hide: "phone", cell: (o) => <HostLink name={o.host} /> },
+                { title: "Runs on", cell: (o) => <HostLink name={o.host} /> },
                 { title: "Lost writes", cell: (o) => duration(o.lost_ms) },
                 {
                   title: "Reason",

@@ -161,6 +161,7 @@ function Steps({ steps, migrations, started }: StepsProps) {
     <Panel title="Migrations" flush>
       <Table
         label="Migrations"
+        stacked
         rows={rows}
         rowKey={(step) => step.index}
         columns={[

@@ -109,7 +109,7 @@ export function picture(offers: Offer[], guests: Guest[], plan: Plan, resource: 
     else if (at) blocks.push({ ...standby, from: at, to: at, state: "stays" });
   }
   // What stays comes first, so that it has the same place on both sides.
-  const rank = (b: Block) => (b.from !== b.to ? 3 : b.state === "blocked" ? 2 : Number(b.standby));
+  const rank = (b: Block) => (b.from !== b.to ? 3 + Number(b.standby) : b.state === "blocked" ? 2 : Number(b.standby));
   blocks.sort((a, b) => rank(a) - rank(b) || b.size - a.size || a.id - b.id);
 
   const side = (): Side => ({ blocks: [], reserved: 0, containers: 0 });

@@ -35,6 +35,8 @@ func stall(h *testHost, kind int) (net.Conn, error) {
 		{h.cfg.Advertise, peer.ProtoHTTP, enroll + headers.String()},
 		{h.cfg.Advertise, peer.ProtoHTTP, enroll + "Content-Length: 900000\r\n\r\n" + `{"name":"` + strings.Repeat("a", 12<<10)},
 		{h.cfg.Advertise, peer.ProtoHTTP, "GET /v1/status HTTP/1.1\r\nHost: h\r\n\r\n"},
+		{h.cfg.Advertise, peer.ProtoHTTP, "GET / HTTP/1.1\r\nHost: h\r\n\r\n"},
+		{h.cfg.Advertise, peer.ProtoHTTP, "POST /v1/sessions HTTP/1.1\r\nHost: h\r\nContent-Length: 12\r\n\r\n" + `{"code":"a"}`},
 		{h.cfg.Advertise, []string{peer.ProtoRaft, peer.ProtoMigrate, peer.ProtoEpoch}[kind%3], ""},
 	}
 	k := kinds[kind%len(kinds)]

@@ -6,6 +6,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime/cgroup"
+	"github.com/vzcluster/vzcluster/runtime/network"
 	"github.com/vzcluster/vzcluster/runtime/testenv"
 )
 
@@ -333,6 +336,50 @@ func TestDownAfterCrashes(t *testing.T) {
 			c.damage(t, l)
 		})
 	}
+}
+
+func TestDashboardPortsEndWithTheLab(t *testing.T) {
+	l := up(t, 2)
+	pid, err := l.InitPID("host2")
+	var agent net.Listener
+	if err == nil {
+		err = network.InNamespace(pid, func() (err error) {
+			agent, err = net.Listen("tcp", l.Address("host2")+":7443")
+			return err
+		})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer agent.Close()
+	go func() {
+		if conn, err := agent.Accept(); err == nil {
+			_, _ = io.Copy(conn, conn)
+			conn.Close()
+		}
+	}()
+	port, onLoopback := strings.CutPrefix(l.DashboardURL("host2"), "https://127.0.0.1:")
+	conn, err := net.Dial("tcp", "127.0.0.1:"+port)
+	if !onLoopback || err != nil {
+		t.Fatalf("%s: %v", l.DashboardURL("host2"), err)
+	}
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	_, _ = io.WriteString(conn, "hello")
+	_ = conn.(*net.TCPConn).CloseWrite()
+	if echo, err := io.ReadAll(conn); string(echo) != "hello" || err != nil {
+		t.Errorf("got %q, %v", echo, err)
+	}
+	if err := l.Down(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the port is closed", func() bool {
+		conn, err := net.Dial("tcp", "127.0.0.1:"+port)
+		if err == nil {
+			conn.Close()
+		}
+		return err != nil
+	})
 }
 
 func TestUpTwice(t *testing.T) {

@@ -1,0 +1,42 @@
+package e2e
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/vzcluster/vzcluster/agent/lab"
+	"github.com/vzcluster/vzcluster/runtime/testenv"
+)
+
+// TestDashboard runs the browser tests. They drain a host and compare whole lists, so they cannot share a lab.
+// VZCLUSTER_BROWSER_ONLY selects some by a regular expression, and VZCLUSTER_SCREENSHOTS names a directory for a
+// picture of each page.
+func TestDashboard(t *testing.T) {
+	const web = "../server/dashboard/web"
+	testenv.NeedPrograms(t, "node", "chromium")
+	for _, built := range []string{"node_modules/playwright-core", "../dist/index.html"} {
+		if _, err := os.Stat(filepath.Join(web, built)); err != nil {
+			testenv.Missing(t, "the dashboard is not built; run `make dashboard`")
+		}
+	}
+	chromium, _ := exec.LookPath("chromium")
+	k := ownLab(t, "ui", 3, func(o *lab.Options) { o.Faults = true })
+	k.ensureTemplate("busybox")
+
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "node", "--test-reporter=spec", "tests/dashboard.test.js")
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) } // Playwright then closes the browser
+	cmd.Dir, cmd.WaitDelay = web, 10*time.Second
+	cmd.Env = append(os.Environ(), "CHROMIUM="+chromium, "VZCLUSTER="+shared.vzcluster, "VZCLUSTER_HOST="+k.lab.Endpoint("host2"),
+		"HOST1_FAULTS="+k.lab.FaultDir("host1"), "TMPDIR="+t.TempDir())
+	out, err := cmd.CombinedOutput()
+	if t.Logf("%s", out); err != nil {
+		t.Fatalf("the browser tests failed: %v", err)
+	}
+}

@@ -1,0 +1,145 @@
+// Helpers for the browser tests. TestDashboard in agent/e2e starts a lab and sets the variables that they read.
+import axe from "axe-core";
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import fs from "node:fs";
+import { after, test } from "node:test";
+import { promisify } from "node:util";
+import { chromium } from "playwright-core";
+
+const { CHROMIUM, VZCLUSTER, HOST1_FAULTS, VZCLUSTER_BROWSER_ONLY = "", VZCLUSTER_SCREENSHOTS } = process.env;
+
+/** Every wait ends with a condition. This limit only ends a test that has failed. */
+const timeoutMs = 60_000;
+
+export const desktop = { width: 1280, height: 800 };
+export const phone = { width: 360, height: 740 };
+
+/** Runs the command line against the lab, and returns its output as JSON. */
+export async function vz(...args) {
+  const { stdout } = await promisify(execFile)(VZCLUSTER, ["-o", "json", ...args]);
+  return stdout ? JSON.parse(stdout) : undefined;
+}
+
+/** Creates and starts a container. */
+export const run = (name, ...flags) =>
+  vz("run", name, "--template", "busybox", "--ram", "64M", "--cpus", "0.1", ...flags);
+
+/** Makes the next migration from host1 wait before it copies memory. Returns the function that lets it continue. */
+export function holdMigration() {
+  const failpoint = `${HOST1_FAULTS}/source.memory`;
+  fs.mkdirSync(HOST1_FAULTS, { recursive: true });
+  fs.writeFileSync(failpoint, "hold");
+  return () => eventually(() => fs.rmSync(`${failpoint}.reached`));
+}
+
+/** Calls check until it no longer throws. */
+export async function eventually(check) {
+  for (const deadline = Date.now() + timeoutMs; ; await new Promise((resolve) => setTimeout(resolve, 100))) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+    }
+  }
+}
+
+const browser = await chromium.launch({
+  executablePath: CHROMIUM,
+  args: ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"],
+});
+after(() => browser.close());
+
+/**
+ * Defines a test with a new browser profile. The test fails if a page throws, logs an error, violates the content
+ * security policy or calls another site. `expectErrors(pattern)` excuses the errors that the test provokes.
+ */
+export function browserTest(name, body) {
+  test(name, { skip: !new RegExp(VZCLUSTER_BROWSER_ONLY).test(name) }, async () => {
+    const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: desktop, reducedMotion: "reduce" });
+    context.setDefaultTimeout(timeoutMs);
+    const errors = [];
+    const expected = [];
+    context.on("weberror", (thrown) => errors.push(thrown.error().stack));
+    context.on("console", (line) => line.type() === "error" && errors.push(`${line.text()} ${line.location().url}`));
+    context.on(
+      "request",
+      (request) => /^(https:\/\/127\.0\.0\.1:|data:)/.test(request.url()) || errors.push(request.url()),
+    );
+    await context.addInitScript(() =>
+      addEventListener("securitypolicyviolation", (e) => console.error(`CSP: ${e.violatedDirective} ${e.blockedURI}`)),
+    );
+    const page = await context.newPage();
+    try {
+      await body(page, (pattern) => expected.push(pattern));
+      assert.deepEqual(
+        errors.filter((error) => !expected.some((pattern) => pattern.test(error))),
+        [],
+      );
+    } catch (error) {
+      console.log(`${page.url()}\n${await page.locator("body").ariaSnapshot()}\n${errors.join("\n")}`);
+      await screenshot(page, `failed ${name}`);
+      throw error;
+    } finally {
+      await context.close();
+    }
+  });
+}
+
+/** Saves a picture of the page if VZCLUSTER_SCREENSHOTS is set. */
+export async function screenshot(page, name) {
+  if (!VZCLUSTER_SCREENSHOTS) return;
+  await page.screenshot({ path: `${VZCLUSTER_SCREENSHOTS}/${name.replace(/\W+/g, "-")}.png`, fullPage: true });
+}
+
+export const heading = (page, name) => page.getByRole("heading", { level: 1, name, exact: true });
+export const button = (scope, name) => scope.getByRole("button", { name, exact: true });
+export const link = (scope, name) => scope.getByRole("link", { name, exact: true });
+export const menu = (page) => page.getByRole("navigation", { name: "Main" });
+
+/** Opens a link from `vzcluster ui`, and waits until the page follows the event stream. */
+export async function logIn(page, ...flags) {
+  await page.goto((await vz("ui", ...flags)).url);
+  await page.getByRole("banner").getByText("live", { exact: true }).waitFor();
+}
+
+/** Shows the page at an address such as "#/containers", and waits for its data. */
+export async function visit(page, hash) {
+  await page.evaluate((hash) => void (location.hash = hash), hash);
+  await settled(page);
+}
+
+/** Waits until the page has rendered and shows no loading state. */
+export async function settled(page) {
+  await page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve))));
+  await page.getByRole("heading", { level: 1 }).waitFor();
+  await page.getByRole("status").filter({ hasText: "Loading" }).first().waitFor({ state: "hidden" });
+}
+
+/** Returns what axe finds wrong with the page, as lines of text. `rules` selects some of its rules. */
+export async function accessibilityFaults(page, rules) {
+  // A script element would violate the content security policy.
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
+  return page.evaluate(async (runOnly) => {
+    const { violations } = await window.axe.run({
+      resultTypes: ["violations"],
+      preload: false,
+      ...(runOnly && { runOnly }),
+    });
+    return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`));
+  }, rules);
+}
+
+/** Fills in the open dialog by its labels, checks its accessibility, submits it, and waits until it closes. */
+export async function submit(page, action, fields = {}) {
+  const dialog = page.getByRole("dialog");
+  for (const [label, value] of Object.entries(fields)) {
+    const field = dialog.getByLabel(label, { exact: true });
+    await ((await field.evaluate((e) => e.tagName)) === "SELECT" ? field.selectOption(value) : field.fill(value));
+  }
+  await button(dialog, action).click({ trial: true }); // waits until it is enabled
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await screenshot(page, `dialog ${await dialog.getByRole("heading").innerText()}`);
+  await button(dialog, action).click();
+  await dialog.waitFor({ state: "hidden" });
+}

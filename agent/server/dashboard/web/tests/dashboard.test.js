@@ -1,0 +1,355 @@
+// The dashboard in Chromium, against a lab of three hosts. To run them: go test -v -run TestDashboard ./agent/e2e/
+import assert from "node:assert/strict";
+import {
+  accessibilityFaults,
+  browserTest,
+  button,
+  desktop,
+  eventually,
+  heading,
+  holdMigration,
+  link,
+  logIn,
+  menu,
+  phone,
+  run,
+  screenshot,
+  settled,
+  submit,
+  visit,
+  vz,
+} from "./browser.js";
+
+await vz("project", "create", "acme", "--containers", "5");
+await vz("user", "create", "ann", "--role", "operator", "--project", "acme");
+await vz("user", "create", "vic", "--role", "viewer");
+await vz("volume", "create", "data");
+const database = "database-with-a-long-name-that-fits-no-column";
+const [web] = await Promise.all([
+  run("web", "--host", "host2", "--label", "tier=front", "--publish", "8080:80"),
+  run(database, "--host", "host2"),
+  run("shop", "--host", "host3", "--project", "acme"),
+]);
+
+const row = (page, name) => page.getByRole("row").filter({ has: link(page, name) });
+const notification = (page, text) => page.getByRole("log", { name: "Notifications" }).getByText(text);
+const tab = (page, name) => link(page.getByRole("navigation", { name: "Container" }), name);
+
+browserTest("a login link works once, and the first page is small", async (page, expectErrors) => {
+  const responses = [];
+  page.on("response", (response) => response.url().includes("/v1/events/stream") || responses.push(response));
+  const { url, code } = await vz("ui");
+  await page.goto(url);
+  await heading(page, "Overview").waitFor();
+  await settled(page);
+  assert.ok(!page.url().includes(code), "the code stays in the address");
+  assert.deepEqual(await page.context().cookies(), []);
+  const sizes = await Promise.all(responses.map((response) => response.request().sizes()));
+  const bytes = sizes.reduce((sum, size) => sum + size.responseHeadersSize + size.responseBodySize, 0);
+  console.log(`The first page takes ${bytes} bytes in ${sizes.length} responses.`);
+  assert.ok(bytes > 10_000 && bytes <= 300_000, `the first page takes ${bytes} bytes`);
+
+  await page.reload();
+  await button(page, "Log out").click();
+  await heading(page, "Log in").waitFor();
+  assert.deepEqual(await vz("user", "token", "ls"), []);
+  expectErrors(/status of 40[13] |net::ERR_.*\/v1\//); // the logout has ended the requests that were under way
+  await page.goto(url);
+  await page.getByRole("alert").getByText("already used").waitFor();
+  for (const colorScheme of ["light", "dark"]) {
+    await page.emulateMedia({ colorScheme });
+    await settled(page);
+    assert.deepEqual(await accessibilityFaults(page), []);
+  }
+});
+
+browserTest("the browser enforces the content security policy, and axe finds a fault", async (page, expectErrors) => {
+  expectErrors(/^CSP: |Content Security Policy/);
+  await page.goto(new URL((await vz("ui")).url).origin);
+  await heading(page, "Log in").waitFor();
+  const violation = page.waitForEvent("console", (line) => line.text().startsWith("CSP: style-src"));
+  await page.evaluate(() => document.body.insertAdjacentHTML("beforeend", '<button style="color: red"></button>'));
+  await violation;
+  assert.match((await accessibilityFaults(page)).join("\n"), /button-name/);
+});
+
+browserTest("an API token logs in until it is revoked", async (page, expectErrors) => {
+  const { id, token } = await vz("user", "token", "create", "vic");
+  await page.goto(new URL((await vz("ui")).url).origin + "/#/containers");
+  await page.getByLabel("API token").fill(token);
+  await button(page, "Log in").click();
+  await link(page, "web").waitFor();
+  assert.equal(await page.getByRole("button", { name: /^(Create|Stop)/ }).count(), 0, "a viewer can change containers");
+  expectErrors(/status of 401 |net::ERR_.*\/v1\//);
+  await vz("user", "token", "revoke", id);
+  await page.getByText("expired or was revoked").waitFor();
+});
+
+browserTest("create, start, resize, snapshot, stop and destroy a container", async (page, expectErrors) => {
+  await logIn(page);
+  await link(menu(page), "Containers").click();
+  await button(page, "Create container").click();
+  await page.getByLabel("Start it now").uncheck();
+  expectErrors(/status of 40[49] .*\/v1\/containers/); // the name is taken, or a refresh meets a change of state
+  await page.getByLabel("Name", { exact: true }).fill("web");
+  await button(page, "Create").click();
+  await page.getByRole("dialog").getByRole("alert").getByText("web").first().waitFor();
+  await submit(page, "Create", { Name: "blog", Memory: "64M", Disk: "256M" });
+  await heading(page, "blog").waitFor();
+  const shows = (fields) =>
+    eventually(async () => {
+      const container = await vz("show", "blog");
+      assert.deepEqual(container, { ...container, ...fields });
+    });
+  await shows({ state: "stopped", ram: 64 << 20, disk: 256 << 20 });
+
+  await button(page, "Start").click();
+  await shows({ state: "running" });
+  await button(page, "Resize").click();
+  await submit(page, "Resize", { CPUs: "0.5", Memory: "128M" });
+  await shows({ cpus: 0.5, ram: 128 << 20, disk: 256 << 20 });
+
+  await tab(page, "Snapshots").click();
+  await button(page, "Create snapshot").click();
+  await submit(page, "Create", { Name: "before" });
+  await button(page, "Restore before").waitFor();
+  assert.equal((await vz("show", "blog")).snapshots[0].name, "before");
+
+  await button(page, "Stop").click();
+  await submit(page, "Stop");
+  await shows({ state: "stopped" });
+  await button(page, "Destroy").click();
+  await page.getByLabel("Bypass the trash").check(); // a later drain would migrate the trash too
+  await submit(page, "Destroy");
+  await heading(page, "Containers").waitFor();
+  await link(page, "blog").waitFor({ state: "hidden" });
+  await assert.rejects(vz("show", "blog"), /not found/);
+});
+
+browserTest("a terminal survives a migration, which is visible as it happens", async (page, expectErrors) => {
+  expectErrors(/WebSocket connection to .* failed/); // the terminal reconnects until the target has the container
+  const { id } = await run("shell", "--host", "host1"); // the browser talks to host2, which forwards
+  await logIn(page);
+  await visit(page, `#/containers/${id}/terminal`);
+  const terminal = page.getByRole("region", { name: "Terminal" });
+  const type = async (line, output) => {
+    await terminal.getByRole("textbox").focus();
+    await page.keyboard.type(line + "\n");
+    await terminal.getByText(output).waitFor();
+  };
+  await type(String.raw`answer=$((6*7)); printf '\033[38;2;255;128;0mset-%s\033[0m\n' $answer`, "set-42");
+
+  const release = holdMigration();
+  await button(page, "Migrate").click();
+  await submit(page, "Migrate", { "Target host": "host3" });
+  await page.getByRole("list", { name: "Phases" }).waitFor();
+  const overview = await page.context().newPage();
+  await overview.goto(new URL(page.url()).origin);
+  await overview.getByRole("list", { name: "Phases" }).locator("[aria-current=step]").waitFor();
+  assert.deepEqual(await accessibilityFaults(overview), []);
+  await screenshot(overview, "during a migration");
+  await Promise.all([notification(page, /Migrated shell to host3 with \d.* of downtime/).waitFor(), release()]);
+  await overview.getByText(/^\d.* of downtime$/).waitFor();
+  await overview.close();
+
+  assert.equal((await vz("show", "shell")).host, "host3");
+  await type("echo kept-$answer", "kept-42");
+  await screenshot(page, "after a migration");
+  await type("exit 3", "exited with status 3");
+});
+
+browserTest("preview, approve, follow and stop a drain", async (page) => {
+  await Promise.all(["one", "two"].map((name) => run(name, "--host", "host1")));
+  const left = async () => (await vz("ls")).filter(({ host }) => host === "host1").length;
+  const migrations = page.getByRole("table", { name: "Migrations" });
+  const preview = async () => {
+    await link(menu(page), "Plans").click();
+    await page.getByRole("link", { name: /^Drain a host/ }).click();
+    await page.getByLabel("Concurrent migrations").selectOption("1");
+    await page.getByLabel("Host", { exact: true }).selectOption("host1");
+    await migrations.waitFor();
+  };
+  await logIn(page);
+  await preview();
+  await link(migrations, "one").waitFor();
+  await link(migrations, "two").waitFor();
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await screenshot(page, "preview of a drain");
+  assert.equal((await vz("host", "ls")).find(({ name }) => name === "host1").state, "active");
+
+  const release = holdMigration();
+  await button(page, "Approve and start").click();
+  await button(page, "Stop").click();
+  await submit(page, "Stop plan");
+  await release();
+  await page.getByRole("status").getByText("stopped", { exact: true }).waitFor();
+  await eventually(async () => assert.equal(await left(), 1));
+
+  await preview();
+  await button(page, "Approve and start").click();
+  await page.getByRole("status").getByText("done", { exact: true }).waitFor();
+  assert.equal(await left(), 0);
+  await vz("host", "activate", "host1");
+});
+
+browserTest("a change by the command line arrives through the event stream", async (page) => {
+  await page.addInitScript(() => {
+    const { setTimeout } = window; // without its long timers, the page cannot poll
+    window.setTimeout = (callback, ms) => (ms > 2500 ? 0 : setTimeout(callback, ms));
+  });
+  await logIn(page);
+  await visit(page, "#/containers");
+  await run("fresh");
+  await row(page, "fresh").getByText("running").waitFor();
+  await vz("stop", "--force", "fresh");
+  await row(page, "fresh").getByText("stopped").waitFor();
+  await vz("destroy", "--yes", "--now", "fresh");
+  await row(page, "fresh").waitFor({ state: "hidden" });
+});
+
+/** Follows the links of the dashboard, and calls `inspect` for one page of each kind. Returns their addresses. */
+async function crawl(page, inspect) {
+  // Pages of one kind differ only in the object that they show.
+  const kindOf = (hash) =>
+    hash
+      .replace(/\?.*/, "")
+      .replace(/^(#\/\w+\/)(?!drain|rebalance|consolidate)[^/]+/, "$1ID")
+      .replace(/\/$/, "");
+  const found = new Map([["#", "#/"]]);
+  for (const [kind, hash] of found) {
+    await visit(page, hash);
+    assert.deepEqual(await page.getByRole("alert").allInnerTexts(), [], `${hash} shows an error`);
+    for (const href of await page.getByRole("link").evaluateAll((all) => all.map((a) => a.getAttribute("href")))) {
+      if (href.startsWith("#/") && !found.has(kindOf(href))) found.set(kindOf(href), href);
+    }
+    await inspect(kind);
+  }
+  return [...found.keys()];
+}
+
+browserTest("a project's user sees only that project", async (page) => {
+  await logIn(page, "--user", "ann");
+  await page.getByRole("banner").getByText("operator in acme").waitFor();
+  await link(page, "shop").first().waitFor();
+  const kinds = await crawl(page, async (kind) => {
+    assert.doesNotMatch(await page.locator("body").innerText(), /database-with|tier=front|\bvic\b/, kind);
+    await screenshot(page, `project ${kind}`);
+  });
+  assert.ok(kinds.includes("#/containers/ID/terminal"), kinds.join(" "));
+  assert.deepEqual(
+    kinds.filter((kind) => /^#\/(hosts|plans|users)/.test(kind)),
+    [],
+  );
+  await visit(page, "#/users");
+  await page.getByText("You do not have access").waitFor();
+});
+
+browserTest("every page is accessible in both themes, and fits a phone", async (page) => {
+  await vz("set", database, "--ha");
+  await logIn(page);
+  const faults = [];
+  const kinds = await crawl(page, async (kind) => {
+    const report = (what, list) => faults.push(...list.map((fault) => `${kind} (${what}): ${fault}`));
+    report("light", await accessibilityFaults(page));
+    await screenshot(page, `light ${kind}`);
+    await button(page, "Dark").click();
+    await settled(page);
+    report("dark", await accessibilityFaults(page, ["color-contrast", "link-in-text-block"]));
+    await screenshot(page, `dark ${kind}`);
+    await button(page, "Light").click();
+    await page.setViewportSize(phone);
+    // Charts and the terminal follow the new width some frames later.
+    const fits = async () =>
+      assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), phone.width, kind);
+    await eventually(fits);
+    await screenshot(page, `phone ${kind}`);
+    await page.setViewportSize(desktop);
+  });
+  assert.deepEqual(faults, []);
+  console.log(`Checked ${kinds.join(" ")}`);
+  assert.ok(kinds.length >= 18, "the crawl has missed pages");
+
+  await page.setViewportSize(phone);
+  await button(page, "Menu").click();
+  assert.deepEqual(await accessibilityFaults(page), []);
+  await link(menu(page), "Containers").click();
+  await link(page, "web").click();
+  await heading(page, "web").waitFor();
+});
+
+browserTest("the keyboard alone resizes a container", async (page) => {
+  const focused = (target) => target.evaluate((element) => element === document.activeElement);
+  const tabTo = async (target) => {
+    await target.waitFor();
+    for (let presses = 0; !(await focused(target)); presses++) {
+      assert.ok(presses < 60, `Tab does not reach ${target}`);
+      await page.keyboard.press("Tab");
+    }
+    const ring = await target.evaluate((e) => `${getComputedStyle(e).outlineStyle} ${getComputedStyle(e).boxShadow}`);
+    assert.notEqual(ring, "none none", `the focus on ${target} is invisible`);
+  };
+  const activate = (target) => tabTo(target).then(() => page.keyboard.press("Enter"));
+  await logIn(page);
+  await activate(link(menu(page), "Containers"));
+  await tabTo(page.getByRole("searchbox", { name: "Search containers" }));
+  await page.keyboard.type("tier=front");
+  await link(page, "shop").waitFor({ state: "hidden" });
+  await activate(link(page, "web"));
+  await activate(button(page, "Destroy"));
+  await page.getByRole("dialog").waitFor();
+  await page.keyboard.press("Escape");
+  await page.getByRole("dialog").waitFor({ state: "hidden" });
+  assert.ok(await focused(button(page, "Destroy")), "the focus has not returned from the dialog");
+
+  await activate(button(page, "Resize"));
+  await tabTo(page.getByRole("dialog").getByLabel("Memory"));
+  await page.keyboard.type("96M\n");
+  await notification(page, "Resized web").waitFor();
+  assert.equal((await vz("show", "web")).ram, 96 << 20);
+
+  await activate(tab(page, "Terminal"));
+  const input = page.getByRole("region", { name: "Terminal" }).getByRole("textbox");
+  await eventually(async () => assert.ok(await focused(input)));
+  await page.keyboard.press("Shift+Tab");
+  assert.ok(!(await focused(input)), "the terminal traps the focus");
+});
+
+browserTest("a list of 1,000 containers keeps the document small", async (page) => {
+  const containers = Array.from({ length: 1000 }, (_, n) => ({ ...web, id: 1000 + n, name: `many${n}` }));
+  const status = { ...(await vz("status")), containers };
+  await page.route("**/v1/status", (route) => route.fulfill({ json: status }));
+  const assertSmall = async () => {
+    const elements = await page.evaluate(() => document.querySelectorAll("*").length);
+    assert.ok(elements < 2000, `${page.url()} has ${elements} elements`);
+  };
+  await logIn(page);
+  await settled(page);
+  await assertSmall();
+  await visit(page, "#/containers");
+  await page.getByText("1,000 containers").waitFor();
+  await link(page, "many0").waitFor();
+  await assertSmall();
+  await page.keyboard.press("End");
+  await link(page, "many999").waitFor();
+  await assertSmall();
+  await page.getByRole("searchbox").fill("many512");
+  await link(page, "many512").waitFor();
+  assert.equal(await page.getByRole("row").count(), 2);
+});
+
+browserTest("the page says when it is loading, has failed or is disconnected", async (page, expectErrors) => {
+  expectErrors(/status of 500 |net::ERR_FAILED/);
+  await logIn(page);
+  const request = new Promise((resolve) => page.route("**/v1/templates", resolve, { times: 1 }));
+  await link(menu(page), "Templates").click();
+  await page.getByRole("status").getByText("Loading").waitFor();
+  const fail = (route) => route.fulfill({ status: 500, json: { code: "failed", message: "the disk is broken" } });
+  await page.route("**/v1/templates", fail);
+  await fail(await request);
+  await page.getByRole("alert").getByText("the disk is broken").waitFor();
+  await page.unrouteAll();
+  await page.route("**/v1/status", (route) => route.abort());
+  await vz("set", "web", "--label", "touched=yes"); // an event refreshes the page
+  await page.getByText("Disconnected.").waitFor();
+  await page.getByText("busybox").first().waitFor();
+});

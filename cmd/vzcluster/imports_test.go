@@ -283,7 +283,7 @@ func directoryFaults(root string) ([]string, error) {
 	}
 	var faults, have []string
 	for _, e := range entries {
-		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" || e.Name() == "out" || e.Name() == "findings" {
+		if !e.IsDir() || strings.HasPrefix(e.Name(), ".") || e.Name() == "bin" || e.Name() == "dist" || e.Name() == "out" || e.Name() == "findings" {
 			continue
 		}
 		have = append(have, e.Name())

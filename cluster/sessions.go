@@ -53,6 +53,18 @@ func (s *State) creatorStands(t *APIToken) bool {
 	return self || p.User.Role == RoleAdmin && p.User.Project == ""
 }
 
+// dropInvalidLogins deletes the links and sessions whose creator has lost the rights to create them. They would
+// otherwise be valid again once a host or a user with that name has those rights.
+func (s *State) dropInvalidLogins() {
+	var gone []string
+	for _, t := range s.APITokens("") {
+		if t.IsLogin() && s.credential(t).Token.ID == "" {
+			gone = append(gone, t.ID)
+		}
+	}
+	drop(s, &s.apiTokens, gone...)
+}
+
 // putLogin stores a link or session. It deletes all that are no longer valid, and the user's oldest beyond most.
 func (s *State) putLogin(t APIToken, most int) (any, error) {
 	if t.ID == "" || t.Hash == "" || s.apiTokens[t.ID] != nil {

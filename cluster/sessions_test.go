@@ -57,3 +57,25 @@ func TestLoginsExpireAndAreBounded(t *testing.T) {
 		t.Errorf("expired logins are left, or a link outlasts its API token: %+v", all)
 	}
 }
+
+func TestAnEndedSessionStaysEnded(t *testing.T) {
+	admin, viewer := RoleAdmin, RoleViewer
+	s := NewState()
+	for _, c := range []Command{
+		AddUser{User{Name: "ann", Role: RoleViewer}},
+		AddUser{User{Name: "boss", Role: RoleAdmin}},
+		AddAPIToken{APIToken{ID: "token", User: "boss", Hash: "h", Created: at(0), Expires: at(1000)}},
+		AddLoginLink{APIToken{ID: "link", User: "ann", Hash: "h", Created: at(0), Expires: at(10), Login: Login{Until: at(100), Parent: "token"}}},
+		OpenSession{Link: "link", ID: "session", Hash: "h", At: at(1)},
+		SetUser{Name: "boss", Role: &viewer},
+		SetUser{Name: "boss", Role: &admin},
+	} {
+		var err error
+		if s, _, err = s.Apply(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if s.Credential("session").Token.ID != "" {
+		t.Error("the session is valid again, now that its creator has the role back")
+	}
+}

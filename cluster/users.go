@@ -116,7 +116,11 @@ func (c SetUser) apply(s *State) (any, error) {
 	}
 	u := *old
 	u.Role, u.Project = *cmp.Or(c.Role, &u.Role), *cmp.Or(c.Project, &u.Project)
-	return s.putUser(u)
+	changed, err := s.putUser(u)
+	if err == nil {
+		s.dropInvalidLogins()
+	}
+	return changed, err
 }
 
 // DropUser deletes a user and revokes the user's API tokens.

@@ -39,7 +39,7 @@ func NewLoginLink(ctx context.Context, user, host string, now time.Time) (code s
 
 // OpenSession returns the token of a session for the code of a login link, and the command that makes the exchange.
 func OpenSession(s *cluster.State, code string, now time.Time) (token string, open cluster.OpenSession, err error) {
-	link, ok := findLink(s, code)
+	link, ok := findLink(s, code, now)
 	if !ok {
 		return "", open, cluster.ErrLoginLink()
 	}
@@ -47,10 +47,12 @@ func OpenSession(s *cluster.State, code string, now time.Time) (token string, op
 	return token, cluster.OpenSession{Link: link, ID: record.ID, Hash: record.Hash, At: now}, nil
 }
 
-func findLink(s *cluster.State, code string) (id string, ok bool) {
+// findLink refuses an expired link, so that a stranger cannot cause commits with it.
+func findLink(s *cluster.State, code string, now time.Time) (id string, ok bool) {
 	rest, prefixed := strings.CutPrefix(code, codePrefix)
 	id, secret, ok := parseToken(api.APITokenPrefix + rest)
-	return id, prefixed && ok && matches(s.LoginLink(id), secret)
+	link := s.LoginLink(id)
+	return id, prefixed && ok && matches(link, secret) && link.Token.Expires.After(now)
 }
 
 // SessionID returns the ID of the caller's session, or "" if the caller has logged in by other means.
@@ -72,7 +74,7 @@ func (g *Guard) LimitGuesses(state func() *cluster.State, next http.HandlerFunc)
 		}
 		var req api.SessionRequest
 		if !Forwarded(r.Context()) && json.Unmarshal(body, &req) == nil {
-			if _, ok := findLink(state(), req.Code); !ok && g.failures.add(addressOf(r), time.Now()) {
+			if _, ok := findLink(state(), req.Code, time.Now()); !ok && g.failures.add(addressOf(r), time.Now()) {
 				refuse(w, api.Errorf(api.CodeRateLimited, "wait, and try again with a new login link", "too many failed logins from %s", addressOf(r)))
 				return
 			}

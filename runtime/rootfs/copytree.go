@@ -24,8 +24,14 @@ type treeCopy struct {
 	top    *os.File          // of the copy
 	device uint64            // of the source
 	links  map[uint64]string // the first copy of each inode with several names, relative to top
+	linked int               // bytes of memory that links takes
 	buffer []byte            // for extended attributes
 }
+
+// maxLinkBytes bounds the agent's memory for the hard links of one copy, which a container controls.
+const maxLinkBytes = 32 << 20
+
+var errTooManyLinks = errors.New("the directory has too many hard links; mount the volume at another path and copy the files")
 
 // copyTree gives the empty directory to the attributes and contents of from. It keeps owners, modes, times, extended
 // attributes, ACLs, links and holes. It omits sockets, devices and the contents of other mounts.
@@ -87,6 +93,10 @@ func (c *treeCopy) entry(ctx context.Context, from, to, at string) (err error) {
 		return nil
 	}
 	if kind != unix.S_IFDIR && st.Nlink > 1 {
+		const perEntry = 64
+		if c.linked += perEntry + len(at); c.linked > maxLinkBytes {
+			return errTooManyLinks
+		}
 		c.links[st.Ino] = at
 	}
 	if err == nil {
@@ -142,11 +152,28 @@ func (c *treeCopy) attributes(from, to string, st *unix.Stat_t) error {
 		return os.NewSyscallError("chown", err)
 	}
 	if st.Mode&unix.S_IFMT != unix.S_IFLNK {
-		if err := errors.Join(c.xattrs(from, to), unix.Chmod(to, st.Mode&0o7777)); err != nil {
+		if err := errors.Join(c.xattrs(from, to), chmodNoFollow(to, st.Mode&0o7777)); err != nil {
 			return err
 		}
 	}
 	return os.NewSyscallError("utimensat", unix.UtimesNanoAt(unix.AT_FDCWD, to, []unix.Timespec{st.Atim, st.Mtim}, unix.AT_SYMLINK_NOFOLLOW))
+}
+
+// chmodNoFollow is chmod, but refuses a symbolic link. Linux has a flag for that only since 6.6.
+func chmodNoFollow(path string, mode uint32) error {
+	fd, err := unix.Open(path, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return os.NewSyscallError("open", err)
+	}
+	defer unix.Close(fd)
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return os.NewSyscallError("fstat", err)
+	}
+	if st.Mode&unix.S_IFMT == unix.S_IFLNK {
+		return os.NewSyscallError("chmod", unix.ELOOP)
+	}
+	return os.NewSyscallError("chmod", unix.Chmod(fmt.Sprintf("/proc/self/fd/%d", fd), mode))
 }
 
 // xattrs copies the extended attributes that belong to the container, which include ACLs.

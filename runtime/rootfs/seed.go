@@ -84,7 +84,10 @@ func (v *Volumes) seed(ctx context.Context, mounts []runtime.DirMount, i int, ro
 		return err
 	}
 	if err := fill(ctx, data, mounts, i, root); err != nil {
-		return errors.Join(err, wipe(data))
+		if failed := errors.Join(wipe(data), unix.Syncfs(int(data.Fd()))); failed != nil {
+			return errors.Join(err, failed)
+		}
+		return errors.Join(err, os.Remove(seeding), top.Sync()) // the mark would allow deleting files that come later
 	}
 	if mounts[i].ReadOnly && isEmpty(data) { // the writer may start after its readers
 		return errors.Join(os.Remove(seeding), top.Sync())

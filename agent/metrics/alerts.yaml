@@ -79,7 +79,10 @@ groups:
         annotations:
           summary: "Containers wait for capacity: {{ $value }}."
       - alert: VzclusterContainerNotRunning
-        expr: max by (job, project, name) (vzcluster_container_state{desired="running", state!~"running|migrating"})
+        # After a failover, a former owner that is cut off still reports its fenced copy.
+        expr: |
+          max by (job, project, name) (vzcluster_container_state{desired="running", state!~"running|migrating"})
+          unless on (job, project, name) vzcluster_container_state{state=~"running|migrating"}
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -202,9 +202,13 @@ tests:
           - exp_labels: {job: vzcluster, severity: warning}
             exp_annotations: {summary: "Containers wait for capacity: 2."}
 
-  - name: web fails and starts in turn, db migrates, and old is meant to be stopped
+  - name: web fails and starts in turn, db migrates, mail has failed over, and old is meant to be stopped
     interval: 1m
     input_series:
+      - series: 'vzcluster_container_state{job="vzcluster",host="a",id="104",project="default",name="mail",state="fenced",desired="running"}'
+        values: 1x30
+      - series: 'vzcluster_container_state{job="vzcluster",host="b",id="104",project="default",name="mail",state="running",desired="running"}'
+        values: 1x30
       - series: 'vzcluster_container_state{job="vzcluster",host="a",id="101",project="default",name="web",state="failed",desired="running"}'
         values: 1x2 stale
       - series: 'vzcluster_container_state{job="vzcluster",host="a",id="101",project="default",name="web",state="starting",desired="running"}'

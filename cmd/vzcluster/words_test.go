@@ -39,7 +39,8 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"volume delete a": "volume rm a", "volume inspect a": "volume show a", "network inspect a": "network show a",
 		"storage volume list": "volume ls", "volume resize a -1G": "volume resize -- a -1G", "user add a": "user create a",
 		"exec web -it -- sh -l": "exec -it web sh -l", "exec web --cwd /a -- ls": "exec -w /a web ls",
-		"exec --all ls -l -- x": "exec --all -- ls -l -- x", "logs -fn 5 web": "logs --follow --tail 5 web",
+		"exec web -u app rm -i -- x": "exec -u app web rm -i -- x",
+		"exec --all ls -l -- x":      "exec --all -- ls -l -- x", "logs -fn 5 web": "logs --follow --tail 5 web",
 		"apply --filename - --dry-run=client": "apply -f - --dry-run=true", "help delete": "help destroy",
 	} {
 		got, err := permute(app, theirs)

@@ -129,10 +129,13 @@ func (p *permuter) next() error {
 		return p.enter(word)
 	default:
 		p.args = append(p.args, word)
-		if len(p.args) == passThroughAfter(p.path) && !p.flagsFollow() {
+		switch after := passThroughAfter(p.path); {
+		case len(p.args) == after && !p.flagsFollow():
 			if len(p.rest) > 0 && p.rest[0] == "--" {
 				p.pop()
 			}
+			p.args, p.rest = append(p.args, p.rest...), nil
+		case after > 0 && len(p.args) > after: // the other program has begun, so a later "--" is its own
 			p.args, p.rest = append(p.args, p.rest...), nil
 		}
 	}

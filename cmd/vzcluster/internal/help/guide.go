@@ -41,7 +41,7 @@ func FlagGroups(command string) []Selection {
 			selection("Migration and failover", "pin stay max-downtime window rpo"),
 		}
 	case "ls":
-		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet")}
+		return []Selection{selection("Filters", "selector on all"), selection("Output", "quiet sort columns")}
 	case "migrate":
 		return []Selection{selection("Method", "mode offline max-downtime"), selection("Checks", "check-only force"), selection("Selecting containers", "selector all")}
 	case "host set":

@@ -18,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/container"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/storage"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -128,7 +129,7 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 				old = &now[i]
 			}
 		}
-		some, err := d.changes(old, api.ActionRequest{Wait: api.Duration(wait)})
+		some, err := d.changes(e, old, api.ActionRequest{Wait: api.Duration(wait)})
 		if err != nil {
 			var said *api.Error
 			if errors.As(err, &said) {
@@ -142,7 +143,7 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 }
 
 // changes returns the changes for one container in execution order. old is nil for a new container.
-func (d document) changes(old *api.Container, r api.ActionRequest) (out []change, err error) {
+func (d document) changes(e *command.Env, old *api.Container, r api.ActionRequest) (out []change, err error) {
 	add := func(what string, do func(ctx context.Context, cl *client.Client) (api.Container, error)) {
 		out = append(out, change{d.name, what, do})
 	}
@@ -152,8 +153,12 @@ func (d document) changes(old *api.Container, r api.ActionRequest) (out []change
 		if err != nil {
 			return nil, err
 		}
-		add("create from "+made.Template, func(ctx context.Context, cl *client.Client) (api.Container, error) {
-			return cl.Create(ctx, made)
+		add("create from "+made.Template, func(ctx context.Context, cl *client.Client) (ct api.Container, err error) {
+			err = storage.WithTemplate(ctx, e, cl, made, func() (err error) {
+				ct, err = cl.Create(ctx, made)
+				return err
+			})
+			return ct, err
 		})
 		old = &api.Container{Name: d.name, Desired: cluster.WantStopped}
 		if disabled, _ := strconv.ParseBool(strings.Join(left["disabled"], "")); d.state == "" && !disabled {

@@ -136,6 +136,11 @@ func (a *Agent) Run(ctx context.Context) error {
 		return err
 	}
 	defer unlock()
+	if a.deps.Connector != nil {
+		if err := a.settleConnection(); err != nil {
+			a.log.Error("failed to clean up after an interrupted init or join", "error", err)
+		}
+	}
 	if err := a.prepareRuntime(); err != nil {
 		return err
 	}

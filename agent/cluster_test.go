@@ -35,15 +35,16 @@ const testTick = 500 * time.Millisecond
 
 // testHost is one host. Its fake kernel and its files survive agent restarts.
 type testHost struct {
-	t        *testing.T
-	cfg      config.Config
-	engine   *fakeEngine
-	images   *fakeTemplates
-	lab      *testCluster
-	agent    *Agent
-	exited   chan error   // receives Run's error
-	diskFull atomic.Bool  // whether the disk of the replicated state is full
-	disk     sync.RWMutex // writes of the replicated state block while it is locked
+	connector fakeConnector
+	t         *testing.T
+	cfg       config.Config
+	engine    *fakeEngine
+	images    *fakeTemplates
+	lab       *testCluster
+	agent     *Agent
+	exited    chan error   // receives Run's error
+	diskFull  atomic.Bool  // whether the disk of the replicated state is full
+	disk      sync.RWMutex // writes of the replicated state block while it is locked
 	*client.Client
 }
 
@@ -121,7 +122,7 @@ func uniqueAddress() string {
 func (h *testHost) start() {
 	h.t.Helper()
 	deps := Deps{
-		Runtime: h.engine.runtime(), Connector: fakeConnector{}, Images: h.images, Version: "test", Log: testLog(h.t),
+		Runtime: h.engine.runtime(), Connector: h.connector, Images: h.images, Version: "test", Log: testLog(h.t),
 		Migrator: func(a *migrator.Host) (migrator.Runner, migrator.Preflight) {
 			f := &fakeMigrator{a, h.lab.engines, h.lab.fail, h.lab.targetBlockers, h.lab.sourceBlockers}
 			return f, f

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -18,8 +19,10 @@ import (
 type Connector interface {
 	// Survey describes the host's own network.
 	Survey() (runtime.Survey, error)
-	// Connect sets up the bridge. After an error, and after undo, the host's interfaces are as before.
-	Connect(ctx context.Context, at runtime.Attachment) (undo func() error, err error)
+	// Connect sets up the bridge. It calls save before it changes anything.
+	Connect(ctx context.Context, at runtime.Attachment, save func(runtime.Rollback) error) error
+	// Undo reverses a Connect, even one that failed or that a crash interrupted.
+	Undo(runtime.Rollback) error
 }
 
 // connection records how init or join connected this host.
@@ -53,27 +56,59 @@ func (a *Agent) surveyHost() (h proposal.Host, err error) {
 	return h, err
 }
 
+// rollbackPath is the file that holds a runtime.Rollback while init or join runs. A reboot restores the host's network
+// and empties the run directory.
+func (a *Agent) rollbackPath() string { return filepath.Join(a.cfg.RunDir, "rollback.json") }
+
 // connectAnd connects this host and then calls enter, which must make it a member. It restores the host's network if
 // enter fails before it has saved the identity.
-func (a *Agent) connectAnd(ctx context.Context, c connection, enter func() error) error {
-	raw, err := json.Marshal(c)
+func (a *Agent) connectAnd(ctx context.Context, at runtime.Attachment, enter func() error) error {
+	if err := a.settleConnection(); err != nil {
+		return err
+	}
+	err := a.deps.Connector.Connect(ctx, at, func(r runtime.Rollback) error { return saveJSON(a.rollbackPath(), r) })
+	if err != nil {
+		err = fmt.Errorf("failed to connect this host to the containers' network: %w", err)
+	} else {
+		err = enter()
+	}
+	if failed := a.settleConnection(); failed != nil {
+		return errors.Join(err, failed)
+	}
+	return err
+}
+
+// settleConnection ends an init or join, also one that a crash interrupted. A member keeps its bridge, and any other host
+// gets its interfaces back.
+func (a *Agent) settleConnection() error {
+	raw, err := os.ReadFile(a.rollbackPath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && !IsMember(a.cfg) {
+		var r runtime.Rollback
+		if err = json.Unmarshal(raw, &r); err == nil {
+			err = errors.Join(a.deps.Connector.Undo(r), os.RemoveAll(connectionPath(a.cfg)))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("failed to restore the network of this host; a reboot restores it: %w", err)
+	}
+	return os.Remove(a.rollbackPath())
+}
+
+// saveConnection must precede the identity, so that every member knows its bridge.
+func (a *Agent) saveConnection(c connection) error {
+	if err := os.MkdirAll(a.identityDir(), 0o700); err != nil {
+		return err
+	}
+	return saveJSON(connectionPath(a.cfg), c)
+}
+
+func saveJSON(path string, v any) error {
+	raw, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
-	undo, err := a.deps.Connector.Connect(ctx, c.Attachment)
-	if err != nil {
-		return fmt.Errorf("failed to connect this host to the containers' network: %w", err)
-	}
-	if err = os.MkdirAll(a.identityDir(), 0o700); err == nil {
-		err = atomicfile.WriteFile(connectionPath(a.cfg), raw, 0o600)
-	}
-	if err == nil {
-		err = enter()
-	}
-	if err != nil && !IsMember(a.cfg) {
-		if failed := errors.Join(undo(), os.RemoveAll(connectionPath(a.cfg))); failed != nil {
-			return errors.Join(err, failed)
-		}
-	}
-	return err
+	return atomicfile.WriteFile(path, raw, 0o600)
 }

@@ -42,7 +42,7 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.connectAnd(r.Context(), connection{p.Attachment, p.NAT}, func() error { return a.found(first, id) }); err != nil {
+	if err := a.connectAnd(r.Context(), p.Attachment, func() error { return a.found(p, first, id) }); err != nil {
 		return nil, err
 	}
 	n := a.node.Load()
@@ -54,8 +54,11 @@ func (a *Agent) handleInit(r *http.Request, req api.InitRequest) (any, error) {
 	return a.server.Status(r), nil
 }
 
-// found saves the first command and the identity of a new cluster, and starts the node.
-func (a *Agent) found(first cluster.InitCluster, id *trust.Identity) error {
+// found saves the connection, the first command and the identity of a new cluster, and starts the node.
+func (a *Agent) found(p proposal.Proposal, first cluster.InitCluster, id *trust.Identity) error {
+	if err := a.saveConnection(connection{p.Attachment, p.NAT}); err != nil {
+		return err
+	}
 	raw, err := json.Marshal(first)
 	if err != nil {
 		return err

@@ -31,22 +31,16 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 	if err := config.CheckAddress("address", req.Address); err != nil || req.Address == "" {
 		return nil, api.Errorf(api.CodeUsage, "use the host:port of any cluster host, such as 192.0.2.1:7443", "invalid address %q", req.Address)
 	}
-	if err := a.checkPorts(); err != nil {
-		return nil, err
-	}
 	if err := a.chooseRole(req.Witness); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), joinTimeout)
 	defer cancel()
-	enter := func() error { return a.enter(ctx, req) }
+	join := a.joinAsHost
 	if req.Witness {
-		if err := enter(); err != nil {
-			return nil, err
-		}
-	} else if c, err := a.planJoin(ctx, req); err != nil {
-		return nil, err
-	} else if err := a.connectAnd(ctx, c, enter); err != nil {
+		join = a.enter
+	}
+	if err := join(ctx, req); err != nil {
 		return nil, err
 	}
 	n := a.node.Load()
@@ -59,6 +53,42 @@ func (a *Agent) handleJoin(r *http.Request, req api.JoinRequest) (any, error) {
 		n.orphans.Wait(ctx)
 	}
 	return a.server.Status(r), nil
+}
+
+// joinAsHost connects this host to the cluster's network and enters the cluster.
+func (a *Agent) joinAsHost(ctx context.Context, req api.JoinRequest) error {
+	enter := func(c connection) error {
+		if err := a.saveConnection(c); err != nil {
+			return err
+		}
+		return a.enter(ctx, req)
+	}
+	if a.cfg.Network.Address == "" {
+		if err := a.checkPorts(); err != nil { // before the network changes
+			return err
+		}
+		c, err := a.planJoin(ctx, req)
+		if err != nil {
+			return err
+		}
+		return a.connectAnd(ctx, c.Attachment, func() error { return enter(c) })
+	}
+	// The host may reach the cluster only from that address, so it connects first. The configuration says how.
+	host, err := a.surveyHost()
+	if err != nil {
+		return err
+	}
+	at, err := host.Attach(api.Network{}, req.Uplink)
+	if err != nil {
+		return err
+	}
+	return a.connectAnd(ctx, at, func() error {
+		c, err := a.planJoin(ctx, req)
+		if err != nil {
+			return err
+		}
+		return enter(c)
+	})
 }
 
 // planJoin asks the cluster for its network and chooses how to connect to it. The token stays valid.
@@ -77,6 +107,9 @@ func (a *Agent) planJoin(ctx context.Context, req api.JoinRequest) (connection, 
 
 // enter exchanges the token for an identity, saves it and starts the node.
 func (a *Agent) enter(ctx context.Context, req api.JoinRequest) error {
+	if err := a.checkPorts(); err != nil {
+		return err
+	}
 	id, reply, err := a.enrollAt(ctx, req)
 	if err != nil {
 		return err

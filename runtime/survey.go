@@ -19,11 +19,23 @@ type Interface struct {
 	Port      string // of a bridge: the port that leads to the LAN, if any
 	Master    string // the bridge or bond that it belongs to, if any
 	Manager   string // what keeps it configured, such as "NetworkManager"; empty: nothing
-	Firewall  string // an nftables table with rules for this name and none for the agent's bridge, if any
+	Firewall  string // describes a table with a rule for this interface and no equal rule for the agent's bridge, if any
+
+	LinkLocalPeer netip.Addr // the peer of a TCP connection that uses its link-local address, if any
 }
 
 // Attachment says how the containers' bridge reaches the LAN.
 type Attachment struct {
 	Bridge string `json:"bridge"`
 	Uplink string `json:"uplink,omitempty"` // becomes a port of the bridge, which takes over its addresses; empty: none
+}
+
+// Rollback describes what connecting a host changes, so that another process can undo it.
+type Rollback struct {
+	Bridge    string         `json:"bridge"`
+	NewBridge bool           `json:"new_bridge,omitempty"`
+	Address   netip.Prefix   `json:"address,omitzero"`    // the configured address, if the bridge did not have it
+	Uplink    string         `json:"uplink,omitempty"`    // empty: no interface becomes a port
+	Addresses []netip.Prefix `json:"addresses,omitempty"` // of the uplink
+	Routes    []string       `json:"routes,omitempty"`    // identify the routes through the uplink
 }

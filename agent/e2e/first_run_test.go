@@ -84,6 +84,24 @@ func TestFirstRunWithNAT(t *testing.T) {
 	if out, _ := k.on("host2", "ip -o -4 addr show eth0"); !strings.Contains(out, k.lab.Address("host2")) {
 		t.Errorf("eth0 has lost its address: %s", out)
 	}
+
+	for _, host := range k.lab.Hosts() { // add the LAN as docs/network.md describes
+		k.on(host, fmt.Sprintf(`ip link add br0 address $(cat /sys/class/net/eth0/address) up type bridge; ip link set eth0 master br0
+			ip addr add %s/16 dev br0; ip -4 addr flush dev eth0`, k.lab.Address(host)))
+	}
+	k.vz(strings.Fields("network create lan --bridge br0 --pool 10.77.0.0/16 --gateway 10.77.0.1 --first 10.77.5.1 --last 10.77.5.99")...)
+	k.vz("set", "web", "--nic-add", "eth1,network=lan")
+	k.waitForHello(lab.Outside, "10.77.5.1")
+}
+
+func TestFirstRunWithOnlyAConfiguredAddress(t *testing.T) {
+	const start = `address=$(ip -o -4 addr show eth0 | awk '{print $4}'); ip -4 addr flush dev eth0; ip link set eth0 down
+		sed -Ei "/^network:/,/^[a-z]/{/^ +address:/d; s|^( +)uplink:.*|&\n\1address: $address|}" /etc/vzcluster/agent.yaml
+		exec /run/bin/vzcluster agent`
+	k := unjoinedLab(t, "address", lab.Options{Hosts: 2, CPUs: 8, RAM: 8 << 30, Disk: 100 << 30, Agent: []string{"/bin/sh", "-c", start}})
+	if r := k.at("host2", nil, k.initCluster()...); r.code != 0 {
+		t.Fatal(r)
+	}
 }
 
 func TestFirstRunOnTheLAN(t *testing.T) {

@@ -220,8 +220,11 @@ func (h Host) through(name string) (runtime.Attachment, error) {
 		return at, api.Errorf(api.CodeRefused, ownBridge,
 			"cannot move %s into the bridge %s: %s manages it, so this host could lose its address", name, at.Bridge, i.Manager)
 	case i.Firewall != "":
-		return at, api.Errorf(api.CodeRefused, fmt.Sprintf("add the same rules for %s and run the command again", at.Bridge),
-			"cannot move %s into the bridge %s: the nftables table %s has rules for %[1]s, which would no longer match", name, at.Bridge, i.Firewall)
+		return at, api.Errorf(api.CodeRefused, fmt.Sprintf("add the same rules for %s next to them, also in the saved firewall configuration, and run the command again", at.Bridge),
+			"cannot move %s into the bridge %s: %s has rules for %[1]s, which would no longer match", name, at.Bridge, i.Firewall)
+	case i.LinkLocalPeer.IsValid():
+		return at, api.Errorf(api.CodeRefused, "close that connection, log in through another address, and run the command again",
+			"cannot move %s into the bridge %s: %s is connected to its link-local address and would be cut off", name, at.Bridge, i.LinkLocalPeer)
 	}
 	return at, nil
 }

@@ -75,6 +75,9 @@ func TestInit(t *testing.T) {
 		"no address":          {req: api.InitRequest{PoolFirst: "x"}, want: `"x" is not an address`},
 		"the LAN with DHCP":   {host: dhcp, req: free, want: "a DHCP client manages it"},
 		"a firewall":          {host: func(_ *Host, i *runtime.Interface) { i.Firewall = "filter" }, req: free, want: "add the same rules for vzbr0"},
+		"a link-local session": {
+			host: func(_ *Host, i *runtime.Interface) { i.LinkLocalPeer = netip.MustParseAddr("fe80::1") }, req: free, want: "fe80::1 is connected",
+		},
 		"a bridge with DHCP": {
 			host: func(_ *Host, i *runtime.Interface) { i.Name, i.Bridge, i.Manager = "br0", true, "systemd-networkd" }, req: free, want: lan + "{br0 }",
 		},

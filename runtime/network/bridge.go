@@ -56,6 +56,9 @@ func (n *Network) setupBridge() (netlink.Link, error) {
 	if n.conf.Address != "" {
 		addr, err := netlink.ParseAddr(n.conf.Address)
 		if err == nil {
+			if addr.IP.To4() == nil {
+				addr.Flags = unix.IFA_F_NODAD // the agent listens on it immediately
+			}
 			err = netlink.AddrReplace(bridge, addr)
 		}
 		if err != nil {

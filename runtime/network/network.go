@@ -47,9 +47,10 @@ type Config struct {
 // Network implements runtime.Network in the network namespace of its process. Its methods may be called concurrently
 // for different containers.
 type Network struct {
-	conf  Config
-	log   *slog.Logger
-	fence *fence.Fence
+	conf    Config
+	initial Config // before Connect
+	log     *slog.Logger
+	fence   *fence.Fence
 
 	isolator      *isolator
 	beforeConnect atomic.Pointer[func() error]
@@ -87,7 +88,7 @@ func New(c Config) (*Network, error) {
 	}
 	n := &Network{
 		isolator: newIsolator(), relays: relays{},
-		conf: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
+		conf: c, initial: c, log: c.Log, mayHaveForwards: true, idle: make(chan *nftables.Conn, 4),
 	}
 	n.fence = fence.New(fencedHost{&n.conf})
 	return n, nil

@@ -1,8 +1,8 @@
 package network
 
 import (
-	"bytes"
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -12,9 +12,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
-	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -32,15 +29,23 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 		return s, fmt.Errorf("cannot list the routes: %w", err)
 	}
 	names, ours := map[int]string{}, regexp.MustCompile(`^vz[oxvu]?[0-9.]+$`)
+	bridge := &netlink.LinkAttrs{Name: n.conf.Bridge, Index: math.MaxInt32}
 	for _, l := range links {
-		names[l.Attrs().Index] = l.Attrs().Name
+		if names[l.Attrs().Index] = l.Attrs().Name; l.Attrs().Name == n.conf.Bridge {
+			bridge = l.Attrs()
+		}
 	}
 	for _, r := range routes {
 		if !ours.MatchString(names[r.LinkIndex]) {
 			s.Used = append(s.Used, prefixOf(r.Dst), hostPrefix(r.Gw))
 		}
 	}
-	s.Used = slices.DeleteFunc(append(s.Used, tcpPeers()...), func(p netip.Prefix) bool { return !p.IsValid() })
+	sessions := tcpConnections()
+	for _, c := range sessions {
+		s.Used = append(s.Used, hostPrefix(c.Destination))
+	}
+	s.Used = slices.DeleteFunc(s.Used, func(p netip.Prefix) bool { return !p.IsValid() })
+	firewall, unreadable := readHostRules()
 	for _, l := range links {
 		a := l.Attrs()
 		if a.Flags&net.FlagLoopback != 0 || ours.MatchString(a.Name) {
@@ -55,7 +60,11 @@ func (n *Network) Survey() (s runtime.Survey, err error) {
 			Gateways: gateways(routes, a.Index),
 		}
 		if i.Master == "" {
-			i.Manager, i.Firewall = manager("/run", a, addrs, routes), tableNaming(a, n.conf.Bridge)
+			i.Manager, i.LinkLocalPeer = manager("/run", a, addrs, routes), linkLocalPeer(l, sessions)
+			i.Firewall = firewall.tableNaming(a, bridge)
+			if unreadable != nil {
+				i.Firewall = "the firewall, which cannot be read, possibly"
+			}
 		}
 		for _, addr := range addrs {
 			i.Addresses = append(i.Addresses, prefixOf(addr.IPNet))
@@ -78,17 +87,30 @@ func prefixOf(n *net.IPNet) netip.Prefix {
 	return netip.PrefixFrom(hostPrefix(n.IP).Addr(), bits)
 }
 
-// tcpPeers returns the remote addresses of the established connections, such as the administrator's ssh session.
-func tcpPeers() (all []netip.Prefix) {
+// tcpConnections returns the established connections, such as the administrator's ssh session.
+func tcpConnections() (all []netlink.SocketID) {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		sockets, _ := netlink.SocketDiagTCP(family) // a host may have no IPv6
 		for _, s := range sockets {
 			if s.State == netlink.TCP_ESTABLISHED {
-				all = append(all, hostPrefix(s.ID.Destination))
+				all = append(all, s.ID)
 			}
 		}
 	}
 	return all
+}
+
+// linkLocalPeer returns the peer of a connection that uses an address of l with link scope, or the zero value. Such an
+// address does not move to the bridge.
+func linkLocalPeer(l netlink.Link, connections []netlink.SocketID) netip.Addr {
+	addrs, _ := netlink.AddrList(l, netlink.FAMILY_ALL) // Survey has just listed them
+	for _, c := range connections {
+		uses := func(a netlink.Addr) bool { return a.Scope == int(netlink.SCOPE_LINK) && a.IP.Equal(c.Source) }
+		if (c.Interface == 0 || int(c.Interface) == l.Attrs().Index) && slices.ContainsFunc(addrs, uses) {
+			return hostPrefix(c.Destination).Addr()
+		}
+	}
+	return netip.Addr{}
 }
 
 // gateways returns the gateways of the default routes through an interface.
@@ -141,52 +163,4 @@ func dhcpClientRuns(name string) bool {
 		ns, _ := os.Readlink(process + "/ns/net")
 		return ns == own && slices.Contains(words, name)
 	})
-}
-
-// tableNaming returns another program's nftables table that accepts traffic from an interface and has no such rule for
-// the bridge, or "". Once the interface is a port, the host receives its packets from the bridge.
-func tableNaming(link *netlink.LinkAttrs, bridge string) string {
-	c, err := nftables.New()
-	if err != nil {
-		return ""
-	}
-	chains, _ := c.ListChains() // Setup reports a kernel without nftables
-	var tables, prepared []string
-	for _, ch := range chains {
-		family := ch.Table.Family
-		if strings.HasPrefix(ch.Table.Name, tableName) || family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev {
-			continue
-		}
-		rules, _ := c.GetRules(ch.Table, ch)
-		for _, r := range rules {
-			if matchesInput(r, link.Name, link.Index) {
-				tables = append(tables, ch.Table.Name)
-			}
-			if matchesInput(r, bridge, -1) {
-				prepared = append(prepared, ch.Table.Name)
-			}
-		}
-	}
-	for _, t := range tables {
-		if !slices.Contains(prepared, t) {
-			return t
-		}
-	}
-	return ""
-}
-
-// matchesInput reports whether a rule compares the input interface with a name, a prefix of it, or an index.
-func matchesInput(r *nftables.Rule, name string, index int) bool {
-	for i := 1; i < len(r.Exprs); i++ {
-		meta, _ := r.Exprs[i-1].(*expr.Meta)
-		cmp, _ := r.Exprs[i].(*expr.Cmp)
-		if meta == nil || cmp == nil {
-			continue
-		}
-		if meta.Key == expr.MetaKeyIIFNAME && bytes.HasPrefix(ifname(name), cmp.Data) ||
-			meta.Key == expr.MetaKeyIIF && bytes.Equal(cmp.Data, binaryutil.NativeEndian.PutUint32(uint32(index))) {
-			return true
-		}
-	}
-	return false
 }

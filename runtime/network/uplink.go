@@ -23,86 +23,130 @@ const (
 	gatewayAfter  = 5 * time.Second
 )
 
-// Connect is the first Setup of a host that enters a cluster. If a step fails, or a gateway that answered through the
-// uplink does not answer through the bridge, it restores the host's interfaces. So does undo. Neither may be called
-// concurrently with other methods.
-func (n *Network) Connect(ctx context.Context, at runtime.Attachment) (undo func() error, err error) {
-	bridge, err := find(at.Bridge)
+// Connect is the first Setup of a host that enters a cluster. Before it changes anything, it passes to save what Undo
+// needs. It fails if a gateway that answered through the uplink does not answer through the bridge. After an error or a
+// crash, call Undo if save was called. Neither method may be called concurrently with others.
+func (n *Network) Connect(ctx context.Context, at runtime.Attachment, save func(runtime.Rollback) error) error {
+	r, err := n.rollback(at)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var moving netlink.Link
 	var answering []netip.Addr
-	if at.Uplink != "" {
-		up, err := netlink.LinkByName(at.Uplink)
-		if err != nil {
-			return nil, fmt.Errorf("uplink %s: %w", at.Uplink, err)
-		}
+	if up, err := netlink.LinkByName(r.Uplink); r.Uplink != "" && err == nil {
 		routes, err := allRoutes()
 		if err != nil {
-			return nil, fmt.Errorf("cannot list the routes: %w", err)
+			return fmt.Errorf("cannot list the routes: %w", err)
 		}
-		if up.Attrs().MasterIndex == 0 {
-			moving = up
-			answering = slices.DeleteFunc(gateways(routes, up.Attrs().Index), func(a netip.Addr) bool { return !answers(ctx, up, a, gatewayBefore) })
-		}
+		answering = slices.DeleteFunc(gateways(routes, up.Attrs().Index), func(a netip.Addr) bool { return !answers(ctx, up, a, gatewayBefore) })
 	}
-	restore, err := snapshot(moving, at.Bridge, bridge == nil)
-	if err != nil {
-		return nil, err
-	}
-	was := n.conf
-	undo = func() error {
-		n.conf = was
-		if err := restore(); err != nil {
-			return fmt.Errorf("failed to restore the network of this host; a reboot restores it: %w", err)
-		}
-		return nil
+	if err := save(r); err != nil {
+		return err
 	}
 	n.conf.Bridge, n.conf.Uplink, n.conf.Deferred = at.Bridge, at.Uplink, false
-	bridge, err = n.setupBridge()
+	bridge, err := n.setupBridge()
+	if err != nil {
+		return err
+	}
 	for _, a := range answering {
-		if err == nil && !answers(ctx, bridge, a, gatewayAfter) {
-			err = cmp.Or(ctx.Err(), fmt.Errorf("the gateway %s stopped answering when %s joined the bridge %s", a, at.Uplink, at.Bridge))
+		if !answers(ctx, bridge, a, gatewayAfter) {
+			return cmp.Or(ctx.Err(), fmt.Errorf("the gateway %s stopped answering when %s joined the bridge %s", a, at.Uplink, at.Bridge))
 		}
 	}
-	if err == nil {
-		err = n.Setup(ctx)
+	if r.Uplink != "" { // it may have been down; without carrier, the caller's first connection reports the failure
+		wait, cancel := context.WithTimeout(ctx, gatewayAfter)
+		defer cancel()
+		_ = poll(wait, "no carrier", func() bool {
+			up, err := netlink.LinkByName(r.Uplink)
+			return err != nil || up.Attrs().RawFlags&unix.IFF_RUNNING != 0
+		})
 	}
-	if err == nil {
-		return undo, nil
-	}
-	if failed := undo(); failed != nil {
-		return nil, errors.Join(err, failed)
-	}
-	return nil, fmt.Errorf("%w; the host's network was restored", err)
+	return n.Setup(ctx)
 }
 
-// snapshot returns a function that takes the uplink, which may be nil, out of the bridge and gives it its present
-// addresses and routes. It also deletes the bridge if that is new.
-func snapshot(up netlink.Link, bridgeName string, isNew bool) (restore func() error, err error) {
-	var before addressing
-	if up != nil {
-		if before, err = addressingOf(up); err != nil {
-			return nil, fmt.Errorf("cannot read the configuration of %s: %w", up.Attrs().Name, err)
+// rollback describes what Connect is about to change.
+func (n *Network) rollback(at runtime.Attachment) (runtime.Rollback, error) {
+	bridge, err := find(at.Bridge)
+	if err != nil {
+		return runtime.Rollback{}, err
+	}
+	r := runtime.Rollback{Bridge: at.Bridge, NewBridge: bridge == nil}
+	if address, invalid := netip.ParsePrefix(n.conf.Address); invalid == nil && bridge != nil {
+		addrs, err := movableAddresses(bridge)
+		if err != nil {
+			return r, fmt.Errorf("cannot list the addresses of %s: %w", at.Bridge, err)
+		}
+		if !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return prefixOf(a.IPNet) == address }) {
+			r.Address = address
 		}
 	}
-	return func() error {
-		bridge, err := find(bridgeName)
-		if bridge == nil {
-			return err
-		}
-		if up != nil {
-			err = errors.Join(before.addAddresses(up), netlink.LinkSetNoMaster(up), before.removeAddresses(bridge))
-		}
-		if isNew {
-			err = errors.Join(err, netlink.LinkDel(bridge))
-		}
-		if up != nil {
-			err = errors.Join(err, before.addRoutes(up))
-		}
+	if at.Uplink == "" {
+		return r, nil
+	}
+	up, err := netlink.LinkByName(at.Uplink)
+	if err != nil {
+		return r, fmt.Errorf("uplink %s: %w", at.Uplink, err)
+	}
+	if up.Attrs().MasterIndex != 0 {
+		return r, nil
+	}
+	own, err := addressingOf(up)
+	if err != nil {
+		return r, fmt.Errorf("cannot read the configuration of %s: %w", at.Uplink, err)
+	}
+	r.Uplink = at.Uplink
+	for _, a := range own.addrs {
+		r.Addresses = append(r.Addresses, prefixOf(a.IPNet))
+	}
+	for _, route := range own.routes {
+		r.Routes = append(r.Routes, routeKey(route))
+	}
+	return r, nil
+}
+
+// routeKey identifies a route regardless of its interface.
+func routeKey(r netlink.Route) string {
+	return fmt.Sprintf("%s table %d metric %d", r.Dst, r.Table, r.Priority)
+}
+
+// Undo reverses a Connect from any of its steps, also that of another process. It can be repeated after a crash.
+func (n *Network) Undo(r runtime.Rollback) error {
+	n.conf.Bridge, n.conf.Uplink, n.conf.Deferred = n.initial.Bridge, n.initial.Uplink, n.initial.Deferred
+	bridge, err := find(r.Bridge)
+	if bridge == nil {
 		return err
-	}, nil
+	}
+	if r.Uplink != "" {
+		if err := release(bridge, r); err != nil {
+			return fmt.Errorf("cannot take %s out of the bridge %s: %w", r.Uplink, r.Bridge, err)
+		}
+	}
+	if r.NewBridge {
+		return netlink.LinkDel(bridge)
+	}
+	if r.Address.IsValid() {
+		return addressing{addrs: []netlink.Addr{{IPNet: ipNet(r.Address)}}}.removeAddresses(bridge)
+	}
+	return nil
+}
+
+// release is the reverse of enslave. It also adds each address and route before it removes it.
+func release(bridge netlink.Link, r runtime.Rollback) error {
+	up, err := find(r.Uplink)
+	if up == nil {
+		return err
+	}
+	moved, err := addressingOf(bridge)
+	if err != nil {
+		return err
+	}
+	moved.addrs = slices.DeleteFunc(moved.addrs, func(a netlink.Addr) bool { return !slices.Contains(r.Addresses, prefixOf(a.IPNet)) })
+	moved.routes = slices.DeleteFunc(moved.routes, func(route netlink.Route) bool { return !slices.Contains(r.Routes, routeKey(route)) })
+	// After a failure, the remaining steps still give the host its best chance to be reachable.
+	err = errors.Join(moved.addAddresses(up), moved.addRoutes(up))
+	if up.Attrs().MasterIndex == bridge.Attrs().Index {
+		err = errors.Join(err, netlink.LinkSetNoMaster(up))
+	}
+	return errors.Join(err, moved.removeAddresses(bridge))
 }
 
 // answers reports whether a neighbour's MAC is resolved on a link in time.
@@ -128,7 +172,7 @@ func answers(ctx context.Context, link netlink.Link, a netip.Addr, within time.D
 }
 
 // enslave moves the uplink's addresses and routes to the bridge. It adds each to the bridge before removing it from the
-// uplink, so after a crash the host is still reachable or the next Setup completes the work.
+// uplink, so a crash loses none. The host may then be unreachable until Setup completes the work or Undo reverses it.
 func (n *Network) enslave(bridge netlink.Link) error {
 	up, err := netlink.LinkByName(n.conf.Uplink)
 	if err != nil {

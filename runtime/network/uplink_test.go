@@ -1,6 +1,8 @@
 package network
 
 import (
+	"encoding/json"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -63,6 +65,14 @@ func newRemoteHost(t *testing.T) remoteHost {
 	return h
 }
 
+func (h remoteHost) connect(t *testing.T) (saved runtime.Rollback, err error) {
+	err = h.Connect(t.Context(), runtime.Attachment{Bridge: "vzbr0", Uplink: "up0"}, func(r runtime.Rollback) error {
+		raw, _ := json.Marshal(r)
+		return json.Unmarshal(raw, &saved)
+	})
+	return saved, err
+}
+
 func (h remoteHost) checkSession(t *testing.T) {
 	t.Helper()
 	for _, way := range [][2]net.Conn{{h.client, h.server}, {h.server, h.client}} {
@@ -86,7 +96,7 @@ func TestConnectKeepsTheSession(t *testing.T) {
 	if bridge, _ := find("vzbr0"); bridge != nil {
 		t.Fatal("a host without a cluster has got a bridge")
 	}
-	undo, err := h.Connect(t.Context(), runtime.Attachment{Bridge: "vzbr0", Uplink: "up0"})
+	r, err := h.connect(t)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +104,7 @@ func TestConnectKeepsTheSession(t *testing.T) {
 	if got := addressesAndRoutes(t); got != strings.ReplaceAll(before, "up0", "vzbr0") {
 		t.Errorf("before:\n%swith the bridge:\n%s", before, got)
 	}
-	if err := undo(); err != nil {
+	if err := h.Undo(r); err != nil {
 		t.Fatal(err)
 	}
 	h.checkSession(t)
@@ -109,9 +119,12 @@ func TestConnectRollsBackWithoutGateway(t *testing.T) {
 	shell(t, `nft 'add table bridge deaf; add chain bridge deaf in { type filter hook input priority 0; policy drop; }'`)
 	defer shell(t, "nft delete table bridge deaf")
 
-	_, err := h.Connect(t.Context(), runtime.Attachment{Bridge: "vzbr0", Uplink: "up0"})
+	r, err := h.connect(t)
 	if err == nil || !strings.Contains(err.Error(), "10.66.0.1 stopped answering") {
 		t.Errorf("got %v", err)
+	}
+	if err := h.Undo(r); err != nil {
+		t.Fatal(err)
 	}
 	h.checkSession(t)
 	if bridge, _ := find("vzbr0"); bridge != nil || addressesAndRoutes(t) != before {
@@ -144,12 +157,129 @@ func TestSurvey(t *testing.T) {
 	shell(t, `ip addr change 10.66.0.11/24 dev up0 valid_lft 3600 preferred_lft 3600
 		nft 'add table inet own; add chain inet own in; add rule inet own in iifname up0 accept'`)
 	defer shell(t, "nft delete table inet own")
-	if _, up = survey(); up.Manager != "a DHCP client" || up.Firewall != "own" {
+	if _, up = survey(); up.Manager != "a DHCP client" || up.Firewall != "the nftables table own" {
 		t.Errorf("with a lease and a firewall: %+v", up)
 	}
 	shell(t, "nft add rule inet own in iifname vzbr0 accept")
 	if _, up = survey(); up.Firewall != "" {
 		t.Errorf("with rules for the bridge: %+v", up)
+	}
+}
+
+func TestUndoAfterCrash(t *testing.T) {
+	h := newRemoteHost(t)
+	shell(t, "ip route add fd67::/64 via fd66::1; ip route add 10.67.1.0/24 via 10.66.0.1 src 10.66.0.12 metric 5")
+	before := addressesAndRoutes(t)
+	for last := range 5 {
+		r, err := h.rollback(runtime.Attachment{Bridge: "vzbr0", Uplink: "up0"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.conf.Uplink = "up0"
+		bridge, err := h.ensureBridge()
+		if err != nil {
+			t.Fatal(err)
+		}
+		up, _ := find("up0")
+		own, _ := addressingOf(up)
+		for _, step := range []func() error{
+			func() error { return own.addAddresses(bridge) }, func() error { return netlink.LinkSetMaster(up, bridge) },
+			func() error { return own.addRoutes(bridge) }, func() error { return own.removeAddresses(up) },
+		}[:last] {
+			if err := step(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		restarted, _ := New(Config{Deferred: true})
+		for range 2 {
+			if err := restarted.Undo(r); err != nil || addressesAndRoutes(t) != before {
+				t.Fatalf("step %d: %v; before:\n%safter:\n%s", last, err, before, addressesAndRoutes(t))
+			}
+		}
+		h.checkSession(t)
+	}
+}
+
+func TestSurveyFindsLinkLocalSession(t *testing.T) {
+	gateway := newBehind(t, "up0", "fe80::1/64", "10.66.0.11/24")
+	shell(t, "ip addr add fe80::11/64 dev up0 nodad")
+	up, _ := find("up0")
+	if peer := linkLocalPeer(up, tcpConnections()); peer.IsValid() {
+		t.Errorf("without a session: %s", peer)
+	}
+	ln, err := net.Listen("tcp", "[::]:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	var client net.Conn
+	if err := InNamespace(gateway.pid, func() error {
+		eth0, err := netlink.LinkByName("eth0")
+		if err == nil {
+			client, err = net.Dial("tcp", fmt.Sprintf("[fe80::11%%%d]:%d", eth0.Attrs().Index, ln.Addr().(*net.TCPAddr).Port))
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	server, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	if peer := linkLocalPeer(up, tcpConnections()); !peer.IsLinkLocalUnicast() {
+		t.Errorf("with a session: %s", peer)
+	}
+}
+
+func TestRulesThatNameTheUplink(t *testing.T) {
+	testenv.NeedPrograms(t, "ip", "nft", "iptables-nft", "iptables-legacy", "ip6tables-legacy")
+	nft := func(rules string) string { return "nft 'table inet own { chain c { " + rules + "; }; }'" }
+	for script, refused := range map[string]bool{
+		nft("tcp dport 22 accept; iifname { lo, up00, wg0 } accept; iifname != docker0 accept"):                                        false,
+		nft("iifname { up0, wg0 } tcp dport 22 accept"):                                                                                true,
+		nft("iifname { up0, vzbr0 } tcp dport 22 accept"):                                                                              false,
+		nft("iif { up0, lo } accept"):                                                                                                  true,
+		nft("iif up0 tcp dport { 22, 80 } counter accept; iifname vzbr0 tcp dport { 22, 80 } accept"):                                  false,
+		nft("iifname up0 tcp dport { 22, 80 } accept; iifname vzbr0 tcp dport { 53, 80 } accept"):                                      true,
+		nft("iifname up0 accept; drop; iifname vzbr0 accept"):                                                                          true,
+		nft("iifname vmap { up0 : accept, vzbr0 : drop }"):                                                                             true,
+		nft("iifname vmap { up0 : accept, vzbr0 : accept }"):                                                                           false,
+		nft("tcp dport . iifname { 22 . up0, 80 . vzbr0 } accept"):                                                                     true,
+		nft("tcp dport . iifname { 22 . up0, 22 . vzbr0 } accept"):                                                                     false,
+		nft("iifname . tcp dport { up0 . 20-22 } accept"):                                                                              true,
+		nft(`iifname "up*" accept`):                                                                                                    true,
+		nft(`iifname { "up*", wg0 } accept`):                                                                                           true,
+		nft(`iifname { "en*", wg0 } accept`):                                                                                           false,
+		nft("oifname up0 accept; iifname vzbr0 accept"):                                                                                true,
+		nft("iifname != up0 drop; iifname != vzbr0 drop"):                                                                              true,
+		nft("iifname != { up0, vzbr0 } drop"):                                                                                          false,
+		"nft 'table ip own { set s { type ifname; elements = { up0 }; }; chain c { oifname @s accept; }; }'":                           true,
+		"iptables-nft -A INPUT -i up+ -j ACCEPT":                                                                                       true,
+		"iptables-nft -A INPUT -i up0 -j ACCEPT; iptables-nft -A INPUT -i vzbr0 -j ACCEPT":                                             false,
+		"iptables-legacy -A INPUT -i up0 -p tcp --dport 22 -j ACCEPT; iptables-legacy -A FORWARD -i vzbr0 -p tcp --dport 22 -j ACCEPT": true,
+		"for i in up0 vzbr0; do iptables-legacy -A INPUT -i $i -p tcp --dport 22 -j ACCEPT; done":                                      false,
+		"iptables-legacy -A INPUT ! -i up0 -j DROP":                                                                                    true,
+		"ip6tables-legacy -A OUTPUT -o up+ -j ACCEPT":                                                                                  true,
+		"ip6tables-legacy -A OUTPUT -o up00 -j ACCEPT":                                                                                 false,
+	} {
+		var got string
+		err := InNamespace(newContainer(t, 0).pid, func() error {
+			if out, err := exec.Command("sh", "-ec", "ip link add up0 type veth peer name p0; "+script).CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			up, err := netlink.LinkByName("up0")
+			if err != nil {
+				return err
+			}
+			rules, err := readHostRules()
+			got = rules.tableNaming(up.Attrs(), &netlink.LinkAttrs{Name: "vzbr0", Index: 99})
+			return err
+		})
+		if err != nil || (got != "") != refused {
+			t.Errorf("%s: got %q, %v", script, got, err)
+		}
 	}
 }
 

@@ -84,7 +84,9 @@ func describeProposal(p api.NetworkProposal) string {
 	text := fmt.Sprintf("Network for containers:\n  type       %s\n  subnet     %s\n  addresses  %s to %s\n  gateway    %s\n  this host  %s\n",
 		kind, p.Pool.Prefix, p.Pool.First, p.Pool.Last, view.Dash(p.Pool.Gateway), host)
 	if p.NAT {
-		return text + "To put containers on the LAN instead, name its free addresses with\n--pool-first and --pool-last.\n"
+		return text + "Traffic between containers on different hosts is not encrypted.\n" +
+			"A migration closes the container's connections to and from the outside.\n" +
+			"To keep them, put containers on the LAN instead: name its free addresses with\n--pool-first and --pool-last.\n"
 	}
 	return text + "No other machine or DHCP server may use these addresses.\n"
 }

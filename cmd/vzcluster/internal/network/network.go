@@ -46,7 +46,7 @@ Example:
 			{Name: "rm", Usage: "remove an unused network", ArgsUsage: "NAME", Action: command.WithClient(1, 1, removeNetwork)},
 			{
 				Name: "add-pool", Usage: "add an IPv4 or IPv6 address pool to a network", ArgsUsage: "NAME CIDR", Flags: poolFlags,
-				Description: `A network can have one pool per address family. The hosts' LAN is the network 'default'.
+				Description: `A network can have one pool per address family.
 
 Example:
   vzcluster network add-pool default fd00:77::/64`,

@@ -1,7 +1,6 @@
 package image
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -54,13 +53,14 @@ func usableMirror(uris string) string {
 	return ""
 }
 
-// sources returns the sources.list lines of a Debian suite, or nil if mmdebstrap's defaults are the same.
+// sources returns the sources.list lines of a Debian suite, or nil to use mmdebstrap's defaults. Those include
+// the security updates, which a machine without a source for them could not name.
 func (h hostApt) sources(suite string) []string {
-	if h.mirror == "" || strings.HasSuffix(h.mirror, "://deb.debian.org/debian") {
+	if h.mirror == "" || h.security == "" {
 		return nil
 	}
 	return []string{
 		fmt.Sprintf("deb %s %s main", h.mirror, suite), fmt.Sprintf("deb %s %s-updates main", h.mirror, suite),
-		fmt.Sprintf("deb %s %s-security main", cmp.Or(h.security, "http://security.debian.org/debian-security"), suite),
+		fmt.Sprintf("deb %s %s-security main", h.security, suite),
 	}
 }

@@ -152,7 +152,7 @@ func bootstrap(ctx context.Context, name string, d distribution, o BuildOptions)
 		if err = install(ctx, name, path, near, needed, apt.env, o.Log); err == nil || ctx.Err() != nil {
 			return path, err
 		}
-		fmt.Fprintf(o.Log, "%s: %v; trying Debian's own mirror\n", name, err) // a mirror may lack the suite
+		fmt.Fprintf(o.Log, "%s: %v; trying mmdebstrap's default mirror\n", name, err) // a mirror may lack the suite
 	}
 	return path, install(ctx, name, path, d, packages, apt.env, o.Log)
 }

@@ -14,7 +14,7 @@ func TestFitsAndLacksAgree(t *testing.T) {
 	}{
 		{Resources{}, ""},
 		{free, ""},
-		{Resources{MilliCPU: 1001, RAM: 0, Disk: 0}, "cpu: needs 1, 1 free"},
+		{Resources{MilliCPU: 1001, RAM: 0, Disk: 0}, "cpu: needs 1.001, 1 free"},
 		{Resources{MilliCPU: 1500, RAM: 0, Disk: 0}, "cpu: needs 1.5, 1 free"},
 		{Resources{MilliCPU: 0, RAM: gib + 1, Disk: 0}, "memory"},
 		{Resources{MilliCPU: 0, RAM: 0, Disk: 11 * gib}, "disk: needs 11G, 10G free"},

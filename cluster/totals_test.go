@@ -39,7 +39,7 @@ func TestTotalsCountEachMigrationOnce(t *testing.T) {
 }
 
 func TestTotalsHaveAPlaceForEveryModeAndBucket(t *testing.T) {
-	if m := (Totals{}).Migrations; len(m) != len(Modes()) || len(m[0].Downtimes) != len(DowntimeBoundsMS())+1 {
+	if len(Totals{}.Migrations) != len(Modes()) || len(MigrationTotals{}.Downtimes) != len(DowntimeBoundsMS())+1 {
 		t.Error("the arrays of Totals do not match Modes and DowntimeBoundsMS")
 	}
 }

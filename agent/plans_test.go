@@ -272,6 +272,11 @@ func TestPlanIsStoppedHalfWay(t *testing.T) {
 	if len(migrations) != 2 { // the drain and one migration
 		t.Errorf("%d operations were begun", len(migrations))
 	}
+	for _, plan := range migrations {
+		if plan.IsPlan() && (plan.Steps[0].Status != cluster.StepDone || plan.Steps[1].Status != cluster.StepWithdrawn) {
+			t.Errorf("the steps of the stopped plan: %+v", plan.Steps)
+		}
+	}
 	_, err = h.StopOperation(ctx, "none")
 	wantCode(t, err, api.CodeNotFound)
 	for _, m := range migrations {

@@ -175,6 +175,11 @@ func (s *State) unlock(op *Operation, change func(*Container)) {
 // finishOperation stores a finished operation and drops the oldest beyond maxFinishedOperations.
 func (s *State) finishOperation(op *Operation) {
 	put(s, &s.operations, op.ID, op)
+	if op.IsPlan() {
+		s.settleSteps(op.ID)
+	} else {
+		s.settleSteps(op.Parent)
+	}
 	var final []string
 	for _, o := range s.Operations() {
 		if o.Final() {

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -194,6 +196,39 @@ func (c ExtendPlan) apply(s *State) (any, error) {
 	return &op, nil
 }
 
+// StepMigration returns the ID of the migration that step i of a plan starts. It is deterministic, so that the
+// migration is found even if the step has not recorded it.
+func StepMigration(plan string, i int) string { return fmt.Sprintf("%s-%d", plan, i) }
+
+// settleSteps copies the state of its migrations into the steps of a finished plan. Migrations outlast a plan that was
+// stopped, and its executor records nothing after the end.
+func (s *State) settleSteps(id string) {
+	old := s.operations[id]
+	if old == nil || !old.Final() {
+		return
+	}
+	plan := *old
+	plan.Steps = slices.Clone(old.Steps)
+	for i := range plan.Steps {
+		step, m := &plan.Steps[i], s.operations[StepMigration(id, i)]
+		if m == nil || step.Status != StepRunning && step.Operation != "" {
+			continue
+		}
+		step.Operation, step.Reason = m.ID, m.Error
+		switch {
+		case !m.Final():
+			step.Status = StepRunning
+		case m.Status == OpDone:
+			step.Status, step.Reason = StepDone, ""
+		case m.Refused:
+			step.Status = StepWithdrawn
+		default:
+			step.Status = StepFailed
+		}
+	}
+	put(s, &s.operations, id, &plan)
+}
+
 func (c EndPlan) apply(s *State) (any, error) {
 	old, err := s.mustOperation(c.Operation, planKinds()...)
 	if err != nil {
@@ -217,5 +252,5 @@ func (c EndPlan) apply(s *State) (any, error) {
 		}
 	}
 	s.finishOperation(&op)
-	return &op, nil
+	return cmp.Or(s.operations[op.ID], &op), nil // an old plan may have been dropped at once
 }

@@ -192,8 +192,7 @@ func (ex *Executor) migrate(ctx context.Context, plan *cluster.Operation, i int)
 	move := plan.Steps[i]
 	ex.waitForHosts(ctx, plan.ID, move.From, move.To)
 	s := ex.Store.State()
-	// The ID is deterministic so that a new leader finds the migration even if the step did not record it.
-	migration := fmt.Sprintf("%s-%d", plan.ID, i)
+	migration := cluster.StepMigration(plan.ID, i)
 	if move.Operation == "" && s.Operation(migration) == nil {
 		ct := s.Container(move.Container)
 		if ct != nil && ct.Host == move.To {

@@ -241,8 +241,8 @@ func (pl *Planner) stop(ctx context.Context, op *cluster.Operation) (*cluster.Op
 		return op, nil
 	}
 	left := 0
-	for _, step := range op.Steps {
-		if step.Status == "" {
+	for i, step := range op.Steps {
+		if step.Status == "" && pl.Store.State().Operation(cluster.StepMigration(op.ID, i)) == nil {
 			left++
 		}
 	}

@@ -28,9 +28,11 @@ machines: setup ## run setup, install QEMU and the other test tools, and enable 
 	@sh cmd/vzcluster/setup.sh install --machines --post-copy
 
 # Prometheus is only unpacked, because its package starts a service. From Debian 13 on, promtool has its own package.
+# apt downloads as the user _apt, and warns if that user cannot write to the directory.
 machines: out/tools/promtool
 out/tools/promtool: | setup
 	@mkdir -p out/tools && dir=$$(mktemp -d) && trap 'rm -rf "$$dir"' EXIT && cd "$$dir" && \
+	{ chown _apt . 2>/dev/null || :; } && \
 	{ apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } && \
 	dpkg-deb -x prometheus_*.deb . && \
 	{ [ -e usr/bin/promtool ] || { apt-get -qq download promtool && dpkg-deb -x promtool_*.deb .; }; } && \

@@ -4,8 +4,11 @@ package install
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,7 +31,7 @@ const timeout = 15 * time.Minute
 const (
 	aptGet  = "DEBIAN_FRONTEND=noninteractive apt-get -y --no-install-recommends "
 	network = "ip -o link | cut -d : -f 2; ip -4 -o address; ip -4 route; cat /proc/sys/net/ipv4/ip_forward"
-	initPID = "/usr/libexec/vzcluster/runc --root /run/vzcluster/runc list | awk '$3 == \"running\" { print $2 }'"
+	initPID = "/usr/libexec/vzcluster/runc --root $(dirname $(realpath -m /run/vzcluster/agent.sock))/runc list | awk '$3 == \"running\" { print $2 }'"
 	// Only a container that has kept its memory has this file.
 	memory = "vzcluster exec web -- cat /dev/shm/memory"
 )
@@ -53,10 +56,12 @@ func TestPackage(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"install", s.install},
+		{"managed uplinks", s.managedUplinks},
 		{"init", s.createCluster},
 		{"run", s.runContainer},
 		{"join", s.joinCluster},
 		{"migrate", s.migrate},
+		{"support bundle", s.supportBundle},
 		{"upgrade", s.upgrade},
 		{"watchdog", s.watchdog},
 		{"reboot", s.reboot},
@@ -85,8 +90,10 @@ func boot(t *testing.T, deb string) *scenario {
 	s := &scenario{version: local(t, `dpkg-deb -f "$1" Version`, deb), template: filepath.Base(template)}
 	newer := filepath.Join(t.TempDir(), "newer.deb")
 	local(t, `dpkg-deb -R "$1" "$2.d" && sed -i 's/^Version: .*/&+1/' "$2.d/DEBIAN/control" && dpkg-deb -Znone -b "$2.d" "$2"`, deb, newer)
+	// The images have the package's dependencies, because installing them under emulation takes many minutes.
+	packages := strings.Fields(local(t, `dpkg-deb -f "$1" Depends | sed 's/([^)]*)//g; s/,/ /g'`, deb))
 	s.lab, err = vm.UpFresh(t.Context(), vm.FreshOptions{
-		Suites: []string{"bookworm", "trixie"}, Dependencies: local(t, `dpkg-deb -f "$1" Depends`, deb), Memory: 1536 << 20,
+		Suites: []string{"bookworm", "trixie"}, Packages: append(packages, "ifupdown", "isc-dhcp-client", "man-db"), Memory: 1536 << 20,
 		Files:    map[string]string{filepath.Base(deb): deb, "newer.deb": newer, s.template: template},
 		Progress: func(step string) { t.Log(step) },
 	})
@@ -103,18 +110,47 @@ func boot(t *testing.T, deb string) *scenario {
 }
 
 func (s *scenario) install(t *testing.T) {
+	// The first host has no configuration. The second has its own run_dir.
+	on(t, s.second, "mkdir /etc/vzcluster && echo 'run_dir: /run/vzcluster-other' >/etc/vzcluster/agent.yaml")
 	s.onAll(t, `
+		rm -f /var/lib/man-db/auto-update # indexing is slow under emulation, and man does not need it
 		if command -v cc || command -v go; then exit 1; fi
 		(`+network+`) >/tmp/network
 		cd /opt/lab
-		`+aptGet+`install ./vzcluster*.deb >&2
+		`+aptGet+`install ./vzcluster*.deb >/tmp/log 2>&1 || { cat /tmp/log; exit 1; }
+		if grep -E 'vzcluster: (warning|failed)' /tmp/log; then exit 1; fi
 		systemctl is-active vzcluster
 		systemctl is-active vzcluster-shutdown
 		(`+network+`) | diff /tmp/network - >&2
-		test "$(stat -c %G /run/vzcluster/agent.sock)" = vzcluster
+		test "$(stat -L -c %G /run/vzcluster/agent.sock)" = vzcluster
 		test "$(cat /proc/sys/kernel/keys/maxkeys)" = 20000
 		vzcluster version | grep -F ' `+s.version+` '
+		man vzcluster-run | grep -F -e --ram
 		vzcluster doctor >&2`)
+}
+
+// managedUplinks hands the uplinks to the usual programs for the remaining steps. They keep their addresses.
+func (s *scenario) managedUplinks(t *testing.T) {
+	on(t, s.second, `
+		printf '%s\n' '[Match]' Name=eth0 '[Network]' Address=`+s.second.Address+`/16 Gateway=`+vm.Gateway+` \
+			KeepConfiguration=yes IPv6AcceptRA=no >/etc/systemd/network/eth0.network
+		# The machines have no udev, and systemd-networkd waits for udev's record of the interface.
+		mkdir -p /run/udev/data
+		echo I:1 >/run/udev/data/n$(cat /sys/class/net/eth0/ifindex)
+		systemctl start systemd-networkd
+		/lib/systemd/systemd-networkd-wait-online -i eth0
+		printf '%s\n' 'interface eth0' 'start `+s.first.Address+`' 'end `+s.first.Address+`' 'max_leases 1' \
+			'lease_file /tmp/leases' 'option subnet 255.255.0.0' 'option router `+vm.Gateway+`' >/tmp/udhcpd.conf
+		systemd-run busybox udhcpd -f -a 0 /tmp/udhcpd.conf`)
+	on(t, s.first, `
+		echo 'iface eth0 inet dhcp' >/etc/network/interfaces.d/eth0
+		ifup eth0 >&2
+		grep -F 'fixed-address `+s.first.Address+`' /var/lib/dhcp/dhclient.eth0.leases`)
+	for m, manager := range map[*vm.Machine]string{s.first: "a DHCP client", s.second: "systemd-networkd"} {
+		before := on(t, m, network)
+		refused(t, m, "vzcluster init --pool 10.78.0.0/16 --pool-first 10.78.1.1 --pool-last 10.78.1.99", manager+" manages it")
+		expect(t, m, network, before)
+	}
 }
 
 func (s *scenario) createCluster(t *testing.T) {
@@ -139,6 +175,8 @@ func (s *scenario) joinCluster(t *testing.T) {
 	on(t, s.second, s.join)
 	expect(t, s.second, "echo $SSH_CONNECTION", connection)
 	eventually(t, s.second, memory)
+	s.health(t, s.first)
+	s.health(t, s.second)
 }
 
 func (s *scenario) migrate(t *testing.T) {
@@ -147,12 +185,44 @@ func (s *scenario) migrate(t *testing.T) {
 	expect(t, s.second, memory, "kept")
 }
 
+// supportBundle looks for a line of systemd, which only the journal has.
+func (s *scenario) supportBundle(t *testing.T) {
+	expect(t, s.first, `vzcluster support-bundle /tmp/bundle.tar.gz >&2
+		tar -xOf /tmp/bundle.tar.gz --wildcards '*/agent.log' | grep -c 'systemd.*Started vzcluster.service'`, "2")
+}
+
+// health waits until /healthz of a machine reports success to another machine on the LAN.
+func (s *scenario) health(t *testing.T, m *vm.Machine) {
+	t.Helper()
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return s.lab.Dial(ctx, address) },
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // like a load balancer's check
+		DisableKeepAlives: true,
+	}}
+	retry(t, func() error {
+		response, err := client.Get("https://" + m.Address + ":7443/healthz")
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			return fmt.Errorf("/healthz of %s answers %s", m.Name, response.Status)
+		}
+		return nil
+	})
+}
+
 func (s *scenario) upgrade(t *testing.T) {
 	pid := on(t, s.second, initPID+" | grep .")
 	s.onAll(t, `
+		cp /usr/lib/systemd/system/vzcluster.service /etc/systemd/system
+		touch /usr/local/bin/vzcluster
 		invocation() { systemctl show -P InvocationID "$1"; }
 		agent=$(invocation vzcluster) shutdown=$(invocation vzcluster-shutdown)
-		`+aptGet+`install /opt/lab/newer.deb >&2
+		`+aptGet+`install /opt/lab/newer.deb >/tmp/log 2>&1 || { cat /tmp/log; exit 1; }
+		test "$(grep -c 'hides the package' /tmp/log)" = 2
+		rm /etc/systemd/system/vzcluster.service /usr/local/bin/vzcluster
+		systemctl daemon-reload
 		systemctl is-active vzcluster
 		test "$(invocation vzcluster)" != "$agent"
 		test "$(invocation vzcluster-shutdown)" = "$shutdown"`)
@@ -180,10 +250,16 @@ func (s *scenario) reboot(t *testing.T) {
 
 // gone fails if a process or a file of the package is left.
 const gone = `
-	if grep -l vzcluster /proc/[0-9]*/comm || grep -w figures /proc/mounts; then exit 1; fi
+	if ls -l /proc/[0-9]*/exe 2>/dev/null | grep vzcluster || grep -w figures /proc/mounts; then exit 1; fi
 	if find /usr /etc/systemd /etc/sysctl.d /var/cache -maxdepth 4 -name '*vzcluster*' | grep . >&2; then exit 1; fi`
 
 func (s *scenario) purgeWithContainer(t *testing.T) {
+	// Without the agent, nothing can shut the container down. dpkg starts the agent again when it aborts the removal.
+	pid := on(t, s.second, initPID+" && systemctl stop vzcluster")
+	refused(t, s.second, aptGet+"purge vzcluster", "cannot remove the package while containers run")
+	eventually(t, s.second, memory)
+	expect(t, s.second, initPID, pid)
+
 	if out := on(t, s.second, aptGet+"purge vzcluster"); !strings.Contains(out, "kept /var/lib/vzcluster") {
 		t.Errorf("the purge does not say what it kept:\n%s", out)
 	}
@@ -250,11 +326,24 @@ func expect(t *testing.T, m *vm.Machine, script, want string) {
 	}
 }
 
+// refused expects a command to fail with a message.
+func refused(t *testing.T, m *vm.Machine, command, message string) {
+	t.Helper()
+	if out := on(t, m, "if "+command+" 2>&1; then exit 1; fi"); !strings.Contains(out, message) {
+		t.Fatalf("on %s, %q fails without saying %q:\n%s", m.Name, command, message, out)
+	}
+}
+
 // eventually repeats a script until it succeeds.
 func eventually(t *testing.T, m *vm.Machine, script string) {
 	t.Helper()
+	retry(t, func() error { _, err := try(t.Context(), m, script); return err })
+}
+
+func retry(t *testing.T, f func() error) {
+	t.Helper()
 	for deadline := time.Now().Add(timeout); ; time.Sleep(3 * time.Second) {
-		_, err := try(t.Context(), m, script)
+		err := f()
 		if err == nil {
 			return
 		}

@@ -3,15 +3,15 @@
 # It holds Debian 13 with the cloud kernel, systemd, sshd and the agent's dependencies. Files that differ between machines
 # or between builds of vzcluster are on a second disk (payload.go), which the image mounts at boot.
 #
-# `sh image.sh DIR SUITE DEPENDENCIES` builds a fresh system of that Debian release instead. The dependencies, in the
-# syntax of a control file, are not installed. They are in apt's cache, because the machines reach no mirror.
+# `sh image.sh DIR SUITE PACKAGES` builds a fresh system of that Debian release instead. It has the comma-separated
+# packages in place of the agent's dependencies.
 set -eu
 umask 022
 export LC_ALL=C
 
 dir=$1
 suite=${2:-trixie}
-dependencies=${3:-}
+extra=${3:-}
 root=$dir/root
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 2>/dev/null | grep -E '/debian/?$' | head -n 1) || :
@@ -25,22 +25,22 @@ cat >"$dir/kernel.sh" <<-'HOOK'
 	apt-get -o APT::Sandbox::User=root download "$name"
 	dpkg-deb --fsys-tarfile ./linux-image-*.deb | tar -x --keep-directory-symlink -C "$1"
 	rm ./linux-image-*.deb "$1"/var/cache/apt/archives/*.deb 2>/dev/null || :
-	[ -z "$DEPENDENCIES" ] || apt-get -o APT::Sandbox::User=root satisfy --yes --download-only "$DEPENDENCIES"
 HOOK
 
 packages=systemd,systemd-sysv,kmod,iproute2,busybox-static,openssh-server,e2fsprogs
 modules=virtio_net
-if [ -n "$dependencies" ]; then
-	set -- --skip=cleanup/apt/lists --skip=cleanup/apt/cache
+if [ -n "$extra" ]; then
+	set --
+	packages=$packages,$extra
 else
 	set -- --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*'
 	packages=$packages,nftables,libseccomp2,libnet1,libnl-3-200,libprotobuf-c1
 	modules="$modules overlay loop tun veth bridge br_netfilter nf_tables tcp_diag udp_diag unix_diag inet_diag netlink_diag af_packet_diag"
 fi
 
-DEPENDENCIES=$dependencies mmdebstrap --quiet --mode=root --variant=apt --architectures=amd64 \
+mmdebstrap --quiet --mode=root --variant=apt --architectures=amd64 \
 	--aptopt='Acquire::Languages "none"' --aptopt='Acquire::Check-Valid-Until "false"' \
-	--dpkgopt='path-exclude=/usr/share/locale/*' --include=$packages "$@" \
+	--dpkgopt='path-exclude=/usr/share/locale/*' --include="$packages" "$@" \
 	--customize-hook="sh $dir/kernel.sh \"\$1\"" \
 	"$suite" "$root" "deb [signed-by=$keyring] ${mirror:-http://deb.debian.org/debian} $suite main"
 

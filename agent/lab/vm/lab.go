@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -65,11 +66,11 @@ func Up(ctx context.Context, o Options) (*Lab, error) {
 
 // FreshOptions configures machines on which nothing of vzcluster is installed.
 type FreshOptions struct {
-	Suites       []string          // the Debian release of each machine, such as "trixie"
-	Dependencies string            // what apt can install there, in the syntax of a control file; not empty
-	Files        map[string]string // a name below /opt/lab on the machines, and the file of this machine to put there
-	Memory       int64             // bytes per machine
-	Progress     func(step string) // called before each step
+	Suites   []string          // the Debian release of each machine, such as "trixie"
+	Packages []string          // Debian packages to install in the image, because the machines reach no mirror; not empty
+	Files    map[string]string // a name below /opt/lab on the machines, and the file of this machine to put there
+	Memory   int64             // bytes per machine
+	Progress func(step string) // called before each step
 }
 
 // UpFresh boots machines with a fresh Debian, and returns when they accept SSH connections.
@@ -78,7 +79,7 @@ func UpFresh(ctx context.Context, o FreshOptions) (*Lab, error) {
 		return nil, err
 	}
 	return up(ctx, Options{Hosts: len(o.Suites), Memory: o.Memory, Progress: o.Progress}, o.Files, nil, func(i int) (Image, error) {
-		return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], o.Dependencies)
+		return Ensure(ctx, DefaultCache+"-"+o.Suites[i], o.Suites[i], strings.Join(o.Packages, ","))
 	})
 }
 

@@ -159,6 +159,11 @@ func runAgent(ctx context.Context, cfg config.Config, file, faults string, n *no
 	if err != nil {
 		return err
 	}
+	if inUnit() {
+		if err := linkSocket(a.SocketPath(), config.Default().RunDir); err != nil {
+			return err
+		}
+	}
 	ctx, cancel := context.WithCancel(ctx) // after ErrLeft, the next agent starts these again
 	defer cancel()
 	go n.follow(ctx, a)

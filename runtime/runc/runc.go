@@ -148,12 +148,26 @@ func (r *Runc) Create(ctx context.Context, s runtime.Spec, root, cgroup string) 
 		return 0, err
 	}
 	if r.cfg.Unified && s.Systemd {
-		if err := os.MkdirAll(filepath.Join("/sys/fs/cgroup", cgroup, initScope), 0o755); err != nil {
+		if err := createCgroupAs(filepath.Join("/sys/fs/cgroup", cgroup, initScope), int(s.UIDBase)); err != nil {
 			return 0, fmt.Errorf("failed to create the cgroup of the init of container %d: %w", s.ID, err)
 		}
 	}
 	created, err := r.record(s.ID)
 	return created.PID, err
+}
+
+// createCgroupAs creates a cgroup v2 directory with the owners that it would have if owner had created it. systemd
+// exits at boot if it cannot move itself into init.scope.
+func createCgroupAs(dir string, owner int) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		return os.Lchown(path, owner, owner)
+	})
 }
 
 // Start implements runtime.OCI.

@@ -33,7 +33,7 @@ const (
 	network = "ip -o link | cut -d : -f 2; ip -4 -o address; ip -4 route; cat /proc/sys/net/ipv4/ip_forward"
 	initPID = "/usr/libexec/vzcluster/runc --root $(dirname $(realpath -m /run/vzcluster/agent.sock))/runc list | awk '$3 == \"running\" { print $2 }'"
 	// Only a container that has kept its memory has this file.
-	memory = "vzcluster exec web -- cat /dev/shm/memory"
+	memory = "vzcluster exec small -- cat /dev/shm/memory"
 )
 
 // scenario is the state that the steps share.
@@ -87,6 +87,10 @@ func boot(t *testing.T, deb string) *scenario {
 	if err != nil {
 		t.Fatal(err)
 	}
+	busybox, err := image.Build(t.Context(), "busybox", image.BuildOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
 	s := &scenario{version: local(t, `dpkg-deb -f "$1" Version`, deb), template: filepath.Base(template)}
 	newer := filepath.Join(t.TempDir(), "newer.deb")
 	local(t, `dpkg-deb -R "$1" "$2.d" && sed -i 's/^Version: .*/&+1/' "$2.d/DEBIAN/control" && dpkg-deb -Znone -b "$2.d" "$2"`, deb, newer)
@@ -94,7 +98,7 @@ func boot(t *testing.T, deb string) *scenario {
 	packages := strings.Fields(local(t, `dpkg-deb -f "$1" Depends | sed 's/([^)]*)//g; s/,/ /g'`, deb))
 	s.lab, err = vm.UpFresh(t.Context(), vm.FreshOptions{
 		Suites: []string{"bookworm", "trixie"}, Packages: append(packages, "ifupdown", "isc-dhcp-client", "man-db"), Memory: 1536 << 20,
-		Files:    map[string]string{filepath.Base(deb): deb, "newer.deb": newer, s.template: template},
+		Files:    map[string]string{filepath.Base(deb): deb, "newer.deb": newer, s.template: template, "busybox.tar.zst": busybox},
 		Progress: func(step string) { t.Log(step) },
 	})
 	if err != nil {
@@ -166,8 +170,12 @@ func (s *scenario) createCluster(t *testing.T) {
 func (s *scenario) runContainer(t *testing.T) {
 	on(t, s.first, "mkdir -p "+image.DefaultCacheDir+" && ln -s /opt/lab/"+s.template+" "+image.DefaultCacheDir)
 	on(t, s.first, "vzcluster run web")
-	eventually(t, s.first, "vzcluster exec web -- systemctl is-active multi-user.target")
-	on(t, s.first, "vzcluster exec web -- sh -c 'echo kept >/dev/shm/memory' && vzlist | grep -w running")
+	// A small container goes to the second host, because that host would take minutes to unpack Debian.
+	on(t, s.first, `
+		vzcluster template import busybox /opt/lab/busybox.tar.zst
+		vzcluster run small --template busybox --ram 64M --disk 256M --timeout 10m
+		vzcluster exec small -- sh -c 'echo kept >/dev/shm/memory'
+		vzlist | grep -w running`)
 }
 
 func (s *scenario) joinCluster(t *testing.T) {
@@ -180,8 +188,9 @@ func (s *scenario) joinCluster(t *testing.T) {
 }
 
 func (s *scenario) migrate(t *testing.T) {
-	t.Log(on(t, s.first, "vzcluster migrate web "+s.second.Name+" --mode live"))
-	expect(t, s.first, initPID, "")
+	t.Log(on(t, s.first, "vzcluster migrate small "+s.second.Name+" --mode live"))
+	expect(t, s.first, initPID+" | wc -l", "1")
+	expect(t, s.second, initPID+" | wc -l", "1")
 	expect(t, s.second, memory, "kept")
 }
 
@@ -213,7 +222,7 @@ func (s *scenario) health(t *testing.T, m *vm.Machine) {
 }
 
 func (s *scenario) upgrade(t *testing.T) {
-	pid := on(t, s.second, initPID+" | grep .")
+	web, small := on(t, s.first, initPID+" | grep ."), on(t, s.second, initPID+" | grep .")
 	s.onAll(t, `
 		cp /usr/lib/systemd/system/vzcluster.service /etc/systemd/system
 		touch /usr/local/bin/vzcluster
@@ -227,7 +236,9 @@ func (s *scenario) upgrade(t *testing.T) {
 		test "$(invocation vzcluster)" != "$agent"
 		test "$(invocation vzcluster-shutdown)" = "$shutdown"`)
 	eventually(t, s.second, memory)
-	expect(t, s.second, initPID, pid)
+	eventually(t, s.first, "vzcluster exec web -- systemctl is-active multi-user.target")
+	expect(t, s.first, initPID, web)
+	expect(t, s.second, initPID, small)
 }
 
 func (s *scenario) watchdog(t *testing.T) {
@@ -244,7 +255,7 @@ func (s *scenario) reboot(t *testing.T) {
 	if err := s.second.Reboot(ctx, s.lab); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, s.second, initPID+" | grep . && vzcluster exec web -- true")
+	eventually(t, s.second, initPID+" | grep . && vzcluster exec small -- true")
 	expect(t, s.second, memory, "kept")
 }
 
@@ -265,12 +276,12 @@ func (s *scenario) purgeWithContainer(t *testing.T) {
 	}
 	on(t, s.second, gone+"\ntest $(cat /proc/[0-9]*/uid_map | grep -vc 4294967295) = 0") // no process of a container
 	on(t, s.second, aptGet+"install /opt/lab/newer.deb")
-	eventually(t, s.second, initPID+" | grep . && vzcluster exec web -- true")
+	eventually(t, s.second, initPID+" | grep . && vzcluster exec small -- true")
 	expect(t, s.second, memory, "kept")
 }
 
 func (s *scenario) purgeAfterLeaving(t *testing.T) {
-	on(t, s.first, "vzcluster destroy -y -f --now web && vzcluster host leave -y "+s.second.Name)
+	on(t, s.first, "vzcluster destroy -y -f --now --timeout 10m web small && vzcluster host leave -y "+s.second.Name)
 	eventually(t, s.second, "test ! -e /var/lib/vzcluster/identity && vzcluster version")
 	s.onAll(t, aptGet+"purge vzcluster >&2\n"+gone)
 	expect(t, s.second, "find /var/lib/vzcluster /etc/vzcluster 2>/dev/null || :", "")

@@ -194,10 +194,11 @@ func (s *scenario) migrate(t *testing.T) {
 	expect(t, s.second, memory, "kept")
 }
 
-// supportBundle looks for a line of systemd, which only the journal has.
+// supportBundle looks for a line of systemd, which only the journal has. A slow host can be missing from a bundle.
 func (s *scenario) supportBundle(t *testing.T) {
-	expect(t, s.first, `vzcluster support-bundle /tmp/bundle.tar.gz >&2
-		tar -xOf /tmp/bundle.tar.gz --wildcards '*/agent.log' | grep -c 'systemd.*Started vzcluster.service'`, "2")
+	eventually(t, s.first, `cd $(mktemp -d)
+		vzcluster support-bundle
+		test $(tar -xOf *.tar.gz --wildcards '*/agent.log' | grep -c 'systemd.*Started vzcluster.service') = 2`)
 }
 
 // health waits until /healthz of a machine reports success to another machine on the LAN.

@@ -68,12 +68,29 @@ func kindOf(route api.RouteInfo) cluster.EventType {
 
 func (q *request) failed() bool { return q.status >= http.StatusBadRequest }
 
+// preview reports whether the request only asks what a change would do. It decodes the body into the handler's type,
+// so that both read it the same way.
+func (q *request) preview() bool {
+	if len(q.body) == maxCaptured { // the handler has read more
+		return false
+	}
+	switch body := q.route.Request.(type) {
+	case api.MigrateRequest:
+		return api.Decode(q.body, &body) == nil && body.CheckOnly
+	case api.PlanRequest:
+		return api.Decode(q.body, &body) == nil && body.DryRun
+	case api.CollectRequest:
+		return api.Decode(q.body, &body) == nil && body.DryRun
+	}
+	return false
+}
+
 // event describes the request as far as it has got, and reports whether it belongs in the timeline.
 func (q *request) event(s *cluster.State) (e cluster.TimelineEvent, wanted bool) {
 	// To a project's user, the objects of other projects do not exist.
 	hidden := q.status == http.StatusNotFound && q.caller.Confined
 	denied := hidden || slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests}, q.status)
-	if q.kind == "" && !denied {
+	if (q.kind == "" || q.preview()) && !denied {
 		return e, false
 	}
 	e = cluster.TimelineEvent{

@@ -149,7 +149,11 @@ func TestAudit(t *testing.T) {
 		call(ann, api.RouteFiles, api.RouteFiles.With("web")+"?path=/etc/a%0Ab", "", 0, nil)
 		call(ann, api.RouteContainer, api.RouteContainer.With(102), "", 0, rpc.NotFound("container", "102", "ls"))
 		call(admin, api.RouteMigrate, api.RouteMigrate.With(101), `{"to": "host1", "note": "SECRET"}`, time.Minute, api.Errorf(api.CodeNoFit, "", "host1 is full"))
-		call(admin, api.RouteAPITokenRevoke, api.RouteAPITokenRevoke.With(api.APITokenPrefix+"01_SECRET"), "", 0, nil)
+		call(admin, api.RouteMigrate, api.RouteMigrate.With(101), `{"check_only": true}`, time.Minute, nil)
+		call(admin, api.RouteDrain, api.RouteDrain.With("host1"), `{"dry_run": true}`, 0, api.Errorf(api.CodeNoFit, "", "host2 is full"))
+		call(admin, api.RouteTemplateGC, api.RouteTemplateGC, `{"dry_run": true}`, 0, nil)
+		call(admin, api.RouteRebalance, api.RouteRebalance, `{"dry_run": true}`, 0, api.Errorf(api.CodeDenied, "", "not allowed"))
+		call(admin, api.RouteAPITokenRevoke, api.RouteAPITokenRevoke.With(api.APITokenPrefix+"01_SECRET"), `{"dry_run": true}`, 0, nil)
 		call(rpc.Caller{Address: "192.0.2.4"}, api.RouteDestroy, api.RouteDestroy.With(101), "", time.Minute, api.Errorf(api.CodeUnauthenticated, "", "log in"))
 
 		for _, tc := range []struct {
@@ -159,7 +163,8 @@ func TestAudit(t *testing.T) {
 		}{
 			{admin, []string{
 				"request.failed 101 ann failed", "request.access 101 ann ok", "request.refused 0 ann not_found", "request.change 101 boss accepted",
-				"request.refused 101 boss cannot_be_placed", "request.change 0 boss ok", "request.refused 0  unauthenticated",
+				"request.refused 101 boss cannot_be_placed", "request.refused 0 boss denied",
+				"request.change 0 boss ok", "request.refused 0  unauthenticated",
 			}, []string{"SECRET", `\n`}},
 			{ann, []string{
 				"request.failed 101 ann failed", "request.access 101 ann ok", "request.refused 0 ann not_found", "request.change 101  accepted",

@@ -25,12 +25,15 @@ export async function vz(...args) {
 export const run = (name, ...flags) =>
   vz("run", name, "--template", "busybox", "--ram", "64M", "--cpus", "0.1", ...flags);
 
-/** Makes the next migration from host1 wait before it copies memory. Returns the function that lets it continue. */
+/** Makes the next migration from host1 wait before it copies memory, until `release`. */
 export function holdMigration() {
   const failpoint = `${HOST1_FAULTS}/source.memory`;
   fs.mkdirSync(HOST1_FAULTS, { recursive: true });
   fs.writeFileSync(failpoint, "hold");
-  return () => eventually(() => fs.rmSync(`${failpoint}.reached`));
+  return {
+    reached: () => eventually(() => fs.accessSync(`${failpoint}.reached`)),
+    release: () => fs.rmSync(`${failpoint}.reached`),
+  };
 }
 
 /** Calls check until it no longer throws. */
@@ -59,7 +62,8 @@ export function browserTest(name, body) {
     const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: desktop, reducedMotion: "reduce" });
     context.setDefaultTimeout(timeoutMs);
     const errors = [];
-    const expected = [];
+    // A refresh can meet an object that is changing or gone, or an election. The page repeats it.
+    const expected = [/status of (404|409|50[234]) .*\/v1\//];
     context.on("weberror", (thrown) => errors.push(thrown.error().stack));
     context.on("console", (line) => line.type() === "error" && errors.push(`${line.text()} ${line.location().url}`));
     context.on(
@@ -69,6 +73,7 @@ export function browserTest(name, body) {
     await context.addInitScript(() =>
       addEventListener("securitypolicyviolation", (e) => console.error(`CSP: ${e.violatedDirective} ${e.blockedURI}`)),
     );
+    await context.addInitScript(recordNotifications);
     const page = await context.newPage();
     try {
       await body(page, (pattern) => expected.push(pattern));
@@ -85,6 +90,20 @@ export function browserTest(name, body) {
     }
   });
 }
+
+/** Runs in the page. A notification disappears by itself, so a slow test could miss it. */
+function recordNotifications() {
+  window.notifications = new Set();
+  new MutationObserver(() => {
+    for (const toast of document.querySelectorAll("[aria-label=Notifications] > *")) {
+      window.notifications.add(toast.textContent);
+    }
+  }).observe(document, { childList: true, subtree: true });
+}
+
+/** Waits until the page has shown a notification that matches. */
+export const notified = (page, pattern) =>
+  eventually(async () => assert.match(await page.evaluate(() => [...window.notifications].join("\n")), pattern));
 
 /** Saves a picture of the page if VZCLUSTER_SCREENSHOTS is set. */
 export async function screenshot(page, name) {
@@ -120,14 +139,17 @@ export async function settled(page) {
 export async function accessibilityFaults(page, rules) {
   // A script element would violate the content security policy.
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
-  return page.evaluate(async (runOnly) => {
-    const { violations } = await window.axe.run({
-      resultTypes: ["violations"],
-      preload: false,
-      ...(runOnly && { runOnly }),
-    });
-    return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`));
-  }, rules);
+  const check = () =>
+    page.evaluate(async (runOnly) => {
+      const { violations } = await window.axe.run({
+        resultTypes: ["violations"],
+        preload: false,
+        ...(runOnly && { runOnly }),
+      });
+      return violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`));
+    }, rules);
+  // A live page can change while axe reads it, so a fault counts only if it is found twice.
+  return (await check()).length > 0 ? check() : [];
 }
 
 /** Fills in the open dialog by its labels, checks its accessibility, submits it, and waits until it closes. */

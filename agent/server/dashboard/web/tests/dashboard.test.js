@@ -11,6 +11,7 @@ import {
   link,
   logIn,
   menu,
+  notified,
   phone,
   run,
   screenshot,
@@ -32,7 +33,6 @@ const [web] = await Promise.all([
 ]);
 
 const row = (page, name) => page.getByRole("row").filter({ has: link(page, name) });
-const notification = (page, text) => page.getByRole("log", { name: "Notifications" }).getByText(text);
 const tab = (page, name) => link(page.getByRole("navigation", { name: "Container" }), name);
 
 browserTest("a login link works once, and the first page is small", async (page, expectErrors) => {
@@ -52,7 +52,7 @@ browserTest("a login link works once, and the first page is small", async (page,
   await page.reload();
   await button(page, "Log out").click();
   await heading(page, "Log in").waitFor();
-  assert.deepEqual(await vz("user", "token", "ls"), []);
+  await eventually(async () => assert.deepEqual(await vz("user", "token", "ls"), []));
   expectErrors(/status of 40[13] |net::ERR_.*\/v1\//); // the logout has ended the requests that were under way
   await page.goto(url);
   await page.getByRole("alert").getByText("already used").waitFor();
@@ -85,12 +85,11 @@ browserTest("an API token logs in until it is revoked", async (page, expectError
   await page.getByText("expired or was revoked").waitFor();
 });
 
-browserTest("create, start, resize, snapshot, stop and destroy a container", async (page, expectErrors) => {
+browserTest("create, start, resize, snapshot, stop and destroy a container", async (page) => {
   await logIn(page);
   await link(menu(page), "Containers").click();
   await button(page, "Create container").click();
   await page.getByLabel("Start it now").uncheck();
-  expectErrors(/status of 40[49] .*\/v1\/containers/); // the name is taken, or a refresh meets a change of state
   await page.getByLabel("Name", { exact: true }).fill("web");
   await button(page, "Create").click();
   await page.getByRole("dialog").getByRole("alert").getByText("web").first().waitFor();
@@ -104,6 +103,7 @@ browserTest("create, start, resize, snapshot, stop and destroy a container", asy
   await shows({ state: "stopped", ram: 64 << 20, disk: 256 << 20 });
 
   await button(page, "Start").click();
+  await notified(page, /Started blog/);
   await shows({ state: "running" });
   await button(page, "Resize").click();
   await submit(page, "Resize", { CPUs: "0.5", Memory: "128M" });
@@ -113,7 +113,7 @@ browserTest("create, start, resize, snapshot, stop and destroy a container", asy
   await button(page, "Create snapshot").click();
   await submit(page, "Create", { Name: "before" });
   await button(page, "Restore before").waitFor();
-  assert.equal((await vz("show", "blog")).snapshots[0].name, "before");
+  await eventually(async () => assert.equal((await vz("show", "blog")).snapshots[0].name, "before"));
 
   await button(page, "Stop").click();
   await submit(page, "Stop");
@@ -123,7 +123,7 @@ browserTest("create, start, resize, snapshot, stop and destroy a container", asy
   await submit(page, "Destroy");
   await heading(page, "Containers").waitFor();
   await link(page, "blog").waitFor({ state: "hidden" });
-  await assert.rejects(vz("show", "blog"), /not found/);
+  await eventually(() => assert.rejects(vz("show", "blog"), /not found/));
 });
 
 browserTest("a terminal survives a migration, which is visible as it happens", async (page, expectErrors) => {
@@ -137,18 +137,21 @@ browserTest("a terminal survives a migration, which is visible as it happens", a
     await page.keyboard.type(line + "\n");
     await terminal.getByText(output).waitFor();
   };
+  await terminal.getByText("connected", { exact: true }).waitFor();
   await type(String.raw`answer=$((6*7)); printf '\033[38;2;255;128;0mset-%s\033[0m\n' $answer`, "set-42");
 
-  const release = holdMigration();
-  await button(page, "Migrate").click();
-  await submit(page, "Migrate", { "Target host": "host3" });
-  await page.getByRole("list", { name: "Phases" }).waitFor();
   const overview = await page.context().newPage();
   await overview.goto(new URL(page.url()).origin);
+  const hold = holdMigration();
+  await button(page, "Migrate").click();
+  await submit(page, "Migrate", { "Target host": "host3" });
+  await hold.reached();
+  await page.getByRole("list", { name: "Phases" }).waitFor();
   await overview.getByRole("list", { name: "Phases" }).locator("[aria-current=step]").waitFor();
   assert.deepEqual(await accessibilityFaults(overview), []);
   await screenshot(overview, "during a migration");
-  await Promise.all([notification(page, /Migrated shell to host3 with \d.* of downtime/).waitFor(), release()]);
+  hold.release();
+  await notified(page, /Migrated shell to host3 with \d.* of downtime/);
   await overview.getByText(/^\d.* of downtime$/).waitFor();
   await overview.close();
 
@@ -169,6 +172,13 @@ browserTest("preview, approve, follow and stop a drain", async (page) => {
     await page.getByLabel("Host", { exact: true }).selectOption("host1");
     await migrations.waitFor();
   };
+  const approve = async () => {
+    await button(page, "Approve and start").click();
+    await page.waitForURL(/#\/plans\/(?!drain)\w/);
+    if (!page.url().includes("changed=1")) return;
+    await page.getByText("This plan differs from the preview").waitFor(); // new measurements have changed a target
+    await button(page, "Approve and start").click();
+  };
   await logIn(page);
   await preview();
   await link(migrations, "one").waitFor();
@@ -177,19 +187,48 @@ browserTest("preview, approve, follow and stop a drain", async (page) => {
   await screenshot(page, "preview of a drain");
   assert.equal((await vz("host", "ls")).find(({ name }) => name === "host1").state, "active");
 
-  const release = holdMigration();
-  await button(page, "Approve and start").click();
+  const hold = holdMigration();
+  await approve();
+  await hold.reached();
   await button(page, "Stop").click();
   await submit(page, "Stop plan");
-  await release();
+  hold.release();
   await page.getByRole("status").getByText("stopped", { exact: true }).waitFor();
   await eventually(async () => assert.equal(await left(), 1));
 
+  await eventually(async () => assert.deepEqual((await vz("status")).operations ?? [], []));
   await preview();
-  await button(page, "Approve and start").click();
+  await approve();
   await page.getByRole("status").getByText("done", { exact: true }).waitFor();
-  assert.equal(await left(), 0);
+  await eventually(async () => assert.equal(await left(), 0));
   await vz("host", "activate", "host1");
+});
+
+browserTest("a failure names its action, and does not outlast the page", async (page) => {
+  await page.route("**/v1/hosts/*/state", (route) => route.fulfill({ status: 409, json: { message: "it is busy" } }));
+  await page.clock.install();
+  await logIn(page);
+  await visit(page, "#/hosts");
+  await button(page, "Cordon host2").click();
+  const failure = page.getByRole("alert").filter({ hasText: /Failed to cordon host2.*it is busy/ });
+  await failure.waitFor();
+  await page.clock.fastForward(10_000);
+  assert.deepEqual(await accessibilityFaults(page), []);
+  assert.ok(await failure.isVisible(), "the failure has disappeared unread");
+  await visit(page, `#/containers/${web.id}`);
+  await failure.waitFor({ state: "hidden" });
+});
+
+browserTest("the preflight check applies the downtime limit, and is no event", async (page) => {
+  await logIn(page);
+  await visit(page, `#/containers/${web.id}`);
+  await button(page, "Migrate").click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText("The container can migrate").waitFor();
+  await dialog.getByLabel("Downtime limit").fill("1");
+  await dialog.getByText(/limit is 1 ?ms/).waitFor();
+  assert.ok(await button(dialog, "Migrate").isDisabled());
+  assert.doesNotMatch(JSON.stringify(await vz("events")), /check_only|dry_run/);
 });
 
 browserTest("a change by the command line arrives through the event stream", async (page) => {
@@ -218,7 +257,9 @@ async function crawl(page, inspect) {
   const found = new Map([["#", "#/"]]);
   for (const [kind, hash] of found) {
     await visit(page, hash);
-    assert.deepEqual(await page.getByRole("alert").allInnerTexts(), [], `${hash} shows an error`);
+    await eventually(async () =>
+      assert.deepEqual(await page.getByRole("alert").allInnerTexts(), [], `${hash} shows an error`),
+    );
     for (const href of await page.getByRole("link").evaluateAll((all) => all.map((a) => a.getAttribute("href")))) {
       if (href.startsWith("#/") && !found.has(kindOf(href))) found.set(kindOf(href), href);
     }
@@ -304,7 +345,7 @@ browserTest("the keyboard alone resizes a container", async (page) => {
   await activate(button(page, "Resize"));
   await tabTo(page.getByRole("dialog").getByLabel("Memory"));
   await page.keyboard.type("96M\n");
-  await notification(page, "Resized web").waitFor();
+  await notified(page, /Resized web/);
   assert.equal((await vz("show", "web")).ram, 96 << 20);
 
   await activate(tab(page, "Terminal"));

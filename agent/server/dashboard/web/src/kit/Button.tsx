@@ -1,13 +1,15 @@
 import { LoaderCircle, type LucideIcon } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { toastError } from "./Toast";
+import { expireFailures, toastError } from "./Toast";
 
 export interface ButtonProps {
   children?: ComponentChildren;
   icon?: LucideIcon;
   /** The accessible name. A button without text needs one. */
   label?: string;
+  /** The action and its object, for the report of a failure: "Start web". The default is the accessible name. */
+  task?: string;
   kind?: "primary" | "danger" | "quiet";
   small?: boolean;
   disabled?: boolean;
@@ -22,10 +24,11 @@ export function Button({ children, icon: Icon, label, kind, small, disabled, sub
   const busy = waiting || rest.busy;
   const click = (event: MouseEvent) => {
     if (busy) return event.preventDefault(); // a disabled button would lose the focus
+    expireFailures();
     const result = onClick?.();
     if (!(result instanceof Promise)) return;
     setWaiting(true);
-    result.catch(toastError).finally(() => setWaiting(false));
+    result.catch((error) => toastError(rest.task ?? label ?? String(children), error)).finally(() => setWaiting(false));
   };
   return (
     <button

@@ -73,13 +73,15 @@ export function Dialog({ children, footer, ...frame }: DialogProps & { footer?: 
 interface FormDialogProps extends DialogProps {
   /** The text of the submit button. */
   action: string;
+  /** The action and its object, for a failure after the dialog was closed. The default is the title. */
+  task?: string;
   danger?: boolean;
   disabled?: boolean;
   /** The dialog closes when this succeeds. It shows the error and stays open when this fails. */
   onSubmit: () => Promise<unknown>;
 }
 
-export function FormDialog({ action, danger, disabled, onSubmit, children, ...frame }: FormDialogProps) {
+export function FormDialog({ action, task, danger, disabled, onSubmit, children, ...frame }: FormDialogProps) {
   const close = useCloseDialog();
   const form = useRef<HTMLFormElement>(null);
   const [busy, setBusy] = useState(false);
@@ -94,7 +96,7 @@ export function FormDialog({ action, danger, disabled, onSubmit, children, ...fr
       close();
     } catch (thrown) {
       if (form.current) setError(thrown);
-      else toastError(thrown); // the user has closed the dialog meanwhile
+      else toastError(task ?? frame.title.replace(/\?$/, ""), thrown); // the user has closed the dialog meanwhile
     }
     setBusy(false);
   };

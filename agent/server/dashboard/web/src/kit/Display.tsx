@@ -110,7 +110,7 @@ export function CopyText({ text }: { text: string }) {
   return (
     <div class="copy-text">
       <code>{text}</code>
-      <Button kind="quiet" small icon={Copy} label="Copy" onClick={copy} />
+      <Button kind="quiet" small icon={Copy} label="Copy" task="Copy the text" onClick={copy} />
     </div>
   );
 }

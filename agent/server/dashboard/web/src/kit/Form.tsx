@@ -1,6 +1,6 @@
 import { Search } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useId, useState } from "preact/hooks";
+import { useEffect, useId, useState } from "preact/hooks";
 
 interface Bound<T> {
   value: T;
@@ -15,6 +15,16 @@ export function useForm<T extends object>(initial: T) {
     onChange: (value) => setValues((old) => ({ ...old, [key]: value })),
   });
   return [values, bind] as const;
+}
+
+/** Returns the value once it has stopped changing, so that typing does not send a request for each letter. */
+export function useSettled<T>(value: T): T {
+  const [settled, setSettled] = useState(value);
+  useEffect(() => {
+    const timer = setTimeout(() => setSettled(value), 300);
+    return () => clearTimeout(timer);
+  }, [value]);
+  return settled;
 }
 
 interface FieldProps {

@@ -190,7 +190,12 @@ function ProtectDialog({ containers }: { containers: Container[] }) {
   const options = containers.map((c) => ({ value: String(c.id), label: `${c.name} (${c.id})` }));
   const submit = () => api.patch(path`/v1/containers/${form.id}`, { ha: true, rpo: form.rpo });
   return (
-    <FormDialog title="Protect a container" action="Create standby" onSubmit={submit}>
+    <FormDialog
+      title="Protect a container"
+      task={`Create a standby for ${options.find(({ value }) => value === form.id)?.label}`}
+      action="Create standby"
+      onSubmit={submit}
+    >
       <p>The container keeps running. Its standby reserves the same memory, CPU and disk on another host.</p>
       <SelectField label="Container" options={options} {...bind("id")} />
       <SelectField

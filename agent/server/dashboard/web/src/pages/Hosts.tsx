@@ -32,7 +32,7 @@ function HostList() {
       description="The bars show what containers and standbys reserve of what each host offers."
       actions={
         admin && (
-          <Button kind="primary" icon={Plus} disabled={!member} onClick={add}>
+          <Button kind="primary" icon={Plus} task="Create a join token" disabled={!member} onClick={add}>
             Add host
           </Button>
         )

@@ -102,7 +102,7 @@ function CreateDialog() {
   };
   const options = Object.entries(kinds).map(([value, { label }]) => ({ value: value as Kind, label }));
   return (
-    <FormDialog title="Create a network" action="Create" onSubmit={submit}>
+    <FormDialog title="Create a network" task={`Create network ${form.name}`} action="Create" onSubmit={submit}>
       <TextField label="Name" required {...bind("name")} />
       <ProjectField {...bind("project")} />
       <SelectField label="Type" options={options} hint={kinds[kind].hint} {...bind("kind")} />

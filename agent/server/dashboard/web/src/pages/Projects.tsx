@@ -111,6 +111,7 @@ function ProjectDialog({ project }: { project?: Project }) {
   return (
     <FormDialog
       title={project ? `Quotas of ${project.name}` : "Create a project"}
+      task={`Save project ${form.name}`}
       action={project ? "Save" : "Create"}
       onSubmit={submit}
     >

@@ -88,7 +88,12 @@ function UploadDialog() {
     toast(`Uploaded template ${form.name}.`);
   };
   return (
-    <FormDialog title="Upload a template" action={exists ? "Replace template" : "Upload"} onSubmit={submit}>
+    <FormDialog
+      title="Upload a template"
+      task={`Upload template ${form.name}`}
+      action={exists ? "Replace template" : "Upload"}
+      onSubmit={submit}
+    >
       <Field label="Archive" required hint="A tar archive of a root file system: uncompressed, gzip, xz or zstd.">
         {(attributes) => <input {...attributes} type="file" onChange={(e) => choose(e.currentTarget.files?.[0])} />}
       </Field>

@@ -1,8 +1,8 @@
 import { History } from "lucide-preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { api, useAccess, useQuery, type Event, type EventPage } from "../api";
 import { dateTime, sentence } from "../format";
-import { Badge, Button, Empty, Loaded, Page, Panel, SearchField, SelectField, Table } from "../kit";
+import { Badge, Button, Empty, Loaded, Page, Panel, SearchField, SelectField, Table, useSettled } from "../kit";
 import { href, navigate, useParam } from "../router";
 import { toneOfEvent } from "./containers/Activity";
 
@@ -29,16 +29,6 @@ const periods = [
   { value: "1d", label: "Last day" },
   { value: "7d", label: "Last week" },
 ];
-
-/** Returns the value once it has stopped changing, so that typing does not send a request for each letter. */
-function useSettled<T>(value: T): T {
-  const [settled, setSettled] = useState(value);
-  useEffect(() => {
-    const timer = setTimeout(() => setSettled(value), 300);
-    return () => clearTimeout(timer);
-  }, [value]);
-  return settled;
-}
 
 export function Timeline() {
   const { cluster } = useAccess();
@@ -145,7 +135,7 @@ function Events({ filter }: { filter: string }) {
             />
             {more && (
               <div class="panel-footer">
-                <Button small onClick={older}>
+                <Button small task="Load older events" onClick={older}>
                   Show older events
                 </Button>
               </div>

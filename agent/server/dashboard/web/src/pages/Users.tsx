@@ -154,7 +154,12 @@ function UserDialog({ user }: { user?: User }) {
     toast(user ? `Changed user ${name}.` : `Created user ${name}. The user needs a token to log in.`);
   };
   return (
-    <FormDialog title={user ? `Edit ${name}` : "Create a user"} action={user ? "Save" : "Create"} onSubmit={submit}>
+    <FormDialog
+      title={user ? `Edit ${name}` : "Create a user"}
+      task={`Save user ${form.name}`}
+      action={user ? "Save" : "Create"}
+      onSubmit={submit}
+    >
       {!user && <TextField label="Name" required {...bind("name")} />}
       <SelectField
         label="Project"
@@ -193,7 +198,12 @@ function TokenDialog({ user }: { user: string }) {
     label: days > 1 ? `${days} days` : "1 day",
   }));
   return (
-    <FormDialog title={`New API token for ${user}`} action="Create token" onSubmit={submit}>
+    <FormDialog
+      title={`New API token for ${user}`}
+      task={`Create an API token for ${user}`}
+      action="Create token"
+      onSubmit={submit}
+    >
       <SelectField label="Valid for" options={options} {...bind("ttl")} />
     </FormDialog>
   );

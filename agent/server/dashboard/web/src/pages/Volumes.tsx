@@ -110,7 +110,7 @@ function CreateDialog() {
     { value: "directory", label: "An existing directory" },
   ];
   return (
-    <FormDialog title="Create a volume" action="Create" onSubmit={submit}>
+    <FormDialog title="Create a volume" task={`Create volume ${form.name}`} action="Create" onSubmit={submit}>
       <TextField label="Name" required {...bind("name")} />
       <ProjectField {...bind("project")} />
       {access.admin && <SelectField label="Type" options={types} {...bind("type")} />}

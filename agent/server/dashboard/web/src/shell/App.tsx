@@ -1,11 +1,12 @@
 import { Lock, SearchX } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useEffect, useErrorBoundary, useMemo, useRef } from "preact/hooks";
+import { useEffect, useErrorBoundary, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { useAccess, useQuery, useStatus, type Identity } from "../api";
 import { AccessContext, accessOf } from "../api/access";
 import { connection, followEvents } from "../api/stream";
 import { token } from "../api/token";
-import { closeDialogs, Dialogs, dismissToasts, Empty, ErrorState, Loading, Notice, Page, Toasts } from "../kit";
+import { closeDialogs, Dialogs, dismissToasts, Empty, ErrorState, expireFailures } from "../kit";
+import { Loading, Notice, Page, Toasts } from "../kit";
 import { href, useRoute } from "../router";
 import { useStore } from "../store";
 import { Login } from "./Login";
@@ -13,6 +14,7 @@ import { sections } from "./sections";
 import { Sidebar } from "./Sidebar";
 
 addEventListener("hashchange", closeDialogs);
+addEventListener("hashchange", expireFailures);
 token.subscribe(closeDialogs);
 token.subscribe(dismissToasts);
 
@@ -40,7 +42,7 @@ function Shell() {
   const main = useRef<HTMLElement>(null);
   const page = useRoute().segments.slice(0, 2).join("/");
   const shown = useRef(page);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (shown.current === page) return;
     shown.current = page;
     scrollTo(0, 0);

@@ -92,7 +92,13 @@ function CreateDialog() {
 
   const available = hosts.filter((host) => host.healthy && host.state === "active" && !host.witness);
   return (
-    <FormDialog title="Create container" action="Create" disabled={!template} onSubmit={create}>
+    <FormDialog
+      title="Create container"
+      task={`Create ${values.name || "a container"}`}
+      action="Create"
+      disabled={!template}
+      onSubmit={create}
+    >
       <div class="columns">
         <TextField label="Name" placeholder="automatic" {...bind("name")} />
         {projects.length > 1 && (

@@ -78,7 +78,7 @@ function Actions({ container }: { container: Container }) {
   return (
     <>
       {canStart(container) && (
-        <Button kind="primary" icon={Play} onClick={() => start(container)}>
+        <Button kind="primary" icon={Play} task={`Start ${container.name}`} onClick={() => start(container)}>
           {state === "suspended" ? "Resume" : "Start"}
         </Button>
       )}

@@ -20,6 +20,7 @@ import {
   toast,
   toastError,
   useForm,
+  useSettled,
 } from "../../kit";
 import { isRunning } from "./state";
 
@@ -49,19 +50,21 @@ interface Check {
   error?: unknown;
 }
 
-/** Runs the preflight check whenever the request changes. It is no query, because the check itself causes an event. */
-function usePreflight(id: number, request: { to: string; mode?: Mode }): Check {
-  const [check, setCheck] = useState<Check>({});
+/** Runs the preflight check whenever the request changes. It is no query, because the check is costly. */
+function usePreflight(id: number, request: object): Check {
+  const [check, setCheck] = useState<Check & { key?: string }>({});
+  const key = JSON.stringify({ ...request, check_only: true });
+  const settled = useSettled(key);
   useEffect(() => {
     let current = true;
-    setCheck({});
-    api.post<PreflightResult>(path`/v1/containers/${id}/migrate`, { ...request, check_only: true }).then(
-      (result) => current && setCheck({ result }),
-      (error) => current && setCheck({ error }),
+    api.post<PreflightResult>(path`/v1/containers/${id}/migrate`, JSON.parse(settled)).then(
+      (result) => current && setCheck({ key: settled, result }),
+      (error) => current && setCheck({ key: settled, error }),
     );
     return () => void (current = false);
-  }, [id, request.to, request.mode]);
-  return check;
+  }, [id, settled]);
+  const { result, error } = check;
+  return check.key === key ? { result, error } : {};
 }
 
 function Preflight({ result, error }: Check) {
@@ -90,13 +93,14 @@ export function MigrateDialog({ container }: { container: Container }) {
   const { id, name } = container;
   const running = isRunning(container);
   const [values, bind] = useForm({ to: "", mode: "live" as Mode, limit: "", force: false });
-  const request = { to: values.to, mode: running ? values.mode : undefined };
+  const live = running && (values.mode === "live" || values.mode === "post-copy");
+  const limit = (live && Math.ceil(Number(values.limit))) || 0;
+  const request = { to: values.to, mode: running ? values.mode : undefined, max_downtime_ms: limit };
   const check = usePreflight(id, request);
   const blockers = check.result?.blockers ?? [];
   const onlySessions = blockers.some((b) => b.session) && blockers.every((b) => b.session || b.failed);
   const mayRetry = blockers.length > 0 && blockers.every((b) => b.failed);
   const force = onlySessions && values.force;
-  const live = running && (values.mode === "live" || values.mode === "post-copy");
 
   const targets = (useStatus().data?.hosts ?? [])
     .filter((host) => host.name !== container.host && !host.witness)
@@ -107,12 +111,13 @@ export function MigrateDialog({ container }: { container: Container }) {
 
   const migrate = async () => {
     const to = values.to || check.result?.to; // the host that the dialog has named
-    const limit = live ? Math.ceil(Number(values.limit)) : 0;
-    const body = { ...request, to, force, max_downtime_ms: limit };
-    const operation = await api.post<Operation>(path`/v1/containers/${id}/migrate`, body);
-    waitFor(operation).then(({ to, result }) => {
-      toast(`Migrated ${name} to ${to}${running ? ` with ${duration(result?.downtime_ms)} of downtime` : ""}.`);
-    }, toastError);
+    const operation = await api.post<Operation>(path`/v1/containers/${id}/migrate`, { ...request, to, force });
+    waitFor(operation).then(
+      ({ to, result }) => {
+        toast(`Migrated ${name} to ${to}${running ? ` with ${duration(result?.downtime_ms)} of downtime` : ""}.`);
+      },
+      (error) => toastError(`Migrate ${name} to ${operation.to}`, error),
+    );
   };
   return (
     <FormDialog

@@ -1,7 +1,7 @@
 import "./migration.css";
 import { ArrowRight } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { api, path, useAccess, useQuery, type MoveResult, type Operation } from "../../api";
+import { api, path, useAccess, useQuery, useStatus, type MoveResult, type Operation } from "../../api";
 import { bytes, duration, sentence } from "../../format";
 import { Badge, Button, Time } from "../../kit";
 import { downtimePhase, phaseOf, phases } from "./phases";
@@ -19,6 +19,8 @@ export function RunningMigration({ operation, children }: { operation: Operation
   const { cluster, operate } = useAccess();
   const query = useQuery<Operation>(path`/v1/operations/${operation.id}?progress=true`, { every: 200 });
   const { id, status, progress, ended } = query.data ?? operation;
+  const { container } = operation;
+  const name = useStatus().data?.containers?.find(({ id }) => id === container)?.name ?? `container ${container}`;
   const stages = progress?.stages ?? [];
   const stage = stages.at(-1);
   const current =
@@ -32,7 +34,12 @@ export function RunningMigration({ operation, children }: { operation: Operation
         <Hosts {...operation} />
         <span class="grow" />
         {cluster && operate && (
-          <Button small disabled={status !== "running"} onClick={() => api.post(path`/v1/operations/${id}/stop`)}>
+          <Button
+            small
+            task={`Abort the migration of ${name}`}
+            disabled={status !== "running"}
+            onClick={() => api.post(path`/v1/operations/${id}/stop`)}
+          >
             Abort
           </Button>
         )}

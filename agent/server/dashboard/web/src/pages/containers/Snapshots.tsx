@@ -43,7 +43,7 @@ function SnapshotDialog({ container }: { container: Container }) {
 
 function restore(container: Container, { name, created }: Snapshot) {
   confirm({
-    title: `Restore ${name}?`,
+    title: `Restore ${container.name} to ${name}?`,
     text: `${container.name} returns to its state of ${dateTime(created)}. Its processes end, and all later changes to its files are lost.`,
     action: "Restore",
     danger: true,
@@ -56,13 +56,13 @@ function restore(container: Container, { name, created }: Snapshot) {
 
 function remove(container: Container, { name }: Snapshot) {
   confirm({
-    title: `Delete ${name}?`,
+    title: `Delete snapshot ${name} of ${container.name}?`,
     text: "You cannot undo this. The container does not change.",
     action: "Delete",
     danger: true,
     onSubmit: async () => {
       await waitFor(await api.delete(path`/v1/containers/${container.id}/snapshots/${name}`, undefined, respondAsync));
-      toast(`Deleted the snapshot ${name}.`);
+      toast(`Deleted snapshot ${name} of ${container.name}.`);
     },
   });
 }

@@ -81,12 +81,13 @@ export function Preview({ kind }: { kind: Kind }) {
       actions={
         <>
           <Button icon={RefreshCw} label="Compute the plan again" disabled={!address} onClick={refresh} />
-          <Button disabled={empty} onClick={() => submit(false)}>
+          <Button task={`Save the plan “${frame.title}”`} disabled={empty} onClick={() => submit(false)}>
             Save for later
           </Button>
           <Button
             kind="primary"
             icon={Check}
+            task={`Start the plan “${frame.title}”`}
             disabled={empty || !!other}
             onClick={() => confirmLosses(plan!, () => submit(true))}
           >

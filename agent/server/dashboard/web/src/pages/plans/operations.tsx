@@ -64,6 +64,8 @@ export function PlanProgress({ steps }: { steps: Step[] }) {
 
 export const act = (plan: Operation, action: string) => api.post<Operation>(path`/v1/plans/${plan.id}/${action}`);
 
+const taskOn = (plan: Operation, verb: string) => `${verb} the plan “${titleOf(plan)}”`;
+
 /** Runs `approve`. It asks first if the plan does more than migrate containers live. */
 export function confirmLosses(plan: Operation, approve: () => Promise<unknown>) {
   const names = (list: { name?: string }[] = []) => list.map((entry) => entry.name).join(", ");
@@ -77,7 +79,14 @@ export function confirmLosses(plan: Operation, approve: () => Promise<unknown>) 
   ].filter(Boolean);
   if (losses.length === 0) return approve();
   const text = losses.map((loss) => <p>{loss}</p>);
-  confirm({ title: "Approve this plan?", text, action: "Approve and start", danger: true, onSubmit: approve });
+  confirm({
+    title: "Approve this plan?",
+    task: taskOn(plan, "Start"),
+    text,
+    action: "Approve and start",
+    danger: true,
+    onSubmit: approve,
+  });
 }
 
 /** The buttons that change a stored plan. */
@@ -88,9 +97,16 @@ export function Controls({ plan }: { plan: Operation }) {
   if (plan.status === "proposed") {
     return (
       <>
-        <Button onClick={() => act(plan, "reject")}>Reject</Button>
+        <Button task={taskOn(plan, "Reject")} onClick={() => act(plan, "reject")}>
+          Reject
+        </Button>
         {mayRun && (
-          <Button kind="primary" icon={Check} onClick={() => confirmLosses(plan, () => act(plan, "approve"))}>
+          <Button
+            kind="primary"
+            icon={Check}
+            task={taskOn(plan, "Start")}
+            onClick={() => confirmLosses(plan, () => act(plan, "approve"))}
+          >
             Approve and start
           </Button>
         )}
@@ -101,6 +117,7 @@ export function Controls({ plan }: { plan: Operation }) {
   const stop = () =>
     confirm({
       title: "Stop this plan?",
+      task: taskOn(plan, "Stop"),
       text:
         `Running migrations finish, and ${count(waiting, "other")} will not start. You cannot resume a stopped plan.` +
         (plan.kind === "drain" ? ` ${plan.host} stays cordoned.` : ""),
@@ -112,7 +129,11 @@ export function Controls({ plan }: { plan: Operation }) {
   return (
     <>
       {(mayRun || !paused) && (
-        <Button icon={paused ? Play : Pause} onClick={() => act(plan, paused ? "resume" : "pause")}>
+        <Button
+          icon={paused ? Play : Pause}
+          task={taskOn(plan, paused ? "Resume" : "Pause")}
+          onClick={() => act(plan, paused ? "resume" : "pause")}
+        >
           {paused ? "Resume" : "Pause"}
         </Button>
       )}

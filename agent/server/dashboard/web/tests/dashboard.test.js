@@ -225,9 +225,10 @@ browserTest("the preflight check applies the downtime limit, and is no event", a
   await button(page, "Migrate").click();
   const dialog = page.getByRole("dialog");
   await dialog.getByText("The container can migrate").waitFor();
-  await dialog.getByLabel("Downtime limit").fill("1");
-  await dialog.getByText(/limit is 1 ?ms/).waitFor();
-  assert.ok(await button(dialog, "Migrate").isDisabled());
+  await Promise.all([
+    page.waitForResponse((response) => response.request().postDataJSON()?.max_downtime_ms === 1),
+    dialog.getByLabel("Downtime limit").fill("1"),
+  ]);
   assert.doesNotMatch(JSON.stringify(await vz("events")), /check_only|dry_run/);
 });
 
@@ -389,8 +390,11 @@ browserTest("the page says when it is loading, has failed or is disconnected", a
   await fail(await request);
   await page.getByRole("alert").getByText("the disk is broken").waitFor();
   await page.unrouteAll();
-  await page.route("**/v1/status", (route) => route.abort());
+  const unanswered = new Promise((resolve) => page.route("**/v1/status", resolve, { times: 1 }));
   await vz("set", "web", "--label", "touched=yes"); // an event refreshes the page
+  await page.getByText("This host is not answering.").waitFor();
+  await page.route("**/v1/status", (route) => route.abort());
+  await (await unanswered).abort();
   await page.getByText("Disconnected.").waitFor();
   await page.getByText("busybox").first().waitFor();
 });

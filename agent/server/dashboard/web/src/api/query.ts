@@ -9,6 +9,8 @@ import { token } from "./token";
 export interface Query<T> {
   data?: T;
   error?: APIError;
+  /** The current request has had no answer for some seconds. A host that has lost power closes no connection. */
+  overdue?: boolean;
   refresh(): void;
 }
 
@@ -20,6 +22,7 @@ export interface QueryOptions {
 }
 
 const minimumPauseMs = 200;
+const overdueMs = 4000;
 const timeoutMs = 30_000;
 
 /** One address, shared by all components that show it. It has at most one request in flight. */
@@ -49,12 +52,14 @@ class Resource {
     this.outdated = false;
     const started = performance.now();
     const { data, refresh } = this.state.value;
+    const watchdog = setTimeout(() => this.state.set({ ...this.state.value, overdue: true }), overdueMs);
     try {
       this.state.set({ data: await api.get(this.address, AbortSignal.timeout(timeoutMs)), refresh });
     } catch (thrown) {
       const error = thrown as APIError;
       this.state.set({ data: ["not_found", "denied"].includes(error.code) ? undefined : data, error, refresh });
     }
+    clearTimeout(watchdog);
     // The pause combines a burst of events into one request. It is longer for an answer that was slow.
     const pause = Math.min(Math.max(minimumPauseMs, performance.now() - started), 2000);
     await new Promise((resolve) => setTimeout(resolve, pause));

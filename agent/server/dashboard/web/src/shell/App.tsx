@@ -94,7 +94,7 @@ function Boundary({ children }: { children: ComponentChildren }) {
 /** Says on every page when its data may be out of date. */
 function Banner() {
   const state = useStore(connection);
-  const { data: status, error } = useStatus();
+  const { data: status, error, overdue } = useStatus();
   if (error ? error.code === "no_quorum" : status?.quorum === false) {
     return (
       <Notice tone="bad">
@@ -108,6 +108,14 @@ function Banner() {
       <Notice tone="warn">
         <strong>Disconnected.</strong> This page may be out of date. The dashboard keeps trying to reconnect. If this
         host is down, open the dashboard of another host.
+      </Notice>
+    );
+  }
+  if (overdue) {
+    return (
+      <Notice tone="warn">
+        <strong>This host is not answering.</strong> This page may be out of date. If the host is down, open the
+        dashboard of another host.
       </Notice>
     );
   }

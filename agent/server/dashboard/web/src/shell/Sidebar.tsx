@@ -31,8 +31,10 @@ async function logOut() {
 export function Sidebar() {
   const access = useAccess();
   const route = useRoute();
-  const state = useStore(connection);
-  const version = useStatus().data?.version;
+  const stream = useStore(connection);
+  const { data, error, overdue } = useStatus();
+  const state = error?.code === "unreachable" ? "disconnected" : overdue && stream === "live" ? "connecting" : stream;
+  const version = data?.version;
   const [open, setOpen] = useState(false); // on a phone
   useEffect(() => setOpen(false), [route]);
   const allowed = sections.filter(({ needs }) => !needs || access[needs]);

@@ -23,7 +23,7 @@ export function RecentActivity() {
       <span class={`dot ${toneOfEvent(event)}`} />
       <span class="grow">
         <strong>{event.name}</strong>
-        {event.name && event.message.startsWith("its ") && ":"} {event.message}
+        {event.name && ":"} {event.message}
       </span>
       <small>
         <Time value={event.time} />

@@ -63,7 +63,10 @@ export function browserTest(name, body) {
     context.setDefaultTimeout(timeoutMs);
     const errors = [];
     // A refresh can meet an object that is changing or gone, or an election. The page repeats it.
-    const expected = [/status of (404|409|50[234]) .*\/v1\//];
+    const expected = [
+      /status of (409|50[234]) .*\/v1\//,
+      /status of 404 .*\/v1\/(containers|stats|events|operations)\b/,
+    ];
     context.on("weberror", (thrown) => errors.push(thrown.error().stack));
     context.on("console", (line) => line.type() === "error" && errors.push(`${line.text()} ${line.location().url}`));
     context.on(

@@ -27,7 +27,7 @@ await vz("user", "create", "vic", "--role", "viewer");
 await vz("volume", "create", "data");
 const database = "database-with-a-long-name-that-fits-no-column";
 const [web] = await Promise.all([
-  run("web", "--host", "host2", "--label", "tier=front", "--publish", "8080:80"),
+  run("web", "--host", "host2", "--label", "tier=front", "--publish", "8080:80", "--volume", "data:/srv"),
   run(database, "--host", "host2"),
   run("shop", "--host", "host3", "--project", "acme"),
 ]);
@@ -212,6 +212,7 @@ browserTest("a failure names its action, and does not outlast the page", async (
   await button(page, "Cordon host2").click();
   const failure = page.getByRole("alert").filter({ hasText: /Failed to cordon host2.*it is busy/ });
   await failure.waitFor();
+  await screenshot(page, "a failure");
   await page.clock.fastForward(10_000);
   assert.deepEqual(await accessibilityFaults(page), []);
   assert.ok(await failure.isVisible(), "the failure has disappeared unread");
@@ -230,6 +231,18 @@ browserTest("the preflight check applies the downtime limit, and is no event", a
     dialog.getByLabel("Downtime limit").fill("1"),
   ]);
   assert.doesNotMatch(JSON.stringify(await vz("events")), /check_only|dry_run/);
+});
+
+browserTest("a snapshot's dialogs name the volumes that it leaves out", async (page) => {
+  await logIn(page);
+  await visit(page, `#/containers/${web.id}/snapshots`);
+  const warning = page.getByRole("dialog").getByText("data on /srv");
+  await button(page, "Create snapshot").click();
+  await warning.waitFor();
+  await submit(page, "Create", { Name: "first" });
+  await button(page, "Restore first").click();
+  await warning.waitFor();
+  await screenshot(page, "dialog restore");
 });
 
 browserTest("a change by the command line arrives through the event stream", async (page) => {

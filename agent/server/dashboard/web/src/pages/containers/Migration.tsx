@@ -6,7 +6,7 @@ import { bytes, duration, sentence } from "../../format";
 import { Badge, Button, Time } from "../../kit";
 import { downtimePhase, phaseOf, phases } from "./phases";
 
-function Hosts({ from, to, mode }: { from?: string; to?: string; mode?: string }) {
+export function Hosts({ from, to, mode }: { from?: string; to?: string; mode?: string }) {
   return (
     <span class="migration-hosts muted">
       {from} <ArrowRight role="img" aria-label="to" aria-hidden={false} /> {to} <Badge>{mode}</Badge>

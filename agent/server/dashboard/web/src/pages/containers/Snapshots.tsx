@@ -15,6 +15,7 @@ import {
   toast,
   useForm,
 } from "../../kit";
+import { MountsNotice } from "./Mounts";
 import { isRunning } from "./state";
 
 /** A snapshot can take longer than a request may wait, so each request returns an operation. */
@@ -37,6 +38,7 @@ function SnapshotDialog({ container }: { container: Container }) {
           {...bind("memory")}
         />
       )}
+      <MountsNotice container={container} text="The snapshot does not include volumes and host directories." />
     </FormDialog>
   );
 }
@@ -44,7 +46,15 @@ function SnapshotDialog({ container }: { container: Container }) {
 function restore(container: Container, { name, created }: Snapshot) {
   confirm({
     title: `Restore ${container.name} to ${name}?`,
-    text: `${container.name} returns to its state of ${dateTime(created)}. Its processes end, and all later changes to its files are lost.`,
+    text: (
+      <div class="stack">
+        <p>
+          {container.name} returns to its state of {dateTime(created)}. Its processes end, and all later changes to its
+          root file system are lost.
+        </p>
+        <MountsNotice container={container} text="Volumes and host directories are not restored." />
+      </div>
+    ),
     action: "Restore",
     danger: true,
     onSubmit: async () => {
@@ -82,7 +92,7 @@ export function Snapshots({ container }: { container: Container }) {
         rowKey={(s) => s.name}
         empty={
           <Empty icon={Camera} title="No snapshots">
-            A snapshot saves the container's files, and optionally its memory, so that you can return to them.
+            A snapshot saves the container's root file system, and optionally its memory. It does not save volumes.
           </Empty>
         }
         columns={[

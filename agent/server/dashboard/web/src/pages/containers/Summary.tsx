@@ -4,6 +4,7 @@ import { Facts, Labels, Meter, Panel, State, Time, ToneIcon, type Tone } from ".
 import { href } from "../../router";
 import { Blockers } from "./Migrate";
 import { MigrationResult } from "./Migration";
+import { describeMounts } from "./Mounts";
 import { isRunning, portsOf } from "./state";
 import { Usage } from "./Usage";
 
@@ -39,7 +40,6 @@ function Details({ container: c }: Props) {
   const disk = useQuery<Disk[]>(c.has_layer ? path`/v1/disk?ct=${c.id}` : null, { every: 60_000, timerOnly: true })
     .data?.[0];
   const diskLimit = c.disk ? bytes(c.disk) : "no limit";
-  const mounts = [...(c.volume ?? []), ...(c.bind ?? [])].map((m) => `${m.volume || m.source} on ${m.path}`);
   return (
     <Panel title="Details">
       <Facts
@@ -66,7 +66,7 @@ function Details({ container: c }: Props) {
             ) : (
               diskLimit
             ),
-          Mounts: lines(mounts),
+          Mounts: lines(describeMounts(c)),
           Features: c.feature?.join(", "),
           Labels: Object.keys(c.labels ?? {}).length > 0 && <Labels labels={c.labels} />,
           Restarts: c.restarted || undefined,

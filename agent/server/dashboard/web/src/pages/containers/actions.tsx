@@ -15,6 +15,7 @@ import {
   useForm,
 } from "../../kit";
 import { href, navigate } from "../../router";
+import { MountsNotice } from "./Mounts";
 
 interface Props {
   container: Container;
@@ -45,7 +46,8 @@ export function StopDialog({ container: { id, name } }: Props) {
   );
 }
 
-export function DestroyDialog({ container: { id, name } }: Props) {
+export function DestroyDialog({ container }: Props) {
+  const { id, name } = container;
   const [{ now }, bind] = useForm({ now: false });
   const destroy = async () => {
     await api.delete(path`/v1/containers/${id}?now=${now}`);
@@ -59,6 +61,7 @@ export function DestroyDialog({ container: { id, name } }: Props) {
           ? "The container stops, and its files and snapshots are deleted. You cannot undo this."
           : "The container stops and goes to the trash. You can restore it from there until the trash expires."}
       </p>
+      <MountsNotice container={container} tone="info" text="Volumes and host directories are not deleted." />
       <Checkbox label="Bypass the trash" {...bind("now")} />
     </FormDialog>
   );

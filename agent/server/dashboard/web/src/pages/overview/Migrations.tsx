@@ -2,7 +2,7 @@ import { ArrowLeftRight } from "lucide-preact";
 import { useQuery, type Operation, type Status } from "../../api";
 import { Badge, Empty, Loaded, Panel, Time } from "../../kit";
 import { href } from "../../router";
-import { MigrationResult, RunningMigration } from "../containers/Migration";
+import { Hosts, MigrationResult, RunningMigration } from "../containers/Migration";
 
 /** Each running migration polls its progress, so only a few are shown. */
 const maxRunning = 4;
@@ -33,6 +33,7 @@ export function Migrations({ status }: { status: Status }) {
       <div class="migration">
         <div class="row">
           {name}
+          <Hosts {...operation} />
           <span class="grow">
             <Badge tone={operation.status === "done" ? "good" : "bad"}>{operation.status}</Badge>
           </span>

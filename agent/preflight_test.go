@@ -153,6 +153,15 @@ func TestTargetIsChecked(t *testing.T) {
 	if v.OK || len(v.Blockers) != 1 || v.To == "" || !strings.Contains(v.Blockers[0].What, "avx2") {
 		t.Errorf("the check says %+v", v)
 	}
+	for limit, blockers := range map[int64]int{1: 2, 60_000: 1} {
+		v, err := h.Preflight(t.Context(), "web", api.MigrateRequest{MaxDowntimeMS: limit})
+		if err != nil || len(v.Blockers) != blockers || blockers == 2 && !strings.Contains(v.Blockers[1].What, "the limit is 1ms") {
+			t.Errorf("with a limit of %d ms, the check says %+v, %v", limit, v, err)
+		}
+	}
+	if _, err := h.Preflight(t.Context(), "web", api.MigrateRequest{Mode: cluster.ModeOffline, MaxDowntimeMS: 1}); api.CodeOf(err) != api.CodeRefused {
+		t.Errorf("the check of an offline migration with a downtime limit: %v", err)
+	}
 	_, err = h.Migrate(t.Context(), "web", api.MigrateRequest{})
 	if api.CodeOf(err) != api.CodeRefused || !strings.Contains(err.Error(), "avx2") || !strings.Contains(err.Error(), "choose another host") {
 		t.Errorf("the migration was refused with %v", err)

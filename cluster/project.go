@@ -111,6 +111,9 @@ func (c AddProject) apply(s *State) (any, error) {
 	if strings.Contains(p.Name, ".") { // it is one label of DNS names
 		return nil, Refuse(ErrInvalid, "%q is not a valid project name; use lower-case letters, digits and '-'", p.Name)
 	}
+	if p.Name == "pod" || p.Name == "pods" {
+		return nil, Refuse(ErrInvalid, "the project name %q is reserved, because %s/NAME means a container; choose another name", p.Name, p.Name)
+	}
 	if s.Project(p.Name) != nil {
 		return nil, Refuse(ErrConflict, "project %q already exists; choose another name", p.Name)
 	}

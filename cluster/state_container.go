@@ -68,7 +68,7 @@ func (s *State) resolveTemplate(ct *Container) error {
 		if ct.Digest != "" {
 			name = ct.Digest
 		}
-		return Refuse(ErrNotFound, "template %q not found; 'vzcluster template ls' shows the templates", name)
+		return ErrNoTemplate(name)
 	}
 	ct.Template, ct.Digest = t.Name, t.Digest
 	return nil

@@ -179,3 +179,9 @@ func (s *State) dropUnused(digest string) {
 		}
 	}
 }
+
+// ErrNoTemplate returns the error for a template that a new container needs and the cluster lacks.
+func ErrNoTemplate(name string) error {
+	return Refuse(ErrNotFound, "template %q not found; see 'vzcluster template ls', or add it with 'vzcluster template build' or "+
+		"'vzcluster template import NAME FILE|docker://IMAGE'", name)
+}

@@ -251,7 +251,9 @@ func (s *State) MountVolumes(ct *Container) error {
 		}
 		v := s.VolumeOf(ct, *m)
 		if v == nil {
-			return errNoVolume(m.Volume)
+			_, name := SplitName(m.Volume, ct.Project)
+			return Refuse(ErrNotFound, "volume %q not found; create it with 'vzcluster volume create %s', or see 'vzcluster volume ls'",
+				m.Volume, Qualify(ct.Project, name))
 		}
 		m.Volume = v.Name
 		m.Source, m.Shared, m.Size, m.Device = v.Source, v.Host == "" && !v.Managed(), v.Size, v.Device

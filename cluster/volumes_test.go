@@ -258,3 +258,15 @@ func TestResizeVolume(t *testing.T) {
 		t.Errorf("the volumes have the device indexes %d and %d", own, other)
 	}
 }
+
+func TestErrorsNameTheNextStep(t *testing.T) {
+	s := must(t, NewState(), threeHosts()...)
+	for want, c := range map[string]Command{
+		"'vzcluster volume create data'": withVolume("data", "h1", false),
+		"is reserved":                    addProject("pod", Quota{}),
+	} {
+		if _, _, err := s.Apply(c); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}

@@ -51,19 +51,27 @@ func timeFor(bytes, sample int64, took time.Duration) time.Duration {
 	return time.Duration(float64(bytes) / rate * float64(time.Second))
 }
 
+// LeastDowntime returns the predicted downtime of a live migration without the time for its memory. last is the
+// container's last migration, or nil. A migration with a lower limit is always refused.
+func LeastDowntime(last *cluster.MoveResult) time.Duration {
+	if last == nil || last.FixedMS <= 0 {
+		return defaultFixed
+	}
+	return time.Duration(last.FixedMS * float64(time.Millisecond))
+}
+
 // predict refuses the migration if the predicted downtime exceeds the limit.
 func (m *outgoing) predict(context.Context) error {
 	if !m.live {
 		return nil
 	}
-	m.predicted = prediction{fixed: defaultFixed}
+	var last *cluster.MoveResult
+	if m.LastMigration != nil {
+		last = m.LastMigration(m.op.Container)
+	}
+	m.predicted = prediction{fixed: LeastDowntime(last)}
 	if !m.postCopy {
 		m.predicted.memory = m.precopy.memoryTime()
-	}
-	if m.LastMigration != nil {
-		if last := m.LastMigration(m.op.Container); last != nil && last.FixedMS > 0 {
-			m.predicted.fixed = time.Duration(last.FixedMS * float64(time.Millisecond))
-		}
 	}
 	if budget := m.maxDowntime(); budget > 0 && m.predicted.total() > budget {
 		return fmt.Errorf("%w: the predicted downtime is about %s (%s for the memory), and the limit is %s",

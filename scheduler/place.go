@@ -220,8 +220,12 @@ func explainNoFit(hosts []HostReason, req Request) string {
 				verb = " are "
 			}
 			parts = append(parts, joinNames(ns)+verb+t)
+		case strings.HasPrefix(t, "it is pinned to "): // it rules out all other hosts
+			parts = append(parts, t)
+		case strings.HasSuffix(t, " in the zone"):
+			parts = append(parts, t+" of "+joinNames(ns))
 		default:
-			parts = append(parts, t+" on "+joinNames(ns))
+			parts = append(parts, strings.TrimSuffix(t, " on the host")+" on "+joinNames(ns))
 		}
 	}
 	if len(parts) == 0 && req.Exclude != "" {

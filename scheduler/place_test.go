@@ -168,3 +168,16 @@ func TestCoresOfOneContainer(t *testing.T) {
 		t.Errorf("it is immovable: %s", p.DescribeUnplaced())
 	}
 }
+
+func TestNoFitNamesHostsOnce(t *testing.T) {
+	for topic, want := range map[string]string{
+		"it is pinned to host2":               "it is pinned to host2",
+		"group web already has 1 on the host": "group web already has 1 on host1 and host3",
+		"group web already has 1 in the zone": "group web already has 1 in the zone of host1 and host3",
+	} {
+		hosts := []HostReason{{Host: "host1", topic: topic}, {Host: "host3", topic: topic}}
+		if got := explainNoFit(hosts, Request{}); got != "no host can take it: "+want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -85,6 +86,15 @@ func ParseIP(s string) (string, error) {
 	return s, nil
 }
 
+// CleanPath removes trailing and repeated slashes and "." from an absolute path. It leaves other paths and those with
+// ".." unchanged, because a symbolic link can change their meaning.
+func CleanPath(p string) string {
+	if !path.IsAbs(p) || slices.Contains(strings.Split(p, "/"), "..") {
+		return p
+	}
+	return path.Clean(p)
+}
+
 // ParseBinds parses DIR:PATH[:ro][:shared] values.
 func ParseBinds(words []string) (out []cluster.Mount, err error) {
 	for _, w := range words {
@@ -92,7 +102,7 @@ func ParseBinds(words []string) (out []cluster.Mount, err error) {
 		if len(parts) < 2 {
 			return nil, fmt.Errorf("invalid mount %q; use DIR:PATH, for example /srv/data:/data:ro", w)
 		}
-		m := cluster.Mount{Source: parts[0], Path: parts[1]}
+		m := cluster.Mount{Source: CleanPath(parts[0]), Path: CleanPath(parts[1])}
 		for _, option := range parts[2:] {
 			switch option {
 			case "ro":
@@ -120,7 +130,7 @@ func ParseVolumes(words []string) (out []cluster.Mount, err error) {
 		if name == "" || strings.Contains(name, "/") || inside == "" || more && option != "ro" && option != "rw" {
 			return nil, fmt.Errorf("invalid volume mount %q; use NAME:PATH[:ro], for example data:/srv", w)
 		}
-		out = append(out, cluster.Mount{Volume: name, Path: inside, ReadOnly: option == "ro"})
+		out = append(out, cluster.Mount{Volume: name, Path: CleanPath(inside), ReadOnly: option == "ro"})
 	}
 	return out, nil
 }

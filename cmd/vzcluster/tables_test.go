@@ -71,7 +71,7 @@ func TestEveryTableFits(t *testing.T) {
 		"project list", "project show p", "user list", "user show " + longName, "user token list", "snapshot list web", "script show web",
 		"trash list", "template list", "template show t", "template gc --dry-run", "volume list", "volume show " + volume, "network list",
 		"network show " + volume, "firewall list web", "orphan list", "stats", "stats --net", "stats --history web", "top --once",
-		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h",
+		"top --once web", "df", "events", "ubc web", "place --why --template t", "whatif host-dies h", "top nodes", "get node " + longHost,
 	}
 	for _, line := range lines {
 		r := f.RunWith(clitest.OnTerminal, "", strings.Fields(line)...)

@@ -33,7 +33,7 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"kill web": "stop -f web", "stop -t 5 web": "stop --grace 5 web", "pause web": "suspend web", "unpause web": "resume web",
 		"uncordon h": "host activate h", "host uncordon h": "host activate h", "host undrain h": "host activate h",
 		"node uncordon h": "host activate h", "drain h --ignore-daemonsets -n": "host drain h --dry-run",
-		"cluster evacuate h": "host drain h", "cluster list": "host list", "top nodes": "host ls -o wide", "top web": "top web",
+		"cluster evacuate h": "host drain h", "cluster list": "host list", "top nodes": "host ls --usage", "top web": "top web",
 		"restore web s": "snapshot switch web s", "snapshot restore web s": "snapshot switch web s",
 		"images": "template ls", "image ls": "template ls", "image delete a": "template rm a", "rmi a": "template rm a",
 		"volume delete a": "volume rm a", "volume inspect a": "volume show a", "network inspect a": "network show a",
@@ -41,11 +41,18 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"exec web -it -- sh -l": "exec -it web sh -l", "exec web --cwd /a -- ls": "exec -w /a web ls",
 		"exec web -u app rm -i -- x": "exec -u app web rm -i -- x",
 		"exec --all ls -l -- x":      "exec --all -- ls -l -- x", "logs -fn 5 web": "logs --follow --tail 5 web",
+		"describe pod/a": "show a", "delete pod/a pods/b": "destroy a b", "exec pod/a -- ls pod/b": "exec a ls pod/b", "logs pod/a": "logs a",
+		"describe node/h": "host show h", "get node/h node/i": "host ls h i", "drain node/h": "host drain h", "move pod/a node/h": "migrate a h",
 		"apply --filename - --dry-run=client": "apply -f - --dry-run=true", "help delete": "help destroy",
 	} {
 		got, err := permute(app, theirs)
 		if want, wantErr := permute(app, ours); err != nil || wantErr != nil || got != want {
 			t.Errorf("%s: got %q, %v; want %q, %v", theirs, got, err, want, wantErr)
+		}
+	}
+	for line, kept := range map[string]string{"exec a ls pod/b": " pod/b", "show node/a": " node/a", "destroy -f shop/a": " shop/a"} {
+		if got, err := permute(app, line); err != nil || !strings.HasSuffix(got, kept) {
+			t.Errorf("%s: got %q, %v", line, got, err)
 		}
 	}
 	for theirs, advice := range map[string]string{
@@ -54,7 +61,9 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"run -it alpine": "vzcluster enter", "run -e A=b web": "exec -e", "run --rm web": "vzcluster destroy",
 		"pull alpine": "template import", "file push a web/a": "vzcluster cp", "delete node host1": "host leave",
 		"trash rm web": "trash empty", "ps -f name=web": "-l KEY=VALUE", "stop --stateful web": "suspend",
-		"run -d=false web": "takes no value", "snapshot web s": "use one of",
+		"run -d=false web": "takes no value", "snapshot web s": "snapshot create CT", "delete node/h": "host leave",
+		"delete -f m.yaml -y": "name the containers", "delete -f -": "name the containers", "delete --filename m": "name the containers",
+		"create -f m.yaml": "apply -f",
 	} {
 		if got, err := permute(app, theirs); api.CodeOf(err) != api.CodeUsage || !strings.Contains(err.Error(), advice) {
 			t.Errorf("%s: got %q, %v; want an error with %q", theirs, got, err, advice)

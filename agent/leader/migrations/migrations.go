@@ -7,6 +7,7 @@ package migrations
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
+	"github.com/vzcluster/vzcluster/migrate"
 	"github.com/vzcluster/vzcluster/scheduler"
 )
 
@@ -59,7 +61,25 @@ func (mc *Controller) Check(ctx context.Context, ct string, req api.MigrateReque
 			mode = req.Mode
 		}
 	}
-	return mc.check(ctx, c, to, mode)
+	v, err := mc.check(ctx, c, to, mode)
+	if err != nil || c.State != cluster.Running || req.MaxDowntimeMS == 0 {
+		return v, err
+	}
+	if !cluster.IsLiveMode(mode) {
+		return v, errNoDowntimeLimit(c, req.Mode)
+	}
+	least, limit := migrate.LeastDowntime(mc.Store.State().LastMove(c.ID)), time.Duration(req.MaxDowntimeMS)*time.Millisecond
+	if least > limit {
+		v.OK, v.Blockers = false, append(v.Blockers, api.Blocker{
+			What:   fmt.Sprintf("the predicted downtime is at least %s, and the limit is %s", least.Round(time.Millisecond), limit),
+			Remedy: "raise the downtime limit, or migrate without one",
+		})
+	}
+	return v, nil
+}
+
+func errNoDowntimeLimit(c *cluster.Container, mode string) error {
+	return api.Errorf(api.CodeRefused, "", "cannot limit the downtime of %s in mode %s: the container is restarted, and its startup time is unknown", c.Ref(), mode)
 }
 
 // Migrate starts the migration of the container with the CTID or name ct, unless something blocks it.
@@ -131,7 +151,7 @@ func (mc *Controller) chooseMode(ctx context.Context, c *cluster.Container, to s
 		}
 	}
 	if !cluster.IsLiveMode(mode) && req.MaxDowntimeMS > 0 {
-		return "", api.Errorf(api.CodeRefused, "", "cannot limit the downtime of %s in mode %s: the container is restarted, and its startup time is unknown", c.Ref(), mode)
+		return "", errNoDowntimeLimit(c, mode)
 	}
 	return mode, nil
 }

@@ -64,7 +64,7 @@ func (ps *Service) addContainers(o *createRequest, req api.CreateRequest) error 
 	}
 	t := ps.Store.State().TemplateFor(req.Project, req.Template)
 	if t == nil {
-		return rpc.NotFound("template", req.Template, "vzcluster template ls")
+		return api.Errorf(api.CodeNotFound, "", "%v", cluster.ErrNoTemplate(req.Template))
 	}
 	if req.Host != "" && ps.Store.State().Host(req.Host) == nil {
 		return rpc.NotFound("host", req.Host, "vzcluster host ls")

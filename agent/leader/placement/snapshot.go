@@ -14,7 +14,6 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/peer"
-	"github.com/vzcluster/vzcluster/agent/rpc"
 	"github.com/vzcluster/vzcluster/agent/store"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/scheduler"
@@ -158,7 +157,7 @@ func (ps *Service) Explain(req api.CreateRequest) (api.PlaceReply, error) {
 	if req.Template != "" {
 		t := ps.Store.State().TemplateFor(req.Project, req.Template)
 		if t == nil {
-			return api.PlaceReply{}, rpc.NotFound("template", req.Template, "vzcluster template ls")
+			return api.PlaceReply{}, api.Errorf(api.CodeNotFound, "", "%v", cluster.ErrNoTemplate(req.Template))
 		}
 		digest = t.Digest
 	}

@@ -21,13 +21,9 @@ func hostCommand() *cli.Command {
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "list hosts and their reserved resources",
-				Action: command.WithClient(0, 0, func(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-					hs, err := cl.Hosts(ctx)
-					if err != nil {
-						return err
-					}
-					return e.Show(c, hs, view.Hosts(hs))
-				}),
+				ArgsUsage: "[HOST...]",
+				Flags:     []cli.Flag{&cli.BoolFlag{Name: "usage", Usage: "show the CPU usage of each host's containers, and the pressure"}},
+				Action:    command.WithClient(0, -1, listHosts),
 			},
 			{Name: "show", Usage: "show a host, its health and its reserved resources", ArgsUsage: "HOST", Action: command.WithClient(1, 1, showHost)},
 			{
@@ -54,6 +50,24 @@ an address or a name, with an optional port. The command needs no leader.`,
 			},
 		}, hostSettingCommands()...),
 	}
+}
+
+func listHosts(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
+	hs, err := cl.Hosts(ctx)
+	if err != nil {
+		return err
+	}
+	names := c.Args().Slice()
+	for _, name := range names {
+		if !slices.ContainsFunc(hs, func(h api.Host) bool { return h.Name == name }) {
+			return api.Errorf(api.CodeNotFound, "see 'vzcluster host ls'", "host %q not found", name)
+		}
+	}
+	hs = slices.DeleteFunc(hs, func(h api.Host) bool { return len(names) > 0 && !slices.Contains(names, h.Name) })
+	if c.Bool("usage") {
+		return e.Show(c, hs, view.HostUsage(hs))
+	}
+	return e.Show(c, hs, view.Hosts(hs))
 }
 
 // reconnect tries every address, even if an earlier one fails.

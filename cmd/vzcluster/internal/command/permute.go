@@ -166,6 +166,9 @@ func (p *permuter) enter(word string) error {
 		} else if p.command != nil {
 			hint = "; use one of: " + strings.Join(p.names(), ", ")
 		}
+		if p.path == "vzcluster snapshot" { // as in 'lxc snapshot CT NAME'
+			hint += "; create a snapshot with 'vzcluster snapshot create CT [NAME]'"
+		}
 		return p.usagef("unknown command %q%s", word, hint)
 	}
 	p.command = next

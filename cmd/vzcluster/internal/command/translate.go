@@ -1,6 +1,7 @@
 package command
 
 import (
+	"path"
 	"slices"
 	"strings"
 
@@ -55,7 +56,21 @@ func (p *permuter) translateVerb(typed string) (bool, error) {
 // translateArgs adapts the arguments of another tool's command, or explains why they cannot work here.
 func (p *permuter) translateArgs() error {
 	p.args = append(p.args, p.lastArgs...)
+	p.dropKinds()
+	first, _, _ := strings.Cut(strings.Join(p.args, " "), " ")
+	host, isHost := cutKind(first, "node|nodes")
 	switch {
+	case isHost && isOneOf("describe|inspect", p.typed) && slices.Equal(p.words, []string{"show"}):
+		p.words, p.args[0] = []string{"host", "show"}, host
+	case isHost && p.typed == "get" && slices.Equal(p.words, []string{"ls"}):
+		p.words = []string{"host", "list"}
+		for i := range p.args {
+			p.args[i], _ = cutKind(p.args[i], "node|nodes")
+		}
+	case isHost && p.typed == "delete":
+		return api.Errorf(api.CodeUsage, "remove a host with 'vzcluster host leave', or a container with 'vzcluster destroy'", "cannot run 'delete %s'", first)
+	case p.path == "vzcluster destroy" && p.has("force") && isFile(first):
+		return api.Errorf(api.CodeUsage, destroyFromFile, "-f means --force here, and %q looks like a file", first)
 	case p.typed == "info" && len(p.args) == 0:
 		p.words = []string{"status"}
 	case p.typed == "launch" && len(p.args) == 2 && !p.has("template"):
@@ -69,6 +84,38 @@ func (p *permuter) translateArgs() error {
 		}
 	}
 	return nil
+}
+
+// dropKinds turns kubectl's pod/NAME into NAME where the command takes a container, and node/NAME where it takes a host.
+func (p *permuter) dropKinds() {
+	if p.command == nil {
+		return
+	}
+	usage := strings.Fields(p.command.ArgsUsage)
+	for i := range p.args {
+		if i >= len(usage) && (len(usage) != 1 || !strings.Contains(usage[0], "...")) {
+			return
+		}
+		switch strings.Trim(usage[min(i, len(usage)-1)], "[].") {
+		case "CT", "CT[,CT":
+			p.args[i], _ = cutKind(p.args[i], "pod|pods")
+		case "HOST":
+			p.args[i], _ = cutKind(p.args[i], "node|nodes")
+		}
+	}
+}
+
+// cutKind returns the NAME of KIND/NAME if KIND is one of kinds, and otherwise arg and false.
+func cutKind(arg, kinds string) (string, bool) {
+	if kind, name, _ := strings.Cut(arg, "/"); name != "" && isOneOf(kinds, kind) {
+		return name, true
+	}
+	return arg, false
+}
+
+// isFile reports whether an argument looks like a manifest or a directory of them.
+func isFile(arg string) bool {
+	return isOneOf(".yaml|.yml|.json", path.Ext(arg)) || arg == "-" || strings.HasSuffix(arg, "/") || strings.IndexAny(arg, "./") == 0
 }
 
 // findForeign returns the entry for a flag that the command does not have.

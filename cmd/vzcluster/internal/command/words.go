@@ -58,7 +58,7 @@ func foreignWords() []word {
 		{typed: "describe namespace|ns", means: "project show"},
 		{typed: "delete pod|pods|po", means: "destroy"},
 		{typed: "top pods", means: "stats"},
-		{typed: "top nodes", means: "host list --output=wide"},
+		{typed: "top nodes", means: "host list --usage"},
 
 		{typed: "node|cluster", means: "host"},
 		{typed: "nodes|hosts", means: "host list"},
@@ -89,6 +89,7 @@ func foreignWords() []word {
 		{typed: "commit|publish|save", advice: "keep a container's files with 'vzcluster snapshot create' or 'vzcluster clone'"},
 		{typed: "checkpoint", advice: "use 'vzcluster snapshot create CT --memory'"},
 		{typed: "config|edit|patch", advice: "use 'vzcluster set CT FLAGS', or 'vzcluster export' and 'vzcluster apply'"},
+		{typed: "replace", advice: "use 'vzcluster apply -f FILE'"},
 		{typed: "resize", advice: "use 'vzcluster set CT --ram SIZE --disk SIZE' or 'vzcluster volume resize'"},
 		{typed: "annotate", advice: "use 'vzcluster label' or 'vzcluster set CT --description TEXT'"},
 		{typed: "file", advice: "copy files with 'vzcluster cp FILE CT:PATH' or 'vzcluster cp CT:PATH FILE'"},
@@ -171,6 +172,8 @@ type foreignFlag struct {
 	advice   string
 }
 
+const destroyFromFile = "name the containers, as in 'vzcluster destroy web db', or select them by label with -l KEY=VALUE"
+
 // Special values of foreignFlag.means.
 const (
 	ignored  = "(ignored)"  // a flag without a value that asks for what we always do
@@ -224,6 +227,9 @@ func foreignFlags() []foreignFlag {
 		{commands: create, typed: "e|env|env-file", advice: "a container runs an init system; give variables to a command with 'vzcluster exec -e'"},
 		{commands: create, typed: "entrypoint|command|u|user|workdir", advice: "a container runs an init system; run a command with 'vzcluster exec'"},
 		{commands: create, typed: "rm|ephemeral", advice: "a container stays until you run 'vzcluster destroy'"},
+		{commands: create, typed: "f|file|filename", advice: "create containers from a file with 'vzcluster apply -f FILE'"},
+		{commands: "destroy", typed: "file|filename", advice: destroyFromFile},
+		{commands: "show", typed: "f|file|filename", advice: "choose a format with -o, or compare a file with 'vzcluster diff -f FILE'"},
 		{commands: create, typed: "n", advice: "use --name, --network or --project"},
 		{commands: settings, typed: "c|config", advice: "each setting has a flag, such as --ram or --cpus"},
 		{commands: settings, typed: "P|port|expose|publish-all", advice: "use --publish HOSTPORT:CTPORT"},

@@ -50,7 +50,7 @@ Examples:
 }
 
 func cloneRequest(c *cli.Context) (r api.CloneRequest, err error) {
-	r = api.CloneRequest{Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"), MountDel: c.StringSlice("unbind")}
+	r = api.CloneRequest{Hostname: c.String("hostname"), Snapshot: c.String("snapshot"), Start: c.Bool("start"), MountDel: flags.Paths(c, "unbind")}
 	if r.MountAdd, err = api.ParseVolumes(c.StringSlice("volume")); err != nil {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}
@@ -85,7 +85,7 @@ Example:
 			if err != nil {
 				return err
 			}
-			keep := c.StringSlice("keep")
+			keep := flags.Paths(c, "keep")
 			what := "all its files"
 			if len(keep) > 0 {
 				what = "all its files except " + strings.Join(keep, ", ")
@@ -93,7 +93,7 @@ Example:
 			if err := e.Confirm(c, "reinstall %s and delete %s?", c.Args().First(), what); err != nil {
 				return err
 			}
-			ct, err := cl.Reinstall(ctx, c.Args().First(), api.ReinstallRequest{TaskRequest: task, Template: c.String("template"), Keep: keep})
+			ct, err := cl.Reinstall(ctx, c.Args().First(), api.ReinstallRequest{TaskRequest: task, Template: flags.TemplateName(c.String("template")), Keep: keep})
 			if err != nil {
 				return err
 			}

@@ -45,12 +45,30 @@ func TestResolverFlags(t *testing.T) {
 func TestTemplateAsArgument(t *testing.T) {
 	f := newAgent(t, map[api.Route]any{api.RouteTemplates: []api.Template{{Name: "alpine"}, {Name: "debian-12"}}, api.RouteCreate: clitest.Web()})
 	for args, want := range map[string]string{
-		"create --name web alpine": `{"name":"web","template":"alpine"`,
-		"create alpine":            `{"name":"alpine","template":"alpine"`,
-		"create --name web 105":    `{"id":105,"name":"web","template":"debian-12"`,
+		"create --name web alpine":              `{"name":"web","template":"alpine"`,
+		"create busybox:latest":                 `{"template":"busybox"`,
+		"create --name web debian:12":           `{"name":"web","template":"debian-12"`,
+		"create web --image images:debian/13":   `{"name":"web","template":"debian-13"`,
+		"create docker.io/library/ubuntu:noble": `{"template":"ubuntu-24.04"`,
+		"create ghcr.io/acme/debian:12":         `{"template":"ghcr.io/acme/debian:12"`,
+		"create images:debian/12/cloud":         `{"template":"images:debian/12/cloud"`,
+		"create alpine":                         `{"name":"alpine","template":"alpine"`,
+		"create --name web 105":                 `{"id":105,"name":"web","template":"debian-12"`,
 	} {
 		if r := f.Run(strings.Fields(args)...); r.Code != 0 || !strings.HasPrefix(f.LastBody(), want) {
 			t.Errorf("%s sends %s, want %s (%+v)", args, f.LastBody(), want, r)
 		}
+	}
+}
+
+func TestPathsAreCleaned(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{api.RouteContainer: clitest.Web(), api.RouteSet: clitest.Web()})
+	for _, flag := range []string{"--volume=etc:/etc/nginx/", "--bind=/srv/:/etc//nginx/.", "--unbind=/etc/nginx/"} {
+		if r := f.Run("set", "web", flag); r.Code != 0 || !strings.Contains(f.LastBody(), `"/etc/nginx"`) {
+			t.Errorf("%s sends %s (%+v)", flag, f.LastBody(), r)
+		}
+	}
+	if r := f.Run("set", "web", "--bind=/srv/../etc:/a"); r.Code != 2 {
+		t.Errorf("a path with ..: %+v", r)
 	}
 }

@@ -57,9 +57,10 @@ func CreateRequest(ctx context.Context, c *cli.Context, cl *client.Client) (api.
 	r.NameServers, r.SearchDomains = c.StringSlice("nameserver"), c.StringSlice("searchdomain")
 	var err error
 	word := c.Args().First()
-	if _, err := strconv.Atoi(word); err != nil && r.Template == "" && r.Name != "" && word != r.Name {
+	if _, err := strconv.Atoi(word); err != nil && r.Template == "" && (isImage(word) || r.Name != "" && word != r.Name) {
 		r.Template, word = word, "" // as in 'docker run --name NAME IMAGE'
 	}
+	r.Template = TemplateName(r.Template)
 	if r.ID, r.Name, err = IDOrName(c, word); err != nil {
 		return r, err
 	}

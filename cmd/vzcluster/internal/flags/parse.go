@@ -114,3 +114,11 @@ func ParseSize(s string) (int64, error) { return api.ParseSize(s) }
 
 // ParseCPUs parses cores, such as 0.5, into millicores.
 func ParseCPUs(s string) (int64, error) { return api.ParseCPUs(s) }
+
+// Paths returns the values of a repeatable flag, cleaned with api.CleanPath.
+func Paths(c *cli.Context, name string) (paths []string) {
+	for _, p := range c.StringSlice(name) {
+		paths = append(paths, api.CleanPath(p))
+	}
+	return paths
+}

@@ -86,7 +86,7 @@ func SetRequest(c *cli.Context) (r api.SetRequest, err error) {
 		return r, command.Usagef(c, "--volume: %v", err)
 	}
 	r.MountAdd = append(r.MountAdd, volumes...)
-	r.MountDel = c.StringSlice("unbind")
+	r.MountDel = Paths(c, "unbind")
 	if r.Firewall, err = readFirewall(c); err != nil {
 		return r, err
 	}

@@ -42,7 +42,8 @@ The keys are the flags of 'create' and 'set' and take the same values. The key f
 is 'labels', and the key for --nic-add is 'nic'. A repeatable flag takes a list, which
 replaces the container's current list. Omitted keys and containers that the file does not
 name are left unchanged. Without state, a new container is started and an
-existing one keeps its state.
+existing one keeps its state. If a project, template, host, network or volume is missing,
+nothing is changed.
 
 Example:
   vzcluster `
@@ -122,6 +123,7 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 		return nil, err
 	}
 	var out []change
+	var needed []reference
 	for _, d := range documents {
 		var old *api.Container
 		for i := range now {
@@ -137,9 +139,9 @@ func planChanges(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 			}
 			return nil, command.Usagef(c, "%s: %v", d.name, err)
 		}
-		out = append(out, some...)
+		out, needed = append(out, some...), append(needed, d.newReferences(old)...)
 	}
-	return out, nil
+	return out, checkReferences(ctx, cl, needed)
 }
 
 // changes returns the changes for one container in execution order. old is nil for a new container.

@@ -86,3 +86,32 @@ func TestApplyWithoutState(t *testing.T) {
 		}
 	}
 }
+
+func TestApplyChecksNamesFirst(t *testing.T) {
+	f := newAgent(t, map[api.Route]any{
+		api.RouteContainers: []api.Container{clitest.Web()}, api.RouteHosts: clitest.Hosts(), api.RouteProjects: []api.Project{{Name: "shop"}},
+		api.RouteTemplates: []api.Template{{Name: "alpine"}, {Name: "own", Project: "shop"}},
+		api.RouteNetworks:  []api.Network{{Name: "inner"}}, api.RouteVolumes: []api.Volume{{Name: "data"}},
+	})
+	const first = "{name: first, template: alpine, host: host1, network: inner, volume: ['data:/a']}\n---\n"
+	for second, missing := range map[string]string{
+		"{name: a, template: nosuch}":                              `a: template "nosuch"`,
+		"{name: a, template: own}":                                 `template "own"`,
+		"{name: a, template: alpine, host: h9}":                    `host "h9"`,
+		"{name: a, template: alpine, network: n9}":                 `network "n9"`,
+		"{name: a, template: alpine, project: p9}":                 `project "p9"`,
+		"{name: shop/a, template: own, volume: ['data:/a']}":       `volume "data"`,
+		"{name: web, pin: h9}":                                     `host "h9"`,
+		"{name: web, nic: ['eth1,network=n9']}":                    `network "n9"`,
+		"{name: web, template: 'debian:12', pin: none}":            "",
+		"{name: shop/a, template: default/alpine, network: inner}": "",
+	} {
+		r := f.RunWith(nil, first+second, "apply", "--dry-run", "-f", "-")
+		if missing == "" && r.Code != 0 || missing != "" && (r.Code != 3 || !strings.Contains(r.Stderr, missing+" not found")) {
+			t.Errorf("%s: %+v", second, r)
+		}
+		if missing != "" && f.RunWith(nil, first+second, "apply", "-f", "-") != r {
+			t.Errorf("%s: apply does not fail like its dry run", second)
+		}
+	}
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -148,7 +149,9 @@ func newDocument(says map[string]yamlValues) (document, error) {
 		if says[spelled] == nil && isList(key) {
 			return d, fmt.Errorf("%s: missing value; use [] for an empty list", key)
 		}
-		d.settings[key] = says[spelled]
+		if d.settings[key] = says[spelled]; key == "template" {
+			d.settings[key] = view.Strings(says[spelled], flags.TemplateName)
+		}
 	}
 	switch {
 	case d.name == "":

@@ -28,6 +28,7 @@ If the output goes to a pipe or a file, only a shell reads your keyboard, unless
 
 In several containers, CMD runs concurrently and without input, and each output line starts
 with the container's name. The exit code is the first non-zero one in the list, or 0.
+A shell without a command, -i and -t need a selection of exactly one container.
 
 Examples:
   vzcluster exec -u www-data -w /srv web -- make
@@ -59,11 +60,9 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 			return command.Usagef(c, "--env: invalid variable %q; use KEY=VALUE, for example LANG=C", kv)
 		}
 	}
-	if first := c.Args().First(); selects || strings.Contains(first, ",") {
-		if x.TTY || c.Bool("interactive") {
-			return command.Usagef(c, "--tty and --interactive cannot be used with several containers")
-		}
-		names := strings.Split(first, ",")
+	ct := c.Args().First()
+	if selects || strings.Contains(ct, ",") {
+		names := strings.Split(ct, ",")
 		if selects {
 			names, x.Args = nil, c.Args().Slice()
 		}
@@ -71,7 +70,17 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 		if err != nil {
 			return err
 		}
-		return execMany(ctx, e, cl, names, x)
+		switch asksForInput := x.TTY || c.Bool("interactive"); {
+		case !asksForInput && !isBareShell(x.Args):
+			return execMany(ctx, e, cl, names, x)
+		case len(names) == 1:
+			ct = names[0]
+		case asksForInput:
+			return command.Usagef(c, "--tty and --interactive cannot be used with several containers")
+		default:
+			return api.Errorf(api.CodeUsage, "open a shell in one with 'vzcluster enter "+names[0]+"', or give a command with -c",
+				"%s would exit at once, because a command in %d containers gets no input", x.Args[0], len(names))
+		}
 	}
 	keyboard, screen := e.IsTerminal(e.Stdin) && inForeground(e.Stdin), e.IsTerminal(e.Stdout)
 	if !c.IsSet("tty") {
@@ -79,7 +88,7 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 	}
 	// A pager at the end of a pipe needs the keyboard. But a shell without input would exit silently, and the user's
 	// next line would run on this machine.
-	code, err := Run(ctx, e, cl, c.Args().First(), x, c.Bool("interactive") || keyboard && (screen || isBareShell(x.Args)))
+	code, err := Run(ctx, e, cl, ct, x, c.Bool("interactive") || keyboard && (screen || isBareShell(x.Args)))
 	if err == nil && code != 0 {
 		err = command.ExitCode(code)
 	}
@@ -89,7 +98,7 @@ func runExec(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Cli
 // isBareShell reports whether args start a shell that reads its commands from standard input.
 func isBareShell(args []string) bool {
 	return slices.Contains([]string{"sh", "ash", "bash", "dash", "ksh", "zsh", "fish"}, path.Base(args[0])) &&
-		!slices.ContainsFunc(args[1:], func(arg string) bool { return !strings.HasPrefix(arg, "-") })
+		!slices.ContainsFunc(args[1:], func(arg string) bool { return !strings.HasPrefix(arg, "-") || arg == "--version" || arg == "--help" })
 }
 
 // Run runs a command in a container with the streams of e and returns its exit code.

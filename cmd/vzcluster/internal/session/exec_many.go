@@ -13,6 +13,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/api"
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
 const maxConcurrentExecs = 16
@@ -54,6 +55,9 @@ func execMany(ctx context.Context, e *command.Env, cl *client.Client, names []st
 		failed = append(failed, fmt.Sprintf("%s (%d)", names[i], code))
 	}
 	if first == 0 {
+		if e.IsTerminal(e.Stdin) && e.IsTerminal(e.Stderr) { // a program that waits for input, such as python, has exited silently
+			e.Progressf("%s ran without input and has ended in %s", x.Args[0], view.Count(len(names), "container"))
+		}
 		return nil
 	}
 	e.Progressf("vzcluster: the command failed in %d of %d containers: %s", len(failed), len(names), strings.Join(failed, ", "))

@@ -94,7 +94,7 @@ func TestExecInSeveral(t *testing.T) {
 		}
 		lock.Unlock()
 	}
-	for args, code := range map[string]int{"exec -t --all sh": 2, "exec --all": 2, "exec web": 2, "exec web,none true": 3, "exec -l tier=none true": 3} {
+	for args, code := range map[string]int{"exec -t --all sh": 2, "exec --all sh": 2, "exec web,db -- /bin/bash -l": 2, "exec --all": 2, "exec web": 2, "exec web,none true": 3, "exec -l tier=none true": 3} {
 		if r := f.Run(strings.Fields(args)...); r.Code != code || r.Stdout != "" {
 			t.Errorf("%s: %+v", args, r)
 		}

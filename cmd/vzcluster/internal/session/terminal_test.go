@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/agent/api"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/clitest"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
 )
 
@@ -89,6 +90,7 @@ func TestExecOnATerminal(t *testing.T) {
 	}{
 		{line: "exec web -- bash", tty: true, read: true},
 		{line: "exec web -it -- bash", tty: true, read: true},
+		{line: "exec -l tier=front -- sh", tty: true, read: true},
 		{line: "exec -T web -- bash", read: true},
 		{line: "exec web -- bash", pipeOut: true, read: true},
 		{line: "exec web -- journalctl", pipeOut: true}, // a pager needs the keyboard
@@ -100,7 +102,7 @@ func TestExecOnATerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 		requests := make(chan api.Exec, 1)
-		f := newAgent(t, map[api.Route]any{api.RouteExec: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{clitest.Web(), clitest.DB()}, api.RouteExec: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			ws, err := websocket.Accept(w, r, nil)
 			if err != nil {
 				return

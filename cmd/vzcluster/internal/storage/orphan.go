@@ -12,6 +12,7 @@ import (
 	"github.com/vzcluster/vzcluster/agent/client"
 	"github.com/vzcluster/vzcluster/cluster"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command"
+	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/flags"
 	"github.com/vzcluster/vzcluster/cmd/vzcluster/internal/view"
 )
 
@@ -84,7 +85,7 @@ func adoptOrphan(ctx context.Context, e *command.Env, c *cli.Context, cl *client
 	}
 	adoption, err := cl.AdoptOrphan(ctx, o.Host, o.ID, cluster.AdoptOptions{
 		Name: c.String("name"), ID: c.Int("id"), Template: c.String("template"),
-		Unbind: c.StringSlice("unbind"), DiscardMemory: c.Bool("discard-memory"),
+		Unbind: flags.Paths(c, "unbind"), DiscardMemory: c.Bool("discard-memory"),
 	})
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 // builds the template on this machine, uploads it and calls create again.
 func WithTemplate(ctx context.Context, e *command.Env, cl *client.Client, r api.CreateRequest, create func() error) error {
 	err := create()
-	if api.CodeOf(err) != api.CodeNotFound || !slices.Contains(image.Recipes(), r.Template) {
+	if api.CodeOf(err) != api.CodeNotFound || !HasRecipe(r.Template) {
 		return err
 	}
 	exists := func() bool {
@@ -51,3 +51,6 @@ func WithTemplate(ctx context.Context, e *command.Env, cl *client.Client, r api.
 	}
 	return create()
 }
+
+// HasRecipe reports whether WithTemplate can build a missing template.
+func HasRecipe(template string) bool { return slices.Contains(image.Recipes(), template) }

@@ -66,7 +66,7 @@ automatically.`,
 }
 
 func createVolume(ctx context.Context, e *command.Env, c *cli.Context, cl *client.Client) error {
-	v := api.VolumeRequest{Name: c.Args().First(), Source: c.Args().Get(1), Host: c.String("on"), MultiWriter: c.Bool("many")}
+	v := api.VolumeRequest{Name: c.Args().First(), Source: api.CleanPath(c.Args().Get(1)), Host: c.String("on"), MultiWriter: c.Bool("many")}
 	if v.Source == "" && (v.Host != "" || c.Bool("shared")) {
 		return command.Usagef(c, "--on and --shared require DIR; a volume without DIR is stored on its container's host")
 	}

@@ -33,6 +33,19 @@ func Hosts(hs []api.Host) View {
 	return v
 }
 
+// HostUsage lists the load of hosts.
+func HostUsage(hs []api.Host) View {
+	v := View{Header: []string{"NAME", "STATE", "USED CPUS", "RESERVED RAM", "PRESSURE"}, Optional: []string{"STATE"}}
+	for _, h := range hs {
+		v.Names = append(v.Names, h.Name)
+		v.Rows = append(v.Rows, []string{
+			h.Name, hostState(h), cluster.Cores(h.UsedCPU/10*10) + "/" + cluster.Cores(h.Capacity.MilliCPU),
+			cluster.Bytes(h.Reserved.RAM) + "/" + cluster.Bytes(h.Capacity.RAM), Pressure(h.Pressure),
+		})
+	}
+	return v
+}
+
 // Host describes one host.
 func Host(h api.Host) View {
 	r, c, health := h.Reserved, h.Capacity, "healthy"

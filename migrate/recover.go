@@ -16,6 +16,11 @@ import (
 // If the migration is aborted, Recover removes the copy. If it is committed, Recover resumes a held copy, or else
 // restores a checkpoint that has never run, or else starts the container from disk and reports the restart.
 func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtime.Spec) error {
+	return t.recoverWithReason(ctx, op, spec, "the migration was interrupted on the target "+op.To+"; see the log of its agent")
+}
+
+// recoverWithReason is like Recover, and records reason if it aborts the migration.
+func (t *Target) recoverWithReason(ctx context.Context, op *cluster.Operation, spec runtime.Spec, reason string) error {
 	if err := t.Hook.at(FailpointTargetRecover, op.ID); err != nil {
 		return err
 	}
@@ -24,7 +29,7 @@ func (t *Target) Recover(ctx context.Context, op *cluster.Operation, spec runtim
 	}
 	spec.Generation = op.Generation + 1
 	a := &incoming{Target: t, op: op, spec: spec, images: t.imagesOf(op.ID), clock: newStopwatch()}
-	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return t.Coordinator.Abort(ctx, op.ID, "the migration failed on the target") })
+	outcome, err := retryUntilKnown(ctx, func() (Outcome, error) { return t.Coordinator.Abort(ctx, op.ID, reason) })
 	if err != nil {
 		return err
 	}

@@ -113,7 +113,7 @@ func (t *Target) Serve(ctx context.Context, conn io.ReadWriteCloser, peer string
 		_ = a.synced.wait() // likewise, but the source need not wait for it
 		a.closeDisks()
 		if a.commitRequested { // only the coordinator knows the outcome
-			return errors.Join(err, t.Recover(ctx, a.op, a.spec))
+			return errors.Join(err, t.recoverWithReason(ctx, a.op, a.spec, "the migration failed on the target: "+err.Error()))
 		}
 		return errors.Join(err, a.rollBack(ctx))
 	}

@@ -63,7 +63,7 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"trash rm web": "trash empty", "ps -f name=web": "-l KEY=VALUE", "stop --stateful web": "suspend",
 		"run -d=false web": "takes no value", "snapshot web s": "snapshot create CT", "delete node/h": "host leave",
 		"delete -f m.yaml -y": "name the containers", "delete -f -": "name the containers", "delete --filename m": "name the containers",
-		"create -f m.yaml": "apply -f",
+		"create -f m.yaml": "apply -f", "run -d --name a -h myhost busybox": "--hostname", "set web -h=b": "--hostname",
 	} {
 		if got, err := permute(app, theirs); api.CodeOf(err) != api.CodeUsage || !strings.Contains(err.Error(), advice) {
 			t.Errorf("%s: got %q, %v; want an error with %q", theirs, got, err, advice)

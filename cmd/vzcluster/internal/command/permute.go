@@ -204,6 +204,9 @@ func (p *permuter) findNested(word string) string {
 // flag parses --name, --name=value, -n value, -nvalue or combined short flags.
 func (p *permuter) flag(word string) error {
 	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	if hostname, _ := p.find("hostname"); name == "h" && hostname != nil && (hasValue || len(p.rest) > 0 && !strings.HasPrefix(p.rest[0], "-")) {
+		return api.Errorf(api.CodeUsage, "use --hostname NAME, or --help for the help", "flag -h takes no value") // it does in Docker
+	}
 	if name == "h" || name == "help" {
 		p.help = true
 		return nil

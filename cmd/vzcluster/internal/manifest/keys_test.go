@@ -175,7 +175,7 @@ func TestDocumentedExample(t *testing.T) {
 	_, section, _ := strings.Cut(string(text), "## Write the file")
 	_, file, _ := strings.Cut(section, "```yaml\n")
 	file, _, _ = strings.Cut(file, "```")
-	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{}, api.RouteVolumes: []api.Volume{{Name: "data"}}})
+	f := newAgent(t, map[api.Route]any{api.RouteContainers: []api.Container{}, api.RouteNetworks: []api.Network{{Name: "inner"}}, api.RouteVolumes: []api.Volume{{Name: "data"}}})
 	if r := f.RunWith(nil, file, "diff", "-f", "-"); r.Code != 1 || !strings.Contains(r.Stdout, "web        create from debian-12\n") {
 		t.Errorf("%+v", r)
 	}

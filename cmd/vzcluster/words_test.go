@@ -23,7 +23,7 @@ func TestWordsOfOtherTools(t *testing.T) {
 		"delete web": "destroy web", "delete pod web": "destroy web", "container rm -f web": "destroy -f web",
 		"inspect web": "show web", "describe web": "show web", "describe pod web": "show web", "describe node": "show node",
 		"describe node host1": "host show host1", "info": "status", "info web": "show web",
-		"get pods -A": "ls --project=", "get po -n shop": "ls --project shop", "get nodes -o wide": "host ls -o wide",
+		"get all": "ls", "get pods -A": "ls --project=", "get po -n shop": "ls --project shop", "get nodes -o wide": "host ls -o wide",
 		"list --format json": "ls -o json", "ps --no-trunc": "ls -o wide", "port web": "ls -c name,ports web",
 		"launch web": "run web", "launch alpine web --target host2": "run --host host2 --template alpine web",
 		"run web --image alpine -m 2g -p 8080:80":   "run web --template alpine --ram 2g --publish 8080:80",

@@ -46,7 +46,7 @@ func foreignWords() []word {
 		{typed: "system info", means: "status"},
 		{typed: "cluster-info", means: "status"},
 
-		{typed: "get " + pod, means: "ls"},
+		{typed: "get all|" + pod, means: "ls"},
 		{typed: "get " + node, means: "host list"},
 		{typed: "get events|ev", means: "events"},
 		{typed: "get namespace|namespaces|ns|projects", means: "project list"},
@@ -89,6 +89,7 @@ func foreignWords() []word {
 		{typed: "commit|publish|save", advice: "keep a container's files with 'vzcluster snapshot create' or 'vzcluster clone'"},
 		{typed: "checkpoint", advice: "use 'vzcluster snapshot create CT --memory'"},
 		{typed: "config|edit|patch", advice: "use 'vzcluster set CT FLAGS', or 'vzcluster export' and 'vzcluster apply'"},
+		{typed: "get deployment|deployments|deploy|service|services|svc", advice: "'vzcluster ls' lists the containers and their published ports"},
 		{typed: "replace", advice: "use 'vzcluster apply -f FILE'"},
 		{typed: "resize", advice: "use 'vzcluster set CT --ram SIZE --disk SIZE' or 'vzcluster volume resize'"},
 		{typed: "annotate", advice: "use 'vzcluster label' or 'vzcluster set CT --description TEXT'"},

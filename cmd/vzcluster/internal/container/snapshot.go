@@ -35,7 +35,7 @@ func snapshotCommand() *cli.Command {
 				),
 				Description: `The private layer is copied while the container runs. The container is frozen only for the
 final changes and, with --memory, while its memory is written. NAME defaults to the current
-time.
+time. Volumes and host directories are not included.
 
 Example:
   vzcluster snapshot create web before-upgrade --memory`,
@@ -58,7 +58,8 @@ Example:
 					&cli.BoolFlag{Name: "discard-memory", Usage: "restore only the files, even if the snapshot includes memory"}, taskTimeoutFlag(),
 				},
 				Description: `The container's current state is lost. If the snapshot includes memory, its processes resume
-where they were. Otherwise the container boots if it was running.
+where they were. Otherwise the container boots if it was running. Volumes and host
+directories are not restored.
 
 Example:
   vzcluster snapshot switch -y web before-upgrade`,
@@ -90,14 +91,19 @@ func createSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	r := api.SnapshotRequest{TaskRequest: task, Name: c.Args().Get(1), Memory: c.Bool("memory"), Text: c.String("description")}
+	create := func(name string) (api.Container, error) {
+		ct, err := cl.Snapshot(ctx, name, r)
+		warnAboutMounts(e, ct, "is not in the snapshot")
+		return ct, err
+	}
 	if command.HasSelector(c) {
 		r.Name = c.Args().First()
-		return forSelected(ctx, e, c, cl, func(name string) (api.Container, error) { return cl.Snapshot(ctx, name, r) })
+		return forSelected(ctx, e, c, cl, create)
 	}
 	if c.NArg() == 0 {
 		return command.CheckArgs(c, 1, 2)
 	}
-	ct, err := cl.Snapshot(ctx, c.Args().First(), r)
+	ct, err := create(c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -110,14 +116,28 @@ func switchSnapshot(ctx context.Context, e *command.Env, c *cli.Context, cl *cli
 		return err
 	}
 	name, snapshot := c.Args().First(), c.Args().Get(1)
-	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state?", name, snapshot); err != nil {
+	if err := e.Confirm(c, "restore %s to snapshot %s and discard its current state, except in volumes and host directories?", name, snapshot); err != nil {
 		return err
 	}
 	ct, err := cl.SwitchSnapshot(ctx, name, snapshot, api.SwitchRequest{TaskRequest: task, DiscardMemory: c.Bool("discard-memory")})
 	if err != nil {
 		return err
 	}
+	warnAboutMounts(e, ct, "was not restored")
 	return e.ShowContainer(c, ct)
+}
+
+// warnAboutMounts names the volumes and host directories that the container can write to. Snapshots omit them.
+func warnAboutMounts(e *command.Env, ct api.Container, what string) {
+	for _, m := range ct.Mounts {
+		switch {
+		case m.ReadOnly:
+		case m.Volume != "":
+			e.Progressf("%s: volume %s at %s %s", ct.Name, m.Volume, m.Path, what)
+		default:
+			e.Progressf("%s: the host directory at %s %s", ct.Name, m.Path, what)
+		}
+	}
 }
 
 func snapshotView(ss []cluster.Snapshot) view.View {

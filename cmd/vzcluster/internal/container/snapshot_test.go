@@ -50,7 +50,7 @@ func TestSnapshotsWarnAboutMounts(t *testing.T) {
 	c.Mounts = []cluster.Mount{{Volume: "data", Path: "/data"}, {Source: "/srv", Path: "/srv"}, {Volume: "docs", Path: "/docs", ReadOnly: true}}
 	f := newAgent(t, map[api.Route]any{api.RouteSnapshotCreate: c, api.RouteSnapshotSwitch: c})
 	for args, what := range map[string]string{"snapshot create web": "is not in the snapshot", "snapshot switch -y web s": "was not restored"} {
-		want := "web: volume data at /data " + what + "\nweb: the host directory at /srv " + what + "\n"
+		want := "web: the host directory at /srv " + what + "\nweb: volume data at /data " + what + "\n"
 		if r := f.Run(strings.Fields(args)...); r.Code != 0 || r.Stderr != want {
 			t.Errorf("%s: %+v, want %q", args, r, want)
 		}

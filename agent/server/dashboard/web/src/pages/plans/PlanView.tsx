@@ -3,7 +3,7 @@ import { path, useQuery, type Operation, type Status } from "../../api";
 import { bytes, count, duration, none } from "../../format";
 import { Badge, Notice, Panel, Stat, State, Table, useLimit } from "../../kit";
 import { href } from "../../router";
-import { abandoned, readKept, settle, totals, type Step } from "./model";
+import { abandoned, readKept, totals, type Step } from "./model";
 import { PlanProgress, withSteps } from "./operations";
 import { Picture } from "./Picture";
 
@@ -15,9 +15,7 @@ export function PlanView({ plan, cluster }: { plan: Operation; cluster: Status }
   const operations = useQuery<Operation[]>(started ? "/v1/operations" : null).data;
   const migrations: Migrations = new Map(operations?.filter((op) => op.parent === plan.id).map((op) => [op.id, op]));
   const stored = withSteps(plan).steps;
-  const steps = started
-    ? settle(stored, migrations)
-    : stored.map((step) => ({ ...step, status: undefined, reason: undefined }));
+  const steps = started ? stored : stored.map((step) => ({ ...step, status: undefined, reason: undefined }));
 
   // An ended plan is shown with what it achieved.
   const pending = (move: { container: number; from: string }) =>

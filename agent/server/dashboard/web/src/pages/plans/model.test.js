@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { picture, readKept, ribbons, samePlan, scale, settle, totals } from "./model";
+import { picture, readKept, ribbons, samePlan, scale, totals } from "./model";
 
 const offers = ["a", "b", "c"].map((name) => ({ name, ram: 100, cpus: 4 }));
 const guests = [
@@ -77,13 +77,4 @@ test("plans differ by their effects only", () => {
   ]) {
     assert.ok(!samePlan({ steps: [x] }, other), JSON.stringify(other));
   }
-});
-
-test("a migration that outlasts its stopped plan settles its step", () => {
-  const steps = ["done", "aborted", "committed"].map((operation) => ({ ...step(1, "a", "b", "running"), operation }));
-  const migrations = new Map(steps.map((s) => [s.operation, { status: s.operation }]));
-  assert.deepEqual(
-    settle(steps, migrations).map((s) => s.status),
-    ["done", "failed", "running"],
-  );
 });

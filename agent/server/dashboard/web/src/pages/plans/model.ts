@@ -198,12 +198,3 @@ export function samePlan(a: Plan, b: Plan): boolean {
       .join();
   return effects(a) === effects(b);
 }
-
-/** Gives running steps the outcome of their migration. A stopped plan no longer records it. */
-export function settle(steps: Step[], migrations: Map<string, { status: string; error?: string }>): Step[] {
-  return steps.map((step) => {
-    const migration = step.status === "running" && migrations.get(step.operation ?? "");
-    if (!migration || !["done", "failed", "aborted"].includes(migration.status)) return step;
-    return { ...step, status: migration.status === "done" ? "done" : "failed", reason: migration.error };
-  });
-}

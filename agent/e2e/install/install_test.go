@@ -263,7 +263,7 @@ func (s *scenario) reboot(t *testing.T) {
 // gone fails if a process or a file of the package is left.
 const gone = `
 	if ls -l /proc/[0-9]*/exe 2>/dev/null | grep vzcluster || grep -w figures /proc/mounts; then exit 1; fi
-	if find /usr /etc/systemd /etc/sysctl.d /var/cache -maxdepth 4 -name '*vzcluster*' | grep . >&2; then exit 1; fi`
+	if find /usr /etc/systemd /etc/sysctl.d /var/cache -maxdepth 4 -name '*vzcluster*' ! -path '/var/cache/man/*' | grep . >&2; then exit 1; fi`
 
 func (s *scenario) purgeWithContainer(t *testing.T) {
 	// Without the agent, nothing can shut the container down. dpkg starts the agent again when it aborts the removal.

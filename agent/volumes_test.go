@@ -69,9 +69,7 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 	data, err := hosts[0].CreateVolume(ctx, api.VolumeRequest{Name: "data"})
 	must(t, err)
 	volumeDir := func(h *testHost) string { return filepath.Join(h.engine.dir, "volumes", data.Source) }
-	for _, h := range hosts {
-		must(t, os.MkdirAll(filepath.Join(volumeDir(h), "lost"), 0o755))
-	}
+	must(t, os.MkdirAll(filepath.Join(volumeDir(hosts[0]), "lost"), 0o755))
 	gone := func(h *testHost) {
 		t.Helper()
 		eventually(t, "deleted files on "+h.cfg.Name, func() error {
@@ -87,8 +85,13 @@ func TestStrayVolumesAreDeleted(t *testing.T) {
 	db, err := hosts[0].Create(ctx, wants)
 	must(t, err)
 	gone(hosts[0])
-	must(t, os.MkdirAll(volumeDir(hosts[1]), 0o755)) // as its start does
-	_, err = hosts[0].Action(ctx, "db", "destroy", api.ActionRequest{Now: true})
+	_, err = hosts[0].Action(ctx, "db", "start", api.ActionRequest{}) // creates the volume's files and their ownership record
+	must(t, err)
+	eventually(t, "the volume's files", func() error {
+		_, err := os.Stat(volumeDir(hosts[1]))
+		return err
+	})
+	_, err = hosts[0].Action(ctx, "db", "destroy", api.ActionRequest{Force: true, Now: true})
 	must(t, err)
 	wants.Name, wants.Host = "next", ""
 	next, err := hosts[0].Create(ctx, wants)

@@ -119,7 +119,14 @@ func TestSeedIsRepeatedAfterFailures(t *testing.T) {
 	if err := s.boot(canceled); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
-	s.want(0, "ls -A; echo part >big; touch other", "") // as a crash leaves it
+	image, err := s.roots.volumes.storage.Open(s.roots.volumes.image(s.spec.Mounts[0].Source))
+	must(t, err)
+	if _, err := os.Lstat(below(image, seedingMark)); err == nil {
+		t.Error("a failed copy has left its mark, which allows deleting later files")
+	}
+	// A crash leaves the mark and a part of the files.
+	must(t, errors.Join(os.WriteFile(below(image, seedingMark), nil, 0o600), image.Close()))
+	s.want(0, "ls -A; echo part >big; touch other", "")
 	must(t, s.boot(t.Context()))
 	s.want(0, "ls -A; stat -c %s big", "big\n41943040")
 }

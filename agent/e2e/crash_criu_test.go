@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -180,9 +181,9 @@ func (c *crashLab) killAt(host string, s timedKill) (killed int) {
 	return 0
 }
 
-// programPIDs returns the pids of a host's processes with that name, as seen from the test. With titled, it returns
-// only CRIU processes that have changed their title, which CRIU does when it starts to dump.
-func (k *kit) programPIDs(host, program string, titled bool) (pids []int) {
+// programPIDs returns the pids of a host's processes with that name, as seen from the test. With working, it omits
+// the CRIU processes that wait for their request.
+func (k *kit) programPIDs(host, program string, working bool) (pids []int) {
 	k.t.Helper()
 	init := k.hostInitPID(host)
 	space, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init))
@@ -194,11 +195,10 @@ func (k *kit) programPIDs(host, program string, titled bool) (pids []int) {
 		if name, err := os.ReadFile(filepath.Join(dir, "comm")); err != nil || string(name) != program+"\n" {
 			continue
 		}
-		line, err := os.ReadFile(filepath.Join(dir, "cmdline"))
-		if in, _ := os.Readlink(filepath.Join(dir, "ns/pid")); err != nil || in != space {
+		if in, _ := os.Readlink(filepath.Join(dir, "ns/pid")); in != space {
 			continue // belongs to another host
 		}
-		if program == "criu" && titled && !strings.HasPrefix(string(line), "criu: ") {
+		if program == "criu" && working && !hasOpen(dir, "dump.log", "restore.log") {
 			continue
 		}
 		if pid, err := strconv.Atoi(filepath.Base(dir)); err == nil {
@@ -206,6 +206,15 @@ func (k *kit) programPIDs(host, program string, titled bool) (pids []int) {
 		}
 	}
 	return pids
+}
+
+// hasOpen reports whether the process with a directory in /proc has a file with one of the names open.
+func hasOpen(dir string, names ...string) bool {
+	fds, _ := filepath.Glob(filepath.Join(dir, "fd", "*"))
+	return slices.ContainsFunc(fds, func(fd string) bool {
+		target, _ := os.Readlink(fd)
+		return slices.Contains(names, filepath.Base(target))
+	})
 }
 
 // processes returns the pids of a host's processes outside of its containers.

@@ -79,10 +79,10 @@ test-unit: need-go dashboard ## run the unit tests; needs neither root nor setup
 	cd $(WEB) && npm test --silent
 
 # The migration simulation is skipped: its fake clock orders the accesses to its own model, which the race detector
-# cannot see.
+# cannot see. The architecture tests only read files, and `make check` runs them.
 test-race: need-go ## run the unit tests with the race detector (needs a C compiler)
 	@command -v "$$($(GO) env CC)" >/dev/null || { echo "The race detector needs a C compiler: install gcc." >&2; exit 1; }
-	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m -skip '^TestSimulation(Replays)?$$' ./...
+	CGO_ENABLED=1 $(GO) test -short -race -parallel 3 -timeout 20m -skip '^TestSimulation(Replays)?$$|^TestArchitecture' ./...
 
 # The tests run in three stages, so that waiting overlaps with work. The QEMU tests run together with the packages that
 # mostly wait. The CPU-bound packages follow. agent/e2e schedules its own tests: see agent/e2e/schedule_test.go.

@@ -93,6 +93,7 @@ func (a *Agent) wasRemoved(ctx context.Context, n *node) bool {
 		if err == nil && answer.Gone {
 			return true
 		}
+		n.peers.Book.AddMissing(answer.Leader) // the next round asks it
 	}
 	return false
 }

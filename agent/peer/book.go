@@ -64,6 +64,15 @@ func (b *AddressBook) Contacts() []Contact {
 	return slices.SortedFunc(maps.Values(b.contacts), func(a, b Contact) int { return strings.Compare(a.Name, b.Name) })
 }
 
+// AddMissing stores what another member has said about a host, unless the book has an entry for it or c is empty.
+func (b *AddressBook) AddMissing(c Contact) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if _, known := b.contacts[c.Name]; !known && c.Address != "" {
+		b.contacts[c.Name], b.unsaved = c, true
+	}
+}
+
 // put stores an entry of another host.
 func (b *AddressBook) put(c Contact) {
 	b.mu.Lock()

@@ -58,6 +58,8 @@ type Orphan struct {
 // MembershipReply tells a host whether it was removed from the cluster.
 type MembershipReply struct {
 	Gone bool `json:"gone"` // the leader has no host with this name and key
+	// Leader is set by a follower, because the caller may know no other host.
+	Leader Contact `json:"leader,omitzero"`
 }
 
 // NotSuspended is the prefix of the detail that a host reports for a container that it failed to suspend.

@@ -133,7 +133,9 @@ func (ha *hostAPI) handleMembership(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var reply peer.MembershipReply
-	if _, isLeader := ha.Store.Leader(); isLeader && ha.Store.Raft.Barrier(r.Context()) == nil {
+	if leader, isLeader := ha.Store.Leader(); !isLeader {
+		reply.Leader = ha.Peers.Book.Locate(leader, ha.Store.State().Host(leader))
+	} else if ha.Store.Raft.Barrier(r.Context()) == nil {
 		h := ha.Store.State().Host(name)
 		reply.Gone = h == nil || h.Key != key
 	}

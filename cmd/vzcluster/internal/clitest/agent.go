@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -29,8 +30,10 @@ import (
 type Agent struct {
 	t        *testing.T
 	commands []func() []*cli.Command
-	Requests []string // "POST /v1/init {...}"
+	Requests []string // "POST /v1/init {...}"; read it only after Run has returned
 	Socket   string
+
+	mu sync.Mutex // guards Requests, because a command may send concurrent requests
 }
 
 // NewAgent starts an agent that serves answers by route. An answer is encoded as JSON, except that a string is sent as
@@ -74,7 +77,9 @@ func (f *Agent) answer(w http.ResponseWriter, r *http.Request, answer any) {
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
+	f.mu.Lock()
 	f.Requests = append(f.Requests, strings.TrimSpace(r.Method+" "+r.URL.RequestURI()+" "+string(body)))
+	f.mu.Unlock()
 	if next, ok := answer.(func() any); ok {
 		answer = next()
 	}
@@ -140,7 +145,10 @@ func OnTerminal(e *command.Env) { e.IsTerminal = func(any) bool { return true } 
 
 // Sequence returns an answer that yields values in order and then repeats the last one.
 func Sequence(values ...any) func() any {
+	var mu sync.Mutex
 	return func() any {
+		mu.Lock()
+		defer mu.Unlock()
 		v := values[0]
 		if len(values) > 1 {
 			values = values[1:]

@@ -8,6 +8,7 @@ VERSION ?= $(shell sh $(PACKAGING)/version.sh)
 
 # The tests build programs too. With the same settings everywhere, each package is compiled only once.
 ROOT_TESTS = test test-soak test-crash test-verbs test-plans test-ha test-access test-vm test-package
+ROOT_TESTS += test-guests
 build check test-unit $(ROOT_TESTS): export CGO_ENABLED = 0
 build check test-unit test-race $(ROOT_TESTS): export GOFLAGS += -trimpath
 
@@ -115,6 +116,9 @@ test-ha: setup build ## test failovers and repairs, with a campaign of VZCLUSTER
 
 test-access: setup build ## run the long tests of users, projects and certificates (needs root)
 	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/ ./agent/e2e/
+
+test-guests: setup build ## test network managers, cloud-init, imports and application images in real guests (needs root)
+	VZCLUSTER_GUESTS=all $(GO) test -count=1 -v -timeout 60m -run '^TestGuest' ./agent/e2e/...
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)
 	VZCLUSTER_TEST_VM=long $(GO) test -count=1 -v -timeout 60m ./agent/e2e/vm/

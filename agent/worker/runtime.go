@@ -27,6 +27,7 @@ type Runtime struct {
 	Execer       Execer
 	Layers       Layers
 	Disks        Disks
+	Images       Images
 	Snapshots    Snapshots
 	Volumes      Volumes
 	Network      Network
@@ -161,6 +162,13 @@ type Disks interface {
 	StashPath(id int) string
 	// WriteImage opens or creates an image, sets its size in bytes and reserves its space if it has a limit.
 	WriteImage(image string, size int64, limit runtime.Space) (runtime.RawImage, error)
+}
+
+// Images mounts disk images. The methods are those of runtime.Storage.
+type Images interface {
+	Open(image string) (*os.File, error)
+	Mount(image, dir string, minor uint32, limit runtime.Space) error
+	Unmount(dir string) error
 }
 
 // Snapshots locates the directory that holds a container's snapshots and saved memory, and migrates with it.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"time"
 
 	"github.com/vzcluster/vzcluster/runtime"
 )
@@ -17,15 +18,23 @@ type Local struct {
 
 // Pass copies what has changed since the previous pass; see Sender.Send.
 func (l Local) Pass(ctx context.Context, last bool) error {
+	return l.transfer(ctx, func(w io.Writer) error { _, err := l.From.Send(ctx, w, last); return err })
+}
+
+// Follow copies until the receiver has the state of one instant; see Follower.Follow.
+func (l Local) Follow(ctx context.Context, pause PauseFunc, patience time.Duration) (p Pass, err error) {
+	f := &Follower{Sender: l.From, Pause: pause}
+	err = l.transfer(ctx, func(w io.Writer) (err error) { p, err = f.Follow(ctx, w, patience); return err })
+	return p, err
+}
+
+func (l Local) transfer(ctx context.Context, send func(io.Writer) error) error {
 	if l.From.hasher == nil {
 		if err := pipe(func(w io.Writer) error { return l.To.Checksums(ctx, w) }, l.From.Learn); err != nil {
 			return err
 		}
 	}
-	return pipe(
-		func(w io.Writer) error { _, err := l.From.Send(ctx, w, last); return err },
-		func(r io.Reader) error { _, err := l.To.Receive(ctx, r); return err },
-	)
+	return pipe(send, func(r io.Reader) error { _, err := l.To.Receive(ctx, r); return err })
 }
 
 // Close closes both sides.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
 )
 
 // The functions in this file find blocks that need not be copied. After an error they return what they have found so
@@ -55,26 +56,6 @@ func freeExtents(root *os.File) (free runtime.Extents) {
 	return free
 }
 
-// The structures and constants of FS_IOC_FIEMAP (the kernel's Documentation/filesystems/fiemap.rst).
-const (
-	fsIocFiemap     = 0xc020660b
-	fiemapLast      = 0x1
-	fiemapUnwritten = 0x800
-)
-
-type fiemapExtent struct {
-	logical, physical, length uint64
-	_                         [2]uint64
-	flags                     uint32
-	_                         [3]uint32
-}
-
-type fiemapRequest struct {
-	start, length       uint64
-	_, mapped, count, _ uint32
-	extents             [256]fiemapExtent
-}
-
 // maxExcluded bounds the directory entries that fileExtents examines, because it runs while the container is frozen.
 const maxExcluded = 4096
 
@@ -117,19 +98,6 @@ func extentsOf(f *os.File) (data runtime.Extents) {
 	if unix.Fstat(int(f.Fd()), &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFREG || st.Nlink != 1 || st.Blocks == 0 {
 		return nil
 	}
-	q := &fiemapRequest{length: math.MaxInt64}
-	q.count = uint32(len(q.extents))
-	for ioctl(f, fsIocFiemap, unsafe.Pointer(q)) == nil && q.mapped > 0 {
-		for _, e := range q.extents[:q.mapped] {
-			if e.flags&^(fiemapLast|fiemapUnwritten) == 0 { // any other flag means that the position is not exact
-				data = append(data, runtime.Extent{Start: int64(e.physical), End: int64(e.physical + e.length)})
-			}
-		}
-		last := q.extents[q.mapped-1]
-		if last.flags&fiemapLast != 0 {
-			break
-		}
-		q.start = last.logical + last.length
-	}
+	data, _ = blockcopy.FileBlocks(f)
 	return data
 }

@@ -1,0 +1,199 @@
+// Package capture gives a read-only view of a container's layer and volumes as they were at one instant. It copies the
+// blocks of the disk images while the container runs, and mounts the copies. It can leave out the contents of files
+// that a previous backup already has.
+//
+// The one rule for callers: do not read a file that Request.Known lists, because its contents may be missing.
+package capture
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/agent/worker"
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// The directory of a view holds these entries.
+const (
+	LayerDir   = "layer"   // the root of the layer's file system
+	VolumesDir = "volumes" // the root of each volume's file system, by name
+	imagesDir  = "images"
+)
+
+// upperDir holds the container's files in a layer. The rest belongs to overlayfs, and callers do not read it.
+const upperDir = "upper"
+
+// partialAttempts is the number of attempts that may leave out known files. One more attempt copies everything.
+const partialAttempts = 2
+
+// Freezer pauses containers; see worker.Checkpointer.
+type Freezer interface {
+	WhileFrozen(ctx context.Context, id int, do func() error) error
+}
+
+// Capturer takes views.
+type Capturer struct {
+	Disks   worker.Disks
+	Images  worker.Images
+	Freezer Freezer
+}
+
+// Request describes a view.
+type Request struct {
+	Spec    runtime.Spec
+	Volumes []string
+	Dir     string // is created; it must not be used by another view
+	Known   Files  // of the previous backup; nil: none
+}
+
+// View is a mounted copy of a container's disks. Its files have their original inode numbers. They also have their
+// original ctimes, except for files that changed shortly before the instant: these could change again without getting
+// another ctime, so they get a ctime that no later view repeats.
+type View struct {
+	Pause time.Duration // the longest time for which the container was frozen
+	// Flushed is true if the view has everything that the processes had written at the instant. Otherwise the container
+	// wrote too fast for that, and the view has the state that a power failure would have left.
+	Flushed bool
+	Copied  int64 // bytes of data that were copied
+
+	capturer *Capturer
+	dir      string
+}
+
+// Close unmounts and deletes the view.
+func (v *View) Close() error { return v.capturer.Clean(v.dir) }
+
+// Take copies the disks of a container, which may run, and mounts the copies below r.Dir. It needs as much free space
+// there as the files take that are not in r.Known. After an error nothing remains.
+func (c *Capturer) Take(ctx context.Context, r Request) (*View, error) {
+	v := &View{capturer: c, dir: r.Dir}
+	needed := map[fileID]bool{}
+	for attempt := 0; ; attempt++ {
+		if attempt == partialAttempts {
+			r.Known = nil
+		}
+		err := c.Clean(r.Dir)
+		if err == nil {
+			err = c.attempt(ctx, r, needed, v)
+		}
+		if err == nil {
+			return v, nil
+		}
+		if !errors.Is(err, errIncomplete) || r.Known == nil {
+			return nil, errors.Join(fmt.Errorf("failed to copy the disks of container %d: %w", r.Spec.ID, err), c.Clean(r.Dir))
+		}
+	}
+}
+
+// errIncomplete reports that a known file changed during the copy, after its contents had been left out.
+var errIncomplete = errors.New("the copy lacks the contents of a changed file")
+
+// attempt fills v. It adds the files whose contents were missing to needed.
+func (c *Capturer) attempt(ctx context.Context, r Request, needed map[fileID]bool, v *View) error {
+	disks, local, err := c.open(r, needed)
+	if err != nil {
+		return err
+	}
+	p := &pauser{freezer: c.Freezer, id: r.Spec.ID}
+	result, err := copyInstant(ctx, local, p)
+	if err == nil {
+		err = local.To.Sync()
+	}
+	if err := errors.Join(err, local.Close()); err != nil {
+		return err
+	}
+	v.Pause, v.Flushed, v.Copied = max(v.Pause, p.longest), result.flushed, v.Copied+result.bytes
+	var incomplete error
+	for _, d := range disks {
+		if err := c.mount(ctx, r.Dir, d, result.settled); errors.Is(err, errIncomplete) {
+			incomplete = err
+		} else if err != nil {
+			return err
+		}
+	}
+	return incomplete
+}
+
+// open opens the disks of a container and creates an empty copy of each.
+func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blockcopy.Local, err error) {
+	if err := os.MkdirAll(filepath.Join(r.Dir, imagesDir), 0o700); err != nil {
+		return nil, blockcopy.Local{}, err
+	}
+	sources, err := c.Disks.ReadDisks(r.Spec, r.Volumes, true)
+	if err != nil {
+		return nil, blockcopy.Local{}, err
+	}
+	for i, live := range c.Disks.ImagePaths(r.Spec.ID, r.Volumes) {
+		d := &disk{
+			Disk: sources[i], mountPoint: LayerDir, top: upperDir, image: filepath.Join(r.Dir, imagesDir, fmt.Sprint(i, ".img")),
+			openLive: func() (*os.File, error) { return c.Images.Open(live) }, known: r.Known, needed: needed,
+		}
+		if i > 0 {
+			d.mountPoint, d.top = path.Join(VolumesDir, r.Volumes[i-1]), "."
+		}
+		disks, sources[i] = append(disks, d), d
+	}
+	sender := blockcopy.NewSender(sources...)
+	var copies []runtime.RawImage
+	for _, d := range disks {
+		image, err := c.Disks.WriteImage(d.image, d.Size(), runtime.Space{})
+		if err != nil {
+			return nil, blockcopy.Local{}, errors.Join(err, blockcopy.NewReceiver(sender.Sizes(), copies...).Close(), sender.Close())
+		}
+		copies = append(copies, image)
+	}
+	return disks, blockcopy.Local{From: sender, To: blockcopy.NewReceiver(sender.Sizes(), copies...)}, nil
+}
+
+// mount mounts a copy, which replays its journal, checks it, and makes it read-only.
+func (c *Capturer) mount(ctx context.Context, dir string, d *disk, settled time.Time) error {
+	at := filepath.Join(dir, d.mountPoint)
+	if err := os.MkdirAll(at, 0o700); err != nil {
+		return err
+	}
+	if err := c.Images.Mount(d.image, at, 0, runtime.Space{}); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(at, d.top), 0o755); err != nil { // the container may never have been started
+		return err
+	}
+	if err := d.finish(ctx, at, settled); err != nil {
+		return err
+	}
+	const flags = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_RDONLY | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC
+	return os.NewSyscallError("remount", unix.Mount("", at, "", flags, ""))
+}
+
+// Clean unmounts and deletes what a view has left in a directory, also after a crash. It deletes the directory too,
+// unless the caller has put other files there. It is idempotent.
+func (c *Capturer) Clean(dir string) error {
+	volumes, err := os.ReadDir(filepath.Join(dir, VolumesDir))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	mountPoints := []string{LayerDir}
+	for _, v := range volumes {
+		mountPoints = append(mountPoints, filepath.Join(VolumesDir, v.Name()))
+	}
+	for _, name := range mountPoints {
+		if err := c.Images.Unmount(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	for _, name := range []string{LayerDir, VolumesDir, imagesDir} {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return fmt.Errorf("failed to delete the temporary copy of a disk: %w", err)
+		}
+	}
+	_ = os.Remove(dir) // fails if it is not empty
+	return nil
+}

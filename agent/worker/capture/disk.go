@@ -1,0 +1,163 @@
+package capture
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sort"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/vzcluster/vzcluster/runtime"
+	"github.com/vzcluster/vzcluster/runtime/blockcopy"
+)
+
+// fileID identifies a file among all disks of a container.
+type fileID struct {
+	mountPoint string
+	inode      uint64
+}
+
+// disk is a disk of a container whose first report of changes leaves out the contents of known files.
+type disk struct {
+	runtime.Disk
+	mountPoint string // relative to the view
+	top        string // the directory of its file system that callers read
+	image      string // the copy
+	openLive   func() (*os.File, error)
+	known      Files
+	needed     map[fileID]bool // never left out
+
+	started bool
+	omitted runtime.Extents // sorted and disjoint
+	written runtime.Extents // since the first report
+}
+
+// Changes implements runtime.Disk.
+func (d *disk) Changes() (runtime.Changes, error) {
+	c, err := d.Disk.Changes()
+	switch {
+	case err != nil:
+	case !d.started:
+		// The files are examined after the report, so that a later report has every write to the blocks that are left out.
+		d.started, d.omitted = true, d.knownBlocks()
+		c.Extents = c.Extents.Without(d.omitted)
+		err = checkSpace(filepath.Dir(d.image), c.Extents)
+	case c.All && len(d.omitted) > 0: // the trace has lost writes, so everything is copied
+		err = checkSpace(filepath.Dir(d.image), d.omitted)
+		d.omitted = nil
+	case len(d.omitted) > 0:
+		for _, e := range c.Extents {
+			if overlaps(d.omitted, e) {
+				d.written = append(d.written, e)
+			}
+		}
+	}
+	return c, err
+}
+
+// knownBlocks returns the blocks of the live file system that hold known files. An error only makes the list shorter.
+func (d *disk) knownBlocks() (blocks runtime.Extents) {
+	if len(d.known) == 0 {
+		return nil
+	}
+	root, err := d.openLive()
+	if err != nil {
+		return nil
+	}
+	defer root.Close()
+	_ = walk(root, d.top, d.mountPoint, true, func(f file) error {
+		if f.stat.Blocks == 0 || !d.known.has(f.path, &f.stat) || d.needed[fileID{d.mountPoint, f.stat.Ino}] {
+			return nil
+		}
+		open, err := f.open()
+		if err != nil {
+			return nil
+		}
+		defer open.Close()
+		found, _ := blockcopy.FileBlocks(open)
+		if unix.Fstat(int(open.Fd()), &f.stat) == nil && d.known.has(f.path, &f.stat) { // it may have changed meanwhile
+			blocks = append(blocks, found...)
+		}
+		return nil
+	})
+	return blocks.Merged()
+}
+
+// finish examines the copy that is mounted on dir. It returns errIncomplete if a file that is not known lacks contents.
+// It gives a new ctime to the files that changed after the time settled.
+func (d *disk) finish(ctx context.Context, dir string, settled time.Time) error {
+	root, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	missing := d.omitted.Without(d.written)
+	var incomplete error
+	check := func(f file) error {
+		if len(missing) == 0 || d.known.has(f.path, &f.stat) {
+			return nil
+		}
+		complete, err := isComplete(f, missing)
+		if err == nil && !complete {
+			d.needed[fileID{d.mountPoint, f.stat.Ino}], incomplete = true, errIncomplete
+		}
+		return err
+	}
+	err = walk(root, d.top, d.mountPoint, false, func(f file) error {
+		if !time.Unix(f.stat.Ctim.Unix()).Before(settled) {
+			if err := f.renewCtime(); err != nil {
+				return err
+			}
+		}
+		if err := check(f); err != nil {
+			return err
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return fmt.Errorf("failed to examine the copy: %w", err)
+	}
+	return incomplete
+}
+
+func isComplete(f file, missing runtime.Extents) (bool, error) {
+	open, err := f.open()
+	if err != nil {
+		return false, err
+	}
+	defer open.Close()
+	blocks, complete := blockcopy.FileBlocks(open)
+	for _, e := range blocks {
+		complete = complete && !overlaps(missing, e)
+	}
+	return complete, nil
+}
+
+// overlaps reports whether e has a byte in common with sorted, disjoint extents.
+func overlaps(sorted runtime.Extents, e runtime.Extent) bool {
+	i := sort.Search(len(sorted), func(i int) bool { return sorted[i].End > e.Start })
+	return i < len(sorted) && sorted[i].Start < e.End
+}
+
+// reserve is the number of bytes that a copy leaves free, because running containers may need them.
+const reserve = 256 << 20
+
+// checkSpace refuses a copy of the extents that would fill the file system of dir.
+func checkSpace(dir string, extents runtime.Extents) error {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return &os.PathError{Op: "statfs", Path: dir, Err: err}
+	}
+	need := int64(reserve)
+	for _, e := range extents {
+		need += e.End - e.Start
+	}
+	if free := int64(st.Bavail) * st.Bsize; need > free {
+		return fmt.Errorf("the temporary copy needs %d MiB in %s, but only %d MiB are free; free some space on this host, or migrate the container",
+			need>>20, dir, free>>20)
+	}
+	return nil
+}

@@ -114,7 +114,7 @@ func (c *Capturer) attempt(ctx context.Context, r Request, needed map[fileID]boo
 	v.Pause, v.Flushed, v.Copied = max(v.Pause, p.longest), result.flushed, v.Copied+result.bytes
 	var incomplete error
 	for _, d := range disks {
-		if err := c.mount(ctx, r.Dir, d, result.settled); errors.Is(err, errIncomplete) {
+		if err := c.mount(ctx, r.Dir, d, result); errors.Is(err, errIncomplete) {
 			incomplete = err
 		} else if err != nil {
 			return err
@@ -155,7 +155,7 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 }
 
 // mount mounts a copy, which replays its journal, checks it, and makes it read-only.
-func (c *Capturer) mount(ctx context.Context, dir string, d *disk, settled time.Time) error {
+func (c *Capturer) mount(ctx context.Context, dir string, d *disk, copied instant) error {
 	at := filepath.Join(dir, d.mountPoint)
 	if err := os.MkdirAll(at, 0o700); err != nil {
 		return err
@@ -166,7 +166,7 @@ func (c *Capturer) mount(ctx context.Context, dir string, d *disk, settled time.
 	if err := os.MkdirAll(filepath.Join(at, d.top), 0o755); err != nil { // the container may never have been started
 		return err
 	}
-	if err := d.finish(ctx, at, settled); err != nil {
+	if err := d.finish(ctx, at, copied); err != nil {
 		return err
 	}
 	const flags = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_RDONLY | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC

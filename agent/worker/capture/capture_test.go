@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vzcluster/vzcluster/agent/worker"
 	"github.com/vzcluster/vzcluster/runtime"
 	"github.com/vzcluster/vzcluster/runtime/mounttest"
 	"github.com/vzcluster/vzcluster/runtime/rootfs"
@@ -42,9 +43,14 @@ type container struct {
 	upper, volume string // live directories
 	running       sync.Mutex
 	beforeFreeze  func()
+	neverFreezes  bool
 }
 
-func (c *container) WhileFrozen(_ context.Context, _ int, do func() error) error {
+func (c *container) WhileFrozen(ctx context.Context, _ int, do func() error) error {
+	if c.neverFreezes {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	c.running.Lock()
 	defer c.running.Unlock()
 	if c.beforeFreeze != nil {
@@ -222,7 +228,7 @@ func TestRecentFilesAreReadAgain(t *testing.T) {
 	must(t, unix.Stat(filepath.Join(c.upper, "file"), &before))
 	d := &disk{top: upperDir}
 	for after = before; after.Ctim == before.Ctim; { // the clock may not have advanced yet
-		must(t, d.finish(t.Context(), dir, time.Unix(before.Ctim.Unix())))
+		must(t, d.finish(t.Context(), dir, instant{flushed: true, settled: time.Unix(before.Ctim.Unix())}))
 		must(t, unix.Stat(filepath.Join(c.upper, "file"), &after))
 		if time.Since(time.Unix(before.Ctim.Unix())) > time.Minute {
 			t.Fatal("the file has kept its ctime")
@@ -230,6 +236,49 @@ func TestRecentFilesAreReadAgain(t *testing.T) {
 	}
 	if after.Mtim != before.Mtim || after.Mode != before.Mode {
 		t.Errorf("the file changed from %+v to %+v", before, after)
+	}
+}
+
+// writingDisk calls write after each flush.
+type writingDisk struct {
+	runtime.Disk
+	write func()
+}
+
+func (d writingDisk) Flush() error { defer d.write(); return d.Disk.Flush() }
+
+type writingDisks struct {
+	worker.Disks
+	write func()
+}
+
+func (w writingDisks) ReadDisks(spec runtime.Spec, volumes []string, withMemory bool) ([]runtime.Disk, error) {
+	disks, err := w.Disks.ReadDisks(spec, volumes, withMemory)
+	if err == nil {
+		disks[0] = writingDisk{disks[0], w.write}
+	}
+	return disks, err
+}
+
+// Without a flush at the instant, the copy can have the new contents of a file with its old ctime.
+func TestSyncedContentsWithoutTheirCtime(t *testing.T) {
+	c := newContainer(t)
+	c.fill(c.upper, "log")
+	known, flushes := c.settle(), 0
+	c.neverFreezes = true
+	c.capturer.Disks = writingDisks{c.capturer.Disks, func() {
+		if flushes++; flushes == flushAttempts+1 { // the last one: the first pass flushes twice
+			f, err := os.OpenFile(filepath.Join(c.upper, "log"), os.O_WRONLY, 0)
+			must(t, err)
+			_, err = f.WriteString("committed")
+			must(t, errors.Join(err, unix.Fdatasync(int(f.Fd())), f.Close()))
+		}
+	}}
+	defer func(margin time.Duration) { writeMargin = margin }(writeMargin)
+	writeMargin = 100 * time.Millisecond // less than the failed pauses take, so that the old ctime is not recent
+	b := c.backUp(known)
+	if c.check(b); b.Flushed || !bytes.HasPrefix(b.contents["layer/upper/log"], []byte("committed")) {
+		t.Errorf("the view %+v lacks the write", b.View)
 	}
 }
 

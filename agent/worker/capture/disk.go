@@ -86,9 +86,32 @@ func (d *disk) knownBlocks() (blocks runtime.Extents) {
 	return blocks.Merged()
 }
 
+// changedSince returns the inode numbers of the live files that changed after a time.
+func (d *disk) changedSince(t time.Time) (map[uint64]bool, error) {
+	root, err := d.openLive()
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	changed := map[uint64]bool{}
+	_ = walk(root, d.top, d.mountPoint, true, func(f file) error { // a layer that was never started has no files
+		if f.changedSince(t) {
+			changed[f.stat.Ino] = true
+		}
+		return nil
+	})
+	return changed, nil
+}
+
 // finish examines the copy that is mounted on dir. It returns errIncomplete if a file that is not known lacks contents.
-// It gives a new ctime to the files that changed after the time settled.
-func (d *disk) finish(ctx context.Context, dir string, settled time.Time) error {
+// It gives a new ctime to the files that changed after at.settled.
+func (d *disk) finish(ctx context.Context, dir string, at instant) (err error) {
+	var changed map[uint64]bool
+	if !at.flushed { // fdatasync writes the contents of a file without its ctime, so the copy may have an old one
+		if changed, err = d.changedSince(at.settled); err != nil {
+			return err
+		}
+	}
 	root, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -107,7 +130,7 @@ func (d *disk) finish(ctx context.Context, dir string, settled time.Time) error 
 		return err
 	}
 	err = walk(root, d.top, d.mountPoint, false, func(f file) error {
-		if !time.Unix(f.stat.Ctim.Unix()).Before(settled) {
+		if f.changedSince(at.settled) || changed[f.stat.Ino] {
 			if err := f.renewCtime(); err != nil {
 				return err
 			}

@@ -49,6 +49,8 @@ type file struct {
 
 func (f *file) open() (*os.File, error) { return openAt(f.dir, f.name, 0) }
 
+func (f *file) changedSince(t time.Time) bool { return !time.Unix(f.stat.Ctim.Unix()).Before(t) }
+
 // renewCtime sets the ctime to now, by setting the other times to the values that they have.
 func (f *file) renewCtime() error {
 	err := unix.UtimesNanoAt(int(f.dir.Fd()), f.name, []unix.Timespec{f.stat.Atim, f.stat.Mtim}, unix.AT_SYMLINK_NOFOLLOW)

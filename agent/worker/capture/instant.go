@@ -17,10 +17,12 @@ const (
 	// patience is the time after which a copy that does not end may pause its container for seconds.
 	patience = 5 * time.Minute
 
-	// A file's ctime advances with the kernel's timer tick, and is set when a write begins.
-	tickMargin  = 20 * time.Millisecond
-	writeMargin = time.Minute
+	// tickMargin covers the kernel's timer tick, with which ctimes advance.
+	tickMargin = 20 * time.Millisecond
 )
+
+// writeMargin covers a write that was in progress during a flush. Its file got the ctime when it began.
+var writeMargin = time.Minute
 
 // instant describes a finished copy.
 type instant struct {

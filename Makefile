@@ -21,7 +21,7 @@ $(ROOT_TESTS): export VZCLUSTER_TEST_STRICT = 1
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):[^#]*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
 
-setup: need-go ## install what vzcluster needs on this host, and build CRIU and runc (needs root)
+setup: need-go ## install what vzcluster needs on this host, and build CRIU, runc and restic (needs root)
 	@sh cmd/vzcluster/setup.sh install
 	@sh $(PACKAGING)/programs.sh
 
@@ -59,7 +59,7 @@ build: need-go dashboard ## build the static binary bin/vzcluster
 	CGO_ENABLED=0 $(GO) build -trimpath -tags urfave_cli_no_docs -o bin/vzcluster \
 		-ldflags '-X github.com/vzcluster/vzcluster/cmd/vzcluster/internal/command.version=$(VERSION)' ./cmd/vzcluster
 
-# Without root, the build tools must be installed already, and CRIU and runc are built below out.
+# Without root, the build tools must be installed already, and CRIU, runc and restic are built below out.
 package: export VZCLUSTER_CACHE ?= $(if $(filter 0,$(shell id -u)),/var/cache/vzcluster,$(CURDIR)/out/cache)
 package: build ## write the .deb package, a tar archive and their checksums to dist
 	@sh $(PACKAGING)/programs.sh

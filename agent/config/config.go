@@ -103,6 +103,7 @@ func (n Network) Attached() bool {
 type Runtime struct {
 	Runc         string `yaml:"runc" doc:"path of runc; empty: the one of the package, or else the one in PATH"`
 	CRIU         string `yaml:"criu" doc:"path of CRIU; empty: the one of the package, or else the one in PATH"`
+	Restic       string `yaml:"restic" doc:"path of restic; empty: the one of the package, or else the one in PATH"`
 	CgroupParent string `yaml:"cgroup_parent" doc:"containers run in the cgroup /<cgroup_parent>/<CTID>; must be the same on all hosts"`
 }
 

@@ -19,6 +19,7 @@ func (c Config) Resolve() (Config, error) {
 	// Find the programs first: doctor checks them even if a later step fails.
 	c.Runtime.Runc = cmp.Or(c.Runtime.Runc, FindProgram("runc"))
 	c.Runtime.CRIU = cmp.Or(c.Runtime.CRIU, FindProgram("criu"))
+	c.Runtime.Restic = cmp.Or(c.Runtime.Restic, FindProgram("restic"))
 	if c.Name == "" {
 		name, err := os.Hostname()
 		if err != nil {
@@ -121,7 +122,7 @@ func systemNameServers() []string {
 	return out
 }
 
-// ProgramPath lists the directories that can hold vzcluster's own runc and CRIU, in the format of PATH: that of
+// ProgramPath lists the directories that can hold vzcluster's own runc, CRIU and restic, in the format of PATH: that of
 // the .deb package, of the tar archive, and of `make setup`. A build left in the cache never hides a package's updates.
 const ProgramPath = "/usr/libexec/vzcluster:/usr/local/libexec/vzcluster:/var/cache/vzcluster/bin"
 

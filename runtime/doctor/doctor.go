@@ -23,6 +23,7 @@ type Config struct {
 	Inspect func() error // returns why process state cannot be read; may be nil
 	Runc    string       // path
 	CRIU    string       // path
+	Restic  string       // path
 	Bridge  string
 	Uplink  string // empty: none
 	NoLAN   bool   // the default network is an overlay, or is not chosen yet
@@ -39,6 +40,7 @@ type Facts struct {
 	CRIU            Program
 	Check           string // errors of `criu check`; empty if it passed
 	Runc            Program
+	Restic          Program
 	Missing         []string // programs that are not in PATH, of those in optionalPrograms and Storage.Programs
 	Cgroup          Cgroup
 	RunFS           string           // file system of /run
@@ -104,7 +106,7 @@ const capSysResource = 24
 // setup is the remedy for most findings.
 const setup = "vzcluster setup"
 
-// reinstall is the remedy for a CRIU or runc that is missing or too old.
+// reinstall is the remedy for a CRIU, runc or restic that is missing or too old.
 const reinstall = "install the vzcluster package, which contains it; in a checkout: make setup"
 
 // Healthy reports whether the findings contain no error. Warnings are allowed.
@@ -122,7 +124,7 @@ func Evaluate(c Config, f Facts) []Finding {
 	var all []Finding
 	all = append(all, privileges(f)...)
 	all = append(all, kernel(f)...)
-	all = append(all, criu(f), criuCheckFinding(f), runc(f))
+	all = append(all, criu(f), criuCheckFinding(f), runc(f), restic(f))
 	all = append(all, programs(f)...)
 	all = append(all, cgroups(f), runDir(f), dataDir(c, f), storage(c, f), fileIdentity(c), writeTracing(f), inspection(f), group(c, f))
 	all = append(all, sysctls(f)...)

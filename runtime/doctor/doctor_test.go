@@ -13,6 +13,7 @@ func healthyHost() (Config, Facts) {
 	f := Facts{
 		Root: true, Caps: ^uint64(0), Release: "6.12.48+deb13-amd64", Features: map[Feature]string{},
 		CRIU: Program{Path: "/bin/criu", Version: "4.2.1"}, Runc: Program{Path: "/bin/runc", Version: "1.5.2"},
+		Restic: Program{Path: "/bin/restic", Version: "restic 0.19.1 compiled with go1.26.8 on linux/amd64"},
 		Cgroup: Cgroup{Mode: "v2"}, RunFS: "tmpfs", Sysctls: map[string]int64{}, Bridge: Link{Kind: "bridge"}, Uplink: Link{Kind: "device", Master: "vzbr0"},
 		LAN: "vzbr0", Group: true,
 	}
@@ -67,6 +68,8 @@ func TestFindings(t *testing.T) {
 		{"criu old", func(_ *Config, f *Facts) { f.CRIU.Version = "3.17.1" }, "criu", false, "4.2 or newer", "vzcluster package"},
 		{"criu nameless", func(_ *Config, f *Facts) { f.CRIU.Version = "(unknown version)" }, "criu", false, "needed", "vzcluster package"},
 		{"criu check", func(_ *Config, f *Facts) { f.Check = "no pagemap" }, "criu check", false, "no pagemap", "check --all"},
+		{"no restic", func(_ *Config, f *Facts) { f.Restic = Program{} }, "restic", true, "not found", "vzcluster package"},
+		{"restic 0.14", func(_ *Config, f *Facts) { f.Restic.Version = "restic 0.14.0 compiled with go1.19.8" }, "restic", true, "0.19 or newer", "vzcluster package"},
 		{"no runc", func(_ *Config, f *Facts) { f.Runc = Program{} }, "runc", false, "not found", "vzcluster package"},
 		{"no FUSE", func(_ *Config, f *Facts) { f.Features[FUSE] = "no such device" }, "fuse", true, "no such device", "modprobe fuse"},
 		{"no fence", func(_ *Config, f *Facts) { f.Features[TrafficFilter] = "no clsact" }, "tc bpf filters", true, "no clsact", "sch_ingress cls_bpf"},

@@ -24,6 +24,7 @@ func Probe(ctx context.Context, c Config) Facts {
 	f := Facts{
 		Root: os.Geteuid() == 0, Caps: effectiveCaps(), Release: kernelRelease(), Features: features(c),
 		CRIU: probeProgram(ctx, c.CRIU, "--version"), Runc: probeProgram(ctx, c.Runc, "--version"),
+		Restic: probeProgram(ctx, c.Restic, "version"),
 		Cgroup: cgroupMode("/sys/fs/cgroup"), RunFS: fileSystem("/run"), Sysctls: map[string]int64{},
 		UnsearchableDir: unsearchableDir(filepath.Join(c.DataDir, "containers")), Bridge: link(c.Bridge), Uplink: link(c.Uplink), LAN: defaultRoute(),
 	}

@@ -100,6 +100,21 @@ func hasEscapeFixes(v version) bool {
 	return !v.less(version{1, 4, 0, 3})
 }
 
+// restic checks the version of restic. Versions before 0.19 cannot verify a single backup. Only backups need it.
+func restic(f Facts) Finding {
+	const name, impact = "restic", "backups"
+	if b, is := broken(name, f.Restic, impact); is {
+		b.Warning = true
+		return b
+	}
+	v, ok := parseVersion(f.Restic.Version)
+	found := fmt.Sprintf("%s %d.%d.%d", f.Restic.Path, v[0], v[1], v[2])
+	if !ok || v.less(version{0, 19, 0, release}) {
+		return warn(name, found+", 0.19 or newer is needed", impact, reinstall)
+	}
+	return good(name, found)
+}
+
 // optionalProgram is a program that some commands use.
 type optionalProgram struct{ name, impact, remedy string }
 

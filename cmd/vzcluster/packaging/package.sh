@@ -3,7 +3,7 @@
 #
 #   package.sh BINARY VERSION DIR
 #
-# It takes CRIU and runc from the cache; see programs.sh. It replaces the packages that DIR holds.
+# It takes CRIU, runc and restic from the cache; see programs.sh. It replaces the packages that DIR holds.
 #
 #   XZ_LEVEL    the compression level, 6 by default
 #   DEBEMAIL    the package's maintainer, as "NAME <ADDRESS>"; by default the committer of the checkout's last commit
@@ -50,7 +50,7 @@ licenses() {
 
 add_programs() {
 	install -D -s -t "$usr/bin" "$binary"
-	install -D -s -t "$usr/libexec/vzcluster" "$cache/bin/criu" "$cache/bin/runc"
+	install -D -s -t "$usr/libexec/vzcluster" "$cache/bin/criu" "$cache/bin/runc" "$cache/bin/restic"
 	for tool in vzctl vzlist vzmigrate; do
 		ln -s vzcluster "$usr/bin/$tool"
 	done
@@ -80,15 +80,19 @@ add_help() {
 }
 
 add_licenses() {
+	restic=$(cat "$cache/restic.module")
+	restic_dir=$("$GO" -C "$work" mod download -json "$restic" | sed -n 's/^.*"Dir": "\(.*\)",$/\1/p')
+	modules='{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}} {{.Dir}}{{end}}{{end}}'
 	put "$here/copyright" share/doc/vzcluster/copyright
 	install -D -m 644 -t "$doc/source" "$cache/criu-source.tar.xz" "$here/programs.sh"
 	tar -x -f "$cache/criu-source.tar.xz" -C "$work" --strip-components=1 --wildcards --no-wildcards-match-slash '*/COPYING'
 	{
 		echo "vzcluster $PWD"
 		echo "criu $work"
-		CGO_ENABLED=1 "$GO" list -buildvcs=false -deps -tags seccomp,urfave_cli_no_docs \
-			-f '{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}} {{.Dir}}{{end}}{{end}}' \
+		CGO_ENABLED=1 "$GO" list -buildvcs=false -deps -tags seccomp,urfave_cli_no_docs -f "$modules" \
 			./cmd/vzcluster github.com/opencontainers/runc
+		echo "$restic $restic_dir"
+		CGO_ENABLED=0 "$GO" -C "$restic_dir" list -buildvcs=false -deps -tags disable_grpc_modules -f "$modules" ./cmd/restic
 	} >"$work/libraries"
 	# Some distributions of Go keep its licence elsewhere.
 	for dir in "$("$GO" env GOROOT)" "$("$GO" list -m -f '{{.Dir}}' golang.org/x/sys)"; do
@@ -103,7 +107,7 @@ write_deb() {
 	mkdir "$root/DEBIAN"
 	install -t "$root/DEBIAN" "$here/postinst" "$here/prerm" "$here/postrm"
 	printf 'Source: vzcluster\n' >"$work/debian/control" # dpkg-shlibdeps needs one
-	libraries=$(cd "$work" && dpkg-shlibdeps --warnings=0 -O "$usr/libexec/vzcluster"/*)
+	libraries=$(cd "$work" && dpkg-shlibdeps --warnings=0 -O "$usr/libexec/vzcluster/criu" "$usr/libexec/vzcluster/runc")
 	sed -e "s|@VERSION@|$version|" -e "s|@ARCH@|$arch|" -e "s|@SIZE@|$(du -sk --apparent-size "$usr" | cut -f 1)|" \
 		-e "s|@MAINTAINER@|$(printf %s "$maintainer" | sed 's/[&|\\]/\\&/g')|" -e "s|@LIBRARIES@|${libraries#*=}|" \
 		"$here/control" >"$root/DEBIAN/control"

@@ -81,6 +81,8 @@ func TestContents(t *testing.T) {
 		"share/man/man1/vzcluster.1.gz", "share/man/man1/vzcluster-migrate.1.gz", "share/vzcluster/alerts.yaml",
 		"share/doc/vzcluster/copyright", "share/doc/vzcluster/source/criu-source.tar.xz", "share/doc/vzcluster/licenses/criu/COPYING",
 		"share/doc/vzcluster/licenses/github.com/opencontainers/runc@*/NOTICE",
+		"libexec/vzcluster/restic", "share/doc/vzcluster/licenses/github.com/restic/restic@*/LICENSE",
+		"share/doc/vzcluster/licenses/github.com/minio/minio-go/v7@*/LICENSE",
 		"share/doc/vzcluster/licenses/github.com/hashicorp/raft@*/LICENSE",
 	} {
 		sh(t, dir, "test -s deb/usr/"+pattern+"; test -s local/"+pattern)

@@ -1,14 +1,15 @@
 #!/bin/sh
-# Builds the pinned CRIU and runc into the cache, unless they are there already:
+# Builds the pinned CRIU, runc and restic into the cache, unless they are there already:
 #
-#   CACHE/bin/criu, CACHE/bin/runc
+#   CACHE/bin/criu, CACHE/bin/runc, CACHE/bin/restic
 #   CACHE/criu-source.tar.xz          what CRIU was built from, which packages carry as the GPL requires
+#   CACHE/restic.module               the Go module that restic was built from, as PATH@VERSION
 #
 #   VZCLUSTER_CACHE   the cache, if it is not /var/cache/vzcluster
 #   CRIU_ARCHIVE      a file with CRIU's source archive (.tar.xz or .tar.gz), to use instead of a download
 #   GO                the go command
 #
-# Both programs are linked dynamically, so they run on this Debian release and later ones. The agent preloads a library
+# CRIU and runc are linked dynamically, so they run on this Debian release and later ones. The agent preloads a library
 # into CRIU, which rules out static linking.
 set -eu
 umask 022
@@ -35,6 +36,12 @@ void __wrap_exit(int status) { if (getpid() == first) __real_exit(status); _exit
 
 PACKAGES='gcc make libc6-dev pkg-config xz-utils ca-certificates dpkg-dev libseccomp-dev libcap-dev libnet1-dev
 libnl-3-dev libprotobuf-c-dev libprotobuf-dev protobuf-c-compiler protobuf-compiler uuid-dev'
+
+# Debian's restic is too old. The checksum is that of its Go module, whose own go.sum pins the libraries. They stay out of
+# the go.mod of vzcluster.
+RESTIC=github.com/restic/restic
+RESTIC_VERSION=v0.19.1
+RESTIC_SUM=h1:LQKkar5/gYxay1OCokAWPBNiLr1lTpt4fhdM4GWqSlY=
 
 RUNC=github.com/opencontainers/runc
 CACHE=${VZCLUSTER_CACHE:-/var/cache/vzcluster}
@@ -95,6 +102,14 @@ build_runc() {
 		die "failed to build runc; see above"
 }
 
+build_restic() {
+	module=$("$GO" -C "$work" mod download -json $RESTIC@$RESTIC_VERSION) || die "failed to download restic: $module"
+	echo "$module" | grep -qF "\"Sum\": \"$RESTIC_SUM\"" || die "the Go module of restic $RESTIC_VERSION has the wrong checksum"
+	CGO_ENABLED=0 "$GO" -C "$(echo "$module" | sed -n 's/^.*"Dir": "\(.*\)",$/\1/p')" build -trimpath -buildvcs=false \
+		-tags disable_grpc_modules -o "$work/restic" ./cmd/restic || die "failed to build restic; see above"
+	echo $RESTIC@$RESTIC_VERSION >"$CACHE/restic.module"
+}
+
 # ensure PROGRAM VERSION [OPTIONS]: builds a program unless the cache has it with this version and these options.
 ensure() {
 	stamp=$2${3:+ $3}
@@ -118,3 +133,4 @@ trap 'exit 1' INT TERM
 runc_version=$("$GO" -C "$checkout" list -m -f '{{.Version}}' $RUNC)
 ensure criu "$CRIU_VERSION" "$CRIU_OPTIONS $CRIU_CFLAGS $CRIU_EXIT"
 ensure runc "$runc_version"
+ensure restic "$RESTIC_VERSION"

@@ -75,7 +75,7 @@ func diagnose(e *command.Env, c *cli.Context) ([]api.Finding, error) {
 // host is a witness, it omits what only containers need.
 func hostDoctor(cfg config.Config, file string, witness bool) func(context.Context) []api.Finding {
 	c := doctor.Config{
-		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU,
+		File: file, DataDir: cfg.DataDir, Runc: cfg.Runtime.Runc, CRIU: cfg.Runtime.CRIU, Restic: cfg.Runtime.Restic,
 		Storage: doctor.Storage{
 			Programs: storage.Programs(), Thin: cfg.Storage.Thin, SharedKernel: cfg.Storage.DeviceNumbers == 0,
 			Shortfall: func() int64 { return storage.Shortfall(cfg.ContainersDir()) }, Tracing: blocktrace.Supported,

@@ -63,6 +63,7 @@ add_system_files() {
 	put "$here/modules.conf" lib/modules-load.d/vzcluster.conf
 	put "$here/sysusers.conf" lib/sysusers.d/vzcluster.conf
 	put agent/metrics/alerts.yaml share/vzcluster/alerts.yaml
+	put "$here/ansible_connection.py" share/ansible/plugins/connection/vzcluster.py
 }
 
 add_help() {

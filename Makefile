@@ -118,6 +118,7 @@ test-access: setup build ## run the long tests of users, projects and certificat
 	VZCLUSTER_ACCESS=all $(GO) test -count=1 -v -timeout 30m -run '^TestAccess' ./agent/ ./agent/e2e/
 
 test-guests: setup build ## test network managers, cloud-init, imports and application images in real guests (needs root)
+	@sh cmd/vzcluster/setup.sh packages ansible-core
 	VZCLUSTER_GUESTS=all $(GO) test -count=1 -v -timeout 60m -run '^TestGuest' ./agent/e2e/...
 
 test-vm: machines build ## run all tests that use QEMU virtual machines (needs root)

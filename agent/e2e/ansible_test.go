@@ -14,9 +14,7 @@ import (
 )
 
 func TestGuestAnsible(t *testing.T) {
-	if os.Getenv("VZCLUSTER_GUESTS") != "all" {
-		t.Skip("run it with `make test-guests`")
-	}
+	requireGuests(t)
 	testenv.NeedPrograms(t, "ansible-playbook")
 	k := ownLab(t, "ansible", 1)
 	k.run("ansible", workloads, "--ram", "512M", "--cpus", "1")

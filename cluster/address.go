@@ -233,6 +233,32 @@ func (s *State) chooseAddresses(ct *Container, network, ip string, have []string
 	return c.texts(), nil
 }
 
+// similarAddresses returns a request for addresses like those of a NIC: the same ones if keep is set and they are
+// available, and otherwise free ones of their families.
+func (s *State) similarAddresses(n NIC, keep bool) []string {
+	available := func(word string) bool {
+		_, err := s.chooseAddresses(&Container{}, n.Network, word, nil)
+		return err == nil
+	}
+	var kept, others []string
+	for _, text := range n.Addresses {
+		p, err := netip.ParsePrefix(text)
+		auto := autoAddress6
+		if p.Addr().Is4() {
+			auto = autoAddress4
+		}
+		if keep && err == nil && available(p.Addr().String()) {
+			kept = append(kept, p.Addr().String())
+		} else if available(auto) {
+			others = append(others, auto)
+		}
+	}
+	if len(kept)+len(others) == 0 {
+		return []string{noAddress}
+	}
+	return append(kept, others...)
+}
+
 // addAddresses returns the NIC's current addresses plus the requested ones.
 func (s *State) addAddresses(network string, have, words []string) ([]string, error) {
 	n, err := s.mustNetwork(network)

@@ -116,6 +116,7 @@ type Container struct {
 	HA        HA                `json:"ha,omitzero"`          // zero: never highly available
 	Trashed   time.Time         `json:"trashed,omitzero"`     // when it was moved to the trash; zero: not in the trash
 	Traffic   Traffic           `json:"traffic,omitzero"`     // total on its previous hosts
+	Backup    BackupStatus      `json:"backup,omitzero"`      // results of its last backups
 
 	HasLayer    bool   `json:"has_layer,omitempty"`    // its layer was created, so a missing one is an error
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was adopted from

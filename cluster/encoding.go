@@ -89,6 +89,18 @@ var commandTypes = map[Kind]reflect.Type{
 	109: reflect.TypeFor[CreateOnce](),
 	110: reflect.TypeFor[AddLoginLink](),
 	111: reflect.TypeFor[OpenSession](),
+
+	120: reflect.TypeFor[AddBackupTarget](),
+	121: reflect.TypeFor[DropBackupTarget](),
+	122: reflect.TypeFor[AddBackupSchedule](),
+	123: reflect.TypeFor[DropBackupSchedule](),
+	124: reflect.TypeFor[ReportOverdue](),
+	125: reflect.TypeFor[BeginBackup](),
+	126: reflect.TypeFor[EndBackup](),
+	127: reflect.TypeFor[SkipBackupItem](),
+	128: reflect.TypeFor[BeginRestore](),
+	129: reflect.TypeFor[FinishRestore](),
+	130: reflect.TypeFor[BeginClusterRestore](),
 }
 
 // ignored is an Ignorable command that this version does not know.

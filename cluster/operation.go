@@ -64,6 +64,7 @@ type Operation struct {
 	Result        *MoveResult   `json:"result,omitempty"`
 	Restarted     bool          `json:"restarted,omitempty"` // migrate: a fault lost the memory, and the restart was counted
 	Task          *Task         `json:"task,omitempty"`      // task: its parameters
+	Backup        *BackupJob    `json:"backup,omitempty"`    // of an operation on backups
 
 	// CheckpointFailed is set if a migration was aborted because its dump or restore failed.
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"`

@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -356,37 +355,14 @@ func (a *adopter) orphanedVolume(source string) (newest *Orphan) {
 // addresses rewrites the additional NICs of a container to request their former addresses, and returns the same request
 // for eth0. An unavailable address is replaced by a free one.
 func (a *adopter) addresses(ct *Container) string {
-	available := func(network, word string) bool {
-		_, err := a.s.chooseAddresses(&Container{}, network, word, nil)
-		return err == nil
-	}
-	request := func(n NIC) []string {
-		var kept, others []string
-		for _, text := range n.Addresses {
-			p, err := netip.ParsePrefix(text)
-			auto := autoAddress6
-			if p.Addr().Is4() {
-				auto = autoAddress4
-			}
-			if err == nil && available(n.Network, p.Addr().String()) {
-				kept = append(kept, p.Addr().String())
-			} else if available(n.Network, auto) {
-				others = append(others, auto)
-			}
-		}
-		if len(kept)+len(others) == 0 {
-			return []string{noAddress}
-		}
-		return append(kept, others...)
-	}
 	if a.Orphan.Record.Settings == nil {
 		return ""
 	}
 	ct.NICs = slices.Clone(ct.NICs)
 	for i, n := range ct.NICs {
-		ct.NICs[i].Network, ct.NICs[i].Addresses = ExactNetwork(n.Network), request(n)
+		ct.NICs[i].Network, ct.NICs[i].Addresses = ExactNetwork(n.Network), a.s.similarAddresses(n, true)
 	}
-	first := request(ct.AllNICs()[0])
+	first := a.s.similarAddresses(ct.AllNICs()[0], true)
 	ct.Network, ct.Addresses = ExactNetwork(ct.Network), nil
 	return strings.Join(first, ",")
 }

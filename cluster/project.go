@@ -190,6 +190,9 @@ func (s *State) contentsOf(project string) (out []string) {
 	for _, n := range s.Networks() {
 		add(n.Project, "network "+n.Name)
 	}
+	for _, p := range s.Backups().Schedules() {
+		add(p.Selector.Project, "backup schedule "+p.Name)
+	}
 	for _, u := range s.Users() {
 		add(u.Project, "user "+u.Name)
 	}

@@ -182,7 +182,9 @@ func (s *State) HasDiskQuota(project string) bool {
 // recordsFact reports whether a command may raise the usage beyond a quota, because it records what a host already has.
 func recordsFact(c Command) bool {
 	switch c := c.(type) {
-	case EndTask:
+	case EndTask, EndBackup, FinishRestore:
+		return true
+	case BeginRestore: // it checks the usage that the finished restore will have
 		return true
 	case SetContainer:
 		return c.Rollback

@@ -32,6 +32,9 @@ type State struct {
 
 	automation *Automation // nil: none
 
+	backupTargets   map[string]*BackupTarget
+	backupSchedules map[string]*BackupSchedule
+
 	nextID     int    // next CTID to try
 	highID     int    // the highest CTID ever used
 	generation uint64 // the highest generation that a removed container ever had
@@ -71,6 +74,9 @@ func NewState() *State {
 		nextID:     FirstCTID,
 		last:       &change{},
 		timeline:   storedTimeline{}.load(),
+
+		backupTargets:   map[string]*BackupTarget{},
+		backupSchedules: map[string]*BackupSchedule{},
 	}
 	s.hostsChanged()
 	s.touch()
@@ -219,7 +225,7 @@ func (s *State) ActiveMigration(ct int) *Operation {
 // ActiveTask returns the task to run on the container, or nil. A new clone is locked by the task of its source, and has
 // none itself.
 func (s *State) ActiveTask(ct int) *Operation {
-	if op := s.lockingOperation(ct); op != nil && op.Kind.Local() && op.Container == ct {
+	if op := s.lockingOperation(ct); op != nil && op.Kind.Local() && op.Container == ct && op.Status == OpRunning {
 		return op
 	}
 	return nil

@@ -38,6 +38,9 @@ type snapshot struct {
 	TrashClock int64               `json:"trash_clock,omitempty"`
 	Receipts   []*Receipt          `json:"receipts,omitempty"`
 
+	BackupTargets   []*BackupTarget   `json:"backup_targets,omitempty"`
+	BackupSchedules []*BackupSchedule `json:"backup_schedules,omitempty"`
+
 	Timeline storedTimeline `json:"timeline,omitzero"`
 }
 
@@ -69,6 +72,9 @@ func (s *State) Snapshot(w io.Writer) error {
 		Abandoned:  s.abandoned,
 		TrashClock: s.trashClock,
 		Receipts:   s.receipts,
+
+		BackupTargets:   s.Backups().Targets(),
+		BackupSchedules: s.Backups().Schedules(),
 
 		Timeline: s.timeline.stored(),
 	})
@@ -113,6 +119,8 @@ func ReadState(r io.Reader) (*State, error) {
 	fill(s.networks, snap.Networks, func(n *Network) string { return n.Key() })
 	fill(s.volumes, snap.Volumes, func(v *Volume) string { return v.Key() })
 	fill(s.projects, snap.Projects, func(p *Project) string { return p.Name })
+	fill(s.backupTargets, snap.BackupTargets, func(t *BackupTarget) string { return t.Name })
+	fill(s.backupSchedules, snap.BackupSchedules, func(p *BackupSchedule) string { return p.Name })
 	s.hostsChanged()
 	s.changed, s.writes = false, nil
 	s.nextID, s.highID, s.generation = max(snap.NextID, FirstCTID), snap.HighID, snap.Generation

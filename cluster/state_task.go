@@ -107,6 +107,9 @@ func (s *State) beginClone(from *Container, op *Operation, as Container, ip stri
 }
 
 func (c EndTask) apply(s *State) (any, error) {
+	if op := s.operations[c.Operation]; op != nil && op.Backup != nil {
+		return s.Backups().endTask(op, c)
+	}
 	old, err := s.mustOperation(c.Operation, localKinds()...)
 	if err != nil {
 		return nil, err

@@ -16,7 +16,9 @@ func localKinds() []OperationKind {
 }
 
 // Local reports whether the operation is a task, which the container's host runs alone.
-func (k OperationKind) Local() bool { return slices.Contains(localKinds(), k) }
+func (k OperationKind) Local() bool {
+	return slices.Contains(localKinds(), k) || k == OpBackup || k == OpRestore
+}
 
 // Task holds the parameters of a local operation.
 type Task struct {

@@ -136,6 +136,8 @@ func operationEvents(old, op *Operation, ct *Container) []TimelineEvent {
 	}
 	var e TimelineEvent
 	switch {
+	case op.Backup != nil:
+		return backupEvents(op)
 	case op.Kind != OpMigrate && !op.Kind.Local():
 		e = planEvent(op)
 	case ct == nil:

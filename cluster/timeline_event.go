@@ -27,6 +27,11 @@ const (
 	TypeTaskDone   EventType = "task.done"
 	TypeTaskFailed EventType = "task.failed"
 
+	TypeBackupDone     EventType = "backup.done"
+	TypeBackupFailed   EventType = "backup.failed" // also a restore, a verification or a pruning
+	TypeBackupOverdue  EventType = "backup.overdue"
+	TypeBackupRestored EventType = "backup.restored"
+
 	TypeMigrationStarted EventType = "migration.started"
 	TypeMigrationDone    EventType = "migration.done"
 	TypeMigrationFailed  EventType = "migration.failed"
@@ -69,6 +74,7 @@ func EventTypes() []EventType {
 		TypeContainerCreated, TypeContainerPlaced, TypeContainerRenamed, TypeContainerStarted, TypeContainerStopped,
 		TypeContainerSuspended, TypeContainerFailed, TypeContainerRestarted, TypeContainerTrashed, TypeContainerRestored,
 		TypeContainerDestroyed, TypeTaskDone, TypeTaskFailed, TypeMigrationStarted, TypeMigrationDone, TypeMigrationFailed,
+		TypeBackupDone, TypeBackupFailed, TypeBackupOverdue, TypeBackupRestored,
 		TypeFailoverStarted, TypeFailoverAborted, TypeFailoverDone, TypeStandbyReady, TypeStandbyLagging, TypeStandbyCopyLost,
 		TypePlanProposed, TypePlanStarted, TypePlanPaused, TypePlanDone, TypePlanFailed,
 		TypeHostJoined, TypeHostChanged, TypeHostDown, TypeHostUnhealthy, TypeHostUp, TypeHostBooted, TypeHostRemoved,
@@ -166,6 +172,10 @@ func (e *TimelineEvent) class() eventClass {
 		return eventClass{"runs", 4000, 200}
 	case TypeLimitHit, TypeStandbyLagging, TypeStandbyReady:
 		return eventClass{"limits", 2000, 200}
+	case TypeBackupDone:
+		return eventClass{"backups", 2000, 100}
+	case TypeBackupFailed:
+		return eventClass{"failed backups", 2000, 100}
 	case TypeRequestAccess:
 		return eventClass{e.requester() + " access", 4000, 2000}
 	case TypeRequestChange:

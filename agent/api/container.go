@@ -54,6 +54,7 @@ type Container struct {
 	HA        HA                       `json:"ha,omitzero"`           // zero unless the container is highly available
 	Trashed   time.Time                `json:"trashed,omitzero"`      // when it was destroyed; zero if it is not in the trash
 	Traffic   cluster.Traffic          `json:"traffic,omitzero"`      // on its previous hosts
+	Backup    cluster.BackupStatus     `json:"backup,omitzero"`       // results of its last backups
 
 	HasLayer    bool   `json:"has_layer,omitempty"`    // the private layer was created
 	AdoptedFrom string `json:"adopted_from,omitempty"` // ID of the orphan that it was created from
@@ -74,7 +75,7 @@ func NewContainer(c *cluster.Container) Container {
 		SearchDomains: c.SearchDomains, UIDBase: c.UIDBase, Labels: c.Labels, Operation: c.Operation,
 		Created: c.Created, Restarted: c.Restarted, Lost: c.Lost, Placement: c.Placement, History: c.History,
 		Preflight: c.Preflight, GraceMS: c.GraceMS, OnBoot: c.OnBoot, Restart: c.Restart, BootOrder: c.BootOrder, Disabled: c.Disabled,
-		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic,
+		Text: c.Text, Snapshots: c.Snapshots, HA: newHA(c.HA), Trashed: c.Trashed, Traffic: c.Traffic, Backup: c.Backup,
 		HasLayer: c.HasLayer, AdoptedFrom: c.AdoptedFrom, TrashedTick: c.TrashedTick,
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/vzcluster/vzcluster/cluster"
 )
 
-// Operation describes a migration, a plan or a task on a container.
+// Operation describes a migration, a plan, a task on a container, or an operation on backups.
 type Operation struct {
 	ID            string                  `json:"id"`
 	Kind          cluster.OperationKind   `json:"kind"`
@@ -39,11 +39,12 @@ type Operation struct {
 	Result        *cluster.MoveResult     `json:"result,omitempty"`
 	Restarted     bool                    `json:"restarted,omitempty"` // migration: the memory was lost and the container restarted
 	Task          *cluster.Task           `json:"task,omitempty"`      // of a local operation
+	Backup        *cluster.BackupJob      `json:"backup,omitempty"`    // of an operation on backups
 
 	CheckpointFailed bool `json:"checkpoint_failed,omitempty"` // migration: aborted because the dump or restore failed
 	Offline          bool `json:"offline,omitempty"`           // plan: restart containers that cannot be migrated live
 
-	Progress *cluster.Progress `json:"progress,omitempty"` // migration: only on request, while the source still has it
+	Progress *cluster.Progress `json:"progress,omitempty"` // migration, backup, restore: only on request, while its host has it
 }
 
 // NewOperation converts a stored operation.
@@ -53,7 +54,7 @@ func NewOperation(o *cluster.Operation) Operation {
 		To: o.To, Mode: o.Mode, MaxDowntimeMS: o.MaxDowntimeMS, Force: o.Force, Volumes: o.Volumes, Parent: o.Parent,
 		Why: o.Why, Host: o.Host, Steps: o.Steps, Parallel: o.Parallel, Partial: o.Partial, Automatic: o.Automatic,
 		Standbys: o.Standbys, Freed: o.Freed, Kept: o.Kept, Park: o.Park, Leave: o.Leave, Maintenance: o.Maintenance, Error: o.Error, Refused: o.Refused,
-		Started: o.Started, Ended: o.Ended, Result: o.Result, Restarted: o.Restarted, Task: o.Task,
+		Started: o.Started, Ended: o.Ended, Result: o.Result, Restarted: o.Restarted, Task: o.Task, Backup: o.Backup,
 		CheckpointFailed: o.CheckpointFailed, Offline: o.Offline,
 	}
 }

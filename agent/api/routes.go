@@ -207,6 +207,26 @@ const (
 	RouteOrphanRemove   Route = "DELETE /v1/orphans/{host}/{id}"
 )
 
+// Backups.
+const (
+	RouteBackupTargets        Route = "GET /v1/backup-targets"
+	RouteBackupTargetAdd      Route = "POST /v1/backup-targets"
+	RouteBackupTargetDelete   Route = "DELETE /v1/backup-targets/{name}"
+	RouteBackupSchedules      Route = "GET /v1/backup-schedules"
+	RouteBackupScheduleAdd    Route = "POST /v1/backup-schedules"
+	RouteBackupScheduleDelete Route = "DELETE /v1/backup-schedules/{name}"
+	RouteBackups              Route = "GET /v1/backups"
+	RouteBackup               Route = "GET /v1/backups/{id}"
+	RouteBackupCreate         Route = "POST /v1/backups/create"
+	RouteBackupRemove         Route = "POST /v1/backups/remove"
+	RouteBackupVerify         Route = "POST /v1/backups/verify"
+	RouteBackupRestore        Route = "POST /v1/backups/{id}/restore"
+	RouteBackupRestoreCluster Route = "POST /v1/backups/restore-cluster"
+	RouteBackupFiles          Route = "GET /v1/backups/{id}/files"
+	RouteBackupExport         Route = "POST /v1/containers/{ct}/export"
+	RouteBackupImport         Route = "POST /v1/backups/import"
+)
+
 // Between agents: the replicated state.
 const (
 	RoutePeerApply          Route = "POST /v1/apply"
@@ -239,6 +259,10 @@ const (
 	RoutePeerDisk            Route = "GET /v1/local/disk"
 	RoutePeerOperationLog    Route = "GET /v1/local/operations/{id}/log"
 	RoutePeerProgress        Route = "GET /v1/local/operations/{id}/progress"
+	RoutePeerBackupProgress  Route = "GET /v1/local/operations/{id}/backup"
+	RoutePeerBackupExport    Route = "GET /v1/local/operations/{id}/archive"
+	RoutePeerBackupImport    Route = "PUT /v1/local/operations/{id}/archive"
+	RoutePeerBackupProbe     Route = "POST /v1/local/backup-target"
 	RoutePeerOrphans         Route = "GET /v1/local/orphans"
 	RoutePeerOrphanRemove    Route = "DELETE /v1/local/orphans/{id}"
 	RoutePeerOrphanAdopted   Route = "POST /v1/local/orphans/{id}/adopted"
@@ -285,9 +309,10 @@ type MediaType string
 
 // Media types of request and response bodies.
 const (
-	MediaJSON MediaType = "application/json"
-	MediaTar  MediaType = "application/x-tar"
-	MediaText MediaType = "text/plain"
+	MediaJSON   MediaType = "application/json"
+	MediaTar    MediaType = "application/x-tar"
+	MediaText   MediaType = "text/plain"
+	MediaBinary MediaType = "application/octet-stream"
 )
 
 // RouteInfo describes a route. Every route reports a failure as an Error.
@@ -424,6 +449,23 @@ func Routes() []RouteInfo {
 		{RouteOrphanAdopt, "Adopt an orphan as a container or volume", ByLeader, ClusterAdmin, cluster.AdoptOptions{}, Adoption{}},
 		{RouteOrphanRemove, "Delete an orphan", ByLeader, ClusterAdmin, nil, nil},
 
+		{RouteBackupTargets, "List backup targets", ByLeader, ProjectViewer, nil, []BackupTarget{}},
+		{RouteBackupTargetAdd, "Add a backup target, or replace its credentials; only this response shows a generated password", ByLeader, ClusterAdmin, BackupTargetRequest{}, BackupTarget{}},
+		{RouteBackupTargetDelete, "Remove a backup target; its repository stays", ByLeader, ClusterAdmin, nil, nil},
+		{RouteBackupSchedules, "List backup schedules", ByLeader, ProjectViewer, nil, []BackupSchedule{}},
+		{RouteBackupScheduleAdd, "Create a backup schedule", ByLeader, ClusterAdmin, BackupScheduleRequest{}, BackupSchedule{}},
+		{RouteBackupScheduleDelete, "Remove a backup schedule; its backups stay", ByLeader, ClusterAdmin, nil, nil},
+		{RouteBackups, "List backups, oldest first (?target=NAME, ?ct=CT)", ByLeader, ProjectViewer, nil, []Backup{}},
+		{RouteBackup, "Get a backup by its ID or a unique prefix (?target=NAME)", ByLeader, ProjectViewer, nil, Backup{}},
+		{RouteBackupCreate, "Start a backup of containers or of the cluster's state", ByLeader, ProjectOperator, BackupRequest{}, Operation{}},
+		{RouteBackupRemove, "Start to delete backups and free their space", ByLeader, ProjectAdmin, BackupRemoveRequest{}, Operation{}},
+		{RouteBackupVerify, "Start a check of a repository", ByLeader, ClusterOperator, BackupVerifyRequest{}, Operation{}},
+		{RouteBackupRestore, "Start to restore a container", ByLeader, ProjectOperator, BackupRestoreRequest{}, Operation{}},
+		{RouteBackupRestoreCluster, "Start to restore the projects, networks, users and containers of a cluster", ByLeader, RootOnly, ClusterRestoreRequest{}, Operation{}},
+		{RouteBackupFiles, "Download files of a backup; the trailer X-Vz-Error reports a late error (?path=PATH, ?target=NAME)", ByLeader, ProjectOperator, nil, MediaTar},
+		{RouteBackupExport, "Download a container as a backup file; the trailer X-Vz-Error reports a late error", ByLeader, ProjectOperator, nil, MediaBinary},
+		{RouteBackupImport, "Restore a container from a backup file; the options are those of a restore (?options=JSON)", ByLeader, ProjectOperator, MediaBinary, Operation{}},
+
 		{RoutePeerApply, "Commit a command on the leader", ByMember, PeersOnly, nil, nil},
 		{RoutePeerRead, "Read a container on the leader, after a barrier", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFind, "Find a container on the leader (?ct=CT&in=PROJECT)", ByMember, PeersOnly, nil, nil},
@@ -451,6 +493,10 @@ func Routes() []RouteInfo {
 		{RoutePeerDisk, "Get the disk usage of the host's containers (?ct=CTID)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOperationLog, "Get the host's CRIU logs of a migration", ByMember, PeersOnly, nil, nil},
 		{RoutePeerProgress, "Get the progress of a migration from its source", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBackupProgress, "Get the progress of a backup or restore from its host", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBackupExport, "Download the backup file of an export", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBackupImport, "Upload the backup file of an import", ByMember, PeersOnly, nil, nil},
+		{RoutePeerBackupProbe, "Check that the host reaches the repository of a backup target", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphans, "List the host's orphans (?size=1)", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanRemove, "Delete an orphan", ByMember, PeersOnly, nil, nil},
 		{RoutePeerOrphanAdopted, "Wait until the data of an adopted orphan is in place", ByMember, PeersOnly, nil, nil},

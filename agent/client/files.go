@@ -12,17 +12,22 @@ import (
 // Files downloads a file or directory from a container and passes it to read as a tar archive. The names in the archive
 // start with the last element of path.
 func (c *Client) Files(ctx context.Context, ct, path string, read func(archive io.Reader) error) error {
-	resp, err := c.do(ctx, api.RouteFiles.With(ct).Query(url.Values{"path": {path}}), "", nil)
+	return c.download(ctx, api.RouteFiles.With(ct).Query(url.Values{"path": {path}}), "copy", read)
+}
+
+// download passes a response to read, and returns the late error in its trailer. what names the transfer in errors.
+func (c *Client) download(ctx context.Context, route api.Route, what string, read func(io.Reader) error) error {
+	resp, err := c.do(ctx, route, "", nil)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	err = read(resp.Body)
 	if _, rest := io.Copy(io.Discard, resp.Body); rest != nil && err == nil {
-		err = c.transportError(ctx, fmt.Errorf("the copy was interrupted: %w", rest))
+		err = c.transportError(ctx, fmt.Errorf("the %s was interrupted: %w", what, rest))
 	}
 	if message := resp.Trailer.Get(api.TrailerError); message != "" {
-		return api.Errorf(api.CodeFailed, "", "the copy is incomplete: %s", message)
+		return api.Errorf(api.CodeFailed, "", "the %s is incomplete: %s", what, message)
 	}
 	return err
 }

@@ -117,7 +117,7 @@ func (s *Server) Attach(svc Services, host ...rpc.Handlers) error {
 	for _, handlers := range append(host,
 		(&containerAPI{svc, vw}).handlers(), (&hostAPI{Services: svc, views: vw}).handlers(), (&operationAPI{svc}).handlers(), projects.handlers(),
 		(&resourceAPI{Store: svc.Store, Peers: svc.Peers}).handlers(), (&orphanAPI{Store: svc.Store, Peers: svc.Peers}).handlers(),
-		(&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
+		backupHandlers(), (&userAPI{svc.Store}).handlers(), sessions.handlers(), (&certificateAPI{svc.Store, svc.Peers}).handlers(),
 	) {
 		maps.Copy(all, handlers)
 	}

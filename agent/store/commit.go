@@ -146,6 +146,8 @@ func hostCommand(s *cluster.State, host string, c cluster.Command) (result any, 
 		return &cluster.Operation{}, party(c.Operation)
 	case cluster.FinishMigration:
 		return &cluster.Operation{}, party(c.Operation)
+	case cluster.EndBackup:
+		return &cluster.Operation{}, party(c.Operation)
 	case cluster.EndTask:
 		return &cluster.Operation{}, party(c.Operation)
 	}
@@ -157,6 +159,7 @@ func awaitedByFollowers(c cluster.Command) bool {
 	switch c.(type) {
 	case cluster.CreateContainers, cluster.SetContainer, cluster.SetDesired, cluster.TrashContainer, cluster.RestoreContainer,
 		cluster.BeginTask, cluster.BeginMigration, cluster.AbortMigration, cluster.AdoptOrphan,
+		cluster.BeginBackup, cluster.EndBackup, cluster.BeginRestore, cluster.FinishRestore, cluster.AddBackupTarget,
 		cluster.AddVolume, cluster.ResizeVolume, cluster.ReleaseVolumes, cluster.DropVolume,
 		cluster.SetUser, cluster.DropUser, cluster.AddAPIToken, cluster.RevokeAPIToken, cluster.AddLoginLink, cluster.OpenSession,
 		cluster.AddNetwork, cluster.AddPool, cluster.DropNetwork,

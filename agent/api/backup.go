@@ -1,0 +1,140 @@
+package api
+
+import (
+	"time"
+
+	"github.com/vzcluster/vzcluster/cluster"
+)
+
+// BackupTarget describes a restic repository that the hosts write backups to.
+type BackupTarget struct {
+	Name       string    `json:"name"`
+	URL        string    `json:"url,omitempty"`        // hidden from the users of a project
+	Repository string    `json:"repository,omitempty"` // restic's ID of the repository
+	Created    time.Time `json:"created"`
+
+	// The remaining fields are set only in the response that adds the target.
+	Password string   `json:"password,omitempty"` // if it was generated; it is never shown again
+	New      bool     `json:"new,omitempty"`      // the repository was created
+	Notes    []string `json:"notes,omitempty"`    // warnings, such as hosts that cannot reach the repository
+}
+
+// NewBackupTarget converts a stored target, without its secrets.
+func NewBackupTarget(t *cluster.BackupTarget) BackupTarget {
+	return BackupTarget{Name: t.Name, URL: t.URL, Repository: t.Repository, Created: t.Created}
+}
+
+// BackupTargetRequest adds a target, and creates its repository if there is none. For an existing target with the same
+// repository, it replaces the URL and the credentials.
+type BackupTargetRequest struct {
+	Name       string `json:"name"`
+	URL        string `json:"url"`                   // an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET
+	Password   string `json:"password,omitempty"`    // of the repository; empty: generate one for a new repository
+	AccessKey  string `json:"access_key,omitempty"`  // S3
+	SecretKey  string `json:"secret_key,omitempty"`  // S3
+	Region     string `json:"region,omitempty"`      // S3
+	CACert     string `json:"ca_cert,omitempty"`     // S3: PEM of a private CA
+	SSHKey     string `json:"ssh_key,omitempty"`     // SFTP: private key without a passphrase; empty: root's keys on each host
+	KnownHosts string `json:"known_hosts,omitempty"` // SFTP: lines of a known_hosts file; empty: root's file on each host
+}
+
+// Backup describes a complete backup in a repository.
+type Backup struct {
+	ID        string             `json:"id"`
+	Target    string             `json:"target"`
+	Kind      cluster.BackupKind `json:"kind"`
+	Time      time.Time          `json:"time"`
+	Bytes     int64              `json:"bytes"`              // of its files, without the template
+	Schedule  string             `json:"schedule,omitempty"` // that made it
+	Cluster   string             `json:"cluster,omitempty"`  // ID of the cluster that made it
+	Project   string             `json:"project,omitempty"`  // this and the following are empty for the cluster's state
+	Name      string             `json:"name,omitempty"`
+	Container int                `json:"container,omitempty"` // CTID at the time
+	Host      string             `json:"host,omitempty"`
+}
+
+// NewBackup converts a backup of a target.
+func NewBackup(target string, b cluster.Backup) Backup {
+	out := Backup{
+		ID: b.ID, Target: target, Kind: b.Kind, Time: b.Time, Bytes: b.Bytes, Schedule: b.Schedule, Cluster: b.Cluster,
+		Name: b.Name, Container: b.Container, Host: b.Host,
+	}
+	if b.Kind == cluster.BackupOfContainer {
+		out.Project = cluster.ProjectName(b.Project)
+	}
+	return out
+}
+
+// BackupRequest starts backups. It needs containers, labels, all or cluster. For one named container the operation is
+// of kind backup; otherwise it is of kind backup-many and has an item for each backup.
+type BackupRequest struct {
+	Target     string   `json:"target,omitempty"`     // empty: the only target
+	Containers []string `json:"containers,omitempty"` // names or CTIDs
+	Labels     []string `json:"labels,omitempty"`     // KEY or KEY=VALUE; all must match
+	All        bool     `json:"all,omitempty"`        // all containers; unless a project is selected, also the cluster's state
+	Cluster    bool     `json:"cluster,omitempty"`    // the cluster's state
+}
+
+// BackupRemoveRequest deletes backups of one target. Nothing is deleted if one of them does not exist.
+type BackupRemoveRequest struct {
+	Target string   `json:"target,omitempty"` // empty: the target that has them
+	IDs    []string `json:"ids"`
+}
+
+// BackupVerifyRequest checks a repository.
+type BackupVerifyRequest struct {
+	Target   string `json:"target,omitempty"`    // empty: the only target
+	ReadData bool   `json:"read_data,omitempty"` // read all data, not only the structure
+}
+
+// BackupRestoreRequest restores a container. The operation's container is the new one, and its notes say what changed.
+type BackupRestoreRequest struct {
+	Target string `json:"target,omitempty"` // empty: the target that has the backup
+	cluster.RestoreOptions
+}
+
+// ClusterRestoreRequest restores a cluster's state, and the newest backup of each of its containers that was made before
+// the next backup of that state. What exists already stays unchanged, so the request can be repeated.
+type ClusterRestoreRequest struct {
+	Target string `json:"target,omitempty"` // empty: the only target
+	ID     string `json:"id,omitempty"`     // of a backup of kind cluster; empty: the newest
+}
+
+// BackupSchedule describes a schedule and its last results.
+type BackupSchedule struct {
+	Name    string            `json:"name"`
+	Target  string            `json:"target"`
+	Project string            `json:"project,omitempty"` // empty: all projects
+	Labels  []string          `json:"labels,omitempty"`
+	EveryMS int64             `json:"every_ms"`
+	At      string            `json:"at,omitempty"`
+	Keep    cluster.Retention `json:"keep,omitzero"`
+	Created time.Time         `json:"created"`
+
+	Next      time.Time `json:"next"`                // when the next run is due
+	Started   time.Time `json:"started,omitzero"`    // of the last run
+	Operation string    `json:"operation,omitempty"` // the last run
+	Succeeded time.Time `json:"succeeded,omitzero"`  // the end of the last run in which every backup succeeded
+	Error     string    `json:"error,omitempty"`     // why the last run or its pruning failed
+	Overdue   bool      `json:"overdue,omitempty"`   // no run has succeeded for two intervals
+}
+
+// NewBackupSchedule converts a stored schedule.
+func NewBackupSchedule(p *cluster.BackupSchedule) BackupSchedule {
+	st := p.Status
+	return BackupSchedule{
+		Name: p.Name, Target: p.Target, Project: p.Selector.Project, Labels: p.Selector.Labels, EveryMS: p.EveryMS, At: p.At, Keep: p.Keep,
+		Created: p.Created, Next: p.Next(), Started: st.Started, Operation: st.Operation, Succeeded: st.Succeeded, Error: st.Error, Overdue: st.Overdue,
+	}
+}
+
+// BackupScheduleRequest creates a schedule. Each run backs up the cluster's state and the containers that match then.
+type BackupScheduleRequest struct {
+	Name    string            `json:"name"`
+	Target  string            `json:"target,omitempty"`   // empty: the only target
+	Project string            `json:"project,omitempty"`  // empty: the selected project, or else all projects
+	Labels  []string          `json:"labels,omitempty"`   // KEY or KEY=VALUE; all must match
+	EveryMS int64             `json:"every_ms,omitempty"` // 0: one day
+	At      string            `json:"at,omitempty"`       // HH:MM in UTC that the runs are aligned to; empty: the first starts at once
+	Keep    cluster.Retention `json:"keep,omitzero"`      // zero: keep all backups
+}

@@ -1,0 +1,193 @@
+package cluster
+
+import (
+	"cmp"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+)
+
+// BackupTarget is a restic repository that the hosts write backups to.
+type BackupTarget struct {
+	Name string `json:"name"`
+	// URL is an absolute directory, sftp:USER@HOST:/DIR, sftp://USER@HOST:PORT//DIR, or s3:ENDPOINT/BUCKET[/DIR].
+	URL        string        `json:"url"`
+	Repository string        `json:"repository"` // restic's ID of the repository; a host that finds another one must refuse it
+	Secrets    BackupSecrets `json:"secrets"`
+	Created    time.Time     `json:"created"`
+}
+
+// BackupSecrets holds what opens a target. No response, event or log may contain it.
+type BackupSecrets struct {
+	Password   string `json:"password,omitempty"`    // of the repository
+	AccessKey  string `json:"access_key,omitempty"`  // S3
+	SecretKey  string `json:"secret_key,omitempty"`  // S3
+	Region     string `json:"region,omitempty"`      // S3
+	CACert     string `json:"ca_cert,omitempty"`     // S3: PEM of a private CA
+	SSHKey     string `json:"ssh_key,omitempty"`     // SFTP: private key without a passphrase; empty: root's keys on each host
+	KnownHosts string `json:"known_hosts,omitempty"` // SFTP: lines of a known_hosts file; empty: root's file on each host
+}
+
+// IsDirectory reports whether the target is a directory that every host must have mounted.
+func (t *BackupTarget) IsDirectory() bool { return path.IsAbs(t.URL) }
+
+// Check returns ErrInvalid if the name, the URL or the credentials are invalid. Its errors do not repeat the URL,
+// which may contain a password.
+func (t *BackupTarget) Check() error {
+	if err := CheckName("backup target", t.Name); err != nil {
+		return err
+	}
+	scheme, rest, _ := strings.Cut(t.URL, ":")
+	s := t.Secrets
+	switch {
+	case t.URL != printable(t.URL, 1024):
+		return Refuse(ErrInvalid, "the URL of a backup target must be one line of at most 1024 bytes")
+	case t.IsDirectory() && (path.Clean(t.URL) != t.URL || t.URL == "/"):
+		return Refuse(ErrInvalid, "the directory of a backup target must be a clean absolute path other than /")
+	case !t.IsDirectory() && (scheme != "s3" && scheme != "sftp" || strings.Trim(rest, "/") == "" || strings.HasPrefix(strings.TrimLeft(rest, "/"), "-")):
+		return Refuse(ErrInvalid, "invalid URL of a backup target; use an absolute directory, sftp:USER@HOST:/DIR or s3:https://HOST/BUCKET")
+	case hasPassword(t.URL) || hasPassword(rest):
+		return Refuse(ErrInvalid, "the URL of a backup target must not contain a password; give an SSH key or S3 keys separately")
+	case scheme != "s3" && s.AccessKey+s.SecretKey+s.Region+s.CACert != "":
+		return Refuse(ErrInvalid, "only an s3: target takes S3 keys, a region or a CA certificate")
+	case scheme != "sftp" && s.SSHKey+s.KnownHosts != "":
+		return Refuse(ErrInvalid, "only an sftp: target takes an SSH key or known hosts")
+	case (s.AccessKey == "") != (s.SecretKey == ""):
+		return Refuse(ErrInvalid, "an S3 target needs both the access key and the secret key")
+	case s.Password == "" || strings.TrimSpace(s.Password) != s.Password || strings.ContainsAny(s.Password, "\r\n\x00"):
+		return Refuse(ErrInvalid, "the password of a backup target must be one line without spaces at its ends")
+	}
+	return nil
+}
+
+func hasPassword(address string) bool {
+	u, err := url.Parse(address)
+	if err != nil {
+		return false
+	}
+	_, has := u.User.Password()
+	return has
+}
+
+// BackupKind says what a backup holds.
+type BackupKind string
+
+// The kinds of backup.
+const (
+	BackupOfContainer BackupKind = "container" // its layer, managed volumes, settings and template
+	BackupOfCluster   BackupKind = "cluster"   // projects, networks, users and settings; the manifest is all its data
+)
+
+// Backup describes a complete backup. A repository must be able to list these without reading the manifests.
+type Backup struct {
+	ID       string     `json:"id"` // chosen by the repository; empty in a manifest
+	Kind     BackupKind `json:"kind"`
+	Time     time.Time  `json:"time"`               // the instant that it shows
+	Cluster  string     `json:"cluster"`            // Settings.ID of the cluster that made it
+	Schedule string     `json:"schedule,omitempty"` // that made it; empty: a user did, and no retention applies
+	Bytes    int64      `json:"bytes,omitempty"`    // of its files, without the template; 0 in a manifest
+
+	// The remaining fields describe the container.
+	Project        string    `json:"project,omitempty"`        // empty: the default project
+	ProjectCreated time.Time `json:"project_created,omitzero"` // tells apart projects that had the same name
+	Name           string    `json:"name,omitempty"`
+	Container      int       `json:"container,omitempty"` // CTID
+	Created        time.Time `json:"created,omitzero"`
+	Host           string    `json:"host,omitempty"`
+	Digest         string    `json:"digest,omitempty"` // of the template
+}
+
+// Key returns the qualified name of the container; see Qualify. It is empty for a backup of the cluster.
+func (b *Backup) Key() string { return Qualify(b.Project, b.Name) }
+
+// BackupStatus holds the last results of a container's backups.
+type BackupStatus struct {
+	ID     string    `json:"id,omitempty"` // of the last successful backup
+	Target string    `json:"target,omitempty"`
+	Time   time.Time `json:"time,omitzero"`
+	Failed time.Time `json:"failed,omitzero"` // when the last attempt failed; zero if it succeeded
+	Error  string    `json:"error,omitempty"`
+}
+
+// Backups is the part of a State that concerns backups. The repositories alone know which backups exist.
+type Backups struct{ s *State }
+
+// Backups returns the backup targets, schedules and operations.
+func (s *State) Backups() Backups { return Backups{s} }
+
+// Target returns the named target, or nil.
+func (b Backups) Target(name string) *BackupTarget { return b.s.backupTargets[name] }
+
+// Targets returns all targets, sorted by name.
+func (b Backups) Targets() []*BackupTarget {
+	return slices.SortedFunc(maps.Values(b.s.backupTargets), func(a, b *BackupTarget) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// ChooseTarget returns the named target, or the only one if the name is empty.
+func (b Backups) ChooseTarget(name string) (*BackupTarget, error) {
+	switch all := b.Targets(); {
+	case b.Target(name) != nil:
+		return b.Target(name), nil
+	case name != "":
+		return nil, Refuse(ErrNotFound, "backup target %q not found; 'vzcluster backup target ls' shows the targets", name)
+	case len(all) == 0:
+		return nil, Refuse(ErrNotFound, "the cluster has no backup target; add one with 'vzcluster backup target add NAME URL'")
+	case len(all) > 1:
+		return nil, Refuse(ErrInvalid, "the cluster has %d backup targets; choose one with --target", len(all))
+	default:
+		return all[0], nil
+	}
+}
+
+// AddBackupTarget registers a repository that exists, and returns the *BackupTarget. For a registered target with the
+// same repository, it replaces the URL and the secrets.
+type AddBackupTarget struct {
+	Target BackupTarget `json:"target"`
+}
+
+func (c AddBackupTarget) apply(s *State) (any, error) {
+	t := c.Target
+	if err := t.Check(); err != nil {
+		return nil, err
+	}
+	for _, o := range s.Backups().Targets() {
+		switch {
+		case o.Name == t.Name && o.Repository == t.Repository:
+			t.Created = o.Created
+		case o.Name == t.Name:
+			return nil, Refuse(ErrConflict, "backup target %q already exists; choose another name", t.Name)
+		case o.Repository == t.Repository: // operations take turns by target
+			return nil, Refuse(ErrConflict, "that repository is already backup target %s; use that target", o.Name)
+		}
+	}
+	put(s, &s.backupTargets, t.Name, &t)
+	return &t, nil
+}
+
+// DropBackupTarget removes a target and leaves its repository unchanged. It fails with ErrConflict while a schedule or
+// an operation uses the target.
+type DropBackupTarget struct {
+	Name string `json:"name"`
+}
+
+func (c DropBackupTarget) apply(s *State) (any, error) {
+	t, err := s.Backups().ChooseTarget(c.Name)
+	if err != nil {
+		return nil, err
+	}
+	for _, plan := range s.Backups().Schedules() {
+		if plan.Target == t.Name {
+			return nil, Refuse(ErrConflict, "schedule %s writes to backup target %s; remove it first with 'vzcluster backup schedule rm %[1]s'", plan.Name, t.Name)
+		}
+	}
+	for _, op := range s.Backups().Active() {
+		if op.Backup.Target == t.Name {
+			return nil, Refuse(ErrConflict, "operation %s uses backup target %s; try again when it has finished", op.ID, t.Name)
+		}
+	}
+	drop(s, &s.backupTargets, t.Name)
+	return nil, nil
+}

@@ -1,0 +1,385 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// The kinds of operation that have a BackupJob. Any of them can be ended early by EndBackup; whoever runs it must then stop.
+const (
+	// OpBackup starts as a task on the container's host, which captures the disks. A successful EndTask only unlocks the
+	// container. The host then stores the capture and commits EndBackup, so the container is free to stop or move
+	// meanwhile. Without a container, the leader backs up the cluster's state.
+	OpBackup OperationKind = "backup"
+	// OpRestore is a task that fills the layer and volumes of a new container. A successful EndTask makes the status
+	// OpCommitted, and the leader then commits FinishRestore. After a failure the container and its new volumes are deleted.
+	OpRestore OperationKind = "restore"
+
+	OpBackupMany     OperationKind = "backup-many"     // the leader starts an OpBackup for each item
+	OpRestoreCluster OperationKind = "restore-cluster" // the leader starts an OpRestore for each item
+	OpVerify         OperationKind = "verify"          // the leader checks a repository
+	OpPrune          OperationKind = "prune"           // the leader deletes backups and frees their space
+)
+
+// BackupJob holds the parameters and results of an operation on backups.
+type BackupJob struct {
+	// Target is empty if the data goes to a file or comes from one, through a request to the host that runs the operation.
+	Target   string `json:"target,omitempty"`
+	Project  string `json:"project,omitempty"`  // whose users may see the operation, spelled out; empty: nobody's
+	Name     string `json:"name,omitempty"`     // qualified name of the container; restore: the one that it will have
+	ID       string `json:"id,omitempty"`       // restore: the backup to read; backup: the result
+	Schedule string `json:"schedule,omitempty"` // that started it
+	Serial   uint64 `json:"serial,omitempty"`   // orders the active operations; see Backups.HasTurn
+	Item     int    `json:"item,omitempty"`     // index in the Items of its parent
+
+	// Volumes says which volumes a restore fills. It maps the name in the backup to the name of the new volume.
+	Volumes map[string]string `json:"volumes,omitempty"`
+	Restore *RestorePlan      `json:"restore,omitempty"`
+
+	Items    []BackupItem `json:"items,omitempty"`     // backup-many, restore-cluster
+	Remove   []string     `json:"remove,omitempty"`    // prune: the backups to delete, unless a schedule's retention decides
+	ReadData bool         `json:"read_data,omitempty"` // verify: read all data, not only the structure
+
+	Result BackupResult `json:"result,omitzero"`
+	Notes  []string     `json:"notes,omitempty"` // what it left out or could not keep
+}
+
+// BackupResult holds the measurements of a successful operation.
+type BackupResult struct {
+	Bytes   int64   `json:"bytes,omitempty"`    // backup: size of the files
+	Added   int64   `json:"added,omitempty"`    // backup: bytes by which the repository grew
+	Files   int64   `json:"files,omitempty"`    // backup
+	PauseMS float64 `json:"pause_ms,omitempty"` // backup: how long the container was frozen
+	Backups int     `json:"backups,omitempty"`  // verify: backups checked; prune: backups deleted
+}
+
+// BackupItem is one container of an operation on many, or the cluster's state.
+type BackupItem struct {
+	Name      string          `json:"name,omitempty"`      // qualified name; empty: the cluster's state
+	Container int             `json:"container,omitempty"` // CTID; restore: 0 until it has started
+	Backup    string          `json:"backup,omitempty"`    // restore: the backup to read; backup: the result
+	Operation string          `json:"operation,omitempty"`
+	Status    OperationStatus `json:"status,omitempty"` // empty: not started
+	Error     string          `json:"error,omitempty"`
+	Notes     []string        `json:"notes,omitempty"`
+}
+
+// Active returns the operations on backups that have not ended, in the order in which they began.
+func (b Backups) Active() (ops []*Operation) {
+	for _, op := range b.s.operations {
+		if op.Backup != nil && !op.Final() {
+			ops = append(ops, op)
+		}
+	}
+	slices.SortFunc(ops, func(a, b *Operation) int { return cmp.Compare(a.Backup.Serial, b.Backup.Serial) })
+	return ops
+}
+
+// HasTurn reports whether an operation may use its repository. Backups and restores share it; a prune or a verification
+// needs it alone. Operations get it in the order in which they began, and keep it until they end.
+func (b Backups) HasTurn(op *Operation) bool {
+	alone := func(o *Operation) bool { return o.Kind == OpPrune || o.Kind == OpVerify }
+	return !slices.ContainsFunc(b.Active(), func(o *Operation) bool {
+		return o.Backup.Target == op.Backup.Target && o.Backup.Serial < op.Backup.Serial && o.Status == OpRunning && !o.HasItems() && (alone(o) || alone(op))
+	})
+}
+
+// HasItems reports whether the operation only starts other operations on backups.
+func (o *Operation) HasItems() bool { return o.Kind == OpBackupMany || o.Kind == OpRestoreCluster }
+
+// edit returns a copy of an operation whose job and items may be changed.
+func (o *Operation) edit() *Operation {
+	op, job := *o, *o.Backup
+	job.Items, job.Notes = slices.Clone(job.Items), slices.Clip(job.Notes)
+	op.Backup = &job
+	return &op
+}
+
+// prepare validates a new operation and returns its record, which is not stored yet.
+func (b Backups) prepare(given *Operation, kinds ...OperationKind) (*Operation, error) {
+	if given.Backup == nil {
+		return nil, Refuse(ErrInvalid, "an operation of kind %q needs backup parameters", given.Kind)
+	}
+	op := given.edit()
+	if err := b.s.checkNewOperation(op, kinds...); err != nil {
+		return nil, err
+	}
+	if op.Backup.Target != "" || !op.Kind.Local() {
+		t, err := b.ChooseTarget(op.Backup.Target)
+		if err != nil {
+			return nil, err
+		}
+		op.Backup.Target = t.Name
+	}
+	if op.Kind.Local() {
+		op.Task = &Task{}
+	}
+	op.Backup.Serial = 1
+	if active := b.Active(); len(active) > 0 {
+		op.Backup.Serial += active[len(active)-1].Backup.Serial
+	}
+	if op.Parent != "" {
+		_, err := b.waitingItem(op.Parent, op.Backup.Item)
+		return op, err
+	}
+	return op, nil
+}
+
+// waitingItem returns the operation of an item that has not started, or ErrStale.
+func (b Backups) waitingItem(id string, item int) (*Operation, error) {
+	op := b.s.operations[id]
+	if op == nil || !op.HasItems() || op.Final() || item < 0 || item >= len(op.Backup.Items) || op.Backup.Items[item].Status != "" {
+		return nil, Refuse(ErrStale, "item %d of operation %s is not waiting", item, id)
+	}
+	return op, nil
+}
+
+// record stores an operation, and copies its status to its parent and its schedule.
+func (b Backups) record(op *Operation) {
+	job := op.Backup
+	if op.Final() {
+		job.Restore = nil
+		b.s.finishOperation(op)
+	} else {
+		put(b.s, &b.s.operations, op.ID, op)
+	}
+	if parent := b.s.operations[op.Parent]; parent != nil {
+		b.setItem(parent, job.Item, op.Ended, BackupItem{
+			Name: job.Name, Container: op.Container, Backup: job.ID, Operation: op.ID, Status: op.Status, Error: op.Error, Notes: job.Notes,
+		})
+		return
+	}
+	b.changeSchedule(job.Schedule, func(st *ScheduleStatus) {
+		switch {
+		case op.Kind == OpPrune:
+			st.PruneDue, st.Error = false, cmp.Or(st.Error, op.Error)
+		case !op.Final():
+			st.Started, st.Operation = op.Started, op.ID
+		case op.Status == OpDone:
+			st.Succeeded, st.Overdue, st.Error, st.PruneDue = op.Ended, false, "", true
+		default:
+			st.Error, st.PruneDue = op.Error, true
+		}
+	})
+}
+
+// setItem replaces an item, and ends its operation if it was the last to end.
+func (b Backups) setItem(parent *Operation, index int, at time.Time, item BackupItem) {
+	op := parent.edit()
+	op.Backup.Items[index] = item
+	if put(b.s, &b.s.operations, op.ID, op); !op.Final() {
+		b.settle(op.edit(), at)
+	}
+}
+
+// settle ends an operation whose items have all ended.
+func (b Backups) settle(op *Operation, at time.Time) {
+	var failed []BackupItem
+	for _, item := range op.Backup.Items {
+		switch item.Status {
+		case OpDone:
+		case OpFailed:
+			failed = append(failed, item)
+		default:
+			return
+		}
+	}
+	if op.Status, op.Ended = OpDone, at; len(failed) > 0 {
+		op.Status = OpFailed
+		op.Error = fmt.Sprintf("%d of %d failed; %s: %s", len(failed), len(op.Backup.Items), cmp.Or(failed[0].Name, "the cluster's state"), failed[0].Error)
+	}
+	b.record(op)
+}
+
+// BeginBackup starts an operation of kind OpBackup, OpBackupMany, OpVerify or OpPrune, and returns the *Operation. A
+// backup of a container locks it. That fails with ErrLocked during another operation or backup, and with ErrStale if
+// From or Generation is not the owner's.
+type BeginBackup struct {
+	Operation Operation `json:"operation"`
+}
+
+func (c BeginBackup) apply(s *State) (any, error) {
+	b := s.Backups()
+	op, err := b.prepare(&c.Operation, OpBackup, OpBackupMany, OpVerify, OpPrune)
+	if err != nil {
+		return nil, err
+	}
+	if op.Kind == OpBackup && op.Container != 0 {
+		if err := b.lock(op); err != nil {
+			return nil, err
+		}
+	}
+	b.record(op)
+	return op, nil
+}
+
+func (b Backups) lock(op *Operation) error {
+	old, err := b.s.owned(op.Container, op.From, op.Generation)
+	switch {
+	case err != nil:
+		return err
+	case old.Desired == WantDestroyed:
+		return Refuse(ErrConflict, "%s is being destroyed", old.Ref())
+	case old.InTrash():
+		return errInTrash(old)
+	}
+	for _, o := range b.Active() {
+		if o.Kind == OpBackup && o.Container == old.ID {
+			return Refuse(ErrLocked, "a backup of %s is in progress (operation %s); try again when it has finished", old.Ref(), o.ID)
+		}
+	}
+	if err := b.s.checkUnlocked(old); err != nil {
+		return err
+	}
+	job := op.Backup
+	job.Project, job.Name = ProjectName(old.Project), old.Key()
+	for _, m := range old.Mounts {
+		if !m.managed() {
+			job.Notes = append(job.Notes, fmt.Sprintf("the files in %s are not included, because it is a directory of a host", m.Path))
+		}
+	}
+	if len(old.Snapshots) > 0 {
+		job.Notes = append(job.Notes, "its snapshots are not included")
+	}
+	op.Task.Digest = old.Digest // the host keeps the template, even if the container leaves
+	ct := *old
+	ct.Operation = op.ID
+	b.s.putContainer(&ct)
+	return nil
+}
+
+// EndBackup ends any operation on backups and returns the *Operation. It is idempotent. A restore cannot succeed this
+// way, and cannot fail once its data is complete.
+type EndBackup struct {
+	Operation string       `json:"operation"`
+	Error     string       `json:"error,omitempty"`
+	ID        string       `json:"id,omitempty"` // of a new backup
+	Result    BackupResult `json:"result,omitzero"`
+	Notes     []string     `json:"notes,omitempty"`
+	At        time.Time    `json:"at"`
+}
+
+func (c EndBackup) apply(s *State) (any, error) {
+	old, err := s.mustOperation(c.Operation, OpBackup, OpRestore, OpBackupMany, OpRestoreCluster, OpVerify, OpPrune)
+	if err != nil || old.Status != OpRunning {
+		return old, err
+	}
+	if c.Error == "" && (old.Kind == OpRestore || old.HasItems()) {
+		return nil, Refuse(ErrInvalid, "a %s can only be ended with an error", old.Kind)
+	}
+	b, op := s.Backups(), old.edit()
+	op.Status, op.Error, op.Ended = OpDone, c.Error, c.At
+	if c.Error != "" {
+		op.Status = OpFailed
+	}
+	job := op.Backup
+	job.ID, job.Result, job.Notes = cmp.Or(c.ID, job.ID), c.Result, append(job.Notes, c.Notes...)
+	if op.Kind == OpRestore {
+		b.discardRestored(op)
+	}
+	s.unlock(op, func(*Container) {})
+	if op.Kind == OpBackup && job.Target != "" {
+		b.setStatus(op)
+	}
+	b.record(op)
+	for _, item := range job.Items {
+		if item.Status == OpRunning {
+			if _, err := (EndBackup{Operation: item.Operation, Error: c.Error, At: c.At}).apply(s); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s.operations[op.ID], nil
+}
+
+// setStatus records the result of a backup in its container.
+func (b Backups) setStatus(op *Operation) {
+	old := b.s.Container(op.Container)
+	if old == nil || old.Created.After(op.Started) { // a CTID can be used again
+		return
+	}
+	ct := *old
+	if ct.Backup.Failed, ct.Backup.Error = op.Ended, op.Error; op.Error == "" {
+		ct.Backup = BackupStatus{ID: op.Backup.ID, Target: op.Backup.Target, Time: op.Started}
+	}
+	b.s.putContainer(&ct)
+}
+
+// endTask is EndTask for a backup or a restore.
+func (b Backups) endTask(old *Operation, end EndTask) (any, error) {
+	switch {
+	case end.Error != "":
+		return EndBackup{Operation: old.ID, Error: end.Error, At: end.At}.apply(b.s)
+	case old.Kind == OpBackup:
+		b.s.unlock(old, func(*Container) {})
+	case old.Status == OpRunning:
+		op := old.edit()
+		op.Status = OpCommitted
+		b.record(op)
+	}
+	return b.s.operations[old.ID], nil
+}
+
+// SkipBackupItem ends an item that cannot or need not start: with an error, or else successfully with a note. It fails
+// with ErrStale if the item has started.
+type SkipBackupItem struct {
+	Operation string    `json:"operation"`
+	Item      int       `json:"item"`
+	Error     string    `json:"error,omitempty"`
+	Note      string    `json:"note,omitempty"`
+	At        time.Time `json:"at"`
+}
+
+func (c SkipBackupItem) apply(s *State) (any, error) {
+	b := s.Backups()
+	parent, err := b.waitingItem(c.Operation, c.Item)
+	if err != nil {
+		return nil, err
+	}
+	item := parent.Backup.Items[c.Item]
+	if item.Status, item.Error = OpFailed, c.Error; c.Error == "" {
+		item.Status, item.Notes = OpDone, []string{c.Note}
+	} else if ct := s.Container(item.Container); ct != nil && parent.Kind == OpBackupMany {
+		b.setStatus(&Operation{Container: ct.ID, Error: c.Error, Started: c.At, Ended: c.At})
+		s.reported = append(s.reported, ct.NewEvent(TypeBackupFailed, "was not backed up", c.Error))
+	}
+	b.setItem(parent, c.Item, c.At, item)
+	return nil, nil
+}
+
+// backupEvents describes the end of an operation on backups.
+func backupEvents(op *Operation) []TimelineEvent {
+	if !op.Final() {
+		return nil
+	}
+	job := op.Backup
+	e := TimelineEvent{Type: TypeBackupDone, Project: job.Project, Container: op.Container, Host: op.From, Operation: op.ID, Detail: op.Error}
+	_, e.Name = SplitName(job.Name, "")
+	var done, failed string
+	switch {
+	case op.Kind == OpRestore:
+		e.Type, done, failed = TypeBackupRestored, "was restored from backup "+cmp.Or(job.ID, "file"), "was not restored from backup "+cmp.Or(job.ID, "file")
+	case op.Kind == OpRestoreCluster:
+		e.Type, done, failed = TypeBackupRestored, "the cluster was restored from backup "+job.ID, "the cluster was not restored completely from backup "+job.ID
+	case op.Kind == OpBackup && job.Target == "":
+		done, failed = "was exported to a file", "was not exported to a file"
+	case op.Kind == OpBackup && op.Container != 0:
+		done, failed = fmt.Sprintf("was backed up to %s as %s", job.Target, job.ID), "was not backed up"
+	case op.Kind == OpBackup:
+		done, failed = fmt.Sprintf("the cluster's state was backed up to %s as %s", job.Target, job.ID), "the cluster's state was not backed up"
+	case op.Kind == OpVerify:
+		done, failed = "backup target "+job.Target+" was verified", "the verification of backup target "+job.Target+" failed"
+	case op.Kind == OpPrune:
+		done, failed = fmt.Sprintf("backup target %s was pruned (backups deleted: %d)", job.Target, job.Result.Backups), "the pruning of backup target "+job.Target+" failed"
+	case job.Schedule != "" && op.Status != OpDone:
+		failed = "a run of schedule " + job.Schedule + " failed"
+	default: // each item has its own event
+		return nil
+	}
+	if e.Message = done; op.Status != OpDone {
+		e.Type, e.Message = TypeBackupFailed, failed
+	}
+	return []TimelineEvent{e}
+}

@@ -56,7 +56,7 @@ const (
 
 // Idempotent reports whether the route accepts an idempotency key.
 func (r Route) Idempotent() bool {
-	return slices.Contains([]Route{RouteCreate, RouteCreateMany, RouteClone, RouteSnapshotCreate, RouteVolumeCreate, RouteNetworkCreate}, r)
+	return slices.Contains([]Route{RouteCreate, RouteCreateMany, RouteImport, RouteClone, RouteSnapshotCreate, RouteVolumeCreate, RouteNetworkCreate}, r)
 }
 
 // RunsTask reports whether the route waits for an operation on a container, unless the request prefers respond-async.

@@ -127,6 +127,7 @@ const (
 	RouteList           Route = "GET /v1/list"
 	RouteCreate         Route = "POST /v1/containers"
 	RouteCreateMany     Route = "POST /v1/batch"
+	RouteImport         Route = "POST /v1/imports"
 	RouteContainer      Route = "GET /v1/containers/{ct}"
 	RouteSet            Route = "PATCH /v1/containers/{ct}"
 	RouteDestroy        Route = "DELETE /v1/containers/{ct}"
@@ -149,6 +150,7 @@ const (
 	RouteLogs         Route = "GET /v1/containers/{ct}/logs"
 	RouteFiles        Route = "GET /v1/containers/{ct}/files"
 	RouteFilesPut     Route = "PUT /v1/containers/{ct}/files"
+	RouteRootPut      Route = "PUT /v1/containers/{ct}/root"
 	RouteCustomize    Route = "POST /v1/containers/{ct}/inside"
 	RouteMount        Route = "POST /v1/containers/{ct}/mount"
 	RouteUnmount      Route = "POST /v1/containers/{ct}/umount"
@@ -286,6 +288,7 @@ const (
 	RoutePeerLogs         Route = "GET /v1/local/containers/{id}/logs"
 	RoutePeerFiles        Route = "GET /v1/local/containers/{id}/files"
 	RoutePeerFilesPut     Route = "PUT /v1/local/containers/{id}/files"
+	RoutePeerRootPut      Route = "PUT /v1/local/containers/{id}/root"
 	RoutePeerCustomize    Route = "POST /v1/local/containers/{id}/inside"
 	RoutePeerProcesses    Route = "GET /v1/local/containers/{id}/processes"
 	RoutePeerMount        Route = "POST /v1/local/containers/{id}/mount"
@@ -388,6 +391,7 @@ func Routes() []RouteInfo {
 		{RouteList, "List container summaries", ByLeader, ProjectViewer, nil, []ContainerSummary{}},
 		{RouteCreate, "Create a container", ByLeader, ProjectOperator, CreateRequest{}, Container{}},
 		{RouteCreateMany, "Create several containers; all are created or none", ByLeader, ProjectOperator, CreateManyRequest{}, []Created{}},
+		{RouteImport, "Create a stopped container without files; the template is imported-systemd, imported-sysv or imported", ByLeader, ProjectOperator, CreateRequest{}, Container{}},
 		{RouteContainer, "Get a container", ByLeader, ProjectViewer, nil, Container{}},
 		{RouteSet, "Change a container", ByLeader, ProjectOperator, SetRequest{}, Container{}},
 		{RouteDestroy, "Destroy a container (?force=1, ?now=1)", ByLeader, ProjectOperator, nil, nil},
@@ -407,6 +411,7 @@ func Routes() []RouteInfo {
 		{RouteLogs, "Get the boot log (?follow=1, ?tail=LINES)", ByMember, ProjectViewer, nil, MediaText},
 		{RouteFiles, "Download files; the trailer X-Vz-Error reports a late error (?path=PATH)", ByMember, ProjectOperator, nil, MediaTar},
 		{RouteFilesPut, "Upload files (?path=PATH, ?rename=1, ?root=1)", ByMember, ProjectOperator, MediaTar, nil},
+		{RouteRootPut, "Upload the root file system of a container without files; the archive may be compressed", ByMember, ProjectOperator, MediaTar, RootReply{}},
 		{RouteCustomize, "Set passwords, SSH keys or the time zone", ByMember, ProjectOperator, CustomizeRequest{}, nil},
 		{RouteMount, "Mount the root file system or a snapshot; the mount is on the container's host", ByMember, ClusterAdmin, MountRequest{}, MountReply{}},
 		{RouteUnmount, "Unmount the root file system or a snapshot", ByMember, ClusterAdmin, MountRequest{}, nil},
@@ -517,6 +522,7 @@ func Routes() []RouteInfo {
 		{RoutePeerLogs, "Get the boot log", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFiles, "Download files", ByMember, PeersOnly, nil, nil},
 		{RoutePeerFilesPut, "Upload files", ByMember, PeersOnly, nil, nil},
+		{RoutePeerRootPut, "Upload a root file system", ByMember, PeersOnly, nil, nil},
 		{RoutePeerCustomize, "Set passwords, SSH keys or the time zone", ByMember, PeersOnly, nil, nil},
 		{RoutePeerProcesses, "List processes", ByMember, PeersOnly, nil, nil},
 		{RoutePeerMount, "Mount the root file system or a snapshot", ByMember, PeersOnly, nil, nil},

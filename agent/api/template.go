@@ -26,3 +26,8 @@ func NewTemplate(t *cluster.Template) Template {
 		Hosts: t.Hosts, Created: t.Created,
 	}
 }
+
+// RootReply describes the files that an imported container has received.
+type RootReply struct {
+	Prepared []string `json:"prepared"` // changes made to them, one sentence each
+}

@@ -407,12 +407,17 @@ func (c *Client) Template(ctx context.Context, name string) (api.Template, error
 // PutTemplate uploads a tar archive, which may be compressed, as a template.
 func (c *Client) PutTemplate(ctx context.Context, name string, params url.Values, archive io.Reader) (api.Template, error) {
 	var out api.Template
+	err := c.sendArchive(ctx, api.RouteTemplatePut.With(name).Query(params), archive, &out)
+	return out, err
+}
+
+func (c *Client) sendArchive(ctx context.Context, to api.Route, archive io.Reader, out any) error {
 	from := &errorRecorder{Reader: archive}
-	err := c.send(ctx, api.RouteTemplatePut.With(name).Query(params), api.MediaTar, from, &out)
+	err := c.send(ctx, to, api.MediaTar, from, out)
 	if why := from.err.Load(); err != nil && ctx.Err() == nil && why != nil { // the read error is more useful than the agent's complaint about a truncated archive
 		err = api.Errorf(api.CodeFailed, "", "%v", *why)
 	}
-	return out, err
+	return err
 }
 
 // errorRecorder is a reader that records its read error.

@@ -28,6 +28,7 @@ func (ca *containerAPI) handlers() rpc.Handlers {
 		api.RouteContainer:      rpc.JSON(ca.handleContainer),
 		api.RouteCreate:         rpc.WithBody(ca.handleCreate),
 		api.RouteCreateMany:     rpc.WithBody(ca.handleCreateMany),
+		api.RouteImport:         rpc.WithBody(ca.handleImport),
 		api.RoutePlace:          rpc.WithBody(ca.handlePlace),
 		api.RouteAction:         rpc.WithBody(ca.handleAction),
 		api.RouteDestroy:        rpc.JSON(ca.handleDestroy),
@@ -155,6 +156,27 @@ func (ca *containerAPI) handlePlace(r *http.Request, req api.CreateRequest) (any
 // handleCreate places and commits a container. With req.Start, it waits until the container runs or fails, at most for
 // rpc.DefaultWait. The returned state tells which.
 func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (any, error) {
+	if err := containers.CheckHasFiles(req.Template); err != nil {
+		return nil, err
+	}
+	return ca.create(r, req)
+}
+
+// handleImport creates a container that waits for its files.
+func (ca *containerAPI) handleImport(r *http.Request, req api.CreateRequest) (any, error) {
+	if !cluster.IsImported(req.Template) || req.Start || req.HA || req.WaitForCapacity {
+		return nil, api.Errorf(api.CodeUsage, "", "an import needs the template %s, %s or %s, and cannot start, have a standby or wait for capacity",
+			cluster.ImportedSystemd, cluster.ImportedSysV, cluster.ImportedOther)
+	}
+	if t := cluster.ImportedTemplate(req.Template); ca.Store.State().Template(t.Name) == nil {
+		if _, err := ca.Store.Commit(r.Context(), cluster.PutTemplate{Template: t}); err != nil {
+			return nil, err
+		}
+	}
+	return ca.create(r, req)
+}
+
+func (ca *containerAPI) create(r *http.Request, req api.CreateRequest) (any, error) {
 	if req.Count > 1 {
 		return nil, api.Errorf(api.CodeUsage, "use "+string(api.RouteCreateMany), "this route creates one container, but count is %d", req.Count)
 	}
@@ -183,7 +205,7 @@ func (ca *containerAPI) handleCreate(r *http.Request, req api.CreateRequest) (an
 // handleCreateMany places containers as one batch. It does not wait for them to start.
 func (ca *containerAPI) handleCreateMany(r *http.Request, req api.CreateManyRequest) (any, error) {
 	for i := range req.Containers {
-		if err := chooseProject(r, &req.Containers[i]); err != nil {
+		if err := cmp.Or(containers.CheckHasFiles(req.Containers[i].Template), chooseProject(r, &req.Containers[i])); err != nil {
 			return nil, err
 		}
 	}

@@ -72,6 +72,7 @@ func (fw *forwarder) ownerHandlers(local rpc.Handlers) rpc.Handlers {
 		api.RouteLogs:         api.RoutePeerLogs,
 		api.RouteFiles:        api.RoutePeerFiles,
 		api.RouteFilesPut:     api.RoutePeerFilesPut,
+		api.RouteRootPut:      api.RoutePeerRootPut,
 		api.RouteCustomize:    api.RoutePeerCustomize,
 		api.RouteMount:        api.RoutePeerMount,
 		api.RouteUnmount:      api.RoutePeerUnmount,

@@ -39,7 +39,8 @@ func (ra *resourceAPI) handlers() rpc.Handlers {
 }
 
 func (ra *resourceAPI) handleTemplates(r *http.Request) (any, error) {
-	return api.ConvertAll(usable(r, ra.Store.State().Templates(), func(t *cluster.Template) string { return t.Project }), api.NewTemplate), nil
+	offered := slices.DeleteFunc(ra.Store.State().Templates(), func(t *cluster.Template) bool { return cluster.IsImported(t.Name) })
+	return api.ConvertAll(usable(r, offered, func(t *cluster.Template) string { return t.Project }), api.NewTemplate), nil
 }
 
 func (ra *resourceAPI) handleTemplate(r *http.Request) (any, error) {

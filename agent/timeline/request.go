@@ -167,7 +167,7 @@ func (q *request) attribute(e *cluster.TimelineEvent, s *cluster.State, fields, 
 		return
 	}
 	c := q.container
-	if q.route.Route == api.RouteCreate && !q.failed() {
+	if (q.route.Route == api.RouteCreate || q.route.Route == api.RouteImport) && !q.failed() {
 		if id, ok := reply["id"].(json.Number); ok && text(reply, "name") != "" { // this replica may not have it yet
 			n, _ := id.Int64()
 			c = &cluster.Container{ID: int(n), Name: text(reply, "name"), Project: cmp.Or(text(reply, "project"), q.caller.Project)}

@@ -23,6 +23,8 @@ const (
 // ErrTooLarge means that an archive exceeds ImportOptions.MaxBytes.
 var ErrTooLarge = errors.New("the archive is too large")
 
+var errTruncated = errors.New("the archive is truncated; download or copy it again")
+
 // ImportOptions configures an import. The zero value is ready to use.
 type ImportOptions struct {
 	Init       []string // command for PID 1; empty: detected from the tree

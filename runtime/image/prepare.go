@@ -111,7 +111,8 @@ var masked = []struct {
 // preparer modifies a freshly unpacked tree and records each change. It cannot write outside the tree.
 type preparer struct {
 	*os.Root
-	info *Info
+	info     *Info
+	imported bool // the tree is the root of one container, not a template
 }
 
 // prepare adapts a tree for containers that migrate, and chooses its init. The result depends only on the tree, so
@@ -122,12 +123,15 @@ func prepare(tree string, info *Info, init []string) error {
 		return err
 	}
 	defer root.Close()
-	p := preparer{root, info}
+	return preparer{Root: root, info: info}.run(init)
+}
+
+func (p preparer) run(init []string) error {
 	if err := p.init(init); err != nil {
 		return err
 	}
 	steps := []func() error{p.mountPoints, p.devices, p.identity, p.fixBootFiles}
-	if info.Systemd {
+	if p.info.Systemd {
 		steps = append(steps, p.services, p.units, p.localtime, p.journal, p.accounting)
 	}
 	for _, step := range steps {
@@ -243,6 +247,9 @@ type device struct {
 // because they mount /dev/pts again with a ptmx that only root can open, and console (as /dev/null), because Upstart
 // starts no job without it.
 func (p preparer) devices() error {
+	if p.imported {
+		return nil // its template has them
+	}
 	dev, err := p.Open("dev")
 	if err != nil {
 		return err
@@ -284,6 +291,9 @@ func (p preparer) devices() error {
 
 // identity removes the IDs and keys that containers must not share. Each container gets its own at its first start.
 func (p preparer) identity() error {
+	if p.imported {
+		return nil
+	}
 	if p.exists("etc/machine-id") || p.info.Systemd {
 		if err := p.put("etc/machine-id", ""); err != nil {
 			return err
@@ -371,7 +381,7 @@ func (p preparer) localtime() error {
 	// A zone may be a link to another zone: os.Root follows it as long as it stays inside.
 	zone, err := p.readText(strings.TrimPrefix(path.Clean(target), "/"))
 	if err != nil {
-		if err := p.Remove("etc/localtime"); err != nil {
+		if err := p.clear("etc/localtime"); err != nil {
 			return err
 		}
 		p.record("/etc/localtime was a dangling link and was removed: the time zone is UTC.")
@@ -428,7 +438,7 @@ func (p preparer) link(target, name string) error {
 }
 
 func (p preparer) clear(name string) error {
-	if err := p.mkdirAll(path.Dir(name)); err != nil {
+	if err := errors.Join(p.mkdirAll(path.Dir(name)), p.saveOriginal(name)); err != nil {
 		return err
 	}
 	return p.RemoveAll(name)

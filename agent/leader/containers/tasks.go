@@ -1,6 +1,7 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -107,11 +108,23 @@ func (cc *Controller) Reinstall(ctx context.Context, ct string, req api.Reinstal
 	if err != nil {
 		return nil, err
 	}
+	if err := CheckHasFiles(cmp.Or(req.Template, c.Template)); err != nil {
+		return nil, err
+	}
 	task := cluster.Task{Template: req.Template, Keep: req.Keep}
 	for i, p := range task.Keep {
 		task.Keep[i] = strings.TrimSuffix(p, "/")
 	}
 	return cc.runTask(ctx, c, cluster.OpReinstall, task, cluster.BeginTask{}, req.Wait)
+}
+
+// CheckHasFiles refuses a template of imported containers, from which no container can be installed.
+func CheckHasFiles(template string) error {
+	if cluster.IsImported(template) {
+		return api.Errorf(api.CodeUsage, "choose a template with --template; 'vzcluster template ls' shows them",
+			"template %s has no files: it only marks a container that was imported", template)
+	}
+	return nil
 }
 
 // runTask starts a task, waits for it to finish, and then waits until the container is in its desired state.

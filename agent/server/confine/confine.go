@@ -63,7 +63,7 @@ func (p *policy) container() (*cluster.Container, error) {
 // checkRoute refuses the requests that the route's access admits, but whose target makes them an administrator's.
 func (p *policy) checkRoute(route api.Route, r *http.Request) error {
 	switch route {
-	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerCustomize, api.RouteReinstall, api.RouteSnapshotSwitch:
+	case api.RoutePeerExec, api.RoutePeerFiles, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize, api.RouteReinstall, api.RouteSnapshotSwitch:
 		c, err := p.container()
 		if err != nil {
 			return err

@@ -39,7 +39,7 @@ func isCTID(ref string, id int) bool {
 
 func changesContainer(route api.Route) bool {
 	switch route {
-	case api.RoutePeerExec, api.RoutePeerFilesPut, api.RoutePeerCustomize:
+	case api.RoutePeerExec, api.RoutePeerFilesPut, api.RoutePeerRootPut, api.RoutePeerCustomize:
 		return true
 	}
 	return route.Method() != http.MethodGet && strings.Contains(route.Path(), "{ct}")

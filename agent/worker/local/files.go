@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -49,6 +50,9 @@ type ContainerAPI struct {
 	Snapshots    worker.Snapshots
 	Volumes      worker.Volumes
 	DiskStats    worker.DiskStats
+	Layers       worker.Layers
+
+	importing sync.Map // by CTID: the containers that are receiving their root file system
 }
 
 // Handlers returns the handlers of the routes that ca serves.
@@ -56,6 +60,7 @@ func (ca *ContainerAPI) Handlers() rpc.Handlers {
 	return rpc.Handlers{
 		api.RoutePeerFiles:      ca.handleFilesGet,
 		api.RoutePeerFilesPut:   ca.handleFilesPut,
+		api.RoutePeerRootPut:    ca.handleRootPut,
 		api.RoutePeerCustomize:  rpc.JSON(ca.handleCustomize),
 		api.RoutePeerMount:      rpc.JSON(ca.handleMount),
 		api.RoutePeerUnmount:    rpc.JSON(ca.handleUnmount),

@@ -6,6 +6,7 @@
 package templates
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -84,6 +85,9 @@ func (tc *Cache) handleImport(r *http.Request) (any, error) {
 	}
 	if err := cluster.CheckName("template", name); err != nil {
 		return nil, err
+	}
+	if cluster.IsImported(name) {
+		return nil, api.Errorf(api.CodeUsage, "choose another name", "the template name %q is reserved for imported containers", name)
 	}
 	if leader, _ := tc.Store.Leader(); leader == "" {
 		return nil, tc.Store.ErrNoLeader() // fail before the upload
@@ -182,6 +186,10 @@ func (tc *Cache) Use(digest string) bool {
 func (tc *Cache) fetch(ctx context.Context, digest string) error {
 	tc.mu.RLock()
 	defer tc.mu.RUnlock()
+	if archive := cluster.ImportedArchive(digest); archive != nil {
+		_, err := tc.Images.Fetch(ctx, digest, bytes.NewReader(archive))
+		return err
+	}
 	var last error
 	for round := range fetchRounds {
 		if round > 0 {
@@ -242,7 +250,7 @@ func (tc *Cache) fetchFrom(ctx context.Context, host, digest string) error {
 
 // Unavailable returns why a template is neither on this host nor fetchable, or "" if it is available.
 func (tc *Cache) Unavailable(digest string) string {
-	if tc.Images.Has(digest) {
+	if tc.Images.Has(digest) || cluster.ImportedArchive(digest) != nil {
 		return ""
 	}
 	t := tc.Store.State().TemplateByDigest(digest)

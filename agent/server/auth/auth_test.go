@@ -60,7 +60,7 @@ func TestRouteTableKeepsTheRoles(t *testing.T) {
 		case under(r, "login-links sessions"): // they give callers no rights beyond their own
 		case writes && (ofCluster == cluster.RoleViewer || ofProject == cluster.RoleViewer):
 			t.Errorf("%s admits viewers", r)
-		case ofProject != "" && r != api.RouteCA && (!under(r, "whoami status list containers batch trash operations stats disk events templates volumes networks projects") ||
+		case ofProject != "" && r != api.RouteCA && (!under(r, "whoami status list containers batch imports trash operations stats disk events templates volumes networks projects") ||
 			r == api.RouteMigrate || r == api.RouteFailover || r == api.RouteOperationLog || writes && under(r, "operations projects networks")):
 			t.Errorf("%s admits the users of a project", r)
 		case ofCluster != cluster.RoleAdmin && ofCluster != "" && (under(r, "users api-tokens tokens") || writes && under(r, "settings projects orphans") ||

@@ -2,7 +2,7 @@
 // blocks of the disk images while the container runs, and mounts the copies. It can leave out the contents of files
 // that a previous backup already has.
 //
-// The one rule for callers: do not read a file that Request.Known lists, because its contents may be missing.
+// The one rule for callers: do not read a file that Request.Known lists. If its contents are missing, the read fails.
 package capture
 
 import (
@@ -29,8 +29,11 @@ const (
 	imagesDir  = "images"
 )
 
-// upperDir holds the container's files in a layer. The rest belongs to overlayfs, and callers do not read it.
-const upperDir = "upper"
+// The directories of a layer that callers read.
+const (
+	upperDir = "upper"
+	indexDir = "work/index" // callers read only the files that have no name in upperDir
+)
 
 // partialAttempts is the number of attempts that may leave out known files. One more attempt copies everything.
 const partialAttempts = 2
@@ -67,15 +70,25 @@ type View struct {
 
 	capturer *Capturer
 	dir      string
+	guard    *guard // nil if the view is complete
 }
 
+// Refused reports whether a read has failed because the view lacks the contents of a known file.
+func (v *View) Refused() bool { return v.guard != nil && v.guard.refused.Load() }
+
 // Close unmounts and deletes the view.
-func (v *View) Close() error { return v.capturer.Clean(v.dir) }
+func (v *View) Close() error { return errors.Join(v.guard.close(), v.capturer.Clean(v.dir)) }
 
 // Take copies the disks of a container, which may run, and mounts the copies below r.Dir. It needs as much free space
 // there as the files take that are not in r.Known. After an error nothing remains.
 func (c *Capturer) Take(ctx context.Context, r Request) (*View, error) {
 	v := &View{capturer: c, dir: r.Dir}
+	if len(r.Known) > 0 {
+		var err error
+		if v.guard, err = newGuard(); err != nil { // the complete copy only takes longer
+			r.Known = nil
+		}
+	}
 	needed := map[fileID]bool{}
 	for attempt := 0; ; attempt++ {
 		if attempt == partialAttempts {
@@ -89,7 +102,7 @@ func (c *Capturer) Take(ctx context.Context, r Request) (*View, error) {
 			return v, nil
 		}
 		if !errors.Is(err, errIncomplete) || r.Known == nil {
-			return nil, errors.Join(fmt.Errorf("failed to copy the disks of container %d: %w", r.Spec.ID, err), c.Clean(r.Dir))
+			return nil, errors.Join(fmt.Errorf("failed to copy the disks of container %d: %w", r.Spec.ID, err), v.Close())
 		}
 	}
 }
@@ -113,14 +126,21 @@ func (c *Capturer) attempt(ctx context.Context, r Request, needed map[fileID]boo
 	}
 	v.Pause, v.Flushed, v.Copied = max(v.Pause, p.longest), result.flushed, v.Copied+result.bytes
 	var incomplete error
+	var mounted []string
+	absent := map[inode]bool{}
 	for _, d := range disks {
-		if err := c.mount(ctx, r.Dir, d, result); errors.Is(err, errIncomplete) {
+		at := filepath.Join(r.Dir, d.mountPoint)
+		if err := c.mount(ctx, at, d, result, absent); errors.Is(err, errIncomplete) {
 			incomplete = err
 		} else if err != nil {
 			return err
 		}
+		mounted = append(mounted, at)
 	}
-	return incomplete
+	if incomplete != nil || len(absent) == 0 {
+		return incomplete
+	}
+	return v.guard.watch(mounted, absent)
 }
 
 // open opens the disks of a container and creates an empty copy of each.
@@ -155,8 +175,7 @@ func (c *Capturer) open(r Request, needed map[fileID]bool) (disks []*disk, _ blo
 }
 
 // mount mounts a copy, which replays its journal, checks it, and makes it read-only.
-func (c *Capturer) mount(ctx context.Context, dir string, d *disk, copied instant) error {
-	at := filepath.Join(dir, d.mountPoint)
+func (c *Capturer) mount(ctx context.Context, at string, d *disk, copied instant, absent map[inode]bool) error {
 	if err := os.MkdirAll(at, 0o700); err != nil {
 		return err
 	}
@@ -166,7 +185,7 @@ func (c *Capturer) mount(ctx context.Context, dir string, d *disk, copied instan
 	if err := os.MkdirAll(filepath.Join(at, d.top), 0o755); err != nil { // the container may never have been started
 		return err
 	}
-	if err := d.finish(ctx, at, copied); err != nil {
+	if err := d.finish(ctx, at, copied, absent); err != nil {
 		return err
 	}
 	const flags = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_RDONLY | unix.MS_NODEV | unix.MS_NOSUID | unix.MS_NOEXEC

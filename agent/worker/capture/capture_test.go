@@ -187,6 +187,18 @@ func TestKnownFilesAreNotCopied(t *testing.T) {
 	}
 }
 
+func TestMissingContentsCannotBeRead(t *testing.T) {
+	c := newContainer(t)
+	c.fill(c.volume, "file")
+	c.request.Known = c.settle().files
+	view, err := c.capturer.Take(t.Context(), c.request)
+	must(t, err)
+	defer view.Close()
+	if _, err := os.ReadFile(filepath.Join(c.request.Dir, "volumes/data.1/file")); !errors.Is(err, unix.EPERM) || !view.Refused() {
+		t.Errorf("the read returned %v", err)
+	}
+}
+
 func TestKnownFilesChangeDuringTheCopy(t *testing.T) {
 	c := newContainer(t)
 	at := func(name string) string { return filepath.Join(c.upper, name) }
@@ -197,6 +209,7 @@ func TestKnownFilesChangeDuringTheCopy(t *testing.T) {
 		func() error { return os.Rename(at("dir"), at("renamed")) }, // the file keeps its ctime
 		func() error { defer c.fill(c.upper, "new"); return os.Remove(at("deleted")) },
 	}
+	must(t, os.Link(at("dir/file"), at("link")))
 	known := c.settle()
 	for _, change := range changes {
 		c.beforeFreeze = sync.OnceFunc(func() { must(t, errors.Join(change(), syncfs(c.upper))) })
@@ -228,7 +241,7 @@ func TestRecentFilesAreReadAgain(t *testing.T) {
 	must(t, unix.Stat(filepath.Join(c.upper, "file"), &before))
 	d := &disk{top: upperDir}
 	for after = before; after.Ctim == before.Ctim; { // the clock may not have advanced yet
-		must(t, d.finish(t.Context(), dir, instant{flushed: true, settled: time.Unix(before.Ctim.Unix())}))
+		must(t, d.finish(t.Context(), dir, instant{flushed: true, settled: time.Unix(before.Ctim.Unix())}, nil))
 		must(t, unix.Stat(filepath.Join(c.upper, "file"), &after))
 		if time.Since(time.Unix(before.Ctim.Unix())) > time.Minute {
 			t.Fatal("the file has kept its ctime")

@@ -2,6 +2,7 @@ package capture
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -104,8 +105,8 @@ func (d *disk) changedSince(t time.Time) (map[uint64]bool, error) {
 }
 
 // finish examines the copy that is mounted on dir. It returns errIncomplete if a file that is not known lacks contents.
-// It gives a new ctime to the files that changed after at.settled.
-func (d *disk) finish(ctx context.Context, dir string, at instant) (err error) {
+// It gives a new ctime to the files that changed after at.settled, and adds those that may lack contents to absent.
+func (d *disk) finish(ctx context.Context, dir string, at instant, absent map[inode]bool) (err error) {
 	var changed map[uint64]bool
 	if !at.flushed { // fdatasync writes the contents of a file without its ctime, so the copy may have an old one
 		if changed, err = d.changedSince(at.settled); err != nil {
@@ -120,7 +121,13 @@ func (d *disk) finish(ctx context.Context, dir string, at instant) (err error) {
 	missing := d.omitted.Without(d.written)
 	var incomplete error
 	check := func(f file) error {
-		if len(missing) == 0 || d.known.has(f.path, &f.stat) {
+		if len(missing) == 0 {
+			return nil
+		}
+		if d.known.has(f.path, &f.stat) {
+			if f.stat.Blocks > 0 && !d.needed[fileID{d.mountPoint, f.stat.Ino}] { // it may have a second name that is not known
+				absent[inode{f.stat.Dev, f.stat.Ino}] = true
+			}
 			return nil
 		}
 		complete, err := isComplete(f, missing)
@@ -129,17 +136,29 @@ func (d *disk) finish(ctx context.Context, dir string, at instant) (err error) {
 		}
 		return err
 	}
-	err = walk(root, d.top, d.mountPoint, false, func(f file) error {
+	visit := func(f file) error {
 		if f.changedSince(at.settled) || changed[f.stat.Ino] {
 			if err := f.renewCtime(); err != nil {
 				return err
 			}
 		}
-		if err := check(f); err != nil {
-			return err
+		return errors.Join(check(f), ctx.Err())
+	}
+	linked := map[uint64]bool{}
+	err = walk(root, d.top, d.mountPoint, false, func(f file) error {
+		if f.stat.Nlink > 1 {
+			linked[f.stat.Ino] = true
 		}
-		return ctx.Err()
+		return visit(f)
 	})
+	if _, noIndex := os.Lstat(filepath.Join(dir, indexDir)); err == nil && d.top == upperDir && noIndex == nil {
+		err = walk(root, indexDir, d.mountPoint, false, func(f file) error {
+			if linked[f.stat.Ino] {
+				return nil
+			}
+			return visit(f)
+		})
+	}
 	if err != nil {
 		return fmt.Errorf("failed to examine the copy: %w", err)
 	}
